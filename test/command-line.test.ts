@@ -118,16 +118,12 @@ test('a range without its majority goes on from one replica, once a person has s
   const [one] = cluster.nodes
   for (let i = 0; i < 32; i++) await put(one!.url, `${(i % 16).toString(16)}-${i}`, `${i}`)
   const { ranges } = await one!.json('/v1/admin/ranges?limit=100')
-  const system = ranges.find(({ rangeId }: { rangeId: number }) => rangeId === 1)
-  const nodesOf = ({ replicas }: { replicas: { nodeId: number }[] }) => replicas.map(({ nodeId }) => nodeId)
-  // Two nodes of which the system range needs neither, or one.
-  const lost = [1, 2, 3, 4, 5]
-    .flatMap((a) => [1, 2, 3, 4, 5].filter((b) => b > a).map((b) => [a, b]))
-    .find((pair) => pair.filter((id) => nodesOf(system).includes(id)).length < 2)!
-  const stopped = ranges.filter((range: { replicas: { nodeId: number }[] }) =>
-    lost.every((id) => nodesOf(range).includes(id)),
+  // The system range survives two lost nodes; a range with both of them does not.
+  const data = ranges.filter(({ rangeId }: { rangeId: number }) => rangeId !== 1)
+  const lost: number[] = data[0].replicas.slice(0, 2).map(({ nodeId }: { nodeId: number }) => nodeId)
+  const stopped = data.filter(({ replicas }: { replicas: { nodeId: number }[] }) =>
+    lost.every((id) => replicas.some(({ nodeId }) => nodeId === id)),
   )
-  expect(stopped.length).toBeGreaterThan(0)
   const ids = await Promise.all(cluster.nodes.map((node) => node.nodeId()))
   const alive = cluster.nodes.find((_, i) => !lost.includes(ids[i]!))!
   const dead = cluster.nodes.filter((_, i) => lost.includes(ids[i]!))
@@ -162,4 +158,18 @@ test('a range without its majority goes on from one replica, once a person has s
     60_000,
   )
   for (let i = 0; i < 32; i++) expect(await get(alive.url, `${(i % 16).toString(16)}-${i}`)).toBe(`${i}`)
+})
+
+test.each([
+  ['stdout', '--help', 0],
+  ['stderr', 'nonsense', 1],
+] as const)('a reader of %s that goes away ends a command without a stack trace', async (closed, command, status) => {
+  const child = spawn(process.execPath, [bin, command], { stdio: ['ignore', 'pipe', 'pipe'] })
+  child[closed].destroy()
+  let said = ''
+  child[closed === 'stdout' ? 'stderr' : 'stdout'].on('data', (chunk) => {
+    said += chunk
+  })
+  const code = await new Promise((resolve) => child.on('close', resolve))
+  expect([code, said]).toEqual([status, ''])
 })

@@ -68,23 +68,38 @@ test('a joiner that is restarted with --init founds nothing', async () => {
   expect(await get(joiner!.url, 'a')).toBe('kept')
 })
 
-test('a founder whose disk was replaced founds nothing while members of its cluster live, and joins them', async () => {
+test('a founder whose disk was replaced joins its former cluster with unchanged flags', async () => {
   const cluster = await startCluster()
   const [founder, second] = cluster.nodes
   const { clusterId } = await second!.json('/v1/admin/cluster')
+  await put(second!.url, 'a', 'kept')
   await founder!.kill()
   rmSync(founder!.dataPath, { recursive: true })
   founder!.start()
-  expect(await founder!.exited).toEqual({ code: 1, signal: null })
-  expect(founder!.log()).toMatch(/^cordillera: CONFIG_INVALID: no second cluster is founded: .*--join/m)
-  rmSync(founder!.dataPath, { recursive: true })
-  founder!.start(['--join', second!.peerAddress])
   await founder!.waitUntilReady()
   expect(await founder!.json('/v1/admin/cluster')).toMatchObject({ clusterId })
+  expect(await get(founder!.url, 'a')).toBe('kept')
   await eventually('it is known as a fourth node', async () => {
     const { nodes } = await second!.json('/v1/admin/nodes')
     return nodes[3]?.peerAddress === founder!.peerAddress
   })
+})
+
+test('nodes with the same list found one cluster, and report what they wait for', async () => {
+  const names = ['node-1', 'node-2', 'node-3']
+  const nodes = await Promise.all(names.map((name) => newNode({ name, flags: [] })))
+  const flags = ['--join', nodes.map(({ peerAddress }) => peerAddress).join(',')]
+  const [absent, ...others] = nodes
+  for (const node of others) node.start(flags)
+  await eventually('they name the one that is missing', async () => {
+    const answers = await Promise.all(others.map(({ url }) => fetch(`${url}/readyz`).then((answer) => answer.text())))
+    return answers.every((text) => text.includes(absent!.peerAddress))
+  })
+  absent!.start(flags)
+  await Promise.all(nodes.map((node) => node.waitUntilReady()))
+  const ids = await Promise.all(nodes.map((node) => node.json('/v1/admin/cluster')))
+  expect(new Set(ids.map(({ clusterId }) => clusterId)).size).toBe(1)
+  expect(ids[0].nodeCount).toBe(3)
 })
 
 test('a fourth node joins by whomever it asks, and has its id for ever', async () => {
@@ -151,7 +166,7 @@ test('a node whose directory is put back from an older copy is found out, and ta
   restored!.start([])
   expect(await restored!.exited).toEqual({ code: 1, signal: null })
   const said = restored!.log(1e6).slice(linesBefore)
-  expect(said).toMatch(/DIRECTORY_INVALID: .*heard of a later state/)
+  expect(said).toMatch(/DIRECTORY_INVALID: .*knows a later state/)
   expect(said).not.toContain('"event":"link-up"')
   await put(first!.url, 'a', 'served')
   expect(await get(first!.url, 'key-19')).toBe('after')

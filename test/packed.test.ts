@@ -44,9 +44,9 @@ test('the packed packages start a node, and run the examples of the README', { t
   expect(said).toEqual([
     'user:2 Grace\n',
     "{ name: 'Grace', seen: true }\n",
+    '[ 70, 30 ]\n',
     'written through one\n',
     'order:2 2\norder:1 1\n',
-    '[ 70, 30 ]\n',
   ])
 
   const [http, peer] = (await freePorts(2)).map((port) => `127.0.0.1:${port}`)

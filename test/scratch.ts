@@ -59,6 +59,8 @@ export async function newNode(options: {
   name: string
   directory?: string
   flags: readonly string[]
+  /** `ulimit -n` of the process. */
+  openFilesMax?: number
 }): Promise<NodeProcess> {
   const [httpPort, peerPort] = await freePorts(2)
   const directory = options.directory ?? scratchDirectory()

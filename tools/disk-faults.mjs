@@ -93,7 +93,7 @@ export class SmallDisk {
 
   /** Fills it up until so much is left. @param {number} leftBytes */
   fill(leftBytes) {
-    const file = openSync(join(this.path, 'ballast'), 'a')
+    const file = openSync(join(this.path, 'of-others'), 'a')
     try {
       const chunk = Buffer.alloc(1 << 20)
       for (let left = this.freeBytes - leftBytes; left > 0; left = this.freeBytes - leftBytes) {
@@ -108,7 +108,7 @@ export class SmallDisk {
 
   /** Gives back what {@link fill} took. */
   empty() {
-    rmSync(join(this.path, 'ballast'), { force: true })
+    rmSync(join(this.path, 'of-others'), { force: true })
   }
 
   unmount() {

@@ -30,14 +30,24 @@ const START_TIMEOUT_MS = 30_000
 /**
  * @typedef {{ code: number | null, signal: NodeJS.Signals | null }} Exit
  * @typedef {{ name: string, directory: string, httpPort: number, peerPort: number, flags?: readonly string[],
- *   runtimeFlags?: readonly string[], bin?: string | undefined }} NodeOptions
+ *   runtimeFlags?: readonly string[], bin?: string | undefined, openFilesMax?: number }} NodeOptions
  */
 
 /** One node: its place (directory, ports, flags) and, while it runs, its process. It can be started again and again. */
 export class NodeProcess {
   /** @param {NodeOptions} options `flags` are given at every start, `runtimeFlags` to Node.js itself; `bin` is another build. */
-  constructor({ name, directory, httpPort, peerPort, flags = [], runtimeFlags = [], bin: command = bin }) {
+  constructor({
+    name,
+    directory,
+    httpPort,
+    peerPort,
+    flags = [],
+    runtimeFlags = [],
+    bin: command = bin,
+    openFilesMax,
+  }) {
     this.bin = command
+    this.openFilesMax = openFilesMax
     this.name = name
     this.dataPath = join(directory, name)
     this.logPath = join(directory, `${name}.log`)
@@ -70,7 +80,11 @@ export class NodeProcess {
     const addresses = ['--http', this.httpAddress, '--peer', this.peerAddress]
     const output = openSync(this.logPath, 'a')
     const command = [this.bin, 'start', '--data', this.dataPath, ...addresses, ...flags]
-    const child = spawn(process.execPath, [...this.runtimeFlags, ...command], {
+    const program = [process.execPath, ...this.runtimeFlags, ...command]
+    const limit =
+      this.openFilesMax === undefined ? [] : ['bash', '-c', `ulimit -n ${this.openFilesMax}; exec "$0" "$@"`]
+    const [file = '', ...rest] = [...limit, ...program]
+    const child = spawn(file, rest, {
       stdio: ['ignore', output, output, 'ipc'],
       env: nodeEnvironment(),
     })

@@ -1,7 +1,10 @@
 // @ts-check
+import { containmentMutants } from './containment-mutants.mjs'
+import { dedupMutants } from './dedup-mutants.mjs'
 import { placementMutants } from './placement-mutants.mjs'
 import { raftCoreMutants } from './raft-core-mutants.mjs'
 import { rangeMutants } from './range-mutants.mjs'
+import { stateMutants } from './state-mutants.mjs'
 import { transactionMutants } from './transaction-mutants.mjs'
 
 /**
@@ -17,6 +20,9 @@ export const mutants = [
   ...rangeMutants,
   ...placementMutants,
   ...transactionMutants,
+  ...dedupMutants,
+  ...stateMutants,
+  ...containmentMutants,
   {
     name: 'read-without-confirmation',
     row: '11: reads by a leader that is none any more',
@@ -75,6 +81,22 @@ export const mutants = [
     find: 'await active.file.writeThrough(',
     put: 'await active.file.write(',
     profile: 'disk',
+  },
+  {
+    name: 'second-cluster-beside-members-that-are-away',
+    row: '34, 42: the first node returns with an empty disk and founds a second cluster',
+    file: 'packages/node/src/founding.ts',
+    find: 'if (known !== EMPTY) return',
+    put: 'if (known === undefined) return',
+    test: 'packages/node/src/founding.test.ts',
+  },
+  {
+    name: 'cut-links-stay-cut',
+    row: '7, 41: one cut link stops ranges that have a majority',
+    file: 'packages/wire/src/connections.ts',
+    find: 'if (route === undefined) return',
+    put: 'if (route !== undefined) return',
+    test: 'packages/simulator/src/cut-links.test.ts',
   },
   {
     name: 'any-file-of-a-segment',
@@ -210,18 +232,18 @@ export const mutants = [
   {
     name: 'operations-forgotten',
     row: '27: a retry applies a write twice',
-    file: 'packages/ranges/src/operation-memory.ts',
-    find: 'return sequences[at] === sequence ? this.outcomes[at] : undefined',
-    put: 'return undefined',
+    file: 'packages/ranges/src/dedup-table.ts',
+    find: 'if (sequences[at] === sequence) return this.outcomes[at]',
+    put: 'if (sequences[at] === sequence && at < 0) return this.outcomes[at]',
     profile: 'swarm',
     seed: 3,
   },
   {
     name: 'idempotency-ids-forgotten',
     row: '27, 35: a client’s retry has two effects',
-    file: 'packages/ranges/src/operation-memory.ts',
-    find: 'const known = this.#idempotent?.get(id)',
-    put: 'const known = id === undefined ? this.#idempotent?.get(id) : undefined',
+    file: 'packages/ranges/src/idempotency-record.ts',
+    find: 'if (record === undefined || record.madeAt <= tenMinutesAgo) return undefined',
+    put: 'if (record === undefined || record.madeAt > tenMinutesAgo) return undefined',
     profile: 'swarm',
   },
   {
@@ -235,7 +257,7 @@ export const mutants = [
   {
     name: 'unknown-outcome-called-unavailable',
     row: 'rule: what may have been proposed is of unknown outcome',
-    file: 'packages/router/src/router.ts',
+    file: 'packages/router/src/refusals.ts',
     find: "const isUnknown = batch.kind === 'write' && (batch.state === 'in-flight' || batch.mayBeProposed)",
     put: "const isUnknown = batch.kind === 'write' && batch.count === -1",
     profile: 'swarm',

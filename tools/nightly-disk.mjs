@@ -1,5 +1,6 @@
 // @ts-check
 import { spawnSync } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -259,6 +260,45 @@ async function fullDisks(trial) {
 }
 
 /**
+ * Clients fill the disks with values, all nodes are killed and started again, and deletes make room.
+ *
+ * @param {Trial} trial
+ */
+async function disksFullOfValues(trial) {
+  const value = randomBytes(512 << 10).toString('latin1')
+  /** @type {string[]} */
+  const keys = []
+  const write = async (/** @type {number} */ i) => {
+    const key = `${(i % 16).toString(16)}-${i}`
+    const { status } = await trial.request(i % 3, 'PUT', key, value)
+    // Writes with an unknown outcome may exist as well.
+    if (status !== 507) keys.push(key)
+    return status
+  }
+  let refused = 0
+  for (let i = 0; i < 2_000 && refused === 0; i += 8) {
+    const statuses = await Promise.all(Array.from({ length: 8 }, (_, j) => write(i + j)))
+    refused = statuses.filter((status) => status === 507).length
+  }
+  expect(refused > 0, 'values are refused')
+  for (const node of trial.nodes) node.kill()
+  for (const node of trial.nodes) await trial.endOf(node)
+  for (const node of trial.nodes) node.start()
+  await trial.cluster.waitUntilReady(60_000)
+  for (const key of keys) {
+    const isDeleted = async () => (await trial.request(0, 'DELETE', key)).status === 204
+    await trial.until(isDeleted, 20_000, `${key} is deleted`)
+  }
+  const deletedAt = performance.now()
+  await trial.until(async () => (await trial.put(1)).statuses.has(204), 120_000, 'values are taken again')
+  expect(
+    trial.nodes.every(({ isRunning }) => isRunning),
+    'nobody stopped',
+  )
+  return `${keys.length} values; taken again ${Math.round(performance.now() - deletedAt)} ms after they were deleted`
+}
+
+/**
  * No room at all, while clients go on, everywhere; whoever stops for it is started once there is some.
  *
  * @param {Trial} trial
@@ -326,6 +366,8 @@ try {
   await row('23', 'syncs are slow', noTracing, () => withCluster('slow', {}, slowSyncs))
   await row('24', 'disks are nearly full', noSmallDisks, () => withCluster('full', { small: true }, fullDisks))
   await row('24', 'disks are full', noSmallDisks, () => withCluster('out', { small: true }, noRoomAtAll))
+  const ofValues = 'disks are full of values'
+  await row('24', ofValues, noSmallDisks, () => withCluster('values', { small: true }, disksFullOfValues))
   await row('25', 'a log rots', undefined, () => processTest('test/repair.test.ts', 'damaged'))
   await row('26', 'an old image', undefined, () => processTest('test/directory.test.ts', 'older'))
 } finally {

@@ -46,12 +46,4 @@ export const placementMutants = [
     put: "if (record?.state !== 'done' || this.#isClosed",
     test: 'packages/system/src/operators',
   },
-  {
-    name: 'second-cluster',
-    row: '34: a founder whose disk was replaced founds another cluster',
-    file: 'packages/node/src/founding.ts',
-    find: '    this.#stopIfSought(question)\n',
-    put: '',
-    test: 'packages/node/src/founding',
-  },
 ]

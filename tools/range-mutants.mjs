@@ -129,7 +129,7 @@ export const rangeMutants = [
   {
     name: 'quarantine-forgotten',
     row: '28: who was found to hold something else takes part no more, not after a restart either',
-    file: 'packages/replicas/src/replicas.ts',
+    file: 'packages/replicas/src/quarantine.ts',
     find: '    replica.log.markDamaged()\n',
     put: '',
     test: 'packages/simulator/src/scrub.test.ts',
@@ -205,6 +205,22 @@ export const rangeMutants = [
     find: 'recoveries.find((one, i) => i >= goesOn && isGivenUp(replicaId, descriptor, one))',
     put: 'recoveries.slice(-1).find((one) => isGivenUp(replicaId, descriptor, one))',
     test: 'packages/node/src/recovery-watch',
+  },
+  {
+    name: 'oracle-too-low-after-recovery',
+    row: 'rule: after a recovery of the system range, timestamps begin above what any store has seen',
+    file: 'packages/system/src/system-recovery.ts',
+    find: 'Math.max(record.bound, ...seen.map((store) => store.timestamp))',
+    put: 'record.bound',
+    test: 'packages/system/src/system-recovery',
+  },
+  {
+    name: 'recovery-from-lagging-copy',
+    row: 'rule: a recovery goes on from the most advanced copy',
+    file: 'packages/node/src/recovery-assessment.ts',
+    find: 'return a.lastIndex - b.lastIndex',
+    put: 'return b.lastIndex - a.lastIndex',
+    test: 'packages/node/src/recovery-assessment',
   },
   {
     name: 'last-copy-destroyed-by-first-key',

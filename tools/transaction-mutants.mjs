@@ -109,9 +109,9 @@ export const transactionMutants = [
   {
     name: 'abort-is-not-remembered',
     row: 'rule: a transaction that was aborted before it began does not begin',
-    file: 'packages/ranges/src/apply-transaction.ts',
-    find: 'if (outcome === undefined) session.add(transaction.sequence, OUTCOME_ABORTED)',
-    put: 'if (outcome === undefined) session.raiseFloor(0)',
+    file: 'packages/ranges/src/dedup-table.ts',
+    find: 'known.add(sequence, OUTCOME_ABORTED)',
+    put: 'known.raiseFloor(0)',
     test: 'packages/ranges',
   },
   {
@@ -125,7 +125,7 @@ export const transactionMutants = [
   {
     name: 'abort-unlearned-at-a-merge',
     row: 'rule: what became of a transaction outlives a split and a merge',
-    file: 'packages/ranges/src/operation-memory.ts',
+    file: 'packages/ranges/src/dedup-table.ts',
     find: 'return a === OUTCOME_ABORTED || b === OUTCOME_ABORTED ? OUTCOME_ABORTED : Math.max(a, b)',
     put: 'return Math.max(a, b)',
     test: 'packages/ranges',
@@ -133,7 +133,7 @@ export const transactionMutants = [
   {
     name: 'locks-stay-behind-at-a-split',
     row: 'rule: locks and records are where their keys are',
-    file: 'packages/ranges/src/operation-memory.ts',
+    file: 'packages/ranges/src/dedup-table.ts',
     find: 'copy.#transactions = this.#transactions.within(span)',
     put: 'copy.#transactions = this.#transactions.within({ ...span, end: null })',
     test: 'packages/ranges',
@@ -233,13 +233,5 @@ export const transactionMutants = [
     find: 'if (step.version >= version) return OUTCOME_ABORTED',
     put: 'if (step.version < 0) return OUTCOME_ABORTED',
     test: 'packages/ranges/src/apply-transaction',
-  },
-  {
-    name: 'forgotten-client-runs-again',
-    row: '27',
-    file: 'packages/ranges/src/operation-memory.ts',
-    find: "session.incarnation <= this.#forgottenClients) return 'expired'",
-    put: "session.incarnation < 0) return 'expired'",
-    test: 'packages/ranges/src/operation-memory',
   },
 ]

@@ -68,10 +68,29 @@ describe('opening a classic-level database', () => {
     await writeFile(join(directory, 'db', 'CURRENT'), 'garbage')
     const refusal = ClassicLevelEngine.open(join(directory, 'db'))
     await expect(refusal).rejects.toMatchObject({
-      code: 'DIRECTORY_INVALID',
+      code: 'STATE_DAMAGED',
       message: expect.stringContaining('CURRENT'),
     })
   })
+})
+
+it('says what a compaction may write before it deletes anything: nothing for an empty database', async () => {
+  const engine = await ClassicLevelEngine.open(directory)
+  expect(engine.compactionBytes()).toBe(0)
+  const MIB = 1 << 20
+  const fill = async (byte: number): Promise<void> => {
+    const batch = engine.batch()
+    for (let i = 0; i < 12; i++) batch.put(`k${i}`, Buffer.alloc(MIB, byte))
+    await batch.write()
+  }
+  await fill(1)
+  expect(engine.compactionBytes()).toBe(12 * MIB)
+  await engine.compact({ start: 'a', end: 'z' })
+  await fill(2)
+  // The memtable, and the tables that it will be merged with.
+  expect(engine.compactionBytes()).toBeGreaterThan(34 * MIB)
+  expect(engine.compactionBytes()).toBeLessThan(40 * MIB)
+  await engine.close()
 })
 
 describe('a state store on classic-level', () => {

@@ -1,7 +1,13 @@
 import { Buffer } from 'node:buffer'
+import { access, mkdir, readdir, rm, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
 import { CordilleraError, type Key } from '@cordillera/base'
-import type { EngineBatch, EngineIterator, EngineSnapshot, StateEngine } from '@cordillera/state'
-import { ClassicLevel, type Iterator } from 'classic-level'
+import type { EngineBatch, EngineIterator, EngineSnapshot, LostKeys, StateEngine } from '@cordillera/state'
+import { ClassicLevel, type Iterator, type OpenOptions } from 'classic-level'
+import { assertNothingLost, clearDamagedBlocks, LOST, mendTables, readLostKeys } from './mend-tables.js'
+import { awaitSpareDescriptors, hasSpareDescriptors } from './spare-descriptors.js'
+import { SystemClock } from './system-clock.js'
+import { type UnverifiedTables, verifyLater, verifyTables } from './verify-tables.js'
 
 /**
  * The state database on a real disk: LevelDB, by way of `classic-level`.
@@ -12,27 +18,93 @@ import { ClassicLevel, type Iterator } from 'classic-level'
  * and alter data silently, so its users keep checksums of what must be trusted.
  */
 export class ClassicLevelEngine implements StateEngine {
+  readonly damaged: Promise<CordilleraError>
+  lostKeys: readonly LostKeys[] = []
   readonly #db: Database
+  #onDamaged: (error: CordilleraError) => void = () => {}
+  /** Bytes written by batches since the database was opened. */
+  #writtenBytes = 0
+  /** The path of {@link UNVERIFIED}, while it is to go. */
+  #mark: string | undefined
   /** Reused by {@link get}. */
   #keyBytes = Buffer.allocUnsafeSlow(512)
 
   /**
-   * Opens the database in `directory`, made when absent. Throws `DIRECTORY_IN_USE` when another process (or another
-   * engine of this one) has it open, `DIRECTORY_INVALID` when it cannot be opened for any other reason.
+   * Opens the database in `directory`. Throws `DIRECTORY_IN_USE` if it is open already, here or in
+   * another process. Throws `STATE_DAMAGED` if it is damaged, or missing although `mayCreate` is
+   * false, and `DIRECTORY_INVALID` for any other reason.
+   *
+   * Corrects single flipped bits in tables. With `toleratesLoss`, it also opens a database that has
+   * lost keys of users; see `mend-tables.ts`.
    */
-  static async open(directory: string): Promise<ClassicLevelEngine> {
-    const db: Database = new ClassicLevel<Key, Buffer>(directory, OPTIONS)
-    try {
-      await db.open()
-    } catch (error) {
-      await db.close().catch(() => undefined)
-      throw openFailure(directory, error)
+  static async open(
+    directory: string,
+    { mayCreate, toleratesLoss = false, verifiedBytes = VERIFIED_BYTES }: EngineOptions = { mayCreate: true },
+  ): Promise<ClassicLevelEngine> {
+    await assertUnlocked(directory)
+    if (!toleratesLoss) await assertNothingLost(directory)
+    const mark = join(directory, UNVERIFIED)
+    const isMarked = await access(mark).then(
+      () => true,
+      () => false,
+    )
+    const bytesMax = isMarked ? Number.POSITIVE_INFINITY : verifiedBytes
+    // A node that is killed because it starts slowly must not be as slow the next time.
+    if (isMarked) await rm(mark)
+    const unverified = await verifyTables(directory, bytesMax).catch(async (damage) => {
+      await writeFile(mark, `${damage.message}\n`).catch(() => undefined)
+      await mendTables(directory, damage, toleratesLoss)
+      return verifyTables(directory, Number.POSITIVE_INFINITY)
+    })
+    if (unverified.length > 0) await writeFile(mark, '').catch(() => undefined)
+    else await rm(mark, { force: true }).catch(() => undefined)
+    const engine = new ClassicLevelEngine(await openDatabase(directory, { createIfMissing: mayCreate }))
+    engine.lostKeys = await readLostKeys(directory)
+    if (unverified.length > 0) engine.#verifyLater(directory, unverified, mark)
+    return engine
+  }
+
+  /**
+   * Opens what is left of a damaged database, or an empty one if nothing is left. LevelDB rebuilds
+   * it from the tables and logs that it can read. `beforeRepair` runs before anything changes.
+   */
+  static async repair(directory: string, beforeRepair: () => Promise<void>): Promise<ClassicLevelEngine> {
+    await mkdir(directory, { recursive: true })
+    await assertUnlocked(directory)
+    await beforeRepair()
+    const hasFiles = (await readdir(directory)).some((name) => /\.(?:ldb|log)$|^MANIFEST/.test(name))
+    if (hasFiles) {
+      await clearDamagedBlocks(directory)
+      await ClassicLevel.repair(directory)
     }
-    return new ClassicLevelEngine(db)
+    for (const name of [UNVERIFIED, LOST]) await rm(join(directory, name), { force: true })
+    return new ClassicLevelEngine(await openDatabase(directory, { createIfMissing: true }))
   }
 
   private constructor(db: Database) {
     this.#db = db
+    this.damaged = new Promise((resolve) => {
+      this.#onDamaged = resolve
+    })
+  }
+
+  /** LevelDB may end the process where it reads a damaged table first, so the mark stays until all is well. */
+  #verifyLater(directory: string, tables: UnverifiedTables, mark: string): void {
+    const clock = new SystemClock({ holdsProcess: false })
+    this.#mark = mark
+    verifyLater(directory, tables, clock, () => this.#db.status !== 'open').then(
+      () => this.#removeMark(),
+      async (error) => {
+        this.#mark = undefined
+        await writeFile(mark, `${error.message}\n`).catch(() => undefined)
+        this.#onDamaged(error)
+      },
+    )
+  }
+
+  async #removeMark(): Promise<void> {
+    if (this.#mark !== undefined) await rm(this.#mark, { force: true }).catch(() => undefined)
+    this.#mark = undefined
   }
 
   /**
@@ -63,9 +135,15 @@ export class ClassicLevelEngine implements StateEngine {
   batch(): EngineBatch {
     const batch = this.#db.batch()
     return {
-      put: (key, value) => void batch.put(key, value as Buffer),
+      put: (key, value) => {
+        this.#writtenBytes += value.length
+        batch.put(key, value as Buffer)
+      },
       delete: (key) => void batch.del(key),
-      write: () => batch.write(DURABLY),
+      write: async () => {
+        if (!hasSpareDescriptors()) await awaitSpareDescriptors()
+        await batch.write(DURABLY)
+      },
     }
   }
 
@@ -73,16 +151,34 @@ export class ClassicLevelEngine implements StateEngine {
     return this.#db.approximateSize(start, end)
   }
 
-  compact({ start, end }: { readonly start: Key; readonly end: Key }): Promise<void> {
+  async compact({ start, end }: { readonly start: Key; readonly end: Key }): Promise<void> {
+    await awaitSpareDescriptors()
     return this.#db.compactRange(start, end)
   }
 
-  close(): Promise<void> {
-    return this.#db.close()
+  compactionBytes(): number {
+    const levels = levelBytes(this.#db.getProperty('leveldb.stats'))
+    const total = levels.reduce((sum, bytes) => sum + bytes)
+    // Tables of level 0 overlap, so all of them are merged at once. On other levels, one table is
+    // merged with the overlapping ones of the next level.
+    const merged = Math.max(levels[0]! + levels[1]!, MERGED_BYTES_MAX)
+    return Math.min(total, merged) + Math.min(this.#writtenBytes, MEMTABLE_BYTES_MAX)
+  }
+
+  async close(): Promise<void> {
+    await this.#removeMark()
+    await this.#db.close()
   }
 }
 
 type Database = ClassicLevel<Key, Buffer>
+
+interface EngineOptions {
+  readonly mayCreate: boolean
+  readonly toleratesLoss?: boolean
+  /** Bytes of tables that are verified before the database opens. */
+  readonly verifiedBytes?: number
+}
 
 const MIB = 1 << 20
 
@@ -97,10 +193,45 @@ const OPTIONS = {
   compression: false,
 } as const
 
+/** A memtable is full above `writeBufferSize`, after a whole batch. */
+const MEMTABLE_BYTES_MAX = 40 * MIB
+/**
+ * LevelDB ends an output table before it overlaps more than ten tables two levels below. It adds
+ * tables of the upper level only if that adds none of the lower.
+ */
+const MERGED_BYTES_MAX = 16 * OPTIONS.maxFileSize
+
 const BYTES = { keyEncoding: 'buffer', valueEncoding: 'buffer' } as const
 const DURABLY = { sync: true } as const
+/** Tables that are verified before the database opens. 256 MiB take a third of a second; the others are verified later. */
+const VERIFIED_BYTES = 256 * MIB
+/** A file in the database's directory. While it is there, an opening verifies all tables first. */
+const UNVERIFIED = 'UNVERIFIED'
 /** What an iterator reads ahead in its own thread. */
 const CHUNK_BYTES = 256 << 10
+
+async function openDatabase(directory: string, options: OpenOptions): Promise<Database> {
+  const db: Database = new ClassicLevel<Key, Buffer>(directory, { ...OPTIONS, ...options })
+  try {
+    await db.open()
+    return db
+  } catch (error) {
+    await db.close().catch(() => undefined)
+    throw openFailure(directory, error)
+  }
+}
+
+/**
+ * LevelDB takes the lock first. Then it refuses because the database exists, and has changed
+ * nothing.
+ */
+async function assertUnlocked(directory: string): Promise<void> {
+  try {
+    await openDatabase(directory, { createIfMissing: false, errorIfExists: true })
+  } catch (error) {
+    if (error instanceof CordilleraError && error.code === 'DIRECTORY_IN_USE') throw error
+  }
+}
 
 class ClassicLevelIterator implements EngineIterator {
   readonly #iterator: Iterator<Database, Key, Buffer>
@@ -118,6 +249,18 @@ class ClassicLevelIterator implements EngineIterator {
   }
 }
 
+/**
+ * From the table that LevelDB prints for people. Its columns are level, files, size in MiB
+ * (rounded), …
+ */
+function levelBytes(stats: string): number[] {
+  const levels = [0, 0, 0, 0, 0, 0, 0]
+  for (const [, level, files, size] of stats.matchAll(/^ +(\d) +(\d+) +(\d+) /gm)) {
+    if (files !== '0') levels[Number(level)] = (Number(size) + 1) * MIB
+  }
+  return levels
+}
+
 function openFailure(directory: string, error: unknown): CordilleraError {
   const cause = error instanceof Error && error.cause !== undefined ? error.cause : error
   const details = { directory }
@@ -126,6 +269,18 @@ function openFailure(directory: string, error: unknown): CordilleraError {
     return new CordilleraError('DIRECTORY_IN_USE', { detail, details, cause })
   }
   const why = cause instanceof Error ? cause.message : String(cause)
+  // LevelDB has no error code for this, only a message.
+  if (why.includes('No space left on device')) {
+    const detail = `the disk is too full to open the state database in ${directory}; free some space and start again`
+    return new CordilleraError('DISK_FULL', { detail, details, cause })
+  }
   const detail = `the state database in ${directory} cannot be opened: ${why}`
-  return new CordilleraError('DIRECTORY_INVALID', { detail, details, cause })
+  return new CordilleraError(isDamage(why) ? 'STATE_DAMAGED' : 'DIRECTORY_INVALID', { detail, details, cause })
+}
+
+/** Messages of LevelDB. `classic-level` has one code for all errors of the platform. */
+function isDamage(why: string): boolean {
+  return /^Corruption: |create_if_missing is false|(?<!LOCK): (?:No such file|Is a directory|Not a directory|Invalid arg)/.test(
+    why,
+  )
 }

@@ -201,17 +201,17 @@ describe('a command', () => {
 
   it.each([
     ['node drain', 'NODE'],
-    ['node drain x', 'NODE is a whole number'],
-    ['node drain 0', 'NODE is a whole number'],
+    ['node drain x', 'NODE must be a whole number'],
+    ['node drain 0', 'NODE must be a whole number'],
     ['node drain 1 2', 'arguments'],
     ['node drian 1', 'drain'],
     ['range split 2 --encoding rot13', 'encoding'],
     ['range move 2 --to 4', '--from'],
-    ['range move 2 --from 1 --to 4.5', '--to is a whole number'],
+    ['range move 2 --from 1 --to 4.5', '--to must be a whole number'],
     ['range transfer-leader 2', '--to'],
     ['range merge -1', 'CONFIG_INVALID'],
     ['range merge 2 --at-version 1.1', '--at-version'],
-    ['operator cancel 7x', 'OPERATOR is a whole number'],
+    ['operator cancel 7x', 'OPERATOR must be a whole number'],
     ['settings set', 'name=value'],
     ['settings', '--help'],
   ])('%s is refused, and nothing is sent', async (line, word) => {
@@ -244,7 +244,7 @@ describe('range recover', () => {
   it('says what may be lost, and asks for the number of the range', async () => {
     const { status, err } = await recover({ isTerminal: true, stdin: '2\n' }, '--unsafe')
     expect(status).toBe(0)
-    expect(err).toMatch(/^What may be lost: three entries\nTo go on without it, type the number of the range \(2\): /)
+    expect(err).toMatch(/^What may be lost: three entries\nType the number of the range \(2\) to accept the loss: /)
     expect(requests()).toEqual([asked, confirmed])
   })
 
@@ -305,9 +305,9 @@ describe('settings', () => {
     ['xyz=5', 'settings show'],
     ['__proto__=5', 'settings show'],
     ['replicas', 'name=value'],
-    ['replicas=five', 'replicas is a number'],
+    ['replicas=five', 'replicas must be a number'],
     ['replicas=64MiB', 'without a unit'],
-    ['replicas=', 'replicas is a number'],
+    ['replicas=', 'replicas must be a number'],
     ['placementEnabled=1', 'true or false'],
     ['replicas=3 replicas=5', 'twice'],
   ])('set %s is refused', async (pairs, word) => {

@@ -17,47 +17,47 @@ import { settingsSet, settingsShow } from './settings-commands.js'
 /** Makes `run` the action of a command that talks to a node. */
 export type OnCluster = (command: Command, run: ClusterAction) => void
 
-/** What people operate a cluster with: `status`, `node`, `range`, `operator` and `settings`. */
+/** The operators' commands: `status`, `node`, `range`, `operator` and `settings`. */
 export function addClusterCommands(program: Command, onCluster: OnCluster): void {
-  onCluster(program.command('status').description('how the cluster is'), showStatus)
-  addNodes(program.command('node').description('nodes of the cluster'), onCluster)
-  addRanges(program.command('range').description('ranges of the key space'), onCluster)
-  addOperators(program.command('operator').description('running and recent changes of the placement'), onCluster)
-  addSettings(program.command('settings').description('settings of the cluster'), onCluster)
+  onCluster(program.command('status').description('show nodes, ranges and health'), showStatus)
+  addNodes(program.command('node').description('list, drain and remove nodes'), onCluster)
+  addRanges(program.command('range').description('list, split, merge, move and recover ranges'), onCluster)
+  addOperators(program.command('operator').description('show running and recent changes of placement'), onCluster)
+  addSettings(program.command('settings').description('show and change cluster settings'), onCluster)
 }
 
 function addNodes(node: Command, onCluster: OnCluster): void {
   onCluster(node.command('ls').description('list the nodes'), nodeList)
-  onCluster(node.command('show <NODE>').description('all that is known of a node'), nodeShow)
+  onCluster(node.command('show <NODE>').description('show one node'), nodeShow)
   const add = (name: Parameters<typeof nodeCommand>[0], description: string): void =>
     onCluster(waiting(node.command(`${name} <NODE>`).description(description)), nodeCommand(name))
-  add('drain', 'move the leaderships away, before a restart')
+  add('drain', 'move leaderships away before a restart')
   add('undrain', 'let a drained node lead again')
-  add('decommission', 'move all replicas away, before it is switched off for good')
-  add('recommission', 'let a node have replicas again')
+  add('decommission', 'move all replicas away to remove a node for good')
+  add('recommission', 'undo decommission')
 }
 
 function addRanges(range: Command, onCluster: OnCluster): void {
   const list = range
     .command('ls')
-    .description('list the ranges, in key order, with their size and load')
-    .option('--key <key>', 'the range that holds this key')
+    .description('list ranges with their size and load')
+    .option('--key <key>', 'only the range of this key')
     .addOption(keyEncoding())
-    .option('--node <id>', 'ranges with a replica on this node')
-    .option('--keyspace <name>', 'ranges of this keyspace')
-    .option('--spread', 'of the spread keyspace of this name')
-    .option('--limit <n>', 'at most so many')
-    .option('--cursor <cursor>', 'go on where the last list ended')
+    .option('--node <id>', 'only ranges with a replica on this node')
+    .option('--keyspace <name>', 'only ranges of this keyspace')
+    .option('--spread', 'use the hash-partitioned keyspace of this name')
+    .option('--limit <n>', 'maximum number of ranges')
+    .option('--cursor <cursor>', 'continue a previous list')
   onCluster(list, rangeList)
-  onCluster(range.command('show <RANGE>').description('all that is known of a range'), rangeShow)
-  onCluster(range.command('explain <RANGE>').description('what was decided about a range, and why'), rangeExplain)
+  onCluster(range.command('show <RANGE>').description('show one range'), rangeShow)
+  onCluster(range.command('explain <RANGE>').description('explain the placement of a range'), rangeExplain)
   const split = range
     .command('split <RANGE>')
     .description('split a range in two')
-    .option('--key <key>', 'where the right one begins; without it, where they balance')
+    .option('--key <key>', 'first key of the right half; by default, in the middle')
     .addOption(keyEncoding())
-    .option('--keyspace <name>', "the keyspace of the key, if not the range's own")
-    .option('--spread', 'the spread keyspace of this name; the key begins with a bucket, as in range ls')
+    .option('--keyspace <name>', "keyspace of the key, if not the range's own")
+    .option('--spread', 'use a hash-partitioned keyspace; --key begins with a bucket, as in range ls')
   onCluster(waiting(seen(split)), rangeSplit)
   const merge = range.command('merge <RANGE>').description('merge a range with its right neighbour')
   onCluster(waiting(seen(merge)), rangeMerge)
@@ -69,40 +69,40 @@ function addRanges(range: Command, onCluster: OnCluster): void {
   const move = range
     .command('move <RANGE>')
     .description('move a replica from one node to another')
-    .requiredOption('--from <NODE>', 'the node that has it')
-    .requiredOption('--to <NODE>', 'the node that gets it')
+    .requiredOption('--from <NODE>', 'node that has the replica')
+    .requiredOption('--to <NODE>', 'node that receives it')
   onCluster(waiting(move), rangeMove)
   const recover = range
     .command('recover <RANGE>')
-    .description('make a range go on after most of its replicas were lost')
-    .option('--unsafe', 'acknowledged writes may be lost: say which, and ask')
+    .description('recover a range that lost most of its replicas')
+    .option('--unsafe', 'accept that writes may be lost; asks first')
     .option('--yes', 'do not ask')
   onCluster(waiting(recover), rangeRecover)
 }
 
-/** A command that changes the range once more when it is given again; not so with this. */
+/** `--at-version` keeps a repeated command from splitting or merging twice. */
 function seen(command: Command): Command {
-  return command.option('--at-version <N>', 'only while its version, the first number of EPOCH in range ls, is this')
+  return command.option('--at-version <N>', 'only at this version (first number of EPOCH in range ls)')
 }
 
 function addOperators(operator: Command, onCluster: OnCluster): void {
-  onCluster(operator.command('ls').description('list them, newest first'), operatorList)
-  onCluster(operator.command('show <OPERATOR>').description('all that is known of one'), operatorShow)
-  const cancel = operator.command('cancel <OPERATOR>').description('ask one to end; what cannot be undone is finished')
+  onCluster(operator.command('ls').description('list operators, newest first'), operatorList)
+  onCluster(operator.command('show <OPERATOR>').description('show one operator'), operatorShow)
+  const cancel = operator.command('cancel <OPERATOR>').description('cancel an operator, unless it is past undoing')
   onCluster(cancel, operatorCancel)
 }
 
 function addSettings(settings: Command, onCluster: OnCluster): void {
-  onCluster(settings.command('show').description('show them, with bounds and meanings'), settingsShow)
-  onCluster(settings.command('set <name=value...>').description('change some and keep the others'), settingsSet)
+  onCluster(settings.command('show').description('show all settings'), settingsShow)
+  onCluster(settings.command('set <name=value...>').description('change settings'), settingsSet)
 }
 
 function waiting(command: Command): Command {
   return command
-    .option('--wait', 'until it is done, which is the default')
-    .option('--no-wait', 'only begin, and print the operator that does it')
+    .option('--wait', 'wait until it is done (default)')
+    .option('--no-wait', 'return at once and print the operator')
 }
 
 function keyEncoding(): Option {
-  return new Option('--encoding <encoding>', 'how the key is spelled').choices(['hex', 'base64url'])
+  return new Option('--encoding <encoding>', 'encoding of the key on the command line').choices(['hex', 'base64url'])
 }

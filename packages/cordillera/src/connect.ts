@@ -24,7 +24,7 @@ export interface ConnectOptions<K, V> extends Omit<DatabaseOptions<K, V>, 'creat
   readonly clusterSecretFile?: string | undefined
 }
 
-/** After so long a cluster of which nobody answers is not there. */
+/** How long to wait for the first answer from any node. */
 const TIMEOUT_MS = 10_000
 
 /**
@@ -74,6 +74,6 @@ async function startClient(addresses: readonly string[], secretPath: string | un
 function checkAddresses(addresses: readonly string[]): readonly string[] {
   const isKnown = addresses.length > 0 && addresses.every((address) => tryParseAddress(address) !== undefined)
   if (isKnown) return [...addresses].sort()
-  const detail = `peer addresses are a host and a port, like 127.0.0.1:7100, and there is one at least; not "${addresses}"`
+  const detail = `connect() needs peer addresses like 127.0.0.1:7100, not "${addresses}"`
   throw new CordilleraError('CONFIG_INVALID', { detail })
 }

@@ -1,7 +1,8 @@
-import { access, mkdir, readFile, rename, unlink, writeFile } from 'node:fs/promises'
+import { mkdir, readdir, readFile, rename, unlink, writeFile } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
+import { IDENTITY_FILE, makeRoomToOpen } from '@cordillera/node'
 import type { Disk } from '@cordillera/raft-log'
 import type { StateEngine } from '@cordillera/state'
 import { NodeDisk } from './node-disk.js'
@@ -16,14 +17,23 @@ import { NodeDisk } from './node-disk.js'
 export class DataDirectory {
   readonly identityDisk: Disk
   readonly logDisk: Disk
-  readonly engine: StateEngine
   readonly #path: string
+  readonly #openEngine: OpenEngine
+  /** The error, if the state database cannot be opened. */
+  #engine: StateEngine | CordilleraError
 
-  private constructor(path: string, engine: StateEngine, identityDisk: Disk, logDisk: Disk) {
-    this.#path = path
-    this.engine = engine
-    this.identityDisk = identityDisk
-    this.logDisk = logDisk
+  private constructor(parts: {
+    readonly path: string
+    readonly openEngine: OpenEngine
+    readonly engine: StateEngine | CordilleraError
+    readonly identityDisk: Disk
+    readonly logDisk: Disk
+  }) {
+    this.#path = parts.path
+    this.#openEngine = parts.openEngine
+    this.#engine = parts.engine
+    this.identityDisk = parts.identityDisk
+    this.logDisk = parts.logDisk
   }
 
   /**
@@ -34,21 +44,64 @@ export class DataDirectory {
     try {
       const identityDisk = await NodeDisk.open(path)
       const logDisk = await NodeDisk.open(join(path, LOG))
-      const engine = await openEngine(join(path, STATE))
-      await writeOwner(path, owner)
+      await makeRoomToOpen(identityDisk)
+      // A directory with an identity or a log must have a state database as well. If it is missing,
+      // that is damage.
+      const mayCreate = !(await identityDisk.list()).includes(IDENTITY_FILE) && (await logDisk.list()).length === 0
+      const engine = await openEngine(join(path, STATE), { mayCreate }).catch((error) => {
+        if (error instanceof CordilleraError && error.code === 'STATE_DAMAGED') return error
+        throw error
+      })
+      // The owner file only informs, so the node starts even if the disk is too full for it.
+      await writeOwner(path, owner).catch(() => undefined)
       await identityDisk.syncDirectory()
-      return new DataDirectory(path, engine, identityDisk, logDisk)
+      return new DataDirectory({ path, openEngine, engine, identityDisk, logDisk })
     } catch (error) {
       throw await refusal(path, error)
     }
   }
 
-  /** Whether somebody has taken the directory before. */
+  /** Whether a node has used the directory before, even if its state database is gone. */
   static async exists(path: string): Promise<boolean> {
-    return access(join(path, STATE)).then(
-      () => true,
-      () => false,
-    )
+    const names = await readdir(path).catch((): string[] => [])
+    return names.includes(STATE) || names.includes(IDENTITY_FILE)
+  }
+
+  /**
+   * The state database. Rejects with `STATE_DAMAGED` when it cannot be opened. `anew`: renames it
+   * and creates an empty one.
+   */
+  async openEngine({ anew }: { readonly anew: boolean }): Promise<StateEngine> {
+    if (anew) this.#engine = await this.#replaceEngine()
+    if (this.#engine instanceof CordilleraError) throw this.#engine
+    return this.#engine
+  }
+
+  /** Gives back the lock. */
+  async closeEngine(): Promise<void> {
+    if (!(this.#engine instanceof CordilleraError)) await this.#engine.close()
+  }
+
+  /**
+   * The database's own lock is free meanwhile. A second lock keeps another process from doing the
+   * same.
+   */
+  async #replaceEngine(): Promise<StateEngine> {
+    const state = join(this.#path, STATE)
+    const lock = await this.#openEngine(join(this.#path, RUN, 'replacing'), { mayCreate: true })
+    try {
+      await this.closeEngine()
+      const aside = `${state}.damaged-${new Date().toISOString().replaceAll(/[:.]/g, '-')}`
+      await rename(state, aside).catch((error) => {
+        if (error.code !== 'ENOENT') throw error
+      })
+      await this.identityDisk.syncDirectory()
+      return await this.#openEngine(state, { mayCreate: true })
+    } catch (error) {
+      throw await refusal(this.#path, error)
+    } finally {
+      await lock.close()
+    }
   }
 
   /** Forgets who used it. The lock goes with the engine. */
@@ -57,7 +110,8 @@ export class DataDirectory {
   }
 }
 
-export type OpenEngine = (path: string) => Promise<StateEngine>
+/** Rejects with `STATE_DAMAGED` when the database is damaged, or missing and not to be created. */
+export type OpenEngine = (path: string, options: { readonly mayCreate: boolean }) => Promise<StateEngine>
 
 /** For people who are refused. Both are empty where nothing listens. */
 export interface OwnerAddresses {
@@ -101,7 +155,7 @@ async function refusal(path: string, error: unknown): Promise<CordilleraError> {
       owner === undefined
         ? 'another process'
         : `process ${owner.pid} on ${owner.host} (since ${owner.started}${addressesOf(owner)})`
-    const detail = `${path} is used by ${who}; stop it, or use another directory`
+    const detail = `${path} is in use by ${who}; stop it, or choose another directory`
     return new CordilleraError('DIRECTORY_IN_USE', { detail, details: { path, ...owner }, cause: error })
   }
   const reason = error instanceof Error ? error.message : String(error)

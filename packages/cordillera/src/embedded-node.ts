@@ -2,6 +2,7 @@ import { randomBytes } from 'node:crypto'
 import { CordilleraError, SeededRandom, silentLogger } from '@cordillera/base'
 import { CordilleraNode, type StoredSpans } from '@cordillera/node'
 import { defaultReplicasLimits } from '@cordillera/replicas'
+import { startAccepting } from './accept-damage.js'
 import { AloneTransport } from './alone-transport.js'
 import { ClassicLevelEngine } from './classic-level-engine.js'
 import { DataDirectory } from './data-directory.js'
@@ -23,9 +24,11 @@ export interface EmbeddedNode {
 }
 
 const SCRUB_MS = 24 * 3_600_000
-const SEGMENT_BYTES = 16 << 20
+const LOG = { segmentBytes: 16 << 20 }
 /** Half of a server's: writes wait for the flush where no other node makes up a majority without this one. */
 const STATE_FLUSH_BYTES = 16 << 20
+/** The application needs memory as well. Several times what a flush writes, so that writes rarely wait. */
+const MEMORY_BYTES_MAX = 80 << 20
 const DRAIN_TIMEOUT_MS = 5_000
 /** Below what the router takes, which also has work of its own. */
 const OPERATIONS_MAX = 4_096
@@ -36,17 +39,24 @@ const OPERATION_BYTES_MAX = 48 << 20
  *
  * It does not keep the process from ending while no operation is under way: what was acknowledged is durable. Throws
  * DIRECTORY_IN_USE, DIRECTORY_INVALID and what the node throws; the directory is free again then. */
-export async function startEmbeddedNode(path: string): Promise<EmbeddedNode> {
-  const clock = new SystemClock({ holdsProcess: false })
+export async function startEmbeddedNode(path: string, acceptsDamage = false): Promise<EmbeddedNode> {
+  let failure: Error | undefined
+  // A defect must not end the application. From now on, every operation fails because the store has
+  // stopped.
+  const onError = (error: unknown): void => {
+    failure ??= error instanceof Error ? error : new Error(String(error))
+  }
+  const clock = new SystemClock({ holdsProcess: false, onError })
   const hold = new ProcessHold()
   hold.take()
   try {
-    const node = await startNode(path, clock)
+    const node = await startAccepting({ path, acceptsDamage, log: LOG }, silentLogger, () =>
+      startNode(path, clock, acceptsDamage),
+    )
     const window = newWindow(
       () => hold.take(),
       () => hold.release(),
     )
-    let failure: Error | undefined
     void node.core.failed.then((error) => {
       failure = error
     })
@@ -76,19 +86,24 @@ export function newWindow(onBusy = (): void => {}, onIdle = (): void => {}): Ope
 async function startNode(
   path: string,
   clock: SystemClock,
+  acceptsDamage: boolean,
 ): Promise<{ readonly core: CordilleraNode; stop(): Promise<void> }> {
   const addresses = { http: '', peer: '' }
-  const directory = await DataDirectory.take(path, addresses, (engine) => ClassicLevelEngine.open(engine))
+  // There is no other copy, so the application goes on with what is left. Reads of lost keys fail.
+  const directory = await DataDirectory.take(path, addresses, (state, { mayCreate }) =>
+    ClassicLevelEngine.open(state, { mayCreate, toleratesLoss: !acceptsDamage }),
+  )
   try {
     const core = await CordilleraNode.start(
       {
         peerAddress: '',
         httpAddress: '',
-        founding: { kind: 'init', nodes: 1, ranges: 1, listenMs: 0 },
+        founding: { kind: 'init', nodes: 1, ranges: 1, evidence: 'none', listenMs: 0, addresses: [] },
         locality: '',
         replicas: { ...defaultReplicasLimits, stateFlushBytes: STATE_FLUSH_BYTES },
         scrubMs: SCRUB_MS,
-        log: { segmentBytes: SEGMENT_BYTES },
+        log: LOG,
+        state: { memoryBytesMax: MEMORY_BYTES_MAX },
         version,
       },
       {
@@ -96,7 +111,7 @@ async function startNode(
         random: new SeededRandom(randomBytes(6).readUIntLE(0, 6)),
         identityDisk: directory.identityDisk,
         logDisk: directory.logDisk,
-        openEngine: () => Promise.resolve(directory.engine),
+        openEngine: (how) => directory.openEngine(how),
         transport: new AloneTransport(),
         logger: silentLogger,
       },
@@ -112,7 +127,7 @@ async function startNode(
       detail: `${path} belongs to a node of a larger cluster, which it cannot serve alone; give its "peer" address, or start it with "cordillera start"`,
     })
   } catch (error) {
-    await Promise.allSettled([directory.engine.close(), directory.release()])
+    await Promise.allSettled([directory.closeEngine(), directory.release()])
     throw error
   }
 }

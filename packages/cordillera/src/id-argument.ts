@@ -4,5 +4,5 @@ import { CordilleraError } from '@cordillera/base'
 export function idOf(name: string, text: string | boolean | undefined): number {
   const id = typeof text === 'string' && /^[1-9]\d{0,15}$/.test(text) ? Number(text) : Number.NaN
   if (Number.isSafeInteger(id)) return id
-  throw new CordilleraError('CONFIG_INVALID', { detail: `${name} is a whole number of at least 1; it is "${text}"` })
+  throw new CordilleraError('CONFIG_INVALID', { detail: `${name} must be a whole number of at least 1, not "${text}"` })
 }

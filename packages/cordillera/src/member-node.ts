@@ -19,6 +19,8 @@ export interface MemberOptions {
   readonly advertise?: string | undefined
   /** Where the HTTP API listens. */
   readonly http?: string | undefined
+  /** DNS names by which HTTP clients reach this node, if they have a dot. */
+  readonly httpHost?: string | readonly string[] | undefined
   /** Founds a cluster when the location is empty; otherwise it does nothing. */
   readonly init?: boolean | undefined
   /** With `init`: how many nodes, and how many ranges, the cluster begins with. */
@@ -31,6 +33,12 @@ export interface MemberOptions {
   /** Where this node stands, outermost first: `region=a,zone=b`. */
   readonly locality?: string | undefined
   readonly diskReserveMib?: number | undefined
+  /**
+   * Opens what is left of damaged data that no other node can repair. Keys may be missing or have
+   * older values. The damaged database is kept beside the repaired one. This option alone does not
+   * make the node a member of a cluster.
+   */
+  readonly acceptDamage?: boolean | undefined
   /** JSON lines on the standard output. */
   readonly logLevel?: LogLevel | undefined
 }
@@ -49,10 +57,9 @@ export function splitMemberOptions<Options extends MemberOptions>(
     else if (value !== undefined) lines[name] = value
   }
   const sources = { flags: {}, environment: {}, file: { logLevel: 'silent', ...lines, data: location } }
-  const member =
-    Object.keys(lines).length === 0
-      ? undefined
-      : startConfigOf(resolveSettings(startSettings, { ...sources, fileName: 'the options' }, settingNames))
+  const member = Object.keys(lines).every((name) => name === 'acceptDamage')
+    ? undefined
+    : startConfigOf(resolveSettings(startSettings, { ...sources, fileName: 'the options' }, settingNames))
   return { member, rest: rest as Omit<Options, keyof MemberOptions> }
 }
 

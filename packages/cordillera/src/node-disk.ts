@@ -155,7 +155,7 @@ function behind(chunks: readonly Uint8Array[], count: number): readonly Uint8Arr
   return left === 0 ? chunks.slice(first) : [chunks[first]!.subarray(left), ...chunks.slice(first + 1)]
 }
 
-async function syncDirectory(path: string): Promise<void> {
+export async function syncDirectory(path: string): Promise<void> {
   const directory = await open(path, constants.O_RDONLY)
   try {
     await directory.sync()

@@ -1,11 +1,11 @@
 import { DEFAULT_KEYSPACE } from '@cordillera/ranges'
 import { Cordillera, type DatabaseOptions, type StoreOptions } from './database/database.js'
 import type { DatabaseStore } from './database/database-store.js'
+import { type EmbeddedNode, startEmbeddedNode } from './embedded-node.js'
 import { useNode } from './local-nodes.js'
 import { type MemberOptions, splitMemberOptions, startMemberNode } from './member-node.js'
 import { NodeStore } from './node-store.js'
 import { checkKeyspace, openKeyspace } from './open-keyspace.js'
-import type { StartConfig } from './start-config.js'
 
 export interface OpenOptions<K, V> extends DatabaseOptions<K, V>, MemberOptions {
   /**
@@ -39,15 +39,16 @@ export function open<KDefault = string, VDefault = string>(
   const { member, rest } = splitMemberOptions(location, options)
   const { keyspace = DEFAULT_KEYSPACE, ...database } = rest
   checkKeyspace(keyspace)
-  return new Cordillera({ keyspace, openStore: (wanted) => openStore(location, wanted, member) }, database)
+  const start = (path: string): Promise<EmbeddedNode> =>
+    member === undefined ? startEmbeddedNode(path, options.acceptDamage) : startMemberNode(member)
+  return new Cordillera({ keyspace, openStore: (wanted) => openStore(location, wanted, start) }, database)
 }
 
 async function openStore(
   location: string,
   options: StoreOptions,
-  member: StartConfig | undefined,
+  start: (path: string) => Promise<EmbeddedNode>,
 ): Promise<DatabaseStore> {
-  const start = member === undefined ? undefined : () => startMemberNode(member)
   const { embedded, release } = await useNode(location, options.createIfMissing, start)
   const store = new NodeStore(embedded, release)
   try {

@@ -244,7 +244,7 @@ describe('the configuration file', () => {
   it.each(['{', '[]', 'null', '{"outptu":"json"}'])('%s is refused', async (content) => {
     writeFileSync(path, content)
     expect((await node.run(['status', '--config', path])).err).toMatch(
-      /^cordillera: CONFIG_INVALID: the configuration file/,
+      /^cordillera: CONFIG_INVALID: .*the configuration file/,
     )
   })
 

@@ -12,8 +12,8 @@ import { startConfigOf } from './start-config.js'
 import { version } from './version.js'
 
 /**
- * The command line: what there is, and where each command is written. Every failure is one line on standard error with
- * a code and what to do, and an exit status of 1. A node's own parts are loaded only by the commands that run one.
+ * The command line. A command that fails exits with status 1 and prints one line to standard error: a
+ * code, what happened and what to do. Only the commands that run a node load the code of a node.
  */
 
 /** Runs one command line (without the program's name). Resolves to the exit status. */
@@ -47,7 +47,7 @@ function addNodeCommands(program: Command, io: CommandIo): void {
     const { runStart } = await import('./start-command.js')
     await runStart(config)
   })
-  const demo = program.command('demo').description('run a local cluster, one process a node')
+  const demo = program.command('demo').description('run a local cluster with a process for each node')
   addOptions(demo, demoSettings).action(async (flags: CommandFlags) => {
     const settings = readSettings(demoSettings, flags, io)
     const { runDemo } = await import('./demo.js')
@@ -56,36 +56,38 @@ function addNodeCommands(program: Command, io: CommandIo): void {
 }
 
 function addKvCommands(program: Command, io: CommandIo): void {
-  const kv = program.command('kv').description('keys and values')
+  const kv = program.command('kv').description('read and write keys')
   const command = (syntax: string, description: string): Command =>
     kv
       .command(syntax)
       .description(description)
-      .option('--keyspace <name>', 'the keyspace of the keys')
-      .option('--spread', 'the spread keyspace of this name, another than the plain one')
-      .addOption(new Option('--encoding <encoding>', 'how keys are spelled').choices(['hex', 'base64url']))
+      .option('--keyspace <name>', 'use this keyspace')
+      .option('--spread', 'use the hash-partitioned keyspace of this name')
+      .addOption(
+        new Option('--encoding <encoding>', 'encoding of keys on the command line').choices(['hex', 'base64url']),
+      )
   const write = (syntax: string, description: string): Command =>
     command(syntax, description)
-      .option('--if-match <version>', 'only if the key has this version, or is there: *')
-      .option('--idempotency-key <key>', 'a retry with the same one within 10 minutes takes no second effect')
-  const ifNoneMatch = new Option('--if-none-match', 'only if there is no such key').conflicts('ifMatch')
-  onCluster(command('get <key>', 'print the value of a key, as it is'), kvGet, io)
+      .option('--if-match <version>', 'only if the key has this version; *: if it exists')
+      .option('--idempotency-key <key>', 'retries with the same key within 10 minutes run once')
+  const ifNoneMatch = new Option('--if-none-match', 'only if the key does not exist').conflicts('ifMatch')
+  onCluster(command('get <key>', 'print the value of a key'), kvGet, io)
   onCluster(
-    write('put <key> [value]', 'write a key; without a value, standard input')
+    write('put <key> [value]', 'write a key; without a value, read standard input')
       .addOption(ifNoneMatch)
-      .option('--ttl-ms <ms>', 'the key is gone after so many milliseconds'),
+      .option('--ttl-ms <ms>', 'delete the key after this many milliseconds'),
     kvPut,
     io,
   )
   onCluster(write('del <key>', 'delete a key'), kvDel, io)
   const scan = command('scan', 'list keys in order')
-    .option('--prefix <prefix>', 'keys that begin so')
-    .option('--start <key>', 'from here, inclusive')
-    .option('--end <key>', 'to here, exclusive')
-    .option('--limit <n>', 'at most so many')
-    .option('--reverse', 'from the end')
-    .option('--no-values', 'keys and versions alone')
-    .option('--cursor <cursor>', 'go on where the last list ended')
+    .option('--prefix <prefix>', 'only keys with this prefix')
+    .option('--start <key>', 'begin at this key')
+    .option('--end <key>', 'end before this key')
+    .option('--limit <n>', 'maximum number of keys')
+    .option('--reverse', 'list in descending order')
+    .option('--no-values', 'print only keys and versions')
+    .option('--cursor <cursor>', 'continue a previous list')
   onCluster(scan, kvScan, io)
 }
 
@@ -104,7 +106,7 @@ function addOptions(command: Command, table: SettingTable): Command {
     const short = name === 'output' ? '-o, ' : ''
     command.option(short + flagOf(name) + (argument === undefined ? '' : ` <${argument}>`), description)
   }
-  return command.option('--config <FILE>', 'a JSON file with settings, a line each: {"logLevel": "debug"}')
+  return command.option('--config <FILE>', 'JSON file with settings: {"logLevel": "debug"}')
 }
 
 function readSettings<Table extends SettingTable>(
@@ -129,7 +131,7 @@ function readConfigFile(path: string): Record<string, unknown> {
   throw new CordilleraError('CONFIG_INVALID', { detail: `the configuration file ${path} is not a JSON object` })
 }
 
-/** commander's refusals (unknown commands and flags, missing arguments) already say what was probably meant. */
+/** commander's messages about unknown commands and flags already suggest the right one. */
 function usageError(error: CommanderError): CordilleraError {
   const detail = error.code === 'commander.help' ? 'a command is missing; see --help' : error.message
   return new CordilleraError('CONFIG_INVALID', { detail: detail.replace(/^error: /, '') })

@@ -16,7 +16,7 @@ export async function rangeRecover(
   const { client, io } = context
   const rangeId = idOf('RANGE', id)
   if (flags.unsafe !== true) {
-    throw refusal('acknowledged writes may be lost; with --unsafe it says which, and asks before it does anything')
+    throw refusal('acknowledged writes may be lost; add --unsafe to see which and to confirm')
   }
   const target = `/v1/admin/ranges/${rangeId}/recover`
   io.err(`What may be lost: ${await lossOf(client, target)}\n`)
@@ -38,9 +38,10 @@ async function lossOf(client: ApiClient, target: string): Promise<string> {
 }
 
 async function confirm(io: CommandIo, rangeId: number): Promise<void> {
-  if (!io.isTerminal) throw refusal('nothing was done; standard input is no terminal to ask at, so confirm with --yes')
-  io.err(`To go on without it, type the number of the range (${rangeId}): `)
-  if ((await readLine(io.stdin)).trim() !== String(rangeId)) throw refusal('nothing was done; that is another answer')
+  if (!io.isTerminal) throw refusal('nothing was done; confirm with --yes, because standard input is not a terminal')
+  io.err(`Type the number of the range (${rangeId}) to accept the loss: `)
+  if ((await readLine(io.stdin)).trim() !== String(rangeId))
+    throw refusal('nothing was done; the answer does not match')
 }
 
 async function readLine(stdin: AsyncIterable<Uint8Array>): Promise<string> {

@@ -3,44 +3,41 @@ import { LOG_LEVELS, type LogLevel } from './log-level.js'
 import type { Setting } from './settings.js'
 
 /**
- * Every setting of every command, with its check and its default; the words of flags, variables and lines follow from
- * the names. The message of a check completes "--flag is …".
+ * Every setting of every command, with its check and its default. The names of flags, variables and
+ * lines of the configuration file follow from the names here. The message of a check completes
+ * "--flag must be …".
  */
 export const startSettings = {
-  data: text('DIR', 'where this node keeps everything it has; made when it is missing'),
-  http: address('H:P', 'where the HTTP API listens', { host: '127.0.0.1', port: 7070 }),
-  peer: address('H:P', 'where other nodes are listened to', { host: '127.0.0.1', port: 7100 }),
-  advertise: address('H:P', 'how other nodes reach this one, if not at --peer'),
-  clusterSecretFile: text('FILE', 'a file with the secret that all nodes share; needed beyond loopback'),
-  init: toggle('found a cluster, when the directory is empty; otherwise it does nothing'),
-  initialNodes: count('N', 'with --init: how many nodes the cluster begins with (1)', 1, 100),
-  initialRanges: count('N', 'with --init: how many ranges the key space begins with (16)', 1, 10_000),
-  join: addresses('H:P,…', 'peer addresses of a cluster to join; later, more places to find it'),
-  locality: locality('k=v,…', 'where this node stands, outermost first: region=a,zone=b'),
-  diskReserveMib: count(
-    'MIB',
-    'room to keep on the disk: with less of it, values are refused (256)',
-    0,
-    1_048_576,
-    256,
-  ),
-  logLevel: oneOf('L', `how much is logged: ${LOG_LEVELS.join(', ')} (info)`, LOG_LEVELS, 'info' as LogLevel),
+  data: text('DIR', 'data directory; created if it is missing'),
+  http: address('H:P', 'address of the HTTP API', { host: '127.0.0.1', port: 7070 }),
+  httpHost: hostNames('NAME,…', 'DNS names with a dot that HTTP clients use'),
+  peer: address('H:P', 'address for other nodes and clients', { host: '127.0.0.1', port: 7100 }),
+  advertise: address('H:P', 'address that other nodes connect to, if not --peer'),
+  clusterSecretFile: text('FILE', 'file with the shared secret; required beyond loopback'),
+  init: toggle('found a cluster; ignored if the directory has data'),
+  initialNodes: count('N', 'with --init: size of the new cluster (1)', 1, 100),
+  initialRanges: count('N', 'number of ranges of a new cluster (16)', 1, 10_000),
+  join: addresses('H:P,…', 'peer addresses of a cluster to join; list all nodes to found one'),
+  locality: locality('k=v,…', 'location of this node, largest first: region=a,zone=b'),
+  diskReserveMib: count('MIB', 'refuse values below this much free space (256)', 0, 1_048_576, 256),
+  acceptDamage: toggle('open damaged data and accept the loss'),
+  logLevel: oneOf('L', `lowest level to log: ${LOG_LEVELS.join(', ')} (info)`, LOG_LEVELS, 'info' as LogLevel),
 } as const
 
 export const demoSettings = {
-  nodes: count('N', 'how many nodes (3, or as many as the directory has)', 1, 9),
-  data: text('DIR', 'where the nodes keep what they have (./data/demo)'),
+  nodes: count('N', 'number of nodes (3, or as many as before)', 1, 9),
+  data: text('DIR', 'data directory of all nodes (./data/demo)'),
   httpPort: count('PORT', 'HTTP port of the first node; the others follow', 1, 65_535, 7070),
   peerPort: count('PORT', 'peer port of the first node; the others follow', 1, 65_535, 7100),
   logLevel: startSettings.logLevel,
 } as const
 
 export const clientSettings = {
-  endpoint: endpoint('URL', 'a node of the cluster (http://127.0.0.1:7070)', 'http://127.0.0.1:7070'),
-  output: oneOf('FORMAT', 'table or json; json is the body of the HTTP answer', ['table', 'json'] as const, 'table'),
+  endpoint: endpoint('URL', 'URL of any node (http://127.0.0.1:7070)', 'http://127.0.0.1:7070'),
+  output: oneOf('FORMAT', 'table, or json for the HTTP response', ['table', 'json'] as const, 'table'),
 } as const
 
-/** Everything that a variable or a line may name, whichever command runs. */
+/** The names that variables and configuration files may use, whichever command runs. */
 export const settingNames: readonly string[] = [
   ...new Set([startSettings, demoSettings, clientSettings].flatMap((table) => Object.keys(table))),
 ]
@@ -50,7 +47,7 @@ function text(argument: string, description: string): Setting<string> {
     argument,
     description,
     parse: (value) => {
-      if (value === '') throw new Error('not empty')
+      if (value === '') throw new Error('a path')
       return value
     },
   }
@@ -119,6 +116,21 @@ function addresses(argument: string, description: string): Setting<readonly Addr
     argument,
     description,
     parse: (value) => value.split(',').map((part) => parseAddress(part.trim())),
+  }
+}
+
+function hostNames(argument: string, description: string): Setting<readonly string[]> & { default: readonly string[] } {
+  return {
+    argument,
+    description,
+    default: [],
+    parse: (value) => {
+      const names = value.split(',').map((part) => part.trim())
+      if (!names.every((name) => /^[\w-]+(?:\.[\w-]+)*\.?$/.test(name))) {
+        throw new Error('host names without a port, like db-1.example')
+      }
+      return names
+    },
   }
 }
 

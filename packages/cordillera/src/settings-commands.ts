@@ -74,10 +74,10 @@ function patchOf(pairs: readonly string[], described: DescribedSettings): Record
 function settingOf(name: string, text: string, { type }: DescribedSetting): boolean | number {
   if (type === 'boolean') {
     if (text === 'true' || text === 'false') return text === 'true'
-    throw refusal(`${name} is true or false; it is "${text}"`)
+    throw refusal(`${name} must be true or false, not "${text}"`)
   }
   if (/^\d+(?:\.\d+)?$/.test(text)) return Number(text)
-  throw refusal(`${name} is a number, without a unit; it is "${text}"`)
+  throw refusal(`${name} must be a number without a unit, not "${text}"`)
 }
 
 function hint(name: string, described: DescribedSettings): string {

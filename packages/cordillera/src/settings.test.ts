@@ -35,6 +35,7 @@ describe('precedence', () => {
     const values: Record<string, [string, unknown]> = {
       data: ['/x', '/x'],
       http: ['127.0.0.1:1', { host: '127.0.0.1', port: 1 }],
+      httpHost: ['db.example, b.example', ['db.example', 'b.example']],
       peer: ['[::1]:2', { host: '::1', port: 2 }],
       advertise: ['localhost:3', { host: 'localhost', port: 3 }],
       clusterSecretFile: ['/secret', '/secret'],
@@ -50,6 +51,7 @@ describe('precedence', () => {
       ],
       locality: ['region=a,zone=b', 'region=a,zone=b'],
       diskReserveMib: ['7', 7],
+      acceptDamage: ['true', true],
       logLevel: ['trace', 'trace'],
     }
     expect(Object.keys(values)).toEqual(Object.keys(startSettings))
@@ -119,7 +121,7 @@ describe('a value that is wrong', () => {
     ['data', ''],
   ])('%s=%s is refused, with its place', (name, text) => {
     const flag = name.replace(/[A-Z]/g, (c) => `-${c.toLowerCase()}`)
-    expect(refusal(() => resolve(startSettings, { flags: { [name]: text } }))).toContain(`--${flag} is `)
+    expect(refusal(() => resolve(startSettings, { flags: { [name]: text } }))).toContain(`--${flag} must be `)
     expect(refusal(() => resolve(startSettings, { file: { [name]: text } }))).toContain(
       `"${name}" in the configuration`,
     )
@@ -146,18 +148,42 @@ describe('start', () => {
   const config = (flags: SettingSources['flags']) => startConfigOf(resolve(startSettings, { flags }))
 
   it('is founding, joining or neither', () => {
-    expect(config({ data: '/d', init: true }).founding).toEqual({ kind: 'init', nodes: 1, ranges: 16, listenMs: 0 })
+    expect(config({ data: '/d', init: true }).founding).toEqual({
+      ...{ kind: 'init', nodes: 1, ranges: 16, evidence: 'none', listenMs: 0, addresses: [] },
+    })
     expect(config({ data: '/d', join: '[::1]:7100,b:2' }).founding).toEqual({
       kind: 'join',
       addresses: ['[::1]:7100', 'b:2'],
     })
     expect(config({ data: '/d' })).toMatchObject({ founding: { kind: 'none' }, advertise: { port: 7100 } })
+    const named = config({ data: '/d', http: 'a.example:7070', httpHost: 'b.example' })
+    expect(named.httpHostNames).toEqual(['b.example', 'a.example', '127.0.0.1'])
     expect(config({ data: 'd' }).dataPath).toMatch(/^\/.*\/d$/)
     expect(config({ data: '/d', advertise: '10.0.0.1:7100', clusterSecretFile: '/s' }).clusterSecretPath).toBe('/s')
   })
 
+  it('chooses the founder from a list that names this node too', () => {
+    const join = 'n2:7100,n1:7100,n3:7100'
+    const at = (host: string) =>
+      config({ data: '/d', join, advertise: `${host}:7100`, clusterSecretFile: '/s', initialRanges: '4' }).founding
+    expect(at('n1')).toEqual({
+      ...{ kind: 'init', nodes: 3, ranges: 4, evidence: 'list', listenMs: 4_000 },
+      addresses: ['n2:7100', 'n3:7100'],
+    })
+    expect(at('n2')).toEqual({ kind: 'join', addresses: ['n1:7100', 'n3:7100'] })
+  })
+
+  it('asks for evidence beyond loopback, unless the cluster is said to have one node', () => {
+    const flags = { data: '/d', init: true, advertise: 'n1:7100', clusterSecretFile: '/s' }
+    expect(config(flags).founding).toMatchObject({ nodes: 1, evidence: 'others' })
+    expect(config({ ...flags, initialNodes: '3' }).founding).toMatchObject({ nodes: 3, evidence: 'others' })
+    expect(config({ ...flags, initialNodes: '1' }).founding).toMatchObject({ nodes: 1, evidence: 'none' })
+  })
+
   it.each([
     ['--data', {}],
+    ['--init', { data: '/d', join: '127.0.0.1:7100' }],
+    ['--init', { data: '/d', join: 'a:1', initialRanges: '3' }],
     ['--init', { data: '/d', init: true, join: 'a:1' }],
     ['--init', { data: '/d', initialNodes: '3' }],
     ['--advertise', { data: '/d', peer: '0.0.0.0:7100', clusterSecretFile: '/s' }],

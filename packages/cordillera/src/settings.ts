@@ -1,18 +1,17 @@
 import { CordilleraError } from '@cordillera/base'
 
 /**
- * Settings and where they come from: a flag, else `CORDILLERA_<FLAG>`, else a line of the configuration file (JSON),
- * else the default.
+ * A setting comes from a flag, else from `CORDILLERA_<FLAG>`, else from the JSON configuration file,
+ * else it has its default.
  *
- * Nothing unknown is passed over: a misspelt flag, variable or line is refused with a hint, because the alternative is
- * a node that runs with a default nobody asked for. A value is checked wherever it comes from, and the refusal names
- * the place.
+ * A misspelt flag, variable or line is refused with a hint. If it were ignored, the node would run with
+ * a default that nobody asked for.
  */
 export interface Setting<T> {
   /** What the flag takes, for the help; undefined for a flag that is on or off. */
   readonly argument?: string
   readonly description: string
-  /** Throws a plain Error that says what is expected. On and off arrive as "true" and "false". */
+  /** Throws a plain Error that says what is expected. Toggles arrive as "true" and "false". */
   parse(text: string): T
   readonly default?: T
 }
@@ -33,7 +32,7 @@ export interface SettingSources {
   readonly environment: Readonly<Record<string, string | undefined>>
   /** The parsed configuration file; empty without one. */
   readonly file: Readonly<Record<string, unknown>>
-  /** For refusals, when it is something else that has these lines. */
+  /** The name of the source of `file` in error messages; by default the configuration file. */
   readonly fileName?: string
 }
 
@@ -67,7 +66,7 @@ export function variableOf(name: string): string {
   return VARIABLE_PREFIX + name.replace(/[A-Z]/g, (letter) => `_${letter}`).toUpperCase()
 }
 
-/** The known word that was probably meant. */
+/** The known word with the smallest edit distance, if it is close enough. */
 export function nearest(word: string, known: Iterable<string>): string | undefined {
   let best: string | undefined
   let bestDistance = Math.max(2, Math.floor(word.length / 3)) + 1
@@ -84,13 +83,13 @@ export function nearest(word: string, known: Iterable<string>): string | undefin
 const VARIABLE_PREFIX = 'CORDILLERA_'
 const FILE_NAME = 'the configuration file'
 
-/** What Kubernetes sets in every pod when a service is called "cordillera". */
+/** Variables that Kubernetes sets in every pod if a service is called "cordillera". */
 const SERVICE_LINK =
   /^CORDILLERA_(?:[A-Z0-9_]*SERVICE_(?:HOST|PORT)(?:_[A-Z0-9_]+)?|[A-Z0-9_]*PORT(?:_\d+_(?:TCP|UDP)(?:_\w+)?)?)$/
 
 interface GivenValue {
   readonly text: string
-  /** For the refusal: where it was found. */
+  /** Where the value was found, for error messages. */
   readonly place: string
 }
 
@@ -109,14 +108,14 @@ function findValue(
 function lineText(name: string, line: unknown, fileName: string): string {
   if (typeof line === 'string' || typeof line === 'number' || typeof line === 'boolean') return String(line)
   if (Array.isArray(line) && line.every((item) => typeof item === 'string')) return line.join(',')
-  throw invalid(`"${name}" in ${fileName} is a text, a number, true, false or a list of texts`)
+  throw invalid(`"${name}" in ${fileName} must be a string, a number, true, false or a list of strings`)
 }
 
 function parseValue(setting: Setting<unknown>, { text, place }: GivenValue): unknown {
   try {
     return setting.parse(text)
   } catch (cause) {
-    throw invalid(`${place} is ${cause instanceof Error ? cause.message : cause}; it is "${text}"`, cause)
+    throw invalid(`${place} must be ${cause instanceof Error ? cause.message : cause}, not "${text}"`, cause)
   }
 }
 
@@ -124,7 +123,7 @@ function refuseUnknownVariables(environment: Readonly<Record<string, string | un
   const variables = names.map(variableOf)
   for (const variable of Object.keys(environment)) {
     if (!variable.startsWith(VARIABLE_PREFIX) || variables.includes(variable) || SERVICE_LINK.test(variable)) continue
-    throw invalid(`the environment variable ${variable} is not known${hint(nearest(variable, variables))}`)
+    throw invalid(`unknown environment variable ${variable}${hint(nearest(variable, variables))}`)
   }
 }
 
@@ -132,7 +131,7 @@ function refuseUnknownLines({ file, fileName = FILE_NAME }: SettingSources, name
   const lines = names.filter((name) => name !== CONFIG_SETTING)
   for (const line of Object.keys(file)) {
     if (lines.includes(line)) continue
-    throw invalid(`${fileName} has "${line}", which is not known${hint(nearest(line, lines))}`)
+    throw invalid(`unknown setting "${line}" in ${fileName}${hint(nearest(line, lines))}`)
   }
 }
 

@@ -24,12 +24,14 @@ async function config(changes: Partial<StartConfig> = {}): Promise<StartConfig> 
   return {
     dataPath: join(root, 'data'),
     http: { host: '127.0.0.1', port: 0 },
+    httpHostNames: [],
     peer,
     advertise: peer,
     clusterSecretPath: undefined,
-    founding: { kind: 'init', nodes: 1, ranges: 4, listenMs: 0 },
+    founding: { kind: 'init', nodes: 1, ranges: 4, evidence: 'none', listenMs: 0, addresses: [] },
     locality: '',
     diskReserveBytes: 0,
+    acceptsDamage: false,
     logLevel: 'silent',
     ...changes,
   }
@@ -55,12 +57,15 @@ it('keeps what was written over a stop and a start, whatever founding flags say 
   const url = await start(await config())
   const put = await fetch(`${url}/v1/kv/a`, { method: 'PUT', body: 'kept' })
   expect(put.status).toBe(204)
-  expect(
-    (await fetch(`${url}/metrics`).then((res) => res.text())).match(/^cordillera_log_fsync_total [1-9]/m),
-  ).not.toBeNull()
+  const metrics = await fetch(`${url}/metrics`).then((res) => res.text())
+  expect(metrics).toMatch(/^cordillera_log_fsync_total [1-9]/m)
+  expect(metrics, 'a metric without a help text').not.toMatch(/^# HELP \S+ \S+$/m)
   const before = await (await fetch(`${url}/v1/admin/cluster`)).json()
   await started.pop()!.stop()
-  for (const founding of [{ kind: 'none' }, { kind: 'init', nodes: 3, ranges: 9, listenMs: 0 }] as const) {
+  for (const founding of [
+    { kind: 'none' },
+    { kind: 'init', nodes: 3, ranges: 9, evidence: 'none', listenMs: 0, addresses: [] },
+  ] as const) {
     const again = await start(await config({ founding }))
     const read = await fetch(`${again}/v1/kv/a`)
     expect(await read.text()).toBe('kept')

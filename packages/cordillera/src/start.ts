@@ -3,11 +3,13 @@ import { CordilleraError, type Logger, SeededRandom } from '@cordillera/base'
 import { CordilleraNode } from '@cordillera/node'
 import { defaultReplicasLimits } from '@cordillera/replicas'
 import type { HttpServer } from '@cordillera/server'
-import { WebSocketTransport } from '@cordillera/transport'
+import { defaultTransportLimits, type TransportLimits, WebSocketTransport } from '@cordillera/transport'
+import { startAccepting } from './accept-damage.js'
 import { type Address, formatAddress } from './address.js'
 import { ClassicLevelEngine } from './classic-level-engine.js'
 import { readClusterSecret } from './cluster-secret.js'
 import { DataDirectory } from './data-directory.js'
+import { descriptorLimits } from './descriptor-limits.js'
 import type { StartConfig } from './start-config.js'
 import { SystemClock } from './system-clock.js'
 import { version } from './version.js'
@@ -29,14 +31,22 @@ export interface StartedNode {
 
 /** As CockroachDB's consistency checker. */
 const SCRUB_MS = 24 * 3_600_000
-const SEGMENT_BYTES = 64 << 20
+const LOG = { segmentBytes: 64 << 20 }
+
+/** `ulimit -n`; most systems allow far more. */
+const OPEN_FILES_WANTED = 4_096
 
 /** Together below the bound at which the process is ended by force. */
 const HTTP_GRACE_MS = 5_000
 const DRAIN_TIMEOUT_MS = 5_000
 
 /** Throws a coded error that says what to do; the directory and the ports are free again then. */
-export async function startNode(config: StartConfig, logger: Logger): Promise<StartedNode> {
+export function startNode(config: StartConfig, logger: Logger): Promise<StartedNode> {
+  const { dataPath: path, acceptsDamage } = config
+  return startAccepting({ path, acceptsDamage, log: LOG }, logger, () => startOnce(config, logger))
+}
+
+async function startOnce(config: StartConfig, logger: Logger): Promise<StartedNode> {
   // It takes as long to load as everything else together, and an application that only opens a directory, or connects, needs none.
   const { HttpServer } = await import('@cordillera/server')
   const clock = new SystemClock()
@@ -46,9 +56,15 @@ export async function startNode(config: StartConfig, logger: Logger): Promise<St
   const addresses = { http: formatAddress(config.http), peer: advertise }
   const secret =
     config.clusterSecretPath === undefined ? {} : { secret: await readClusterSecret(config.clusterSecretPath) }
-  const directory = await DataDirectory.take(config.dataPath, addresses, (path) => ClassicLevelEngine.open(path))
-  const server = await HttpServer.create({ clock, logger })
-  const transport = new WebSocketTransport({ listen: config.peer, advertise, ...secret, clock, random, logger })
+  const directory = await DataDirectory.take(config.dataPath, addresses, ClassicLevelEngine.open)
+  const { openFilesMax, httpConnectionsMax, peerConnectionsMax } = descriptorLimits()
+  if (openFilesMax < OPEN_FILES_WANTED) logger.warn('few-descriptors', { openFilesMax, wanted: OPEN_FILES_WANTED })
+  const limits = { connectionsMax: httpConnectionsMax }
+  const server = await HttpServer.create({ clock, logger, limits, hostNames: config.httpHostNames })
+  const transport = new WebSocketTransport({
+    ...{ listen: config.peer, advertise, ...secret, clock, random, logger },
+    limits: peerPortLimits(peerConnectionsMax),
+  })
   try {
     const httpAddress = await listen(server, config.http)
     logger.info('http-listening', { address: formatAddress(httpAddress) })
@@ -61,8 +77,18 @@ export async function startNode(config: StartConfig, logger: Logger): Promise<St
     })
     return { httpAddress, node, failed: node.failed, stop: () => stopNode({ server, node, directory }) }
   } catch (error) {
-    await Promise.allSettled([server.close(0), transport.close(), directory.engine.close(), directory.release()])
+    await Promise.allSettled([server.close(0), transport.close(), directory.closeEngine(), directory.release()])
     throw withRemedy(error, formatAddress(config.peer), '--peer')
+  }
+}
+
+/** Connections of clients leave room for those of other nodes. */
+function peerPortLimits(connectionsMax: number): Partial<TransportLimits> {
+  const { clientsMax, strangersMax } = defaultTransportLimits
+  return {
+    connectionsMax,
+    clientsMax: Math.min(clientsMax, Math.floor(connectionsMax / 2)),
+    strangersMax: Math.min(strangersMax, Math.floor(connectionsMax / 4)),
   }
 }
 
@@ -88,7 +114,7 @@ function startCore(config: StartConfig, ports: CorePorts): Promise<CordilleraNod
         store: { ...defaultReplicasLimits.store, diskReserveBytes: config.diskReserveBytes },
       },
       scrubMs: SCRUB_MS,
-      log: { segmentBytes: SEGMENT_BYTES },
+      log: LOG,
       version,
     },
     {
@@ -96,10 +122,10 @@ function startCore(config: StartConfig, ports: CorePorts): Promise<CordilleraNod
       random,
       identityDisk: directory.identityDisk,
       logDisk: directory.logDisk,
-      openEngine: () => Promise.resolve(directory.engine),
+      openEngine: (how) => directory.openEngine(how),
       transport,
       logger,
-      observer: { onLogSync: (sample) => server.onLogSync(sample) },
+      observer: { onLogSync: (sample) => server.onLogSync(sample), onWaiting: (reason) => server.wait(reason) },
     },
   )
 }

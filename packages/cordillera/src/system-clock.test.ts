@@ -14,6 +14,18 @@ describe('SystemClock', () => {
     expect(early).not.toContain(true)
   })
 
+  it('reports errors of callbacks instead of ending the process', async () => {
+    const errors: unknown[] = []
+    const clock = new SystemClock({ onError: (error) => errors.push(error) })
+    const fail = (): void => {
+      throw new Error('a defect')
+    }
+    clock.defer(fail)
+    clock.after(1, fail)
+    await new Promise<void>((resolve) => clock.after(5, resolve))
+    expect(errors).toHaveLength(2)
+  })
+
   it('does not run what was cancelled, and defers in order', async () => {
     const ran: string[] = []
     const timer = clock.after(0, () => ran.push('cancelled'))

@@ -11,10 +11,22 @@ const SLACK_FROM_MS = 50
  */
 export class SystemClock implements Clock {
   readonly #holdsProcess: boolean
+  readonly #run: (callback: () => void) => void
 
-  /** `holdsProcess` false: a process may end while timers are set. */
-  constructor({ holdsProcess = true }: { readonly holdsProcess?: boolean } = {}) {
+  /**
+   * If `holdsProcess` is false, the process may end while timers are set. `onError` gets the errors
+   * of callbacks. Without it, they are uncaught exceptions.
+   */
+  constructor({ holdsProcess = true, onError }: { holdsProcess?: boolean; onError?: (error: unknown) => void } = {}) {
     this.#holdsProcess = holdsProcess
+    this.#run = (callback) => {
+      try {
+        callback()
+      } catch (error) {
+        if (onError === undefined) throw error
+        onError(error)
+      }
+    }
   }
 
   now(): number {
@@ -31,14 +43,14 @@ export class SystemClock implements Clock {
     const onTimeout = (): void => {
       const leftMs = dueMs - performance.now()
       if (leftMs > 0) timer = this.#set(onTimeout, leftMs)
-      else callback()
+      else this.#run(callback)
     }
     timer = this.#set(onTimeout, delayMs < SLACK_FROM_MS ? delayMs : delayMs + 1)
     return { cancel: () => clearTimeout(timer) }
   }
 
   defer(callback: () => void): void {
-    setImmediate(callback)
+    setImmediate(this.#run, callback)
   }
 
   #set(callback: () => void, delayMs: number): NodeJS.Timeout {

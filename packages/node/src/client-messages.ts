@@ -7,7 +7,7 @@ import { isCount, isHex, isObject } from './json-shapes.js'
  * What clients ask of nodes besides ranges. First, as a guest who knows an address and nothing else: which cluster is this, and
  * where are its nodes? Then, over its connections, by these methods:
  *
- * - `session`, null → a new timestamp, as the incarnation of a session;
+ * - `timestamp`, null → a new timestamp;
  * - `places`, null → where nodes listen;
  * - `ranges`, a key → the range that has it and those behind it, as the node believes that they are, with their leaders;
  * - `bytes` and `compact`, as nodes ask each other (`stored-spans.ts`).

@@ -76,7 +76,7 @@ function transact(step: TransactionStep): RangeRequest {
 const own = { nodeId: CLIENT_IDS_FROM + 99, incarnation: 5 }
 const transaction = { ...own, sequence: 3 }
 const mutations = [{ kind: 'delete', key: 'a\x00k' }] as const
-const lock = { step: 'lock', transaction, home: 'a\x00k', mutations, participants: ['b\x00k'] } as const
+const lock = { step: 'lock', begunAfter: 0, transaction, home: 'a\x00k', mutations, participants: ['b\x00k'] } as const
 
 describe('a client', () => {
   it('reads and writes as a node does, in sessions of clients', () => {
@@ -86,9 +86,10 @@ describe('a client', () => {
   })
 
   it('takes every step of its own transactions', () => {
-    const ofTransaction = (['stage', 'commit', 'abort', 'forget'] as const).map((step) => ({ step, transaction }))
+    const ofTransaction = (['stage', 'commit', 'forget'] as const).map((step) => ({ step, transaction }))
     const resolve = { step: 'resolve', transaction, version: 9, keys: ['a\x00k'] } as const
-    const steps = [lock, ...ofTransaction, resolve, { step: 'group', mutations }, { step: 'recall' }] as const
+    const abort = { step: 'abort', begunAfter: 3, transaction } as const
+    const steps = [lock, abort, ...ofTransaction, resolve, { step: 'group', mutations }, { step: 'recall' }] as const
     for (const step of steps) expect(ask(transact(step))).toEqual(written)
   })
 
@@ -111,7 +112,10 @@ describe('a client', () => {
     ['a write to the system range', write({ nodeId: CLIENT, incarnation: 1 }, 1)],
     ['a write of nothing', deletions(0)],
     ['a write of more than a router sends', deletions(513)],
-    ["a step of a node's transaction", transact({ step: 'abort', transaction: { ...transaction, nodeId: 1 } })],
+    [
+      "a step of a node's transaction",
+      transact({ step: 'abort', begunAfter: 0, transaction: { ...transaction, nodeId: 1 } }),
+    ],
     ["a step of another session's", transact({ step: 'commit', transaction: { ...transaction, incarnation: 6 } })],
     ['a home in the system range', transact({ ...lock, home: '\x00oracle' })],
     ['a participant in the system range', transact({ ...lock, participants: ['b\x00k', '\x00oracle'] })],
@@ -141,7 +145,7 @@ describe('a client', () => {
       [2, 3],
       [3, 0],
     ])
-    expect(await requests.onAsk(CLIENT, 'session', null)).toBe(NEWEST)
+    expect(await requests.onAsk(CLIENT, 'timestamp', null)).toBe(NEWEST)
     expect(await requests.onAsk(CLIENT, 'places', null)).toHaveLength(1)
     await expect(requests.onAsk(CLIENT, 'ranges', 7)).rejects.toMatchObject({ code: 'BAD_REQUEST' })
     await expect(requests.onAsk(CLIENT, 'driver', null)).rejects.toMatchObject({ code: 'NOT_FOUND' })

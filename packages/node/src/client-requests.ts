@@ -45,7 +45,7 @@ const OPERATIONS_MAX = defaultRouterLimits.requestOperationsMax
 /** Of a page. */
 const SCAN_BYTES_MAX = 16 * 1024 * 1024
 const TIMESTAMP_MS = 5_000
-const NOT_FOR_CLIENTS = 'the system range is not for clients'
+const NOT_FOR_CLIENTS = 'clients may not use the system range'
 const EXPIRED: RangeReply = { kind: 'refused', reason: 'snapshot-expired', leader: 0, descriptors: [] }
 const NOT_READY: RangeReply = { ...EXPIRED, reason: 'not-ready' }
 
@@ -75,7 +75,7 @@ export class ClientRequests implements ClientHandlers {
 
   async onAsk(client: NodeId, method: string, body: unknown): Promise<unknown> {
     switch (method) {
-      case 'session':
+      case 'timestamp':
         return this.#newTimestamp()
       case 'places':
         return this.#parts.places()

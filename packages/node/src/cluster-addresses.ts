@@ -85,7 +85,7 @@ export class ClusterAddresses {
     const asked = Array.from(known, async (address) => {
       const welcome = decodeWelcome(await transport.ask(address, greeting(), GREETING_MS))
       if (this.#clusterId !== '' && welcome.clusterId !== this.#clusterId) {
-        throw new CordilleraError('UNAVAILABLE', { detail: `${address} belongs to another cluster by now` })
+        throw new CordilleraError('UNAVAILABLE', { detail: `${address} now belongs to another cluster` })
       }
       return welcome
     })

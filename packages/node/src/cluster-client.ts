@@ -2,13 +2,11 @@ import {
   CLIENT_IDS_FROM,
   type Clock,
   CordilleraError,
-  type Incarnation,
   type Key,
   type Logger,
   type NodeId,
   type Random,
   type RangeId,
-  type Timer,
   type Version,
 } from '@cordillera/base'
 import { defaultRouterLimits, Router } from '@cordillera/router'
@@ -22,8 +20,8 @@ import { StoredSpans } from './stored-spans.js'
  * A cluster's client without a node: the same router that nodes have, over links to them.
  *
  * It learns the ranges and their leaders, and sends straight to those; it asks the oracle itself, and so its snapshots hold the safe
- * point as a node's do, for a minute at most after it has gone. Its writes are numbered in a session of its own, which is a new one
- * every few minutes: ranges may forget one that nobody uses. A new session takes the place of the last but one in what they remember.
+ * point as a node's do, for a minute at most after it has gone. It numbers its writes in one session,
+ * and gives that back to the ranges when it closes.
  */
 export interface ClientPorts {
   /** Need not listen. */
@@ -33,8 +31,8 @@ export interface ClientPorts {
   readonly logger: Logger
 }
 
-/** Two sessions are in use at a time; both are younger than what ranges may forget (`CLIENT_SESSION_MS`). */
-const SESSION_MS = 240_000
+/** Clients do not restart. Each one has a new id. */
+const INCARNATION = 1
 const ASK_MS = 2_000
 const RETRY_MS = 50
 /** How often ranges are asked for. */
@@ -49,11 +47,8 @@ export class ClusterClient {
   readonly #links: PeerLinks
   readonly #addresses: ClusterAddresses
   readonly #timestamps: TimestampClient
-  /** The second one is of the session before, and has what was begun in it. */
-  #routers: readonly Router[] = []
-  /** Of the next session, and of the one behind it. */
-  #sessionIds: readonly [NodeId, NodeId]
-  #renewal: Timer | undefined
+  readonly #id: NodeId
+  #router: Router | undefined
   #rangesAtMs = Number.NEGATIVE_INFINITY
   #isLeaving = false
   #failure: Error | undefined
@@ -77,7 +72,7 @@ export class ClusterClient {
   private constructor(addresses: readonly string[], ports: ClientPorts) {
     const { transport, clock, random, logger } = ports
     this.#ports = ports
-    this.#sessionIds = [clientId(random), clientId(random)]
+    this.#id = clientId(random)
     this.#links = new PeerLinks({ transport, clock, logger, durableBatch: () => 0, handlers: this.#handlers() })
     this.#addresses = new ClusterAddresses({ addresses, transport, links: this.#links, clock, logger })
     this.spans = new StoredSpans({
@@ -94,9 +89,8 @@ export class ClusterClient {
     })
   }
 
-  /** Another one every few minutes: ask for it at every operation. */
   get router(): Router {
-    return this.#routers[0]!
+    return this.#router!
   }
 
   /** Why it serves no more, when that was not asked for. */
@@ -108,11 +102,10 @@ export class ClusterClient {
   async close(): Promise<void> {
     if (!this.#isLeaving) {
       this.#isLeaving = true
-      this.#renewal?.cancel()
-      if (this.#routers.length > 0) await this.#sayFarewell()
+      if (this.#router !== undefined) await this.#sayFarewell(this.#router)
       this.#addresses.close()
       this.#timestamps.close()
-      for (const router of this.#routers) router.close()
+      this.#router?.close()
     }
     await this.#links.close()
   }
@@ -121,19 +114,20 @@ export class ClusterClient {
     const { random, clock } = this.#ports
     await this.#links.start()
     const clusterId = await this.#addresses.find(deadlineMs)
-    const identity = { clusterId, nodeId: clientId(random), incarnation: 1 }
+    const identity = { clusterId, nodeId: this.#id, incarnation: INCARNATION }
     this.#links.identify(identity, { recoveredBatch: 0, nonce: random.u32() })
     this.#addresses.dial()
     let begunAt: Version
     for (;;) {
       try {
-        begunAt = await this.#renewSession()
+        begunAt = await this.#askTimestamp()
         break
       } catch (error) {
         if (clock.now() >= deadlineMs || this.#isLeaving) throw error
         await this.#pause()
       }
     }
+    this.#router = this.#newRouter(begunAt)
     this.#timestamps.start(begunAt)
     // If nobody tells now, whoever needs to know asks again.
     this.#onMissing('')
@@ -147,61 +141,38 @@ export class ClusterClient {
     })
   }
 
-  /** So that what its snapshots have held is not held any longer. */
-  #sayFarewell(): Promise<void> {
+  /** Tells ranges and the oracle that they may drop the client's session and snapshots. */
+  #sayFarewell(router: Router): Promise<void> {
     const { clock } = this.#ports
+    const left = new Promise<void>((resolve) => {
+      this.#timestamps.ask({ claim: () => ({ count: 0, grant: () => resolve(), release: () => {} }) })
+    })
     return new Promise((resolve) => {
       const timer = clock.after(FAREWELL_MS, resolve)
-      const grant = (): void => {
+      void Promise.all([left, router.endSession()]).then(() => {
         timer.cancel()
         resolve()
-      }
-      this.#timestamps.ask({ claim: () => ({ count: 0, grant, release: () => {} }) })
-    })
-  }
-
-  // --- sessions ---
-
-  /** Resolves to a timestamp that was given out meanwhile: the session's incarnation. */
-  async #renewSession(): Promise<Version> {
-    const incarnation = (await this.#ask('session', null)) as number
-    if (!Number.isSafeInteger(incarnation)) throw new CordilleraError('CORRUPT', { detail: 'a session that is none' })
-    if (this.#isLeaving) return incarnation
-    const [former, older] = this.#routers
-    const [self, other] = this.#sessionIds
-    this.#sessionIds = [other, self]
-    const router = this.#newRouter(self, incarnation)
-    if (former !== undefined) {
-      const descriptors = [...former.descriptors()]
-      router.learn(descriptors)
-      for (const { rangeId } of descriptors) router.learnLeader(rangeId, former.leaderOf(rangeId))
-    }
-    older?.close()
-    this.#routers = former === undefined ? [router] : [router, former]
-    this.#renewLater(SESSION_MS)
-    return incarnation
-  }
-
-  #renewLater(delayMs: number): void {
-    const { clock, logger } = this.#ports
-    this.#renewal = clock.after(delayMs, () => {
-      this.#renewSession().catch((error) => {
-        logger.warn('session-not-renewed', { error: String(error) })
-        if (!this.#isLeaving) this.#renewLater(ASK_MS)
       })
     })
   }
 
-  #newRouter(self: NodeId, incarnation: Incarnation): Router {
+  /** A timestamp from the oracle. */
+  async #askTimestamp(): Promise<Version> {
+    const timestamp = (await this.#ask('timestamp', null)) as number
+    if (!Number.isSafeInteger(timestamp)) throw new CordilleraError('CORRUPT', { detail: 'a malformed timestamp' })
+    return timestamp
+  }
+
+  #newRouter(latestSeen: Version): Router {
     const { clock, random, logger } = this.#ports
     const links = this.#links
     return new Router({
       rangeCall: {
-        self,
+        self: this.#id,
         isUp: (node) => links.isUp(node),
         send: (node, request, onReply) => links.call(node, request, onReply),
       },
-      ...{ incarnation, snapshots: this.snapshots, clock, random, logger },
+      ...{ incarnation: INCARNATION, latestSeen, snapshots: this.snapshots, clock, random, logger },
       limits: defaultRouterLimits,
       onRouteMissing: (key) => this.#onMissing(key),
       onRouteLost: (rangeId) => this.#onLost(rangeId),
@@ -245,7 +216,7 @@ export class ClusterClient {
   /** Nodes ask nothing of clients. */
   #handlers(): PeerHandlers {
     const refuse = (): never => {
-      throw new CordilleraError('CORRUPT', { detail: 'a node takes this client for a node' })
+      throw new CordilleraError('CORRUPT', { detail: 'a node mistakes this client for a node' })
     }
     return {
       onRaft: refuse,

@@ -3,7 +3,7 @@ import { RaftLog } from '@cordillera/raft-log'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { Replicas, type SystemSeat } from '@cordillera/replicas'
 import { defaultRouterLimits, Router } from '@cordillera/router'
-import { StateStore } from '@cordillera/state'
+import { type StateEngine, StateStore } from '@cordillera/state'
 import {
   Admissions,
   decodeHeartbeat,
@@ -29,10 +29,12 @@ import { LoadMeter } from './load-meter.js'
 import { type NodeMetrics, takeMetrics } from './metrics.js'
 import { nodeRangeCall } from './node-range-call.js'
 import { NodeReports } from './node-reports.js'
+import { openState, restoreReplicas } from './open-state.js'
 import { PeerBook } from './peer-book.js'
 import { PlacementDesk } from './placement-desk.js'
 import { isUpkeepMethod, RangeUpkeep } from './range-upkeep.js'
 import { whyUnready } from './readiness.js'
+import { RosterKeeper } from './replica-roster.js'
 import { readReplicated } from './replicated-indexes.js'
 import { ServedRanges } from './served-ranges.js'
 import { SpaceMeter } from './space-meter.js'
@@ -88,6 +90,7 @@ export class CordilleraNode {
   readonly #replicatedPace = new SweepPace(REPLICATED_SEC)
   readonly #reports: NodeReports
   readonly #fsyncs: LatencyWindow
+  readonly #roster: RosterKeeper
   #timers: Timer[] = []
   #phase: 'running' | 'draining' | 'closed' = 'running'
   #onFailed: (error: Error) => void = () => {}
@@ -95,14 +98,20 @@ export class CordilleraNode {
   /** Resolves once the node has an identity and its replicas are open: after founding, which may take for ever. */
   static async start(config: NodeConfig, ports: NodePorts): Promise<CordilleraNode> {
     const { clock, logger } = ports
-    const engine = await ports.openEngine()
-    const state = await StateStore.open({ engine, clock, logger, hashSeed: ports.random.u32(), ...config.state })
+    const hashSeed = ports.random.u32()
+    let damaged: StateEngine['damaged']
+    const opened = await openState(ports, (engine) => {
+      damaged = engine.damaged
+      return StateStore.open({ engine, clock, logger, hashSeed, ...config.state })
+    })
+    const { state } = opened
     const fsyncs = new LatencyWindow()
     const late: { handlers?: LateHandlers; replicas?: Replicas } = {}
     const log = await RaftLog.open({
       disk: ports.logDisk,
       clock,
       logger,
+      freeBytesMin: () => late.replicas?.stores.shortBytes ?? config.replicas.store.diskReserveBytes,
       ...config.log,
       syncObserver: (sample) => {
         fsyncs.add(sample.durationMs)
@@ -111,6 +120,7 @@ export class CordilleraNode {
       },
       onLogBytesMax: ({ groups }) => late.replicas?.retention.onLogBytesMax(groups),
     })
+    await restoreReplicas(opened, log)
     const founding = new Founding(config, ports)
     // No peer is met before the node has told the links who it is: until then only guests are answered.
     const links = new PeerLinks({
@@ -123,6 +133,8 @@ export class CordilleraNode {
     const book = new PeerBook(ports.identityDisk, logger)
     const remembered = await book.read()
     const node = new CordilleraNode({ config, ports, identity, state, log, links, fsyncs, book, remembered })
+    // The next start repairs it.
+    void damaged?.then((error) => node.#fail(error))
     late.replicas = node.#replicas
     late.handlers = node.#peerHandlers()
     node.#begin()
@@ -149,6 +161,7 @@ export class CordilleraNode {
     this.#state = state
     this.#links = links
     this.#fsyncs = parts.fsyncs
+    this.#roster = new RosterKeeper(ports.identityDisk, logger)
     this.#load = new LoadMeter(random)
     this.failed = new Promise((resolve) => {
       this.#onFailed = resolve
@@ -167,6 +180,9 @@ export class CordilleraNode {
       },
       reportSnapshots: () => this.snapshots.report(),
       onSafePoint: (safePoint) => state.advanceSafePoint(safePoint),
+      onSilent: () => {
+        for (const replica of this.#replicas.replicas()) replica.refuseTimestampWaiters()
+      },
     })
     this.#replicas = new Replicas({
       ...{ nodeId, clock, random, logger, log, state, links },
@@ -175,7 +191,10 @@ export class CordilleraNode {
       systemSeat: this.#systemSeat(),
       askOutcome: (lock, at) => this.router.transactions.outcomeOf(lock, at),
       ...(ports.observer?.replicas && { observer: ports.observer.replicas }),
-      onDescriptors: (descriptors) => this.router.learn(descriptors),
+      onDescriptors: (descriptors) => {
+        this.router.learn(descriptors)
+        this.#roster.write(this.#state)
+      },
       onStoreChanged: () => this.#storeTalk.say(),
       onFatal: (error) => this.#fail(error),
     })
@@ -191,11 +210,15 @@ export class CordilleraNode {
       ...{ config, identity, router: this.router, links, transport, clock, logger, book, remembered },
     })
     this.#leaderPlacement = new LeaderPlacement({ nodeId, replicas: this.#replicas, links, clock, logger })
-    this.#space = this.#newSpaceMeter()
+    this.#space = new SpaceMeter({
+      ...{ disk: ports.logDisk, ballastDisk: ports.identityDisk, logger, stores: this.#replicas.stores, state },
+      isClosed: () => this.#phase === 'closed',
+    })
     this.#storeTalk = this.#newStoreTalk()
     this.upkeep = new RangeUpkeep({
       ...{ identity, replicas: this.#replicas, state, router: this.router, links, clock, logger },
       ...{ snapshots: this.snapshots, random, scrubMs: config.scrubMs, nodes: () => this.#nodeIds() },
+      newestTimestamp: () => this.#timestamps.newestKnown,
     })
     this.#reports = new NodeReports({
       ...{ identity, replicas: this.#replicas, state, links, logger, router: this.router, version: config.version },
@@ -269,7 +292,7 @@ export class CordilleraNode {
     if (this.#phase === 'closed') return
     this.#stop()
     await this.#links.close()
-    await this.#state.close()
+    await this.#state.close(!this.#replicas.stores.isShort)
     await this.#log.close()
     this.#ports.logger.info('closed')
   }
@@ -343,10 +366,9 @@ export class CordilleraNode {
   #onSecond(): void {
     // Where no group writes, nobody else is told.
     const failure = this.#log.failure ?? this.#state.failure
-    if (failure !== undefined) {
-      this.#fail(failure)
-      return
-    }
+    if (failure !== undefined) this.#fail(failure)
+    if (this.#phase === 'closed') return
+    this.#roster.write(this.#state)
     const isSweep = this.#sweeps.isDue(this.#replicas.size)
     this.#load.sample(isSweep ? this.#replicas.replicas() : this.#replicas.awake(), isSweep)
     this.#heartbeats.onSecond(isSweep)
@@ -411,14 +433,6 @@ export class CordilleraNode {
         () => {}, // Said again next time.
       )
     }
-  }
-
-  #newSpaceMeter(): SpaceMeter {
-    const { logDisk: disk, logger } = this.#ports
-    const onFreeBytes = (freeBytes: number): void => {
-      if (this.#phase !== 'closed') this.#replicas.stores.onFreeBytes(freeBytes)
-    }
-    return new SpaceMeter({ disk, logger, onFreeBytes })
   }
 
   #newStoreTalk(): StoreTalk {
@@ -493,6 +507,6 @@ export class CordilleraNode {
 
 function outdated(by: NodeId, detail: string): CordilleraError {
   return new CordilleraError('DIRECTORY_INVALID', {
-    detail: `node ${by} has heard of a later state of this node than is in its data directory: ${detail}. An older copy was put back, the directory was copied, or its log lost its end. Empty the directory`,
+    detail: `node ${by} knows a later state of this node than its data directory has: ${detail}. An old copy was restored, the directory was copied, or the log lost its end. Empty the directory`,
   })
 }

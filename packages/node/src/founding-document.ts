@@ -1,5 +1,5 @@
 import type { NodeId, ReplicaId } from '@cordillera/base'
-import { effectiveReplicas, initialPlacement } from '@cordillera/placement'
+import { effectiveReplicas, initialPlacement, systemReplicas } from '@cordillera/placement'
 import {
   type Descriptor,
   initialSpans,
@@ -39,6 +39,7 @@ export function foundingDocument(clusterId: string, nodes: readonly FoundingNode
   const rangeIds = spans.map((_, i) => SYSTEM_RANGE_ID + i)
   const nodeIds = nodes.map(({ nodeId }) => nodeId)
   const placement = initialPlacement({ rangeIds, nodes: nodeIds, replicas: effectiveReplicas(REPLICAS, nodes.length) })
+  placement.get(SYSTEM_RANGE_ID)!.push(...moreForSystem(nodeIds, placement.get(SYSTEM_RANGE_ID)!))
   let replicaId: ReplicaId = 0
   const descriptors = spans.map(({ start, end }, i): Descriptor => {
     const rangeId = rangeIds[i]!
@@ -48,6 +49,14 @@ export function foundingDocument(clusterId: string, nodes: readonly FoundingNode
     return { rangeId, start, end, epoch: { version: 1, confVersion: 1 }, replicas }
   })
   return { clusterId, nodes, descriptors }
+}
+
+/** The system range may have more replicas than the others. */
+function moreForSystem(nodeIds: readonly NodeId[], has: readonly NodeId[]): readonly NodeId[] {
+  const all = systemReplicas(REPLICAS, { staying: nodeIds.length, living: nodeIds.length })
+  if (all === has.length) return []
+  const nodes = nodeIds.filter((nodeId) => !has.includes(nodeId))
+  return initialPlacement({ rangeIds: [SYSTEM_RANGE_ID], nodes, replicas: all - has.length }).get(SYSTEM_RANGE_ID)!
 }
 
 /** Whether parsed JSON is a founding document. */

@@ -31,7 +31,8 @@ export async function createFoundingReplicas(
   await founding.markReplicasCreated()
 }
 
-function placesOn(nodeId: NodeId, descriptors: readonly Descriptor[]): NewReplica[] {
+/** The replicas of the node. */
+export function placesOn(nodeId: NodeId, descriptors: readonly Descriptor[]): NewReplica[] {
   return descriptors.flatMap((descriptor) => {
     const place = descriptor.replicas.find((candidate) => candidate.nodeId === nodeId)
     return place === undefined ? [] : [{ descriptor, replicaId: place.replicaId, applied: { index: 0, term: 0 } }]

@@ -1,11 +1,15 @@
 import { CordilleraError, SeededRandom } from '@cordillera/base'
 import type { CrashKeeps } from '@cordillera/raft-log'
 import { describe, expect, it } from 'vitest'
-import type { FoundingConfig } from './config.js'
+import type { FoundingConfig, FoundingEvidence } from './config.js'
+import type { Identity } from './identity.js'
 import { encodeQuestion } from './join-messages.js'
 import { type FoundingMachine, FoundingWorld } from './testing/founding-world.js'
 
-const init = (nodes: number, listenMs = 0): FoundingConfig => ({ kind: 'init', nodes, ranges: 4, listenMs })
+const init = (nodes: number, listenMs = 0, evidence: FoundingEvidence = 'none'): FoundingConfig => ({
+  ...{ kind: 'init', nodes, ranges: 4, evidence, listenMs },
+  addresses: [],
+})
 const join = (...addresses: string[]): FoundingConfig => ({ kind: 'join', addresses })
 const none: FoundingConfig = { kind: 'none' }
 
@@ -293,6 +297,141 @@ describe('founding, when somebody crashes', () => {
   })
 })
 
+describe('a founder that needs evidence', () => {
+  const others = init(1, 4_000, 'others')
+
+  it('waits as long as it is alone', async () => {
+    const world = new FoundingWorld({ seed: 1, machines: 1 })
+    const process = world.machines[0]!.start(others)
+    await world.until(() => world.clock.now() >= 600_000, 'a long time has passed')
+    expect(world.machines[0]!.identity()).toMatchObject({ phase: 'founding', places: [] })
+    expect(process.error).toBeUndefined()
+  })
+
+  it('founds a cluster once an empty node asks, if all known addresses belong to empty nodes', async () => {
+    const world = new FoundingWorld({ seed: 1, machines: 3 })
+    const [founder, second, third] = world.machines as [FoundingMachine, FoundingMachine, FoundingMachine]
+    founder.start(others)
+    second.start(join(founder.address, third.address))
+    await world.until(() => world.clock.now() >= 60_000, 'a while has passed')
+    expect(founder.identity()?.phase).toBe('founding')
+    third.start(join(founder.address))
+    await untilAllFounded(world)
+    expectOneCluster(world)
+  })
+
+  it('founds nothing with another new disk while a member of the former cluster is away', async () => {
+    const world = new FoundingWorld({ seed: 1, machines: 3 })
+    const [founder, second, third] = world.machines as [FoundingMachine, FoundingMachine, FoundingMachine]
+    await foundTwo(world, third, second)
+    third.crash('all')
+    second.replaceDisk()
+    founder.start(others)
+    second.start(join(founder.address, third.address))
+    await world.until(() => world.clock.now() >= 30_000, 'a while has passed')
+    founder.crash('all')
+    founder.start(others)
+    await world.until(() => world.clock.now() >= 60_000, 'a while has passed')
+    third.start(none)
+    await world.until(() => world.clock.now() >= 90_000, 'a while has passed')
+    expect(world.identities().map((identity) => identity?.phase)).toEqual(['founding', 'joining', 'founded'])
+    const ids = [4, 5]
+    third.process!.founding.admitWith(() => Promise.resolve(ids.shift()!))
+    await untilAllFounded(world)
+    expect(new Set(world.machines.map(({ process }) => process!.founded!.clusterId)).size).toBe(1)
+  })
+})
+
+describe('a list that all nodes have', () => {
+  const ADDRESSES = [1, 2, 3].map((i) => `node-${i}:7100`)
+  /** The first of them founds the cluster. */
+  const listed = (at: number): FoundingConfig => {
+    const addresses = ADDRESSES.filter((_, i) => i !== at)
+    return at > 0 ? { kind: 'join', addresses } : ({ ...init(3, 0, 'list'), kind: 'init', addresses } as FoundingConfig)
+  }
+
+  it('founds one cluster once all its nodes are up', async () => {
+    const world = new FoundingWorld({ seed: 1, machines: 3 })
+    for (const at of [0, 1]) world.machines[at]!.start(listed(at))
+    await world.until(() => world.clock.now() >= 20_000, 'a while has passed')
+    expect(world.identities().map((identity) => identity?.phase)).toEqual(['founding', 'joining', undefined])
+    world.machines[2]!.start(listed(2))
+    await untilAllFounded(world)
+    expectOneCluster(world)
+  })
+
+  it('lets each node with a new disk join the cluster that the others have', async () => {
+    for (const victim of [0, 1, 2]) {
+      const world = new FoundingWorld({ seed: victim, machines: 3 })
+      for (const at of [0, 1, 2]) world.machines[at]!.start(listed(at))
+      await untilAllFounded(world)
+      const { clusterId } = world.machines[(victim + 1) % 3]!.process!.founded!
+      const machine = world.machines[victim]!
+      machine.replaceDisk()
+      for (const { process } of world.machines) process?.founding.admitWith(() => Promise.resolve(4))
+      machine.start(listed(victim))
+      await untilAllFounded(world)
+      expect(machine.process!.founded).toMatchObject({ clusterId, nodeId: 4 })
+    }
+  })
+
+  it('yields to a founder that was started with --init', async () => {
+    const world = new FoundingWorld({ seed: 1, machines: 3 })
+    world.machines[0]!.start(listed(0))
+    world.machines[1]!.start(listed(1))
+    world.machines[2]!.start(init(3))
+    await untilAllFounded(world)
+    const founded = world.machines.map(({ process }) => process!.founded!)
+    expect(new Set(founded.map(({ clusterId }) => clusterId)).size).toBe(1)
+    expect(founded[2]!.nodeId).toBe(1)
+  })
+})
+
+it('there is only one cluster as long as one member keeps its disk', async () => {
+  const machines = 4
+  for (let seed = 1; seed <= 10; seed++) {
+    const world = new FoundingWorld({ seed, machines })
+    const addresses = world.machines.map(({ address }) => address)
+    const flagsOf = (at: number): FoundingConfig => {
+      const others = addresses.filter((_, i) => i !== at)
+      if (at > 0) return join(...others)
+      if (seed % 2 === 0) return init(1, 4_000, 'others')
+      return { ...{ kind: 'init', nodes: machines, ranges: 4, evidence: 'list', listenMs: 0 }, addresses: others }
+    }
+    const ids = new Map<string, number>()
+    const admit = (token: string): Promise<number> => {
+      if (!ids.has(token)) ids.set(token, 5 + ids.size)
+      return Promise.resolve(ids.get(token)!)
+    }
+    const members = (): FoundingMachine[] => world.machines.filter((machine) => machine.identity()?.phase === 'founded')
+    for (let event = 0; event < 1_500; event++) {
+      for (const { process } of world.machines) if (process?.founded !== undefined) process.founding.admitWith(admit)
+      const at = world.random.below(machines)
+      const machine = world.machines[at]!
+      const chance = world.random.below(200)
+      if (chance === 0) machine.crash('all')
+      else if (chance === 1 && members().some((member) => member !== machine)) {
+        machine.replaceDisk()
+      } else if (chance < 6 && machine.process === undefined) machine.start(flagsOf(at))
+      await world.next()
+      const clusters = new Set(members().map((member) => clusterOf(member.identity())))
+      expect(clusters.size, `seed ${seed}, event ${event}`).toBeLessThan(2)
+    }
+    for (const [at, machine] of world.machines.entries()) if (machine.process === undefined) machine.start(flagsOf(at))
+    // Members would find a founder without addresses, but no member looks for it here.
+    const expected = seed % 2 === 0 ? machines - 1 : machines
+    for (let event = 0; event < 3_000 && members().length < expected; event++) {
+      for (const { process } of world.machines) if (process?.founded !== undefined) process.founding.admitWith(admit)
+      await world.next()
+    }
+    expect(members().length, `seed ${seed}`).toBeGreaterThanOrEqual(expected)
+  }
+})
+
+function clusterOf(identity: Identity | undefined): string | undefined {
+  return identity?.phase === 'founded' ? identity.document.clusterId : undefined
+}
+
 describe('the wrong flag', () => {
   /** All flags that a start could be given by mistake. */
   const wrong: FoundingConfig[] = [init(1), init(3), join('node-2:7100'), join('nobody:1'), none]
@@ -357,25 +496,38 @@ describe('the wrong flag', () => {
     expect(third.process!.founded!.clusterId).not.toBe(other.founded!.clusterId)
   })
 
-  it('at a founder whose disk was replaced founds no second cluster beside its former one', async () => {
-    for (const nodes of [1, 3]) {
-      const world = new FoundingWorld({ seed: 1, machines: 3 })
-      const [founder, ...strangers] = world.machines as [FoundingMachine, FoundingMachine, FoundingMachine]
-      const process = founder.start(init(nodes, 4_000))
+  it('a founder with a new disk joins its former cluster instead of founding a second one', async () => {
+    for (const [nodes, evidence] of [
+      [1, 'none'],
+      [1, 'others'],
+      [3, 'none'],
+    ] as const) {
+      const world = new FoundingWorld({ seed: 1, machines: 5 })
+      const [founder, member, former, ...strangers] = world.machines
+      await foundTwo(world, member!, former!)
+      former!.crash('all')
+      const process = founder!.start(init(nodes, 4_000, evidence))
       // Machines that have never been members, and that would be enough.
-      for (const stranger of strangers) stranger.start(join(founder.address))
-      const ask = (clusterId: string | undefined, seeks?: number) => {
-        const question = { token: '0'.repeat(32), clusterId, ...(seeks && { seeks }), peerAddress: 'member:1' }
+      for (const stranger of strangers) stranger.start(join(founder!.address))
+      const seek = (clusterId: string | undefined, seeks?: number) => {
+        const question = { token: '0'.repeat(32), clusterId, ...(seeks && { seeks }), peerAddress: member!.address }
         return process.founding.onGuest(encodeQuestion({ ...question, httpAddress: '', locality: '' }))
       }
       // A node that was told a wrong address looks for nobody in particular.
-      await expect(world.clock.run(ask('b'.repeat(32)))).rejects.toMatchObject({ code: 'JOIN_REFUSED' })
-      await world.until(() => world.clock.now() >= 3_000, 'members have found it')
-      await expect(world.clock.run(ask('a'.repeat(32), 1))).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
-      await world.until(() => process.error !== undefined, 'it stops')
-      expect(String(process.error)).toContain('--join member:1')
-      await world.until(() => world.clock.now() >= 10_000, 'a while has passed')
-      expect(world.identities().map((identity) => identity?.phase)).toEqual(['founding', 'joining', 'joining'])
+      await expect(world.clock.run(seek('b'.repeat(32)))).rejects.toMatchObject({ code: 'JOIN_REFUSED' })
+      const after = world.clock.now()
+      await world.until(() => world.clock.now() >= after + 3_000, 'members have found it')
+      const { clusterId } = member!.process!.founded!
+      await world.clock.run(seek(clusterId, 2))
+      await world.until(() => world.clock.now() >= after + 10_000, 'a while has passed')
+      expect([founder!, ...strangers].map((machine) => machine.identity()?.phase)).toEqual([
+        'founding',
+        'joining',
+        'joining',
+      ])
+      member!.process!.founding.admitWith(() => Promise.resolve(3))
+      await world.until(() => process.founded !== undefined, 'it joins')
+      expect(process.founded).toMatchObject({ clusterId, nodeId: 3, replicasCreated: true })
     }
   })
 
@@ -408,6 +560,12 @@ describe('the wrong flag', () => {
     expect(world.machines[0]!.identity()).toBeUndefined()
   })
 })
+
+/** A cluster of two that does not admit nodes yet. */
+async function foundTwo(world: FoundingWorld, first: FoundingMachine, second: FoundingMachine): Promise<void> {
+  const members = [first.start(init(2)), second.start(join(first.address))]
+  await world.until(() => members.every(({ founded }) => founded !== undefined), 'two are founded')
+}
 
 /** How many operations each machine's disk sees when nothing goes wrong. */
 async function countOperations(): Promise<number[]> {

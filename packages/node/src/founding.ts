@@ -1,7 +1,7 @@
-import { assert, CordilleraError, type Incarnation, type NodeId, type Random, type Timer } from '@cordillera/base'
+import { assert, CordilleraError, type Incarnation, type NodeId, type Random } from '@cordillera/base'
 import type { NodeConfig, NodePorts } from './config.js'
 import { foundingDocument } from './founding-document.js'
-import type { FoundingDocument, FoundingNode, Identity, Place, PreparedIdentity } from './identity.js'
+import type { FoundingDocument, FoundingIdentity, FoundingNode, Identity, Place, PreparedIdentity } from './identity.js'
 import { readIdentity, writeIdentity } from './identity.js'
 import {
   decodeAnswer,
@@ -22,8 +22,9 @@ import { isShortText, SHORT_TEXT_CHARS_MAX } from './json-shapes.js'
  * the document is durable with it: no election takes place before that anywhere, because no replica exists. A
  * directory with an identity never founds and never asks for a place again, whatever the flags say.
  *
- * A founder whose directory is empty because its disk was replaced must not found a second cluster beside its former one. So it
- * listens for a while before it founds anything, and stops when a member of another cluster asks for a node at its address.
+ * A founder whose disk was replaced must not found a second cluster beside its former one. It needs
+ * evidence that no former one exists: see `FoundingEvidence`. Until it has that, it looks for a
+ * cluster as a joiner does, and joins the cluster of any member that asks for a node at its address.
  *
  * Who comes later joins: any member that reaches the system range gives it an id of its own, durably under its token, and the
  * document, which names the cluster. It holds nothing before placement gives it replicas.
@@ -63,6 +64,12 @@ export class Founding {
   readonly #prepared = new Set<string>()
   #admit: Admit | undefined
   #isListening = true
+  /** At the founder: other addresses, and what is known of each; {@link EMPTY}: it has never belonged to a cluster. */
+  readonly #others = new Map<string, string>()
+  /** Addresses of members of a former cluster that asked for this node. */
+  readonly #soughtBy = new Set<string>()
+  /** The last reason for waiting that was logged. */
+  #waitsFor = ''
 
   constructor(config: NodeConfig, ports: NodePorts) {
     this.#config = config
@@ -88,7 +95,7 @@ export class Founding {
     await this.#write(former === undefined ? this.#firstIdentity() : countUp(former))
     if (former !== undefined) this.#logIgnoredFlags()
     this.#onLoaded()
-    if (this.#identity!.phase === 'founding') await this.#listen()
+    if (this.#identity!.phase === 'founding') await this.#foundOrJoin()
     else if (this.#isFounder()) await this.#inTurn(() => this.#tryFound())
     while (this.#identity!.phase !== 'founded') {
       if (this.#isFounder()) await this.#founded
@@ -126,30 +133,73 @@ export class Founding {
 
   // --- the founder ---
 
-  /** Gives members of a former cluster the time to ask for this node. Rejects when one has. */
-  async #listen(): Promise<void> {
+  /** Resolves once the founding document is fixed, or a cluster was found. Rejects when the disk fails. */
+  async #foundOrJoin(): Promise<void> {
     const { founding } = this.#config
-    const listenMs = founding.kind === 'init' ? founding.listenMs : 0
-    if (listenMs > 0) {
-      let timer: Timer | undefined
-      const passed = new Promise<void>((resolve) => {
-        timer = this.#ports.clock.after(listenMs, resolve)
-      })
-      await Promise.race([this.#founded, passed]).finally(() => timer?.cancel())
+    const { clock } = this.#ports
+    const listenUntilMs = clock.now() + (founding.kind === 'init' ? founding.listenMs : 0)
+    this.#hearOf(addressesOf(this.#config))
+    if (this.#identity?.phase === 'founding' && this.#identity.evidence !== 'none') {
+      this.#hearOf(this.#identity.places.map(({ node }) => node.peerAddress))
     }
-    this.#isListening = false
-    // Who was answered before may have taken the last place.
-    await this.#inTurn(async () => {
-      if (this.#identity!.phase === 'founding') await this.#tryPrepare()
-    })
+    for (;;) {
+      await Promise.all([...this.#others.keys()].map((address) => this.#askOther(address)))
+      const leftMs = listenUntilMs - clock.now()
+      this.#isListening = leftMs > 0
+      await this.#inTurn(async () => {
+        if (this.#identity!.phase === 'founding') await this.#tryPrepare()
+      })
+      const identity = this.#identity!
+      if (identity.phase !== 'founding') return
+      if (leftMs <= 0) this.#sayWaiting(this.#whyUnfounded(identity) ?? '')
+      await Promise.race([this.#founded, this.#pause(leftMs > 0 ? Math.min(leftMs, ASK_MS) : ASK_MS)])
+    }
   }
 
-  /** A cluster that is founded goes on, whoever looks for another one: addresses change hands. */
-  #stopIfSought({ clusterId, seeks, peerAddress }: JoinQuestion): void {
+  async #askOther(address: string): Promise<void> {
+    const answer = await this.#ask(address)
+    if (typeof answer === 'string') this.#others.set(address, answer)
+    else if (answer.kind === 'empty') {
+      this.#others.set(address, EMPTY)
+      // One of these addresses may belong to a member of a former cluster.
+      this.#hearOf(answer.addresses)
+    } else {
+      this.#others.set(address, 'it may belong to a cluster')
+      await this.#inTurn(() => this.#onAnswer(answer))
+    }
+  }
+
+  /** Undefined if the node may found a cluster now. */
+  #whyUnfounded({ nodes, places, evidence }: FoundingIdentity): string | undefined {
+    for (const address of this.#soughtBy) return `${address} is looking for this node but has not admitted it yet`
+    for (const [address, known] of evidence === 'none' ? [] : this.#others) {
+      if (known !== EMPTY) return `waiting for ${address}, which must be empty or admit this node: ${known}`
+    }
+    if (places.length < nodes - 1) return `waiting for nodes to join: ${nodes - 1 - places.length}`
+    if (evidence !== 'none' && places.length === 0) {
+      return 'waiting for another empty node, as evidence that this is a new cluster; for a cluster of one node, add --initial-nodes 1'
+    }
+    return undefined
+  }
+
+  #sayWaiting(reason: string): void {
+    if (reason === this.#waitsFor) return
+    this.#waitsFor = reason
+    this.#ports.logger.info('waiting-for-cluster', { reason })
+    this.#ports.observer?.onWaiting?.(reason)
+  }
+
+  /** Joins the cluster of a member that looks for this node. A cluster that is founded goes on: addresses change hands. */
+  #noteSeeker({ clusterId, seeks, peerAddress }: JoinQuestion): boolean {
     const identity = this.#identity!
-    if (seeks === undefined || clusterId === undefined || !this.#isFounder()) return
-    if (identity.phase !== 'founding' && identity.phase !== 'prepared') return
-    if (clusterId === (identity.phase === 'founding' ? identity.clusterId : identity.document.clusterId)) return
+    if (seeks === undefined || clusterId === undefined || !this.#isFounder()) return false
+    if (identity.phase === 'founding' && clusterId !== identity.clusterId) {
+      if (!this.#soughtBy.has(peerAddress)) this.#ports.logger.warn('former-cluster-met', { clusterId, peerAddress })
+      this.#soughtBy.add(peerAddress)
+      this.#others.set(peerAddress, 'no answer yet')
+      return true
+    }
+    if (identity.phase !== 'prepared' || clusterId === identity.document.clusterId) return false
     this.#failure ??= new CordilleraError('CONFIG_INVALID', {
       detail:
         `no second cluster is founded: ${peerAddress}, a member of cluster ${clusterId}, looks for its node ${seeks} at this ` +
@@ -162,9 +212,9 @@ export class Founding {
 
   /** Undefined: the question is of somebody who joins the founded cluster. */
   async #answer(question: JoinQuestion): Promise<JoinAnswer | undefined> {
-    this.#stopIfSought(question)
+    if (this.#noteSeeker(question)) return { kind: 'wait' }
     const identity = this.#identity!
-    if (identity.phase === 'joining') return { kind: 'not-founder' }
+    if (identity.phase === 'joining') return this.#empty()
     if (identity.phase === 'founding') return this.#answerFounding(question)
     const { clusterId } = identity.document
     if (identity.phase === 'founded' && question.clusterId === clusterId) return this.#begin(identity)
@@ -209,7 +259,13 @@ export class Founding {
     const identity = this.#identity!
     assert(identity.phase === 'founding', 'places are given while founding')
     if (question.clusterId !== undefined) throw refused('it is another cluster')
-    const { places } = identity
+    const { places, evidence } = identity
+    // The node has asked itself through another address.
+    if (question.token === identity.clusterId) return this.#empty()
+    // Of two founders, the one that was told to found a cluster takes the one that was chosen by a list.
+    if (question.founds === 'init') return evidence === 'list' ? this.#empty() : { kind: 'wait' }
+    if (question.founds === 'list' && evidence === 'list') return { kind: 'wait' }
+    if (evidence !== 'none') this.#hearOf([question.peerAddress])
     // A joiner that lost its directory comes with another token from the address of its place: nobody was told of either.
     const former =
       places.find(({ token }) => token === question.token) ??
@@ -226,12 +282,22 @@ export class Founding {
     return { kind: 'wait' }
   }
 
-  /** Fixes the document once every place is taken. */
+  #empty(): JoinAnswer {
+    return { kind: 'empty', addresses: addressesOf(this.#config) }
+  }
+
+  #hearOf(addresses: readonly string[]): void {
+    for (const address of addresses) {
+      if (address !== this.#config.peerAddress && !this.#others.has(address)) this.#others.set(address, 'no answer yet')
+    }
+  }
+
+  /** Fixes the founding document as soon as the cluster may be founded. */
   async #tryPrepare(): Promise<void> {
     const identity = this.#identity!
     assert(identity.phase === 'founding', 'a document is made by the founder')
-    const { clusterId, incarnation, nodes, places, ranges } = identity
-    if (this.#isListening || places.length < nodes - 1) return
+    const { clusterId, incarnation, places, ranges } = identity
+    if (this.#isListening || this.#whyUnfounded(identity) !== undefined) return
     const self: FoundingNode = {
       nodeId: FOUNDER,
       peerAddress: this.#config.peerAddress,
@@ -262,20 +328,36 @@ export class Founding {
 
   /** Asks every known address once, then waits. */
   async #askForPlace(): Promise<void> {
-    const { transport, logger, clock } = this.#ports
+    const unanswered: string[] = []
     for (const address of this.#addresses()) {
-      let answer: JoinAnswer
-      try {
-        answer = decodeAnswer(await transport.ask(address, encodeQuestion(this.#question()), ASK_TIMEOUT_MS))
-      } catch (error) {
-        if (error instanceof CordilleraError && error.code === 'JOIN_REFUSED') this.#onRefused(address, error)
-        logger.debug('join-unanswered', { address, error: String(error) })
+      const answer = await this.#ask(address)
+      if (typeof answer === 'string') {
+        unanswered.push(answer)
         continue
       }
       await this.#onAnswer(answer)
       if (this.#identity!.phase === 'founded') return
+      if (answer.kind !== 'wait') unanswered.push(`${address} belongs to no cluster yet`)
+      else unanswered.push(`${address} does not admit this node yet`)
     }
-    await new Promise<void>((resolve) => clock.after(ASK_MS, resolve))
+    this.#sayWaiting(unanswered.join('; '))
+    await this.#pause(ASK_MS)
+  }
+
+  /** The answer, or the reason why none came. */
+  async #ask(address: string): Promise<JoinAnswer | string> {
+    const { transport, logger } = this.#ports
+    try {
+      return decodeAnswer(await transport.ask(address, encodeQuestion(this.#question()), ASK_TIMEOUT_MS))
+    } catch (error) {
+      if (error instanceof CordilleraError && error.code === 'JOIN_REFUSED') this.#onRefused(address, error)
+      logger.debug('join-unanswered', { address, error: String(error) })
+      return error instanceof Error ? error.message : String(error)
+    }
+  }
+
+  #pause(ms: number): Promise<void> {
+    return new Promise((resolve) => this.#ports.clock.after(ms, resolve))
   }
 
   /** A node that has a document has a cluster, whatever another cluster at a mistaken address says. */
@@ -288,13 +370,15 @@ export class Founding {
 
   async #onAnswer(answer: JoinAnswer): Promise<void> {
     const identity = this.#identity!
-    if (answer.kind === 'document' && identity.phase === 'joining') {
-      const { incarnation, token } = identity
+    // A founder asks with the id of its future cluster, which no other node knows yet.
+    const token = identity.phase === 'joining' ? identity.token : identity.phase === 'founding' && identity.clusterId
+    if (answer.kind === 'document' && token) {
+      const { incarnation } = identity
       const { document, nodeId } = answer
       const node = document.nodes.find((candidate) => candidate.nodeId === nodeId)
       assert(node !== undefined, 'a document is for a node that it names')
       await this.#write({ phase: 'prepared', incarnation, nodeId, document, places: [{ token, node }] })
-    } else if (answer.kind === 'member' && identity.phase === 'joining') {
+    } else if (answer.kind === 'member' && token) {
       const { incarnation } = identity
       const { document, nodeId, member } = answer
       this.#ports.logger.info('cluster-joined', { clusterId: document.clusterId, nodeId, member: member.nodeId })
@@ -309,19 +393,22 @@ export class Founding {
     const { peerAddress, httpAddress, locality } = this.#config
     const at = { peerAddress, httpAddress, locality }
     if (identity.phase === 'joining') return { token: identity.token, clusterId: undefined, ...at }
+    if (identity.phase === 'founding') {
+      const founds = identity.evidence === 'list' ? 'list' : 'init'
+      return { token: identity.clusterId, clusterId: undefined, founds, ...at }
+    }
     assert(identity.phase === 'prepared', 'who asks is no member yet')
     return { token: identity.places[0]!.token, clusterId: identity.document.clusterId, ...at }
   }
 
   #addresses(): string[] {
-    const { founding, peerAddress } = this.#config
-    const addresses = new Set<string>(founding.kind === 'join' ? founding.addresses : [])
+    const addresses = new Set(addressesOf(this.#config))
     if (this.#identity?.phase === 'prepared') {
       for (const node of this.#identity.document.nodes) addresses.add(node.peerAddress)
     }
-    addresses.delete(peerAddress)
+    addresses.delete(this.#config.peerAddress)
     if (addresses.size === 0) {
-      throw new CordilleraError('CONFIG_INVALID', { detail: 'nobody to join: name other nodes with --join' })
+      throw new CordilleraError('CONFIG_INVALID', { detail: 'there is no node to join; name other nodes with --join' })
     }
     return [...addresses]
   }
@@ -333,14 +420,14 @@ export class Founding {
     const { random } = this.#ports
     switch (founding.kind) {
       case 'init': {
-        const { nodes, ranges } = founding
-        return { phase: 'founding', incarnation: 1, clusterId: randomHex(random), nodes, ranges, places: [] }
+        const { nodes, ranges, evidence } = founding
+        return { phase: 'founding', incarnation: 1, clusterId: randomHex(random), nodes, ranges, evidence, places: [] }
       }
       case 'join':
         return { phase: 'joining', incarnation: 1, token: randomHex(random) }
       default:
         throw new CordilleraError('CONFIG_INVALID', {
-          detail: 'the data directory is empty: found a cluster with --init, or join one with --join',
+          detail: 'the data directory is empty; found a cluster with --init, or join one with --join',
         })
     }
   }
@@ -367,12 +454,17 @@ export class Founding {
 }
 
 const FOUNDER: NodeId = 1
+const EMPTY = ''
+
+export function addressesOf({ founding }: Pick<NodeConfig, 'founding'>): readonly string[] {
+  return founding.kind === 'none' ? [] : founding.addresses
+}
 
 /** Others refuse what is longer, and so would this node when it reads it back. */
 function checkTexts({ peerAddress, httpAddress, locality }: NodeConfig): void {
   if (isShortText(peerAddress) && isShortText(httpAddress) && isShortText(locality)) return
   throw new CordilleraError('CONFIG_INVALID', {
-    detail: `addresses and the locality have at most ${SHORT_TEXT_CHARS_MAX} characters`,
+    detail: `addresses and the locality can have at most ${SHORT_TEXT_CHARS_MAX} characters`,
   })
 }
 
@@ -393,5 +485,5 @@ function randomHex(random: Random): string {
 }
 
 function refused(why: string): CordilleraError {
-  return new CordilleraError('JOIN_REFUSED', { detail: `the cluster does not take this node: ${why}` })
+  return new CordilleraError('JOIN_REFUSED', { detail: `the cluster refused this node: ${why}` })
 }

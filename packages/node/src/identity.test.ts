@@ -20,6 +20,7 @@ const founding: Identity = {
   clusterId: 'c'.repeat(32),
   nodes: 3,
   ranges: 16,
+  evidence: 'none',
   places: [],
 }
 

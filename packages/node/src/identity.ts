@@ -1,6 +1,7 @@
 import { crc32 } from 'node:zlib'
 import { assert, CordilleraError, type Incarnation, type NodeId } from '@cordillera/base'
 import type { Disk } from '@cordillera/raft-log'
+import type { FoundingEvidence } from './config.js'
 import { type FoundingDocument, type FoundingNode, isFoundingDocument, isFoundingNode } from './founding-document.js'
 import { isCount, isHex, isObject } from './json-shapes.js'
 import { readSmallFile, replaceSmallFile } from './small-file.js'
@@ -32,6 +33,7 @@ export interface FoundingIdentity extends Counted {
   readonly clusterId: string
   readonly nodes: number
   readonly ranges: number
+  readonly evidence: FoundingEvidence
   readonly places: readonly Place[]
 }
 
@@ -59,12 +61,12 @@ export interface Place {
   readonly node: FoundingNode
 }
 
-const FILE = 'identity'
+export const IDENTITY_FILE = 'identity'
 const FORMAT = 1
 
 /** The directory's identity; undefined when it has none. Throws `DIRECTORY_INVALID`. */
 export async function readIdentity(disk: Disk): Promise<Identity | undefined> {
-  const bytes = await readSmallFile(disk, FILE).catch((error) => {
+  const bytes = await readSmallFile(disk, IDENTITY_FILE).catch((error) => {
     throw error instanceof CordilleraError && error.code === 'CORRUPT' ? invalid(error.message) : error
   })
   return bytes && decodeIdentity(bytes)
@@ -72,7 +74,7 @@ export async function readIdentity(disk: Disk): Promise<Identity | undefined> {
 
 /** Durable when it resolves; before that, the former identity or this one is found after a crash. */
 export function writeIdentity(disk: Disk, identity: Identity): Promise<void> {
-  return replaceSmallFile(disk, FILE, encodeIdentity(identity))
+  return replaceSmallFile(disk, IDENTITY_FILE, encodeIdentity(identity))
 }
 
 /** `format checksum` on the first line, JSON on the second. */
@@ -100,7 +102,13 @@ function isIdentity(value: unknown): value is Identity {
     case 'joining':
       return isHex(value.token)
     case 'founding':
-      return isHex(value.clusterId) && isCount(value.nodes) && isCount(value.ranges) && arePlaces(value.places)
+      return (
+        isHex(value.clusterId) &&
+        isCount(value.nodes) &&
+        isCount(value.ranges) &&
+        ['none', 'others', 'list'].includes(value.evidence as string) &&
+        arePlaces(value.places)
+      )
     case 'founded':
       return typeof value.replicasCreated === 'boolean' && isMember(value, value.replicasCreated)
     case 'prepared':

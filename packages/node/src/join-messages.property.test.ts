@@ -8,6 +8,7 @@ const hex = fc.uint8Array({ minLength: 16, maxLength: 16 }).map((bytes) => Buffe
 const question = fc.record({
   token: hex,
   clusterId: fc.option(hex, { nil: undefined }),
+  founds: fc.constantFrom('init', 'list'),
   peerAddress: fc.string({ maxLength: 100 }),
   httpAddress: fc.string({ maxLength: 100 }),
   locality: fc.string({ maxLength: 100 }),
@@ -16,6 +17,7 @@ const node = { nodeId: 1, peerAddress: 'a:1', httpAddress: '', locality: '' }
 const answers: JoinAnswer[] = [
   { kind: 'wait' },
   { kind: 'not-founder' },
+  { kind: 'empty', addresses: ['b:2'] },
   { kind: 'begin', member: { nodeId: 3, incarnation: 2, peerAddress: 'c:3' } },
   { kind: 'document', nodeId: 1, document: foundingDocument('0'.repeat(32), [node], 4) },
   {
@@ -79,7 +81,9 @@ describe('a founding document', () => {
     expect(descriptors.at(-1)!.end).toBeNull()
     const replicaIds = descriptors.flatMap(({ replicas }) => replicas.map(({ replicaId }) => replicaId))
     expect(new Set(replicaIds).size).toBe(replicaIds.length)
-    for (const { replicas } of descriptors) expect(new Set(replicas.map(({ nodeId }) => nodeId)).size).toBe(3)
+    const counts = descriptors.map(({ replicas }) => new Set(replicas.map(({ nodeId }) => nodeId)).size)
+    // The system range has more than the others.
+    expect(counts).toEqual([5, ...Array(100).fill(3)])
     expect(new Set(descriptors.map(({ rangeId }) => rangeId)).size).toBe(101)
   })
 })

@@ -11,6 +11,8 @@ export interface JoinQuestion {
   readonly clusterId: string | undefined
   /** The node that the asker, a member, knows at the address that it asks. */
   readonly seeks?: NodeId
+  /** Set by an asker that founds a cluster unless it finds one: because it was told to, or by its place in a list. */
+  readonly founds?: 'init' | 'list'
   readonly peerAddress: string
   readonly httpAddress: string
   readonly locality: string
@@ -19,8 +21,10 @@ export interface JoinQuestion {
 export type JoinAnswer =
   /** Ask again. */
   | { readonly kind: 'wait' }
-  /** Ask somebody else. */
+  /** Ask another node. This one belongs to a cluster that is being founded. */
   | { readonly kind: 'not-founder' }
+  /** Ask another node. This one has never belonged to a cluster, and looks for one at these addresses. */
+  | { readonly kind: 'empty'; readonly addresses: readonly string[] }
   | { readonly kind: 'document'; readonly nodeId: NodeId; readonly document: FoundingDocument }
   /** The cluster is founded: take part, as this node, which the document does not name. `member` is who says so. */
   | { readonly kind: 'member'; readonly nodeId: NodeId; readonly document: FoundingDocument; readonly member: NodeAt }
@@ -44,11 +48,16 @@ export function encodeQuestion(question: JoinQuestion): Uint8Array {
 
 export function decodeQuestion(bytes: Uint8Array): JoinQuestion {
   if (bytes.length > QUESTION_BYTES_MAX) throw malformed()
-  const { join, token, clusterId, seeks, peerAddress, httpAddress, locality } = decode(bytes)
+  const { join, token, clusterId, seeks, founds, peerAddress, httpAddress, locality } = decode(bytes)
   if (join !== FORMAT || !isHex(token) || !(clusterId === undefined || isHex(clusterId))) throw malformed()
   if (!isShortText(peerAddress) || !isShortText(httpAddress) || !isShortText(locality)) throw malformed()
   if (!(seeks === undefined || isCount(seeks))) throw malformed()
-  return { token, clusterId, ...(seeks !== undefined && { seeks }), peerAddress, httpAddress, locality }
+  if (!(founds === undefined || founds === 'init' || founds === 'list')) throw malformed()
+  return {
+    ...{ token, clusterId, peerAddress, httpAddress, locality },
+    ...(seeks !== undefined && { seeks }),
+    ...(founds !== undefined && { founds }),
+  }
 }
 
 export function encodeAnswer(answer: JoinAnswer): Uint8Array {
@@ -56,9 +65,13 @@ export function encodeAnswer(answer: JoinAnswer): Uint8Array {
 }
 
 export function decodeAnswer(bytes: Uint8Array): JoinAnswer {
-  const { join, kind, nodeId, document, member } = decode(bytes)
+  const { join, kind, nodeId, document, member, addresses } = decode(bytes)
   if (join !== FORMAT) throw malformed()
   if (kind === 'wait' || kind === 'not-founder') return { kind }
+  if (kind === 'empty') {
+    if (!Array.isArray(addresses) || !addresses.every(isShortText)) throw malformed()
+    return { kind, addresses }
+  }
   if (kind === 'begin') return { kind, member: readMember(member) }
   if ((kind !== 'document' && kind !== 'member') || !isFoundingDocument(document)) throw malformed()
   const node = document.nodes.find((candidate) => candidate.nodeId === nodeId)

@@ -55,7 +55,7 @@ export class LeaderCalls {
       if (!isLed) this.#parts.onLost(question.rangeId)
       if (this.#isClosed) throw new CordilleraError('CLOSED')
       if (clock.now() >= deadlineMs) {
-        const detail = `range ${question.rangeId} has not come to an end of "${question.method}" yet`
+        const detail = `range ${question.rangeId} has not finished "${question.method}" yet`
         throw new CordilleraError('UNAVAILABLE', { detail })
       }
       await new Promise<void>((resolve) => clock.after(PAUSE_MS, resolve))

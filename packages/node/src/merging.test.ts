@@ -25,6 +25,7 @@ async function destroyed(
     nodeId: 3,
     replicas: {
       silenced: new Map(),
+      quarantine: { damaged: new Set() },
       replicas: () => [replica],
       awake: () => [replica],
       replica: (id: number) => (id === 60 && left !== undefined ? { isMember: true, descriptor: left } : undefined),
@@ -123,6 +124,7 @@ describe('a left that was recovered from a replica that had never heard of an at
       replicas: () => [replica],
       awake: () => [replica],
       silenced: new Map(),
+      quarantine: { damaged: new Set() },
       confirm: async () => true,
     }
     const parts = { nodeId: 1, replicas, state: {}, links, calls, finder: {}, logger: silentLogger, ...others }
@@ -161,6 +163,7 @@ describe('a left that was recovered from a replica that had never heard of an at
     const whole = {
       replica: () => ({ state: { descriptor: frozen, appliedIndex: 9, flushedIndex: 9 } }),
       silenced: new Map(),
+      quarantine: { damaged: new Set() },
     }
     const sound = at(frozen, { replicas: whole } as unknown as Partial<RangeMergingParts>)
     expect(await sound.merging.onAsked('frozen', [50, 60, 1])).toBeInstanceOf(Uint8Array)

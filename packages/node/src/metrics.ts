@@ -63,6 +63,7 @@ export function takeMetrics(parts: {
     snapshotBytesSentTotal: counts.snapshotBytesSent,
     turnsTotal: counts.turns,
     peerLinksUp: peers.linksUp,
+    peerLinksRelayed: peers.linksRelayed,
     peerFramesSentTotal: peers.framesSent,
     peerBytesSentTotal: peers.bytesSent,
     peerFramesReceivedTotal: peers.framesReceived,

@@ -153,7 +153,7 @@ export class OperatorPlans {
     const holder = await this.#parts.finder.findHolder(key)
     if (holder?.start === key) return conflict(`the key is a boundary already: range ${holder.rangeId} begins there`)
     const elsewhere = holder === undefined ? '' : `; range ${holder.rangeId} holds it`
-    return new CordilleraError('BAD_REQUEST', { detail: `the key is outside of range ${rangeId}${elsewhere}` })
+    return new CordilleraError('BAD_REQUEST', { detail: `the key is outside range ${rangeId}${elsewhere}` })
   }
 
   /** Placement would take it away again from a node that is to have less, not more. */

@@ -68,6 +68,7 @@ type Errand =
   | { readonly name: 'cancel'; readonly operatorId: number }
   | { readonly name: 'explain'; readonly rangeId: RangeId }
   | { readonly name: 'recover'; readonly rangeId: RangeId; readonly acceptDataLoss: boolean }
+  | { readonly name: 'system-recovered'; readonly version: number }
 
 const DEADLINE_MS = 8_000
 const PAUSE_MS = 200
@@ -181,11 +182,22 @@ export class PlacementDesk {
 
   /**
    * Makes a range go on without its majority. Without `acceptDataLoss` nothing is done, and the refusal, `BAD_REQUEST`, says what may
-   * be lost. Rejects as `RangeRecovering.assess`. What all others depend on is not recovered in this way: the system range.
+   * be lost. Rejects as `RangeRecovering.assess`.
    */
   recoverRange(rangeId: RangeId, acceptDataLoss: boolean): Promise<OperatorInfo> {
-    if (rangeId === SYSTEM_RANGE_ID) return Promise.reject(noSystemRecovery())
+    if (rangeId === SYSTEM_RANGE_ID) return this.#recoverSystem(acceptDataLoss)
     return this.#run({ name: 'recover', rangeId, acceptDataLoss }, RECOVER_DEADLINE_MS) as Promise<OperatorInfo>
+  }
+
+  /**
+   * Operators are stored in the system range, so this one can be stored only when that range works
+   * again.
+   */
+  async #recoverSystem(acceptDataLoss: boolean): Promise<OperatorInfo> {
+    const { upkeep } = this.#parts
+    if (!acceptDataLoss) throw new CordilleraError('BAD_REQUEST', { detail: await upkeep.assessSystemRecovery() })
+    const version = await upkeep.recoverSystem()
+    return (await this.#run({ name: 'system-recovered', version }, RECOVER_DEADLINE_MS)) as OperatorInfo
   }
 
   /** Another node's errand. */
@@ -226,6 +238,10 @@ export class PlacementDesk {
         return this.#start(errand.request)
       case 'recover':
         return this.#recover(errand)
+      case 'system-recovered': {
+        const task = { kind: 'recover', rangeId: SYSTEM_RANGE_ID, after: errand.version - 1 } as const
+        return describeOperator(await operators.start(task, BY_COMMAND, RECOVERY_MS))
+      }
       case 'refresh':
         return this.driver.refresh()
       case 'list':
@@ -386,10 +402,4 @@ function onlyNotFound(error: unknown): undefined {
 /** As codes of this API are written. */
 function codeOf(code: string): string {
   return code.toUpperCase().replaceAll('-', '_')
-}
-
-function noSystemRecovery(): CordilleraError {
-  const detail =
-    'range 1 is the system range: recoveries are decided on in it, by a majority of its replicas; bring one of their nodes back'
-  return new CordilleraError('CONFLICT', { detail })
 }

@@ -194,7 +194,7 @@ export class RangeFinder {
     if (replica === undefined || !replica.isMember) return null
     const { replicaId, descriptor } = replica
     if (replica.state.flushedIndex < replica.state.appliedIndex) await state.flush()
-    return [replicaId, encodeDescriptor(descriptor)]
+    return [replicaId, encodeDescriptor(descriptor), replicas.quarantine.damaged.has(replica.state)]
   }
 
   /** What other nodes say of the range; the newest is passed on. Who does not answer says nothing. */
@@ -220,11 +220,11 @@ export class RangeFinder {
 /** Undefined for a node without a replica of the range that takes part. Throws `CORRUPT`. */
 function readAnswer(body: unknown): KnownDescriptor | undefined {
   if (body === null) return undefined
-  const [replicaId, bytes] = Array.isArray(body) ? body : []
-  if (!Number.isSafeInteger(replicaId) || !(bytes instanceof Uint8Array)) {
+  const [replicaId, bytes, isDamaged] = Array.isArray(body) ? body : []
+  if (!Number.isSafeInteger(replicaId) || !(bytes instanceof Uint8Array) || typeof isDamaged !== 'boolean') {
     throw new CordilleraError('CORRUPT', { detail: 'an answer that is no range' })
   }
-  return { replicaId, descriptor: decodeDescriptor(bytes) }
+  return { replicaId, descriptor: decodeDescriptor(bytes), isDamaged }
 }
 
 function isSpan(value: unknown): value is Span {

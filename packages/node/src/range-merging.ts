@@ -362,11 +362,12 @@ function endOf(left: Descriptor, { key, attempt }: MergeGoal): 'done' | 'aborted
 }
 
 const DETAILS = {
-  aborted: ({ leftId, rightId }) => `the merge of range ${leftId} with range ${rightId} was given up`,
+  aborted: ({ leftId, rightId }) => `the merge of range ${leftId} with range ${rightId} was aborted`,
   impossible: ({ leftId, rightId }) =>
     `range ${rightId} is not the right neighbour of range ${leftId}, or their replicas are not on the same nodes`,
-  unreachable: ({ rightId }) => `a node that has range ${rightId} cannot be reached, and all of them are needed`,
-  busy: ({ leftId }) => `range ${leftId} is merging already`,
+  unreachable: ({ rightId }) =>
+    `a node with a replica of range ${rightId} cannot be reached; a merge needs all of them`,
+  busy: ({ leftId }) => `range ${leftId} is already being merged`,
 } satisfies Record<Exclude<MergeAnswer, 'done'>, (goal: MergeGoal) => string>
 
 function isId(value: unknown): value is number {

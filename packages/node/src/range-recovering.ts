@@ -62,6 +62,15 @@ export class RangeRecovering {
     return { detail, after: lastOf(recoveries, rangeId)?.version ?? 0 }
   }
 
+  /** The replica that the range could go on from, and what was found. Rejects as {@link assess}. */
+  async survivorOf(
+    rangeId: RangeId,
+  ): Promise<{ readonly survivor: SurveyedReplica; readonly detail: string; readonly survey: RecoverySurvey }> {
+    const survey = await this.#survey(rangeId)
+    const { survivor, detail } = possible(assessRecovery(rangeId, survey))
+    return { survivor, detail, survey }
+  }
+
   /**
    * One try. Resolves to where the range goes on, once it has a leader there. Rejects with `UNAVAILABLE` while that is on its way,
    * otherwise as {@link assess}, having done nothing. A decision that is newer than `after` is the one that was asked for.
@@ -108,7 +117,8 @@ export class RangeRecovering {
     if (replica?.isRestoring) throw new CordilleraError('UNAVAILABLE', { detail: 'a snapshot is being installed' })
     // Silenced, or about to go on as another one, or to go.
     const state = replica?.state ?? [...store.replicas.values()].find((one) => one.descriptor.rangeId === rangeId)
-    if (state === undefined) return undefined
+    // A replica whose state was lost cannot be the survivor.
+    if (state === undefined || (replica === undefined && state.appliedIndex === 0)) return undefined
     const { replicaId, descriptor, appliedIndex, appliedTerm } = state
     const log = replica?.log ?? replicas.silenced.get(rangeId)?.log
     const isDiverged = replica === undefined && replicas.silenced.get(rangeId)?.reason === 'diverged'

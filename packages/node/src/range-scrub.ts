@@ -103,7 +103,7 @@ export class RangeScrub {
     }
     const [rangeId, replicaId, version, at] = body as [number, number, number, number]
     if (method === 'quarantine') {
-      await this.#parts.replicas.quarantine(rangeId, replicaId)
+      await this.#parts.replicas.quarantine.add(rangeId, replicaId, 'diverged')
       return null
     }
     const { appliedIndex, hash } = await this.#hasher.hash({ rangeId, replicaId, version, at })

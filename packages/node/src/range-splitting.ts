@@ -52,11 +52,13 @@ export class RangeSplitting {
     const answer = await this.#parts.calls.ask({ rangeId, method: 'split', body, answers: ANSWERS, here }, timeoutMs)
     if (answer === 'impossible') {
       throw new CordilleraError('BAD_REQUEST', {
-        detail: `the key is not inside of range ${rangeId}, or its first one`,
+        detail: `the key is outside range ${rangeId}, or already its first key`,
       })
     }
     if (answer === 'done' || (await this.#parts.finder.find(rightId)) !== undefined) return
-    throw new CordilleraError('CONFLICT', { detail: `range ${rangeId} has changed since: version ${version} is gone` })
+    throw new CordilleraError('CONFLICT', {
+      detail: `range ${rangeId} has changed and no longer has version ${version}`,
+    })
   }
 
   /** Another node asks. Throws `BAD_REQUEST`. */

@@ -1,4 +1,4 @@
-import type { Clock, Key, Logger, NodeId, Random, RangeId, ReplicaId } from '@cordillera/base'
+import type { Clock, Key, Logger, NodeId, Random, RangeId, ReplicaId, Version } from '@cordillera/base'
 import type { Replicas } from '@cordillera/replicas'
 import type { Router, SnapshotSource } from '@cordillera/router'
 import type { StateStore } from '@cordillera/state'
@@ -18,6 +18,7 @@ import { ReplicaReplacement } from './replica-replacement.js'
 import { RESIZING_METHODS, ReplicaResizing } from './replica-resizing.js'
 import { ReplicaUpkeep } from './replica-upkeep.js'
 import { OwnSpans, SPAN_METHODS, StoredSpans } from './stored-spans.js'
+import { SYSTEM_RECOVERY_METHODS, SystemRecovering } from './system-recovering.js'
 
 /**
  * What keeps ranges whole, on one node, put together: {@link RangeFinder} finds those that have moved, {@link ReplicaReplacement}
@@ -40,6 +41,8 @@ export interface RangeUpkeepParts {
   readonly logger: Logger
   /** Every node of the cluster, as far as is known. */
   nodes(): Iterable<NodeId>
+  /** The newest timestamp that this node knows to have been given out. */
+  newestTimestamp(): Version
 }
 
 /** What nodes ask each other about ranges. */
@@ -57,6 +60,7 @@ const UPKEEP_METHODS = [
   ...MERGE_METHODS,
   ...SCRUB_METHODS,
   ...SPAN_METHODS,
+  ...SYSTEM_RECOVERY_METHODS,
 ] as const
 export type UpkeepMethod = (typeof UPKEEP_METHODS)[number]
 
@@ -86,6 +90,7 @@ export class RangeUpkeep {
   readonly #ownSpans: OwnSpans
   readonly #recovering: RangeRecovering
   readonly #recoveries: RecoveryWatch
+  readonly #systemRecovering: SystemRecovering
 
   constructor(parts: RangeUpkeepParts) {
     this.#parts = parts
@@ -121,6 +126,12 @@ export class RangeUpkeep {
     this.#recoveries = new RecoveryWatch({ ...common, finder: this.finder })
     const table = new RecoveriesTable(new SystemTable({ router: () => router, clock }))
     this.#recovering = new RangeRecovering({ ...asking, table, watch: this.#recoveries })
+    this.#systemRecovering = new SystemRecovering({
+      ...common,
+      recovering: this.#recovering,
+      watch: this.#recoveries,
+      believed: () => router.descriptors(),
+    })
     this.#upkeep = new ReplicaUpkeep({
       ...common,
       finder: this.finder,
@@ -221,6 +232,16 @@ export class RangeUpkeep {
     return this.#recovering.recover(rangeId, after)
   }
 
+  /** See `SystemRecovering.assess`. */
+  assessSystemRecovery(): Promise<string> {
+    return this.#systemRecovering.assess()
+  }
+
+  /** See `SystemRecovering.recover`. */
+  recoverSystem(): Promise<number> {
+    return this.#systemRecovering.recover()
+  }
+
   /** Nobody here knows which range has the key. */
   onMissing(key: Key): void {
     this.finder.onMissing(key)
@@ -247,6 +268,9 @@ export class RangeUpkeep {
         return this.#recoveries.onTold(body)
       case 'survey':
         return this.#recovering.onAsked(body)
+      case 'seen':
+      case 'recover-system':
+        return this.#systemRecovering.onAsked(method)
       case 'add-replica':
       case 'remove-replica':
       case 'transfer':

@@ -32,11 +32,11 @@ describe('a range may be recovered', () => {
     const assessed = assess([replicaOn(1)])
     expect(assessed).toMatchObject({ kind: 'possible', survivor: { replicaId: 11 } })
     expect(assessed.detail).toBe(
-      'range 7 would go on from the log of replica 11 on node 1, which ends with entry 20 of term 4. ' +
-        'Every write that was acknowledged without it is lost, and so is what its readers have seen of such writes. ' +
-        'Its last 2 entries may never have been acknowledged, and will count. ' +
-        'The replicas on nodes 2, 3 are given up, whatever they have. ' +
-        'If nodes 2, 3, which cannot be reached, come back, what they have of it is destroyed.',
+      'range 7 would continue from replica 11 on node 1, whose log ends with entry 20 of term 4. ' +
+        'Writes that were acknowledged without it are lost, even if clients have read them. ' +
+        'Its last 2 entries may never have been acknowledged, but will take effect. ' +
+        'The replicas on nodes 2, 3 are abandoned. ' +
+        'Unreachable: nodes 2, 3. If any of them comes back, its data of this range is deleted.',
     )
   })
 
@@ -68,7 +68,9 @@ describe('a range may be recovered', () => {
       appliedIndex: 22,
     })
     expect(assess([diverged, replicaOn(1)], { answered: new Set([1, 2]) })).toMatchObject({ survivor: { nodeId: 1 } })
-    expect(assess([diverged], { answered: new Set([2]), reachable: new Set([2]) }).detail).toContain('has diverged')
+    expect(assess([diverged], { answered: new Set([2]), reachable: new Set([2]) }).detail).toContain(
+      'differs from the others',
+    )
   })
 
   it('where most logs are damaged, from the one that is not, or else from a state', () => {
@@ -94,7 +96,7 @@ describe('a range is not recovered', () => {
   it('of which nothing is left', () => expect(assess([])).toMatchObject({ code: 'NOT_FOUND' }))
 
   it('that has a leader, also one that only its own node knows of', () => {
-    expect(assess([replicaOn(1, { leads: true })])).toEqual(refused('has a leader, on node 1'))
+    expect(assess([replicaOn(1, { leads: true })])).toEqual(refused('has a leader on node 1'))
   })
 
   it('that has most of its replicas, by the newest configuration', () => {
@@ -123,6 +125,6 @@ describe('a range is not recovered', () => {
   })
 
   it('before what is known to be committed is applied', () => {
-    expect(assess([replicaOn(1, { commitIndex: 19 })])).toEqual(refused('ask again'))
+    expect(assess([replicaOn(1, { commitIndex: 19 })])).toEqual(refused('try again'))
   })
 })

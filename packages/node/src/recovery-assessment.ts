@@ -80,25 +80,26 @@ function refusalOf(
   { replicas, answered, reachable, others }: RecoverySurvey,
 ): string | undefined {
   const leader = replicas.find(({ leads }) => leads)
-  if (leader !== undefined) return `has a leader, on node ${leader.nodeId}: there is nothing to recover`
+  if (leader !== undefined) return `has a leader on node ${leader.nodeId}; there is nothing to recover`
   const whole = members.filter(({ takesPart }) => takesPart)
   if (isQuorumOf(newest, (voter) => whole.some(({ replicaId }) => replicaId === voter))) {
-    return 'has most of its replicas, and will have a leader before long'
+    return 'has most of its replicas and will soon elect a leader'
   }
   const silent = newest.replicas.find(({ nodeId, type }) => {
     return type !== 'learner' && reachable.has(nodeId) && !answered.has(nodeId)
   })
-  if (silent !== undefined) return `has a voter on node ${silent.nodeId}, which can be reached and has not answered`
-  if (newest.merge !== undefined) return 'is in the middle of a merge, which may have come to an end without it'
+  if (silent !== undefined)
+    return `has a voter on node ${silent.nodeId}, which can be reached but did not answer; try again`
+  if (newest.merge !== undefined) return 'is being merged, and the lost nodes may have completed the merge'
   const part = others.find((one) => {
     const isOther = one.rangeId !== newest.rangeId && spansOverlap(one, newest)
     return isOther && one.epoch.version > newest.epoch.version
   })
-  if (part !== undefined) return `has keys that belong to range ${part.rangeId} by now`
+  if (part !== undefined) return `has keys that now belong to range ${part.rangeId}`
   const isAsNew = survivor.descriptor.epoch.version === newest.epoch.version
   const committed = Math.max(...whole.map(({ commitIndex }) => commitIndex), 0)
   const lacks = survivor.takesPart && survivor.appliedIndex < Math.min(committed, survivor.lastIndex)
-  if (!isAsNew || lacks) return 'has not applied yet what is known to be committed; ask again in a moment'
+  if (!isAsNew || lacks) return 'has not applied all committed entries yet; try again in a moment'
   return undefined
 }
 
@@ -108,24 +109,24 @@ function lossOf(newest: Descriptor, survivor: SurveyedReplica, { answered, nodes
   const lost = voters.filter((place) => place.replicaId !== replicaId)
   const gone = nodes.filter((node) => !answered.has(node))
   const base = isDamaged
-    ? `what replica ${replicaId} on node ${nodeId} has applied, up to entry ${lastIndex}; its log is damaged`
-    : `the log of replica ${replicaId} on node ${nodeId}, which ends with entry ${lastIndex} of term ${lastTerm}`
+    ? `the data of replica ${replicaId} on node ${nodeId}, which has applied entry ${lastIndex}; its log is damaged`
+    : `replica ${replicaId} on node ${nodeId}, whose log ends with entry ${lastIndex} of term ${lastTerm}`
   const unsure = lastIndex - appliedIndex
   const frozen = others.filter(({ merge }) => merge?.kind === 'frozen' && merge.leftId === newest.rangeId)
   return [
-    `range ${newest.rangeId} would go on from ${base}.`,
-    ...(survivor.isDiverged ? ['That replica has diverged from the others: what it holds may be wrong.'] : []),
-    'Every write that was acknowledged without it is lost, and so is what its readers have seen of such writes.',
+    `range ${newest.rangeId} would continue from ${base}.`,
+    ...(survivor.isDiverged ? ['That replica differs from the others, so its data may be wrong.'] : []),
+    'Writes that were acknowledged without it are lost, even if clients have read them.',
     ...(unsure > 0
-      ? [`Its last ${counted(unsure, 'entry', 'entries')} may never have been acknowledged, and will count.`]
+      ? [`Its last ${counted(unsure, 'entry', 'entries')} may never have been acknowledged, but will take effect.`]
       : []),
     ...[...new Set(frozen.map(({ rangeId }) => rangeId))].map((rightId) => {
-      return `Range ${rightId} is frozen by a merge with it, which the lost may have done: what they wrote to its keys is lost then.`
+      return `Range ${rightId} is frozen by a merge with it. If the lost nodes completed the merge, their later writes to its keys are lost.`
     }),
-    `The replicas on ${nodesOf(lost.map((place) => place.nodeId))} are given up, whatever they have.`,
+    `The replicas on ${nodesOf(lost.map((place) => place.nodeId))} are abandoned.`,
     ...(gone.length === 0
       ? []
-      : [`If ${nodesOf(gone)}, which cannot be reached, come back, what they have of it is destroyed.`]),
+      : [`Unreachable: ${nodesOf(gone)}. If any of them comes back, its data of this range is deleted.`]),
   ].join(' ')
 }
 

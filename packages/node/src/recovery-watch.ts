@@ -47,6 +47,11 @@ export class RecoveryWatch {
     this.#parts = parts
   }
 
+  /** Every recovery that this node knows of. */
+  get known(): readonly RangeRecovery[] {
+    return this.#known
+  }
+
   onRound(): void {
     this.#readHere()
     for (const node of this.#parts.nodes()) this.#tell(node)
@@ -147,6 +152,9 @@ export class RecoveryWatch {
     for (let key: Key | null = start; key !== null && (end === null || key < end); ) {
       const holder: Descriptor | undefined = await this.#parts.finder.findHolder(key)
       if (holder === undefined || holder.epoch.version < least) return false
+      // Keep this replica: if the only copy of the system range is lost too, another recovery can
+      // continue from it.
+      if (holder.rangeId === SYSTEM_RANGE_ID && holder.replicas.length === 1) return false
       key = holder.end
     }
     return true

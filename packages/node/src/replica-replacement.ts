@@ -51,7 +51,7 @@ export class ReplicaReplacement {
     const here = (): Promise<Answer | Undecided> => this.#step(rangeId, goal)
     const answer = await this.#parts.calls.ask({ rangeId, method: 'replace', body, answers: ANSWERS, here }, timeoutMs)
     if (answer === 'done') return
-    throw new CordilleraError('CONFLICT', { detail: `node ${goal.nodeId} has a voter of range ${rangeId} already` })
+    throw new CordilleraError('CONFLICT', { detail: `node ${goal.nodeId} already has a voter of range ${rangeId}` })
   }
 
   /** Moves one step further, if the range is led here. Throws `BAD_REQUEST`. */

@@ -45,7 +45,7 @@ export class ReplicaResizing {
   async remove(rangeId: RangeId, replicaId: ReplicaId, votersLeft: number, timeoutMs: number): Promise<void> {
     const answer = await this.#ask('remove-replica', rangeId, replicaId, timeoutMs, votersLeft)
     if (answer === 'unsafe') {
-      const detail = `without replica ${replicaId} too few voters of range ${rangeId} can be reached for it to go on: bring their nodes back, or add a replica first`
+      const detail = `without replica ${replicaId}, range ${rangeId} would have no reachable majority; bring its nodes back, or add a replica first`
       throw new CordilleraError('CONFLICT', { detail })
     }
     if (answer === 'impossible') {

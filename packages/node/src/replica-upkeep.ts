@@ -1,6 +1,13 @@
 import { CordilleraError, type Logger, type NodeId, type RangeId, type ReplicaId } from '@cordillera/base'
-import { compareEpochs, type Descriptor, isFrozen } from '@cordillera/ranges'
-import { isSurelyRemoved, type KnownDescriptor, newestOf, type Replicas } from '@cordillera/replicas'
+import { compareEpochs, type Descriptor, isFrozen, SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import {
+  isQuorumOf,
+  isSurelyRemoved,
+  type KnownDescriptor,
+  newestOf,
+  type Replicas,
+  type SilencedReplica,
+} from '@cordillera/replicas'
 import type { ReplicaState, StateStore } from '@cordillera/state'
 import type { RangeFinder } from './range-finder.js'
 import { SweepPace } from './sweep-pace.js'
@@ -46,6 +53,7 @@ export class ReplicaUpkeep {
 
   /** To be called about once a second: one round; nothing happens while the last one is under way. */
   onRound(): void {
+    for (const state of this.#parts.replicas.quarantine.damaged) this.#quarantine(state)
     if (!this.#sweeps.isDue(this.#parts.replicas.size)) return
     for (const [rangeId, replicaId] of this.#dead()) this.#replace(rangeId, replicaId)
     if (this.#isAsking) return
@@ -57,6 +65,29 @@ export class ReplicaUpkeep {
       .finally(() => {
         this.#isAsking = false
       })
+  }
+
+  /**
+   * Puts a replica with damaged data in quarantine, so that it is replaced, as soon as its range
+   * has a quorum without it. Until then it votes. If several replicas are damaged, the one with the
+   * lowest id goes first, because the range may need the others.
+   */
+  #quarantine(state: ReplicaState): void {
+    const { replicas, finder } = this.#parts
+    const { replicaId: own, descriptor } = state
+    if (this.#replacing.has(own)) return
+    this.#replacing.add(own)
+    const { rangeId } = descriptor
+    const nodes = descriptor.replicas.map(({ nodeId }) => nodeId)
+    finder
+      .ask(rangeId, nodes)
+      .then((known) => {
+        const counts = known.filter(({ replicaId, isDamaged }) => !(isDamaged && replicaId < own))
+        const isSpare = isQuorumOf(descriptor, (voter) => counts.some(({ replicaId }) => replicaId === voter))
+        return isSpare ? replicas.quarantine.add(rangeId, own, 'state-damaged') : undefined
+      })
+      .catch((error) => this.#onError(error))
+      .finally(() => this.#replacing.delete(own))
   }
 
   /**
@@ -80,7 +111,10 @@ export class ReplicaUpkeep {
   /** Those about whom there is something to ask. */
   #doubted(): ReplicaState[] {
     const { replicas } = this.#parts
-    const doubted = [...replicas.silenced.values()].map(({ state }) => state)
+    // `RecoveryWatch` keeps old replicas of the system range for longer.
+    const isKept = ({ state, reason }: SilencedReplica): boolean =>
+      reason === 'given-up' && state.descriptor.rangeId === SYSTEM_RANGE_ID
+    const doubted = [...replicas.silenced.values()].filter((one) => !isKept(one)).map(({ state }) => state)
     for (const { descriptor, state, core, isMember, isRestoring } of replicas.replicas()) {
       const { rangeId } = descriptor
       const rounds = core.leader === 0 ? (this.#leaderless.get(rangeId) ?? 0) + 1 : 0

@@ -1,30 +1,48 @@
 import type { Logger } from '@cordillera/base'
 import type { Disk } from '@cordillera/raft-log'
+import type { Replicas } from '@cordillera/replicas'
+import type { StateStore } from '@cordillera/state'
+import { Ballast } from './ballast.js'
 
 /** Measures what room is left, one measurement at a time: a disk that does not answer must not collect them. */
 export interface SpaceMeterParts {
   readonly disk: Pick<Disk, 'freeBytes'>
+  /** The same disk, for files in the directory of the ballast. */
+  readonly ballastDisk: Disk
   readonly logger: Logger
-  onFreeBytes(freeBytes: number): void
+  readonly stores: Replicas['stores']
+  readonly state: StateStore
+  isClosed(): boolean
 }
 
 export class SpaceMeter {
   readonly #parts: SpaceMeterParts
+  readonly #ballast: Ballast
   #isMeasuring = false
 
   constructor(parts: SpaceMeterParts) {
     this.#parts = parts
+    const { ballastDisk: disk, logger, stores, state } = parts
+    this.#ballast = new Ballast({ disk, logger, stores, state })
   }
 
   measure(): void {
     if (this.#isMeasuring) return
     this.#isMeasuring = true
-    const { disk, logger, onFreeBytes } = this.#parts
+    const { disk, logger } = this.#parts
     disk
       .freeBytes()
-      .then(onFreeBytes, (error) => logger.debug('space-unmeasured', { error: String(error) }))
+      .then((freeBytes) => this.#onMeasured(freeBytes))
+      .catch((error) => logger.debug('space-unmeasured', { error: String(error) }))
       .finally(() => {
         this.#isMeasuring = false
       })
+  }
+
+  #onMeasured(freeBytes: number): void {
+    const { stores, isClosed } = this.#parts
+    if (isClosed()) return
+    stores.onFreeBytes(freeBytes, this.#ballast.bytes)
+    this.#ballast.onMeasured()
   }
 }

@@ -66,7 +66,7 @@ export class StoredSpans {
     const asked = Array.from(this.#parts.nodes(), (node) => this.#compactOn(node, span))
     const failures = (await Promise.allSettled(asked)).flatMap((one) => (one.status === 'rejected' ? [one.reason] : []))
     if (failures.length < asked.length) return
-    throw new CordilleraError('UNAVAILABLE', { detail: 'no node has compacted what it has', cause: failures[0] })
+    throw new CordilleraError('UNAVAILABLE', { detail: 'no node could compact its data', cause: failures[0] })
   }
 
   async #compactOn(node: NodeId, { start, end }: KeySpan): Promise<void> {

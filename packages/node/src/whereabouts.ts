@@ -4,7 +4,7 @@ import { NodeRegistry } from '@cordillera/system'
 import type { PeerLinks, Transport } from '@cordillera/wire'
 import type { RegisteredNode } from './cluster-view.js'
 import type { NodeConfig } from './config.js'
-import type { FoundedIdentity } from './founding.js'
+import { addressesOf, type FoundedIdentity } from './founding.js'
 import type { NodeAt } from './join-messages.js'
 import type { PeerBook } from './peer-book.js'
 import { PeerFinder } from './peer-finder.js'
@@ -47,7 +47,7 @@ export class Whereabouts {
 
   constructor(parts: WhereaboutsParts) {
     const { config, identity, transport, logger, remembered } = parts
-    const addresses = config.founding.kind === 'join' ? config.founding.addresses : []
+    const addresses = addressesOf(config)
     this.#parts = parts
     this.#finder = new PeerFinder({ transport, logger, identity, addresses, own: config })
     this.#finder.hear(remembered, () => {})

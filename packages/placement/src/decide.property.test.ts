@@ -328,3 +328,29 @@ test('a node that comes and goes moves leaderships, and no replica', () => {
     for (const { operator } of cluster.step()) expect(operator.kind).toBe('transfer-leader')
   }
 })
+
+test('the system range grows and shrinks with the cluster, and then nothing moves', () => {
+  const cluster = new VirtualCluster([''])
+  const system = cluster.addRange([1], { bytes: 1 << 20 })
+  system.descriptor = { ...system.descriptor, rangeId: 1, start: '' }
+  for (let i = 0; i < 12; i++) cluster.addRange([1], { bytes: 1 << 20 })
+  const voters = (): number => {
+    // New nodes are not given leaderships at once.
+    cluster.nowMs += cluster.settings.leaderGraceMs
+    settle(cluster)
+    for (let second = 0; second < 30; second++) expect(cluster.step()).toEqual([])
+    return system.descriptor.replicas.length
+  }
+  const counts = [voters()]
+  while (cluster.nodes.length < 8) {
+    cluster.addNode('')
+    counts.push(voters())
+  }
+  expect(counts).toEqual([1, 1, 3, 3, 5, 5, 5, 5])
+  for (const left of [5, 5, 5, 3]) {
+    const going = system.leader
+    cluster.node(going).membership = 'decommissioning'
+    expect(voters()).toBe(left)
+    expect(cluster.replicasOf(going)).toBe(0)
+  }
+})

@@ -358,3 +358,47 @@ it('every decision and every answer has a sentence', () => {
     }
   }
 })
+
+describe('the system range', () => {
+  const five = flat(5)
+  const system = (...on: number[]): SmallPicture['ranges'] => [{ rangeId: 1, start: '', on }]
+
+  it('has a voter on each of five nodes, and no more on nine', () => {
+    expect(decided({ nodes: flat(4), ranges: system(1, 2, 3) })).toEqual([])
+    expect(decided({ nodes: five, ranges: system(1, 2, 3) })).toEqual([
+      expect.stringMatching(/^under-replicated: add 1 to [45]$/),
+    ])
+    expect(decided({ nodes: five, ranges: system(1, 2, 3, 4) })).toEqual(['under-replicated: add 1 to 5'])
+    expect(decided({ nodes: flat(9), ranges: system(1, 2, 3, 4, 5) })).toEqual([])
+    expect(explainRange(smallPicture({ nodes: five, ranges: system(1, 2, 3, 4, 5) }), 1)[0]).toMatchObject({
+      code: 'enough-replicas',
+      detail: 'has 5 of 5 replicas, so that the system range survives more lost nodes',
+    })
+  })
+
+  it('has at least as many voters as the other ranges', () => {
+    expect(decided({ nodes: flat(7), ranges: system(1, 2, 3, 4, 5), settings: { replicas: 7 } })).toEqual([
+      expect.stringMatching(/^under-replicated: add 1 to [67]$/),
+    ])
+    expect(decided({ nodes: flat(3), ranges: system(1), settings: { replicas: 1 } })).toHaveLength(1)
+  })
+
+  it('gives up voters on nodes that leave or died when no node can take their place', () => {
+    for (const state of ['decommissioning', 'dead'] as const) {
+      const ranges = system(1, 2, 3, 4, 5)
+      expect(decided({ nodes: five, states: { 4: state }, ranges })).toEqual(['over-replicated: remove 1 from 4'])
+      expect(decided({ nodes: five, states: { 4: state }, ranges: system(1, 2, 3, 5) })).toHaveLength(1)
+      expect(decided({ nodes: five, states: { 4: state }, ranges: system(1, 2, 3) })).toEqual([])
+      expect(decided({ nodes: flat(6), states: { 4: state }, ranges })).toEqual([
+        expect.stringMatching(/^(decommission|dead-node): replace 1 from 4 to 6$/),
+      ])
+    }
+  })
+
+  it('keeps three voters however many nodes died', () => {
+    expect(decided({ nodes: flat(3), states: { 3: 'dead' }, ranges: system(1, 2, 3) })).toEqual([])
+    const two = { 4: 'dead', 5: 'dead' } as const
+    expect(decided({ nodes: five, states: two, ranges: system(1, 2, 3, 4, 5) })).toHaveLength(1)
+    expect(decided({ nodes: five, states: two, ranges: system(1, 2, 3) })).toEqual([])
+  })
+})

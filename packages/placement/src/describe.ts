@@ -15,10 +15,10 @@ export function describeDoing(standing: Standing, { code, operator }: Doing): st
     case 'merge':
       return `range ${operator.rangeId} and range ${operator.rightId} are small and cold`
     case 'add-replica':
-      return `has ${range?.voters.length} of ${standing.replicas} replicas: one more on node ${operator.to}`
+      return `has ${range?.voters.length} of ${needed(standing, range)}: one more on node ${operator.to}`
     case 'remove-replica':
       if (code === 'stray-learner') return `the learner on node ${operator.from} belongs to nothing under way`
-      return `has ${range?.voters.length} replicas and needs ${standing.replicasMax}: the one on node ${operator.from} goes`
+      return `has ${range?.voters.length} replicas and needs ${range && standing.replicasMaxOf(range)}: the one on node ${operator.from} goes`
     case 'replace-replica':
     case 'transfer-leader':
       return `${reasonOf(standing, code, standing.node(operator.from), standing.node(operator.to))}: from node ${operator.from} to node ${operator.to}`
@@ -68,9 +68,9 @@ export function describeNo(
     case 'no-quorum':
       return `${live(range)} of ${range?.voters.length} voters are reachable: without a majority nothing can change; only a person can go on, with range recover --unsafe`
     case 'no-target':
-      return whyNoTarget(standing, kind)
+      return whyNoTarget(standing, kind, range)
     case 'enough-replicas':
-      return `has ${range?.voters.length} replicas and needs ${standing.replicas}`
+      return `has ${range?.voters.length} of ${needed(standing, range)}`
     case 'hot-range':
       return `serves ${rate(range?.load)}, more than the even share of a node: its leadership would be as much elsewhere; only a split helps`
     case 'below-limits':
@@ -94,7 +94,16 @@ function describeLimits({ picture: { settings } }: Standing, range: RangeStandin
   return `${bytes} and ${rate(range?.load)} are below the limits of ${bytesMax} and ${rate(settings.splitLoadPerSec)}`
 }
 
-function whyNoTarget({ receivers, nodes, replicas }: Standing, kind: DecisionKind): string {
+/** Explains why the system range has more replicas than the setting. */
+function needed(standing: Standing, range: RangeStanding | undefined): string {
+  const replicas = range === undefined ? standing.replicas : standing.replicasOf(range)
+  const why = replicas > standing.replicas ? ', so that the system range survives more lost nodes' : ''
+  return `${replicas} replicas${why}`
+}
+
+function whyNoTarget(standing: Standing, kind: DecisionKind, range: RangeStanding | undefined): string {
+  const { receivers, nodes } = standing
+  const replicas = range === undefined ? standing.replicas : standing.replicasOf(range)
   if (kind === 'drain-leaders') return 'no other replica can take over: they are unreachable, draining or behind'
   return `${receivers.length} of ${nodes.length} nodes take replicas, ${replicas} are needed a range, and none is free: add a node or lower the count`
 }

@@ -13,7 +13,7 @@ export {
 export { decide, explainRange } from './decide.js'
 export { type DecommissionAnswer, type DecommissionCode, decideDecommission } from './decommission.js'
 export { drainObstacle } from './drain-obstacle.js'
-export { effectiveReplicas, initialPlacement, type PlacementRequest } from './initial-placement.js'
+export { effectiveReplicas, initialPlacement, type PlacementRequest, systemReplicas } from './initial-placement.js'
 export {
   decideLeaderTransfers,
   defaultTransferLimits,

@@ -73,3 +73,21 @@ export function effectiveReplicas(setting: number, registeredNodes: number): num
   const most = Math.max(1, Math.min(Math.floor(setting), registeredNodes))
   return most % 2 === 1 ? most : most - 1
 }
+
+/**
+ * Five voters survive two lost nodes. More would make every timestamp slower, because it waits for
+ * a majority.
+ */
+const SYSTEM_REPLICAS = 5
+
+/**
+ * How many voters the system range has: five, so that it survives any two lost nodes, or as many as
+ * the nodes allow. It never has fewer than the other ranges.
+ *
+ * Dead nodes do not count, because lost voters make a majority harder to reach. But lost nodes
+ * never reduce it to fewer than three voters.
+ */
+export function systemReplicas(setting: number, nodes: { readonly staying: number; readonly living: number }): number {
+  const wanted = Math.max(setting, SYSTEM_REPLICAS)
+  return Math.max(effectiveReplicas(wanted, nodes.living), Math.min(3, effectiveReplicas(wanted, nodes.staying)))
+}

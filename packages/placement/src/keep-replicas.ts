@@ -20,10 +20,10 @@ import type { NodeStanding, RangeStanding, Standing } from './standing.js'
 /** 0 is first: one more failure would stop the range. 3 is last. Undefined: nothing to do. */
 export function repairUrgency(standing: Standing, range: RangeStanding): 0 | 1 | 2 | 3 | undefined {
   const { voters, members, picture } = range
-  const isShort = voters.length < standing.replicas || voters.some(({ isDead }) => isDead)
+  const isShort = voters.length < standing.replicasOf(range) || voters.some(({ isDead }) => isDead)
   if (isShort) return (liveCount(voters) - 1) * 2 <= voters.length ? 0 : 1
   if (members.some(({ isLeaving }) => isLeaving)) return 2
-  if (voters.length > standing.replicasMax) return 3
+  if (voters.length > standing.replicasMaxOf(range)) return 3
   return members.length > voters.length && hasStray(picture.descriptor.replicas) ? 3 : undefined
 }
 
@@ -40,10 +40,10 @@ export function chooseRepair(standing: Standing, range: RangeStanding): Choice {
     const { replicaId, nodeId } = stray
     return { code: 'stray-learner', operator: removal(standing, range, replicaId, nodeId) }
   }
-  if (voters.length > standing.replicasMax) return chooseRemoval(standing, range)
+  if (voters.length > standing.replicasMaxOf(range)) return chooseRemoval(standing, range)
   const dead = voters.find(({ isDead }) => isDead)
   if (dead !== undefined) return replace(standing, range, dead, 'dead-node')
-  if (voters.length < standing.replicas) return chooseAddition(standing, range)
+  if (voters.length < standing.replicasOf(range)) return chooseAddition(standing, range)
   const leaving = voters.filter(({ isLeaving }) => isLeaving)
   const movable = leaving.find((node) => node !== leader || voters.length === 1)
   if (movable !== undefined) return replace(standing, range, movable, 'decommission')
@@ -94,8 +94,9 @@ function chooseRemoval(standing: Standing, range: RangeStanding): Choice {
   return { code: 'over-replicated', operator: removal(standing, range, voterOn(range, from), from.nodeId) }
 }
 
-function removal({ replicasMax }: Standing, { rangeId }: RangeStanding, replicaId: ReplicaId, from: NodeId) {
-  return { kind: 'remove-replica', rangeId, replicaId, from, votersLeft: replicasMax } as const
+function removal(standing: Standing, range: RangeStanding, replicaId: ReplicaId, from: NodeId) {
+  const votersLeft = standing.replicasMaxOf(range)
+  return { kind: 'remove-replica', rangeId: range.rangeId, replicaId, from, votersLeft } as const
 }
 
 /** Hands over what a draining or leaving node leads: to the node that leads the least of those that can take it. */

@@ -1,7 +1,7 @@
 import { assert, type NodeId, type RangeId } from '@cordillera/base'
-import type { ReplicaPlace } from '@cordillera/ranges'
+import { type ReplicaPlace, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { type ClusterPicture, isDead, type NodePicture, type RangePicture } from './cluster-picture.js'
-import { effectiveReplicas } from './initial-placement.js'
+import { effectiveReplicas, systemReplicas } from './initial-placement.js'
 import { pairDiversity } from './locality.js'
 import type { Operator } from './operator.js'
 
@@ -64,13 +64,15 @@ export class Standing {
   readonly receivers: readonly NodeStanding[]
   readonly leading: readonly NodeStanding[]
   readonly ranges: readonly RangeStanding[]
-  /** Voters that every range should have. */
+  /** Voters that a range of data should have. */
   readonly replicas: number
   /**
    * Voters beyond which one is too much. Nodes that are still being emptied count here: however many leave at once, no range gets
    * smaller for it.
    */
   readonly replicasMax: number
+  /** Voters that the system range should have. */
+  readonly #systemReplicas: number
   splits = 0
   readonly #nodeById = new Map<NodeId, NodeStanding>()
   readonly #rangeById = new Map<RangeId, RangeStanding>()
@@ -95,8 +97,25 @@ export class Standing {
       replicas,
       nodesWhere(({ membership }) => membership !== 'decommissioned'),
     )
+    this.#systemReplicas = Math.max(
+      this.replicas,
+      systemReplicas(replicas, {
+        staying: nodes.filter((node) => !node.isLeaving).length,
+        living: nodes.filter((node) => !node.isLeaving && !node.isDead).length,
+      }),
+    )
     this.ranges = picture.ranges.map((range, at) => this.#place(range, at))
     for (const operator of picture.underWay) this.#take(operator, 'under-way')
+  }
+
+  /** Voters that this range should have. */
+  replicasOf(range: RangeStanding): number {
+    return range.rangeId === SYSTEM_RANGE_ID ? this.#systemReplicas : this.replicas
+  }
+
+  /** With more voters than this, the range loses one. */
+  replicasMaxOf(range: RangeStanding): number {
+    return range.rangeId === SYSTEM_RANGE_ID ? Math.max(this.#systemReplicas, this.replicasMax) : this.replicasMax
   }
 
   node(nodeId: NodeId): NodeStanding | undefined {

@@ -20,7 +20,7 @@ export type DiskOperation =
 
 export interface Fault {
   readonly operation: DiskOperation
-  readonly code: 'EIO' | 'ENOSPC'
+  readonly code: 'EIO' | 'ENOSPC' | 'EMFILE'
   /** The file concerned; any by default. */
   readonly name?: string
   /** How often; once by default. */

@@ -36,6 +36,11 @@ export interface RaftLogOptions {
   readonly sparesMax?: number
   /** A new segment is zeroed in chunks of this; 1 MiB. */
   readonly zeroChunkBytes?: number
+  /**
+   * Segments are prepared in advance only while the disk has more free space than this; by default
+   * always.
+   */
+  readonly freeBytesMin?: () => number
   /** Called for every write+fdatasync, empty batches included. */
   readonly syncObserver?: (sample: SyncSample) => void
   /** The log passed `logBytesMax`: these groups keep its oldest segment. Called once for each such segment. */
@@ -68,6 +73,8 @@ export interface RaftLogStats {
   readonly writingForMs: number
   /** The disk has no room for the next segment. */
   readonly spaceShort: boolean
+  /** The process may open no more files, so the next segment has to wait. */
+  readonly descriptorsShort: boolean
 }
 
 type Settings = Required<Omit<RaftLogOptions, 'syncObserver' | 'onLogBytesMax'>> &
@@ -235,6 +242,11 @@ export class RaftLog {
     return this.#closing
   }
 
+  /** Disk space that the segment being prepared still needs. */
+  get unpreparedBytes(): number {
+    return this.#shelf.unpreparedBytes
+  }
+
   get stats(): RaftLogStats {
     const { writingSince } = this.#writer
     return {
@@ -249,6 +261,7 @@ export class RaftLog {
       pendingBytes: this.#commit.pendingBytes,
       writingForMs: writingSince === undefined ? 0 : this.#settings.clock.now() - writingSince,
       spaceShort: this.#shelf.spaceShort,
+      descriptorsShort: this.#shelf.descriptorsShort,
       ...this.#counts,
     }
   }
@@ -329,6 +342,7 @@ function parse(options: RaftLogOptions): Settings {
     sealAfterMs: 100,
     sparesMax: 1,
     zeroChunkBytes: MIB,
+    freeBytesMin: () => 0,
     ...options,
   }
   if (settings.segmentBytes % SEGMENT_HEADER_BYTES !== 0 || settings.segmentBytes < 4 * SEGMENT_HEADER_BYTES) {

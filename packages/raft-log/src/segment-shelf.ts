@@ -7,11 +7,12 @@ import { newSegment, type Segment } from './segment-table.js'
 /**
  * Keeps the next segment ready, so that the log goes on without waiting when one is full.
  *
- * A new file is zeroed in chunks, each synced and followed by a turn for others, so that a group commit never waits
- * behind more than one chunk; a recycled file needs only its header, because what is left in it carries another
- * sequence number. When the log needs the segment earlier it takes the file as it is: appending behind the zeroed part
- * costs more per sync, and that is all. At most `sparesMax` files wait to be used again; the others are removed. A full
- * disk makes zeroing wait; any other failure is handed to `onFailure`.
+ * A new file is zeroed in chunks. Each chunk is synced by itself, so a group commit waits for one
+ * chunk at most. A recycled file needs only a header, because its old records have another sequence
+ * number. If the log needs the segment earlier, it takes the file as it is. Appends after the
+ * zeroed part only make syncs slower. At most `sparesMax` old files are kept for reuse. Zeroing
+ * pauses while the disk is full, or has less than `freeBytesMin` left. A new file waits for a free
+ * descriptor. Any other failure is handed to `onFailure`.
  */
 export interface ShelfOptions {
   readonly disk: Disk
@@ -20,6 +21,7 @@ export interface ShelfOptions {
   readonly segmentBytes: number
   readonly zeroChunkBytes: number
   readonly sparesMax: number
+  readonly freeBytesMin: () => number
   readonly onFailure: (error: unknown) => void
 }
 
@@ -39,6 +41,7 @@ interface Preparation {
 }
 
 const SPACE_RETRY_MS = 1000
+const DESCRIPTOR_RETRY_MS = 100
 
 export class SegmentShelf {
   readonly #options: ShelfOptions
@@ -48,8 +51,12 @@ export class SegmentShelf {
   #closed = false
   #removals: Promise<void> = Promise.resolve()
   recycled = 0
+  /** Disk space that the segment being prepared still needs. */
+  unpreparedBytes = 0
   /** The disk had no room for the next segment when it was last tried. */
   spaceShort = false
+  /** The process may open no more files, so the next segment has to wait. */
+  descriptorsShort = false
 
   constructor(options: ShelfOptions) {
     this.#options = options
@@ -142,14 +149,20 @@ export class SegmentShelf {
     return segment
   }
 
-  /** Waits while there is no room for a name; undefined once the shelf is closed. */
+  /**
+   * Waits while the disk is full or there is no free descriptor. Undefined once the shelf is
+   * closed.
+   */
   async #tryCreate(preparation: Preparation): Promise<Spare | undefined> {
     while (!this.#closed) {
       try {
-        return await this.#create()
+        const spare = await this.#create()
+        this.descriptorsShort = false
+        return spare
       } catch (error) {
-        if (preparation.hurry) throw error
-        await this.#waitForRoom(error, preparation, 0)
+        if (isOutOfDescriptors(error)) await this.#waitForDescriptor(preparation)
+        else if (preparation.hurry) throw error
+        else await this.#waitForRoom(error, preparation, 0)
       }
     }
     return undefined
@@ -174,10 +187,15 @@ export class SegmentShelf {
 
   /** Returns how far the file is allocated. */
   async #zero(file: DiskFile, from: number, preparation: Preparation): Promise<number> {
-    const { segmentBytes, zeroChunkBytes, clock } = this.#options
+    const { segmentBytes, zeroChunkBytes, freeBytesMin, disk, clock } = this.#options
     const zeros = Buffer.alloc(Math.min(zeroChunkBytes, segmentBytes))
     let at = from
     while (at < segmentBytes && !preparation.hurry && !this.#closed) {
+      this.unpreparedBytes = segmentBytes - at
+      if ((await disk.freeBytes()) < freeBytesMin()) {
+        await this.#pause(preparation, SPACE_RETRY_MS)
+        continue
+      }
       try {
         const chunk = zeros.subarray(0, Math.min(zeros.length, segmentBytes - at))
         await file.write([chunk], at)
@@ -188,7 +206,15 @@ export class SegmentShelf {
         await this.#waitForRoom(error, preparation, at)
       }
     }
+    this.unpreparedBytes = 0
     return at
+  }
+
+  /** Nothing was written, so the log can wait for as long as it takes. */
+  #waitForDescriptor(preparation: Preparation): Promise<void> {
+    if (!this.descriptorsShort) this.#options.logger.warn('log-descriptors-short')
+    this.descriptorsShort = true
+    return this.#pause(preparation, DESCRIPTOR_RETRY_MS)
   }
 
   /** Throws what is not for want of room. */
@@ -219,4 +245,9 @@ export class SegmentShelf {
     }
     this.#removals = this.#removals.then(removal).catch((error: unknown) => this.#options.onFailure(error))
   }
+}
+
+function isOutOfDescriptors(error: unknown): boolean {
+  const { code } = error as { code?: unknown }
+  return code === 'EMFILE' || code === 'ENFILE'
 }

@@ -1,11 +1,12 @@
 import { Buffer } from 'node:buffer'
-import { CLIENT_IDS_FROM, type Key, type Version } from '@cordillera/base'
+import type { Key, Version } from '@cordillera/base'
 import { describe, expect, it } from 'vitest'
 import { applyEntry } from './apply-entry.js'
+import { DedupTable } from './dedup-table.js'
 import type { Descriptor } from './descriptor.js'
+import type { IdempotencyRecord } from './idempotency-record.js'
 import { TTL_MS_MAX } from './limits.js'
-import { IDEMPOTENCY_MAX, IDEMPOTENCY_MS, OperationMemory } from './operation-memory.js'
-import { OUTCOME_EXPIRED, OUTCOME_MEMORY_FULL, OUTCOME_REUSED, outcomeKind } from './outcome.js'
+import { OUTCOME_EXPIRED, OUTCOME_REUSED, outcomeKind } from './outcome.js'
 import { checkWriteBlock, decodeWriteBlock, joinBlocks, WriteBlockBuilder } from './write-block.js'
 import type { Session, WriteGuard } from './write-guard.js'
 
@@ -22,10 +23,11 @@ const corrupt = expect.objectContaining({ code: 'CORRUPT' })
 /** A range's state, as far as applying sees and changes it. */
 class TestRange {
   descriptor = descriptor
-  memory = new OperationMemory()
+  memory = new DedupTable()
   readonly versions = new Map<Key, Version>()
-  ageMs = 0
-  #timestamp = 9
+  readonly records = new Map<string, IdempotencyRecord>()
+  timestamp = 9
+  tenMinutesAgo = 0
 
   versionOf(key: Key): Version {
     return this.versions.get(key) ?? 0
@@ -35,11 +37,18 @@ class TestRange {
     return 0
   }
 
+  idempotencyRecordOf(key: Key, id: string): IdempotencyRecord | undefined {
+    return this.records.get(id + key)
+  }
+
   apply(...blocks: Uint8Array[]) {
-    const stamp = { timestamp: this.#timestamp, ageMs: this.ageMs }
-    const applied = applyEntry(this, joinBlocks(HEADER_BYTES, stamp, blocks).subarray(HEADER_BYTES))
+    const applied = applyEntry(
+      this,
+      joinBlocks(HEADER_BYTES, this.timestamp, blocks, this.tenMinutesAgo).subarray(HEADER_BYTES),
+    )
     for (const { key, value, version } of applied.writes) this.versions.set(key, value === undefined ? 0 : version)
-    this.#timestamp += 100
+    for (const record of applied.idempotencyRecords) this.records.set(record.id + record.key, record)
+    this.timestamp += 100
     return applied
   }
 
@@ -73,7 +82,7 @@ describe('a write block', () => {
     builder.put(9, 'c', Buffer.alloc(0), { ifVersion: 0, idempotency })
     expect(builder.count).toBe(3)
     const bytes = builder.take(2, 301)
-    const header = { epochVersion: 300, count: 3, session, lowestOutstanding: 2 }
+    const header = { epochVersion: 300, count: 3, needsState: true, session, lowestOutstanding: 2, sentAfter: 301 }
     expect(decodeWriteBlock(bytes)).toEqual({
       ...header,
       commands: [
@@ -84,7 +93,7 @@ describe('a write block', () => {
     })
     expect(checkWriteBlock(bytes)).toMatchObject(header)
     expect(builder.count).toBe(0)
-    expect(decodeWriteBlock(builder.take())).toMatchObject({ epochVersion: 301, count: 0, commands: [] })
+    expect(decodeWriteBlock(builder.take())).toMatchObject({ epochVersion: 300, count: 0, commands: [] })
   })
 
   it('keeps what it was given although the source changes afterwards', () => {
@@ -97,8 +106,8 @@ describe('a write block', () => {
   it('with an unknown command, too few or too many bytes is refused', () => {
     const bytes = block(5, 'b')
     const [unknown, flagged] = [Buffer.from(bytes), Buffer.from(bytes)]
-    unknown[6] = 3
-    flagged[6]! |= 32
+    unknown[7] = 3
+    flagged[7]! |= 32
     const broken = [unknown, flagged, bytes.subarray(0, -1), Buffer.concat([bytes, Buffer.of(0)]), Buffer.of(5)]
     for (const each of broken) {
       expect(() => decodeWriteBlock(each)).toThrow(corrupt)
@@ -156,10 +165,9 @@ describe('applying an entry', () => {
   })
 
   it('stops at a malformed payload', () => {
-    const stamp = { timestamp: 1, ageMs: 0 }
-    const payload = joinBlocks(0, stamp, [block(5, 'b')])
-    const surplus = joinBlocks(0, stamp, [Buffer.concat([block(5, 'b'), Buffer.of(1)])])
-    const untimed = joinBlocks(0, { timestamp: 0, ageMs: 0 }, [])
+    const payload = joinBlocks(0, 1, [block(5, 'b')])
+    const surplus = joinBlocks(0, 1, [Buffer.concat([block(5, 'b'), Buffer.of(1)])])
+    const untimed = joinBlocks(0, 0, [])
     for (const broken of [payload.subarray(0, -1), Buffer.concat([payload, Buffer.of(1)]), surplus, untimed]) {
       expect(() => applyEntry(new TestRange(), broken)).toThrow(corrupt)
     }
@@ -271,46 +279,44 @@ describe('an idempotency id', () => {
     expect(range.outcomes(put(2))).toEqual([309])
   })
 
-  it('is remembered for ten minutes of the range’s age', () => {
+  it('is remembered until an entry says that it has expired', () => {
     const range = new TestRange()
-    range.ageMs = 1_000
     range.apply(put(1))
-    range.ageMs = 1_000 + IDEMPOTENCY_MS - 1
+    range.tenMinutesAgo = 8
     expect(range.outcomes(put(1))).toEqual([9])
-    range.ageMs++
+    range.tenMinutesAgo = 9
+    expect(range.outcomes(put(1))).toEqual([209])
+    // A leader that has just started knows no timestamp that is old.
+    range.tenMinutesAgo = 0
     expect(range.outcomes(put(1))).toEqual([209])
   })
 
-  it('is refused, and nothing written, when too many are remembered', () => {
+  it('identifies one operation of one key, and later commands of an entry see its outcome', () => {
     const range = new TestRange()
-    for (let id = 0; id < IDEMPOTENCY_MAX; id++) range.apply(put(id))
-    const { writes, results } = range.apply(put(IDEMPOTENCY_MAX))
-    expect([writes, results]).toEqual([[], [{ kind: 'applied', outcomes: [OUTCOME_MEMORY_FULL] }]])
-    expect(range.outcomes(put(0))).toEqual([9])
-    range.ageMs = IDEMPOTENCY_MS
-    expect(outcomeKind((range.outcomes(put(IDEMPOTENCY_MAX)) as number[])[0]!)).toBe('written')
+    const { writes, results } = range.apply(put(1), put(1), put(1, 0, 'b'))
+    expect(writes.map(({ key, version }) => [key, version])).toEqual([
+      ['c', 9],
+      ['b', 11],
+    ])
+    expect(results).toEqual([[9], [9], [11]].map((outcomes) => ({ kind: 'applied', outcomes })))
+  })
+
+  it('is remembered however many others there are', () => {
+    const range = new TestRange()
+    for (let id = 0; id < 20_000; id++) range.apply(put(id))
+    expect([range.outcomes(put(0)), range.records.size]).toEqual([[9], 20_000])
   })
 })
 
 describe('a range that is frozen for a merge', () => {
   it('takes nothing, and remembers the same however much of its log applies behind the freeze', () => {
     const range = new TestRange()
-    range.ageMs = 1_000
     range.apply(block(5, 'b'))
     const before = range.memory.encode()
     range.descriptor = { ...descriptor, merge: { kind: 'frozen', leftId: 1, attempt: 1 } }
-    range.ageMs = 9_000
     expect(range.outcomes(block(5, 'b'))).toBe('epoch-mismatch')
     expect(range.memory.encode()).toEqual(before)
   })
-})
-
-it('knows no session of a client who says that it is of a time to come', () => {
-  const range = new TestRange()
-  const written = (incarnation: number) =>
-    range.outcomes(new WriteBlockBuilder(5, { nodeId: CLIENT_IDS_FROM, incarnation }).put(1, 'b', value).take(1))
-  expect(written(9)).toEqual([OUTCOME_EXPIRED])
-  expect(written(108)).toEqual([109])
 })
 
 describe('an entry that expires', () => {
@@ -373,7 +379,7 @@ describe('an entry that expires', () => {
     const late = new ExpiringRange()
     const transaction = { nodeId: 3, incarnation: 1, sequence: 4 }
     const mutations = [{ kind: 'put', key: 'b', value, guard: { ttlMs: 1 } }] as const
-    const lock = { step: 'lock', transaction, home: 'c', mutations, participants: [] } as const
+    const lock = { step: 'lock', begunAfter: 0, transaction, home: 'c', mutations, participants: [] } as const
     late.apply(new WriteBlockBuilder(5).transact(0, 'b', lock).take())
     for (let i = 0; i < 20; i++) late.apply(guarded({}))
     // Committed at 20, it ended at 1,020; resolved at 2,109 in the entry that asks.

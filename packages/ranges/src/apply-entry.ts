@@ -1,14 +1,15 @@
-import { ByteReader, isClientId, type Key, type Version } from '@cordillera/base'
+import { ByteReader, type Key, type Version } from '@cordillera/base'
 import { applyTransactionStep, failedGuard, isStepWithin } from './apply-transaction.js'
+import type { DedupTable, SessionMemory } from './dedup-table.js'
 import { type Descriptor, spanContains } from './descriptor.js'
+import { IdempotencyChecks, type IdempotencyRecord } from './idempotency-record.js'
 import { PREFIXED_KEY_BYTES_MAX, VALUE_BYTES_MAX } from './limits.js'
 import { isFrozen } from './merge.js'
-import type { OperationMemory, SessionMemory } from './operation-memory.js'
-import { OUTCOME_ABORTED, OUTCOME_EXPIRED, OUTCOME_LOCKED, OUTCOME_MEMORY_FULL, type OutcomeCode } from './outcome.js'
+import { OUTCOME_ABORTED, OUTCOME_EXPIRED, OUTCOME_LOCKED, OUTCOME_UNREADABLE, type OutcomeCode } from './outcome.js'
 import type { TransactionStep } from './transaction-command.js'
 import { DELETED, Write } from './write.js'
 import { readFlags, readSequence, readStamp, readStep, readWriteBlockHeader, TRANSACTION } from './write-block.js'
-import { DELETE, KIND_MASK, readGuardFields, type Session, type WriteGuard } from './write-guard.js'
+import { DELETE, isConditional, KIND_MASK, readGuardFields, type WriteGuard } from './write-guard.js'
 
 /**
  * What a committed entry does to a range's state: a function of the state it reads (the view, whose memory it changes)
@@ -23,11 +24,20 @@ import { DELETE, KIND_MASK, readGuardFields, type Session, type WriteGuard } fro
 /** What applying may read, and the memory, which it changes. */
 export interface ApplyView {
   readonly descriptor: Descriptor
-  readonly memory: OperationMemory
-  /** The newest applied version of a key; 0 when it is absent, or has expired, at a timestamp that is above all versions. */
+  readonly memory: DedupTable
+  /**
+   * The newest applied version of a key; 0 when the key is absent or has expired, at a timestamp
+   * above all versions; `UNREADABLE` when its stored value cannot be read. Called only for the keys
+   * of `conditionsOf`.
+   */
   versionOf(key: Key, at: Version): Version
   /** When the newest applied value of a key expired, if it has at that timestamp; 0: it has not, or there is none. */
   endOf(key: Key, at: Version): Version
+  /**
+   * The newest applied record of the request with this id, which may have expired. Called only for
+   * the records that `conditionsOf` names.
+   */
+  idempotencyRecordOf(key: Key, id: string): IdempotencyRecord | 'unreadable' | undefined
 }
 
 /** `applied`: an outcome a command, in order. `epoch-mismatch`: nothing of the block happened; ask for the route. */
@@ -42,10 +52,13 @@ export interface AppliedEntry {
   readonly commandCount: number
   /** In order; of one key, versions rise, and the last wins. What a transaction wrote may have an older version than the entry. */
   readonly writes: readonly Write[]
+  /** Outcomes of requests with an idempotency key. Most entries have none. */
+  readonly idempotencyRecords: readonly IdempotencyRecord[]
   /** A result a block, in order. */
   readonly results: readonly BlockResult[]
 }
 
+const NO_RECORDS: readonly IdempotencyRecord[] = []
 const MISMATCH: BlockResult = { kind: 'epoch-mismatch' }
 
 /**
@@ -54,9 +67,9 @@ const MISMATCH: BlockResult = { kind: 'epoch-mismatch' }
  */
 export function applyEntry(view: ApplyView, entry: Uint8Array, start = 0, wantResults = true): AppliedEntry {
   const reader = new ByteReader(entry, start)
-  const { timestamp, ageMs } = readStamp(reader)
+  const { timestamp, tenMinutesAgo } = readStamp(reader)
   // Of a range that is frozen nothing changes any more, how much of its log ever applies: its left takes over what it remembers.
-  if (!isFrozen(view.descriptor)) view.memory.advanceAge(ageMs)
+  if (!isFrozen(view.descriptor)) view.memory.advance(tenMinutesAgo)
   const application = new EntryApplication(view, entry, timestamp)
   const results: BlockResult[] = []
   while (reader.remaining > 0) {
@@ -65,7 +78,8 @@ export function applyEntry(view: ApplyView, entry: Uint8Array, start = 0, wantRe
     const result = application.applyBlock(new ByteReader(entry, blockStart, blockStart + length), wantResults)
     if (wantResults) results.push(result)
   }
-  return { timestamp, commandCount: application.commandCount, writes: application.writes, results }
+  const { commandCount, writes, idempotencyRecords } = application
+  return { timestamp, commandCount, writes, idempotencyRecords, results }
 }
 
 /** Numbers of the block at hand. Blocks are applied one at a time, so one array does for all. */
@@ -80,17 +94,27 @@ class EntryApplication {
   /** What this entry made of keys, once a condition has asked; 0 for deleted. */
   #versions: Map<Key, Version> | undefined
 
+  /** Of the current block. */
+  #sentAfter: Version = 0
+  /** Set once a command has an idempotency id. */
+  #idempotency: IdempotencyChecks | undefined
+
   constructor(view: ApplyView, entry: Uint8Array, timestamp: Version) {
     this.#view = view
     this.#entry = entry
     this.#timestamp = timestamp
   }
 
+  get idempotencyRecords(): readonly IdempotencyRecord[] {
+    return this.#idempotency?.made ?? NO_RECORDS
+  }
+
   /** Commands are read whole before the first one takes effect: one outside of the span refuses them all. */
   applyBlock(block: ByteReader, wantResults: boolean): BlockResult {
     const { writes } = this
     const { descriptor } = this.#view
-    const { epochVersion, count, session, lowestOutstanding, firstSequence } = readWriteBlockHeader(block)
+    const { epochVersion, count, session, lowestOutstanding, sentAfter, firstSequence } = readWriteBlockHeader(block)
+    this.#sentAfter = sentAfter
     const begin = writes.length
     let guards: (WriteGuard | undefined)[] | undefined
     let steps: (TransactionStep | undefined)[] | undefined
@@ -128,11 +152,11 @@ class EntryApplication {
       writes.length = begin
       return MISMATCH
     }
-    const memory = session.nodeId === 0 ? undefined : this.#open(session, lowestOutstanding)
-    if (memory === 'expired' || memory === 'memory-full') {
+    const memory =
+      session.nodeId === 0 ? undefined : this.#view.memory.open(session, lowestOutstanding, this.#timestamp)
+    if (memory === 'expired') {
       writes.length = begin
-      const refused = memory === 'expired' ? OUTCOME_EXPIRED : OUTCOME_MEMORY_FULL
-      return { kind: 'applied', outcomes: new Array<OutcomeCode>(count).fill(refused) }
+      return { kind: 'applied', outcomes: new Array<OutcomeCode>(count).fill(OUTCOME_EXPIRED) }
     }
     if (steps !== undefined) return this.#applyMixed(memory, writes.splice(begin), guards, steps)
     const outcomes: OutcomeCode[] = []
@@ -145,15 +169,6 @@ class EntryApplication {
     }
     if (kept < writes.length) writes.length = kept
     return { kind: 'applied', outcomes }
-  }
-
-  /**
-   * A client's incarnation is a timestamp that it was given before: one that is not would, once forgotten, take all other clients with
-   * it.
-   */
-  #open(session: Session, lowestOutstanding: number): ReturnType<OperationMemory['open']> {
-    if (isClientId(session.nodeId) && session.incarnation >= this.#timestamp) return 'expired'
-    return this.#view.memory.open(session, lowestOutstanding)
   }
 
   /** A block with parts of transactions: a command may write any number of keys. */
@@ -173,7 +188,7 @@ class EntryApplication {
         if (outcome === write.version) writes.push(write)
         outcomes.push(outcome)
       } else {
-        const remembered = session?.find(sequence)
+        const remembered = session?.find(sequence, this.#sentAfterOf(step))
         const outcome = remembered ?? this.#applyStep(step, write, guard)
         if (remembered === undefined && outcome !== OUTCOME_LOCKED) session?.add(sequence, outcome)
         outcomes.push(outcome)
@@ -182,10 +197,15 @@ class EntryApplication {
     return { kind: 'applied', outcomes }
   }
 
-  #applyStep(step: TransactionStep, { version }: Write, guard: WriteGuard | undefined): OutcomeCode {
+  /** A lock is sent under one number until it succeeds, so its age is that of its transaction. */
+  #sentAfterOf(step: TransactionStep): Version {
+    return step.step === 'lock' ? Math.min(step.begunAfter, this.#sentAfter) : this.#sentAfter
+  }
+
+  #applyStep(step: TransactionStep, { key, version }: Write, guard: WriteGuard | undefined): OutcomeCode {
     const { memory } = this.#view
     const idempotency = guard?.idempotency
-    const known = idempotency === undefined ? undefined : memory.findIdempotent(idempotency)
+    const known = idempotency === undefined ? undefined : this.#outcomeOf(key, idempotency)
     if (known !== undefined) return known
     const outcome = applyTransactionStep(
       {
@@ -205,8 +225,8 @@ class EntryApplication {
       step,
       version,
     )
-    const isFinal = outcome !== OUTCOME_LOCKED && outcome !== OUTCOME_ABORTED
-    if (idempotency !== undefined && isFinal) memory.addIdempotent(idempotency, outcome)
+    const isFinal = outcome !== OUTCOME_LOCKED && outcome !== OUTCOME_ABORTED && outcome !== OUTCOME_UNREADABLE
+    if (idempotency !== undefined && isFinal) this.#remember(key, idempotency, outcome)
     return outcome
   }
 
@@ -218,7 +238,7 @@ class EntryApplication {
     guard: WriteGuard | undefined,
     kept: number,
   ): OutcomeCode {
-    const remembered = session?.find(sequence)
+    const remembered = session?.find(sequence, this.#sentAfter)
     if (remembered !== undefined) return remembered
     if (this.#view.memory.transactions.closeIfLocked(write.key)) return OUTCOME_LOCKED
     const outcome = guard === undefined ? write.version : this.#applyGuarded(write, guard, kept)
@@ -236,15 +256,27 @@ class EntryApplication {
 
   #applyGuarded(write: Write, guard: WriteGuard, kept: number): OutcomeCode {
     const { idempotency } = guard
-    const { memory } = this.#view
     if (idempotency !== undefined) {
-      const remembered = memory.findIdempotent(idempotency)
+      const remembered = this.#outcomeOf(write.key, idempotency)
       if (remembered !== undefined) return remembered
     }
-    const outcome =
-      failedGuard(guard, this.#versionOf(write.key, kept), () => this.#absentSince(write.key)) ?? write.version
-    if (idempotency !== undefined) memory.addIdempotent(idempotency, outcome)
+    // An unconditional write must not read the old value, because it repairs damaged ones.
+    const failure = isConditional(guard)
+      ? failedGuard(guard, this.#versionOf(write.key, kept), () => this.#absentSince(write.key))
+      : undefined
+    const outcome = failure ?? write.version
+    if (idempotency !== undefined && outcome !== OUTCOME_UNREADABLE) this.#remember(write.key, idempotency, outcome)
     return outcome
+  }
+
+  #outcomeOf(key: Key, idempotency: Uint8Array): OutcomeCode | undefined {
+    const view = this.#view
+    this.#idempotency ??= new IdempotencyChecks((asked, id) => view.idempotencyRecordOf(asked, id))
+    return this.#idempotency.outcomeOf(key, idempotency, view.memory.tenMinutesAgo)
+  }
+
+  #remember(key: Key, idempotency: Uint8Array, outcome: OutcomeCode): void {
+    this.#idempotency!.add(key, idempotency, outcome, this.#timestamp)
   }
 
   /** Of a key that is absent: no deletion, and no end, was later. */

@@ -4,8 +4,8 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { applyEntry } from './apply-entry.js'
 import { meetsLocksAlone } from './apply-transaction.js'
+import { DedupTable } from './dedup-table.js'
 import type { Descriptor } from './descriptor.js'
-import { OperationMemory } from './operation-memory.js'
 import { OUTCOME_ABORTED, OUTCOME_EXPIRED, OUTCOME_LOCKED } from './outcome.js'
 import type { Mutation, TransactionId, TransactionStep } from './transaction-command.js'
 import { checkWriteBlock, decodeWriteBlock, holdsPut, joinBlocks, WriteBlockBuilder } from './write-block.js'
@@ -26,7 +26,7 @@ const put = (key: Key, value: string, guard?: Mutation['guard']): Mutation => ({
 
 /** A range's state, as far as applying sees and changes it. */
 class TestRange {
-  memory = new OperationMemory()
+  memory = new DedupTable()
   readonly data = new Map<Key, { version: Version; value: string }>()
   #timestamp = 100
   #sequence = 1
@@ -48,7 +48,7 @@ class TestRange {
   }
 
   begin(transaction: TransactionId, home: Key, mutation: Mutation, participants: Key[] = []): number {
-    const step = { step: 'lock', transaction, home, mutations: [mutation], participants } as const
+    const step = { step: 'lock', begunAfter: 0, transaction, home, mutations: [mutation], participants } as const
     return this.step(mutation.key, step, mutation.key === home ? transaction.sequence : undefined)
   }
 
@@ -58,12 +58,13 @@ class TestRange {
     const block = builder.take(Math.min(2, sequence))
     checkWriteBlock(block)
     this.#timestamp += 10
-    const entry = joinBlocks(0, { timestamp: this.#timestamp, ageMs: 0 }, [block])
+    const entry = joinBlocks(0, this.#timestamp, [block])
     const view = {
       descriptor: this.descriptor,
       memory: this.memory,
       versionOf: (key: Key) => this.versionOf(key),
       endOf: () => 0,
+      idempotencyRecordOf: () => undefined,
     }
     const { writes, results } = applyEntry(view, entry)
     for (const { key, version, value } of writes) {
@@ -103,7 +104,14 @@ describe('a group', () => {
     const mutations = [put('b', '1'), put('b', '2')]
     const corrupt = expect.objectContaining({ code: 'CORRUPT' })
     expect(() => new TestRange().step('b', { step: 'group', mutations })).toThrow(corrupt)
-    const lock = { step: 'lock', transaction: transaction(9), home: 'b', mutations, participants: [] } as const
+    const lock = {
+      step: 'lock',
+      begunAfter: 0,
+      transaction: transaction(9),
+      home: 'b',
+      mutations,
+      participants: [],
+    } as const
     expect(() => new TestRange().step('b', lock)).toThrow(corrupt)
   })
 
@@ -137,19 +145,19 @@ describe('a transaction', () => {
     range.begin(kept, 'b', put('b', 'kept'))
     range.begin(lost, 'c', put('c', 'lost'))
     const version = range.step('b', { step: 'commit', transaction: kept })
-    expect(range.step('b', { step: 'abort', transaction: kept })).toBe(version)
-    expect(range.step('c', { step: 'abort', transaction: lost })).toBe(OUTCOME_ABORTED)
+    expect(range.step('b', { step: 'abort', begunAfter: 0, transaction: kept })).toBe(version)
+    expect(range.step('c', { step: 'abort', begunAfter: 0, transaction: lost })).toBe(OUTCOME_ABORTED)
     expect(range.step('c', { step: 'commit', transaction: lost })).toBe(OUTCOME_ABORTED)
     for (const one of [kept, lost]) range.step(one === kept ? 'b' : 'c', { step: 'forget', transaction: one })
     expect(range.memory.transactions.isEmpty).toBe(true)
-    expect(range.step('b', { step: 'abort', transaction: kept })).toBe(version)
-    expect(range.step('c', { step: 'abort', transaction: lost })).toBe(OUTCOME_ABORTED)
+    expect(range.step('b', { step: 'abort', begunAfter: 0, transaction: kept })).toBe(version)
+    expect(range.step('c', { step: 'abort', begunAfter: 0, transaction: lost })).toBe(OUTCOME_ABORTED)
     expect([...range.data.keys()]).toEqual(['b'])
   })
 
   it('does not begin once it was aborted, however late its first lock comes', () => {
     const range = new TestRange()
-    expect(range.step('b', { step: 'abort', transaction: transaction(1000) })).toBe(OUTCOME_ABORTED)
+    expect(range.step('b', { step: 'abort', begunAfter: 0, transaction: transaction(1000) })).toBe(OUTCOME_ABORTED)
     expect(range.begin(transaction(1000), 'b', put('b', 'late'))).toBe(OUTCOME_ABORTED)
     expect(range.memory.transactions.isEmpty).toBe(true)
   })
@@ -158,7 +166,7 @@ describe('a transaction', () => {
     const range = new TestRange()
     range.put('b', 'by incarnation 1')
     const earlier = { nodeId: 7, incarnation: 0, sequence: 5 }
-    expect(range.step('b', { step: 'abort', transaction: earlier })).toBe(OUTCOME_EXPIRED)
+    expect(range.step('b', { step: 'abort', begunAfter: 0, transaction: earlier })).toBe(OUTCOME_EXPIRED)
   })
 
   it('gives no key a version from the future, whoever says that it has committed there', () => {
@@ -189,6 +197,7 @@ describe('a transaction', () => {
     const one = transaction(1000)
     const step = {
       step: 'lock',
+      begunAfter: 0,
       transaction: one,
       home: 'home',
       mutations: [put('b', 'new')],
@@ -214,7 +223,11 @@ describe('a transaction', () => {
     const [one, other] = [transaction(1000), transaction(1001)]
     const both = (id: TransactionId) => {
       const mutations = [put('b', '1'), put('c', '2')]
-      return range.step('b', { step: 'lock', transaction: id, home: 'b', mutations, participants: ['c'] }, id.sequence)
+      return range.step(
+        'b',
+        { step: 'lock', begunAfter: 0, transaction: id, home: 'b', mutations, participants: ['c'] },
+        id.sequence,
+      )
     }
     range.begin(other, 'q', put('c', 'rival', alone))
     expect(both(one)).toBe(OUTCOME_LOCKED)
@@ -322,7 +335,14 @@ describe('transactions that write a key whatever it holds', () => {
     const range = new TestRange()
     const isRefused = (mutations: readonly Mutation[], step: 'group' | 'lock'): boolean => {
       const builder = new WriteBlockBuilder(whole.epoch.version, session)
-      const lock = { step: 'lock', transaction: three, home: 'a-home', mutations, participants: [] } as const
+      const lock = {
+        step: 'lock',
+        begunAfter: 0,
+        transaction: three,
+        home: 'a-home',
+        mutations,
+        participants: [],
+      } as const
       builder.transact(9000, mutations[0]!.key, step === 'group' ? { step, mutations } : lock)
       return meetsLocksAlone(decodeWriteBlock(builder.take()), range.memory.transactions)
     }
@@ -349,7 +369,7 @@ describe('transactions that write a key whatever it holds', () => {
     const version = range.memory.transactions.locksOf('k').at(-1)!.since + 5
     range.step('k', { step: 'resolve', transaction: three, version, keys: ['k'] })
     range.put('k', 'waits')
-    const read = OperationMemory.decode(range.memory.encode())
+    const read = DedupTable.decode(range.memory.encode())
     expect([...read.transactions.locks()]).toEqual([...range.memory.transactions.locks()])
     expect(read.transactions.locksOf('k').map((lock) => [lock.version, lock.isLast])).toContainEqual([version, true])
   })
@@ -373,7 +393,7 @@ describe('locks and records', () => {
     ])
     const united = l.unite(r)
     expect(united.transactions.recordOf(one)).toEqual(range.memory.transactions.recordOf(one))
-    expect(OperationMemory.decode(united.encode()).encode()).toEqual(united.encode())
+    expect(DedupTable.decode(united.encode()).encode()).toEqual(united.encode())
   })
 
   it('of a transaction that was decided after the cut are remembered as that, on whichever side the record was', () => {
@@ -388,11 +408,11 @@ describe('locks and records', () => {
           return half
         }) as [TestRange, TestRange]
         const half = halves[home === 'b' ? 0 : 1]
-        const outcome = half.step(home, { step, transaction: one }, 2000)
+        const outcome = half.step(home, { step, begunAfter: 0, transaction: one }, 2000)
         half.step(home, { step: 'forget', transaction: one }, 2001)
         const again = new TestRange()
         again.memory = halves[0].memory.unite(halves[1].memory)
-        expect(again.step(home, { step: 'abort', transaction: one }, 2002)).toBe(outcome)
+        expect(again.step(home, { step: 'abort', begunAfter: 0, transaction: one }, 2002)).toBe(outcome)
       }
     }
   })
@@ -431,11 +451,12 @@ describe('parts of transactions', () => {
   const step: fc.Arbitrary<TransactionStep> = fc.oneof(
     mutations.map((list) => ({ step: 'group' as const, mutations: list })),
     fc.record({
-      ...{ step: fc.constant('lock' as const), transaction: id, home: key },
+      ...{ step: fc.constant('lock' as const), transaction: id, begunAfter: number, home: key },
       mutations,
       participants: fc.array(key, { maxLength: 3 }),
     }),
-    fc.record({ step: fc.constantFrom('commit' as const, 'abort' as const, 'forget' as const), transaction: id }),
+    fc.record({ step: fc.constantFrom('commit' as const, 'forget' as const), transaction: id }),
+    fc.record({ step: fc.constant('abort' as const), transaction: id, begunAfter: number }),
     fc.record({
       ...{ step: fc.constant('resolve' as const), transaction: id, version: number },
       keys: fc.array(key, { maxLength: 3 }),

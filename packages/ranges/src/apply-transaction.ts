@@ -1,12 +1,13 @@
 import type { Key, Version } from '@cordillera/base'
+import type { DedupTable } from './dedup-table.js'
 import { type Span, spanContains } from './descriptor.js'
-import type { OperationMemory } from './operation-memory.js'
 import {
   mismatchOutcome,
   OUTCOME_ABORTED,
   OUTCOME_EXPIRED,
   OUTCOME_LOCKED,
   OUTCOME_MEMORY_FULL,
+  OUTCOME_UNREADABLE,
   type OutcomeCode,
 } from './outcome.js'
 import {
@@ -26,7 +27,7 @@ import {
 } from './transaction-memory.js'
 import type { Write } from './write.js'
 import type { WriteBlock } from './write-block.js'
-import type { WriteGuard } from './write-guard.js'
+import { isConditional, type WriteGuard } from './write-guard.js'
 
 /**
  * What a part of a transaction does to a range when it applies: a function of the range's state, which it changes, and the
@@ -34,7 +35,7 @@ import type { WriteGuard } from './write-guard.js'
  * readers see all of a transaction or nothing, is in `decisions/0003-transactions.md`.
  */
 export interface TransactionView {
-  readonly memory: OperationMemory
+  readonly memory: DedupTable
   /** The newest version of a key, what the entry has done so far included; 0 when it is absent. */
   newestOf(key: Key): Version
   /** No deletion of an absent key was later, and no end of what expired there. */
@@ -60,7 +61,7 @@ export function applyTransactionStep(view: TransactionView, step: TransactionSte
     case 'stage':
       return stage(view, step.transaction, version)
     case 'abort':
-      return abort(view, step.transaction)
+      return abort(view, step.transaction, step.begunAfter, version)
     case 'resolve':
       // A commit is older than whatever tells of it. Something else would give a key a version from the future.
       if (step.version >= version) return OUTCOME_ABORTED
@@ -77,6 +78,9 @@ export function applyTransactionStep(view: TransactionView, step: TransactionSte
   }
 }
 
+/** The version of a value that cannot be read. Every condition on the key fails. */
+export const UNREADABLE: Version = -1
+
 /** Against which version the guard fails, as an outcome; undefined: it holds. `newest` is the key's newest version. */
 export function failedGuard(
   guard: WriteGuard | undefined,
@@ -84,6 +88,7 @@ export function failedGuard(
   absentSince: () => Version,
 ): OutcomeCode | undefined {
   if (guard === undefined) return undefined
+  if (newest === UNREADABLE) return OUTCOME_UNREADABLE
   const { ifVersion, ifPresent, notAfter } = guard
   const isMet = (ifVersion === undefined || ifVersion === newest) && (ifPresent === undefined || newest !== 0)
   if (!isMet) return mismatchOutcome(newest)
@@ -179,7 +184,7 @@ function refusalOf(
   if (isLocked) return OUTCOME_LOCKED
   for (const { key, guard } of mutations) {
     // To look for a version may take a read of the disk.
-    if (guard === undefined) continue
+    if (guard === undefined || !isConditional(guard)) continue
     const failure = failedGuard(guard, view.newestOf(key), () => view.absentSince(key))
     if (failure !== undefined) return failure
   }
@@ -203,7 +208,7 @@ function stage({ memory }: TransactionView, transaction: TransactionId, version:
   return version
 }
 
-function abort(view: TransactionView, transaction: TransactionId): OutcomeCode {
+function abort(view: TransactionView, transaction: TransactionId, begunAfter: Version, version: Version): OutcomeCode {
   const { memory } = view
   const record = memory.transactions.recordOf(transaction)
   if (record?.state === 'committed') return record.version
@@ -212,13 +217,8 @@ function abort(view: TransactionView, transaction: TransactionId): OutcomeCode {
     return OUTCOME_ABORTED
   }
   // It has not begun here, or it is over. Either way it does not begin from now on.
-  const session = memory.open(transaction, 0)
-  if (session === 'memory-full') return OUTCOME_MEMORY_FULL
-  if (session === 'expired') return OUTCOME_EXPIRED
-  const outcome = session.find(transaction.sequence)
-  if (outcome === undefined) session.add(transaction.sequence, OUTCOME_ABORTED)
-  if (outcome === OUTCOME_EXPIRED) return outcome
-  return outcome !== undefined && outcome > 0 ? outcome : OUTCOME_ABORTED
+  const outcome = memory.preventOperation(transaction, begunAfter, version)
+  return outcome > 0 || outcome === OUTCOME_EXPIRED ? outcome : OUTCOME_ABORTED
 }
 
 /** The record says so from now on, the operation that began it came to that, and the locks that are here are resolved. */

@@ -3,10 +3,10 @@ import { CordilleraError } from '@cordillera/base'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { applyEntry } from './apply-entry.js'
+import { DedupTable } from './dedup-table.js'
 import type { Descriptor } from './descriptor.js'
 import { decodeDescriptor, encodeDescriptor } from './descriptor-codec.js'
 import { TTL_MS_MAX } from './limits.js'
-import { OperationMemory } from './operation-memory.js'
 import { decodeStoredValue, encodeStoredValue } from './stored-value.js'
 import {
   type Command,
@@ -17,7 +17,7 @@ import {
   keyOfCommand,
   WriteBlockBuilder,
 } from './write-block.js'
-import { NO_SESSION, type Session } from './write-guard.js'
+import { isConditional, NO_SESSION, type Session } from './write-guard.js'
 
 const id = fc.integer({ min: 1, max: Number.MAX_SAFE_INTEGER })
 const counter = fc.nat(Number.MAX_SAFE_INTEGER)
@@ -66,12 +66,14 @@ const block = fc.record({
   epochVersion: fc.nat(3),
   session,
   lowestOutstanding: sequence,
+  sentAfter: sequence,
   commands: fc.array(command, { maxLength: 6 }),
 })
 const plainBlock = fc.record({
   epochVersion: fc.nat(3),
   session: fc.constant(NO_SESSION),
   lowestOutstanding: fc.constant(0),
+  sentAfter: fc.constant(0),
   commands: fc.array(unguarded, { maxLength: 6 }),
 })
 
@@ -79,16 +81,17 @@ interface Block {
   epochVersion: number
   session: Session
   lowestOutstanding: number
+  sentAfter: number
   commands: Command[]
 }
 
-function encodeBlock({ epochVersion, session: by, lowestOutstanding, commands }: Block): Uint8Array {
+function encodeBlock({ epochVersion, session: by, lowestOutstanding, sentAfter, commands }: Block): Uint8Array {
   const builder = new WriteBlockBuilder(epochVersion, by, 1)
   for (const each of commands) {
     if (each.kind === 'put') builder.put(each.sequence, each.key, each.value, each.guard)
     else builder.delete(each.sequence, each.key, each.guard)
   }
-  return builder.take(lowestOutstanding)
+  return builder.take(lowestOutstanding, sentAfter)
 }
 
 /** Random bytes, and valid ones with a few bytes changed, cut off or repeated. */
@@ -128,7 +131,15 @@ describe('codecs', () => {
   it('of write blocks invert each other', () => {
     fc.assert(
       fc.property(block, (b) => {
-        const expected = { ...b, count: b.commands.length }
+        const guards = b.commands.flatMap((command) => {
+          const step = command.kind === 'transaction' ? command.step : undefined
+          const inner = step?.step === 'group' || step?.step === 'lock' ? step.mutations.map(({ guard }) => guard) : []
+          return [command.guard, ...inner]
+        })
+        const needsState =
+          guards.some((guard) => guard !== undefined && isConditional(guard)) ||
+          b.commands.some(({ guard }) => guard?.idempotency !== undefined)
+        const expected = { ...b, count: b.commands.length, needsState }
         expect(decodeWriteBlock(encodeBlock(b))).toEqual(expected)
         const keys = b.commands.map((_, i) => keyOfCommand(encodeBlock(b), i))
         expect(keys).toEqual(b.commands.map((each) => each.key))
@@ -181,22 +192,22 @@ describe('codecs', () => {
 })
 
 describe('applying an entry', () => {
-  const stamp = { timestamp: 4, ageMs: 0 }
   const newView = () => ({
     descriptor: { rangeId: 1, start: '\x20', end: '\xc0', epoch: { version: 1, confVersion: 0 }, replicas: [] },
-    memory: new OperationMemory(),
+    memory: new DedupTable(),
     versionOf: () => 0,
     endOf: () => 0,
+    idempotencyRecordOf: () => undefined,
   })
 
   it('equals a naive twin: filter whole blocks, then concatenate', () => {
     fc.assert(
       fc.property(fc.array(plainBlock, { maxLength: 5 }), (blocks) => {
-        const { writes, results } = applyEntry(newView(), joinBlocks(0, stamp, blocks.map(encodeBlock)))
+        const { writes, results } = applyEntry(newView(), joinBlocks(0, 4, blocks.map(encodeBlock)))
         const accepted = blocks.filter(
           (b) => b.epochVersion === 1 && b.commands.every((c) => c.key >= '\x20' && c.key < '\xc0'),
         )
-        let version = stamp.timestamp
+        let version = 4
         const versions = new Map(blocks.map((b) => [b, b.commands.map(() => version++)]))
         expect(
           writes.map(({ key: written, value: bytes, version: at }) => ({ key: written, value: bytes, version: at })),
@@ -222,7 +233,7 @@ describe('applying an entry', () => {
   it('comes to the same, memory included, wherever it runs', () => {
     fc.assert(
       fc.property(fc.array(block, { maxLength: 5 }), (blocks) => {
-        const payload = joinBlocks(0, stamp, blocks.map(encodeBlock))
+        const payload = joinBlocks(0, 4, blocks.map(encodeBlock))
         const [here, there] = [newView(), newView()]
         expect(applyEntry(here, payload)).toEqual(applyEntry(there, payload, 0, true))
         expect(Buffer.compare(here.memory.encode(), there.memory.encode())).toBe(0)
@@ -231,7 +242,7 @@ describe('applying an entry', () => {
   })
 
   it('refuses a malformed payload', () => {
-    const payload = fc.array(block, { maxLength: 3 }).map((blocks) => joinBlocks(0, stamp, blocks.map(encodeBlock)))
+    const payload = fc.array(block, { maxLength: 3 }).map((blocks) => joinBlocks(0, 4, blocks.map(encodeBlock)))
     fc.assert(
       fc.property(spoilt(payload), (bytes) => {
         decoded(() => applyEntry(newView(), bytes))

@@ -1,21 +1,21 @@
 export * from './admin-command.js'
 export * from './apply-entry.js'
-export { meetsLocksAlone } from './apply-transaction.js'
+export { meetsLocksAlone, UNREADABLE } from './apply-transaction.js'
+export { DEDUP_LIMITS, DedupTable, SESSION_ENDED } from './dedup-table.js'
 export * from './descriptor.js'
 export * from './descriptor-codec.js'
 export * from './epoch.js'
 export * from './expiry.js'
+export {
+  decodeIdempotencyRecord,
+  encodeIdempotencyRecord,
+  IDEMPOTENCY_MS,
+  type IdempotencyRecord,
+} from './idempotency-record.js'
 export * from './initial-spans.js'
 export * from './keyspace.js'
 export * from './limits.js'
 export * from './merge.js'
-export {
-  IDEMPOTENCY_MAX,
-  IDEMPOTENCY_MS,
-  OperationMemory,
-  OUTCOMES_PER_SESSION_MAX,
-  SESSIONS_MAX,
-} from './operation-memory.js'
 export * from './outcome.js'
 export * from './recovery.js'
 export * from './replica-change.js'
@@ -36,8 +36,11 @@ export {
   bringsValue,
   type Command,
   checkWriteBlock,
+  conditionsOf,
+  decodeCommands,
   decodeWriteBlock,
-  type EntryStamp,
+  type EntryConditions,
+  entryHoldsPut,
   holdsPut,
   joinBlocks,
   keyOfCommand,

@@ -63,12 +63,17 @@ export function isSurvivor(replicaId: ReplicaId, descriptor: Descriptor, recover
   return replicaId === recovery.survivor && isAsItWas && merge === undefined
 }
 
-/** The range with the successor as its only replica; its version rises with the first entry of its own, a `recover` command. */
-export function succeededDescriptor(descriptor: Descriptor, { successor, nodeId }: RangeRecovery): Descriptor {
-  const { version, confVersion } = descriptor.epoch
+/**
+ * The range with the successor as its only replica; its version rises with the first entry of its own, a `recover` command.
+ * Two recoveries from the same past differ in `confVersion` as well.
+ */
+export function succeededDescriptor(descriptor: Descriptor, recovery: RangeRecovery): Descriptor {
+  const { successor, nodeId } = recovery
+  const { version } = descriptor.epoch
+  const confVersion = Math.max(descriptor.epoch.confVersion + VERSIONS_PER_RECOVERY, recovery.version)
   return {
     ...descriptor,
-    epoch: { version, confVersion: confVersion + VERSIONS_PER_RECOVERY },
+    epoch: { version, confVersion },
     replicas: [{ replicaId: successor, nodeId, type: 'voter' }],
   }
 }

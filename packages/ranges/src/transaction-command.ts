@@ -16,8 +16,8 @@ import {
  * The commands of which transactions are made, and their byte layout. What they do is in `apply-transaction.ts`, why it is
  * right in `decisions/0003-transactions.md`.
  *
- * The body of a command is `u8 step`, then: group: `varint count, count × mutation`; lock: `transaction, bytes home,
- * varint count, count × mutation, varint count, count × key`; commit, abort, forget, stage: `transaction`; resolve:
+ * The body of a command is `u8 step`, then: group: `varint count, count × mutation`; lock: `transaction, varint begunAfter,
+ * bytes home, varint count, count × mutation, varint count, count × key`; commit, forget, stage: `transaction`; abort: `transaction, varint begunAfter`; resolve:
  * `transaction, varint version, varint count, count × key`; recall: nothing. A transaction is `varint nodeId, varint
  * incarnation, varint sequence`; a mutation `u8 kind | guards, key, guards, [bytes value]`.
  */
@@ -93,6 +93,8 @@ export type TransactionStep =
   | {
       readonly step: 'lock'
       readonly transaction: TransactionId
+      /** A timestamp that was given out before the transaction began. */
+      readonly begunAfter: Version
       readonly home: Key
       readonly mutations: readonly Mutation[]
       readonly participants: readonly Key[]
@@ -105,7 +107,12 @@ export type TransactionStep =
    */
   | { readonly step: 'commit'; readonly transaction: TransactionId }
   /** At home. It never takes effect, unless it has. */
-  | { readonly step: 'abort'; readonly transaction: TransactionId }
+  | {
+      readonly step: 'abort'
+      readonly transaction: TransactionId
+      /** As in a lock; 0 where it is not known. */
+      readonly begunAfter: Version
+    }
   /** What the keys, which lie in one range, are locked with takes effect at `version`; with 0, not at all. */
   | {
       readonly step: 'resolve'
@@ -134,10 +141,11 @@ export function encodeTransactionStep(step: TransactionStep): Uint8Array {
   if (step.step === 'recall') return writer.take()
   writeTransactionId(writer, step.transaction)
   if (step.step === 'lock') {
-    writer.key(step.home).varint(step.mutations.length)
+    writer.varint(step.begunAfter).key(step.home).varint(step.mutations.length)
     for (const mutation of step.mutations) writeMutation(writer, mutation)
     writeKeys(writer, step.participants)
-  } else if (step.step === 'resolve') writeKeys(writer.varint(step.version), step.keys)
+  } else if (step.step === 'abort') writer.varint(step.begunAfter)
+  else if (step.step === 'resolve') writeKeys(writer.varint(step.version), step.keys)
   return writer.take()
 }
 
@@ -157,10 +165,12 @@ function decodeBody(reader: ByteReader, step: (typeof STEPS)[number]): Transacti
   if (step === 'recall') return { step }
   const transaction = readTransactionId(reader)
   if (step === 'resolve') return { step, transaction, version: reader.varint(), keys: readList(reader, readKey) }
+  if (step === 'abort') return { step, transaction, begunAfter: reader.varint() }
   if (step !== 'lock') return { step, transaction }
+  const begunAfter = reader.varint()
   const home = reader.key(PREFIXED_KEY_BYTES_MAX)
   const mutations = readMutations(reader)
-  return { step, transaction, home, mutations, participants: readList(reader, readKey) }
+  return { step, transaction, begunAfter, home, mutations, participants: readList(reader, readKey) }
 }
 
 /** The keys besides the command's own that must lie in its range. */

@@ -1,5 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { ByteReader, ByteWriter, CordilleraError, type Key, type Version } from '@cordillera/base'
+import { idempotencyIdOf } from './idempotency-record.js'
 import { PREFIXED_KEY_BYTES_MAX, VALUE_BYTES_MAX } from './limits.js'
 import {
   decodeTransactionStep,
@@ -10,6 +11,7 @@ import {
 import {
   DELETE,
   GUARDS,
+  isConditional,
   KIND_MASK,
   NO_SESSION,
   PUT,
@@ -23,13 +25,13 @@ import {
 /**
  * Commands and their byte layout. A *write block* is what one gateway had for one range in one turn:
  *
- * - header: `varint epochVersion, varint count, varint nodeId, varint incarnation, varint lowestOutstanding, varint
- *   firstSequence`,
+ * - header: `varint epochVersion, varint 2 × count + (1 if it needs the stored state), varint nodeId,
+ *   varint incarnation, varint lowestOutstanding, varint sentAfter, varint firstSequence`,
  * - `count` commands: `u8 kind | guards, varint step, key, [varint ifVersion], [varint notAfter], [varint ttlMs], [32 bytes idempotency],
  *   [bytes value]`; a part of a transaction has its body in the place of a value.
  *
  * `step` is the distance of a command's sequence to the one before (the first: to `firstSequence`), zigzag. An entry's
- * payload is `varint timestamp, varint ageMs`, then blocks, each preceded by its length as a u32.
+ * payload is `varint timestamp, varint tenMinutesAgo`, then blocks, each preceded by its length as a u32.
  *
  * A replica proposes nothing that {@link checkWriteBlock} refuses: what is malformed in the log stops every store that
  * applies it.
@@ -58,6 +60,10 @@ export interface WriteBlockHeader {
   readonly session: Session
   /** Every operation of the session below it was answered: nobody will ask for it again. */
   readonly lowestOutstanding: number
+  /** A timestamp that was given out before any operation of the block was first sent. */
+  readonly sentAfter: Version
+  /** Whether applying it may need a stored version or idempotency record. */
+  readonly needsState: boolean
 }
 
 export interface WriteBlock extends WriteBlockHeader {
@@ -69,8 +75,8 @@ export interface WriteBlock extends WriteBlockHeader {
 export interface EntryStamp {
   /** The version of the entry's first command; command i, over all blocks, has `timestamp + i`. */
   readonly timestamp: Version
-  /** The range's age by its leaders' clocks, in ms. */
-  readonly ageMs: number
+  /** A timestamp that was given out at least ten minutes ago; 0 where the leader knows none. */
+  readonly tenMinutesAgo: Version
 }
 
 /** The kind of a command that is a part of a transaction; its body says which. */
@@ -81,10 +87,11 @@ const COMMAND_BYTES_MIN = 3
 
 /** Collects the commands of one block. Copies keys and values at once. Used again after {@link take}. */
 export class WriteBlockBuilder {
-  #epochVersion: number
+  readonly #epochVersion: number
   readonly #session: Session
   readonly #commands: ByteWriter
   #count = 0
+  #needsState = false
   #firstSequence = 0
   #lastSequence = 0
 
@@ -107,6 +114,7 @@ export class WriteBlockBuilder {
 
   transact(sequence: number, key: Key, step: TransactionStep, guard?: WriteGuard): this {
     this.#begin(TRANSACTION, sequence, key, guard)
+    if (guardedKeys(step).length > 0) this.#needsState = true
     this.#commands.bytes(encodeTransactionStep(step))
     return this
   }
@@ -120,10 +128,12 @@ export class WriteBlockBuilder {
     return this.#commands.length
   }
 
-  /** The block, in memory that the caller owns. The builder is empty again, for `epochVersion` if given. */
-  take(lowestOutstanding = this.#firstSequence, epochVersion = this.#epochVersion): Uint8Array {
+  /** The block, in memory that the caller owns. The builder is empty again. */
+  take(lowestOutstanding = this.#firstSequence, sentAfter: Version = 0): Uint8Array {
     const { nodeId, incarnation } = this.#session
-    const header = [this.#epochVersion, this.#count, nodeId, incarnation, lowestOutstanding, this.#firstSequence]
+    const first = this.#firstSequence
+    const count = 2 * this.#count + (this.#needsState ? 1 : 0)
+    const header = [this.#epochVersion, count, nodeId, incarnation, lowestOutstanding, sentAfter, first]
     let length = this.#commands.length
     for (const field of header) length += varintBytes(field)
     const block = Buffer.allocUnsafe(length)
@@ -132,9 +142,9 @@ export class WriteBlockBuilder {
     block.set(this.#commands.view(), at)
     this.#commands.clear()
     this.#count = 0
+    this.#needsState = false
     this.#firstSequence = 0
     this.#lastSequence = 0
-    this.#epochVersion = epochVersion
     return block
   }
 
@@ -147,7 +157,10 @@ export class WriteBlockBuilder {
     this.#lastSequence = sequence
     const zigzag = step >= 0 ? step * 2 : -step * 2 - 1
     if (guard === undefined) this.#commands.u8(kind).varint(zigzag).key(key)
-    else writeGuardFields(this.#commands, kind, guard, () => this.#commands.varint(zigzag).key(key))
+    else {
+      if (isConditional(guard) || guard.idempotency !== undefined) this.#needsState = true
+      writeGuardFields(this.#commands, kind, guard, () => this.#commands.varint(zigzag).key(key))
+    }
   }
 }
 
@@ -222,14 +235,78 @@ export function holdsPut(block: Uint8Array): boolean {
   return false
 }
 
+/** As {@link holdsPut}, of a command entry whose payload begins at `start`. */
+export function entryHoldsPut(entry: Uint8Array, start: number): boolean {
+  const reader = new ByteReader(entry, start)
+  readStamp(reader)
+  while (reader.remaining > 0) {
+    const length = reader.u32()
+    const blockStart = reader.skip(length)
+    if (holdsPut(entry.subarray(blockStart, blockStart + length))) return true
+  }
+  return false
+}
+
 export function readWriteBlockHeader(reader: ByteReader): WriteBlockHeader & { readonly firstSequence: number } {
   const epochVersion = reader.varint()
-  const count = reader.varint()
+  const countAndFlag = reader.varint()
+  const count = Math.floor(countAndFlag / 2)
   const session = { nodeId: reader.varint(), incarnation: reader.varint() }
   const lowestOutstanding = reader.varint()
+  const sentAfter = reader.varint()
   const firstSequence = reader.varint()
   if (count * COMMAND_BYTES_MIN > reader.remaining) throw malformed('more commands than bytes')
-  return { epochVersion, count, session, lowestOutstanding, firstSequence }
+  const needsState = countAndFlag % 2 === 1
+  return { epochVersion, count, needsState, session, lowestOutstanding, sentAfter, firstSequence }
+}
+
+/**
+ * The stored data that an entry depends on: the newest versions of keys at its timestamp, and
+ * records of requests.
+ */
+export interface EntryConditions {
+  readonly keys: readonly Key[]
+  readonly requests: readonly { readonly key: Key; readonly id: string }[]
+  readonly timestamp: Version
+}
+
+/**
+ * The stored data that a command entry depends on, so that it can be read before anything changes.
+ * Undefined for an entry without conditions. Only the header of each block is read for that. Throws
+ * `CORRUPT`.
+ */
+export function conditionsOf(entry: Uint8Array, start: number): EntryConditions | undefined {
+  const reader = new ByteReader(entry, start)
+  const { timestamp } = readStamp(reader)
+  let keys: Key[] | undefined
+  const requests: { key: Key; id: string }[] = []
+  while (reader.remaining > 0) {
+    const length = reader.u32()
+    const blockStart = reader.skip(length)
+    if (!readWriteBlockHeader(new ByteReader(entry, blockStart, blockStart + length)).needsState) continue
+    keys ??= []
+    for (const command of decodeWriteBlock(entry.subarray(blockStart, blockStart + length)).commands) {
+      const { key, guard } = command
+      if (guard !== undefined && isConditional(guard)) keys.push(key)
+      if (guard?.idempotency !== undefined) requests.push({ key, id: idempotencyIdOf(guard.idempotency) })
+      if (command.kind === 'transaction') keys.push(...guardedKeys(command.step))
+    }
+  }
+  return keys && { keys, requests, timestamp }
+}
+
+const NO_KEYS: readonly Key[] = []
+
+/** Keys that the step changes or checks under a condition. */
+function guardedKeys(step: TransactionStep): readonly Key[] {
+  if (step.step !== 'group' && step.step !== 'lock') return NO_KEYS
+  let keys: Key[] | undefined
+  for (const { key, guard } of step.mutations) {
+    if (guard === undefined || !isConditional(guard)) continue
+    keys ??= []
+    keys.push(key)
+  }
+  return keys ?? NO_KEYS
 }
 
 /** The first byte of a command: its kind and which guards follow. */
@@ -260,12 +337,17 @@ export function bringsValue(step: TransactionStep): boolean {
  * The bytes of an entry: `headerBytes` of room (not written), the stamp, then the blocks, each preceded by its length.
  * One copy of each block, into memory of its own that the caller owns.
  */
-export function joinBlocks(headerBytes: number, stamp: EntryStamp, blocks: readonly Uint8Array[]): Uint8Array {
-  let length = headerBytes + varintBytes(stamp.timestamp) + varintBytes(stamp.ageMs)
+export function joinBlocks(
+  headerBytes: number,
+  timestamp: Version,
+  blocks: readonly Uint8Array[],
+  tenMinutesAgo: Version = 0,
+): Uint8Array {
+  let length = headerBytes + varintBytes(timestamp) + varintBytes(tenMinutesAgo)
   for (const block of blocks) length += BLOCK_LENGTH_BYTES + block.length
   const entry = Buffer.allocUnsafeSlow(length)
   entry.fill(0, 0, headerBytes)
-  let at = writeVarint(entry, writeVarint(entry, headerBytes, stamp.timestamp), stamp.ageMs)
+  let at = writeVarint(entry, writeVarint(entry, headerBytes, timestamp), tenMinutesAgo)
   for (const block of blocks) {
     entry.writeUInt32LE(block.length, at)
     entry.set(block, at + BLOCK_LENGTH_BYTES)
@@ -274,11 +356,24 @@ export function joinBlocks(headerBytes: number, stamp: EntryStamp, blocks: reado
   return entry
 }
 
+/** The commands of an entry, from `start` on, with the version of the first one. Throws `CORRUPT`. */
+export function decodeCommands(entry: Uint8Array, start: number): { timestamp: Version; commands: Command[] } {
+  const reader = new ByteReader(entry, start)
+  const { timestamp } = readStamp(reader)
+  const commands: Command[] = []
+  while (reader.remaining > 0) {
+    const length = reader.u32()
+    const blockStart = reader.skip(length)
+    commands.push(...decodeWriteBlock(entry.subarray(blockStart, blockStart + length)).commands)
+  }
+  return { timestamp, commands }
+}
+
 /** Throws `CORRUPT`. */
 export function readStamp(reader: ByteReader): EntryStamp {
   const timestamp = reader.varint()
   if (timestamp === 0) throw malformed('an entry without a timestamp')
-  return { timestamp, ageMs: reader.varint() }
+  return { timestamp, tenMinutesAgo: reader.varint() }
 }
 
 function malformed(what: string): CordilleraError {

@@ -16,7 +16,7 @@ export interface WriteGuard {
   readonly ifPresent?: true
   /** The key has not changed after this. Where there is none, it may fail without reason: see `DeletionTimes`. */
   readonly notAfter?: Version
-  /** The operation's id, 16 bytes, then the fingerprint of its request, 16 bytes: see `OperationMemory`. */
+  /** The operation's id, 16 bytes, then the fingerprint of its request, 16 bytes: see `DedupTable`. */
   readonly idempotency?: Uint8Array
   /** Of a put: what it writes is there for so long, from its version on; 1 to {@link TTL_MS_MAX}. See `expiry.ts`. */
   readonly ttlMs?: number

@@ -1,4 +1,12 @@
-import { assert, assertNever, type Key, type LogIndex, type Term, type Version } from '@cordillera/base'
+import {
+  assert,
+  assertNever,
+  type CordilleraError,
+  type Key,
+  type LogIndex,
+  type Term,
+  type Version,
+} from '@cordillera/base'
 import { ENTRY_HEADER_BYTES, type Entry, EntryType, entryPayload, isChange } from '@cordillera/raft-core'
 import {
   type AdminCommand,
@@ -7,11 +15,14 @@ import {
   applyEntry,
   type BlockResult,
   beginMerge,
+  conditionsOf,
   type Descriptor,
   decodeAdminCommand,
   decodeReplicaChanges,
+  type EntryConditions,
   endMerge,
   freeze,
+  type IdempotencyRecord,
   isFrozen,
   isFrozenBy,
   type MergeCommand,
@@ -20,10 +31,12 @@ import {
   raiseVersion,
   refuseMerge,
   type SplitCommand,
+  spanContains,
   splitDescriptor,
   thaw,
+  UNREADABLE,
 } from '@cordillera/ranges'
-import type { NewReplica, ReplicaState, StateStore } from '@cordillera/state'
+import { isReadFailure, type NewReplica, type ReplicaState, type StateStore } from '@cordillera/state'
 import type { RangeReply, RefusedReply } from '@cordillera/wire'
 import { changeDescriptor, leaveDescriptor } from './membership.js'
 import type { PendingBlock, Proposals } from './proposals.js'
@@ -55,6 +68,14 @@ export interface EntryApplierParts {
 /** Where the log of a right half begins. */
 export const SPLIT_BASE: { readonly index: LogIndex; readonly term: Term } = { index: 1, term: 1 }
 
+/**
+ * Versions that the conditions of the current entry need. Entries are applied one at a time, so one
+ * map is enough.
+ */
+const readAhead = new Map<Key, Version>()
+/** Idempotency records that the current entry needs, by id and key. */
+const recordsAhead = new Map<string, IdempotencyRecord | 'unreadable' | undefined>()
+
 /** A class, and no literal with getters: V8 would give each of thousands a shape of its own. */
 class StateView implements ApplyView {
   readonly #state: ReplicaState
@@ -73,33 +94,88 @@ class StateView implements ApplyView {
     return this.#state.memory
   }
 
+  /**
+   * Reads the versions that the conditions need, before anything changes. Returns the error if a
+   * read fails. With `isDecided`, it returns no error, and such versions are {@link UNREADABLE}.
+   */
+  readAhead({ keys, requests, timestamp }: EntryConditions, isDecided: boolean): CordilleraError | undefined {
+    readAhead.clear()
+    recordsAhead.clear()
+    for (const { key, id } of requests) {
+      if (!spanContains(this.descriptor, key)) continue
+      try {
+        recordsAhead.set(id + key, this.#store.idempotencyRecordOf(key, id))
+      } catch (error) {
+        if (!isReadFailure(error)) throw error
+        if (!isDecided) return error
+        recordsAhead.set(id + key, 'unreadable')
+      }
+    }
+    for (const key of keys) {
+      if (!spanContains(this.descriptor, key)) continue
+      try {
+        readAhead.set(key, this.#store.versionOf(key, timestamp))
+      } catch (error) {
+        if (!isReadFailure(error)) throw error
+        if (!isDecided) return error
+        readAhead.set(key, UNREADABLE)
+      }
+    }
+    return undefined
+  }
+
   versionOf(key: Key, at: Version): Version {
-    return this.#store.versionOf(key, at)
+    return readAhead.get(key) ?? this.#store.versionOf(key, at)
   }
 
   endOf(key: Key, at: Version): Version {
+    if (readAhead.get(key) === UNREADABLE) return 0
     const { expiresAt = 0 } = this.#store.get(key) ?? {}
     return expiresAt <= at ? expiresAt : 0
+  }
+
+  idempotencyRecordOf(key: Key, id: string): IdempotencyRecord | 'unreadable' | undefined {
+    return recordsAhead.get(id + key)
   }
 }
 
 export class EntryApplier {
   readonly #parts: EntryApplierParts
-  readonly #view: ApplyView
+  readonly #view: StateView
 
   constructor(parts: EntryApplierParts) {
     this.#parts = parts
     this.#view = new StateView(parts.state, parts.store)
   }
 
-  apply(entry: Entry): void {
-    if (entry.type === EntryType.command) this.#applyCommands(entry)
-    else if (isChange(entry.type)) this.#applyChange(entry)
+  /**
+   * Returns an error if a condition needs a value that cannot be read here. Nothing has changed
+   * then, because another replica may be able to read the value.
+   */
+  apply(entry: Entry): CordilleraError | undefined {
+    if (entry.type === EntryType.command) {
+      const conditions = conditionsOf(entry.bytes, ENTRY_HEADER_BYTES)
+      const failure = conditions && this.#view.readAhead(conditions, false)
+      if (failure !== undefined) return failure
+      this.#applyCommands(entry)
+    } else if (isChange(entry.type)) this.#applyChange(entry)
     else if (entry.type === EntryType.admin) this.#applyAdmin(entry, decodeAdminCommand(entryPayload(entry)))
     else {
       this.#parts.store.apply(this.#parts.state, entry.index, entry.term, [])
       this.#parts.proposals.takeApplied(entry.index, entry.term)
     }
+    return undefined
+  }
+
+  /**
+   * Applies an entry that {@link apply} has refused. Conditions on unreadable values fail. Returns
+   * a function that sends the answers.
+   */
+  applyUnreadable(entry: Entry): () => void {
+    this.#view.readAhead(conditionsOf(entry.bytes, ENTRY_HEADER_BYTES)!, true)
+    const held: PendingBlock[] = []
+    const results = this.#applyCommands(entry, held)
+    return () => this.#answer(held, results)
   }
 
   #applyAdmin(entry: Entry, command: AdminCommand): void {
@@ -120,16 +196,20 @@ export class EntryApplier {
     return next !== undefined
   }
 
-  #applyCommands(entry: Entry): void {
+  /** With `held`, the waiting requests are added to it instead of being answered. */
+  #applyCommands(entry: Entry, held?: PendingBlock[]): readonly BlockResult[] {
     const { state, store, order, proposals } = this.#parts
     // Only a proposer needs results: a leader, or one that was.
     const wantResults = proposals.size > 0
     const applied = applyEntry(this.#view, entry.bytes, ENTRY_HEADER_BYTES, wantResults)
-    const { timestamp, commandCount, writes, results } = applied
+    const { timestamp, commandCount, writes, idempotencyRecords, results } = applied
     order.onApplied(timestamp, timestamp + commandCount - 1)
-    store.apply(state, entry.index, entry.term, writes)
+    store.apply(state, entry.index, entry.term, writes, state.descriptor, idempotencyRecords)
     const waiting = proposals.takeApplied(entry.index, entry.term)
-    if (waiting !== undefined) this.#answer(waiting, results)
+    if (waiting === undefined) return NO_RESULTS
+    if (held === undefined) this.#answer(waiting, results)
+    else held.push(...waiting)
+    return results
   }
 
   #applyChange(entry: Entry): void {
@@ -223,5 +303,6 @@ function nextDescriptor(
   }
 }
 
+const NO_RESULTS: readonly BlockResult[] = []
 const MISMATCH: BlockResult = { kind: 'epoch-mismatch' }
 const APPLIED: BlockResult = { kind: 'applied', outcomes: [] }

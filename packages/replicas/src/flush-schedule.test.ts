@@ -74,11 +74,11 @@ describe('stores that take in the same writes', () => {
   })
 })
 
-it('what is written over waits for up to four times as much, and nothing is never due', () => {
+it('waits for up to twice the size if keys are overwritten, and never flushes an empty memtable', () => {
   for (const { length } of new ThreeStores().run(400, 3_200, 0.001)) {
     // By age alone it would be 18, and for each flush's worth 400.
-    expect(length).toBeGreaterThan(75)
-    expect(length).toBeLessThan(250)
+    expect(length).toBeGreaterThan(150)
+    expect(length).toBeLessThan(380)
   }
   const nothing = { bytesToFlush: 0, unflushedBytes: 0, flushedBytes: 0, ageMs: 1e9 }
   expect(isFlushDue(1, LIMITS, nothing)).toBe(false)

@@ -1,15 +1,17 @@
 import type { NodeId } from '@cordillera/base'
 
 /**
- * When a store's state is to be flushed: once there is so much to write, or for the age of what was written.
+ * Decides when a store flushes its memtable: at a certain size, or at a certain age.
  *
- * A flush of the newest version of every key is spared what was written over, so it waits for its size; but all that is unflushed takes
- * memory, and log to be replayed: about {@link UNFLUSHED_MAX} flushes' worth at most.
+ * A flush writes only the newest version of every key, so overwritten values do not hurry it. But
+ * all unflushed writes take memory and are replayed after a crash. So a flush begins at the latest
+ * when they reach {@link UNFLUSHED_MAX} times its size.
  *
- * The replicas of a range take in the same writes, so their stores would be due together, and the logs of a majority would wait for
- * their disks at once. A store therefore flushes where the bytes that it ever wrote pass a multiple of the flush's size, moved by a share
- * of it that is the node's own: it comes back there after a flush that somebody else wanted. And each node has an age of its own. See
- * decisions/0007.
+ * The replicas of a range take in the same writes, so their stores would be due together, and the
+ * logs of a majority would wait for their disks at once. A store therefore flushes where the bytes
+ * that it ever wrote pass a multiple of the flush's size, moved by a share of it that is the node's
+ * own: it comes back there after a flush that somebody else wanted. And each node has an age of its
+ * own. See decisions/0007.
  */
 export interface FlushLimits {
   readonly stateFlushBytes: number
@@ -26,7 +28,7 @@ export interface Unflushed {
   readonly ageMs: number
 }
 
-export const UNFLUSHED_MAX = 4
+export const UNFLUSHED_MAX = 2
 /** Multiples of the golden ratio, less the whole ones, lie apart. */
 const SPREAD = (Math.sqrt(5) - 1) / 2
 /** Of a flush's size; less is not worth one. */

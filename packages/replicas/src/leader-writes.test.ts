@@ -1,7 +1,8 @@
 import { ManualClock } from '@cordillera/base'
 import { ENTRY_HEADER_BYTES, type RaftGroup } from '@cordillera/raft-core'
-import { applyEntry, OperationMemory, WriteBlockBuilder } from '@cordillera/ranges'
+import { applyEntry, DedupTable, WriteBlockBuilder } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
+import { AgedTimestamps } from './aged-timestamps.js'
 import { LeaderWrites } from './leader-writes.js'
 import { type PendingBlock, Proposals } from './proposals.js'
 import { TimestampOrder } from './timestamp-order.js'
@@ -10,15 +11,13 @@ import type { TimestampClaim, TimestampWaiter } from './timestamp-source.js'
 const descriptor = { rangeId: 2, start: '', end: null, epoch: { version: 1, confVersion: 1 }, replicas: [] }
 
 function setUp(entryBytesMax = 1 << 20) {
-  const clock = new ManualClock()
   const core = { role: 'leader', term: 5, refusal: undefined as string | undefined, proposed: [] as number[][] }
-  const ages: number[] = []
   const propose = (bytes: Uint8Array): object => {
     if (core.refusal !== undefined) return { kind: 'refused', reason: core.refusal, leader: 0 }
-    const memory = new OperationMemory()
+    const memory = new DedupTable()
     const payload = bytes.subarray(ENTRY_HEADER_BYTES)
-    const { writes } = applyEntry({ descriptor, memory, versionOf: () => 0, endOf: () => 0 }, payload)
-    ages.push(memory.ageMs)
+    const view = { descriptor, memory, versionOf: () => 0, endOf: () => 0, idempotencyRecordOf: () => undefined }
+    const { writes } = applyEntry(view, payload)
     core.proposed.push(writes.map(({ version }) => version))
     return { kind: 'proposed', index: core.proposed.length, term: core.term }
   }
@@ -38,10 +37,12 @@ function setUp(entryBytesMax = 1 << 20) {
     } as unknown as RaftGroup,
     order,
     proposals: new Proposals(),
-    clock,
     entryBytesMax,
-    state: { memory: { ageMs: 40 } },
-    host: { askTimestamps: (waiter) => void asks.push(waiter) },
+    host: {
+      askTimestampsForWrites: (waiter) => asks.push(waiter) > 0,
+      isHoldingWrites: false,
+      aged: new AgedTimestamps(new ManualClock()),
+    },
     wake: () => {},
     refused: (reason) => ({ kind: 'refused', reason, leader: 0, descriptors: [] }),
   })
@@ -61,7 +62,7 @@ function setUp(entryBytesMax = 1 << 20) {
     expect(claimed).toBeDefined()
     return claimed!
   }
-  return { clock, core, order, writes, asks, ages, replies, add, claim }
+  return { core, order, writes, asks, replies, add, claim }
 }
 
 describe('the writes of a leader', () => {
@@ -168,17 +169,5 @@ describe('the writes of a leader', () => {
     expect(s.replies.slice(2)).toEqual(['c: overloaded'])
     expect(s.core.proposed).toEqual([])
     expect([s.writes.isEmpty, s.writes.bytes]).toEqual([true, 0])
-  })
-
-  it('carry the age of the range on from where the term began', async () => {
-    const s = setUp()
-    const write = (first: number): void => {
-      s.add('a')
-      s.claim().grant(first)
-    }
-    write(1)
-    s.clock.after(500, () => write(2))
-    while (await s.clock.next());
-    expect(s.ages).toEqual([40, 540])
   })
 })

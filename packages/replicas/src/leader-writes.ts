@@ -1,4 +1,4 @@
-import type { Clock, Term, Version } from '@cordillera/base'
+import type { Term, Version } from '@cordillera/base'
 import { ENTRY_HEADER_BYTES, type RaftGroup } from '@cordillera/raft-core'
 import { joinBlocks } from '@cordillera/ranges'
 import type { RefusedReply } from '@cordillera/wire'
@@ -18,11 +18,8 @@ export interface LeaderWritesParts {
   readonly core: RaftGroup
   readonly order: TimestampOrder
   readonly proposals: Proposals
-  readonly clock: Clock
   readonly entryBytesMax: number
-  /** The range's age as far as it was applied. */
-  readonly state: { readonly memory: { readonly ageMs: number } }
-  readonly host: Pick<ReplicaHost, 'askTimestamps'>
+  readonly host: Pick<ReplicaHost, 'askTimestampsForWrites' | 'isHoldingWrites' | 'aged'>
   /** Something was proposed. */
   readonly wake: () => void
   readonly refused: (reason: RefusedReply['reason']) => RefusedReply
@@ -34,11 +31,9 @@ export class LeaderWrites implements TimestampWaiter {
   /** Of requests under way. */
   #claims: Claim[] = []
   #bytes = 0
-  /** The last block that waits because its timestamps came too late. */
+  /** The last block whose timestamps came too late. */
   #late: PendingBlock | undefined
   #isAsking = false
-  /** The range's age when leadership began, and when that was: what entries carry goes on from there. */
-  #age = { term: 0 as Term, ageMs: 0, sinceMs: 0 }
 
   constructor(parts: LeaderWritesParts) {
     this.#parts = parts
@@ -60,12 +55,13 @@ export class LeaderWrites implements TimestampWaiter {
   }
 
   /**
-   * Takes a block that came with its timestamps, from `first` on: it is proposed at once, unless they came too late for `TimestampOrder`,
-   * or another block waits for that reason, which is not overtaken.
+   * Takes a block that came with its own timestamps, from `first` on, and proposes it at once. The
+   * block joins the waiting ones instead if its timestamps are too old for `TimestampOrder`, if
+   * writes are held back, or if another such block is waiting.
    */
   addStamped(block: PendingBlock, first: Version): void {
-    const { order, core } = this.#parts
-    if (this.#late === undefined && order.admitsOlder(first, core.term)) {
+    const { order, core, host } = this.#parts
+    if (this.#late === undefined && !host.isHoldingWrites && order.admitsOlder(first, core.term)) {
       this.propose(first, block.count, [block])
       return
     }
@@ -103,11 +99,12 @@ export class LeaderWrites implements TimestampWaiter {
 
   /** Proposes one entry with a timestamp that the caller vouches for. */
   propose(first: Version, count: number, blocks: readonly PendingBlock[]): void {
-    const { core, order, proposals, refused } = this.#parts
+    const { core, order, proposals, host, refused } = this.#parts
     const bytes = joinBlocks(
       ENTRY_HEADER_BYTES,
-      { timestamp: first, ageMs: this.#ageMs() },
+      first,
       blocks.map((waiting) => waiting.block),
+      host.aged.note(first),
     )
     const result = core.propose(bytes)
     if (result.kind === 'proposed') {
@@ -145,8 +142,8 @@ export class LeaderWrites implements TimestampWaiter {
 
   #ask(): void {
     if (this.#isAsking || this.#gathering.length === 0) return
-    this.#isAsking = true
-    this.#parts.host.askTimestamps(this)
+    this.#isAsking = this.#parts.host.askTimestampsForWrites(this)
+    if (!this.#isAsking) this.refuseAll('no-timestamps')
   }
 
   #proposeFrom(timestamp: Version, blocks: readonly PendingBlock[]): void {
@@ -166,17 +163,6 @@ export class LeaderWrites implements TimestampWaiter {
       first += count
       from = to
     }
-  }
-
-  #ageMs(): number {
-    const { core, clock, state } = this.#parts
-    const now = clock.now()
-    const ageMs = this.#age.ageMs + Math.max(0, Math.floor(now - this.#age.sinceMs))
-    const appliedMs = state.memory.ageMs
-    if (this.#age.term === core.term && appliedMs <= ageMs) return ageMs
-    // Another term, or an older range that has merged into this one.
-    this.#age = { term: core.term, ageMs: appliedMs, sinceMs: now }
-    return appliedMs
   }
 }
 

@@ -57,7 +57,7 @@ class Scene {
   }
 
   async lock(...mutations: Mutation[]): Promise<Version> {
-    const step = { step: 'lock', transaction, home: HOME, mutations, participants: [] } as const
+    const step = { step: 'lock', begunAfter: 0, transaction, home: HOME, mutations, participants: [] } as const
     return versionOf(await this.stores.execute(stepOf(this.descriptor, mutations[0]!.key, step)))
   }
 
@@ -225,7 +225,14 @@ describe('a record', () => {
   it('that was read as pending at a timestamp is committed above that, though its timestamp was on the way', async () => {
     const { stores, descriptor, leader, ...scene } = Object.assign(await Scene.open(), {})
     const home = keyIn(descriptor, 'h')
-    const lock = { step: 'lock', transaction, home, mutations: [put(home, 'v')], participants: [] } as const
+    const lock = {
+      step: 'lock',
+      begunAfter: 0,
+      transaction,
+      home,
+      mutations: [put(home, 'v')],
+      participants: [],
+    } as const
     await stores.execute(stepOf(descriptor, home, lock))
     stores.oracle.isHolding = true
     const committed: RangeReply[] = []

@@ -3,6 +3,7 @@ import type { RaftLog } from '@cordillera/raft-log'
 import type { StateStore } from '@cordillera/state'
 import { type FlushLimits, isFlushDue, UNFLUSHED_MAX } from './flush-schedule.js'
 import type { Replica } from './replica.js'
+import { SHORT_PATIENCE_MS, SpaceReclaimer, type SpaceReclaimerParts } from './space-reclaimer.js'
 
 /**
  * Decides when the state database is flushed and how much of each log is forgotten.
@@ -23,9 +24,6 @@ export interface RetentionLimits extends FlushLimits {
   readonly laggardBytesMax: number
 }
 
-/** With so many flushes' worth unflushed, one that is under way waits for nothing any more. */
-const HURRY = UNFLUSHED_MAX * 1.5
-
 export class LogRetention {
   readonly #parts: LogRetentionParts
   readonly #byRange: ReadonlyMap<RangeId, Replica>
@@ -35,6 +33,7 @@ export class LogRetention {
   readonly #said = new Map<NodeId, Map<RangeId, LogIndex>>()
   /** Durable in the state database. */
   #flushed: ReadonlyMap<ReplicaId, LogIndex> = new Map()
+  readonly #reclaimer: SpaceReclaimer
   #flushing = false
   #lastFlushAt: number
   /** Their entries keep a log that is too large from shrinking. */
@@ -44,18 +43,24 @@ export class LogRetention {
     this.#parts = parts
     this.#byRange = byRange
     this.#lastFlushAt = parts.clock.now()
+    this.#reclaimer = new SpaceReclaimer(parts, byRange)
   }
 
   onTick(): void {
     const { state, limits, clock, nodeId } = this.#parts
     const isOverfull = this.#overfull.size > 0
-    if (this.#flushing && (isOverfull || state.unflushedBytes >= HURRY * limits.stateFlushBytes)) state.hurry()
-    if (this.#flushing || !this.#parts.mayFlush()) return
+    const { isShort, canFlush } = this.#parts.stores
+    const isUrgent = isOverfull && !isShort
+    const isFull = state.isFull || state.unflushedBytes >= UNFLUSHED_MAX * limits.stateFlushBytes
+    if (this.#flushing && (isUrgent || isFull)) state.hurry()
+    this.#reclaimer.onTick()
+    if (this.#flushing || !canFlush) return
     const { bytesToFlush, unflushedBytes, stats } = state
     const ageMs = clock.now() - this.#lastFlushAt
     const unflushed = { bytesToFlush, unflushedBytes, flushedBytes: stats.bytesFlushed, ageMs }
-    if (!isOverfull && (state.flushing || !isFlushDue(nodeId, limits, unflushed))) return
-    this.#flush(isOverfull ? 0 : limits.stateFlushPatienceMs)
+    if (!isUrgent && state.flushing) return
+    if (!(isOverfull || state.isFull || isFlushDue(nodeId, limits, unflushed))) return
+    this.#flush(isUrgent ? 0 : isShort ? SHORT_PATIENCE_MS : limits.stateFlushPatienceMs)
   }
 
   /** The log has outgrown its bound, and these groups keep its oldest segment. */
@@ -177,7 +182,7 @@ interface LogRetentionParts {
   readonly limits: RetentionLimits
   /** What follows a snapshot that is on its way to a peer; undefined when none is. */
   pinnedIndex(replica: Replica): LogIndex | undefined
-  /** False while the disk has no room for it: a flush that fails stops the store. */
-  mayFlush(): boolean
+  /** Nothing is flushed while the disk has no room, because a failed flush stops the store. */
+  readonly stores: SpaceReclaimerParts['stores']
   readonly onFatal: (error: unknown) => void
 }

@@ -79,6 +79,8 @@ export function isQuorumOf(descriptor: Descriptor, counts: (replicaId: ReplicaId
 export interface KnownDescriptor {
   readonly replicaId: ReplicaId
   readonly descriptor: Descriptor
+  /** Some of the replica's data cannot be read. */
+  readonly isDamaged?: boolean
 }
 
 /**

@@ -1,9 +1,9 @@
 import { ManualClock, SeededRandom } from '@cordillera/base'
 import type { GroupLog } from '@cordillera/raft-log'
-import { OperationMemory } from '@cordillera/ranges'
+import { DedupTable } from '@cordillera/ranges'
 import type { ReplicaState } from '@cordillera/state'
 import { describe, expect, it } from 'vitest'
-import { openRaftGroup } from './open-raft-group.js'
+import { isOutdated, openRaftGroup } from './open-raft-group.js'
 import { defaultReplicasLimits } from './replicas-options.js'
 
 /** A log that ends at index and term `end`, which knows of a flush up to `flushed`. */
@@ -35,7 +35,7 @@ function stateAt(appliedIndex: number, appliedTerm: number): ReplicaState {
     replicas: [{ replicaId: 1, nodeId: 1 }],
   }
   const state = { replicaId: 1, descriptor, appliedIndex, appliedTerm, flushedIndex: appliedIndex }
-  return { ...state, memory: new OperationMemory() } as unknown as ReplicaState
+  return { ...state, memory: new DedupTable() } as unknown as ReplicaState
 }
 
 function open(state: ReplicaState, log: GroupLog) {
@@ -58,8 +58,10 @@ describe('opening a group', () => {
     expect(log.termAt(9)).toBe(1)
   })
 
-  it('refuses a state that is older than what was flushed', () => {
-    expect(() => open(stateAt(3, 2), logWith([9, 2], 4))).toThrow(expect.objectContaining({ code: 'CORRUPT' }))
+  it('tells a state whose lost flushes the log can replay from one that is outdated', () => {
+    const log = { ...logWith([9, 2], 8), compactedIndex: 5 } as GroupLog
+    expect(isOutdated(stateAt(5, 2), log)).toBe(false)
+    expect(isOutdated(stateAt(4, 2), log)).toBe(true)
   })
 
   it('refuses a log that has not heard of the term of what was applied', () => {

@@ -9,10 +9,11 @@ import type { ReplicasLimits } from './replicas-options.js'
 /**
  * The Raft group of a replica as its log and its state say together.
  *
- * State that is ahead of the log is legal: the log begins again there. A state that is older than what the log knows to
- * have been flushed is `CORRUPT`: the state database was put back, or lost writes. A state of a later term than the log
- * has heard of is `DIRECTORY_INVALID`: only what is durable is applied, and the term is durable before; so the log has
- * lost its end, with it perhaps a vote and entries that were acknowledged, and nothing here may speak for them.
+ * The state may be ahead of the log, which then begins again there. It may also have lost its last
+ * flushes, if the log still has the entries since then (see {@link isOutdated}). If the state has a
+ * later term than the log, the result is `DIRECTORY_INVALID`. A term is durable in the log before
+ * its entries are applied, so the log must have lost its end. A vote or acknowledged entries may be
+ * lost with it.
  */
 export function openRaftGroup(
   state: ReplicaState,
@@ -20,11 +21,6 @@ export function openRaftGroup(
   { random, clock, limits }: { readonly random: Random; readonly clock: Clock; readonly limits: ReplicasLimits },
 ): RaftGroup {
   const { descriptor, replicaId } = state
-  if (log.recoveredFlushedIndex > state.appliedIndex) {
-    throw new CordilleraError('CORRUPT', {
-      detail: `the state database is older than the log: range ${descriptor.rangeId} was flushed up to ${log.recoveredFlushedIndex}, its state is at ${state.appliedIndex}`,
-    })
-  }
   if (state.appliedTerm > log.hardState.term) {
     throw new CordilleraError('DIRECTORY_INVALID', {
       detail: `the log is older than the state database: range ${descriptor.rangeId} has applied an entry of term ${state.appliedTerm}, its log ends in term ${log.hardState.term}. The log lost its end, or an older copy was put back. Empty the directory`,
@@ -55,8 +51,16 @@ export function openRaftGroup(
   })
 }
 
+/**
+ * Whether the state lacks entries that the log has already dropped. This happens if an old state
+ * database was restored, or if it has lost its last writes.
+ */
+export function isOutdated(state: ReplicaState, log: GroupLog): boolean {
+  return log.compactedIndex > state.appliedIndex
+}
+
 /** Nobody else could decide anything in its range. */
-export function isAlone({ descriptor, replicaId: own }: ReplicaState): boolean {
+export function isAlone({ descriptor, replicaId: own }: Pick<ReplicaState, 'descriptor' | 'replicaId'>): boolean {
   return descriptor.replicas.every(({ type, replicaId }) => type === 'learner' || replicaId === own)
 }
 
@@ -77,18 +81,11 @@ export function beginSplitLog(log: RaftLog, replicaId: ReplicaId): void {
 }
 
 /**
- * Groups of the log without a replica in the state. One that was destroyed is forgotten. Any other stays: one whose snapshot did
- * not get so far has promised nothing; one that was the right half of a range may have, and goes on when the split, which
- * is in the left half's log, applies again. One whose state is known to have been flushed is missing.
+ * Removes the logs of replicas that were destroyed. Logs of other replicas that are not in the state stay, with their votes and
+ * entries. Such a replica comes when a split, which is in the left half's log, applies again, or by a snapshot.
  */
 export function forgetOrphans(log: RaftLog, state: StateStore): void {
-  for (const [replicaId, { recoveredFlushedIndex }] of log.groups) {
-    if (state.replicas.has(replicaId)) continue
-    if (!state.mayCreate(replicaId)) log.removeGroup(replicaId)
-    else if (recoveredFlushedIndex > 0) {
-      throw new CordilleraError('CORRUPT', {
-        detail: `the state database has lost replica ${replicaId}, which its log knows. Empty the directory`,
-      })
-    }
+  for (const replicaId of [...log.groups.keys()]) {
+    if (!state.replicas.has(replicaId) && !state.mayCreate(replicaId)) log.removeGroup(replicaId)
   }
 }

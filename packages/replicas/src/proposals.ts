@@ -28,6 +28,8 @@ interface Proposed {
 
 const LOST: RangeReply = { kind: 'refused', reason: 'lost', leader: 0, descriptors: [] }
 const UNKNOWN: RangeReply = { kind: 'unknown' }
+/** Replaces an answered proposal, so that its blocks can be freed. */
+const ANSWERED: Proposed = { index: 0, term: 0, blocks: [] }
 
 export class Proposals {
   readonly #proposed: Proposed[] = []
@@ -61,7 +63,7 @@ export class Proposals {
     while (this.#head < this.#proposed.length) {
       const next = this.#proposed[this.#head]!
       if (next.index > index) break
-      this.#head++
+      this.#proposed[this.#head++] = ANSWERED
       if (next.index === index && next.term === term) found = next.blocks
       else for (const waiting of next.blocks) waiting.reply(LOST)
     }

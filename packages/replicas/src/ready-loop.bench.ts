@@ -53,8 +53,7 @@ async function benchApply(perEntry: number): Promise<void> {
     const blocks = Array.from({ length: perEntry }, () => {
       return builder.put(++timestamp, `k${(timestamp * 7919) % KEYS}`, VALUE).take(Math.max(1, timestamp - 1000))
     })
-    const stamp = { timestamp: timestamp - perEntry + 1, ageMs: 1 }
-    return sealEntry(1, ++index, EntryType.command, joinBlocks(ENTRY_HEADER_BYTES, stamp, blocks))
+    return sealEntry(1, ++index, EntryType.command, joinBlocks(ENTRY_HEADER_BYTES, timestamp - perEntry + 1, blocks))
   }
   const rounds = Array.from({ length: ROUNDS }, () => Array.from({ length: WRITES / perEntry }, makeEntry))
   const cpu = await leastCpu((round) => {

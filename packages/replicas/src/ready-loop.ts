@@ -4,14 +4,16 @@ import type { RaftLog } from '@cordillera/raft-log'
 import type { Replica } from './replica.js'
 
 /**
- * A turn: every replica that has something to do, up to some hundreds, is processed once; what they appended becomes durable with one flush of the
- * shared log; when that resolves, their promises are sent, in the order in which they were made. What throws, and a flush that
- * fails, is told, and ends in {@link close}.
+ * A turn: every replica that has something to do, up to some hundreds, is processed once; what they
+ * appended becomes durable with one flush of the shared log; when that resolves, their promises are
+ * sent, in the order in which they were made. If a replica throws, the host is told and the other
+ * replicas go on. If a flush fails, the host is told and calls {@link close}.
  */
 export interface ReadyLoopParts {
   readonly clock: Clock
   readonly log: RaftLog
   readonly counts: { turns: number }
+  onReplicaFailed(replica: Replica, error: unknown): void
   onFatal(error: unknown): void
 }
 
@@ -66,15 +68,15 @@ export class ReadyLoop {
     const dirty = this.#dirty
     this.#dirty = dirty.splice(TURN_REPLICAS_MAX)
     if (this.#dirty.length > 0) this.#schedule()
-    try {
-      for (const replica of dirty) {
-        replica.dirty = false
+    for (const replica of dirty) {
+      replica.dirty = false
+      try {
         replica.process()
+      } catch (error) {
+        this.#parts.onReplicaFailed(replica, error)
       }
-      if (this.#syncing.length > 0) this.#flush()
-    } catch (error) {
-      this.#parts.onFatal(error)
     }
+    if (this.#syncing.length > 0) this.#flush()
   }
 
   #flush(): void {
@@ -88,10 +90,13 @@ export class ReadyLoop {
 
   #onFlushed(syncing: (Replica | Ready)[]): void {
     if (this.#isClosed) return
-    try {
-      for (let i = 0; i < syncing.length; i += 2) (syncing[i] as Replica).onSynced(syncing[i + 1] as Ready)
-    } catch (error) {
-      this.#parts.onFatal(error)
+    for (let i = 0; i < syncing.length; i += 2) {
+      const replica = syncing[i] as Replica
+      try {
+        replica.onSynced(syncing[i + 1] as Ready)
+      } catch (error) {
+        this.#parts.onReplicaFailed(replica, error)
+      }
     }
   }
 }

@@ -1,8 +1,10 @@
-import type { CordilleraError, NodeId, ReplicaId, Version } from '@cordillera/base'
+import type { NodeId, ReplicaId, Version } from '@cordillera/base'
 import type { Message, Ready } from '@cordillera/raft-core'
 import type { Lock } from '@cordillera/ranges'
 import type { ReplicaState } from '@cordillera/state'
 import type { DecidedReply, RangeReply, RangeRequest, TimestampsRequest } from '@cordillera/wire'
+import type { AgedTimestamps } from './aged-timestamps.js'
+import type { Quarantine } from './quarantine.js'
 import type { Replica } from './replica.js'
 import type { TimestampWaiter } from './timestamp-source.js'
 import type { WriteStamps } from './write-stamps.js'
@@ -36,8 +38,8 @@ export interface ReplicaHost {
   /** Something is left to do in a later turn. */
   markDirty(replica: Replica): void
   onRoleChange(replica: Replica): void
-  /** Entries of its log are rotten: it must not take part any more. */
-  onLogDamaged(replica: Replica, error: CordilleraError): void
+  /** Receives faults that concern only this replica. */
+  readonly quarantine: Pick<Quarantine, 'onLogDamaged' | 'onUnreadable' | 'onFailed'>
   /** The store must stop. */
   onFatal(error: unknown): void
   /** A peer that the log cannot serve wants a snapshot. */
@@ -50,12 +52,18 @@ export interface ReplicaHost {
   onMerged(replica: Replica, right: ReplicaState): void
   /** The range has taken another step of a merge. */
   onMergeStep(replica: Replica, step: string): void
-  /** The replica wants timestamps for its writes. */
-  askTimestamps(waiter: TimestampWaiter): void
+  /** Asks for timestamps. Returns false if the oracle is silent; the waiter then gets none. */
+  askTimestamps(waiter: TimestampWaiter): boolean
+  /** The same for writes, which wait while {@link isHoldingWrites}. */
+  askTimestampsForWrites(waiter: TimestampWaiter): boolean
+  /** The memtable is full. Nothing may be proposed until a flush has made room. */
+  readonly isHoldingWrites: boolean
   /** It leads, and has applied everything that was committed before its term. Once a term. */
   onLeadershipUsable(replica: Replica): void
   /** What a transaction has come to, as its record says: see `OutcomeRequest` of wire. Rejects when that cannot be had. */
   askOutcome(lock: Lock, at: Version): Promise<DecidedReply>
+  /** Has a timestamp that is ten minutes old. Leaders put it into entries. */
+  readonly aged: AgedTimestamps
   /** Timestamps that come with writes. */
   readonly stamps: WriteStamps
   /** Undefined: timestamps cannot be given out yet. */

@@ -1,7 +1,7 @@
-import type { LogIndex, Version } from '@cordillera/base'
+import type { CordilleraError, Key, LogIndex, Version } from '@cordillera/base'
 import type { RaftGroup } from '@cordillera/raft-core'
 import { isFrozen, type Lock, type SeenThrough, scanThrough, spanContains } from '@cordillera/ranges'
-import type { ReplicaState, StateStore } from '@cordillera/state'
+import { isReadFailure, type ReplicaState, type StateStore } from '@cordillera/state'
 import type {
   Asker,
   IndexRequest,
@@ -34,7 +34,11 @@ export interface ReplicaReadsParts {
   askLeader(request: IndexRequest, onReply: (reply: RangeReply | undefined) => void): boolean
   /** Gives out timestamps; leadership was confirmed. Undefined: not before what was proposed here has applied, if then. */
   issue(request: TimestampsRequest): RangeReply | undefined
-  readonly host: Pick<ReplicaHost, 'askTimestamps' | 'askOutcome' | 'onFatal'>
+  readonly host: Pick<ReplicaHost, 'askTimestamps' | 'askOutcome'>
+  /** Stored data cannot be read. Returns the reason for refusing the reader. */
+  onUnreadable(error: CordilleraError): RefusedReply['reason']
+  /** A read failed because of a defect. */
+  onFailed(error: unknown): void
   /** {@link ReplicaReads.ask} is to be called. */
   wake(): void
   refused(reason: RefusedReply['reason']): RefusedReply
@@ -51,6 +55,8 @@ const NOBODY: Asker = { replicaId: 0, term: 0 }
 export class ReplicaReads {
   readonly #parts: ReplicaReadsParts
   readonly #waiting = new WaitingReads()
+  /** Reads that wait for a new timestamp. */
+  readonly #untimed = new Set<ReplyTo>()
   /** Undefined until the first: most replicas never serve any. */
   #byFollower: FollowerReads | undefined
 
@@ -60,7 +66,7 @@ export class ReplicaReads {
 
   /** Not yet answered. */
   get size(): number {
-    return this.#waiting.size + (this.#byFollower?.size ?? 0)
+    return this.#waiting.size + this.#untimed.size + (this.#byFollower?.size ?? 0)
   }
 
   /** Takes a request of a leader; as a follower, a read or scan that may be served by one. */
@@ -122,7 +128,17 @@ export class ReplicaReads {
 
   /** What somebody else was asked about ends with that answer. */
   refuseAll(reason: RefusedReply['reason']): void {
+    this.refuseTimestampWaiters(reason)
     this.#refuse([...this.#waiting.takeAll(), ...(this.#byFollower?.takeGathered() ?? [])], reason)
+  }
+
+  /** Refuses the reads that wait for a new timestamp. */
+  refuseTimestampWaiters(reason: RefusedReply['reason']): void {
+    if (this.#untimed.size === 0) return
+    const refusal = this.#parts.refused(reason)
+    const replies = [...this.#untimed]
+    this.#untimed.clear()
+    for (const reply of replies) reply(refusal)
   }
 
   #followerReads(): FollowerReads {
@@ -252,7 +268,13 @@ export class ReplicaReads {
         reply(refused('epoch-mismatch'))
         return
       }
-      const value = seen?.has(key) ? seen.get(key) : store.get(key)
+      let value: ReturnType<StateStore['get']>
+      try {
+        value = seen?.has(key) ? seen.get(key) : store.get(key)
+      } catch (error) {
+        this.#onReadFailed(error, reply, values)
+        return
+      }
       if (value?.expiresAt !== undefined) {
         this.#readNow(request, reply)
         return
@@ -280,39 +302,58 @@ export class ReplicaReads {
   /** Goes on with a fresh timestamp, unless the replica serves nothing any more. */
   #atNow(reply: ReplyTo, goOn: (at: Version) => void): void {
     const { host, refused, phase } = this.#parts
+    // Two reads of one caller may have the same callback.
+    const waiting: ReplyTo = (refusal) => reply(refusal)
+    this.#untimed.add(waiting)
     const grant = (at: Version): void => {
+      if (!this.#untimed.delete(waiting)) return
       if (phase() === 'serving') goOn(at)
       else reply(refused(phase() === 'closed' ? 'closing' : 'not-ready'))
     }
-    host.askTimestamps({ claim: () => ({ count: 1, grant, release: () => {} }) })
+    const isAsked = host.askTimestamps({
+      claim: () => (this.#untimed.has(waiting) ? { count: 1, grant, release: () => {} } : undefined),
+    })
+    if (!isAsked) this.refuseTimestampWaiters('no-timestamps')
   }
 
   /** As {@link #readValues}, at a timestamp. What lies in the past may have to be looked for. */
   async #readValuesAt(request: ReadRequest, reply: ReplyTo, seen?: SeenThrough): Promise<void> {
-    const { state, store, refused, phase } = this.#parts
+    const { state, refused, phase } = this.#parts
     const { keys, at } = request
-    try {
-      for (const key of keys) {
-        if (spanContains(state.descriptor, key)) continue
-        reply(refused('epoch-mismatch'))
-        return
-      }
-      const values: (VersionedValue | undefined)[] = []
-      let bytes = 0
-      for (let from = 0; from < keys.length && bytes <= VALUES_BYTES_MAX; from += LOOK_UPS_MAX) {
-        // What a timestamp shows stays as it is, while the range is what it was; if not, the reader asks again for the rest.
-        if (from > 0 && (phase() !== 'serving' || this.#refusalOf(request) !== undefined)) break
-        const part = keys.slice(from, from + LOOK_UPS_MAX)
-        const found = await Promise.all(part.map((key) => (seen?.has(key) ? seen.get(key) : store.getAt(key, at))))
-        for (const value of found) {
-          bytes += value?.value.length ?? 0
-          if (bytes > VALUES_BYTES_MAX && values.length > 0) break
-          values.push(value)
+    for (const key of keys) {
+      if (spanContains(state.descriptor, key)) continue
+      reply(refused('epoch-mismatch'))
+      return
+    }
+    const values: (VersionedValue | undefined)[] = []
+    let bytes = 0
+    for (let from = 0; from < keys.length && bytes <= VALUES_BYTES_MAX; from += LOOK_UPS_MAX) {
+      // The data at a timestamp never changes, unless the range was split or merged. In that case
+      // the reader asks again for the rest.
+      if (from > 0 && (phase() !== 'serving' || this.#refusalOf(request) !== undefined)) break
+      const part = keys.slice(from, from + LOOK_UPS_MAX)
+      const found = await Promise.all(part.map((key) => this.#lookUp(key, at, seen)))
+      for (const value of found) {
+        if (value instanceof FailedRead) {
+          this.#onReadFailed(value.error, reply, values)
+          return
         }
+        bytes += value?.value.length ?? 0
+        if (bytes > VALUES_BYTES_MAX && values.length > 0) break
+        values.push(value)
       }
-      reply({ kind: 'values', values })
+    }
+    reply({ kind: 'values', values })
+  }
+
+  /** Never throws or rejects, because each look-up can fail separately. */
+  #lookUp(key: Key, at: Version, seen: SeenThrough | undefined): LookedUp | Promise<LookedUp> {
+    if (seen?.has(key)) return seen.get(key)
+    try {
+      const found = this.#parts.store.getAt(key, at)
+      return found instanceof Promise ? found.catch((error) => new FailedRead(error)) : found
     } catch (error) {
-      this.#onReadFailed(error, reply)
+      return new FailedRead(error)
     }
   }
 
@@ -332,9 +373,24 @@ export class ReplicaReads {
     )
   }
 
-  #onReadFailed(error: unknown, reply: ReplyTo): void {
-    const { refused, phase, host } = this.#parts
-    reply(refused('closing'))
-    if (phase() !== 'closed') host.onFatal(error)
+  /**
+   * Answer with the values found so far. The reader asks again for the rest and then gets the
+   * error.
+   */
+  #onReadFailed(error: unknown, reply: ReplyTo, found: readonly (VersionedValue | undefined)[] = []): void {
+    const { refused, phase, onUnreadable, onFailed } = this.#parts
+    if (phase() === 'closed') reply(refused('closing'))
+    else if (found.length > 0) reply({ kind: 'values', values: found })
+    else if (isReadFailure(error)) reply(refused(onUnreadable(error)))
+    else {
+      reply(refused('closing'))
+      onFailed(error)
+    }
   }
 }
+
+class FailedRead {
+  constructor(readonly error: unknown) {}
+}
+
+type LookedUp = VersionedValue | undefined | FailedRead

@@ -32,6 +32,7 @@ import type {
   VersionedValue,
   WriteRequest,
 } from '@cordillera/wire'
+import { CommittedEntries } from './committed-entries.js'
 import { EntryApplier } from './entry-applier.js'
 import { LeaderWrites } from './leader-writes.js'
 import { configurationOf, stepsOf } from './membership.js'
@@ -71,7 +72,7 @@ export class Replica implements SystemLeadership {
   readonly #writes: LeaderWrites
   readonly #proposals = new Proposals()
   readonly #reads: ReplicaReads
-  readonly #applier: EntryApplier
+  readonly #committed: CommittedEntries
   /** The term in which this replica was last said to lead with everything earlier applied. */
   #usableTerm: Term = 0
   #closed = false
@@ -113,7 +114,7 @@ export class Replica implements SystemLeadership {
     // One of each for all parts: there are thousands of replicas.
     const refused = (reason: RefusedReply['reason']): RefusedReply => this.#refused(reason)
     const wake = (): void => host.markDirty(this)
-    this.#applier = new EntryApplier({
+    const applier = new EntryApplier({
       state,
       store,
       order: this.#order,
@@ -127,13 +128,22 @@ export class Replica implements SystemLeadership {
       },
       onAdminApplied: (command) => this.#onAdminApplied(command),
     })
-    this.#writes = new LeaderWrites({
+    this.#committed = new CommittedEntries({
+      applier,
       core,
       state,
+      store,
+      wake,
+      clock: parts.clock,
+      onUnreadable: (error) => void host.quarantine.onUnreadable(this, error),
+      onApplied: (last, count) => this.#onApplied(last, count),
+      onFatal: (error) => host.onFatal(error),
+    })
+    this.#writes = new LeaderWrites({
+      core,
       host,
       order: this.#order,
       proposals: this.#proposals,
-      clock: parts.clock,
       entryBytesMax: parts.limits.entryBytesMax,
       wake,
       refused,
@@ -151,6 +161,8 @@ export class Replica implements SystemLeadership {
       issue: (request) => this.#issue(request),
       wake,
       refused,
+      onUnreadable: (error) => host.quarantine.onUnreadable(this, error),
+      onFailed: (error) => host.quarantine.onFailed(this, error),
       phase: () => (this.#closed ? 'closed' : this.#isRestoring ? 'restoring' : 'serving'),
     })
   }
@@ -183,7 +195,11 @@ export class Replica implements SystemLeadership {
     return this.descriptor.replicas.some(({ replicaId }) => replicaId === this.replicaId)
   }
 
-  /** It takes part no more. */
+  /** See `TimestampOrder.newest`. */
+  get newestTimestamp(): Version {
+    return this.#order.newest
+  }
+
   get isClosed(): boolean {
     return this.#closed
   }
@@ -277,6 +293,7 @@ export class Replica implements SystemLeadership {
   /** One turn's work: asks what has gathered, then drains the core once. */
   process(): void {
     if (this.#closed) return
+    if (this.#committed.goOn()) this.#reads.serve()
     this.#reads.ask()
     if (!this.core.hasReady()) return
     const ready = this.core.takeReady()
@@ -286,8 +303,7 @@ export class Replica implements SystemLeadership {
     if (ready.syncToken !== 0) this.#host.needSync(this, ready)
     else this.#send(ready.messagesAfterSync)
     if (ready.roleChange !== undefined) this.#onRoleChange()
-    this.#apply(ready.committed)
-    this.#noteUsable(ready.committed)
+    this.#committed.apply(ready.committed)
     for (const readId of ready.readsDropped) this.#reads.onDropped(readId)
     for (const { readId, index } of ready.reads) this.#reads.onConfirmed(readId, index)
     this.#reads.serve()
@@ -305,10 +321,7 @@ export class Replica implements SystemLeadership {
     if (this.core.hasReady()) this.#host.markDirty(this)
   }
 
-  /**
-   * Proposes a change of the range's replicas; nothing says that it will be committed. Refused for the reasons of
-   * `RaftGroup.proposeChange`.
-   */
+  /** Proposes a change of replicas. Refused for the reasons of `RaftGroup.proposeChange`. */
   proposeChanges(changes: readonly ReplicaChange[]): ReturnType<RaftGroup['proposeChange']> {
     if (this.#closed || isFrozen(this.descriptor)) return { kind: 'refused', reason: 'not-leader', leader: 0 }
     const bytes = encodeReplicaChanges(changes, ENTRY_HEADER_BYTES)
@@ -345,7 +358,7 @@ export class Replica implements SystemLeadership {
    * may be installed once the log is durable up to here.
    */
   tryBeginRestore(index: LogIndex, term: Term): boolean {
-    if (this.#closed || !this.core.tryBeginRestore(index, term)) return false
+    if (this.#closed || this.#committed.isBlocked || !this.core.tryBeginRestore(index, term)) return false
     this.#isRestoring = true
     this.process()
     this.#host.markDirty(this)
@@ -363,6 +376,15 @@ export class Replica implements SystemLeadership {
     this.#observer?.onRestored(this)
     this.#host.onDescriptorChanged(this)
     this.#host.markDirty(this)
+  }
+
+  /**
+   * The oracle is silent. Requests that wait for a timestamp had no effect, so they can be sent
+   * again.
+   */
+  refuseTimestampWaiters(): void {
+    this.#writes.refuseAll('no-timestamps')
+    this.#reads.refuseTimestampWaiters('no-timestamps')
   }
 
   /** Answers "unknown" to what was proposed: its outcome is known elsewhere sooner than here. */
@@ -408,13 +430,6 @@ export class Replica implements SystemLeadership {
     return issued && { kind: 'timestamps', ...issued }
   }
 
-  #apply(committed: readonly Entry[]): void {
-    if (committed.length === 0) return
-    for (const entry of committed) this.#applier.apply(entry)
-    this.core.onApplied(committed[committed.length - 1]!.index)
-    this.counts.entriesApplied += committed.length
-  }
-
   #onReplicasChanged(): void {
     this.#strangers = undefined
     this.core.onConfiguration(configurationOf(this.descriptor))
@@ -441,11 +456,11 @@ export class Replica implements SystemLeadership {
     this.#strangers.set(replicaId, nodeId)
   }
 
-  /** An entry of its own term behind it, a leader knows all that was committed before (thesis 6.4). */
-  #noteUsable(committed: readonly Entry[]): void {
+  /** Once it has applied an entry of its own term, a leader knows all that was committed before (thesis 6.4). */
+  #onApplied(last: Entry, count: number): void {
     const { core } = this
-    if (this.#usableTerm === core.term || core.role !== 'leader' || committed.length === 0) return
-    if (committed[committed.length - 1]!.term !== core.term) return
+    this.counts.entriesApplied += count
+    if (this.#usableTerm === core.term || core.role !== 'leader' || last.term !== core.term) return
     this.#usableTerm = core.term
     this.#host.onLeadershipUsable(this)
   }
@@ -463,7 +478,7 @@ export class Replica implements SystemLeadership {
       (error) => {
         const isDamage = error instanceof CordilleraError && error.code === 'LOG_DAMAGED'
         if (!isDamage) this.#host.onFatal(error)
-        else if (!this.#closed) this.#host.onLogDamaged(this, error)
+        else if (!this.#closed) this.#host.quarantine.onLogDamaged(this, error)
       },
     )
   }
@@ -473,6 +488,8 @@ export class Replica implements SystemLeadership {
     if (this.core.role !== 'leader') {
       this.#writes.refuseAll('not-leader')
       this.#reads.refuseAll('not-leader')
+      // The new leader knows their outcome. This replica may never learn it.
+      if (this.#committed.isBlocked) this.#proposals.abandon()
     }
     this.#host.onRoleChange(this)
   }

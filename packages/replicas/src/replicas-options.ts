@@ -54,13 +54,13 @@ export interface ReplicasLimits {
   /** Ticks without a request after which a group may rest. */
   readonly idleTicksBeforeRest: number
   /**
-   * The state database is flushed when its overlay holds about so much, or four times as much with what was written over (a quarter more
-   * at most, often less: as the node's turn comes, see `flush-schedule.ts`), …
+   * The memtable is flushed when it holds about this much, or twice as much including overwritten values. The exact
+   * size differs by node, see `flush-schedule.ts`.
    */
   readonly stateFlushBytes: number
-  /** … or the oldest unflushed write is so old, on some nodes up to a quarter less. */
+  /** The memtable is flushed at this age too, on some nodes up to a quarter earlier. */
   readonly stateFlushMs: number
-  /** A flush may wait so long for the safe point to pass what it writes, unless six times `stateFlushBytes` are unflushed. */
+  /** How long a flush may wait for the safe point, unless twice `stateFlushBytes` are unflushed. */
   readonly stateFlushPatienceMs: number
   /** What a range's log keeps for replicas that lag, at most; then they are sent a snapshot. */
   readonly laggardEntriesMax: number

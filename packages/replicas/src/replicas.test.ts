@@ -266,8 +266,52 @@ describe('Replicas', () => {
     // A quarter more or three quarters less, as the node's turn comes.
     expect(distinct).toBeGreaterThanOrEqual(500)
     expect(distinct).toBeLessThan(2_700)
-    expect(overwritten).toBeGreaterThan(3 * distinct)
-    expect(overwritten).toBeLessThan(10_200)
+    expect(overwritten).toBeGreaterThan(1.6 * distinct)
+    expect(overwritten).toBeLessThan(5_200)
+  })
+
+  it('holds writes back while the memtable is full', async () => {
+    const stores = await Stores.open(3, 1)
+    await stores.untilLed()
+    const descriptor = stores.descriptors[1]!
+    const leader = stores.leaderOf(descriptor.rangeId)!
+    const isFull = vi.spyOn(leader.state, 'isFull', 'get').mockReturnValue(true)
+    let reply: unknown
+    leader.replicas.execute(writeOf(descriptor, `${descriptor.start}k`, 'x'), (answer) => {
+      reply = answer
+    })
+    await stores.pass(2_000)
+    expect(reply).toBeUndefined()
+    isFull.mockReturnValue(false)
+    await stores.until(() => reply !== undefined, 'the write is answered')
+    expect(reply).toMatchObject({ kind: 'written' })
+  })
+
+  it('does not hold writes back for a flush that the disk has no room for', async () => {
+    const stores = await Stores.open(3, 1)
+    await stores.untilLed()
+    const descriptor = stores.descriptors[1]!
+    const leader = stores.leaderOf(descriptor.rangeId)!
+    vi.spyOn(leader.state, 'isFull', 'get').mockReturnValue(true)
+    vi.spyOn(leader.replicas.stores, 'canFlush', 'get').mockReturnValue(false)
+    expect(await stores.execute(writeOf(descriptor, `${descriptor.start}k`, 'x'))).toMatchObject({ kind: 'written' })
+  })
+
+  it('takes no entries from a leader while the memtable is full', async () => {
+    const stores = await Stores.open(3, 1)
+    await stores.untilLed()
+    const descriptor = stores.descriptors[1]!
+    const leader = stores.leaderOf(descriptor.rangeId)!
+    const [follower] = [...stores.stores.values()].filter((store) => store !== leader)
+    const lastIndex = (): number => follower!.replicas.replica(descriptor.rangeId)!.core.lastIndex
+    await stores.pass(1_000)
+    const before = lastIndex()
+    const isFull = vi.spyOn(follower!.state, 'isFull', 'get').mockReturnValue(true)
+    await stores.execute(writeOf(descriptor, `${descriptor.start}k`, 'x'))
+    await stores.pass(2_000)
+    expect(lastIndex()).toBe(before)
+    isFull.mockReturnValue(false)
+    await stores.until(() => lastIndex() > before, 'the follower catches up')
   })
 
   it('flushes at another time than the other stores that take in the same writes', async () => {
@@ -297,10 +341,10 @@ describe('Replicas', () => {
     const { state } = stores.leaderOf(descriptor.rangeId)!
     const flushes = state.stats.flushes
     const write = (i: number): Promise<unknown> => stores.execute(writeOf(descriptor, `${descriptor.start}${i}`, 'x'))
-    for (let i = 0; state.unflushedBytes < 2_000; i++) await write(i)
+    for (let i = 0; state.unflushedBytes < 1_600; i++) await write(i)
     await stores.pass(10_000)
     expect([state.flushing, state.stats.flushes]).toEqual([true, flushes])
-    for (let i = 0; state.unflushedBytes < 6_000; i++) await write(i)
+    for (let i = 0; state.unflushedBytes < 2_000; i++) await write(i)
     await stores.until(() => state.stats.flushes > flushes, 'it is written')
   })
 
@@ -396,7 +440,7 @@ describe('Replicas', () => {
     const { rangeId } = stores.descriptors[2]!
     const { core, replicaId } = replicas.replica(rangeId)!
     expect(core.quiescent).toBe(true)
-    await stores.clock.run(replicas.quarantine(rangeId, replicaId))
+    await stores.clock.run(replicas.quarantine.add(rangeId, replicaId, 'diverged'))
     await stores.pass(200)
     expect([2, 3]).toContain(stores.leaderOf(rangeId)?.nodeId)
   })

@@ -1,5 +1,4 @@
 import {
-  type CordilleraError,
   everyTick,
   type Incarnation,
   type NodeId,
@@ -13,25 +12,26 @@ import { checkWriteBlock, type Descriptor, type Lock, type RangeRecovery, SYSTEM
 import type { ReplicaState } from '@cordillera/state'
 import type { DecidedReply, RangeReply, RangeRequest, SnapshotMessage, TimestampsRequest } from '@cordillera/wire'
 import { AbsorbedRanges } from './absorbed-ranges.js'
+import { AgedTimestamps } from './aged-timestamps.js'
 import { Campaigns, turnToCampaign } from './campaigns.js'
 import { destroyReplica } from './destroy-replica.js'
 import { drainLeaderships } from './drain-leaderships.js'
 import { EarlyVotes } from './early-votes.js'
 import { LogRetention } from './log-retention.js'
-import { beginSplitLog, forgetOrphans, isAlone, isRightHalf, openRaftGroup } from './open-raft-group.js'
+import { beginSplitLog, forgetOrphans, isOutdated, isRightHalf, openRaftGroup } from './open-raft-group.js'
 import type { ReplyTo } from './proposals.js'
+import { Quarantine, type SilencedReplica } from './quarantine.js'
 import { AwakeGroups } from './quiescence.js'
 import { ReadyLoop } from './ready-loop.js'
 import { Replica } from './replica.js'
 import type { ReplicaHost } from './replica-host.js'
 import { newReplicasCounts, type ReplicasOptions } from './replicas-options.js'
 import { LeadershipShedder } from './shed-leaderships.js'
-import { type SilencedReplica, SilencedReplicas } from './silenced-replicas.js'
 import { SnapshotReceiver } from './snapshot-receiver.js'
 import { SnapshotSender } from './snapshot-sender.js'
 import { mayCreate, type SnapshotsHost } from './snapshots-host.js'
 import { type StoreWatch, watchStores } from './store-watch.js'
-import { succeed } from './succession.js'
+import { type ChooseFirstWrite, succeed } from './succession.js'
 import type { TimestampWaiter } from './timestamp-source.js'
 import { TokenBucket } from './token-bucket.js'
 import { WriteStamps } from './write-stamps.js'
@@ -39,11 +39,10 @@ import { WriteStamps } from './write-stamps.js'
 /**
  * All replicas of a store: one ready loop, one tick, one log batch and one state database for thousands of groups.
  *
- * They are processed in turns (`ReadyLoop`): one flush of the shared log serves all of a turn, and their promises (votes,
- * acknowledgements) are sent behind it, in the order in which they were made. A failed flush, or any broken invariant, stops
- * the store: nothing is processed afterwards and `onFatal` is called once.
+ * They are processed in turns (`ReadyLoop`). One flush of the shared log serves a turn; votes and
+ * acknowledgements are sent after it, in order. A failed flush, or any broken invariant, stops the
+ * store: nothing is processed afterwards and `onFatal` is called once.
  */
-
 export class Replicas implements ReplicaHost {
   readonly counts = newReplicasCounts()
   readonly #options: ReplicasOptions
@@ -53,7 +52,7 @@ export class Replicas implements ReplicaHost {
   readonly campaigns: Campaigns
   /** How much of the logs is kept, and what nodes tell each other for it. */
   readonly retention: LogRetention
-  /** How fast snapshots are sent, to all nodes together; a default before the cluster's setting is known. */
+  /** For snapshots to all nodes together. Has a default until the cluster's setting is known. */
   readonly snapshotRate = new TokenBucket(32 << 20)
   readonly #host: SnapshotsHost
   readonly #sender: SnapshotSender
@@ -62,25 +61,33 @@ export class Replicas implements ReplicaHost {
   readonly absorbed: AbsorbedRanges
   readonly #loop: ReadyLoop
   readonly stamps: WriteStamps
+  readonly aged: AgedTimestamps
   /** How fit this store and the others are. */
   readonly stores: StoreWatch
   readonly #shedder: LeadershipShedder
   #ticks: Timer | undefined
   #phase: 'running' | 'draining' | 'closed' = 'running'
   #lastRequestAt = Number.NEGATIVE_INFINITY
-  readonly #silenced: SilencedReplicas
+  readonly quarantine: Quarantine
+  /** Writes that wait for room in the memtable. */
+  readonly #held: TimestampWaiter[] = []
 
   /**
-   * Opens every replica of the state database; call once, before any message is delivered. Each has a group in the log
-   * from the moment it was made: where that is missing or damaged, the replica stays silent. Throws LOG_DAMAGED where
-   * it is the only one of its range, CORRUPT when the state database is older than the log.
+   * Opens every replica of the state database; call once, before any message is delivered. Each has
+   * a group in the log from the moment it was created. If the log is missing or damaged, or has
+   * dropped entries that the state lacks, the replica goes into quarantine. Throws LOG_DAMAGED or
+   * STATE_DAMAGED if it has no peers.
    */
   constructor(options: ReplicasOptions) {
     this.#options = options
     const { clock, log } = options
-    this.#silenced = new SilencedReplicas(options.logger)
+    this.aged = new AgedTimestamps(clock)
     this.absorbed = new AbsorbedRanges((rangeId) => this.#byRange.get(rangeId))
-    this.#loop = new ReadyLoop({ clock, log, counts: this.counts, onFatal: (error) => this.onFatal(error) })
+    this.#loop = new ReadyLoop({
+      ...{ clock, log, counts: this.counts },
+      onReplicaFailed: (replica, error) => this.quarantine.onFailed(replica, error),
+      onFatal: (error) => this.onFatal(error),
+    })
     this.stamps = new WriteStamps({
       replica: (rangeId) => this.#byRange.get(rangeId),
       issue: (count) => options.systemSeat.issueForWrites(count),
@@ -105,9 +112,15 @@ export class Replicas implements ReplicaHost {
       campaignDelayTicks: 2 * options.limits.electionTimeoutTicks,
       markDirty: (replica) => this.markDirty(replica),
     })
+    this.quarantine = new Quarantine({
+      ...{ nodeId: options.nodeId, clock, logger: options.logger, log, state: options.state, shedder: this.#shedder },
+      replica: (rangeId) => this.#byRange.get(rangeId),
+      leave: (replica) => this.#leave(replica),
+      onFatal: (error) => this.onFatal(error),
+    })
     const pinnedIndex = (replica: Replica) => this.#sender.pinnedIndex(replica)
     this.retention = new LogRetention(
-      { ...options, pinnedIndex, mayFlush: () => !this.stores.isOut, onFatal: (error) => this.onFatal(error) },
+      { ...options, stores: this.stores, pinnedIndex, onFatal: (error) => this.onFatal(error) },
       this.#byRange,
     )
     forgetOrphans(options.log, options.state)
@@ -118,7 +131,7 @@ export class Replicas implements ReplicaHost {
 
   /** Replicas here that must not take part, by range. */
   get silenced(): ReadonlyMap<RangeId, SilencedReplica> {
-    return this.#silenced.byRange
+    return this.quarantine.byRange
   }
 
   // --- what the router and the node ask ---
@@ -159,9 +172,16 @@ export class Replicas implements ReplicaHost {
     if (this.#phase === 'draining') this.#lastRequestAt = this.#options.clock.now()
     const replica = this.#byRange.get(request.rangeId)
     if (this.#phase === 'closed') reply({ kind: 'refused', reason: 'closing', leader: 0, descriptors: [] })
-    else if (replica === undefined) reply(this.absorbed.refusal(request.rangeId))
+    else if (replica === undefined)
+      reply(this.quarantine.refusal(request.rangeId) ?? this.absorbed.refusal(request.rangeId))
     else if (!this.stores.hasRoomFor(replica, request)) reply(this.stores.fullReply)
-    else replica.execute(request, reply)
+    else {
+      try {
+        replica.execute(request, reply)
+      } catch (error) {
+        this.quarantine.onFailed(replica, error)
+      }
+    }
   }
 
   /** Whether the replica here led its range after this was called, and has applied what was committed then (thesis 6.4). */
@@ -199,7 +219,13 @@ export class Replicas implements ReplicaHost {
     // Who gives its leaderships away takes none: two nodes that drain would hand them back and forth.
     if (message.kind === 'timeout-now' && this.#phase === 'draining') return
     if (!this.stores.takes(replica, message)) return
-    replica.step(message, from)
+    // The leader sends the entries again. Heartbeats and votes are still handled.
+    if (this.isHoldingWrites && message.kind === 'append-request' && message.entries.length > 0) return
+    try {
+      replica.step(message, from)
+    } catch (error) {
+      this.quarantine.onFailed(replica, error)
+    }
   }
 
   onSnapshot(from: NodeId, message: SnapshotMessage): void {
@@ -323,8 +349,26 @@ export class Replicas implements ReplicaHost {
     return this.#options.askOutcome(lock, at)
   }
 
-  askTimestamps(waiter: TimestampWaiter): void {
-    this.#options.timestamps.ask(waiter)
+  askTimestamps(waiter: TimestampWaiter): boolean {
+    const { timestamps } = this.#options
+    if (!timestamps.isSilent) timestamps.ask(waiter)
+    return !timestamps.isSilent
+  }
+
+  askTimestampsForWrites(waiter: TimestampWaiter): boolean {
+    if (!this.isHoldingWrites) return this.askTimestamps(waiter)
+    this.#held.push(waiter)
+    return true
+  }
+
+  /** If the disk has no room for a flush either, `stores` decides which writes are accepted. */
+  get isHoldingWrites(): boolean {
+    return this.#options.state.isFull && this.stores.canFlush
+  }
+
+  #releaseHeldWrites(): void {
+    if (this.#held.length === 0 || this.isHoldingWrites) return
+    for (const waiter of this.#held.splice(0)) this.#options.timestamps.ask(waiter)
   }
 
   onLeadershipUsable(replica: Replica): void {
@@ -338,31 +382,6 @@ export class Replicas implements ReplicaHost {
     return replica.descriptor.rangeId === SYSTEM_RANGE_ID ? this.#options.systemSeat.issue(request) : undefined
   }
 
-  /** Silences this replica alone; where it is the only one of its range, the store stops. */
-  onLogDamaged(replica: Replica, error: CordilleraError): void {
-    if (isAlone(replica.state)) {
-      this.onFatal(error)
-      return
-    }
-    this.#shedder.resign(replica)
-    this.#leave(replica)
-    this.#silenced.addDamaged(replica.state, 'log-damaged')
-  }
-
-  /**
-   * Silences a replica that was found to hold something else than a majority of its range, durably: its log counts as damaged
-   * from now on. Without effect when it does not take part here.
-   */
-  async quarantine(rangeId: RangeId, replicaId: ReplicaId): Promise<void> {
-    const replica = this.#byRange.get(rangeId)
-    if (replica?.replicaId !== replicaId || replica.isRestoring || isAlone(replica.state)) return
-    replica.log.markDamaged()
-    this.#shedder.resign(replica)
-    this.#leave(replica)
-    this.#silenced.addDamaged(replica.state, 'diverged')
-    await this.#options.log.flush()
-  }
-
   /**
    * Destroys a replica of this store that is in its range no more, or that is silenced: its state and its log, durably. Its id
    * is not used again. Rejects as the state does; without effect when it is being replaced by a snapshot, or gone already.
@@ -372,11 +391,11 @@ export class Replicas implements ReplicaHost {
   }
 
   /**
-   * Has the survivor of a recovery go on as another group, of which it is all (see `succeed`), and lead it. False: it is not
-   * here, is another one by now, or cannot yet; nothing has changed.
+   * Makes the survivor of a recovery a new group; see `succeed`. Returns false if nothing has
+   * changed.
    */
-  async recover(state: ReplicaState, recovery: RangeRecovery): Promise<boolean> {
-    const successor = await succeed(this.#host, state, recovery)
+  async recover(state: ReplicaState, recovery: RangeRecovery, firstWrite?: ChooseFirstWrite): Promise<boolean> {
+    const successor = await succeed(this.#host, state, recovery, firstWrite)
     if (successor === undefined || this.#phase === 'closed') return successor !== undefined
     this.#openReplica(successor)
     const replica = this.#byRange.get(recovery.rangeId)!
@@ -387,9 +406,7 @@ export class Replicas implements ReplicaHost {
 
   /** Silences a replica of what was given up by a recovery; without effect while a snapshot is being installed. */
   giveUp(replica: Replica): void {
-    if (replica.isRestoring) return
-    this.#leave(replica)
-    this.#silenced.addGivenUp(replica.state, replica.log)
+    this.quarantine.giveUp(replica)
   }
 
   onFatal(error: unknown): void {
@@ -437,6 +454,7 @@ export class Replicas implements ReplicaHost {
       this.stores.onTick()
       this.#shedder.onTick(this.#byRange.values())
       this.retention.onTick()
+      this.#releaseHeldWrites()
       this.#sender.onTick()
       this.#receiver.onTick()
     } catch (error) {
@@ -452,7 +470,7 @@ export class Replicas implements ReplicaHost {
       const { rangeId } = state.descriptor
       const replica = this.#byRange.get(rangeId)
       if (replica?.state === state) this.#leave(replica)
-      this.#silenced.forget(state)
+      this.quarantine.forget(state)
       this.absorbed.add(rangeId, by)
     }
   }
@@ -473,7 +491,11 @@ export class Replicas implements ReplicaHost {
     if (isRightHalf(state) && !log.groups.has(replicaId) && !log.hasUnattributedDamage) beginSplitLog(log, replicaId)
     const group = log.groups.get(replicaId)
     if (group === undefined || group.damaged) {
-      this.#silenced.addDamaged(state, group === undefined ? 'log-missing' : 'log-damaged')
+      this.quarantine.addDamaged(state, group === undefined ? 'log-missing' : 'log-damaged')
+      return
+    }
+    if (isOutdated(state, group)) {
+      this.quarantine.addDamaged(state, 'state-damaged')
       return
     }
     const core = openRaftGroup(state, group, { random, clock, limits })
@@ -505,9 +527,9 @@ export class Replicas implements ReplicaHost {
       silencedState: (rangeId) => this.silenced.get(rangeId)?.state,
       destroy: (former) => this.destroy(former),
       leave: (replica) => this.#leave(replica),
-      onGone: (state) => this.#silenced.forget(state),
+      onGone: (state) => this.quarantine.forget(state),
       absorb: (by, going) => this.#absorb(by, going),
-      hasRoom: () => !this.stores.isShort,
+      hasRoom: (bytes) => this.stores.hasRoomForRanges(bytes),
       onCreated: (created) => {
         if (this.#phase === 'closed') return
         this.#openReplica(created)
@@ -515,6 +537,7 @@ export class Replicas implements ReplicaHost {
         const replica = this.#byRange.get(created.descriptor.rangeId)
         if (replica !== undefined) this.onDescriptorChanged(replica)
       },
+      onUnreadable: (replica, error) => this.quarantine.onUnreadable(replica, error),
       onFatal: (error) => this.onFatal(error),
     }
   }

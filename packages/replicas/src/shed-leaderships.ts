@@ -43,7 +43,7 @@ export class LeadershipShedder {
     for (const replica of replicas) {
       const mayLeave = isUnfit && stores.canLeave(replica.descriptor)
       replica.core.campaignDelayTicks = mayLeave ? campaignDelayTicks : 0
-      if (mayLeave && replica.core.role === 'leader') this.#tryShed(replica)
+      if (mayLeave && replica.core.role === 'leader') this.tryShed(replica)
     }
     this.#isReluctant = isUnfit
   }
@@ -61,17 +61,28 @@ export class LeadershipShedder {
     })
   }
 
-  #tryShed(replica: Replica): void {
+  /**
+   * Starts to hand the leadership over, unless that is under way. Returns false if no replica can
+   * take it.
+   */
+  tryShed(replica: Replica): boolean {
     const { clock, stores, markDirty } = this.#parts
-    const nowMs = clock.now()
-    if (nowMs - (this.#triedAtMs.get(replica) ?? Number.NEGATIVE_INFINITY) < RETRY_MS) return
     const to = this.#successorOf(replica)
-    if (to === 0) return
+    if (to === 0) return false
+    const nowMs = clock.now()
+    const triedAtMs = this.#triedAtMs.get(replica)
+    if (triedAtMs !== undefined) {
+      if (nowMs - triedAtMs < RETRY_MS) return true
+      // The chosen replica did not take over and does not answer.
+      if (replica.core.progressOf(to)?.recentlyActive !== true) return false
+    }
     this.#triedAtMs.set(replica, nowMs)
     stores.counts.leadershipsShed++
     replica.core.transferLeadership(to)
     markDirty(replica)
+    return true
   }
+
   /** 0: nobody is there who may lead. */
   #successorOf(replica: Replica): ReplicaId {
     const { links, stores } = this.#parts

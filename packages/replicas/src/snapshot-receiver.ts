@@ -25,6 +25,7 @@ interface Stream {
   readonly to: ReplicaId
   /** What it will have, as far as its sender has said. */
   span: Span
+  readonly bytes: number
   /** Undefined while it waits for its turn. */
   staged: StagedSnapshot | undefined
   /** Chunks that it may still send, and those for which the sender could not be told yet. */
@@ -108,7 +109,7 @@ export class SnapshotReceiver {
     else this.#beginNext()
   }
 
-  #onOffer(node: NodeId, { streamId: id, rangeId, to, span }: SnapshotOffer): void {
+  #onOffer(node: NodeId, { streamId: id, rangeId, to, span, bytes }: SnapshotOffer): void {
     const earlier = this.#of(to)
     if (earlier?.node === node && earlier.id === id) {
       // Offered again: its turn has not come, or its sender's.
@@ -122,14 +123,29 @@ export class SnapshotReceiver {
       return
     }
     if (earlier !== undefined) this.#refuse(earlier, 'unwanted')
-    if (!this.#host.hasRoom()) {
+    let offeredBytes = bytes
+    for (const stream of this.#streams) offeredBytes += stream.bytes
+    if (!this.#host.hasRoom(offeredBytes)) {
       this.#answer(node, id, 'failed')
       return
     }
     const heardAt = this.#host.clock.now()
     const work = Promise.resolve()
     this.#streams.add({
-      ...{ node, id, rangeId, to, span, staged: undefined, credits: 0, owed: 0, work, phase: 'waiting', heardAt },
+      ...{
+        node,
+        id,
+        rangeId,
+        to,
+        span,
+        bytes,
+        staged: undefined,
+        credits: 0,
+        owed: 0,
+        work,
+        phase: 'waiting',
+        heardAt,
+      },
     })
     this.#beginNext()
   }

@@ -1,5 +1,5 @@
 import { CordilleraError, type LogIndex, type NodeId, type ReplicaId } from '@cordillera/base'
-import type { OutgoingSnapshot } from '@cordillera/state'
+import { isReadFailure, type OutgoingSnapshot } from '@cordillera/state'
 import type { SnapshotCredit, SnapshotEnded, SnapshotMessage } from '@cordillera/wire'
 import type { Replica } from './replica.js'
 import type { SnapshotsHost } from './snapshots-host.js'
@@ -18,6 +18,8 @@ interface Stream {
   readonly replica: Replica
   readonly peer: ReplicaId
   readonly node: NodeId
+  /** An estimate of the range's size. */
+  bytes: number
   credits: number
   /** Undefined until the first credit. */
   opening: Promise<OutgoingSnapshot> | undefined
@@ -58,10 +60,19 @@ export class SnapshotSender {
     for (const stream of this.#streams.values()) if (stream.replica === replica && stream.peer === peer) return
     const stream: Stream = {
       ...{ id: ++this.#lastId, replica, peer, node: replica.nodeOf(peer) },
-      ...{ credits: 0, opening: undefined, index: 0, isPumping: false, isOver: false, heardAt: 0, release: undefined },
+      ...{
+        bytes: 0,
+        credits: 0,
+        opening: undefined,
+        index: 0,
+        isPumping: false,
+        isOver: false,
+        heardAt: 0,
+        release: undefined,
+      },
     }
     this.#streams.set(stream.id, stream)
-    if (!this.#offer(stream)) this.#end(stream)
+    void this.#begin(stream)
   }
 
   /** From a receiver. */
@@ -131,13 +142,19 @@ export class SnapshotSender {
     for (const stream of [...this.#streams.values()]) this.#end(stream)
   }
 
+  async #begin(stream: Stream): Promise<void> {
+    // Only an estimate: the receiver finds out if it is wrong.
+    stream.bytes = await this.#host.state.approximateBytes(stream.replica.descriptor).catch(() => 0)
+    if (!stream.isOver && !this.#offer(stream)) this.#end(stream)
+  }
+
   /** False: surely not sent. */
   #offer(stream: Stream): boolean {
-    const { id: streamId, replica, peer: to, node } = stream
+    const { id: streamId, replica, peer: to, node, bytes } = stream
     stream.heardAt = this.#host.clock.now()
     const { descriptor, replicaId: from } = replica
     const { rangeId, start, end } = descriptor
-    const offer = { kind: 'snapshot-offer', streamId, rangeId, from, to, span: { start, end } } as const
+    const offer = { kind: 'snapshot-offer', streamId, rangeId, from, to, span: { start, end }, bytes } as const
     return node !== 0 && this.#host.links.sendSnapshot(node, offer)
   }
 
@@ -164,6 +181,7 @@ export class SnapshotSender {
       this.#cancel(stream)
       // The state is closed, or the replica is being replaced; a state that failed says so itself.
       if (!(error instanceof CordilleraError)) this.#host.onFatal(error)
+      else if (isReadFailure(error)) this.#host.onUnreadable(stream.replica, error)
     } finally {
       stream.isPumping = false
     }

@@ -1,4 +1,4 @@
-import type { Clock, Logger, NodeId, RangeId, ReplicaId } from '@cordillera/base'
+import type { Clock, CordilleraError, Logger, NodeId, RangeId, ReplicaId } from '@cordillera/base'
 import type { RaftLog } from '@cordillera/raft-log'
 import type { ReplicaState, StateStore } from '@cordillera/state'
 import type { SnapshotMessage } from '@cordillera/wire'
@@ -30,8 +30,10 @@ export interface SnapshotsHost {
   absorb(by: RangeId, going: readonly ReplicaState[]): void
   /** A replica has come to be, durably. */
   onCreated(state: ReplicaState): void
-  /** Whether the disk has room for a snapshot. */
-  hasRoom(): boolean
+  /** Whether the disk has room for snapshots of this size. */
+  hasRoom(bytes: number): boolean
+  /** Stored data of the replica cannot be read. */
+  onUnreadable(replica: Replica, error: CordilleraError): void
   onFatal(error: unknown): void
 }
 

@@ -2,6 +2,7 @@ import type { Descriptor, ReplicaChange } from '@cordillera/ranges'
 import type { SnapshotMessage } from '@cordillera/wire'
 import { describe, expect, it } from 'vitest'
 import type { Replica } from './replica.js'
+import { defaultStoreLimits } from './store-watch.js'
 import { keyIn, readOf, type Store, Stores, writeOf } from './testing/stores.js'
 
 const limits = { laggardEntriesMax: 20, stateFlushMs: 300 }
@@ -90,6 +91,20 @@ describe('a follower that fell behind', () => {
     stores.rejoin(laggard.nodeId)
     await untilEqual(stores, range, leader, laggard)
     expect(laggard.replicas.counts.snapshotsInstalled).toBe(0)
+  })
+
+  it('waits for its snapshot until the disk has room for the whole range', async () => {
+    const { stores, range, leader, laggard } = await withLaggard()
+    const { diskReserveBytes } = defaultStoreLimits
+    laggard.replicas.stores.onFreeBytes(diskReserveBytes + 100)
+    stores.rejoin(laggard.nodeId)
+    const isRefusal = (message: SnapshotMessage): boolean =>
+      message.kind === 'snapshot-ended' && message.outcome === 'failed'
+    await stores.until(() => stores.snapshotMessages.filter(isRefusal).length > 1, 'two refusals')
+    expect(stores.snapshotMessages.some(({ kind }) => kind === 'snapshot-chunk')).toBe(false)
+    expect(laggard.replicas.stores.report.space).toBe('ample')
+    laggard.replicas.stores.onFreeBytes(2 * diskReserveBytes)
+    await untilEqual(stores, range, leader, laggard)
   })
 
   it('begins again with the snapshot when the connection is lost in the middle of it', async () => {
@@ -183,7 +198,15 @@ describe('a follower that fell behind', () => {
     await untilEqual(stores, range, leader, laggard)
     const from = leader.nodeId
     const [a, b] = [replicaAt(leader, range).replicaId, replicaAt(laggard, range).replicaId]
-    const offer = { kind: 'snapshot-offer', streamId: 99, rangeId: range.rangeId, from: a, to: b, span: range } as const
+    const offer = {
+      kind: 'snapshot-offer',
+      streamId: 99,
+      rangeId: range.rangeId,
+      from: a,
+      to: b,
+      span: range,
+      bytes: 0,
+    } as const
     stores.snapshotMessages.length = 0
     laggard.replicas.onSnapshot(from, offer)
     // The leader knows nothing of this stream, and says so when it is asked for the first chunk.
@@ -282,7 +305,7 @@ describe('a replica on another node', () => {
     await write(stores, range, 5)
     const damaged = [...stores.stores.values()].find((store) => store !== leader)!
     const old = replicaAt(damaged, range)
-    damaged.replicas.onLogDamaged(old, new Error('rot') as never)
+    damaged.replicas.quarantine.onLogDamaged(old, new Error('rot') as never)
     await propose(stores, range, { kind: 'add-learner', replicaId: 100, nodeId: damaged.nodeId })
     await stores.until(() => replicaAt(damaged, range)?.replicaId === 100, 'the successor')
     await untilEqual(stores, range, leader, damaged)

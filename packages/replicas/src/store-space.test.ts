@@ -1,10 +1,14 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { StoreSpace } from './store-space.js'
+import { type SpaceMeasurement, type SpaceNeeds, StoreSpace } from './store-space.js'
 
-const levels = (reserve: number, ...free: number[]): string[] => {
+const NOTHING: SpaceNeeds = { unflushedBytes: 0, compactionBytes: 0, segmentBytes: 0 }
+
+const free = (freeBytes: number): SpaceMeasurement => ({ freeBytes, ballastBytes: 0, isLogShort: false })
+
+const levels = (reserve: number, ...bytesFree: number[]): string[] => {
   const space = new StoreSpace(reserve)
-  return free.map((bytes) => space.onMeasured(bytes, false))
+  return bytesFree.map((bytes) => space.onMeasured(free(bytes), NOTHING))
 }
 
 test('levels are entered below the reserve and a quarter of it, and left with half as much again', () => {
@@ -15,12 +19,56 @@ test('levels are entered below the reserve and a quarter of it, and left with ha
 
 test('a log without room for its next segment is out of room, however much is free', () => {
   const space = new StoreSpace(100)
-  expect(space.onMeasured(1_000, true)).toBe('out')
-  expect(space.onMeasured(1_000, false)).toBe('ample')
+  expect(space.onMeasured({ ...free(1_000), isLogShort: true }, NOTHING)).toBe('out')
+  expect(space.onMeasured(free(1_000), NOTHING)).toBe('ample')
 })
 
-test('without a reserve nothing is short', () => {
+test('without a reserve, only accepted writes need room', () => {
   expect(levels(0, 10, 0)).toEqual(['ample', 'ample'])
+  const space = new StoreSpace(0)
+  expect(space.onMeasured(free(50), { ...NOTHING, compactionBytes: 51 })).toBe('short')
+  expect(space.onMeasured(free(51), { ...NOTHING, compactionBytes: 51 })).toBe('ample')
+})
+
+test('values are refused while what was accepted still has to be flushed and compacted', () => {
+  const space = new StoreSpace(100)
+  // A flush takes LevelDB's log and a table; merging the table writes it again. A quarter of the
+  // reserve is left then.
+  expect(space.onMeasured(free(325), { ...NOTHING, unflushedBytes: 100 })).toBe('ample')
+  expect(space.onMeasured(free(324), { ...NOTHING, unflushedBytes: 100 })).toBe('short')
+  expect(space.onMeasured(free(224), { unflushedBytes: 0, compactionBytes: 100, segmentBytes: 50 })).toBe('short')
+  expect(space.onMeasured(free(225), { unflushedBytes: 0, compactionBytes: 100, segmentBytes: 50 })).toBe('ample')
+})
+
+test('nothing is flushed where a flush would not fit', () => {
+  const space = new StoreSpace(100)
+  expect(space.onMeasured(free(199), { ...NOTHING, unflushedBytes: 100 })).toBe('out')
+  expect(space.onMeasured(free(200), { ...NOTHING, unflushedBytes: 100 })).toBe('short')
+})
+
+test('the ballast allows deletes, but no flush', () => {
+  const space = new StoreSpace(100)
+  expect(space.onMeasured({ ...free(0), ballastBytes: 25 }, NOTHING)).toBe('short')
+  expect(space.canFlush).toBe(false)
+  expect(space.onMeasured(free(25), NOTHING)).toBe('short')
+  expect(space.canFlush).toBe(true)
+})
+
+test('a store receives a range only if it can still accept values afterwards', () => {
+  const space = new StoreSpace(100)
+  space.onMeasured(free(400), NOTHING)
+  expect([space.hasRoomForRanges(100), space.hasRoomForRanges(101)]).toEqual([true, false])
+  space.onMeasured(free(99), NOTHING)
+  expect(space.hasRoomForRanges(0)).toBe(false)
+})
+
+test('accepted writes count before the next measurement, and flushed ones do not', () => {
+  const space = new StoreSpace(100)
+  expect(space.onAccepted({ ...NOTHING, unflushedBytes: 1e12 })).toBe('ample')
+  space.onMeasured(free(400), NOTHING)
+  expect(space.onAccepted({ ...NOTHING, unflushedBytes: 150 })).toBe('short')
+  expect(space.onAccepted(NOTHING)).toBe('short')
+  expect(space.onMeasured(free(400), NOTHING)).toBe('ample')
 })
 
 test('what moves by less than half of the reserve does not change the level back and forth', () => {

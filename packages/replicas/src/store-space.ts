@@ -1,27 +1,59 @@
 /**
  * How much room a store's disk has left, as three levels with a hysteresis:
  *
- * - `short`: less than the reserve. No values are taken any more; what deletes, and what keeps the store going, is.
- * - `out`: less than a quarter of it, or the log found no room for its next segment. Nothing of clients is written, and the
- *   state database is not flushed: what is left is for the log's own records and the system range.
+ * - `short`: less than the reserve, or less than a quarter of it once everything accepted has been
+ *   flushed and compacted. Values are refused. Deletes, reads and whatever keeps the store going
+ *   are not.
+ * - `out`: less than a quarter of the reserve, or no room for a flush, even without the ballast.
+ *   Clients write nothing: the rest is for the log's own records and the system range.
  *
- * A level is left downwards at once, and upwards only with half as much again as what it was entered with, so that a
- * segment that is removed or preallocated moves nothing.
+ * A worse level is entered at once. It is left only with 1.5 times the room, so that a log segment
+ * more or less does not matter.
  */
 export type SpaceLevel = 'ample' | 'short' | 'out'
+
+/** Disk space that the store still needs for everything it has accepted. */
+export interface SpaceNeeds {
+  /** Applied, but not in the state database yet. */
+  readonly unflushedBytes: number
+  /** The state database writes new tables of this size before it deletes old ones. */
+  readonly compactionBytes: number
+  /** The rest of the log's next segment. */
+  readonly segmentBytes: number
+}
+
+export interface SpaceMeasurement {
+  readonly freeBytes: number
+  /** Removing the store's ballast would free this much more. */
+  readonly ballastBytes: number
+  /** The log has no room for its next segment. */
+  readonly isLogShort: boolean
+}
 
 /** Of the reserve. */
 const OUT_SHARE = 0.25
 const LEAVE_FACTOR = 1.5
+/** A snapshot is staged, then installed, and LevelDB merges it. */
+const WRITES_OF_SNAPSHOT = 3
+/** LevelDB keeps its log of a flush until the tables are written: two memtables at most. */
+const FLUSH_LOG_BYTES_MAX = 80 << 20
 
 export class StoreSpace {
   readonly #reserveBytes: number
   #level: SpaceLevel = 'ample'
-  #freeBytes = Number.POSITIVE_INFINITY
+  #measured: SpaceMeasurement = { freeBytes: Number.POSITIVE_INFINITY, ballastBytes: 0, isLogShort: false }
+  #canFlush = true
+  #shortBytes: number
 
-  /** With a reserve of 0 only a disk without any room is short. */
+  /** With a reserve of 0, values are refused only if the accepted ones would not fit. */
   constructor(reserveBytes: number) {
     this.#reserveBytes = reserveBytes
+    this.#shortBytes = reserveBytes
+  }
+
+  /** The store is short of room if less than this is free. */
+  get shortBytes(): number {
+    return this.#shortBytes
   }
 
   get level(): SpaceLevel {
@@ -30,20 +62,44 @@ export class StoreSpace {
 
   /** As last measured; infinite before that. */
   get freeBytes(): number {
-    return this.#freeBytes
+    return this.#measured.freeBytes
   }
 
-  /** A measurement; `isLogShort`: the log has no room for its next segment. */
-  onMeasured(freeBytes: number, isLogShort: boolean): SpaceLevel {
-    this.#freeBytes = freeBytes
-    this.#level = this.#decide(freeBytes, isLogShort)
+  /** Whether a flush fits while the ballast stays. */
+  get canFlush(): boolean {
+    return this.#canFlush
+  }
+
+  hasRoomForRanges(bytes: number): boolean {
+    return this.#level === 'ample' && this.freeBytes >= this.#shortBytes + WRITES_OF_SNAPSHOT * bytes
+  }
+
+  onMeasured(measured: SpaceMeasurement, needs: SpaceNeeds): SpaceLevel {
+    this.#measured = measured
+    this.#level = this.#decide(needs)
     return this.#level
   }
 
-  #decide(freeBytes: number, isLogShort: boolean): SpaceLevel {
-    const outBytes = this.#reserveBytes * OUT_SHARE * (this.#level === 'out' ? LEAVE_FACTOR : 1)
-    const shortBytes = this.#reserveBytes * (this.#level === 'ample' ? 1 : LEAVE_FACTOR)
-    if (isLogShort || freeBytes < outBytes) return 'out'
-    return freeBytes < shortBytes ? 'short' : 'ample'
+  /** More was accepted since the last measurement. Only a measurement makes the level better. */
+  onAccepted(needs: SpaceNeeds): SpaceLevel {
+    const level = this.#decide(needs)
+    if (RANK[level] > RANK[this.#level]) this.#level = level
+    return this.#level
+  }
+
+  #decide({ unflushedBytes, compactionBytes, segmentBytes }: SpaceNeeds): SpaceLevel {
+    const { freeBytes, ballastBytes, isLogShort } = this.#measured
+    const restBytes = this.#reserveBytes * OUT_SHARE
+    const flushBytes = unflushedBytes + Math.min(unflushedBytes, FLUSH_LOG_BYTES_MAX)
+    this.#canFlush = !isLogShort && freeBytes >= Math.max(restBytes, flushBytes)
+    const outBytes = Math.max(restBytes * (this.#level === 'out' ? LEAVE_FACTOR : 1), flushBytes)
+    if (isLogShort || freeBytes + ballastBytes < outBytes) return 'out'
+    // Compactions write flushed data again.
+    const neededBytes = flushBytes + unflushedBytes + compactionBytes + segmentBytes
+    this.#shortBytes = Math.max(this.#reserveBytes, neededBytes + restBytes)
+    const marginBytes = this.#level === 'ample' ? 0 : this.#reserveBytes * (LEAVE_FACTOR - 1)
+    return freeBytes < this.#shortBytes + marginBytes ? 'short' : 'ample'
   }
 }
+
+const RANK: Readonly<Record<SpaceLevel, number>> = { ample: 0, short: 1, out: 2 }

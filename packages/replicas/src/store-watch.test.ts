@@ -1,5 +1,6 @@
 import { type CordilleraError, ManualClock, silentLogger } from '@cordillera/base'
-import { type Descriptor, WriteBlockBuilder } from '@cordillera/ranges'
+import { ENTRY_HEADER_BYTES, EntryType, sealEntry } from '@cordillera/raft-core'
+import { type Descriptor, joinBlocks, WriteBlockBuilder } from '@cordillera/ranges'
 import type { RangeRequest } from '@cordillera/wire'
 import { describe, expect, it } from 'vitest'
 import type { Replica } from './replica.js'
@@ -31,7 +32,8 @@ class World {
   readonly reports: StoreReport[] = []
   readonly dead: CordilleraError[] = []
   probes = 0
-  readonly stats = { writingForMs: 0, spaceShort: false }
+  readonly stats = { writingForMs: 0, spaceShort: false, descriptorsShort: false }
+  needs = { unflushedBytes: 0, compactionBytes: 0, segmentBytes: 0 }
   readonly watch = new StoreWatch({
     nodeId: 1,
     clock: this.clock,
@@ -44,6 +46,7 @@ class World {
     },
     limits: { ...defaultStoreLimits, diskReserveBytes: RESERVE },
     isUp: (node) => !this.down.has(node),
+    needs: () => this.needs,
     onChanged: (report) => this.reports.push(report),
     onDead: (error) => this.dead.push(error),
   })
@@ -94,6 +97,20 @@ describe('room', () => {
     expect(w.takes(PUT)).toBe(true)
   })
 
+  it('refuses values that were accepted faster than the disk is measured', async () => {
+    const w = new World()
+    w.watch.onFreeBytes(10 * RESERVE)
+    expect(w.takes(PUT, [1])).toBe(true)
+    w.needs = { ...w.needs, unflushedBytes: 4 * RESERVE }
+    await w.ticks(1, false)
+    expect(w.takes(PUT, [1])).toBe(false)
+    w.needs = { ...w.needs, unflushedBytes: 0 }
+    await w.ticks(1, false)
+    expect(w.takes(PUT, [1])).toBe(false)
+    w.watch.onFreeBytes(6 * RESERVE)
+    expect(w.takes(PUT, [1])).toBe(true)
+  })
+
   it('refuses deletes as well once a quorum is out of room, and drops what other leaders send', () => {
     const w = new World()
     w.watch.onFreeBytes(0)
@@ -107,6 +124,24 @@ describe('room', () => {
     w.watch.onFreeBytes(RESERVE / 2)
     expect(w.watch.takes(on(2), full)).toBe(true)
     expect(w.takes(DELETE)).toBe(true)
+  })
+
+  it('accepts deletes but no values from other leaders while only the ballast is left', () => {
+    const w = new World()
+    const append = (request: RangeRequest): never => {
+      const block = request.kind === 'write' ? request.block : expect.fail('a write')
+      const bytes = joinBlocks(ENTRY_HEADER_BYTES, 5, [block])
+      const entries = [sealEntry(1, 1, EntryType.command, bytes)]
+      const message = {
+        kind: 'append-request',
+        ...{ from: 1, to: 2, term: 1, prevIndex: 0, prevTerm: 0, commitIndex: 0 },
+      }
+      return { ...message, entries } as never
+    }
+    w.watch.onFreeBytes(0, RESERVE)
+    expect([w.watch.takes(on(2), append(PUT)), w.watch.takes(on(2), append(DELETE))]).toEqual([false, true])
+    w.watch.onFreeBytes(0, 0)
+    expect([w.watch.takes(on(2), append(PUT)), w.watch.takes(on(2), append(DELETE))]).toEqual([false, false])
   })
 
   it('counts both halves of a joint configuration', () => {
@@ -149,5 +184,12 @@ describe('who is fit', () => {
     expect(w.probes).toBeGreaterThanOrEqual(2)
     await w.ticks(400, true)
     expect(w.dead).toMatchObject([{ code: 'DISK_FAILED', details: { isStalled: true } }])
+  })
+
+  it('gives leaderships away while the log waits for a descriptor, and recovers afterwards', async () => {
+    const w = new World()
+    w.stats.descriptorsShort = true
+    await w.ticks(1_000, true)
+    expect([w.watch.report.condition, w.dead]).toEqual(['stalled', []])
   })
 })

@@ -1,13 +1,13 @@
 import { type Clock, CordilleraError, type Logger, type NodeId, type ReplicaId } from '@cordillera/base'
-import { isQuorum, type Message } from '@cordillera/raft-core'
+import { ENTRY_HEADER_BYTES, type Entry, EntryType, isQuorum, type Message } from '@cordillera/raft-core'
 import type { RaftLog } from '@cordillera/raft-log'
-import { type Descriptor, holdsPut, SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { type Descriptor, entryHoldsPut, holdsPut, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { RangeRequest, RefusedReply } from '@cordillera/wire'
 import { configurationOf } from './membership.js'
 import type { Replica } from './replica.js'
 import type { ReplicasOptions } from './replicas-options.js'
 import { defaultStoreHealthLimits, type StoreCondition, StoreHealth, type StoreHealthLimits } from './store-health.js'
-import { type SpaceLevel, StoreSpace } from './store-space.js'
+import { type SpaceLevel, type SpaceNeeds, StoreSpace } from './store-space.js'
 
 /**
  * The disks behind the replicas: this store's own, as it is measured, and the others', as their nodes say.
@@ -21,7 +21,7 @@ import { type SpaceLevel, StoreSpace } from './store-space.js'
  * needs to get out of this.
  */
 export interface StoreLimits extends StoreHealthLimits {
-  /** Room that a store keeps for itself; 256 MiB: two segments of the log, and what the state database compacts at a time. */
+  /** Values are refused where less than this is free, or earlier: see `StoreSpace`; 256 MiB. */
   readonly diskReserveBytes: number
 }
 
@@ -40,6 +40,8 @@ export interface StoreWatchParts {
   readonly log: Pick<RaftLog, 'stats' | 'probe'>
   readonly limits: StoreLimits
   isUp(node: NodeId): boolean
+  /** Asked on every tick. */
+  needs(): SpaceNeeds
   /** The report is another one than before. */
   readonly onChanged: (report: StoreReport) => void
   /** The store must stop. */
@@ -60,6 +62,11 @@ export class StoreWatch {
   /** Some store, this one or another, has little room. */
   #isAnyShort = false
   #syncedAtMs: number
+  /**
+   * Deletes could make room, but there is too little to flush and compact them. The ballast is for
+   * this case.
+   */
+  isRoomWanted = false
   readonly fullReply: RefusedReply
   readonly counts = { writesRefused: 0, leadershipsShed: 0 }
 
@@ -92,7 +99,24 @@ export class StoreWatch {
     return this.#report.space !== 'ample'
   }
 
-  /** No room for what clients write, nor to flush the state database. */
+  /** See `StoreSpace`. */
+  get shortBytes(): number {
+    return this.#space.shortBytes
+  }
+
+  /**
+   * Whether the disk has room for a flush of the state database. One that fails stops the store.
+   */
+  get canFlush(): boolean {
+    return this.#space.canFlush
+  }
+
+  /** Whether the store could receive ranges of this size and still accept values afterwards. */
+  hasRoomForRanges(bytes: number): boolean {
+    return this.#space.hasRoomForRanges(bytes)
+  }
+
+  /** The store has no room for writes of clients. */
   get isOut(): boolean {
     return this.#report.space === 'out'
   }
@@ -103,18 +127,24 @@ export class StoreWatch {
     this.#syncedAtMs = this.#parts.clock.now()
   }
 
-  /** The disk's free room was measured. */
-  onFreeBytes(freeBytes: number): void {
-    this.#space.onMeasured(freeBytes, this.#parts.log.stats.spaceShort)
+  /**
+   * The free space of the disk was measured. Removing the ballast frees another `ballastBytes`.
+   */
+  onFreeBytes(freeBytes: number, ballastBytes = 0): void {
+    const isLogShort = this.#parts.log.stats.spaceShort
+    this.#space.onMeasured({ freeBytes, ballastBytes, isLogShort }, this.#parts.needs())
     this.#refresh(this.#health.condition)
   }
 
   onTick(): void {
-    const { clock, log, onDead } = this.#parts
+    const { clock, log, limits, onDead } = this.#parts
     if (this.#health.condition === 'dead') return
     const nowMs = clock.now()
-    const { writingForMs } = log.stats
+    const { writingForMs: waitingMs, descriptorsShort } = log.stats
+    // The disk works, so the store gives its leaderships away but does not stop.
+    const writingForMs = descriptorsShort ? Math.min(waitingMs, limits.deadSyncMs - 1) : waitingMs
     const condition = this.#health.check(nowMs, writingForMs)
+    this.#space.onAccepted(this.#parts.needs())
     this.#refresh(condition)
     if (condition === 'dead') onDead(lost(writingForMs))
     else if (condition !== 'healthy' && writingForMs === 0 && nowMs - this.#syncedAtMs >= PROBE_MS) log.probe()
@@ -159,14 +189,15 @@ export class StoreWatch {
   }
 
   /**
-   * False for what is to be as if it had been lost: a leadership that this store would only give away again, and entries of
-   * clients while it is out of room; they come again until there is some.
+   * Returns false for messages to drop: leaderships that this store would give away again, and
+   * entries with writes of clients while there is no room for them. The leader sends the entries
+   * again until there is room. Deletes are accepted for longer than values.
    */
   takes({ descriptor }: Replica, message: Message): boolean {
     if (!this.isUnfit) return true
     if (message.kind === 'timeout-now') return !this.canLeave(descriptor)
-    const isLarge = message.kind === 'append-request' && message.entries.length > 0
-    return !(isLarge && this.isOut && descriptor.rangeId !== SYSTEM_RANGE_ID)
+    if (this.canFlush || message.kind !== 'append-request' || descriptor.rangeId === SYSTEM_RANGE_ID) return true
+    return message.entries.length === 0 || !(this.isOut || message.entries.some(bringsValue))
   }
 
   /** False only where stores with less room than `level` stand in the way of a quorum that would be there without that. */
@@ -208,6 +239,10 @@ function isFit({ condition, space }: StoreReport): boolean {
   return condition === 'healthy' && space === 'ample'
 }
 
+function bringsValue({ type, bytes }: Entry): boolean {
+  return type === EntryType.command && entryHoldsPut(bytes, ENTRY_HEADER_BYTES)
+}
+
 function lost(writingForMs: number): CordilleraError {
   const seconds = Math.round(writingForMs / 1_000)
   const detail = `a sync of the Raft log has not returned for ${seconds} s; the disk does not answer`
@@ -219,10 +254,15 @@ export function watchStores(
   options: ReplicasOptions,
   hooks: { onShort(groups: readonly ReplicaId[]): void; onDead(error: CordilleraError): void },
 ): StoreWatch {
-  const { nodeId, clock, logger, log, limits, links, onStoreChanged } = options
+  const { nodeId, clock, logger, log, state, limits, links, onStoreChanged } = options
   return new StoreWatch({
     ...{ nodeId, clock, logger, log, limits: limits.store },
     isUp: (node) => links.isUp(node),
+    needs: () => ({
+      unflushedBytes: state.unflushedBytes,
+      compactionBytes: state.compactionBytes,
+      segmentBytes: log.unpreparedBytes,
+    }),
     onChanged: (report) => {
       if (report.space === 'short') hooks.onShort([...log.groups.keys()])
       onStoreChanged(report)

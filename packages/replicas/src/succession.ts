@@ -1,9 +1,35 @@
-import { CordilleraError, type LogIndex } from '@cordillera/base'
+import { CordilleraError, type Key, type LogIndex, type Version } from '@cordillera/base'
 import { ENTRY_HEADER_BYTES, type Entry, EntryType, sealEntry } from '@cordillera/raft-core'
 import type { GroupLog } from '@cordillera/raft-log'
-import { encodeAdminCommand, isSurvivor, type RangeRecovery, succeededDescriptor } from '@cordillera/ranges'
+import {
+  decodeCommands,
+  encodeAdminCommand,
+  isSurvivor,
+  joinBlocks,
+  type RangeRecovery,
+  succeededDescriptor,
+} from '@cordillera/ranges'
 import type { ReplicaState } from '@cordillera/state'
 import type { SnapshotsHost } from './snapshots-host.js'
+
+/** The commands in the log after the applied index. They may still take effect. */
+export interface LogTail {
+  /** At or above every version in it. */
+  readonly newest: Version
+  /** In order. */
+  readonly puts: readonly { readonly key: Key; readonly value: Uint8Array }[]
+}
+
+/** The new group applies these commands before it serves any request. */
+export interface FirstWrite {
+  /** Above everything in the survivor's log. */
+  readonly timestamp: Version
+  /** The version of the range after the recovery. */
+  readonly block: Uint8Array
+}
+
+/** By what the survivor's log ends with. */
+export type ChooseFirstWrite = (tail: LogTail) => FirstWrite
 
 /**
  * The survivor of a recovery becomes another replica, under an id that no other configuration has ever had, of another group
@@ -23,6 +49,7 @@ export async function succeed(
   host: SnapshotsHost,
   former: ReplicaState,
   recovery: RangeRecovery,
+  firstWrite?: ChooseFirstWrite,
 ): Promise<ReplicaState | undefined> {
   const { log, state: store, logger } = host
   const { replicaId, descriptor } = former
@@ -36,7 +63,11 @@ export async function succeed(
   // Where the log is damaged, the state is all there is.
   const isWhole = formerLog !== undefined && !formerLog.damaged
   const tail = isWhole ? await tailOf(formerLog, former.appliedIndex) : []
-  writeLog(host, former, recovery, tail, formerLog?.hardState.term ?? 0)
+  writeLog(host, former, recovery, {
+    tail,
+    firstWrite: firstWrite?.(writtenIn(tail)),
+    formerTerm: formerLog?.hardState.term ?? 0,
+  })
   await log.flush()
   if (store.replicas.get(replicaId) !== former) return undefined
   const successor = { replicaId: recovery.successor, descriptor: succeededDescriptor(descriptor, recovery) }
@@ -53,15 +84,21 @@ function writeLog(
   { log }: SnapshotsHost,
   { appliedIndex, appliedTerm }: ReplicaState,
   { successor, version }: RangeRecovery,
-  tail: readonly Entry[],
-  formerTerm: number,
+  has: { readonly tail: readonly Entry[]; readonly firstWrite: FirstWrite | undefined; readonly formerTerm: number },
 ): void {
+  const { tail, firstWrite, formerTerm } = has
   const group = log.groups.get(successor) ?? log.createGroup(successor)
   const term = 1 + Math.max(appliedTerm, formerTerm, group.hardState.term)
   const command = encodeAdminCommand({ kind: 'recover', version }, ENTRY_HEADER_BYTES)
   group.append([], { term, vote: 0, commitIndex: 0 })
   group.reset(appliedIndex, appliedTerm)
-  group.append([...tail, sealEntry(term, appliedIndex + 1 + tail.length, EntryType.admin, command)], undefined)
+  const entries = [...tail, sealEntry(term, appliedIndex + 1 + tail.length, EntryType.admin, command)]
+  if (firstWrite !== undefined) {
+    const { timestamp, block } = firstWrite
+    const bytes = joinBlocks(ENTRY_HEADER_BYTES, timestamp, [block])
+    entries.push(sealEntry(term, appliedIndex + 1 + entries.length, EntryType.command, bytes))
+  }
+  group.append(entries, undefined)
 }
 
 /** What is behind the applied index, as the new group is to have it. As far as it can be read. */
@@ -77,6 +114,16 @@ async function tailOf(log: GroupLog, appliedIndex: LogIndex): Promise<Entry[]> {
     if (!(error instanceof CordilleraError) || error.code !== 'LOG_DAMAGED') throw error
   }
   return tail
+}
+
+function writtenIn(tail: readonly Entry[]): LogTail {
+  const commands = tail.filter(({ type }) => type === EntryType.command)
+  const written = commands.map(({ bytes }) => decodeCommands(bytes, ENTRY_HEADER_BYTES))
+  const last = written.at(-1)
+  return {
+    newest: last === undefined ? 0 : last.timestamp + last.commands.length,
+    puts: written.flatMap((entry) => entry.commands.flatMap((command) => (command.kind === 'put' ? [command] : []))),
+  }
 }
 
 function withoutConfiguration(entry: Entry): Entry {

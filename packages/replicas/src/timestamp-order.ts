@@ -45,6 +45,11 @@ export class TimestampOrder {
     return this.#floor
   }
 
+  /** The newest timestamp that this replica has used, for a read or a write. */
+  get newest(): Version {
+    return Math.max(this.#floor, this.#last)
+  }
+
   /** A read at `timestamp` has begun. */
   raiseFloor(timestamp: Version): void {
     if (timestamp > this.#floor) this.#floor = timestamp

@@ -6,6 +6,10 @@ import type { TimestampsRequest } from '@cordillera/wire'
  * Where timestamps come from, and what runs beside the leader of the system range: ports, implemented by `system`.
  */
 export interface TimestampSource {
+  /**
+   * The oracle has not answered for seconds. Requests that need a timestamp are refused at once.
+   */
+  readonly isSilent: boolean
   /** Asks for timestamps on behalf of the waiter. */
   ask(waiter: TimestampWaiter): void
 }

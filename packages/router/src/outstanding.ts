@@ -2,7 +2,7 @@
  * The numbers of a router's writes, and which of them are still to be answered.
  *
  * Numbers rise by one and are never used again. What is below {@link lowest} was answered: no request sent from now on
- * carries it, so the ranges may forget what it came to (see `OperationMemory` of ranges). Costs a byte for every number
+ * carries it, so the ranges may forget what it came to (see `DedupTable` of ranges). Costs a byte for every number
  * from the lowest outstanding one on.
  */
 export class OutstandingSequences {

@@ -3,9 +3,9 @@ import {
   bringsValue,
   type Command,
   decodeWriteBlock,
+  OUTCOME_FORGOTTEN,
   OUTCOME_LOCKED,
   type OutcomeCode,
-  type Session,
   type TransactionId,
   type TransactionStep,
   valueLengthOf,
@@ -20,7 +20,7 @@ import type {
   TimestampsRequest,
   VersionedValue,
 } from '@cordillera/wire'
-import type { OutstandingSequences } from './outstanding.js'
+import type { Numbering } from './numbering.js'
 import type { Route } from './route.js'
 
 /**
@@ -86,6 +86,17 @@ export abstract class PendingBatch<Result> {
     return before - this.live
   }
 
+  /**
+   * Fails the operations that the last error concerns, and returns their number. If a key of a read
+   * cannot be read, that is only its first one. The others just share its request.
+   */
+  refuse(error: CordilleraError): number {
+    if (this.kind !== 'read' || error.code === 'SNAPSHOT_EXPIRED') return this.fail(error)
+    const done = this.settle(0)
+    done?.(error, this.absent)
+    return done === undefined ? 0 : 1
+  }
+
   /** Answers every operation whose deadline is not after `nowMs` with `error`; returns how many. */
   fail(error: CordilleraError, nowMs = Number.POSITIVE_INFINITY): number {
     const before = this.live
@@ -148,6 +159,9 @@ export class WriteBatch extends PendingBatch<Version> {
   readonly #numbering: Numbering
   #sequences: number[] = []
   #block: Uint8Array | undefined
+  /** See `WriteBlockHeader.sentAfter`. Once the batch has been sent, the value stays the same. */
+  sentAfter: Version | undefined
+  #isRenewed = false
 
   constructor(
     route: Route,
@@ -195,21 +209,24 @@ export class WriteBatch extends PendingBatch<Version> {
   }
 
   /**
-   * Answers every operation with its outcome, as `errorOf` words it, but for those that met a lock; a lock that met one is answered:
-   * its coordinator holds others, and decides how long it waits.
+   * Answers every operation with its outcome; `errorOf` makes the errors. Two kinds of operations
+   * are sent again instead: those that met a lock, and those that the range refused because it may
+   * have forgotten an earlier copy, if no copy can have reached it. Lock commands are always
+   * answered, because their coordinator decides how long to wait.
    */
   answerOutcomes(outcomes: readonly OutcomeCode[], errorOf: (outcome: OutcomeCode) => CordilleraError): void {
-    const waits = outcomes.includes(OUTCOME_LOCKED) ? this.#waitsForLocks() : undefined
+    const waits = outcomes.some(isSentAgain) ? this.#waitsForRange() : undefined
     for (let i = 0; i < outcomes.length; i++) {
       const outcome = outcomes[i]!
-      const done = outcome === OUTCOME_LOCKED && waits?.[i] ? undefined : this.settle(i)
+      const isOpen = outcome === OUTCOME_LOCKED || (outcome === OUTCOME_FORGOTTEN && !this.mayBeProposed)
+      const done = isOpen && waits?.[i] ? undefined : this.settle(i)
       if (done === undefined) continue
       if (outcome > 0) done(undefined, outcome)
       else done(errorOf(outcome), 0)
     }
   }
 
-  #waitsForLocks(): boolean[] {
+  #waitsForRange(): boolean[] {
     const { commands } = decodeWriteBlock(this.seal())
     return commands.map((command) => !(command.kind === 'transaction' && command.step.step === 'lock'))
   }
@@ -231,13 +248,25 @@ export class WriteBatch extends PendingBatch<Version> {
 
   /** Ends the block; the route's builder is free again. Idempotent. */
   seal(): Uint8Array {
-    this.#block ??= this.#builder.take(this.#numbering.outstanding.lowest)
+    if (this.#block === undefined) {
+      const { outstanding, latestSeen } = this.#numbering
+      this.sentAfter ??= latestSeen
+      this.#block = this.#builder.take(outstanding.lowest, this.sentAfter)
+    }
     return this.#block
+  }
+
+  /** No copy of its operations is under way or was applied, as if they had never been sent. */
+  renew(): void {
+    assert(!this.mayBeProposed, 'what may have been proposed is not new')
+    this.sentAfter = this.#numbering.latestSeen
+    this.#isRenewed = true
   }
 
   takeRequest(): RangeRequest {
     let block = this.seal()
-    if (this.live < this.count) {
+    if (this.live < this.count || this.#isRenewed) {
+      this.#isRenewed = false
       const { commands } = decodeWriteBlock(block)
       const { session, outstanding } = this.#numbering
       const rebuilt = new WriteBlockBuilder(this.epochVersion, session, block.length)
@@ -247,7 +276,7 @@ export class WriteBatch extends PendingBatch<Version> {
         sequences.push(this.#sequences[at]!)
       })
       this.#sequences = sequences
-      block = rebuilt.take(outstanding.lowest)
+      block = rebuilt.take(outstanding.lowest, this.sentAfter)
       this.#block = block
     }
     return { kind: 'write', rangeId: this.route.rangeId, count: this.count, block }
@@ -267,12 +296,6 @@ export class WriteBatch extends PendingBatch<Version> {
     if (done !== undefined) this.#numbering.outstanding.onAnswered(this.#sequences[at]!)
     return done
   }
-}
-
-/** How a router numbers its writes. */
-export interface Numbering {
-  readonly session: Session
-  readonly outstanding: OutstandingSequences
 }
 
 /** Reads of single keys, all of them of the newest versions, or as one snapshot sees them. */
@@ -429,6 +452,11 @@ function addCommand(builder: WriteBlockBuilder, command: Command): void {
   if (command.kind === 'put') builder.put(sequence, key, command.value, guard)
   else if (command.kind === 'transaction') builder.transact(sequence, key, command.step, guard)
   else builder.delete(sequence, key, guard)
+}
+
+/** Whether the operation was refused, but may succeed later. */
+export function isSentAgain(outcome: OutcomeCode): boolean {
+  return outcome < 0 && (outcome === OUTCOME_LOCKED || outcome === OUTCOME_FORGOTTEN)
 }
 
 function isValue(command: Command): boolean {

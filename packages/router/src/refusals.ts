@@ -1,5 +1,6 @@
 import { CordilleraError, type NodeId } from '@cordillera/base'
 import { type OutcomeCode, outcomeKind, PREFIXED_KEY_BYTES_MAX, VALUE_BYTES_MAX } from '@cordillera/ranges'
+import type { RefusedReply } from '@cordillera/wire'
 import type { AnyBatch } from './pending-batch.js'
 import type { Route } from './route.js'
 import type { RouterStats } from './router-stats.js'
@@ -9,53 +10,63 @@ import type { RouterStats } from './router-stats.js'
 /** Counted with the keyspace's prefix: the gateway's own check of a user's key is finer. */
 export function refuseKey(keyBytes: number): CordilleraError | undefined {
   if (keyBytes <= PREFIXED_KEY_BYTES_MAX) return undefined
-  const detail = `a key of ${keyBytes} bytes with its keyspace's prefix; at most ${PREFIXED_KEY_BYTES_MAX} are taken`
+  const detail = `the key has ${keyBytes} bytes with the prefix of its keyspace; the limit is ${PREFIXED_KEY_BYTES_MAX}`
   return new CordilleraError('KEY_TOO_LARGE', { detail })
 }
 
 export function refuseValue(valueBytes: number): CordilleraError | undefined {
   if (valueBytes <= VALUE_BYTES_MAX) return undefined
-  const detail = `a value of ${valueBytes} bytes; at most ${VALUE_BYTES_MAX} are taken`
+  const detail = `the value has ${valueBytes} bytes; the limit is ${VALUE_BYTES_MAX}`
   return new CordilleraError('VALUE_TOO_LARGE', { detail })
 }
 
 export function refuseLoad(stats: RouterStats): CordilleraError {
-  const detail = `${stats.operationsWaiting} operations with ${stats.operationBytesWaiting} bytes wait on this node; try again later`
+  const detail = `${stats.operationsWaiting} operations (${stats.operationBytesWaiting} bytes) are already waiting on this node; try again later`
   return new CordilleraError('OVERLOADED', { detail })
 }
 
 export function routerClosed(): CordilleraError {
-  return new CordilleraError('CLOSED', { detail: 'the node takes no more requests; ask another one' })
+  return new CordilleraError('CLOSED', { detail: 'the node is shutting down; ask another one' })
 }
 
 export function diskFull({ rangeId }: Route): CordilleraError {
-  const detail = `too many of the disks that range ${rangeId} is on are nearly full; nothing was written. Make room or delete: writes are taken again as soon as there is`
+  const detail = `too many disks of range ${rangeId} are nearly full; nothing was written. Delete keys or free disk space`
   return new CordilleraError('DISK_FULL', { detail, details: { rangeId } })
+}
+
+/** For operations of the batch whose deadline has passed. */
+export function timedOut(batch: AnyBatch): CordilleraError {
+  const isUnknown = batch.kind === 'write' && (batch.state === 'in-flight' || batch.mayBeProposed)
+  return isUnknown ? unknownOutcome(batch.route, batch.node) : unavailable(batch.route)
 }
 
 /** Surely not applied. One error for all operations of a batch. */
 export function unavailable(route: Route): CordilleraError {
   const { rangeId, descriptor, lastTrouble } = route
   if (descriptor === undefined) {
-    return new CordilleraError('UNAVAILABLE', { detail: 'no range that holds the key became known in time' })
+    return new CordilleraError('UNAVAILABLE', { detail: 'the range of the key was not found in time' })
   }
-  const last = lastTrouble === '' ? '' : ` (last heard of ${lastTrouble})`
+  if (lastTrouble.endsWith(': no-timestamps')) {
+    const detail = 'the system range (range 1) cannot be reached; nothing was written. See cordillera range explain 1'
+    return new CordilleraError('UNAVAILABLE', { detail, details: { rangeId } })
+  }
+  const last = lastTrouble === '' ? '' : ` (last error: ${lastTrouble})`
   const detail = `range ${rangeId} did not answer in time${last}; nothing was written`
   return new CordilleraError('UNAVAILABLE', { detail, details: { rangeId } })
 }
 
 export function unknownOutcome(route: Route, node: NodeId): CordilleraError {
-  const detail = `the write was with node ${node}, range ${route.rangeId}, and its outcome did not arrive; read before writing again`
+  const detail = `node ${node} got the write for range ${route.rangeId} but did not answer; read the key before you write it again`
   return new CordilleraError('OUTCOME_UNKNOWN', { detail, details: { rangeId: route.rangeId, node } })
 }
 
 /** What a command that did not write is answered with. */
-export function outcomeError(outcome: OutcomeCode, { route, node }: AnyBatch): CordilleraError {
+export function outcomeError(outcome: OutcomeCode, { route, node, mayBeProposed }: AnyBatch): CordilleraError {
   const { rangeId } = route
   switch (outcomeKind(outcome)) {
     case 'mismatch': {
       const version = Math.abs(outcome)
-      const detail = version === 0 ? 'the key is absent' : `the key's version is ${version}`
+      const detail = version === 0 ? 'the key does not exist' : `the newest version of the key is ${version}`
       return new CordilleraError('VERSION_MISMATCH', { detail, details: { version } })
     }
     case 'locked':
@@ -64,11 +75,22 @@ export function outcomeError(outcome: OutcomeCode, { route, node }: AnyBatch): C
         details: { locked: true },
       })
     case 'aborted':
-      return new CordilleraError('CONFLICT', { detail: 'the transaction was aborted; nothing of it was written' })
+      return new CordilleraError('CONFLICT', { detail: 'the transaction was aborted; nothing was written' })
+    case 'unreadable': {
+      const detail = `the stored value is damaged, so its version is unknown; nothing was written. Write or delete the key without a condition to repair it`
+      return new CordilleraError('STATE_DAMAGED', { detail, details: { rangeId } })
+    }
     case 'reused':
       return new CordilleraError('IDEMPOTENCY_KEY_REUSED')
+    case 'forgotten':
+      if (!mayBeProposed) {
+        return new CordilleraError('CONFLICT', {
+          detail: 'the range no longer knows this session; nothing was written',
+        })
+      }
+      return unknownOutcome(route, node)
     case 'memory-full': {
-      const detail = `range ${rangeId} remembers as many operations as it may; nothing was written, try again later`
+      const detail = `the dedup table of range ${rangeId} is full; nothing was written. Try again later`
       return new CordilleraError('OVERLOADED', { detail, details: { rangeId } })
     }
     default: {
@@ -80,9 +102,21 @@ export function outcomeError(outcome: OutcomeCode, { route, node }: AnyBatch): C
 
 /** A group that lies in one range no more. */
 export function scattered(): CordilleraError {
-  return new CordilleraError('CONFLICT', { detail: 'the range was cut', details: { scattered: true } })
+  return new CordilleraError('CONFLICT', { detail: 'the range was split', details: { scattered: true } })
+}
+
+/** Stored data that the request needs cannot be read, and no other replica can take over. */
+export function unreadable({ reason }: RefusedReply, { route, node }: AnyBatch): CordilleraError {
+  const { rangeId } = route
+  const details = { rangeId, node }
+  if (reason === 'damaged') {
+    const detail = `data of range ${rangeId} is damaged on node ${node}, and there is no other replica. Write or delete the key to repair it, or restore a backup`
+    return new CordilleraError('STATE_DAMAGED', { detail, details })
+  }
+  const detail = `node ${node} cannot read its disk right now; it may have no file descriptors left. Try again later`
+  return new CordilleraError('UNAVAILABLE', { detail, details })
 }
 
 export function snapshotExpired(): CordilleraError {
-  return new CordilleraError('SNAPSHOT_EXPIRED', { detail: 'the snapshot is no longer kept; begin again' })
+  return new CordilleraError('SNAPSHOT_EXPIRED', { detail: 'the snapshot has expired; start again' })
 }

@@ -72,6 +72,8 @@ test.each<[string, Outcome, Partial<Attempt>, string]>([
   ['a closing node that gave its leadership away', refused('closing', 2), {}, 'retry follow 2'],
   ['an overloaded leader', refused('overloaded', 1), {}, 'retry stay'],
   ['an overloaded leader, with another hint', refused('overloaded', 2), {}, 'retry stay'],
+  ['a damaged value', refused('damaged', 1), { kind: 'read' }, 'unreadable settle'],
+  ['a scan over something that cannot be read now', refused('unreadable', 1), { kind: 'scan' }, 'unreadable settle'],
   ['full disks', refused('disk-full', 1), {}, 'disk-full settle'],
   ['full disks, for a write that may be there', refused('disk-full', 1), { mayBeProposed: true }, 'retry stay'],
   ['a mismatch with news, from the leader', refused('epoch-mismatch', 1), { isRouteStale: true }, 'retry keep'],

@@ -29,8 +29,12 @@ export interface Attempt {
 }
 
 export interface Decision {
-  /** `expired`: the snapshot is gone. `disk-full`: values are not taken. `may-be-proposed`: retry, and never say again that it was surely not applied. */
-  readonly operations: 'answer' | 'expired' | 'disk-full' | 'may-be-proposed' | 'retry'
+  /**
+   * `expired`: the snapshot has expired. `disk-full`: values are refused. `unreadable`: the data,
+   * or the first key of a read, cannot be read on any replica. `may-be-proposed`: retry, but from
+   * now on the outcome may be unknown.
+   */
+  readonly operations: 'answer' | 'expired' | 'disk-full' | 'unreadable' | 'may-be-proposed' | 'retry'
   readonly next: NextStep
 }
 
@@ -53,6 +57,7 @@ const RETRY_AND_STAY: Decision = { operations: 'retry', next: { kind: 'stay' } }
 const RETRY_AND_ROTATE: Decision = { operations: 'retry', next: ROTATE }
 const RETRY_DOUBTED: Decision = { operations: 'may-be-proposed', next: ROTATE }
 const DISK_FULL: Decision = { operations: 'disk-full', next: { kind: 'settle' } }
+const UNREADABLE: Decision = { operations: 'unreadable', next: { kind: 'settle' } }
 const EXPIRED: Decision = { operations: 'expired', next: { kind: 'settle' } }
 
 export function decideNext(outcome: Outcome, attempt: Attempt): Decision {
@@ -75,6 +80,8 @@ type RefusalReason = Extract<RangeReply, { kind: 'refused' }>['reason']
 function decideAfterRefusal(reason: RefusalReason, leader: NodeId, attempt: Attempt): Decision {
   if (reason === 'overloaded') return RETRY_AND_STAY
   if (reason === 'snapshot-expired') return EXPIRED
+  // As above.
+  if (reason === 'damaged' || reason === 'unreadable') return attempt.mayBeProposed ? RETRY_AND_STAY : UNREADABLE
   // What may have been proposed before is not said to be refused: it is asked for until its deadline.
   if (reason === 'disk-full') return attempt.mayBeProposed ? RETRY_AND_STAY : DISK_FULL
   if (leader === 0) return RETRY_AND_ROTATE

@@ -26,6 +26,10 @@ export class RouteTable {
     return this.#cache.all()
   }
 
+  routes(): Iterable<Route> {
+    return this.#routes.values()
+  }
+
   /** The route of the range that holds the key. */
   find(key: Key): Route {
     const descriptor = this.#cache.find(key)

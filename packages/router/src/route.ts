@@ -1,10 +1,10 @@
 import { assert, type NodeId, type RangeId, type Version } from '@cordillera/base'
 import { type Descriptor, WriteBlockBuilder } from '@cordillera/ranges'
 import type { RouterLimits } from './limits.js'
+import type { Numbering } from './numbering.js'
 import {
   type AnyBatch,
   type Lane,
-  type Numbering,
   OutcomeBatch,
   ReadBatch,
   ScanBatch,
@@ -33,6 +33,8 @@ export class Route {
   isAwake = false
   /** False once the range is gone; its batches on the way still come back here. */
   isCurrent = true
+  /** Whether writes were sent to the range, so that it has a session of this router. */
+  hasWritten = false
   /** What was heard last instead of an answer, for a person. */
   lastTrouble = ''
   /** Until then no value is sent to the range, whose disks are full; 0: it is not known to be. */
@@ -115,6 +117,7 @@ export class Route {
   }
 
   openWrites(sequence: number): WriteBatch {
+    this.hasWritten = true
     this.#sealWrites()
     const batch = new WriteBatch(this, this.epochVersion, sequence, {
       builder: this.#builder,

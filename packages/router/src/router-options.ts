@@ -1,4 +1,4 @@
-import type { Clock, Incarnation, Key, Logger, Random, RangeId } from '@cordillera/base'
+import type { Clock, Incarnation, Key, Logger, Random, RangeId, Version } from '@cordillera/base'
 import type { RouterLimits } from './limits.js'
 import type { RangeCall } from './range-call.js'
 import type { SnapshotSource } from './snapshot-source.js'
@@ -7,6 +7,8 @@ export interface RouterOptions {
   readonly rangeCall: RangeCall
   /** Of this node: with it, the numbers of writes are never used again. */
   readonly incarnation: Incarnation
+  /** A timestamp that is already in use. Ranges that have evicted many sessions need it. */
+  readonly latestSeen?: Version
   readonly snapshots: SnapshotSource
   readonly clock: Clock
   readonly random: Random

@@ -1,8 +1,10 @@
 import {
   decodeWriteBlock,
   OUTCOME_EXPIRED,
+  OUTCOME_FORGOTTEN,
   OUTCOME_MEMORY_FULL,
   OUTCOME_REUSED,
+  SESSION_ENDED,
   VALUE_BYTES_MAX,
 } from '@cordillera/ranges'
 import type { RangeReply, ScanRequest, TimestampsRequest, WriteRequest } from '@cordillera/wire'
@@ -500,6 +502,56 @@ describe('outcomes', () => {
     expect(answers[1]![0]).toMatchObject({ code: 'VERSION_MISMATCH', details: { version: 5 } })
     expect(answers[2]![0]).toMatchObject({ code: 'VERSION_MISMATCH', details: { version: 0 } })
     expect(answers.slice(3).map(codeOf)).toEqual(['IDEMPOTENCY_KEY_REUSED', 'OVERLOADED', 'OUTCOME_UNKNOWN'])
+  })
+
+  test('a write is sent again under its number to a range that has evicted the session', () => {
+    const s = setUp()
+    settle(s, 'a')
+    const answers = [s.put('a'), s.put('b')]
+    s.clock.turn()
+    const first = decodeWriteBlock((s.calls.last.request as WriteRequest).block)
+    s.calls.last.reply({ kind: 'written', outcomes: [OUTCOME_FORGOTTEN, OUTCOME_FORGOTTEN] })
+    s.clock.advance(100)
+    const second = decodeWriteBlock((s.calls.last.request as WriteRequest).block)
+    expect([first.sentAfter, second.sentAfter]).toEqual([0, 77])
+    expect(second.commands).toEqual(first.commands)
+    s.calls.last.reply({ kind: 'written', outcomes: [80, 81] })
+    expect(answers).toEqual([[80], [81]])
+    s.put('c')
+    s.clock.turn()
+    expect(decodeWriteBlock((s.calls.last.request as WriteRequest).block).sentAfter).toBe(81)
+    expect(s.router.stats).toMatchObject({ operationsWaiting: 1, outcomeUnknown: 0 })
+  })
+
+  test('a write that may have run before an eviction is not sent as a new one', () => {
+    const s = setUp()
+    settle(s, 'a')
+    const answers = s.put('a')
+    s.clock.turn()
+    s.calls.last.reply(undefined)
+    s.clock.advance(1_000)
+    expect(answers).toEqual([])
+    const { length } = s.calls.sent
+    expect(decodeWriteBlock((s.calls.last.request as WriteRequest).block).sentAfter).toBe(0)
+    s.calls.last.reply({ kind: 'written', outcomes: [OUTCOME_FORGOTTEN] })
+    s.clock.advance(1_000)
+    expect(codeOf(answers)).toBe('OUTCOME_UNKNOWN')
+    expect(s.calls.sent).toHaveLength(length)
+  })
+
+  test('a session that ends tells every range that it wrote to, and changes nothing there', async () => {
+    const s = setUp({}, halves)
+    settle(s, 'a', 'z')
+    s.put('a')
+    s.clock.turn()
+    s.calls.last.reply(written(s.calls.last.request))
+    s.calls.sent.length = 0
+    const ended = s.router.endSession()
+    expect(s.calls.sent.map(({ request }) => (request as WriteRequest).rangeId)).toEqual([5])
+    const { lowestOutstanding, commands } = decodeWriteBlock((s.calls.last.request as WriteRequest).block)
+    expect([lowestOutstanding, commands]).toMatchObject([SESSION_ENDED, [{ step: { step: 'recall' } }]])
+    s.calls.last.reply(written(s.calls.last.request))
+    await ended
   })
 
   test('every request says which numbers are still outstanding', () => {

@@ -1,10 +1,10 @@
 import type { Clock, CordilleraError, Key, Logger, NodeId, RangeId, Timer, Version } from '@cordillera/base'
 import { type Descriptor, SYSTEM_SPAN, type WriteGuard } from '@cordillera/ranges'
-import type { DecidedReply, RangeReply, TimestampsReply, VersionedValue } from '@cordillera/wire'
+import type { DecidedReply, RangeReply, RefusedReply, TimestampsReply, VersionedValue } from '@cordillera/wire'
 import { Admission } from './admission.js'
 import type { RouterLimits } from './limits.js'
 import type { MergedScanPlan } from './merged-scan.js'
-import { OutstandingSequences } from './outstanding.js'
+import { Numbering } from './numbering.js'
 import {
   type AnyBatch,
   type Done,
@@ -16,7 +16,7 @@ import {
   WriteBatch,
 } from './pending-batch.js'
 import type { RangeCall } from './range-call.js'
-import { diskFull, refuseValue, routerClosed, snapshotExpired, unavailable, unknownOutcome } from './refusals.js'
+import { diskFull, refuseValue, routerClosed, snapshotExpired, timedOut, unreadable } from './refusals.js'
 import type { Route } from './route.js'
 import { decideNext, isLost, KEEP, LOST, NOT_SENT, type Outcome, ROTATE, STAY } from './route-decision.js'
 import { RouteTable } from './route-table.js'
@@ -27,9 +27,6 @@ import { type AskPage, clip, refusePage, type ScanPlan, type ScanResult } from '
 import type { SnapshotSource } from './snapshot-source.js'
 import { Transactions } from './transactions.js'
 import { WriteIntake } from './write-intake.js'
-
-export type { Done } from './pending-batch.js'
-export type { RouterOptions } from './router-options.js'
 
 /**
  * Takes any operation on any node to the leader of its key's range, and its answer back, within a deadline.
@@ -49,7 +46,7 @@ export class Router {
   readonly #onRouteMissing: ((key: Key) => void) | undefined
   readonly #onRouteLost: ((rangeId: RangeId) => void) | undefined
   readonly #snapshots: SnapshotSource
-  readonly #outstanding = new OutstandingSequences()
+  readonly #numbering: Numbering
   readonly #isUp: (node: NodeId) => boolean
   readonly #table: RouteTable
   /** The last key for which no range was known; told at most once a sweep. */
@@ -80,22 +77,23 @@ export class Router {
     const { self } = rangeCall
     this.#isUp = (node) => node === self || rangeCall.isUp(node)
     this.#snapshots = options.snapshots
-    const session = { nodeId: self, incarnation: options.incarnation }
-    const numbering = { session, outstanding: this.#outstanding }
+    const numbering = new Numbering({ nodeId: self, incarnation: options.incarnation }, options.latestSeen)
+    this.#numbering = numbering
     const context = { self, isUp: this.#isUp, clock, random, limits, numbering }
     this.#table = new RouteTable(context, (route) => this.#wake(route))
     this.#intake = new WriteIntake({
-      ...{ clock, random, limits, stats: this.#stats, outstanding: this.#outstanding },
+      ...{ clock, random, limits, stats: this.#stats, numbering },
       routeOf: (key) => this.#routeOf(key),
       nextSequence: () => ++this.#sequence,
       track: (batch) => this.#track(batch),
       wake: (route) => this.#wake(route),
       finish: (batch) => this.#finish(batch),
       retry: (batch) => this.#retry(batch),
+      renewTime: (done) => numbering.renewTime(options.snapshots, clock.now() + limits.outcomeMs, done),
       onAnswered: (operations) => this.#admission.onAnswered(operations),
     })
     this.transactions = new Transactions({
-      ...{ clock, random, limits, session, outstanding: this.#outstanding, logger },
+      ...{ clock, random, limits, numbering, logger },
       rangeOf: (key) => this.#table.find(key).rangeId,
       tryAdmit: (key, bytes) => this.#tryAdmit(key, bytes),
       onAnswered: () => this.#admission.onAnswered(1),
@@ -144,7 +142,7 @@ export class Router {
     this.#stats.writes++
     if (route.descriptor === undefined) this.#onMissing(key)
     const bytes = key.length + value.length
-    this.#intake.open(route, bytes).put(this.#outstanding.take(), key, value, guard, deadlineMs, done)
+    this.#intake.open(route, bytes).put(this.#numbering.outstanding.take(), key, value, guard, deadlineMs, done)
     this.#stats.operationBytesWaiting += bytes
     this.#wake(route)
   }
@@ -158,7 +156,7 @@ export class Router {
     }
     this.#stats.writes++
     const route = this.#routeOf(key)
-    this.#intake.open(route, key.length).delete(this.#outstanding.take(), key, guard, deadlineMs, done)
+    this.#intake.open(route, key.length).delete(this.#numbering.outstanding.take(), key, guard, deadlineMs, done)
     this.#stats.operationBytesWaiting += key.length
     this.#wake(route)
   }
@@ -232,6 +230,11 @@ export class Router {
   /** Refuses new operations with CLOSED from now on, and resolves once every earlier one is answered. */
   drain(): Promise<void> {
     return this.#admission.drain()
+  }
+
+  /** Tells the ranges that the router's session has ended. Call it after the last write. */
+  endSession(): Promise<void> {
+    return this.#numbering.end(this.#table.routes(), this.#rangeCall)
   }
 
   /** Answers everything that waits at once, as if its deadline had passed, and refuses what comes. Idempotent. */
@@ -371,8 +374,9 @@ export class Router {
     route.onEnded(batch)
     route.leader.onEnded(next, batch.node, batch.tenure)
     if (operations === 'answer') this.#answer(batch, outcome as RangeReply)
-    else if (operations === 'expired') this.#failExpired(batch)
+    else if (operations === 'expired') this.#refuse(batch, snapshotExpired())
     else if (operations === 'disk-full') this.#onDiskFull(batch)
+    else if (operations === 'unreadable') this.#refuse(batch, unreadable(outcome as RefusedReply, batch))
     else {
       if (operations === 'may-be-proposed') batch.mayBeProposed = true
       route.lastTrouble = `node ${batch.node}: ${outcome.kind === 'refused' ? outcome.reason : outcome.kind}`
@@ -405,6 +409,11 @@ export class Router {
       this.#finish(batch)
       batch.answer([{ kind: 'page', span: batch.span, page: reply }])
     }
+  }
+
+  #refuse(batch: AnyBatch, error: CordilleraError): void {
+    this.#onFailed(batch, batch.refuse(error))
+    this.#retry(batch)
   }
 
   /** Values are refused, at once and for a while; what else was in the batch goes by itself. */
@@ -460,21 +469,18 @@ export class Router {
     return batch.live
   }
 
-  #failExpired(batch: AnyBatch): void {
-    this.#finish(batch)
-    const failed = batch.fail(snapshotExpired())
-    if (batch.kind === 'read') this.#admission.onAnswered(failed)
+  #onFailed({ kind }: AnyBatch, failed: number): void {
+    if (kind === 'timestamps' || kind === 'outcome') this.#asking -= failed
+    else if (kind !== 'scan') this.#admission.onAnswered(failed)
   }
 
   /** Answers what is due, without changing where the batch stands; true when nothing is left of it and it is finished. */
   #failDue(batch: AnyBatch, nowMs: number): boolean {
-    const isUnknown = batch.kind === 'write' && (batch.state === 'in-flight' || batch.mayBeProposed)
-    const error = isUnknown ? unknownOutcome(batch.route, batch.node) : unavailable(batch.route)
+    const error = timedOut(batch)
     const failed = batch.fail(error, nowMs)
-    this.#stats[isUnknown ? 'outcomeUnknown' : 'unavailable'] += failed
+    this.#stats[error.code === 'OUTCOME_UNKNOWN' ? 'outcomeUnknown' : 'unavailable'] += failed
     if (batch.live === 0) this.#finish(batch)
-    if (batch.kind === 'timestamps' || batch.kind === 'outcome') this.#asking -= failed
-    else if (batch.kind !== 'scan') this.#admission.onAnswered(failed)
+    this.#onFailed(batch, failed)
     return batch.live === 0
   }
 

@@ -2,7 +2,7 @@ import { CordilleraError, type Key, keyAfter, ManualClock, SeededRandom, silentL
 import type { Command, Mutation, TransactionStep } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
 import { defaultRouterLimits } from './limits.js'
-import { OutstandingSequences } from './outstanding.js'
+import { Numbering } from './numbering.js'
 import { Transactions, type TransactionsParts } from './transactions.js'
 
 /** What the coordinator sends, and what it makes of the answers. Every key is in a range of its own. */
@@ -16,7 +16,7 @@ class World {
   constructor(refusal: (step: TransactionStep['step'], key: Key, times: number) => CordilleraError | undefined) {
     const parts: TransactionsParts = {
       ...{ clock: this.clock, random: new SeededRandom(1), logger: silentLogger, limits: defaultRouterLimits },
-      ...{ session: { nodeId: 1, incarnation: 1 }, outstanding: new OutstandingSequences() },
+      numbering: new Numbering({ nodeId: 1, incarnation: 1 }),
       rangeOf: (key) => key.charCodeAt(0),
       tryAdmit: () => undefined,
       onAnswered: () => {},

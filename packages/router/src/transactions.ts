@@ -13,14 +13,13 @@ import {
   isConditional,
   type Lock,
   type Mutation,
-  type Session,
   type TransactionId,
   type TransactionStep,
   type WriteGuard,
 } from '@cordillera/ranges'
 import type { DecidedReply } from '@cordillera/wire'
 import type { RouterLimits } from './limits.js'
-import type { OutstandingSequences } from './outstanding.js'
+import type { Numbering } from './numbering.js'
 import type { Done, TransactionAsked } from './pending-batch.js'
 import { isUnchanged, tryReadKeys } from './read-set.js'
 import { refuseKey, refuseValue } from './refusals.js'
@@ -42,8 +41,7 @@ export interface TransactionsParts {
   readonly random: Random
   readonly logger: Logger
   readonly limits: RouterLimits
-  readonly session: Session
-  readonly outstanding: OutstandingSequences
+  readonly numbering: Numbering
   /** As far as is known; 0: it is not. */
   rangeOf(key: Key): RangeId
   /** Counts the write in as one operation; or says why not. */
@@ -61,6 +59,12 @@ export interface DecidedTransaction {
   readonly participants: readonly Key[]
   /** 0: it was aborted. */
   readonly version: Version
+}
+
+/** A transaction of this coordinator. */
+interface BegunTransaction extends Omit<DecidedTransaction, 'version'> {
+  /** A timestamp from before the transaction began. Everything that it sends is newer. */
+  readonly begunAfter: Version
 }
 
 /** A write on its way. */
@@ -156,9 +160,14 @@ export class Transactions {
    * Sees to it that a transaction does not commit any more; resolves to the version that it has committed at, 0 when it never
    * will. `over`: it is not there, and surely does not begin; what is still locked for it has not committed.
    */
-  async abort(transaction: TransactionId, home: Key, deadlineMs: number): Promise<Version | 'over'> {
+  async abort(
+    transaction: TransactionId,
+    home: Key,
+    deadlineMs: number,
+    begunAfter: Version = 0,
+  ): Promise<Version | 'over'> {
     try {
-      return await this.#send(home, { step: 'abort', transaction }, deadlineMs)
+      return await this.#send(home, { step: 'abort', transaction, begunAfter }, deadlineMs)
     } catch (error) {
       if (!(error instanceof CordilleraError)) throw error
       if (error.code === 'CONFLICT') return 0
@@ -220,7 +229,7 @@ export class Transactions {
 
   /** One command of one range. `again`: surely nothing was written, and it may be another one by now. */
   async #writeGroup({ mutations, deadlineMs, guard, settledUntilMs }: Attempted): Promise<Version | 'again'> {
-    const { outstanding, session } = this.#parts
+    const { outstanding, session, latestSeen: begunAfter } = this.#parts.numbering
     const { key } = mutations[0]!
     this.counts.groups++
     // While it is held, no range forgets what the numbers above it came to.
@@ -231,8 +240,9 @@ export class Transactions {
     } catch (error) {
       // It may have been written, before the range was cut: the one of its first key knows, or makes sure that it never
       // will be.
-      if (isScattered(error)) return await this.#settle({ sequence, ...session }, key, deadlineMs, unknownAfter(error))
-      if (isUnknown(error)) return await this.#settle({ sequence, ...session }, key, settledUntilMs, error)
+      const begun = { transaction: { sequence, ...session }, home: key, participants: [], begunAfter }
+      if (isScattered(error)) return await this.#settle(begun, deadlineMs, unknownAfter(error))
+      if (isUnknown(error)) return await this.#settle(begun, settledUntilMs, error)
       throw error
     } finally {
       outstanding.onAnswered(hold)
@@ -240,7 +250,7 @@ export class Transactions {
   }
 
   async #writeDistributed(attempted: Attempted, tries: number): Promise<Version | 'again'> {
-    const { outstanding, session } = this.#parts
+    const { outstanding, session, latestSeen: begunAfter } = this.#parts.numbering
     const { mutations, deadlineMs, guard } = attempted
     this.counts.distributed++
     const home = mutations[0]!.key
@@ -250,7 +260,7 @@ export class Transactions {
     // the outcome.
     const hold = outstanding.take()
     const transaction: TransactionId = { sequence: outstanding.take(), ...session }
-    const ended = { transaction, home, participants: mutations.slice(1).map(({ key }) => key) }
+    const ended = { transaction, home, participants: mutations.slice(1).map(({ key }) => key), begunAfter }
     try {
       const failures = await this.#lockAll(ended, mutations, deadlineMs, tries)
       if (failures.length === 0) return await this.#commit(ended, attempted)
@@ -265,7 +275,7 @@ export class Transactions {
 
   /** All locks have applied. */
   async #commit(
-    ended: Omit<DecidedTransaction, 'version'>,
+    ended: BegunTransaction,
     { deadlineMs, guard, stillHolds, settledUntilMs }: Attempted,
   ): Promise<Version | 'again'> {
     const { transaction, home } = ended
@@ -280,7 +290,7 @@ export class Transactions {
       return version
     } catch (error) {
       if (isUnknown(error)) {
-        const settled = await this.#settle(transaction, home, settledUntilMs, error)
+        const settled = await this.#settle(ended, settledUntilMs, error)
         this.#endLater({ version: settled === 'again' ? 0 : settled, ...ended })
         return settled
       }
@@ -295,8 +305,12 @@ export class Transactions {
    * What an operation has come to whose answer did not arrive; `again`: it never takes effect. Throws `unknown` when
    * nobody says.
    */
-  async #settle(id: TransactionId, home: Key, untilMs: number, unknown: unknown): Promise<Version | 'again'> {
-    const known = await this.abort(id, home, untilMs).catch(() => 'over' as const)
+  async #settle(
+    { transaction, home, begunAfter }: BegunTransaction,
+    untilMs: number,
+    unknown: unknown,
+  ): Promise<Version | 'again'> {
+    const known = await this.abort(transaction, home, untilMs, begunAfter).catch(() => 'over' as const)
     if (known === 'over') throw unknown
     return known > 0 ? known : 'again'
   }
@@ -307,7 +321,7 @@ export class Transactions {
    * two that want the same keys, the first to have one has the others sooner or later.
    */
   async #lockAll(
-    { transaction, home, participants }: Omit<DecidedTransaction, 'version'>,
+    { transaction, home, participants, begunAfter }: BegunTransaction,
     mutations: readonly Mutation[],
     deadlineMs: number,
     tries: number,
@@ -322,6 +336,7 @@ export class Transactions {
       const step = {
         step: 'lock',
         transaction,
+        begunAfter,
         home,
         mutations: group,
         participants: isHome ? participants : [],
@@ -354,8 +369,8 @@ export class Transactions {
     number: number | undefined,
     until: { readonly waitsUntilMs: number; readonly deadlineMs: number },
   ): Promise<Version> {
-    const { clock, outstanding } = this.#parts
-    const sequence = number ?? outstanding.take()
+    const { clock, numbering } = this.#parts
+    const sequence = number ?? numbering.outstanding.take()
     for (;;) {
       try {
         return await this.#send(key, step, until.deadlineMs, { sequence })
@@ -390,11 +405,12 @@ export class Transactions {
   }
 
   /** Nobody waits for it: what is left undone here, the leaders of the ranges do after a while. */
-  #endLater(ended: Omit<DecidedTransaction, 'version'> & { readonly version?: Version }): void {
+  #endLater(ended: BegunTransaction & { readonly version?: Version }): void {
     const { clock, limits, logger } = this.#parts
     const deadlineMs = clock.now() + limits.transactionEndMs
-    const { transaction, home, version } = ended
-    const decided = version === undefined ? this.abort(transaction, home, deadlineMs) : Promise.resolve(version)
+    const { transaction, home, begunAfter, version } = ended
+    const decided =
+      version === undefined ? this.abort(transaction, home, deadlineMs, begunAfter) : Promise.resolve(version)
     decided
       .then((known) => this.end({ ...ended, version: known === 'over' ? 0 : known }, deadlineMs))
       .catch((error) => logger.debug('transaction-left', { error: String(error) }))
@@ -406,8 +422,8 @@ export class Transactions {
     deadlineMs: number,
     options: { readonly sequence?: number; readonly guard?: WriteGuard | undefined } = {},
   ): Promise<Version> {
-    const { send, outstanding } = this.#parts
-    const { sequence = outstanding.take(), guard } = options
+    const { send, numbering } = this.#parts
+    const { sequence = numbering.outstanding.take(), guard } = options
     const command: Command = { kind: 'transaction', sequence, key, step, ...(guard === undefined ? {} : { guard }) }
     return new Promise((resolve, reject) => {
       send(command, deadlineMs, (error, version) => (error === undefined ? resolve(version) : reject(error)))

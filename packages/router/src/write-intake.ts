@@ -1,8 +1,8 @@
 import type { Clock, CordilleraError, Key, Random, Version } from '@cordillera/base'
-import { type Command, keysOfStep, OUTCOME_LOCKED, type OutcomeCode } from '@cordillera/ranges'
+import { type Command, keysOfStep, OUTCOME_FORGOTTEN, type OutcomeCode } from '@cordillera/ranges'
 import type { RouterLimits } from './limits.js'
-import type { OutstandingSequences } from './outstanding.js'
-import { type Done, type WriteBatch, writeBytes } from './pending-batch.js'
+import type { Numbering } from './numbering.js'
+import { type Done, isSentAgain, type WriteBatch, writeBytes } from './pending-batch.js'
 import { outcomeError, scattered } from './refusals.js'
 import type { Route } from './route.js'
 import type { RouterStats } from './router-stats.js'
@@ -16,7 +16,7 @@ export interface WriteIntakeParts {
   readonly random: Random
   readonly limits: RouterLimits
   readonly stats: RouterStats
-  readonly outstanding: OutstandingSequences
+  readonly numbering: Numbering
   /** The route of the range that holds the key; somebody is told when it is not known. */
   routeOf(key: Key): Route
   /** Of batches, by age. */
@@ -27,6 +27,8 @@ export interface WriteIntakeParts {
   finish(batch: WriteBatch): number
   /** Has what is left of the batch sent again. */
   retry(batch: WriteBatch): void
+  /** Raises `numbering.latestSeen` to a new timestamp, if the oracle answers; `done` runs either way. */
+  renewTime(done: () => void): void
   /** So many operations that were admitted have been answered here. */
   onAnswered(operations: number): void
 }
@@ -54,11 +56,16 @@ export class WriteIntake {
     this.#parts.wake(route)
   }
 
-  /** Answers the batch; what met a lock is sent again soon. */
+  /**
+   * Answers the batch. Operations that met a lock, or a range that has evicted this session, are
+   * soon sent again.
+   */
   answer(batch: WriteBatch, outcomes: readonly OutcomeCode[]): void {
-    const { finish, onAnswered } = this.#parts
+    const { finish, onAnswered, numbering, renewTime } = this.#parts
+    const newest = outcomes[outcomes.length - 1]!
+    if (newest > numbering.latestSeen) numbering.latestSeen = newest
     const errorOf = (outcome: OutcomeCode): CordilleraError => outcomeError(outcome, batch)
-    if (!outcomes.includes(OUTCOME_LOCKED)) {
+    if (!outcomes.some(isSentAgain)) {
       onAnswered(finish(batch))
       batch.answerOutcomes(outcomes, errorOf)
       return
@@ -66,13 +73,24 @@ export class WriteIntake {
     const before = batch.live
     batch.answerOutcomes(outcomes, errorOf)
     onAnswered(before - batch.live)
-    if (batch.live === 0) finish(batch)
-    else this.#park(batch)
+    const isForgotten = outcomes.includes(OUTCOME_FORGOTTEN)
+    if (batch.live === 0) {
+      finish(batch)
+      if (isForgotten) renewTime(() => {})
+      return
+    }
+    batch.state = 'parked'
+    if (!isForgotten) this.#park(batch)
+    else
+      renewTime(() => {
+        if (batch.state !== 'parked') return
+        if (!batch.mayBeProposed) batch.renew()
+        this.#park(batch)
+      })
   }
 
   #park(batch: WriteBatch): void {
     const { clock, random, limits, retry, wake } = this.#parts
-    batch.state = 'parked'
     batch.route.lastTrouble = 'a transaction that has locked a key'
     clock.after(1 + random.below(limits.lockPauseMs), () => {
       if (batch.state !== 'parked') return
@@ -100,6 +118,7 @@ export class WriteIntake {
       const batch = known ?? this.#begin(route)
       if (known === undefined) {
         batch.mayBeProposed = true
+        batch.sentAfter = doubted.sentAfter
         batches.set(route, batch)
       }
       this.#add(batch, command, deadlineMs, done)
@@ -130,7 +149,7 @@ export class WriteIntake {
   }
 
   #refuse({ sequence }: Command, done: Done<Version>, error: CordilleraError): void {
-    this.#parts.outstanding.onAnswered(sequence)
+    this.#parts.numbering.outstanding.onAnswered(sequence)
     this.#parts.onAnswered(1)
     done(error, 0)
   }

@@ -9,7 +9,7 @@ import { EncodingSchema, SpreadSchema, TimeoutSchema } from './operator-schemas.
  */
 
 const Count = Type.Integer({ minimum: 0 })
-const CursorSchema = Type.String({ description: 'Goes on where the last page ended.' })
+const CursorSchema = Type.String({ description: 'Continues after the previous page.' })
 
 export const ClusterSchema = Type.Object({
   clusterId: Type.String(),
@@ -17,7 +17,7 @@ export const ClusterSchema = Type.Object({
   nodeCount: Count,
   rangeCount: Count,
   healthy: Type.Boolean(),
-  health: Type.String({ description: 'A sentence for a person.' }),
+  health: Type.String({ description: 'The health in one sentence.' }),
 })
 export type ClusterInfo = Readonly<Static<typeof ClusterSchema>>
 
@@ -40,7 +40,7 @@ export const NodeSchema = Type.Object({
 export type NodeInfo = Readonly<Static<typeof NodeSchema>>
 export const NodesSchema = Type.Object({ nodes: Type.Array(NodeSchema) })
 
-const CountOrNull = Type.Union([Count, Type.Null()], { description: 'Null when the node did not answer.' })
+const CountOrNull = Type.Union([Count, Type.Null()], { description: 'Null if the node did not answer.' })
 
 const RangeReplicaSchema = Type.Object({
   replicaId: Count,
@@ -55,11 +55,11 @@ export const RangeSchema = Type.Object({
   rangeId: Count,
   keyspace: Type.String({ description: 'Empty for the system range.' }),
   spread: Type.Optional(
-    Type.Boolean({ description: 'true for a spread keyspace, whose bounds begin with a bucket, 0 to f.' }),
+    Type.Boolean({ description: 'true for a hash-partitioned keyspace. Its bounds begin with a bucket, 0 to f.' }),
   ),
   start: Type.String(),
-  end: Type.Union([Type.String(), Type.Null()], { description: 'Null is infinity.' }),
-  encoding: Type.Optional(Type.String({ description: 'base64url when a bound is not UTF-8.' })),
+  end: Type.Union([Type.String(), Type.Null()], { description: 'Null: there is no upper bound.' }),
+  encoding: Type.Optional(Type.String({ description: 'base64url if a bound is not UTF-8.' })),
   epoch: Type.Object({ version: Count, confVersion: Count }),
   leader: Type.Union([Count, Type.Null()]),
   term: Count,
@@ -76,17 +76,19 @@ export type RangeInfo = Readonly<Omit<RangeRow, 'encoding' | 'replicas'>> & {
 }
 export const RangesSchema = Type.Object({ ranges: Type.Array(RangeSchema), cursor: Type.Optional(CursorSchema) })
 
-const LimitSchema = Type.Integer({ minimum: 1, maximum: 10_000, description: 'Of a page; 1,000 if left out.' })
-export const KeyspaceSchema = Type.String({ description: 'The keyspace of the keys; `default` if left out.' })
+const LimitSchema = Type.Integer({ minimum: 1, maximum: 10_000, description: 'Entries per page; by default 1,000.' })
+export const KeyspaceSchema = Type.String({ description: 'The keyspace; by default `default`.' })
 
 export const NoQuery = Type.Object({}, { additionalProperties: false })
 
 export const RangesQuery = Type.Object(
   {
-    key: Type.Optional(Type.String({ description: 'The one range that holds this key.' })),
+    key: Type.Optional(Type.String({ description: 'Only the range of this key.' })),
     encoding: Type.Optional(EncodingSchema),
-    node: Type.Optional(Type.Integer({ minimum: 1, description: 'Ranges with a replica on this node.' })),
-    keyspace: Type.Optional(Type.String({ description: 'Ranges of this keyspace; with `key`, the keyspace of it.' })),
+    node: Type.Optional(Type.Integer({ minimum: 1, description: 'Only ranges with a replica on this node.' })),
+    keyspace: Type.Optional(
+      Type.String({ description: 'Only ranges of this keyspace. With `key`: the keyspace of the key.' }),
+    ),
     spread: Type.Optional(SpreadSchema),
     limit: Type.Optional(LimitSchema),
     cursor: Type.Optional(CursorSchema),
@@ -99,12 +101,14 @@ export const ScanQuery = Type.Object(
   {
     keyspace: Type.Optional(KeyspaceSchema),
     spread: Type.Optional(SpreadSchema),
-    prefix: Type.Optional(Type.String({ description: 'Keys that begin so; not with `start` or `end`.' })),
-    start: Type.Optional(Type.String({ description: 'Inclusive.' })),
-    end: Type.Optional(Type.String({ description: 'Exclusive.' })),
+    prefix: Type.Optional(
+      Type.String({ description: 'Only keys with this prefix. Cannot be combined with `start` or `end`.' }),
+    ),
+    start: Type.Optional(Type.String({ description: 'First key, inclusive.' })),
+    end: Type.Optional(Type.String({ description: 'End of the span, exclusive.' })),
     limit: Type.Optional(LimitSchema),
     reverse: Type.Optional(Type.Boolean()),
-    values: Type.Optional(Type.Boolean({ description: 'false: keys and versions alone.' })),
+    values: Type.Optional(Type.Boolean({ description: 'false: return only keys and versions.' })),
     cursor: Type.Optional(CursorSchema),
     encoding: Type.Optional(EncodingSchema),
     timeoutMs: Type.Optional(TimeoutSchema),

@@ -1,11 +1,11 @@
-import type { Buffer } from 'node:buffer'
 import type { ErrorCode } from '@cordillera/base'
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import type { TObject, TSchema } from 'typebox'
 import { IdParams, NoQuery } from './admin-schemas.js'
-import { refuseCrossSite } from './cross-site.js'
+import { refuseConditions, refuseTrailers } from './conditions.js'
 import { BODY_BYTES_MAX, checkedBody, parseJsonBody, type RouteBody } from './json-body.js'
 import { NoBody } from './operator-schemas.js'
+import type { BodyLimit, RequestBodies } from './request-body.js'
 
 /**
  * A resource's method as one value: the router, the checks and the OpenAPI document are made from it, so that they
@@ -24,8 +24,10 @@ export interface ApiRoute {
   readonly query?: TObject
   /** Of anything but a GET. Left out: a body is empty or `{}`. */
   readonly body?: RouteBody
-  /** Left out: `BODY_BYTES_MAX`. */
-  readonly bodyBytesMax?: number
+  /** `handle` reads and checks the body itself. */
+  readonly readsBody?: true
+  /** Whether the route supports `Idempotency-Key`. Other routes refuse it. */
+  readonly takesIdempotencyKey?: true
   readonly answers: Readonly<Record<number, ApiAnswer>>
   /** Besides those that any route may answer. */
   readonly refusals: readonly ErrorCode[]
@@ -56,20 +58,15 @@ const PARAMETER = /\{\w+\}/
 const ID = ':id(^\\d{1,16}$)'
 
 /** Registers the routes and returns which resources there are. */
-export function addRoutes(app: FastifyInstance, routes: readonly ApiRoute[]): Resource[] {
+export function addRoutes(app: FastifyInstance, routes: readonly ApiRoute[], bodies: RequestBodies): Resource[] {
   app.removeAllContentTypeParsers()
-  app.addContentTypeParser('*', { parseAs: 'buffer', bodyLimit: BODY_BYTES_MAX }, (_, bytes, done) => {
-    try {
-      done(null, parseJsonBody(bytes as Buffer))
-    } catch (error) {
-      done(error as Error)
-    }
-  })
-  for (const route of routes) addRoute(app, route)
+  // Handlers read the body themselves, whatever its type.
+  app.addContentTypeParser('*', (_, __, done) => done(null))
+  for (const route of routes) addRoute(app, route, bodies)
   return resourcesOf(routes)
 }
 
-function addRoute(app: FastifyInstance, route: ApiRoute): void {
+function addRoute(app: FastifyInstance, route: ApiRoute, bodies: RequestBodies): void {
   const { method, path, query = NoQuery, body } = route
   const response = Object.fromEntries(
     Object.entries(route.answers).flatMap(([status, { schema }]) => (schema === undefined ? [] : [[status, schema]])),
@@ -77,18 +74,20 @@ function addRoute(app: FastifyInstance, route: ApiRoute): void {
   app.route({
     method,
     url: path.replace(PARAMETER, ID),
-    ...(route.bodyBytesMax === undefined ? {} : { bodyLimit: route.bodyBytesMax }),
     schema: { querystring: query, ...(PARAMETER.test(path) ? { params: IdParams } : {}), response },
-    handler: (request, reply) => {
-      if (method !== 'GET') {
-        refuseCrossSite(request.headers)
-        request.body = checkedBody(body ?? NO_BODY, request.body)
+    handler: async (request, reply) => {
+      refuseConditions(request.headers, method === 'GET', route.takesIdempotencyKey === true)
+      if (method !== 'GET' && !route.readsBody) {
+        const bytes = await bodies.read(request.raw, BODY_LIMIT)
+        refuseTrailers(request.raw)
+        request.body = checkedBody(body ?? NO_BODY, parseJsonBody(bytes))
       }
       return route.handle(request, reply)
     },
   })
 }
 
+const BODY_LIMIT: BodyLimit = { bytesMax: BODY_BYTES_MAX, code: 'BAD_REQUEST' }
 const NO_BODY: RouteBody = { schema: NoBody, examples: {} }
 
 function resourcesOf(routes: readonly ApiRoute[]): Resource[] {

@@ -5,32 +5,38 @@ import { batchRoute } from './batch-route.js'
 import { clusterRoutes } from './cluster-routes.js'
 import type { Gate } from './gate.js'
 import { healthRoutes } from './health-routes.js'
+import type { HeldBytes } from './held-bytes.js'
 import type { ServerMetrics } from './metrics.js'
 import { openApiDocument } from './openapi.js'
 import { operatorRoutes } from './operator-routes.js'
+import { RequestBodies } from './request-body.js'
 import { scanRoute } from './scan-route.js'
 import { settingsRoutes } from './settings-routes.js'
+import { WorkTurns } from './work-turns.js'
 
-/** Every resource but single keys: the scan, the admin API, health and metrics, and the document that describes them. */
+/** All routes except those of single keys. */
 export interface ApiPorts {
   readonly gate: Gate
   readonly clock: Clock
   readonly metrics: ServerMetrics
   readonly logger: Logger
+  readonly held: HeldBytes
 }
 
 /** Adds the routes and returns what exists. */
 export function addApiRoutes(app: FastifyInstance, ports: ApiPorts): Resource[] {
-  const { gate, metrics } = ports
+  const { gate, metrics, clock, held } = ports
+  const turns = new WorkTurns(clock)
+  const bodies = new RequestBodies(held)
   const routes = [
-    scanRoute(ports),
-    batchRoute(ports),
+    scanRoute({ ...ports, turns }),
+    batchRoute({ ...ports, bodies, turns }),
     ...clusterRoutes(gate),
     ...operatorRoutes(ports),
     ...settingsRoutes(gate),
     ...healthRoutes(gate, metrics),
   ]
-  return addRoutes(app, [...routes, documentRoute(routes)])
+  return addRoutes(app, [...routes, documentRoute(routes)], bodies)
 }
 
 function documentRoute(others: readonly ApiRoute[]): ApiRoute {

@@ -60,7 +60,7 @@ describe('a batch', () => {
   })
 
   it.each([
-    ['nothing', { ops: [] }, 400, 'BAD_REQUEST', 'ops has at least 1'],
+    ['nothing', { ops: [] }, 400, 'BAD_REQUEST', 'ops must have at least one'],
     ['no list', { ops: 'all' }, 400, 'BAD_REQUEST', 'ops is a list'],
     ['no member', {}, 400, 'BAD_REQUEST', 'the member ops is missing'],
     ['an unknown operation', { ops: [put('a', '1'), { op: 'incr', key: 'a' }] }, 400, 'BAD_REQUEST', 'ops[1] is not'],
@@ -78,6 +78,20 @@ describe('a batch', () => {
     ],
     ['an encoding that does not fit', { ops: [put('a=b', '', { encoding: 'base64url' })] }, 400, 'BAD_ENCODING', ''],
     ['a key that is too large', { ops: [put('k'.repeat(4097), '')] }, 413, 'KEY_TOO_LARGE', '4096'],
+    [
+      'too many operations',
+      { ops: Array.from({ length: 10_001 }, () => ({ op: 'del', key: 'a' })) },
+      413,
+      'BATCH_TOO_LARGE',
+      '10000 operations',
+    ],
+    [
+      'too many bytes',
+      { ops: Array.from({ length: 9 }, (_, i) => put(`${i}`, 'v'.repeat(1 << 20))) },
+      413,
+      'BATCH_TOO_LARGE',
+      '4194304 bytes',
+    ],
     ['a body beyond any batch', { ops: [put('a', 'v'.repeat(33 << 20))] }, 413, 'BATCH_TOO_LARGE', 'bytes'],
   ] as const)('of %s is refused, and nothing is written', async (_, body, status, code, detail) => {
     const answer = await send(body)

@@ -13,7 +13,7 @@ export function clusterRoutes(gate: Gate): ApiRoute[] {
       path: '/v1/admin/cluster',
       operationId: 'getCluster',
       tag: 'cluster',
-      summary: 'The cluster as a whole, and whether it is healthy',
+      summary: 'Show the cluster and its health',
       answers: { 200: { description: 'The cluster.', schema: ClusterSchema } },
       refusals: [],
       handle: () => gate.node().cluster(),
@@ -25,10 +25,9 @@ export function clusterRoutes(gate: Gate): ApiRoute[] {
       path: '/v1/admin/hash',
       operationId: 'hashRanges',
       tag: 'ranges',
-      summary:
-        'Hashes of what the replicas of ranges hold at one timestamp; one that differs from the majority is replaced',
+      summary: 'Compare the replicas of ranges by hash, and replace those that differ from the majority',
       query: HashQuery,
-      answers: { 200: { description: 'Of all ranges, or of one.', schema: HashesSchema } },
+      answers: { 200: { description: 'The hashes of all ranges, or of one.', schema: HashesSchema } },
       refusals: ['NOT_FOUND'],
       handle: async (request) => ({ ranges: await gate.node().placement.hashes((request.query as HashQuery).range) }),
     },
@@ -53,7 +52,7 @@ function nodeRoutes(gate: Gate): ApiRoute[] {
       operationId: 'getNode',
       tag: 'nodes',
       summary: 'One node',
-      answers: { 200: { description: 'A list of this node.', schema: NodesSchema } },
+      answers: { 200: { description: 'A list with only this node.', schema: NodesSchema } },
       refusals: ['NOT_FOUND'],
       handle: async (request) => {
         const { id } = request.params as IdParams
@@ -80,9 +79,9 @@ function rangeRoutes(gate: Gate): ApiRoute[] {
       path: '/v1/admin/ranges',
       operationId: 'listRanges',
       tag: 'ranges',
-      summary: 'Ranges in key order, a page at a time',
+      summary: 'List ranges in key order',
       query: RangesQuery,
-      answers: { 200: { description: 'A page; `cursor` when there are more.', schema: RangesSchema } },
+      answers: { 200: { description: 'A page. The last one has no `cursor`.', schema: RangesSchema } },
       refusals: ['NOT_FOUND', 'BAD_ENCODING', 'KEY_TOO_LARGE'],
       handle: async (request) => {
         const query = request.query as RangesQuery
@@ -96,7 +95,7 @@ function rangeRoutes(gate: Gate): ApiRoute[] {
       operationId: 'getRange',
       tag: 'ranges',
       summary: 'One range',
-      answers: { 200: { description: 'A list of this range.', schema: RangesSchema } },
+      answers: { 200: { description: 'A list with only this range.', schema: RangesSchema } },
       refusals: ['NOT_FOUND'],
       handle: async (request) => {
         const { id } = request.params as IdParams
@@ -110,7 +109,7 @@ function rangeRoutes(gate: Gate): ApiRoute[] {
       path: '/v1/admin/ranges/{rangeId}/explain',
       operationId: 'explainRange',
       tag: 'ranges',
-      summary: 'What was decided about a range, and what was not, and why',
+      summary: 'Explain the placement of a range',
       answers: { 200: { description: 'Decisions, newest first.', schema: ExplanationSchema } },
       refusals: ['NOT_FOUND'],
       handle: (request) => gate.node().placement.explain((request.params as IdParams).id),

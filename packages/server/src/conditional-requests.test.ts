@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
-import { type Answer, type Served, serveFake } from './testing/http-client.js'
+import { type Answer, RawConnection, type Served, serveFake } from './testing/http-client.js'
 
 /** Conditions and Idempotency-Key over a real socket: what reaches the node, what has an effect, and what is answered. */
 let served: Served
@@ -76,18 +76,18 @@ describe.each(['PUT', 'DELETE'])('%s', (method) => {
   it.each<[string, Headers, string]>([
     ['both', { 'if-match': '"1"', 'if-none-match': '*' }, 'not both'],
     ['both stars', { 'if-match': '*', 'if-none-match': '*' }, 'not both'],
-    ['a list', { 'if-match': '"1", "2"' }, 'not a list'],
+    ['a list', { 'if-match': '"1", "2"' }, 'only one entity tag'],
     ['a weak tag', { 'if-match': 'W/"1"' }, 'strong'],
     ['a star in a list', { 'if-match': '*, "1"' }, 'If-Match is *'],
     ['no tag', { 'if-match': '' }, 'If-Match is *'],
     ['a tag without quotes', { 'if-match': '1' }, 'double quotes'],
-    ['version 0', { 'if-match': '"0"' }, 'from 1'],
-    ['a leading zero', { 'if-match': '"01"' }, 'from 1'],
-    ['a version beyond 53 bits', { 'if-match': '"9007199254740992"' }, '2^53-1'],
-    ['a tag of someone else', { 'if-match': '"abc"' }, 'from 1'],
-    ['If-None-Match with a tag', { 'if-none-match': '"1"' }, '* alone'],
-    ['If-None-Match with a list', { 'if-none-match': '*, "1"' }, '* alone'],
-    ['an empty If-None-Match', { 'if-none-match': '' }, '* alone'],
+    ['version 0', { 'if-match': '"0"' }, 'a version in double quotes'],
+    ['a leading zero', { 'if-match': '"01"' }, 'a version in double quotes'],
+    ['a version beyond 53 bits', { 'if-match': '"9007199254740992"' }, 'a version in double quotes'],
+    ['a tag of someone else', { 'if-match': '"abc"' }, 'a version in double quotes'],
+    ['If-None-Match with a tag', { 'if-none-match': '"1"' }, 'the only If-None-Match'],
+    ['If-None-Match with a list', { 'if-none-match': '*, "1"' }, 'the only If-None-Match'],
+    ['an empty If-None-Match', { 'if-none-match': '' }, 'the only If-None-Match'],
     ['an empty Idempotency-Key', { 'idempotency-key': '' }, 'Idempotency-Key'],
     ['an Idempotency-Key with a space', { 'idempotency-key': 'a b' }, 'visible ASCII'],
     ['two Idempotency-Keys', { 'idempotency-key': 'a, b' }, 'visible ASCII'],
@@ -212,5 +212,78 @@ describe('a read that was not changed', () => {
     const lines = (await fresh.get('/metrics')).text.split('\n')
     expect(lines).toContain('cordillera_http_requests_total{method="GET",status="3xx"} 1')
     await fresh.close()
+  })
+})
+
+/** If one of these headers were ignored, the server would do what the client wanted to prevent. */
+describe('an unsupported condition', () => {
+  const DATE = 'Tue, 01 Dec 2026 00:00:00 GMT'
+
+  it.each([
+    ...[{ 'if-unmodified-since': DATE }, { 'if-modified-since': DATE }, { 'if-range': '"1"' }, { if: '(["1"])' }],
+    ...[{ 'if-schedule-tag-match': '"1"' }, { range: 'bytes=0-1' }, { 'content-range': 'bytes 0-1/9' }],
+    ...[{ 'if-none-match': '*', 'if-unmodified-since': DATE }],
+  ])('is refused with a write: %o', async (headers) => {
+    await existing()
+    for (const method of ['PUT', 'DELETE']) expect((await write(method, headers as Headers)).status).toBe(400)
+    const batch = { method: 'POST', path: '/v1/batch', body: '{"ops":[{"op":"del","key":"a"}]}' }
+    expect((await served.send({ ...batch, headers: headers as Headers })).status).toBe(400)
+    expect(value()).toBe('old')
+  })
+
+  it('does not count beside If-Match', async () => {
+    const etag = await existing()
+    expect((await served.send({ path: PATH, headers: { 'if-match': etag, 'if-unmodified-since': DATE } })).status).toBe(
+      200,
+    )
+    expect((await put({ 'if-match': etag, 'if-unmodified-since': DATE })).status).toBe(204)
+  })
+
+  it('is refused with a read, unless it only saves bytes', async () => {
+    await existing()
+    for (const path of [PATH, '/v1/kv', '/metrics']) {
+      expect((await served.send({ path, headers: { 'if-unmodified-since': DATE } })).status).toBe(400)
+      const saving = { 'if-modified-since': DATE, range: 'bytes=0-0', 'if-range': '"1"' }
+      expect((await served.send({ path, headers: saving })).status).toBe(200)
+    }
+  })
+
+  it.each([
+    ['POST', '/v1/batch', '{"ops":[{"op":"del","key":"a"}]}', { 'if-match': '*' }],
+    ['POST', '/v1/batch', '{"ops":[{"op":"del","key":"a"}]}', { 'if-none-match': '*' }],
+    ['PUT', '/v1/admin/settings', '{"placementEnabled":false}', { 'if-match': '"1"' }],
+    ['POST', '/v1/admin/ranges/2/split', '{}', { 'idempotency-key': 'once' }],
+  ])('is refused by %s %s', async (method, path, body, headers) => {
+    await existing()
+    expect((await served.send({ method, path, body, headers })).status).toBe(400)
+    expect(value()).toBe('old')
+    expect(served.node.operatorLog.requests).toEqual([])
+  })
+})
+
+describe('a condition in an unusual place', () => {
+  const raw = async (bytes: string): Promise<string> => {
+    const connection = new RawConnection(served.port).write(bytes)
+    await connection.until(({ received }) => received.includes('\r\n\r\n'))
+    connection.destroy()
+    return connection.received.slice(0, 'HTTP/1.1 412'.length)
+  }
+  const line = 'PUT /v1/kv/a HTTP/1.1\r\nHost: x\r\n'
+
+  it.each([0, 100, 995, 998, 999, 1_998, 1_999, 2_000, 5_000, 8_000])(
+    'holds after %i other headers',
+    async (others) => {
+      await existing()
+      const head = `${line}Content-Length: 3\r\n${'X: 12\r\n'.repeat(others)}If-None-Match: *\r\n\r\n`
+      expect(await raw(`${head}new`)).toBe(others < 998 ? 'HTTP/1.1 412' : 'HTTP/1.1 400')
+      expect(value()).toBe('old')
+    },
+  )
+
+  it('is refused as a trailer', async () => {
+    await existing()
+    const head = `${line}Transfer-Encoding: chunked\r\nTrailer: If-None-Match\r\n\r\n`
+    expect(await raw(`${head}3\r\nnew\r\n0\r\nIf-None-Match: *\r\n\r\n`)).toBe('HTTP/1.1 400')
+    expect(value()).toBe('old')
   })
 })

@@ -1,4 +1,4 @@
-import type { IncomingHttpHeaders } from 'node:http'
+import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
 import { CordilleraError, type Key, type Version } from '@cordillera/base'
 import type { WriteGuard } from '@cordillera/ranges'
 import {
@@ -15,18 +15,20 @@ import { idempotencyOf, parseIdempotencyKey } from './idempotency.js'
 /**
  * Conditional requests (RFC 9110, 13) and writes that take effect once.
  *
- * A read's conditions are decided here, on the value that was read. A write's are decided where it is applied; what this
- * API could not pass on as exactly one condition is refused with BAD_REQUEST, never weakened. A request without these
- * headers costs their lookups, and nothing else.
+ * Conditions of reads are checked here, on the value that was read. Conditions of writes are
+ * checked where the write is applied. A write can have only one condition; others are refused with
+ * BAD_REQUEST.
  */
 export interface ReadConditions {
   readonly ifMatch: TagField | undefined
   readonly ifNoneMatch: TagField | undefined
 }
 
-/** Undefined without conditions. Throws BAD_REQUEST for headers that are malformed. */
+/** Undefined without conditions. Throws BAD_REQUEST for headers that are malformed or cannot be kept. */
 export function readConditionsOf(headers: IncomingHttpHeaders): ReadConditions | undefined {
   const ifMatch = headers['if-match']
+  // Where both are given, If-Match alone counts (RFC 9110, 13.1.4).
+  if (ifMatch === undefined) refuseDate(headers)
   const ifNoneMatch = headers['if-none-match']
   if (ifMatch === undefined && ifNoneMatch === undefined) return undefined
   return {
@@ -48,12 +50,16 @@ export interface WriteDemand {
   readonly idempotencyKey: string | undefined
 }
 
-/** Undefined for a plain write. Throws BAD_REQUEST, and then nothing may be written. `ttlMs`: what is written is to last so long. */
+/**
+ * Undefined for a plain write. Throws BAD_REQUEST, and then nothing may be written. `ttlMs` is the
+ * lifetime of the new value.
+ */
 export function writeDemandOf(headers: IncomingHttpHeaders, ttlMs?: number): WriteDemand | undefined {
   const ifMatch = headers['if-match']
   const ifNoneMatch = headers['if-none-match']
   // Repeated, the header arrives joined by a comma and a space, which no idempotency key contains.
   const idempotencyKey = headers['idempotency-key'] as string | undefined
+  refuseUnknownConditions(headers, ifMatch !== undefined)
   const isUnconditional = ifMatch === undefined && ifNoneMatch === undefined
   if (isUnconditional && idempotencyKey === undefined && ttlMs === undefined) return undefined
   const condition = conditionOf(ifMatch, ifNoneMatch)
@@ -63,7 +69,47 @@ export function writeDemandOf(headers: IncomingHttpHeaders, ttlMs?: number): Wri
   }
 }
 
-/** The demand as it travels to where the write is applied. `key` carries its keyspace's prefix. */
+/**
+ * For resources without versions. Throws BAD_REQUEST for headers that could forbid the request, or
+ * prevent a second execution. Headers that only save an answer are ignored.
+ */
+export function refuseConditions(headers: IncomingHttpHeaders, isRead: boolean, takesIdempotencyKey: boolean): void {
+  if (headers['if-match'] !== undefined) throw refusal('this resource does not support If-Match')
+  if (isRead) {
+    refuseDate(headers)
+    return
+  }
+  if (headers['if-none-match'] !== undefined) throw refusal('this resource does not support If-None-Match')
+  refuseUnknownConditions(headers, false)
+  if (headers['idempotency-key'] === undefined || takesIdempotencyKey) return
+  throw refusal('this resource does not support Idempotency-Key')
+}
+
+/** A write is refused if it has an unknown condition or only a part of a value. */
+function refuseUnknownConditions(headers: IncomingHttpHeaders, hasIfMatch: boolean): void {
+  for (const name in headers) {
+    if (name === 'range' || name === 'content-range') throw refusal(`${name} is not supported; send the whole value`)
+    if (name !== 'if' && !name.startsWith('if-')) continue
+    if (name === 'if-match' || name === 'if-none-match') continue
+    if (name === 'if-unmodified-since' && hasIfMatch) continue
+    throw refusal(`${name} is not supported; use If-Match or If-None-Match`)
+  }
+}
+
+/** A condition in a trailer comes too late, and must not be ignored. */
+export function refuseTrailers({ rawTrailers }: IncomingMessage): void {
+  if (rawTrailers.length > 0) throw refusal(`trailers are not supported; send ${rawTrailers[0]} as a header`)
+}
+
+function refuseDate(headers: IncomingHttpHeaders): void {
+  if (headers['if-unmodified-since'] === undefined) return
+  const detail = 'If-Unmodified-Since is not supported; use If-Match with a version'
+  throw new CordilleraError('BAD_REQUEST', { detail })
+}
+
+/**
+ * The conditions in the form in which the leader gets them. `key` has the prefix of its keyspace.
+ */
 export function guardOf(demand: WriteDemand, method: 'PUT' | 'DELETE', key: Key, body: Uint8Array): WriteGuard {
   const { condition, idempotencyKey } = demand
   if (idempotencyKey === undefined) return condition
@@ -74,11 +120,11 @@ export function guardOf(demand: WriteDemand, method: 'PUT' | 'DELETE', key: Key,
 
 function conditionOf(ifMatch: string | undefined, ifNoneMatch: string | undefined): WriteGuard {
   if (ifMatch !== undefined && ifNoneMatch !== undefined) {
-    throw refusal('a write takes If-Match or If-None-Match, not both')
+    throw refusal('a write can have If-Match or If-None-Match, not both')
   }
   if (ifNoneMatch !== undefined) {
     if (ifNoneMatch === '*') return { ifVersion: 0 }
-    throw refusal('a write takes If-None-Match with * alone: only if there is no such key')
+    throw refusal('the only If-None-Match of a write is *, which means: if the key does not exist')
   }
   if (ifMatch === undefined) return {}
   const field = parseTagField('If-Match', ifMatch)
@@ -87,10 +133,10 @@ function conditionOf(ifMatch: string | undefined, ifNoneMatch: string | undefine
 
 function theVersion(tags: readonly EntityTag[]): Version {
   const tag = tags[0]!
-  if (tags.length > 1) throw refusal('a write takes one entity tag in If-Match, not a list')
-  if (isWeak(tag)) throw refusal('a write takes a strong entity tag in If-Match, without W/')
+  if (tags.length > 1) throw refusal('a write can have only one entity tag in If-Match')
+  if (isWeak(tag)) throw refusal('a write needs a strong entity tag in If-Match, without W/')
   const version = tryVersion(tag)
-  if (version === undefined) throw refusal('an entity tag of this API is a version from 1 to 2^53-1 in double quotes')
+  if (version === undefined) throw refusal('an entity tag must be a version in double quotes, as in the ETag header')
   return version
 }
 

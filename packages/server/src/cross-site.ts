@@ -1,17 +1,69 @@
-import type { IncomingHttpHeaders } from 'node:http'
+import type { IncomingMessage } from 'node:http'
+import { isIP, isIPv6 } from 'node:net'
 import { CordilleraError } from '@cordillera/base'
 
 /**
- * Keeps a page of another site, open in an operator's browser, from giving commands to a node that the browser can
- * reach: a POST without a body needs no preflight. Browsers say where a request comes from; other clients say nothing,
- * and are let through.
+ * Keeps web pages of other sites from using a node that the browser can reach.
+ *
+ * Browsers name the site of a page in `Sec-Fetch-Site` and `Origin`. That does not help if an
+ * attacker points a DNS name at the node (DNS rebinding), because the page then talks to its "own"
+ * server. So the node only accepts hosts that no attacker can own: IP addresses, names without a
+ * dot, and configured names.
  */
-export function refuseCrossSite({ 'sec-fetch-site': site, origin, host }: IncomingHttpHeaders): void {
-  const isForeign = site === undefined ? origin !== undefined && hostOf(origin) !== host : site === 'cross-site'
-  if (isForeign)
-    throw new CordilleraError('BAD_REQUEST', { detail: 'commands are not taken from pages of other sites' })
+export class OwnHosts {
+  readonly #names: ReadonlySet<string>
+
+  /** `names`: host names with a dot, as in `db-1.example`. */
+  constructor(names: readonly string[] = []) {
+    this.#names = new Set(names.map(plainName))
+  }
+
+  /** Whether `host`, the value of a `Host` header, names this node. The port does not matter. */
+  includes(host: string): boolean {
+    const [, bracketed, name] = HOST.exec(host) ?? []
+    if (bracketed !== undefined) return isIPv6(bracketed)
+    if (name === undefined) return false
+    const plain = plainName(name)
+    return !plain.includes('.') || isIP(plain) !== 0 || this.#names.has(plain)
+  }
 }
 
-function hostOf(origin: string): string | undefined {
-  return URL.canParse(origin) ? new URL(origin).host : undefined
+/** BAD_REQUEST for a request that a page of another site may have sent; undefined otherwise. */
+export function crossSiteRefusal(req: IncomingMessage, hosts: OwnHosts): CordilleraError | undefined {
+  const { host, origin, 'sec-fetch-site': site } = req.headers
+  for (const named of [host, authorityOf(req.url ?? '')]) {
+    if (named !== undefined && !hosts.includes(named)) return foreignHost(named)
+  }
+  const isOwnSite = site === undefined || site === 'same-origin' || site === 'none'
+  if (isOwnSite && (origin === undefined || isOwnOrigin(origin, host))) return undefined
+  return new CordilleraError('BAD_REQUEST', { detail: 'requests from web pages of other sites are refused' })
+}
+
+/** A name or a bracketed IPv6 address, with an optional port. */
+const HOST = /^(?:\[([\da-f:.]+)\]|([\w-]+(?:\.[\w-]+)*\.?))(?::\d{0,5})?$/i
+
+/** DNS names are case-insensitive and may end with a dot. */
+function plainName(name: string): string {
+  return name.toLowerCase().replace(/\.$/, '')
+}
+
+/** The host in a target like `http://host/path`, which overrides `Host` (RFC 9112, 3.2.2). */
+function authorityOf(target: string): string | undefined {
+  return target.startsWith('/') ? undefined : /^[a-z][a-z\d+.-]*:\/\/([^/?#]*)/i.exec(target)?.[1]
+}
+
+/** The scheme only matters for its default port, because a proxy may have terminated TLS. */
+function isOwnOrigin(origin: string, host: string | undefined): boolean {
+  if (host === undefined || !URL.canParse(origin)) return false
+  const { protocol, host: from } = new URL(origin)
+  const own = `${protocol}//${host}`
+  return from !== '' && URL.canParse(own) && new URL(own).host === from
+}
+
+const SHOWN_CHARS_MAX = 100
+
+function foreignHost(host: string): CordilleraError {
+  const shown = host.slice(0, SHOWN_CHARS_MAX)
+  const detail = `unknown host "${shown}"; if that is this node, name it with --http-host`
+  return new CordilleraError('BAD_REQUEST', { detail })
 }

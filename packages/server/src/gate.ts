@@ -9,7 +9,7 @@ import type { ServedNode } from './served-node.js'
  * A failed store stays failed.
  */
 export type GateState =
-  | { readonly kind: 'starting' }
+  | { readonly kind: 'starting'; readonly waitsFor: string }
   | { readonly kind: 'serving'; readonly node: ServedNode }
   | { readonly kind: 'draining'; readonly node: ServedNode | undefined }
   | { readonly kind: 'failed'; readonly reason: string }
@@ -17,7 +17,7 @@ export type GateState =
 export type Readiness = { readonly ready: true } | { readonly ready: false; readonly reason: string }
 
 export class Gate {
-  #state: GateState = { kind: 'starting' }
+  #state: GateState = { kind: 'starting', waitsFor: '' }
   #closing = false
   readonly #closers = new Set<() => void>()
   readonly #load: LoadLimit
@@ -36,6 +36,11 @@ export class Gate {
     if (this.#closing) callback()
     else this.#closers.add(callback)
     return () => void this.#closers.delete(callback)
+  }
+
+  /** Why the node has not started yet, in words. */
+  wait(reason: string): void {
+    if (this.#state.kind === 'starting') this.#state = { kind: 'starting', waitsFor: reason }
   }
 
   serve(node: ServedNode): void {
@@ -95,6 +100,8 @@ export class Gate {
   }
 
   #absence(): string {
-    return this.#state.kind === 'failed' ? `the store has stopped: ${this.#state.reason}` : 'the node is starting'
+    if (this.#state.kind === 'failed') return `the store has stopped: ${this.#state.reason}`
+    const waitsFor = this.#state.kind === 'starting' ? this.#state.waitsFor : ''
+    return waitsFor === '' ? 'the node is starting' : `the node waits for its cluster: ${waitsFor}`
   }
 }

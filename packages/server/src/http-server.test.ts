@@ -1,4 +1,5 @@
 import { Buffer } from 'node:buffer'
+import { getDefaultHighWaterMark, setDefaultHighWaterMark } from 'node:stream'
 import { afterEach, describe, expect, it } from 'vitest'
 import { RawConnection, type Served, serveFake } from './testing/http-client.js'
 
@@ -88,7 +89,16 @@ describe('a request that is not whole', () => {
     expect((await served.get('/livez')).status).toBe(200)
   })
 
-  it('does not spoil the answer to the one before it', async () => {
+  it('is refused with a transfer coding that is not known', async () => {
+    await start()
+    const coding = 'Transfer-Encoding: gzip, chunked'
+    const connection = open().write(`${head('PUT', '/v1/kv/a', coding)}1\r\nx\r\n0\r\n\r\n`)
+    await connection.until((c) => c.received.includes('transfer coding'))
+    expect(connection.received).toMatch(/^HTTP\/1\.1 400 /)
+    expect(served.node.data.size).toBe(0)
+  })
+
+  it('is refused after the answer to the one before it', async () => {
     await start()
     served.node.holding = true
     const connection = open().write(`${head('GET', '/v1/kv/a')}\x00garbage\r\n\r\n`)
@@ -96,8 +106,7 @@ describe('a request that is not whole', () => {
     await served.get('/livez')
     for (const answer of served.node.held.splice(0)) answer()
     await connection.until((c) => c.closed)
-    expect(connection.received).toMatch(/^HTTP\/1\.1 404 /)
-    expect(connection.received).not.toContain('BAD_REQUEST')
+    expect(connection.received.match(/HTTP\/1\.1 \d+/g)).toEqual(['HTTP/1.1 404', 'HTTP/1.1 400'])
   })
 })
 
@@ -110,6 +119,124 @@ describe('pipelined requests', () => {
       .write(bytes)
       .until((c) => c.received.includes('KEY_NOT_FOUND'))
     expect(connection.received.match(/HTTP\/1\.1 \d+/g)).toEqual(['HTTP/1.1 204', 'HTTP/1.1 200', 'HTTP/1.1 404'])
+  })
+})
+
+describe('a client that closes its sending side', () => {
+  it.each([
+    head('GET', '/v1/kv/there'),
+    head('GET', '/v1/kv/there', 'X-More: 1'),
+    `${head('PUT', '/v1/kv/there', 'Content-Length: 1')}1`,
+    head('DELETE', '/v1/kv/there'),
+    head('GET', '/v1/kv', 'Accept: application/x-ndjson'),
+    `${head('POST', '/v1/batch', 'Content-Length: 40')}{"ops":[{"op":"del","key":"elsewhere"}]}`,
+  ])('is answered before the connection closes: %j', async (bytes) => {
+    await start()
+    await served.send({ method: 'PUT', path: '/v1/kv/there', body: 'x' })
+    served.node.holding = true
+    const connection = open().write(bytes).end()
+    await until(() => served.node.held.length === 1 || connection.received !== '')
+    await served.get('/livez')
+    for (const answer of served.node.held.splice(0)) answer()
+    await connection.until((c) => c.closed)
+    expect(connection.received).toMatch(/^HTTP\/1\.1 20/)
+  })
+})
+
+describe('pipelined requests', () => {
+  it('begin one after the other', async () => {
+    await start()
+    served.node.holding = true
+    const connection = open().write(head('GET', '/v1/kv/a').repeat(3) + head('DELETE', '/v1/kv/b'))
+    for (let answered = 0; answered < 4; answered++) {
+      await until(() => served.node.held.length > 0)
+      await served.get('/livez')
+      expect(served.node.held).toHaveLength(1)
+      served.node.held.pop()!()
+    }
+    await connection.until((c) => c.received.includes('HTTP/1.1 204'))
+  })
+
+  it('are told apart from bodies, however they are cut', async () => {
+    await start()
+    const body = head('GET', '/v1/kv/in-a-body')
+    const bytes = [
+      `${head('PUT', '/v1/kv/a?encoding=hex', `Content-Length: ${body.length}`)}${body}`,
+      `${head('PUT', '/v1/kv/b', 'Transfer-Encoding: chunked')}${body.length.toString(16)}\r\n${body}\r\n0\r\n\r\n`,
+      head('GET', '/v1/kv/none'),
+    ].join('')
+    for (const size of [1, 7, 64, bytes.length]) {
+      const connection = open()
+      for (let at = 0; at < bytes.length; at += size) connection.write(bytes.slice(at, at + size))
+      await connection.until((c) => c.received.includes('KEY_NOT_FOUND'))
+      expect(connection.received.match(/HTTP\/1\.1 \d+/g)).toEqual(['HTTP/1.1 400', 'HTTP/1.1 204', 'HTTP/1.1 404'])
+      expect(Buffer.from(served.node.data.get('default\0b')!.value).toString()).toBe(body)
+    }
+  })
+})
+
+describe('a client that stops reading', () => {
+  it.each([
+    ['values', head('GET', '/v1/kv/large')],
+    ['values, with a condition', head('GET', '/v1/kv/large', 'If-None-Match: "99"')],
+    ['pages', head('GET', '/v1/kv')],
+  ])('is disconnected, and its memory is released: %s', async (_, request) => {
+    await start({ sendTimeoutMs: 50 })
+    await served.send({ method: 'PUT', path: '/v1/kv/large', body: 'x'.repeat(1 << 20) })
+    const connection = open()
+    connection.pause()
+    while (!connection.closed) {
+      connection.write(request)
+      await served.get('/livez')
+    }
+    const metrics = async () => (await served.get('/metrics')).text
+    while (!/^cordillera_http_held_bytes 0$/m.test(await metrics()));
+  })
+})
+
+it('releases the memory of values that fit into the buffer of a socket', async () => {
+  const former = getDefaultHighWaterMark(false)
+  // The default of Node.js 22.
+  setDefaultHighWaterMark(false, 64 * 1024)
+  try {
+    await start({ heldBytesMax: 100_000 })
+    served.node.data.set('default\0large', { version: 1, value: new Uint8Array(30_000) })
+    for (let i = 0; i < 10; i++) expect((await served.get('/v1/kv/large')).status).toBe(200)
+  } finally {
+    setDefaultHighWaterMark(false, former)
+  }
+})
+
+describe('connections at the limit', () => {
+  it('make room for a new one when one of them is idle, first one that was never used', async () => {
+    await start({ connectionsMax: 3 })
+    served.node.holding = true
+    const busy = open().write(head('GET', '/v1/kv/a'))
+    await until(() => served.node.held.length === 1)
+    served.node.holding = false
+    const used = open().write(head('GET', '/v1/kv/b'))
+    await used.until((c) => c.received.includes('404'))
+    const idle = Array.from({ length: 20 }, () => open())
+    await Promise.all(idle.slice(0, -1).map((connection) => connection.until((c) => c.closed)))
+    const last = open().write(head('GET', '/v1/kv/c'))
+    await last.until((c) => c.received.includes('404'))
+    expect([busy.closed, used.closed]).toEqual([false, false])
+    await open()
+      .write(head('GET', '/v1/kv/d'))
+      .until((c) => c.received.includes('404'))
+    expect([busy.closed, used.closed]).toEqual([false, true])
+    for (const answer of served.node.held.splice(0)) answer()
+    await busy.until((c) => c.received.includes('404'))
+  })
+
+  it('refuse a new one while all of them wait for an answer', async () => {
+    await start({ connectionsMax: 1 })
+    served.node.holding = true
+    const busy = open().write(head('GET', '/v1/kv/a'))
+    await until(() => served.node.held.length === 1)
+    await open().until((c) => c.closed)
+    for (const answer of served.node.held.splice(0)) answer()
+    await busy.until((c) => c.received.includes('404'))
   })
 })
 
@@ -155,13 +282,53 @@ describe('a body that nobody asked for', () => {
 
 describe('bodies that are being received', () => {
   it('have a budget together', async () => {
-    await start({ pendingBodyBytesMax: 1_000 })
-    const first = open().write(head('PUT', '/v1/kv/one', 'Content-Length: 900') + 'x'.repeat(800))
+    await start({ heldBytesMax: 100_000 })
+    const first = open().write(head('PUT', '/v1/kv/one', 'Content-Length: 90000') + 'x'.repeat(80_000))
     await served.get('/livez')
-    const second = open().write(head('PUT', '/v1/kv/two', 'Content-Length: 900') + 'x'.repeat(800))
+    const second = open().write(head('PUT', '/v1/kv/two', 'Content-Length: 90000') + 'x'.repeat(80_000))
     await second.until((c) => c.received.includes('OVERLOADED'))
-    await first.write('x'.repeat(100)).until((c) => c.received.includes('204'))
-    expect((await served.send({ method: 'PUT', path: '/v1/kv/three', body: 'y'.repeat(1_000) })).status).toBe(204)
+    await first.write('x'.repeat(10_000)).until((c) => c.received.includes('204'))
+    expect((await served.send({ method: 'PUT', path: '/v1/kv/three', body: 'y'.repeat(90_000) })).status).toBe(204)
+  })
+})
+
+describe('an answer that does not fit into memory', () => {
+  it.each(['/v1/openapi.json', '/v1/kv/large', '/v1/kv/large?timeoutMs=9'])('is refused: %s', async (path) => {
+    await start({ heldBytesMax: 20_000 })
+    served.node.data.set('default\0large', { version: 1, value: new Uint8Array(30_000) })
+    const answer = await served.get(path)
+    expect([answer.status, answer.json().code, answer.headers['retry-after']]).toEqual([429, 'OVERLOADED', '1'])
+    expect((await served.get('/livez')).status).toBe(200)
+  })
+})
+
+it('a chunked body that ends when there is no memory left is still answered', async () => {
+  await start({ heldBytesMax: 110_000 })
+  const other = open().write(head('PUT', '/v1/kv/other', 'Content-Length: 90000') + 'x'.repeat(80_000))
+  await served.get('/livez')
+  const chunk = `${(30_000).toString(16)}\r\n${'x'.repeat(30_000)}\r\n0\r\n\r\n`
+  const connection = open().write(`${head('DELETE', '/v1/kv/a', 'Transfer-Encoding: chunked')}${chunk}`)
+  await connection.until((c) => c.received.includes('HTTP/1.1 '))
+  expect(connection.received).toMatch(/^HTTP\/1\.1 204 /)
+  other.destroy()
+})
+
+describe('a page of a scan', () => {
+  it('ends early when there is no memory for more of it', async () => {
+    await start({ heldBytesMax: 4 << 20 })
+    const values = ['a', 'b', 'c', 'd', 'e', 'f', 'g'].map((name) => name.repeat(1_000_000))
+    for (const value of values) await served.send({ method: 'PUT', path: `/v1/kv/${value[0]}`, body: value })
+    const read: string[] = []
+    let path = '/v1/kv'
+    while (path !== '') {
+      const answer = await served.get(path)
+      expect(answer.status).toBe(200)
+      const { entries, cursor } = answer.json<{ entries: { value: string }[]; cursor?: string }>()
+      expect(entries.length).toBeLessThan(5)
+      read.push(...entries.map(({ value }) => value))
+      path = cursor === undefined ? '' : `/v1/kv?cursor=${cursor}`
+    }
+    expect(read).toEqual(values)
   })
 })
 

@@ -2,27 +2,23 @@ import { Buffer } from 'node:buffer'
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import type { AddressInfo, Socket } from 'node:net'
 import { type Clock, CordilleraError, type Logger } from '@cordillera/base'
-import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '@cordillera/ranges'
-import fastify, {
-  type ConnectionError,
-  type FastifyError,
-  type FastifyInstance,
-  type FastifyReply,
-  type FastifyRequest,
-} from 'fastify'
+import { KEY_BYTES_MAX } from '@cordillera/ranges'
+import fastify, { type ConnectionError, type FastifyError, type FastifyInstance, type FastifyReply } from 'fastify'
 import type { Resource } from './api-route.js'
 import { addApiRoutes } from './api-routes.js'
-import { BATCH_BODY_BYTES_MAX, BATCH_PATH } from './batch-route.js'
+import { OwnHosts } from './cross-site.js'
 import { Gate } from './gate.js'
-import { BODY_BYTES_MAX } from './json-body.js'
+import { HeldBytes, overloaded } from './held-bytes.js'
 import { DEFAULT_TIMEOUT_MS, KvHandler } from './kv-handler.js'
 import { KvLane } from './kv-lane.js'
 import { KV_PATH } from './kv-path.js'
 import type { LogSync } from './log-sync-meter.js'
 import { ServerMetrics } from './metrics.js'
+import { PacedConnections } from './paced-connection.js'
 import { clientError, PROBLEM_TYPE, problemHeaders, problemOf, rawProblem, sendProblem } from './problem.js'
 import { parseQuery, splitTarget } from './query.js'
-import { RequestBodies } from './request-body.js'
+import { announcesBody, discardBody, RequestBodies } from './request-body.js'
+import { HEADERS_MAX, headRefusal } from './request-head.js'
 import { RequestMeter } from './request-meter.js'
 
 /**
@@ -36,18 +32,24 @@ export interface HttpServerOptions {
   readonly clock: Clock
   readonly logger: Logger
   readonly limits?: Partial<HttpLimits>
+  /**
+   * Host names with a dot that clients may use. IP addresses and names without a dot always work.
+   */
+  readonly hostNames?: readonly string[]
 }
 
 export interface HttpLimits {
-  /** Connections beyond it are closed at once. */
+  /** At the limit, an idle connection makes room for a new one. Without idle ones the new one is closed. */
   readonly connectionsMax: number
   /** The request line and all headers. Above three times the largest key, which may be percent-encoded. */
   readonly headBytesMax: number
-  /** Bodies being received, together. */
-  readonly pendingBodyBytesMax: number
+  /** Bodies being received, answers waiting to be sent, and requests that wait for their turn. */
+  readonly heldBytesMax: number
   readonly headTimeoutMs: number
   /** For the whole request, its body included. */
   readonly requestTimeoutMs: number
+  /** A client that reads nothing of its answer for this long is disconnected. */
+  readonly sendTimeoutMs: number
   /** An idle connection is kept so long: longer than the minute that proxies keep theirs. */
   readonly keepAliveMs: number
   /** How often the timeouts are looked at. */
@@ -57,9 +59,10 @@ export interface HttpLimits {
 export const defaultHttpLimits: HttpLimits = {
   connectionsMax: 20_000,
   headBytesMax: 64 * 1024,
-  pendingBodyBytesMax: 256 << 20,
+  heldBytesMax: 256 << 20,
   headTimeoutMs: 15_000,
   requestTimeoutMs: 60_000,
+  sendTimeoutMs: 30_000,
   keepAliveMs: 65_000,
   sweepMs: 5_000,
 }
@@ -76,14 +79,23 @@ export class HttpServer {
   readonly #clock: Clock
   readonly #metrics: ServerMetrics
   readonly #lane: KvLane
+  readonly #logger: Logger
 
-  private constructor(app: FastifyInstance, gate: Gate, clock: Clock, metrics: ServerMetrics, lane: KvLane) {
+  private constructor(
+    app: FastifyInstance,
+    gate: Gate,
+    clock: Clock,
+    metrics: ServerMetrics,
+    lane: KvLane,
+    logger: Logger,
+  ) {
     this.#app = app
     this.#server = app.server
     this.#gate = gate
     this.#clock = clock
     this.#metrics = metrics
     this.#lane = lane
+    this.#logger = logger
   }
 
   static async create(options: HttpServerOptions): Promise<HttpServer> {
@@ -91,33 +103,61 @@ export class HttpServer {
     const limits = { ...defaultHttpLimits, ...options.limits }
     const meter = new RequestMeter()
     const gate = new Gate(meter)
+    const held = new HeldBytes(clock, limits.heldBytesMax)
     const metrics = new ServerMetrics(gate, meter, clock)
-    const bodies = new RequestBodies({ bodyBytesMax: VALUE_BYTES_MAX, pendingBytesMax: limits.pendingBodyBytesMax })
-    const kv = new KvHandler({ gate, bodies, clock, meter, logger })
-    const app = createApp(limits, (otherwise) => (req, res) => dispatch(kv, gate, otherwise, req, res), logger)
+    metrics.addHeldBytes(held)
+    const bodies = new RequestBodies(held)
+    const connections = new PacedConnections(held)
+    const kv = new KvHandler({ gate, bodies, held, clock, meter, logger })
+    const hosts = new OwnHosts(options.hostNames)
+    const parts = { kv, gate, hosts }
+    const app = createApp(limits, (otherwise) => (req, res) => dispatch(parts, otherwise, req, res), logger)
     app.server.on('checkContinue', (req: IncomingMessage, res: ServerResponse) => {
-      dispatch(kv, gate, app.routing, req, res, true)
+      dispatch(parts, app.routing, req, res, true)
     })
     app.addHook('onResponse', async (request, reply) => {
       meter.record(request.method, reply.statusCode, reply.elapsedTime)
     })
     app.addHook('onSend', async (_, reply, payload) => {
       if (gate.closing) reply.raw.shouldKeepAlive = false
+      if (typeof payload === 'string' && !held.tryHoldAnswer(reply.raw, payload.length)) throw overloaded()
       return payload
     })
-    const resources = addApiRoutes(app, { gate, clock, metrics, logger })
+    const resources = addApiRoutes(app, { gate, clock, metrics, logger, held })
     app.addHook('onRequest', async (request, reply) => {
       const { path, query } = splitTarget(request.raw.url ?? '')
       if (request.is404) return replyUnknown(reply, path, resources)
       request.query = parseQuery(query)
     })
     await app.ready()
+    const onRequest = (req: IncomingMessage, res: ServerResponse): void => connections.onRequest(req, res)
+    app.server.prependListener('request', onRequest).prependListener('checkContinue', onRequest)
+    app.server.on('timeout', (socket: Socket) => connections.onTimeout(socket))
+    const takeConnection = takeConnections(app.server)
+    const toHttp = (socket: Socket): void => {
+      takeConnection(socket)
+      connections.add(socket)
+    }
+    const { headTimeoutMs, keepAliveMs, sendTimeoutMs } = limits
     const lane = new KvLane({
-      ...{ gate, clock, meter, logger, timeoutMs: DEFAULT_TIMEOUT_MS, toHttp: takeConnections(app.server) },
-      ...{ headTimeoutMs: limits.headTimeoutMs, keepAliveMs: limits.keepAliveMs },
+      ...{ gate, clock, meter, logger, held, hosts, timeoutMs: DEFAULT_TIMEOUT_MS, toHttp },
+      ...{ headTimeoutMs, keepAliveMs, sendTimeoutMs },
     })
-    app.server.on('connection', (socket: Socket) => lane.accept(socket))
-    return new HttpServer(app, gate, clock, metrics, lane)
+    let openCount = 0
+    app.server.on('connection', (socket: Socket) => {
+      openCount++
+      socket.on('close', () => {
+        openCount--
+      })
+      if (openCount <= limits.connectionsMax || lane.dropIdle()) {
+        lane.accept(socket)
+        return
+      }
+      // Idle connections on `node:http` cannot be dropped one by one.
+      app.server.closeIdleConnections()
+      socket.destroy()
+    })
+    return new HttpServer(app, gate, clock, metrics, lane, logger)
   }
 
   /** Resolves to the address in use (a port of 0 takes a free one). Rejects with the platform's error. */
@@ -126,9 +166,17 @@ export class HttpServer {
       this.#server.once('error', reject)
       this.#server.listen({ host: address.host, port: address.port, backlog: 1024 }, () => {
         this.#server.off('error', reject)
+        // A connection could not be accepted, for instance because there are no descriptors left.
+        // This affects only that client.
+        this.#server.on('error', (error) => this.#logger.warn('http-accept-failed', { error: error.message }))
         resolve({ host: address.host, port: (this.#server.address() as AddressInfo).port })
       })
     })
+  }
+
+  /** Why the node has not started yet, for `/readyz`. */
+  wait(reason: string): void {
+    this.#gate.wait(reason)
   }
 
   /** From now on requests reach this node. */
@@ -172,9 +220,14 @@ export class HttpServer {
 
 type RequestListener = (req: IncomingMessage, res: ServerResponse) => void
 
+interface DispatchParts {
+  readonly kv: KvHandler
+  readonly gate: Gate
+  readonly hosts: OwnHosts
+}
+
 function dispatch(
-  kv: KvHandler,
-  gate: Gate,
+  { kv, gate, hosts }: DispatchParts,
   otherwise: RequestListener,
   req: IncomingMessage,
   res: ServerResponse,
@@ -182,8 +235,10 @@ function dispatch(
 ): void {
   if (gate.closing) res.shouldKeepAlive = false
   const { path, query } = splitTarget(req.url ?? '')
-  if (req.headers.host === undefined && req.httpVersionMinor !== 0) {
-    sendProblem(res, new CordilleraError('BAD_REQUEST', { detail: 'HTTP/1.1 asks for a Host header' }), CLOSE)
+  const refusal = headRefusal(req, hosts)
+  if (refusal !== undefined) {
+    if (announcesBody(req)) discardBody(req)
+    sendProblem(res, refusal, req.headers.host === undefined ? CLOSE : [])
   } else if (path.startsWith(KV_PATH)) {
     kv.handle(req, res, path.slice(KV_PATH.length), query, expectsContinue)
   } else {
@@ -211,8 +266,7 @@ function createApp(
   const app = fastify({
     logger: false,
     clientErrorHandler: answerUnparsable,
-    frameworkErrors: (error, request, reply) =>
-      void replyProblem(reply as FastifyReply, frameworkProblem(error, request, logger)),
+    frameworkErrors: (error, _, reply) => void replyProblem(reply as FastifyReply, frameworkProblem(error, logger)),
     ajv: { customOptions: { removeAdditional: false, coerceTypes: true, useDefaults: false, allErrors: false } },
     serverFactory: (handler) => {
       const server = createServer(
@@ -226,7 +280,10 @@ function createApp(
         },
         listenerOf(handler as RequestListener),
       )
-      server.maxConnections = limits.connectionsMax
+      server.maxHeadersCount = HEADERS_MAX + 1
+      // A client may close its sending side and still wait for its answer.
+      Object.assign(server, { httpAllowHalfOpen: true })
+      server.timeout = limits.sendTimeoutMs
       server.on('checkExpectation', (_, res: ServerResponse) => {
         const detail = 'the only expectation known is 100-continue'
         sendProblem(res, new CordilleraError('BAD_REQUEST', { detail }), CLOSE)
@@ -234,9 +291,7 @@ function createApp(
       return server
     },
   })
-  app.setErrorHandler((error: FastifyError, request, reply) =>
-    replyProblem(reply, frameworkProblem(error, request, logger)),
-  )
+  app.setErrorHandler((error: FastifyError, _, reply) => replyProblem(reply, frameworkProblem(error, logger)))
   return app
 }
 
@@ -259,21 +314,12 @@ function replyProblem(reply: FastifyReply, error: CordilleraError): FastifyReply
 }
 
 /** What fastify refuses by itself (schemas, URLs, media types) is the client's mistake; the rest is a defect. */
-function frameworkProblem(
-  error: FastifyError,
-  request: Pick<FastifyRequest, 'routeOptions'>,
-  logger: Logger,
-): CordilleraError {
+function frameworkProblem(error: FastifyError, logger: Logger): CordilleraError {
   if (error.validation !== undefined) {
     const first = error.validation[0]
     const unknown = first?.params.additionalProperty
     const detail = unknown === undefined ? error.message : `unknown parameter ${String(unknown)}`
     return new CordilleraError('BAD_REQUEST', { detail })
-  }
-  if (error.code === 'FST_ERR_CTP_BODY_TOO_LARGE') {
-    const bytesMax = request.routeOptions.url === BATCH_PATH ? BATCH_BODY_BYTES_MAX : BODY_BYTES_MAX
-    const code = bytesMax > BODY_BYTES_MAX ? 'BATCH_TOO_LARGE' : 'BAD_REQUEST'
-    return new CordilleraError(code, { detail: `the body has at most ${bytesMax} bytes` })
   }
   if (error.code === 'FST_ERR_CTP_INVALID_MEDIA_TYPE') {
     const detail = 'the Content-Type is not a media type: leave it out, or say application/json'

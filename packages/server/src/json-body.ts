@@ -1,4 +1,4 @@
-import { type Buffer, isUtf8 } from 'node:buffer'
+import { Buffer, isUtf8 } from 'node:buffer'
 import { CordilleraError } from '@cordillera/base'
 import type { TObject, TSchema } from 'typebox'
 import { Value } from 'typebox/value'
@@ -19,16 +19,47 @@ export interface RouteBody {
   readonly examples: Readonly<Record<string, object>>
 }
 
+/** No route needs more than 3. Deep nesting costs far more time and memory than its bytes suggest. */
+const NESTING_MAX = 32
+
 /** The JSON value, or undefined for a body without a byte. */
-export function parseJsonBody(bytes: Buffer): unknown {
+export function parseJsonBody(bytes: Uint8Array): unknown {
   if (bytes.length === 0) return undefined
   if (!isUtf8(bytes)) throw refusal('the body is not UTF-8')
+  if (isNestedDeeper(bytes, NESTING_MAX)) throw refusal(`the body is nested more than ${NESTING_MAX} levels deep`)
   try {
-    return JSON.parse(bytes.toString('utf8'))
+    return JSON.parse(Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('utf8'))
   } catch (cause) {
-    throw refusal(`the body is not JSON: ${cause instanceof Error ? cause.message : String(cause)}`)
+    throw notJson(cause instanceof Error ? cause.message : String(cause))
   }
 }
+
+/** Whether arrays and objects in JSON text are nested more than `depthMax` deep. */
+function isNestedDeeper(text: Uint8Array, depthMax: number): boolean {
+  let depth = 0
+  let isInString = false
+  for (let at = 0; at < text.length; at++) {
+    const byte = text[at]!
+    if (isInString) {
+      if (byte === QUOTE) isInString = false
+      else if (byte === BACKSLASH) at++
+    } else if (byte === QUOTE) {
+      isInString = true
+    } else if (byte === OPEN_BRACKET || byte === OPEN_BRACE) {
+      if (++depth > depthMax) return true
+    } else if (byte === CLOSE_BRACKET || byte === CLOSE_BRACE) {
+      depth--
+    }
+  }
+  return false
+}
+
+const QUOTE = 0x22
+const BACKSLASH = 0x5c
+const OPEN_BRACKET = 0x5b
+const CLOSE_BRACKET = 0x5d
+const OPEN_BRACE = 0x7b
+const CLOSE_BRACE = 0x7d
 
 /** The body of a command; a command that needs no member needs no body either. */
 export function checkedBody({ schema, required }: RouteBody, body: unknown): object {
@@ -78,7 +109,11 @@ function refusalOf(name: string, member: TSchema, value: unknown): CordilleraErr
   if (!Array.isArray(value)) return refusal(`${name} is a list, not ${shown(value)}`)
   if (value.length < minItems) return refusal(`${name} has at least ${minItems} of them`)
   const at = value.findIndex((item) => !Value.Check(items, item))
-  return refusal(`${name}[${at}] is not one of what the API takes here: ${shown(value[at])}`)
+  return refusalOfItem(name, at, value[at])
+}
+
+export function refusalOfItem(name: string, at: number, value: unknown): CordilleraError {
+  return refusal(`${name}[${at}] is not one of what the API takes here: ${shown(value)}`)
 }
 
 /** In words, what the schema of a member allows. */
@@ -106,6 +141,10 @@ function shown(value: unknown): string {
   return json.length <= SHOWN_CHARS_MAX ? json : `${json.slice(0, SHOWN_CHARS_MAX)}…`
 }
 
-function refusal(detail: string): CordilleraError {
+export function notJson(reason: string): CordilleraError {
+  return refusal(`the body is not JSON: ${reason}`)
+}
+
+export function refusal(detail: string): CordilleraError {
   return new CordilleraError('BAD_REQUEST', { detail })
 }

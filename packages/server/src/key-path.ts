@@ -13,23 +13,23 @@ export function keyPath(refusalsOf: (codes: readonly ErrorCode[]) => object): ob
         name: 'key',
         in: 'path',
         required: true,
-        description: 'Everything after `/v1/kv/`, slashes included, percent-decoded once, never normalized.',
+        description: 'Everything after `/v1/kv/`, including slashes. Percent-decoded once.',
         schema: { type: 'string', minLength: 1 },
       },
-      parameter('query', 'keyspace', 'The keyspace of the key; `default` if left out.', { type: 'string' }),
-      parameter('query', 'spread', 'Needs `keyspace`; false if left out.', SpreadSchema),
-      parameter('query', 'encoding', 'How the key is spelled; text if left out.', EncodingSchema),
-      parameter('query', 'timeoutMs', 'Milliseconds; 5,000 if left out.', TimeoutSchema),
+      parameter('query', 'keyspace', 'The keyspace; by default `default`.', { type: 'string' }),
+      parameter('query', 'spread', 'true: use the hash-partitioned keyspace of this name.', SpreadSchema),
+      parameter('query', 'encoding', 'Encoding of the key; by default text.', EncodingSchema),
+      parameter('query', 'timeoutMs', 'Milliseconds; by default 5,000.', TimeoutSchema),
     ],
-    get: read('getKey', 'The value of a key, newest version', refusals('KEY_NOT_FOUND', 'VERSION_MISMATCH')),
-    head: read('headKey', 'The version and the size of a value', refusals('KEY_NOT_FOUND', 'VERSION_MISMATCH')),
+    get: read('getKey', 'Read a key', refusals('KEY_NOT_FOUND', 'VERSION_MISMATCH')),
+    head: read('headKey', 'Read the version and size of a key', refusals('KEY_NOT_FOUND', 'VERSION_MISMATCH')),
     put: {
-      ...write('putKey', 'Writes a key', refusals(...OF_WRITES, 'VALUE_TOO_LARGE'), [
-        parameter('query', 'ttlMs', 'The entry is gone after so many milliseconds; it stays if left out.', TtlSchema),
+      ...write('putKey', 'Write a key', refusals(...OF_WRITES, 'VALUE_TOO_LARGE'), [
+        parameter('query', 'ttlMs', 'The entry expires after this many milliseconds; by default never.', TtlSchema),
       ]),
-      requestBody: { required: true, content: { '*/*': {} }, description: 'The value as it is; it may be empty.' },
+      requestBody: { required: true, content: { '*/*': {} }, description: 'The value as raw bytes. It may be empty.' },
     },
-    delete: write('deleteKey', 'Deletes a key, present or not', refusals(...OF_WRITES)),
+    delete: write('deleteKey', 'Delete a key, whether it exists or not', refusals(...OF_WRITES)),
   }
 }
 
@@ -40,6 +40,7 @@ const OF_ALL: readonly ErrorCode[] = [
   'KEY_TOO_LARGE',
   'OVERLOADED',
   'INTERNAL',
+  'STATE_DAMAGED',
   'UNAVAILABLE',
 ]
 
@@ -54,30 +55,35 @@ function read(operationId: string, summary: string, refusals: object): object {
     tags: ['keys'],
     summary,
     parameters: [
-      parameter('header', 'If-Match', 'Only if it has one of these versions.', { type: 'string' }),
-      parameter('header', 'If-None-Match', 'Only if it has none of these versions.', { type: 'string' }),
+      parameter('header', 'If-Match', 'Answer only if the key has one of these versions.', { type: 'string' }),
+      parameter('header', 'If-None-Match', 'Answer only if the key has none of these versions.', { type: 'string' }),
     ],
     responses: {
       200: { description: 'The raw value.', headers: ETAG, ...content },
-      304: { description: 'It has a version that `If-None-Match` names.', headers: ETAG },
+      304: { description: 'The key still has a version in `If-None-Match`.', headers: ETAG },
       ...refusals,
     },
   }
 }
 
 function write(operationId: string, summary: string, refusals: object, parameters: readonly object[] = []): object {
-  const once = 'Sent again within 10 minutes, it has the outcome of the first time.'
+  const once = 'A retry with the same value within 10 minutes gets the first answer.'
   return {
     operationId,
     tags: ['keys'],
     summary,
     parameters: [
       ...parameters,
-      parameter('header', 'If-Match', 'Only if the key has this one version, or is there: `*`.', { type: 'string' }),
-      parameter('header', 'If-None-Match', 'Only if there is no such key: `*`.', { type: 'string', const: '*' }),
+      parameter('header', 'If-Match', 'Write only if the key has this version. `*`: only if it exists.', {
+        type: 'string',
+      }),
+      parameter('header', 'If-None-Match', '`*`: write only if the key does not exist.', {
+        type: 'string',
+        const: '*',
+      }),
       parameter('header', 'Idempotency-Key', once, { type: 'string', minLength: 1, maxLength: 257 }),
     ],
-    responses: { 204: { description: 'Durable on a majority.', headers: ETAG }, ...refusals },
+    responses: { 204: { description: 'Done, and durable on a majority.', headers: ETAG }, ...refusals },
   }
 }
 

@@ -63,7 +63,7 @@ describe('a key', () => {
     ['hex', '/v1/kv/00ff?encoding=hex', '\x00\xff'],
     ['base64url', '/v1/kv/_-8?encoding=base64url', '\xff\xef'],
     ['an empty query', '/v1/kv/a?', 'a'],
-    ['an absolute target', 'http://cordillera.example/v1/kv/abs', 'abs'],
+    ['an absolute target', 'http://cordillera/v1/kv/abs', 'abs'],
   ])('%s', async (_, path, key) => {
     expect((await put(path, 'v')).status).toBe(204)
     expect([...served.node.data.keys()]).toEqual([`default\x00${key}`])

@@ -1,14 +1,22 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { type Clock, CordilleraError, type Key, type Logger, NO_BYTES, type Version } from '@cordillera/base'
-import { DEFAULT_KEYSPACE, keyspacePrefix, spreadKey, TTL_MS_MAX } from '@cordillera/ranges'
-import { decideRead, guardOf, type ReadConditions, readConditionsOf, writeDemandOf } from './conditions.js'
+import { DEFAULT_KEYSPACE, keyspacePrefix, spreadKey, TTL_MS_MAX, VALUE_BYTES_MAX } from '@cordillera/ranges'
+import {
+  decideRead,
+  guardOf,
+  type ReadConditions,
+  readConditionsOf,
+  refuseTrailers,
+  writeDemandOf,
+} from './conditions.js'
 import { etagOf } from './entity-tags.js'
 import type { Gate } from './gate.js'
+import { type HeldBytes, overloaded } from './held-bytes.js'
 import { decodeKeyPath, type Encoding } from './key-codec.js'
 import { checkKeyspace } from './keyspace-parameter.js'
 import { clientError, sendProblem } from './problem.js'
 import { parseQuery } from './query.js'
-import { announcesBody, discardBody, type RequestBodies } from './request-body.js'
+import { announcesBody, type BodyLimit, discardBody, type RequestBodies, refusalOfLength } from './request-body.js'
 import type { RequestMeter } from './request-meter.js'
 import type { ServedValue, WriteDone } from './served-node.js'
 
@@ -23,6 +31,7 @@ import type { ServedValue, WriteDone } from './served-node.js'
 const ALLOWED_METHODS = 'GET, HEAD, PUT, DELETE'
 export const DEFAULT_TIMEOUT_MS = 5_000
 const TIMEOUT_MS_MAX = 60_000
+const VALUE_LIMIT: BodyLimit = { bytesMax: VALUE_BYTES_MAX, code: 'VALUE_TOO_LARGE' }
 
 interface KvOptions {
   /** What the keyspace's keys begin with. */
@@ -45,6 +54,7 @@ const PLAIN: KvOptions = {
 export interface KvHandlerPorts {
   readonly gate: Gate
   readonly bodies: RequestBodies
+  readonly held: HeldBytes
   readonly clock: Clock
   readonly meter: RequestMeter
   readonly logger: Logger
@@ -53,6 +63,7 @@ export interface KvHandlerPorts {
 export class KvHandler {
   readonly #gate: Gate
   readonly #bodies: RequestBodies
+  readonly #held: HeldBytes
   readonly #clock: Clock
   readonly #meter: RequestMeter
   readonly #logger: Logger
@@ -60,6 +71,7 @@ export class KvHandler {
   constructor(ports: KvHandlerPorts) {
     this.#gate = ports.gate
     this.#bodies = ports.bodies
+    this.#held = ports.held
     this.#clock = ports.clock
     this.#meter = ports.meter
     this.#logger = ports.logger
@@ -110,18 +122,18 @@ export class KvHandler {
   ): void {
     const options = query === '' ? PLAIN : parseKvOptions(query, true)
     const key = storedKey(rawKey, options)
-    refuseParts(req)
     const demand = writeDemandOf(req.headers, options.ttlMs)
-    const tooLarge = this.#bodies.tooLarge(req)
+    const tooLarge = refusalOfLength(req, VALUE_LIMIT)
     if (tooLarge !== undefined) throw tooLarge
     this.#gate.nodeForData(startMs)
     if (expectsContinue) res.writeContinue()
-    this.#bodies.collect(req, (refusal, body) => {
+    this.#bodies.collect(req, VALUE_LIMIT, (refusal, body) => {
       if (refusal !== undefined) {
         this.#refuse(req, res, refusal, startMs)
         return
       }
       try {
+        refuseTrailers(req)
         const guard = demand === undefined ? undefined : guardOf(demand, 'PUT', key, body)
         const deadlineMs = this.#clock.now() + options.timeoutMs
         this.#gate.node().router.put(key, body, deadlineMs, this.#written(req, res, startMs), guard)
@@ -134,7 +146,6 @@ export class KvHandler {
   #delete(req: IncomingMessage, res: ServerResponse, rawKey: string, query: string, startMs: number): void {
     const options = query === '' ? PLAIN : parseKvOptions(query)
     const key = storedKey(rawKey, options)
-    refuseParts(req)
     const demand = writeDemandOf(req.headers)
     const guard = demand === undefined ? undefined : guardOf(demand, 'DELETE', key, NO_BYTES)
     const { router } = this.#gate.nodeForData(startMs)
@@ -185,6 +196,10 @@ export class KvHandler {
   }
 
   #answerValue(req: IncomingMessage, res: ServerResponse, found: ServedValue, startMs: number): void {
+    if (req.method !== 'HEAD' && !this.#held.tryHoldAnswer(res, found.value.length)) {
+      this.#refuse(req, res, overloaded(), startMs)
+      return
+    }
     if (!res.destroyed) {
       if (this.#gate.closing) res.shouldKeepAlive = false
       res.writeHead(200, [
@@ -275,10 +290,4 @@ function parseTtl(value: string): number {
   const ttlMs = /^\d{1,13}$/.test(value) ? Number(value) : 0
   if (ttlMs >= 1 && ttlMs <= TTL_MS_MAX) return ttlMs
   throw new CordilleraError('BAD_REQUEST', { detail: `ttlMs is a whole number from 1 to ${TTL_MS_MAX}` })
-}
-
-/** A write of a part of a value must not be taken for one of the whole (RFC 9110, 14.4). */
-function refuseParts(req: IncomingMessage): void {
-  if (req.headers['content-range'] === undefined) return
-  throw new CordilleraError('BAD_REQUEST', { detail: 'content-range: a value is written whole; nothing was written' })
 }

@@ -1,8 +1,10 @@
 import { Buffer } from 'node:buffer'
 import type { Socket } from 'node:net'
 import { type Clock, CordilleraError, type Logger, type Version } from '@cordillera/base'
+import type { OwnHosts } from './cross-site.js'
 import { etagOf } from './entity-tags.js'
 import type { Gate } from './gate.js'
+import { type HeldBytes, overloaded, SMALL_BYTES } from './held-bytes.js'
 import { httpDate } from './http-date.js'
 import { plainKey } from './kv-handler.js'
 import { type PlainRequest, readPlainRequest } from './plain-request.js'
@@ -19,13 +21,17 @@ import type { ServedValue } from './served-node.js'
  */
 export interface KvLaneParts {
   readonly gate: Gate
+  readonly hosts: OwnHosts
   readonly clock: Clock
   readonly meter: RequestMeter
   readonly logger: Logger
+  readonly held: HeldBytes
   /** For the first request of a connection. */
   readonly headTimeoutMs: number
   /** For the next one. */
   readonly keepAliveMs: number
+  /** For clients that do not read their answers. */
+  readonly sendTimeoutMs: number
   readonly timeoutMs: number
   /** Takes a connection over as if it had just been accepted. */
   readonly toHttp: (socket: Socket) => void
@@ -34,6 +40,8 @@ export interface KvLaneParts {
 export class KvLane {
   readonly #parts: KvLaneParts
   readonly #connections = new Set<LaneConnection>()
+  /** Connections that have not sent a request yet, oldest first. */
+  readonly #unused = new Set<LaneConnection>()
   readonly #dates: Dates
 
   constructor(parts: KvLaneParts) {
@@ -45,8 +53,29 @@ export class KvLane {
   }
 
   accept(socket: Socket): void {
-    const connection = new LaneConnection(this.#parts, this.#dates, socket, () => this.#connections.delete(connection))
+    const connection = new LaneConnection(this.#parts, this.#dates, socket, {
+      onUsed: () => void this.#unused.delete(connection),
+      onLeft: () => {
+        this.#connections.delete(connection)
+        this.#unused.delete(connection)
+      },
+    })
     this.#connections.add(connection)
+    this.#unused.add(connection)
+  }
+
+  /**
+   * Closes an idle connection, if there is one. Connections that never sent a request go first.
+   */
+  dropIdle(): boolean {
+    for (const connections of [this.#unused, this.#connections]) {
+      for (const { socket, isIdle } of connections) {
+        if (!isIdle) continue
+        socket.destroy()
+        return true
+      }
+    }
+    return false
   }
 
   /** Cuts off what is still here. */
@@ -61,59 +90,89 @@ export class KvLane {
  */
 const REFUSED_REST_MS = 1_000
 
-/** Values above it are sent behind their head instead of copied into it. */
-const JOINED_BYTES_MAX = 16 * 1024
+interface LaneEvents {
+  /** The first request has come. */
+  onUsed(): void
+  onLeft(): void
+}
 
 class LaneConnection {
   readonly socket: Socket
   readonly #parts: KvLaneParts
   readonly #dates: Dates
-  readonly #onLeft: () => void
+  readonly #events: LaneEvents
   readonly #keptAlive: string
   #method: PlainRequest['method'] = 'GET'
   #startMs = 0
   #isBusy = false
   #isEnding = false
   #isResting = false
-  /** What came before the answer to the request before it. */
-  #early: Buffer | undefined
+  /**
+   * Bytes received while the previous request was being answered. They were put back into the
+   * socket's buffer.
+   */
+  #earlyBytes = 0
+  /** The value that the client has not read yet, if it is a large one. */
+  #unsentBytes = 0
   #known: PlainRequest | undefined
 
-  constructor(parts: KvLaneParts, dates: Dates, socket: Socket, onLeft: () => void) {
+  constructor(parts: KvLaneParts, dates: Dates, socket: Socket, events: LaneEvents) {
     this.#parts = parts
     this.#dates = dates
     this.socket = socket
-    this.#onLeft = onLeft
+    this.#events = events
     this.#keptAlive = `Connection: keep-alive\r\nKeep-Alive: timeout=${Math.floor(parts.keepAliveMs / 1000)}\r\n\r\n`
     socket.setTimeout(parts.headTimeoutMs)
     socket.on('data', this.#onData).on('end', this.#onEnd).on('timeout', this.#onTimeout)
     socket.on('drain', this.#onDrain).on('error', ignore).on('close', this.#onClose)
   }
 
+  get isIdle(): boolean {
+    const { destroyed, readableLength, writableLength } = this.socket
+    return !this.#isBusy && !this.#isResting && readableLength + writableLength === 0 && !destroyed
+  }
+
   /** After the answer that is under way, if there is one. */
   endWhenIdle(): void {
     this.#isEnding = true
     // What came while the connection rested is answered before.
-    if (this.#isResting && (this.#early !== undefined || this.socket.readableLength > 0)) this.#wake()
+    if (this.#isResting && this.socket.readableLength > 0) this.#wake()
     else if (!this.#isBusy) this.socket.end()
   }
 
   readonly #onData = (chunk: Buffer): void => {
     if (this.#isEnding && this.socket.writableEnded) return
     if (this.#isBusy) {
-      this.#early = this.#early === undefined ? chunk : Buffer.concat([this.#early, chunk])
-      this.socket.pause()
+      this.#keep(chunk)
       return
     }
-    const request = readPlainRequest(chunk, this.#known)
+    if (this.#earlyBytes > 0) {
+      this.#parts.held.tryResize(this.socket, this.#earlyBytes, 0)
+      this.#earlyBytes = 0
+    }
+    const request = readPlainRequest(chunk, this.#known, this.#parts.hosts)
     if (request === undefined) this.#leave(chunk)
     else this.#serve(request, chunk)
+  }
+
+  /**
+   * Puts bytes that arrived early back into the socket's buffer. If there is no room for them, the
+   * connection closes after the current answer.
+   */
+  #keep(early: Buffer): void {
+    this.socket.pause()
+    if (this.#parts.held.tryResize(this.socket, 0, early.length)) {
+      this.#earlyBytes = early.length
+      this.socket.unshift(early)
+    } else {
+      this.#isEnding = true
+    }
   }
 
   /** The connection belongs to `node:http` from now on. */
   #leave(unread: Buffer): void {
     const { socket } = this
-    this.#onLeft()
+    this.#events.onLeft()
     socket.setTimeout(0)
     socket.off('data', this.#onData).off('end', this.#onEnd).off('timeout', this.#onTimeout)
     socket.off('drain', this.#onDrain).off('error', ignore).off('close', this.#onClose)
@@ -123,7 +182,10 @@ class LaneConnection {
 
   #serve(request: PlainRequest, chunk: Buffer): void {
     const { gate, clock, timeoutMs, keepAliveMs } = this.#parts
-    if (this.#known === undefined) this.socket.setTimeout(keepAliveMs)
+    if (this.#known === undefined) {
+      this.socket.setTimeout(keepAliveMs)
+      this.#events.onUsed()
+    }
     this.#known = request
     this.#isBusy = true
     this.#method = request.method
@@ -154,8 +216,9 @@ class LaneConnection {
     const type = `HTTP/1.1 200 OK\r\nContent-Type: application/octet-stream\r\nContent-Length: ${value.length}\r\n`
     const head = `${type}ETag: ${etagOf(version)}\r\n${this.#end()}`
     const bytes = Buffer.from(value.buffer, value.byteOffset, value.length)
-    if (bytes.length <= JOINED_BYTES_MAX) this.#answer(200, head + bytes.toString('latin1'))
-    else this.#answer(200, head, bytes)
+    if (bytes.length <= SMALL_BYTES) this.#answer(200, head + bytes.toString('latin1'))
+    else if (this.#parts.held.tryResize(this.socket, 0, bytes.length)) this.#answer(200, head, bytes)
+    else this.#refuse(overloaded())
   }
 
   #refuse(cause: unknown): void {
@@ -174,7 +237,7 @@ class LaneConnection {
   #wake(): void {
     if (!this.#isResting) return
     this.#isResting = false
-    if (!this.socket.destroyed && !this.socket.writableNeedDrain) this.#goOn()
+    if (!this.socket.destroyed && !this.socket.writableNeedDrain) this.socket.resume()
   }
 
   /** The last lines of a head. */
@@ -195,23 +258,28 @@ class LaneConnection {
     if (behind !== undefined) {
       isTaken = socket.write(behind)
       socket.uncork()
+      // Without a full buffer there is no 'drain'.
+      if (isTaken) this.#parts.held.tryResize(socket, behind.length, 0)
+      else this.#unsentBytes = behind.length
     }
     if (this.#isEnding) socket.end()
     else if (this.#isResting) this.#rest()
-    else if (!isTaken) socket.pause()
-    else if (this.#early !== undefined) this.#goOn()
+    else if (!isTaken) this.#awaitReader()
+    else if (this.#earlyBytes > 0) socket.resume()
   }
 
-  /** The client reads: it may ask on. */
+  #awaitReader(): void {
+    this.socket.pause()
+    this.socket.setTimeout(this.#parts.sendTimeoutMs)
+  }
+
+  /** The client has read its answer and may ask again. */
   readonly #onDrain = (): void => {
-    if (!this.#isBusy && !this.#isResting) this.#goOn()
-  }
-
-  #goOn(): void {
-    const early = this.#early
-    this.#early = undefined
+    this.#parts.held.tryResize(this.socket, this.#unsentBytes, 0)
+    this.#unsentBytes = 0
+    if (this.#isBusy || this.#isResting) return
+    this.socket.setTimeout(this.#parts.keepAliveMs)
     this.socket.resume()
-    if (early !== undefined) this.#onData(early)
   }
 
   readonly #onEnd = (): void => this.endWhenIdle()
@@ -220,7 +288,7 @@ class LaneConnection {
     if (!this.#isBusy) this.socket.destroy()
   }
 
-  readonly #onClose = (): void => this.#onLeft()
+  readonly #onClose = (): void => this.#events.onLeft()
 }
 
 /** `Date` headers, made once a second. */

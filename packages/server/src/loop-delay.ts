@@ -18,7 +18,7 @@ export class LoopDelay {
     for (const part of REPLACED) registry.removeSingleMetric(`nodejs_eventloop_lag_${part}_seconds`)
     const delays = new Histogram({
       name: 'cordillera_event_loop_delay_seconds',
-      help: 'How late the event loop was for what was due',
+      help: 'Delay of timers on the event loop',
       buckets: BUCKETS_SECONDS,
       registers: [registry],
     })

@@ -63,6 +63,16 @@ const query = fc.constantFrom(
 const contentType = fc.constantFrom(undefined, 'application/json', 'text/plain', 'x', ';', 'multipart/form-data')
 
 describe('a command', () => {
+  it.each<readonly [string, string]>([...commands.slice(0, -1), ['POST', '/v1/batch']])(
+    'is refused when its body is nested deeply: %s %s',
+    async (method, path) => {
+      const deep = '['.repeat(20_000) + ']'.repeat(20_000)
+      for (const body of [deep, `{"ops":[${deep}]}`, `{"node":"\\"[",${'"a":{'.repeat(9_000)}`]) {
+        expect((await served.send({ method, path, body })).json()).toMatchObject({ status: 400, code: 'BAD_REQUEST' })
+      }
+    },
+  )
+
   it('is answered, whatever its body', async () => {
     await fc.assert(
       fc.asyncProperty(command, body, query, contentType, async ([method, path], content, search, type) => {

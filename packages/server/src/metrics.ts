@@ -1,8 +1,10 @@
 import type { Clock } from '@cordillera/base'
 import { collectDefaultMetrics, type Metric, Registry } from 'prom-client'
 import type { Gate } from './gate.js'
+import type { HeldBytes } from './held-bytes.js'
 import { LOG_SYNC_BUCKETS_SECONDS, type LogSync, LogSyncMeter } from './log-sync-meter.js'
 import { LoopDelay } from './loop-delay.js'
+import { NODE_METRIC_HELP } from './node-metric-help.js'
 import { DURATION_BUCKETS_SECONDS, type RequestMeter } from './request-meter.js'
 
 /**
@@ -36,6 +38,15 @@ export class ServerMetrics {
     this.#logSyncs.record(sample)
   }
 
+  addHeldBytes(held: HeldBytes): void {
+    this.#register({
+      name: 'cordillera_http_held_bytes',
+      help: 'Memory held by request bodies and unsent answers, in bytes',
+      type: 'gauge',
+      values: () => [{ value: held.bytes, labels: {} }],
+    })
+  }
+
   close(): void {
     this.#loopDelay.close()
   }
@@ -53,7 +64,7 @@ export class ServerMetrics {
       if (typeof value !== 'number' || this.#registry.getSingleMetric(name) !== undefined) continue
       this.#register({
         name,
-        help: `The node's ${key}`,
+        help: NODE_METRIC_HELP[key] ?? key,
         type: key.endsWith('Total') ? 'counter' : 'gauge',
         values: () => [{ value: Number(this.#nodeNumbers[key] ?? 0), labels: {} }],
       })
@@ -109,8 +120,8 @@ function logSyncMetrics(meter: LogSyncMeter): ReadMetric[] {
     { metricName: `${name}_count`, labels: {}, value: meter.count },
   ]
   return [
-    counter('fsync', 'Syncs of the Raft log', () => meter.count),
-    counter('entries', 'Entries made durable in the Raft log, of all groups', () => meter.entries),
+    counter('fsync', 'Writes of the Raft log that were synced to disk', () => meter.count),
+    counter('entries', 'Entries made durable in the Raft log', () => meter.entries),
     counter('bytes', 'Bytes written to the Raft log', () => meter.bytes),
     { name, help: 'Duration of one write and sync of the Raft log', type: 'histogram', values: durations },
   ]
@@ -119,7 +130,7 @@ function logSyncMetrics(meter: LogSyncMeter): ReadMetric[] {
 function requestCounts(meter: RequestMeter): ReadMetric {
   return {
     name: 'cordillera_http_requests_total',
-    help: 'Answered HTTP requests by method and class of status',
+    help: 'HTTP requests answered, by method and status class',
     type: 'counter',
     values: () =>
       [...meter.counts()].map(({ method, status, count }) => ({ value: count, labels: { method, status } })),
@@ -130,7 +141,7 @@ function requestDurations(meter: RequestMeter): ReadMetric {
   const name = 'cordillera_http_request_duration_seconds'
   return {
     name,
-    help: 'From the head of a request to its answer',
+    help: 'Time from receiving the head of a request to sending its answer',
     type: 'histogram',
     values: () => {
       const values: MetricValue[] = []

@@ -4,6 +4,7 @@ import fastify from 'fastify'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { addApiRoutes } from './api-routes.js'
 import { Gate } from './gate.js'
+import { HeldBytes } from './held-bytes.js'
 import { ServerMetrics } from './metrics.js'
 import { RequestMeter } from './request-meter.js'
 import { ClusterSettingsSchema } from './settings-schema.js'
@@ -58,7 +59,7 @@ describe('the OpenAPI document', () => {
     const gate = new Gate(meter)
     const metrics = new ServerMetrics(gate, meter, testClock)
     const logger = { debug: () => {}, info: () => {}, warn: () => {}, error: () => {} }
-    addApiRoutes(app, { gate, metrics, clock: testClock, logger })
+    addApiRoutes(app, { gate, metrics, clock: testClock, logger, held: new HeldBytes(testClock, 0) })
     const documented = operations()
       .filter(({ path }) => path !== '/v1/kv/{key}')
       .map(({ path, method }) => `${method} ${path.replace(/\{\w+\}/, '{}')}`)

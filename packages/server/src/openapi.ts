@@ -25,7 +25,7 @@ export function openApiDocument(routes: readonly ApiRoute[]): object {
       version: '1',
       summary: 'A sharded, replicated key-value storage engine',
       description:
-        'Any node answers any request. Errors are `application/problem+json` with a `code`; a method that a resource does not have is 405 `METHOD_NOT_ALLOWED` with `Allow`. Wherever there is GET there is HEAD.',
+        'Any node answers any request. Errors are `application/problem+json` with a `code`. Every GET has a HEAD. The `Host` header must be an IP address, a name without a dot, or a name given with `--http-host`. Requests from web pages of other sites are refused.',
       license: { name: 'MIT', identifier: 'MIT' },
     },
     servers: [{ url: '/', description: 'The node that this document came from.' }],
@@ -36,13 +36,13 @@ export function openApiDocument(routes: readonly ApiRoute[]): object {
 }
 
 const TAGS: Readonly<Record<ApiRoute['tag'], string>> = {
-  keys: 'Single keys and scans.',
+  keys: 'Keys, scans and batches.',
   cluster: 'The cluster as a whole.',
-  nodes: 'Processes with a store each.',
-  ranges: 'Contiguous spans of keys, each replicated by a Raft group of its own.',
-  operators: 'Running and ended changes of the placement.',
-  settings: 'What the placement goes by.',
-  health: 'For what watches a process.',
+  nodes: 'Processes, each with its own disk.',
+  ranges: 'Contiguous spans of keys. Each is a Raft group.',
+  operators: 'Running and finished changes of placement.',
+  settings: 'Settings of placement.',
+  health: 'Health checks and metrics.',
 }
 
 /** Schemas that have a name of their own in the document, wherever they stand. */
@@ -54,8 +54,8 @@ const COMPONENTS: Readonly<Record<string, TSchema>> = {
   Range: RangeSchema,
 }
 
-/** What any route may answer besides what it says. */
-const REFUSALS_OF_ALL = ['BAD_REQUEST', 'INTERNAL', 'UNAVAILABLE'] as const satisfies readonly ErrorCode[]
+/** Errors that any route may answer. */
+const REFUSALS_OF_ALL = ['BAD_REQUEST', 'INTERNAL', 'OVERLOADED', 'UNAVAILABLE'] as const satisfies readonly ErrorCode[]
 
 function operationOf(route: ApiRoute): object {
   const { operationId, tag, summary, description, body, refusals } = route

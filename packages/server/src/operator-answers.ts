@@ -115,14 +115,14 @@ const LOCATION = { Location: 'The operator: `/v1/admin/operators/{operatorId}`.'
 
 /** The answers of a command, for its route. */
 export const commandAnswers: Readonly<Record<number, ApiAnswer>> = {
-  200: { description: 'With `wait=true`: it is done.', schema: OperatorAnswerSchema, headers: LOCATION },
+  200: { description: 'With `wait=true`: the operator is done.', schema: OperatorAnswerSchema, headers: LOCATION },
   202: {
-    description: 'Begun, or already running, or nothing to do (`state` is `done`). With `wait=true`: it still runs.',
+    description: 'The operator runs, or there was nothing to do (`state` is `done`).',
     schema: OperatorAnswerSchema,
     headers: LOCATION,
   },
   409: {
-    description: 'With `wait=true` also: the operator failed, with its own code and detail, or was cancelled.',
+    description: 'With `wait=true` also: the operator was cancelled or failed, with its own code and detail.',
     mediaTypes: [PROBLEM_TYPE],
     headers: LOCATION,
   },

@@ -75,17 +75,6 @@ describe('commands', () => {
     expect(answer.json()).toMatchObject({ status: 503, retry: 'other-node' })
     expect(answer.headers['retry-after']).toBe('1')
   })
-
-  it('are not taken from pages of other sites', async () => {
-    const from = async (headers: Record<string, string>) =>
-      (await served.send({ method: 'POST', path: '/v1/admin/nodes/2/drain', headers })).status
-    expect(await from({ 'sec-fetch-site': 'cross-site' })).toBe(400)
-    expect(await from({ origin: 'https://evil.example' })).toBe(400)
-    expect(await from({ origin: 'null' })).toBe(400)
-    expect(requests()).toEqual([])
-    expect(await from({ 'sec-fetch-site': 'same-origin', origin: 'http://x' })).toBe(202)
-    expect(await from({ origin: `http://127.0.0.1:${served.port}` })).toBe(202)
-  })
 })
 
 describe('what an operator is to do', () => {
@@ -262,7 +251,7 @@ describe('bodies', () => {
     expect((await post('/ranges/2/split', `{"key":"${'k'.repeat(70_000)}"}`)).json()).toMatchObject({
       status: 400,
       code: 'BAD_REQUEST',
-      detail: 'the body has at most 65536 bytes',
+      detail: 'the body can have at most 65536 bytes',
     })
     expect(requests()).toEqual([])
   })

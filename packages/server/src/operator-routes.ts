@@ -38,10 +38,10 @@ export function operatorRoutes(ports: OperatorPorts): ApiRoute[] {
 }
 
 const NODE_COMMAND_SUMMARIES: Readonly<Record<NodeCommand, string>> = {
-  drain: 'Moves the leaderships away from a node, and keeps them away',
-  undrain: 'Lets a drained node lead again',
-  decommission: 'Moves all replicas away from a node, after which it may be switched off for good',
-  recommission: 'Lets a node have replicas again',
+  drain: 'Drain a node: move its leaderships away',
+  undrain: 'Undo drain',
+  decommission: 'Decommission a node: move all its replicas away for good',
+  recommission: 'Undo decommission',
 }
 
 function nodeCommand(ports: OperatorPorts, command: NodeCommand): ApiRoute {
@@ -98,9 +98,9 @@ function rangeCommands(ports: OperatorPorts): ApiRoute[] {
 
 const splitParts = {
   operationId: 'splitRange',
-  summary: 'Splits a range',
+  summary: 'Split a range',
   description:
-    'The key is within the keyspace of the range, in a spread one with its bucket, as bounds are shown. A key at which a range begins already is CONFLICT.',
+    '`key` is spelled like the bounds of the range, in a hash-partitioned keyspace with its bucket. If a range already begins there, the answer is CONFLICT.',
   query: SplitQuery,
   body: { schema: SplitBody, examples: { 'at a key': { key: 'm' }, 'where it balances': {} } },
   refusals: ['NOT_FOUND', 'CONFLICT', 'OUTCOME_UNKNOWN', 'BAD_ENCODING', 'KEY_TOO_LARGE'],
@@ -108,28 +108,28 @@ const splitParts = {
 
 const mergeParts = {
   operationId: 'mergeRange',
-  summary: 'Merges a range with its right neighbour',
-  description: 'Given again without `version`, it merges with the next neighbour.',
+  summary: 'Merge a range with its right neighbour',
+  description: 'Without `version`, a repeated request merges the next neighbour too.',
   body: { schema: MergeBody, examples: { 'as it is': {} } },
 }
 
 const transferParts = {
   operationId: 'transferLeader',
-  summary: 'Makes another replica of a range its leader',
+  summary: 'Make another replica the leader',
   body: { schema: TransferLeaderBody, examples: { 'to node 2': { node: 2 } } },
 }
 
 const replicasParts = {
   operationId: 'changeReplicas',
-  summary: 'Adds a replica, removes one, or moves one',
+  summary: 'Add, remove or move a replica',
   body: { schema: ReplicasBody, examples: { 'from node 1 to node 4': { add: 4, remove: 1 } } },
 }
 
 const recoverParts = {
   operationId: 'recoverRange',
-  summary: 'Makes a range go on after most of its replicas were lost',
+  summary: 'Recover a range that lost most of its replicas',
   description:
-    'It goes on from its most up-to-date replica that can be reached, and has replicas again by placement. Writes that were acknowledged may be lost. Unless the body has `"acceptDataLoss": true`, nothing is done and the refusal says what may be lost. CONFLICT while it has a leader or may come to one, for the system range, and in the middle of a merge; NOT_FOUND when nothing of it can be reached.',
+    'The range continues from its most up-to-date replica that can be reached. Acknowledged writes may be lost. Without `"acceptDataLoss": true`, nothing happens, and the error says what may be lost. The answer is CONFLICT if the range has a leader, may still elect one, or is being merged, and NOT_FOUND if no replica can be reached. Recover range 1, the system range, first.',
   body: { schema: RecoverBody, examples: { confirmed: { acceptDataLoss: true } } },
 }
 
@@ -165,7 +165,7 @@ function operators(ports: OperatorPorts): ApiRoute[] {
       path: '/v1/admin/operators',
       operationId: 'listOperators',
       tag: 'operators',
-      summary: 'Running and recent operators, newest first',
+      summary: 'List running and recent operators, newest first',
       answers: { 200: { description: 'The operators.', schema: OperatorsSchema } },
       refusals: [],
       handle: async () => ({ operators: (await ports.gate.node().placement.operators()).map(viewOperator) }),
@@ -174,7 +174,7 @@ function operators(ports: OperatorPorts): ApiRoute[] {
       ...one,
       method: 'GET',
       operationId: 'getOperator',
-      summary: 'One operator; with `wait=true`, when it has ended or at the timeout',
+      summary: 'Show an operator; with `wait=true`, once it has finished',
       answers: { 200: { description: 'The operator, whatever its state.', schema: OperatorAnswerSchema } },
       refusals: ['NOT_FOUND'],
       handle: async (request) => {
@@ -186,10 +186,10 @@ function operators(ports: OperatorPorts): ApiRoute[] {
       ...one,
       method: 'DELETE',
       operationId: 'cancelOperator',
-      summary: 'Asks an operator to end; what cannot be undone any more is finished',
+      summary: 'Cancel an operator, unless it is past undoing',
       answers: {
-        200: { description: 'It has ended; `state` says how.', schema: OperatorAnswerSchema },
-        202: { description: 'It is about to end.', schema: OperatorAnswerSchema },
+        200: { description: 'It has finished; see `state`.', schema: OperatorAnswerSchema },
+        202: { description: 'It will finish soon.', schema: OperatorAnswerSchema },
       },
       refusals: ['NOT_FOUND', 'CONFLICT', 'OUTCOME_UNKNOWN'],
       handle: (request: FastifyRequest, reply: FastifyReply) =>

@@ -12,22 +12,21 @@ export const Id = Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER })
 export const TimeoutSchema = Type.Integer({
   minimum: 1,
   maximum: 60_000,
-  description: 'Milliseconds; 5,000 if left out.',
+  description: 'Milliseconds; by default 5,000.',
 })
 
 export const TtlSchema = Type.Integer({
   minimum: 1,
   maximum: TTL_MS_MAX,
-  description: 'The entry is gone after so many milliseconds; it stays if left out.',
+  description: 'The entry expires after this many milliseconds; by default never.',
 })
 
 export const EncodingSchema = Type.Enum(['hex', 'base64url'], {
-  description: 'How keys are spelled; text if left out.',
+  description: 'Encoding of the keys; by default text.',
 })
 
 export const SpreadSchema = Type.Boolean({
-  description:
-    'true: the spread keyspace of this name, whose keys are kept in 16 buckets by their hash. It is another than the plain one.',
+  description: 'true: use the hash-partitioned keyspace of this name, which is separate from the plain one.',
 })
 
 export const NODE_COMMANDS = ['drain', 'undrain', 'decommission', 'recommission'] as const
@@ -40,17 +39,15 @@ const IdOrNull = Type.Union([Id, Type.Null()])
 
 const GoalSchema = Type.Object(
   {
-    key: Type.Optional(Type.String({ description: 'Of a split: where the right range begins.' })),
-    encoding: Type.Optional(Type.String({ description: 'How `key` is spelled; text if left out.' })),
-    keyspace: Type.Optional(Type.String({ description: 'Of `key`.' })),
+    key: Type.Optional(Type.String({ description: 'Split: first key of the right half.' })),
+    encoding: Type.Optional(Type.String({ description: 'Encoding of `key`; by default text.' })),
+    keyspace: Type.Optional(Type.String({ description: 'The keyspace of `key`.' })),
     spread: Type.Optional(Type.Literal(true)),
-    right: Type.Optional(
-      Type.Integer({ ...Id, description: 'Of a split and a merge: the right one of the two ranges.' }),
-    ),
-    add: Type.Optional(Type.Integer({ ...Id, description: 'Of a change of replicas: the node that gets one.' })),
-    remove: Type.Optional(Type.Integer({ ...Id, description: 'Of a change of replicas: the node that loses one.' })),
+    right: Type.Optional(Type.Integer({ ...Id, description: 'Split or merge: the right one of the two ranges.' })),
+    add: Type.Optional(Type.Integer({ ...Id, description: 'The node that gets a replica.' })),
+    remove: Type.Optional(Type.Integer({ ...Id, description: 'The node that loses its replica.' })),
   },
-  { description: 'What it is to do, or did, to its range; left out where kind, range and node say it.' },
+  { description: 'Details of the change, if kind, range and node do not say everything.' },
 )
 
 export const OperatorSchema = Type.Object(
@@ -61,26 +58,26 @@ export const OperatorSchema = Type.Object(
     nodeId: IdOrNull,
     state: Type.Enum([...OPERATOR_STATES]),
     goal: Type.Optional(GoalSchema),
-    reason: Type.String({ description: 'Why it was begun, for a person.' }),
-    step: Type.String({ description: 'What it is doing, or did last.' }),
+    reason: Type.String({ description: 'Why it was started.' }),
+    step: Type.String({ description: 'The current or last step.' }),
     startedAt: Time,
-    deadline: Type.String({ format: 'date-time', description: 'When it gives up, ISO 8601, UTC.' }),
+    deadline: Type.String({ format: 'date-time', description: 'When it gives up (ISO 8601, UTC).' }),
     endedAt: Type.Union([Time, Type.Null()]),
     error: Type.Optional(
       Type.Object(
         { code: Type.String(), detail: Type.String() },
-        { description: 'Why it failed; present then alone.' },
+        { description: 'Why it failed. Only on failed operators.' },
       ),
     ),
     result: Type.Optional(
       Type.Unsafe<object>({
         type: 'object',
         additionalProperties: true,
-        description: 'What came of it. Of a split: `left` and `right`, the ids of the two ranges.',
+        description: 'The result. Split: `left` and `right`, the ids of the two ranges.',
       }),
     ),
   },
-  { description: 'One running or ended change of the placement.' },
+  { description: 'A running or finished change of placement.' },
 )
 export type OperatorInfo = Readonly<Static<typeof OperatorSchema>>
 export type OperatorState = OperatorInfo['state']
@@ -89,7 +86,7 @@ export const OperatorAnswerSchema = Type.Object({ operator: OperatorSchema })
 export const OperatorsSchema = Type.Object({ operators: Type.Array(OperatorSchema) })
 
 const waitParameters = {
-  wait: Type.Optional(Type.Boolean({ description: 'Answer when the operator has ended, or at the timeout.' })),
+  wait: Type.Optional(Type.Boolean({ description: 'Answer when the operator has finished, or at the timeout.' })),
   timeoutMs: Type.Optional(TimeoutSchema),
 }
 
@@ -99,7 +96,7 @@ export type WaitQuery = Static<typeof WaitQuery>
 export const SplitQuery = Type.Object(
   {
     ...waitParameters,
-    keyspace: Type.Optional(Type.String({ description: "The keyspace of `key`; the range's own if left out." })),
+    keyspace: Type.Optional(Type.String({ description: 'The keyspace of `key`; by default that of the range.' })),
     spread: Type.Optional(SpreadSchema),
     encoding: Type.Optional(EncodingSchema),
   },
@@ -112,7 +109,7 @@ export const NoBody = Type.Object({}, { additionalProperties: false })
 /** Of a range as somebody has seen it: given twice, a command that changes it acts once. */
 const VersionSchema = Type.Integer({
   ...Id,
-  description: 'Only while `epoch.version` of the range is this; CONFLICT once it was cut or merged.',
+  description: 'Expected `epoch.version` of the range. If it was split or merged since, the answer is CONFLICT.',
 })
 
 export const MergeBody = Type.Object({ version: Type.Optional(VersionSchema) }, { additionalProperties: false })
@@ -122,7 +119,7 @@ export const SplitBody = Type.Object(
   {
     version: Type.Optional(VersionSchema),
     key: Type.Optional(
-      Type.String({ description: 'The right range begins here. Left out, a key that balances the two is found.' }),
+      Type.String({ description: 'First key of the right half; by default one that balances both halves.' }),
     ),
   },
   { additionalProperties: false },
@@ -137,8 +134,8 @@ export type TransferLeaderBody = Static<typeof TransferLeaderBody>
 
 export const ReplicasBody = Type.Object(
   {
-    add: Type.Optional(Type.Integer({ ...Id, description: 'A node that gets a replica.' })),
-    remove: Type.Optional(Type.Integer({ ...Id, description: 'A node that loses its replica.' })),
+    add: Type.Optional(Type.Integer({ ...Id, description: 'The node that gets a replica.' })),
+    remove: Type.Optional(Type.Integer({ ...Id, description: 'The node that loses its replica.' })),
   },
   { additionalProperties: false, minProperties: 1, description: '`add`, `remove` or both, which moves a replica.' },
 )
@@ -147,7 +144,7 @@ export type ReplicasBody = Static<typeof ReplicasBody>
 export const RecoverBody = Type.Object(
   {
     acceptDataLoss: Type.Optional(
-      Type.Boolean({ description: 'Anything but true is refused; the detail says what may be lost.' }),
+      Type.Boolean({ description: 'Must be true. Otherwise nothing happens, and the error says what may be lost.' }),
     ),
   },
   { additionalProperties: false },
@@ -156,10 +153,10 @@ export type RecoverBody = Static<typeof RecoverBody>
 
 const DecisionSchema = Type.Object({
   at: Time,
-  kind: Type.String({ description: 'What was considered, like an operator kind.' }),
+  kind: Type.String({ description: 'The kind of change that was considered.' }),
   verdict: Type.Enum(['yes', 'no']),
-  code: Type.String({ description: 'The reason, for a program.' }),
-  detail: Type.String({ description: 'The reason, for a person.' }),
+  code: Type.String({ description: 'The reason as a code.' }),
+  detail: Type.String({ description: 'The reason in words.' }),
 })
 
 export const ExplanationSchema = Type.Object({ rangeId: Id, decisions: Type.Array(DecisionSchema) })
@@ -173,7 +170,7 @@ const Index = Type.Integer({ minimum: 0 })
 const ReplicaHashSchema = Type.Object({
   nodeId: Id,
   appliedIndex: Index,
-  hash: Type.Union([Type.String(), Type.Null()], { description: 'Null when it has not answered.' }),
+  hash: Type.Union([Type.String(), Type.Null()], { description: 'Null if the replica did not answer.' }),
 })
 
 export const HashQuery = Type.Object({ range: Type.Optional(Id) }, { additionalProperties: false })
@@ -185,7 +182,7 @@ export const HashesSchema = Type.Object({
       rangeId: Id,
       index: Type.Integer({
         minimum: 0,
-        description: 'Everything that was compared is at or below this index of the log.',
+        description: 'Log index up to which the data was compared.',
       }),
       replicas: Type.Array(ReplicaHashSchema),
     }),

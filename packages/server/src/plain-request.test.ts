@@ -2,7 +2,11 @@ import { Buffer } from 'node:buffer'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { expect, it } from 'vitest'
-import { readPlainRequest } from './plain-request.js'
+import { OwnHosts } from './cross-site.js'
+import { type PlainRequest, readPlainRequest as readFor } from './plain-request.js'
+
+const hosts = new OwnHosts()
+const readPlainRequest = (chunk: Buffer, known: PlainRequest | undefined) => readFor(chunk, known, hosts)
 
 const whole = (line: string, headers: readonly string[], body = '') =>
   Buffer.from(`${[line, ...headers].join('\r\n')}\r\n\r\n${body}`, 'latin1')
@@ -50,6 +54,7 @@ it.each([
   ['no host', 'GET /v1/kv/a HTTP/1.1', ['Accept: */*']],
   ['two hosts', 'GET /v1/kv/a HTTP/1.1', ['Host: x', 'Host: y']],
   ['an empty host', 'GET /v1/kv/a HTTP/1.1', ['Host:']],
+  ["another site's host", 'GET /v1/kv/a HTTP/1.1', ['Host: evil.example']],
   ['a condition', 'GET /v1/kv/a HTTP/1.1', ['Host: x', 'If-None-Match: "1"']],
   ['an unknown header', 'GET /v1/kv/a HTTP/1.1', ['Host: x', 'X-Any: 1']],
   ['a connection that ends', 'GET /v1/kv/a HTTP/1.1', ['Host: x', 'Connection: close']],

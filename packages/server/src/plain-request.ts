@@ -1,4 +1,5 @@
 import type { Buffer } from 'node:buffer'
+import type { OwnHosts } from './cross-site.js'
 import { KV_PATH } from './kv-path.js'
 
 /**
@@ -25,7 +26,11 @@ const TARGET_AT = METHOD_CHARS + 1
 const VERSION = ' HTTP/1.1'
 
 /** `known`: an earlier request of the connection. Clients say the same headers again and again; they are read once. */
-export function readPlainRequest(chunk: Buffer, known: PlainRequest | undefined): PlainRequest | undefined {
+export function readPlainRequest(
+  chunk: Buffer,
+  known: PlainRequest | undefined,
+  hosts: OwnHosts,
+): PlainRequest | undefined {
   const text = chunk.toString('latin1', 0, Math.min(chunk.length, HEAD_BYTES_MAX))
   const isPut = text.startsWith('PUT ')
   if (!(isPut || text.startsWith('GET ')) || !text.startsWith(KV_PATH, TARGET_AT)) return undefined
@@ -38,13 +43,13 @@ export function readPlainRequest(chunk: Buffer, known: PlainRequest | undefined)
   const method = isPut ? 'PUT' : 'GET'
   const headers = text.slice(lineEnd, headEnd)
   const isKnown = known !== undefined && known.headers === headers && known.method === method
-  const bodyBytes = isKnown ? known.bodyBytes : plainBodyBytes(headers, method)
+  const bodyBytes = isKnown ? known.bodyBytes : plainBodyBytes(headers, method, hosts)
   const bodyAt = headEnd + 4
   return bodyAt + bodyBytes === chunk.length ? { method, rawKey, bodyAt, headers, bodyBytes } : undefined
 }
 
 /** NaN: there is something that has to be looked at. */
-function plainBodyBytes(headers: string, method: PlainRequest['method']): number {
+function plainBodyBytes(headers: string, method: PlainRequest['method'], ownHosts: OwnHosts): number {
   let hosts = 0
   let bodyBytes = method === 'PUT' ? Number.NaN : 0
   const lines = headers.split('\r\n')
@@ -52,7 +57,7 @@ function plainBodyBytes(headers: string, method: PlainRequest['method']): number
     const [, name, value] = HEADER.exec(lines[i]!) ?? []
     switch (name?.toLowerCase()) {
       case 'host':
-        if (++hosts > 1) return Number.NaN
+        if (++hosts > 1 || !ownHosts.includes(value!)) return Number.NaN
         break
       case 'connection':
         if (value!.toLowerCase() !== 'keep-alive') return Number.NaN

@@ -7,10 +7,10 @@ const codes = Object.keys(errorKinds) as ErrorCode[]
 
 export const ProblemSchema = Type.Object(
   {
-    type: Type.String({ description: 'A URN that names the code; it identifies and does not resolve.' }),
+    type: Type.String({ description: 'A URN for the code. It cannot be opened.' }),
     title: Type.String(),
     status: Type.Integer(),
-    detail: Type.String({ description: 'The particulars: what was wrong, and what to do.' }),
+    detail: Type.String({ description: 'What happened and what to do.' }),
     code: Type.Unsafe<ErrorCode>({
       type: 'string',
       enum: codes,
@@ -19,10 +19,11 @@ export const ProblemSchema = Type.Object(
         .join(' '),
     }),
     retry: Type.Enum(['never', 'same-node', 'other-node', 'refresh-route'], {
-      description: 'What may be done without risk: the same request later, to another node, or where the range is now.',
+      description:
+        'The safe way to retry: on the same node later, on another node, or after looking up the range again.',
     }),
     operator: Type.Optional(OperatorSchema),
   },
-  { description: 'RFC 9457. `operator` is there when an operator that was waited for did not succeed.' },
+  { description: 'RFC 9457. `operator` is present if the request waited for an operator that failed.' },
 )
 export type Problem = Readonly<Static<typeof ProblemSchema>>

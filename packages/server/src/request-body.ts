@@ -1,82 +1,116 @@
 import { Buffer } from 'node:buffer'
 import type { IncomingMessage } from 'node:http'
-import { CordilleraError, NO_BYTES } from '@cordillera/base'
+import { CordilleraError, type ErrorCode, NO_BYTES } from '@cordillera/base'
+import { type HeldBytes, overloaded } from './held-bytes.js'
+
+/** The size limit of a body, and the error for larger ones. */
+export interface BodyLimit {
+  readonly bytesMax: number
+  readonly code: ErrorCode
+  /** Called with each chunk. It can refuse the body before the rest arrives. */
+  readonly inspect?: (chunk: Uint8Array) => CordilleraError | undefined
+}
 
 /**
- * Collects the bodies of requests, within a limit each and a budget for all of them together.
+ * Reads request bodies. Each has a size limit, and all share one memory budget.
  *
- * A body counts only when it is whole: one that stops half-way is never handed on. One that is too large is refused
- * before it arrives when its length is declared, and at the first byte too many otherwise; what follows is read and
- * dropped, so that the client sees the answer instead of a reset connection, up to a bound.
+ * Only complete bodies are handed on. A body that is too large is refused before it arrives if its
+ * length is declared, and otherwise at the first excess byte. The rest is read and dropped, up to a
+ * bound, so that the client sees the answer instead of a reset connection.
  */
 export class RequestBodies {
-  readonly #bodyBytesMax: number
-  readonly #pendingBytesMax: number
-  #pendingBytes = 0
+  readonly #held: HeldBytes
 
-  constructor(limits: { readonly bodyBytesMax: number; readonly pendingBytesMax: number }) {
-    this.#bodyBytesMax = limits.bodyBytesMax
-    this.#pendingBytesMax = limits.pendingBytesMax
-  }
-
-  /** Bytes of bodies that are not yet whole. */
-  get pendingBytes(): number {
-    return this.#pendingBytes
-  }
-
-  /** The refusal that the declared length alone deserves. */
-  tooLarge(req: IncomingMessage): CordilleraError | undefined {
-    const declared = req.headers['content-length']
-    return declared !== undefined && Number(declared) > this.#bodyBytesMax ? this.#refusal() : undefined
+  constructor(held: HeldBytes) {
+    this.#held = held
   }
 
   /**
-   * Reads the body. `done` runs once when it is whole, or with the refusal when it is too large; never when the client
-   * goes away before that. The bytes are the caller's.
+   * `done` runs once, with the whole body or with a refusal; never if the client goes away before
+   * that. The bytes belong to the caller.
    */
-  collect(req: IncomingMessage, done: (error: CordilleraError | undefined, body: Uint8Array) => void): void {
-    let chunks: Buffer[] | undefined
+  collect(
+    req: IncomingMessage,
+    limit: BodyLimit,
+    done: (error: CordilleraError | undefined, body: Uint8Array) => void,
+  ): void {
+    const { socket } = req
+    const declared = declaredBytes(req)
+    // Chunks are copied, because a small chunk takes a hundred times the memory of its bytes.
+    let body: Buffer = NO_BUFFER
+    let capacity = 0
     let length = 0
-    const release = (): void => {
-      this.#pendingBytes -= length
-      chunks = undefined
+    const tryGrow = (bytes: number): boolean => {
+      const larger = Math.min(Math.max(bytes, GROWTH * capacity, CAPACITY_MIN), declared ?? limit.bytesMax)
+      if (!this.#held.tryResize(socket, capacity, larger)) return false
+      const grown = Buffer.allocUnsafeSlow(larger)
+      body.copy(grown)
+      body = grown
+      capacity = larger
+      return true
     }
     const onData = (chunk: Buffer): void => {
-      const error = this.#admit(length, chunk.length)
-      if (error === undefined) {
-        length += chunk.length
-        if (chunks === undefined) chunks = [chunk]
-        else chunks.push(chunk)
-        return
+      const before = length
+      length += chunk.length
+      const refusal = limit.inspect?.(chunk)
+      if (refusal !== undefined) {
+        refuse(refusal)
+      } else if (before === 0 && length === declared) {
+        body = chunk
+      } else if (length > limit.bytesMax) {
+        refuse(bodyTooLarge(limit))
+      } else if (length > capacity && !tryGrow(length)) {
+        refuse(overloaded())
+      } else {
+        chunk.copy(body, before)
       }
+    }
+    const refuse = (error: CordilleraError): void => {
       stop()
       discardBody(req)
       done(error, NO_BYTES)
     }
     const onEnd = (): void => {
-      const body = chunks === undefined ? NO_BYTES : chunks.length === 1 ? chunks[0]! : Buffer.concat(chunks, length)
+      const whole = body.subarray(0, length)
       stop()
-      done(undefined, body)
+      done(undefined, whole)
     }
     const stop = (): void => {
-      release()
+      this.#held.tryResize(socket, capacity, 0)
+      capacity = 0
+      body = NO_BUFFER
       req.off('data', onData).off('end', onEnd).off('close', stop)
     }
-    req.on('data', onData).on('end', onEnd).on('close', stop).on('error', ignore)
+    const tooLarge = refusalOfLength(req, limit)
+    if (tooLarge === undefined) req.on('data', onData).on('end', onEnd).on('close', stop).on('error', ignore)
+    else refuse(tooLarge)
   }
 
-  #admit(before: number, more: number): CordilleraError | undefined {
-    if (before + more > this.#bodyBytesMax) return this.#refusal()
-    if (this.#pendingBytes + more > this.#pendingBytesMax) {
-      return new CordilleraError('OVERLOADED', { detail: 'too many request bodies are being received at once' })
-    }
-    this.#pendingBytes += more
-    return undefined
+  /** As {@link collect}. The promise stays pending if the client goes away. */
+  read(req: IncomingMessage, limit: BodyLimit): Promise<Uint8Array> {
+    return new Promise((resolve, reject) => {
+      this.collect(req, limit, (error, body) => (error === undefined ? resolve(body) : reject(error)))
+    })
   }
+}
 
-  #refusal(): CordilleraError {
-    return new CordilleraError('VALUE_TOO_LARGE', { detail: `a value has at most ${this.#bodyBytesMax} bytes` })
-  }
+const NO_BUFFER = Buffer.alloc(0)
+const CAPACITY_MIN = 1024
+/** Factor by which a full buffer grows. Untouched memory is cheaper than copying. */
+const GROWTH = 4
+
+/** The error if the declared length is already too large. */
+export function refusalOfLength(req: IncomingMessage, limit: BodyLimit): CordilleraError | undefined {
+  return (declaredBytes(req) ?? 0) > limit.bytesMax ? bodyTooLarge(limit) : undefined
+}
+
+function declaredBytes({ headers }: IncomingMessage): number | undefined {
+  const length = headers['content-length']
+  return length === undefined ? undefined : Number(length)
+}
+
+function bodyTooLarge({ bytesMax, code }: BodyLimit): CordilleraError {
+  return new CordilleraError(code, { detail: `the body can have at most ${bytesMax} bytes` })
 }
 
 /** Whether a body follows the head of this request. */

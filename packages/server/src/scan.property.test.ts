@@ -2,8 +2,9 @@ import { CordilleraError, keyFromBytes } from '@cordillera/base'
 import { keyspacePrefix, spreadKey } from '@cordillera/ranges'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
+import type { ScanAnswer } from './admin-schemas.js'
 import { decodeCursor, encodeCursor, type ScanState } from './cursor.js'
-import { answerOf, scanOf, scanPage } from './scan.js'
+import { jsonOf, scanOf, scanPart } from './scan.js'
 import { FakeNode } from './testing/fake-node.js'
 
 /** Pages joined together are the whole span, once each, in order; cursors survive and nothing else passes for one. */
@@ -87,7 +88,7 @@ describe('pages', () => {
           const seen: string[] = []
           let state = scanOf({ ...span, reverse, limit, encoding: 'hex', keyspace, spread })
           for (;;) {
-            const answer = answerOf(state, await scanPage(node.router, state, 0))
+            const answer: ScanAnswer = JSON.parse([...jsonOf(state, await scanPart(node.router, state, 0))].join(''))
             expect(answer.entries.length).toBeLessThanOrEqual(limit)
             seen.push(...answer.entries.map((entry) => entry.key))
             if (answer.cursor === undefined) break

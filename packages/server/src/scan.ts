@@ -1,6 +1,6 @@
 import { assert, CordilleraError, type Key, prefixEnd } from '@cordillera/base'
 import { BUCKET_BYTES, bucketPrefixes, DEFAULT_KEYSPACE, keyspaceSpan } from '@cordillera/ranges'
-import type { ScanAnswer, ScanQuery } from './admin-schemas.js'
+import type { ScanQuery } from './admin-schemas.js'
 import { decodeCursor, encodeCursor, type ScanState } from './cursor.js'
 import { decodeKey, type EncodedEntry, type Encoding, encodeEntry } from './key-codec.js'
 import { chosenKeyspace } from './keyspace-parameter.js'
@@ -8,13 +8,13 @@ import type { ScannedEntry, ScannedPage, ServedRouter } from './served-node.js'
 
 /**
  * Scans of a keyspace, a page at a time, all of them at the first one's snapshot. A page ends at its limit or when it
- * holds {@link PAGE_BYTES_MAX}; it carries a cursor exactly when there may be more, so a client follows cursors until
+ * holds 8 MiB, or when the node has no memory for more; it carries a cursor exactly when there may be more, so a client follows cursors until
  * there is none. A spread keyspace is scanned in the order of users' keys as well: the router merges its buckets.
  */
 const LIMIT_DEFAULT = 1_000
 
-/** Keys and values in one page: what a node holds in memory for one scan, and a fraction of a peer frame. */
-export const PAGE_BYTES_MAX = 8 << 20
+/** Maximum size of one answer of the router, which has at least one entry. */
+export const PART_BYTES_MAX = 1 << 20
 
 /** What a checked query asks for. Throws coded errors for combinations that have no meaning. */
 export function scanOf(query: ScanQuery): ScanState {
@@ -42,11 +42,11 @@ export function scanOf(query: ScanQuery): ScanState {
   }
 }
 
-/** One page. The promise rejects as the router does. */
-export async function scanPage(router: ServedRouter, scan: ScanState, deadlineMs: number): Promise<ScannedPage> {
+/** The entries that the router reads at once. Rejects as the router does. */
+export async function scanPart(router: ServedRouter, scan: ScanState, deadlineMs: number): Promise<ScannedPage> {
   if (scan.end !== null && scan.start >= scan.end) return { entries: [], more: false, at: scan.at }
   const { start, end, reverse, limit, values, at } = scan
-  const page = { reverse, limit, values, bytesMax: PAGE_BYTES_MAX, at }
+  const page = { reverse, limit, values, bytesMax: PART_BYTES_MAX, at }
   if (scan.spread)
     return router.scanMerged({ prefixes: bucketPrefixes(scan.keyspace), start, end, ...page }, deadlineMs)
   const keyspace = keyspaceSpan(scan.keyspace)
@@ -63,10 +63,20 @@ export function restOf(scan: ScanState, page: ScannedPage): ScanState | undefine
   return scan.reverse ? { ...scan, at: page.at, end: key } : { ...scan, at: page.at, start: `${key}\x00` }
 }
 
-export function answerOf(scan: ScanState, page: ScannedPage): ScanAnswer {
+/** A page as JSON, in pieces. */
+export function* jsonOf(scan: ScanState, page: ScannedPage): Generator<string> {
+  let text = '{"entries":['
+  let separator = ''
+  for (const entry of page.entries) {
+    text += separator + JSON.stringify(answerEntry(scan, entry))
+    separator = ','
+    if (text.length >= PIECE_CHARS) {
+      yield text
+      text = ''
+    }
+  }
   const rest = restOf(scan, page)
-  const entries = page.entries.map((entry) => answerEntry(scan, entry))
-  return rest === undefined ? { entries } : { entries, cursor: encodeCursor(rest) }
+  yield rest === undefined ? `${text}]}` : `${text}],"cursor":"${encodeCursor(rest)}"}`
 }
 
 /** Every page from this one on, a line of JSON an entry; the next page is asked for when the last one was consumed. */
@@ -81,7 +91,7 @@ export async function* linesOf(
     let lines = ''
     for (const entry of page.entries) {
       lines += `${JSON.stringify(answerEntry(at, entry))}\n`
-      if (lines.length >= LINES_CHARS) {
+      if (lines.length >= PIECE_CHARS) {
         yield lines
         lines = ''
       }
@@ -95,7 +105,7 @@ export async function* linesOf(
 }
 
 /** Handed to the socket at once. */
-const LINES_CHARS = 64 * 1024
+const PIECE_CHARS = 64 * 1024
 
 const CURSOR_HOLDS = ['keyspace', 'spread', 'prefix', 'start', 'end', 'reverse', 'values', 'encoding'] as const
 

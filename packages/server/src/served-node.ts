@@ -147,7 +147,7 @@ export interface ScannedEntry extends ServedValue {
 export interface ServedRangeFilter {
   /** A whole key, with its keyspace's prefix: the one range that holds it. */
   readonly key?: Key
-  /** Ranges with a replica on this node. */
+  /** Only ranges with a replica on this node. */
   readonly node?: NodeId
   /** Ranges that hold a part of it. */
   readonly span?: Span

@@ -4,14 +4,14 @@ import { ClusterSettingsSchema, type SettingsPatch, SettingsPatchSchema } from '
 
 /** The cluster's settings, all at once. Their bounds and meanings are in the OpenAPI document. */
 export function settingsRoutes(gate: Gate): ApiRoute[] {
-  const answers = { 200: { description: 'All settings, as they are now.', schema: ClusterSettingsSchema } }
+  const answers = { 200: { description: 'All settings.', schema: ClusterSettingsSchema } }
   const resource = { path: '/v1/admin/settings', tag: 'settings', answers } as const
   return [
     {
       ...resource,
       method: 'GET',
       operationId: 'getSettings',
-      summary: 'The settings of the cluster',
+      summary: 'Show the cluster settings',
       refusals: [],
       handle: () => gate.node().placement.settings(),
     },
@@ -19,7 +19,7 @@ export function settingsRoutes(gate: Gate): ApiRoute[] {
       ...resource,
       method: 'PUT',
       operationId: 'setSettings',
-      summary: 'Changes some settings and keeps the others',
+      summary: 'Change some settings',
       refusals: ['OUTCOME_UNKNOWN'],
       body: { schema: SettingsPatchSchema, required: true, examples: { pause: { placementEnabled: false } } },
       handle: (request) => gate.node().placement.setSettings(request.body as SettingsPatch),

@@ -12,48 +12,52 @@ const WEEK_MS = 7 * 24 * 3_600_000
 
 const settings = {
   placementEnabled: Type.Boolean({
-    description: 'Whether ranges are split, merged and moved without being told to. Commands work either way.',
+    description: 'Split, merge and move ranges automatically. Commands work either way.',
   }),
   replicas: Type.Integer({
     minimum: 1,
     maximum: 9,
-    description: 'Replicas of each range. In effect: the largest odd number that neither this nor the nodes exceed.',
+    description: 'Replicas of each range. Rounded down to an odd number, and limited by the number of nodes.',
   }),
-  rangeSplitBytes: Type.Integer({ minimum: 64 * 1024, maximum: 16 * GIB, description: 'A larger range is split.' }),
+  rangeSplitBytes: Type.Integer({
+    minimum: 64 * 1024,
+    maximum: 16 * GIB,
+    description: 'Split ranges that are larger than this.',
+  }),
   rangeMergeBytes: Type.Integer({
     minimum: 0,
     maximum: 16 * GIB,
-    description: 'A cold range that is smaller is merged with a neighbour; 0: none. At most half of rangeSplitBytes.',
+    description: 'Merge idle ranges that are smaller than this; 0: never. At most half of rangeSplitBytes.',
   }),
   rangeMergeCooldownMs: Type.Integer({
     minimum: 0,
     maximum: WEEK_MS,
-    description: 'How long a range is left alone after a split, and counts as warm after load.',
+    description: 'Time without splits or load before a range may be merged.',
   }),
   rangeSplitLoadPerSec: Type.Integer({
     minimum: 0,
     maximum: 10_000_000,
-    description: 'A range with more reads and writes a second is split; 0: none for its load.',
+    description: 'Split ranges with more reads and writes per second than this; 0: never.',
   }),
   deadNodeAfterMs: Type.Integer({
     minimum: 1_000,
     maximum: WEEK_MS,
-    description: 'The replicas of a node that was not heard for so long are replaced.',
+    description: 'Replace the replicas of a node after this time without contact.',
   }),
   movesPerNodeMax: Type.Integer({
     minimum: 1,
     maximum: 64,
-    description: 'Replicas on the way to or from one node at a time.',
+    description: 'Replicas that move to or from one node at the same time.',
   }),
   snapshotBytesPerSecMax: Type.Integer({
     minimum: 64 * 1024,
     maximum: 10 * GIB,
-    description: 'What a node sends of snapshots, at most.',
+    description: 'Bandwidth that one node uses to send Raft snapshots.',
   }),
   balanceTolerance: Type.Number({
     minimum: 0,
     maximum: 1,
-    description: 'How far nodes may be from their mean before something is moved: 0.05 is 5 %.',
+    description: 'Difference between nodes that starts a move: 0.05 is 5 %.',
   }),
 }
 

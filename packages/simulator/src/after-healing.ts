@@ -81,7 +81,9 @@ export async function endBalancing(cluster: SimulatedCluster): Promise<void> {
 }
 
 /** Replicas whose logs were damaged are replaced, those that were removed destroyed, and merges ended, without anybody's doing. */
-export async function repair({ clock, machines }: SimulatedCluster): Promise<string[]> {
+export async function repair({ clock, machines: all }: SimulatedCluster): Promise<string[]> {
+  // Nobody talks to a machine whose disks went back in time.
+  const machines = all.filter(({ isOutdated }) => !isOutdated)
   const nodeIds = new Set(machines.flatMap(({ node }) => node?.identity.nodeId ?? []))
   const broken = (): string[] =>
     machines.flatMap(({ address, node, replicas }) => {

@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { ByteReader, type Key, silentLogger } from '@cordillera/base'
 import { ClusterClient } from '@cordillera/node'
-import { type OperationMemory, spanContains } from '@cordillera/ranges'
+import { type DedupTable, spanContains } from '@cordillera/ranges'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { SimulatedCluster } from './simulated-cluster.js'
 import { turnsOfNode } from './testing/turns-of-node.js'
@@ -162,27 +162,24 @@ describe('a client', () => {
     expect(cluster.failures).toEqual([])
   })
 
-  it('counts with another what neither loses, nor does twice, in sessions that are renewed, two a client', async () => {
+  it('counts exactly, together with another client, in one session each', async () => {
     const pair = [await new Client().connect(), await new Client().connect()]
-    const sessions = new Set<unknown>()
     let increments = 0
     for (let round = 0; round < 50; round++) {
-      sessions.add(pair[0]!.core.router)
       const counted = await until(Promise.all(pair.map((client) => client.increment(KEYS[1]!))))
       increments += counted.filter(Boolean).length
       await cluster.clock.run(10_000)
     }
-    expect(sessions.size).toBe(3)
     expect(increments).toBeGreaterThanOrEqual(50)
     expect(await until(pair[0]!.get(KEYS[1]!))).toBe(String(increments))
     const replicas = cluster.machines.flatMap((machine) => machine.replicas)
     const counting = replicas.filter(({ descriptor }) => spanContains(descriptor, KEYS[1]!))
-    expect(counting.map(({ state }) => sessionsIn(state.memory))).toEqual([4, 4, 4])
+    expect(counting.map(({ state }) => sessionsIn(state.memory))).toEqual([2, 2, 2])
     expect(cluster.failures).toEqual([])
   }, 60_000)
 })
 
-function sessionsIn(memory: OperationMemory): number {
+function sessionsIn(memory: DedupTable): number {
   const reader = new ByteReader(memory.encode())
   reader.u8()
   const [, , sessions] = [reader.varint(), reader.varint(), reader.varint()]

@@ -131,7 +131,7 @@ describe('a cut that several ask for at once', () => {
     await settle(placement().awaitOperator(operatorId, 15_000))
     expect(await settle(outcomeOf(cut()))).toMatch(/^CONFLICT: the key is a boundary already: range \d+ begins there$/)
     const outside = placement().startOperator({ kind: 'split', rangeId: 2, key: 'default\x002' })
-    expect(await settle(outcomeOf(outside))).toMatch(/^BAD_REQUEST: the key is outside of range 2; range \d+ holds it$/)
+    expect(await settle(outcomeOf(outside))).toMatch(/^BAD_REQUEST: the key is outside range 2; range \d+ holds it$/)
   })
 })
 
@@ -177,7 +177,7 @@ describe('a replica that is to go', () => {
     const { operatorId } = await settle(placement().startOperator(command))
     const { state, error } = await settle(placement().awaitOperator(operatorId, 15_000))
     expect([state, error?.code]).toEqual(['failed', 'CONFLICT'])
-    expect(error?.detail).toContain('too few voters')
+    expect(error?.detail).toContain('no reachable majority')
     expect(voters().get(range.rangeId)).toBe(3)
   })
 })

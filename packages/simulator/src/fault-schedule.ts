@@ -287,6 +287,12 @@ class Strike {
       case 'rot':
         if (!this.#isStillMissed()) this.#rot()
         break
+      case 'state-rot':
+        if (this.#isStillMissed() || this.#victim.status.kind === 'down') break
+        this.#until(kind, `${this.#victim.address} ${this.#victim.rotState(this.#random)}`, () => {
+          this.#schedule.restart(this.#victim)
+        })
+        break
       case 'wipe':
         if (this.#isStillMissed()) break
         this.#victim.wipe()

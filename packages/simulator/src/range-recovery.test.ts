@@ -128,7 +128,7 @@ class World {
     expect(await this.attempt(1, KEPT, 'kept')).toBe('written')
     expect(await this.attempt(1, TORN, 'before')).toBe('written')
     await this.cluster.clock.run(3_000)
-    for (const lost of [4, 5]) this.#cut(3, lost)
+    for (const other of [1, 2, 4, 5]) this.#cut(3, other)
     // One that does not know yet that it leads no more would take the write into its log, and it is not lost then.
     const isDeposed = (): boolean =>
       this.machine(3).replicas.every(({ descriptor, core }) => {
@@ -171,7 +171,7 @@ test.each([1, 2, 3])('seed %i: a range goes on from its last replica, and what w
   const refused = await world.recover(1, false)
   expect(refused).toMatchObject({
     code: 'BAD_REQUEST',
-    message: expect.stringContaining('If nodes 4, 5, which cannot be reached'),
+    message: expect.stringContaining('Unreachable: nodes 4, 5'),
   })
   await cluster.clock.run(3_000)
   expect(world.leader()).toBe(0)

@@ -53,17 +53,15 @@ describe('a node without a replica of a range', () => {
     expect(cluster.failures).toEqual([])
   })
 
-  it('is not ready while it cannot reach who leads, though it reaches the others', async () => {
+  it('is ready, and serves, while it reaches the leader through others alone', async () => {
     const [here, there] = [gateway.address, leader().address]
     for (const [from, to] of [
       [here, there],
       [there, here],
     ] as const)
       cluster.network.block(from, to)
-    await until(() => !isReady(), 10_000)
-    expect(await cluster.clock.runUntil(isReady, 20_000)).toBe(false)
-    cluster.network.heal()
-    await until(isReady, 20_000)
+    await cluster.clock.run(5_000)
+    expect(isReady()).toBe(true)
     await write()
     expect(cluster.failures).toEqual([])
   })

@@ -49,7 +49,8 @@ export interface FaultMix {
  * - disks: `power-loss`, `power-loss-all`, `stall` (syncs), `slow-disk`, `disk-error` (EIO at a write or sync), `disk-full`,
  *   `rot` (a bit of what was synced, or a segment is cut off), `wipe` (everything is gone), `old-image` (everything is as
  *   it was seconds ago, or the log has lost its end), `state-error` (the state database fails its writes), `state-stall` (they
- *   do not come to an end), `identity-error` (EIO at a write or sync of the identity),
+ *   do not come to an end), `state-rot` (it loses one of its last batches, or everything, or a bit, or is an older one), `identity-error` (EIO at
+ *   a write or sync of the identity),
  * - by command: `move` (a replica, to a machine that has none of its range), `split` (a range, at any key),
  *   `merge` (a range with its right neighbour), `transfer` (a leadership), `decommission` (a node, which is taken back some
  *   seconds later).
@@ -69,6 +70,7 @@ export const DISK_FAULTS = [
   'state-error',
   'state-stall',
   'identity-error',
+  'state-rot',
 ] as const
 export const COMMANDS = ['move', 'split', 'merge', 'decommission', 'transfer'] as const
 export const FAULT_KINDS = [...NETWORK_FAULTS, ...PROCESS_FAULTS, ...DISK_FAULTS, ...COMMANDS] as const
@@ -93,7 +95,10 @@ export function drawOptions(seed: number, profile: Profile): SeedOptions {
   const random = new SeededRandom(seed + 2 ** 40)
   const between = (min: number, max: number): number => min + random.below(max - min + 1)
   const anywhere = FAULT_KINDS.filter((kind) => !DRAWN_LAST.includes(kind))
-  const kinds = profile === 'swarm' ? anywhere.filter(() => random.below(2) === 0) : FAULTS_BY_PROFILE[profile]
+  const kinds: readonly FaultKind[] =
+    profile === 'swarm'
+      ? anywhere.filter(() => random.below(2) === 0)
+      : FAULTS_BY_PROFILE[profile].filter((kind) => kind !== 'state-rot')
   const shares: Partial<Record<FaultKind, number>> = {}
   for (const kind of kinds) shares[kind] = between(1, 3)
   const options: SeedOptions = {
@@ -131,12 +136,13 @@ export function drawOptions(seed: number, profile: Profile): SeedOptions {
   if (profile === 'swarm') for (const kind of DRAWN_FOR_SWARM) if (random.below(2) === 0) shares[kind] = between(1, 3)
   const transactions = random.below(2) === 0 ? undefined : { clients: between(1, 4), accounts: between(3, 8) }
   const state = { ...options.state, patienceMs: oneOf(random, [0, 500, 5_000]) }
+  if ((profile === 'disk' || profile === 'swarm') && random.below(3) === 0) shares['state-rot'] = between(1, 2)
   return { ...options, state, ...(bank && { bank }), ...(transactions && { transactions }) }
 }
 
 /** What came later is drawn behind everything else, so that seeds keep their other faults. */
 const DRAWN_FOR_SWARM: readonly FaultKind[] = ['transfer', 'state-error', 'state-stall', 'identity-error']
-const DRAWN_LAST: readonly FaultKind[] = ['decommission', ...DRAWN_FOR_SWARM]
+const DRAWN_LAST: readonly FaultKind[] = ['decommission', 'state-rot', ...DRAWN_FOR_SWARM]
 
 function oneOf<T>(random: Random, items: readonly T[]): T {
   return items[random.below(items.length)]!

@@ -42,10 +42,9 @@ const smallLimits = {
 
 /** What a node may log as an error when its disk is bad. */
 const OF_A_BAD_DISK =
-  /^error (?:log-failed|state-write-failed|log-damaged|replica-silenced|recoveries-unread .*could not be written|store-stopped .*(?:Raft log|state database)|process-failed .*(?:DISK_FAILED|LOG_DAMAGED|JOIN_REFUSED|EIO: ))/
+  /^error (?:log-failed|state-write-failed|state-damaged|log-damaged|replica-silenced|replica-damaged|recoveries-unread .*could not be written|store-stopped .*(?:Raft log|state database)|process-failed .*(?:DISK_FAILED|LOG_DAMAGED|JOIN_REFUSED|EIO: ))/
 /** What is said of a machine with an old image of its disks, and by it. */
-const OF_AN_OLD_IMAGE =
-  /^error (?:store-stopped|process-failed) .*(?:heard of a later state|log is older than the state)/
+const OF_AN_OLD_IMAGE = /^error (?:store-stopped|process-failed) .*(?:knows a later state|log is older than the state)/
 
 const DAY_MS = 24 * 3_600_000
 
@@ -75,7 +74,7 @@ export class SimulatedCluster {
     this.machines = addresses.map((address, i) => {
       const founding: FoundingConfig =
         i === 0
-          ? { kind: 'init', nodes, ranges, listenMs: 0 }
+          ? { kind: 'init', nodes, ranges, evidence: 'none', listenMs: 0, addresses: [] }
           : { kind: 'join', addresses: i < nodes ? [addresses[0]!] : addresses.slice(0, nodes) }
       const others = addresses.slice(0, nodes).filter((one) => one !== address)
       const refounding: FoundingConfig = i === 0 ? { kind: 'join', addresses: others } : founding

@@ -70,6 +70,7 @@ export class SimulatedNode {
   readonly #options: SimulatedNodeOptions
   readonly #newDisk: () => MemoryDisk
   #engine: MemoryEngine
+  #engineAtStart: MemoryEngine | undefined
   #process: ProcessClock
   #status: NodeStatus = { kind: 'down' }
   #replicas: Replica[] = []
@@ -127,7 +128,6 @@ export class SimulatedNode {
     const process = new ProcessClock(this.clock)
     this.#process = process
     this.#status = { kind: 'starting' }
-    const engine = this.#engine
     CordilleraNode.start(
       {
         peerAddress: this.address,
@@ -145,7 +145,12 @@ export class SimulatedNode {
         random: new SeededRandom(random.u32()),
         identityDisk: this.identityDisk,
         logDisk: this.logDisk,
-        openEngine: () => Promise.resolve(engine),
+        openEngine: async ({ anew }) => {
+          if (anew) this.#engine = this.#newEngine()
+          this.#engine.settleBatches()
+          this.#engineAtStart = this.#engine.clone()
+          return this.#engine
+        },
         transport: new VirtualTransport({ host, clock: process }),
         logger: this.#logger(process),
         // What an old image has forgotten is not held against the replicas: they are not to be heard at all.
@@ -270,6 +275,34 @@ export class SimulatedNode {
     }
     logDisk.flipBit(name, offset, random.below(8))
     return `${name} ${offset}`
+  }
+
+  /**
+   * Kills the process and damages its state database. It loses one of its last batches or
+   * everything, gets a flipped bit, or returns to its state at the start of the process. Returns
+   * what happened.
+   */
+  rotState(random: Random): string {
+    this.crash('killed')
+    this.hasBadDisk = true
+    const age = 1 + random.below(6)
+    const kind = random.below(5)
+    if (kind === 2 && !this.#engine.isEmpty) {
+      const place = random.below(1_000) / 1_000
+      this.#engine = this.#engine.withFlippedBit(place)
+      return `bit at ${place}`
+    }
+    if (kind === 1 && this.#engineAtStart !== undefined) {
+      this.#engine = this.#engineAtStart.clone()
+      return 'older copy'
+    }
+    const engine = kind === 0 ? undefined : this.#engine.withoutBatch(age)
+    if (engine !== undefined) {
+      this.#engine = engine
+      return `lost batch ${age}`
+    }
+    this.#engine = this.#newEngine()
+    return 'lost'
   }
 
   /** The process dies, and its disks are replaced by empty ones. */

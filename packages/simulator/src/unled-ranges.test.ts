@@ -17,15 +17,17 @@ test('a range that nobody leads keeps no other one from being repaired, though t
     ranges()
       .get(rangeId)!
       .replicas.map(({ nodeId }) => nodeId)
-  // With it another one, so that a range has no majority left; not the system range.
+  // A second node stops too, so that a range loses its majority. The system range has five voters
+  // and keeps its own.
   const idOf = (machine: typeof first) => machine.node!.identity.nodeId
   const second = machines.find((machine) => {
     const lost = [idOf(first), idOf(machine)]
-    const isStopped = [...ranges().keys()].some((rangeId) => lost.every((id) => nodesOf(rangeId).includes(id)))
-    return machine !== first && isStopped && !nodesOf(1).includes(idOf(machine))
+    const isShared = (rangeId: number) => rangeId !== 1 && lost.every((id) => nodesOf(rangeId).includes(id))
+    return machine !== first && [...ranges().keys()].some(isShared)
   })!
   const lost = [idOf(first), idOf(second)]
-  const isStopped = (rangeId: number) => nodesOf(rangeId).filter((id) => lost.includes(id)).length === 2
+  const isStopped = (rangeId: number) =>
+    nodesOf(rangeId).filter((id) => lost.includes(id)).length * 2 > nodesOf(rangeId).length
   const [stopped, others] = [
     [...ranges().keys()].filter(isStopped),
     [...ranges().keys()].filter((id) => !isStopped(id)),
@@ -68,11 +70,11 @@ test('a new placement driver goes on within ten seconds where many ranges that i
   const driver = machines.find(({ replicas }) => replicas.some(isSystemLeader))!
   const { placement, router } = driver.node!
   await cluster.settle(placement.setSettings({ placementEnabled: false }), 10_000)
-  // One range is on the driver's node and on those two that have no part in the system range.
+  // One range is on the driver's node and on two others.
   const nodesOf = (rangeId: number) =>
     [...router.descriptors()].find((one) => one.rangeId === rangeId)!.replicas.map(({ nodeId }) => nodeId)
   const idOf = (machine: typeof driver) => machine.node!.identity.nodeId
-  const others = machines.filter((machine) => !nodesOf(1).includes(idOf(machine)))
+  const others = machines.filter((machine) => machine !== driver).slice(0, 2)
   const places = [driver, ...others].map(idOf)
   const { rangeId, start } = [...router.descriptors()].find((one) => one.rangeId > 2)!
   const command = async (request: Parameters<typeof placement.startOperator>[0]) => {

@@ -6,6 +6,8 @@ import { ORACLE_KEY } from '@cordillera/system'
 
 /** Of every range, in clusters of three and more. */
 export const REPLICAS = 3
+/** Replicas of the system range, if there are enough nodes. */
+const SYSTEM_REPLICAS = 5
 
 /** What a machine is about to do with a range. */
 export interface ReplicaQueues {
@@ -52,7 +54,8 @@ export function unrepaired(
     const there = descriptor.replicas.filter(({ nodeId }) => nodeIds.has(nodeId))
     const isOneEach = new Set(there.map(({ nodeId }) => nodeId)).size === there.length
     const isSettled = there.every(({ type }) => type === 'voter') && descriptor.merge === undefined
-    if (isMember && isOneEach && there.length <= REPLICAS && isSettled) continue
+    const replicasMax = descriptor.rangeId === SYSTEM_RANGE_ID ? SYSTEM_REPLICAS : REPLICAS
+    if (isMember && isOneEach && there.length <= replicasMax && isSettled) continue
     const places = descriptor.replicas.map((place) => `${place.replicaId}@${place.nodeId} ${place.type}`)
     const merge = descriptor.merge === undefined ? '' : `, ${JSON.stringify(descriptor.merge)}`
     found.push(

@@ -1,4 +1,4 @@
-import { assert, type LogIndex, type Term } from '@cordillera/base'
+import { assert, type LogIndex, type RangeId, type Term } from '@cordillera/base'
 import { type Descriptor, spanContains, type Write } from '@cordillera/ranges'
 import type { Overlay } from './overlay.js'
 import {
@@ -17,6 +17,8 @@ export interface TakenCut {
   readonly absorbed: readonly LiveReplica[]
   /** Keys went from one replica to another: what they are now is durable together, or not at all. */
   readonly hasMovedKeys: boolean
+  /** Writes to these ranges must not be flushed. */
+  readonly forsaken: readonly RangeId[]
 }
 
 /**
@@ -29,6 +31,7 @@ export class AppliedCut {
   #advanced: LiveReplica[] = []
   #absorbed: LiveReplica[] = []
   #hasMovedKeys = false
+  #forsaken: LiveReplica[] = []
 
   constructor(catalog: ReplicaCatalog, overlay: Overlay) {
     this.#catalog = catalog
@@ -42,19 +45,30 @@ export class AppliedCut {
   /** Begins the next cut. */
   take(): TakenCut {
     const absorbed = this.#absorbed
-    const advanced = this.#advanced.filter((replica) => !absorbed.includes(replica))
+    const advanced = this.#advanced.filter((replica) => !absorbed.includes(replica) && !replica.forsaken)
+    const forsaken = this.#forsaken.map(({ descriptor }) => descriptor.rangeId)
     for (const replica of this.#advanced) replica.advanced = false
     const hasMovedKeys = this.#hasMovedKeys
     this.#advanced = []
     this.#absorbed = []
     this.#hasMovedKeys = false
-    return { advanced, absorbed, hasMovedKeys }
+    this.#forsaken = []
+    assert(!hasMovedKeys || forsaken.length === 0, 'a range that was cut or merged is flushed with its neighbour')
+    return { advanced, absorbed, hasMovedKeys, forsaken }
+  }
+
+  forsake(live: LiveReplica): void {
+    live.forsaken = true
+    this.#forsaken.push(live)
   }
 
   apply(live: LiveReplica, index: LogIndex, term: Term, writes: readonly Write[], descriptor: Descriptor): void {
     assertNext(live, index, term)
     if (writes.length > 0) {
-      for (const { key } of writes) assert(spanContains(live.descriptor, key), 'a replica writes within its span')
+      for (const { key, value } of writes) {
+        assert(spanContains(live.descriptor, key), 'a replica writes within its span')
+        if (value === undefined) live.deletes++
+      }
       this.#overlay.write(live.descriptor, writes, this.#catalog.safePoint)
     }
     const { start, end } = live.descriptor

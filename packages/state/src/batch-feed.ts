@@ -8,15 +8,22 @@ import {
   type VersionedValue,
   writeStoredValue,
 } from '@cordillera/ranges'
+import type { CheckedEngine } from './checked-engine.js'
 import { dataKey } from './engine-keys.js'
 import type { ExpiryIndex } from './expiry-index.js'
-import type { PlaceList } from './generation.js'
+import { ENTRY_OVERHEAD_BYTES, type PlaceList } from './generation.js'
 import { type HistoryRecord, putHistory } from './history.js'
-import type { EngineBatch, StateEngine } from './state-engine.js'
+import type { EngineBatch } from './state-engine.js'
 import { NOWHERE, type Place, type WriteTable } from './write-table.js'
 
-const SLICE_ENTRIES_MAX = 256
-const SLICE_BYTES_MAX = 256 << 10
+/** Rows written per turn of the event loop while few writes are applied. */
+const SLICE_ENTRIES = 256
+const SLICE_BYTES = 256 << 10
+/**
+ * Bytes written per byte applied meanwhile. With this factor, a flush ends before the next one has
+ * half as much to write.
+ */
+const PACE = 2
 
 export interface Feed {
   /** Must not change before all is fed. */
@@ -26,30 +33,39 @@ export interface Feed {
   readonly clock: Clock
   readonly safePoint: Version
   readonly expiries: ExpiryIndex
-  /** The newest version that the engine holds. */
-  flushed(key: Key): VersionedValue | undefined
+  /** Everything applied and not yet flushed, this feed included; see `Generation.bytes`. */
+  unflushedBytes(): number
+  /** The newest version that the engine holds; `unreadable` when it is damaged. */
+  flushed(key: Key): VersionedValue | 'unreadable' | undefined
+  /** An unreadable value was replaced at this version, and a snapshot may still need it. */
+  onLost(key: Key, supersededAt: Version): void
 }
 
 /**
- * Puts a part of a generation into one batch without holding the event loop for longer than a slice of it takes: a few hundred
- * entries or a few hundred KiB, a turn in between. The newest version of each key replaces the engine's; what is
- * superseded above the safe point goes to the history, the engine's own version included, which is looked up for that.
- * Returns the number of history records.
+ * Puts a part of a generation into one batch, slice by slice, with a turn of the event loop in
+ * between. Slices grow with the load. Otherwise a flush could be slower than the writes, the next
+ * one would be larger, and so on until memory runs out.
+ *
+ * The newest version of each key replaces the engine's. A superseded version above the safe point
+ * goes to the history; the engine's own version is looked up for that. Returns the number of
+ * history records.
  */
 export async function feedBatch(
   batch: EngineBatch,
-  { writes, places, clock, safePoint, expiries, flushed }: Feed,
+  { writes, places, clock, safePoint, expiries, unflushedBytes, flushed, onLost }: Feed,
 ): Promise<number> {
   let scratch = Buffer.allocUnsafeSlow(4096)
   let entries = 0
   let bytes = 0
   let history = 0
+  let unflushed = unflushedBytes()
+  let bytesMin = 0
   for (const list of places) {
     for (const place of list) {
       const key = writes.keyOf(place)
       const { version, value, expiresAt } = writes.writeOf(place, key)
       if (version > safePoint) {
-        for (const record of supersededBy(writes, place, key, safePoint, flushed)) {
+        for (const record of supersededBy(writes, place, key, safePoint, flushed, onLost)) {
           putHistory(batch, record)
           bytes += STORED_VALUE_HEADER_BYTES_MAX + record.value.length
           history++
@@ -64,10 +80,14 @@ export async function feedBatch(
         if (expiresAt !== undefined) expiries.put(batch, key, expiresAt)
         bytes += needed
       }
-      if (++entries < SLICE_ENTRIES_MAX && bytes < SLICE_BYTES_MAX) continue
+      bytes += ENTRY_OVERHEAD_BYTES + key.length
+      if ((++entries < SLICE_ENTRIES && bytes < SLICE_BYTES) || bytes < bytesMin) continue
       entries = 0
       bytes = 0
       await nextTurn(clock)
+      const before = unflushed
+      unflushed = unflushedBytes()
+      bytesMin = PACE * (unflushed - before)
     }
   }
   return history
@@ -79,12 +99,18 @@ function* supersededBy(
   newest: Place,
   key: Key,
   safePoint: Version,
-  flushed: (key: Key) => VersionedValue | undefined,
+  flushed: Feed['flushed'],
+  onLost: Feed['onLost'],
 ): Generator<HistoryRecord> {
   let supersededAt = writes.versionOf(newest)
   for (let place = newest; supersededAt > safePoint; ) {
     place = writes.olderOf(place)
-    const superseded: Superseded = place === NOWHERE ? (flushed(key) ?? NONE) : writes.writeOf(place, key)
+    const superseded: Superseded | 'unreadable' =
+      place === NOWHERE ? (flushed(key) ?? NONE) : writes.writeOf(place, key)
+    if (superseded === 'unreadable') {
+      onLost(key, supersededAt)
+      return
+    }
     const { version, value, expiresAt } = superseded
     if (value !== undefined && !isExpired(superseded, safePoint)) yield { key, version, value, supersededAt, expiresAt }
     if (place === NOWHERE) return
@@ -105,17 +131,18 @@ const NONE: Superseded = { version: 0, value: undefined }
  */
 export async function feedDeletes(
   batch: EngineBatch,
-  engine: StateEngine,
+  engine: CheckedEngine,
   span: Span,
   max = Number.POSITIVE_INFINITY,
 ): Promise<{ readonly count: number; readonly end: Key }> {
-  const snapshot = engine.snapshot()
+  // Damaged rows are deleted too.
+  const snapshot = engine.uncheckedSnapshot()
   const iterator = snapshot.iterate({ ...span, reverse: false })
   try {
     let end = span.start
     let count = 0
     while (count < max) {
-      const chunk = await iterator.next(Math.min(SLICE_ENTRIES_MAX, max - count))
+      const chunk = await iterator.next(Math.min(SLICE_ENTRIES, max - count))
       if (chunk.length === 0) break
       for (const [key] of chunk) batch.delete(key)
       count += chunk.length

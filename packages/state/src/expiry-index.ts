@@ -1,6 +1,7 @@
 import type { Key, Version } from '@cordillera/base'
 import { expiryOfStored, isExpired, type VersionedValue } from '@cordillera/ranges'
 import { dataKey, EXPIRIES, expiryKey, readExpiryKey } from './engine-keys.js'
+import { isReadFailure, readFailure } from './read-failure.js'
 import type { EngineBatch, StateEngine } from './state-engine.js'
 import type { Writers } from './writers.js'
 
@@ -68,12 +69,17 @@ export class ExpiryIndex {
         isEnd = true
         break
       }
-      const stored = this.#engine.get(dataKey(key))
-      if (stored !== undefined && expiryOfStored(stored) === expiresAt) {
-        this.#note(expiresAt)
-        const newest = newestOf(key)
-        if (newest !== undefined && isExpired(newest, at)) keys.push(key)
-      } else outlived.push(row)
+      try {
+        const stored = this.#engine.get(dataKey(key))
+        if (stored !== undefined && expiryOfStored(stored) === expiresAt) {
+          this.#note(expiresAt)
+          const newest = newestOf(key)
+          if (newest !== undefined && isExpired(newest, at)) keys.push(key)
+        } else outlived.push(row)
+      } catch (error) {
+        // Keep the row until the value is written again, and go on with the others.
+        if (!isReadFailure(readFailure(error))) throw error
+      }
     }
     if (outlived.length > 0) {
       const batch = this.#engine.batch()

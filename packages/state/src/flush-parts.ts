@@ -14,16 +14,20 @@ export interface FlushPart {
  * its cuts. A cut in which keys went from one replica to another is one part.
  */
 export function divideCut(
-  { advanced, hasMovedKeys }: TakenCut,
+  { advanced, hasMovedKeys, forsaken }: TakenCut,
   generation: Generation,
   bytesMax: number,
 ): readonly FlushPart[] {
   const byRange = generation.placesByRange()
+  let fed = 0
+  for (const rangeId of forsaken) {
+    for (const list of byRange.get(rangeId) ?? []) fed += list.length
+    byRange.delete(rangeId)
+  }
   if (hasMovedKeys || generation.distinctBytes <= bytesMax)
     return [{ replicas: advanced, places: [...byRange.values()].flat() }]
   const keysMax = (generation.writes.keyCount * bytesMax) / generation.distinctBytes
   const parts: FlushPart[] = []
-  let fed = 0
   let replicas: LiveReplica[] = []
   let places: PlaceList[] = []
   let keys = 0

@@ -7,8 +7,11 @@ import type { ExpiryIndex } from './expiry-index.js'
 import { divideCut, type FlushPart } from './flush-parts.js'
 import type { PlaceList } from './generation.js'
 import type { HeldHistory } from './held-history.js'
+import { putLostHistory } from './history.js'
+import type { IdempotencyRecords } from './idempotency-records.js'
 import { type Overlay, present } from './overlay.js'
 import { Patience } from './patience.js'
+import { isReadFailure, readFailure } from './read-failure.js'
 import type { LiveRecord } from './records.js'
 import { type LiveReplica, type ReplicaCatalog, stageMemory } from './replica-catalog.js'
 import type { EngineBatch, StateEngine } from './state-engine.js'
@@ -47,6 +50,7 @@ export interface FlusherParts {
   readonly writers: Writers
   readonly history: HeldHistory
   readonly expiries: ExpiryIndex
+  readonly idempotency: IdempotencyRecords
   /** About so much is written at once. */
   readonly partBytesMax: number
   /** Must not throw. */
@@ -66,6 +70,8 @@ export class Flusher {
   #next: Promise<FlushedIndexes> | undefined
   #nextPatienceMs = 0
   #isFlushing = false
+  /** Timeout of the current or last flush. */
+  #patienceMs = 0
   #isHistoryHeld = false
 
   constructor(parts: FlusherParts) {
@@ -88,10 +94,13 @@ export class Flusher {
     const refusal = writers.refusal()
     if (refusal !== undefined) return Promise.reject(refusal)
     this.#nextPatienceMs = this.#next === undefined ? patienceMs : Math.min(patienceMs, this.#nextPatienceMs)
+    // A caller with less time must not wait for the timeout of the flush under way.
+    const isPatient = patienceMs > this.#patienceMs
+    if (!isPatient) this.hurry()
     this.#next ??= writers.enqueue(() => {
       this.#next = undefined
       return this.flushNow(this.#nextPatienceMs)
-    })
+    }, isPatient)
     return this.#next
   }
 
@@ -109,6 +118,7 @@ export class Flusher {
     const { applied, catalog, writers } = this.#parts
     if (!applied.isEmpty) {
       this.#isFlushing = true
+      this.#patienceMs = patienceMs
       try {
         await this.#writeCut(patienceMs)
       } catch (error) {
@@ -122,20 +132,23 @@ export class Flusher {
 
   /** Everything up to the first `await` is the cut; what is applied later belongs to the next one. */
   async #writeCut(patienceMs: number): Promise<void> {
-    const { clock, catalog, overlay, writers } = this.#parts
+    const { clock, catalog, overlay, idempotency, writers } = this.#parts
     const startedAt = clock.now()
     const bytes = overlay.bytesOfNextCut(this.#isHistoryHeld)
     const frozen = overlay.cut()
+    idempotency.cut()
     const cut = this.#parts.applied.take()
     const parts = divideCut(cut, frozen, this.#parts.partBytesMax).map((part) => this.#stage(part))
     if (patienceMs > 0 && frozen.newestVersion > catalog.safePoint && !writers.isAnyoneWaiting)
       await this.#patience.wait(frozen.newestVersion, patienceMs)
     if (patienceMs > 0) this.#isHistoryHeld = frozen.newestVersion > catalog.safePoint
     let history = 0
-    for (const part of parts) history += await this.#write(part, frozen.writes, cut.absorbed)
+    const isWhole = parts.length === 1 && cut.forsaken.length === 0
+    for (const part of parts) history += await this.#write(part, frozen.writes, cut.absorbed, isWhole)
     const [entries, replicas] = [frozen.writes.keyCount, cut.advanced.length]
     // It may be forgotten from then on.
     overlay.settle()
+    idempotency.settle()
     const durationMs = clock.now() - startedAt
     this.#parts.onFlush({ entries, bytes, history, replicas, durationMs })
   }
@@ -160,13 +173,28 @@ export class Flusher {
     { batch, records, places }: StagedPart,
     writes: WriteTable,
     absorbed: readonly LiveReplica[],
+    isWhole: boolean,
   ): Promise<number> {
-    const { clock, catalog, expiries } = this.#parts
+    const { clock, catalog, overlay, expiries, idempotency } = this.#parts
     const { safePoint } = catalog
     await this.#parts.history.collect(batch, safePoint)
-    const flushed = (key: Key): VersionedValue | undefined => this.#flushed(key)
-    const history = await feedBatch(batch, { writes, places, clock, safePoint, expiries, flushed })
+    const unflushedBytes = (): number => overlay.unflushedBytes
+    const lost: [Key, Version][] = []
+    const onLost = (key: Key, supersededAt: Version): void => void lost.push([key, supersededAt])
+    const flushed = (key: Key): VersionedValue | 'unreadable' | undefined => this.#flushed(key)
+    let history = await feedBatch(batch, {
+      writes,
+      places,
+      clock,
+      safePoint,
+      expiries,
+      unflushedBytes,
+      flushed,
+      onLost,
+    })
+    if (lost.length > 0) history += await this.#putLost(batch, lost)
     if (history > 0) this.#parts.history.onPut()
+    await idempotency.feed(batch, clock, isWhole ? undefined : records.map(({ descriptor }) => descriptor.rangeId))
     const removed = absorbed.map(({ replicaId }) => ({ kind: 'removed', replicaId }) as const)
     for (const { replicaId } of removed) batch.delete(memoryKey(replicaId))
     const staged = catalog.stage(batch, [...records, ...removed])
@@ -176,12 +204,33 @@ export class Flusher {
     return history
   }
 
-  /** The newest version in the engine, before a flush writes over it. */
-  #flushed(key: Key): VersionedValue | undefined {
+  /**
+   * The newest version in the engine, before a flush overwrites it. If it is damaged, the flush
+   * must go on, because it repairs the key.
+   */
+  #flushed(key: Key): VersionedValue | 'unreadable' | undefined {
     const { overlay, engine } = this.#parts
     const cached = overlay.flushed(key)
     if (cached !== undefined) return present(cached)
-    const stored = engine.get(dataKey(key))
-    return stored === undefined ? undefined : decodeStoredValue(stored)
+    try {
+      const stored = engine.get(dataKey(key))
+      return stored === undefined ? undefined : decodeStoredValue(stored)
+    } catch (error) {
+      if (isReadFailure(readFailure(error))) return 'unreadable'
+      throw error
+    }
+  }
+
+  /** Returns how many there are. */
+  async #putLost(batch: EngineBatch, lost: readonly (readonly [Key, Version])[]): Promise<number> {
+    const { engine, catalog } = this.#parts
+    const snapshot = engine.snapshot()
+    try {
+      for (const [key, supersededAt] of lost)
+        await putLostHistory(snapshot, batch, key, supersededAt, catalog.safePoint)
+    } finally {
+      await snapshot.close()
+    }
+    return lost.length
   }
 }

@@ -4,7 +4,7 @@ import { SortedRuns } from './sorted-runs.js'
 import { hashOf, NOWHERE, type Place, WriteTable } from './write-table.js'
 
 /** What a write costs beside key and value: an estimate. */
-const ENTRY_OVERHEAD_BYTES = 96
+export const ENTRY_OVERHEAD_BYTES = 96
 /** A key that is overwritten all the time has what is behind it cut so often. */
 const WRITES_BETWEEN_CUTS = 64
 
@@ -95,7 +95,7 @@ export class Generation {
   }
 
   /** Where the newest writes of all keys are, by the range that they were written to: lists, no key twice. */
-  placesByRange(): ReadonlyMap<RangeId, readonly PlaceList[]> {
+  placesByRange(): Map<RangeId, readonly PlaceList[]> {
     const byRange = new Map<RangeId, PlaceList[]>()
     for (const [{ rangeId }, { places }] of this.#orders) {
       const lists = byRange.get(rangeId)

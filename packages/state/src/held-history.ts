@@ -2,6 +2,7 @@ import type { Key, Version } from '@cordillera/base'
 import type { Span, VersionedValue } from '@cordillera/ranges'
 import { historySpan } from './engine-keys.js'
 import { findHistory, HistoryCollector, hasHistory } from './history.js'
+import { isReadFailure, readFailure } from './read-failure.js'
 import type { ReplicaCatalog } from './replica-catalog.js'
 import type { EngineBatch, StateEngine } from './state-engine.js'
 import type { Writers } from './writers.js'
@@ -52,7 +53,11 @@ export class HeldHistory {
     }
   }
 
-  /** Of a writer: puts deletions of what no snapshot at or above the safe point sees into the batch. */
+  /**
+   * Adds deletions of versions that no snapshot at or above the safe point can see to the batch. If
+   * one of them cannot be read, the rest stays until the safe point moves, so that the flush can go
+   * on.
+   */
   async collect(batch: EngineBatch, safePoint: Version): Promise<void> {
     if (!this.#isHeld || safePoint === this.#collectedAt) return
     const snapshot = this.#engine.snapshot()
@@ -60,6 +65,9 @@ export class HeldHistory {
       const round = await this.#collector.collect(snapshot, batch, safePoint)
       if (round === 'nothing-left') this.#isHeld = false
       if (round !== 'to-be-continued') this.#collectedAt = safePoint
+    } catch (error) {
+      if (!isReadFailure(readFailure(error))) throw error
+      this.#collectedAt = safePoint
     } finally {
       await snapshot.close()
     }

@@ -33,7 +33,7 @@ class Past {
   async open(): Promise<void> {
     const { engine, clock } = this
     // Without a cache, what was flushed is in the engine alone.
-    this.store = await clock.until(StateStore.open({ engine, clock, logger: silentLogger, cacheBytesMax: 0 }))
+    this.store = await clock.until(StateStore.open({ engine, clock, logger: silentLogger, memoryBytesMax: 0 }))
   }
 
   get replica(): ReplicaState {

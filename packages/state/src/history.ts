@@ -7,7 +7,8 @@ import {
   type VersionedValue,
   writeStoredValue,
 } from '@cordillera/ranges'
-import { HISTORY, historyKey, historyKeyAt, historySpan, keyOfHistory } from './engine-keys.js'
+import { HISTORY, historyKey, historyKeyAt, historySpan, isHistory, keyOfHistory } from './engine-keys.js'
+import { isReadFailure, readFailure } from './read-failure.js'
 import type { EngineBatch, EngineIterator, EngineSnapshot } from './state-engine.js'
 
 /**
@@ -29,19 +30,51 @@ export interface HistoryRecord extends VersionedValue {
 export function putHistory(batch: EngineBatch, record: HistoryRecord): void {
   const { key, version, value, supersededAt, expiresAt } = record
   const bytes = Buffer.allocUnsafe(SUPERSEDED_BYTES + STORED_VALUE_HEADER_BYTES_MAX + value.length)
-  bytes.writeUIntLE(supersededAt % 2 ** 32, 0, 4)
-  bytes.writeUIntLE(Math.floor(supersededAt / 2 ** 32), 4, 3)
+  writeSupersededAt(bytes, supersededAt)
   const length = writeStoredValue(bytes.subarray(SUPERSEDED_BYTES), version, value, expiresAt)
   batch.put(historyKey(key, version), bytes.subarray(0, SUPERSEDED_BYTES + length))
 }
 
-/** Throws `CORRUPT`. */
+/**
+ * Marks a value that could not be read when version `supersededAt` replaced it. Snapshots that
+ * might need it get an error, instead of finding nothing. Its version is unknown, but higher than
+ * those of all other records of the key.
+ */
+export async function putLostHistory(
+  snapshot: EngineSnapshot,
+  batch: EngineBatch,
+  key: Key,
+  supersededAt: Version,
+  safePoint: Version,
+): Promise<void> {
+  const iterator = snapshot.iterate({ ...historySpan({ start: key, end: `${key}\x00` }), reverse: false })
+  let from = Math.max(1, safePoint)
+  try {
+    const [newest] = await iterator.next(1)
+    if (newest !== undefined) from = Math.max(from, readSupersededAt(newest[1]))
+  } catch (error) {
+    // This record is damaged as well. A read of it fails.
+    if (!isReadFailure(readFailure(error))) throw error
+  } finally {
+    await iterator.close()
+  }
+  const bytes = Buffer.allocUnsafe(SUPERSEDED_BYTES)
+  writeSupersededAt(bytes, supersededAt)
+  batch.put(historyKey(key, Math.min(from, supersededAt - 1)), bytes)
+}
+
+/** Throws `CORRUPT`, also for marks from {@link putLostHistory}. */
 export function decodeHistory(engineKey: Key, bytes: Uint8Array): HistoryRecord {
   if (bytes.length < SUPERSEDED_BYTES) {
     throw new CordilleraError('CORRUPT', { detail: 'malformed record of an older version: it is cut off' })
   }
   const stored = decodeStoredValue(asBuffer(bytes).subarray(SUPERSEDED_BYTES))
-  return { key: keyOfHistory(engineKey), ...stored, supersededAt: supersededAt(bytes) }
+  return { key: keyOfHistory(engineKey), ...stored, supersededAt: readSupersededAt(bytes) }
+}
+
+/** Whether the record stands for a value that was lost; see {@link putLostHistory}. */
+export function isLostHistory(engineKey: Key, bytes: Uint8Array): boolean {
+  return isHistory(engineKey) && bytes.length === SUPERSEDED_BYTES
 }
 
 /** Whether a snapshot at `at` sees the record. */
@@ -51,7 +84,7 @@ export function isSeenAt(record: HistoryRecord, at: Version): boolean {
 
 /** What {@link decodeHistory} makes of the record where a snapshot at `at` sees it. Most of them are not, and cost little. */
 export function decodeHistoryAt(engineKey: Key, bytes: Uint8Array, at: Version): HistoryRecord | undefined {
-  if (bytes.length >= SUPERSEDED_BYTES && supersededAt(bytes) <= at) return undefined
+  if (bytes.length >= SUPERSEDED_BYTES && readSupersededAt(bytes) <= at) return undefined
   const record = decodeHistory(engineKey, bytes)
   return isSeenAt(record, at) ? record : undefined
 }
@@ -66,8 +99,7 @@ export async function findHistory(
   const iterator = snapshot.iterate({ start: historyKeyAt(key, at), end, reverse: false })
   try {
     const [first] = await iterator.next(1)
-    const record = first === undefined ? undefined : decodeHistory(...first)
-    return record !== undefined && isSeenAt(record, at) ? record : undefined
+    return first === undefined ? undefined : decodeHistoryAt(...first, at)
   } finally {
     await iterator.close()
   }
@@ -112,7 +144,7 @@ export class HistoryCollector {
         if (chunk.length === 0) return this.#onRoundEnd()
         seen += chunk.length
         for (const [key, bytes] of chunk) {
-          if (supersededAt(bytes) <= safePoint) batch.delete(key)
+          if (readSupersededAt(bytes) <= safePoint) batch.delete(key)
           else this.#hasKept = true
         }
         this.#from = `${chunk[chunk.length - 1]![0]}\x00`
@@ -141,7 +173,12 @@ export async function hasHistory(snapshot: EngineSnapshot): Promise<boolean> {
   }
 }
 
-function supersededAt(bytes: Uint8Array): Version {
+function writeSupersededAt(bytes: Buffer, version: Version): void {
+  bytes.writeUIntLE(version % 2 ** 32, 0, 4)
+  bytes.writeUIntLE(Math.floor(version / 2 ** 32), 4, 3)
+}
+
+function readSupersededAt(bytes: Uint8Array): Version {
   const buffer = asBuffer(bytes)
   return buffer.readUIntLE(4, 3) * 2 ** 32 + buffer.readUInt32LE(0)
 }

@@ -18,9 +18,12 @@ export class MemoryEngine implements StateEngine {
   #durable: Table
   #status: 'open' | 'closed' | 'dead' = 'open'
   #writeFailure: unknown
+  #readFailureOf: ((key: Key) => unknown) | undefined
   /** What waits until writes go on; undefined while nothing holds them up. */
   #stalled: (() => void)[] | undefined
   #lastWrite: Promise<void> = Promise.resolve()
+  /** The last batches, each with the rows that it replaced. */
+  #batches: { readonly before: Table; readonly writes: ReadonlyMap<Key, Uint8Array | undefined> }[] = []
   #openSnapshots = 0
 
   constructor(options: { readonly clock: Clock; readonly writeDelayMs?: number }) {
@@ -28,6 +31,14 @@ export class MemoryEngine implements StateEngine {
     this.#writeDelayMs = options.writeDelayMs ?? 0
     this.#visible = EMPTY
     this.#durable = EMPTY
+  }
+
+  /**
+   * From now on, reads of a key fail with the error that this returns for it. Undefined ends all
+   * failures.
+   */
+  failReads(failureOf: ((key: Key) => unknown) | undefined): void {
+    this.#readFailureOf = failureOf
   }
 
   /** From now on writes reject with `error` and write nothing; undefined heals. */
@@ -44,6 +55,18 @@ export class MemoryEngine implements StateEngine {
     const stalled = this.#stalled ?? []
     this.#stalled = undefined
     for (const begin of stalled) begin()
+  }
+
+  /**
+   * Does what LevelDB does when it opens: earlier batches are now in tables, so none of them can be
+   * lost alone.
+   */
+  settleBatches(): void {
+    this.#batches = []
+  }
+
+  get isEmpty(): boolean {
+    return this.#visible.keys.length === 0
   }
 
   /** Snapshots not closed yet: for tests that look for leaks. */
@@ -66,6 +89,26 @@ export class MemoryEngine implements StateEngine {
     return this.#withTable(this.#visible)
   }
 
+  /**
+   * An image of the disk that has lost one of the last batches, as LevelDB does when its log is damaged. `age` counts back from
+   * the last one, which has 0. Undefined: there is no such batch.
+   */
+  withoutBatch(age: number): MemoryEngine | undefined {
+    const at = this.#batches.length - 1 - age
+    if (at < 0) return undefined
+    const later = this.#batches.slice(at + 1)
+    return this.#withTable(later.reduce((table, { writes }) => merged(table, writes), this.#batches[at]!.before))
+  }
+
+  /** An image of the disk with one bit flipped in the value of the row at `place`, a fraction of all rows. */
+  withFlippedBit(place: number): MemoryEngine {
+    const { keys, values } = this.#visible
+    const at = Math.floor(place * keys.length)
+    const value = Buffer.from(values[at]!)
+    value[value.length >> 1]! ^= 1
+    return this.#withTable({ keys, values: values.with(at, value) })
+  }
+
   /** Opens again what was closed. */
   reopen(): MemoryEngine {
     assert(this.#status === 'closed', 'only a closed engine is opened again')
@@ -74,6 +117,8 @@ export class MemoryEngine implements StateEngine {
 
   get(key: Key): Uint8Array | undefined {
     this.#assertOpen()
+    const failure = this.#readFailureOf?.(key)
+    if (failure !== undefined) throw failure
     const { keys, values } = this.#visible
     const at = lowerBound(keys, key)
     return keys[at] === key ? Buffer.from(values[at]!) : undefined
@@ -118,6 +163,10 @@ export class MemoryEngine implements StateEngine {
   /** It keeps nothing that is deleted. */
   async compact(): Promise<void> {}
 
+  compactionBytes(): number {
+    return 0
+  }
+
   async close(): Promise<void> {
     if (this.#status !== 'open') return
     this.#status = 'closed'
@@ -143,6 +192,8 @@ export class MemoryEngine implements StateEngine {
       const begin = (): void => this.#clock.defer(onVisible)
       const onVisible = whenAlive(() => {
         if (this.#writeFailure !== undefined) return reject(this.#writeFailure)
+        this.#batches.push({ before: this.#visible, writes })
+        if (this.#batches.length > BATCHES_MAX) this.#batches.shift()
         this.#visible = merged(this.#visible, writes)
         if (this.#writeDelayMs > 0) this.#clock.after(this.#writeDelayMs, onDurable)
         else this.#clock.defer(onDurable)
@@ -154,7 +205,10 @@ export class MemoryEngine implements StateEngine {
 
   #successor(table: Table): MemoryEngine {
     this.#status = 'dead'
-    return this.#withTable(table)
+    const engine = this.#withTable(table)
+    const lost = this.#batches.findIndex(({ before }) => before === table)
+    engine.#batches = lost === -1 ? this.#batches : this.#batches.slice(0, lost)
+    return engine
   }
 
   #withTable(table: Table): MemoryEngine {
@@ -178,6 +232,9 @@ export class MemoryEngine implements StateEngine {
     if (this.#status !== 'open') throw closed()
   }
 }
+
+/** The batches that a test can lose. */
+const BATCHES_MAX = 8
 
 function closed(): CordilleraError {
   return new CordilleraError('CLOSED', { detail: 'the engine is not open' })

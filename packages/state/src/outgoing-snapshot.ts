@@ -1,6 +1,6 @@
 import { CordilleraError } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
-import { dataSpan, historySpan } from './engine-keys.js'
+import { dataSpan, historySpan, idempotencySpan } from './engine-keys.js'
 import { CHUNK_BYTES, type EngineRow, SnapshotColumn, SnapshotEncoder, type SnapshotHead } from './snapshot-codec.js'
 import type { EngineIterator, EngineSnapshot } from './state-engine.js'
 
@@ -30,6 +30,7 @@ export class OutgoingSnapshot {
     this.#columns = [
       { column: SnapshotColumn.data, iterator: iterate(dataSpan(head.descriptor)), rows: [] },
       { column: SnapshotColumn.history, iterator: iterate(historySpan(head.descriptor)), rows: [] },
+      { column: SnapshotColumn.idempotency, iterator: iterate(idempotencySpan(head.descriptor)), rows: [] },
     ]
   }
 

@@ -13,17 +13,22 @@ import { hashOf, type WriteTable } from './write-table.js'
  * The newest generation that knows a key is right; older clean ones are therefore dropped before newer ones.
  */
 export class Overlay {
-  readonly #cacheBytesMax: number
+  readonly #memoryBytesMax: number
   readonly #hashSeed: number
   #active: Generation
   #frozen: Generation | undefined
   /** Newest first. */
   readonly #clean: Generation[] = []
+  #cleanBytes = 0
   /** Of a generation that was dropped, for one to come: memory that is new to a process is dear. */
   #spare: WriteTable | undefined
 
-  constructor(cacheBytesMax: number, hashSeed: number) {
-    this.#cacheBytesMax = cacheBytesMax
+  /**
+   * `memoryBytesMax` limits everything here. Unflushed writes come first, and the cache gets the
+   * rest.
+   */
+  constructor(memoryBytesMax: number, hashSeed: number) {
+    this.#memoryBytesMax = memoryBytesMax
     this.#hashSeed = hashSeed
     this.#active = new Generation(hashSeed)
   }
@@ -31,6 +36,11 @@ export class Overlay {
   /** Bytes that are not durable in the engine yet. */
   get unflushedBytes(): number {
     return this.#active.bytes + (this.#frozen === undefined ? 0 : this.#frozen.bytes)
+  }
+
+  /** There is no room for writes until a flush ends. */
+  get isFull(): boolean {
+    return this.unflushedBytes >= this.#memoryBytesMax
   }
 
   /** Of what the next cut has: everything, or the newest version of every key. */
@@ -73,6 +83,7 @@ export class Overlay {
   /** See `Generation.write`. */
   write(descriptor: Descriptor, writes: readonly Write[], safePoint: Version): void {
     this.#active.write(descriptor, writes, safePoint)
+    if (this.#cleanBytes > 0) this.#trim()
   }
 
   /** Freezes what was written up to now and returns it. One cut at a time. */
@@ -92,7 +103,8 @@ export class Overlay {
     frozen.forgetOrder()
     const newest = this.#clean[0]
     const small = frozen.writes.keyCount <= ABSORBED_ENTRIES_MAX
-    if (small && newest !== undefined && newest.bytes + frozen.bytes <= this.#cacheBytesMax / 2) newest.absorb(frozen)
+    this.#cleanBytes += frozen.bytes
+    if (small && newest !== undefined && newest.bytes + frozen.bytes <= this.#memoryBytesMax / 2) newest.absorb(frozen)
     else this.#clean.unshift(frozen)
     this.#trim()
   }
@@ -100,6 +112,7 @@ export class Overlay {
   /** Forgets the cache. */
   dropClean(): void {
     this.#clean.length = 0
+    this.#cleanBytes = 0
   }
 
   /**
@@ -128,11 +141,10 @@ export class Overlay {
   }
 
   #trim(): void {
-    let bytes = 0
-    for (const generation of this.#clean) bytes += generation.bytes
-    while (this.#clean.length > 0 && (this.#clean.length > CLEAN_GENERATIONS_MAX || bytes > this.#cacheBytesMax)) {
+    const bytesMax = this.#memoryBytesMax - this.unflushedBytes
+    while (this.#clean.length > CLEAN_GENERATIONS_MAX || (this.#clean.length > 0 && this.#cleanBytes > bytesMax)) {
       const dropped = this.#clean.pop()!
-      bytes -= dropped.bytes
+      this.#cleanBytes -= dropped.bytes
       if (dropped.writes.bytes > SPARE_BYTES_MAX) continue
       dropped.writes.clear()
       this.#spare = dropped.writes

@@ -1,5 +1,5 @@
 import { assert, CordilleraError, type LogIndex, type ReplicaId, type Term, type Version } from '@cordillera/base'
-import { type Descriptor, OperationMemory, type Span, spansOverlap } from '@cordillera/ranges'
+import { DedupTable, type Descriptor, type Span, spansOverlap } from '@cordillera/ranges'
 import { memoryKey, REPLICA_RECORDS, replicaRecordKey, STORE_RECORD_KEY } from './engine-keys.js'
 import {
   decodeReplicaRecord,
@@ -25,7 +25,9 @@ export interface ReplicaState {
   /** What survives a crash: from here on the log must be replayed, and not from earlier. */
   readonly flushedIndex: LogIndex
   /** What the range remembers of operations. Whoever applies an entry changes it, before `apply` is told of the entry. */
-  readonly memory: OperationMemory
+  readonly memory: DedupTable
+  /** Keys that it has deleted since the store was opened. */
+  readonly deletes: number
 }
 
 export interface NewReplica {
@@ -41,19 +43,25 @@ export interface LiveReplica extends ReplicaState {
   appliedIndex: LogIndex
   appliedTerm: Term
   flushedIndex: LogIndex
-  memory: OperationMemory
+  memory: DedupTable
+  deletes: number
   /** Applied something since the last cut. */
   advanced: boolean
   /** Is being removed, or replaced by a snapshot: applies nothing. */
   sealed: boolean
+  /** Whether it is never flushed again; see `StateStore.forsakeReplica`. */
+  forsaken: boolean
   /** What the memory's changes counted when it was last written, and the checksum of that; 0 before. */
   memoryWritten: number
   memoryChecksum: number
+  /** `memory.tenMinutesAgo` as it is durable here, or an earlier one. */
+  flushedTenMinutesAgo: Version
 }
 
 /** Changes of records that were put into a batch, and count once that is durable. */
 export interface StagedRecords {
   readonly checksums: ReadonlyMap<ReplicaId, number>
+  readonly removed: readonly ReplicaId[]
   readonly digest: number
 }
 
@@ -68,6 +76,8 @@ export class ReplicaCatalog {
   readonly live = new Map<ReplicaId, LiveReplica>()
   /** As found at the opening: to be installed before anything else is done. */
   readonly installing: InstallingRecord[] = []
+  /** Ids of removed replicas. */
+  readonly removed: ReplicaId[] = []
   /** Checksums of all durable records, tombstones among them. */
   readonly #checksums = new Map<ReplicaId, number>()
   #digest = 0
@@ -95,6 +105,11 @@ export class ReplicaCatalog {
       throw corrupt('its replica records are not those of its last batch')
     }
     return catalog
+  }
+
+  /** Whether this store never had a replica. */
+  get isEmpty(): boolean {
+    return this.#checksums.size === 0
   }
 
   /** Lives here, did, or is being installed. */
@@ -132,6 +147,7 @@ export class ReplicaCatalog {
   /** Puts records and the store's record that fits them into the batch. */
   stage(batch: EngineBatch, records: readonly ReplicaRecord[]): StagedRecords {
     const checksums = new Map<ReplicaId, number>()
+    const removed: ReplicaId[] = []
     let digest = this.#digest
     let created = 0
     for (const record of records) {
@@ -141,18 +157,20 @@ export class ReplicaCatalog {
       if (before === undefined) created++
       digest = (digest - (before ?? 0) + checksum) >>> 0
       checksums.set(record.replicaId, checksum)
+      if (record.kind === 'removed') removed.push(record.replicaId)
       batch.put(replicaRecordKey(record.replicaId), bytes)
     }
     batch.put(
       STORE_RECORD_KEY,
       encodeStoreRecord({ count: this.#checksums.size + created, digest, safePoint: this.safePoint }),
     )
-    return { checksums, digest }
+    return { checksums, removed, digest }
   }
 
   /** The batch with these records is durable. */
   commit(staged: StagedRecords): void {
     for (const [replicaId, checksum] of staged.checksums) this.#checksums.set(replicaId, checksum)
+    this.removed.push(...staged.removed)
     this.#digest = staged.digest
   }
 
@@ -181,6 +199,7 @@ export class ReplicaCatalog {
     const checksum = recordChecksum(bytes)
     this.#checksums.set(record.replicaId, checksum)
     this.#digest = (this.#digest + checksum) >>> 0
+    if (record.kind === 'removed') this.removed.push(record.replicaId)
     if (record.kind === 'installing') this.installing.push(record)
     if (record.kind === 'live') this.live.set(record.replicaId, liveReplica(record, readMemory(engine, record)))
   }
@@ -192,10 +211,10 @@ export class ReplicaCatalog {
  */
 export function splitReplica(
   record: Pick<LiveRecord, 'replicaId' | 'descriptor' | 'appliedIndex' | 'appliedTerm'>,
-  memory: OperationMemory,
+  memory: DedupTable,
 ): LiveReplica {
   const replica = liveReplica({ kind: 'live', ...record, memoryChecksum: 0 }, memory.copyWithin(record.descriptor))
-  return Object.assign(replica, { flushedIndex: 0, memoryWritten: NEVER })
+  return Object.assign(replica, { flushedIndex: 0, flushedTenMinutesAgo: 0, memoryWritten: NEVER })
 }
 
 /** Locks and records are where their keys are: those of the other half are forgotten. To be written with the next flush. */
@@ -208,6 +227,7 @@ export function keepLeftMemory(left: LiveReplica): void {
 /** What two ranges remember together, by the one that goes on; to be written with the next flush. */
 export function uniteMemories(left: LiveReplica, right: LiveReplica): void {
   left.memory = left.memory.unite(right.memory)
+  left.flushedTenMinutesAgo = Math.min(left.flushedTenMinutesAgo, right.flushedTenMinutesAgo)
   left.memoryWritten = NEVER
 }
 
@@ -215,7 +235,7 @@ export function uniteMemories(left: LiveReplica, right: LiveReplica): void {
 const NEVER = -1
 
 /** A replica as its record, which is durable, says. */
-export function liveReplica(record: LiveRecord, memory: OperationMemory): LiveReplica {
+export function liveReplica(record: LiveRecord, memory: DedupTable): LiveReplica {
   const { replicaId, descriptor, appliedIndex, appliedTerm } = record
   return {
     replicaId,
@@ -224,10 +244,13 @@ export function liveReplica(record: LiveRecord, memory: OperationMemory): LiveRe
     appliedTerm,
     flushedIndex: appliedIndex,
     memory,
+    deletes: 0,
     advanced: false,
     sealed: false,
+    forsaken: false,
     memoryWritten: memory.changes,
     memoryChecksum: record.memoryChecksum,
+    flushedTenMinutesAgo: memory.tenMinutesAgo,
   }
 }
 
@@ -238,6 +261,7 @@ export function stageMemory(batch: EngineBatch, replica: LiveReplica): number {
   const bytes = memory.encode()
   batch.put(memoryKey(replicaId), bytes)
   replica.memoryWritten = memory.changes
+  replica.flushedTenMinutesAgo = memory.tenMinutesAgo
   replica.memoryChecksum = memoryChecksum(bytes)
   return replica.memoryChecksum
 }
@@ -250,13 +274,13 @@ export async function writeFirstRecord(engine: StateEngine, catalog: ReplicaCata
   catalog.commit(staged)
 }
 
-function readMemory(engine: StateEngine, record: LiveRecord): OperationMemory {
-  if (record.memoryChecksum === 0) return new OperationMemory()
+function readMemory(engine: StateEngine, record: LiveRecord): DedupTable {
+  if (record.memoryChecksum === 0) return new DedupTable()
   const bytes = engine.get(memoryKey(record.replicaId))
   if (bytes === undefined || memoryChecksum(bytes) !== record.memoryChecksum) {
     throw corrupt(`what replica ${record.replicaId} remembers of operations is not what its record says`)
   }
-  return OperationMemory.decode(bytes)
+  return DedupTable.decode(bytes)
 }
 
 async function assertEmpty(snapshot: EngineSnapshot): Promise<void> {

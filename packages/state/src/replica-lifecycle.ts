@@ -1,7 +1,8 @@
 import { assert, type ReplicaId } from '@cordillera/base'
-import { type Descriptor, OperationMemory } from '@cordillera/ranges'
+import { DedupTable, type Descriptor } from '@cordillera/ranges'
 import { feedDeletes } from './batch-feed.js'
-import { dataSpan, historySpan, memoryKey } from './engine-keys.js'
+import type { CheckedEngine } from './checked-engine.js'
+import { dataSpan, historySpan, idempotencySpan, memoryKey } from './engine-keys.js'
 import type { Overlay } from './overlay.js'
 import { type LiveRecord, memoryChecksum } from './records.js'
 import {
@@ -11,7 +12,6 @@ import {
   type ReplicaCatalog,
   type ReplicaState,
 } from './replica-catalog.js'
-import type { StateEngine } from './state-engine.js'
 import type { Writers } from './writers.js'
 
 /** What a replica that takes another one's place, with all that it has, is. */
@@ -22,7 +22,7 @@ export interface Successor {
 }
 
 interface ReplicaLifecycleParts {
-  readonly engine: StateEngine
+  readonly engine: CheckedEngine
   readonly catalog: ReplicaCatalog
   readonly overlay: Overlay
   readonly writers: Writers
@@ -41,7 +41,8 @@ export class ReplicaLifecycle {
     this.#parts = parts
   }
 
-  create(added: readonly NewReplica[]): Promise<readonly ReplicaState[]> {
+  /** `removed` are ids that must never be used again. */
+  create(added: readonly NewReplica[], removed: readonly ReplicaId[]): Promise<readonly ReplicaState[]> {
     const { engine, catalog, writers } = this.#parts
     return writers.enqueue(async () => {
       const records: LiveRecord[] = []
@@ -51,10 +52,11 @@ export class ReplicaLifecycle {
       }
       catalog.assertCreatable(records)
       const batch = engine.batch()
-      const staged = catalog.stage(batch, records)
+      const tombstones = removed.map((replicaId) => ({ kind: 'removed', replicaId }) as const)
+      const staged = catalog.stage(batch, [...records, ...tombstones])
       await writers.write(batch)
       catalog.commit(staged)
-      const created = records.map((record) => liveReplica(record, new OperationMemory()))
+      const created = records.map((record) => liveReplica(record, new DedupTable()))
       for (const replica of created) catalog.live.set(replica.replicaId, replica)
       return created
     })
@@ -69,6 +71,7 @@ export class ReplicaLifecycle {
       const batch = engine.batch()
       await feedDeletes(batch, engine, dataSpan(descriptor))
       await feedDeletes(batch, engine, historySpan(descriptor))
+      await feedDeletes(batch, engine, idempotencySpan(descriptor))
       batch.delete(memoryKey(replicaId))
       const staged = catalog.stage(batch, [{ kind: 'removed', replicaId }])
       await writers.write(batch)
@@ -81,6 +84,7 @@ export class ReplicaLifecycle {
   /** A tombstone for the one, a record and the memory for the other. */
   succeed(replica: LiveReplica, { replicaId, descriptor }: Successor): Promise<ReplicaState> {
     const { engine, catalog, writers } = this.#parts
+    assert(!replica.forsaken, 'a successor has everything that was applied')
     replica.sealed = true
     return writers.enqueue(async () => {
       await this.#parts.flush()

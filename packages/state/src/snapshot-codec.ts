@@ -10,24 +10,34 @@ import {
   type Version,
 } from '@cordillera/base'
 import {
+  DedupTable,
   type Descriptor,
+  decodeIdempotencyRecord,
   decodeStoredValue,
-  OperationMemory,
   readDescriptor,
   type Span,
   spanContains,
   writeDescriptor,
 } from '@cordillera/ranges'
-import { dataKey, historyEngineKey, isHistory, keyOfHistory } from './engine-keys.js'
-import { decodeHistory } from './history.js'
+import {
+  dataKey,
+  historyEngineKey,
+  idempotencyEngineKey,
+  isHistory,
+  isIdempotencyKey,
+  keyOfData,
+  keyOfHistory,
+  readIdempotencyKey,
+} from './engine-keys.js'
+import { decodeHistory, isLostHistory } from './history.js'
 
 /**
  * A snapshot of a range as a row of chunks: a head, rows and pieces of the memory, an end. Every chunk is `u8 kind`, then
  *
  * | kind | |
  * | --- | --- |
- * | 1 head | `u8 format=1, descriptor, varint index, varint term, varint safePoint` |
- * | 2 rows | until its end: `u8 column, key, bytes value`; column 0: a key and its stored value, 1: a record of the history |
+ * | 1 head | `u8 format=2, descriptor, varint index, varint term, varint safePoint` |
+ * | 2 rows | until its end: `u8 column, key, bytes value`; column 0: a key and its stored value, 1: a record of the history, 2: an idempotency record |
  * | 3 end | `varint chunks, u32 checksum`: a CRC-32 over all chunks before it, one behind the other |
  * | 4 memory | a piece of what the range remembers of operations, encoded; nothing at all when it remembers nothing |
  *
@@ -49,12 +59,13 @@ const HEAD = 1
 const ROWS = 2
 const END = 3
 const MEMORY = 4
-const FORMAT = 1
+const FORMAT = 2
 const DATA = 0
 const HISTORY = 1
+const IDEMPOTENCY = 2
 
-export type SnapshotColumn = typeof DATA | typeof HISTORY
-export const SnapshotColumn = { data: DATA, history: HISTORY } as const
+export type SnapshotColumn = typeof DATA | typeof HISTORY | typeof IDEMPOTENCY
+export const SnapshotColumn = { data: DATA, history: HISTORY, idempotency: IDEMPOTENCY } as const
 
 /** A row by the key under which the engine has it. */
 export type EngineRow = readonly [engineKey: Key, value: Uint8Array]
@@ -130,7 +141,7 @@ export class SnapshotDecoder {
       throw malformed('an end that does not fit what came before it')
     } else {
       reader.end()
-      if (this.#memory.length > 0) OperationMemory.decode(this.memory)
+      if (this.#memory.length > 0) DedupTable.decode(this.memory)
       this.#isComplete = true
     }
     this.#chunks++
@@ -146,17 +157,30 @@ export function* readRows(chunk: Uint8Array, span: Span): Generator<EngineRow> {
     const column = reader.u8()
     const key = reader.key(ENGINE_KEY_BYTES_MAX)
     const value = reader.bytes()
-    if (column !== DATA && column !== HISTORY) throw malformed('a row of an unknown column')
-    const engineKey = column === DATA ? dataKey(key) : historyEngineKey(key)
-    if (!spanContains(span, column === DATA ? key : keyOfHistory(engineKey))) throw malformed('a row of another range')
+    const engineKey = engineKeyOf(column, key)
+    if (!spanContains(span, keyOf(engineKey))) throw malformed('a row of another range')
     yield [engineKey, value]
   }
+}
+
+function engineKeyOf(column: number, untagged: Key): Key {
+  if (column === DATA) return dataKey(untagged)
+  if (column === HISTORY) return historyEngineKey(untagged)
+  if (column === IDEMPOTENCY) return idempotencyEngineKey(untagged)
+  throw malformed('a row of an unknown column')
+}
+
+function keyOf(engineKey: Key): Key {
+  if (isHistory(engineKey)) return keyOfHistory(engineKey)
+  return isIdempotencyKey(engineKey) ? readIdempotencyKey(engineKey).key : keyOfData(engineKey)
 }
 
 /** What is installed must be readable later. */
 function checkRows(chunk: Uint8Array, span: Span): void {
   for (const [engineKey, value] of readRows(chunk, span)) {
+    if (isLostHistory(engineKey, value)) continue
     if (isHistory(engineKey)) decodeHistory(engineKey, value)
+    else if (isIdempotencyKey(engineKey)) decodeIdempotencyRecord(keyOf(engineKey), '', value)
     else decodeStoredValue(value)
   }
 }

@@ -47,7 +47,7 @@ class Bench {
     const writes = Object.entries(values).map(([key, value]) =>
       Write.of(key, version, value === null ? undefined : Buffer.from(value)),
     )
-    replica.memory.advanceAge(version)
+    replica.memory.advance(version)
     this.store.apply(replica, replica.appliedIndex + 1, 3, writes)
   }
 
@@ -128,7 +128,7 @@ describe('a snapshot of a range', () => {
     const replica = await other.install(4, chunks)
     expect(replica).toMatchObject({ replicaId: 4, appliedIndex: 3, appliedTerm: 3, flushedIndex: 3 })
     expect(replica.descriptor).toEqual(leftRange)
-    expect(replica.memory.ageMs).toBe(bench.replica(1).memory.ageMs)
+    expect(replica.memory.tenMinutesAgo).toBe(bench.replica(1).memory.tenMinutesAgo)
     for (const at of [0, 30]) expect(await other.rows(at)).toEqual(['b@20=new', 'd\x00e@20=', 'f@30=x', 'y@5=stays'])
     expect(await other.rows(15)).toEqual(['b@10=old', 'c@10=gone later', 'y@5=stays'])
     other.apply(4, 40, { b: 'newer' })
@@ -137,6 +137,26 @@ describe('a snapshot of a range', () => {
     expect(await other.rows()).toEqual(['b@40=newer', 'd\x00e@20=', 'f@30=x', 'y@5=stays'])
     expect(other.replica(4)).toMatchObject({ appliedIndex: 4 })
     expect(await other.stagedCount()).toBe(0)
+  })
+
+  it('includes idempotency records, and replaces older ones', async () => {
+    const record = (key: Key, version: number) => {
+      return { key, id: 'one operation   ', fingerprint: 'what it asks for', outcome: version, madeAt: version }
+    }
+    const [from, to] = [await Bench.start(1, 2), await Bench.start(1, 2)]
+    for (const [bench, records] of [
+      [from, [record('b\x00', 10), record('c', 10)]],
+      [to, [record('b', 5)]],
+    ] as const) {
+      bench.apply(1, 5, {})
+      bench.store.apply(bench.replica(1), 2, 3, [], bench.replica(1).descriptor, records)
+      await bench.clock.until(bench.store.flush())
+    }
+    from.apply(1, 20, { b: 'x' })
+    await to.install(1, await from.chunks(1))
+    await to.crash()
+    const found = ['b', 'b\x00', 'c'].map((key) => to.store.idempotencyRecordOf(key, 'one operation   ')?.outcome)
+    expect(found).toEqual([undefined, 10, 10])
   })
 
   it('takes the place of all that a replica had, flushed or not', async () => {
@@ -258,7 +278,7 @@ describe('a snapshot of a range', () => {
     const batch = other.engine.batch()
     batch.delete(stagedKey(4, 1))
     await other.clock.until(batch.write())
-    await expect(other.open()).rejects.toMatchObject({ code: 'CORRUPT' })
+    await expect(other.open()).rejects.toMatchObject({ code: 'STATE_DAMAGED' })
   })
 
   it('comes in chunks of a bounded length, however long its values are', async () => {
@@ -422,7 +442,7 @@ describe('a snapshot of a range', () => {
     batch.put(replicaRecordKey(1), new Uint8Array(9))
     await other.clock.until(batch.write())
     await expect(other.clock.until(other.store.openSnapshot(other.replica(1)))).rejects.toMatchObject({
-      code: 'CORRUPT',
+      code: 'STATE_DAMAGED',
     })
     expect(other.engine.openSnapshots).toBe(0)
   })

@@ -1,10 +1,13 @@
 import { assert, type Clock, CordilleraError, type Key, paced, type ReplicaId } from '@cordillera/base'
-import { type Epoch, expiryOfStored, OperationMemory, type Span } from '@cordillera/ranges'
+import { DedupTable, type Epoch, expiryOfStored, type Span } from '@cordillera/ranges'
 import { feedDeletes } from './batch-feed.js'
+import type { CheckedEngine } from './checked-engine.js'
 import {
   dataSpan,
   historySpan,
+  idempotencySpan,
   isHistory,
+  isIdempotencyKey,
   keyOfData,
   memoryKey,
   replicaRecordKey,
@@ -13,12 +16,13 @@ import {
   stagedSpan,
 } from './engine-keys.js'
 import type { ExpiryIndex } from './expiry-index.js'
+import type { IdempotencyRecords } from './idempotency-records.js'
 import { OutgoingSnapshot } from './outgoing-snapshot.js'
 import { decodeReplicaRecord, type InstallingRecord, type LiveRecord, memoryChecksum } from './records.js'
 import { type LiveReplica, liveReplica, type ReplicaCatalog, type ReplicaState } from './replica-catalog.js'
 import { readRows, SnapshotDecoder, type SnapshotHead } from './snapshot-codec.js'
 import { StagedSnapshot } from './staged-snapshot.js'
-import type { EngineSnapshot, StateEngine } from './state-engine.js'
+import type { EngineSnapshot } from './state-engine.js'
 import type { Writers } from './writers.js'
 
 /**
@@ -33,10 +37,11 @@ import type { Writers } from './writers.js'
  */
 export interface SnapshotsOptions {
   readonly clock: Clock
-  readonly engine: StateEngine
+  readonly engine: CheckedEngine
   readonly catalog: ReplicaCatalog
   readonly writers: Writers
   readonly expiries: ExpiryIndex
+  readonly idempotency: IdempotencyRecords
   /** Of a writer: makes everything applied durable. */
   flush(): Promise<unknown>
   onInstalled(hasHistory: boolean): void
@@ -188,9 +193,10 @@ export class Snapshots {
     const { replicaId } = indexes
     await this.#deleteAll(dataSpan(clears))
     await this.#deleteAll(historySpan(clears))
+    await this.#deleteAll(idempotencySpan(clears))
     const { head, bytes, hasHistory } = await this.#putRows(installing)
     const record: LiveRecord = { ...indexes, kind: 'live' }
-    const memory = bytes.length === 0 ? new OperationMemory() : OperationMemory.decode(bytes)
+    const memory = bytes.length === 0 ? new DedupTable() : DedupTable.decode(bytes)
     return writers.enqueue(async () => {
       const batch = engine.batch()
       catalog.safePoint = Math.max(catalog.safePoint, head.safePoint)
@@ -230,6 +236,10 @@ export class Snapshots {
             batch.put(key, value)
             if (isHistory(key)) {
               hasHistory = true
+              continue
+            }
+            if (isIdempotencyKey(key)) {
+              this.#options.idempotency.onPut(0)
               continue
             }
             const expiresAt = expiryOfStored(value)

@@ -1,4 +1,4 @@
-import type { Key } from '@cordillera/base'
+import type { CordilleraError, Key } from '@cordillera/base'
 
 /**
  * The ordered key-value database under the state: `classic-level` on a real disk, a map in memory elsewhere.
@@ -7,6 +7,10 @@ import type { Key } from '@cordillera/base'
  * asynchronous one). Any failure of the disk rejects or throws with the platform's error.
  */
 export interface StateEngine {
+  /** Key spans in which rows were lost. If a key there has no row, its value is unknown. */
+  readonly lostKeys?: readonly LostKeys[]
+  /** Resolves if the engine finds damaged data after it was opened. */
+  readonly damaged?: Promise<CordilleraError>
   /** The newest value, or undefined. The caller owns the buffer. */
   get(key: Key): Uint8Array | undefined
   /** A consistent view as of this call; later writes do not show. Close its iterators, then it. */
@@ -17,8 +21,19 @@ export interface StateEngine {
   approximateBytes(span: { readonly start: Key; readonly end: Key }): Promise<number>
   /** Gives back what deleted and overwritten values of the span take on disk. Nothing that is read changes. */
   compact(span: { readonly start: Key; readonly end: Key }): Promise<void>
+  /**
+   * The most that compactions may write before they free anything, because they delete old tables
+   * last. Called often; takes microseconds.
+   */
+  compactionBytes(): number
   /** Rejects nothing that was written; idempotent. */
   close(): Promise<void>
+}
+
+/** Both ends inclusive. */
+export interface LostKeys {
+  readonly first: Key
+  readonly last: Key
 }
 
 /** Collects writes in order; the last of a key wins. Nothing is visible before {@link write}. */

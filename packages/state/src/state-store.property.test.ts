@@ -1,6 +1,12 @@
 import { Buffer } from 'node:buffer'
 import { type Key, silentLogger } from '@cordillera/base'
-import { type Descriptor, TIMESTAMPS_PER_MS, type VersionedValue, Write } from '@cordillera/ranges'
+import {
+  type Descriptor,
+  type IdempotencyRecord,
+  TIMESTAMPS_PER_MS,
+  type VersionedValue,
+  Write,
+} from '@cordillera/ranges'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { hasHistory } from './history.js'
@@ -43,7 +49,7 @@ type Step =
   | { readonly kind: 'merge'; readonly replica: number }
   | { readonly kind: 'split'; readonly replica: number; readonly key: number }
   | { readonly kind: 'apply'; readonly replica: number; readonly writes: readonly Chosen[] }
-  | { readonly kind: 'flush' | 'crash' | 'kill' }
+  | { readonly kind: 'flush' | 'collect' | 'crash' | 'kill' }
   | { readonly kind: 'turns'; readonly count: number }
   | { readonly kind: 'get'; readonly key: number; readonly back: number }
   | { readonly kind: 'safe-point'; readonly back: number }
@@ -87,6 +93,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   { weight: 1, arbitrary: fc.record({ kind: fc.constant('split' as const), replica: fc.nat(), key: fc.nat(23) }) },
   { weight: 1, arbitrary: fc.record({ kind: fc.constant('merge' as const), replica: fc.nat() }) },
   { weight: 3, arbitrary: fc.record({ kind: fc.constant('flush' as const) }) },
+  { weight: 2, arbitrary: fc.record({ kind: fc.constant('collect' as const) }) },
   { weight: 4, arbitrary: fc.record({ kind: fc.constant('turns' as const), count: fc.integer({ min: 1, max: 8 }) }) },
   {
     weight: 3,
@@ -111,11 +118,20 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   { weight: 1, arbitrary: fc.record({ kind: fc.constantFrom('crash' as const, 'kill' as const) }) },
 )
 
+/** A write that expires was asked for by a request with an idempotency key, too. */
+function recordsOf(writes: Writes): IdempotencyRecord[] {
+  return writes.flatMap(([key, value, version, expiresAt]) => {
+    if (value === null || expiresAt === 0) return []
+    const id = String(value.length).padStart(16)
+    return [{ key, id, fingerprint: id, outcome: version, madeAt: version }]
+  })
+}
+
 class History {
   readonly clock = new ManualClock()
   #engine: MemoryEngine
   #store!: StateStore
-  readonly #cacheBytesMax: number
+  readonly #memoryBytesMax: number
   readonly #flushPartBytesMax: number
   /** Everything ever applied and not lost, by replica. */
   readonly #models = new Map<number, Model>()
@@ -133,9 +149,9 @@ class History {
   /** Scans under way, with what they must return. */
   #scans: { readonly result: Promise<ScanResult>; readonly expected: ScanResult }[] = []
 
-  constructor(writeDelayMs: number, cacheBytesMax: number, flushPartBytesMax: number) {
+  constructor(writeDelayMs: number, memoryBytesMax: number, flushPartBytesMax: number) {
     this.#engine = new MemoryEngine({ clock: this.clock, writeDelayMs })
-    this.#cacheBytesMax = cacheBytesMax
+    this.#memoryBytesMax = memoryBytesMax
     this.#flushPartBytesMax = flushPartBytesMax
     for (const [i, { start, end }] of descriptors.entries()) {
       this.#models.set(i + 1, { start, end, base: 0, baseAgeMs: 0, log: [] })
@@ -148,7 +164,7 @@ class History {
       engine: this.#engine,
       clock: this.clock,
       logger: silentLogger,
-      cacheBytesMax: this.#cacheBytesMax,
+      memoryBytesMax: this.#memoryBytesMax,
       flushPartBytesMax: this.#flushPartBytesMax,
     }
     this.#store = await this.clock.until(StateStore.open(options))
@@ -180,6 +196,12 @@ class History {
     await snapshot.close()
     for (const key of KEYS) await this.#check(key, this.#version + 1)
     await this.#checkExpired()
+    this.#checkRecords()
+    this.#version += 50
+    for (const id of this.#models.keys()) this.#apply(id, [])
+    await this.clock.until(this.#store.flush())
+    const { waiting } = await this.clock.until(this.#store.collectIdempotencyRecords(this.#version - 20))
+    expect([waiting, this.#store.earliestIdempotencyRecord]).toEqual([[], Number.POSITIVE_INFINITY])
   }
 
   /** Everything is flushed. Once somebody has deleted them, they are found no more, and nothing is left of them. */
@@ -205,10 +227,13 @@ class History {
     if (each.kind === 'apply') this.#apply(this.#idAt(each.replica), each.writes)
     else if (each.kind === 'split') this.#split(this.#idAt(each.replica), KEYS[each.key]!)
     else if (each.kind === 'merge') this.#merge(this.#idAt(each.replica))
-    else if (each.kind === 'get') await this.#check(KEYS[each.key]!, this.#timestamp(each.back))
-    else if (each.kind === 'safe-point') this.#store.advanceSafePoint(this.#timestamp(each.back))
+    else if (each.kind === 'get') {
+      await this.#check(KEYS[each.key]!, this.#timestamp(each.back))
+      this.#checkRecords()
+    } else if (each.kind === 'safe-point') this.#store.advanceSafePoint(this.#timestamp(each.back))
     else if (each.kind === 'scan') this.#scan(each.scan)
     else if (each.kind === 'flush') this.#flush()
+    else if (each.kind === 'collect') this.#collectRecords()
     else if (each.kind === 'turns') for (let i = 0; i < each.count; i++) await this.#pass()
     else await this.#crash(each.kind)
   }
@@ -228,16 +253,43 @@ class History {
             const version = ++this.#version
             return [keys[i % keys.length]!, value, version, lives === 0 ? 0 : version + lives]
           })
-    model.log.push({ writes: named, ageMs: this.#version })
+    const tenMinutesAgo = Math.max(0, this.#version - 20)
+    model.log.push({
+      writes: named,
+      ageMs: Math.max(tenMinutesAgo, this.#store.replicas.get(id)!.memory.tenMinutesAgo),
+    })
     const writes = named.map(([key, value, version, expiresAt]) => {
       const ttlMs = expiresAt === 0 ? undefined : (expiresAt - version) / TIMESTAMPS_PER_MS
       return Write.of(key, version, value === null ? undefined : Buffer.from(value), ttlMs)
     })
     const replica = this.#store.replicas.get(id)!
-    replica.memory.advanceAge(this.#version)
-    this.#store.apply(replica, lastIndex(model), 1, writes)
+    replica.memory.advance(tenMinutesAgo)
+    this.#store.apply(replica, lastIndex(model), 1, writes, replica.descriptor, recordsOf(named))
     play(this.#twin, named)
     this.#moments.add(textOf(this.#indexes()))
+  }
+
+  /** Every record that counts is found. Those that are too old may be gone. */
+  #checkRecords(): void {
+    const entries = [...this.#models.values(), ...this.#gone.values()].flatMap(({ log }) => log)
+    const writes = entries.flatMap((one) => one.writes).sort(([, , one], [, , other]) => one - other)
+    const last = new Map(recordsOf(writes).map((record) => [record.id + record.key, record]))
+    for (const [id, { start, end }] of this.#models) {
+      const { tenMinutesAgo } = this.#store.replicas.get(id)!.memory
+      for (const record of last.values()) {
+        if (record.key < start || (end !== null && record.key >= end)) continue
+        const found = this.#store.idempotencyRecordOf(record.key, record.id)
+        const isNeeded = record.madeAt > tenMinutesAgo
+        if ((isNeeded || found !== undefined) && found?.outcome !== record.outcome) expect(found).toEqual(record)
+      }
+    }
+  }
+
+  #collectRecords(): void {
+    const store = this.#store
+    store.collectIdempotencyRecords(this.#version - 20).catch((error) => {
+      if (store === this.#store && !this.#isCrashing) this.#wrong ??= error
+    })
   }
 
   #split(id: number, key: Key): void {
@@ -247,7 +299,7 @@ class History {
     const replica = this.#store.replicas.get(id)!
     const { descriptor } = replica
     const epoch = { version: descriptor.epoch.version + 1, confVersion: 1 }
-    const { ageMs } = replica.memory
+    const { tenMinutesAgo: ageMs } = replica.memory
     model.log.push({ writes: [], right, ageMs })
     this.#models.set(right, { start: key, end: model.end, base: 1, baseAgeMs: ageMs, log: [] })
     const left = { ...descriptor, end: key, epoch }
@@ -267,7 +319,7 @@ class History {
     if (right === undefined) return
     const [left, going] = [this.#store.replicas.get(id)!, this.#store.replicas.get(right)!]
     if (going.flushedIndex === 0 && right > descriptors.length) return
-    const ageMs = Math.max(left.memory.ageMs, going.memory.ageMs)
+    const ageMs = Math.max(left.memory.tenMinutesAgo, going.memory.tenMinutesAgo)
     model.log.push({ writes: [], right, ageMs })
     const version = Math.max(left.descriptor.epoch.version, going.descriptor.epoch.version) + 1
     const whole = { ...left.descriptor, end: going.descriptor.end, epoch: { version, confVersion: 1 } }
@@ -336,7 +388,7 @@ class History {
       model.log.length = appliedIndex - model.base
       model.end = descriptor.end
       expect(descriptor.start).toBe(model.start)
-      expect(memory.ageMs).toBe(model.log.at(-1)?.ageMs ?? model.baseAgeMs)
+      expect(memory.tenMinutesAgo).toBe(model.log.at(-1)?.ageMs ?? model.baseAgeMs)
       entries.push(...model.log)
     }
     this.#twin = new Map()
@@ -348,6 +400,7 @@ class History {
     this.#moments = new Set([textOf(recovered)])
     this.#acknowledged = recovered
     for (const key of KEYS) await this.#check(key, this.#timestamp(20))
+    this.#checkRecords()
     for (const back of [null, 0, 20]) {
       this.#scan({ start: 0, end: null, reverse: false, limit: 100, bytesMax: 10_000, values: true, back })
     }
@@ -469,11 +522,11 @@ describe('a store with any history', () => {
         fc.nat(4),
         fc.constantFrom(0, 600, 1 << 20),
         fc.constantFrom(0, 1 << 20),
-        async (steps, delayMs, cacheBytesMax, flushPartBytesMax) => {
-          await new History(delayMs, cacheBytesMax, flushPartBytesMax).run(steps)
+        async (steps, delayMs, memoryBytesMax, flushPartBytesMax) => {
+          await new History(delayMs, memoryBytesMax, flushPartBytesMax).run(steps)
         },
       ),
       { numRuns: 600 },
     )
-  })
+  }, 120_000)
 })

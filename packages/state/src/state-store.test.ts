@@ -32,18 +32,18 @@ class Bench {
     return bench
   }
 
-  async open(cacheBytesMax = 1 << 20, flushPartBytesMax = 1 << 20): Promise<void> {
+  async open(memoryBytesMax = 1 << 20, flushPartBytesMax = 1 << 20): Promise<void> {
     const { engine, clock } = this
     const onFlush = (sample: FlushSample): number => this.samples.push(sample)
     this.store = await this.clock.until(
-      StateStore.open({ engine, clock, logger: silentLogger, cacheBytesMax, flushPartBytesMax, onFlush }),
+      StateStore.open({ engine, clock, logger: silentLogger, memoryBytesMax, flushPartBytesMax, onFlush }),
     )
   }
 
-  async reopen(cacheBytesMax?: number, flushPartBytesMax?: number): Promise<void> {
+  async reopen(memoryBytesMax?: number, flushPartBytesMax?: number): Promise<void> {
     await this.clock.until(this.store.close())
     this.engine = this.engine.reopen()
-    await this.open(cacheBytesMax, flushPartBytesMax)
+    await this.open(memoryBytesMax, flushPartBytesMax)
   }
 
   /** 300 entries for each of the replicas, which a flush writes in a part of its own. */
@@ -71,7 +71,7 @@ class Bench {
     const writes = Object.entries(values).map(([key, value]) =>
       Write.of(key, version, value === null ? undefined : Buffer.from(value)),
     )
-    replica.memory.advanceAge(version)
+    replica.memory.advance(version)
     this.store.apply(replica, version, 3, writes)
   }
 
@@ -110,6 +110,49 @@ function text(value: Uint8Array | undefined): string | undefined {
 function readable({ entries, more }: Awaited<ReturnType<StateStore['scan']>>): { entries: string[]; more: boolean } {
   return { entries: entries.map(({ key, version, value }) => `${key}@${version}=${text(value)}`), more }
 }
+
+it('ends a flush before the writes that arrive meanwhile outgrow it', async () => {
+  const bench = await Bench.start()
+  const applyMany = (turn: number): void => {
+    const values = Object.fromEntries(Array.from({ length: 1000 }, (_, i) => [`b${turn}-${i}`, 'x']))
+    bench.apply(1, values)
+  }
+  for (let turn = 0; turn < 10; turn++) applyMany(turn)
+  const bytes = bench.store.unflushedBytes
+  let isOver = false
+  const flush = bench.store.flush().then(() => {
+    isOver = true
+  })
+  const everyTurn = (turn: number): void => {
+    if (isOver) return
+    applyMany(turn)
+    bench.clock.defer(() => everyTurn(turn + 1))
+  }
+  bench.clock.defer(() => everyTurn(10))
+  await bench.clock.until(flush)
+  expect(bench.store.unflushedBytes).toBeLessThan(bytes)
+})
+
+it('gives the memory of cached entries to new writes, and reports when none is left', async () => {
+  const bench = await Bench.start()
+  await bench.reopen(10_000)
+  const value = 'x'.repeat(1000)
+  for (let i = 0; i < 5; i++) bench.apply(1, { [`b${i}`]: value })
+  await bench.flush()
+  const readsOf = (key: Key): number => {
+    const { engineReads } = bench.store.stats
+    expect(bench.get(key)).toBe(value)
+    return bench.store.stats.engineReads - engineReads
+  }
+  expect(readsOf('b0')).toBe(0)
+  for (let i = 5; i < 11; i++) bench.apply(1, { [`b${i}`]: value })
+  expect(readsOf('b0')).toBe(1)
+  expect(bench.store.isFull).toBe(false)
+  for (let i = 11; i < 15; i++) bench.apply(1, { [`b${i}`]: value })
+  expect(bench.store.isFull).toBe(true)
+  await bench.flush()
+  expect(bench.store.isFull).toBe(false)
+})
 
 describe('applied entries', () => {
   it('are visible at once, with their version, and move the index', async () => {
@@ -413,7 +456,7 @@ describe('a scan', () => {
     const batch = bench.engine.batch()
     batch.put(dataKey('c'), Buffer.from('not a stored value'))
     await bench.clock.until(batch.write())
-    await expect(bench.scan()).rejects.toMatchObject({ code: 'CORRUPT' })
+    await expect(bench.scan()).rejects.toMatchObject({ code: 'STATE_DAMAGED' })
     expect(bench.engine.openSnapshots).toBe(0)
   })
 })
@@ -506,7 +549,7 @@ describe('opening', () => {
     if (value === undefined) batch.delete(key)
     else batch.put(key, value)
     await bench.clock.until(batch.write())
-    await expect(bench.crash()).rejects.toMatchObject({ code: 'CORRUPT' })
+    await expect(bench.crash()).rejects.toMatchObject({ code: 'STATE_DAMAGED' })
     expect(bench.engine.openSnapshots).toBe(0)
   }
 
@@ -538,7 +581,7 @@ describe('opening', () => {
     const batch = bench.engine.batch()
     batch.put(memoryKey(1), old)
     await bench.clock.until(batch.write())
-    await expect(bench.crash()).rejects.toMatchObject({ code: 'CORRUPT' })
+    await expect(bench.crash()).rejects.toMatchObject({ code: 'STATE_DAMAGED' })
   })
 
   it('notices a record under the key of another', () =>
@@ -554,7 +597,7 @@ describe('opening', () => {
     const batch = bench.engine.batch()
     batch.put(replicaRecordKey(1), old)
     await bench.clock.until(batch.write())
-    await expect(bench.crash()).rejects.toMatchObject({ code: 'CORRUPT' })
+    await expect(bench.crash()).rejects.toMatchObject({ code: 'STATE_DAMAGED' })
   })
 })
 

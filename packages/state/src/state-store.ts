@@ -1,7 +1,7 @@
 import {
   assert,
   type Clock,
-  type CordilleraError,
+  CordilleraError,
   type Key,
   type Logger,
   type LogIndex,
@@ -12,20 +12,24 @@ import {
 import {
   type Descriptor,
   decodeStoredValue,
+  type IdempotencyRecord,
   isExpired,
   type Span,
   type VersionedValue,
   type Write,
 } from '@cordillera/ranges'
 import { AppliedCut } from './applied-cut.js'
-import { dataKey, dataSpan, historySpan } from './engine-keys.js'
+import { CheckedEngine } from './checked-engine.js'
+import { dataKey, dataSpan, historySpan, idempotencySpan } from './engine-keys.js'
 import { type DueExpiries, ExpiryIndex } from './expiry-index.js'
 import { Flusher, type FlushSample } from './flusher.js'
 import { HeldHistory } from './held-history.js'
+import { IdempotencyRecords } from './idempotency-records.js'
 import { findMiddleKey } from './middle-key.js'
 import type { OutgoingSnapshot } from './outgoing-snapshot.js'
 import { Overlay, present } from './overlay.js'
 import { Page, type PageLimits, type ScanEntry } from './page.js'
+import { readFailure } from './read-failure.js'
 import {
   type LiveReplica,
   type NewReplica,
@@ -57,8 +61,11 @@ export interface StateStoreOptions {
   readonly engine: StateEngine
   readonly clock: Clock
   readonly logger: Logger
-  /** Bounds the cache of what was flushed, by all that was written to it (96 MiB). 0 switches it off. */
-  readonly cacheBytesMax?: number
+  /**
+   * Memory for unflushed writes (128 MiB). The part that they do not need caches flushed values.
+   * The host holds writes back while {@link StateStore.isFull}.
+   */
+  readonly memoryBytesMax?: number
   /** About so much of a flush is one write to the engine (8 MiB); never less than what there is of a replica. */
   readonly flushPartBytesMax?: number
   /** Any number that those who choose keys do not know (0). */
@@ -79,7 +86,14 @@ export interface ScanResult {
   readonly more: boolean
 }
 
-const CACHE_BYTES_MAX = 96 << 20
+/** Columns of the engine beside the newest versions. */
+interface Columns {
+  readonly history: HeldHistory
+  readonly expiries: ExpiryIndex
+  readonly idempotency: IdempotencyRecords
+}
+
+const MEMORY_BYTES_MAX = 128 << 20
 const FLUSH_PART_BYTES_MAX = 8 << 20
 /** Longer than the safe point takes to pass the newest writes, when no snapshot holds it. */
 const MIDDLE_PATIENCE_MS = 4_000
@@ -97,7 +111,7 @@ export interface StateStats {
 }
 
 export class StateStore {
-  readonly #engine: StateEngine
+  readonly #engine: CheckedEngine
   readonly #clock: Clock
   readonly #catalog: ReplicaCatalog
   readonly #overlay: Overlay
@@ -118,33 +132,47 @@ export class StateStore {
   #closing: Promise<void> | undefined
   readonly #history: HeldHistory
   readonly #expiries: ExpiryIndex
+  readonly #idempotency: IdempotencyRecords
 
-  /** Reads and verifies the records of all replicas. Throws `CORRUPT` when they cannot be trusted. */
+  /** Verifies the records of all replicas. Throws `STATE_DAMAGED` when they cannot be trusted, or writes were lost. */
   static async open(options: StateStoreOptions): Promise<StateStore> {
-    const catalog = await ReplicaCatalog.load(options.engine)
-    if (catalog.isNew) await writeFirstRecord(options.engine, catalog)
-    const { engine } = options
-    const store = new StateStore(options, catalog, await HeldHistory.open(engine), await ExpiryIndex.open(engine))
+    try {
+      return await StateStore.#open(options)
+    } catch (error) {
+      throw error instanceof CordilleraError && error.code === 'CORRUPT'
+        ? new CordilleraError('STATE_DAMAGED', { detail: error.message, cause: error })
+        : error
+    }
+  }
+
+  static async #open(options: StateStoreOptions): Promise<StateStore> {
+    const engine = await CheckedEngine.open(options.engine)
+    const catalog = await ReplicaCatalog.load(engine)
+    if (catalog.isNew) await writeFirstRecord(engine, catalog)
+    const [history, expiries] = [await HeldHistory.open(engine), await ExpiryIndex.open(engine)]
+    const idempotency = await IdempotencyRecords.open(engine)
+    const store = new StateStore(options, engine, catalog, { history, expiries, idempotency })
     await store.#snapshots.recover()
     return store
   }
 
   private constructor(
     options: StateStoreOptions,
+    engine: CheckedEngine,
     catalog: ReplicaCatalog,
-    history: HeldHistory,
-    expiries: ExpiryIndex,
+    { history, expiries, idempotency }: Columns,
   ) {
-    this.#engine = options.engine
+    this.#engine = engine
     this.#clock = options.clock
     this.#writers = new Writers(options.logger, () => this.#flusher.hurry())
-    this.#overlay = new Overlay(options.cacheBytesMax ?? CACHE_BYTES_MAX, options.hashSeed ?? 0)
+    this.#overlay = new Overlay(options.memoryBytesMax ?? MEMORY_BYTES_MAX, options.hashSeed ?? 0)
     this.#catalog = catalog
     this.#applied = new AppliedCut(catalog, this.#overlay)
     this.#history = history
     this.#expiries = expiries
+    this.#idempotency = idempotency
     this.#flusher = new Flusher({
-      engine: options.engine,
+      engine,
       clock: options.clock,
       catalog,
       overlay: this.#overlay,
@@ -152,6 +180,7 @@ export class StateStore {
       writers: this.#writers,
       history,
       expiries,
+      idempotency,
       partBytesMax: options.flushPartBytesMax ?? FLUSH_PART_BYTES_MAX,
       onFlush: (sample) => {
         this.stats.flushes++
@@ -161,7 +190,6 @@ export class StateStore {
         options.onFlush?.(sample)
       },
     })
-    const { engine } = options
     const flush = (): Promise<unknown> => this.#flusher.flushNow()
     this.#lifecycle = new ReplicaLifecycle({ engine, catalog, overlay: this.#overlay, writers: this.#writers, flush })
     this.#snapshots = new Snapshots({
@@ -170,6 +198,7 @@ export class StateStore {
       catalog,
       writers: this.#writers,
       expiries,
+      idempotency,
       flush,
       onInstalled: (hasHistory) => this.#onInstalled(hasHistory),
     })
@@ -178,6 +207,16 @@ export class StateStore {
   /** Whether a replica with this id has never been here. */
   mayCreate(replicaId: ReplicaId): boolean {
     return !this.#catalog.knows(replicaId)
+  }
+
+  /** Replicas that were here and are gone. Grows at its end. */
+  get removedReplicas(): readonly ReplicaId[] {
+    return this.#catalog.removed
+  }
+
+  /** Whether this store never had a replica. */
+  get isEmpty(): boolean {
+    return this.#catalog.isEmpty
   }
 
   /** A snapshot is taking the place of what this replica has; it is not to be removed. */
@@ -192,12 +231,17 @@ export class StateStore {
 
   /** Memory held by what is not durable yet; what was overwritten counts. */
   get unflushedBytes(): number {
-    return this.#overlay.unflushedBytes
+    return this.#overlay.unflushedBytes + this.#idempotency.bytes
+  }
+
+  /** Unflushed writes have used all their memory. New writes must wait for the end of a flush. */
+  get isFull(): boolean {
+    return this.#overlay.isFull
   }
 
   /** What a flush that began now would write: of every key one version, or all while an old snapshot may still see them. An estimate. */
   get bytesToFlush(): number {
-    return this.#overlay.bytesOfNextCut(this.#flusher.isHistoryHeld)
+    return this.#overlay.bytesOfNextCut(this.#flusher.isHistoryHeld) + this.#idempotency.bytes
   }
 
   /** Whether a flush is being written. */
@@ -216,20 +260,21 @@ export class StateStore {
 
   /**
    * Adds replicas whose spans are empty here, in one atomic write; durable when it resolves. Their ids were never used
-   * on this store and their spans overlap with no replica's.
+   * on this store and their spans overlap with no replica's. `removed` are ids that must not be used either.
    */
-  createReplicas(added: readonly NewReplica[]): Promise<readonly ReplicaState[]> {
-    return this.#lifecycle.create(added)
+  createReplicas(added: readonly NewReplica[], removed: readonly ReplicaId[] = []): Promise<readonly ReplicaState[]> {
+    return this.#lifecycle.create(added, removed)
   }
 
-  /** The newest value, expired or not; undefined when there is none. It may be a view of an applied entry: do not change it. */
+  /**
+   * The newest value, expired or not; undefined for an absent key. It may be a view of an applied entry: do not change it.
+   * Throws what {@link isReadFailure} knows when the value cannot be read, as every read here does.
+   */
   get(key: Key): VersionedValue | undefined {
     this.#assertServing()
     const overlaid = this.#overlay.get(key)
     if (overlaid !== undefined) return present(overlaid)
-    this.stats.engineReads++
-    const stored = this.#engine.get(dataKey(key))
-    return stored === undefined ? undefined : decodeStoredValue(stored)
+    return this.#readEngine(key)
   }
 
   /** The version of the newest value; 0 when there is none, or it has expired at `at`. */
@@ -249,9 +294,7 @@ export class StateStore {
     const overlaid = this.#overlay.getAt(key, at)
     if (typeof overlaid !== 'string') return isExpired(overlaid, at) ? undefined : present(overlaid)
     if (overlaid === 'engine') {
-      this.stats.engineReads++
-      const stored = this.#engine.get(dataKey(key))
-      const newest = stored === undefined ? undefined : decodeStoredValue(stored)
+      const newest = this.#readEngine(key)
       if (newest !== undefined && newest.version <= at) return isExpired(newest, at) ? undefined : newest
     }
     return this.#history.isHeld ? this.#track(this.#history.find(key, at)) : undefined
@@ -285,6 +328,34 @@ export class StateStore {
     return this.#writers.enqueue(() => this.#expiries.due(this.#writers, at, from, (key) => this.get(key)))
   }
 
+  /** The outcome of a request with an idempotency key; it may be too old to count. */
+  idempotencyRecordOf(key: Key, id: string): IdempotencyRecord | undefined {
+    this.#assertServing()
+    try {
+      return this.#idempotency.find(key, id)
+    } catch (error) {
+      throw readFailure(error)
+    }
+  }
+
+  /**
+   * The creation time of the oldest flushed idempotency record, or an earlier one. Infinity if
+   * there are none.
+   */
+  get earliestIdempotencyRecord(): Version {
+    return this.#idempotency.earliest
+  }
+
+  /** See `IdempotencyRecords.collect`. */
+  collectIdempotencyRecords(
+    tenMinutesAgo: Version,
+    from?: Key,
+  ): Promise<{ readonly waiting: readonly Key[]; readonly next: Key | undefined }> {
+    return this.#writers.enqueue(() =>
+      this.#idempotency.collect(this.#writers, [...this.#catalog.live.values()], tenMinutesAgo, from),
+    )
+  }
+
   /**
    * Applies the entry at `index`, the one behind the replica's last; visible at once, durable with the next flush. Keys
    * lie in the replica's span, and versions rise. Values are kept as they are: they must not change any more. `descriptor`
@@ -296,8 +367,10 @@ export class StateStore {
     term: Term,
     writes: readonly Write[],
     descriptor: Descriptor = replica.descriptor,
+    idempotencyRecords: readonly IdempotencyRecord[] = [],
   ): void {
     this.#assertServing()
+    if (idempotencyRecords.length > 0) this.#idempotency.add(descriptor.rangeId, idempotencyRecords)
     this.#applied.apply(this.#ownReplica(replica), index, term, writes, descriptor)
   }
 
@@ -328,12 +401,26 @@ export class StateStore {
     return this.#track(this.#scan(request))
   }
 
-  /** Closing waits for it. */
-  #track<T>(read: Promise<T>): Promise<T> {
+  /** Closing the store waits for it. Throws the same errors as {@link get}. */
+  async #track<T>(read: Promise<T>): Promise<T> {
     this.#scans.add(read)
-    const onEnd = (): boolean => this.#scans.delete(read)
-    read.then(onEnd, onEnd)
-    return read
+    try {
+      return await read
+    } catch (error) {
+      throw this.#writers.refusal() ?? readFailure(error)
+    } finally {
+      this.#scans.delete(read)
+    }
+  }
+
+  #readEngine(key: Key): VersionedValue | undefined {
+    this.stats.engineReads++
+    try {
+      const stored = this.#engine.get(dataKey(key))
+      return stored === undefined ? undefined : decodeStoredValue(stored)
+    } catch (error) {
+      throw readFailure(error)
+    }
   }
 
   /** What the span's data takes on disk, as an estimate: what is not flushed yet does not show. 0 once closed. */
@@ -342,14 +429,33 @@ export class StateStore {
     return this.#engine.approximateBytes(dataSpan(span))
   }
 
+  /** Whether older versions may be in the database, which go once no snapshot sees them. */
+  get holdsHistory(): boolean {
+    return this.#history.isHeld
+  }
+
+  /** See `StateEngine.compactionBytes`. 0 once closed. */
+  get compactionBytes(): number {
+    return this.#writers.refusal() === undefined ? this.#engine.compactionBytes() : 0
+  }
+
   /**
    * Flushes, then gives back what deleted and overwritten values of the span take on disk, all older versions included that no snapshot
    * at or above the safe point sees.
    */
   async compact(span: Span): Promise<void> {
     await this.flush()
-    await this.#history.collectAll(span, this.#catalog, this.#writers)
-    await this.#track(this.#engine.compact(dataSpan(span)).then(() => this.#engine.compact(historySpan(span))))
+    await this.compactFlushed(span)
+  }
+
+  /** As {@link compact}, without a flush of its own. */
+  async compactFlushed(span: Span): Promise<void> {
+    await this.#track(this.#history.collectAll(span, this.#catalog, this.#writers))
+    const compacted = [dataSpan, historySpan, idempotencySpan].reduce(
+      (before, column) => before.then(() => this.#engine.compact(column(span))),
+      Promise.resolve(),
+    )
+    await this.#track(compacted)
   }
 
   /** A key that leaves about as many bytes of keys and values on either side; undefined when there are not two keys. */
@@ -381,6 +487,15 @@ export class StateStore {
    */
   removeReplica(replica: ReplicaState): Promise<void> {
     return this.#lifecycle.remove(this.#ownReplica(replica))
+  }
+
+  /**
+   * Never flushes the replica again, because its memory may hold half of a change. After a restart,
+   * the replica is as it was last flushed. If its range was split or merged since then, the next
+   * flush fails.
+   */
+  forsakeReplica(replica: ReplicaState): void {
+    this.#applied.forsake(this.#ownReplica(replica))
   }
 
   /**
@@ -429,17 +544,18 @@ export class StateStore {
 
   /**
    * Flushes, waits for scans under way and closes the engine; every later call is refused with `CLOSED`. A store that
-   * has failed closes without flushing. Rejects when the last flush failed; the engine is closed all the same.
+   * has failed closes without flushing. So does one on a nearly full disk (`isFlushing` false): its
+   * log is replayed instead. Rejects when the last flush failed; the engine is closed all the same.
    */
-  close(): Promise<void> {
-    this.#closing ??= this.#close()
+  close(isFlushing = true): Promise<void> {
+    this.#closing ??= this.#close(isFlushing)
     this.#writers.end()
     return this.#closing
   }
 
-  async #close(): Promise<void> {
+  async #close(isFlushing: boolean): Promise<void> {
     try {
-      if (this.#writers.failure === undefined) await this.flush()
+      if (isFlushing && this.#writers.failure === undefined) await this.flush()
     } finally {
       await this.#writers.idle()
       await Promise.allSettled(this.#scans)

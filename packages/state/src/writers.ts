@@ -36,14 +36,16 @@ export class Writers {
     return this.#waiting > 0
   }
 
-  /** Runs the task once those before it have ended. */
-  enqueue<T>(task: () => Promise<T>): Promise<T> {
+  /** Runs the task once earlier ones have ended. A patient task does not count as waiting. */
+  enqueue<T>(task: () => Promise<T>, isPatient = false): Promise<T> {
     const refusal = this.refusal()
     if (refusal !== undefined) return Promise.reject(refusal)
-    this.#waiting++
-    this.#onWaiting()
+    if (!isPatient) {
+      this.#waiting++
+      this.#onWaiting()
+    }
     const writer = this.#last.then(() => {
-      this.#waiting--
+      if (!isPatient) this.#waiting--
       if (this.#failure !== undefined) throw this.#failure
       return task()
     })

@@ -33,5 +33,6 @@ export {
   readRecoveries,
 } from './recoveries.js'
 export { Snapshots } from './snapshots.js'
+export { idsUnseen, rowsAfterRecovery, type SeenByStore, type SystemRows } from './system-recovery.js'
 export { SystemTable } from './system-table.js'
 export { TimestampClient, type TimestampWaiter } from './timestamp-client.js'

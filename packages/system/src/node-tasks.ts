@@ -40,7 +40,7 @@ export class NodeTasks {
   /** Resolves when the node is what it was to be. Rejects with `UNAVAILABLE`, and what is left to do, when that takes longer. */
   async perform({ kind, nodeId }: NodeTask, timeoutMs: number): Promise<undefined> {
     const { clock, memberships, isCurrent } = this.#parts
-    if (!isCurrent()) throw new CordilleraError('UNAVAILABLE', { detail: 'somebody else places ranges by now' })
+    if (!isCurrent()) throw new CordilleraError('UNAVAILABLE', { detail: 'another node places ranges now' })
     // Who was decommissioned is not to be emptied once more.
     if (kind === 'decommission' && memberships.of(nodeId) === 'decommissioned') return undefined
     if (memberships.of(nodeId) !== MEMBERSHIPS[kind]) await memberships.set(nodeId, MEMBERSHIPS[kind])

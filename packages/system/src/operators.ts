@@ -164,7 +164,7 @@ export class Operators {
     const running = this.#running.get(operatorId)
     if (running === undefined) {
       const { state } = this.#ended(operatorId)
-      throw new CordilleraError('CONFLICT', { detail: `operator ${operatorId} has ended: it is ${state}` })
+      throw new CordilleraError('CONFLICT', { detail: `operator ${operatorId} has already ended: ${state}` })
     }
     running.record = { ...running.record, isCancelled: true }
     try {

@@ -157,7 +157,7 @@ export class PlacementDriver {
   get operators(): Operators {
     if (this.#seat?.isLoaded !== true) {
       throw new CordilleraError('UNAVAILABLE', {
-        detail: 'the placement driver is not on this node, or has just begun',
+        detail: 'the placement driver is not on this node, or has just started',
       })
     }
     return this.#seat.operators
@@ -233,7 +233,7 @@ export class PlacementDriver {
     const answer = decideDecommission(this.#picture(), nodeId)
     const newcomer = answer.verdict === 'blocked' ? this.#newcomer() : undefined
     if (newcomer === undefined) return answer
-    throw new CordilleraError('UNAVAILABLE', { detail: `node ${newcomer} has just come: ${answer.detail}` })
+    throw new CordilleraError('UNAVAILABLE', { detail: `node ${newcomer} has just joined: ${answer.detail}` })
   }
 
   /** A node that is there, and is not in the picture as such yet. */
@@ -397,7 +397,7 @@ function membershipIn({ memberships, operators }: Seat, nodeId: NodeId): Members
 }
 
 /** What a node says that does not place ranges. */
-export const NOT_HERE = 'the placement driver is not on this node, or has just begun'
+export const NOT_HERE = 'the placement driver is not on this node, or has just started'
 
 function notHere(): CordilleraError {
   return new CordilleraError('UNAVAILABLE', { detail: NOT_HERE })

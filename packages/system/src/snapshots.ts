@@ -119,11 +119,11 @@ export class Snapshots {
 }
 
 function noTimestamp(): CordilleraError {
-  return new CordilleraError('UNAVAILABLE', { detail: 'the oracle gave out no timestamp in time' })
+  return new CordilleraError('UNAVAILABLE', { detail: 'the oracle did not answer in time' })
 }
 
 function neverGivenOut(): CordilleraError {
   return new CordilleraError('BAD_REQUEST', {
-    detail: 'the snapshot is in the future: no such timestamp was given out',
+    detail: 'the snapshot has a timestamp that does not exist yet',
   })
 }

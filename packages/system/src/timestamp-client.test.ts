@@ -1,7 +1,7 @@
 import { CordilleraError, ManualClock, type Version } from '@cordillera/base'
 import { describe, expect, it } from 'vitest'
 import { IDLE_MS, Snapshots } from './snapshots.js'
-import { REFRESH_MS, type TimestampClaim, TimestampClient } from './timestamp-client.js'
+import { REFRESH_MS, SILENT_MS, type TimestampClaim, TimestampClient } from './timestamp-client.js'
 
 type Needed = { readonly term: number; readonly count: number; readonly oldestSnapshot: Version }
 
@@ -14,6 +14,7 @@ function setUp() {
     fail: (code: 'UNAVAILABLE' | 'CLOSED') => void
   }[] = []
   const safePoints: Version[] = []
+  const silences: number[] = []
   const snapshots: Snapshots = new Snapshots({ clock, client: () => client })
   const client: TimestampClient = new TimestampClient({
     router: () => ({
@@ -29,6 +30,7 @@ function setUp() {
     systemReplica: () => ({ replicaId: 1, term: 4 }),
     reportSnapshots: () => snapshots.report(),
     onSafePoint: (safePoint) => safePoints.push(safePoint),
+    onSilent: () => silences.push(clock.now()),
   })
   const waiter = (count: number) => {
     const got: Version[] = []
@@ -52,7 +54,7 @@ function setUp() {
     })
     while (!isOver) await clock.next()
   }
-  return { clock, client, snapshots, requests, safePoints, waiter, pass }
+  return { clock, client, snapshots, requests, safePoints, silences, waiter, pass }
 }
 
 describe('a client of the oracle', () => {
@@ -152,6 +154,26 @@ it('a client of the oracle that knows a timestamp reports no snapshot below it',
   const s = setUp()
   s.client.start(700)
   expect(s.requests[0]!.prepare()).toMatchObject({ count: 0, oldestSnapshot: 701 })
+  s.client.close()
+})
+
+it('a timestamp client reports when the oracle falls silent and when it answers again', async () => {
+  const s = setUp()
+  s.client.start()
+  s.requests[0]!.prepare()
+  s.requests[0]!.answer(10)
+  await s.pass(REFRESH_MS)
+  s.requests[1]!.prepare()
+  await s.pass(SILENT_MS - REFRESH_MS)
+  expect([s.client.isSilent, s.silences]).toEqual([false, []])
+  s.requests[1]!.fail('UNAVAILABLE')
+  await s.pass(2 * REFRESH_MS)
+  expect(s.client.isSilent).toBe(true)
+  expect(s.silences.length).toBeGreaterThan(0)
+  expect(s.requests).toHaveLength(3)
+  s.requests[2]!.prepare()
+  s.requests[2]!.answer(20)
+  expect(s.client.isSilent).toBe(false)
   s.client.close()
 })
 

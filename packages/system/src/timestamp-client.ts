@@ -36,9 +36,16 @@ export interface TimestampClientParts {
   readonly systemReplica: () => { readonly replicaId: ReplicaId; readonly term: Term }
   readonly reportSnapshots: () => SnapshotReport
   readonly onSafePoint: (safePoint: Version) => void
+  /**
+   * The oracle has not answered for {@link SILENT_MS}, so waiting requests should give up. See
+   * {@link TimestampClient.isSilent}.
+   */
+  readonly onSilent?: () => void
 }
 
 export const REFRESH_MS = 1_000
+/** Longer than the system range takes to elect another leader. */
+export const SILENT_MS = 4_000
 const TIMEOUT_MS = 10_000
 
 interface Claimed {
@@ -51,6 +58,9 @@ export class TimestampClient {
   #queued: TimestampWaiter[] = []
   #isUnderWay = false
   #newestKnown: Version = 0
+  /** When the oldest unanswered request was sent; undefined without one. */
+  #askedAtMs: number | undefined
+  #isSilent = false
   #timer: Timer | undefined
   #isClosed = false
 
@@ -65,6 +75,7 @@ export class TimestampClient {
   start(known: Version = 0): void {
     if (this.#isClosed) return
     if (known > this.#newestKnown) this.#newestKnown = known
+    this.#checkSilence()
     this.ask(NEWS)
     this.#timer = this.#parts.clock.after(REFRESH_MS, () => this.start())
   }
@@ -72,6 +83,11 @@ export class TimestampClient {
   /** The newest timestamp that is known to have been given out. */
   get newestKnown(): Version {
     return this.#newestKnown
+  }
+
+  /** Whether the oracle has not answered for {@link SILENT_MS}. The client keeps asking it. */
+  get isSilent(): boolean {
+    return this.#isSilent
   }
 
   ask(waiter: TimestampWaiter): void {
@@ -86,10 +102,18 @@ export class TimestampClient {
     this.#timer?.cancel()
   }
 
+  #checkSilence(): void {
+    const { clock, onSilent } = this.#parts
+    if (this.#askedAtMs === undefined || clock.now() - this.#askedAtMs < SILENT_MS) return
+    this.#isSilent = true
+    onSilent?.()
+  }
+
   #tryLeave(): void {
     if (this.#isUnderWay || this.#isClosed || this.#queued.length === 0) return
     this.#isUnderWay = true
     const { router, clock } = this.#parts
+    this.#askedAtMs ??= clock.now()
     let claimed: Claimed[] = []
     router().askTimestamps(
       () => {
@@ -129,6 +153,8 @@ export class TimestampClient {
   }
 
   #grant(claimed: readonly Claimed[], reply: { readonly first: Version; readonly safePoint: Version }): void {
+    this.#askedAtMs = undefined
+    this.#isSilent = false
     let next = reply.first
     for (const { claim } of claimed) next += claim.count
     if (next - 1 > this.#newestKnown) this.#newestKnown = next - 1

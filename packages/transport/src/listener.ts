@@ -13,7 +13,6 @@ import type { QuietLog } from './quiet-log.js'
 /** `isClient`: it came by the path of clients, and may be nothing else. */
 export type OnStranger = (socket: MessageSocket, isClient: boolean) => void
 
-const CONNECTIONS_MAX = 4_096
 const HEADERS_TIMEOUT_MS = 5_000
 const HEADER_BYTES_MAX = 8 * 1024
 
@@ -30,7 +29,7 @@ export class Listener {
   readonly #sockets = new Set<Socket>()
   readonly #onStranger: OnStranger
 
-  constructor(log: QuietLog, onStranger: OnStranger) {
+  constructor(log: QuietLog, connectionsMax: number, onStranger: OnStranger) {
     this.#log = log
     this.#onStranger = onStranger
     const options = { noServer: true, clientTracking: false, ...SOCKET_OPTIONS }
@@ -44,7 +43,7 @@ export class Listener {
       requestTimeout: HEADERS_TIMEOUT_MS,
       connectionsCheckingInterval: 1_000,
     })
-    this.#server.maxConnections = CONNECTIONS_MAX
+    this.#server.maxConnections = connectionsMax
     this.#server.on('connection', (socket: Socket) => this.#track(socket))
     this.#server.on('upgrade', (request, socket, head) => this.#onUpgrade(request, socket as Socket, head))
     this.#server.on('request', (request, response) => {

@@ -10,6 +10,8 @@ export interface TransportLimits {
   /** Connections whose handshake is not complete, and as many guests that wait for an answer; more are turned away. */
   readonly strangersMax: number
   readonly guestQuestionBytesMax: number
+  /** Maximum number of incoming connections of all kinds. Further ones are closed at once. */
+  readonly connectionsMax: number
   /** Connections of clients; more are turned away. */
   readonly clientsMax: number
   /** As `queueBytesMax`, for one client. */
@@ -28,6 +30,7 @@ export const defaultTransportLimits: TransportLimits = {
   handshakeMs: 3_000,
   strangersMax: 128,
   guestQuestionBytesMax: 64 * 1024,
+  connectionsMax: 4_096,
   clientsMax: 1_024,
   clientQueueBytesMax: 16 * 1024 * 1024,
   guestMs: 10_000,

@@ -46,7 +46,8 @@ export class WebSocketTransport implements Transport {
     this.#options = options
     this.#limits = { ...defaultTransportLimits, ...options.limits }
     this.#log = new QuietLog(options.logger, options.clock)
-    this.#listener = new Listener(this.#log, (socket, isClient) => this.#onStranger(socket, isClient))
+    const { connectionsMax } = this.#limits
+    this.#listener = new Listener(this.#log, connectionsMax, (socket, isClient) => this.#onStranger(socket, isClient))
   }
 
   /** What is listened at, with the port that the system chose; undefined before `start`. */

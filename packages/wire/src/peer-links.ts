@@ -2,6 +2,7 @@ import {
   type Clock,
   CordilleraError,
   everyTick,
+  type Incarnation,
   isClientId,
   type Logger,
   type NodeId,
@@ -11,6 +12,7 @@ import {
 import type { Message } from '@cordillera/raft-core'
 import { METHOD_BYTES_MAX } from './ask-codec.js'
 import { type ClientHandlers, clientLinkHost } from './client-handlers.js'
+import { Connections } from './connections.js'
 import { decodeBody } from './open-body.js'
 import type { PeerHandlers } from './peer-handlers.js'
 import { PeerLink, type PeerLinkHost, type PeerLinkLimits } from './peer-link.js'
@@ -42,9 +44,11 @@ export interface PeerLinksOptions {
   readonly limits?: Partial<PeerLinkLimits>
 }
 
-/** Cumulative, except `linksUp`, which counts nodes. */
+/** Counters, except for the two numbers of links. */
 export interface PeerLinksStats {
   readonly linksUp: number
+  /** Links whose frames go through other nodes, because the direct connection does not work. */
+  readonly linksRelayed: number
   readonly framesSent: number
   readonly bytesSent: number
   readonly framesReceived: number
@@ -71,6 +75,7 @@ const FLUSH_TURNS = 3
  */
 export class PeerLinks {
   readonly #transport: Transport
+  readonly #connections: Connections
   readonly #handlers: PeerHandlers
   readonly #host: PeerLinkHost
   readonly #clientHost: PeerLinkHost | undefined
@@ -101,32 +106,40 @@ export class PeerLinks {
       onBroken: (link, reason) => this.#onBroken(link, reason),
     }
     this.#clientHost = options.clients && clientLinkHost(this.#host, options.clients)
+    const events = {
+      onUp: (peer: NodeId, incarnation: Incarnation) => this.#onUp(peer, incarnation),
+      onDown: (peer: NodeId) => this.#onDown(peer),
+      onRefused: (peer: NodeId) => this.#onRefused(peer),
+      onFrame: (from: NodeId, frame: Uint8Array) => this.#onFrame(from, frame),
+    }
+    this.#connections = new Connections({ transport, logger, handlers: events, isUp: (node) => this.isUp(node) })
   }
 
   /** Listens; from now on guests are answered. Rejects as the transport's `start` does. */
   async start(): Promise<void> {
     await this.#transport.start({
-      onUp: (peer, incarnation) => this.#onUp(peer, incarnation),
-      onDown: (peer) => this.#onDown(peer),
-      onRefused: (peer) => this.#onRefused(peer),
-      onFrame: (from, frame) => this.#onFrame(from, frame),
+      onUp: (peer, incarnation) => this.#connections.onUp(peer, incarnation),
+      onDown: (peer) => this.#connections.onDown(peer),
+      onRefused: (peer) => this.#connections.onRefused(peer),
+      onFrame: (from, frame) => this.#onArrival(from, frame),
       onGuest: (body) => this.#handlers.onGuest(body),
     })
     if (this.#isClosed) return
     this.#ticks = everyTick(this.#host.clock, TICK_MS, () => {
       for (const link of [...this.#links.values()]) link.tick(TICK_MS)
+      this.#connections.tick()
     })
   }
 
   /** Says who this node is, and which start of it; from now on peers are met. */
   identify(identity: NodeIdentity, start: Omit<Life, 'incarnation'>): void {
     this.#host.own.life = { incarnation: identity.incarnation, ...start }
-    this.#transport.identify(identity)
+    this.#connections.identify(identity)
   }
 
   /** Replaces the known addresses of other nodes. */
   setPeers(addresses: ReadonlyMap<NodeId, string>): void {
-    this.#transport.setPeers(addresses)
+    this.#connections.setPeers(addresses)
   }
 
   /** Writes the message into the peer's next frame; the entries' bytes are copied. False: surely not sent. */
@@ -198,7 +211,15 @@ export class PeerLinks {
       framesSent += frames.framesSent
       bytesSent += frames.bytesSent
     }
-    return { linksUp, framesSent, bytesSent, framesReceived: this.#framesReceived, bytesReceived: this.#bytesReceived }
+    const linksRelayed = this.#connections.relayed
+    return {
+      linksUp,
+      linksRelayed,
+      framesSent,
+      bytesSent,
+      framesReceived: this.#framesReceived,
+      bytesReceived: this.#bytesReceived,
+    }
   }
 
   /** Sends what is written, settles every call, closes the transport. Calls no handler afterwards. Idempotent. */
@@ -210,7 +231,7 @@ export class PeerLinks {
       this.#retrying?.cancel()
       for (const link of [...this.#links.values()]) this.#forget(link)
     }
-    await this.#transport.close()
+    await this.#connections.close()
   }
 
   // --- the transport's events ---
@@ -221,10 +242,10 @@ export class PeerLinks {
     if (former !== undefined) this.#down(former, 'replaced')
     const host = isClientId(peer) ? this.#clientHost : this.#host
     if (host === undefined) {
-      this.#transport.disconnect(peer, 'no clients are served here')
+      this.#connections.disconnect(peer, 'no clients are served here')
       return
     }
-    const link = new PeerLink(host, peer, incarnation, (frame) => this.#transport.send(peer, frame))
+    const link = new PeerLink(host, peer, incarnation, (frame) => this.#connections.send(peer, frame))
     this.#links.set(peer, link)
     this.#onDirty(link)
   }
@@ -240,6 +261,14 @@ export class PeerLinks {
       this.#handlers.onNodeGone(peer)
     } catch (error) {
       this.#handlers.onFatal(error)
+    }
+  }
+
+  #onArrival(from: NodeId, frame: Uint8Array): void {
+    try {
+      this.#connections.onFrame(from, frame)
+    } catch (error) {
+      this.#links.get(from)?.onHandlerError(error)
     }
   }
 
@@ -259,7 +288,7 @@ export class PeerLinks {
 
   #onBroken(link: PeerLink, reason: string): void {
     if (link.isClosed) return
-    this.#transport.disconnect(link.node, reason)
+    this.#connections.disconnect(link.node, reason)
     this.#down(link, reason)
   }
 

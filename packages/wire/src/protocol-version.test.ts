@@ -31,6 +31,15 @@ const hashes: Readonly<Record<number, string>> = {
   10: 'a96a11a60004cb1f76564a3962dc6108',
   // Entries come to something else: transactions may lock a key together.
   11: 'a96a11a60004cb1f76564a3962dc6108',
+  // A request may be refused because there are no timestamps.
+  12: 'a96a11a60004cb1f76564a3962dc6108',
+  // Frames may go through other nodes.
+  13: 'a96a11a60004cb1f76564a3962dc6108',
+  // Write blocks say since when their operations were sent.
+  14: 'a96a11a60004cb1f76564a3962dc6108',
+  15: '690ac95679ddef1c6d4eb97e382dc5c0',
+  // Offers of snapshots say how large the range is.
+  16: '85ff3850cf3186cd3af0aefa240b85a6',
 }
 
 const to = { from: 1, to: 300, term: 70_000 }
@@ -119,6 +128,8 @@ const replies: RangeReply[] = [
       'snapshot-expired',
       'not-ready',
       'disk-full',
+      'damaged',
+      'unreadable',
     ] as const
   ).map((reason): RangeReply => ({ kind: 'refused', reason, leader: 3, descriptors: [descriptor] })),
   { kind: 'timestamps', first: 2 ** 42, safePoint: 2 ** 41 },
@@ -130,8 +141,8 @@ const replies: RangeReply[] = [
 
 const stream = { streamId: 300 }
 const snapshotMessages: SnapshotMessage[] = [
-  { kind: 'snapshot-offer', ...stream, rangeId: 7, from: 8, to: 9, span: { start: 'a', end: 'b' } },
-  { kind: 'snapshot-offer', ...stream, rangeId: 7, from: 8, to: 9, span: { start: '', end: null } },
+  { kind: 'snapshot-offer', ...stream, rangeId: 7, from: 8, to: 9, span: { start: 'a', end: 'b' }, bytes: 1 << 30 },
+  { kind: 'snapshot-offer', ...stream, rangeId: 7, from: 8, to: 9, span: { start: '', end: null }, bytes: 0 },
   { kind: 'snapshot-chunk', ...stream, chunk: Buffer.from('chunk') },
   { kind: 'snapshot-cancelled', ...stream },
   { kind: 'snapshot-credit', ...stream, chunks: 4 },

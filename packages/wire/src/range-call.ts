@@ -178,12 +178,16 @@ export interface ScannedEntry extends VersionedValue {
 /**
  * Surely nothing was, or ever will be, written by this request; it may be sent again.
  *
- * `not-leader`: `leader` is the node believed to lead (0 unknown). `no-range`: this node has no such replica.
- * `epoch-mismatch`: the span changed; `descriptors` are the ranges now there. `overloaded`: too much is waiting.
- * `lost`: the proposal was replaced by another leader's entry. `closing`: the node shuts down. `snapshot-expired`: the
- * versions at the timestamp may be collected already. `not-ready`: the leader cannot issue timestamps yet.
- * `merging`: the range is about to become part of its neighbour, or to go on as it was. `disk-full`: a quorum of
- * the range's stores has too little room for it; without its puts it may be taken.
+ * `not-leader`: `leader` is the node believed to lead (0 unknown). `no-range`: this node has no
+ * such replica. `epoch-mismatch`: the span changed; `descriptors` are the ranges now there.
+ * `overloaded`: too much is waiting. `lost`: the proposal was replaced by another leader's entry.
+ * `closing`: the node shuts down. `snapshot-expired`: the versions at the timestamp may be
+ * collected already. `not-ready`: the leader cannot issue timestamps yet. `merging`: the range is
+ * about to become part of its neighbour, or to go on as it was. `disk-full`: a quorum of the
+ * range's stores has too little room for it; it may still accept deletes. `no-timestamps`: the
+ * oracle has not answered this leader for seconds. `damaged`: the first key of the read, or
+ * something in the scanned span, is damaged on this node, and no other replica can take over.
+ * `unreadable`: as `damaged`, but a later try may succeed.
  */
 export interface RefusedReply {
   readonly kind: 'refused'
@@ -203,6 +207,9 @@ export type RefusalReason =
   | 'not-ready'
   | 'merging'
   | 'disk-full'
+  | 'no-timestamps'
+  | 'damaged'
+  | 'unreadable'
 
 /** The request was proposed and its outcome cannot be told any more. */
 export interface UnknownReply {

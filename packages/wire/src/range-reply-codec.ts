@@ -51,6 +51,9 @@ const reasons: readonly RefusedReply['reason'][] = [
   'not-ready',
   'merging',
   'disk-full',
+  'no-timestamps',
+  'damaged',
+  'unreadable',
 ]
 const STATES = ['absent', 'pending', 'committed', 'aborted', 'staged'] as const
 /** Descriptors are at least this long. */

@@ -12,7 +12,7 @@
  * Nodes speak to each other only when theirs are equal. Counts up with every change of a layout: a test pins it to a
  * hash of sample encodings.
  */
-export const PROTOCOL_VERSION = 11
+export const PROTOCOL_VERSION = 16
 
 /** The first bytes of every frame belong to the transport, which may keep a checksum of the rest there. */
 export const FRAME_ROOM_BYTES = 4
@@ -32,6 +32,10 @@ export const RecordKind = {
   pong: 2,
   life: 3,
   outdated: 4,
+  probe: 5,
+  probeEcho: 6,
+  missingLinks: 7,
+  relayed: 8,
   voteRequest: 16,
   voteReply: 17,
   appendRequest: 18,

@@ -6,7 +6,7 @@ import type { SnapshotMessage, SnapshotOutcome } from './snapshot-message.js'
 
 /**
  * The layouts of what snapshots travel by: `u8 kind, streamId`, then for an offer `rangeId, from, to, key start, u8
- * bounded, [key end]`, for a chunk `bytes`,
+ * bounded, [key end], bytes`, for a chunk `bytes`,
  * for a credit `chunks`, for an end `u8 outcome`. A decoded chunk is a view of the frame.
  */
 const OUTCOMES: readonly SnapshotOutcome[] = ['installed', 'unwanted', 'failed']
@@ -18,6 +18,7 @@ export function writeSnapshotMessage(out: ByteWriter, message: SnapshotMessage):
       out.u8(RecordKind.snapshotOffer).varint(message.streamId)
       out.varint(message.rangeId).varint(message.from).varint(message.to)
       writeSpan(out, message.span)
+      out.varint(message.bytes)
       break
     case 'snapshot-chunk':
       assert(message.chunk.length <= RECORD_BYTES_MAX, 'a chunk fits in a frame')
@@ -44,7 +45,9 @@ export function readSnapshotMessage(reader: ByteReader, kind: number): SnapshotM
     case RecordKind.snapshotOffer: {
       const rangeId = readId(reader)
       const from = readId(reader)
-      return { kind: 'snapshot-offer', streamId, rangeId, from, to: readId(reader), span: readSpan(reader) }
+      const to = readId(reader)
+      const span = readSpan(reader)
+      return { kind: 'snapshot-offer', streamId, rangeId, from, to, span, bytes: reader.varint() }
     }
     case RecordKind.snapshotChunk:
       return { kind: 'snapshot-chunk', streamId, chunk: reader.bytes(RECORD_BYTES_MAX) }

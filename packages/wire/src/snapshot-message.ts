@@ -22,6 +22,8 @@ export interface SnapshotOffer extends OfStream {
   readonly to: ReplicaId
   /** What the range has as the offer leaves. */
   readonly span: Span
+  /** Approximate size on disk; 0 if unknown. */
+  readonly bytes: number
 }
 
 /** What is in it is the state's affair. */

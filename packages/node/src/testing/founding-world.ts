@@ -72,7 +72,7 @@ export class FoundingWorld {
 /** A directory and the address of whoever runs on it. */
 export class FoundingMachine {
   readonly address: string
-  readonly disk: MemoryDisk
+  disk: MemoryDisk
   readonly #world: FoundingWorld
   process: FoundingProcess | undefined
 
@@ -98,6 +98,12 @@ export class FoundingMachine {
     if (this.process !== undefined) this.process.isAlive = false
     this.process = undefined
     this.disk.crash({ keep })
+  }
+
+  /** Kills the process and puts an empty disk in. */
+  replaceDisk(): void {
+    this.crash('all')
+    this.disk = new MemoryDisk({ clock: this.#world.clock })
   }
 
   /** What a read would find now, durable or not. Throws what is not an identity. */

@@ -4,6 +4,8 @@ import type { SystemLeadership, SystemSeat, TimestampSource, TimestampWaiter } f
 /** An oracle outside of the cluster: it gives out numbers when the test lets it, and never one twice. */
 export class ManualOracle {
   next: Version = 1
+  /** See `TimestampSource`. */
+  isSilent = false
   /** While true, answers that were given out are on their way until {@link deliver}. */
   isHolding = false
   readonly #clock: Clock
@@ -52,7 +54,11 @@ export class ManualOracle {
       isUnderWay = true
       this.#clock.defer(leave)
     }
+    const isSilent = (): boolean => this.isSilent
     return {
+      get isSilent() {
+        return isSilent()
+      },
       ask: (waiter) => {
         queued.push(waiter)
         ask()

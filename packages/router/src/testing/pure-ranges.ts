@@ -2,11 +2,11 @@ import { CordilleraError, type Key, type ManualClock, type Random, silentLogger,
 import {
   applyEntry,
   type Command,
+  DedupTable,
   type Descriptor,
   joinBlocks,
   keysOfStep,
   type Lock,
-  OperationMemory,
   OUTCOME_LOCKED,
   type PageEntry,
   type Session,
@@ -16,7 +16,7 @@ import {
 } from '@cordillera/ranges'
 import type { DecidedReply } from '@cordillera/wire'
 import { defaultRouterLimits } from '../limits.js'
-import { OutstandingSequences } from '../outstanding.js'
+import { Numbering } from '../numbering.js'
 import type { AnyBatch } from '../pending-batch.js'
 import { outcomeError, scattered } from '../refusals.js'
 import type { ScanPlan, ScanResult } from '../scan-walk.js'
@@ -41,7 +41,7 @@ export class PureRanges {
   readonly history = new Map<Key, Change[]>()
   readonly clock: ManualClock
   readonly #random: Random
-  #memories: readonly [OperationMemory, OperationMemory] = [new OperationMemory(), new OperationMemory()]
+  #memories: readonly [DedupTable, DedupTable] = [new DedupTable(), new DedupTable()]
   #border = 'm'
   #epochVersion = 1
   #timestamp = 10
@@ -54,20 +54,19 @@ export class PureRanges {
   /** A coordinator. It hears and says nothing any more once `isDead` says so. */
   coordinator(nodeId: number, isDead: () => boolean = () => false): Transactions {
     const { clock } = this
-    const session = { nodeId, incarnation: 1 }
-    const outstanding = new OutstandingSequences()
+    const numbering = new Numbering({ nodeId, incarnation: 1 })
     return new Transactions({
-      ...{ clock, random: this.#random, logger: silentLogger, limits: defaultRouterLimits, session, outstanding },
+      ...{ clock, random: this.#random, logger: silentLogger, limits: defaultRouterLimits, numbering },
       rangeOf: (key) => (key < this.#border ? 1 : 2),
       tryAdmit: () => undefined,
       onAnswered: () => {},
       send: (command, deadlineMs, done) => {
         const answer: typeof done = (error, version) => {
           if (isDead()) return
-          outstanding.onAnswered(command.sequence)
+          numbering.outstanding.onAnswered(command.sequence)
           done(error, version)
         }
-        if (!isDead()) this.#send(session, outstanding.lowest, command, deadlineMs, answer)
+        if (!isDead()) this.#send(numbering.session, numbering.outstanding.lowest, command, deadlineMs, answer)
       },
       scan: (plan) => this.scan(plan),
       askOutcome: ({ transaction }, _deadlineMs, done) => {
@@ -206,8 +205,9 @@ export class PureRanges {
       const last = this.history.get(key)?.at(-1)
       return last?.value === undefined ? 0 : last.version
     }
-    const entry = joinBlocks(0, { timestamp: this.now(), ageMs: 0 }, [builder.take(lowest)])
-    const { writes, results } = applyEntry({ descriptor, memory, versionOf, endOf: () => 0 }, entry)
+    const view = { descriptor, memory, versionOf, endOf: () => 0, idempotencyRecordOf: () => undefined }
+    const entry = joinBlocks(0, this.now(), [builder.take(lowest)])
+    const { writes, results } = applyEntry(view, entry)
     for (const { key, version, value } of writes) {
       const changes = this.history.get(key) ?? []
       if (changes.length > 0 && changes.at(-1)!.version >= version) throw new Error(`${key} goes back to ${version}`)

@@ -1,9 +1,9 @@
 import type { Clock, Key, NodeId, Random, RangeId } from '@cordillera/base'
 import {
   applyEntry,
+  DedupTable,
   type Descriptor,
   joinBlocks,
-  OperationMemory,
   type ReplicaPlace,
   spanContains,
 } from '@cordillera/ranges'
@@ -35,7 +35,7 @@ export class UnreliableCluster implements RangeCall {
   ranges: Descriptor[]
   readonly leaders = new Map<RangeId, NodeId>()
   faults: Faults
-  readonly #memories = new Map<RangeId, OperationMemory>()
+  readonly #memories = new Map<RangeId, DedupTable>()
   #version = 0
   #nextRangeId = 10
   readonly #clock: Clock
@@ -105,8 +105,9 @@ export class UnreliableCluster implements RangeCall {
       memory: this.#memoryOf(descriptor.rangeId),
       versionOf: (key: Key) => this.data.get(key)?.version ?? 0,
       endOf: () => 0,
+      idempotencyRecordOf: () => undefined,
     }
-    const payload = joinBlocks(0, { timestamp: this.#version + 1, ageMs: 0 }, [request.block])
+    const payload = joinBlocks(0, this.#version + 1, [request.block])
     const { commandCount, writes, results } = applyEntry(view, payload)
     this.#version += commandCount
     for (const { key, value, version } of writes) {
@@ -122,8 +123,8 @@ export class UnreliableCluster implements RangeCall {
     return isUnknown ? { kind: 'unknown' } : { kind: 'written', outcomes: result.outcomes }
   }
 
-  #memoryOf(rangeId: RangeId): OperationMemory {
-    const memory = this.#memories.get(rangeId) ?? new OperationMemory()
+  #memoryOf(rangeId: RangeId): DedupTable {
+    const memory = this.#memories.get(rangeId) ?? new DedupTable()
     this.#memories.set(rangeId, memory)
     return memory
   }

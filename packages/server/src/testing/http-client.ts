@@ -44,11 +44,15 @@ export const testClock: Clock = {
   defer: (callback) => void setImmediate(callback),
 }
 
-export async function serveFake(limits: Partial<HttpLimits> = {}, clock: Clock = testClock): Promise<Served> {
+export async function serveFake(
+  limits: Partial<HttpLimits> = {},
+  clock: Clock = testClock,
+  hostNames: readonly string[] = [],
+): Promise<Served> {
   const logged: string[] = []
   const log = (event: string): void => void logged.push(event)
   const logger: Logger = { debug: log, info: log, warn: log, error: log }
-  const server = await HttpServer.create({ clock, logger, limits })
+  const server = await HttpServer.create({ clock, logger, limits, hostNames })
   const node = new FakeNode()
   const { port } = await server.listen({ host: '127.0.0.1', port: 0 })
   server.serve(node)
@@ -118,6 +122,15 @@ export class RawConnection {
   end(): this {
     this.#socket.end()
     return this
+  }
+
+  /** Reads nothing until {@link resume}. */
+  pause(): void {
+    this.#socket.pause()
+  }
+
+  resume(): void {
+    this.#socket.resume()
   }
 
   destroy(): void {

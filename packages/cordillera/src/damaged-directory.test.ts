@@ -1,0 +1,186 @@
+import { Buffer } from 'node:buffer'
+import { cp, mkdtemp, readdir, readFile, rm, truncate, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterAll, beforeAll, expect, it } from 'vitest'
+import { open } from './open.js'
+
+/**
+ * Damage to a lone node's state database, on real files: either every acknowledged value is there,
+ * or the database refuses to open, every time, and says why.
+ */
+const KEYS = 60
+const contentOf = (n: number): Buffer => Buffer.alloc(3_000, n)
+let root: string
+let whole: string
+/** The state database after the first half of the keys. */
+let older: string
+
+beforeAll(async () => {
+  root = await mkdtemp(join(tmpdir(), 'cordillera-damaged-'))
+  whole = join(root, 'whole')
+  older = join(root, 'older')
+  // Two openings: tables of the first and a log of the second.
+  for (const from of [0, KEYS / 2]) {
+    const db = open<string, Buffer>(whole, { valueEncoding: 'buffer' })
+    for (let n = from; n < from + KEYS / 2; n++) await db.put(`key ${n}`, contentOf(n))
+    await db.close()
+    if (from === 0) await cp(join(whole, 'state'), older, { recursive: true })
+  }
+})
+afterAll(() => rm(root, { recursive: true, force: true }))
+
+/** `whole`, the code of the error, or the number of values that are left. */
+async function outcome(directory: string, acceptDamage = false): Promise<string> {
+  const db = open<string, Buffer>(directory, { valueEncoding: 'buffer', acceptDamage })
+  try {
+    await db.open()
+  } catch (error) {
+    const { cause } = error as { cause?: { code?: string } }
+    return String(cause?.code)
+  }
+  try {
+    const counts = { whole: 0, missing: 0, unreadable: 0 }
+    for (let n = 0; n < KEYS; n++) {
+      const value = await db.get(`key ${n}`).catch((error) => {
+        expect(error.code).toBe('STATE_DAMAGED')
+        return 'unreadable' as const
+      })
+      if (value === 'unreadable') counts.unreadable++
+      else if (value === undefined) counts.missing++
+      else if (value.equals(contentOf(n))) counts.whole++
+    }
+    await db.put('key 0', contentOf(0))
+    if (counts.unreadable > 0 && counts.missing === 0) return `${counts.unreadable} unreadable`
+    return counts.whole === KEYS ? 'whole' : `${counts.whole} left`
+  } finally {
+    await db.close()
+  }
+}
+
+const spoil = {
+  flip: async (path: string) => {
+    const bytes = await readFile(path)
+    bytes[bytes.length >> 1]! ^= 1
+    await writeFile(path, bytes)
+  },
+  truncate: async (path: string) => truncate(path, (await readFile(path)).length >> 1),
+  empty: (path: string) => truncate(path, 0),
+  remove: (path: string) => rm(path, { recursive: true }),
+}
+
+it.each(Object.entries(spoil))('%s any file of the state database', async (_, how) => {
+  const names = (await readdir(join(whole, 'state'))).filter((name) => !/^LO/.test(name))
+  expect(names.map((name) => name.replace(/\d+/, 'N')).sort()).toEqual(
+    expect.arrayContaining(['CURRENT', 'MANIFEST-N', 'N.ldb', 'N.log']),
+  )
+  for (const name of names) {
+    const copy = join(root, 'copy')
+    await cp(whole, copy, { recursive: true })
+    await how(join(copy, 'state', name))
+    const first = await outcome(copy)
+    expect(`${name}: ${first}`).toMatch(/whole$|STATE_DAMAGED$|unreadable$/)
+    if (!first.endsWith('unreadable')) expect(await outcome(copy)).toBe(first)
+    const accepted = await outcome(copy, true)
+    expect(`${name}: ${accepted}`).toMatch(/whole$|left$/)
+    expect(await outcome(copy)).toMatch(/whole$|left$/)
+    await rm(copy, { recursive: true })
+  }
+})
+
+/** Damages the stored value of a key, in every table that has it. */
+async function spoilValue(directory: string, n: number, damage: (bytes: Buffer, at: number) => void): Promise<void> {
+  const state = join(directory, 'state')
+  for (const name of (await readdir(state)).filter((file) => file.endsWith('.ldb'))) {
+    const bytes = await readFile(join(state, name))
+    const at = bytes.indexOf(contentOf(n))
+    if (at >= 0) damage(bytes, at)
+    await writeFile(join(state, name), bytes)
+  }
+}
+
+it('corrects a flipped bit anywhere in a table', async () => {
+  const copy = join(root, 'copy')
+  await cp(whole, copy, { recursive: true })
+  await spoilValue(copy, 7, (bytes, at) => {
+    bytes[at + 100]! ^= 0x40
+  })
+  expect(await outcome(copy)).toBe('whole')
+  await rm(copy, { recursive: true })
+})
+
+it('opens with a damaged block, whose keys fail until they are written again', async () => {
+  const copy = join(root, 'copy')
+  await cp(whole, copy, { recursive: true })
+  await spoilValue(copy, 7, (bytes, at) => bytes.fill(0xff, at + 10, at + 1_000))
+  const read = async (change?: (db: ReturnType<typeof open<string, Buffer>>) => Promise<void>): Promise<unknown> => {
+    const db = open<string, Buffer>(copy, { valueEncoding: 'buffer' })
+    await change?.(db)
+    const value = await db.get('key 7').catch((error) => error.code)
+    const scanned = await db
+      .keys()
+      .all()
+      .then(
+        () => 'scanned',
+        (error) => error.code,
+      )
+    const other = await db.get('key 30')
+    await db.close()
+    expect(other).toEqual(contentOf(30))
+    return [Buffer.isBuffer(value) ? 'a value' : value, scanned]
+  }
+  for (let i = 0; i < 2; i++) expect(await read()).toEqual(['STATE_DAMAGED', 'STATE_DAMAGED'])
+  await read((db) => db.put('key 7', contentOf(7)))
+  for (let i = 0; i < 2; i++) expect(await read()).toEqual(['a value', 'STATE_DAMAGED'])
+  await read((db) => db.del('key 7'))
+  for (let i = 0; i < 2; i++) expect(await read()).toEqual([undefined, 'STATE_DAMAGED'])
+  const db = open(copy, { acceptDamage: true })
+  expect((await db.keys().all()).length).toBeGreaterThan(KEYS - 5)
+  await db.close()
+  await rm(copy, { recursive: true })
+})
+
+it('takes no new identity for data that has lost its own', async () => {
+  const copy = join(root, 'copy')
+  await cp(whole, copy, { recursive: true })
+  await rm(join(copy, 'identity'))
+  for (let i = 0; i < 2; i++) expect(await outcome(copy)).toBe('DIRECTORY_INVALID')
+  await rm(copy, { recursive: true })
+})
+
+it('never makes a new state database where there was one', async () => {
+  const copy = join(root, 'copy')
+  await cp(whole, copy, { recursive: true })
+  await rm(join(copy, 'state'), { recursive: true })
+  for (let i = 0; i < 2; i++) expect(await outcome(copy)).toBe('STATE_DAMAGED')
+  await rm(copy, { recursive: true })
+})
+
+it('takes an older copy of the state database only when the log has the rest', async () => {
+  const copy = join(root, 'copy')
+  for (const name of ['', ...(await readdir(older))]) {
+    await cp(whole, copy, { recursive: true })
+    if (name === '') await rm(join(copy, 'state'), { recursive: true })
+    await cp(join(older, name), join(copy, 'state', name), { recursive: true })
+    expect(`${name}: ${await outcome(copy)}`).toMatch(/whole$|STATE_DAMAGED$/)
+    await rm(copy, { recursive: true })
+  }
+})
+
+it('opens with a damaged log once the loss is accepted', async () => {
+  const copy = join(root, 'copy')
+  const flipInEntry = async (path: string): Promise<void> => {
+    const bytes = await readFile(path)
+    const at = bytes.indexOf(contentOf(45))
+    if (at >= 0) bytes[at + 100]! ^= 1
+    await writeFile(path, bytes)
+  }
+  for (const how of [flipInEntry, spoil.remove]) {
+    await cp(whole, copy, { recursive: true })
+    for (const name of await readdir(join(copy, 'log'))) await how(join(copy, 'log', name))
+    expect(await outcome(copy)).toBe('LOG_DAMAGED')
+    expect(await outcome(copy, true)).toBe('whole')
+    expect(await outcome(copy)).toBe('whole')
+    await rm(copy, { recursive: true })
+  }
+})

@@ -1,0 +1,188 @@
+import { Buffer } from 'node:buffer'
+import { ByteReader, CordilleraError } from '@cordillera/base'
+import { crc32c, findFlippedBit } from './crc32c.js'
+
+/**
+ * Reads LevelDB's files to verify them, because LevelDB 1.20 does not verify its tables. See
+ * `doc/table_format.md` and `doc/log_format.md` in its repository.
+ */
+
+/** A table that the database needs. */
+export interface TableFile {
+  readonly number: number
+  readonly bytes: number
+  /** Higher levels have older rows. In level 0, tables with lower numbers have older rows. */
+  readonly level: number
+  readonly firstKey: Buffer
+  readonly lastKey: Buffer
+}
+
+/** A span of user keys, as bytes; both ends inclusive. */
+export interface KeyBytes {
+  readonly first: Buffer | undefined
+  readonly last: Buffer | undefined
+}
+
+const LOG_BLOCK_BYTES = 32 << 10
+const LOG_HEADER_BYTES = 7
+const BLOCK_TRAILER_BYTES = 5
+const FOOTER_BYTES = 48
+const TABLE_MAGIC = Buffer.from('57fb808b247547db', 'hex')
+/** Length of the sequence number and type that follow a user key. */
+const KEY_TRAILER_BYTES = 8
+
+/**
+ * The records of a `MANIFEST` or a `.log` file, up to the first incomplete one. A crash leaves such
+ * an end. LevelDB reports any other damage itself.
+ */
+export function* readLogRecords(file: Buffer): Generator<Buffer> {
+  let parts: Buffer[] = []
+  let at = 0
+  while (at + LOG_HEADER_BYTES <= file.length) {
+    const left = LOG_BLOCK_BYTES - (at % LOG_BLOCK_BYTES)
+    if (left < LOG_HEADER_BYTES) {
+      at += left
+      continue
+    }
+    const length = file.readUInt16LE(at + 4)
+    const type = file[at + 6]!
+    const end = at + LOG_HEADER_BYTES + length
+    if (end > file.length || length > left - LOG_HEADER_BYTES) return
+    if (unmask(file.readUInt32LE(at)) !== crc32c(file.subarray(at + 6, end))) return
+    parts.push(file.subarray(at + LOG_HEADER_BYTES, end))
+    at = end
+    if (type === 1 || type === 4) {
+      yield parts.length === 1 ? parts[0]! : Buffer.concat(parts)
+      parts = []
+    }
+  }
+}
+
+/** The tables of the database, and the number of its oldest log, from a `MANIFEST`. */
+export function readManifest(file: Buffer): { readonly logNumber: number; readonly tables: readonly TableFile[] } {
+  const tables = new Map<number, TableFile>()
+  let logNumber = 0
+  for (const record of readLogRecords(file)) {
+    const reader = new ByteReader(record)
+    while (reader.remaining > 0) {
+      const tag = reader.varint()
+      if (tag === 1) reader.bytes()
+      else if (tag === 2) logNumber = reader.varint()
+      else if (tag === 3 || tag === 4 || tag === 9) reader.varint()
+      else if (tag === 5) {
+        reader.varint()
+        reader.bytes()
+      } else if (tag === 6) {
+        reader.varint()
+        tables.delete(reader.varint())
+      } else if (tag === 7) {
+        const [level, number, bytes] = [reader.varint(), reader.varint(), reader.varint()]
+        const firstKey = reader.bytes().subarray(0, -KEY_TRAILER_BYTES)
+        const lastKey = reader.bytes().subarray(0, -KEY_TRAILER_BYTES)
+        tables.set(number, { number, bytes, level, firstKey, lastKey })
+      } else throw corrupt(`it has a field ${tag}`)
+    }
+  }
+  return { logNumber, tables: [...tables.values()] }
+}
+
+/** The key spans of a table's damaged blocks, or the span of all keys if they are unknown. */
+export function findDamagedBlocks(file: Buffer): readonly KeyBytes[] {
+  return inspectBlocks(file, (offset, bytes) => isBlockWhole(file, offset, bytes))
+}
+
+/**
+ * Repairs a damaged table in place, so that LevelDB can read it. A single flipped bit is corrected,
+ * and a block of rows with more damage is emptied. Returns the key spans of lost rows, or the span
+ * of all keys if the table cannot be repaired.
+ */
+export function mendTable(file: Buffer): readonly KeyBytes[] {
+  return inspectBlocks(file, (offset, bytes) => {
+    if (isBlockWhole(file, offset, bytes) || tryFlipBack(file, offset, bytes)) return true
+    if (offset + bytes + BLOCK_TRAILER_BYTES <= file.length) emptyBlock(file, offset, bytes)
+    return false
+  })
+}
+
+function inspectBlocks(file: Buffer, isWhole: (offset: number, bytes: number) => boolean): readonly KeyBytes[] {
+  const damaged: KeyBytes[] = []
+  const readBlock = (handle: ByteReader): Buffer => {
+    const [offset, bytes] = [handle.varint(), handle.varint()]
+    if (!isWhole(offset, bytes)) throw corrupt('a block is damaged')
+    if (file[offset + bytes] !== 0) throw corrupt('an index is compressed')
+    return file.subarray(offset, offset + bytes)
+  }
+  try {
+    const footer = file.subarray(file.length - FOOTER_BYTES)
+    if (file.length < FOOTER_BYTES || !footer.subarray(-8).equals(TABLE_MAGIC)) throw corrupt('it has no footer')
+    const handles = new ByteReader(footer)
+    // This is the Bloom filter.
+    for (const { value } of readBlockEntries(readBlock(handles))) readBlock(new ByteReader(value))
+    let first: Buffer | undefined
+    for (const { key, value } of readBlockEntries(readBlock(handles))) {
+      const last = key.subarray(0, -KEY_TRAILER_BYTES)
+      const handle = new ByteReader(value)
+      if (!isWhole(handle.varint(), handle.varint())) damaged.push({ first, last })
+      first = last
+    }
+  } catch (error) {
+    if (!(error instanceof CordilleraError)) throw error
+    return [{ first: undefined, last: undefined }]
+  }
+  return damaged
+}
+
+function isBlockWhole(file: Buffer, offset: number, bytes: number): boolean {
+  const end = offset + bytes
+  if (end + BLOCK_TRAILER_BYTES > file.length) return false
+  return unmask(file.readUInt32LE(end + 1)) === crc32c(file.subarray(offset, end + 1))
+}
+
+/** Corrects one flipped bit, in the block or in its checksum. */
+function tryFlipBack(file: Buffer, offset: number, bytes: number): boolean {
+  const end = offset + bytes
+  if (end + BLOCK_TRAILER_BYTES > file.length) return false
+  const block = file.subarray(offset, end + 1)
+  const stored = file.readUInt32LE(end + 1)
+  const difference = (stored ^ mask(crc32c(block))) >>> 0
+  if ((difference & (difference - 1)) === 0) {
+    file.writeUInt32LE((stored ^ difference) >>> 0, end + 1)
+    return true
+  }
+  const bit = findFlippedBit(block.length, (unmask(stored) ^ crc32c(block)) >>> 0)
+  if (bit !== undefined) block[bit >> 3]! ^= 1 << (bit & 7)
+  return bit !== undefined
+}
+
+/** The last four bytes of a block are its number of restart points: zero. */
+function emptyBlock(file: Buffer, offset: number, bytes: number): void {
+  const end = offset + bytes
+  file.fill(0, offset, end + 1)
+  file.writeUInt32LE(mask(crc32c(file.subarray(offset, end + 1))), end + 1)
+}
+
+/** Keys are stored without the prefix that they share with the previous key. */
+function* readBlockEntries(block: Buffer): Generator<{ readonly key: Buffer; readonly value: Buffer }> {
+  const restarts = block.readUInt32LE(block.length - 4)
+  const reader = new ByteReader(block, 0, block.length - 4 * (restarts + 1))
+  let key = Buffer.alloc(0)
+  while (reader.remaining > 0) {
+    const [shared, unshared, valueBytes] = [reader.varint(), reader.varint(), reader.varint()]
+    key = Buffer.concat([key.subarray(0, shared), reader.raw(unshared)])
+    yield { key, value: reader.raw(valueBytes) }
+  }
+}
+
+/** LevelDB stores checksums rotated and shifted. */
+function unmask(masked: number): number {
+  const rotated = (masked - 0xa282ead8) >>> 0
+  return ((rotated >>> 17) | (rotated << 15)) >>> 0
+}
+
+function mask(checksum: number): number {
+  return (((checksum >>> 15) | (checksum << 17)) + 0xa282ead8) >>> 0
+}
+
+function corrupt(why: string): CordilleraError {
+  return new CordilleraError('CORRUPT', { detail: why })
+}

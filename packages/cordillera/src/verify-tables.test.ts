@@ -1,0 +1,170 @@
+import { Buffer } from 'node:buffer'
+import { existsSync } from 'node:fs'
+import { mkdir, mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterEach, beforeEach, expect, it } from 'vitest'
+import { ClassicLevelEngine } from './classic-level-engine.js'
+import { crc32c } from './crc32c.js'
+import { findDamagedBlocks, mendTable } from './leveldb-files.js'
+import { SystemClock } from './system-clock.js'
+import { verifyLater, verifyTables } from './verify-tables.js'
+
+let root: string
+let directory: string
+beforeEach(async () => {
+  root = await mkdtemp(join(tmpdir(), 'cordillera-tables-'))
+  directory = join(root, 'state')
+  await mkdir(directory)
+})
+afterEach(() => rm(root, { recursive: true, force: true }))
+
+/** A database whose only table has some blocks. */
+async function writeTable(): Promise<string> {
+  const engine = await ClassicLevelEngine.open(directory)
+  const batch = engine.batch()
+  for (let i = 0; i < 200; i++) batch.put(`key ${String(i).padStart(3, '0')}`, Buffer.alloc(50, i))
+  await batch.write()
+  await engine.close()
+  // LevelDB moves its log into a table.
+  await (await ClassicLevelEngine.open(directory)).close()
+  const [name, ...others] = (await readdir(directory)).filter((file) => file.endsWith('.ldb'))
+  expect(others).toEqual([])
+  return join(directory, name!)
+}
+
+it('knows CRC-32C', () => {
+  expect(crc32c(Buffer.from('123456789'))).toBe(0xe3069283)
+  expect(crc32c(Buffer.alloc(32))).toBe(0x8a9136aa)
+})
+
+it('finds a flipped bit anywhere in a table, and names the affected keys', async () => {
+  const file = await readFile(await writeTable())
+  expect(findDamagedBlocks(file)).toEqual([])
+  const handles = 48 - 8
+  for (let at = 0; at < file.length; at++) {
+    file[at]! ^= 4
+    // The handles in the footer are followed by padding, which nobody reads.
+    const isFound = findDamagedBlocks(file).length > 0
+    if (!isFound) expect(at).toBeGreaterThan(file.length - 8 - handles + 4)
+    file[at]! ^= 4
+  }
+  file[5000]! ^= 1
+  const [span, ...others] = findDamagedBlocks(file)
+  expect(others).toEqual([])
+  expect(`${span!.first}`).toMatch(/^key 0/)
+  expect(`${span!.last}` > `${span!.first}`).toBe(true)
+})
+
+it('refuses a database with a table that is damaged, cut off or missing', async () => {
+  const path = await writeTable()
+  const file = await readFile(path)
+  expect(await verifyTables(directory, 1)).toEqual([])
+  expect(await verifyTables(directory, 0)).toHaveLength(1)
+  const overwritten = Buffer.from(file).fill(0xff, 100, 110)
+  for (const [spoilt, why] of [
+    [overwritten, /damaged: keys from "key 000" to "key/],
+    [file.subarray(0, 1000), /has 1000 bytes instead of/],
+    [undefined, /missing/],
+  ] as const) {
+    if (spoilt === undefined) await rm(path)
+    else await writeFile(path, spoilt)
+    const opening = ClassicLevelEngine.open(directory)
+    await expect(opening).rejects.toMatchObject({ code: 'STATE_DAMAGED' })
+    await expect(opening).rejects.toThrow(why)
+  }
+})
+
+it('corrects any single flipped bit of a block', async () => {
+  const path = await writeTable()
+  const file = await readFile(path)
+  const footerBytes = 48
+  for (let at = 0; at < file.length - footerBytes; at += 37) {
+    const spoilt = Buffer.from(file)
+    spoilt[at]! ^= 1 << (at & 7)
+    expect(mendTable(spoilt)).toEqual([])
+    expect(spoilt.equals(file)).toBe(true)
+  }
+})
+
+it('finds damage in tables that are verified after the opening', async () => {
+  const path = await writeTable()
+  const unverified = await verifyTables(directory, 0)
+  const clock = new SystemClock()
+  await verifyLater(directory, unverified, clock, () => false)
+  const file = await readFile(path)
+  file[100]! ^= 1
+  await writeFile(path, file)
+  await verifyLater(directory, unverified, clock, () => true)
+  const verifying = verifyLater(directory, unverified, clock, () => false)
+  await expect(verifying).rejects.toMatchObject({ code: 'STATE_DAMAGED' })
+})
+
+it('refuses an older copy of the manifest, before LevelDB deletes the tables that it does not name', async () => {
+  await (await ClassicLevelEngine.open(directory)).close()
+  const current = await readFile(join(directory, 'CURRENT'), 'utf8')
+  const manifest = join(directory, current.trim())
+  const older = await readFile(manifest)
+  await writeTable()
+  await writeFile(manifest, older)
+  await writeFile(join(directory, 'CURRENT'), current)
+  await expect(ClassicLevelEngine.open(directory)).rejects.toThrow(/is older than the others/)
+})
+
+it('repairs a database with any sector of a table zeroed', async () => {
+  const path = await writeTable()
+  const file = await readFile(path)
+  for (let at = 0; at < file.length; at += 1024) {
+    await writeFile(path, Buffer.from(file).fill(0, at, Math.min(at + 512, file.length)))
+    // LevelDB would end the process for some of them.
+    const engine = await ClassicLevelEngine.repair(directory, async () => {})
+    const iterator = engine.snapshot().iterate({ start: '', end: null, reverse: false })
+    for (const [key, value] of await iterator.next(1000)) {
+      expect(value).toEqual(Buffer.alloc(50, Number(key.slice(4))))
+    }
+    await engine.close()
+    for (const name of await readdir(directory)) await rm(join(directory, name), { recursive: true })
+  }
+})
+
+it('verifies all tables if the last process died before it had done so', async () => {
+  const path = await writeTable()
+  const mark = join(directory, 'UNVERIFIED')
+  const options = { mayCreate: false, verifiedBytes: 0 }
+  const engine = await ClassicLevelEngine.open(directory, options)
+  expect(existsSync(mark)).toBe(true)
+  await engine.close()
+  expect(existsSync(mark)).toBe(false)
+  await writeFile(path, (await readFile(path)).fill(0xff, 100, 110))
+  await writeFile(mark, '')
+  for (let i = 0; i < 2; i++) {
+    await expect(ClassicLevelEngine.open(directory, options)).rejects.toMatchObject({ code: 'STATE_DAMAGED' })
+  }
+})
+
+it('remembers which keys a damaged block had, and no others', async () => {
+  const keyOf = (n: number): string => `d\x01${n < 100 ? '\x7f' : '\x80'}${String(n).padStart(3, '0')}`
+  const first = await ClassicLevelEngine.open(directory)
+  const batch = first.batch()
+  // A large value ends its block: the next one begins with the other char.
+  for (let n = 0; n < 200; n++) batch.put(keyOf(n), Buffer.alloc(n === 99 ? 5000 : 500, n))
+  await batch.write()
+  await first.close()
+  await (await ClassicLevelEngine.open(directory)).close()
+  const [name] = (await readdir(directory)).filter((file) => file.endsWith('.ldb'))
+  const path = join(directory, name!)
+  const file = await readFile(path)
+  for (const n of [3, 99, 100, 199]) {
+    const at = file.indexOf(Buffer.alloc(500, n))
+    await writeFile(path, Buffer.from(file).fill(0xff, at + 10, at + 30))
+    const engine = await ClassicLevelEngine.open(directory, { mayCreate: false, toleratesLoss: true })
+    const missing = Array.from({ length: 200 }, (_, i) => keyOf(i)).filter((key) => engine.get(key) === undefined)
+    const [lost, ...others] = engine.lostKeys
+    expect(others).toEqual([])
+    expect(missing).toContain(keyOf(n))
+    expect(missing.filter((key) => key < lost!.first || key > lost!.last)).toEqual([])
+    expect(lost!.last <= keyOf(199)).toBe(true)
+    await engine.close()
+    await rm(join(directory, 'LOST'))
+  }
+})

@@ -1,0 +1,31 @@
+import type { Clock, Version } from '@cordillera/base'
+import { IDEMPOTENCY_MS } from '@cordillera/ranges'
+
+const NOTED_EVERY_MS = 10_000
+
+/**
+ * Remembers a timestamp that is at least ten minutes old by this process's monotonic clock. So
+ * idempotency records last ten minutes even if someone sets the oracle's clock. For the first ten
+ * minutes there is no such timestamp.
+ */
+export class AgedTimestamps {
+  readonly #clock: Clock
+  readonly #noted: { readonly timestamp: Version; readonly atMs: number }[] = []
+  #tenMinutesAgo: Version = 0
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  /** Records `timestamp`, which has been given out. Returns one from ten minutes ago, or 0. */
+  note(timestamp: Version): Version {
+    const nowMs = this.#clock.now()
+    const noted = this.#noted
+    const last = noted[noted.length - 1]
+    if (last !== undefined && nowMs - last.atMs < NOTED_EVERY_MS) return this.#tenMinutesAgo
+    noted.push({ timestamp, atMs: nowMs })
+    while (noted.length > 0 && nowMs - noted[0]!.atMs >= IDEMPOTENCY_MS)
+      this.#tenMinutesAgo = Math.max(this.#tenMinutesAgo, noted.shift()!.timestamp)
+    return this.#tenMinutesAgo
+  }
+}

@@ -1,0 +1,169 @@
+import { Buffer, isUtf8 } from 'node:buffer'
+import { CordilleraError } from '@cordillera/base'
+import { type Static, Type } from 'typebox'
+import { Compile } from 'typebox/compile'
+import { BODY_BYTES_MAX, checkedBody, notJson, parseJsonBody, refusal, refusalOfItem } from './json-body.js'
+import { TtlSchema } from './operator-schemas.js'
+import type { WorkTurns } from './work-turns.js'
+
+/**
+ * The body of `POST /v1/batch`, parsed and checked a few operations at a time. Parsing all of it at
+ * once would block the event loop, and Raft with it.
+ */
+const IfVersion = Type.Optional(
+  Type.Integer({
+    minimum: 0,
+    maximum: Number.MAX_SAFE_INTEGER,
+    description: 'Write only if this is the newest version of the key. 0: only if the key does not exist.',
+  }),
+)
+const OpEncoding = Type.Optional(
+  Type.Literal('base64url', { description: 'Encoding of this operation’s key and value.' }),
+)
+const BatchOp = Type.Union([
+  Type.Object(
+    {
+      op: Type.Literal('put'),
+      key: Type.String(),
+      value: Type.String(),
+      ifVersion: IfVersion,
+      ttlMs: Type.Optional(TtlSchema),
+      encoding: OpEncoding,
+    },
+    { additionalProperties: false },
+  ),
+  Type.Object(
+    { op: Type.Literal('del'), key: Type.String(), ifVersion: IfVersion, encoding: OpEncoding },
+    { additionalProperties: false },
+  ),
+])
+export type BatchOp = Static<typeof BatchOp>
+
+/** A larger batch would block the replicas of a range for too long. */
+export const BATCH_OPERATIONS_MAX = 10_000
+
+export const BatchBody = Type.Object(
+  {
+    ops: Type.Array(BatchOp, {
+      minItems: 1,
+      maxItems: BATCH_OPERATIONS_MAX,
+      description: 'Executed in order. If a key occurs twice, the last operation wins.',
+    }),
+  },
+  { additionalProperties: false },
+)
+
+/**
+ * Counts operations in the chunks of a body as they arrive. Returns BATCH_TOO_LARGE as soon as
+ * there are too many, before the rest is received and parsed.
+ */
+export function operationLimit(): (chunk: Uint8Array) => CordilleraError | undefined {
+  let [count, depth] = [1, 0]
+  let [isText, isEscaped] = [false, false]
+  return (chunk) => {
+    for (let i = 0; i < chunk.length; i++) {
+      const byte = chunk[i]
+      if (isEscaped) isEscaped = false
+      else if (isText && byte === BACKSLASH) isEscaped = true
+      else if (byte === QUOTE) isText = !isText
+      else if (isText) continue
+      else if (byte === OPENING_BRACE || byte === OPENING_BRACKET) depth++
+      else if (byte === CLOSING_BRACE || byte === CLOSING_BRACKET) depth--
+      else if (byte === COMMA && depth === LIST_DEPTH) count++
+    }
+    if (count <= BATCH_OPERATIONS_MAX) return undefined
+    return new CordilleraError('BATCH_TOO_LARGE', {
+      detail: `a batch can have at most ${BATCH_OPERATIONS_MAX} operations`,
+    })
+  }
+}
+
+/** Commas at this depth separate operations. */
+const LIST_DEPTH = 2
+
+/** Takes a complete body. Throws BAD_REQUEST. */
+export async function* operationsOf(body: Uint8Array, turns: WorkTurns): AsyncGenerator<readonly BatchOp[]> {
+  const bytes = Buffer.from(body.buffer, body.byteOffset, body.length)
+  let at = START.exec(bytes.toString('latin1', 0, MARGIN_BYTES_MAX))?.[0].length
+  if (at === undefined) {
+    yield whole(bytes)
+    return
+  }
+  let count = 0
+  for (let isLast = false; !isLast; ) {
+    const end = endOfGroup(bytes, at)
+    isLast = bytes[end] === CLOSING_BRACKET
+    const ops = checkedGroup(bytes.subarray(at, end), count)
+    count += ops.length
+    if (ops.length === 0)
+      throw count === 0 ? refusal('ops must have at least one operation') : notJson('a comma before ]')
+    yield ops
+    at = end + 1
+    if (turns.isOver()) await turns.next()
+  }
+  const rest = bytes.toString('latin1', at, at + MARGIN_BYTES_MAX)
+  if (!END.test(rest) || at + MARGIN_BYTES_MAX < bytes.length) throw refusal('the body must have only the member ops')
+}
+
+/** For bodies that begin in an unusual way. */
+function whole(bytes: Buffer): readonly BatchOp[] {
+  if (bytes.length > BODY_BYTES_MAX) throw refusal('the body must be a JSON object whose only member is ops')
+  return (checkedBody({ schema: BatchBody, examples: {} }, parseJsonBody(bytes)) as Static<typeof BatchBody>).ops
+}
+
+const START = /^[ \t\r\n]*\{[ \t\r\n]*"ops"[ \t\r\n]*:[ \t\r\n]*\[/
+/** Bytes before and after the list of operations. */
+const MARGIN_BYTES_MAX = 1024
+const END = /^[ \t\r\n]*\}[ \t\r\n]*$/
+const GROUP_BYTES_MIN = 16 * 1024
+/** The longest spelling of the largest key and value. */
+const OPERATION_BYTES_MAX = 8 << 20
+const [QUOTE, BACKSLASH, COMMA] = [0x22, 0x5c, 0x2c]
+const [OPENING_BRACKET, CLOSING_BRACKET, OPENING_BRACE, CLOSING_BRACE] = [0x5b, 0x5d, 0x7b, 0x7d]
+const DEPTH_MAX = 4
+
+/**
+ * Finds the comma or bracket that ends the next group of operations, which has at least
+ * {@link GROUP_BYTES_MIN} bytes.
+ */
+function endOfGroup(bytes: Buffer, from: number): number {
+  const endMax = Math.min(bytes.length, from + OPERATION_BYTES_MAX)
+  let depth = 0
+  let isText = false
+  for (let i = from; i < endMax; i++) {
+    const byte = bytes[i]
+    if (byte === QUOTE) {
+      isText = !isText
+    } else if (isText) {
+      if (byte === BACKSLASH) i++
+    } else if (byte === COMMA) {
+      if (depth === 0 && i - from >= GROUP_BYTES_MIN) return i
+    } else if (byte === OPENING_BRACE || byte === OPENING_BRACKET) {
+      if (++depth > DEPTH_MAX) throw refusal('an operation is nested too deeply')
+    } else if (byte === CLOSING_BRACE || byte === CLOSING_BRACKET) {
+      if (depth-- > 0) continue
+      if (byte === CLOSING_BRACKET) return i
+      throw notJson('a list ends with }')
+    }
+  }
+  if (endMax < bytes.length) throw new CordilleraError('BATCH_TOO_LARGE', { detail: 'an operation is too large' })
+  throw notJson('it ends half-way')
+}
+
+function checkedGroup(text: Buffer, countBefore: number): readonly BatchOp[] {
+  if (!isUtf8(text)) throw refusal('the body is not UTF-8')
+  let ops: unknown[]
+  try {
+    ops = JSON.parse(`[${text.toString('utf8')}]`)
+  } catch (cause) {
+    throw notJson(cause instanceof Error ? cause.message : String(cause))
+  }
+  operationCheck ??= Compile(BatchOp)
+  for (let i = 0; i < ops.length; i++) {
+    if (!operationCheck.Check(ops[i])) throw refusalOfItem('ops', countBefore + i, ops[i])
+  }
+  return ops as BatchOp[]
+}
+
+/** Created at the first batch, because it takes about 20 ms. */
+let operationCheck: ReturnType<typeof Compile<typeof BatchOp>> | undefined

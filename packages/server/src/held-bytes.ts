@@ -1,0 +1,152 @@
+import type { ServerResponse } from 'node:http'
+import type { Socket } from 'node:net'
+import { type Clock, CordilleraError } from '@cordillera/base'
+
+/** Smaller items are not counted, so that small requests still work when the budget is used up. */
+export const SMALL_BYTES = 16 * 1024
+
+/**
+ * The memory budget of HTTP: request bodies, unsent answers, pages of scans, and requests that
+ * arrived before their turn.
+ *
+ * When a connection closes, its share is released.
+ */
+export class HeldBytes {
+  readonly #clock: Clock
+  readonly #bytesMax: number
+  readonly #bySocket = new Map<Socket, Holding>()
+  readonly #waiting = new Set<() => boolean>()
+  #bytes = 0
+  #lookedAtMs = Number.NEGATIVE_INFINITY
+
+  constructor(clock: Clock, bytesMax: number) {
+    this.#clock = clock
+    this.#bytesMax = bytesMax
+  }
+
+  get bytes(): number {
+    return this.#bytes
+  }
+
+  /**
+   * Changes the size of an item; 0 means that it does not exist. Returns false and changes nothing
+   * if there is no room.
+   */
+  tryResize(socket: Socket, from: number, to: number): boolean {
+    const more = counted(to) - counted(from)
+    if (more > 0 && !this.#hasRoom(more)) return false
+    if (more !== 0 && this.#charge(socket, more)) this.#add(more)
+    return true
+  }
+
+  /** Counts the body of an answer until it is sent. Returns false if there is no room for it. */
+  tryHoldAnswer(res: ServerResponse, bytes: number): boolean {
+    if (bytes <= SMALL_BYTES) return true
+    const { socket } = res.req
+    if (!this.tryResize(socket, 0, bytes)) return false
+    res.once('close', () => this.tryResize(socket, bytes, 0))
+    return true
+  }
+
+  /** For work that continues even if its client disconnects. Call {@link release} at the end. */
+  tryReserve(bytes: number): boolean {
+    if (!this.#hasRoom(counted(bytes))) return false
+    this.#bytes += counted(bytes)
+    return true
+  }
+
+  /**
+   * As {@link tryReserve}, but waits for room, first come first served. Rejects with OVERLOADED at
+   * the deadline.
+   */
+  async reserve(bytes: number, deadlineMs: number): Promise<void> {
+    if (this.#waiting.size === 0 && this.tryReserve(bytes)) return
+    await new Promise<void>((resolve, reject) => {
+      const timer = this.#clock.after(deadlineMs - this.#clock.now(), () => {
+        this.#waiting.delete(tryAgain)
+        reject(overloaded())
+      })
+      const tryAgain = (): boolean => {
+        if (!this.tryReserve(bytes)) return false
+        this.#waiting.delete(tryAgain)
+        timer.cancel()
+        resolve()
+        return true
+      }
+      this.#waiting.add(tryAgain)
+    })
+  }
+
+  /** With `res`, `answerBytes` of the reservation are kept until the answer is sent. */
+  release(reserved: number, res?: ServerResponse, answerBytes = 0): void {
+    const kept = counted(Math.min(answerBytes, reserved))
+    const socket = res?.req.socket
+    if (kept === 0 || socket === undefined || !this.#charge(socket, kept)) {
+      this.#add(-counted(reserved))
+    } else {
+      res?.once('close', () => this.tryResize(socket, kept, 0))
+      this.#add(kept - counted(reserved))
+    }
+  }
+
+  /** Returns false if the connection is closed and its share was released. */
+  #charge(socket: Socket, more: number): boolean {
+    let holding = this.#bySocket.get(socket)
+    if (holding === undefined) {
+      if (socket.destroyed || more < 0) return false
+      holding = { bytes: 0, sinceMs: 0 }
+      this.#bySocket.set(socket, holding)
+      socket.once('close', () => this.#forget(socket))
+    }
+    if (holding.bytes === 0) holding.sinceMs = this.#clock.now()
+    holding.bytes += more
+    return true
+  }
+
+  #forget(socket: Socket): void {
+    const bytes = this.#bySocket.get(socket)?.bytes ?? 0
+    this.#bySocket.delete(socket)
+    this.#add(-bytes)
+  }
+
+  #hasRoom(more: number): boolean {
+    if (more === 0 || this.#bytes + more <= this.#bytesMax) return true
+    this.#cutSlowClients()
+    return false
+  }
+
+  /** Disconnects slow clients, because other requests need the memory. */
+  #cutSlowClients(): void {
+    const nowMs = this.#clock.now()
+    if (nowMs - this.#lookedAtMs < LOOK_MS) return
+    this.#lookedAtMs = nowMs
+    for (const [socket, { bytes, sinceMs }] of this.#bySocket) {
+      if (bytes > 0 && nowMs - sinceMs >= SLOW_MS) socket.destroy()
+    }
+  }
+
+  #add(bytes: number): void {
+    this.#bytes += bytes
+    if (bytes >= 0) return
+    for (const tryAgain of this.#waiting) if (!tryAgain()) return
+  }
+}
+
+interface Holding {
+  bytes: number
+  /** Since when it has held memory. */
+  sinceMs: number
+}
+
+const SLOW_MS = 20_000
+const LOOK_MS = 1_000
+
+export function overloaded(): CordilleraError {
+  return new CordilleraError('OVERLOADED', {
+    detail: 'this node has no memory left for more requests; try again later, or ask another node',
+  })
+}
+
+function counted(bytes: number): number {
+  return bytes <= SMALL_BYTES ? 0 : bytes
+}

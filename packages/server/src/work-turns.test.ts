@@ -1,0 +1,27 @@
+import { expect, test } from 'vitest'
+import { WorkTurns } from './work-turns.js'
+
+test('long work of many requests gets one short turn per round of the event loop', async () => {
+  let nowMs = 0
+  const rounds: (() => void)[] = []
+  const defer = (callback: () => void): void => void rounds.push(callback)
+  const turns = new WorkTurns({ now: () => nowMs, wallMs: () => nowMs, after: () => ({ cancel() {} }), defer })
+  const done: string[] = []
+  const work = async (name: string): Promise<void> => {
+    for (let step = 0; step < 3; step++) {
+      nowMs += 4
+      done.push(name)
+      if (turns.isOver()) await turns.next()
+    }
+  }
+  const all = [work('a'), work('b')]
+  const perRound = [done.splice(0).length]
+  while (rounds.length > 0) {
+    for (const callback of rounds.splice(0)) callback()
+    await new Promise((resolve) => setImmediate(resolve))
+    perRound.push(done.splice(0).length)
+  }
+  await Promise.all(all)
+  expect(perRound.reduce((sum, steps) => sum + steps)).toBe(6)
+  expect(Math.max(...perRound.slice(1))).toBeLessThanOrEqual(2)
+})

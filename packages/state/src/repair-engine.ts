@@ -1,0 +1,125 @@
+import { Buffer } from 'node:buffer'
+import type { Key, LogIndex, ReplicaId, Term, Version } from '@cordillera/base'
+import { type Descriptor, decodeStoredValue, encodeStoredValue, spansOverlap } from '@cordillera/ranges'
+import { CheckedEngine } from './checked-engine.js'
+import { dataKey, isData, memoryKey, REPLICA_RECORDS, STORE_RECORD_KEY } from './engine-keys.js'
+import { decodeReplicaRecord, decodeStoreRecord, type LiveRecord, memoryChecksum } from './records.js'
+import { ReplicaCatalog } from './replica-catalog.js'
+import { tryOpenRow } from './row-checksum.js'
+import type { StateEngine } from './state-engine.js'
+
+export interface EngineRepair {
+  /** The replicas that the engine had, according to the files beside it. */
+  readonly replicas: readonly { readonly replicaId: ReplicaId; readonly descriptor: Descriptor }[]
+  readonly removed: readonly ReplicaId[]
+  /** Minimum values of numbers that are stored under these keys. */
+  readonly counters: ReadonlyMap<Key, number>
+  /** The last entry that the replica's log has dropped. */
+  compacted(replicaId: ReplicaId): { readonly index: LogIndex; readonly term: Term }
+}
+
+export interface RepairedRows {
+  readonly kept: number
+  readonly damaged: number
+}
+
+/**
+ * Repairs a damaged engine so that it can be opened, with the data that is left. Some keys are then
+ * missing or have older values, and deleted ones may be back. Only for replicas without peers,
+ * after the operator has accepted the loss.
+ */
+export async function repairEngine(engine: StateEngine, repair: EngineRepair): Promise<RepairedRows> {
+  const rows = await removeDamagedRows(engine)
+  const checked = await CheckedEngine.open(engine, { acceptsLoss: true })
+  const { records, removed, safePoint } = await readRecords(checked)
+  for (const { replicaId, descriptor } of repair.replicas) {
+    if (records.some((one) => one.replicaId === replicaId || spansOverlap(one.descriptor, descriptor))) continue
+    if (removed.has(replicaId)) continue
+    records.push({ kind: 'live', replicaId, descriptor, appliedIndex: 0, appliedTerm: 0, memoryChecksum: 0 })
+  }
+  for (const replicaId of repair.removed) removed.add(replicaId)
+  const batch = checked.batch()
+  const catalog = new ReplicaCatalog()
+  catalog.safePoint = safePoint
+  const repaired = records.map((record): LiveRecord => {
+    const { replicaId } = record
+    const { index, term } = repair.compacted(replicaId)
+    const applied = index > record.appliedIndex ? { appliedIndex: index, appliedTerm: term } : {}
+    const memory = checked.get(memoryKey(replicaId))
+    const isRemembered = memory !== undefined && memoryChecksum(memory) === record.memoryChecksum
+    if (!isRemembered) batch.delete(memoryKey(replicaId))
+    return { ...record, ...applied, memoryChecksum: isRemembered ? record.memoryChecksum : 0 }
+  })
+  for (const { replicaId } of records) removed.delete(replicaId)
+  catalog.stage(batch, [...repaired, ...Array.from(removed, (replicaId) => ({ kind: 'removed', replicaId }) as const)])
+  for (const [key, least] of repair.counters) {
+    const stored = checked.get(dataKey(key))
+    const found = stored && decodeStoredValue(stored)
+    const value = Math.max(least, Number(found === undefined ? 0 : Buffer.from(found.value).toString()) || 0)
+    batch.put(dataKey(key), encodeStoredValue(found?.version ?? 1, Buffer.from(String(value + SPARE_NUMBERS))))
+  }
+  await batch.write()
+  // Rewrites tables that have damaged blocks.
+  await engine.compact({ start: '', end: '\x7f' })
+  return rows
+}
+
+/** A margin for numbers that were given out and lost. */
+const SPARE_NUMBERS = 1_000
+const ROWS_AT_ONCE = 1_000
+
+async function removeDamagedRows(engine: StateEngine): Promise<RepairedRows> {
+  const snapshot = engine.snapshot()
+  const iterator = snapshot.iterate({ start: '', end: null, reverse: false })
+  let kept = 0
+  let damaged = 0
+  try {
+    for (;;) {
+      const rows = await iterator.next(ROWS_AT_ONCE)
+      if (rows.length === 0) return { kept, damaged }
+      const batch = engine.batch()
+      for (const [key, row] of rows) {
+        const value = tryOpenRow(key, row)
+        // Data rows without a value mark deletions among lost keys.
+        if (value !== undefined && !(isData(key) && value.length === 0)) kept++
+        else {
+          damaged++
+          batch.delete(key)
+        }
+      }
+      await batch.write()
+    }
+  } finally {
+    await iterator.close()
+    await snapshot.close()
+  }
+}
+
+interface LeftRecords {
+  readonly records: LiveRecord[]
+  readonly removed: Set<ReplicaId>
+  readonly safePoint: Version
+}
+
+async function readRecords(engine: CheckedEngine): Promise<LeftRecords> {
+  const records: LiveRecord[] = []
+  const removed = new Set<ReplicaId>()
+  const snapshot = engine.snapshot()
+  const iterator = snapshot.iterate({ ...REPLICA_RECORDS, reverse: false })
+  try {
+    for (;;) {
+      const rows = await iterator.next(ROWS_AT_ONCE)
+      if (rows.length === 0) break
+      for (const [, bytes] of rows) {
+        const record = decodeReplicaRecord(bytes)
+        if (record.kind === 'live') records.push(record)
+        else removed.add(record.replicaId)
+      }
+    }
+  } finally {
+    await iterator.close()
+    await snapshot.close()
+  }
+  const store = engine.get(STORE_RECORD_KEY)
+  return { records, removed, safePoint: store === undefined ? 0 : decodeStoreRecord(store).safePoint }
+}

@@ -1,0 +1,52 @@
+import { Buffer } from 'node:buffer'
+import { crc32 } from 'node:zlib'
+import { asBuffer, CordilleraError, type Key } from '@cordillera/base'
+
+/**
+ * Every row of the engine ends with a CRC-32 of its key and value. LevelDB may return damaged rows
+ * without an error. The key is included because a valid value could appear under the wrong key.
+ */
+const CHECKSUM_BYTES = 4
+
+/** Appends checksums; the result is valid until the next call. */
+export class RowSealer {
+  #scratch = Buffer.allocUnsafeSlow(4096)
+
+  seal(key: Key, value: Uint8Array): Uint8Array {
+    const { length } = value
+    if (length + CHECKSUM_BYTES > this.#scratch.length) this.#scratch = Buffer.allocUnsafeSlow(2 * length + 64)
+    this.#scratch.set(value, 0)
+    this.#scratch.writeInt32LE(checksumOf(key, value) | 0, length)
+    return this.#scratch.subarray(0, length + CHECKSUM_BYTES)
+  }
+}
+
+/** The value of a sealed row, as a view of it. Throws `STATE_DAMAGED`. */
+export function openRow(key: Key, row: Uint8Array): Uint8Array {
+  const value = tryOpenRow(key, row)
+  if (value === undefined) throw damagedRow(key)
+  return value
+}
+
+/** As {@link openRow}; undefined where the row is damaged. */
+export function tryOpenRow(key: Key, row: Uint8Array): Uint8Array | undefined {
+  const length = row.length - CHECKSUM_BYTES
+  if (length < 0) return undefined
+  const value = row.subarray(0, length)
+  return asBuffer(row).readInt32LE(length) === (checksumOf(key, value) | 0) ? value : undefined
+}
+
+/**
+ * The seed is a hash of the key (FNV-1a). Keys that differ in one character never have the same
+ * hash.
+ */
+function checksumOf(key: Key, value: Uint8Array): number {
+  let seed = 0x811c9dc5
+  for (let i = 0; i < key.length; i++) seed = Math.imul(seed ^ key.charCodeAt(i), 0x01000193)
+  return crc32(value, seed >>> 0)
+}
+
+function damagedRow(engineKey: Key): CordilleraError {
+  const detail = `the stored row ${JSON.stringify(engineKey)} is damaged: its checksum does not match`
+  return new CordilleraError('STATE_DAMAGED', { detail, details: { engineKey } })
+}

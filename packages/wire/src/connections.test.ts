@@ -1,0 +1,179 @@
+import { type NodeId, silentLogger } from '@cordillera/base'
+import { beforeEach, describe, expect, it } from 'vitest'
+import { PeerLinks } from './peer-links.js'
+import type { RangeReply, RangeRequest } from './range-call.js'
+import { ManualClock } from './testing/manual-clock.js'
+import { MemoryNetwork } from './testing/memory-network.js'
+
+const write: RangeRequest = { kind: 'write', rangeId: 4, count: 1, block: Buffer.from('block') }
+const written: RangeReply = { kind: 'written', outcomes: [9] }
+
+let clock: ManualClock
+let network: MemoryNetwork
+let links: Map<NodeId, PeerLinks>
+let events: string[]
+
+/** Nodes with these direct connections. */
+async function start(count: number, pairs: readonly (readonly [NodeId, NodeId])[]): Promise<void> {
+  const addresses = new Map(Array.from({ length: count }, (_, i) => [i + 1, `node-${i + 1}:1`]))
+  for (const node of addresses.keys()) {
+    const handlers = {
+      onRaft: () => {},
+      onRangeRequest: (_from: NodeId, _request: RangeRequest, reply: (reply: RangeReply) => void) => reply(written),
+      onSnapshot: () => {},
+      onAsk: async () => node,
+      onLinkUp: (other: NodeId) => events.push(`${node} up ${other}`),
+      onLinkDown: (other: NodeId) => events.push(`${node} down ${other}`),
+      onNodeGone: (other: NodeId) => events.push(`${node} gone ${other}`),
+      onOutdated: () => {},
+      onGuest: async (body: Uint8Array) => body,
+      onFatal: (error: unknown) => events.push(`fatal ${error}`),
+    }
+    const transport = network.transport(node)
+    const peer = new PeerLinks({ transport, clock, logger: silentLogger, handlers, durableBatch: () => 0 })
+    links.set(node, peer)
+    await peer.start()
+    peer.setPeers(addresses)
+    peer.identify({ clusterId: 'c', nodeId: node, incarnation: 1 }, { recoveredBatch: 0, nonce: node })
+  }
+  for (const [a, b] of pairs) network.connect(a, b)
+  clock.pass(3_000)
+}
+
+function isHeard(from: NodeId, to: NodeId): boolean {
+  const replies: unknown[] = []
+  links.get(from)!.call(to, write, (reply) => replies.push(reply))
+  clock.pass(100)
+  return replies.length === 1 && replies[0] !== undefined
+}
+
+function relayed(node: NodeId): number {
+  return links.get(node)!.stats.linksRelayed
+}
+
+beforeEach(() => {
+  clock = new ManualClock()
+  network = new MemoryNetwork(clock)
+  links = new Map()
+  events = []
+})
+
+describe('two nodes without a direct connection', () => {
+  it('reach each other through a third one, soon after the cut', async () => {
+    await start(3, [
+      [1, 2],
+      [1, 3],
+      [2, 3],
+    ])
+    expect([relayed(1), relayed(2), relayed(3)]).toEqual([0, 0, 0])
+    events = []
+    network.cut(1, 2)
+    clock.pass(1_000)
+    expect(events.sort()).toEqual(['1 down 2', '1 up 2', '2 down 1', '2 up 1'])
+    expect(isHeard(1, 2) && isHeard(2, 1)).toBe(true)
+    expect([relayed(1), relayed(2), relayed(3)]).toEqual([1, 1, 0])
+    clock.pass(60_000)
+    expect(events).toHaveLength(4)
+  })
+
+  it('reach each other along a chain of others', async () => {
+    await start(5, [
+      [1, 4],
+      [4, 2],
+      [2, 5],
+      [5, 3],
+    ])
+    for (const from of links.keys()) {
+      for (const to of links.keys()) expect(from === to || isHeard(from, to), `${from} to ${to}`).toBe(true)
+    }
+  })
+
+  it('take a longer way when the ones they had are cut as well', async () => {
+    await start(4, [
+      [1, 3],
+      [1, 4],
+      [2, 3],
+      [2, 4],
+      [3, 4],
+    ])
+    expect(isHeard(1, 2)).toBe(true)
+    network.cut(2, 3)
+    network.cut(1, 4)
+    clock.pass(4_000)
+    expect(isHeard(1, 2) && isHeard(2, 1)).toBe(true)
+  })
+
+  it('report lost calls when the node between them has no room for a frame', async () => {
+    await start(3, [
+      [1, 3],
+      [2, 3],
+    ])
+    const replies: unknown[] = []
+    const between = network.nodes.get(3)!
+    between.mode = 'full'
+    links.get(1)!.call(2, write, (reply) => replies.push(reply))
+    clock.pass(100)
+    between.mode = 'open'
+    clock.pass(3_000)
+    expect(replies).toEqual([undefined])
+    expect(isHeard(1, 2) && isHeard(2, 1)).toBe(true)
+  })
+
+  it('stay apart if no node reaches both', async () => {
+    await start(4, [
+      [1, 3],
+      [2, 4],
+    ])
+    expect(isHeard(1, 2)).toBe(false)
+    expect(isHeard(1, 3)).toBe(true)
+    const sent = network.nodes.get(1)!.sent.length
+    clock.pass(10_000)
+    // Pings alone.
+    expect(network.nodes.get(1)!.sent.length - sent).toBeLessThan(40)
+  })
+})
+
+describe('a direct connection that comes back', () => {
+  const triangle = [
+    [1, 2],
+    [1, 3],
+    [2, 3],
+  ] as const
+
+  it('is used once it has answered for a while', async () => {
+    await start(3, triangle)
+    network.cut(1, 2)
+    clock.pass(2_000)
+    network.connect(1, 2)
+    clock.pass(500)
+    expect([relayed(1), relayed(2)]).toEqual([1, 1])
+    clock.pass(5_000)
+    expect([relayed(1), relayed(2)]).toEqual([0, 0])
+    expect(isHeard(1, 2) && isHeard(2, 1)).toBe(true)
+  })
+
+  it('is used less and less often when it fails again and again', async () => {
+    await start(3, triangle)
+    events = []
+    for (let second = 0; second < 300; second += 10) {
+      network.cut(1, 2)
+      clock.pass(5_000)
+      network.connect(1, 2)
+      clock.pass(5_000)
+    }
+    expect(events.filter((event) => event === '1 down 2').length).toBeLessThan(10)
+    clock.pass(150_000)
+    expect([relayed(1), relayed(2)]).toEqual([0, 0])
+  })
+
+  it('is used at once by a peer that was started again', async () => {
+    await start(3, triangle)
+    network.cut(1, 2)
+    clock.pass(2_000)
+    const before = network.nodes.get(2)!
+    expect(relayed(1)).toBe(1)
+    before.handlers.onDown(3)
+    network.nodes.get(1)!.handlers.onUp(2, 2)
+    expect(relayed(1)).toBe(0)
+  })
+})

@@ -1,0 +1,84 @@
+import { Buffer } from 'node:buffer'
+import { type ByteReader, ByteWriter, type Incarnation, type NodeId } from '@cordillera/base'
+import { malformed, readId } from './raft-codec.js'
+import { FRAME_HEAD_BYTES, RecordKind } from './record.js'
+
+/** The nodes that `node` has no direct link to. A later one has a higher `version`, and a restart starts again at 1. */
+export interface MissingLinks {
+  readonly node: NodeId
+  readonly incarnation: Incarnation
+  readonly version: number
+  readonly missing: readonly NodeId[]
+}
+
+export type RelayStep = 'open' | 'accept' | 'data' | 'end'
+
+/** A frame that other nodes pass on. */
+export interface RelayedFrame {
+  readonly step: RelayStep
+  /** From the sender to the receiver, both included. */
+  readonly route: readonly NodeId[]
+  /** Names the connection; chosen by the node that opened it. */
+  readonly connection: number
+  /** The sender's incarnation in `open` and `accept`, a sequence number in `data`, 0 in `end`. */
+  readonly number: number
+  /** In `data`: a whole frame. */
+  readonly frame: Uint8Array
+}
+
+const STEPS: readonly RelayStep[] = ['open', 'accept', 'data', 'end']
+/**
+ * Longer routes are not worth their delay. The head of a relayed frame fits into what
+ * `RECORD_BYTES_MAX` leaves free.
+ */
+export const ROUTE_NODES_MAX = 6
+const MISSING_MAX = 10_000
+const EMPTY = new Uint8Array(0)
+const HEAD = new Uint8Array(FRAME_HEAD_BYTES)
+
+/** Frames about connections begin with one of these records, and hold nothing else. */
+export function isAboutConnections(frame: Uint8Array): boolean {
+  const kind = frame[FRAME_HEAD_BYTES]
+  return kind !== undefined && kind >= RecordKind.probe && kind <= RecordKind.relayed
+}
+
+export function encodeProbe(kind: typeof RecordKind.probe | typeof RecordKind.probeEcho): Uint8Array {
+  return new ByteWriter(16).raw(HEAD).u8(kind).take()
+}
+
+export function encodeMissingLinks({ node, incarnation, version, missing }: MissingLinks): Uint8Array {
+  const out = new ByteWriter(64).raw(HEAD).u8(RecordKind.missingLinks)
+  out.varint(node).varint(incarnation).varint(version).varint(missing.length)
+  for (const other of missing) out.varint(other)
+  return out.take()
+}
+
+/** The reader stands after the record's kind, as in the other functions here. */
+export function readMissingLinks(reader: ByteReader): MissingLinks {
+  const [node, incarnation, version] = [readId(reader), readId(reader), readId(reader)]
+  const count = reader.varint()
+  if (count > MISSING_MAX || count > reader.remaining) throw malformed('a list of links that is too long')
+  const missing = Array.from({ length: count }, () => readId(reader))
+  reader.end()
+  return { node, incarnation, version, missing }
+}
+
+export function encodeRelayed({ step, route, connection, number, frame }: RelayedFrame): Uint8Array {
+  const out = new ByteWriter(128).raw(HEAD).u8(RecordKind.relayed).u8(STEPS.indexOf(step)).u8(route.length)
+  for (const node of route) out.varint(node)
+  out.varint(connection).varint(number)
+  return frame.length === 0 ? out.take() : Buffer.concat([out.view(), frame])
+}
+
+/** The frame in it is a view. */
+export function readRelayed(reader: ByteReader): RelayedFrame {
+  const step = STEPS[reader.u8()]
+  const length = reader.u8()
+  if (step === undefined || length < 3 || length > ROUTE_NODES_MAX) throw malformed('a relayed frame without a route')
+  const route = Array.from({ length }, () => readId(reader))
+  if (new Set(route).size < length) throw malformed('a route that meets a node twice')
+  const [connection, number] = [reader.varint(), reader.varint()]
+  const frame = reader.remaining === 0 ? EMPTY : reader.raw(reader.remaining)
+  if ((step === 'data') !== frame.length > FRAME_HEAD_BYTES) throw malformed('a relayed frame of this length')
+  return { step, route, connection, number, frame }
+}

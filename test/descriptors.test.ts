@@ -1,0 +1,49 @@
+import { execFile } from 'node:child_process'
+import { Agent } from 'node:http'
+import { connect } from 'node:net'
+import { fileURLToPath } from 'node:url'
+import { promisify } from 'node:util'
+import { expect, test } from 'vitest'
+import { send } from './http-client.js'
+import { afterTest, newNode, scratchDirectory } from './scratch.js'
+
+/** Processes that may open few files: connections, the log and the state database compete for descriptors. */
+const OPEN_FILES_MAX = 400
+
+test('a node with 500 idle connections to each port begins its next log segments', { timeout: 120_000 }, async () => {
+  const flags = ['--init', '--initial-ranges', '1']
+  const node = await newNode({ name: 'few-files', flags, openFilesMax: OPEN_FILES_MAX })
+  node.start()
+  await node.waitUntilReady()
+  const addresses = [node.httpAddress, node.peerAddress]
+  await Promise.all(addresses.flatMap((address) => Array.from({ length: 500 }, () => openIdle(address))))
+  const agent = new Agent({ keepAlive: true })
+  afterTest(() => agent.destroy())
+  // A segment has 64 MiB.
+  const value = Buffer.alloc(1 << 20)
+  for (let i = 0; i < 72; i++) {
+    const { status } = await send(node.url, `/v1/kv/${i}`, { method: 'PUT', body: value, agent })
+    expect(status).toBe(204)
+  }
+  expect(node.isRunning).toBe(true)
+})
+
+test('an application without free descriptors continues to write once it has some', { timeout: 120_000 }, async () => {
+  const script = fileURLToPath(new URL('few-descriptors.mjs', import.meta.url))
+  const command = `ulimit -n ${OPEN_FILES_MAX}; exec "$0" "$@"`
+  const run = promisify(execFile)
+  const { stdout } = await run('bash', ['-c', command, process.execPath, script, scratchDirectory()])
+  expect(stdout).toBe('no descriptor is left\n60 written, 1048576 bytes read\n')
+})
+
+/** Resolves once the connection is accepted or closed. */
+function openIdle(address: string): Promise<void> {
+  const [host, port] = address.split(':')
+  const socket = connect({ host: host!, port: Number(port) })
+  afterTest(() => void socket.destroy())
+  return new Promise((resolve) => {
+    socket.on('connect', resolve)
+    socket.on('close', () => resolve())
+    socket.on('error', () => resolve())
+  })
+}

@@ -1,0 +1,69 @@
+import { spawn } from 'node:child_process'
+import { rmSync } from 'node:fs'
+import { expect, test } from 'vitest'
+import { bin, type NodeProcess } from '../tools/local-cluster.mjs'
+import { eventually } from './eventually.js'
+import { get, put } from './http-client.js'
+import { newCluster, newNode } from './scratch.js'
+
+/**
+ * Two of three nodes are lost, and the system range with them. An operator brings the cluster back by commands. Then one
+ * of the lost nodes returns with its old disk, and a new node takes the place of the other one.
+ */
+function recover({ url }: NodeProcess, rangeId: number): Promise<string> {
+  return new Promise((resolve, reject) => {
+    const command = [bin, 'range', 'recover', `${rangeId}`, '--unsafe', '--yes', '--endpoint', url]
+    const child = spawn(process.execPath, command, { stdio: ['ignore', 'ignore', 'pipe'] })
+    let said = ''
+    child.stderr.on('data', (chunk) => {
+      said += chunk
+    })
+    child.on('error', reject)
+    child.on('close', (code) => resolve(`${code} ${said}`))
+  })
+}
+
+test('a cluster that lost its system range is brought back by commands', { timeout: 240_000 }, async () => {
+  const cluster = await newCluster({ nodes: 3, initialRanges: 1 })
+  for (const node of cluster.nodes) node.start()
+  await cluster.waitUntilReady(90_000)
+  const [left, returning, gone] = cluster.nodes as [NodeProcess, NodeProcess, NodeProcess]
+  await put(left.url, 'key', 'before')
+  await eventually('every node has it', async () => (await get(left.url, 'key')) === 'before')
+  await Promise.all([returning.kill(), gone.kill()])
+  rmSync(gone.dataPath, { recursive: true })
+
+  for (const rangeId of [1, 2]) {
+    const isDone = async (): Promise<true> => {
+      expect(await recover(left, rangeId)).toMatch(/^0 /)
+      return true
+    }
+    await eventually('it is recovered', isDone, 90_000)
+  }
+  expect(await get(left.url, 'key')).toBe('before')
+  await put(left.url, 'key', 'after')
+
+  returning.start()
+  const joining = await newNode({ name: 'joining', flags: ['--join', left.peerAddress] })
+  joining.start()
+  await Promise.all([returning, joining].map((node) => node.waitUntilReady(90_000)))
+  const members = [left, returning, joining]
+  await eventually(
+    'each range has one replica on each of the three',
+    async () => {
+      const ids = await Promise.all(members.map((node) => node.nodeId()))
+      for (const node of members) {
+        const { ranges } = await node.json('/v1/admin/ranges')
+        for (const { leader, replicas } of ranges) {
+          const nodes = replicas.map(({ nodeId }: { nodeId: number }) => nodeId)
+          expect([nodes.sort(), ids.includes(leader)]).toEqual([[...ids].sort(), true])
+        }
+      }
+      return true
+    },
+    60_000,
+  )
+  for (const node of members) expect(await get(node.url, 'key')).toBe('after')
+  await put(returning.url, 'key', 'last')
+  expect(await get(joining.url, 'key')).toBe('last')
+})

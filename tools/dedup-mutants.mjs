@@ -1,0 +1,57 @@
+// @ts-check
+
+/**
+ * The dedup table and idempotency records: nothing runs twice because a range has forgotten it.
+ *
+ * @type {readonly import('./mutants.mjs').Mutant[]}
+ */
+export const dedupMutants = [
+  {
+    name: 'evicted-session-runs-again',
+    row: '27: a copy of an operation whose session was evicted',
+    file: 'packages/ranges/src/dedup-table.ts',
+    find: 'return sentAfter < this.knownSince ||',
+    put: 'return sentAfter < 0 ||',
+    test: 'packages/ranges/src/dedup-table.property',
+  },
+  {
+    name: 'dropped-outcome-runs-again',
+    row: '27: a copy of an operation whose outcome was dropped for want of room',
+    file: 'packages/ranges/src/dedup-table.ts',
+    find: '(sequence < this.droppedBelow && sentAfter < this.droppedAt)',
+    put: '(sequence < this.droppedBelow && sentAfter < 0)',
+    test: 'packages/ranges/src/dedup-table.property',
+  },
+  {
+    name: 'eviction-forgotten-at-a-merge',
+    row: '27: the other half of a merged range has evicted the session',
+    file: 'packages/ranges/src/dedup-table.ts',
+    find: 'twin?.knownSince ?? forgottenUntil',
+    put: 'twin?.knownSince ?? 0',
+    test: 'packages/ranges/src/dedup-table.property',
+  },
+  {
+    name: 'doubtful-write-sent-as-new',
+    row: '27: only an operation without an earlier copy may be sent with a later time',
+    file: 'packages/router/src/pending-batch.ts',
+    find: '(outcome === OUTCOME_FORGOTTEN && !this.mayBeProposed)',
+    put: '(outcome === OUTCOME_FORGOTTEN && this.attempts > 0)',
+    test: 'packages/router/src/router.test',
+  },
+  {
+    name: 'idempotency-record-removed-too-early',
+    row: '27, 35: the log may apply again what asks for a record',
+    file: 'packages/state/src/idempotency-records.ts',
+    find: 'madeAt <= replica.flushedTenMinutesAgo',
+    put: 'madeAt <= tenMinutesAgo',
+    test: 'packages/state/src/state-store.property',
+  },
+  {
+    name: 'idempotency-records-missing-in-snapshots',
+    row: '27, 35: a replica that came by a snapshot runs a request again',
+    file: 'packages/state/src/outgoing-snapshot.ts',
+    find: 'iterate(idempotencySpan(head.descriptor))',
+    put: 'iterate(idempotencySpan({ start: head.descriptor.start, end: head.descriptor.start }))',
+    test: 'packages/state/src/snapshots.test',
+  },
+]

@@ -1,0 +1,53 @@
+// @ts-check
+
+/** Faults of stored data that nobody notices: see `mutants.mjs`. */
+export const stateMutants = [
+  {
+    name: 'value-checksum-not-checked',
+    row: 'rule: a read returns what was written, or fails',
+    file: 'packages/state/src/row-checksum.ts',
+    find: '=== (checksumOf(key, value) | 0) ? value : undefined',
+    put: '=== (checksumOf(key, value) | 0) || key !== undefined ? value : undefined',
+    test: 'packages/state/src/checked-engine.test.ts',
+  },
+  {
+    name: 'missing-flush-not-noticed',
+    row: 'rule: opening notices every write that the state database has lost',
+    file: 'packages/state/src/checked-engine.ts',
+    find: 'if (found < expected && !acceptsLoss) {',
+    put: 'if (found < expected && !acceptsLoss && last < 0) {',
+    test: 'packages/simulator/src/damaged-state.test.ts',
+  },
+  {
+    name: 'outdated-state-taken',
+    row: 'rule: a state that lacks what its log has forgotten does not take part',
+    file: 'packages/replicas/src/open-raft-group.ts',
+    find: 'return log.compactedIndex > state.appliedIndex',
+    put: 'return log.compactedIndex > state.appliedIndex + 2 ** 40',
+    test: 'packages/replicas/src/open-raft-group.test.ts',
+  },
+  {
+    name: 'damaged-table-opened',
+    row: 'rule: tables are verified before LevelDB reads them',
+    file: 'packages/cordillera/src/leveldb-files.ts',
+    find: 'if (!isWhole(handle.varint(), handle.varint())) damaged.push({ first, last })',
+    put: 'if (!isWhole(handle.varint(), handle.varint())) first = last',
+    test: 'packages/cordillera/src/verify-tables.test.ts',
+  },
+  {
+    name: 'lost-key-read-as-missing',
+    row: 'rule: a key that damage has taken away is not reported as missing',
+    file: 'packages/state/src/checked-engine.ts',
+    find: 'if (this.#isLost(key, key)) throw lostKeys(key)',
+    put: '',
+    test: 'packages/cordillera/src/damaged-directory.test.ts',
+  },
+  {
+    name: 'lost-state-made-anew',
+    row: 'rule: a state database is never made where an identity exists',
+    file: 'packages/node/src/open-state.ts',
+    find: 'if (!state.isEmpty || held.replicas.length === 0)',
+    put: 'if (!state.isEmpty || held.replicas.length >= 0)',
+    test: 'packages/simulator/src/damaged-state.test.ts',
+  },
+]
