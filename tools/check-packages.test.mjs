@@ -15,11 +15,11 @@ let root
 beforeEach(async () => {
   root = mkdtempSync(join(tmpdir(), 'cordillera-check-'))
   await write('package.json', { version: '1.0.0', engines: { node: '>=20' }, devDependencies: { vitest: '4' } })
-  await write('tsconfig.json', { references: [{ path: 'packages/base' }, { path: 'packages/wire' }] })
-  await write('packages/README.md', '[base](base/README.md) [wire](wire/README.md)')
+  await write('tsconfig.json', { references: [{ path: 'packages/base' }, { path: 'packages/rpc' }] })
+  await write('packages/README.md', '[base](base/README.md) [rpc](rpc/README.md)')
   await addPackage('base', { 'src/index.ts': 'export const one = 1\n' })
   await addPackage(
-    'wire',
+    'rpc',
     {
       'src/index.ts':
         "import { one } from '@cordillera/base'\nimport { pack } from 'msgpackr'\nexport * from './two.js'\n",
@@ -38,22 +38,22 @@ test('a repository that keeps the rules has no problems', () => {
 
 describe('imports', () => {
   const planted = [
-    ['import-table', 'packages/base/src/index.ts', "import { a } from '@cordillera/wire'"],
-    ['import-table', 'packages/base/src/index.ts', "export { a } from '@cordillera/wire'"],
-    ['import-table', 'packages/base/src/index.ts', "import type { A } from '@cordillera/wire'"],
-    ['import-table', 'packages/base/src/index.ts', "import {\n  a,\n  type B,\n} from '@cordillera/wire'"],
-    ['import-table', 'packages/base/src/index.ts', "const wire = await import('@cordillera/wire')"],
-    ['import-table', 'packages/base/src/index.ts', "import '@cordillera/wire'"],
-    ['import-table', 'packages/base/src/one.test.ts', "import { a } from '@cordillera/wire'"],
-    ['import-table', 'packages/wire/src/index.ts', "import { a } from '@cordillera/wire'"],
-    ['import-table', 'packages/wire/src/index.ts', "import { open } from 'cordillera'"],
-    ['import-deep', 'packages/wire/src/index.ts', "import { a } from '@cordillera/base/dist/bytes.js'"],
-    ['import-path', 'packages/wire/src/index.ts', "import { a } from '../../base/src/index.js'"],
-    ['import-path', 'packages/wire/src/index.ts', "import { a } from './two'"],
-    ['import-path', 'packages/wire/src/index.ts', "import { a } from '/work/two.js'"],
-    ['import-test', 'packages/wire/src/index.ts', "import { a } from './testing/fake.js'"],
-    ['dependency-undeclared', 'packages/wire/src/index.ts', "import { a } from 'left-pad/deep'"],
-    ['dependency-undeclared', 'packages/wire/src/index.ts', "import { test } from 'vitest'"],
+    ['import-table', 'packages/base/src/index.ts', "import { a } from '@cordillera/rpc'"],
+    ['import-table', 'packages/base/src/index.ts', "export { a } from '@cordillera/rpc'"],
+    ['import-table', 'packages/base/src/index.ts', "import type { A } from '@cordillera/rpc'"],
+    ['import-table', 'packages/base/src/index.ts', "import {\n  a,\n  type B,\n} from '@cordillera/rpc'"],
+    ['import-table', 'packages/base/src/index.ts', "const rpc = await import('@cordillera/rpc')"],
+    ['import-table', 'packages/base/src/index.ts', "import '@cordillera/rpc'"],
+    ['import-table', 'packages/base/src/one.test.ts', "import { a } from '@cordillera/rpc'"],
+    ['import-table', 'packages/rpc/src/index.ts', "import { a } from '@cordillera/rpc'"],
+    ['import-table', 'packages/rpc/src/index.ts', "import { open } from 'cordillera'"],
+    ['import-deep', 'packages/rpc/src/index.ts', "import { a } from '@cordillera/base/dist/bytes.js'"],
+    ['import-path', 'packages/rpc/src/index.ts', "import { a } from '../../base/src/index.js'"],
+    ['import-path', 'packages/rpc/src/index.ts', "import { a } from './two'"],
+    ['import-path', 'packages/rpc/src/index.ts', "import { a } from '/home/two.js'"],
+    ['import-test', 'packages/rpc/src/index.ts', "import { a } from './testing/fake.js'"],
+    ['dependency-undeclared', 'packages/rpc/src/index.ts', "import { a } from 'left-pad/deep'"],
+    ['dependency-undeclared', 'packages/rpc/src/index.ts', "import { test } from 'vitest'"],
   ]
   test.each(planted)('%s in %s: %s', async (rule, path, text) => {
     await append(path, `${text}\n`)
@@ -61,7 +61,7 @@ describe('imports', () => {
   })
 
   test('an import inside of a comment does not count', async () => {
-    await append('packages/base/src/index.ts', "/*\nimport { a } from '@cordillera/wire'\n*/\n")
+    await append('packages/base/src/index.ts', "/*\nimport { a } from '@cordillera/rpc'\n*/\n")
     expect(problems()).toEqual([])
   })
 })
@@ -99,7 +99,7 @@ describe('manifests', () => {
   })
 
   test('a reference too few and one too many', async () => {
-    await change('packages/wire/tsconfig.json', { references: [{ path: '../ranges' }] })
+    await change('packages/rpc/tsconfig.json', { references: [{ path: '../ranges' }] })
     expect(rules()).toEqual(['references', 'references'])
   })
 
@@ -117,18 +117,18 @@ test('a link that leads nowhere', async () => {
 describe('sources', () => {
   const random = ['Math', 'random()'].join('.')
   const planted = [
-    ['impure', 'packages/wire/src/two.ts', `const a = ${random}`],
-    ['impure', 'packages/wire/src/two.ts', `const a = \`a\${${random}}\``],
-    ['impure', 'packages/wire/src/two.ts', `const a = ${['AbortSignal', 'timeout(5)'].join('.')}`],
-    ['switched-off', 'packages/wire/src/two.test.ts', `${['test', 'only'].join('.')}('a', () => {})`],
-    ['switched-off', 'packages/wire/src/two.test.ts', `${['describe', 'skip'].join('.')}('a', () => {})`],
+    ['impure', 'packages/rpc/src/two.ts', `const a = ${random}`],
+    ['impure', 'packages/rpc/src/two.ts', `const a = \`a\${${random}}\``],
+    ['impure', 'packages/rpc/src/two.ts', `const a = ${['AbortSignal', 'timeout(5)'].join('.')}`],
+    ['switched-off', 'packages/rpc/src/two.test.ts', `${['test', 'only'].join('.')}('a', () => {})`],
+    ['switched-off', 'packages/rpc/src/two.test.ts', `${['describe', 'skip'].join('.')}('a', () => {})`],
     ['switched-off', 'test/one.test.ts', `${['it', 'todo'].join('.')}('a')`],
-    ['switched-off', 'packages/wire/src/two.ts', `// ${'@ts'}-ignore`],
-    ['switched-off', 'packages/wire/src/two.ts', `// ${'biome'}-ignore lint/style/noRestrictedGlobals: because`],
-    ['name', 'packages/wire/src/string-utils.ts', ''],
-    ['name', 'packages/wire/src/common/text.ts', ''],
+    ['switched-off', 'packages/rpc/src/two.ts', `// ${'@ts'}-ignore`],
+    ['switched-off', 'packages/rpc/src/two.ts', `// ${'biome'}-ignore lint/style/noRestrictedGlobals: because`],
+    ['name', 'packages/rpc/src/string-utils.ts', ''],
+    ['name', 'packages/rpc/src/common/text.ts', ''],
     ['name', 'tools/helpers.mjs', ''],
-    ['name', 'packages/wire/src/two.ts', `export class ${'Frame'}Manager {}`],
+    ['name', 'packages/rpc/src/two.ts', `export class ${'Frame'}Manager {}`],
   ]
   test.each(planted)('%s in %s: %s', async (rule, path, text) => {
     await append(path, `${text}\n`)
@@ -136,7 +136,7 @@ describe('sources', () => {
   })
 
   test('a test may use what the sources may not', async () => {
-    await append('packages/wire/src/two.test.ts', `const a = ${random}\n`)
+    await append('packages/rpc/src/two.test.ts', `const a = ${random}\n`)
     expect(problems()).toEqual([])
   })
 })

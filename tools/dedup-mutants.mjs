@@ -41,17 +41,17 @@ export const dedupMutants = [
   {
     name: 'idempotency-record-removed-too-early',
     row: '27, 35: the log may apply again what asks for a record',
-    file: 'packages/state/src/idempotency-records.ts',
+    file: 'packages/storage/src/state/idempotency-records.ts',
     find: 'madeAt <= replica.flushedTenMinutesAgo',
     put: 'madeAt <= tenMinutesAgo',
-    test: 'packages/state/src/state-store.property',
+    test: 'packages/storage/src/state/state-store.property',
   },
   {
     name: 'idempotency-records-missing-in-snapshots',
     row: '27, 35: a replica that came by a snapshot runs a request again',
-    file: 'packages/state/src/outgoing-snapshot.ts',
+    file: 'packages/storage/src/state/outgoing-snapshot.ts',
     find: 'iterate(idempotencySpan(head.descriptor))',
     put: 'iterate(idempotencySpan({ start: head.descriptor.start, end: head.descriptor.start }))',
-    test: 'packages/state/src/snapshots.test',
+    test: 'packages/storage/src/state/snapshots.test',
   },
 ]

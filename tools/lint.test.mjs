@@ -13,7 +13,19 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 const repository = fileURLToPath(new URL('..', import.meta.url))
 const biome = join(dirname(createRequire(import.meta.url).resolve('@biomejs/biome/package.json')), 'bin/biome')
 
-const pure = ['base', 'raft-core', 'ranges', 'placement', 'raft-log', 'state', 'wire', 'replicas', 'router', 'node']
+const pure = [
+  'base',
+  'raft-core',
+  'ranges',
+  'storage',
+  'rpc',
+  'timestamps',
+  'range-operations',
+  'cluster',
+  'replicas',
+  'router',
+  'node',
+]
 const globals = ['setTimeout', 'setInterval', 'setImmediate', 'queueMicrotask', 'Date', 'performance', 'process']
 const planted = [
   ...pure.map((name) => [`packages/${name}/src/clock.ts`, 'export const at = Date.now()']),
@@ -22,24 +34,24 @@ const planted = [
     `export const it = ${name}`,
   ]),
   ['packages/router/src/new-date.ts', 'export const at = new Date()'],
-  ['packages/transport/src/clock.ts', 'export const at = Date.now()'],
+  ['packages/rpc/src/sockets/clock.ts', 'export const at = Date.now()'],
   ['packages/server/src/timer.ts', "export { setTimeout } from 'node:timers/promises'"],
   ...pure.map((name) => [`packages/${name}/src/files.ts`, "export { open } from 'node:fs'"]),
-  ['packages/wire/src/zip.ts', "export { crc32 } from 'node:zlib'"],
-  ['packages/wire/src/late.ts', "export const fs = import('node:fs')"],
-  ['packages/wire/src/bare.ts', "export { open } from 'fs'"],
+  ['packages/rpc/src/zip.ts', "export { crc32 } from 'node:zlib'"],
+  ['packages/rpc/src/late.ts', "export const fs = import('node:fs')"],
+  ['packages/rpc/src/bare.ts', "export { open } from 'fs'"],
   ['packages/cordillera/src/bare.ts', "export { open } from 'fs'"],
-  ['packages/wire/src/CamelCase.ts', 'export const one = 1'],
-  ['packages/wire/src/long.ts', `export function long(): void {\n${'  long()\n'.repeat(80)}}`],
+  ['packages/rpc/src/CamelCase.ts', 'export const one = 1'],
+  ['packages/rpc/src/long.ts', `export function long(): void {\n${'  long()\n'.repeat(160)}}`],
 ]
 const allowed = [
   ['packages/base/src/bytes.ts', "export { Buffer } from 'node:buffer'"],
-  ['packages/raft-log/src/crc.ts', "export { crc32 } from 'node:zlib'"],
-  ['packages/state/src/crc.ts', "export { crc32 } from 'node:zlib'"],
+  ['packages/storage/src/log/crc.ts', "export { crc32 } from 'node:zlib'"],
+  ['packages/storage/src/state/crc.ts', "export { crc32 } from 'node:zlib'"],
   ['packages/cordillera/src/clock.ts', 'export const at = Date.now()'],
   ['packages/cordillera/src/files.ts', "export { open } from 'node:fs'"],
-  ['packages/transport/src/net.ts', "export { connect } from 'node:net'"],
-  ['packages/wire/src/a.test.ts', 'export const at = Date.now()'],
+  ['packages/rpc/src/sockets/net.ts', "export { connect } from 'node:net'"],
+  ['packages/rpc/src/a.test.ts', 'export const at = Date.now()'],
   ['bench/clock.mjs', 'export const at = Date.now()'],
 ]
 let root

@@ -77,7 +77,7 @@ export const mutants = [
   {
     name: 'log-without-fsync',
     row: '10: nothing is ever synced',
-    file: 'packages/raft-log/src/batch-writer.ts',
+    file: 'packages/storage/src/log/batch-writer.ts',
     find: 'await active.file.writeThrough(',
     put: 'await active.file.write(',
     profile: 'disk',
@@ -85,15 +85,15 @@ export const mutants = [
   {
     name: 'second-cluster-beside-members-that-are-away',
     row: '34, 42: the first node returns with an empty disk and founds a second cluster',
-    file: 'packages/node/src/founding.ts',
+    file: 'packages/node/src/joining/founding.ts',
     find: 'if (known !== EMPTY) return',
     put: 'if (known === undefined) return',
-    test: 'packages/node/src/founding.test.ts',
+    test: 'packages/node/src/joining/founding.test.ts',
   },
   {
     name: 'cut-links-stay-cut',
     row: '7, 41: one cut link stops ranges that have a majority',
-    file: 'packages/wire/src/connections.ts',
+    file: 'packages/rpc/src/connections.ts',
     find: 'if (route === undefined) return',
     put: 'if (route !== undefined) return',
     test: 'packages/simulator/src/cut-links.test.ts',
@@ -101,15 +101,15 @@ export const mutants = [
   {
     name: 'any-file-of-a-segment',
     row: '25: the file of a segment that was prepared and never used is taken for it',
-    file: 'packages/raft-log/src/recovery.ts',
+    file: 'packages/storage/src/log/recovery.ts',
     find: 'if (!isTaken || !walkSegment(await reader.read(file), sequence, undefined).next().done) {',
     put: 'if (!isTaken) {',
-    test: 'packages/raft-log',
+    test: 'packages/storage/src/log',
   },
   {
     name: 'damage-taken-for-a-tear',
     row: '25: what lies behind a bad batch is forgotten with it',
-    file: 'packages/raft-log/src/segment-walk.ts',
+    file: 'packages/storage/src/log/segment-walk.ts',
     find: 'if (!later) return',
     put: 'if (!later || number !== undefined) return',
     profile: 'disk',
@@ -118,7 +118,7 @@ export const mutants = [
   {
     name: 'failed-fsync-tried-again',
     row: '22: fsync fails',
-    file: 'packages/raft-log/src/group-commit.ts',
+    file: 'packages/storage/src/log/group-commit.ts',
     find: '    } catch (error) {\n      this.fail(error)',
     put: '    } catch {\n      this.#current?.resolve()',
     profile: 'disk',
@@ -127,7 +127,7 @@ export const mutants = [
   {
     name: 'compacted-by-a-commit-that-is-not-durable-here',
     row: '29: the log is compacted past what its own disk holds',
-    file: 'packages/replicas/src/log-retention.ts',
+    file: 'packages/replicas/src/store/log-retention.ts',
     find: 'Math.min(leader.core.commitIndex, leader.core.durableIndex)',
     put: 'leader.core.commitIndex',
     test: 'packages/replicas',
@@ -135,7 +135,7 @@ export const mutants = [
   {
     name: 'compacted-before-all-have-it',
     row: '29: a laggard’s entries are gone',
-    file: 'packages/replicas/src/log-retention.ts',
+    file: 'packages/replicas/src/store/log-retention.ts',
     find: 'least = Math.min(least, leader.core.progressOf(place.replicaId)?.matchIndex ?? 0)',
     put: 'least = Math.min(least, leader.core.commitIndex)',
     test: 'packages/replicas',
@@ -143,7 +143,7 @@ export const mutants = [
   {
     name: 'applied-index-apart-from-the-data',
     row: '15: applied index stored apart from the data',
-    file: 'packages/state/src/flusher.ts',
+    file: 'packages/storage/src/state/flusher.ts',
     find: 'const staged = catalog.stage(batch, [...records, ...removed])\n    await batch.write()',
     put: 'const first = this.#parts.engine.batch()\n    const staged = catalog.stage(first, [...records, ...removed])\n    await first.write()\n    await batch.write()',
     profile: 'disk',
@@ -160,7 +160,7 @@ export const mutants = [
   {
     name: 'read-does-not-wait-for-what-was-proposed',
     row: 'rule 4 of timestamps',
-    file: 'packages/replicas/src/replica-reads.ts',
+    file: 'packages/replicas/src/reads/replica-reads.ts',
     find: 'const indexMin = request.at > 0 ? core.lastIndex : 0',
     put: 'const indexMin = request.at > 0 ? 0 : 0',
     test: 'packages/replicas',
@@ -200,10 +200,10 @@ export const mutants = [
   {
     name: 'carried-entries-read-before-they-are-written',
     row: 'what is read back from the log is what was written',
-    file: 'packages/raft-log/src/entry-loader.ts',
+    file: 'packages/storage/src/log/entry-loader.ts',
     find: 'if (isBeingWritten) await',
     put: 'if (isBeingWritten && to < from) await',
-    test: 'packages/raft-log/src/space',
+    test: 'packages/storage/src/log/space',
   },
   {
     name: 'oracle-unconfirmed',
@@ -219,12 +219,12 @@ export const mutants = [
     file: 'packages/raft-core/src/raft-group.ts',
     find: 'const counts = term === state.term ? peer : NONE',
     put: 'const counts = term > 0 ? peer : NONE',
-    test: 'packages/replicas/src/confirmed-reads',
+    test: 'packages/replicas/src/reads/confirmed-reads',
   },
   {
     name: 'oracle-begins-at-its-version',
     row: 'rule of the oracle: above the bound that it finds',
-    file: 'packages/system/src/oracle.ts',
+    file: 'packages/timestamps/src/oracle.ts',
     find: 'next: record.bound + 1,',
     put: 'next: (stored?.version ?? 0) + 1,',
     profile: 'crash',
@@ -265,7 +265,7 @@ export const mutants = [
   {
     name: 'old-image-taken-back',
     row: '26: a vote reverted (old disk image)',
-    file: 'packages/wire/src/peer-lives.ts',
+    file: 'packages/rpc/src/peer-lives.ts',
     find: 'const contradiction = known && contradictionOf(known, life)',
     put: 'const contradiction = known && life.nonce < 0 ? contradictionOf(known, life) : undefined',
     profile: 'disk',

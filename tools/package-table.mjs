@@ -1,54 +1,25 @@
-/**
- * Who may import whom: the import table of the design, as data.
- *
- * A package imports packages listed before it and named in its row, and nothing else of this repository. Tests obey the
- * same table. `simulator` runs the node on virtual sockets and so does without `transport`; `console` speaks to a node
- * over HTTP alone.
- */
-export const mayImport = {
+/** The packages that each package builds on. It may also import whatever these may import. */
+const buildsOn = {
   base: [],
   'raft-core': ['base'],
   ranges: ['base'],
-  placement: ['base', 'ranges'],
-  'raft-log': ['base', 'raft-core'],
-  state: ['base', 'ranges'],
-  wire: ['base', 'raft-core', 'ranges'],
-  transport: ['base', 'wire'],
-  replicas: ['base', 'raft-core', 'ranges', 'raft-log', 'state', 'wire'],
-  router: ['base', 'ranges', 'wire'],
-  system: ['base', 'ranges', 'placement', 'router'],
-  node: ['base', 'raft-core', 'ranges', 'placement', 'raft-log', 'state', 'wire', 'replicas', 'router', 'system'],
-  server: ['base', 'ranges', 'router', 'node'],
-  cordillera: [
-    'base',
-    'raft-core',
-    'ranges',
-    'placement',
-    'raft-log',
-    'state',
-    'wire',
-    'transport',
-    'replicas',
-    'router',
-    'system',
-    'node',
-    'server',
-  ],
-  simulator: [
-    'base',
-    'raft-core',
-    'ranges',
-    'placement',
-    'raft-log',
-    'state',
-    'wire',
-    'replicas',
-    'router',
-    'system',
-    'node',
-  ],
-  console: [],
+  storage: ['raft-core', 'ranges'],
+  rpc: ['raft-core', 'ranges'],
+  timestamps: ['rpc'],
+  router: ['timestamps'],
+  replicas: ['storage', 'timestamps'],
+  'range-operations': ['router', 'replicas'],
+  cluster: ['range-operations'],
+  node: ['cluster'],
+  server: ['ranges'],
+  cordillera: ['node', 'server'],
+  simulator: ['node'],
 }
+
+const below = (name) => buildsOn[name].flatMap((other) => [other, ...below(other)])
+
+/** For each package, all packages that its sources and tests may import. */
+export const mayImport = Object.fromEntries(Object.keys(buildsOn).map((name) => [name, [...new Set(below(name))]]))
 
 /** The composition root: the only package that touches real clocks and randomness. */
 export const COMPOSITION_ROOT = 'cordillera'

@@ -5,15 +5,15 @@ export const stateMutants = [
   {
     name: 'value-checksum-not-checked',
     row: 'rule: a read returns what was written, or fails',
-    file: 'packages/state/src/row-checksum.ts',
+    file: 'packages/storage/src/state/row-checksum.ts',
     find: '=== (checksumOf(key, value) | 0) ? value : undefined',
     put: '=== (checksumOf(key, value) | 0) || key !== undefined ? value : undefined',
-    test: 'packages/state/src/checked-engine.test.ts',
+    test: 'packages/storage/src/state/checked-engine.test.ts',
   },
   {
     name: 'missing-flush-not-noticed',
     row: 'rule: opening notices every write that the state database has lost',
-    file: 'packages/state/src/checked-engine.ts',
+    file: 'packages/storage/src/state/checked-engine.ts',
     find: 'if (found < expected && !acceptsLoss) {',
     put: 'if (found < expected && !acceptsLoss && last < 0) {',
     test: 'packages/simulator/src/damaged-state.test.ts',
@@ -37,7 +37,7 @@ export const stateMutants = [
   {
     name: 'lost-key-read-as-missing',
     row: 'rule: a key that damage has taken away is not reported as missing',
-    file: 'packages/state/src/checked-engine.ts',
+    file: 'packages/storage/src/state/checked-engine.ts',
     find: 'if (this.#isLost(key, key)) throw lostKeys(key)',
     put: '',
     test: 'packages/cordillera/src/damaged-directory.test.ts',
@@ -45,7 +45,7 @@ export const stateMutants = [
   {
     name: 'lost-state-made-anew',
     row: 'rule: a state database is never made where an identity exists',
-    file: 'packages/node/src/open-state.ts',
+    file: 'packages/node/src/store/open-state.ts',
     find: 'if (!state.isEmpty || held.replicas.length === 0)',
     put: 'if (!state.isEmpty || held.replicas.length >= 0)',
     test: 'packages/simulator/src/damaged-state.test.ts',

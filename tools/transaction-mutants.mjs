@@ -18,7 +18,7 @@ export const transactionMutants = [
   {
     name: 'read-passes-over-locks',
     row: 'rule: a reader who meets a lock asks the record',
-    file: 'packages/replicas/src/lock-decisions.ts',
+    file: 'packages/replicas/src/reads/lock-decisions.ts',
     find: "return lock.mutation.kind !== 'check' && lock.since < this.at",
     put: "return lock.mutation.kind !== 'check' && lock.since < 0",
     profile: 'swarm',
@@ -26,7 +26,7 @@ export const transactionMutants = [
   {
     name: 'newest-read-passes-over-locks',
     row: 'rule: a reader of the newest who meets a lock asks for its record as of a fresh timestamp',
-    file: 'packages/replicas/src/replica-reads.ts',
+    file: 'packages/replicas/src/reads/replica-reads.ts',
     find: 'if (isChanging(transactions, request.keys)) this.#decideNow',
     put: 'if (request.keys.length === 0) this.#decideNow',
     profile: 'swarm',
@@ -34,7 +34,7 @@ export const transactionMutants = [
   {
     name: 'newest-decided-as-of-no-time',
     row: 'rule: what has a lower version than something acknowledged has committed for a reader who comes later, or never does',
-    file: 'packages/replicas/src/replica-reads.ts',
+    file: 'packages/replicas/src/reads/replica-reads.ts',
     find: 'host.askOutcome(lock, decisions.at)',
     put: 'host.askOutcome(lock, request.at)',
     profile: 'swarm',
@@ -51,7 +51,7 @@ export const transactionMutants = [
   {
     name: 'any-of-several-changes-is-seen',
     row: 'rule: of several changes of a locked key a reader sees the latest',
-    file: 'packages/replicas/src/lock-decisions.ts',
+    file: 'packages/replicas/src/reads/lock-decisions.ts',
     find: 'if (version <= (versions.get(key) ?? 0)) continue',
     put: 'if (version === 0) continue',
     profile: 'swarm',
@@ -67,7 +67,7 @@ export const transactionMutants = [
   {
     name: 'lock-without-a-record-is-aborted',
     row: 'rule: who finds no record looks again whether the lock is still there',
-    file: 'packages/replicas/src/lock-decisions.ts',
+    file: 'packages/replicas/src/reads/lock-decisions.ts',
     find: "return state === 'absent'\n",
     put: "return state === 'absent' && version > 0\n",
     test: 'packages/replicas',
@@ -75,7 +75,7 @@ export const transactionMutants = [
   {
     name: 'record-read-without-raising-the-floor',
     row: 'rule: a transaction that a reader was told is pending commits above his timestamp',
-    file: 'packages/replicas/src/replica-reads.ts',
+    file: 'packages/replicas/src/reads/replica-reads.ts',
     find: 'if (request.at > 0) order.raiseFloor(request.at)',
     put: "if (request.at > 0 && request.kind !== 'outcome') order.raiseFloor(request.at)",
     test: 'packages/replicas',
@@ -141,7 +141,7 @@ export const transactionMutants = [
   {
     name: 'dead-coordinator-left-alone',
     row: 'rule: what a dead coordinator has locked is free again within a bound',
-    file: 'packages/node/src/abandoned-transactions.ts',
+    file: 'packages/range-operations/src/abandoned-transactions.ts',
     find: 'if (nowMs - sinceMs < ABANDONED_MS ||',
     put: 'if (nowMs - sinceMs < 1_000 * ABANDONED_MS ||',
     profile: 'swarm',
@@ -213,7 +213,7 @@ export const transactionMutants = [
   {
     name: 'staged-taken-for-committed',
     row: 'rule: a staged transaction whose coordinator is gone is aborted',
-    file: 'packages/node/src/abandoned-transactions.ts',
+    file: 'packages/range-operations/src/abandoned-transactions.ts',
     find: "const isDecided = state === 'committed' || state === 'aborted'",
     put: "const isDecided = state !== 'pending'",
     test: 'packages/simulator/src/dead-coordinator',

@@ -1,5 +1,5 @@
 import { CordilleraError } from '@cordillera/base'
-import type { Transport } from '@cordillera/wire'
+import type { Transport } from '@cordillera/rpc'
 
 /** The transport of a node that is alone: nothing listens, nobody is reached. */
 export class AloneTransport implements Transport {

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import type { Clock } from '@cordillera/base'
 import { silentLogger } from '@cordillera/base'
 import { Write } from '@cordillera/ranges'
-import { StateStore, stateEngineContract } from '@cordillera/state'
+import { StateStore, stateEngineContract } from '@cordillera/storage'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { ClassicLevelEngine } from './classic-level-engine.js'
 

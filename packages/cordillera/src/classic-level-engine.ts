@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer'
 import { access, mkdir, readdir, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { CordilleraError, type Key } from '@cordillera/base'
-import type { EngineBatch, EngineIterator, EngineSnapshot, LostKeys, StateEngine } from '@cordillera/state'
+import type { EngineBatch, EngineIterator, EngineSnapshot, LostKeys, StateEngine } from '@cordillera/storage'
 import { ClassicLevel, type Iterator, type OpenOptions } from 'classic-level'
 import { assertNothingLost, clearDamagedBlocks, LOST, mendTables, readLostKeys } from './mend-tables.js'
 import { awaitSpareDescriptors, hasSpareDescriptors } from './spare-descriptors.js'
@@ -182,7 +182,7 @@ interface EngineOptions {
 
 const MIB = 1 << 20
 
-/** Measured; see `packages/state/decisions/0004-classic-level-options.md`. */
+/** Measured; see `packages/storage/decisions/state/0004-classic-level-options.md`. */
 const OPTIONS = {
   keyEncoding: 'utf8',
   valueEncoding: 'buffer',

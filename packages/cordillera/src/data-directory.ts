@@ -3,8 +3,7 @@ import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
 import { IDENTITY_FILE, makeRoomToOpen } from '@cordillera/node'
-import type { Disk } from '@cordillera/raft-log'
-import type { StateEngine } from '@cordillera/state'
+import type { Disk, StateEngine } from '@cordillera/storage'
 import { NodeDisk } from './node-disk.js'
 
 /**

@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { CordilleraError, SeededRandom, silentLogger } from '@cordillera/base'
-import { CordilleraNode, type StoredSpans } from '@cordillera/node'
+import { CordilleraNode } from '@cordillera/node'
+import type { StoredSpans } from '@cordillera/range-operations'
 import { defaultReplicasLimits } from '@cordillera/replicas'
 import { startAccepting } from './accept-damage.js'
 import { AloneTransport } from './alone-transport.js'

@@ -3,7 +3,7 @@ import { type FileHandle, mkdir, open, readdir, rename, statfs, unlink } from 'n
 import { join } from 'node:path'
 import { platform } from 'node:process'
 import { assert } from '@cordillera/base'
-import type { Disk, DiskFile } from '@cordillera/raft-log'
+import type { Disk, DiskFile } from '@cordillera/storage'
 
 /**
  * One directory of the real file system as a `Disk`.

@@ -3,7 +3,7 @@ import { readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { type Clock, CordilleraError, paced } from '@cordillera/base'
 import { splitKeyspace } from '@cordillera/ranges'
-import type { LostKeys } from '@cordillera/state'
+import type { LostKeys } from '@cordillera/storage'
 import { findDamagedBlocks, readManifest, type TableFile } from './leveldb-files.js'
 import { awaitSpareDescriptors, isOutOfDescriptors } from './spare-descriptors.js'
 

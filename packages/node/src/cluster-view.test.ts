@@ -9,7 +9,7 @@ import {
   type Picture,
   selectDescriptors,
 } from './cluster-view.js'
-import { foundingDocument } from './founding.js'
+import { foundingDocument } from './joining/founding.js'
 
 const nodes = [1, 2, 3].map((nodeId) => ({ nodeId, peerAddress: `h:${nodeId}`, httpAddress: '', locality: '' }))
 const { descriptors } = foundingDocument('0'.repeat(32), nodes, 4)

@@ -1,4 +1,5 @@
 import type { Key, NodeId, RangeId, ReplicaId } from '@cordillera/base'
+import type { RegisteredNode } from '@cordillera/cluster'
 import { type Descriptor, type Span, splitKeyspace } from '@cordillera/ranges'
 import type { StoreReport } from '@cordillera/replicas'
 import type {
@@ -16,13 +17,6 @@ import type {
  * nodes that answered and the registry in, the admin API's shapes out. A node that did not answer shows as unknown
  * (null), never as zero.
  */
-
-export interface RegisteredNode {
-  readonly nodeId: NodeId
-  readonly peerAddress: string
-  readonly httpAddress: string
-  readonly locality: string
-}
 
 export interface Picture {
   readonly clusterId: string

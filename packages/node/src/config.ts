@@ -1,8 +1,7 @@
 import type { Clock, Logger, Random } from '@cordillera/base'
-import type { Disk, SyncSample } from '@cordillera/raft-log'
 import type { ReplicaObserver, ReplicasLimits } from '@cordillera/replicas'
-import type { StateEngine, StateStoreOptions } from '@cordillera/state'
-import type { Transport } from '@cordillera/wire'
+import type { Transport } from '@cordillera/rpc'
+import type { Disk, StateEngine, StateStoreOptions, SyncSample } from '@cordillera/storage'
 
 /** What a node is told; parsed and complete. */
 export interface NodeConfig {

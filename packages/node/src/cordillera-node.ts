@@ -1,46 +1,42 @@
-import { CordilleraError, everyTick, InvariantViolation, type NodeId, type Timer } from '@cordillera/base'
-import { RaftLog } from '@cordillera/raft-log'
-import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import { Replicas, type SystemSeat } from '@cordillera/replicas'
-import { defaultRouterLimits, Router } from '@cordillera/router'
-import { type StateEngine, StateStore } from '@cordillera/state'
+import { CordilleraError, everyTick, InvariantViolation, type NodeId, SweepPace, type Timer } from '@cordillera/base'
 import {
   Admissions,
   decodeHeartbeat,
   type HeartbeatAnswer,
-  Oracle,
-  Snapshots,
-  TimestampClient,
-} from '@cordillera/system'
-import { PeerLinks } from '@cordillera/wire'
+  Heartbeats,
+  LeaderPlacement,
+  LoadMeter,
+  PlacementDesk,
+} from '@cordillera/cluster'
+import { isUpkeepMethod, RangeUpkeep } from '@cordillera/range-operations'
+import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { Replicas, type SystemSeat } from '@cordillera/replicas'
+import { defaultRouterLimits, Router } from '@cordillera/router'
+import { PeerLinks } from '@cordillera/rpc'
+import { RaftLog, type StateEngine, StateStore } from '@cordillera/storage'
+import { Oracle, Snapshots, TimestampClient } from '@cordillera/timestamps'
 import type { ClusterInfo, NodeInfo, RangeInfo } from './admin.js'
-import { encodeWelcome } from './client-messages.js'
-import { ClientRequests } from './client-requests.js'
+import { encodeWelcome } from './clients/client-messages.js'
+import { ClientRequests } from './clients/client-requests.js'
 import { describeCluster, describeNode, describeRange, type RangeFilter, selectDescriptors } from './cluster-view.js'
 import type { NodeConfig, NodePorts } from './config.js'
-import { type Admit, type FoundedIdentity, Founding } from './founding.js'
-import { createFoundingReplicas } from './founding-replicas.js'
-import { Heartbeats } from './heartbeats.js'
-import type { NodeAt } from './join-messages.js'
+import { type Admit, type FoundedIdentity, Founding } from './joining/founding.js'
+import { createFoundingReplicas } from './joining/founding-replicas.js'
+import type { NodeAt } from './joining/join-messages.js'
+import { Whereabouts } from './joining/node-membership.js'
+import { PeerBook } from './joining/peer-file.js'
 import { type LateHandlers, lateHandlers } from './late-handlers.js'
 import { LatencyWindow } from './latency-window.js'
-import { LeaderPlacement } from './leader-placement.js'
-import { LoadMeter } from './load-meter.js'
 import { type NodeMetrics, takeMetrics } from './metrics.js'
 import { nodeRangeCall } from './node-range-call.js'
 import { NodeReports } from './node-reports.js'
-import { openState, restoreReplicas } from './open-state.js'
-import { PeerBook } from './peer-book.js'
-import { PlacementDesk } from './placement-desk.js'
-import { isUpkeepMethod, RangeUpkeep } from './range-upkeep.js'
 import { whyUnready } from './readiness.js'
-import { RosterKeeper } from './replica-roster.js'
 import { readReplicated } from './replicated-indexes.js'
 import { ServedRanges } from './served-ranges.js'
-import { SpaceMeter } from './space-meter.js'
-import { readStoreReport, StoreTalk } from './store-talk.js'
-import { SweepPace } from './sweep-pace.js'
-import { Whereabouts } from './whereabouts.js'
+import { openState, restoreReplicas } from './store/open-state.js'
+import { RosterKeeper } from './store/replica-roster.js'
+import { SpaceMeter } from './store/space-meter.js'
+import { readStoreReport, StoreTalk } from './store-gossip.js'
 
 /**
  * One node: everything below it put together from ports, in one place, from top to bottom.

@@ -1,6 +1,6 @@
 import { CordilleraError } from '@cordillera/base'
-import type { ClientHandlers, PeerHandlers } from '@cordillera/wire'
-import { isGreeting } from './client-messages.js'
+import type { ClientHandlers, PeerHandlers } from '@cordillera/rpc'
+import { isGreeting } from './clients/client-messages.js'
 
 /** What a node does with what others say, once it has an identity. */
 export interface LateHandlers extends Omit<PeerHandlers, 'onGuest'> {

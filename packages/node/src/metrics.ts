@@ -1,8 +1,7 @@
-import type { RaftLog } from '@cordillera/raft-log'
 import type { Replicas, SpaceLevel, StoreCondition } from '@cordillera/replicas'
 import type { Router, RouterStats } from '@cordillera/router'
-import type { StateStore } from '@cordillera/state'
-import type { PeerLinks } from '@cordillera/wire'
+import type { PeerLinks } from '@cordillera/rpc'
+import type { RaftLog, StateStore } from '@cordillera/storage'
 
 /** Cumulative counters (names end in `Total`) and gauges of one node; flat, never one per range. */
 export interface NodeMetrics {

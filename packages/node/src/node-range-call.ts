@@ -1,7 +1,7 @@
 import type { NodeId } from '@cordillera/base'
 import type { Replicas } from '@cordillera/replicas'
 import type { RangeCall } from '@cordillera/router'
-import type { PeerLinks, RangeRequest } from '@cordillera/wire'
+import type { PeerLinks, RangeRequest } from '@cordillera/rpc'
 
 /**
  * A node's way to replicas: its own in this process, the others over the links.

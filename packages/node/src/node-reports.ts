@@ -1,15 +1,15 @@
 import type { Logger, NodeId, RangeId } from '@cordillera/base'
+import type { LoadMeter, RegisteredNode } from '@cordillera/cluster'
+import type { RangeFinder } from '@cordillera/range-operations'
 import { compareEpochs } from '@cordillera/ranges'
 import { type Replicas, reportRange } from '@cordillera/replicas'
 import type { Router } from '@cordillera/router'
-import type { StateStore } from '@cordillera/state'
-import type { PeerLinks } from '@cordillera/wire'
+import type { PeerLinks } from '@cordillera/rpc'
+import type { StateStore } from '@cordillera/storage'
 import type { NodeRangeReport, NodeReport } from './admin.js'
-import { indexReports, type Picture, type RegisteredNode } from './cluster-view.js'
-import type { FoundedIdentity } from './founding.js'
+import { indexReports, type Picture } from './cluster-view.js'
+import type { FoundedIdentity } from './joining/founding.js'
 import type { LatencyWindow } from './latency-window.js'
-import type { LoadMeter } from './load-meter.js'
-import type { RangeFinder } from './range-finder.js'
 
 /** What nodes tell each other about themselves, and the picture of the cluster that comes of it: as good as who answers in time. */
 export interface NodeReportsParts {

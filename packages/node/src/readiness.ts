@@ -1,6 +1,6 @@
 import type { NodeState } from './admin.js'
+import type { Whereabouts } from './joining/node-membership.js'
 import type { ServedRanges } from './served-ranges.js'
-import type { Whereabouts } from './whereabouts.js'
 
 /**
  * Why a node should be given no new clients, as a sentence for people; undefined: it should. What somebody has asked of it goes before

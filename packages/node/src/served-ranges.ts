@@ -1,9 +1,8 @@
-import { CordilleraError, type NodeId, type RangeId } from '@cordillera/base'
+import { CordilleraError, type NodeId, type RangeId, SweepPace } from '@cordillera/base'
 import type { Descriptor } from '@cordillera/ranges'
 import type { Replica, Replicas } from '@cordillera/replicas'
 import type { Router } from '@cordillera/router'
-import type { PeerLinks } from '@cordillera/wire'
-import { SweepPace } from './sweep-pace.js'
+import type { PeerLinks } from '@cordillera/rpc'
 
 /**
  * Whether this node can have a range served: whether its leader is here, or can be reached from here.

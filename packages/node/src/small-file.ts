@@ -1,5 +1,5 @@
 import { CordilleraError } from '@cordillera/base'
-import type { Disk } from '@cordillera/raft-log'
+import type { Disk } from '@cordillera/storage'
 
 /**
  * Small files that are read whole and replaced whole: the new one is written and synced under another name, renamed over the old

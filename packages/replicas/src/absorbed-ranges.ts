@@ -1,5 +1,5 @@
 import type { RangeId } from '@cordillera/base'
-import type { RefusedReply } from '@cordillera/wire'
+import type { RefusedReply } from '@cordillera/rpc'
 import type { Replica } from './replica.js'
 
 /**

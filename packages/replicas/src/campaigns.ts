@@ -3,7 +3,7 @@ import type { Descriptor } from '@cordillera/ranges'
 import { isAlone } from './open-raft-group.js'
 import type { Replica } from './replica.js'
 import type { ReplicasOptions } from './replicas-options.js'
-import type { StoreWatch } from './store-watch.js'
+import type { StoreWatch } from './store/store-watch.js'
 
 /**
  * Elections that this store begins because a cluster starts, a few hundred at a time: thousands at once answer each other so late

@@ -1,6 +1,6 @@
 import type { Clock, CordilleraError } from '@cordillera/base'
 import type { Entry, RaftGroup } from '@cordillera/raft-core'
-import type { ReplicaState, StateStore } from '@cordillera/state'
+import type { ReplicaState, StateStore } from '@cordillera/storage'
 import type { EntryApplier } from './entry-applier.js'
 import { isAlone } from './open-raft-group.js'
 

@@ -1,6 +1,6 @@
 import type { Key, Version } from '@cordillera/base'
 import { type Descriptor, OUTCOME_UNREADABLE, WriteBlockBuilder, type WriteGuard } from '@cordillera/ranges'
-import type { RangeReply, RangeRequest } from '@cordillera/wire'
+import type { RangeReply, RangeRequest } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
 import { keyIn, readOf, Stores, writeOf } from './testing/stores.js'
 

@@ -1,5 +1,5 @@
-import type { ReplicaState } from '@cordillera/state'
-import type { SnapshotsHost } from './snapshots-host.js'
+import type { ReplicaState } from '@cordillera/storage'
+import type { SnapshotsHost } from './snapshots/snapshots-host.js'
 
 /** See `Replicas.destroy`. */
 export async function destroyReplica(host: SnapshotsHost, state: ReplicaState): Promise<void> {

@@ -36,8 +36,8 @@ import {
   thaw,
   UNREADABLE,
 } from '@cordillera/ranges'
-import { isReadFailure, type NewReplica, type ReplicaState, type StateStore } from '@cordillera/state'
-import type { RangeReply, RefusedReply } from '@cordillera/wire'
+import type { RangeReply, RefusedReply } from '@cordillera/rpc'
+import { isReadFailure, type NewReplica, type ReplicaState, type StateStore } from '@cordillera/storage'
 import { changeDescriptor, leaveDescriptor } from './membership.js'
 import type { PendingBlock, Proposals } from './proposals.js'
 import type { TimestampOrder } from './timestamp-order.js'

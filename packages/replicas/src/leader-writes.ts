@@ -1,7 +1,7 @@
 import type { Term, Version } from '@cordillera/base'
 import { ENTRY_HEADER_BYTES, type RaftGroup } from '@cordillera/raft-core'
 import { joinBlocks } from '@cordillera/ranges'
-import type { RefusedReply } from '@cordillera/wire'
+import type { RefusedReply } from '@cordillera/rpc'
 import type { PendingBlock, Proposals } from './proposals.js'
 import type { ReplicaHost } from './replica-host.js'
 import type { TimestampOrder } from './timestamp-order.js'

@@ -1,5 +1,5 @@
 import { type AdminCommand, type Descriptor, isFrozenBy, WriteBlockBuilder } from '@cordillera/ranges'
-import type { RangeReply, RangeRequest } from '@cordillera/wire'
+import type { RangeReply, RangeRequest } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
 import type { Replica } from './replica.js'
 import { readOf, type Store, Stores, writeOf } from './testing/stores.js'

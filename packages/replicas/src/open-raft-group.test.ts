@@ -1,7 +1,6 @@
 import { ManualClock, SeededRandom } from '@cordillera/base'
-import type { GroupLog } from '@cordillera/raft-log'
 import { DedupTable } from '@cordillera/ranges'
-import type { ReplicaState } from '@cordillera/state'
+import type { GroupLog, ReplicaState } from '@cordillera/storage'
 import { describe, expect, it } from 'vitest'
 import { isOutdated, openRaftGroup } from './open-raft-group.js'
 import { defaultReplicasLimits } from './replicas-options.js'

@@ -1,7 +1,6 @@
 import { assert, type Clock, CordilleraError, type Random, type ReplicaId } from '@cordillera/base'
 import { type HardState, RaftGroup } from '@cordillera/raft-core'
-import type { GroupLog, RaftLog } from '@cordillera/raft-log'
-import type { ReplicaState, StateStore } from '@cordillera/state'
+import type { GroupLog, RaftLog, ReplicaState, StateStore } from '@cordillera/storage'
 import { SPLIT_BASE } from './entry-applier.js'
 import { configurationOf } from './membership.js'
 import type { ReplicasLimits } from './replicas-options.js'

@@ -1,4 +1,4 @@
-import type { RangeReply } from '@cordillera/wire'
+import type { RangeReply } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
 import { type PendingBlock, Proposals } from './proposals.js'
 

@@ -1,5 +1,5 @@
 import type { LogIndex, Term } from '@cordillera/base'
-import type { RangeReply } from '@cordillera/wire'
+import type { RangeReply } from '@cordillera/rpc'
 
 /**
  * Write blocks of one replica on their way: waiting to be proposed, and proposed but not yet applied.

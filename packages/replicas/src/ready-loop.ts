@@ -1,6 +1,6 @@
 import type { Clock } from '@cordillera/base'
 import type { Ready } from '@cordillera/raft-core'
-import type { RaftLog } from '@cordillera/raft-log'
+import type { RaftLog } from '@cordillera/storage'
 import type { Replica } from './replica.js'
 
 /**

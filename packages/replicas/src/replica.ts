@@ -10,7 +10,6 @@ import {
   type Version,
 } from '@cordillera/base'
 import { ENTRY_HEADER_BYTES, type Entry, type Message, type RaftGroup, type Ready } from '@cordillera/raft-core'
-import type { GroupLog } from '@cordillera/raft-log'
 import {
   type AdminCommand,
   type Descriptor,
@@ -23,7 +22,6 @@ import {
   type ReplicaChange,
   WriteBlockBuilder,
 } from '@cordillera/ranges'
-import type { ReplicaState, StateStore } from '@cordillera/state'
 import type {
   RangeReply,
   RangeRequest,
@@ -31,14 +29,15 @@ import type {
   TimestampsRequest,
   VersionedValue,
   WriteRequest,
-} from '@cordillera/wire'
+} from '@cordillera/rpc'
+import type { GroupLog, ReplicaState, StateStore } from '@cordillera/storage'
 import { CommittedEntries } from './committed-entries.js'
 import { EntryApplier } from './entry-applier.js'
 import { LeaderWrites } from './leader-writes.js'
 import { configurationOf, stepsOf } from './membership.js'
 import { type PendingBlock, Proposals, type ReplyTo } from './proposals.js'
+import { ReplicaReads } from './reads/replica-reads.js'
 import type { ReplicaHost, ReplicaLimits, ReplicaObserver } from './replica-host.js'
-import { ReplicaReads } from './replica-reads.js'
 import type { RequestSampler } from './request-sampler.js'
 import { TimestampOrder } from './timestamp-order.js'
 import type { SystemLeadership } from './timestamp-source.js'

@@ -1,11 +1,10 @@
 import type { Clock, Logger, NodeId, Random, RangeId, Version } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
-import type { RaftLog } from '@cordillera/raft-log'
 import type { Descriptor, Lock } from '@cordillera/ranges'
-import type { StateStore } from '@cordillera/state'
-import type { DecidedReply, RangeReply, RangeRequest, SnapshotMessage } from '@cordillera/wire'
+import type { DecidedReply, RangeReply, RangeRequest, SnapshotMessage } from '@cordillera/rpc'
+import type { RaftLog, StateStore } from '@cordillera/storage'
 import type { ReplicaObserver } from './replica-host.js'
-import { defaultStoreLimits, type StoreLimits, type StoreReport } from './store-watch.js'
+import { defaultStoreLimits, type StoreLimits, type StoreReport } from './store/store-watch.js'
 import type { SystemSeat, TimestampSource } from './timestamp-source.js'
 
 /** The way to other nodes; what `PeerLinks` offers. */

@@ -1,5 +1,5 @@
 import { CordilleraError } from '@cordillera/base'
-import type { RangeReply } from '@cordillera/wire'
+import type { RangeReply } from '@cordillera/rpc'
 import { describe, expect, it, vi } from 'vitest'
 import { CAMPAIGNS_MAX } from './campaigns.js'
 import { keyIn, readOf, Stores, writeOf } from './testing/stores.js'

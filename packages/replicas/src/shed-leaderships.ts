@@ -2,7 +2,7 @@ import type { Clock, ReplicaId } from '@cordillera/base'
 import { chooseSuccessor } from './drain-leaderships.js'
 import type { Replica } from './replica.js'
 import type { ReplicaLinks } from './replicas-options.js'
-import type { StoreWatch } from './store-watch.js'
+import type { StoreWatch } from './store/store-watch.js'
 
 /**
  * Keeps leaderships away from a store that is not fit to lead, as long as it is not: those it has are handed over, and its

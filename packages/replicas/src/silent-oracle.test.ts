@@ -1,4 +1,4 @@
-import type { RangeReply } from '@cordillera/wire'
+import type { RangeReply } from '@cordillera/rpc'
 import { expect, it } from 'vitest'
 import { keyIn, readOf, Stores, stepOf, writeOf } from './testing/stores.js'
 

@@ -1,6 +1,6 @@
 import type { NodeId } from '@cordillera/base'
 import { type Descriptor, type SplitCommand, WriteBlockBuilder } from '@cordillera/ranges'
-import type { RangeReply, RangeRequest } from '@cordillera/wire'
+import type { RangeReply, RangeRequest } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
 import type { Replica } from './replica.js'
 import { readOf, type Store, Stores, writeOf } from './testing/stores.js'

@@ -1,6 +1,5 @@
 import { CordilleraError, type Key, type LogIndex, type Version } from '@cordillera/base'
 import { ENTRY_HEADER_BYTES, type Entry, EntryType, sealEntry } from '@cordillera/raft-core'
-import type { GroupLog } from '@cordillera/raft-log'
 import {
   decodeCommands,
   encodeAdminCommand,
@@ -9,8 +8,8 @@ import {
   type RangeRecovery,
   succeededDescriptor,
 } from '@cordillera/ranges'
-import type { ReplicaState } from '@cordillera/state'
-import type { SnapshotsHost } from './snapshots-host.js'
+import type { GroupLog, ReplicaState } from '@cordillera/storage'
+import type { SnapshotsHost } from './snapshots/snapshots-host.js'
 
 /** The commands in the log after the applied index. They may still take effect. */
 export interface LogTail {

@@ -1,6 +1,6 @@
 import type { Key, Term, Version } from '@cordillera/base'
 import type { VersionedValue } from '@cordillera/ranges'
-import type { TimestampsRequest } from '@cordillera/wire'
+import type { TimestampsRequest } from '@cordillera/rpc'
 
 /**
  * Where timestamps come from, and what runs beside the leader of the system range: ports, implemented by `system`.

@@ -1,6 +1,6 @@
 import type { Version } from '@cordillera/base'
 import type { Descriptor } from '@cordillera/ranges'
-import type { RangeReply, RangeRequest } from '@cordillera/wire'
+import type { RangeReply, RangeRequest } from '@cordillera/rpc'
 import { describe, expect, it, vi } from 'vitest'
 import { keyIn, readOf, type Store, Stores, writeOf } from './testing/stores.js'
 

@@ -1,6 +1,6 @@
 import type { Version } from '@cordillera/base'
 import type { Descriptor } from '@cordillera/ranges'
-import type { RangeReply, WriteRequest, WriteStamp } from '@cordillera/wire'
+import type { RangeReply, WriteRequest, WriteStamp } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
 import type { Replica } from './replica.js'
 import { keyIn, readOf, type Store, Stores, writeOf } from './testing/stores.js'

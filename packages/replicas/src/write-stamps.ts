@@ -1,6 +1,6 @@
 import type { NodeId, Version } from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import type { WriteRequest, WriteStamp } from '@cordillera/wire'
+import type { WriteRequest, WriteStamp } from '@cordillera/rpc'
 import type { Replica } from './replica.js'
 
 /**

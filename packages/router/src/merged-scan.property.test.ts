@@ -1,5 +1,5 @@
 import { CordilleraError, type Key, keyFromBytes, prefixEnd } from '@cordillera/base'
-import type { ScannedEntry } from '@cordillera/wire'
+import type { ScannedEntry } from '@cordillera/rpc'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { MergedScan, type MergedScanPlan } from './merged-scan.js'

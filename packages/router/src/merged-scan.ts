@@ -1,5 +1,5 @@
 import { type CordilleraError, type Key, prefixEnd } from '@cordillera/base'
-import type { ScannedEntry } from '@cordillera/wire'
+import type { ScannedEntry } from '@cordillera/rpc'
 import { type ScanParts, type ScanPlan, type ScanResult, ScanWalk } from './scan-walk.js'
 
 /**

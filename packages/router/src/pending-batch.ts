@@ -19,7 +19,7 @@ import type {
   TimestampsReply,
   TimestampsRequest,
   VersionedValue,
-} from '@cordillera/wire'
+} from '@cordillera/rpc'
 import type { Numbering } from './numbering.js'
 import type { Route } from './route.js'
 

@@ -1,5 +1,5 @@
 import type { NodeId } from '@cordillera/base'
-import type { RangeReply, RangeRequest } from '@cordillera/wire'
+import type { RangeReply, RangeRequest } from '@cordillera/rpc'
 
 /**
  * The router's way to a replica, here or far away: a port, implemented by `node` over its own replicas and its links.

@@ -1,6 +1,6 @@
 import { CordilleraError, type NodeId } from '@cordillera/base'
 import { type OutcomeCode, outcomeKind, PREFIXED_KEY_BYTES_MAX, VALUE_BYTES_MAX } from '@cordillera/ranges'
-import type { RefusedReply } from '@cordillera/wire'
+import type { RefusedReply } from '@cordillera/rpc'
 import type { AnyBatch } from './pending-batch.js'
 import type { Route } from './route.js'
 import type { RouterStats } from './router-stats.js'

@@ -1,6 +1,6 @@
 import type { NodeId } from '@cordillera/base'
 import type { ReplicaPlace } from '@cordillera/ranges'
-import type { RangeReply } from '@cordillera/wire'
+import type { RangeReply } from '@cordillera/rpc'
 
 /**
  * What becomes of a request's operations, and whom to ask next: pure functions, pinned by a table test.

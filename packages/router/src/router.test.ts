@@ -7,7 +7,7 @@ import {
   SESSION_ENDED,
   VALUE_BYTES_MAX,
 } from '@cordillera/ranges'
-import type { RangeReply, ScanRequest, TimestampsRequest, WriteRequest } from '@cordillera/wire'
+import type { RangeReply, ScanRequest, TimestampsRequest, WriteRequest } from '@cordillera/rpc'
 import { describe, expect, test } from 'vitest'
 import {
   codeOf,

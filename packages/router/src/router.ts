@@ -1,6 +1,6 @@
 import type { Clock, CordilleraError, Key, Logger, NodeId, RangeId, Timer, Version } from '@cordillera/base'
 import { type Descriptor, SYSTEM_SPAN, type WriteGuard } from '@cordillera/ranges'
-import type { DecidedReply, RangeReply, RefusedReply, TimestampsReply, VersionedValue } from '@cordillera/wire'
+import type { DecidedReply, RangeReply, RefusedReply, TimestampsReply, VersionedValue } from '@cordillera/rpc'
 import { Admission } from './admission.js'
 import type { RouterLimits } from './limits.js'
 import type { MergedScanPlan } from './merged-scan.js'

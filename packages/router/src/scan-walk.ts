@@ -1,6 +1,6 @@
 import { CordilleraError, type Key, type Version } from '@cordillera/base'
 import type { Descriptor } from '@cordillera/ranges'
-import type { ScannedEntry } from '@cordillera/wire'
+import type { ScannedEntry } from '@cordillera/rpc'
 import type { Done, PageResult, PageSpan } from './pending-batch.js'
 
 /**

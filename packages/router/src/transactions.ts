@@ -17,7 +17,7 @@ import {
   type TransactionStep,
   type WriteGuard,
 } from '@cordillera/ranges'
-import type { DecidedReply } from '@cordillera/wire'
+import type { DecidedReply } from '@cordillera/rpc'
 import type { RouterLimits } from './limits.js'
 import type { Numbering } from './numbering.js'
 import type { Done, TransactionAsked } from './pending-batch.js'

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import type { StateEngine } from '@cordillera/state'
+import type { StateEngine } from '@cordillera/storage'
 
 /** Of `state`'s engine keys those of data, whichever replica they belong to. */
 const DATA_SPAN = { start: 'd', end: 'e', reverse: false } as const

@@ -1,5 +1,5 @@
 import { SYSTEM_RANGE_ID, systemKey } from '@cordillera/ranges'
-import { ORACLE_KEY } from '@cordillera/system'
+import { ORACLE_KEY } from '@cordillera/timestamps'
 import { describe, expect, test } from 'vitest'
 import { differences, miscounted, tornOrOld, unbalanced, undrained, unrepaired } from './verdicts.js'
 

@@ -1,6 +1,6 @@
 import type { Key, LogIndex, RangeId, ReplicaId } from '@cordillera/base'
 import { type Descriptor, SYSTEM_RANGE_ID, systemKey } from '@cordillera/ranges'
-import { ORACLE_KEY } from '@cordillera/system'
+import { ORACLE_KEY } from '@cordillera/timestamps'
 
 /** What is right and what is not, as functions of what was seen alone, so that each can be shown a case that it must find. */
 

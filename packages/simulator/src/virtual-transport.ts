@@ -1,5 +1,5 @@
 import { assert, type Clock, CordilleraError, type Incarnation, type NodeId, type Timer } from '@cordillera/base'
-import { FRAME_BYTES_MAX, type NodeIdentity, type Transport, type TransportHandlers } from '@cordillera/wire'
+import { FRAME_BYTES_MAX, type NodeIdentity, type Transport, type TransportHandlers } from '@cordillera/rpc'
 import type { Parcel, VirtualHost } from './virtual-network.js'
 import type { VirtualSocket } from './virtual-socket.js'
 

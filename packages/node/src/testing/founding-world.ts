@@ -1,10 +1,10 @@
 import { type Clock, CordilleraError, type Logger, ManualClock, SeededRandom, silentLogger } from '@cordillera/base'
-import { type CrashKeeps, type Disk, type DiskOperation, MemoryDisk } from '@cordillera/raft-log'
-import type { StateEngine } from '@cordillera/state'
-import type { Transport } from '@cordillera/wire'
+import type { Transport } from '@cordillera/rpc'
+import type { StateEngine } from '@cordillera/storage'
+import { type CrashKeeps, type Disk, type DiskOperation, MemoryDisk } from '@cordillera/storage'
 import type { FoundingConfig, NodeConfig } from '../config.js'
-import { type FoundedIdentity, Founding } from '../founding.js'
-import { decodeIdentity, type Identity } from '../identity.js'
+import { type FoundedIdentity, Founding } from '../joining/founding.js'
+import { decodeIdentity, type Identity } from '../joining/identity.js'
 
 /**
  * Machines with a disk each, on which processes do nothing but found a cluster; a network that carries guests' questions.

@@ -1,6 +1,5 @@
 import { ManualClock, type NodeId, type RangeId, SeededRandom, silentLogger, type Version } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
-import { MemoryDisk, RaftLog } from '@cordillera/raft-log'
 import {
   type Descriptor,
   initialSpans,
@@ -10,8 +9,8 @@ import {
   type TransactionStep,
   WriteBlockBuilder,
 } from '@cordillera/ranges'
-import { MemoryEngine, StateStore } from '@cordillera/state'
-import type { DecidedReply, RangeReply, RangeRequest, SnapshotMessage } from '@cordillera/wire'
+import type { DecidedReply, RangeReply, RangeRequest, SnapshotMessage } from '@cordillera/rpc'
+import { MemoryDisk, MemoryEngine, RaftLog, StateStore } from '@cordillera/storage'
 import { Replicas } from '../replicas.js'
 import { defaultReplicasLimits, type ReplicasLimits } from '../replicas-options.js'
 import { ManualOracle, RecordedSeat } from './manual-oracle.js'

@@ -14,7 +14,7 @@ import {
   type TransactionRecord,
   WriteBlockBuilder,
 } from '@cordillera/ranges'
-import type { DecidedReply } from '@cordillera/wire'
+import type { DecidedReply } from '@cordillera/rpc'
 import { defaultRouterLimits } from '../limits.js'
 import { Numbering } from '../numbering.js'
 import type { AnyBatch } from '../pending-batch.js'

@@ -8,7 +8,7 @@ import {
   type Version,
 } from '@cordillera/base'
 import { type Command, type Descriptor, decodeWriteBlock } from '@cordillera/ranges'
-import type { RangeReply, RangeRequest, ReadRequest, ScanRequest, VersionedValue, WriteRequest } from '@cordillera/wire'
+import type { RangeReply, RangeRequest, ReadRequest, ScanRequest, VersionedValue, WriteRequest } from '@cordillera/rpc'
 import { defaultRouterLimits, type RangeCall, Router, type RouterLimits, type SnapshotSource } from '../index.js'
 import { VirtualClock } from './virtual-clock.js'
 

@@ -7,7 +7,7 @@ import {
   type ReplicaPlace,
   spanContains,
 } from '@cordillera/ranges'
-import type { RangeReply, RangeRequest, ReadRequest, ScannedEntry, ScanRequest, WriteRequest } from '@cordillera/wire'
+import type { RangeReply, RangeRequest, ReadRequest, ScannedEntry, ScanRequest, WriteRequest } from '@cordillera/rpc'
 import type { RangeCall } from '../index.js'
 
 /** What goes wrong, each a chance in 100 for a request or, for the last two, for a step. */

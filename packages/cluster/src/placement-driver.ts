@@ -1,0 +1,417 @@
+import { type Clock, CordilleraError, type Key, type Logger, type NodeId, type RangeId } from '@cordillera/base'
+import type { Descriptor, Span } from '@cordillera/ranges'
+import type { IdAllocator, SystemTable } from '@cordillera/router'
+import { ClusterIndex, type Heartbeat } from './cluster-index.js'
+import { type ClusterSettings, SettingsTable } from './cluster-settings.js'
+import { DecisionPace } from './decision-pace.js'
+import { type HeartbeatAnswer, nodeSettingsOf } from './heartbeat-answer.js'
+import { Memberships } from './memberships.js'
+import { NodeTasks } from './node-tasks.js'
+import { isNodeTask, type RangeTask } from './operator.js'
+import { type OperatorActions, Operators } from './operators.js'
+import { isInPicture, operatorOf } from './operators-in-picture.js'
+import {
+  type ClusterPicture,
+  defaultPlacementSettings,
+  type Membership,
+  type NodePicture,
+  type PlacementSettings,
+} from './rules/cluster-picture.js'
+import { decide, explainRange } from './rules/decide.js'
+import { type DecommissionAnswer, decideDecommission } from './rules/decommission.js'
+import { drainObstacle } from './rules/drain-obstacle.js'
+import type { Locality } from './rules/locality.js'
+import type { Decision, Explanation, Operator } from './rules/operator.js'
+
+/**
+ * What places ranges, beside the leader of the system range: about once a second it makes a picture of the cluster from what nodes
+ * have told it, has `placement` decide, and begins operators. A new leader goes on with the operators that it finds, and hears
+ * everything else anew; nothing of what an earlier one knew is needed for it.
+ */
+export interface PlacementDriverParts {
+  readonly table: SystemTable
+  readonly ids: Pick<IdAllocator, 'allocate'>
+  readonly actions: RangeActions
+  readonly clock: Clock
+  readonly logger: Logger
+  /** Every node of the cluster, as far as is known. */
+  nodes(): readonly { readonly nodeId: NodeId; readonly locality: Locality }[]
+  /** Those that were heard of and are not registered yet among them. */
+  heardOf(): Iterable<NodeId>
+  /** Whether it is heard, here. */
+  isUp(nodeId: NodeId): boolean
+  /** Whether its disk is well and has room, as far as this node was told. */
+  isFit(nodeId: NodeId): boolean
+  /** A person, or the founding, put a boundary there; as {@link readPins} has read last. */
+  isPinned(start: Key): boolean
+  readPins(): Promise<void>
+  /** Every range that this node knows of, led or not. */
+  descriptors(): Iterable<Descriptor>
+  /** Has {@link descriptors} know what the nodes that can be reached know of ranges with these keys. */
+  survey(spans: readonly Span[]): Promise<void>
+  /** Ranges of a cluster that was just founded. */
+  readonly rangesMin: number
+}
+
+export interface RangeActions {
+  /** See `OperatorActions`. */
+  perform(task: RangeTask, timeoutMs: number): Promise<object | undefined>
+  abandon(task: RangeTask): Promise<void>
+  /** What an operator that was decided on is to do, with all that must be fixed. Rejects as `perform` does. */
+  plan(operator: Operator): Promise<RangeTask>
+}
+
+interface Seat {
+  readonly operators: Operators
+  readonly index: ClusterIndex
+  readonly memberships: Memberships
+  readonly nodeTasks: NodeTasks
+  readonly sinceMs: number
+  /** Since when a node has been heard, or not. */
+  readonly contacts: Map<NodeId, NodePicture['contact']>
+  /** Decided, and not durable yet. */
+  readonly planning: Map<RangeId, Operator>
+  /** As read last. */
+  settings: ClusterSettings | undefined
+  isLoaded: boolean
+  refreshedAtMs: number
+  readonly pace: DecisionPace
+  /** Of settings and memberships, begun so far. */
+  readings: number
+  /** Since when nobody has said of some range that he leads it, nor of any new one; others were not asked for it since. */
+  unledSinceMs: number | undefined
+  /** Ranges that were led when this was looked at last. */
+  ledCount: number
+  /** Keys of which nobody knew anything when everybody was asked last. */
+  unknown: readonly Span[]
+}
+
+const RETRY_MS = 500
+const REFRESH_MS = 5_000
+/** A node whose heartbeats fail to come for so long is not heard. */
+const SILENT_MS = 6_000
+/** Of what nobody has said for so long that he leads it, others are asked where it is, and again after so long. */
+const SURVEY_MS = 5_000
+/** The nodes of a cluster that starts have elected all leaders by then, if they can. */
+const STARTING_MS = 30_000
+/** What is done shows in the picture by then: with the next heartbeat of whoever leads. */
+const UNSEEN_MS = 4_000
+/** How long what has failed is left alone. */
+const BACK_OFF_MS = 30_000
+const OPERATOR_MS = 600_000
+
+export class PlacementDriver {
+  readonly #parts: PlacementDriverParts
+  #seat: Seat | undefined
+
+  constructor(parts: PlacementDriverParts) {
+    this.#parts = parts
+  }
+
+  /** This node's replica of the system range leads. Replaces an earlier leadership. */
+  onLeading(): void {
+    this.onLeadingEnded()
+    const { table, clock, actions: rangeActions } = this.#parts
+    const index = new ClusterIndex()
+    const memberships = new Memberships(table)
+    const nodeTasks = new NodeTasks({
+      ...{ clock, index, memberships },
+      isHeard: (nodeId) => this.#isHeard(seat, nodeId, clock.now()),
+      tryPicture: () => this.#tryPicture(seat),
+      isCurrent: () => this.#seat === seat,
+    })
+    const actions: OperatorActions = {
+      perform: (task, ms) => (isNodeTask(task) ? nodeTasks.perform(task, ms) : rangeActions.perform(task, ms)),
+      abandon: (task) => (isNodeTask(task) ? nodeTasks.abandon(task) : rangeActions.abandon(task)),
+    }
+    const seat: Seat = {
+      operators: new Operators({ ...this.#parts, actions }),
+      ...{ index, memberships, nodeTasks },
+      sinceMs: clock.now(),
+      contacts: new Map(),
+      planning: new Map(),
+      settings: undefined,
+      isLoaded: false,
+      refreshedAtMs: Number.NEGATIVE_INFINITY,
+      pace: new DecisionPace(),
+      readings: 0,
+      unledSinceMs: clock.now(),
+      ledCount: 0,
+      unknown: [],
+    }
+    this.#seat = seat
+    this.#load(seat)
+  }
+
+  onLeadingEnded(): void {
+    this.#seat?.operators.close()
+    this.#seat = undefined
+  }
+
+  /** Throws `UNAVAILABLE` where the system range is not led, or the operators have not been read yet. */
+  get operators(): Operators {
+    if (this.#seat?.isLoaded !== true) {
+      throw new CordilleraError('UNAVAILABLE', {
+        detail: 'the placement driver is not on this node, or has just started',
+      })
+    }
+    return this.#seat.operators
+  }
+
+  /** A node has told what has changed. Throws `UNAVAILABLE` where the system range is not led. */
+  onHeartbeat(nodeId: NodeId, heartbeat: Heartbeat): HeartbeatAnswer {
+    const seat = this.#seat
+    if (seat === undefined) throw notHere()
+    const resync = !seat.index.onHeartbeat(nodeId, heartbeat, this.#parts.clock.now())
+    const settings = seat.settings && nodeSettingsOf(seat.settings)
+    return { resync, membership: seat.nodeTasks.tell(nodeId), ...(settings && { settings }) }
+  }
+
+  /** To be called about once a second. */
+  onRound(): void {
+    const seat = this.#seat
+    if (seat?.isLoaded !== true) return
+    const { clock, logger } = this.#parts
+    const beganMs = clock.now()
+    if (beganMs - seat.refreshedAtMs >= REFRESH_MS) this.#refresh(seat)
+    if (!seat.pace.isDue(beganMs, () => this.#outlook(seat, beganMs))) return
+    this.#survey(seat)
+    const picture = this.#tryPicture(seat)
+    if (picture === undefined) return
+    const decisions = decide(picture)
+    for (const decision of decisions) {
+      this.#begin(seat, decision).catch((error) => {
+        logger.debug('decision-not-begun', { ...decision.operator, error: String(error) })
+      })
+    }
+    if (decisions.length > 0 || picture.underWay.length > 0) return
+    // What is due when a node has been there, or away, for long enough is not to wait.
+    const isCalm = picture.nodes.every(({ membership, contact }) => {
+      const mayLead = contact.kind === 'up' && beganMs - contact.sinceMs >= picture.settings.leaderGraceMs
+      return mayLead || membership === 'decommissioned'
+    })
+    seat.pace.rest(beganMs, picture.ranges.length, isCalm ? this.#outlook(seat, beganMs) : undefined)
+  }
+
+  /** The same as long as there is nothing new of ranges and nodes, nor of what is wanted of them. */
+  #outlook(seat: Seat, nowMs: number): string {
+    const { nodes, isFit } = this.#parts
+    const seen = nodes().map(({ nodeId }) => {
+      return [nodeId, membershipIn(seat, nodeId), this.#isHeard(seat, nodeId, nowMs), isFit(nodeId)]
+    })
+    return JSON.stringify([seat.index.changes, seat.settings, seen])
+  }
+
+  /** What every rule says of the range now. Throws `UNAVAILABLE` where nothing is known yet. */
+  explain(rangeId: RangeId): Explanation[] {
+    return explainRange(this.#picture(), rangeId)
+  }
+
+  /** Nodes that are none any more; empty where nobody places ranges. */
+  decommissioned(): NodeId[] {
+    return this.#seat?.memberships.decommissioned() ?? []
+  }
+
+  membershipOf(nodeId: NodeId): Membership {
+    if (this.#seat === undefined) throw notHere()
+    return membershipIn(this.#seat, nodeId)
+  }
+
+  /** What keeps a node from giving its leaderships away; undefined: nothing that is known here yet. */
+  drainObstacle(nodeId: NodeId): string | undefined {
+    const picture = this.#seat === undefined ? undefined : this.#tryPicture(this.#seat)
+    return picture && drainObstacle(picture, nodeId)
+  }
+
+  /** Whether a node may be emptied. Throws `UNAVAILABLE` where nothing is known yet, or not enough of a node that has just come. */
+  decommissionOf(nodeId: NodeId): DecommissionAnswer {
+    const answer = decideDecommission(this.#picture(), nodeId)
+    const newcomer = answer.verdict === 'blocked' ? this.#newcomer() : undefined
+    if (newcomer === undefined) return answer
+    throw new CordilleraError('UNAVAILABLE', { detail: `node ${newcomer} has just joined: ${answer.detail}` })
+  }
+
+  /** A node that is there, and is not in the picture as such yet. */
+  #newcomer(): NodeId | undefined {
+    const { heardOf, isUp, nodes } = this.#parts
+    const registered = new Set(nodes().map(({ nodeId }) => nodeId))
+    const isNew = (id: NodeId): boolean => !registered.has(id) || this.#seat?.index.heardAtMs(id) === undefined
+    for (const nodeId of heardOf()) if (isUp(nodeId) && isNew(nodeId)) return nodeId
+    return undefined
+  }
+
+  #picture(): ClusterPicture {
+    const picture = this.#seat === undefined ? undefined : this.#tryPicture(this.#seat)
+    if (picture === undefined) {
+      throw new CordilleraError('UNAVAILABLE', { detail: 'the placement driver has not heard of every range yet' })
+    }
+    return picture
+  }
+
+  /** Undefined: not everything has been heard of yet, or the settings have not been read. */
+  #tryPicture(seat: Seat): ClusterPicture | undefined {
+    const { clock, nodes, isPinned, isFit } = this.#parts
+    const nowMs = clock.now()
+    if (seat.settings === undefined || !this.#hasHeardAll(seat, nowMs)) return undefined
+    const ranges = seat.index.ranges().map((range, i, all) => {
+      const isHeard = this.#isHeard(seat, range.leader, nowMs)
+      const { start } = range.descriptor
+      // No merge reaches over what is unknown.
+      const startIsPinned = isPinned(start) || all[i - 1]?.descriptor.end !== start
+      return { startIsPinned, ...range, leader: isHeard ? range.leader : 0 }
+    })
+    const pictured = nodes().map(({ nodeId, locality }): NodePicture => {
+      const contact = this.#contact(seat, nodeId, nowMs)
+      return { nodeId, locality, membership: membershipIn(seat, nodeId), contact, isUnfit: !isFit(nodeId) }
+    })
+    const underWay = new Map(seat.planning)
+    for (const { task, state, isLast } of seat.operators.recent(UNSEEN_MS, BACK_OFF_MS)) {
+      // A range that is being recovered has no leader: nothing is decided about it, and nothing begins.
+      if (isNodeTask(task) || task.kind === 'recover') continue
+      // What a later one has undone never shows, and is not to be waited for.
+      const isOver = state === 'done' && (!isLast || isInPicture(task, ranges))
+      if (!isOver) underWay.set(task.rangeId, operatorOf(task, seat.index))
+    }
+    const settings = settingsOf(seat.settings, this.#parts.rangesMin)
+    return { nowMs, settings, nodes: pictured, ranges, underWay: [...underWay.values()] }
+  }
+
+  /**
+   * All nodes that can be reached have told what they lead, and that is everything; or who has told nothing of a range has had his
+   * time, and others were asked for it. What nobody at all knows of is not in the picture: nothing can be done about it.
+   */
+  #hasHeardAll({ index, sinceMs, unknown }: Seat, nowMs: number): boolean {
+    const { nodes, isUp } = this.#parts
+    if (!index.isWholeBut(unknown)) return false
+    if (nowMs - sinceMs >= SILENT_MS) return true
+    return nodes().every(({ nodeId }) => !isUp(nodeId) || index.heardAtMs(nodeId) !== undefined)
+  }
+
+  #survey(seat: Seat): void {
+    const { clock, logger, survey, descriptors } = this.#parts
+    const nowMs = clock.now()
+    const unled = seat.index.unled()
+    if (unled.length === 0) {
+      seat.unledSinceMs = undefined
+      seat.unknown = []
+      return
+    }
+    const { ledCount } = seat.index
+    // Elections are under way, thousands of them where a cluster starts.
+    if (ledCount > seat.ledCount && nowMs - seat.sinceMs < STARTING_MS) seat.unledSinceMs = nowMs
+    seat.ledCount = ledCount
+    seat.unledSinceMs ??= nowMs
+    if (nowMs - seat.unledSinceMs < SURVEY_MS) return
+    seat.unledSinceMs = nowMs
+    survey(unled).then(
+      () => {
+        seat.index.fillGaps(descriptors(), clock.now())
+        seat.unknown = seat.index.gaps()
+      },
+      (error) => logger.error('ranges-not-surveyed', { error: String(error) }),
+    )
+  }
+
+  #isHeard(seat: Seat, nodeId: NodeId, nowMs: number): boolean {
+    const heardAtMs = seat.index.heardAtMs(nodeId)
+    return this.#parts.isUp(nodeId) && heardAtMs !== undefined && nowMs - heardAtMs < SILENT_MS
+  }
+
+  #contact(seat: Seat, nodeId: NodeId, nowMs: number): NodePicture['contact'] {
+    const kind = this.#isHeard(seat, nodeId, nowMs) ? 'up' : 'down'
+    const known = seat.contacts.get(nodeId)
+    if (known?.kind === kind) return known
+    // Who was there when this driver began has been there for long enough; who was not is counted from then on.
+    const contact = { kind, sinceMs: known === undefined ? seat.sinceMs : nowMs } as const
+    seat.contacts.set(nodeId, contact)
+    return contact
+  }
+
+  async #begin(seat: Seat, { operator, code, detail }: Decision): Promise<void> {
+    const { rangeId } = operator
+    if (seat.planning.has(rangeId) || seat.operators.of(`range ${rangeId}`) !== undefined) return
+    seat.planning.set(rangeId, operator)
+    try {
+      const task = await this.#parts.actions.plan(operator)
+      // It may have been switched off while that was planned.
+      const isStillWanted = this.#seat === seat && seat.settings?.placementEnabled === true
+      if (isStillWanted) await seat.operators.start(task, `${code}: ${detail}`, OPERATOR_MS)
+    } finally {
+      seat.planning.delete(rangeId)
+    }
+  }
+
+  /** Reads the settings and memberships: what is decided once it resolves goes by them. Rejects as they are read. */
+  async refresh(): Promise<void> {
+    const seat = this.#seat
+    if (seat === undefined) throw notHere()
+    await this.#read(seat)
+    seat.pace.wake()
+  }
+
+  #refresh(seat: Seat): void {
+    this.#read(seat).catch((error) => this.#parts.logger.debug('settings-unread', { error: String(error) }))
+  }
+
+  async #read(seat: Seat): Promise<void> {
+    const { table, clock, readPins } = this.#parts
+    seat.refreshedAtMs = clock.now()
+    const reading = ++seat.readings
+    const operators = seat.isLoaded ? seat.operators.refresh() : undefined
+    const reads = [new SettingsTable(table).read(), seat.memberships.refresh(), readPins(), operators] as const
+    const [settings] = await Promise.all(reads)
+    // One that was begun earlier has older news.
+    if (reading === seat.readings) seat.settings = settings
+  }
+
+  #load(seat: Seat): void {
+    if (this.#seat !== seat) return
+    const { clock, logger } = this.#parts
+    seat.operators.load().then(
+      () => {
+        seat.isLoaded = true
+        logger.info('placement-driver-began', { operators: seat.operators.list().length })
+      },
+      (error) => {
+        logger.debug('operators-unread', { error: String(error) })
+        clock.after(RETRY_MS, () => this.#load(seat))
+      },
+    )
+  }
+}
+
+/**
+ * A node counts as draining, or as leaving, from the moment that somebody is told it may: whoever asks for another one meanwhile is
+ * told of both.
+ */
+function membershipIn({ memberships, operators }: Seat, nodeId: NodeId): Membership {
+  const membership = memberships.of(nodeId)
+  const kind = operators.taskOf(`node ${nodeId}`)?.kind
+  if (kind === 'drain' && membership === 'member') return 'draining'
+  return kind === 'decommission' && membership !== 'decommissioned' ? 'decommissioning' : membership
+}
+
+/** What a node says that does not place ranges. */
+export const NOT_HERE = 'the placement driver is not on this node, or has just started'
+
+function notHere(): CordilleraError {
+  return new CordilleraError('UNAVAILABLE', { detail: NOT_HERE })
+}
+
+function settingsOf(settings: ClusterSettings, rangesMin: number): PlacementSettings {
+  const isOff = (value: number): boolean => value === 0
+  const { rangeMergeBytes, rangeSplitLoadPerSec, movesPerNodeMax } = settings
+  return {
+    ...defaultPlacementSettings,
+    placementEnabled: settings.placementEnabled,
+    replicas: settings.replicas,
+    rangeSplitBytes: settings.rangeSplitBytes,
+    rangeMergeBytes,
+    mergeCooldownMs: settings.rangeMergeCooldownMs,
+    splitLoadPerSec: isOff(rangeSplitLoadPerSec) ? Number.POSITIVE_INFINITY : rangeSplitLoadPerSec,
+    rangesMin,
+    deadAfterMs: settings.deadNodeAfterMs,
+    balanceTolerance: settings.balanceTolerance,
+    movesPerNodeMax,
+  }
+}

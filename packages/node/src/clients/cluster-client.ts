@@ -1,0 +1,248 @@
+import {
+  CLIENT_IDS_FROM,
+  type Clock,
+  CordilleraError,
+  type Key,
+  type Logger,
+  type NodeId,
+  type Random,
+  type RangeId,
+  type Version,
+} from '@cordillera/base'
+import { StoredSpans } from '@cordillera/range-operations'
+import { defaultRouterLimits, Router } from '@cordillera/router'
+import { type PeerHandlers, PeerLinks, type Transport } from '@cordillera/rpc'
+import { Snapshots, TimestampClient } from '@cordillera/timestamps'
+import { readRanges } from './client-messages.js'
+import { ClusterAddresses } from './cluster-addresses.js'
+
+/**
+ * A cluster's client without a node: the same router that nodes have, over links to them.
+ *
+ * It learns the ranges and their leaders, and sends straight to those; it asks the oracle itself, and so its snapshots hold the safe
+ * point as a node's do, for a minute at most after it has gone. It numbers its writes in one session,
+ * and gives that back to the ranges when it closes.
+ */
+export interface ClientPorts {
+  /** Need not listen. */
+  readonly transport: Transport
+  readonly clock: Clock
+  readonly random: Random
+  readonly logger: Logger
+}
+
+/** Clients do not restart. Each one has a new id. */
+const INCARNATION = 1
+const ASK_MS = 2_000
+const RETRY_MS = 50
+/** How often ranges are asked for. */
+const RANGES_PAUSE_MS = 50
+const FAREWELL_MS = 500
+const LEAVING = { oldestSnapshot: Number.MAX_SAFE_INTEGER, hasSnapshots: false }
+
+export class ClusterClient {
+  readonly snapshots: Snapshots
+  readonly spans: StoredSpans
+  readonly #ports: ClientPorts
+  readonly #links: PeerLinks
+  readonly #addresses: ClusterAddresses
+  readonly #timestamps: TimestampClient
+  readonly #id: NodeId
+  #router: Router | undefined
+  #rangesAtMs = Number.NEGATIVE_INFINITY
+  #isLeaving = false
+  #failure: Error | undefined
+  #onUp: () => void = () => {}
+
+  /**
+   * Resolves once the cluster serves this client. Rejects with HANDSHAKE_REFUSED (details: `reason`), or with UNAVAILABLE when that
+   * does not come to pass within `timeoutMs`; nothing is left open then.
+   */
+  static async connect(addresses: readonly string[], timeoutMs: number, ports: ClientPorts): Promise<ClusterClient> {
+    const client = new ClusterClient(addresses, ports)
+    try {
+      await client.#begin(ports.clock.now() + timeoutMs)
+      return client
+    } catch (error) {
+      await client.close()
+      throw error
+    }
+  }
+
+  private constructor(addresses: readonly string[], ports: ClientPorts) {
+    const { transport, clock, random, logger } = ports
+    this.#ports = ports
+    this.#id = clientId(random)
+    this.#links = new PeerLinks({ transport, clock, logger, durableBatch: () => 0, handlers: this.#handlers() })
+    this.#addresses = new ClusterAddresses({ addresses, transport, links: this.#links, clock, logger })
+    this.spans = new StoredSpans({
+      ...{ clock, nodes: () => this.#addresses.up() },
+      ask: (node, method, span, timeoutMs) => this.#links.ask(node, method, span, timeoutMs),
+    })
+    this.snapshots = new Snapshots({ clock, client: () => this.#timestamps })
+    this.#timestamps = new TimestampClient({
+      router: () => this.router,
+      clock,
+      systemReplica: () => ({ replicaId: 0, term: 0 }),
+      reportSnapshots: () => (this.#isLeaving ? LEAVING : this.snapshots.report()),
+      onSafePoint: () => {},
+    })
+  }
+
+  get router(): Router {
+    return this.#router!
+  }
+
+  /** Why it serves no more, when that was not asked for. */
+  get failure(): Error | undefined {
+    return this.#failure
+  }
+
+  /** Answers whatever waits as if its deadline had passed, and leaves nothing open. Idempotent. */
+  async close(): Promise<void> {
+    if (!this.#isLeaving) {
+      this.#isLeaving = true
+      if (this.#router !== undefined) await this.#sayFarewell(this.#router)
+      this.#addresses.close()
+      this.#timestamps.close()
+      this.#router?.close()
+    }
+    await this.#links.close()
+  }
+
+  async #begin(deadlineMs: number): Promise<void> {
+    const { random, clock } = this.#ports
+    await this.#links.start()
+    const clusterId = await this.#addresses.find(deadlineMs)
+    const identity = { clusterId, nodeId: this.#id, incarnation: INCARNATION }
+    this.#links.identify(identity, { recoveredBatch: 0, nonce: random.u32() })
+    this.#addresses.dial()
+    let begunAt: Version
+    for (;;) {
+      try {
+        begunAt = await this.#askTimestamp()
+        break
+      } catch (error) {
+        if (clock.now() >= deadlineMs || this.#isLeaving) throw error
+        await this.#pause()
+      }
+    }
+    this.#router = this.#newRouter(begunAt)
+    this.#timestamps.start(begunAt)
+    // If nobody tells now, whoever needs to know asks again.
+    this.#onMissing('')
+  }
+
+  /** Ends early when a node is connected. */
+  #pause(): Promise<void> {
+    return new Promise((resolve) => {
+      this.#onUp = resolve
+      this.#ports.clock.after(RETRY_MS, resolve)
+    })
+  }
+
+  /** Tells ranges and the oracle that they may drop the client's session and snapshots. */
+  #sayFarewell(router: Router): Promise<void> {
+    const { clock } = this.#ports
+    const left = new Promise<void>((resolve) => {
+      this.#timestamps.ask({ claim: () => ({ count: 0, grant: () => resolve(), release: () => {} }) })
+    })
+    return new Promise((resolve) => {
+      const timer = clock.after(FAREWELL_MS, resolve)
+      void Promise.all([left, router.endSession()]).then(() => {
+        timer.cancel()
+        resolve()
+      })
+    })
+  }
+
+  /** A timestamp from the oracle. */
+  async #askTimestamp(): Promise<Version> {
+    const timestamp = (await this.#ask('timestamp', null)) as number
+    if (!Number.isSafeInteger(timestamp)) throw new CordilleraError('CORRUPT', { detail: 'a malformed timestamp' })
+    return timestamp
+  }
+
+  #newRouter(latestSeen: Version): Router {
+    const { clock, random, logger } = this.#ports
+    const links = this.#links
+    return new Router({
+      rangeCall: {
+        self: this.#id,
+        isUp: (node) => links.isUp(node),
+        send: (node, request, onReply) => links.call(node, request, onReply),
+      },
+      ...{ incarnation: INCARNATION, latestSeen, snapshots: this.snapshots, clock, random, logger },
+      limits: defaultRouterLimits,
+      onRouteMissing: (key) => this.#onMissing(key),
+      onRouteLost: (rangeId) => this.#onLost(rangeId),
+    })
+  }
+
+  // --- ranges ---
+
+  #onLost(rangeId: RangeId): void {
+    for (const descriptor of this.router.descriptors()) {
+      if (descriptor.rangeId === rangeId) this.#onMissing(descriptor.start)
+    }
+  }
+
+  #onMissing(key: Key): void {
+    const { clock, logger } = this.#ports
+    if (this.#isLeaving || clock.now() - this.#rangesAtMs < RANGES_PAUSE_MS) return
+    this.#rangesAtMs = clock.now()
+    this.#learnRanges(key).catch((error) => logger.debug('ranges-unknown', { error: String(error) }))
+  }
+
+  /** Of one node, each time another. */
+  async #learnRanges(key: Key): Promise<void> {
+    const ranges = readRanges(await this.#ask('ranges', key))
+    const { router } = this
+    router.learn(ranges.map(({ descriptor }) => descriptor))
+    for (const { descriptor, leader } of ranges) {
+      // Whoever has answered here as a leader knows better.
+      if (router.leaderOf(descriptor.rangeId) === 0) router.learnLeader(descriptor.rangeId, leader)
+    }
+  }
+
+  // --- nodes ---
+
+  async #ask(method: string, body: unknown): Promise<unknown> {
+    const node = this.#addresses.nextUp()
+    if (node === undefined) throw new CordilleraError('UNAVAILABLE', { detail: 'no node is connected' })
+    return this.#links.ask(node, method, body, ASK_MS)
+  }
+
+  /** Nodes ask nothing of clients. */
+  #handlers(): PeerHandlers {
+    const refuse = (): never => {
+      throw new CordilleraError('CORRUPT', { detail: 'a node mistakes this client for a node' })
+    }
+    return {
+      onRaft: refuse,
+      onRangeRequest: refuse,
+      onSnapshot: refuse,
+      onAsk: async () => refuse(),
+      onLinkUp: (node: NodeId) => {
+        this.#ports.logger.debug('node-connected', { node })
+        this.#onUp()
+      },
+      onLinkDown: () => {},
+      onNodeGone: () => {},
+      onOutdated: refuse,
+      onGuest: async () => refuse(),
+      onFatal: (error) => this.#fail(error),
+    }
+  }
+
+  #fail(error: unknown): void {
+    this.#failure ??= error instanceof Error ? error : new Error(String(error))
+    this.#ports.logger.error('client-failed', { error: String(error) })
+    void this.close()
+  }
+}
+
+/** Of at least 50 random bits. */
+function clientId(random: Random): NodeId {
+  return CLIENT_IDS_FROM + random.u32() + 2 ** 32 * random.below(2 ** 20)
+}

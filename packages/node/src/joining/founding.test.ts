@@ -1,0 +1,589 @@
+import { CordilleraError, SeededRandom } from '@cordillera/base'
+import type { CrashKeeps } from '@cordillera/storage'
+import { describe, expect, it } from 'vitest'
+import type { FoundingConfig, FoundingEvidence } from '../config.js'
+import { type FoundingMachine, FoundingWorld } from '../testing/founding-world.js'
+import type { Identity } from './identity.js'
+import { encodeQuestion } from './join-messages.js'
+
+const init = (nodes: number, listenMs = 0, evidence: FoundingEvidence = 'none'): FoundingConfig => ({
+  ...{ kind: 'init', nodes, ranges: 4, evidence, listenMs },
+  addresses: [],
+})
+const join = (...addresses: string[]): FoundingConfig => ({ kind: 'join', addresses })
+const none: FoundingConfig = { kind: 'none' }
+
+/** The founder first. */
+const FLAGS: readonly FoundingConfig[] = [init(3), join('node-1:7100'), join('node-3:7100', 'node-1:7100')]
+
+function startAll(world: FoundingWorld): void {
+  for (const [i, machine] of world.machines.entries()) if (machine.process === undefined) machine.start(FLAGS[i]!)
+}
+
+function untilAllFounded(world: FoundingWorld): Promise<void> {
+  return world.until(() => world.machines.every(({ process }) => process?.founded !== undefined), 'all are founded')
+}
+
+/** One cluster: the same document everywhere, a place each, nobody twice. */
+function expectOneCluster(world: FoundingWorld): void {
+  const founded = world.machines.map(({ process }) => process!.founded!)
+  for (const { clusterId, document } of founded) {
+    expect(clusterId).toBe(founded[0]!.clusterId)
+    expect(document).toEqual(founded[0]!.document)
+  }
+  expect(founded.map(({ nodeId }) => nodeId).sort()).toEqual([1, 2, 3])
+  expect(founded[0]!.nodeId).toBe(1)
+  for (const [i, { nodeId }] of founded.entries()) {
+    const node = founded[0]!.document.nodes.find((candidate) => candidate.nodeId === nodeId)
+    expect(node).toMatchObject({ peerAddress: world.machines[i]!.address })
+  }
+}
+
+/**
+ * The moment at which anybody is founded, as far as a read of its disk can tell: whatever happens now, everybody has the
+ * document durably.
+ */
+function expectDocumentDurableEverywhere(world: FoundingWorld): void {
+  for (const machine of world.machines) machine.crash('none')
+  const identities = world.identities()
+  for (const identity of identities) expect(['prepared', 'founded']).toContain(identity?.phase)
+  const documents = identities.map((identity) => identity !== undefined && 'document' in identity && identity.document)
+  for (const document of documents) expect(document).toEqual(documents[0])
+}
+
+function isAnybodyFounded(world: FoundingWorld): boolean {
+  return world.identities().some((identity) => identity?.phase === 'founded')
+}
+
+describe('founding', () => {
+  it('gives three nodes one document and one place each', async () => {
+    const world = new FoundingWorld({ seed: 1, machines: 3 })
+    startAll(world)
+    await untilAllFounded(world)
+    expectOneCluster(world)
+    const { clusterId, document } = world.machines[0]!.process!.founded!
+    expect(clusterId).toMatch(/^[0-9a-f]{32}$/)
+    expect(document.descriptors).toHaveLength(5)
+    for (const machine of world.machines) machine.crash('none')
+    expect(world.identities().map((identity) => identity?.phase)).toEqual(['founded', 'founded', 'founded'])
+  })
+
+  it('gives two who ask at the same moment a place each', async () => {
+    const world = new FoundingWorld({ seed: 1, machines: 1 })
+    const [machine] = world.machines as [FoundingMachine]
+    const { founding } = machine.start(init(4))
+    const asked = ['a', 'b'].map((digit) => {
+      const at = { clusterId: undefined, peerAddress: `${digit}:1`, httpAddress: '', locality: '' }
+      return founding.onGuest(encodeQuestion({ token: digit.repeat(32), ...at }))
+    })
+    await world.clock.run(Promise.all(asked))
+    const identity = machine.identity()
+    const places = identity?.phase === 'founding' ? identity.places : []
+    expect(places.map(({ node }) => node.nodeId)).toEqual([2, 3])
+  })
+
+  it('of a single node needs nobody', async () => {
+    const world = new FoundingWorld({ seed: 1, machines: 1 })
+    const process = world.machines[0]!.start(init(1))
+    await world.until(() => process.founded !== undefined, 'it is founded')
+    expect(process.founded).toMatchObject({ nodeId: 1, incarnation: 1, replicasCreated: false })
+    expect(process.founded!.document.descriptors.every(({ replicas }) => replicas.length === 1)).toBe(true)
+  })
+
+  it('waits for as many joiners as were named, and for the founder', async () => {
+    const world = new FoundingWorld({ seed: 1, machines: 3 })
+    world.machines[1]!.start(FLAGS[1]!)
+    for (let i = 0; i < 500; i++) await world.next()
+    world.machines[0]!.start(FLAGS[0]!)
+    for (let i = 0; i < 500; i++) await world.next()
+    expect(world.identities().map((identity) => identity?.phase)).toEqual(['founding', 'joining', undefined])
+    startAll(world)
+    await untilAllFounded(world)
+    expectOneCluster(world)
+  })
+
+  it('lets a fourth of three wait while it goes on, and admits it once it is done, as one node whatever crashes', async () => {
+    const world = new FoundingWorld({ seed: 1, machines: 4 })
+    const [founder, second, third, fourth] = world.machines as [
+      FoundingMachine,
+      FoundingMachine,
+      FoundingMachine,
+      FoundingMachine,
+    ]
+    founder.start(init(3))
+    second.start(join(founder.address))
+    await world.until(() => hasPlaces(founder, 1), 'the first place is given')
+    third.start(join(founder.address))
+    await world.until(() => founder.identity()?.phase === 'prepared', 'the places are taken')
+    third.crash('all')
+    const early = fourth.start(join(founder.address))
+    await world.until(() => world.clock.now() >= 20_000, 'a while has passed')
+    expect([early.error, fourth.identity()?.phase, founder.identity()?.phase]).toEqual([
+      undefined,
+      'joining',
+      'prepared',
+    ])
+
+    third.start(join(founder.address))
+    const members = [founder, second, third]
+    await world.until(() => members.every(({ process }) => process!.founded !== undefined), 'the three are founded')
+    // Nobody can ask the system range yet.
+    await world.until(() => world.clock.now() >= 40_000, 'a while has passed')
+    expect(fourth.identity()?.phase).toBe('joining')
+    const tokens: string[] = []
+    founder.process!.founding.admitWith((token) => {
+      tokens.push(token)
+      // The answer is lost with whoever was to hear it.
+      if (tokens.length === 1) fourth.crash('all')
+      if (tokens.length === 2) return Promise.reject(new CordilleraError('UNAVAILABLE', { detail: 'no leader' }))
+      return Promise.resolve(4)
+    })
+    await world.until(() => tokens.length === 1, 'it has asked')
+    const again = fourth.start(join(founder.address))
+    await world.until(() => again.founded !== undefined, 'it is a member')
+    expect(new Set(tokens).size).toBe(1)
+    expect(again.founded).toMatchObject({ nodeId: 4, replicasCreated: true, incarnation: 2 })
+    expect(again.founded!.document).toEqual(founder.process!.founded!.document)
+    fourth.crash('none')
+    const member = fourth.start(none)
+    await world.until(() => member.founded !== undefined, 'it is a member still')
+    expect(member.founded).toMatchObject({ nodeId: 4, incarnation: 3 })
+  })
+
+  it('goes on to the next address where nobody, or no founder, answers', async () => {
+    const world = new FoundingWorld({ seed: 1, machines: 3 })
+    const [founder, second, third] = world.machines as [FoundingMachine, FoundingMachine, FoundingMachine]
+    founder.start(init(3))
+    second.start(join('nobody:1', third.address, founder.address))
+    third.start(join(second.address, 'nobody:1', founder.address))
+    await untilAllFounded(world)
+    expectOneCluster(world)
+  })
+
+  it('gives a joiner that asked from elsewhere before the address it asks from now', async () => {
+    const world = new FoundingWorld({ seed: 1, machines: 1 })
+    const founder = world.machines[0]!.start(init(3))
+    const ask = (peerAddress: string) => {
+      const at = { peerAddress, httpAddress: '', locality: '' }
+      const token = 'a'.repeat(32)
+      return world.clock.run(founder.founding.onGuest(encodeQuestion({ token, clusterId: undefined, ...at })))
+    }
+    await ask('old:1')
+    await ask('new:1')
+    const identity = world.machines[0]!.identity()
+    expect(identity).toMatchObject({ phase: 'founding', places: [{ node: { nodeId: 2, peerAddress: 'new:1' } }] })
+    expect(hasPlaces(world.machines[0]!, 1)).toBe(true)
+  })
+
+  it('gives a joiner that lost its directory the place at its address, and none to another', async () => {
+    const world = new FoundingWorld({ seed: 1, machines: 1 })
+    const founder = world.machines[0]!.start(init(4))
+    const ask = (digit: string, peerAddress: string) => {
+      const question = { token: digit.repeat(32), clusterId: undefined, peerAddress, httpAddress: '', locality: '' }
+      return world.clock.run(founder.founding.onGuest(encodeQuestion(question)))
+    }
+    await ask('a', 'here:1')
+    await ask('b', 'there:1')
+    await ask('c', 'here:1')
+    const identity = world.machines[0]!.identity()
+    const places = identity?.phase === 'founding' ? identity.places : []
+    expect(places.map(({ token, node }) => [token[0], node.nodeId])).toEqual([
+      ['c', 2],
+      ['b', 3],
+    ])
+  })
+})
+
+describe('founding, when somebody crashes', () => {
+  const keeps: [string, (seed: number) => CrashKeeps][] = [
+    ['the process alone', () => 'all'],
+    ['with all that was not synced', () => 'none'],
+    ['with some of what was not synced', (seed) => new SeededRandom(seed)],
+  ]
+
+  it.each(keeps)('at every disk operation of each, %s, ends in one cluster', async (_what, keep) => {
+    const operations = await countOperations()
+    for (const [victim, count] of operations.entries()) {
+      for (let at = 1; at <= count; at++) {
+        const world = new FoundingWorld({ seed: at, machines: 3 })
+        startAll(world)
+        const machine = world.machines[victim]!
+        await world.until(() => machine.operations >= at, `operation ${at}`)
+        machine.crash(keep(at))
+        if (isAnybodyFounded(world)) expectDocumentDurableEverywhere(world)
+        else if (at % 2 === 0) for (let i = 0; i < 300; i++) await world.next()
+        startAll(world)
+        await world.until(() => isAnybodyFounded(world), 'somebody is founded')
+        expectDocumentDurableEverywhere(world)
+        startAll(world)
+        await untilAllFounded(world)
+        expectOneCluster(world)
+      }
+    }
+  })
+
+  it('of a single node, at every disk operation, it is founded at the next start', async () => {
+    const counting = new FoundingWorld({ seed: 1, machines: 1 })
+    const whole = counting.machines[0]!.start(init(1))
+    await counting.until(() => whole.founded !== undefined, 'it is founded')
+    for (let at = 1; at <= counting.machines[0]!.operations; at++) {
+      const world = new FoundingWorld({ seed: at, machines: 1 })
+      const machine = world.machines[0]!
+      machine.start(init(1))
+      await world.until(() => machine.operations >= at, `operation ${at}`)
+      machine.crash('all')
+      const process = machine.start(init(1))
+      await world.until(() => process.founded !== undefined, `it is founded after a crash at operation ${at}`)
+    }
+  })
+
+  it('again and again, with answers lost, it ends in one cluster once they stop', async () => {
+    for (let seed = 1; seed <= 60; seed++) {
+      const world = new FoundingWorld({ seed, machines: 3 })
+      world.lossOneIn = 2 + world.random.below(6)
+      const incarnations = new Map<FoundingMachine, number>()
+      for (let event = 0; event < 400; event++) {
+        if (world.random.below(40) === 0) {
+          const machine = world.machines[world.random.below(3)]!
+          machine.crash(world.random.below(2) === 0 ? 'all' : world.random)
+        }
+        if (world.random.below(20) === 0) startAll(world)
+        for (const machine of world.machines) expectCountedUp(machine, incarnations)
+        await world.next()
+      }
+      world.lossOneIn = 0
+      startAll(world)
+      await untilAllFounded(world)
+      expectOneCluster(world)
+    }
+  })
+
+  it('remembers that the replicas were made', async () => {
+    const world = new FoundingWorld({ seed: 1, machines: 1 })
+    const [machine] = world.machines as [FoundingMachine]
+    const first = machine.start(init(1))
+    await world.until(() => first.founded !== undefined, 'it is founded')
+    await world.clock.run(first.founding.markReplicasCreated())
+    machine.crash('none')
+    const second = machine.start(none)
+    await world.until(() => second.founded !== undefined, 'it is founded')
+    expect(second.founded).toMatchObject({ incarnation: 2, replicasCreated: true })
+  })
+
+  it('starts of a founded cluster ask nobody and count up', async () => {
+    const world = new FoundingWorld({ seed: 1, machines: 3 })
+    startAll(world)
+    await untilAllFounded(world)
+    const [machine] = world.machines as [FoundingMachine]
+    const before = machine.process!.founded!
+    for (const other of world.machines) other.crash('none')
+    const process = machine.start(none)
+    await world.until(() => process.founded !== undefined, 'it is founded')
+    expect(process.founded).toEqual({ ...before, incarnation: before.incarnation + 1 })
+  })
+
+  it('and its disk fails, the founder says so', async () => {
+    const world = new FoundingWorld({ seed: 1, machines: 3 })
+    const [founder] = world.machines as [FoundingMachine]
+    founder.start(FLAGS[0]!)
+    await world.until(() => founder.identity()?.phase === 'founding', 'it takes joiners')
+    for (let i = 0; i < 20; i++) await world.next()
+    founder.disk.fail({ operation: 'sync', code: 'EIO' })
+    startAll(world)
+    await world.until(() => founder.process!.error !== undefined, 'it fails')
+    expect(founder.process!.error).toMatchObject({ code: 'EIO' })
+    for (let i = 0; i < 1_000; i++) await world.next()
+    expect(founder.identity()).toMatchObject({ phase: 'founding', places: [] })
+  })
+})
+
+describe('a founder that needs evidence', () => {
+  const others = init(1, 4_000, 'others')
+
+  it('waits as long as it is alone', async () => {
+    const world = new FoundingWorld({ seed: 1, machines: 1 })
+    const process = world.machines[0]!.start(others)
+    await world.until(() => world.clock.now() >= 600_000, 'a long time has passed')
+    expect(world.machines[0]!.identity()).toMatchObject({ phase: 'founding', places: [] })
+    expect(process.error).toBeUndefined()
+  })
+
+  it('founds a cluster once an empty node asks, if all known addresses belong to empty nodes', async () => {
+    const world = new FoundingWorld({ seed: 1, machines: 3 })
+    const [founder, second, third] = world.machines as [FoundingMachine, FoundingMachine, FoundingMachine]
+    founder.start(others)
+    second.start(join(founder.address, third.address))
+    await world.until(() => world.clock.now() >= 60_000, 'a while has passed')
+    expect(founder.identity()?.phase).toBe('founding')
+    third.start(join(founder.address))
+    await untilAllFounded(world)
+    expectOneCluster(world)
+  })
+
+  it('founds nothing with another new disk while a member of the former cluster is away', async () => {
+    const world = new FoundingWorld({ seed: 1, machines: 3 })
+    const [founder, second, third] = world.machines as [FoundingMachine, FoundingMachine, FoundingMachine]
+    await foundTwo(world, third, second)
+    third.crash('all')
+    second.replaceDisk()
+    founder.start(others)
+    second.start(join(founder.address, third.address))
+    await world.until(() => world.clock.now() >= 30_000, 'a while has passed')
+    founder.crash('all')
+    founder.start(others)
+    await world.until(() => world.clock.now() >= 60_000, 'a while has passed')
+    third.start(none)
+    await world.until(() => world.clock.now() >= 90_000, 'a while has passed')
+    expect(world.identities().map((identity) => identity?.phase)).toEqual(['founding', 'joining', 'founded'])
+    const ids = [4, 5]
+    third.process!.founding.admitWith(() => Promise.resolve(ids.shift()!))
+    await untilAllFounded(world)
+    expect(new Set(world.machines.map(({ process }) => process!.founded!.clusterId)).size).toBe(1)
+  })
+})
+
+describe('a list that all nodes have', () => {
+  const ADDRESSES = [1, 2, 3].map((i) => `node-${i}:7100`)
+  /** The first of them founds the cluster. */
+  const listed = (at: number): FoundingConfig => {
+    const addresses = ADDRESSES.filter((_, i) => i !== at)
+    return at > 0 ? { kind: 'join', addresses } : ({ ...init(3, 0, 'list'), kind: 'init', addresses } as FoundingConfig)
+  }
+
+  it('founds one cluster once all its nodes are up', async () => {
+    const world = new FoundingWorld({ seed: 1, machines: 3 })
+    for (const at of [0, 1]) world.machines[at]!.start(listed(at))
+    await world.until(() => world.clock.now() >= 20_000, 'a while has passed')
+    expect(world.identities().map((identity) => identity?.phase)).toEqual(['founding', 'joining', undefined])
+    world.machines[2]!.start(listed(2))
+    await untilAllFounded(world)
+    expectOneCluster(world)
+  })
+
+  it('lets each node with a new disk join the cluster that the others have', async () => {
+    for (const victim of [0, 1, 2]) {
+      const world = new FoundingWorld({ seed: victim, machines: 3 })
+      for (const at of [0, 1, 2]) world.machines[at]!.start(listed(at))
+      await untilAllFounded(world)
+      const { clusterId } = world.machines[(victim + 1) % 3]!.process!.founded!
+      const machine = world.machines[victim]!
+      machine.replaceDisk()
+      for (const { process } of world.machines) process?.founding.admitWith(() => Promise.resolve(4))
+      machine.start(listed(victim))
+      await untilAllFounded(world)
+      expect(machine.process!.founded).toMatchObject({ clusterId, nodeId: 4 })
+    }
+  })
+
+  it('yields to a founder that was started with --init', async () => {
+    const world = new FoundingWorld({ seed: 1, machines: 3 })
+    world.machines[0]!.start(listed(0))
+    world.machines[1]!.start(listed(1))
+    world.machines[2]!.start(init(3))
+    await untilAllFounded(world)
+    const founded = world.machines.map(({ process }) => process!.founded!)
+    expect(new Set(founded.map(({ clusterId }) => clusterId)).size).toBe(1)
+    expect(founded[2]!.nodeId).toBe(1)
+  })
+})
+
+it('there is only one cluster as long as one member keeps its disk', async () => {
+  const machines = 4
+  for (let seed = 1; seed <= 10; seed++) {
+    const world = new FoundingWorld({ seed, machines })
+    const addresses = world.machines.map(({ address }) => address)
+    const flagsOf = (at: number): FoundingConfig => {
+      const others = addresses.filter((_, i) => i !== at)
+      if (at > 0) return join(...others)
+      if (seed % 2 === 0) return init(1, 4_000, 'others')
+      return { ...{ kind: 'init', nodes: machines, ranges: 4, evidence: 'list', listenMs: 0 }, addresses: others }
+    }
+    const ids = new Map<string, number>()
+    const admit = (token: string): Promise<number> => {
+      if (!ids.has(token)) ids.set(token, 5 + ids.size)
+      return Promise.resolve(ids.get(token)!)
+    }
+    const members = (): FoundingMachine[] => world.machines.filter((machine) => machine.identity()?.phase === 'founded')
+    for (let event = 0; event < 1_500; event++) {
+      for (const { process } of world.machines) if (process?.founded !== undefined) process.founding.admitWith(admit)
+      const at = world.random.below(machines)
+      const machine = world.machines[at]!
+      const chance = world.random.below(200)
+      if (chance === 0) machine.crash('all')
+      else if (chance === 1 && members().some((member) => member !== machine)) {
+        machine.replaceDisk()
+      } else if (chance < 6 && machine.process === undefined) machine.start(flagsOf(at))
+      await world.next()
+      const clusters = new Set(members().map((member) => clusterOf(member.identity())))
+      expect(clusters.size, `seed ${seed}, event ${event}`).toBeLessThan(2)
+    }
+    for (const [at, machine] of world.machines.entries()) if (machine.process === undefined) machine.start(flagsOf(at))
+    // Members would find a founder without addresses, but no member looks for it here.
+    const expected = seed % 2 === 0 ? machines - 1 : machines
+    for (let event = 0; event < 3_000 && members().length < expected; event++) {
+      for (const { process } of world.machines) if (process?.founded !== undefined) process.founding.admitWith(admit)
+      await world.next()
+    }
+    expect(members().length, `seed ${seed}`).toBeGreaterThanOrEqual(expected)
+  }
+})
+
+function clusterOf(identity: Identity | undefined): string | undefined {
+  return identity?.phase === 'founded' ? identity.document.clusterId : undefined
+}
+
+describe('the wrong flag', () => {
+  /** All flags that a start could be given by mistake. */
+  const wrong: FoundingConfig[] = [init(1), init(3), join('node-2:7100'), join('nobody:1'), none]
+
+  it('at any restart while a cluster is founded never makes a second one', async () => {
+    const operations = await countOperations()
+    for (const [victim, count] of operations.entries()) {
+      for (let at = 1; at <= count; at += 2) {
+        const world = new FoundingWorld({ seed: at, machines: 3 })
+        startAll(world)
+        const machine = world.machines[victim]!
+        await world.until(() => machine.operations >= at, `operation ${at}`)
+        machine.crash(new SeededRandom(at))
+        // A directory without an identity has not been started before.
+        if (machine.identity() !== undefined) {
+          machine.start(wrong[(at >> 1) % wrong.length]!)
+          for (let i = 0; i < 400; i++) await world.next()
+          machine.crash('all')
+        }
+        startAll(world)
+        await untilAllFounded(world)
+        expectOneCluster(world)
+      }
+    }
+  })
+
+  it('at a restart of a member is ignored, and said to be', async () => {
+    const world = new FoundingWorld({ seed: 1, machines: 3 })
+    startAll(world)
+    await untilAllFounded(world)
+    const { clusterId } = world.machines[0]!.process!.founded!
+    for (const machine of world.machines) {
+      for (const flags of wrong) {
+        machine.crash('all')
+        const process = machine.start(flags)
+        await world.until(() => process.founded !== undefined, 'it is founded')
+        expect(process.founded!.clusterId).toBe(clusterId)
+        expect(process.events.includes('init-ignored')).toBe(flags.kind === 'init')
+      }
+    }
+  })
+
+  it('that names another cluster does not stop a node that has its document', async () => {
+    const world = new FoundingWorld({ seed: 1, machines: 4 })
+    const [founder, second, third, alone] = world.machines as [
+      FoundingMachine,
+      FoundingMachine,
+      FoundingMachine,
+      FoundingMachine,
+    ]
+    const other = alone.start(init(1))
+    await world.until(() => other.founded !== undefined, 'the other cluster is founded')
+    founder.start(FLAGS[0]!)
+    second.start(join(founder.address))
+    third.start(join(founder.address))
+    await world.until(() => third.identity()?.phase === 'prepared', 'it has the document')
+    third.crash('all')
+    third.start(join(alone.address))
+    const members = [founder, second, third]
+    await world.until(() => members.every(({ process }) => process!.founded !== undefined), 'the three are founded')
+    expect(third.process!.founded!.clusterId).toBe(founder.process!.founded!.clusterId)
+    expect(third.process!.founded!.clusterId).not.toBe(other.founded!.clusterId)
+  })
+
+  it('a founder with a new disk joins its former cluster instead of founding a second one', async () => {
+    for (const [nodes, evidence] of [
+      [1, 'none'],
+      [1, 'others'],
+      [3, 'none'],
+    ] as const) {
+      const world = new FoundingWorld({ seed: 1, machines: 5 })
+      const [founder, member, former, ...strangers] = world.machines
+      await foundTwo(world, member!, former!)
+      former!.crash('all')
+      const process = founder!.start(init(nodes, 4_000, evidence))
+      // Machines that have never been members, and that would be enough.
+      for (const stranger of strangers) stranger.start(join(founder!.address))
+      const seek = (clusterId: string | undefined, seeks?: number) => {
+        const question = { token: '0'.repeat(32), clusterId, ...(seeks && { seeks }), peerAddress: member!.address }
+        return process.founding.onGuest(encodeQuestion({ ...question, httpAddress: '', locality: '' }))
+      }
+      // A node that was told a wrong address looks for nobody in particular.
+      await expect(world.clock.run(seek('b'.repeat(32)))).rejects.toMatchObject({ code: 'JOIN_REFUSED' })
+      const after = world.clock.now()
+      await world.until(() => world.clock.now() >= after + 3_000, 'members have found it')
+      const { clusterId } = member!.process!.founded!
+      await world.clock.run(seek(clusterId, 2))
+      await world.until(() => world.clock.now() >= after + 10_000, 'a while has passed')
+      expect([founder!, ...strangers].map((machine) => machine.identity()?.phase)).toEqual([
+        'founding',
+        'joining',
+        'joining',
+      ])
+      member!.process!.founding.admitWith(() => Promise.resolve(3))
+      await world.until(() => process.founded !== undefined, 'it joins')
+      expect(process.founded).toMatchObject({ clusterId, nodeId: 3, replicasCreated: true })
+    }
+  })
+
+  it('founds a cluster that goes on when another one looks for its node there', async () => {
+    const world = new FoundingWorld({ seed: 1, machines: 1 })
+    const process = world.machines[0]!.start(init(1, 4_000))
+    await world.until(() => process.founded !== undefined, 'it is founded')
+    expect(world.clock.now()).toBeGreaterThanOrEqual(4_000)
+    const question = { token: '0'.repeat(32), clusterId: 'a'.repeat(32), seeks: 1, peerAddress: 'member:1' }
+    const asked = process.founding.onGuest(encodeQuestion({ ...question, httpAddress: '', locality: '' }))
+    await expect(world.clock.run(asked)).rejects.toMatchObject({ code: 'JOIN_REFUSED' })
+    await world.clock.run(process.founding.markReplicasCreated())
+  })
+
+  it('with more text than others would take is an error, and nothing is written', async () => {
+    const world = new FoundingWorld({ seed: 1, machines: 1 })
+    world.localityOf = () => 'rack=x'.repeat(1_000)
+    const process = world.machines[0]!.start(init(1))
+    await world.until(() => process.error !== undefined, 'it is refused')
+    expect(process.error).toMatchObject({ code: 'CONFIG_INVALID' })
+    expect(world.machines[0]!.identity()).toBeUndefined()
+  })
+
+  it('on an empty directory is an error that says what to do', async () => {
+    const world = new FoundingWorld({ seed: 1, machines: 1 })
+    const process = world.machines[0]!.start(none)
+    await world.until(() => process.error !== undefined, 'it is refused')
+    expect(process.error).toBeInstanceOf(CordilleraError)
+    expect(process.error).toMatchObject({ code: 'CONFIG_INVALID', message: expect.stringContaining('--init') })
+    expect(world.machines[0]!.identity()).toBeUndefined()
+  })
+})
+
+/** A cluster of two that does not admit nodes yet. */
+async function foundTwo(world: FoundingWorld, first: FoundingMachine, second: FoundingMachine): Promise<void> {
+  const members = [first.start(init(2)), second.start(join(first.address))]
+  await world.until(() => members.every(({ founded }) => founded !== undefined), 'two are founded')
+}
+
+/** How many operations each machine's disk sees when nothing goes wrong. */
+async function countOperations(): Promise<number[]> {
+  const world = new FoundingWorld({ seed: 1, machines: 3 })
+  startAll(world)
+  await untilAllFounded(world)
+  return world.machines.map(({ operations }) => operations)
+}
+
+function hasPlaces(founder: FoundingMachine, count: number): boolean {
+  const identity = founder.identity()
+  return identity?.phase === 'founding' && identity.places.length === count
+}
+
+/** What a node said under one incarnation it never says under an earlier one: none is used twice. */
+function expectCountedUp(machine: FoundingMachine, incarnations: Map<FoundingMachine, number>): void {
+  const incarnation = machine.process?.founded?.incarnation
+  if (incarnation === undefined) return
+  expect(incarnation).toBeGreaterThanOrEqual(incarnations.get(machine) ?? 0)
+  incarnations.set(machine, incarnation)
+}

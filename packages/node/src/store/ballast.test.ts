@@ -1,0 +1,74 @@
+import { ManualClock, silentLogger } from '@cordillera/base'
+import { MemoryDisk } from '@cordillera/storage'
+import { expect, it } from 'vitest'
+import { Ballast, makeRoomToOpen } from './ballast.js'
+
+const MIB = 1 << 20
+
+class World {
+  readonly clock = new ManualClock()
+  readonly disk = new MemoryDisk({ clock: this.clock, capacityBytes: 100 * MIB })
+  readonly stores = { freeBytes: 0, isShort: false, isRoomWanted: false }
+  readonly state = { compactionBytes: 7 * MIB }
+  readonly ballast = new Ballast({
+    ...{ disk: this.disk, logger: silentLogger, stores: this.stores, state: this.state },
+  })
+
+  async measure(level: 'ample' | 'short' | 'wanted', times = 1): Promise<number> {
+    for (let i = 0; i < times; i++) {
+      this.stores.freeBytes = await this.disk.freeBytes()
+      this.stores.isShort = level !== 'ample'
+      this.stores.isRoomWanted = level === 'wanted'
+      this.ballast.onMeasured()
+      await this.clock.drain(20)
+    }
+    return this.disk.usedBytes / MIB
+  }
+}
+
+it('grows to what a compaction needs, and only while there is plenty of room', async () => {
+  const w = new World()
+  expect(await w.measure('ample')).toBe(4)
+  expect(await w.measure('ample', 10)).toBe(8)
+  expect(await w.measure('short', 10)).toBe(8)
+  // It stops when only twice its final size is free.
+  w.state.compactionBytes = 40 * MIB
+  expect(await w.measure('ample', 30)).toBe(20)
+})
+
+it('is removed when deletes need the room, and returns later', async () => {
+  const w = new World()
+  await w.measure('ample', 10)
+  w.disk.capacityBytes = w.disk.usedBytes + 6 * MIB
+  expect(await w.measure('short')).toBe(8)
+  expect(await w.measure('wanted')).toBe(0)
+  expect(await w.measure('wanted')).toBe(0)
+  w.disk.capacityBytes = 100 * MIB
+  expect(await w.measure('ample', 10)).toBe(8)
+})
+
+it('shrinks with the database when room is short', async () => {
+  const w = new World()
+  await w.measure('ample', 10)
+  w.state.compactionBytes = 1 * MIB
+  expect(await w.measure('ample')).toBe(8)
+  expect(await w.measure('short')).toBe(0)
+})
+
+it('goes on without ballast while the disk refuses it', async () => {
+  const w = new World()
+  w.disk.fail({ operation: 'write', code: 'ENOSPC' })
+  expect(await w.measure('ample')).toBe(0)
+  expect(await w.measure('ample')).toBe(4)
+})
+
+it('makes room for an opening on a full disk, and stays where there is enough', async () => {
+  const w = new World()
+  await w.measure('ample', 10)
+  await w.clock.run(makeRoomToOpen(w.disk))
+  expect(w.disk.usedBytes).toBe(8 * MIB)
+  w.disk.capacityBytes = w.disk.usedBytes
+  await w.clock.run(makeRoomToOpen(w.disk))
+  expect(w.disk.usedBytes).toBe(0)
+  await w.clock.run(makeRoomToOpen(w.disk))
+})

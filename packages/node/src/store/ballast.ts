@@ -1,0 +1,111 @@
+import type { Logger } from '@cordillera/base'
+import type { Replicas } from '@cordillera/replicas'
+import type { Disk, StateStore } from '@cordillera/storage'
+
+/**
+ * A file that holds room for the store, so that nobody else can fill the disk to the last byte.
+ *
+ * Opening the state database, flushing deletes and compacting all write before they delete
+ * anything. When one of them is due and does not fit, the ballast is removed. It is as large as a
+ * compaction needs, up to a limit, and grows in small steps while there is plenty of room. An
+ * operator may delete it at any time.
+ */
+export interface BallastParts {
+  readonly disk: Disk
+  readonly logger: Logger
+  readonly stores: Pick<Replicas['stores'], 'freeBytes' | 'isShort' | 'isRoomWanted'>
+  readonly state: Pick<StateStore, 'compactionBytes'>
+}
+
+const NAME = 'reserved-space'
+const BYTES_MAX = 256 << 20
+const STEP_BYTES = 4 << 20
+/** It grows only while this many times its final size are free. */
+const PLENTY_FACTOR = 2
+
+export class Ballast {
+  readonly #parts: BallastParts
+  /** Undefined until the directory has been searched for it. */
+  #bytes: number | undefined
+  #isBusy = false
+
+  constructor(parts: BallastParts) {
+    this.#parts = parts
+  }
+
+  get bytes(): number {
+    return this.#bytes ?? 0
+  }
+
+  /** The disk was measured. A step that fails is tried again after the next measurement. */
+  onMeasured(): void {
+    const { stores, state } = this.#parts
+    const { freeBytes, isShort, isRoomWanted } = stores
+    const wantedBytes = Math.min(state.compactionBytes, BYTES_MAX)
+    const hasPlenty = !isShort && freeBytes > PLENTY_FACTOR * wantedBytes
+    // The database has become smaller. Giving back the surplus may let the node accept values
+    // again.
+    const isTooLarge = isShort && this.bytes > 2 * wantedBytes + STEP_BYTES
+    if ((isRoomWanted && this.#bytes !== 0) || isTooLarge) this.#run(() => this.#release())
+    else if (hasPlenty && this.bytes < wantedBytes) this.#run(() => this.#grow(wantedBytes))
+    else if (this.#bytes === undefined) this.#run(() => this.#find())
+  }
+
+  #run(step: () => Promise<void>): void {
+    if (this.#isBusy) return
+    this.#isBusy = true
+    step()
+      .catch((error) => this.#parts.logger.debug('ballast-unchanged', { error: String(error) }))
+      .finally(() => {
+        this.#isBusy = false
+      })
+  }
+
+  async #find(): Promise<void> {
+    this.#bytes = await ballastBytes(this.#parts.disk)
+  }
+
+  async #release(): Promise<void> {
+    const { disk, logger } = this.#parts
+    const bytes = await releaseBallast(disk)
+    this.#bytes = 0
+    if (bytes > 0) logger.warn('ballast-released', { bytes })
+  }
+
+  async #grow(wantedBytes: number): Promise<void> {
+    const file = await this.#parts.disk.open(NAME, { create: true })
+    try {
+      this.#bytes = await file.size()
+      if (this.#bytes >= wantedBytes) return
+      await file.write([new Uint8Array(STEP_BYTES)], this.#bytes)
+      await file.sync()
+      this.#bytes += STEP_BYTES
+    } finally {
+      await file.close()
+    }
+  }
+}
+
+/**
+ * Removes the ballast of a closed store if the disk has less free space than the ballast holds.
+ */
+export async function makeRoomToOpen(disk: Disk): Promise<void> {
+  if ((await disk.freeBytes()) < (await ballastBytes(disk))) await releaseBallast(disk)
+}
+
+/** Returns its size. */
+async function releaseBallast(disk: Disk): Promise<number> {
+  const bytes = await ballastBytes(disk)
+  if (bytes > 0) await disk.remove(NAME)
+  return bytes
+}
+
+async function ballastBytes(disk: Disk): Promise<number> {
+  if (!(await disk.list()).includes(NAME)) return 0
+  const file = await disk.open(NAME, { create: false })
+  try {
+    return await file.size()
+  } finally {
+    await file.close()
+  }
+}

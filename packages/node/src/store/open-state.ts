@@ -1,0 +1,114 @@
+import { CordilleraError } from '@cordillera/base'
+import { isAlone, isOutdated, isRightHalf } from '@cordillera/replicas'
+import type { Disk, RaftLog, ReplicaState, StateEngine, StateStore } from '@cordillera/storage'
+import type { NodePorts } from '../config.js'
+import { placesOn } from '../joining/founding-replicas.js'
+import { IDENTITY_FILE, readIdentity } from '../joining/identity.js'
+import { type Roster, readRoster } from './replica-roster.js'
+
+export interface OpenedState {
+  readonly state: StateStore
+  /** The replicas that a new database must begin with. Undefined if none was lost. */
+  readonly lost: Roster | undefined
+}
+
+/**
+ * Opens the state database, or a new one in the place of one that is damaged or missing.
+ *
+ * A new one is made only where every replica of this store has peers. {@link restoreReplicas} then
+ * has them replaced. Otherwise the node refuses to start with `STATE_DAMAGED` and does not touch
+ * the database.
+ */
+export async function openState(
+  { identityDisk, openEngine, logger }: Pick<NodePorts, 'identityDisk' | 'openEngine' | 'logger'>,
+  open: (engine: StateEngine) => Promise<StateStore>,
+): Promise<OpenedState> {
+  const held = await readHeld(identityDisk)
+  let state: StateStore | undefined
+  try {
+    state = await open(await openEngine({ anew: false }))
+    if (!state.isEmpty && (await readIdentity(identityDisk)) === undefined) {
+      await state.close()
+      throw new CordilleraError('DIRECTORY_INVALID', {
+        detail: `the directory has data, but its file "${IDENTITY_FILE}" is missing. Restore the file or a whole backup`,
+      })
+    }
+    if (!state.isEmpty || held.replicas.length === 0) return { state, lost: undefined }
+    throw refusal('the state database is empty')
+  } catch (error) {
+    if (!(error instanceof CordilleraError) || error.code !== 'STATE_DAMAGED') throw error
+    const alone = held.replicas.filter(isAlone)
+    if (alone.length > 0) {
+      await state?.close()
+      throw refusalFor(alone, error)
+    }
+    logger.error('state-damaged', { detail: error.message, replicas: held.replicas.length })
+    // An empty database was created by an earlier start that crashed.
+    state ??= await open(await openEngine({ anew: true }))
+    return { state, lost: held }
+  }
+}
+
+/**
+ * Creates the lost replicas again, empty and without a vote. The leader of each range then replaces
+ * them under new ids. After a crash, the next start repeats this.
+ *
+ * Throws `STATE_DAMAGED` if the state database lacks entries that the log has dropped, and no other
+ * replica has them; `LOG_DAMAGED` if the log itself is damaged or missing.
+ */
+export async function restoreReplicas({ state, lost }: OpenedState, log: RaftLog): Promise<void> {
+  const outdated = [...state.replicas.values()].filter((replica) => {
+    const group = log.groups.get(replica.replicaId)
+    return group !== undefined && isOutdated(replica, group) && isAlone(replica)
+  })
+  if (outdated.length > 0) {
+    await log.close()
+    await state.close()
+    throw refusalFor(outdated, refusal('the state database has lost its last writes'))
+  }
+  const unlogged = [...state.replicas.values()].filter((replica) => hasLostLog(replica, log))
+  if (unlogged.length > 0) {
+    await log.close()
+    await state.close()
+    const detail = 'the Raft log, which has the latest writes, is damaged or gone'
+    throw refusalFor(unlogged, new CordilleraError('LOG_DAMAGED', { detail }))
+  }
+  if (lost === undefined) return
+  for (const { replicaId } of lost.replicas) log.groups.get(replicaId)?.markDamaged()
+  await log.flush()
+  const applied = { index: 0, term: 0 }
+  await state.createReplicas(
+    lost.replicas.map(({ replicaId, descriptor }) => ({ replicaId, descriptor, applied })),
+    lost.removed,
+  )
+}
+
+/** Whether the replica has no peers, and its log is damaged or gone. */
+export function hasLostLog(replica: ReplicaState, log: RaftLog): boolean {
+  if (!isAlone(replica)) return false
+  const group = log.groups.get(replica.replicaId)
+  // A replica that has applied nothing may have no log yet.
+  return group === undefined ? replica.appliedIndex > 0 && !isRightHalf(replica) : group.damaged
+}
+
+/** The replicas that the state database had, according to the files beside it. */
+export async function readHeld(disk: Disk): Promise<Roster> {
+  const identity = await readIdentity(disk)
+  if (identity?.phase !== 'founded' || !identity.replicasCreated) return { replicas: [], removed: [] }
+  const { nodeId, document } = identity
+  return (await readRoster(disk)) ?? { replicas: placesOn(nodeId, document.descriptors), removed: [] }
+}
+
+export function refusal(detail: string): CordilleraError {
+  return new CordilleraError('STATE_DAMAGED', { detail })
+}
+
+function refusalFor(alone: Roster['replicas'], cause: CordilleraError): CordilleraError {
+  const rangeIds = alone.map(({ descriptor }) => descriptor.rangeId)
+  const ranges = rangeIds.length === 1 ? `range ${rangeIds[0]}` : `ranges ${rangeIds.join(', ')}`
+  const detail =
+    `${cause.message}. There is no other replica to repair ${ranges} from: restore a backup, or open what is left with ` +
+    '--accept-damage (acceptDamage: true in the library)'
+  const remedy = 'see "Damaged data" in docs/operating.md of the package cordillera'
+  return new CordilleraError(cause.code, { detail, details: { ...cause.details, rangeIds, remedy }, cause })
+}

@@ -1,0 +1,58 @@
+import { CordilleraError, type LogIndex } from '@cordillera/base'
+import { type GroupLog, RaftLog, type StateEngine, StateStore } from '@cordillera/storage'
+import type { NodeConfig, NodePorts } from '../config.js'
+import { hasLostLog } from './open-state.js'
+
+/**
+ * Gives replicas whose log is damaged or gone a new one, while the node is down. It begins where the
+ * state database is, with the later entries that can still be read. Only for replicas without
+ * peers, after the operator has accepted the loss. Returns how many there were.
+ */
+export async function repairLogs(
+  engine: StateEngine,
+  { log: options }: Pick<NodeConfig, 'log'>,
+  { logDisk, clock, logger }: Pick<NodePorts, 'logDisk' | 'clock' | 'logger'>,
+): Promise<number> {
+  const state = await StateStore.open({ engine, clock, logger })
+  const log = await RaftLog.open({ disk: logDisk, clock, logger, ...options })
+  try {
+    const damaged = [...state.replicas.values()].filter((replica) => hasLostLog(replica, log))
+    for (const { replicaId, appliedIndex, appliedTerm } of damaged) {
+      const former = log.groups.get(replicaId)
+      const isBehind = former?.termAt(appliedIndex) === appliedTerm
+      const entries = former !== undefined && isBehind ? await readEntries(former, appliedIndex + 1) : []
+      log.removeGroup(replicaId)
+      const group = log.createGroup(replicaId)
+      const term = Math.max(appliedTerm, former?.hardState.term ?? 0, entries.at(-1)?.term ?? 0)
+      group.append([], { term, vote: 0, commitIndex: appliedIndex })
+      group.reset(appliedIndex, appliedTerm)
+      group.append(entries, undefined)
+    }
+    await log.flush()
+    return damaged.length
+  } finally {
+    await log.close()
+    await state.close()
+  }
+}
+
+type Entry = NonNullable<ReturnType<GroupLog['entries']>>[number]
+
+const BYTES_AT_ONCE = 4 << 20
+
+/** Up to the first that cannot be read. */
+async function readEntries(group: GroupLog, from: LogIndex): Promise<readonly Entry[]> {
+  const entries: Entry[] = []
+  for (let next = from; next <= group.lastIndex; next = from + entries.length) {
+    try {
+      await group.load(next, group.lastIndex, BYTES_AT_ONCE)
+    } catch (error) {
+      if (error instanceof CordilleraError && error.code === 'LOG_DAMAGED') break
+      throw error
+    }
+    const found = group.entries(next, group.lastIndex, BYTES_AT_ONCE)
+    if (found === undefined) break
+    entries.push(...found)
+  }
+  return entries
+}

@@ -1,0 +1,106 @@
+import { crc32 } from 'node:zlib'
+import { ByteReader, ByteWriter, CordilleraError, type Logger, type ReplicaId } from '@cordillera/base'
+import { type Descriptor, readDescriptor, writeDescriptor } from '@cordillera/ranges'
+import type { Disk, StateStore } from '@cordillera/storage'
+import { readSmallFile, replaceSmallFile } from '../small-file.js'
+
+/**
+ * A small file beside the state database that lists the replicas of this store. If the database is
+ * lost, the node knows from it which replicas to replace from their peers, and whether one had no
+ * peers.
+ *
+ * The file follows the database within about a second. It is `u8 format, varint count`, for each
+ * replica `varint replicaId, descriptor`, then `varint count` and the ids of removed replicas, and
+ * a CRC-32.
+ */
+export interface Roster {
+  readonly replicas: readonly { readonly replicaId: ReplicaId; readonly descriptor: Descriptor }[]
+  /** Their ids are never used again. */
+  readonly removed: readonly ReplicaId[]
+}
+
+const FILE = 'replicas'
+const FORMAT = 1
+const CHECKSUM_BYTES = 4
+
+export class RosterKeeper {
+  readonly #disk: Disk
+  readonly #logger: Logger
+  #written = new Map<ReplicaId, Descriptor>()
+  #removedCount = -1
+  #isWriting = false
+
+  constructor(disk: Disk, logger: Logger) {
+    this.#disk = disk
+    this.#logger = logger
+  }
+
+  /**
+   * Writes the file if the replicas have changed. Call it at every change, and about once a second,
+   * because a call during a write does nothing. A replica that the file lacks is not replaced when
+   * the state database is lost.
+   */
+  write({ replicas, removedReplicas }: Pick<StateStore, 'replicas' | 'removedReplicas'>): void {
+    if (this.#isWriting || this.#isCurrent(replicas, removedReplicas.length)) return
+    this.#isWriting = true
+    const next = new Map<ReplicaId, Descriptor>()
+    for (const [replicaId, { descriptor }] of replicas) next.set(replicaId, descriptor)
+    const removedCount = removedReplicas.length
+    const roster = { replicas: Array.from(replicas.values()), removed: removedReplicas }
+    replaceSmallFile(this.#disk, FILE, encodeRoster(roster))
+      .then(() => {
+        this.#written = next
+        this.#removedCount = removedCount
+      })
+      .catch((error) => this.#logger.debug('roster-not-written', { error: String(error) }))
+      .finally(() => {
+        this.#isWriting = false
+      })
+  }
+
+  #isCurrent(replicas: StateStore['replicas'], removedCount: number): boolean {
+    if (replicas.size !== this.#written.size || removedCount !== this.#removedCount) return false
+    for (const [replicaId, { descriptor }] of replicas) {
+      if (this.#written.get(replicaId) !== descriptor) return false
+    }
+    return true
+  }
+}
+
+/** Undefined if the file is missing or damaged. */
+export async function readRoster(disk: Disk): Promise<Roster | undefined> {
+  try {
+    const bytes = await readSmallFile(disk, FILE)
+    return bytes && decodeRoster(bytes)
+  } catch (error) {
+    if (error instanceof CordilleraError && error.code === 'CORRUPT') return undefined
+    throw error
+  }
+}
+
+export function encodeRoster({ replicas, removed }: Roster): Uint8Array {
+  const out = new ByteWriter(1024).u8(FORMAT).varint(replicas.length)
+  for (const { replicaId, descriptor } of replicas) writeDescriptor(out.varint(replicaId), descriptor)
+  out.varint(removed.length)
+  for (const replicaId of removed) out.varint(replicaId)
+  return out.u32(crc32(out.view())).take()
+}
+
+/** Throws `CORRUPT`. */
+export function decodeRoster(bytes: Uint8Array): Roster {
+  const end = bytes.length - CHECKSUM_BYTES
+  if (end < 0 || new ByteReader(bytes, end).u32() !== crc32(bytes.subarray(0, end))) throw corrupt()
+  const reader = new ByteReader(bytes, 0, end)
+  if (reader.u8() !== FORMAT) throw corrupt()
+  const replicas = Array.from({ length: reader.varint() }, () => ({
+    replicaId: reader.varint(),
+    descriptor: readDescriptor(reader),
+  }))
+  const removed = Array.from({ length: reader.varint() }, () => reader.varint())
+  reader.end()
+  return { replicas, removed }
+}
+
+function corrupt(): CordilleraError {
+  return new CordilleraError('CORRUPT', { detail: 'the list of replicas is damaged' })
+}

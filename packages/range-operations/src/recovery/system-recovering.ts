@@ -1,0 +1,205 @@
+import { type Clock, CordilleraError, type Key, type Logger, type NodeId, type Version } from '@cordillera/base'
+import {
+  type Descriptor,
+  type RangeRecovery,
+  recoveredVersion,
+  SYSTEM_RANGE_ID,
+  VERSIONS_PER_RECOVERY,
+  WriteBlockBuilder,
+} from '@cordillera/ranges'
+import type { FirstWrite, LogTail, Replicas } from '@cordillera/replicas'
+import type { PeerLinks } from '@cordillera/rpc'
+import type { StateStore } from '@cordillera/storage'
+import type { RangeRecovering } from './range-recovering.js'
+import { readRecoveries } from './recoveries.js'
+import type { SurveyedReplica } from './recovery-assessment.js'
+import type { RecoveryWatch } from './recovery-watch.js'
+import { idsUnseen, rowsAfterRecovery, type SeenByStore, type SystemRows } from './system-recovery.js'
+
+/**
+ * Recovers the system range without its majority, when an operator asks for it.
+ *
+ * Other ranges are recovered by a record in the system range. That record cannot be written here,
+ * so the node with the most advanced replica decides. It puts the record into the log with which
+ * the range continues. The rest works as after any recovery: `RecoveryWatch` tells the other nodes.
+ * See decisions/0003.
+ */
+export interface SystemRecoveringParts {
+  readonly nodeId: NodeId
+  readonly replicas: Replicas
+  readonly state: StateStore
+  readonly links: Pick<PeerLinks, 'ask' | 'isUp'>
+  readonly clock: Clock
+  readonly logger: Logger
+  readonly recovering: RangeRecovering
+  readonly watch: RecoveryWatch
+  /** Every node of the cluster, as far as is known. */
+  nodes(): Iterable<NodeId>
+  /** Every range that this node knows of. */
+  believed(): Iterable<Descriptor>
+  /** The newest timestamp that this node knows to have been given out. */
+  newestTimestamp(): Version
+}
+
+/** Longer than a restart takes, because a majority that only restarts comes back by itself. */
+const WATCH_MS = 10_000
+const RECOVER_TIMEOUT_MS = WATCH_MS + 20_000
+const SEEN_TIMEOUT_MS = 5_000
+
+export const SYSTEM_RECOVERY_METHODS = ['seen', 'recover-system'] as const
+
+export class SystemRecovering {
+  readonly #parts: SystemRecoveringParts
+  #underWay: Promise<number> | undefined
+
+  constructor(parts: SystemRecoveringParts) {
+    this.#parts = parts
+  }
+
+  /**
+   * Describes which writes may be lost. Rejects with `NOT_FOUND`, or with `CONFLICT` if there is
+   * nothing to recover.
+   */
+  async assess(): Promise<string> {
+    const { detail } = await this.#survey()
+    return `${detail} ${LOSS}`
+  }
+
+  /**
+   * Resolves to the new version of the range once its survivor has taken over. Rejects as
+   * {@link assess} does, with nothing changed. It also rejects with `UNAVAILABLE` or
+   * `OUTCOME_UNKNOWN`; then call it again.
+   */
+  async recover(): Promise<number> {
+    const { nodeId: self, links } = this.#parts
+    const { nodeId } = (await this.#survey()).survivor
+    const version = await (nodeId === self
+      ? this.#here()
+      : links.ask(nodeId, 'recover-system', null, RECOVER_TIMEOUT_MS))
+    return version as number
+  }
+
+  onAsked(method: (typeof SYSTEM_RECOVERY_METHODS)[number]): Promise<unknown> {
+    return method === 'seen' ? Promise.resolve(this.#seenHere()) : this.#here()
+  }
+
+  async #survey(): Promise<{ readonly survivor: SurveyedReplica; readonly detail: string }> {
+    const { survivor, detail, survey } = await this.#parts.recovering.survivorOf(SYSTEM_RANGE_ID)
+    const silent = [...survey.reachable].filter((nodeId) => !survey.answered.has(nodeId))
+    if (silent.length > 0) {
+      throw unavailable(
+        `node ${silent.join(', ')} can be reached and has not answered: what it has seen counts as well`,
+      )
+    }
+    return { survivor, detail }
+  }
+
+  /** Only one call runs at a time. Calls during that time get the same answer. */
+  #here(): Promise<number> {
+    this.#underWay ??= this.#goOn().finally(() => {
+      this.#underWay = undefined
+    })
+    return this.#underWay
+  }
+
+  async #goOn(): Promise<number> {
+    const { nodeId: self, clock, replicas, state: store, logger, watch } = this.#parts
+    const before = (await this.#survey()).survivor
+    await new Promise<void>((resolve) => clock.after(WATCH_MS, resolve))
+    const seen = await this.#seen()
+    const { survivor } = await this.#survey()
+    const { replicaId, descriptor } = survivor
+    const state = store.replicas.get(replicaId)
+    if (survivor.nodeId !== self || replicaId !== before.replicaId || state === undefined) {
+      throw unavailable('what is left of the system range has changed meanwhile')
+    }
+    const known = seen.flatMap((one) => one.recoveries)
+    const { start, end, epoch } = descriptor
+    const version = Math.max(recoveredVersion(epoch.version, known), versionOfNow(clock))
+    const successor = highest(seen.map((one) => one.replicaId)) + idsUnseen(self)
+    const recovery: RangeRecovery = {
+      ...{ rangeId: SYSTEM_RANGE_ID, start, end, from: epoch.version, version },
+      ...{ survivor: replicaId, nodeId: self, successor },
+    }
+    let recoveries: readonly RangeRecovery[] = []
+    logger.warn('system-range-recovering', { replicaId, successor, version })
+    const write = (tail: LogTail): FirstWrite => {
+      const rows = rowsFor(store, tail, seen, recovery)
+      recoveries = rows.recoveries
+      const block = new WriteBlockBuilder(version)
+      for (const [key, value] of rows.rows) block.put(0, key, value)
+      return { timestamp: rows.timestamp, block: block.take() }
+    }
+    if (!(await replicas.recover(state, recovery, write))) {
+      throw unavailable('the last copy of the system range has yet to apply what it knows to be committed')
+    }
+    watch.learn(recoveries)
+    return version
+  }
+
+  /** Asks every reachable store for the highest timestamp and ids that it has seen. */
+  async #seen(): Promise<SeenByStore[]> {
+    const { nodeId: self, links, nodes } = this.#parts
+    const others = [...new Set(nodes())].filter((nodeId) => nodeId !== self && links.isUp(nodeId))
+    const asked = others.map(async (nodeId) => readSeen(await links.ask(nodeId, 'seen', null, SEEN_TIMEOUT_MS)))
+    return [this.#seenHere(), ...(await Promise.all(asked))]
+  }
+
+  #seenHere(): SeenByStore {
+    const { replicas, state, nodes, believed, newestTimestamp, watch } = this.#parts
+    const descriptors = [...believed(), ...replicas.descriptors()]
+    const places = descriptors.flatMap((descriptor) => descriptor.replicas)
+    const used = [...replicas.replicas()].map((replica) => replica.newestTimestamp)
+    // If a replica has not written since its node started, only these tell of its earlier writes.
+    for (const { memory } of state.replicas.values()) used.push(memory.newestUse)
+    return {
+      timestamp: highest([newestTimestamp(), state.safePoint, ...used]),
+      rangeId: highest(descriptors.map(({ rangeId }) => rangeId)),
+      replicaId: highest([...places.map(({ replicaId }) => replicaId), ...state.replicas.keys()]),
+      nodeId: highest([...nodes(), ...places.map(({ nodeId }) => nodeId)]),
+      recoveries: watch.known,
+    }
+  }
+}
+
+const LOSS =
+  'This is the system range. The latest changes of settings, operators and registrations may be lost. Recover other ranges without a majority afterwards, one by one. Continue only if the unreachable nodes are gone for good. If most of them still run, there are two clusters until they meet, and the changes of the other side are then lost.'
+
+/**
+ * A later recovery has a higher version, even if the nodes that are left never heard of the earlier
+ * one. So a node that missed the later one gives way to it.
+ */
+function versionOfNow(clock: Clock): number {
+  return Math.floor(clock.wallMs() / 1_000) * VERSIONS_PER_RECOVERY
+}
+
+/** Includes the tail of the log, because the range continues with it. */
+function rowsFor(store: StateStore, tail: LogTail, seen: readonly SeenByStore[], recovery: RangeRecovery): SystemRows {
+  const valuesOf = (key: Key): Uint8Array[] => {
+    const applied = store.get(key)
+    const later = tail.puts.filter((put) => put.key === key)
+    return [applied, ...later].flatMap((found) => found?.value ?? [])
+  }
+  const [here, ...others] = seen
+  const all = [{ ...here!, timestamp: Math.max(here!.timestamp, tail.newest) }, ...others]
+  return rowsAfterRecovery(valuesOf, all, recovery)
+}
+
+/** Throws `CORRUPT`. */
+function readSeen(value: unknown): SeenByStore {
+  const { recoveries, ...counts } = (value ?? {}) as Record<string, unknown>
+  const { timestamp, rangeId, replicaId, nodeId } = counts
+  if (![timestamp, rangeId, replicaId, nodeId].every((count) => Number.isSafeInteger(count))) {
+    throw new CordilleraError('CORRUPT', { detail: 'another node said in no known form what it has seen' })
+  }
+  return { ...(counts as Omit<SeenByStore, 'recoveries'>), recoveries: readRecoveries(recoveries) }
+}
+
+/** A loop, because there are too many elements to spread. */
+function highest(numbers: readonly number[]): number {
+  return numbers.reduce((most, one) => Math.max(most, one), 0)
+}
+
+function unavailable(detail: string): CordilleraError {
+  return new CordilleraError('UNAVAILABLE', { detail })
+}

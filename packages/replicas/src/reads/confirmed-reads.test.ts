@@ -1,0 +1,64 @@
+import { Buffer } from 'node:buffer'
+import type { Descriptor } from '@cordillera/ranges'
+import type { Asker, RangeReply, ReadRequest } from '@cordillera/rpc'
+import { describe, expect, it } from 'vitest'
+import { keyIn, readOf, type Store, Stores, writeOf } from '../testing/stores.js'
+
+/** Reads that come from another replica of the range, whose term confirms the leader. */
+async function open(): Promise<{ stores: Stores; range: Descriptor; key: string; leader: Store; other: Store }> {
+  const stores = await Stores.open(3, 1)
+  await stores.untilLed()
+  const range = stores.descriptors[1]!
+  const key = keyIn(range, 'k')
+  await stores.execute(writeOf(range, key, 'old'))
+  const leader = stores.leaderOf(range.rangeId)!
+  const other = [...stores.stores.values()].find((store) => store !== leader)!
+  return { stores, range, key, leader, other }
+}
+
+function askerOf({ replicas }: Store, { rangeId }: Descriptor): Asker {
+  const { replicaId, core } = replicas.replica(rangeId)!
+  return { replicaId, term: core.term }
+}
+
+/** What has been answered by now, and later. */
+function ask({ replicas }: Store, range: Descriptor, key: string, asker: Asker): string[] {
+  const answers: string[] = []
+  replicas.execute({ ...(readOf(range, key) as ReadRequest), asker }, (reply) => answers.push(textOf(reply)))
+  return answers
+}
+
+function textOf(reply: RangeReply): string {
+  return reply.kind === 'values' ? Buffer.from(reply.values[0]!.value).toString() : reply.kind
+}
+
+describe('a read that another replica of the range vouches for', () => {
+  it('is answered at once, without a message', async () => {
+    const { stores, range, key, leader, other } = await open()
+    const { messages } = stores
+    expect(ask(leader, range, key, askerOf(other, range))).toEqual(['old'])
+    expect(stores.messages).toBe(messages)
+  })
+
+  it('is not answered by a deposed leader with what was replaced since', async () => {
+    const { stores, range, key, leader, other } = await open()
+    // Nobody tells it.
+    stores.cutOff.add(leader.nodeId)
+    await stores.until(() => stores.leaderOf(range.rangeId) !== undefined, 'another leader')
+    await stores.execute(writeOf(range, key, 'new'))
+    const answers = ask(leader, range, key, askerOf(other, range))
+    await stores.pass(10_000)
+    expect(answers).toEqual(['refused'])
+  })
+
+  it('takes a round when who vouches is in another term, or no voter', async () => {
+    const { stores, range, key, leader, other } = await open()
+    const asker = askerOf(other, range)
+    for (const stranger of [{ ...asker, term: asker.term - 1 }, { ...asker, replicaId: 99 }, askerOf(leader, range)]) {
+      const answers = ask(leader, range, key, stranger)
+      expect(answers).toEqual([])
+      await stores.until(() => answers.length > 0, 'an answer')
+      expect(answers).toEqual(['old'])
+    }
+  })
+})

@@ -1,0 +1,31 @@
+import type { Version } from '@cordillera/base'
+import type { RangeReply } from '@cordillera/rpc'
+import { expect, it } from 'vitest'
+import { keyIn, readOf, Stores, stepOf } from '../testing/stores.js'
+
+/** Readers of the newest version of what expires: whether it is there is for the oracle to say, and no clock here. */
+const version = (reply: RangeReply): Version => (reply.kind === 'written' ? reply.outcomes[0]! : 0)
+const found = (reply: RangeReply): Version | undefined => (reply.kind === 'values' ? reply.values[0]?.version : -1)
+
+it('an entry is there until the oracle has come to its end, to readers of the newest and to conditions', async () => {
+  const stores = await Stores.open(3, 1)
+  await stores.untilLed()
+  const descriptor = stores.descriptors[1]!
+  const key = keyIn(descriptor, 'k')
+  const value = new TextEncoder().encode('v')
+  const put = (guard: { ttlMs?: number; ifVersion?: number }) =>
+    stores.execute(stepOf(descriptor, key, { step: 'group', mutations: [{ kind: 'put', key, value, guard }] }))
+  const written = version(await put({ ttlMs: 5 }))
+  await stores.pass(60_000)
+  expect(found(await stores.execute(readOf(descriptor, key)))).toBe(written)
+  expect(version(await put({ ifVersion: 0 }))).toBeLessThan(0)
+  stores.oracle.next = written + 4_999
+  expect(found(await stores.execute(readOf(descriptor, key)))).toBe(written)
+  expect(found(await stores.execute(readOf(descriptor, key)))).toBeUndefined()
+  expect(found(await stores.execute(readOf(descriptor, key, written + 4_999)))).toBe(written)
+  const again = version(await put({ ifVersion: 0 }))
+  expect(again).toBeGreaterThan(written)
+  const asked = stores.oracle.next
+  expect(found(await stores.execute(readOf(descriptor, key)))).toBe(again)
+  expect(stores.oracle.next).toBe(asked)
+})

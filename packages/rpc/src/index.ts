@@ -1,0 +1,34 @@
+export type { ClientHandlers } from './client-handlers.js'
+export type { PeerHandlers } from './peer-handlers.js'
+export { PeerLinks } from './peer-links.js'
+export type {
+  Asker,
+  DecidedReply,
+  IndexRequest,
+  OutcomeRequest,
+  RangeReply,
+  RangeRequest,
+  ReadRequest,
+  RefusedReply,
+  ScannedEntry,
+  ScannedReply,
+  ScanRequest,
+  TimestampsReply,
+  TimestampsRequest,
+  VersionedValue,
+  WriteRequest,
+  WriteStamp,
+} from './range-call.js'
+export { FRAME_BYTES_MAX } from './record.js'
+export type {
+  SnapshotCancelled,
+  SnapshotChunk,
+  SnapshotCredit,
+  SnapshotEnded,
+  SnapshotMessage,
+  SnapshotOffer,
+  SnapshotOutcome,
+} from './snapshot-message.js'
+export { defaultTransportLimits, type TransportLimits } from './sockets/options.js'
+export { WebSocketTransport } from './sockets/web-socket-transport.js'
+export type { NodeIdentity, Transport, TransportHandlers } from './transport-port.js'

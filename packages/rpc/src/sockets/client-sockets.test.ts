@@ -1,0 +1,65 @@
+import { CLIENT_IDS_FROM } from '@cordillera/base'
+import { afterEach, describe, expect, it } from 'vitest'
+import { CLIENT_FRAME_BYTES_MAX } from '../record.js'
+import { frameOf, Member, textOf } from './testing/member.js'
+import { until } from './testing/real-clock.js'
+
+const CLIENT = CLIENT_IDS_FROM + 12_345
+const members: Member[] = []
+
+async function member(...args: Parameters<typeof Member.start>): Promise<Member> {
+  const started = await Member.start(...args)
+  members.push(started)
+  return started.identify()
+}
+
+afterEach(async () => {
+  const all = members.splice(0)
+  await Promise.all(all.map(({ transport }) => transport.close()))
+  for (const { violations } of all) expect(violations).toEqual([])
+})
+
+describe('a client', () => {
+  it('is connected to nodes under its id, comes back, and is forgotten', async () => {
+    const [node, client] = [await member(1), await member(CLIENT)]
+    client.knows(node)
+    await until(() => node.up.has(CLIENT) && client.up.has(1), 'they are connected')
+    expect(client.transport.send(1, frameOf('to the node'))).toBe(true)
+    expect(node.transport.send(CLIENT, frameOf('to the client'))).toBe(true)
+    await until(() => node.frames.length + client.frames.length === 2, 'both frames arrive')
+    expect([node, client].map(({ frames }) => textOf(frames[0]!))).toEqual(['to the node', 'to the client'])
+
+    node.transport.disconnect(CLIENT, 'a reason')
+    await until(() => client.events.length === 3, 'it comes again')
+    expect(client.events).toEqual(['up 1/1', 'down 1', 'up 1/1'])
+    const lost = client.lines.find(({ event }) => event === 'peer-connection-lost')
+    expect(lost?.fields.error).toBe('refused: a reason')
+    await until(() => node.up.has(CLIENT), 'the node knows')
+    await client.transport.close()
+    await until(() => !node.up.has(CLIENT), 'the node has noticed')
+    expect(node.transport.send(CLIENT, frameOf('to nobody'))).toBe(false)
+  })
+
+  it('is turned away when there are too many, and by a node with a secret that it does not have', async () => {
+    const full = await member(1, { limits: { clientsMax: 0 } })
+    const secretive = await member(2, { secret: 'known to few' })
+    const client = await member(CLIENT)
+    client.knows(full, secretive)
+    await until(() => client.warned('handshake-refused').length === 2, 'both refuse')
+    const reasons = client.warned('handshake-refused').map(({ reason }) => reason)
+    expect(reasons.sort()).toEqual(['overloaded', 'secret'])
+    expect(client.events).toEqual([])
+  })
+
+  it('loses its connection by a frame beyond its limit, which nodes may send', async () => {
+    const [node, other, client] = [await member(1), await member(2), await member(CLIENT)]
+    client.knows(node)
+    other.knows(node)
+    await until(() => client.up.has(1) && other.up.has(1), 'they are connected')
+    const frame = (): Buffer => Buffer.alloc(CLIENT_FRAME_BYTES_MAX + 1)
+    client.transport.send(1, frame())
+    other.transport.send(1, frame())
+    await until(() => client.events.includes('down 1') && node.frames.length === 1, 'one of them arrives')
+    expect(other.events).toEqual(['up 1/1'])
+  })
+})

@@ -1,8 +1,0 @@
-export type { ClientHandlers } from './client-handlers.js'
-export * from './peer-handlers.js'
-export type { PeerLinkLimits } from './peer-link.js'
-export { defaultPeerLinkLimits, PeerLinks, type PeerLinksOptions, type PeerLinksStats } from './peer-links.js'
-export * from './range-call.js'
-export { CLIENT_FRAME_BYTES_MAX, FRAME_BYTES_MAX, FRAME_ROOM_BYTES, PROTOCOL_VERSION } from './record.js'
-export * from './snapshot-message.js'
-export * from './transport-port.js'
