@@ -98,8 +98,8 @@ export const rangeMutants = [
     name: 'merge-forgets-operations',
     row: '7: an operation is done once, also across a merge',
     file: 'packages/storage/src/state/pending-flush.ts',
-    find: 'uniteMemories(live, going)\n',
-    put: 'void uniteMemories\n',
+    find: 'uniteDedupTables(live, going)\n',
+    put: 'void uniteDedupTables\n',
     test: 'packages/storage/src/state',
   },
   {

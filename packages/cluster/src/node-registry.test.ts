@@ -1,6 +1,6 @@
 import { CordilleraError, type ErrorCode, type Key, keyToBytes, ManualClock, silentLogger } from '@cordillera/base'
-import { systemKey } from '@cordillera/ranges'
-import type { Done, Router, ScanPlan, ScanResult } from '@cordillera/router'
+import { type ScanPlan, type ScanResult, systemKey } from '@cordillera/ranges'
+import type { Done, Router } from '@cordillera/router'
 import { describe, expect, it } from 'vitest'
 import { NodeRegistry, type Registration } from './node-registry.js'
 

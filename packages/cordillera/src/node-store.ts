@@ -1,13 +1,11 @@
 import { Buffer } from 'node:buffer'
 import { CordilleraError, type Key, type Version } from '@cordillera/base'
-import { guardedBy, type Mutation, type VersionedValue } from '@cordillera/ranges'
+import { guardedBy, type Mutation, type ScanPage, type ScanPlan, type VersionedValue } from '@cordillera/ranges'
 import type { TransactionChange, TransactionHost } from '@cordillera/router'
 import type {
   DatabaseStore,
   OpenSnapshot,
-  PagePlan,
   ReadDone,
-  StoredPage,
   StoredSpans,
   WriteDone,
   WriteOperation,
@@ -97,7 +95,7 @@ export class NodeStore implements DatabaseStore {
     return starts.map((from, i) => ({ start: from, end: starts[i + 1] ?? end }))
   }
 
-  scan(plan: PagePlan): Promise<StoredPage> {
+  scan(plan: ScanPlan): Promise<ScanPage> {
     return this.#run(0, () => this.#embedded.node.router.scan(plan, this.#deadlineMs()))
   }
 

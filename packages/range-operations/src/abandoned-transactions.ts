@@ -1,5 +1,5 @@
 import type { Clock, Logger } from '@cordillera/base'
-import { idOf, type Lock, type TransactionMemory, type TransactionRecord } from '@cordillera/ranges'
+import { type Intent, idOf, type TransactionRecord, type TransactionTable } from '@cordillera/ranges'
 import type { Replicas } from '@cordillera/replicas'
 import type { Router } from '@cordillera/router'
 
@@ -36,19 +36,19 @@ export class AbandonedTransactions {
   /** To be called about once a second. Records come first, everywhere: one frees every lock of its transaction. */
   onRound(): void {
     const seen = new Map<string, number>()
-    const memories: TransactionMemory[] = []
+    const tables: TransactionTable[] = []
     for (const replica of this.#parts.replicas.awake()) {
-      const { transactions } = replica.state.memory
-      if (replica.isUsable && !transactions.isEmpty) memories.push(transactions)
+      const { transactions } = replica.state.dedupTable
+      if (replica.isUsable && !transactions.isEmpty) tables.push(transactions)
     }
-    for (const transactions of memories)
+    for (const transactions of tables)
       for (const record of transactions.records())
         this.#note(`${idOf(record.transaction)} record`, seen, () => this.#end(record))
-    for (const transactions of memories)
-      for (const lock of transactions.locks()) {
+    for (const transactions of tables)
+      for (const intent of transactions.intents()) {
         // One that has committed waits for others, which are looked at themselves.
-        if (lock.version > 0 || transactions.recordOf(lock.transaction) !== undefined) continue
-        this.#note(`${idOf(lock.transaction)} ${lock.mutation.key}`, seen, () => this.#settle(lock))
+        if (intent.version > 0 || transactions.recordOf(intent.transaction) !== undefined) continue
+        this.#note(`${idOf(intent.transaction)} ${intent.mutation.key}`, seen, () => this.#settle(intent))
       }
     this.#seenAtMs = seen
   }
@@ -65,23 +65,27 @@ export class AbandonedTransactions {
       .finally(() => this.#busy.delete(name))
   }
 
-  async #end({ transaction, home, participants, state, version: committed }: TransactionRecord): Promise<void> {
+  async #end({ transaction, primaryKey, secondaryKeys, state, version: committed }: TransactionRecord): Promise<void> {
     const { router, clock, logger } = this.#parts
     const deadlineMs = clock.now() + CALL_MS
     const isDecided = state === 'committed' || state === 'aborted'
-    const version = isDecided ? committed : await router.transactions.abort(transaction, home, deadlineMs)
+    const version = isDecided ? committed : await router.transactions.abort(transaction, primaryKey, deadlineMs)
     if (version === 'over') return
-    await router.transactions.end({ transaction, home, participants, version }, deadlineMs)
+    await router.transactions.end({ transaction, primaryKey, secondaryKeys, version }, deadlineMs)
     this.counts.ended++
     logger.debug('transaction-ended', { transaction: idOf(transaction), version })
   }
 
-  async #settle({ transaction, home, mutation }: Lock): Promise<void> {
+  async #settle({ transaction, primaryKey, mutation }: Intent): Promise<void> {
     const { router, clock } = this.#parts
     const deadlineMs = clock.now() + CALL_MS
-    const known = await router.transactions.abort(transaction, home, deadlineMs)
+    const known = await router.transactions.abort(transaction, primaryKey, deadlineMs)
     const version = known === 'over' ? 0 : known
-    await router.transactions.resolve({ transaction, home, participants: [], version }, [mutation.key], deadlineMs)
+    await router.transactions.resolve(
+      { transaction, primaryKey, secondaryKeys: [], version },
+      [mutation.key],
+      deadlineMs,
+    )
     this.counts.locksSettled++
   }
 }

@@ -9,8 +9,9 @@ import {
   type ReplicaId,
   type Version,
 } from '@cordillera/base'
+import type { ScanEntry } from '@cordillera/ranges'
 import type { Replica, Replicas } from '@cordillera/replicas'
-import type { RangeReply, ScannedEntry } from '@cordillera/rpc'
+import type { RangeReply } from '@cordillera/rpc'
 import { sha256 } from '@noble/hashes/sha2.js'
 
 /**
@@ -93,7 +94,7 @@ export class ReplicaHasher {
   }
 }
 
-function encode(entries: readonly ScannedEntry[]): Uint8Array {
+function encode(entries: readonly ScanEntry[]): Uint8Array {
   const out = new ByteWriter(2 * PAGE_BYTES)
   for (const { key, version, value } of entries) out.key(key).u53(version).bytes(value)
   return out.view()

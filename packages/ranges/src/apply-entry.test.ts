@@ -23,7 +23,7 @@ const corrupt = expect.objectContaining({ code: 'CORRUPT' })
 /** A range's state, as far as applying sees and changes it. */
 class TestRange {
   descriptor = descriptor
-  memory = new DedupTable()
+  dedupTable = new DedupTable()
   readonly versions = new Map<Key, Version>()
   readonly records = new Map<string, IdempotencyRecord>()
   timestamp = 9
@@ -312,10 +312,10 @@ describe('a range that is frozen for a merge', () => {
   it('takes nothing, and remembers the same however much of its log applies behind the freeze', () => {
     const range = new TestRange()
     range.apply(block(5, 'b'))
-    const before = range.memory.encode()
+    const before = range.dedupTable.encode()
     range.descriptor = { ...descriptor, merge: { kind: 'frozen', leftId: 1, attempt: 1 } }
     expect(range.outcomes(block(5, 'b'))).toBe('epoch-mismatch')
-    expect(range.memory.encode()).toEqual(before)
+    expect(range.dedupTable.encode()).toEqual(before)
   })
 })
 
@@ -379,7 +379,7 @@ describe('an entry that expires', () => {
     const late = new ExpiringRange()
     const transaction = { nodeId: 3, incarnation: 1, sequence: 4 }
     const mutations = [{ kind: 'put', key: 'b', value, guard: { ttlMs: 1 } }] as const
-    const lock = { step: 'lock', begunAfter: 0, transaction, home: 'c', mutations, participants: [] } as const
+    const lock = { step: 'lock', begunAfter: 0, transaction, primaryKey: 'c', mutations, secondaryKeys: [] } as const
     late.apply(new WriteBlockBuilder(5).transact(0, 'b', lock).take())
     for (let i = 0; i < 20; i++) late.apply(guarded({}))
     // Committed at 20, it ended at 1,020; resolved at 2,109 in the entry that asks.

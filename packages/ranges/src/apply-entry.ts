@@ -1,6 +1,6 @@
 import { ByteReader, type Key, type Version } from '@cordillera/base'
 import { applyTransactionStep, failedGuard, isStepWithin } from './apply-transaction.js'
-import type { DedupTable, SessionMemory } from './dedup-table.js'
+import type { DedupTable, SessionOutcomes } from './dedup-table.js'
 import { type Descriptor, spanContains } from './descriptor.js'
 import { IdempotencyChecks, type IdempotencyRecord } from './idempotency-record.js'
 import { PREFIXED_KEY_BYTES_MAX, VALUE_BYTES_MAX } from './limits.js'
@@ -24,7 +24,7 @@ import { DELETE, isConditional, KIND_MASK, readGuardFields, type WriteGuard } fr
 /** What applying may read, and the memory, which it changes. */
 export interface ApplyView {
   readonly descriptor: Descriptor
-  readonly memory: DedupTable
+  readonly dedupTable: DedupTable
   /**
    * The newest applied version of a key; 0 when the key is absent or has expired, at a timestamp
    * above all versions; `UNREADABLE` when its stored value cannot be read. Called only for the keys
@@ -69,7 +69,7 @@ export function applyEntry(view: ApplyView, entry: Uint8Array, start = 0, wantRe
   const reader = new ByteReader(entry, start)
   const { timestamp, tenMinutesAgo } = readStamp(reader)
   // Of a range that is frozen nothing changes any more, how much of its log ever applies: its left takes over what it remembers.
-  if (!isFrozen(view.descriptor)) view.memory.advance(tenMinutesAgo)
+  if (!isFrozen(view.descriptor)) view.dedupTable.advance(tenMinutesAgo)
   const application = new EntryApplication(view, entry, timestamp)
   const results: BlockResult[] = []
   while (reader.remaining > 0) {
@@ -152,18 +152,18 @@ class EntryApplication {
       writes.length = begin
       return MISMATCH
     }
-    const memory =
-      session.nodeId === 0 ? undefined : this.#view.memory.open(session, lowestOutstanding, this.#timestamp)
-    if (memory === 'expired') {
+    const dedupTable =
+      session.nodeId === 0 ? undefined : this.#view.dedupTable.open(session, lowestOutstanding, this.#timestamp)
+    if (dedupTable === 'expired') {
       writes.length = begin
       return { kind: 'applied', outcomes: new Array<OutcomeCode>(count).fill(OUTCOME_EXPIRED) }
     }
-    if (steps !== undefined) return this.#applyMixed(memory, writes.splice(begin), guards, steps)
+    if (steps !== undefined) return this.#applyMixed(dedupTable, writes.splice(begin), guards, steps)
     const outcomes: OutcomeCode[] = []
     let kept = begin
     for (let i = 0; i < count; i++) {
       const write = writes[begin + i]!
-      const outcome = this.#applyOnce(memory, sequences[i]!, write, guards?.[i], kept)
+      const outcome = this.#applyOnce(dedupTable, sequences[i]!, write, guards?.[i], kept)
       if (outcome === write.version) writes[kept++] = write
       if (wantResults) outcomes.push(outcome)
     }
@@ -173,7 +173,7 @@ class EntryApplication {
 
   /** A block with parts of transactions: a command may write any number of keys. */
   #applyMixed(
-    session: SessionMemory | undefined,
+    session: SessionOutcomes | undefined,
     commands: readonly Write[],
     guards: readonly (WriteGuard | undefined)[] | undefined,
     steps: readonly (TransactionStep | undefined)[],
@@ -203,22 +203,22 @@ class EntryApplication {
   }
 
   #applyStep(step: TransactionStep, { key, version }: Write, guard: WriteGuard | undefined): OutcomeCode {
-    const { memory } = this.#view
+    const { dedupTable } = this.#view
     const idempotency = guard?.idempotency
     const known = idempotency === undefined ? undefined : this.#outcomeOf(key, idempotency)
     if (known !== undefined) return known
     const outcome = applyTransactionStep(
       {
-        memory,
+        dedupTable,
         newestOf: (asked) => this.#versionOf(asked, this.writes.length),
         absentSince: (asked) => this.#absentSince(asked),
         write: (write) => {
           this.writes.push(write)
           // What was committed long ago may have ended before its locks were resolved.
           const { expiresAt } = write
-          if (write.isDeletion) memory.transactions.noteDeletion(write.key, write.version)
+          if (write.isDeletion) dedupTable.transactions.noteDeletion(write.key, write.version)
           else if (expiresAt !== undefined && expiresAt <= this.#timestamp)
-            memory.transactions.noteDeletion(write.key, expiresAt)
+            dedupTable.transactions.noteDeletion(write.key, expiresAt)
           this.#versions?.set(write.key, write.versionAt(this.#timestamp))
         },
       },
@@ -232,7 +232,7 @@ class EntryApplication {
 
   /** `kept`: so many of the entry's writes have taken effect so far. */
   #applyOnce(
-    session: SessionMemory | undefined,
+    session: SessionOutcomes | undefined,
     sequence: number,
     write: Write,
     guard: WriteGuard | undefined,
@@ -240,13 +240,13 @@ class EntryApplication {
   ): OutcomeCode {
     const remembered = session?.find(sequence, this.#sentAfter)
     if (remembered !== undefined) return remembered
-    if (this.#view.memory.transactions.closeIfLocked(write.key)) return OUTCOME_LOCKED
+    if (this.#view.dedupTable.transactions.closeIfLocked(write.key)) return OUTCOME_LOCKED
     const outcome = guard === undefined ? write.version : this.#applyGuarded(write, guard, kept)
     if (outcome === write.version) {
       if (write.isDeletion) {
         // To delete what is not there changes nothing, but that its end would be forgotten.
         const changedAt = guard?.ifVersion === 0 ? this.#view.endOf(write.key, this.#timestamp) : write.version
-        this.#view.memory.transactions.noteDeletion(write.key, changedAt)
+        this.#view.dedupTable.transactions.noteDeletion(write.key, changedAt)
       }
       this.#versions?.set(write.key, write.versionAt(this.#timestamp))
     }
@@ -272,7 +272,7 @@ class EntryApplication {
   #outcomeOf(key: Key, idempotency: Uint8Array): OutcomeCode | undefined {
     const view = this.#view
     this.#idempotency ??= new IdempotencyChecks((asked, id) => view.idempotencyRecordOf(asked, id))
-    return this.#idempotency.outcomeOf(key, idempotency, view.memory.tenMinutesAgo)
+    return this.#idempotency.outcomeOf(key, idempotency, view.dedupTable.tenMinutesAgo)
   }
 
   #remember(key: Key, idempotency: Uint8Array, outcome: OutcomeCode): void {
@@ -281,7 +281,7 @@ class EntryApplication {
 
   /** Of a key that is absent: no deletion, and no end, was later. */
   #absentSince(key: Key): Version {
-    return Math.max(this.#view.memory.transactions.deletedAt(key), this.#view.endOf(key, this.#timestamp))
+    return Math.max(this.#view.dedupTable.transactions.deletedAt(key), this.#view.endOf(key, this.#timestamp))
   }
 
   #versionOf(key: Key, kept: number): Version {

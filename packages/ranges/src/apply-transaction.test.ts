@@ -3,7 +3,7 @@ import type { Key, Version } from '@cordillera/base'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { applyEntry } from './apply-entry.js'
-import { meetsLocksAlone } from './apply-transaction.js'
+import { meetsOnlyClosedIntents } from './apply-transaction.js'
 import { DedupTable } from './dedup-table.js'
 import type { Descriptor } from './descriptor.js'
 import { OUTCOME_ABORTED, OUTCOME_EXPIRED, OUTCOME_LOCKED } from './outcome.js'
@@ -26,7 +26,7 @@ const put = (key: Key, value: string, guard?: Mutation['guard']): Mutation => ({
 
 /** A range's state, as far as applying sees and changes it. */
 class TestRange {
-  memory = new DedupTable()
+  dedupTable = new DedupTable()
   readonly data = new Map<Key, { version: Version; value: string }>()
   #timestamp = 100
   #sequence = 1
@@ -47,9 +47,9 @@ class TestRange {
     return this.#apply((builder) => builder.put(sequence, key, bytes(value)), sequence)
   }
 
-  begin(transaction: TransactionId, home: Key, mutation: Mutation, participants: Key[] = []): number {
-    const step = { step: 'lock', begunAfter: 0, transaction, home, mutations: [mutation], participants } as const
-    return this.step(mutation.key, step, mutation.key === home ? transaction.sequence : undefined)
+  begin(transaction: TransactionId, primaryKey: Key, mutation: Mutation, secondaryKeys: Key[] = []): number {
+    const step = { step: 'lock', begunAfter: 0, transaction, primaryKey, mutations: [mutation], secondaryKeys } as const
+    return this.step(mutation.key, step, mutation.key === primaryKey ? transaction.sequence : undefined)
   }
 
   #apply(add: (builder: WriteBlockBuilder) => void, sequence: number): number {
@@ -61,7 +61,7 @@ class TestRange {
     const entry = joinBlocks(0, this.#timestamp, [block])
     const view = {
       descriptor: this.descriptor,
-      memory: this.memory,
+      dedupTable: this.dedupTable,
       versionOf: (key: Key) => this.versionOf(key),
       endOf: () => 0,
       idempotencyRecordOf: () => undefined,
@@ -108,9 +108,9 @@ describe('a group', () => {
       step: 'lock',
       begunAfter: 0,
       transaction: transaction(9),
-      home: 'b',
+      primaryKey: 'b',
       mutations,
-      participants: [],
+      secondaryKeys: [],
     } as const
     expect(() => new TestRange().step('b', lock)).toThrow(corrupt)
   })
@@ -149,7 +149,7 @@ describe('a transaction', () => {
     expect(range.step('c', { step: 'abort', begunAfter: 0, transaction: lost })).toBe(OUTCOME_ABORTED)
     expect(range.step('c', { step: 'commit', transaction: lost })).toBe(OUTCOME_ABORTED)
     for (const one of [kept, lost]) range.step(one === kept ? 'b' : 'c', { step: 'forget', transaction: one })
-    expect(range.memory.transactions.isEmpty).toBe(true)
+    expect(range.dedupTable.transactions.isEmpty).toBe(true)
     expect(range.step('b', { step: 'abort', begunAfter: 0, transaction: kept })).toBe(version)
     expect(range.step('c', { step: 'abort', begunAfter: 0, transaction: lost })).toBe(OUTCOME_ABORTED)
     expect([...range.data.keys()]).toEqual(['b'])
@@ -159,7 +159,7 @@ describe('a transaction', () => {
     const range = new TestRange()
     expect(range.step('b', { step: 'abort', begunAfter: 0, transaction: transaction(1000) })).toBe(OUTCOME_ABORTED)
     expect(range.begin(transaction(1000), 'b', put('b', 'late'))).toBe(OUTCOME_ABORTED)
-    expect(range.memory.transactions.isEmpty).toBe(true)
+    expect(range.dedupTable.transactions.isEmpty).toBe(true)
   })
 
   it('of an earlier start of its node is over', () => {
@@ -183,7 +183,7 @@ describe('a transaction', () => {
     const one = transaction(1000)
     range.begin(one, 'home', put('b', 'new'))
     range.step('b', { step: 'resolve', transaction: transaction(1001), version: 400, keys: ['b'] })
-    expect(range.memory.transactions.hasLocks).toBe(true)
+    expect(range.dedupTable.transactions.hasIntents).toBe(true)
     range.step('b', { step: 'resolve', transaction: one, version: 115, keys: ['b'] })
     range.step('b', { step: 'resolve', transaction: one, version: 116, keys: ['b'] })
     expect(range.data.get('b')).toEqual({ version: 115, value: 'new' })
@@ -199,9 +199,9 @@ describe('a transaction', () => {
       step: 'lock',
       begunAfter: 0,
       transaction: one,
-      home: 'home',
+      primaryKey: 'home',
       mutations: [put('b', 'new')],
-      participants: [],
+      secondaryKeys: [],
     } as const
     range.begin(transaction(900), 'home', put('b', 'rival', alone))
     expect(range.step('b', step, 1001)).toBe(OUTCOME_LOCKED)
@@ -211,7 +211,7 @@ describe('a transaction', () => {
     range.step('b', { step: 'resolve', transaction: one, version: since + 1, keys: ['b'] })
     range.put('b', 'later')
     expect(range.step('b', step, 1001)).toBe(since)
-    expect(range.memory.transactions.hasLocks).toBe(false)
+    expect(range.dedupTable.transactions.hasIntents).toBe(false)
     // Under another number it is a lock, which has come behind the commit.
     range.step('b', step, 1002)
     range.step('b', { step: 'resolve', transaction: one, version: since + 1, keys: ['b'] })
@@ -225,25 +225,25 @@ describe('a transaction', () => {
       const mutations = [put('b', '1'), put('c', '2')]
       return range.step(
         'b',
-        { step: 'lock', begunAfter: 0, transaction: id, home: 'b', mutations, participants: ['c'] },
+        { step: 'lock', begunAfter: 0, transaction: id, primaryKey: 'b', mutations, secondaryKeys: ['c'] },
         id.sequence,
       )
     }
     range.begin(other, 'q', put('c', 'rival', alone))
     expect(both(one)).toBe(OUTCOME_LOCKED)
-    expect([...range.memory.transactions.locks()].map(({ mutation }) => mutation.key)).toEqual(['c'])
+    expect([...range.dedupTable.transactions.intents()].map(({ mutation }) => mutation.key)).toEqual(['c'])
     range.step('c', { step: 'resolve', transaction: other, version: 0, keys: ['c'] })
     expect(both(one)).toBeGreaterThan(0)
     const version = range.step('b', { step: 'commit', transaction: one })
     expect(Object.fromEntries(range.data)).toEqual({ b: { version, value: '1' }, c: { version, value: '2' } })
-    expect(range.memory.transactions.hasLocks).toBe(false)
+    expect(range.dedupTable.transactions.hasIntents).toBe(false)
   })
 
   it('that is pending is not forgotten', () => {
     const range = new TestRange()
     range.begin(transaction(1000), 'b', put('b', 'new'))
     range.step('b', { step: 'forget', transaction: transaction(1000) })
-    expect(range.memory.transactions.recordOf(transaction(1000))?.state).toBe('pending')
+    expect(range.dedupTable.transactions.recordOf(transaction(1000))?.state).toBe('pending')
   })
 
   it('locks what it only looked at, and writes nothing there', () => {
@@ -259,8 +259,8 @@ describe('a transaction', () => {
 
 describe('transactions that write a key whatever it holds', () => {
   const [one, two, three] = [transaction(1000), transaction(1001), transaction(1002)]
-  const commit = (range: TestRange, home: Key, id: TransactionId): Version =>
-    range.step(home, { step: 'commit', transaction: id })
+  const commit = (range: TestRange, primaryKey: Key, id: TransactionId): Version =>
+    range.step(primaryKey, { step: 'commit', transaction: id })
   /** Locks `k` for all three, each with a home of its own. */
   const shared = (): TestRange => {
     const range = new TestRange()
@@ -276,7 +276,7 @@ describe('transactions that write a key whatever it holds', () => {
     const order = [two, three, one]
     const versions = order.map((id) => commit(range, id === one ? 'home0' : id === two ? 'home1' : 'home2', id))
     expect(range.data.get('k')).toEqual({ version: versions[2], value: '1' })
-    expect(range.memory.transactions.hasLocks).toBe(false)
+    expect(range.dedupTable.transactions.hasIntents).toBe(false)
   })
 
   it('wait with what has committed for those that may have a lower version', () => {
@@ -289,14 +289,14 @@ describe('transactions that write a key whatever it holds', () => {
     expect(range.data.get('k')).toBeUndefined()
     resolve(one, since[2]! + 1)
     expect(range.data.get('k')).toBeUndefined()
-    expect([...range.memory.transactions.locks()].map(({ version }) => version).sort()).toEqual([
+    expect([...range.dedupTable.transactions.intents()].map(({ version }) => version).sort()).toEqual([
       0,
       since[2]! + 1,
       since[2]! + 3,
     ])
     resolve(two, 0)
     expect(range.data.get('k')).toEqual({ version: since[2]! + 3, value: '3' })
-    expect(range.memory.transactions.isEmpty).toBe(true)
+    expect(range.dedupTable.transactions.isEmpty).toBe(true)
   })
 
   it('do not wait for one that can only come later', () => {
@@ -339,12 +339,12 @@ describe('transactions that write a key whatever it holds', () => {
         step: 'lock',
         begunAfter: 0,
         transaction: three,
-        home: 'a-home',
+        primaryKey: 'a-home',
         mutations,
-        participants: [],
+        secondaryKeys: [],
       } as const
       builder.transact(9000, mutations[0]!.key, step === 'group' ? { step, mutations } : lock)
-      return meetsLocksAlone(decodeWriteBlock(builder.take()), range.memory.transactions)
+      return meetsOnlyClosedIntents(decodeWriteBlock(builder.take()), range.dedupTable.transactions)
     }
     range.begin(one, 'a-home', put('k', '1'))
     range.begin(one, 'a-home', put('m', '1'))
@@ -366,12 +366,12 @@ describe('transactions that write a key whatever it holds', () => {
 
   it('are remembered with what has committed and waits, when the range is written down', () => {
     const range = shared()
-    const version = range.memory.transactions.locksOf('k').at(-1)!.since + 5
+    const version = range.dedupTable.transactions.intentsOf('k').at(-1)!.since + 5
     range.step('k', { step: 'resolve', transaction: three, version, keys: ['k'] })
     range.put('k', 'waits')
-    const read = DedupTable.decode(range.memory.encode())
-    expect([...read.transactions.locks()]).toEqual([...range.memory.transactions.locks()])
-    expect(read.transactions.locksOf('k').map((lock) => [lock.version, lock.isLast])).toContainEqual([version, true])
+    const read = DedupTable.decode(range.dedupTable.encode())
+    expect([...read.transactions.intents()]).toEqual([...range.dedupTable.transactions.intents()])
+    expect(read.transactions.intentsOf('k').map((lock) => [lock.version, lock.isLast])).toContainEqual([version, true])
   })
 })
 
@@ -385,34 +385,34 @@ describe('locks and records', () => {
     const one = transaction(1000)
     range.begin(one, 'b', put('b', '1'), ['q'])
     range.begin(one, 'b', put('q', '2'))
-    const [l, r] = [range.memory.copyWithin(left), range.memory.copyWithin(right)]
+    const [l, r] = [range.dedupTable.copyWithin(left), range.dedupTable.copyWithin(right)]
     expect([l.transactions.recordOf(one)?.state, r.transactions.recordOf(one)]).toEqual(['pending', undefined])
-    expect([...l.transactions.locks(), ...r.transactions.locks()].map(({ mutation }) => mutation.key)).toEqual([
+    expect([...l.transactions.intents(), ...r.transactions.intents()].map(({ mutation }) => mutation.key)).toEqual([
       'b',
       'q',
     ])
     const united = l.unite(r)
-    expect(united.transactions.recordOf(one)).toEqual(range.memory.transactions.recordOf(one))
+    expect(united.transactions.recordOf(one)).toEqual(range.dedupTable.transactions.recordOf(one))
     expect(DedupTable.decode(united.encode()).encode()).toEqual(united.encode())
   })
 
   it('of a transaction that was decided after the cut are remembered as that, on whichever side the record was', () => {
-    for (const home of ['b', 'q']) {
+    for (const primaryKey of ['b', 'q']) {
       for (const step of ['commit', 'abort'] as const) {
         const range = new TestRange()
         const one = transaction(1000)
-        range.begin(one, home, put(home, '1'))
+        range.begin(one, primaryKey, put(primaryKey, '1'))
         const halves = [left, right].map((span) => {
           const half = new TestRange({ ...whole, ...span })
-          half.memory = range.memory.copyWithin(span)
+          half.dedupTable = range.dedupTable.copyWithin(span)
           return half
         }) as [TestRange, TestRange]
-        const half = halves[home === 'b' ? 0 : 1]
-        const outcome = half.step(home, { step, begunAfter: 0, transaction: one }, 2000)
-        half.step(home, { step: 'forget', transaction: one }, 2001)
+        const half = halves[primaryKey === 'b' ? 0 : 1]
+        const outcome = half.step(primaryKey, { step, begunAfter: 0, transaction: one }, 2000)
+        half.step(primaryKey, { step: 'forget', transaction: one }, 2001)
         const again = new TestRange()
-        again.memory = halves[0].memory.unite(halves[1].memory)
-        expect(again.step(home, { step: 'abort', begunAfter: 0, transaction: one }, 2002)).toBe(outcome)
+        again.dedupTable = halves[0].dedupTable.unite(halves[1].dedupTable)
+        expect(again.step(primaryKey, { step: 'abort', begunAfter: 0, transaction: one }, 2002)).toBe(outcome)
       }
     }
   })
@@ -451,9 +451,9 @@ describe('parts of transactions', () => {
   const step: fc.Arbitrary<TransactionStep> = fc.oneof(
     mutations.map((list) => ({ step: 'group' as const, mutations: list })),
     fc.record({
-      ...{ step: fc.constant('lock' as const), transaction: id, begunAfter: number, home: key },
+      ...{ step: fc.constant('lock' as const), transaction: id, begunAfter: number, primaryKey: key },
       mutations,
-      participants: fc.array(key, { maxLength: 3 }),
+      secondaryKeys: fc.array(key, { maxLength: 3 }),
     }),
     fc.record({ step: fc.constantFrom('commit' as const, 'forget' as const), transaction: id }),
     fc.record({ step: fc.constant('abort' as const), transaction: id, begunAfter: number }),

@@ -6,7 +6,7 @@ import {
   OUTCOME_ABORTED,
   OUTCOME_EXPIRED,
   OUTCOME_LOCKED,
-  OUTCOME_MEMORY_FULL,
+  OUTCOME_TABLE_FULL,
   OUTCOME_UNREADABLE,
   type OutcomeCode,
 } from './outcome.js'
@@ -19,12 +19,12 @@ import {
   writeOf,
 } from './transaction-command.js'
 import {
+  type Intent,
   isSameTransaction,
-  type Lock,
   TRANSACTIONS_BYTES_MAX,
-  type TransactionMemory,
   type TransactionRecord,
-} from './transaction-memory.js'
+  type TransactionTable,
+} from './transaction-table.js'
 import type { Write } from './write.js'
 import type { WriteBlock } from './write-block.js'
 import { isConditional, type WriteGuard } from './write-guard.js'
@@ -35,7 +35,7 @@ import { isConditional, type WriteGuard } from './write-guard.js'
  * readers see all of a transaction or nothing, is in `decisions/0003-transactions.md`.
  */
 export interface TransactionView {
-  readonly memory: DedupTable
+  readonly dedupTable: DedupTable
   /** The newest version of a key, what the entry has done so far included; 0 when it is absent. */
   newestOf(key: Key): Version
   /** No deletion of an absent key was later, and no end of what expired there. */
@@ -70,7 +70,7 @@ export function applyTransactionStep(view: TransactionView, step: TransactionSte
     case 'recall':
       return OUTCOME_ABORTED
     case 'forget': {
-      const { transactions } = view.memory
+      const { transactions } = view.dedupTable
       const state = transactions.recordOf(step.transaction)?.state
       if (state === 'committed' || state === 'aborted') transactions.removeRecord(step.transaction)
       return version
@@ -98,13 +98,13 @@ export function failedGuard(
 }
 
 /** Whoever reads a locked key asks for the record of each of its locks. */
-const LOCKS_OF_KEY_MAX = 16
+const INTENTS_PER_KEY_MAX = 16
 
 /**
  * Whether every command of the block would meet a lock if it applied now, and change nothing. Nothing is lost by not proposing such a
  * block: whoever sends it again later finds what it came to if it was applied before.
  */
-export function meetsLocksAlone({ commands }: WriteBlock, transactions: TransactionMemory): boolean {
+export function meetsOnlyClosedIntents({ commands }: WriteBlock, transactions: TransactionTable): boolean {
   return commands.every((command) => {
     if (command.kind !== 'transaction') return waits(transactions, [command.key])
     const { step } = command
@@ -118,27 +118,27 @@ export function meetsLocksAlone({ commands }: WriteBlock, transactions: Transact
       return false
     const alone = step.mutations.filter((mutation) => !isBlind(mutation)).map(({ key }) => key)
     if (alone.length > 0) return waits(transactions, alone)
-    return step.mutations.some(({ key }) => !isOpen(transactions.locksOf(key)))
+    return step.mutations.some(({ key }) => !isOpen(transactions.intentsOf(key)))
   })
 }
 
 /** Whether who wants these keys for himself meets locks, all of them closed: the first to wait takes an entry, which closes them. */
-function waits(transactions: TransactionMemory, keys: readonly Key[]): boolean {
-  const locked = keys.map((key) => transactions.locksOf(key)).filter(({ length }) => length > 0)
+function waits(transactions: TransactionTable, keys: readonly Key[]): boolean {
+  const locked = keys.map((key) => transactions.intentsOf(key)).filter(({ length }) => length > 0)
   return locked.length > 0 && locked.every(([first]) => first!.isLast)
 }
 
 /** Whether a lock without a condition may join these, or be the first. */
-function isOpen(locks: readonly Lock[]): boolean {
-  return locks.length === 0 || (locks.length < LOCKS_OF_KEY_MAX && !locks[0]!.isLast)
+function isOpen(intents: readonly Intent[]): boolean {
+  return intents.length === 0 || (intents.length < INTENTS_PER_KEY_MAX && !intents[0]!.isLast)
 }
 
-function heldBy(transactions: TransactionMemory, key: Key, transaction: TransactionId): Lock | undefined {
-  return transactions.locksOf(key).find((lock) => isSameTransaction(lock.transaction, transaction))
+function heldBy(transactions: TransactionTable, key: Key, transaction: TransactionId): Intent | undefined {
+  return transactions.intentsOf(key).find((lock) => isSameTransaction(lock.transaction, transaction))
 }
 
 function applyGroup(view: TransactionView, mutations: readonly Mutation[], version: Version): OutcomeCode {
-  const refusal = refusalOf(view, mutations, ({ key }) => view.memory.transactions.closeIfLocked(key))
+  const refusal = refusalOf(view, mutations, ({ key }) => view.dedupTable.transactions.closeIfLocked(key))
   if (refusal !== undefined) return refusal
   for (const mutation of mutations) takeEffect(view, mutation, version)
   return version
@@ -146,18 +146,25 @@ function applyGroup(view: TransactionView, mutations: readonly Mutation[], versi
 
 function lock(
   view: TransactionView,
-  { transaction, home, mutations, participants }: Extract<TransactionStep, { step: 'lock' }>,
+  { transaction, primaryKey, mutations, secondaryKeys }: Extract<TransactionStep, { step: 'lock' }>,
   version: Version,
 ): OutcomeCode {
-  const { transactions } = view.memory
+  const { transactions } = view.dedupTable
   const refusal = refusalOf(view, mutations, (mutation) => !mayLock(transactions, mutation, transaction))
   if (refusal !== undefined) return refusal
-  if (transactions.bytes >= TRANSACTIONS_BYTES_MAX) return OUTCOME_MEMORY_FULL
+  if (transactions.bytes >= TRANSACTIONS_BYTES_MAX) return OUTCOME_TABLE_FULL
   for (const mutation of mutations) {
-    if (mutation.key === home) {
-      transactions.setRecord({ transaction, home, participants, state: 'pending', version: 0 })
+    if (mutation.key === primaryKey) {
+      transactions.setRecord({ transaction, primaryKey, secondaryKeys, state: 'pending', version: 0 })
     }
-    transactions.addLock({ transaction, home, mutation, since: version, version: 0, isLast: !isBlind(mutation) })
+    transactions.addIntent({
+      transaction,
+      primaryKey,
+      mutation,
+      since: version,
+      version: 0,
+      isLast: !isBlind(mutation),
+    })
   }
   return version
 }
@@ -166,10 +173,10 @@ function lock(
  * Those who write a key whatever it holds lock it together: they have nothing to agree on but their order, which is that of their
  * versions. Whoever has a condition wants it for himself.
  */
-function mayLock(transactions: TransactionMemory, mutation: Mutation, transaction: TransactionId): boolean {
+function mayLock(transactions: TransactionTable, mutation: Mutation, transaction: TransactionId): boolean {
   const { key } = mutation
   if (!isBlind(mutation)) return !transactions.closeIfLocked(key)
-  return isOpen(transactions.locksOf(key)) && heldBy(transactions, key, transaction) === undefined
+  return isOpen(transactions.intentsOf(key)) && heldBy(transactions, key, transaction) === undefined
 }
 
 /** One of the keys is kept from the mutation, or the guard of one fails; undefined: neither. */
@@ -192,7 +199,7 @@ function refusalOf(
 }
 
 function commit(view: TransactionView, transaction: TransactionId, version: Version): OutcomeCode {
-  const record = view.memory.transactions.recordOf(transaction)
+  const record = view.dedupTable.transactions.recordOf(transaction)
   if (record?.state === 'committed') return record.version
   if (record === undefined || record.state === 'aborted') return OUTCOME_ABORTED
   const decided = record.state === 'staged' ? record.version : version
@@ -200,63 +207,63 @@ function commit(view: TransactionView, transaction: TransactionId, version: Vers
   return decided
 }
 
-function stage({ memory }: TransactionView, transaction: TransactionId, version: Version): OutcomeCode {
-  const record = memory.transactions.recordOf(transaction)
+function stage({ dedupTable }: TransactionView, transaction: TransactionId, version: Version): OutcomeCode {
+  const record = dedupTable.transactions.recordOf(transaction)
   if (record === undefined || record.state === 'aborted') return OUTCOME_ABORTED
   if (record.state !== 'pending') return record.version
-  memory.transactions.setRecord({ ...record, state: 'staged', version })
+  dedupTable.transactions.setRecord({ ...record, state: 'staged', version })
   return version
 }
 
 function abort(view: TransactionView, transaction: TransactionId, begunAfter: Version, version: Version): OutcomeCode {
-  const { memory } = view
-  const record = memory.transactions.recordOf(transaction)
+  const { dedupTable } = view
+  const record = dedupTable.transactions.recordOf(transaction)
   if (record?.state === 'committed') return record.version
   if (record !== undefined) {
     if (record.state !== 'aborted') decide(view, { ...record, state: 'aborted', version: 0 })
     return OUTCOME_ABORTED
   }
   // It has not begun here, or it is over. Either way it does not begin from now on.
-  const outcome = memory.preventOperation(transaction, begunAfter, version)
+  const outcome = dedupTable.preventOperation(transaction, begunAfter, version)
   return outcome > 0 || outcome === OUTCOME_EXPIRED ? outcome : OUTCOME_ABORTED
 }
 
 /** The record says so from now on, the operation that began it came to that, and the locks that are here are resolved. */
 function decide(view: TransactionView, record: TransactionRecord): void {
-  const { memory } = view
-  const { transaction, home, participants, version } = record
-  memory.transactions.setRecord(record)
-  memory.decide(transaction, version > 0 ? version : OUTCOME_ABORTED)
-  for (const key of [home, ...participants]) resolve(view, transaction, key, version)
+  const { dedupTable } = view
+  const { transaction, primaryKey, secondaryKeys, version } = record
+  dedupTable.transactions.setRecord(record)
+  dedupTable.decide(transaction, version > 0 ? version : OUTCOME_ABORTED)
+  for (const key of [primaryKey, ...secondaryKeys]) resolve(view, transaction, key, version)
 }
 
 /** What the key is locked with for the transaction takes effect at `version`; with 0, not at all. */
 function resolve(view: TransactionView, transaction: TransactionId, key: Key, version: Version): void {
-  const { transactions } = view.memory
+  const { transactions } = view.dedupTable
   const held = heldBy(transactions, key, transaction)
   if (held === undefined || held.version > 0) return
-  transactions.removeLock(held)
+  transactions.removeIntent(held)
   // One that came behind the commit was a copy of one that has been resolved: others may have written since.
   const isCommitted = version > held.since
-  if (isCommitted && transactions.locksOf(key).length === 0) takeEffect(view, held.mutation, version)
+  if (isCommitted && transactions.intentsOf(key).length === 0) takeEffect(view, held.mutation, version)
   else {
-    if (isCommitted) transactions.addLock({ ...held, version })
+    if (isCommitted) transactions.addIntent({ ...held, version })
     takeEffectInOrder(view, key)
   }
 }
 
 /** Of the key's changes that have committed, those take effect that no other one can come before any more. */
 function takeEffectInOrder(view: TransactionView, key: Key): void {
-  const { transactions } = view.memory
+  const { transactions } = view.dedupTable
   for (;;) {
-    const held = transactions.locksOf(key)
-    let next: Lock | undefined
+    const held = transactions.intentsOf(key)
+    let next: Intent | undefined
     for (const lock of held) if (lock.version > 0 && (next === undefined || lock.version < next.version)) next = lock
     if (next === undefined) return
     const { version } = next
     // Whatever an undecided one comes to has a higher version than its lock.
     if (held.some((lock) => lock.version === 0 && lock.since < version)) return
-    transactions.removeLock(next)
+    transactions.removeIntent(next)
     takeEffect(view, next.mutation, version)
   }
 }

@@ -194,7 +194,7 @@ describe('codecs', () => {
 describe('applying an entry', () => {
   const newView = () => ({
     descriptor: { rangeId: 1, start: '\x20', end: '\xc0', epoch: { version: 1, confVersion: 0 }, replicas: [] },
-    memory: new DedupTable(),
+    dedupTable: new DedupTable(),
     versionOf: () => 0,
     endOf: () => 0,
     idempotencyRecordOf: () => undefined,
@@ -236,7 +236,7 @@ describe('applying an entry', () => {
         const payload = joinBlocks(0, 4, blocks.map(encodeBlock))
         const [here, there] = [newView(), newView()]
         expect(applyEntry(here, payload)).toEqual(applyEntry(there, payload, 0, true))
-        expect(Buffer.compare(here.memory.encode(), there.memory.encode())).toBe(0)
+        expect(Buffer.compare(here.dedupTable.encode(), there.dedupTable.encode())).toBe(0)
       }),
     )
   })

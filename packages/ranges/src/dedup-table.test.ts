@@ -1,22 +1,22 @@
 import { CLIENT_IDS_FROM, CordilleraError } from '@cordillera/base'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { DEDUP_LIMITS, DedupTable, SESSION_ENDED, type SessionMemory } from './dedup-table.js'
+import { DEDUP_LIMITS, DedupTable, SESSION_ENDED, type SessionOutcomes } from './dedup-table.js'
 import { TIMESTAMPS_PER_MS } from './expiry.js'
 import { OUTCOME_EXPIRED, OUTCOME_FORGOTTEN } from './outcome.js'
 
-function open(memory: DedupTable, nodeId: number, lowest: number, at = 1): SessionMemory {
-  const session = memory.open({ nodeId, incarnation: 1 }, lowest, at)
+function open(dedupTable: DedupTable, nodeId: number, lowest: number, at = 1): SessionOutcomes {
+  const session = dedupTable.open({ nodeId, incarnation: 1 }, lowest, at)
   if (typeof session === 'string') throw new Error(session)
   return session
 }
 
 it('knows when it was last used, even by an evicted session', () => {
-  const memory = new DedupTable({ ...DEDUP_LIMITS, sessionsMax: 2 })
-  open(memory, 1, 0, 50)
-  open(memory, 2, 0, 70)
-  expect(memory.newestUse).toBe(70)
-  const read = DedupTable.decode(memory.encode(), { ...DEDUP_LIMITS, sessionsMax: 1 })
+  const dedupTable = new DedupTable({ ...DEDUP_LIMITS, sessionsMax: 2 })
+  open(dedupTable, 1, 0, 50)
+  open(dedupTable, 2, 0, 70)
+  expect(dedupTable.newestUse).toBe(70)
+  const read = DedupTable.decode(dedupTable.encode(), { ...DEDUP_LIMITS, sessionsMax: 1 })
   open(read, 3, 0, 60)
   expect(read.newestUse).toBe(70)
 })
@@ -31,28 +31,28 @@ describe('the dedup table', () => {
     })
     fc.assert(
       fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
-        let memory = new DedupTable()
+        let dedupTable = new DedupTable()
         const naive = new Map<number, { floor: number; outcomes: Map<number, number> }>()
         for (const { nodeId, lowest, sequence, outcome } of steps) {
           const twin = naive.get(nodeId) ?? { floor: 0, outcomes: new Map() }
           naive.set(nodeId, twin)
           twin.floor = Math.max(twin.floor, lowest)
-          const session = open(memory, nodeId, lowest)
+          const session = open(dedupTable, nodeId, lowest)
           const expected = sequence < twin.floor ? OUTCOME_EXPIRED : twin.outcomes.get(sequence)
           expect(session.find(sequence, 0)).toBe(expected)
           if (expected === undefined) {
             session.add(sequence, outcome)
             twin.outcomes.set(sequence, outcome)
           }
-          const bytes = memory.encode()
-          memory = DedupTable.decode(bytes)
-          expect(Buffer.compare(memory.encode(), bytes)).toBe(0)
+          const bytes = dedupTable.encode()
+          dedupTable = DedupTable.decode(bytes)
+          expect(Buffer.compare(dedupTable.encode(), bytes)).toBe(0)
         }
-        const changes = memory.changes
-        const copy = memory.copyWithin({ start: '', end: null })
+        const changes = dedupTable.changes
+        const copy = dedupTable.copyWithin({ start: '', end: null })
         open(copy, 9, 1)
-        expect(memory.changes).toBe(changes)
-        expect(copy.encode().length).toBeGreaterThan(memory.encode().length)
+        expect(dedupTable.changes).toBe(changes)
+        expect(copy.encode().length).toBeGreaterThan(dedupTable.encode().length)
       }),
     )
   })
@@ -112,9 +112,9 @@ describe('the dedup table', () => {
   })
 
   it('damaged bytes are CORRUPT or decode to a valid value', () => {
-    const memory = new DedupTable()
-    open(memory, 1, 3).add(7, 70)
-    const valid = memory.encode()
+    const dedupTable = new DedupTable()
+    open(dedupTable, 1, 3).add(7, 70)
+    const valid = dedupTable.encode()
     fc.assert(
       fc.property(fc.nat(valid.length - 1), fc.nat(255), fc.option(fc.nat(valid.length)), (at, byte, length) => {
         const bytes = Buffer.from(valid)
@@ -139,7 +139,7 @@ describe('the dedup table', () => {
     open(right, 1, 9).add(8, 80)
     open(left, 2, 1).add(3, 30)
     left.open({ nodeId: 3, incarnation: 1 }, 1, 1)
-    const later = right.open({ nodeId: 3, incarnation: 2 }, 1, 1) as SessionMemory
+    const later = right.open({ nodeId: 3, incarnation: 2 }, 1, 1) as SessionOutcomes
     later.add(1, 10)
     const united = DedupTable.decode(left.unite(right).encode())
     expect(united.tenMinutesAgo).toBe(900_000)
@@ -147,7 +147,7 @@ describe('the dedup table', () => {
     expect([7, 8, 9].map((sequence) => session.find(sequence, 0))).toEqual([OUTCOME_EXPIRED, OUTCOME_EXPIRED, 90])
     expect(open(united, 2, 1).find(3, 0)).toBe(30)
     expect(united.open({ nodeId: 3, incarnation: 1 }, 1, 1)).toBe('expired')
-    expect((united.open({ nodeId: 3, incarnation: 2 }, 1, 1) as SessionMemory).find(1, 0)).toBe(10)
+    expect((united.open({ nodeId: 3, incarnation: 2 }, 1, 1) as SessionOutcomes).find(1, 0)).toBe(10)
     // The two were left as they were.
     expect(open(left, 1, 1).find(7, 0)).toBe(70)
   })

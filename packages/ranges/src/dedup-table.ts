@@ -10,7 +10,7 @@ import {
   writeOutcome,
 } from './outcome.js'
 import type { TransactionId } from './transaction-command.js'
-import { TransactionMemory } from './transaction-memory.js'
+import { TransactionTable } from './transaction-table.js'
 import type { Session } from './write-guard.js'
 
 /**
@@ -33,7 +33,7 @@ import type { Session } from './write-guard.js'
  *   unknown.
  * - A session that begins keeps that time as its `knownSince`, for copies that arrive later still.
  *
- * Outcomes that a session drops for want of room follow the same rule; see `SessionMemory.add`.
+ * Outcomes that a session drops for want of room follow the same rule; see `SessionOutcomes.add`.
  */
 export interface DedupLimits {
   readonly sessionsMax: number
@@ -60,7 +60,7 @@ const SESSIONS_BETWEEN_SWEEPS = 64
 const GIVEN_UP = 1 / 8
 
 /** Outcomes of one session; see `DedupTable`. Sequences ascend; dropped ones lie below `head`. */
-export class SessionMemory {
+export class SessionOutcomes {
   floor = 0
   sequences: number[] = []
   outcomes: OutcomeCode[] = []
@@ -153,9 +153,9 @@ export class SessionMemory {
    * Joins the session with what a neighbouring range knows of it. `twin` is the same session
    * there; without one, the neighbour may have evicted it, up to `forgottenUntil`.
    */
-  unite(twin: SessionMemory | undefined, forgottenUntil: Version): SessionMemory {
+  unite(twin: SessionOutcomes | undefined, forgottenUntil: Version): SessionOutcomes {
     const knownSince = Math.max(this.knownSince, twin?.knownSince ?? forgottenUntil)
-    const united = new SessionMemory(this.incarnation, knownSince, this.#limits)
+    const united = new SessionOutcomes(this.incarnation, knownSince, this.#limits)
     united.usedAt = Math.max(this.usedAt, twin?.usedAt ?? 0)
     united.floor = Math.max(this.floor, twin?.floor ?? 0)
     united.droppedBelow = Math.max(this.droppedBelow, twin?.droppedBelow ?? 0)
@@ -187,8 +187,8 @@ export class SessionMemory {
 
 export class DedupTable {
   readonly #limits: DedupLimits
-  #transactions = new TransactionMemory()
-  readonly #sessions = new Map<NodeId, SessionMemory>()
+  #transactions = new TransactionTable()
+  readonly #sessions = new Map<NodeId, SessionOutcomes>()
   /** When the sessions that were evicted had last been used: the latest of these times. */
   #forgottenUntil: Version = 0
   #tenMinutesAgo: Version = 0
@@ -204,7 +204,7 @@ export class DedupTable {
   }
 
   /** The locks of transactions, and their outcomes. */
-  get transactions(): TransactionMemory {
+  get transactions(): TransactionTable {
     return this.#transactions
   }
 
@@ -231,7 +231,7 @@ export class DedupTable {
    * The session of a block, begun or replaced if need be, with its floor raised. `at` is the entry's
    * timestamp. `expired`: a later incarnation has taken its place. Not for session 0.
    */
-  open(session: Session, lowestOutstanding: number, at: Version): SessionMemory | 'expired' {
+  open(session: Session, lowestOutstanding: number, at: Version): SessionOutcomes | 'expired' {
     this.#changes++
     let known = this.#sessions.get(session.nodeId)
     if (known === undefined || known.incarnation < session.incarnation) known = this.#begin(session, at)
@@ -257,8 +257,8 @@ export class DedupTable {
     return outcome === undefined ? OUTCOME_ABORTED : OUTCOME_EXPIRED
   }
 
-  #begin({ nodeId, incarnation }: Session, at: Version): SessionMemory {
-    const session = new SessionMemory(incarnation, this.#forgottenUntil, this.#limits)
+  #begin({ nodeId, incarnation }: Session, at: Version): SessionOutcomes {
+    const session = new SessionOutcomes(incarnation, this.#forgottenUntil, this.#limits)
     if (!this.#sessions.has(nodeId) && this.#isSweepDue) this.#makeRoom(at)
     this.#sessions.set(nodeId, session)
     return session
@@ -283,7 +283,7 @@ export class DedupTable {
       this.#evict(nodeId, session)
   }
 
-  #evict(nodeId: NodeId, { usedAt }: SessionMemory): void {
+  #evict(nodeId: NodeId, { usedAt }: SessionOutcomes): void {
     this.#sessions.delete(nodeId)
     this.#forgottenUntil = Math.max(this.#forgottenUntil, usedAt)
   }
@@ -324,16 +324,16 @@ export class DedupTable {
 
   /** Throws `CORRUPT`. */
   static decode(bytes: Uint8Array, limits = DEDUP_LIMITS): DedupTable {
-    const memory = new DedupTable(limits)
+    const dedupTable = new DedupTable(limits)
     const reader = new ByteReader(bytes)
     if (reader.u8() !== FORMAT) throw malformed('an unknown format')
-    memory.#tenMinutesAgo = reader.varint()
-    memory.#forgottenUntil = reader.varint()
+    dedupTable.#tenMinutesAgo = reader.varint()
+    dedupTable.#forgottenUntil = reader.varint()
     const sessions = reader.varint()
-    for (let i = 0; i < sessions; i++) memory.#readSession(reader)
-    memory.#transactions = TransactionMemory.decode(reader)
+    for (let i = 0; i < sessions; i++) dedupTable.#readSession(reader)
+    dedupTable.#transactions = TransactionTable.decode(reader)
     reader.end()
-    return memory
+    return dedupTable
   }
 
   /**
@@ -372,7 +372,7 @@ export class DedupTable {
     const nodeId = reader.varint()
     const incarnation = reader.varint()
     const usedAt = reader.varint()
-    const session = new SessionMemory(incarnation, reader.varint(), this.#limits)
+    const session = new SessionOutcomes(incarnation, reader.varint(), this.#limits)
     session.usedAt = usedAt
     session.droppedBelow = reader.varint()
     session.droppedAt = reader.varint()

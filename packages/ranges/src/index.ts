@@ -1,6 +1,6 @@
 export * from './admin-command.js'
 export * from './apply-entry.js'
-export { meetsLocksAlone, UNREADABLE } from './apply-transaction.js'
+export { meetsOnlyClosedIntents, UNREADABLE } from './apply-transaction.js'
 export { DEDUP_LIMITS, DedupTable, SESSION_ENDED } from './dedup-table.js'
 export * from './descriptor.js'
 export * from './descriptor-codec.js'
@@ -19,6 +19,7 @@ export * from './merge.js'
 export * from './outcome.js'
 export * from './recovery.js'
 export * from './replica-change.js'
+export * from './scan.js'
 export * from './scan-through.js'
 export * from './split.js'
 export * from './spread.js'
@@ -30,7 +31,7 @@ export {
   type TransactionStep,
   valueLengthOf,
 } from './transaction-command.js'
-export { idOf, isSameTransaction, type Lock, TransactionMemory, type TransactionRecord } from './transaction-memory.js'
+export { type Intent, idOf, isSameTransaction, type TransactionRecord, TransactionTable } from './transaction-table.js'
 export { ExpiringWrite, Write } from './write.js'
 export {
   bringsValue,

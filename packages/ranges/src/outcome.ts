@@ -12,7 +12,7 @@ export const OUTCOME_EXPIRED: OutcomeCode = Number.MIN_SAFE_INTEGER
 /** The idempotency id was used for another request. */
 export const OUTCOME_REUSED: OutcomeCode = Number.MIN_SAFE_INTEGER + 1
 /** The range remembers as many operations as it may; nothing was written. */
-export const OUTCOME_MEMORY_FULL: OutcomeCode = Number.MIN_SAFE_INTEGER + 2
+export const OUTCOME_TABLE_FULL: OutcomeCode = Number.MIN_SAFE_INTEGER + 2
 /** A transaction that is not decided has locked a key of the command; nothing was written, nor is it remembered. */
 export const OUTCOME_LOCKED: OutcomeCode = Number.MIN_SAFE_INTEGER + 3
 /** The transaction was aborted: it never takes effect. */
@@ -42,7 +42,7 @@ export function outcomeKind(outcome: OutcomeCode): OutcomeKind {
   if (outcome > 0) return 'written'
   if (outcome === OUTCOME_EXPIRED) return 'expired'
   if (outcome === OUTCOME_REUSED) return 'reused'
-  if (outcome === OUTCOME_MEMORY_FULL) return 'memory-full'
+  if (outcome === OUTCOME_TABLE_FULL) return 'memory-full'
   if (outcome === OUTCOME_LOCKED) return 'locked'
   if (outcome === OUTCOME_FORGOTTEN) return 'forgotten'
   if (outcome === OUTCOME_UNREADABLE) return 'unreadable'

@@ -2,17 +2,18 @@ import type { Key } from '@cordillera/base'
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { spanContains } from './descriptor.js'
-import { type PageAsked, type PageEntry, type SeenThrough, scanThrough } from './scan-through.js'
+import type { ScanBounds, ScanEntry } from './scan.js'
+import { type SeenThrough, scanThrough } from './scan-through.js'
 
 /** Against a plain map in which what is seen instead has taken the place of what is stored. */
 const key = fc.constantFrom(...'abcdefgh')
 const value = fc.nat(3).map((length) => new Uint8Array(length))
 
 /** A page of a map, bounded as a state's are. */
-async function page(stored: ReadonlyMap<Key, PageEntry>, asked: PageAsked) {
+async function page(stored: ReadonlyMap<Key, ScanEntry>, asked: ScanBounds) {
   const keys = [...stored.keys()].filter((one) => spanContains(asked, one)).sort()
   if (asked.reverse) keys.reverse()
-  const entries: PageEntry[] = []
+  const entries: ScanEntry[] = []
   let bytes = 0
   for (const one of keys) {
     const entry = stored.get(one)!
@@ -37,12 +38,14 @@ it('a page through what is seen instead is the page of a map that has it', async
         const seen: SeenThrough = new Map(
           instead.map(([one, v]) => [one, v === null ? undefined : { version: 2, value: v }]),
         )
-        const whole = new Map<Key, PageEntry>(below)
+        const whole = new Map<Key, ScanEntry>(below)
         for (const [one, found] of seen) {
           if (found === undefined) whole.delete(one)
           else whole.set(one, { key: one, ...found })
         }
-        expect(await scanThrough((part: PageAsked) => page(below, part), asked, seen)).toEqual(await page(whole, asked))
+        expect(await scanThrough((part: ScanBounds) => page(below, part), asked, seen)).toEqual(
+          await page(whole, asked),
+        )
       },
     ),
     { numRuns: 2_000 },

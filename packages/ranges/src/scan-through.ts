@@ -1,5 +1,6 @@
 import { type Key, keyAfter } from '@cordillera/base'
 import { type Span, spanContains } from './descriptor.js'
+import type { ScanBounds, ScanEntry, ScanPage } from './scan.js'
 import type { VersionedValue } from './stored-value.js'
 
 /**
@@ -8,33 +9,16 @@ import type { VersionedValue } from './stored-value.js'
  */
 export type SeenThrough = ReadonlyMap<Key, VersionedValue | undefined>
 
-export interface PageAsked extends Span {
-  readonly reverse: boolean
-  readonly limit: number
-  readonly bytesMax: number
-  readonly values: boolean
-}
-
-export interface PageEntry extends VersionedValue {
-  readonly key: Key
-}
-
-export interface PageShown {
-  readonly entries: PageEntry[]
-  /** Whether the span holds anything behind the last entry. */
-  readonly more: boolean
-}
-
 /**
  * One page of a span as a reader sees it, put together from pages of what is stored: these, and what is `seen` instead,
  * do not change meanwhile.
  */
-export async function scanThrough<Asked extends PageAsked>(
-  scan: (request: Asked) => Promise<{ readonly entries: readonly PageEntry[]; readonly more: boolean }>,
+export async function scanThrough<Asked extends ScanBounds>(
+  scan: (request: Asked) => Promise<ScanPage>,
   request: Asked,
   seen: SeenThrough,
-): Promise<PageShown> {
-  const entries: PageEntry[] = []
+): Promise<ScanPage> {
+  const entries: ScanEntry[] = []
   let bytes = 0
   for (let span = request; ; ) {
     const { limit, bytesMax, values } = request
@@ -62,11 +46,11 @@ function hidesWithin(span: Span, seen: SeenThrough): boolean {
 }
 
 /** What of the span a page that ended with this key has shown. */
-function coveredSpan(span: PageAsked, last: Key): Span {
+function coveredSpan(span: ScanBounds, last: Key): Span {
   return span.reverse ? { start: last, end: span.end } : { start: span.start, end: keyAfter(last) }
 }
 
-function merged(entries: readonly PageEntry[], seen: SeenThrough, covered: Span, { reverse }: PageAsked): PageEntry[] {
+function merged(entries: readonly ScanEntry[], seen: SeenThrough, covered: Span, { reverse }: ScanBounds): ScanEntry[] {
   const all = entries.filter(({ key }) => !seen.has(key))
   for (const [key, value] of seen) if (value !== undefined && spanContains(covered, key)) all.push({ key, ...value })
   return all.sort((a, b) => (a.key === b.key ? 0 : a.key < b.key !== reverse ? -1 : 1))

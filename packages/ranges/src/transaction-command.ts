@@ -86,18 +86,18 @@ export type TransactionStep =
   /** All of the mutations, which lie in one range, or none, at one version. */
   | { readonly step: 'group'; readonly mutations: readonly Mutation[] }
   /**
-   * Locks the mutations' keys, which lie in one range, for the transaction, if all of their guards hold; or none of them. `home` is
+   * Locks the mutations' keys, which lie in one range, for the transaction, if all of their guards hold; or none of them. `primaryKey` is
    * where the transaction's record is; the lock of that key begins it, and names all others, those beside it included, in
-   * `participants`.
+   * `secondaryKeys`.
    */
   | {
       readonly step: 'lock'
       readonly transaction: TransactionId
       /** A timestamp that was given out before the transaction began. */
       readonly begunAfter: Version
-      readonly home: Key
+      readonly primaryKey: Key
       readonly mutations: readonly Mutation[]
-      readonly participants: readonly Key[]
+      readonly secondaryKeys: readonly Key[]
     }
   /** At home. If the transaction commits, it is at the version of this command. */
   | { readonly step: 'stage'; readonly transaction: TransactionId }
@@ -141,9 +141,9 @@ export function encodeTransactionStep(step: TransactionStep): Uint8Array {
   if (step.step === 'recall') return writer.take()
   writeTransactionId(writer, step.transaction)
   if (step.step === 'lock') {
-    writer.varint(step.begunAfter).key(step.home).varint(step.mutations.length)
+    writer.varint(step.begunAfter).key(step.primaryKey).varint(step.mutations.length)
     for (const mutation of step.mutations) writeMutation(writer, mutation)
-    writeKeys(writer, step.participants)
+    writeKeys(writer, step.secondaryKeys)
   } else if (step.step === 'abort') writer.varint(step.begunAfter)
   else if (step.step === 'resolve') writeKeys(writer.varint(step.version), step.keys)
   return writer.take()
@@ -168,9 +168,9 @@ function decodeBody(reader: ByteReader, step: (typeof STEPS)[number]): Transacti
   if (step === 'abort') return { step, transaction, begunAfter: reader.varint() }
   if (step !== 'lock') return { step, transaction }
   const begunAfter = reader.varint()
-  const home = reader.key(PREFIXED_KEY_BYTES_MAX)
+  const primaryKey = reader.key(PREFIXED_KEY_BYTES_MAX)
   const mutations = readMutations(reader)
-  return { step, transaction, begunAfter, home, mutations, participants: readList(reader, readKey) }
+  return { step, transaction, begunAfter, primaryKey, mutations, secondaryKeys: readList(reader, readKey) }
 }
 
 /** The keys besides the command's own that must lie in its range. */

@@ -90,8 +90,8 @@ class StateView implements ApplyView {
     return this.#state.descriptor
   }
 
-  get memory(): ReplicaState['memory'] {
-    return this.#state.memory
+  get dedupTable(): ReplicaState['dedupTable'] {
+    return this.#state.dedupTable
   }
 
   /**

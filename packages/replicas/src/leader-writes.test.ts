@@ -14,9 +14,9 @@ function setUp(entryBytesMax = 1 << 20) {
   const core = { role: 'leader', term: 5, refusal: undefined as string | undefined, proposed: [] as number[][] }
   const propose = (bytes: Uint8Array): object => {
     if (core.refusal !== undefined) return { kind: 'refused', reason: core.refusal, leader: 0 }
-    const memory = new DedupTable()
+    const dedupTable = new DedupTable()
     const payload = bytes.subarray(ENTRY_HEADER_BYTES)
-    const view = { descriptor, memory, versionOf: () => 0, endOf: () => 0, idempotencyRecordOf: () => undefined }
+    const view = { descriptor, dedupTable, versionOf: () => 0, endOf: () => 0, idempotencyRecordOf: () => undefined }
     const { writes } = applyEntry(view, payload)
     core.proposed.push(writes.map(({ version }) => version))
     return { kind: 'proposed', index: core.proposed.length, term: core.term }

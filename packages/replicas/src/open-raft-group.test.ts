@@ -34,7 +34,7 @@ function stateAt(appliedIndex: number, appliedTerm: number): ReplicaState {
     replicas: [{ replicaId: 1, nodeId: 1 }],
   }
   const state = { replicaId: 1, descriptor, appliedIndex, appliedTerm, flushedIndex: appliedIndex }
-  return { ...state, memory: new DedupTable() } as unknown as ReplicaState
+  return { ...state, dedupTable: new DedupTable() } as unknown as ReplicaState
 }
 
 function open(state: ReplicaState, log: GroupLog) {

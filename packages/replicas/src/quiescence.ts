@@ -109,7 +109,7 @@ export class AwakeGroups {
     const { rangeId, merge, replicas } = descriptor
     if (!isRunning() || rangeId === SYSTEM_RANGE_ID || merge !== undefined) return false
     if (core.role === 'leader') {
-      const isFree = replica.state.memory.transactions.isEmpty
+      const isFree = replica.state.dedupTable.transactions.isEmpty
       return isFree && replicas.every(({ nodeId }) => nodeId === self || links.isUp(nodeId))
     }
     const leaderNode = replica.nodeOf(core.leader)

@@ -1,6 +1,6 @@
 import type { NodeId, ReplicaId, Version } from '@cordillera/base'
 import type { Message, Ready } from '@cordillera/raft-core'
-import type { Lock } from '@cordillera/ranges'
+import type { Intent } from '@cordillera/ranges'
 import type { DecidedReply, RangeReply, RangeRequest, TimestampsRequest } from '@cordillera/rpc'
 import type { ReplicaState } from '@cordillera/storage'
 import type { Quarantine } from './quarantine.js'
@@ -61,7 +61,7 @@ export interface ReplicaHost {
   /** It leads, and has applied everything that was committed before its term. Once a term. */
   onLeadershipUsable(replica: Replica): void
   /** What a transaction has come to, as its record says: see `OutcomeRequest` of wire. Rejects when that cannot be had. */
-  askOutcome(lock: Lock, at: Version): Promise<DecidedReply>
+  askOutcome(lock: Intent, at: Version): Promise<DecidedReply>
   /** Has a timestamp that is ten minutes old. Leaders put it into entries. */
   readonly aged: AgedTimestamps
   /** Timestamps that come with writes. */

@@ -17,19 +17,13 @@ import {
   encodeAdminCommand,
   encodeReplicaChanges,
   isFrozen,
-  meetsLocksAlone,
+  meetsOnlyClosedIntents,
   OUTCOME_LOCKED,
   type ReplicaChange,
+  type VersionedValue,
   WriteBlockBuilder,
 } from '@cordillera/ranges'
-import type {
-  RangeReply,
-  RangeRequest,
-  RefusedReply,
-  TimestampsRequest,
-  VersionedValue,
-  WriteRequest,
-} from '@cordillera/rpc'
+import type { RangeReply, RangeRequest, RefusedReply, TimestampsRequest, WriteRequest } from '@cordillera/rpc'
 import type { GroupLog, ReplicaState, StateStore } from '@cordillera/storage'
 import { CommittedEntries } from './committed-entries.js'
 import { EntryApplier } from './entry-applier.js'
@@ -230,7 +224,7 @@ export class Replica implements SystemLeadership {
     switch (request.kind) {
       case 'write':
         this.counts.writes += request.count
-        if (this.#meetsLocksAlone(request)) {
+        if (this.#meetsOnlyClosedIntents(request)) {
           reply({ kind: 'written', outcomes: new Array<number>(request.count).fill(OUTCOME_LOCKED) })
         } else this.#take(request, reply)
         return
@@ -254,9 +248,9 @@ export class Replica implements SystemLeadership {
   }
 
   /** Who waits for a lock asks again and again: that costs no entry. */
-  #meetsLocksAlone({ block }: WriteRequest): boolean {
-    const { transactions } = this.state.memory
-    return transactions.hasLocks && meetsLocksAlone(decodeWriteBlock(block), transactions)
+  #meetsOnlyClosedIntents({ block }: WriteRequest): boolean {
+    const { transactions } = this.state.dedupTable
+    return transactions.hasIntents && meetsOnlyClosedIntents(decodeWriteBlock(block), transactions)
   }
 
   #decideRefusal(request: RangeRequest): RefusedReply['reason'] | undefined {

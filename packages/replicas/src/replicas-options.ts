@@ -1,6 +1,6 @@
 import type { Clock, Logger, NodeId, Random, RangeId, Version } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
-import type { Descriptor, Lock } from '@cordillera/ranges'
+import type { Descriptor, Intent } from '@cordillera/ranges'
 import type { DecidedReply, RangeReply, RangeRequest, SnapshotMessage } from '@cordillera/rpc'
 import type { RaftLog, StateStore } from '@cordillera/storage'
 import type { ReplicaObserver } from './replica-host.js'
@@ -27,7 +27,7 @@ export interface ReplicasOptions {
   readonly timestamps: TimestampSource
   readonly systemSeat: SystemSeat
   /** What a transaction has come to, as its record says: see `OutcomeRequest` of wire. Rejects when that cannot be had. */
-  readonly askOutcome: (lock: Lock, at: Version) => Promise<DecidedReply>
+  readonly askOutcome: (lock: Intent, at: Version) => Promise<DecidedReply>
   readonly observer?: ReplicaObserver
   /** A range's replicas have changed, a replica has come to be here, or a range was cut: then both halves. */
   readonly onDescriptors: (descriptors: readonly Descriptor[]) => void

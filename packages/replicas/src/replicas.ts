@@ -8,7 +8,7 @@ import {
   type Version,
 } from '@cordillera/base'
 import type { Message, Ready } from '@cordillera/raft-core'
-import { checkWriteBlock, type Descriptor, type Lock, type RangeRecovery, SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { checkWriteBlock, type Descriptor, type Intent, type RangeRecovery, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { DecidedReply, RangeReply, RangeRequest, SnapshotMessage, TimestampsRequest } from '@cordillera/rpc'
 import type { ReplicaState } from '@cordillera/storage'
 import { AbsorbedRanges } from './absorbed-ranges.js'
@@ -345,7 +345,7 @@ export class Replicas implements ReplicaHost {
     this.#options.onDescriptors([descriptor])
   }
 
-  askOutcome(lock: Lock, at: Version): Promise<DecidedReply> {
+  askOutcome(lock: Intent, at: Version): Promise<DecidedReply> {
     return this.#options.askOutcome(lock, at)
   }
 

@@ -1,9 +1,9 @@
 import { CordilleraError, type Key, keyFromBytes, prefixEnd } from '@cordillera/base'
-import type { ScannedEntry } from '@cordillera/rpc'
+import type { ScanEntry, ScanResult } from '@cordillera/ranges'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { MergedScan, type MergedScanPlan } from './merged-scan.js'
-import type { AskPage, ScanResult } from './scan-walk.js'
+import type { AskPage } from './scan-walk.js'
 
 /**
  * Against a plain sorted list: the entries of many prefixes, merged, are the entries of one, whatever the pages they are
@@ -14,7 +14,7 @@ type Outcome = ScanResult | CordilleraError
 const PREFIXES = ['k\x010', 'k\x011', 'k\x012', 'k\x01f']
 
 interface Store {
-  readonly entries: readonly ScannedEntry[]
+  readonly entries: readonly ScanEntry[]
   /** Where ranges begin; a page does not go beyond one. */
   readonly borders: readonly Key[]
 }
@@ -51,7 +51,7 @@ class Pages {
         ({ key }) => key >= clipped.start && (clipped.end === null || key < clipped.end),
       )
       if (span.reverse) inside.reverse()
-      const entries: ScannedEntry[] = []
+      const entries: ScanEntry[] = []
       let bytes = 0
       for (const entry of inside) {
         bytes += entry.key.length + entry.value.length
@@ -115,7 +115,7 @@ function expected({ entries }: Store, { start, end, reverse, limit, bytesMax }: 
     .filter(({ key }) => key >= start && (end === null || key < end))
     .sort((a, b) => (a.key < b.key ? -1 : 1))
   if (reverse) inside.reverse()
-  const page: ScannedEntry[] = []
+  const page: ScanEntry[] = []
   let bytes = 0
   for (const { one } of inside) {
     bytes += one.key.length + one.value.length

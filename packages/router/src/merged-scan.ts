@@ -1,6 +1,6 @@
 import { type CordilleraError, type Key, prefixEnd } from '@cordillera/base'
-import type { ScannedEntry } from '@cordillera/rpc'
-import { type ScanParts, type ScanPlan, type ScanResult, ScanWalk } from './scan-walk.js'
+import type { ScanEntry, ScanPlan, ScanResult } from '@cordillera/ranges'
+import { type ScanParts, ScanWalk } from './scan-walk.js'
 
 /**
  * Reads the same span behind each of several prefixes, all at one timestamp, and merges the entries by what stands behind
@@ -29,7 +29,7 @@ export class MergedScan {
   readonly #parts: Part[]
   readonly #prefixBytes: number
   readonly #chunkBytesMax: number
-  readonly #entries: ScannedEntry[] = []
+  readonly #entries: ScanEntry[] = []
   #bytes = 0
   #underWay = 0
   #error: CordilleraError | undefined
@@ -100,10 +100,10 @@ class Part {
   asked: number
   /** Whether there is something behind what was read. */
   more = true
-  entry: ScannedEntry | undefined
+  entry: ScanEntry | undefined
   /** Of `entry`, behind the prefix. */
   key: Key = ''
-  #entries: ScannedEntry[] = []
+  #entries: readonly ScanEntry[] = []
   #keys: Key[] = []
   #at = 0
   #bytes = 0
@@ -169,7 +169,7 @@ function firstChunk(limit: number, spans: number): number {
   return Math.ceil(mean + 3 * Math.sqrt(mean)) + 1
 }
 
-function bytesOf({ key, value }: ScannedEntry): number {
+function bytesOf({ key, value }: ScanEntry): number {
   return key.length + value.length
 }
 

@@ -6,20 +6,15 @@ import {
   OUTCOME_FORGOTTEN,
   OUTCOME_LOCKED,
   type OutcomeCode,
+  type ScanPlan,
   type TransactionId,
   type TransactionStep,
+  type VersionedValue,
   valueLengthOf,
   WriteBlockBuilder,
   type WriteGuard,
 } from '@cordillera/ranges'
-import type {
-  DecidedReply,
-  RangeRequest,
-  ScannedReply,
-  TimestampsReply,
-  TimestampsRequest,
-  VersionedValue,
-} from '@cordillera/rpc'
+import type { DecidedReply, RangeRequest, ScannedReply, TimestampsReply, TimestampsRequest } from '@cordillera/rpc'
 import type { Numbering } from './numbering.js'
 import type { Route } from './route.js'
 
@@ -340,34 +335,22 @@ export class ReadBatch extends PendingBatch<VersionedValue | undefined> {
   }
 }
 
-/** A page of a scan, within one range. */
-export interface PageSpan {
-  readonly start: Key
-  readonly end: Key | null
-  readonly reverse: boolean
-  readonly limit: number
-  readonly bytesMax: number
-  readonly values: boolean
-  /** The snapshot. */
-  readonly at: Version
-}
-
 /** The page, with the part of the asked span that it covered; `moved`: the range has changed, ask again. */
-export type PageResult = { readonly kind: 'page'; readonly span: PageSpan; readonly page: ScannedReply } | 'moved'
+export type PageResult = { readonly kind: 'page'; readonly span: ScanPlan; readonly page: ScannedReply } | 'moved'
 
 /** One page: a scan shares no request. */
 export class ScanBatch extends PendingBatch<PageResult> {
   readonly kind = 'scan'
   readonly lane = 'past'
   protected readonly absent = 'moved'
-  #span: PageSpan | undefined
+  #span: ScanPlan | undefined
 
-  begin(span: PageSpan, deadlineMs: number, done: Done<PageResult>): void {
+  begin(span: ScanPlan, deadlineMs: number, done: Done<PageResult>): void {
     this.#span = span
     this.append(0, deadlineMs, done)
   }
 
-  get span(): PageSpan {
+  get span(): ScanPlan {
     return this.#span!
   }
 
@@ -380,7 +363,7 @@ export class ScanBatch extends PendingBatch<PageResult> {
 /** A transaction, and where its record is. */
 export interface TransactionAsked {
   readonly transaction: TransactionId
-  readonly home: Key
+  readonly primaryKey: Key
   /** As of this timestamp. */
   readonly at: Version
 }
@@ -473,7 +456,7 @@ function stepBytes(key: Key, step: TransactionStep): number {
   let bytes = key.length
   if (step.step === 'group' || step.step === 'lock')
     for (const mutation of step.mutations) bytes += mutation.key.length + valueLengthOf(mutation)
-  if (step.step === 'lock') for (const participant of step.participants) bytes += participant.length
+  if (step.step === 'lock') for (const participant of step.secondaryKeys) bytes += participant.length
   if (step.step === 'resolve') for (const resolved of step.keys) bytes += resolved.length
   return bytes
 }

@@ -1,5 +1,5 @@
 import { type Key, keyAfter, type Version } from '@cordillera/base'
-import type { ScanPlan, ScanResult } from './scan-walk.js'
+import type { ScanPlan, ScanResult } from '@cordillera/ranges'
 
 /**
  * What a transaction has read of its snapshot: spans, and how many keys each of them held. A key by itself is a span of

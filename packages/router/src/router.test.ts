@@ -2,8 +2,8 @@ import {
   decodeWriteBlock,
   OUTCOME_EXPIRED,
   OUTCOME_FORGOTTEN,
-  OUTCOME_MEMORY_FULL,
   OUTCOME_REUSED,
+  OUTCOME_TABLE_FULL,
   SESSION_ENDED,
   VALUE_BYTES_MAX,
 } from '@cordillera/ranges'
@@ -496,7 +496,7 @@ describe('outcomes', () => {
     const s = setUp()
     const answers = ['a', 'b', 'c', 'd', 'e', 'f'].map((key) => s.put(key))
     s.clock.turn()
-    const outcomes = [7, -5, 0, OUTCOME_REUSED, OUTCOME_MEMORY_FULL, OUTCOME_EXPIRED]
+    const outcomes = [7, -5, 0, OUTCOME_REUSED, OUTCOME_TABLE_FULL, OUTCOME_EXPIRED]
     s.calls.last.reply({ kind: 'written', outcomes })
     expect(answers[0]).toEqual([7])
     expect(answers[1]![0]).toMatchObject({ code: 'VERSION_MISMATCH', details: { version: 5 } })
@@ -706,7 +706,7 @@ describe('bounds', () => {
     const before = s.calls.sent.length
     for (let sequence = 1; sequence <= 5; sequence++) {
       const transaction = { nodeId: 7, incarnation: 1, sequence }
-      s.router.transactions.outcomeOf({ transaction, home: 'a' }, 9).catch(() => {})
+      s.router.transactions.outcomeOf({ transaction, primaryKey: 'a' }, 9).catch(() => {})
     }
     s.clock.turn()
     expect(s.calls.sent.length - before).toBe(5)

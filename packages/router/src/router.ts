@@ -1,6 +1,13 @@
 import type { Clock, CordilleraError, Key, Logger, NodeId, RangeId, Timer, Version } from '@cordillera/base'
-import { type Descriptor, SYSTEM_SPAN, type WriteGuard } from '@cordillera/ranges'
-import type { DecidedReply, RangeReply, RefusedReply, TimestampsReply, VersionedValue } from '@cordillera/rpc'
+import {
+  type Descriptor,
+  type ScanPlan,
+  type ScanResult,
+  SYSTEM_SPAN,
+  type VersionedValue,
+  type WriteGuard,
+} from '@cordillera/ranges'
+import type { DecidedReply, RangeReply, RefusedReply, TimestampsReply } from '@cordillera/rpc'
 import { Admission } from './admission.js'
 import type { RouterLimits } from './limits.js'
 import type { MergedScanPlan } from './merged-scan.js'
@@ -9,7 +16,6 @@ import {
   type AnyBatch,
   type Done,
   type PageResult,
-  type PageSpan,
   ReadBatch,
   type TimestampsNeeded,
   type TransactionAsked,
@@ -23,7 +29,7 @@ import { RouteTable } from './route-table.js'
 import type { RouterOptions } from './router-options.js'
 import { countSent, newRouterStats, type RouterStats } from './router-stats.js'
 import { scanAtSnapshot } from './scan-at-snapshot.js'
-import { type AskPage, clip, refusePage, type ScanPlan, type ScanResult } from './scan-walk.js'
+import { type AskPage, clip, refusePage } from './scan-walk.js'
 import type { SnapshotSource } from './snapshot-source.js'
 import { Transactions } from './transactions.js'
 import { WriteIntake } from './write-intake.js'
@@ -264,7 +270,7 @@ export class Router {
   }
 
   #askOutcome(asked: TransactionAsked, deadlineMs: number, done: Done<DecidedReply | undefined>): void {
-    const route = this.#routeOf(asked.home)
+    const route = this.#routeOf(asked.primaryKey)
     this.#track(route.openOutcome(++this.#sequence)).begin(asked, deadlineMs, done)
     this.#wake(route)
   }
@@ -283,7 +289,7 @@ export class Router {
     this.#wake(route)
   }
 
-  #askPage(span: PageSpan, deadlineMs: number, done: Done<PageResult>): void {
+  #askPage(span: ScanPlan, deadlineMs: number, done: Done<PageResult>): void {
     const { start, end } = span
     const route = span.reverse ? this.#table.findBelow(end) : this.#table.find(start)
     const { descriptor } = route

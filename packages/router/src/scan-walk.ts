@@ -1,40 +1,15 @@
 import { CordilleraError, type Key, type Version } from '@cordillera/base'
-import type { Descriptor } from '@cordillera/ranges'
-import type { ScannedEntry } from '@cordillera/rpc'
-import type { Done, PageResult, PageSpan } from './pending-batch.js'
+import type { Descriptor, ScanEntry, ScanPlan, ScanResult } from '@cordillera/ranges'
+import type { Done, PageResult } from './pending-batch.js'
 
 /**
  * Walks a span over its ranges, in order, one page at a time, and puts the pages together, all at one timestamp.
  *
  * `limit` and `bytesMax` hold for the whole, and `more` is exact: when they end the scan at a range's border, the next ranges are asked for one key more.
  */
-export interface ScanPlan {
-  /** Inclusive. */
-  readonly start: Key
-  /** Exclusive; null is infinity. */
-  readonly end: Key | null
-  /** From the end to the start. */
-  readonly reverse: boolean
-  /** At least 1. */
-  readonly limit: number
-  /** Keys and values count; at least one entry is returned all the same. */
-  readonly bytesMax: number
-  /** False: values come back empty. */
-  readonly values: boolean
-  /** The snapshot to read at; 0 for a new one. */
-  readonly at: Version
-}
-
-export interface ScanResult {
-  /** The snapshot that was read. */
-  readonly at: Version
-  readonly entries: ScannedEntry[]
-  /** Whether the span holds entries beyond the last one. */
-  readonly more: boolean
-}
 
 /** Asks the range at the span's beginning (its end, when reversed) for the part of the span that it holds. */
-export type AskPage = (span: PageSpan, deadlineMs: number, done: Done<PageResult>) => void
+export type AskPage = (span: ScanPlan, deadlineMs: number, done: Done<PageResult>) => void
 
 /** What of a plan bounds a page, and which snapshot it is of. */
 export type PageLimits = Pick<ScanPlan, 'limit' | 'bytesMax' | 'at'>
@@ -55,7 +30,7 @@ export interface ScanWalkOptions extends ScanParts {
 
 export class ScanWalk {
   readonly #options: ScanWalkOptions
-  readonly #entries: ScannedEntry[] = []
+  readonly #entries: ScanEntry[] = []
   #bytes = 0
   #isFull = false
   #start: Key
@@ -74,7 +49,7 @@ export class ScanWalk {
 
   #ask(): void {
     const { plan, at, deadlineMs, askPage } = this.#options
-    const span: PageSpan = {
+    const span: ScanPlan = {
       start: this.#start,
       end: this.#end,
       reverse: plan.reverse,
@@ -90,7 +65,7 @@ export class ScanWalk {
     })
   }
 
-  #onPage(covered: PageSpan, entries: readonly ScannedEntry[], more: boolean): void {
+  #onPage(covered: ScanPlan, entries: readonly ScanEntry[], more: boolean): void {
     const isRefused = entries.some((entry) => !this.#tryAdd(entry))
     const { limit, bytesMax } = this.#options.plan
     this.#isFull = this.#entries.length >= limit || this.#bytes >= bytesMax
@@ -104,7 +79,7 @@ export class ScanWalk {
   }
 
   /** False when the entry is one too many. */
-  #tryAdd(entry: ScannedEntry): boolean {
+  #tryAdd(entry: ScanEntry): boolean {
     const bytes = entry.key.length + entry.value.length
     const { limit, bytesMax } = this.#options.plan
     const isFirst = this.#entries.length === 0
@@ -122,7 +97,7 @@ export class ScanWalk {
   }
 
   /** What is left beyond a range's part that was read to its end. */
-  #goBeyond(covered: PageSpan): boolean {
+  #goBeyond(covered: ScanPlan): boolean {
     if (this.#options.plan.reverse) {
       this.#end = covered.start
       return this.#start < covered.start
@@ -138,7 +113,7 @@ export class ScanWalk {
 }
 
 /** The part of the span that lies in the range. */
-export function clip(span: PageSpan, within: Descriptor): PageSpan {
+export function clip(span: ScanPlan, within: Descriptor): ScanPlan {
   const start = span.start > within.start ? span.start : within.start
   const end = within.end === null || (span.end !== null && span.end < within.end) ? span.end : within.end
   return { ...span, start, end }

@@ -1,7 +1,13 @@
 import { CordilleraError, type Key, keyAfter, type Version } from '@cordillera/base'
-import { BATCH_BYTES_MAX, type Mutation, type PageShown, scanThrough, type VersionedValue } from '@cordillera/ranges'
+import {
+  BATCH_BYTES_MAX,
+  type Mutation,
+  type ScanPage,
+  type ScanPlan,
+  scanThrough,
+  type VersionedValue,
+} from '@cordillera/ranges'
 import { ReadSet, type ReadSpan } from './read-set.js'
-import type { ScanPlan } from './scan-walk.js'
 
 /**
  * What an interactive transaction sees, and is to change: its snapshot, and over it what it has written so far, which
@@ -33,10 +39,8 @@ export interface TransactionViewParts {
   readonly isolation: Isolation
   /** What a snapshot sees of one key. */
   readonly get: (key: Key, at: Version) => Promise<VersionedValue | undefined>
-  readonly scan: (plan: ScanPlan) => Promise<Omit<PageShown, 'entries'> & { readonly entries: readonly Entry[] }>
+  readonly scan: (plan: ScanPlan) => Promise<ScanPage>
 }
-
-type Entry = PageShown['entries'][number]
 
 export class TransactionView {
   readonly #parts: TransactionViewParts
@@ -72,7 +76,7 @@ export class TransactionView {
   }
 
   /** A page of the span; `more` is exact. */
-  scan(plan: ViewPlan, written: Written = this.written): Promise<PageShown> {
+  scan(plan: ViewPlan, written: Written = this.written): Promise<ScanPage> {
     return scanThrough((part: ViewPlan) => this.#read(part), plan, written)
   }
 
@@ -128,10 +132,7 @@ export class TransactionView {
 }
 
 /** What of the plan's span the page has shown. */
-function coveredBy(
-  { start, end, reverse }: ViewPlan,
-  { entries, more }: { readonly entries: readonly Entry[]; readonly more: boolean },
-): { start: Key; end: Key | null } {
+function coveredBy({ start, end, reverse }: ViewPlan, { entries, more }: ScanPage): { start: Key; end: Key | null } {
   if (!more) return { start, end }
   const last = entries[entries.length - 1]!.key
   return reverse ? { start: last, end } : { start, end: keyAfter(last) }

@@ -10,9 +10,11 @@ import {
 import {
   BATCH_BYTES_MAX,
   type Command,
+  type Intent,
   isConditional,
-  type Lock,
   type Mutation,
+  type ScanPlan,
+  type ScanResult,
   type TransactionId,
   type TransactionStep,
   type WriteGuard,
@@ -23,7 +25,6 @@ import type { Numbering } from './numbering.js'
 import type { Done, TransactionAsked } from './pending-batch.js'
 import { isUnchanged, tryReadKeys } from './read-set.js'
 import { refuseKey, refuseValue } from './refusals.js'
-import type { ScanPlan, ScanResult } from './scan-walk.js'
 import type { TransactionChange } from './transaction-view.js'
 
 /**
@@ -55,8 +56,8 @@ export interface TransactionsParts {
 /** A transaction whose locks are to be resolved. */
 export interface DecidedTransaction {
   readonly transaction: TransactionId
-  readonly home: Key
-  readonly participants: readonly Key[]
+  readonly primaryKey: Key
+  readonly secondaryKeys: readonly Key[]
   /** 0: it was aborted. */
   readonly version: Version
 }
@@ -142,12 +143,15 @@ export class Transactions {
    * reads wait for it, for `outcomeMs` at most; then it rejects with UNAVAILABLE. One that is staged, and that the
    * reader would see, is waited for.
    */
-  async outcomeOf({ transaction, home }: Pick<Lock, 'transaction' | 'home'>, at: Version): Promise<DecidedReply> {
+  async outcomeOf(
+    { transaction, primaryKey }: Pick<Intent, 'transaction' | 'primaryKey'>,
+    at: Version,
+  ): Promise<DecidedReply> {
     const { clock, limits, askOutcome } = this.#parts
     const deadlineMs = clock.now() + limits.outcomeMs
     for (let tries = 0; ; tries++) {
       const reply = await new Promise<DecidedReply>((resolve, reject) => {
-        askOutcome({ transaction, home, at }, deadlineMs, (error, answer) =>
+        askOutcome({ transaction, primaryKey, at }, deadlineMs, (error, answer) =>
           answer === undefined ? reject(error) : resolve(answer),
         )
       })
@@ -162,12 +166,12 @@ export class Transactions {
    */
   async abort(
     transaction: TransactionId,
-    home: Key,
+    primaryKey: Key,
     deadlineMs: number,
     begunAfter: Version = 0,
   ): Promise<Version | 'over'> {
     try {
-      return await this.#send(home, { step: 'abort', transaction, begunAfter }, deadlineMs)
+      return await this.#send(primaryKey, { step: 'abort', transaction, begunAfter }, deadlineMs)
     } catch (error) {
       if (!(error instanceof CordilleraError)) throw error
       if (error.code === 'CONFLICT') return 0
@@ -193,9 +197,9 @@ export class Transactions {
 
   /** Resolves every lock of a transaction that is decided, then has its record forgotten. */
   async end(decided: DecidedTransaction, deadlineMs: number): Promise<void> {
-    const { transaction, home, participants } = decided
-    await this.resolve(decided, participants, deadlineMs)
-    await this.#send(home, { step: 'forget', transaction }, deadlineMs)
+    const { transaction, primaryKey, secondaryKeys } = decided
+    await this.resolve(decided, secondaryKeys, deadlineMs)
+    await this.#send(primaryKey, { step: 'forget', transaction }, deadlineMs)
   }
 
   async #admit(attempted: Attempted): Promise<Version> {
@@ -223,8 +227,8 @@ export class Transactions {
 
   #isLocal(mutations: readonly Mutation[]): boolean {
     const { rangeOf } = this.#parts
-    const home = rangeOf(mutations[0]!.key)
-    return home !== 0 && mutations.every(({ key }) => rangeOf(key) === home)
+    const first = rangeOf(mutations[0]!.key)
+    return first !== 0 && mutations.every(({ key }) => rangeOf(key) === first)
   }
 
   /** One command of one range. `again`: surely nothing was written, and it may be another one by now. */
@@ -240,7 +244,7 @@ export class Transactions {
     } catch (error) {
       // It may have been written, before the range was cut: the one of its first key knows, or makes sure that it never
       // will be.
-      const begun = { transaction: { sequence, ...session }, home: key, participants: [], begunAfter }
+      const begun = { transaction: { sequence, ...session }, primaryKey: key, secondaryKeys: [], begunAfter }
       if (isScattered(error)) return await this.#settle(begun, deadlineMs, unknownAfter(error))
       if (isUnknown(error)) return await this.#settle(begun, settledUntilMs, error)
       throw error
@@ -253,14 +257,14 @@ export class Transactions {
     const { outstanding, session, latestSeen: begunAfter } = this.#parts.numbering
     const { mutations, deadlineMs, guard } = attempted
     this.counts.distributed++
-    const home = mutations[0]!.key
-    const before = guard === undefined ? undefined : await this.#recall(home, guard, deadlineMs)
+    const primaryKey = mutations[0]!.key
+    const before = guard === undefined ? undefined : await this.#recall(primaryKey, guard, deadlineMs)
     if (before !== undefined) return before
     // While it is held, no range forgets what the numbers above it came to: a lock may be asked for again, and so may
     // the outcome.
     const hold = outstanding.take()
     const transaction: TransactionId = { sequence: outstanding.take(), ...session }
-    const ended = { transaction, home, participants: mutations.slice(1).map(({ key }) => key), begunAfter }
+    const ended = { transaction, primaryKey, secondaryKeys: mutations.slice(1).map(({ key }) => key), begunAfter }
     try {
       const failures = await this.#lockAll(ended, mutations, deadlineMs, tries)
       if (failures.length === 0) return await this.#commit(ended, attempted)
@@ -278,13 +282,13 @@ export class Transactions {
     ended: BegunTransaction,
     { deadlineMs, guard, stillHolds, settledUntilMs }: Attempted,
   ): Promise<Version | 'again'> {
-    const { transaction, home } = ended
+    const { transaction, primaryKey } = ended
     try {
       if (stillHolds !== undefined) {
-        const staged = await this.#send(home, { step: 'stage', transaction }, deadlineMs)
+        const staged = await this.#send(primaryKey, { step: 'stage', transaction }, deadlineMs)
         if (!(await stillHolds(staged - 1))) throw overtaken(undefined)
       }
-      const version = await this.#send(home, { step: 'commit', transaction }, deadlineMs, { guard })
+      const version = await this.#send(primaryKey, { step: 'commit', transaction }, deadlineMs, { guard })
       // With an id, the version may be that of an earlier try.
       this.#endLater(guard === undefined ? { version, ...ended } : ended)
       return version
@@ -306,11 +310,11 @@ export class Transactions {
    * nobody says.
    */
   async #settle(
-    { transaction, home, begunAfter }: BegunTransaction,
+    { transaction, primaryKey, begunAfter }: BegunTransaction,
     untilMs: number,
     unknown: unknown,
   ): Promise<Version | 'again'> {
-    const known = await this.abort(transaction, home, untilMs, begunAfter).catch(() => 'over' as const)
+    const known = await this.abort(transaction, primaryKey, untilMs, begunAfter).catch(() => 'over' as const)
     if (known === 'over') throw unknown
     return known > 0 ? known : 'again'
   }
@@ -321,7 +325,7 @@ export class Transactions {
    * two that want the same keys, the first to have one has the others sooner or later.
    */
   async #lockAll(
-    { transaction, home, participants, begunAfter }: BegunTransaction,
+    { transaction, primaryKey, secondaryKeys, begunAfter }: BegunTransaction,
     mutations: readonly Mutation[],
     deadlineMs: number,
     tries: number,
@@ -332,16 +336,21 @@ export class Transactions {
     const until = { waitsUntilMs, deadlineMs: Math.min(deadlineMs, clock.now() + limits.lockWaitMs + LOCK_ROUND_MS) }
     const groups = this.#byRange(mutations, ({ key }) => key)
     const lock = (group: readonly Mutation[]): Promise<Version> => {
-      const isHome = group.some(({ key }) => key === home)
+      const hasPrimaryKey = group.some(({ key }) => key === primaryKey)
       const step = {
         step: 'lock',
         transaction,
         begunAfter,
-        home,
+        primaryKey,
         mutations: group,
-        participants: isHome ? participants : [],
+        secondaryKeys: hasPrimaryKey ? secondaryKeys : [],
       } as const
-      return this.#lock(isHome ? home : group[0]!.key, step, isHome ? transaction.sequence : undefined, until)
+      return this.#lock(
+        hasPrimaryKey ? primaryKey : group[0]!.key,
+        step,
+        hasPrimaryKey ? transaction.sequence : undefined,
+        until,
+      )
     }
     if (!isOrdered) {
       const locked = await Promise.allSettled(groups.map(lock))
@@ -395,9 +404,9 @@ export class Transactions {
   }
 
   /** What an earlier try of the same operation came to; undefined: nothing yet. */
-  async #recall(home: Key, guard: WriteGuard, deadlineMs: number): Promise<Version | undefined> {
+  async #recall(primaryKey: Key, guard: WriteGuard, deadlineMs: number): Promise<Version | undefined> {
     try {
-      return await this.#send(home, { step: 'recall' }, deadlineMs, { guard })
+      return await this.#send(primaryKey, { step: 'recall' }, deadlineMs, { guard })
     } catch (error) {
       if (error instanceof CordilleraError && error.code === 'CONFLICT') return undefined
       throw error
@@ -408,9 +417,9 @@ export class Transactions {
   #endLater(ended: BegunTransaction & { readonly version?: Version }): void {
     const { clock, limits, logger } = this.#parts
     const deadlineMs = clock.now() + limits.transactionEndMs
-    const { transaction, home, begunAfter, version } = ended
+    const { transaction, primaryKey, begunAfter, version } = ended
     const decided =
-      version === undefined ? this.abort(transaction, home, deadlineMs, begunAfter) : Promise.resolve(version)
+      version === undefined ? this.abort(transaction, primaryKey, deadlineMs, begunAfter) : Promise.resolve(version)
     decided
       .then((known) => this.end({ ...ended, version: known === 'over' ? 0 : known }, deadlineMs))
       .catch((error) => logger.debug('transaction-left', { error: String(error) }))

@@ -10,12 +10,10 @@ export type {
   RangeRequest,
   ReadRequest,
   RefusedReply,
-  ScannedEntry,
   ScannedReply,
   ScanRequest,
   TimestampsReply,
   TimestampsRequest,
-  VersionedValue,
   WriteRequest,
   WriteStamp,
 } from './range-call.js'

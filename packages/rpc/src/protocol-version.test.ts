@@ -87,7 +87,7 @@ const requests: RangeRequest[] = [
   },
   { kind: 'index', rangeId: 7, at: 2 ** 41 },
   {
-    ...{ kind: 'outcome', rangeId: 7, epochVersion: 3, at: 2 ** 41, home: 'key' },
+    ...{ kind: 'outcome', rangeId: 7, epochVersion: 3, at: 2 ** 41, primaryKey: 'key' },
     transaction: { nodeId: 3, incarnation: 70_000, sequence: 2 ** 40 },
   },
   {

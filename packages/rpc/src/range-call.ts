@@ -1,5 +1,5 @@
 import type { Key, LogIndex, NodeId, RangeId, ReplicaId, Term, Version } from '@cordillera/base'
-import type { Descriptor, TransactionId, TransactionRecord } from '@cordillera/ranges'
+import type { Descriptor, ScanPage, TransactionId, TransactionRecord, VersionedValue } from '@cordillera/ranges'
 
 /**
  * What a gateway asks of the replica that leads a range, here or on another node. One request carries everything that
@@ -110,7 +110,7 @@ export interface OutcomeRequest {
   readonly rangeId: RangeId
   readonly epochVersion: number
   readonly at: Version
-  readonly home: Key
+  readonly primaryKey: Key
   readonly transaction: TransactionId
 }
 
@@ -159,20 +159,8 @@ export interface ValuesReply {
   readonly values: readonly (VersionedValue | undefined)[]
 }
 
-export interface VersionedValue {
-  readonly version: Version
-  readonly value: Uint8Array
-}
-
-export interface ScannedReply {
+export interface ScannedReply extends ScanPage {
   readonly kind: 'scanned'
-  readonly entries: readonly ScannedEntry[]
-  /** True when limit or bytes ended the page before the span was exhausted: go on behind the last entry. */
-  readonly more: boolean
-}
-
-export interface ScannedEntry extends VersionedValue {
-  readonly key: Key
 }
 
 /**

@@ -3,18 +3,13 @@ import {
   type Descriptor,
   PREFIXED_KEY_BYTES_MAX,
   readDescriptor,
+  type ScanEntry,
   VALUE_BYTES_MAX,
+  type VersionedValue,
   writeDescriptor,
 } from '@cordillera/ranges'
 import { malformed, readFlags } from './raft-codec.js'
-import type {
-  RangeReply,
-  RangeRequest,
-  RefusedReply,
-  ScannedEntry,
-  ScannedReply,
-  VersionedValue,
-} from './range-call.js'
+import type { RangeReply, RangeRequest, RefusedReply, ScannedReply } from './range-call.js'
 import { writeKey } from './range-request-codec.js'
 import { RecordKind } from './record.js'
 
@@ -198,7 +193,7 @@ export interface ReplyShape {
   /** Results wanted: commands; of a read or scan, the most values or entries that may come. */
   readonly count: number
   values: (VersionedValue | undefined)[] | undefined
-  entries: ScannedEntry[] | undefined
+  entries: ScanEntry[] | undefined
 }
 
 export function replyShape(request: RangeRequest): ReplyShape {

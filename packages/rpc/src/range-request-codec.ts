@@ -51,7 +51,7 @@ export function requestBytes(request: RangeRequest): number {
     case 'index':
       return 0
     case 'outcome':
-      return request.home.length
+      return request.primaryKey.length
     default:
       return assertNever(request)
   }
@@ -92,7 +92,7 @@ export function writeRequest(out: ByteWriter, callId: number, request: RangeRequ
       const { nodeId, incarnation, sequence } = request.transaction
       out.u8(RecordKind.outcome).varint(callId).varint(request.rangeId)
       out.varint(request.epochVersion).varint(request.at)
-      writeKey(out, request.home, PREFIXED_KEY_BYTES_MAX)
+      writeKey(out, request.primaryKey, PREFIXED_KEY_BYTES_MAX)
       out.varint(nodeId).varint(incarnation).varint(sequence)
       break
     }
@@ -155,9 +155,9 @@ function readIndex(reader: ByteReader, rangeId: number): IndexRequest {
 function readOutcome(reader: ByteReader, rangeId: number): OutcomeRequest {
   const epochVersion = reader.varint()
   const at = reader.varint()
-  const home = reader.key(PREFIXED_KEY_BYTES_MAX)
+  const primaryKey = reader.key(PREFIXED_KEY_BYTES_MAX)
   const transaction = { nodeId: readId(reader), incarnation: reader.varint(), sequence: reader.varint() }
-  return { kind: 'outcome', rangeId, epochVersion, at, home, transaction }
+  return { kind: 'outcome', rangeId, epochVersion, at, primaryKey, transaction }
 }
 
 function readRead(reader: ByteReader, rangeId: number): ReadRequest {

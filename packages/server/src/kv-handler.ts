@@ -1,6 +1,13 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { type Clock, CordilleraError, type Key, type Logger, NO_BYTES, type Version } from '@cordillera/base'
-import { DEFAULT_KEYSPACE, keyspacePrefix, spreadKey, TTL_MS_MAX, VALUE_BYTES_MAX } from '@cordillera/ranges'
+import {
+  DEFAULT_KEYSPACE,
+  keyspacePrefix,
+  spreadKey,
+  TTL_MS_MAX,
+  VALUE_BYTES_MAX,
+  type VersionedValue,
+} from '@cordillera/ranges'
 import {
   decideRead,
   guardOf,
@@ -18,7 +25,7 @@ import { clientError, sendProblem } from './problem.js'
 import { parseQuery } from './query.js'
 import { announcesBody, type BodyLimit, discardBody, type RequestBodies, refusalOfLength } from './request-body.js'
 import type { RequestMeter } from './request-meter.js'
-import type { ServedValue, WriteDone } from './served-node.js'
+import type { WriteDone } from './served-node.js'
 
 /**
  * `/v1/kv/{key}` on `node:http`: whatever `KvLane` does not take.
@@ -179,7 +186,7 @@ export class KvHandler {
     conditions: ReadConditions,
     req: IncomingMessage,
     res: ServerResponse,
-    found: ServedValue,
+    found: VersionedValue,
     startMs: number,
   ): void {
     switch (decideRead(conditions, found.version)) {
@@ -195,7 +202,7 @@ export class KvHandler {
     }
   }
 
-  #answerValue(req: IncomingMessage, res: ServerResponse, found: ServedValue, startMs: number): void {
+  #answerValue(req: IncomingMessage, res: ServerResponse, found: VersionedValue, startMs: number): void {
     if (req.method !== 'HEAD' && !this.#held.tryHoldAnswer(res, found.value.length)) {
       this.#refuse(req, res, overloaded(), startMs)
       return

@@ -1,6 +1,7 @@
 import { Buffer } from 'node:buffer'
 import type { Socket } from 'node:net'
 import { type Clock, CordilleraError, type Logger, type Version } from '@cordillera/base'
+import type { VersionedValue } from '@cordillera/ranges'
 import type { OwnHosts } from './cross-site.js'
 import { etagOf } from './entity-tags.js'
 import type { Gate } from './gate.js'
@@ -10,7 +11,6 @@ import { plainKey } from './kv-handler.js'
 import { type PlainRequest, readPlainRequest } from './plain-request.js'
 import { clientError, problemAnswer } from './problem.js'
 import type { RequestMeter } from './request-meter.js'
-import type { ServedValue } from './served-node.js'
 
 /**
  * The short way for what load consists of: whole, plain GETs and PUTs of keys, one after the other on a connection that is kept.
@@ -201,7 +201,7 @@ class LaneConnection {
     }
   }
 
-  readonly #onGot = (error: CordilleraError | undefined, found?: ServedValue): void => {
+  readonly #onGot = (error: CordilleraError | undefined, found?: VersionedValue): void => {
     if (error !== undefined) this.#refuse(error)
     else if (found === undefined) this.#refuse(new CordilleraError('KEY_NOT_FOUND'))
     else this.#answerValue(found)
@@ -212,7 +212,7 @@ class LaneConnection {
     else this.#answer(204, `HTTP/1.1 204 No Content\r\nETag: ${etagOf(version)}\r\n${this.#end()}`)
   }
 
-  #answerValue({ value, version }: ServedValue): void {
+  #answerValue({ value, version }: VersionedValue): void {
     const type = `HTTP/1.1 200 OK\r\nContent-Type: application/octet-stream\r\nContent-Length: ${value.length}\r\n`
     const head = `${type}ETag: ${etagOf(version)}\r\n${this.#end()}`
     const bytes = Buffer.from(value.buffer, value.byteOffset, value.length)

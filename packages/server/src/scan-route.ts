@@ -1,5 +1,6 @@
 import { Readable } from 'node:stream'
 import type { Clock, Logger } from '@cordillera/base'
+import type { ScanResult } from '@cordillera/ranges'
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { ScanQuery, ScanSchema } from './admin-schemas.js'
 import type { ApiRoute } from './api-route.js'
@@ -8,7 +9,6 @@ import { type HeldBytes, SMALL_BYTES } from './held-bytes.js'
 import { DEFAULT_TIMEOUT_MS } from './kv-handler.js'
 import { clientError, problemOf } from './problem.js'
 import { jsonOf, linesOf, PART_BYTES_MAX, restOf, scanOf, scanPart } from './scan.js'
-import type { ScannedPage } from './served-node.js'
 import type { WorkTurns } from './work-turns.js'
 
 export interface ScanPorts {
@@ -105,7 +105,7 @@ function* after(first: string, rest: Iterable<string>): Generator<string> {
 }
 
 /** Approximate size of a page in memory. */
-function bytesOf({ entries }: ScannedPage): number {
+function bytesOf({ entries }: ScanResult): number {
   let bytes = 0
   for (const { key, value } of entries) bytes += key.length + value.length + ENTRY_BYTES
   return bytes

@@ -1,10 +1,17 @@
 import { assert, CordilleraError, type Key, prefixEnd } from '@cordillera/base'
-import { BUCKET_BYTES, bucketPrefixes, DEFAULT_KEYSPACE, keyspaceSpan } from '@cordillera/ranges'
+import {
+  BUCKET_BYTES,
+  bucketPrefixes,
+  DEFAULT_KEYSPACE,
+  keyspaceSpan,
+  type ScanEntry,
+  type ScanResult,
+} from '@cordillera/ranges'
 import type { ScanQuery } from './admin-schemas.js'
 import { decodeCursor, encodeCursor, type ScanState } from './cursor.js'
 import { decodeKey, type EncodedEntry, type Encoding, encodeEntry } from './key-codec.js'
 import { chosenKeyspace } from './keyspace-parameter.js'
-import type { ScannedEntry, ScannedPage, ServedRouter } from './served-node.js'
+import type { ServedRouter } from './served-node.js'
 
 /**
  * Scans of a keyspace, a page at a time, all of them at the first one's snapshot. A page ends at its limit or when it
@@ -43,7 +50,7 @@ export function scanOf(query: ScanQuery): ScanState {
 }
 
 /** The entries that the router reads at once. Rejects as the router does. */
-export async function scanPart(router: ServedRouter, scan: ScanState, deadlineMs: number): Promise<ScannedPage> {
+export async function scanPart(router: ServedRouter, scan: ScanState, deadlineMs: number): Promise<ScanResult> {
   if (scan.end !== null && scan.start >= scan.end) return { entries: [], more: false, at: scan.at }
   const { start, end, reverse, limit, values, at } = scan
   const page = { reverse, limit, values, bytesMax: PART_BYTES_MAX, at }
@@ -55,7 +62,7 @@ export async function scanPart(router: ServedRouter, scan: ScanState, deadlineMs
 }
 
 /** What is left of a scan after a page, at that page's snapshot; undefined after the last one. */
-export function restOf(scan: ScanState, page: ScannedPage): ScanState | undefined {
+export function restOf(scan: ScanState, page: ScanResult): ScanState | undefined {
   const last = page.entries.at(-1)
   if (!page.more || last === undefined) return undefined
   assert(scan.at === 0 || scan.at === page.at, 'a page is read at the snapshot that was asked for')
@@ -64,7 +71,7 @@ export function restOf(scan: ScanState, page: ScannedPage): ScanState | undefine
 }
 
 /** A page as JSON, in pieces. */
-export function* jsonOf(scan: ScanState, page: ScannedPage): Generator<string> {
+export function* jsonOf(scan: ScanState, page: ScanResult): Generator<string> {
   let text = '{"entries":['
   let separator = ''
   for (const entry of page.entries) {
@@ -82,8 +89,8 @@ export function* jsonOf(scan: ScanState, page: ScannedPage): Generator<string> {
 /** Every page from this one on, a line of JSON an entry; the next page is asked for when the last one was consumed. */
 export async function* linesOf(
   scan: ScanState,
-  firstPage: ScannedPage,
-  nextPage: (scan: ScanState) => Promise<ScannedPage>,
+  firstPage: ScanResult,
+  nextPage: (scan: ScanState) => Promise<ScanResult>,
 ): AsyncGenerator<string> {
   let at = scan
   let page = firstPage
@@ -119,7 +126,7 @@ function continued(query: ScanQuery, cursor: string): ScanState {
   return query.limit === undefined ? state : { ...state, limit: query.limit }
 }
 
-function answerEntry(scan: ScanState, entry: ScannedEntry): EncodedEntry & { version: number } {
+function answerEntry(scan: ScanState, entry: ScanEntry): EncodedEntry & { version: number } {
   const encoded = encodeEntry(userKey(scan, entry.key), scan.values ? entry.value : undefined, scan.encoding)
   const { key, value, encoding } = encoded
   const { version } = entry

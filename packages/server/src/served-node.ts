@@ -1,5 +1,5 @@
 import type { CordilleraError, Key, NodeId, Version } from '@cordillera/base'
-import type { Mutation, Span, WriteGuard } from '@cordillera/ranges'
+import type { Mutation, ScanPlan, ScanResult, Span, VersionedValue, WriteGuard } from '@cordillera/ranges'
 import type { ClusterInfo, NodeInfo, RangeInfo } from './admin-schemas.js'
 import type { NODE_COMMANDS, OperatorInfo, RangeExplanation, RangeHashes } from './operator-schemas.js'
 import type { ClusterSettings } from './settings-schema.js'
@@ -87,10 +87,10 @@ export interface ServedRouter {
   delete(key: Key, deadlineMs: number, done: WriteDone, guard?: WriteGuard): void
   get(key: Key, deadlineMs: number, done: ReadDone): void
   /** Rejects with SNAPSHOT_EXPIRED when versions that the snapshot needs may be gone. */
-  scan(request: ScanPage, deadlineMs: number): Promise<ScannedPage>
+  scan(request: ScanPlan, deadlineMs: number): Promise<ScanResult>
   readonly transactions: ServedTransactions
   /** The same span behind each prefix, merged in the order of what stands behind them. Otherwise as {@link scan}. */
-  scanMerged(request: MergedScanPage, deadlineMs: number): Promise<ScannedPage>
+  scanMerged(request: MergedScanPlan, deadlineMs: number): Promise<ScanResult>
 }
 
 export interface ServedTransactions {
@@ -102,46 +102,11 @@ export interface ServedTransactions {
 }
 
 export type WriteDone = (error: CordilleraError | undefined, version: Version) => void
-export type ReadDone = (error: CordilleraError | undefined, value: ServedValue | undefined) => void
+export type ReadDone = (error: CordilleraError | undefined, value: VersionedValue | undefined) => void
 
-export interface ServedValue {
-  readonly version: Version
-  /** Never written again by its owner. */
-  readonly value: Uint8Array
-}
-
-export interface ScanPage {
-  readonly start: Key
-  /** Exclusive; null is infinity. */
-  readonly end: Key | null
-  readonly reverse: boolean
-  readonly limit: number
-  /** False: values come back empty. */
-  readonly values: boolean
-  /** Keys and values of a page, except that there is always at least one entry. */
-  readonly bytesMax: number
-  /**
-   * The snapshot: entries as they were at this timestamp; 0 lets the router choose one, now. It comes back from clients,
-   * so it may be any version, also one that the oracle has not given out; the router refuses that one.
-   */
-  readonly at: Version
-}
-
-export interface MergedScanPage extends ScanPage {
+export interface MergedScanPlan extends ScanPlan {
   /** Of one length, and different. `start` and `end` are what stands behind them; an end of null is all of a prefix. */
   readonly prefixes: readonly Key[]
-}
-
-export interface ScannedPage {
-  readonly entries: readonly ScannedEntry[]
-  /** Whether the span goes on behind the last entry. */
-  readonly more: boolean
-  /** The snapshot that was read, never 0. */
-  readonly at: Version
-}
-
-export interface ScannedEntry extends ServedValue {
-  readonly key: Key
 }
 
 export interface ServedRangeFilter {

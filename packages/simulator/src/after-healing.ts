@@ -147,7 +147,7 @@ function waiting({ address, node, replicas }: SimulatedNode): string[] {
 
 function queuesOf({ isIdle, core, descriptor, state }: Replica): ReplicaQueues {
   const { lastIndex, commitIndex, appliedIndex } = core
-  const { transactions } = state.memory
-  const locksAndRecords = [...transactions.locks(), ...transactions.records()].length
-  return { rangeId: descriptor.rangeId, isIdle, lastIndex, commitIndex, appliedIndex, locksAndRecords }
+  const { transactions } = state.dedupTable
+  const intentsAndRecords = [...transactions.intents(), ...transactions.records()].length
+  return { rangeId: descriptor.rangeId, isIdle, lastIndex, commitIndex, appliedIndex, intentsAndRecords }
 }

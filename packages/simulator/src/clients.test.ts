@@ -174,13 +174,13 @@ describe('a client', () => {
     expect(await until(pair[0]!.get(KEYS[1]!))).toBe(String(increments))
     const replicas = cluster.machines.flatMap((machine) => machine.replicas)
     const counting = replicas.filter(({ descriptor }) => spanContains(descriptor, KEYS[1]!))
-    expect(counting.map(({ state }) => sessionsIn(state.memory))).toEqual([2, 2, 2])
+    expect(counting.map(({ state }) => sessionsIn(state.dedupTable))).toEqual([2, 2, 2])
     expect(cluster.failures).toEqual([])
   }, 60_000)
 })
 
-function sessionsIn(memory: DedupTable): number {
-  const reader = new ByteReader(memory.encode())
+function sessionsIn(dedupTable: DedupTable): number {
+  const reader = new ByteReader(dedupTable.encode())
   reader.u8()
   const [, , sessions] = [reader.varint(), reader.varint(), reader.varint()]
   return sessions

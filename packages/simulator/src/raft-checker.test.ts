@@ -330,7 +330,7 @@ describe('with every split and merge the ranges', () => {
     const replicas = [{ replicaId: 100 + rangeId, nodeId: 1, type: 'voter' as const }]
     return { rangeId, start, end, epoch: { version, confVersion: 1 }, replicas }
   }
-  const memory = { encode: () => new Uint8Array(0) }
+  const dedupTable = { encode: () => new Uint8Array(0) }
   let replicaId = 10
 
   /** A replica of the range, as the entry at `index` has left it. */
@@ -347,7 +347,7 @@ describe('with every split and merge the ranges', () => {
     return checker
   }
 
-  const right = (descriptor: Descriptor) => ({ descriptor, appliedIndex: 1, appliedTerm: 1, memory })
+  const right = (descriptor: Descriptor) => ({ descriptor, appliedIndex: 1, appliedTerm: 1, dedupTable })
 
   it('have every key once', () => {
     const checker = world(range(2, '', 'm', 1), range(3, 'm', null, 1))
@@ -385,7 +385,7 @@ describe('with every split and merge the ranges', () => {
     merged.onMerged(at(range(2, '', null, 3), 5), right(range(3, 'm', null, 2)))
     merged.onMerged(at(range(2, '', null, 3), 5), {
       ...right(range(3, 'm', null, 2)),
-      memory: { encode: () => new Uint8Array([0]) },
+      dedupTable: { encode: () => new Uint8Array([0]) },
     })
     expect(merged.violations).toEqual([expect.stringContaining('merge: ')])
   })

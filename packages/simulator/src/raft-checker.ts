@@ -62,7 +62,7 @@ interface Described {
 }
 
 interface Remembering {
-  readonly memory: { encode(): Uint8Array }
+  readonly dedupTable: { encode(): Uint8Array }
 }
 
 type CheckedReady = Pick<
@@ -196,7 +196,7 @@ export class RaftChecker {
   onMerged(replica: CheckedReplica & Described, right: Described & Remembering): void {
     const { descriptor, state } = replica
     const at = `${historyOf(descriptor)}:${state.appliedIndex}`
-    const remembered = Buffer.from(right.memory.encode()).toString('hex')
+    const remembered = Buffer.from(right.dedupTable.encode()).toString('hex')
     const whole = `${textOf(descriptor)} ${textOf(right.descriptor)} ${remembered}`
     const known = this.#merges.get(at)
     if (known === undefined) this.#merges.set(at, whole)

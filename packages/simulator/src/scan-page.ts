@@ -1,5 +1,5 @@
 import type { Key } from '@cordillera/base'
-import type { ScanPlan } from '@cordillera/router'
+import type { ScanPlan } from '@cordillera/ranges'
 
 /** What a page of a scan owes, whatever the keys hold: its span, order, no key twice, its limits, and a true word about more. */
 type Plan = Pick<ScanPlan, 'start' | 'end' | 'reverse' | 'limit' | 'bytesMax' | 'at'>

@@ -68,7 +68,7 @@ describe('replicas', () => {
 })
 
 describe('a machine', () => {
-  const range = { rangeId: 7, isIdle: true, lastIndex: 5, commitIndex: 5, appliedIndex: 5, locksAndRecords: 0 }
+  const range = { rangeId: 7, isIdle: true, lastIndex: 5, commitIndex: 5, appliedIndex: 5, intentsAndRecords: 0 }
   const queues = (change: Partial<typeof range>, routerOperations = 0) =>
     undrained({ address: 'a', routerOperations, replicas: [{ ...range, ...change }] })
 
@@ -84,8 +84,8 @@ describe('a machine', () => {
   })
 
   test('with locks, in the system range too', () => {
-    expect(queues({ locksAndRecords: 2 })).toEqual(['transactions: 2 locks and records are left in range 7 of a'])
-    expect(queues({ rangeId: SYSTEM_RANGE_ID, locksAndRecords: 1 })).toHaveLength(1)
+    expect(queues({ intentsAndRecords: 2 })).toEqual(['transactions: 2 locks and records are left in range 7 of a'])
+    expect(queues({ rangeId: SYSTEM_RANGE_ID, intentsAndRecords: 1 })).toHaveLength(1)
   })
 
   const places = (...types: string[]) => types.map((type, i) => ({ replicaId: i + 1, nodeId: i + 1, type }) as never)

@@ -16,7 +16,7 @@ export interface ReplicaQueues {
   readonly lastIndex: LogIndex
   readonly commitIndex: LogIndex
   readonly appliedIndex: LogIndex
-  readonly locksAndRecords: number
+  readonly intentsAndRecords: number
 }
 
 /** What waits on a machine; the system range is never at rest. */
@@ -28,9 +28,9 @@ export function undrained(machine: {
   const { address, routerOperations, replicas } = machine
   const found =
     routerOperations === 0 ? [] : [`queues: ${routerOperations} operations wait in the router of ${address}`]
-  for (const { rangeId, isIdle, lastIndex, commitIndex, appliedIndex, locksAndRecords } of replicas) {
-    if (locksAndRecords > 0)
-      found.push(`transactions: ${locksAndRecords} locks and records are left in range ${rangeId} of ${address}`)
+  for (const { rangeId, isIdle, lastIndex, commitIndex, appliedIndex, intentsAndRecords } of replicas) {
+    if (intentsAndRecords > 0)
+      found.push(`transactions: ${intentsAndRecords} locks and records are left in range ${rangeId} of ${address}`)
     if (rangeId === SYSTEM_RANGE_ID || (isIdle && lastIndex === appliedIndex)) continue
     found.push(`queues: range ${rangeId} of ${address} is at ${appliedIndex}, ${commitIndex} of ${lastIndex}`)
   }

@@ -1,7 +1,8 @@
 import { CordilleraError, type Key } from '@cordillera/base'
+import type { ScanPlan } from '@cordillera/ranges'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { clearSpan } from './clear-span.js'
-import type { DatabaseStore, PagePlan, WriteOperation } from './database-store.js'
+import type { DatabaseStore, WriteOperation } from './database-store.js'
 
 /** A store of three ranges, the second one with more keys than one batch takes, that notes what is deleted at once. */
 const BORDERS = ['a', 'g', 'n', 'z']
@@ -14,7 +15,7 @@ let batches: Key[][]
 let failing: Key | undefined
 const store = {
   cut: () => [...PARTS],
-  scan: async ({ start, end, reverse, limit }: PagePlan) => {
+  scan: async ({ start, end, reverse, limit }: ScanPlan) => {
     const found = keys.filter((key) => key >= start && key < end!)
     if (reverse) found.reverse()
     const entries = found.slice(0, limit).map((key) => ({ key, version: 1, value: Buffer.alloc(0) }))

@@ -1,6 +1,7 @@
 import type { Version } from '@cordillera/base'
+import type { ScanEntry } from '@cordillera/ranges'
 import { AbstractIterator, type AbstractLevel } from 'abstract-level'
-import type { DatabaseStore, StoredEntry } from './database-store.js'
+import type { DatabaseStore } from './database-store.js'
 import { boundOf, type Format, type Formatted, formatKey, formatValue } from './formats.js'
 import { above, type KeySpan } from './key-span.js'
 import { AbortError } from './level-error.js'
@@ -45,7 +46,7 @@ export class DatabaseIterator extends AbstractIterator<Database, unknown, unknow
   readonly #parts: IteratorParts
   readonly #options: IteratorOptions
   readonly #reader: PageReader
-  #page: readonly StoredEntry[] = []
+  #page: readonly ScanEntry[] = []
   #position = 0
   #signal: AbortSignal | undefined
   #abort: ((error: AbortError) => void) | undefined
@@ -122,7 +123,7 @@ export class DatabaseIterator extends AbstractIterator<Database, unknown, unknow
     })
   }
 
-  #format({ key, value }: StoredEntry): Entry {
+  #format({ key, value }: ScanEntry): Entry {
     const { keys, values, keyEncoding, valueEncoding } = this.#options
     return [
       keys ? formatKey(key, this.#parts.prefix.length, keyEncoding) : undefined,

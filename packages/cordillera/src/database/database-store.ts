@@ -1,4 +1,5 @@
 import type { CordilleraError, Key, Version } from '@cordillera/base'
+import type { ScanPage, ScanPlan, VersionedValue } from '@cordillera/ranges'
 import type { TransactionHost } from '@cordillera/router'
 import type { KeySpan } from './key-span.js'
 
@@ -35,7 +36,7 @@ export interface DatabaseStore {
   /** The span in parts, in order: what is written within one takes one round, unless the ranges have changed since. */
   cut(span: KeySpan): KeySpan[]
   /** A page of a span as an open snapshot sees it. */
-  scan(plan: PagePlan): Promise<StoredPage>
+  scan(plan: ScanPlan): Promise<ScanPage>
   /**
    * Opens a snapshot. Its version is above that of every write that was acknowledged, by anybody, before the call, and below
    * that of every write begun after it has resolved.
@@ -53,17 +54,8 @@ export interface StoredSpans {
   compact(span: KeySpan): Promise<void>
 }
 
-export type ReadDone = (error: CordilleraError | undefined, found: StoredValue | undefined) => void
+export type ReadDone = (error: CordilleraError | undefined, found: VersionedValue | undefined) => void
 export type WriteDone = (error: CordilleraError | undefined) => void
-
-export interface StoredValue {
-  readonly version: Version
-  readonly value: Uint8Array
-}
-
-export interface StoredEntry extends StoredValue {
-  readonly key: Key
-}
 
 /** What a write wants besides its effect. */
 export interface WriteWishes {
@@ -77,29 +69,6 @@ export interface WriteOperation extends WriteWishes {
   readonly key: Key
   /** Undefined: the key is deleted. */
   readonly value: Uint8Array | undefined
-}
-
-export interface PagePlan {
-  /** Inclusive. */
-  readonly start: Key
-  /** Exclusive; null is infinity. */
-  readonly end: Key | null
-  /** From the end to the start. */
-  readonly reverse: boolean
-  /** Entries, at least 1. */
-  readonly limit: number
-  /** Keys and values together; one entry is returned all the same. */
-  readonly bytesMax: number
-  /** False: values come back empty. */
-  readonly values: boolean
-  /** The version of a snapshot that is open. */
-  readonly at: Version
-}
-
-export interface StoredPage {
-  readonly entries: readonly StoredEntry[]
-  /** Whether the span holds entries beyond the last one. */
-  readonly more: boolean
 }
 
 export interface OpenSnapshot {

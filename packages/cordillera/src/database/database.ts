@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import type { CordilleraError, Key, Version } from '@cordillera/base'
-import { keyspaceSpan } from '@cordillera/ranges'
+import { keyspaceSpan, type VersionedValue } from '@cordillera/ranges'
 import { type Isolation, runTransaction, type TransactionHost, type TransactionView } from '@cordillera/router'
 import {
   type AbstractDatabaseHooks,
@@ -16,14 +16,7 @@ import { CallOrder } from './call-order.js'
 import { clearSpan } from './clear-span.js'
 import { DatabaseIterator, type IteratorOptions } from './database-iterator.js'
 import { borrow, DatabaseSnapshot, NO_SNAPSHOT, ownSnapshot, type SnapshotOption } from './database-snapshot.js'
-import type {
-  DatabaseStore,
-  OpenSnapshot,
-  StoredSpans,
-  StoredValue,
-  WriteOperation,
-  WriteWishes,
-} from './database-store.js'
+import type { DatabaseStore, OpenSnapshot, StoredSpans, WriteOperation, WriteWishes } from './database-store.js'
 import { boundOf, bytesOf, type Format, type Formatted, formatValue, keyOf } from './formats.js'
 import { above, isEmptySpan, type KeySpan, type RangeBounds, spanOf } from './key-span.js'
 import { LevelError } from './level-error.js'
@@ -471,9 +464,9 @@ interface Sublevel {
 
 type WriteEvent = readonly [name: 'write' | 'clear', what: unknown]
 
-type ResultOf<Result> = (found: StoredValue | undefined) => Result
+type ResultOf<Result> = (found: VersionedValue | undefined) => Result
 
-const isFound = (found: StoredValue | undefined): boolean => found !== undefined
+const isFound = (found: VersionedValue | undefined): boolean => found !== undefined
 
 function foreignSublevel(): TypeError {
   return new TypeError('The sublevel must be one of this database')

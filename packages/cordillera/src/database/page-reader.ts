@@ -1,5 +1,6 @@
 import type { Version } from '@cordillera/base'
-import type { DatabaseStore, PagePlan, StoredEntry } from './database-store.js'
+import type { ScanEntry, ScanPlan } from '@cordillera/ranges'
+import type { DatabaseStore } from './database-store.js'
 import { above, isEmptySpan, type KeySpan } from './key-span.js'
 
 /**
@@ -26,7 +27,7 @@ const PAGE_GROWTH = 8
 const PAGE_ENTRIES_MAX = 1024
 const PAGE_BYTES_MAX = 1 << 20
 
-const NOTHING: readonly StoredEntry[] = []
+const NOTHING: readonly ScanEntry[] = []
 
 export class PageReader {
   readonly #options: PageReaderOptions
@@ -35,7 +36,7 @@ export class PageReader {
   #pageEntries: number
   /** Entries asked for since the last seek. */
   #asked = 0
-  #ahead: Promise<readonly StoredEntry[]> | undefined
+  #ahead: Promise<readonly ScanEntry[]> | undefined
   #reading: Promise<unknown> | undefined
   /** Counts the seeks: a page that was asked for before one is of no use. */
   #era = 0
@@ -47,7 +48,7 @@ export class PageReader {
   }
 
   /** The next entries in order, none at the end. `wanted` is what the caller can use now, and bounds nothing. */
-  async next(wanted: number): Promise<readonly StoredEntry[]> {
+  async next(wanted: number): Promise<readonly ScanEntry[]> {
     const ahead = this.#ahead
     this.#ahead = undefined
     const page = await (ahead ?? this.#read(wanted))
@@ -75,21 +76,21 @@ export class PageReader {
     this.#ahead = this.#read(1)
   }
 
-  #read(wanted: number): Promise<readonly StoredEntry[]> {
+  #read(wanted: number): Promise<readonly ScanEntry[]> {
     const page = this.#readPage(wanted)
     // Failures are heard of by whoever asks for the page; nobody may.
     this.#reading = page.catch(() => {})
     return page
   }
 
-  async #readPage(wanted: number): Promise<readonly StoredEntry[]> {
+  async #readPage(wanted: number): Promise<readonly ScanEntry[]> {
     if (isEmptySpan(this.#rest)) return NOTHING
     const era = this.#era
     const { store, reverse, values, pageEntries, version } = this.#options
     const limit = Math.min(this.#options.limit - this.#asked, Math.max(wanted, this.#pageEntries))
     if (limit <= 0) return NOTHING
     const at = await version()
-    const plan: PagePlan = { reverse, values, limit, bytesMax: PAGE_BYTES_MAX, at, ...this.#rest }
+    const plan: ScanPlan = { reverse, values, limit, bytesMax: PAGE_BYTES_MAX, at, ...this.#rest }
     const { entries, more } = await store.scan(plan)
     if (era !== this.#era) return NOTHING
     if (pageEntries === undefined) this.#pageEntries = Math.min(this.#pageEntries * PAGE_GROWTH, PAGE_ENTRIES_MAX)
@@ -98,7 +99,7 @@ export class PageReader {
     return entries
   }
 
-  #behind({ key }: StoredEntry): KeySpan {
+  #behind({ key }: ScanEntry): KeySpan {
     const { start, end } = this.#rest
     return this.#options.reverse ? { start, end: key } : { start: above(key), end }
   }

@@ -1,16 +1,8 @@
 import { Buffer } from 'node:buffer'
 import { CordilleraError, type Key, type Version } from '@cordillera/base'
+import type { ScanPage, ScanPlan } from '@cordillera/ranges'
 import type { TransactionView, Written } from '@cordillera/router'
-import type {
-  DatabaseStore,
-  OpenSnapshot,
-  PagePlan,
-  ReadDone,
-  StoredPage,
-  WriteDone,
-  WriteOperation,
-  WriteWishes,
-} from './database-store.js'
+import type { DatabaseStore, OpenSnapshot, ReadDone, WriteDone, WriteOperation, WriteWishes } from './database-store.js'
 import type { KeySpan } from './key-span.js'
 
 /**
@@ -56,7 +48,7 @@ export class TransactionStore implements DatabaseStore {
     return [span]
   }
 
-  scan({ at, ...plan }: PagePlan): Promise<StoredPage> {
+  scan({ at, ...plan }: ScanPlan): Promise<ScanPage> {
     return this.#view.scan(plan, this.#moments.get(at)!)
   }
 

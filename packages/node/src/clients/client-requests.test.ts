@@ -76,7 +76,14 @@ function transact(step: TransactionStep): RangeRequest {
 const own = { nodeId: CLIENT_IDS_FROM + 99, incarnation: 5 }
 const transaction = { ...own, sequence: 3 }
 const mutations = [{ kind: 'delete', key: 'a\x00k' }] as const
-const lock = { step: 'lock', begunAfter: 0, transaction, home: 'a\x00k', mutations, participants: ['b\x00k'] } as const
+const lock = {
+  step: 'lock',
+  begunAfter: 0,
+  transaction,
+  primaryKey: 'a\x00k',
+  mutations,
+  secondaryKeys: ['b\x00k'],
+} as const
 
 describe('a client', () => {
   it('reads and writes as a node does, in sessions of clients', () => {
@@ -117,8 +124,8 @@ describe('a client', () => {
       transact({ step: 'abort', begunAfter: 0, transaction: { ...transaction, nodeId: 1 } }),
     ],
     ["a step of another session's", transact({ step: 'commit', transaction: { ...transaction, incarnation: 6 } })],
-    ['a home in the system range', transact({ ...lock, home: '\x00oracle' })],
-    ['a participant in the system range', transact({ ...lock, participants: ['b\x00k', '\x00oracle'] })],
+    ['a home in the system range', transact({ ...lock, primaryKey: '\x00oracle' })],
+    ['a participant in the system range', transact({ ...lock, secondaryKeys: ['b\x00k', '\x00oracle'] })],
     ['a block of noise', { kind: 'write', rangeId: 2, count: 1, block: Buffer.from('noise') }],
     ['a read of more than a router sends', { ...read, keys: Array(513).fill('a\x00k') }],
     ['a read of the system range', { ...read, rangeId: 1 }],

@@ -151,7 +151,7 @@ function checkStep(step: TransactionStep, { nodeId, incarnation }: Session): voi
     const isOwn = transaction.nodeId === nodeId && transaction.incarnation === incarnation
     if (!isOwn) throw refused("a step of another's transaction")
   }
-  const named = step.step === 'lock' ? [step.home, ...step.participants] : []
+  const named = step.step === 'lock' ? [step.primaryKey, ...step.secondaryKeys] : []
   for (const key of [...named, ...keysOfStep(step)]) {
     if (key < SYSTEM_SPAN.end) throw refused("a transaction over the system's keys")
   }

@@ -151,7 +151,7 @@ export class SystemRecovering {
     const places = descriptors.flatMap((descriptor) => descriptor.replicas)
     const used = [...replicas.replicas()].map((replica) => replica.newestTimestamp)
     // If a replica has not written since its node started, only these tell of its earlier writes.
-    for (const { memory } of state.replicas.values()) used.push(memory.newestUse)
+    for (const { dedupTable } of state.replicas.values()) used.push(dedupTable.newestUse)
     return {
       timestamp: highest([newestTimestamp(), state.safePoint, ...used]),
       rangeId: highest(descriptors.map(({ rangeId }) => rangeId)),

@@ -1,7 +1,7 @@
 import type { RangeId, Version } from '@cordillera/base'
 import type { IndexRequest, RangeReply, ReadRequest, ScanRequest } from '@cordillera/rpc'
 import type { ReplyTo } from '../proposals.js'
-import type { LockDecisions } from './lock-decisions.js'
+import type { IntentDecisions } from './lock-decisions.js'
 import type { WaitingRead } from './waiting-reads.js'
 
 /**
@@ -33,7 +33,7 @@ export class FollowerReads {
     return this.#gathering.length + this.#asked
   }
 
-  add(request: ReadRequest | ScanRequest, reply: ReplyTo, decisions?: LockDecisions): void {
+  add(request: ReadRequest | ScanRequest, reply: ReplyTo, decisions?: IntentDecisions): void {
     this.#gathering.push({ request, reply, indexMin: 0, ...(decisions === undefined ? {} : { decisions }) })
     if (request.at > this.#at) this.#at = request.at
   }

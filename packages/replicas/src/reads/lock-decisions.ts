@@ -1,15 +1,15 @@
 import type { Key, Version } from '@cordillera/base'
 import {
   expiryOf,
+  type Intent,
   idOf,
   isExpired,
-  type Lock,
   type Mutation,
   type SeenThrough,
   type Span,
   spanContains,
   type TransactionId,
-  type TransactionMemory,
+  type TransactionTable,
   type VersionedValue,
 } from '@cordillera/ranges'
 import type { DecidedReply } from '@cordillera/rpc'
@@ -22,7 +22,7 @@ import type { DecidedReply } from '@cordillera/rpc'
  * of its locks were resolved before the record went: so who is told `absent` looks once more, *having confirmed anew* that what
  * it looks at is up to date; a lock that is there still belongs to a transaction that has not committed.
  */
-export class LockDecisions {
+export class IntentDecisions {
   readonly at: Version
   /** By transaction: the version of its changes, 0 when there are none; `absent`: once so. */
   readonly #known = new Map<string, Version | 'absent'>()
@@ -32,17 +32,17 @@ export class LockDecisions {
   }
 
   /** A lock that this reader may not pass over. Whatever its transaction comes to has a higher version than it. */
-  concerns(lock: Lock): boolean {
-    return lock.mutation.kind !== 'check' && lock.since < this.at
+  concerns(intent: Intent): boolean {
+    return intent.mutation.kind !== 'check' && intent.since < this.at
   }
 
   /** Of these locks, one a transaction that nothing is known of. */
-  unknown(locks: readonly Lock[]): Lock[] {
-    const first = new Map<string, Lock>()
-    for (const lock of locks) {
-      if (lock.version > 0) continue
-      const id = idOf(lock.transaction)
-      if (!this.#known.has(id)) first.set(id, lock)
+  unknown(intents: readonly Intent[]): Intent[] {
+    const first = new Map<string, Intent>()
+    for (const intent of intents) {
+      if (intent.version > 0) continue
+      const id = idOf(intent.transaction)
+      if (!this.#known.has(id)) first.set(id, intent)
     }
     return [...first.values()]
   }
@@ -54,43 +54,44 @@ export class LockDecisions {
   }
 
   /** The version of the lock's change; 0: this reader does not see it. */
-  versionOf(lock: Lock): Version {
-    const version = lock.version > 0 ? lock.version : this.#known.get(idOf(lock.transaction))
-    return typeof version === 'number' && version > lock.since && version <= this.at ? version : 0
+  versionOf(intent: Intent): Version {
+    const version = intent.version > 0 ? intent.version : this.#known.get(idOf(intent.transaction))
+    return typeof version === 'number' && version > intent.since && version <= this.at ? version : 0
   }
 }
 
 /** The locks at these keys that concern the reader. */
-export function locksAt(memory: TransactionMemory, keys: readonly Key[], decisions: LockDecisions): Lock[] {
-  const locks: Lock[] = []
-  for (const key of keys) for (const lock of memory.locksOf(key)) if (decisions.concerns(lock)) locks.push(lock)
-  return locks
+export function intentsAt(dedupTable: TransactionTable, keys: readonly Key[], decisions: IntentDecisions): Intent[] {
+  const intents: Intent[] = []
+  for (const key of keys)
+    for (const intent of dedupTable.intentsOf(key)) if (decisions.concerns(intent)) intents.push(intent)
+  return intents
 }
 
 /** The locks within the span that concern the reader. */
-export function locksWithin(memory: TransactionMemory, span: Span, decisions: LockDecisions): Lock[] {
-  const locks: Lock[] = []
-  for (const lock of memory.locks()) {
-    if (spanContains(span, lock.mutation.key) && decisions.concerns(lock)) locks.push(lock)
+export function intentsWithin(dedupTable: TransactionTable, span: Span, decisions: IntentDecisions): Intent[] {
+  const intents: Intent[] = []
+  for (const intent of dedupTable.intents()) {
+    if (spanContains(span, intent.mutation.key) && decisions.concerns(intent)) intents.push(intent)
   }
-  return locks
+  return intents
 }
 
 /** Whether one of these keys is about to change, or may be. */
-export function isChanging(memory: TransactionMemory, keys: readonly Key[]): boolean {
-  return keys.some((key) => memory.locksOf(key).some(({ mutation }) => mutation.kind !== 'check'))
+export function isChanging(dedupTable: TransactionTable, keys: readonly Key[]): boolean {
+  return keys.some((key) => dedupTable.intentsOf(key).some(({ mutation }) => mutation.kind !== 'check'))
 }
 
 /** All of these locks are decided. Of several changes of a key the latest is seen. */
-export function seenThrough(locks: readonly Lock[], decisions: LockDecisions): SeenThrough {
+export function seenThrough(intents: readonly Intent[], decisions: IntentDecisions): SeenThrough {
   const versions = new Map<Key, Version>()
   const seen = new Map<Key, VersionedValue | undefined>()
-  for (const lock of locks) {
-    const { key } = lock.mutation
-    const version = decisions.versionOf(lock)
+  for (const intent of intents) {
+    const { key } = intent.mutation
+    const version = decisions.versionOf(intent)
     if (version <= (versions.get(key) ?? 0)) continue
     versions.set(key, version)
-    seen.set(key, writtenBy(lock.mutation, version, decisions.at))
+    seen.set(key, writtenBy(intent.mutation, version, decisions.at))
   }
   return seen
 }

@@ -57,7 +57,7 @@ class Scene {
   }
 
   async lock(...mutations: Mutation[]): Promise<Version> {
-    const step = { step: 'lock', begunAfter: 0, transaction, home: HOME, mutations, participants: [] } as const
+    const step = { step: 'lock', begunAfter: 0, transaction, primaryKey: HOME, mutations, secondaryKeys: [] } as const
     return versionOf(await this.stores.execute(stepOf(this.descriptor, mutations[0]!.key, step)))
   }
 
@@ -162,7 +162,7 @@ describe('a reader who meets a lock', () => {
     await scene.lock(put(scene.key('k'), 'new'))
     const follower = [...stores.stores.values()].find((store) => store !== leader)!
     const { state, replicaId } = follower.replicas.replica(descriptor.rangeId)!
-    await stores.until(() => state.memory.transactions.hasLocks, 'the follower has the lock')
+    await stores.until(() => state.dedupTable.transactions.hasIntents, 'the follower has the lock')
     stores.loses = (message) => message.kind === 'append-request' && message.to === replicaId
     const step = { step: 'resolve', transaction, version: stores.oracle.take(), keys: [scene.key('k')] } as const
     scene.answer = async () => {
@@ -224,23 +224,32 @@ describe('a reader who meets a lock', () => {
 describe('a record', () => {
   it('that was read as pending at a timestamp is committed above that, though its timestamp was on the way', async () => {
     const { stores, descriptor, leader, ...scene } = Object.assign(await Scene.open(), {})
-    const home = keyIn(descriptor, 'h')
+    const primaryKey = keyIn(descriptor, 'h')
     const lock = {
       step: 'lock',
       begunAfter: 0,
       transaction,
-      home,
-      mutations: [put(home, 'v')],
-      participants: [],
+      primaryKey,
+      mutations: [put(primaryKey, 'v')],
+      secondaryKeys: [],
     } as const
-    await stores.execute(stepOf(descriptor, home, lock))
+    await stores.execute(stepOf(descriptor, primaryKey, lock))
     stores.oracle.isHolding = true
     const committed: RangeReply[] = []
-    leader.replicas.execute(stepOf(descriptor, home, { step: 'commit', transaction }), (reply) => committed.push(reply))
+    leader.replicas.execute(stepOf(descriptor, primaryKey, { step: 'commit', transaction }), (reply) =>
+      committed.push(reply),
+    )
     await stores.until(() => stores.oracle.onTheWay === 1, 'the commit has its timestamp')
     const at = stores.oracle.take()
     const { rangeId, epoch } = descriptor
-    const question: RangeRequest = { kind: 'outcome', rangeId, epochVersion: epoch.version, at, home, transaction }
+    const question: RangeRequest = {
+      kind: 'outcome',
+      rangeId,
+      epochVersion: epoch.version,
+      at,
+      primaryKey,
+      transaction,
+    }
     expect(await stores.execute(question)).toEqual({ kind: 'decided', state: 'pending', version: 0 })
     stores.oracle.deliver()
     await stores.until(() => committed.length > 0, 'the commit')

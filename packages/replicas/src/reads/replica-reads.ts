@@ -1,6 +1,13 @@
 import type { CordilleraError, Key, LogIndex, Version } from '@cordillera/base'
 import type { RaftGroup } from '@cordillera/raft-core'
-import { isFrozen, type Lock, type SeenThrough, scanThrough, spanContains } from '@cordillera/ranges'
+import {
+  type Intent,
+  isFrozen,
+  type SeenThrough,
+  scanThrough,
+  spanContains,
+  type VersionedValue,
+} from '@cordillera/ranges'
 import type {
   Asker,
   IndexRequest,
@@ -10,14 +17,13 @@ import type {
   RefusedReply,
   ScanRequest,
   TimestampsRequest,
-  VersionedValue,
 } from '@cordillera/rpc'
 import { isReadFailure, type ReplicaState, type StateStore } from '@cordillera/storage'
 import type { ReplyTo } from '../proposals.js'
 import type { ReplicaHost } from '../replica-host.js'
 import type { TimestampOrder } from '../timestamp-order.js'
 import { FollowerReads } from './follower-reads.js'
-import { isChanging, LockDecisions, locksAt, locksWithin, seenThrough } from './lock-decisions.js'
+import { IntentDecisions, intentsAt, intentsWithin, isChanging, seenThrough } from './lock-decisions.js'
 import { type WaitingRead, WaitingReads } from './waiting-reads.js'
 
 /**
@@ -70,7 +76,7 @@ export class ReplicaReads {
   }
 
   /** Takes a request of a leader; as a follower, a read or scan that may be served by one. */
-  add(request: WaitingRead['request'], reply: ReplyTo, decisions?: LockDecisions): void {
+  add(request: WaitingRead['request'], reply: ReplyTo, decisions?: IntentDecisions): void {
     const { core, order } = this.#parts
     const isFollowed = (request.kind === 'read' || request.kind === 'scan') && core.role !== 'leader'
     if (request.kind === 'timestamps') this.#waiting.add({ request, reply, indexMin: 0 })
@@ -194,14 +200,14 @@ export class ReplicaReads {
   }
 
   #outcomeOf({ transaction }: OutcomeRequest): RangeReply {
-    const record = this.#parts.state.memory.transactions.recordOf(transaction)
+    const record = this.#parts.state.dedupTable.transactions.recordOf(transaction)
     return { kind: 'decided', state: record?.state ?? 'absent', version: record?.version ?? 0 }
   }
 
   /** Serves the read, once it is known what the locks in its way have come to. */
-  #readPast(request: ReadRequest | ScanRequest, reply: ReplyTo, earlier: LockDecisions | undefined): void {
-    const { transactions } = this.#parts.state.memory
-    if (!transactions.hasLocks) {
+  #readPast(request: ReadRequest | ScanRequest, reply: ReplyTo, earlier: IntentDecisions | undefined): void {
+    const { transactions } = this.#parts.state.dedupTable
+    if (!transactions.hasIntents) {
       if (request.kind === 'scan') this.#scan(request, reply)
       else if (request.at > 0) void this.#readValuesAt(request, reply)
       else this.#readNewest(request, reply)
@@ -212,17 +218,17 @@ export class ReplicaReads {
       else this.#readNewest(request, reply)
       return
     }
-    const decisions = earlier ?? new LockDecisions(request.at)
-    const locks =
+    const decisions = earlier ?? new IntentDecisions(request.at)
+    const intents =
       request.kind === 'read'
-        ? locksAt(transactions, request.keys, decisions)
-        : locksWithin(transactions, request, decisions)
-    const unknown = decisions.unknown(locks)
+        ? intentsAt(transactions, request.keys, decisions)
+        : intentsWithin(transactions, request, decisions)
+    const unknown = decisions.unknown(intents)
     if (unknown.length > 0) {
       this.#askDecisions(unknown, request, reply, decisions)
       return
     }
-    const seen = seenThrough(locks, decisions)
+    const seen = seenThrough(intents, decisions)
     if (request.kind === 'scan') this.#scan(request, reply, seen)
     else if (request.at > 0) void this.#readValuesAt(request, reply, seen)
     else this.#readNewest(request, reply, seen)
@@ -233,21 +239,21 @@ export class ReplicaReads {
    * fresh timestamp: what has a lower version than something that was acknowledged before has committed by then, or never does.
    */
   #decideNow(request: ReadRequest, reply: ReplyTo): void {
-    this.#atNow(reply, (at) => this.#answer({ request, reply, indexMin: 0, decisions: new LockDecisions(at) }))
+    this.#atNow(reply, (at) => this.#answer({ request, reply, indexMin: 0, decisions: new IntentDecisions(at) }))
   }
 
   #askDecisions(
-    locks: readonly Lock[],
+    intents: readonly Intent[],
     request: ReadRequest | ScanRequest,
     reply: ReplyTo,
-    decisions: LockDecisions,
+    decisions: IntentDecisions,
   ): void {
     const { host, refused, phase, wake } = this.#parts
-    Promise.all(locks.map((lock) => host.askOutcome(lock, decisions.at))).then(
+    Promise.all(intents.map((intent) => host.askOutcome(intent, decisions.at))).then(
       (outcomes) => {
         let isStale = false
         for (const [i, outcome] of outcomes.entries())
-          isStale = decisions.add(locks[i]!.transaction, outcome) || isStale
+          isStale = decisions.add(intents[i]!.transaction, outcome) || isStale
         if (phase() !== 'serving') reply(refused(phase() === 'closed' ? 'closing' : 'not-ready'))
         else if (isStale) {
           this.add(request, reply, decisions)

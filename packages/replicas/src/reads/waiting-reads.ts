@@ -1,7 +1,7 @@
 import type { LogIndex } from '@cordillera/base'
 import type { IndexRequest, OutcomeRequest, ReadRequest, ScanRequest, TimestampsRequest } from '@cordillera/rpc'
 import type { ReplyTo } from '../proposals.js'
-import type { LockDecisions } from './lock-decisions.js'
+import type { IntentDecisions } from './lock-decisions.js'
 
 /**
  * Reads of one replica on their way through ReadIndex (thesis 6.4).
@@ -16,7 +16,7 @@ export interface WaitingRead {
   /** Must have applied as well: what was proposed before a read at a timestamp began. 0 for reads of the newest. */
   readonly indexMin: LogIndex
   /** What it has found out about the locks in its way, when it comes a second time. */
-  readonly decisions?: LockDecisions
+  readonly decisions?: IntentDecisions
 }
 
 interface Round {

@@ -2,8 +2,8 @@ import { ManualClock, type NodeId, type RangeId, SeededRandom, silentLogger, typ
 import type { Message } from '@cordillera/raft-core'
 import {
   type Descriptor,
+  type Intent,
   initialSpans,
-  type Lock,
   SYSTEM_RANGE_ID,
   SYSTEM_SPAN,
   type TransactionStep,
@@ -41,7 +41,7 @@ export class Stores {
   readonly cutOff = new Set<NodeId>()
   messages = 0
   /** Who asks for transactions' records. */
-  askOutcome: (lock: Lock, at: Version) => Promise<DecidedReply> = () =>
+  askOutcome: (lock: Intent, at: Version) => Promise<DecidedReply> = () =>
     Promise.reject(new Error('there is nobody to ask'))
   readonly snapshotMessages: SnapshotMessage[] = []
   /** For which the connection has no room. */

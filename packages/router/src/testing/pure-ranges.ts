@@ -4,11 +4,13 @@ import {
   type Command,
   DedupTable,
   type Descriptor,
+  type Intent,
   joinBlocks,
   keysOfStep,
-  type Lock,
   OUTCOME_LOCKED,
-  type PageEntry,
+  type ScanEntry,
+  type ScanPlan,
+  type ScanResult,
   type Session,
   spanContains,
   type TransactionRecord,
@@ -19,7 +21,6 @@ import { defaultRouterLimits } from '../limits.js'
 import { Numbering } from '../numbering.js'
 import type { AnyBatch } from '../pending-batch.js'
 import { outcomeError, scattered } from '../refusals.js'
-import type { ScanPlan, ScanResult } from '../scan-walk.js'
 import { Transactions } from '../transactions.js'
 
 /**
@@ -41,7 +42,7 @@ export class PureRanges {
   readonly history = new Map<Key, Change[]>()
   readonly clock: ManualClock
   readonly #random: Random
-  #memories: readonly [DedupTable, DedupTable] = [new DedupTable(), new DedupTable()]
+  #tables: readonly [DedupTable, DedupTable] = [new DedupTable(), new DedupTable()]
   #border = 'm'
   #epochVersion = 1
   #timestamp = 10
@@ -90,11 +91,11 @@ export class PureRanges {
     const decided = new Map<string, DecidedReply>()
     await this.#pause()
     for (;;) {
-      const locks = this.#locks().filter(
+      const intents = this.#intents().filter(
         ({ mutation, since }) => mutation.kind !== 'check' && since < plan.at && spanContains(plan, mutation.key),
       )
-      const unknown = locks.find((lock) => lock.version === 0 && !decided.has(nameOf(lock)))
-      if (unknown === undefined) return this.#page(plan, locks, decided)
+      const unknown = intents.find((intent) => intent.version === 0 && !decided.has(nameOf(intent)))
+      if (unknown === undefined) return this.#page(plan, intents, decided)
       const reply = await reader.outcomeOf(unknown, plan.at)
       // Of `absent` the next look decides.
       decided.set(nameOf(unknown), reply)
@@ -103,10 +104,10 @@ export class PureRanges {
 
   /** The border moves: one range was cut, and its right half merged with its neighbour, or the other way round. */
   moveBorder(): void {
-    const whole = this.#memories[0].unite(this.#memories[1])
+    const whole = this.#tables[0].unite(this.#tables[1])
     this.#border = 'cfimpt'[this.#random.below(6)]!
     this.#epochVersion++
-    this.#memories = [
+    this.#tables = [
       whole.copyWithin({ start: FIRST_KEY, end: this.#border }),
       whole.copyWithin({ start: this.#border, end: LAST_KEY }),
     ]
@@ -116,40 +117,40 @@ export class PureRanges {
   async clean(by: Transactions): Promise<boolean> {
     const deadlineMs = this.clock.now() + 1_000
     const record = this.#records()[0]
-    const lock = this.#locks()[0]
+    const intent = this.#intents()[0]
     if (record !== undefined) {
-      const { transaction, home, participants, state, version: committed } = record
-      const version = state === 'committed' ? committed : await by.abort(transaction, home, deadlineMs)
-      if (version !== 'over') await by.end({ transaction, home, participants, version }, deadlineMs)
-    } else if (lock !== undefined) {
-      const { transaction, home, mutation } = lock
-      const known = await by.abort(transaction, home, deadlineMs)
+      const { transaction, primaryKey, secondaryKeys, state, version: committed } = record
+      const version = state === 'committed' ? committed : await by.abort(transaction, primaryKey, deadlineMs)
+      if (version !== 'over') await by.end({ transaction, primaryKey, secondaryKeys, version }, deadlineMs)
+    } else if (intent !== undefined) {
+      const { transaction, primaryKey, mutation } = intent
+      const known = await by.abort(transaction, primaryKey, deadlineMs)
       const version = known === 'over' ? 0 : known
-      await by.resolve({ transaction, home, participants: [], version }, [mutation.key], deadlineMs)
+      await by.resolve({ transaction, primaryKey, secondaryKeys: [], version }, [mutation.key], deadlineMs)
     }
-    return record !== undefined || lock !== undefined
+    return record !== undefined || intent !== undefined
   }
 
-  #locks(): Lock[] {
-    return this.#memories.flatMap(({ transactions }) => [...transactions.locks()])
+  #intents(): Intent[] {
+    return this.#tables.flatMap(({ transactions }) => [...transactions.intents()])
   }
 
   #records(): TransactionRecord[] {
-    return this.#memories.flatMap(({ transactions }) => [...transactions.records()])
+    return this.#tables.flatMap(({ transactions }) => [...transactions.records()])
   }
 
   #page(
     { start, end, at, limit, reverse }: ScanPlan,
-    locks: readonly Lock[],
+    intents: readonly Intent[],
     decided: ReadonlyMap<string, DecidedReply>,
   ): ScanResult {
-    const entries: PageEntry[] = []
-    for (const key of [...this.history.keys(), ...locks.map(({ mutation }) => mutation.key)].sort()) {
+    const entries: ScanEntry[] = []
+    for (const key of [...this.history.keys(), ...intents.map(({ mutation }) => mutation.key)].sort()) {
       if (!spanContains({ start, end }, key) || entries.some((entry) => entry.key === key)) continue
       const changes = [...(this.history.get(key) ?? [])]
-      for (const { mutation, since, version, ...lock } of locks) {
+      for (const { mutation, since, version, ...intent } of intents) {
         if (mutation.key !== key) continue
-        const reply = decided.get(nameOf({ since, ...lock }))
+        const reply = decided.get(nameOf({ since, ...intent }))
         const committed = reply?.state === 'committed' ? reply.version : version
         if (committed > since)
           changes.push({ version: committed, value: mutation.kind === 'put' ? text(mutation.value) : undefined })
@@ -200,12 +201,12 @@ export class PureRanges {
       ...{ rangeId: isRight ? 2 : 1, epoch: { version: this.#epochVersion, confVersion: 1 }, replicas: [] },
       ...(isRight ? { start: this.#border, end: LAST_KEY } : { start: FIRST_KEY, end: this.#border }),
     }
-    const memory = this.#memories[isRight ? 1 : 0]
+    const dedupTable = this.#tables[isRight ? 1 : 0]
     const versionOf = (key: Key): Version => {
       const last = this.history.get(key)?.at(-1)
       return last?.value === undefined ? 0 : last.version
     }
-    const view = { descriptor, memory, versionOf, endOf: () => 0, idempotencyRecordOf: () => undefined }
+    const view = { descriptor, dedupTable, versionOf, endOf: () => 0, idempotencyRecordOf: () => undefined }
     const entry = joinBlocks(0, this.now(), [builder.take(lowest)])
     const { writes, results } = applyEntry(view, entry)
     for (const { key, version, value } of writes) {
@@ -232,7 +233,7 @@ export function changeAt(changes: readonly Change[] | undefined, at: Version): C
   return changes?.findLast(({ version }) => version <= at)
 }
 
-function nameOf({ transaction, since }: Pick<Lock, 'transaction' | 'since'>): string {
+function nameOf({ transaction, since }: Pick<Intent, 'transaction' | 'since'>): string {
   return `${transaction.nodeId}.${transaction.sequence} ${since}`
 }
 

@@ -7,8 +7,8 @@ import {
   silentLogger,
   type Version,
 } from '@cordillera/base'
-import { type Command, type Descriptor, decodeWriteBlock } from '@cordillera/ranges'
-import type { RangeReply, RangeRequest, ReadRequest, ScanRequest, VersionedValue, WriteRequest } from '@cordillera/rpc'
+import { type Command, type Descriptor, decodeWriteBlock, type VersionedValue } from '@cordillera/ranges'
+import type { RangeReply, RangeRequest, ReadRequest, ScanRequest, WriteRequest } from '@cordillera/rpc'
 import { defaultRouterLimits, type RangeCall, Router, type RouterLimits, type SnapshotSource } from '../index.js'
 import { VirtualClock } from './virtual-clock.js'
 

@@ -5,9 +5,10 @@ import {
   type Descriptor,
   joinBlocks,
   type ReplicaPlace,
+  type ScanEntry,
   spanContains,
 } from '@cordillera/ranges'
-import type { RangeReply, RangeRequest, ReadRequest, ScannedEntry, ScanRequest, WriteRequest } from '@cordillera/rpc'
+import type { RangeReply, RangeRequest, ReadRequest, ScanRequest, WriteRequest } from '@cordillera/rpc'
 import type { RangeCall } from '../index.js'
 
 /** What goes wrong, each a chance in 100 for a request or, for the last two, for a step. */
@@ -35,7 +36,7 @@ export class UnreliableCluster implements RangeCall {
   ranges: Descriptor[]
   readonly leaders = new Map<RangeId, NodeId>()
   faults: Faults
-  readonly #memories = new Map<RangeId, DedupTable>()
+  readonly #tables = new Map<RangeId, DedupTable>()
   #version = 0
   #nextRangeId = 10
   readonly #clock: Clock
@@ -90,7 +91,7 @@ export class UnreliableCluster implements RangeCall {
     if (request.kind === 'index') throw new Error('a router asks for no index')
     if (request.epochVersion !== descriptor.epoch.version) return mismatch
     if (request.kind === 'outcome') {
-      const record = this.#memoryOf(request.rangeId).transactions.recordOf(request.transaction)
+      const record = this.#dedupTableOf(request.rangeId).transactions.recordOf(request.transaction)
       return { kind: 'decided', state: record?.state ?? 'absent', version: record?.version ?? 0 }
     }
     return request.kind === 'read' ? this.#read(request, descriptor) : this.#scan(request)
@@ -102,7 +103,7 @@ export class UnreliableCluster implements RangeCall {
     if (isUnknown && this.#random.below(2) === 0) return { kind: 'unknown' }
     const view = {
       descriptor,
-      memory: this.#memoryOf(descriptor.rangeId),
+      dedupTable: this.#dedupTableOf(descriptor.rangeId),
       versionOf: (key: Key) => this.data.get(key)?.version ?? 0,
       endOf: () => 0,
       idempotencyRecordOf: () => undefined,
@@ -123,10 +124,10 @@ export class UnreliableCluster implements RangeCall {
     return isUnknown ? { kind: 'unknown' } : { kind: 'written', outcomes: result.outcomes }
   }
 
-  #memoryOf(rangeId: RangeId): DedupTable {
-    const memory = this.#memories.get(rangeId) ?? new DedupTable()
-    this.#memories.set(rangeId, memory)
-    return memory
+  #dedupTableOf(rangeId: RangeId): DedupTable {
+    const dedupTable = this.#tables.get(rangeId) ?? new DedupTable()
+    this.#tables.set(rangeId, dedupTable)
+    return dedupTable
   }
 
   #read(request: ReadRequest, descriptor: Descriptor): RangeReply {
@@ -138,7 +139,7 @@ export class UnreliableCluster implements RangeCall {
   #scan({ start, end, reverse, limit, bytesMax, values }: ScanRequest): RangeReply {
     const keys = [...this.data.keys()].filter((key) => key >= start && (end === null || key < end)).sort()
     if (reverse) keys.reverse()
-    const entries: ScannedEntry[] = []
+    const entries: ScanEntry[] = []
     let bytes = 0
     const whim = this.#random.below(4) === 0 ? 1 + this.#random.below(3) : limit
     for (const key of keys) {
@@ -159,7 +160,7 @@ export class UnreliableCluster implements RangeCall {
     const right: Descriptor = { ...parent, rangeId, start: at, epoch }
     this.ranges = this.ranges.flatMap((other) => (other === parent ? [{ ...parent, end: at, epoch }, right] : [other]))
     this.leaders.set(rangeId, this.leaders.get(parent.rangeId)!)
-    this.#memories.set(rangeId, this.#memoryOf(parent.rangeId).copyWithin({ start: '', end: null }))
+    this.#tables.set(rangeId, this.#dedupTableOf(parent.rangeId).copyWithin({ start: '', end: null }))
   }
 
   #anyRange(): Descriptor {

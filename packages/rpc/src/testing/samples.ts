@@ -92,7 +92,7 @@ export const requests: fc.Arbitrary<RangeRequest> = fc.oneof(
     rangeId: id,
     epochVersion: number,
     at: number,
-    home: key,
+    primaryKey: key,
     transaction: fc.record({ nodeId: id, incarnation: number, sequence: number }),
   }),
   fc.record({

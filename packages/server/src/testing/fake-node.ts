@@ -1,17 +1,14 @@
 import { Buffer } from 'node:buffer'
 import { CordilleraError, type Key, type Version } from '@cordillera/base'
-import type { Mutation, WriteGuard } from '@cordillera/ranges'
+import type { Mutation, ScanPlan, ScanResult, VersionedValue, WriteGuard } from '@cordillera/ranges'
 import type { ClusterInfo, NodeInfo, RangeInfo } from '../admin-schemas.js'
 import type { OperatorInfo, RangeExplanation, RangeHashes } from '../operator-schemas.js'
 import type {
   OperatorRequest,
-  ScannedPage,
-  ScanPage,
   ServedNode,
   ServedPlacement,
   ServedRangeFilter,
   ServedRouter,
-  ServedValue,
   WriteDone,
 } from '../served-node.js'
 import type { ClusterSettings } from '../settings-schema.js'
@@ -31,14 +28,14 @@ interface Operation {
  */
 export class FakeNode implements ServedNode, ServedPlacement {
   readonly placement: ServedPlacement = this
-  readonly data = new Map<Key, ServedValue>()
+  readonly data = new Map<Key, VersionedValue>()
   readonly deadlines: number[] = []
   /** Of every write, in order. */
   readonly guards: (WriteGuard | undefined)[] = []
   /** Of every page of a scan, in order. */
-  readonly pages: ScanPage[] = []
+  readonly pages: ScanPlan[] = []
   /** By version: what a scan that began then sees. Cleared, they have expired. */
-  readonly snapshots = new Map<Version, ReadonlyMap<Key, ServedValue>>()
+  readonly snapshots = new Map<Version, ReadonlyMap<Key, VersionedValue>>()
   readonly filters: ServedRangeFilter[] = []
   unready: string | undefined
   /** What every operation answers instead. */
@@ -214,7 +211,7 @@ export class FakeNode implements ServedNode, ServedPlacement {
   }
 
   /** The span behind each prefix, in the order of what stands behind it. */
-  #scan(page: ScanPage, prefixes: readonly Key[] = ['']): ScannedPage {
+  #scan(page: ScanPlan, prefixes: readonly Key[] = ['']): ScanResult {
     const { start, end, reverse, limit, values, bytesMax } = page
     this.pages.push(page)
     const at = page.at === 0 ? ++this.#version : page.at

@@ -26,7 +26,7 @@ const BATCH_TAG = 'b'
 const DATA_TAG = 'd'
 const HISTORY_TAG = 'h'
 const IDEMPOTENCY_TAG = 'i'
-const MEMORY_TAG = 'm'
+const DEDUP_TAG = 'm'
 const STAGED_TAG = 'p'
 const REPLICA_TAG = 'r'
 const EXPIRY_TAG = 'x'
@@ -148,8 +148,8 @@ export function stagedSpan(replicaId: ReplicaId): Span {
   return { start: STAGED_TAG + hex(replicaId), end: STAGED_TAG + hex(replicaId + 1) }
 }
 
-export function memoryKey(replicaId: ReplicaId): Key {
-  return MEMORY_TAG + hex(replicaId)
+export function dedupKey(replicaId: ReplicaId): Key {
+  return DEDUP_TAG + hex(replicaId)
 }
 
 export function replicaRecordKey(replicaId: ReplicaId): Key {

@@ -1,7 +1,7 @@
 import type { Clock, Key, LogIndex, ReplicaId, Version } from '@cordillera/base'
 import { decodeStoredValue, type VersionedValue } from '@cordillera/ranges'
 import { feedBatch } from './batch-feed.js'
-import { dataKey, memoryKey } from './engine-keys.js'
+import { dataKey, dedupKey } from './engine-keys.js'
 import type { ExpiryIndex } from './expiry-index.js'
 import { divideCut, type FlushPart } from './flush-parts.js'
 import type { HeldHistory } from './held-history.js'
@@ -13,7 +13,7 @@ import { Patience } from './patience.js'
 import type { AppliedCut } from './pending-flush.js'
 import { isReadFailure, readFailure } from './read-failure.js'
 import type { LiveRecord } from './records.js'
-import { type LiveReplica, type ReplicaCatalog, stageMemory } from './replica-catalog.js'
+import { type LiveReplica, type ReplicaCatalog, stageDedupTable } from './replica-catalog.js'
 import type { EngineBatch, StateEngine } from './state-engine.js'
 import type { WriteTable } from './write-table.js'
 import type { Writers } from './writers.js'
@@ -159,8 +159,8 @@ export class Flusher {
     const records: LiveRecord[] = []
     for (const replica of replicas) {
       const { replicaId, descriptor, appliedIndex, appliedTerm } = replica
-      const memoryChecksum = stageMemory(batch, replica)
-      records.push({ kind: 'live', replicaId, descriptor, appliedIndex, appliedTerm, memoryChecksum })
+      const dedupChecksum = stageDedupTable(batch, replica)
+      records.push({ kind: 'live', replicaId, descriptor, appliedIndex, appliedTerm, dedupChecksum })
     }
     return { batch, records, places }
   }
@@ -196,7 +196,7 @@ export class Flusher {
     if (history > 0) this.#parts.history.onPut()
     await idempotency.feed(batch, clock, isWhole ? undefined : records.map(({ descriptor }) => descriptor.rangeId))
     const removed = absorbed.map(({ replicaId }) => ({ kind: 'removed', replicaId }) as const)
-    for (const { replicaId } of removed) batch.delete(memoryKey(replicaId))
+    for (const { replicaId } of removed) batch.delete(dedupKey(replicaId))
     const staged = catalog.stage(batch, [...records, ...removed])
     await batch.write()
     catalog.commit(staged)

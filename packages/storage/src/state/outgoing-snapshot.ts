@@ -15,16 +15,16 @@ export class OutgoingSnapshot {
   readonly #onClosed: () => void
   readonly #columns: Column[]
   /** What is left of the memory. */
-  #memory: Uint8Array
+  #dedupTable: Uint8Array
   #isBegun = false
   #isEnded = false
   #busy: Promise<unknown> = Promise.resolve()
   #closing: Promise<void> | undefined
 
-  constructor(snapshot: EngineSnapshot, head: SnapshotHead, memory: Uint8Array, onClosed: () => void) {
+  constructor(snapshot: EngineSnapshot, head: SnapshotHead, dedupTable: Uint8Array, onClosed: () => void) {
     this.head = head
     this.#snapshot = snapshot
-    this.#memory = memory
+    this.#dedupTable = dedupTable
     this.#onClosed = onClosed
     const iterate = (span: Span): EngineIterator => snapshot.iterate({ ...span, reverse: false })
     this.#columns = [
@@ -54,10 +54,10 @@ export class OutgoingSnapshot {
       this.#isBegun = true
       return this.#encoder.head(this.head)
     }
-    if (this.#memory.length > 0) {
-      const piece = this.#memory.subarray(0, CHUNK_BYTES)
-      this.#memory = this.#memory.subarray(CHUNK_BYTES)
-      return this.#encoder.memory(piece)
+    if (this.#dedupTable.length > 0) {
+      const piece = this.#dedupTable.subarray(0, CHUNK_BYTES)
+      this.#dedupTable = this.#dedupTable.subarray(CHUNK_BYTES)
+      return this.#encoder.dedupTable(piece)
     }
     for (;;) {
       const [first] = this.#columns

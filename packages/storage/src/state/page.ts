@@ -1,5 +1,5 @@
 import { type Key, NO_BYTES, type Version } from '@cordillera/base'
-import type { VersionedValue } from '@cordillera/ranges'
+import type { ScanEntry } from '@cordillera/ranges'
 
 /** Where a page ends. At least one entry fits, whatever the limits. */
 export interface PageLimits {
@@ -9,10 +9,6 @@ export interface PageLimits {
   readonly bytesMax: number
   /** False: values come back empty and do not count. */
   readonly values: boolean
-}
-
-export interface ScanEntry extends VersionedValue {
-  readonly key: Key
 }
 
 /** Live entries of a scan, in order, up to its limits. */

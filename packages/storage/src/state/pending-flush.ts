@@ -2,12 +2,12 @@ import { assert, type LogIndex, type RangeId, type Term } from '@cordillera/base
 import { type Descriptor, spanContains, type Write } from '@cordillera/ranges'
 import type { Overlay } from './memtables.js'
 import {
-  keepLeftMemory,
+  keepLeftDedupTable,
   type LiveReplica,
   type NewReplica,
   type ReplicaCatalog,
   splitReplica,
-  uniteMemories,
+  uniteDedupTables,
 } from './replica-catalog.js'
 
 export interface TakenCut {
@@ -86,8 +86,8 @@ export class AppliedCut {
     this.#advance(live, index, term, left)
     this.#hasMovedKeys = true
     const indexes = { appliedIndex: applied.index, appliedTerm: applied.term }
-    const created = splitReplica({ replicaId, descriptor, ...indexes }, live.memory)
-    keepLeftMemory(live)
+    const created = splitReplica({ replicaId, descriptor, ...indexes }, live.dedupTable)
+    keepLeftDedupTable(live)
     this.#catalog.live.set(replicaId, created)
     this.#noteAdvanced(created)
     return created
@@ -103,7 +103,7 @@ export class AppliedCut {
     this.#catalog.live.delete(going.replicaId)
     this.#absorbed.push(going)
     this.#hasMovedKeys = true
-    uniteMemories(live, going)
+    uniteDedupTables(live, going)
     this.#advance(live, index, term, whole)
   }
 

@@ -38,7 +38,7 @@ export interface LiveRecord {
   readonly appliedTerm: Term
   readonly descriptor: Descriptor
   /** Of the memory of operations, which lies under a key of its own; 0: there is none yet. */
-  readonly memoryChecksum: number
+  readonly dedupChecksum: number
 }
 
 /** A snapshot that is all there is taking the place of what is there, and these are its indexes. */
@@ -66,7 +66,7 @@ export function encodeReplicaRecord(record: ReplicaRecord): Uint8Array {
   const writer = new ByteWriter(128)
   writer.u8(FORMAT).u8(KINDS[record.kind]).varint(record.replicaId)
   if (record.kind !== 'removed') {
-    writer.varint(record.appliedIndex).varint(record.appliedTerm).u32(record.memoryChecksum)
+    writer.varint(record.appliedIndex).varint(record.appliedTerm).u32(record.dedupChecksum)
     writeDescriptor(writer, record.descriptor)
   }
   if (record.kind === 'installing') writeSpan(writer, record.clears)
@@ -84,8 +84,8 @@ export function decodeReplicaRecord(bytes: Uint8Array): ReplicaRecord {
   if (kind !== LIVE && kind !== INSTALLING) throw malformed('replica record', `kind ${kind} is unknown`)
   const appliedIndex = reader.varint()
   const appliedTerm = reader.varint()
-  const memoryChecksum = reader.u32()
-  const indexes = { replicaId, appliedIndex, appliedTerm, descriptor: readDescriptor(reader), memoryChecksum }
+  const dedupChecksum = reader.u32()
+  const indexes = { replicaId, appliedIndex, appliedTerm, descriptor: readDescriptor(reader), dedupChecksum }
   const record: ReplicaRecord =
     kind === LIVE ? { kind: 'live', ...indexes } : { kind: 'installing', ...indexes, clears: readSpan(reader) }
   reader.end()
@@ -122,7 +122,7 @@ export function recordChecksum(bytes: Uint8Array): number {
 }
 
 /** Of an encoded memory; never 0, which is "none". */
-export function memoryChecksum(bytes: Uint8Array): number {
+export function dedupChecksum(bytes: Uint8Array): number {
   return crc32(bytes) || 1
 }
 

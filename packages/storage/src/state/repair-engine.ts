@@ -2,8 +2,8 @@ import { Buffer } from 'node:buffer'
 import type { Key, LogIndex, ReplicaId, Term, Version } from '@cordillera/base'
 import { type Descriptor, decodeStoredValue, encodeStoredValue, spansOverlap } from '@cordillera/ranges'
 import { CheckedEngine } from './checked-engine.js'
-import { dataKey, isData, memoryKey, REPLICA_RECORDS, STORE_RECORD_KEY } from './engine-keys.js'
-import { decodeReplicaRecord, decodeStoreRecord, type LiveRecord, memoryChecksum } from './records.js'
+import { dataKey, dedupKey, isData, REPLICA_RECORDS, STORE_RECORD_KEY } from './engine-keys.js'
+import { decodeReplicaRecord, decodeStoreRecord, dedupChecksum, type LiveRecord } from './records.js'
 import { ReplicaCatalog } from './replica-catalog.js'
 import { tryOpenRow } from './row-checksum.js'
 import type { StateEngine } from './state-engine.js'
@@ -35,7 +35,7 @@ export async function repairEngine(engine: StateEngine, repair: EngineRepair): P
   for (const { replicaId, descriptor } of repair.replicas) {
     if (records.some((one) => one.replicaId === replicaId || spansOverlap(one.descriptor, descriptor))) continue
     if (removed.has(replicaId)) continue
-    records.push({ kind: 'live', replicaId, descriptor, appliedIndex: 0, appliedTerm: 0, memoryChecksum: 0 })
+    records.push({ kind: 'live', replicaId, descriptor, appliedIndex: 0, appliedTerm: 0, dedupChecksum: 0 })
   }
   for (const replicaId of repair.removed) removed.add(replicaId)
   const batch = checked.batch()
@@ -45,10 +45,10 @@ export async function repairEngine(engine: StateEngine, repair: EngineRepair): P
     const { replicaId } = record
     const { index, term } = repair.compacted(replicaId)
     const applied = index > record.appliedIndex ? { appliedIndex: index, appliedTerm: term } : {}
-    const memory = checked.get(memoryKey(replicaId))
-    const isRemembered = memory !== undefined && memoryChecksum(memory) === record.memoryChecksum
-    if (!isRemembered) batch.delete(memoryKey(replicaId))
-    return { ...record, ...applied, memoryChecksum: isRemembered ? record.memoryChecksum : 0 }
+    const dedupTable = checked.get(dedupKey(replicaId))
+    const isRemembered = dedupTable !== undefined && dedupChecksum(dedupTable) === record.dedupChecksum
+    if (!isRemembered) batch.delete(dedupKey(replicaId))
+    return { ...record, ...applied, dedupChecksum: isRemembered ? record.dedupChecksum : 0 }
   })
   for (const { replicaId } of records) removed.delete(replicaId)
   catalog.stage(batch, [...repaired, ...Array.from(removed, (replicaId) => ({ kind: 'removed', replicaId }) as const)])

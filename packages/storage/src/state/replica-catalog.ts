@@ -1,14 +1,14 @@
 import { assert, CordilleraError, type LogIndex, type ReplicaId, type Term, type Version } from '@cordillera/base'
 import { DedupTable, type Descriptor, type Span, spansOverlap } from '@cordillera/ranges'
-import { memoryKey, REPLICA_RECORDS, replicaRecordKey, STORE_RECORD_KEY } from './engine-keys.js'
+import { dedupKey, REPLICA_RECORDS, replicaRecordKey, STORE_RECORD_KEY } from './engine-keys.js'
 import {
   decodeReplicaRecord,
   decodeStoreRecord,
+  dedupChecksum,
   encodeReplicaRecord,
   encodeStoreRecord,
   type InstallingRecord,
   type LiveRecord,
-  memoryChecksum,
   type ReplicaRecord,
   recordChecksum,
 } from './records.js'
@@ -25,7 +25,7 @@ export interface ReplicaState {
   /** What survives a crash: from here on the log must be replayed, and not from earlier. */
   readonly flushedIndex: LogIndex
   /** What the range remembers of operations. Whoever applies an entry changes it, before `apply` is told of the entry. */
-  readonly memory: DedupTable
+  readonly dedupTable: DedupTable
   /** Keys that it has deleted since the store was opened. */
   readonly deletes: number
 }
@@ -43,7 +43,7 @@ export interface LiveReplica extends ReplicaState {
   appliedIndex: LogIndex
   appliedTerm: Term
   flushedIndex: LogIndex
-  memory: DedupTable
+  dedupTable: DedupTable
   deletes: number
   /** Applied something since the last cut. */
   advanced: boolean
@@ -52,9 +52,9 @@ export interface LiveReplica extends ReplicaState {
   /** Whether it is never flushed again; see `StateStore.forsakeReplica`. */
   forsaken: boolean
   /** What the memory's changes counted when it was last written, and the checksum of that; 0 before. */
-  memoryWritten: number
-  memoryChecksum: number
-  /** `memory.tenMinutesAgo` as it is durable here, or an earlier one. */
+  dedupChangesWritten: number
+  dedupChecksum: number
+  /** `dedupTable.tenMinutesAgo` as it is durable here, or an earlier one. */
   flushedTenMinutesAgo: Version
 }
 
@@ -201,7 +201,7 @@ export class ReplicaCatalog {
     this.#digest = (this.#digest + checksum) >>> 0
     if (record.kind === 'removed') this.removed.push(record.replicaId)
     if (record.kind === 'installing') this.installing.push(record)
-    if (record.kind === 'live') this.live.set(record.replicaId, liveReplica(record, readMemory(engine, record)))
+    if (record.kind === 'live') this.live.set(record.replicaId, liveReplica(record, readDedupTable(engine, record)))
   }
 }
 
@@ -211,31 +211,31 @@ export class ReplicaCatalog {
  */
 export function splitReplica(
   record: Pick<LiveRecord, 'replicaId' | 'descriptor' | 'appliedIndex' | 'appliedTerm'>,
-  memory: DedupTable,
+  dedupTable: DedupTable,
 ): LiveReplica {
-  const replica = liveReplica({ kind: 'live', ...record, memoryChecksum: 0 }, memory.copyWithin(record.descriptor))
-  return Object.assign(replica, { flushedIndex: 0, flushedTenMinutesAgo: 0, memoryWritten: NEVER })
+  const replica = liveReplica({ kind: 'live', ...record, dedupChecksum: 0 }, dedupTable.copyWithin(record.descriptor))
+  return Object.assign(replica, { flushedIndex: 0, flushedTenMinutesAgo: 0, dedupChangesWritten: NEVER })
 }
 
 /** Locks and records are where their keys are: those of the other half are forgotten. To be written with the next flush. */
-export function keepLeftMemory(left: LiveReplica): void {
-  if (left.memory.transactions.isEmpty) return
-  left.memory = left.memory.copyWithin(left.descriptor)
-  left.memoryWritten = NEVER
+export function keepLeftDedupTable(left: LiveReplica): void {
+  if (left.dedupTable.transactions.isEmpty) return
+  left.dedupTable = left.dedupTable.copyWithin(left.descriptor)
+  left.dedupChangesWritten = NEVER
 }
 
 /** What two ranges remember together, by the one that goes on; to be written with the next flush. */
-export function uniteMemories(left: LiveReplica, right: LiveReplica): void {
-  left.memory = left.memory.unite(right.memory)
+export function uniteDedupTables(left: LiveReplica, right: LiveReplica): void {
+  left.dedupTable = left.dedupTable.unite(right.dedupTable)
   left.flushedTenMinutesAgo = Math.min(left.flushedTenMinutesAgo, right.flushedTenMinutesAgo)
-  left.memoryWritten = NEVER
+  left.dedupChangesWritten = NEVER
 }
 
 /** No count of changes is this. */
 const NEVER = -1
 
 /** A replica as its record, which is durable, says. */
-export function liveReplica(record: LiveRecord, memory: DedupTable): LiveReplica {
+export function liveReplica(record: LiveRecord, dedupTable: DedupTable): LiveReplica {
   const { replicaId, descriptor, appliedIndex, appliedTerm } = record
   return {
     replicaId,
@@ -243,27 +243,27 @@ export function liveReplica(record: LiveRecord, memory: DedupTable): LiveReplica
     appliedIndex,
     appliedTerm,
     flushedIndex: appliedIndex,
-    memory,
+    dedupTable,
     deletes: 0,
     advanced: false,
     sealed: false,
     forsaken: false,
-    memoryWritten: memory.changes,
-    memoryChecksum: record.memoryChecksum,
-    flushedTenMinutesAgo: memory.tenMinutesAgo,
+    dedupChangesWritten: dedupTable.changes,
+    dedupChecksum: record.dedupChecksum,
+    flushedTenMinutesAgo: dedupTable.tenMinutesAgo,
   }
 }
 
 /** Puts the replica's memory into the batch if it has changed; returns its checksum, for the record. */
-export function stageMemory(batch: EngineBatch, replica: LiveReplica): number {
-  const { memory, replicaId } = replica
-  if (memory.changes === replica.memoryWritten) return replica.memoryChecksum
-  const bytes = memory.encode()
-  batch.put(memoryKey(replicaId), bytes)
-  replica.memoryWritten = memory.changes
-  replica.flushedTenMinutesAgo = memory.tenMinutesAgo
-  replica.memoryChecksum = memoryChecksum(bytes)
-  return replica.memoryChecksum
+export function stageDedupTable(batch: EngineBatch, replica: LiveReplica): number {
+  const { dedupTable, replicaId } = replica
+  if (dedupTable.changes === replica.dedupChangesWritten) return replica.dedupChecksum
+  const bytes = dedupTable.encode()
+  batch.put(dedupKey(replicaId), bytes)
+  replica.dedupChangesWritten = dedupTable.changes
+  replica.flushedTenMinutesAgo = dedupTable.tenMinutesAgo
+  replica.dedupChecksum = dedupChecksum(bytes)
+  return replica.dedupChecksum
 }
 
 /** Nothing is ever written before the record of the store: chunks of a first snapshot, of which a crash leaves some, would be. */
@@ -274,10 +274,10 @@ export async function writeFirstRecord(engine: StateEngine, catalog: ReplicaCata
   catalog.commit(staged)
 }
 
-function readMemory(engine: StateEngine, record: LiveRecord): DedupTable {
-  if (record.memoryChecksum === 0) return new DedupTable()
-  const bytes = engine.get(memoryKey(record.replicaId))
-  if (bytes === undefined || memoryChecksum(bytes) !== record.memoryChecksum) {
+function readDedupTable(engine: StateEngine, record: LiveRecord): DedupTable {
+  if (record.dedupChecksum === 0) return new DedupTable()
+  const bytes = engine.get(dedupKey(record.replicaId))
+  if (bytes === undefined || dedupChecksum(bytes) !== record.dedupChecksum) {
     throw corrupt(`what replica ${record.replicaId} remembers of operations is not what its record says`)
   }
   return DedupTable.decode(bytes)

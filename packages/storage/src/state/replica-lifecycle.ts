@@ -2,9 +2,9 @@ import { assert, type ReplicaId } from '@cordillera/base'
 import { DedupTable, type Descriptor } from '@cordillera/ranges'
 import { feedDeletes } from './batch-feed.js'
 import type { CheckedEngine } from './checked-engine.js'
-import { dataSpan, historySpan, idempotencySpan, memoryKey } from './engine-keys.js'
+import { dataSpan, dedupKey, historySpan, idempotencySpan } from './engine-keys.js'
 import type { Overlay } from './memtables.js'
-import { type LiveRecord, memoryChecksum } from './records.js'
+import { dedupChecksum, type LiveRecord } from './records.js'
 import {
   type LiveReplica,
   liveReplica,
@@ -48,7 +48,7 @@ export class ReplicaLifecycle {
       const records: LiveRecord[] = []
       for (const { replicaId, descriptor, applied } of added) {
         const { index: appliedIndex, term: appliedTerm } = applied
-        records.push({ kind: 'live', replicaId, descriptor, appliedIndex, appliedTerm, memoryChecksum: 0 })
+        records.push({ kind: 'live', replicaId, descriptor, appliedIndex, appliedTerm, dedupChecksum: 0 })
       }
       catalog.assertCreatable(records)
       const batch = engine.batch()
@@ -72,7 +72,7 @@ export class ReplicaLifecycle {
       await feedDeletes(batch, engine, dataSpan(descriptor))
       await feedDeletes(batch, engine, historySpan(descriptor))
       await feedDeletes(batch, engine, idempotencySpan(descriptor))
-      batch.delete(memoryKey(replicaId))
+      batch.delete(dedupKey(replicaId))
       const staged = catalog.stage(batch, [{ kind: 'removed', replicaId }])
       await writers.write(batch)
       catalog.commit(staged)
@@ -88,20 +88,20 @@ export class ReplicaLifecycle {
     replica.sealed = true
     return writers.enqueue(async () => {
       await this.#parts.flush()
-      const { appliedIndex, appliedTerm, memory, descriptor: before } = replica
+      const { appliedIndex, appliedTerm, dedupTable, descriptor: before } = replica
       assert(!catalog.knows(replicaId), 'a replica id is never used again')
       assert(before.start === descriptor.start && before.end === descriptor.end, 'a successor has the same span')
       assert(!replica.advanced, 'everything that was applied is flushed')
       const batch = engine.batch()
-      const remembered = memory.encode()
-      batch.put(memoryKey(replicaId), remembered)
-      batch.delete(memoryKey(replica.replicaId))
-      const indexes = { replicaId, descriptor, appliedIndex, appliedTerm, memoryChecksum: memoryChecksum(remembered) }
+      const remembered = dedupTable.encode()
+      batch.put(dedupKey(replicaId), remembered)
+      batch.delete(dedupKey(replica.replicaId))
+      const indexes = { replicaId, descriptor, appliedIndex, appliedTerm, dedupChecksum: dedupChecksum(remembered) }
       const record: LiveRecord = { kind: 'live', ...indexes }
       const staged = catalog.stage(batch, [{ kind: 'removed', replicaId: replica.replicaId }, record])
       await writers.write(batch)
       catalog.commit(staged)
-      const successor = liveReplica(record, memory)
+      const successor = liveReplica(record, dedupTable)
       catalog.live.delete(replica.replicaId)
       catalog.live.set(replicaId, successor)
       return successor

@@ -82,7 +82,7 @@ export class SnapshotEncoder {
     return this.#take()
   }
 
-  memory(piece: Uint8Array): Uint8Array {
+  dedupTable(piece: Uint8Array): Uint8Array {
     this.#out.u8(MEMORY).raw(piece)
     return this.#take()
   }
@@ -109,7 +109,7 @@ export class SnapshotEncoder {
 /** Checks chunks as they come in; each as a whole and in its place. Throws `CORRUPT` at the first that is not right. */
 export class SnapshotDecoder {
   #head: SnapshotHead | undefined
-  readonly #memory: Uint8Array[] = []
+  readonly #dedupTable: Uint8Array[] = []
   #chunks = 0
   #checksum = 0
   #isComplete = false
@@ -120,8 +120,8 @@ export class SnapshotDecoder {
   }
 
   /** What the range remembers of operations, encoded, as far as it has come; empty: nothing. */
-  get memory(): Uint8Array {
-    return Buffer.concat(this.#memory)
+  get dedupTable(): Uint8Array {
+    return Buffer.concat(this.#dedupTable)
   }
 
   /** The end has come, and fits what came before it. */
@@ -136,12 +136,12 @@ export class SnapshotDecoder {
     if ((kind === HEAD) !== (this.#head === undefined)) throw malformed('a head that is not the first chunk')
     if (kind === HEAD) this.#head = readHead(reader)
     else if (kind === ROWS) checkRows(chunk, this.#head!.descriptor)
-    else if (kind === MEMORY) this.#memory.push(Buffer.from(chunk.subarray(1)))
+    else if (kind === MEMORY) this.#dedupTable.push(Buffer.from(chunk.subarray(1)))
     else if (kind !== END || reader.varint() !== this.#chunks || reader.u32() !== this.#checksum) {
       throw malformed('an end that does not fit what came before it')
     } else {
       reader.end()
-      if (this.#memory.length > 0) DedupTable.decode(this.memory)
+      if (this.#dedupTable.length > 0) DedupTable.decode(this.dedupTable)
       this.#isComplete = true
     }
     this.#chunks++

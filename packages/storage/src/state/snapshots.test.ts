@@ -47,7 +47,7 @@ class Bench {
     const writes = Object.entries(values).map(([key, value]) =>
       Write.of(key, version, value === null ? undefined : Buffer.from(value)),
     )
-    replica.memory.advance(version)
+    replica.dedupTable.advance(version)
     this.store.apply(replica, replica.appliedIndex + 1, 3, writes)
   }
 
@@ -128,7 +128,7 @@ describe('a snapshot of a range', () => {
     const replica = await other.install(4, chunks)
     expect(replica).toMatchObject({ replicaId: 4, appliedIndex: 3, appliedTerm: 3, flushedIndex: 3 })
     expect(replica.descriptor).toEqual(leftRange)
-    expect(replica.memory.tenMinutesAgo).toBe(bench.replica(1).memory.tenMinutesAgo)
+    expect(replica.dedupTable.tenMinutesAgo).toBe(bench.replica(1).dedupTable.tenMinutesAgo)
     for (const at of [0, 30]) expect(await other.rows(at)).toEqual(['b@20=new', 'd\x00e@20=', 'f@30=x', 'y@5=stays'])
     expect(await other.rows(15)).toEqual(['b@10=old', 'c@10=gone later', 'y@5=stays'])
     other.apply(4, 40, { b: 'newer' })
@@ -248,11 +248,11 @@ describe('a snapshot of a range', () => {
     const other = await Bench.start(0, 9)
     const head = { descriptor: leftRange, index: 3, term: 3, safePoint: 0 }
     const refused = expect.objectContaining({ code: 'CORRUPT' })
-    const stage = async (key: Key, value: Uint8Array, memory?: Uint8Array): Promise<void> => {
+    const stage = async (key: Key, value: Uint8Array, dedupTable?: Uint8Array): Promise<void> => {
       const encoder = new SnapshotEncoder()
       const staged = other.store.stageSnapshot(4)
       await other.clock.until(staged.add(encoder.head(head)))
-      if (memory !== undefined) await other.clock.until(staged.add(encoder.memory(memory)))
+      if (dedupTable !== undefined) await other.clock.until(staged.add(encoder.dedupTable(dedupTable)))
       await other.clock.until(staged.add(encoder.rows(SnapshotColumn.data, [[dataKey(key), value]])))
       await other.clock.until(staged.add(encoder.end()))
     }

@@ -4,12 +4,12 @@ import { feedDeletes } from './batch-feed.js'
 import type { CheckedEngine } from './checked-engine.js'
 import {
   dataSpan,
+  dedupKey,
   historySpan,
   idempotencySpan,
   isHistory,
   isIdempotencyKey,
   keyOfData,
-  memoryKey,
   replicaRecordKey,
   STAGED,
   stagedKey,
@@ -18,7 +18,7 @@ import {
 import type { ExpiryIndex } from './expiry-index.js'
 import type { IdempotencyRecords } from './idempotency-records.js'
 import { OutgoingSnapshot } from './outgoing-snapshot.js'
-import { decodeReplicaRecord, type InstallingRecord, type LiveRecord, memoryChecksum } from './records.js'
+import { decodeReplicaRecord, dedupChecksum, type InstallingRecord, type LiveRecord } from './records.js'
 import { type LiveReplica, liveReplica, type ReplicaCatalog, type ReplicaState } from './replica-catalog.js'
 import { readRows, SnapshotDecoder, type SnapshotHead } from './snapshot-codec.js'
 import { StagedSnapshot } from './staged-snapshot.js'
@@ -104,9 +104,9 @@ export class Snapshots {
       const { descriptor, appliedIndex: index, appliedTerm: term } = record
       const { version, confVersion } = descriptor.epoch
       if (version < epoch.version || confVersion < epoch.confVersion) return undefined
-      const memory = (await findIn(snapshot, memoryKey(replicaId))) ?? new Uint8Array(0)
+      const dedupTable = (await findIn(snapshot, dedupKey(replicaId))) ?? new Uint8Array(0)
       const onClosed = (): boolean => this.#outgoing.delete(outgoing!)
-      outgoing = new OutgoingSnapshot(snapshot, { descriptor, index, term, safePoint }, memory, onClosed)
+      outgoing = new OutgoingSnapshot(snapshot, { descriptor, index, term, safePoint }, dedupTable, onClosed)
       this.#outgoing.add(outgoing)
       return outgoing
     } finally {
@@ -149,13 +149,13 @@ export class Snapshots {
 
   async #install(staged: StagedSnapshot, absorbed: readonly LiveReplica[]): Promise<ReplicaState> {
     const { catalog, writers, engine } = this.#options
-    const { replicaId, head, memory } = staged
+    const { replicaId, head, dedupTable } = staged
     assert(staged.isComplete && head !== undefined, 'a snapshot is all there before it is installed')
     assert(this.#staged.get(replicaId) === staged, 'nothing else was staged for the replica')
     this.#staged.delete(replicaId)
     const { descriptor, index: appliedIndex, term: appliedTerm } = head
-    const checksum = memory.length === 0 ? 0 : memoryChecksum(memory)
-    const record = { replicaId, descriptor, appliedIndex, appliedTerm, memoryChecksum: checksum }
+    const checksum = dedupTable.length === 0 ? 0 : dedupChecksum(dedupTable)
+    const record = { replicaId, descriptor, appliedIndex, appliedTerm, dedupChecksum: checksum }
     const live = catalog.live.get(replicaId)
     const before = live === undefined ? absorbed : [live, ...absorbed]
     const clears = coverOf([descriptor, ...before.map((one) => one.descriptor)])
@@ -172,7 +172,7 @@ export class Snapshots {
       await this.#options.flush()
       const batch = engine.batch()
       const removed = absorbed.map((going) => ({ kind: 'removed', replicaId: going.replicaId }) as const)
-      for (const going of removed) batch.delete(memoryKey(going.replicaId))
+      for (const going of removed) batch.delete(dedupKey(going.replicaId))
       const records = catalog.stage(batch, [installing, ...removed])
       await writers.write(batch)
       catalog.commit(records)
@@ -196,18 +196,18 @@ export class Snapshots {
     await this.#deleteAll(idempotencySpan(clears))
     const { head, bytes, hasHistory } = await this.#putRows(installing)
     const record: LiveRecord = { ...indexes, kind: 'live' }
-    const memory = bytes.length === 0 ? new DedupTable() : DedupTable.decode(bytes)
+    const dedupTable = bytes.length === 0 ? new DedupTable() : DedupTable.decode(bytes)
     return writers.enqueue(async () => {
       const batch = engine.batch()
       catalog.safePoint = Math.max(catalog.safePoint, head.safePoint)
       const records = catalog.stage(batch, [record])
-      if (bytes.length === 0) batch.delete(memoryKey(replicaId))
-      else batch.put(memoryKey(replicaId), bytes)
+      if (bytes.length === 0) batch.delete(dedupKey(replicaId))
+      else batch.put(dedupKey(replicaId), bytes)
       await feedDeletes(batch, engine, stagedSpan(replicaId))
       await writers.write(batch)
       catalog.commit(records)
       this.#options.onInstalled(hasHistory)
-      const fresh = liveReplica(record, memory)
+      const fresh = liveReplica(record, dedupTable)
       const replica = live === undefined ? fresh : Object.assign(live, fresh)
       catalog.live.set(replicaId, replica)
       return replica
@@ -257,7 +257,7 @@ export class Snapshots {
     if (!decoder.isComplete || head === undefined) {
       throw new CordilleraError('CORRUPT', { detail: `the snapshot of replica ${replicaId} is not all there any more` })
     }
-    return { head, bytes: decoder.memory, hasHistory }
+    return { head, bytes: decoder.dedupTable, hasHistory }
   }
 
   async #deleteAll(span: Span): Promise<void> {

@@ -27,8 +27,8 @@ export class StagedSnapshot {
   }
 
   /** What the range remembers of operations, encoded; empty: nothing. Once it is complete. */
-  get memory(): Uint8Array {
-    return this.#decoder.memory
+  get dedupTable(): Uint8Array {
+    return this.#decoder.dedupTable
   }
 
   /** All chunks are here, durable, and fit each other. */

@@ -3,6 +3,8 @@ import { type Key, silentLogger } from '@cordillera/base'
 import {
   type Descriptor,
   type IdempotencyRecord,
+  type ScanPage,
+  type ScanPlan,
   TIMESTAMPS_PER_MS,
   type VersionedValue,
   Write,
@@ -11,7 +13,7 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { hasHistory } from './history.js'
 import { MemoryEngine } from './memory-engine.js'
-import { type ScanRequest, type ScanResult, StateStore } from './state-store.js'
+import { StateStore } from './state-store.js'
 import { ManualClock } from './testing/manual-clock.js'
 
 /**
@@ -147,7 +149,7 @@ class History {
   #wrong: unknown
   #isCrashing = false
   /** Scans under way, with what they must return. */
-  #scans: { readonly result: Promise<ScanResult>; readonly expected: ScanResult }[] = []
+  #scans: { readonly result: Promise<ScanPage>; readonly expected: ScanPage }[] = []
 
   constructor(writeDelayMs: number, memoryBytesMax: number, flushPartBytesMax: number) {
     this.#engine = new MemoryEngine({ clock: this.clock, writeDelayMs })
@@ -256,14 +258,14 @@ class History {
     const tenMinutesAgo = Math.max(0, this.#version - 20)
     model.log.push({
       writes: named,
-      ageMs: Math.max(tenMinutesAgo, this.#store.replicas.get(id)!.memory.tenMinutesAgo),
+      ageMs: Math.max(tenMinutesAgo, this.#store.replicas.get(id)!.dedupTable.tenMinutesAgo),
     })
     const writes = named.map(([key, value, version, expiresAt]) => {
       const ttlMs = expiresAt === 0 ? undefined : (expiresAt - version) / TIMESTAMPS_PER_MS
       return Write.of(key, version, value === null ? undefined : Buffer.from(value), ttlMs)
     })
     const replica = this.#store.replicas.get(id)!
-    replica.memory.advance(tenMinutesAgo)
+    replica.dedupTable.advance(tenMinutesAgo)
     this.#store.apply(replica, lastIndex(model), 1, writes, replica.descriptor, recordsOf(named))
     play(this.#twin, named)
     this.#moments.add(textOf(this.#indexes()))
@@ -275,7 +277,7 @@ class History {
     const writes = entries.flatMap((one) => one.writes).sort(([, , one], [, , other]) => one - other)
     const last = new Map(recordsOf(writes).map((record) => [record.id + record.key, record]))
     for (const [id, { start, end }] of this.#models) {
-      const { tenMinutesAgo } = this.#store.replicas.get(id)!.memory
+      const { tenMinutesAgo } = this.#store.replicas.get(id)!.dedupTable
       for (const record of last.values()) {
         if (record.key < start || (end !== null && record.key >= end)) continue
         const found = this.#store.idempotencyRecordOf(record.key, record.id)
@@ -299,7 +301,7 @@ class History {
     const replica = this.#store.replicas.get(id)!
     const { descriptor } = replica
     const epoch = { version: descriptor.epoch.version + 1, confVersion: 1 }
-    const { tenMinutesAgo: ageMs } = replica.memory
+    const { tenMinutesAgo: ageMs } = replica.dedupTable
     model.log.push({ writes: [], right, ageMs })
     this.#models.set(right, { start: key, end: model.end, base: 1, baseAgeMs: ageMs, log: [] })
     const left = { ...descriptor, end: key, epoch }
@@ -307,7 +309,7 @@ class History {
     const created = { replicaId: right, descriptor: half, applied: { index: 1, term: 1 } }
     const state = this.#store.applySplit(replica, lastIndex(model), 1, left, created)
     model.end = key
-    expect(state.memory.encode()).toEqual(replica.memory.encode())
+    expect(state.dedupTable.encode()).toEqual(replica.dedupTable.encode())
     expect(this.#store.mayCreate(right)).toBe(false)
     this.#moments.add(textOf(this.#indexes()))
   }
@@ -319,7 +321,7 @@ class History {
     if (right === undefined) return
     const [left, going] = [this.#store.replicas.get(id)!, this.#store.replicas.get(right)!]
     if (going.flushedIndex === 0 && right > descriptors.length) return
-    const ageMs = Math.max(left.memory.tenMinutesAgo, going.memory.tenMinutesAgo)
+    const ageMs = Math.max(left.dedupTable.tenMinutesAgo, going.dedupTable.tenMinutesAgo)
     model.log.push({ writes: [], right, ageMs })
     const version = Math.max(left.descriptor.epoch.version, going.descriptor.epoch.version) + 1
     const whole = { ...left.descriptor, end: going.descriptor.end, epoch: { version, confVersion: 1 } }
@@ -383,12 +385,12 @@ class History {
     }
     const entries: Applied[] = [...this.#gone.values()].flatMap(({ log }) => log)
     for (const [id, model] of this.#models) {
-      const { descriptor, flushedIndex, appliedIndex, memory } = this.#store.replicas.get(id)!
+      const { descriptor, flushedIndex, appliedIndex, dedupTable } = this.#store.replicas.get(id)!
       expect(flushedIndex).toBe(appliedIndex)
       model.log.length = appliedIndex - model.base
       model.end = descriptor.end
       expect(descriptor.start).toBe(model.start)
-      expect(memory.tenMinutesAgo).toBe(model.log.at(-1)?.ageMs ?? model.baseAgeMs)
+      expect(dedupTable.tenMinutesAgo).toBe(model.log.at(-1)?.ageMs ?? model.baseAgeMs)
       entries.push(...model.log)
     }
     this.#twin = new Map()
@@ -443,7 +445,7 @@ class History {
   }
 
   #scan(spec: ScanSpec): void {
-    const request: ScanRequest = {
+    const request: ScanPlan = {
       ...spec,
       start: KEYS[spec.start] ?? '\xff',
       end: spec.end === null ? null : (KEYS[spec.end] ?? '\xff'),
@@ -489,7 +491,7 @@ function readableRow(found: VersionedValue | undefined): Row | undefined {
   return found && { version: found.version, value: Buffer.from(found.value).toString() }
 }
 
-function naiveScan(twin: Twin, request: ScanRequest): ScanResult {
+function naiveScan(twin: Twin, request: ScanPlan): ScanPage {
   const { start, end, reverse, limit, bytesMax, values } = request
   const inside: [Key, Row][] = []
   for (const key of twin.keys()) {
@@ -509,7 +511,7 @@ function naiveScan(twin: Twin, request: ScanRequest): ScanResult {
   return { entries, more: entries.length < inside.length }
 }
 
-function readable({ entries, more }: ScanResult): unknown {
+function readable({ entries, more }: ScanPage): unknown {
   return { rows: entries.map(({ key, version, value }) => `${key}@${version}=${Buffer.from(value)}`), more }
 }
 

@@ -1,12 +1,12 @@
 import { Buffer } from 'node:buffer'
 import { type Key, silentLogger } from '@cordillera/base'
-import { type Descriptor, Write } from '@cordillera/ranges'
+import { type Descriptor, type ScanPlan, Write } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
-import { dataKey, memoryKey, replicaRecordKey, STORE_RECORD_KEY } from './engine-keys.js'
+import { dataKey, dedupKey, replicaRecordKey, STORE_RECORD_KEY } from './engine-keys.js'
 import type { FlushSample } from './flusher.js'
 import { MemoryEngine } from './memory-engine.js'
 import type { ReplicaState } from './replica-catalog.js'
-import { type ScanRequest, StateStore } from './state-store.js'
+import { StateStore } from './state-store.js'
 import { ManualClock } from './testing/manual-clock.js'
 
 /** Two ranges, `[a, m)` as replica 1 and `[m, ∞)` as replica 2, in a store over an engine in memory. */
@@ -71,7 +71,7 @@ class Bench {
     const writes = Object.entries(values).map(([key, value]) =>
       Write.of(key, version, value === null ? undefined : Buffer.from(value)),
     )
-    replica.memory.advance(version)
+    replica.dedupTable.advance(version)
     this.store.apply(replica, version, 3, writes)
   }
 
@@ -83,12 +83,12 @@ class Bench {
     return text(this.store.get(key)?.value)
   }
 
-  async scan(request: Partial<ScanRequest> = {}): Promise<{ entries: string[]; more: boolean }> {
+  async scan(request: Partial<ScanPlan> = {}): Promise<{ entries: string[]; more: boolean }> {
     return readable(await this.clock.until(this.store.scan({ ...everything, ...request })))
   }
 }
 
-const everything: ScanRequest = {
+const everything: ScanPlan = {
   start: '',
   end: null,
   at: 0,
@@ -564,22 +564,22 @@ describe('opening', () => {
 
   it('notices that a memory of operations was altered', () =>
     spoil((engine) => {
-      const bytes = engine.get(memoryKey(1))!
+      const bytes = engine.get(dedupKey(1))!
       bytes[1]! ^= 1
-      return [memoryKey(1), bytes]
+      return [dedupKey(1), bytes]
     }))
 
-  it('notices that a memory of operations is missing', () => spoil(() => [memoryKey(1), undefined]))
+  it('notices that a memory of operations is missing', () => spoil(() => [dedupKey(1), undefined]))
 
   it('notices that a memory of operations is older than the record', async () => {
     const bench = await Bench.start()
     bench.apply(1, { b: 'x' })
     await bench.flush()
-    const old = bench.engine.get(memoryKey(1))!
+    const old = bench.engine.get(dedupKey(1))!
     bench.apply(1, { b: 'y' })
     await bench.flush()
     const batch = bench.engine.batch()
-    batch.put(memoryKey(1), old)
+    batch.put(dedupKey(1), old)
     await bench.clock.until(batch.write())
     await expect(bench.crash()).rejects.toMatchObject({ code: 'STATE_DAMAGED' })
   })

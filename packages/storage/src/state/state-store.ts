@@ -14,6 +14,8 @@ import {
   decodeStoredValue,
   type IdempotencyRecord,
   isExpired,
+  type ScanPage,
+  type ScanPlan,
   type Span,
   type VersionedValue,
   type Write,
@@ -27,7 +29,7 @@ import { IdempotencyRecords } from './idempotency-records.js'
 import { Overlay, present } from './memtables.js'
 import { findMiddleKey } from './middle-key.js'
 import type { OutgoingSnapshot } from './outgoing-snapshot.js'
-import { Page, type PageLimits, type ScanEntry } from './page.js'
+import { Page, type PageLimits } from './page.js'
 import { AppliedCut } from './pending-flush.js'
 import { readFailure } from './read-failure.js'
 import {
@@ -72,18 +74,6 @@ export interface StateStoreOptions {
   readonly hashSeed?: number
   /** Called after every flush; must not throw. */
   readonly onFlush?: (sample: FlushSample) => void
-}
-
-export interface ScanRequest extends Span, PageLimits {
-  readonly reverse: boolean
-  /** The snapshot, not below the safe point; 0 for the newest versions, expired or not. */
-  readonly at: Version
-}
-
-export interface ScanResult {
-  readonly entries: readonly ScanEntry[]
-  /** Whether the span holds another entry behind the last one. */
-  readonly more: boolean
 }
 
 /** Columns of the engine beside the newest versions. */
@@ -394,7 +384,7 @@ export class StateStore {
   }
 
   /** One page of a span, as of the moment of the call: exactly what was applied before. */
-  scan(request: ScanRequest): Promise<ScanResult> {
+  scan(request: ScanPlan): Promise<ScanPage> {
     const refusal = this.#writers.refusal()
     if (refusal !== undefined) return Promise.reject(refusal)
     this.stats.scans++
@@ -565,7 +555,7 @@ export class StateStore {
   }
 
   /** Overlay and engine of the moment of the call: the first `await` is behind both. */
-  async #scan(request: ScanRequest): Promise<ScanResult> {
+  async #scan(request: ScanPlan): Promise<ScanPage> {
     const { reverse } = request
     const limits: PageLimits = { limit: request.limit, bytesMax: request.bytesMax, values: request.values }
     const page = new Page(limits)

@@ -25,7 +25,7 @@ class Twins {
   readonly table = new WriteTable()
   #twin = new Map<Key, unknown[]>()
   #version = 0
-  #memory = Buffer.alloc(0)
+  #dedupTable = Buffer.alloc(0)
   readonly #hashOf: (key: Key) => number
 
   constructor(hashOfKey: (key: Key) => number) {
@@ -54,13 +54,13 @@ class Twins {
   #write(key: Key, [text, ttlMs, isShared]: Value): Write {
     const version = ++this.#version
     if (text === null) return Write.of(key, version, undefined)
-    const [from, bytes] = [isShared ? this.#memory.length : 0, Buffer.from(text)]
-    if (!isShared || this.#memory.buffer.byteLength < from + bytes.length)
-      this.#memory = Buffer.from(new ArrayBuffer(64), 0, 0)
-    const start = this.#memory.length
-    this.#memory = Buffer.from(this.#memory.buffer, 0, start + bytes.length)
-    bytes.copy(this.#memory, start)
-    return Write.of(key, version, this.#memory.subarray(start), ttlMs === 0 ? undefined : ttlMs)
+    const [from, bytes] = [isShared ? this.#dedupTable.length : 0, Buffer.from(text)]
+    if (!isShared || this.#dedupTable.buffer.byteLength < from + bytes.length)
+      this.#dedupTable = Buffer.from(new ArrayBuffer(64), 0, 0)
+    const start = this.#dedupTable.length
+    this.#dedupTable = Buffer.from(this.#dedupTable.buffer, 0, start + bytes.length)
+    bytes.copy(this.#dedupTable, start)
+    return Write.of(key, version, this.#dedupTable.subarray(start), ttlMs === 0 ? undefined : ttlMs)
   }
 
   check(): void {

@@ -23,9 +23,9 @@ import {
 /** Keys and values of all locks and records of a range. */
 export const TRANSACTIONS_BYTES_MAX = 32 << 20
 
-export interface Lock {
+export interface Intent {
   readonly transaction: TransactionId
-  readonly home: Key
+  readonly primaryKey: Key
   /** What is to happen to the key. The value is a view of the entry, or the bytes, that brought it. */
   readonly mutation: Mutation
   /** The version of the command that locked it: whatever the transaction comes to has a higher one. */
@@ -38,9 +38,9 @@ export interface Lock {
 
 export interface TransactionRecord {
   readonly transaction: TransactionId
-  readonly home: Key
+  readonly primaryKey: Key
   /** Every other key that it may have locked. */
-  readonly participants: readonly Key[]
+  readonly secondaryKeys: readonly Key[]
   /** `staged`: it will commit at this version, or not at all. */
   readonly state: 'pending' | 'committed' | 'aborted' | 'staged'
   /** Of everything that it wrote, or is to write; 0 while it is pending, and when it was aborted. */
@@ -49,10 +49,10 @@ export interface TransactionRecord {
 
 /** Most ranges know of no transaction: thousands of them share this, in which nothing is ever put. */
 const NONE = new Map<string, never>()
-const UNLOCKED: readonly Lock[] = []
+const UNLOCKED: readonly Intent[] = []
 
-export class TransactionMemory {
-  #locks: Map<Key, readonly Lock[]> = NONE
+export class TransactionTable {
+  #intents: Map<Key, readonly Intent[]> = NONE
   #records: Map<string, TransactionRecord> = NONE
   #deletions = new DeletionTimes()
   #bytes = 0
@@ -60,12 +60,12 @@ export class TransactionMemory {
 
   /** Neither locks nor records. */
   get isEmpty(): boolean {
-    return this.#locks.size === 0 && this.#records.size === 0
+    return this.#intents.size === 0 && this.#records.size === 0
   }
 
   /** Whether any key is locked. */
-  get hasLocks(): boolean {
-    return this.#locks.size > 0
+  get hasIntents(): boolean {
+    return this.#intents.size > 0
   }
 
   /** Of keys and values, roughly. */
@@ -89,14 +89,14 @@ export class TransactionMemory {
   }
 
   /** In the order in which they were locked; what is returned does not change. */
-  locksOf(key: Key): readonly Lock[] {
+  intentsOf(key: Key): readonly Intent[] {
     // Where nothing is locked, as mostly, no key is hashed.
-    return this.#locks.size === 0 ? UNLOCKED : (this.#locks.get(key) ?? UNLOCKED)
+    return this.#intents.size === 0 ? UNLOCKED : (this.#intents.get(key) ?? UNLOCKED)
   }
 
   /** All of them, those of a key one behind the other. */
-  *locks(): Iterable<Lock> {
-    for (const locks of this.#locks.values()) yield* locks
+  *intents(): Iterable<Intent> {
+    for (const intents of this.#intents.values()) yield* intents
   }
 
   records(): Iterable<TransactionRecord> {
@@ -107,38 +107,38 @@ export class TransactionMemory {
     return this.#records.get(idOf(transaction))
   }
 
-  addLock(lock: Lock): void {
-    const { key } = lock.mutation
-    const held = this.#locks.get(key)
+  addIntent(intent: Intent): void {
+    const { key } = intent.mutation
+    const held = this.#intents.get(key)
     assert(
-      !held?.some((other) => isSameTransaction(other.transaction, lock.transaction)),
+      !held?.some((other) => isSameTransaction(other.transaction, intent.transaction)),
       'a key is locked once by one',
     )
-    if (this.#locks === NONE) this.#locks = new Map()
-    this.#locks.set(key, held === undefined ? [lock] : [...held, lock])
-    this.#bytes += lockBytes(lock)
+    if (this.#intents === NONE) this.#intents = new Map()
+    this.#intents.set(key, held === undefined ? [intent] : [...held, intent])
+    this.#bytes += intentBytes(intent)
     this.#changes++
   }
 
-  removeLock(lock: Lock): void {
-    const { key } = lock.mutation
-    const held = this.locksOf(key)
-    const left = held.filter((other) => other !== lock)
+  removeIntent(intent: Intent): void {
+    const { key } = intent.mutation
+    const held = this.intentsOf(key)
+    const left = held.filter((other) => other !== intent)
     assert(left.length < held.length, 'a lock that is removed is held')
-    if (left.length === 0) this.#locks.delete(key)
-    else this.#locks.set(key, left)
-    this.#bytes -= lockBytes(lock)
+    if (left.length === 0) this.#intents.delete(key)
+    else this.#intents.set(key, left)
+    this.#bytes -= intentBytes(intent)
     this.#changes++
   }
 
   /** Whether the key is locked. If so no other lock joins from now on: it is free once those are gone. */
   closeIfLocked(key: Key): boolean {
-    const held = this.locksOf(key)
+    const held = this.intentsOf(key)
     if (held.length === 0) return false
     if (held[0]!.isLast) return true
-    this.#locks.set(
+    this.#intents.set(
       key,
-      held.map((lock) => ({ ...lock, isLast: true })),
+      held.map((intent) => ({ ...intent, isLast: true })),
     )
     this.#changes++
     return true
@@ -162,20 +162,20 @@ export class TransactionMemory {
   }
 
   /** What lies in the span, in a memory of its own. */
-  within(span: Span): TransactionMemory {
-    const part = new TransactionMemory()
+  within(span: Span): TransactionTable {
+    const part = new TransactionTable()
     part.#deletions = this.#deletions.unite(this.#deletions)
-    for (const lock of this.locks()) if (spanContains(span, lock.mutation.key)) part.addLock(lock)
-    for (const record of this.#records.values()) if (spanContains(span, record.home)) part.setRecord(record)
+    for (const intent of this.intents()) if (spanContains(span, intent.mutation.key)) part.addIntent(intent)
+    for (const record of this.#records.values()) if (spanContains(span, record.primaryKey)) part.setRecord(record)
     return part
   }
 
   /** Both, of spans that do not overlap. */
-  unite(other: TransactionMemory): TransactionMemory {
-    const united = new TransactionMemory()
+  unite(other: TransactionTable): TransactionTable {
+    const united = new TransactionTable()
     united.#deletions = this.#deletions.unite(other.#deletions)
     for (const one of [this, other]) {
-      for (const lock of one.locks()) united.addLock(lock)
+      for (const intent of one.intents()) united.addIntent(intent)
       for (const record of one.#records.values()) united.setRecord(record)
     }
     return united
@@ -186,56 +186,56 @@ export class TransactionMemory {
    * bytes home, u8 state, varint version, varint count, count × key)`, then deletion times.
    */
   encode(writer: ByteWriter): void {
-    const locks = [...this.locks()]
-    writer.varint(locks.length)
-    for (const { transaction, home, mutation, since, version, isLast } of locks) {
+    const intents = [...this.intents()]
+    writer.varint(intents.length)
+    for (const { transaction, primaryKey, mutation, since, version, isLast } of intents) {
       writeTransactionId(writer, transaction)
       writer
-        .key(home)
+        .key(primaryKey)
         .varint(since)
         .varint(version)
         .u8(isLast ? 1 : 0)
       writeMutation(writer, mutation)
     }
     writer.varint(this.#records.size)
-    for (const { transaction, home, participants, state, version } of this.#records.values()) {
+    for (const { transaction, primaryKey, secondaryKeys, state, version } of this.#records.values()) {
       writeTransactionId(writer, transaction)
-      writer.key(home).u8(STATES.indexOf(state)).varint(version).varint(participants.length)
-      for (const key of participants) writer.key(key)
+      writer.key(primaryKey).u8(STATES.indexOf(state)).varint(version).varint(secondaryKeys.length)
+      for (const key of secondaryKeys) writer.key(key)
     }
     this.#deletions.encode(writer)
   }
 
   /** Throws `CORRUPT`. Values are views of what is read. */
-  static decode(reader: ByteReader): TransactionMemory {
-    const memory = new TransactionMemory()
-    const locks = reader.varint()
-    for (let i = 0; i < locks; i++) {
+  static decode(reader: ByteReader): TransactionTable {
+    const dedupTable = new TransactionTable()
+    const intents = reader.varint()
+    for (let i = 0; i < intents; i++) {
       const transaction = readTransactionId(reader)
-      const home = readKey(reader)
+      const primaryKey = readKey(reader)
       const since = reader.varint()
       const version = reader.varint()
       const isLast = reader.u8() === 1
       const mutation = readMutation(reader)
-      if (memory.locksOf(mutation.key).some((lock) => isSameTransaction(lock.transaction, transaction)))
+      if (dedupTable.intentsOf(mutation.key).some((intent) => isSameTransaction(intent.transaction, transaction)))
         throw malformed('a key that one transaction has locked twice')
-      memory.addLock({ transaction, home, since, version, isLast, mutation })
+      dedupTable.addIntent({ transaction, primaryKey, since, version, isLast, mutation })
     }
     const records = reader.varint()
     for (let i = 0; i < records; i++) {
       const transaction = readTransactionId(reader)
-      const home = readKey(reader)
+      const primaryKey = readKey(reader)
       const state = STATES[reader.u8()]
       if (state === undefined) throw malformed('an unknown state')
       const version = reader.varint()
-      const participants: Key[] = []
+      const secondaryKeys: Key[] = []
       const count = reader.varint()
-      for (let k = 0; k < count; k++) participants.push(readKey(reader))
-      memory.setRecord({ transaction, home, state, version, participants })
+      for (let k = 0; k < count; k++) secondaryKeys.push(readKey(reader))
+      dedupTable.setRecord({ transaction, primaryKey, state, version, secondaryKeys })
     }
-    memory.#deletions = DeletionTimes.decode(reader)
-    memory.#changes = 0
-    return memory
+    dedupTable.#deletions = DeletionTimes.decode(reader)
+    dedupTable.#changes = 0
+    return dedupTable
   }
 }
 
@@ -252,13 +252,13 @@ const STATES = ['pending', 'committed', 'aborted', 'staged'] as const
 /** Of a lock or a record, besides its keys and values. */
 const OVERHEAD_BYTES = 64
 
-function lockBytes({ home, mutation }: Lock): number {
-  return OVERHEAD_BYTES + home.length + mutation.key.length + valueLengthOf(mutation)
+function intentBytes({ primaryKey, mutation }: Intent): number {
+  return OVERHEAD_BYTES + primaryKey.length + mutation.key.length + valueLengthOf(mutation)
 }
 
-function recordBytes({ home, participants }: TransactionRecord): number {
-  let bytes = OVERHEAD_BYTES + home.length
-  for (const key of participants) bytes += key.length
+function recordBytes({ primaryKey, secondaryKeys }: TransactionRecord): number {
+  let bytes = OVERHEAD_BYTES + primaryKey.length
+  for (const key of secondaryKeys) bytes += key.length
   return bytes
 }
 
