@@ -36,8 +36,8 @@ export const mutants = [
     name: 'vote-without-comparing-logs',
     row: 'rule: votes for a log at least as new (paper 5.4.1)',
     file: 'packages/raft-core/src/elections.ts',
-    find: 'if (!isUpToDate || !isFree || isBound) {',
-    put: 'if (!isFree || isBound || log.lastIndex > 2 ** 40) {',
+    find: 'if (!isUpToDate || !isFree) {',
+    put: 'if (!isFree || log.lastIndex > 2 ** 40) {',
     profile: 'crash',
   },
   {

@@ -84,7 +84,6 @@ function regroup(state: GroupState, leader: Leader): void {
   for (const peer of leader.peers) if (!before.includes(peer)) wantSnapshot(state, peer)
   if (leader.transfer !== undefined && !configuration.voters.includes(leader.transfer.to)) leader.transfer = undefined
   leader.replicationDue = true
-  leader.lease?.revoke()
   // Fewer may be enough now.
   advanceCommit(state, leader)
   applyConfirmedRounds(state, leader)

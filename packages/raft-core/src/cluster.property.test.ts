@@ -2,12 +2,12 @@ import { SeededRandom } from '@cordillera/base'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { EntryType } from './entry.js'
-import { membersOf, recover, runSchedule, scheduleOf, TICK_MS } from './testing/schedule.js'
+import { membersOf, recover, runSchedule, scheduleOf } from './testing/schedule.js'
 import { VirtualCluster } from './testing/virtual-cluster.js'
 
 /**
  * Any schedule of losses, duplicates, reorderings, crashes, pauses, slow syncs, cache misses, transfers, proposals, reads,
- * changes of the configuration, compactions and snapshots, among up to seven replicas, with lease reads and without, keeps
+ * changes of the configuration, compactions and snapshots, among up to seven replicas, keeps
  * every property of `testing/invariants.ts`, and once the faults stop the group serves again, in a configuration that is not
  * joint.
  */
@@ -50,7 +50,6 @@ const actions = scheduleOf(
     'snapshot-lost': 1,
     'snapshot-twice': 1,
     install: 4,
-    pass: 2,
     pause: 1,
     'pause-leaders': 1,
     resume: 5,
@@ -66,7 +65,6 @@ const scenario = fc.record({
   inflightMessagesMax: fc.constantFrom(1, 2, 256),
   bytesMax: fc.constantFrom(1, 60, 1 << 20),
   electionTimeoutTicks: fc.constantFrom(2, 3, 10),
-  clockDriftMax: fc.constantFrom(undefined, undefined, 0.1, 0.4),
   actions,
 })
 
@@ -80,15 +78,12 @@ function clusterOf({
   inflightMessagesMax,
   bytesMax,
   electionTimeoutTicks,
-  clockDriftMax,
 }: Scenario): VirtualCluster {
   const voters = Array.from({ length: voterCount }, (_, at) => at + 1)
-  const durationMs = electionTimeoutTicks * TICK_MS
   return new VirtualCluster({
     configuration: { voters, outgoing: isJoint ? voters.slice(1) : [], learners: [] },
     empty: Array.from({ length: emptyCount }, (_, at) => voterCount + at + 1),
     random: new SeededRandom(seed),
-    lease: clockDriftMax === undefined ? undefined : { durationMs, clockDriftMax },
     limits: {
       inflightMessagesMax,
       appendBytesMax: bytesMax,
@@ -102,7 +97,7 @@ function clusterOf({
 
 describe('a group in a virtual network', () => {
   it('keeps every invariant under any schedule, and serves again when the faults stop', { timeout: 900_000 }, () => {
-    const seen = { committed: 0, reads: 0, leaseReads: 0, terms: 0, replaced: 0, changes: 0, snapshots: 0 }
+    const seen = { committed: 0, reads: 0, terms: 0, replaced: 0, changes: 0, snapshots: 0 }
     fc.assert(
       fc.property(scenario, (input) => {
         const cluster = clusterOf(input)
@@ -110,7 +105,6 @@ describe('a group in a virtual network', () => {
         recover(cluster)
         seen.committed += cluster.invariants.committedIndex
         seen.reads += cluster.confirmedReadCount
-        seen.leaseReads += cluster.leaseReadCount
         seen.terms += cluster.invariants.leaderCount
         seen.replaced += cluster.replacementCount
         seen.changes += membersOf(cluster)[0]!.applied.filter(({ type }) => type === EntryType.change).length
@@ -127,7 +121,6 @@ describe('a group in a virtual network', () => {
     if (process.env.CORDILLERA_RUNS !== undefined) console.log(seen)
     expect(seen.committed).toBeGreaterThan(5000)
     expect(seen.reads).toBeGreaterThan(2000)
-    expect(seen.leaseReads).toBeGreaterThan(100)
     expect(seen.terms).toBeGreaterThan(1000)
     expect(seen.replaced).toBeGreaterThan(50)
     expect(seen.changes).toBeGreaterThan(100)

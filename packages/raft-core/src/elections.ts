@@ -2,7 +2,6 @@ import { assert, type LogIndex, NONE, type ReplicaId, type Term } from '@cordill
 import { isVoter, peersOf } from './configuration.js'
 import { ENTRY_HEADER_BYTES, EntryType, sealEntry } from './entry.js'
 import type { GroupState } from './group-state.js'
-import { LeaderLease } from './lease.js'
 import type { TimeoutNow, VoteReply, VoteRequest } from './message.js'
 import { PeerProgress } from './progress.js'
 import { isQuorum, voteResult } from './quorum.js'
@@ -34,7 +33,7 @@ export function becomeFollower(state: GroupState, term: Term, leader: ReplicaId)
 /** Begins an election: the rehearsal, or at once the real one when the leader asked for it. */
 export function startElection(state: GroupState, isTransfer: boolean): void {
   assert(state.role.kind !== 'leader', 'a leader does not campaign')
-  if (!mayCampaign(state) || (!isTransfer && isLeaseGranted(state))) return
+  if (!mayCampaign(state)) return
   state.quiescent = false
   state.restartElectionTimer()
   if (isTransfer) {
@@ -93,7 +92,6 @@ function becomeLeader(state: GroupState): void {
     termStartIndex,
     lastChangeIndex: termStartIndex,
     reads: new ReadQueue((voter) => (voter === id ? leader.reads.round : (peerOf(leader, voter)?.readRound ?? 0))),
-    lease: state.options.lease && new LeaderLease(state.options.lease),
     matchOf: (voter) => (voter === id ? log.durableIndex : (peerOf(leader, voter)?.matchIndex ?? 0)),
     uncommittedBytes: 0,
     heartbeatElapsedTicks: 0,
@@ -107,25 +105,18 @@ function becomeLeader(state: GroupState): void {
   log.append(sealEntry(state.term, termStartIndex, EntryType.empty, new Uint8Array(ENTRY_HEADER_BYTES)))
 }
 
-/** Whether the leader was heard so lately that no election may disturb it (thesis 4.2.3, 6.2), or that it may hold a lease. */
+/** Whether the leader was heard so lately that no election may disturb it (thesis 4.2.3, 6.2). */
 export function isLeaderSticky(state: GroupState): boolean {
-  if (isLeaseGranted(state)) return true
   return state.leader !== NONE && state.electionElapsedTicks < state.options.electionTimeoutTicks
-}
-
-function isLeaseGranted({ leaseGrant }: GroupState): boolean {
-  return leaseGrant?.isRunning === true
 }
 
 /** The request's term is the present one, or a later one that a pre-vote does not adopt. */
 export function onVoteRequest(state: GroupState, request: VoteRequest): void {
-  const { from, pre, term, lastIndex, lastTerm, transfer } = request
+  const { from, pre, term, lastIndex, lastTerm } = request
   const { log } = state
   const isUpToDate = lastTerm > log.lastTerm || (lastTerm === log.lastTerm && lastIndex >= log.lastIndex)
   const isFree = state.vote === from || (state.vote === NONE && state.leader === NONE) || (pre && term > state.term)
-  // The present term may be later than the one in which the leader was heard.
-  const isBound = !transfer && isLeaseGranted(state)
-  if (!isUpToDate || !isFree || isBound) {
+  if (!isUpToDate || !isFree) {
     refuseVote(state, request)
     // A pre-vote for the present term is late: there has been an election since.
     if (!isUpToDate && pre && term > state.term) campaignSoon(state)
@@ -232,7 +223,7 @@ export function tickLeader(state: GroupState, leader: Leader): void {
   }
   if (++state.electionElapsedTicks >= electionTimeoutTicks) {
     state.electionElapsedTicks = 0
-    if (state.checksQuorum && !isQuorumActive(state, leader)) {
+    if (!isQuorumActive(state, leader)) {
       becomeFollower(state, state.term, NONE)
       return
     }

@@ -67,7 +67,6 @@ export function refuseFormerLeader(state: GroupState, from: ReplicaId): void {
 function follow(state: GroupState, leader: ReplicaId): void {
   const { role } = state
   assert(role.kind !== 'leader', 'a term has one leader')
-  state.leaseGrant?.onLeaderHeard()
   // However long or short this replica was to wait for a leader, it has one.
   if (role.kind !== 'follower' || role.leader !== leader) {
     becomeFollower(state, state.term, leader)

@@ -1,6 +1,5 @@
 import { type LogIndex, NONE, type ReplicaId, type Term } from '@cordillera/base'
 import type { Configuration } from './configuration.js'
-import { LeaseGrant } from './lease.js'
 import type { Message } from './message.js'
 import type { RaftOptions } from './options.js'
 import type { Ready } from './ready.js'
@@ -35,9 +34,6 @@ export class GroupState {
   electionDueTicks = 0
   /** Beyond that. */
   campaignDelayTicks = 0
-  readonly checksQuorum: boolean
-  /** Present exactly when lease reads are on. */
-  readonly leaseGrant: LeaseGrant | undefined
   quiescent = false
   /** A snapshot is being installed: nothing is delivered, and no election begun. */
   isRestoring = false
@@ -60,8 +56,6 @@ export class GroupState {
     this.outbox.writtenVote = this.vote
     this.outbox.writtenCommit = options.hardState.commitIndex
     this.outbox.shownTerm = this.term
-    this.checksQuorum = options.checkQuorum ?? true
-    this.leaseGrant = options.lease && new LeaseGrant(options.lease)
     this.restartElectionTimer()
   }
 

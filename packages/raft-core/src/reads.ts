@@ -6,7 +6,7 @@ import { committedIndex } from './quorum.js'
 import { type Leader, peerOf } from './role.js'
 
 /**
- * Linearizable reads by ReadIndex (thesis 6.4), or at once while a lease is valid (`lease.ts`).
+ * Linearizable reads by ReadIndex (thesis 6.4).
  *
  * Reads asked between two readies share one round. A round gets its number, and its index, only after the reads were
  * asked; every heartbeat from then on carries it, and a peer's answer confirms that the peer still knew this leader
@@ -38,24 +38,14 @@ interface ReadRound {
   readonly readIds: readonly number[]
 }
 
-/** Queues a read, or confirms it at once by the lease; undefined when too many are waiting. */
+/** Queues a read; undefined when too many are waiting. */
 export function tryAskRead(state: GroupState, leader: Leader): number | undefined {
   const { reads } = leader
-  const { outbox, commitIndex } = state
-  if (reads.waitingCount + outbox.reads.length >= READS_WAITING_MAX) return undefined
+  if (reads.waitingCount + state.outbox.reads.length >= READS_WAITING_MAX) return undefined
   const readId = state.nextReadId++
-  if (mayReadByLease(state, leader)) {
-    outbox.reads = pushed(outbox.reads, { readId, index: commitIndex })
-    return readId
-  }
   reads.asked.push(readId)
   reads.waitingCount++
   return readId
-}
-
-/** Whether a read asked now needs no round: nobody can have been elected in a later term, and this one has a commit. */
-export function mayReadByLease(state: GroupState, leader: Leader): boolean {
-  return state.commitIndex >= leader.termStartIndex && leader.lease?.isValid === true
 }
 
 export function hasReadRoundToStart(state: GroupState, leader: Leader): boolean {
@@ -65,17 +55,10 @@ export function hasReadRoundToStart(state: GroupState, leader: Leader): boolean 
 /** Gives all reads asked so far a round of their own, which leaves with this ready. */
 export function startReadRound(state: GroupState, leader: Leader): void {
   const { reads } = leader
-  reads.rounds.push({ round: beginRound(leader), index: state.commitIndex, readIds: reads.asked })
+  reads.rounds.push({ round: ++reads.round, index: state.commitIndex, readIds: reads.asked })
   reads.asked = []
   leader.readRoundDue = true
   applyConfirmedRounds(state, leader)
-}
-
-/** What leaves from now on carries the number of a new round. */
-export function beginRound({ reads, lease }: Leader): number {
-  reads.round++
-  lease?.onRoundSent(reads.round)
-  return reads.round
 }
 
 /** The round that a heartbeat may confirm; 0 when no read waits for one. */
@@ -97,12 +80,11 @@ export function dropReads(state: GroupState, leader: Leader): void {
   giveUp(state, leader.reads.asked)
 }
 
-/** The rounds that a quorum has confirmed answer their reads, and renew the lease. */
+/** The rounds that a quorum has confirmed answer their reads. */
 export function applyConfirmedRounds(state: GroupState, leader: Leader): void {
   const { reads } = leader
-  if (reads.rounds.length === 0 && leader.lease === undefined) return
+  if (reads.rounds.length === 0) return
   const confirmed = committedIndex(state.configuration, reads.roundOf)
-  leader.lease?.onRoundsConfirmed(confirmed)
   while (reads.rounds.length > 0 && reads.rounds[0]!.round <= confirmed) {
     const { index, readIds } = reads.rounds.shift()!
     reads.waitingCount -= readIds.length

@@ -32,18 +32,9 @@ const subjects = [
     'paper 5.4.2',
     'paper 6',
   ],
-  ...[
-    'thesis 3.10',
-    'thesis 4.2.1',
-    'thesis 4.2.2',
-    'thesis 4.2.3',
-    'thesis 4.3',
-    'thesis 6.2',
-    'thesis 6.4',
-    'thesis 6.4.1',
-  ],
+  ...['thesis 3.10', 'thesis 4.2.1', 'thesis 4.2.2', 'thesis 4.2.3', 'thesis 4.3', 'thesis 6.2', 'thesis 6.4'],
   ...['thesis 9.6', 'thesis 10.2.1'],
-  ...[1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12].map((row) => `FAILURES #${row}`),
+  ...[1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 12].map((row) => `FAILURES #${row}`),
 ]
 
 describe('scripts', () => {

@@ -1,4 +1,4 @@
-import { ManualClock, SeededRandom } from '@cordillera/base'
+import { SeededRandom } from '@cordillera/base'
 import { DedupTable } from '@cordillera/ranges'
 import type { GroupLog, ReplicaState } from '@cordillera/storage'
 import { describe, expect, it } from 'vitest'
@@ -40,7 +40,6 @@ function stateAt(appliedIndex: number, appliedTerm: number): ReplicaState {
 function open(state: ReplicaState, log: GroupLog) {
   return openRaftGroup(state, log, {
     random: new SeededRandom(1),
-    clock: new ManualClock(),
     limits: defaultReplicasLimits,
   })
 }

@@ -1,4 +1,4 @@
-import { assert, type Clock, CordilleraError, type Random, type ReplicaId } from '@cordillera/base'
+import { assert, CordilleraError, type Random, type ReplicaId } from '@cordillera/base'
 import { type HardState, RaftGroup } from '@cordillera/raft-core'
 import type { GroupLog, RaftLog, ReplicaState, StateStore } from '@cordillera/storage'
 import { SPLIT_BASE } from './entry-applier.js'
@@ -17,7 +17,7 @@ import type { ReplicasLimits } from './replicas-options.js'
 export function openRaftGroup(
   state: ReplicaState,
   log: GroupLog,
-  { random, clock, limits }: { readonly random: Random; readonly clock: Clock; readonly limits: ReplicasLimits },
+  { random, limits }: { readonly random: Random; readonly limits: ReplicasLimits },
 ): RaftGroup {
   const { descriptor, replicaId } = state
   if (state.appliedTerm > log.hardState.term) {
@@ -46,7 +46,6 @@ export function openRaftGroup(
     appendBytesMax: limits.appendBytesMax,
     committedBytesMax: limits.committedBytesMax,
     uncommittedBytesMax: limits.uncommittedBytesMax,
-    ...(limits.lease && { lease: { now: () => clock.now(), ...limits.lease } }),
   })
 }
 

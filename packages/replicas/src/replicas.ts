@@ -498,7 +498,7 @@ export class Replicas implements ReplicaHost {
       this.quarantine.addDamaged(state, 'state-damaged')
       return
     }
-    const core = openRaftGroup(state, group, { random, clock, limits })
+    const core = openRaftGroup(state, group, { random, limits })
     const replica = new Replica({ core, log: group, state, store, clock, host: this, limits, observer })
     this.#byRange.set(descriptor.rangeId, replica)
     observer?.onOpened(replica)

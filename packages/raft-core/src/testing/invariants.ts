@@ -13,7 +13,6 @@ import type { VirtualReplica } from './virtual-replica.js'
  */
 export class Invariants {
   readonly #leaders = new Map<Term, ReplicaId>()
-  #newestTerm: Term = 0
   /** Every entry ever seen: by `index:term`, its payload and the term before it. */
   readonly #entries = new Map<string, string>()
   /** What each leader of a term had in its log, index to term. */
@@ -77,12 +76,6 @@ export class Invariants {
     }
   }
 
-  /** Nobody has been elected in a later term than one that may read by its lease. */
-  onLease(replica: VirtualReplica): void {
-    const { group } = replica
-    if (this.#newestTerm > group.term && group.hasLease) fail('a lease excludes later leaders', replica)
-  }
-
   /** As a message leaves a replica: it says nothing that a crash could make untrue. */
   onSend(replica: VirtualReplica, message: Message): void {
     const { durableHardState: hardState } = replica.log
@@ -109,7 +102,6 @@ export class Invariants {
     const other = this.#leaders.get(term)
     if (other !== undefined) fail(`election safety in term ${term} (${other} leads)`, replica)
     this.#leaders.set(term, replica.id)
-    this.#newestTerm = Math.max(this.#newestTerm, term)
     const leaderLog = new Map<LogIndex, Term>()
     for (let index = replica.log.compactedIndex; index <= replica.log.lastIndex; index++) {
       leaderLog.set(index, replica.log.termAt(index)!)

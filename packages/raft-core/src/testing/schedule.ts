@@ -15,9 +15,6 @@ export interface Action {
   readonly b: number
 }
 
-/** Ticks and clocks have nothing to do with each other, but for a host that works as it should. */
-export const TICK_MS = 100
-
 export function scheduleOf(weights: Weights, length: { minLength: number; maxLength: number }): fc.Arbitrary<Action[]> {
   const kinds = Object.entries(weights).map(([kind, weight]) => ({
     weight,
@@ -110,10 +107,7 @@ const runs = {
   },
   'turn-all': onAll(({ cluster, replica }) => turn(cluster, replica)),
   tick: onOne(({ replica }) => replica.tick()),
-  'tick-all': (chance) => {
-    chance.cluster.pass(TICK_MS)
-    tickAll(chance)
-  },
+  'tick-all': tickAll,
   propose: onOne(propose),
   'propose-to-leaders': onLeaders(propose),
   read: onOne(read),
@@ -121,7 +115,6 @@ const runs = {
   change: onOne(changeOne),
   'change-by-leaders': onLeaders(changeOne),
   transfer: onOne(transfer),
-  'transfer-by-leaders': onLeaders(transfer),
   campaign: onOne(({ replica }) => replica.group.campaign()),
   'leader-unreachable': onOne(leaderUnreachable),
   'leaders-unreachable': onAll(leaderUnreachable),
@@ -149,20 +142,13 @@ const runs = {
   'snapshot-twice': onSnapshot(({ cluster: { snapshots } }, position) => snapshots.push(snapshots[position]!)),
   crash: onOne(crash),
   'crash-leaders': onLeaders(crash),
-  'crash-followers': onAll(({ cluster, replica }) => {
-    if (replica.group.role !== 'leader') cluster.crash(replica)
-  }),
   restart: ({ replica }) => {
     if (!replica.isUp) replica.restart()
-  },
-  'restart-all': ({ cluster: { replicas } }) => {
-    for (const replica of replicas) if (!replica.isUp) replica.restart()
   },
   cut: ({ cluster, replica, other }) => cluster.cutLinks.add(`${replica.id}>${other.id}`),
   'cut-off': ({ cluster, replica }) => cutOff(cluster, replica),
   'cut-off-leaders': onLeaders(({ cluster, replica }) => cutOff(cluster, replica)),
   heal: ({ cluster }) => cluster.cutLinks.clear(),
-  pass: ({ cluster, a }) => cluster.pass(a % (4 * TICK_MS)),
   pause: onOne(pause),
   'pause-leaders': onLeaders(pause),
   resume: ({ cluster }) => cluster.paused.clear(),
@@ -238,7 +224,6 @@ export function recover(cluster: VirtualCluster): void {
   const reads = cluster.confirmedReadCount
   let proposed = { index: 0, term: 0 }
   for (let round = 0; round < 400; round++) {
-    cluster.pass(TICK_MS)
     tickAll({ cluster })
     cluster.settle()
     // A leader of an earlier term may still believe in itself; what it lost is asked of the next one.

@@ -7,7 +7,7 @@ import type { ProposeResult } from '../raft-group.js'
 import type { Ready } from '../ready.js'
 import { Invariants } from './invariants.js'
 import { MemoryLog } from './memory-log.js'
-import { type Choices, VirtualReplica, type VirtualSnapshot } from './virtual-replica.js'
+import { type Limits, VirtualReplica, type VirtualSnapshot } from './virtual-replica.js'
 
 /** A group of replicas and the messages between them. Every step checks the {@link Invariants}. */
 export class VirtualCluster {
@@ -18,31 +18,28 @@ export class VirtualCluster {
   snapshots: VirtualSnapshot[] = []
   /** Links, `from>to`, on which messages are lost as they are sent. */
   readonly cutLinks = new Set<string>()
-  /** Replicas whose processes stand still: nothing reaches them and they do nothing, while their clocks go on. */
+  /** Replicas whose processes stand still: nothing reaches them and they do nothing. */
   readonly paused = new Set<ReplicaId>()
   /** Reads asked and not answered: what was known to be committed when each was asked. */
   readonly #readFloors = new Map<string, LogIndex>()
   confirmedReadCount = 0
-  /** How often a read was asked of a leader with a lease. */
-  leaseReadCount = 0
   /** How many appends each replica has refused. */
   readonly refusals = new Map<ReplicaId, number>()
   /** How often entries replaced others in some log. */
   replacementCount = 0
 
-  constructor(
-    options: Choices & {
-      readonly configuration: Configuration
-      readonly random?: Random
-      readonly logs?: ReadonlyMap<ReplicaId, MemoryLog>
-      /** Replicas that hold nothing yet. */
-      readonly empty?: readonly ReplicaId[]
-    },
-  ) {
+  constructor(options: {
+    readonly limits?: Partial<Limits>
+    readonly configuration: Configuration
+    readonly random?: Random
+    readonly logs?: ReadonlyMap<ReplicaId, MemoryLog>
+    /** Replicas that hold nothing yet. */
+    readonly empty?: readonly ReplicaId[]
+  }) {
     const { configuration, random = new SeededRandom(1), logs, empty = [] } = options
     const ids = [...peersOf(configuration, 0), ...empty]
     this.replicas = ids.map(
-      (id) => new VirtualReplica(id, configuration, logs?.get(id) ?? new MemoryLog(), random, options),
+      (id) => new VirtualReplica(id, configuration, logs?.get(id) ?? new MemoryLog(), random, options.limits),
     )
   }
 
@@ -60,11 +57,6 @@ export class VirtualCluster {
     return found
   }
 
-  /** Time passes, for everyone. */
-  pass(ms: number): void {
-    for (const { clock } of this.replicas) clock.pass(ms)
-  }
-
   /** Runs a step of a running replica and checks what it now knows to be committed. */
   step(replica: VirtualReplica, run: (replica: VirtualReplica) => void): void {
     if (!replica.isUp || replica.isEmpty) return
@@ -74,7 +66,6 @@ export class VirtualCluster {
     const hasLed = role === 'leader' && group.role === 'leader' && term === group.term
     if (hasLed && group.commitIndex > commitIndex) this.invariants.onLeaderCommit(replica)
     this.invariants.onCommit(replica, this.replicas)
-    this.invariants.onLease(replica)
   }
 
   take(replica: VirtualReplica): Ready {
@@ -83,7 +74,6 @@ export class VirtualCluster {
     if (ready.entries.length > 0 && ready.entries[0]!.index <= lastIndexBefore) this.replacementCount++
     this.invariants.onCommit(replica, this.replicas)
     this.invariants.onReady(replica, ready, lastIndexBefore)
-    if (ready.roleChange?.role === 'leader') this.#onElected()
     for (const message of ready.messages) this.#send(replica, message)
     for (const to of ready.snapshots) {
       if (this.cutLinks.has(`${replica.id}>${to}`)) replica.group.onSnapshotEnded(to)
@@ -101,11 +91,6 @@ export class VirtualCluster {
       if (!this.#readFloors.delete(this.#readKey(replica, readId))) throw new Error('broken: a read dropped twice')
     }
     return ready
-  }
-
-  /** Also those that stand still are looked at. */
-  #onElected(): void {
-    for (const replica of this.replicas) if (replica.isUp && !replica.isEmpty) this.invariants.onLease(replica)
   }
 
   sync(replica: VirtualReplica): void {
@@ -173,10 +158,8 @@ export class VirtualCluster {
 
   /** Returns the read's id, or the reason of the refusal. */
   read(replica: VirtualReplica): number | string {
-    const { hasLease } = replica.group
     const result = replica.group.requestRead()
     if (result.kind === 'refused') return result.reason
-    if (hasLease) this.leaseReadCount++
     this.#readFloors.set(this.#readKey(replica, result.readId), this.invariants.committedIndex)
     return result.readId
   }
