@@ -18,7 +18,7 @@ export const rangeMutants = [
     name: 'log-of-a-laggard-kept-for-ever',
     row: '29: a dead follower grows the log',
     file: 'packages/replicas/src/store/log-retention.ts',
-    find: 'Math.max(replicated, replica.log.keepingIndex(laggardEntriesMax, laggardBytesMax))',
+    find: 'Math.max(replicated, replica.log.retentionIndex(laggardEntriesMax, laggardBytesMax))',
     put: 'replicated',
     test: 'packages/replicas',
   },

@@ -134,7 +134,7 @@ export class Quarantine {
     const { message, stack } = error instanceof Error ? error : new Error(String(error))
     logger.error('replica-failed', { rangeId, replicaId: replica.replicaId, error: message, stack })
     try {
-      state.forsakeReplica(replica.state)
+      state.excludeFromFlushes(replica.state)
       shedder.resign(replica)
       leave(replica)
       this.#add({ state: replica.state, reason: 'failed', log: replica.log })

@@ -70,7 +70,7 @@ export async function succeed(
   await log.flush()
   if (store.replicas.get(replicaId) !== former) return undefined
   const successor = { replicaId: recovery.successor, descriptor: succeededDescriptor(descriptor, recovery) }
-  const state = await store.succeedReplica(former, successor)
+  const state = await store.reassignReplica(former, successor)
   log.removeGroup(replicaId)
   host.onGone(former)
   const { rangeId, version } = recovery

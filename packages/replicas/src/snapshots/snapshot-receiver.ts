@@ -1,7 +1,7 @@
 import { CordilleraError, type NodeId, paced, type RangeId, type ReplicaId } from '@cordillera/base'
 import { isFrozen, type Span, spansOverlap } from '@cordillera/ranges'
 import type { SnapshotCancelled, SnapshotChunk, SnapshotOffer, SnapshotOutcome } from '@cordillera/rpc'
-import { type ReplicaState, SNAPSHOT_REST_MS_MAX, type SnapshotHead, type StagedSnapshot } from '@cordillera/storage'
+import { type ReplicaState, SNAPSHOT_PAUSE_MS_MAX, type SnapshotHead, type StagedSnapshot } from '@cordillera/storage'
 import type { Replica } from '../replica.js'
 import { mayCreate, type SnapshotsHost } from './snapshots-host.js'
 
@@ -179,7 +179,7 @@ export class SnapshotReceiver {
     const { staged } = stream
     if (stream.phase !== 'receiving' || staged === undefined) return
     const isFirst = staged.head === undefined
-    await paced(this.#host.clock, () => staged.add(chunk), SNAPSHOT_REST_MS_MAX)
+    await paced(this.#host.clock, () => staged.add(chunk), SNAPSHOT_PAUSE_MS_MAX)
     if (!this.#isReceiving(stream)) return
     if (isFirst && !this.#isWanted(stream, staged.head!)) this.#refuse(stream, 'unwanted')
     else if (staged.isComplete) await this.#install(stream, staged)

@@ -167,7 +167,7 @@ export class LogRetention {
     const { laggardEntriesMax, laggardBytesMax } = this.#parts.limits
     // Everyone has these entries, so only a few are kept: a replica that restarts reads them from its own log.
     const replicated = this.#replicated.get(replica.descriptor.rangeId) ?? 0
-    const index = Math.max(replicated, replica.log.keepingIndex(laggardEntriesMax, laggardBytesMax))
+    const index = Math.max(replicated, replica.log.retentionIndex(laggardEntriesMax, laggardBytesMax))
     return Math.min(index, this.#parts.pinnedIndex(replica) ?? index)
   }
 }

@@ -131,14 +131,14 @@ describe('a group’s log', () => {
       group.append(entries(index, index, 1, 1_000), undefined)
       await flushed(fixture)
     }
-    expect(group.keepingIndex(100, 1e6)).toBe(0)
-    expect(group.keepingIndex(5, 1e6)).toBe(15)
-    expect(group.keepingIndex(100, 3_500)).toBe(17)
-    expect(group.keepingIndex(100, 10)).toBe(20)
+    expect(group.retentionIndex(100, 1e6)).toBe(0)
+    expect(group.retentionIndex(5, 1e6)).toBe(15)
+    expect(group.retentionIndex(100, 3_500)).toBe(17)
+    expect(group.retentionIndex(100, 10)).toBe(20)
     group.compactTo(18)
-    expect(group.keepingIndex(5, 1e6)).toBe(18)
+    expect(group.retentionIndex(5, 1e6)).toBe(18)
     group.append(entries(19, 19, 2), undefined)
-    expect(group.keepingIndex(100, 10)).toBe(19)
+    expect(group.retentionIndex(100, 10)).toBe(19)
   })
 
   it('goes on behind a reset', async () => {

@@ -49,7 +49,7 @@ export interface LiveReplica extends ReplicaState {
   advanced: boolean
   /** Is being removed, or replaced by a snapshot: applies nothing. */
   sealed: boolean
-  /** Whether it is never flushed again; see `StateStore.forsakeReplica`. */
+  /** Whether it is never flushed again; see `StateStore.excludeFromFlushes`. */
   forsaken: boolean
   /** What the memory's changes counted when it was last written, and the checksum of that; 0 before. */
   dedupChangesWritten: number

@@ -53,7 +53,7 @@ const DELETED_MAX = 512
  * The longest rest after a chunk, or the deletion of so many rows: some MiB a second on a disk that is busy with others. A
  * range that lacks a replica is one failure nearer to being lost, and must not wait until nobody writes.
  */
-export const SNAPSHOT_REST_MS_MAX = 20
+export const SNAPSHOT_PAUSE_MS_MAX = 20
 
 export class Snapshots {
   readonly #options: SnapshotsOptions
@@ -270,7 +270,7 @@ export class Snapshots {
   }
 
   #step<T>(step: () => Promise<T>): Promise<T> {
-    return this.#isOpen ? paced(this.#options.clock, step, SNAPSHOT_REST_MS_MAX) : step()
+    return this.#isOpen ? paced(this.#options.clock, step, SNAPSHOT_PAUSE_MS_MAX) : step()
   }
 
   /** Of a writer: deletes what is in the span, so many keys at most. Returns where there may be more. */

@@ -519,7 +519,7 @@ describe('succession', () => {
       const before = bench.replica(1)
       const { appliedIndex, descriptor: is } = before
       const heir = { ...is, epoch: { ...is.epoch, confVersion: 9 } }
-      const succession = bench.store.succeedReplica(before, { replicaId: 9, descriptor: heir })
+      const succession = bench.store.reassignReplica(before, { replicaId: 9, descriptor: heir })
       expect(() => bench.apply(1, { b: 'y' })).toThrow('being removed')
       if (ms === 7) expect(await bench.clock.until(succession)).toMatchObject({ replicaId: 9, appliedIndex })
       else {

@@ -484,7 +484,7 @@ export class StateStore {
    * the replica is as it was last flushed. If its range was split or merged since then, the next
    * flush fails.
    */
-  forsakeReplica(replica: ReplicaState): void {
+  excludeFromFlushes(replica: ReplicaState): void {
     this.#applied.forsake(this.#ownReplica(replica))
   }
 
@@ -492,7 +492,7 @@ export class StateStore {
    * Makes another replica of one that applies nothing any more: the same state under an id that was never used here; a tombstone
    * stays of what it was. One atomic write; durable when it resolves.
    */
-  succeedReplica(replica: ReplicaState, successor: Successor): Promise<ReplicaState> {
+  reassignReplica(replica: ReplicaState, successor: Successor): Promise<ReplicaState> {
     return this.#lifecycle.succeed(this.#ownReplica(replica), successor)
   }
 
