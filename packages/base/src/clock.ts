@@ -56,3 +56,7 @@ function repeat(clock: Clock, delayMs: () => number, action: (lateMs: number) =>
     },
   }
 }
+
+export function sleep(clock: Clock, ms: number): Promise<void> {
+  return new Promise((resolve) => clock.after(ms, resolve))
+}

@@ -80,3 +80,12 @@ export class CordilleraError extends Error {
     this.details = options.details
   }
 }
+
+export function hasCode(error: unknown, code: ErrorCode): boolean {
+  return error instanceof CordilleraError && error.code === code
+}
+
+/** A `catch` handler that swallows expected failures and rethrows bugs. */
+export function ignoreCoded(error: unknown): undefined {
+  if (!(error instanceof CordilleraError)) throw error
+}

@@ -1,5 +1,5 @@
-import { CordilleraError, type NodeId } from '@cordillera/base'
-import type { PeerHandlers } from './peer-handlers.js'
+import type { NodeId } from '@cordillera/base'
+import { type PeerHandlers, refusingHandlers } from './peer-handlers.js'
 import type { PeerLinkHost, PeerLinkLimits } from './peer-link.js'
 import type { RangeReply, RangeRequest } from './range-call.js'
 
@@ -28,24 +28,13 @@ export const clientLinkLimits: PeerLinkLimits = {
 
 /** The node's side of its links to clients, from that of its links to nodes. */
 export function clientLinkHost(host: PeerLinkHost, clients: ClientHandlers): PeerLinkHost {
-  const { onFatal, onGuest } = host.handlers
   const handlers: PeerHandlers = {
+    ...refusingHandlers,
     onRangeRequest: (client, request, reply) => clients.onRangeRequest(client, request, reply),
     onAsk: (client, method, body) => clients.onAsk(client, method, body),
-    onRaft: refuse,
-    onSnapshot: refuse,
-    onOutdated: refuse,
-    onLinkUp: () => {},
-    onLinkDown: () => {},
-    onNodeGone: () => {},
-    onGuest,
-    onFatal,
+    onFatal: host.handlers.onFatal,
   }
   return { ...host, handlers, limits: clientLinkLimits, lives: NO_LIVES }
-}
-
-function refuse(): never {
-  throw new CordilleraError('CORRUPT', { detail: 'what nodes say to each other is not for clients to say' })
 }
 
 /** A client has no log that could have lost something, and does not come back as the one that it was. */

@@ -1,5 +1,6 @@
+export { type Call, Calls, defineCall, type Infer, parse } from './calls.js'
 export type { ClientHandlers } from './client-handlers.js'
-export type { PeerHandlers } from './peer-handlers.js'
+export { type PeerHandlers, refusingHandlers } from './peer-handlers.js'
 export { PeerLinks } from './peer-links.js'
 export type {
   Asker,
@@ -18,6 +19,7 @@ export type {
   WriteStamp,
 } from './range-call.js'
 export { FRAME_BYTES_MAX } from './record.js'
+export * as schema from './schema.js'
 export type {
   SnapshotCancelled,
   SnapshotChunk,

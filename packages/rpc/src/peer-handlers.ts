@@ -1,4 +1,5 @@
 import type { Incarnation, NodeId, RangeId } from '@cordillera/base'
+import { CordilleraError } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
 import type { RangeReply, RangeRequest } from './range-call.js'
 import type { SnapshotMessage } from './snapshot-message.js'
@@ -36,4 +37,21 @@ export interface PeerHandlers {
   onGuest(body: Uint8Array): Promise<Uint8Array>
   /** A broken invariant, or a defect, met in a handler: the store must stop. */
   onFatal(error: unknown): void
+}
+
+/** Refuses every message and ignores link events. Override the handlers that apply. */
+export const refusingHandlers: Omit<PeerHandlers, 'onFatal'> = {
+  onRaft: refuse,
+  onRangeRequest: refuse,
+  onSnapshot: refuse,
+  onOutdated: refuse,
+  onAsk: async () => refuse(),
+  onGuest: async () => refuse(),
+  onLinkUp: () => {},
+  onLinkDown: () => {},
+  onNodeGone: () => {},
+}
+
+function refuse(): never {
+  throw new CordilleraError('CORRUPT', { detail: 'this message is only allowed between nodes' })
 }

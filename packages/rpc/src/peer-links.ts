@@ -1,4 +1,5 @@
 import {
+  assert,
   type Clock,
   CordilleraError,
   everyTick,
@@ -76,9 +77,8 @@ const FLUSH_TURNS = 3
 export class PeerLinks {
   readonly #transport: Transport
   readonly #connections: Connections
-  readonly #handlers: PeerHandlers
-  readonly #host: PeerLinkHost
-  readonly #clientHost: PeerLinkHost | undefined
+  #host: PeerLinkHost
+  #clientHost: PeerLinkHost | undefined
   readonly #links = new Map<NodeId, PeerLink>()
   #dirty: PeerLink[] = []
   #ticks: Timer | undefined
@@ -94,7 +94,6 @@ export class PeerLinks {
   constructor(options: PeerLinksOptions) {
     const { transport, clock, logger, handlers, durableBatch } = options
     this.#transport = transport
-    this.#handlers = handlers
     this.#host = {
       clock,
       logger,
@@ -122,13 +121,20 @@ export class PeerLinks {
       onDown: (peer) => this.#connections.onDown(peer),
       onRefused: (peer) => this.#connections.onRefused(peer),
       onFrame: (from, frame) => this.#onArrival(from, frame),
-      onGuest: (body) => this.#handlers.onGuest(body),
+      onGuest: (body) => this.#host.handlers.onGuest(body),
     })
     if (this.#isClosed) return
     this.#ticks = everyTick(this.#host.clock, TICK_MS, () => {
       for (const link of [...this.#links.values()]) link.tick(TICK_MS)
       this.#connections.tick()
     })
+  }
+
+  /** Replaces the handlers and starts to serve clients. Call it before {@link identify}. */
+  attach(handlers: PeerHandlers, clients: ClientHandlers): void {
+    assert(this.#links.size === 0, 'handlers are attached before the first link exists')
+    this.#host = { ...this.#host, handlers }
+    this.#clientHost = clientLinkHost(this.#host, clients)
   }
 
   /** Says who this node is, and which start of it; from now on peers are met. */
@@ -258,9 +264,9 @@ export class PeerLinks {
   #onRefused(peer: NodeId): void {
     if (this.#isClosed) return
     try {
-      this.#handlers.onNodeGone(peer)
+      this.#host.handlers.onNodeGone(peer)
     } catch (error) {
-      this.#handlers.onFatal(error)
+      this.#host.handlers.onFatal(error)
     }
   }
 
@@ -298,9 +304,9 @@ export class PeerLinks {
     this.#forget(link)
     if (!wasUp || this.#isClosed || isClientId(link.node)) return
     try {
-      this.#handlers.onLinkDown(link.node)
+      this.#host.handlers.onLinkDown(link.node)
     } catch (error) {
-      this.#handlers.onFatal(error)
+      this.#host.handlers.onFatal(error)
     }
   }
 
