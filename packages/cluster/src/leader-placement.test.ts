@@ -21,6 +21,7 @@ const descriptors = Array.from(
 function leaderOfAll(
   silent: readonly number[] = [],
   unfit: readonly number[] = [],
+  drainingNodes = new Set<number>(),
 ): {
   readonly placement: LeaderPlacement
   targets(): Promise<Set<number>>
@@ -32,6 +33,7 @@ function leaderOfAll(
     core: {
       role: 'leader',
       leader: 0,
+      transferee: 0,
       lastIndex: 1,
       progressOf: (id: number) => ({ matchIndex: 1, recentlyActive: !silent.includes(1 + ((id - 1) % 3)) }),
     },
@@ -40,9 +42,13 @@ function leaderOfAll(
   const fake = {
     stores: { isUnfit: unfit.includes(1), isFit: (node: number) => !unfit.includes(node) },
     replicas: () => replicas,
-    transferLeadership: (_rangeId: number, node: number) => {
-      given.add(node)
-      return true
+    replica: (rangeId: number) => replicas[rangeId - 1],
+    leaderships: {
+      drainingNodes,
+      move: (_replica: unknown, _reason: string, node: number) => {
+        given.add(node)
+        return 'moving'
+      },
     },
   }
   const links = { isUp: () => true, sendRaft: () => true, sendSnapshot: () => true, call: () => true }
@@ -59,13 +65,14 @@ function leaderOfAll(
   return { placement, targets }
 }
 
-it('hands no leadership to a node that drains, until its link comes up again', async () => {
-  const { placement, targets } = leaderOfAll()
+it('hands no leadership to a node while it drains', async () => {
+  const draining = new Set<number>()
+  const { placement, targets } = leaderOfAll([], [], draining)
   for (const node of [1, 2, 3]) placement.onLinkUp(node)
   expect(await targets()).toEqual(new Set([2, 3]))
-  placement.onDraining(2)
+  draining.add(2)
   expect(await targets()).toEqual(new Set([3]))
-  placement.onLinkUp(2)
+  draining.clear()
   expect(await targets()).toEqual(new Set([2, 3]))
 })
 

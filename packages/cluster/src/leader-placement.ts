@@ -1,4 +1,4 @@
-import type { Clock, Logger, NodeId, RangeId } from '@cordillera/base'
+import type { Clock, Logger, NodeId } from '@cordillera/base'
 import type { Descriptor } from '@cordillera/ranges'
 import type { Replica, ReplicaLinks, Replicas } from '@cordillera/replicas'
 import {
@@ -26,8 +26,6 @@ export interface LeaderPlacementParts {
   readonly logger: Logger
 }
 
-/** After so long a transfer that was asked for has happened or was given up. */
-const TRANSFER_MS = 1_000
 /** After so long without its word the placement driver is not at work. */
 const DRIVER_SILENT_MS = 10_000
 /** Nodes of a cluster that starts come one after the other: what one that is not there yet should lead is left to it for so long. */
@@ -36,8 +34,6 @@ const LATECOMER_MS = 1_000
 export class LeaderPlacement {
   readonly #parts: LeaderPlacementParts
   readonly #upSince = new Map<NodeId, number>()
-  readonly #transferringUntil = new Map<RangeId, number>()
-  readonly #draining = new Set<NodeId>()
   #driverHeardAt = Number.NEGATIVE_INFINITY
   /** Until then others may come for what is not led yet; infinite: nothing is waited for. */
   #awaitsUntil = Number.POSITIVE_INFINITY
@@ -55,7 +51,6 @@ export class LeaderPlacement {
   onLinkUp(node: NodeId): void {
     const nowMs = this.#parts.clock.now()
     this.#upSince.set(node, nowMs)
-    this.#draining.delete(node)
     this.#awaitsUntil = nowMs + LATECOMER_MS
     this.#campaign(this.#knownNodes())
   }
@@ -71,11 +66,6 @@ export class LeaderPlacement {
       if (preferred !== nodeId) continue
       if (isMajority(replica.descriptor, live)) replicas.campaigns.add(replica)
     }
-  }
-
-  /** The node gives its leaderships away and takes none, until its link comes up again. */
-  onDraining(node: NodeId): void {
-    this.#draining.add(node)
   }
 
   /** The placement driver is at work: it balances leaderships, and this leaves it alone as long as it is heard. */
@@ -100,24 +90,23 @@ export class LeaderPlacement {
     for (const replica of replicas.replicas()) {
       const leader = replica.core.role === 'leader' ? self : replica.nodeOf(replica.core.leader)
       leaders.set(leader, (leaders.get(leader) ?? 0) + 1)
-      if (leader === self) led.push(this.#ledRange(replica, nowMs))
+      if (leader === self) led.push(this.#ledRange(replica))
     }
     const nodes = [...this.#knownNodes()].map((nodeId) => ({
       nodeId,
       isUp: this.#isUp(nodeId),
       upSinceMs: this.#upSince.get(nodeId) ?? nowMs,
-      isDraining: this.#draining.has(nodeId) || !stores.isFit(nodeId),
+      isDraining: replicas.leaderships.drainingNodes.has(nodeId) || !stores.isFit(nodeId),
       leaders: leaders.get(nodeId) ?? 0,
     }))
     const decisions = decideLeaderTransfers({ self, nowMs, nodes, led }, defaultTransferLimits)
     for (const { rangeId, to, reason } of takeTransfers(decisions)) {
-      if (!replicas.transferLeadership(rangeId, to)) continue
-      this.#transferringUntil.set(rangeId, nowMs + TRANSFER_MS)
+      if (replicas.leaderships.move(replicas.replica(rangeId)!, 'balance', to) !== 'moving') continue
       logger.debug('leader-transfer', { rangeId, to, reason })
     }
   }
 
-  #ledRange(replica: Replica, nowMs: number): LedRange {
+  #ledRange(replica: Replica): LedRange {
     const { core, descriptor } = replica
     const lagEntries = new Map<NodeId, number>()
     for (const { nodeId, replicaId } of descriptor.replicas) {
@@ -127,8 +116,7 @@ export class LeaderPlacement {
         lagEntries.set(nodeId, core.lastIndex - progress.matchIndex)
       }
     }
-    const isTransferring = (this.#transferringUntil.get(descriptor.rangeId) ?? 0) > nowMs
-    return { descriptor, isTransferring, lagEntries }
+    return { descriptor, isTransferring: core.transferee !== 0, lagEntries }
   }
 
   #knownNodes(): Set<NodeId> {

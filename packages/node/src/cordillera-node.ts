@@ -407,7 +407,7 @@ export class CordilleraNode {
         this.#replicas.stores.onPeer(from, readStoreReport(body))
         return null
       case 'draining':
-        this.#leaderPlacement.onDraining(from)
+        this.#replicas.leaderships.drainingNodes.add(from)
         return null
       default:
         if (isUpkeepMethod(method)) return this.upkeep.onAsked(method, body)

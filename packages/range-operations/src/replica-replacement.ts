@@ -1,6 +1,5 @@
-import { CordilleraError, type Logger, type NodeId, type RangeId, type ReplicaId } from '@cordillera/base'
+import { CordilleraError, type Logger, type RangeId, type ReplicaId } from '@cordillera/base'
 import type { Replica, Replicas } from '@cordillera/replicas'
-import type { PeerLinks } from '@cordillera/rpc'
 import type { LeaderCalls, Undecided } from './leader-calls.js'
 import { decideReplacement, type ReplacementGoal, type ReplacementStep } from './replacement.js'
 
@@ -12,9 +11,7 @@ import { decideReplacement, type ReplacementGoal, type ReplacementStep } from '.
  * someone else as well. That it stops half-way when nobody asks any more is the price; the range is none the worse.
  */
 export interface ReplicaReplacementParts {
-  readonly nodeId: NodeId
   readonly replicas: Replicas
-  readonly links: Pick<PeerLinks, 'isUp'>
   readonly calls: LeaderCalls
   readonly logger: Logger
   /** The first of so many ids in a row that no replica ever had. */
@@ -25,10 +22,6 @@ export interface ReplicaReplacementParts {
 type Answer = 'done' | 'impossible'
 const ANSWERS: readonly Answer[] = ['done', 'impossible']
 
-/** So often a leader that is to be replaced tries to hand over first. One that is removed as it leads may cost an election timeout. */
-const HAND_OVERS_MAX = 5
-const HAND_OVERS_KEPT_MAX = 1_000
-
 /** A successor that lacks no more than this is swapped in. */
 const LAG_ENTRIES_MAX = 1_024
 
@@ -36,7 +29,6 @@ export class ReplicaReplacement {
   readonly #parts: ReplicaReplacementParts
   /** Ranges for which an id is being allocated. */
   readonly #adding = new Set<RangeId>()
-  readonly #handOvers = new Map<ReplicaId, number>()
 
   constructor(parts: ReplicaReplacementParts) {
     this.#parts = parts
@@ -81,23 +73,11 @@ export class ReplicaReplacement {
     return 'running'
   }
 
-  /** False: it is not this replica that goes, or nobody takes over. */
-  #tryHandOver({ replicaId, descriptor }: Replica, goal: ReplacementGoal): boolean {
-    if (goal.replicaId !== replicaId) return false
-    const { replicas, links, nodeId: self } = this.#parts
-    const tries = (this.#handOvers.get(replicaId) ?? 0) + 1
-    const heirs = descriptor.replicas.filter(
-      ({ type, nodeId }) => type === 'voter' && nodeId !== self && links.isUp(nodeId) && replicas.stores.isFit(nodeId),
+  /** A leader hands over before it is replaced, because removing a leader can cost an election timeout. */
+  #tryHandOver(replica: Replica, goal: ReplacementGoal): boolean {
+    return (
+      goal.replicaId === replica.replicaId && this.#parts.replicas.leaderships.move(replica, 'leaving') === 'moving'
     )
-    const heir = tries > HAND_OVERS_MAX ? undefined : heirs[tries % Math.max(1, heirs.length)]
-    if (heir === undefined) {
-      this.#handOvers.delete(replicaId)
-      return false
-    }
-    if (this.#handOvers.size >= HAND_OVERS_KEPT_MAX) this.#handOvers.clear()
-    this.#handOvers.set(replicaId, tries)
-    replicas.transferLeadership(descriptor.rangeId, heir.nodeId)
-    return true
   }
 
   async #add(replica: Replica, goal: ReplacementGoal): Promise<void> {

@@ -96,7 +96,7 @@ export class ReplicaResizing {
     }
     if (step.kind === 'add') await this.#add(replica, id, decide)
     else if (step.kind === 'change') this.#propose(replica, step.changes)
-    else if (step.kind === 'hand-over') this.#handOverToAny(replica)
+    else if (step.kind === 'hand-over') replicas.leaderships.move(replica, 'leaving')
     return 'running'
   }
 
@@ -123,16 +123,9 @@ export class ReplicaResizing {
     const { replicas, nodeId: self } = this.#parts
     const { rangeId, replicas: places } = replica.descriptor
     const answer = nodeId === self ? 'done' : places.some((one) => isVoterOn(one, nodeId)) ? undefined : 'impossible'
-    if (answer === undefined) replicas.transferLeadership(rangeId, nodeId)
+    if (answer === undefined) replicas.leaderships.move(replica, 'operator', nodeId)
     else if (await replicas.confirm(rangeId)) return answer
     return 'running'
-  }
-
-  #handOverToAny(replica: Replica): void {
-    const { replicas, links, nodeId: self } = this.#parts
-    const { rangeId, replicas: places } = replica.descriptor
-    const other = places.find(({ nodeId, type }) => type === 'voter' && nodeId !== self && links.isUp(nodeId))
-    if (other !== undefined) replicas.transferLeadership(rangeId, other.nodeId)
   }
 }
 

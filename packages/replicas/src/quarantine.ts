@@ -3,9 +3,9 @@ import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { RefusedReply } from '@cordillera/rpc'
 import type { GroupLog, RaftLog } from '@cordillera/storage'
 import { isReadFailure, type ReplicaState, type StateStore } from '@cordillera/storage'
+import type { LeadershipMover } from './leadership-mover.js'
 import { isAlone } from './open-raft-group.js'
 import type { Replica } from './replica.js'
-import type { LeadershipShedder } from './shed-leaderships.js'
 
 /**
  * Why a replica of this store is in quarantine.
@@ -32,7 +32,7 @@ export interface QuarantineDeps {
   readonly logger: Logger
   readonly log: RaftLog
   readonly state: StateStore
-  readonly shedder: LeadershipShedder
+  readonly mover: LeadershipMover
   /** The active replica of the range on this store. */
   replica(rangeId: RangeId): Replica | undefined
   /** Removes the replica from the active ones. */
@@ -112,7 +112,7 @@ export class Quarantine {
     const isDamaged = error.code === 'STATE_DAMAGED'
     if (isDamaged) this.#noteDamage(replica.state, error)
     if (replica.core.role !== 'leader') return 'not-leader'
-    if (this.#deps.shedder.tryShed(replica)) return 'not-ready'
+    if (this.#deps.mover.move(replica, 'unhealthy') !== 'impossible') return 'not-ready'
     return isDamaged ? 'damaged' : 'unreadable'
   }
 
@@ -123,7 +123,7 @@ export class Quarantine {
    */
   onFailed(replica: Replica, error: unknown): void {
     if (replica.isClosed) return
-    const { log, state, logger, shedder, leave, onFatal } = this.#deps
+    const { log, state, logger, mover, leave, onFatal } = this.#deps
     const { rangeId } = replica.descriptor
     const isOfReplica = !(error instanceof CordilleraError) || error.code === 'CORRUPT' || isReadFailure(error)
     const isOfStore = !isOfReplica || log.failure !== undefined || state.failure !== undefined
@@ -135,7 +135,7 @@ export class Quarantine {
     logger.error('replica-failed', { rangeId, replicaId: replica.replicaId, error: message, stack })
     try {
       state.excludeFromFlushes(replica.state)
-      shedder.resign(replica)
+      mover.resign(replica)
       leave(replica)
       this.#add({ state: replica.state, reason: 'failed', log: replica.log })
     } catch (second) {
@@ -158,7 +158,7 @@ export class Quarantine {
   }
 
   #silence(replica: Replica, reason: 'log-damaged' | 'state-damaged' | 'diverged'): void {
-    this.#deps.shedder.resign(replica)
+    this.#deps.mover.resign(replica)
     this.#deps.leave(replica)
     this.addDamaged(replica.state, reason)
   }

@@ -283,6 +283,11 @@ export class Replica implements SystemLeadership {
     if (isMember && this.isMember && !this.#closed && !this.#isRestoring) this.#host.sendSnapshot(this, peer)
   }
 
+  /** Schedules a call of {@link process}. */
+  markDirty(): void {
+    this.#host.markDirty(this)
+  }
+
   /** One turn's work: asks what has gathered, then drains the core once. */
   process(): void {
     if (this.#closed) return

@@ -14,7 +14,7 @@ import type { ReplicaState } from '@cordillera/storage'
 import { AbsorbedRanges } from './absorbed-ranges.js'
 import { Campaigns, turnToCampaign } from './campaigns.js'
 import { destroyReplica } from './destroy-replica.js'
-import { drainLeaderships } from './drain-leaderships.js'
+import { LeadershipMover } from './leadership-mover.js'
 import { beginSplitLog, forgetOrphans, isOutdated, isRightHalf, openRaftGroup } from './open-raft-group.js'
 import { EarlyVotes } from './pending-vote-requests.js'
 import type { ReplyTo } from './proposals.js'
@@ -25,7 +25,6 @@ import { ReadyLoop } from './ready-loop.js'
 import { Replica } from './replica.js'
 import type { ReplicaHost } from './replica-host.js'
 import { newReplicasCounts, type ReplicasOptions } from './replicas-options.js'
-import { LeadershipShedder } from './shed-leaderships.js'
 import { SnapshotReceiver } from './snapshots/snapshot-receiver.js'
 import { SnapshotSender } from './snapshots/snapshot-sender.js'
 import { mayCreate, type SnapshotsHost } from './snapshots/snapshots-host.js'
@@ -35,6 +34,12 @@ import { type StoreWatch, watchStores } from './store/store-watch.js'
 import { type ChooseFirstWrite, succeed } from './succession.js'
 import type { TimestampWaiter } from './timestamp-source.js'
 import { WriteStamps } from './write-stamps.js'
+
+/** Long enough for one transfer to time out and a second one to succeed. */
+const DRAIN_STUCK_MS = 1_500
+/** Other nodes keep sending requests here until they learn of the new leaders. */
+const DRAIN_QUIET_MS = 200
+const DRAIN_POLL_MS = 20
 
 /**
  * All replicas of a store: one ready loop, one tick, one log batch and one state database for thousands of groups.
@@ -64,7 +69,7 @@ export class Replicas implements ReplicaHost {
   readonly aged: AgedTimestamps
   /** How fit this store and the others are. */
   readonly stores: StoreWatch
-  readonly #shedder: LeadershipShedder
+  readonly leaderships: LeadershipMover
   #ticks: Timer | undefined
   #phase: 'running' | 'draining' | 'closed' = 'running'
   #lastRequestAt = Number.NEGATIVE_INFINITY
@@ -107,13 +112,9 @@ export class Replicas implements ReplicaHost {
       onShort: (groups) => this.retention.onLogBytesMax(groups),
       onDead: (error) => this.onFatal(error),
     })
-    this.#shedder = new LeadershipShedder({
-      ...{ clock: options.clock, links: options.links, stores: this.stores },
-      campaignDelayTicks: 2 * options.limits.electionTimeoutTicks,
-      markDirty: (replica) => this.markDirty(replica),
-    })
+    this.leaderships = new LeadershipMover(options, this.stores)
     this.quarantine = new Quarantine({
-      ...{ nodeId: options.nodeId, clock, logger: options.logger, log, state: options.state, shedder: this.#shedder },
+      ...{ nodeId: options.nodeId, clock, logger: options.logger, log, state: options.state, mover: this.leaderships },
       replica: (rangeId) => this.#byRange.get(rangeId),
       leave: (replica) => this.#leave(replica),
       onFatal: (error) => this.onFatal(error),
@@ -191,15 +192,6 @@ export class Replicas implements ReplicaHost {
     })
   }
 
-  /** Asks the leader here to hand over to the replica on `node`; the attempt may come to nothing. */
-  transferLeadership(rangeId: RangeId, node: NodeId): boolean {
-    const replica = this.#byRange.get(rangeId)
-    if (replica === undefined) return false
-    const started = replica.core.transferLeadership(replica.replicaOn(node)) === 'started'
-    if (started) this.markDirty(replica)
-    return started
-  }
-
   /** Begins an election now, for a group that has no leader yet. */
   campaign(replica: Replica): void {
     replica.core.campaign()
@@ -236,6 +228,7 @@ export class Replicas implements ReplicaHost {
 
   onLinkUp(node: NodeId, _incarnation: Incarnation): void {
     this.retention.onLinkUp(node)
+    this.leaderships.drainingNodes.delete(node)
     this.#awake.wake(this.#byRange.values(), node)
   }
 
@@ -417,18 +410,25 @@ export class Replicas implements ReplicaHost {
 
   // --- lifecycle ---
 
-  /** As {@link drainLeaderships}; groups here do not campaign any more. */
-  drain(timeoutMs: number): Promise<void> {
+  /**
+   * Stops campaigning and moves every leadership to a peer, while still serving or redirecting
+   * requests. Resolves once no leadership can move and requests have stopped arriving. Gives up after
+   * `timeoutMs`, or when the transfers make no progress because the peers are draining too.
+   */
+  async drain(timeoutMs: number): Promise<void> {
     if (this.#phase === 'running') this.#phase = 'draining'
-    const { clock, links } = this.#options
-    return drainLeaderships(timeoutMs, {
-      ...{ clock, links },
-      replicas: () => this.#byRange.values(),
-      isClosed: () => this.#phase === 'closed',
-      lastRequestAt: () => this.#lastRequestAt,
-      isFit: (node) => this.stores.isFit(node),
-      markDirty: (replica) => this.markDirty(replica),
-    })
+    const { clock } = this.#options
+    const deadline = clock.now() + timeoutMs
+    let [fewest, progressAt] = [Number.POSITIVE_INFINITY, clock.now()]
+    while (this.#phase !== 'closed') {
+      const replicas = [...this.replicas()]
+      const moving = replicas.filter((replica) => this.leaderships.move(replica, 'draining') === 'moving').length
+      const now = clock.now()
+      if (moving < fewest) [fewest, progressAt] = [moving, now]
+      if (now >= deadline || (moving > 0 && now - progressAt >= DRAIN_STUCK_MS)) return
+      if (moving === 0 && now - this.#lastRequestAt >= DRAIN_QUIET_MS && replicas.every(({ isIdle }) => isIdle)) return
+      await new Promise<void>((resolve) => clock.after(DRAIN_POLL_MS, resolve))
+    }
   }
 
   /** Answers everything that waits and stops. Does not close the log or the state. */
@@ -452,7 +452,7 @@ export class Replicas implements ReplicaHost {
       if (this.#phase === 'running') this.campaigns.tick()
       this.#awake.tick()
       this.stores.onTick()
-      this.#shedder.onTick(this.#byRange.values())
+      this.leaderships.onTick(this.#byRange.values())
       this.retention.onTick()
       this.#releaseHeldWrites()
       this.#sender.onTick()

@@ -33,7 +33,7 @@ async function open(where: 'together' | 'apart'): Promise<Scene> {
 
 async function moveTo(stores: Stores, { rangeId }: Descriptor, to: Store): Promise<void> {
   const leader = stores.leaderOf(rangeId)!
-  if (leader !== to) leader.replicas.transferLeadership(rangeId, to.nodeId)
+  if (leader !== to) leader.replicas.leaderships.move(leader.replicas.replica(rangeId)!, 'operator', to.nodeId)
   await stores.until(() => to.replicas.replica(rangeId)!.isUsable, 'leadership has moved')
 }
 

@@ -1,0 +1,126 @@
+import type { NodeId, ReplicaId, Term } from '@cordillera/base'
+import type { Replica } from './replica.js'
+import type { ReplicasOptions } from './replicas-options.js'
+import type { StoreWatch } from './store/store-watch.js'
+
+/**
+ * Why a leadership should move, strongest reason first.
+ *
+ * - `unhealthy`: the disk is slow or full, or the replica cannot read its data.
+ * - `draining`: the node is shutting down.
+ * - `leaving`: the replica is about to be removed from its range.
+ * - `operator`: an operator names the next leader.
+ * - `balance`: this node leads more than its share.
+ */
+const REASONS = ['unhealthy', 'draining', 'leaving', 'operator', 'balance'] as const
+type MoveReason = (typeof REASONS)[number]
+
+interface Attempt {
+  readonly reason: MoveReason
+  readonly term: Term
+  readonly to: ReplicaId
+  readonly startedAtMs: number
+}
+
+/** Minimum interval between attempts. A failing transfer blocks writes for an election timeout. */
+export const RETRY_MS = 3_000
+
+/** Starts every leadership transfer of a store, so that two transfers never work against each other. */
+export class LeadershipMover {
+  /** Peers that have announced a shutdown since their link came up. */
+  readonly drainingNodes = new Set<NodeId>()
+  readonly #options: ReplicasOptions
+  readonly #stores: StoreWatch
+  #attempts = new WeakMap<Replica, Attempt>()
+  #wasUnhealthy = false
+
+  constructor(options: ReplicasOptions, stores: StoreWatch) {
+    this.#options = options
+    this.#stores = stores
+  }
+
+  /**
+   * Transfers the leadership to the node `target`, or to the best successor. A transfer can fail, so
+   * callers repeat the call for as long as they want the move.
+   *
+   * - `moving`: a transfer is running. If it has a stronger reason, it keeps its own target.
+   * - `paused`: the last attempt failed, and it is too early for the next.
+   * - `impossible`: the replica does not lead, or no peer can take over.
+   */
+  move(replica: Replica, reason: MoveReason, target?: NodeId): 'moving' | 'paused' | 'impossible' {
+    const { core } = replica
+    if (core.role !== 'leader') return 'impossible'
+    const last = this.#attempts.get(replica)
+    const running = core.transferee === 0 ? undefined : last
+    if (running !== undefined && REASONS.indexOf(running.reason) < REASONS.indexOf(reason)) return 'moving'
+
+    // A leadership that returns to an unhealthy replica counts as a failure too. Otherwise two
+    // damaged replicas would pass it back and forth without a pause.
+    const hasFailed = !running && last?.reason === reason && (last.term === core.term || reason === 'unhealthy')
+    const to =
+      target === undefined ? this.#successor(replica, reason, hasFailed ? last.to : 0) : replica.replicaOn(target)
+    if (to === 0) return 'impossible'
+    if (running?.reason === reason && running.to === to) return 'moving'
+
+    const nowMs = this.#options.clock.now()
+    // A draining node has no time to pause.
+    if (hasFailed && reason !== 'draining' && (target === undefined || to === last.to)) {
+      if (nowMs - last.startedAtMs < RETRY_MS) return 'paused'
+      if (reason === 'unhealthy' && core.progressOf(to)?.recentlyActive !== true) return 'impossible'
+    }
+    if (core.transferLeadership(to) === 'refused') return 'impossible'
+    if (reason === 'unhealthy' && running?.reason !== reason) this.#stores.counts.leadershipsShed++
+    this.#attempts.set(replica, { reason, term: core.term, to, startedAtMs: nowMs })
+    replica.markDirty()
+    return 'moving'
+  }
+
+  /**
+   * Tells a successor to campaign at once, because the leader is about to enter quarantine. There is
+   * no time for a transfer, and quiescent followers would not notice the loss.
+   */
+  resign(replica: Replica): void {
+    const { core, replicaId: from, descriptor } = replica
+    const to = core.role === 'leader' ? this.#successor(replica, 'unhealthy', 0) : 0
+    if (to === 0) return
+    const message = { kind: 'timeout-now', from, to, term: core.term } as const
+    this.#options.links.sendRaft(replica.nodeOf(to), descriptor.rangeId, message)
+  }
+
+  /**
+   * While this store is unhealthy, moves its leaderships away and delays its campaigns, in every range
+   * that has a healthy quorum without it. This works with a stalled log, since a transfer needs no sync.
+   */
+  onTick(replicas: Iterable<Replica>): void {
+    const { isUnfit } = this.#stores
+    if (!isUnfit && !this.#wasUnhealthy) return
+    if (!isUnfit) this.#attempts = new WeakMap()
+    for (const replica of replicas) {
+      const mayLeave = isUnfit && this.#stores.canLeave(replica.descriptor)
+      replica.core.campaignDelayTicks = mayLeave ? 2 * this.#options.limits.electionTimeoutTicks : 0
+      if (mayLeave) this.move(replica, 'unhealthy')
+    }
+    this.#wasUnhealthy = isUnfit
+  }
+
+  /** Returns the best connected voter, or 0. `failed` is the target of the last failed attempt. */
+  #successor({ core, descriptor }: Replica, reason: MoveReason, failed: ReplicaId): ReplicaId {
+    const candidates = descriptor.replicas.flatMap(({ replicaId, nodeId, type }) => {
+      if (nodeId === this.#options.nodeId || type === 'learner' || !this.#options.links.isUp(nodeId)) return []
+      const isHealthy = this.#stores.isFit(nodeId)
+      if (reason === 'unhealthy' && !isHealthy) return []
+      const progress = core.progressOf(replicaId)
+      // Most important first. The longest log breaks a tie.
+      const merits = [
+        !this.drainingNodes.has(nodeId),
+        isHealthy,
+        progress?.recentlyActive === true,
+        replicaId !== failed,
+        replicaId === core.transferee,
+      ]
+      const score = merits.reduce((sum, merit) => 2 * sum + Number(merit), 0)
+      return { replicaId, score, matchIndex: progress?.matchIndex ?? 0 }
+    })
+    return candidates.sort((a, b) => b.score - a.score || b.matchIndex - a.matchIndex)[0]?.replicaId ?? 0
+  }
+}
