@@ -1,13 +1,12 @@
 import { Buffer } from 'node:buffer'
-import { access, mkdir, readdir, rm, writeFile } from 'node:fs/promises'
+import { mkdir, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { CordilleraError, type Key } from '@cordillera/base'
 import type { EngineBatch, EngineIterator, EngineSnapshot, LostKeys, StateEngine } from '@cordillera/storage'
 import { ClassicLevel, type Iterator, type OpenOptions } from 'classic-level'
 import { assertNothingLost, clearDamagedBlocks, LOST, mendTables, readLostKeys } from './mend-tables.js'
 import { awaitSpareDescriptors, hasSpareDescriptors } from './spare-descriptors.js'
-import { SystemClock } from './system-clock.js'
-import { type UnverifiedTables, verifyLater, verifyTables } from './verify-tables.js'
+import { verifyTables } from './verify-tables.js'
 
 /**
  * The state database on a real disk: LevelDB, by way of `classic-level`.
@@ -18,14 +17,10 @@ import { type UnverifiedTables, verifyLater, verifyTables } from './verify-table
  * and alter data silently, so its users keep checksums of what must be trusted.
  */
 export class ClassicLevelEngine implements StateEngine {
-  readonly damaged: Promise<CordilleraError>
-  lostKeys: readonly LostKeys[] = []
+  readonly lostKeys: readonly LostKeys[]
   readonly #db: Database
-  #onDamaged: (error: CordilleraError) => void = () => {}
   /** Bytes written by batches since the database was opened. */
   #writtenBytes = 0
-  /** The path of {@link UNVERIFIED}, while it is to go. */
-  #mark: string | undefined
   /** Reused by {@link get}. */
   #keyBytes = Buffer.allocUnsafeSlow(512)
 
@@ -39,29 +34,18 @@ export class ClassicLevelEngine implements StateEngine {
    */
   static async open(
     directory: string,
-    { mayCreate, toleratesLoss = false, verifiedBytes = VERIFIED_BYTES }: EngineOptions = { mayCreate: true },
+    { mayCreate, toleratesLoss = false }: EngineOptions = { mayCreate: true },
   ): Promise<ClassicLevelEngine> {
     await assertUnlocked(directory)
     if (!toleratesLoss) await assertNothingLost(directory)
-    const mark = join(directory, UNVERIFIED)
-    const isMarked = await access(mark).then(
-      () => true,
-      () => false,
-    )
-    const bytesMax = isMarked ? Number.POSITIVE_INFINITY : verifiedBytes
-    // A node that is killed because it starts slowly must not be as slow the next time.
-    if (isMarked) await rm(mark)
-    const unverified = await verifyTables(directory, bytesMax).catch(async (damage) => {
-      await writeFile(mark, `${damage.message}\n`).catch(() => undefined)
-      await mendTables(directory, damage, toleratesLoss)
-      return verifyTables(directory, Number.POSITIVE_INFINITY)
+    await verifyTables(directory).catch(async (damage) => {
+      // Another process may have opened the database meanwhile and compacted a table away.
+      await assertUnlocked(directory)
+      await mendTables(directory, damage, toleratesLoss).finally(() => assertUnlocked(directory))
+      await verifyTables(directory)
     })
-    if (unverified.length > 0) await writeFile(mark, '').catch(() => undefined)
-    else await rm(mark, { force: true }).catch(() => undefined)
-    const engine = new ClassicLevelEngine(await openDatabase(directory, { createIfMissing: mayCreate }))
-    engine.lostKeys = await readLostKeys(directory)
-    if (unverified.length > 0) engine.#verifyLater(directory, unverified, mark)
-    return engine
+    const lostKeys = await readLostKeys(directory)
+    return new ClassicLevelEngine(await openDatabase(directory, { createIfMissing: mayCreate }), lostKeys)
   }
 
   /**
@@ -77,34 +61,13 @@ export class ClassicLevelEngine implements StateEngine {
       await clearDamagedBlocks(directory)
       await ClassicLevel.repair(directory)
     }
-    for (const name of [UNVERIFIED, LOST]) await rm(join(directory, name), { force: true })
-    return new ClassicLevelEngine(await openDatabase(directory, { createIfMissing: true }))
+    await rm(join(directory, LOST), { force: true })
+    return new ClassicLevelEngine(await openDatabase(directory, { createIfMissing: true }), [])
   }
 
-  private constructor(db: Database) {
+  private constructor(db: Database, lostKeys: readonly LostKeys[]) {
     this.#db = db
-    this.damaged = new Promise((resolve) => {
-      this.#onDamaged = resolve
-    })
-  }
-
-  /** LevelDB may end the process where it reads a damaged table first, so the mark stays until all is well. */
-  #verifyLater(directory: string, tables: UnverifiedTables, mark: string): void {
-    const clock = new SystemClock({ holdsProcess: false })
-    this.#mark = mark
-    verifyLater(directory, tables, clock, () => this.#db.status !== 'open').then(
-      () => this.#removeMark(),
-      async (error) => {
-        this.#mark = undefined
-        await writeFile(mark, `${error.message}\n`).catch(() => undefined)
-        this.#onDamaged(error)
-      },
-    )
-  }
-
-  async #removeMark(): Promise<void> {
-    if (this.#mark !== undefined) await rm(this.#mark, { force: true }).catch(() => undefined)
-    this.#mark = undefined
+    this.lostKeys = lostKeys
   }
 
   /**
@@ -166,7 +129,6 @@ export class ClassicLevelEngine implements StateEngine {
   }
 
   async close(): Promise<void> {
-    await this.#removeMark()
     await this.#db.close()
   }
 }
@@ -176,8 +138,6 @@ type Database = ClassicLevel<Key, Buffer>
 interface EngineOptions {
   readonly mayCreate: boolean
   readonly toleratesLoss?: boolean
-  /** Bytes of tables that are verified before the database opens. */
-  readonly verifiedBytes?: number
 }
 
 const MIB = 1 << 20
@@ -203,10 +163,6 @@ const MERGED_BYTES_MAX = 16 * OPTIONS.maxFileSize
 
 const BYTES = { keyEncoding: 'buffer', valueEncoding: 'buffer' } as const
 const DURABLY = { sync: true } as const
-/** Tables that are verified before the database opens. 256 MiB take a third of a second; the others are verified later. */
-const VERIFIED_BYTES = 256 * MIB
-/** A file in the database's directory. While it is there, an opening verifies all tables first. */
-const UNVERIFIED = 'UNVERIFIED'
 /** What an iterator reads ahead in its own thread. */
 const CHUNK_BYTES = 256 << 10
 

@@ -1,5 +1,4 @@
 import { Buffer } from 'node:buffer'
-import { existsSync } from 'node:fs'
 import { mkdir, mkdtemp, readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -7,8 +6,6 @@ import { afterEach, beforeEach, expect, it } from 'vitest'
 import { ClassicLevelEngine } from './classic-level-engine.js'
 import { crc32c } from './crc32c.js'
 import { findDamagedBlocks, mendTable } from './leveldb-files.js'
-import { SystemClock } from './system-clock.js'
-import { verifyLater, verifyTables } from './verify-tables.js'
 
 let root: string
 let directory: string
@@ -59,8 +56,6 @@ it('finds a flipped bit anywhere in a table, and names the affected keys', async
 it('refuses a database with a table that is damaged, cut off or missing', async () => {
   const path = await writeTable()
   const file = await readFile(path)
-  expect(await verifyTables(directory, 1)).toEqual([])
-  expect(await verifyTables(directory, 0)).toHaveLength(1)
   const overwritten = Buffer.from(file).fill(0xff, 100, 110)
   for (const [spoilt, why] of [
     [overwritten, /damaged: keys from "key 000" to "key/],
@@ -87,17 +82,25 @@ it('corrects any single flipped bit of a block', async () => {
   }
 })
 
-it('finds damage in tables that are verified after the opening', async () => {
-  const path = await writeTable()
-  const unverified = await verifyTables(directory, 0)
-  const clock = new SystemClock()
-  await verifyLater(directory, unverified, clock, () => false)
-  const file = await readFile(path)
-  file[100]! ^= 1
-  await writeFile(path, file)
-  await verifyLater(directory, unverified, clock, () => true)
-  const verifying = verifyLater(directory, unverified, clock, () => false)
-  await expect(verifying).rejects.toMatchObject({ code: 'STATE_DAMAGED' })
+it('finds a damaged key in the oldest table of a large database before it opens', { timeout: 60_000 }, async () => {
+  const oldest = await writeTable()
+  const engine = await ClassicLevelEngine.open(directory)
+  const value = Buffer.alloc(8 << 20)
+  // Ascending keys keep the tables disjoint, so no compaction rewrites the oldest one.
+  for (let i = 10; i < 50; i++) {
+    const batch = engine.batch()
+    batch.put(`later ${i}`, value)
+    await batch.write()
+  }
+  await engine.close()
+  const file = await readFile(oldest)
+  file.write('KEY', file.indexOf('key 000'))
+  await writeFile(oldest, file)
+  const outcome = await ClassicLevelEngine.open(directory).then(
+    (opened) => opened.get('key 000'),
+    (error) => error.code,
+  )
+  expect(outcome).toBe('STATE_DAMAGED')
 })
 
 it('refuses an older copy of the manifest, before LevelDB deletes the tables that it does not name', async () => {
@@ -124,21 +127,6 @@ it('repairs a database with any sector of a table zeroed', async () => {
     }
     await engine.close()
     for (const name of await readdir(directory)) await rm(join(directory, name), { recursive: true })
-  }
-})
-
-it('verifies all tables if the last process died before it had done so', async () => {
-  const path = await writeTable()
-  const mark = join(directory, 'UNVERIFIED')
-  const options = { mayCreate: false, verifiedBytes: 0 }
-  const engine = await ClassicLevelEngine.open(directory, options)
-  expect(existsSync(mark)).toBe(true)
-  await engine.close()
-  expect(existsSync(mark)).toBe(false)
-  await writeFile(path, (await readFile(path)).fill(0xff, 100, 110))
-  await writeFile(mark, '')
-  for (let i = 0; i < 2; i++) {
-    await expect(ClassicLevelEngine.open(directory, options)).rejects.toMatchObject({ code: 'STATE_DAMAGED' })
   }
 })
 

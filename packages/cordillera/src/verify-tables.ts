@@ -1,53 +1,29 @@
 import type { Buffer } from 'node:buffer'
 import { readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { type Clock, CordilleraError, paced } from '@cordillera/base'
+import { CordilleraError } from '@cordillera/base'
 import { splitKeyspace } from '@cordillera/ranges'
 import type { LostKeys } from '@cordillera/storage'
 import { findDamagedBlocks, readManifest, type TableFile } from './leveldb-files.js'
 import { awaitSpareDescriptors, isOutOfDescriptors } from './spare-descriptors.js'
 
-/** Tables that have yet to be verified. */
-export type UnverifiedTables = readonly TableFile[]
-
 /**
- * Verifies the tables of a closed LevelDB database, newest first, until `bytesMax` are read.
- * Returns the others. Throws `STATE_DAMAGED` with the file, and the keys that it may have lost.
+ * Verifies every table of a closed LevelDB database. Throws `STATE_DAMAGED` with the name of the
+ * first damaged file and the keys that it may have lost.
  *
- * LevelDB does not verify what it reads. Damaged keys would be missing, and the next compaction
- * would give the damaged rows a valid checksum.
+ * This must finish before LevelDB opens, because LevelDB does not verify its tables. A damaged key
+ * would read as missing, and the next compaction would give it a valid checksum.
+ *
+ * Holds two tables in memory at a time, and yields to the event loop between tables.
  */
-export async function verifyTables(directory: string, bytesMax: number): Promise<readonly TableFile[]> {
-  const tables = [...(await listTables(directory))].sort((a, b) => b.number - a.number)
-  let bytes = 0
-  let verified = 0
+export async function verifyTables(directory: string): Promise<void> {
+  const tables = await listTables(directory)
   let reading = tables[0] && readTable(directory, tables[0])
-  for (; verified < tables.length && bytes < bytesMax; verified++) {
-    const table = tables[verified]!
+  for (const [index, table] of tables.entries()) {
     const file = await reading
-    const next = tables[verified + 1]
-    // Read the next table while this one is verified.
+    const next = tables[index + 1]
     reading = next && readTable(directory, next)
     verifyTable(table, file)
-    bytes += table.bytes
-  }
-  await reading
-  return tables.slice(verified)
-}
-
-/** Verifies tables of an open database. Skips those that a compaction has removed. */
-export async function verifyLater(
-  directory: string,
-  tables: UnverifiedTables,
-  clock: Clock,
-  isClosed: () => boolean,
-): Promise<void> {
-  for (const table of tables) {
-    if (isClosed()) return
-    await paced(clock, async () => {
-      const file = await readTable(directory, table)
-      if (file !== undefined) verifyTable(table, file)
-    })
   }
 }
 
@@ -75,9 +51,9 @@ function describeKey(engineKey: string): string {
 
 /** Empty if LevelDB will not find any tables either. It then reports why. */
 export async function listTables(directory: string): Promise<readonly TableFile[]> {
-  const name = await readFile(join(directory, 'CURRENT'), 'utf8').catch(() => '')
+  const name = (await tryReadFile(join(directory, 'CURRENT')))?.toString().trim() ?? ''
   if (name === '') return []
-  const manifest = await readFile(join(directory, name.trim())).catch(() => undefined)
+  const manifest = await tryReadFile(join(directory, name))
   if (manifest === undefined) return []
   const { logNumber, tables } = tryReadManifest(manifest)
   const files = await readdir(directory)
@@ -85,7 +61,7 @@ export async function listTables(directory: string): Promise<readonly TableFile[
   const isUnknown = (file: string): boolean => file.endsWith('.ldb') && !known.has(file)
   // LevelDB would delete tables that an older copy of the manifest does not name.
   if (logNumber > 0 && !files.includes(nameOf(logNumber, 'log')) && files.some(isUnknown)) {
-    throw damaged(name.trim(), 'is older than the others')
+    throw damaged(name, 'is older than the others')
   }
   return tables
 }
@@ -98,10 +74,14 @@ function tryReadManifest(file: Buffer): ReturnType<typeof readManifest> {
   }
 }
 
-export async function readTable(directory: string, { number }: TableFile): Promise<Buffer | undefined> {
+export function readTable(directory: string, { number }: TableFile): Promise<Buffer | undefined> {
+  return tryReadFile(join(directory, nameOf(number)))
+}
+
+async function tryReadFile(path: string): Promise<Buffer | undefined> {
   for (;;) {
     try {
-      return await readFile(join(directory, nameOf(number)))
+      return await readFile(path)
     } catch (error) {
       // A file that cannot be opened for want of descriptors is not damaged.
       if (!isOutOfDescriptors(error)) return undefined
