@@ -47,3 +47,11 @@ it('starts each of many, once and in order', () => {
   for (let i = 0; i < 10_000; i++) window.leave(1)
   expect(seen).toEqual(['busy', ...Array.from({ length: 10_000 }, (_, i) => `${i}`), 'idle'])
 })
+
+it('does not overflow the stack when a stopped node refuses a long queue synchronously', () => {
+  const { window, seen } = windowOf(1, 100)
+  window.enter(1, () => {})
+  for (let i = 0; i < 50_000; i++) window.enter(1, () => window.leave(1))
+  window.leave(1)
+  expect(seen).toEqual(['busy', 'idle'])
+})

@@ -17,6 +17,7 @@ export class OperationWindow {
   #started = 0
   #operations = 0
   #bytes = 0
+  #isStarting = false
 
   constructor(limits: WindowLimits) {
     this.#limits = limits
@@ -34,21 +35,25 @@ export class OperationWindow {
   leave(bytes: number): void {
     this.#operations--
     this.#bytes -= bytes
-    while (this.#started < this.#waiting.length) {
-      const next = this.#waiting[this.#started]!
-      if (!this.#hasRoom(next.bytes)) {
-        if (this.#started >= FORGOTTEN_AT_ONCE) this.#forgetStarted()
-        return
-      }
-      this.#started++
-      this.#start(next.bytes, next.start)
-    }
-    this.#forgetStarted()
+    // A refused operation leaves from within its `start`. Recursion would overflow the stack.
+    if (this.#isStarting) return
+    if (this.#waiting.length > 0) this.#startWaiting()
     if (this.#operations === 0) this.#limits.onIdle()
   }
 
-  #forgetStarted(): void {
-    this.#waiting.splice(0, this.#started)
+  #startWaiting(): void {
+    const waiting = this.#waiting
+    this.#isStarting = true
+    try {
+      while (this.#started < waiting.length && this.#hasRoom(waiting[this.#started]!.bytes)) {
+        const { bytes, start } = waiting[this.#started++]!
+        this.#start(bytes, start)
+      }
+    } finally {
+      this.#isStarting = false
+    }
+    if (this.#started < Math.min(waiting.length, FORGOTTEN_AT_ONCE)) return
+    waiting.splice(0, this.#started)
     this.#started = 0
   }
 
