@@ -1,4 +1,4 @@
-import { mkdtemp, rm } from 'node:fs/promises'
+import { mkdtemp, rm, symlink } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
@@ -17,5 +17,19 @@ it('who comes in the turn in which the last user leaves gets a node that lives',
     await second.release()
   } finally {
     await rm(location, { recursive: true, force: true })
+  }
+})
+
+it('shares one node between a directory and a symbolic link to it', async () => {
+  const root = await mkdtemp(join(tmpdir(), 'cordillera-nodes-'))
+  try {
+    await symlink(root, join(root, 'link'))
+    const first = await useNode(join(root, 'link', 'data'), true)
+    const second = await useNode(join(root, 'data'), true)
+    expect(second.embedded === first.embedded).toBe(true)
+    await first.release()
+    await second.release()
+  } finally {
+    await rm(root, { recursive: true, force: true })
   }
 })

@@ -1,4 +1,5 @@
-import { resolve } from 'node:path'
+import { realpathSync } from 'node:fs'
+import { basename, dirname, join, resolve } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
 import { DataDirectory } from './data-directory.js'
 import { LevelError } from './database/level-error.js'
@@ -20,7 +21,7 @@ export async function useNode(
   createIfMissing: boolean,
   start: (path: string) => Promise<EmbeddedNode> = startEmbeddedNode,
 ): Promise<UsedNode> {
-  const path = resolve(location)
+  const path = realPath(resolve(location))
   if (!createIfMissing && !nodes.has(path) && !(await DataDirectory.exists(path))) throw missing(location)
   try {
     return await nodes.use(path, () => start(path))
@@ -37,4 +38,16 @@ export function missing(what: string): LevelError {
 function lockedOr(error: unknown): unknown {
   if (!(error instanceof CordilleraError) || error.code !== 'DIRECTORY_IN_USE') return error
   return new LevelError('LEVEL_LOCKED', error.message, error)
+}
+
+/**
+ * Resolves symbolic links in a path that may not exist yet. Within a process, LevelDB's lock only
+ * compares names, so it would let two nodes write one directory under two names.
+ */
+function realPath(path: string): string {
+  try {
+    return realpathSync.native(path)
+  } catch {
+    return dirname(path) === path ? path : join(realPath(dirname(path)), basename(path))
+  }
 }
