@@ -29,10 +29,10 @@ export const stateMutants = [
   {
     name: 'damaged-table-opened',
     row: 'rule: tables are verified before LevelDB reads them',
-    file: 'packages/cordillera/src/leveldb-files.ts',
+    file: 'packages/cordillera/src/leveldb/leveldb-files.ts',
     find: 'if (!isWhole(handle.varint(), handle.varint())) damaged.push({ first, last })',
     put: 'if (!isWhole(handle.varint(), handle.varint())) first = last',
-    test: 'packages/cordillera/src/verify-tables.test.ts',
+    test: 'packages/cordillera/src/leveldb/verify-tables.test.ts',
   },
   {
     name: 'lost-key-read-as-missing',

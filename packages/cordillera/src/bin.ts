@@ -1,5 +1,5 @@
 #!/usr/bin/env node
-import { runProgram } from './program.js'
+import { runProgram } from './cli/program.js'
 
 /** The command `cordillera`. */
 process.stdout.on('error', (error: NodeJS.ErrnoException) => {

@@ -3,7 +3,7 @@ import { cp, mkdtemp, readdir, readFile, rm, truncate, writeFile } from 'node:fs
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { open } from './open.js'
+import { open } from './library/open.js'
 
 /**
  * Damage to a lone node's state database, on real files: either every acknowledged value is there,

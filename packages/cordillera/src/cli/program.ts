@@ -1,15 +1,15 @@
 import { readFileSync } from 'node:fs'
 import { CordilleraError } from '@cordillera/base'
 import { Command, CommanderError, Option } from 'commander'
+import { clientSettings, demoSettings, settingNames, startSettings } from '../config/setting-values.js'
+import { CONFIG_SETTING, flagOf, resolveSettings, type SettingTable, type SettingValues } from '../config/settings.js'
+import { startConfigOf } from '../config/start-config.js'
+import { version } from '../version.js'
 import { ApiClient } from './api-client.js'
 import { addClusterCommands } from './cluster-program.js'
 import type { ClusterAction, CommandFlags, CommandIo } from './command-context.js'
 import { kvDel, kvGet, kvPut, kvScan } from './kv-commands.js'
 import { errorLine } from './print-error.js'
-import { clientSettings, demoSettings, settingNames, startSettings } from './setting-values.js'
-import { CONFIG_SETTING, flagOf, resolveSettings, type SettingTable, type SettingValues } from './settings.js'
-import { startConfigOf } from './start-config.js'
-import { version } from './version.js'
 
 /**
  * The command line. A command that fails exits with status 1 and prints one line to standard error: a

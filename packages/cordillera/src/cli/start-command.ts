@@ -1,9 +1,9 @@
 import { CordilleraError, type Logger } from '@cordillera/base'
-import { keepHeapRoom } from './heap-room.js'
-import { createPinoLogger } from './pino-logger.js'
+import type { StartConfig } from '../config/start-config.js'
+import { createPinoLogger } from '../platform/pino-logger.js'
+import { type StartedNode, startNode } from '../startup/start.js'
+import { keepHeapRoom } from './heap-growth.js'
 import { printError } from './print-error.js'
-import { type StartedNode, startNode } from './start.js'
-import type { StartConfig } from './start-config.js'
 
 /**
  * `cordillera start`: one node for the life of this process.

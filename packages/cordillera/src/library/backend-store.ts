@@ -10,9 +10,9 @@ import type {
   WriteDone,
   WriteOperation,
   WriteWishes,
-} from './database/database-store.js'
-import type { KeySpan } from './database/key-span.js'
-import type { EmbeddedNode } from './embedded-node.js'
+} from '../database/database-store.js'
+import type { KeySpan } from '../database/key-span.js'
+import type { EmbeddedNode } from './standalone-node.js'
 
 /** No operation takes longer, except that it may first wait for its turn: then it is UNAVAILABLE or OUTCOME_UNKNOWN. */
 const TIMEOUT_MS = 30_000

@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
-import { type Answer, AnsweringNode, json, problem } from './testing/answering-node.js'
+import { type Answer, AnsweringNode, json, problem } from '../testing/fake-node.js'
 
 /** Operators' commands against a node that answers what it is told: what is sent, printed and waited for. */
 const node = new AnsweringNode()

@@ -1,12 +1,12 @@
 import { silentLogger } from '@cordillera/base'
-import { type EmbeddedNode, newWindow } from './embedded-node.js'
-import type { LogLevel } from './log-level.js'
-import { createPinoLogger } from './pino-logger.js'
-import { settingNames, startSettings } from './setting-values.js'
-import { resolveSettings } from './settings.js'
-import { startNode } from './start.js'
-import { type StartConfig, startConfigOf } from './start-config.js'
-import { SystemClock } from './system-clock.js'
+import type { LogLevel } from '../config/log-level.js'
+import { settingNames, startSettings } from '../config/setting-values.js'
+import { resolveSettings } from '../config/settings.js'
+import { type StartConfig, startConfigOf } from '../config/start-config.js'
+import { createPinoLogger } from '../platform/pino-logger.js'
+import { SystemClock } from '../platform/system-clock.js'
+import { startNode } from '../startup/start.js'
+import { type EmbeddedNode, newWindow } from './standalone-node.js'
 
 /**
  * What makes the node of a location a member of a cluster: one of these is enough. They mean what the flags of `cordillera start`

@@ -3,9 +3,9 @@ import { open, readdir, readFile, rename, rm } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { CordilleraError, type Key } from '@cordillera/base'
 import type { LostKeys } from '@cordillera/storage'
+import { syncDirectory } from '../platform/node-disk.js'
 import { copyDatabase } from './copy-database.js'
 import { mendTable, type TableFile } from './leveldb-files.js'
-import { syncDirectory } from './node-disk.js'
 import { describeSpan, listTables, nameOf, readTable } from './verify-tables.js'
 
 /**

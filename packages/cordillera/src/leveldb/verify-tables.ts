@@ -4,8 +4,8 @@ import { join } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
 import { splitKeyspace } from '@cordillera/ranges'
 import type { LostKeys } from '@cordillera/storage'
+import { awaitSpareDescriptors, isOutOfDescriptors } from '../platform/spare-descriptors.js'
 import { findDamagedBlocks, readManifest, type TableFile } from './leveldb-files.js'
-import { awaitSpareDescriptors, isOutOfDescriptors } from './spare-descriptors.js'
 
 /**
  * Verifies every table of a closed LevelDB database. Throws `STATE_DAMAGED` with the name of the

@@ -4,7 +4,7 @@ import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
-import { AnsweringNode, json, problem } from './testing/answering-node.js'
+import { AnsweringNode, json, problem } from '../testing/fake-node.js'
 
 /** The command line against a node that answers what it is told: what is sent, what is printed, and the exit status. */
 const node = new AnsweringNode()

@@ -1,9 +1,9 @@
 import { CordilleraError, type Logger } from '@cordillera/base'
 import { type NodeConfig, repairLogs, repairState } from '@cordillera/node'
-import { ClassicLevelEngine } from './classic-level-engine.js'
-import { copyDatabase } from './copy-database.js'
+import { ClassicLevelEngine } from '../leveldb/classic-level-engine.js'
+import { copyDatabase } from '../leveldb/copy-database.js'
+import { SystemClock } from '../platform/system-clock.js'
 import { DataDirectory } from './data-directory.js'
-import { SystemClock } from './system-clock.js'
 
 /**
  * Runs `start`. If it fails because stored data is damaged and the operator accepts the loss,

@@ -5,8 +5,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { silentLogger } from '@cordillera/base'
 import { afterEach, beforeEach, expect, it } from 'vitest'
+import type { StartConfig } from '../config/start-config.js'
 import { type StartedNode, startNode } from './start.js'
-import type { StartConfig } from './start-config.js'
 
 /** One whole node in this process, on a real disk and real sockets. (Processes and kills are tested in `test/`.) */
 let root: string

@@ -6,7 +6,7 @@ import {
   type ServerResponse,
 } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { runProgram } from '../program.js'
+import { runProgram } from '../cli/program.js'
 
 export interface Received {
   readonly method: string

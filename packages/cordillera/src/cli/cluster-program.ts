@@ -1,6 +1,6 @@
 import { type Command, Option } from 'commander'
-import { nodeCommand, nodeList, nodeShow, showStatus } from './cluster-commands.js'
 import type { ClusterAction } from './command-context.js'
+import { nodeCommand, nodeList, nodeShow, showStatus } from './node-commands.js'
 import { operatorCancel, operatorList, operatorShow } from './operator-commands.js'
 import {
   rangeExplain,

@@ -3,13 +3,13 @@ import { CordilleraError, SeededRandom, silentLogger } from '@cordillera/base'
 import { CordilleraNode } from '@cordillera/node'
 import type { StoredSpans } from '@cordillera/range-operations'
 import { defaultReplicasLimits } from '@cordillera/replicas'
-import { startAccepting } from './accept-damage.js'
+import { ClassicLevelEngine } from '../leveldb/classic-level-engine.js'
+import { SystemClock } from '../platform/system-clock.js'
+import { startAccepting } from '../startup/accept-damage.js'
+import { DataDirectory } from '../startup/data-directory.js'
+import { version } from '../version.js'
 import { AloneTransport } from './alone-transport.js'
-import { ClassicLevelEngine } from './classic-level-engine.js'
-import { DataDirectory } from './data-directory.js'
 import { OperationWindow } from './operation-window.js'
-import { SystemClock } from './system-clock.js'
-import { version } from './version.js'
 
 /** What databases of this process stand on and share: a node, alone or a member of a cluster, or a client of one. */
 export interface EmbeddedNode {

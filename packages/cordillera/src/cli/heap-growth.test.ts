@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { growingPercent } from './heap-room.js'
+import { growingPercent } from './heap-growth.js'
 
 const MIB = 1 << 20
 

@@ -1,11 +1,11 @@
 import { DEFAULT_KEYSPACE } from '@cordillera/ranges'
-import { Cordillera, type DatabaseOptions, type StoreOptions } from './database/database.js'
-import type { DatabaseStore } from './database/database-store.js'
-import { type EmbeddedNode, startEmbeddedNode } from './embedded-node.js'
+import { Cordillera, type DatabaseOptions, type StoreOptions } from '../database/database.js'
+import type { DatabaseStore } from '../database/database-store.js'
+import { NodeStore } from './backend-store.js'
 import { useNode } from './local-nodes.js'
 import { type MemberOptions, splitMemberOptions, startMemberNode } from './member-node.js'
-import { NodeStore } from './node-store.js'
 import { checkKeyspace, openKeyspace } from './open-keyspace.js'
+import { type EmbeddedNode, startEmbeddedNode } from './standalone-node.js'
 
 export interface OpenOptions<K, V> extends DatabaseOptions<K, V>, MemberOptions {
   /**

@@ -4,8 +4,8 @@ import { join } from 'node:path'
 import { CordilleraError, type Key } from '@cordillera/base'
 import type { EngineBatch, EngineIterator, EngineSnapshot, LostKeys, StateEngine } from '@cordillera/storage'
 import { ClassicLevel, type Iterator, type OpenOptions } from 'classic-level'
-import { assertNothingLost, clearDamagedBlocks, LOST, mendTables, readLostKeys } from './mend-tables.js'
-import { awaitSpareDescriptors, hasSpareDescriptors } from './spare-descriptors.js'
+import { awaitSpareDescriptors, hasSpareDescriptors } from '../platform/spare-descriptors.js'
+import { assertNothingLost, clearDamagedBlocks, LOST, mendTables, readLostKeys } from './repair-tables.js'
 import { verifyTables } from './verify-tables.js'
 
 /**

@@ -1,8 +1,8 @@
 import { CordilleraError } from '@cordillera/base'
 import { isKeyspaceName, keyspaceSpan, systemKey } from '@cordillera/ranges'
-import type { StoreOptions } from './database/database.js'
-import type { DatabaseStore } from './database/database-store.js'
-import { LevelError } from './database/level-error.js'
+import type { StoreOptions } from '../database/database.js'
+import type { DatabaseStore } from '../database/database-store.js'
+import { LevelError } from '../database/level-error.js'
 import { missing } from './local-nodes.js'
 
 /**

@@ -118,7 +118,7 @@ export class DemoNode {
   }
 }
 
-const BIN = fileURLToPath(new URL('./bin.js', import.meta.url))
+const BIN = fileURLToPath(new URL('../bin.js', import.meta.url))
 
 /** The node's own last words, when it had any. */
 function failureOf(number: number, logPath: string, reason: string): CordilleraError {

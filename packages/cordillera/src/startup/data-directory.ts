@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
 import { IDENTITY_FILE, makeRoomToOpen } from '@cordillera/node'
 import type { Disk, StateEngine } from '@cordillera/storage'
-import { NodeDisk } from './node-disk.js'
+import { NodeDisk } from '../platform/node-disk.js'
 
 /**
  * A node's data directory: `state/` (the state database), `log/` (segments of the Raft log), the identity's files, and

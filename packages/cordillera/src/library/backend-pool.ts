@@ -1,4 +1,4 @@
-import type { EmbeddedNode } from './embedded-node.js'
+import type { EmbeddedNode } from './standalone-node.js'
 
 /**
  * Nodes, or clients, that databases of this process share, by name: the first user starts one, the last to leave stops it, and who

@@ -1,8 +1,8 @@
 import { CordilleraError } from '@cordillera/base'
 import type { ClusterSettings } from '@cordillera/server'
+import { nearest } from '../config/settings.js'
 import { type ApiClient, jsonBody, withRemedy } from './api-client.js'
 import type { CommandArguments, CommandContext } from './command-context.js'
-import { nearest } from './settings.js'
 import { type Cell, formatTable } from './table.js'
 
 /**

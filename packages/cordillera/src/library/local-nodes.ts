@@ -1,10 +1,10 @@
 import { realpathSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
-import { DataDirectory } from './data-directory.js'
-import { LevelError } from './database/level-error.js'
-import { type EmbeddedNode, startEmbeddedNode } from './embedded-node.js'
-import { NodesInUse, type UsedNode } from './nodes-in-use.js'
+import { LevelError } from '../database/level-error.js'
+import { DataDirectory } from '../startup/data-directory.js'
+import { NodesInUse, type UsedNode } from './backend-pool.js'
+import { type EmbeddedNode, startEmbeddedNode } from './standalone-node.js'
 
 /**
  * The nodes of this process, by location: databases that are opened on one location share its node, which stops with the

@@ -3,10 +3,10 @@ import { createServer } from 'node:net'
 import { join, relative, resolve } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { CordilleraError } from '@cordillera/base'
+import type { demoSettings } from '../config/setting-values.js'
+import type { SettingValues } from '../config/settings.js'
 import type { CommandIo } from './command-context.js'
 import { DemoNode } from './demo-node.js'
-import type { demoSettings } from './setting-values.js'
-import type { SettingValues } from './settings.js'
 
 /**
  * `cordillera demo`: a local cluster, one process a node, on durable directories; run again it is the same cluster.

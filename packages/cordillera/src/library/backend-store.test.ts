@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
-import type { EmbeddedNode } from './embedded-node.js'
-import { NodeStore } from './node-store.js'
+import { NodeStore } from './backend-store.js'
 import { OperationWindow } from './operation-window.js'
+import type { EmbeddedNode } from './standalone-node.js'
 
 it('writes what a value was when it was put, though it waits for its turn and the memory is used again', () => {
   const written: string[] = []

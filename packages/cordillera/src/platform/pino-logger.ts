@@ -1,6 +1,6 @@
 import type { LogFields, Logger } from '@cordillera/base'
 import { destination, pino, stdSerializers, stdTimeFunctions } from 'pino'
-import type { LogLevel } from './log-level.js'
+import type { LogLevel } from '../config/log-level.js'
 
 /**
  * The log of a process: a line of JSON per event, with `time`, `level`, `pid` and `event` always present.
