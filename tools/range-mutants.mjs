@@ -26,8 +26,8 @@ export const rangeMutants = [
     name: 'follower-reads-what-it-has',
     row: 'thesis 6.4: a follower asks the leader first',
     file: 'packages/replicas/src/reads/replica-reads.ts',
-    find: "if (request.kind === 'timestamps') this.#waiting.add({ request, reply, indexMin: 0 })",
-    put: "if (request.kind === 'timestamps') this.#waiting.add({ request, reply, indexMin: 0 })\n    else if (core.role !== 'leader') this.#answer({ request, reply, indexMin: 0 })",
+    find: 'this.#byFollower.add(request, reply, decisions)',
+    put: 'this.#answer({ request, reply, indexMin: 0 })',
     test: 'packages/replicas',
   },
   {

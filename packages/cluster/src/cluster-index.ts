@@ -8,7 +8,7 @@ import {
   type Span,
   spanContains,
 } from '@cordillera/ranges'
-import { DescriptorCache } from '@cordillera/router'
+import { DescriptorCache } from '@cordillera/rpc'
 import type { LoadSplit } from './rules/cluster-picture.js'
 
 /**

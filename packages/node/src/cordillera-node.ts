@@ -10,11 +10,11 @@ import {
 } from '@cordillera/cluster'
 import { isUpkeepMethod, RangeUpkeep } from '@cordillera/range-operations'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import { Replicas, type SystemSeat } from '@cordillera/replicas'
-import { defaultRouterLimits, Router } from '@cordillera/router'
-import { PeerLinks } from '@cordillera/rpc'
+import { Replicas } from '@cordillera/replicas'
+import { Router } from '@cordillera/router'
+import { PeerLinks, RangeDirectory } from '@cordillera/rpc'
 import { RaftLog, type StateEngine, StateStore } from '@cordillera/storage'
-import { Oracle, Snapshots, TimestampClient } from '@cordillera/timestamps'
+import { Oracle, type Snapshots, type SystemRange, TimestampClient } from '@cordillera/timestamps'
 import type { ClusterInfo, NodeInfo, RangeInfo } from './admin.js'
 import { encodeWelcome } from './clients/client-messages.js'
 import { ClientRequests } from './clients/client-requests.js'
@@ -166,25 +166,31 @@ export class CordilleraNode {
     // Without HTTP there are no cursors that could outlive this process.
     const returnMs = config.httpAddress === '' ? 0 : CURSORS_RETURN_MS
     this.#oracle = new Oracle({ clock, logger, knownNodes: () => this.#nodeIds(), returnMs })
-    this.snapshots = new Snapshots({ clock, client: () => this.#timestamps })
-    this.#timestamps = new TimestampClient({
-      router: () => this.router,
+    const ranges = new RangeDirectory({
+      rangeCall: nodeRangeCall(nodeId, () => this.#replicas, links),
       clock,
-      systemReplica: () => {
-        const replica = this.#replicas.replica(SYSTEM_RANGE_ID)
-        return { replicaId: replica?.replicaId ?? 0, term: replica?.core.term ?? 0 }
-      },
-      reportSnapshots: () => this.snapshots.report(),
+      random,
+      onLost: (rangeId) => this.upkeep.onLost(rangeId),
+      onMissing: (key) => this.upkeep.onMissing(key),
+    })
+    this.#timestamps = new TimestampClient({
+      ranges,
+      clock,
+      systemReplica: () => this.#replicas.replica(SYSTEM_RANGE_ID),
       onSafePoint: (safePoint) => state.advanceSafePoint(safePoint),
       onSilent: () => {
         for (const replica of this.#replicas.replicas()) replica.refuseTimestampWaiters()
       },
     })
+    const { snapshots } = this.#timestamps
+    this.snapshots = snapshots
+    this.router = new Router({ ranges, snapshots, incarnation: identity.incarnation, clock, random, logger })
     this.#replicas = new Replicas({
       ...{ nodeId, clock, random, logger, log, state, links },
       limits: config.replicas,
       timestamps: this.#timestamps,
-      systemSeat: this.#systemSeat(),
+      oracle: this.#oracle,
+      onSystemLeadership: (range) => this.#onSystemLeadership(range),
       askOutcome: (lock, at) => this.router.transactions.outcomeOf(lock, at),
       ...(ports.observer?.replicas && { observer: ports.observer.replicas }),
       onDescriptors: (descriptors) => {
@@ -193,14 +199,6 @@ export class CordilleraNode {
       },
       onStoreChanged: () => this.#storeTalk.say(),
       onFatal: (error) => this.#fail(error),
-    })
-    this.router = new Router({
-      rangeCall: nodeRangeCall(nodeId, () => this.#replicas, links),
-      incarnation: identity.incarnation,
-      ...{ snapshots: this.snapshots, clock, random, logger },
-      limits: defaultRouterLimits,
-      onRouteLost: (rangeId) => this.upkeep.onLost(rangeId),
-      onRouteMissing: (key) => this.upkeep.onMissing(key),
     })
     this.#whereabouts = new Whereabouts({
       ...{ config, identity, router: this.router, links, transport, clock, logger, book, remembered },
@@ -250,6 +248,7 @@ export class CordilleraNode {
 
   metrics(): NodeMetrics {
     return takeMetrics({
+      timestamps: this.#timestamps,
       ...{ log: this.#log, state: this.#state, replicas: this.#replicas, router: this.router, links: this.#links },
     })
   }
@@ -483,20 +482,15 @@ export class CordilleraNode {
     return (token) => admissions.admit(token)
   }
 
-  /** What runs beside the leader of the system range. */
-  #systemSeat(): SystemSeat {
-    return {
-      onLeading: (leadership) => {
-        this.upkeep.onSystemLed()
-        this.#oracle.onLeading(leadership)
-        this.placement.driver.onLeading()
-      },
-      onLeadingEnded: () => {
-        this.#oracle.onLeadingEnded()
-        this.placement.driver.onLeadingEnded()
-      },
-      issue: (request) => this.#oracle.issue(request),
-      issueForWrites: (count) => this.#oracle.issueForWrites(count),
+  /** The oracle and the placement driver run on the leader of the system range. */
+  #onSystemLeadership(range: SystemRange | undefined): void {
+    if (range === undefined) {
+      this.#oracle.onLeadingEnded()
+      this.placement.driver.onLeadingEnded()
+    } else {
+      this.upkeep.onSystemLed()
+      this.#oracle.onLeading(range)
+      this.placement.driver.onLeading()
     }
   }
 }

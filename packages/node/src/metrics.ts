@@ -2,6 +2,7 @@ import type { Replicas, SpaceLevel, StoreCondition } from '@cordillera/replicas'
 import type { Router, RouterStats } from '@cordillera/router'
 import type { PeerLinks } from '@cordillera/rpc'
 import type { RaftLog, StateStore } from '@cordillera/storage'
+import type { TimestampClient } from '@cordillera/timestamps'
 
 /** Cumulative counters (names end in `Total`) and gauges of one node; flat, never one per range. */
 export interface NodeMetrics {
@@ -17,6 +18,7 @@ export function takeMetrics(parts: {
   readonly state: StateStore
   readonly replicas: Replicas
   readonly router: Router
+  readonly timestamps: TimestampClient
   readonly links: PeerLinks
 }): NodeMetrics {
   const { log, state, replicas, router, links } = parts
@@ -67,16 +69,22 @@ export function takeMetrics(parts: {
     peerBytesSentTotal: peers.bytesSent,
     peerFramesReceivedTotal: peers.framesReceived,
     peerBytesReceivedTotal: peers.bytesReceived,
-    ...routerNumbers(router.stats),
+    ...routerNumbers(router.stats, parts.timestamps),
   }
 }
 
-function routerNumbers({ operationsWaiting, operationBytesWaiting, ...counters }: RouterStats): Record<string, number> {
+/** The router's counters include the requests for timestamps. */
+function routerNumbers(
+  { operationsWaiting, operationBytesWaiting, ...counters }: RouterStats,
+  timestamps: TimestampClient,
+): Record<string, number> {
   const flat: Record<string, number> = {
     routerOperationsWaiting: operationsWaiting,
     routerOperationBytesWaiting: operationBytesWaiting,
   }
-  for (const [name, value] of Object.entries(counters))
-    flat[`router${name[0]!.toUpperCase()}${name.slice(1)}Total`] = value
+  for (const [name, value] of [...Object.entries(counters), ...Object.entries(timestamps.stats)]) {
+    const metric = `router${name[0]!.toUpperCase()}${name.slice(1)}Total`
+    flat[metric] = (flat[metric] ?? 0) + value
+  }
   return flat
 }

@@ -1,8 +1,9 @@
 import { type Clock, type CordilleraError, type Key, type Logger, paced, type Version } from '@cordillera/base'
 import { spanContains, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import type { Replica, Replicas } from '@cordillera/replicas'
-import type { Router, SnapshotSource } from '@cordillera/router'
+import type { Router } from '@cordillera/router'
 import type { StateStore } from '@cordillera/storage'
+import type { SnapshotSource } from '@cordillera/timestamps'
 
 /**
  * Deletes expired entries to free their disk space. Readers do not see them, deleted or not.

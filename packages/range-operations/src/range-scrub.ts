@@ -9,8 +9,8 @@ import {
 } from '@cordillera/base'
 import type { Descriptor, ReplicaPlace } from '@cordillera/ranges'
 import type { Replicas } from '@cordillera/replicas'
-import type { SnapshotSource } from '@cordillera/router'
 import type { PeerLinks } from '@cordillera/rpc'
+import type { SnapshotSource } from '@cordillera/timestamps'
 import type { RangeFinder } from './range-finder.js'
 import { type ReplicaHash, ReplicaHasher } from './replica-hash.js'
 

@@ -1,12 +1,12 @@
 import { ManualClock } from '@cordillera/base'
 import { ENTRY_HEADER_BYTES, type RaftGroup } from '@cordillera/raft-core'
 import { applyEntry, DedupTable, WriteBlockBuilder } from '@cordillera/ranges'
+import type { TimestampClaim, TimestampWaiter } from '@cordillera/timestamps'
 import { describe, expect, it } from 'vitest'
 import { LeaderWrites } from './leader-writes.js'
 import { type PendingBlock, Proposals } from './proposals.js'
 import { AgedTimestamps } from './reads/aged-timestamps.js'
 import { TimestampOrder } from './timestamp-order.js'
-import type { TimestampClaim, TimestampWaiter } from './timestamp-source.js'
 
 const descriptor = { rangeId: 2, start: '', end: null, epoch: { version: 1, confVersion: 1 }, replicas: [] }
 

@@ -2,10 +2,10 @@ import type { Term, Version } from '@cordillera/base'
 import { ENTRY_HEADER_BYTES, type RaftGroup } from '@cordillera/raft-core'
 import { joinBlocks } from '@cordillera/ranges'
 import type { RefusedReply } from '@cordillera/rpc'
+import type { TimestampClaim, TimestampWaiter } from '@cordillera/timestamps'
 import type { PendingBlock, Proposals } from './proposals.js'
 import type { ReplicaHost } from './replica-host.js'
 import type { TimestampOrder } from './timestamp-order.js'
-import type { TimestampClaim, TimestampWaiter } from './timestamp-source.js'
 
 /**
  * A leader's writes on their way into the log: they gather, are claimed when a request for timestamps leaves, and are
@@ -59,7 +59,7 @@ export class LeaderWrites implements TimestampWaiter {
    * block joins the waiting ones instead if its timestamps are too old for `TimestampOrder`, if
    * writes are held back, or if another such block is waiting.
    */
-  addStamped(block: PendingBlock, first: Version): void {
+  addWithTimestamps(block: PendingBlock, first: Version): void {
     const { order, core, host } = this.#parts
     if (this.#late === undefined && !host.isHoldingWrites && order.admitsOlder(first, core.term)) {
       this.propose(first, block.count, [block])

@@ -1,13 +1,13 @@
 import type { NodeId, ReplicaId, Version } from '@cordillera/base'
 import type { Message, Ready } from '@cordillera/raft-core'
 import type { Intent } from '@cordillera/ranges'
-import type { DecidedReply, RangeReply, RangeRequest, TimestampsRequest } from '@cordillera/rpc'
+import type { DecidedReply, RangeReply, RangeRequest } from '@cordillera/rpc'
 import type { ReplicaState } from '@cordillera/storage'
+import type { TimestampIssuer, TimestampWaiter } from '@cordillera/timestamps'
+import type { PiggybackedTimestamps } from './piggybacked-timestamps.js'
 import type { Quarantine } from './quarantine.js'
 import type { AgedTimestamps } from './reads/aged-timestamps.js'
 import type { Replica } from './replica.js'
-import type { TimestampWaiter } from './timestamp-source.js'
-import type { WriteStamps } from './write-stamps.js'
 
 /** Sees what replicas do, as they do it: for checkers. It must not change anything, nor throw. */
 export interface ReplicaObserver {
@@ -64,13 +64,8 @@ export interface ReplicaHost {
   askOutcome(lock: Intent, at: Version): Promise<DecidedReply>
   /** Has a timestamp that is ten minutes old. Leaders put it into entries. */
   readonly aged: AgedTimestamps
-  /** Timestamps that come with writes. */
-  readonly stamps: WriteStamps
-  /** Undefined: timestamps cannot be given out yet. */
-  issueTimestamps(
-    replica: Replica,
-    request: TimestampsRequest,
-  ): { readonly first: Version; readonly safePoint: Version } | undefined
+  readonly piggybacked: PiggybackedTimestamps
+  readonly oracle: TimestampIssuer
 }
 
 export interface ReplicaLimits {

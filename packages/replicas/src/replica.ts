@@ -20,11 +20,14 @@ import {
   meetsOnlyClosedIntents,
   OUTCOME_LOCKED,
   type ReplicaChange,
+  SYSTEM_RANGE_ID,
   type VersionedValue,
   WriteBlockBuilder,
 } from '@cordillera/ranges'
-import type { RangeReply, RangeRequest, RefusedReply, TimestampsRequest, WriteRequest } from '@cordillera/rpc'
+import type { Asker, RangeRequest, RefusedReply, WriteRequest } from '@cordillera/rpc'
 import type { GroupLog, ReplicaState, StateStore } from '@cordillera/storage'
+import type { SystemRange } from '@cordillera/timestamps'
+import { answerTimestamps, type LeadershipCheck } from '@cordillera/timestamps'
 import { CommittedEntries } from './committed-entries.js'
 import { EntryApplier } from './entry-applier.js'
 import { LeaderWrites } from './leader-writes.js'
@@ -34,7 +37,6 @@ import { ReplicaReads } from './reads/replica-reads.js'
 import type { ReplicaHost, ReplicaLimits, ReplicaObserver } from './replica-host.js'
 import type { RequestSampler } from './request-sampler.js'
 import { TimestampOrder } from './timestamp-order.js'
-import type { SystemLeadership } from './timestamp-source.js'
 
 /**
  * One replica: a Raft group's core, its log and its part of the state, and the requests that wait for them.
@@ -53,7 +55,7 @@ const NONE: readonly never[] = []
 /** More than a range has replicas that come and go at a time. */
 const STRANGERS_MAX = 16
 
-export class Replica implements SystemLeadership {
+export class Replica implements SystemRange, LeadershipCheck {
   readonly core: RaftGroup
   readonly log: GroupLog
   readonly state: ReplicaState
@@ -105,7 +107,7 @@ export class Replica implements SystemLeadership {
     this.#observer = parts.observer
     const { core, state, store, host } = parts
     // One of each for all parts: there are thousands of replicas.
-    const refused = (reason: RefusedReply['reason']): RefusedReply => this.#refused(reason)
+    const refused = (reason: RefusedReply['reason']): RefusedReply => this.refused(reason)
     const wake = (): void => host.markDirty(this)
     const applier = new EntryApplier({
       state,
@@ -151,7 +153,6 @@ export class Replica implements SystemLeadership {
         const leader = this.core.role === 'leader' ? 0 : this.nodeOf(this.core.leader)
         return leader !== 0 && host.call(leader, request, onReply)
       },
-      issue: (request) => this.#issue(request),
       wake,
       refused,
       onUnreadable: (error) => host.quarantine.onUnreadable(this, error),
@@ -216,7 +217,7 @@ export class Replica implements SystemLeadership {
   execute(request: RangeRequest, reply: ReplyTo): void {
     const refusal = this.#decideRefusal(request)
     if (refusal !== undefined) {
-      reply(this.#refused(refusal))
+      reply(this.refused(refusal))
       return
     }
     this.requestsSinceTick++
@@ -229,7 +230,7 @@ export class Replica implements SystemLeadership {
         } else this.#take(request, reply)
         return
       case 'timestamps':
-        this.#askTimestamps(request, reply)
+        answerTimestamps(request, this, this.#host.oracle, reply)
         break
       default:
         if (request.kind === 'read' || request.kind === 'scan')
@@ -242,9 +243,9 @@ export class Replica implements SystemLeadership {
 
   #take(request: WriteRequest, reply: ReplyTo): void {
     const block: PendingBlock = { block: request.block, count: request.count, reply }
-    const first = this.#host.stamps.onArrived(request)
+    const first = this.#host.piggybacked.onArrived(request)
     if (first === 0) this.#writes.add(block)
-    else this.#writes.addStamped(block, first)
+    else this.#writes.addWithTimestamps(block, first)
   }
 
   /** Who waits for a lock asks again and again: that costs no entry. */
@@ -262,7 +263,8 @@ export class Replica implements SystemLeadership {
       return this.#writes.bytes + request.block.length > this.#limits.pendingBytesMax ? 'overloaded' : undefined
     }
     if (this.#reads.size >= this.#limits.readsMax) return 'overloaded'
-    if (request.kind === 'timestamps' || request.kind === 'index') return undefined
+    if (request.kind === 'timestamps') return request.rangeId === SYSTEM_RANGE_ID ? undefined : 'not-ready'
+    if (request.kind === 'index') return undefined
     return request.epochVersion === this.descriptor.epoch.version ? undefined : 'epoch-mismatch'
   }
 
@@ -337,7 +339,7 @@ export class Replica implements SystemLeadership {
       ? undefined
       : this.core.propose(encodeAdminCommand(command, ENTRY_HEADER_BYTES), 'admin')
     if (result?.kind !== 'proposed') {
-      reply(this.#refused(result?.reason === 'overloaded' ? 'overloaded' : 'not-leader'))
+      reply(this.refused(result?.reason === 'overloaded' ? 'overloaded' : 'not-leader'))
       return
     }
     this.#proposals.add(result.index, result.term, [{ block: NO_BYTES, count: 0, reply }])
@@ -416,16 +418,13 @@ export class Replica implements SystemLeadership {
     this.#writes.propose(version, 1, [{ block, count: 1, reply }])
   }
 
-  /** The request itself may be the confirmation: it left its node after those it is for had begun to wait. */
-  #askTimestamps(request: TimestampsRequest, reply: ReplyTo): void {
-    const issued = this.core.isConfirmedBy(request.replicaId, request.term) ? this.#issue(request) : undefined
-    if (issued === undefined) this.#reads.add(request, reply)
-    else reply(issued)
+  isConfirmedBy({ replicaId, term }: Asker): boolean {
+    return this.core.isConfirmedBy(replicaId, term)
   }
 
-  #issue(request: TimestampsRequest): RangeReply | undefined {
-    const issued = this.#host.issueTimestamps(this, request)
-    return issued && { kind: 'timestamps', ...issued }
+  confirm(entries: 'committed' | 'proposed', done: ReplyTo): void {
+    this.#reads.confirm(entries === 'proposed' ? this.core.lastIndex : 0, done)
+    this.#host.markDirty(this)
   }
 
   #onReplicasChanged(): void {
@@ -500,7 +499,7 @@ export class Replica implements SystemLeadership {
     }
   }
 
-  #refused(reason: RefusedReply['reason']): RefusedReply {
+  refused(reason: RefusedReply['reason']): RefusedReply {
     return {
       kind: 'refused',
       reason,

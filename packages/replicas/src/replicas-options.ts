@@ -3,9 +3,9 @@ import type { Message } from '@cordillera/raft-core'
 import type { Descriptor, Intent } from '@cordillera/ranges'
 import type { DecidedReply, RangeReply, RangeRequest, SnapshotMessage } from '@cordillera/rpc'
 import type { RaftLog, StateStore } from '@cordillera/storage'
+import type { SystemRange, TimestampIssuer, TimestampSource } from '@cordillera/timestamps'
 import type { ReplicaObserver } from './replica-host.js'
 import { defaultStoreLimits, type StoreLimits, type StoreReport } from './store/store-watch.js'
-import type { SystemSeat, TimestampSource } from './timestamp-source.js'
 
 /** The way to other nodes; what `PeerLinks` offers. */
 export interface ReplicaLinks {
@@ -25,7 +25,13 @@ export interface ReplicasOptions {
   readonly links: ReplicaLinks
   readonly limits: ReplicasLimits
   readonly timestamps: TimestampSource
-  readonly systemSeat: SystemSeat
+  /** This node's oracle. It issues timestamps only while this store leads the system range. */
+  readonly oracle: TimestampIssuer
+  /**
+   * Called with the system range once this store leads it and has applied all entries of earlier
+   * terms. Called with undefined when it no longer leads.
+   */
+  readonly onSystemLeadership: (range: SystemRange | undefined) => void
   /** What a transaction has come to, as its record says: see `OutcomeRequest` of wire. Rejects when that cannot be had. */
   readonly askOutcome: (lock: Intent, at: Version) => Promise<DecidedReply>
   readonly observer?: ReplicaObserver

@@ -9,14 +9,16 @@ import {
 } from '@cordillera/base'
 import type { Message, Ready } from '@cordillera/raft-core'
 import { checkWriteBlock, type Descriptor, type Intent, type RangeRecovery, SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import type { DecidedReply, RangeReply, RangeRequest, SnapshotMessage, TimestampsRequest } from '@cordillera/rpc'
+import type { DecidedReply, RangeReply, RangeRequest, SnapshotMessage } from '@cordillera/rpc'
 import type { ReplicaState } from '@cordillera/storage'
+import type { TimestampIssuer, TimestampWaiter } from '@cordillera/timestamps'
 import { AbsorbedRanges } from './absorbed-ranges.js'
 import { Campaigns, turnToCampaign } from './campaigns.js'
 import { destroyReplica } from './destroy-replica.js'
 import { LeadershipMover } from './leadership-mover.js'
 import { beginSplitLog, forgetOrphans, isOutdated, isRightHalf, openRaftGroup } from './open-raft-group.js'
 import { EarlyVotes } from './pending-vote-requests.js'
+import { PiggybackedTimestamps } from './piggybacked-timestamps.js'
 import type { ReplyTo } from './proposals.js'
 import { Quarantine, type SilencedReplica } from './quarantine.js'
 import { AwakeGroups } from './quiescence.js'
@@ -32,8 +34,6 @@ import { TokenBucket } from './snapshots/token-bucket.js'
 import { LogRetention } from './store/log-retention.js'
 import { type StoreWatch, watchStores } from './store/store-watch.js'
 import { type ChooseFirstWrite, succeed } from './succession.js'
-import type { TimestampWaiter } from './timestamp-source.js'
-import { WriteStamps } from './write-stamps.js'
 
 /** Long enough for one transfer to time out and a second one to succeed. */
 const DRAIN_STUCK_MS = 1_500
@@ -65,7 +65,7 @@ export class Replicas implements ReplicaHost {
   readonly #early = new EarlyVotes()
   readonly absorbed: AbsorbedRanges
   readonly #loop: ReadyLoop
-  readonly stamps: WriteStamps
+  readonly piggybacked: PiggybackedTimestamps
   readonly aged: AgedTimestamps
   /** How fit this store and the others are. */
   readonly stores: StoreWatch
@@ -93,10 +93,7 @@ export class Replicas implements ReplicaHost {
       onReplicaFailed: (replica, error) => this.quarantine.onFailed(replica, error),
       onFatal: (error) => this.onFatal(error),
     })
-    this.stamps = new WriteStamps({
-      replica: (rangeId) => this.#byRange.get(rangeId),
-      issue: (count) => options.systemSeat.issueForWrites(count),
-    })
+    this.piggybacked = new PiggybackedTimestamps(options.oracle, () => this.#byRange.get(SYSTEM_RANGE_ID))
     this.campaigns = new Campaigns(options.limits.electionTimeoutTicks, (replica) => this.campaign(replica))
     this.#awake = new AwakeGroups({
       ...{ nodeId: options.nodeId, links: options.links },
@@ -277,7 +274,7 @@ export class Replicas implements ReplicaHost {
     // Nothing is applied here before it is on the disk, which does not answer.
     if (core.role !== 'leader' && this.stores.report.condition === 'stalled') replica.abandonProposals()
     if (core.role === 'leader') this.counts.leaderChanges++
-    else if (descriptor.rangeId === SYSTEM_RANGE_ID) this.#options.systemSeat.onLeadingEnded()
+    else if (descriptor.rangeId === SYSTEM_RANGE_ID) this.#options.onSystemLeadership(undefined)
     this.#options.logger.debug('role-changed', {
       rangeId: descriptor.rangeId,
       role: core.role,
@@ -365,14 +362,11 @@ export class Replicas implements ReplicaHost {
   }
 
   onLeadershipUsable(replica: Replica): void {
-    if (replica.descriptor.rangeId === SYSTEM_RANGE_ID) this.#options.systemSeat.onLeading(replica)
+    if (replica.descriptor.rangeId === SYSTEM_RANGE_ID) this.#options.onSystemLeadership(replica)
   }
 
-  issueTimestamps(
-    replica: Replica,
-    request: TimestampsRequest,
-  ): { readonly first: Version; readonly safePoint: Version } | undefined {
-    return replica.descriptor.rangeId === SYSTEM_RANGE_ID ? this.#options.systemSeat.issue(request) : undefined
+  get oracle(): TimestampIssuer {
+    return this.#options.oracle
   }
 
   /**
@@ -481,7 +475,7 @@ export class Replicas implements ReplicaHost {
     this.#awake.delete(replica)
     this.#sender.forget(replica)
     replica.close()
-    if (replica.descriptor.rangeId === SYSTEM_RANGE_ID) this.#options.systemSeat.onLeadingEnded()
+    if (replica.descriptor.rangeId === SYSTEM_RANGE_ID) this.#options.onSystemLeadership(undefined)
   }
 
   #openReplica(state: ReplicaState): void {

@@ -9,7 +9,7 @@ import { assert, type Term, type Version } from '@cordillera/base'
  *
  * 1. *A write's timestamp is asked for after the write arrived, and in the term in which it is proposed*: a claim is made
  *    as its request leaves, takes the writes that are there, and notes the term, which `admits` compares. An answer is for
- *    nobody who came after the request had left (`LeaderWrites`). One that a gateway brings (`WriteStamps`) was asked for after the
+ *    nobody who came after the request had left (`LeaderWrites`). One that a gateway brings (`PiggybackedTimestamps`) was asked for after the
  *    write had come to the gateway; `admitsOlder` wants it to be above one that was asked for in the term: as good as asked for then.
  * 2. *Entries are proposed in the order of their timestamps*: `admits` wants more than everything proposed here.
  * 3. *A write's timestamp is above every read that was begun here*: a read first raises the floor to its S; `admits` wants

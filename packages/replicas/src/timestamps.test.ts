@@ -165,14 +165,14 @@ describe('the leader of the system range', () => {
     const { stores } = await open()
     const leader = stores.leaderOf(system(stores).rangeId)!
     const { core, state } = leader.replicas.replica(1)!
-    expect(leader.seat.leadership?.term).toBe(core.term)
+    expect(leader.issuer.leadership?.term).toBe(core.term)
     expect(state.appliedTerm).toBe(core.term)
     const others = [...stores.stores.values()].filter((store) => store !== leader)
-    for (const { seat } of others) expect(seat.leadership).toBeUndefined()
+    for (const { issuer } of others) expect(issuer.leadership).toBeUndefined()
     cutOff(stores, leader)
-    await stores.until(() => others.some(({ seat }) => seat.leadership !== undefined), 'another one leads')
+    await stores.until(() => others.some(({ issuer }) => issuer.leadership !== undefined), 'another one leads')
     stores.cutOff.clear()
-    await stores.until(() => leader.seat.leadership === undefined, 'the former one has heard')
+    await stores.until(() => leader.issuer.leadership === undefined, 'the former one has heard')
   })
 
   it('gives out timestamps at once when the request shows that it still leads, else after a round', async () => {
@@ -194,12 +194,12 @@ describe('the leader of the system range', () => {
     const leader = stores.leaderOf(1)!
     const { term } = leader.replicas.replica(1)!.core
     const [isWritten, asked] = [{ value: false }, { count: 0 }]
-    const { seat } = leader
-    const issue = seat.issue.bind(seat)
-    seat.issue = (request) => {
+    const { issuer } = leader
+    const issue = issuer.issue.bind(issuer)
+    issuer.issue = (request) => {
       asked.count++
       if (isWritten.value) return issue(request)
-      seat.leadership!.propose(1_000_000 + asked.count, '\0oracle', new Uint8Array(1), (isApplied) => {
+      issuer.leadership!.propose(1_000_000 + asked.count, '\0oracle', new Uint8Array(1), (isApplied) => {
         isWritten.value = isApplied
       })
       return undefined
@@ -207,7 +207,7 @@ describe('the leader of the system range', () => {
     const replies = begin(leader, ask(leader.nodeId, term))
     await stores.until(() => replies.length > 0, 'an answer')
     expect([replies, asked.count]).toEqual([[expect.objectContaining({ kind: 'timestamps' })], 2])
-    seat.issue = () => undefined
+    issuer.issue = () => undefined
     const refused = begin(leader, ask(leader.nodeId, term))
     await stores.until(() => refused.length > 0, 'a refusal')
     expect(refused).toMatchObject([{ kind: 'refused', reason: 'not-ready' }])
@@ -229,7 +229,7 @@ describe('the leader of the system range', () => {
     stores.cutOff.clear()
     await stores.until(() => replies.every(({ length }) => length > 0), 'answers')
     for (const reply of replies.flat()) expect(reply).toMatchObject({ kind: 'refused' })
-    expect(former.seat.next).toBe(1000)
+    expect(former.issuer.next).toBe(1000)
   })
 
   it('proposes what the oracle writes above timestamps that are on their way, which are asked for again', async () => {
@@ -240,19 +240,19 @@ describe('the leader of the system range', () => {
     await stores.until(() => stores.oracle.onTheWay === 1, 'the write has its timestamp')
     const version = stores.oracle.take()
     const ends: boolean[] = []
-    leader.seat.leadership!.propose(version, '\x00b', new Uint8Array(1), (isApplied) => ends.push(isApplied))
+    leader.issuer.leadership!.propose(version, '\x00b', new Uint8Array(1), (isApplied) => ends.push(isApplied))
     stores.oracle.deliver()
     await stores.until(() => ends.length + written.length === 2, 'both')
     expect(ends).toEqual([true])
     expect(versionOf(written[0])).toBeGreaterThan(version)
-    expect(leader.seat.leadership!.get('\x00b')).toMatchObject({ version })
+    expect(leader.issuer.leadership!.get('\x00b')).toMatchObject({ version })
     expect(leader.fatal).toEqual([])
   })
 
   it('says that a proposal never applies when another leader’s entry has taken its place', async () => {
     const { stores } = await open()
     const former = stores.leaderOf(1)!
-    const { leadership } = former.seat
+    const { leadership } = former.issuer
     cutOff(stores, former)
     const ends: boolean[] = []
     leadership!.propose(stores.oracle.take(), '\x00b', new Uint8Array(1), (isApplied) => ends.push(isApplied))

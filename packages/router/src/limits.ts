@@ -22,9 +22,6 @@ export interface RouterLimits {
   readonly pastRequestsInFlightMax: number
   /** How often deadlines are looked at: an answer may be this much later than its deadline. */
   readonly sweepMs: number
-  /** The first pause after a refusal; it doubles up to the maximum until a request succeeds. Half of it is jitter. */
-  readonly backoffMinMs: number
-  readonly backoffMaxMs: number
   /** For so long after a range's disks were found to be full, values for it are refused without asking again. */
   readonly diskFullMs: number
   /** A write, or lock, that met a lock is sent again after a random pause of up to so long. */
@@ -38,11 +35,6 @@ export interface RouterLimits {
   readonly outcomeMs: number
   /** What is left to do for a transaction once its caller has an answer is tried for so long; then others see to it. */
   readonly transactionEndMs: number
-  /**
-   * A leader that leaves a request unanswered for so long is asked nothing further before another replica was asked
-   * who leads. Above the longest fsync that one wants to sit out, below the time that a client waits.
-   */
-  readonly silentLeaderMs: number
 }
 
 export const defaultRouterLimits: RouterLimits = {
@@ -53,12 +45,9 @@ export const defaultRouterLimits: RouterLimits = {
   requestsInFlightMax: 2,
   pastRequestsInFlightMax: 32,
   sweepMs: 50,
-  backoffMinMs: 10,
-  backoffMaxMs: 250,
   diskFullMs: 250,
   lockPauseMs: 10,
   lockWaitMs: 1_000,
   outcomeMs: 2_000,
   transactionEndMs: 2_000,
-  silentLeaderMs: 1000,
 }

@@ -1,9 +1,9 @@
 import type { Version } from '@cordillera/base'
 import { SESSION_ENDED, type Session, WriteBlockBuilder } from '@cordillera/ranges'
+import type { RangeCall } from '@cordillera/rpc'
+import type { SnapshotSource } from '@cordillera/timestamps'
 import { OutstandingSequences } from './outstanding.js'
-import type { RangeCall } from './range-call.js'
 import type { Route } from './route.js'
-import type { SnapshotSource } from './snapshot-source.js'
 
 /** A closing router tells at most this many ranges. The others evict its session later. */
 const ENDED_RANGES_MAX = 256

@@ -14,7 +14,7 @@ import {
   WriteBlockBuilder,
   type WriteGuard,
 } from '@cordillera/ranges'
-import type { DecidedReply, RangeRequest, ScannedReply, TimestampsReply, TimestampsRequest } from '@cordillera/rpc'
+import type { DecidedReply, RangeRequest, ScannedReply } from '@cordillera/rpc'
 import type { Numbering } from './numbering.js'
 import type { Route } from './route.js'
 
@@ -34,10 +34,10 @@ export type Done<Result> = (error: CordilleraError | undefined, result: Result) 
 export type BatchState = 'waiting' | 'in-flight' | 'parked' | 'finished'
 
 /** What waits and is bounded together. `past`: reads at a snapshot, of keys or of pages. */
-export type Lane = 'timestamps' | 'outcome' | 'write' | 'read' | 'past'
+export type Lane = 'outcome' | 'write' | 'read' | 'past'
 
 export abstract class PendingBatch<Result> {
-  abstract readonly kind: 'write' | 'read' | 'scan' | 'timestamps' | 'outcome'
+  abstract readonly kind: 'write' | 'read' | 'scan' | 'outcome'
   abstract readonly lane: Lane
   state: BatchState = 'waiting'
   /** Bytes of keys and values, answered operations included until the batch is finished. */
@@ -396,39 +396,7 @@ export class OutcomeBatch extends PendingBatch<DecidedReply | undefined> {
   }
 }
 
-/** What a request for timestamps says, determined when it leaves. */
-export type TimestampsNeeded = Omit<TimestampsRequest, 'kind' | 'rangeId' | 'nodeId'>
-
-/** A request for timestamps; it shares no request, and is prepared anew for each sending. */
-export class TimestampsBatch extends PendingBatch<TimestampsReply | undefined> {
-  readonly kind = 'timestamps'
-  readonly lane = 'timestamps'
-  protected readonly absent = undefined
-  #prepare: (() => TimestampsNeeded) | undefined
-
-  begin(prepare: () => TimestampsNeeded, deadlineMs: number, done: Done<TimestampsReply | undefined>): void {
-    this.#prepare = prepare
-    this.append(0, deadlineMs, done)
-  }
-
-  /** Called once for every sending: only its own answer counts. */
-  takeRequest(): RangeRequest {
-    const { self, rangeId } = this.route
-    return { kind: 'timestamps', rangeId, nodeId: self, ...this.#prepare!() }
-  }
-
-  /** The other half of a new batch for the same request. */
-  takeOperations(
-    take: (prepare: () => TimestampsNeeded, deadlineMs: number, done: Done<TimestampsReply | undefined>) => void,
-  ): void {
-    const [done] = this.dones
-    this.dones = []
-    this.live = 0
-    if (done !== undefined) take(this.#prepare!, this.deadlinesMs[0]!, done)
-  }
-}
-
-export type AnyBatch = WriteBatch | ReadBatch | ScanBatch | TimestampsBatch | OutcomeBatch
+export type AnyBatch = WriteBatch | ReadBatch | ScanBatch | OutcomeBatch
 
 function addCommand(builder: WriteBlockBuilder, command: Command): void {
   const { sequence, key, guard } = command

@@ -1,6 +1,6 @@
-import type { Key, NodeId, RangeId } from '@cordillera/base'
+import type { Key, RangeId } from '@cordillera/base'
 import type { Descriptor } from '@cordillera/ranges'
-import { DescriptorCache } from './descriptor-cache.js'
+import type { DescriptorCache } from '@cordillera/rpc'
 import type { AnyBatch } from './pending-batch.js'
 import { Route, type RouteContext } from './route.js'
 
@@ -11,19 +11,13 @@ import { Route, type RouteContext } from './route.js'
 export class RouteTable {
   readonly homeless: Route
   readonly #context: RouteContext
-  readonly #onResume: (route: Route) => void
-  readonly #cache = new DescriptorCache()
+  readonly #cache: DescriptorCache
   readonly #routes = new Map<RangeId, Route>()
 
-  constructor(context: RouteContext, onResume: (route: Route) => void) {
+  constructor(context: RouteContext) {
+    this.#cache = context.ranges.cache
     this.#context = context
-    this.#onResume = onResume
-    this.homeless = new Route(undefined, context, onResume)
-  }
-
-  /** In order of keys. */
-  descriptors(): Iterable<Descriptor> {
-    return this.#cache.all()
+    this.homeless = new Route(undefined, context)
   }
 
   routes(): Iterable<Route> {
@@ -42,45 +36,25 @@ export class RouteTable {
     return descriptor === undefined ? this.homeless : this.#routeTo(descriptor)
   }
 
-  leaderOf(rangeId: RangeId): NodeId {
-    return this.#routes.get(rangeId)?.leader.settledNode ?? 0
+  get(rangeId: RangeId): Route | undefined {
+    return this.#routes.get(rangeId)
   }
 
-  /**
-   * Takes descriptors in. Returns the waiting batches that they concern, in order of age: the caller routes them anew,
-   * now that all the news are known.
-   */
-  learn(descriptors: Iterable<Descriptor>): AnyBatch[] {
-    const stale: AnyBatch[] = []
-    const news = [...descriptors]
-    // A range that was cut out of another one is probably led where that one is. Asked before anything is replaced.
-    const formerLeaders = news.map(({ start }) => this.leaderOf(this.#cache.find(start)?.rangeId ?? 0))
-    for (const [i, descriptor] of news.entries()) {
-      const replaced = this.#cache.tryLearn(descriptor)
-      if (replaced === undefined) continue
-      for (const { rangeId } of replaced) if (rangeId !== descriptor.rangeId) stale.push(...this.#drop(rangeId))
-      stale.push(...(this.#routes.get(descriptor.rangeId)?.setDescriptor(descriptor) ?? []))
-      const leader = formerLeaders[i]!
-      if (descriptor.replicas.some(({ nodeId }) => nodeId === leader)) this.#routeTo(descriptor).leader.guess(leader)
+  /** Updates the routes of outdated ranges. Returns the batches to route again, oldest first. */
+  update(outdated: readonly RangeId[]): AnyBatch[] {
+    const stale = this.homeless.takeWaiting()
+    for (const rangeId of outdated) {
+      const descriptor = this.#cache.get(rangeId)
+      if (descriptor === undefined) stale.push(...this.#drop(rangeId))
+      else stale.push(...(this.#routes.get(rangeId)?.setDescriptor(descriptor) ?? []))
     }
-    stale.push(...this.homeless.takeWaiting())
     return stale.sort((a, b) => a.sequence - b.sequence)
-  }
-
-  learnLeader(rangeId: RangeId, node: NodeId): void {
-    const descriptor = this.#cache.get(rangeId)
-    if (descriptor !== undefined) this.#routeTo(descriptor).leader.onLearned(node)
-  }
-
-  /** Ends every pause. */
-  close(): void {
-    for (const route of this.#routes.values()) route.leader.close()
   }
 
   #routeTo(descriptor: Descriptor): Route {
     let route = this.#routes.get(descriptor.rangeId)
     if (route === undefined) {
-      route = new Route(descriptor, this.#context, this.#onResume)
+      route = new Route(descriptor, this.#context)
       this.#routes.set(descriptor.rangeId, route)
     }
     return route
@@ -91,7 +65,6 @@ export class RouteTable {
     if (route === undefined) return []
     this.#routes.delete(rangeId)
     route.isCurrent = false
-    route.leader.close()
     return route.takeWaiting()
   }
 }

@@ -1,23 +1,17 @@
-import { assert, type NodeId, type RangeId, type Version } from '@cordillera/base'
+import { assert, type RangeId, type Version } from '@cordillera/base'
 import { type Descriptor, WriteBlockBuilder } from '@cordillera/ranges'
+import type { LeaderTracker, RangeDirectory } from '@cordillera/rpc'
 import type { RouterLimits } from './limits.js'
 import type { Numbering } from './numbering.js'
-import {
-  type AnyBatch,
-  type Lane,
-  OutcomeBatch,
-  ReadBatch,
-  ScanBatch,
-  TimestampsBatch,
-  WriteBatch,
-} from './pending-batch.js'
-import { RouteLeader, type RouteLeaderContext } from './route-leader.js'
+import { type AnyBatch, type Lane, OutcomeBatch, ReadBatch, ScanBatch, WriteBatch } from './pending-batch.js'
 
-export interface RouteContext extends RouteLeaderContext {
+export interface RouteContext {
+  readonly ranges: RangeDirectory
+  readonly limits: RouterLimits
   readonly numbering: Numbering
 }
 
-const NONE_IN_FLIGHT: Readonly<Record<Lane, number>> = { timestamps: 0, outcome: 0, write: 0, read: 0, past: 0 }
+const NONE_IN_FLIGHT: Readonly<Record<Lane, number>> = { outcome: 0, write: 0, read: 0, past: 0 }
 
 /**
  * Everything that waits for one range, and whom it waits for.
@@ -28,7 +22,7 @@ const NONE_IN_FLIGHT: Readonly<Record<Lane, number>> = { timestamps: 0, outcome:
  */
 export class Route {
   readonly rangeId: RangeId
-  readonly leader: RouteLeader
+  readonly leader: LeaderTracker
   /** Set while the route stands in the router's list of routes to look after at the end of the turn. */
   isAwake = false
   /** False once the range is gone; its batches on the way still come back here. */
@@ -43,10 +37,7 @@ export class Route {
   #builder: WriteBlockBuilder
   readonly #limits: RouterLimits
   readonly #numbering: Numbering
-  /** This node. */
-  readonly self: NodeId
   readonly #waiting = {
-    timestamps: [] as TimestampsBatch[],
     write: [] as WriteBatch[],
     read: [] as ReadBatch[],
     past: [] as (ScanBatch | ReadBatch)[],
@@ -62,14 +53,13 @@ export class Route {
   #inFlightTenure = 0
 
   /** Without a descriptor: the place where operations wait whose range is not known. */
-  constructor(descriptor: Descriptor | undefined, context: RouteContext, onResume: (route: Route) => void) {
+  constructor(descriptor: Descriptor | undefined, context: RouteContext) {
     this.rangeId = descriptor?.rangeId ?? 0
-    this.leader = new RouteLeader(context, () => onResume(this))
+    this.leader = context.ranges.tracker(this.rangeId)
     this.#descriptor = descriptor
     this.#numbering = context.numbering
     this.#builder = this.#newBuilder()
     this.#limits = context.limits
-    this.self = context.self
   }
 
   isFull(nowMs: number): boolean {
@@ -87,8 +77,8 @@ export class Route {
   }
 
   get isEmpty(): boolean {
-    const { timestamps, write, read, past, outcome } = this.#waiting
-    return timestamps.length + write.length + read.length + past.length + outcome.length === 0
+    const { write, read, past, outcome } = this.#waiting
+    return write.length + read.length + past.length + outcome.length === 0
   }
 
   /** Returns the batches that waited for an earlier epoch: they are to be routed anew. */
@@ -140,12 +130,6 @@ export class Route {
     this.#sealWrites()
   }
 
-  openTimestamps(sequence: number): TimestampsBatch {
-    const batch = new TimestampsBatch(this, this.epochVersion, sequence)
-    this.#waiting.timestamps.push(batch)
-    return batch
-  }
-
   openOutcome(sequence: number): OutcomeBatch {
     const batch = new OutcomeBatch(this, this.epochVersion, sequence)
     this.#waiting.outcome.push(batch)
@@ -160,15 +144,9 @@ export class Route {
 
   /** Takes the next batch that may be sent now, given that the leader's target is known. */
   tryTakeNext(): AnyBatch | undefined {
-    const { timestamps, write, read, past, outcome } = this.#waiting
+    const { write, read, past, outcome } = this.#waiting
     this.#refreshInFlight()
-    return (
-      this.#tryTake(timestamps) ??
-      this.#tryTake(outcome) ??
-      this.#tryTake(write) ??
-      this.#tryTake(read) ??
-      this.#tryTake(past)
-    )
+    return this.#tryTake(outcome) ?? this.#tryTake(write) ?? this.#tryTake(read) ?? this.#tryTake(past)
   }
 
   #tryTake(queue: readonly AnyBatch[]): AnyBatch | undefined {
@@ -181,17 +159,11 @@ export class Route {
 
   /** Takes everything that waits. */
   takeWaiting(): AnyBatch[] {
-    const { timestamps, write, read, past, outcome } = this.#waiting
+    const { write, read, past, outcome } = this.#waiting
     this.#sealWrites()
     this.#openReads.read = undefined
     this.#openReads.past = undefined
-    const all = [
-      ...timestamps.splice(0),
-      ...write.splice(0),
-      ...read.splice(0),
-      ...past.splice(0),
-      ...outcome.splice(0),
-    ]
+    const all = [...write.splice(0), ...read.splice(0), ...past.splice(0), ...outcome.splice(0)]
     return all.sort((a, b) => a.sequence - b.sequence)
   }
 

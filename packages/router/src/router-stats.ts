@@ -13,7 +13,6 @@ export interface RouterStats {
   writeRequests: number
   readRequests: number
   scanRequests: number
-  timestampRequests: number
   outcomeRequests: number
   /** Requests sent to this node itself, of all. */
   localRequests: number
@@ -37,7 +36,6 @@ export function newRouterStats(): RouterStats {
     writeRequests: 0,
     readRequests: 0,
     scanRequests: 0,
-    timestampRequests: 0,
     outcomeRequests: 0,
     localRequests: 0,
     retries: 0,
@@ -52,7 +50,6 @@ export function newRouterStats(): RouterStats {
 /** A request of this kind has left; `isLocal`: for this node itself. */
 export function countSent(stats: RouterStats, kind: AnyBatch['kind'], isLocal: boolean): void {
   if (kind === 'write') stats.writeRequests++
-  else if (kind === 'timestamps') stats.timestampRequests++
   else if (kind === 'read') stats.readRequests++
   else if (kind === 'scan') stats.scanRequests++
   else stats.outcomeRequests++

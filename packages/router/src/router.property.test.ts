@@ -1,5 +1,6 @@
 import { CordilleraError, SeededRandom, silentLogger, type Version } from '@cordillera/base'
 import type { Descriptor } from '@cordillera/ranges'
+import { RangeDirectory } from '@cordillera/rpc'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { defaultRouterLimits, Router } from './index.js'
@@ -42,8 +43,9 @@ function setUp(seed: number, chosen: Faults) {
   const cluster = new UnreliableCluster(clock, random, chosen, halves)
   const limits = { ...defaultRouterLimits, requestOperationsMax: 5, requestsInFlightMax: 3, operationsMax: 200 }
   const snapshots = new RecordedSnapshots()
+  const ranges = new RangeDirectory({ rangeCall: cluster, clock, random, onMissing: () => {}, onLost: () => {} })
   const router = new Router({
-    rangeCall: cluster,
+    ranges,
     incarnation: 1,
     snapshots,
     clock,

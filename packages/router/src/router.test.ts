@@ -7,7 +7,7 @@ import {
   SESSION_ENDED,
   VALUE_BYTES_MAX,
 } from '@cordillera/ranges'
-import type { RangeReply, ScanRequest, TimestampsRequest, WriteRequest } from '@cordillera/rpc'
+import type { RangeReply, ScanRequest, WriteRequest } from '@cordillera/rpc'
 import { describe, expect, test } from 'vitest'
 import {
   codeOf,
@@ -27,7 +27,7 @@ const halves = [range({ rangeId: 5, end: 'm' }), range({ rangeId: 6, start: 'm' 
 
 /** Makes `node` the settled leader of range 5. */
 function settleOn(s: ReturnType<typeof setUp>, node: number): void {
-  s.router.learnLeader(5, node)
+  s.ranges.learnLeader(5, node)
   settle(s, 'a')
 }
 
@@ -247,7 +247,7 @@ describe('finding the leader', () => {
       s.clock.turn()
     }
     const deposed = s.calls.sent.splice(0)
-    s.router.learnLeader(5, 2)
+    s.ranges.learnLeader(5, 2)
     s.get('a')
     s.clock.turn()
     s.calls.last.reply(success(s.calls.last.request))
@@ -290,7 +290,7 @@ describe('finding the leader', () => {
     const s = setUp()
     settle(s, 'a')
     s.calls.script = (node) => (node === 3 ? undefined : refused('not-leader', 0))
-    s.router.learnLeader(5, 2)
+    s.ranges.learnLeader(5, 2)
     s.calls.down.add(2)
     s.get('a')
     s.clock.advance(400)
@@ -375,7 +375,7 @@ describe('finding the leader', () => {
     s.calls.script = (node) => (node === 1 ? refused('not-leader') : undefined)
     s.put('a')
     s.clock.turn()
-    s.router.learnLeader(5, 3)
+    s.ranges.learnLeader(5, 3)
     s.clock.turn()
     expect(nodesOf(s.calls.sent)).toEqual([1, 3])
   })
@@ -386,7 +386,7 @@ describe('finding the leader', () => {
     s.put('a')
     s.clock.turn()
     for (let i = 0; i < 100; i++) {
-      s.router.learnLeader(5, 1)
+      s.ranges.learnLeader(5, 1)
       s.clock.turn()
     }
     expect(s.calls.sent).toHaveLength(1)
@@ -991,77 +991,6 @@ describe('keys at a snapshot', () => {
     expect(s.calls.last.request).toMatchObject({ kind: 'read', rangeId: 9, at: 7, keys: ['b'] })
     await expect(found).rejects.toMatchObject({ code: 'SNAPSHOT_EXPIRED' })
     expect(s.router.stats.operationsWaiting).toBe(0)
-  })
-})
-
-describe('timestamps', () => {
-  const system = [range({ rangeId: 1, end: '\x01' }), range({ rangeId: 5, start: '\x01' })]
-
-  test('are asked of the leader of the system range; each sending is prepared anew', () => {
-    const s = setUp({}, system)
-    const asked: number[] = []
-    const answers: unknown[] = []
-    const prepare = () => ({
-      replicaId: 7,
-      term: 4,
-      count: asked.push(s.clock.now()),
-      oldestSnapshot: 3,
-      hasSnapshots: false,
-    })
-    s.router.askTimestamps(prepare, s.clock.now() + 1000, (error, reply) => answers.push(error?.code ?? reply))
-    expect(asked).toEqual([])
-    s.clock.turn()
-    const first = s.calls.last
-    expect(first.request).toEqual({
-      kind: 'timestamps',
-      rangeId: 1,
-      nodeId: 1,
-      replicaId: 7,
-      term: 4,
-      count: 1,
-      oldestSnapshot: 3,
-      hasSnapshots: false,
-    })
-    first.reply(refused('not-leader', 3))
-    s.clock.turn()
-    expect([s.calls.last.node, (s.calls.last.request as TimestampsRequest).count]).toEqual([3, 2])
-    // An answer to an earlier sending is not for those who came since.
-    first.reply({ kind: 'timestamps', first: 5, safePoint: 1 })
-    expect(answers).toEqual([])
-    s.calls.last.reply({ kind: 'timestamps', first: 9, safePoint: 2 })
-    expect(answers).toEqual([{ kind: 'timestamps', first: 9, safePoint: 2 }])
-    s.clock.advance(100)
-    expect(s.clock.pendingTimers).toBe(0)
-  })
-
-  test('are asked for while the router drains, and not when it is closed; their deadline is kept', async () => {
-    const s = setUp({}, system)
-    await s.router.drain()
-    const codes: unknown[] = []
-    const ask = (): void => {
-      const prepare = () => ({ replicaId: 0, term: 0, count: 1, oldestSnapshot: 0, hasSnapshots: false })
-      s.router.askTimestamps(prepare, s.clock.now() + 100, (error) => codes.push(error?.code))
-    }
-    ask()
-    s.clock.advance(200)
-    expect(codes).toEqual(['UNAVAILABLE'])
-    ask()
-    s.router.close()
-    ask()
-    expect(codes).toEqual(['UNAVAILABLE', 'UNAVAILABLE', 'CLOSED'])
-  })
-
-  test('follow the system range when its epoch changes', () => {
-    const s = setUp({}, system)
-    const answers: unknown[] = []
-    const prepare = () => ({ replicaId: 0, term: 0, count: 1, oldestSnapshot: 0, hasSnapshots: false })
-    s.calls.script = (_node, request) => (request.kind === 'timestamps' ? refused('not-leader') : undefined)
-    s.router.askTimestamps(prepare, s.clock.now() + 5000, (_error, reply) => answers.push(reply))
-    s.clock.turn()
-    s.calls.script = () => ({ kind: 'timestamps', first: 9, safePoint: 2 })
-    s.router.learn([range({ rangeId: 1, end: '\x01', version: 2 })])
-    s.clock.advance(300)
-    expect(answers).toHaveLength(1)
   })
 })
 

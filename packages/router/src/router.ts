@@ -1,15 +1,11 @@
 import type { Clock, CordilleraError, Key, Logger, NodeId, RangeId, Timer, Version } from '@cordillera/base'
-import {
-  type Descriptor,
-  type ScanPlan,
-  type ScanResult,
-  SYSTEM_SPAN,
-  type VersionedValue,
-  type WriteGuard,
-} from '@cordillera/ranges'
-import type { DecidedReply, RangeReply, RefusedReply, TimestampsReply } from '@cordillera/rpc'
+import type { Descriptor, ScanPlan, ScanResult, VersionedValue, WriteGuard } from '@cordillera/ranges'
+import type { DecidedReply, RangeReply, RefusedReply } from '@cordillera/rpc'
+import { type RangeCall, type RangeDirectory, SILENT_LEADER_MS } from '@cordillera/rpc'
+import type { SnapshotSource } from '@cordillera/timestamps'
 import { Admission } from './admission.js'
 import type { RouterLimits } from './limits.js'
+import { defaultRouterLimits } from './limits.js'
 import type { MergedScanPlan } from './merged-scan.js'
 import { Numbering } from './numbering.js'
 import {
@@ -17,20 +13,17 @@ import {
   type Done,
   type PageResult,
   ReadBatch,
-  type TimestampsNeeded,
   type TransactionAsked,
   WriteBatch,
 } from './pending-batch.js'
-import type { RangeCall } from './range-call.js'
 import { diskFull, refuseValue, routerClosed, snapshotExpired, timedOut, unreadable } from './refusals.js'
 import type { Route } from './route.js'
-import { decideNext, isLost, KEEP, LOST, NOT_SENT, type Outcome, ROTATE, STAY } from './route-decision.js'
+import { decideNext, isLost, type Outcome } from './route-decision.js'
 import { RouteTable } from './route-table.js'
 import type { RouterOptions } from './router-options.js'
 import { countSent, newRouterStats, type RouterStats } from './router-stats.js'
 import { scanAtSnapshot } from './scan-at-snapshot.js'
 import { type AskPage, clip, refusePage } from './scan-walk.js'
-import type { SnapshotSource } from './snapshot-source.js'
 import { Transactions } from './transactions.js'
 import { WriteIntake } from './write-intake.js'
 
@@ -49,11 +42,9 @@ export class Router {
   readonly #clock: Clock
   readonly #logger: Logger
   readonly #limits: RouterLimits
-  readonly #onRouteMissing: ((key: Key) => void) | undefined
-  readonly #onRouteLost: ((rangeId: RangeId) => void) | undefined
+  readonly #ranges: RangeDirectory
   readonly #snapshots: SnapshotSource
   readonly #numbering: Numbering
-  readonly #isUp: (node: NodeId) => boolean
   readonly #table: RouteTable
   /** The last key for which no range was known; told at most once a sweep. */
   #missingKey: Key = ''
@@ -72,21 +63,28 @@ export class Router {
   readonly transactions: Transactions
 
   constructor(options: RouterOptions) {
-    const { rangeCall, clock, random, logger, limits } = options
+    const { ranges, clock, random, logger, limits = defaultRouterLimits } = options
+    const { rangeCall } = ranges
     this.#rangeCall = rangeCall
     this.#clock = clock
     this.#logger = logger
     this.#limits = limits
     this.#admission = new Admission(limits, this.#stats)
-    this.#onRouteMissing = options.onRouteMissing
-    this.#onRouteLost = options.onRouteLost
+    this.#ranges = ranges
     const { self } = rangeCall
-    this.#isUp = (node) => node === self || rangeCall.isUp(node)
     this.#snapshots = options.snapshots
     const numbering = new Numbering({ nodeId: self, incarnation: options.incarnation }, options.latestSeen)
     this.#numbering = numbering
-    const context = { self, isUp: this.#isUp, clock, random, limits, numbering }
-    this.#table = new RouteTable(context, (route) => this.#wake(route))
+    this.#table = new RouteTable({ ranges, limits, numbering })
+    ranges.subscribe({
+      onLearned: (outdated) => {
+        for (const batch of this.#table.update(outdated)) this.#reroute(batch)
+      },
+      onLeaderReady: (rangeId) => {
+        const route = this.#table.get(rangeId)
+        if (route !== undefined) this.#wake(route)
+      },
+    })
     this.#intake = new WriteIntake({
       ...{ clock, random, limits, stats: this.#stats, numbering },
       routeOf: (key) => this.#routeOf(key),
@@ -121,12 +119,12 @@ export class Router {
 
   /** What is known of the ranges, in order of keys. */
   descriptors(): Iterable<Descriptor> {
-    return this.#table.descriptors()
+    return this.#ranges.cache.all()
   }
 
   /** The node that is believed to lead the range; 0 when nobody is. */
   leaderOf(rangeId: RangeId): NodeId {
-    return this.#table.leaderOf(rangeId)
+    return this.#ranges.leaderOf(rangeId)
   }
 
   /**
@@ -210,27 +208,9 @@ export class Router {
     return scanned.finally(() => this.#admission.onAnswered(1))
   }
 
-  /**
-   * Asks the oracle, beside the leader of the system range, for timestamps. `prepare` runs at every sending, and the
-   * answer is always to the last one: what began to wait before that may use it. Not counted as load, and served until
-   * {@link close}, because writes that were accepted wait for it.
-   */
-  askTimestamps(
-    prepare: () => TimestampsNeeded,
-    deadlineMs: number,
-    done: (error: CordilleraError | undefined, reply: TimestampsReply | undefined) => void,
-  ): void {
-    if (this.#mayAsk(done)) this.#askTimestamps(prepare, deadlineMs, done)
-  }
-
   /** Takes in what is said about ranges: newer epochs win, and replace whatever older they overlap. */
   learn(descriptors: Iterable<Descriptor>): void {
-    for (const batch of this.#table.learn(descriptors)) this.#reroute(batch)
-  }
-
-  /** Takes in that `node` leads the range, from someone who should know, such as a local replica. */
-  learnLeader(rangeId: RangeId, node: NodeId): void {
-    this.#table.learnLeader(rangeId, node)
+    this.#ranges.learn(descriptors)
   }
 
   /** Refuses new operations with CLOSED from now on, and resolves once every earlier one is answered. */
@@ -247,7 +227,7 @@ export class Router {
   close(): void {
     this.#admission.close()
     for (const batch of [...this.#batches]) this.#expire(batch, Number.POSITIVE_INFINITY)
-    this.#table.close()
+    this.#ranges.close()
     this.#sweep?.cancel()
     this.#sweep = undefined
   }
@@ -272,12 +252,6 @@ export class Router {
   #askOutcome(asked: TransactionAsked, deadlineMs: number, done: Done<DecidedReply | undefined>): void {
     const route = this.#routeOf(asked.primaryKey)
     this.#track(route.openOutcome(++this.#sequence)).begin(asked, deadlineMs, done)
-    this.#wake(route)
-  }
-
-  #askTimestamps(prepare: () => TimestampsNeeded, deadlineMs: number, done: Done<TimestampsReply | undefined>): void {
-    const route = this.#routeOf(SYSTEM_SPAN.start)
-    this.#track(route.openTimestamps(++this.#sequence)).begin(prepare, deadlineMs, done)
     this.#wake(route)
   }
 
@@ -315,7 +289,7 @@ export class Router {
     if (this.#isMissingTold) return
     this.#isMissingTold = true
     this.#logger.debug('route-missing')
-    this.#clock.defer(() => this.#onRouteMissing?.(this.#missingKey))
+    this.#clock.defer(() => this.#ranges.onMissing(this.#missingKey))
   }
 
   /** Has the route looked after at the end of this turn. */
@@ -354,28 +328,27 @@ export class Router {
     const attempt = ++batch.attempts
     route.onSending(batch)
     const isSent = this.#rangeCall.send(node, request, (reply) => this.#onReply(batch, attempt, reply))
-    if (!isSent) this.#onOutcome(batch, NOT_SENT)
+    if (!isSent) this.#onOutcome(batch, { kind: 'not-sent' })
     else countSent(this.#stats, batch.kind, node === this.#rangeCall.self)
   }
 
   #onReply(batch: AnyBatch, attempt: number, reply: RangeReply | undefined): void {
     // A batch that was given up, or sent again, in the meantime hears no more; the news of ranges are news all the same.
-    if (batch.state === 'in-flight' && batch.attempts === attempt) this.#onOutcome(batch, reply ?? LOST)
+    if (batch.state === 'in-flight' && batch.attempts === attempt) this.#onOutcome(batch, reply ?? { kind: 'lost' })
     else if (reply?.kind === 'refused') this.learn(reply.descriptors)
   }
 
   #onOutcome(batch: AnyBatch, outcome: Outcome): void {
     const { route } = batch
     if (outcome.kind === 'refused' && outcome.descriptors.length > 0) this.learn(outcome.descriptors)
-    if (isLost(outcome)) this.#onRouteLost?.(route.rangeId)
+    if (isLost(outcome)) this.#ranges.onLost(route.rangeId)
     const { operations, next } = decideNext(outcome, {
       kind: batch.kind,
       count: batch.count,
       node: batch.node,
-      asked: route.leader.asked,
+      leader: route.leader,
       mayBeProposed: batch.mayBeProposed,
       isRouteStale: route.isStale(batch),
-      isUp: this.#isUp,
     })
     route.onEnded(batch)
     route.leader.onEnded(next, batch.node, batch.tenure)
@@ -386,7 +359,7 @@ export class Router {
     else {
       if (operations === 'may-be-proposed') batch.mayBeProposed = true
       route.lastTrouble = `node ${batch.node}: ${outcome.kind === 'refused' ? outcome.reason : outcome.kind}`
-      if (next.kind === 'follow') this.#stats.redirects++
+      if (typeof next === 'object') this.#stats.redirects++
       this.#retry(batch)
     }
     this.#wake(route)
@@ -404,10 +377,6 @@ export class Router {
     } else if (batch.kind === 'write' && reply.kind === 'written') {
       this.#intake.answer(batch, reply.outcomes)
     } else if (batch.kind === 'outcome' && reply.kind === 'decided') {
-      this.#finish(batch)
-      this.#asking--
-      batch.answer([reply])
-    } else if (batch.kind === 'timestamps' && reply.kind === 'timestamps') {
       this.#finish(batch)
       this.#asking--
       batch.answer([reply])
@@ -458,8 +427,6 @@ export class Router {
       batch.takeOperations((key, deadlineMs, done) => this.#get(key, batch.at, deadlineMs, done))
     } else if (batch.kind === 'outcome') {
       batch.takeOperations((asked, deadlineMs, done) => this.#askOutcome(asked, deadlineMs, done))
-    } else if (batch.kind === 'timestamps') {
-      batch.takeOperations((prepare, deadlineMs, done) => this.#askTimestamps(prepare, deadlineMs, done))
     } else {
       batch.answer(['moved'])
     }
@@ -476,7 +443,7 @@ export class Router {
   }
 
   #onFailed({ kind }: AnyBatch, failed: number): void {
-    if (kind === 'timestamps' || kind === 'outcome') this.#asking -= failed
+    if (kind === 'outcome') this.#asking -= failed
     else if (kind !== 'scan') this.#admission.onAnswered(failed)
   }
 
@@ -499,7 +466,7 @@ export class Router {
     const nowMs = this.#clock.now()
     for (const batch of [...this.#batches]) {
       if (batch.deadlineMinMs <= nowMs) this.#expire(batch, nowMs)
-      if (batch.state === 'in-flight' && nowMs - batch.sentAtMs >= this.#limits.silentLeaderMs) this.#suspect(batch)
+      if (batch.state === 'in-flight' && nowMs - batch.sentAtMs >= SILENT_LEADER_MS) this.#suspect(batch)
     }
     this.#isMissingTold = false
     if (!this.#table.homeless.isEmpty) this.#onMissing(this.#missingKey)
@@ -514,7 +481,7 @@ export class Router {
     else {
       route.onEnded(batch)
       // A single impatient client says little about the leader; being silent for long does, see `#suspect`.
-      const next = route.leader.isSettled ? KEEP : STAY
+      const next = route.leader.settledNode === 0 ? 'stay' : 'keep'
       route.leader.onEnded(next, batch.node, batch.tenure)
       this.#wake(route)
     }
@@ -526,10 +493,10 @@ export class Router {
    */
   #suspect(batch: AnyBatch): void {
     const { route } = batch
-    if (batch.kind !== 'scan') this.#onOutcome(batch, LOST)
+    if (batch.kind !== 'scan') this.#onOutcome(batch, { kind: 'lost' })
     else if (batch.tenure === route.leader.tenure) {
       route.lastTrouble = `node ${batch.node}: silent`
-      route.leader.onEnded(ROTATE, batch.node, batch.tenure)
+      route.leader.onEnded('rotate', batch.node, batch.tenure)
       this.#wake(route)
     }
   }

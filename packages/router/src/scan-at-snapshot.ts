@@ -1,8 +1,8 @@
 import type { CordilleraError } from '@cordillera/base'
 import type { ScanPlan, ScanResult } from '@cordillera/ranges'
+import type { SnapshotSource } from '@cordillera/timestamps'
 import { MergedScan, type MergedScanPlan } from './merged-scan.js'
 import { type ScanParts, ScanWalk } from './scan-walk.js'
-import type { SnapshotSource } from './snapshot-source.js'
 
 /** Scans once the snapshot is open. When it ends the snapshot is closed, and may be opened again if there is more. */
 export function scanAtSnapshot(

@@ -13,12 +13,15 @@ export type {
   RefusedReply,
   ScannedReply,
   ScanRequest,
+  TimestampPiggyback,
   TimestampsReply,
   TimestampsRequest,
   WriteRequest,
-  WriteStamp,
 } from './range-call.js'
 export { FRAME_BYTES_MAX } from './record.js'
+export { DescriptorCache } from './routing/descriptor-cache.js'
+export { type LeaderTracker, type NextStep, SILENT_LEADER_MS, stepAfterRefusal } from './routing/leader-tracker.js'
+export { type RangeCall, RangeDirectory } from './routing/range-directory.js'
 export * as schema from './schema.js'
 export type {
   SnapshotCancelled,

@@ -70,7 +70,7 @@ const requests: RangeRequest[] = [
     rangeId: 7,
     count: 1,
     block: Buffer.from('block'),
-    stamp: { replicaId: 9, term: 70_000, first: 2 ** 41 },
+    piggyback: { replicaId: 9, term: 70_000, first: 2 ** 41 },
   },
   { kind: 'read', rangeId: 7, epochVersion: 3, at: 2 ** 40, byFollower: true, keys: ['', 'key\xff'] },
   {

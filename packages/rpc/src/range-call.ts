@@ -15,15 +15,15 @@ export interface WriteRequest {
   readonly count: number
   readonly block: Uint8Array
   /** Between nodes that have replicas of the system range. */
-  readonly stamp?: WriteStamp
+  readonly piggyback?: TimestampPiggyback
 }
 
 /**
- * What may save a range's leader its question to the oracle (`replicas/src/write-stamps.ts`). Either the oracle is beside the sender:
+ * What may save a range's leader its question to the oracle (`replicas/src/piggybacked-timestamps.ts`). Either the oracle is beside the sender:
  * `first` and the `count - 1` behind it are the write's timestamps, given out in `term` as it left, if the receiver's replica of the
  * system range is `replicaId`, and still in that term. Or `first` is 0, and it is an {@link Asker} for the oracle beside the receiver.
  */
-export interface WriteStamp extends Asker {
+export interface TimestampPiggyback extends Asker {
   readonly first: Version
 }
 

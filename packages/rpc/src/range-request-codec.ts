@@ -62,8 +62,8 @@ export function writeRequest(out: ByteWriter, callId: number, request: RangeRequ
   switch (request.kind) {
     case 'write':
       out.u8(RecordKind.write).varint(callId).varint(request.rangeId).varint(request.count)
-      if (request.stamp === undefined) out.varint(0)
-      else out.varint(request.stamp.replicaId).varint(request.stamp.term).varint(request.stamp.first)
+      if (request.piggyback === undefined) out.varint(0)
+      else out.varint(request.piggyback.replicaId).varint(request.piggyback.term).varint(request.piggyback.first)
       out.bytes(request.block)
       break
     case 'read':
@@ -130,12 +130,12 @@ export function readRequest(reader: ByteReader, kind: number): RangeRequest {
 function readWrite(reader: ByteReader, rangeId: number): WriteRequest {
   const count = reader.varint()
   const replicaId = reader.varint()
-  const stamp = replicaId === 0 ? undefined : { replicaId, term: reader.varint(), first: reader.varint() }
+  const piggyback = replicaId === 0 ? undefined : { replicaId, term: reader.varint(), first: reader.varint() }
   const block = reader.bytes(RECORD_BYTES_MAX)
   if (count * COMMAND_BYTES_MIN > block.length) throw malformed('more commands than bytes')
-  return stamp === undefined
+  return piggyback === undefined
     ? { kind: 'write', rangeId, count, block }
-    : { kind: 'write', rangeId, count, block, stamp }
+    : { kind: 'write', rangeId, count, block, piggyback }
 }
 
 function readTimestamps(reader: ByteReader, rangeId: number): TimestampsRequest {

@@ -1,4 +1,6 @@
-export { ORACLE_KEY, Oracle } from './oracle.js'
+export { answerTimestamps, type LeadershipCheck } from './answer-timestamps.js'
+export { ORACLE_KEY, Oracle, type SystemRange, type TimestampIssuer } from './oracle.js'
 export { decodeOracleRecord, encodeOracleRecord, type OracleRecord } from './oracle-record.js'
-export { Snapshots } from './snapshots.js'
+export type { SnapshotSource, Snapshots } from './snapshots.js'
 export { TimestampClient } from './timestamp-client.js'
+export type { TimestampClaim, TimestampSource, TimestampWaiter } from './timestamp-source.js'

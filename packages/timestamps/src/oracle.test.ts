@@ -1,12 +1,12 @@
 import { CLIENT_IDS_FROM, type Key, ManualClock, silentLogger, type Version } from '@cordillera/base'
 import type { VersionedValue } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
-import { ORACLE_KEY, Oracle, type OracleLeadership } from './oracle.js'
+import { ORACLE_KEY, Oracle, type SystemRange } from './oracle.js'
 import { decodeOracleRecord, encodeOracleRecord } from './oracle-record.js'
 import { SILENT_EMPTY_MS, SILENT_MS, UNHEARD_MS } from './safe-point-keeper.js'
 
 /** The system range, as far as the oracles of its leaders see it. */
-class SystemRange {
+class FakeRange {
   readonly clock = new ManualClock()
   stored: VersionedValue | undefined
   /** Proposals not applied yet; each applies, or never does. */
@@ -20,7 +20,7 @@ class SystemRange {
     return new Oracle({ clock: this.clock, logger: silentLogger, knownNodes: () => this.nodes, span, returnMs })
   }
 
-  leadership(term: number): OracleLeadership {
+  leadership(term: number): SystemRange {
     return {
       term,
       get: (key: Key) => (key === ORACLE_KEY ? this.stored : undefined),
@@ -59,7 +59,7 @@ const ask = (count: number, nodeId = 1, oldestSnapshot = 0, hasSnapshots = true)
 
 describe('the oracle', () => {
   it('gives out numbers from 1, each once, and says for a count of 0 what is above all of them', () => {
-    const range = new SystemRange()
+    const range = new FakeRange()
     const oracle = range.oracle()
     expect(oracle.issue(ask(1))).toBeUndefined()
     oracle.onLeading(range.leadership(1))
@@ -70,7 +70,7 @@ describe('the oracle', () => {
   })
 
   it('gives out nothing before its bound has applied in its own term', () => {
-    const range = new SystemRange()
+    const range = new FakeRange()
     range.isPrompt = false
     const oracle = range.oracle()
     oracle.onLeading(range.leadership(1))
@@ -80,7 +80,7 @@ describe('the oracle', () => {
   })
 
   it('gives out nothing above its bound, and raises it in time', () => {
-    const range = new SystemRange()
+    const range = new FakeRange()
     const oracle = range.oracle(100)
     oracle.onLeading(range.leadership(1))
     range.isPrompt = false
@@ -98,7 +98,7 @@ describe('the oracle', () => {
   })
 
   it('begins above the bound of every earlier one, who may still be at it', () => {
-    const range = new SystemRange()
+    const range = new FakeRange()
     const [former, latter] = [range.oracle(), range.oracle()]
     former.onLeading(range.leadership(1))
     const early = new Set<number>()
@@ -114,7 +114,7 @@ describe('the oracle', () => {
   })
 
   it('asks again for a bound that was refused, while it leads', async () => {
-    const range = new SystemRange()
+    const range = new FakeRange()
     range.isPrompt = false
     const oracle = range.oracle()
     oracle.onLeading(range.leadership(1))
@@ -131,7 +131,7 @@ describe('the oracle', () => {
   })
 
   it('does not take what an earlier term proposed for its own', () => {
-    const range = new SystemRange()
+    const range = new FakeRange()
     range.isPrompt = false
     const oracle = range.oracle()
     oracle.onLeading(range.leadership(1))
@@ -142,7 +142,7 @@ describe('the oracle', () => {
   })
 
   it('does not trust a record that was altered, or that is not within its own bound', () => {
-    const range = new SystemRange()
+    const range = new FakeRange()
     const record = { bound: 50, safePoint: 3, hasClients: true, holders: [] }
     const bytes = encodeOracleRecord(record)
     expect(decodeOracleRecord(bytes)).toEqual(record)
@@ -159,7 +159,7 @@ describe('the oracle', () => {
 
 describe('the time', () => {
   /** Its wall clock is where the test sets it. */
-  class ClockedRange extends SystemRange {
+  class ClockedRange extends FakeRange {
     wallMs = 1_800_000_000_000
 
     constructor() {
@@ -244,7 +244,7 @@ describe('the time', () => {
 
 describe('the safe point', () => {
   it('is the least of what the nodes report, is durable before it is said, and never goes back', async () => {
-    const range = new SystemRange()
+    const range = new FakeRange()
     range.nodes = [1, 2]
     const oracle = range.oracle(1000)
     oracle.onLeading(range.leadership(1))
@@ -267,7 +267,7 @@ describe('the safe point', () => {
   })
 
   it('waits for every known node after an election, but not for ever, and forgets those that are silent', async () => {
-    const range = new SystemRange()
+    const range = new FakeRange()
     range.nodes = [1, 2]
     const oracle = range.oracle(1000)
     oracle.onLeading(range.leadership(1))
@@ -290,7 +290,7 @@ describe('the safe point', () => {
   })
 
   it('does not wait for long for a node that is silent and had no snapshots, the next oracle neither', async () => {
-    const range = new SystemRange()
+    const range = new FakeRange()
     range.nodes = [1, 2, 3]
     let oracle = range.oracle(1000)
     oracle.onLeading(range.leadership(1))
@@ -332,7 +332,7 @@ describe('the safe point', () => {
   })
 
   it('waits, after an election, for cursors whose snapshots nobody reports', async () => {
-    const range = new SystemRange()
+    const range = new FakeRange()
     const oracle = range.oracle(1000, 5_000)
     oracle.onLeading(range.leadership(1))
     oracle.issue(ask(500, 1, 70))
@@ -343,7 +343,7 @@ describe('the safe point', () => {
   })
 
   it('is held by a client, through a change of the oracle, until the client was silent for long', async () => {
-    const range = new SystemRange()
+    const range = new FakeRange()
     const client = CLIENT_IDS_FROM + 7
     let oracle = range.oracle(1000)
     oracle.onLeading(range.leadership(1))
@@ -379,7 +379,7 @@ describe('the safe point', () => {
   })
 
   it('is not what a client says of the future', async () => {
-    const range = new SystemRange()
+    const range = new FakeRange()
     range.nodes = []
     const oracle = range.oracle(1000)
     oracle.onLeading(range.leadership(1))
@@ -393,7 +393,7 @@ describe('the safe point', () => {
   })
 
   it('writes nothing while nobody asks for timestamps', async () => {
-    const range = new SystemRange()
+    const range = new FakeRange()
     const oracle = range.oracle(1000)
     oracle.onLeading(range.leadership(1))
     let known = oracle.issue(ask(5))!.first + 5

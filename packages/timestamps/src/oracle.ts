@@ -10,9 +10,9 @@ import {
   type Version,
 } from '@cordillera/base'
 import { systemKey, TIMESTAMPS_PER_MS, type VersionedValue } from '@cordillera/ranges'
+import type { TimestampsReply, TimestampsRequest } from '@cordillera/rpc'
 import { decodeOracleRecord, encodeOracleRecord } from './oracle-record.js'
 import { SafePointKeeper } from './safe-point-keeper.js'
-import type { SnapshotReport } from './timestamp-client.js'
 
 /**
  * The source of timestamps, beside the leader of the system range.
@@ -30,7 +30,7 @@ import type { SnapshotReport } from './timestamp-client.js'
  * The record's own version is the next number to be given out: above everything that any entry of the system range can
  * have, because those have numbers that were given out. It also carries the safe point, for the same nodes to share.
  */
-export interface OracleLeadership {
+export interface SystemRange {
   readonly term: Term
   /** The newest applied value; everything that was committed before the term is applied. */
   get(key: Key): VersionedValue | undefined
@@ -38,17 +38,9 @@ export interface OracleLeadership {
   propose(version: Version, key: Key, value: Uint8Array, onEnd: (isApplied: boolean) => void): void
 }
 
-export interface TimestampsWanted extends SnapshotReport {
-  readonly nodeId: NodeId
-  /** 0 for news alone. */
-  readonly count: number
-}
-
-export interface TimestampsIssued {
-  /** This and the `count - 1` behind it are the asker's; with a count of 0 all given out so far are below, and it is no time. */
-  readonly first: Version
-  readonly safePoint: Version
-}
+export type TimestampIssuer = Pick<Oracle, 'issue' | 'issueForWrites'>
+type TimestampsWanted = Pick<TimestampsRequest, 'nodeId' | 'count' | 'oldestSnapshot' | 'hasSnapshots'>
+type TimestampsIssued = Omit<TimestampsReply, 'kind'>
 
 export interface OracleParts {
   readonly clock: Clock
@@ -86,7 +78,7 @@ export class Oracle {
   }
 
   /** This node's replica of the system range leads. Replaces an earlier leadership. */
-  onLeading(leadership: OracleLeadership): void {
+  onLeading(leadership: SystemRange): void {
     this.onLeadingEnded()
     const stored = leadership.get(ORACLE_KEY)
     const none = { bound: 0, safePoint: 0, hasClients: false, holders: [] }
@@ -231,7 +223,7 @@ export class Oracle {
 }
 
 interface Seat {
-  readonly leadership: OracleLeadership
+  readonly leadership: SystemRange
   /** The next number to give out. */
   next: Version
   /** When that was last set by the clocks. */

@@ -1,5 +1,6 @@
 import { type Clock, CordilleraError, type Version } from '@cordillera/base'
-import type { SnapshotReport, TimestampClient } from './timestamp-client.js'
+import type { TimestampsRequest } from '@cordillera/rpc'
+import type { TimestampSource } from './timestamp-source.js'
 
 /**
  * The snapshots that are open on this node: what it reports as its oldest one keeps their versions from being collected.
@@ -13,13 +14,13 @@ export const IDLE_MAX = 100_000
 
 type Done = (error: CordilleraError | undefined, at: Version) => void
 
-export interface SnapshotsParts {
-  readonly clock: Clock
-  readonly client: () => Pick<TimestampClient, 'ask' | 'newestKnown'>
-}
+type Client = TimestampSource & { readonly newestKnown: Version }
+
+export type SnapshotSource = Pick<Snapshots, 'open' | 'close'>
 
 export class Snapshots {
-  readonly #parts: SnapshotsParts
+  readonly #clock: Clock
+  readonly #client: Client
   readonly #uses = new Map<Version, number>()
   /** When each idle one was last used; the least recent first. */
   readonly #idle = new Map<Version, number>()
@@ -29,8 +30,9 @@ export class Snapshots {
   /** Those that have no timestamp yet. */
   #opening = 0
 
-  constructor(parts: SnapshotsParts) {
-    this.#parts = parts
+  constructor(clock: Clock, client: Client) {
+    this.#clock = clock
+    this.#client = client
   }
 
   get size(): number {
@@ -38,18 +40,17 @@ export class Snapshots {
   }
 
   /** What the oracle is to know of them. */
-  report(): SnapshotReport {
+  report(): Pick<TimestampsRequest, 'oldestSnapshot' | 'hasSnapshots'> {
     return { oldestSnapshot: this.#oldestSnapshot(), hasSnapshots: this.size + this.#opening > 0 }
   }
 
   #oldestSnapshot(): Version {
-    const { clock, client } = this.#parts
-    const nowMs = clock.now()
+    const nowMs = this.#clock.now()
     if (nowMs - this.#oldestAtMs >= 1_000) {
       this.#oldestAtMs = nowMs
       this.#recount(nowMs)
     }
-    return Math.min(this.#oldest, client().newestKnown + 1)
+    return Math.min(this.#oldest, this.#client.newestKnown + 1)
   }
 
   /**
@@ -57,8 +58,7 @@ export class Snapshots {
    * given out before. UNAVAILABLE when no timestamp came in time, BAD_REQUEST when `at` was never given out.
    */
   open(at: Version, deadlineMs: number, done: Done): void {
-    const { clock, client } = this.#parts
-    if (at > 0 && at <= client().newestKnown) {
+    if (at > 0 && at <= this.#client.newestKnown) {
       this.#use(at)
       done(undefined, at)
       return
@@ -78,9 +78,9 @@ export class Snapshots {
       else if (at < first) answer(undefined, at)
       else answer(neverGivenOut(), 0)
     }
-    const timer = clock.after(Math.max(0, deadlineMs - clock.now()), () => answer(noTimestamp(), 0))
+    const timer = this.#clock.after(Math.max(0, deadlineMs - this.#clock.now()), () => answer(noTimestamp(), 0))
     this.#opening++
-    client().ask({
+    this.#client.ask({
       claim: () => (isAnswered ? undefined : { count: 1, grant, release: () => {} }),
     })
   }
@@ -94,7 +94,7 @@ export class Snapshots {
     this.#uses.delete(at)
     if (!mayGoOn) return
     this.#idle.delete(at)
-    this.#idle.set(at, this.#parts.clock.now())
+    this.#idle.set(at, this.#clock.now())
     if (this.#idle.size <= IDLE_MAX) return
     for (const leastRecent of this.#idle.keys()) {
       this.#idle.delete(leastRecent)

@@ -1,37 +1,74 @@
-import { CordilleraError, ManualClock, type Version } from '@cordillera/base'
+import { ManualClock, type NodeId, SeededRandom, type Version } from '@cordillera/base'
+import { type Descriptor, SYSTEM_SPAN } from '@cordillera/ranges'
+import {
+  type RangeCall,
+  RangeDirectory,
+  type RangeReply,
+  type RangeRequest,
+  type RefusedReply,
+  SILENT_LEADER_MS,
+} from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
-import { IDLE_MS, Snapshots } from './snapshots.js'
-import { REFRESH_MS, SILENT_MS, type TimestampClaim, TimestampClient } from './timestamp-client.js'
+import { IDLE_MS } from './snapshots.js'
+import { REFRESH_MS, SILENT_MS, TimestampClient } from './timestamp-client.js'
+import type { TimestampClaim } from './timestamp-source.js'
 
-type Needed = { readonly term: number; readonly count: number; readonly oldestSnapshot: Version }
+function systemRange(nodes: number[], version = 1): Descriptor {
+  const replicas = nodes.map((nodeId) => ({ nodeId, replicaId: nodeId, type: 'voter' as const }))
+  return { rangeId: 1, ...SYSTEM_SPAN, epoch: { version, confVersion: 1 }, replicas }
+}
 
-/** A client whose requests the test sends and answers. */
-function setUp() {
+function refused(reason: RefusedReply['reason'], leader = 0, descriptors: Descriptor[] = []): RefusedReply {
+  return { kind: 'refused', reason, leader, descriptors }
+}
+
+/** A client on node 1 whose requests the test answers. */
+function setUp(descriptors = [systemRange([1, 2, 3])]) {
   const clock = new ManualClock()
   const requests: {
-    prepare: () => Needed
+    node: NodeId
+    request: RangeRequest
+    reply: (reply: RangeReply | undefined) => void
     answer: (first: Version, safePoint?: Version) => void
-    fail: (code: 'UNAVAILABLE' | 'CLOSED') => void
   }[] = []
   const safePoints: Version[] = []
   const silences: number[] = []
-  const snapshots: Snapshots = new Snapshots({ clock, client: () => client })
-  const client: TimestampClient = new TimestampClient({
-    router: () => ({
-      askTimestamps: (prepare, _deadlineMs, done) => {
-        requests.push({
-          prepare,
-          answer: (first, safePoint = 0) => done(undefined, { kind: 'timestamps', first, safePoint }),
-          fail: (code) => done(new CordilleraError(code), undefined),
-        })
-      },
-    }),
+  const lookups = new Set<string>()
+  const down = new Set<NodeId>()
+  const rangeCall: RangeCall = {
+    self: 1,
+    isUp: (node) => !down.has(node),
+    send: (node, request, reply) => {
+      if (down.has(node)) return false
+      requests.push({
+        node,
+        request,
+        reply,
+        answer: (first, safePoint = 0) => reply({ kind: 'timestamps', first, safePoint }),
+      })
+      return true
+    },
+  }
+  const ranges = new RangeDirectory({
+    rangeCall,
+    clock,
+    random: new SeededRandom(1),
+    onMissing: () => lookups.add('missing'),
+    onLost: () => lookups.add('lost'),
+  })
+  ranges.learn(descriptors)
+  const client = new TimestampClient({
+    ranges,
     clock,
     systemReplica: () => ({ replicaId: 1, term: 4 }),
-    reportSnapshots: () => snapshots.report(),
     onSafePoint: (safePoint) => safePoints.push(safePoint),
     onSilent: () => silences.push(clock.now()),
   })
+  /** Runs the clock until the request with this index has been sent. */
+  const sent = (index: number) => {
+    for (let steps = 0; steps < 1000 && requests.length <= index; steps++) clock.step()
+    return requests[index]!
+  }
   const waiter = (count: number) => {
     const got: Version[] = []
     const seen = { got, asked: 0, released: 0, claim: (): TimestampClaim | undefined => undefined }
@@ -54,7 +91,20 @@ function setUp() {
     })
     while (!isOver) await clock.next()
   }
-  return { clock, client, snapshots, requests, safePoints, silences, waiter, pass }
+  return {
+    clock,
+    client,
+    snapshots: client.snapshots,
+    ranges,
+    down,
+    lookups,
+    sent,
+    requests,
+    safePoints,
+    silences,
+    waiter,
+    pass,
+  }
 }
 
 describe('a client of the oracle', () => {
@@ -63,17 +113,16 @@ describe('a client of the oracle', () => {
     const [a, b, c, d] = [s.waiter(2), s.waiter(3), s.waiter(1), s.waiter(4)]
     s.client.ask(a)
     s.client.ask(b)
-    expect(s.requests).toHaveLength(1)
     expect([a.asked, b.asked]).toEqual([0, 0])
-    expect(s.requests[0]!.prepare()).toMatchObject({ term: 4, count: 5 })
+    expect(s.sent(0).request).toMatchObject({ term: 4, count: 5 })
     s.client.ask(c)
     s.client.ask(d)
+    s.clock.step()
     expect(s.requests).toHaveLength(1)
-    s.requests[0]!.answer(10)
+    s.sent(0).answer(10)
     expect([a.got, b.got, c.got]).toEqual([[10], [12], []])
-    expect(s.requests).toHaveLength(2)
-    expect(s.requests[1]!.prepare()).toMatchObject({ count: 5 })
-    s.requests[1]!.answer(20)
+    expect(s.sent(1).request).toMatchObject({ count: 5 })
+    s.sent(1).answer(20)
     expect([c.got, d.got]).toEqual([[20], [21]])
     expect(s.client.newestKnown).toBe(24)
   })
@@ -82,12 +131,11 @@ describe('a client of the oracle', () => {
     const s = setUp()
     const [early, late] = [s.waiter(1), s.waiter(1)]
     s.client.ask(early)
-    s.requests[0]!.prepare()
+    s.sent(0)
     s.client.ask(late)
-    s.requests[0]!.answer(10)
+    s.sent(0).answer(10)
     expect([early.got, late.asked, late.got]).toEqual([[10], 0, []])
-    s.requests[1]!.prepare()
-    s.requests[1]!.answer(20)
+    s.sent(1).answer(20)
     expect(late.got).toEqual([20])
   })
 
@@ -95,56 +143,93 @@ describe('a client of the oracle', () => {
     const s = setUp()
     const [early, late] = [s.waiter(1), s.waiter(1)]
     s.client.ask(early)
-    s.requests[0]!.prepare()
+    s.sent(0)
     s.client.ask(late)
-    expect(s.requests[0]!.prepare()).toMatchObject({ count: 2 })
-    s.requests[0]!.answer(10)
+    expect(s.sent(1)).toMatchObject({ node: 2, request: { count: 2 } })
+    expect(s.clock.now()).toBeGreaterThanOrEqual(SILENT_LEADER_MS)
+    s.sent(0).answer(5)
+    s.sent(1).answer(10)
     expect([early.asked, early.released, early.got, late.got]).toEqual([2, 1, [10], [11]])
   })
 
-  it('asks again, after a pause, for those whose request failed', async () => {
+  it.each<[string, RangeReply | undefined, NodeId]>([
+    ['a lost connection', undefined, 2],
+    ['a reply of the wrong kind', { kind: 'values', values: [] }, 2],
+    ['a refusal by an oracle that is not ready', refused('not-ready', 1), 1],
+  ])('backs off and retries after %s', (_name, reply, node) => {
     const s = setUp()
     const waiter = s.waiter(1)
     s.client.ask(waiter)
-    s.requests[0]!.prepare()
-    s.requests[0]!.fail('UNAVAILABLE')
-    expect([s.requests.length, waiter.released]).toEqual([1, 1])
-    await s.pass(100)
-    expect(s.requests).toHaveLength(2)
-    s.requests[1]!.prepare()
-    s.requests[1]!.answer(5)
-    expect(waiter.got).toEqual([5])
+    s.sent(0).reply(reply)
+    s.sent(1).answer(5)
+    expect([s.sent(1).node, waiter.released, waiter.got]).toEqual([node, 1, [5]])
+    expect(s.clock.now()).toBeGreaterThan(0)
   })
 
-  it('stops with its router', async () => {
+  it('follows a hint at once and shares what it learns', () => {
     const s = setUp()
+    const moved = systemRange([3, 4, 5], 2)
     s.client.ask(s.waiter(1))
-    s.requests[0]!.fail('CLOSED')
+    s.sent(0).reply(refused('not-leader', 4, [moved]))
+    s.sent(1).answer(5)
+    expect([s.clock.now(), s.ranges.leaderOf(1), s.ranges.cache.get(1)]).toEqual([0, 4, moved])
+  })
+
+  it("waits for another sender's probe, and sends as soon as it succeeds", async () => {
+    const s = setUp()
+    const leader = s.ranges.tracker(1)
+    leader.onSending(3)
     s.client.ask(s.waiter(1))
-    await s.pass(1_000)
-    expect(s.requests).toHaveLength(1)
+    await s.pass(10)
+    leader.onEnded('settle', 3, leader.tenure)
+    expect([s.sent(0).node, s.clock.now()]).toEqual([3, 10])
+  })
+
+  it('looks for a system range that is unknown, unreachable or gone', async () => {
+    const s = setUp([])
+    s.client.ask(s.waiter(1))
+    await s.pass(100)
+    s.down.add(2)
+    s.ranges.learn([systemRange([2])])
+    await s.pass(100)
+    expect([...s.lookups]).toEqual(['missing', 'lost'])
+    s.lookups.clear()
+    s.ranges.learn([systemRange([3], 2)])
+    s.sent(0).reply(refused('no-range'))
+    expect([s.sent(0).node, ...s.lookups]).toEqual([3, 'lost'])
+  })
+
+  it('grants and sends nothing once it is closed', () => {
+    const s = setUp()
+    const waiter = s.waiter(1)
+    s.client.ask(waiter)
+    s.sent(0)
+    s.client.close()
+    s.sent(0).answer(5)
+    s.client.ask(waiter)
+    expect([waiter.got, s.clock.step()]).toEqual([[], false])
   })
 
   it('refreshes now and then, and passes the safe point on', async () => {
     const s = setUp()
     s.client.start()
-    expect(s.requests[0]!.prepare()).toEqual({
+    expect(s.sent(0).request).toMatchObject({
       replicaId: 1,
       term: 4,
       count: 0,
       oldestSnapshot: 1,
       hasSnapshots: false,
     })
-    s.requests[0]!.answer(8, 3)
+    s.sent(0).answer(8, 3)
     await s.pass(REFRESH_MS + 1)
-    expect(s.requests[1]!.prepare()).toEqual({
+    expect(s.sent(1).request).toMatchObject({
       replicaId: 1,
       term: 4,
       count: 0,
       oldestSnapshot: 8,
       hasSnapshots: false,
     })
-    s.requests[1]!.answer(8, 6)
+    s.sent(1).answer(8, 6)
     expect(s.safePoints).toEqual([3, 6])
     s.client.close()
   })
@@ -153,26 +238,22 @@ describe('a client of the oracle', () => {
 it('a client of the oracle that knows a timestamp reports no snapshot below it', () => {
   const s = setUp()
   s.client.start(700)
-  expect(s.requests[0]!.prepare()).toMatchObject({ count: 0, oldestSnapshot: 701 })
+  expect(s.sent(0).request).toMatchObject({ count: 0, oldestSnapshot: 701 })
   s.client.close()
 })
 
 it('a timestamp client reports when the oracle falls silent and when it answers again', async () => {
   const s = setUp()
   s.client.start()
-  s.requests[0]!.prepare()
-  s.requests[0]!.answer(10)
+  s.sent(0).answer(10)
   await s.pass(REFRESH_MS)
-  s.requests[1]!.prepare()
+  s.sent(1)
   await s.pass(SILENT_MS - REFRESH_MS)
   expect([s.client.isSilent, s.silences]).toEqual([false, []])
-  s.requests[1]!.fail('UNAVAILABLE')
   await s.pass(2 * REFRESH_MS)
   expect(s.client.isSilent).toBe(true)
   expect(s.silences.length).toBeGreaterThan(0)
-  expect(s.requests).toHaveLength(3)
-  s.requests[2]!.prepare()
-  s.requests[2]!.answer(20)
+  s.sent(s.requests.length).answer(20)
   expect(s.client.isSilent).toBe(false)
   s.client.close()
 })
@@ -191,12 +272,11 @@ describe('snapshots', () => {
   it('are fresh timestamps, and reported as long as they are open or may be opened again', async () => {
     const s = setUp()
     const opened = open(s, 0)
-    expect(s.requests[0]!.prepare()).toMatchObject({ count: 1, hasSnapshots: true })
-    s.requests[0]!.answer(50)
+    expect(s.sent(0).request).toMatchObject({ count: 1, hasSnapshots: true })
+    s.sent(0).answer(50)
     expect(opened).toEqual([50])
     s.client.ask(s.waiter(1))
-    s.requests[1]!.prepare()
-    s.requests[1]!.answer(90)
+    s.sent(1).answer(90)
     expect(await oldest(s)).toBe(50)
     s.snapshots.close(50, true)
     expect(await oldest(s)).toBe(50)
@@ -215,8 +295,7 @@ describe('snapshots', () => {
   it('are counted by their uses', async () => {
     const s = setUp()
     s.client.ask(s.waiter(1))
-    s.requests[0]!.prepare()
-    s.requests[0]!.answer(90)
+    s.sent(0).answer(90)
     for (let i = 0; i < 3; i++) expect(open(s, 70)).toEqual([70])
     s.snapshots.close(70, false)
     s.snapshots.close(70, false)
@@ -228,8 +307,7 @@ describe('snapshots', () => {
   it('that other nodes know of are asked about; those in the future are refused', () => {
     const s = setUp()
     const [known, future] = [open(s, 200), open(s, 202)]
-    s.requests[0]!.prepare()
-    s.requests[0]!.answer(201)
+    s.sent(0).answer(201)
     expect(known).toEqual([200])
     expect(future).toEqual(['BAD_REQUEST'])
   })
@@ -239,8 +317,8 @@ describe('snapshots', () => {
     const answers = open(s, 0)
     await s.pass(1_100)
     expect(answers).toEqual(['UNAVAILABLE'])
-    expect(s.requests[0]!.prepare()).toMatchObject({ count: 0 })
-    s.requests[0]!.answer(9)
+    expect(s.sent(1).request).toMatchObject({ count: 0 })
+    s.sent(1).answer(9)
     expect(s.snapshots.size).toBe(0)
     expect(s.snapshots.report()).toMatchObject({ hasSnapshots: false })
   })

@@ -1,188 +1,228 @@
-import type { Clock, CordilleraError, ReplicaId, Term, Timer, Version } from '@cordillera/base'
-import type { TimestampsReply, TimestampsRequest } from '@cordillera/rpc'
+import type { Clock, NodeId, Timer, Version } from '@cordillera/base'
+import { SYSTEM_RANGE_ID, SYSTEM_SPAN } from '@cordillera/ranges'
+import {
+  type Asker,
+  type LeaderTracker,
+  type NextStep,
+  type RangeDirectory,
+  type RangeReply,
+  SILENT_LEADER_MS,
+  stepAfterRefusal,
+  type TimestampsReply,
+  type TimestampsRequest,
+} from '@cordillera/rpc'
+import { Snapshots } from './snapshots.js'
+import type { TimestampClaim, TimestampSource, TimestampWaiter } from './timestamp-source.js'
 
-/**
- * A node's way to the oracle: one request under way and one queued behind it, shared by everyone who came meanwhile.
- *
- * A waiter uses only the answer to a request that was sent after it began to wait: it makes its claim as the request
- * leaves, and what it does not claim then waits for the next one. A request that failed is sent again, with everyone asked
- * anew. Every answer, and one every {@link REFRESH_MS} at least, also brings the safe point, and every request reports the
- * node's snapshots.
- */
-export interface TimestampWaiter {
-  /** A request leaves now: what is it to bring for this waiter? Undefined: nothing any more. */
-  claim(): TimestampClaim | undefined
-}
-
-export interface TimestampClaim {
-  /** 0: the news alone. */
-  readonly count: number
-  /** The answer: so many from `first` on; for a count of 0, what is above everything given out. */
-  grant(first: Version): void
-  /** The request brings nothing; the waiter is asked for a new claim. */
-  release(): void
-}
-
-/** See `TimestampsRequest` of wire. */
-export interface SnapshotReport {
-  readonly oldestSnapshot: Version
-  readonly hasSnapshots: boolean
-}
-
-export interface TimestampClientParts {
-  readonly router: () => {
-    askTimestamps(
-      prepare: () => Omit<TimestampsRequest, 'kind' | 'rangeId' | 'nodeId'>,
-      deadlineMs: number,
-      done: (error: CordilleraError | undefined, reply: TimestampsReply | undefined) => void,
-    ): void
-  }
+export interface TimestampClientDeps {
+  readonly ranges: RangeDirectory
   readonly clock: Clock
-  /** This node's replica of the system range, and its term; 0 and 0 without one. */
-  readonly systemReplica: () => { readonly replicaId: ReplicaId; readonly term: Term }
-  readonly reportSnapshots: () => SnapshotReport
-  readonly onSafePoint: (safePoint: Version) => void
-  /**
-   * The oracle has not answered for {@link SILENT_MS}, so waiting requests should give up. See
-   * {@link TimestampClient.isSilent}.
-   */
+  /** This node's replica of the system range, if it has one. */
+  readonly systemReplica?: () => Asker | undefined
+  readonly onSafePoint?: (safePoint: Version) => void
+  /** Called at every refresh while the oracle is silent. */
   readonly onSilent?: () => void
 }
 
 export const REFRESH_MS = 1_000
-/** Longer than the system range takes to elect another leader. */
+/** Longer than the system range takes to elect a new leader. */
 export const SILENT_MS = 4_000
-const TIMEOUT_MS = 10_000
+/** How often a busy client checks for an unresponsive leader or a missing descriptor. */
+const CHECK_MS = 50
+const NO_REPLICA: Asker = { replicaId: 0, term: 0 }
+const LEAVING = { oldestSnapshot: Number.MAX_SAFE_INTEGER, hasSnapshots: false }
 
-interface Claimed {
-  readonly waiter: TimestampWaiter
-  readonly claim: TimestampClaim
+interface Attempt {
+  readonly leader: LeaderTracker
+  readonly node: NodeId
+  readonly tenure: number
+  readonly sentAtMs: number
 }
 
-export class TimestampClient {
-  readonly #parts: TimestampClientParts
+/**
+ * Fetches timestamps from the oracle. At most one request is in flight, and all waiters that arrive
+ * meanwhile share the next one. Requests are retried until the client closes.
+ *
+ * A waiter may only use the reply to a request that was sent after it began to wait. So claims are
+ * made anew for every attempt, and replies to earlier attempts are ignored.
+ *
+ * Every request reports the open snapshots, and every reply brings the safe point.
+ */
+export class TimestampClient implements TimestampSource {
+  readonly snapshots: Snapshots
+  readonly stats = { timestampRequests: 0, localRequests: 0, retries: 0, redirects: 0 }
+  /** The newest timestamp known to have been issued. */
+  newestKnown: Version = 0
+  isSilent = false
+  readonly #deps: TimestampClientDeps
   #queued: TimestampWaiter[] = []
-  #isUnderWay = false
-  #newestKnown: Version = 0
-  /** When the oldest unanswered request was sent; undefined without one. */
-  #askedAtMs: number | undefined
-  #isSilent = false
-  #timer: Timer | undefined
+  /** The claims of the latest attempt, until they are granted or made anew. */
+  #claimed: { readonly waiter: TimestampWaiter; readonly claim: TimestampClaim }[] = []
+  #inFlight: Attempt | undefined
+  #needsRequest = false
+  #isSendScheduled = false
+  #waitingSinceMs: number | undefined
+  #refreshTimer: Timer | undefined
+  #checkTimer: Timer | undefined
+  #isLeaving = false
   #isClosed = false
 
-  constructor(parts: TimestampClientParts) {
-    this.#parts = parts
+  constructor(deps: TimestampClientDeps) {
+    this.#deps = deps
+    this.snapshots = new Snapshots(deps.clock, this)
+    const wake = (): void => this.#wake()
+    deps.ranges.subscribe({ onLearned: wake, onLeaderReady: wake })
   }
 
   /**
-   * Begins to refresh. `known` was given out before anything was asked for here: whoever ends behind the first report does not
-   * hold all of history by it.
+   * Contacts the oracle now and every {@link REFRESH_MS}. Pass an issued timestamp as `known`, so
+   * that a process that dies after its first report does not pin all of history.
    */
   start(known: Version = 0): void {
     if (this.#isClosed) return
-    if (known > this.#newestKnown) this.#newestKnown = known
-    this.#checkSilence()
-    this.ask(NEWS)
-    this.#timer = this.#parts.clock.after(REFRESH_MS, () => this.start())
-  }
-
-  /** The newest timestamp that is known to have been given out. */
-  get newestKnown(): Version {
-    return this.#newestKnown
-  }
-
-  /** Whether the oracle has not answered for {@link SILENT_MS}. The client keeps asking it. */
-  get isSilent(): boolean {
-    return this.#isSilent
+    const { clock, onSilent } = this.#deps
+    this.newestKnown = Math.max(this.newestKnown, known)
+    this.isSilent = this.#waitingSinceMs !== undefined && clock.now() - this.#waitingSinceMs >= SILENT_MS
+    if (this.isSilent) onSilent?.()
+    this.#request()
+    this.#refreshTimer = clock.after(REFRESH_MS, () => this.start())
   }
 
   ask(waiter: TimestampWaiter): void {
     if (this.#isClosed) return
     this.#queued.push(waiter)
-    this.#tryLeave()
+    this.#request()
   }
 
-  /** Asks nothing more. Waiters are not told. */
-  close(): void {
-    this.#isClosed = true
-    this.#timer?.cancel()
-  }
-
-  #checkSilence(): void {
-    const { clock, onSilent } = this.#parts
-    if (this.#askedAtMs === undefined || clock.now() - this.#askedAtMs < SILENT_MS) return
-    this.#isSilent = true
-    onSilent?.()
-  }
-
-  #tryLeave(): void {
-    if (this.#isUnderWay || this.#isClosed || this.#queued.length === 0) return
-    this.#isUnderWay = true
-    const { router, clock } = this.#parts
-    this.#askedAtMs ??= clock.now()
-    let claimed: Claimed[] = []
-    router().askTimestamps(
-      () => {
-        claimed = this.#claim(claimed)
-        let count = 0
-        for (const { claim } of claimed) count += claim.count
-        return { count, ...this.#parts.reportSnapshots(), ...this.#parts.systemReplica() }
-      },
-      clock.now() + TIMEOUT_MS,
-      (error, reply) => this.#onAnswer(claimed, error, reply),
+  /** Gives up all snapshots for good. Resolves once the oracle knows. */
+  leave(): Promise<void> {
+    this.#isLeaving = true
+    return new Promise((resolve) =>
+      this.ask({ claim: () => ({ count: 0, grant: () => resolve(), release: () => {} }) }),
     )
   }
 
-  /** Everyone who waits now, those of an earlier sending among them, is asked anew. */
-  #claim(earlier: readonly Claimed[]): Claimed[] {
+  /** Stops without notifying the waiters. */
+  close(): void {
+    this.#isClosed = true
+    this.#inFlight = undefined
+    this.#refreshTimer?.cancel()
+    this.#checkTimer?.cancel()
+  }
+
+  #request(): void {
+    this.#needsRequest = true
+    this.#wake()
+  }
+
+  /** Sends at the end of the turn, so that all waiters of this turn share the request. */
+  #wake(): void {
+    if (!this.#needsRequest || this.#isSendScheduled || this.#inFlight !== undefined || this.#isClosed) return
+    const { clock } = this.#deps
+    this.#isSendScheduled = true
+    this.#waitingSinceMs ??= clock.now()
+    this.#checkTimer ??= clock.after(CHECK_MS, () => this.#check())
+    clock.defer(() => this.#trySend())
+  }
+
+  #trySend(): void {
+    this.#isSendScheduled = false
+    const { ranges, clock } = this.#deps
+    const descriptor = ranges.cache.get(SYSTEM_RANGE_ID)
+    if (descriptor === undefined || this.#isClosed) return
+    const leader = ranges.tracker(SYSTEM_RANGE_ID)
+    const node = leader.target(descriptor.replicas)
+    if (node === 0) return
+    leader.onSending(node)
+    const attempt = { leader, node, tenure: leader.tenure, sentAtMs: clock.now() }
+    this.#inFlight = attempt
+    this.#needsRequest = false
+    if (ranges.rangeCall.send(node, this.#takeRequest(), (reply) => this.#onReply(attempt, reply))) {
+      this.stats.timestampRequests++
+      if (node === ranges.rangeCall.self) this.stats.localRequests++
+    } else {
+      ranges.onLost(SYSTEM_RANGE_ID)
+      this.#retry(attempt, 'rotate')
+    }
+  }
+
+  #takeRequest(): TimestampsRequest {
+    const earlier = this.#claimed
     for (const { claim } of earlier) claim.release()
-    const claimed: Claimed[] = []
     const waiters = earlier.length === 0 ? this.#queued : earlier.map(({ waiter }) => waiter).concat(this.#queued)
     this.#queued = []
+    this.#claimed = []
+    let count = 0
     for (const waiter of waiters) {
       const claim = waiter.claim()
-      if (claim !== undefined) claimed.push({ waiter, claim })
+      if (claim === undefined) continue
+      this.#claimed.push({ waiter, claim })
+      count += claim.count
     }
-    return claimed
+    const nodeId = this.#deps.ranges.rangeCall.self
+    const { replicaId, term } = this.#deps.systemReplica?.() ?? NO_REPLICA
+    const { oldestSnapshot, hasSnapshots } = this.#isLeaving ? LEAVING : this.snapshots.report()
+    return {
+      kind: 'timestamps',
+      rangeId: SYSTEM_RANGE_ID,
+      nodeId,
+      replicaId,
+      term,
+      count,
+      oldestSnapshot,
+      hasSnapshots,
+    }
   }
 
-  #onAnswer(
-    claimed: readonly Claimed[],
-    error: CordilleraError | undefined,
-    reply: { readonly first: Version; readonly safePoint: Version } | undefined,
-  ): void {
-    if (error !== undefined || reply === undefined) this.#onFailed(claimed, error)
-    else this.#grant(claimed, reply)
-    // Not before: the next request's report must know of the snapshots that this answer has opened.
-    this.#isUnderWay = false
-    this.#tryLeave()
+  #onReply(attempt: Attempt, reply: RangeReply | undefined): void {
+    const { ranges } = this.#deps
+    if (reply?.kind === 'refused' && reply.descriptors.length > 0) ranges.learn(reply.descriptors)
+    if (this.#inFlight !== attempt) return
+    if (reply?.kind === 'timestamps') this.#grant(attempt, reply)
+    else if (reply?.kind === 'refused') {
+      if (reply.reason === 'no-range') ranges.onLost(SYSTEM_RANGE_ID)
+      this.#retry(attempt, stepAfterRefusal(reply, attempt.node, attempt.leader))
+    } else this.#retry(attempt, 'rotate')
   }
 
-  #grant(claimed: readonly Claimed[], reply: { readonly first: Version; readonly safePoint: Version }): void {
-    this.#askedAtMs = undefined
-    this.#isSilent = false
-    let next = reply.first
+  #grant(attempt: Attempt, { first, safePoint }: TimestampsReply): void {
+    const claimed = this.#claimed
+    this.#claimed = []
+    this.#waitingSinceMs = undefined
+    this.isSilent = false
+    let next = first
     for (const { claim } of claimed) next += claim.count
-    if (next - 1 > this.#newestKnown) this.#newestKnown = next - 1
-    this.#parts.onSafePoint(reply.safePoint)
-    next = reply.first
+    this.newestKnown = Math.max(this.newestKnown, next - 1)
+    this.#deps.onSafePoint?.(safePoint)
+    next = first
     for (const { claim } of claimed) {
       claim.grant(next)
       next += claim.count
     }
+    this.#end(attempt, 'settle')
   }
 
-  #onFailed(claimed: readonly Claimed[], error: CordilleraError | undefined): void {
-    for (const { claim } of claimed) claim.release()
-    if (error?.code === 'CLOSED') this.close()
-    // Never from within: a router that fails at once would be asked for ever.
-    else {
-      this.#parts.clock.after(RETRY_MS, () => {
-        for (const { waiter } of claimed) this.ask(waiter)
-      })
-    }
+  #retry(attempt: Attempt, step: NextStep): void {
+    this.stats.retries++
+    if (typeof step === 'object') this.stats.redirects++
+    this.#needsRequest = true
+    this.#end(attempt, step)
+  }
+
+  #end({ leader, node, tenure }: Attempt, step: NextStep): void {
+    this.#inFlight = undefined
+    leader.onEnded(step, node, tenure)
+    this.#wake()
+  }
+
+  #check(): void {
+    const { clock, ranges } = this.#deps
+    const attempt = this.#inFlight
+    this.#checkTimer = undefined
+    if (attempt === undefined && !this.#needsRequest) return
+    this.#checkTimer = clock.after(CHECK_MS, () => this.#check())
+    if (ranges.cache.get(SYSTEM_RANGE_ID) === undefined) ranges.onMissing(SYSTEM_SPAN.start)
+    if (attempt === undefined) this.#wake()
+    else if (clock.now() - attempt.sentAtMs >= SILENT_LEADER_MS) this.#retry(attempt, 'rotate')
   }
 }
-
-const RETRY_MS = 50
-const NEWS: TimestampWaiter = { claim: () => ({ count: 0, grant: () => {}, release: () => {} }) }

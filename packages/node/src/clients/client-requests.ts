@@ -134,8 +134,8 @@ export class ClientRequests implements ClientHandlers {
   }
 }
 
-function checkWrite({ block, count, stamp }: WriteRequest): void {
-  if (stamp !== undefined) throw refused('a write with a timestamp')
+function checkWrite({ block, count, piggyback }: WriteRequest): void {
+  if (piggyback !== undefined) throw refused('a write with a timestamp')
   const steps: TransactionStep[] = []
   const header = checkWriteBlock(block, steps)
   if (header.count !== count) throw refused('a write that counts its commands wrong')

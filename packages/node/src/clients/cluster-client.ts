@@ -10,9 +10,9 @@ import {
   type Version,
 } from '@cordillera/base'
 import { StoredSpans } from '@cordillera/range-operations'
-import { defaultRouterLimits, Router } from '@cordillera/router'
-import { type PeerHandlers, PeerLinks, type Transport } from '@cordillera/rpc'
-import { Snapshots, TimestampClient } from '@cordillera/timestamps'
+import { Router } from '@cordillera/router'
+import { type PeerHandlers, PeerLinks, RangeDirectory, type Transport } from '@cordillera/rpc'
+import { type Snapshots, TimestampClient } from '@cordillera/timestamps'
 import { readRanges } from './client-messages.js'
 import { ClusterAddresses } from './cluster-addresses.js'
 
@@ -38,7 +38,6 @@ const RETRY_MS = 50
 /** How often ranges are asked for. */
 const RANGES_PAUSE_MS = 50
 const FAREWELL_MS = 500
-const LEAVING = { oldestSnapshot: Number.MAX_SAFE_INTEGER, hasSnapshots: false }
 
 export class ClusterClient {
   readonly snapshots: Snapshots
@@ -47,6 +46,7 @@ export class ClusterClient {
   readonly #links: PeerLinks
   readonly #addresses: ClusterAddresses
   readonly #timestamps: TimestampClient
+  readonly #ranges: RangeDirectory
   readonly #id: NodeId
   #router: Router | undefined
   #rangesAtMs = Number.NEGATIVE_INFINITY
@@ -79,14 +79,19 @@ export class ClusterClient {
       ...{ clock, nodes: () => this.#addresses.up() },
       ask: (node, method, span, timeoutMs) => this.#links.ask(node, method, span, timeoutMs),
     })
-    this.snapshots = new Snapshots({ clock, client: () => this.#timestamps })
-    this.#timestamps = new TimestampClient({
-      router: () => this.router,
+    this.#ranges = new RangeDirectory({
+      rangeCall: {
+        self: this.#id,
+        isUp: (node) => this.#links.isUp(node),
+        send: (node, request, onReply) => this.#links.call(node, request, onReply),
+      },
       clock,
-      systemReplica: () => ({ replicaId: 0, term: 0 }),
-      reportSnapshots: () => (this.#isLeaving ? LEAVING : this.snapshots.report()),
-      onSafePoint: () => {},
+      random,
+      onMissing: (key) => this.#onMissing(key),
+      onLost: (rangeId) => this.#onLost(rangeId),
     })
+    this.#timestamps = new TimestampClient({ ranges: this.#ranges, clock })
+    this.snapshots = this.#timestamps.snapshots
   }
 
   get router(): Router {
@@ -144,12 +149,9 @@ export class ClusterClient {
   /** Tells ranges and the oracle that they may drop the client's session and snapshots. */
   #sayFarewell(router: Router): Promise<void> {
     const { clock } = this.#ports
-    const left = new Promise<void>((resolve) => {
-      this.#timestamps.ask({ claim: () => ({ count: 0, grant: () => resolve(), release: () => {} }) })
-    })
     return new Promise((resolve) => {
       const timer = clock.after(FAREWELL_MS, resolve)
-      void Promise.all([left, router.endSession()]).then(() => {
+      void Promise.all([this.#timestamps.leave(), router.endSession()]).then(() => {
         timer.cancel()
         resolve()
       })
@@ -165,18 +167,8 @@ export class ClusterClient {
 
   #newRouter(latestSeen: Version): Router {
     const { clock, random, logger } = this.#ports
-    const links = this.#links
-    return new Router({
-      rangeCall: {
-        self: this.#id,
-        isUp: (node) => links.isUp(node),
-        send: (node, request, onReply) => links.call(node, request, onReply),
-      },
-      ...{ incarnation: INCARNATION, latestSeen, snapshots: this.snapshots, clock, random, logger },
-      limits: defaultRouterLimits,
-      onRouteMissing: (key) => this.#onMissing(key),
-      onRouteLost: (rangeId) => this.#onLost(rangeId),
-    })
+    const { snapshots } = this
+    return new Router({ ranges: this.#ranges, incarnation: INCARNATION, latestSeen, snapshots, clock, random, logger })
   }
 
   // --- ranges ---
@@ -201,7 +193,7 @@ export class ClusterClient {
     router.learn(ranges.map(({ descriptor }) => descriptor))
     for (const { descriptor, leader } of ranges) {
       // Whoever has answered here as a leader knows better.
-      if (router.leaderOf(descriptor.rangeId) === 0) router.learnLeader(descriptor.rangeId, leader)
+      if (router.leaderOf(descriptor.rangeId) === 0) this.#ranges.learnLeader(descriptor.rangeId, leader)
     }
   }
 

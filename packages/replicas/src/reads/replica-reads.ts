@@ -16,7 +16,6 @@ import type {
   ReadRequest,
   RefusedReply,
   ScanRequest,
-  TimestampsRequest,
 } from '@cordillera/rpc'
 import { isReadFailure, type ReplicaState, type StateStore } from '@cordillera/storage'
 import type { ReplyTo } from '../proposals.js'
@@ -38,8 +37,6 @@ export interface ReplicaReadsParts {
   readonly order: TimestampOrder
   /** Asks the leader, elsewhere; false: nobody is known to lead, or it cannot be reached. */
   askLeader(request: IndexRequest, onReply: (reply: RangeReply | undefined) => void): boolean
-  /** Gives out timestamps; leadership was confirmed. Undefined: not before what was proposed here has applied, if then. */
-  issue(request: TimestampsRequest): RangeReply | undefined
   readonly host: Pick<ReplicaHost, 'askTimestamps' | 'askOutcome'>
   /** Stored data cannot be read. Returns the reason for refusing the reader. */
   onUnreadable(error: CordilleraError): RefusedReply['reason']
@@ -79,8 +76,7 @@ export class ReplicaReads {
   add(request: WaitingRead['request'], reply: ReplyTo, decisions?: IntentDecisions): void {
     const { core, order } = this.#parts
     const isFollowed = (request.kind === 'read' || request.kind === 'scan') && core.role !== 'leader'
-    if (request.kind === 'timestamps') this.#waiting.add({ request, reply, indexMin: 0 })
-    else if (isFollowed) {
+    if (isFollowed) {
       this.#byFollower ??= this.#followerReads()
       this.#byFollower.add(request, reply, decisions)
     } else {
@@ -102,6 +98,12 @@ export class ReplicaReads {
     if (state.appliedIndex >= core.commitIndex) this.#answer(read)
     else this.#waiting.addConfirmed(core.commitIndex, [read])
     return true
+  }
+
+  /** Replies `indexed` once a new round has confirmed leadership and `indexMin` is applied. */
+  confirm(indexMin: LogIndex, reply: ReplyTo): void {
+    const { rangeId } = this.#parts.state.descriptor
+    this.#waiting.add({ request: { kind: 'index', rangeId, at: 0 }, reply, indexMin })
   }
 
   /** Asks for the confirmation of all that has gathered. */
@@ -167,26 +169,14 @@ export class ReplicaReads {
     for (const read of reads) read.reply(refusal)
   }
 
-  #answer({ request, reply, decisions, indexMin }: WaitingRead): void {
+  #answer({ request, reply, decisions }: WaitingRead): void {
     const { state } = this.#parts
-    if (request.kind === 'timestamps') this.#issue(request, reply, indexMin > 0)
-    else if (request.kind === 'index') reply({ kind: 'indexed', index: state.appliedIndex })
+    if (request.kind === 'index') reply({ kind: 'indexed', index: state.appliedIndex })
     else {
       const refusal = this.#refusalOf(request)
       if (refusal !== undefined) reply(refusal)
       else if (request.kind === 'outcome') reply(this.#outcomeOf(request))
       else this.#readPast(request, reply, decisions)
-    }
-  }
-
-  /** The oracle may have to write first; then it is asked once more. */
-  #issue(request: TimestampsRequest, reply: ReplyTo, isLast: boolean): void {
-    const { issue, refused, core, wake } = this.#parts
-    const issued = issue(request)
-    if (issued !== undefined || isLast) reply(issued ?? refused('not-ready'))
-    else {
-      this.#waiting.add({ request, reply, indexMin: core.lastIndex })
-      wake()
     }
   }
 

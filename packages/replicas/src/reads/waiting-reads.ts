@@ -1,5 +1,5 @@
 import type { LogIndex } from '@cordillera/base'
-import type { IndexRequest, OutcomeRequest, ReadRequest, ScanRequest, TimestampsRequest } from '@cordillera/rpc'
+import type { IndexRequest, OutcomeRequest, ReadRequest, ScanRequest } from '@cordillera/rpc'
 import type { ReplyTo } from '../proposals.js'
 import type { IntentDecisions } from './lock-decisions.js'
 
@@ -11,7 +11,7 @@ import type { IntentDecisions } from './lock-decisions.js'
  * and served in the order in which they were asked.
  */
 export interface WaitingRead {
-  readonly request: ReadRequest | ScanRequest | TimestampsRequest | IndexRequest | OutcomeRequest
+  readonly request: ReadRequest | ScanRequest | IndexRequest | OutcomeRequest
   readonly reply: ReplyTo
   /** Must have applied as well: what was proposed before a read at a timestamp began. 0 for reads of the newest. */
   readonly indexMin: LogIndex

@@ -1,5 +1,5 @@
 import type { Clock, Version } from '@cordillera/base'
-import type { SystemLeadership, SystemSeat, TimestampSource, TimestampWaiter } from '../timestamp-source.js'
+import type { SystemRange, TimestampIssuer, TimestampSource, TimestampWaiter } from '@cordillera/timestamps'
 
 /** An oracle outside of the cluster: it gives out numbers when the test lets it, and never one twice. */
 export class ManualOracle {
@@ -68,19 +68,9 @@ export class ManualOracle {
 }
 
 /** Notes what it is told, and gives out 1000, 1001, … once it leads. */
-export class RecordedSeat implements SystemSeat {
-  leadership: SystemLeadership | undefined
-  ended = 0
+export class FakeIssuer implements TimestampIssuer {
+  leadership: SystemRange | undefined
   next: Version = 1000
-
-  onLeading(leadership: SystemLeadership): void {
-    this.leadership = leadership
-  }
-
-  onLeadingEnded(): void {
-    this.leadership = undefined
-    this.ended++
-  }
 
   issueForWrites(count: number): Version {
     return this.issue({ count })?.first ?? 0

@@ -13,7 +13,7 @@ import type { DecidedReply, RangeReply, RangeRequest, SnapshotMessage } from '@c
 import { MemoryDisk, MemoryEngine, RaftLog, StateStore } from '@cordillera/storage'
 import { Replicas } from '../replicas.js'
 import { defaultReplicasLimits, type ReplicasLimits } from '../replicas-options.js'
-import { ManualOracle, RecordedSeat } from './manual-oracle.js'
+import { FakeIssuer, ManualOracle } from './manual-oracle.js'
 
 /** Stores of a few nodes in one process, on a clock that the test drives; messages arrive a turn later. */
 export interface Store {
@@ -24,7 +24,7 @@ export interface Store {
   readonly state: StateStore
   readonly replicas: Replicas
   readonly fatal: unknown[]
-  readonly seat: RecordedSeat
+  readonly issuer: FakeIssuer
 }
 
 /** What a process leaves behind. */
@@ -158,7 +158,7 @@ export class Stores {
           }),
         )
       const fatal: unknown[] = []
-      const seat = new RecordedSeat()
+      const issuer = new FakeIssuer()
       const replicas = new Replicas({
         nodeId,
         clock,
@@ -174,13 +174,16 @@ export class Stores {
         },
         limits: { ...defaultReplicasLimits, stateFlushPatienceMs: 0, ...limits },
         timestamps: this.oracle.source(),
-        systemSeat: seat,
+        oracle: issuer,
+        onSystemLeadership: (range) => {
+          issuer.leadership = range
+        },
         askOutcome: (lock, at) => this.askOutcome(lock, at),
         onDescriptors: () => {},
         onStoreChanged: () => {},
         onFatal: (error) => fatal.push(error),
       })
-      this.stores.set(nodeId, { nodeId, disk, engine, log, state, replicas, fatal, seat })
+      this.stores.set(nodeId, { nodeId, disk, engine, log, state, replicas, fatal, issuer })
     }
     await clock.run(opening())
   }

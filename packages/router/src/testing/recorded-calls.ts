@@ -9,7 +9,9 @@ import {
 } from '@cordillera/base'
 import { type Command, type Descriptor, decodeWriteBlock, type VersionedValue } from '@cordillera/ranges'
 import type { RangeReply, RangeRequest, ReadRequest, ScanRequest, WriteRequest } from '@cordillera/rpc'
-import { defaultRouterLimits, type RangeCall, Router, type RouterLimits, type SnapshotSource } from '../index.js'
+import { type RangeCall, RangeDirectory } from '@cordillera/rpc'
+import type { SnapshotSource } from '@cordillera/timestamps'
+import { defaultRouterLimits, Router, type RouterLimits } from '../index.js'
 import { VirtualClock } from './virtual-clock.js'
 
 /** A request that was sent, and the way to end it. */
@@ -76,15 +78,22 @@ export function setUp(limits: Partial<RouterLimits> = {}, descriptors: Descripto
   const calls = new RecordedCalls(clock)
   const missing: Key[] = []
   const snapshots = new RecordedSnapshots()
-  const router = new Router({
+  const random = new SeededRandom(7)
+  const ranges = new RangeDirectory({
     rangeCall: calls,
+    clock,
+    random,
+    onMissing: (key) => missing.push(key),
+    onLost: () => {},
+  })
+  const router = new Router({
+    ranges,
     incarnation: 1,
     snapshots,
     clock,
-    random: new SeededRandom(7),
+    random,
     logger: silentLogger,
     limits: { ...defaultRouterLimits, ...limits },
-    onRouteMissing: (key) => missing.push(key),
   })
   router.learn(descriptors)
   const within = (ms = 5000): number => clock.now() + ms
@@ -92,6 +101,7 @@ export function setUp(limits: Partial<RouterLimits> = {}, descriptors: Descripto
     clock,
     calls,
     router,
+    ranges,
     missing,
     snapshots,
     /** Runs `put` and collects its answers: a version or an error. */

@@ -8,8 +8,7 @@ import {
   type ScanEntry,
   spanContains,
 } from '@cordillera/ranges'
-import type { RangeReply, RangeRequest, ReadRequest, ScanRequest, WriteRequest } from '@cordillera/rpc'
-import type { RangeCall } from '../index.js'
+import type { RangeCall, RangeReply, RangeRequest, ReadRequest, ScanRequest, WriteRequest } from '@cordillera/rpc'
 
 /** What goes wrong, each a chance in 100 for a request or, for the last two, for a step. */
 export interface Faults {

@@ -71,13 +71,13 @@ export const messages: fc.Arbitrary<Message> = fc.oneof(
   fc.record({ kind: fc.constantFrom('timeout-now' as const, 'snapshot-request' as const), ...addressed }),
 )
 
-const stamp = fc.record({ replicaId: id, term, first: number })
+const piggyback = fc.record({ replicaId: id, term, first: number })
 export const requests: fc.Arbitrary<RangeRequest> = fc.oneof(
   fc
     .record({ kind: fc.constant('write' as const), rangeId: id, block: value })
     .chain((write) => fc.nat(write.block.length >> 1).map((count) => ({ ...write, count })))
     .chain((write) =>
-      fc.option(stamp, { nil: undefined }).map((one) => (one === undefined ? write : { ...write, stamp: one })),
+      fc.option(piggyback, { nil: undefined }).map((one) => (one === undefined ? write : { ...write, piggyback: one })),
     ),
   fc.record({
     kind: fc.constant('read' as const),

@@ -1,15 +1,12 @@
 import type { Key, RangeId } from '@cordillera/base'
-import { type Descriptor, spansOverlap } from '@cordillera/ranges'
+import { type Descriptor, isNewerDescriptor, spansOverlap } from '@cordillera/ranges'
 
 /**
- * What this gateway believes about which range holds which keys: descriptors sorted by start key, found by binary
- * search.
+ * Descriptors sorted by start key. No two overlap, and no range appears twice.
  *
- * No two of them overlap and no range is in it twice. A descriptor replaces everything older that it overlaps or whose
- * range id it has, and is ignored whole when any of that is newer: epochs never go back here. Age is compared by
- * `epoch.version`, which split and merge raise above that of every range they touch, and for one range by `confVersion`
- * next. A key may be in no descriptor (before the first is learned, or when only one half of a split is known yet): the
- * cache says so and never guesses.
+ * A descriptor replaces those that it overlaps or that have its range id. It is ignored unless it
+ * is newer than all of them, so epochs never go back. The cache may have gaps, for example while
+ * only one half of a split is known.
  */
 export class DescriptorCache {
   readonly #sorted: Descriptor[] = []
@@ -19,16 +16,15 @@ export class DescriptorCache {
     return this.#sorted.length
   }
 
-  /** The range that holds `key`. */
   find(key: Key): Descriptor | undefined {
     const found = this.#sorted[this.#startingAbove(key) - 1]
     return found === undefined || (found.end !== null && key >= found.end) ? undefined : found
   }
 
-  /** The range that holds the keys just below `end` (null: the greatest keys there are). */
+  /** The range that holds the keys just below `end` (null: the end of the key space). */
   findBelow(end: Key | null): Descriptor | undefined {
-    const at = end === null ? this.#sorted.length : this.#startingAtOrAbove(end)
-    const found = this.#sorted[at - 1]
+    const at = (end === null ? this.#sorted.length : this.#startingAbove(end)) - 1
+    const found = this.#sorted[this.#sorted[at]?.start === end ? at - 1 : at]
     if (found === undefined || found.end === null) return found
     return end === null || found.end < end ? undefined : found
   }
@@ -37,12 +33,12 @@ export class DescriptorCache {
     return this.#byRange.get(rangeId)
   }
 
-  /** In order of keys. */
+  /** In key order. */
   all(): Iterable<Descriptor> {
     return this.#sorted
   }
 
-  /** Takes in a descriptor. Returns what it replaced (often nothing), or undefined when it was old news. */
+  /** Returns the descriptors that this one replaced, or undefined if it was ignored. */
   tryLearn(descriptor: Descriptor): readonly Descriptor[] | undefined {
     const { start, end, rangeId } = descriptor
     if (end !== null && start >= end) return undefined
@@ -54,7 +50,7 @@ export class DescriptorCache {
     const former = this.#byRange.get(rangeId)
     const elsewhere = former !== undefined && !replaced.includes(former)
     if (elsewhere) replaced.push(former)
-    for (const known of replaced) if (!isNewer(descriptor, known)) return undefined
+    for (const known of replaced) if (!isNewerDescriptor(descriptor, known)) return undefined
 
     this.#sorted.splice(from, to - from, descriptor)
     if (elsewhere) this.#sorted.splice(this.#sorted.indexOf(former), 1)
@@ -63,7 +59,7 @@ export class DescriptorCache {
     return replaced
   }
 
-  /** The place of the first descriptor whose start is above `key`. */
+  /** The index of the first descriptor whose start is above `key`. */
   #startingAbove(key: Key): number {
     let low = 0
     let high = this.#sorted.length
@@ -74,21 +70,4 @@ export class DescriptorCache {
     }
     return low
   }
-
-  #startingAtOrAbove(key: Key): number {
-    let low = 0
-    let high = this.#sorted.length
-    while (low < high) {
-      const middle = (low + high) >>> 1
-      if (this.#sorted[middle]!.start >= key) high = middle
-      else low = middle + 1
-    }
-    return low
-  }
-}
-
-/** Whether `news` supersedes `known`, which it overlaps or whose range it describes. */
-export function isNewer(news: Descriptor, known: Descriptor): boolean {
-  if (news.epoch.version !== known.epoch.version) return news.epoch.version > known.epoch.version
-  return news.rangeId === known.rangeId && news.epoch.confVersion > known.epoch.confVersion
 }

@@ -1,6 +1,6 @@
 import type { Version } from '@cordillera/base'
 import type { Descriptor } from '@cordillera/ranges'
-import type { RangeReply, WriteRequest, WriteStamp } from '@cordillera/rpc'
+import type { RangeReply, TimestampPiggyback, WriteRequest } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
 import type { Replica } from './replica.js'
 import { keyIn, readOf, type Store, Stores, writeOf } from './testing/stores.js'
@@ -23,7 +23,7 @@ async function open(where: 'together' | 'apart'): Promise<Scene> {
   const range = stores.descriptors[1]!
   const key = keyIn(range, 'k')
   const system = stores.leaderOf(1)!
-  for (const { seat } of stores.stores.values()) seat.issueForWrites = () => stores.oracle.take()
+  for (const { issuer } of stores.stores.values()) issuer.issueForWrites = () => stores.oracle.take()
   const others = [...stores.stores.values()].filter((store) => store !== system)
   const leader = where === 'together' ? system : others[0]!
   await moveTo(stores, range, leader)
@@ -40,8 +40,8 @@ async function moveTo(stores: Stores, { rangeId }: Descriptor, to: Store): Promi
 /** As it leaves `from` now. */
 function leaving(from: Store, to: Store, range: Descriptor, key: string, value: string): WriteRequest {
   const request = writeOf(range, key, value) as WriteRequest
-  const stamp = from.replicas.stamps.onLeaving(to.nodeId, 1)
-  return stamp === undefined ? request : { ...request, stamp }
+  const piggyback = from.replicas.piggybacked.onLeaving(to.nodeId, 1)
+  return piggyback === undefined ? request : { ...request, piggyback }
 }
 
 /** Its answer, and how many entries were proposed for it at once. */
@@ -81,20 +81,24 @@ describe('a write from another node', () => {
 
   it('waits for one where the oracle is elsewhere, or who vouches for it is in another term or no quorum', async () => {
     const apart = await open('apart')
-    expect(apart.third.replicas.stamps.onLeaving(apart.leader.nodeId, 1)).toMatchObject({ first: 0 })
+    expect(apart.third.replicas.piggybacked.onLeaving(apart.leader.nodeId, 1)).toMatchObject({ first: 0 })
     const request = writeOf(apart.range, apart.key, 'second') as WriteRequest
-    const asker = apart.third.replicas.stamps.onLeaving(apart.leader.nodeId, 1)!
-    const given = apart.system.replicas.stamps.onLeaving(apart.leader.nodeId, 1)!
-    const late: WriteStamp[] = [asker, { ...given, term: given.term - 1 }, { ...given, replicaId: asker.replicaId }]
-    for (const stamp of late) expect((await arrive(apart, apart.leader, { ...request, stamp }))[1]).toBe(0)
+    const asker = apart.third.replicas.piggybacked.onLeaving(apart.leader.nodeId, 1)!
+    const given = apart.system.replicas.piggybacked.onLeaving(apart.leader.nodeId, 1)!
+    const late: TimestampPiggyback[] = [
+      asker,
+      { ...given, term: given.term - 1 },
+      { ...given, replicaId: asker.replicaId },
+    ]
+    for (const piggyback of late) expect((await arrive(apart, apart.leader, { ...request, piggyback }))[1]).toBe(0)
 
     const together = await open('together')
-    const vouches = together.third.replicas.stamps.onLeaving(together.leader.nodeId, 1)!
-    for (const stamp of [
+    const vouches = together.third.replicas.piggybacked.onLeaving(together.leader.nodeId, 1)!
+    for (const piggyback of [
       { ...vouches, term: vouches.term - 1 },
       { ...vouches, replicaId: 99 },
     ]) {
-      expect((await arrive(together, together.leader, { ...request, stamp }))[1]).toBe(0)
+      expect((await arrive(together, together.leader, { ...request, piggyback }))[1]).toBe(0)
     }
   })
 })
@@ -144,7 +148,7 @@ async function openDeposed(): Promise<{ scene: Scene; late: WriteRequest }> {
   const { stores, range, key, system: former, leader: other, third } = scene
   const late = leaving(third, former, range, key, 'late')
   const below = Array.from({ length: 10 }, () => stores.oracle.take())
-  former.seat.issueForWrites = () => below.shift()!
+  former.issuer.issueForWrites = () => below.shift()!
   const { replicaId } = former.replicas.replica(1)!
   stores.loses = ({ from, to }) => from === replicaId || to === replicaId
   for (const { replicas } of [other, third]) {
@@ -203,11 +207,11 @@ describe('a timestamp of a deposed oracle', () => {
     await stores.until(() => stores.leaderOf(1) !== undefined, 'a new oracle')
     expect(system.replicas.replica(1)!.core.role).toBe('leader')
     const given = leaving(system, leader, range, key, 'second')
-    expect(given.stamp?.first).toBeGreaterThan(0)
+    expect(given.piggyback?.first).toBeGreaterThan(0)
     expect((await arrive(scene, leader, given))[1]).toBe(0)
     // To the deposed one, the others are in another term.
     const successor = stores.leaderOf(1)!
-    const asked = successor.replicas.stamps.onLeaving(system.nodeId, 1)!
-    expect(system.replicas.stamps.onArrived({ ...given, stamp: { ...asked, first: 0 } })).toBe(0)
+    const asked = successor.replicas.piggybacked.onLeaving(system.nodeId, 1)!
+    expect(system.replicas.piggybacked.onArrived({ ...given, piggyback: { ...asked, first: 0 } })).toBe(0)
   })
 })

@@ -54,7 +54,7 @@ test('learning and finding agree with a naive twin', () => {
   )
 })
 
-test('what a descriptor replaced is told', () => {
+test('tryLearn returns the replaced descriptors', () => {
   const cache = new DescriptorCache()
   const make = (rangeId: number, start: string, end: string | null, version: number): Descriptor => ({
     rangeId,

@@ -1,0 +1,111 @@
+import type { Clock, Key, NodeId, Random, RangeId } from '@cordillera/base'
+import type { Descriptor } from '@cordillera/ranges'
+import type { RangeReply, RangeRequest } from '../range-call.js'
+import { DescriptorCache } from './descriptor-cache.js'
+import { LeaderTracker, type LeaderTrackerDeps } from './leader-tracker.js'
+
+/** Sends requests to replicas, in this process or over the links. */
+export interface RangeCall {
+  readonly self: NodeId
+  /**
+   * Sends `request` at most once. The caller must not change it until the reply.
+   *
+   * Returns false if the request was certainly not sent. Otherwise `onReply` runs exactly once,
+   * possibly before this returns. It gets undefined if the connection was lost, in which case the
+   * request may or may not have arrived.
+   */
+  send(node: NodeId, request: RangeRequest, onReply: (reply: RangeReply | undefined) => void): boolean
+  isUp(node: NodeId): boolean
+}
+
+export interface RangeDirectoryDeps {
+  readonly rangeCall: RangeCall
+  readonly clock: Clock
+  readonly random: Random
+  /** No known range holds the key. Called repeatedly until `learn` supplies one. */
+  readonly onMissing: (key: Key) => void
+  /** The range has moved, or its nodes are unreachable. Called repeatedly, like `onMissing`. */
+  readonly onLost: (rangeId: RangeId) => void
+}
+
+export interface RangeListener {
+  /** Called after every `learn`, with the ranges whose descriptors were replaced or removed. */
+  onLearned(outdated: readonly RangeId[]): void
+  /** Requests that were waiting for the range's leader may be sent now. */
+  onLeaderReady(rangeId: RangeId): void
+}
+
+/**
+ * This process's view of where ranges are and which nodes lead them. The router and the timestamp
+ * client share one directory, so each benefits from what the other finds out.
+ */
+export class RangeDirectory {
+  /** For lookups only. Add descriptors with {@link learn}. */
+  readonly cache = new DescriptorCache()
+  readonly rangeCall: RangeCall
+  readonly onMissing: (key: Key) => void
+  readonly onLost: (rangeId: RangeId) => void
+  readonly #trackerDeps: LeaderTrackerDeps
+  readonly #trackers = new Map<RangeId, LeaderTracker>()
+  readonly #listeners: RangeListener[] = []
+
+  constructor({ rangeCall, clock, random, onMissing, onLost }: RangeDirectoryDeps) {
+    this.rangeCall = rangeCall
+    this.onMissing = onMissing
+    this.onLost = onLost
+    const { self } = rangeCall
+    this.#trackerDeps = { self, clock, random, isUp: (node) => node === self || rangeCall.isUp(node) }
+  }
+
+  subscribe(listener: RangeListener): void {
+    this.#listeners.push(listener)
+  }
+
+  /** A range keeps the same tracker for as long as it stays in the cache. */
+  tracker(rangeId: RangeId): LeaderTracker {
+    let tracker = this.#trackers.get(rangeId)
+    if (tracker === undefined) {
+      tracker = new LeaderTracker(this.#trackerDeps, () => {
+        for (const listener of this.#listeners) listener.onLeaderReady(rangeId)
+      })
+      this.#trackers.set(rangeId, tracker)
+    }
+    return tracker
+  }
+
+  /** The node that last answered as the range's leader, or 0. */
+  leaderOf(rangeId: RangeId): NodeId {
+    return this.#trackers.get(rangeId)?.settledNode ?? 0
+  }
+
+  /** Adds descriptors. Each replaces the older ones that it overlaps. */
+  learn(descriptors: Iterable<Descriptor>): void {
+    const learned = [...descriptors]
+    // After a split, both halves are probably led by the leader of the original range.
+    const formerLeaders = learned.map(({ start }) => this.leaderOf(this.cache.find(start)?.rangeId ?? 0))
+    const outdated: RangeId[] = []
+    for (const [i, descriptor] of learned.entries()) {
+      const replaced = this.cache.tryLearn(descriptor)
+      if (replaced === undefined) continue
+      for (const { rangeId } of replaced) outdated.push(rangeId)
+      const leader = formerLeaders[i]!
+      if (descriptor.replicas.some(({ nodeId }) => nodeId === leader)) this.tracker(descriptor.rangeId).guess(leader)
+    }
+    for (const rangeId of outdated) {
+      if (this.cache.get(rangeId) !== undefined) continue
+      this.#trackers.get(rangeId)?.close()
+      this.#trackers.delete(rangeId)
+    }
+    for (const listener of this.#listeners) listener.onLearned(outdated)
+  }
+
+  /** Takes a hint from a source that should know the leader. */
+  learnLeader(rangeId: RangeId, node: NodeId): void {
+    if (this.cache.get(rangeId) !== undefined) this.tracker(rangeId).onLearned(node)
+  }
+
+  /** Cancels all backoff timers. */
+  close(): void {
+    for (const tracker of this.#trackers.values()) tracker.close()
+  }
+}

@@ -1,0 +1,45 @@
+import type { Asker, RangeReply, TimestampsReply, TimestampsRequest } from '@cordillera/rpc'
+import type { TimestampIssuer } from './oracle.js'
+
+/** How the leader of the system range proves that it has not been deposed. */
+export interface LeadershipCheck {
+  /** True if the asker is in this leader's term and the two form a quorum. */
+  isConfirmedBy(asker: Asker): boolean
+  /**
+   * Starts a ReadIndex round, and waits until all entries committed (or proposed) so far are
+   * applied. Replies `indexed` on success, and with a refusal otherwise.
+   */
+  confirm(entries: 'committed' | 'proposed', done: (reply: RangeReply) => void): void
+  refused(reason: 'not-ready'): RangeReply
+}
+
+/**
+ * Answers with timestamps above all that any oracle had issued when the request was sent.
+ *
+ * Leadership must be confirmed after the request was sent, by the asker's term or by a new round.
+ * The oracle must issue in the same turn as the confirmation, so that both belong to one term.
+ */
+export function answerTimestamps(
+  request: TimestampsRequest,
+  leader: LeadershipCheck,
+  oracle: TimestampIssuer,
+  reply: (reply: RangeReply) => void,
+): void {
+  const issued = leader.isConfirmedBy(request) ? tryIssue(oracle, request) : undefined
+  if (issued !== undefined) {
+    reply(issued)
+    return
+  }
+  const answerAfter = (round: RangeReply) => (round.kind === 'indexed' ? tryIssue(oracle, request) : round)
+  leader.confirm('committed', (round) => {
+    const answer = answerAfter(round)
+    if (answer !== undefined) reply(answer)
+    // The oracle may be writing its record. Try once more when that write has been applied.
+    else leader.confirm('proposed', (second) => reply(answerAfter(second) ?? leader.refused('not-ready')))
+  })
+}
+
+function tryIssue(oracle: TimestampIssuer, request: TimestampsRequest): TimestampsReply | undefined {
+  const issued = oracle.issue(request)
+  return issued && { kind: 'timestamps', first: issued.first, safePoint: issued.safePoint }
+}

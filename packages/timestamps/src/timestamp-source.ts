@@ -1,0 +1,22 @@
+import type { Version } from '@cordillera/base'
+
+/** Where replicas and snapshots get timestamps. `TimestampClient` implements it. */
+export interface TimestampSource {
+  /** True if the oracle has not answered for seconds. Callers should fail instead of waiting. */
+  readonly isSilent: boolean
+  ask(waiter: TimestampWaiter): void
+}
+
+export interface TimestampWaiter {
+  /** Called just before a request is sent. Returns undefined if it no longer needs timestamps. */
+  claim(): TimestampClaim | undefined
+}
+
+/** One waiter's share of one request. Ends with `grant` or `release`, unless the node closes. */
+export interface TimestampClaim {
+  readonly count: number
+  /** The waiter now owns `count` consecutive timestamps, starting at `first`. */
+  grant(first: Version): void
+  /** The request failed. The waiter will be asked for a new claim. */
+  release(): void
+}
