@@ -256,7 +256,7 @@ export const mutants = [
   {
     name: 'operations-forgotten',
     row: '27: a retry applies a write twice',
-    file: 'packages/ranges/src/dedup-table.ts',
+    file: 'packages/ranges/src/apply/dedup-table.ts',
     find: 'if (sequences[at] === sequence) return this.outcomes[at]',
     put: 'if (sequences[at] === sequence && at < 0) return this.outcomes[at]',
     profile: 'swarm',
@@ -265,7 +265,7 @@ export const mutants = [
   {
     name: 'idempotency-ids-forgotten',
     row: '27, 35: a client’s retry has two effects',
-    file: 'packages/ranges/src/idempotency-record.ts',
+    file: 'packages/ranges/src/apply/apply-entry.ts',
     find: 'if (record === undefined || record.madeAt <= tenMinutesAgo) return undefined',
     put: 'if (record === undefined || record.madeAt > tenMinutesAgo) return undefined',
     profile: 'swarm',
@@ -273,7 +273,7 @@ export const mutants = [
   {
     name: 'condition-not-checked-at-apply',
     row: 'rule: conditions hold where a write is applied',
-    file: 'packages/ranges/src/apply-transaction.ts',
+    file: 'packages/ranges/src/apply/apply-transaction.ts',
     find: '(ifVersion === undefined || ifVersion === newest)',
     put: '(ifVersion === undefined || ifVersion <= newest)',
     profile: 'calm',
@@ -298,7 +298,7 @@ export const mutants = [
   {
     name: 'canary',
     row: 'none: acknowledges what it forgets; if this one is not caught, nothing is',
-    file: 'packages/ranges/src/apply-entry.ts',
+    file: 'packages/ranges/src/apply/apply-entry.ts',
     find: 'if (outcome === write.version) writes[kept++] = write',
     put: 'if (outcome === write.version && version % 50 !== 0) writes[kept++] = write',
     profile: 'calm',

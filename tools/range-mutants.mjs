@@ -49,7 +49,7 @@ export const rangeMutants = [
   {
     name: 'halves-of-the-same-version',
     row: '17: a split raises the version: what was meant for the whole is taken by no half',
-    file: 'packages/ranges/src/split.ts',
+    file: 'packages/ranges/src/descriptors/split.ts',
     find: 'version: epoch.version + 1',
     put: 'version: epoch.version',
     test: 'packages/ranges',
@@ -57,7 +57,7 @@ export const rangeMutants = [
   {
     name: 'split-of-a-range-that-changed',
     row: '16: a split is decided when it applies, by the epoch that it was proposed for',
-    file: 'packages/ranges/src/split.ts',
+    file: 'packages/ranges/src/descriptors/split.ts',
     find: "if (compareEpochs(command.epoch, epoch) !== 0) return 'epoch'",
     put: "if (command.epoch.version > epoch.version) return 'epoch'",
     test: 'packages/ranges',
@@ -65,7 +65,7 @@ export const rangeMutants = [
   {
     name: 'late-freeze',
     row: '18: what may still freeze the right comes too late once the attempt was given up',
-    file: 'packages/ranges/src/merge.ts',
+    file: 'packages/ranges/src/descriptors/merge.ts',
     find: 'if (right.merge !== undefined || right.epoch.version !== version || !isSettled(right)) return undefined',
     put: 'if (right.merge !== undefined || right.epoch.version < version || !isSettled(right)) return undefined',
     test: 'packages/ranges',
@@ -73,7 +73,7 @@ export const rangeMutants = [
   {
     name: 'merge-after-it-was-given-up',
     row: '18: an attempt that was aborted never merges',
-    file: 'packages/ranges/src/merge.ts',
+    file: 'packages/ranges/src/descriptors/merge.ts',
     find: "if (state?.kind !== 'absorbing' || state.attempt !== attempt || state.rightId !== right.rangeId) return undefined",
     put: "if (state === undefined || state.kind === 'frozen' || state.attempt !== attempt || state.rightId !== right.rangeId) return undefined",
     test: 'packages/ranges',
@@ -81,7 +81,7 @@ export const rangeMutants = [
   {
     name: 'thaw-in-the-same-version',
     row: '18: a thaw raises the version, so that no freeze of the attempt takes effect behind it',
-    file: 'packages/ranges/src/merge.ts',
+    file: 'packages/ranges/src/descriptors/merge.ts',
     find: 'const { merge: _, ...rest } = right\n  return { ...rest, epoch: nextVersion(right.epoch) }',
     put: 'const { merge: _, ...rest } = right\n  return { ...rest, epoch: right.epoch }',
     test: 'packages/ranges',
@@ -89,7 +89,7 @@ export const rangeMutants = [
   {
     name: 'attempt-begun-again',
     row: '18: an attempt that ended never begins anew: its right may have merged',
-    file: 'packages/ranges/src/merge.ts',
+    file: 'packages/ranges/src/descriptors/merge.ts',
     find: "attempt <= (left.lastMerge ?? 0)) return undefined\n  return { ...left, merge: { kind: 'absorbing'",
     put: "attempt < 0) return undefined\n  return { ...left, merge: { kind: 'absorbing'",
     test: 'packages/ranges',
@@ -193,7 +193,7 @@ export const rangeMutants = [
   {
     name: 'restart-forgets-the-freeze',
     row: '19: the source of a merge stays frozen across a restart',
-    file: 'packages/ranges/src/descriptor-codec.ts',
+    file: 'packages/ranges/src/descriptors/descriptor-codec.ts',
     find: 'writer.u8(merge === undefined ? 0 : 1 + MERGES.indexOf(merge.kind))\n  if (merge !== undefined)',
     put: "writer.u8(merge === undefined || merge.kind === 'frozen' ? 0 : 1 + MERGES.indexOf(merge.kind))\n  if (merge !== undefined && merge.kind !== 'frozen')",
     test: 'packages/ranges',
@@ -201,9 +201,9 @@ export const rangeMutants = [
   {
     name: 'recovery-counts-only-last',
     row: 'rule: what was lost before an earlier recovery stays given up after a later one',
-    file: 'packages/ranges/src/recovery.ts',
-    find: 'recoveries.find((one, i) => i >= goesOn && isGivenUp(replicaId, descriptor, one))',
-    put: 'recoveries.slice(-1).find((one) => isGivenUp(replicaId, descriptor, one))',
+    file: 'packages/ranges/src/descriptors/recovery.ts',
+    find: 'recoveries.find((one, i) => i >= lastSurvived && isAbandoned(replicaId, descriptor, one))',
+    put: 'recoveries.slice(-1).find((one) => isAbandoned(replicaId, descriptor, one))',
     test: 'packages/range-operations/src/recovery/recovery-watch',
   },
   {
@@ -233,10 +233,10 @@ export const rangeMutants = [
   {
     name: 'refused-merge-begins',
     row: 'rule: a merge has one outcome, also where its left has forgotten it',
-    file: 'packages/ranges/src/merge.ts',
+    file: 'packages/ranges/src/descriptors/merge.ts',
     find: "merge: { kind: 'aborted', rightId, attempt }, lastMerge: attempt }",
     put: "merge: { kind: 'aborted', rightId, attempt } }",
-    test: 'packages/ranges/src/merge',
+    test: 'packages/ranges/src/descriptors/merge',
   },
   {
     name: 'merge-counts-silenced',

@@ -9,7 +9,7 @@ export const transactionMutants = [
   {
     name: 'write-passes-over-a-lock',
     row: 'rule: a key that a transaction has locked is nobody else’s',
-    file: 'packages/ranges/src/apply-entry.ts',
+    file: 'packages/ranges/src/apply/apply-entry.ts',
     find: 'if (this.#view.dedupTable.transactions.closeIfLocked(write.key)) return OUTCOME_LOCKED',
     put: "if (write.key === '') return OUTCOME_LOCKED",
     profile: 'swarm',
@@ -43,8 +43,8 @@ export const transactionMutants = [
   {
     name: 'change-before-an-older-one',
     row: 'rule: what transactions that share a key have written takes effect in the order of their versions',
-    file: 'packages/ranges/src/apply-transaction.ts',
-    find: 'if (held.some((lock) => lock.version === 0 && lock.since < version)) return',
+    file: 'packages/ranges/src/apply/apply-transaction.ts',
+    find: 'if (held.some((intent) => intent.version === 0 && intent.since < version)) return',
     put: 'if (held.length > 1_000) return',
     test: 'packages/router/src/blind-batches',
   },
@@ -59,10 +59,10 @@ export const transactionMutants = [
   {
     name: 'lock-joined-while-somebody-waits',
     row: 'rule: who waits for a locked key has it once the locks are gone that he has met',
-    file: 'packages/ranges/src/apply-transaction.ts',
-    find: 'intents.length < INTENTS_PER_KEY_MAX && !intents[0]!.isLast',
+    file: 'packages/ranges/src/apply/apply-transaction.ts',
+    find: 'intents.length < INTENTS_PER_KEY_MAX && !intents[0]!.isClosed',
     put: 'intents.length < INTENTS_PER_KEY_MAX',
-    test: 'packages/ranges/src/apply-transaction',
+    test: 'packages/ranges/src/apply/apply-transaction',
   },
   {
     name: 'lock-without-a-record-is-aborted',
@@ -101,7 +101,7 @@ export const transactionMutants = [
   {
     name: 'aborted-transaction-commits',
     row: 'rule: a transaction is committed or aborted, once',
-    file: 'packages/ranges/src/apply-transaction.ts',
+    file: 'packages/ranges/src/apply/apply-transaction.ts',
     find: "if (record === undefined || record.state === 'aborted') return OUTCOME_ABORTED\n  const decided",
     put: 'if (record === undefined) return OUTCOME_ABORTED\n  const decided',
     test: 'packages/ranges',
@@ -109,7 +109,7 @@ export const transactionMutants = [
   {
     name: 'abort-is-not-remembered',
     row: 'rule: a transaction that was aborted before it began does not begin',
-    file: 'packages/ranges/src/dedup-table.ts',
+    file: 'packages/ranges/src/apply/dedup-table.ts',
     find: 'known.add(sequence, OUTCOME_ABORTED)',
     put: 'known.raiseFloor(0)',
     test: 'packages/ranges',
@@ -117,7 +117,7 @@ export const transactionMutants = [
   {
     name: 'half-a-group',
     row: 'rule: a batch is written whole or not at all',
-    file: 'packages/ranges/src/apply-transaction.ts',
+    file: 'packages/ranges/src/apply/apply-transaction.ts',
     find: 'if (refusal !== undefined) return refusal\n  for (const mutation of mutations) takeEffect(view, mutation, version)',
     put: 'if (refusal === undefined || mutations.length > 1) takeEffect(view, mutations[0]!, version)\n  if (refusal !== undefined) return refusal\n  for (const mutation of mutations) takeEffect(view, mutation, version)',
     test: 'packages/ranges',
@@ -125,7 +125,7 @@ export const transactionMutants = [
   {
     name: 'abort-unlearned-at-a-merge',
     row: 'rule: what became of a transaction outlives a split and a merge',
-    file: 'packages/ranges/src/dedup-table.ts',
+    file: 'packages/ranges/src/apply/dedup-table.ts',
     find: 'return a === OUTCOME_ABORTED || b === OUTCOME_ABORTED ? OUTCOME_ABORTED : Math.max(a, b)',
     put: 'return Math.max(a, b)',
     test: 'packages/ranges',
@@ -133,7 +133,7 @@ export const transactionMutants = [
   {
     name: 'locks-stay-behind-at-a-split',
     row: 'rule: locks and records are where their keys are',
-    file: 'packages/ranges/src/dedup-table.ts',
+    file: 'packages/ranges/src/apply/dedup-table.ts',
     find: 'copy.#transactions = this.#transactions.within(span)',
     put: 'copy.#transactions = this.#transactions.within({ ...span, end: null })',
     test: 'packages/ranges',
@@ -149,10 +149,10 @@ export const transactionMutants = [
   {
     name: 'late-copy-of-a-lock-takes-effect',
     row: 'rule: a lock behind the commit is not of it',
-    file: 'packages/ranges/src/apply-transaction.ts',
+    file: 'packages/ranges/src/apply/apply-transaction.ts',
     find: 'const isCommitted = version > held.since',
     put: 'const isCommitted = version > 0',
-    test: 'packages/ranges/src/apply-transaction',
+    test: 'packages/ranges/src/apply/apply-transaction',
   },
   {
     name: 'lock-under-another-number',
@@ -181,7 +181,7 @@ export const transactionMutants = [
   {
     name: 'staged-transaction-commits-later',
     row: 'rule: a staged transaction commits at the version that it was staged with',
-    file: 'packages/ranges/src/apply-transaction.ts',
+    file: 'packages/ranges/src/apply/apply-transaction.ts',
     find: "record.state === 'staged' ? record.version : version",
     put: 'version',
     test: 'packages/router/src/interactive',
@@ -205,7 +205,7 @@ export const transactionMutants = [
   {
     name: 'deletion-forgotten',
     row: 'rule: a key that came and went has changed',
-    file: 'packages/ranges/src/apply-transaction.ts',
+    file: 'packages/ranges/src/apply/apply-transaction.ts',
     find: 'const changedAt = newest === 0 ? absentSince() : newest',
     put: 'const changedAt = newest',
     test: 'packages/router/src/interactive',
@@ -229,9 +229,9 @@ export const transactionMutants = [
   {
     name: 'resolved-in-the-future',
     row: 'rule: a key gets no version that was not given out',
-    file: 'packages/ranges/src/apply-transaction.ts',
+    file: 'packages/ranges/src/apply/apply-transaction.ts',
     find: 'if (step.version >= version) return OUTCOME_ABORTED',
     put: 'if (step.version < 0) return OUTCOME_ABORTED',
-    test: 'packages/ranges/src/apply-transaction',
+    test: 'packages/ranges/src/apply/apply-transaction',
   },
 ]

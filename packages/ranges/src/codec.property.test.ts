@@ -2,12 +2,8 @@ import { Buffer } from 'node:buffer'
 import { CordilleraError } from '@cordillera/base'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { applyEntry } from './apply-entry.js'
-import { DedupTable } from './dedup-table.js'
-import type { Descriptor } from './descriptor.js'
-import { decodeDescriptor, encodeDescriptor } from './descriptor-codec.js'
-import { TTL_MS_MAX } from './limits.js'
-import { decodeStoredValue, encodeStoredValue } from './stored-value.js'
+import { applyEntry } from './apply/apply-entry.js'
+import { DedupTable } from './apply/dedup-table.js'
 import {
   type Command,
   checkWriteBlock,
@@ -16,8 +12,12 @@ import {
   joinBlocks,
   keyOfCommand,
   WriteBlockBuilder,
-} from './write-block.js'
-import { isConditional, NO_SESSION, type Session } from './write-guard.js'
+} from './commands/write-block.js'
+import { isConditional, NO_SESSION, type Session } from './commands/write-guard.js'
+import { decodeStoredValue, encodeStoredValue } from './data/stored-value.js'
+import type { Descriptor } from './descriptors/descriptor.js'
+import { decodeDescriptor, encodeDescriptor } from './descriptors/descriptor-codec.js'
+import { TTL_MS_MAX } from './limits.js'
 
 const id = fc.integer({ min: 1, max: Number.MAX_SAFE_INTEGER })
 const counter = fc.nat(Number.MAX_SAFE_INTEGER)
@@ -46,7 +46,7 @@ const guard = fc.record(
   },
   { requiredKeys: [] },
 )
-/** A guard that asks nothing is none. */
+/** An empty guard decodes as no guard. */
 const guarded = fc.option(guard).map((each) => (each === null || Object.keys(each).length === 0 ? {} : { guard: each }))
 const ttlMs = fc.option(fc.integer({ min: 1, max: TTL_MS_MAX }), { nil: undefined })
 const command: fc.Arbitrary<Command> = fc.oneof(
@@ -107,7 +107,7 @@ function spoilt(valid: fc.Arbitrary<Uint8Array>): fc.Arbitrary<Uint8Array> {
   return fc.oneof(mutated, fc.uint8Array({ maxLength: 120 }))
 }
 
-/** Undefined when the bytes were refused as they must be; any other exception fails the test. */
+/** Returns undefined on `CORRUPT`. Any other exception fails the test. */
 function decoded<T>(decode: () => T): T | undefined {
   try {
     return decode()
@@ -120,7 +120,7 @@ function decoded<T>(decode: () => T): T | undefined {
 const runs = { numRuns: 2000 }
 
 describe('codecs', () => {
-  it('of descriptors invert each other', () => {
+  it('round-trip descriptors', () => {
     fc.assert(
       fc.property(descriptor, (d) => {
         expect(decodeDescriptor(encodeDescriptor(d))).toEqual(d)
@@ -128,7 +128,7 @@ describe('codecs', () => {
     )
   })
 
-  it('of write blocks invert each other', () => {
+  it('round-trip write blocks', () => {
     fc.assert(
       fc.property(block, (b) => {
         const guards = b.commands.flatMap((command) => {
@@ -147,7 +147,7 @@ describe('codecs', () => {
     )
   })
 
-  it('tell blocks with values from those without', () => {
+  it('detect whether a block has a put', () => {
     fc.assert(
       fc.property(block, (b) => {
         expect(holdsPut(encodeBlock(b))).toBe(b.commands.some(({ kind }) => kind === 'put'))
@@ -155,7 +155,7 @@ describe('codecs', () => {
     )
   })
 
-  it('of descriptors refuse what is malformed, and accept only what they would write', () => {
+  it('reject malformed descriptors, and accept only those that round-trip', () => {
     fc.assert(
       fc.property(spoilt(descriptor.map(encodeDescriptor)), (bytes) => {
         const d = decoded(() => decodeDescriptor(bytes))
@@ -165,7 +165,7 @@ describe('codecs', () => {
     )
   })
 
-  it('of write blocks refuse what is malformed, and both checks agree', () => {
+  it('reject the same write blocks when checking and when decoding', () => {
     fc.assert(
       fc.property(spoilt(block.map(encodeBlock)), (bytes) => {
         const b = decoded(() => decodeWriteBlock(bytes))
@@ -177,7 +177,7 @@ describe('codecs', () => {
     )
   })
 
-  it('of stored values refuse what is malformed', () => {
+  it('reject malformed stored values', () => {
     const stored = fc
       .tuple(fc.integer({ min: 1, max: 2 ** 52 }), value, fc.option(fc.nat(2 ** 52 - 1), { nil: undefined }))
       .map(([version, bytes, lives]) => encodeStoredValue(version, bytes, lives && version + lives))
@@ -200,7 +200,7 @@ describe('applying an entry', () => {
     idempotencyRecordOf: () => undefined,
   })
 
-  it('equals a naive twin: filter whole blocks, then concatenate', () => {
+  it('matches a naive model that filters whole blocks and concatenates them', () => {
     fc.assert(
       fc.property(fc.array(plainBlock, { maxLength: 5 }), (blocks) => {
         const { writes, results } = applyEntry(newView(), joinBlocks(0, 4, blocks.map(encodeBlock)))
@@ -230,7 +230,7 @@ describe('applying an entry', () => {
     )
   })
 
-  it('comes to the same, memory included, wherever it runs', () => {
+  it('gives the same writes and dedup table on every replica', () => {
     fc.assert(
       fc.property(fc.array(block, { maxLength: 5 }), (blocks) => {
         const payload = joinBlocks(0, 4, blocks.map(encodeBlock))

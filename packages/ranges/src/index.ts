@@ -1,38 +1,23 @@
-export * from './admin-command.js'
-export * from './apply-entry.js'
-export { meetsOnlyClosedIntents, UNREADABLE } from './apply-transaction.js'
-export { DEDUP_LIMITS, DedupTable, SESSION_ENDED } from './dedup-table.js'
-export * from './descriptor.js'
-export * from './descriptor-codec.js'
-export * from './epoch.js'
-export * from './expiry.js'
+export * from './apply/apply-entry.js'
+export { meetsOnlyClosedIntents, UNREADABLE } from './apply/apply-transaction.js'
+export { DedupTable, SESSION_ENDED } from './apply/dedup-table.js'
 export {
-  decodeIdempotencyRecord,
-  encodeIdempotencyRecord,
-  IDEMPOTENCY_MS,
-  type IdempotencyRecord,
-} from './idempotency-record.js'
-export * from './initial-spans.js'
-export * from './keyspace.js'
-export * from './limits.js'
-export * from './merge.js'
-export * from './outcome.js'
-export * from './recovery.js'
-export * from './replica-change.js'
-export * from './scan.js'
-export * from './scan-through.js'
-export * from './split.js'
-export * from './spread.js'
-export * from './stored-value.js'
+  type Intent,
+  idOf,
+  isSameTransaction,
+  type TransactionRecord,
+  TransactionTable,
+} from './apply/transaction-table.js'
+export * from './commands/idempotency-record.js'
+export * from './commands/outcome.js'
 export {
   keysOfStep,
   type Mutation,
   type TransactionId,
   type TransactionStep,
   valueLengthOf,
-} from './transaction-command.js'
-export { type Intent, idOf, isSameTransaction, type TransactionRecord, TransactionTable } from './transaction-table.js'
-export { ExpiringWrite, Write } from './write.js'
+} from './commands/transaction-command.js'
+export { ExpiringWrite, Write } from './commands/write.js'
 export {
   bringsValue,
   type Command,
@@ -48,5 +33,20 @@ export {
   type WriteBlock,
   WriteBlockBuilder,
   type WriteBlockHeader,
-} from './write-block.js'
-export { guardedBy, isConditional, NO_SESSION, type Session, type WriteGuard } from './write-guard.js'
+} from './commands/write-block.js'
+export { guardedBy, isConditional, NO_SESSION, type Session, type WriteGuard } from './commands/write-guard.js'
+export * from './data/expiry.js'
+export * from './data/initial-spans.js'
+export * from './data/keyspace.js'
+export * from './data/scan.js'
+export * from './data/scan-through.js'
+export * from './data/spread.js'
+export * from './data/stored-value.js'
+export * from './descriptors/admin-command.js'
+export * from './descriptors/descriptor.js'
+export * from './descriptors/descriptor-codec.js'
+export * from './descriptors/merge.js'
+export * from './descriptors/recovery.js'
+export * from './descriptors/replica-change.js'
+export * from './descriptors/split.js'
+export * from './limits.js'

@@ -1,0 +1,297 @@
+import { ByteReader, type Key, type Version } from '@cordillera/base'
+import { type IdempotencyRecord, splitIdempotency } from '../commands/idempotency-record.js'
+import {
+  OUTCOME_ABORTED,
+  OUTCOME_EXPIRED,
+  OUTCOME_LOCKED,
+  OUTCOME_REUSED,
+  OUTCOME_UNREADABLE,
+  type OutcomeCode,
+} from '../commands/outcome.js'
+import type { TransactionStep } from '../commands/transaction-command.js'
+import { DELETED, Write } from '../commands/write.js'
+import {
+  readFlags,
+  readSequence,
+  readStep,
+  readTimestamps,
+  readWriteBlockHeader,
+  TRANSACTION,
+} from '../commands/write-block.js'
+import { DELETE, isConditional, KIND_MASK, readGuardFields, type WriteGuard } from '../commands/write-guard.js'
+import { type Descriptor, spanContains } from '../descriptors/descriptor.js'
+import { isFrozen } from '../descriptors/merge.js'
+import { PREFIXED_KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../limits.js'
+import { applyTransactionStep, failedGuard, isStepWithin, type TransactionView } from './apply-transaction.js'
+import type { DedupTable, SessionOutcomes } from './dedup-table.js'
+
+/** The state of a range, as {@link applyEntry} needs it. */
+export interface ApplyView {
+  readonly descriptor: Descriptor
+  readonly dedupTable: DedupTable
+  /**
+   * The newest applied version of a key: 0 if it is absent or has expired by `at`, `UNREADABLE` if
+   * its value is damaged. Only called for keys that `conditionsOf` lists.
+   */
+  versionOf(key: Key, at: Version): Version
+  /** When the key's newest value expired; 0 if it is absent or still alive at `at`. */
+  endOf(key: Key, at: Version): Version
+  /** May return an expired record. Only called for requests that `conditionsOf` lists. */
+  idempotencyRecordOf(key: Key, id: string): IdempotencyRecord | 'unreadable' | undefined
+}
+
+/** `applied` has one outcome per command. After `epoch-mismatch` the block had no effect. */
+export type BlockResult =
+  | { readonly kind: 'applied'; readonly outcomes: readonly OutcomeCode[] }
+  | { readonly kind: 'epoch-mismatch' }
+
+export interface AppliedEntry {
+  /** The version of the first command. Command `i` has version `timestamp + i`. */
+  readonly timestamp: Version
+  readonly commandCount: number
+  /** Versions of one key ascend. A resolved intent may have an older version than the entry. */
+  readonly writes: readonly Write[]
+  readonly idempotencyRecords: readonly IdempotencyRecord[]
+  /** One per block. Empty without `wantResults`, because only the proposer needs them. */
+  readonly results: readonly BlockResult[]
+}
+
+const NO_RECORDS: readonly IdempotencyRecord[] = []
+const MISMATCH: BlockResult = { kind: 'epoch-mismatch' }
+
+/**
+ * Applies the command entry whose payload begins at `start`, and updates the dedup table. The
+ * result depends only on the view and the payload, so all replicas agree. Throws `CORRUPT`.
+ *
+ * Epoch, span and conditions are checked here, because a split or another write may have been
+ * applied since the proposal. Each block is accepted or rejected as a whole. A change of
+ * `confVersion` alone rejects nothing. Expiry is judged at the entry's timestamp.
+ */
+export function applyEntry(view: ApplyView, entry: Uint8Array, start = 0, wantResults = true): AppliedEntry {
+  const reader = new ByteReader(entry, start)
+  const { timestamp, tenMinutesAgo } = readTimestamps(reader)
+  // A frozen range must not change, because its left neighbour inherits the dedup table.
+  if (!isFrozen(view.descriptor)) view.dedupTable.advance(tenMinutesAgo)
+  const application = new EntryApplication(view, entry, timestamp)
+  const results: BlockResult[] = []
+  while (reader.remaining > 0) {
+    const length = reader.u32()
+    const blockStart = reader.skip(length)
+    const result = application.applyBlock(new ByteReader(entry, blockStart, blockStart + length), wantResults)
+    if (wantResults) results.push(result)
+  }
+  const { commandCount, writes, idempotencyRecords } = application
+  return { timestamp, commandCount, writes, idempotencyRecords, results }
+}
+
+/** Sequence numbers of the current block. Shared, because blocks are applied one at a time. */
+const sequences: number[] = []
+
+class EntryApplication {
+  readonly writes: Write[] = []
+  commandCount = 0
+  readonly #view: ApplyView
+  readonly #entry: Uint8Array
+  readonly #timestamp: Version
+  /** Versions written by this entry, 0 for deletions. Built when a condition first needs it. */
+  #versions: Map<Key, Version> | undefined
+
+  #sentAfter: Version = 0
+  /** Idempotency records created by this entry, so that its later commands see them. */
+  #records: Map<string, IdempotencyRecord> | undefined
+
+  constructor(view: ApplyView, entry: Uint8Array, timestamp: Version) {
+    this.#view = view
+    this.#entry = entry
+    this.#timestamp = timestamp
+  }
+
+  get idempotencyRecords(): readonly IdempotencyRecord[] {
+    return this.#records === undefined ? NO_RECORDS : [...this.#records.values()]
+  }
+
+  /** Decodes all commands first, because one key outside the span rejects the whole block. */
+  applyBlock(block: ByteReader, wantResults: boolean): BlockResult {
+    const { writes } = this
+    const { descriptor } = this.#view
+    const { epochVersion, count, session, lowestOutstanding, sentAfter, firstSequence } = readWriteBlockHeader(block)
+    this.#sentAfter = sentAfter
+    const begin = writes.length
+    let guards: (WriteGuard | undefined)[] | undefined
+    let steps: (TransactionStep | undefined)[] | undefined
+    let isWithin = epochVersion === descriptor.epoch.version && !isFrozen(descriptor)
+    let sequence = firstSequence
+    let version = this.#timestamp + this.commandCount
+    for (let i = 0; i < count; i++) {
+      const flags = readFlags(block)
+      sequence = readSequence(block, sequence)
+      const key = block.key(PREFIXED_KEY_BYTES_MAX)
+      if (!spanContains(descriptor, key)) isWithin = false
+      const guard = readGuardFields(block, flags)
+      if (guard !== undefined) {
+        guards ??= []
+        guards[i] = guard
+      }
+      sequences[i] = sequence
+      const kind = flags & KIND_MASK
+      if (kind === TRANSACTION) {
+        const step = readStep(block)
+        if (!isStepWithin(descriptor, step)) isWithin = false
+        steps ??= []
+        steps[i] = step
+        writes.push(Write.of(key, version++, undefined))
+        continue
+      }
+      const start = kind === DELETE ? 0 : block.skipBytes(VALUE_BYTES_MAX)
+      const end = kind === DELETE ? DELETED : block.offset
+      // Removed again below if the command turns out not to write.
+      writes.push(Write.within(key, version++, this.#entry, start, end, guard?.ttlMs))
+    }
+    block.end()
+    this.commandCount += count
+    if (!isWithin) {
+      writes.length = begin
+      return MISMATCH
+    }
+    const known =
+      session.nodeId === 0 ? undefined : this.#view.dedupTable.open(session, lowestOutstanding, this.#timestamp)
+    if (known === 'expired') {
+      writes.length = begin
+      return { kind: 'applied', outcomes: new Array<OutcomeCode>(count).fill(OUTCOME_EXPIRED) }
+    }
+    if (steps !== undefined) return this.#applyMixed(known, writes.splice(begin), guards, steps)
+    const outcomes: OutcomeCode[] = []
+    let kept = begin
+    for (let i = 0; i < count; i++) {
+      const write = writes[begin + i]!
+      const outcome = this.#applyOnce(known, sequences[i]!, write, guards?.[i], kept)
+      if (outcome === write.version) writes[kept++] = write
+      if (wantResults) outcomes.push(outcome)
+    }
+    if (kept < writes.length) writes.length = kept
+    return { kind: 'applied', outcomes }
+  }
+
+  /** The slow path, for blocks with transaction steps. A step may write any number of keys. */
+  #applyMixed(
+    session: SessionOutcomes | undefined,
+    commands: readonly Write[],
+    guards: readonly (WriteGuard | undefined)[] | undefined,
+    steps: readonly (TransactionStep | undefined)[],
+  ): BlockResult {
+    const { writes } = this
+    const numbers = sequences.slice(0, commands.length)
+    const outcomes: OutcomeCode[] = []
+    for (const [i, write] of commands.entries()) {
+      const [sequence, guard, step] = [numbers[i]!, guards?.[i], steps[i]]
+      if (step === undefined) {
+        const outcome = this.#applyOnce(session, sequence, write, guard, writes.length)
+        if (outcome === write.version) writes.push(write)
+        outcomes.push(outcome)
+      } else {
+        const remembered = session?.find(sequence, this.#sentAfterOf(step))
+        const outcome = remembered ?? this.#applyStep(step, write, guard)
+        if (remembered === undefined && outcome !== OUTCOME_LOCKED) session?.add(sequence, outcome)
+        outcomes.push(outcome)
+      }
+    }
+    return { kind: 'applied', outcomes }
+  }
+
+  /** A lock step keeps its sequence number across retries, so it is as old as its transaction. */
+  #sentAfterOf(step: TransactionStep): Version {
+    return step.step === 'lock' ? Math.min(step.begunAfter, this.#sentAfter) : this.#sentAfter
+  }
+
+  #applyStep(step: TransactionStep, { key, version }: Write, guard: WriteGuard | undefined): OutcomeCode {
+    const { dedupTable } = this.#view
+    const idempotency = guard?.idempotency
+    const known = idempotency === undefined ? undefined : this.#outcomeOf(key, idempotency)
+    if (known !== undefined) return known
+    const view: TransactionView = {
+      dedupTable,
+      newestOf: (asked) => this.#versionOf(asked, this.writes.length),
+      absentSince: (asked) => this.#absentSince(asked),
+      write: (write) => {
+        this.writes.push(write)
+        // A committed value may expire before its intent is resolved.
+        const { expiresAt } = write
+        if (write.isDeletion) dedupTable.transactions.noteDeletion(write.key, write.version)
+        else if (expiresAt !== undefined && expiresAt <= this.#timestamp)
+          dedupTable.transactions.noteDeletion(write.key, expiresAt)
+        this.#versions?.set(write.key, write.versionAt(this.#timestamp))
+      },
+    }
+    const outcome = applyTransactionStep(view, step, version)
+    const isFinal = outcome !== OUTCOME_LOCKED && outcome !== OUTCOME_ABORTED && outcome !== OUTCOME_UNREADABLE
+    if (idempotency !== undefined && isFinal) this.#remember(key, idempotency, outcome)
+    return outcome
+  }
+
+  /** `kept` counts the entry's writes that have taken effect so far. */
+  #applyOnce(
+    session: SessionOutcomes | undefined,
+    sequence: number,
+    write: Write,
+    guard: WriteGuard | undefined,
+    kept: number,
+  ): OutcomeCode {
+    const remembered = session?.find(sequence, this.#sentAfter)
+    if (remembered !== undefined) return remembered
+    if (this.#view.dedupTable.transactions.closeIfLocked(write.key)) return OUTCOME_LOCKED
+    const outcome = guard === undefined ? write.version : this.#applyGuarded(write, guard, kept)
+    if (outcome === write.version) {
+      if (write.isDeletion) {
+        // Collecting an expired value is not a change: the key disappeared when it expired.
+        const changedAt = guard?.ifVersion === 0 ? this.#view.endOf(write.key, this.#timestamp) : write.version
+        this.#view.dedupTable.transactions.noteDeletion(write.key, changedAt)
+      }
+      this.#versions?.set(write.key, write.versionAt(this.#timestamp))
+    }
+    session?.add(sequence, outcome)
+    return outcome
+  }
+
+  #applyGuarded(write: Write, guard: WriteGuard, kept: number): OutcomeCode {
+    const { idempotency } = guard
+    const known = idempotency === undefined ? undefined : this.#outcomeOf(write.key, idempotency)
+    if (known !== undefined) return known
+    // An unconditional write must not read the old value, because it repairs damaged ones.
+    const failure = isConditional(guard)
+      ? failedGuard(guard, this.#versionOf(write.key, kept), () => this.#absentSince(write.key))
+      : undefined
+    const outcome = failure ?? write.version
+    if (idempotency !== undefined && outcome !== OUTCOME_UNREADABLE) this.#remember(write.key, idempotency, outcome)
+    return outcome
+  }
+
+  #outcomeOf(key: Key, idempotency: Uint8Array): OutcomeCode | undefined {
+    const { id, fingerprint } = splitIdempotency(idempotency)
+    const { tenMinutesAgo } = this.#view.dedupTable
+    const record = this.#records?.get(id + key) ?? this.#view.idempotencyRecordOf(key, id)
+    if (record === 'unreadable') return OUTCOME_UNREADABLE
+    if (record === undefined || record.madeAt <= tenMinutesAgo) return undefined
+    return record.fingerprint === fingerprint ? record.outcome : OUTCOME_REUSED
+  }
+
+  #remember(key: Key, idempotency: Uint8Array, outcome: OutcomeCode): void {
+    const { id, fingerprint } = splitIdempotency(idempotency)
+    this.#records ??= new Map()
+    this.#records.set(id + key, { key, id, fingerprint, outcome, madeAt: this.#timestamp })
+  }
+
+  #absentSince(key: Key): Version {
+    return Math.max(this.#view.dedupTable.transactions.deletedAt(key), this.#view.endOf(key, this.#timestamp))
+  }
+
+  #versionOf(key: Key, kept: number): Version {
+    if (this.#versions === undefined) {
+      this.#versions = new Map()
+      for (let i = 0; i < kept; i++) {
+        const write = this.writes[i]!
+        this.#versions.set(write.key, write.versionAt(this.#timestamp))
+      }
+    }
+    return this.#versions.get(key) ?? this.#view.versionOf(key, this.#timestamp)
+  }
+}

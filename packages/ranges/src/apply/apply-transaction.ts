@@ -1,0 +1,245 @@
+import type { Key, Version } from '@cordillera/base'
+import {
+  mismatchOutcome,
+  OUTCOME_ABORTED,
+  OUTCOME_EXPIRED,
+  OUTCOME_LOCKED,
+  OUTCOME_TABLE_FULL,
+  OUTCOME_UNREADABLE,
+  type OutcomeCode,
+} from '../commands/outcome.js'
+import {
+  isBlind,
+  keysOfStep,
+  type Mutation,
+  type TransactionId,
+  type TransactionStep,
+  writeOf,
+} from '../commands/transaction-command.js'
+import type { Write } from '../commands/write.js'
+import type { WriteBlock } from '../commands/write-block.js'
+import { isConditional, type WriteGuard } from '../commands/write-guard.js'
+import { type Span, spanContains } from '../descriptors/descriptor.js'
+import type { DedupTable } from './dedup-table.js'
+import {
+  type Intent,
+  TRANSACTIONS_BYTES_MAX,
+  type TransactionRecord,
+  type TransactionTable,
+} from './transaction-table.js'
+
+/** The state of a range, including the effects of earlier commands in the same entry. */
+export interface TransactionView {
+  readonly dedupTable: DedupTable
+  /** Returns 0 for an absent key. */
+  newestOf(key: Key): Version
+  /** An upper bound on when an absent key was deleted or expired. */
+  absentSince(key: Key): Version
+  write(write: Write): void
+}
+
+export function isStepWithin(span: Span, step: TransactionStep): boolean {
+  return keysOfStep(step).every((key) => spanContains(span, key))
+}
+
+/**
+ * Applies one step at the command's `version`. Any step may arrive late, twice, or after its
+ * transaction has ended. `decisions/0003-transactions.md` explains why that is safe.
+ */
+export function applyTransactionStep(view: TransactionView, step: TransactionStep, version: Version): OutcomeCode {
+  switch (step.step) {
+    case 'group':
+      return applyGroup(view, step.mutations, version)
+    case 'lock':
+      return writeIntents(view, step, version)
+    case 'commit':
+      return commit(view, step.transaction, version)
+    case 'stage':
+      return stage(view, step.transaction, version)
+    case 'abort':
+      return abort(view, step.transaction, step.begunAfter, version)
+    case 'resolve':
+      // A commit precedes its resolution. Never give a key a version from the future.
+      if (step.version >= version) return OUTCOME_ABORTED
+      for (const key of step.keys) resolve(view, step.transaction, key, step.version)
+      return version
+    case 'recall':
+      return OUTCOME_ABORTED
+    case 'forget': {
+      const { transactions } = view.dedupTable
+      const state = transactions.recordOf(step.transaction)?.state
+      if (state === 'committed' || state === 'aborted') transactions.removeRecord(step.transaction)
+      return version
+    }
+  }
+}
+
+/** The version of a value that cannot be read. Every condition on the key fails. */
+export const UNREADABLE: Version = -1
+
+/** Returns the outcome of a failed condition, or undefined if all conditions hold. */
+export function failedGuard(guard: WriteGuard, newest: Version, absentSince: () => Version): OutcomeCode | undefined {
+  if (newest === UNREADABLE) return OUTCOME_UNREADABLE
+  const { ifVersion, ifPresent, notAfter } = guard
+  const isMet = (ifVersion === undefined || ifVersion === newest) && (ifPresent === undefined || newest !== 0)
+  if (!isMet) return mismatchOutcome(newest)
+  if (notAfter === undefined) return undefined
+  const changedAt = newest === 0 ? absentSince() : newest
+  return changedAt <= notAfter ? undefined : mismatchOutcome(changedAt)
+}
+
+/** Bounds the cost of a read, which looks up one transaction record per intent. */
+const INTENTS_PER_KEY_MAX = 16
+
+/**
+ * True if every command in the block would be refused as locked without changing anything. The
+ * leader need not propose such a block. If a copy was applied earlier, a later retry finds its
+ * outcome.
+ */
+export function meetsOnlyClosedIntents({ commands }: WriteBlock, transactions: TransactionTable): boolean {
+  return commands.every((command) => {
+    if (command.kind !== 'transaction') return areClosed(transactions, [command.key])
+    const { step } = command
+    if (step.step === 'group') return areClosed(transactions, keysOfStep(step))
+    // A retry meets its own intents and must get its recorded outcome.
+    if (step.step !== 'lock' || step.mutations.some(({ key }) => transactions.intentOf(key, step.transaction)))
+      return false
+    const exclusive = step.mutations.filter((mutation) => !isBlind(mutation)).map(({ key }) => key)
+    if (exclusive.length > 0) return areClosed(transactions, exclusive)
+    return step.mutations.some(({ key }) => !isOpen(transactions.intentsOf(key)))
+  })
+}
+
+/** True if some keys are locked and all of those are closed. Closing a key takes a log entry. */
+function areClosed(transactions: TransactionTable, keys: readonly Key[]): boolean {
+  const locked = keys.map((key) => transactions.intentsOf(key)).filter(({ length }) => length > 0)
+  return locked.length > 0 && locked.every(([first]) => first!.isClosed)
+}
+
+function isOpen(intents: readonly Intent[]): boolean {
+  return intents.length === 0 || (intents.length < INTENTS_PER_KEY_MAX && !intents[0]!.isClosed)
+}
+
+function applyGroup(view: TransactionView, mutations: readonly Mutation[], version: Version): OutcomeCode {
+  const refusal = refusalOf(view, mutations, ({ key }) => view.dedupTable.transactions.closeIfLocked(key))
+  if (refusal !== undefined) return refusal
+  for (const mutation of mutations) takeEffect(view, mutation, version)
+  return version
+}
+
+function writeIntents(
+  view: TransactionView,
+  { transaction, primaryKey, mutations, secondaryKeys }: Extract<TransactionStep, { step: 'lock' }>,
+  version: Version,
+): OutcomeCode {
+  const { transactions } = view.dedupTable
+  const refusal = refusalOf(view, mutations, (mutation) => !mayLock(transactions, mutation, transaction))
+  if (refusal !== undefined) return refusal
+  if (transactions.bytes >= TRANSACTIONS_BYTES_MAX) return OUTCOME_TABLE_FULL
+  for (const mutation of mutations) {
+    if (mutation.key === primaryKey) {
+      transactions.setRecord({ transaction, primaryKey, secondaryKeys, state: 'pending', version: 0 })
+    }
+    const isClosed = !isBlind(mutation)
+    transactions.addIntent({ transaction, primaryKey, mutation, since: version, version: 0, isClosed })
+  }
+  return version
+}
+
+/** Blind writes can share a key, because their versions order them. Conditions are exclusive. */
+function mayLock(transactions: TransactionTable, mutation: Mutation, transaction: TransactionId): boolean {
+  const { key } = mutation
+  if (!isBlind(mutation)) return !transactions.closeIfLocked(key)
+  return isOpen(transactions.intentsOf(key)) && transactions.intentOf(key, transaction) === undefined
+}
+
+function refusalOf(
+  view: TransactionView,
+  mutations: readonly Mutation[],
+  isBlocked: (mutation: Mutation) => boolean,
+): OutcomeCode | undefined {
+  // No early exit: `isBlocked` also closes each locked key.
+  let isLocked = false
+  for (const mutation of mutations) if (isBlocked(mutation)) isLocked = true
+  if (isLocked) return OUTCOME_LOCKED
+  for (const { key, guard } of mutations) {
+    // Looking up a version may read the disk.
+    if (guard === undefined || !isConditional(guard)) continue
+    const failure = failedGuard(guard, view.newestOf(key), () => view.absentSince(key))
+    if (failure !== undefined) return failure
+  }
+  return undefined
+}
+
+function commit(view: TransactionView, transaction: TransactionId, version: Version): OutcomeCode {
+  const record = view.dedupTable.transactions.recordOf(transaction)
+  if (record?.state === 'committed') return record.version
+  if (record === undefined || record.state === 'aborted') return OUTCOME_ABORTED
+  const decided = record.state === 'staged' ? record.version : version
+  decide(view, { ...record, state: 'committed', version: decided })
+  return decided
+}
+
+function stage({ dedupTable }: TransactionView, transaction: TransactionId, version: Version): OutcomeCode {
+  const record = dedupTable.transactions.recordOf(transaction)
+  if (record === undefined || record.state === 'aborted') return OUTCOME_ABORTED
+  if (record.state !== 'pending') return record.version
+  dedupTable.transactions.setRecord({ ...record, state: 'staged', version })
+  return version
+}
+
+function abort(view: TransactionView, transaction: TransactionId, begunAfter: Version, version: Version): OutcomeCode {
+  const { dedupTable } = view
+  const record = dedupTable.transactions.recordOf(transaction)
+  if (record?.state === 'committed') return record.version
+  if (record !== undefined) {
+    if (record.state !== 'aborted') decide(view, { ...record, state: 'aborted', version: 0 })
+    return OUTCOME_ABORTED
+  }
+  // The transaction has not begun here, or it has ended. Make sure that it cannot begin later.
+  const outcome = dedupTable.preventOperation(transaction, begunAfter, version)
+  return outcome > 0 || outcome === OUTCOME_EXPIRED ? outcome : OUTCOME_ABORTED
+}
+
+/** Records the commit or abort, and resolves the transaction's intents in this range. */
+function decide(view: TransactionView, record: TransactionRecord): void {
+  const { dedupTable } = view
+  const { transaction, primaryKey, secondaryKeys, version } = record
+  dedupTable.transactions.setRecord(record)
+  dedupTable.decide(transaction, version > 0 ? version : OUTCOME_ABORTED)
+  for (const key of [primaryKey, ...secondaryKeys]) resolve(view, transaction, key, version)
+}
+
+function resolve(view: TransactionView, transaction: TransactionId, key: Key, version: Version): void {
+  const { transactions } = view.dedupTable
+  const held = transactions.intentOf(key, transaction)
+  if (held === undefined || held.version > 0) return
+  transactions.removeIntent(held)
+  // An intent newer than the commit is a late duplicate. Applying it could undo later writes.
+  const isCommitted = version > held.since
+  if (isCommitted && transactions.intentsOf(key).length === 0) takeEffect(view, held.mutation, version)
+  else {
+    if (isCommitted) transactions.addIntent({ ...held, version })
+    takeEffectInOrder(view, key)
+  }
+}
+
+/** Applies the key's committed intents in version order, until an undecided one may come first. */
+function takeEffectInOrder(view: TransactionView, key: Key): void {
+  const { transactions } = view.dedupTable
+  for (;;) {
+    const held = transactions.intentsOf(key)
+    let next: Intent | undefined
+    for (const intent of held)
+      if (intent.version > 0 && (next === undefined || intent.version < next.version)) next = intent
+    if (next === undefined) return
+    const { version } = next
+    if (held.some((intent) => intent.version === 0 && intent.since < version)) return
+    transactions.removeIntent(next)
+    takeEffect(view, next.mutation, version)
+  }
+}
+
+function takeEffect(view: TransactionView, mutation: Mutation, version: Version): void {
+  if (mutation.kind !== 'check') view.write(writeOf(mutation, version))
+}

@@ -1,0 +1,235 @@
+import { assert, type ByteReader, type ByteWriter, type Key, type Version } from '@cordillera/base'
+import { malformed, readKey, readList, writeKeys } from '../codec.js'
+import {
+  type Mutation,
+  readMutation,
+  readTransactionId,
+  type TransactionId,
+  valueLengthOf,
+  writeMutation,
+  writeTransactionId,
+} from '../commands/transaction-command.js'
+import { type Span, spanContains } from '../descriptors/descriptor.js'
+import { DeletionTimes } from './deletion-times.js'
+
+/** A range refuses new intents once its intents and records reach this size. */
+export const TRANSACTIONS_BYTES_MAX = 32 << 20
+
+/** A transaction's lock on a key, with the pending change. Blind writes can share a key. */
+export interface Intent {
+  readonly transaction: TransactionId
+  readonly primaryKey: Key
+  readonly mutation: Mutation
+  /** The version of the lock step. The transaction can only commit above it. */
+  readonly since: Version
+  /** The commit version if the intent is waiting for earlier ones; 0 while undecided. */
+  readonly version: Version
+  /** No further intent may join: this one is exclusive, or a writer is waiting for the key. */
+  readonly isClosed: boolean
+}
+
+/** Decides a transaction's outcome. It stays with the primary key until all intents are gone. */
+export interface TransactionRecord {
+  readonly transaction: TransactionId
+  readonly primaryKey: Key
+  readonly secondaryKeys: readonly Key[]
+  /** A `staged` transaction commits at `version` or not at all. */
+  readonly state: 'pending' | 'committed' | 'aborted' | 'staged'
+  /** The commit version; 0 if pending or aborted. */
+  readonly version: Version
+}
+
+/** Shared by the thousands of ranges that never see a transaction. Never modified. */
+const NONE = new Map<string, never>()
+const UNLOCKED: readonly Intent[] = []
+
+/** The intents and transaction records of one range. Part of its replicated state. */
+export class TransactionTable {
+  #intents: Map<Key, readonly Intent[]> = NONE
+  #records: Map<string, TransactionRecord> = NONE
+  #deletions = new DeletionTimes()
+  #bytes = 0
+  #changes = 0
+
+  get isEmpty(): boolean {
+    return this.#intents.size === 0 && this.#records.size === 0
+  }
+
+  get hasIntents(): boolean {
+    return this.#intents.size > 0
+  }
+
+  get bytes(): number {
+    return this.#bytes
+  }
+
+  get changes(): number {
+    return this.#changes
+  }
+
+  /** An upper bound on when the key was last deleted; 0 if it never was. */
+  deletedAt(key: Key): Version {
+    return this.#deletions.of(key)
+  }
+
+  noteDeletion(key: Key, version: Version): void {
+    this.#deletions.note(key, version)
+    this.#changes++
+  }
+
+  /** The returned array never changes. */
+  intentsOf(key: Key): readonly Intent[] {
+    // Avoid hashing the key in the common case.
+    return this.#intents.size === 0 ? UNLOCKED : (this.#intents.get(key) ?? UNLOCKED)
+  }
+
+  intentOf(key: Key, transaction: TransactionId): Intent | undefined {
+    for (const intent of this.intentsOf(key)) if (isSameTransaction(intent.transaction, transaction)) return intent
+    return undefined
+  }
+
+  *intents(): Iterable<Intent> {
+    for (const intents of this.#intents.values()) yield* intents
+  }
+
+  records(): Iterable<TransactionRecord> {
+    return this.#records.values()
+  }
+
+  recordOf(transaction: TransactionId): TransactionRecord | undefined {
+    return this.#records.get(idOf(transaction))
+  }
+
+  addIntent(intent: Intent): void {
+    const { key } = intent.mutation
+    const held = this.#intents.get(key)
+    assert(held === undefined || !this.intentOf(key, intent.transaction), 'a transaction locks a key only once')
+    if (this.#intents === NONE) this.#intents = new Map()
+    this.#intents.set(key, held === undefined ? [intent] : [...held, intent])
+    this.#bytes += intentBytes(intent)
+    this.#changes++
+  }
+
+  removeIntent(intent: Intent): void {
+    const { key } = intent.mutation
+    const held = this.intentsOf(key)
+    const left = held.filter((other) => other !== intent)
+    assert(left.length < held.length, 'the intent to remove exists')
+    if (left.length === 0) this.#intents.delete(key)
+    else this.#intents.set(key, left)
+    this.#bytes -= intentBytes(intent)
+    this.#changes++
+  }
+
+  /** Returns true if the key has intents, and stops more from joining so that it becomes free. */
+  closeIfLocked(key: Key): boolean {
+    const held = this.intentsOf(key)
+    if (held.length === 0) return false
+    if (held[0]!.isClosed) return true
+    const closed = held.map((intent) => ({ ...intent, isClosed: true }))
+    this.#intents.set(key, closed)
+    this.#changes++
+    return true
+  }
+
+  setRecord(record: TransactionRecord): void {
+    this.removeRecord(record.transaction)
+    if (this.#records === NONE) this.#records = new Map()
+    this.#records.set(idOf(record.transaction), record)
+    this.#bytes += recordBytes(record)
+    this.#changes++
+  }
+
+  removeRecord(transaction: TransactionId): void {
+    const record = this.recordOf(transaction)
+    if (record === undefined) return
+    this.#records.delete(idOf(transaction))
+    this.#bytes -= recordBytes(record)
+    this.#changes++
+  }
+
+  within(span: Span): TransactionTable {
+    const part = new TransactionTable()
+    part.#deletions = this.#deletions.unite(this.#deletions)
+    for (const intent of this.intents()) if (spanContains(span, intent.mutation.key)) part.addIntent(intent)
+    for (const record of this.#records.values()) if (spanContains(span, record.primaryKey)) part.setRecord(record)
+    return part
+  }
+
+  unite(other: TransactionTable): TransactionTable {
+    const united = new TransactionTable()
+    united.#deletions = this.#deletions.unite(other.#deletions)
+    for (const one of [this, other]) {
+      for (const intent of one.intents()) united.addIntent(intent)
+      for (const record of one.#records.values()) united.setRecord(record)
+    }
+    return united
+  }
+
+  encode(writer: ByteWriter): void {
+    const intents = [...this.intents()]
+    writer.varint(intents.length)
+    for (const { transaction, primaryKey, mutation, since, version, isClosed } of intents) {
+      writeTransactionId(writer, transaction)
+      writer.key(primaryKey).varint(since).varint(version).u8(Number(isClosed))
+      writeMutation(writer, mutation)
+    }
+    writer.varint(this.#records.size)
+    for (const { transaction, primaryKey, secondaryKeys, state, version } of this.#records.values()) {
+      writeTransactionId(writer, transaction)
+      writer.key(primaryKey).u8(STATES.indexOf(state)).varint(version)
+      writeKeys(writer, secondaryKeys)
+    }
+    this.#deletions.encode(writer)
+  }
+
+  /** Values are views of the reader's bytes. */
+  static decode(reader: ByteReader): TransactionTable {
+    const table = new TransactionTable()
+    const intents = reader.varint()
+    for (let i = 0; i < intents; i++) {
+      const transaction = readTransactionId(reader)
+      const primaryKey = readKey(reader)
+      const since = reader.varint()
+      const version = reader.varint()
+      const isClosed = reader.u8() === 1
+      const mutation = readMutation(reader)
+      if (table.intentOf(mutation.key, transaction)) throw malformed('transaction table', 'duplicate intent')
+      table.addIntent({ transaction, primaryKey, since, version, isClosed, mutation })
+    }
+    const records = reader.varint()
+    for (let i = 0; i < records; i++) {
+      const transaction = readTransactionId(reader)
+      const primaryKey = readKey(reader)
+      const state = STATES[reader.u8()]
+      if (state === undefined) throw malformed('transaction table', 'unknown state')
+      const version = reader.varint()
+      const secondaryKeys = readList(reader, readKey)
+      table.setRecord({ transaction, primaryKey, state, version, secondaryKeys })
+    }
+    table.#deletions = DeletionTimes.decode(reader)
+    table.#changes = 0
+    return table
+  }
+}
+
+export function idOf({ nodeId, incarnation, sequence }: TransactionId): string {
+  return `${nodeId}.${incarnation}.${sequence}`
+}
+
+export function isSameTransaction(a: TransactionId, b: TransactionId): boolean {
+  return a.sequence === b.sequence && a.nodeId === b.nodeId && a.incarnation === b.incarnation
+}
+
+const STATES = ['pending', 'committed', 'aborted', 'staged'] as const
+const OVERHEAD_BYTES = 64
+
+function intentBytes({ primaryKey, mutation }: Intent): number {
+  return OVERHEAD_BYTES + primaryKey.length + mutation.key.length + valueLengthOf(mutation)
+}
+
+function recordBytes({ primaryKey, secondaryKeys }: TransactionRecord): number {
+  let bytes = OVERHEAD_BYTES + primaryKey.length
+  for (const key of secondaryKeys) bytes += key.length
+  return bytes
+}

@@ -1,0 +1,45 @@
+import { Buffer } from 'node:buffer'
+import { ByteReader, ByteWriter, type Key, type Version } from '@cordillera/base'
+import { type OutcomeCode, readOutcome, writeOutcome } from './outcome.js'
+
+/**
+ * The outcome of a request with an idempotency key. It is stored under the key that the request
+ * wrote, so it follows that key through splits, merges and snapshots.
+ */
+export interface IdempotencyRecord {
+  /** For a batch, its first key. */
+  readonly key: Key
+  /** Identifies the request among those for this key. 16 bytes as a latin1 string. */
+  readonly id: string
+  /** A hash of the request. 16 bytes as a latin1 string. */
+  readonly fingerprint: string
+  readonly outcome: OutcomeCode
+  /** The timestamp of the entry that created the record. */
+  readonly madeAt: Version
+}
+
+/** How long a client may safely retry a request. */
+export const IDEMPOTENCY_MS = 600_000
+const ID_BYTES = 16
+
+/** Omits `key` and `id`, which form the row's key. */
+export function encodeIdempotencyRecord({ fingerprint, madeAt, outcome }: IdempotencyRecord): Uint8Array {
+  const writer = new ByteWriter(40)
+  writer.raw(Buffer.from(fingerprint, 'latin1')).varint(madeAt)
+  writeOutcome(writer, outcome)
+  return writer.take()
+}
+
+export function decodeIdempotencyRecord(key: Key, id: string, bytes: Uint8Array): IdempotencyRecord {
+  const reader = new ByteReader(bytes)
+  const fingerprint = reader.raw(ID_BYTES).toString('latin1')
+  const madeAt = reader.varint()
+  const record = { key, id, fingerprint, outcome: readOutcome(reader), madeAt }
+  reader.end()
+  return record
+}
+
+export function splitIdempotency(idempotency: Uint8Array): { readonly id: string; readonly fingerprint: string } {
+  const chars = Buffer.from(idempotency).toString('latin1')
+  return { id: chars.slice(0, ID_BYTES), fingerprint: chars.slice(ID_BYTES) }
+}

@@ -1,0 +1,51 @@
+import type { ByteReader, ByteWriter, Version } from '@cordillera/base'
+
+/**
+ * The result of a command. A positive number is the version that it wrote. Anything else means that
+ * it wrote nothing: either a constant below or a {@link mismatchOutcome}.
+ */
+export type OutcomeCode = number
+
+/** The session has moved on, so the range no longer knows whether the operation ran. */
+export const OUTCOME_EXPIRED: OutcomeCode = Number.MIN_SAFE_INTEGER
+/** The idempotency id was used for another request. */
+export const OUTCOME_REUSED: OutcomeCode = Number.MIN_SAFE_INTEGER + 1
+/** The range has no room for more intents. */
+export const OUTCOME_TABLE_FULL: OutcomeCode = Number.MIN_SAFE_INTEGER + 2
+/** A key has an intent. This outcome is not recorded, so a retry may succeed. */
+export const OUTCOME_LOCKED: OutcomeCode = Number.MIN_SAFE_INTEGER + 3
+export const OUTCOME_ABORTED: OutcomeCode = Number.MIN_SAFE_INTEGER + 4
+/**
+ * The range may have forgotten an earlier copy. If no earlier copy can have reached the log, the
+ * operation can safely be sent again with a later `sentAfter`. This outcome is not recorded.
+ */
+export const OUTCOME_FORGOTTEN: OutcomeCode = Number.MIN_SAFE_INTEGER + 5
+
+/** A condition could not be checked because the stored value is damaged. */
+export const OUTCOME_UNREADABLE: OutcomeCode = Number.MIN_SAFE_INTEGER + 6
+
+export function outcomeKind(outcome: OutcomeCode) {
+  if (outcome > 0) return 'written'
+  if (outcome === OUTCOME_EXPIRED) return 'expired'
+  if (outcome === OUTCOME_REUSED) return 'reused'
+  if (outcome === OUTCOME_TABLE_FULL) return 'memory-full'
+  if (outcome === OUTCOME_LOCKED) return 'locked'
+  if (outcome === OUTCOME_FORGOTTEN) return 'forgotten'
+  if (outcome === OUTCOME_UNREADABLE) return 'unreadable'
+  return outcome === OUTCOME_ABORTED ? 'aborted' : 'mismatch'
+}
+
+/** A condition failed against this version of the key; 0 for "absent". */
+export function mismatchOutcome(newest: Version): OutcomeCode {
+  return 0 - newest
+}
+
+export function writeOutcome(writer: ByteWriter, outcome: OutcomeCode): void {
+  writer.u8(outcome < 0 ? 1 : 0).varint(Math.abs(outcome))
+}
+
+export function readOutcome(reader: ByteReader): OutcomeCode {
+  const isNegative = reader.u8() === 1
+  const magnitude = reader.varint()
+  return isNegative ? 0 - magnitude : magnitude
+}

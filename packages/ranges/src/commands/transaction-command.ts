@@ -1,0 +1,199 @@
+import { type ByteReader, ByteWriter, type Key, type Version } from '@cordillera/base'
+import { malformed, readId, readKey, readList, writeKeys } from '../codec.js'
+import { BATCH_BYTES_MAX, VALUE_BYTES_MAX } from '../limits.js'
+import { Write } from './write.js'
+import {
+  DELETE,
+  guardFlags,
+  isConditional,
+  KIND_MASK,
+  PUT,
+  readGuardFields,
+  type Session,
+  type WriteGuard,
+  writeGuardFields,
+} from './write-guard.js'
+
+/** The coordinator's session, and the sequence number of the transaction's first operation. */
+export interface TransactionId extends Session {
+  readonly sequence: number
+}
+
+/** A `check` writes nothing. It only requires that its guard holds. */
+export type Mutation =
+  | { readonly kind: 'put'; readonly key: Key; readonly value: Uint8Array; readonly guard?: WriteGuard | undefined }
+  | { readonly kind: 'delete' | 'check'; readonly key: Key; readonly guard?: WriteGuard }
+
+/** A decoded put. It avoids allocating a view of the value until one is needed. */
+class DecodedPut {
+  readonly kind = 'put'
+  readonly #source: Uint8Array
+  readonly #start: number
+  readonly #end: number
+
+  constructor(
+    readonly key: Key,
+    readonly guard: WriteGuard | undefined,
+    source: Uint8Array,
+    start: number,
+    end: number,
+  ) {
+    this.#source = source
+    this.#start = start
+    this.#end = end
+  }
+
+  get value(): Uint8Array {
+    return this.#source.subarray(this.#start, this.#end)
+  }
+
+  get valueLength(): number {
+    return this.#end - this.#start
+  }
+
+  writeAt(version: Version): Write {
+    return Write.within(this.key, version, this.#source, this.#start, this.#end, this.guard?.ttlMs)
+  }
+}
+
+export function writeOf(mutation: Exclude<Mutation, { kind: 'check' }>, version: Version): Write {
+  if (mutation instanceof DecodedPut) return mutation.writeAt(version)
+  const { key, guard } = mutation
+  return Write.of(key, version, mutation.kind === 'put' ? mutation.value : undefined, guard?.ttlMs)
+}
+
+export function valueLengthOf(mutation: Mutation): number {
+  if (mutation instanceof DecodedPut) return mutation.valueLength
+  return mutation.kind === 'put' ? mutation.value.length : 0
+}
+
+/** True for a write that does not depend on the key's current value. */
+export function isBlind({ kind, guard }: Mutation): boolean {
+  return kind !== 'check' && (guard === undefined || !isConditional(guard))
+}
+
+/** `stage`, `commit`, `abort` and `forget` go to the range of the primary key. */
+export type TransactionStep =
+  /** A transaction within one range: applies all mutations at one version, or none. */
+  | { readonly step: 'group'; readonly mutations: readonly Mutation[] }
+  /** Writes all intents or none. Locking the primary key also creates the transaction record. */
+  | {
+      readonly step: 'lock'
+      readonly transaction: TransactionId
+      /** A timestamp issued before the transaction began. */
+      readonly begunAfter: Version
+      readonly primaryKey: Key
+      readonly mutations: readonly Mutation[]
+      readonly secondaryKeys: readonly Key[]
+    }
+  /** Fixes the commit version at this command's version, without committing yet. */
+  | { readonly step: 'stage'; readonly transaction: TransactionId }
+  /** Commits at the staged version, or else at this command's version, unless already aborted. */
+  | { readonly step: 'commit'; readonly transaction: TransactionId }
+  /** Aborts unless already committed. `begunAfter` is 0 if unknown. */
+  | { readonly step: 'abort'; readonly transaction: TransactionId; readonly begunAfter: Version }
+  /** Applies the intents on `keys` at `version`, or discards them if it is 0. */
+  | {
+      readonly step: 'resolve'
+      readonly transaction: TransactionId
+      readonly version: Version
+      readonly keys: readonly Key[]
+    }
+  /** Removes the record after all intents are resolved. */
+  | { readonly step: 'forget'; readonly transaction: TransactionId }
+  /** Returns the outcome stored for the command's idempotency id, or else OUTCOME_ABORTED. */
+  | { readonly step: 'recall' }
+
+const STEPS = ['group', 'lock', 'commit', 'abort', 'resolve', 'forget', 'recall', 'stage'] as const
+const CHECK = 3
+export const TRANSACTION_BODY_BYTES_MAX = 2 * BATCH_BYTES_MAX
+
+export function encodeTransactionStep(step: TransactionStep): Uint8Array {
+  const writer = new ByteWriter(128)
+  writer.u8(STEPS.indexOf(step.step))
+  if (step.step === 'group') writeMutations(writer, step.mutations)
+  else if (step.step !== 'recall') writeTransactionId(writer, step.transaction)
+  if (step.step === 'lock') {
+    writer.varint(step.begunAfter).key(step.primaryKey)
+    writeMutations(writer, step.mutations)
+    writeKeys(writer, step.secondaryKeys)
+  } else if (step.step === 'abort') writer.varint(step.begunAfter)
+  else if (step.step === 'resolve') writeKeys(writer.varint(step.version), step.keys)
+  return writer.take()
+}
+
+/** Values are views of the reader's bytes. */
+export function decodeTransactionStep(reader: ByteReader): TransactionStep {
+  const step = STEPS[reader.u8()]
+  if (step === undefined) throw malformed('transaction', 'unknown step')
+  const decoded = decodeBody(reader, step)
+  reader.end()
+  return decoded
+}
+
+function decodeBody(reader: ByteReader, step: (typeof STEPS)[number]): TransactionStep {
+  if (step === 'group') return { step, mutations: readMutations(reader) }
+  if (step === 'recall') return { step }
+  const transaction = readTransactionId(reader)
+  if (step === 'resolve') return { step, transaction, version: reader.varint(), keys: readList(reader, readKey) }
+  if (step === 'abort') return { step, transaction, begunAfter: reader.varint() }
+  if (step !== 'lock') return { step, transaction }
+  const begunAfter = reader.varint()
+  const primaryKey = readKey(reader)
+  const mutations = readMutations(reader)
+  return { step, transaction, begunAfter, primaryKey, mutations, secondaryKeys: readList(reader, readKey) }
+}
+
+/** The keys that must be in the range, besides the command's own. */
+export function keysOfStep(step: TransactionStep): readonly Key[] {
+  if (step.step === 'resolve') return step.keys
+  return step.step === 'group' || step.step === 'lock' ? step.mutations.map(({ key }) => key) : []
+}
+
+function writeMutations(writer: ByteWriter, mutations: readonly Mutation[]): void {
+  writer.varint(mutations.length)
+  for (const mutation of mutations) writeMutation(writer, mutation)
+}
+
+function readMutations(reader: ByteReader): Mutation[] {
+  const mutations = readList(reader, readMutation)
+  if (mutations.length === 0) throw malformed('transaction', 'no mutation')
+  if (!isAscending(mutations) && new Set(mutations.map(({ key }) => key)).size < mutations.length)
+    throw malformed('transaction', 'duplicate key')
+  return mutations
+}
+
+/** Most batches are sorted, which rules out duplicates without building a set. */
+function isAscending(mutations: readonly Mutation[]): boolean {
+  for (let i = 1; i < mutations.length; i++) if (mutations[i]!.key <= mutations[i - 1]!.key) return false
+  return true
+}
+
+export function writeTransactionId(writer: ByteWriter, { nodeId, incarnation, sequence }: TransactionId): void {
+  writer.varint(nodeId).varint(incarnation).varint(sequence)
+}
+
+export function readTransactionId(reader: ByteReader): TransactionId {
+  return { nodeId: readId(reader), incarnation: reader.varint(), sequence: reader.varint() }
+}
+
+export function writeMutation(writer: ByteWriter, mutation: Mutation): void {
+  const { kind, key, guard } = mutation
+  writer.u8((kind === 'put' ? PUT : kind === 'delete' ? DELETE : CHECK) | guardFlags(guard)).key(key)
+  if (guard !== undefined) writeGuardFields(writer, guard)
+  if (kind === 'put') writer.bytes(mutation.value)
+}
+
+export function readMutation(reader: ByteReader): Mutation {
+  const flags = reader.u8()
+  const kind = flags & KIND_MASK
+  const key = readKey(reader)
+  const guard = readGuardFields(reader, flags)
+  if (guard?.idempotency !== undefined || kind === 0) throw malformed('transaction', `mutation ${flags} is unknown`)
+  if (kind === PUT) {
+    const start = reader.skipBytes(VALUE_BYTES_MAX)
+    return new DecodedPut(key, guard, reader.source, start, reader.offset)
+  }
+  const named = { kind: kind === DELETE ? 'delete' : 'check', key } as const
+  return guard === undefined ? named : { guard, ...named }
+}

@@ -1,0 +1,353 @@
+import { Buffer } from 'node:buffer'
+import { ByteReader, ByteWriter, type Key, type Version } from '@cordillera/base'
+import { malformed } from '../codec.js'
+import { PREFIXED_KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../limits.js'
+import { splitIdempotency } from './idempotency-record.js'
+import {
+  decodeTransactionStep,
+  encodeTransactionStep,
+  TRANSACTION_BODY_BYTES_MAX,
+  type TransactionStep,
+} from './transaction-command.js'
+import {
+  DELETE,
+  GUARDS,
+  guardFlags,
+  isConditional,
+  KIND_MASK,
+  NO_SESSION,
+  PUT,
+  readGuardFields,
+  type Session,
+  skipGuardFields,
+  type WriteGuard,
+  writeGuardFields,
+} from './write-guard.js'
+
+/**
+ * A *write block* holds the commands that one gateway sends to one range at once. A log entry holds
+ * several blocks. Fields without a type are varints:
+ *
+ *     entry:    timestamp, tenMinutesAgo, n × (u32 length, block)
+ *     block:    epochVersion, 2 × count + needsState, nodeId, incarnation, lowestOutstanding,
+ *               sentAfter, firstSequence, count × command
+ *     command:  u8 kind | guard flags, zigzag sequence delta, bytes key, guard fields,
+ *               [bytes value or transaction step]
+ */
+export type Command = { readonly sequence: number; readonly key: Key; readonly guard?: WriteGuard } & (
+  | { readonly kind: 'put'; readonly value: Uint8Array }
+  | { readonly kind: 'delete' }
+  | { readonly kind: 'transaction'; readonly step: TransactionStep }
+)
+
+export interface WriteBlockHeader {
+  readonly epochVersion: number
+  readonly count: number
+  readonly session: Session
+  /** All of the session's operations below this number were answered and will not be retried. */
+  readonly lowestOutstanding: number
+  /** A timestamp issued before any operation in the block was first sent. */
+  readonly sentAfter: Version
+  /** True if applying the block may read a stored version or idempotency record. */
+  readonly needsState: boolean
+}
+
+export interface WriteBlock extends WriteBlockHeader {
+  /** Values and idempotency ids are views of the block. */
+  readonly commands: readonly Command[]
+}
+
+export const TRANSACTION = 3
+const FLAGS = KIND_MASK | GUARDS
+const BLOCK_LENGTH_BYTES = 4
+const COMMAND_BYTES_MIN = 3
+
+/** Builds a block. Keys and values are copied when they are added. */
+export class WriteBlockBuilder {
+  readonly #epochVersion: number
+  readonly #session: Session
+  readonly #commands: ByteWriter
+  #count = 0
+  #needsState = false
+  #firstSequence = 0
+  #lastSequence = 0
+
+  constructor(epochVersion: number, session: Session = NO_SESSION, capacityBytes = 512) {
+    this.#epochVersion = epochVersion
+    this.#session = session
+    this.#commands = new ByteWriter(capacityBytes)
+  }
+
+  put(sequence: number, key: Key, value: Uint8Array, guard?: WriteGuard): this {
+    this.#begin(PUT, sequence, key, guard)
+    this.#commands.bytes(value)
+    return this
+  }
+
+  delete(sequence: number, key: Key, guard?: WriteGuard): this {
+    this.#begin(DELETE, sequence, key, guard)
+    return this
+  }
+
+  transact(sequence: number, key: Key, step: TransactionStep, guard?: WriteGuard): this {
+    this.#begin(TRANSACTION, sequence, key, guard)
+    if (guardedKeys(step).length > 0) this.#needsState = true
+    this.#commands.bytes(encodeTransactionStep(step))
+    return this
+  }
+
+  get count(): number {
+    return this.#count
+  }
+
+  /** Excludes the header, which {@link take} adds. */
+  get byteLength(): number {
+    return this.#commands.length
+  }
+
+  /** Returns the block in a new buffer and resets the builder. */
+  take(lowestOutstanding = this.#firstSequence, sentAfter: Version = 0): Uint8Array {
+    const { nodeId, incarnation } = this.#session
+    const first = this.#firstSequence
+    const count = 2 * this.#count + (this.#needsState ? 1 : 0)
+    const header = [this.#epochVersion, count, nodeId, incarnation, lowestOutstanding, sentAfter, first]
+    let length = this.#commands.length
+    for (const field of header) length += varintBytes(field)
+    const block = Buffer.allocUnsafe(length)
+    let at = 0
+    for (const field of header) at = writeVarint(block, at, field)
+    block.set(this.#commands.view(), at)
+    this.#commands.clear()
+    this.#count = 0
+    this.#needsState = false
+    this.#firstSequence = 0
+    this.#lastSequence = 0
+    return block
+  }
+
+  #begin(kind: number, sequence: number, key: Key, guard: WriteGuard | undefined): void {
+    if (this.#count++ === 0) {
+      this.#firstSequence = sequence
+      this.#lastSequence = sequence
+    }
+    const step = sequence - this.#lastSequence
+    this.#lastSequence = sequence
+    const zigzag = step >= 0 ? step * 2 : -step * 2 - 1
+    const flags = kind | guardFlags(guard)
+    this.#commands.u8(flags).varint(zigzag).key(key)
+    if (guard === undefined) return
+    if (isConditional(guard) || guard.idempotency !== undefined) this.#needsState = true
+    writeGuardFields(this.#commands, guard)
+  }
+}
+
+export function decodeWriteBlock(block: Uint8Array): WriteBlock {
+  const reader = new ByteReader(block)
+  const { firstSequence, ...header } = readWriteBlockHeader(reader)
+  const commands: Command[] = []
+  let sequence = firstSequence
+  for (let i = 0; i < header.count; i++) {
+    const flags = readFlags(reader)
+    sequence = readSequence(reader, sequence)
+    const key = reader.key(PREFIXED_KEY_BYTES_MAX)
+    const guard = readGuardFields(reader, flags)
+    const guarded = guard === undefined ? {} : { guard }
+    const kind = flags & KIND_MASK
+    if (kind === DELETE) commands.push({ kind: 'delete', sequence, key, ...guarded })
+    else if (kind === TRANSACTION)
+      commands.push({ kind: 'transaction', sequence, key, step: readStep(reader), ...guarded })
+    else commands.push({ kind: 'put', sequence, key, value: reader.bytes(VALUE_BYTES_MAX), ...guarded })
+  }
+  reader.end()
+  return { commands, ...header }
+}
+
+/**
+ * Throws `CORRUPT` unless the block is well-formed. A leader must check this before proposing,
+ * because no replica could apply the entry. Collects transaction steps in `steps`.
+ */
+export function checkWriteBlock(block: Uint8Array, steps?: TransactionStep[]): WriteBlockHeader {
+  const reader = new ByteReader(block)
+  const header = readWriteBlockHeader(reader)
+  let sequence = header.firstSequence
+  for (let i = 0; i < header.count; i++) {
+    const flags = readFlags(reader)
+    sequence = readSequence(reader, sequence)
+    reader.skipBytes(PREFIXED_KEY_BYTES_MAX)
+    skipGuardFields(reader, flags)
+    if ((flags & KIND_MASK) === PUT) reader.skipBytes(VALUE_BYTES_MAX)
+    else if ((flags & KIND_MASK) === TRANSACTION) {
+      const step = readStep(reader)
+      steps?.push(step)
+    }
+  }
+  reader.end()
+  return header
+}
+
+/** The key of the command with index `at`, which must exist. */
+export function keyOfCommand(block: Uint8Array, at: number): Key {
+  const reader = new ByteReader(block)
+  readWriteBlockHeader(reader)
+  for (let i = 0; ; i++) {
+    const flags = readFlags(reader)
+    reader.varint()
+    if (i === at) return reader.key(PREFIXED_KEY_BYTES_MAX)
+    reader.skipBytes(PREFIXED_KEY_BYTES_MAX)
+    skipGuardFields(reader, flags)
+    if ((flags & KIND_MASK) !== DELETE) reader.skipBytes(TRANSACTION_BODY_BYTES_MAX)
+  }
+}
+
+/** True if any command writes a value. */
+export function holdsPut(block: Uint8Array): boolean {
+  const reader = new ByteReader(block)
+  const { count } = readWriteBlockHeader(reader)
+  for (let i = 0; i < count; i++) {
+    const flags = readFlags(reader)
+    if ((flags & KIND_MASK) === PUT) return true
+    reader.varint()
+    reader.skipBytes(PREFIXED_KEY_BYTES_MAX)
+    skipGuardFields(reader, flags)
+    if ((flags & KIND_MASK) === TRANSACTION && bringsValue(readStep(reader))) return true
+  }
+  return false
+}
+
+export function entryHoldsPut(entry: Uint8Array, start: number): boolean {
+  const reader = new ByteReader(entry, start)
+  readTimestamps(reader)
+  while (reader.remaining > 0) if (holdsPut(reader.raw(reader.u32()))) return true
+  return false
+}
+
+export function readWriteBlockHeader(reader: ByteReader): WriteBlockHeader & { readonly firstSequence: number } {
+  const epochVersion = reader.varint()
+  const countAndFlag = reader.varint()
+  const count = Math.floor(countAndFlag / 2)
+  const session = { nodeId: reader.varint(), incarnation: reader.varint() }
+  const lowestOutstanding = reader.varint()
+  const sentAfter = reader.varint()
+  const firstSequence = reader.varint()
+  if (count * COMMAND_BYTES_MIN > reader.remaining) throw malformed('write block', 'more commands than bytes')
+  const needsState = countAndFlag % 2 === 1
+  return { epochVersion, count, needsState, session, lowestOutstanding, sentAfter, firstSequence }
+}
+
+export interface EntryConditions {
+  readonly keys: readonly Key[]
+  readonly requests: readonly { readonly key: Key; readonly id: string }[]
+  readonly timestamp: Version
+}
+
+/**
+ * Lists the stored data that an entry depends on, so that it can be read before anything changes.
+ * Returns undefined, after reading only block headers, if it depends on nothing.
+ */
+export function conditionsOf(entry: Uint8Array, start: number): EntryConditions | undefined {
+  const reader = new ByteReader(entry, start)
+  const { timestamp } = readTimestamps(reader)
+  let keys: Key[] | undefined
+  const requests: { key: Key; id: string }[] = []
+  while (reader.remaining > 0) {
+    const length = reader.u32()
+    const blockStart = reader.skip(length)
+    if (!readWriteBlockHeader(new ByteReader(entry, blockStart, blockStart + length)).needsState) continue
+    keys ??= []
+    for (const command of decodeWriteBlock(entry.subarray(blockStart, blockStart + length)).commands) {
+      const { key, guard } = command
+      if (guard !== undefined && isConditional(guard)) keys.push(key)
+      if (guard?.idempotency !== undefined) requests.push({ key, id: splitIdempotency(guard.idempotency).id })
+      if (command.kind === 'transaction') keys.push(...guardedKeys(command.step))
+    }
+  }
+  return keys && { keys, requests, timestamp }
+}
+
+const NO_KEYS: readonly Key[] = []
+
+function guardedKeys(step: TransactionStep): readonly Key[] {
+  if (step.step !== 'group' && step.step !== 'lock') return NO_KEYS
+  let keys: Key[] | undefined
+  for (const { key, guard } of step.mutations) {
+    if (guard === undefined || !isConditional(guard)) continue
+    keys ??= []
+    keys.push(key)
+  }
+  return keys ?? NO_KEYS
+}
+
+export function readFlags(reader: ByteReader): number {
+  const flags = reader.u8()
+  if ((flags & KIND_MASK) === 0 || (flags & ~FLAGS) !== 0) throw malformed('write block', `command ${flags} is unknown`)
+  return flags
+}
+
+export function readSequence(reader: ByteReader, before: number): number {
+  const zigzag = reader.varint()
+  const sequence = before + (zigzag % 2 === 0 ? zigzag / 2 : -(zigzag + 1) / 2)
+  if (sequence < 0 || sequence > Number.MAX_SAFE_INTEGER) throw malformed('write block', 'sequence number out of range')
+  return sequence
+}
+
+export function readStep(reader: ByteReader): TransactionStep {
+  const start = reader.skipBytes(TRANSACTION_BODY_BYTES_MAX)
+  return decodeTransactionStep(new ByteReader(reader.source, start, reader.offset))
+}
+
+/** True if the step needs new disk space. Commits do not: their values arrived as intents. */
+export function bringsValue(step: TransactionStep): boolean {
+  return (step.step === 'group' || step.step === 'lock') && step.mutations.some(({ kind }) => kind === 'put')
+}
+
+/** Copies blocks into a new entry. Leaves `headerBytes` free at the front, for its header. */
+export function joinBlocks(
+  headerBytes: number,
+  timestamp: Version,
+  blocks: readonly Uint8Array[],
+  tenMinutesAgo: Version = 0,
+): Uint8Array {
+  let length = headerBytes + varintBytes(timestamp) + varintBytes(tenMinutesAgo)
+  for (const block of blocks) length += BLOCK_LENGTH_BYTES + block.length
+  const entry = Buffer.allocUnsafeSlow(length)
+  entry.fill(0, 0, headerBytes)
+  let at = writeVarint(entry, writeVarint(entry, headerBytes, timestamp), tenMinutesAgo)
+  for (const block of blocks) {
+    entry.writeUInt32LE(block.length, at)
+    entry.set(block, at + BLOCK_LENGTH_BYTES)
+    at += BLOCK_LENGTH_BYTES + block.length
+  }
+  return entry
+}
+
+export function decodeCommands(entry: Uint8Array, start: number): { timestamp: Version; commands: Command[] } {
+  const reader = new ByteReader(entry, start)
+  const { timestamp } = readTimestamps(reader)
+  const commands: Command[] = []
+  while (reader.remaining > 0) commands.push(...decodeWriteBlock(reader.raw(reader.u32())).commands)
+  return { timestamp, commands }
+}
+
+/** `tenMinutesAgo` is a timestamp at least that old, or 0 if the leader knew none. */
+export function readTimestamps(reader: ByteReader): { timestamp: Version; tenMinutesAgo: Version } {
+  const timestamp = reader.varint()
+  if (timestamp === 0) throw malformed('write block', 'an entry without a timestamp')
+  return { timestamp, tenMinutesAgo: reader.varint() }
+}
+
+function varintBytes(value: number): number {
+  let count = 1
+  for (let rest = value; rest > 0x7f; rest = Math.floor(rest / 128)) count++
+  return count
+}
+
+function writeVarint(target: Buffer, offset: number, value: number): number {
+  let at = offset
+  let rest = value
+  while (rest > 0x7f) {
+    target[at++] = (rest % 128) | 0x80
+    rest = Math.floor(rest / 128)
+  }
+  target[at++] = rest
+  return at
+}

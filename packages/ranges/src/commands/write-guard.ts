@@ -1,0 +1,93 @@
+import type { ByteReader, ByteWriter, Incarnation, NodeId, Version } from '@cordillera/base'
+import { malformed } from '../codec.js'
+import { TTL_MS_MAX } from '../limits.js'
+
+/** The options of a write. All conditions must hold when the command is applied. */
+export interface WriteGuard {
+  /** The key's newest version must equal this. 0 requires that the key is absent. */
+  readonly ifVersion?: Version
+  readonly ifPresent?: true
+  /** The key must be unchanged since this version. May fail spuriously; see `DeletionTimes`. */
+  readonly notAfter?: Version
+  /** 16 bytes of id, then 16 bytes of fingerprint; see `IdempotencyRecord`. */
+  readonly idempotency?: Uint8Array
+  /** For puts only. Counts from the write's version; between 1 and {@link TTL_MS_MAX}. */
+  readonly ttlMs?: number
+}
+
+/** Returns `{ guard }` for spreading into a mutation, or `{}` if no option is set. */
+export function guardedBy(wanted: { readonly ifVersion?: Version | undefined; readonly ttlMs?: number | undefined }): {
+  readonly guard?: WriteGuard
+} {
+  const { ifVersion, ttlMs } = wanted
+  if (ifVersion === undefined && ttlMs === undefined) return {}
+  return { guard: { ...(ifVersion !== undefined && { ifVersion }), ...(ttlMs !== undefined && { ttlMs }) } }
+}
+
+export function isConditional({ ifVersion, ifPresent, notAfter }: WriteGuard): boolean {
+  return ifVersion !== undefined || ifPresent !== undefined || notAfter !== undefined
+}
+
+/** One run of a node or client. Operations sent with `NO_SESSION` are not deduplicated. */
+export interface Session {
+  readonly nodeId: NodeId
+  readonly incarnation: Incarnation
+}
+
+export const NO_SESSION: Session = { nodeId: 0, incarnation: 0 }
+
+const IDEMPOTENCY_BYTES = 32
+export const PUT = 1
+export const DELETE = 2
+export const KIND_MASK = 0b11
+const IF_VERSION = 4
+const IF_PRESENT = 8
+const IDEMPOTENT = 16
+const NOT_AFTER = 32
+const TTL = 64
+export const GUARDS = IF_VERSION | IF_PRESENT | IDEMPOTENT | NOT_AFTER | TTL
+
+export function guardFlags(guard: WriteGuard | undefined): number {
+  if (guard === undefined) return 0
+  const { ifVersion, ifPresent, idempotency, notAfter, ttlMs } = guard
+  return (
+    (ifVersion === undefined ? 0 : IF_VERSION) |
+    (ifPresent ? IF_PRESENT : 0) |
+    (idempotency ? IDEMPOTENT : 0) |
+    (notAfter === undefined ? 0 : NOT_AFTER) |
+    (ttlMs === undefined ? 0 : TTL)
+  )
+}
+
+export function writeGuardFields(writer: ByteWriter, { ifVersion, idempotency, notAfter, ttlMs }: WriteGuard): void {
+  if (ifVersion !== undefined) writer.varint(ifVersion)
+  if (notAfter !== undefined) writer.varint(notAfter)
+  if (ttlMs !== undefined) writer.varint(ttlMs)
+  if (idempotency !== undefined) writer.raw(idempotency)
+}
+
+export function readGuardFields(reader: ByteReader, flags: number): WriteGuard | undefined {
+  if ((flags & ~KIND_MASK) === 0) return undefined
+  if ((flags & ~(KIND_MASK | GUARDS)) !== 0) throw malformed('write block', `unknown guard flags ${flags}`)
+  const guard: { -readonly [Field in keyof WriteGuard]: WriteGuard[Field] } = {}
+  if ((flags & IF_VERSION) !== 0) guard.ifVersion = reader.varint()
+  if ((flags & IF_PRESENT) !== 0) guard.ifPresent = true
+  if ((flags & NOT_AFTER) !== 0) guard.notAfter = reader.varint()
+  if ((flags & TTL) !== 0) guard.ttlMs = readTtl(reader, flags)
+  if ((flags & IDEMPOTENT) !== 0) guard.idempotency = reader.raw(IDEMPOTENCY_BYTES)
+  return guard
+}
+
+export function skipGuardFields(reader: ByteReader, flags: number): void {
+  if ((flags & IF_VERSION) !== 0) reader.varint()
+  if ((flags & NOT_AFTER) !== 0) reader.varint()
+  if ((flags & TTL) !== 0) readTtl(reader, flags)
+  if ((flags & IDEMPOTENT) !== 0) reader.skip(IDEMPOTENCY_BYTES)
+}
+
+function readTtl(reader: ByteReader, flags: number): number {
+  const ttlMs = reader.varint()
+  if ((flags & KIND_MASK) !== PUT) throw malformed('write block', 'only a put can have a time to live')
+  if (ttlMs === 0 || ttlMs > TTL_MS_MAX) throw malformed('write block', `a time to live of ${ttlMs} ms`)
+  return ttlMs
+}

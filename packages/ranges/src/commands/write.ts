@@ -1,0 +1,66 @@
+import type { Key, Version } from '@cordillera/base'
+import { expiryOf, isExpired } from '../data/expiry.js'
+
+/**
+ * The effect of an applied command on one key. The value is a slice of `source`, usually the log
+ * entry, which must not change while the write is in use. An `end` of `DELETED` is a tombstone.
+ */
+export class Write {
+  constructor(
+    readonly key: Key,
+    readonly version: Version,
+    readonly source: Uint8Array,
+    readonly start: number,
+    readonly end: number,
+  ) {}
+
+  /** An undefined value deletes the key. */
+  static of(key: Key, version: Version, value: Uint8Array | undefined, ttlMs?: number): Write {
+    if (value === undefined) return new Write(key, version, NOTHING, 0, DELETED)
+    return Write.within(key, version, value, 0, value.length, ttlMs)
+  }
+
+  static within(key: Key, version: Version, source: Uint8Array, start: number, end: number, ttlMs?: number): Write {
+    if (ttlMs === undefined) return new Write(key, version, source, start, end)
+    return new ExpiringWrite(key, version, source, start, end, expiryOf(version, ttlMs))
+  }
+
+  get isDeletion(): boolean {
+    return this.end === DELETED
+  }
+
+  get expiresAt(): Version | undefined {
+    return undefined
+  }
+
+  get valueLength(): number {
+    return this.end === DELETED ? 0 : this.end - this.start
+  }
+
+  /** Allocates a new view on every call. */
+  get value(): Uint8Array | undefined {
+    return this.end === DELETED ? undefined : this.source.subarray(this.start, this.end)
+  }
+
+  /** The version that a reader at a later timestamp sees; 0 if deleted or expired. */
+  versionAt(at: Version): Version {
+    return this.end === DELETED || isExpired(this, at) ? 0 : this.version
+  }
+}
+
+/** A subclass, so that ordinary writes do not pay for the extra field. */
+export class ExpiringWrite extends Write {
+  readonly #expiresAt: Version
+
+  constructor(key: Key, version: Version, source: Uint8Array, start: number, end: number, expiresAt: Version) {
+    super(key, version, source, start, end)
+    this.#expiresAt = expiresAt
+  }
+
+  override get expiresAt(): Version {
+    return this.#expiresAt
+  }
+}
+
+export const DELETED = -1
+const NOTHING = new Uint8Array(0)

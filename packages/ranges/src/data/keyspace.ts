@@ -1,0 +1,69 @@
+import { assert, type Key, type RangeId } from '@cordillera/base'
+import type { Span } from '../descriptors/descriptor.js'
+import { KEYSPACE_NAME_BYTES_MAX } from '../limits.js'
+
+/**
+ * System keys begin with `\x00`. User keys begin with their keyspace's name and a separator: `\x00`
+ * for a plain keyspace, `\x01` for a hash-partitioned one (see `spread.ts`). Names contain neither
+ * byte, so keyspaces are contiguous and disjoint.
+ */
+export const SYSTEM_RANGE_ID: RangeId = 1
+export const SYSTEM_SPAN = { start: '', end: '\x01' } as const satisfies Span
+export const DEFAULT_KEYSPACE = 'default'
+
+const SEPARATOR = '\x00'
+const SPREAD_SEPARATOR = '\x01'
+const AFTER_SPREAD_SEPARATOR = '\x02'
+const NAME_PATTERN = /^[A-Za-z0-9][A-Za-z0-9._-]*$/
+
+export function isKeyspaceName(name: string): boolean {
+  return name.length <= KEYSPACE_NAME_BYTES_MAX && NAME_PATTERN.test(name)
+}
+
+/** Check user input with {@link isKeyspaceName} first. */
+export function keyspacePrefix(name: string, spread = false): Key {
+  assert(isKeyspaceName(name), 'a keyspace has a valid name')
+  return name + (spread ? SPREAD_SEPARATOR : SEPARATOR)
+}
+
+export function keyspaceSpan(name: string, spread = false): Span & { readonly end: Key } {
+  const start = keyspacePrefix(name, spread)
+  return { start, end: name + (spread ? AFTER_SPREAD_SEPARATOR : SPREAD_SEPARATOR) }
+}
+
+export interface KeyInKeyspace {
+  readonly keyspace: string
+  readonly spread: boolean
+  /** The user's key, preceded by its bucket if `spread` is set. */
+  readonly key: Key
+}
+
+/** Returns undefined for system keys and other keys without a valid keyspace prefix. */
+export function splitKeyspace(key: Key): KeyInKeyspace | undefined {
+  let at = 0
+  while (at < key.length && key[at] !== SEPARATOR && key[at] !== SPREAD_SEPARATOR) at++
+  const keyspace = key.slice(0, at)
+  if (at === key.length || !isKeyspaceName(keyspace)) return undefined
+  return { keyspace, spread: key[at] === SPREAD_SEPARATOR, key: key.slice(at + 1) }
+}
+
+/** Builds a key in the system range. Numbers become 14 hex digits, so they sort by value. */
+export function systemKey(...parts: readonly (string | number)[]): Key {
+  assert(parts.length > 0, 'a system key has a part')
+  let key = ''
+  for (const part of parts) key += SEPARATOR + (typeof part === 'number' ? numberPart(part) : textPart(part))
+  return key
+}
+
+function numberPart(value: number): string {
+  assert(Number.isSafeInteger(value) && value >= 0, 'a number in a system key is a safe integer')
+  return value.toString(16).padStart(14, '0')
+}
+
+function textPart(text: string): string {
+  for (let i = 0; i < text.length; i++) {
+    const char = text.charCodeAt(i)
+    assert(char !== 0 && char <= 0xff, 'text in a system key consists of non-zero bytes')
+  }
+  return text
+}

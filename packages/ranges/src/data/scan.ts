@@ -1,0 +1,37 @@
+import type { Key, Version } from '@cordillera/base'
+import type { Span } from '../descriptors/descriptor.js'
+import type { VersionedValue } from './stored-value.js'
+
+/** The span, direction and size of one page of a scan. */
+export interface ScanBounds extends Span {
+  readonly reverse: boolean
+  /** Maximum number of entries, at least 1. */
+  readonly limit: number
+  /** Counts keys and returned values. The first entry is returned even if it is larger. */
+  readonly bytesMax: number
+  /** If false, values come back empty. */
+  readonly values: boolean
+}
+
+export interface ScanPlan extends ScanBounds {
+  /**
+   * The snapshot to read. For 0, the router opens a new snapshot, and the state store reads the
+   * newest versions, including expired ones.
+   */
+  readonly at: Version
+}
+
+export interface ScanEntry extends VersionedValue {
+  readonly key: Key
+}
+
+export interface ScanPage {
+  readonly entries: readonly ScanEntry[]
+  /** True if the span has entries after the last one returned. */
+  readonly more: boolean
+}
+
+export interface ScanResult extends ScanPage {
+  /** The snapshot that was read; never 0. */
+  readonly at: Version
+}

@@ -1,0 +1,31 @@
+import { type Key, keyToBytes } from '@cordillera/base'
+import murmurhash from 'murmurhash'
+import { keyspacePrefix } from './keyspace.js'
+
+/**
+ * A spread (hash-partitioned) keyspace prefixes each key with a bucket, one hex digit, so that
+ * ascending keys do not all go to the last range. Scans merge the buckets. The hash and the number
+ * of buckets must never change, or stored keys could no longer be found.
+ */
+export const SPREAD_BUCKETS = 16
+
+export const BUCKET_BYTES = 1
+
+export function bucketOf(key: Key): Key {
+  return (murmurhash.v3(keyToBytes(key), 0) % SPREAD_BUCKETS).toString(SPREAD_BUCKETS)
+}
+
+/** The stored form of a user's key in the spread keyspace with this prefix. */
+export function spreadKey(prefix: Key, key: Key): Key {
+  return prefix + bucketOf(key) + key
+}
+
+/** A range boundary in a spread keyspace is empty or begins with a bucket. */
+export function isSpreadBound(bound: Key): boolean {
+  return bound === '' || /^[0-9a-f]/.test(bound)
+}
+
+export function bucketPrefixes(name: string): Key[] {
+  const prefix = keyspacePrefix(name, true)
+  return Array.from({ length: SPREAD_BUCKETS }, (_, bucket) => prefix + bucket.toString(SPREAD_BUCKETS))
+}

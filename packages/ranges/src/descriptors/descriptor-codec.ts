@@ -1,0 +1,84 @@
+import { ByteReader, ByteWriter } from '@cordillera/base'
+import { malformed, readId, readKey, readList } from '../codec.js'
+import type { Descriptor, Epoch, MergeState, ReplicaPlace, ReplicaType } from './descriptor.js'
+
+/** Descriptors have the same encoding in messages and in the state database. */
+const FORMAT = 2
+
+const MERGES: readonly MergeState['kind'][] = ['absorbing', 'aborted', 'frozen']
+const TYPES: readonly ReplicaType[] = ['voter', 'learner', 'incoming', 'outgoing']
+
+export function encodeDescriptor(descriptor: Descriptor): Uint8Array {
+  const writer = new ByteWriter(64)
+  writeDescriptor(writer, descriptor)
+  return writer.take()
+}
+
+export function decodeDescriptor(bytes: Uint8Array): Descriptor {
+  const reader = new ByteReader(bytes)
+  const descriptor = readDescriptor(reader)
+  reader.end()
+  return descriptor
+}
+
+export function writeDescriptor(writer: ByteWriter, descriptor: Descriptor): void {
+  const { rangeId, start, end, epoch, replicas } = descriptor
+  writer.u8(FORMAT).varint(rangeId).key(start)
+  if (end === null) writer.u8(0)
+  else writer.u8(1).key(end)
+  writeEpoch(writer, epoch)
+  writer.varint(replicas.length)
+  for (const { replicaId, nodeId, type } of replicas) {
+    writer.varint(replicaId).varint(nodeId).u8(TYPES.indexOf(type))
+  }
+  const { merge } = descriptor
+  writer.u8(merge === undefined ? 0 : 1 + MERGES.indexOf(merge.kind))
+  if (merge !== undefined) writer.varint(merge.kind === 'frozen' ? merge.leftId : merge.rightId).varint(merge.attempt)
+  writer.varint(descriptor.lastMerge ?? 0).varint(descriptor.lastMerged ?? 0)
+}
+
+/** Throws `CORRUPT` for an empty span, an id of 0 or a duplicate replica. */
+export function readDescriptor(reader: ByteReader): Descriptor {
+  if (reader.u8() !== FORMAT) throw malformed('descriptor', 'unknown format')
+  const rangeId = readId(reader)
+  const start = readKey(reader)
+  const bounded = reader.u8()
+  if (bounded > 1) throw malformed('descriptor', 'invalid flag for the end key')
+  const end = bounded === 0 ? null : readKey(reader)
+  if (end !== null && end <= start) throw malformed('descriptor', 'an empty span')
+  const epoch = readEpoch(reader)
+  const replicas = readList(reader, readReplica)
+  const ids = new Set(replicas.map(({ replicaId }) => replicaId))
+  if (ids.size < replicas.length) throw malformed('descriptor', 'duplicate replica')
+  const merge = readMerge(reader)
+  const lastMerge = reader.varint()
+  const lastMerged = reader.varint()
+  const last = { ...(lastMerge > 0 && { lastMerge }), ...(lastMerged > 0 && { lastMerged }) }
+  return { rangeId, start, end, epoch, replicas, ...(merge && { merge }), ...last }
+}
+
+function readMerge(reader: ByteReader): MergeState | undefined {
+  const kind = reader.u8()
+  if (kind === 0) return undefined
+  const known = MERGES[kind - 1]
+  if (known === undefined) throw malformed('descriptor', 'unknown merge state')
+  const other = readId(reader)
+  const attempt = readId(reader)
+  return known === 'frozen' ? { kind: known, leftId: other, attempt } : { kind: known, rightId: other, attempt }
+}
+
+function readReplica(reader: ByteReader): ReplicaPlace {
+  const replicaId = readId(reader)
+  const nodeId = readId(reader)
+  const type = TYPES[reader.u8()]
+  if (type === undefined) throw malformed('descriptor', 'unknown replica type')
+  return { replicaId, nodeId, type }
+}
+
+export function writeEpoch(writer: ByteWriter, { version, confVersion }: Epoch): void {
+  writer.varint(version).varint(confVersion)
+}
+
+export function readEpoch(reader: ByteReader): Epoch {
+  return { version: reader.varint(), confVersion: reader.varint() }
+}
