@@ -181,7 +181,7 @@ test('a snapshot is read where it was made, in sublevels and in keyspaces beside
   expect(await other.get('k')).toBe('after')
 })
 
-const FOREIGN_SNAPSHOT = 'The snapshot must be one of this database, or of another keyspace beside it'
+const FOREIGN_SNAPSHOT = 'The snapshot must belong to this database, or to another keyspace at the same location'
 
 test('a database that began alone is one of a cluster when its options say so, and keeps what it has', {
   timeout: 60_000,

@@ -30,8 +30,8 @@ export const stateMutants = [
     name: 'damaged-table-opened',
     row: 'rule: tables are verified before LevelDB reads them',
     file: 'packages/cordillera/src/leveldb/leveldb-files.ts',
-    find: 'if (!isWhole(handle.varint(), handle.varint())) damaged.push({ first, last })',
-    put: 'if (!isWhole(handle.varint(), handle.varint())) first = last',
+    find: 'if (!isIntact(handle.varint(), handle.varint())) damaged.push({ first, last })',
+    put: 'if (!isIntact(handle.varint(), handle.varint())) first = last',
     test: 'packages/cordillera/src/leveldb/verify-tables.test.ts',
   },
   {

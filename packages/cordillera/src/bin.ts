@@ -1,14 +1,13 @@
 #!/usr/bin/env node
 import { runProgram } from './cli/program.js'
 
-/** The command `cordillera`. */
 process.stdout.on('error', (error: NodeJS.ErrnoException) => {
   // The reader has closed the pipe, as in `cordillera kv scan | head`.
   if (error.code === 'EPIPE') process.exit()
   process.stderr.write(`cordillera: INTERNAL: cannot write to standard output: ${error.message}\n`)
   process.exit(1)
 })
-// Nothing can be reported any longer.
+// There is nowhere left to report this error.
 process.stderr.on('error', () => {})
 
 process.exitCode = await runProgram(process.argv.slice(2), {

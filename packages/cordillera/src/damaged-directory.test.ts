@@ -5,10 +5,7 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { open } from './library/open.js'
 
-/**
- * Damage to a lone node's state database, on real files: either every acknowledged value is there,
- * or the database refuses to open, every time, and says why.
- */
+/** Damages the real files of a standalone node, and checks that no value is lost silently. */
 const KEYS = 60
 const contentOf = (n: number): Buffer => Buffer.alloc(3_000, n)
 let root: string
@@ -20,7 +17,7 @@ beforeAll(async () => {
   root = await mkdtemp(join(tmpdir(), 'cordillera-damaged-'))
   whole = join(root, 'whole')
   older = join(root, 'older')
-  // Two openings: tables of the first and a log of the second.
+  // The first half ends up in LevelDB's tables, and the second half in its log.
   for (const from of [0, KEYS / 2]) {
     const db = open<string, Buffer>(whole, { valueEncoding: 'buffer' })
     for (let n = from; n < from + KEYS / 2; n++) await db.put(`key ${n}`, contentOf(n))
@@ -58,7 +55,7 @@ async function outcome(directory: string, acceptDamage = false): Promise<string>
   }
 }
 
-const spoil = {
+const corrupt = {
   flip: async (path: string) => {
     const bytes = await readFile(path)
     bytes[bytes.length >> 1]! ^= 1
@@ -69,7 +66,7 @@ const spoil = {
   remove: (path: string) => rm(path, { recursive: true }),
 }
 
-it.each(Object.entries(spoil))('%s any file of the state database', async (_, how) => {
+it.each(Object.entries(corrupt))('loses nothing silently after damage to any file: %s', async (_, how) => {
   const names = (await readdir(join(whole, 'state'))).filter((name) => !/^LO/.test(name))
   expect(names.map((name) => name.replace(/\d+/, 'N')).sort()).toEqual(
     expect.arrayContaining(['CURRENT', 'MANIFEST-N', 'N.ldb', 'N.log']),
@@ -89,7 +86,7 @@ it.each(Object.entries(spoil))('%s any file of the state database', async (_, ho
 })
 
 /** Damages the stored value of a key, in every table that has it. */
-async function spoilValue(directory: string, n: number, damage: (bytes: Buffer, at: number) => void): Promise<void> {
+async function corruptValue(directory: string, n: number, damage: (bytes: Buffer, at: number) => void): Promise<void> {
   const state = join(directory, 'state')
   for (const name of (await readdir(state)).filter((file) => file.endsWith('.ldb'))) {
     const bytes = await readFile(join(state, name))
@@ -102,7 +99,7 @@ async function spoilValue(directory: string, n: number, damage: (bytes: Buffer, 
 it('corrects a flipped bit anywhere in a table', async () => {
   const copy = join(root, 'copy')
   await cp(whole, copy, { recursive: true })
-  await spoilValue(copy, 7, (bytes, at) => {
+  await corruptValue(copy, 7, (bytes, at) => {
     bytes[at + 100]! ^= 0x40
   })
   expect(await outcome(copy)).toBe('whole')
@@ -112,7 +109,7 @@ it('corrects a flipped bit anywhere in a table', async () => {
 it('opens with a damaged block, whose keys fail until they are written again', async () => {
   const copy = join(root, 'copy')
   await cp(whole, copy, { recursive: true })
-  await spoilValue(copy, 7, (bytes, at) => bytes.fill(0xff, at + 10, at + 1_000))
+  await corruptValue(copy, 7, (bytes, at) => bytes.fill(0xff, at + 10, at + 1_000))
   const read = async (change?: (db: ReturnType<typeof open<string, Buffer>>) => Promise<void>): Promise<unknown> => {
     const db = open<string, Buffer>(copy, { valueEncoding: 'buffer' })
     await change?.(db)
@@ -140,7 +137,7 @@ it('opens with a damaged block, whose keys fail until they are written again', a
   await rm(copy, { recursive: true })
 })
 
-it('takes no new identity for data that has lost its own', async () => {
+it('refuses a directory whose identity file is missing', async () => {
   const copy = join(root, 'copy')
   await cp(whole, copy, { recursive: true })
   await rm(join(copy, 'identity'))
@@ -148,7 +145,7 @@ it('takes no new identity for data that has lost its own', async () => {
   await rm(copy, { recursive: true })
 })
 
-it('never makes a new state database where there was one', async () => {
+it('never recreates a missing state database', async () => {
   const copy = join(root, 'copy')
   await cp(whole, copy, { recursive: true })
   await rm(join(copy, 'state'), { recursive: true })
@@ -156,7 +153,7 @@ it('never makes a new state database where there was one', async () => {
   await rm(copy, { recursive: true })
 })
 
-it('takes an older copy of the state database only when the log has the rest', async () => {
+it('accepts an older copy of the state database only if the log has the later writes', async () => {
   const copy = join(root, 'copy')
   for (const name of ['', ...(await readdir(older))]) {
     await cp(whole, copy, { recursive: true })
@@ -175,7 +172,7 @@ it('opens with a damaged log once the loss is accepted', async () => {
     if (at >= 0) bytes[at + 100]! ^= 1
     await writeFile(path, bytes)
   }
-  for (const how of [flipInEntry, spoil.remove]) {
+  for (const how of [flipInEntry, corrupt.remove]) {
     await cp(whole, copy, { recursive: true })
     for (const name of await readdir(join(copy, 'log'))) await how(join(copy, 'log', name))
     expect(await outcome(copy)).toBe('LOG_DAMAGED')

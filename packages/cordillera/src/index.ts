@@ -1,4 +1,4 @@
-/** The database, and what composes a node of one's own from the real ports needs. The command is `dist/bin.js`. */
+/** The library, and the pieces for composing a custom node. The command starts in `bin.ts`. */
 export { type Address, formatAddress, tryParseAddress } from './config/address.js'
 export { LOG_LEVELS, type LogLevel } from './config/log-level.js'
 export type { StartConfig } from './config/start-config.js'

@@ -1,4 +1,3 @@
 import { readFileSync } from 'node:fs'
 
-/** The version of the installed package. */
 export const version: string = JSON.parse(readFileSync(new URL('../package.json', import.meta.url), 'utf8')).version

@@ -1,8 +1,7 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
-import { type Answer, AnsweringNode, json, problem } from '../testing/fake-node.js'
+import { type Answer, FakeNode, json, problem } from '../testing/fake-node.js'
 
-/** Operators' commands against a node that answers what it is told: what is sent, printed and waited for. */
-const node = new AnsweringNode()
+const node = new FakeNode()
 beforeAll(() => node.listen())
 afterAll(() => node.close())
 beforeEach(() => node.forget())
@@ -22,7 +21,7 @@ const operator = (change: object = {}) => ({
 })
 const done = operator({ state: 'done', result: { left: 2, right: 9 } })
 
-/** One answer after the other; the last one again and again. */
+/** Sends the responses in order, and then repeats the last one. */
 function inTurn(...answers: readonly Answer[]): Answer {
   let at = 0
   return (res, req) => answers[Math.min(at++, answers.length - 1)]!(res, req)
@@ -31,7 +30,7 @@ function inTurn(...answers: readonly Answer[]): Answer {
 const requests = () => node.received.map(({ method, url, body }) => `${method} ${url} ${body}`.trim())
 const WAIT = 'GET /v1/admin/operators/7?wait=true&timeoutMs=30000'
 
-describe('what is read', () => {
+describe('read-only commands', () => {
   it('status', async () => {
     const body = { clusterId: 'c', version: '0.1.0', nodeCount: 3, rangeCount: 17, healthy: true, health: 'fine' }
     node.answer = json(body)
@@ -49,7 +48,7 @@ describe('what is read', () => {
     expect(node.received.map(({ url }) => url)).toEqual(['/v1/admin/nodes', '/v1/admin/nodes/1'])
   })
 
-  it('range ls, with size and load; it follows cursors for a table', async () => {
+  it('range ls shows size and load, and fetches all pages', async () => {
     const range = (rangeId: number) => ({
       rangeId,
       keyspace: 'default',
@@ -82,7 +81,7 @@ describe('what is read', () => {
     expect(shown).toMatch(/REPLICA +NODE +TYPE/)
   })
 
-  it('range ls says which bounds are spelled in base64url', async () => {
+  it('range ls marks bounds that are encoded as base64url', async () => {
     const parts = { keyspace: 'k', epoch: { version: 1, confVersion: 1 }, leader: 1, term: 1, bytes: 0 }
     const range = { ...parts, readsPerSec: 0, writesPerSec: 0, replicas: [] }
     const text = { ...range, rangeId: 2, start: '', end: 'b' }
@@ -147,7 +146,7 @@ describe('a command', () => {
     expect(node.receivedHeaders[0]!['content-type']).toBe('application/json')
   })
 
-  it('waits until its operator has ended, and says what that does', async () => {
+  it('waits for its operator and reports progress', async () => {
     const steps = [operator(), operator({ step: 'b' }), operator({ step: 'b' }), done]
     node.answer = inTurn(...steps.map((step) => json({ operator: step })))
     const { status, out, err } = await node.run(['range', 'split', '2'])
@@ -160,7 +159,7 @@ describe('a command', () => {
     expect(body).toEqual({ status: 0, out: `${JSON.stringify({ operator: done })}\n`, err: '' })
   })
 
-  it('only begins with --no-wait', async () => {
+  it('returns at once with --no-wait', async () => {
     node.answer = json({ operator: operator() }, 202)
     const { status, out } = await node.run(['node', 'drain', '1', '--no-wait'])
     expect([status, node.received.length]).toEqual([0, 1])
@@ -173,7 +172,7 @@ describe('a command', () => {
     expect(await node.run(['range', 'split', '2', '-o', 'json'])).toEqual({
       status: 1,
       out: '',
-      err: 'cordillera: UNAVAILABLE: operator 7 (split) failed: node 4 does not answer (try again, or another node with --endpoint)\n',
+      err: 'cordillera: UNAVAILABLE: operator 7 (split) failed: node 4 does not answer (try again, or use another node with --endpoint)\n',
     })
     node.answer = json({ operator: operator({ state: 'cancelled' }) })
     expect((await node.run(['range', 'split', '2'])).err).toContain('CONFLICT: operator 7 (split) cancelled')
@@ -181,17 +180,17 @@ describe('a command', () => {
     expect((await node.run(['range', 'split', '2'])).err).toContain('CONFLICT: operator 7 (split) failed: NEW: d')
   })
 
-  it('goes on waiting over a failure that may pass, and says where to look when it does not', async () => {
+  it('keeps waiting after a transient error, and gives advice after a permanent one', async () => {
     node.answer = inTurn(json({ operator: operator() }), problem(503, 'UNAVAILABLE'), json({ operator: done }))
     expect(await node.run(['range', 'split', '2'])).toMatchObject({ status: 0 })
     node.answer = inTurn(json({ operator: operator() }), problem(404, 'NOT_FOUND'))
     const { status, err } = await node.run(['range', 'split', '2', '-o', 'json'])
     expect(status).toBe(1)
-    expect(err).toContain('NOT_FOUND: the detail; the operator goes on without this command')
+    expect(err).toContain('NOT_FOUND: the detail; the operator continues without this command')
     expect(err).toContain('cordillera operator show 7')
   })
 
-  it('says where to look when its answer got lost', async () => {
+  it('gives advice when the response is lost', async () => {
     node.answer = (res) => res.destroy()
     expect((await node.run(['node', 'drain', '1'])).err).toMatch(/OUTCOME_UNKNOWN: .*cordillera operator ls/)
     expect((await node.run(['operator', 'cancel', '1'])).err).toMatch(/OUTCOME_UNKNOWN: .*cordillera operator ls/)
@@ -222,7 +221,7 @@ describe('a command', () => {
     expect(node.received).toEqual([])
   })
 
-  it('passes on a refusal', async () => {
+  it('prints the error of the node', async () => {
     node.answer = problem(409, 'CONFLICT')
     expect(await node.run(['range', 'merge', '2'])).toEqual({
       status: 1,
@@ -254,7 +253,7 @@ describe('range recover', () => {
     expect(err).toContain('nothing was done')
   })
 
-  it('does not ask with --yes, and cannot without a terminal', async () => {
+  it('skips the question with --yes, and requires --yes without a terminal', async () => {
     expect(await recover({}, '--unsafe', '--yes')).toMatchObject({
       status: 0,
       err: 'What may be lost: three entries\n',
@@ -263,7 +262,7 @@ describe('range recover', () => {
     expect(requests()).toEqual([asked, confirmed, asked])
   })
 
-  it('asks nothing of the node without --unsafe, and passes on other refusals', async () => {
+  it('sends nothing without --unsafe, and prints other errors', async () => {
     expect((await recover({}, '--yes')).err).toContain('--unsafe')
     expect(node.received).toEqual([])
     node.answer = problem(404, 'NOT_FOUND')
@@ -293,7 +292,7 @@ describe('settings', () => {
     expect((await node.run(['settings', 'show', '-o', 'json'])).out).toBe(`${JSON.stringify(values)}\n`)
   })
 
-  it('set sends all that was given at once', async () => {
+  it('set sends all changes in one request', async () => {
     const set = ['settings', 'set', 'placementEnabled=false', 'replicas=5', 'balanceTolerance=0.1']
     expect((await node.run(set)).out).toContain('SETTING')
     const body = { placementEnabled: false, replicas: 5, balanceTolerance: 0.1 }

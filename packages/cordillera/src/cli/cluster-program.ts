@@ -1,5 +1,6 @@
 import { type Command, Option } from 'commander'
 import type { ClusterAction } from './command-context.js'
+import { kvDel, kvGet, kvPut, kvScan } from './kv-commands.js'
 import { nodeCommand, nodeList, nodeShow, showStatus } from './node-commands.js'
 import { operatorCancel, operatorList, operatorShow } from './operator-commands.js'
 import {
@@ -7,30 +8,30 @@ import {
   rangeList,
   rangeMerge,
   rangeMove,
+  rangeRecover,
   rangeShow,
   rangeSplit,
   rangeTransferLeader,
 } from './range-commands.js'
-import { rangeRecover } from './range-recover.js'
 import { settingsSet, settingsShow } from './settings-commands.js'
 
 /** Makes `run` the action of a command that talks to a node. */
-export type OnCluster = (command: Command, run: ClusterAction) => void
+type OnCluster = (command: Command, run: ClusterAction) => void
 
-/** The operators' commands: `status`, `node`, `range`, `operator` and `settings`. */
 export function addClusterCommands(program: Command, onCluster: OnCluster): void {
   onCluster(program.command('status').description('show nodes, ranges and health'), showStatus)
   addNodes(program.command('node').description('list, drain and remove nodes'), onCluster)
   addRanges(program.command('range').description('list, split, merge, move and recover ranges'), onCluster)
   addOperators(program.command('operator').description('show running and recent changes of placement'), onCluster)
   addSettings(program.command('settings').description('show and change cluster settings'), onCluster)
+  addKv(program.command('kv').description('read and write keys'), onCluster)
 }
 
 function addNodes(node: Command, onCluster: OnCluster): void {
   onCluster(node.command('ls').description('list the nodes'), nodeList)
   onCluster(node.command('show <NODE>').description('show one node'), nodeShow)
   const add = (name: Parameters<typeof nodeCommand>[0], description: string): void =>
-    onCluster(waiting(node.command(`${name} <NODE>`).description(description)), nodeCommand(name))
+    onCluster(withWait(node.command(`${name} <NODE>`).description(description)), nodeCommand(name))
   add('drain', 'move leaderships away before a restart')
   add('undrain', 'let a drained node lead again')
   add('decommission', 'move all replicas away to remove a node for good')
@@ -58,37 +59,37 @@ function addRanges(range: Command, onCluster: OnCluster): void {
     .addOption(keyEncoding())
     .option('--keyspace <name>', "keyspace of the key, if not the range's own")
     .option('--spread', 'use a hash-partitioned keyspace; --key begins with a bucket, as in range ls')
-  onCluster(waiting(seen(split)), rangeSplit)
+  onCluster(withWait(withAtVersion(split)), rangeSplit)
   const merge = range.command('merge <RANGE>').description('merge a range with its right neighbour')
-  onCluster(waiting(seen(merge)), rangeMerge)
+  onCluster(withWait(withAtVersion(merge)), rangeMerge)
   const transfer = range
     .command('transfer-leader <RANGE>')
     .description('make another replica the leader')
     .requiredOption('--to <NODE>', 'a node with a voting replica')
-  onCluster(waiting(transfer), rangeTransferLeader)
+  onCluster(withWait(transfer), rangeTransferLeader)
   const move = range
     .command('move <RANGE>')
     .description('move a replica from one node to another')
     .requiredOption('--from <NODE>', 'node that has the replica')
     .requiredOption('--to <NODE>', 'node that receives it')
-  onCluster(waiting(move), rangeMove)
+  onCluster(withWait(move), rangeMove)
   const recover = range
     .command('recover <RANGE>')
     .description('recover a range that lost most of its replicas')
     .option('--unsafe', 'accept that writes may be lost; asks first')
     .option('--yes', 'do not ask')
-  onCluster(waiting(recover), rangeRecover)
+  onCluster(withWait(recover), rangeRecover)
 }
 
 /** `--at-version` keeps a repeated command from splitting or merging twice. */
-function seen(command: Command): Command {
+function withAtVersion(command: Command): Command {
   return command.option('--at-version <N>', 'only at this version (first number of EPOCH in range ls)')
 }
 
 function addOperators(operator: Command, onCluster: OnCluster): void {
   onCluster(operator.command('ls').description('list operators, newest first'), operatorList)
   onCluster(operator.command('show <OPERATOR>').description('show one operator'), operatorShow)
-  const cancel = operator.command('cancel <OPERATOR>').description('cancel an operator, unless it is past undoing')
+  const cancel = operator.command('cancel <OPERATOR>').description('cancel an operator if it can still be undone')
   onCluster(cancel, operatorCancel)
 }
 
@@ -97,12 +98,42 @@ function addSettings(settings: Command, onCluster: OnCluster): void {
   onCluster(settings.command('set <name=value...>').description('change settings'), settingsSet)
 }
 
-function waiting(command: Command): Command {
+function addKv(kv: Command, onCluster: OnCluster): void {
+  const command = (syntax: string, description: string): Command =>
+    kv
+      .command(syntax)
+      .description(description)
+      .option('--keyspace <name>', 'use this keyspace')
+      .option('--spread', 'use the hash-partitioned keyspace of this name')
+      .addOption(keyEncoding())
+  const write = (syntax: string, description: string): Command =>
+    command(syntax, description)
+      .option('--if-match <version>', 'only if the key has this version; *: if it exists')
+      .option('--idempotency-key <key>', 'retries with the same key within 10 minutes run once')
+  const ifNoneMatch = new Option('--if-none-match', 'only if the key does not exist').conflicts('ifMatch')
+  onCluster(command('get <key>', 'print the value of a key'), kvGet)
+  const put = write('put <key> [value]', 'write a key; without a value, read standard input')
+    .addOption(ifNoneMatch)
+    .option('--ttl-ms <ms>', 'delete the key after this many milliseconds')
+  onCluster(put, kvPut)
+  onCluster(write('del <key>', 'delete a key'), kvDel)
+  const scan = command('scan', 'list keys in order')
+    .option('--prefix <prefix>', 'only keys with this prefix')
+    .option('--start <key>', 'begin at this key')
+    .option('--end <key>', 'end before this key')
+    .option('--limit <n>', 'maximum number of keys')
+    .option('--reverse', 'list in descending order')
+    .option('--no-values', 'print only keys and versions')
+    .option('--cursor <cursor>', 'continue a previous list')
+  onCluster(scan, kvScan)
+}
+
+function withWait(command: Command): Command {
   return command
     .option('--wait', 'wait until it is done (default)')
     .option('--no-wait', 'return at once and print the operator')
 }
 
 function keyEncoding(): Option {
-  return new Option('--encoding <encoding>', 'encoding of the key on the command line').choices(['hex', 'base64url'])
+  return new Option('--encoding <encoding>', 'encoding of keys on the command line').choices(['hex', 'base64url'])
 }

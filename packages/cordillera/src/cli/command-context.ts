@@ -1,10 +1,10 @@
-import type { ApiClient } from './api-client.js'
+import { invalidConfig } from '../errors.js'
+import type { ApiClient, ApiRequest } from './api-client.js'
 
-/** What a command gets from the program: the terminal's side, and for clients of a cluster the way to it. */
 export interface CommandIo {
   readonly environment: Readonly<Record<string, string | undefined>>
   readonly stdin: AsyncIterable<Uint8Array>
-  /** Whether standard input is a terminal, at which somebody can be asked. */
+  /** Whether standard input is interactive. */
   readonly isTerminal: boolean
   out(content: string | Uint8Array): void
   err(text: string): void
@@ -14,12 +14,28 @@ export interface CommandContext {
   readonly client: ApiClient
   readonly output: 'table' | 'json'
   readonly io: CommandIo
+  /** Positional arguments, with variadic ones flattened. */
+  readonly args: readonly (string | undefined)[]
+  readonly flags: CommandFlags
 }
 
-/** Arguments in order; undefined for an optional one that was left out. A list of arguments is part of it. */
-export type CommandArguments = readonly (string | undefined)[]
-
-/** Flags as the command line gave them; absent when not given. */
 export type CommandFlags = Readonly<Record<string, string | boolean | undefined>>
 
-export type ClusterAction = (context: CommandContext, args: CommandArguments, flags: CommandFlags) => Promise<void>
+export type ClusterAction = (context: CommandContext) => Promise<void>
+
+/** Fetches `target`, and prints it with `format`, or unchanged with `--output json`. */
+export async function show<T>(
+  { client, output, io }: CommandContext,
+  target: string,
+  format: (value: T) => string | Promise<string>,
+  request?: ApiRequest,
+): Promise<void> {
+  const { value, text } = await client.json<T>(target, request)
+  io.out(output === 'json' ? `${text}\n` : await format(value))
+}
+
+export function parseId(name: string, text: string | boolean | undefined): number {
+  const id = typeof text === 'string' && /^[1-9]\d{0,15}$/.test(text) ? Number(text) : Number.NaN
+  if (Number.isSafeInteger(id)) return id
+  throw invalidConfig(`${name} must be a whole number of at least 1, not "${text}"`)
+}

@@ -4,29 +4,22 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { CordilleraError, type ErrorCode, errorKinds } from '@cordillera/base'
 
-/**
- * One node of the demo: a child process that runs `cordillera start`, its log appended to a file.
- *
- * A node that dies after it served is started again once; one that dies right after its start stays down, with the
- * reason. The child is in a process group of its own, so that Ctrl-C reaches it through this process alone, and has a
- * channel to it, whose end tells it to stop.
- */
 export interface DemoNodeOptions {
   readonly number: number
-  /** The demo's directory. */
   readonly root: string
   readonly http: string
-  /** Of `start`, besides its directory and HTTP address. */
+  /** Flags for `start`, besides `--data` and `--http`. */
   readonly args: readonly string[]
   readonly environment: Readonly<Record<string, string | undefined>>
-  say(text: string): void
+  print(text: string): void
 }
 
 const RESTART_DELAY_MS = 1_000
-/** Dying sooner than this is a failed start. */
+/** A node that exits sooner has failed to start, and is not restarted. */
 const STARTED_AFTER_MS = 5_000
 const STOP_TIMEOUT_MS = 20_000
 
+/** A child process that runs `cordillera start`, and restarts if killed; see decision 0002. */
 export class DemoNode {
   readonly number: number
   readonly http: string
@@ -35,7 +28,8 @@ export class DemoNode {
   readonly ended: Promise<void>
   readonly #options: DemoNodeOptions
   #child: ChildProcess | undefined
-  #failure: CordilleraError | undefined
+  /** Set if the node could not start. */
+  failure: CordilleraError | undefined
   #stopping = false
   #wasReady = false
   #startedMs = 0
@@ -59,11 +53,6 @@ export class DemoNode {
     return this.#child !== undefined
   }
 
-  /** Why it is down, when it could not start. */
-  get failure(): CordilleraError | undefined {
-    return this.#failure
-  }
-
   start(): void {
     const { root, args, environment } = this.#options
     const log = openSync(this.logPath, 'a')
@@ -72,7 +61,7 @@ export class DemoNode {
     this.#child = spawn(process.execPath, [BIN, 'start', '--data', data, '--http', this.http, ...args], {
       detached: true,
       stdio: ['ignore', log, log, 'ipc'],
-      // The settings of the demo are not those of its nodes.
+      // The demo's own settings must not leak into its nodes.
       env: Object.fromEntries(Object.entries(environment).filter(([name]) => !name.startsWith('CORDILLERA_'))),
     })
     closeSync(log)
@@ -84,7 +73,6 @@ export class DemoNode {
     this.#wasReady = true
   }
 
-  /** Asks it to drain and waits until it is gone; kills it when that takes too long. */
   async stop(): Promise<void> {
     this.#stopping = true
     const child = this.#child
@@ -106,25 +94,25 @@ export class DemoNode {
       return
     }
     if (this.#wasReady && performance.now() - this.#startedMs > STARTED_AFTER_MS) {
-      this.#options.say(`node ${this.number} ended (${reason}); starting it again`)
+      this.#options.print(`node ${this.number} ended (${reason}); starting it again`)
       setTimeout(() => {
         if (!this.#stopping) this.start()
       }, RESTART_DELAY_MS)
       return
     }
-    this.#failure = failureOf(this.number, this.logPath, reason)
-    if (this.#wasReady) this.#options.say(`${this.#failure.message}; it stays down`)
+    this.failure = failureOf(this.number, this.logPath, reason)
+    if (this.#wasReady) this.#options.print(`${this.failure.message}; it stays down`)
     this.#onEnded()
   }
 }
 
 const BIN = fileURLToPath(new URL('../bin.js', import.meta.url))
 
-/** The node's own last words, when it had any. */
+/** Recovers the error that the node printed before it exited. */
 function failureOf(number: number, logPath: string, reason: string): CordilleraError {
   const lines = readFileSync(logPath, 'utf8').trimEnd().split('\n').slice(-LAST_LINES)
-  const words = lines.reverse().find((line) => line.startsWith('cordillera: '))
-  const match = /^cordillera: ([A-Z_]+): (.*)$/.exec(words ?? '')
+  const errorLine = lines.reverse().find((line) => line.startsWith('cordillera: '))
+  const match = /^cordillera: ([A-Z_]+): (.*)$/.exec(errorLine ?? '')
   const code = match?.[1]
   if (code === undefined || !Object.hasOwn(errorKinds, code)) {
     return new CordilleraError('UNAVAILABLE', { detail: `node ${number} ended (${reason}); see ${logPath}` })

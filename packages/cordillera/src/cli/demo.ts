@@ -5,26 +5,24 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { CordilleraError } from '@cordillera/base'
 import type { demoSettings } from '../config/setting-values.js'
 import type { SettingValues } from '../config/settings.js'
+import { invalidConfig } from '../errors.js'
 import type { CommandIo } from './command-context.js'
 import { DemoNode } from './demo-node.js'
 
-/**
- * `cordillera demo`: a local cluster, one process a node, on durable directories; run again it is the same cluster.
- *
- * Node 1 founds it and the others join; on directories that have an identity the same flags change nothing. A node that
- * is killed is started again, so that one can try. SIGINT and SIGTERM stop all nodes, each draining, before this process
- * ends; should it be killed, the nodes notice and stop by themselves.
- */
 const HOST = '127.0.0.1'
 const NODES = 3
 const DEFAULT_DATA = join('data', 'demo')
 const READY_TIMEOUT_MS = 60_000
 const READY_POLL_MS = 100
 
+/** Runs a local cluster with one process per node. Its data survives between runs. */
 export async function runDemo(settings: SettingValues<typeof demoSettings>, io: CommandIo): Promise<void> {
   const root = resolve(settings.data ?? DEFAULT_DATA)
   const count = await nodeCount(root, settings.nodes)
-  await checkPorts(settings.httpPort, settings.peerPort, count)
+  for (let i = 0; i < count; i++) {
+    await checkPort(settings.httpPort + i, '--http-port')
+    await checkPort(settings.peerPort + i, '--peer-port')
+  }
   await mkdir(root, { recursive: true })
   const firstPeer = `${HOST}:${settings.peerPort}`
   const nodes = Array.from({ length: count }, (_, i) => {
@@ -35,11 +33,11 @@ export async function runDemo(settings: SettingValues<typeof demoSettings>, io: 
       http: `${HOST}:${settings.httpPort + i}`,
       args: ['--peer', `${HOST}:${settings.peerPort + i}`, '--log-level', settings.logLevel, ...founding],
       environment: io.environment,
-      say: (text) => io.out(`${text}\n`),
+      print: (text) => io.out(`${text}\n`),
     })
   })
   const stopped = stopOnSignal(nodes, io)
-  io.out(`Starting ${count} nodes in ${shown(root)} …\n`)
+  io.out(`Starting ${count} nodes in ${displayPath(root)} …\n`)
   for (const node of nodes) node.start()
   try {
     await Promise.race([Promise.all(nodes.map(untilReady)), stopped])
@@ -52,23 +50,15 @@ export async function runDemo(settings: SettingValues<typeof demoSettings>, io: 
   await Promise.all(nodes.map((node) => node.stop()))
 }
 
-/** As many nodes as the directory was founded with; asking for another number is refused, not ignored. */
 async function nodeCount(root: string, wanted: number | undefined): Promise<number> {
   const names = await readdir(root).catch(() => [])
   const found = names.filter((name) => /^node-\d+$/.test(name)).length
   if (found > 0 && wanted !== undefined && wanted !== found) {
-    throw new CordilleraError('CONFIG_INVALID', {
-      detail: `${shown(root)} holds a cluster of ${found} nodes: leave out --nodes, or use another --data`,
-    })
+    throw invalidConfig(
+      `${displayPath(root)} holds a cluster of ${found} nodes: leave out --nodes, or use another --data`,
+    )
   }
   return found > 0 ? found : (wanted ?? NODES)
-}
-
-async function checkPorts(httpPort: number, peerPort: number, count: number): Promise<void> {
-  for (let i = 0; i < count; i++) {
-    await checkPort(httpPort + i, '--http-port')
-    await checkPort(peerPort + i, '--peer-port')
-  }
 }
 
 function checkPort(port: number, flag: string): Promise<void> {
@@ -76,8 +66,8 @@ function checkPort(port: number, flag: string): Promise<void> {
     const probe = createServer()
     probe.once('error', (cause: NodeJS.ErrnoException) => {
       const reason = cause.code === 'EADDRINUSE' ? 'is in use by another process' : `cannot be used (${cause.code})`
-      const detail = `port ${port} ${reason}: stop that, or choose others with ${flag}`
-      reject(new CordilleraError('CONFIG_INVALID', { detail, cause }))
+      const detail = `port ${port} ${reason}; choose other ports with ${flag}`
+      reject(invalidConfig(detail, cause))
     })
     probe.listen({ host: HOST, port, exclusive: true }, () => probe.close(() => resolve()))
   })
@@ -93,11 +83,11 @@ async function untilReady(node: DemoNode): Promise<void> {
     await delay(READY_POLL_MS)
   }
   throw new CordilleraError('UNAVAILABLE', {
-    detail: `node ${node.number} is not ready after ${READY_TIMEOUT_MS / 1000} s; see ${shown(node.logPath)}`,
+    detail: `node ${node.number} is not ready after ${READY_TIMEOUT_MS / 1000} s; see ${displayPath(node.logPath)}`,
   })
 }
 
-/** Resolves once every node has stopped after a signal; a second signal kills what is left. */
+/** Resolves once a signal has stopped all nodes. A second signal kills them. */
 function stopOnSignal(nodes: readonly DemoNode[], io: CommandIo): Promise<void> {
   return new Promise((resolve) => {
     let isStopping = false
@@ -117,10 +107,10 @@ function stopOnSignal(nodes: readonly DemoNode[], io: CommandIo): Promise<void> 
 function welcome(nodes: readonly DemoNode[], root: string): string {
   const [first, second = first, third = second] = nodes.map((node) => `http://${node.http}`)
   const list = nodes.map(
-    (node) => `  node ${node.number}  http://${node.http}  pid ${node.pid}  ${shown(node.logPath)}`,
+    (node) => `  node ${node.number}  http://${node.http}  pid ${node.pid}  ${displayPath(node.logPath)}`,
   )
   return `
-Ready. ${nodes.length} nodes, their data in ${shown(root)}:
+Ready. ${nodes.length} nodes, with data in ${displayPath(root)}:
 ${list.join('\n')}
 
 Try:
@@ -129,11 +119,11 @@ Try:
   curl '${third}/v1/kv?prefix=h'
   curl ${first}/v1/admin/cluster
 
-Kill a node (kill -9 ${nodes.at(-1)?.pid}) and ask again: it is started anew after a moment. Ctrl-C stops all.
+Kill a node (kill -9 ${nodes.at(-1)?.pid}) and try again. It restarts after a moment. Ctrl-C stops all nodes.
 `
 }
 
-function shown(path: string): string {
+function displayPath(path: string): string {
   const short = relative(process.cwd(), path)
   return short === '' || short.startsWith('..') ? path : short
 }

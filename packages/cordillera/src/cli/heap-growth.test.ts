@@ -3,8 +3,8 @@ import { growingPercent } from './heap-growth.js'
 
 const MIB = 1 << 20
 
-describe('the room of a heap', () => {
-  it('is a bound for small ones, and V8 decides on the others', () => {
+describe('growingPercent', () => {
+  it('lets small heaps grow to the target, and leaves other heaps to V8', () => {
     expect(growingPercent(32 * MIB, 256 * MIB)).toBe(700)
     expect(growingPercent(80 * MIB, 256 * MIB)).toBe(220)
     expect(growingPercent(81 * MIB, 256 * MIB)).toBe(0)

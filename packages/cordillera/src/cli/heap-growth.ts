@@ -1,49 +1,41 @@
 import { totalmem } from 'node:os'
 import { getHeapStatistics, setFlagsFromString } from 'node:v8'
 
-/**
- * How much a busy node's process may gather before V8 looks for garbage everywhere.
- *
- * V8 does so when what has survived since the last time, the memory of buffers included, comes to a share of what the objects take. A
- * node has few objects, and lets much memory pass that lives for seconds: with 35 MiB of objects that was two to three times a second,
- * for a quarter of the processor time of a loaded node. `--initial-old-space-size` would be the flag for it, but V8 reads it
- * before any JavaScript runs; the share it reads every time. Buffers alone make V8 look as well, every two to three seconds under load: no
- * flag changes that.
- */
-const ROOM_BYTES = 256 << 20
-/** No more than this share of the machine's memory, or of what the process may have of it. */
+const TARGET_BYTES = 256 << 20
 const MEMORY_SHARE = 1 / 8
-/** Thousands of groups have more objects than this: V8 decides on their heap as ever. */
+/** Larger heaps, as with thousands of Raft groups, keep V8's default. */
 const SMALL_BYTES = 80 << 20
-const LOOK_MS = 10_000
-/** Of a core. Whoever has less to do has time for garbage, and no reason to hold any. */
+const SAMPLE_MS = 10_000
+/** Share of one core. A less busy node has time to collect garbage. */
 const BUSY_SHARE = 0.2
-/** So often in a row: a start is over by then, and the heap has the size that it will have. */
-const BUSY_LOOKS = 3
+/** Consecutive busy samples. By then, startup is over and the heap size has settled. */
+const BUSY_SAMPLES = 3
 
-/** For a process that is a node and nothing else. Ends with it. */
-export function keepHeapRoom(): void {
+/**
+ * Lets a busy node's heap grow further between full garbage collections, which otherwise take a
+ * quarter of its CPU time; see decision 0007. This affects the whole process.
+ */
+export function tuneHeapGrowth(): void {
   const constrained = process.constrainedMemory() ?? 0
   const memory = constrained > 0 ? Math.min(constrained, totalmem()) : totalmem()
-  const roomBytes = Math.min(ROOM_BYTES, memory * MEMORY_SHARE)
+  const targetBytes = Math.min(TARGET_BYTES, memory * MEMORY_SHARE)
   let before = process.cpuUsage()
-  /** What the heap had at the last looks while the node was busy, without a break. */
   let sizes: number[] = []
-  const look = (): void => {
+  const sample = (): void => {
     const { user, system } = process.cpuUsage(before)
     before = process.cpuUsage()
-    const isBusy = user + system >= BUSY_SHARE * LOOK_MS * 1_000
-    sizes = isBusy ? [getHeapStatistics().used_heap_size, ...sizes].slice(0, BUSY_LOOKS) : []
-    // Some of them had garbage in them.
-    const percent = sizes.length < BUSY_LOOKS ? 0 : growingPercent(Math.min(...sizes), roomBytes)
+    const isBusy = user + system >= BUSY_SHARE * SAMPLE_MS * 1_000
+    sizes = isBusy ? [getHeapStatistics().used_heap_size, ...sizes].slice(0, BUSY_SAMPLES) : []
+    // The smallest sample includes the least garbage.
+    const percent = sizes.length < BUSY_SAMPLES ? 0 : growingPercent(Math.min(...sizes), targetBytes)
     setFlagsFromString(`--heap-growing-percent=${percent}`)
   }
-  setInterval(look, LOOK_MS).unref()
+  setInterval(sample, SAMPLE_MS).unref()
 }
 
-/** By how much a small heap may grow to have `roomBytes`; 0, as V8 sees fit, for others, and where that would not be twice as much. */
-export function growingPercent(usedBytes: number, roomBytes: number): number {
+/** Returns 0, V8's default, if the heap is large or has no room to double. */
+export function growingPercent(usedBytes: number, targetBytes: number): number {
   if (usedBytes > SMALL_BYTES) return 0
-  const percent = Math.floor((roomBytes / usedBytes - 1) * 100)
+  const percent = Math.floor((targetBytes / usedBytes - 1) * 100)
   return percent >= 100 ? percent : 0
 }

@@ -1,61 +1,44 @@
 import { isUtf8 } from 'node:buffer'
 import { CordilleraError } from '@cordillera/base'
 import { VALUE_BYTES_MAX } from '@cordillera/ranges'
-import { type KeyOptions, keyTarget, queryOf } from './api-client.js'
-import type { CommandArguments, CommandContext, CommandFlags, CommandIo } from './command-context.js'
-import { type Cell, formatTable } from './table.js'
+import { invalidConfig } from '../errors.js'
+import { type ApiRequest, keyTarget, queryOf } from './api-client.js'
+import type { CommandContext, CommandFlags, CommandIo } from './command-context.js'
+import { formatTable } from './table.js'
 
-/**
- * `kv get|put|del|scan`: single keys are raw bytes, in and out; a key that is missing, and a condition that does not
- * hold, are errors. As JSON a key and its value are what they are in a scan.
- */
-export async function kvGet(
-  { client, output, io }: CommandContext,
-  [key]: CommandArguments,
-  flags: CommandFlags,
-): Promise<void> {
-  const { body, etag } = await client.request(keyTarget(key!, keyOptionsOf(flags)))
+export async function kvGet({ client, output, io, args: [key], flags }: CommandContext): Promise<void> {
+  const { body, etag } = await client.request(keyTarget(key!, flags))
   if (output !== 'json') return io.out(body)
-  io.out(`${JSON.stringify(entryOf(key!, body, versionOf(etag), optional(flags.encoding)))}\n`)
+  io.out(`${JSON.stringify(entryOf(key!, body, versionOf(etag), flags))}\n`)
 }
 
-export async function kvPut(
-  context: CommandContext,
-  [key, value]: CommandArguments,
-  flags: CommandFlags,
-): Promise<void> {
-  const headers = headersOf(flags)
+export async function kvPut(context: CommandContext): Promise<void> {
+  const headers = headersOf(context.flags)
+  const value = context.args[1]
   const body = value === undefined ? await readInput(context.io) : Buffer.from(value, 'utf8')
-  const target = keyTarget(key!, keyOptionsOf(flags))
-  const { etag } = await context.client.request(target, { method: 'PUT', body, headers })
-  printVersion(context, etag)
+  await write(context, { method: 'PUT', body, headers })
 }
 
-export async function kvDel(context: CommandContext, [key]: CommandArguments, flags: CommandFlags): Promise<void> {
-  const target = keyTarget(key!, keyOptionsOf(flags))
-  const { etag } = await context.client.request(target, { method: 'DELETE', headers: headersOf(flags) })
-  printVersion(context, etag)
+export function kvDel(context: CommandContext): Promise<void> {
+  return write(context, { method: 'DELETE', headers: headersOf(context.flags) })
 }
 
-export async function kvScan(
-  { client, output, io }: CommandContext,
-  _args: CommandArguments,
-  flags: CommandFlags,
-): Promise<void> {
+async function write({ client, output, io, args: [key], flags }: CommandContext, request: ApiRequest): Promise<void> {
+  const { etag } = await client.request(keyTarget(key!, flags), request)
+  const version = versionOf(etag)
+  io.out(output === 'json' ? `${JSON.stringify({ version })}\n` : `version ${version}\n`)
+}
+
+export async function kvScan({ client, output, io, flags }: CommandContext): Promise<void> {
   const { keyspace, spread, prefix, start, end, limit, reverse, values, cursor, encoding } = flags
-  // A cursor brings its own direction and flags; commander sets `values` whenever it is not switched off.
+  // commander defaults `values` to true. Sending that would contradict the options in a cursor.
   const skipped = values === false ? false : undefined
   const query = queryOf({ keyspace, spread, prefix, start, end, limit, reverse, values: skipped, cursor, encoding })
-  const { value, text } = await client.json<ScanAnswer>(`/v1/kv${query}`)
+  const { value, text } = await client.json<{ entries: Entry[]; cursor?: string }>(`/v1/kv${query}`)
   if (output === 'json') return io.out(`${text}\n`)
-  const rows = value.entries.map((entry): Cell[] => [
-    entry.key,
-    entry.version,
-    shorten(entry.value),
-    entry.encoding ?? '',
-  ])
+  const rows = value.entries.map((entry) => [entry.key, entry.version, shorten(entry.value), entry.encoding ?? ''])
   io.out(formatTable(['KEY', 'VERSION', 'VALUE', 'ENCODING'], rows))
-  if (value.cursor !== undefined) io.err(`There is more: --cursor ${value.cursor}\n`)
+  if (value.cursor !== undefined) io.err(`To see more, add --cursor ${value.cursor}\n`)
 }
 
 interface Entry {
@@ -65,11 +48,6 @@ interface Entry {
   readonly encoding?: string
 }
 
-interface ScanAnswer {
-  readonly entries: readonly Entry[]
-  readonly cursor?: string
-}
-
 const VALUE_CHARS_SHOWN = 60
 
 function shorten(value: string | undefined): string {
@@ -77,7 +55,6 @@ function shorten(value: string | undefined): string {
   return value.length <= VALUE_CHARS_SHOWN ? value : `${value.slice(0, VALUE_CHARS_SHOWN)}…`
 }
 
-/** The conditions of a write, as the headers that carry them. */
 function headersOf({ ifMatch, ifNoneMatch, idempotencyKey }: CommandFlags): Record<string, string> {
   const headers: Record<string, string> = {}
   if (typeof ifMatch === 'string') headers['if-match'] = ifMatch === '*' ? '*' : etagOf(ifMatch)
@@ -88,39 +65,25 @@ function headersOf({ ifMatch, ifNoneMatch, idempotencyKey }: CommandFlags): Reco
 
 function etagOf(version: string): string {
   if (/^[1-9]\d{0,15}$/.test(version)) return `"${version}"`
-  throw new CordilleraError('CONFIG_INVALID', { detail: '--if-match takes a version, as it was printed, or *' })
+  throw invalidConfig('--if-match must be a version number or *')
 }
 
 function checkedKey(key: string): string {
   if (/^[\x21-\x7e]+$/.test(key)) return key
-  throw new CordilleraError('CONFIG_INVALID', { detail: '--idempotency-key takes visible ASCII characters' })
+  throw invalidConfig('--idempotency-key must consist of visible ASCII characters')
 }
 
 function versionOf(etag: string): number {
   return Number(etag.replaceAll('"', ''))
 }
 
-/** What is not UTF-8 goes as base64url, the key as well, like an entry of a scan. */
-function entryOf(key: string, body: Uint8Array, version: number, encoding: string | undefined): Entry {
+/** As in a scan, both key and value use base64url if the value is not UTF-8. */
+function entryOf(key: string, body: Uint8Array, version: number, { encoding }: CommandFlags): Entry {
   const value = Buffer.from(body)
   if (encoding !== undefined) return { key, value: value.toString(encoding as BufferEncoding), version }
   if (isUtf8(value)) return { key, value: value.toString('utf8'), version }
-  const spelled = Buffer.from(key, 'utf8').toString('base64url')
-  return { key: spelled, value: value.toString('base64url'), version, encoding: 'base64url' }
-}
-
-function keyOptionsOf(flags: CommandFlags): KeyOptions {
-  return {
-    encoding: optional(flags.encoding),
-    keyspace: optional(flags.keyspace),
-    spread: flags.spread === true || undefined,
-    ttlMs: optional(flags.ttlMs),
-  }
-}
-
-function printVersion({ output, io }: CommandContext, etag: string): void {
-  const version = versionOf(etag)
-  io.out(output === 'json' ? `${JSON.stringify({ version })}\n` : `version ${version}\n`)
+  const encoded = Buffer.from(key, 'utf8').toString('base64url')
+  return { key: encoded, value: value.toString('base64url'), version, encoding: 'base64url' }
 }
 
 async function readInput(io: CommandIo): Promise<Uint8Array> {
@@ -129,13 +92,11 @@ async function readInput(io: CommandIo): Promise<Uint8Array> {
   for await (const chunk of io.stdin) {
     length += chunk.length
     if (length > VALUE_BYTES_MAX) {
-      throw new CordilleraError('VALUE_TOO_LARGE', { detail: `a value has at most ${VALUE_BYTES_MAX} bytes` })
+      throw new CordilleraError('VALUE_TOO_LARGE', {
+        detail: `the value exceeds the limit of ${VALUE_BYTES_MAX} bytes`,
+      })
     }
     chunks.push(chunk)
   }
   return Buffer.concat(chunks, length)
-}
-
-function optional(flag: string | boolean | undefined): string | undefined {
-  return typeof flag === 'string' ? flag : undefined
 }

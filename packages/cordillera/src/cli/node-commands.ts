@@ -1,16 +1,13 @@
 import type { ClusterInfo, NodeInfo } from '@cordillera/server'
-import type { CommandArguments, CommandContext, CommandFlags } from './command-context.js'
-import { followCommand } from './follow-operator.js'
-import { idOf } from './id-argument.js'
-import { formatFacts, formatTable } from './table.js'
+import { type ClusterAction, type CommandContext, parseId, show } from './command-context.js'
+import { runOperator } from './operator-commands.js'
+import { formatFields, formatTable } from './table.js'
 
-/** `status` and `node …`: the cluster and its nodes as tables, or the body of the answer as it is. */
-export async function showStatus({ client, output, io }: CommandContext): Promise<void> {
-  const { value, text } = await client.json<ClusterInfo>('/v1/admin/cluster')
-  if (output === 'json') return io.out(`${text}\n`)
-  const { clusterId, version, nodeCount, rangeCount, healthy, health } = value
-  const facts = { cluster: clusterId, version, nodes: nodeCount, ranges: rangeCount, healthy, health }
-  io.out(formatFacts(['CLUSTER', ''], facts))
+export function showStatus(context: CommandContext): Promise<void> {
+  return show<ClusterInfo>(context, '/v1/admin/cluster', (info) => {
+    const { clusterId: cluster, version, nodeCount: nodes, rangeCount: ranges, healthy, health } = info
+    return formatFields(['CLUSTER', ''], { cluster, version, nodes, ranges, healthy, health })
+  })
 }
 
 const NODE_COLUMNS = {
@@ -28,23 +25,21 @@ const NODE_COLUMNS = {
   'FSYNC P99 MS': 'fsyncP99Ms',
 } as const satisfies Readonly<Record<string, keyof NodeInfo>>
 
-export async function nodeList({ client, output, io }: CommandContext): Promise<void> {
-  const { value, text } = await client.json<{ nodes: NodeInfo[] }>('/v1/admin/nodes')
-  if (output === 'json') return io.out(`${text}\n`)
-  const names = Object.values(NODE_COLUMNS)
-  const rows = value.nodes.map((node) => names.map((name) => node[name] ?? null))
-  io.out(formatTable(Object.keys(NODE_COLUMNS), rows))
+export function nodeList(context: CommandContext): Promise<void> {
+  return show<{ nodes: NodeInfo[] }>(context, '/v1/admin/nodes', ({ nodes }) => {
+    const rows = nodes.map((node) => Object.values(NODE_COLUMNS).map((name) => node[name] ?? null))
+    return formatTable(Object.keys(NODE_COLUMNS), rows)
+  })
 }
 
-export async function nodeShow({ client, output, io }: CommandContext, [id]: CommandArguments): Promise<void> {
-  const nodeId = idOf('NODE', id)
-  const { value, text } = await client.json<{ nodes: NodeInfo[] }>(`/v1/admin/nodes/${nodeId}`)
-  if (output === 'json') return io.out(`${text}\n`)
-  for (const node of value.nodes) io.out(formatFacts(['NODE', node.nodeId], { ...node, nodeId: undefined }))
+export function nodeShow(context: CommandContext): Promise<void> {
+  return show<{ nodes: NodeInfo[] }>(context, nodePath(context), ({ nodes }) =>
+    nodes.map(({ nodeId, ...fields }) => formatFields(['NODE', nodeId], fields)).join(''),
+  )
 }
 
-/** `node drain|undrain|decommission|recommission`. */
-export function nodeCommand(name: 'drain' | 'undrain' | 'decommission' | 'recommission') {
-  return (context: CommandContext, [id]: CommandArguments, flags: CommandFlags): Promise<void> =>
-    followCommand(context, { target: `/v1/admin/nodes/${idOf('NODE', id)}/${name}` }, flags)
+export function nodeCommand(name: 'drain' | 'undrain' | 'decommission' | 'recommission'): ClusterAction {
+  return (context) => runOperator(context, { target: `${nodePath(context)}/${name}` })
 }
+
+const nodePath = ({ args }: CommandContext): string => `/v1/admin/nodes/${parseId('NODE', args[0])}`

@@ -1,30 +1,123 @@
+import { setTimeout as delay } from 'node:timers/promises'
+import { CordilleraError, type ErrorCode, errorKinds } from '@cordillera/base'
 import type { OperatorInfo } from '@cordillera/server'
-import { withRemedy } from './api-client.js'
-import type { CommandArguments, CommandContext } from './command-context.js'
-import { LOST_COMMAND, type OperatorAnswer } from './follow-operator.js'
-import { idOf } from './id-argument.js'
-import { formatOperators, goalOf, outcomeOf } from './operator-table.js'
-import { formatFacts } from './table.js'
+import { messageOf } from '../errors.js'
+import { type JsonResponse, jsonBody, withRemedy } from './api-client.js'
+import { type CommandContext, parseId, show } from './command-context.js'
+import { type Cell, formatFields, formatTable } from './table.js'
 
-/** `operator ls|show|cancel`: what changes the placement now, or did lately. */
-export async function operatorList({ client, output, io }: CommandContext): Promise<void> {
-  const { value, text } = await client.json<{ operators: OperatorInfo[] }>('/v1/admin/operators')
-  io.out(output === 'json' ? `${text}\n` : formatOperators(value.operators))
+export function operatorList(context: CommandContext): Promise<void> {
+  return show<{ operators: OperatorInfo[] }>(context, '/v1/admin/operators', (body) => formatOperators(body.operators))
 }
 
-export async function operatorShow({ client, output, io }: CommandContext, [id]: CommandArguments): Promise<void> {
-  const target = `/v1/admin/operators/${idOf('OPERATOR', id)}`
-  const { value, text } = await client.json<OperatorAnswer>(target)
-  if (output === 'json') return io.out(`${text}\n`)
-  const { operatorId, kind, rangeId, nodeId, state, reason, step, startedAt, deadline, endedAt } = value.operator
-  const goal = goalOf(value.operator)
-  const facts = { kind, rangeId, nodeId, goal, state, reason, startedAt, deadline, endedAt, step }
-  io.out(formatFacts(['OPERATOR', operatorId], { ...facts, outcome: outcomeOf(value.operator) }))
+export function operatorShow(context: CommandContext): Promise<void> {
+  return show<OperatorResponse>(context, operatorPath(context), ({ operator }) => {
+    const { operatorId, kind, rangeId, nodeId, goal, state, reason, step, startedAt, deadline, endedAt } = operator
+    const fields = { kind, rangeId, nodeId, goal: summarize(goal), state, reason, startedAt, deadline, endedAt, step }
+    return formatFields(['OPERATOR', operatorId], { ...fields, outcome: outcomeOf(operator) })
+  })
 }
 
-export async function operatorCancel({ client, output, io }: CommandContext, [id]: CommandArguments): Promise<void> {
-  const target = `/v1/admin/operators/${idOf('OPERATOR', id)}`
-  const request = { method: 'DELETE' }
-  const { value, text } = await withRemedy(LOST_COMMAND, () => client.json<OperatorAnswer>(target, request))
-  io.out(output === 'json' ? `${text}\n` : formatOperators([value.operator]))
+export function operatorCancel(context: CommandContext): Promise<void> {
+  const format = ({ operator }: OperatorResponse): string => formatOperators([operator])
+  return withRemedy(RETRY_IS_SAFE, () => show(context, operatorPath(context), format, { method: 'DELETE' }))
+}
+
+const operatorPath = ({ args }: CommandContext): string => `/v1/admin/operators/${parseId('OPERATOR', args[0])}`
+
+/**
+ * Starts an operator and, unless `--no-wait` is set, reports its progress until it ends. The
+ * command fails if the operator does. See decision 0004.
+ */
+export async function runOperator(
+  context: CommandContext,
+  command: { readonly target: string; readonly body?: object; readonly isRepeatable?: boolean },
+): Promise<void> {
+  const { client, output, io, flags } = context
+  const request = { method: 'POST', ...jsonBody(command.body ?? {}) }
+  const remedy = command.isRepeatable === false ? RETRY_IS_UNSAFE : RETRY_IS_SAFE
+  const initial = await withRemedy(remedy, () => client.json<OperatorResponse>(command.target, request))
+  const { value, text } = flags.wait === false ? initial : await follow(context, initial)
+  const { operator } = value
+  throwIfFailed(operator)
+  io.out(output === 'json' ? `${text}\n` : formatOperators([operator]))
+}
+
+export const RETRY_IS_SAFE = 'check with "cordillera operator ls"; repeating the command is safe'
+
+/** For a merge, or a split without a key. Neither is idempotent without `--at-version`. */
+const RETRY_IS_UNSAFE = 'check with "cordillera operator ls"; repeating the command may change the range twice'
+
+interface OperatorResponse {
+  readonly operator: OperatorInfo
+}
+
+/** Duration of one long poll. The API allows up to a minute. */
+const WAIT_MS = 30_000
+/** Enough retries to outlast an election or a restart. */
+const FAILURES_MAX = 10
+const FAILURE_PAUSE_MS = 500
+
+async function follow(
+  context: CommandContext,
+  initial: JsonResponse<OperatorResponse>,
+): Promise<JsonResponse<OperatorResponse>> {
+  const { client, output, io } = context
+  const { operatorId, kind } = initial.value.operator
+  const target = `/v1/admin/operators/${operatorId}?wait=true&timeoutMs=${WAIT_MS}`
+  let answer = initial
+  let lastStep = ''
+  let failures = 0
+  while (answer.value.operator.state === 'running') {
+    const { step } = answer.value.operator
+    if (output === 'table' && step !== lastStep) io.err(`operator ${operatorId} (${kind}): ${step}\n`)
+    lastStep = step
+    try {
+      answer = await client.json<OperatorResponse>(target)
+      failures = 0
+    } catch (error) {
+      if (++failures >= FAILURES_MAX || !isTransient(error)) throw pollingError(operatorId, error)
+      await delay(FAILURE_PAUSE_MS)
+    }
+  }
+  return answer
+}
+
+function isTransient(error: unknown): boolean {
+  return error instanceof CordilleraError && errorKinds[error.code].retry !== 'never'
+}
+
+function pollingError(operatorId: number, error: unknown): CordilleraError {
+  const code = error instanceof CordilleraError ? error.code : 'INTERNAL'
+  const detail = `${messageOf(error)}; the operator continues without this command`
+  const remedy = `check with "cordillera operator show ${operatorId}"`
+  return new CordilleraError(code, { detail, details: { remedy }, cause: error })
+}
+
+function throwIfFailed({ operatorId, kind, state, error }: OperatorInfo): void {
+  if (state === 'running' || state === 'done') return
+  const known = error !== undefined && Object.hasOwn(errorKinds, error.code)
+  const code = known ? (error.code as ErrorCode) : 'CONFLICT'
+  const why = error === undefined ? '' : `: ${known ? '' : `${error.code}: `}${error.detail}`
+  throw new CordilleraError(code, { detail: `operator ${operatorId} (${kind}) ${state}${why}` })
+}
+
+function formatOperators(operators: readonly OperatorInfo[]): string {
+  return formatTable(
+    ['OPERATOR', 'KIND', 'RANGE', 'NODE', 'GOAL', 'STATE', 'STARTED', 'DETAIL'],
+    operators.map((operator): Cell[] => {
+      const { operatorId, kind, rangeId, nodeId, state, startedAt } = operator
+      return [operatorId, kind, rangeId, nodeId, summarize(operator.goal), state, startedAt, outcomeOf(operator)]
+    }),
+  )
+}
+
+function outcomeOf({ error, result, step }: OperatorInfo): string {
+  if (error !== undefined) return `${error.code}: ${error.detail}`
+  return summarize(result) ?? step
+}
+
+function summarize(fields: object = {}): string | null {
+  const all = Object.entries(fields)
+  return all.length === 0 ? null : all.map(([name, value]) => `${name} ${JSON.stringify(value)}`).join(', ')
 }

@@ -4,10 +4,9 @@ import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
-import { AnsweringNode, json, problem } from '../testing/fake-node.js'
+import { FakeNode, json, problem } from '../testing/fake-node.js'
 
-/** The command line against a node that answers what it is told: what is sent, what is printed, and the exit status. */
-const node = new AnsweringNode()
+const node = new FakeNode()
 beforeAll(() => node.listen())
 afterAll(() => node.close())
 beforeEach(() => node.forget())
@@ -65,7 +64,7 @@ describe('kv', () => {
     expect(node.received).toEqual([{ method: 'DELETE', url, body: '' }])
   })
 
-  it('takes keys in other spellings', async () => {
+  it('accepts encoded keys', async () => {
     node.answer = written
     await node.run(['kv', 'del', '00ff', '--encoding', 'hex'])
     expect(node.received[0]!.url).toBe('/v1/kv/00ff?encoding=hex')
@@ -107,7 +106,7 @@ describe('kv', () => {
     ])
   })
 
-  it('sends conditions and idempotency keys as headers, and none unasked', async () => {
+  it('sends conditions and idempotency keys as headers only if they are given', async () => {
     node.answer = written
     const sent = async (...args: string[]) => {
       expect(await node.run(['kv', ...args])).toEqual({ status: 0, out: 'version 42\n', err: '' })
@@ -173,7 +172,7 @@ describe('errors', () => {
   it('are one line with a code, what to do, and status 1', async () => {
     node.answer = problem(503, 'UNAVAILABLE')
     expect((await node.run(['status'])).err).toBe(
-      'cordillera: UNAVAILABLE: the detail (try again, or another node with --endpoint)\n',
+      'cordillera: UNAVAILABLE: the detail (try again, or use another node with --endpoint)\n',
     )
     node.answer = (res) => res.writeHead(500).end('<html>')
     expect((await node.run(['status'])).err).toContain('is this a Cordillera node?')
@@ -181,7 +180,7 @@ describe('errors', () => {
     expect((await node.run(['status'])).err).toContain('INTERNAL')
   })
 
-  it('say when nobody listens, and when a write may have arrived', async () => {
+  it('distinguish an unreachable node from an unknown outcome', async () => {
     for (const address of [await closedEndpoint(), 'http://127.0.0.1:1']) {
       const gone = { environment: { CORDILLERA_ENDPOINT: address } }
       expect((await node.run(['kv', 'put', 'a', 'b'], gone)).err).toContain(`UNAVAILABLE: no answer from ${address}`)
@@ -210,7 +209,7 @@ describe('errors', () => {
     expect(err.trimEnd().split('\n')).toHaveLength(1)
   })
 
-  it('--help and --version are none', async () => {
+  it('are not raised for --help and --version', async () => {
     expect((await node.run(['--help'])).out).toContain('kv')
     expect(await node.run(['--version'])).toMatchObject({ status: 0, out: '0.1.0\n' })
     expect((await node.run(['start', '--help'])).out).toContain('--initial-ranges <N>')
@@ -230,7 +229,7 @@ describe('the configuration file', () => {
   const path = join(directory, 'config.json')
   afterAll(() => rmSync(directory, { recursive: true }))
 
-  it('is named by a flag or a variable, and is below both', async () => {
+  it('is named by a flag or a variable, and flags override it', async () => {
     writeFileSync(path, JSON.stringify({ endpoint: node.endpoint, output: 'json' }))
     node.answer = json({ a: 1 })
     const environment = { CORDILLERA_ENDPOINT: undefined }
@@ -248,7 +247,7 @@ describe('the configuration file', () => {
     )
   })
 
-  it('must be there when it is named', async () => {
+  it('must exist', async () => {
     expect((await node.run(['status', '--config', `${path}.no`])).err).toContain('ENOENT')
   })
 })

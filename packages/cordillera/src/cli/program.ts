@@ -1,22 +1,20 @@
 import { readFileSync } from 'node:fs'
-import { CordilleraError } from '@cordillera/base'
-import { Command, CommanderError, Option } from 'commander'
+import type { CordilleraError } from '@cordillera/base'
+import { Command, CommanderError } from 'commander'
 import { clientSettings, demoSettings, settingNames, startSettings } from '../config/setting-values.js'
 import { CONFIG_SETTING, flagOf, resolveSettings, type SettingTable, type SettingValues } from '../config/settings.js'
 import { startConfigOf } from '../config/start-config.js'
+import { invalidConfig, messageOf } from '../errors.js'
 import { version } from '../version.js'
 import { ApiClient } from './api-client.js'
 import { addClusterCommands } from './cluster-program.js'
 import type { ClusterAction, CommandFlags, CommandIo } from './command-context.js'
-import { kvDel, kvGet, kvPut, kvScan } from './kv-commands.js'
 import { errorLine } from './print-error.js'
 
 /**
- * The command line. A command that fails exits with status 1 and prints one line to standard error: a
- * code, what happened and what to do. Only the commands that run a node load the code of a node.
+ * Runs one command and returns its exit status. A failure prints one line to standard error: a
+ * code, what happened and what to do. Only `start` loads the code of a node.
  */
-
-/** Runs one command line (without the program's name). Resolves to the exit status. */
 export async function runProgram(args: readonly string[], io: CommandIo): Promise<number> {
   try {
     await buildProgram(io).parseAsync([...args], { from: 'user' })
@@ -36,7 +34,6 @@ function buildProgram(io: CommandIo): Command {
     .configureOutput({ writeOut: (text) => io.out(text), writeErr: () => {} })
   addNodeCommands(program, io)
   addClusterCommands(program, (command, run) => onCluster(command, run, io))
-  addKvCommands(program, io)
   return program
 }
 
@@ -55,48 +52,11 @@ function addNodeCommands(program: Command, io: CommandIo): void {
   })
 }
 
-function addKvCommands(program: Command, io: CommandIo): void {
-  const kv = program.command('kv').description('read and write keys')
-  const command = (syntax: string, description: string): Command =>
-    kv
-      .command(syntax)
-      .description(description)
-      .option('--keyspace <name>', 'use this keyspace')
-      .option('--spread', 'use the hash-partitioned keyspace of this name')
-      .addOption(
-        new Option('--encoding <encoding>', 'encoding of keys on the command line').choices(['hex', 'base64url']),
-      )
-  const write = (syntax: string, description: string): Command =>
-    command(syntax, description)
-      .option('--if-match <version>', 'only if the key has this version; *: if it exists')
-      .option('--idempotency-key <key>', 'retries with the same key within 10 minutes run once')
-  const ifNoneMatch = new Option('--if-none-match', 'only if the key does not exist').conflicts('ifMatch')
-  onCluster(command('get <key>', 'print the value of a key'), kvGet, io)
-  onCluster(
-    write('put <key> [value]', 'write a key; without a value, read standard input')
-      .addOption(ifNoneMatch)
-      .option('--ttl-ms <ms>', 'delete the key after this many milliseconds'),
-    kvPut,
-    io,
-  )
-  onCluster(write('del <key>', 'delete a key'), kvDel, io)
-  const scan = command('scan', 'list keys in order')
-    .option('--prefix <prefix>', 'only keys with this prefix')
-    .option('--start <key>', 'begin at this key')
-    .option('--end <key>', 'end before this key')
-    .option('--limit <n>', 'maximum number of keys')
-    .option('--reverse', 'list in descending order')
-    .option('--no-values', 'print only keys and versions')
-    .option('--cursor <cursor>', 'continue a previous list')
-  onCluster(scan, kvScan, io)
-}
-
-/** Makes `run` the action of a command that talks to a node. */
 function onCluster(command: Command, run: ClusterAction, io: CommandIo): void {
   addOptions(command, clientSettings).action(async () => {
     const flags: CommandFlags = command.opts()
     const { endpoint, output } = readSettings(clientSettings, flags, io)
-    await run({ client: new ApiClient(endpoint), output, io }, command.processedArgs.flat(), flags)
+    await run({ client: new ApiClient(endpoint), output, io, args: command.processedArgs.flat(), flags })
   })
 }
 
@@ -124,15 +84,14 @@ function readConfigFile(path: string): Record<string, unknown> {
   try {
     parsed = JSON.parse(readFileSync(path, 'utf8'))
   } catch (cause) {
-    const reason = cause instanceof Error ? cause.message : String(cause)
-    throw new CordilleraError('CONFIG_INVALID', { detail: `the configuration file ${path}: ${reason}`, cause })
+    throw invalidConfig(`cannot read the configuration file ${path}: ${messageOf(cause)}`, cause)
   }
   if (typeof parsed === 'object' && parsed !== null && !Array.isArray(parsed)) return parsed as Record<string, unknown>
-  throw new CordilleraError('CONFIG_INVALID', { detail: `the configuration file ${path} is not a JSON object` })
+  throw invalidConfig(`the configuration file ${path} is not a JSON object`)
 }
 
 /** commander's messages about unknown commands and flags already suggest the right one. */
 function usageError(error: CommanderError): CordilleraError {
   const detail = error.code === 'commander.help' ? 'a command is missing; see --help' : error.message
-  return new CordilleraError('CONFIG_INVALID', { detail: detail.replace(/^error: /, '') })
+  return invalidConfig(detail.replace(/^error: /, ''))
 }

@@ -1,43 +1,19 @@
+import { CordilleraError } from '@cordillera/base'
+import type { RangeInfo } from '@cordillera/node'
 import type { RangeExplanation } from '@cordillera/server'
-import { queryOf } from './api-client.js'
-import type { CommandArguments, CommandContext, CommandFlags } from './command-context.js'
-import { followCommand } from './follow-operator.js'
-import { idOf } from './id-argument.js'
-import { type Cell, formatFacts, formatTable } from './table.js'
+import { invalidConfig } from '../errors.js'
+import { type ApiClient, jsonBody, queryOf, withRemedy } from './api-client.js'
+import { type CommandContext, type CommandIo, parseId, show } from './command-context.js'
+import { RETRY_IS_SAFE, runOperator } from './operator-commands.js'
+import { type Cell, formatFields, formatTable } from './table.js'
 
-/** `range ls|show|explain|split|merge|transfer-leader|move`. */
-interface RangeRow {
-  readonly rangeId: number
-  readonly keyspace: string
-  readonly spread?: boolean
-  readonly start: string
-  readonly end: string | null
-  /** How both bounds are spelled, when they are not text. */
+interface RangeRow extends RangeInfo {
+  /** Set if the bounds are not valid text. */
   readonly encoding?: string
-  readonly epoch: { readonly version: number; readonly confVersion: number }
-  readonly leader: number | null
-  readonly term: number
-  readonly bytes: number
-  readonly readsPerSec: number
-  readonly writesPerSec: number
-  readonly replicas: readonly ReplicaRow[]
 }
 
-interface ReplicaRow {
-  readonly replicaId: number
-  readonly nodeId: number
-  readonly type: string
-  readonly commitIndex: number | null
-  readonly appliedIndex: number | null
-  readonly lag: number | null
-}
-
-/** A table without `--limit` follows the cursors to the end; JSON is one answer. */
-export async function rangeList(
-  { client, output, io }: CommandContext,
-  _args: CommandArguments,
-  flags: CommandFlags,
-): Promise<void> {
+/** A table without `--limit` includes all pages. JSON output is always a single page. */
+export async function rangeList({ client, output, io, flags }: CommandContext): Promise<void> {
   const { key, encoding, node, keyspace, spread, limit, cursor } = flags
   const list = (at: string | boolean | undefined) =>
     client.json<{ ranges: RangeRow[]; cursor?: string }>(
@@ -51,36 +27,23 @@ export async function rangeList(
     ranges.push(...page.value.ranges)
   }
   io.out(formatTable(RANGE_HEADINGS, ranges.map(rangeCells)))
-  if (ranges.some((range) => range.encoding !== undefined)) io.err(SPELLED)
-  if (page.value.cursor !== undefined) io.err(`There is more: --cursor ${page.value.cursor}\n`)
+  if (ranges.some((range) => range.encoding !== undefined)) io.err(ENCODING_HINT)
+  if (page.value.cursor !== undefined) io.err(`To see more, add --cursor ${page.value.cursor}\n`)
 }
 
-const RANGE_HEADINGS = [
-  ...['RANGE', 'KEYSPACE', 'START', 'END', 'EPOCH', 'LEADER', 'TERM'],
-  ...['BYTES', 'READS/S', 'WRITES/S', 'NODES', 'LAG'],
-]
+const RANGE_HEADINGS = 'RANGE KEYSPACE START END EPOCH LEADER TERM BYTES READS/S WRITES/S NODES LAG'.split(' ')
 
 function rangeCells(range: RangeRow): Cell[] {
   const { rangeId, keyspace, spread, start, end, encoding, leader, term } = range
   const { bytes, readsPerSec, writesPerSec, replicas } = range
   const nodes = replicas.map((replica) => replica.nodeId).join(' ')
   const lags = replicas.map((replica) => replica.lag ?? '?').join(' ')
-  // An empty bound is the same in every spelling.
-  const spelled = (bound: string): string => (encoding === undefined || bound === '' ? bound : `${encoding}:${bound}`)
-  const place: Cell[] = [
-    rangeId,
-    spread ? `${keyspace} (spread)` : keyspace,
-    spelled(start),
-    end === null ? INFINITY : spelled(end),
-    epochOf(range),
-    leader,
-    term,
-  ]
-  return [...place, bytes, readsPerSec, writesPerSec, nodes, lags]
+  const encoded = (bound: string): string => (encoding === undefined || bound === '' ? bound : `${encoding}:${bound}`)
+  const span = [spread ? `${keyspace} (spread)` : keyspace, encoded(start), end === null ? INFINITY : encoded(end)]
+  return [rangeId, ...span, epochOf(range), leader, term, bytes, readsPerSec, writesPerSec, nodes, lags]
 }
 
-/** So that a bound can be given back to `range split`. */
-const SPELLED = 'Bounds with base64url: in front are not text: give what is behind it with --encoding base64url\n'
+const ENCODING_HINT = 'To use a "base64url:" bound as a key, drop the prefix and add --encoding base64url\n'
 
 const INFINITY = '∞'
 
@@ -88,55 +51,95 @@ function epochOf({ epoch }: RangeRow): string {
   return `${epoch.version}.${epoch.confVersion}`
 }
 
-export async function rangeShow({ client, output, io }: CommandContext, [id]: CommandArguments): Promise<void> {
-  const { value, text } = await client.json<{ ranges: RangeRow[] }>(`/v1/admin/ranges/${idOf('RANGE', id)}`)
-  if (output === 'json') return io.out(`${text}\n`)
-  for (const range of value.ranges) {
-    const parts = { rangeId: undefined, end: range.end ?? INFINITY, epoch: epochOf(range), replicas: undefined }
-    io.out(formatFacts(['RANGE', range.rangeId], { ...range, ...parts }))
-    const cells = range.replicas.map(({ replicaId, nodeId, type, commitIndex, appliedIndex, lag }): Cell[] => {
-      return [replicaId, nodeId, nodeId === range.leader ? `${type}, leader` : type, commitIndex, appliedIndex, lag]
-    })
-    io.out(`\n${formatTable(['REPLICA', 'NODE', 'TYPE', 'COMMITTED', 'APPLIED', 'LAG'], cells)}`)
+export function rangeShow(context: CommandContext): Promise<void> {
+  return show<{ ranges: RangeRow[] }>(context, rangePath(context), ({ ranges }) => ranges.map(formatRange).join(''))
+}
+
+function formatRange(range: RangeRow): string {
+  const { rangeId, replicas, ...fields } = range
+  const summary = formatFields(['RANGE', rangeId], { ...fields, end: range.end ?? INFINITY, epoch: epochOf(range) })
+  const rows = replicas.map(({ replicaId, nodeId, type, commitIndex, appliedIndex, lag }): Cell[] => {
+    return [replicaId, nodeId, nodeId === range.leader ? `${type}, leader` : type, commitIndex, appliedIndex, lag]
+  })
+  return `${summary}\n${formatTable(['REPLICA', 'NODE', 'TYPE', 'COMMITTED', 'APPLIED', 'LAG'], rows)}`
+}
+
+export function rangeExplain(context: CommandContext): Promise<void> {
+  return show<RangeExplanation>(context, `${rangePath(context)}/explain`, ({ decisions }) => {
+    const rows = decisions.map(({ at, kind, verdict, code, detail }) => [at, kind, verdict, code, detail])
+    return formatTable(['AT', 'KIND', 'VERDICT', 'CODE', 'DETAIL'], rows)
+  })
+}
+
+export function rangeSplit(context: CommandContext): Promise<void> {
+  const { key, encoding, keyspace, spread } = context.flags
+  const target = `${rangePath(context)}/split${queryOf({ encoding, keyspace, spread })}`
+  const body = { key, version: expectedVersion(context) }
+  return runOperator(context, { target, body, isRepeatable: key !== undefined || body.version !== undefined })
+}
+
+export function rangeMerge(context: CommandContext): Promise<void> {
+  const target = `${rangePath(context)}/merge`
+  const version = expectedVersion(context)
+  return runOperator(context, { target, body: { version }, isRepeatable: version !== undefined })
+}
+
+function expectedVersion({ flags }: CommandContext): number | undefined {
+  return flags.atVersion === undefined ? undefined : parseId('--at-version', flags.atVersion)
+}
+
+export function rangeTransferLeader(context: CommandContext): Promise<void> {
+  const target = `${rangePath(context)}/transfer-leader`
+  return runOperator(context, { target, body: { node: parseId('--to', context.flags.to) } })
+}
+
+export function rangeMove(context: CommandContext): Promise<void> {
+  const { from, to } = context.flags
+  const target = `${rangePath(context)}/replicas`
+  return runOperator(context, { target, body: { add: parseId('--to', to), remove: parseId('--from', from) } })
+}
+
+const rangePath = ({ args }: CommandContext): string => `/v1/admin/ranges/${parseId('RANGE', args[0])}`
+
+/** Recovers a range that has lost its quorum, after the user has confirmed the possible loss. */
+export async function rangeRecover(context: CommandContext): Promise<void> {
+  const { client, io, args, flags } = context
+  const rangeId = parseId('RANGE', args[0])
+  if (flags.unsafe !== true) {
+    throw invalidConfig('acknowledged writes may be lost; add --unsafe to see which and to confirm')
   }
+  const target = `/v1/admin/ranges/${rangeId}/recover`
+  io.err(`What may be lost: ${await lossOf(client, target)}\n`)
+  if (flags.yes !== true) await confirm(io, rangeId)
+  await runOperator(context, { target, body: { acceptDataLoss: true } })
 }
 
-export async function rangeExplain({ client, output, io }: CommandContext, [id]: CommandArguments): Promise<void> {
-  const { value, text } = await client.json<RangeExplanation>(`/v1/admin/ranges/${idOf('RANGE', id)}/explain`)
-  if (output === 'json') return io.out(`${text}\n`)
-  const rows = value.decisions.map(({ at, kind, verdict, code, detail }): Cell[] => [at, kind, verdict, code, detail])
-  io.out(formatTable(['AT', 'KIND', 'VERDICT', 'CODE', 'DETAIL'], rows))
+/** The node refuses an unconfirmed recovery with a message that describes the loss. */
+async function lossOf(client: ApiClient, target: string): Promise<string> {
+  try {
+    await withRemedy(RETRY_IS_SAFE, () =>
+      client.request(target, { method: 'POST', ...jsonBody({ acceptDataLoss: false }) }),
+    )
+  } catch (error) {
+    if (error instanceof CordilleraError && error.code === 'BAD_REQUEST') return error.message
+    throw error
+  }
+  throw new CordilleraError('INTERNAL', { detail: 'the node started the recovery without a confirmation' })
 }
 
-export function rangeSplit(context: CommandContext, [id]: CommandArguments, flags: CommandFlags): Promise<void> {
-  const { key, encoding, keyspace, spread } = flags
-  const target = `/v1/admin/ranges/${idOf('RANGE', id)}/split${queryOf({ encoding, keyspace, spread })}`
-  const seen = seenVersion(flags)
-  const body = { ...(key !== undefined && { key }), ...seen }
-  return followCommand(context, { target, body, isRepeatable: key !== undefined || seen !== undefined }, flags)
+async function confirm(io: CommandIo, rangeId: number): Promise<void> {
+  if (!io.isTerminal)
+    throw invalidConfig('nothing was done; confirm with --yes, because standard input is not a terminal')
+  io.err(`Type the number of the range (${rangeId}) to accept the loss: `)
+  if ((await readLine(io.stdin)).trim() !== String(rangeId))
+    throw invalidConfig('nothing was done; the answer does not match')
 }
 
-export function rangeMerge(context: CommandContext, [id]: CommandArguments, flags: CommandFlags): Promise<void> {
-  const target = `/v1/admin/ranges/${idOf('RANGE', id)}/merge`
-  const seen = seenVersion(flags)
-  return followCommand(context, { target, body: { ...seen }, isRepeatable: seen !== undefined }, flags)
-}
-
-function seenVersion({ atVersion: version }: CommandFlags): { readonly version: number } | undefined {
-  return version === undefined ? undefined : { version: idOf('--at-version', version) }
-}
-
-export function rangeTransferLeader(
-  context: CommandContext,
-  [id]: CommandArguments,
-  flags: CommandFlags,
-): Promise<void> {
-  const target = `/v1/admin/ranges/${idOf('RANGE', id)}/transfer-leader`
-  return followCommand(context, { target, body: { node: idOf('--to', flags.to) } }, flags)
-}
-
-export function rangeMove(context: CommandContext, [id]: CommandArguments, flags: CommandFlags): Promise<void> {
-  const target = `/v1/admin/ranges/${idOf('RANGE', id)}/replicas`
-  const body = { add: idOf('--to', flags.to), remove: idOf('--from', flags.from) }
-  return followCommand(context, { target, body }, flags)
+async function readLine(stdin: AsyncIterable<Uint8Array>): Promise<string> {
+  let text = ''
+  for await (const chunk of stdin) {
+    text += Buffer.from(chunk).toString('utf8')
+    if (text.includes('\n')) break
+  }
+  return text.split('\n', 1)[0]!
 }

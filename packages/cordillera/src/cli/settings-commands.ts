@@ -1,90 +1,79 @@
-import { CordilleraError } from '@cordillera/base'
 import type { ClusterSettings } from '@cordillera/server'
 import { nearest } from '../config/settings.js'
+import { invalidConfig } from '../errors.js'
 import { type ApiClient, jsonBody, withRemedy } from './api-client.js'
-import type { CommandArguments, CommandContext } from './command-context.js'
+import { type CommandContext, show } from './command-context.js'
 import { type Cell, formatTable } from './table.js'
 
-/**
- * `settings show|set`: the cluster's settings, with the bounds and the meaning that the node's own OpenAPI document gives,
- * so that an older command shows a newer node's settings.
- */
 const TARGET = '/v1/admin/settings'
-const LOST_SETTING = 'see whether it took effect: cordillera settings show; to set it again does no harm'
+const RETRY_IS_SAFE = 'check with "cordillera settings show"; repeating the command is safe'
 
-export async function settingsShow(context: CommandContext): Promise<void> {
-  const { client, output, io } = context
-  const { value, text } = await client.json<ClusterSettings>(TARGET)
-  io.out(output === 'json' ? `${text}\n` : formatSettings(value, await describedSettings(client)))
+export function settingsShow(context: CommandContext): Promise<void> {
+  const format = async (values: ClusterSettings) => formatSettings(values, await fetchSchemas(context.client))
+  return show(context, TARGET, format)
 }
 
-/** `name=value…`: all of them at once, or none. */
-export async function settingsSet(context: CommandContext, pairs: CommandArguments): Promise<void> {
-  const { client, output, io } = context
-  const described = await describedSettings(client)
-  const patch = patchOf(pairs.map(String), described)
-  const request = { method: 'PUT', ...jsonBody(patch) }
-  const { value, text } = await withRemedy(LOST_SETTING, () => client.json<ClusterSettings>(TARGET, request))
-  io.out(output === 'json' ? `${text}\n` : formatSettings(value, described))
+export async function settingsSet(context: CommandContext): Promise<void> {
+  const schemas = await fetchSchemas(context.client)
+  const request = { method: 'PUT', ...jsonBody(patchOf(context.args.map(String), schemas)) }
+  const format = (values: ClusterSettings) => formatSettings(values, schemas)
+  await withRemedy(RETRY_IS_SAFE, () => show(context, TARGET, format, request))
 }
 
-interface DescribedSetting {
+interface SettingSchema {
   readonly description?: string
   readonly type?: string
   readonly minimum?: number
   readonly maximum?: number
 }
 
-type DescribedSettings = Readonly<Record<string, DescribedSetting>>
+type SettingSchemas = Readonly<Record<string, SettingSchema>>
 
-async function describedSettings(client: ApiClient): Promise<DescribedSettings> {
+/** Uses the node's OpenAPI document, so that an older command works with a newer node. */
+async function fetchSchemas(client: ApiClient): Promise<SettingSchemas> {
   const { value } = await client.json<OpenApiDocument>('/v1/openapi.json')
   return value.components?.schemas?.ClusterSettings?.properties ?? {}
 }
 
 interface OpenApiDocument {
-  readonly components?: { readonly schemas?: { readonly ClusterSettings?: { readonly properties: DescribedSettings } } }
+  readonly components?: { readonly schemas?: { readonly ClusterSettings?: { readonly properties: SettingSchemas } } }
 }
 
-function formatSettings(values: ClusterSettings, described: DescribedSettings): string {
+function formatSettings(values: ClusterSettings, schemas: SettingSchemas): string {
   const rows = Object.entries(values).map(([name, value]): Cell[] => {
-    const setting = described[name] ?? {}
+    const setting = schemas[name] ?? {}
     return [name, value, boundsOf(setting), setting.description ?? '']
   })
   return formatTable(['SETTING', 'VALUE', 'BOUNDS', 'MEANING'], rows)
 }
 
-function boundsOf({ type, minimum, maximum }: DescribedSetting): string {
+function boundsOf({ type, minimum, maximum }: SettingSchema): string {
   if (type === 'boolean') return 'true, false'
   return minimum === undefined || maximum === undefined ? '' : `${minimum} … ${maximum}`
 }
 
-function patchOf(pairs: readonly string[], described: DescribedSettings): Record<string, boolean | number> {
+function patchOf(pairs: readonly string[], schemas: SettingSchemas): Record<string, boolean | number> {
   const patch: Record<string, boolean | number> = {}
   for (const pair of pairs) {
     const [, name = '', text = ''] = /^(\w+)=(.*)$/s.exec(pair) ?? []
-    if (name === '') throw refusal(`a setting is given as name=value, not "${pair}"`)
-    if (!Object.hasOwn(described, name)) throw refusal(`there is no setting ${name}${hint(name, described)}`)
-    if (Object.hasOwn(patch, name)) throw refusal(`${name} is given twice`)
-    patch[name] = settingOf(name, text, described[name]!)
+    if (name === '') throw invalidConfig(`expected name=value, not "${pair}"`)
+    if (!Object.hasOwn(schemas, name)) throw invalidConfig(`unknown setting ${name}${hint(name, schemas)}`)
+    if (Object.hasOwn(patch, name)) throw invalidConfig(`${name} is given twice`)
+    patch[name] = settingOf(name, text, schemas[name]!)
   }
   return patch
 }
 
-function settingOf(name: string, text: string, { type }: DescribedSetting): boolean | number {
+function settingOf(name: string, text: string, { type }: SettingSchema): boolean | number {
   if (type === 'boolean') {
     if (text === 'true' || text === 'false') return text === 'true'
-    throw refusal(`${name} must be true or false, not "${text}"`)
+    throw invalidConfig(`${name} must be true or false, not "${text}"`)
   }
   if (/^\d+(?:\.\d+)?$/.test(text)) return Number(text)
-  throw refusal(`${name} must be a number without a unit, not "${text}"`)
+  throw invalidConfig(`${name} must be a number without a unit, not "${text}"`)
 }
 
-function hint(name: string, described: DescribedSettings): string {
-  const meant = nearest(name, Object.keys(described))
+function hint(name: string, schemas: SettingSchemas): string {
+  const meant = nearest(name, Object.keys(schemas))
   return meant === undefined ? '; see cordillera settings show' : `; did you mean ${meant}?`
-}
-
-function refusal(detail: string): CordilleraError {
-  return new CordilleraError('CONFIG_INVALID', { detail })
 }

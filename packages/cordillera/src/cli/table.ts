@@ -1,4 +1,4 @@
-/** Plain columns for a terminal: a heading line, two spaces between, numbers to the right, control characters escaped. */
+/** Formats columns for a terminal. Right-aligns numbers and escapes control characters. */
 export function formatTable(headings: readonly string[], rows: readonly (readonly Cell[])[]): string {
   const texts = rows.map((row) => row.map(cellText))
   const widths = headings.map((heading, i) => Math.max(width(heading), ...texts.map((row) => width(row[i]!))))
@@ -13,17 +13,13 @@ export function formatTable(headings: readonly string[], rows: readonly (readonl
   return [line(headings), ...texts.map((cells, i) => line(cells, rows[i]))].map((text) => `${text}\n`).join('')
 }
 
-/** One thing: its facts, one below the other, in their order. Those that are undefined are left out. */
-export function formatFacts(
+/** Formats one name and value per line, and skips undefined values. */
+export function formatFields(
   heading: readonly [string, Cell],
-  facts: Readonly<Record<string, Cell | undefined>>,
+  fields: Readonly<Record<string, Cell | undefined>>,
 ): string {
-  const rows = Object.entries(facts).flatMap(([name, fact]) => (fact === undefined ? [] : [[name, factText(fact)]]))
-  return formatTable([heading[0], factText(heading[1])], rows)
-}
-
-function factText(fact: Cell): string {
-  return fact === null ? '-' : String(fact)
+  const rows = Object.entries(fields).flatMap(([name, field]) => (field === undefined ? [] : [[name, cellText(field)]]))
+  return formatTable([heading[0], cellText(heading[1])], rows)
 }
 
 export type Cell = string | number | boolean | null
@@ -33,7 +29,7 @@ function cellText(cell: Cell): string {
   return String(cell).replace(CONTROL, (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, '0')}`)
 }
 
-/** Controls, and what would reorder the line. */
+/** Control characters and bidirectional overrides. */
 const CONTROL = /[\p{Cc}\u202a-\u202e\u2066-\u2069]/gu
 
 function width(text: string): number {

@@ -13,11 +13,11 @@ function file(content: string): string {
   return path
 }
 
-it('is what the file holds, without the white space around it', async () => {
+it('reads the secret and trims white space', async () => {
   expect(await readClusterSecret(file('  sixteen or more characters\n'))).toBe('sixteen or more characters')
 })
 
-it('is refused when it is short or missing, and not repeated', async () => {
+it('rejects a short or missing secret without revealing it', async () => {
   const short = await readClusterSecret(file('hunter2\n')).catch((error: Error) => error)
   expect(short).toMatchObject({ code: 'CONFIG_INVALID', message: expect.not.stringContaining('hunter2') })
   const missing = readClusterSecret(join(directory, 'nowhere'))

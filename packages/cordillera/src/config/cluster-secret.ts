@@ -1,23 +1,16 @@
 import { readFile } from 'node:fs/promises'
-import { CordilleraError } from '@cordillera/base'
+import { invalidConfig, messageOf } from '../errors.js'
 
-/**
- * The secret that the nodes of a cluster share, from a file, so that no list of processes and no environment shows it.
- * White space around it does not count. Throws CONFIG_INVALID, without the secret in it.
- */
+/** The secret lives in a file, so it never shows in a process list or the environment. */
 export async function readClusterSecret(path: string): Promise<string> {
-  let text: string
-  try {
-    text = await readFile(path, 'utf8')
-  } catch (cause) {
-    const why = cause instanceof Error ? cause.message : String(cause)
-    throw new CordilleraError('CONFIG_INVALID', { detail: `the cluster secret cannot be read: ${why}`, cause })
-  }
+  const text = await readFile(path, 'utf8').catch((cause) => {
+    throw invalidConfig(`cannot read the cluster secret: ${messageOf(cause)}`, cause)
+  })
   const secret = text.trim()
   if (secret.length >= SECRET_CHARS_MIN) return secret
-  throw new CordilleraError('CONFIG_INVALID', {
-    detail: `the cluster secret in ${path} has fewer than ${SECRET_CHARS_MIN} characters; "openssl rand -hex 32" makes one`,
-  })
+  throw invalidConfig(
+    `the cluster secret in ${path} has fewer than ${SECRET_CHARS_MIN} characters; create one with "openssl rand -hex 32"`,
+  )
 }
 
 const SECRET_CHARS_MIN = 16

@@ -4,7 +4,6 @@ import { clientSettings, settingNames, startSettings } from './setting-values.js
 import { nearest, resolveSettings, type SettingSources, type SettingTable } from './settings.js'
 import { startConfigOf } from './start-config.js'
 
-/** A flag beats a variable beats a line beats the default, and nothing unknown or contradictory is passed over. */
 function resolve<Table extends SettingTable>(table: Table, sources: Partial<SettingSources>) {
   return resolveSettings(table, { flags: {}, environment: {}, file: {}, ...sources }, settingNames)
 }
@@ -24,7 +23,7 @@ describe('precedence', () => {
   const environment = { CORDILLERA_LOG_LEVEL: 'warn', HOME: '/' }
   const file = { logLevel: 'error' }
 
-  it('is flag, variable, line, default', () => {
+  it('is flag, variable, file, default', () => {
     expect(resolve(startSettings, { flags, environment, file }).logLevel).toBe('debug')
     expect(resolve(startSettings, { environment, file }).logLevel).toBe('warn')
     expect(resolve(startSettings, { file }).logLevel).toBe('error')
@@ -67,18 +66,18 @@ describe('precedence', () => {
     }
   })
 
-  it('takes numbers, truths and lists from the file as they are', () => {
+  it('accepts numbers, booleans and lists in the file', () => {
     const file = { initialNodes: 3, init: true, join: ['a:1', 'b:2'] }
     expect(resolve(startSettings, { file })).toMatchObject({ initialNodes: 3, init: true })
     expect(resolve(startSettings, { file }).join).toHaveLength(2)
   })
 
-  it('switches on by a flag alone', () => {
+  it('accepts a boolean flag without a value', () => {
     expect(resolve(startSettings, { flags: { init: true } }).init).toBe(true)
   })
 })
 
-describe('what is unknown', () => {
+describe('an unknown setting', () => {
   it('is refused with a hint', () => {
     expect(refusal(() => resolve(startSettings, { environment: { CORDILLERA_DATTA: 'x' } }))).toContain(
       'CORDILLERA_DATA?',
@@ -88,7 +87,7 @@ describe('what is unknown', () => {
     expect(refusal(() => resolve(startSettings, { file: { config: 'x' } }))).toContain('config')
   })
 
-  it('does not include settings of other commands, or what Kubernetes sets', () => {
+  it('is ignored if it belongs to another command or to Kubernetes', () => {
     const environment = {
       CORDILLERA_CONFIG: 'x',
       CORDILLERA_DATA: '/x',
@@ -100,13 +99,13 @@ describe('what is unknown', () => {
     expect(resolve(clientSettings, { environment }).output).toBe('table')
   })
 
-  it('is compared with what is known', () => {
+  it('is matched to the closest known name', () => {
     expect(nearest('intial-nodes', ['initialNodes', 'data'])).toBe('initialNodes')
     expect(nearest('qqqqqq', ['initialNodes', 'data'])).toBeUndefined()
   })
 })
 
-describe('a value that is wrong', () => {
+describe('validation', () => {
   it.each([
     ['initialNodes', '0'],
     ['initialNodes', '1.5'],
@@ -119,7 +118,7 @@ describe('a value that is wrong', () => {
     ['logLevel', 'loud'],
     ['init', 'maybe'],
     ['data', ''],
-  ])('%s=%s is refused, with its place', (name, text) => {
+  ])('rejects %s=%s and names its source', (name, text) => {
     const flag = name.replace(/[A-Z]/g, (c) => `-${c.toLowerCase()}`)
     expect(refusal(() => resolve(startSettings, { flags: { [name]: text } }))).toContain(`--${flag} must be `)
     expect(refusal(() => resolve(startSettings, { file: { [name]: text } }))).toContain(
@@ -127,7 +126,7 @@ describe('a value that is wrong', () => {
     )
   })
 
-  it('of a line is refused when it is of no use at all', () => {
+  it('rejects values of the wrong JSON type', () => {
     expect(refusal(() => resolve(startSettings, { file: { join: [1, 2] } }))).toContain('"join"')
     expect(refusal(() => resolve(startSettings, { file: { http: { host: 'a' } } }))).toContain('"http"')
   })
@@ -139,7 +138,7 @@ describe('a value that is wrong', () => {
   it.each([
     ...['ftp://x', 'http://', ''],
     ...['http://h/foo', 'h:7070/foo/', 'http://h?a=b', 'http://h#a', 'http://a:b@h'],
-  ])('%j is none', (endpoint) => {
+  ])('%j is not an endpoint', (endpoint) => {
     expect(refusal(() => resolve(clientSettings, { flags: { endpoint } }))).toContain('--endpoint')
   })
 })
@@ -147,9 +146,14 @@ describe('a value that is wrong', () => {
 describe('start', () => {
   const config = (flags: SettingSources['flags']) => startConfigOf(resolve(startSettings, { flags }))
 
-  it('is founding, joining or neither', () => {
+  it('founds a cluster, joins one, or does neither', () => {
     expect(config({ data: '/d', init: true }).founding).toEqual({
-      ...{ kind: 'init', nodes: 1, ranges: 16, evidence: 'none', listenMs: 0, addresses: [] },
+      kind: 'init',
+      nodes: 1,
+      ranges: 16,
+      evidence: 'none',
+      listenMs: 0,
+      addresses: [],
     })
     expect(config({ data: '/d', join: '[::1]:7100,b:2' }).founding).toEqual({
       kind: 'join',
@@ -167,13 +171,17 @@ describe('start', () => {
     const at = (host: string) =>
       config({ data: '/d', join, advertise: `${host}:7100`, clusterSecretFile: '/s', initialRanges: '4' }).founding
     expect(at('n1')).toEqual({
-      ...{ kind: 'init', nodes: 3, ranges: 4, evidence: 'list', listenMs: 4_000 },
+      kind: 'init',
+      nodes: 3,
+      ranges: 4,
+      evidence: 'list',
+      listenMs: 4_000,
       addresses: ['n2:7100', 'n3:7100'],
     })
     expect(at('n2')).toEqual({ kind: 'join', addresses: ['n1:7100', 'n3:7100'] })
   })
 
-  it('asks for evidence beyond loopback, unless the cluster is said to have one node', () => {
+  it('requires evidence beyond loopback, except with --initial-nodes 1', () => {
     const flags = { data: '/d', init: true, advertise: 'n1:7100', clusterSecretFile: '/s' }
     expect(config(flags).founding).toMatchObject({ nodes: 1, evidence: 'others' })
     expect(config({ ...flags, initialNodes: '3' }).founding).toMatchObject({ nodes: 3, evidence: 'others' })
@@ -189,7 +197,7 @@ describe('start', () => {
     ['--advertise', { data: '/d', peer: '0.0.0.0:7100', clusterSecretFile: '/s' }],
     ['--cluster-secret-file', { data: '/d', peer: '0.0.0.0:7100', advertise: '127.0.0.1:7100' }],
     ['--cluster-secret-file', { data: '/d', advertise: '10.0.0.1:7100' }],
-  ])('says %s when something does not go together', (word, flags) => {
+  ])('mentions %s if the settings are incomplete or contradictory', (word, flags) => {
     expect(refusal(() => config(flags))).toContain(word)
   })
 })

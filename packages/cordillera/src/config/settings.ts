@@ -1,17 +1,14 @@
-import { CordilleraError } from '@cordillera/base'
+import { invalidConfig, messageOf } from '../errors.js'
 
 /**
- * A setting comes from a flag, else from `CORDILLERA_<FLAG>`, else from the JSON configuration file,
- * else it has its default.
- *
- * A misspelt flag, variable or line is refused with a hint. If it were ignored, the node would run with
- * a default that nobody asked for.
+ * In order of precedence, a setting comes from a flag, `CORDILLERA_<FLAG>`, the configuration file
+ * or its default. Unknown names are rejected, so a typo cannot silently select a default.
  */
 export interface Setting<T> {
-  /** What the flag takes, for the help; undefined for a flag that is on or off. */
+  /** Placeholder in the help text. Undefined for a boolean flag. */
   readonly argument?: string
   readonly description: string
-  /** Throws a plain Error that says what is expected. Toggles arrive as "true" and "false". */
+  /** Throws an Error whose message completes "--flag must be …". */
   parse(text: string): T
   readonly default?: T
 }
@@ -27,16 +24,14 @@ export type SettingValues<Table extends SettingTable> = {
 }
 
 export interface SettingSources {
-  /** As the command line gave them, by setting; absent when not given. */
   readonly flags: Readonly<Record<string, string | boolean | undefined>>
   readonly environment: Readonly<Record<string, string | undefined>>
-  /** The parsed configuration file; empty without one. */
   readonly file: Readonly<Record<string, unknown>>
-  /** The name of the source of `file` in error messages; by default the configuration file. */
+  /** The name of `file` in error messages. */
   readonly fileName?: string
 }
 
-/** Reads the settings of `table`; `known` names everything that any command of this program understands. */
+/** `known` lists the settings of all commands, which may share an environment or a file. */
 export function resolveSettings<Table extends SettingTable>(
   table: Table,
   sources: SettingSources,
@@ -44,7 +39,7 @@ export function resolveSettings<Table extends SettingTable>(
 ): SettingValues<Table> {
   const names = [...known, CONFIG_SETTING]
   refuseUnknownVariables(sources.environment, names)
-  refuseUnknownLines(sources, names)
+  refuseUnknownKeys(sources, names)
   const values: Record<string, unknown> = {}
   for (const [name, setting] of Object.entries(table)) {
     const given = findValue(name, sources)
@@ -101,21 +96,23 @@ function findValue(
   if (flag !== undefined) return { text: String(flag), place: flagOf(name) }
   const variable = environment[variableOf(name)]
   if (variable !== undefined) return { text: variable, place: variableOf(name) }
-  const line = Object.hasOwn(file, name) ? file[name] : undefined
-  return line === undefined ? undefined : { text: lineText(name, line, fileName), place: `"${name}" in ${fileName}` }
+  const entry = Object.hasOwn(file, name) ? file[name] : undefined
+  return entry === undefined
+    ? undefined
+    : { text: jsonValueText(name, entry, fileName), place: `"${name}" in ${fileName}` }
 }
 
-function lineText(name: string, line: unknown, fileName: string): string {
-  if (typeof line === 'string' || typeof line === 'number' || typeof line === 'boolean') return String(line)
-  if (Array.isArray(line) && line.every((item) => typeof item === 'string')) return line.join(',')
-  throw invalid(`"${name}" in ${fileName} must be a string, a number, true, false or a list of strings`)
+function jsonValueText(name: string, entry: unknown, fileName: string): string {
+  if (typeof entry === 'string' || typeof entry === 'number' || typeof entry === 'boolean') return String(entry)
+  if (Array.isArray(entry) && entry.every((item) => typeof item === 'string')) return entry.join(',')
+  throw invalidConfig(`"${name}" in ${fileName} must be a string, a number, true, false or a list of strings`)
 }
 
 function parseValue(setting: Setting<unknown>, { text, place }: GivenValue): unknown {
   try {
     return setting.parse(text)
   } catch (cause) {
-    throw invalid(`${place} must be ${cause instanceof Error ? cause.message : cause}, not "${text}"`, cause)
+    throw invalidConfig(`${place} must be ${messageOf(cause)}, not "${text}"`, cause)
   }
 }
 
@@ -123,24 +120,20 @@ function refuseUnknownVariables(environment: Readonly<Record<string, string | un
   const variables = names.map(variableOf)
   for (const variable of Object.keys(environment)) {
     if (!variable.startsWith(VARIABLE_PREFIX) || variables.includes(variable) || SERVICE_LINK.test(variable)) continue
-    throw invalid(`unknown environment variable ${variable}${hint(nearest(variable, variables))}`)
+    throw invalidConfig(`unknown environment variable ${variable}${hint(nearest(variable, variables))}`)
   }
 }
 
-function refuseUnknownLines({ file, fileName = FILE_NAME }: SettingSources, names: string[]): void {
-  const lines = names.filter((name) => name !== CONFIG_SETTING)
-  for (const line of Object.keys(file)) {
-    if (lines.includes(line)) continue
-    throw invalid(`unknown setting "${line}" in ${fileName}${hint(nearest(line, lines))}`)
+function refuseUnknownKeys({ file, fileName = FILE_NAME }: SettingSources, names: string[]): void {
+  const keys = names.filter((name) => name !== CONFIG_SETTING)
+  for (const entry of Object.keys(file)) {
+    if (keys.includes(entry)) continue
+    throw invalidConfig(`unknown setting "${entry}" in ${fileName}${hint(nearest(entry, keys))}`)
   }
 }
 
 function hint(suggestion: string | undefined): string {
   return suggestion === undefined ? '; see --help' : `; did you mean ${suggestion}?`
-}
-
-function invalid(detail: string, cause?: unknown): CordilleraError {
-  return new CordilleraError('CONFIG_INVALID', { detail, cause })
 }
 
 /** Levenshtein, one row at a time. */

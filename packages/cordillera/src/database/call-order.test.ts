@@ -13,7 +13,7 @@ function write(name: string, ...keys: string[]): void {
 }
 
 describe('a write', () => {
-  it('starts within the call when nothing holds its keys', () => {
+  it('starts synchronously if nothing holds its keys', () => {
     order.beginRead('b')
     order.beginSpan('c', 'd')
     expect(order.isFree('a')).toBe(true)
@@ -21,7 +21,7 @@ describe('a write', () => {
     expect(started).toEqual(['a'])
   })
 
-  it('waits for every read of its key that was called before it, and for none that was called later', () => {
+  it('waits for earlier reads of its key, but not for later ones', () => {
     const first = order.beginRead('k')
     const second = order.beginRead('k')
     write('w', 'k')
@@ -35,7 +35,7 @@ describe('a write', () => {
     expect(order.isFree('k')).toBe(true)
   })
 
-  it('that comes after a later read waits for the earlier ones as well', () => {
+  it('also waits for reads that precede an earlier write', () => {
     const first = order.beginRead('k')
     write('one', 'k')
     const later = order.beginRead('k')
@@ -60,7 +60,7 @@ describe('a write', () => {
     expect(started).toEqual(['e', 'b', 'both'])
   })
 
-  it('of one key starts before those that were called later, whatever else it waited for', () => {
+  it('starts before later writes of the same key', () => {
     const span = order.beginSpan('a', 'z')
     const read = order.beginRead('k')
     write('one', 'k')

@@ -1,32 +1,32 @@
 import type { Key } from '@cordillera/base'
 
 /**
- * Keeps the promise that what a read sees is fixed when it is called: a write that is called later waits for it.
+ * Ensures that a read never sees a write that was called after it on the same database.
  *
- * Below, operations that are under way at one time have no order: a `put` can be applied before a `get` that was called
- * earlier, when the `get` is sent again or waits for its turn, and a timestamp that a snapshot waits for can come back
- * after that of a later write. So a read holds its key until it is answered, a snapshot its span until its version is
- * known, a `clear` its span until it is through, and a write starts once nothing holds its keys that was called before it.
- * Nothing else waits: not reads for writes (what was not acknowledged may be seen or not), and not writes for each other.
+ * The router does not order concurrent operations. A `put` can overtake a `get` that is retried, or
+ * a snapshot that waits for its timestamp. So a write waits for earlier holds on its keys:
  *
- * A write waits for what was called before it alone: reads that keep coming hold up no write for ever.
+ * - A read holds its key until it completes.
+ * - A snapshot holds its span until it has a version.
+ * - A `clear` holds its span until it completes.
+ *
+ * Later holds do not delay a write, so reads cannot starve it. Nothing waits for a plain write.
  */
 export class CallOrder {
   readonly #reads = new Map<Key, KeyHold>()
   readonly #spans = new Set<SpanHold>()
 
-  /** Holds the key until {@link endRead}. */
   beginRead(key: Key): KeyHold {
     let hold = this.#reads.get(key)
-    if (hold === undefined || hold.followers !== undefined) {
+    if (hold === undefined || hold.waiters !== undefined) {
       const former = hold
-      hold = { key, open: 1, followers: undefined }
+      hold = { key, open: 1, waiters: undefined }
       this.#reads.set(key, hold)
       if (former === undefined) return hold
-      // A later write waits for both.
+      // A later write must wait for both holds.
       const joined = hold
       joined.open++
-      former.followers!.push(() => this.endRead(joined))
+      former.waiters!.push(() => this.endRead(joined))
       return hold
     }
     hold.open++
@@ -36,85 +36,83 @@ export class CallOrder {
   endRead(hold: KeyHold): void {
     if (--hold.open > 0) return
     if (this.#reads.get(hold.key) === hold) this.#reads.delete(hold.key)
-    if (hold.followers !== undefined) for (const follower of hold.followers) follower()
+    if (hold.waiters !== undefined) for (const waiter of hold.waiters) waiter()
   }
 
-  /** Holds every key in `[start, end)` until {@link endSpan}. */
   beginSpan(start: Key, end: Key): SpanHold {
-    const hold: SpanHold = { start, end, followers: [] }
+    const hold: SpanHold = { start, end, waiters: [] }
     this.#spans.add(hold)
     return hold
   }
 
   endSpan(hold: SpanHold): void {
     if (!this.#spans.delete(hold)) return
-    for (const follower of hold.followers) follower()
+    for (const waiter of hold.waiters) waiter()
   }
 
-  /** Whether a write of the key may start at once. */
   isFree(key: Key): boolean {
     if (this.#reads.has(key)) return false
     for (const { start, end } of this.#spans) if (key >= start && key < end) return false
     return true
   }
 
-  /** Starts a write of these keys when nothing holds them that does now; within the call when nothing does. */
+  /** Calls `start` once the current holds on `keys` have ended, possibly synchronously. */
   whenFree(keys: Iterable<Key>, start: () => void): void {
     const wait = newWait(start)
     const spans = new Set<SpanHold>()
     for (const key of keys) {
       const hold = this.#reads.get(key)
-      if (hold !== undefined) wait.for(followersOf(hold))
+      if (hold !== undefined) wait.for(waitersOf(hold))
       for (const span of this.#spans) if (key >= span.start && key < span.end) spans.add(span)
     }
-    for (const { followers } of spans) wait.for(followers)
+    for (const { waiters } of spans) wait.for(waiters)
     wait.begin()
   }
 
-  /** As {@link whenFree}, of a write of every key in `[start, end)`. */
+  /** Like {@link whenFree}, for all keys in `[start, end)`. */
   whenSpanFree(start: Key, end: Key, run: () => void): void {
     const wait = newWait(run)
     for (const hold of this.#reads.values()) {
-      if (hold.key >= start && hold.key < end) wait.for(followersOf(hold))
+      if (hold.key >= start && hold.key < end) wait.for(waitersOf(hold))
     }
-    for (const span of this.#spans) if (span.start < end && start < span.end) wait.for(span.followers)
+    for (const span of this.#spans) if (span.start < end && start < span.end) wait.for(span.waiters)
     wait.begin()
   }
 }
 
-/** Reads of one key. Once a write waits for them (`followers`), later ones begin a hold of their own. */
+/** Reads of one key share a hold until a write waits for it. Later reads start a new one. */
 export interface KeyHold {
   readonly key: Key
   open: number
-  followers: (() => void)[] | undefined
+  waiters: (() => void)[] | undefined
 }
 
 export interface SpanHold {
   readonly start: Key
   readonly end: Key
-  readonly followers: (() => void)[]
+  readonly waiters: (() => void)[]
 }
 
-function followersOf(hold: KeyHold): (() => void)[] {
-  hold.followers ??= []
-  return hold.followers
+function waitersOf(hold: KeyHold): (() => void)[] {
+  hold.waiters ??= []
+  return hold.waiters
 }
 
 interface Wait {
-  for(followers: (() => void)[]): void
+  for(waiters: (() => void)[]): void
   begin(): void
 }
 
-/** Callbacks, and no promises: writes that wait for the same start in the order of their calls. */
+/** Uses callbacks, not promises, so that writes that wait for one hold start in call order. */
 function newWait(start: () => void): Wait {
   let open = 1
   const begin = (): void => {
     if (--open === 0) start()
   }
   return {
-    for: (followers) => {
+    for: (waiters) => {
       open++
-      followers.push(begin)
+      waiters.push(begin)
     },
     begin,
   }

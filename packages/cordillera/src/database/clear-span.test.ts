@@ -4,7 +4,7 @@ import { beforeEach, describe, expect, it } from 'vitest'
 import { clearSpan } from './clear-span.js'
 import type { DatabaseStore, WriteOperation } from './database-store.js'
 
-/** A store of three ranges, the second one with more keys than one batch takes, that notes what is deleted at once. */
+/** A fake store with three ranges. The second has more keys than fit into one batch. */
 const BORDERS = ['a', 'g', 'n', 'z']
 const PARTS = BORDERS.slice(1).map((end, i) => ({ start: BORDERS[i]!, end }))
 const keysOf = (letter: string, count: number): Key[] =>
@@ -14,7 +14,7 @@ let keys: Key[]
 let batches: Key[][]
 let failing: Key | undefined
 const store = {
-  cut: () => [...PARTS],
+  splitByRange: () => [...PARTS],
   scan: async ({ start, end, reverse, limit }: ScanPlan) => {
     const found = keys.filter((key) => key >= start && key < end!)
     if (reverse) found.reverse()
@@ -39,8 +39,8 @@ function clear(reverse = false, limit = -1): Promise<void> {
   return clearSpan(store, { span: { start: 'a', end: 'z' }, reverse, limit, version: async () => 1 })
 }
 
-describe('a span is cleared', () => {
-  it('by one batch a range, by more where there are very many keys, and by none across a border', async () => {
+describe('clearSpan', () => {
+  it('deletes in bounded batches that never cross a range boundary', async () => {
     await clear()
     expect(batches.flat().sort()).toEqual(keys)
     const ranges = batches.map((batch) => new Set(batch.map((key) => key[0])))
@@ -48,7 +48,7 @@ describe('a span is cleared', () => {
     expect(ranges.flatMap((letters) => [...letters]).sort()).toEqual(['b', 'h', 'h', 'h', 'o'])
   })
 
-  it('from either end, as far as its limit goes', async () => {
+  it('stops at the limit in both directions', async () => {
     await clear(false, 3_001)
     expect(batches.flat()).toEqual(keys.slice(0, 3_001))
     batches = []
@@ -56,7 +56,7 @@ describe('a span is cleared', () => {
     expect(batches.flat()).toEqual(keys.slice(-7).reverse())
   })
 
-  it('until something fails: then nothing is begun any more', async () => {
+  it('starts no batch after a failure', async () => {
     failing = 'b00000'
     await expect(clear(false, 20_000)).rejects.toMatchObject({ code: 'UNAVAILABLE' })
     expect(batches).toEqual([])

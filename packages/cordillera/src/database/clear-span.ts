@@ -3,30 +3,26 @@ import type { DatabaseStore } from './database-store.js'
 import type { KeySpan } from './key-span.js'
 import { PageReader } from './page-reader.js'
 
-/**
- * Deletes what a snapshot sees of a span: a batch for each range, or for every {@link CLEARED_KEYS} of its keys.
- *
- * Several ranges are cleared side by side, unless a limit makes their order count. See
- * `decisions/0006-clear-range-by-range.md`.
- */
 export interface ClearPlan {
   readonly span: KeySpan
   readonly reverse: boolean
-  /** Keys; -1: all. */
+  /** Maximum number of keys, or -1 for all. */
   readonly limit: number
-  /** Of the snapshot, which stays open. */
   readonly version: () => Promise<Version>
 }
 
-/** What a range's replicas apply at once: nothing else happens there for some milliseconds. */
-const CLEARED_KEYS = 4096
-const SIDE_BY_SIDE = 4
+/** Applying a batch of this size blocks a replica for a few milliseconds. */
+const BATCH_KEYS_MAX = 4096
+const CONCURRENCY = 4
 
-/** Nothing is under way any more when it rejects. */
+/**
+ * Deletes the keys that a snapshot sees in a span. Clears several ranges in parallel, unless a
+ * limit makes the order matter; see decision 0006. Settles only after all its writes have.
+ */
 export async function clearSpan(store: DatabaseStore, { span, reverse, limit, version }: ClearPlan): Promise<void> {
   let left = limit < 0 ? Number.POSITIVE_INFINITY : limit
   const clearPart = async (part: KeySpan): Promise<void> => {
-    const pages = { values: false, limit: left, pageEntries: CLEARED_KEYS }
+    const pages = { values: false, limit: left, pageEntries: BATCH_KEYS_MAX }
     const reader = new PageReader({ store, span: part, reverse, version, ...pages })
     try {
       for (let page = await reader.next(1); page.length > 0; page = await reader.next(1)) {
@@ -37,15 +33,15 @@ export async function clearSpan(store: DatabaseStore, { span, reverse, limit, ve
       await reader.close()
     }
   }
-  const parts = each(reverse ? store.cut(span).reverse() : store.cut(span))
+  const parts = each(reverse ? store.splitByRange(span).reverse() : store.splitByRange(span))
   const clearParts = async (): Promise<void> => {
     for (const part of parts) await clearPart(part)
   }
-  const cleared = Array.from({ length: limit < 0 ? SIDE_BY_SIDE : 1 }, clearParts)
+  const cleared = Array.from({ length: limit < 0 ? CONCURRENCY : 1 }, clearParts)
   for (const outcome of await Promise.allSettled(cleared)) if (outcome.status === 'rejected') throw outcome.reason
 }
 
-/** For several readers; none gets anything more once one of them has failed. */
+/** A loop that throws closes the shared generator, which stops the other loops too. */
 function* each<Item>(items: readonly Item[]): Generator<Item> {
   yield* items
 }

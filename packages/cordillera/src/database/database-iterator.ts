@@ -3,14 +3,14 @@ import type { ScanEntry } from '@cordillera/ranges'
 import { AbstractIterator, type AbstractLevel } from 'abstract-level'
 import type { DatabaseStore } from './database-store.js'
 import { boundOf, type Format, type Formatted, formatKey, formatValue } from './formats.js'
-import { above, type KeySpan } from './key-span.js'
+import { type KeySpan, keyAfter } from './key-span.js'
 import { AbortError } from './level-error.js'
 import { PageReader } from './page-reader.js'
 
-/** What `abstract-level` hands over, with its options normalized. */
+/** The options after `abstract-level` has normalized them. */
 export interface IteratorOptions {
   readonly reverse: boolean
-  /** -1: none. */
+  /** -1 means no limit. */
   readonly limit: number
   readonly keys: boolean
   readonly values: boolean
@@ -19,15 +19,14 @@ export interface IteratorOptions {
   readonly signal?: AbortSignal | null
 }
 
-export interface IteratorParts {
+export interface IteratorDeps {
   readonly store: Pick<DatabaseStore, 'scan'>
-  /** The keyspace's; not a part of the keys that are returned. */
+  /** The keyspace prefix, which is stripped from returned keys. */
   readonly prefix: string
   readonly span: KeySpan
   readonly snapshot: IteratorSnapshot
 }
 
-/** Where an iterator reads: its own snapshot, which it closes, or somebody's. */
 export interface IteratorSnapshot {
   version(): Promise<Version>
   close(): Promise<void>
@@ -36,14 +35,9 @@ export interface IteratorSnapshot {
 type Entry = [Formatted | undefined, Formatted | undefined]
 type Database = AbstractLevel<Formatted, unknown, unknown>
 
-/**
- * Entries of a range, in order, as a snapshot sees them that was begun when the iterator was made.
- *
- * Entries wait in pages as the engine has them, and take their formats as they are handed out. An `AbortSignal` ends a read
- * that waits for a page; the page is dropped when it comes.
- */
+/** Iterates over a span at one snapshot. An `AbortSignal` interrupts the wait for a page. */
 export class DatabaseIterator extends AbstractIterator<Database, unknown, unknown> {
-  readonly #parts: IteratorParts
+  readonly #deps: IteratorDeps
   readonly #options: IteratorOptions
   readonly #reader: PageReader
   #page: readonly ScanEntry[] = []
@@ -52,11 +46,11 @@ export class DatabaseIterator extends AbstractIterator<Database, unknown, unknow
   #abort: ((error: AbortError) => void) | undefined
   readonly #onAbort = (): void => this.#abort?.(new AbortError())
 
-  constructor(db: Database, options: IteratorOptions, parts: IteratorParts) {
+  constructor(db: Database, options: IteratorOptions, deps: IteratorDeps) {
     super(db, options as ConstructorParameters<typeof AbstractIterator<Database, unknown, unknown>>[1])
-    this.#parts = parts
+    this.#deps = deps
     this.#options = options
-    const { store, span, snapshot } = parts
+    const { store, span, snapshot } = deps
     const { reverse, values } = options
     const version = (): Promise<Version> => snapshot.version()
     this.#reader = new PageReader({ store, span, reverse, values, limit: this.limit, version })
@@ -64,10 +58,10 @@ export class DatabaseIterator extends AbstractIterator<Database, unknown, unknow
     this.#signal?.addEventListener('abort', this.#onAbort, { once: true })
   }
 
-  /** No promise for what is there already. */
+  /** Avoids a promise if the entry is already buffered. */
   _next(): Entry | Promise<Entry | undefined> {
     const entry = this.#page[this.#position]
-    if (entry === undefined) return this.#nextOfPage()
+    if (entry === undefined) return this.#firstOfNextPage()
     this.#position++
     return this.#format(entry)
   }
@@ -75,7 +69,7 @@ export class DatabaseIterator extends AbstractIterator<Database, unknown, unknow
   async _nextv(size: number): Promise<Entry[]> {
     const items: Entry[] = []
     while (items.length < size) {
-      if (this.#position === this.#page.length && !(await this.#turn(size - items.length))) break
+      if (this.#position === this.#page.length && !(await this.#loadPage(size - items.length))) break
       const end = Math.min(this.#page.length, this.#position + size - items.length)
       while (this.#position < end) items.push(this.#format(this.#page[this.#position++]!))
     }
@@ -83,12 +77,12 @@ export class DatabaseIterator extends AbstractIterator<Database, unknown, unknow
   }
 
   _seek(target: Formatted): void {
-    const { prefix, span } = this.#parts
+    const { prefix, span } = this.#deps
     const key = boundOf(prefix, target)
     this.#page = []
     this.#position = 0
     if (key < span.start || key >= span.end) this.#reader.seek({ start: span.end, end: span.end })
-    else if (this.#options.reverse) this.#reader.seek({ start: span.start, end: above(key) })
+    else if (this.#options.reverse) this.#reader.seek({ start: span.start, end: keyAfter(key) })
     else this.#reader.seek({ start: key, end: span.end })
   }
 
@@ -98,16 +92,16 @@ export class DatabaseIterator extends AbstractIterator<Database, unknown, unknow
     this.#signal?.removeEventListener('abort', this.#onAbort)
     this.#signal = undefined
     await this.#reader.close()
-    await this.#parts.snapshot.close()
+    await this.#deps.snapshot.close()
   }
 
-  async #nextOfPage(): Promise<Entry | undefined> {
-    if (!(await this.#turn(1))) return undefined
+  async #firstOfNextPage(): Promise<Entry | undefined> {
+    if (!(await this.#loadPage(1))) return undefined
     return this.#format(this.#page[this.#position++]!)
   }
 
-  /** Goes on to the next page; false at the end. */
-  async #turn(wanted: number): Promise<boolean> {
+  /** Returns false at the end of the span. */
+  async #loadPage(wanted: number): Promise<boolean> {
     const page = this.#reader.next(wanted)
     this.#page = await (this.#signal === undefined ? page : this.#untilAborted(page))
     this.#position = 0
@@ -126,7 +120,7 @@ export class DatabaseIterator extends AbstractIterator<Database, unknown, unknow
   #format({ key, value }: ScanEntry): Entry {
     const { keys, values, keyEncoding, valueEncoding } = this.#options
     return [
-      keys ? formatKey(key, this.#parts.prefix.length, keyEncoding) : undefined,
+      keys ? formatKey(key, this.#deps.prefix.length, keyEncoding) : undefined,
       values ? formatValue(value, valueEncoding) : undefined,
     ]
   }

@@ -3,35 +3,29 @@ import { AbstractSnapshot } from 'abstract-level'
 import type { IteratorSnapshot } from './database-iterator.js'
 import type { DatabaseStore, OpenSnapshot } from './database-store.js'
 
-/** The constructor, which the published types leave out. */
+/** The published types of `abstract-level` omit the constructor. */
 const Snapshot = AbstractSnapshot as unknown as new (options: object) => AbstractSnapshot
 
 /**
- * A snapshot of a database, as `db.snapshot()` gives it. It is being opened when it is made; whoever reads from it waits for
- * its version. It sees every write that was acknowledged before the call and, of its database's own, none that was called
- * later. Until it is closed the versions that it sees are kept.
+ * The result of `db.snapshot()`. It sees all writes acknowledged before the call, and no later
+ * write of its own database. The versions that it sees are kept until it is closed.
  */
 export class DatabaseSnapshot extends Snapshot {
-  /** See `DatabaseStore.source`. */
   readonly source: object
-  readonly #opening: Promise<OpenSnapshot>
+  readonly #snapshot: IteratorSnapshot
 
   constructor(options: object, source: object, opening: Promise<OpenSnapshot>) {
     super(options)
     this.source = source
-    this.#opening = opening
-    // Readers hear of a failure; a snapshot that nobody reads has none.
-    opening.catch(() => {})
+    this.#snapshot = ownSnapshot(opening)
   }
 
-  /** Rejects as `DatabaseStore.openSnapshot` does. */
-  async version(): Promise<Version> {
-    return (await this.#opening).version
+  version(): Promise<Version> {
+    return this.#snapshot.version()
   }
 
-  async _close(): Promise<void> {
-    const opened = await this.#opening.catch(() => undefined)
-    opened?.close()
+  _close(): Promise<void> {
+    return this.#snapshot.close()
   }
 }
 
@@ -39,9 +33,9 @@ export interface SnapshotOption {
   readonly snapshot?: unknown
 }
 
-/** Of one read, which closes it. */
+/** Wraps a snapshot that is still opening. The caller must close it. */
 export function ownSnapshot(opening: Promise<OpenSnapshot>): IteratorSnapshot {
-  // Readers hear of a failure.
+  // Only readers see a failure, through `version()`.
   opening.catch(() => {})
   return {
     version: async () => (await opening).version,
@@ -50,21 +44,21 @@ export function ownSnapshot(opening: Promise<OpenSnapshot>): IteratorSnapshot {
 }
 
 /**
- * The caller's snapshot, which stays open; one that is of another place fails when it is read. (A database whose `keys()` throws can
- * never be closed.)
+ * Wraps the caller's snapshot, and leaves it open. A foreign snapshot fails on first use, not here,
+ * because `abstract-level` cannot close a database after `keys()` has thrown.
  */
-export function borrow({ snapshot }: SnapshotOption, { source }: DatabaseStore): IteratorSnapshot | undefined {
+export function borrowSnapshot({ snapshot }: SnapshotOption, { source }: DatabaseStore): IteratorSnapshot | undefined {
   if (snapshot === undefined || snapshot === null) return undefined
   const isOwn = snapshot instanceof DatabaseSnapshot && snapshot.source === source
   return { version: () => (isOwn ? snapshot.version() : Promise.reject(foreignSnapshot())), close: async () => {} }
 }
 
 function foreignSnapshot(): TypeError {
-  return new TypeError('The snapshot must be one of this database, or of another keyspace beside it')
+  return new TypeError('The snapshot must belong to this database, or to another keyspace at the same location')
 }
 
-/** Of a read that finds nothing whatever is stored. */
+/** A placeholder for reads of an empty span. */
 export const NO_SNAPSHOT: IteratorSnapshot = {
-  version: () => Promise.reject(new Error('nothing is read')),
+  version: () => Promise.reject(new Error('an empty span needs no snapshot')),
   close: async () => {},
 }

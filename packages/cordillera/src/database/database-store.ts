@@ -4,75 +4,76 @@ import type { TransactionHost } from '@cordillera/router'
 import type { KeySpan } from './key-span.js'
 
 /**
- * What a database stands on: the one key space, wherever it is kept. A node in this process implements it.
+ * The storage under a `Cordillera`: a node, a cluster client or a transaction.
  *
- * Keys are whole, with their keyspace's prefix, and within the engine's limits; the database checks them first. Failures
- * are `CordilleraError`s. Point operations answer by callback, once, and on a later turn unless they are refused: a
- * promise fewer for each of them. What they are given they
- * have copied, or are done with, before they return.
+ * Keys include the keyspace prefix, and the caller has checked all sizes. Point operations take a
+ * callback to save a promise. It runs exactly once, and may run synchronously. The caller may reuse
+ * a value's memory as soon as `put` returns.
  */
 export interface DatabaseStore {
-  /** For interactive transactions; undefined: there are none here. */
+  /** Undefined inside a transaction. */
   readonly transactions: TransactionHost | undefined
-  /** Whose versions its snapshots are: they can be read in every store of the same source. */
+  /** Stores with the same source can share snapshots. */
   readonly source: object
-  /** What is on the disks; undefined: nothing of it is. */
+  /** Undefined inside a transaction. */
   readonly spans: StoredSpans | undefined
-  /**
-   * The newest value, linearizable (`at` 0), or the one that a snapshot which is open sees. Undefined: there is none. The
-   * value may be shared with others: whoever hands it on copies it.
-   */
+  /** Reads at an open snapshot, or linearizably if `at` is 0. The value's memory may be shared. */
   get(key: Key, at: Version, done: ReadDone): void
-  /** Durable when it is done without an error; VERSION_MISMATCH: a condition does not hold. */
-  put(key: Key, value: Uint8Array, done: WriteDone, wishes?: WriteWishes): void
-  /** The key may be absent. As {@link put}. */
-  delete(key: Key, done: WriteDone, wishes?: WriteWishes): void
+  put(key: Key, value: Uint8Array, done: WriteDone, options?: WriteOptions): void
+  delete(key: Key, done: WriteDone, options?: WriteOptions): void
   /**
-   * Everything or nothing, over any number of ranges, at one version; durable when it resolves. Of operations on one key
-   * the last one counts. At least one operation, whose values do not change until then. Rejects with BATCH_TOO_LARGE above
-   * 4 MiB of keys and values.
+   * Writes a non-empty batch atomically. The last operation on a key wins. The values must not
+   * change until the promise settles.
    */
   write(operations: readonly WriteOperation[]): Promise<Version>
-  /** The span in parts, in order: what is written within one takes one round, unless the ranges have changed since. */
-  cut(span: KeySpan): KeySpan[]
-  /** A page of a span as an open snapshot sees it. */
+  /** Splits the span at the known range boundaries. */
+  splitByRange(span: KeySpan): KeySpan[]
   scan(plan: ScanPlan): Promise<ScanPage>
-  /**
-   * Opens a snapshot. Its version is above that of every write that was acknowledged, by anybody, before the call, and below
-   * that of every write begun after it has resolved.
-   */
+  /** Sees all writes acknowledged before the call, and none that start after it resolves. */
   openSnapshot(): Promise<OpenSnapshot>
-  /** Gives the store back once what is under way has ended. Nothing is called on it any more. */
+  /** Waits for pending operations. */
   close(): Promise<void>
 }
 
-/** For people and their tools: nothing that is read depends on it. */
+/** See `approximateSize` and `compactRange` of `Cordillera`. */
 export interface StoredSpans {
-  /** What the span takes on disk, in one copy: an estimate, in which what was written lately does not show. */
   approximateBytes(span: KeySpan): Promise<number>
-  /** Gives back what deleted and overwritten values of the span take on disk, in every copy that can be reached. */
   compact(span: KeySpan): Promise<void>
 }
 
 export type ReadDone = (error: CordilleraError | undefined, found: VersionedValue | undefined) => void
 export type WriteDone = (error: CordilleraError | undefined) => void
 
-/** What a write wants besides its effect. */
-export interface WriteWishes {
-  /** Only if the newest version of the key is this; 0: only if there is none. */
+/** The validated form of `WriteCondition` and `TimeToLive`. */
+export interface WriteOptions {
   readonly ifVersion?: Version | undefined
-  /** Of a put: the entry is there for so many milliseconds. */
   readonly ttlMs?: number | undefined
 }
 
-export interface WriteOperation extends WriteWishes {
+export interface WriteOperation extends WriteOptions {
   readonly key: Key
-  /** Undefined: the key is deleted. */
+  /** Undefined deletes the key. */
   readonly value: Uint8Array | undefined
 }
 
 export interface OpenSnapshot {
   readonly version: Version
-  /** What it sees may be collected from now on. */
   close(): void
+}
+
+/** `put`, or `delete` if the value is undefined, as a promise. */
+export function writeKey(store: DatabaseStore, key: Key, value?: Uint8Array, options?: WriteOptions): Promise<void> {
+  return new Promise((resolve, reject) => {
+    const done: WriteDone = (error) => (error === undefined ? resolve() : reject(error))
+    if (value === undefined) store.delete(key, done, options)
+    else store.put(key, value, done, options)
+  })
+}
+
+export type ResultOf<T> = (found: VersionedValue | undefined) => T
+
+export function getAt<T>(store: DatabaseStore, key: Key, at: Version, resultOf: ResultOf<T>): Promise<T> {
+  return new Promise((resolve, reject) => {
+    store.get(key, at, (error, found) => (error === undefined ? resolve(resultOf(found)) : reject(error)))
+  })
 }

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import type { CordilleraError, Key, Version } from '@cordillera/base'
+import type { Key, Version } from '@cordillera/base'
 import { keyspaceSpan, type VersionedValue } from '@cordillera/ranges'
 import { type Isolation, runTransaction, type TransactionHost, type TransactionView } from '@cordillera/router'
 import {
@@ -15,15 +15,23 @@ import type { StartEndOptions } from 'classic-level'
 import { CallOrder } from './call-order.js'
 import { clearSpan } from './clear-span.js'
 import { DatabaseIterator, type IteratorOptions } from './database-iterator.js'
-import { borrow, DatabaseSnapshot, NO_SNAPSHOT, ownSnapshot, type SnapshotOption } from './database-snapshot.js'
-import type { DatabaseStore, OpenSnapshot, StoredSpans, WriteOperation, WriteWishes } from './database-store.js'
-import { boundOf, bytesOf, type Format, type Formatted, formatValue, keyOf } from './formats.js'
-import { above, isEmptySpan, type KeySpan, type RangeBounds, spanOf } from './key-span.js'
+import { borrowSnapshot, DatabaseSnapshot, NO_SNAPSHOT, ownSnapshot, type SnapshotOption } from './database-snapshot.js'
+import {
+  type DatabaseStore,
+  getAt,
+  type OpenSnapshot,
+  type ResultOf,
+  type StoredSpans,
+  type WriteOperation,
+  type WriteOptions,
+  writeKey,
+} from './database-store.js'
+import { boundOf, bytesOf, type Format, type Formatted, formatValue, keyOf, ownBytesOf } from './formats.js'
+import { coveringSpan, isEmptySpan, type KeySpan, type RangeBounds, spanOf } from './key-span.js'
 import { LevelError } from './level-error.js'
 import { TransactionStore } from './transaction-store.js'
-import { type TimeToLive, type WriteCondition, wishesOf } from './write-options.js'
+import { parseWriteOptions, type TimeToLive, type WriteCondition } from './write-options.js'
 
-/** Gives the database what it stands on when it opens; rejects with what the opening is to fail with. */
 export type OpenStore = (options: StoreOptions) => Promise<DatabaseStore>
 
 export interface StoreOptions {
@@ -32,40 +40,37 @@ export interface StoreOptions {
   readonly errorIfExists: boolean
 }
 
-export interface DatabaseParts {
+export interface DatabaseDeps {
   readonly keyspace: string
   readonly openStore: OpenStore
-  /** Of a transaction: the database that it is of, whose sublevels are its own as well. */
-  readonly within?: object
-  /** It is neither made nor found by being opened. */
+  /** For a transaction: the parent database, whose sublevels it accepts. */
+  readonly parent?: object
+  /** Set by `connect()`, which supports neither `createIfMissing` nor `errorIfExists`. */
   readonly isRemote?: boolean
 }
 
 export interface TransactionOptions {
   /**
-   * `snapshot`: what is read is of one moment, and nobody else has written what it writes since. `serializable`: nobody
-   * has written what it has *read*, either, absent keys of an iterated range included, so that transactions have the
-   * effect of running one after the other.
-   *
-   * @defaultValue `'snapshot'`
+   * - `snapshot` (default): commits only if no one else has changed the keys that it writes.
+   * - `serializable`: also checks the keys and ranges that it has read, including absent keys.
    */
   readonly isolation?: Isolation | undefined
 }
 
-/** What there is under a key. */
+/** A value, and the version of the write that stored it. */
 export interface DatabaseEntry<V> {
   readonly value: V
   readonly version: number
 }
 
 export interface EntryOptions<K, V> extends AbstractGetOptions<K, V> {
-  /** Where the key is, as in a batch: one of this database's own. */
+  /** Read from this sublevel of the database. */
   readonly sublevel?: AbstractSublevel<unknown, Formatted, K, V> | null | undefined
 }
 
 export interface DatabaseOptions<K, V> extends AbstractDatabaseOptions<K, V> {}
 
-/** `classic-level`'s, except `getSync`. */
+/** The features of `classic-level`, except `getSync`. */
 const MANIFEST = {
   encodings: { buffer: true, utf8: true, view: true },
   has: true,
@@ -80,47 +85,41 @@ const TRANSACTION_MANIFEST = { ...MANIFEST, additionalMethods: {} } as const
 const REMOTE_MANIFEST = { ...MANIFEST, createIfMissing: false, errorIfExists: false } as const
 
 /**
- * A keyspace as an `AbstractLevel`: sorted bytes, with the encodings, sublevels, hooks and events of that.
+ * A sorted key-value database with the API of `abstract-level`. See `open()` and `connect()`.
  *
- * - A write that has resolved is durable. A batch takes effect whole or not at all.
- * - Reads see everything that was acknowledged, to anybody, before they were called. What a read sees is fixed at its call:
- *   a `get` reads one value, linearizably; `getMany`, `hasMany`, iterators and `snapshot()` read at one snapshot. No later
- *   write of this database can be seen by them; writes of others that come at the same time can. Writes that were called
- *   earlier and are not acknowledged may be seen or not.
- * - A write can be told to take effect only on a version that was read, and an entry to end by itself: {@link WriteCondition},
- *   {@link TimeToLive}. What has ended is seen by no read, and takes no room a minute or so later.
- * - `clear` is not atomic: it deletes in batches what is there when it is called, or in its snapshot.
- * - `close` waits for what was called before it, transactions with their functions included, but for iterators, which it ends. What
- *   is called later is refused (`LEVEL_DATABASE_NOT_OPEN`).
- * - Keys have at most 4 KiB, empty ones among them, values 1 MiB, batches 4 MiB: KEY_TOO_LARGE, VALUE_TOO_LARGE and
- *   BATCH_TOO_LARGE. Beside these, operations fail with the codes of the engine (`UNAVAILABLE`: surely nothing was written,
- *   `OUTCOME_UNKNOWN`, `DISK_FULL`, `SNAPSHOT_EXPIRED`, …) and those of `abstract-level`.
- * - Memory that is handed in may be used again once the call has returned, of a database that is open; while it opens, operations
- *   wait in `abstract-level`, which keeps what it was given. What is handed out is the caller's.
+ * - A write is durable when it resolves. Batches are atomic, but `clear` is not.
+ * - A read sees all writes that were acknowledged before the call. It never sees a write that was
+ *   called later on this database. It may or may not see other concurrent writes.
+ * - `get` is linearizable. `getMany`, `hasMany` and iterators each read from one snapshot.
+ * - Writes accept a {@link WriteCondition} and a {@link TimeToLive}.
+ * - Keys may be empty. The limits are 4 KiB per key, 1 MiB per value and 4 MiB per batch.
+ * - After `UNAVAILABLE`, nothing was written. After `OUTCOME_UNKNOWN`, the write may have happened.
+ * - Once the database is open, you may reuse a buffer as soon as the call returns. You own the
+ *   buffers that reads return.
+ * - `close` waits for pending operations and transactions, and closes all iterators.
  */
 export class Cordillera<KDefault = string, VDefault = string> extends AbstractLevel<Formatted, KDefault, VDefault> {
-  // biome-ignore lint/suspicious/noExplicitAny: with `this` in it, no function that takes an `AbstractLevel` takes a Cordillera.
+  // biome-ignore lint/suspicious/noExplicitAny: keeps this class assignable to `AbstractLevel`.
   declare hooks: AbstractDatabaseHooks<any>
-  readonly #parts: DatabaseParts
-  readonly #within: KeySpan
+  readonly #deps: DatabaseDeps
+  readonly #span: KeySpan
   readonly #order = new CallOrder()
-  /** Under way, of those that take several steps of the store or wait for their turn. */
+  /** Queued and multi-step operations, which `close` must wait for. */
   readonly #calls = new Set<Promise<unknown>>()
   #store: DatabaseStore | undefined
 
-  /** Use `open()`. */
-  constructor(parts: DatabaseParts, options?: DatabaseOptions<KDefault, VDefault>) {
-    super(parts.isRemote ? REMOTE_MANIFEST : parts.within ? TRANSACTION_MANIFEST : MANIFEST, options)
-    this.#parts = parts
-    this.#within = keyspaceSpan(parts.keyspace)
+  /** Internal. Use `open()` or `connect()`. */
+  constructor(deps: DatabaseDeps, options?: DatabaseOptions<KDefault, VDefault>) {
+    super(deps.isRemote ? REMOTE_MANIFEST : deps.parent ? TRANSACTION_MANIFEST : MANIFEST, options)
+    this.#deps = deps
+    this.#span = keyspaceSpan(deps.keyspace)
   }
 
-  /** The name of the keyspace. */
   get keyspace(): string {
-    return this.#parts.keyspace
+    return this.#deps.keyspace
   }
 
-  /** As `get`, with the version of the entry: what `ifVersion` of a later write may name. Undefined: there is none. */
+  /** Like `get`, but also returns the version, for use as `ifVersion` in a later write. */
   async getEntry<K = KDefault, V = VDefault>(
     key: K,
     options?: EntryOptions<K, V> | null,
@@ -130,16 +129,16 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     const onVersion = (found: Version): void => {
       version = found
     }
-    const noting = { ...rest, onVersion }
+    const getOptions = { ...rest, onVersion }
     const value = await (sublevel
-      ? this.#getIn(sublevel as unknown as Sublevel, key, noting)
-      : this.get<K, V>(key, noting))
+      ? this.#getIn(sublevel as unknown as Sublevel, key, getOptions)
+      : this.get<K, V>(key, getOptions))
     return value === undefined ? undefined : { value, version }
   }
 
   /**
-   * What keys from `start` up to `end` take on disk, in bytes: an estimate, of one copy, in which what was written lately does not
-   * show. There is none within a transaction (`LEVEL_NOT_SUPPORTED`).
+   * Estimates the bytes on disk of one copy of the keys in `[start, end)`. Recent writes may not be
+   * counted. Not supported inside a transaction.
    */
   approximateSize(start: KDefault, end: KDefault): Promise<number>
   approximateSize<K = KDefault>(start: K, end: K, options: StartEndOptions<K>): Promise<number>
@@ -148,8 +147,9 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
   }
 
   /**
-   * Gives back the room on disk that deleted and overwritten values of these keys take, wherever they are, but for what a snapshot may
-   * still see: what was there a second or so ago, or when the oldest snapshot that is open was opened. As `approximateSize`.
+   * Frees the disk space of deleted and overwritten values in `[start, end)` on all reachable
+   * nodes. Keeps values that an open snapshot can see, or that were current about a second ago. Not
+   * supported inside a transaction.
    */
   compactRange(start: KDefault, end: KDefault): Promise<void>
   compactRange<K = KDefault>(start: K, end: K, options: StartEndOptions<K>): Promise<void>
@@ -158,7 +158,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
   }
 
   async _open(options: AbstractOpenOptions): Promise<void> {
-    const { keyspace, openStore } = this.#parts
+    const { keyspace, openStore } = this.#deps
     const { createIfMissing = true, errorIfExists = false } = options
     this.#store = await openStore({ keyspace, createIfMissing, errorIfExists })
   }
@@ -172,22 +172,27 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
 
   _put(key: Formatted, value: Formatted, options: WriteCondition & TimeToLive): Promise<void> {
     const bytes = bytesOf(value)
-    return this.#write(this.#keyOf(key), bytes, bytes !== value, wishesOf(options))
+    return this.#write(this.#keyOf(key), bytes, bytes !== value, parseWriteOptions(options))
   }
 
   _del(key: Formatted, { ifVersion }: WriteCondition): Promise<void> {
-    return this.#write(this.#keyOf(key), undefined, true, ifVersion === undefined ? undefined : wishesOf({ ifVersion }))
+    return this.#write(
+      this.#keyOf(key),
+      undefined,
+      true,
+      ifVersion === undefined ? undefined : parseWriteOptions({ ifVersion }),
+    )
   }
 
   async _batch(operations: readonly BatchOperation[]): Promise<void> {
     if (operations.length === 0) return
     const writes = operations.map((operation): WriteOperation => {
       const key = this.#keyOf(this.#prefixed(operation))
-      if (operation.type === 'put') return { key, value: ownBytesOf(operation.value), ...wishesOf(operation) }
-      return { key, value: undefined, ...wishesOf({ ifVersion: operation.ifVersion }) }
+      if (operation.type === 'put') return { key, value: ownBytesOf(operation.value), ...parseWriteOptions(operation) }
+      return { key, value: undefined, ...parseWriteOptions({ ifVersion: operation.ifVersion }) }
     })
     const store = this.#opened()
-    await this.#inTurn(writes, () => store.write(writes))
+    await this.#afterEarlierReads(writes, () => store.write(writes))
   }
 
   _get(key: Formatted, options: ReadOptions): Promise<Formatted | undefined> {
@@ -208,29 +213,29 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
 
   _iterator(options: RangeBounds & IteratorOptions & SnapshotOption): DatabaseIterator {
     const store = this.#opened()
-    const span = spanOf(this.#within, options)
+    const span = spanOf(this.#span, options)
     const isEmpty = isEmptySpan(span) || options.limit === 0
-    const snapshot = borrow(options, store) ?? (isEmpty ? NO_SNAPSHOT : ownSnapshot(this.#openSnapshot(span)))
-    const parts = { store, prefix: this.#within.start, span, snapshot }
-    return new DatabaseIterator(this as unknown as AbstractLevel<Formatted, unknown, unknown>, options, parts)
+    const snapshot = borrowSnapshot(options, store) ?? (isEmpty ? NO_SNAPSHOT : ownSnapshot(this.#openSnapshot(span)))
+    const deps = { store, prefix: this.#span.start, span, snapshot }
+    return new DatabaseIterator(this as unknown as AbstractLevel<Formatted, unknown, unknown>, options, deps)
   }
 
   _snapshot(options: object): DatabaseSnapshot {
-    return new DatabaseSnapshot(options, this.#opened().source, this.#openSnapshot(this.#within))
+    return new DatabaseSnapshot(options, this.#opened().source, this.#openSnapshot(this.#span))
   }
 
   _clear(options: RangeBounds & SnapshotOption & ClearOptions): Promise<void> {
     return this.#track(this.#clear(options))
   }
 
-  /** Later writes wait until all is deleted: what they write is none of it. */
+  /** Later writes to the span wait, so that `clear` does not delete them. */
   async #clear(options: RangeBounds & SnapshotOption & ClearOptions): Promise<void> {
     const store = this.#opened()
-    const span = spanOf(this.#within, options)
+    const span = spanOf(this.#span, options)
     if (isEmptySpan(span)) return
     const free = new Promise<void>((resolve) => this.#order.whenSpanFree(span.start, span.end, resolve))
     const hold = this.#order.beginSpan(span.start, span.end)
-    const snapshot = borrow(options, store) ?? ownSnapshot(store.openSnapshot())
+    const snapshot = borrowSnapshot(options, store) ?? ownSnapshot(store.openSnapshot())
     try {
       await free
       const { reverse, limit } = options
@@ -242,18 +247,18 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
   }
 
   /**
-   * Runs a function whose reads and writes are one transaction, over any keys of the database, and returns what it
-   * returns.
+   * Runs `run` as one transaction, and returns its result.
    *
-   * `tx` is a database with this one's encodings, hooks and sublevels (`tx.sublevel(name)`, or the
-   * `sublevel` option of `tx.batch` with one of this database's own). It reads one snapshot, and its own writes over
-   * that; these are written when the function has resolved, all or none, and only then events tell of them. Nothing is
-   * locked before. When the function throws nothing is written.
+   * `tx` has the encodings, hooks and sublevels of this database. It reads from one snapshot and
+   * sees its own writes. Nothing is locked while `run` executes. When `run` resolves, the writes
+   * commit atomically, and then their events are emitted. If `run` throws, nothing is written.
    *
-   * When others came first the function runs again, on a new snapshot, until 10 s after the first time: what it does
-   * besides using `tx` must bear that. After that it rejects with TRANSACTION_CONFLICT: nothing was written, and a
-   * later try may succeed. After OUTCOME_UNKNOWN it never runs again. At most 4 MiB are written; transactions do not
-   * nest (`LEVEL_NOT_SUPPORTED`). Closing the database waits for the function, which therefore must not wait for that.
+   * After a conflict, `run` is called again with a new snapshot, so its side effects must be safe
+   * to repeat. After 10 s of conflicts, the call rejects with `TRANSACTION_CONFLICT` and has
+   * written nothing. `OUTCOME_UNKNOWN` is never retried.
+   *
+   * A transaction can write up to 4 MiB, and cannot be nested. `run` must not wait for
+   * `db.close()`, because `close` waits for `run`.
    */
   async transaction<Result>(
     run: (tx: Cordillera<KDefault, VDefault>) => Result | Promise<Result>,
@@ -261,7 +266,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
   ): Promise<Result> {
     if (this.status === 'opening') return this.deferAsync(() => this.transaction(run, options))
     const { transactions } = this.#opened()
-    if (transactions === undefined) throw new LevelError('LEVEL_NOT_SUPPORTED', 'Transactions do not nest')
+    if (transactions === undefined) throw new LevelError('LEVEL_NOT_SUPPORTED', 'Transactions cannot be nested')
     const { isolation = 'snapshot' } = options
     if (isolation !== 'snapshot' && isolation !== 'serializable') {
       throw new TypeError("The option 'isolation' must be 'snapshot' or 'serializable'")
@@ -275,9 +280,9 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     run: (tx: Cordillera<KDefault, VDefault>) => Result | Promise<Result>,
   ): Promise<Result> {
     let events: WriteEvent[] = []
-    // Committing is a write like any other.
+    // Like any write, a commit waits for earlier reads of its keys.
     const commit: TransactionHost['commit'] = (change) =>
-      this.#inTurn(change.mutations, () => transactions.commit(change))
+      this.#afterEarlierReads(change.mutations, () => transactions.commit(change))
     const result = await runTransaction({ ...transactions, commit }, isolation, (view) => {
       events = []
       return this.#runWithin(view, run, events)
@@ -294,12 +299,12 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     const [keyEncoding, valueEncoding] = [this.keyEncoding(), this.valueEncoding()]
     const openStore: OpenStore = async () => new TransactionStore(view)
     const tx = new Cordillera<KDefault, VDefault>(
-      { keyspace: this.keyspace, openStore, within: this },
+      { keyspace: this.keyspace, openStore, parent: this },
       { keyEncoding, valueEncoding },
     )
     try {
       await tx.open()
-      // Not `postopen`: that is for the database itself.
+      // `postopen` is not shared, because it must not run for every transaction.
       tx.hooks.prewrite = this.hooks.prewrite
       tx.hooks.newsub = this.hooks.newsub
       for (const name of ['write', 'clear'] as const) {
@@ -320,10 +325,10 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     if (bounds.length < 2) throw new TypeError("The arguments 'start' and 'end' are required")
     if (this.status === 'opening') return this.deferAsync(async () => this.#onDisk(bounds, act))
     const { spans } = this.#opened()
-    if (spans === undefined) throw new LevelError('LEVEL_NOT_SUPPORTED', 'Nothing of a transaction is on disk')
+    if (spans === undefined) throw new LevelError('LEVEL_NOT_SUPPORTED', 'Not supported inside a transaction')
     const [start, end, options] = bounds
     const encoding = this.keyEncoding(options?.keyEncoding as Transcoder.MixedEncoding<K, Formatted, K>)
-    const bound = (key: K): Key => boundOf(this.#within.start, encoding.encode(key))
+    const bound = (key: K): Key => boundOf(this.#span.start, encoding.encode(key))
     return act(spans, { start: bound(start), end: bound(end) })
   }
 
@@ -332,37 +337,36 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     throw new LevelError('LEVEL_DATABASE_NOT_OPEN', 'Database is not open')
   }
 
-  /** `abstract-level` leaves the sublevel to us that is none of this very object's. */
+  /** `abstract-level` only adds the prefix for this object's sublevels, not for the parent's. */
   #prefixed({ key, keyEncoding, sublevel }: BatchOperation): Formatted {
     if (sublevel === undefined || sublevel === null) return key
-    if (sublevel.db === this.#parts.within) return sublevel.prefixKey(key, keyEncoding, false)
+    if (sublevel.db === this.#deps.parent) return sublevel.prefixKey(key, keyEncoding, false)
     throw foreignSublevel()
   }
 
-  /** As `get` of the sublevel, which in a transaction may be one of the database itself. */
+  /** Like `sublevel.get`, but through this object, which may be a transaction. */
   #getIn<K, V>(sublevel: Sublevel, key: K, options: AbstractGetOptions<K, V>): Promise<V | undefined> {
-    if (sublevel.db !== this && sublevel.db !== this.#parts.within) throw foreignSublevel()
+    if (sublevel.db !== this && sublevel.db !== this.#deps.parent) throw foreignSublevel()
     sublevel._assertValidKey(key)
     const encoding = sublevel.keyEncoding(options.keyEncoding)
-    const whole = sublevel.prefixKey(encoding.encode(key), encoding.format, false)
+    const fullKey = sublevel.prefixKey(encoding.encode(key), encoding.format, false)
     const encodings = { keyEncoding: encoding.format, valueEncoding: sublevel.valueEncoding<V>(options.valueEncoding) }
-    return this.get<Formatted, V>(whole, { ...options, ...encodings })
+    return this.get<Formatted, V>(fullKey, { ...options, ...encodings })
   }
 
   #keyOf(key: Formatted): Key {
-    return keyOf(this.#within.start, key)
+    return keyOf(this.#span.start, key)
   }
 
-  /** `isOwn`: nobody else changes the value. */
-  #write(key: Key, value: Uint8Array | undefined, isOwn: boolean, wishes: WriteWishes | undefined): Promise<void> {
+  /** `isOwn` means that the caller has no reference to the bytes. */
+  #write(key: Key, value: Uint8Array | undefined, isOwn: boolean, options: WriteOptions | undefined): Promise<void> {
     const store = this.#opened()
-    if (this.#order.isFree(key)) return send(store, key, value, wishes)
+    if (this.#order.isFree(key)) return writeKey(store, key, value, options)
     const kept = isOwn || value === undefined ? value : Buffer.from(value)
-    return this.#whenFree([key], () => send(store, key, kept, wishes))
+    return this.#whenFree([key], () => writeKey(store, key, kept, options))
   }
 
-  /** Writes these keys once nothing holds them that was called before. */
-  #inTurn(writes: readonly { readonly key: Key }[], write: () => Promise<Version>): Promise<Version> {
+  #afterEarlierReads(writes: readonly { readonly key: Key }[], write: () => Promise<Version>): Promise<Version> {
     if (writes.every(({ key }) => this.#order.isFree(key))) return write()
     return this.#whenFree(
       writes.map(({ key }) => key),
@@ -377,7 +381,6 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     return this.#track(written)
   }
 
-  /** Closing waits for it. */
   #track<Result>(call: Promise<Result>): Promise<Result> {
     this.#calls.add(call)
     const onEnd = (): boolean => this.#calls.delete(call)
@@ -387,7 +390,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
 
   #read<Result>(key: Key, options: SnapshotOption, resultOf: ResultOf<Result>): Promise<Result> {
     const store = this.#opened()
-    const snapshot = borrow(options, store)
+    const snapshot = borrowSnapshot(options, store)
     if (snapshot !== undefined) return snapshot.version().then((at) => getAt(store, key, at, resultOf))
     return new Promise((resolve, reject) => {
       const hold = this.#order.beginRead(key)
@@ -405,18 +408,18 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     resultOf: ResultOf<Result>,
   ): Promise<Result[]> {
     const store = this.#opened()
-    const wholes = keys.map((key) => this.#keyOf(key))
-    if (wholes.length === 1) return [await this.#read(wholes[0]!, options, resultOf)]
-    const snapshot = borrow(options, store) ?? ownSnapshot(this.#openSnapshot(coverOf(wholes)))
+    const fullKeys = keys.map((key) => this.#keyOf(key))
+    if (fullKeys.length === 1) return [await this.#read(fullKeys[0]!, options, resultOf)]
+    const snapshot = borrowSnapshot(options, store) ?? ownSnapshot(this.#openSnapshot(coveringSpan(fullKeys)))
     try {
       const at = await snapshot.version()
-      return await Promise.all(wholes.map((key) => getAt(store, key, at, resultOf)))
+      return await Promise.all(fullKeys.map((key) => getAt(store, key, at, resultOf)))
     } finally {
       await snapshot.close()
     }
   }
 
-  /** A snapshot for reads of the span: writes to it that are called later wait until it has its version. */
+  /** Later writes to the span wait until the snapshot has its version. */
   #openSnapshot({ start, end }: KeySpan): Promise<OpenSnapshot> {
     const store = this.#opened()
     const hold = this.#order.beginSpan(start, end)
@@ -431,13 +434,11 @@ type SpanArguments<K> = [start: K, end: K, options?: StartEndOptions<K>]
 
 interface ReadOptions extends SnapshotOption {
   readonly valueEncoding: Format
-  /** Is told the version of what is found. */
   readonly onVersion?: (version: Version) => void
 }
 
 interface ClearOptions {
   readonly reverse: boolean
-  /** -1: none. */
   readonly limit: number
 }
 
@@ -453,7 +454,7 @@ interface BatchKey {
   readonly sublevel?: Sublevel | null
 }
 
-/** Of an `AbstractSublevel`, whose published types do not go together with any format. */
+/** The subset of `AbstractSublevel` that we use. Its published types do not accept `Formatted`. */
 interface Sublevel {
   readonly db: unknown
   prefixKey(key: Formatted, format: Format, isLocal: boolean): Formatted
@@ -463,8 +464,6 @@ interface Sublevel {
 }
 
 type WriteEvent = readonly [name: 'write' | 'clear', what: unknown]
-
-type ResultOf<Result> = (found: VersionedValue | undefined) => Result
 
 const isFound = (found: VersionedValue | undefined): boolean => found !== undefined
 
@@ -478,46 +477,4 @@ function valueIn(format: Format, onVersion?: (version: Version) => void): Result
     onVersion?.(found.version)
     return formatValue(found.value, format)
   }
-}
-
-/** As `bytesOf`, in memory that nobody else changes. */
-function ownBytesOf(value: Formatted): Uint8Array {
-  const bytes = bytesOf(value)
-  return bytes === value ? Buffer.from(bytes) : bytes
-}
-
-function send(
-  store: DatabaseStore,
-  key: Key,
-  value: Uint8Array | undefined,
-  wishes: WriteWishes | undefined,
-): Promise<void> {
-  return new Promise((resolve, reject) => {
-    const done = (error: CordilleraError | undefined): void => {
-      if (error === undefined) resolve()
-      else reject(error)
-    }
-    if (value === undefined) store.delete(key, done, wishes)
-    else store.put(key, value, done, wishes)
-  })
-}
-
-function getAt<Result>(store: DatabaseStore, key: Key, at: Version, resultOf: ResultOf<Result>): Promise<Result> {
-  return new Promise((resolve, reject) => {
-    store.get(key, at, (error, found) => {
-      if (error === undefined) resolve(resultOf(found))
-      else reject(error)
-    })
-  })
-}
-
-/** The smallest span that holds these keys, of which there is one at least. */
-function coverOf(keys: readonly Key[]): KeySpan {
-  let first = keys[0]!
-  let last = first
-  for (const key of keys) {
-    if (key < first) first = key
-    if (key > last) last = key
-  }
-  return { start: first, end: above(last) }
 }

@@ -1,7 +1,7 @@
 import type { Key } from '@cordillera/base'
 import { boundOf, type Formatted } from './formats.js'
 
-/** What of a range `abstract-level` hands over, its bounds encoded. The narrower of two lower bounds is `gte`, if given. */
+/** Encoded range options. `gte` and `lte` take precedence over `gt` and `lt`. */
 export interface RangeBounds {
   readonly gt?: Formatted
   readonly gte?: Formatted
@@ -9,19 +9,18 @@ export interface RangeBounds {
   readonly lte?: Formatted
 }
 
-/** `[start, end)`; empty when the start is not below the end. */
+/** `[start, end)`. */
 export interface KeySpan {
   readonly start: Key
   readonly end: Key
 }
 
-/** The part of the keyspace `within` that lies in the range. */
 export function spanOf(within: KeySpan, bounds: RangeBounds): KeySpan {
   const prefix = within.start
   let { start, end } = within
   if (bounds.gte !== undefined) start = boundOf(prefix, bounds.gte)
-  else if (bounds.gt !== undefined) start = above(boundOf(prefix, bounds.gt))
-  if (bounds.lte !== undefined) end = above(boundOf(prefix, bounds.lte))
+  else if (bounds.gt !== undefined) start = keyAfter(boundOf(prefix, bounds.gt))
+  if (bounds.lte !== undefined) end = keyAfter(boundOf(prefix, bounds.lte))
   else if (bounds.lt !== undefined) end = boundOf(prefix, bounds.lt)
   return { start, end }
 }
@@ -31,6 +30,17 @@ export function isEmptySpan({ start, end }: KeySpan): boolean {
 }
 
 /** The smallest key above this one. */
-export function above(key: Key): Key {
+export function keyAfter(key: Key): Key {
   return `${key}\x00`
+}
+
+/** The smallest span that contains all keys. `keys` must not be empty. */
+export function coveringSpan(keys: readonly Key[]): KeySpan {
+  let first = keys[0]!
+  let last = first
+  for (const key of keys) {
+    if (key < first) first = key
+    if (key > last) last = key
+  }
+  return { start: first, end: keyAfter(last) }
 }

@@ -1,4 +1,4 @@
-/** The errors that `abstract-level` and `classic-level` name and do not export. */
+/** An error with a `LEVEL_*` code. `abstract-level` does not export its own class. */
 export class LevelError extends Error {
   readonly code: string
 
@@ -8,11 +8,10 @@ export class LevelError extends Error {
   }
 }
 
-/** A read was ended by its `AbortSignal`. */
 export class AbortError extends LevelError {
-  constructor(cause?: unknown) {
-    super('LEVEL_ABORTED', 'Operation has been aborted', cause)
-    // As the platform's own are called.
-    this.name = 'AbortError'
+  override name = 'AbortError'
+
+  constructor() {
+    super('LEVEL_ABORTED', 'Operation has been aborted')
   }
 }

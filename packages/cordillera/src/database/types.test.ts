@@ -2,10 +2,7 @@ import type { ClassicLevel, DatabaseOptions } from 'classic-level'
 import { expect, expectTypeOf, it } from 'vitest'
 import { connect, open } from '../index.js'
 
-/**
- * Types of keys and values come from the encodings as they do with `classic-level`. Nothing is opened: the compiler is the test
- * (`tools/tsconfig.checks.json`).
- */
+/** The compiler checks these assertions (`tools/tsconfig.checks.json`). No database is opened. */
 const encoder = {
   name: 'date',
   format: 'utf8',
@@ -17,7 +14,7 @@ const classic = <K = string, V = string>(_: DatabaseOptions<K, V>): ClassicLevel
 type Both<A, B> = { readonly same: A extends B ? (B extends A ? true : false) : false }
 const same = <A, B>(_a: () => A, _b: () => B): Both<A, B> => ({ same: true }) as Both<A, B>
 
-it('are those of classic-level, for open() and connect()', () => {
+it('open() and connect() infer the same types as classic-level', () => {
   const none = same(
     () => open('a').get('k'),
     () => classic({}).get('k'),

@@ -1,24 +1,22 @@
-import { CordilleraError, type Version } from '@cordillera/base'
+import { CordilleraError } from '@cordillera/base'
 import { TTL_MS_MAX } from '@cordillera/ranges'
-import type { WriteWishes } from './database-store.js'
+import type { WriteOptions } from './database-store.js'
 
-/**
- * What a write of a database may want besides its effect: `{ ttl, ifVersion }`, for `put`, `del`, and each operation of a batch, on the
- * database and on its sublevels. (Sublevels are `abstract-level`'s own, and hand on what they are given; so the types are added there.)
- */
+/** An option of `put`, `del` and batch operations, also on sublevels. */
 export interface WriteCondition {
   /**
-   * Write only if the newest version of the entry is this, as `getEntry` gives it; 0: only if there is no entry. Otherwise nothing is
-   * written, and the write fails with VERSION_MISMATCH, whose `details.version` is the newest one.
+   * Write only if the entry has this version (see `getEntry`). Use 0 to require that it does not
+   * exist. Otherwise fails with `VERSION_MISMATCH`, with the current version in `details.version`.
    */
   readonly ifVersion?: number | undefined
 }
 
 export interface TimeToLive {
-  /** Milliseconds, from when it is written, after which the entry is gone by itself. Left out, it stays. */
+  /** The entry expires this many milliseconds after the write. By default it never expires. */
   readonly ttl?: number | undefined
 }
 
+// Sublevels are classes of `abstract-level`, so the options must be added to its types.
 declare module 'abstract-level' {
   interface AbstractPutOptions<K, V> extends WriteCondition, TimeToLive {}
   interface AbstractDelOptions<K> extends WriteCondition {}
@@ -28,18 +26,18 @@ declare module 'abstract-level' {
   interface AbstractBatchDelOperation<TDatabase, K> extends WriteCondition {}
 }
 
-/** Undefined for a plain write. Throws BAD_REQUEST. */
-export function wishesOf({ ttl, ifVersion }: WriteCondition & TimeToLive): WriteWishes | undefined {
+/** Returns undefined for a plain write. */
+export function parseWriteOptions({ ttl, ifVersion }: WriteCondition & TimeToLive): WriteOptions | undefined {
   if (ttl === undefined && ifVersion === undefined) return undefined
-  if (ttl !== undefined && !isWhole(ttl, 1, TTL_MS_MAX)) {
-    throw new CordilleraError('BAD_REQUEST', { detail: `ttl is a whole number of milliseconds, at most ${TTL_MS_MAX}` })
+  if (ttl !== undefined && !isIntegerIn(ttl, 1, TTL_MS_MAX)) {
+    throw new CordilleraError('BAD_REQUEST', { detail: `ttl must be a whole number from 1 to ${TTL_MS_MAX} ms` })
   }
-  if (ifVersion !== undefined && !isWhole(ifVersion, 0, Number.MAX_SAFE_INTEGER)) {
-    throw new CordilleraError('BAD_REQUEST', { detail: 'ifVersion is a version, or 0' })
+  if (ifVersion !== undefined && !isIntegerIn(ifVersion, 0, Number.MAX_SAFE_INTEGER)) {
+    throw new CordilleraError('BAD_REQUEST', { detail: 'ifVersion must be a version from getEntry, or 0' })
   }
   return { ttlMs: ttl, ifVersion }
 }
 
-function isWhole(value: Version, min: number, max: number): boolean {
+function isIntegerIn(value: number, min: number, max: number): boolean {
   return Number.isSafeInteger(value) && value >= min && value <= max
 }

@@ -27,14 +27,14 @@ stateEngineContract({ describe, it, expect }, 'classic-level', async () => {
 })
 
 describe('opening a classic-level database', () => {
-  it('twice in one process is refused, and possible again after closing', async () => {
+  it('fails while this process has it open, and succeeds after closing', async () => {
     const engine = await ClassicLevelEngine.open(directory)
     await expect(ClassicLevelEngine.open(directory)).rejects.toMatchObject({ code: 'DIRECTORY_IN_USE' })
     await engine.close()
     await (await ClassicLevelEngine.open(directory)).close()
   })
 
-  it('that another process has open is refused', async () => {
+  it('fails while another process has it open', async () => {
     const holder = join(directory, 'holder.mjs')
     const classicLevel = import.meta.resolve('classic-level')
     await writeFile(
@@ -59,7 +59,7 @@ describe('opening a classic-level database', () => {
     }
   })
 
-  it('that is no directory, or damaged, is refused with the reason', async () => {
+  it('fails with the reason if the path is a file or the database is damaged', async () => {
     const file = join(directory, 'file')
     await writeFile(file, '')
     await expect(ClassicLevelEngine.open(file)).rejects.toMatchObject({ code: 'DIRECTORY_INVALID' })
@@ -74,7 +74,7 @@ describe('opening a classic-level database', () => {
   })
 })
 
-it('says what a compaction may write before it deletes anything: nothing for an empty database', async () => {
+it('estimates the extra space that a compaction needs', async () => {
   const engine = await ClassicLevelEngine.open(directory)
   expect(engine.compactionBytes()).toBe(0)
   const MIB = 1 << 20
@@ -104,7 +104,7 @@ describe('a state store on classic-level', () => {
     defer: (callback) => void setImmediate(callback),
   }
 
-  it('keeps what was flushed, serves scans over overlay and disk, and goes on after reopening', async () => {
+  it('scans across memtable and disk, and keeps its data after reopening', async () => {
     const open = async (): Promise<StateStore> =>
       StateStore.open({ engine: await ClassicLevelEngine.open(directory), clock, logger: silentLogger })
     let store = await open()

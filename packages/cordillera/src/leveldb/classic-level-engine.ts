@@ -2,35 +2,31 @@ import { Buffer } from 'node:buffer'
 import { mkdir, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { CordilleraError, type Key } from '@cordillera/base'
-import type { EngineBatch, EngineIterator, EngineSnapshot, LostKeys, StateEngine } from '@cordillera/storage'
-import { ClassicLevel, type Iterator, type OpenOptions } from 'classic-level'
+import type { EngineBatch, EngineSnapshot, LostKeys, StateEngine } from '@cordillera/storage'
+import { ClassicLevel, type OpenOptions } from 'classic-level'
+import { messageOf } from '../errors.js'
 import { awaitSpareDescriptors, hasSpareDescriptors } from '../platform/spare-descriptors.js'
-import { assertNothingLost, clearDamagedBlocks, LOST, mendTables, readLostKeys } from './repair-tables.js'
+import { assertNothingLost, clearDamagedBlocks, LOST, readLostKeys, repairTables } from './repair-tables.js'
 import { verifyTables } from './verify-tables.js'
 
 /**
- * The state database on a real disk: LevelDB, by way of `classic-level`.
+ * The state database on a real disk: LevelDB through `classic-level`. Every batch is synced.
  *
- * Keys are handed over as JavaScript strings and lie on disk as their UTF-8 encoding, which keeps the order of chars;
- * as chars are bytes here, none takes more than two. Every batch is written with `sync: true`. LevelDB's own lock
- * makes sure that one process at a time has the directory open. What LevelDB returns is not verified here: it can lose
- * and alter data silently, so its users keep checksums of what must be trusted.
+ * Keys are byte strings stored as UTF-8, which preserves their order and at most doubles their
+ * length. LevelDB does not verify reads, so `CheckedEngine` adds a checksum to every row.
  */
 export class ClassicLevelEngine implements StateEngine {
   readonly lostKeys: readonly LostKeys[]
   readonly #db: Database
-  /** Bytes written by batches since the database was opened. */
   #writtenBytes = 0
-  /** Reused by {@link get}. */
   #keyBytes = Buffer.allocUnsafeSlow(512)
 
   /**
-   * Opens the database in `directory`. Throws `DIRECTORY_IN_USE` if it is open already, here or in
-   * another process. Throws `STATE_DAMAGED` if it is damaged, or missing although `mayCreate` is
-   * false, and `DIRECTORY_INVALID` for any other reason.
+   * Verifies and opens the database, and corrects single flipped bits. With `toleratesLoss`, it
+   * also opens a database that has lost user keys; see `repair-tables.ts`.
    *
-   * Corrects single flipped bits in tables. With `toleratesLoss`, it also opens a database that has
-   * lost keys of users; see `mend-tables.ts`.
+   * Throws `DIRECTORY_IN_USE`, `DISK_FULL`, `DIRECTORY_INVALID` or `STATE_DAMAGED`. A missing
+   * database counts as damaged unless `mayCreate` is set.
    */
   static async open(
     directory: string,
@@ -41,7 +37,7 @@ export class ClassicLevelEngine implements StateEngine {
     await verifyTables(directory).catch(async (damage) => {
       // Another process may have opened the database meanwhile and compacted a table away.
       await assertUnlocked(directory)
-      await mendTables(directory, damage, toleratesLoss).finally(() => assertUnlocked(directory))
+      await repairTables(directory, damage, toleratesLoss).finally(() => assertUnlocked(directory))
       await verifyTables(directory)
     })
     const lostKeys = await readLostKeys(directory)
@@ -71,8 +67,8 @@ export class ClassicLevelEngine implements StateEngine {
   }
 
   /**
-   * The key is encoded here: `getSync` of classic-level 3.0.0, given a string, cuts a key that ends a byte short of its
-   * internal buffer in the middle of a char, and answers with the value of another key.
+   * Encodes the key itself to avoid a bug in classic-level 3.0.0. `getSync` can truncate a string
+   * key at the end of its internal buffer, and then returns the value of another key.
    */
   get(key: Key): Uint8Array | undefined {
     const lengthMax = 2 * key.length
@@ -87,9 +83,8 @@ export class ClassicLevelEngine implements StateEngine {
     return {
       iterate: ({ start, end, reverse }) => {
         const span = end === null ? { gte: start } : { gte: start, lt: end }
-        return new ClassicLevelIterator(
-          db.iterator<Key, Buffer>({ reverse, snapshot, highWaterMarkBytes: CHUNK_BYTES, ...span }),
-        )
+        const iterator = db.iterator<Key, Buffer>({ reverse, snapshot, highWaterMarkBytes: READ_AHEAD_BYTES, ...span })
+        return { next: (count) => iterator.nextv(count), close: () => iterator.close() }
       },
       close: () => snapshot.close(),
     }
@@ -146,25 +141,23 @@ const MIB = 1 << 20
 const OPTIONS = {
   keyEncoding: 'utf8',
   valueEncoding: 'buffer',
-  /** A batch lies in one buffer however large it is. */
   writeBufferSize: 32 * MIB,
   cacheSize: 64 * MIB,
   maxFileSize: 8 * MIB,
   compression: false,
 } as const
 
-/** A memtable is full above `writeBufferSize`, after a whole batch. */
+/** A memtable can exceed `writeBufferSize` by one batch. */
 const MEMTABLE_BYTES_MAX = 40 * MIB
 /**
- * LevelDB ends an output table before it overlaps more than ten tables two levels below. It adds
- * tables of the upper level only if that adds none of the lower.
+ * Upper bound for a compaction beyond level 0. LevelDB limits each table's overlap with the next
+ * level to ten tables, and adds more inputs only if the overlap does not grow.
  */
 const MERGED_BYTES_MAX = 16 * OPTIONS.maxFileSize
 
 const BYTES = { keyEncoding: 'buffer', valueEncoding: 'buffer' } as const
 const DURABLY = { sync: true } as const
-/** What an iterator reads ahead in its own thread. */
-const CHUNK_BYTES = 256 << 10
+const READ_AHEAD_BYTES = 256 << 10
 
 async function openDatabase(directory: string, options: OpenOptions): Promise<Database> {
   const db: Database = new ClassicLevel<Key, Buffer>(directory, { ...OPTIONS, ...options })
@@ -177,10 +170,7 @@ async function openDatabase(directory: string, options: OpenOptions): Promise<Da
   }
 }
 
-/**
- * LevelDB takes the lock first. Then it refuses because the database exists, and has changed
- * nothing.
- */
+/** With these options LevelDB takes the lock, and then always fails without changing data. */
 async function assertUnlocked(directory: string): Promise<void> {
   try {
     await openDatabase(directory, { createIfMissing: false, errorIfExists: true })
@@ -189,26 +179,7 @@ async function assertUnlocked(directory: string): Promise<void> {
   }
 }
 
-class ClassicLevelIterator implements EngineIterator {
-  readonly #iterator: Iterator<Database, Key, Buffer>
-
-  constructor(iterator: Iterator<Database, Key, Buffer>) {
-    this.#iterator = iterator
-  }
-
-  next(count: number): Promise<readonly (readonly [Key, Uint8Array])[]> {
-    return this.#iterator.nextv(count)
-  }
-
-  close(): Promise<void> {
-    return this.#iterator.close()
-  }
-}
-
-/**
- * From the table that LevelDB prints for people. Its columns are level, files, size in MiB
- * (rounded), …
- */
+/** Parses `leveldb.stats`, whose first columns are level, files and size in rounded MiB. */
 function levelBytes(stats: string): number[] {
   const levels = [0, 0, 0, 0, 0, 0, 0]
   for (const [, level, files, size] of stats.matchAll(/^ +(\d) +(\d+) +(\d+) /gm)) {
@@ -224,7 +195,7 @@ function openFailure(directory: string, error: unknown): CordilleraError {
     const detail = `another process has the state database in ${directory} open`
     return new CordilleraError('DIRECTORY_IN_USE', { detail, details, cause })
   }
-  const why = cause instanceof Error ? cause.message : String(cause)
+  const why = messageOf(cause)
   // LevelDB has no error code for this, only a message.
   if (why.includes('No space left on device')) {
     const detail = `the disk is too full to open the state database in ${directory}; free some space and start again`
@@ -234,7 +205,7 @@ function openFailure(directory: string, error: unknown): CordilleraError {
   return new CordilleraError(isDamage(why) ? 'STATE_DAMAGED' : 'DIRECTORY_INVALID', { detail, details, cause })
 }
 
-/** Messages of LevelDB. `classic-level` has one code for all errors of the platform. */
+/** Matches LevelDB's messages, because `classic-level` has one code for all I/O errors. */
 function isDamage(why: string): boolean {
   return /^Corruption: |create_if_missing is false|(?<!LOCK): (?:No such file|Is a directory|Not a directory|Invalid arg)/.test(
     why,

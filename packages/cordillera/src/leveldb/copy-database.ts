@@ -2,12 +2,9 @@ import { constants } from 'node:fs'
 import { copyFile, link, mkdir, readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 
-/**
- * Copies a damaged state database that nobody has open. LevelDB never changes a finished table, so
- * a link is enough for tables.
- */
+/** Backs up a closed database before a repair. Tables are immutable, so hard links suffice. */
 export async function copyDatabase(directory: string): Promise<void> {
-  const copy = `${directory}.damaged-${new Date().toISOString().replaceAll(/[:.]/g, '-')}`
+  const copy = backupPath(directory)
   await mkdir(copy, { recursive: true })
   for (const entry of await readdir(directory, { withFileTypes: true })) {
     if (!entry.isFile() || entry.name === 'LOCK') continue
@@ -16,4 +13,8 @@ export async function copyDatabase(directory: string): Promise<void> {
     if (entry.name.endsWith('.ldb')) await link(source, target).catch(copyIt)
     else await copyIt()
   }
+}
+
+export function backupPath(directory: string): string {
+  return `${directory}.damaged-${new Date().toISOString().replaceAll(/[:.]/g, '-')}`
 }

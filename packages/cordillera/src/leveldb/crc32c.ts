@@ -1,21 +1,9 @@
-/**
- * CRC-32C, the checksum of LevelDB's files. Eight bytes per step give 1.3 GB/s, more than most
- * disks can read.
- */
+/** CRC-32C, the checksum of LevelDB's files. Slicing by 8 reaches 1.3 GB/s. */
 const POLYNOMIAL = 0x82f63b78
 
 /** Table `n` has the checksums of a byte followed by `n` zeros. */
-const tables = makeTables()
-const [T0, T1, T2, T3, T4, T5, T6, T7] = tables as unknown as readonly [
-  Uint32Array,
-  Uint32Array,
-  Uint32Array,
-  Uint32Array,
-  Uint32Array,
-  Uint32Array,
-  Uint32Array,
-  Uint32Array,
-]
+const [T0, T1, T2, T3, T4, T5, T6, T7] = makeTables() as [Table, Table, Table, Table, Table, Table, Table, Table]
+type Table = Uint32Array
 
 export function crc32c(bytes: Uint8Array): number {
   let crc = -1
@@ -37,8 +25,8 @@ export function crc32c(bytes: Uint8Array): number {
 }
 
 /**
- * The one bit in `length` bytes that changes their checksum by `difference` when it is flipped,
- * counted from the lowest bit of the first byte. Undefined if more than one bit is wrong.
+ * Finds the bit whose flip changes the checksum of `length` bytes by `difference`. Bit 0 is the
+ * lowest bit of the first byte. Returns undefined if no single bit explains the difference.
  */
 export function findFlippedBit(length: number, difference: number): number | undefined {
   const changes = Uint32Array.from({ length: 8 }, (_, bit) => T0[1 << bit]!)

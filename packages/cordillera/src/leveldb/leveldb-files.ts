@@ -2,12 +2,8 @@ import { Buffer } from 'node:buffer'
 import { ByteReader, CordilleraError } from '@cordillera/base'
 import { crc32c, findFlippedBit } from './crc32c.js'
 
-/**
- * Reads LevelDB's files to verify them, because LevelDB 1.20 does not verify its tables. See
- * `doc/table_format.md` and `doc/log_format.md` in its repository.
- */
+/** Parses LevelDB's files. See `doc/table_format.md` and `doc/log_format.md` in its repository. */
 
-/** A table that the database needs. */
 export interface TableFile {
   readonly number: number
   readonly bytes: number
@@ -17,7 +13,7 @@ export interface TableFile {
   readonly lastKey: Buffer
 }
 
-/** A span of user keys, as bytes; both ends inclusive. */
+/** An inclusive span of keys. An undefined bound is unknown. */
 export interface KeyBytes {
   readonly first: Buffer | undefined
   readonly last: Buffer | undefined
@@ -31,11 +27,8 @@ const TABLE_MAGIC = Buffer.from('57fb808b247547db', 'hex')
 /** Length of the sequence number and type that follow a user key. */
 const KEY_TRAILER_BYTES = 8
 
-/**
- * The records of a `MANIFEST` or a `.log` file, up to the first incomplete one. A crash leaves such
- * an end. LevelDB reports any other damage itself.
- */
-export function* readLogRecords(file: Buffer): Generator<Buffer> {
+/** Stops at the first invalid record, such as a torn tail. LevelDB reports other damage itself. */
+function* readLogRecords(file: Buffer): Generator<Buffer> {
   let parts: Buffer[] = []
   let at = 0
   while (at + LOG_HEADER_BYTES <= file.length) {
@@ -80,7 +73,7 @@ export function readManifest(file: Buffer): { readonly logNumber: number; readon
         const firstKey = reader.bytes().subarray(0, -KEY_TRAILER_BYTES)
         const lastKey = reader.bytes().subarray(0, -KEY_TRAILER_BYTES)
         tables.set(number, { number, bytes, level, firstKey, lastKey })
-      } else throw corrupt(`it has a field ${tag}`)
+      } else throw corrupt(`unknown manifest tag ${tag}`)
     }
   }
   return { logNumber, tables: [...tables.values()] }
@@ -88,7 +81,7 @@ export function readManifest(file: Buffer): { readonly logNumber: number; readon
 
 /** The key spans of a table's damaged blocks, or the span of all keys if they are unknown. */
 export function findDamagedBlocks(file: Buffer): readonly KeyBytes[] {
-  return inspectBlocks(file, (offset, bytes) => isBlockWhole(file, offset, bytes))
+  return inspectBlocks(file, (offset, bytes) => isBlockIntact(file, offset, bytes))
 }
 
 /**
@@ -96,25 +89,25 @@ export function findDamagedBlocks(file: Buffer): readonly KeyBytes[] {
  * and a block of rows with more damage is emptied. Returns the key spans of lost rows, or the span
  * of all keys if the table cannot be repaired.
  */
-export function mendTable(file: Buffer): readonly KeyBytes[] {
+export function repairTable(file: Buffer): readonly KeyBytes[] {
   return inspectBlocks(file, (offset, bytes) => {
-    if (isBlockWhole(file, offset, bytes) || tryFlipBack(file, offset, bytes)) return true
+    if (isBlockIntact(file, offset, bytes) || tryCorrectBit(file, offset, bytes)) return true
     if (offset + bytes + BLOCK_TRAILER_BYTES <= file.length) emptyBlock(file, offset, bytes)
     return false
   })
 }
 
-function inspectBlocks(file: Buffer, isWhole: (offset: number, bytes: number) => boolean): readonly KeyBytes[] {
+function inspectBlocks(file: Buffer, isIntact: (offset: number, bytes: number) => boolean): readonly KeyBytes[] {
   const damaged: KeyBytes[] = []
   const readBlock = (handle: ByteReader): Buffer => {
     const [offset, bytes] = [handle.varint(), handle.varint()]
-    if (!isWhole(offset, bytes)) throw corrupt('a block is damaged')
+    if (!isIntact(offset, bytes)) throw corrupt('a block is damaged')
     if (file[offset + bytes] !== 0) throw corrupt('an index is compressed')
     return file.subarray(offset, offset + bytes)
   }
   try {
     const footer = file.subarray(file.length - FOOTER_BYTES)
-    if (file.length < FOOTER_BYTES || !footer.subarray(-8).equals(TABLE_MAGIC)) throw corrupt('it has no footer')
+    if (file.length < FOOTER_BYTES || !footer.subarray(-8).equals(TABLE_MAGIC)) throw corrupt('the table has no footer')
     const handles = new ByteReader(footer)
     // This is the Bloom filter.
     for (const { value } of readBlockEntries(readBlock(handles))) readBlock(new ByteReader(value))
@@ -122,7 +115,7 @@ function inspectBlocks(file: Buffer, isWhole: (offset: number, bytes: number) =>
     for (const { key, value } of readBlockEntries(readBlock(handles))) {
       const last = key.subarray(0, -KEY_TRAILER_BYTES)
       const handle = new ByteReader(value)
-      if (!isWhole(handle.varint(), handle.varint())) damaged.push({ first, last })
+      if (!isIntact(handle.varint(), handle.varint())) damaged.push({ first, last })
       first = last
     }
   } catch (error) {
@@ -132,14 +125,14 @@ function inspectBlocks(file: Buffer, isWhole: (offset: number, bytes: number) =>
   return damaged
 }
 
-function isBlockWhole(file: Buffer, offset: number, bytes: number): boolean {
+function isBlockIntact(file: Buffer, offset: number, bytes: number): boolean {
   const end = offset + bytes
   if (end + BLOCK_TRAILER_BYTES > file.length) return false
   return unmask(file.readUInt32LE(end + 1)) === crc32c(file.subarray(offset, end + 1))
 }
 
 /** Corrects one flipped bit, in the block or in its checksum. */
-function tryFlipBack(file: Buffer, offset: number, bytes: number): boolean {
+function tryCorrectBit(file: Buffer, offset: number, bytes: number): boolean {
   const end = offset + bytes
   if (end + BLOCK_TRAILER_BYTES > file.length) return false
   const block = file.subarray(offset, end + 1)
@@ -154,7 +147,7 @@ function tryFlipBack(file: Buffer, offset: number, bytes: number): boolean {
   return bit !== undefined
 }
 
-/** The last four bytes of a block are its number of restart points: zero. */
+/** All zeros is a valid block: it has no restart points. */
 function emptyBlock(file: Buffer, offset: number, bytes: number): void {
   const end = offset + bytes
   file.fill(0, offset, end + 1)

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it } from 'vitest'
 import { ClassicLevelEngine } from './classic-level-engine.js'
 import { crc32c } from './crc32c.js'
-import { findDamagedBlocks, mendTable } from './leveldb-files.js'
+import { findDamagedBlocks, repairTable } from './leveldb-files.js'
 
 let root: string
 let directory: string
@@ -16,7 +16,7 @@ beforeEach(async () => {
 })
 afterEach(() => rm(root, { recursive: true, force: true }))
 
-/** A database whose only table has some blocks. */
+/** Creates a database with one table of several blocks, and returns the table's path. */
 async function writeTable(): Promise<string> {
   const engine = await ClassicLevelEngine.open(directory)
   const batch = engine.batch()
@@ -30,7 +30,7 @@ async function writeTable(): Promise<string> {
   return join(directory, name!)
 }
 
-it('knows CRC-32C', () => {
+it('computes the CRC-32C test vectors', () => {
   expect(crc32c(Buffer.from('123456789'))).toBe(0xe3069283)
   expect(crc32c(Buffer.alloc(32))).toBe(0x8a9136aa)
 })
@@ -41,7 +41,7 @@ it('finds a flipped bit anywhere in a table, and names the affected keys', async
   const handles = 48 - 8
   for (let at = 0; at < file.length; at++) {
     file[at]! ^= 4
-    // The handles in the footer are followed by padding, which nobody reads.
+    // The footer has unused padding after its handles.
     const isFound = findDamagedBlocks(file).length > 0
     if (!isFound) expect(at).toBeGreaterThan(file.length - 8 - handles + 4)
     file[at]! ^= 4
@@ -57,13 +57,13 @@ it('refuses a database with a table that is damaged, cut off or missing', async 
   const path = await writeTable()
   const file = await readFile(path)
   const overwritten = Buffer.from(file).fill(0xff, 100, 110)
-  for (const [spoilt, why] of [
+  for (const [corrupted, why] of [
     [overwritten, /damaged: keys from "key 000" to "key/],
     [file.subarray(0, 1000), /has 1000 bytes instead of/],
     [undefined, /missing/],
   ] as const) {
-    if (spoilt === undefined) await rm(path)
-    else await writeFile(path, spoilt)
+    if (corrupted === undefined) await rm(path)
+    else await writeFile(path, corrupted)
     const opening = ClassicLevelEngine.open(directory)
     await expect(opening).rejects.toMatchObject({ code: 'STATE_DAMAGED' })
     await expect(opening).rejects.toThrow(why)
@@ -75,10 +75,10 @@ it('corrects any single flipped bit of a block', async () => {
   const file = await readFile(path)
   const footerBytes = 48
   for (let at = 0; at < file.length - footerBytes; at += 37) {
-    const spoilt = Buffer.from(file)
-    spoilt[at]! ^= 1 << (at & 7)
-    expect(mendTable(spoilt)).toEqual([])
-    expect(spoilt.equals(file)).toBe(true)
+    const corrupted = Buffer.from(file)
+    corrupted[at]! ^= 1 << (at & 7)
+    expect(repairTable(corrupted)).toEqual([])
+    expect(corrupted.equals(file)).toBe(true)
   }
 })
 
@@ -111,7 +111,7 @@ it('refuses an older copy of the manifest, before LevelDB deletes the tables tha
   await writeTable()
   await writeFile(manifest, older)
   await writeFile(join(directory, 'CURRENT'), current)
-  await expect(ClassicLevelEngine.open(directory)).rejects.toThrow(/is older than the others/)
+  await expect(ClassicLevelEngine.open(directory)).rejects.toThrow(/is older than the tables/)
 })
 
 it('repairs a database with any sector of a table zeroed', async () => {
@@ -119,7 +119,7 @@ it('repairs a database with any sector of a table zeroed', async () => {
   const file = await readFile(path)
   for (let at = 0; at < file.length; at += 1024) {
     await writeFile(path, Buffer.from(file).fill(0, at, Math.min(at + 512, file.length)))
-    // LevelDB would end the process for some of them.
+    // Some of these tables would crash LevelDB's own repair.
     const engine = await ClassicLevelEngine.repair(directory, async () => {})
     const iterator = engine.snapshot().iterate({ start: '', end: null, reverse: false })
     for (const [key, value] of await iterator.next(1000)) {
@@ -134,7 +134,7 @@ it('remembers which keys a damaged block had, and no others', async () => {
   const keyOf = (n: number): string => `d\x01${n < 100 ? '\x7f' : '\x80'}${String(n).padStart(3, '0')}`
   const first = await ClassicLevelEngine.open(directory)
   const batch = first.batch()
-  // A large value ends its block: the next one begins with the other char.
+  // The large value ends its block, which puts a block boundary between 0x7f and 0x80.
   for (let n = 0; n < 200; n++) batch.put(keyOf(n), Buffer.alloc(n === 99 ? 5000 : 500, n))
   await batch.write()
   await first.close()

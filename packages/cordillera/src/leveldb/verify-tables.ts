@@ -27,7 +27,6 @@ export async function verifyTables(directory: string): Promise<void> {
   }
 }
 
-/** Throws `STATE_DAMAGED`. */
 function verifyTable({ number, bytes, firstKey }: TableFile, file: Buffer | undefined): void {
   const name = nameOf(number)
   if (file === undefined) throw damaged(name, 'is missing or cannot be read')
@@ -43,13 +42,13 @@ export function describeSpan({ first, last }: LostKeys): string {
   return `keys from ${describeKey(first)} to ${describeKey(last)}`
 }
 
-/** Keys of data begin with a tag and their keyspace; see `engine-keys.ts` in `state`. */
+/** See `engine-keys.ts` in `storage` for the key layout. */
 function describeKey(engineKey: string): string {
   const found = engineKey.startsWith('d') ? splitKeyspace(engineKey.slice(1)) : undefined
   return found === undefined ? JSON.stringify(engineKey) : `${JSON.stringify(found.key)} of keyspace ${found.keyspace}`
 }
 
-/** Empty if LevelDB will not find any tables either. It then reports why. */
+/** Returns no tables if the manifest is unreadable. LevelDB reports that when it opens. */
 export async function listTables(directory: string): Promise<readonly TableFile[]> {
   const name = (await tryReadFile(join(directory, 'CURRENT')))?.toString().trim() ?? ''
   if (name === '') return []
@@ -61,7 +60,7 @@ export async function listTables(directory: string): Promise<readonly TableFile[
   const isUnknown = (file: string): boolean => file.endsWith('.ldb') && !known.has(file)
   // LevelDB would delete tables that an older copy of the manifest does not name.
   if (logNumber > 0 && !files.includes(nameOf(logNumber, 'log')) && files.some(isUnknown)) {
-    throw damaged(name, 'is older than the others')
+    throw damaged(name, 'is older than the tables')
   }
   return tables
 }
@@ -83,7 +82,7 @@ async function tryReadFile(path: string): Promise<Buffer | undefined> {
     try {
       return await readFile(path)
     } catch (error) {
-      // A file that cannot be opened for want of descriptors is not damaged.
+      // Running out of descriptors is not damage.
       if (!isOutOfDescriptors(error)) return undefined
       await awaitSpareDescriptors()
     }

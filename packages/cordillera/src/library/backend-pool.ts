@@ -1,58 +1,54 @@
-import type { EmbeddedNode } from './standalone-node.js'
+import type { Backend } from './backend.js'
 
-/**
- * Nodes, or clients, that databases of this process share, by name: the first user starts one, the last to leave stops it, and who
- * comes while that is going on waits for a new one.
- */
-interface SharedNode {
+interface PoolEntry {
   users: number
-  readonly starting: Promise<EmbeddedNode>
+  readonly starting: Promise<Backend>
   stopping: Promise<void> | undefined
 }
 
-export interface UsedNode {
-  readonly embedded: EmbeddedNode
-  /** Once. */
+export interface BackendHandle {
+  readonly backend: Backend
+  /** Call exactly once. */
   release(): Promise<void>
 }
 
-export class NodesInUse {
-  readonly #nodes = new Map<string, SharedNode>()
+/** Reference-counted backends. The first user starts one, and the last user stops it. */
+export class BackendPool {
+  readonly #entries = new Map<string, PoolEntry>()
 
   has(name: string): boolean {
-    return this.#nodes.has(name)
+    return this.#entries.has(name)
   }
 
-  /** Rejects as `start` does. */
-  async use(name: string, start: () => Promise<EmbeddedNode>): Promise<UsedNode> {
-    const shared = await this.#findOrStart(name, start)
+  async use(name: string, start: () => Promise<Backend>): Promise<BackendHandle> {
+    const entry = await this.#findOrStart(name, start)
     try {
-      return { embedded: await shared.starting, release: () => this.#release(name, shared) }
+      return { backend: await entry.starting, release: () => this.#release(name, entry) }
     } catch (error) {
-      // Whoever comes now may have begun another one already.
-      if (this.#nodes.get(name) === shared) this.#nodes.delete(name)
+      // Another caller may already have started a replacement.
+      if (this.#entries.get(name) === entry) this.#entries.delete(name)
       throw error
     }
   }
 
-  async #findOrStart(name: string, start: () => Promise<EmbeddedNode>): Promise<SharedNode> {
-    let shared = this.#nodes.get(name)
-    while (shared?.stopping !== undefined) {
-      await shared.stopping.catch(() => {})
-      shared = this.#nodes.get(name)
+  async #findOrStart(name: string, start: () => Promise<Backend>): Promise<PoolEntry> {
+    let entry = this.#entries.get(name)
+    while (entry?.stopping !== undefined) {
+      await entry.stopping.catch(() => {})
+      entry = this.#entries.get(name)
     }
-    if (shared === undefined) {
-      shared = { users: 0, starting: start(), stopping: undefined }
-      this.#nodes.set(name, shared)
+    if (entry === undefined) {
+      entry = { users: 0, starting: start(), stopping: undefined }
+      this.#entries.set(name, entry)
     }
-    shared.users++
-    return shared
+    entry.users++
+    return entry
   }
 
-  async #release(name: string, shared: SharedNode): Promise<void> {
-    if (--shared.users > 0) return
-    // Known in the same turn: who comes from now on waits for it.
-    shared.stopping = shared.starting.then(({ stop }) => stop()).finally(() => this.#nodes.delete(name))
-    await shared.stopping
+  async #release(name: string, entry: PoolEntry): Promise<void> {
+    if (--entry.users > 0) return
+    // Set synchronously, so that the next user waits for the stop.
+    entry.stopping = entry.starting.then(({ stop }) => stop()).finally(() => this.#entries.delete(name))
+    await entry.stopping
   }
 }

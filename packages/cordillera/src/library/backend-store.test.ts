@@ -1,9 +1,9 @@
 import { expect, it } from 'vitest'
-import { NodeStore } from './backend-store.js'
+import type { Backend } from './backend.js'
+import { BackendStore } from './backend-store.js'
 import { OperationWindow } from './operation-window.js'
-import type { EmbeddedNode } from './standalone-node.js'
 
-it('writes what a value was when it was put, though it waits for its turn and the memory is used again', () => {
+it('copies the value of a queued put, so that the caller can reuse its buffer', () => {
   const written: string[] = []
   const answers: (() => void)[] = []
   const put = (_key: string, value: Uint8Array, _deadlineMs: number, done: () => void): void => {
@@ -11,8 +11,13 @@ it('writes what a value was when it was put, though it waits for its turn and th
     answers.push(done)
   }
   const window = new OperationWindow({ operationsMax: 1, bytesMax: 100, onBusy: () => {}, onIdle: () => {} })
-  const embedded = { node: { router: { put } }, clock: { now: () => 0 }, window } as unknown as EmbeddedNode
-  const store = new NodeStore(embedded, async () => {})
+  const backend = {
+    node: { router: { put } },
+    clock: { now: () => 0 },
+    window,
+    failure: () => undefined,
+  } as unknown as Backend
+  const store = new BackendStore(backend, async () => {})
   const value = Buffer.alloc(1)
   for (const letter of 'abc') {
     value.write(letter)

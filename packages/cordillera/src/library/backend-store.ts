@@ -9,40 +9,38 @@ import type {
   StoredSpans,
   WriteDone,
   WriteOperation,
-  WriteWishes,
+  WriteOptions,
 } from '../database/database-store.js'
 import type { KeySpan } from '../database/key-span.js'
-import type { EmbeddedNode } from './standalone-node.js'
+import type { Backend } from './backend.js'
 
-/** No operation takes longer, except that it may first wait for its turn: then it is UNAVAILABLE or OUTCOME_UNKNOWN. */
+/** Excludes the time that an operation waits in the window's queue. */
 const TIMEOUT_MS = 30_000
 
-/** What a database stands on, by a node in this process. Everything passes the node's window. */
-export class NodeStore implements DatabaseStore {
+/** Sends a database's operations through the backend's window to its router. */
+export class BackendStore implements DatabaseStore {
   readonly source: object
   readonly spans: StoredSpans = {
-    approximateBytes: (span) => this.#run(0, () => this.#embedded.spans.approximateBytes(span, this.#deadlineMs())),
-    compact: (span) => this.#run(0, () => this.#embedded.spans.compact(span)),
+    approximateBytes: (span) => this.#run(0, () => this.#backend.spans.approximateBytes(span, this.#deadlineMs())),
+    compact: (span) => this.#run(0, () => this.#backend.spans.compact(span)),
   }
   readonly transactions: TransactionHost = {
     openSnapshot: () => this.openSnapshot(),
     get: (key, at) => this.#getAt(key, at),
     scan: (plan) => this.scan(plan),
     commit: (change) => this.#commit(change),
-    // An operation like any other: the process must not end while nothing else is under way.
-    backOff: (tries, sinceMs) => this.#run(0, () => this.#embedded.node.router.transactions.backOff(tries, sinceMs)),
-    now: () => this.#embedded.clock.now(),
+    // Counts as an operation, so that the process stays alive between two attempts.
+    backOff: (tries, sinceMs) => this.#run(0, () => this.#backend.node.router.transactions.backOff(tries, sinceMs)),
+    now: () => this.#backend.clock.now(),
   }
-  readonly #embedded: EmbeddedNode
+  readonly #backend: Backend
   readonly #release: () => Promise<void>
-  /** Operations that were begun here and are not answered. */
-  #open = 0
+  #pending = 0
   #onIdle: (() => void) | undefined
 
-  /** `release` gives the node back. */
-  constructor(embedded: EmbeddedNode, release: () => Promise<void>) {
-    this.#embedded = embedded
-    this.source = embedded
+  constructor(backend: Backend, release: () => Promise<void>) {
+    this.#backend = backend
+    this.source = backend
     this.#release = release
   }
 
@@ -55,27 +53,27 @@ export class NodeStore implements DatabaseStore {
       return
     }
     this.#begin(key.length, (end) => {
-      this.#embedded.node.router.get(key, this.#deadlineMs(), (error, found) => {
-        done(this.#worded(error), found)
+      this.#backend.node.router.get(key, this.#deadlineMs(), (error, found) => {
+        done(this.#withReason(error), found)
         end()
       })
     })
   }
 
-  put(key: Key, value: Uint8Array, done: WriteDone, wishes?: WriteWishes): void {
+  put(key: Key, value: Uint8Array, done: WriteDone, options?: WriteOptions): void {
     let kept = value
     const hasStarted = this.#begin(key.length + value.length, (end) => {
       const onWritten = this.#written(done, end)
-      this.#embedded.node.router.put(key, kept, this.#deadlineMs(), onWritten, wishes && guardedBy(wishes).guard)
+      this.#backend.node.router.put(key, kept, this.#deadlineMs(), onWritten, options && guardedBy(options).guard)
     })
-    // The value is the caller's again as soon as this returns.
+    // The caller may reuse its buffer while the write is queued.
     if (!hasStarted) kept = Buffer.from(value)
   }
 
-  delete(key: Key, done: WriteDone, wishes?: WriteWishes): void {
+  delete(key: Key, done: WriteDone, options?: WriteOptions): void {
     this.#begin(key.length, (end) => {
       const onWritten = this.#written(done, end)
-      this.#embedded.node.router.delete(key, this.#deadlineMs(), onWritten, wishes && guardedBy(wishes).guard)
+      this.#backend.node.router.delete(key, this.#deadlineMs(), onWritten, options && guardedBy(options).guard)
     })
   }
 
@@ -86,36 +84,34 @@ export class NodeStore implements DatabaseStore {
       if (value === undefined) return { kind: 'delete', key, ...guardedBy({ ifVersion }) }
       return { kind: 'put', key, value, ...guardedBy({ ifVersion, ttlMs }) }
     })
-    return this.#run(bytes, () => this.#embedded.node.router.transactions.write(mutations, this.#deadlineMs()))
+    return this.#run(bytes, () => this.#backend.node.router.transactions.write(mutations, this.#deadlineMs()))
   }
 
-  cut({ start, end }: KeySpan): KeySpan[] {
-    const borders = Array.from(this.#embedded.node.router.descriptors(), (range) => range.start)
-    const starts = [start, ...borders.filter((border) => border > start && border < end)]
+  splitByRange({ start, end }: KeySpan): KeySpan[] {
+    const boundaries = Array.from(this.#backend.node.router.descriptors(), (range) => range.start)
+    const starts = [start, ...boundaries.filter((boundary) => boundary > start && boundary < end)]
     return starts.map((from, i) => ({ start: from, end: starts[i + 1] ?? end }))
   }
 
   scan(plan: ScanPlan): Promise<ScanPage> {
-    return this.#run(0, () => this.#embedded.node.router.scan(plan, this.#deadlineMs()))
+    return this.#run(0, () => this.#backend.node.router.scan(plan, this.#deadlineMs()))
   }
 
   openSnapshot(): Promise<OpenSnapshot> {
-    const { snapshots } = this.#embedded.node
-    return this.#run(
-      0,
-      () =>
-        new Promise((resolve, reject) => {
-          snapshots.open(0, this.#deadlineMs(), (error, version) => {
-            if (error !== undefined) reject(error)
-            else resolve({ version, close: () => snapshots.close(version, false) })
-          })
-        }),
-    )
+    const { snapshots } = this.#backend.node
+    const open = () =>
+      new Promise<OpenSnapshot>((resolve, reject) => {
+        snapshots.open(0, this.#deadlineMs(), (error, version) => {
+          if (error !== undefined) reject(error)
+          else resolve({ version, close: () => snapshots.close(version, false) })
+        })
+      })
+    return this.#run(0, open)
   }
 
   async close(): Promise<void> {
-    // What ends may begin something that waited for it.
-    while (this.#open > 0) {
+    // An operation that completes may start another one.
+    while (this.#pending > 0) {
       await new Promise<void>((resolve) => {
         this.#onIdle = resolve
       })
@@ -125,7 +121,7 @@ export class NodeStore implements DatabaseStore {
 
   #written(done: WriteDone, end: () => void): WriteDone {
     return (error) => {
-      done(this.#worded(error))
+      done(this.#withReason(error))
       end()
     }
   }
@@ -135,45 +131,45 @@ export class NodeStore implements DatabaseStore {
     for (const mutation of change.mutations) {
       bytes += mutation.key.length + (mutation.kind === 'put' ? mutation.value.length : 0)
     }
-    return this.#run(bytes, () => this.#embedded.node.router.transactions.commit(change, this.#deadlineMs()))
+    return this.#run(bytes, () => this.#backend.node.router.transactions.commit(change, this.#deadlineMs()))
   }
 
   #getAt(key: Key, at: Version): Promise<VersionedValue | undefined> {
-    return this.#run(key.length, () => this.#embedded.node.router.getAt(key, at, this.#deadlineMs()))
+    return this.#run(key.length, () => this.#backend.node.router.getAt(key, at, this.#deadlineMs()))
   }
 
   #run<Result>(bytes: number, action: () => Promise<Result>): Promise<Result> {
-    const { failure } = this.#embedded
+    const failure = this.#backend.failure()
     if (failure !== undefined) return Promise.reject(stopped(failure))
     return new Promise((resolve, reject) => {
       this.#begin(bytes, (end) => {
         action()
-          .then(resolve, (error) => reject(this.#worded(error)))
+          .then(resolve, (error) => reject(this.#withReason(error)))
           .finally(end)
       })
     })
   }
 
-  /** Whether it has started within the call. */
+  /** Returns false if the operation was queued. */
   #begin(bytes: number, start: (end: () => void) => void): boolean {
-    const { window } = this.#embedded
-    this.#open++
+    const { window } = this.#backend
+    this.#pending++
     return window.enter(bytes, () =>
       start(() => {
-        this.#open--
+        this.#pending--
         window.leave(bytes)
-        if (this.#open === 0) this.#onIdle?.()
+        if (this.#pending === 0) this.#onIdle?.()
       }),
     )
   }
 
   #deadlineMs(): number {
-    return this.#embedded.clock.now() + TIMEOUT_MS
+    return this.#backend.clock.now() + TIMEOUT_MS
   }
 
-  /** A node that has stopped says why. */
-  #worded<Failure extends CordilleraError | undefined>(error: Failure): Failure | CordilleraError {
-    const { failure } = this.#embedded
+  /** Adds the reason to a `CLOSED` error if the backend has failed. */
+  #withReason<Failure extends CordilleraError | undefined>(error: Failure): Failure | CordilleraError {
+    const failure = this.#backend.failure()
     if (error === undefined || failure === undefined || error.code !== 'CLOSED') return error
     return stopped(failure)
   }

@@ -4,14 +4,14 @@ import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { useNode } from './local-nodes.js'
 
-it('who comes in the turn in which the last user leaves gets a node that lives', async () => {
+it('starts a new node for a user that arrives while the old one stops', async () => {
   const location = await mkdtemp(join(tmpdir(), 'cordillera-nodes-'))
   try {
     const first = await useNode(location, true)
     const leaving = first.release()
     const second = await useNode(location, true)
     await leaving
-    const { node, clock } = second.embedded
+    const { node, clock } = second.backend
     const error = await new Promise((resolve) => node.router.get('a\x00k', clock.now() + 5_000, resolve))
     expect(error).toBeUndefined()
     await second.release()
@@ -26,7 +26,7 @@ it('shares one node between a directory and a symbolic link to it', async () => 
     await symlink(root, join(root, 'link'))
     const first = await useNode(join(root, 'link', 'data'), true)
     const second = await useNode(join(root, 'data'), true)
-    expect(second.embedded === first.embedded).toBe(true)
+    expect(second.backend === first.backend).toBe(true)
     await first.release()
     await second.release()
   } finally {

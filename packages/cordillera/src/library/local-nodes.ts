@@ -3,41 +3,31 @@ import { basename, dirname, join, resolve } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
 import { LevelError } from '../database/level-error.js'
 import { DataDirectory } from '../startup/data-directory.js'
-import { NodesInUse, type UsedNode } from './backend-pool.js'
-import { type EmbeddedNode, startEmbeddedNode } from './standalone-node.js'
+import type { Backend } from './backend.js'
+import { type BackendHandle, BackendPool } from './backend-pool.js'
+import { startStandaloneNode } from './standalone-node.js'
 
-/**
- * The nodes of this process, by location: databases that are opened on one location share its node, which stops with the
- * last of them. One of a process, because the directory's lock is.
- */
-const nodes = new NodesInUse()
+/** Databases at the same location share one node, because only one can lock the directory. */
+const nodes = new BackendPool()
 
-/**
- * `start` is for the first user alone. Throws an error with the code LEVEL_LOCKED when another process has the directory, and what
- * the start of a node throws.
- */
+/** Like `classic-level`, throws `LEVEL_LOCKED` if another process has the directory open. */
 export async function useNode(
   location: string,
   createIfMissing: boolean,
-  start: (path: string) => Promise<EmbeddedNode> = startEmbeddedNode,
-): Promise<UsedNode> {
+  start: (path: string) => Promise<Backend> = startStandaloneNode,
+): Promise<BackendHandle> {
   const path = realPath(resolve(location))
   if (!createIfMissing && !nodes.has(path) && !(await DataDirectory.exists(path))) throw missing(location)
   try {
     return await nodes.use(path, () => start(path))
   } catch (error) {
-    throw lockedOr(error)
+    if (!(error instanceof CordilleraError) || error.code !== 'DIRECTORY_IN_USE') throw error
+    throw new LevelError('LEVEL_LOCKED', error.message, error)
   }
 }
 
 export function missing(what: string): LevelError {
   return new LevelError('LEVEL_MISSING', `${what} does not exist (createIfMissing is false)`)
-}
-
-/** As `classic-level` says it. */
-function lockedOr(error: unknown): unknown {
-  if (!(error instanceof CordilleraError) || error.code !== 'DIRECTORY_IN_USE') return error
-  return new LevelError('LEVEL_LOCKED', error.message, error)
 }
 
 /**

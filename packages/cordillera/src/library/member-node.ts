@@ -4,77 +4,67 @@ import { settingNames, startSettings } from '../config/setting-values.js'
 import { resolveSettings } from '../config/settings.js'
 import { type StartConfig, startConfigOf } from '../config/start-config.js'
 import { createPinoLogger } from '../platform/pino-logger.js'
-import { SystemClock } from '../platform/system-clock.js'
 import { startNode } from '../startup/start.js'
-import { type EmbeddedNode, newWindow } from './standalone-node.js'
+import { type Backend, embedNode } from './backend.js'
 
 /**
- * What makes the node of a location a member of a cluster: one of these is enough. They mean what the flags of `cordillera start`
- * mean, and have their defaults, except that nothing is logged without a `logLevel`. Addresses are `host:port`.
+ * Any of these options, except `acceptDamage`, makes the node listen as a member of a cluster. They
+ * match the flags of `cordillera start`. Addresses are `host:port`.
  */
 export interface MemberOptions {
-  /** Where other nodes, and clients, are listened to. */
+  /** Address to listen on for other nodes and clients. Defaults to `127.0.0.1:7100`. */
   readonly peer?: string | undefined
-  /** How others reach this node, if not at `peer`. */
+  /** Address that other nodes connect to. Defaults to `peer`. */
   readonly advertise?: string | undefined
-  /** Where the HTTP API listens. */
+  /** Address of the HTTP API. Defaults to `127.0.0.1:7070`. */
   readonly http?: string | undefined
-  /** DNS names by which HTTP clients reach this node, if they have a dot. */
+  /** DNS names that HTTP clients may use. IP addresses and names without a dot always work. */
   readonly httpHost?: string | readonly string[] | undefined
-  /** Founds a cluster when the location is empty; otherwise it does nothing. */
+  /** Found a new cluster. Ignored if the directory already has data. */
   readonly init?: boolean | undefined
-  /** With `init`: how many nodes, and how many ranges, the cluster begins with. */
+  /** With `init`: the number of nodes to wait for. Defaults to 1. */
   readonly initialNodes?: number | undefined
+  /** Number of ranges in a new cluster. Defaults to 16. */
   readonly initialRanges?: number | undefined
-  /** Peer addresses of a cluster to join; later, more places to find it. */
+  /** Peer addresses of the cluster to join. */
   readonly join?: readonly string[] | undefined
-  /** A file with the secret that all nodes share; needed beyond loopback. */
+  /** Path of a file with the secret that all nodes share. Required beyond loopback. */
   readonly clusterSecretFile?: string | undefined
-  /** Where this node stands, outermost first: `region=a,zone=b`. */
+  /** Location of this node, largest unit first: `region=a,zone=b`. */
   readonly locality?: string | undefined
+  /** Refuse new values when less disk space than this is free. Defaults to 256. */
   readonly diskReserveMib?: number | undefined
   /**
-   * Opens what is left of damaged data that no other node can repair. Keys may be missing or have
-   * older values. The damaged database is kept beside the repaired one. This option alone does not
-   * make the node a member of a cluster.
+   * Open what is left of damaged data that no other node can repair. Keys may be missing or have
+   * older values. The damaged database is kept beside the repaired one.
    */
   readonly acceptDamage?: boolean | undefined
-  /** JSON lines on the standard output. */
+  /** Log JSON lines to standard output. Defaults to `'silent'`. */
   readonly logLevel?: LogLevel | undefined
 }
 
 const MEMBER_OPTIONS = Object.keys(startSettings).filter((name) => name !== 'data')
 
-/** What of the options is about a member, and the rest; no configuration: the node is alone. Throws CONFIG_INVALID. */
+/** Separates node options from database options. `member` is undefined for a standalone node. */
 export function splitMemberOptions<Options extends MemberOptions>(
   location: string,
   options: Options,
 ): { readonly member: StartConfig | undefined; readonly rest: Omit<Options, keyof MemberOptions> } {
-  const lines: Record<string, unknown> = {}
+  const settings: Record<string, unknown> = {}
   const rest: Record<string, unknown> = {}
   for (const [name, value] of Object.entries(options)) {
     if (!MEMBER_OPTIONS.includes(name)) rest[name] = value
-    else if (value !== undefined) lines[name] = value
+    else if (value !== undefined) settings[name] = value
   }
-  const sources = { flags: {}, environment: {}, file: { logLevel: 'silent', ...lines, data: location } }
-  const member = Object.keys(lines).every((name) => name === 'acceptDamage')
+  const sources = { flags: {}, environment: {}, file: { logLevel: 'silent', ...settings, data: location } }
+  const member = Object.keys(settings).every((name) => name === 'acceptDamage')
     ? undefined
     : startConfigOf(resolveSettings(startSettings, { ...sources, fileName: 'the options' }, settingNames))
   return { member, rest: rest as Omit<Options, keyof MemberOptions> }
 }
 
-/** Resolves once the node takes part: after founding, which waits for the other nodes. Rejects as `startNode` does. */
-export async function startMemberNode(config: StartConfig): Promise<EmbeddedNode> {
+/** In a new cluster, resolves only after the other founding nodes have joined. */
+export function startMemberNode(config: StartConfig): Promise<Backend> {
   const logger = config.logLevel === 'silent' ? silentLogger : createPinoLogger(config.logLevel)
-  const { node, failed, stop } = await startNode(config, logger)
-  let failure: Error | undefined
-  void failed.then((error) => {
-    failure = error
-  })
-  return {
-    ...{ node, spans: node.upkeep.spans, clock: new SystemClock(), window: newWindow(), stop },
-    get failure() {
-      return failure
-    },
-  }
+  return embedNode((clock) => startNode(config, logger, clock))
 }

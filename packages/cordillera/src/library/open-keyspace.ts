@@ -1,21 +1,20 @@
 import { CordilleraError } from '@cordillera/base'
 import { isKeyspaceName, keyspaceSpan, systemKey } from '@cordillera/ranges'
 import type { StoreOptions } from '../database/database.js'
-import type { DatabaseStore } from '../database/database-store.js'
+import { type DatabaseStore, getAt, writeKey } from '../database/database-store.js'
 import { LevelError } from '../database/level-error.js'
 import { missing } from './local-nodes.js'
 
 /**
- * Opens a keyspace by the rules of `createIfMissing` and `errorIfExists`.
- *
- * A keyspace exists when it was opened before, of which the system range keeps a record, or has an entry: whoever writes
- * over HTTP makes a keyspace without opening it.
+ * Applies `createIfMissing` and `errorIfExists`. Opening a keyspace records it in the system range.
+ * HTTP writes leave no such record, so a keyspace also exists if it has an entry.
  */
 export async function openKeyspace(
-  store: Pick<DatabaseStore, 'get' | 'put' | 'scan' | 'openSnapshot'>,
+  store: DatabaseStore,
   { keyspace, createIfMissing, errorIfExists }: StoreOptions,
 ): Promise<void> {
-  const isRecorded = await hasRecord(store, keyspace)
+  const recordKey = systemKey('keyspace', keyspace)
+  const isRecorded = await getAt(store, recordKey, 0, (found) => found !== undefined)
   if (isRecorded && !errorIfExists) return
   if (errorIfExists || !createIfMissing) {
     const exists = isRecorded || (await hasEntry(store, keyspace))
@@ -24,27 +23,17 @@ export async function openKeyspace(
     }
     if (!exists && !createIfMissing) throw missing(`keyspace ${keyspace}`)
   }
-  await record(store, keyspace)
+  await writeKey(store, recordKey, new TextEncoder().encode(JSON.stringify({ keyspace })))
 }
 
-/** Throws BAD_REQUEST unless a keyspace may be called so. */
 export function checkKeyspace(name: string): void {
   if (isKeyspaceName(name)) return
   throw new CordilleraError('BAD_REQUEST', {
-    detail: 'a keyspace is named by a letter or digit, then at most 63 letters, digits, dots, - and _',
+    detail: 'a keyspace name must be a letter or digit, followed by up to 63 letters, digits, dots, - or _',
   })
 }
 
-function hasRecord(store: Pick<DatabaseStore, 'get'>, keyspace: string): Promise<boolean> {
-  return new Promise((resolve, reject) => {
-    store.get(recordKey(keyspace), 0, (error, found) => {
-      if (error === undefined) resolve(found !== undefined)
-      else reject(error)
-    })
-  })
-}
-
-async function hasEntry(store: Pick<DatabaseStore, 'scan' | 'openSnapshot'>, keyspace: string): Promise<boolean> {
+async function hasEntry(store: DatabaseStore, keyspace: string): Promise<boolean> {
   const snapshot = await store.openSnapshot()
   try {
     const span = keyspaceSpan(keyspace)
@@ -54,12 +43,3 @@ async function hasEntry(store: Pick<DatabaseStore, 'scan' | 'openSnapshot'>, key
     snapshot.close()
   }
 }
-
-function record(store: Pick<DatabaseStore, 'put'>, keyspace: string): Promise<void> {
-  const value = new TextEncoder().encode(JSON.stringify({ keyspace }))
-  return new Promise((resolve, reject) => {
-    store.put(recordKey(keyspace), value, (error) => (error === undefined ? resolve() : reject(error)))
-  })
-}
-
-const recordKey = (keyspace: string): string => systemKey('keyspace', keyspace)

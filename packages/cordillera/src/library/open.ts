@@ -1,33 +1,33 @@
 import { DEFAULT_KEYSPACE } from '@cordillera/ranges'
-import { Cordillera, type DatabaseOptions, type StoreOptions } from '../database/database.js'
-import type { DatabaseStore } from '../database/database-store.js'
-import { NodeStore } from './backend-store.js'
+import { Cordillera, type DatabaseOptions, type OpenStore } from '../database/database.js'
+import type { Backend } from './backend.js'
+import { BackendStore } from './backend-store.js'
 import { useNode } from './local-nodes.js'
 import { type MemberOptions, splitMemberOptions, startMemberNode } from './member-node.js'
 import { checkKeyspace, openKeyspace } from './open-keyspace.js'
-import { type EmbeddedNode, startEmbeddedNode } from './standalone-node.js'
+import { startStandaloneNode } from './standalone-node.js'
 
 export interface OpenOptions<K, V> extends DatabaseOptions<K, V>, MemberOptions {
   /**
-   * Which keyspace of the location: a letter or digit, then up to 63 letters, digits, dots, underscores and hyphens. Each is a
-   * database of its own.
-   *
-   * @defaultValue `'default'`
+   * Selects an independent set of keys. The name is a letter or digit, followed by up to 63
+   * letters, digits, dots, underscores or hyphens. Defaults to `'default'`.
    */
   readonly keyspace?: string | undefined
 }
 
 /**
- * Opens a database whose node lives in this process: alone (one directory, nothing listens), or, with any of the options of a
- * member, as one of a cluster's nodes.
+ * Opens a database in the directory `location`, with a node inside this process. The node opens no
+ * sockets unless you pass {@link MemberOptions}.
  *
- * It opens in the background; operations wait for that. Databases on one location in this process share the node, whose options are
- * those of the first one, and the last one to be closed stops it. `createIfMissing` (default true) and `errorIfExists` (default false)
- * are about the keyspace: one exists when it was opened before or has an entry. Opening fails with `LEVEL_DATABASE_NOT_OPEN`; its
- * `cause` says why, by its code `LEVEL_LOCKED` that another process has the directory.
+ * The database opens in the background, and operations wait for it. If opening fails, the error is
+ * `LEVEL_DATABASE_NOT_OPEN` with a `cause`, such as `LEVEL_LOCKED` or `STATE_DAMAGED`.
  *
- * Throws TypeError without a location, BAD_REQUEST for a keyspace that cannot be one, and CONFIG_INVALID for a member's options that
- * are not right or do not go together.
+ * Databases at the same location share one node. The first one sets its options, and the last one
+ * to close stops it. `createIfMissing` and `errorIfExists` apply to the keyspace, which exists if
+ * it was opened before or has an entry.
+ *
+ * @throws Only for invalid arguments: `TypeError` for the location, `BAD_REQUEST` for the keyspace,
+ * `CONFIG_INVALID` for member options.
  */
 export function open<KDefault = string, VDefault = string>(
   location: string,
@@ -39,23 +39,18 @@ export function open<KDefault = string, VDefault = string>(
   const { member, rest } = splitMemberOptions(location, options)
   const { keyspace = DEFAULT_KEYSPACE, ...database } = rest
   checkKeyspace(keyspace)
-  const start = (path: string): Promise<EmbeddedNode> =>
-    member === undefined ? startEmbeddedNode(path, options.acceptDamage) : startMemberNode(member)
-  return new Cordillera({ keyspace, openStore: (wanted) => openStore(location, wanted, start) }, database)
-}
-
-async function openStore(
-  location: string,
-  options: StoreOptions,
-  start: (path: string) => Promise<EmbeddedNode>,
-): Promise<DatabaseStore> {
-  const { embedded, release } = await useNode(location, options.createIfMissing, start)
-  const store = new NodeStore(embedded, release)
-  try {
-    await openKeyspace(store, options)
-    return store
-  } catch (error) {
-    await store.close()
-    throw error
+  const start = (path: string): Promise<Backend> =>
+    member === undefined ? startStandaloneNode(path, options.acceptDamage) : startMemberNode(member)
+  const openStore: OpenStore = async (storeOptions) => {
+    const { backend, release } = await useNode(location, storeOptions.createIfMissing, start)
+    const store = new BackendStore(backend, release)
+    try {
+      await openKeyspace(store, storeOptions)
+      return store
+    } catch (error) {
+      await store.close()
+      throw error
+    }
   }
+  return new Cordillera({ keyspace, openStore }, database)
 }

@@ -7,7 +7,7 @@ function windowOf(operationsMax: number, bytesMax: number): { window: OperationW
   return { window: new OperationWindow({ operationsMax, bytesMax, onBusy, onIdle }), seen }
 }
 
-it('starts what has room at once and the rest in order, as others leave', () => {
+it('starts operations up to the limit, and queues the others in order', () => {
   const { window, seen } = windowOf(2, 100)
   for (const name of ['a', 'b', 'c', 'd']) window.enter(10, () => seen.push(name))
   expect(seen).toEqual(['busy', 'a', 'b'])
@@ -17,7 +17,7 @@ it('starts what has room at once and the rest in order, as others leave', () => 
   expect(seen.slice(3)).toEqual(['c', 'd', 'idle'])
 })
 
-it('counts bytes, takes what is larger than all of them alone, and lets nothing pass it', () => {
+it('runs an oversized operation alone, and lets nothing overtake it', () => {
   const { window, seen } = windowOf(10, 100)
   window.enter(60, () => seen.push('a'))
   window.enter(150, () => seen.push('large'))
@@ -29,7 +29,7 @@ it('counts bytes, takes what is larger than all of them alone, and lets nothing 
   expect(seen).toEqual(['busy', 'a', 'large', 'b'])
 })
 
-it('takes what comes while something starts behind what waits', () => {
+it('keeps the order when one operation starts another', () => {
   const { window, seen } = windowOf(1, 100)
   window.enter(1, () => seen.push('a'))
   window.enter(1, () => {
@@ -41,7 +41,7 @@ it('takes what comes while something starts behind what waits', () => {
   expect(seen.filter((name) => name !== 'busy')).toEqual(['a', 'b', 'c', 'd', 'idle'])
 })
 
-it('starts each of many, once and in order', () => {
+it('starts each operation of a long queue once, in order', () => {
   const { window, seen } = windowOf(3, 1_000)
   for (let i = 0; i < 10_000; i++) window.enter(1, () => seen.push(`${i}`))
   for (let i = 0; i < 10_000; i++) window.leave(1)

@@ -1,19 +1,18 @@
-/**
- * How many operations of a process's own are with its node at one time. The rest waits here, in order, instead of being
- * refused: who asks shares its memory with who answers, and holds a promise for each operation already.
- */
 export interface WindowLimits {
   readonly operationsMax: number
   readonly bytesMax: number
-  /** Something is under way now; nothing is any more. */
-  readonly onBusy: () => void
-  readonly onIdle: () => void
+  readonly onBusy?: () => void
+  readonly onIdle?: () => void
 }
 
+/**
+ * Limits the operations in flight, and queues the others in order. Refusing them would save no
+ * memory, because the caller is in the same process and already holds a promise for each.
+ */
 export class OperationWindow {
   readonly #limits: WindowLimits
   readonly #waiting: { readonly bytes: number; readonly start: () => void }[] = []
-  /** Of `#waiting`, how many have started. */
+  /** Index of the first entry of `#waiting` that has not started. */
   #started = 0
   #operations = 0
   #bytes = 0
@@ -23,9 +22,9 @@ export class OperationWindow {
     this.#limits = limits
   }
 
-  /** Starts the operation when there is room; true: at once. Each is followed by a {@link leave}. */
+  /** Returns false if the operation was queued. Every operation must call {@link leave}. */
   enter(bytes: number, start: () => void): boolean {
-    if (this.#operations === 0) this.#limits.onBusy()
+    if (this.#operations === 0) this.#limits.onBusy?.()
     const isNext = this.#waiting.length === 0 && this.#hasRoom(bytes)
     if (isNext) this.#start(bytes, start)
     else this.#waiting.push({ bytes, start })
@@ -38,7 +37,7 @@ export class OperationWindow {
     // A refused operation leaves from within its `start`. Recursion would overflow the stack.
     if (this.#isStarting) return
     if (this.#waiting.length > 0) this.#startWaiting()
-    if (this.#operations === 0) this.#limits.onIdle()
+    if (this.#operations === 0) this.#limits.onIdle?.()
   }
 
   #startWaiting(): void {
@@ -52,7 +51,7 @@ export class OperationWindow {
     } finally {
       this.#isStarting = false
     }
-    if (this.#started < Math.min(waiting.length, FORGOTTEN_AT_ONCE)) return
+    if (this.#started < Math.min(waiting.length, TRIM_ENTRIES_MIN)) return
     waiting.splice(0, this.#started)
     this.#started = 0
   }
@@ -69,5 +68,5 @@ export class OperationWindow {
   }
 }
 
-/** So many at least of what has started are taken out of the queue at once: that moves the rest of it. */
-const FORGOTTEN_AT_ONCE = 4096
+/** Started entries are removed in bulk, because each removal shifts the whole queue. */
+const TRIM_ENTRIES_MIN = 4096

@@ -1,11 +1,6 @@
 import { readFileSync } from 'node:fs'
 
-/**
- * How many connections each port takes, from the number of files that the process may open.
- *
- * Every connection takes a descriptor. Without these limits, idle connections could use them all
- * up, and the log could not create its next segment.
- */
+/** Connection limits that leave the log enough file descriptors; see decision 0008. */
 export interface DescriptorLimits {
   readonly openFilesMax: number
   readonly httpConnectionsMax: number
@@ -13,18 +8,14 @@ export interface DescriptorLimits {
 }
 
 /**
- * Descriptors that no connection takes: Node.js itself (about 25), two for each of the log's 33
- * segments, the state database, and some spare ones. LevelDB maps its table files into memory, so
- * those hold no descriptors.
+ * Covers Node.js (about 25), two for each of the log's 33 segments, LevelDB and some spare ones.
+ * LevelDB's tables need none, because it maps them into memory.
  */
 const RESERVED = 160
-/**
- * Assumed if the platform does not say. Node.js raises its soft limit to the hard one at start.
- */
+/** Assumed if the limit is unknown. Node.js raises its soft limit to the hard one at startup. */
 const OPEN_FILES_MAX = 4_096
 const HTTP_CONNECTIONS_MAX = 20_000
 const PEER_CONNECTIONS_MAX = 4_096
-/** A node with fewer connections would be useless. */
 const CONNECTIONS_MIN = 16
 
 export function descriptorLimits(openFilesMax = readOpenFilesMax()): DescriptorLimits {
@@ -37,7 +28,7 @@ export function descriptorLimits(openFilesMax = readOpenFilesMax()): DescriptorL
   }
 }
 
-/** `RLIMIT_NOFILE`, which Node.js has no function for. */
+/** Node.js has no API for `RLIMIT_NOFILE`. */
 function readOpenFilesMax(): number {
   try {
     const soft = /^Max open files +(\S+)/m.exec(readFileSync('/proc/self/limits', 'utf8'))?.[1]

@@ -5,7 +5,7 @@ import fc from 'fast-check'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { type DiskHandle, NodeDisk, NodeDiskFile } from './node-disk.js'
 
-/** The contract of `Disk` on the real file system. What only power loss could show is not tested here. */
+/** Tests the `Disk` contract on the real file system, except for power loss. */
 let root: string
 let disk: NodeDisk
 beforeEach(async () => {
@@ -17,7 +17,7 @@ afterEach(() => rm(root, { recursive: true, force: true }))
 const bytes = (text: string) => Buffer.from(text)
 
 describe('a directory', () => {
-  it('is made where it is missing, and opened where it is not', async () => {
+  it('is created if missing, and can be opened again', async () => {
     const again = await NodeDisk.open(join(root, 'a', 'b'))
     expect(await again.list()).toEqual([])
     expect((await stat(join(root, 'a', 'b'))).mode & 0o007).toBe(0)
@@ -30,7 +30,7 @@ describe('a directory', () => {
     expect((await disk.list()).sort()).toEqual(['one', 'two'])
   })
 
-  it('renames over what is there, and removes', async () => {
+  it('renames over an existing file, and removes files', async () => {
     const file = await disk.open('from', { create: true })
     await file.write([bytes('new')], 0)
     await (await disk.open('to', { create: true })).close()
@@ -43,13 +43,13 @@ describe('a directory', () => {
     expect(await disk.list()).toEqual([])
   })
 
-  it('refuses names that lead elsewhere', async () => {
+  it('rejects names that are not plain file names', async () => {
     for (const name of ['../x', 'a/b', '..', '.', '', 'a\0b', 'a\\b']) {
       await expect(disk.open(name, { create: true })).rejects.toThrow('without a directory')
     }
   })
 
-  it('says ENOENT for what is absent', async () => {
+  it('reports ENOENT for missing files', async () => {
     await expect(disk.open('absent', { create: false })).rejects.toMatchObject({ code: 'ENOENT' })
     await expect(disk.remove('absent')).rejects.toMatchObject({ code: 'ENOENT' })
     await expect(disk.rename('absent', 'x')).rejects.toMatchObject({ code: 'ENOENT' })
@@ -57,7 +57,7 @@ describe('a directory', () => {
 })
 
 describe('a file', () => {
-  it('keeps its content when it is opened to be created again', async () => {
+  it('keeps its content when reopened with create', async () => {
     const file = await disk.open('f', { create: true })
     await file.write([bytes('kept')], 0)
     await file.sync()
@@ -68,7 +68,7 @@ describe('a file', () => {
     await again.close()
   })
 
-  it('reads less than asked only at its end', async () => {
+  it('returns a short read only at its end', async () => {
     const file = await disk.open('f', { create: true })
     await file.write([bytes('0123456789')], 0)
     const target = Buffer.alloc(6)
@@ -80,7 +80,7 @@ describe('a file', () => {
     await file.close()
   })
 
-  it('is extended and cut', async () => {
+  it('can be extended and truncated', async () => {
     const file = await disk.open('f', { create: true })
     await file.truncate(1000)
     expect(await file.size()).toBe(1000)
@@ -91,7 +91,7 @@ describe('a file', () => {
     await file.close()
   })
 
-  it('takes more chunks than one call of the kernel does', async () => {
+  it('writes more chunks than one system call accepts', async () => {
     const file = await disk.open('f', { create: true })
     const chunks = Array.from({ length: 5_000 }, (_, i) => Buffer.alloc(i % 7, i))
     await file.write(chunks, 11)
@@ -102,7 +102,7 @@ describe('a file', () => {
     await file.close()
   })
 
-  it('goes on where the kernel took less than it was given', async () => {
+  it('continues after a short write', async () => {
     const lengths = fc.infiniteStream(fc.integer({ min: 1, max: 9 }))
     await fc.assert(
       fc.asyncProperty(fc.array(fc.uint8Array({ maxLength: 12 }), { maxLength: 6 }), lengths, async (chunks, taken) => {
@@ -121,7 +121,7 @@ describe('a file', () => {
     )
   })
 
-  it('holds what an array would after any writes', async () => {
+  it('matches an in-memory model after random writes', async () => {
     const writes = fc.array(
       fc.record({ position: fc.nat(300), chunks: fc.array(fc.uint8Array({ maxLength: 40 }), { maxLength: 5 }) }),
       { maxLength: 10 },

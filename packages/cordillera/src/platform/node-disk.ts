@@ -5,13 +5,7 @@ import { platform } from 'node:process'
 import { assert } from '@cordillera/base'
 import type { Disk, DiskFile } from '@cordillera/storage'
 
-/**
- * One directory of the real file system as a `Disk`.
- *
- * A write resolves when every byte was taken by the kernel, in as few calls as it allows; a sync is `fdatasync`, and a
- * directory is synced through a handle of its own. Nothing is retried: the first error of the platform is the answer.
- * Subdirectories are not seen. Files are readable by their owner and group alone.
- */
+/** A real directory as a `Disk`. It ignores subdirectories, and never retries a failed call. */
 export class NodeDisk implements Disk {
   readonly #path: string
 
@@ -19,7 +13,7 @@ export class NodeDisk implements Disk {
     this.#path = path
   }
 
-  /** Makes the directory, and what is above it, where they are missing. */
+  /** Creates the directory and its parents if necessary. */
   static async open(path: string): Promise<NodeDisk> {
     const created = await mkdir(path, { recursive: true, mode: 0o750 })
     if (created !== undefined) await syncDirectory(join(created, '..'))
@@ -55,26 +49,25 @@ export class NodeDisk implements Disk {
     return syncDirectory(this.#path)
   }
 
-  /** What the file system keeps for root is not counted. */
+  /** Excludes the blocks that are reserved for root. */
   async freeBytes(): Promise<number> {
     const { bavail, bsize } = await statfs(this.#path)
     return bavail * bsize
   }
 
   #pathOf(name: string): string {
-    assert(/^[^/\\\0]+$/.test(name) && name !== '.' && name !== '..', 'a file is named without a directory')
+    assert(/^[^/\\\0]+$/.test(name) && name !== '.' && name !== '..', 'expected a file name without a directory')
     return join(this.#path, name)
   }
 }
 
 const HAS_DSYNC = platform === 'linux'
 
-/** The calls of the platform that a file makes. */
 export type DiskHandle = Pick<FileHandle, 'stat' | 'read' | 'write' | 'writev' | 'datasync' | 'truncate' | 'close'>
 
 /**
- * A file, and on Linux a second handle of it whose every write is also an `fdatasync` of what it wrote (`O_DSYNC`): one
- * trip through the thread pool instead of two, see decisions/0003. Elsewhere the flag promises less than `fdatasync`.
+ * On Linux, `through` is a second handle opened with `O_DSYNC`. It writes and syncs in one trip
+ * through the thread pool instead of two; see decision 0003.
  */
 export class NodeDiskFile implements DiskFile {
   readonly #handle: DiskHandle
@@ -134,7 +127,7 @@ async function writeAll(handle: DiskHandle, chunks: readonly Uint8Array[], posit
   while (rest.length > 0) {
     const written = await writeSome(handle, rest, at)
     at += written
-    rest = behind(rest, written)
+    rest = skipBytes(rest, written)
   }
 }
 
@@ -146,8 +139,8 @@ async function writeSome(handle: DiskHandle, chunks: readonly Uint8Array[], posi
   return (await handle.writev(chunks as Uint8Array[], position)).bytesWritten
 }
 
-/** What is left of the chunks behind their first `count` bytes; empty chunks at the front are dropped. */
-function behind(chunks: readonly Uint8Array[], count: number): readonly Uint8Array[] {
+/** Drops the first `count` bytes, and any empty chunks that follow them. */
+function skipBytes(chunks: readonly Uint8Array[], count: number): readonly Uint8Array[] {
   let left = count
   let first = 0
   while (first < chunks.length && left >= chunks[first]!.length) left -= chunks[first++]!.length

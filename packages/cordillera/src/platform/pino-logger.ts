@@ -1,14 +1,11 @@
-import type { LogFields, Logger } from '@cordillera/base'
+import type { Logger } from '@cordillera/base'
 import { destination, pino, stdSerializers, stdTimeFunctions } from 'pino'
 import type { LogLevel } from '../config/log-level.js'
 
 /**
- * The log of a process: a line of JSON per event, with `time`, `level`, `pid` and `event` always present.
- *
- * Lines are written as they come (events are rare, never one per request), so that the last one before a crash is not
- * lost. A reader that goes away costs its lines and nothing else.
+ * Logs one line of JSON per event to a file or descriptor, and ignores write errors. Events are
+ * rare, so writes are synchronous and the last line before a crash is not lost.
  */
-/** Writes to the file descriptor, or the file, given; standard output by default. */
 export function createPinoLogger(level: LogLevel, target: number | string = 1): Logger {
   const sink = destination({ dest: target, sync: true })
   sink.on('error', () => {})
@@ -23,13 +20,9 @@ export function createPinoLogger(level: LogLevel, target: number | string = 1): 
     sink,
   )
   return {
-    debug: (event, fields) => log.debug(line(event, fields)),
-    info: (event, fields) => log.info(line(event, fields)),
-    warn: (event, fields) => log.warn(line(event, fields)),
-    error: (event, fields) => log.error(line(event, fields)),
+    debug: (event, fields) => log.debug({ event, ...fields }),
+    info: (event, fields) => log.info({ event, ...fields }),
+    warn: (event, fields) => log.warn({ event, ...fields }),
+    error: (event, fields) => log.error({ event, ...fields }),
   }
-}
-
-function line(event: string, fields: LogFields | undefined): LogFields {
-  return fields === undefined ? { event } : { event, ...fields }
 }

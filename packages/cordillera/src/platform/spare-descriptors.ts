@@ -2,14 +2,11 @@ import { closeSync, openSync } from 'node:fs'
 import { devNull } from 'node:os'
 import { setTimeout as delay } from 'node:timers/promises'
 
-/**
- * LevelDB may need a log, a manifest and the outputs of two compactions. The rest is for other
- * files that are opened at the same time.
- */
+/** LevelDB may need a log, a manifest and two compaction outputs. The others are a margin. */
 const WANTED = 8
 const RETRY_MS = 100
 
-/** Whether the process can open a few more files now. Takes microseconds. */
+/** Takes microseconds. */
 export function hasSpareDescriptors(): boolean {
   const opened: number[] = []
   try {
@@ -24,10 +21,8 @@ export function hasSpareDescriptors(): boolean {
 }
 
 /**
- * Resolves once the process may open a few more files.
- *
- * LevelDB refuses all writes after it has failed to open a file. Waiting is safe, because the Raft
- * log already has everything that is to be written.
+ * LevelDB refuses all writes once it has failed to open a file. Waiting instead is safe, because
+ * the Raft log already holds the data.
  */
 export async function awaitSpareDescriptors(): Promise<void> {
   while (!hasSpareDescriptors()) await delay(RETRY_MS)

@@ -26,7 +26,7 @@ describe('SystemClock', () => {
     expect(errors).toHaveLength(2)
   })
 
-  it('does not run what was cancelled, and defers in order', async () => {
+  it('skips cancelled timers, and runs deferred callbacks in order', async () => {
     const ran: string[] = []
     const timer = clock.after(0, () => ran.push('cancelled'))
     timer.cancel()

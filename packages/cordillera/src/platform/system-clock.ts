@@ -1,14 +1,9 @@
 import type { Clock, Timer } from '@cordillera/base'
 
-/** A timer of so long may be a millisecond late: one that fires a fraction too early wakes an idle process twice. */
+/** Longer timers get an extra millisecond, because firing early wakes an idle process twice. */
 const SLACK_FROM_MS = 50
 
-/**
- * The platform's clock, timers and turns.
- *
- * A timer never runs early: Node rounds delays to whole milliseconds and may fire a fraction before, in which case it
- * is set again for the rest.
- */
+/** The real clock. Node.js may fire a timer slightly early; this class then waits for the rest. */
 export class SystemClock implements Clock {
   readonly #holdsProcess: boolean
   readonly #run: (callback: () => void) => void

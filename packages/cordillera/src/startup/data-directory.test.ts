@@ -7,7 +7,6 @@ import { ClassicLevel } from 'classic-level'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { DataDirectory } from './data-directory.js'
 
-/** One process at a time has a directory; who is refused is told who has it. The lock here is LevelDB's own. */
 let root: string
 const open: ClassicLevel[] = []
 beforeEach(async () => {
@@ -28,21 +27,21 @@ const take = (path: string) =>
   })
 
 describe('a data directory', () => {
-  it('is made with its parts, and holds nothing of an identity at first', async () => {
+  it('is created with its subdirectories and without an identity', async () => {
     const directory = await take(join(root, 'new'))
     expect((await readdir(join(root, 'new'))).sort()).toEqual(['log', 'run', 'state'])
     expect(await directory.identityDisk.list()).toEqual([])
     expect(await directory.logDisk.list()).toEqual([])
   })
 
-  it('is refused while another has it, with the process that does', async () => {
+  it('names the process that has locked it', async () => {
     await take(root)
     const refused = take(root)
     await expect(refused).rejects.toMatchObject({ code: 'DIRECTORY_IN_USE', details: { pid: process.pid, ...owner } })
     await expect(refused).rejects.toThrow(`process ${process.pid} on`)
   })
 
-  it('is refused without a name when nobody left one', async () => {
+  it('stays locked if the owner file is missing or damaged', async () => {
     const directory = await take(root)
     await directory.release()
     await directory.release()
@@ -51,13 +50,13 @@ describe('a data directory', () => {
     await expect(take(root)).rejects.toThrow('another process')
   })
 
-  it('is free again when the lock is, whatever the owner file says', async () => {
+  it('can be taken once it is unlocked, despite a stale owner file', async () => {
     await take(root)
     await open.pop()!.close()
     await expect(take(root)).resolves.toBeInstanceOf(DataDirectory)
   })
 
-  it('that cannot be one is refused as such', async () => {
+  it('reports why it cannot be used', async () => {
     await writeFile(join(root, 'file'), 'x')
     await expect(take(join(root, 'file'))).rejects.toMatchObject({ code: 'DIRECTORY_INVALID' })
     const coded = new CordilleraError('CORRUPT')

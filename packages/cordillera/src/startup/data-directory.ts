@@ -4,59 +4,49 @@ import { join } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
 import { IDENTITY_FILE, makeRoomToOpen } from '@cordillera/node'
 import type { Disk, StateEngine } from '@cordillera/storage'
+import { causeChain, messageOf } from '../errors.js'
+import { backupPath } from '../leveldb/copy-database.js'
 import { NodeDisk } from '../platform/node-disk.js'
 
 /**
- * A node's data directory: `state/` (the state database), `log/` (segments of the Raft log), the identity's files, and
- * `run/owner.json`, which tells people which process uses it.
+ * A node's data directory: the identity files, `state/` (LevelDB) and `log/` (the Raft log).
  *
- * Exclusivity comes from the state database's own lock, which the kernel releases with the process, however it ends.
- * The owner file is written after the lock is taken; it informs and decides nothing.
+ * LevelDB's lock protects the whole directory, and the kernel releases it when the process exits.
+ * `run/owner.json` only serves to name the lock holder in error messages.
  */
 export class DataDirectory {
   readonly identityDisk: Disk
   readonly logDisk: Disk
   readonly #path: string
   readonly #openEngine: OpenEngine
-  /** The error, if the state database cannot be opened. */
-  #engine: StateEngine | CordilleraError
+  #engine: EngineOrDamage
 
-  private constructor(parts: {
-    readonly path: string
-    readonly openEngine: OpenEngine
-    readonly engine: StateEngine | CordilleraError
-    readonly identityDisk: Disk
-    readonly logDisk: Disk
-  }) {
-    this.#path = parts.path
-    this.#openEngine = parts.openEngine
-    this.#engine = parts.engine
-    this.identityDisk = parts.identityDisk
-    this.logDisk = parts.logDisk
+  private constructor(path: string, identityDisk: Disk, logDisk: Disk, openEngine: OpenEngine, engine: EngineOrDamage) {
+    this.#path = path
+    this.identityDisk = identityDisk
+    this.logDisk = logDisk
+    this.#openEngine = openEngine
+    this.#engine = engine
   }
 
-  /**
-   * Makes the directory where it is missing, and takes it. Throws DIRECTORY_IN_USE with the process that has it, or
-   * DIRECTORY_INVALID when it cannot be used.
-   */
+  /** Creates the directory if necessary, and locks it. */
   static async take(path: string, owner: OwnerAddresses, openEngine: OpenEngine): Promise<DataDirectory> {
     try {
       const identityDisk = await NodeDisk.open(path)
       const logDisk = await NodeDisk.open(join(path, LOG))
       await makeRoomToOpen(identityDisk)
-      // A directory with an identity or a log must have a state database as well. If it is missing,
-      // that is damage.
+      // If there is an identity or a log, a missing state database means damage.
       const mayCreate = !(await identityDisk.list()).includes(IDENTITY_FILE) && (await logDisk.list()).length === 0
       const engine = await openEngine(join(path, STATE), { mayCreate }).catch((error) => {
         if (error instanceof CordilleraError && error.code === 'STATE_DAMAGED') return error
         throw error
       })
-      // The owner file only informs, so the node starts even if the disk is too full for it.
+      // The node must start even if the disk is too full for this file.
       await writeOwner(path, owner).catch(() => undefined)
       await identityDisk.syncDirectory()
-      return new DataDirectory({ path, openEngine, engine, identityDisk, logDisk })
+      return new DataDirectory(path, identityDisk, logDisk, openEngine, engine)
     } catch (error) {
-      throw await refusal(path, error)
+      throw await directoryError(path, error)
     }
   }
 
@@ -66,53 +56,46 @@ export class DataDirectory {
     return names.includes(STATE) || names.includes(IDENTITY_FILE)
   }
 
-  /**
-   * The state database. Rejects with `STATE_DAMAGED` when it cannot be opened. `anew`: renames it
-   * and creates an empty one.
-   */
+  /** Rejects with `STATE_DAMAGED`. With `anew`, first replaces the database with an empty one. */
   async openEngine({ anew }: { readonly anew: boolean }): Promise<StateEngine> {
     if (anew) this.#engine = await this.#replaceEngine()
     if (this.#engine instanceof CordilleraError) throw this.#engine
     return this.#engine
   }
 
-  /** Gives back the lock. */
+  /** Releases the lock. */
   async closeEngine(): Promise<void> {
     if (!(this.#engine instanceof CordilleraError)) await this.#engine.close()
   }
 
-  /**
-   * The database's own lock is free meanwhile. A second lock keeps another process from doing the
-   * same.
-   */
+  /** The main lock is free meanwhile. A second one keeps other processes from doing the same. */
   async #replaceEngine(): Promise<StateEngine> {
     const state = join(this.#path, STATE)
     const lock = await this.#openEngine(join(this.#path, RUN, 'replacing'), { mayCreate: true })
     try {
       await this.closeEngine()
-      const aside = `${state}.damaged-${new Date().toISOString().replaceAll(/[:.]/g, '-')}`
-      await rename(state, aside).catch((error) => {
+      await rename(state, backupPath(state)).catch((error) => {
         if (error.code !== 'ENOENT') throw error
       })
       await this.identityDisk.syncDirectory()
       return await this.#openEngine(state, { mayCreate: true })
     } catch (error) {
-      throw await refusal(this.#path, error)
+      throw await directoryError(this.#path, error)
     } finally {
       await lock.close()
     }
   }
 
-  /** Forgets who used it. The lock goes with the engine. */
+  /** Removes the owner file. Only closing the engine releases the lock. */
   async release(): Promise<void> {
     await unlink(join(this.#path, RUN, OWNER)).catch(() => {})
   }
 }
 
-/** Rejects with `STATE_DAMAGED` when the database is damaged, or missing and not to be created. */
+type EngineOrDamage = StateEngine | CordilleraError
 export type OpenEngine = (path: string, options: { readonly mayCreate: boolean }) => Promise<StateEngine>
 
-/** For people who are refused. Both are empty where nothing listens. */
+/** Both are empty for a standalone node. */
 export interface OwnerAddresses {
   readonly http: string
   readonly peer: string
@@ -126,7 +109,7 @@ interface Owner extends OwnerAddresses {
 
 const LOG = 'log'
 const STATE = 'state'
-/** In a directory of its own, so that it is not taken for one of the identity's files. */
+/** A subdirectory, so that the owner file is not mistaken for an identity file. */
 const RUN = 'run'
 const OWNER = 'owner.json'
 
@@ -146,9 +129,9 @@ async function tryReadOwner(path: string): Promise<Owner | undefined> {
   }
 }
 
-async function refusal(path: string, error: unknown): Promise<CordilleraError> {
+async function directoryError(path: string, error: unknown): Promise<CordilleraError> {
   if (error instanceof CordilleraError && error.code !== 'DIRECTORY_IN_USE') return error
-  if (isLocked(error)) {
+  if (causeChain(error).some(({ code }) => code === 'LEVEL_LOCKED' || code === 'DIRECTORY_IN_USE')) {
     const owner = await tryReadOwner(path)
     const who =
       owner === undefined
@@ -157,19 +140,10 @@ async function refusal(path: string, error: unknown): Promise<CordilleraError> {
     const detail = `${path} is in use by ${who}; stop it, or choose another directory`
     return new CordilleraError('DIRECTORY_IN_USE', { detail, details: { path, ...owner }, cause: error })
   }
-  const reason = error instanceof Error ? error.message : String(error)
+  const reason = messageOf(error)
   return new CordilleraError('DIRECTORY_INVALID', { detail: `${path} cannot be used: ${reason}`, cause: error })
 }
 
 function addressesOf({ http, peer }: OwnerAddresses): string {
   return http === '' && peer === '' ? ', embedded' : `, HTTP at ${http}, peers at ${peer}`
-}
-
-/** classic-level says it with the cause of its error. */
-function isLocked(error: unknown): boolean {
-  for (let at = error; at instanceof Error; at = at.cause) {
-    const { code } = at as { code?: unknown }
-    if (code === 'LEVEL_LOCKED' || code === 'DIRECTORY_IN_USE') return true
-  }
-  return false
 }

@@ -8,7 +8,7 @@ import { afterEach, beforeEach, expect, it } from 'vitest'
 import type { StartConfig } from '../config/start-config.js'
 import { type StartedNode, startNode } from './start.js'
 
-/** One whole node in this process, on a real disk and real sockets. (Processes and kills are tested in `test/`.) */
+/** Runs a node in this process, with a real disk and sockets. `test/` covers crashes. */
 let root: string
 const started: StartedNode[] = []
 beforeEach(async () => {
@@ -53,7 +53,7 @@ async function freePort(): Promise<number> {
   return port
 }
 
-it('keeps what was written over a stop and a start, whatever founding flags say then', async () => {
+it('keeps its data across a restart, and ignores the founding flags then', async () => {
   const url = await start(await config())
   const put = await fetch(`${url}/v1/kv/a`, { method: 'PUT', body: 'kept' })
   expect(put.status).toBe(204)
@@ -75,7 +75,7 @@ it('keeps what was written over a stop and a start, whatever founding flags say 
   }
 })
 
-it('gives everything back when it cannot start', async () => {
+it('releases the directory and ports if it cannot start', async () => {
   const given = await config()
   const url = await start(given)
   const { port } = new URL(url)

@@ -14,7 +14,7 @@ export interface Received {
   readonly body: string
 }
 
-export interface Ran {
+export interface RunResult {
   readonly status: number
   readonly out: string
   readonly err: string
@@ -28,8 +28,8 @@ export interface RunOptions {
 
 export type Answer = (res: ServerResponse, req: IncomingMessage) => void
 
-/** A node that answers what it is told, remembers what it was asked, and runs the command line against itself. */
-export class AnsweringNode {
+/** An HTTP server that records requests and sends canned responses. */
+export class FakeNode {
   answer: Answer = (res) => res.end()
   readonly received: Received[] = []
   readonly receivedHeaders: IncomingHttpHeaders[] = []
@@ -65,8 +65,8 @@ export class AnsweringNode {
     this.receivedHeaders.splice(0)
   }
 
-  /** The output is one char a byte. */
-  async run(args: readonly string[], options: RunOptions = {}): Promise<Ran> {
+  /** Runs a command against this server. Decodes standard output as Latin-1. */
+  async run(args: readonly string[], options: RunOptions = {}): Promise<RunResult> {
     const out: Buffer[] = []
     let err = ''
     const status = await runProgram(args, {

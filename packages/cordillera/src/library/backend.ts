@@ -1,0 +1,49 @@
+import type { CordilleraNode } from '@cordillera/node'
+import type { StoredSpans } from '@cordillera/range-operations'
+import { SystemClock } from '../platform/system-clock.js'
+import type { RunningNode } from '../startup/start.js'
+import { OperationWindow } from './operation-window.js'
+
+/** A node in this process, or a client of a cluster. Several databases can share one. */
+export interface Backend {
+  readonly node: Pick<CordilleraNode, 'router' | 'snapshots'>
+  readonly spans: StoredSpans
+  readonly clock: SystemClock
+  readonly window: OperationWindow
+  /** Returns the fault that stopped the backend, if any. */
+  failure(): Error | undefined
+  stop(): Promise<void>
+}
+
+/**
+ * Runs a node inside an application. Its timers do not keep the process alive; only its sockets,
+ * startup, shutdown and pending operations do.
+ */
+export async function embedNode(start: (clock: SystemClock) => Promise<RunningNode>): Promise<Backend> {
+  let failure: Error | undefined
+  const onError = (error: unknown): void => {
+    failure ??= error instanceof Error ? error : new Error(String(error))
+  }
+  const clock = new SystemClock({ holdsProcess: false, onError })
+  const keepAlive = setInterval(() => {}, 2 ** 30)
+  const { node, stop } = await start(clock).catch((error) => {
+    clearInterval(keepAlive)
+    throw error
+  })
+  keepAlive.unref()
+  void node.failed.then(onError)
+  return {
+    node,
+    spans: node.upkeep.spans,
+    clock,
+    window: new OperationWindow({ ...WINDOW_LIMITS, onBusy: () => keepAlive.ref(), onIdle: () => keepAlive.unref() }),
+    failure: () => failure,
+    stop: () => {
+      keepAlive.ref()
+      return stop().finally(() => clearInterval(keepAlive))
+    },
+  }
+}
+
+/** Below the router's limits, which must also cover the node's own operations. */
+export const WINDOW_LIMITS = { operationsMax: 4_096, bytesMax: 48 << 20 }
