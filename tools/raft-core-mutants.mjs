@@ -1,13 +1,13 @@
 // @ts-check
 /**
- * The mutants of `raft-core` that its own tests must catch; a `Mutant` is described in `mutants.mjs`.
+ * Bugs planted in `raft-core`. See `mutants.mjs` for the format.
  *
  * @type {readonly import('./mutants.mjs').Mutant[]}
  */
 export const raftCoreMutants = [
   {
     name: 'commit-older-term-by-counting',
-    row: '1: an older term’s entry committed by counting',
+    row: '1: an entry of an earlier term commits by counting replicas',
     file: 'packages/raft-core/src/replication.ts',
     find: 'index > state.commitIndex && index >= leader.termStartIndex',
     put: 'index > state.commitIndex',
@@ -15,7 +15,7 @@ export const raftCoreMutants = [
   },
   {
     name: 'read-before-own-commit',
-    row: '2: read index before the own term has a commit',
+    row: '2: a leader serves reads before it commits in its term',
     file: 'packages/raft-core/src/reads.ts',
     find: 'leader.reads.asked.length > 0 && state.commitIndex >= leader.termStartIndex',
     put: 'leader.reads.asked.length > 0',
@@ -23,7 +23,7 @@ export const raftCoreMutants = [
   },
   {
     name: 'vote-before-durable',
-    row: '26: a vote lost',
+    row: '26: a vote is sent before it is durable',
     file: 'packages/raft-core/src/elections.ts',
     find: 'state.sendAfterSync(voteReply(',
     put: 'state.send(voteReply(',
@@ -32,7 +32,7 @@ export const raftCoreMutants = [
   },
   {
     name: 'change-before-own-commit',
-    row: '3: a change before an entry of the own term',
+    row: '3: a leader proposes a change before it commits in its term',
     file: 'packages/raft-core/src/elections.ts',
     find: '    lastChangeIndex: termStartIndex,',
     put: '    lastChangeIndex: 0,',
@@ -40,15 +40,15 @@ export const raftCoreMutants = [
   },
   {
     name: 'second-change-while-one-is-pending',
-    row: 'rule: one change at a time',
+    row: 'rule: only one configuration change is pending at a time',
     file: 'packages/raft-core/src/raft-group.ts',
     find: "if (result.kind === 'proposed') role.lastChangeIndex = result.index",
     put: "if (result.kind === 'proposed') this.wake()",
     test: 'packages/raft-core',
   },
   {
-    name: 'joint-left-only-by-whoever-began-it',
-    row: '4: automatic leave lost at a leader change',
+    name: 'new-leader-stays-joint',
+    row: '4: a new leader stays in a joint configuration',
     file: 'packages/raft-core/src/changes.ts',
     find: 'state.appliedIndex < leader.lastChangeIndex) return',
     put: 'state.appliedIndex < leader.lastChangeIndex || leader.lastChangeIndex === leader.termStartIndex) return',
@@ -56,15 +56,15 @@ export const raftCoreMutants = [
   },
   {
     name: 'campaign-before-changes-are-applied',
-    row: '5: lagging voters elect under an old configuration',
+    row: '5: a lagging voter campaigns in an obsolete configuration',
     file: 'packages/raft-core/src/elections.ts',
     find: 'return appliedIndex === commitIndex || !log.mayChangeBetween(appliedIndex, commitIndex)',
     put: 'return appliedIndex <= commitIndex || log.hasPending',
     test: 'packages/raft-core',
   },
   {
-    name: 'commit-not-told-with-votes',
-    row: 'rule: a remaining voter learns that the joint configuration was left',
+    name: 'commit-in-votes-ignored',
+    row: 'rule: a remaining voter learns from votes that the joint configuration ended',
     file: 'packages/raft-core/src/elections.ts',
     find: 'if (state.log.termAt(commitIndex) === commitTerm) state.commitIndex = commitIndex',
     put: 'if (state.log.termAt(commitIndex) === commitTerm) return',
@@ -72,7 +72,7 @@ export const raftCoreMutants = [
   },
   {
     name: 'commit-by-vote-of-another-log',
-    row: 'rule: log matching, before a commit index is taken over',
+    row: 'rule: the commit index in a vote is adopted only if the logs match',
     file: 'packages/raft-core/src/elections.ts',
     find: 'if (state.log.termAt(commitIndex) === commitTerm) state',
     put: 'if (commitIndex <= state.log.lastIndex && commitTerm > 0) state',
@@ -80,7 +80,7 @@ export const raftCoreMutants = [
   },
   {
     name: 'learner-campaigns',
-    row: 'rule: learners decide nothing (thesis 4.2.1)',
+    row: 'rule: learners are not voters (thesis 4.2.1)',
     file: 'packages/raft-core/src/configuration.ts',
     find: 'return configuration.voters.includes(replicaId) || configuration.outgoing.includes(replicaId)',
     put: 'return peersOf(configuration, 0).includes(replicaId)',
@@ -88,7 +88,7 @@ export const raftCoreMutants = [
   },
   {
     name: 'joint-commit-by-one-half',
-    row: 'rule: both halves decide (thesis 4.3)',
+    row: 'rule: a commit needs both halves (thesis 4.3)',
     file: 'packages/raft-core/src/quorum.ts',
     find: 'outgoing.length === 0 ? incoming : Math.min(incoming, majorityIndex(outgoing, matchOf))',
     put: 'incoming',
@@ -96,7 +96,7 @@ export const raftCoreMutants = [
   },
   {
     name: 'joint-election-by-one-half',
-    row: 'rule: both halves elect (thesis 4.3)',
+    row: 'rule: an election needs both halves (thesis 4.3)',
     file: 'packages/raft-core/src/quorum.ts',
     find: "incoming === 'won' && leaving === 'won'",
     put: "incoming === 'won' || leaving === 'won'",
@@ -104,7 +104,7 @@ export const raftCoreMutants = [
   },
   {
     name: 'joint-check-by-one-half',
-    row: 'rule: both halves are asked (thesis 4.3)',
+    row: 'rule: a quorum check needs both halves (thesis 4.3)',
     file: 'packages/raft-core/src/quorum.ts',
     find: 'isMajority(voters, holds) && isMajority(outgoing, holds)',
     put: 'isMajority(voters, holds) || isMajority(outgoing, holds)',
@@ -112,15 +112,15 @@ export const raftCoreMutants = [
   },
   {
     name: 'removed-leader-goes-on',
-    row: 'rule: a leader that is removed steps down (thesis 4.2.2)',
+    row: 'rule: a removed leader steps down (thesis 4.2.2)',
     file: 'packages/raft-core/src/changes.ts',
-    find: 'if (isVoter(configuration, state.id)) regroup(state, role)',
-    put: 'if (isVoter(configuration, state.id) || state.quiescent === false) regroup(state, role)',
+    find: 'if (isVoter(configuration, state.id)) updatePeers(state, role)',
+    put: 'if (isVoter(configuration, state.id) || state.quiescent === false) updatePeers(state, role)',
     test: 'packages/raft-core',
   },
   {
     name: 'promoted-before-caught-up',
-    row: 'rule: a learner follows the log before it votes (thesis 4.2.1)',
+    row: 'rule: a learner is promoted only once it replicates (thesis 4.2.1)',
     file: 'packages/raft-core/src/changes.ts',
     find: "return steps.some(lags) ? 'not-caught-up' : undefined",
     put: "return steps.every(lags) && steps.length > 9 ? 'not-caught-up' : undefined",
@@ -128,7 +128,7 @@ export const raftCoreMutants = [
   },
   {
     name: 'stale-snapshot-installed',
-    row: '12: the applied index goes back',
+    row: '12: a stale snapshot lowers the applied index',
     file: 'packages/raft-core/src/restoring.ts',
     find: 'index <= state.commitIndex) return false',
     put: 'index === state.commitIndex) return false',
@@ -143,16 +143,16 @@ export const raftCoreMutants = [
     test: 'packages/raft-core',
   },
   {
-    name: 'snapshot-drops-what-is-behind-it',
-    row: 'rule: what is behind a snapshot is kept (paper, figure 13)',
+    name: 'snapshot-drops-matching-tail',
+    row: 'rule: a matching log keeps its entries after the snapshot (paper, figure 13)',
     file: 'packages/raft-core/src/restoring.ts',
     find: 'const isKept = log.termAt(index) === term',
     put: 'const isKept = log.termAt(index) === term && log.lastIndex === index',
     test: 'packages/raft-core',
   },
   {
-    name: 'applied-beside-a-snapshot',
-    row: '14: a snapshot half installed',
+    name: 'apply-during-restore',
+    row: '14: entries are applied while a snapshot is being installed',
     file: 'packages/raft-core/src/take-ready.ts',
     find: '    !state.isRestoring\n',
     put: '    state.term > 0\n',
@@ -160,15 +160,15 @@ export const raftCoreMutants = [
   },
   {
     name: 'snapshot-of-a-later-term',
-    row: '26: a term that goes back with a snapshot',
+    row: '26: a replica installs a snapshot without adopting its term',
     file: 'packages/raft-core/src/restoring.ts',
     find: '  if (term > state.term) becomeFollower(state, term, NONE)\n',
     put: '',
     test: 'packages/raft-core',
   },
   {
-    name: 'snapshot-taken-for-had-by-any-answer',
-    row: '12: a snapshot given up for an earlier answer',
+    name: 'stale-reply-ends-snapshot',
+    row: '12: a stale reply ends the wait for a snapshot',
     file: 'packages/raft-core/src/replication.ts',
     find: "peer.state === 'snapshot' && state.log.termAt(reply.index) === undefined",
     put: "peer.state === 'snapshot' && reply.index < 0",
@@ -176,15 +176,15 @@ export const raftCoreMutants = [
   },
   {
     name: 'synced-bytes-of-another-term',
-    row: '9: an append acknowledged for bytes that another term overwrote',
+    row: '9: the sync of an overwritten entry counts for its replacement',
     file: 'packages/raft-core/src/unstable-log.ts',
-    find: 'for (const claim of this.#claims) if (claim.lastIndex >= from) claim.lastIndex = from - 1\n',
+    find: 'for (const sync of this.#syncs) if (sync.lastIndex >= from) sync.lastIndex = from - 1\n',
     put: '\n',
     test: 'packages/raft-core',
   },
   {
     name: 'disturbed-by-a-removed-replica',
-    row: '8: a removed node disrupts',
+    row: '8: a removed replica disrupts the group',
     file: 'packages/raft-core/src/elections.ts',
     find: 'return state.leader !== NONE && state.electionElapsedTicks',
     put: 'return state.leader !== NONE && -state.electionElapsedTicks * 0 > 0 && state.electionElapsedTicks',
@@ -200,7 +200,7 @@ export const raftCoreMutants = [
   },
   {
     name: 'heartbeat-commits-what-is-not-there',
-    row: 'rule: a commit index is not above what the receiver has',
+    row: 'rule: the commit index in a heartbeat never exceeds the match index',
     file: 'packages/raft-core/src/replication.ts',
     find: 'commitIndex: Math.min(peer.matchIndex, state.commitIndex)',
     put: 'commitIndex: state.commitIndex',
@@ -208,32 +208,32 @@ export const raftCoreMutants = [
     seed: 1,
   },
   {
-    name: 'transfer-to-one-that-lags',
-    row: 'rule: whoever takes over has the whole log (thesis 3.10)',
+    name: 'transfer-to-lagging-peer',
+    row: 'rule: a transfer target needs the whole log (thesis 3.10)',
     file: 'packages/raft-core/src/replication.ts',
     find: 'peer.matchIndex < state.log.lastIndex) return\n',
     put: 'peer.matchIndex < 0) return\n',
     test: 'packages/raft-core',
   },
   {
-    name: 'rest-while-one-lags',
-    row: '21: an idle group that is not at one',
+    name: 'quiesce-with-lagging-peer',
+    row: '21: a group quiesces while a follower lags',
     file: 'packages/raft-core/src/raft-group.ts',
-    find: 'return role.peers.every((peer) => peer.needsNothing(lastIndex))',
-    put: 'return role.peers.some((peer) => peer.needsNothing(lastIndex))',
+    find: 'return role.peers.every((peer) => peer.isCaughtUp(lastIndex))',
+    put: 'return role.peers.some((peer) => peer.isCaughtUp(lastIndex))',
     test: 'packages/raft-core',
   },
   {
-    name: 'rest-while-one-is-probed',
-    row: 'rule: a leader rests when nothing more will wake a follower that was told to',
+    name: 'quiesce-while-probing',
+    row: 'rule: a leader does not quiesce while an append is due',
     file: 'packages/raft-core/src/progress.ts',
-    find: "this.matchIndex === lastIndex && this.state === 'replicate' && !this.prodded",
+    find: "this.matchIndex === lastIndex && this.state === 'replicate' && !this.forceAppend",
     put: 'this.matchIndex === lastIndex',
     test: 'packages/raft-core',
   },
   {
     name: 'rivals-refused-for-ever',
-    row: 'rule: a pre-vote is refused to a rival once',
+    row: 'rule: a rival loses the pre-vote tie-break only once',
     file: 'packages/raft-core/src/elections.ts',
     find: '!isEqual || role.refused.includes(from)',
     put: '!isEqual',
@@ -241,7 +241,7 @@ export const raftCoreMutants = [
   },
   {
     name: 'leader-of-another-term-confirmed',
-    row: 'rule: a round names (range, term) pairs, not nodes',
+    row: 'rule: only a peer in the same term confirms a leader',
     file: 'packages/raft-core/src/raft-group.ts',
     find: 'const counts = term === state.term ? peer : NONE',
     put: 'const counts = term >= 0 ? peer : NONE',
@@ -249,7 +249,7 @@ export const raftCoreMutants = [
   },
   {
     name: 'vote-not-written',
-    row: '26: a vote lost',
+    row: '26: a vote is not persisted',
     file: 'packages/raft-core/src/take-ready.ts',
     find: 'return outbox.writtenTerm !== term || outbox.writtenVote !== vote',
     put: 'return outbox.writtenTerm !== term',
@@ -258,7 +258,7 @@ export const raftCoreMutants = [
   },
   {
     name: 'own-vote-by-an-earlier-sync',
-    row: '10, 26: a lone voter leads by a vote that is not durable',
+    row: '10, 26: a single voter leads before its vote is durable',
     file: 'packages/raft-core/src/elections.ts',
     find: 'role.voteSyncToken > 0 && role.voteSyncToken <= token',
     put: 'role.voteSyncToken >= 0',
@@ -266,7 +266,7 @@ export const raftCoreMutants = [
   },
   {
     name: 'candidate-that-does-not-follow',
-    row: 'rule: a candidate follows whoever leads its term (paper 5.2)',
+    row: 'rule: a candidate follows the leader of its term (paper 5.2)',
     file: 'packages/raft-core/src/following.ts',
     find: '    becomeFollower(state, state.term, leader)\n    return',
     put: "    if (role.kind === 'pre-candidate') becomeFollower(state, state.term, leader)\n    return",
@@ -274,15 +274,15 @@ export const raftCoreMutants = [
   },
   {
     name: 'match-index-that-falls',
-    row: 'rule: what a peer is known to hold only rises (paper, figure 2)',
+    row: 'rule: the match index never decreases (paper, figure 2)',
     file: 'packages/raft-core/src/progress.ts',
-    find: '    if (isNews) {\n',
+    find: '    if (hasAdvanced) {\n',
     put: '    if (index >= 0) {\n',
     test: 'packages/raft-core',
   },
   {
     name: 'one-entry-a-round',
-    row: 'rule: backtracking skips a term a round (paper 5.3)',
+    row: 'rule: backtracking skips a whole term per round trip (paper 5.3)',
     file: 'packages/raft-core/src/replication.ts',
     find: 'hintTerm > 0 ? state.log.findByTerm(hintIndex, hintTerm) : hintIndex',
     put: 'hintIndex - hintTerm * 0',

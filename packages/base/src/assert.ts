@@ -1,13 +1,9 @@
-/**
- * Assertions of invariants. They stay on in production: a store whose invariant is broken must stop, not serve.
- */
-
-/** A broken invariant: a defect of this program or damage that it must not build on. It stops the store. */
+/** A bug or damaged data has broken an invariant. The affected state must not be used again. */
 export class InvariantViolation extends Error {
   override readonly name = 'InvariantViolation'
 }
 
-/** Throws {@link InvariantViolation} unless `condition` holds. Keep the message constant on hot paths. */
+/** Assertions stay on in production. On hot paths, pass a constant message. */
 export function assert(condition: unknown, message: string): asserts condition {
   if (!condition) throw new InvariantViolation(message)
 }

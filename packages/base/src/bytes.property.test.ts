@@ -6,7 +6,6 @@ import { CordilleraError } from './errors.js'
 const latin1 = fc.uint8Array({ maxLength: 40 }).map((bytes) => Buffer.from(bytes).toString('latin1'))
 const field = fc.oneof(
   fc.record({ kind: fc.constant('u8' as const), value: fc.nat(0xff) }),
-  fc.record({ kind: fc.constant('u16' as const), value: fc.nat(0xffff) }),
   fc.record({ kind: fc.constant('u32' as const), value: fc.nat(0xffffffff) }),
   fc.record({ kind: fc.constant('u53' as const), value: fc.maxSafeNat() }),
   fc.record({ kind: fc.constant('varint' as const), value: fc.maxSafeNat() }),
@@ -16,7 +15,7 @@ const field = fc.oneof(
 )
 
 describe('ByteWriter and ByteReader', () => {
-  it('read back what was written, to the last byte', () => {
+  it('round-trip any sequence of fields', () => {
     fc.assert(
       fc.property(fc.array(field, { maxLength: 30 }), (fields) => {
         const writer = new ByteWriter(1)
@@ -37,8 +36,8 @@ describe('ByteWriter and ByteReader', () => {
     )
   })
 
-  it('meet malformed bytes with CORRUPT and nothing else, and never read past the end', () => {
-    const kinds = ['u8', 'u16', 'u32', 'u53', 'varint', 'bytes', 'key', 'text'] as const
+  it('throw only CORRUPT on malformed input and never read past the end', () => {
+    const kinds = ['u8', 'u32', 'u53', 'varint', 'bytes', 'key', 'text'] as const
     fc.assert(
       fc.property(
         fc.uint8Array({ maxLength: 60 }),
@@ -64,7 +63,7 @@ describe('ByteWriter and ByteReader', () => {
     expect(() => new ByteReader(Uint8Array.of(255, 255, 255, 255, 255, 255, 255, 255, 1)).varint()).toThrow('53 bits')
   })
 
-  it('refuse lengths above the given limit before anything is read', () => {
+  it('refuse a length above the given limit', () => {
     const bytes = new ByteWriter().bytes(new Uint8Array(10)).take()
     expect(() => new ByteReader(bytes).bytes(9)).toThrow('above 9')
     expect(new ByteReader(bytes).bytes(10).length).toBe(10)

@@ -2,12 +2,7 @@ import { Buffer } from 'node:buffer'
 import { CordilleraError } from './errors.js'
 import type { Key } from './key.js'
 
-/**
- * Writing and reading of the hand-made binary layouts: log records, commands, frames. Little-endian.
- *
- * The writer grows by doubling. The reader checks every bound before it reads or allocates and throws `CORRUPT`; it
- * never reads past its end and what it returns are views of the input, unless the method says that it copies.
- */
+/** Writes little-endian binary formats into a buffer that grows by doubling. */
 export class ByteWriter {
   #buffer: Buffer
   #length = 0
@@ -16,7 +11,6 @@ export class ByteWriter {
     this.#buffer = Buffer.allocUnsafeSlow(capacity)
   }
 
-  /** Bytes written so far. */
   get length(): number {
     return this.#length
   }
@@ -27,17 +21,12 @@ export class ByteWriter {
     return this
   }
 
-  u16(value: number): this {
-    this.#length = this.#reserve(2).writeUInt16LE(value, this.#length)
-    return this
-  }
-
   u32(value: number): this {
     this.#length = this.#reserve(4).writeUInt32LE(value, this.#length)
     return this
   }
 
-  /** An integer of at most 53 bits, in 8 bytes. */
+  /** Writes an integer of up to 53 bits as 8 bytes. */
   u53(value: number): this {
     const buffer = this.#reserve(8)
     buffer.writeUInt32LE(value >>> 0, this.#length)
@@ -46,7 +35,7 @@ export class ByteWriter {
     return this
   }
 
-  /** An integer of at most 53 bits, 7 bits a byte, low bits first (LEB128). */
+  /** Writes an integer of up to 53 bits as unsigned LEB128. */
   varint(value: number): this {
     const buffer = this.#reserve(8)
     let rest = value
@@ -58,7 +47,7 @@ export class ByteWriter {
     return this
   }
 
-  /** The bytes alone, copied. */
+  /** Writes the bytes without a length prefix. */
   raw(bytes: Uint8Array): this {
     const at = this.#length
     this.#reserve(bytes.length).set(bytes, at)
@@ -66,12 +55,12 @@ export class ByteWriter {
     return this
   }
 
-  /** Length as a varint, then the bytes. */
+  /** Writes a varint length, then the bytes. */
   bytes(bytes: Uint8Array): this {
     return this.varint(bytes.length).raw(bytes)
   }
 
-  /** Length as a varint, then one byte a char. */
+  /** Writes a varint length, then one byte per character. */
   key(key: Key): this {
     this.varint(key.length)
     this.#reserve(key.length)
@@ -79,23 +68,23 @@ export class ByteWriter {
     return this
   }
 
-  /** Length in bytes as a varint, then UTF-8. */
+  /** Writes a varint byte length, then UTF-8. */
   text(text: string): this {
     return this.bytes(Buffer.from(text, 'utf8'))
   }
 
-  /** Overwrites four bytes written earlier: a length that is known only afterwards. */
+  /** Overwrites four earlier bytes, typically to fill in a length. */
   patchU32(at: number, value: number): this {
     this.#buffer.writeUInt32LE(value, at)
     return this
   }
 
-  /** The written bytes, as a view that is valid until the next write or {@link clear}. */
+  /** Returns a view that is valid until the next write or {@link clear}. */
   view(): Buffer {
     return this.#buffer.subarray(0, this.#length)
   }
 
-  /** The written bytes in a buffer of their own, which the caller owns; the writer starts again, empty. */
+  /** Returns a copy of the written bytes and clears the writer. */
   take(): Buffer {
     const bytes = Buffer.allocUnsafeSlow(this.#length)
     this.#buffer.copy(bytes, 0, 0, this.#length)
@@ -118,7 +107,10 @@ export class ByteWriter {
   }
 }
 
-/** See {@link ByteWriter}. Does not own the input; keep it unchanged while views of it are in use. */
+/**
+ * Reads the output of a {@link ByteWriter}. Checks all bounds and throws `CORRUPT` on malformed
+ * input. Returned buffers are views, so the input must not change while they are in use.
+ */
 export class ByteReader {
   readonly #buffer: Buffer
   #at: number
@@ -142,19 +134,14 @@ export class ByteReader {
     return this.#buffer[this.#advance(1)]!
   }
 
-  u16(): number {
-    return this.#buffer.readUInt16LE(this.#advance(2))
-  }
-
   u32(): number {
     return this.#buffer.readUInt32LE(this.#advance(4))
   }
 
-  /** Throws `CORRUPT` when the stored number has more than 53 bits. */
   u53(): number {
     const at = this.#advance(8)
     const high = this.#buffer.readUInt32LE(at + 4)
-    if (high > 0x1fffff) throw corrupt('an integer of more than 53 bits')
+    if (high > 0x1fffff) throw corrupt('integer exceeds 53 bits')
     return high * 0x1_0000_0000 + this.#buffer.readUInt32LE(at)
   }
 
@@ -170,67 +157,64 @@ export class ByteReader {
       }
       scale *= 128
     }
-    throw corrupt('an integer of more than 53 bits')
+    throw corrupt('integer exceeds 53 bits')
   }
 
-  /** A view of the next `length` bytes. */
   raw(length: number): Buffer {
     const at = this.#advance(length)
     return this.#buffer.subarray(at, at + length)
   }
 
-  /** What it reads. Offsets are places in it. */
+  /** The input buffer. All offsets refer to it. */
   get source(): Buffer {
     return this.#buffer
   }
 
-  /** Passes over bytes written by {@link ByteWriter.bytes}: they end at the {@link offset}. Returns where they begin. */
+  /** Skips length-prefixed bytes and returns their start. They end at {@link offset}. */
   skipBytes(lengthMax = 0xffffffff): number {
     return this.#advance(this.#length(lengthMax))
   }
 
-  /** Passes over so many bytes. Returns where they begin. */
+  /** Skips `length` bytes and returns their start. */
   skip(length: number): number {
     return this.#advance(length)
   }
 
-  /** A view; see {@link ByteWriter.bytes}. Throws `CORRUPT` above `lengthMax`. */
   bytes(lengthMax = 0xffffffff): Buffer {
     return this.raw(this.#length(lengthMax))
   }
 
-  /** A copy; see {@link ByteWriter.key}. */
   key(lengthMax = 0xffff): Key {
     const length = this.#length(lengthMax)
     const at = this.#advance(length)
     return this.#buffer.toString('latin1', at, at + length)
   }
 
-  /** A copy; see {@link ByteWriter.text}. Invalid UTF-8 becomes U+FFFD. */
+  /** Invalid UTF-8 becomes U+FFFD. */
   text(lengthMax = 0xffff): string {
     return this.bytes(lengthMax).toString('utf8')
   }
 
   /** Throws `CORRUPT` unless everything was read. */
   end(): void {
-    if (this.#at !== this.#end) throw corrupt(`${this.remaining} bytes too many`)
+    if (this.#at !== this.#end) throw corrupt(`${this.remaining} trailing bytes`)
   }
 
   #length(lengthMax: number): number {
     const length = this.varint()
-    if (length > lengthMax) throw corrupt(`a length of ${length}, above ${lengthMax}`)
+    if (length > lengthMax) throw corrupt(`length ${length} is above ${lengthMax}`)
     return length
   }
 
   #advance(count: number): number {
     const at = this.#at
-    if (count > this.#end - at) throw corrupt(`${count} bytes wanted, ${this.#end - at} left`)
+    if (count > this.#end - at) throw corrupt(`need ${count} bytes, but only ${this.#end - at} are left`)
     this.#at = at + count
     return at
   }
 }
 
-/** The same memory as a Buffer. */
+/** Wraps the bytes without copying them. */
 export function asBuffer(bytes: Uint8Array): Buffer {
   return Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
 }

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { type Clock, every, everyTick } from './clock.js'
 
-/** When it ran, from 25 ms on; the first run takes `firstMs`, the others no time. */
+/** Starts at 25 ms and returns the time of each run. Only the first run takes time. */
 function runsOf(begin: typeof every, count: number, firstMs: number): number[] {
   let nowMs = 25
   const waiting: { dueMs: number; callback: () => void }[] = []
@@ -25,12 +25,12 @@ function runsOf(begin: typeof every, count: number, firstMs: number): number[] {
   return ran
 }
 
-describe('what runs again and again', () => {
-  it('counts from the end of the last time, and ends when it is cancelled', () => {
+describe('repeating timers', () => {
+  it('every waits a full period after each run and stops when cancelled', () => {
     expect(runsOf(every, 4, 7)).toEqual([125, 232, 332, 432])
   })
 
-  it('ticks at multiples, to which it comes back after it was late', () => {
+  it('everyTick gradually returns to multiples of the period after a slow run', () => {
     expect(runsOf(everyTick, 7, 40)).toEqual([115, 245, 335, 425, 515, 605, 700])
   })
 })

@@ -1,36 +1,29 @@
-/**
- * Time and turns of the event loop, handed in so that the simulator can own both.
- *
- * No package but the composition root reads a clock or starts a timer of the platform.
- */
+/** Time and timers. They are passed in so that the simulator can control them. */
 export interface Clock {
-  /** Milliseconds, monotonic, from an arbitrary origin; fractions are kept. */
+  /** Monotonic, fractional milliseconds from an arbitrary origin. */
   now(): number
-  /** Milliseconds since the Unix epoch; may jump. For people, logs and the oracle's sense of time, never for other decisions. */
+  /** Milliseconds since the Unix epoch. May jump, so correctness must not depend on it. */
   wallMs(): number
-  /** Runs `callback` once, not before `delayMs` have passed. */
+  /** Runs `callback` once, after at least `delayMs`. */
   after(delayMs: number, callback: () => void): Timer
-  /** Runs `callback` once this turn's I/O callbacks have run (`setImmediate`). Runs in order of registration. */
+  /** Runs callbacks in order after this event loop turn's I/O, like `setImmediate`. */
   defer(callback: () => void): void
 }
 
 export interface Timer {
-  /** Idempotent; after it the callback does not run. */
+  /** Safe to call more than once. */
   cancel(): void
 }
 
-/**
- * Runs `action` again and again, first after `periodMs` and then so long after each time, until it is cancelled or throws. It is told
- * how late it is.
- */
+/** Waits `periodMs`, runs `action`, and repeats until it is cancelled or `action` throws. */
 export function every(clock: Clock, periodMs: number, action: (lateMs: number) => void): Timer {
   return repeat(clock, () => periodMs, action)
 }
 
 /**
- * As {@link every}, but at multiples of `tickMs`: all who tick share their wake-ups, and what they send then. Who is late, because there
- * is so much to do, has most of a period until the next time all the same, and comes back to the multiples by and by: election timeouts
- * that catch up with the clock make thousands of groups elect everything twice.
+ * Like {@link every}, but aligned to multiples of `tickMs`, so that timers share wake-ups and their
+ * messages share frames. A late timer catches up by at most 10 % per tick. Catching up at once
+ * would shorten election timeouts and make thousands of groups repeat their elections.
  */
 export function everyTick(clock: Clock, tickMs: number, action: (lateMs: number) => void): Timer {
   return repeat(clock, () => Math.max(tickMs - (clock.now() % tickMs), tickMs * 0.9), action)

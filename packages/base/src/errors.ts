@@ -1,9 +1,6 @@
 /**
- * The one registry of error codes. Documentation, HTTP statuses and metric labels come from it.
- *
- * Compare codes, never messages. `retry` says what a caller may do without risk: `never`; `same-node` (later, the same
- * request to the same node); `other-node`; `refresh-route` (ask again where the range is). A code whose outcome is
- * unknown is `never`: only the caller can know whether the write may run twice.
+ * How a caller may safely retry. `refresh-route` means looking up the range again first. An unknown
+ * outcome is `never`, because only the caller knows whether the write may run twice.
  */
 export type Retry = 'never' | 'same-node' | 'other-node' | 'refresh-route'
 
@@ -11,10 +8,10 @@ interface ErrorKind {
   /** HTTP status. */
   readonly status: number
   readonly retry: Retry
-  /** A sentence without the particulars. */
   readonly title: string
 }
 
+/** The registry of error codes. It feeds the documentation, HTTP statuses and metric labels. */
 const kinds = {
   KEY_EMPTY: { status: 400, retry: 'never', title: 'The key is empty' },
   BAD_ENCODING: { status: 400, retry: 'never', title: 'The key or value has an invalid encoding' },
@@ -43,7 +40,7 @@ const kinds = {
   CORRUPT: { status: 500, retry: 'never', title: 'Received data is damaged' },
   DISK_FAILED: { status: 500, retry: 'never', title: 'The disk failed; the store has stopped' },
   LOG_DAMAGED: { status: 500, retry: 'never', title: 'The log is damaged and cannot be trusted' },
-  /** This node's own stored data is damaged. `CORRUPT` is for bytes that a peer or a client sent. */
+  /** Damage to this node's own data. Bad bytes from a peer or client are `CORRUPT`. */
   STATE_DAMAGED: { status: 500, retry: 'other-node', title: 'Stored data is damaged on this node' },
   DIRECTORY_IN_USE: { status: 409, retry: 'never', title: 'Another process uses this data directory' },
   DIRECTORY_INVALID: { status: 409, retry: 'never', title: 'The directory is not a usable data directory' },
@@ -55,18 +52,17 @@ const kinds = {
 
 export type ErrorCode = keyof typeof kinds
 
-/** Every code with its status, retry and title. */
 export const errorKinds: Readonly<Record<ErrorCode, ErrorKind>> = kinds
 
-export interface ErrorOptions {
-  /** The particulars, for a person: what was wrong, and what to do. Defaults to the kind's title. */
+interface ErrorOptions {
+  /** The message: what went wrong and what to do next. Defaults to the code's title. */
   readonly detail?: string
-  /** The particulars, for a program. */
+  /** Machine-readable context. */
   readonly details?: Readonly<Record<string, unknown>>
   readonly cause?: unknown
 }
 
-/** The only error class that callers see. */
+/** The only error class that callers see. Compare its `code`, never its message. */
 export class CordilleraError extends Error {
   override readonly name = 'CordilleraError'
   readonly code: ErrorCode

@@ -1,31 +1,23 @@
-/**
- * The numbers that name things, each with a type of its own so that a term is not passed where an index is wanted.
- *
- * A plain number is accepted for any of them (arithmetic stays readable); one kind is not accepted for another. All
- * are non-negative safe integers.
- */
 declare const flavor: unique symbol
+/** Accepts a plain `T` but no other flavor, so that a term cannot be passed as an index. */
 export type Flavored<T, Name extends string> = T & { readonly [flavor]?: Name }
 
-/** A node of the cluster: a process with a store. From 1; never given out twice. */
+/** Starts at 1 and is never reused. */
 export type NodeId = Flavored<number, 'NodeId'>
-/** A range, for its whole life. The system range is 1. */
+/** Fixed for the life of a range. The system range is 1. */
 export type RangeId = Flavored<number, 'RangeId'>
-/** A range's copy on one store. Unique in the whole cluster, across ranges, and never used again. */
+/** Unique across all ranges of the cluster, and never reused. */
 export type ReplicaId = Flavored<number, 'ReplicaId'>
 /** A Raft term. 0 before the first election. */
 export type Term = Flavored<number, 'Term'>
-/** The place of an entry in a Raft log. The first entry is 1; 0 is "before the log". */
+/** A position in a Raft log. The first entry has index 1. */
 export type LogIndex = Flavored<number, 'LogIndex'>
-/** Counts the starts of a node, from 1; durable before anything is sent. */
+/** Counts a node's starts, from 1. It is durable before the node sends anything. */
 export type Incarnation = Flavored<number, 'Incarnation'>
-/** The version of a value; at most 53 bits. 0 is "absent". */
+/** The version of a value, up to 53 bits. 0 means that the value is absent. */
 export type Version = Flavored<number, 'Version'>
 
-/**
- * Clients that speak to nodes themselves have ids as nodes do, from here on: drawn at random, so that no two share one. A node's are
- * far below.
- */
+/** Clients that use the node protocol pick a random id from here up, above all node ids. */
 export const CLIENT_IDS_FROM: NodeId = 2 ** 32
 
 export function isClientId(id: NodeId): boolean {

@@ -5,7 +5,7 @@ import { keyFromBytes, keyFromText, keyToBytes, keyToText, prefixEnd } from './k
 const bytes = fc.uint8Array({ maxLength: 12 })
 
 describe('keys', () => {
-  it('are their bytes, in the order of their bytes', () => {
+  it('round-trip through bytes and sort like them', () => {
     fc.assert(
       fc.property(bytes, bytes, (a, b) => {
         expect(Buffer.compare(keyToBytes(keyFromBytes(a)), a)).toBe(0)
@@ -15,7 +15,7 @@ describe('keys', () => {
     )
   })
 
-  it('give back every well-formed text, and say which bytes are none', () => {
+  it('round-trip through text and detect invalid UTF-8', () => {
     fc.assert(
       fc.property(fc.string({ unit: 'grapheme' }), (text) => {
         expect(keyToText(keyFromText(text))).toBe(text)
@@ -32,7 +32,7 @@ describe('keys', () => {
     expect(keyToText('\xef\xbb\xbfa')).toBe('\ufeffa')
   })
 
-  it('have a least key above every key with a prefix', () => {
+  it('sort before the prefixEnd of their prefix', () => {
     fc.assert(
       fc.property(bytes, bytes, (p, rest) => {
         const prefix = keyFromBytes(p)

@@ -1,4 +1,4 @@
-/** Where events go: one stable `event` name a line (kebab-case), particulars in `fields`. Never called per request. */
+/** A structured logger. `event` is a stable kebab-case name. Do not log once per request. */
 export interface Logger {
   debug(event: string, fields?: LogFields): void
   info(event: string, fields?: LogFields): void

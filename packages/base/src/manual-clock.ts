@@ -2,17 +2,12 @@ import type { Clock, Timer } from './clock.js'
 
 interface Waiting {
   readonly at: number
-  readonly order: number
   readonly callback: () => void
 }
 
-/**
- * A clock for tests: time passes only while {@link ManualClock.run} waits for something, and what is
- * due runs in a fixed order. A wait that nothing can end is an error, not a hang.
- */
+/** A deterministic clock for tests. Time passes only when the test advances it. */
 export class ManualClock implements Clock {
   #now = 0
-  #order = 0
   #deferred: (() => void)[] = []
   #timers: Waiting[] = []
 
@@ -25,7 +20,7 @@ export class ManualClock implements Clock {
   }
 
   after(delayMs: number, callback: () => void): Timer {
-    const waiting = { at: this.#now + delayMs, order: this.#order++, callback }
+    const waiting = { at: this.#now + delayMs, callback }
     this.#timers.push(waiting)
     return {
       cancel: () => {
@@ -38,7 +33,7 @@ export class ManualClock implements Clock {
     this.#deferred.push(callback)
   }
 
-  /** Lets turns and time pass until the promise settles. */
+  /** Advances until the promise settles. Throws instead of hanging if no callback is left. */
   async run<T>(promise: Promise<T>): Promise<T> {
     let isSettled = false
     const settle = (): void => {
@@ -48,11 +43,11 @@ export class ManualClock implements Clock {
     for (;;) {
       await microtasks()
       if (isSettled) return promise
-      if (!this.step()) throw new Error('nothing is left to happen, and yet the promise is not settled')
+      if (!this.step()) throw new Error('the promise is still pending, but no callback is left to run')
     }
   }
 
-  /** Lets time pass until nothing is left to happen, or for so many turns. */
+  /** Advances until no callback is left, for at most `turnsMax` turns. */
   async drain(turnsMax = 1000): Promise<void> {
     for (let turn = 0; turn < turnsMax; turn++) {
       await microtasks()
@@ -60,13 +55,13 @@ export class ManualClock implements Clock {
     }
   }
 
-  /** Lets pending promise jobs run, and then one turn. False when nothing is left to happen. */
+  /** Runs pending microtasks, then one {@link step}. */
   async next(): Promise<boolean> {
     await microtasks()
     return this.step()
   }
 
-  /** One turn: what was deferred, or else the next timer. False when there is nothing. */
+  /** Runs the deferred callbacks, or else the next timer. Returns false if there are neither. */
   step(): boolean {
     if (this.#deferred.length > 0) {
       const callbacks = this.#deferred
@@ -74,17 +69,16 @@ export class ManualClock implements Clock {
       for (const callback of callbacks) callback()
       return true
     }
-    const next = this.#timers.reduce<Waiting | undefined>((first, timer) => {
-      return !first || timer.at < first.at || (timer.at === first.at && timer.order < first.order) ? timer : first
-    }, undefined)
-    if (!next) return false
+    if (this.#timers.length === 0) return false
+    // Timers that are due at the same time run in the order in which they were set.
+    const next = this.#timers.reduce((first, timer) => (timer.at < first.at ? timer : first))
     this.#timers = this.#timers.filter((timer) => timer !== next)
     this.#now = Math.max(this.#now, next.at)
     next.callback()
     return true
   }
 
-  /** Nothing that was registered before happens any more: the process is gone. */
+  /** Drops all callbacks, as a crash would. */
   clear(): void {
     this.#deferred = []
     this.#timers = []

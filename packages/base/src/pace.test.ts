@@ -7,7 +7,7 @@ function work(clock: ManualClock, ms: number): () => Promise<string> {
 }
 
 describe('paced work', () => {
-  it('rests for seven times as long as it took, and not for ever', async () => {
+  it('pauses for seven times the duration of the step, up to a limit', async () => {
     const clock = new ManualClock()
     expect(await clock.run(paced(clock, work(clock, 10)))).toBe('done')
     expect(clock.now()).toBe(80)
@@ -17,7 +17,7 @@ describe('paced work', () => {
     expect(clock.now()).toBe(80 + 1_000 + 400 + 10 + 20)
   })
 
-  it('that fails says so at once', async () => {
+  it('rejects without a pause when the step fails', async () => {
     const clock = new ManualClock()
     await expect(clock.run(paced(clock, () => Promise.reject(new Error('no'))))).rejects.toThrow('no')
     expect(clock.now()).toBe(0)

@@ -1,19 +1,17 @@
 import type { Clock } from './clock.js'
 
-/** Of what it takes, background work rests so many times as long … */
-const REST_FACTOR = 7
-/** … and no longer than this: a step that waits behind others takes long, and does no more. */
-const REST_MS_MAX = 400
+const PAUSE_FACTOR = 7
+/** A step may be slow only because it was queued. That must not stall the work further. */
+const PAUSE_MS_MAX = 400
 
 /**
- * Runs a step of background work, and then rests for seven times as long as it took: so it takes an eighth of a resource at
- * most, whose speed nobody has to know, unless that would be a longer rest than `restMsMax`, which is for work that must get on however
- * busy others are.
+ * Runs a step of background work, then pauses for seven times its duration, up to `pauseMsMax`.
+ * Below that cap, the work uses at most an eighth of a resource, however fast the resource is.
  */
-export async function paced<T>(clock: Clock, step: () => Promise<T>, restMsMax = REST_MS_MAX): Promise<T> {
+export async function paced<T>(clock: Clock, step: () => Promise<T>, pauseMsMax = PAUSE_MS_MAX): Promise<T> {
   const startedAt = clock.now()
   const result = await step()
-  const restMs = Math.min(restMsMax, REST_FACTOR * (clock.now() - startedAt))
-  if (restMs > 0) await new Promise<void>((resolve) => clock.after(restMs, resolve))
+  const pauseMs = Math.min(pauseMsMax, PAUSE_FACTOR * (clock.now() - startedAt))
+  if (pauseMs > 0) await new Promise<void>((resolve) => clock.after(pauseMs, resolve))
   return result
 }

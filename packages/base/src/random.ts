@@ -1,4 +1,4 @@
-/** A source of random numbers, handed in. {@link SeededRandom} gives the same numbers for the same seed everywhere. */
+/** Randomness. It is passed in so that the simulator can control it. */
 export interface Random {
   /** A uniform integer in [0, 2^32). */
   u32(): number
@@ -6,7 +6,7 @@ export interface Random {
   below(bound: number): number
 }
 
-/** sfc32 (Chris Doty-Humphrey, PractRand), seeded through splitmix32. Deterministic; not for secrets. */
+/** sfc32 (Chris Doty-Humphrey, PractRand), seeded with splitmix32. Not suitable for secrets. */
 export class SeededRandom implements Random {
   #a: number
   #b: number

@@ -2,7 +2,7 @@ import fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { countWhile } from './sorted.js'
 
-it('a binary search counts what a walk would', () => {
+it('countWhile agrees with a linear scan', () => {
   fc.assert(
     fc.property(fc.array(fc.integer({ min: 0, max: 9 })), fc.integer({ min: -1, max: 10 }), (items, bound) => {
       const sorted = items.sort((a, b) => a - b)

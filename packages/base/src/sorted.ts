@@ -1,9 +1,9 @@
-/** How many of the items, from the first, are so; none that is so is behind one that is not. By binary search. */
-export function countWhile<T>(sorted: readonly T[], isSo: (item: T) => boolean): number {
+/** Counts the matching items by binary search. They must all come before the other items. */
+export function countWhile<T>(sorted: readonly T[], matches: (item: T) => boolean): number {
   let [from, to] = [0, sorted.length]
   while (from < to) {
     const middle = (from + to) >>> 1
-    if (isSo(sorted[middle]!)) from = middle + 1
+    if (matches(sorted[middle]!)) from = middle + 1
     else to = middle
   }
   return from

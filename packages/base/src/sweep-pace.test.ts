@@ -6,14 +6,14 @@ function sweepsOf(count: number, secondsMin?: number): string {
   return Array.from({ length: 12 }, () => (pace.isDue(count) ? 'x' : '.')).join('')
 }
 
-it('looks at a thousand ranges every second, and at more of them as rarely as there are more', () => {
+it('sweeps up to 1,000 ranges every second, and more ranges less often', () => {
   expect(sweepsOf(0)).toBe('xxxxxxxxxxxx')
   expect(sweepsOf(1_000)).toBe('xxxxxxxxxxxx')
   expect(sweepsOf(1_001)).toBe('.x.x.x.x.x.x')
   expect(sweepsOf(5_000)).toBe('....x....x..')
 })
 
-it('leaves as many seconds between two sweeps as it is told to', () => {
+it('keeps the minimum interval between sweeps', () => {
   expect(sweepsOf(0, 5)).toBe('....x....x..')
   expect(sweepsOf(6_000, 5)).toBe('.....x.....x')
 })

@@ -17,31 +17,37 @@ import { advanceCommit, wantSnapshot } from './replication.js'
 import { type Leader, peerOf } from './role.js'
 
 /**
- * Changes of the configuration: an entry each, in force from the moment it is *applied* (as in etcd, not as in the thesis,
- * where it is in force once appended). Why no two leaders of a term can be elected by different configurations all the
- * same: let C0, C1, C2 … be the configurations in the order of the log. Of two neighbours one is joint and has the other's
- * voters for a half, or both have the same voters: their quorums meet.
+ * Configuration changes. A change takes effect when its entry is applied, as in etcd. (In the
+ * thesis it takes effect when it is appended.) A term still has only one leader. Proof:
  *
- * 1. A change is proposed only when its leader has applied the one before, and something of its own term. So when C(k+1)'s
- *    entry is committed, C(k)'s was, and every follower that has C(k+1)'s entry has learnt, in the message that brought it,
- *    that C(k)'s is committed; both are on its disk in one write.
- * 2. A candidate has applied every change that it knows to be committed (`mayCampaign`). So one that has C(k+1)'s entry
- *    campaigns in C(k) at least.
- * 3. Say A wins a term in C(i), and B in C(i+2) or a later one. B has applied C(i+2), so its entry was committed in an
- *    earlier term, by a quorum of C(i+1). One of that quorum is in A's, and gave A its vote after it had the entry: so A has
- *    it too, and campaigned in C(i+1) at least, by 2.
+ * Let C(0), C(1), … be the configurations in log order. Adjacent ones either have the same voters,
+ * or one is joint and contains the other's voters as a half. Their quorums therefore intersect.
  *
- * So those who can win in one term are in the same configuration or in neighbours.
+ * 1. A leader proposes a change only after applying the previous change and an entry of its own
+ *    term. So the append that carries C(k+1) also tells a follower that C(k) is committed. The
+ *    follower persists the entry and the commit index in one write.
+ * 2. A candidate has applied every change that it knows to be committed (`mayCampaign`). So a
+ *    candidate with C(k+1) in its log campaigns in C(k) or later.
+ * 3. Suppose A wins a term in C(i), and B wins it in C(i+2) or later. B has applied C(i+2), so a
+ *    quorum of C(i+1) committed that entry in an earlier term. Some member of that quorum later
+ *    voted for A, so A has the entry too. By 2, A campaigned in C(i+1) or later: a contradiction.
+ *
+ * Two winners of a term would thus be in equal or adjacent configurations, and share a voter.
  */
 
 export type ChangeRefusal = ChangeError | 'change-pending' | 'not-ready' | 'not-caught-up'
 
 /**
- * Why `steps` must not be proposed now; undefined when they may be. `change-pending`: an earlier one has not applied here,
- * or its joint configuration has not been left. `not-ready`: nothing of this term has applied here (Ongaro, raft-dev 2015).
- * `not-caught-up`: one that is to be promoted does not follow the log yet.
+ * Returns the reason why `steps` cannot be proposed now, if there is one.
+ * - `change-pending`: an earlier change is not applied yet, or the configuration is still joint.
+ * - `not-ready`: the leader has not applied an entry of its own term (Ongaro, raft-dev 2015).
+ * - `not-caught-up`: a learner to be promoted is not replicating yet.
  */
-export function refusalOf(state: GroupState, leader: Leader, steps: readonly ChangeStep[]): ChangeRefusal | undefined {
+export function changeRefusal(
+  state: GroupState,
+  leader: Leader,
+  steps: readonly ChangeStep[],
+): ChangeRefusal | undefined {
   const { configuration, appliedIndex } = state
   if (appliedIndex < leader.lastChangeIndex)
     return appliedIndex < leader.termStartIndex ? 'not-ready' : 'change-pending'
@@ -53,20 +59,16 @@ export function refusalOf(state: GroupState, leader: Leader, steps: readonly Cha
   return steps.some(lags) ? 'not-caught-up' : undefined
 }
 
-/** An entry was applied that makes `configuration` the present one. */
 export function onConfiguration(state: GroupState, configuration: Configuration): void {
   const { role } = state
   state.configuration = configuration
   if (role.kind === 'leader') {
-    if (isVoter(configuration, state.id)) regroup(state, role)
+    if (isVoter(configuration, state.id)) updatePeers(state, role)
     else resign(state, role)
   } else if (role.kind !== 'follower') becomeFollower(state, state.term, NONE)
 }
 
-/**
- * After entries were applied: the leader that finds itself in a joint configuration leaves it, whoever began it
- * (thesis 4.3; FAILURES #4).
- */
+/** Proposes to leave a joint configuration, even if an earlier leader entered it (thesis 4.3). */
 export function leaveWhenJoint(state: GroupState, leader: Leader): void {
   if (!isJoint(state.configuration) || state.appliedIndex < leader.lastChangeIndex) return
   const index = state.log.lastIndex + 1
@@ -76,35 +78,35 @@ export function leaveWhenJoint(state: GroupState, leader: Leader): void {
   leader.replicationDue = true
 }
 
-/** Those who are new have nothing, and are sent a snapshot first; of the others everything is still known. */
-function regroup(state: GroupState, leader: Leader): void {
+/** Existing peers keep their progress. New peers are empty, so they start with a snapshot. */
+function updatePeers(state: GroupState, leader: Leader): void {
   const { configuration, id, log } = state
   const before = leader.peers
   leader.peers = peersOf(configuration, id).map((peer) => peerOf(leader, peer) ?? newPeer(peer, log.lastIndex + 1))
   for (const peer of leader.peers) if (!before.includes(peer)) wantSnapshot(state, peer)
   if (leader.transfer !== undefined && !configuration.voters.includes(leader.transfer.to)) leader.transfer = undefined
   leader.replicationDue = true
-  // Fewer may be enough now.
+  // The new quorum may be smaller.
   advanceCommit(state, leader)
   applyConfirmedRounds(state, leader)
 }
 
 function newPeer(id: ReplicaId, nextIndex: number): PeerProgress {
   const peer = new PeerProgress(id, nextIndex)
-  // As if it had been heard: one that has just come is not the reason to step down.
+  // The peer has had no time to reply, so it must not fail the next CheckQuorum.
   peer.recentlyActive = true
   return peer
 }
 
-/** The leader is no voter any more (thesis 4.2.2): whoever has most of its log takes over at once. */
+/** A removed leader asks the most up-to-date voter to campaign at once (thesis 4.2.2). */
 function resign(state: GroupState, leader: Leader): void {
   const { id: from, term, configuration } = state
-  let heir: PeerProgress | undefined
+  let successor: PeerProgress | undefined
   for (const peer of leader.peers) {
     if (!configuration.voters.includes(peer.id)) continue
-    if (heir === undefined || peer.matchIndex > heir.matchIndex) heir = peer
+    if (successor === undefined || peer.matchIndex > successor.matchIndex) successor = peer
   }
-  assert(heir !== undefined, 'someone is left')
-  state.send({ kind: 'timeout-now', from, to: heir.id, term })
+  assert(successor !== undefined, 'a voter must remain')
+  state.send({ kind: 'timeout-now', from, to: successor.id, term })
   becomeFollower(state, term, NONE)
 }

@@ -5,12 +5,7 @@ import { EntryType } from './entry.js'
 import { membersOf, recover, runSchedule, scheduleOf } from './testing/schedule.js'
 import { VirtualCluster } from './testing/virtual-cluster.js'
 
-/**
- * Any schedule of losses, duplicates, reorderings, crashes, pauses, slow syncs, cache misses, transfers, proposals, reads,
- * changes of the configuration, compactions and snapshots, among up to seven replicas, keeps
- * every property of `testing/invariants.ts`, and once the faults stop the group serves again, in a configuration that is not
- * joint.
- */
+/** The relative frequency of each action and fault in a random schedule. */
 const actions = scheduleOf(
   {
     deliver: 24,
@@ -113,11 +108,11 @@ describe('a group in a virtual network', () => {
       {
         numRuns: Number(process.env.CORDILLERA_RUNS ?? 300),
         seed: Number(process.env.CORDILLERA_SEED ?? 20),
-        // To make a schedule smaller takes minutes.
+        // Shrinking a schedule takes minutes.
         endOnFailure: process.env.CORDILLERA_SHRINK === undefined,
       },
     )
-    // Schedules in which nothing happens would prove nothing.
+    // Guard against schedules that pass only because nothing happens.
     if (process.env.CORDILLERA_RUNS !== undefined) console.log(seen)
     expect(seen.committed).toBeGreaterThan(5000)
     expect(seen.reads).toBeGreaterThan(2000)

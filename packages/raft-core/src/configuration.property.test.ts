@@ -16,7 +16,7 @@ const step = fc.record({
   replicaId: fc.constantFrom(...ids),
 }) satisfies fc.Arbitrary<ChangeStep>
 
-/** Everyone's place in a table, and the change as someone would do it by hand. */
+/** A reference implementation that keeps each replica's role in a table. */
 function naive(configuration: Configuration, steps: readonly ChangeStep[]): Configuration | string {
   const table = new Map<number, string>()
   for (const id of configuration.voters) table.set(id, 'voter')
@@ -53,8 +53,8 @@ function sorted(configuration: Configuration | string): Configuration | string {
   return { voters: inOrder(voters), outgoing: inOrder(outgoing), learners: inOrder(learners) }
 }
 
-describe('a change of a configuration', () => {
-  it('does what one would do by hand, or says why not, from any configuration that changes lead to', () => {
+describe('a configuration change', () => {
+  it('matches the reference implementation over random sequences of changes', () => {
     const seen = new Set<string>()
     fc.assert(
       fc.property(fc.array(fc.tuple(fc.array(step, { maxLength: 4 }), fc.boolean()), { maxLength: 12 }), (changes) => {
@@ -69,7 +69,7 @@ describe('a change of a configuration', () => {
           if (leaves) configuration = leaveJoint(configuration)
         }
       }),
-      // Chance seldom removes everyone at once.
+      // Random steps rarely remove all voters at once.
       {
         numRuns: 1_000,
         examples: [[[[[1, 2, 3].map((replicaId) => ({ kind: 'remove' as const, replicaId })), false]]]],
@@ -88,13 +88,13 @@ describe('a change of a configuration', () => {
     ])
   })
 
-  it('does so for every change of one or two steps in every configuration of three replicas', () => {
+  it('matches the reference implementation for all changes of up to two steps among three replicas', () => {
     const three = [1, 2, 3]
     const steps = (['add-learner', 'promote', 'remove'] as const).flatMap((kind) =>
       three.map((replicaId): ChangeStep => ({ kind, replicaId })),
     )
     const changes = [[], ...steps.flatMap((first) => [[first], ...steps.map((second) => [first, second])])]
-    // What each replica is, in base four: nothing, a learner, a voter, one that is being left.
+    // One base-4 digit per replica: absent, learner, voter or outgoing voter.
     for (let code = 0; code < 4 ** 3; code++) {
       const those = (place: number) => three.filter((_id, at) => Math.floor(code / 4 ** at) % 4 === place)
       const configuration: Configuration = { voters: those(2), outgoing: those(3), learners: those(1) }
@@ -105,7 +105,7 @@ describe('a change of a configuration', () => {
     }
   })
 
-  it('keeps the quorums of before and after from deciding without each other', () => {
+  it('keeps the quorums of adjacent configurations intersecting', () => {
     fc.assert(
       fc.property(fc.array(step, { minLength: 1, maxLength: 4 }), fc.nat(63), fc.nat(63), (steps, a, b) => {
         const old: Configuration = { voters: [1, 2, 3], outgoing: [], learners: [4, 5] }
@@ -121,7 +121,7 @@ describe('a change of a configuration', () => {
     )
   })
 
-  it('knows everyone once', () => {
+  it('lists each peer once, even in a joint configuration', () => {
     const configuration = { voters: [1, 2, 3], outgoing: [3, 4], learners: [5] }
     expect(peersOf(configuration, 3)).toEqual([1, 2, 4, 5])
     expect(peersOf(configuration, 9)).toEqual([1, 2, 3, 4, 5])

@@ -1,41 +1,29 @@
 import type { ReplicaId } from '@cordillera/base'
 
 /**
- * Who is in a group, and how that changes (thesis, chapter 4).
- *
- * Joint when `outgoing` is not empty: then every decision needs a majority of `voters` and a majority of `outgoing`
- * (4.3). Learners are sent everything and decide nothing (4.2.1). No id twice in one list; a learner is in neither half.
- * Immutable; a change is another object.
+ * The members of a group (thesis, chapter 4). In a joint configuration, every decision needs a
+ * majority of both `voters` and `outgoing`. Learners receive the log but do not count towards a
+ * quorum. No list has duplicates, and a learner appears in neither list of voters.
  */
 export interface Configuration {
   readonly voters: readonly ReplicaId[]
-  /** The voters of the configuration that is being left; empty outside of a joint configuration. */
+  /** The voters of the previous configuration. Empty unless the configuration is joint. */
   readonly outgoing: readonly ReplicaId[]
   readonly learners: readonly ReplicaId[]
 }
 
-/** What is done to one replica. One that is removed is gone for good: ids are never used again. */
+/** Removal is permanent: replica ids are never reused. */
 export interface ChangeStep {
   readonly kind: 'add-learner' | 'promote' | 'remove'
   readonly replicaId: ReplicaId
 }
 
-/**
- * Why a change makes no sense:
- *
- * - `empty`: there is nothing in it,
- * - `joint`: the configuration must be left first,
- * - `repeated`: a replica is named twice,
- * - `present`: one that is to be added is there,
- * - `absent`: one that is to be removed is not,
- * - `no-learner`: one that is to be promoted is none,
- * - `no-voters`: nobody would be left to decide anything.
- */
+/** Why {@link changeConfiguration} found a change invalid. */
 export type ChangeError = 'empty' | 'joint' | 'repeated' | 'present' | 'absent' | 'no-learner' | 'no-voters'
 
 /**
- * The configuration after all `steps` at once. It is joint when the set of voters changes, also by one: no argument about
- * single changes is needed then (thesis 4.1 and the defect in it that raft-dev found in 2015).
+ * Applies all `steps` at once. Any change of voters yields a joint configuration, even for a single
+ * voter. This avoids single-server changes (thesis 4.1), whose proof had a flaw (raft-dev 2015).
  */
 export function changeConfiguration(
   configuration: Configuration,
@@ -63,7 +51,6 @@ export function changeConfiguration(
   return { voters: [...nextVoters], outgoing: changesVoters ? voters : [], learners: [...nextLearners] }
 }
 
-/** The configuration behind a joint one. */
 export function leaveJoint({ voters, learners }: Configuration): Configuration {
   return { voters, outgoing: [], learners }
 }
@@ -76,7 +63,7 @@ export function isJoint(configuration: Configuration): boolean {
   return configuration.outgoing.length > 0
 }
 
-/** Everyone but `self`, each once: voters first, in the order given, learners last. */
+/** All members except `self`, without duplicates. Voters come before learners. */
 export function peersOf({ voters, outgoing, learners }: Configuration, self: ReplicaId): ReplicaId[] {
   const peers = new Set([...voters, ...outgoing, ...learners])
   peers.delete(self)

@@ -5,21 +5,22 @@ import type { GroupState } from './group-state.js'
 import type { TimeoutNow, VoteReply, VoteRequest } from './message.js'
 import { PeerProgress } from './progress.js'
 import { isQuorum, voteResult } from './quorum.js'
-import { dropReads, ReadQueue, readRoundUnderWay } from './reads.js'
+import { dropReads, pendingReadRound } from './reads.js'
 import { advanceCommit } from './replication.js'
 import { type Candidate, type Leader, type PreCandidate, peerOf } from './role.js'
 
 /**
- * Elections and every change of role: RequestVote (figure 2), PreVote (thesis 9.6), CheckQuorum (6.2), leader
- * stickiness (4.2.3) and the receiving end of leader transfer (3.10).
+ * Elections and role changes: RequestVote (paper, figure 2), pre-vote (thesis 9.6), CheckQuorum
+ * (6.2), leader stickiness (4.2.3) and the target's side of a leader transfer (3.10).
  *
- * A vote counts, and leaves, only after a sync: the candidate's own one too, or a lone voter that crashes could lead one
- * term twice. Refusals and everything of a pre-vote leave at once, because they promise nothing. The term only rises.
+ * A vote is sent or counted only once it is durable. This includes the candidate's own vote, or a
+ * single voter could crash and lead the same term twice. Refusals and pre-votes promise nothing, so
+ * they do not wait for the disk.
  */
 
-/** Follows `leader` (0: nobody yet) in `term`, which is the present one or a later one. */
+/** `leader` is `NONE` if the term has no known leader. */
 export function becomeFollower(state: GroupState, term: Term, leader: ReplicaId): void {
-  assert(term >= state.term, 'terms do not fall')
+  assert(term >= state.term, 'the term must not decrease')
   if (state.role.kind === 'leader') dropReads(state, state.role)
   if (term > state.term) {
     state.term = term
@@ -30,9 +31,9 @@ export function becomeFollower(state: GroupState, term: Term, leader: ReplicaId)
   state.restartElectionTimer()
 }
 
-/** Begins an election: the rehearsal, or at once the real one when the leader asked for it. */
+/** Starts with a pre-vote, unless the leader asked for this election. */
 export function startElection(state: GroupState, isTransfer: boolean): void {
-  assert(state.role.kind !== 'leader', 'a leader does not campaign')
+  assert(state.role.kind !== 'leader', 'a leader must not campaign')
   if (!mayCampaign(state)) return
   state.quiescent = false
   state.restartElectionTimer()
@@ -47,8 +48,8 @@ export function startElection(state: GroupState, isTransfer: boolean): void {
 }
 
 /**
- * A replica that has not applied every change of the configuration that it knows to be committed could win among voters who
- * decide nothing any more (FAILURES #5). It tries again with the next tick.
+ * A replica must first apply every configuration change that it knows to be committed. Otherwise an
+ * obsolete set of voters could elect it. It tries again on the next tick.
  */
 function mayCampaign(state: GroupState): boolean {
   const { configuration, id, isRestoring, log, appliedIndex, commitIndex } = state
@@ -91,7 +92,13 @@ function becomeLeader(state: GroupState): void {
     peers: peersOf(state.configuration, id).map((peer) => new PeerProgress(peer, termStartIndex)),
     termStartIndex,
     lastChangeIndex: termStartIndex,
-    reads: new ReadQueue((voter) => (voter === id ? leader.reads.round : (peerOf(leader, voter)?.readRound ?? 0))),
+    reads: {
+      asked: [],
+      rounds: [],
+      round: 0,
+      waitingCount: 0,
+      roundOf: (voter) => (voter === id ? leader.reads.round : (peerOf(leader, voter)?.readRound ?? 0)),
+    },
     matchOf: (voter) => (voter === id ? log.durableIndex : (peerOf(leader, voter)?.matchIndex ?? 0)),
     uncommittedBytes: 0,
     heartbeatElapsedTicks: 0,
@@ -105,12 +112,12 @@ function becomeLeader(state: GroupState): void {
   log.append(sealEntry(state.term, termStartIndex, EntryType.empty, new Uint8Array(ENTRY_HEADER_BYTES)))
 }
 
-/** Whether the leader was heard so lately that no election may disturb it (thesis 4.2.3, 6.2). */
+/** Whether to ignore vote requests because the leader was heard recently (thesis 4.2.3). */
 export function isLeaderSticky(state: GroupState): boolean {
   return state.leader !== NONE && state.electionElapsedTicks < state.options.electionTimeoutTicks
 }
 
-/** The request's term is the present one, or a later one that a pre-vote does not adopt. */
+/** The request has the current term, or is a pre-vote for a later one. */
 export function onVoteRequest(state: GroupState, request: VoteRequest): void {
   const { from, pre, term, lastIndex, lastTerm } = request
   const { log } = state
@@ -118,12 +125,12 @@ export function onVoteRequest(state: GroupState, request: VoteRequest): void {
   const isFree = state.vote === from || (state.vote === NONE && state.leader === NONE) || (pre && term > state.term)
   if (!isUpToDate || !isFree) {
     refuseVote(state, request)
-    // A pre-vote for the present term is late: there has been an election since.
+    // A pre-vote for the current term is stale: that election has already started.
     if (!isUpToDate && pre && term > state.term) campaignSoon(state)
     return
   }
   if (pre) {
-    if (comesFirst(state, request)) refuseVote(state, request)
+    if (winsTieBreak(state, request)) refuseVote(state, request)
     else state.send(voteReply(state, from, term, pre, true))
     return
   }
@@ -133,23 +140,25 @@ export function onVoteRequest(state: GroupState, request: VoteRequest): void {
 }
 
 /**
- * Two that rehearse at once would tell each other that they can win, and split the votes: of equals the lower id does not. Only for as long
- * as an answer takes, and once each: who cannot win is not to be in the way of others, nor who has stopped to count ticks.
+ * Two simultaneous pre-votes could both succeed and then split the real vote. With equal terms and
+ * logs, the lower id therefore refuses its rival. It does so only once per rival and only for a few
+ * ticks, so a pre-candidate that cannot win, or has stopped ticking, does not block the others.
  */
-function comesFirst({ role, log, id, term, electionElapsedTicks }: GroupState, rival: VoteRequest): boolean {
+function winsTieBreak({ role, log, id, term, electionElapsedTicks }: GroupState, rival: VoteRequest): boolean {
   const { from, lastIndex, lastTerm } = rival
-  if (role.kind !== 'pre-candidate' || id > from || electionElapsedTicks >= REHEARSAL_TICKS) return false
+  if (role.kind !== 'pre-candidate' || id > from || electionElapsedTicks >= TIE_BREAK_TICKS) return false
   const isEqual = rival.term === term + 1 && lastTerm === log.lastTerm && lastIndex === log.lastIndex
   if (!isEqual || role.refused.includes(from)) return false
   role.refused.push(from)
   return true
 }
 
-const REHEARSAL_TICKS = 4
+const TIE_BREAK_TICKS = 4
 
 /**
- * Somebody campaigns who lacks what this replica has. If nobody leads, it need not wait for its own timeout: it may win. Where one
- * of three voters is gone it is the only one left; of more, others are told the same at this moment, and one is to come first.
+ * Shortens the timeout of a leaderless follower that has refused a candidate with an older log.
+ * With three voters and one down, only this replica can win. In larger groups several replicas get
+ * the same request at once, so jitter keeps them apart.
  */
 function campaignSoon(state: GroupState): void {
   const { role, leader, electionElapsedTicks, electionDueTicks, configuration, options } = state
@@ -159,7 +168,7 @@ function campaignSoon(state: GroupState): void {
   state.electionDueTicks = Math.min(electionDueTicks, dueTicks)
 }
 
-/** Carries this replica's own term, from which one that was left behind learns it (FAILURES #6). */
+/** The refusal carries our term, so that a candidate in an old term can catch up. */
 export function refuseVote(state: GroupState, request: VoteRequest): void {
   const { pre, from } = request
   state.send(voteReply(state, from, state.term, pre, false))
@@ -173,7 +182,10 @@ function committedOf({ log, commitIndex }: GroupState): { commitIndex: LogIndex;
   return { commitIndex, commitTerm: log.termAt(commitIndex)! }
 }
 
-/** Who has the last of what another knows to be committed has all of it (log matching), whatever term that one is in. */
+/**
+ * Adopts the sender's commit index if our log has that entry. By Log Matching, we then have all
+ * earlier entries too. This holds whatever term the sender is in.
+ */
 export function learnCommit(state: GroupState, { commitIndex, commitTerm }: VoteRequest | VoteReply): void {
   if (state.role.kind === 'leader' || commitIndex <= state.commitIndex) return
   if (state.log.termAt(commitIndex) === commitTerm) state.commitIndex = commitIndex
@@ -182,9 +194,9 @@ export function learnCommit(state: GroupState, { commitIndex, commitTerm }: Vote
 export function onVoteReply(state: GroupState, reply: VoteReply): void {
   const { role } = state
   if (role.kind !== 'pre-candidate' && role.kind !== 'candidate') return
-  const isRehearsal = role.kind === 'pre-candidate'
-  if (reply.pre !== isRehearsal) return
-  const asked = isRehearsal && reply.granted ? state.term + 1 : state.term
+  const isPreVote = role.kind === 'pre-candidate'
+  if (reply.pre !== isPreVote) return
+  const asked = isPreVote && reply.granted ? state.term + 1 : state.term
   if (reply.term !== asked || !isVoter(state.configuration, reply.from) || role.votes.has(reply.from)) return
   countVote(state, role, reply.from, reply.granted)
 }
@@ -199,14 +211,14 @@ function countVote(state: GroupState, role: PreCandidate | Candidate, from: Repl
   }
 }
 
-/** The leader wants this replica to take over. Its stickiness, and the pre-vote, do not apply. */
+/** The leader asks us to take over. This election bypasses pre-vote and leader stickiness. */
 export function onTimeoutNow(state: GroupState, message: TimeoutNow): void {
   if (state.role.kind === 'follower' && state.role.leader === message.from) startElection(state, true)
 }
 
 /**
- * A tick of a replica that does not lead. One without a vote does not campaign; it forgets a leader that it no longer hears, so
- * that its host asks whether it is still a member: one that was removed while it was cut off is told by nobody.
+ * On an election timeout a voter campaigns, and a learner forgets its leader. The learner's host
+ * then checks whether it is still a member: it may have been removed during a partition.
  */
 export function tickElection(state: GroupState): void {
   state.electionElapsedTicks++
@@ -215,7 +227,7 @@ export function tickElection(state: GroupState): void {
   else if (state.leader !== NONE) becomeFollower(state, state.term, NONE)
 }
 
-/** A tick of a leader: heartbeats, the check of its quorum (thesis 6.2), the end of a transfer that failed (3.10). */
+/** Drives the transfer timeout (thesis 3.10), CheckQuorum (6.2) and heartbeats. */
 export function tickLeader(state: GroupState, leader: Leader): void {
   const { electionTimeoutTicks, heartbeatIntervalTicks } = state.options
   if (leader.transfer !== undefined && ++leader.transfer.elapsedTicks >= electionTimeoutTicks) {
@@ -230,21 +242,20 @@ export function tickLeader(state: GroupState, leader: Leader): void {
     for (const peer of leader.peers) peer.recentlyActive = false
   }
   const isDue = ++leader.heartbeatElapsedTicks >= heartbeatIntervalTicks
-  // A round of reads that lasts to the next tick asks everyone.
-  if (isDue || readRoundUnderWay(leader) > 0) leader.heartbeatDue = true
+  // If a read round is still unconfirmed, send it to all peers.
+  if (isDue || pendingReadRound(leader) > 0) leader.heartbeatDue = true
 }
 
-/** Whether this replica and those that it has heard since the last check are a quorum. */
 function isQuorumActive({ configuration, id }: GroupState, leader: Leader): boolean {
   return isQuorum(configuration, (voter) => voter === id || peerOf(leader, voter)?.recentlyActive === true)
 }
 
-/** What this replica wrote up to `token` is durable: its own vote counts from now on, and its log towards a commit. */
+/** Writes up to `token` are durable, so our own vote or entries now count towards a quorum. */
 export function onSynced(state: GroupState, token: number): void {
-  const isFurther = state.log.onSynced(token)
+  const hasAdvanced = state.log.onSynced(token)
   const { role } = state
   if (role.kind === 'leader') {
-    if (isFurther) advanceCommit(state, role)
+    if (hasAdvanced) advanceCommit(state, role)
   } else if (role.kind === 'candidate' && role.voteSyncToken > 0 && role.voteSyncToken <= token) {
     role.voteSyncToken = 0
     countVote(state, role, state.id, true)

@@ -18,7 +18,7 @@ const sealed = fc
   })
 
 describe('an entry', () => {
-  it('is read back as it was sealed, one behind the other', () => {
+  it('round-trips in a sequence of concatenated entries', () => {
     fc.assert(
       fc.property(fc.array(sealed, { maxLength: 5 }), (all) => {
         const bytes = Buffer.concat(all.map(({ entry }) => entry.bytes))
@@ -35,7 +35,7 @@ describe('an entry', () => {
     )
   })
 
-  it('is refused as CORRUPT when it is anything else', () => {
+  it('either decodes within bounds or throws CORRUPT, for any input', () => {
     const mutated = fc.tuple(sealed, fc.nat(80), fc.nat(255), fc.nat(80)).map(([{ entry }, at, value, length]) => {
       const bytes = Buffer.from(entry.bytes)
       bytes[at % bytes.length] = value

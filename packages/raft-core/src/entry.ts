@@ -1,7 +1,7 @@
 import { asBuffer, assert, CordilleraError, type LogIndex, type Term } from '@cordillera/base'
 
 /**
- * A log entry and its byte layout: the same bytes are written to the log and sent to every peer, encoded once.
+ * An entry is encoded once. The log and all peers get the same bytes.
  *
  * | offset | size | field |
  * | --- | --- | --- |
@@ -12,15 +12,15 @@ import { asBuffer, assert, CordilleraError, type LogIndex, type Term } from '@co
  * | 12 | 2 + 4 | index: high 16 bits, low 32 |
  * | 18 | … | payload |
  *
- * Integers are little-endian. Entries one behind the other delimit themselves. There is no checksum here: records of
- * the log and frames of the transport carry their own.
+ * Integers are little-endian. Checksums are left to the log and the transport.
  */
 export const ENTRY_HEADER_BYTES = 18
 
 /**
- * What an entry is. `empty`, without a payload: by which a new leader commits its predecessors' (thesis 3.6.2). `change`:
- * changes the configuration, the payload is the host's. `leave`, without a payload: ends a joint configuration. `command` and
- * `admin` are the host's; what tells them apart is its affair.
+ * - `command`, `admin`: opaque to Raft. The host defines their meaning.
+ * - `empty`: a new leader's first entry, which commits those of earlier terms (thesis 3.6.2).
+ * - `change`: changes the configuration. The host defines the payload.
+ * - `leave`: ends a joint configuration. It has no payload.
  */
 export const EntryType = { command: 0, empty: 1, change: 2, leave: 3, admin: 4 } as const
 export type EntryType = (typeof EntryType)[keyof typeof EntryType]
@@ -38,14 +38,14 @@ export interface Entry {
   readonly bytes: Uint8Array
 }
 
-/** The payload of an entry, as a view. */
+/** Returns a view, not a copy. */
 export function entryPayload(entry: Entry): Uint8Array {
   return entry.bytes.subarray(ENTRY_HEADER_BYTES)
 }
 
-/** Writes the header into the first {@link ENTRY_HEADER_BYTES} of `bytes`, whose rest is the payload. Keeps `bytes`. */
+/** Writes the header in place. The payload must start at {@link ENTRY_HEADER_BYTES}. */
 export function sealEntry(term: Term, index: LogIndex, type: EntryType, bytes: Uint8Array): Entry {
-  assert(bytes.length >= ENTRY_HEADER_BYTES, 'an entry has room for its header')
+  assert(bytes.length >= ENTRY_HEADER_BYTES, 'an entry must have room for its header')
   const buffer = asBuffer(bytes)
   buffer.writeUInt32LE(bytes.length - ENTRY_HEADER_BYTES, 0)
   buffer[4] = type
@@ -57,18 +57,15 @@ export function sealEntry(term: Term, index: LogIndex, type: EntryType, bytes: U
   return { term, index, type, bytes }
 }
 
-/**
- * Reads the entry that begins at `offset`; its bytes are a view of the input. Throws `CORRUPT` when it does not fit
- * in the input or is not an entry. The next one begins at `offset + entry.bytes.length`.
- */
+/** Decodes the entry at `offset` as a view of the input. Throws `CORRUPT` if it is malformed. */
 export function decodeEntry(bytes: Uint8Array, offset = 0): Entry {
   const buffer = asBuffer(bytes)
   if (offset + ENTRY_HEADER_BYTES > buffer.length)
-    throw new CordilleraError('CORRUPT', { detail: 'an entry is cut off' })
+    throw new CordilleraError('CORRUPT', { detail: 'truncated entry header' })
   const end = offset + ENTRY_HEADER_BYTES + buffer.readUInt32LE(offset)
   const type = buffer[offset + 4]!
   if (end > buffer.length || type > EntryType.admin || buffer[offset + 5] !== 0) {
-    throw new CordilleraError('CORRUPT', { detail: 'bytes are not an entry' })
+    throw new CordilleraError('CORRUPT', { detail: 'invalid entry header' })
   }
   return {
     term: buffer.readUInt16LE(offset + 6) * 0x1_0000_0000 + buffer.readUInt32LE(offset + 8),

@@ -5,20 +5,17 @@ import type { GroupState } from './group-state.js'
 import type { AppendReply, AppendRequest, Heartbeat } from './message.js'
 
 /**
- * The follower's half of AppendEntries (figure 2, paper 5.3).
- *
- * An append is acknowledged only after a sync of everything accepted before the acknowledgement; a refusal leaves at
- * once. What was committed is never replaced, and a commit index beyond this log means that acknowledged entries were
- * lost: both are asserted, and stop the store.
+ * The follower's side of AppendEntries (paper, figure 2 and 5.3). An acknowledgement waits until
+ * all entries accepted so far are durable. A rejection is sent at once.
  */
 
-/** The request is of the present term. */
+/** The caller has checked that the request has the current term. */
 export function onAppendRequest(state: GroupState, request: AppendRequest): void {
   follow(state, request.from)
   const { log } = state
   const { from, prevIndex, prevTerm, entries } = request
   if (prevIndex < state.commitIndex) {
-    // Late or repeated. Everything committed is the same in both logs.
+    // A stale or duplicate request. The logs agree up to our commit index.
     acceptAfterSync(state, from, state.commitIndex)
     return
   }
@@ -31,14 +28,14 @@ export function onAppendRequest(state: GroupState, request: AppendRequest): void
   const lastNewIndex = prevIndex + entries.length
   const firstNew = firstMissing(state, prevIndex, entries)
   if (firstNew < entries.length) {
-    assert(entries[firstNew]!.index > state.commitIndex, 'what was committed is never replaced')
+    assert(entries[firstNew]!.index > state.commitIndex, 'committed entries must not be replaced')
     log.replace(entries, firstNew)
   }
   raiseCommit(state, Math.min(request.commitIndex, lastNewIndex))
   acceptAfterSync(state, from, lastNewIndex)
 }
 
-/** The heartbeat is of the present term. */
+/** The caller has checked that the heartbeat has the current term. */
 export function onHeartbeat(state: GroupState, heartbeat: Heartbeat): void {
   follow(state, heartbeat.from)
   raiseCommit(state, heartbeat.commitIndex)
@@ -57,8 +54,8 @@ export function onHeartbeat(state: GroupState, heartbeat: Heartbeat): void {
 }
 
 /**
- * A leader of an earlier term is at work. The answer carries the present term, so that it steps down and the group
- * elects anew: with PreVote and CheckQuorum nothing else would free a replica whose term is ahead (FAILURES #6).
+ * Sends our term to a leader of an earlier term, which makes it step down. With pre-vote and
+ * CheckQuorum, this is the only way for a replica whose term is ahead to rejoin the group.
  */
 export function refuseFormerLeader(state: GroupState, from: ReplicaId): void {
   state.send(appendReply(state, from, false, 0, 0, 0))
@@ -66,8 +63,8 @@ export function refuseFormerLeader(state: GroupState, from: ReplicaId): void {
 
 function follow(state: GroupState, leader: ReplicaId): void {
   const { role } = state
-  assert(role.kind !== 'leader', 'a term has one leader')
-  // However long or short this replica was to wait for a leader, it has one.
+  assert(role.kind !== 'leader', 'a term must have only one leader')
+  // Finding a leader also resets a shortened or postponed election timeout.
   if (role.kind !== 'follower' || role.leader !== leader) {
     becomeFollower(state, state.term, leader)
     return
@@ -77,26 +74,26 @@ function follow(state: GroupState, leader: ReplicaId): void {
 
 function raiseCommit(state: GroupState, index: LogIndex): void {
   if (index <= state.commitIndex) return
-  assert(index <= state.log.lastIndex, 'the log holds what was acknowledged')
+  assert(index <= state.log.lastIndex, 'the log must still have the entries it acknowledged')
   state.commitIndex = index
 }
 
-/** The position of the first entry that is not in the log, or of another term there. */
+/** The position in `entries` of the first one that our log lacks or conflicts with. */
 function firstMissing(state: GroupState, prevIndex: LogIndex, entries: readonly Entry[]): number {
   const { log } = state
   let at = 0
   for (; at < entries.length; at++) {
     const { index, term } = entries[at]!
-    assert(index === prevIndex + 1 + at, 'entries of an append are contiguous')
+    assert(index === prevIndex + 1 + at, 'appended entries must be contiguous')
     if (log.termAt(index) !== term) break
   }
   return at
 }
 
-/** Acknowledges; of several acknowledgements that wait for the same sync, the highest says it all. */
+/** Queues an acknowledgement. Consecutive ones collapse into the one with the highest index. */
 export function acceptAfterSync(state: GroupState, to: ReplicaId, index: LogIndex): void {
   const waiting = state.outbox.messagesAfterSync
-  // To look before the first one would be slow.
+  // Reading index -1 would take a slow path in V8.
   const last = waiting.length === 0 ? undefined : waiting[waiting.length - 1]
   if (last?.kind === 'append-reply' && last.to === to && last.term === state.term) {
     if (last.index >= index) return

@@ -2,43 +2,37 @@ import { type LogIndex, NONE, type ReplicaId, type Term } from '@cordillera/base
 import type { Configuration } from './configuration.js'
 import type { Message } from './message.js'
 import type { RaftOptions } from './options.js'
-import type { Ready } from './ready.js'
+import type { ConfirmedRead, Ready } from './ready.js'
 import type { Role } from './role.js'
 import { UnstableLog } from './unstable-log.js'
 
-/**
- * The memory of one group: figure 2's state, timers, and what waits for the next ready.
- *
- * Elections, replication, reads and the assembly of readies are functions over it, one file each; only `RaftGroup`
- * holds one, so nothing outside of this package sees it.
- */
+/** The private state of a `RaftGroup`. The rules of Raft are functions that operate on it. */
 export class GroupState {
   readonly options: RaftOptions
   readonly id: ReplicaId
   readonly log: UnstableLog
-  /** As of the applied index: entries change it when they are applied, not before. */
+  /** The configuration as of the applied index. */
   configuration: Configuration
   role: Role = { kind: 'follower', leader: NONE }
   term: Term
   vote: ReplicaId
   commitIndex: LogIndex
-  /** The end of what was handed out as committed; `appliedIndex <= deliveredIndex <= commitIndex`. */
+  /** The last entry given to the host to apply: `appliedIndex <= deliveredIndex <= commitIndex`. */
   deliveredIndex: LogIndex
   appliedIndex: LogIndex
-  /** Bytes delivered and not known to be applied; counted down only when all of it is. */
+  /** Bytes delivered since the host last finished applying everything. */
   applyingBytes = 0
 
-  /** For a leader: since the last check of its quorum. For others: since the leader was heard or an election began. */
+  /** Ticks since the last leader message or election. On a leader, since the last CheckQuorum. */
   electionElapsedTicks = 0
-  /** When, on that count, a replica that does not lead campaigns; random, drawn anew with every start of the count. */
+  /** The randomized election timeout. */
   electionDueTicks = 0
-  /** Beyond that. */
+  /** Added to the election timeout. */
   campaignDelayTicks = 0
   quiescent = false
-  /** A snapshot is being installed: nothing is delivered, and no election begun. */
+  /** While the host installs a snapshot, the group neither delivers entries nor campaigns. */
   isRestoring = false
 
-  /** Ids of reads, never used twice by this object. */
   nextReadId = 1
   readonly outbox = new Outbox()
 
@@ -55,11 +49,10 @@ export class GroupState {
     this.outbox.writtenTerm = this.term
     this.outbox.writtenVote = this.vote
     this.outbox.writtenCommit = options.hardState.commitIndex
-    this.outbox.shownTerm = this.term
+    this.outbox.reportedTerm = this.term
     this.restartElectionTimer()
   }
 
-  /** The known leader of this term; 0 for none. */
   get leader(): ReplicaId {
     const { role } = this
     if (role.kind === 'leader') return this.id
@@ -76,52 +69,45 @@ export class GroupState {
     this.outbox.messages = pushed(this.outbox.messages, message)
   }
 
-  /** For what must not be said before everything that was accepted so far is durable. */
+  /** Holds the message back until all writes so far are durable. */
   sendAfterSync(message: Message): void {
     this.outbox.messagesAfterSync = pushed(this.outbox.messagesAfterSync, message)
   }
 }
 
-/** What waits for the next ready, and what the last ones said. Its lists are the shared empty one while empty. */
-export class Outbox {
-  messages: Message[] = noMessages
-  messagesAfterSync: Message[] = noMessages
-  reads: ConfirmedRead[] = noReads
-  readsDropped: number[] = noReadIds
-  /** Peers that want a snapshot. */
-  snapshots: ReplicaId[] = noReplicas
-  /** Wanted by this ready; only one load is under way at a time. */
+/** Work queued for the next `Ready`, and a record of what the host already knows. */
+class Outbox {
+  messages: Message[] = EMPTY
+  messagesAfterSync: Message[] = EMPTY
+  reads: ConfirmedRead[] = EMPTY
+  readsDropped: number[] = EMPTY
+  /** Peers that need a snapshot. */
+  snapshots: ReplicaId[] = EMPTY
+  /** The next load to request. Only one load runs at a time. */
   load: Ready['load']
-  /** The peer that the wanted load is for, and the one that had the last; 0 for the replica itself, which goes first. */
+  /** The peer that needs `load`, or `NONE` if this replica needs the entries to apply them. */
   loadPeer: ReplicaId = NONE
   lastLoadPeer: ReplicaId = NONE
-  loadUnderWay = false
-  /** Committed entries are not in memory: nothing is delivered before `onLoaded`. */
+  isLoading = false
+  /** The next committed entries are not in memory, so delivery waits for `onLoaded`. */
   applyWaitsForLoad = false
   lastSyncToken = 0
-  /** The hard state as the host was last given it. */
+  /** The hard state last given to the host. */
   writtenTerm: Term = 0
   writtenVote: ReplicaId = NONE
   writtenCommit: LogIndex = 0
-  /** The role as the host was last told it. */
-  shownRole: Role['kind'] = 'follower'
-  shownTerm: Term = 0
-  shownLeader: ReplicaId = NONE
+  /** The role last reported to the host. */
+  reportedRole: Role['kind'] = 'follower'
+  reportedTerm: Term = 0
+  reportedLeader: ReplicaId = NONE
 }
 
-export interface ConfirmedRead {
-  readonly readId: number
-  readonly index: LogIndex
-}
-
-/** Appends to a list that may be the shared empty one. */
+/** Appends to a list that may be {@link EMPTY}. The caller must keep the returned list. */
 export function pushed<T>(list: T[], item: T): T[] {
   if (list.length === 0) return [item]
   list.push(item)
   return list
 }
 
-export const noMessages: Message[] = []
-export const noReads: ConfirmedRead[] = []
-export const noReadIds: number[] = []
-export const noReplicas: ReplicaId[] = []
+/** Shared by all empty lists to avoid allocations. Append with {@link pushed} only. */
+export const EMPTY: never[] = []

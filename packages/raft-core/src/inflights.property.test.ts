@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest'
 import { Inflights } from './inflights.js'
 
 describe('Inflights', () => {
-  it('is a list of messages from which the answered ones are struck', () => {
+  it('behaves like a plain list of unacknowledged messages', () => {
     const step = fc.oneof(
       fc.record({ kind: fc.constant('add' as const), by: fc.integer({ min: 1, max: 3 }), bytes: fc.nat(100) }),
       fc.record({ kind: fc.constant('free' as const), by: fc.nat(8), bytes: fc.constant(0) }),

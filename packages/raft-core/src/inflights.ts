@@ -1,12 +1,10 @@
 import type { LogIndex } from '@cordillera/base'
 
 /**
- * The window of append messages that a leader has sent to one peer and not yet seen answered, counted in messages and
- * in bytes of entries.
+ * The window of unacknowledged appends to one peer, limited in messages and in bytes. The last
+ * message may exceed the byte limit, so an entry of any size can be sent.
  *
- * A ring that begins empty and grows by doubling, so that an idle group holds no slots; a ring that has grown large is
- * given back when the window empties. The last message may take the window above its limit in bytes, so that an entry
- * of any size can be sent.
+ * The ring buffer grows on demand. A large one is freed once it empties, to keep idle groups small.
  */
 export class Inflights {
   #lastIndexes: number[] = NO_SLOTS
@@ -27,7 +25,7 @@ export class Inflights {
     return this.#count >= messagesMax || this.#bytes >= bytesMax
   }
 
-  /** Notes a message whose last entry is `lastIndex`; ascending from call to call. */
+  /** `lastIndex` is the message's last entry. It must increase with each call. */
   add(lastIndex: LogIndex, bytes: number): void {
     if (this.#count === this.#lastIndexes.length) this.#grow()
     const at = (this.#start + this.#count) % this.#lastIndexes.length
@@ -73,5 +71,5 @@ export class Inflights {
 
 const FIRST_SLOTS = 4
 const KEPT_SLOTS_MAX = 16
-/** Shared and never written: a full ring grows before it takes anything. */
+/** Shared but never written, because `add` grows a full ring first. */
 const NO_SLOTS: number[] = []

@@ -2,10 +2,10 @@ import type { LogIndex, ReplicaId, Term } from '@cordillera/base'
 import type { Entry } from './entry.js'
 
 /**
- * What replicas of one group say to each other. Plain data; a host carries them, in any order, any number of times.
+ * The fields of every message. The host may lose, reorder or duplicate messages.
  *
- * `term` is the sender's term, except in a pre-vote and a granted pre-vote's reply, where it is the term that the
- * candidate would have (thesis 9.6).
+ * `term` is normally the sender's term. A pre-vote request, and a reply that grants it, carry the
+ * term that the candidate would campaign in (thesis 9.6).
  */
 interface Addressed {
   readonly from: ReplicaId
@@ -14,21 +14,21 @@ interface Addressed {
 }
 
 /**
- * What the sender knows to be committed, for a receiver that has the same entry: the one may be needed for an election by a
- * configuration that the other knows to have been left (as raft-rs does it).
+ * The sender's last committed entry. Votes carry it, as in raft-rs, so that a leaderless replica
+ * can learn of a committed configuration change (see decision 0005).
  */
 interface Committed {
   readonly commitIndex: LogIndex
   readonly commitTerm: Term
 }
 
-/** RequestVote (Raft paper, figure 2), and its rehearsal. */
+/** RequestVote (paper, figure 2), or a pre-vote if `pre` is set. */
 export interface VoteRequest extends Addressed, Committed {
   readonly kind: 'vote-request'
   readonly pre: boolean
   readonly lastIndex: LogIndex
   readonly lastTerm: Term
-  /** Set when the leader asked for this election (thesis 3.10): the receiver's leader stickiness does not apply. */
+  /** The leader asked for this election, so leader stickiness does not apply (thesis 3.10). */
   readonly transfer: boolean
 }
 
@@ -38,7 +38,7 @@ export interface VoteReply extends Addressed, Committed {
   readonly granted: boolean
 }
 
-/** AppendEntries with entries, or a probe without. `0 <= prevIndex`; entries are contiguous from `prevIndex + 1`. */
+/** AppendEntries. `entries` are contiguous from `prevIndex + 1` and may be empty. */
 export interface AppendRequest extends Addressed {
   readonly kind: 'append-request'
   readonly prevIndex: LogIndex
@@ -48,8 +48,9 @@ export interface AppendRequest extends Addressed {
 }
 
 /**
- * Accepted: everything up to `index` equals the leader's log and is durable here. Rejected: `index` is the request's
- * `prevIndex`, and the hint is the highest place at which the logs may still agree (fast backtracking, paper 5.3).
+ * If accepted, the follower's log is durable and matches the leader's up to `index`. If rejected,
+ * `index` is the request's `prevIndex`, and the hint is the last entry at which the logs may still
+ * agree (fast backtracking, paper 5.3).
  */
 export interface AppendReply extends Addressed {
   readonly kind: 'append-reply'
@@ -59,13 +60,13 @@ export interface AppendReply extends Addressed {
   readonly hintTerm: Term
 }
 
-/** Keeps authority, carries the commit index (never above what the receiver is known to hold) and a round of reads. */
+/** `commitIndex` never exceeds the receiver's match index. */
 export interface Heartbeat extends Addressed {
   readonly kind: 'heartbeat'
   readonly commitIndex: LogIndex
-  /** The newest read round that this message may confirm (thesis 6.4); 0 for none. */
+  /** The read round that a reply will confirm (thesis 6.4), or 0. */
   readonly readRound: number
-  /** The leader rests after this message; a receiver whose log ends at `commitIndex` in this term rests as well. */
+  /** The leader is quiescing. So does a follower whose log ends at `commitIndex` in this term. */
   readonly quiesce: boolean
 }
 
@@ -79,7 +80,7 @@ export interface TimeoutNow extends Addressed {
   readonly kind: 'timeout-now'
 }
 
-/** From a replica that holds nothing of the group yet, to whoever seems to lead it; `term` is that one's. */
+/** An empty replica's reply to a message from a leader. It echoes the leader's term. */
 export interface SnapshotRequest extends Addressed {
   readonly kind: 'snapshot-request'
 }

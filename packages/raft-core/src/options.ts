@@ -3,32 +3,30 @@ import type { Configuration } from './configuration.js'
 import type { LogReader } from './log-reader.js'
 import type { HardState } from './ready.js'
 
-/** Everything a group is started from, and its limits. Groups of one process may share the parts that are equal. */
 export interface RaftOptions {
   readonly replicaId: ReplicaId
   readonly configuration: Configuration
-  /** The host's log; everything that it holds at the start is durable. */
+  /** Must be entirely durable when the group starts. */
   readonly log: LogReader
-  /** As recovered. */
   readonly hardState: HardState
-  /** What the state holds already; entries behind it are delivered again once they are known to be committed. */
+  /** Delivery of committed entries resumes after this index. */
   readonly appliedIndex: LogIndex
   readonly random: Random
-  /** A follower waits a uniformly random number of ticks in [n, 2n) for its leader. Above the heartbeat interval. */
+  /** The actual timeout is drawn uniformly from [n, 2n). Must exceed the heartbeat interval. */
   readonly electionTimeoutTicks: number
   readonly heartbeatIntervalTicks: number
-  /** The window of unanswered appends to one peer: messages, and bytes of entries (one message may exceed them). */
+  /** Limits on unacknowledged appends per peer. The last message may exceed the byte limit. */
   readonly inflightMessagesMax: number
   readonly inflightBytesMax: number
-  /** Bytes of entries in one append message; at least one entry. */
+  /** Limit on entry bytes per append. A larger entry is sent alone. */
   readonly appendBytesMax: number
-  /** Bytes of committed entries in one `Ready`; at least one entry. Also what may be delivered and not yet applied. */
+  /** Soft limit on committed bytes per `Ready`, and on bytes delivered but not yet applied. */
   readonly committedBytesMax: number
-  /** Bytes of a leader's proposals without a commit; what would exceed it is refused, unless nothing is waiting. */
+  /** Limit on a leader's uncommitted proposals. A single proposal may exceed it. */
   readonly uncommittedBytesMax: number
 }
 
-/** The limits that DESIGN.md names, with ticks of 100 ms. */
+/** Suitable for ticks of 100 ms. */
 export const defaultRaftLimits = {
   electionTimeoutTicks: 10,
   heartbeatIntervalTicks: 3,
@@ -39,17 +37,16 @@ export const defaultRaftLimits = {
   uncommittedBytesMax: 32 * 1024 * 1024,
 } as const
 
-/** Reads that one group lets wait for the confirmation of its leadership. A host asks once a turn for all it has. */
+/** Limit on pending read requests per group. One request usually covers many client reads. */
 export const READS_WAITING_MAX = 4096
 
-/** Asserts what the rest of the core relies on. */
 export function checkOptions(options: RaftOptions): void {
   const { log, hardState, appliedIndex } = options
-  assert(options.replicaId !== NONE, 'a replica has an id')
-  assert(options.heartbeatIntervalTicks >= 1, 'heartbeats are at least a tick apart')
-  assert(options.electionTimeoutTicks > options.heartbeatIntervalTicks, 'elections wait longer than heartbeats')
-  assert(options.inflightMessagesMax >= 1 && options.inflightBytesMax >= 1, 'the window lets something through')
-  assert(hardState.term >= (log.termAt(log.lastIndex) ?? 0), 'the hard state is not older than the log')
-  assert(hardState.commitIndex <= log.lastIndex, 'the log holds what is committed')
-  assert(appliedIndex <= log.lastIndex && appliedIndex >= log.compactedIndex, 'the log continues what is applied')
+  assert(options.replicaId !== NONE, 'a replica must have an id')
+  assert(options.heartbeatIntervalTicks >= 1, 'heartbeats must be at least a tick apart')
+  assert(options.electionTimeoutTicks > options.heartbeatIntervalTicks, 'heartbeats must precede the timeout')
+  assert(options.inflightMessagesMax >= 1 && options.inflightBytesMax >= 1, 'in-flight limits must be positive')
+  assert(hardState.term >= (log.termAt(log.lastIndex) ?? 0), 'the hard state must not be older than the log')
+  assert(hardState.commitIndex <= log.lastIndex, 'the commit index must be in the log')
+  assert(appliedIndex <= log.lastIndex && appliedIndex >= log.compactedIndex, 'the applied index must be in the log')
 }

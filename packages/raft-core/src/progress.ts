@@ -2,30 +2,29 @@ import type { LogIndex, ReplicaId } from '@cordillera/base'
 import { Inflights } from './inflights.js'
 
 /**
- * What a leader knows of one peer (figure 2's nextIndex and matchIndex), and how it may send to it.
+ * The leader's replication state for one peer.
+ * - `probe`: the leader is looking for the last matching entry. It sends one append, then pauses
+ *   until the peer replies to that append or to a heartbeat.
+ * - `replicate`: the leader pipelines appends, up to the in-flight window.
+ * - `snapshot`: the peer is empty or needs compacted entries. Appends wait for the snapshot to end.
  *
- * - `probe`: where the logs meet is not known, or messages may have been lost: one append at a time, and none while
- *   `paused`; an answer, or the answer to a heartbeat, lifts the pause.
- * - `replicate`: the logs meet at `matchIndex`; appends are sent ahead optimistically, within the window.
- * - `snapshot`: the log no longer keeps what the peer needs, or the peer has nothing at all. No append is sent until it has
- *   installed a snapshot, or that has failed.
- *
- * `0 <= matchIndex < nextIndex <= lastIndex + 1`. `matchIndex` never falls: the peer said that it is durable there.
+ * `0 <= matchIndex < nextIndex <= lastIndex + 1`. The peer's log is durable up to `matchIndex`,
+ * which therefore never decreases.
  */
 export class PeerProgress {
   readonly id: ReplicaId
   matchIndex: LogIndex = 0
   nextIndex: LogIndex
   state: ProgressState = 'probe'
-  /** A probe is under way. */
+  /** No probe is sent until the peer replies. */
   paused = false
-  /** The peer answered a heartbeat while behind: send at least an empty append, so that lost messages are noticed. */
-  prodded = false
-  /** Heard from since the last check of the quorum (thesis 6.2). */
+  /** Send an append even if it is empty. The reply reveals whether earlier appends were lost. */
+  forceAppend = false
+  /** The peer has replied since the last CheckQuorum (thesis 6.2). */
   recentlyActive = false
-  /** The newest round of reads that the peer confirmed; 0 again when it may be out of reach. */
+  /** The latest read round that the peer confirmed. Reset to 0 when the peer is unreachable. */
   readRound = 0
-  /** The newest round of reads that was meant for this peer before all others. */
+  /** The latest round for which `sendReadRound` picked this peer. */
   askedRound = 0
   readonly inflights = new Inflights()
 
@@ -34,32 +33,29 @@ export class PeerProgress {
     this.nextIndex = nextIndex
   }
 
-  /** It has everything, and no append will follow its next answer: one would wake a peer that was told to rest, and not its leader. */
-  needsNothing(lastIndex: LogIndex): boolean {
-    return this.matchIndex === lastIndex && this.state === 'replicate' && !this.prodded
+  /** The peer has the whole log and no append is due. An append would wake a quiesced peer. */
+  isCaughtUp(lastIndex: LogIndex): boolean {
+    return this.matchIndex === lastIndex && this.state === 'replicate' && !this.forceAppend
   }
 
-  /** The peer is durable up to `index`. Returns whether that was news. */
+  /** Returns whether `matchIndex` advanced. */
   onAccepted(index: LogIndex): boolean {
-    const isNews = index > this.matchIndex
-    if (isNews) {
+    const hasAdvanced = index > this.matchIndex
+    if (hasAdvanced) {
       this.matchIndex = index
       this.paused = false
     }
     if (index >= this.nextIndex) this.nextIndex = index + 1
     if (this.state === 'replicate') this.inflights.freeTo(index)
-    else if (index >= this.matchIndex) this.becomeReplicate()
-    return isNews
+    else if (index >= this.matchIndex) this.become('replicate')
+    return hasAdvanced
   }
 
-  /**
-   * The peer refused an append at `rejectedIndex`; the logs may agree at `hintIndex` at most. Returns whether to try
-   * again from the new `nextIndex`; false when the refusal is of an earlier time.
-   */
+  /** Moves `nextIndex` back after a rejected append. Returns false if the rejection is stale. */
   onRejected(rejectedIndex: LogIndex, hintIndex: LogIndex): boolean {
     if (this.state === 'replicate') {
       if (rejectedIndex <= this.matchIndex) return false
-      this.becomeProbe()
+      this.become('probe')
       return true
     }
     if (this.state === 'snapshot' || rejectedIndex !== this.nextIndex - 1) return false
@@ -68,36 +64,21 @@ export class PeerProgress {
     return true
   }
 
-  becomeProbe(): void {
-    this.state = 'probe'
+  become(state: ProgressState): void {
+    this.state = state
     this.nextIndex = this.matchIndex + 1
     this.paused = false
-    this.inflights.clear()
-  }
-
-  becomeSnapshot(): void {
-    this.state = 'snapshot'
-    this.nextIndex = this.matchIndex + 1
-    this.paused = false
-    this.inflights.clear()
-  }
-
-  becomeReplicate(): void {
-    this.state = 'replicate'
-    this.nextIndex = this.matchIndex + 1
-    this.paused = false
-    this.prodded = false
+    if (state === 'replicate') this.forceAppend = false
     this.inflights.clear()
   }
 }
 
-export type ProgressState = 'probe' | 'replicate' | 'snapshot'
+type ProgressState = 'probe' | 'replicate' | 'snapshot'
 
-/** A peer's progress as a host may see it. */
 export interface ProgressView {
   readonly matchIndex: LogIndex
   readonly nextIndex: LogIndex
   readonly state: ProgressState
-  /** It has answered since the quorum was last checked, at most an election timeout ago; of a resting group, before. */
+  /** The peer has replied since the last CheckQuorum. This goes stale in a quiesced group. */
   readonly recentlyActive: boolean
 }

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import type { Configuration } from './configuration.js'
 import { committedIndex, isQuorum, voteResult } from './quorum.js'
 
-/** Every configuration over replicas 1 to 4, joint ones included, against twins that follow the definitions. */
+/** The tests cover every configuration of these replicas, including joint ones. */
 const ids = [1, 2, 3, 4]
 const subsets = Array.from({ length: 1 << ids.length }, (_, bits) => ids.filter((_id, at) => (bits >> at) & 1))
 const configurations: Pick<Configuration, 'voters' | 'outgoing'>[] = subsets.flatMap((voters) =>
@@ -16,14 +16,14 @@ function* assignments<T>(values: readonly T[]): Generator<Map<number, T>> {
   }
 }
 
-/** A set is a quorum if it has more than half of each half that is not empty, and some half is not. */
+/** The definition: a majority of each non-empty half. At least one half must be non-empty. */
 function isQuorumTwin({ voters, outgoing }: (typeof configurations)[number], members: ReadonlySet<number>): boolean {
   const halves = [voters, outgoing].filter((half) => half.length > 0)
   return halves.length > 0 && halves.every((half) => half.filter((id) => members.has(id)).length > half.length / 2)
 }
 
 describe('quorum arithmetic, enumerated', () => {
-  it('commits the highest index that the members of some quorum have all reached', () => {
+  it('commits the highest index that a quorum has reached', () => {
     for (const configuration of configurations) {
       for (const match of assignments([0, 1, 2, 3])) {
         const reached = (index: number) => new Set(ids.filter((id) => match.get(id)! >= index))
@@ -35,7 +35,7 @@ describe('quorum arithmetic, enumerated', () => {
     }
   })
 
-  it('decides an election as soon as no further answer can turn it', () => {
+  it('decides an election as soon as the remaining votes cannot change it', () => {
     for (const configuration of configurations) {
       for (const answers of assignments([true, false, undefined])) {
         const votes = new Map([...answers].filter((pair): pair is [number, boolean] => pair[1] !== undefined))
@@ -49,7 +49,7 @@ describe('quorum arithmetic, enumerated', () => {
     }
   })
 
-  it('is the same with the halves of a joint configuration exchanged', () => {
+  it('treats the halves of a joint configuration symmetrically', () => {
     for (const configuration of configurations) {
       const exchanged = { voters: configuration.outgoing, outgoing: configuration.voters }
       for (const match of assignments([0, 1, 2])) {
@@ -68,7 +68,7 @@ describe('quorum arithmetic, enumerated', () => {
     }
   })
 
-  it('has no two quorums of one configuration that do not meet', () => {
+  it('makes any two quorums of a configuration intersect', () => {
     for (const configuration of configurations) {
       const quorums = subsets.filter((members) => isQuorum(configuration, (id) => members.includes(id)))
       for (const a of quorums) for (const b of quorums) expect(a.some((id) => b.includes(id))).toBe(true)

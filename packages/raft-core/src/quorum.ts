@@ -2,19 +2,15 @@ import type { LogIndex, ReplicaId } from '@cordillera/base'
 import type { Configuration } from './configuration.js'
 
 /**
- * Quorum arithmetic, joint from the start: a joint configuration decides when both halves do (thesis 4.3).
- *
- * Pure; nothing is allocated, because the first function runs on every append reply. Counting is quadratic in the
- * number of voters, which is at most a handful. An empty half never stands in the way of the other; a configuration
- * without any voter decides nothing: it commits nothing and elects nobody.
+ * Quorum arithmetic. A joint configuration needs a majority of both halves (thesis 4.3). An empty
+ * half is ignored, but a configuration with no voters at all has no quorum.
  */
 
-/** The two halves; the second is empty outside of a joint configuration. */
 type Voters = Pick<Configuration, 'voters' | 'outgoing'>
 
 /**
- * The highest index that a quorum has reached, given the index that each voter has reached. Also counts rounds of
- * reads, which are monotonic in the same way.
+ * The highest index, or read round, that a quorum has reached. This runs on every append reply, so
+ * it counts the few voters in quadratic time rather than allocate and sort.
  */
 export function committedIndex(configuration: Voters, matchOf: (voter: ReplicaId) => LogIndex): LogIndex {
   const { voters, outgoing } = configuration
@@ -25,7 +21,7 @@ export function committedIndex(configuration: Voters, matchOf: (voter: ReplicaId
 
 export type VoteResult = 'won' | 'lost' | 'pending'
 
-/** The state of an election. `lost`: the voters who have not answered yet cannot turn it any more. */
+/** An election is `lost` as soon as the outstanding votes cannot win it. */
 export function voteResult(configuration: Voters, votes: ReadonlyMap<ReplicaId, boolean>): VoteResult {
   const { voters, outgoing } = configuration
   if (voters.length === 0 && outgoing.length === 0) return 'lost'
@@ -35,7 +31,7 @@ export function voteResult(configuration: Voters, votes: ReadonlyMap<ReplicaId, 
   return incoming === 'won' && leaving === 'won' ? 'won' : 'pending'
 }
 
-/** Whether those for whom `holds` is true are a quorum. */
+/** Whether the voters that satisfy `holds` form a quorum. */
 export function isQuorum(configuration: Voters, holds: (voter: ReplicaId) => boolean): boolean {
   const { voters, outgoing } = configuration
   if (voters.length === 0 && outgoing.length === 0) return false

@@ -18,7 +18,7 @@ function entryOf(index: number, term: number): Entry {
   return sealEntry(term, index, EntryType.command, new Uint8Array(ENTRY_HEADER_BYTES))
 }
 
-/** A follower of term 1, which was told so by replica 2; its log is empty unless one is given. */
+/** Replica 1, following replica 2 in term 1. */
 function follower(seed = 1, voters = [1, 2, 3], log = new MemoryLog()): RaftGroup {
   const group = new RaftGroup({
     ...defaultRaftLimits,
@@ -33,7 +33,7 @@ function follower(seed = 1, voters = [1, 2, 3], log = new MemoryLog()): RaftGrou
   return group
 }
 
-/** How often it has to be told of the time until it asks for votes. */
+/** Ticks until the group requests votes, and returns the number of ticks. */
 function ticksToCampaign(group: RaftGroup): number {
   for (let ticks = 0; ; ticks++) {
     if (group.takeReady().messages.some(({ kind }) => kind === 'vote-request')) return ticks
@@ -42,7 +42,7 @@ function ticksToCampaign(group: RaftGroup): number {
 }
 
 describe('RaftGroup', () => {
-  it('is confirmed as the leader by a peer of its own term alone, with whom it is a quorum', () => {
+  it('is confirmed as leader only by a peer in the same term that completes a quorum', () => {
     const { group } = leaderOf([1, 2, 3]).replica(1)
     expect(group.isConfirmedBy(2, group.term)).toBe(true)
     expect(group.isConfirmedBy(2, group.term + 1)).toBe(false)
@@ -53,8 +53,8 @@ describe('RaftGroup', () => {
     expect(follower().isConfirmedBy(2, 1)).toBe(false)
   })
 
-  it('steps down when a peer of its term knows of more that is committed than its own log has', () => {
-    // By a snapshot of a later term's leader, or by a vote: then that leader has been elected, and there is nothing to assert.
+  it('steps down when a peer acknowledges an index beyond its log', () => {
+    // This is legal: the peer may have learned of a later leader's commit from a snapshot or vote.
     const { group } = leaderOf([1, 2, 3]).replica(1)
     const { lastIndex, commitIndex, term } = group
     const reply = { kind: 'append-reply', from: 2, to: 1, term, accepted: true, hintIndex: 0, hintTerm: 0 } as const
@@ -83,7 +83,7 @@ describe('RaftGroup', () => {
     for (const count of timeouts.values()) expect(count).toBeGreaterThan(400)
   })
 
-  it('campaigns so much later than its timeout as it is told to, from one tick to the next', () => {
+  it('applies a change of the campaign delay on the next tick', () => {
     const group = follower()
     group.takeReady()
     const campaigns = (): boolean => {
@@ -97,7 +97,7 @@ describe('RaftGroup', () => {
     expect(campaigns()).toBe(true)
   })
 
-  it('does not rest while a peer is being probed: the next append would wake him alone', () => {
+  it('does not quiesce while it probes a peer', () => {
     const cluster = leaderOf([1, 2, 3])
     const { group } = cluster.replica(1)
     expect(group.canQuiesce()).toBe(true)
@@ -107,15 +107,15 @@ describe('RaftGroup', () => {
     expect(group.canQuiesce()).toBe(true)
   })
 
-  it('may rest again once a peer has its snapshot, however often that one was heard meanwhile', () => {
+  it('owes a peer no empty append once that peer has caught up by snapshot', () => {
     const peer = new PeerProgress(2, 1)
-    peer.becomeSnapshot()
-    peer.prodded = true
+    peer.become('snapshot')
+    peer.forceAppend = true
     peer.onAccepted(7)
-    expect([peer.needsNothing(7), peer.needsNothing(8)]).toEqual([true, false])
+    expect([peer.isCaughtUp(7), peer.isCaughtUp(8)]).toEqual([true, false])
   })
 
-  it('refuses a rival of its own term alone, and once', () => {
+  it('refuses a rival pre-vote only in the same term, and only once', () => {
     const answers = (...terms: readonly number[]): boolean[] => {
       const group = follower()
       group.campaign()
@@ -128,7 +128,7 @@ describe('RaftGroup', () => {
     expect([answers(2, 2), answers(3)]).toEqual([[false, true], [true]])
   })
 
-  it('waits for its first leader as much longer as it is told to, once', () => {
+  it('postpones only the next election', () => {
     const ticks = Array.from({ length: 50 }, (_, seed) => {
       const group = follower(seed)
       group.postponeElection(20)
@@ -139,7 +139,7 @@ describe('RaftGroup', () => {
     expect(ticks.every(([, second]) => second >= timeout && second < 2 * timeout)).toBe(true)
   })
 
-  it('waits as ever once it hears a leader, however long it was to wait for one', () => {
+  it('returns to the normal election timeout once it hears a leader', () => {
     const heartbeat = {
       kind: 'heartbeat',
       from: 2,
@@ -158,7 +158,7 @@ describe('RaftGroup', () => {
     expect(new Set(ticks)).toEqual(new Set(Array.from({ length: 10 }, (_, i) => 10 + i)))
   })
 
-  it('whose leader is gone leaves those a turn each who come first', () => {
+  it('waits for its turn to campaign when the leader is unreachable', () => {
     const ticksOf = (turn: number, seed: number): number => {
       const group = follower(seed)
       group.onLeaderUnreachable(turn)
@@ -174,7 +174,7 @@ describe('RaftGroup', () => {
     }
   })
 
-  it('campaigns with the next tick when somebody asks for its vote who lacks what it has, and nobody leads', () => {
+  it('campaigns on the next tick after refusing an outdated candidate, if it has no leader', () => {
     const request = { kind: 'vote-request', from: 3, to: 2, pre: true, transfer: false } as const
     const lacking = { lastIndex: 0, lastTerm: 0, commitIndex: 0, commitTerm: 0 }
     const campaigns = (isLeaderGone: boolean, term = 9): boolean => {
@@ -185,11 +185,11 @@ describe('RaftGroup', () => {
       group.tick()
       return group.takeReady().messages.some(({ kind }) => kind === 'vote-request')
     }
-    // The last one is late: there has been an election since it left.
+    // The third request is stale: the election for term 1 is over.
     expect([campaigns(true), campaigns(false), campaigns(true, 1)]).toEqual([true, false, false])
   })
 
-  it('of more than three voters leaves some ticks between those who are asked in vain at once', () => {
+  it('adds jitter after refusing an outdated candidate among more than three voters', () => {
     const request = { kind: 'vote-request', from: 3, to: 1, pre: true, transfer: false, term: 9 } as const
     const ticksOf = (seed: number): number => {
       const group = follower(seed, [1, 2, 3, 4, 5], MemoryLog.of([entryOf(1, 1)], { term: 1, vote: 0, commitIndex: 0 }))
@@ -200,7 +200,7 @@ describe('RaftGroup', () => {
     expect(new Set(Array.from({ length: 50 }, (_, seed) => ticksOf(seed)))).toEqual(new Set([1, 2, 3, 4, 5]))
   })
 
-  it('refuses proposals from the first answer of the one it hands over to, until that one cannot be reached', () => {
+  it('refuses proposals after the transfer target replies, until the target is unreachable', () => {
     const cluster = leaderOf([1, 2, 3])
     const { group } = cluster.replica(1)
     const propose = (): string => group.propose(Buffer.alloc(ENTRY_HEADER_BYTES)).kind
@@ -223,7 +223,7 @@ describe('RaftGroup', () => {
     expect(sent.map(({ bytes }) => bytes === entries[0]!.bytes)).toEqual([true, true])
   })
 
-  it('refuses reads beyond a bound, and takes them again when the first are answered', () => {
+  it('refuses reads above the limit until earlier ones are confirmed', () => {
     const cluster = leaderOf([1, 2, 3])
     const leader = cluster.replica(1)
     for (let i = 0; i < READS_WAITING_MAX; i++) expect(cluster.read(leader)).toBeTypeOf('number')
@@ -240,7 +240,7 @@ describe('RaftGroup', () => {
     expect(cluster.take(leader).messages.length).toBe(2)
   })
 
-  it('delivers no more than the limit before it is told that it was applied', () => {
+  it('stops delivering entries at the limit until they are applied', () => {
     const cluster = leaderOf([1], { committedBytesMax: 40 })
     const { group } = cluster.replica(1)
     const { log } = cluster.replica(1)
@@ -257,7 +257,7 @@ describe('RaftGroup', () => {
     expect(group.takeReady().committed.map(({ index }) => index)).toEqual([6])
   })
 
-  it('has nothing ready when nothing happened, and says everything once', () => {
+  it('returns an empty Ready when nothing has happened', () => {
     const cluster = leaderOf([1, 2, 3])
     for (const { group } of cluster.replicas) {
       expect(group.hasReady()).toBe(false)
@@ -269,7 +269,7 @@ describe('RaftGroup', () => {
     }
   })
 
-  it('waits with an acknowledgement for a write of an earlier ready that is not synced', () => {
+  it('holds an acknowledgement until the writes of an earlier Ready are synced', () => {
     const cluster = leaderOf([1, 2])
     const [leader, receiver] = [cluster.replica(1), cluster.replica(2)]
     cluster.propose(leader, 'x')
@@ -282,13 +282,13 @@ describe('RaftGroup', () => {
     expect([second.mustSync, second.messages.length, second.messagesAfterSync.length]).toEqual([true, 0, 1])
     receiver.syncNext()
     receiver.syncNext()
-    // Everything is durable now: the same answer need not wait for anything.
+    // Everything is durable now, so the reply is sent at once.
     receiver.group.step(append)
     const third = receiver.take()
     expect([third.mustSync, third.messages.length, third.messagesAfterSync.length]).toEqual([false, 1, 0])
   })
 
-  it('commits no further than an append reaches: what is behind it may be replaced (figure 2, receiver 5)', () => {
+  it('commits no further than the last entry of an append (figure 2, receiver rule 5)', () => {
     const log = MemoryLog.of([entryOf(1, 1), entryOf(2, 1), entryOf(3, 2)], { term: 2, vote: 0, commitIndex: 0 })
     const group = new RaftGroup({
       ...defaultRaftLimits,
@@ -305,13 +305,13 @@ describe('RaftGroup', () => {
     expect([group.commitIndex, group.lastIndex]).toEqual([2, 3])
   })
 
-  it('ignores what is addressed to another replica', () => {
+  it('ignores messages addressed to another replica', () => {
     const group = follower()
     group.step({ kind: 'heartbeat', from: 2, to: 3, term: 9, commitIndex: 0, readRound: 0, quiesce: false })
     expect(group.term).toBe(1)
   })
 
-  it('stops when it is told what Raft excludes', () => {
+  it('throws on input that violates an invariant', () => {
     const beyond = { kind: 'heartbeat', from: 2, to: 1, term: 1, commitIndex: 7, readRound: 0, quiesce: false } as const
     expect(() => follower().step(beyond)).toThrow(InvariantViolation)
     const { group } = leaderOf([1, 2, 3]).replica(1)

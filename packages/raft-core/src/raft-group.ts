@@ -1,5 +1,5 @@
 import { assert, assertNever, type LogIndex, NONE, type ReplicaId, type Term } from '@cordillera/base'
-import { type ChangeRefusal, leaveWhenJoint, onConfiguration, refusalOf } from './changes.js'
+import { type ChangeRefusal, changeRefusal, leaveWhenJoint, onConfiguration } from './changes.js'
 import { type ChangeStep, type Configuration, isJoint, isVoter } from './configuration.js'
 import {
   becomeFollower,
@@ -21,19 +21,19 @@ import type { AppendReply, Message } from './message.js'
 import { checkOptions, type RaftOptions } from './options.js'
 import type { ProgressView } from './progress.js'
 import { isQuorum } from './quorum.js'
-import { tryAskRead } from './reads.js'
+import { tryQueueRead } from './reads.js'
 import type { Ready, RoleView } from './ready.js'
 import { onAppendReply, onHeartbeatReply, onSnapshotRequest, sendHeartbeats } from './replication.js'
-import { cancelRestore, finishRestore, type Snapshot, tryBeginRestore } from './restoring.js'
+import { finishRestore, type Snapshot, tryBeginRestore } from './restoring.js'
 import { type Leader, peerOf } from './role.js'
 import { hasReady, takeReady } from './take-ready.js'
 
 /**
- * One replica of one Raft group: a deterministic state machine without I/O, timers or promises.
+ * One replica of a Raft group: a deterministic state machine without I/O, timers or promises.
  *
- * The host feeds it messages, ticks and proposals, and after any of them drains `takeReady()` (see {@link Ready} for
- * what it must do, in which order). Same inputs, same outputs. Nothing is said to anyone that a crash could make untrue.
- * It throws `InvariantViolation` when what it is told contradicts what Raft guarantees; then the store must stop.
+ * The host feeds it messages, ticks and proposals, then drains `takeReady()` (see {@link Ready}).
+ * Input that contradicts Raft's guarantees throws `InvariantViolation`. The group must not be used
+ * after that.
  */
 export class RaftGroup {
   readonly #state: GroupState
@@ -43,11 +43,11 @@ export class RaftGroup {
     this.#state = new GroupState(options)
   }
 
-  /** Takes a message in. Late, repeated and misdirected ones do no harm. */
+  /** Handles a message. Stale, duplicate and misaddressed messages are harmless. */
   step(message: Message): void {
     const state = this.#state
     if (message.to !== state.id) return
-    if (state.quiescent && isAwakening(message)) this.wake()
+    if (state.quiescent && wakesGroup(message)) this.wake()
     if (message.kind === 'vote-request' || message.kind === 'vote-reply') learnCommit(state, message)
     if (message.term > state.term) {
       if (message.kind === 'vote-request' && !message.transfer && isLeaderSticky(state)) return
@@ -98,12 +98,12 @@ export class RaftGroup {
 
   #onAppendReply(role: Leader, reply: AppendReply): void {
     const state = this.#state
-    // The peer knows, by a snapshot or by a vote, of more that is committed than this log has: a later term has a leader.
+    // A snapshot or vote has shown the peer a commit beyond our log, so a later leader exists.
     if (reply.accepted && reply.index > state.log.lastIndex) becomeFollower(state, state.term, NONE)
     else onAppendReply(state, role, reply)
   }
 
-  /** A step of logical time. Not called while {@link quiescent}; if it is, nothing happens. */
+  /** Advances logical time. The host need not tick a {@link quiescent} group. */
   tick(): void {
     const state = this.#state
     if (state.quiescent) return
@@ -112,9 +112,11 @@ export class RaftGroup {
   }
 
   /**
-   * Appends a command to the leader's log. `bytes` has `ENTRY_HEADER_BYTES` of room and then the payload; it is sealed in place
-   * and must not change any more, unless the proposal is refused. Proposed is not committed: the entry at that index has
-   * taken effect if its term is the one returned when the index is applied, and never will if it is another.
+   * Appends an entry to the leader's log. `bytes` holds `ENTRY_HEADER_BYTES` of free space followed
+   * by the payload. The group owns `bytes` unless it refuses the proposal.
+   *
+   * The proposal takes effect if and only if the entry applied at the returned index has the
+   * returned term.
    */
   propose(bytes: Uint8Array, type: 'command' | 'admin' = 'command'): ProposeResult {
     const { role, leader } = this.#state
@@ -122,21 +124,21 @@ export class RaftGroup {
     return this.#append(role, EntryType[type], bytes)
   }
 
-  /** A leader tells its followers now what is committed, and not only with what comes next. */
+  /** Makes a leader send its commit index now, rather than with the next append or heartbeat. */
   announceCommit(): void {
     const { role } = this.#state
     if (role.kind === 'leader') role.heartbeatDue = true
   }
 
   /**
-   * Proposes a change of the configuration, as an entry of type `change`; `bytes` as in {@link propose}. When the host
-   * applies it, it says so with {@link onConfiguration}. A joint configuration is left by itself.
+   * Like {@link propose}, for a configuration change. The host calls {@link onConfiguration} when
+   * it applies the entry. The leader leaves a joint configuration automatically.
    */
   proposeChange(steps: readonly ChangeStep[], bytes: Uint8Array): ProposeResult<ChangeRefusal> {
     const state = this.#state
     const { role, leader } = state
     if (role.kind !== 'leader') return { kind: 'refused', reason: 'not-leader', leader }
-    const reason = refusalOf(state, role, steps)
+    const reason = changeRefusal(state, role, steps)
     if (reason !== undefined) return { kind: 'refused', reason, leader }
     const result = this.#append(role, EntryType.change, bytes)
     if (result.kind === 'proposed') role.lastChangeIndex = result.index
@@ -146,7 +148,7 @@ export class RaftGroup {
   #append(role: Leader, type: EntryType, bytes: Uint8Array): ProposeResult {
     const state = this.#state
     const { log } = state
-    if (role.transfer?.isHeard === true) return { kind: 'refused', reason: 'transferring', leader: state.id }
+    if (role.transfer?.hasReplied === true) return { kind: 'refused', reason: 'transferring', leader: state.id }
     const uncommittedBytes = role.uncommittedBytes + bytes.length
     if (uncommittedBytes > state.options.uncommittedBytesMax && role.uncommittedBytes > 0) {
       return { kind: 'refused', reason: 'overloaded', leader: state.id }
@@ -160,24 +162,23 @@ export class RaftGroup {
   }
 
   /**
-   * Asks for a linearizable read (thesis 6.4). It comes back through `Ready.reads`, with the index to have applied
-   * first, or through `Ready.readsDropped`. Reads asked between two readies share one round of messages: ask once for
-   * all that wait.
+   * Requests a linearizable read (thesis 6.4). Its id later appears in `Ready.reads` or
+   * `Ready.readsDropped`. One request can cover all client reads that have already arrived.
    */
   requestRead(): ReadResult {
     const state = this.#state
     const { role } = state
     if (role.kind !== 'leader') return { kind: 'refused', reason: 'not-leader', leader: state.leader }
-    const readId = tryAskRead(state, role)
+    const readId = tryQueueRead(state, role)
     if (readId === undefined) return { kind: 'refused', reason: 'overloaded', leader: state.id }
     if (state.quiescent) this.wake()
     return { kind: 'asked', readId }
   }
 
   /**
-   * Whether this replica leads and it and `peer`, which was in `term` a moment ago, are a quorum: then nobody else has
-   * been elected up to that moment, because whoever is needs the vote of one of the two, in a later term. A lone voter
-   * needs no peer.
+   * Confirms leadership without a read round, as of the moment when `peer` was in `term`. True if
+   * we lead that term and form a quorum with `peer`. A later leader would have needed a vote from
+   * one of us, which would have raised that voter's term. A single voter needs no peer.
    */
   isConfirmedBy(peer: ReplicaId, term: Term): boolean {
     const state = this.#state
@@ -186,50 +187,46 @@ export class RaftGroup {
     return isQuorum(state.configuration, (voter) => voter === state.id || voter === counts)
   }
 
-  /** Of the entries delivered, one was applied that makes `configuration` the present one. Before `onApplied`. */
+  /** Call when a `change` or `leave` entry yields a new configuration, before `onApplied`. */
   onConfiguration(configuration: Configuration): void {
     onConfiguration(this.#state, configuration)
   }
 
   /**
-   * The snapshot for a peer that `Ready.snapshots` named was installed, or refused, or did not arrive. The peer is asked where
-   * it is, once it has been heard, and sent another one if that is needed.
+   * Call when a snapshot from `Ready.snapshots` was installed, refused or lost. After the peer's
+   * next reply, the leader probes it and requests another snapshot if necessary.
    */
   onSnapshotEnded(peer: ReplicaId): void {
     const { role, log } = this.#state
     const progress = role.kind === 'leader' ? peerOf(role, peer) : undefined
     if (progress?.state !== 'snapshot') return
-    progress.becomeProbe()
-    // Its refusal says where it is, which may be ahead of what was acknowledged here.
+    progress.become('probe')
+    // Probe from the end of the log, because the peer may be ahead of its match index.
     progress.nextIndex = log.lastIndex + 1
     progress.paused = true
   }
 
   /**
-   * Whether a snapshot at `index`, of an entry of `term`, which is at hand, is wanted. If so nothing is delivered any more
-   * until the host has installed it ({@link finishRestore}) or not begun to ({@link cancelRestore}). Everything delivered
-   * has been applied. Before the host touches the state, the writes of the next ready must be durable.
+   * Offers a received snapshot and returns whether the host should install it. All delivered
+   * entries must be applied first. On true, delivery pauses until {@link finishRestore}. The host
+   * must sync the next `Ready` before it installs the snapshot.
    */
   tryBeginRestore(index: LogIndex, term: Term): boolean {
     return tryBeginRestore(this.#state, index, term)
   }
 
-  cancelRestore(): void {
-    cancelRestore(this.#state)
-  }
-
   /**
-   * The state is the snapshot's, durably. Returns whether the host's log must begin again behind it, before anything else
-   * is asked of this group.
+   * Call once the snapshot is durably installed. If this returns true, the host must reset its log
+   * to the snapshot's index and term before it uses the group again.
    */
   finishRestore(snapshot: Snapshot): boolean {
     return finishRestore(this.#state, snapshot)
   }
 
   /**
-   * Hands leadership to another voter once it has answered and has the whole log (thesis 3.10). From its answer until
-   * then, or until an election timeout has passed, proposals are refused; reads are not. A later call for another voter
-   * replaces an earlier one.
+   * Hands leadership to a voter as soon as it has the whole log (thesis 3.10). Proposals are
+   * refused from the target's first reply on, but reads continue. The transfer is abandoned after
+   * an election timeout, or when a call names another target.
    */
   transferLeadership(to: ReplicaId): 'started' | 'refused' {
     const state = this.#state
@@ -237,25 +234,23 @@ export class RaftGroup {
     if (role.kind !== 'leader' || to === state.id || !isVoter(state.configuration, to)) return 'refused'
     if (role.transfer?.to === to) return 'started'
     this.wake()
-    role.transfer = { to, isHeard: false, elapsedTicks: 0 }
+    role.transfer = { to, hasReplied: false, elapsedTicks: 0 }
     const peer = peerOf(role, to)
-    assert(peer !== undefined, 'every other voter is a peer')
-    peer.prodded = true
+    assert(peer !== undefined, 'the transfer target must be a peer')
+    peer.forceAppend = true
     role.replicationDue = true
     return 'started'
   }
 
-  /**
-   * Begins an election now, with PreVote first. Nothing happens on a leader or a learner.
-   */
+  /** Starts a pre-vote now. Does nothing on a leader or a learner. */
   campaign(): void {
     if (this.#state.role.kind !== 'leader') startElection(this.#state, false)
   }
 
   /**
-   * The leader's process is known to be gone. A follower forgets the leader, stops refusing others their votes for its
-   * sake, and campaigns after 1 to 3 ticks if it is a voter. Elsewhere nothing happens. `turn`: so many others come first, each with time to win, so that votes
-   * are not split.
+   * Tells a follower that its leader is down. It forgets the leader, which frees it to vote. A
+   * voter campaigns after 1 to 3 ticks, plus time for `turn` other voters to try first. Taking
+   * turns avoids split votes.
    */
   onLeaderUnreachable(turn = 0): void {
     const state = this.#state
@@ -264,12 +259,12 @@ export class RaftGroup {
     state.electionDueTicks = 1 + turn * TURN_TICKS + state.options.random.below(UNREACHABLE_JITTER_TICKS)
   }
 
-  /** Waits so many ticks longer for a leader than it would, this once: somebody else is to come first. */
+  /** Extends the current election timeout, so that another replica can campaign first. */
   postponeElection(ticks: number): void {
     this.#state.electionDueTicks += ticks
   }
 
-  /** Messages to `peer` may have been lost: a leader goes back to probing it, and no longer hands over to it. */
+  /** Messages to `peer` may be lost. A leader probes it again and aborts any transfer to it. */
   onPeerUnreachable(peer: ReplicaId): void {
     const { role } = this.#state
     if (role.kind !== 'leader') return
@@ -279,64 +274,63 @@ export class RaftGroup {
     progress.readRound = 0
     role.readRoundDue = true
     if (progress.state !== 'replicate') return
-    progress.becomeProbe()
+    progress.become('probe')
     role.replicationDue = true
   }
 
-  /** Whether `takeReady()` has anything in it. Cheap. */
   hasReady(): boolean {
     return hasReady(this.#state)
   }
 
-  /** Drains the work of the host. What is in it belongs to the host and does not change any more. */
+  /** Drains the pending work. The group never modifies the result afterwards. */
   takeReady(): Ready {
     return takeReady(this.#state)
   }
 
-  /** The writes of the ready with this token, and of all before it, are durable. In the order of the tokens. */
+  /** Call, in token order, once the writes of this `Ready` and all earlier ones are durable. */
   onSynced(token: number): void {
     const state = this.#state
-    assert(token > 0 && token <= state.outbox.lastSyncToken, 'a sync token was given out')
+    assert(token > 0 && token <= state.outbox.lastSyncToken, 'a sync token must come from a Ready')
     onSynced(state, token)
   }
 
-  /** Everything delivered up to `index` is in the state. */
+  /** Call once all delivered entries up to `index` are applied. */
   onApplied(index: LogIndex): void {
     const state = this.#state
-    assert(index <= state.deliveredIndex, 'only what was delivered is applied')
+    assert(index <= state.deliveredIndex, 'only delivered entries can be applied')
     if (index > state.appliedIndex) state.appliedIndex = index
     if (index === state.deliveredIndex) state.applyingBytes = 0
     state.log.onApplied(index)
     if (state.role.kind === 'leader') leaveWhenJoint(state, state.role)
   }
 
-  /** What the last `Ready.load` named is in memory, at least until the next ready is taken. */
+  /** Call once `Ready.load` is in memory. The entries must stay there until `takeReady()`. */
   onLoaded(): void {
     const { outbox, role } = this.#state
-    outbox.loadUnderWay = false
+    outbox.isLoading = false
     outbox.applyWaitsForLoad = false
     if (role.kind === 'leader') role.replicationDue = true
   }
 
-  /** Whether the group has nothing left to do: a leader, all voters at last = commit = applied, nothing waiting or on its way. */
+  /** True on an idle leader whose whole log is durable, applied and replicated to every peer. */
   canQuiesce(): boolean {
     const { role, log, commitIndex, appliedIndex, configuration, quiescent } = this.#state
     if (role.kind !== 'leader' || quiescent || isJoint(configuration)) return false
     const { lastIndex } = log
     if (commitIndex !== lastIndex || appliedIndex !== lastIndex || log.durableIndex !== lastIndex) return false
-    if (log.hasClaims || role.transfer !== undefined || role.reads.waitingCount > 0) return false
-    return role.peers.every((peer) => peer.needsNothing(lastIndex))
+    if (log.isSyncing || role.transfer !== undefined || role.reads.waitingCount > 0) return false
+    return role.peers.every((peer) => peer.isCaughtUp(lastIndex))
   }
 
-  /** Tells the followers to rest and rests. Only when {@link canQuiesce}. */
+  /** Quiesces the leader and tells its followers to do the same. Requires {@link canQuiesce}. */
   quiesce(): void {
     const state = this.#state
-    assert(this.canQuiesce() && state.role.kind === 'leader', 'only a group with nothing to do rests')
+    assert(this.canQuiesce() && state.role.kind === 'leader', 'only an idle leader can quiesce')
     state.quiescent = true
     sendHeartbeats(state, state.role, true)
   }
 
-  /** Ends the rest; idempotent. A leader sends heartbeats with the next ready, others begin to wait for theirs. */
+  /** Ends quiescence. A leader sends heartbeats, and a follower restarts its election timer. */
   wake(): void {
     const state = this.#state
     if (!state.quiescent) return
@@ -347,7 +341,7 @@ export class RaftGroup {
     state.role.heartbeatDue = true
   }
 
-  /** While true the host does not tick. Proposals, reads, and messages that show activity end it. */
+  /** A quiescent group needs no ticks. Proposals, reads and requests from peers wake it. */
   get quiescent(): boolean {
     return this.#state.quiescent
   }
@@ -360,7 +354,7 @@ export class RaftGroup {
     return this.#state.term
   }
 
-  /** The known leader of this term, possibly this replica; 0 for none. */
+  /** The leader of the current term, or `NONE` if it is unknown. */
   get leader(): ReplicaId {
     return this.#state.leader
   }
@@ -377,7 +371,7 @@ export class RaftGroup {
     return this.#state.log.lastIndex
   }
 
-  /** Everything up to here is in this replica's log on disk, as it is in memory. */
+  /** The local log is durable up to this index. */
   get durableIndex(): LogIndex {
     return this.#state.log.durableIndex
   }
@@ -387,20 +381,20 @@ export class RaftGroup {
   }
 
   /**
-   * How much longer than its election timeout this replica waits before it campaigns; 0. For who should not lead if others
-   * can: they come first, and where there are none this one still does. Takes effect at once; {@link campaign} is not bound.
+   * Extends every election timeout, including the current one. Use it for a replica that should
+   * lead only if no other can. {@link campaign} ignores the delay.
    */
   set campaignDelayTicks(ticks: number) {
     this.#state.campaignDelayTicks = ticks
   }
 
-  /** To whom a leader is handing over; 0 for nobody. */
+  /** The target of the leader transfer in progress, or `NONE`. */
   get transferee(): ReplicaId {
     const { role } = this.#state
     return role.kind === 'leader' ? (role.transfer?.to ?? NONE) : NONE
   }
 
-  /** What a leader knows of a peer; undefined elsewhere, and for strangers. */
+  /** Undefined unless this replica is the leader and `peer` is another member. */
   progressOf(peer: ReplicaId): ProgressView | undefined {
     const { role } = this.#state
     const progress = role.kind === 'leader' ? peerOf(role, peer) : undefined
@@ -410,7 +404,7 @@ export class RaftGroup {
   }
 }
 
-/** `leader`: who to ask instead, as far as is known; 0 for unknown. A refused proposal has no effect, ever. */
+/** A refused proposal never takes effect. `leader` is the known leader, or `NONE`. */
 export type ProposeResult<Reason = never> =
   | { readonly kind: 'proposed'; readonly index: LogIndex; readonly term: Term }
   | {
@@ -426,8 +420,8 @@ export type ReadResult =
 const UNREACHABLE_JITTER_TICKS = 3
 const TURN_TICKS = 4
 
-/** Whether a message shows that the group is at work: not so the answers to what the leader sent before it rested. */
-function isAwakening(message: Message): boolean {
+/** Replies do not wake a group, because they may answer messages sent before it quiesced. */
+function wakesGroup(message: Message): boolean {
   switch (message.kind) {
     case 'vote-request':
     case 'append-request':
@@ -440,7 +434,7 @@ function isAwakening(message: Message): boolean {
   }
 }
 
-/** A pre-vote, or a granted one's reply, names a term that nobody is in yet. */
+/** These messages carry a proposed term, which the receiver must not adopt. */
 function isPreVoteOfLaterTerm(message: Message): boolean {
   return (
     (message.kind === 'vote-request' && message.pre) ||

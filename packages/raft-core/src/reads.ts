@@ -1,4 +1,4 @@
-import { assert, type LogIndex, type ReplicaId } from '@cordillera/base'
+import { assert } from '@cordillera/base'
 import { type GroupState, pushed } from './group-state.js'
 import type { HeartbeatReply } from './message.js'
 import { READS_WAITING_MAX } from './options.js'
@@ -6,40 +6,18 @@ import { committedIndex } from './quorum.js'
 import { type Leader, peerOf } from './role.js'
 
 /**
- * Linearizable reads by ReadIndex (thesis 6.4).
+ * Linearizable reads with ReadIndex (thesis 6.4).
  *
- * Reads asked between two readies share one round. A round gets its number, and its index, only after the reads were
- * asked; every heartbeat from then on carries it, and a peer's answer confirms that the peer still knew this leader
- * after that. It asks a quorum at first, and everyone when it lasts (`sendReadRound`). Rounds are monotonic, so the newest
- * confirmed one is a quorum index like the commit index.
+ * All reads requested since the last `Ready` share a numbered round, which records the commit
+ * index. Later heartbeats carry the round's number. A reply proves that the peer still followed
+ * this leader after the reads arrived. Confirming a round also confirms all earlier rounds.
  *
- * A leader without a commit in its own term may not know what is committed (FAILURES #2): its reads wait, in a queue
- * that is bounded. Leadership lost, all are given up.
+ * A new leader may not know the true commit index, so it starts no round until it has committed an
+ * entry of its own term.
  */
-export class ReadQueue {
-  /** Asked, in no round yet. */
-  asked: number[] = []
-  /** Under way, oldest first. */
-  readonly rounds: ReadRound[] = []
-  /** The newest round. */
-  round = 0
-  waitingCount = 0
-  /** The round that a voter has confirmed; for the quorum arithmetic. */
-  readonly roundOf: (voter: ReplicaId) => number
 
-  constructor(roundOf: (voter: ReplicaId) => number) {
-    this.roundOf = roundOf
-  }
-}
-
-interface ReadRound {
-  readonly round: number
-  readonly index: LogIndex
-  readonly readIds: readonly number[]
-}
-
-/** Queues a read; undefined when too many are waiting. */
-export function tryAskRead(state: GroupState, leader: Leader): number | undefined {
+/** Returns the id of the queued read, or undefined if the queue is full. */
+export function tryQueueRead(state: GroupState, leader: Leader): number | undefined {
   const { reads } = leader
   if (reads.waitingCount + state.outbox.reads.length >= READS_WAITING_MAX) return undefined
   const readId = state.nextReadId++
@@ -52,7 +30,7 @@ export function hasReadRoundToStart(state: GroupState, leader: Leader): boolean 
   return leader.reads.asked.length > 0 && state.commitIndex >= leader.termStartIndex
 }
 
-/** Gives all reads asked so far a round of their own, which leaves with this ready. */
+/** Moves the queued reads into a new round, which is sent with this `Ready`. */
 export function startReadRound(state: GroupState, leader: Leader): void {
   const { reads } = leader
   reads.rounds.push({ round: ++reads.round, index: state.commitIndex, readIds: reads.asked })
@@ -61,26 +39,25 @@ export function startReadRound(state: GroupState, leader: Leader): void {
   applyConfirmedRounds(state, leader)
 }
 
-/** The round that a heartbeat may confirm; 0 when no read waits for one. */
-export function readRoundUnderWay(leader: Leader): number {
+/** The round number for outgoing heartbeats, or 0 if all rounds are confirmed. */
+export function pendingReadRound(leader: Leader): number {
   return leader.reads.rounds.length > 0 ? leader.reads.round : 0
 }
 
 export function onReadRoundConfirmed(state: GroupState, leader: Leader, reply: HeartbeatReply): void {
-  assert(reply.readRound <= leader.reads.round, 'a confirmed round of reads was begun')
+  assert(reply.readRound <= leader.reads.round, 'a peer can only confirm a read round that has started')
   const peer = peerOf(leader, reply.from)
   if (peer === undefined || reply.readRound <= peer.readRound) return
   peer.readRound = reply.readRound
   applyConfirmedRounds(state, leader)
 }
 
-/** Leadership is lost: nothing of what waits can be answered. */
 export function dropReads(state: GroupState, leader: Leader): void {
-  for (const { readIds } of leader.reads.rounds) giveUp(state, readIds)
-  giveUp(state, leader.reads.asked)
+  for (const { readIds } of leader.reads.rounds) reportDropped(state, readIds)
+  reportDropped(state, leader.reads.asked)
 }
 
-/** The rounds that a quorum has confirmed answer their reads. */
+/** Releases the reads of every round that a quorum has confirmed. */
 export function applyConfirmedRounds(state: GroupState, leader: Leader): void {
   const { reads } = leader
   if (reads.rounds.length === 0) return
@@ -92,6 +69,6 @@ export function applyConfirmedRounds(state: GroupState, leader: Leader): void {
   }
 }
 
-function giveUp(state: GroupState, readIds: readonly number[]): void {
+function reportDropped(state: GroupState, readIds: readonly number[]): void {
   for (const readId of readIds) state.outbox.readsDropped = pushed(state.outbox.readsDropped, readId)
 }

@@ -2,58 +2,55 @@ import type { LogIndex, ReplicaId, Term } from '@cordillera/base'
 import type { Entry } from './entry.js'
 import type { Message } from './message.js'
 
-/** What must survive a restart besides the log (paper, figure 2); `commitIndex` may be behind. */
+/** Persistent state besides the log (paper, figure 2). The stored `commitIndex` may lag. */
 export interface HardState {
   readonly term: Term
-  /** Who got this term's vote; 0 for nobody. */
+  /** The candidate that got our vote in this term, or `NONE`. */
   readonly vote: ReplicaId
   readonly commitIndex: LogIndex
 }
 
 /**
- * One round of work for the host, drained with `takeReady()`.
- *
- * The host (1) hands `entries` and `hardState` to the log, in this order of readies, at once; (2) sends `messages`,
- * whenever it likes; (3) once (1) is durable, sends `messagesAfterSync` and calls `onSynced(syncToken)`; (4) applies
- * `committed` and calls `onApplied`; (5) loads what `load` names and calls `onLoaded`. Nothing here is retried.
+ * A batch of work that the group hands out only once. The host must:
+ * 1. Pass `entries` and `hardState` to the log before it uses the group again.
+ * 2. Send `messages`. They need not wait for the disk.
+ * 3. Once step 1 is durable, send `messagesAfterSync` and call `onSynced(syncToken)`.
+ * 4. Apply `committed` and call `onApplied`.
+ * 5. Read the entries named by `load` into memory and call `onLoaded`.
  */
 export interface Ready {
-  /** The first entry replaces what is at its index and everything behind it. Empty: nothing to append. */
+  /** These entries replace the log from the first one's index on. */
   readonly entries: readonly Entry[]
-  /**
-   * Set when it must be written: term or vote changed, or the commit index did and entries are written anyway. A change
-   * of term or vote must be durable before `messagesAfterSync` leave.
-   */
+  /** Set if the term or vote changed, or if the commit index changed and there are `entries`. */
   readonly hardState: HardState | undefined
-  /**
-   * True when something is written, or when `messagesAfterSync` wait for writes of earlier readies (then a sync of those
-   * is enough). False: there is nothing to write, and `messagesAfterSync` is empty.
-   */
+  /** True if there is something to write, or if `messagesAfterSync` wait for earlier writes. */
   readonly mustSync: boolean
-  /** Names this ready in `onSynced`, from 1 and ascending; 0 exactly when `mustSync` is false. */
+  /** The argument for `onSynced`. It counts up from 1, and is 0 if `mustSync` is false. */
   readonly syncToken: number
   readonly messages: readonly Message[]
   readonly messagesAfterSync: readonly Message[]
-  /** Committed and locally durable, contiguous after the previous ones, bounded in bytes. */
+  /** The next entries to apply. They are committed and locally durable. */
   readonly committed: readonly Entry[]
-  /** Reads whose leadership is confirmed: serve each once `index` has applied. */
-  readonly reads: readonly { readonly readId: number; readonly index: LogIndex }[]
-  /** Reads that were given up because leadership was lost, in order of asking. They may be retried elsewhere. */
+  /** Confirmed reads. Serve each one after its `index` is applied. */
+  readonly reads: readonly ConfirmedRead[]
+  /** Reads abandoned when leadership was lost, oldest first. They are safe to retry elsewhere. */
   readonly readsDropped: readonly number[]
-  /** Entries that are wanted in memory: for a peer behind the cache, or to be applied after a restart. */
+  /** Entries to read from disk, either for a lagging peer or to apply them. */
   readonly load: { readonly from: LogIndex; readonly to: LogIndex; readonly bytesMax: number } | undefined
-  /**
-   * Peers that the log cannot serve: to each the host sends a snapshot, and says `onSnapshotEnded`. Nobody is named again
-   * before.
-   */
+  /** Peers that need a snapshot. The host sends one to each, then calls `onSnapshotEnded`. */
   readonly snapshots: readonly ReplicaId[]
-  /** Set when term, role or known leader changed since the last ready. */
+  /** Set if the term, role or leader changed since the last `Ready`. */
   readonly roleChange: RoleView | undefined
+}
+
+export interface ConfirmedRead {
+  readonly readId: number
+  readonly index: LogIndex
 }
 
 export interface RoleView {
   readonly role: 'follower' | 'pre-candidate' | 'candidate' | 'leader'
   readonly term: Term
-  /** The known leader of this term; 0 for none. */
+  /** `NONE` if the leader is unknown. */
   readonly leader: ReplicaId
 }

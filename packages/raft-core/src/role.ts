@@ -1,62 +1,74 @@
 import type { LogIndex, ReplicaId } from '@cordillera/base'
 import type { PeerProgress } from './progress.js'
-import type { ReadQueue } from './reads.js'
 
-/** What a replica is at the moment, with what it needs to be it and nothing else (paper, figure 4; thesis 9.6). */
+/** Each role carries only the state that it needs (paper, figure 4; thesis 9.6). */
 export type Role = Follower | PreCandidate | Candidate | Leader
 
-export interface Follower {
+interface Follower {
   readonly kind: 'follower'
-  /** The leader of this term as far as is known; 0 for none. */
-  leader: ReplicaId
+  /** `NONE` if the leader is unknown. */
+  readonly leader: ReplicaId
 }
 
-/** Asks whether an election could be won, before it disturbs anyone. */
+/** Checks whether it could win an election before it raises any term. */
 export interface PreCandidate {
   readonly kind: 'pre-candidate'
   readonly votes: Map<ReplicaId, boolean>
-  /** Rivals that were refused, to wait for how this ends. */
+  /** Rival pre-candidates that have already lost a tie-break to this one. */
   readonly refused: ReplicaId[]
 }
 
 export interface Candidate {
   readonly kind: 'candidate'
-  /** The replica's own vote is among them once it is durable, like everyone else's. */
+  /** Includes our own vote once that is durable. */
   readonly votes: Map<ReplicaId, boolean>
-  /** The sync that makes the own vote durable; 0 until it was handed to the host. */
+  /** The sync that will make our own vote durable, or 0 if none is in flight. */
   voteSyncToken: number
 }
 
 export interface Leader {
   readonly kind: 'leader'
   peers: readonly PeerProgress[]
-  /** The empty entry by which this term begins; nothing is committed by counting before it is (paper, 5.4.2). */
+  /** The index of this term's empty entry. Earlier entries commit only along with it. */
   readonly termStartIndex: LogIndex
   /**
-   * The last entry that may change the configuration; at first the start of the term, because of what came before it the
-   * leader knows no better. No other change is proposed before it has applied here.
+   * The last entry that may change the configuration. The next change waits until it is applied.
+   * Starts at `termStartIndex`, because any inherited entry could be a change.
    */
   lastChangeIndex: LogIndex
   readonly reads: ReadQueue
-  /** What a voter is known to be durable up to; for the quorum arithmetic. */
+  /** The durable index of a voter, including the leader itself. */
   readonly matchOf: (voter: ReplicaId) => LogIndex
-  /** Bytes of the proposals of this term that are not delivered as committed yet. */
+  /** Bytes proposed in this term and not yet delivered to be applied. */
   uncommittedBytes: number
   heartbeatElapsedTicks: number
-  /** Heartbeats to everyone leave with the next ready. */
+  /** The next `Ready` sends heartbeats to all peers. */
   heartbeatDue: boolean
-  /** A round of reads leaves with the next ready, to as many as it needs. */
+  /** The next `Ready` sends the latest read round to a quorum. */
   readRoundDue: boolean
-  /** Appends may have become possible: look at every peer in the next ready. */
+  /** The next `Ready` checks every peer for appends to send. */
   replicationDue: boolean
   transfer: Transfer | undefined
 }
 
-/** A leadership that is being handed over (thesis 3.10). */
-export interface Transfer {
+/** Reads that wait for a quorum to confirm the leader. See `reads.ts`. */
+interface ReadQueue {
+  /** Ids of reads that are not in a round yet. */
+  asked: number[]
+  /** Unconfirmed rounds, oldest first. */
+  readonly rounds: { readonly round: number; readonly index: LogIndex; readonly readIds: readonly number[] }[]
+  /** The number of the latest round. */
+  round: number
+  waitingCount: number
+  /** The latest round that a voter has confirmed. */
+  readonly roundOf: (voter: ReplicaId) => number
+}
+
+/** A leader transfer in progress (thesis 3.10). */
+interface Transfer {
   readonly to: ReplicaId
-  /** The target has answered since: only then are proposals refused, so that one that is silent costs nothing. */
-  isHeard: boolean
+  /** Proposals are refused only after the target replies, so a dead target blocks no writes. */
+  hasReplied: boolean
   elapsedTicks: number
 }
 

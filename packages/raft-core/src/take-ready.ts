@@ -1,16 +1,12 @@
 import { assert, type LogIndex, NONE } from '@cordillera/base'
 import type { Entry } from './entry.js'
-import { type GroupState, noMessages, noReadIds, noReads, noReplicas } from './group-state.js'
+import { EMPTY, type GroupState } from './group-state.js'
 import type { Message } from './message.js'
 import { hasReadRoundToStart, startReadRound } from './reads.js'
 import type { HardState, Ready, RoleView } from './ready.js'
 import { sendAppends, sendHeartbeats, sendReadRound } from './replication.js'
 
-/**
- * Assembles what the host has to do next, and forgets that it did.
- *
- * The commit index alone never causes a write: it may be behind on disk, and rides with the next entries or vote.
- */
+/** A new commit index alone causes no write. It is persisted with the next entries or vote. */
 
 export function hasReady(state: GroupState): boolean {
   const { outbox, role, log } = state
@@ -39,15 +35,16 @@ export function takeReady(state: GroupState): Ready {
   const mustWrite = hasEntries || isHardStateDue(state)
   const hardState = mustWrite ? takeHardState(state, hasEntries) : undefined
   const entries = log.takePending()
-  // A ready without writes of its own still waits when an earlier one's are on their way to the disk.
-  const mustSync = mustWrite || (outbox.messagesAfterSync.length > 0 && log.hasClaims)
+  // Even without new writes, acknowledgements must wait for earlier writes that are still in
+  // flight.
+  const mustSync = mustWrite || (outbox.messagesAfterSync.length > 0 && log.isSyncing)
   const ready: Ready = {
     entries,
     hardState,
     mustSync,
     syncToken: mustSync ? ++outbox.lastSyncToken : 0,
     messages: mustSync ? outbox.messages : joined(outbox.messages, outbox.messagesAfterSync),
-    messagesAfterSync: mustSync ? outbox.messagesAfterSync : noMessages,
+    messagesAfterSync: mustSync ? outbox.messagesAfterSync : EMPTY,
     committed,
     reads: outbox.reads,
     readsDropped: outbox.readsDropped,
@@ -55,19 +52,19 @@ export function takeReady(state: GroupState): Ready {
     snapshots: outbox.snapshots,
     roleChange: takeRoleChange(state),
   }
-  if (mustSync) log.claim(ready.syncToken)
+  if (mustSync) log.beginSync(ready.syncToken)
   if (role.kind === 'candidate' && hardState !== undefined) role.voteSyncToken = ready.syncToken
-  outbox.messages = noMessages
-  outbox.messagesAfterSync = noMessages
-  outbox.reads = noReads
-  outbox.readsDropped = noReadIds
-  outbox.snapshots = noReplicas
+  outbox.messages = EMPTY
+  outbox.messagesAfterSync = EMPTY
+  outbox.reads = EMPTY
+  outbox.readsDropped = EMPTY
+  outbox.snapshots = EMPTY
   return ready
 }
 
-/** What is committed and on this replica's own disk, as far as limits and memory allow. */
+/** The next committed, locally durable entries. Requests a load if they are not in memory. */
 function takeCommitted(state: GroupState): readonly Entry[] {
-  if (!isDeliveryDue(state)) return noEntries
+  if (!isDeliveryDue(state)) return EMPTY
   const { log, outbox, role } = state
   const { committedBytesMax } = state.options
   const from = state.deliveredIndex + 1
@@ -77,9 +74,9 @@ function takeCommitted(state: GroupState): readonly Entry[] {
     outbox.load = { from, to, bytesMax: committedBytesMax }
     outbox.loadPeer = NONE
     outbox.applyWaitsForLoad = true
-    return noEntries
+    return EMPTY
   }
-  assert(entries.length > 0 && entries[0]!.index === from, 'the log returns what was asked for')
+  assert(entries.length > 0 && entries[0]!.index === from, 'the log must return the requested entries')
   for (let i = 0; i < entries.length; i++) {
     const { index, bytes } = entries[i]!
     state.applyingBytes += bytes.length
@@ -119,24 +116,24 @@ function takeLoad({ outbox }: GroupState): Ready['load'] {
   const { load } = outbox
   if (load === undefined) return undefined
   outbox.load = undefined
-  // Who wants something while a load is under way asks again after it.
-  if (outbox.loadUnderWay) return undefined
-  outbox.loadUnderWay = true
+  // Dropping the request is safe, because it is made again after `onLoaded`.
+  if (outbox.isLoading) return undefined
+  outbox.isLoading = true
   outbox.lastLoadPeer = outbox.loadPeer
   return load
 }
 
 function isRoleViewDue(state: GroupState): boolean {
   const { outbox, role, term, leader } = state
-  return outbox.shownRole !== role.kind || outbox.shownTerm !== term || outbox.shownLeader !== leader
+  return outbox.reportedRole !== role.kind || outbox.reportedTerm !== term || outbox.reportedLeader !== leader
 }
 
 function takeRoleChange(state: GroupState): RoleView | undefined {
   if (!isRoleViewDue(state)) return undefined
   const { outbox, role, term, leader } = state
-  outbox.shownRole = role.kind
-  outbox.shownTerm = term
-  outbox.shownLeader = leader
+  outbox.reportedRole = role.kind
+  outbox.reportedTerm = term
+  outbox.reportedLeader = leader
   return { role: role.kind, term, leader }
 }
 
@@ -144,5 +141,3 @@ function joined(first: Message[], second: Message[]): Message[] {
   if (second.length === 0) return first
   return first.length === 0 ? second : first.concat(second)
 }
-
-const noEntries: readonly Entry[] = []

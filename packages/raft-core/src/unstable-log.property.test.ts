@@ -9,7 +9,7 @@ function entry(index: number, term: number): Entry {
 }
 
 describe('UnstableLog', () => {
-  it('is an array over which entries are written, and never claims more than the disk holds of it', () => {
+  it('behaves like an array and never reports unsynced entries as durable', () => {
     const step = fc.record({
       kind: fc.constantFrom('append', 'replace', 'take', 'sync'),
       a: fc.nat(20),
@@ -34,7 +34,7 @@ describe('UnstableLog', () => {
           }
           if (kind === 'take') {
             disk.write(log.takePending(), undefined)
-            log.claim(++token)
+            log.beginSync(++token)
             tokens.push(token)
           }
           if (kind === 'sync' && tokens.length > 0) {
@@ -54,9 +54,9 @@ describe('UnstableLog', () => {
             expect(disk.durableTermAt(index)).toBe(twin[index - 1])
           }
         }
-        // Once everything is synced, all of it is known to be durable.
+        // After a final sync, the whole log is durable.
         disk.write(log.takePending(), undefined)
-        log.claim(++token)
+        log.beginSync(++token)
         for (let at = disk.unsyncedCount; at > 0; at--) disk.syncNext()
         log.onSynced(token)
         expect(log.durableIndex).toBe(twin.length)

@@ -3,25 +3,24 @@ import { type Entry, isChange } from './entry.js'
 import type { LogReader } from './log-reader.js'
 
 /**
- * The log as the core sees it: the host's log, with the entries that the host has not been given yet on top, and how
- * much of it is durable here.
+ * The host's log, plus the pending entries that the host has not taken yet.
  *
- * Durability is counted by sync tokens, first in, first out: a token claims the log up to where it ended when the token
- * was given. Entries that replace others lower every outstanding claim to just before them: what is synced later may be
- * the bytes of the replaced ones (FAILURES #9). Committed entries are never replaced; the caller asserts it.
+ * Each sync in flight records the last index that it will make durable. Truncation lowers those
+ * indexes, because an earlier sync covers the old entries and not their replacements (the ABA
+ * problem). The caller ensures that committed entries are never replaced.
  */
 export class UnstableLog {
   readonly #reader: LogReader
   #pending: Entry[] = NO_PENDING
   #pendingFrom: LogIndex = Number.MAX_SAFE_INTEGER
-  #claims: Claim[] = NO_CLAIMS
-  /** Where changes of the configuration are, ascending, above {@link #unknownTo}. */
+  #syncs: PendingSync[] = NO_SYNCS
+  /** Ascending indexes of the unapplied configuration changes appended since startup. */
   #changes: LogIndex[] = NO_CHANGES
-  /** Of entries up to here nobody has looked whether they are changes. */
+  /** Entries up to here were recovered from disk. Any of them may be a configuration change. */
   readonly #unknownTo: LogIndex
   lastIndex: LogIndex
   lastTerm: Term
-  /** Everything up to here is on this replica's disk, as it is in this log. */
+  /** The log on disk matches this log up to here. */
   durableIndex: LogIndex
 
   constructor(reader: LogReader) {
@@ -40,35 +39,31 @@ export class UnstableLog {
     return this.#pending.length > 0
   }
 
-  get hasClaims(): boolean {
-    return this.#claims.length > 0
+  get isSyncing(): boolean {
+    return this.#syncs.length > 0
   }
 
-  /** Undefined outside of `compactedIndex` to `lastIndex`. */
+  /** Defined from `compactedIndex` through `lastIndex`. */
   termAt(index: LogIndex): Term | undefined {
     if (index === this.lastIndex) return this.lastTerm
     if (index > this.lastIndex) return undefined
     return index >= this.#pendingFrom ? this.#pending[index - this.#pendingFrom]!.term : this.#reader.termAt(index)
   }
 
-  /** Appends behind the last entry. */
   append(entry: Entry): void {
-    assert(entry.index === this.lastIndex + 1 && entry.term >= this.lastTerm, 'an entry continues the log')
+    assert(entry.index === this.lastIndex + 1 && entry.term >= this.lastTerm, 'an entry must continue the log')
     this.#push(entry)
   }
 
-  /** Appends `entries` from position `start` on; the first replaces what is at its index and everything behind it. */
+  /** Truncates the log at the index of `entries[start]`, then appends the entries from there. */
   replace(entries: readonly Entry[], start: number): void {
     const from = entries[start]!.index
-    assert(from > this.compactedIndex && from <= this.lastIndex + 1, 'entries continue or replace the log')
+    assert(from > this.compactedIndex && from <= this.lastIndex + 1, 'new entries must overlap or continue the log')
     if (from <= this.lastIndex) this.#truncateFrom(from)
     for (let i = start; i < entries.length; i++) this.#push(entries[i]!)
   }
 
-  /**
-   * Entries from `from` on, not behind `to`, at least one and then as many as fit in `bytesMax`; undefined when the
-   * first is not in memory. It may return fewer than it could: ask again for the rest.
-   */
+  /** Like `LogReader.entries`, but includes pending entries. May return fewer than would fit. */
   slice(from: LogIndex, to: LogIndex, bytesMax: number): readonly Entry[] | undefined {
     if (from < this.#pendingFrom) return this.#reader.entries(from, Math.min(to, this.#pendingFrom - 1), bytesMax)
     const pending = this.#pending
@@ -82,7 +77,7 @@ export class UnstableLog {
     return start === 0 && end === pending.length && to >= this.lastIndex ? pending : pending.slice(start, end)
   }
 
-  /** The last index at or below `index` whose term is at most `term`; where terms are not kept any more, that index. */
+  /** The last index up to `index` whose term is at most `term`, or unknown due to compaction. */
   findByTerm(index: LogIndex, term: Term): LogIndex {
     let at = Math.min(index, this.lastIndex)
     for (; at > 0; at--) {
@@ -92,17 +87,17 @@ export class UnstableLog {
     return at
   }
 
-  /** Whether there is, or may be, a change of the configuration above `from`, up to `to`. */
+  /** Whether `(from, to]` may contain a configuration change. */
   mayChangeBetween(from: LogIndex, to: LogIndex): boolean {
     return from < Math.min(to, this.#unknownTo) || this.#changes.some((index) => index > from && index <= to)
   }
 
-  /** Nothing up to `index` will be asked of {@link mayChangeBetween} any more. */
+  /** Forgets the configuration changes up to `index`. */
   onApplied(index: LogIndex): void {
     while (this.#changes.length > 0 && this.#changes[0]! <= index) this.#changes.shift()
   }
 
-  /** A snapshot at `index` takes the place of everything; the host's log does the same before it is read again. */
+  /** Replaces the log with a snapshot. The host must reset its own log before the next read. */
   restart(index: LogIndex, term: Term): void {
     if (index < this.lastIndex) this.#truncateFrom(index + 1)
     this.#pending = NO_PENDING
@@ -113,12 +108,12 @@ export class UnstableLog {
     this.durableIndex = index
   }
 
-  /** The end of what the host was given; loads reach up to here. */
+  /** The last index that the host has taken, and can therefore load. */
   get handedIndex(): LogIndex {
     return Math.min(this.lastIndex, this.#pendingFrom - 1)
   }
 
-  /** Hands out the entries that the host does not have yet; from now on they are read from its log. */
+  /** Hands the pending entries to the host. From now on they are read from the host's log. */
   takePending(): readonly Entry[] {
     const taken = this.#pending
     this.#pending = NO_PENDING
@@ -126,17 +121,17 @@ export class UnstableLog {
     return taken
   }
 
-  /** `token` will be synced once everything that was handed out so far is durable. Nothing is pending. */
-  claim(token: number): void {
-    if (this.#claims === NO_CLAIMS) this.#claims = []
-    this.#claims.push({ token, lastIndex: this.lastIndex })
+  /** Records that the sync `token` covers the whole current log. Call after `takePending`. */
+  beginSync(token: number): void {
+    if (this.#syncs === NO_SYNCS) this.#syncs = []
+    this.#syncs.push({ token, lastIndex: this.lastIndex })
   }
 
-  /** Everything up to `token` is durable. Returns whether `durableIndex` rose. */
+  /** Completes all syncs up to `token`. Returns whether `durableIndex` advanced. */
   onSynced(token: number): boolean {
     const before = this.durableIndex
-    while (this.#claims.length > 0 && this.#claims[0]!.token <= token) {
-      const { lastIndex } = this.#claims.shift()!
+    while (this.#syncs.length > 0 && this.#syncs[0]!.token <= token) {
+      const { lastIndex } = this.#syncs.shift()!
       if (lastIndex > this.durableIndex) this.durableIndex = lastIndex
     }
     return this.durableIndex > before
@@ -161,18 +156,18 @@ export class UnstableLog {
     } else {
       this.#pending.length = from - this.#pendingFrom
     }
-    for (const claim of this.#claims) if (claim.lastIndex >= from) claim.lastIndex = from - 1
+    for (const sync of this.#syncs) if (sync.lastIndex >= from) sync.lastIndex = from - 1
     if (this.durableIndex >= from) this.durableIndex = from - 1
     while (this.#changes.length > 0 && this.#changes.at(-1)! >= from) this.#changes.pop()
   }
 }
 
-interface Claim {
+interface PendingSync {
   readonly token: number
   lastIndex: LogIndex
 }
 
-/** Shared and never written: the first of each makes an array of its own. */
+/** Shared to avoid allocations. Never push to these. */
 const NO_PENDING: Entry[] = []
-const NO_CLAIMS: Claim[] = []
+const NO_SYNCS: PendingSync[] = []
 const NO_CHANGES: LogIndex[] = []

@@ -6,21 +6,18 @@ import type { Ready } from '../ready.js'
 import type { VirtualReplica } from './virtual-replica.js'
 
 /**
- * What must hold at every step of a cluster (paper, figure 3, and the durability rules), seen from outside of it.
- *
- * Throws an error that names the property. It remembers everything that was ever written, so that a property that is
- * broken between two replicas that never met is found as well.
+ * Checks the safety properties of the paper's figure 3, and the durability rules. It remembers the
+ * whole history, so it also finds conflicts between replicas that never exchanged a message.
  */
 export class Invariants {
   readonly #leaders = new Map<Term, ReplicaId>()
-  /** Every entry ever seen: by `index:term`, its payload and the term before it. */
+  /** Maps `index:term` to the previous entry's term and this entry's payload. */
   readonly #entries = new Map<string, string>()
-  /** What each leader of a term had in its log, index to term. */
+  /** The log of each term's leader, as a map from index to term. */
   readonly #leaderLogs = new Map<Term, Map<LogIndex, Term>>()
-  /** Everything that some replica knew to be committed. */
+  /** All entries that any replica has known to be committed. */
   readonly #committed: Committed[] = []
 
-  /** The highest index that any replica has known to be committed. */
   get committedIndex(): LogIndex {
     return this.#committed.length
   }
@@ -29,12 +26,7 @@ export class Invariants {
     return this.#leaders.size
   }
 
-  /** The term and payload at each committed index, in order. */
-  get committed(): readonly Committed[] {
-    return this.#committed
-  }
-
-  /** After the replica wrote and applied what is in `ready`; `lastIndexBefore` is the log's end before that. */
+  /** Call after the replica has written and applied `ready`. */
   onReady(replica: VirtualReplica, ready: Ready, lastIndexBefore: LogIndex): void {
     const { group, log } = replica
     for (const entry of ready.entries) this.#logMatching(log.termAt(entry.index - 1)!, entry)
@@ -43,7 +35,7 @@ export class Invariants {
       if (ready.entries[0]!.index <= lastIndexBefore) fail('leader append-only', replica)
     }
     for (const { index, term } of ready.entries) {
-      // Also of one that has just resigned, by what this ready applied.
+      // Do not check the role here: applying this `Ready` may have made the leader resign.
       if (this.#leaders.get(term) === replica.id) this.#leaderLogs.get(term)!.set(index, term)
     }
     for (const entry of ready.committed) {
@@ -53,20 +45,21 @@ export class Invariants {
     }
   }
 
-  /** A leader's commit index rose while it led: only entries of its own term are committed by counting (figure 8). */
+  /** Call when a leader advances its commit index (paper, figure 8). */
   onLeaderCommit(replica: VirtualReplica): void {
     const { group, log } = replica
-    if (log.termAt(group.commitIndex) !== group.term) fail('commit by counting the own term only', replica)
+    if (log.termAt(group.commitIndex) !== group.term)
+      fail('a leader commits only entries of its term by counting', replica)
   }
 
-  /** After any step of a replica: what it knows to be committed is the same everywhere and durable on a quorum. */
+  /** Call after every step. Records new commits and checks that they are durable on a quorum. */
   onCommit(replica: VirtualReplica, replicas: readonly VirtualReplica[]): void {
     const { log, group } = replica
     for (let index = this.#committed.length + 1; index <= group.commitIndex; index++) {
       const entry = log.entryAt(index)
-      // Not handed to the host yet: it is looked at with the ready.
+      // The host does not have the entry yet. It is checked with the next `Ready`.
       if (entry === undefined) return
-      // What was replaced by a snapshot is durable in the state.
+      // An installed snapshot counts as a durable copy.
       const isDurable = (id: ReplicaId) => {
         const holder = replicas.find((r) => r.id === id)!
         return holder.log.durableTermAt(index) === entry.term || holder.restoredIndex >= index
@@ -76,13 +69,13 @@ export class Invariants {
     }
   }
 
-  /** As a message leaves a replica: it says nothing that a crash could make untrue. */
+  /** Checks that a message promises nothing that a crash could undo. */
   onSend(replica: VirtualReplica, message: Message): void {
     const { durableHardState: hardState } = replica.log
     if (message.kind === 'append-reply' && message.accepted) {
-      if (hardState.term < message.term) fail('a term is durable before it is acknowledged in', replica)
+      if (hardState.term < message.term) fail('a term is durable before any acknowledgement in that term', replica)
       if (hardState.term > message.term) return
-      // What the leader had compacted when it was elected was committed.
+      // Entries that the leader compacted before its election are in the committed history.
       const expected =
         this.#leaderLogs.get(message.term)?.get(message.index) ?? this.#committed[message.index - 1]?.term
       if (message.index > 0 && replica.log.durableTermAt(message.index) !== expected) {
@@ -108,7 +101,7 @@ export class Invariants {
     }
     this.#leaderLogs.set(term, leaderLog)
     this.#committed.forEach((entry, at) => {
-      // The election may have been a while ago, and others may have been elected and have committed since.
+      // The election may be reported late, after later leaders have committed more entries.
       if (entry.knownIn >= term || at + 1 <= replica.log.compactedIndex) return
       if (leaderLog.get(at + 1) !== entry.term) fail('leader completeness', replica)
     })
@@ -118,7 +111,7 @@ export class Invariants {
     const key = `${entry.index}:${entry.term}`
     const value = `${prevTerm} ${payloadOf(entry)}`
     const known = this.#entries.get(key)
-    if (known !== undefined && known !== value) throw new Error(`broken: log matching at ${key}`)
+    if (known !== undefined && known !== value) throw new Error(`violated: log matching at ${key}`)
     this.#entries.set(key, value)
   }
 }
@@ -126,7 +119,7 @@ export class Invariants {
 interface Committed {
   readonly term: Term
   readonly payload: string
-  /** The term of whoever knew it first: not before that in which it was committed. */
+  /** The term of the first replica to see the commit. An upper bound on the committing term. */
   readonly knownIn: Term
 }
 
@@ -136,5 +129,7 @@ export function payloadOf(entry: Entry): string {
 
 function fail(property: string, replica: VirtualReplica): never {
   const { id, group } = replica
-  throw new Error(`broken: ${property} (replica ${id}, ${group.role}, term ${group.term}, commit ${group.commitIndex})`)
+  throw new Error(
+    `violated: ${property} (replica ${id}, ${group.role}, term ${group.term}, commit ${group.commitIndex})`,
+  )
 }

@@ -4,8 +4,8 @@ import type { LogReader } from '../log-reader.js'
 import type { HardState } from '../ready.js'
 
 /**
- * A host's log in memory that can crash: writes are seen at once, become durable in order with `syncNext`, and are lost
- * with `crash` if they were not. Entries at or below `evictedIndex` are not in memory until they are loaded.
+ * An in-memory log that can crash. Writes are visible at once, but survive `crash` only after
+ * `syncNext`. Entries up to `evictedIndex` must be loaded before they can be read.
  */
 export class MemoryLog implements LogReader {
   compactedIndex: LogIndex = 0
@@ -53,7 +53,7 @@ export class MemoryLog implements LogReader {
   }
 
   entries(from: LogIndex, to: LogIndex, bytesMax: number): readonly Entry[] | undefined {
-    assert(from > this.compactedIndex && from <= to && to <= this.lastIndex, 'entries asked for exist')
+    assert(from > this.compactedIndex && from <= to && to <= this.lastIndex, 'the requested entries must exist')
     const found: Entry[] = []
     let bytes = 0
     for (let index = from; index <= to && this.#isInMemory(index); index++) {
@@ -71,10 +71,10 @@ export class MemoryLog implements LogReader {
     this.#writes.push({ entries, hardState })
   }
 
-  /** The oldest write becomes durable. */
+  /** Makes the oldest write durable. */
   syncNext(): void {
     const write = this.#writes.shift()
-    assert(write !== undefined, 'there is something to sync')
+    assert(write !== undefined, 'a write must be pending')
     this.#splice(this.#durable, write.entries)
     if (write.hardState !== undefined) this.durableHardState = write.hardState
   }
@@ -90,14 +90,14 @@ export class MemoryLog implements LogReader {
   }
 
   compactTo(index: LogIndex): void {
-    assert(index >= this.compactedIndex && index <= this.durableLastIndex, 'what is compacted is durable')
+    assert(index >= this.compactedIndex && index <= this.durableLastIndex, 'compacted entries must be durable')
     this.#compactedTerm = this.termAt(index)!
     this.#entries.splice(0, index - this.compactedIndex)
     this.#durable.splice(0, index - this.compactedIndex)
     this.compactedIndex = index
   }
 
-  /** A snapshot has taken the place of everything up to `index`, durably; what was behind it is gone. */
+  /** Durably discards all entries. The log continues after a snapshot at `index`. */
   restart(index: LogIndex, term: Term): void {
     this.#entries = []
     this.#durable = []
@@ -120,7 +120,7 @@ export class MemoryLog implements LogReader {
   #splice(target: Entry[], entries: readonly Entry[]): void {
     if (entries.length === 0) return
     const at = entries[0]!.index - this.compactedIndex - 1
-    assert(at >= 0 && at <= target.length, 'a log has no gaps')
+    assert(at >= 0 && at <= target.length, 'a log must have no gaps')
     target.length = at
     for (const entry of entries) target.push(entry)
   }

@@ -3,10 +3,7 @@ import { type ChangeStep, isJoint, peersOf } from '../configuration.js'
 import type { VirtualCluster } from './virtual-cluster.js'
 import type { VirtualReplica } from './virtual-replica.js'
 
-/**
- * What chance does to a {@link VirtualCluster}: single steps of its hosts, in any order, and their faults. A property says how
- * often which; what cannot be done at the moment is not.
- */
+/** How often a random schedule picks each action. An action that cannot run is skipped. */
 export type Weights = { readonly [Kind in ActionKind]?: number }
 
 export interface Action {
@@ -32,8 +29,8 @@ export function runSchedule(cluster: VirtualCluster, actions: readonly Action[])
   })
 }
 
-/** One action: two replicas that chance picked, which may be one, the numbers that picked them, and which action it is. */
-interface Chance {
+/** The random numbers `a` and `b` pick `replica` and `other`, which may be the same replica. */
+interface Draw {
   readonly cluster: VirtualCluster
   readonly replica: VirtualReplica
   readonly other: VirtualReplica
@@ -42,34 +39,33 @@ interface Chance {
   readonly serial: number
 }
 
-type Run = (chance: Chance) => void
+type Run = (draw: Draw) => void
 
-/** A step of the replica, if it runs. */
+/** Runs on the picked replica, if it is running. */
 function onOne(run: Run): Run {
-  return (chance) => {
-    const { cluster, replica } = chance
-    if (cluster.isRunning(replica)) cluster.step(replica, () => run(chance))
+  return (draw) => {
+    const { cluster, replica } = draw
+    if (cluster.isRunning(replica)) cluster.step(replica, () => run(draw))
   }
 }
 
-/** Every replica that runs, in turn. */
 function onAll(run: Run): Run {
-  return (chance) => {
-    for (const replica of chance.cluster.running) run({ ...chance, replica })
+  return (draw) => {
+    for (const replica of draw.cluster.running) run({ ...draw, replica })
   }
 }
 
-/** Every replica that believes to lead: there may be several. */
+/** Runs on every replica that considers itself the leader. There may be several. */
 function onLeaders(run: Run): Run {
-  return (chance) => {
-    for (const replica of chance.cluster.running) if (replica.group.role === 'leader') run({ ...chance, replica })
+  return (draw) => {
+    for (const replica of draw.cluster.running) if (replica.group.role === 'leader') run({ ...draw, replica })
   }
 }
 
-function onSnapshot(run: (chance: Chance, position: number) => void): Run {
-  return (chance) => {
-    const { length } = chance.cluster.snapshots
-    if (length > 0) run(chance, chance.b % length)
+function onSnapshot(run: (draw: Draw, position: number) => void): Run {
+  return (draw) => {
+    const { length } = draw.cluster.snapshots
+    if (length > 0) run(draw, draw.b % length)
   }
 }
 
@@ -156,7 +152,7 @@ const runs = {
 
 export type ActionKind = keyof typeof runs
 
-/** One turn of a healthy host: what is under way to it arrives, then it works and its disk is fast. */
+/** One turn of a healthy host: it receives all its messages and completes all its I/O. */
 function turn(cluster: VirtualCluster, replica: VirtualReplica): void {
   for (let at = cluster.network.length - 1; at >= 0; at--) {
     if (cluster.network[at]!.to === replica.id) cluster.deliver(at)
@@ -168,7 +164,7 @@ function turn(cluster: VirtualCluster, replica: VirtualReplica): void {
   if (replica.group.hasReady()) cluster.take(replica)
 }
 
-/** The first from `position` on whose receiver does not stand still. */
+/** Delivers the first message at or after `position` whose receiver is not paused. */
 function tryDeliver(cluster: VirtualCluster, position: number): void {
   const found = cluster.network.findIndex(({ to }, at) => at >= position && !cluster.paused.has(to))
   if (found >= 0) cluster.deliver(found)
@@ -182,7 +178,7 @@ function cutOff(cluster: VirtualCluster, replica: VirtualReplica): void {
   for (const { id } of cluster.replicas) cluster.cutLinks.add(`${replica.id}>${id}`).add(`${id}>${replica.id}`)
 }
 
-/** Adds, promotes or removes one or two replicas, as it comes. */
+/** Adds, promotes or removes one or two random replicas. */
 function change(cluster: VirtualCluster, leader: VirtualReplica, a: number, b: number): void {
   const { voters, learners } = leader.group.configuration
   const ids = cluster.replicas.map(({ id }) => id)
@@ -190,19 +186,19 @@ function change(cluster: VirtualCluster, leader: VirtualReplica, a: number, b: n
     const replicaId = ids[at % ids.length]!
     if (learners.includes(replicaId)) return { kind: at % 5 === 0 ? 'remove' : 'promote', replicaId }
     if (voters.includes(replicaId)) return { kind: 'remove', replicaId }
-    // One that was removed never comes back.
+    // A removed replica is never added again.
     return { kind: cluster.replica(replicaId).isEmpty ? 'add-learner' : 'remove', replicaId }
   })
   cluster.proposeChange(leader, steps)
 }
 
-/** Up to what is flushed, and so applied, and durable. */
+/** Compacts the entries that are both flushed and durable. */
 function compact({ log, flushedIndex }: VirtualReplica): void {
   const index = Math.min(flushedIndex, log.durableLastIndex)
   if (index > log.compactedIndex) log.compactTo(index)
 }
 
-/** Those in the configuration that was applied last by anyone. */
+/** The members of the latest applied configuration, or all replicas if it is joint. */
 export function membersOf(cluster: VirtualCluster): VirtualReplica[] {
   const [newest] = cluster.running.sort((a, b) => b.applied.length - a.applied.length)
   const { configuration } = newest!.group
@@ -210,8 +206,8 @@ export function membersOf(cluster: VirtualCluster): VirtualReplica[] {
 }
 
 /**
- * The faults stop: a command is committed and applied by all members, and a read is confirmed, within bounded time. All have
- * applied the same then.
+ * Heals all faults and checks liveness. Within bounded time, a read must be confirmed and all
+ * members must apply the same entries, including a new command.
  */
 export function recover(cluster: VirtualCluster): void {
   cluster.cutLinks.clear()
@@ -226,7 +222,7 @@ export function recover(cluster: VirtualCluster): void {
   for (let round = 0; round < 400; round++) {
     tickAll({ cluster })
     cluster.settle()
-    // A leader of an earlier term may still believe in itself; what it lost is asked of the next one.
+    // A stale leader may lose the proposal, so repeat it with each new leader.
     const leader = cluster.running.find(({ group }) => group.role === 'leader' && group.term > proposed.term)
     const result = leader === undefined ? undefined : cluster.propose(leader, 'the last one')
     if (result?.kind === 'proposed') {
@@ -245,11 +241,11 @@ export function recover(cluster: VirtualCluster): void {
           .join(),
       ),
     )
-    if (sequences.size > 1) throw new Error('broken: all apply the same')
+    if (sequences.size > 1) throw new Error('members applied different entries')
     return
   }
   const states = cluster.running.map((replica) => JSON.stringify(stateOf(cluster, replica)))
-  throw new Error(`broken: liveness once the faults have stopped (${proposed.index} proposed)\n${states.join('\n')}`)
+  throw new Error(`no progress after the faults stopped (${proposed.index} proposed)\n${states.join('\n')}`)
 }
 
 function stateOf(cluster: VirtualCluster, { id, group, applied, isRestoring }: VirtualReplica): object {

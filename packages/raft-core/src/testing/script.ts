@@ -9,17 +9,15 @@ import { VirtualCluster } from './virtual-cluster.js'
 import type { Limits, VirtualReplica, VirtualSnapshot } from './virtual-replica.js'
 
 /**
- * Runs the commands of a text script against a {@link VirtualCluster} and says what happened, a line an event.
- *
- * A command is a word, replica ids, and `name=value` pairs; testdata/README.md lists them. A command that makes no
- * sense throws. Nothing happens that no command asked for: messages wait in the network, writes wait for `sync`.
+ * Runs the commands listed in testdata/README.md against a {@link VirtualCluster}. Nothing happens
+ * by itself: messages wait for `deliver`, and writes wait for `sync`.
  */
 export class Script {
   #cluster: VirtualCluster | undefined
   readonly #logs = new Map<ReplicaId, MemoryLog>()
   readonly #lines: string[] = []
 
-  /** Runs one line; returns the output it is to be compared with. */
+  /** Runs one command and returns its output. */
   run(line: string): string {
     const [command, ...args] = line.trim().split(/\s+/)
     const run = commands[command!]
@@ -30,15 +28,15 @@ export class Script {
   }
 
   get cluster(): VirtualCluster {
-    if (this.#cluster === undefined) throw new Error('a script begins with `cluster`')
+    if (this.#cluster === undefined) throw new Error('a script must begin with `cluster`')
     return this.#cluster
   }
 
-  say(line: string): void {
+  print(line: string): void {
     this.#lines.push(line)
   }
 
-  /** A log for a replica of the cluster to come. */
+  /** Sets the initial log of a replica. Call before creating the cluster. */
   prepare(id: ReplicaId, terms: readonly number[], term: number, commitIndex: number): void {
     const entries = terms.map((each, at): Entry => {
       return sealEntry(each, at + 1, EntryType.command, Buffer.alloc(ENTRY_HEADER_BYTES + 1, String(each)))
@@ -46,12 +44,12 @@ export class Script {
     this.#logs.set(id, MemoryLog.of(entries, { term, vote: 0, commitIndex }))
   }
 
-  found(configuration: Configuration, empty: readonly ReplicaId[], limits: Partial<Limits>): void {
+  createCluster(configuration: Configuration, empty: readonly ReplicaId[], limits: Partial<Limits>): void {
     const random = new SeededRandom(1)
     this.#cluster = new VirtualCluster({ limits, configuration, empty, random, logs: this.#logs })
   }
 
-  sayReady(replica: VirtualReplica, ready: Ready): void {
+  printReady(replica: VirtualReplica, ready: Ready): void {
     const parts: string[] = []
     const { roleChange, entries, hardState, committed, snapshots, load } = ready
     if (roleChange !== undefined) {
@@ -64,9 +62,9 @@ export class Script {
     for (const readId of ready.readsDropped) parts.push(`read ${readId} dropped`)
     for (const to of snapshots) parts.push(`sends a snapshot to ${to}`)
     if (load !== undefined) parts.push(`loads ${load.from}..${load.to}`)
-    for (const part of parts) this.say(`${replica.id}: ${part}`)
-    for (const message of ready.messages) this.say(`  ${messageText(message)}`)
-    for (const message of ready.messagesAfterSync) this.say(`  after sync: ${messageText(message)}`)
+    for (const part of parts) this.print(`${replica.id}: ${part}`)
+    for (const message of ready.messages) this.print(`  ${messageText(message)}`)
+    for (const message of ready.messagesAfterSync) this.print(`  after sync: ${messageText(message)}`)
   }
 }
 
@@ -88,7 +86,7 @@ function parse(args: readonly string[]): Args {
 
 type Command = (script: Script, args: Args) => void
 
-/** Runs on each replica named, or on all that are up. */
+/** Runs on each named replica, or on `all` running ones. */
 function onEach(run: (script: Script, replica: VirtualReplica, args: Args) => void): Command {
   return (script, args) => {
     const { cluster } = script
@@ -97,7 +95,7 @@ function onEach(run: (script: Script, replica: VirtualReplica, args: Args) => vo
   }
 }
 
-/** Runs on the first replica named, with the rest as its arguments. */
+/** Runs on the replica named by the first argument. */
 function onOne(run: (script: Script, replica: VirtualReplica, args: Args) => void): Command {
   return (script, args) => {
     const replica = script.cluster.replica(args.ids[0]!)
@@ -105,7 +103,7 @@ function onOne(run: (script: Script, replica: VirtualReplica, args: Args) => voi
   }
 }
 
-/** The messages under way that match `from=`, `to=`, `kind=`, at most `count=`; oldest first. */
+/** The oldest `count=` in-flight messages that match `from=`, `to=` and `kind=`. */
 function matching({ cluster }: Script, { named }: Args): Message[] {
   const { from, to, kind, count } = named
   const found = cluster.network.filter(
@@ -136,24 +134,24 @@ const commands: Readonly<Record<string, Command>> = {
     const { outgoing, learners, empty, ...rest } = named
     const limits: Partial<Limits> = {}
     for (const [name, value] of Object.entries(rest)) limits[limitNames[name]!] = Number(value)
-    script.found({ voters: ids, outgoing: idsOf(outgoing), learners: idsOf(learners) }, idsOf(empty), limits)
+    script.createCluster({ voters: ids, outgoing: idsOf(outgoing), learners: idsOf(learners) }, idsOf(empty), limits)
   },
   status: (script) => {
-    for (const replica of script.cluster.replicas) script.say(statusText(replica))
+    for (const replica of script.cluster.replicas) script.print(statusText(replica))
   },
   progress: onOne((script, { id, group }) => {
     for (const peer of script.cluster.replicas) {
       const view = group.progressOf(peer.id)
       if (view === undefined) continue
-      script.say(`${id} of ${peer.id}: ${view.state} match=${view.matchIndex} next=${view.nextIndex}`)
+      script.print(`${id} of ${peer.id}: ${view.state} match=${view.matchIndex} next=${view.nextIndex}`)
     }
   }),
   refusals: (script) => {
-    for (const [id, count] of script.cluster.refusals) script.say(`${id}: ${count} refused`)
+    for (const [id, count] of script.cluster.refusals) script.print(`${id}: ${count} refused`)
   },
   network: (script) => {
-    for (const message of script.cluster.network) script.say(messageText(message))
-    for (const snapshot of script.cluster.snapshots) script.say(snapshotText(snapshot))
+    for (const message of script.cluster.network) script.print(messageText(message))
+    for (const snapshot of script.cluster.snapshots) script.print(snapshotText(snapshot))
   },
   tick: onEach((_script, { group }, { named }) => {
     for (let i = 0; i < Number(named.count ?? 1); i++) group.tick()
@@ -162,8 +160,8 @@ const commands: Readonly<Record<string, Command>> = {
   propose: onOne((script, replica, { words }) => {
     for (const word of words.slice(1)) {
       const result = script.cluster.propose(replica, word)
-      if (result.kind === 'proposed') script.say(`${replica.id}: ${word} proposed at ${result.index}/${result.term}`)
-      else script.say(`${replica.id}: ${word} refused, ${result.reason}, leader ${result.leader || 'unknown'}`)
+      if (result.kind === 'proposed') script.print(`${replica.id}: ${word} proposed at ${result.index}/${result.term}`)
+      else script.print(`${replica.id}: ${word} refused, ${result.reason}, leader ${result.leader || 'unknown'}`)
     }
   }),
   change: onOne((script, replica, { words }) => {
@@ -172,10 +170,10 @@ const commands: Readonly<Record<string, Command>> = {
       return { kind: kind as ChangeStep['kind'], replicaId: Number(id) }
     })
     const result = script.cluster.proposeChange(replica, steps)
-    if (result.kind === 'proposed') script.say(`${replica.id}: change proposed at ${result.index}/${result.term}`)
-    else script.say(`${replica.id}: change refused, ${result.reason}, leader ${result.leader || 'unknown'}`)
+    if (result.kind === 'proposed') script.print(`${replica.id}: change proposed at ${result.index}/${result.term}`)
+    else script.print(`${replica.id}: change refused, ${result.reason}, leader ${result.leader || 'unknown'}`)
   }),
-  configuration: onEach((script, { id, group }) => script.say(`${id}: ${configurationText(group.configuration)}`)),
+  configuration: onEach((script, { id, group }) => script.print(`${id}: ${configurationText(group.configuration)}`)),
   snapshot: (script, { words, named }) => {
     if (words[0] === 'again') {
       const [from, to] = words[1]!.split('>').map(Number)
@@ -187,42 +185,42 @@ const commands: Readonly<Record<string, Command>> = {
     if (position < 0) throw new Error('no such snapshot')
     const { to } = script.cluster.snapshots[position]!
     if (words[0] === 'lost') script.cluster.loseSnapshot(position)
-    else if (!script.cluster.deliverSnapshot(position)) script.say(`${to}: does not want it`)
+    else if (!script.cluster.deliverSnapshot(position)) script.print(`${to}: snapshot refused`)
   },
   install: onEach((script, replica) => {
     replica.finishRestore()
-    script.say(`${replica.id}: installed a snapshot at ${replica.restoredIndex}`)
+    script.print(`${replica.id}: installed a snapshot at ${replica.restoredIndex}`)
   }),
   read: onEach((script, replica) => {
     const result = script.cluster.read(replica)
-    script.say(
+    script.print(
       typeof result === 'number' ? `${replica.id}: read ${result} asked` : `${replica.id}: read refused, ${result}`,
     )
   }),
   transfer: onOne((script, { id, group }, { ids }) => {
-    script.say(`${id}: transfer to ${ids[1]} ${group.transferLeadership(ids[1]!)}`)
+    script.print(`${id}: transfer to ${ids[1]} ${group.transferLeadership(ids[1]!)}`)
   }),
   ready: onEach((script, replica) => {
-    if (!replica.group.hasReady()) script.say(`${replica.id}: nothing ready`)
-    else script.sayReady(replica, script.cluster.take(replica))
+    if (!replica.group.hasReady()) script.print(`${replica.id}: nothing ready`)
+    else script.printReady(replica, script.cluster.take(replica))
   }),
   sync: (script, { ids, words, named }) => {
     const targets = words[0] === 'all' ? script.cluster.running : ids.map((id) => script.cluster.replica(id))
     for (const replica of targets) {
       const count = Number(named.count ?? replica.unsyncedCount)
       for (let i = 0; i < count; i++) script.cluster.sync(replica)
-      script.say(`${replica.id}: durable to ${replica.group.durableIndex}, commit ${replica.group.commitIndex}`)
+      script.print(`${replica.id}: durable to ${replica.group.durableIndex}, commit ${replica.group.commitIndex}`)
     }
   },
   deliver: (script, args) => {
     for (const message of matching(script, args)) {
-      script.say(messageText(message))
+      script.print(messageText(message))
       script.cluster.deliver(script.cluster.network.indexOf(message))
     }
   },
   drop: (script, args) => {
     for (const message of matching(script, args)) {
-      script.say(`lost: ${messageText(message)}`)
+      script.print(`lost: ${messageText(message)}`)
       script.cluster.network.splice(script.cluster.network.indexOf(message), 1)
     }
   },
@@ -230,7 +228,7 @@ const commands: Readonly<Record<string, Command>> = {
     for (const message of matching(script, args)) script.cluster.network.push(message)
   },
   settle: (script, { ids, named }) => {
-    const onReady = (replica: VirtualReplica, ready: Ready) => script.sayReady(replica, ready)
+    const onReady = (replica: VirtualReplica, ready: Ready) => script.printReady(replica, ready)
     script.cluster.settle(named.quiet === undefined ? onReady : undefined, ids.length > 0 ? ids : undefined)
   },
   cut: ({ cluster }, { words }) => {
@@ -258,7 +256,7 @@ const commands: Readonly<Record<string, Command>> = {
   compact: onOne((_script, replica, { words }) => replica.log.compactTo(Number(words[1]))),
   quiesce: onOne((script, { id, group }) => {
     if (group.canQuiesce()) group.quiesce()
-    else script.say(`${id}: cannot rest`)
+    else script.print(`${id}: cannot quiesce`)
   }),
   wake: onEach((_script, { group }) => group.wake()),
   'leader-unreachable': onEach((_script, { group }) => group.onLeaderUnreachable()),
@@ -284,7 +282,7 @@ function statusText(replica: VirtualReplica): string {
   if (!isUp) return `${id}: down`
   const terms: number[] = []
   for (let index = log.compactedIndex + 1; index <= log.lastIndex; index++) terms.push(log.termAt(index)!)
-  const extras = group.quiescent ? ', resting' : ''
+  const extras = group.quiescent ? ', quiescent' : ''
   return (
     `${id}: ${group.role} of term ${group.term}, leader ${group.leader || 'unknown'}, ` +
     `commit ${group.commitIndex}, applied ${group.appliedIndex}, terms [${terms.join(' ')}]${extras}`
@@ -316,7 +314,7 @@ function detailText(message: Message): string {
       if (message.accepted) return ` accepted to ${message.index}`
       return ` rejected ${message.index} hint=${message.hintIndex}/${message.hintTerm}`
     case 'heartbeat':
-      return ` commit=${message.commitIndex} round=${message.readRound}${message.quiesce ? ' rest' : ''}`
+      return ` commit=${message.commitIndex} round=${message.readRound}${message.quiesce ? ' quiesce' : ''}`
     case 'heartbeat-reply':
       return ` round=${message.readRound}`
     case 'timeout-now':

@@ -13,19 +13,19 @@ import { type Limits, VirtualReplica, type VirtualSnapshot } from './virtual-rep
 export class VirtualCluster {
   readonly replicas: VirtualReplica[]
   readonly invariants = new Invariants()
-  /** Under way, oldest first. */
+  /** In-flight messages, oldest first. */
   network: Message[] = []
   snapshots: VirtualSnapshot[] = []
-  /** Links, `from>to`, on which messages are lost as they are sent. */
+  /** Links, written `from>to`, that drop newly sent messages. */
   readonly cutLinks = new Set<string>()
-  /** Replicas whose processes stand still: nothing reaches them and they do nothing. */
+  /** Replicas that neither run nor receive messages. */
   readonly paused = new Set<ReplicaId>()
-  /** Reads asked and not answered: what was known to be committed when each was asked. */
+  /** The cluster's commit index at the time when each pending read was requested. */
   readonly #readFloors = new Map<string, LogIndex>()
   confirmedReadCount = 0
   /** How many appends each replica has refused. */
   readonly refusals = new Map<ReplicaId, number>()
-  /** How often entries replaced others in some log. */
+  /** How often any log overwrote conflicting entries. */
   replacementCount = 0
 
   constructor(options: {
@@ -33,7 +33,7 @@ export class VirtualCluster {
     readonly configuration: Configuration
     readonly random?: Random
     readonly logs?: ReadonlyMap<ReplicaId, MemoryLog>
-    /** Replicas that hold nothing yet. */
+    /** Replicas outside the initial configuration. */
     readonly empty?: readonly ReplicaId[]
   }) {
     const { configuration, random = new SeededRandom(1), logs, empty = [] } = options
@@ -57,7 +57,7 @@ export class VirtualCluster {
     return found
   }
 
-  /** Runs a step of a running replica and checks what it now knows to be committed. */
+  /** Runs an action on a live replica, then checks any new commits. */
   step(replica: VirtualReplica, run: (replica: VirtualReplica) => void): void {
     if (!replica.isUp || replica.isEmpty) return
     const { role, commitIndex, term } = replica.group
@@ -82,13 +82,13 @@ export class VirtualCluster {
     for (const { readId, index } of ready.reads) {
       const key = this.#readKey(replica, readId)
       const floor = this.#readFloors.get(key)
-      if (floor === undefined) throw new Error('broken: a read that nobody waits for')
-      if (index < floor) throw new Error(`broken: linearizable reads (index ${index}, known ${floor})`)
+      if (floor === undefined) throw new Error('an unknown read was confirmed')
+      if (index < floor) throw new Error(`stale read (index ${index}, known ${floor})`)
       this.#readFloors.delete(key)
       this.confirmedReadCount++
     }
     for (const readId of ready.readsDropped) {
-      if (!this.#readFloors.delete(this.#readKey(replica, readId))) throw new Error('broken: a read dropped twice')
+      if (!this.#readFloors.delete(this.#readKey(replica, readId))) throw new Error('a read was dropped twice')
     }
     return ready
   }
@@ -101,7 +101,7 @@ export class VirtualCluster {
     for (const message of released) this.#send(replica, message)
   }
 
-  /** Takes the message at `position` out of the network and hands it to its receiver, if that is up. */
+  /** Delivers the message at `position`. It is lost if the receiver is down. */
   deliver(position: number): Message {
     const [message] = this.network.splice(position, 1)
     const receiver = this.replica(message!.to)
@@ -110,15 +110,13 @@ export class VirtualCluster {
     return message!
   }
 
-  /** A host without the replica asks whoever seems to lead for everything. */
+  /** The host of an empty replica answers a leader by requesting a snapshot. */
   #answerEmpty({ id, isUp }: VirtualReplica, { kind, from: to, term }: Message): void {
     if (!isUp || (kind !== 'append-request' && kind !== 'heartbeat')) return
     if (!this.cutLinks.has(`${id}>${to}`)) this.network.push({ kind: 'snapshot-request', from: id, to, term })
   }
 
-  /**
-   * Takes the snapshot at `position` out of the network. Returns whether its receiver is up and wants it; otherwise it is lost.
-   */
+  /** Delivers the snapshot at `position`. Returns whether the receiver accepted it. */
   deliverSnapshot(position: number): boolean {
     const snapshot = this.#takeSnapshot(position)
     const receiver = this.replica(snapshot.to)
@@ -149,14 +147,14 @@ export class VirtualCluster {
   }
 
   propose(replica: VirtualReplica, payload: string): ProposeResult {
-    return replica.group.propose(entryRoom(payload))
+    return replica.group.propose(entryBytes(payload))
   }
 
   proposeChange(replica: VirtualReplica, steps: readonly ChangeStep[]): ProposeResult<ChangeRefusal> {
-    return replica.group.proposeChange(steps, entryRoom(JSON.stringify(steps)))
+    return replica.group.proposeChange(steps, entryBytes(JSON.stringify(steps)))
   }
 
-  /** Returns the read's id, or the reason of the refusal. */
+  /** Returns the read's id, or the reason why it was refused. */
   read(replica: VirtualReplica): number | string {
     const result = replica.group.requestRead()
     if (result.kind === 'refused') return result.reason
@@ -170,7 +168,7 @@ export class VirtualCluster {
     for (const key of this.#readFloors.keys()) if (key.startsWith(`${replica.id}:`)) this.#readFloors.delete(key)
   }
 
-  /** Takes, syncs, loads and delivers, oldest first, until these replicas have nothing left to do. */
+  /** Runs the given replicas and delivers their messages in order until they are idle. */
   settle(
     onReady: (replica: VirtualReplica, ready: Ready) => void = () => {},
     ids: readonly ReplicaId[] = this.replicas.map(({ id }) => id),
@@ -190,7 +188,7 @@ export class VirtualCluster {
       }
       if (isQuiet) return
     }
-    throw new Error('broken: the cluster does not come to rest')
+    throw new Error('the cluster does not settle')
   }
 
   /** Returns whether there was anything to do. */
@@ -217,7 +215,7 @@ export class VirtualCluster {
   }
 }
 
-function entryRoom(payload: string): Buffer {
+function entryBytes(payload: string): Buffer {
   const bytes = Buffer.alloc(ENTRY_HEADER_BYTES + payload.length)
   bytes.write(payload, ENTRY_HEADER_BYTES, 'latin1')
   return bytes

@@ -9,19 +9,18 @@ import type { MemoryLog } from './memory-log.js'
 
 export type Limits = { -readonly [Name in keyof typeof defaultRaftLimits]: number }
 
-/** What a leader sends to one that its log cannot serve: everything that it has applied. */
+/** A snapshot is modelled as the list of applied entries. */
 export interface VirtualSnapshot {
   readonly from: ReplicaId
   readonly to: ReplicaId
-  /** The sender's. */
   readonly senderTerm: Term
   readonly applied: readonly Entry[]
   readonly configuration: Configuration
 }
 
 /**
- * A host of one replica that does what `Ready` asks of it, with syncs and loads that wait until they are told to. One that is
- * not in the first configuration holds nothing, and has no group, until it gets a snapshot.
+ * Hosts one replica. Syncs and loads complete only when the test says so. A replica outside the
+ * initial configuration is empty and has no group until it receives a snapshot.
  */
 export class VirtualReplica {
   readonly id: ReplicaId
@@ -31,9 +30,9 @@ export class VirtualReplica {
   #group: RaftGroup | undefined
   isUp = true
   applied: Entry[] = []
-  /** What the state would still hold after a crash. */
+  /** The applied index that survives a crash. */
   flushedIndex: LogIndex = 0
-  /** The last snapshot that was installed. */
+  /** The index of the last installed snapshot. */
   restoredIndex: LogIndex = 0
   #restoring: VirtualSnapshot | undefined
   #unsynced: Ready[] = []
@@ -55,7 +54,7 @@ export class VirtualReplica {
   }
 
   get group(): RaftGroup {
-    assert(this.#group !== undefined, 'the replica holds something')
+    assert(this.#group !== undefined, 'the replica must not be empty')
     return this.#group
   }
 
@@ -79,14 +78,14 @@ export class VirtualReplica {
     if (!this.group.quiescent) this.group.tick()
   }
 
-  /** Takes a ready, writes, applies. Its `messages` may be sent; those after sync come from {@link syncNext}. */
+  /** Takes a `Ready`, then writes and applies its entries. The caller sends the messages. */
   take(): Ready {
     const { group } = this
     const ready = group.takeReady()
-    assert(ready.mustSync === ready.syncToken > 0, 'a token exactly when something waits for a sync')
-    assert(ready.mustSync || (ready.entries.length === 0 && ready.hardState === undefined), 'writes are synced')
-    assert(ready.mustSync || ready.messagesAfterSync.length === 0, 'what waits for a sync has one')
-    assert(!this.isRestoring || ready.committed.length === 0, 'nothing is applied beside a snapshot')
+    assert(ready.mustSync === ready.syncToken > 0, 'syncToken must agree with mustSync')
+    assert(ready.mustSync || (ready.entries.length === 0 && ready.hardState === undefined), 'writes require mustSync')
+    assert(ready.mustSync || ready.messagesAfterSync.length === 0, 'messagesAfterSync require mustSync')
+    assert(!this.isRestoring || ready.committed.length === 0, 'no entries may be applied during a restore')
     if (ready.mustSync) {
       this.log.write(ready.entries, ready.hardState)
       this.#unsynced.push(ready)
@@ -105,29 +104,28 @@ export class VirtualReplica {
     return ready
   }
 
-  /** The oldest write is durable; returns what may be sent now. */
+  /** Makes the oldest write durable and returns the messages that waited for it. */
   syncNext(): readonly Message[] {
     const ready = this.#unsynced.shift()
-    assert(ready !== undefined, 'there is something to sync')
+    assert(ready !== undefined, 'a write must be pending')
     this.log.syncNext()
     this.group.onSynced(ready.syncToken)
     return ready.messagesAfterSync
   }
 
   finishLoad(): void {
-    assert(this.#loading !== undefined, 'there is something to load')
+    assert(this.#loading !== undefined, 'a load must be pending')
     this.log.load(this.#loading.from, this.#loading.to)
     this.#loading = undefined
     this.group.onLoaded()
   }
 
-  /** Of what is applied, up to `index`. */
   snapshotFor(to: ReplicaId, index = this.applied.length): VirtualSnapshot {
     const applied = this.applied.slice(0, index)
     return { from: this.id, to, senderTerm: this.group.term, applied, configuration: this.#configurationAt(index) }
   }
 
-  /** A snapshot is at hand. False: it was not wanted. Once it may be installed, it will be, also by a crash. */
+  /** Returns false if the group does not want the snapshot. */
   beginRestore(snapshot: VirtualSnapshot): boolean {
     const { index, term } = snapshot.applied.at(-1)!
     if (this.#group === undefined) {
@@ -138,13 +136,13 @@ export class VirtualReplica {
     return true
   }
 
-  /** The term of the snapshot is on the disk: its installation may begin. */
+  /** Installation may begin once the snapshot's term is durable. */
   get mayInstall(): boolean {
     return this.isRestoring && this.log.durableHardState.term >= this.#restoring!.applied.at(-1)!.term
   }
 
   finishRestore(): void {
-    assert(this.mayInstall, 'a snapshot is installed once its term is durable')
+    assert(this.mayInstall, 'the term of the snapshot must be durable')
     const { applied, configuration } = this.#install()
     const last = applied.at(-1)!
     if (this.#group === undefined) {
@@ -160,12 +158,11 @@ export class VirtualReplica {
     this.#unsynced = []
     this.#loading = undefined
     this.log.crash()
-    const mayInstall = this.mayInstall
-    if (!mayInstall) {
+    if (!this.mayInstall) {
       this.#restoring = undefined
       return
     }
-    // It was all there: it is installed when the replica comes back.
+    // An installation that has begun is completed by crash recovery.
     const last = this.#install().applied.at(-1)!
     if (this.log.termAt(last.index) !== last.term) this.log.restart(last.index, last.term)
   }
@@ -182,7 +179,7 @@ export class VirtualReplica {
 
   #install(): VirtualSnapshot {
     const snapshot = this.#restoring
-    assert(snapshot !== undefined, 'there is a snapshot to install')
+    assert(snapshot !== undefined, 'a restore must be in progress')
     this.#restoring = undefined
     this.applied = [...snapshot.applied]
     this.flushedIndex = this.restoredIndex = this.applied.length
@@ -197,12 +194,12 @@ export class VirtualReplica {
   }
 }
 
-/** The payload of a change is its steps. */
+/** In these tests, the payload of a change is its steps as JSON. */
 function configurationAfter(configuration: Configuration, entry: Entry): Configuration {
   if (entry.type === EntryType.leave) return leaveJoint(configuration)
   if (entry.type !== EntryType.change) return configuration
   const steps = JSON.parse(Buffer.from(entryPayload(entry)).toString('latin1')) as ChangeStep[]
   const next = changeConfiguration(configuration, steps)
-  assert(typeof next !== 'string', 'a change that was proposed can be applied')
+  assert(typeof next !== 'string', 'a committed change must be valid')
   return next
 }
