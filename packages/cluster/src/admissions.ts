@@ -1,6 +1,8 @@
 import { CordilleraError, type NodeId } from '@cordillera/base'
 import { systemKey } from '@cordillera/ranges'
 import { IdAllocator, SystemTable, type SystemTableParts } from '@cordillera/router'
+import { parse, schema } from '@cordillera/rpc'
+import * as v from 'valibot'
 
 /**
  * Gives those that join a founded cluster their ids, kept in the system range under `join/<token>`: the same token, asked for by
@@ -21,7 +23,7 @@ export class Admissions {
     const key = systemKey('join', token)
     for (;;) {
       const row = await this.#table.get(key)
-      if (row !== undefined) return readNodeId(row.value)
+      if (row !== undefined) return parse(record, row.value, 'CORRUPT', 'admission record').nodeId
       const nodeId = await this.#ids.allocate(1)
       try {
         await this.#table.put(key, { nodeId }, 0)
@@ -34,8 +36,4 @@ export class Admissions {
   }
 }
 
-function readNodeId(value: unknown): NodeId {
-  const { nodeId } = (typeof value === 'object' && value !== null ? value : {}) as { readonly nodeId?: unknown }
-  if (Number.isSafeInteger(nodeId) && (nodeId as number) >= 1) return nodeId as NodeId
-  throw new CordilleraError('CORRUPT', { detail: 'what the system range says of a node that joined is no node id' })
-}
+const record = v.object({ nodeId: schema.nodeId })

@@ -1,6 +1,7 @@
-import { CordilleraError, type Key, type Version } from '@cordillera/base'
+import type { Key, Version } from '@cordillera/base'
 import { systemKey } from '@cordillera/ranges'
 import type { SystemTable } from '@cordillera/router'
+import { retryOnConflict } from './retry-on-conflict.js'
 
 /**
  * Where people have cut ranges: no merge that placement decides on takes such a boundary away; a merge that a person asks for does.
@@ -12,7 +13,6 @@ const KEY = systemKey('pins')
 export const PINS_MAX = 256
 /** All of them together: the record stays well below the size of a value, however its bytes are escaped. */
 const PIN_BYTES_MAX = 128 << 10
-const TRIES_MAX = 10
 
 export class BoundaryPins {
   readonly #table: Pick<SystemTable, 'get' | 'put'>
@@ -44,18 +44,12 @@ export class BoundaryPins {
   }
 
   async #change(change: (pins: readonly Key[]) => readonly Key[]): Promise<void> {
-    for (let tries = 0; ; tries++) {
+    await retryOnConflict(async () => {
       const row = await this.#table.get(KEY)
       const pins = readPins(row?.value)
       const next = change(pins)
-      try {
-        this.#learn(next, next === pins ? (row?.version ?? 0) : await this.#table.put(KEY, next, row?.version ?? 0))
-        return
-      } catch (error) {
-        const isLate = error instanceof CordilleraError && error.code === 'VERSION_MISMATCH'
-        if (!isLate || tries >= TRIES_MAX) throw error
-      }
-    }
+      this.#learn(next, next === pins ? (row?.version ?? 0) : await this.#table.put(KEY, next, row?.version ?? 0))
+    })
   }
 
   #learn(pins: readonly Key[], version: Version): void {

@@ -1,6 +1,7 @@
 import type { Descriptor } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
-import { ClusterIndex, decodeHeartbeat, encodeHeartbeat, type Heartbeat, type RangeBeat } from './cluster-index.js'
+import { ClusterIndex } from './cluster-index.js'
+import type { Heartbeat, RangeBeat } from './heartbeat-call.js'
 
 function range(rangeId: number, start: string, end: string | null, version = 1, confVersion = 1): Descriptor {
   const replicas = [{ replicaId: rangeId * 10, nodeId: 1, type: 'voter' as const }]
@@ -14,13 +15,6 @@ function beat(descriptor: Descriptor, term = 1, bytes = 7): RangeBeat {
 
 function said(sequence: number, isFull: boolean, ranges: readonly RangeBeat[], loadDrift = 1): Heartbeat {
   return { sequence, isFull, ranges, loadDrift }
-}
-
-function withSplit(split: unknown): unknown {
-  const [sequence, isFull, [row], drift] = encodeHeartbeat(said(1, true, [beat(range(1, 'm', 'p'))])) as [
-    ...[number, boolean, [unknown[]], number],
-  ]
-  return [sequence, isFull, [[...row, split]], drift]
 }
 
 function idsOf(index: ClusterIndex): number[] {
@@ -137,32 +131,5 @@ describe('the index of ranges', () => {
     // Of another span nobody knows before its leader does.
     index.onHeartbeat(2, said(3, false, [{ ...beat(range(2, 'm', 'p', 2), 2), ...unknown }]), 0)
     expect(loads()).toEqual([420, 400])
-  })
-
-  it('reads heartbeats as they were written, and refuses what is none', () => {
-    const cut = { ...beat(range(3, 'n', 'p')), loadSplit: { kind: 'key', key: 'n\xff' } } as const
-    const hot = { ...beat(range(4, 'p', null)), loadSplit: { kind: 'one-hot-key', key: 'p' } } as const
-    const ranges = [beat(range(1, '', null)), beat(range(2, 'm', 'n', 4)), cut, hot]
-    const heartbeat = said(3, true, ranges, 1.05)
-    expect(decodeHeartbeat(encodeHeartbeat(heartbeat))).toEqual(heartbeat)
-    const refused = expect.objectContaining({ code: 'BAD_REQUEST' })
-    for (const body of [
-      null,
-      [],
-      [1, true],
-      [1, true, []],
-      [1, true, [], Number.NaN],
-      ['1', true, [], 1],
-      [1, true, [[1]], 1],
-      [1, true, [[new Uint8Array(1), [1], []]], 1],
-      withSplit(null),
-      withSplit(['other', 'n']),
-      withSplit(['key', 7]),
-      withSplit(['key', 'm']),
-      withSplit(['key', 'z']),
-      withSplit(['one-hot-key', 'a']),
-    ]) {
-      expect(() => decodeHeartbeat(body)).toThrow(refused)
-    }
   })
 })

@@ -1,53 +1,7 @@
-import { CordilleraError, type Key, type NodeId, type RangeId, type Term } from '@cordillera/base'
-import {
-  compareEpochs,
-  type Descriptor,
-  decodeDescriptor,
-  encodeDescriptor,
-  firstNear,
-  type Span,
-  spanContains,
-} from '@cordillera/ranges'
+import type { Key, NodeId, RangeId } from '@cordillera/base'
+import { compareEpochs, type Descriptor, firstNear, type Span } from '@cordillera/ranges'
 import { DescriptorCache } from '@cordillera/rpc'
-import type { LoadSplit } from './rules/cluster-picture.js'
-
-/**
- * What the placement driver knows of all ranges, from the heartbeats of those that lead them: what has changed at once, everything
- * now and then. A beat that does not follow the one before is answered with the wish for everything.
- *
- * No two ranges of the index overlap: what is newer takes the place of what is older, as in a gateway's cache. Of one epoch the
- * later term counts. In memory alone: a new driver hears everything anew.
- */
-export interface RangeBeat {
-  readonly descriptor: Descriptor
-  readonly term: Term
-  readonly bytes: number
-  /** False: who leads it has done so for too short a time; until it is known, the load that was told before counts. */
-  readonly isLoadKnown: boolean
-  readonly readsPerSec: number
-  readonly writesPerSec: number
-  /** The most requests a second of the last minutes. */
-  readonly loadMaxPerSec: number
-  /** How long the range has been what it is. */
-  readonly unchangedMs: number
-  /** Nodes whose replica lacks too much to lead. */
-  readonly behind: readonly NodeId[]
-  /** See `RangePicture`. A key lies strictly inside of the range. */
-  readonly loadSplit?: LoadSplit
-}
-
-export interface Heartbeat {
-  /** Counts up by one; of one start of one node. */
-  readonly sequence: number
-  /** Every range that the node leads is in it. */
-  readonly isFull: boolean
-  readonly ranges: readonly RangeBeat[]
-  /**
-   * The load of all ranges that the node leads, as a multiple of what it has told of them. Small changes of a range are not told, but
-   * when a whole cluster becomes busier they are no small change of a node.
-   */
-  readonly loadDrift: number
-}
+import type { Heartbeat, RangeBeat } from './heartbeat-call.js'
 
 export interface IndexedRange extends Omit<RangeBeat, 'unchangedMs'> {
   readonly leader: NodeId
@@ -57,6 +11,13 @@ export interface IndexedRange extends Omit<RangeBeat, 'unchangedMs'> {
 /** Beats travel for different times. */
 const SAME_MS = 5_000
 
+/**
+ * What the placement driver knows of all ranges, from the heartbeats of those that lead them: what has changed at once, everything
+ * now and then. A beat that does not follow the one before is answered with the wish for everything.
+ *
+ * No two ranges of the index overlap: what is newer takes the place of what is older, as in a gateway's cache. Of one epoch the
+ * later term counts. In memory alone: a new driver hears everything anew.
+ */
 export class ClusterIndex {
   readonly #order = new DescriptorCache()
   readonly #ranges = new Map<RangeId, IndexedRange>()
@@ -208,55 +169,4 @@ function isWithin(span: Span, gaps: readonly Span[]): boolean {
   const gap = firstNear(gaps, span)
   if (gap === undefined || gap.start > span.start) return false
   return gap.end === null || (span.end !== null && span.end <= gap.end)
-}
-
-/** As it travels: plain data, descriptors as bytes. */
-export function encodeHeartbeat({ sequence, isFull, ranges, loadDrift }: Heartbeat): unknown {
-  return [sequence, isFull, ranges.map(encodeRange), loadDrift]
-}
-
-/** Throws `BAD_REQUEST`, or `CORRUPT` as descriptors do. */
-export function decodeHeartbeat(body: unknown): Heartbeat {
-  const [sequence, isFull, rows, loadDrift] = Array.isArray(body) ? (body as unknown[]) : []
-  if (typeof sequence !== 'number' || typeof isFull !== 'boolean' || !Array.isArray(rows)) throw malformed()
-  if (typeof loadDrift !== 'number' || !(loadDrift >= 0 && loadDrift < Number.POSITIVE_INFINITY)) throw malformed()
-  return { sequence, isFull, ranges: rows.map(decodeRange), loadDrift }
-}
-
-function encodeRange(one: RangeBeat): unknown {
-  const { descriptor, behind, loadSplit } = one
-  const row = [encodeDescriptor(descriptor), numbersOf(one), behind]
-  return loadSplit === undefined ? row : [...row, [loadSplit.kind, loadSplit.key]]
-}
-
-function numbersOf(one: RangeBeat): number[] {
-  const { term, bytes, isLoadKnown, readsPerSec, writesPerSec, loadMaxPerSec, unchangedMs } = one
-  return [term, bytes, isLoadKnown ? 1 : 0, readsPerSec, writesPerSec, loadMaxPerSec, unchangedMs]
-}
-
-function decodeRange(row: unknown): RangeBeat {
-  const [bytes, numbers, behind, split] = Array.isArray(row) ? (row as unknown[]) : []
-  const isNumbers = (list: unknown): list is number[] =>
-    Array.isArray(list) && list.every((one) => typeof one === 'number' && one >= 0)
-  if (!(bytes instanceof Uint8Array) || !isNumbers(numbers) || numbers.length !== 7 || !isNumbers(behind)) {
-    throw malformed()
-  }
-  const [term, size, known, readsPerSec, writesPerSec, loadMaxPerSec, unchangedMs] = numbers as [
-    ...[number, number, number, number, number, number, number],
-  ]
-  const load = { isLoadKnown: known !== 0, readsPerSec, writesPerSec, loadMaxPerSec }
-  const descriptor = decodeDescriptor(bytes)
-  const range = { descriptor, term, bytes: size, ...load, unchangedMs, behind }
-  return split === undefined ? range : { ...range, loadSplit: decodeLoadSplit(split, descriptor) }
-}
-
-function decodeLoadSplit(pair: unknown, range: Descriptor): LoadSplit {
-  const [kind, key] = Array.isArray(pair) ? (pair as unknown[]) : []
-  if ((kind !== 'key' && kind !== 'one-hot-key') || typeof key !== 'string') throw malformed()
-  if (!spanContains(range, key) || (kind === 'key' && key === range.start)) throw malformed()
-  return { kind, key }
-}
-
-function malformed(): CordilleraError {
-  return new CordilleraError('BAD_REQUEST', { detail: 'a heartbeat that is none' })
 }

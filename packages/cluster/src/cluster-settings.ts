@@ -1,6 +1,7 @@
 import { CordilleraError } from '@cordillera/base'
 import { systemKey } from '@cordillera/ranges'
 import type { SystemTable } from '@cordillera/router'
+import { retryOnConflict } from './retry-on-conflict.js'
 
 /** What an operator may set for the whole cluster, kept in the system range under `settings`; what is not there has its default. */
 export interface ClusterSettings {
@@ -31,37 +32,23 @@ export const defaultClusterSettings: ClusterSettings = {
 }
 
 const KEY = systemKey('settings')
-const TRIES_MAX = 10
 
-export class SettingsTable {
-  readonly #table: SystemTable
+export async function readSettings(table: SystemTable): Promise<ClusterSettings> {
+  return merged((await table.get(KEY))?.value)
+}
 
-  constructor(table: SystemTable) {
-    this.#table = table
-  }
-
-  async read(): Promise<ClusterSettings> {
-    return merged((await this.#table.get(KEY))?.value)
-  }
-
-  /** Rejects with `BAD_REQUEST` when they contradict each other. */
-  async change(patch: Partial<ClusterSettings>): Promise<ClusterSettings> {
-    for (let tries = 0; ; tries++) {
-      const row = await this.#table.get(KEY)
-      const next = { ...merged(row?.value), ...patch }
-      if (next.rangeMergeBytes > 0 && next.rangeMergeBytes * 2 > next.rangeSplitBytes) {
-        const detail = 'rangeMergeBytes must be at most half of rangeSplitBytes: what was merged would be split again'
-        throw new CordilleraError('BAD_REQUEST', { detail })
-      }
-      try {
-        await this.#table.put(KEY, next, row?.version ?? 0)
-        return next
-      } catch (error) {
-        const isLate = error instanceof CordilleraError && error.code === 'VERSION_MISMATCH'
-        if (!isLate || tries >= TRIES_MAX) throw error
-      }
+/** Rejects with `BAD_REQUEST` if the new settings contradict each other. */
+export function changeSettings(table: SystemTable, patch: Partial<ClusterSettings>): Promise<ClusterSettings> {
+  return retryOnConflict(async () => {
+    const row = await table.get(KEY)
+    const next = { ...merged(row?.value), ...patch }
+    if (next.rangeMergeBytes > 0 && next.rangeMergeBytes * 2 > next.rangeSplitBytes) {
+      const detail = 'rangeMergeBytes must be at most half of rangeSplitBytes: what was merged would be split again'
+      throw new CordilleraError('BAD_REQUEST', { detail })
     }
-  }
+    await table.put(KEY, next, row?.version ?? 0)
+    return next
+  })
 }
 
 /** Only what is known, and of the right type. */

@@ -1,8 +1,9 @@
 import { ManualClock, silentLogger } from '@cordillera/base'
 import type { Replicas } from '@cordillera/replicas'
+import { Calls } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
 import { expect, it } from 'vitest'
-import type { Heartbeat } from './cluster-index.js'
+import { HEARTBEAT, type Heartbeat } from './heartbeat-call.js'
 import { Heartbeats } from './heartbeats.js'
 import type { Load, LoadMeter } from './load-meter.js'
 
@@ -29,19 +30,19 @@ function startedHeartbeats(loads: Map<number, Load>) {
   })
   const load = { steadyOf: (rangeId: number) => loads.get(rangeId), splitOf: () => undefined, maxOf: () => 0 }
   let heard: (heartbeat: Heartbeat) => void = () => {}
+  const calls = new Calls(1, { isUp: () => false, ask: () => expect.unreachable() })
+  calls.handle(HEARTBEAT, (heartbeat) => {
+    heard(heartbeat)
+    return { resync: false, membership: 'member' }
+  })
   const heartbeats = new Heartbeats({
-    nodeId: 1,
     replicas: { replicas: () => replicas.values() } as unknown as Replicas,
     state: { approximateBytes: async () => 0 } as unknown as StateStore,
     load: load as unknown as LoadMeter,
-    links: { isUp: () => true, ask: () => Promise.reject(new Error('nobody is asked')) },
+    calls,
     clock: new ManualClock(),
     logger: silentLogger,
-    nodesOf: () => [1],
-    here: (heartbeat) => {
-      heard(heartbeat)
-      return { resync: false, membership: 'member' }
-    },
+    finder: { nodesOf: () => [1] },
     onAnswer: () => {},
   })
   const beat = async (): Promise<Heartbeat> => {

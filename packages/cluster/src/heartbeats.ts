@@ -1,10 +1,10 @@
 import { type Clock, CordilleraError, type Logger, type NodeId, type RangeId, type Term } from '@cordillera/base'
+import type { RangeFinder } from '@cordillera/range-operations'
 import { type Descriptor, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { Replica, Replicas } from '@cordillera/replicas'
-import type { PeerLinks } from '@cordillera/rpc'
+import type { Calls } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
-import { encodeHeartbeat, type Heartbeat, type RangeBeat } from './cluster-index.js'
-import { decodeHeartbeatAnswer, type HeartbeatAnswer } from './heartbeat-answer.js'
+import { HEARTBEAT, type HeartbeatAnswer, type RangeBeat } from './heartbeat-call.js'
 import type { LoadMeter } from './load-meter.js'
 
 /**
@@ -12,17 +12,13 @@ import type { LoadMeter } from './load-meter.js'
  * it is another driver, when that one asks for it, and now and then. What it answers is what this node is to be.
  */
 export interface HeartbeatsParts {
-  readonly nodeId: NodeId
   readonly replicas: Replicas
   readonly state: StateStore
   readonly load: LoadMeter
-  readonly links: Pick<PeerLinks, 'ask' | 'isUp'>
+  readonly calls: Calls
+  readonly finder: Pick<RangeFinder, 'nodesOf'>
   readonly clock: Clock
   readonly logger: Logger
-  /** Where the system range may be led, the believed leader first. */
-  nodesOf(rangeId: RangeId): readonly NodeId[]
-  /** As the driver on this node. Throws `UNAVAILABLE` where there is none. */
-  here(heartbeat: Heartbeat): HeartbeatAnswer
   /** The driver has answered. */
   onAnswer(answer: HeartbeatAnswer): void
 }
@@ -33,7 +29,6 @@ interface Told {
   readonly load: number
 }
 
-const ASK_TIMEOUT_MS = 2_000
 /** Beats from one that tells everything to the next: where thousands of ranges rest, telling them costs more than they do. */
 const FULL_BEATS = 60
 const FULL_BEATS_PER_RANGE = 0.1
@@ -88,18 +83,15 @@ export class Heartbeats {
   }
 
   async #beat(isSweep: boolean): Promise<void> {
-    const { nodeId: self, links, nodesOf, here, onAnswer } = this.#parts
-    const driver = nodesOf(SYSTEM_RANGE_ID).find((nodeId) => nodeId === self || links.isUp(nodeId)) ?? 0
+    const { calls, finder, onAnswer } = this.#parts
+    const driver = finder.nodesOf(SYSTEM_RANGE_ID).find((node) => calls.canReach(node)) ?? 0
     if (driver === 0) return
     if (driver !== this.#driver || this.#beatsToFull-- <= 0) this.#startAnew(driver)
     const isFull = this.#told.size === 0
     const ranges = await this.#changed(isSweep || isFull)
     if (isFull) this.#beatsToFull = fullBeats(ranges.length)
     const heartbeat = { sequence: ++this.#sequence, isFull, ranges, loadDrift: this.#loadDrift() }
-    const answer =
-      driver === self
-        ? here(heartbeat)
-        : decodeHeartbeatAnswer(await links.ask(driver, 'heartbeat', encodeHeartbeat(heartbeat), ASK_TIMEOUT_MS))
+    const answer = await calls.ask(driver, HEARTBEAT, heartbeat)
     if (answer.resync) this.#driver = 0
     onAnswer(answer)
   }

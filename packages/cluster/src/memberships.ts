@@ -1,6 +1,9 @@
-import { CordilleraError, type NodeId, type Version } from '@cordillera/base'
+import type { NodeId, Version } from '@cordillera/base'
 import { systemKey } from '@cordillera/ranges'
 import type { SystemTable } from '@cordillera/router'
+import { schema } from '@cordillera/rpc'
+import * as v from 'valibot'
+import { retryOnConflict } from './retry-on-conflict.js'
 import type { Membership } from './rules/cluster-picture.js'
 
 /**
@@ -9,8 +12,10 @@ import type { Membership } from './rules/cluster-picture.js'
  * What is known of a node never goes back, whatever order reads and writes end in: records have versions, and none is deleted.
  */
 const PREFIX = systemKey('membership')
-const KINDS: readonly Membership[] = ['member', 'draining', 'decommissioning', 'decommissioned']
-const TRIES_MAX = 10
+const record = v.object({
+  nodeId: schema.nodeId,
+  membership: v.picklist(['member', 'draining', 'decommissioning', 'decommissioned']),
+})
 
 export class Memberships {
   readonly #table: Pick<SystemTable, 'list' | 'get' | 'put'>
@@ -33,32 +38,19 @@ export class Memberships {
   async refresh(): Promise<void> {
     const rows = await this.#table.list(PREFIX)
     for (const { value, version } of rows) {
-      const read = tryRead(value)
-      if (read !== undefined) this.#learn(read.nodeId, read.membership, version)
+      if (v.is(record, value)) this.#learn(value.nodeId, value.membership, version)
     }
   }
 
   async set(nodeId: NodeId, membership: Membership): Promise<void> {
     const key = systemKey('membership', nodeId)
-    for (let tries = 0; ; tries++) {
+    await retryOnConflict(async () => {
       const row = await this.#table.get(key)
-      try {
-        this.#learn(nodeId, membership, await this.#table.put(key, { nodeId, membership }, row?.version ?? 0))
-        return
-      } catch (error) {
-        const isLate = error instanceof CordilleraError && error.code === 'VERSION_MISMATCH'
-        if (!isLate || tries >= TRIES_MAX) throw error
-      }
-    }
+      this.#learn(nodeId, membership, await this.#table.put(key, { nodeId, membership }, row?.version ?? 0))
+    })
   }
 
   #learn(nodeId: NodeId, membership: Membership, version: Version): void {
     if (version > (this.#known.get(nodeId)?.version ?? 0)) this.#known.set(nodeId, { membership, version })
   }
-}
-
-function tryRead(value: unknown): { readonly nodeId: NodeId; readonly membership: Membership } | undefined {
-  const { nodeId, membership } = (value ?? {}) as { readonly nodeId?: unknown; readonly membership?: unknown }
-  const known = KINDS.find((kind) => kind === membership)
-  return typeof nodeId === 'number' && known !== undefined ? { nodeId, membership: known } : undefined
 }

@@ -1,6 +1,9 @@
-import { type Clock, type Incarnation, type Key, type Logger, type NodeId, prefixEnd } from '@cordillera/base'
+import { type Clock, type Key, type Logger, type NodeId, prefixEnd } from '@cordillera/base'
 import { systemKey } from '@cordillera/ranges'
 import type { Router } from '@cordillera/router'
+import { parsed } from '@cordillera/router'
+import { type Infer, schema } from '@cordillera/rpc'
+import * as v from 'valibot'
 
 /**
  * Who the nodes are and where they listen, kept in the system range under `node/<id>`, one JSON value a node.
@@ -9,12 +12,22 @@ import type { Router } from '@cordillera/router'
  * never written over a newer one by the same node, because a node registers only itself and its starts are ordered.
  * What was read last is kept for when the system range cannot be read.
  */
-export interface Registration {
-  readonly nodeId: NodeId
-  readonly incarnation: Incarnation
-  readonly peerAddress: string
-  readonly httpAddress: string
-  readonly locality: string
+export type Registration = Infer<typeof registrationSchema>
+export type RegisteredNode = Omit<Registration, 'incarnation'>
+
+const registrationSchema = v.object({
+  nodeId: schema.nodeId,
+  incarnation: schema.id,
+  peerAddress: v.string(),
+  httpAddress: v.string(),
+  locality: v.string(),
+})
+
+/** The nodes of the cluster, as far as this node knows them. */
+export interface ClusterMembers {
+  registered(): readonly RegisteredNode[]
+  /** Includes nodes that have joined but are not registered yet. */
+  nodeIds(): readonly NodeId[]
 }
 
 export interface NodeRegistryParts {
@@ -100,19 +113,6 @@ export class NodeRegistry {
 
 /** Undefined when it is no registration of this version, or not of the node whose key it is under. */
 function tryReadRegistration(key: Key, value: Uint8Array): Registration | undefined {
-  try {
-    const read = JSON.parse(new TextDecoder().decode(value)) as Record<string, unknown>
-    const { nodeId, incarnation, peerAddress, httpAddress, locality } = read
-    if (!isCount(nodeId) || !isCount(incarnation) || key !== systemKey('node', nodeId)) return undefined
-    if (typeof peerAddress !== 'string' || typeof httpAddress !== 'string') return undefined
-    if (typeof locality !== 'string') return undefined
-    return { nodeId, incarnation, peerAddress, httpAddress, locality }
-  } catch {
-    return undefined
-  }
-}
-
-/** From 1: an id or an incarnation. */
-function isCount(value: unknown): value is number {
-  return Number.isSafeInteger(value) && (value as number) >= 1
+  const { success, output } = v.safeParse(registrationSchema, parsed(value))
+  return success && key === systemKey('node', output.nodeId) ? output : undefined
 }

@@ -1,14 +1,31 @@
 import type { Key, NodeId, RangeId } from '@cordillera/base'
+import { isoTime } from '@cordillera/base'
+import { splitKeyspace } from '@cordillera/ranges'
+import type { Infer } from '@cordillera/rpc'
+import * as v from 'valibot'
+import { isNodeTask, NODE_TASK_KINDS, type OperatorRecord, type OperatorTask } from './operator.js'
 
-export type NodeCommand = 'drain' | 'undrain' | 'decommission' | 'recommission'
+// Users choose these numbers. The planner checks them, because it can give better errors.
+const rangeId = v.number()
+const nodeId = v.number()
+/** If set, the request fails unless the range's epoch has this version. */
+const version = v.exactOptional(v.number())
 
-export type OperatorRequest =
-  /** `key` is whole, with its keyspace's prefix; without it, one is chosen. `version`: only while the range's epoch has this one. */
-  | { readonly kind: 'split'; readonly rangeId: RangeId; readonly key?: Key; readonly version?: number }
-  | { readonly kind: 'merge'; readonly rangeId: RangeId; readonly version?: number }
-  | { readonly kind: 'transfer-leader'; readonly rangeId: RangeId; readonly nodeId: NodeId }
-  | { readonly kind: 'change-replicas'; readonly rangeId: RangeId; readonly add?: NodeId; readonly remove?: NodeId }
-  | { readonly kind: NodeCommand; readonly nodeId: NodeId }
+export const operatorRequestSchema = v.variant('kind', [
+  // `key` includes the keyspace prefix. It defaults to the middle of the range.
+  v.object({ kind: v.literal('split'), rangeId, key: v.exactOptional(v.string()), version }),
+  v.object({ kind: v.literal('merge'), rangeId, version }),
+  v.object({ kind: v.literal('transfer-leader'), rangeId, nodeId }),
+  v.object({
+    kind: v.literal('change-replicas'),
+    rangeId,
+    add: v.exactOptional(nodeId),
+    remove: v.exactOptional(nodeId),
+  }),
+  v.object({ kind: v.picklist(NODE_TASK_KINDS), nodeId }),
+])
+
+export type OperatorRequest = Infer<typeof operatorRequestSchema>
 
 export interface OperatorInfo {
   readonly operatorId: number
@@ -58,9 +75,40 @@ export interface RangeDecision {
   readonly detail: string
 }
 
-export interface RegisteredNode {
-  readonly nodeId: NodeId
-  readonly peerAddress: string
-  readonly httpAddress: string
-  readonly locality: string
+export function describeOperator(record: OperatorRecord): OperatorInfo {
+  const { operatorId, task, state, reason, step, error, result } = record
+  const nodeId = 'nodeId' in task ? task.nodeId : task.kind === 'change-replicas' ? task.add : undefined
+  const rangeId = isNodeTask(task) ? null : task.rangeId
+  const goal = goalOf(task)
+  return {
+    ...{ operatorId, kind: task.kind, rangeId, nodeId: nodeId ?? null, state, ...(goal && { goal }), reason, step },
+    startedAt: isoTime(record.startedAtMs),
+    deadline: isoTime(record.deadlineMs),
+    endedAt: record.endedAtMs === null ? null : isoTime(record.endedAtMs),
+    ...(error && { error }),
+    ...(result && { result }),
+  }
+}
+
+/** Of what the range and the node do not say already. */
+function goalOf(task: OperatorTask): OperatorGoal | undefined {
+  switch (task.kind) {
+    case 'split':
+      return { ...placeOf(task.key), right: task.rightId }
+    case 'merge':
+      return { right: task.rightId }
+    case 'change-replicas': {
+      const { add, from } = task
+      return { ...(add !== undefined && { add }), ...(from !== undefined && { remove: from }) }
+    }
+    default:
+      return undefined
+  }
+}
+
+function placeOf(whole: Key): OperatorGoal {
+  const place = splitKeyspace(whole)
+  if (place === undefined) return { key: whole }
+  const { keyspace, spread, key } = place
+  return { keyspace, ...(spread && { spread }), key }
 }

@@ -1,6 +1,7 @@
 import { CordilleraError, type Key, type NodeId, type RangeId } from '@cordillera/base'
-import type { RangeFinder, RangeUpkeep } from '@cordillera/range-operations'
+import type { RangeOperations } from '@cordillera/range-operations'
 import { type Descriptor, SYSTEM_RANGE_ID, spanContains } from '@cordillera/ranges'
+import type { ClusterMembers } from './node-registry.js'
 import type { RangeTask } from './operator.js'
 import type { OperatorRequest } from './operator-info.js'
 import type { Membership } from './rules/cluster-picture.js'
@@ -11,10 +12,8 @@ import type { Operator } from './rules/operator.js'
  * versions. What is wrong with a request is said here, and nothing is changed.
  */
 export interface OperatorPlansParts {
-  readonly finder: RangeFinder
-  readonly upkeep: RangeUpkeep
-  /** Every node of the cluster, as far as is known. */
-  nodes(): Iterable<NodeId>
+  readonly operations: RangeOperations
+  readonly members: ClusterMembers
   /** What people have asked of it. Throws `UNAVAILABLE` where nobody knows. */
   membershipOf(nodeId: NodeId): Membership
 }
@@ -30,7 +29,7 @@ export class OperatorPlans {
 
   /** Rejects with `NOT_FOUND`, `BAD_REQUEST` or `CONFLICT`; with `UNAVAILABLE` when the cluster could not be asked. */
   async plan(request: RangeRequest): Promise<RangeTask> {
-    const range = await this.#range(request.rangeId)
+    const range = await this.#parts.operations.finder.require(request.rangeId)
     if (range.rangeId === SYSTEM_RANGE_ID && (request.kind === 'split' || request.kind === 'merge')) {
       throw conflict('the system range is neither cut nor merged')
     }
@@ -57,7 +56,7 @@ export class OperatorPlans {
     task: Extract<RangeTask, { readonly kind: 'change-replicas' }>,
     { rangeId, add, remove }: Extract<RangeRequest, { readonly kind: 'change-replicas' }>,
   ): Promise<boolean> {
-    const { replicas } = await this.#range(rangeId)
+    const { replicas } = await this.#parts.operations.finder.require(rangeId)
     const going = remove === undefined ? undefined : replicas.find(({ nodeId }) => nodeId === remove)
     const isSameGoing = remove === undefined ? task.remove === undefined : task.remove === going?.replicaId
     return task.add === add && isSameGoing && (remove === undefined || going !== undefined)
@@ -87,40 +86,35 @@ export class OperatorPlans {
     }
   }
 
-  /** Rejects with `NOT_FOUND`. */
   assertNode(nodeId: NodeId): void {
-    this.#assertNode(nodeId)
-  }
-
-  /** Rejects with `NOT_FOUND`. */
-  async assertRange(rangeId: RangeId): Promise<void> {
-    await this.#range(rangeId)
+    if (this.#parts.members.registered().some((node) => node.nodeId === nodeId)) return
+    throw new CordilleraError('NOT_FOUND', { detail: `there is no node ${nodeId}` })
   }
 
   async #planSplit(range: Descriptor, wanted: string | undefined): Promise<RangeTask> {
     const { rangeId, epoch, start } = range
-    const key = wanted ?? (await this.#parts.upkeep.middleKey(rangeId))
+    const key = wanted ?? (await this.#parts.operations.splitting.middleKey(rangeId))
     if (key === undefined) throw conflict(`range ${rangeId} holds too little to be cut; name a key`)
     if (key === start) throw conflict(`the key is the first one of range ${rangeId} already`)
     if (!spanContains(range, key)) {
       throw await this.#outside(rangeId, key)
     }
-    const rightId = await this.#parts.upkeep.allocateRangeId()
+    const rightId = await this.#parts.operations.rangeIds.allocate()
     return { kind: 'split', rangeId, version: epoch.version, key, rightId }
   }
 
   async #planMerge({ rangeId, end }: Descriptor): Promise<RangeTask> {
     if (end === null) throw conflict(`range ${rangeId} is the last one and has no right neighbour`)
-    const right = await this.#parts.finder.findHolder(end)
+    const right = await this.#parts.operations.finder.findHolder(end)
     if (right === undefined || right.start !== end) {
       throw new CordilleraError('UNAVAILABLE', { detail: `the right neighbour of range ${rangeId} could not be found` })
     }
-    const attempt = await this.#parts.upkeep.allocateMergeAttempt()
+    const attempt = await this.#parts.operations.mergeAttempts.allocate()
     return { kind: 'merge', rangeId, rightId: right.rangeId, key: end, attempt }
   }
 
   #planTransfer({ rangeId, replicas }: Descriptor, nodeId: NodeId): RangeTask {
-    this.#assertNode(nodeId)
+    this.assertNode(nodeId)
     if (!replicas.some((place) => place.nodeId === nodeId && place.type === 'voter')) {
       throw conflict(`range ${rangeId} has no voter on node ${nodeId}`)
     }
@@ -132,7 +126,7 @@ export class OperatorPlans {
     if (add === undefined && from === undefined) {
       throw new CordilleraError('BAD_REQUEST', { detail: 'name a node to add, a node to remove, or both' })
     }
-    if (add !== undefined) this.#assertNode(add)
+    if (add !== undefined) this.assertNode(add)
     const isThere = replicas.some(({ nodeId, type }) => nodeId === add && type === 'voter')
     if (isThere) throw conflict(`range ${rangeId} has a replica on node ${add} already`)
     if (add !== undefined) this.#assertTakes(add)
@@ -150,7 +144,7 @@ export class OperatorPlans {
 
   /** The range may have been cut just there since somebody looked: by the same command, given at the same time. */
   async #outside(rangeId: RangeId, key: Key): Promise<CordilleraError> {
-    const holder = await this.#parts.finder.findHolder(key)
+    const holder = await this.#parts.operations.finder.findHolder(key)
     if (holder?.start === key) return conflict(`the key is a boundary already: range ${holder.rangeId} begins there`)
     const elsewhere = holder === undefined ? '' : `; range ${holder.rangeId} holds it`
     return new CordilleraError('BAD_REQUEST', { detail: `the key is outside range ${rangeId}${elsewhere}` })
@@ -163,17 +157,6 @@ export class OperatorPlans {
     throw conflict(
       `node ${nodeId} is ${membership}: ${membership === 'draining' ? 'undrain' : 'recommission'} it first`,
     )
-  }
-
-  async #range(rangeId: RangeId): Promise<Descriptor> {
-    const range = await this.#parts.finder.newest(rangeId)
-    if (range === undefined) throw new CordilleraError('NOT_FOUND', { detail: `there is no range ${rangeId}` })
-    return range
-  }
-
-  #assertNode(nodeId: NodeId): void {
-    for (const known of this.#parts.nodes()) if (known === nodeId) return
-    throw new CordilleraError('NOT_FOUND', { detail: `there is no node ${nodeId}` })
   }
 }
 

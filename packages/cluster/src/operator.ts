@@ -1,119 +1,81 @@
-import type { Key, NodeId, RangeId, ReplicaId } from '@cordillera/base'
+import type { RangeId } from '@cordillera/base'
+import { type Infer, schema } from '@cordillera/rpc'
+import * as v from 'valibot'
 
-/**
- * One running placement change, and its record under `operator/<id>` in the system range. What it is to do is fixed when it begins,
- * so that whoever goes on with it, after the driver has died, does the same and no other thing, once.
- */
-export type OperatorTask =
-  | {
-      readonly kind: 'split'
-      readonly rangeId: RangeId
-      readonly version: number
-      readonly key: Key
-      readonly rightId: RangeId
-      /** A person has asked for it: the boundary stays until a person takes it away. */
-      readonly isPinned?: true
-    }
-  | {
-      readonly kind: 'merge'
-      readonly rangeId: RangeId
-      readonly rightId: RangeId
-      readonly key: Key
-      readonly attempt: number
-    }
-  | { readonly kind: 'transfer-leader'; readonly rangeId: RangeId; readonly nodeId: NodeId }
-  /**
-   * `add`: a node; `remove`: a replica, `from`, for people, the node that it is on. Both: the one takes the place of the other, and
-   * with `leads` its leadership as well.
-   * `votersLeft`: so many voters, at least, are left by a removal; 1 where it is not there.
-   */
-  | {
-      readonly kind: 'change-replicas'
-      readonly rangeId: RangeId
-      readonly add?: NodeId
-      readonly remove?: ReplicaId
-      readonly from?: NodeId
-      readonly leads?: boolean
-      readonly votersLeft?: number
-    }
-  /** See `RangeRecovery`. `after`: the version of the range's last recovery when this was asked for; 0 for none. */
-  | { readonly kind: 'recover'; readonly rangeId: RangeId; readonly after: number }
-  | NodeTask
+const { id, nodeId, rangeId } = schema
 
-/** What is asked of a node. `drain`: it leads nothing; `decommission`: it has nothing; the others take that back. */
-export interface NodeTask {
-  readonly kind: 'drain' | 'undrain' | 'decommission' | 'recommission'
-  readonly nodeId: NodeId
-}
+/** `drain` moves all leaders off a node and `decommission` all replicas. The others undo that. */
+export const NODE_TASK_KINDS = ['drain', 'undrain', 'decommission', 'recommission'] as const
 
-export type RangeTask = Exclude<OperatorTask, NodeTask>
+const task = v.variant('kind', [
+  v.object({
+    kind: v.literal('split'),
+    rangeId,
+    version: id,
+    key: v.string(),
+    rightId: rangeId,
+    /** A user asked for this split, so only a user can merge the halves again. */
+    isPinned: v.exactOptional(v.literal(true)),
+  }),
+  v.object({ kind: v.literal('merge'), rangeId, rightId: rangeId, key: v.string(), attempt: id }),
+  v.object({ kind: v.literal('transfer-leader'), rangeId, nodeId }),
+  v.object({
+    kind: v.literal('change-replicas'),
+    rangeId,
+    /** The node that gets a replica. */
+    add: v.exactOptional(nodeId),
+    /** The replica to remove. `from` is its node, for display only. */
+    remove: v.exactOptional(schema.replicaId),
+    from: v.exactOptional(nodeId),
+    /** The new replica also becomes the leader. */
+    leads: v.exactOptional(v.boolean()),
+    /** A removal must leave at least this many voters. Defaults to 1. */
+    votersLeft: v.exactOptional(id),
+  }),
+  // `after` is the version of the range's previous recovery, or 0.
+  v.object({ kind: v.literal('recover'), rangeId, after: schema.count }),
+  v.object({ kind: v.picklist(NODE_TASK_KINDS), nodeId }),
+])
+
+/** An operator is one placement change. The system range stores it under `operator/<id>`. */
+export const operatorSchema = v.object({
+  operatorId: id,
+  state: v.picklist(['running', 'done', 'failed', 'cancelled']),
+  /** Fixed at the start, so that the next driver continues exactly the same change. */
+  task,
+  reason: v.string(),
+  /** The current or last step, for display. */
+  step: v.string(),
+  /** All times are wall-clock times. */
+  startedAtMs: v.number(),
+  deadlineMs: v.number(),
+  endedAtMs: v.nullable(v.number()),
+  isCancelled: v.exactOptional(v.literal(true)),
+  error: v.exactOptional(v.object({ code: v.string(), detail: v.string() })),
+  result: v.exactOptional(v.custom<object>((value) => typeof value === 'object' && value !== null)),
+})
+
+export type OperatorRecord = Infer<typeof operatorSchema>
+export type OperatorTask = Infer<typeof task>
+export type RangeTask = Extract<OperatorTask, { rangeId: RangeId }>
+export type NodeTask = Exclude<OperatorTask, RangeTask>
+
+/** How long an operator on a range may run. */
+export const OPERATOR_MS = 600_000
 
 export function isNodeTask(task: OperatorTask): task is NodeTask {
-  return NODE_TASKS.includes(task.kind)
+  return NODE_TASK_KINDS.some((kind) => kind === task.kind)
 }
 
-const NODE_TASKS: readonly string[] = ['drain', 'undrain', 'decommission', 'recommission'] satisfies NodeTask['kind'][]
+/** A range or node. At most one operator changes it at a time. */
+export type Subject = `range ${number}` | `node ${number}`
 
-export type OperatorState = 'running' | 'done' | 'failed' | 'cancelled'
-
-export interface OperatorRecord {
-  readonly operatorId: number
-  readonly state: OperatorState
-  readonly task: OperatorTask
-  /** Why it was begun. */
-  readonly reason: string
-  /** What it is doing, or did last; for people. */
-  readonly step: string
-  /** By the wall clock, in ms. */
-  readonly startedAtMs: number
-  readonly deadlineMs: number
-  readonly endedAtMs: number | null
-  /** Somebody has asked for its end. */
-  readonly isCancelled?: true
-  readonly error?: { readonly code: string; readonly detail: string }
-  readonly result?: object
-}
-
-/** What an operator changes; for people. */
-export type Subject = `range ${RangeId}` | `node ${NodeId}`
-
-/** Nothing else is done to them meanwhile. */
 export function subjectsOf(task: OperatorTask): readonly Subject[] {
   if (isNodeTask(task)) return [`node ${task.nodeId}`]
   return task.kind === 'merge' ? [`range ${task.rangeId}`, `range ${task.rightId}`] : [`range ${task.rangeId}`]
 }
 
-/** Undefined: not a record of this version. */
+/** Returns undefined for a record that this release does not understand. */
 export function tryReadOperator(value: unknown): OperatorRecord | undefined {
-  const record = value as Partial<OperatorRecord> | null | undefined
-  if (typeof record !== 'object' || record === null || !isCount(record.operatorId)) return undefined
-  const { state, task, startedAtMs, deadlineMs } = record
-  if (state !== 'running' && state !== 'done' && state !== 'failed' && state !== 'cancelled') return undefined
-  if (typeof startedAtMs !== 'number' || typeof deadlineMs !== 'number' || !isTask(task)) return undefined
-  return record as OperatorRecord
-}
-
-function isTask(value: unknown): value is OperatorTask {
-  const task = value as Partial<Record<string, unknown>> | null | undefined
-  if (typeof task !== 'object' || task === null) return false
-  if (NODE_TASKS.includes(task.kind as string)) return isCount(task.nodeId)
-  if (!isCount(task.rangeId)) return false
-  switch (task.kind) {
-    case 'split':
-      return isCount(task.version) && typeof task.key === 'string' && isCount(task.rightId)
-    case 'merge':
-      return isCount(task.rightId) && typeof task.key === 'string' && isCount(task.attempt)
-    case 'transfer-leader':
-      return isCount(task.nodeId)
-    case 'recover':
-      return task.after === 0 || isCount(task.after)
-    case 'change-replicas':
-      return [task.add, task.remove, task.from, task.votersLeft].every((id) => id === undefined || isCount(id))
-    default:
-      return false
-  }
-}
-
-function isCount(value: unknown): value is number {
-  return Number.isSafeInteger(value) && (value as number) >= 1
+  return v.is(operatorSchema, value) ? value : undefined
 }

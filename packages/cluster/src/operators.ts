@@ -1,4 +1,4 @@
-import { type Clock, CordilleraError, type Logger, type Version } from '@cordillera/base'
+import { type Clock, CordilleraError, ignoreCoded, type Logger, type Version } from '@cordillera/base'
 import { systemKey } from '@cordillera/ranges'
 import type { IdAllocator, SystemTable } from '@cordillera/router'
 import { type OperatorRecord, type OperatorTask, type Subject, subjectsOf, tryReadOperator } from './operator.js'
@@ -235,7 +235,7 @@ export class Operators {
 
   async #giveUp(running: Running): Promise<void> {
     const { record } = running
-    await this.#parts.actions.abandon(record.task).catch(onlyCoded)
+    await this.#parts.actions.abandon(record.task).catch(ignoreCoded)
     const error = { code: 'UNAVAILABLE', detail: `not done by its deadline: ${record.step}` }
     await this.#end(
       running,
@@ -252,7 +252,7 @@ export class Operators {
         await table.put(keyOf(ended), ended, running.version)
         break
       } catch (error) {
-        onlyCoded(error)
+        ignoreCoded(error)
         logger.debug('operator-end-unwritten', { operatorId: ended.operatorId, error: String(error) })
         const isLate = error instanceof CordilleraError && error.code === 'VERSION_MISMATCH'
         if (isLate && !(await this.#isRunningStill(running).catch(() => true))) break
@@ -280,7 +280,7 @@ export class Operators {
   async #forgetOld(): Promise<void> {
     this.#recent.sort((a, b) => a.operatorId - b.operatorId)
     const old = this.#recent.splice(0, Math.max(0, this.#recent.length - RECENT_MAX))
-    for (const record of old) await this.#parts.table.delete(keyOf(record)).catch(onlyCoded)
+    for (const record of old) await this.#parts.table.delete(keyOf(record)).catch(ignoreCoded)
   }
 
   #ended(operatorId: number): OperatorRecord {
@@ -298,8 +298,4 @@ function conflict(subject: Subject, other: OperatorRecord | undefined): Cordille
   const by =
     other === undefined ? 'another operator is being begun' : `operator ${other.operatorId} (${other.task.kind}) runs`
   return new CordilleraError('CONFLICT', { detail: `${subject} is being changed: ${by}` })
-}
-
-function onlyCoded(error: unknown): void {
-  if (!(error instanceof CordilleraError)) throw error
 }

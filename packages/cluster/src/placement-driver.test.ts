@@ -1,8 +1,11 @@
 import { type Key, ManualClock, silentLogger } from '@cordillera/base'
+import type { RangeOperations } from '@cordillera/range-operations'
 import { type Descriptor, systemKey } from '@cordillera/ranges'
 import type { SystemTable, TableRow } from '@cordillera/router'
-import { expect, it } from 'vitest'
-import type { RangeBeat } from './cluster-index.js'
+import { Calls } from '@cordillera/rpc'
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { BoundaryPins } from './boundary-pins.js'
+import type { RangeBeat } from './heartbeat-call.js'
 import { PlacementDriver } from './placement-driver.js'
 
 const RANGES = 4_000
@@ -35,29 +38,23 @@ function startDriver(): {
   const rows: TableRow[] = []
   const counts = { pictures: 0, surveys: 0 }
   const store = { isFit: true }
+  // Only the first range is not in `founded`, so each picture looks up exactly one pin.
+  const has = vi.spyOn(BoundaryPins.prototype, 'has').mockImplementation(() => ++counts.pictures > 0)
+  onTestFinished(() => has.mockRestore())
   const driver = new PlacementDriver({
     table: {
       list: async (prefix: Key) => rows.filter(({ key }) => key.startsWith(prefix)),
       get: async () => undefined,
     } as Partial<SystemTable> as SystemTable,
     ids: { allocate: unexpected },
-    actions: { perform: unexpected, abandon: unexpected, plan: unexpected },
     clock,
     logger: silentLogger,
-    nodes: () => [{ nodeId: 1, locality: [] }],
-    heardOf: () => [],
-    isUp: () => true,
-    isFit: () => store.isFit,
-    isPinned: (start) => {
-      if (start === '') counts.pictures++
-      return true
-    },
-    readPins: async () => {},
-    descriptors: () => [],
-    survey: async () => {
-      counts.surveys++
-    },
-    rangesMin: RANGES,
+    calls: new Calls(1, { isUp: () => false, ask: () => expect.unreachable() }),
+    members: { registered: () => [{ nodeId: 1, peerAddress: '', httpAddress: '', locality: '' }], nodeIds: () => [1] },
+    stores: { isFit: () => store.isFit },
+    router: { descriptors: () => [] },
+    operations: { finder: { survey: async () => counts.surveys++ } } as unknown as RangeOperations,
+    founded: Array.from({ length: RANGES - 1 }, (_, at) => beat(at + 1).descriptor),
   })
   let sequence = 0
   const looksIn = async (seconds: number, news: readonly RangeBeat[] = []): Promise<number> => {

@@ -1,15 +1,22 @@
 import { type Clock, CordilleraError, type Key, type Logger, type NodeId, type RangeId } from '@cordillera/base'
+import type { RangeOperations } from '@cordillera/range-operations'
 import type { Descriptor, Span } from '@cordillera/ranges'
-import type { IdAllocator, SystemTable } from '@cordillera/router'
-import { ClusterIndex, type Heartbeat } from './cluster-index.js'
-import { type ClusterSettings, SettingsTable } from './cluster-settings.js'
+import type { Replicas } from '@cordillera/replicas'
+import type { IdAllocator, Router, SystemTable } from '@cordillera/router'
+import type { Calls } from '@cordillera/rpc'
+import { BoundaryPins } from './boundary-pins.js'
+import { ClusterIndex } from './cluster-index.js'
+import { type ClusterSettings, readSettings } from './cluster-settings.js'
 import { DecisionPace } from './decision-pace.js'
-import { type HeartbeatAnswer, nodeSettingsOf } from './heartbeat-answer.js'
+import { HEARTBEAT, type Heartbeat, type HeartbeatAnswer } from './heartbeat-call.js'
 import { Memberships } from './memberships.js'
+import type { ClusterMembers } from './node-registry.js'
 import { NodeTasks } from './node-tasks.js'
-import { isNodeTask, type RangeTask } from './operator.js'
+import { isNodeTask, OPERATOR_MS } from './operator.js'
+import { OperatorPlans } from './operator-plans.js'
 import { type OperatorActions, Operators } from './operators.js'
 import { isInPicture, operatorOf } from './operators-in-picture.js'
+import { abandonRangeTask, performRangeTask } from './range-tasks.js'
 import {
   type ClusterPicture,
   defaultPlacementSettings,
@@ -20,7 +27,7 @@ import {
 import { decide, explainRange } from './rules/decide.js'
 import { type DecommissionAnswer, decideDecommission } from './rules/decommission.js'
 import { drainObstacle } from './rules/drain-obstacle.js'
-import type { Locality } from './rules/locality.js'
+import { parseLocality } from './rules/locality.js'
 import type { Decision, Explanation, Operator } from './rules/operator.js'
 
 /**
@@ -31,34 +38,15 @@ import type { Decision, Explanation, Operator } from './rules/operator.js'
 export interface PlacementDriverParts {
   readonly table: SystemTable
   readonly ids: Pick<IdAllocator, 'allocate'>
-  readonly actions: RangeActions
+  readonly calls: Calls
+  readonly operations: RangeOperations
+  readonly members: ClusterMembers
+  readonly router: Pick<Router, 'descriptors'>
+  readonly stores: Pick<Replicas['stores'], 'isFit'>
+  /** The initial ranges of the cluster. Automatic merges keep their boundaries. */
+  readonly founded: readonly Descriptor[]
   readonly clock: Clock
   readonly logger: Logger
-  /** Every node of the cluster, as far as is known. */
-  nodes(): readonly { readonly nodeId: NodeId; readonly locality: Locality }[]
-  /** Those that were heard of and are not registered yet among them. */
-  heardOf(): Iterable<NodeId>
-  /** Whether it is heard, here. */
-  isUp(nodeId: NodeId): boolean
-  /** Whether its disk is well and has room, as far as this node was told. */
-  isFit(nodeId: NodeId): boolean
-  /** A person, or the founding, put a boundary there; as {@link readPins} has read last. */
-  isPinned(start: Key): boolean
-  readPins(): Promise<void>
-  /** Every range that this node knows of, led or not. */
-  descriptors(): Iterable<Descriptor>
-  /** Has {@link descriptors} know what the nodes that can be reached know of ranges with these keys. */
-  survey(spans: readonly Span[]): Promise<void>
-  /** Ranges of a cluster that was just founded. */
-  readonly rangesMin: number
-}
-
-export interface RangeActions {
-  /** See `OperatorActions`. */
-  perform(task: RangeTask, timeoutMs: number): Promise<object | undefined>
-  abandon(task: RangeTask): Promise<void>
-  /** What an operator that was decided on is to do, with all that must be fixed. Rejects as `perform` does. */
-  plan(operator: Operator): Promise<RangeTask>
 }
 
 interface Seat {
@@ -98,20 +86,26 @@ const STARTING_MS = 30_000
 const UNSEEN_MS = 4_000
 /** How long what has failed is left alone. */
 const BACK_OFF_MS = 30_000
-const OPERATOR_MS = 600_000
 
 export class PlacementDriver {
+  readonly plans: OperatorPlans
+  readonly #pins: BoundaryPins
+  readonly #initialStarts: ReadonlySet<Key>
   readonly #parts: PlacementDriverParts
   #seat: Seat | undefined
 
   constructor(parts: PlacementDriverParts) {
     this.#parts = parts
+    this.plans = new OperatorPlans({ ...parts, membershipOf: (nodeId) => this.membershipOf(nodeId) })
+    this.#pins = new BoundaryPins(parts.table)
+    this.#initialStarts = new Set(parts.founded.map(({ start }) => start))
+    parts.calls.handle(HEARTBEAT, (heartbeat, from) => this.onHeartbeat(from, heartbeat))
   }
 
   /** This node's replica of the system range leads. Replaces an earlier leadership. */
   onLeading(): void {
     this.onLeadingEnded()
-    const { table, clock, actions: rangeActions } = this.#parts
+    const { table, clock, operations } = this.#parts
     const index = new ClusterIndex()
     const memberships = new Memberships(table)
     const nodeTasks = new NodeTasks({
@@ -121,8 +115,9 @@ export class PlacementDriver {
       isCurrent: () => this.#seat === seat,
     })
     const actions: OperatorActions = {
-      perform: (task, ms) => (isNodeTask(task) ? nodeTasks.perform(task, ms) : rangeActions.perform(task, ms)),
-      abandon: (task) => (isNodeTask(task) ? nodeTasks.abandon(task) : rangeActions.abandon(task)),
+      perform: (task, ms) =>
+        isNodeTask(task) ? nodeTasks.perform(task, ms) : performRangeTask(operations, this.#pins, task, ms),
+      abandon: (task) => (isNodeTask(task) ? nodeTasks.abandon(task) : abandonRangeTask(operations, task)),
     }
     const seat: Seat = {
       operators: new Operators({ ...this.#parts, actions }),
@@ -150,12 +145,12 @@ export class PlacementDriver {
 
   /** Throws `UNAVAILABLE` where the system range is not led, or the operators have not been read yet. */
   get operators(): Operators {
-    if (this.#seat?.isLoaded !== true) {
-      throw new CordilleraError('UNAVAILABLE', {
-        detail: 'the placement driver is not on this node, or has just started',
-      })
-    }
-    return this.#seat.operators
+    return this.#loaded().operators
+  }
+
+  #loaded(): Seat {
+    if (this.#seat?.isLoaded !== true) throw notHere()
+    return this.#seat
   }
 
   /** A node has told what has changed. Throws `UNAVAILABLE` where the system range is not led. */
@@ -163,8 +158,7 @@ export class PlacementDriver {
     const seat = this.#seat
     if (seat === undefined) throw notHere()
     const resync = !seat.index.onHeartbeat(nodeId, heartbeat, this.#parts.clock.now())
-    const settings = seat.settings && nodeSettingsOf(seat.settings)
-    return { resync, membership: seat.nodeTasks.tell(nodeId), ...(settings && { settings }) }
+    return { resync, membership: seat.nodeTasks.tell(nodeId), settings: seat.settings }
   }
 
   /** To be called about once a second. */
@@ -195,9 +189,9 @@ export class PlacementDriver {
 
   /** The same as long as there is nothing new of ranges and nodes, nor of what is wanted of them. */
   #outlook(seat: Seat, nowMs: number): string {
-    const { nodes, isFit } = this.#parts
-    const seen = nodes().map(({ nodeId }) => {
-      return [nodeId, membershipIn(seat, nodeId), this.#isHeard(seat, nodeId, nowMs), isFit(nodeId)]
+    const { members, stores } = this.#parts
+    const seen = members.registered().map(({ nodeId }) => {
+      return [nodeId, membershipIn(seat, nodeId), this.#isHeard(seat, nodeId, nowMs), stores.isFit(nodeId)]
     })
     return JSON.stringify([seat.index.changes, seat.settings, seen])
   }
@@ -233,15 +227,15 @@ export class PlacementDriver {
 
   /** A node that is there, and is not in the picture as such yet. */
   #newcomer(): NodeId | undefined {
-    const { heardOf, isUp, nodes } = this.#parts
-    const registered = new Set(nodes().map(({ nodeId }) => nodeId))
+    const { members, calls } = this.#parts
+    const registered = new Set(members.registered().map(({ nodeId }) => nodeId))
     const isNew = (id: NodeId): boolean => !registered.has(id) || this.#seat?.index.heardAtMs(id) === undefined
-    for (const nodeId of heardOf()) if (isUp(nodeId) && isNew(nodeId)) return nodeId
+    for (const nodeId of members.nodeIds()) if (calls.canReach(nodeId) && isNew(nodeId)) return nodeId
     return undefined
   }
 
   #picture(): ClusterPicture {
-    const picture = this.#seat === undefined ? undefined : this.#tryPicture(this.#seat)
+    const picture = this.#tryPicture(this.#loaded())
     if (picture === undefined) {
       throw new CordilleraError('UNAVAILABLE', { detail: 'the placement driver has not heard of every range yet' })
     }
@@ -250,19 +244,26 @@ export class PlacementDriver {
 
   /** Undefined: not everything has been heard of yet, or the settings have not been read. */
   #tryPicture(seat: Seat): ClusterPicture | undefined {
-    const { clock, nodes, isPinned, isFit } = this.#parts
+    const { clock, members, stores } = this.#parts
     const nowMs = clock.now()
     if (seat.settings === undefined || !this.#hasHeardAll(seat, nowMs)) return undefined
     const ranges = seat.index.ranges().map((range, i, all) => {
       const isHeard = this.#isHeard(seat, range.leader, nowMs)
       const { start } = range.descriptor
       // No merge reaches over what is unknown.
-      const startIsPinned = isPinned(start) || all[i - 1]?.descriptor.end !== start
+      const startIsPinned =
+        this.#initialStarts.has(start) || this.#pins.has(start) || all[i - 1]?.descriptor.end !== start
       return { startIsPinned, ...range, leader: isHeard ? range.leader : 0 }
     })
-    const pictured = nodes().map(({ nodeId, locality }): NodePicture => {
+    const pictured = members.registered().map(({ nodeId, locality }): NodePicture => {
       const contact = this.#contact(seat, nodeId, nowMs)
-      return { nodeId, locality, membership: membershipIn(seat, nodeId), contact, isUnfit: !isFit(nodeId) }
+      return {
+        nodeId,
+        locality: parseLocality(locality) ?? [],
+        membership: membershipIn(seat, nodeId),
+        contact,
+        isUnfit: !stores.isFit(nodeId),
+      }
     })
     const underWay = new Map(seat.planning)
     for (const { task, state, isLast } of seat.operators.recent(UNSEEN_MS, BACK_OFF_MS)) {
@@ -272,7 +273,7 @@ export class PlacementDriver {
       const isOver = state === 'done' && (!isLast || isInPicture(task, ranges))
       if (!isOver) underWay.set(task.rangeId, operatorOf(task, seat.index))
     }
-    const settings = settingsOf(seat.settings, this.#parts.rangesMin)
+    const settings = settingsOf(seat.settings, this.#parts.founded.length)
     return { nowMs, settings, nodes: pictured, ranges, underWay: [...underWay.values()] }
   }
 
@@ -281,14 +282,14 @@ export class PlacementDriver {
    * time, and others were asked for it. What nobody at all knows of is not in the picture: nothing can be done about it.
    */
   #hasHeardAll({ index, sinceMs, unknown }: Seat, nowMs: number): boolean {
-    const { nodes, isUp } = this.#parts
+    const { members, calls } = this.#parts
     if (!index.isWholeBut(unknown)) return false
     if (nowMs - sinceMs >= SILENT_MS) return true
-    return nodes().every(({ nodeId }) => !isUp(nodeId) || index.heardAtMs(nodeId) !== undefined)
+    return members.registered().every(({ nodeId }) => !calls.canReach(nodeId) || index.heardAtMs(nodeId) !== undefined)
   }
 
   #survey(seat: Seat): void {
-    const { clock, logger, survey, descriptors } = this.#parts
+    const { clock, logger, operations, router } = this.#parts
     const nowMs = clock.now()
     const unled = seat.index.unled()
     if (unled.length === 0) {
@@ -303,9 +304,9 @@ export class PlacementDriver {
     seat.unledSinceMs ??= nowMs
     if (nowMs - seat.unledSinceMs < SURVEY_MS) return
     seat.unledSinceMs = nowMs
-    survey(unled).then(
+    operations.finder.survey(unled).then(
       () => {
-        seat.index.fillGaps(descriptors(), clock.now())
+        seat.index.fillGaps(router.descriptors(), clock.now())
         seat.unknown = seat.index.gaps()
       },
       (error) => logger.error('ranges-not-surveyed', { error: String(error) }),
@@ -314,7 +315,7 @@ export class PlacementDriver {
 
   #isHeard(seat: Seat, nodeId: NodeId, nowMs: number): boolean {
     const heardAtMs = seat.index.heardAtMs(nodeId)
-    return this.#parts.isUp(nodeId) && heardAtMs !== undefined && nowMs - heardAtMs < SILENT_MS
+    return this.#parts.calls.canReach(nodeId) && heardAtMs !== undefined && nowMs - heardAtMs < SILENT_MS
   }
 
   #contact(seat: Seat, nodeId: NodeId, nowMs: number): NodePicture['contact'] {
@@ -332,7 +333,7 @@ export class PlacementDriver {
     if (seat.planning.has(rangeId) || seat.operators.of(`range ${rangeId}`) !== undefined) return
     seat.planning.set(rangeId, operator)
     try {
-      const task = await this.#parts.actions.plan(operator)
+      const task = await this.plans.planDecided(operator)
       // It may have been switched off while that was planned.
       const isStillWanted = this.#seat === seat && seat.settings?.placementEnabled === true
       if (isStillWanted) await seat.operators.start(task, `${code}: ${detail}`, OPERATOR_MS)
@@ -343,8 +344,7 @@ export class PlacementDriver {
 
   /** Reads the settings and memberships: what is decided once it resolves goes by them. Rejects as they are read. */
   async refresh(): Promise<void> {
-    const seat = this.#seat
-    if (seat === undefined) throw notHere()
+    const seat = this.#loaded()
     await this.#read(seat)
     seat.pace.wake()
   }
@@ -354,11 +354,11 @@ export class PlacementDriver {
   }
 
   async #read(seat: Seat): Promise<void> {
-    const { table, clock, readPins } = this.#parts
+    const { table, clock } = this.#parts
     seat.refreshedAtMs = clock.now()
     const reading = ++seat.readings
     const operators = seat.isLoaded ? seat.operators.refresh() : undefined
-    const reads = [new SettingsTable(table).read(), seat.memberships.refresh(), readPins(), operators] as const
+    const reads = [readSettings(table), seat.memberships.refresh(), this.#pins.refresh(), operators] as const
     const [settings] = await Promise.all(reads)
     // One that was begun earlier has older news.
     if (reading === seat.readings) seat.settings = settings

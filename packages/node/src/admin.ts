@@ -1,6 +1,8 @@
 import type { NodeId, RangeId, ReplicaId, Term } from '@cordillera/base'
 import type { Epoch, ReplicaType } from '@cordillera/ranges'
-import type { StoreReport } from '@cordillera/replicas'
+import { type Infer, schema } from '@cordillera/rpc'
+import * as v from 'valibot'
+import { storeReportSchema } from './store-gossip.js'
 
 /** The shapes of the admin API, as the node gives them; bounds are without the keyspace's prefix. */
 
@@ -59,37 +61,35 @@ export interface RangeReplicaInfo {
   readonly lag: number | null
 }
 
-/** What one node tells the others about itself. */
-export interface NodeReport {
-  readonly nodeId: NodeId
-  /** `member`, or what else it is: one of {@link NodeState}. */
-  readonly membership: string
-  /** Nodes that were decommissioned, as whoever places ranges knows; empty elsewhere. */
-  readonly decommissioned: readonly NodeId[]
-  readonly store: StoreReport
-  readonly bytes: number
-  readonly readsPerSec: number
-  readonly writesPerSec: number
-  readonly fsyncP50Ms: number
-  readonly fsyncP99Ms: number
-  readonly ranges: readonly NodeRangeReport[]
-  /** Replicas here that take no part, because their log was damaged: range and replica. */
-  readonly silenced: readonly (readonly [RangeId, ReplicaId])[]
-}
+const usage = { bytes: v.number(), readsPerSec: v.number(), writesPerSec: v.number() }
 
-export interface NodeRangeReport {
-  readonly rangeId: RangeId
-  /** Of the range as this replica knows it. */
-  readonly epoch: Epoch
-  readonly replicaId: ReplicaId
-  readonly isLeader: boolean
-  readonly leader: NodeId
-  readonly term: Term
-  readonly commitIndex: number
-  readonly appliedIndex: number
-  readonly lastIndex: number
-  /** The estimated size of the keys and values held. */
-  readonly bytes: number
-  readonly readsPerSec: number
-  readonly writesPerSec: number
-}
+export type NodeRangeReport = Infer<typeof rangeReport>
+const rangeReport = v.object({
+  rangeId: schema.rangeId,
+  epoch: v.object({ version: schema.count, confVersion: schema.count }),
+  replicaId: schema.replicaId,
+  isLeader: v.boolean(),
+  leader: schema.count,
+  term: schema.count,
+  commitIndex: schema.count,
+  appliedIndex: schema.count,
+  lastIndex: schema.count,
+  ...usage,
+})
+
+/** A node's description of itself and its replicas. */
+export type NodeReport = Infer<typeof nodeReportSchema>
+export const nodeReportSchema = v.object({
+  nodeId: schema.nodeId,
+  /** `member`, or a {@link NodeState}. */
+  membership: v.string(),
+  /** Empty unless the node runs the placement driver. */
+  decommissioned: v.array(schema.id),
+  store: storeReportSchema,
+  ...usage,
+  fsyncP50Ms: v.number(),
+  fsyncP99Ms: v.number(),
+  ranges: v.array(rangeReport),
+  /** The range id and replica id of each quarantined replica. */
+  silenced: v.array(v.tuple([schema.id, schema.id])),
+})

@@ -1,6 +1,6 @@
 import type { Key, NodeId, RangeId, ReplicaId } from '@cordillera/base'
 import type { RegisteredNode } from '@cordillera/cluster'
-import { type Descriptor, type Span, splitKeyspace } from '@cordillera/ranges'
+import { type Descriptor, type Span, spanContains, spansOverlap, splitKeyspace } from '@cordillera/ranges'
 import type { StoreReport } from '@cordillera/replicas'
 import type {
   ClusterInfo,
@@ -167,8 +167,8 @@ export function selectDescriptors(descriptors: Iterable<Descriptor>, filter: Ran
   return [...descriptors]
     .filter((descriptor) => {
       if (filter.node !== undefined && !descriptor.replicas.some((place) => place.nodeId === filter.node)) return false
-      if (filter.key !== undefined && !contains(descriptor, filter.key)) return false
-      return filter.span === undefined || overlap(descriptor, filter.span)
+      if (filter.key !== undefined && !spanContains(descriptor, filter.key)) return false
+      return filter.span === undefined || spansOverlap(descriptor, filter.span)
     })
     .sort((a, b) => (a.start < b.start ? -1 : 1))
 }
@@ -179,14 +179,6 @@ export interface RangeFilter {
   readonly node?: NodeId
   /** Ranges that hold a part of it. */
   readonly span?: Span
-}
-
-function contains(descriptor: Descriptor, key: Key): boolean {
-  return key >= descriptor.start && (descriptor.end === null || key < descriptor.end)
-}
-
-function overlap(a: Span, b: Span): boolean {
-  return (a.end === null || b.start < a.end) && (b.end === null || a.start < b.end)
 }
 
 /** Bounds without the keyspace's prefix. The first keyspace that a range holds keys of names it. */

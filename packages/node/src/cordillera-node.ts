@@ -1,42 +1,52 @@
 import { CordilleraError, everyTick, InvariantViolation, type NodeId, SweepPace, type Timer } from '@cordillera/base'
 import {
   Admissions,
-  decodeHeartbeat,
+  DriverCommands,
   type HeartbeatAnswer,
   Heartbeats,
   LeaderPlacement,
   LoadMeter,
-  PlacementDesk,
+  PlacementClient,
+  PlacementDriver,
 } from '@cordillera/cluster'
-import { isUpkeepMethod, RangeUpkeep } from '@cordillera/range-operations'
+import { RangeOperations } from '@cordillera/range-operations'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { Replicas } from '@cordillera/replicas'
-import { Router } from '@cordillera/router'
-import { PeerLinks, RangeDirectory } from '@cordillera/rpc'
+import { IdAllocator, Router, SystemTable } from '@cordillera/router'
+import {
+  Calls,
+  defineCall,
+  type PeerHandlers,
+  PeerLinks,
+  RangeDirectory,
+  refusingHandlers,
+  schema,
+} from '@cordillera/rpc'
 import { RaftLog, type StateEngine, StateStore } from '@cordillera/storage'
 import { Oracle, type Snapshots, type SystemRange, TimestampClient } from '@cordillera/timestamps'
+import * as v from 'valibot'
 import type { ClusterInfo, NodeInfo, RangeInfo } from './admin.js'
-import { encodeWelcome } from './clients/client-messages.js'
+import { encodeWelcome, isGreeting } from './clients/client-messages.js'
 import { ClientRequests } from './clients/client-requests.js'
 import { describeCluster, describeNode, describeRange, type RangeFilter, selectDescriptors } from './cluster-view.js'
 import type { NodeConfig, NodePorts } from './config.js'
-import { type Admit, type FoundedIdentity, Founding } from './joining/founding.js'
+import { type FoundedIdentity, Founding } from './joining/founding.js'
+import { firstFreeIds } from './joining/founding-document.js'
 import { createFoundingReplicas } from './joining/founding-replicas.js'
 import type { NodeAt } from './joining/join-messages.js'
 import { Whereabouts } from './joining/node-membership.js'
 import { PeerBook } from './joining/peer-file.js'
-import { type LateHandlers, lateHandlers } from './late-handlers.js'
 import { LatencyWindow } from './latency-window.js'
 import { type NodeMetrics, takeMetrics } from './metrics.js'
 import { nodeRangeCall } from './node-range-call.js'
 import { NodeReports } from './node-reports.js'
 import { whyUnready } from './readiness.js'
-import { readReplicated } from './replicated-indexes.js'
+import { ReplicatedIndexes } from './replicated-indexes.js'
 import { ServedRanges } from './served-ranges.js'
 import { openState, restoreReplicas } from './store/open-state.js'
 import { RosterKeeper } from './store/replica-roster.js'
 import { SpaceMeter } from './store/space-meter.js'
-import { readStoreReport, StoreTalk } from './store-gossip.js'
+import { StoreTalk } from './store-gossip.js'
 
 /**
  * One node: everything below it put together from ports, in one place, from top to bottom.
@@ -46,18 +56,23 @@ import { readStoreReport, StoreTalk } from './store-gossip.js'
  * A failure of the disk, or a broken invariant, stops everything and resolves {@link failed}.
  */
 
-const REPORT_TIMEOUT_MS = 2_000
 const SECOND_MS = 1_000
 /** So long cursors may take to come back when all processes were killed. */
 const CURSORS_RETURN_MS = 5_000
-/** How often leaders say what every replica holds, so that logs can be compacted; more rarely where there are thousands. */
-const REPLICATED_SEC = 5
 /** How often the disk's free room is measured: much less than it takes to fill the reserve. */
 const SPACE_MS = 500
+
+/** Asks a peer not to hand leaderships back to the caller. A lost call only costs time. */
+const DRAINING = defineCall({ name: 'draining', request: v.null(), reply: schema.nothing })
 
 export class CordilleraNode {
   readonly identity: FoundedIdentity
   readonly router: Router
+  readonly snapshots: Snapshots
+  readonly operations: RangeOperations
+  readonly placement: PlacementClient
+  /** Active only while this node leads the system range. */
+  readonly driver: PlacementDriver
   /** Resolves when the store has stopped itself, with the reason. */
   readonly failed: Promise<Error>
   readonly #ports: NodePorts
@@ -65,27 +80,21 @@ export class CordilleraNode {
   readonly #state: StateStore
   readonly #replicas: Replicas
   readonly #links: PeerLinks
+  readonly #calls: Calls
   readonly #whereabouts: Whereabouts
   readonly #oracle: Oracle
   readonly #timestamps: TimestampClient
   readonly #leaderPlacement: LeaderPlacement
-  /** Commands to single ranges, as operators carry them out. */
-  readonly upkeep: RangeUpkeep
-  /** Operators, settings, and what was decided about ranges. */
-  readonly placement: PlacementDesk
   readonly #heartbeats: Heartbeats
   readonly #served: ServedRanges
   /** As the placement driver said last. */
   #membership = 'member'
   readonly #storeTalk: StoreTalk
-  /** Timestamps to read at, and what keeps the versions that they see. */
-  readonly snapshots: Snapshots
   readonly #space: SpaceMeter
   readonly #load: LoadMeter
   readonly #sweeps = new SweepPace()
-  readonly #replicatedPace = new SweepPace(REPLICATED_SEC)
+  readonly #replicatedIndexes: ReplicatedIndexes
   readonly #reports: NodeReports
-  readonly #fsyncs: LatencyWindow
   readonly #roster: RosterKeeper
   #timers: Timer[] = []
   #phase: 'running' | 'draining' | 'closed' = 'running'
@@ -93,7 +102,7 @@ export class CordilleraNode {
 
   /** Resolves once the node has an identity and its replicas are open: after founding, which may take for ever. */
   static async start(config: NodeConfig, ports: NodePorts): Promise<CordilleraNode> {
-    const { clock, logger } = ports
+    const { clock, logger, transport } = ports
     const hashSeed = ports.random.u32()
     let damaged: StateEngine['damaged']
     const opened = await openState(ports, (engine) => {
@@ -102,27 +111,30 @@ export class CordilleraNode {
     })
     const { state } = opened
     const fsyncs = new LatencyWindow()
-    const late: { handlers?: LateHandlers; replicas?: Replicas } = {}
+    // The log opens before the replicas exist.
+    let replicas: Replicas | undefined
     const log = await RaftLog.open({
       disk: ports.logDisk,
       clock,
       logger,
-      freeBytesMin: () => late.replicas?.stores.shortBytes ?? config.replicas.store.diskReserveBytes,
+      freeBytesMin: () => replicas?.stores.shortBytes ?? config.replicas.store.diskReserveBytes,
       ...config.log,
       syncObserver: (sample) => {
         fsyncs.add(sample.durationMs)
-        late.replicas?.stores.onSync(sample.durationMs)
+        replicas?.stores.onSync(sample.durationMs)
         ports.observer?.onLogSync?.(sample)
       },
-      onLogBytesMax: ({ groups }) => late.replicas?.retention.onLogBytesMax(groups),
+      onLogBytesMax: ({ groups }) => replicas?.retention.onLogBytesMax(groups),
     })
     await restoreReplicas(opened, log)
     const founding = new Founding(config, ports)
-    // No peer is met before the node has told the links who it is: until then only guests are answered.
-    const links = new PeerLinks({
-      ...{ transport: ports.transport, clock, logger, durableBatch: () => log.durableBatch },
-      ...lateHandlers(late, (body) => founding.onGuest(body)),
-    })
+    // Until the node has an identity, it has no links and only answers other joining nodes.
+    const onGuest = async (body: Uint8Array): Promise<Uint8Array> => {
+      if (!isGreeting(body)) return founding.onGuest(body)
+      throw new CordilleraError('UNAVAILABLE', { detail: 'the node does not belong to a cluster yet' })
+    }
+    const handlers = { ...refusingHandlers, onGuest, onFatal: () => {} }
+    const links = new PeerLinks({ transport, clock, logger, handlers, durableBatch: () => log.durableBatch })
     await links.start()
     const identity = await founding.found()
     await createFoundingReplicas({ state, log, founding }, identity)
@@ -131,10 +143,9 @@ export class CordilleraNode {
     const node = new CordilleraNode({ config, ports, identity, state, log, links, fsyncs, book, remembered })
     // The next start repairs it.
     void damaged?.then((error) => node.#fail(error))
-    late.replicas = node.#replicas
-    late.handlers = node.#peerHandlers()
+    replicas = node.#replicas
+    node.#attach(founding)
     node.#begin()
-    founding.admitWith(node.#admission())
     return node
   }
 
@@ -149,29 +160,32 @@ export class CordilleraNode {
     readonly book: PeerBook
     readonly remembered: readonly NodeAt[]
   }) {
-    const { config, ports, identity, state, log, links, book, remembered } = parts
+    const { config, ports, identity, state, log, links, fsyncs, book, remembered } = parts
     const { clock, random, logger, transport } = ports
     this.identity = identity
     this.#ports = ports
     this.#log = log
     this.#state = state
     this.#links = links
-    this.#fsyncs = parts.fsyncs
     this.#roster = new RosterKeeper(ports.identityDisk, logger)
     this.#load = new LoadMeter(random)
     this.failed = new Promise((resolve) => {
       this.#onFailed = resolve
     })
-    const { nodeId } = identity
+    const { nodeId, document } = identity
+    const calls = new Calls(nodeId, links)
+    this.#calls = calls
+    const nodes = () => this.#whereabouts.nodeIds()
+
     // Without HTTP there are no cursors that could outlive this process.
     const returnMs = config.httpAddress === '' ? 0 : CURSORS_RETURN_MS
-    this.#oracle = new Oracle({ clock, logger, knownNodes: () => this.#nodeIds(), returnMs })
+    this.#oracle = new Oracle({ clock, logger, knownNodes: nodes, returnMs })
     const ranges = new RangeDirectory({
       rangeCall: nodeRangeCall(nodeId, () => this.#replicas, links),
       clock,
       random,
-      onLost: (rangeId) => this.upkeep.onLost(rangeId),
-      onMissing: (key) => this.upkeep.onMissing(key),
+      onLost: (rangeId) => this.operations.finder.onLost(rangeId),
+      onMissing: (key) => this.operations.finder.onMissing(key),
     })
     this.#timestamps = new TimestampClient({
       ranges,
@@ -197,35 +211,56 @@ export class CordilleraNode {
         this.router.learn(descriptors)
         this.#roster.write(this.#state)
       },
-      onStoreChanged: () => this.#storeTalk.say(),
+      onStoreChanged: () => this.#storeTalk.broadcast(),
       onFatal: (error) => this.#fail(error),
     })
-    this.#whereabouts = new Whereabouts({
-      ...{ config, identity, router: this.router, links, transport, clock, logger, book, remembered },
-    })
-    this.#leaderPlacement = new LeaderPlacement({ nodeId, replicas: this.#replicas, links, clock, logger })
+
+    const { router } = this
+    const replicas = this.#replicas
+    const { stores } = replicas
+    const core = { nodeId, identity, clock, random, logger, links, calls, router, replicas, stores, state, nodes }
+    this.#whereabouts = new Whereabouts({ ...core, config, transport, book, remembered })
+    this.#leaderPlacement = new LeaderPlacement(core)
+    this.#storeTalk = new StoreTalk(core)
+    this.#replicatedIndexes = new ReplicatedIndexes(calls, replicas)
     this.#space = new SpaceMeter({
-      ...{ disk: ports.logDisk, ballastDisk: ports.identityDisk, logger, stores: this.#replicas.stores, state },
+      ...core,
+      disk: ports.logDisk,
+      ballastDisk: ports.identityDisk,
       isClosed: () => this.#phase === 'closed',
     })
-    this.#storeTalk = this.#newStoreTalk()
-    this.upkeep = new RangeUpkeep({
-      ...{ identity, replicas: this.#replicas, state, router: this.router, links, clock, logger },
-      ...{ snapshots: this.snapshots, random, scrubMs: config.scrubMs, nodes: () => this.#nodeIds() },
+    this.operations = new RangeOperations({
+      ...core,
+      ...firstFreeIds(document),
+      snapshots,
+      scrubMs: config.scrubMs,
       newestTimestamp: () => this.#timestamps.newestKnown,
     })
+
+    const { operations } = this
+    const table = new SystemTable({ router: () => router, clock })
+    const ids = new IdAllocator({ router: () => router, clock, name: 'operator', first: 1 })
+    const cluster = {
+      ...core,
+      operations,
+      finder: operations.finder,
+      table,
+      members: this.#whereabouts,
+      load: this.#load,
+    }
+    this.driver = new PlacementDriver({ ...cluster, ids, founded: document.descriptors })
+    new DriverCommands({ ...cluster, driver: this.driver })
+    this.placement = new PlacementClient(cluster)
+    this.#heartbeats = new Heartbeats({ ...cluster, onAnswer: (answer) => this.#onHeartbeatAnswer(answer) })
+    this.#served = new ServedRanges(cluster)
     this.#reports = new NodeReports({
-      ...{ identity, replicas: this.#replicas, state, links, logger, router: this.router, version: config.version },
-      ...{ load: this.#load, fsyncs: this.#fsyncs, finder: this.upkeep.finder },
-      registered: () => this.#whereabouts.registered(),
+      ...cluster,
+      driver: this.driver,
+      fsyncs,
+      version: config.version,
       membership: () => (this.#phase === 'draining' ? 'draining' : this.#membership),
-      decommissioned: () => this.placement.driver.decommissioned(),
     })
-    const { router, upkeep } = this
-    const onLost = upkeep.onLost.bind(upkeep)
-    this.#served = new ServedRanges({ nodeId, replicas: this.#replicas, router, links, onLost })
-    this.placement = this.#newPlacement()
-    this.#heartbeats = this.#newHeartbeats()
+    calls.handle(DRAINING, (_, from) => void replicas.leaderships.drainingNodes.add(from))
   }
 
   // --- for people ---
@@ -260,8 +295,12 @@ export class CordilleraNode {
 
   /** For a person; undefined when it is ready. */
   whyUnready(): string | undefined {
-    const [phase, membership, whereabouts, served] = [this.#phase, this.#membership, this.#whereabouts, this.#served]
-    return whyUnready({ phase, membership, whereabouts, served })
+    return whyUnready({
+      phase: this.#phase,
+      membership: this.#membership,
+      whereabouts: this.#whereabouts,
+      served: this.#served,
+    })
   }
 
   // --- lifecycle ---
@@ -275,7 +314,7 @@ export class CordilleraNode {
     this.#phase = 'draining'
     const { clock, logger } = this.#ports
     logger.info('draining')
-    for (const { nodeId } of this.#whereabouts.registered()) this.#sayDraining(nodeId)
+    for (const { nodeId } of this.#whereabouts.registered()) this.#announceDraining(nodeId)
     const deadline = clock.now() + timeoutMs
     await Promise.race([this.router.drain(), new Promise<void>((resolve) => clock.after(timeoutMs, resolve))])
     await this.#replicas.drain(Math.max(0, deadline - clock.now()))
@@ -318,11 +357,11 @@ export class CordilleraNode {
   #stop(): void {
     this.#phase = 'closed'
     this.#whereabouts.close()
-    this.upkeep.close()
+    this.operations.leaders.close()
     for (const timer of this.#timers) timer.cancel()
     this.#timestamps.close()
     this.#oracle.close()
-    this.placement.driver.onLeadingEnded()
+    this.driver.onLeadingEnded()
     this.router.close()
     this.#replicas.close()
   }
@@ -337,25 +376,33 @@ export class CordilleraNode {
     this.#onFailed(error)
   }
 
-  #peerHandlers(): LateHandlers {
+  /** Starts to serve other nodes, clients and joiners. */
+  #attach(founding: Founding): void {
+    const { router, snapshots, identity } = this
+    const { clock } = this.#ports
     const replicas = this.#replicas
+    const calls = this.#calls
     const places = () => this.#whereabouts.places()
-    return {
-      clients: new ClientRequests({
-        ...{ replicas, router: this.router, snapshots: this.snapshots, clock: this.#ports.clock, places },
-        spans: this.upkeep,
-      }),
-      welcome: () => encodeWelcome({ clusterId: this.identity.clusterId, members: places() }),
+    const handlers: PeerHandlers = {
+      onGuest: async (body) =>
+        isGreeting(body) ? encodeWelcome({ clusterId: identity.clusterId, members: places() }) : founding.onGuest(body),
       onRaft: (from, rangeId, message) => replicas.onRaft(from, rangeId, message),
       onRangeRequest: (_from, request, reply) => replicas.executeForeign(request, reply),
       onSnapshot: (from, message) => replicas.onSnapshot(from, message),
-      onAsk: (from, method, body) => this.#onAsk(from, method, body),
+      onAsk: calls.onAsk,
       onLinkUp: (node, incarnation) => this.#onLinkUp(node, incarnation),
       onLinkDown: (node) => replicas.onLinkDown(node),
       onNodeGone: (node) => replicas.onNodeGone(node),
       onOutdated: (by, detail) => this.#fail(outdated(by, detail)),
       onFatal: (error) => this.#fail(error),
     }
+    this.#links.attach(handlers, new ClientRequests({ calls, replicas, router, snapshots, clock, places }))
+    const admissions = new Admissions({
+      router: () => router,
+      clock,
+      first: firstFreeIds(identity.document).firstNodeId,
+    })
+    founding.admitWith((token) => admissions.admit(token))
   }
 
   #onSecond(): void {
@@ -367,102 +414,31 @@ export class CordilleraNode {
     const isSweep = this.#sweeps.isDue(this.#replicas.size)
     this.#load.sample(isSweep ? this.#replicas.replicas() : this.#replicas.awake(), isSweep)
     this.#heartbeats.onSecond(isSweep)
-    if (this.#replicatedPace.isDue(this.#replicas.size)) this.#sayReplicated()
+    this.#replicatedIndexes.onSecond()
     this.#served.onSecond()
-    this.placement.driver.onRound()
-    this.upkeep.onRound()
+    this.driver.onRound()
+    this.operations.onRound()
     if (this.#phase === 'running') this.#leaderPlacement.onSecond()
-    this.#storeTalk.say()
+    this.#storeTalk.broadcast()
   }
 
   #onLinkUp(node: NodeId, incarnation: number): void {
-    this.upkeep.onLinkUp(node)
+    // Recoveries must be the first thing that the peer hears.
+    this.operations.recoveryWatch.onLinkUp(node)
     this.#replicas.onLinkUp(node, incarnation)
     this.#whereabouts.onLinkUp(node)
     this.#replicas.stores.forgetPeer(node)
     this.#storeTalk.onLinkUp(node)
     if (this.#phase === 'running') this.#leaderPlacement.onLinkUp(node)
-    else this.#sayDraining(node)
+    else this.#announceDraining(node)
   }
 
-  // --- between nodes ---
-
-  async #onAsk(from: NodeId, method: string, body: unknown): Promise<unknown> {
-    switch (method) {
-      case 'report':
-        return this.#reports.own()
-      case 'leaders':
-        return this.#served.onAsked(body)
-      case 'places':
-        return this.#whereabouts.onPlaces(body)
-      case 'replicated':
-        this.#replicas.retention.onSaidReplicated(readReplicated(body))
-        return null
-      case 'heartbeat':
-        return this.placement.driver.onHeartbeat(from, decodeHeartbeat(body))
-      case 'driver':
-        return this.placement.onAsked(body)
-      case 'store':
-        this.#replicas.stores.onPeer(from, readStoreReport(body))
-        return null
-      case 'draining':
-        this.#replicas.leaderships.drainingNodes.add(from)
-        return null
-      default:
-        if (isUpkeepMethod(method)) return this.upkeep.onAsked(method, body)
-        throw new CordilleraError('NOT_FOUND', { detail: `node ${from} asked for "${method}", which is unknown here` })
-    }
-  }
-
-  /** So that nobody hands leaderships back. Who does not hear it loses time, nothing else. */
-  #sayDraining(node: NodeId): void {
-    if (node === this.identity.nodeId || !this.#links.isUp(node)) return
-    this.#links.ask(node, 'draining', null, REPORT_TIMEOUT_MS).catch(() => {})
-  }
-
-  #sayReplicated(): void {
-    for (const [node, indexes] of this.#replicas.retention.replicatedIndexes()) {
-      if (!this.#links.isUp(node)) continue
-      this.#links.ask(node, 'replicated', indexes, REPORT_TIMEOUT_MS).then(
-        () => this.#replicas.retention.onSaid(node, indexes),
-        () => {}, // Said again next time.
-      )
-    }
-  }
-
-  #newStoreTalk(): StoreTalk {
-    return new StoreTalk({
-      ...{ links: this.#links, nodeId: this.identity.nodeId },
-      nodes: () => this.#nodeIds(),
-      report: () => this.#replicas.stores.report,
-    })
-  }
-
-  #newPlacement(): PlacementDesk {
-    const { clock, logger } = this.#ports
-    const { nodeId, document } = this.identity
-    return new PlacementDesk({
-      ...{ nodeId, upkeep: this.upkeep, links: this.#links, clock, logger, founded: document.descriptors },
-      router: () => this.router,
-      registered: () => this.#whereabouts.registered(),
-      heardOf: () => this.#nodeIds(),
-      isFit: (node) => this.#replicas.stores.isFit(node),
-    })
-  }
-
-  #newHeartbeats(): Heartbeats {
-    const { clock, logger } = this.#ports
-    const { nodeId } = this.identity
-    return new Heartbeats({
-      ...{ nodeId, replicas: this.#replicas, state: this.#state, load: this.#load, links: this.#links, clock, logger },
-      nodesOf: (rangeId) => this.upkeep.nodesOf(rangeId),
-      here: (heartbeat) => this.placement.driver.onHeartbeat(nodeId, heartbeat),
-      onAnswer: (answer) => this.#onHeard(answer),
-    })
+  #announceDraining(node: NodeId): void {
+    if (node !== this.identity.nodeId) void this.#calls.tryAsk(node, DRAINING, null)
   }
 
   /** The placement driver is there, and balances leaderships: nobody else is to. */
-  #onHeard({ membership, settings }: HeartbeatAnswer): void {
+  #onHeartbeatAnswer({ membership, settings }: HeartbeatAnswer): void {
     this.#membership = membership
     if (settings !== undefined) {
       this.#load.splitLoadPerSec = settings.rangeSplitLoadPerSec
@@ -471,26 +447,16 @@ export class CordilleraNode {
     this.#leaderPlacement.onDriverHeard()
   }
 
-  /** Every node of the cluster, as far as is known. */
-  #nodeIds(): NodeId[] {
-    return this.#whereabouts.nodeIds()
-  }
-
-  #admission(): Admit {
-    const first = 1 + Math.max(...this.identity.document.nodes.map(({ nodeId }) => nodeId))
-    const admissions = new Admissions({ router: () => this.router, clock: this.#ports.clock, first })
-    return (token) => admissions.admit(token)
-  }
-
   /** The oracle and the placement driver run on the leader of the system range. */
   #onSystemLeadership(range: SystemRange | undefined): void {
     if (range === undefined) {
       this.#oracle.onLeadingEnded()
-      this.placement.driver.onLeadingEnded()
+      this.driver.onLeadingEnded()
     } else {
-      this.upkeep.onSystemLed()
+      // Peers must hear of all recoveries before they get a timestamp from this node.
+      this.operations.recoveryWatch.onRound()
       this.#oracle.onLeading(range)
-      this.placement.driver.onLeading()
+      this.driver.onLeading()
     }
   }
 }

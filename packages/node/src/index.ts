@@ -1,4 +1,4 @@
-export * from './admin.js'
+export type * from './admin.js'
 export { type ClientPorts, ClusterClient } from './clients/cluster-client.js'
 export type { RangeFilter } from './cluster-view.js'
 export * from './config.js'

@@ -1,12 +1,13 @@
 import type { Logger, NodeId, RangeId } from '@cordillera/base'
-import type { LoadMeter, RegisteredNode } from '@cordillera/cluster'
+import type { ClusterMembers, LoadMeter, PlacementDriver } from '@cordillera/cluster'
 import type { RangeFinder } from '@cordillera/range-operations'
 import { compareEpochs } from '@cordillera/ranges'
 import { type Replicas, reportRange } from '@cordillera/replicas'
 import type { Router } from '@cordillera/router'
-import type { PeerLinks } from '@cordillera/rpc'
+import { type Calls, defineCall } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
-import type { NodeRangeReport, NodeReport } from './admin.js'
+import * as v from 'valibot'
+import { type NodeRangeReport, type NodeReport, nodeReportSchema } from './admin.js'
 import { indexReports, type Picture } from './cluster-view.js'
 import type { FoundedIdentity } from './joining/founding.js'
 import type { LatencyWindow } from './latency-window.js'
@@ -17,21 +18,21 @@ export interface NodeReportsParts {
   readonly replicas: Replicas
   readonly state: StateStore
   readonly router: Router
-  readonly links: Pick<PeerLinks, 'ask' | 'isUp'>
+  readonly calls: Calls
   readonly logger: Logger
   readonly finder: Pick<RangeFinder, 'newest'>
   readonly load: LoadMeter
   readonly fsyncs: LatencyWindow
   /** The version of the program, for people. */
   readonly version: string
-  registered(): readonly RegisteredNode[]
+  readonly members: ClusterMembers
+  readonly driver: Pick<PlacementDriver, 'decommissioned'>
   /** `member`, or what else it is. */
   membership(): string
-  /** See `NodeReport`. */
-  decommissioned(): readonly NodeId[]
 }
 
-const TIMEOUT_MS = 2_000
+const REPORT = defineCall({ name: 'report', request: v.null(), reply: nodeReportSchema })
+
 /** So many ranges are looked up at once. */
 const LOOKUPS_MAX = 32
 
@@ -40,11 +41,12 @@ export class NodeReports {
 
   constructor(parts: NodeReportsParts) {
     this.#parts = parts
+    parts.calls.handle(REPORT, () => this.#own())
   }
 
   /** This node's. */
-  async own(): Promise<NodeReport> {
-    const { identity, replicas, state, load, fsyncs, membership, decommissioned } = this.#parts
+  async #own(): Promise<NodeReport> {
+    const { identity, replicas, state, load, fsyncs, membership, driver } = this.#parts
     const { readsPerSec, writesPerSec } = load.total
     let bytes = 0
     const ranges: NodeRangeReport[] = []
@@ -59,7 +61,7 @@ export class NodeReports {
     return {
       nodeId: identity.nodeId,
       membership: membership(),
-      decommissioned: decommissioned(),
+      decommissioned: driver.decommissioned(),
       store: replicas.stores.report,
       bytes,
       readsPerSec,
@@ -75,14 +77,14 @@ export class NodeReports {
 
   /** Of the whole cluster, as far as nodes answer. */
   async picture(): Promise<Picture> {
-    const { identity, links, logger, router, version } = this.#parts
+    const { identity, calls, logger, router, version } = this.#parts
     const { nodeId, clusterId } = identity
-    const registered = this.#parts.registered()
-    const reports = new Map<NodeId, NodeReport>([[nodeId, await this.own()]])
+    const registered = this.#parts.members.registered()
+    const reports = new Map<NodeId, NodeReport>([[nodeId, await this.#own()]])
     const asked = registered.map(async (node) => {
-      if (node.nodeId === nodeId || !links.isUp(node.nodeId)) return
+      if (node.nodeId === nodeId || !calls.canReach(node.nodeId)) return
       try {
-        reports.set(node.nodeId, (await links.ask(node.nodeId, 'report', null, TIMEOUT_MS)) as NodeReport)
+        reports.set(node.nodeId, await calls.ask(node.nodeId, REPORT, null))
       } catch (error) {
         logger.debug('report-missing', { node: node.nodeId, error: String(error) })
       }

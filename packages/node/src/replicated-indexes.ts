@@ -1,11 +1,39 @@
-import { CordilleraError, type LogIndex, type RangeId } from '@cordillera/base'
+import { SweepPace } from '@cordillera/base'
+import type { Replicas } from '@cordillera/replicas'
+import { type Calls, defineCall, schema } from '@cordillera/rpc'
+import * as v from 'valibot'
 
-/** What every replica of some ranges holds, as another node says it. Throws `BAD_REQUEST`. */
-export function readReplicated(body: unknown): (readonly [RangeId, LogIndex])[] {
-  const isPair = (pair: unknown): pair is [number, number] =>
-    Array.isArray(pair) && pair.length === 2 && pair.every((number) => Number.isSafeInteger(number) && number >= 0)
-  if (!Array.isArray(body) || !body.every(isPair)) {
-    throw new CordilleraError('BAD_REQUEST', { detail: 'indexes come in pairs with their ranges' })
+/** Pairs of a range id and the log index that all its replicas have reached. */
+const REPLICATED = defineCall({
+  name: 'replicated',
+  request: v.array(v.tuple([schema.id, schema.count])),
+  reply: schema.nothing,
+})
+
+/** The shortest interval. It grows on a node with thousands of replicas. */
+const INTERVAL_SEC = 5
+
+/** Leaders tell their followers how far they may compact their logs. */
+export class ReplicatedIndexes {
+  readonly #calls: Calls
+  readonly #replicas: Replicas
+  readonly #pace = new SweepPace(INTERVAL_SEC)
+
+  constructor(calls: Calls, replicas: Replicas) {
+    this.#calls = calls
+    this.#replicas = replicas
+    calls.handle(REPLICATED, (indexes) => replicas.retention.onSaidReplicated(indexes))
   }
-  return body
+
+  onSecond(): void {
+    const { retention, size } = this.#replicas
+    if (!this.#pace.isDue(size)) return
+    for (const [node, indexes] of retention.replicatedIndexes()) {
+      if (node === this.#calls.self || !this.#calls.canReach(node)) continue
+      this.#calls.ask(node, REPLICATED, indexes).then(
+        () => retention.onSaid(node, indexes),
+        () => {}, // The next round sends them again.
+      )
+    }
+  }
 }

@@ -1,8 +1,11 @@
-import { CordilleraError, type NodeId, type RangeId, SweepPace } from '@cordillera/base'
+import { type NodeId, type RangeId, SweepPace } from '@cordillera/base'
+import type { RangeFinder } from '@cordillera/range-operations'
 import type { Descriptor } from '@cordillera/ranges'
 import type { Replica, Replicas } from '@cordillera/replicas'
 import type { Router } from '@cordillera/router'
 import type { PeerLinks } from '@cordillera/rpc'
+import { type Calls, defineCall, schema } from '@cordillera/rpc'
+import * as v from 'valibot'
 
 /**
  * Whether this node can have a range served: whether its leader is here, or can be reached from here.
@@ -16,17 +19,18 @@ export interface ServedRangesParts {
   readonly nodeId: NodeId
   readonly replicas: Pick<Replicas, 'replica'>
   readonly router: Pick<Router, 'descriptors' | 'leaderOf'>
-  readonly links: Pick<PeerLinks, 'ask' | 'isUp'>
-  /** Nobody who can be reached has the range, as far as it is known here. */
-  onLost(rangeId: RangeId): void
+  readonly calls: Calls
+  readonly links: Pick<PeerLinks, 'isUp'>
+  readonly finder: Pick<RangeFinder, 'onLost'>
 }
 
-const ASK_TIMEOUT_MS = 2_000
+/** The leader of each range: 0 if it is unknown, or null if the node has no active replica. */
+const LEADERS = defineCall({ name: 'leaders', request: v.array(schema.id), reply: v.array(v.nullable(schema.count)) })
 
 export class ServedRanges {
   readonly #parts: ServedRangesParts
   /** Who leads what is not here, as members said when they were asked last; 0: nobody, as far as they know. */
-  readonly #told = new Map<RangeId, NodeId>()
+  readonly #reportedLeaders = new Map<RangeId, NodeId>()
   #rounds = 0
   readonly #sweeps = new SweepPace()
   /** Ranges known when they were looked at last. */
@@ -35,6 +39,7 @@ export class ServedRanges {
 
   constructor(parts: ServedRangesParts) {
     this.#parts = parts
+    parts.calls.handle(LEADERS, (rangeIds) => this.#leadersOf(rangeIds))
   }
 
   /** Of every range that is known here. */
@@ -48,7 +53,8 @@ export class ServedRanges {
     if (this.#isAsking || !this.#sweeps.isDue(this.#count)) return
     const unserved = this.#unservedElsewhere()
     this.#count = unserved.known.size
-    for (const rangeId of this.#told.keys()) if (!unserved.known.has(rangeId)) this.#told.delete(rangeId)
+    for (const rangeId of this.#reportedLeaders.keys())
+      if (!unserved.known.has(rangeId)) this.#reportedLeaders.delete(rangeId)
     if (unserved.askable.size === 0) return
     this.#isAsking = true
     const asked = Array.from(unserved.askable, ([node, rangeIds]) => this.#ask(node, rangeIds))
@@ -57,12 +63,9 @@ export class ServedRanges {
     })
   }
 
-  /** Answers another node: whom the replicas here follow, 0 for nobody; null: there is none that takes part. Throws `BAD_REQUEST`. */
-  onAsked(body: unknown): (NodeId | null)[] {
-    if (!Array.isArray(body))
-      throw new CordilleraError('BAD_REQUEST', { detail: 'a question about leaders names ranges' })
-    return body.map((rangeId) => {
-      const replica = this.#parts.replicas.replica(Number(rangeId))
+  #leadersOf(rangeIds: readonly RangeId[]): (NodeId | null)[] {
+    return rangeIds.map((rangeId) => {
+      const replica = this.#parts.replicas.replica(rangeId)
       return replica?.isMember ? this.#leaderAt(replica) : null
     })
   }
@@ -87,11 +90,13 @@ export class ServedRanges {
 
   #isReached(rangeId: RangeId): boolean {
     const { router, links } = this.#parts
-    return [router.leaderOf(rangeId), this.#told.get(rangeId) ?? 0].some((node) => node !== 0 && links.isUp(node))
+    return [router.leaderOf(rangeId), this.#reportedLeaders.get(rangeId) ?? 0].some(
+      (node) => node !== 0 && links.isUp(node),
+    )
   }
 
   #unservedElsewhere(): { readonly known: ReadonlySet<RangeId>; readonly askable: ReadonlyMap<NodeId, RangeId[]> } {
-    const { router, links, onLost } = this.#parts
+    const { router, links, finder } = this.#parts
     const known = new Set<RangeId>()
     const askable = new Map<NodeId, RangeId[]>()
     const round = this.#rounds++
@@ -102,7 +107,7 @@ export class ServedRanges {
       const up = replicas.filter(({ nodeId }) => links.isUp(nodeId))
       const one = up[round % Math.max(1, up.length)]
       if (one === undefined) {
-        onLost(rangeId)
+        finder.onLost(rangeId)
         continue
       }
       const asked = askable.get(one.nodeId) ?? []
@@ -114,13 +119,13 @@ export class ServedRanges {
 
   /** Never rejects. */
   async #ask(node: NodeId, rangeIds: readonly RangeId[]): Promise<void> {
-    const { links, onLost } = this.#parts
-    const answer = await links.ask(node, 'leaders', rangeIds, ASK_TIMEOUT_MS).catch(() => undefined)
-    if (!Array.isArray(answer)) return
+    const { calls, finder } = this.#parts
+    const leaders = await calls.tryAsk(node, LEADERS, rangeIds)
+    if (leaders === undefined) return
     for (const [i, rangeId] of rangeIds.entries()) {
-      const leader: unknown = answer[i]
-      if (Number.isSafeInteger(leader)) this.#told.set(rangeId, leader as NodeId)
-      else onLost(rangeId)
+      const leader = leaders[i]
+      if (typeof leader === 'number') this.#reportedLeaders.set(rangeId, leader)
+      else finder.onLost(rangeId)
     }
   }
 }

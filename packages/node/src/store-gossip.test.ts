@@ -1,7 +1,9 @@
 import { CordilleraError } from '@cordillera/base'
 import type { StoreReport } from '@cordillera/replicas'
+import { Calls } from '@cordillera/rpc'
+import * as v from 'valibot'
 import { expect, it } from 'vitest'
-import { readStoreReport, StoreTalk } from './store-gossip.js'
+import { StoreTalk, storeReportSchema } from './store-gossip.js'
 
 const SLOW: StoreReport = { condition: 'slow', space: 'ample' }
 const FIT: StoreReport = { condition: 'healthy', space: 'ample' }
@@ -16,19 +18,18 @@ function talkOf(): {
 } {
   const said: string[] = []
   const deaf = new Set<number>()
-  const state = { report: FIT }
+  const state = { report: FIT, onPeer: () => {} }
   const talk = new StoreTalk({
-    nodeId: 1,
     nodes: () => [1, 2, 3],
-    report: () => state.report,
-    links: {
+    stores: state,
+    calls: new Calls(1, {
       isUp: () => true,
       ask: async (node: number, _method: string, body: unknown) => {
         said.push(`${node} ${(body as StoreReport).condition}`)
         if (deaf.has(node)) throw new CordilleraError('UNAVAILABLE')
         return null
       },
-    },
+    }),
   })
   return Object.assign(state, {
     talk,
@@ -43,19 +44,19 @@ function talkOf(): {
 
 it('says what has changed, once to each, and again to who has not heard it', async () => {
   const world = talkOf()
-  world.talk.say()
+  world.talk.broadcast()
   expect(await world.settle()).toEqual([])
   world.report = SLOW
   world.deaf.add(3)
-  world.talk.say()
+  world.talk.broadcast()
   expect(await world.settle()).toEqual(['2 slow', '3 slow'])
   world.deaf.delete(3)
-  world.talk.say()
+  world.talk.broadcast()
   expect(await world.settle()).toEqual(['3 slow'])
-  world.talk.say()
+  world.talk.broadcast()
   expect(await world.settle()).toEqual([])
   world.report = FIT
-  world.talk.say()
+  world.talk.broadcast()
   expect(await world.settle()).toEqual(['2 healthy', '3 healthy'])
 })
 
@@ -64,18 +65,18 @@ it('tells a node that has been met anew, unless there is nothing to tell', async
   world.talk.onLinkUp(2)
   expect(await world.settle()).toEqual([])
   world.report = SLOW
-  world.talk.say()
+  world.talk.broadcast()
   await world.settle()
   world.talk.onLinkUp(2)
   expect(await world.settle()).toEqual(['2 slow'])
 })
 
 it('takes reports that are none for what they are', () => {
-  expect(readStoreReport({ condition: 'stalled', space: 'out', more: 1 })).toEqual({
+  expect(v.parse(storeReportSchema, { condition: 'stalled', space: 'out', more: 1 })).toEqual({
     condition: 'stalled',
     space: 'out',
   })
   for (const body of [null, 7, 'slow', {}, { condition: 'slow' }, { condition: 'bad', space: 'out' }]) {
-    expect(() => readStoreReport(body)).toThrow(expect.objectContaining({ code: 'BAD_REQUEST' }))
+    expect(v.is(storeReportSchema, body)).toBe(false)
   }
 })

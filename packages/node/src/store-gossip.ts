@@ -1,6 +1,7 @@
-import { CordilleraError, type NodeId } from '@cordillera/base'
-import type { StoreReport } from '@cordillera/replicas'
-import type { PeerLinks } from '@cordillera/rpc'
+import type { NodeId } from '@cordillera/base'
+import type { Replicas, StoreReport } from '@cordillera/replicas'
+import { type Calls, defineCall, schema } from '@cordillera/rpc'
+import * as v from 'valibot'
 
 /**
  * Tells the other nodes how this store's disk is, so that they give it no leadership and know where there is room: whenever
@@ -8,14 +9,18 @@ import type { PeerLinks } from '@cordillera/rpc'
  * when it is not. Who does not hear it loses time, nothing else.
  */
 export interface StoreTalkParts {
-  readonly links: Pick<PeerLinks, 'ask' | 'isUp'>
-  readonly nodeId: NodeId
+  readonly calls: Calls
   /** Every node that may be concerned. */
   nodes(): readonly NodeId[]
-  report(): StoreReport
+  readonly stores: Pick<Replicas['stores'], 'report' | 'onPeer'>
 }
 
-const ASK_TIMEOUT_MS = 2_000
+export const storeReportSchema = v.object({
+  condition: v.picklist(['healthy', 'slow', 'stalled', 'dead']),
+  space: v.picklist(['ample', 'short', 'out']),
+})
+
+const STORE_HEALTH = defineCall({ name: 'store', request: storeReportSchema, reply: schema.nothing })
 
 export class StoreTalk {
   readonly #parts: StoreTalkParts
@@ -25,26 +30,27 @@ export class StoreTalk {
 
   constructor(parts: StoreTalkParts) {
     this.#parts = parts
+    parts.calls.handle(STORE_HEALTH, (report, from) => parts.stores.onPeer(from, report))
   }
 
   /** Says what was not heard yet; to be called when the report has changed, and now and then. */
-  say(): void {
-    for (const node of this.#parts.nodes()) this.#tell(node)
+  broadcast(): void {
+    for (const node of this.#parts.nodes()) this.#send(node)
   }
 
   onLinkUp(node: NodeId): void {
     this.#known.delete(node)
-    this.#tell(node)
+    this.#send(node)
   }
 
-  #tell(node: NodeId): void {
-    const { links, nodeId } = this.#parts
-    const report = this.#parts.report()
-    const known = this.#known.get(node) ?? FIT
+  #send(node: NodeId): void {
+    const { calls, stores } = this.#parts
+    const { report } = stores
+    const known = this.#known.get(node) ?? HEALTHY
     const isNews = known.condition !== report.condition || known.space !== report.space
-    if (!isNews || node === nodeId || this.#asking.has(node) || !links.isUp(node)) return
+    if (!isNews || node === calls.self || this.#asking.has(node) || !calls.canReach(node)) return
     this.#asking.add(node)
-    links.ask(node, 'store', report, ASK_TIMEOUT_MS).then(
+    calls.ask(node, STORE_HEALTH, report).then(
       () => {
         this.#asking.delete(node)
         this.#known.set(node, report)
@@ -56,14 +62,4 @@ export class StoreTalk {
   }
 }
 
-const FIT: StoreReport = { condition: 'healthy', space: 'ample' }
-const CONDITIONS = ['healthy', 'slow', 'stalled', 'dead'] as const
-const LEVELS = ['ample', 'short', 'out'] as const
-
-/** A report from another node. Throws `BAD_REQUEST`. */
-export function readStoreReport(body: unknown): StoreReport {
-  const { condition, space } = (typeof body === 'object' && body !== null ? body : {}) as Partial<StoreReport>
-  const isKnown = CONDITIONS.some((known) => known === condition) && LEVELS.some((known) => known === space)
-  if (!isKnown) throw new CordilleraError('BAD_REQUEST', { detail: 'a store is reported with a condition and a level' })
-  return { condition: condition!, space: space! }
-}
+const HEALTHY: StoreReport = { condition: 'healthy', space: 'ample' }

@@ -22,8 +22,6 @@ const ROUND_MAX = 256
 const CALL_MS = 5_000
 
 export class AbandonedTransactions {
-  /** Cumulative. */
-  readonly counts = { ended: 0, locksSettled: 0 }
   readonly #parts: AbandonedTransactionsParts
   /** When what is there now was first seen. */
   #seenAtMs = new Map<string, number>()
@@ -72,7 +70,6 @@ export class AbandonedTransactions {
     const version = isDecided ? committed : await router.transactions.abort(transaction, primaryKey, deadlineMs)
     if (version === 'over') return
     await router.transactions.end({ transaction, primaryKey, secondaryKeys, version }, deadlineMs)
-    this.counts.ended++
     logger.debug('transaction-ended', { transaction: idOf(transaction), version })
   }
 
@@ -86,6 +83,5 @@ export class AbandonedTransactions {
       [mutation.key],
       deadlineMs,
     )
-    this.counts.locksSettled++
   }
 }

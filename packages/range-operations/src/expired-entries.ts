@@ -36,8 +36,6 @@ const RECORDS_MS = 300_000
 const CALL_MS = 5_000
 
 export class ExpiredEntries {
-  /** Cumulative. */
-  readonly counts = { deleted: 0 }
   readonly #parts: ExpiredEntriesParts
   #isBusy = false
   #nextMs = 0
@@ -123,7 +121,6 @@ export class ExpiredEntries {
     const { router, clock } = this.#parts
     return new Promise((resolve, reject) => {
       const onDone = (error: CordilleraError | undefined): void => {
-        if (error === undefined) this.counts.deleted++
         if (error === undefined || error.code === 'VERSION_MISMATCH') resolve()
         else reject(error)
       }

@@ -1,37 +1,49 @@
-import { type Clock, CordilleraError, type NodeId, type RangeId } from '@cordillera/base'
-import type { PeerLinks } from '@cordillera/rpc'
+import { type Clock, CordilleraError, type NodeId, type RangeId, sleep } from '@cordillera/base'
+import type { Replica, Replicas } from '@cordillera/replicas'
+import type { Call, Calls } from '@cordillera/rpc'
+import * as v from 'valibot'
+import type { RangeFinder } from './range-finder.js'
 
-/**
- * Questions to whoever leads a range, here or on another node, asked again and again until there is an answer: each moves
- * something one step further, or says that it is done or impossible. Nobody keeps anything for it, so who asks may be
- * somebody else the next time, and so may the leader.
- */
-export interface LeaderCallsParts {
-  readonly nodeId: NodeId
-  readonly links: Pick<PeerLinks, 'ask' | 'isUp'>
-  readonly clock: Clock
-  /** Where the range may be led, the believed leader first; empty when nothing is known of it. */
-  nodesOf(rangeId: RangeId): readonly NodeId[]
-  /** Nobody there leads it: it may be elsewhere. */
-  onLost(rangeId: RangeId): void
-}
-
-export interface LeaderQuestion<Answer extends string> {
-  readonly rangeId: RangeId
-  readonly method: string
-  readonly body: unknown
-  /** What ends it. */
-  readonly answers: readonly Answer[]
-  /** Answers on this node, as it would another one. */
-  here(): Promise<Answer | Undecided>
-}
-
-/** `running`: nothing more can be done at the moment. */
+/** `running` means that the leader is still at work, so the caller must ask again. */
 export type Undecided = 'running' | 'not-leader'
 
-const ASK_TIMEOUT_MS = 5_000
-const PAUSE_MS = 50
+/**
+ * A call that advances an operation on a range by one step, or reports its outcome. All progress
+ * is stored in the range, so both the caller and the leader may change between two steps.
+ */
+export interface Step<Request, Outcome> extends Call<Request, Outcome | Undecided> {
+  /** The range whose leader handles the request. */
+  rangeOf(request: Request): RangeId
+}
 
+export function defineStep<Request, const Outcome extends string>(step: {
+  readonly name: string
+  readonly request: v.GenericSchema<unknown, Request>
+  readonly outcomes: readonly Outcome[]
+  rangeOf(request: NoInfer<Request>): RangeId
+}): Step<Request, Outcome> {
+  return { ...step, reply: v.picklist([...step.outcomes, 'running', 'not-leader']), timeoutMs: 5_000 }
+}
+
+export interface LeaderSearch<Reply> {
+  readonly rangeId: RangeId
+  readonly timeoutMs: number
+  /** The pause after each pass over the range's nodes. */
+  readonly pauseMs: number
+  ask(node: NodeId): Promise<Reply | Undecided>
+  timeoutDetail(): string
+}
+
+export interface LeaderCallsParts {
+  readonly calls: Calls
+  readonly replicas: Pick<Replicas, 'replica'>
+  readonly finder: Pick<RangeFinder, 'nodesOf' | 'onLost'>
+  readonly clock: Clock
+}
+
+const STEP_PAUSE_MS = 50
+
+/** Carries calls to the leader of a range, whichever node that is. */
 export class LeaderCalls {
   readonly #parts: LeaderCallsParts
   #isClosed = false
@@ -40,46 +52,55 @@ export class LeaderCalls {
     this.#parts = parts
   }
 
-  /** Rejects with `UNAVAILABLE` when there is no answer after `timeoutMs`: what was asked for may come true all the same. */
-  async ask<Answer extends string>(question: LeaderQuestion<Answer>, timeoutMs: number): Promise<Answer> {
-    const { clock } = this.#parts
+  /** The handler runs only on a leader that has applied the entries of all earlier terms. */
+  handle<Request, Outcome>(
+    step: Step<Request, Outcome>,
+    handler: NoInfer<(leader: Replica, request: Request) => Promise<Outcome | Undecided>>,
+  ): void {
+    this.#parts.calls.handle(step, (request) => {
+      const replica = this.#parts.replicas.replica(step.rangeOf(request))
+      if (replica?.core.role !== 'leader') return 'not-leader'
+      return replica.isUsable ? handler(replica, request) : 'running'
+    })
+  }
+
+  /** Repeats the step until it has an outcome. Rejects like {@link search}. */
+  run<Request, Outcome>(step: Step<Request, Outcome>, request: NoInfer<Request>, timeoutMs: number): Promise<Outcome> {
+    const rangeId = step.rangeOf(request)
+    return this.search<Outcome>({
+      rangeId,
+      timeoutMs,
+      pauseMs: STEP_PAUSE_MS,
+      ask: async (node) => (await this.#parts.calls.tryAsk(node, step, request)) ?? 'not-leader',
+      timeoutDetail: () => `range ${rangeId} has not finished "${step.name}" yet`,
+    })
+  }
+
+  /**
+   * Asks the last known leader, then each other replica, until one replies. Rejects with
+   * `UNAVAILABLE` after the timeout. The request may still take effect after that.
+   */
+  async search<Reply>({ rangeId, timeoutMs, pauseMs, ask, timeoutDetail }: LeaderSearch<Reply>): Promise<Reply> {
+    const { calls, finder, clock } = this.#parts
     const deadlineMs = clock.now() + timeoutMs
     for (;;) {
-      let isLed = false
-      for (const nodeId of this.#parts.nodesOf(question.rangeId)) {
-        const answer = await this.#askOne(nodeId, question)
-        if (answer !== 'running' && answer !== 'not-leader') return answer
-        isLed = answer === 'running'
-        if (isLed) break
+      let hasLeader = false
+      for (const node of finder.nodesOf(rangeId)) {
+        if (!calls.canReach(node)) continue
+        const reply = await ask(node)
+        if (reply !== 'running' && reply !== 'not-leader') return reply
+        hasLeader = reply === 'running'
+        if (hasLeader) break
       }
-      if (!isLed) this.#parts.onLost(question.rangeId)
+      if (!hasLeader) finder.onLost(rangeId)
       if (this.#isClosed) throw new CordilleraError('CLOSED')
-      if (clock.now() >= deadlineMs) {
-        const detail = `range ${question.rangeId} has not finished "${question.method}" yet`
-        throw new CordilleraError('UNAVAILABLE', { detail })
-      }
-      await new Promise<void>((resolve) => clock.after(PAUSE_MS, resolve))
+      if (clock.now() >= deadlineMs) throw new CordilleraError('UNAVAILABLE', { detail: timeoutDetail() })
+      await sleep(clock, pauseMs)
     }
   }
 
-  /** Whoever waits is refused with `CLOSED` before long. */
+  /** Running searches reject with `CLOSED` at the end of their next pass. */
   close(): void {
     this.#isClosed = true
-  }
-
-  async #askOne<Answer extends string>(
-    nodeId: NodeId,
-    { method, body, answers, here }: LeaderQuestion<Answer>,
-  ): Promise<Answer | Undecided> {
-    const { links, nodeId: self } = this.#parts
-    try {
-      if (nodeId === self) return await here()
-      if (!links.isUp(nodeId)) return 'not-leader'
-      const answer = (await links.ask(nodeId, method, body, ASK_TIMEOUT_MS)) as Answer | 'running'
-      return answer === 'running' || answers.includes(answer) ? answer : 'not-leader'
-    } catch (error) {
-      if (error instanceof CordilleraError) return 'not-leader'
-      throw error
-    }
   }
 }

@@ -1,4 +1,5 @@
 import { type Descriptor, decodeDescriptor } from '@cordillera/ranges'
+import { Calls } from '@cordillera/rpc'
 import { expect, it } from 'vitest'
 import { RangeFinder, type RangeFinderParts } from './range-finder.js'
 
@@ -7,14 +8,15 @@ it('tells of the ranges with any of the keys that it is asked for, which are nam
   const believed = bounds.map((start, i): Descriptor => {
     return { rangeId: i + 1, start, end: bounds[i + 1] ?? null, epoch: { version: 1, confVersion: 1 }, replicas: [] }
   })
-  const finder = new RangeFinder({ believed: () => believed } as Partial<RangeFinderParts> as RangeFinderParts)
+  const calls = new Calls(1, { isUp: () => false, ask: () => expect.unreachable() })
+  new RangeFinder({ calls, router: { descriptors: () => believed } } as unknown as RangeFinderParts)
   const spans = [
     { start: 'b', end: 'c' },
     { start: 'l', end: 'n' },
   ]
-  const told = (await finder.onSurveyed(spans)) as Uint8Array[]
+  const told = (await calls.onAsk(2, 'cached-ranges', spans)) as Uint8Array[]
   expect(told.map((bytes) => decodeDescriptor(bytes).rangeId)).toEqual([1, 3, 4])
   for (const bad of [[...spans].reverse(), [{ start: 'b', end: 'a' }], 'b', [{ end: null }]]) {
-    await expect(finder.onSurveyed(bad)).rejects.toMatchObject({ code: 'BAD_REQUEST' })
+    await expect(calls.onAsk(2, 'cached-ranges', bad)).rejects.toMatchObject({ code: 'BAD_REQUEST' })
   }
 })

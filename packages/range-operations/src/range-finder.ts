@@ -2,7 +2,6 @@ import { type Clock, CordilleraError, type Key, type Logger, type NodeId, type R
 import {
   areInOrder,
   type Descriptor,
-  decodeDescriptor,
   encodeDescriptor,
   firstNear,
   isNewerDescriptor,
@@ -11,8 +10,10 @@ import {
   spansOverlap,
 } from '@cordillera/ranges'
 import { type KnownDescriptor, newestOf, type Replicas } from '@cordillera/replicas'
-import type { PeerLinks } from '@cordillera/rpc'
+import type { Router } from '@cordillera/router'
+import { type Call, type Calls, defineCall, schema } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
+import * as v from 'valibot'
 
 /**
  * Asks other nodes what a range is by now, and answers them: as a replica that takes part has it *durably*, so that what was
@@ -22,53 +23,93 @@ import type { StateStore } from '@cordillera/storage'
  * is a hint like any other.
  */
 export interface RangeFinderParts {
-  readonly nodeId: NodeId
   readonly replicas: Replicas
   readonly state: StateStore
-  readonly links: Pick<PeerLinks, 'ask' | 'isUp'>
+  readonly calls: Calls
+  readonly router: Pick<Router, 'descriptors' | 'learn' | 'leaderOf'>
   readonly clock: Clock
   readonly logger: Logger
   /** Every node of the cluster, as far as is known. */
   nodes(): Iterable<NodeId>
-  /** Where the range began when it was last heard of. */
-  startOf(rangeId: RangeId): Key | undefined
-  onFound(descriptor: Descriptor): void
-  /** All ranges that this node has heard of, as it believes that they are. */
-  believed(): Iterable<Descriptor>
 }
 
-const ASK_TIMEOUT_MS = 2_000
+/** Flushes the node's replica of a range and describes it. Null if no active replica is there. */
+export const DURABLE_RANGE = defineCall({
+  name: 'range',
+  request: schema.id,
+  reply: v.nullable(v.object({ replicaId: schema.replicaId, descriptor: schema.descriptor, isDamaged: v.boolean() })),
+  encodeReply: (known) => known && { ...known, descriptor: encodeDescriptor(known.descriptor) },
+})
+
+/** The node's replica that holds a key. */
+const HOLDER = defineCall({
+  name: 'route',
+  request: v.string(),
+  reply: v.nullable(schema.descriptor),
+  encodeReply: (descriptor) => descriptor && encodeDescriptor(descriptor),
+})
+
+/** The descriptors in the node's routing cache that overlap any of the spans. */
+const CACHED_RANGES = defineCall({
+  name: 'cached-ranges',
+  request: v.pipe(
+    v.array(schema.span),
+    v.check((spans) => areInOrder(spans)),
+  ),
+  reply: v.array(schema.descriptor),
+  encodeReply: (descriptors) => descriptors.map(encodeDescriptor),
+})
+
+const ABSORBED_BY = defineCall({ name: 'absorbed', request: schema.id, reply: v.nullish(schema.id) })
+
 /** How long a range that was looked for is not looked for again. */
 const PAUSE_MS = 500
 const MISSING_PAUSE_MS = 100
 
 export class RangeFinder {
   readonly #parts: RangeFinderParts
-  readonly #lookedForAt = new Map<RangeId, number>()
+  readonly #searchedAt = new Map<RangeId, number>()
   #missedAt = Number.NEGATIVE_INFINITY
 
   constructor(parts: RangeFinderParts) {
     this.#parts = parts
+    const { calls, replicas } = parts
+    calls.handle(DURABLE_RANGE, (rangeId) => this.#durableRange(rangeId))
+    calls.handle(HOLDER, (key) => this.#holderOf(key) ?? null)
+    calls.handle(CACHED_RANGES, (spans) => this.#cachedRanges(spans))
+    calls.handle(ABSORBED_BY, (rangeId) => replicas.absorbed.by(rangeId))
+  }
+
+  /** The nodes that may lead the range, most likely first. Empty if the range is unknown. */
+  nodesOf(rangeId: RangeId): NodeId[] {
+    const { replicas, router } = this.#parts
+    const replica = replicas.replica(rangeId)
+    const descriptor = replica?.descriptor ?? this.#cached(rangeId)
+    if (descriptor === undefined) return []
+    const leaders = [router.leaderOf(rangeId), replica?.nodeOf(replica.core.leader) ?? 0]
+    const nodes = new Set([...leaders, ...descriptor.replicas.map(({ nodeId }) => nodeId)])
+    nodes.delete(0)
+    return [...nodes]
   }
 
   /** Nobody was found who has the range. */
   onLost(rangeId: RangeId): void {
     const { clock, nodes, logger } = this.#parts
     const now = clock.now()
-    if (now - (this.#lookedForAt.get(rangeId) ?? Number.NEGATIVE_INFINITY) < PAUSE_MS) return
-    this.#lookedForAt.set(rangeId, now)
-    this.#look(rangeId, nodes()).catch((error) => {
+    if (now - (this.#searchedAt.get(rangeId) ?? Number.NEGATIVE_INFINITY) < PAUSE_MS) return
+    this.#searchedAt.set(rangeId, now)
+    this.#search(rangeId, nodes()).catch((error) => {
       logger.error('range-not-looked-for', { rangeId, error: String(error) })
     })
   }
 
   /** One that nobody has may be part of another one by now, which has its first key. */
-  async #look(rangeId: RangeId, nodes: Iterable<NodeId>): Promise<void> {
-    const { replicas, startOf, onFound } = this.#parts
+  async #search(rangeId: RangeId, nodes: Iterable<NodeId>): Promise<void> {
+    const { replicas, router } = this.#parts
     const here = replicas.replica(rangeId)
-    if (here !== undefined) onFound(here.descriptor)
+    if (here !== undefined) router.learn([here.descriptor])
     if ((await this.ask(rangeId, nodes)).length > 0) return
-    const start = startOf(rangeId)
+    const start = this.#cached(rangeId)?.start
     if (start !== undefined) await this.findHolder(start)
   }
 
@@ -78,16 +119,16 @@ export class RangeFinder {
     const told = await this.#askRoute(key, this.#parts.nodes())
     let newest = here
     for (const one of told) if (newest === undefined || isNewerDescriptor(one, newest)) newest = one
-    if (newest !== undefined) this.#parts.onFound(newest)
+    if (newest !== undefined) this.#parts.router.learn([newest])
     return newest
   }
 
   /** Nobody here knows which range has the key: replicas of this node are looked through, then others are asked. */
   onMissing(key: Key): void {
-    const { clock, nodes, logger, onFound } = this.#parts
+    const { clock, nodes, logger, router } = this.#parts
     const here = this.#holderOf(key)
     if (here !== undefined) {
-      onFound(here)
+      router.learn([here])
       return
     }
     const now = clock.now()
@@ -110,58 +151,37 @@ export class RangeFinder {
     return newestOf([...own, ...(await this.ask(rangeId, nodes()))])
   }
 
+  /** Like {@link newest}, but rejects with `NOT_FOUND` if no node has the range. */
+  async require(rangeId: RangeId): Promise<Descriptor> {
+    const range = await this.newest(rangeId)
+    if (range === undefined) throw new CordilleraError('NOT_FOUND', { detail: `there is no range ${rangeId}` })
+    return range
+  }
+
   /** The range that this one has become part of, for good, as far as anybody remembers it; undefined: nobody does. */
   async absorbedBy(rangeId: RangeId): Promise<RangeId | undefined> {
-    const { replicas, nodes, links, nodeId: self } = this.#parts
-    const asked = [...nodes()].map(async (nodeId) => {
-      if (nodeId === self) return replicas.absorbed.by(rangeId)
-      if (!links.isUp(nodeId)) return undefined
-      const answer = await links.ask(nodeId, 'absorbed', rangeId, ASK_TIMEOUT_MS).catch(onlyCoded)
-      return typeof answer === 'number' ? answer : undefined
-    })
-    return (await Promise.all(asked)).find((by) => by !== undefined)
+    const { calls, nodes } = this.#parts
+    const replies = await Promise.all(Array.from(nodes(), (node) => calls.tryAsk(node, ABSORBED_BY, rangeId)))
+    return replies.find((by) => typeof by === 'number')
   }
 
-  /**
-   * Has everybody who is there tell what he believes of ranges with these keys; the newest are passed on. The spans are in order and do
-   * not overlap. Rejects for defects alone.
-   */
-  async survey(spans: readonly Span[]): Promise<void> {
-    const { nodes, links, nodeId: self, onFound } = this.#parts
-    const asked = [...nodes()].map(async (nodeId) => {
-      if (nodeId === self || !links.isUp(nodeId)) return
-      try {
-        const answer = await links.ask(nodeId, 'believed', spans, ASK_TIMEOUT_MS)
-        if (!Array.isArray(answer)) return
-        for (const bytes of answer) if (bytes instanceof Uint8Array) onFound(decodeDescriptor(bytes))
-      } catch (error) {
-        if (!(error instanceof CordilleraError)) throw error
-      }
+  /** Teaches the router what other nodes know about the spans, which are sorted and disjoint. */
+  survey(spans: readonly Span[]): Promise<void> {
+    const { nodes, router } = this.#parts
+    return this.#askOthers(nodes(), CACHED_RANGES, spans, (descriptors) => {
+      for (const descriptor of descriptors) router.learn([descriptor])
     })
-    await Promise.all(asked)
   }
 
-  /** Answers another node: see {@link survey}. Throws `BAD_REQUEST`. */
-  async onSurveyed(spans: unknown): Promise<unknown> {
-    if (!Array.isArray(spans) || !spans.every(isSpan) || !areInOrder(spans)) {
-      throw new CordilleraError('BAD_REQUEST', { detail: 'a survey that names no keys, or not in their order' })
-    }
-    const isAsked = (descriptor: Descriptor): boolean => {
+  #cached(rangeId: RangeId): Descriptor | undefined {
+    return [...this.#parts.router.descriptors()].find((descriptor) => descriptor.rangeId === rangeId)
+  }
+
+  #cachedRanges(spans: readonly Span[]): Descriptor[] {
+    return [...this.#parts.router.descriptors()].filter((descriptor) => {
       const span = firstNear(spans, descriptor)
       return span !== undefined && spansOverlap(span, descriptor)
-    }
-    return [...this.#parts.believed()].filter(isAsked).map(encodeDescriptor)
-  }
-
-  /** Answers another node: as {@link absorbedBy}, of this node alone; null: nothing is known. */
-  async onAbsorbedAsked(rangeId: unknown): Promise<unknown> {
-    return this.#parts.replicas.absorbed.by(Number(rangeId)) ?? null
-  }
-
-  /** Answers another node: the range here that has the key; null where none does. */
-  async onRouteAsked(key: unknown): Promise<unknown> {
-    const descriptor = typeof key === 'string' ? this.#holderOf(key) : undefined
-    return descriptor === undefined ? null : encodeDescriptor(descriptor)
+    })
   }
 
   #holderOf(key: Key): Descriptor | undefined {
@@ -170,69 +190,46 @@ export class RangeFinder {
   }
 
   async #askRoute(key: Key, nodes: Iterable<NodeId>): Promise<Descriptor[]> {
-    const { links, nodeId: self, onFound } = this.#parts
-    const told: Descriptor[] = []
-    const asked = [...nodes].map(async (nodeId) => {
-      if (nodeId === self || !links.isUp(nodeId)) return
-      try {
-        const answer = await links.ask(nodeId, 'route', key, ASK_TIMEOUT_MS)
-        if (!(answer instanceof Uint8Array)) return
-        told.push(decodeDescriptor(answer))
-        onFound(told[told.length - 1]!)
-      } catch (error) {
-        if (!(error instanceof CordilleraError)) throw error
-      }
+    const holders: Descriptor[] = []
+    await this.#askOthers(nodes, HOLDER, key, (holder) => {
+      holders.push(holder)
+      this.#parts.router.learn([holder])
     })
-    await Promise.all(asked)
-    return told
+    return holders
   }
 
-  /** Answers another node: the range as this node's replica has it durably; null where none takes part. */
-  async onAsked(rangeId: unknown): Promise<unknown> {
+  async #durableRange(rangeId: RangeId): Promise<Required<KnownDescriptor> | null> {
     const { replicas, state } = this.#parts
-    const replica = replicas.replica(Number(rangeId))
+    const replica = replicas.replica(rangeId)
     if (replica === undefined || !replica.isMember) return null
     const { replicaId, descriptor } = replica
     if (replica.state.flushedIndex < replica.state.appliedIndex) await state.flush()
-    return [replicaId, encodeDescriptor(descriptor), replicas.quarantine.damaged.has(replica.state)]
+    return { replicaId, descriptor, isDamaged: replicas.quarantine.damaged.has(replica.state) }
   }
 
-  /** What other nodes say of the range; the newest is passed on. Who does not answer says nothing. */
+  /** Asks other nodes for their durable view of the range. The router learns the newest one. */
   async ask(rangeId: RangeId, nodes: Iterable<NodeId>): Promise<KnownDescriptor[]> {
-    const { links, nodeId: self, onFound } = this.#parts
     const known: KnownDescriptor[] = []
-    const asked = [...nodes].map(async (nodeId) => {
-      if (nodeId === self || !links.isUp(nodeId)) return
-      try {
-        const answer = readAnswer(await links.ask(nodeId, 'range', rangeId, ASK_TIMEOUT_MS))
-        if (answer?.descriptor.rangeId === rangeId) known.push(answer)
-      } catch (error) {
-        if (!(error instanceof CordilleraError)) throw error
-      }
+    await this.#askOthers(nodes, DURABLE_RANGE, rangeId, (reply) => {
+      if (reply.descriptor.rangeId === rangeId) known.push(reply)
     })
-    await Promise.all(asked)
     const newest = newestOf(known)
-    if (newest !== undefined) onFound(newest)
+    if (newest !== undefined) this.#parts.router.learn([newest])
     return known
   }
-}
 
-/** Undefined for a node without a replica of the range that takes part. Throws `CORRUPT`. */
-function readAnswer(body: unknown): KnownDescriptor | undefined {
-  if (body === null) return undefined
-  const [replicaId, bytes, isDamaged] = Array.isArray(body) ? body : []
-  if (!Number.isSafeInteger(replicaId) || !(bytes instanceof Uint8Array) || typeof isDamaged !== 'boolean') {
-    throw new CordilleraError('CORRUPT', { detail: 'an answer that is no range' })
+  /** Passes on each reply as it arrives, so that a slow node does not delay routing. */
+  async #askOthers<Request, Reply>(
+    nodes: Iterable<NodeId>,
+    call: Call<Request, Reply>,
+    request: Request,
+    onReply: (reply: NonNullable<Reply>) => void,
+  ): Promise<void> {
+    const { calls } = this.#parts
+    const asked = Array.from(nodes, async (node) => {
+      const reply = node === calls.self ? undefined : await calls.tryAsk(node, call, request)
+      if (reply) onReply(reply)
+    })
+    await Promise.all(asked)
   }
-  return { replicaId, descriptor: decodeDescriptor(bytes), isDamaged }
-}
-
-function isSpan(value: unknown): value is Span {
-  const { start, end } = (value ?? {}) as Record<string, unknown>
-  return typeof start === 'string' && (end === null || typeof end === 'string')
-}
-
-function onlyCoded(error: unknown): undefined {
-  if (!(error instanceof CordilleraError)) throw error
-  return undefined
 }

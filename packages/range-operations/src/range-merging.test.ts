@@ -1,5 +1,6 @@
 import { ManualClock, silentLogger } from '@cordillera/base'
 import type { AdminCommand, Descriptor } from '@cordillera/ranges'
+import { Calls } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
 import { LeaderCalls } from './leader-calls.js'
 import { RangeMerging, type RangeMergingParts } from './range-merging.js'
@@ -12,6 +13,15 @@ const frozen: Descriptor = {
   merge: { kind: 'frozen', leftId: 60, attempt: 1 },
 }
 const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
+
+const ATTEMPT = { leftId: 60, rightId: 50, attempt: 1 }
+
+/** Calls to the leaders of other ranges go to node 2. */
+function mergingOf(fakes: object): RangeMerging {
+  const parts = fakes as RangeMergingParts
+  const finder = { nodesOf: () => [2], onLost: () => {} }
+  return new RangeMerging({ ...parts, leaders: new LeaderCalls({ ...parts, finder, clock: new ManualClock() }) })
+}
 
 /** What becomes of replica 103, frozen, on node 3, when nobody else has its range and `holder` has its first key. */
 async function destroyed(
@@ -34,7 +44,7 @@ async function destroyed(
     state: { replicas: new Map([[103, state]]), mayCreate: (id: number) => id !== 103 },
     finder: { ask: async () => [], findHolder: async () => holder },
     logger: silentLogger,
-    replace: async () => {},
+    replacement: { replace: async () => {} },
   }
   const upkeep = new ReplicaUpkeep(parts as unknown as ReplicaUpkeepParts)
   for (let round = 0; round < 10; round++) {
@@ -67,7 +77,6 @@ describe('a frozen right that its store has missed the merge of', () => {
 
 describe('a right that is at a merge of its own', () => {
   it('is not said to be thawed before a thaw has raised its version', async () => {
-    const clock = new ManualClock()
     const proposed: AdminCommand[] = []
     const replica = {
       descriptor: {
@@ -82,15 +91,15 @@ describe('a right that is at a merge of its own', () => {
       },
     }
     const links = { isUp: () => true, ask: async () => 'aborted' }
-    const calls = new LeaderCalls({ nodeId: 1, links, clock, nodesOf: () => [2], onLost: () => {} })
+    const calls = new Calls(1, links)
     const replicas = { replica: () => replica, confirm: async () => true }
-    const parts = { nodeId: 1, replicas, state: {}, links, calls, finder: {}, logger: silentLogger }
-    const merging = new RangeMerging(parts as unknown as RangeMergingParts)
-    expect(await merging.onAsked('thaw', [8, 7, 1])).toBe('running')
+    const parts = { nodeId: 1, replicas, state: {}, calls, finder: {}, logger: silentLogger }
+    mergingOf(parts)
+    expect(await calls.onAsk(2, 'thaw', { leftId: 7, rightId: 8, attempt: 1 })).toBe('running')
     expect(proposed).toEqual([])
     const { merge: _, ...idle } = replica.descriptor
     Object.assign(replica, { descriptor: idle })
-    expect(await merging.onAsked('thaw', [8, 7, 1])).toBe('thawed')
+    expect(await calls.onAsk(2, 'thaw', { leftId: 7, rightId: 8, attempt: 1 })).toBe('thawed')
     expect(proposed).toEqual([{ kind: 'thaw', version: 4, leftId: 7, attempt: 1 }])
   })
 })
@@ -118,7 +127,7 @@ describe('a left that was recovered from a replica that had never heard of an at
         return 'aborted'
       },
     }
-    const calls = new LeaderCalls({ nodeId: 1, links, clock: new ManualClock(), nodesOf: () => [2], onLost: () => {} })
+    const calls = new Calls(1, links)
     const replicas = {
       replica: (id: number) => (id === descriptor.rangeId ? replica : undefined),
       replicas: () => [replica],
@@ -127,19 +136,19 @@ describe('a left that was recovered from a replica that had never heard of an at
       quarantine: { damaged: new Set() },
       confirm: async () => true,
     }
-    const parts = { nodeId: 1, replicas, state: {}, links, calls, finder: {}, logger: silentLogger, ...others }
-    return { merging: new RangeMerging(parts as unknown as RangeMergingParts), replica, proposed, asked }
+    const parts = { nodeId: 1, replicas, state: {}, calls, finder: {}, logger: silentLogger, ...others }
+    return { calls, merging: mergingOf(parts), replica, proposed, asked }
   }
 
   it('refuses it in its log, and no attempt that it has had', async () => {
-    const { merging, replica, proposed } = at(left)
-    expect(await merging.onAsked('refuse-merge', [60, 50, 1])).toBe('running')
+    const { calls, replica, proposed } = at(left)
+    expect(await calls.onAsk(2, 'refuse-merge', ATTEMPT)).toBe('running')
     expect(proposed).toEqual([{ kind: 'refuse', rightId: 50, attempt: 1 }])
     const merge = { kind: 'aborted' as const, rightId: 50, attempt: 1 }
     Object.assign(replica, { descriptor: { ...left, merge, lastMerge: 1 } })
-    expect(await merging.onAsked('refuse-merge', [60, 50, 1])).toBe('aborted')
+    expect(await calls.onAsk(2, 'refuse-merge', ATTEMPT)).toBe('aborted')
     Object.assign(replica, { descriptor: { ...left, merge: undefined, lastMerge: 1 } })
-    expect(await merging.onAsked('refuse-merge', [60, 50, 1])).toBe('ended')
+    expect(await calls.onAsk(2, 'refuse-merge', ATTEMPT)).toBe('ended')
     expect(proposed.length).toBe(1)
   })
 
@@ -150,7 +159,7 @@ describe('a left that was recovered from a replica that had never heard of an at
     expect(asked).toEqual([])
     merging.onRound()
     await turn()
-    expect(asked).toEqual([['refuse-merge', [60, 50, 1]]])
+    expect(asked).toEqual([['refuse-merge', ATTEMPT]])
   })
 
   it('a replica that is silenced is not counted as frozen', async () => {
@@ -158,14 +167,14 @@ describe('a left that was recovered from a replica that had never heard of an at
       [50, { reason: 'diverged', state: { descriptor: frozen, appliedIndex: 9, flushedIndex: 9 } }],
     ])
     const replicas = { replica: () => undefined, silenced }
-    const { merging } = at(frozen, { replicas } as unknown as Partial<RangeMergingParts>)
-    expect(await merging.onAsked('frozen', [50, 60, 1])).toBe(null)
+    const { calls } = at(frozen, { replicas } as unknown as Partial<RangeMergingParts>)
+    expect(await calls.onAsk(2, 'frozen', ATTEMPT)).toBe(null)
     const whole = {
       replica: () => ({ state: { descriptor: frozen, appliedIndex: 9, flushedIndex: 9 } }),
       silenced: new Map(),
       quarantine: { damaged: new Set() },
     }
     const sound = at(frozen, { replicas: whole } as unknown as Partial<RangeMergingParts>)
-    expect(await sound.merging.onAsked('frozen', [50, 60, 1])).toBeInstanceOf(Uint8Array)
+    expect(await sound.calls.onAsk(2, 'frozen', ATTEMPT)).toBeInstanceOf(Uint8Array)
   })
 })

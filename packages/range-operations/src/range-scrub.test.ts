@@ -45,10 +45,11 @@ it('looks at the range that has waited for longest, whatever their order', async
   const looked: RangeId[] = []
   const scrub = new RangeScrub({
     clock,
+    calls: { handle: () => {} },
     scrubMs: 10_000,
     replicas: { size: 3, replicas: () => replicas, replica: (rangeId: RangeId) => replicas[rangeId - 1] },
     random: { below: () => firstMs.shift()! },
-    finder: { newest: async (rangeId: RangeId) => void looked.push(rangeId) },
+    finder: { require: async (rangeId: RangeId) => void looked.push(rangeId) },
     logger: { debug: () => {} },
   } as unknown as RangeScrubParts)
   for (let round = 0; round < 5; round++) {

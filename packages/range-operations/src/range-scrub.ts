@@ -9,8 +9,9 @@ import {
 } from '@cordillera/base'
 import type { Descriptor, ReplicaPlace } from '@cordillera/ranges'
 import type { Replicas } from '@cordillera/replicas'
-import type { PeerLinks } from '@cordillera/rpc'
+import { type Calls, defineCall, schema } from '@cordillera/rpc'
 import type { SnapshotSource } from '@cordillera/timestamps'
+import * as v from 'valibot'
 import type { RangeFinder } from './range-finder.js'
 import { type ReplicaHash, ReplicaHasher } from './replica-hash.js'
 
@@ -33,10 +34,9 @@ export interface RangeHashes {
  * people ask for.
  */
 export interface RangeScrubParts {
-  readonly nodeId: NodeId
   readonly replicas: Replicas
   readonly finder: RangeFinder
-  readonly links: Pick<PeerLinks, 'ask' | 'isUp'>
+  readonly calls: Calls
   readonly snapshots: SnapshotSource
   readonly scrubMs: number
   readonly clock: Clock
@@ -44,13 +44,22 @@ export interface RangeScrubParts {
   readonly logger: Logger
 }
 
-export const SCRUB_METHODS = ['hash', 'quarantine'] as const
-export type ScrubMethod = (typeof SCRUB_METHODS)[number]
+const HASH = defineCall({
+  name: 'hash',
+  request: v.object({ rangeId: schema.rangeId, replicaId: schema.replicaId, version: schema.id, at: schema.id }),
+  reply: v.object({ appliedIndex: schema.count, hash: v.string() }),
+  // A node hashes one replica at a time, and 64 MiB take about ten seconds.
+  timeoutMs: 120_000,
+})
 
-/** One replica waits for those before it on its node, and 64 MiB take about ten seconds. */
-const HASH_MS = 120_000
+const QUARANTINE = defineCall({
+  name: 'quarantine',
+  request: v.object({ rangeId: schema.rangeId, replicaId: schema.replicaId }),
+  reply: schema.nothing,
+  timeoutMs: 5_000,
+})
+
 const SNAPSHOT_MS = 5_000
-const QUARANTINE_MS = 5_000
 
 /** A voter, and what it answered; undefined: nothing. */
 export interface VoterHash {
@@ -59,9 +68,7 @@ export interface VoterHash {
 }
 
 export class RangeScrub {
-  readonly counts = { scrubs: 0, diverged: 0 }
   readonly #parts: RangeScrubParts
-  readonly #hasher: ReplicaHasher
   /** When ranges that are led here are looked at next. */
   readonly #dueMs = new Map<RangeId, number>()
   readonly #sweeps = new SweepPace()
@@ -69,7 +76,10 @@ export class RangeScrub {
 
   constructor(parts: RangeScrubParts) {
     this.#parts = parts
-    this.#hasher = new ReplicaHasher(parts)
+    const { calls, replicas } = parts
+    const hasher = new ReplicaHasher(parts)
+    calls.handle(HASH, (request) => hasher.hash(request))
+    calls.handle(QUARANTINE, ({ rangeId, replicaId }) => replicas.quarantine.add(rangeId, replicaId, 'diverged'))
   }
 
   /** To be called about once a second. */
@@ -92,11 +102,10 @@ export class RangeScrub {
     const first = await this.#ask(rangeId)
     const isOdd = oddOnes(first.voters).length > 0
     const { descriptor, voters } = isOdd ? await this.#ask(rangeId) : first
-    this.counts.scrubs++
     const odd = oddOnes(voters).filter((place) =>
       oddOnes(first.voters).some(({ replicaId }) => replicaId === place.replicaId),
     )
-    if (areDifferent(voters)) this.#tell(descriptor, voters)
+    if (areDifferent(voters)) this.#logDivergence(descriptor, voters)
     for (const place of odd) await this.#quarantine(descriptor, place)
     const indexes = voters.flatMap(({ hash }) => hash?.appliedIndex ?? [])
     return {
@@ -106,21 +115,6 @@ export class RangeScrub {
         return { nodeId, appliedIndex: hash?.appliedIndex ?? 0, hash: hash?.hash ?? null }
       }),
     }
-  }
-
-  /** Another node asks. Throws `BAD_REQUEST`. */
-  async onAsked(method: ScrubMethod, body: unknown): Promise<unknown> {
-    const count = method === 'hash' ? 4 : 2
-    if (!Array.isArray(body) || body.length !== count || !body.every((id) => Number.isSafeInteger(id) && id > 0)) {
-      throw new CordilleraError('BAD_REQUEST', { detail: `"${method}" takes ${count} numbers` })
-    }
-    const [rangeId, replicaId, version, at] = body as [number, number, number, number]
-    if (method === 'quarantine') {
-      await this.#parts.replicas.quarantine.add(rangeId, replicaId, 'diverged')
-      return null
-    }
-    const { appliedIndex, hash } = await this.#hasher.hash({ rangeId, replicaId, version, at })
-    return [appliedIndex, hash]
   }
 
   /** The one that has waited for longest: where there are more than can be looked at in time, all are late alike. */
@@ -147,8 +141,7 @@ export class RangeScrub {
 
   async #ask(rangeId: RangeId): Promise<{ readonly descriptor: Descriptor; readonly voters: readonly VoterHash[] }> {
     const { finder, snapshots } = this.#parts
-    const descriptor = await finder.newest(rangeId)
-    if (descriptor === undefined) throw new CordilleraError('NOT_FOUND', { detail: `there is no range ${rangeId}` })
+    const descriptor = await finder.require(rangeId)
     const at = await this.#openSnapshot()
     try {
       const places = descriptor.replicas.filter(({ type }) => type !== 'learner')
@@ -167,13 +160,10 @@ export class RangeScrub {
   }
 
   async #askOne({ rangeId, epoch }: Descriptor, place: ReplicaPlace, at: number): Promise<ReplicaHash | undefined> {
-    const { logger } = this.#parts
+    const { calls, logger } = this.#parts
     const { nodeId, replicaId } = place
     try {
-      const answer = await this.#askNode(nodeId, 'hash', [rangeId, replicaId, epoch.version, at], HASH_MS)
-      const [appliedIndex, hash] = Array.isArray(answer) ? answer : []
-      if (Number.isSafeInteger(appliedIndex) && typeof hash === 'string') return { appliedIndex, hash }
-      throw new CordilleraError('CORRUPT', { detail: 'an answer that is no hash' })
+      return await calls.ask(nodeId, HASH, { rangeId, replicaId, version: epoch.version, at })
     } catch (error) {
       if (!(error instanceof CordilleraError)) throw error
       logger.debug('replica-not-hashed', { rangeId, replicaId, nodeId, detail: error.message })
@@ -181,15 +171,7 @@ export class RangeScrub {
     }
   }
 
-  #askNode(nodeId: NodeId, method: ScrubMethod, body: readonly number[], timeoutMs: number): Promise<unknown> {
-    const { nodeId: self, links } = this.#parts
-    if (nodeId === self) return this.onAsked(method, body)
-    if (links.isUp(nodeId)) return links.ask(nodeId, method, body, timeoutMs)
-    return Promise.reject(new CordilleraError('UNAVAILABLE', { detail: `node ${nodeId} cannot be reached` }))
-  }
-
-  #tell({ rangeId }: Descriptor, voters: readonly VoterHash[]): void {
-    this.counts.diverged++
+  #logDivergence({ rangeId }: Descriptor, voters: readonly VoterHash[]): void {
     const hashes = voters.map(
       ({ place, hash }) => `${place.replicaId}@${place.nodeId} ${hash?.hash.slice(0, 16) ?? '-'}`,
     )
@@ -198,7 +180,7 @@ export class RangeScrub {
 
   async #quarantine({ rangeId }: Descriptor, { replicaId, nodeId }: ReplicaPlace): Promise<void> {
     try {
-      await this.#askNode(nodeId, 'quarantine', [rangeId, replicaId], QUARANTINE_MS)
+      await this.#parts.calls.ask(nodeId, QUARANTINE, { rangeId, replicaId })
     } catch (error) {
       if (!(error instanceof CordilleraError)) throw error
       this.#parts.logger.error('replica-not-quarantined', { rangeId, replicaId, nodeId, detail: error.message })

@@ -1,36 +1,41 @@
-import { CordilleraError, type Key, type Logger, type RangeId, type ReplicaId } from '@cordillera/base'
+import { CordilleraError, type Key, type Logger, type RangeId } from '@cordillera/base'
 import { type SplitCommand, splitDescriptor } from '@cordillera/ranges'
 import type { Replica, Replicas } from '@cordillera/replicas'
+import type { IdAllocator } from '@cordillera/router'
+import { type Calls, defineCall, type Infer, schema } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
-import type { LeaderCalls, Undecided } from './leader-calls.js'
+import * as v from 'valibot'
+import { defineStep, type LeaderCalls, type Undecided } from './leader-calls.js'
 import type { RangeFinder } from './range-finder.js'
 
 /**
  * Cuts ranges in two. A split is named by the range, the version that it cuts, the key and the right half's id, which is used for
  * no other: however often it is asked for, it happens once at most, because it raises the version.
  */
-export interface SplitGoal {
-  readonly rangeId: RangeId
-  /** The epoch's. */
-  readonly version: number
-  /** The first key of the right half. */
-  readonly key: Key
-  readonly rightId: RangeId
-}
+export type SplitGoal = Infer<typeof SPLIT.request>
 
 export interface RangeSplittingParts {
   readonly replicas: Replicas
   readonly state: StateStore
-  readonly calls: LeaderCalls
+  readonly calls: Calls
+  readonly leaders: LeaderCalls
   readonly finder: RangeFinder
   readonly logger: Logger
-  /** The first of so many ids in a row that no replica ever had. */
-  allocateReplicaIds(count: number): Promise<ReplicaId>
+  readonly replicaIds: Pick<IdAllocator, 'allocate'>
 }
 
 /** `changed`: the range is not of that version any more. `impossible`: the key is not inside of it. */
 type Answer = 'done' | 'changed' | 'impossible'
-const ANSWERS: readonly Answer[] = ['done', 'changed', 'impossible']
+
+const SPLIT = defineStep({
+  name: 'split',
+  // `version` is the range's epoch version. `key` becomes the first key of the right half.
+  request: v.object({ rangeId: schema.rangeId, version: schema.id, key: v.string(), rightId: schema.rangeId }),
+  outcomes: ['done', 'changed', 'impossible'],
+  rangeOf: ({ rangeId }) => rangeId,
+})
+
+const MIDDLE_KEY = defineCall({ name: 'middle', request: schema.id, reply: v.nullish(v.string()), timeoutMs: 10_000 })
 
 export class RangeSplitting {
   readonly #parts: RangeSplittingParts
@@ -39,6 +44,11 @@ export class RangeSplitting {
 
   constructor(parts: RangeSplittingParts) {
     this.#parts = parts
+    parts.leaders.handle(SPLIT, (leader, goal) => this.#step(leader, goal))
+    parts.calls.handle(MIDDLE_KEY, (rangeId) => {
+      const replica = parts.replicas.replica(rangeId)
+      return replica?.core.role === 'leader' ? parts.state.middleKey(replica.descriptor) : null
+    })
   }
 
   /**
@@ -46,10 +56,8 @@ export class RangeSplitting {
    * inside of it, with `UNAVAILABLE` when it is not done after `timeoutMs`: it may be all the same, and may be asked for again.
    */
   async split(goal: SplitGoal, timeoutMs: number): Promise<void> {
-    const { rangeId, version, key, rightId } = goal
-    const body = [rangeId, version, key, rightId]
-    const here = (): Promise<Answer | Undecided> => this.#step(goal)
-    const answer = await this.#parts.calls.ask({ rangeId, method: 'split', body, answers: ANSWERS, here }, timeoutMs)
+    const { rangeId, version, rightId } = goal
+    const answer = await this.#parts.leaders.run(SPLIT, goal, timeoutMs)
     if (answer === 'impossible') {
       throw new CordilleraError('BAD_REQUEST', {
         detail: `the key is outside range ${rangeId}, or already its first key`,
@@ -61,28 +69,18 @@ export class RangeSplitting {
     })
   }
 
-  /** Another node asks. Throws `BAD_REQUEST`. */
-  async onAsked(body: unknown): Promise<Answer | Undecided> {
-    const [rangeId, version, key, rightId] = Array.isArray(body) && body.length === 4 ? body : []
-    if (![rangeId, version, rightId].every((id) => Number.isSafeInteger(id) && id > 0) || typeof key !== 'string') {
-      throw new CordilleraError('BAD_REQUEST', { detail: 'a split names a range, its version, a key and an id' })
+  /** A key that splits the range's bytes about in half, if its leader can name one. */
+  async middleKey(rangeId: RangeId): Promise<Key | undefined> {
+    const { calls, finder } = this.#parts
+    for (const node of finder.nodesOf(rangeId)) {
+      const key = await calls.tryAsk(node, MIDDLE_KEY, rangeId)
+      if (typeof key === 'string') return key
     }
-    return this.#step({ rangeId, version, key, rightId })
+    return undefined
   }
 
-  /** A key that leaves about as many bytes on either side; null where there is none, or the range is not led here. */
-  async onMiddleAsked(rangeId: unknown): Promise<Key | null> {
-    const { replicas, state } = this.#parts
-    const replica = replicas.replica(Number(rangeId))
-    if (replica?.core.role !== 'leader') return null
-    return (await state.middleKey(replica.descriptor)) ?? null
-  }
-
-  async #step(goal: SplitGoal): Promise<Answer | Undecided> {
-    const replica = this.#parts.replicas.replica(goal.rangeId)
-    // A leader knows its range only once it has applied what its predecessors left.
-    if (replica?.core.role !== 'leader') return 'not-leader'
-    if (!replica.isUsable || this.#splitting.has(goal.rangeId)) return 'running'
+  async #step(replica: Replica, goal: SplitGoal): Promise<Answer | Undecided> {
+    if (this.#splitting.has(goal.rangeId)) return 'running'
     const refusal = refusalOf(replica, goal)
     if (refusal !== undefined) {
       // A deposed leader may know of less.
@@ -98,7 +96,7 @@ export class RangeSplitting {
 
   async #propose(replica: Replica, goal: SplitGoal): Promise<Answer | Undecided> {
     const { replicas: places, epoch } = replica.descriptor
-    const first = await this.#parts.allocateReplicaIds(places.length)
+    const first = await this.#parts.replicaIds.allocate(places.length)
     if (refusalOf(replica, goal) !== undefined) return 'running'
     const replicaIds = places.map((_, i) => first + i)
     const command: SplitCommand = { kind: 'split', epoch, key: goal.key, rangeId: goal.rightId, replicaIds }

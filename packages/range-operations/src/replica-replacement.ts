@@ -1,6 +1,9 @@
-import { CordilleraError, type Logger, type RangeId, type ReplicaId } from '@cordillera/base'
+import { CordilleraError, type Logger, type NodeId, type RangeId, type ReplicaId } from '@cordillera/base'
 import type { Replica, Replicas } from '@cordillera/replicas'
-import type { LeaderCalls, Undecided } from './leader-calls.js'
+import type { IdAllocator } from '@cordillera/router'
+import { schema } from '@cordillera/rpc'
+import * as v from 'valibot'
+import { defineStep, type LeaderCalls, type Undecided } from './leader-calls.js'
 import { decideReplacement, type ReplacementGoal, type ReplacementStep } from './replacement.js'
 
 /**
@@ -12,15 +15,20 @@ import { decideReplacement, type ReplacementGoal, type ReplacementStep } from '.
  */
 export interface ReplicaReplacementParts {
   readonly replicas: Replicas
-  readonly calls: LeaderCalls
+  readonly leaders: LeaderCalls
   readonly logger: Logger
-  /** The first of so many ids in a row that no replica ever had. */
-  allocateReplicaIds(count: number): Promise<ReplicaId>
+  readonly replicaIds: Pick<IdAllocator, 'allocate'>
 }
 
 /** `impossible`: another voter of the range is there. */
 type Answer = 'done' | 'impossible'
-const ANSWERS: readonly Answer[] = ['done', 'impossible']
+
+const REPLACE = defineStep({
+  name: 'replace',
+  request: v.object({ rangeId: schema.rangeId, replicaId: schema.replicaId, nodeId: schema.nodeId }),
+  outcomes: ['done', 'impossible'],
+  rangeOf: ({ rangeId }) => rangeId,
+})
 
 /** A successor that lacks no more than this is swapped in. */
 const LAG_ENTRIES_MAX = 1_024
@@ -32,34 +40,21 @@ export class ReplicaReplacement {
 
   constructor(parts: ReplicaReplacementParts) {
     this.#parts = parts
+    parts.leaders.handle(REPLACE, (leader, goal) => this.#step(leader, goal))
   }
 
   /**
    * Resolves when the range does not have the replica any more. Rejects with `CONFLICT` when another voter of the range is on
    * the node, and with `UNAVAILABLE` when it is not done after `timeoutMs`: it may go on all the same.
    */
-  async replace(rangeId: RangeId, goal: ReplacementGoal, timeoutMs: number): Promise<void> {
-    const body = [rangeId, goal.replicaId, goal.nodeId]
-    const here = (): Promise<Answer | Undecided> => this.#step(rangeId, goal)
-    const answer = await this.#parts.calls.ask({ rangeId, method: 'replace', body, answers: ANSWERS, here }, timeoutMs)
+  async replace(rangeId: RangeId, replicaId: ReplicaId, nodeId: NodeId, timeoutMs: number): Promise<void> {
+    const answer = await this.#parts.leaders.run(REPLACE, { rangeId, replicaId, nodeId }, timeoutMs)
     if (answer === 'done') return
-    throw new CordilleraError('CONFLICT', { detail: `node ${goal.nodeId} already has a voter of range ${rangeId}` })
+    throw new CordilleraError('CONFLICT', { detail: `node ${nodeId} already has a voter of range ${rangeId}` })
   }
 
-  /** Moves one step further, if the range is led here. Throws `BAD_REQUEST`. */
-  async onAsked(body: unknown): Promise<Answer | Undecided> {
-    if (!Array.isArray(body) || body.length !== 3 || !body.every((id) => Number.isSafeInteger(id) && id > 0)) {
-      throw new CordilleraError('BAD_REQUEST', { detail: 'a replacement names a range, a replica and a node' })
-    }
-    const [rangeId, replicaId, nodeId] = body as [number, number, number]
-    return this.#step(rangeId, { replicaId, nodeId })
-  }
-
-  async #step(rangeId: RangeId, goal: ReplacementGoal): Promise<Answer | Undecided> {
-    const replica = this.#parts.replicas.replica(rangeId)
-    // A leader knows its range only once it has applied what its predecessors left.
-    if (replica?.core.role !== 'leader') return 'not-leader'
-    if (!replica.isUsable) return 'running'
+  async #step(replica: Replica, goal: ReplacementGoal): Promise<Answer | Undecided> {
+    const { rangeId } = replica.descriptor
     if (isHealthyHere(replica, goal)) return 'impossible'
     const step = decide(replica, goal)
     if (step.kind === 'done' || step.kind === 'impossible') {
@@ -85,7 +80,7 @@ export class ReplicaReplacement {
     if (this.#adding.has(rangeId)) return
     this.#adding.add(rangeId)
     try {
-      const replicaId = await this.#parts.allocateReplicaIds(1)
+      const replicaId = await this.#parts.replicaIds.allocate(1)
       // Meanwhile another leader may have been asked, and have added one: that is applied here, or this is refused.
       if (decide(replica, goal).kind !== 'add') return
       this.#propose(replica, 'replica-added', [{ kind: 'add-learner', replicaId, nodeId: goal.nodeId }])

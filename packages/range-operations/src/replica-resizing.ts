@@ -1,7 +1,9 @@
 import { CordilleraError, type Logger, type NodeId, type RangeId, type ReplicaId } from '@cordillera/base'
 import type { Replica, Replicas } from '@cordillera/replicas'
-import type { PeerLinks } from '@cordillera/rpc'
-import type { LeaderCalls, Undecided } from './leader-calls.js'
+import type { IdAllocator } from '@cordillera/router'
+import { type Calls, schema } from '@cordillera/rpc'
+import * as v from 'valibot'
+import { defineStep, type LeaderCalls, type Undecided } from './leader-calls.js'
 import { isCaughtUp } from './replica-replacement.js'
 import { decideAddition, decideRemoval, type ResizingStep } from './resizing.js'
 
@@ -12,17 +14,21 @@ import { decideAddition, decideRemoval, type ResizingStep } from './resizing.js'
 export interface ReplicaResizingParts {
   readonly nodeId: NodeId
   readonly replicas: Replicas
-  readonly links: Pick<PeerLinks, 'isUp'>
-  readonly calls: LeaderCalls
+  readonly calls: Calls
+  readonly leaders: LeaderCalls
   readonly logger: Logger
-  allocateReplicaIds(count: number): Promise<ReplicaId>
+  readonly replicaIds: Pick<IdAllocator, 'allocate'>
 }
 
 type Answer = 'done' | 'impossible' | 'unsafe'
-const ANSWERS: readonly Answer[] = ['done', 'impossible', 'unsafe']
 
-export const RESIZING_METHODS = ['add-replica', 'remove-replica', 'transfer'] as const
-export type ResizingMethod = (typeof RESIZING_METHODS)[number]
+const outcomes: readonly Answer[] = ['done', 'impossible', 'unsafe']
+const rangeOf = ({ rangeId }: { readonly rangeId: RangeId }): RangeId => rangeId
+const rangeAndNode = v.object({ rangeId: schema.rangeId, nodeId: schema.nodeId })
+const removal = v.object({ rangeId: schema.rangeId, replicaId: schema.replicaId, votersLeft: schema.id })
+const ADD = defineStep({ name: 'add-replica', request: rangeAndNode, outcomes, rangeOf })
+const REMOVE = defineStep({ name: 'remove-replica', request: removal, outcomes, rangeOf })
+const TRANSFER = defineStep({ name: 'transfer', request: rangeAndNode, outcomes, rangeOf })
 
 export class ReplicaResizing {
   readonly #parts: ReplicaResizingParts
@@ -31,11 +37,25 @@ export class ReplicaResizing {
 
   constructor(parts: ReplicaResizingParts) {
     this.#parts = parts
+    const { leaders, calls } = parts
+    leaders.handle(ADD, async (leader, { nodeId }) => {
+      const decide = () => decideAddition(leader.descriptor, nodeId, (peer) => isCaughtUp(leader, peer))
+      if (decide().kind !== 'add') return this.#step(leader, decide)
+      await this.#add(leader, nodeId, decide)
+      return 'running'
+    })
+    leaders.handle(REMOVE, (leader, { replicaId, votersLeft }) => {
+      const canReach = (node: NodeId) => calls.canReach(node)
+      return this.#step(leader, () =>
+        decideRemoval(leader.descriptor, replicaId, leader.replicaId, votersLeft, canReach),
+      )
+    })
+    leaders.handle(TRANSFER, (leader, { nodeId }) => this.#handOver(leader, nodeId))
   }
 
   /** Resolves when the range has a voter on the node. Rejects with `UNAVAILABLE` when it has not after `timeoutMs`. */
   async add(rangeId: RangeId, nodeId: NodeId, timeoutMs: number): Promise<void> {
-    await this.#ask('add-replica', rangeId, nodeId, timeoutMs)
+    await this.#parts.leaders.run(ADD, { rangeId, nodeId }, timeoutMs)
   }
 
   /**
@@ -43,7 +63,7 @@ export class ReplicaResizing {
    * of it, or could decide on nothing because they cannot be reached; as {@link add}.
    */
   async remove(rangeId: RangeId, replicaId: ReplicaId, votersLeft: number, timeoutMs: number): Promise<void> {
-    const answer = await this.#ask('remove-replica', rangeId, replicaId, timeoutMs, votersLeft)
+    const answer = await this.#parts.leaders.run(REMOVE, { rangeId, replicaId, votersLeft }, timeoutMs)
     if (answer === 'unsafe') {
       const detail = `without replica ${replicaId}, range ${rangeId} would have no reachable majority; bring its nodes back, or add a replica first`
       throw new CordilleraError('CONFLICT', { detail })
@@ -56,46 +76,21 @@ export class ReplicaResizing {
 
   /** Resolves when the range is led on the node. Rejects with `CONFLICT` when it has no voter there; as {@link add}. */
   async transfer(rangeId: RangeId, nodeId: NodeId, timeoutMs: number): Promise<void> {
-    const answer = await this.#ask('transfer', rangeId, nodeId, timeoutMs)
+    const answer = await this.#parts.leaders.run(TRANSFER, { rangeId, nodeId }, timeoutMs)
     if (answer === 'impossible') {
       throw new CordilleraError('CONFLICT', { detail: `range ${rangeId} has no voter on node ${nodeId}` })
     }
   }
 
-  /** Another node asks. Throws `BAD_REQUEST`. */
-  async onAsked(method: ResizingMethod, body: unknown): Promise<Answer | Undecided> {
-    const counts = Array.isArray(body) && body.length === 3 ? (body as unknown[]) : []
-    if (counts.length === 0 || !counts.every((count) => Number.isSafeInteger(count) && (count as number) > 0)) {
-      throw new CordilleraError('BAD_REQUEST', { detail: 'a range, and a node or a replica, are named by their ids' })
-    }
-    const [rangeId, id, votersLeft] = counts as [number, number, number]
-    return this.#step(method, rangeId, id, votersLeft)
-  }
-
-  #ask(method: ResizingMethod, rangeId: RangeId, id: number, timeoutMs: number, votersLeft = 1): Promise<Answer> {
-    const question = { rangeId, method, body: [rangeId, id, votersLeft], answers: ANSWERS }
-    return this.#parts.calls.ask({ ...question, here: () => this.#step(method, rangeId, id, votersLeft) }, timeoutMs)
-  }
-
-  async #step(method: ResizingMethod, rangeId: RangeId, id: number, votersLeft: number): Promise<Answer | Undecided> {
-    const { replicas, links, nodeId: self } = this.#parts
-    const replica = replicas.replica(rangeId)
-    if (replica?.core.role !== 'leader') return 'not-leader'
-    if (!replica.isUsable) return 'running'
-    if (method === 'transfer') return this.#handOver(replica, id)
-    const decide = (): ResizingStep => {
-      const { descriptor } = replica
-      return method === 'add-replica'
-        ? decideAddition(descriptor, id, (peer) => isCaughtUp(replica, peer))
-        : decideRemoval(descriptor, id, replica.replicaId, votersLeft, (node) => node === self || links.isUp(node))
-    }
+  async #step(replica: Replica, decide: () => ResizingStep): Promise<Answer | Undecided> {
+    const { replicas } = this.#parts
+    const { rangeId } = replica.descriptor
     const step = decide()
     if (step.kind === 'done' || step.kind === 'impossible' || step.kind === 'unsafe') {
       // A deposed leader may know of less.
       return (await replicas.confirm(rangeId)) && decide().kind === step.kind ? step.kind : 'running'
     }
-    if (step.kind === 'add') await this.#add(replica, id, decide)
-    else if (step.kind === 'change') this.#propose(replica, step.changes)
+    if (step.kind === 'change') this.#propose(replica, step.changes)
     else if (step.kind === 'hand-over') replicas.leaderships.move(replica, 'leaving')
     return 'running'
   }
@@ -105,7 +100,7 @@ export class ReplicaResizing {
     if (this.#adding.has(rangeId)) return
     this.#adding.add(rangeId)
     try {
-      const replicaId = await this.#parts.allocateReplicaIds(1)
+      const replicaId = await this.#parts.replicaIds.allocate(1)
       if (decide().kind === 'add') this.#propose(replica, [{ kind: 'add-learner', replicaId, nodeId }])
     } finally {
       this.#adding.delete(rangeId)

@@ -10,6 +10,7 @@ import {
 } from '@cordillera/replicas'
 import type { ReplicaState, StateStore } from '@cordillera/storage'
 import type { RangeFinder } from './range-finder.js'
+import type { ReplicaReplacement } from './replica-replacement.js'
 
 /**
  * Looks after the replicas of this node that take no part, or perhaps should not: those that were silenced, because their log
@@ -26,14 +27,15 @@ export interface ReplicaUpkeepParts {
   readonly state: StateStore
   readonly finder: RangeFinder
   readonly logger: Logger
-  /** Replaces a replica by one on the node; resolves when that is done. Rejects with a coded error when it is not (yet). */
-  replace(rangeId: RangeId, replicaId: ReplicaId, nodeId: NodeId): Promise<void>
+  readonly replacement: Pick<ReplicaReplacement, 'replace'>
 }
 
 /** Rounds without a leader after which a replica asks whether it is still in its range. */
 const LEADERLESS_ROUNDS = 3
 /** Where thousands have no leader, because a cluster starts, asking about all of them would keep them from having one. */
 const ASKED_MAX = 32
+/** How long to try a replacement before checking that it is still needed. */
+const REPLACE_MS = 30_000
 
 export class ReplicaUpkeep {
   readonly #parts: ReplicaUpkeepParts
@@ -182,10 +184,11 @@ export class ReplicaUpkeep {
   }
 
   #replace(rangeId: RangeId, replicaId: ReplicaId): void {
-    const { replace, nodeId, logger } = this.#parts
+    const { replacement, nodeId, logger } = this.#parts
     if (this.#replacing.has(replicaId)) return
     this.#replacing.add(replicaId)
-    replace(rangeId, replicaId, nodeId)
+    replacement
+      .replace(rangeId, replicaId, nodeId, REPLACE_MS)
       .then(() => logger.info('replica-replaced', { rangeId, replicaId }))
       .catch((error) => {
         logger.debug('replica-not-replaced', { rangeId, replicaId, detail: String(error) })

@@ -1,6 +1,7 @@
-import { CordilleraError, type Key, ManualClock, type NodeId } from '@cordillera/base'
+import { CLIENT_IDS_FROM, CordilleraError, type Key, ManualClock, type NodeId } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
+import { Calls } from '@cordillera/rpc'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { OwnSpans, StoredSpans } from './stored-spans.js'
 
@@ -27,14 +28,17 @@ beforeEach(() => {
   spans = new StoredSpans({
     clock,
     nodes: () => NODES,
-    ask: async (node, method, span) => {
-      if (down.includes(node)) throw new CordilleraError('UNAVAILABLE')
-      return stores.get(node)!.onAsked(method, span)
-    },
+    calls: new Calls(CLIENT_IDS_FROM, {
+      isUp: () => true,
+      ask: async (node, name, body) => {
+        if (down.includes(node)) throw new CordilleraError('UNAVAILABLE')
+        return stores.get(node)!.onAsk(CLIENT_IDS_FROM, name, body)
+      },
+    }),
   })
 })
 
-function storeOf(node: NodeId): OwnSpans {
+function storeOf(node: NodeId): Calls {
   const replicas = (): Replica[] =>
     RANGES.map((descriptor, i) => ({ descriptor, isUsable: leaders[i]!.includes(node) }) as Replica).reverse()
   const width = ({ start, end }: Span): number => end!.charCodeAt(0) - start.charCodeAt(0)
@@ -42,7 +46,9 @@ function storeOf(node: NodeId): OwnSpans {
     approximateBytes: async (span: Span) => node * width(span),
     compact: async ({ start, end }: Span) => void compacted.push(`${node} ${start}-${end}`),
   }
-  return new OwnSpans({ replicas: { replicas }, state })
+  const calls = new Calls(node, { isUp: () => false, ask: () => expect.unreachable() })
+  new OwnSpans({ calls, replicas: { replicas }, state })
+  return calls
 }
 
 function bytesOf(start: Key, end: Key, deadlineMs = 5_000): Promise<number> {
@@ -87,4 +93,12 @@ describe('to compact a span', () => {
     down = NODES
     await expect(spans.compact({ start: 'b', end: 'p' })).rejects.toMatchObject({ code: 'UNAVAILABLE' })
   })
+})
+
+it.each(['bytes', 'compact'])('"%s" refuses malformed spans, and system keys from a client', async (name) => {
+  const system = { start: '', end: 'b' }
+  await storeOf(1).onAsk(2, name, system)
+  for (const body of [system, { start: 'b', end: 'a' }, { start: 'a', end: null }, 'a', null]) {
+    await expect(storeOf(1).onAsk(CLIENT_IDS_FROM, name, body)).rejects.toMatchObject({ code: 'BAD_REQUEST' })
+  }
 })

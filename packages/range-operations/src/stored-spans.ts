@@ -1,18 +1,9 @@
-import { type Clock, CordilleraError, type Key, type NodeId } from '@cordillera/base'
-import { type Span, spansOverlap } from '@cordillera/ranges'
+import { type Clock, CordilleraError, isClientId, type Key, type NodeId } from '@cordillera/base'
+import { type Span, SYSTEM_SPAN, spansOverlap } from '@cordillera/ranges'
 import type { Replicas } from '@cordillera/replicas'
+import { type Calls, defineCall, schema } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
-
-/**
- * What spans of keys take on the disks of a cluster, and how they are compacted: nodes and clients alike ask every node that they
- * reach for its part.
- *
- * - `bytes`, `[start, end]` → of each range that the node leads, what of the span lies in it, and an estimate of what that takes;
- * - `compact`, `[start, end]` → compacts what of the span lies in the first range there, and says where the next one begins, or null:
- *   a store is never busy with it for longer than a range takes, and no longer than somebody asks.
- */
-export const SPAN_METHODS = ['bytes', 'compact'] as const
-export type SpanMethod = (typeof SPAN_METHODS)[number]
+import * as v from 'valibot'
 
 export interface KeySpan {
   /** Inclusive. */
@@ -24,17 +15,42 @@ export interface KeySpan {
 type MeasuredPart = readonly [start: Key, end: Key, bytes: number]
 
 export interface StoredSpansParts {
+  readonly calls: Calls
   readonly clock: Clock
   /** Those who may have something of it; who cannot be reached is left out. */
   nodes(): Iterable<NodeId>
-  ask(node: NodeId, method: SpanMethod, span: readonly [Key, Key], timeoutMs: number): Promise<unknown>
 }
 
-const MEASURE_MS = 5_000
-const PAUSE_MS = 50
-/** One range after the other, and others may have asked before. */
-const COMPACT_MS = 600_000
+const keySpan = v.pipe(
+  v.object({ start: v.string(), end: v.string() }),
+  v.check(({ start, end }) => start < end),
+)
 
+/** For each range that the node leads: its part of the span, and that part's estimated size. */
+const MEASURE = defineCall({
+  name: 'bytes',
+  request: keySpan,
+  reply: v.array(v.tuple([v.string(), v.string(), schema.amount])),
+  allowed: 'clients',
+  timeoutMs: 5_000,
+})
+
+/**
+ * Compacts the node's first range in the span, and replies with the start of its next one. A store
+ * therefore stops compacting soon after the caller stops asking.
+ */
+const COMPACT = defineCall({
+  name: 'compact',
+  request: keySpan,
+  reply: v.nullable(v.string()),
+  allowed: 'clients',
+  // Other compactions may be queued before this one.
+  timeoutMs: 600_000,
+})
+
+const PAUSE_MS = 50
+
+/** Measures and compacts key spans on every reachable node. Nodes and clients both use it. */
 export class StoredSpans {
   readonly #parts: StoredSpansParts
 
@@ -47,9 +63,9 @@ export class StoredSpans {
    * Rejects with `UNAVAILABLE` when the leaders of all of it did not answer by the deadline.
    */
   async approximateBytes({ start, end }: KeySpan, deadlineMs: number): Promise<number> {
-    const { clock, nodes, ask } = this.#parts
+    const { clock, nodes, calls } = this.#parts
     const measure = (node: NodeId): Promise<readonly MeasuredPart[]> =>
-      ask(node, 'bytes', [start, end], MEASURE_MS).then(readMeasured, () => [])
+      calls.ask(node, MEASURE, { start, end }).catch(() => [])
     for (;;) {
       const measured = await Promise.all(Array.from(nodes(), measure))
       const bytes = sumOf(measured.flat(), { start, end })
@@ -71,68 +87,57 @@ export class StoredSpans {
 
   async #compactOn(node: NodeId, { start, end }: KeySpan): Promise<void> {
     for (let from = start; from < end; ) {
-      const next = await this.#parts.ask(node, 'compact', [from, end], COMPACT_MS)
+      const next = await this.#parts.calls.ask(node, COMPACT, { start: from, end })
       from = typeof next === 'string' && next > from ? next : end
     }
   }
 }
 
-/** A node's answers about its own store. */
+export interface OwnSpansParts {
+  readonly calls: Calls
+  readonly replicas: Pick<Replicas, 'replicas'>
+  readonly state: Pick<StateStore, 'approximateBytes' | 'compact'>
+}
+
+/** Handles the calls of {@link StoredSpans} for this node's store. */
 export class OwnSpans {
-  readonly #replicas: Pick<Replicas, 'replicas'>
-  readonly #state: Pick<StateStore, 'approximateBytes' | 'compact'>
-  /** One at a time, whoever asks. */
+  readonly #parts: OwnSpansParts
+  /** Compactions run one at a time. */
   #compacting: Promise<unknown> = Promise.resolve()
 
-  constructor(parts: {
-    readonly replicas: Pick<Replicas, 'replicas'>
-    readonly state: Pick<StateStore, 'approximateBytes' | 'compact'>
-  }) {
-    this.#replicas = parts.replicas
-    this.#state = parts.state
-  }
-
-  /** Rejects with `BAD_REQUEST`, and as the state does. */
-  async onAsked(method: SpanMethod, body: unknown): Promise<unknown> {
-    const span = readSpan(body)
-    return method === 'bytes' ? this.#measure(span) : this.#compact(span)
+  constructor(parts: OwnSpansParts) {
+    this.#parts = parts
+    parts.calls.handle(MEASURE, (span, from) => this.#measure(authorize(span, from)))
+    parts.calls.handle(COMPACT, (span, from) => this.#compact(authorize(span, from)))
   }
 
   async #measure(span: KeySpan): Promise<MeasuredPart[]> {
     const measured: MeasuredPart[] = []
-    for (const replica of [...this.#replicas.replicas()]) {
+    for (const replica of [...this.#parts.replicas.replicas()]) {
       if (replica.isClosed || !replica.isUsable || !spansOverlap(span, replica.descriptor)) continue
       const part = within(span, replica.descriptor)
-      measured.push([part.start, part.end, await this.#state.approximateBytes(part)])
+      measured.push([part.start, part.end, await this.#parts.state.approximateBytes(part)])
     }
     return measured
   }
 
   async #compact(span: KeySpan): Promise<Key | null> {
-    const here = Array.from(this.#replicas.replicas(), ({ descriptor }) => descriptor)
+    const here = Array.from(this.#parts.replicas.replicas(), ({ descriptor }) => descriptor)
       .filter((descriptor) => spansOverlap(span, descriptor))
       .map((descriptor) => within(span, descriptor))
       .sort(byStart)
     const [first, second] = here
     if (first === undefined) return null
-    const compacted = this.#compacting.then(() => this.#state.compact(first))
+    const compacted = this.#compacting.then(() => this.#parts.state.compact(first))
     this.#compacting = compacted.catch(() => {})
     await compacted
     return second?.start ?? null
   }
 }
 
-/** Throws `BAD_REQUEST`. */
-export function readSpan(body: unknown): KeySpan {
-  const [start, end] = Array.isArray(body) ? (body as unknown[]) : []
-  if (typeof start === 'string' && typeof end === 'string' && start < end) return { start, end }
-  throw new CordilleraError('BAD_REQUEST', { detail: 'a span has a start, and an end above it' })
-}
-
-function readMeasured(answer: unknown): MeasuredPart[] {
-  const isPart = (part: unknown): part is MeasuredPart =>
-    Array.isArray(part) && typeof part[0] === 'string' && typeof part[1] === 'string' && part[2] >= 0
-  return Array.isArray(answer) ? answer.filter(isPart) : []
+function authorize(span: KeySpan, from: NodeId): KeySpan {
+  if (!isClientId(from) || span.start >= SYSTEM_SPAN.end) return span
+  throw new CordilleraError('BAD_REQUEST', { detail: 'clients may not use the system range' })
 }
 
 /** Undefined: a part is missing. While a range changes its leader, or its borders, parts may be there twice: they count once. */

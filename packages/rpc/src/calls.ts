@@ -2,7 +2,7 @@ import { assert, CordilleraError, type ErrorCode, ignoreCoded, isClientId, type 
 import * as v from 'valibot'
 import type { PeerLinks } from './peer-links.js'
 
-type Immutable<T> = { readonly [K in keyof T]: Immutable<T[K]> }
+type Immutable<T> = T extends number | string ? T : { readonly [K in keyof T]: Immutable<T[K]> }
 
 /** The read-only type of the values that a schema produces. */
 export type Infer<Schema extends v.GenericSchema> = Immutable<v.InferOutput<Schema>>
@@ -66,7 +66,7 @@ export class Calls {
   /** Rejects like {@link PeerLinks.ask}, or with `CORRUPT` if the reply is malformed. */
   async ask<Request, Reply>(to: NodeId, call: Call<Request, Reply>, request: NoInfer<Request>): Promise<Reply> {
     if (to === this.self) return this.#lookUp(to, call.name).handler(request, to) as Reply
-    const body = call.encodeRequest ? call.encodeRequest(request) : request
+    const body = call.encodeRequest ? call.encodeRequest(request as Immutable<Request>) : request
     const reply = await this.#links.ask(to, call.name, body, call.timeoutMs ?? TIMEOUT_MS)
     return parse(call.reply, reply, 'CORRUPT', `reply to "${call.name}"`)
   }

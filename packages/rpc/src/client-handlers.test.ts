@@ -1,5 +1,7 @@
 import { ByteWriter, CLIENT_IDS_FROM, silentLogger } from '@cordillera/base'
 import { beforeEach, expect, it } from 'vitest'
+import type { ClientHandlers } from './client-handlers.js'
+import type { PeerHandlers } from './peer-handlers.js'
 import { PeerLinks } from './peer-links.js'
 import type { RangeReply } from './range-call.js'
 import { FRAME_HEAD_BYTES, RecordKind } from './record.js'
@@ -19,31 +21,34 @@ beforeEach(async () => {
   events = []
   const network = new MemoryNetwork(clock)
   transport = network.transport(CLIENT, 1)
+  const handlers: PeerHandlers = {
+    onRaft: () => events.push('raft'),
+    onRangeRequest: () => events.push('a request of a node'),
+    onSnapshot: () => events.push('snapshot'),
+    onAsk: async () => events.push('ask'),
+    onLinkUp: (node) => events.push(`up ${node}`),
+    onLinkDown: (node) => events.push(`down ${node}`),
+    onNodeGone: () => {},
+    onOutdated: () => events.push('outdated'),
+    onGuest: async (body) => body,
+    onFatal: (error) => events.push(error),
+  }
+  const clients: ClientHandlers = {
+    onRangeRequest: (from, _request, reply) => {
+      events.push(from === CLIENT ? 'a request of the client' : from)
+      reply(values)
+    },
+    onAsk: async (_from, method) => `${method} for a client`,
+  }
   const linksOf = (id: number, own = network.transport(id, 1)): PeerLinks =>
     new PeerLinks({
       ...{ transport: own, clock, logger: silentLogger, durableBatch: () => 0 },
-      handlers: {
-        onRaft: () => events.push('raft'),
-        onRangeRequest: () => events.push('a request of a node'),
-        onSnapshot: () => events.push('snapshot'),
-        onAsk: async () => events.push('ask'),
-        onLinkUp: (node) => events.push(`up ${node}`),
-        onLinkDown: (node) => events.push(`down ${node}`),
-        onNodeGone: () => {},
-        onOutdated: () => events.push('outdated'),
-        onGuest: async (body) => body,
-        onFatal: (error) => events.push(error),
-      },
-      clients: {
-        onRangeRequest: (from, _request, reply) => {
-          events.push(from === CLIENT ? 'a request of the client' : from)
-          reply(values)
-        },
-        onAsk: async (_from, method) => `${method} for a client`,
-      },
+      handlers,
     })
   client = linksOf(CLIENT, transport)
-  await Promise.all([client.start(), linksOf(1).start()])
+  const node = linksOf(1)
+  node.attach(handlers, clients)
+  await Promise.all([client.start(), node.start()])
   network.connect(1, CLIENT)
   clock.settle()
 })

@@ -38,8 +38,6 @@ export interface PeerLinksOptions {
   readonly clock: Clock
   readonly logger: Logger
   readonly handlers: PeerHandlers
-  /** Without them clients are spoken to as nobody: their connections are dropped. */
-  readonly clients?: ClientHandlers
   /** The number of the log's last durable batch, now; see `peer-lives`. */
   readonly durableBatch: () => number
   readonly limits?: Partial<PeerLinkLimits>
@@ -104,7 +102,6 @@ export class PeerLinks {
       onDirty: (link) => this.#onDirty(link),
       onBroken: (link, reason) => this.#onBroken(link, reason),
     }
-    this.#clientHost = options.clients && clientLinkHost(this.#host, options.clients)
     const events = {
       onUp: (peer: NodeId, incarnation: Incarnation) => this.#onUp(peer, incarnation),
       onDown: (peer: NodeId) => this.#onDown(peer),

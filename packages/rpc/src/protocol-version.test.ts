@@ -40,6 +40,8 @@ const hashes: Readonly<Record<number, string>> = {
   15: '690ac95679ddef1c6d4eb97e382dc5c0',
   // Offers of snapshots say how large the range is.
   16: '85ff3850cf3186cd3af0aefa240b85a6',
+  // Only the bodies of calls changed.
+  17: '85ff3850cf3186cd3af0aefa240b85a6',
 }
 
 const to = { from: 1, to: 300, term: 70_000 }

@@ -73,8 +73,7 @@ describe('a decommission of who was decommissioned', () => {
       return (await placement().awaitOperator(operatorId, 60_000)).state
     }
     expect(await cluster.settle(decommission(), 61_000)).toBe('done')
-    const isGone = () =>
-      cluster.machines.some(({ node }) => node?.placement.driver.decommissioned().includes(nodeId) === true)
+    const isGone = () => cluster.machines.some(({ node }) => node?.driver.decommissioned().includes(nodeId) === true)
     let [state, wasThere] = ['', !isGone()]
     decommission().then((end) => {
       state = end

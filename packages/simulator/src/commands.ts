@@ -58,10 +58,10 @@ export class Commands {
     let attempt: number | undefined
     let attempts = 0
     this.#attempt(ofRange(leftId), async (node) => {
-      attempt ??= await node.upkeep.allocateMergeAttempt()
+      attempt ??= await node.operations.mergeAttempts.allocate()
       const goal = { leftId, rightId, key, attempt }
-      if (gives === 0 || ++attempts <= attemptsMax) return node.upkeep.merge(goal, ATTEMPT_MS)
-      if (gives === 1) await node.upkeep.abortMerge(goal, ATTEMPT_MS)
+      if (gives === 0 || ++attempts <= attemptsMax) return node.operations.merging.merge(goal, ATTEMPT_MS)
+      if (gives === 1) await node.operations.merging.abort(goal, ATTEMPT_MS)
     })
     return `range ${leftId} with ${rightId}`
   }
@@ -80,7 +80,7 @@ export class Commands {
     const { clock } = this.#cluster
     const untilMs = clock.now() + MOVE_MS_MAX
     this.#attempt(ofRange(rangeId), async (node) => {
-      if (clock.now() < untilMs) await node.upkeep.replace(rangeId, replicaId, nodeId, ATTEMPT_MS)
+      if (clock.now() < untilMs) await node.operations.replacement.replace(rangeId, replicaId, nodeId, ATTEMPT_MS)
     })
     return `replica ${replicaId} of range ${rangeId} to node ${nodeId}`
   }
@@ -89,7 +89,7 @@ export class Commands {
     const voters = replicas.filter(({ type }) => type === 'voter')
     if (voters.length < 2) return undefined
     const { nodeId } = oneOf(random, voters)
-    this.#attempt(ofRange(rangeId), (node) => node.upkeep.transferLeader(rangeId, nodeId, ATTEMPT_MS))
+    this.#attempt(ofRange(rangeId), (node) => node.operations.resizing.transfer(rangeId, nodeId, ATTEMPT_MS))
     return `leadership of range ${rangeId} to node ${nodeId}`
   }
 
@@ -101,8 +101,8 @@ export class Commands {
     const key = keyspacePrefix('default') + hexFraction(random.below(1_000) / 1_000)
     let rightId: RangeId | undefined
     this.#attempt(ofRange(rangeId), async (node) => {
-      rightId ??= await node.upkeep.allocateRangeId()
-      await node.upkeep.split({ rangeId, version: epoch.version, key, rightId }, ATTEMPT_MS)
+      rightId ??= await node.operations.rangeIds.allocate()
+      await node.operations.splitting.split({ rangeId, version: epoch.version, key, rightId }, ATTEMPT_MS)
     })
     return `range ${rangeId} at ${key}`
   }

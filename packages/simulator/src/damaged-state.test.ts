@@ -65,7 +65,7 @@ test.each(kinds)('a node with a %s has its replicas replaced', async (kind, seed
   expect(machine.replicas.filter(({ replicaId }) => former.includes(replicaId))).toEqual([])
   // No other node has them now.
   for (const { descriptor } of machine.replicas) {
-    await cluster.settle(cluster.nodes()[0]!.upkeep.transferLeader(descriptor.rangeId, nodeId, 10_000), 20_000)
+    await cluster.settle(cluster.nodes()[0]!.operations.resizing.transfer(descriptor.rangeId, nodeId, 10_000), 20_000)
   }
   await expectValues(cluster)
 })

@@ -103,8 +103,7 @@ test('a new placement driver goes on within ten seconds where many ranges that i
 })
 
 function driverOf({ machines }: SimulatedCluster) {
-  return machines.find(({ node, replicas }) => node !== undefined && replicas.some(isSystemLeader))?.node?.placement
-    .driver
+  return machines.find(({ node, replicas }) => node !== undefined && replicas.some(isSystemLeader))?.node?.driver
 }
 
 /** What placement says of the range, at once, wherever it is; undefined: nothing yet. */

@@ -34,7 +34,7 @@ export async function embedNode(start: (clock: SystemClock) => Promise<RunningNo
   void node.failed.then(onError)
   return {
     node,
-    spans: node.upkeep.spans,
+    spans: node.operations.spans,
     clock,
     window: new OperationWindow({ ...WINDOW_LIMITS, onBusy: () => keepAlive.ref(), onIdle: () => keepAlive.unref() }),
     failure: () => failure,

@@ -1,8 +1,10 @@
 import { CLIENT_IDS_FROM, CordilleraError, ManualClock, type Version } from '@cordillera/base'
 import { type Descriptor, type Session, type TransactionStep, WriteBlockBuilder } from '@cordillera/ranges'
 import type { RangeReply, RangeRequest, TimestampsRequest } from '@cordillera/rpc'
+import { Calls } from '@cordillera/rpc'
+import * as v from 'valibot'
 import { beforeEach, describe, expect, it } from 'vitest'
-import { readRanges } from './client-messages.js'
+import { RANGES } from './client-messages.js'
 import { ClientRequests } from './client-requests.js'
 
 const CLIENT = CLIENT_IDS_FROM + 1
@@ -44,7 +46,7 @@ beforeEach(() => {
       },
       close: () => held.pop(),
     },
-    spans: { onAsked: async (method, body) => [method, body] },
+    calls: new Calls(1, { isUp: () => false, ask: () => expect.unreachable() }),
     places: () => [{ nodeId: 1, incarnation: 1, peerAddress: 'a:1' }],
   })
 })
@@ -137,23 +139,14 @@ describe('a client', () => {
     expect(executed).toEqual([])
   })
 
-  it('may have keyspaces measured and compacted, and nothing else', async () => {
-    for (const method of ['bytes', 'compact']) {
-      expect(await requests.onAsk(CLIENT, method, ['a', 'b'])).toEqual([method, ['a', 'b']])
-      for (const body of [['', 'b'], ['b', 'a'], ['a', null], 'a', null]) {
-        await expect(requests.onAsk(CLIENT, method, body)).rejects.toMatchObject({ code: 'BAD_REQUEST' })
-      }
-    }
-  })
-
   it('learns ranges from a key on, nodes, and a time to begin at; nothing else', async () => {
-    const ranges = readRanges(await requests.onAsk(CLIENT, 'ranges', 'c'))
+    const ranges = v.parse(RANGES.reply, await requests.onAsk(CLIENT, 'ranges', 'c'))
     expect(ranges.map(({ descriptor, leader }) => [descriptor.rangeId, leader])).toEqual([
       [2, 3],
       [3, 0],
     ])
     expect(await requests.onAsk(CLIENT, 'timestamp', null)).toBe(NEWEST)
-    expect(await requests.onAsk(CLIENT, 'places', null)).toHaveLength(1)
+    expect(await requests.onAsk(CLIENT, 'addresses', null)).toHaveLength(1)
     await expect(requests.onAsk(CLIENT, 'ranges', 7)).rejects.toMatchObject({ code: 'BAD_REQUEST' })
     await expect(requests.onAsk(CLIENT, 'driver', null)).rejects.toMatchObject({ code: 'NOT_FOUND' })
   })

@@ -1,5 +1,4 @@
 import { type Clock, CordilleraError, isClientId, type NodeId, type Version } from '@cordillera/base'
-import { type OwnSpans, readSpan } from '@cordillera/range-operations'
 import {
   checkWriteBlock,
   keysOfStep,
@@ -10,10 +9,10 @@ import {
 } from '@cordillera/ranges'
 import type { Replicas } from '@cordillera/replicas'
 import { defaultRouterLimits, type Router } from '@cordillera/router'
-import type { ClientHandlers, RangeReply, RangeRequest, TimestampsRequest, WriteRequest } from '@cordillera/rpc'
+import type { Calls, ClientHandlers, RangeReply, RangeRequest, TimestampsRequest, WriteRequest } from '@cordillera/rpc'
 import type { Snapshots } from '@cordillera/timestamps'
 import type { NodeAt } from '../joining/join-messages.js'
-import { encodeRanges, type LedRange, RANGES_MAX, readKey } from './client-messages.js'
+import { ADDRESSES, type LedRange, NEW_TIMESTAMP, RANGES, RANGES_MAX } from './client-messages.js'
 
 /**
  * Serves clients that speak to this node themselves, as if it asked its own replicas for them, and holds them to what a client may
@@ -31,7 +30,7 @@ export interface ClientRequestsParts {
   readonly replicas: Pick<Replicas, 'execute'>
   readonly router: Pick<Router, 'descriptors' | 'leaderOf'>
   readonly snapshots: Pick<Snapshots, 'open' | 'close'>
-  readonly spans: Pick<OwnSpans, 'onAsked'>
+  readonly calls: Calls
   readonly clock: Clock
   places(): readonly NodeAt[]
 }
@@ -45,15 +44,20 @@ const OPERATIONS_MAX = defaultRouterLimits.requestOperationsMax
 /** Of a page. */
 const SCAN_BYTES_MAX = 16 * 1024 * 1024
 const TIMESTAMP_MS = 5_000
-const NOT_FOR_CLIENTS = 'clients may not use the system range'
 const EXPIRED: RangeReply = { kind: 'refused', reason: 'snapshot-expired', leader: 0, descriptors: [] }
 const NOT_READY: RangeReply = { ...EXPIRED, reason: 'not-ready' }
 
 export class ClientRequests implements ClientHandlers {
+  readonly onAsk: Calls['onAsk']
   readonly #parts: ClientRequestsParts
 
   constructor(parts: ClientRequestsParts) {
     this.#parts = parts
+    const { calls, places } = parts
+    this.onAsk = calls.onAsk
+    calls.handle(NEW_TIMESTAMP, () => this.#newTimestamp())
+    calls.handle(ADDRESSES, places)
+    calls.handle(RANGES, (key) => this.#rangesFrom(key))
   }
 
   onRangeRequest(client: NodeId, request: RangeRequest, reply: Reply): void {
@@ -62,7 +66,7 @@ export class ClientRequests implements ClientHandlers {
       replicas.execute(inNameOf(client, request), reply)
       return
     }
-    if (request.rangeId === SYSTEM_RANGE_ID) throw refused(NOT_FOR_CLIENTS)
+    if (request.rangeId === SYSTEM_RANGE_ID) throw refused('clients may not use the system range')
     if (request.kind === 'index') throw refused('followers ask for indexes')
     if (request.kind === 'read' && request.keys.length > OPERATIONS_MAX) throw refused('a read of too many keys')
     if (request.kind === 'scan' && request.bytesMax > SCAN_BYTES_MAX) throw refused('a page that is too large')
@@ -71,26 +75,6 @@ export class ClientRequests implements ClientHandlers {
       replicas.execute(request, reply)
     } else if (request.at === 0) replicas.execute(request, reply)
     else this.#atSnapshot(request.at, reply, (done) => replicas.execute(request, done))
-  }
-
-  async onAsk(client: NodeId, method: string, body: unknown): Promise<unknown> {
-    switch (method) {
-      case 'timestamp':
-        return this.#newTimestamp()
-      case 'places':
-        return this.#parts.places()
-      case 'ranges':
-        return encodeRanges(this.#rangesFrom(readKey(body)))
-      case 'bytes':
-      case 'compact':
-        if (readSpan(body).start < SYSTEM_SPAN.end)
-          throw new CordilleraError('BAD_REQUEST', { detail: NOT_FOR_CLIENTS })
-        return this.#parts.spans.onAsked(method, body)
-      default:
-        throw new CordilleraError('NOT_FOUND', {
-          detail: `client ${client} asked for "${method}", which is unknown here`,
-        })
-    }
   }
 
   /** The snapshot is open here for as long as it is read: what this node does not know yet, the oracle does. */

@@ -1,7 +1,7 @@
 import { type Clock, CordilleraError, type Logger, type NodeId, type Timer } from '@cordillera/base'
-import type { PeerLinks, Transport } from '@cordillera/rpc'
+import type { Calls, PeerLinks, Transport } from '@cordillera/rpc'
 import type { NodeAt } from '../joining/join-messages.js'
-import { decodeWelcome, greeting, readPlaces, type Welcome } from './client-messages.js'
+import { ADDRESSES, decodeWelcome, GREETING, type Welcome } from './client-messages.js'
 
 /**
  * Where the nodes of a cluster listen, as a client knows it: first from whoever answers at the addresses that it was given, then from
@@ -12,7 +12,8 @@ export interface ClusterAddressesParts {
   /** `host:port`, as they were given; one at least. */
   readonly addresses: readonly string[]
   readonly transport: Pick<Transport, 'ask'>
-  readonly links: Pick<PeerLinks, 'ask' | 'isUp' | 'setPeers'>
+  readonly calls: Calls
+  readonly links: Pick<PeerLinks, 'isUp' | 'setPeers'>
   readonly clock: Clock
   readonly logger: Logger
 }
@@ -83,7 +84,7 @@ export class ClusterAddresses {
     const { addresses, transport } = this.#parts
     const known = new Set([...addresses, ...this.#members.map(({ peerAddress }) => peerAddress)])
     const asked = Array.from(known, async (address) => {
-      const welcome = decodeWelcome(await transport.ask(address, greeting(), GREETING_MS))
+      const welcome = decodeWelcome(await transport.ask(address, GREETING, GREETING_MS))
       if (this.#clusterId !== '' && welcome.clusterId !== this.#clusterId) {
         throw new CordilleraError('UNAVAILABLE', { detail: `${address} now belongs to another cluster` })
       }
@@ -126,7 +127,7 @@ export class ClusterAddresses {
       const error = await this.#greet()
       if (error !== undefined) throw error
     } else {
-      const members = readPlaces(await this.#parts.links.ask(node, 'places', null, GREETING_MS))
+      const members = await this.#parts.calls.ask(node, ADDRESSES, null)
       this.#hear({ clusterId: this.#clusterId, members })
     }
     this.dial()

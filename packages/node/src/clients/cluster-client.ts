@@ -11,9 +11,17 @@ import {
 } from '@cordillera/base'
 import { StoredSpans } from '@cordillera/range-operations'
 import { Router } from '@cordillera/router'
-import { type PeerHandlers, PeerLinks, RangeDirectory, type Transport } from '@cordillera/rpc'
+import {
+  type Call,
+  Calls,
+  type PeerHandlers,
+  PeerLinks,
+  RangeDirectory,
+  refusingHandlers,
+  type Transport,
+} from '@cordillera/rpc'
 import { type Snapshots, TimestampClient } from '@cordillera/timestamps'
-import { readRanges } from './client-messages.js'
+import { NEW_TIMESTAMP, RANGES } from './client-messages.js'
 import { ClusterAddresses } from './cluster-addresses.js'
 
 /**
@@ -33,7 +41,6 @@ export interface ClientPorts {
 
 /** Clients do not restart. Each one has a new id. */
 const INCARNATION = 1
-const ASK_MS = 2_000
 const RETRY_MS = 50
 /** How often ranges are asked for. */
 const RANGES_PAUSE_MS = 50
@@ -44,6 +51,7 @@ export class ClusterClient {
   readonly spans: StoredSpans
   readonly #ports: ClientPorts
   readonly #links: PeerLinks
+  readonly #calls: Calls
   readonly #addresses: ClusterAddresses
   readonly #timestamps: TimestampClient
   readonly #ranges: RangeDirectory
@@ -74,11 +82,10 @@ export class ClusterClient {
     this.#ports = ports
     this.#id = clientId(random)
     this.#links = new PeerLinks({ transport, clock, logger, durableBatch: () => 0, handlers: this.#handlers() })
-    this.#addresses = new ClusterAddresses({ addresses, transport, links: this.#links, clock, logger })
-    this.spans = new StoredSpans({
-      ...{ clock, nodes: () => this.#addresses.up() },
-      ask: (node, method, span, timeoutMs) => this.#links.ask(node, method, span, timeoutMs),
-    })
+    const calls = new Calls(this.#id, this.#links)
+    this.#calls = calls
+    this.#addresses = new ClusterAddresses({ addresses, transport, links: this.#links, calls, clock, logger })
+    this.spans = new StoredSpans({ calls, clock, nodes: () => this.#addresses.up() })
     this.#ranges = new RangeDirectory({
       rangeCall: {
         self: this.#id,
@@ -125,7 +132,7 @@ export class ClusterClient {
     let begunAt: Version
     for (;;) {
       try {
-        begunAt = await this.#askTimestamp()
+        begunAt = await this.#ask(NEW_TIMESTAMP, null)
         break
       } catch (error) {
         if (clock.now() >= deadlineMs || this.#isLeaving) throw error
@@ -158,13 +165,6 @@ export class ClusterClient {
     })
   }
 
-  /** A timestamp from the oracle. */
-  async #askTimestamp(): Promise<Version> {
-    const timestamp = (await this.#ask('timestamp', null)) as number
-    if (!Number.isSafeInteger(timestamp)) throw new CordilleraError('CORRUPT', { detail: 'a malformed timestamp' })
-    return timestamp
-  }
-
   #newRouter(latestSeen: Version): Router {
     const { clock, random, logger } = this.#ports
     const { snapshots } = this
@@ -188,7 +188,7 @@ export class ClusterClient {
 
   /** Of one node, each time another. */
   async #learnRanges(key: Key): Promise<void> {
-    const ranges = readRanges(await this.#ask('ranges', key))
+    const ranges = await this.#ask(RANGES, key)
     const { router } = this
     router.learn(ranges.map(({ descriptor }) => descriptor))
     for (const { descriptor, leader } of ranges) {
@@ -199,30 +199,20 @@ export class ClusterClient {
 
   // --- nodes ---
 
-  async #ask(method: string, body: unknown): Promise<unknown> {
+  async #ask<Request, Reply>(call: Call<Request, Reply>, request: Request): Promise<Reply> {
     const node = this.#addresses.nextUp()
     if (node === undefined) throw new CordilleraError('UNAVAILABLE', { detail: 'no node is connected' })
-    return this.#links.ask(node, method, body, ASK_MS)
+    return this.#calls.ask(node, call, request)
   }
 
   /** Nodes ask nothing of clients. */
   #handlers(): PeerHandlers {
-    const refuse = (): never => {
-      throw new CordilleraError('CORRUPT', { detail: 'a node mistakes this client for a node' })
-    }
     return {
-      onRaft: refuse,
-      onRangeRequest: refuse,
-      onSnapshot: refuse,
-      onAsk: async () => refuse(),
+      ...refusingHandlers,
       onLinkUp: (node: NodeId) => {
         this.#ports.logger.debug('node-connected', { node })
         this.#onUp()
       },
-      onLinkDown: () => {},
-      onNodeGone: () => {},
-      onOutdated: refuse,
-      onGuest: async () => refuse(),
       onFatal: (error) => this.#fail(error),
     }
   }

@@ -1,6 +1,7 @@
 import fc from 'fast-check'
+import * as v from 'valibot'
 import { describe, expect, it } from 'vitest'
-import { type FoundingDocument, foundingDocument, isFoundingDocument } from './founding-document.js'
+import { type FoundingDocument, foundingDocument, foundingDocumentSchema } from './founding-document.js'
 
 const nodesOf = (count: number) =>
   Array.from({ length: count }, (_, i) => ({ nodeId: i + 1, peerAddress: `n${i}:1`, httpAddress: '', locality: '' }))
@@ -72,7 +73,7 @@ const spoil: Record<string, (document: Loose) => void> = {
 
 describe('a founding document', () => {
   it('is one after it went through JSON, for any number of nodes and ranges', () => {
-    fc.assert(fc.property(documents, (document) => isFoundingDocument(copyOf(document))))
+    fc.assert(fc.property(documents, (document) => v.is(foundingDocumentSchema, copyOf(document))))
   })
 
   it.each(Object.entries(spoil))('is none with %s', (_what, change) => {
@@ -80,13 +81,13 @@ describe('a founding document', () => {
       fc.property(documents, (document) => {
         const spoiled = copyOf(document)
         change(spoiled)
-        expect(isFoundingDocument(spoiled)).toBe(false)
+        expect(v.is(foundingDocumentSchema, spoiled)).toBe(false)
       }),
       { numRuns: 20 },
     )
   })
 
   it('is nothing else', () => {
-    fc.assert(fc.property(fc.jsonValue(), (value) => !isFoundingDocument(value)))
+    fc.assert(fc.property(fc.jsonValue(), (value) => !v.is(foundingDocumentSchema, value)))
   })
 })

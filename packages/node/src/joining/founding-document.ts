@@ -8,7 +8,8 @@ import {
   SYSTEM_RANGE_ID,
   SYSTEM_SPAN,
 } from '@cordillera/ranges'
-import { isCount, isHex, isObject, isShortText } from '../json-shapes.js'
+import { type Infer, schema } from '@cordillera/rpc'
+import * as v from 'valibot'
 
 /**
  * What a cluster begins with, made once by the founder and the same on every founding node ever after.
@@ -24,12 +25,30 @@ export interface FoundingDocument {
   readonly descriptors: readonly Descriptor[]
 }
 
-export interface FoundingNode {
-  readonly nodeId: NodeId
-  readonly peerAddress: string
-  readonly httpAddress: string
-  readonly locality: string
-}
+export type FoundingNode = Infer<typeof foundingNodeSchema>
+
+/** A cluster id or a join token. */
+export const hex128 = v.pipe(v.string(), v.regex(/^[0-9a-f]{32}$/))
+
+export const SHORT_TEXT_CHARS_MAX = 1024
+export const shortText = v.pipe(v.string(), v.maxLength(SHORT_TEXT_CHARS_MAX))
+export const locationSchema = v.object({ peerAddress: shortText, httpAddress: shortText, locality: shortText })
+export const foundingNodeSchema = v.object({ nodeId: schema.nodeId, ...locationSchema.entries })
+
+const key = v.pipe(v.string(), v.maxLength(PREFIXED_KEY_BYTES_MAX), v.regex(/^[^\u0100-\uffff]*$/))
+const voter = v.object({ replicaId: schema.replicaId, nodeId: schema.nodeId, type: v.literal('voter') })
+const initialDescriptor = v.object({
+  rangeId: schema.rangeId,
+  start: key,
+  end: v.nullable(key),
+  epoch: v.object({ version: v.literal(1), confVersion: v.literal(1) }),
+  replicas: v.pipe(v.array(voter), v.nonEmpty()),
+})
+
+export const foundingDocumentSchema: v.GenericSchema<unknown, FoundingDocument> = v.pipe(
+  v.object({ clusterId: hex128, nodes: v.array(foundingNodeSchema), descriptors: v.array(initialDescriptor) }),
+  v.check((document) => coverKeySpace(document.descriptors) && hasValidReplicas(document)),
+)
 
 const REPLICAS = 3
 
@@ -59,57 +78,35 @@ function moreForSystem(nodeIds: readonly NodeId[], has: readonly NodeId[]): read
   return initialPlacement({ rangeIds: [SYSTEM_RANGE_ID], nodes, replicas: all - has.length }).get(SYSTEM_RANGE_ID)!
 }
 
-/** Whether parsed JSON is a founding document. */
-export function isFoundingDocument(value: unknown): value is FoundingDocument {
-  if (!isObject(value) || !isHex(value.clusterId)) return false
-  const { nodes, descriptors } = value
-  if (!Array.isArray(nodes) || nodes.length === 0 || !nodes.every(isFoundingNode)) return false
-  const nodeIds = new Set(nodes.map(({ nodeId }) => nodeId))
-  return nodeIds.size === nodes.length && areDescriptors(descriptors, nodeIds)
+export function isFoundingNode({ nodes }: FoundingDocument, nodeId: NodeId): boolean {
+  return nodes.some((node) => node.nodeId === nodeId)
 }
 
-export function isFoundingNode(value: unknown): value is FoundingNode {
-  if (!isObject(value) || !isCount(value.nodeId) || !isShortText(value.peerAddress)) return false
-  return isShortText(value.httpAddress) && isShortText(value.locality)
+function coverKeySpace(descriptors: readonly Descriptor[]): boolean {
+  if (descriptors[0]?.end !== SYSTEM_SPAN.end || descriptors.at(-1)?.end !== null) return false
+  return descriptors.every(({ rangeId, start, end }, i) => {
+    const previousEnd = i === 0 ? SYSTEM_SPAN.start : descriptors[i - 1]!.end
+    return rangeId === SYSTEM_RANGE_ID + i && start === previousEnd && (end === null || end > start)
+  })
 }
 
-function areDescriptors(values: unknown, nodeIds: ReadonlySet<NodeId>): values is Descriptor[] {
-  if (!Array.isArray(values)) return false
-  const seen = { replicaIds: new Set<unknown>(), nodeIds }
-  let start: string = SYSTEM_SPAN.start
-  for (const [i, value] of values.entries()) {
-    if (!isObject(value) || value.rangeId !== SYSTEM_RANGE_ID + i || value.start !== start) return false
-    if (!isFirstEpoch(value.epoch) || !areReplicas(value.replicas, seen)) return false
-    const { end } = value
-    if (end === null) return i > 0 && i === values.length - 1
-    if (!isKey(end) || end <= start || (i === 0 && end !== SYSTEM_SPAN.end)) return false
-    start = end
+function hasValidReplicas(document: FoundingDocument): boolean {
+  const areUnique = (ids: readonly number[]): boolean => new Set(ids).size === ids.length
+  const all = document.descriptors.flatMap(({ replicas }) => replicas)
+  return (
+    areUnique(document.nodes.map(({ nodeId }) => nodeId)) &&
+    areUnique(all.map(({ replicaId }) => replicaId)) &&
+    all.every(({ nodeId }) => isFoundingNode(document, nodeId)) &&
+    document.descriptors.every(({ replicas }) => areUnique(replicas.map(({ nodeId }) => nodeId)))
+  )
+}
+
+/** The lowest ids that the document leaves unused. */
+export function firstFreeIds({ nodes, descriptors }: FoundingDocument) {
+  const after = (ids: readonly number[]): number => 1 + Math.max(...ids)
+  return {
+    firstNodeId: after(nodes.map(({ nodeId }) => nodeId)),
+    firstRangeId: after(descriptors.map(({ rangeId }) => rangeId)),
+    firstReplicaId: after(descriptors.flatMap(({ replicas }) => replicas.map(({ replicaId }) => replicaId))),
   }
-  return false
-}
-
-function isFirstEpoch(value: unknown): boolean {
-  return isObject(value) && value.version === 1 && value.confVersion === 1
-}
-
-function areReplicas(
-  values: unknown,
-  seen: { readonly replicaIds: Set<unknown>; readonly nodeIds: ReadonlySet<unknown> },
-): boolean {
-  if (!Array.isArray(values) || values.length === 0) return false
-  const places = new Set<unknown>()
-  for (const value of values) {
-    if (!isObject(value) || !isCount(value.replicaId) || value.type !== 'voter') return false
-    if (seen.replicaIds.has(value.replicaId) || places.has(value.nodeId) || !seen.nodeIds.has(value.nodeId))
-      return false
-    seen.replicaIds.add(value.replicaId)
-    places.add(value.nodeId)
-  }
-  return true
-}
-
-function isKey(value: unknown): value is string {
-  if (typeof value !== 'string' || value.length > PREFIXED_KEY_BYTES_MAX) return false
-  for (let i = 0; i < value.length; i++) if (value.charCodeAt(i) > 0xff) return false
-  return true
 }

@@ -4,7 +4,7 @@ import { describe, expect, it } from 'vitest'
 import type { FoundingConfig, FoundingEvidence } from '../config.js'
 import { type FoundingMachine, FoundingWorld } from '../testing/founding-world.js'
 import type { Identity } from './identity.js'
-import { encodeQuestion } from './join-messages.js'
+import { encodeJoinMessage } from './join-messages.js'
 
 const init = (nodes: number, listenMs = 0, evidence: FoundingEvidence = 'none'): FoundingConfig => ({
   ...{ kind: 'init', nodes, ranges: 4, evidence, listenMs },
@@ -74,7 +74,7 @@ describe('founding', () => {
     const { founding } = machine.start(init(4))
     const asked = ['a', 'b'].map((digit) => {
       const at = { clusterId: undefined, peerAddress: `${digit}:1`, httpAddress: '', locality: '' }
-      return founding.onGuest(encodeQuestion({ token: digit.repeat(32), ...at }))
+      return founding.onGuest(encodeJoinMessage({ token: digit.repeat(32), ...at }))
     })
     await world.clock.run(Promise.all(asked))
     const identity = machine.identity()
@@ -166,7 +166,7 @@ describe('founding', () => {
     const ask = (peerAddress: string) => {
       const at = { peerAddress, httpAddress: '', locality: '' }
       const token = 'a'.repeat(32)
-      return world.clock.run(founder.founding.onGuest(encodeQuestion({ token, clusterId: undefined, ...at })))
+      return world.clock.run(founder.founding.onGuest(encodeJoinMessage({ token, clusterId: undefined, ...at })))
     }
     await ask('old:1')
     await ask('new:1')
@@ -180,7 +180,7 @@ describe('founding', () => {
     const founder = world.machines[0]!.start(init(4))
     const ask = (digit: string, peerAddress: string) => {
       const question = { token: digit.repeat(32), clusterId: undefined, peerAddress, httpAddress: '', locality: '' }
-      return world.clock.run(founder.founding.onGuest(encodeQuestion(question)))
+      return world.clock.run(founder.founding.onGuest(encodeJoinMessage(question)))
     }
     await ask('a', 'here:1')
     await ask('b', 'there:1')
@@ -511,7 +511,7 @@ describe('the wrong flag', () => {
       for (const stranger of strangers) stranger.start(join(founder!.address))
       const seek = (clusterId: string | undefined, seeks?: number) => {
         const question = { token: '0'.repeat(32), clusterId, ...(seeks && { seeks }), peerAddress: member!.address }
-        return process.founding.onGuest(encodeQuestion({ ...question, httpAddress: '', locality: '' }))
+        return process.founding.onGuest(encodeJoinMessage({ ...question, httpAddress: '', locality: '' }))
       }
       // A node that was told a wrong address looks for nobody in particular.
       await expect(world.clock.run(seek('b'.repeat(32)))).rejects.toMatchObject({ code: 'JOIN_REFUSED' })
@@ -537,7 +537,7 @@ describe('the wrong flag', () => {
     await world.until(() => process.founded !== undefined, 'it is founded')
     expect(world.clock.now()).toBeGreaterThanOrEqual(4_000)
     const question = { token: '0'.repeat(32), clusterId: 'a'.repeat(32), seeks: 1, peerAddress: 'member:1' }
-    const asked = process.founding.onGuest(encodeQuestion({ ...question, httpAddress: '', locality: '' }))
+    const asked = process.founding.onGuest(encodeJoinMessage({ ...question, httpAddress: '', locality: '' }))
     await expect(world.clock.run(asked)).rejects.toMatchObject({ code: 'JOIN_REFUSED' })
     await world.clock.run(process.founding.markReplicasCreated())
   })

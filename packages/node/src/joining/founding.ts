@@ -1,14 +1,13 @@
-import { assert, CordilleraError, type Incarnation, type NodeId, type Random } from '@cordillera/base'
+import { assert, CordilleraError, type Incarnation, type NodeId, type Random, sleep } from '@cordillera/base'
+import * as v from 'valibot'
 import type { NodeConfig, NodePorts } from '../config.js'
-import { isShortText, SHORT_TEXT_CHARS_MAX } from '../json-shapes.js'
-import { foundingDocument } from './founding-document.js'
-import type { FoundingDocument, FoundingIdentity, FoundingNode, Identity, Place, PreparedIdentity } from './identity.js'
+import { foundingDocument, locationSchema, SHORT_TEXT_CHARS_MAX } from './founding-document.js'
+import type { FoundingDocument, FoundingIdentity, FoundingNode, Identity, Place } from './identity.js'
 import { readIdentity, writeIdentity } from './identity.js'
 import {
   decodeAnswer,
   decodeQuestion,
-  encodeAnswer,
-  encodeQuestion,
+  encodeJoinMessage,
   type JoinAnswer,
   type JoinQuestion,
   type NodeAt,
@@ -122,7 +121,7 @@ export class Founding {
   async onGuest(body: Uint8Array): Promise<Uint8Array> {
     const question = decodeQuestion(body)
     const answer = await this.#inTurn(() => this.#answer(question))
-    return encodeAnswer(answer ?? (await this.#answerLater(question)))
+    return encodeJoinMessage(answer ?? (await this.#answerLater(question)))
   }
 
   #inTurn<T>(action: () => Promise<T>): Promise<T> {
@@ -152,7 +151,7 @@ export class Founding {
       const identity = this.#identity!
       if (identity.phase !== 'founding') return
       if (leftMs <= 0) this.#sayWaiting(this.#whyUnfounded(identity) ?? '')
-      await Promise.race([this.#founded, this.#pause(leftMs > 0 ? Math.min(leftMs, ASK_MS) : ASK_MS)])
+      await Promise.race([this.#founded, sleep(clock, leftMs > 0 ? Math.min(leftMs, ASK_MS) : ASK_MS)])
     }
   }
 
@@ -341,23 +340,19 @@ export class Founding {
       else unanswered.push(`${address} does not admit this node yet`)
     }
     this.#sayWaiting(unanswered.join('; '))
-    await this.#pause(ASK_MS)
+    await sleep(this.#ports.clock, ASK_MS)
   }
 
   /** The answer, or the reason why none came. */
   async #ask(address: string): Promise<JoinAnswer | string> {
     const { transport, logger } = this.#ports
     try {
-      return decodeAnswer(await transport.ask(address, encodeQuestion(this.#question()), ASK_TIMEOUT_MS))
+      return decodeAnswer(await transport.ask(address, encodeJoinMessage(this.#question()), ASK_TIMEOUT_MS))
     } catch (error) {
       if (error instanceof CordilleraError && error.code === 'JOIN_REFUSED') this.#onRefused(address, error)
       logger.debug('join-unanswered', { address, error: String(error) })
       return error instanceof Error ? error.message : String(error)
     }
-  }
-
-  #pause(ms: number): Promise<void> {
-    return new Promise((resolve) => this.#ports.clock.after(ms, resolve))
   }
 
   /** A node that has a document has a cluster, whatever another cluster at a mistaken address says. */
@@ -384,7 +379,7 @@ export class Founding {
       this.#ports.logger.info('cluster-joined', { clusterId: document.clusterId, nodeId, member: member.nodeId })
       await this.#write({ phase: 'founded', incarnation, nodeId, document, places: [], replicasCreated: true })
     } else if (answer.kind === 'begin' && identity.phase === 'prepared') {
-      await this.#write({ ...(identity as PreparedIdentity), phase: 'founded', replicasCreated: false })
+      await this.#write({ ...identity, phase: 'founded', replicasCreated: false })
     }
   }
 
@@ -461,8 +456,8 @@ export function addressesOf({ founding }: Pick<NodeConfig, 'founding'>): readonl
 }
 
 /** Others refuse what is longer, and so would this node when it reads it back. */
-function checkTexts({ peerAddress, httpAddress, locality }: NodeConfig): void {
-  if (isShortText(peerAddress) && isShortText(httpAddress) && isShortText(locality)) return
+function checkTexts(config: NodeConfig): void {
+  if (v.is(locationSchema, config)) return
   throw new CordilleraError('CONFIG_INVALID', {
     detail: `addresses and the locality can have at most ${SHORT_TEXT_CHARS_MAX} characters`,
   })

@@ -1,10 +1,17 @@
 import { crc32 } from 'node:zlib'
-import { assert, CordilleraError, type Incarnation, type NodeId } from '@cordillera/base'
+import { assert, CordilleraError } from '@cordillera/base'
+import { type Infer, schema } from '@cordillera/rpc'
 import type { Disk } from '@cordillera/storage'
-import type { FoundingEvidence } from '../config.js'
-import { isCount, isHex, isObject } from '../json-shapes.js'
+import * as v from 'valibot'
 import { readSmallFile, replaceSmallFile } from '../small-file.js'
-import { type FoundingDocument, type FoundingNode, isFoundingDocument, isFoundingNode } from './founding-document.js'
+import {
+  type FoundingDocument,
+  type FoundingNode,
+  foundingDocumentSchema,
+  foundingNodeSchema,
+  hex128,
+  isFoundingNode,
+} from './founding-document.js'
 
 export type { FoundingDocument, FoundingNode }
 
@@ -14,52 +21,44 @@ export type { FoundingDocument, FoundingNode }
  * One small file, replaced whole. It carries a format number and a checksum; anything else in its place is
  * `DIRECTORY_INVALID`, never "no identity". Once founded, a directory keeps its cluster and node id for ever.
  */
-export type Identity = JoiningIdentity | FoundingIdentity | PreparedIdentity | FoundedIdentityRecord
+export type Identity = Infer<typeof identitySchema>
+export type FoundingIdentity = Extract<Identity, { phase: 'founding' }>
 
-interface Counted {
-  /** Counted up at each start, before anything is sent. */
-  readonly incarnation: Incarnation
-}
+/** A joiner's place in a cluster that is being founded. */
+export type Place = Infer<typeof place>
+const place = v.object({ token: hex128, node: foundingNodeSchema })
 
-/** Asks for a place. The token makes asking again the same request. */
-export interface JoiningIdentity extends Counted {
-  readonly phase: 'joining'
-  readonly token: string
-}
+/** Incremented at each start, before the node sends anything. */
+const incarnation = schema.id
+/** The founder keeps the places of all joiners. A joiner keeps only its own. */
+const places = v.array(place)
+const member = { incarnation, nodeId: schema.nodeId, document: foundingDocumentSchema, places }
 
-/** The founder, until every place is taken. */
-export interface FoundingIdentity extends Counted {
-  readonly phase: 'founding'
-  readonly clusterId: string
-  readonly nodes: number
-  readonly ranges: number
-  readonly evidence: FoundingEvidence
-  readonly places: readonly Place[]
-}
-
-/** Has the document; no election may begin before everybody has. */
-export interface PreparedIdentity extends Counted {
-  readonly phase: 'prepared'
-  readonly nodeId: NodeId
-  readonly document: FoundingDocument
-  /** At the founder, who may ask for the document; elsewhere the own token alone. */
-  readonly places: readonly Place[]
-}
-
-export interface FoundedIdentityRecord extends Counted {
-  readonly phase: 'founded'
-  readonly nodeId: NodeId
-  readonly document: FoundingDocument
-  readonly places: readonly Place[]
-  /** The document's replicas were made, durably: if they are missing later, the state database was lost. */
-  readonly replicasCreated: boolean
-}
-
-/** A joiner's place at the founder. */
-export interface Place {
-  readonly token: string
-  readonly node: FoundingNode
-}
+const identitySchema = v.pipe(
+  v.variant('phase', [
+    // The node asks for a place. The token makes that request idempotent.
+    v.object({ phase: v.literal('joining'), incarnation, token: hex128 }),
+    // The founder waits until every place is taken.
+    v.object({
+      phase: v.literal('founding'),
+      incarnation,
+      clusterId: hex128,
+      nodes: schema.id,
+      ranges: schema.id,
+      evidence: v.picklist(['none', 'others', 'list']),
+      places,
+    }),
+    // The node has the document. No election may start until all founding nodes have it.
+    v.object({ phase: v.literal('prepared'), ...member }),
+    // Once `replicasCreated` is set, missing replicas mean that the state database was lost.
+    v.object({ phase: v.literal('founded'), ...member, replicasCreated: v.boolean() }),
+  ]),
+  v.check((identity) => {
+    if (identity.phase === 'joining' || identity.phase === 'founding') return true
+    const mayHaveJoinedLater = identity.phase === 'founded' && identity.replicasCreated
+    return mayHaveJoinedLater || isFoundingNode(identity.document, identity.nodeId)
+  }),
+)
 
 export const IDENTITY_FILE = 'identity'
 const FORMAT = 1
@@ -79,7 +78,7 @@ export function writeIdentity(disk: Disk, identity: Identity): Promise<void> {
 
 /** `format checksum` on the first line, JSON on the second. */
 export function encodeIdentity(identity: Identity): Uint8Array {
-  assert(isIdentity(identity), 'what is written can be read')
+  assert(v.is(identitySchema, identity), 'what is written can be read')
   const text = JSON.stringify(identity)
   return new TextEncoder().encode(`cordillera-identity ${FORMAT} ${crc32(text)}\n${text}\n`)
 }
@@ -91,44 +90,9 @@ export function decodeIdentity(bytes: Uint8Array): Identity {
   const [, format, checksum, body] = match
   if (Number(format) !== FORMAT) throw invalid(`its format ${format} is not known to this version`)
   if (crc32(body!) !== Number(checksum)) throw invalid('its checksum does not match')
-  const value = tryParse(body!)
-  if (!isIdentity(value)) throw invalid('it says what no node writes')
-  return value
-}
-
-function isIdentity(value: unknown): value is Identity {
-  if (!isObject(value) || !isCount(value.incarnation)) return false
-  switch (value.phase) {
-    case 'joining':
-      return isHex(value.token)
-    case 'founding':
-      return (
-        isHex(value.clusterId) &&
-        isCount(value.nodes) &&
-        isCount(value.ranges) &&
-        ['none', 'others', 'list'].includes(value.evidence as string) &&
-        arePlaces(value.places)
-      )
-    case 'founded':
-      return typeof value.replicasCreated === 'boolean' && isMember(value, value.replicasCreated)
-    case 'prepared':
-      return isMember(value, false)
-    default:
-      return false
-  }
-}
-
-/** `mayBeLater`: a node that joined the founded cluster, which has no replica of the document. */
-function isMember({ document, nodeId, places }: Record<string, unknown>, mayBeLater: boolean): boolean {
-  if (!isFoundingDocument(document) || !isCount(nodeId) || !arePlaces(places)) return false
-  return mayBeLater || document.nodes.some((node) => node.nodeId === nodeId)
-}
-
-function arePlaces(values: unknown): boolean {
-  return (
-    Array.isArray(values) &&
-    values.every((value) => isObject(value) && isHex(value.token) && isFoundingNode(value.node))
-  )
+  const { success, output } = v.safeParse(identitySchema, tryParse(body!))
+  if (!success) throw invalid('it says what no node writes')
+  return output
 }
 
 function tryParse(text: string): unknown {

@@ -2,7 +2,7 @@ import { CordilleraError } from '@cordillera/base'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { foundingDocument } from './founding.js'
-import { decodeAnswer, decodeQuestion, encodeAnswer, encodeQuestion, type JoinAnswer } from './join-messages.js'
+import { decodeAnswer, decodeQuestion, encodeJoinMessage, type JoinAnswer } from './join-messages.js'
 
 const hex = fc.uint8Array({ minLength: 16, maxLength: 16 }).map((bytes) => Buffer.from(bytes).toString('hex'))
 const question = fc.record({
@@ -32,16 +32,22 @@ describe('join messages', () => {
   it('are read as they were written', () => {
     fc.assert(
       fc.property(question, (asked) => {
-        expect(decodeQuestion(encodeQuestion(asked))).toEqual(asked)
+        expect(decodeQuestion(encodeJoinMessage(asked))).toEqual(asked)
       }),
     )
-    for (const answer of answers) expect(decodeAnswer(encodeAnswer(answer))).toEqual(answer)
+    for (const answer of answers) expect(decodeAnswer(encodeJoinMessage(answer))).toEqual(answer)
   })
 
   it('are refused with a code when they are anything else', () => {
     const valid = fc.constantFrom(
-      ...answers.map(encodeAnswer),
-      encodeQuestion({ token: '0'.repeat(32), clusterId: undefined, peerAddress: '', httpAddress: '', locality: '' }),
+      ...answers.map(encodeJoinMessage),
+      encodeJoinMessage({
+        token: '0'.repeat(32),
+        clusterId: undefined,
+        peerAddress: '',
+        httpAddress: '',
+        locality: '',
+      }),
     )
     const mutated = fc.tuple(valid, fc.nat(), fc.nat(255)).map(([bytes, at, byte]) => {
       const copy = Uint8Array.from(bytes)

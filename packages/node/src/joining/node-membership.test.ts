@@ -1,8 +1,12 @@
 import { CordilleraError, ManualClock, silentLogger } from '@cordillera/base'
 import { systemKey } from '@cordillera/ranges'
 import { defaultReplicasLimits } from '@cordillera/replicas'
+import type { PeerLinks } from '@cordillera/rpc'
+import { Calls } from '@cordillera/rpc'
+import * as v from 'valibot'
 import { expect, it } from 'vitest'
 import { foundingDocument } from './founding-document.js'
+import { membersSchema } from './join-messages.js'
 import { Whereabouts } from './node-membership.js'
 
 const clusterId = 'c'.repeat(32)
@@ -26,6 +30,15 @@ class Town {
     const log = { segmentBytes: 1 << 20, cacheBytesMax: 1 << 20 }
     const at = { peerAddress: `new-${nodeId}:1`, httpAddress: '', locality: '' }
     const unreachable = new CordilleraError('UNAVAILABLE')
+    const links: Pick<PeerLinks, 'ask' | 'isUp' | 'setPeers'> = {
+      ask: async (to, method, body) => {
+        expect(method).toBe('exchange-addresses')
+        this.asks++
+        return this.nodes.get(to)!.onPlaces(v.parse(membersSchema, body))
+      },
+      isUp: (other) => this.up.has(`${nodeId} ${other}`),
+      setPeers: (addresses) => void this.addresses.set(nodeId, addresses),
+    }
     const node = new Whereabouts({
       config: { ...at, founding: { kind: 'none' }, replicas: limits, scrubMs: 1_000, log, version: '' },
       identity,
@@ -43,15 +56,8 @@ class Town {
           return Promise.resolve({ entries, more: false, at: 1 })
         },
       },
-      links: {
-        ask: async (to, method, body) => {
-          expect(method).toBe('places')
-          this.asks++
-          return this.nodes.get(to)!.onPlaces(structuredClone(body))
-        },
-        isUp: (other) => this.up.has(`${nodeId} ${other}`),
-        setPeers: (addresses) => void this.addresses.set(nodeId, addresses),
-      },
+      links,
+      calls: new Calls(nodeId, links),
       transport: { ask: () => Promise.reject(unreachable) },
       clock: this.clock,
       logger: silentLogger,

@@ -3,9 +3,10 @@ import type { RegisteredNode } from '@cordillera/cluster'
 import { NodeRegistry } from '@cordillera/cluster'
 import type { Router } from '@cordillera/router'
 import type { PeerLinks, Transport } from '@cordillera/rpc'
+import { type Calls, defineCall } from '@cordillera/rpc'
 import type { NodeConfig } from '../config.js'
 import { addressesOf, type FoundedIdentity } from './founding.js'
-import type { NodeAt } from './join-messages.js'
+import { membersSchema, type NodeAt } from './join-messages.js'
 import type { PeerBook } from './peer-file.js'
 import { PeerFinder } from './peer-finder.js'
 
@@ -22,7 +23,8 @@ export interface WhereaboutsParts {
   readonly config: NodeConfig
   readonly identity: FoundedIdentity
   readonly router: Pick<Router, 'put' | 'scan'>
-  readonly links: Pick<PeerLinks, 'ask' | 'isUp' | 'setPeers'>
+  readonly calls: Calls
+  readonly links: Pick<PeerLinks, 'isUp' | 'setPeers'>
   readonly transport: Pick<Transport, 'ask'>
   readonly book: Pick<PeerBook, 'keep'>
   /** What the book said at the start. */
@@ -34,7 +36,9 @@ export interface WhereaboutsParts {
 const REGISTRY_MS = 10_000
 /** How often others are asked while a node is missing. */
 const FIND_MS = 2_000
-const ASK_TIMEOUT_MS = 2_000
+
+/** Two nodes swap the addresses that they know. */
+const EXCHANGE_ADDRESSES = defineCall({ name: 'exchange-addresses', request: membersSchema, reply: membersSchema })
 
 export class Whereabouts {
   readonly #parts: WhereaboutsParts
@@ -52,6 +56,7 @@ export class Whereabouts {
     this.#finder = new PeerFinder({ transport, logger, identity, addresses, own: config })
     this.#finder.hear(remembered, () => {})
     this.#registry = new NodeRegistry(parts)
+    parts.calls.handle(EXCHANGE_ADDRESSES, (places) => this.onPlaces(places))
   }
 
   /** Registers this node and begins to look for the others. Needs the links to be identified. */
@@ -93,9 +98,9 @@ export class Whereabouts {
     this.#exchange(node)
   }
 
-  /** A peer says where nodes listen, and is told the same. Throws `BAD_REQUEST`. */
-  onPlaces(body: unknown): unknown {
-    this.#finder.hear(body, () => this.#setPeers())
+  /** A peer says where nodes listen, and is told the same. */
+  onPlaces(places: readonly NodeAt[]): NodeAt[] {
+    this.#finder.hear(places, () => this.#setPeers())
     return this.places()
   }
 
@@ -147,9 +152,9 @@ export class Whereabouts {
   }
 
   #exchange(peer: NodeId): void {
-    const { links, logger } = this.#parts
-    links
-      .ask(peer, 'places', this.places(), ASK_TIMEOUT_MS)
+    const { calls, logger } = this.#parts
+    calls
+      .ask(peer, EXCHANGE_ADDRESSES, this.places())
       .then((answer) => this.#finder.hear(answer, () => this.#setPeers()))
       .catch((error) => logger.debug('places-untold', { node: peer, error: String(error) }))
   }

@@ -1,7 +1,8 @@
 import type { Logger } from '@cordillera/base'
 import type { Disk } from '@cordillera/storage'
+import * as v from 'valibot'
 import { readSmallFile, replaceSmallFile } from '../small-file.js'
-import { type NodeAt, readMembers } from './join-messages.js'
+import { membersSchema, type NodeAt } from './join-messages.js'
 
 /**
  * Where the other nodes listened when they were heard of last, kept in the data directory: nodes whose founders are all gone, and
@@ -27,7 +28,7 @@ export class PeerBook {
       const bytes = await readSmallFile(this.#disk, FILE)
       if (bytes === undefined) return []
       const text = new TextDecoder().decode(bytes)
-      const peers = readMembers(JSON.parse(text))
+      const peers = v.parse(membersSchema, JSON.parse(text))
       this.#kept = text
       return peers
     } catch (error) {

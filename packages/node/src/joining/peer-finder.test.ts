@@ -1,8 +1,9 @@
 import { CordilleraError, silentLogger } from '@cordillera/base'
+import * as v from 'valibot'
 import { expect, it } from 'vitest'
 import type { FoundedIdentity } from './founding.js'
 import { foundingDocument } from './founding-document.js'
-import { decodeQuestion, encodeAnswer, type JoinAnswer } from './join-messages.js'
+import { decodeQuestion, encodeJoinMessage, type JoinAnswer, membersSchema } from './join-messages.js'
 import { PeerFinder } from './peer-finder.js'
 
 const clusterId = 'c'.repeat(32)
@@ -28,7 +29,7 @@ function finder(): {
         sought.set(address, question.seeks)
         const answer = answers.get(address)
         if (answer === undefined) throw new CordilleraError('UNAVAILABLE')
-        return encodeAnswer(answer)
+        return encodeJoinMessage(answer)
       },
     },
     logger: silentLogger,
@@ -112,6 +113,6 @@ it('believes what members say of members, the newest start first, and passes it 
     { nodeId: 2, incarnation: 6, peerAddress: 'new-2:1' },
   ])
   for (const bad of [undefined, 7, [7], [{ nodeId: 2 }], [{ nodeId: 2, incarnation: 1, peerAddress: 5 }]]) {
-    expect(() => found.hear(bad, () => {}), JSON.stringify(bad)).toThrow(/join message/)
+    expect(v.is(membersSchema, bad), JSON.stringify(bad)).toBe(false)
   }
 })

@@ -1,7 +1,7 @@
 import type { Incarnation, Logger, NodeId } from '@cordillera/base'
 import type { Transport } from '@cordillera/rpc'
 import type { FoundedIdentity } from './founding.js'
-import { decodeAnswer, encodeQuestion, type NodeAt, readMembers } from './join-messages.js'
+import { decodeAnswer, encodeJoinMessage, type NodeAt } from './join-messages.js'
 
 /**
  * Finds members of this node's cluster, whatever the registry says of them: at the addresses that `--join` names, and by
@@ -39,7 +39,7 @@ export class PeerFinder {
     for (const [nodeId, address] of missing) sought.set(address, nodeId)
     await Promise.all(
       Array.from(sought, async ([address, seeks]) => {
-        const question = encodeQuestion({ token: MEMBERS_TOKEN, clusterId, ...(seeks && { seeks }), ...own })
+        const question = encodeJoinMessage({ token: MEMBERS_TOKEN, clusterId, ...(seeks && { seeks }), ...own })
         try {
           const answer = decodeAnswer(await transport.ask(address, question, ASK_TIMEOUT_MS))
           if (answer.kind === 'begin') this.#onFound(answer.member, onFound)
@@ -62,9 +62,9 @@ export class PeerFinder {
     return [{ nodeId, incarnation, peerAddress: own.peerAddress }, ...this.#found.values()]
   }
 
-  /** Another member's {@link places}; `onFound` runs for each that is news. Throws `BAD_REQUEST`. */
-  hear(places: unknown, onFound: () => void): void {
-    for (const member of readMembers(places)) this.#onFound(member, onFound)
+  /** Another member's {@link places}; `onFound` runs for each that is news. */
+  hear(places: readonly NodeAt[], onFound: () => void): void {
+    for (const member of places) this.#onFound(member, onFound)
   }
 
   #onFound(member: NodeAt, onFound: () => void): void {

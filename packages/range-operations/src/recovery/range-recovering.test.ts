@@ -1,5 +1,6 @@
 import { CordilleraError, ManualClock, silentLogger } from '@cordillera/base'
 import { type Descriptor, encodeDescriptor, type RangeRecovery } from '@cordillera/ranges'
+import { Calls } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
 import { RangeRecovering, type RangeRecoveringParts } from './range-recovering.js'
 import { RecoveriesTable } from './recoveries.js'
@@ -19,11 +20,12 @@ class World {
   /** What a node says when it is asked; it is no voter's. */
   answer(nodeId: number): unknown {
     const ends = { lastTerm: 4, lastIndex: nodeId === 1 ? 21 : 20, commitIndex: 18, appliedIndex: 18 }
-    const flags = { leads: false, takesPart: true, isDamaged: false }
+    const flags = { leads: false, takesPart: true, isDamaged: false, isDiverged: false }
     const replica = { nodeId, replicaId: 10 + nodeId, descriptor: encodeDescriptor(range), ...flags, ...ends }
     return {
       replica: nodeId === 9 ? undefined : replica,
-      up: [1, 2, 9].filter((node) => !this.lost.has(node)),
+      nodeId,
+      reachable: [1, 2, 9].filter((node) => !this.lost.has(node)),
       others: [],
     }
   }
@@ -41,13 +43,13 @@ class World {
       ...{ nodeId: 9, clock: this.clock, logger: silentLogger, table: new RecoveriesTable(table) },
       replicas: { replica: () => undefined, silenced: new Map(), descriptors: () => [] },
       state: { replicas: new Map() },
-      links: {
+      calls: new Calls(9, {
         isUp: (node: number) => node !== 9 && !this.lost.has(node),
         ask: async (node: number) => this.answer(node),
-      },
+      }),
       watch: { learn: () => {} } as unknown as RecoveryWatch,
       nodes: () => [1, 2, 3, 4, 5, 9],
-      allocateReplicaIds: async () => ++this.#replicaId,
+      replicaIds: { allocate: async () => ++this.#replicaId },
     }
     return new RangeRecovering(parts as unknown as RangeRecoveringParts)
   }

@@ -1,22 +1,17 @@
-import { type Clock, CordilleraError, type NodeId, type RangeId, type ReplicaId } from '@cordillera/base'
-import {
-  type Descriptor,
-  decodeDescriptor,
-  encodeDescriptor,
-  isSurvivor,
-  type RangeRecovery,
-  recoveredVersion,
-  spansOverlap,
-} from '@cordillera/ranges'
+import { type Clock, CordilleraError, type NodeId, type RangeId } from '@cordillera/base'
+import { encodeDescriptor, isSurvivor, type RangeRecovery, recoveredVersion, spansOverlap } from '@cordillera/ranges'
 import { newestOf, type Replicas } from '@cordillera/replicas'
-import type { PeerLinks } from '@cordillera/rpc'
+import type { IdAllocator } from '@cordillera/router'
+import { type Calls, defineCall, type Infer, schema } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
+import * as v from 'valibot'
 import type { KnownRecoveries, RecoveriesTable } from './recoveries.js'
 import {
   assessRecovery,
   type RecoveryAssessment,
   type RecoverySurvey,
   type SurveyedReplica,
+  surveyedReplicaSchema,
 } from './recovery-assessment.js'
 import type { RecoveryWatch } from './recovery-watch.js'
 
@@ -31,17 +26,34 @@ export interface RangeRecoveringParts {
   readonly nodeId: NodeId
   readonly replicas: Replicas
   readonly state: Pick<StateStore, 'replicas'>
-  readonly links: Pick<PeerLinks, 'ask' | 'isUp'>
+  readonly calls: Calls
   readonly clock: Clock
   readonly table: RecoveriesTable
   readonly watch: RecoveryWatch
   /** Every node of the cluster, as far as is known. */
   nodes(): Iterable<NodeId>
-  /** An id that no replica ever had. */
-  allocateReplicaIds(count: number): Promise<ReplicaId>
+  readonly replicaIds: Pick<IdAllocator, 'allocate'>
 }
 
-const ASK_TIMEOUT_MS = 2_000
+const SURVEY = defineCall({
+  name: 'survey',
+  request: v.object({ rangeId: schema.rangeId, span: v.optional(schema.span) }),
+  reply: v.object({
+    nodeId: schema.nodeId,
+    replica: v.optional(surveyedReplicaSchema),
+    reachable: v.array(schema.id),
+    /** Other ranges on the node that overlap the span, or that this range has frozen. */
+    others: v.array(schema.descriptor),
+  }),
+  encodeReply: ({ replica, others, ...reply }) => ({
+    ...reply,
+    replica: replica && { ...replica, descriptor: encodeDescriptor(replica.descriptor) },
+    others: others.map(encodeDescriptor),
+  }),
+})
+type SurveyRequest = Infer<typeof SURVEY.request>
+type SurveyReply = Infer<typeof SURVEY.reply>
+
 /** What was lost is looked for again after so long, before anything is decided. */
 const WATCH_MS = 3_000
 
@@ -50,6 +62,7 @@ export class RangeRecovering {
 
   constructor(parts: RangeRecoveringParts) {
     this.#parts = parts
+    parts.calls.handle(SURVEY, (request) => this.#onSurvey(request))
   }
 
   /**
@@ -93,21 +106,14 @@ export class RangeRecovering {
     throw onItsWay(recovery)
   }
 
-  /** Answers another node: the range as this node's replica has it, and the other ranges here with keys of it, as it is said to be. */
-  async onAsked(body: unknown): Promise<unknown> {
-    const { replicas } = this.#parts
-    const [rangeId, known] = Array.isArray(body) ? body : []
-    if (!Number.isSafeInteger(rangeId)) throw new CordilleraError('BAD_REQUEST', { detail: 'a survey names a range' })
-    const span = known instanceof Uint8Array ? decodeDescriptor(known) : undefined
-    const others: Uint8Array[] = []
-    for (const one of replicas.descriptors()) {
-      const isFrozenByIt = one.merge?.kind === 'frozen' && one.merge.leftId === rangeId
-      const hasKeys = span !== undefined && spansOverlap(one, span)
-      if (one.rangeId !== rangeId && (hasKeys || isFrozenByIt)) others.push(encodeDescriptor(one))
-    }
-    const own = this.#replicaHere(rangeId)
-    const up = [...this.#parts.nodes()].filter((node) => this.#parts.links.isUp(node))
-    return { replica: own && { ...own, descriptor: encodeDescriptor(own.descriptor) }, up, others }
+  #onSurvey({ rangeId, span }: SurveyRequest): SurveyReply {
+    const { nodeId, replicas, calls, nodes } = this.#parts
+    const others = [...replicas.descriptors()].filter((other) => {
+      const isFrozenByIt = other.merge?.kind === 'frozen' && other.merge.leftId === rangeId
+      return other.rangeId !== rangeId && (isFrozenByIt || (span !== undefined && spansOverlap(other, span)))
+    })
+    const reachable = [...nodes()].filter((node) => calls.canReach(node))
+    return { nodeId, replica: this.#replicaHere(rangeId), reachable, others }
   }
 
   #replicaHere(rangeId: RangeId): SurveyedReplica | undefined {
@@ -132,39 +138,30 @@ export class RangeRecovering {
 
   async #survey(rangeId: RangeId): Promise<RecoverySurvey> {
     const { nodes } = this.#parts
-    const first = await this.#ask([rangeId])
+    const first = await this.#ask({ rangeId })
     const newest = newestOf(first.flatMap(({ replica }) => replica ?? []))
-    const told = newest === undefined ? first : await this.#ask([rangeId, encodeDescriptor(newest)])
+    const told =
+      newest === undefined ? first : await this.#ask({ rangeId, span: { start: newest.start, end: newest.end } })
     return {
       replicas: told.flatMap(({ replica }) => replica ?? []),
       answered: new Set(told.map(({ nodeId }) => nodeId)),
-      reachable: new Set([...first, ...told].flatMap(({ nodeId, up }) => [nodeId, ...up])),
+      reachable: new Set([...first, ...told].flatMap(({ nodeId, reachable }) => [nodeId, ...reachable])),
       nodes: [...nodes()],
       others: told.flatMap(({ others }) => others),
     }
   }
 
-  async #ask(body: readonly unknown[]): Promise<Answer[]> {
-    const { links, nodeId: self, nodes } = this.#parts
-    const answers: Answer[] = []
-    const asked = [...new Set([self, ...nodes()])].map(async (nodeId) => {
-      if (nodeId !== self && !links.isUp(nodeId)) return
-      try {
-        const told = nodeId === self ? this.onAsked(body) : links.ask(nodeId, 'survey', body, ASK_TIMEOUT_MS)
-        answers.push(readAnswer(nodeId, await told))
-      } catch (error) {
-        if (!(error instanceof CordilleraError)) throw error
-      }
-    })
-    await Promise.all(asked)
-    return answers
+  async #ask(request: SurveyRequest): Promise<SurveyReply[]> {
+    const { calls, nodes } = this.#parts
+    const asked = Array.from(new Set([calls.self, ...nodes()]), (node) => calls.tryAsk(node, SURVEY, request))
+    return (await Promise.all(asked)).filter((reply) => reply !== undefined)
   }
 
   /** What was lost stays lost for a while; then the survivor is decided on, if it is the same. */
   async #decide(rangeId: RangeId, known: KnownRecoveries, survivor: SurveyedReplica): Promise<RangeRecovery> {
-    const { clock, allocateReplicaIds } = this.#parts
+    const { clock, replicaIds } = this.#parts
     const { replicaId, nodeId, descriptor } = survivor
-    const successor = await allocateReplicaIds(1)
+    const successor = await replicaIds.allocate(1)
     await new Promise<void>((resolve) => clock.after(WATCH_MS, resolve))
     const again = possible(assessRecovery(rangeId, await this.#survey(rangeId))).survivor
     if (again.replicaId !== replicaId || again.descriptor.epoch.version !== descriptor.epoch.version) {
@@ -182,43 +179,6 @@ function lastOf(recoveries: readonly RangeRecovery[], rangeId: RangeId): RangeRe
 
 function isLed({ replicas }: RecoverySurvey, { version }: RangeRecovery): boolean {
   return replicas.some(({ leads, descriptor }) => leads && descriptor.epoch.version >= version)
-}
-
-interface Answer {
-  readonly nodeId: NodeId
-  readonly replica: SurveyedReplica | undefined
-  readonly up: readonly NodeId[]
-  readonly others: readonly Descriptor[]
-}
-
-/** Throws `CORRUPT`. */
-function readAnswer(nodeId: NodeId, body: unknown): Answer {
-  const { replica, up, others } = (body ?? {}) as Record<string, unknown>
-  if (!Array.isArray(up) || !Array.isArray(others)) throw malformed()
-  return {
-    nodeId,
-    replica: replica === undefined || replica === null ? undefined : readReplica(nodeId, replica),
-    up: up.filter((node) => Number.isSafeInteger(node)),
-    others: others.map((bytes) => decodeDescriptor(bytes)),
-  }
-}
-
-function readReplica(nodeId: NodeId, value: object): SurveyedReplica {
-  const { replicaId, descriptor, leads, takesPart, isDamaged, isDiverged, ...ends } = value as Record<string, unknown>
-  const { lastTerm, lastIndex, commitIndex, appliedIndex } = ends
-  const counts = [replicaId, lastTerm, lastIndex, commitIndex, appliedIndex]
-  if (!(descriptor instanceof Uint8Array) || !counts.every((count) => Number.isSafeInteger(count))) throw malformed()
-  return {
-    ...({ replicaId, lastTerm, lastIndex, commitIndex, appliedIndex } as Record<Ends, number>),
-    ...{ nodeId, descriptor: decodeDescriptor(descriptor), leads: leads === true },
-    ...{ takesPart: takesPart === true, isDamaged: isDamaged === true, isDiverged: isDiverged === true },
-  }
-}
-
-type Ends = 'replicaId' | 'lastTerm' | 'lastIndex' | 'commitIndex' | 'appliedIndex'
-
-function malformed(): CordilleraError {
-  return new CordilleraError('CORRUPT', { detail: 'an answer to a survey that is none' })
 }
 
 function possible(assessed: RecoveryAssessment): Extract<RecoveryAssessment, { kind: 'possible' }> {

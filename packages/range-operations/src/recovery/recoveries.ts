@@ -1,9 +1,28 @@
-import { CordilleraError, type Version } from '@cordillera/base'
+import type { Version } from '@cordillera/base'
 import { type RangeRecovery, systemKey } from '@cordillera/ranges'
 import { parsed, type SystemTable } from '@cordillera/router'
+import { parse, schema } from '@cordillera/rpc'
+import * as v from 'valibot'
 
 /** Where all recoveries of ranges that people have decided on are kept, in one record: each is written over what its writer has seen. */
 export const RECOVERIES_KEY = systemKey('recoveries')
+
+const recovery = v.object({
+  rangeId: schema.rangeId,
+  ...schema.span.entries,
+  from: schema.id,
+  version: schema.id,
+  survivor: schema.id,
+  nodeId: schema.nodeId,
+  successor: schema.id,
+})
+
+export const recoveriesSchema = v.array(
+  v.pipe(
+    recovery,
+    v.check(({ start, end }) => end === null || end > start),
+  ),
+)
 
 export interface KnownRecoveries {
   readonly recoveries: readonly RangeRecovery[]
@@ -32,23 +51,11 @@ export class RecoveriesTable {
   }
 }
 
-/** As stored, or as another node has told. Throws `CORRUPT`. */
-export function readRecoveries(value: unknown): readonly RangeRecovery[] {
-  if (!Array.isArray(value) || !value.every(isRecovery)) {
-    throw new CordilleraError('CORRUPT', { detail: 'recoveries of ranges that are none' })
-  }
-  return value
+function readRecoveries(value: unknown): readonly RangeRecovery[] {
+  return parse(recoveriesSchema, value, 'CORRUPT', 'list of range recoveries')
 }
 
 /** As the record holds them. Throws `CORRUPT`. */
 export function decodeRecoveries(bytes: Uint8Array): readonly RangeRecovery[] {
   return readRecoveries(parsed(bytes))
-}
-
-function isRecovery(value: unknown): value is RangeRecovery {
-  if (typeof value !== 'object' || value === null) return false
-  const { rangeId, start, end, from, version, survivor, nodeId, successor } = value as Record<string, unknown>
-  const isSpan = typeof start === 'string' && (end === null || (typeof end === 'string' && end > start))
-  const counts = [rangeId, from, version, survivor, nodeId, successor]
-  return isSpan && counts.every((count) => Number.isSafeInteger(count) && (count as number) >= 1)
 }

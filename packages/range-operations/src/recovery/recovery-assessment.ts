@@ -1,6 +1,8 @@
-import type { LogIndex, NodeId, RangeId, ReplicaId, Term } from '@cordillera/base'
+import type { NodeId, RangeId } from '@cordillera/base'
 import { type Descriptor, spansOverlap } from '@cordillera/ranges'
 import { isQuorumOf, newestOf } from '@cordillera/replicas'
+import { type Infer, schema } from '@cordillera/rpc'
+import * as v from 'valibot'
 
 /**
  * Whether a range may be made to go on without its majority, from which replica, and what is lost by that, from what the
@@ -10,23 +12,24 @@ import { isQuorumOf, newestOf } from '@cordillera/replicas'
  * leader or a majority is there, while anybody can reach the node of a voter that did not answer, in the middle of a merge, and
  * when another range of a later version has some of its keys.
  */
-export interface SurveyedReplica {
-  readonly nodeId: NodeId
-  readonly replicaId: ReplicaId
-  readonly descriptor: Descriptor
-  readonly leads: boolean
-  /** It votes, and may lead. */
-  readonly takesPart: boolean
-  /** Its log is: what it has applied is all there is. */
-  readonly isDamaged: boolean
-  /** It holds something else than a majority of its range did. */
-  readonly isDiverged: boolean
-  /** The end of its log. */
-  readonly lastTerm: Term
-  readonly lastIndex: LogIndex
-  readonly commitIndex: LogIndex
-  readonly appliedIndex: LogIndex
-}
+export type SurveyedReplica = Infer<typeof surveyedReplicaSchema>
+
+export const surveyedReplicaSchema = v.object({
+  nodeId: schema.nodeId,
+  replicaId: schema.replicaId,
+  descriptor: schema.descriptor,
+  leads: v.boolean(),
+  /** The replica votes and may lead. */
+  takesPart: v.boolean(),
+  /** Its log is damaged, so only its applied state is left. */
+  isDamaged: v.boolean(),
+  /** Its data differed from that of a majority. */
+  isDiverged: v.boolean(),
+  lastTerm: schema.count,
+  lastIndex: schema.count,
+  commitIndex: schema.count,
+  appliedIndex: schema.count,
+})
 
 export interface RecoverySurvey {
   /** Of those who answered, if they have one that thinks itself in the range. */

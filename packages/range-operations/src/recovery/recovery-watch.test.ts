@@ -36,7 +36,7 @@ async function fateOf(replicaId: number, descriptor: Descriptor, holders: Descri
   }
   const findHolder = async (key: string) =>
     holders.find(({ start, end }) => start <= key && (end === null || key < end))
-  const parts = { nodeId: 2, replicas, links: {}, finder: { findHolder }, logger: silentLogger, nodes: () => [] }
+  const parts = { replicas, calls: { handle: () => {} }, finder: { findHolder }, logger: silentLogger, nodes: () => [] }
   const watch = new RecoveryWatch(parts as unknown as RecoveryWatchParts)
   watch.learn(recoveries)
   for (let i = 0; i < 20; i++) await turn()

@@ -1,4 +1,12 @@
-import { CordilleraError, type Key, type Logger, type NodeId, type ReplicaId, type Version } from '@cordillera/base'
+import {
+  CordilleraError,
+  ignoreCoded,
+  type Key,
+  type Logger,
+  type NodeId,
+  type ReplicaId,
+  type Version,
+} from '@cordillera/base'
 import {
   type Descriptor,
   givenUpBy,
@@ -8,10 +16,10 @@ import {
   SYSTEM_RANGE_ID,
 } from '@cordillera/ranges'
 import type { Replicas } from '@cordillera/replicas'
-import type { PeerLinks } from '@cordillera/rpc'
+import { type Calls, defineCall, schema } from '@cordillera/rpc'
 import type { ReplicaState, StateStore } from '@cordillera/storage'
 import type { RangeFinder } from '../range-finder.js'
-import { decodeRecoveries, RECOVERIES_KEY, readRecoveries } from './recoveries.js'
+import { decodeRecoveries, RECOVERIES_KEY, recoveriesSchema } from './recoveries.js'
 
 /**
  * What a node knows of recoveries that were decided on, and what it does for them: a replica here that goes on goes on, and those
@@ -22,29 +30,29 @@ import { decodeRecoveries, RECOVERIES_KEY, readRecoveries } from './recoveries.j
  * nothing is written in what was given up.
  */
 export interface RecoveryWatchParts {
-  readonly nodeId: NodeId
   readonly replicas: Replicas
   readonly state: StateStore
-  readonly links: Pick<PeerLinks, 'ask' | 'isUp'>
+  readonly calls: Calls
   readonly finder: Pick<RangeFinder, 'findHolder'>
   readonly logger: Logger
   /** Every node of the cluster, as far as is known. */
   nodes(): Iterable<NodeId>
 }
 
-const TELL_TIMEOUT_MS = 2_000
+const RECOVERIES = defineCall({ name: 'recoveries', request: recoveriesSchema, reply: schema.nothing })
 
 export class RecoveryWatch {
   readonly #parts: RecoveryWatchParts
   #known: readonly RangeRecovery[] = []
   #readVersion: Version = 0
   /** Up to which recovery others are known to know of them, by its version; since their link came up. */
-  readonly #told = new Map<NodeId, number>()
-  readonly #telling = new Set<NodeId>()
+  readonly #acknowledged = new Map<NodeId, number>()
+  readonly #sending = new Set<NodeId>()
   readonly #busy = new Set<ReplicaId>()
 
   constructor(parts: RecoveryWatchParts) {
     this.#parts = parts
+    parts.calls.handle(RECOVERIES, (recoveries) => this.learn(recoveries))
   }
 
   /** Every recovery that this node knows of. */
@@ -54,20 +62,14 @@ export class RecoveryWatch {
 
   onRound(): void {
     this.#readHere()
-    for (const node of this.#parts.nodes()) this.#tell(node)
+    for (const node of this.#parts.nodes()) this.#send(node)
     this.#act()
   }
 
   onLinkUp(node: NodeId): void {
-    this.#told.delete(node)
+    this.#acknowledged.delete(node)
     this.#readHere()
-    this.#tell(node)
-  }
-
-  /** Another node knows of these. Throws `CORRUPT`. */
-  async onTold(body: unknown): Promise<null> {
-    this.learn(readRecoveries(body))
-    return null
+    this.#send(node)
   }
 
   /** All there are, as somebody has read or written them. */
@@ -89,21 +91,21 @@ export class RecoveryWatch {
       const recoveries = decodeRecoveries(row.value)
       if (latestOf(recoveries) > latestOf(this.#known)) this.#known = recoveries
     } catch (error) {
-      onlyCoded(error)
+      ignoreCoded(error)
       logger.error('recoveries-unread', { detail: String(error) })
     }
   }
 
-  #tell(node: NodeId): void {
-    const { nodeId: self, links } = this.#parts
+  #send(node: NodeId): void {
+    const { calls } = this.#parts
     const latest = latestOf(this.#known)
-    const isTold = (this.#told.get(node) ?? 0) >= latest
-    if (node === self || isTold || this.#telling.has(node) || !links.isUp(node)) return
-    this.#telling.add(node)
-    links
-      .ask(node, 'recoveries', this.#known, TELL_TIMEOUT_MS)
-      .then(() => this.#told.set(node, latest), onlyCoded)
-      .finally(() => this.#telling.delete(node))
+    const isCurrent = (this.#acknowledged.get(node) ?? 0) >= latest
+    if (node === calls.self || isCurrent || this.#sending.has(node) || !calls.canReach(node)) return
+    this.#sending.add(node)
+    calls
+      .ask(node, RECOVERIES, this.#known)
+      .then(() => this.#acknowledged.set(node, latest), ignoreCoded)
+      .finally(() => this.#sending.delete(node))
       .catch((error) => this.#parts.replicas.onFatal(error))
   }
 
@@ -170,8 +172,4 @@ export class RecoveryWatch {
 /** Each is of a higher version than all before. */
 function latestOf(recoveries: readonly RangeRecovery[]): number {
   return recoveries.reduce((latest, { version }) => Math.max(latest, version), 0)
-}
-
-function onlyCoded(error: unknown): void {
-  if (!(error instanceof CordilleraError)) throw error
 }

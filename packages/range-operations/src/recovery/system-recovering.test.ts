@@ -1,4 +1,5 @@
 import { DedupTable } from '@cordillera/ranges'
+import { Calls } from '@cordillera/rpc'
 import { expect, it } from 'vitest'
 import { SystemRecovering, type SystemRecoveringParts } from './system-recovering.js'
 
@@ -10,10 +11,11 @@ it('counts what was written before the node was started as seen', async () => {
     replicas: { replicas: () => [{ newestTimestamp: 0 }], descriptors: () => [] },
     state: { replicas: new Map([[12, { dedupTable }]]), safePoint: 5_000 },
     nodes: () => [4, 5],
-    believed: () => [],
+    router: { descriptors: () => [] },
+    calls: new Calls(4, { isUp: () => false, ask: () => expect.unreachable() }),
     newestTimestamp: () => 0,
     watch: { known: [] },
   }
-  const recovering = new SystemRecovering(parts as unknown as SystemRecoveringParts)
-  expect(await recovering.onAsked('seen')).toMatchObject({ timestamp: 9_000, replicaId: 12, nodeId: 5 })
+  new SystemRecovering(parts as unknown as SystemRecoveringParts)
+  expect(await parts.calls.onAsk(5, 'seen', null)).toMatchObject({ timestamp: 9_000, replicaId: 12, nodeId: 5 })
 })

@@ -1,6 +1,5 @@
 import { type Clock, CordilleraError, type Key, type Logger, type NodeId, type Version } from '@cordillera/base'
 import {
-  type Descriptor,
   type RangeRecovery,
   recoveredVersion,
   SYSTEM_RANGE_ID,
@@ -8,10 +7,12 @@ import {
   WriteBlockBuilder,
 } from '@cordillera/ranges'
 import type { FirstWrite, LogTail, Replicas } from '@cordillera/replicas'
-import type { PeerLinks } from '@cordillera/rpc'
+import type { Router } from '@cordillera/router'
+import { type Calls, defineCall, schema } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
+import * as v from 'valibot'
 import type { RangeRecovering } from './range-recovering.js'
-import { readRecoveries } from './recoveries.js'
+import { recoveriesSchema } from './recoveries.js'
 import type { SurveyedReplica } from './recovery-assessment.js'
 import type { RecoveryWatch } from './recovery-watch.js'
 import { idsUnseen, rowsAfterRecovery, type SeenByStore, type SystemRows } from './system-recovery.js'
@@ -28,25 +29,41 @@ export interface SystemRecoveringParts {
   readonly nodeId: NodeId
   readonly replicas: Replicas
   readonly state: StateStore
-  readonly links: Pick<PeerLinks, 'ask' | 'isUp'>
+  readonly calls: Calls
+  readonly router: Pick<Router, 'descriptors'>
   readonly clock: Clock
   readonly logger: Logger
   readonly recovering: RangeRecovering
   readonly watch: RecoveryWatch
   /** Every node of the cluster, as far as is known. */
   nodes(): Iterable<NodeId>
-  /** Every range that this node knows of. */
-  believed(): Iterable<Descriptor>
   /** The newest timestamp that this node knows to have been given out. */
   newestTimestamp(): Version
 }
 
 /** Longer than a restart takes, because a majority that only restarts comes back by itself. */
 const WATCH_MS = 10_000
-const RECOVER_TIMEOUT_MS = WATCH_MS + 20_000
-const SEEN_TIMEOUT_MS = 5_000
 
-export const SYSTEM_RECOVERY_METHODS = ['seen', 'recover-system'] as const
+/** Sent to the survivor's node. The reply is the new version of the range. */
+const RECOVER = defineCall({
+  name: 'recover-system',
+  request: v.null(),
+  reply: schema.id,
+  timeoutMs: WATCH_MS + 20_000,
+})
+
+const SEEN = defineCall({
+  name: 'seen',
+  request: v.null(),
+  reply: v.object({
+    timestamp: schema.count,
+    rangeId: schema.count,
+    replicaId: schema.count,
+    nodeId: schema.count,
+    recoveries: recoveriesSchema,
+  }),
+  timeoutMs: 5_000,
+})
 
 export class SystemRecovering {
   readonly #parts: SystemRecoveringParts
@@ -54,6 +71,8 @@ export class SystemRecovering {
 
   constructor(parts: SystemRecoveringParts) {
     this.#parts = parts
+    parts.calls.handle(RECOVER, () => this.#recoverOnce())
+    parts.calls.handle(SEEN, () => this.#seenHere())
   }
 
   /**
@@ -71,16 +90,8 @@ export class SystemRecovering {
    * `OUTCOME_UNKNOWN`; then call it again.
    */
   async recover(): Promise<number> {
-    const { nodeId: self, links } = this.#parts
-    const { nodeId } = (await this.#survey()).survivor
-    const version = await (nodeId === self
-      ? this.#here()
-      : links.ask(nodeId, 'recover-system', null, RECOVER_TIMEOUT_MS))
-    return version as number
-  }
-
-  onAsked(method: (typeof SYSTEM_RECOVERY_METHODS)[number]): Promise<unknown> {
-    return method === 'seen' ? Promise.resolve(this.#seenHere()) : this.#here()
+    const { survivor } = await this.#survey()
+    return this.#parts.calls.ask(survivor.nodeId, RECOVER, null)
   }
 
   async #survey(): Promise<{ readonly survivor: SurveyedReplica; readonly detail: string }> {
@@ -95,14 +106,14 @@ export class SystemRecovering {
   }
 
   /** Only one call runs at a time. Calls during that time get the same answer. */
-  #here(): Promise<number> {
-    this.#underWay ??= this.#goOn().finally(() => {
+  #recoverOnce(): Promise<number> {
+    this.#underWay ??= this.#recoverHere().finally(() => {
       this.#underWay = undefined
     })
     return this.#underWay
   }
 
-  async #goOn(): Promise<number> {
+  async #recoverHere(): Promise<number> {
     const { nodeId: self, clock, replicas, state: store, logger, watch } = this.#parts
     const before = (await this.#survey()).survivor
     await new Promise<void>((resolve) => clock.after(WATCH_MS, resolve))
@@ -139,15 +150,14 @@ export class SystemRecovering {
 
   /** Asks every reachable store for the highest timestamp and ids that it has seen. */
   async #seen(): Promise<SeenByStore[]> {
-    const { nodeId: self, links, nodes } = this.#parts
-    const others = [...new Set(nodes())].filter((nodeId) => nodeId !== self && links.isUp(nodeId))
-    const asked = others.map(async (nodeId) => readSeen(await links.ask(nodeId, 'seen', null, SEEN_TIMEOUT_MS)))
-    return [this.#seenHere(), ...(await Promise.all(asked))]
+    const { calls, nodes } = this.#parts
+    const reachable = [...new Set([calls.self, ...nodes()])].filter((node) => calls.canReach(node))
+    return Promise.all(reachable.map((node) => calls.ask(node, SEEN, null)))
   }
 
   #seenHere(): SeenByStore {
-    const { replicas, state, nodes, believed, newestTimestamp, watch } = this.#parts
-    const descriptors = [...believed(), ...replicas.descriptors()]
+    const { replicas, state, nodes, router, newestTimestamp, watch } = this.#parts
+    const descriptors = [...router.descriptors(), ...replicas.descriptors()]
     const places = descriptors.flatMap((descriptor) => descriptor.replicas)
     const used = [...replicas.replicas()].map((replica) => replica.newestTimestamp)
     // If a replica has not written since its node started, only these tell of its earlier writes.
@@ -183,16 +193,6 @@ function rowsFor(store: StateStore, tail: LogTail, seen: readonly SeenByStore[],
   const [here, ...others] = seen
   const all = [{ ...here!, timestamp: Math.max(here!.timestamp, tail.newest) }, ...others]
   return rowsAfterRecovery(valuesOf, all, recovery)
-}
-
-/** Throws `CORRUPT`. */
-function readSeen(value: unknown): SeenByStore {
-  const { recoveries, ...counts } = (value ?? {}) as Record<string, unknown>
-  const { timestamp, rangeId, replicaId, nodeId } = counts
-  if (![timestamp, rangeId, replicaId, nodeId].every((count) => Number.isSafeInteger(count))) {
-    throw new CordilleraError('CORRUPT', { detail: 'another node said in no known form what it has seen' })
-  }
-  return { ...(counts as Omit<SeenByStore, 'recoveries'>), recoveries: readRecoveries(recoveries) }
 }
 
 /** A loop, because there are too many elements to spread. */

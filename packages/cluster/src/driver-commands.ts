@@ -1,0 +1,173 @@
+import { type Clock, CordilleraError, ignoreCoded } from '@cordillera/base'
+import type { RangeOperations } from '@cordillera/range-operations'
+import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { type Calls, defineCall, type Infer, schema } from '@cordillera/rpc'
+import * as v from 'valibot'
+import { nodeTaskMs } from './node-tasks.js'
+import {
+  isNodeTask,
+  type NodeTask,
+  OPERATOR_MS,
+  type OperatorRecord,
+  type OperatorTask,
+  operatorSchema,
+  subjectsOf,
+} from './operator.js'
+import { type OperatorRequest, operatorRequestSchema } from './operator-info.js'
+import type { RangeRequest } from './operator-plans.js'
+import type { PlacementDriver } from './placement-driver.js'
+
+export const COMMAND_MS = 8_000
+/** Long enough to survey the range and to cancel its running operator. */
+const RECOVER_COMMAND_MS = 20_000
+
+function command<Request, Reply>(
+  name: string,
+  request: v.GenericSchema<unknown, Request>,
+  reply: v.GenericSchema<unknown, Reply>,
+  timeoutMs = COMMAND_MS,
+) {
+  return defineCall({ name, request, reply, timeoutMs })
+}
+
+const explanation = v.object({ kind: v.string(), verdict: v.string(), code: v.string(), detail: v.string() })
+const recovery = v.object({ rangeId: v.number(), acceptDataLoss: v.boolean() })
+
+/** The calls that `PlacementClient` sends to the driver. */
+export const commands = {
+  start: command('start-operator', operatorRequestSchema, operatorSchema),
+  list: command('list-operators', v.null(), v.array(operatorSchema)),
+  await: command('await-operator', v.object({ operatorId: v.number(), timeoutMs: schema.amount }), operatorSchema),
+  cancel: command('cancel-operator', v.number(), operatorSchema),
+  explain: command('explain-range', schema.id, v.array(explanation)),
+  refresh: command('refresh-settings', v.null(), schema.nothing),
+  recover: command('recover-range', recovery, operatorSchema, RECOVER_COMMAND_MS),
+  systemRecovered: command('system-recovered', v.object({ version: schema.id }), operatorSchema, RECOVER_COMMAND_MS),
+}
+
+const BY_COMMAND = 'by command'
+const PAUSE_MS = 200
+/**
+ * How long a command waits for a conflicting operator. This is shorter than {@link COMMAND_MS},
+ * but long enough for an operator to finish one attempt and notice that it was cancelled.
+ */
+const CONFLICT_WAIT_MS = 6_000
+const RECOVERY_MS = 120_000
+
+export interface DriverCommandsParts {
+  readonly calls: Calls
+  readonly driver: PlacementDriver
+  readonly operations: RangeOperations
+  readonly clock: Clock
+}
+
+/** Handles users' commands on the node that runs the placement driver. */
+export class DriverCommands {
+  readonly #parts: DriverCommandsParts
+
+  constructor(parts: DriverCommandsParts) {
+    this.#parts = parts
+    const { calls, driver } = parts
+    calls.handle(commands.start, (request) => this.#start(request))
+    calls.handle(commands.list, () => driver.operators.list())
+    calls.handle(commands.await, ({ operatorId, timeoutMs }) => driver.operators.await(operatorId, timeoutMs))
+    calls.handle(commands.cancel, (operatorId) => driver.operators.cancel(operatorId))
+    calls.handle(commands.explain, (rangeId) => driver.explain(rangeId))
+    calls.handle(commands.refresh, () => driver.refresh())
+    calls.handle(commands.recover, (request) => this.#recover(request))
+    calls.handle(commands.systemRecovered, ({ version }) =>
+      driver.operators.start(
+        { kind: 'recover', rangeId: SYSTEM_RANGE_ID, after: version - 1 },
+        BY_COMMAND,
+        RECOVERY_MS,
+      ),
+    )
+  }
+
+  /**
+   * A command waits for an automatic operator on its range, but fails if another command runs
+   * there. A command for a node cancels the previous one.
+   */
+  async #start(request: OperatorRequest): Promise<OperatorRecord> {
+    const { driver, clock } = this.#parts
+    const deadlineMs = clock.now() + CONFLICT_WAIT_MS
+    for (;;) {
+      const { operators } = driver
+      const running = operators.of(isOfRange(request) ? `range ${request.rangeId}` : `node ${request.nodeId}`)
+      if (running !== undefined && (await this.#isSame(running.task, request))) return running
+      const planned = isOfRange(request) ? await driver.plans.plan(request) : this.#planOnNode(request)
+      const task: OperatorTask = planned.kind === 'split' ? { ...planned, isPinned: true } : planned
+      try {
+        return await operators.start(task, BY_COMMAND, timeoutOf(task))
+      } catch (error) {
+        const other = subjectsOf(task).flatMap((subject) => operators.of(subject) ?? [])[0]
+        const isOver = clock.now() >= deadlineMs || (isOfRange(request) && other?.reason === BY_COMMAND)
+        if (isOver || !(error instanceof CordilleraError) || error.code !== 'CONFLICT') throw error
+        if (other !== undefined && isNodeTask(other.task)) await operators.cancel(other.operatorId).catch(ignoreCoded)
+        await operators.await(other?.operatorId ?? 0, deadlineMs - clock.now()).catch(ignoreCoded)
+      }
+      await new Promise<void>((resolve) => clock.after(PAUSE_MS, resolve))
+    }
+  }
+
+  /** Cancels any other operator on the range, because it cannot finish without a leader. */
+  async #recover({ rangeId, acceptDataLoss }: Infer<typeof recovery>): Promise<OperatorRecord> {
+    const { operators } = this.#parts.driver
+    const running = operators.of(`range ${rangeId}`)
+    if (running?.task.kind === 'recover') {
+      if (acceptDataLoss) return running
+      throw new CordilleraError('CONFLICT', {
+        detail: `a recovery of range ${rangeId} is running: operator ${running.operatorId}`,
+      })
+    }
+    const { detail, after } = await this.#parts.operations.recovering.assess(rangeId)
+    if (!acceptDataLoss) throw new CordilleraError('BAD_REQUEST', { detail })
+    const other = operators.of(`range ${rangeId}`)
+    if (other !== undefined) {
+      await operators.cancel(other.operatorId).catch(ignoreCoded)
+      await operators.await(other.operatorId, CONFLICT_WAIT_MS).catch(ignoreCoded)
+    }
+    return await operators.start({ kind: 'recover', rangeId, after }, BY_COMMAND, RECOVERY_MS)
+  }
+
+  async #isSame(task: OperatorTask, request: OperatorRequest): Promise<boolean> {
+    if (task.kind !== 'change-replicas' || request.kind !== 'change-replicas') return isSame(task, request)
+    return task.rangeId === request.rangeId && (await this.#parts.driver.plans.isSameChange(task, request))
+  }
+
+  #planOnNode({ kind, nodeId }: NodeTask): NodeTask {
+    const { driver } = this.#parts
+    driver.plans.assertNode(nodeId)
+    const membership = driver.membershipOf(nodeId)
+    const isGoing = membership === 'decommissioning' || membership === 'decommissioned'
+    if (isGoing && (kind === 'drain' || kind === 'undrain')) {
+      throw new CordilleraError('CONFLICT', { detail: `node ${nodeId} is ${membership}: recommission it first` })
+    }
+    if (membership === 'draining' && kind === 'recommission') {
+      throw new CordilleraError('CONFLICT', { detail: `node ${nodeId} is draining, not decommissioned: undrain it` })
+    }
+    const obstacle = kind === 'drain' && membership === 'member' ? driver.drainObstacle(nodeId) : undefined
+    if (obstacle !== undefined) throw new CordilleraError('CONFLICT', { detail: obstacle })
+    if (kind === 'decommission' && membership !== 'decommissioned') {
+      const { verdict, code, detail } = driver.decommissionOf(nodeId)
+      if (verdict === 'blocked') throw new CordilleraError('CONFLICT', { detail: `${detail} (${code})` })
+    }
+    return { kind, nodeId }
+  }
+}
+
+function isOfRange(request: OperatorRequest): request is RangeRequest {
+  return 'rangeId' in request
+}
+
+function isSame(task: OperatorTask, request: OperatorRequest): boolean {
+  if (isNodeTask(task) || !isOfRange(request)) return task.kind === request.kind
+  if (task.kind !== request.kind || task.rangeId !== request.rangeId) return false
+  if (task.kind === 'split' && request.kind === 'split') return request.key === undefined || request.key === task.key
+  if (task.kind === 'transfer-leader' && request.kind === 'transfer-leader') return task.nodeId === request.nodeId
+  return task.kind === 'merge'
+}
+
+function timeoutOf(task: OperatorTask): number {
+  return isNodeTask(task) ? nodeTaskMs(task.kind) : OPERATOR_MS
+}
