@@ -1,104 +1,102 @@
 import type { NodeId, RangeId, ReplicaId } from '@cordillera/base'
-import type { NoCode } from './operator.js'
-import type { NodeStanding, RangeStanding, Standing, Traffic } from './standing.js'
+import type { RefusalCode } from './reasons.js'
+import type { ProjectedNode, ProjectedRange, Projection, Traffic } from './projection.js'
 
-/**
- * What every rule asks before it changes something: may this range be touched, is there room for one more move, and
- * where is a new replica best?
- */
-
-/** Why the replicas of a range must be left alone; undefined when they may be changed. */
-export function whyUntouchable(range: RangeStanding): NoCode | undefined {
+/** Returns undefined if the range's replicas may be changed. */
+export function whyBlocked(range: ProjectedRange): RefusalCode | undefined {
   if (range.state !== 'free') return range.state
   if (!hasQuorum(range.voters)) return 'no-quorum'
   return range.leader === undefined ? 'no-leader' : undefined
 }
 
-export function hasQuorum(voters: readonly NodeStanding[]): boolean {
+export function hasQuorum(voters: readonly ProjectedNode[]): boolean {
   return liveCount(voters) * 2 > voters.length
 }
 
-export function liveCount(nodes: readonly NodeStanding[]): number {
+export function liveCount(nodes: readonly ProjectedNode[]): number {
   let live = 0
   for (const { isUp } of nodes) if (isUp) live++
   return live
 }
 
-/** Whether the leader can send the range to one more node. */
-export function canSend(standing: Standing, range: RangeStanding): boolean {
-  return range.leader !== undefined && hasRoom(standing, range.leader.sending, range)
+/** True if the leader has capacity for one more snapshot. */
+export function canSend(cluster: Projection, range: ProjectedRange): boolean {
+  return range.leader !== undefined && hasRoom(cluster, range.leader.sending, range)
 }
 
-export function canReceive(standing: Standing, node: NodeStanding, range: RangeStanding): boolean {
-  return hasRoom(standing, node.receiving, range)
+export function canReceive(cluster: Projection, node: ProjectedNode, range: ProjectedRange): boolean {
+  return hasRoom(cluster, node.receiving, range)
 }
 
-function hasRoom({ picture }: Standing, { moves, bytes }: Traffic, range: RangeStanding): boolean {
+function hasRoom({ picture }: Projection, { moves, bytes }: Traffic, range: ProjectedRange): boolean {
   const { movesPerNodeMax, moveBytesPerNodeMax } = picture.settings
   return moves < movesPerNodeMax && (moves === 0 || bytes + range.picture.bytes <= moveBytesPerNodeMax)
 }
 
-/** Whether one more leadership may be on its way between these. */
-export function canTransfer({ picture }: Standing, from: NodeStanding, to: NodeStanding): boolean {
+export function canTransfer({ picture }: Projection, from: ProjectedNode, to: ProjectedNode): boolean {
   const { transfersPerNodeMax } = picture.settings
   return from.transfersFrom < transfersPerNodeMax && to.transfersTo < transfersPerNodeMax
 }
 
-/** Whether the node may lead the range at once. */
-export function canTakeOver(range: RangeStanding, node: NodeStanding): boolean {
+export function canTakeOver(range: ProjectedRange, node: ProjectedNode): boolean {
   return node !== range.leader && range.voters.includes(node) && range.picture.behind?.includes(node.nodeId) !== true
 }
 
 /**
- * The node for a new replica, beside the range's replicas without `except`: of those that are furthest from them, one with room, then
- * with the fewest replicas. A node that is nearer is not taken even when the others are busy: it would have to move again.
+ * Picks the node for a new replica: the furthest from the voters other than `except`, then the
+ * emptiest. Waits rather than use a nearer node, from which the replica would have to move again.
  */
 export function chooseTarget(
-  standing: Standing,
-  range: RangeStanding,
-  except?: NodeStanding,
-): NodeStanding | 'no-target' | 'enough-under-way' {
+  cluster: Projection,
+  range: ProjectedRange,
+  except?: ProjectedNode,
+): ProjectedNode | 'no-target' | 'enough-under-way' {
   let furthest = -1
-  let best: NodeStanding | undefined
-  for (const node of standing.receivers) {
+  let best: ProjectedNode | undefined
+  for (const node of cluster.receivers) {
     if (range.members.includes(node)) continue
-    const distance = standing.distanceTo(node, range.voters, except)
+    const distance = cluster.distanceTo(node, range.voters, except)
     if (distance < furthest) continue
     if (distance > furthest) {
       furthest = distance
       best = undefined
     }
-    if (canReceive(standing, node, range) && (best === undefined || isEmptier(range.rangeId, node, best))) best = node
+    if (canReceive(cluster, node, range) && (best === undefined || isEmptier(range.rangeId, node, best))) best = node
   }
   if (furthest < 0) return 'no-target'
   return best ?? 'enough-under-way'
 }
 
-/** Fewer replicas; among equals an order that differs from range to range. */
-function isEmptier(rangeId: RangeId, a: NodeStanding, b: NodeStanding): boolean {
-  return a.replicas < b.replicas || (a.replicas === b.replicas && mix(rangeId, a.nodeId) < mix(rangeId, b.nodeId))
+function isEmptier(rangeId: RangeId, a: ProjectedNode, b: ProjectedNode): boolean {
+  return (
+    a.replicas < b.replicas || (a.replicas === b.replicas && tieBreak(rangeId, a.nodeId) < tieBreak(rangeId, b.nodeId))
+  )
 }
 
-/** A number in [0, 2^32) that depends on both and on nothing else. */
-export function mix(rangeId: RangeId, nodeId: NodeId): number {
+/** A hash that breaks ties deterministically, but differently for each range. */
+export function tieBreak(rangeId: RangeId, nodeId: NodeId): number {
   let hash = Math.imul(rangeId, 0x9e3779b1) ^ Math.imul(nodeId, 0x85ebca6b)
   hash = Math.imul(hash ^ (hash >>> 15), 0x2c1b3c6d)
   hash = Math.imul(hash ^ (hash >>> 13), 0x297a2d39)
   return (hash ^ (hash >>> 16)) >>> 0
 }
 
-/** The voter on a node. */
-export function voterOn(range: RangeStanding, node: NodeStanding): ReplicaId {
-  const place = range.picture.descriptor.replicas.find(({ nodeId, type }) => nodeId === node.nodeId && type === 'voter')
-  return place?.replicaId ?? 0
+export function transfer({ rangeId }: ProjectedRange, from: ProjectedNode, to: ProjectedNode) {
+  return { kind: 'transfer-leader', rangeId, from: from.nodeId, to: to.nodeId } as const
 }
 
-/** Whether the range's replicas would be nearer to one another with the one on `from` replaced by one on `to`. */
-export function losesSpread(
-  standing: Standing,
-  { voters }: RangeStanding,
-  from: NodeStanding,
-  to: NodeStanding,
-): boolean {
-  return standing.distanceTo(to, voters, from) < standing.distanceTo(from, voters)
+export function replacement(
+  range: ProjectedRange,
+  from: ProjectedNode,
+  to: ProjectedNode,
+  leads = range.leader === from,
+) {
+  const { rangeId } = range
+  const replicaId = voterOn(range, from)
+  return { kind: 'replace-replica', rangeId, replicaId, from: from.nodeId, to: to.nodeId, leads } as const
+}
+
+export function voterOn(range: ProjectedRange, node: ProjectedNode): ReplicaId {
+  const place = range.picture.descriptor.replicas.find(({ nodeId, type }) => nodeId === node.nodeId && type === 'voter')
+  return place?.replicaId ?? 0
 }

@@ -3,26 +3,19 @@ import type { Descriptor } from '@cordillera/ranges'
 import type { Locality } from './locality.js'
 import type { Operator } from './operator.js'
 
-/**
- * What the placement driver knows of the cluster at one moment: all that its decisions depend on.
- *
- * Figures may be a few seconds old; they are never read back into a decision that was made. What is under way is listed
- * from the moment it was decided until the picture's descriptors and leaders show its outcome or it was given up, so that nothing
- * is decided twice. A picture is not changed while it is looked at.
- */
+/** Everything that the placement rules know about the cluster. Figures may be seconds old. */
 export interface ClusterPicture {
-  /** By the clock of every `…Ms` here. */
   readonly nowMs: number
   readonly settings: PlacementSettings
-  /** Every registered node, in any order. A node that is missing is neither dead nor given anything. */
+  /** A node that is not listed gets no replicas, but does not count as dead. */
   readonly nodes: readonly NodePicture[]
-  /** Every range, in the order of its keys. */
+  /** In key order. */
   readonly ranges: readonly RangePicture[]
-  /** At most one a range. */
+  /** At most one per range. Each stays listed until `ranges` shows its effect or it fails. */
   readonly underWay: readonly Operator[]
 }
 
-/** What people asked of a node. `draining`: it leads nothing and is given nothing. `decommissioning`: it is emptied as well. */
+/** A `draining` node gives up leaderships; a `decommissioning` node its replicas too. */
 export type Membership = 'member' | 'draining' | 'decommissioning' | 'decommissioned'
 
 export interface NodePicture {
@@ -30,70 +23,58 @@ export interface NodePicture {
   readonly locality: Locality
   readonly membership: Membership
   readonly contact: { readonly kind: 'up' | 'down'; readonly sinceMs: number }
-  /** Its disk is slow, stalled or nearly full: it is given nothing until that is over. What it leads it sheds by itself. */
+  /** The disk is slow, stalled or nearly full, so the node gets no replicas or leaderships. */
   readonly isUnfit?: boolean
 }
-
-/** The admin API's word for a node. */
-export type NodeState = 'live' | 'dead' | Exclude<Membership, 'member'>
 
 export interface RangePicture {
   readonly descriptor: Descriptor
   /** 0 when unknown. */
   readonly leader: NodeId
   readonly bytes: number
-  /** Smoothed, as the leader counts them. */
   readonly readsPerSec: number
   readonly writesPerSec: number
-  /** The most requests a second of the last minutes: a cluster that is slow right now still counts as busy. */
+  /** The peak of recent minutes, so that a brief stall does not make the range look cold. */
   readonly loadMaxPerSec: number
-  /** When it was created, split or merged last. */
+  /** When the range was last created, split or merged. */
   readonly lastChangedMs: number
-  /** What the leader's samples say; absent until there are enough of them since the range changed. */
+  /** Absent until the leader has sampled enough requests since the last change. */
   readonly loadSplit?: LoadSplit
-  /** Nodes whose replica lacks too much to take over the leadership. */
+  /** Nodes whose replica lags too far to become leader. */
   readonly behind?: readonly NodeId[]
-  /** A person or the founding put a boundary at its start: no merge takes it away. */
+  /** The start key was set by hand or when the cluster was created. Merges leave it in place. */
   readonly startIsPinned?: boolean
 }
 
-/** A key that halves the load, or the one key that makes up most of it: no split helps against that. */
-export type LoadSplit =
-  | { readonly kind: 'key'; readonly key: Key }
-  | { readonly kind: 'one-hot-key'; readonly key: Key }
+/** Either a key that halves the load, or a single key that gets most of it. */
+export type LoadSplit = { readonly kind: 'key' | 'one-hot-key'; readonly key: Key }
 
 export interface PlacementSettings {
-  /** When off, nothing is decided. */
   readonly placementEnabled: boolean
-  /** Wanted; see `effectiveReplicas`. */
+  /** The desired replication factor; see `effectiveReplicas`. */
   readonly replicas: number
-  /** A larger range is split. */
   readonly rangeSplitBytes: number
-  /** Two smaller neighbours may be merged. */
+  /** Neighbours may merge if both are smaller than this. */
   readonly rangeMergeBytes: number
-  /** How long a range is left unmerged after it changed. */
   readonly mergeCooldownMs: number
-  /** A busier range is split where that halves its load. */
   readonly splitLoadPerSec: number
-  /** No merge leaves fewer ranges; the system range counts. */
+  /** Merges stop at this number of ranges, including the system range. */
   readonly rangesMin: number
-  /** Replicas on a node that is unreachable for longer are replaced. */
+  /** A node's replicas are replaced after it has been unreachable this long. */
   readonly deadAfterMs: number
   /** How long a node must be up before leaderships are balanced onto it. */
   readonly leaderGraceMs: number
-  /** How far replicas, leaders and load of a node may be off the mean before something moves, as a share of the mean. */
+  /** How far a node's replicas, leaders and load may be from the mean, as a fraction of it. */
   readonly balanceTolerance: number
-  /** Differences of fewer requests a second are not worth a move. */
+  /** Smaller differences in load are not worth a move. */
   readonly balanceLoadMinPerSec: number
-  /** Snapshots that a node sends at once, and that it receives at once. */
+  /** Concurrent snapshots. Limits per node apply to each direction separately. */
   readonly movesPerNodeMax: number
-  /** Bytes of snapshots that a node sends at once, and that it receives; a single one may be larger. */
+  /** A larger snapshot is still allowed if it is the only one. */
   readonly moveBytesPerNodeMax: number
-  /** Transfers of leadership under way from a node, and to it. */
   readonly transfersPerNodeMax: number
-  /** Splits under way in the cluster. */
   readonly splitsMax: number
-  /** Pairs of ranges that are being merged, or moved together for it, in the cluster. */
+  /** Includes pairs whose replicas are still being aligned. */
   readonly mergesMax: number
 }
 
@@ -114,15 +95,4 @@ export const defaultPlacementSettings: PlacementSettings = {
   transfersPerNodeMax: 16,
   splitsMax: 16,
   mergesMax: 4,
-}
-
-/** Unreachable for too long: what it holds counts as lost. */
-export function isDead({ nowMs, settings }: ClusterPicture, { contact }: NodePicture): boolean {
-  return contact.kind === 'down' && nowMs - contact.sinceMs >= settings.deadAfterMs
-}
-
-/** What people asked of it goes before what has become of it. */
-export function nodeState(picture: ClusterPicture, node: NodePicture): NodeState {
-  if (node.membership !== 'member') return node.membership
-  return isDead(picture, node) ? 'dead' : 'live'
 }

@@ -7,8 +7,8 @@ import { explainRange } from './decide.js'
 import { effectiveReplicas } from './initial-placement.js'
 import { LeaderBalance } from './leader-balance.js'
 import { pairDiversity, parseLocality } from './locality.js'
-import type { Decision, DoCode, Operator } from './operator.js'
-import { Standing } from './standing.js'
+import type { ActionCode, Decision, Operator } from './operator.js'
+import { Projection } from './projection.js'
 import { VirtualCluster, type VirtualRange } from './testing/virtual-cluster.js'
 
 const numRuns = Number(process.env.CORDILLERA_RUNS ?? 120)
@@ -30,7 +30,7 @@ function build({ racks, nodeCount, ranges, setting, picks, loads }: Shape, setti
   for (let i = 0; i < ranges; i++) {
     const count = effectiveReplicas(setting, nodeCount)
     const first = picks[i]! % nodeCount
-    // Neighbours in the list: so that nodes and racks are uneven at first.
+    // Consecutive nodes, so that nodes and racks start out uneven.
     const places = Array.from({ length: count }, (_, at) => ((first + at) % nodeCount) + 1)
     cluster.addRange(places, { load: loads[i]!, bytes: 1 << 20 })
   }
@@ -44,10 +44,10 @@ function spread(cluster: VirtualCluster, nodes: readonly NodeId[]): number {
   return sum / 2
 }
 
-/** Checks of every second, against the plainest reading of the rules. */
+/** Invariants that must hold after every step. */
 function checkSecond(cluster: VirtualCluster, decisions: readonly Decision[]): void {
   const running = cluster.running.map(({ operator }) => operator)
-  assert(new Set(running.map(({ rangeId }) => rangeId)).size === running.length, 'one operator a range')
+  assert(new Set(running.map(({ rangeId }) => rangeId)).size === running.length, 'one operator per range')
   const rangeOf = new Map(cluster.ranges.map((range) => [range.descriptor.rangeId, range]))
   const [incoming, outgoing] = [new Map<NodeId, number>(), new Map<NodeId, number>()]
   for (const operator of running) {
@@ -61,13 +61,13 @@ function checkSecond(cluster: VirtualCluster, decisions: readonly Decision[]): v
   }
   for (const { descriptor } of cluster.ranges) {
     const nodes = descriptor.replicas.map(({ nodeId }) => nodeId)
-    assert(new Set(nodes).size === nodes.length, 'one replica a node')
+    assert(new Set(nodes).size === nodes.length, 'one replica per node')
   }
   for (const { operator, code } of decisions) checkDecision(cluster, operator, code, rangeOf.get(operator.rangeId)!)
 }
 
-/** No change of replicas leaves fewer live voters than a quorum, and none but a repair lowers the spread. */
-function checkDecision(cluster: VirtualCluster, operator: Operator, code: DoCode, range: VirtualRange): void {
+/** Every change keeps a live quorum, and only repairs may reduce diversity. */
+function checkDecision(cluster: VirtualCluster, operator: Operator, code: ActionCode, range: VirtualRange): void {
   if (operator.kind !== 'replace-replica' && operator.kind !== 'remove-replica') return
   const before = range.descriptor.replicas.map(({ nodeId }) => nodeId)
   const after = before.filter((nodeId) => nodeId !== operator.from)
@@ -79,7 +79,7 @@ function checkDecision(cluster: VirtualCluster, operator: Operator, code: DoCode
   assert(code === 'failure-domain' ? gain > 0 : gain >= 0, 'the spread does not shrink')
 }
 
-/** Until nothing is decided and nothing runs; how many decisions. */
+/** Steps until the cluster settles. Returns the number of decisions. */
 function settle(cluster: VirtualCluster, secondsMax = 300): number {
   let decided = 0
   for (let seconds = 0; seconds < secondsMax; seconds++) {
@@ -88,10 +88,10 @@ function settle(cluster: VirtualCluster, secondsMax = 300): number {
     decided += decisions.length
     if (decisions.length === 0 && cluster.running.length === 0) return decided
   }
-  throw new Error(`not at rest: ${JSON.stringify(cluster.step())}`)
+  throw new Error(`not settled: ${JSON.stringify(cluster.step())}`)
 }
 
-/** Within the tolerance; or one off, where all that could move are replicas of leaders. */
+/** Allows one replica beyond the tolerance, because leaders' replicas cannot move. */
 function expectEvenReplicas(cluster: VirtualCluster): void {
   const counts = cluster.nodes.map(({ nodeId }) => cluster.replicasOf(nodeId))
   const total = counts.reduce((a, b) => a + b, 0)
@@ -100,12 +100,12 @@ function expectEvenReplicas(cluster: VirtualCluster): void {
   if (!isEven) expect(Math.max(...counts) - Math.min(...counts), `${counts}`).toBeLessThanOrEqual(2)
 }
 
-test('from any start decisions end, in a bounded number, with replicas even, and then there are none', () => {
+test('any cluster settles with even replicas after a bounded number of decisions', () => {
   fc.assert(
     fc.property(shape, (drawn) => {
       const cluster = build({ ...drawn, racks: 1 })
       const decided = settle(cluster)
-      // Each replica, and each leadership, a few times at most.
+      // Each replica and leadership moves only a few times.
       expect(decided).toBeLessThanOrEqual(drawn.ranges * (drawn.setting + 3) + 10)
       expectEvenReplicas(cluster)
       for (let i = 0; i < 5; i++) expect(cluster.step()).toEqual([])
@@ -114,7 +114,7 @@ test('from any start decisions end, in a bounded number, with replicas even, and
   )
 })
 
-test('with failure domains too, and every range ends as widely spread as can be', () => {
+test('a cluster with failure domains settles with maximum diversity', () => {
   fc.assert(
     fc.property(shape, (drawn) => {
       const cluster = build(drawn)
@@ -130,13 +130,13 @@ test('with failure domains too, and every range ends as widely spread as can be'
   )
 })
 
-/** Whether all nodes lead as many ranges as they should, and their true loads are within the inner band. */
+/** True if leader counts are balanced and true loads are within the inner band. */
 function isInnerBalanced(cluster: VirtualCluster): boolean {
-  const standing = new Standing(cluster.picture())
-  const { ranges, leading } = standing
+  const projection = new Projection(cluster.picture())
+  const { ranges, leading } = projection
   const { balanceTolerance, balanceLoadMinPerSec } = cluster.settings
   const band = loadBand(ranges, leading.length, balanceTolerance, balanceLoadMinPerSec)
-  const balance = new LeaderBalance(standing)
+  const balance = new LeaderBalance(projection)
   return leading.every((node) => {
     const largest = Math.max(0, ...ranges.filter(({ leader }) => leader === node).map(({ load }) => load))
     return !balance.isOutside(node) && !isOutsideInner(band, movableLoad(band, node.load, largest))
@@ -156,12 +156,12 @@ test('noise moves nothing in a balanced cluster, and little in one that cannot b
       const minute = (): Decision[] => Array.from({ length: 60 }, () => cluster.step()).flat()
       const decisions = minute()
       if (isBalanced) expect(decisions).toEqual([])
-      // Noise shows a way out of where decisions had ended, and some more of them make loads more even, once.
+      // Noise can lead out of a local minimum, which allows a few more moves.
       expect(decisions.length).toBeLessThanOrEqual(drawn.ranges + 5)
-      // What no placement of so few ranges balances is tried again at times, by transfers.
+      // A cluster with too few ranges to balance makes occasional transfers.
       expect(minute().length).toBeLessThan(20)
       const snapshots = decisions.filter(({ operator }) => operator.kind === 'replace-replica')
-      // A range's only replica takes its load along, whatever it moves for.
+      // With one replica per range, load can only move by snapshot.
       if (drawn.setting > 1) expect(snapshots.length).toBeLessThanOrEqual(8)
       if (isBalanced) balanced++
     }),
@@ -170,7 +170,7 @@ test('noise moves nothing in a balanced cluster, and little in one that cannot b
   expect(balanced).toBeGreaterThan(numRuns / 4)
 })
 
-test('after a node died its replicas are elsewhere, each moved once, when there is a node for them', () => {
+test('each replica of a dead node is replaced exactly once', () => {
   fc.assert(
     fc.property(shape, fc.nat(), (drawn, pick) => {
       fc.pre(drawn.nodeCount >= 4 && drawn.setting === 3)
@@ -190,7 +190,7 @@ test('after a node died its replicas are elsewhere, each moved once, when there 
   )
 })
 
-test('nodes that come, go silent, return, drain and leave: never fewer live voters than a quorum, and rest in the end', () => {
+test('ranges keep a live quorum and settle as nodes join, fail, drain and leave', () => {
   const event = fc.record({ kind: fc.constantFrom('join', 'down', 'up', 'drain', 'leave', 'wait'), pick: fc.nat() })
   fc.assert(
     fc.property(shape, fc.array(event, { maxLength: 12 }), (drawn, events) => {
@@ -212,18 +212,18 @@ test('nodes that come, go silent, return, drain and leave: never fewer live vote
   )
 })
 
-test('cold ranges are merged until none can be, whatever has to move for it', () => {
+test('cold ranges merge as far as possible, moving replicas if needed', () => {
   fc.assert(
     fc.property(shape, (drawn) => {
       const cluster = build({ ...drawn, racks: 1, loads: drawn.loads.map(() => 0) }, { mergeCooldownMs: 10_000 })
-      // What was merged rests before it is merged again.
+      // Merged ranges cool down before they merge again.
       for (let left = 0; left !== cluster.ranges.length; cluster.nowMs += 10_000) {
         left = cluster.ranges.length
         settle(cluster, 1500)
       }
       const bytes = drawn.ranges * (1 << 20)
       const { rangeMergeBytes } = cluster.settings
-      // Of two neighbours one is not small, so that half of the ranges hold all there is.
+      // At least one of any two neighbours is too large to merge.
       expect(cluster.ranges.length).toBeLessThanOrEqual(2 * Math.floor(bytes / rangeMergeBytes) + 1)
       expect(cluster.step()).toEqual([])
     }),
@@ -231,7 +231,7 @@ test('cold ranges are merged until none can be, whatever has to move for it', ()
   )
 })
 
-test('a rack dies: as many moves as replicas were lost, and every range is spread over the others', () => {
+test('losing a rack takes one move per lost replica and keeps ranges diverse', () => {
   const random = new SeededRandom(3)
   const cluster = new VirtualCluster(Array.from({ length: 20 }, (_, i) => `rack=${i % 5}`))
   for (let i = 0; i < 400; i++) {
@@ -258,7 +258,7 @@ test('a rack dies: as many moves as replicas were lost, and every range is sprea
   }
 })
 
-test('zipfian load ends within the tolerance but for hot ranges, and then nothing moves for a minute', () => {
+test('zipfian load is balanced, apart from hot ranges, and stays stable for a minute', () => {
   const random = new SeededRandom(5)
   const cluster = new VirtualCluster(
     Array.from({ length: 12 }, () => ''),
@@ -273,26 +273,26 @@ test('zipfian load ends within the tolerance but for hot ranges, and then nothin
     )
   }
   settle(cluster)
-  const { leading, ranges } = new Standing(cluster.picture())
+  const { leading, ranges } = new Projection(cluster.picture())
   const { balanceTolerance, balanceLoadMinPerSec } = cluster.settings
   const band = loadBand(ranges, leading.length, balanceTolerance, balanceLoadMinPerSec)
   for (const node of leading) {
     const largest = Math.max(...ranges.filter(({ leader }) => leader === node).map(({ load }) => load))
     expect(isOutside(band, movableLoad(band, node.load, largest)), `${node.load} beside ${largest}`).toBe(false)
   }
-  expect(band.giants.size).toBeGreaterThan(0)
-  for (const { rangeId } of band.giants) {
+  expect(band.hotRanges.size).toBeGreaterThan(0)
+  for (const { rangeId } of band.hotRanges) {
     expect(explainRange(cluster.picture(), rangeId).map(({ code }) => code)).toContain('hot-range')
   }
   for (let second = 0; second < 60; second++) expect(cluster.step()).toEqual([])
 })
 
-test('sixteen ranges of uneven load on three nodes end within the tolerance, and what is measured of them moves little', () => {
+test('16 uneven ranges on three nodes are balanced, and noise causes few moves', () => {
   const random = new SeededRandom(7)
   let moved = 0
   for (let run = 0; run < 100; run++) {
     const cluster = new VirtualCluster(['', '', ''], { splitLoadPerSec: 1e9 })
-    // Three keys of eight are drawn evenly, the others by rank.
+    // Three eighths of the load is uniform, and the rest zipfian.
     const loads: number[] = Array(16).fill(100)
     for (let rank = 1; rank <= 3000; rank++) loads[random.below(16)]! += 320 / rank
     for (const load of loads) {
@@ -313,7 +313,7 @@ test('sixteen ranges of uneven load on three nodes end within the tolerance, and
   expect(moved).toBeLessThan(20)
 })
 
-test('a node that comes and goes moves leaderships, and no replica', () => {
+test('a flapping node causes leadership transfers but no replica moves', () => {
   const cluster = new VirtualCluster(Array.from({ length: 6 }, () => ''))
   for (let i = 0; i < 120; i++) {
     cluster.addRange(

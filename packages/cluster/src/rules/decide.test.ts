@@ -31,7 +31,7 @@ function why(small: SmallPicture, rangeId: number, kind: DecisionKind): string {
 }
 
 describe('the number of replicas', () => {
-  it('grows with the nodes: two more for the third node, and none for the second', () => {
+  it('grows when the third node joins, but not the second', () => {
     expect(decided({ nodes: flat(1), ranges: [[1]] })).toEqual([])
     expect(decided({ nodes: flat(2), ranges: [[1]] })).toEqual([])
     expect(decided({ nodes: flat(3), ranges: [[1]] })).toEqual([
@@ -40,13 +40,13 @@ describe('the number of replicas', () => {
     expect(decided({ nodes: flat(3), ranges: [[1, 2]] })).toEqual(['under-replicated: add 2 to 3'])
   })
 
-  it('does not become even when there is no node for one more', () => {
+  it('does not become even unless it can become odd again', () => {
     const small: SmallPicture = { nodes: flat(3), states: { 3: 'down' }, ranges: [[1]] }
     expect(decided(small)).toEqual([])
     expect(why(small, 2, 'keep-replicas')).toBe('no no-target')
   })
 
-  it('is kept when a node is dead, and not before: by one replacement', () => {
+  it('is restored by one replacement once a node is dead', () => {
     const ranges = [[1, 2, 3]]
     expect(decided({ nodes: flat(4), states: { 3: 'down' }, ranges })).toEqual([])
     expect(decided({ nodes: flat(4), states: { 3: 'dead' }, ranges })).toEqual(['dead-node: replace 2 from 3 to 4'])
@@ -56,11 +56,11 @@ describe('the number of replicas', () => {
       kind: 'keep-replicas',
       verdict: 'no',
       code: 'no-target',
-      detail: '2 of 3 nodes take replicas, 3 are needed a range, and none is free: add a node or lower the count',
+      detail: 'no node is free: 2 of 3 accept replicas, and the range needs 3; add a node or lower the count',
     })
   })
 
-  it('shrinks by the replica that is worth least, as long as a majority stays reachable', () => {
+  it('shrinks by the least useful replica while keeping a live quorum', () => {
     const settings = { replicas: 3 }
     const nodes = ['rack=a', 'rack=a', 'rack=b', 'rack=c', 'rack=d']
     expect(decided({ nodes, settings, ranges: [[3, 1, 2, 4]] })).toEqual([
@@ -71,14 +71,14 @@ describe('the number of replicas', () => {
     ])
   })
 
-  it('shrinks by a silent replica when without another one there would be no majority', () => {
+  it('shrinks by an unreachable replica if removing another would lose the quorum', () => {
     const states = { 3: 'decommissioning', 4: 'down', 5: 'down' } as const
     expect(decided({ nodes: flat(6), states, ranges: [[1, 2, 3, 4, 5]] })).toEqual([
       expect.stringMatching(/^over-replicated: remove 2 from [45]$/),
     ])
   })
 
-  it('changes nothing without a majority, and says what a person can do', () => {
+  it('cannot change without a quorum, and the explanation names the remedy', () => {
     const small: SmallPicture = { nodes: flat(5), states: { 2: 'dead', 3: 'dead' }, ranges: [[1, 2, 3]] }
     expect(decided(small)).toEqual([])
     const [answer] = explainRange(smallPicture(small), 2)
@@ -86,7 +86,7 @@ describe('the number of replicas', () => {
     expect(answer!.detail).toMatch(/1 of 3 voters .* range recover --unsafe/)
   })
 
-  it('counts no learner: one that belongs to nothing under way is removed', () => {
+  it('excludes learners, which are removed unless an operator needs them', () => {
     const ranges = [{ on: [1, 2, 3, 4], types: { 4: 'learner' as const } }]
     expect(decided({ nodes: flat(4), ranges })).toEqual(['stray-learner: remove 2 from 4'])
     const underWay: Operator[] = [{ kind: 'replace-replica', rangeId: 2, replicaId: 203, from: 3, to: 4, leads: false }]
@@ -94,11 +94,11 @@ describe('the number of replicas', () => {
   })
 })
 
-describe('what is left alone', () => {
+describe('placement leaves alone', () => {
   it.each([
     ['joint', { on: [1, 2, 3, 4], types: { 3: 'outgoing' as const, 4: 'incoming' as const } }],
     ['no-leader', { on: [1, 2, 3], leader: 0 }],
-  ])('a range that is %s', (code, range) => {
+  ])('a range in state %s', (code, range) => {
     const small: SmallPicture = { nodes: flat(4), states: { 2: 'dead' }, ranges: [range] }
     expect(decided(small)).toEqual([])
     expect(why(small, 2, 'keep-replicas')).toBe(`wait ${code}`)
@@ -110,7 +110,7 @@ describe('what is left alone', () => {
     expect(why(small, 2, 'spread-replicas')).toBe('wait node-down')
   })
 
-  it('a range below the limits, of which only the one counts when splits for load are off', () => {
+  it('a range below the split limits, and names the limits that apply', () => {
     const detail = (splitLoadPerSec: number) =>
       explainRange(smallPicture({ nodes: flat(3), ranges: [[1, 2, 3]], settings: { splitLoadPerSec } }), 2).find(
         ({ kind }) => kind === 'split',
@@ -121,7 +121,7 @@ describe('what is left alone', () => {
     })
     expect(detail(Number.POSITIVE_INFINITY)).toMatchObject({
       code: 'below-limits',
-      detail: expect.stringMatching(/^\S+ MiB are below the limit of 64 MiB; .* rangeSplitLoadPerSec is 0$/),
+      detail: expect.stringMatching(/^\S+ MiB is below the limit of 64 MiB; .* rangeSplitLoadPerSec is 0$/),
     })
   })
 
@@ -151,7 +151,7 @@ describe('nodes that leave', () => {
     expect(decided(small)).toEqual(['decommission: replace 3 from 1 to 4', 'decommission: transfer 2 from 1 to 3'])
   })
 
-  it('take the only voter along by a replacement that leads', () => {
+  it('pass the leadership of an only voter to its replacement', () => {
     const small: SmallPicture = { nodes: flat(2), states: { 1: 'decommissioning' }, ranges: [[1]] }
     expect(decided(small)).toEqual(['decommission: replace 2 from 1 to 2 leading'])
   })
@@ -165,7 +165,7 @@ describe('nodes that leave', () => {
 })
 
 describe('failure domains', () => {
-  it('are told apart from the outside in', () => {
+  it('are compared from the outermost tier inwards', () => {
     const nodes = ['region=a,rack=1', 'region=a,rack=2', 'region=a,rack=3', 'region=b,rack=1', 'region=b,rack=1']
     expect(decided({ nodes, ranges: [[1, 2, 3]] })).toEqual([
       expect.stringMatching(/^failure-domain: replace 2 from [23] to [45]$/),
@@ -173,7 +173,7 @@ describe('failure domains', () => {
     expect(decided({ nodes, ranges: [[1, 2, 4]] })).toEqual([])
   })
 
-  it('that do not exist are not missed', () => {
+  it('cause no moves if all nodes are in the same one', () => {
     const small: SmallPicture = { nodes: ['rack=a', 'rack=a', 'rack=a'], ranges: [[1, 2, 3]] }
     expect(decided(small)).toEqual([])
     expect(why(small, 2, 'spread-replicas')).toBe('no well-spread')
@@ -181,7 +181,7 @@ describe('failure domains', () => {
 })
 
 describe('balance', () => {
-  it('fills a node that is new, a few at a time', () => {
+  it('fills a new node a few replicas at a time', () => {
     const ranges = Array.from({ length: 12 }, (_, i) => [1 + (i % 3), 1 + ((i + 1) % 3), 1 + ((i + 2) % 3)])
     const moves = decided({ nodes: flat(4), ranges })
     expect(moves).toHaveLength(2)
@@ -196,7 +196,7 @@ describe('balance', () => {
     expect(why(small, 13, 'balance-replicas')).toBe('wait repairs-first')
   })
 
-  it('waits for repairs although there would be room: all senders of what is missing are busy', () => {
+  it('waits for repairs even if other nodes have spare capacity', () => {
     const lost = Array.from({ length: 12 }, () => [1, 2, 3])
     const others = Array.from({ length: 12 }, (_, i) => [4 + (i % 3), 4 + ((i + 1) % 3), 4 + ((i + 2) % 3)])
     const ranges = [...lost, ...others]
@@ -206,7 +206,7 @@ describe('balance', () => {
     expect(replacements({ nodes: flat(8), ranges }).length).toBeGreaterThan(0)
   })
 
-  it('evens out leaderships, and counts those on their way', () => {
+  it('evens out leaderships, counting running transfers', () => {
     const ranges = Array.from({ length: 6 }, () => [1, 2, 3])
     expect(decided({ nodes: flat(3), ranges })).toHaveLength(4)
     const underWay = [2, 3, 4, 5].map(
@@ -228,7 +228,7 @@ describe('balance', () => {
     expect(decided({ nodes: flat(3), ranges })[0]).toMatch(/^load: transfer [23] from 1 to [23]$/)
   })
 
-  it('moves a replica for load where no voter can take it over', () => {
+  it('moves a replica if no voter can take over the load', () => {
     const ranges = [1, 2, 3, 1, 2, 3].map((first) => ({
       on: [first, 1 + (first % 3), 1 + ((first + 1) % 3)],
       readsPerSec: 1000,
@@ -239,7 +239,7 @@ describe('balance', () => {
     for (const move of moves) expect(move).toMatch(/^load: replace [2-7] from [123] to [456] leading$/)
   })
 
-  it('does not move the largest range either when what is beside it cannot move', () => {
+  it('keeps the largest range of a node even if its other ranges cannot move', () => {
     const range = (on: number[], readsPerSec: number, behind: number[] = []) => ({ on, readsPerSec, behind })
     const ranges = (behind: number[]) => [
       range([1, 2, 3], 8000),
@@ -252,7 +252,7 @@ describe('balance', () => {
     expect(decided({ nodes: flat(3), settings, ranges: ranges([3]) })[0]).toBe('load: transfer 3 from 1 to 2')
   })
 
-  it('does not move the only load there is about when it is too little to care', () => {
+  it('ignores negligible load', () => {
     const ranges = Array.from({ length: 8 }, (_, i) => ({
       on: [i, i + 1, i + 2].map((at) => 1 + (at % 8)),
       readsPerSec: i === 0 ? 67 : 0,
@@ -262,7 +262,7 @@ describe('balance', () => {
     ).toEqual([])
   })
 
-  it('does not move a hot range about, and says so', () => {
+  it('leaves a hot range in place and explains why', () => {
     const small: SmallPicture = {
       nodes: flat(3),
       ranges: [{ on: [1, 2, 3], readsPerSec: 10_000 }, [2, 3, 1], [3, 1, 2]],
@@ -306,7 +306,7 @@ describe('merges', () => {
     expect(why(small, 3, 'merge')).toBe('no no-right-neighbour')
   })
 
-  it('bring the right neighbour to the nodes of the left one first, its leader last', () => {
+  it('first move the right neighbour to the same nodes, its leader last', () => {
     const six = (right: number[]): SmallPicture => ({ nodes: flat(6), ranges: [cold([1, 2, 3]), cold(right)] })
     expect(decided(six([4, 5, 6]))).toEqual([expect.stringMatching(/^align-for-merge: replace 3 from [56] to [123]$/)])
     expect(decided(six([4, 1, 2]))).toEqual([expect.stringMatching(/^align-for-merge: transfer 3 from 4 to [12]$/)])
@@ -338,7 +338,7 @@ describe('merges', () => {
   })
 })
 
-it('the leader of the system range, which decides, is where it is, however uneven leaderships are', () => {
+it('the leadership of the system range is never moved for balance', () => {
   const ranges = [1, 10, 11, 12].map((rangeId) => ({ on: [1, 2, 3], rangeId, leader: 1 }))
   const small: SmallPicture = { nodes: flat(3), ranges, settings: { transfersPerNodeMax: 1 } }
   const moves = decided(small).filter((text) => text.startsWith('leader-count'))
@@ -347,7 +347,7 @@ it('the leader of the system range, which decides, is where it is, however uneve
   expect(why(small, 1, 'balance-leaders')).toBe('no system-range')
 })
 
-it('every decision and every answer has a sentence', () => {
+it('every decision and explanation has a readable detail', () => {
   const ranges = Array.from({ length: 12 }, (_, i) => ({ on: [1, 2, 3], bytes: i << 23, readsPerSec: i * 400 }))
   const picture = smallPicture({ nodes: ['a=1', 'a=1', 'a=2', 'a=2', 'a=3'], states: { 2: 'dead' }, ranges })
   for (const { detail } of decide(picture)) expect(detail).toMatch(/\w+ \w+/)
@@ -383,7 +383,7 @@ describe('the system range', () => {
     expect(decided({ nodes: flat(3), ranges: system(1), settings: { replicas: 1 } })).toHaveLength(1)
   })
 
-  it('gives up voters on nodes that leave or died when no node can take their place', () => {
+  it('drops dead or leaving voters that cannot be replaced', () => {
     for (const state of ['decommissioning', 'dead'] as const) {
       const ranges = system(1, 2, 3, 4, 5)
       expect(decided({ nodes: five, states: { 4: state }, ranges })).toEqual(['over-replicated: remove 1 from 4'])

@@ -7,7 +7,7 @@ const nodes = (count: number): string[] => Array.from({ length: count }, () => '
 const ask = (small: SmallPicture, nodeId = 1) => decideDecommission(smallPicture(small), nodeId)
 
 describe('a decommission', () => {
-  it('is possible while as many replicas fit on the other nodes', () => {
+  it('is possible if the replicas fit on the other nodes', () => {
     expect(
       ask({
         nodes: nodes(4),
@@ -26,7 +26,7 @@ describe('a decommission', () => {
     expect(ask({ nodes: nodes(3), ranges: [[1]], settings: { replicas: 1 } }).verdict).toBe('possible')
   })
 
-  it('is blocked at once when it never could end, and says what would help', () => {
+  it('is blocked with a remedy if it could not finish', () => {
     expect(ask({ nodes: nodes(3), ranges: [[1, 2, 3]] })).toMatchObject({
       verdict: 'blocked',
       code: 'too-few-nodes',
@@ -35,7 +35,7 @@ describe('a decommission', () => {
     expect(ask({ nodes: nodes(4), states: { 4: 'down' }, ranges: [[1, 2, 3]] })).toMatchObject({
       code: 'too-few-live-nodes',
       detail:
-        'without node 1, 2 nodes take replicas and 3 are needed: bring back node 4, add a node, or lower the count',
+        'without node 1, 2 nodes accept replicas and 3 are needed: bring back node 4, add a node, or lower the count',
     })
     expect(ask({ nodes: nodes(1), ranges: [[1]] }).code).toBe('last-node')
     expect(ask({ nodes: nodes(4), ranges: [] }, 9).code).toBe('unknown-node')
@@ -46,12 +46,12 @@ describe('a decommission', () => {
     expect(lost).toMatchObject({ code: 'no-quorum', detail: expect.stringContaining('range 2 ') })
   })
 
-  it('of two nodes counts the first one as gone', () => {
+  it('does not count on a node that is already leaving', () => {
     const small: SmallPicture = { nodes: nodes(4), states: { 4: 'decommissioning' }, ranges: [[1, 2, 3]] }
     expect(ask(small)).toMatchObject({ verdict: 'blocked', code: 'too-few-nodes' })
   })
 
-  it('of two nodes that both began, which never should be, takes no replica away', () => {
+  it('removes no replica if two nodes are wrongly leaving at once', () => {
     const picture = smallPicture({
       nodes: nodes(4),
       states: { 3: 'decommissioning', 4: 'decommissioning' },
@@ -69,7 +69,7 @@ describe('a decommission', () => {
     expect(ask({ nodes: nodes(4), states: { 1: 'dead' }, ranges: [[2, 1, 3]] }).verdict).toBe('possible')
   })
 
-  it('that is under way says how much is left, and what keeps it', () => {
+  it('reports its progress and obstacles while it runs', () => {
     const states = { 1: 'decommissioning' } as const
     expect(
       ask({

@@ -5,13 +5,13 @@ import { type SmallPicture, smallPicture } from './testing/small-picture.js'
 const nodes = (count: number): string[] => Array.from({ length: count }, () => '')
 const why = (small: SmallPicture, nodeId = 1) => drainObstacle(smallPicture(small), nodeId)
 
-describe('what keeps a node from being drained', () => {
+describe('draining a node', () => {
   const ranges = [
     [1, 2, 3],
     [2, 1, 3],
   ]
 
-  it('is a range that nobody else could lead', () => {
+  it('is blocked by a range that no other node could lead', () => {
     expect(why({ nodes: nodes(3), ranges })).toBeUndefined()
     expect(why({ nodes: nodes(3), ranges, states: { 2: 'draining' } })).toBeUndefined()
     expect(why({ nodes: nodes(3), ranges, states: { 2: 'draining', 3: 'down' } })).toBe(
@@ -19,11 +19,11 @@ describe('what keeps a node from being drained', () => {
     )
   })
 
-  it('is being alone', () => {
+  it('is blocked if it is the only node', () => {
     expect(why({ nodes: nodes(1), ranges: Array.from({ length: 7 }, () => [1]) })).toContain('2, 3, 4, 5, 6 and 2 more')
   })
 
-  it('is no range of which it has nothing, or is only a learner', () => {
+  it('ignores ranges in which the node is not a voter', () => {
     expect(why({ nodes: nodes(2), ranges: [[2], { on: [2, 1], types: { 1: 'learner' } }] })).toBeUndefined()
     expect(why({ nodes: nodes(2), ranges: [[2]] }, 9)).toBeUndefined()
   })

@@ -43,7 +43,7 @@ test('the order in which ranges and nodes are listed does not matter', () => {
   )
 })
 
-test('the leaderships of a node that dies spread evenly over the others, and no other one moves', () => {
+test('the leaderships of a dead node spread evenly, and no others move', () => {
   fc.assert(
     fc.property(request, ({ rangeIds, nodes, replicas }) => {
       fc.pre(replicas > 1)
@@ -67,7 +67,7 @@ test('replicas are spread almost evenly too', () => {
   }
 })
 
-test('16 ranges and the system range on 3 nodes, where plain rendezvous hashing is uneven', () => {
+test('17 ranges spread evenly over 3 nodes, unlike with plain rendezvous hashing', () => {
   const rangeIds = Array.from({ length: 17 }, (_, i) => i + 1)
   const nodes = [1, 2, 3]
   const plain = new Map(rangeIds.map((rangeId) => [rangeId, rendezvousRank(rangeId, nodes)]))

@@ -1,36 +1,29 @@
 import { assert, type NodeId, type RangeId } from '@cordillera/base'
 import { rendezvousScore } from './rendezvous.js'
 
-/**
- * Where the ranges of a new cluster go, and who should lead them.
- *
- * Deterministic given the ids, in whatever order they come. Leaders are spread by rendezvous hashing with bounded
- * loads: every node is first in the list of floor or ceil of ranges/nodes ranges, never more. The same holds within the
- * ranges of each first node for the second place, and so on: when a node dies, its leaderships spread evenly over the
- * others. See decisions/0001.
- */
 export interface PlacementRequest {
   readonly rangeIds: Iterable<RangeId>
   readonly nodes: Iterable<NodeId>
-  /** Replicas a range, at most the number of nodes. See {@link effectiveReplicas}. */
+  /** Per range; at most the number of nodes. */
   readonly replicas: number
 }
 
 /**
- * The nodes of each range's replicas, the preferred leader first. A descriptor that lists its replicas in this order
- * carries the preference along: see `preferredLeader`.
+ * Picks the nodes for each range of a new cluster, preferred leader first, by rendezvous hashing
+ * with bounded loads. Later positions are balanced too, so a dead node's leaderships spread evenly.
+ * The order of the inputs does not matter. See decision 0001.
  */
 export function initialPlacement(request: PlacementRequest): Map<RangeId, NodeId[]> {
   const rangeIds = [...new Set(request.rangeIds)].sort((a, b) => a - b)
   const nodes = [...new Set(request.nodes)].sort((a, b) => a - b)
   const { replicas } = request
-  assert(Number.isInteger(replicas) && replicas >= 1 && replicas <= nodes.length, 'replicas have nodes of their own')
+  assert(Number.isInteger(replicas) && replicas >= 1 && replicas <= nodes.length, 'there is a node for each replica')
   const placement = new Map<RangeId, NodeId[]>(rangeIds.map((rangeId) => [rangeId, []]))
   placeNext(rangeIds, nodes, replicas, placement)
   return placement
 }
 
-/** Appends `places` nodes to each of these ranges, all of which have the same choice of nodes. */
+/** Appends `places` of these nodes to the list of each range. */
 function placeNext(
   rangeIds: readonly RangeId[],
   nodes: readonly NodeId[],
@@ -45,10 +38,7 @@ function placeNext(
   }
 }
 
-/**
- * Gives each range to one node, none to more than its even share: pairs of range and node are taken by descending
- * score, as long as the range is free and the node has room.
- */
+/** Assigns each range to a node, best scores first, until each node has its even share. */
 function assignEvenly(rangeIds: readonly RangeId[], nodes: readonly NodeId[]): Map<NodeId, RangeId[]> {
   const pairs = rangeIds.flatMap((rangeId) =>
     nodes.map((nodeId) => ({ rangeId, nodeId, score: rendezvousScore(rangeId, nodeId) })),
@@ -68,24 +58,18 @@ function assignEvenly(rangeIds: readonly RangeId[], nodes: readonly NodeId[]): M
   return assigned
 }
 
-/** The largest odd number that is neither above the setting nor above the number of registered nodes; at least 1. */
+/** The largest odd number up to both the setting and the number of nodes; at least 1. */
 export function effectiveReplicas(setting: number, registeredNodes: number): number {
   const most = Math.max(1, Math.min(Math.floor(setting), registeredNodes))
   return most % 2 === 1 ? most : most - 1
 }
 
-/**
- * Five voters survive two lost nodes. More would make every timestamp slower, because it waits for
- * a majority.
- */
+/** Five voters survive two lost nodes. More would slow down every timestamp. */
 const SYSTEM_REPLICAS = 5
 
 /**
- * How many voters the system range has: five, so that it survives any two lost nodes, or as many as
- * the nodes allow. It never has fewer than the other ranges.
- *
- * Dead nodes do not count, because lost voters make a majority harder to reach. But lost nodes
- * never reduce it to fewer than three voters.
+ * The number of voters for the system range. Dead nodes do not count, because dead voters make a
+ * quorum harder to reach, but they never reduce the number below three.
  */
 export function systemReplicas(setting: number, nodes: { readonly staying: number; readonly living: number }): number {
   const wanted = Math.max(setting, SYSTEM_REPLICAS)

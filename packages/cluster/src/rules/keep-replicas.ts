@@ -1,4 +1,5 @@
 import type { NodeId, ReplicaId } from '@cordillera/base'
+import type { ReplicaPlace } from '@cordillera/ranges'
 import {
   canSend,
   canTakeOver,
@@ -6,113 +7,90 @@ import {
   chooseTarget,
   hasQuorum,
   liveCount,
+  replacement,
+  transfer,
   voterOn,
-  whyUntouchable,
+  whyBlocked,
 } from './candidates.js'
-import type { Choice, DoCode } from './operator.js'
-import type { NodeStanding, RangeStanding, Standing } from './standing.js'
+import type { ActionCode, Choice } from './operator.js'
+import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
 
-/**
- * Keeps the number of replicas: replaces what died, adds what is missing, empties nodes that leave, removes what is too
- * much, in this order. No choice leaves fewer live voters than a quorum.
- */
-
-/** 0 is first: one more failure would stop the range. 3 is last. Undefined: nothing to do. */
-export function repairUrgency(standing: Standing, range: RangeStanding): 0 | 1 | 2 | 3 | undefined {
+/** 0 is most urgent: one more failure would stop the range. Undefined if no repair is needed. */
+export function repairUrgency(cluster: Projection, range: ProjectedRange): 0 | 1 | 2 | 3 | undefined {
   const { voters, members, picture } = range
-  const isShort = voters.length < standing.replicasOf(range) || voters.some(({ isDead }) => isDead)
+  const isShort = voters.length < cluster.replicasOf(range) || voters.some(({ isDead }) => isDead)
   if (isShort) return (liveCount(voters) - 1) * 2 <= voters.length ? 0 : 1
   if (members.some(({ isLeaving }) => isLeaving)) return 2
-  if (voters.length > standing.replicasMaxOf(range)) return 3
-  return members.length > voters.length && hasStray(picture.descriptor.replicas) ? 3 : undefined
+  if (voters.length > cluster.replicasMaxOf(range)) return 3
+  const isLearner = ({ type }: ReplicaPlace) => type === 'learner'
+  return members.length > voters.length && picture.descriptor.replicas.some(isLearner) ? 3 : undefined
 }
 
-function hasStray(replicas: readonly { readonly type: string }[]): boolean {
-  return replicas.some(({ type }) => type === 'learner')
-}
-
-export function chooseRepair(standing: Standing, range: RangeStanding): Choice {
-  const untouchable = whyUntouchable(range)
-  if (untouchable !== undefined) return untouchable
+/** Restores the range's replication factor. Never leaves fewer live voters than a quorum. */
+export function chooseRepair(cluster: Projection, range: ProjectedRange): Choice {
+  const blocked = whyBlocked(range)
+  if (blocked !== undefined) return blocked
   const { voters, leader } = range
   const stray = range.picture.descriptor.replicas.find(({ type }) => type === 'learner')
   if (stray !== undefined) {
     const { replicaId, nodeId } = stray
-    return { code: 'stray-learner', operator: removal(standing, range, replicaId, nodeId) }
+    return { code: 'stray-learner', operator: removal(cluster, range, replicaId, nodeId) }
   }
-  if (voters.length > standing.replicasMaxOf(range)) return chooseRemoval(standing, range)
+  if (voters.length > cluster.replicasMaxOf(range)) return chooseRemoval(cluster, range)
   const dead = voters.find(({ isDead }) => isDead)
-  if (dead !== undefined) return replace(standing, range, dead, 'dead-node')
-  if (voters.length < standing.replicasOf(range)) return chooseAddition(standing, range)
+  if (dead !== undefined) return replace(cluster, range, dead, 'dead-node')
+  if (voters.length < cluster.replicasOf(range)) return chooseAddition(cluster, range)
   const leaving = voters.filter(({ isLeaving }) => isLeaving)
   const movable = leaving.find((node) => node !== leader || voters.length === 1)
-  if (movable !== undefined) return replace(standing, range, movable, 'decommission')
+  if (movable !== undefined) return replace(cluster, range, movable, 'decommission')
   return leaving.length > 0 ? 'leads' : 'enough-replicas'
 }
 
-/** The replacement of a node's voter by one where it is best. */
-export function replace(standing: Standing, range: RangeStanding, from: NodeStanding, code: DoCode): Choice {
-  if (!canSend(standing, range)) return 'enough-under-way'
-  const to = chooseTarget(standing, range, from)
+function replace(cluster: Projection, range: ProjectedRange, from: ProjectedNode, code: ActionCode): Choice {
+  if (!canSend(cluster, range)) return 'enough-under-way'
+  const to = chooseTarget(cluster, range, from)
   return typeof to === 'string' ? to : { code, operator: replacement(range, from, to) }
 }
 
-export function replacement(range: RangeStanding, from: NodeStanding, to: NodeStanding, leads = false) {
-  return {
-    kind: 'replace-replica',
-    rangeId: range.rangeId,
-    replicaId: voterOn(range, from),
-    from: from.nodeId,
-    to: to.nodeId,
-    leads: leads || range.leader === from,
-  } as const
-}
-
-/**
- * An even number of voters bears no more failures than one fewer: the first of two is added only when there is a node
- * for the second as well.
- */
-function chooseAddition(standing: Standing, range: RangeStanding): Choice {
-  const free = standing.receivers.filter((node) => !range.members.includes(node)).length
-  if (free < 2 - (range.voters.length % 2 === 0 ? 1 : 0)) return 'no-target'
-  if (!canSend(standing, range)) return 'enough-under-way'
-  const to = chooseTarget(standing, range)
+/** An even number of voters adds no fault tolerance, so grow only if an odd one is in reach. */
+function chooseAddition(cluster: Projection, range: ProjectedRange): Choice {
+  const free = cluster.receivers.filter((node) => !range.members.includes(node)).length
+  if (free < (range.voters.length % 2 === 0 ? 1 : 2)) return 'no-target'
+  if (!canSend(cluster, range)) return 'enough-under-way'
+  const to = chooseTarget(cluster, range)
   if (typeof to === 'string') return to
   return { code: 'under-replicated', operator: { kind: 'add-replica', rangeId: range.rangeId, to: to.nodeId } }
 }
 
-/** Dead nodes first, then leaving, then silent ones; then what adds least to the spread; then the fullest node. */
-function chooseRemoval(standing: Standing, range: RangeStanding): Choice {
-  const rank = (node: NodeStanding): number => (node.isDead ? 3 : node.isLeaving ? 2 : node.isUp ? 0 : 1)
-  const apart = (node: NodeStanding): number => standing.distanceTo(node, range.voters)
-  const order = (a: NodeStanding, b: NodeStanding): number =>
+/** Prefers dead, leaving and down nodes, in that order; then low diversity; then full nodes. */
+function chooseRemoval(cluster: Projection, range: ProjectedRange): Choice {
+  const rank = (node: ProjectedNode): number => (node.isDead ? 3 : node.isLeaving ? 2 : node.isUp ? 0 : 1)
+  const apart = (node: ProjectedNode): number => cluster.distanceTo(node, range.voters)
+  const order = (a: ProjectedNode, b: ProjectedNode): number =>
     rank(b) - rank(a) || apart(a) - apart(b) || b.replicas - a.replicas || a.nodeId - b.nodeId
   const others = range.voters.filter((node) => node !== range.leader)
   if (others.length === 0) return 'leads'
   const [from] = others.filter((node) => hasQuorum(range.voters.filter((voter) => voter !== node))).sort(order)
   if (from === undefined) return 'would-lose-quorum'
-  return { code: 'over-replicated', operator: removal(standing, range, voterOn(range, from), from.nodeId) }
+  return { code: 'over-replicated', operator: removal(cluster, range, voterOn(range, from), from.nodeId) }
 }
 
-function removal(standing: Standing, range: RangeStanding, replicaId: ReplicaId, from: NodeId) {
-  const votersLeft = standing.replicasMaxOf(range)
+function removal(cluster: Projection, range: ProjectedRange, replicaId: ReplicaId, from: NodeId) {
+  const votersLeft = cluster.replicasMaxOf(range)
   return { kind: 'remove-replica', rangeId: range.rangeId, replicaId, from, votersLeft } as const
 }
 
-/** Hands over what a draining or leaving node leads: to the node that leads the least of those that can take it. */
-export function chooseDrain(standing: Standing, range: RangeStanding): Choice {
-  const { leader, voters, rangeId, state } = range
+/** Moves a draining or leaving node's leadership to the eligible voter that leads the least. */
+export function chooseDrain(cluster: Projection, range: ProjectedRange): Choice {
+  const { leader, voters, state } = range
   if (leader === undefined) return 'no-leader'
-  const membership = standing.picture.nodes[leader.at]?.membership
+  const membership = cluster.picture.nodes[leader.at]?.membership
   if (membership === undefined || membership === 'member') return 'in-place'
   if (state !== 'free') return state
   const able = voters.filter((node) => node.receives && canTakeOver(range, node))
   if (able.length === 0) return 'no-target'
-  const open = able.filter((node) => canTransfer(standing, leader, node))
+  const open = able.filter((node) => canTransfer(cluster, leader, node))
   if (open.length === 0) return 'enough-under-way'
   const to = open.reduce((a, b) => (b.leaders < a.leaders ? b : a))
-  return {
-    code: leader.isLeaving ? 'decommission' : 'drain',
-    operator: { kind: 'transfer-leader', rangeId, from: leader.nodeId, to: to.nodeId },
-  }
+  return { code: leader.isLeaving ? 'decommission' : 'drain', operator: transfer(range, leader, to) }
 }

@@ -5,7 +5,7 @@ import { expect, test } from 'vitest'
 import { initialPlacement } from './initial-placement.js'
 import { decideLeaderTransfers, defaultTransferLimits, preferredLeader, takeTransfers } from './leader-transfers.js'
 
-/** A cluster in which every node decides in turn, and what it decides happens. */
+/** Nodes decide in turn, and their transfers succeed at once. */
 class Cluster {
   readonly descriptors: Descriptor[]
   readonly leaders = new Map<RangeId, NodeId>()
@@ -34,7 +34,7 @@ class Cluster {
     return [...this.leaders.values()].filter((leader) => leader === node).length
   }
 
-  /** One round of every live node; the number of transfers. */
+  /** Lets every live node decide once. Returns the number of transfers. */
   round(down: NodeId = 0, draining: NodeId = 0): number {
     let transfers = 0
     for (const self of this.nodes) {
@@ -81,7 +81,7 @@ const cluster = fc
     return new Cluster(nodes, ranges, (places, at) => places[picks[at]! % places.length]!)
   })
 
-test('from any leaders, transfers end in balance, each range moving once at most', () => {
+test('transfers reach balance from any start, moving each range at most once', () => {
   fc.assert(
     fc.property(cluster, (c) => {
       c.settle()

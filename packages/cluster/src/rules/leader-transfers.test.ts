@@ -15,7 +15,7 @@ function range(rangeId: number, nodes: number[], types: ReplicaPlace['type'][] =
   return { rangeId, start: '', end: null, epoch: { version: 1, confVersion: 1 }, replicas }
 }
 
-/** Node 1 leads ranges 1 to 6, of which 4 to 6 prefer node 2; node 2 leads nothing, node 3 leads 3. */
+/** Node 1 leads ranges 1 to 6, and 4 to 6 prefer node 2. Node 2 leads none, node 3 three. */
 function picture(change: (parts: Mutable) => void = () => {}): LeaderPicture {
   const lags = () => new Map([2, 3].map((nodeId) => [nodeId, 0]))
   const parts: Mutable = {
@@ -57,7 +57,7 @@ test('leaderships go to the preferred node, a bounded number at once', () => {
   expect(takeTransfers(decideLeaderTransfers(picture(), limits)).map(({ rangeId }) => rangeId)).toEqual([4, 5])
 })
 
-test('what was decided in the round counts, so that it does not go too far', () => {
+test('a round counts its earlier decisions and does not overshoot', () => {
   const p = picture((parts) => {
     parts.nodes[2]!.leaders = 5
     for (const led of parts.led) led.descriptor = range(led.descriptor.rangeId, [2, 1, 3])
@@ -65,14 +65,14 @@ test('what was decided in the round counts, so that it does not go too far', () 
   expect(takeTransfers(decideLeaderTransfers(p, { ...limits, transfersMax: 9 })).length).toBe(3)
 })
 
-test('transfers under way count, towards the bound and as if they had happened', () => {
+test('running transfers count towards the limit', () => {
   const p = picture((parts) => {
     parts.led[3]!.isTransferring = true
   })
   expect(show(p).slice(3)).toEqual(['4 under-way', '5 to 2: preferred', '6 enough-under-way'])
 })
 
-test('a node that has just come up gets nothing during its grace', () => {
+test('a node gets no leaderships during its grace period', () => {
   expect(
     of4(
       picture((parts) => {
@@ -89,13 +89,13 @@ test('a node that has just come up gets nothing during its grace', () => {
   ).toBe('4 to 2: preferred')
 })
 
-test('a replica that is behind, or not known to follow, gets nothing', () => {
+test('a replica with a large or unknown lag gets no leadership', () => {
   expect(of4(picture((parts) => void parts.led[3]!.lagEntries.set(2, 11)))).toBe('4 behind')
   expect(of4(picture((parts) => void parts.led[3]!.lagEntries.delete(2)))).toBe('4 behind')
   expect(of4(picture((parts) => void parts.led[3]!.lagEntries.set(2, 10)))).toBe('4 to 2: preferred')
 })
 
-test('a node that is down or draining is not preferred: the next one is', () => {
+test('the preference skips nodes that are down or draining', () => {
   expect(
     of4(
       picture((parts) => {
@@ -112,7 +112,7 @@ test('a node that is down or draining is not preferred: the next one is', () => 
   ).toBe('4 to 3: preferred')
 })
 
-test('nothing is to be gained where leaderships are even, or by giving to a node that leads as many', () => {
+test('nothing moves if leaderships are even or the target leads as many', () => {
   const even = picture((parts) => {
     for (const [i, leaders] of [6, 5, 6].entries()) parts.nodes[i]!.leaders = leaders
   })
@@ -123,7 +123,7 @@ test('nothing is to be gained where leaderships are even, or by giving to a node
   expect(of4(elsewhere)).toBe('4 balanced')
 })
 
-test('leaderships that are leaving count no more', () => {
+test('running transfers count as done', () => {
   const p = picture((parts) => {
     for (const [i, leaders] of [6, 5, 3].entries()) parts.nodes[i]!.leaders = leaders
     parts.led[5]!.isTransferring = true
@@ -131,7 +131,7 @@ test('leaderships that are leaving count no more', () => {
   expect(of4(p)).toBe('4 balanced')
 })
 
-test('a node in its grace does not make the others uneven', () => {
+test('a node in its grace period does not count as an imbalance', () => {
   const p = picture((parts) => {
     for (const [i, leaders] of [6, 5, 0].entries()) parts.nodes[i]!.leaders = leaders
     parts.nodes[2]!.upSinceMs = 9999
@@ -139,7 +139,7 @@ test('a node in its grace does not make the others uneven', () => {
   expect(of4(p)).toBe('4 balanced')
 })
 
-test('a draining node spreads what it gives', () => {
+test('a draining node spreads its leaderships', () => {
   const p = picture((parts) => {
     parts.nodes[0]!.isDraining = true
   })
@@ -147,7 +147,7 @@ test('a draining node spreads what it gives', () => {
   expect(decisions.map(({ to }) => to)).toEqual([2, 2, 2, 2, 3, 2])
 })
 
-test('a draining node gives everything to whoever leads least and has caught up, grace or not', () => {
+test('a draining node picks the caught-up voter that leads least, ignoring grace periods', () => {
   const p = picture((parts) => {
     parts.nodes[0]!.isDraining = true
     parts.nodes[1]!.upSinceMs = 9999

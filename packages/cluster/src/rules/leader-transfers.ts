@@ -2,49 +2,37 @@ import type { NodeId, RangeId } from '@cordillera/base'
 import type { Descriptor } from '@cordillera/ranges'
 
 /**
- * Which leaderships a node should hand over, and why, or why not: a pure function of what that node knows.
- *
- * A leadership moves to the range's preferred live replica, and only from a node that leads more ranges to one that
- * leads fewer, while some node leads at least two more than another. So a balanced cluster makes no move; every move
- * puts one more range where it is preferred, so moves end; and when preferences are even, as those of
- * `initialPlacement` are, they end in balance. A draining node gives all of its leaderships away. Nothing moves to a
- * replica that is behind, or, but for draining, to a node that has only just come up.
+ * One node's view of the cluster. Nodes balance leaderships themselves while the placement driver
+ * is silent. Decision 0002 explains why their transfers terminate.
  */
 export interface LeaderPicture {
-  /** The deciding node. */
   readonly self: NodeId
   readonly nowMs: number
-  /** Every node with replicas, this one included. */
+  /** Every node with replicas, including this one. */
   readonly nodes: readonly NodeView[]
-  /** The ranges that this node leads. */
   readonly led: readonly LedRange[]
 }
 
 export interface NodeView {
   readonly nodeId: NodeId
   readonly isUp: boolean
-  /** When it was last seen to come up, by the clock of `nowMs`; without meaning while it is down. */
   readonly upSinceMs: number
-  /** It gives its leaderships away, and takes none. */
   readonly isDraining: boolean
-  /** Ranges that it is believed to lead. */
   readonly leaders: number
 }
 
 export interface LedRange {
   readonly descriptor: Descriptor
-  /** A transfer is under way. */
   readonly isTransferring: boolean
-  /** How far each other replica's durable log is behind, in entries; a node that is missing is not known to follow. */
+  /** How far each follower's durable log lags. Followers with unknown progress are missing. */
   readonly lagEntries: ReadonlyMap<NodeId, number>
 }
 
 export interface TransferLimits {
-  /** Transfers of one node under way at once. */
+  /** Concurrent transfers from one node. */
   readonly transfersMax: number
-  /** How long a node must have been up before it is given leaderships; draining does not wait for it. */
+  /** How long a node must be up before it gets leaderships, except from a draining node. */
   readonly graceMs: number
-  /** A replica further behind takes no leadership. */
   readonly lagEntriesMax: number
 }
 
@@ -54,14 +42,8 @@ export type LeaderDecision =
   | { readonly kind: 'transfer'; readonly rangeId: RangeId; readonly to: NodeId; readonly reason: TransferReason }
   | { readonly kind: 'stay'; readonly rangeId: RangeId; readonly reason: StayReason }
 
-/** `draining`: this node gives its leaderships away. `preferred`: the receiver is preferred and leads fewer ranges. */
 export type TransferReason = 'draining' | 'preferred'
 
-/**
- * `is-preferred`: this node is the preferred one. `balanced`: leaderships are even, or the preferred one leads no
- * fewer. `in-grace`: it came up too recently. `behind`: its replica lacks too much. `no-target`: no other node can
- * take it. `under-way`: it is being transferred. `enough-under-way`: later.
- */
 export type StayReason =
   | 'is-preferred'
   | 'balanced'
@@ -71,24 +53,23 @@ export type StayReason =
   | 'under-way'
   | 'enough-under-way'
 
-/** The node that should lead the range: that of the first voter, in the descriptor's order, that is live; 0 if none is. */
+/** The node of the first live voter in the descriptor, or 0 if no voter is live. */
 export function preferredLeader(descriptor: Descriptor, liveNodes: ReadonlySet<NodeId>): NodeId {
   for (const { nodeId, type } of descriptor.replicas) if (type === 'voter' && liveNodes.has(nodeId)) return nodeId
   return 0
 }
 
-/** A decision for every range led, in order of range id; at most `transfersMax` transfers are under way with these. */
+/** Returns one decision for each range that this node leads, sorted by range id. */
 export function decideLeaderTransfers(picture: LeaderPicture, limits: TransferLimits): LeaderDecision[] {
   const round = new Round(picture, limits)
   return [...picture.led].sort((a, b) => a.descriptor.rangeId - b.descriptor.rangeId).map((led) => round.decide(led))
 }
 
-/** The transfers among decisions. */
 export function takeTransfers(decisions: readonly LeaderDecision[]): Extract<LeaderDecision, { kind: 'transfer' }>[] {
   return decisions.filter((decision) => decision.kind === 'transfer')
 }
 
-/** One round of decisions: what was decided counts as if it had happened. */
+/** Counts each decided transfer as done, so that later decisions do not overshoot. */
 class Round {
   readonly #picture: LeaderPicture
   readonly #limits: TransferLimits
@@ -133,7 +114,7 @@ class Round {
     return this.#isCaughtUp(led, to) ? to : 'behind'
   }
 
-  /** The live, caught-up voter that leads the fewest ranges; the earlier in the descriptor among equals. */
+  /** The live, caught-up voter that leads the fewest ranges. */
   #chooseWhenDraining(led: LedRange): NodeId | StayReason {
     const { self } = this.#picture
     let best: NodeId | StayReason = 'no-target'
@@ -146,7 +127,6 @@ class Round {
     return best
   }
 
-  /** Whether no node that could lead leads two ranges more than another. */
   #isBalanced(): boolean {
     const candidates = [...this.#live].filter((nodeId) => !this.#isInGrace(nodeId))
     const counts = candidates.map((nodeId) => this.#leadersOf(nodeId))

@@ -26,7 +26,7 @@ const place = fc
   .tuple(fc.constantFrom('a', 'b', 'c'), fc.constantFrom('a', 'b'), fc.constantFrom('a', 'b'))
   .map(([region, zone, rack]): Locality => parseLocality(`region=${region},zone=${zone},rack=${rack}`)!)
 
-/** For each tier, from the outermost: the pairs that differ there or further out. */
+/** For each tier, counts the pairs that differ at that tier or an outer one. */
 function pairsApart(places: readonly Locality[]): number[] {
   return [0, 1, 2].map((tier) => {
     let pairs = 0
@@ -43,7 +43,7 @@ function diversity(places: readonly Locality[]): number {
   return sum
 }
 
-test('one pair more that differs further out outweighs everything further in', () => {
+test('one more pair in different outer tiers outweighs all inner tiers', () => {
   const places = fc.array(place, { minLength: 5, maxLength: 5 })
   fc.assert(
     fc.property(places, places, (a, b) => {
@@ -56,7 +56,7 @@ test('one pair more that differs further out outweighs everything further in', (
   )
 })
 
-test('what one place lacks tells it from another, and nothing is told apart from itself', () => {
+test('a missing tier is a difference, and equal localities have none', () => {
   expect(pairDiversity([], [])).toBe(0)
   expect(pairDiversity(parseLocality('region=a')!, [])).toBeGreaterThan(0)
   expect(pairDiversity(parseLocality('a=x')!, parseLocality('b=x')!)).toBeGreaterThan(0)

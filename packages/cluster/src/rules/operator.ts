@@ -1,20 +1,15 @@
 import type { Key, NodeId, RangeId, ReplicaId } from '@cordillera/base'
+import type { RefusalCode } from './reasons.js'
 
-/**
- * One placement change of one range, to be carried out by somebody else, who may stop halfway: every operator can be
- * begun again, and a new picture shows how far it came.
- */
+/** One placement change for one range. An interrupted operator can safely be started again. */
 export type Operator =
-  /** Without a key: where half of the bytes are. */
+  /** Without a key, splits the data in half. */
   | { readonly kind: 'split'; readonly rangeId: RangeId; readonly key?: Key }
-  /** The right neighbour ends in this range. Both have replicas on the same nodes. */
+  /** Absorbs the right neighbour, whose replicas are on the same nodes. */
   | { readonly kind: 'merge'; readonly rangeId: RangeId; readonly rightId: RangeId }
-  /** A learner that becomes a voter once it has caught up. */
+  /** Adds a learner and promotes it once it has caught up. */
   | { readonly kind: 'add-replica'; readonly rangeId: RangeId; readonly to: NodeId }
-  /**
-   * Never the leader's. Whoever removes it leaves at least `votersLeft` voters, whatever has become of the range since: the
-   * replica may be needed by then.
-   */
+  /** Removes a follower, provided that `votersLeft` voters remain when the operator runs. */
   | {
       readonly kind: 'remove-replica'
       readonly rangeId: RangeId
@@ -26,8 +21,8 @@ export type Operator =
   | { readonly kind: 'transfer-leader'; readonly rangeId: RangeId; readonly from: NodeId; readonly to: NodeId }
 
 /**
- * A learner on `to` catches up and is swapped for the replica by one joint change: at no time are there fewer voters. The
- * replica is not the leader's, unless it is the only voter. With `leads`, the new replica takes the leadership at the end.
+ * Adds a learner and swaps it in by one joint change, so the number of voters never drops. Replaces
+ * the leader only if it is the only voter. With `leads`, the new replica takes over.
  */
 export interface ReplaceReplica {
   readonly kind: 'replace-replica'
@@ -38,7 +33,7 @@ export interface ReplaceReplica {
   readonly leads: boolean
 }
 
-/** The question that was asked about a range. */
+/** The name of a rule. */
 export type DecisionKind =
   | 'keep-replicas'
   | 'spread-replicas'
@@ -48,8 +43,8 @@ export type DecisionKind =
   | 'split'
   | 'merge'
 
-/** Why something is done. */
-export type DoCode =
+/** Why a rule acts. */
+export type ActionCode =
   | 'dead-node'
   | 'under-replicated'
   | 'decommission'
@@ -64,67 +59,22 @@ export type DoCode =
   | 'small-and-cold'
   | 'align-for-merge'
 
-/** Why something is not done, now or at all. */
-export type NoCode =
-  | 'placement-off'
-  | 'under-way'
-  | 'decided'
-  | 'joint'
-  | 'local-repair'
-  | 'no-leader'
-  | 'no-quorum'
-  | 'node-down'
-  | 'no-target'
-  | 'enough-under-way'
-  | 'would-lose-quorum'
-  | 'leads'
-  | 'enough-replicas'
-  | 'well-spread'
-  | 'balanced'
-  | 'repairs-first'
-  | 'no-better-node'
-  | 'hot-range'
-  | 'may-merge'
-  | 'in-place'
-  | 'below-limits'
-  | 'one-hot-key'
-  | 'no-sample'
-  | 'system-range'
-  | 'no-right-neighbour'
-  | 'keyspace-boundary'
-  | 'pinned-boundary'
-  | 'too-large'
-  | 'too-busy'
-  | 'cooldown'
-  | 'few-ranges'
-  | 'loses-spread'
-  | 'unknown-range'
-  | 'paired-elsewhere'
-
-export type DecisionCode = DoCode | NoCode
-
-/** Something to do. */
-export interface Decision {
+export interface Decision extends Action {
   readonly kind: DecisionKind
-  readonly code: DoCode
-  readonly operator: Operator
-  /** A sentence for people. */
   readonly detail: string
 }
 
-/** An answer to one question about one range: done (`do`), later (`wait`), or not (`no`). */
+/** One rule's verdict on one range, as shown by the admin API. */
 export interface Explanation {
   readonly kind: DecisionKind
   readonly verdict: 'do' | 'wait' | 'no'
-  readonly code: DecisionCode
-  /** A sentence for people. */
+  readonly code: ActionCode | RefusalCode
   readonly detail: string
 }
 
-/** What a rule answers for a range. */
-export type Choice = Doing | NoCode
+export type Choice = Action | RefusalCode
 
-export interface Doing {
-  readonly code: DoCode
+export interface Action {
+  readonly code: ActionCode
   readonly operator: Operator
 }

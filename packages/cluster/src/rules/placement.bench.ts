@@ -1,21 +1,17 @@
 /**
- * What decisions cost and how good they are, on figures alone and in virtual time: 100 nodes in 10 racks, 10,000 ranges of
- * three replicas.
+ * Measures the rules on a virtual cluster with a fixed seed. Decision 0004 has the results.
  *
- * Run by hand: `npx rolldown packages/cluster/src/rules/placement.bench.ts --platform node --format esm -o bench.mjs`, then
- * `node --expose-gc bench.mjs [rack] [zipf] [cost]`; without a name, all three. The seed is fixed: the same code gives
- * the same moves.
+ *     npx rolldown placement.bench.ts --platform node --format esm -o bench.mjs
+ *     node --expose-gc bench.mjs [rack] [zipf] [cost]
  *
- * - `rack`: a rack dies. How long until every range has three live replicas again, moves against the fewest possible
- *   (one for each replica lost), and the CPU time of the rounds.
- * - `zipf`: the load of ranges is zipfian. How long until leader load is within the tolerance or explained, and whether
- *   anything moves in the 60 s after that.
- * - `cost`: CPU of one round of a balanced cluster, and the bytes that a range takes in the picture.
+ * - `rack`: the time and moves needed to repair after a rack dies.
+ * - `zipf`: how well zipfian load is balanced, and whether the result is stable.
+ * - `cost`: CPU and memory for one round in a balanced cluster.
  */
 import { SeededRandom } from '@cordillera/base'
 import { loadBand, movableLoad } from './bands.js'
 import { decide, explainRange } from './decide.js'
-import { Standing } from './standing.js'
+import { Projection } from './projection.js'
 import { VirtualCluster } from './testing/virtual-cluster.js'
 
 const NODES = 100
@@ -43,7 +39,7 @@ function shuffled(count: number, random: SeededRandom): number[] {
   return numbers
 }
 
-/** Steps until nothing is decided and nothing runs. Milliseconds of CPU are those of the decisions alone. */
+/** Steps until the cluster settles. CPU time covers only `decide`. */
 function run(cluster: VirtualCluster, isDone = () => false) {
   const kinds = new Map<string, number>()
   const rounds: number[] = []
@@ -72,10 +68,10 @@ function run(cluster: VirtualCluster, isDone = () => false) {
 function printRun(title: string, { kinds, seconds, cpuMs, sorted }: ReturnType<typeof run>): void {
   const decided = [...kinds.values()].reduce((a, b) => a + b, 0)
   const [median, most] = [sorted[sorted.length >> 1]!, sorted.at(-1)!]
-  console.log(`${title}: at rest after ${seconds} s (virtual), ${decided} decisions in ${sorted.length} rounds`)
+  console.log(`${title}: settled after ${seconds} s (virtual), ${decided} decisions in ${sorted.length} rounds`)
   for (const [name, count] of kinds) console.log(`  ${name}: ${count}`)
   console.log(
-    `  CPU of a round: median ${median.toFixed(1)} ms, most ${most.toFixed(1)} ms; ` +
+    `  CPU of a round: median ${median.toFixed(1)} ms, max ${most.toFixed(1)} ms; ` +
       `${Math.round(decided / (cpuMs / 1000))} decisions/s of CPU`,
   )
 }
@@ -99,8 +95,8 @@ function benchRack(): void {
   const live = NODES - rack.length
   const inParallel = live * cluster.settings.movesPerNodeMax
   console.log(
-    `  protected again after ${result.doneSeconds} s; with ${inParallel} snapshots of ${cluster.bytesPerSec >> 20} MiB/s ` +
-      `at once ${Math.round(bytes / cluster.bytesPerSec / inParallel)} s is the least`,
+    `  fully replicated after ${result.doneSeconds} s; with ${inParallel} snapshots of ${cluster.bytesPerSec >> 20} MiB/s ` +
+      `at once, the minimum is ${Math.round(bytes / cluster.bytesPerSec / inParallel)} s`,
   )
   console.log(`  ${moves} moves for ${lost} replicas lost: ${(moves / lost).toFixed(3)} of the fewest possible`)
 }
@@ -109,30 +105,30 @@ function benchZipf(): void {
   const cluster = build((rank) => 100_000 / (rank + 1))
   const result = run(cluster)
   printRun('zipfian load', result)
-  const standing = new Standing(cluster.picture())
+  const projection = new Projection(cluster.picture())
   const { balanceTolerance, balanceLoadMinPerSec } = cluster.settings
-  const band = loadBand(standing.ranges, NODES, balanceTolerance, balanceLoadMinPerSec)
-  const giants = [...band.giants]
-  const off = standing.nodes.map((node) => {
-    const largest = Math.max(0, ...giants.filter(({ leader }) => leader === node).map(({ load }) => load))
+  const band = loadBand(projection.ranges, NODES, balanceTolerance, balanceLoadMinPerSec)
+  const hotRanges = [...band.hotRanges]
+  const off = projection.nodes.map((node) => {
+    const largest = Math.max(0, ...hotRanges.filter(({ leader }) => leader === node).map(({ load }) => load))
     return movableLoad(band, node.load, largest) / band.share - 1
   })
-  const explained = giants.filter(({ rangeId }) =>
+  const explained = hotRanges.filter(({ rangeId }) =>
     explainRange(cluster.picture(), rangeId).some(({ code }) => code === 'hot-range'),
   )
-  const isGiants = (at: number): boolean => giants.some(({ leader }) => leader?.at === at)
+  const hasHotRange = (at: number): boolean => hotRanges.some(({ leader }) => leader?.at === at)
   const percent = (share: number): string => `${(share * 100).toFixed(1)} %`
   console.log(
-    `  ${giants.length} ranges exceed an even share alone, ${explained.length} of them explained as hot-range`,
+    `  ${hotRanges.length} ranges exceed an even share alone, ${explained.length} of them explained as hot-range`,
   )
   for (const [title, some] of [
-    ['nodes without one of them', off.filter((_, at) => !isGiants(at))],
-    ['nodes with one, beside it', off.filter((_, at) => isGiants(at))],
+    ['nodes without a hot range', off.filter((_, at) => !hasHotRange(at))],
+    ['nodes with a hot range', off.filter((_, at) => hasHotRange(at))],
   ] as const) {
     console.log(`  ${title}: load off the even share ${percent(Math.min(...some))} to ${percent(Math.max(...some))}`)
   }
   const counts = cluster.nodes.map(({ nodeId }) => cluster.leadersOf(nodeId))
-  console.log(`  leaders a node: ${Math.min(...counts)} to ${Math.max(...counts)}`)
+  console.log(`  leaders per node: ${Math.min(...counts)} to ${Math.max(...counts)}`)
   let moved = 0
   for (let second = 0; second < 60; second++) moved += cluster.step().length
   console.log(`  decisions in the next 60 s: ${moved}`)
@@ -158,10 +154,10 @@ function benchCost(): void {
   const bytes = (process.memoryUsage().heapUsed - heapBefore) / copy.length
   console.log(`a range in the picture: ${Math.round(bytes)} bytes, its descriptor included`)
   const beforeRound = process.memoryUsage().heapUsed
-  const standing = new Standing(picture)
+  const projection = new Projection(picture)
   globalThis.gc?.()
-  const roundBytes = (process.memoryUsage().heapUsed - beforeRound) / standing.ranges.length
-  console.log(`a range in a round, for as long as it lasts: ${Math.round(roundBytes)} bytes`)
+  const roundBytes = (process.memoryUsage().heapUsed - beforeRound) / projection.ranges.length
+  console.log(`a range in the projection: ${Math.round(roundBytes)} bytes`)
 }
 
 const benches: Readonly<Record<string, () => void>> = { rack: benchRack, zipf: benchZipf, cost: benchCost }

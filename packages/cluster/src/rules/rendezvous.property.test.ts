@@ -5,7 +5,7 @@ import { rendezvousRank, rendezvousScore } from './rendezvous.js'
 const nodes = fc.uniqueArray(fc.integer({ min: 1, max: 1000 }), { minLength: 1, maxLength: 12 })
 const rangeId = fc.integer({ min: 1, max: 2 ** 40 })
 
-test('a rank holds every node once, whatever their order', () => {
+test('a ranking lists every node once, regardless of input order', () => {
   fc.assert(
     fc.property(rangeId, nodes, (id, ids) => {
       const rank = rendezvousRank(id, ids)
@@ -15,7 +15,7 @@ test('a rank holds every node once, whatever their order', () => {
   )
 })
 
-test('a node that leaves changes no order among the others', () => {
+test('removing a node does not reorder the others', () => {
   fc.assert(
     fc.property(rangeId, nodes, fc.nat(), (id, ids, pick) => {
       const gone = ids[pick % ids.length]
@@ -26,7 +26,7 @@ test('a node that leaves changes no order among the others', () => {
   )
 })
 
-test('scores are those of MurmurHash3, for ever: placements rest on them', () => {
+test('scores never change, because placements depend on them', () => {
   expect([rendezvousScore(1, 1), rendezvousScore(1, 2), rendezvousScore(123456, 9)]).toMatchInlineSnapshot(`
     [
       4126659816,

@@ -1,42 +1,35 @@
-import { canReceive, canSend, whyUntouchable } from './candidates.js'
-import { replacement } from './keep-replicas.js'
+import { canReceive, canSend, replacement, whyBlocked } from './candidates.js'
 import type { Choice } from './operator.js'
-import type { NodeStanding, RangeStanding, Standing } from './standing.js'
+import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
 
-/**
- * Spreads the replicas of a range over failure domains: replaces the one whose replacement gains most, as long as one
- * gains anything, so that the spread only ever grows.
- */
-export function chooseSpread(standing: Standing, range: RangeStanding): Choice {
+type Move = { from: ProjectedNode; to: ProjectedNode; gain: number; canStart: boolean }
+
+/** Replaces the follower whose move most improves the spread over failure domains. */
+export function chooseSpread(cluster: Projection, range: ProjectedRange): Choice {
   const { voters, leader } = range
-  if (standing.diversity(voters) >= standing.bestDiversity(voters.length)) return 'well-spread'
-  const untouchable = whyUntouchable(range)
-  if (untouchable !== undefined) return untouchable
+  if (cluster.diversity(voters) >= cluster.bestDiversity(voters.length)) return 'well-spread'
+  const blocked = whyBlocked(range)
+  if (blocked !== undefined) return blocked
   if (!voters.every(({ isUp, at }) => isUp && at >= 0)) return 'node-down'
-  let best: { from: NodeStanding; to: NodeStanding; gain: number; isOpen: boolean } | undefined
+  let best: Move | undefined
   for (const from of voters) {
     if (from === leader && voters.length > 1) continue
-    const before = standing.distanceTo(from, voters)
-    for (const to of standing.receivers) {
+    const before = cluster.distanceTo(from, voters)
+    for (const to of cluster.receivers) {
       if (range.members.includes(to)) continue
-      const gain = standing.distanceTo(to, voters, from) - before
+      const gain = cluster.distanceTo(to, voters, from) - before
       if (gain <= 0 || (best !== undefined && gain < best.gain)) continue
-      const isOpen = canReceive(standing, to, range)
-      if (best === undefined || gain > best.gain || isBetter(from, to, isOpen, best)) best = { from, to, gain, isOpen }
+      const move = { from, to, gain, canStart: canReceive(cluster, to, range) }
+      if (best === undefined || gain > best.gain || isBetter(move, best)) best = move
     }
   }
   if (best === undefined) return 'no-better-node'
-  if (!best.isOpen || !canSend(standing, range)) return 'enough-under-way'
+  if (!best.canStart || !canSend(cluster, range)) return 'enough-under-way'
   return { code: 'failure-domain', operator: replacement(range, best.from, best.to) }
 }
 
-/** Of moves that gain the same, one that is possible now, then the one that evens out most. */
-function isBetter(
-  from: NodeStanding,
-  to: NodeStanding,
-  isOpen: boolean,
-  than: { readonly from: NodeStanding; readonly to: NodeStanding; readonly isOpen: boolean },
-): boolean {
-  if (isOpen !== than.isOpen) return isOpen
+/** Breaks ties: prefers a move that can start now, then one that evens out replica counts. */
+function isBetter({ from, to, canStart }: Move, than: Move): boolean {
+  if (canStart !== than.canStart) return canStart
   return from.replicas - to.replicas > than.from.replicas - than.to.replicas
 }

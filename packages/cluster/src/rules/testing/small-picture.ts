@@ -10,11 +10,10 @@ import {
 import { parseLocality } from '../locality.js'
 import type { Operator } from '../operator.js'
 
-/** Pictures for small examples: nodes 1, 2, 3, … and ranges written as the nodes of their replicas, the leader first. */
+/** Shorthand for tests. Nodes count from 1. A range is a list of nodes, leader first. */
 export interface SmallPicture {
-  /** A locality each. */
+  /** One locality per node. */
   readonly nodes: readonly string[]
-  /** Of nodes that are not live members; `down` is not long enough to be dead. */
   readonly states?: Readonly<Record<number, 'down' | 'dead' | 'draining' | 'decommissioning' | 'decommissioned'>>
   readonly ranges: readonly (readonly NodeId[] | SmallRange)[]
   readonly settings?: Partial<PlacementSettings>
@@ -25,7 +24,7 @@ export interface SmallRange extends Partial<Omit<RangePicture, 'descriptor'>> {
   readonly on: readonly NodeId[]
   readonly rangeId?: RangeId
   readonly start?: string
-  /** By node; voters otherwise. */
+  /** By node. The default is `voter`. */
   readonly types?: Readonly<Record<number, ReplicaType>>
 }
 
@@ -51,7 +50,6 @@ function nodePicture(nodeId: NodeId, locality: string, state: string | undefined
   }
 }
 
-/** Ranges are numbered from 2; replica ids are the range's id, a zero, and the node's. */
 function rangePicture({ on, rangeId: given, start, types, ...rest }: SmallRange, at: number): RangePicture {
   const rangeId = given ?? at + 2
   const replicas = on.map((nodeId) => ({

@@ -11,12 +11,6 @@ import { decide } from '../decide.js'
 import { parseLocality } from '../locality.js'
 import type { Decision, Operator } from '../operator.js'
 
-/**
- * A cluster made of figures alone, in virtual time: what is decided takes as long as its bytes take, and then happens.
- *
- * A step is a second: operators that are due end, leaders move off nodes that went down, a picture is taken, decisions
- * are made and begun. Operators whose nodes go down before they end fail and change nothing.
- */
 export interface VirtualNode {
   readonly nodeId: NodeId
   readonly locality: string
@@ -42,33 +36,26 @@ export interface Running {
 export const STEP_MS = 1000
 const LATENCY_MS = 200
 
+/** A model in virtual time. Operators take time, and fail if their nodes go down meanwhile. */
 export class VirtualCluster {
-  readonly nodes: VirtualNode[]
-  ranges: VirtualRange[]
+  readonly nodes: VirtualNode[] = []
+  ranges: VirtualRange[] = []
   readonly settings: PlacementSettings
-  /** A snapshot's speed. */
+  /** The speed of each snapshot. */
   bytesPerSec = 32 << 20
-  /** What a range's load is reported to be, by its true one. */
+  /** Maps true load to reported load, so that tests can add noise. */
   observed: (load: number, rangeId: RangeId) => number = (load) => load
   nowMs = 1_000_000
   running: Running[] = []
   readonly done = new Map<Operator['kind'], number>()
-  failed = 0
   #lastId = 1_000_000
 
   constructor(localities: readonly string[], settings: Partial<PlacementSettings> = {}) {
-    this.nodes = localities.map((locality, i) => ({
-      nodeId: i + 1,
-      locality,
-      membership: 'member',
-      isUp: true,
-      sinceMs: 0,
-    }))
-    this.ranges = []
+    for (const locality of localities) this.addNode(locality, 0)
     this.settings = { ...defaultPlacementSettings, rangesMin: 1, mergeCooldownMs: Number.MAX_SAFE_INTEGER, ...settings }
   }
 
-  /** The last in the order of keys; the first node leads. */
+  /** Appends a range, led by the first node. */
   addRange(nodes: readonly NodeId[], { bytes = 32 << 20, load = 0 } = {}): VirtualRange {
     const rangeId = this.ranges.length + 2
     const replicas = nodes.map((nodeId): ReplicaPlace => ({ nodeId, replicaId: this.#newId(), type: 'voter' }))
@@ -85,19 +72,12 @@ export class VirtualCluster {
     return this.nodes[nodeId - 1]!
   }
 
-  addNode(locality: string): VirtualNode {
-    const node: VirtualNode = {
-      nodeId: this.nodes.length + 1,
-      locality,
-      membership: 'member',
-      isUp: true,
-      sinceMs: this.nowMs,
-    }
+  addNode(locality: string, sinceMs = this.nowMs): VirtualNode {
+    const node: VirtualNode = { nodeId: this.nodes.length + 1, locality, membership: 'member', isUp: true, sinceMs }
     this.nodes.push(node)
     return node
   }
 
-  /** Takes nodes down or up; their leaderships go to the first voter that is up. */
   setUp(nodeIds: readonly NodeId[], isUp: boolean): void {
     for (const nodeId of nodeIds) Object.assign(this.node(nodeId), { isUp, sinceMs: this.nowMs })
     this.#elect()
@@ -118,7 +98,7 @@ export class VirtualCluster {
     }
   }
 
-  /** One second: what was decided in it. */
+  /** Advances one second, and starts the operators that are decided. */
   step(decideFor: (picture: ClusterPicture) => Decision[] = decide): Decision[] {
     this.nowMs += STEP_MS
     this.#finish()
@@ -129,14 +109,14 @@ export class VirtualCluster {
     return decisions
   }
 
-  /** Steps until nothing is decided and nothing runs; the number of decisions. Throws after `stepsMax`. */
+  /** Steps until no operator is decided or running. Returns the number of decisions. */
   settle(stepsMax = 2000): number {
     let decided = 0
     for (let steps = 0; ; steps++) {
       const made = this.step().length
       decided += made
       if (made === 0 && this.running.length === 0) return decided
-      if (steps >= stepsMax) throw new Error(`not at rest after ${stepsMax} s`)
+      if (steps >= stepsMax) throw new Error(`not settled after ${stepsMax} s`)
     }
   }
 
@@ -179,10 +159,7 @@ export class VirtualCluster {
     const due = this.running.filter(({ doneAtMs }) => doneAtMs <= this.nowMs)
     this.running = this.running.filter(({ doneAtMs }) => doneAtMs > this.nowMs)
     for (const { operator } of due) {
-      if (!this.#canEnd(operator)) {
-        this.failed++
-        continue
-      }
+      if (!this.#canEnd(operator)) continue
       this.#apply(operator)
       this.done.set(operator.kind, (this.done.get(operator.kind) ?? 0) + 1)
     }

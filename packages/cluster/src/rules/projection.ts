@@ -1,159 +1,140 @@
 import { assert, type NodeId, type RangeId } from '@cordillera/base'
 import { type ReplicaPlace, SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import { type ClusterPicture, isDead, type NodePicture, type RangePicture } from './cluster-picture.js'
+import type { ClusterPicture, NodePicture, RangePicture } from './cluster-picture.js'
 import { effectiveReplicas, systemReplicas } from './initial-placement.js'
 import { pairDiversity } from './locality.js'
 import type { Operator } from './operator.js'
 
-/**
- * Where everything stands once all that is under way has happened: the working state of one round of decisions, built
- * from a picture in one pass. What the round decides is taken in at once, so that later decisions see it.
- */
-export interface NodeStanding {
+export interface ProjectedNode {
   readonly nodeId: NodeId
-  /** Its place in `Standing.nodes`; -1 of a stranger, which is not in the picture. */
+  /** The index in `nodes`, or -1 if the node is not in the picture. */
   readonly at: number
   readonly isUp: boolean
   readonly isDead: boolean
-  /** It is to hold nothing. */
   readonly isLeaving: boolean
-  /** It may be given replicas. */
+  /** True if the node may be given replicas. */
   readonly receives: boolean
-  /** It may be given leaderships. */
   readonly mayLead: boolean
   replicas: number
   leaders: number
-  /** Requests a second of the ranges that it leads. */
+  /** Requests per second to the ranges that it leads. */
   load: number
-  /** Ranges with a replica here; some may have moved away meanwhile: ask `range.members`. */
-  readonly held: RangeStanding[]
+  /** Includes ranges that are moving away. Check `range.members`. */
+  readonly held: ProjectedRange[]
   readonly sending: Traffic
   readonly receiving: Traffic
-  /** Leaderships under way from and to it. */
   transfersFrom: number
   transfersTo: number
 }
 
-/** Snapshots under way. */
+/** Snapshots in progress. */
 export interface Traffic {
   moves: number
   bytes: number
 }
 
-/** `decided`: in this round. `joint`: its configuration is. `local-repair`: a node replaces its own damaged replica. */
+/** `decided`: got an operator in this round. `local-repair`: has two replicas on one node. */
 export type RangeState = 'free' | 'under-way' | 'decided' | 'joint' | 'local-repair'
 
-export interface RangeStanding {
+export interface ProjectedRange {
   readonly picture: RangePicture
   readonly rangeId: RangeId
-  /** Its place in the order of keys. */
+  /** The index in `ranges`. */
   readonly at: number
   readonly load: number
   state: RangeState
-  voters: readonly NodeStanding[]
+  voters: readonly ProjectedNode[]
   /** Nodes with any replica, learners included. */
-  members: readonly NodeStanding[]
-  leader: NodeStanding | undefined
-  /** The neighbour that it may be merged with: both stay where they are until then. */
-  partner: RangeStanding | undefined
+  members: readonly ProjectedNode[]
+  leader: ProjectedNode | undefined
+  /** The neighbour that it is about to merge with. */
+  partner: ProjectedRange | undefined
 }
 
-export class Standing {
+/**
+ * The cluster as it will be once all running operators have finished. A round applies each of its
+ * decisions here at once, so that later decisions do not overshoot.
+ */
+export class Projection {
   readonly picture: ClusterPicture
-  readonly nodes: readonly NodeStanding[]
-  readonly receivers: readonly NodeStanding[]
-  readonly leading: readonly NodeStanding[]
-  readonly ranges: readonly RangeStanding[]
-  /** Voters that a range of data should have. */
+  readonly nodes: readonly ProjectedNode[]
+  readonly receivers: readonly ProjectedNode[]
+  readonly leading: readonly ProjectedNode[]
+  readonly ranges: readonly ProjectedRange[]
+  /** The target number of voters for data ranges. */
   readonly replicas: number
-  /**
-   * Voters beyond which one is too much. Nodes that are still being emptied count here: however many leave at once, no range gets
-   * smaller for it.
-   */
+  /** Counts nodes that are still decommissioning, so that ranges do not shrink as they leave. */
   readonly replicasMax: number
-  /** Voters that the system range should have. */
   readonly #systemReplicas: number
   splits = 0
-  readonly #nodeById = new Map<NodeId, NodeStanding>()
-  readonly #rangeById = new Map<RangeId, RangeStanding>()
+  readonly #nodeById = new Map<NodeId, ProjectedNode>()
+  readonly #rangeById = new Map<RangeId, ProjectedRange>()
   readonly #distances: Float64Array
   readonly #bestDiversity = new Map<number, number>()
 
   constructor(picture: ClusterPicture) {
     this.picture = picture
-    const nodes = picture.nodes.map((node, at) => standingOf(picture, node, at))
+    const nodes = picture.nodes.map((node, at) => projectNode(picture, node, at))
     for (const node of nodes) this.#nodeById.set(node.nodeId, node)
     this.nodes = nodes
     this.#distances = distancesBetween(picture.nodes)
     this.receivers = nodes.filter((node) => node.receives)
     this.leading = nodes.filter((node) => node.mayLead)
-    const nodesWhere = (isCounted: (node: NodePicture) => boolean): number => picture.nodes.filter(isCounted).length
     const { replicas } = picture.settings
-    this.replicas = effectiveReplicas(
-      replicas,
-      nodesWhere((node) => !isLeaving(node)),
-    )
-    this.replicasMax = effectiveReplicas(
-      replicas,
-      nodesWhere(({ membership }) => membership !== 'decommissioned'),
-    )
-    this.#systemReplicas = Math.max(
-      this.replicas,
-      systemReplicas(replicas, {
-        staying: nodes.filter((node) => !node.isLeaving).length,
-        living: nodes.filter((node) => !node.isLeaving && !node.isDead).length,
-      }),
-    )
+    const registered = picture.nodes.filter(({ membership }) => membership !== 'decommissioned').length
+    const staying = nodes.filter((node) => !node.isLeaving).length
+    const living = nodes.filter((node) => !node.isLeaving && !node.isDead).length
+    this.replicas = effectiveReplicas(replicas, staying)
+    this.replicasMax = effectiveReplicas(replicas, registered)
+    this.#systemReplicas = Math.max(this.replicas, systemReplicas(replicas, { staying, living }))
     this.ranges = picture.ranges.map((range, at) => this.#place(range, at))
-    for (const operator of picture.underWay) this.#take(operator, 'under-way')
+    for (const operator of picture.underWay) this.apply(operator, 'under-way')
   }
 
-  /** Voters that this range should have. */
-  replicasOf(range: RangeStanding): number {
+  replicasOf(range: ProjectedRange): number {
     return range.rangeId === SYSTEM_RANGE_ID ? this.#systemReplicas : this.replicas
   }
 
   /** With more voters than this, the range loses one. */
-  replicasMaxOf(range: RangeStanding): number {
+  replicasMaxOf(range: ProjectedRange): number {
     return range.rangeId === SYSTEM_RANGE_ID ? Math.max(this.#systemReplicas, this.replicasMax) : this.replicasMax
   }
 
-  node(nodeId: NodeId): NodeStanding | undefined {
+  node(nodeId: NodeId): ProjectedNode | undefined {
     return this.#nodeById.get(nodeId)
   }
 
-  range(rangeId: RangeId): RangeStanding | undefined {
+  range(rangeId: RangeId): ProjectedRange | undefined {
     return this.#rangeById.get(rangeId)
   }
 
-  /** Takes in what was decided. */
-  decide(operator: Operator): void {
-    this.#take(operator, 'decided')
-  }
-
-  /** How far apart these are; see `locality.ts`. Nodes outside of the picture are near everything. */
-  distance(a: NodeStanding, b: NodeStanding): number {
+  /** Nodes that are not in the picture count as close to all others. */
+  distance(a: ProjectedNode, b: ProjectedNode): number {
     return a.at < 0 || b.at < 0 ? 0 : this.#distances[a.at * this.nodes.length + b.at]!
   }
 
-  /** The distances from a node to the others, together, without `except`. */
-  distanceTo(node: NodeStanding, others: readonly NodeStanding[], except?: NodeStanding): number {
+  distanceTo(node: ProjectedNode, others: readonly ProjectedNode[], except?: ProjectedNode): number {
     let sum = 0
     for (const other of others) if (other !== except) sum += this.distance(node, other)
     return sum
   }
 
-  diversity(places: readonly NodeStanding[]): number {
+  /** The change in diversity if the range's voter on `from` moves to `to`. */
+  diversityGain({ voters }: ProjectedRange, from: ProjectedNode, to: ProjectedNode): number {
+    return this.distanceTo(to, voters, from) - this.distanceTo(from, voters)
+  }
+
+  diversity(places: readonly ProjectedNode[]): number {
     let sum = 0
     for (const place of places) sum += this.distanceTo(place, places)
     return sum / 2
   }
 
-  /** What so many replicas reach on the nodes that may be given some, each chosen to be as far as can be from the last. */
+  /** The diversity that a greedy choice of this many nodes achieves. */
   bestDiversity(replicas: number): number {
     let best = this.#bestDiversity.get(replicas)
     if (best === undefined) {
-      const chosen: NodeStanding[] = []
+      const chosen: ProjectedNode[] = []
       while (chosen.length < Math.min(replicas, this.receivers.length)) {
         const rest = this.receivers.filter((node) => !chosen.includes(node))
         chosen.push(rest.reduce((a, b) => (this.distanceTo(b, chosen) > this.distanceTo(a, chosen) ? b : a)))
@@ -164,13 +145,13 @@ export class Standing {
     return best
   }
 
-  #place(picture: RangePicture, at: number): RangeStanding {
+  #place(picture: RangePicture, at: number): ProjectedRange {
     const { descriptor, leader, readsPerSec, writesPerSec } = picture
     const { rangeId, replicas } = descriptor
     const state = stateOf(replicas)
     const isPlain = replicas.every(({ type }) => type === 'voter')
     const members = this.#nodesOf(isPlain ? replicas : replicas.filter(({ type }) => type !== 'outgoing'))
-    const range: RangeStanding = {
+    const range: ProjectedRange = {
       picture,
       rangeId,
       at,
@@ -178,7 +159,7 @@ export class Standing {
       state,
       voters: isPlain ? members : this.#nodesOf(replicas.filter(({ type }) => type === 'voter' || type === 'incoming')),
       members,
-      leader: leader === 0 ? undefined : this.#nodeOrStranger(leader),
+      leader: leader === 0 ? undefined : this.#nodeOrUnknown(leader),
       partner: undefined,
     }
     assert(!this.#rangeById.has(rangeId), 'a range is in the picture once')
@@ -191,36 +172,31 @@ export class Standing {
     return range
   }
 
-  #nodesOf(places: readonly ReplicaPlace[]): readonly NodeStanding[] {
-    const nodes: NodeStanding[] = []
+  #nodesOf(places: readonly ReplicaPlace[]): readonly ProjectedNode[] {
+    const nodes: ProjectedNode[] = []
     for (const { nodeId } of places) {
-      const node = this.#nodeOrStranger(nodeId)
+      const node = this.#nodeOrUnknown(nodeId)
       if (!nodes.includes(node)) nodes.push(node)
     }
     return nodes
   }
 
-  /** A node outside of the picture, perhaps too new for it: nothing moves to it, and nothing is taken away. */
-  #nodeOrStranger(nodeId: NodeId): NodeStanding {
+  /** A node may be too new for the picture. It counts as up, but receives nothing. */
+  #nodeOrUnknown(nodeId: NodeId): ProjectedNode {
     const known = this.#nodeById.get(nodeId)
     if (known !== undefined) return known
-    const stranger = newNode(nodeId, -1, {
-      isUp: true,
-      isDead: false,
-      isLeaving: false,
-      receives: false,
-      mayLead: false,
-    })
-    this.#nodeById.set(nodeId, stranger)
-    return stranger
+    const status = { isUp: true, isDead: false, isLeaving: false, receives: false, mayLead: false }
+    const unknown = newNode(nodeId, -1, status)
+    this.#nodeById.set(nodeId, unknown)
+    return unknown
   }
 
-  #lead(node: NodeStanding, range: RangeStanding, sign: 1 | -1): void {
+  #lead(node: ProjectedNode, range: ProjectedRange, sign: 1 | -1): void {
     node.leaders += sign
     node.load += sign * range.load
   }
 
-  #take(operator: Operator, state: 'under-way' | 'decided'): void {
+  apply(operator: Operator, state: 'under-way' | 'decided'): void {
     const range = this.#rangeById.get(operator.rangeId)
     if (range === undefined) return
     range.state = state
@@ -246,25 +222,23 @@ export class Standing {
         this.#addVoter(range, operator.to)
         if (operator.leads) this.#transfer(range, operator.to)
         break
-      case 'transfer-leader': {
-        const from = this.#nodeOrStranger(operator.from)
-        from.transfersFrom++
-        this.#nodeOrStranger(operator.to).transfersTo++
+      case 'transfer-leader':
+        this.#nodeOrUnknown(operator.from).transfersFrom++
+        this.#nodeOrUnknown(operator.to).transfersTo++
         this.#transfer(range, operator.to)
-      }
     }
   }
 
-  #send({ leader, picture }: RangeStanding, to: NodeId): void {
-    for (const traffic of [leader?.sending, this.#nodeOrStranger(to).receiving]) {
+  #send({ leader, picture }: ProjectedRange, to: NodeId): void {
+    for (const traffic of [leader?.sending, this.#nodeOrUnknown(to).receiving]) {
       if (traffic === undefined) continue
       traffic.moves++
       traffic.bytes += picture.bytes
     }
   }
 
-  #addVoter(range: RangeStanding, nodeId: NodeId): void {
-    const node = this.#nodeOrStranger(nodeId)
+  #addVoter(range: ProjectedRange, nodeId: NodeId): void {
+    const node = this.#nodeOrUnknown(nodeId)
     if (!range.voters.includes(node)) range.voters = [...range.voters, node]
     if (range.members.includes(node)) return
     range.members = [...range.members, node]
@@ -272,45 +246,41 @@ export class Standing {
     node.held.push(range)
   }
 
-  #dropMember(range: RangeStanding, nodeId: NodeId): void {
-    const node = this.#nodeOrStranger(nodeId)
+  #dropMember(range: ProjectedRange, nodeId: NodeId): void {
+    const node = this.#nodeOrUnknown(nodeId)
     range.voters = range.voters.filter((voter) => voter !== node)
     if (!range.members.includes(node)) return
     range.members = range.members.filter((member) => member !== node)
     node.replicas--
   }
 
-  #transfer(range: RangeStanding, to: NodeId): void {
+  #transfer(range: ProjectedRange, to: NodeId): void {
     if (range.leader !== undefined) this.#lead(range.leader, range, -1)
-    range.leader = this.#nodeOrStranger(to)
+    range.leader = this.#nodeOrUnknown(to)
     this.#lead(range.leader, range, 1)
   }
 }
 
-function standingOf(picture: ClusterPicture, node: NodePicture, at: number): NodeStanding {
+function projectNode(picture: ClusterPicture, node: NodePicture, at: number): ProjectedNode {
   const { membership, contact, isUnfit = false } = node
   const isUp = contact.kind === 'up'
   const receives = isUp && !isUnfit && membership === 'member'
   return newNode(node.nodeId, at, {
     isUp,
-    isDead: isDead(picture, node),
-    isLeaving: isLeaving(node),
+    isDead: !isUp && picture.nowMs - contact.sinceMs >= picture.settings.deadAfterMs,
+    isLeaving: membership === 'decommissioning' || membership === 'decommissioned',
     receives,
     mayLead: receives && picture.nowMs - contact.sinceMs >= picture.settings.leaderGraceMs,
   })
 }
 
-function isLeaving({ membership }: NodePicture): boolean {
-  return membership === 'decommissioning' || membership === 'decommissioned'
-}
+type NodeStatus = Pick<ProjectedNode, 'isUp' | 'isDead' | 'isLeaving' | 'receives' | 'mayLead'>
 
-type Standings = Pick<NodeStanding, 'isUp' | 'isDead' | 'isLeaving' | 'receives' | 'mayLead'>
-
-function newNode(nodeId: NodeId, at: number, standings: Standings): NodeStanding {
+function newNode(nodeId: NodeId, at: number, status: NodeStatus): ProjectedNode {
   return {
     nodeId,
     at,
-    ...standings,
+    ...status,
     replicas: 0,
     leaders: 0,
     load: 0,

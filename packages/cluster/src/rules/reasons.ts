@@ -1,0 +1,49 @@
+/** Obstacles that clear by themselves, with the sentences shown to operators. */
+const WAIT_REASONS = {
+  decided: 'another change to this range comes first',
+  joint: 'a membership change is in progress',
+  'local-repair': 'a node is replacing its own replica',
+  'no-leader': 'the range has no known leader',
+  'node-down': 'a node is unreachable or not yet known; waiting until it reports or counts as dead',
+  'enough-under-way': 'the limit on concurrent changes is reached',
+  leads: 'the replica must hand over its leadership first',
+  'repairs-first': 'missing replicas are restored first',
+  'may-merge': 'the range is about to merge with a neighbour',
+  'no-sample': 'no split key found yet: samples are too few, the busy keys keep moving, or scans cross every key',
+  'paired-elsewhere': 'this range or its right neighbour is already part of another merge',
+}
+
+export const REASONS = {
+  ...WAIT_REASONS,
+  'placement-off': 'placementEnabled is off',
+  'unknown-range': 'the placement driver does not know this range',
+  'would-lose-quorum': 'removing a voter would leave no reachable majority',
+  'well-spread': 'the replicas are spread over failure domains as widely as possible',
+  balanced: 'the nodes are balanced within the tolerance',
+  'no-better-node': 'no available move would help enough',
+  'in-place': 'the leader is not on a draining node',
+  'one-hot-key': 'most requests go to one key, so a split would not help',
+  'system-range': 'this rule does not apply to the system range',
+  'no-right-neighbour': 'this is the last range',
+  'keyspace-boundary': 'the range ends at a keyspace boundary',
+  'pinned-boundary': 'its end key was set by hand or when the cluster was created',
+  'too-large': 'this range and its right neighbour are too large to merge',
+  'too-busy': 'this range and its right neighbour were recently too busy to merge',
+  'loses-spread': 'merging would leave the right neighbour less spread over failure domains',
+}
+
+/** Why a rule does not act. `describe.ts` builds the sentences that contain figures. */
+export type RefusalCode =
+  | keyof typeof REASONS
+  | 'under-way'
+  | 'cooldown'
+  | 'no-quorum'
+  | 'no-target'
+  | 'enough-replicas'
+  | 'hot-range'
+  | 'below-limits'
+  | 'few-ranges'
+
+export function verdictOf(code: RefusalCode): 'wait' | 'no' {
+  return code in WAIT_REASONS || code === 'under-way' || code === 'cooldown' ? 'wait' : 'no'
+}
