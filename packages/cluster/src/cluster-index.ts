@@ -1,5 +1,5 @@
 import type { Key, NodeId, RangeId } from '@cordillera/base'
-import { compareEpochs, type Descriptor, firstNear, type Span } from '@cordillera/ranges'
+import { compareEpochs, type Descriptor, firstEndingAfter, type Span } from '@cordillera/ranges'
 import { DescriptorCache } from '@cordillera/rpc'
 import type { Heartbeat, RangeBeat } from './heartbeat-call.js'
 
@@ -166,7 +166,7 @@ function isRepeated(known: IndexedRange, said: IndexedRange): boolean {
 
 /** Whether one of the gaps, which are in order, has all of the span. */
 function isWithin(span: Span, gaps: readonly Span[]): boolean {
-  const gap = firstNear(gaps, span)
+  const gap = firstEndingAfter(gaps, span)
   if (gap === undefined || gap.start > span.start) return false
   return gap.end === null || (span.end !== null && span.end <= gap.end)
 }

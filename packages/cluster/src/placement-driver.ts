@@ -262,7 +262,7 @@ export class PlacementDriver {
         locality: parseLocality(locality) ?? [],
         membership: membershipIn(seat, nodeId),
         contact,
-        isUnfit: !stores.isFit(nodeId),
+        isUnhealthy: !stores.isFit(nodeId),
       }
     })
     const underWay = new Map(seat.planning)

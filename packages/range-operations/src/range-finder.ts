@@ -3,7 +3,7 @@ import {
   areInOrder,
   type Descriptor,
   encodeDescriptor,
-  firstNear,
+  firstEndingAfter,
   isNewerDescriptor,
   type Span,
   spanContains,
@@ -179,7 +179,7 @@ export class RangeFinder {
 
   #cachedRanges(spans: readonly Span[]): Descriptor[] {
     return [...this.#parts.router.descriptors()].filter((descriptor) => {
-      const span = firstNear(spans, descriptor)
+      const span = firstEndingAfter(spans, descriptor)
       return span !== undefined && spansOverlap(span, descriptor)
     })
   }

@@ -89,7 +89,7 @@ export function outcomeError(outcome: OutcomeCode, { route, node, mayBeProposed 
         })
       }
       return unknownOutcome(route, node)
-    case 'memory-full': {
+    case 'table-full': {
       const detail = `the dedup table of range ${rangeId} is full; nothing was written. Try again later`
       return new CordilleraError('OVERLOADED', { detail, details: { rangeId } })
     }

@@ -1,6 +1,6 @@
 import type { NodeId, RangeId, ReplicaId } from '@cordillera/base'
-import type { RefusalCode } from './reasons.js'
 import type { ProjectedNode, ProjectedRange, Projection, Traffic } from './projection.js'
+import type { RefusalCode } from './reasons.js'
 
 /** Returns undefined if the range's replicas may be changed. */
 export function whyBlocked(range: ProjectedRange): RefusalCode | undefined {

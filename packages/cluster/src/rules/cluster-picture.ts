@@ -24,7 +24,7 @@ export interface NodePicture {
   readonly membership: Membership
   readonly contact: { readonly kind: 'up' | 'down'; readonly sinceMs: number }
   /** The disk is slow, stalled or nearly full, so the node gets no replicas or leaderships. */
-  readonly isUnfit?: boolean
+  readonly isUnhealthy: boolean
 }
 
 export interface RangePicture {

@@ -6,11 +6,11 @@ import { describeAction, describeRefusal } from './describe.js'
 import { chooseDrain, chooseRepair, repairUrgency } from './keep-replicas.js'
 import { LeaderBalance } from './leader-balance.js'
 import type { Action, Choice, Decision, DecisionKind, Explanation } from './operator.js'
+import { type ProjectedRange, Projection } from './projection.js'
 import { REASONS, type RefusalCode, verdictOf } from './reasons.js'
 import { ReplicaBalance } from './replica-balance.js'
 import { chooseMerge, chooseSplit, pairForMerges } from './split-and-merge.js'
 import { chooseSpread } from './spread-replicas.js'
-import { type ProjectedRange, Projection } from './projection.js'
 
 /** Returns the next operators, most urgent first, for ranges that have none running. */
 export function decide(picture: ClusterPicture): Decision[] {

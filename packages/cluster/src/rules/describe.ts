@@ -1,7 +1,7 @@
 import { liveCount } from './candidates.js'
 import type { Action, ActionCode, DecisionKind } from './operator.js'
-import { REASONS, type RefusalCode } from './reasons.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
+import { REASONS, type RefusalCode } from './reasons.js'
 
 const LISTED_RANGES_MAX = 5
 

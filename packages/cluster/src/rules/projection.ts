@@ -262,9 +262,9 @@ export class Projection {
 }
 
 function projectNode(picture: ClusterPicture, node: NodePicture, at: number): ProjectedNode {
-  const { membership, contact, isUnfit = false } = node
+  const { membership, contact, isUnhealthy } = node
   const isUp = contact.kind === 'up'
-  const receives = isUp && !isUnfit && membership === 'member'
+  const receives = isUp && !isUnhealthy && membership === 'member'
   return newNode(node.nodeId, at, {
     isUp,
     isDead: !isUp && picture.nowMs - contact.sinceMs >= picture.settings.deadAfterMs,

@@ -2,8 +2,8 @@ import { SYSTEM_RANGE_ID, splitKeyspace } from '@cordillera/ranges'
 import { canReceive, canSend, replacement, transfer, whyBlocked } from './candidates.js'
 import type { PlacementSettings } from './cluster-picture.js'
 import type { Choice } from './operator.js'
-import type { RefusalCode } from './reasons.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
+import type { RefusalCode } from './reasons.js'
 
 export function chooseSplit(cluster: Projection, range: ProjectedRange): Choice {
   const { picture, rangeId, load } = range

@@ -43,7 +43,7 @@ export class RecoveriesTable {
     return { recoveries: row === undefined ? [] : readRecoveries(row.value), recordVersion: row?.version ?? 0 }
   }
 
-  /** All there are then: each is kept for ever, see `givenUpBy`. Rejects with `VERSION_MISMATCH` when somebody else has decided meanwhile. */
+  /** All there are then: each is kept for ever, see `abandonedBy`. Rejects with `VERSION_MISMATCH` when somebody else has decided meanwhile. */
   async add(known: KnownRecoveries, recovery: RangeRecovery): Promise<readonly RangeRecovery[]> {
     const recoveries = [...known.recoveries, recovery]
     await this.#table.put(RECOVERIES_KEY, recoveries, known.recordVersion)

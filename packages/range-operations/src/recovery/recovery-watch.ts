@@ -8,8 +8,8 @@ import {
   type Version,
 } from '@cordillera/base'
 import {
+  abandonedBy,
   type Descriptor,
-  givenUpBy,
   isSurvivor,
   type RangeRecovery,
   recoveredVersion,
@@ -127,7 +127,7 @@ export class RecoveryWatch {
     const { replicas, logger } = this.#parts
     const { replicaId, descriptor } = state
     const { rangeId } = descriptor
-    const by = givenUpBy(replicaId, descriptor, this.#known)
+    const by = abandonedBy(replicaId, descriptor, this.#known)
     if (by !== undefined) {
       const replica = replicas.replica(rangeId)
       if (replica?.state === state) {

@@ -28,7 +28,7 @@ export function outcomeKind(outcome: OutcomeCode) {
   if (outcome > 0) return 'written'
   if (outcome === OUTCOME_EXPIRED) return 'expired'
   if (outcome === OUTCOME_REUSED) return 'reused'
-  if (outcome === OUTCOME_TABLE_FULL) return 'memory-full'
+  if (outcome === OUTCOME_TABLE_FULL) return 'table-full'
   if (outcome === OUTCOME_LOCKED) return 'locked'
   if (outcome === OUTCOME_FORGOTTEN) return 'forgotten'
   if (outcome === OUTCOME_UNREADABLE) return 'unreadable'

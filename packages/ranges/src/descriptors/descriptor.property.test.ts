@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
-import { areInOrder, firstNear, type Span, spansOverlap } from './descriptor.js'
+import { areInOrder, firstEndingAfter, type Span, spansOverlap } from './descriptor.js'
 
 const letters = 'abcdefghij'
 const key = fc.constantFrom('', ...letters)
@@ -26,7 +26,7 @@ it('the first span that ends after a start overlaps if any span does', () => {
     fc.property(spans, span, (ordered, one) => {
       expect(areInOrder(ordered)).toBe(true)
       expect(ordered.length < 2 || !areInOrder([...ordered].reverse())).toBe(true)
-      const near = firstNear(ordered, one)
+      const near = firstEndingAfter(ordered, one)
       expect(near !== undefined && spansOverlap(near, one)).toBe(ordered.some((other) => spansOverlap(other, one)))
     }),
   )

@@ -57,7 +57,7 @@ export function spansOverlap(a: Span, b: Span): boolean {
  * Finds the first of the sorted, disjoint `spans` that ends after `start`. If any of them overlaps
  * or contains the given span, this one does.
  */
-export function firstNear(spans: readonly Span[], { start }: Span): Span | undefined {
+export function firstEndingAfter(spans: readonly Span[], { start }: Span): Span | undefined {
   return spans[countWhile(spans, ({ end }) => end !== null && end <= start)]
 }
 

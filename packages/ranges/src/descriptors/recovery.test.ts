@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { decodeAdminCommand, encodeAdminCommand } from './admin-command.js'
 import type { Descriptor } from './descriptor.js'
 import {
-  givenUpBy,
+  abandonedBy,
   isAbandoned,
   isSurvivor,
   type RangeRecovery,
@@ -66,21 +66,21 @@ describe('repeated recoveries', () => {
 
   it('each abandon the replicas that were lost before them', () => {
     const child = versioned(range, 6, { rangeId: 8, start: 'k' })
-    expect(givenUpBy(22, child, [recovery, again])).toBe(recovery)
-    expect(givenUpBy(12, range, [recovery, again])).toBe(recovery)
-    expect(givenUpBy(91, versioned(range, first), [recovery, again])).toBe(again)
-    expect(givenUpBy(96, versioned(range, second), [recovery, again])).toBeUndefined()
+    expect(abandonedBy(22, child, [recovery, again])).toBe(recovery)
+    expect(abandonedBy(12, range, [recovery, again])).toBe(recovery)
+    expect(abandonedBy(91, versioned(range, first), [recovery, again])).toBe(again)
+    expect(abandonedBy(96, versioned(range, second), [recovery, again])).toBeUndefined()
   })
 
   it('never abandon their own survivor or that of a later recovery', () => {
-    expect(givenUpBy(90, versioned(range, first), [recovery, again])).toBeUndefined()
-    expect(givenUpBy(95, versioned(range, first), [recovery, again])).toBeUndefined()
+    expect(abandonedBy(90, versioned(range, first), [recovery, again])).toBeUndefined()
+    expect(abandonedBy(95, versioned(range, first), [recovery, again])).toBeUndefined()
     // The first survivor was lost before it took over, so another one was chosen.
     const instead = { ...again, from: 5, survivor: 12 }
-    expect(givenUpBy(12, range, [recovery, instead])).toBeUndefined()
-    expect(givenUpBy(95, range, [recovery, instead])).toBeUndefined()
-    expect(givenUpBy(11, range, [recovery, instead])).toBe(instead)
-    expect(givenUpBy(90, versioned(range, first), [recovery, instead])).toBe(instead)
+    expect(abandonedBy(12, range, [recovery, instead])).toBeUndefined()
+    expect(abandonedBy(95, range, [recovery, instead])).toBeUndefined()
+    expect(abandonedBy(11, range, [recovery, instead])).toBe(instead)
+    expect(abandonedBy(90, versioned(range, first), [recovery, instead])).toBe(instead)
   })
 })
 

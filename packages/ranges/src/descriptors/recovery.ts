@@ -46,7 +46,7 @@ export function isAbandoned(replicaId: ReplicaId, descriptor: Descriptor, recove
  * version, because a replica lost before the first may return after the last. If a later recovery
  * chose this replica as its survivor, earlier ones do not count.
  */
-export function givenUpBy(
+export function abandonedBy(
   replicaId: ReplicaId,
   descriptor: Descriptor,
   recoveries: readonly RangeRecovery[],

@@ -47,6 +47,7 @@ function nodePicture(nodeId: NodeId, locality: string, state: string | undefined
     locality: parseLocality(locality)!,
     membership: isDown || state === undefined ? 'member' : (state as NodePicture['membership']),
     contact: { kind: isDown ? 'down' : 'up', sinceMs: state === 'down' ? NOW_MS - 1000 : 0 },
+    isUnhealthy: false,
   }
 }
 

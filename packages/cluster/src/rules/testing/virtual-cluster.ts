@@ -92,6 +92,7 @@ export class VirtualCluster {
         locality: parseLocality(locality)!,
         membership,
         contact: { kind: isUp ? 'up' : 'down', sinceMs },
+        isUnhealthy: false,
       })),
       ranges: this.ranges.map((range) => this.#pictureOf(range)),
       underWay: this.running.map(({ operator }) => operator),
