@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { cp, mkdtemp, readdir, readFile, rm, truncate, writeFile } from 'node:fs/promises'
+import { cp, mkdtemp, readdir, readFile, readlink, rm, truncate, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
@@ -180,4 +180,14 @@ it('opens with a damaged log once the loss is accepted', async () => {
     expect(await outcome(copy)).toBe('whole')
     await rm(copy, { recursive: true })
   }
+})
+
+it.runIf(process.platform === 'linux')('leaves no file open after a failed start', async () => {
+  const copy = join(root, 'failed')
+  await cp(whole, copy, { recursive: true })
+  await rm(join(copy, 'identity'))
+  expect(await outcome(copy)).toBe('DIRECTORY_INVALID')
+  const descriptors = await readdir('/proc/self/fd')
+  const paths = await Promise.all(descriptors.map((fd) => readlink(`/proc/self/fd/${fd}`).catch(() => '')))
+  expect(paths.filter((path) => path.startsWith(copy))).toEqual([])
 })

@@ -51,7 +51,7 @@ async function startOnce(path: string, clock: SystemClock, acceptsDamage: boolea
       detail: `${path} belongs to a larger cluster; set the "peer" option, or use "cordillera start"`,
     })
   } catch (error) {
-    await Promise.allSettled([directory.closeEngine(), directory.release()])
+    await directory.close().catch(() => undefined)
     throw error
   }
 }

@@ -8,6 +8,7 @@ import type { Disk, DiskFile } from '@cordillera/storage'
 /** A real directory as a `Disk`. It ignores subdirectories, and never retries a failed call. */
 export class NodeDisk implements Disk {
   readonly #path: string
+  #handles: FileHandle[] = []
 
   private constructor(path: string) {
     this.#path = path
@@ -27,10 +28,10 @@ export class NodeDisk implements Disk {
 
   async open(name: string, { create }: { readonly create: boolean }): Promise<DiskFile> {
     const path = this.#pathOf(name)
-    const handle = await open(path, constants.O_RDWR | (create ? constants.O_CREAT : 0), 0o640)
+    const handle = await this.#openHandle(path, create ? constants.O_CREAT : 0)
     if (!HAS_DSYNC) return new NodeDiskFile(handle)
     try {
-      return new NodeDiskFile(handle, await open(path, constants.O_RDWR | constants.O_DSYNC))
+      return new NodeDiskFile(handle, await this.#openHandle(path, constants.O_DSYNC))
     } catch (error) {
       await handle.close()
       throw error
@@ -53,6 +54,17 @@ export class NodeDisk implements Disk {
   async freeBytes(): Promise<number> {
     const { bavail, bsize } = await statfs(this.#path)
     return bavail * bsize
+  }
+
+  /** Closes the files that are still open, after their pending operations. */
+  async closeFiles(): Promise<void> {
+    await Promise.allSettled(this.#handles.splice(0).map((handle) => handle.close()))
+  }
+
+  async #openHandle(path: string, flags: number): Promise<FileHandle> {
+    const handle = await open(path, constants.O_RDWR | flags, 0o640)
+    this.#handles = [...this.#handles.filter(({ fd }) => fd !== -1), handle]
+    return handle
   }
 
   #pathOf(name: string): string {

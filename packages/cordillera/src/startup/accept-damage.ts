@@ -37,7 +37,6 @@ async function repair(part: 'log' | 'state', path: string, log: NodeConfig['log'
     if (part === 'log') logger.warn('log-repaired', { replicas: await repairLogs(engine, { log }, ports) })
     else logger.warn('state-repaired', { ...(await repairState(engine, { log }, ports)) })
   } finally {
-    await directory.closeEngine()
-    await directory.release()
+    await directory.close()
   }
 }

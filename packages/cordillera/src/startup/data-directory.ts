@@ -16,12 +16,12 @@ import { NodeDisk } from '../platform/node-disk.js'
  */
 export class DataDirectory {
   readonly identityDisk: Disk
-  readonly logDisk: Disk
+  readonly logDisk: NodeDisk
   readonly #path: string
   readonly #openEngine: OpenEngine
   #engine: EngineOrDamage
 
-  private constructor(path: string, identityDisk: Disk, logDisk: Disk, openEngine: OpenEngine, engine: EngineOrDamage) {
+  private constructor(path: string, identityDisk: Disk, logDisk: NodeDisk, openEngine: OpenEngine, engine: EngineOrDamage) {
     this.#path = path
     this.identityDisk = identityDisk
     this.logDisk = logDisk
@@ -63,8 +63,14 @@ export class DataDirectory {
     return this.#engine
   }
 
-  /** Releases the lock. */
-  async closeEngine(): Promise<void> {
+  /** Closes all files and releases the lock, for when there is no running node to do so. */
+  async close(): Promise<void> {
+    await this.logDisk.closeFiles()
+    await this.release()
+    await this.#closeEngine()
+  }
+
+  async #closeEngine(): Promise<void> {
     if (!(this.#engine instanceof CordilleraError)) await this.#engine.close()
   }
 
@@ -73,7 +79,7 @@ export class DataDirectory {
     const state = join(this.#path, STATE)
     const lock = await this.#openEngine(join(this.#path, RUN, 'replacing'), { mayCreate: true })
     try {
-      await this.closeEngine()
+      await this.#closeEngine()
       await rename(state, backupPath(state)).catch((error) => {
         if (error.code !== 'ENOENT') throw error
       })

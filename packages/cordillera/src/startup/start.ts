@@ -87,7 +87,7 @@ async function startOnce(config: StartConfig, logger: Logger, clock: SystemClock
     }
     return { httpAddress, node, failed: node.failed, stop }
   } catch (error) {
-    await Promise.allSettled([server.close(0), transport.close(), directory.closeEngine(), directory.release()])
+    await Promise.allSettled([server.close(0), transport.close(), directory.close()])
     throw listenError(error, formatAddress(config.peer), '--peer')
   }
 }
