@@ -164,14 +164,15 @@ it('accepts an older copy of the state database only if the log has the later wr
   }
 })
 
+const flipInEntry = async (path: string): Promise<void> => {
+  const bytes = await readFile(path)
+  const at = bytes.indexOf(contentOf(45))
+  if (at >= 0) bytes[at + 100]! ^= 1
+  await writeFile(path, bytes)
+}
+
 it('opens with a damaged log once the loss is accepted', async () => {
   const copy = join(root, 'copy')
-  const flipInEntry = async (path: string): Promise<void> => {
-    const bytes = await readFile(path)
-    const at = bytes.indexOf(contentOf(45))
-    if (at >= 0) bytes[at + 100]! ^= 1
-    await writeFile(path, bytes)
-  }
   for (const how of [flipInEntry, corrupt.remove]) {
     await cp(whole, copy, { recursive: true })
     for (const name of await readdir(join(copy, 'log'))) await how(join(copy, 'log', name))
@@ -185,8 +186,8 @@ it('opens with a damaged log once the loss is accepted', async () => {
 it.runIf(process.platform === 'linux')('leaves no file open after a failed start', async () => {
   const copy = join(root, 'failed')
   await cp(whole, copy, { recursive: true })
-  await rm(join(copy, 'identity'))
-  expect(await outcome(copy)).toBe('DIRECTORY_INVALID')
+  for (const name of await readdir(join(copy, 'log'))) await flipInEntry(join(copy, 'log', name))
+  expect(await outcome(copy)).toBe('LOG_DAMAGED')
   const descriptors = await readdir('/proc/self/fd')
   const paths = await Promise.all(descriptors.map((fd) => readlink(`/proc/self/fd/${fd}`).catch(() => '')))
   expect(paths.filter((path) => path.startsWith(copy))).toEqual([])

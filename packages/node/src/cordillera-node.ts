@@ -22,7 +22,7 @@ import {
   refusingHandlers,
   schema,
 } from '@cordillera/rpc'
-import { RaftLog, type StateEngine, StateStore } from '@cordillera/storage'
+import { RaftLog, StateStore } from '@cordillera/storage'
 import { Oracle, type Snapshots, type SystemRange, TimestampClient } from '@cordillera/timestamps'
 import * as v from 'valibot'
 import type { ClusterInfo, NodeInfo, RangeInfo } from './admin.js'
@@ -104,11 +104,9 @@ export class CordilleraNode {
   static async start(config: NodeConfig, ports: NodePorts): Promise<CordilleraNode> {
     const { clock, logger, transport } = ports
     const hashSeed = ports.random.u32()
-    let damaged: StateEngine['damaged']
-    const opened = await openState(ports, (engine) => {
-      damaged = engine.damaged
-      return StateStore.open({ engine, clock, logger, hashSeed, ...config.state })
-    })
+    const opened = await openState(ports, (engine) =>
+      StateStore.open({ engine, clock, logger, hashSeed, ...config.state }),
+    )
     const { state } = opened
     const fsyncs = new LatencyWindow()
     // The log opens before the replicas exist.
@@ -141,8 +139,6 @@ export class CordilleraNode {
     const book = new PeerBook(ports.identityDisk, logger)
     const remembered = await book.read()
     const node = new CordilleraNode({ config, ports, identity, state, log, links, fsyncs, book, remembered })
-    // The next start repairs it.
-    void damaged?.then((error) => node.#fail(error))
     replicas = node.#replicas
     node.#attach(founding)
     node.#begin()
@@ -212,7 +208,7 @@ export class CordilleraNode {
         this.#roster.write(this.#state)
       },
       onStoreChanged: () => this.#storeTalk.broadcast(),
-      onFatal: (error) => this.#fail(error),
+      onFatal: (error) => this.fail(error),
     })
 
     const { router } = this
@@ -367,7 +363,7 @@ export class CordilleraNode {
   }
 
   /** The store must not go on: everything stops where it is, and nothing more is acknowledged. */
-  #fail(cause: unknown): void {
+  fail(cause: unknown): void {
     if (this.#phase === 'closed') return
     const error = cause instanceof Error ? cause : new InvariantViolation(String(cause))
     this.#ports.logger.error('store-stopped', { error: error.message, stack: error.stack })
@@ -393,8 +389,8 @@ export class CordilleraNode {
       onLinkUp: (node, incarnation) => this.#onLinkUp(node, incarnation),
       onLinkDown: (node) => replicas.onLinkDown(node),
       onNodeGone: (node) => replicas.onNodeGone(node),
-      onOutdated: (by, detail) => this.#fail(outdated(by, detail)),
-      onFatal: (error) => this.#fail(error),
+      onOutdated: (by, detail) => this.fail(outdated(by, detail)),
+      onFatal: (error) => this.fail(error),
     }
     this.#links.attach(handlers, new ClientRequests({ calls, replicas, router, snapshots, clock, places }))
     const admissions = new Admissions({
@@ -408,7 +404,7 @@ export class CordilleraNode {
   #onSecond(): void {
     // Where no group writes, nobody else is told.
     const failure = this.#log.failure ?? this.#state.failure
-    if (failure !== undefined) this.#fail(failure)
+    if (failure !== undefined) this.fail(failure)
     if (this.#phase === 'closed') return
     this.#roster.write(this.#state)
     const isSweep = this.#sweeps.isDue(this.#replicas.size)

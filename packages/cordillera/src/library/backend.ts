@@ -21,9 +21,10 @@ export interface Backend {
  */
 export async function embedNode(start: (clock: SystemClock) => Promise<RunningNode>): Promise<Backend> {
   let failure: Error | undefined
-  const onError = (error: unknown): void => {
-    failure ??= error instanceof Error ? error : new Error(String(error))
-  }
+  let onError!: (error: unknown) => void
+  const uncaught = new Promise<unknown>((resolve) => {
+    onError = resolve
+  })
   const clock = new SystemClock({ holdsProcess: false, onError })
   const keepAlive = setInterval(() => {}, 2 ** 30)
   const { node, stop } = await start(clock).catch((error) => {
@@ -31,7 +32,11 @@ export async function embedNode(start: (clock: SystemClock) => Promise<RunningNo
     throw error
   })
   keepAlive.unref()
-  void node.failed.then(onError)
+  // An error in one of the node's timers stops the store, not the application.
+  void uncaught.then((error) => node.fail(error))
+  void node.failed.then((error) => {
+    failure = error
+  })
   return {
     node,
     spans: node.operations.spans,

@@ -21,7 +21,13 @@ export class DataDirectory {
   readonly #openEngine: OpenEngine
   #engine: EngineOrDamage
 
-  private constructor(path: string, identityDisk: Disk, logDisk: NodeDisk, openEngine: OpenEngine, engine: EngineOrDamage) {
+  private constructor(
+    path: string,
+    identityDisk: Disk,
+    logDisk: NodeDisk,
+    openEngine: OpenEngine,
+    engine: EngineOrDamage,
+  ) {
     this.#path = path
     this.identityDisk = identityDisk
     this.logDisk = logDisk

@@ -116,6 +116,8 @@ export async function startInDirectory(
   const stop = async (): Promise<void> => {
     await node.drain(DRAIN_TIMEOUT_MS)
     await node.close()
+    // A failed node leaves its log open. Its disk may be stalled, so do not wait.
+    void logDisk.closeFiles()
     await directory.release()
   }
   return { node, stop }

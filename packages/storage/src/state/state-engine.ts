@@ -1,4 +1,4 @@
-import type { CordilleraError, Key } from '@cordillera/base'
+import type { Key } from '@cordillera/base'
 
 /**
  * The ordered key-value database under the state: `classic-level` on a real disk, a map in memory elsewhere.
@@ -9,8 +9,6 @@ import type { CordilleraError, Key } from '@cordillera/base'
 export interface StateEngine {
   /** Key spans in which rows were lost. If a key there has no row, its value is unknown. */
   readonly lostKeys?: readonly LostKeys[]
-  /** Resolves if the engine finds damaged data after it was opened. */
-  readonly damaged?: Promise<CordilleraError>
   /** The newest value, or undefined. The caller owns the buffer. */
   get(key: Key): Uint8Array | undefined
   /** A consistent view as of this call; later writes do not show. Close its iterators, then it. */

@@ -1,0 +1,31 @@
+import { mkdtemp, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { expect, it } from 'vitest'
+import { writeKey } from '../database/database-store.js'
+import { BackendStore } from './backend-store.js'
+import { splitMemberOptions, startMemberNode } from './member-node.js'
+import { startStandaloneNode } from './standalone-node.js'
+
+const options = { init: true, initialRanges: 1, peer: '127.0.0.1:0', http: '127.0.0.1:0' }
+
+it.each([
+  ['standalone', (path: string) => startStandaloneNode(path)],
+  ['member', (path: string) => startMemberNode(splitMemberOptions(path, options).member!)],
+])('an error in a timer stops a %s node, but not the application', async (_, start) => {
+  const path = await mkdtemp(join(tmpdir(), 'cordillera-backend-'))
+  const backend = await start(path)
+  const store = new BackendStore(backend, backend.stop)
+  try {
+    await writeKey(store, 'a\x00k', Uint8Array.of(1))
+    const cause = new Error('a bug')
+    backend.clock.after(0, () => {
+      throw cause
+    })
+    await expect.poll(backend.failure).toBe(cause)
+    await expect(writeKey(store, 'a\x00k', Uint8Array.of(2))).rejects.toMatchObject({ code: 'CLOSED', cause })
+  } finally {
+    await store.close()
+    await rm(path, { recursive: true, force: true })
+  }
+})
