@@ -94,16 +94,18 @@ export abstract class PendingBatch<Result> {
 
   /** Answers every operation whose deadline is not after `nowMs` with `error`; returns how many. */
   fail(error: CordilleraError, nowMs = Number.POSITIVE_INFINITY): number {
-    const before = this.live
+    let failed = 0
     let next = Number.POSITIVE_INFINITY
     for (let i = 0; i < this.dones.length; i++) {
       if (this.dones[i] === undefined) continue
       const deadlineMs = this.deadlinesMs[i]!
-      if (deadlineMs <= nowMs) this.settle(i)!(error, this.absent)
-      else if (deadlineMs < next) next = deadlineMs
+      if (deadlineMs <= nowMs) {
+        failed++
+        this.settle(i)!(error, this.absent)
+      } else if (deadlineMs < next) next = deadlineMs
     }
     this.deadlineMinMs = next
-    return before - this.live
+    return failed
   }
 
   /** What an operation's callback gets beside an error. */

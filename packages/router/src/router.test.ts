@@ -82,6 +82,13 @@ describe('batching', () => {
     expect(commandsOf(s.calls.last.request)).toMatchObject([{ kind: 'put', key: 'k', value: Buffer.from('before') }])
   })
 
+  test('an operation that is started from the callback of a timeout is counted once', () => {
+    const s = setUp({}, [])
+    s.router.get('a', s.clock.now() + 100, () => s.get('b', s.clock.now() + 100))
+    s.clock.advance(500)
+    expect(s.router.stats).toMatchObject({ operationsWaiting: 0, unavailable: 2 })
+  })
+
   test('a request is bounded in operations and in bytes', () => {
     const s = setUp({ requestOperationsMax: 3, requestBytesMax: 100, requestsInFlightMax: 99 })
     settle(s, 'a')
