@@ -33,7 +33,7 @@ export const dedupMutants = [
   {
     name: 'doubtful-write-sent-as-new',
     row: '27: only an operation without an earlier copy may be sent with a later time',
-    file: 'packages/router/src/pending-batch.ts',
+    file: 'packages/router/src/batch.ts',
     find: '(outcome === OUTCOME_FORGOTTEN && !this.mayBeProposed)',
     put: '(outcome === OUTCOME_FORGOTTEN && this.attempts > 0)',
     test: 'packages/router/src/router.test',

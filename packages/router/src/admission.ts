@@ -1,6 +1,6 @@
 import type { CordilleraError, Key } from '@cordillera/base'
+import type { Done } from './batch.js'
 import type { RouterLimits } from './limits.js'
-import type { Done } from './pending-batch.js'
 import { refuseKey, refuseLoad, routerClosed } from './refusals.js'
 import type { RouterStats } from './router-stats.js'
 

@@ -1,8 +1,7 @@
 import { CordilleraError, type NodeId } from '@cordillera/base'
 import { type OutcomeCode, outcomeKind, PREFIXED_KEY_BYTES_MAX, VALUE_BYTES_MAX } from '@cordillera/ranges'
 import type { RefusedReply } from '@cordillera/rpc'
-import type { AnyBatch } from './pending-batch.js'
-import type { Route } from './route.js'
+import type { AnyBatch, BatchRoute } from './batch.js'
 import type { RouterStats } from './router-stats.js'
 
 /** The errors that a router answers with, worded for a person. */
@@ -29,7 +28,7 @@ export function routerClosed(): CordilleraError {
   return new CordilleraError('CLOSED', { detail: 'the node is shutting down; ask another one' })
 }
 
-export function diskFull({ rangeId }: Route): CordilleraError {
+export function diskFull({ rangeId }: BatchRoute): CordilleraError {
   const detail = `too many disks of range ${rangeId} are nearly full; nothing was written. Delete keys or free disk space`
   return new CordilleraError('DISK_FULL', { detail, details: { rangeId } })
 }
@@ -41,21 +40,21 @@ export function timedOut(batch: AnyBatch): CordilleraError {
 }
 
 /** Surely not applied. One error for all operations of a batch. */
-export function unavailable(route: Route): CordilleraError {
-  const { rangeId, descriptor, lastTrouble } = route
+export function unavailable(route: BatchRoute): CordilleraError {
+  const { rangeId, descriptor, lastError } = route
   if (descriptor === undefined) {
     return new CordilleraError('UNAVAILABLE', { detail: 'the range of the key was not found in time' })
   }
-  if (lastTrouble.endsWith(': no-timestamps')) {
+  if (lastError.endsWith(': no-timestamps')) {
     const detail = 'the system range (range 1) cannot be reached; nothing was written. See cordillera range explain 1'
     return new CordilleraError('UNAVAILABLE', { detail, details: { rangeId } })
   }
-  const last = lastTrouble === '' ? '' : ` (last error: ${lastTrouble})`
+  const last = lastError === '' ? '' : ` (last error: ${lastError})`
   const detail = `range ${rangeId} did not answer in time${last}; nothing was written`
   return new CordilleraError('UNAVAILABLE', { detail, details: { rangeId } })
 }
 
-export function unknownOutcome(route: Route, node: NodeId): CordilleraError {
+export function unknownOutcome(route: BatchRoute, node: NodeId): CordilleraError {
   const detail = `node ${node} got the write for range ${route.rangeId} but did not answer; read the key before you write it again`
   return new CordilleraError('OUTCOME_UNKNOWN', { detail, details: { rangeId: route.rangeId, node } })
 }

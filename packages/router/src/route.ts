@@ -1,238 +1,143 @@
-import { assert, type RangeId, type Version } from '@cordillera/base'
-import { type Descriptor, WriteBlockBuilder } from '@cordillera/ranges'
-import type { LeaderTracker, RangeDirectory } from '@cordillera/rpc'
+import { assert, type RangeId } from '@cordillera/base'
+import { type Descriptor, type Session, WriteBlockBuilder } from '@cordillera/ranges'
+import type { LeaderTracker } from '@cordillera/rpc'
 import type { RouterLimits } from './limits.js'
-import type { Numbering } from './numbering.js'
-import { type AnyBatch, type Lane, OutcomeBatch, ReadBatch, ScanBatch, WriteBatch } from './pending-batch.js'
 
-export interface RouteContext {
-  readonly ranges: RangeDirectory
-  readonly limits: RouterLimits
-  readonly numbering: Numbering
-}
+/** A queue with its own limit on requests in flight. `past` holds scans and snapshot reads. */
+export type Lane = 'outcome' | 'write' | 'read' | 'past'
 
-const NONE_IN_FLIGHT: Readonly<Record<Lane, number>> = { outcome: 0, write: 0, read: 0, past: 0 }
-
-/**
- * Everything that waits for one range, and whom it waits for.
- *
- * Batches wait by lane, oldest first; only the youngest write and read batch are open for more operations. What comes
- * back refused takes its old place in the queue, so that commands keep their order. While the leader is settled, a
- * bounded number of requests of each lane is under way and the rest gathers; while it is not, one request is.
- */
-export class Route {
-  readonly rangeId: RangeId
-  readonly leader: LeaderTracker
-  /** Set while the route stands in the router's list of routes to look after at the end of the turn. */
-  isAwake = false
-  /** False once the range is gone; its batches on the way still come back here. */
-  isCurrent = true
-  /** Whether writes were sent to the range, so that it has a session of this router. */
-  hasWritten = false
-  /** What was heard last instead of an answer, for a person. */
-  lastTrouble = ''
-  /** Until then no value is sent to the range, whose disks are full; 0: it is not known to be. */
-  fullUntilMs = 0
-  #descriptor: Descriptor | undefined
-  #builder: WriteBlockBuilder
-  readonly #limits: RouterLimits
-  readonly #numbering: Numbering
-  readonly #waiting = {
-    write: [] as WriteBatch[],
-    read: [] as ReadBatch[],
-    past: [] as (ScanBatch | ReadBatch)[],
-    outcome: [] as OutcomeBatch[],
-  }
-  #openWrites: WriteBatch | undefined
-  /** Of the newest versions, and of the snapshot that was read last. */
-  readonly #openReads: { read: ReadBatch | undefined; past: ReadBatch | undefined } = {
-    read: undefined,
-    past: undefined,
-  }
-  readonly #inFlight: Record<Lane, number> = { ...NONE_IN_FLIGHT }
-  #inFlightTenure = 0
-
-  /** Without a descriptor: the place where operations wait whose range is not known. */
-  constructor(descriptor: Descriptor | undefined, context: RouteContext) {
-    this.rangeId = descriptor?.rangeId ?? 0
-    this.leader = context.ranges.tracker(this.rangeId)
-    this.#descriptor = descriptor
-    this.#numbering = context.numbering
-    this.#builder = this.#newBuilder()
-    this.#limits = context.limits
-  }
-
-  isFull(nowMs: number): boolean {
-    if (nowMs < this.fullUntilMs) return true
-    this.fullUntilMs = 0
-    return false
-  }
-
-  get descriptor(): Descriptor | undefined {
-    return this.#descriptor
-  }
-
-  get epochVersion(): number {
-    return this.#descriptor?.epoch.version ?? 0
-  }
-
-  get isEmpty(): boolean {
-    const { write, read, past, outcome } = this.#waiting
-    return write.length + read.length + past.length + outcome.length === 0
-  }
-
-  /** Returns the batches that waited for an earlier epoch: they are to be routed anew. */
-  setDescriptor(descriptor: Descriptor): AnyBatch[] {
-    const isSameEpoch = descriptor.epoch.version === this.epochVersion
-    const stale = isSameEpoch ? [] : this.takeWaiting()
-    this.#descriptor = descriptor
-    if (!isSameEpoch) this.#builder = this.#newBuilder()
-    return stale
-  }
-
-  /** Whether a batch of this route must be routed anew rather than sent. */
-  isStale(batch: AnyBatch): boolean {
-    return !this.isCurrent || batch.epochVersion !== this.epochVersion
-  }
-
-  /** The open batch with room for a write of so many bytes, or undefined: open one. */
-  tryOpenWrites(bytes: number): WriteBatch | undefined {
-    return this.#hasRoom(this.#openWrites, bytes) ? this.#openWrites : undefined
-  }
-
-  /** `at`: see {@link ReadBatch}. */
-  tryOpenReads(bytes: number, at: Version): ReadBatch | undefined {
-    const batch = this.#openReads[at > 0 ? 'past' : 'read']
-    return batch?.at === at && this.#hasRoom(batch, bytes) ? batch : undefined
-  }
-
-  openWrites(sequence: number): WriteBatch {
-    this.hasWritten = true
-    this.#sealWrites()
-    const batch = new WriteBatch(this, this.epochVersion, sequence, {
-      builder: this.#builder,
-      numbering: this.#numbering,
-    })
-    this.#waiting.write.push(batch)
-    this.#openWrites = batch
-    return batch
-  }
-
-  openReads(sequence: number, at: Version): ReadBatch {
-    const batch = new ReadBatch(this, this.epochVersion, sequence, at)
-    this.#waiting[batch.lane].push(batch)
-    this.#openReads[batch.lane] = batch
-    return batch
-  }
-
-  /** Writes that may have been proposed already keep to themselves: close the batch when they are all in it. */
-  closeWrites(): void {
-    this.#sealWrites()
-  }
-
-  openOutcome(sequence: number): OutcomeBatch {
-    const batch = new OutcomeBatch(this, this.epochVersion, sequence)
-    this.#waiting.outcome.push(batch)
-    return batch
-  }
-
-  openScan(sequence: number): ScanBatch {
-    const batch = new ScanBatch(this, this.epochVersion, sequence)
-    this.#waiting.past.push(batch)
-    return batch
-  }
-
-  /** Takes the next batch that may be sent now, given that the leader's target is known. */
-  tryTakeNext(): AnyBatch | undefined {
-    const { write, read, past, outcome } = this.#waiting
-    this.#refreshInFlight()
-    return this.#tryTake(outcome) ?? this.#tryTake(write) ?? this.#tryTake(read) ?? this.#tryTake(past)
-  }
-
-  #tryTake(queue: readonly AnyBatch[]): AnyBatch | undefined {
-    const next = queue[0]
-    if (next === undefined) return undefined
-    const { requestsInFlightMax, pastRequestsInFlightMax } = this.#limits
-    const max = next.lane === 'past' || next.lane === 'outcome' ? pastRequestsInFlightMax : requestsInFlightMax
-    return this.#inFlight[next.lane] < max ? this.#take(next) : undefined
-  }
-
-  /** Takes everything that waits. */
-  takeWaiting(): AnyBatch[] {
-    const { write, read, past, outcome } = this.#waiting
-    this.#sealWrites()
-    this.#openReads.read = undefined
-    this.#openReads.past = undefined
-    const all = [...write.splice(0), ...read.splice(0), ...past.splice(0), ...outcome.splice(0)]
-    return all.sort((a, b) => a.sequence - b.sequence)
-  }
-
-  /** A batch that was taken, and not sent after all or refused, takes its place again. */
-  putBack(batch: AnyBatch): void {
-    assert(!this.isStale(batch), 'a batch waits only for the epoch it was made for')
-    batch.state = 'waiting'
-    const queue = this.#waiting[batch.lane] as AnyBatch[]
-    let at = queue.length
-    while (at > 0 && queue[at - 1]!.sequence > batch.sequence) at--
-    queue.splice(at, 0, batch)
-  }
-
-  /** Removes a batch that waits and has nothing left to do. */
-  remove(batch: AnyBatch): void {
-    const queue = this.#waiting[batch.lane] as AnyBatch[]
-    const at = queue.indexOf(batch)
-    assert(at >= 0, 'a batch that waits is in its queue')
-    queue.splice(at, 1)
-    this.#closeIfOpen(batch)
-  }
-
-  onSending(batch: AnyBatch): void {
-    this.leader.onSending(batch.node)
-    this.#refreshInFlight()
-    this.#inFlight[batch.lane]++
-    batch.tenure = this.leader.tenure
-  }
-
-  onEnded(batch: AnyBatch): void {
-    this.#refreshInFlight()
-    if (batch.tenure === this.#inFlightTenure) this.#inFlight[batch.lane]--
-  }
-
-  #take(batch: AnyBatch): AnyBatch {
-    this.#waiting[batch.lane].shift()
-    this.#closeIfOpen(batch)
-    return batch
-  }
-
-  #closeIfOpen(batch: AnyBatch): void {
-    if (batch === this.#openWrites) this.#sealWrites()
-    else if (batch.kind === 'read' && batch === this.#openReads[batch.lane]) this.#openReads[batch.lane] = undefined
-  }
-
-  /** Ends the open block, so that the builder is free. A builder that grew large is not kept. */
-  #sealWrites(): void {
-    if (this.#openWrites === undefined) return
-    const block = this.#openWrites.seal()
-    this.#openWrites = undefined
-    if (block.length > KEPT_BUILDER_BYTES_MAX) this.#builder = this.#newBuilder()
-  }
-
-  #newBuilder(): WriteBlockBuilder {
-    return new WriteBlockBuilder(this.epochVersion, this.#numbering.session)
-  }
-
-  /** Requests of earlier tenures do not count: nobody waits behind a leader that is no longer believed in. */
-  #refreshInFlight(): void {
-    if (this.#inFlightTenure === this.leader.tenure) return
-    this.#inFlightTenure = this.leader.tenure
-    Object.assign(this.#inFlight, NONE_IN_FLIGHT)
-  }
-
-  #hasRoom(batch: AnyBatch | undefined, bytes: number): boolean {
-    if (batch === undefined) return false
-    const { requestOperationsMax, requestBytesMax } = this.#limits
-    return batch.count < requestOperationsMax && batch.bytes + bytes <= requestBytesMax
-  }
+interface Queued {
+  readonly lane: Lane
+  /** Younger batches have higher ids. */
+  readonly id: number
+  readonly epochVersion: number
 }
 
 const KEPT_BUILDER_BYTES_MAX = 64 * 1024
+
+/** The batches that wait for one range: a queue per lane, oldest first. */
+export class Route<Batch extends Queued> {
+  readonly rangeId: RangeId
+  /** True if the route will be flushed at the end of this turn. */
+  isAwake = false
+  /** False once the range is gone. Its batches in flight still refer to this route. */
+  isCurrent = true
+  /** True if the range may hold a session of this router. */
+  hasWritten = false
+  /** The latest failure, for error messages. */
+  lastError = ''
+  /** Puts fail with DISK_FULL until this time. */
+  fullUntilMs = 0
+  /** The batch of each lane that still accepts operations. */
+  readonly open = perLane<Batch | undefined>(() => undefined)
+  readonly #waiting = perLane<Batch[]>(() => [])
+  #inFlight = perLane(() => 0)
+  #inFlightTenure = 0
+  #builder: WriteBlockBuilder | undefined
+
+  /** The route without a descriptor holds operations whose range is unknown, and sends nothing. */
+  constructor(
+    public descriptor: Descriptor | undefined,
+    readonly leader: LeaderTracker,
+  ) {
+    this.rangeId = descriptor?.rangeId ?? 0
+  }
+
+  get epochVersion(): number {
+    return this.descriptor?.epoch.version ?? 0
+  }
+
+  get isEmpty(): boolean {
+    const { outcome, write, read, past } = this.#waiting
+    return outcome.length + write.length + read.length + past.length === 0
+  }
+
+  /** Takes the new descriptor, or undefined if the range is gone. Returns the stale batches. */
+  update(descriptor: Descriptor | undefined): Batch[] {
+    const isSameSpan = descriptor?.epoch.version === this.epochVersion
+    if (descriptor === undefined) this.isCurrent = false
+    else this.descriptor = descriptor
+    if (isSameSpan) return []
+    this.#builder = undefined
+    return this.takeWaiting()
+  }
+
+  /** True if the batch's operations must be routed again before they are sent. */
+  isStale(batch: Batch): boolean {
+    return !this.isCurrent || batch.epochVersion !== this.epochVersion
+  }
+
+  /** Returns an empty builder. Small blocks reuse one, and a large block gets its own. */
+  builder(session: Session, bytes: number): WriteBlockBuilder {
+    if (bytes > KEPT_BUILDER_BYTES_MAX) return new WriteBlockBuilder(this.epochVersion, session, bytes)
+    this.#builder ??= new WriteBlockBuilder(this.epochVersion, session)
+    return this.#builder
+  }
+
+  /** A retried batch returns to its old position, so that writes keep their order. */
+  enqueue(batch: Batch): void {
+    assert(!this.isStale(batch), 'a queued batch matches the epoch of its route')
+    const queue = this.#waiting[batch.lane]
+    let at = queue.length
+    while (at > 0 && queue[at - 1]!.id > batch.id) at--
+    if (at === queue.length) queue.push(batch)
+    else queue.splice(at, 0, batch)
+  }
+
+  remove(batch: Batch): void {
+    const queue = this.#waiting[batch.lane]
+    const at = queue.indexOf(batch)
+    assert(at >= 0, 'a waiting batch is in its queue')
+    queue.splice(at, 1)
+    this.#close(batch)
+  }
+
+  /** Takes the next batch from a lane that is below its limit. */
+  tryTakeNext({ requestsInFlightMax, pastRequestsInFlightMax }: RouterLimits): Batch | undefined {
+    const { outcome, write, read, past } = this.#waiting
+    const inFlight = this.#currentInFlight()
+    return (
+      this.#tryTake(outcome, inFlight.outcome < pastRequestsInFlightMax) ??
+      this.#tryTake(write, inFlight.write < requestsInFlightMax) ??
+      this.#tryTake(read, inFlight.read < requestsInFlightMax) ??
+      this.#tryTake(past, inFlight.past < pastRequestsInFlightMax)
+    )
+  }
+
+  takeWaiting(): Batch[] {
+    const batches = Object.values(this.#waiting).flatMap((queue) => queue.splice(0))
+    for (const batch of batches) this.#close(batch)
+    return batches
+  }
+
+  onSending(lane: Lane): void {
+    this.#currentInFlight()[lane]++
+  }
+
+  onEnded(lane: Lane, tenure: number): void {
+    if (tenure === this.leader.tenure) this.#currentInFlight()[lane]--
+  }
+
+  #tryTake(queue: Batch[], hasSlot: boolean): Batch | undefined {
+    if (!hasSlot || queue.length === 0) return undefined
+    this.#close(queue[0]!)
+    return queue.shift()
+  }
+
+  #close(batch: Batch): void {
+    if (this.open[batch.lane] === batch) this.open[batch.lane] = undefined
+  }
+
+  /** Requests to a former leader do not count, so they cannot hold up requests to the new one. */
+  #currentInFlight(): Record<Lane, number> {
+    if (this.#inFlightTenure !== this.leader.tenure) {
+      this.#inFlightTenure = this.leader.tenure
+      this.#inFlight = perLane(() => 0)
+    }
+    return this.#inFlight
+  }
+}
+
+function perLane<T>(create: () => T): Record<Lane, T> {
+  return { outcome: create(), write: create(), read: create(), past: create() }
+}

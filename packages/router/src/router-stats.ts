@@ -1,4 +1,4 @@
-import type { AnyBatch } from './pending-batch.js'
+import type { AnyBatch } from './batch.js'
 
 /** Counters of a router; all but the first two only grow. */
 export interface RouterStats {

@@ -73,12 +73,12 @@ describe('batching', () => {
     })
   })
 
-  test('values are copied when they are handed over', () => {
+  test('a value may be reused once its write is answered, even if the request is still in flight', () => {
     const s = setUp()
     const value = Buffer.from('before')
-    s.router.put('k', value, s.clock.now() + 1000, () => {})
-    value.fill('x')
-    s.clock.turn()
+    s.router.put('k', value, s.clock.now() + 100, () => value.fill('x'))
+    s.clock.advance(200)
+    expect(String(value)).toBe('xxxxxx')
     expect(commandsOf(s.calls.last.request)).toMatchObject([{ kind: 'put', key: 'k', value: Buffer.from('before') }])
   })
 

@@ -1,6 +1,6 @@
 import { CordilleraError, type Key, type Version } from '@cordillera/base'
 import type { Descriptor, ScanEntry, ScanPlan, ScanResult } from '@cordillera/ranges'
-import type { Done, PageResult } from './pending-batch.js'
+import type { Done, PageResult } from './batch.js'
 
 /**
  * Walks a span over its ranges, in order, one page at a time, and puts the pages together, all at one timestamp.

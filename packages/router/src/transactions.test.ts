@@ -18,8 +18,7 @@ class World {
       ...{ clock: this.clock, random: new SeededRandom(1), logger: silentLogger, limits: defaultRouterLimits },
       numbering: new Numbering({ nodeId: 1, incarnation: 1 }),
       rangeOf: (key) => key.charCodeAt(0),
-      tryAdmit: () => undefined,
-      onAnswered: () => {},
+      admission: { tryAdmit: () => undefined, onAnswered: () => {} },
       send: (command, _deadlineMs, done) => {
         this.sent.push(command)
         const refused = refusal(stepOf(command), command.key, this.sentTo(stepOf(command), command.key).length)

@@ -20,9 +20,10 @@ import {
   type WriteGuard,
 } from '@cordillera/ranges'
 import type { DecidedReply } from '@cordillera/rpc'
+import type { Admission } from './admission.js'
+import type { Done, OutcomeQuery } from './batch.js'
 import type { RouterLimits } from './limits.js'
 import type { Numbering } from './numbering.js'
-import type { Done, TransactionAsked } from './pending-batch.js'
 import { isUnchanged, tryReadKeys } from './read-set.js'
 import { refuseKey, refuseValue } from './refusals.js'
 import type { TransactionChange } from './transaction-view.js'
@@ -43,15 +44,15 @@ export interface TransactionsParts {
   readonly logger: Logger
   readonly limits: RouterLimits
   readonly numbering: Numbering
+  readonly admission: Pick<Admission, 'tryAdmit' | 'onAnswered'>
   /** As far as is known; 0: it is not. */
   rangeOf(key: Key): RangeId
-  /** Counts the write in as one operation; or says why not. */
-  tryAdmit(key: Key, bytes: number): CordilleraError | undefined
-  onAnswered(): void
-  send(command: Command, deadlineMs: number, done: Done<Version>): void
+  send(command: StepCommand, deadlineMs: number, done: Done<Version>): void
   scan(plan: ScanPlan, deadlineMs: number): Promise<ScanResult>
-  askOutcome(asked: TransactionAsked, deadlineMs: number, done: Done<DecidedReply | undefined>): void
+  askOutcome(asked: OutcomeQuery, deadlineMs: number, done: Done<DecidedReply | undefined>): void
 }
+
+type StepCommand = Extract<Command, { kind: 'transaction' }>
 
 /** A transaction whose locks are to be resolved. */
 export interface DecidedTransaction {
@@ -204,12 +205,12 @@ export class Transactions {
 
   async #admit(attempted: Attempted): Promise<Version> {
     const { distinct, bytes } = checked(attempted.mutations)
-    const refusal = this.#parts.tryAdmit(distinct[0]!.key, bytes)
+    const refusal = this.#parts.admission.tryAdmit(distinct[0]!.key, bytes)
     if (refusal !== undefined) throw refusal
     try {
       return await this.#write({ ...attempted, mutations: distinct })
     } finally {
-      this.#parts.onAnswered()
+      this.#parts.admission.onAnswered(1)
     }
   }
 
@@ -433,7 +434,7 @@ export class Transactions {
   ): Promise<Version> {
     const { send, numbering } = this.#parts
     const { sequence = numbering.outstanding.take(), guard } = options
-    const command: Command = { kind: 'transaction', sequence, key, step, ...(guard === undefined ? {} : { guard }) }
+    const command: StepCommand = { kind: 'transaction', sequence, key, step, ...(guard === undefined ? {} : { guard }) }
     return new Promise((resolve, reject) => {
       send(command, deadlineMs, (error, version) => (error === undefined ? resolve(version) : reject(error)))
     })

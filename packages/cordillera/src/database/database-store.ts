@@ -19,6 +19,7 @@ export interface DatabaseStore {
   readonly spans: StoredSpans | undefined
   /** Reads at an open snapshot, or linearizably if `at` is 0. The value's memory may be shared. */
   get(key: Key, at: Version, done: ReadDone): void
+  /** The store keeps `value`, so the caller must not change it. */
   put(key: Key, value: Uint8Array, done: WriteDone, options?: WriteOptions): void
   delete(key: Key, done: WriteDone, options?: WriteOptions): void
   /**

@@ -1,4 +1,3 @@
-import { Buffer } from 'node:buffer'
 import type { Key, Version } from '@cordillera/base'
 import { keyspaceSpan, type VersionedValue } from '@cordillera/ranges'
 import { type Isolation, runTransaction, type TransactionHost, type TransactionView } from '@cordillera/router'
@@ -26,7 +25,7 @@ import {
   type WriteOptions,
   writeKey,
 } from './database-store.js'
-import { boundOf, bytesOf, type Format, type Formatted, formatValue, keyOf, ownBytesOf } from './formats.js'
+import { boundOf, type Format, type Formatted, formatValue, keyOf, ownBytesOf } from './formats.js'
 import { coveringSpan, isEmptySpan, type KeySpan, type RangeBounds, spanOf } from './key-span.js'
 import { LevelError } from './level-error.js'
 import { TransactionStore } from './transaction-store.js'
@@ -171,15 +170,14 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
   }
 
   _put(key: Formatted, value: Formatted, options: WriteCondition & TimeToLive): Promise<void> {
-    const bytes = bytesOf(value)
-    return this.#write(this.#keyOf(key), bytes, bytes !== value, parseWriteOptions(options))
+    const bytes = ownBytesOf(value)
+    return this.#write(this.#keyOf(key), bytes, parseWriteOptions(options))
   }
 
   _del(key: Formatted, { ifVersion }: WriteCondition): Promise<void> {
     return this.#write(
       this.#keyOf(key),
       undefined,
-      true,
       ifVersion === undefined ? undefined : parseWriteOptions({ ifVersion }),
     )
   }
@@ -358,12 +356,10 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     return keyOf(this.#span.start, key)
   }
 
-  /** `isOwn` means that the caller has no reference to the bytes. */
-  #write(key: Key, value: Uint8Array | undefined, isOwn: boolean, options: WriteOptions | undefined): Promise<void> {
+  #write(key: Key, value: Uint8Array | undefined, options: WriteOptions | undefined): Promise<void> {
     const store = this.#opened()
     if (this.#order.isFree(key)) return writeKey(store, key, value, options)
-    const kept = isOwn || value === undefined ? value : Buffer.from(value)
-    return this.#whenFree([key], () => writeKey(store, key, kept, options))
+    return this.#whenFree([key], () => writeKey(store, key, value, options))
   }
 
   #afterEarlierReads(writes: readonly { readonly key: Key }[], write: () => Promise<Version>): Promise<Version> {

@@ -1,4 +1,3 @@
-import { Buffer } from 'node:buffer'
 import { CordilleraError, type Key, type Version } from '@cordillera/base'
 import type { ScanPage, ScanPlan } from '@cordillera/ranges'
 import type { TransactionView, Written } from '@cordillera/router'
@@ -36,7 +35,7 @@ export class TransactionStore implements DatabaseStore {
   }
 
   put(key: Key, value: Uint8Array, done: WriteDone, options?: WriteOptions): void {
-    done(this.#tryWrite(key, Buffer.from(value), options))
+    done(this.#tryWrite(key, value, options))
   }
 
   delete(key: Key, done: WriteDone, options?: WriteOptions): void {
@@ -45,7 +44,7 @@ export class TransactionStore implements DatabaseStore {
 
   async write(operations: readonly WriteOperation[]): Promise<Version> {
     operations.forEach(rejectOptions)
-    this.#view.writeAll(operations.map(({ key, value }) => [key, value && Buffer.from(value)]))
+    this.#view.writeAll(operations.map(({ key, value }) => [key, value && value]))
     return 0
   }
 

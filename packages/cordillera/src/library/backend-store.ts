@@ -1,4 +1,3 @@
-import { Buffer } from 'node:buffer'
 import { CordilleraError, type Key, type Version } from '@cordillera/base'
 import { guardedBy, type Mutation, type ScanPage, type ScanPlan, type VersionedValue } from '@cordillera/ranges'
 import type { TransactionChange, TransactionHost } from '@cordillera/router'
@@ -61,13 +60,10 @@ export class BackendStore implements DatabaseStore {
   }
 
   put(key: Key, value: Uint8Array, done: WriteDone, options?: WriteOptions): void {
-    let kept = value
-    const hasStarted = this.#begin(key.length + value.length, (end) => {
+    this.#begin(key.length + value.length, (end) => {
       const onWritten = this.#written(done, end)
-      this.#backend.node.router.put(key, kept, this.#deadlineMs(), onWritten, options && guardedBy(options).guard)
+      this.#backend.node.router.put(key, value, this.#deadlineMs(), onWritten, options && guardedBy(options).guard)
     })
-    // The caller may reuse its buffer while the write is queued.
-    if (!hasStarted) kept = Buffer.from(value)
   }
 
   delete(key: Key, done: WriteDone, options?: WriteOptions): void {
@@ -150,11 +146,10 @@ export class BackendStore implements DatabaseStore {
     })
   }
 
-  /** Returns false if the operation was queued. */
-  #begin(bytes: number, start: (end: () => void) => void): boolean {
+  #begin(bytes: number, start: (end: () => void) => void): void {
     const { window } = this.#backend
     this.#pending++
-    return window.enter(bytes, () =>
+    window.enter(bytes, () =>
       start(() => {
         this.#pending--
         window.leave(bytes)

@@ -22,13 +22,11 @@ export class OperationWindow {
     this.#limits = limits
   }
 
-  /** Returns false if the operation was queued. Every operation must call {@link leave}. */
-  enter(bytes: number, start: () => void): boolean {
+  /** Starts the operation as soon as there is room. Every operation must call {@link leave}. */
+  enter(bytes: number, start: () => void): void {
     if (this.#operations === 0) this.#limits.onBusy?.()
-    const isNext = this.#waiting.length === 0 && this.#hasRoom(bytes)
-    if (isNext) this.#start(bytes, start)
+    if (this.#waiting.length === 0 && this.#hasRoom(bytes)) this.#start(bytes, start)
     else this.#waiting.push({ bytes, start })
-    return isNext
   }
 
   leave(bytes: number): void {

@@ -17,9 +17,9 @@ import {
   WriteBlockBuilder,
 } from '@cordillera/ranges'
 import type { DecidedReply } from '@cordillera/rpc'
+import type { AnyBatch } from '../batch.js'
 import { defaultRouterLimits } from '../limits.js'
 import { Numbering } from '../numbering.js'
-import type { AnyBatch } from '../pending-batch.js'
 import { outcomeError, scattered } from '../refusals.js'
 import { Transactions } from '../transactions.js'
 
@@ -59,8 +59,7 @@ export class PureRanges {
     return new Transactions({
       ...{ clock, random: this.#random, logger: silentLogger, limits: defaultRouterLimits, numbering },
       rangeOf: (key) => (key < this.#border ? 1 : 2),
-      tryAdmit: () => undefined,
-      onAnswered: () => {},
+      admission: { tryAdmit: () => undefined, onAnswered: () => {} },
       send: (command, deadlineMs, done) => {
         const answer: typeof done = (error, version) => {
           if (isDead()) return

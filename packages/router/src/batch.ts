@@ -1,0 +1,266 @@
+import type { CordilleraError, Key, NodeId, Version } from '@cordillera/base'
+import {
+  bringsValue,
+  OUTCOME_FORGOTTEN,
+  OUTCOME_LOCKED,
+  type OutcomeCode,
+  type ScanPlan,
+  type TransactionStep,
+  type VersionedValue,
+  valueLengthOf,
+  type WriteGuard,
+} from '@cordillera/ranges'
+import type { DecidedReply, OutcomeRequest, RangeRequest, ScannedReply } from '@cordillera/rpc'
+import type { Numbering } from './numbering.js'
+import type { Route } from './route.js'
+
+export type Done<Result> = (error: CordilleraError | undefined, result: Result) => void
+export type AnyBatch = WriteBatch | ReadBatch | ScanBatch | OutcomeBatch
+export type BatchRoute = Route<AnyBatch>
+
+/**
+ * Operations of one kind for one range, which travel as one request.
+ *
+ * An operation is a row in parallel arrays, so it needs no object. Its callback is cleared when it
+ * is answered, which makes sure that it is answered once and never sent again.
+ */
+abstract class Batch<Item, Result> {
+  /** A `parked` batch is in no queue. It pauses before a retry, usually because of an intent. */
+  state: 'waiting' | 'in-flight' | 'parked' | 'finished' = 'waiting'
+  readonly epochVersion: number
+  /** Size of all keys and values ever added. */
+  bytes = 0
+  /** Number of unanswered operations. */
+  live = 0
+  /** A lower bound on the deadlines of the unanswered operations. */
+  deadlineMinMs = Number.POSITIVE_INFINITY
+  /** Target node, leader tenure and send time of the latest attempt. */
+  node: NodeId = 0
+  tenure = 0
+  sentAtMs = 0
+  attempts = 0
+  /** An earlier attempt of this write may have been proposed. Once true, it stays true. */
+  mayBeProposed = false
+  items: Item[] = []
+  protected dones: (Done<Result> | undefined)[] = []
+  #deadlinesMs: number[] = []
+  /** The result that accompanies an error. */
+  protected abstract readonly absent: Result
+
+  constructor(
+    readonly route: BatchRoute,
+    readonly id: number,
+  ) {
+    this.epochVersion = route.epochVersion
+  }
+
+  /** Number of rows, answered or not. */
+  get count(): number {
+    return this.dones.length
+  }
+
+  add(item: Item, bytes: number, deadlineMs: number, done: Done<Result>): void {
+    this.items.push(item)
+    this.dones.push(done)
+    this.#deadlinesMs.push(deadlineMs)
+    if (deadlineMs < this.deadlineMinMs) this.deadlineMinMs = deadlineMs
+    this.bytes += bytes
+    this.live++
+  }
+
+  /** Answers the first `results.length` rows. Returns how many of them were still unanswered. */
+  answer(results: readonly Result[]): number {
+    const before = this.live
+    for (let row = 0; row < results.length; row++) this.settle(row)?.(undefined, results[row]!)
+    return before - this.live
+  }
+
+  /** Fails the unanswered rows that `isAffected` selects, and returns their number. */
+  fail(error: CordilleraError, isAffected: (row: number, deadlineMs: number) => boolean): number {
+    let failed = 0
+    this.deadlineMinMs = Number.POSITIVE_INFINITY
+    for (let row = 0; row < this.count; row++) {
+      if (this.dones[row] === undefined) continue
+      const deadlineMs = this.#deadlinesMs[row]!
+      if (isAffected(row, deadlineMs)) {
+        failed++
+        this.settle(row)!(error, this.absent)
+      } else if (deadlineMs < this.deadlineMinMs) this.deadlineMinMs = deadlineMs
+    }
+    return failed
+  }
+
+  /** Hands over the unanswered operations in order. This batch will not answer them. */
+  takeOperations(take: (item: Item, deadlineMs: number, done: Done<Result>, row: number) => void): void {
+    this.live = 0
+    for (const [row, done] of this.dones.splice(0).entries()) {
+      if (done !== undefined) take(this.items[row]!, this.#deadlinesMs[row]!, done, row)
+    }
+  }
+
+  /** Renumbers the rows, so it must not run while a reply is expected. */
+  dropAnswered(): void {
+    this.items = this.unanswered(this.items)
+    this.#deadlinesMs = this.unanswered(this.#deadlinesMs)
+    this.dones = this.unanswered(this.dones)
+  }
+
+  protected unanswered<T>(column: readonly T[]): T[] {
+    return column.filter((_, row) => this.dones[row] !== undefined)
+  }
+
+  /** Marks the row as answered. Returns its callback, unless it was answered before. */
+  protected settle(row: number): Done<Result> | undefined {
+    const done = this.dones[row]
+    if (done === undefined) return undefined
+    this.dones[row] = undefined
+    this.live--
+    return done
+  }
+}
+
+/** The value of a put, a step of a transaction, or undefined for a delete. */
+export type Payload = Uint8Array | TransactionStep | undefined
+
+/** An estimate of a command's encoded size without its key and value. */
+const COMMAND_OVERHEAD_BYTES = 64
+
+export class WriteBatch extends Batch<Key, Version> {
+  readonly kind = 'write'
+  readonly lane = 'write'
+  sequences: number[] = []
+  payloads: Payload[] = []
+  guards: (WriteGuard | undefined)[] = []
+  /** See `WriteBlockHeader.sentAfter`. It must not change once the batch may have been proposed. */
+  sentAfter: Version | undefined
+  protected readonly absent = 0
+  readonly #numbering: Numbering
+
+  constructor(route: BatchRoute, id: number, numbering: Numbering) {
+    super(route, id)
+    this.#numbering = numbering
+  }
+
+  /** Completes the row that {@link add} has begun. */
+  addCommand(sequence: number, payload: Payload, guard: WriteGuard | undefined): void {
+    this.sequences.push(sequence)
+    this.payloads.push(payload)
+    this.guards.push(guard)
+  }
+
+  toRequest(): RangeRequest {
+    const { session, outstanding, latestSeen } = this.#numbering
+    const { route, count, items, sequences, payloads, guards } = this
+    const builder = route.builder(session, this.bytes + count * COMMAND_OVERHEAD_BYTES)
+    for (let row = 0; row < count; row++) {
+      const payload = payloads[row]
+      if (payload === undefined) builder.delete(sequences[row]!, items[row]!, guards[row])
+      else if (isStep(payload)) builder.transact(sequences[row]!, items[row]!, payload, guards[row])
+      else builder.put(sequences[row]!, items[row]!, payload, guards[row])
+    }
+    this.sentAfter ??= latestSeen
+    return { kind: 'write', rangeId: route.rangeId, count, block: builder.take(outstanding.lowest, this.sentAfter) }
+  }
+
+  /**
+   * Answers each write, or keeps it for a retry. It is kept if it met an intent, or if the range has
+   * evicted this session and no earlier attempt can have been applied. Lock steps are always
+   * answered, because their coordinator decides how long to wait.
+   */
+  answerOutcomes(
+    outcomes: readonly OutcomeCode[],
+    errorOf: (outcome: OutcomeCode, batch: WriteBatch) => CordilleraError,
+  ): void {
+    for (let row = 0; row < outcomes.length; row++) {
+      const outcome = outcomes[row]!
+      const payload = this.payloads[row]
+      const mayRetry = outcome === OUTCOME_LOCKED || (outcome === OUTCOME_FORGOTTEN && !this.mayBeProposed)
+      if (mayRetry && !(isStep(payload) && payload.step === 'lock')) continue
+      if (outcome > 0) this.settle(row)?.(undefined, outcome)
+      else this.settle(row)?.(errorOf(outcome, this), 0)
+    }
+  }
+
+  /** Fails the writes that carry a value, or all writes if none does. Returns their number. */
+  failValues(error: CordilleraError): number {
+    return this.fail(error, (row) => hasValue(this.payloads[row])) || this.fail(error, () => true)
+  }
+
+  override dropAnswered(): void {
+    this.sequences = this.unanswered(this.sequences)
+    this.payloads = this.unanswered(this.payloads)
+    this.guards = this.unanswered(this.guards)
+    super.dropAnswered()
+  }
+
+  protected override settle(row: number): Done<Version> | undefined {
+    const done = super.settle(row)
+    if (done !== undefined) this.#numbering.outstanding.onAnswered(this.sequences[row]!)
+    return done
+  }
+}
+
+/** Point reads at the snapshot `at`, or of the latest values if `at` is 0. */
+export class ReadBatch extends Batch<Key, VersionedValue | undefined> {
+  readonly kind = 'read'
+  readonly lane: 'read' | 'past'
+  readonly at: Version
+  protected readonly absent = undefined
+
+  constructor(route: BatchRoute, id: number, at: Version) {
+    super(route, id)
+    this.at = at
+    this.lane = at > 0 ? 'past' : 'read'
+  }
+
+  toRequest(): RangeRequest {
+    const { epochVersion, at } = this
+    return { kind: 'read', rangeId: this.route.rangeId, epochVersion, at, byFollower: false, keys: this.items }
+  }
+}
+
+/** A page and the span that it was read from, or `moved` if the range has changed. */
+export type PageResult = { readonly kind: 'page'; readonly span: ScanPlan; readonly page: ScannedReply } | 'moved'
+
+/** A single page of a scan. */
+export class ScanBatch extends Batch<ScanPlan, PageResult> {
+  readonly kind = 'scan'
+  readonly lane = 'past'
+  protected readonly absent = 'moved'
+
+  toRequest(): RangeRequest {
+    const { rangeId } = this.route
+    return { kind: 'scan', rangeId, epochVersion: this.epochVersion, byFollower: false, ...this.items[0]! }
+  }
+}
+
+export type OutcomeQuery = Pick<OutcomeRequest, 'transaction' | 'primaryKey' | 'at'>
+
+/** A single lookup of a transaction's record. */
+export class OutcomeBatch extends Batch<OutcomeQuery, DecidedReply | undefined> {
+  readonly kind = 'outcome'
+  readonly lane = 'outcome'
+  protected readonly absent = undefined
+
+  toRequest(): RangeRequest {
+    return { kind: 'outcome', rangeId: this.route.rangeId, epochVersion: this.epochVersion, ...this.items[0]! }
+  }
+}
+
+export function isStep(payload: Payload): payload is TransactionStep {
+  return payload !== undefined && !ArrayBuffer.isView(payload)
+}
+
+function hasValue(payload: Payload): boolean {
+  return isStep(payload) ? bringsValue(payload) : payload !== undefined
+}
+
+export function payloadBytes(payload: Payload): number {
+  if (!isStep(payload)) return payload?.length ?? 0
+  let bytes = 0
+  if (payload.step === 'group' || payload.step === 'lock')
+    for (const mutation of payload.mutations) bytes += mutation.key.length + valueLengthOf(mutation)
+  if (payload.step === 'lock') for (const key of payload.secondaryKeys) bytes += key.length
+  if (payload.step === 'resolve') for (const key of payload.keys) bytes += key.length
+  return bytes
+}

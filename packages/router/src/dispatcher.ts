@@ -1,0 +1,435 @@
+import type { Clock, Key, Logger, NodeId, Random, RangeId, Timer, Version } from '@cordillera/base'
+import {
+  type Descriptor,
+  keysOfStep,
+  OUTCOME_FORGOTTEN,
+  OUTCOME_LOCKED,
+  type OutcomeCode,
+  type ScanPlan,
+  type TransactionStep,
+  type VersionedValue,
+  type WriteGuard,
+} from '@cordillera/ranges'
+import {
+  type DecidedReply,
+  type NextStep,
+  type RangeDirectory,
+  type RangeReply,
+  type RefusedReply,
+  SILENT_LEADER_MS,
+} from '@cordillera/rpc'
+import type { SnapshotSource } from '@cordillera/timestamps'
+import type { Admission } from './admission.js'
+import {
+  type AnyBatch,
+  type BatchRoute,
+  type Done,
+  isStep,
+  OutcomeBatch,
+  type OutcomeQuery,
+  type PageResult,
+  type Payload,
+  payloadBytes,
+  ReadBatch,
+  ScanBatch,
+  WriteBatch,
+} from './batch.js'
+import type { RouterLimits } from './limits.js'
+import type { Numbering } from './numbering.js'
+import { diskFull, outcomeError, scattered, snapshotExpired, timedOut, unreadable } from './refusals.js'
+import { Route } from './route.js'
+import { type Attempt, decideNext, isLost, type Outcome } from './route-decision.js'
+import { countSent, type RouterStats } from './router-stats.js'
+import { clip } from './scan-walk.js'
+
+export interface DispatcherDeps {
+  readonly ranges: RangeDirectory
+  readonly snapshots: SnapshotSource
+  readonly clock: Clock
+  readonly random: Random
+  readonly logger: Logger
+  readonly limits: RouterLimits
+  readonly stats: RouterStats
+  readonly admission: Admission
+  readonly numbering: Numbering
+}
+
+/**
+ * Collects admitted operations into batches, and sends them at the end of the turn. It retries each
+ * batch until all of its operations have an answer or have timed out.
+ */
+export class Dispatcher {
+  readonly routes = new Map<RangeId, BatchRoute>()
+  readonly #deps: DispatcherDeps
+  /** Operations wait here while their range is unknown. */
+  readonly #unrouted: BatchRoute
+  readonly #unfinished = new Set<AnyBatch>()
+  #awake: BatchRoute[] = []
+  #nextBatchId = 1
+  #sweepTimer: Timer | undefined
+  /** The latest key without a known range. At most one is reported per sweep. */
+  #missingKey: Key = ''
+  #isMissingReported = false
+
+  constructor(deps: DispatcherDeps) {
+    this.#deps = deps
+    this.#unrouted = new Route(undefined, deps.ranges.tracker(0))
+    deps.ranges.subscribe({
+      onLearned: (outdated) => this.#onLearned(outdated),
+      onLeaderReady: (rangeId) => this.#wake(this.routes.get(rangeId)),
+    })
+  }
+
+  routeOf(key: Key): BatchRoute {
+    return this.#routeTo(this.#deps.ranges.cache.find(key), key)
+  }
+
+  /**
+   * Queues a write. `sentAfter` is set only for a rerouted write that may have been proposed. Such
+   * writes never share a batch with fresh ones, whose timeout would become an unknown outcome.
+   */
+  write(
+    route: BatchRoute,
+    sequence: number,
+    key: Key,
+    payload: Payload,
+    guard: WriteGuard | undefined,
+    deadlineMs: number,
+    done: Done<Version>,
+    sentAfter?: Version,
+  ): void {
+    const { numbering, admission, stats } = this.#deps
+    if (isStep(payload) && this.#isScattered(payload, route)) {
+      numbering.outstanding.onAnswered(sequence)
+      admission.onAnswered(1)
+      done(scattered(), 0)
+      return
+    }
+    const bytes = key.length + payloadBytes(payload)
+    let batch = route.open.write
+    if (batch?.kind !== 'write' || batch.sentAfter !== sentAfter || !this.#hasRoom(batch, bytes)) {
+      batch = this.#enqueue(new WriteBatch(route, this.#nextBatchId++, numbering))
+      batch.sentAfter = sentAfter
+      batch.mayBeProposed = sentAfter !== undefined
+      route.open.write = batch
+      route.hasWritten = true
+    }
+    batch.add(key, bytes, deadlineMs, done)
+    batch.addCommand(sequence, payload, guard)
+    stats.operationBytesWaiting += bytes
+    this.#wake(route)
+  }
+
+  read(key: Key, at: Version, deadlineMs: number, done: Done<VersionedValue | undefined>): void {
+    const route = this.routeOf(key)
+    let batch = at > 0 ? route.open.past : route.open.read
+    if (batch?.kind !== 'read' || batch.at !== at || !this.#hasRoom(batch, key.length)) {
+      batch = this.#enqueue(new ReadBatch(route, this.#nextBatchId++, at))
+      route.open[batch.lane] = batch
+    }
+    batch.add(key, key.length, deadlineMs, done)
+    this.#deps.stats.operationBytesWaiting += key.length
+    this.#wake(route)
+  }
+
+  askPage(span: ScanPlan, deadlineMs: number, done: Done<PageResult>): void {
+    const { start, end, reverse } = span
+    const route = reverse ? this.#routeTo(this.#deps.ranges.cache.findBelow(end), end ?? start) : this.routeOf(start)
+    const clipped = route.descriptor === undefined ? span : clip(span, route.descriptor)
+    this.#enqueue(new ScanBatch(route, this.#nextBatchId++)).add(clipped, 0, deadlineMs, done)
+  }
+
+  askOutcome(query: OutcomeQuery, deadlineMs: number, done: Done<DecidedReply | undefined>): void {
+    const route = this.routeOf(query.primaryKey)
+    this.#enqueue(new OutcomeBatch(route, this.#nextBatchId++)).add(query, 0, deadlineMs, done)
+  }
+
+  close(): void {
+    for (const batch of [...this.#unfinished]) this.#expire(batch, Number.POSITIVE_INFINITY)
+    this.#sweepTimer?.cancel()
+    this.#sweepTimer = undefined
+  }
+
+  // --- routing ---
+
+  #routeTo(descriptor: Descriptor | undefined, key: Key): BatchRoute {
+    if (descriptor === undefined) {
+      this.#reportMissing(key)
+      return this.#unrouted
+    }
+    let route = this.routes.get(descriptor.rangeId)
+    if (route === undefined) {
+      route = new Route(descriptor, this.#deps.ranges.tracker(descriptor.rangeId))
+      this.routes.set(descriptor.rangeId, route)
+    }
+    return route
+  }
+
+  #reportMissing(key: Key): void {
+    const { ranges, clock, logger } = this.#deps
+    this.#missingKey = key
+    if (this.#isMissingReported) return
+    this.#isMissingReported = true
+    this.#scheduleSweep()
+    logger.debug('route-missing')
+    clock.defer(() => ranges.onMissing(this.#missingKey))
+  }
+
+  #onLearned(outdated: readonly RangeId[]): void {
+    const stale = this.#unrouted.takeWaiting()
+    for (const rangeId of outdated) {
+      const descriptor = this.#deps.ranges.cache.get(rangeId)
+      stale.push(...(this.routes.get(rangeId)?.update(descriptor) ?? []))
+      if (descriptor === undefined) this.routes.delete(rangeId)
+    }
+    for (const batch of stale.sort((a, b) => a.id - b.id)) this.#reroute(batch)
+  }
+
+  /** Moves the operations to their current ranges. The batch must not be queued or in flight. */
+  #reroute(batch: AnyBatch): void {
+    this.#finish(batch)
+    if (batch.kind === 'write') {
+      const { sequences, payloads, guards } = batch
+      const sentAfter = batch.mayBeProposed ? batch.sentAfter : undefined
+      batch.takeOperations((key, deadlineMs, done, row) => {
+        this.write(this.routeOf(key), sequences[row]!, key, payloads[row], guards[row], deadlineMs, done, sentAfter)
+      })
+    } else if (batch.kind === 'read') {
+      batch.takeOperations((key, deadlineMs, done) => this.read(key, batch.at, deadlineMs, done))
+    } else if (batch.kind === 'outcome') {
+      batch.takeOperations((query, deadlineMs, done) => this.askOutcome(query, deadlineMs, done))
+    } else batch.answer(['moved'])
+  }
+
+  /** True if a split has put some keys of the step into another range. */
+  #isScattered(step: TransactionStep, route: BatchRoute): boolean {
+    return keysOfStep(step).some((key) => this.routeOf(key) !== route)
+  }
+
+  // --- sending ---
+
+  #hasRoom(batch: AnyBatch, bytes: number): boolean {
+    const { limits } = this.#deps
+    return batch.count < limits.requestOperationsMax && batch.bytes + bytes <= limits.requestBytesMax
+  }
+
+  #enqueue<Batch extends AnyBatch>(batch: Batch): Batch {
+    batch.state = 'waiting'
+    batch.route.enqueue(batch)
+    this.#unfinished.add(batch)
+    this.#scheduleSweep()
+    this.#wake(batch.route)
+    return batch
+  }
+
+  #wake(route: BatchRoute | undefined): void {
+    if (route?.descriptor === undefined || route.isAwake) return
+    route.isAwake = true
+    if (this.#awake.length === 0) this.#deps.clock.defer(() => this.#flush())
+    this.#awake.push(route)
+  }
+
+  #flush(): void {
+    const routes = this.#awake
+    this.#awake = []
+    for (const route of routes) {
+      route.isAwake = false
+      while (!route.isEmpty) {
+        const node = route.leader.target(route.descriptor!.replicas)
+        const batch = node === 0 ? undefined : route.tryTakeNext(this.#deps.limits)
+        if (batch === undefined) break
+        this.#send(batch, node)
+      }
+    }
+  }
+
+  #send(batch: AnyBatch, node: NodeId): void {
+    const { clock, ranges, stats } = this.#deps
+    const { route } = batch
+    const nowMs = clock.now()
+    if (batch.deadlineMinMs <= nowMs && this.#failOverdue(batch, nowMs)) return
+    if (batch.live < batch.count) batch.dropAnswered()
+    route.leader.onSending(node)
+    route.onSending(batch.lane)
+    batch.state = 'in-flight'
+    batch.node = node
+    batch.tenure = route.leader.tenure
+    batch.sentAtMs = nowMs
+    const attempt = ++batch.attempts
+    const isSent = ranges.rangeCall.send(node, batch.toRequest(), (reply) => this.#onReply(batch, attempt, reply))
+    if (isSent) countSent(stats, batch.kind, node === ranges.rangeCall.self)
+    else this.#onOutcome(batch, { kind: 'not-sent' })
+  }
+
+  // --- replies ---
+
+  #onReply(batch: AnyBatch, attempt: number, reply: RangeReply | undefined): void {
+    // Descriptors are useful even if the attempt has been abandoned.
+    if (reply?.kind === 'refused' && reply.descriptors.length > 0) this.#deps.ranges.learn(reply.descriptors)
+    if (batch.state === 'in-flight' && batch.attempts === attempt) this.#onOutcome(batch, reply ?? { kind: 'lost' })
+  }
+
+  #onOutcome(batch: AnyBatch, outcome: Outcome): void {
+    const { ranges, stats } = this.#deps
+    const { route, kind, count, node, mayBeProposed } = batch
+    if (isLost(outcome)) ranges.onLost(route.rangeId)
+    const attempt: Attempt = {
+      kind,
+      count,
+      node,
+      mayBeProposed,
+      leader: route.leader,
+      isRouteStale: route.isStale(batch),
+    }
+    const { operations, next } = decideNext(outcome, attempt)
+    this.#endAttempt(batch, next)
+    if (operations === 'answer') this.#answer(batch, outcome)
+    else if (operations === 'retry' || operations === 'may-be-proposed') {
+      if (operations === 'may-be-proposed') batch.mayBeProposed = true
+      route.lastError = `node ${node}: ${outcome.kind === 'refused' ? outcome.reason : outcome.kind}`
+      if (typeof next === 'object') stats.redirects++
+      this.#retry(batch)
+    } else {
+      this.#onAnswered(batch, this.#failRefused(batch, outcome as RefusedReply))
+      this.#retry(batch)
+    }
+    this.#wake(route)
+  }
+
+  #endAttempt({ route, lane, node, tenure }: AnyBatch, next: NextStep): void {
+    route.onEnded(lane, tenure)
+    route.leader.onEnded(next, node, tenure)
+  }
+
+  #answer(batch: AnyBatch, reply: Outcome): void {
+    if (batch.kind === 'write' && reply.kind === 'written') this.#answerWrites(batch, reply.outcomes)
+    else if (batch.kind === 'read' && reply.kind === 'values' && reply.values.length < batch.count) {
+      this.#onAnswered(batch, batch.answer(reply.values))
+      this.#retry(batch)
+    } else {
+      // Free the capacity first, because callbacks often start new operations.
+      this.#finish(batch)
+      this.#onAnswered(batch, batch.live)
+      if (batch.kind === 'read' && reply.kind === 'values') batch.answer(reply.values)
+      else if (batch.kind === 'outcome' && reply.kind === 'decided') batch.answer([reply])
+      else if (batch.kind === 'scan' && reply.kind === 'scanned')
+        batch.answer([{ kind: 'page', span: batch.items[0]!, page: reply }])
+    }
+  }
+
+  #answerWrites(batch: WriteBatch, outcomes: readonly OutcomeCode[]): void {
+    const { numbering, snapshots, clock, limits } = this.#deps
+    const { live } = batch
+    numbering.latestSeen = Math.max(numbering.latestSeen, outcomes[outcomes.length - 1]!)
+    if (!outcomes.some(isTemporary)) {
+      this.#finish(batch)
+      this.#onAnswered(batch, live)
+      batch.answerOutcomes(outcomes, outcomeError)
+      return
+    }
+    batch.answerOutcomes(outcomes, outcomeError)
+    this.#onAnswered(batch, live - batch.live)
+    if (batch.live === 0) this.#finish(batch)
+    else batch.state = 'parked'
+    if (outcomes.includes(OUTCOME_FORGOTTEN)) {
+      // The range has evicted this session, and accepts only writes that are provably newer.
+      numbering.renewTime(snapshots, clock.now() + limits.outcomeMs, () => {
+        if (!batch.mayBeProposed) batch.sentAfter = numbering.latestSeen
+        this.#retryAfterPause(batch)
+      })
+    } else this.#retryAfterPause(batch)
+  }
+
+  /** Fails the operations that a final refusal applies to, and returns their number. */
+  #failRefused(batch: AnyBatch, refusal: RefusedReply): number {
+    const { clock, limits, stats } = this.#deps
+    if (refusal.reason === 'snapshot-expired') return batch.fail(snapshotExpired(), () => true)
+    if (refusal.reason === 'disk-full') {
+      batch.route.fullUntilMs = clock.now() + limits.diskFullMs
+      const failed = batch.kind === 'write' ? batch.failValues(diskFull(batch.route)) : 0
+      stats.diskFull += failed
+      return failed
+    }
+    // A replica reports damage only for the first key of a read. The other keys may be fine.
+    return batch.fail(unreadable(refusal, batch), (row) => row === 0 || batch.kind !== 'read')
+  }
+
+  #retryAfterPause(batch: WriteBatch): void {
+    const { clock, random, limits } = this.#deps
+    if (batch.state !== 'parked') return
+    batch.route.lastError = 'a transaction that has locked a key'
+    clock.after(1 + random.below(limits.lockPauseMs), () => {
+      if (batch.state === 'parked') this.#retry(batch)
+    })
+  }
+
+  #retry(batch: AnyBatch): void {
+    this.#deps.stats.retries++
+    if (batch.live === 0) this.#finish(batch)
+    else if (batch.route.isStale(batch)) this.#reroute(batch)
+    else this.#enqueue(batch)
+  }
+
+  #finish(batch: AnyBatch): void {
+    batch.state = 'finished'
+    if (this.#unfinished.delete(batch)) this.#deps.stats.operationBytesWaiting -= batch.bytes
+  }
+
+  /** Admission counts a scan as a whole, and does not count lookups of outcomes. */
+  #onAnswered({ kind }: AnyBatch, operations: number): void {
+    if (kind === 'write' || kind === 'read') this.#deps.admission.onAnswered(operations)
+  }
+
+  // --- deadlines ---
+
+  #scheduleSweep(): void {
+    this.#sweepTimer ??= this.#deps.clock.after(this.#deps.limits.sweepMs, () => this.#sweep())
+  }
+
+  #sweep(): void {
+    this.#sweepTimer = undefined
+    const nowMs = this.#deps.clock.now()
+    for (const batch of [...this.#unfinished]) {
+      if (batch.deadlineMinMs <= nowMs) this.#expire(batch, nowMs)
+      if (batch.state === 'in-flight' && nowMs - batch.sentAtMs >= SILENT_LEADER_MS) this.#onLeaderSilent(batch)
+    }
+    this.#isMissingReported = false
+    if (!this.#unrouted.isEmpty) this.#reportMissing(this.#missingKey)
+    if (this.#unfinished.size > 0) this.#scheduleSweep()
+  }
+
+  #expire(batch: AnyBatch, nowMs: number): void {
+    const { state, route } = batch
+    if (state === 'finished' || !this.#failOverdue(batch, nowMs)) return
+    if (state === 'waiting') route.remove(batch)
+    else if (state === 'in-flight') {
+      // One impatient client is no evidence against the leader.
+      this.#endAttempt(batch, route.leader.settledNode === 0 ? 'stay' : 'keep')
+      this.#wake(route)
+    }
+  }
+
+  /** Returns true if no operation is left, in which case the batch is finished. */
+  #failOverdue(batch: AnyBatch, nowMs: number): boolean {
+    const error = timedOut(batch)
+    const failed = batch.fail(error, (_row, deadlineMs) => deadlineMs <= nowMs)
+    this.#deps.stats[error.code === 'OUTCOME_UNKNOWN' ? 'outcomeUnknown' : 'unavailable'] += failed
+    if (batch.live === 0) this.#finish(batch)
+    this.#onAnswered(batch, failed)
+    return batch.live === 0
+  }
+
+  /** Starts a search for the leader. A scan may simply be slow, so it is not sent again. */
+  #onLeaderSilent(batch: AnyBatch): void {
+    const { route, node, tenure } = batch
+    if (batch.kind !== 'scan') this.#onOutcome(batch, { kind: 'lost' })
+    else if (tenure === route.leader.tenure) {
+      route.lastError = `node ${node}: silent`
+      route.leader.onEnded('rotate', node, tenure)
+    }
+  }
+}
+
+function isTemporary(outcome: OutcomeCode): boolean {
+  return outcome === OUTCOME_LOCKED || outcome === OUTCOME_FORGOTTEN
+}
