@@ -1,4 +1,4 @@
-import { CordilleraError, type NodeId } from '@cordillera/base'
+import { hasCode, type NodeId } from '@cordillera/base'
 import { systemKey } from '@cordillera/ranges'
 import { IdAllocator, SystemTable, type SystemTableParts } from '@cordillera/router'
 import { parse, schema } from '@cordillera/rpc'
@@ -13,9 +13,9 @@ export class Admissions {
   readonly #ids: IdAllocator
 
   /** `first`: the least id that the founding has left. */
-  constructor({ first, ...parts }: SystemTableParts & { readonly first: NodeId }) {
-    this.#table = new SystemTable(parts)
-    this.#ids = new IdAllocator({ ...parts, name: 'node', first })
+  constructor({ first, ...deps }: SystemTableParts & { readonly first: NodeId }) {
+    this.#table = new SystemTable(deps)
+    this.#ids = new IdAllocator({ ...deps, name: 'node', first })
   }
 
   /** Durable when it resolves. Rejects as the router does; then the same question again has the same answer. */
@@ -30,7 +30,7 @@ export class Admissions {
         return nodeId
       } catch (error) {
         // Somebody else was asked as well, and was faster.
-        if (!(error instanceof CordilleraError) || error.code !== 'VERSION_MISMATCH') throw error
+        if (!hasCode(error, 'VERSION_MISMATCH')) throw error
       }
     }
   }

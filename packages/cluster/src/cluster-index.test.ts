@@ -13,7 +13,7 @@ function beat(descriptor: Descriptor, term = 1, bytes = 7): RangeBeat {
   return { descriptor, term, bytes, ...load, unchangedMs: 100, behind: [3] }
 }
 
-function said(sequence: number, isFull: boolean, ranges: readonly RangeBeat[], loadDrift = 1): Heartbeat {
+function reported(sequence: number, isFull: boolean, ranges: readonly RangeBeat[], loadDrift = 1): Heartbeat {
   return { sequence, isFull, ranges, loadDrift }
 }
 
@@ -24,22 +24,22 @@ function idsOf(index: ClusterIndex): number[] {
 describe('the index of ranges', () => {
   it('is whole once every key is in it, and wants everything of who cannot be followed', () => {
     const index = new ClusterIndex()
-    expect(index.onHeartbeat(1, said(5, false, []), 1_000)).toBe(false)
-    expect(index.heardAtMs(1)).toBeUndefined()
-    expect(index.onHeartbeat(1, said(6, true, [beat(range(1, '', 'm'))]), 1_000)).toBe(true)
+    expect(index.onHeartbeat(1, reported(5, false, []), 1_000)).toBe(false)
+    expect(index.lastHeartbeatMs(1)).toBeUndefined()
+    expect(index.onHeartbeat(1, reported(6, true, [beat(range(1, '', 'm'))]), 1_000)).toBe(true)
     expect(index.isWhole).toBe(false)
-    expect(index.onHeartbeat(2, said(1, true, [beat(range(2, 'm', null))]), 1_200)).toBe(true)
+    expect(index.onHeartbeat(2, reported(1, true, [beat(range(2, 'm', null))]), 1_200)).toBe(true)
     expect(index.isWhole).toBe(true)
-    expect(index.onHeartbeat(1, said(8, false, []), 1_300)).toBe(false)
-    expect(index.onHeartbeat(1, said(7, false, []), 1_400)).toBe(true)
-    expect([index.heardAtMs(1), index.heardAtMs(2)]).toEqual([1_400, 1_200])
+    expect(index.onHeartbeat(1, reported(8, false, []), 1_300)).toBe(false)
+    expect(index.onHeartbeat(1, reported(7, false, []), 1_400)).toBe(true)
+    expect([index.lastHeartbeatMs(1), index.lastHeartbeatMs(2)]).toEqual([1_400, 1_200])
     expect(index.ranges()[0]).toMatchObject({ leader: 1, lastChangedMs: 900, bytes: 7, behind: [3] })
   })
 
   it('goes by epochs, and within one by terms, and has no two ranges that overlap', () => {
     const index = new ClusterIndex()
     const full = (nodeId: number, ...ranges: RangeBeat[]): boolean =>
-      index.onHeartbeat(nodeId, said(1, true, ranges), 0)
+      index.onHeartbeat(nodeId, reported(1, true, ranges), 0)
     full(1, beat(range(1, '', null), 4))
     full(2, beat(range(1, '', null), 3))
     expect(index.ranges()[0]!.leader).toBe(1)
@@ -65,7 +65,7 @@ describe('the index of ranges', () => {
     const changes: number[] = []
     const hear = (one: RangeBeat, nowMs: number): void => {
       const before = index.changes
-      index.onHeartbeat(1, said(1, true, [one]), nowMs)
+      index.onHeartbeat(1, reported(1, true, [one]), nowMs)
       changes.push(index.changes - before)
     }
     hear(calm(), 0)
@@ -81,7 +81,7 @@ describe('the index of ranges', () => {
   it('takes what nobody leads as others know it, the newest of that, and never over what somebody leads', () => {
     const index = new ClusterIndex()
     const full = (nodeId: number, ...ranges: RangeBeat[]): boolean =>
-      index.onHeartbeat(nodeId, said(1, true, ranges), 0)
+      index.onHeartbeat(nodeId, reported(1, true, ranges), 0)
     full(1, beat(range(1, '', 'c')), beat(range(4, 'p', null, 2)))
     expect(index.unled()).toEqual([{ start: 'c', end: 'p' }])
     // The third is older than what is led.
@@ -116,20 +116,20 @@ describe('the index of ranges', () => {
     const unknown = { isLoadKnown: false, readsPerSec: 0, writesPerSec: 0 }
     index.onHeartbeat(
       1,
-      said(1, true, [
+      reported(1, true, [
         { ...beat(left), ...busy },
         { ...beat(right), ...busy },
       ]),
       0,
     )
-    index.onHeartbeat(2, said(1, true, [{ ...beat(right, 2), ...unknown }]), 0)
+    index.onHeartbeat(2, reported(1, true, [{ ...beat(right, 2), ...unknown }]), 0)
     expect([loads(), index.get(2)?.leader]).toEqual([[400, 400], 2])
-    index.onHeartbeat(1, said(2, false, [], 1.05), 0)
+    index.onHeartbeat(1, reported(2, false, [], 1.05), 0)
     expect(loads()).toEqual([420, 400])
-    index.onHeartbeat(2, said(2, false, [{ ...beat(right, 2), ...busy, readsPerSec: 310 }]), 0)
+    index.onHeartbeat(2, reported(2, false, [{ ...beat(right, 2), ...busy, readsPerSec: 310 }]), 0)
     expect(loads()).toEqual([420, 410])
     // Of another span nobody knows before its leader does.
-    index.onHeartbeat(2, said(3, false, [{ ...beat(range(2, 'm', 'p', 2), 2), ...unknown }]), 0)
+    index.onHeartbeat(2, reported(3, false, [{ ...beat(range(2, 'm', 'p', 2), 2), ...unknown }]), 0)
     expect(loads()).toEqual([420, 400])
   })
 })

@@ -35,7 +35,7 @@ export class ClusterIndex {
   }
 
   /** When the node was heard last; undefined: not since this driver began. */
-  heardAtMs(nodeId: NodeId): number | undefined {
+  lastHeartbeatMs(nodeId: NodeId): number | undefined {
     return this.#beats.get(nodeId)?.atMs
   }
 
@@ -148,19 +148,19 @@ export class ClusterIndex {
   }
 }
 
-function isRepeated(known: IndexedRange, said: IndexedRange): boolean {
+function isRepeated(known: IndexedRange, reported: IndexedRange): boolean {
   return (
-    known.leader === said.leader &&
-    known.term === said.term &&
-    known.bytes === said.bytes &&
-    known.isLoadKnown === said.isLoadKnown &&
-    known.readsPerSec === said.readsPerSec &&
-    known.writesPerSec === said.writesPerSec &&
-    known.loadMaxPerSec === said.loadMaxPerSec &&
-    known.behind.length + said.behind.length === 0 &&
+    known.leader === reported.leader &&
+    known.term === reported.term &&
+    known.bytes === reported.bytes &&
+    known.isLoadKnown === reported.isLoadKnown &&
+    known.readsPerSec === reported.readsPerSec &&
+    known.writesPerSec === reported.writesPerSec &&
+    known.loadMaxPerSec === reported.loadMaxPerSec &&
+    known.behind.length + reported.behind.length === 0 &&
     known.loadSplit === undefined &&
-    said.loadSplit === undefined &&
-    Math.abs(known.lastChangedMs - said.lastChangedMs) < SAME_MS
+    reported.loadSplit === undefined &&
+    Math.abs(known.lastChangedMs - reported.lastChangedMs) < SAME_MS
   )
 }
 

@@ -1,5 +1,5 @@
-const REST_MS_PER_RANGE = 0.5
-const IDLE_MS_PER_RANGE = 32 * REST_MS_PER_RANGE
+const PAUSE_MS_PER_RANGE = 0.5
+const IDLE_MS_PER_RANGE = 32 * PAUSE_MS_PER_RANGE
 const IDLE_MS_MAX = 180_000
 
 /**
@@ -8,24 +8,24 @@ const IDLE_MS_MAX = 180_000
  * for something, and it does not hurry.
  */
 export class DecisionPace {
-  #restsUntilMs = Number.NEGATIVE_INFINITY
+  #pausedUntilMs = Number.NEGATIVE_INFINITY
   #idlesUntilMs = Number.NEGATIVE_INFINITY
-  #outlook = ''
+  #fingerprint = ''
 
-  /** `outlook` is asked for where it matters: a text that is the same as long as there is nothing new. */
-  isDue(nowMs: number, outlook: () => string): boolean {
-    return nowMs >= this.#restsUntilMs && (nowMs >= this.#idlesUntilMs || outlook() !== this.#outlook)
+  /** `fingerprint` is asked for where it matters: a text that is the same as long as there is nothing new. */
+  isDue(nowMs: number, fingerprint: () => string): boolean {
+    return nowMs >= this.#pausedUntilMs && (nowMs >= this.#idlesUntilMs || fingerprint() !== this.#fingerprint)
   }
 
   /** Nothing was left to do. Without an outlook, something may be soon although there is nothing new. */
-  rest(nowMs: number, ranges: number, outlook: string | undefined): void {
-    this.#restsUntilMs = nowMs + REST_MS_PER_RANGE * ranges
-    if (outlook === undefined) return
+  pause(nowMs: number, ranges: number, fingerprint: string | undefined): void {
+    this.#pausedUntilMs = nowMs + PAUSE_MS_PER_RANGE * ranges
+    if (fingerprint === undefined) return
     this.#idlesUntilMs = nowMs + Math.min(IDLE_MS_MAX, IDLE_MS_PER_RANGE * ranges)
-    this.#outlook = outlook
+    this.#fingerprint = fingerprint
   }
 
   wake(): void {
-    this.#restsUntilMs = this.#idlesUntilMs = Number.NEGATIVE_INFINITY
+    this.#pausedUntilMs = this.#idlesUntilMs = Number.NEGATIVE_INFINITY
   }
 }

@@ -1,4 +1,4 @@
-import { type Clock, CordilleraError, ignoreCoded } from '@cordillera/base'
+import { type Clock, CordilleraError, hasCode, ignoreCoded, sleep } from '@cordillera/base'
 import type { RangeOperations } from '@cordillera/range-operations'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { type Calls, defineCall, type Infer, schema } from '@cordillera/rpc'
@@ -54,7 +54,7 @@ const PAUSE_MS = 200
 const CONFLICT_WAIT_MS = 6_000
 const RECOVERY_MS = 120_000
 
-export interface DriverCommandsParts {
+export interface DriverCommandsDeps {
   readonly calls: Calls
   readonly driver: PlacementDriver
   readonly operations: RangeOperations
@@ -63,11 +63,11 @@ export interface DriverCommandsParts {
 
 /** Handles users' commands on the node that runs the placement driver. */
 export class DriverCommands {
-  readonly #parts: DriverCommandsParts
+  readonly #deps: DriverCommandsDeps
 
-  constructor(parts: DriverCommandsParts) {
-    this.#parts = parts
-    const { calls, driver } = parts
+  constructor(deps: DriverCommandsDeps) {
+    this.#deps = deps
+    const { calls, driver } = deps
     calls.handle(commands.start, (request) => this.#start(request))
     calls.handle(commands.list, () => driver.operators.list())
     calls.handle(commands.await, ({ operatorId, timeoutMs }) => driver.operators.await(operatorId, timeoutMs))
@@ -89,7 +89,7 @@ export class DriverCommands {
    * there. A command for a node cancels the previous one.
    */
   async #start(request: OperatorRequest): Promise<OperatorRecord> {
-    const { driver, clock } = this.#parts
+    const { driver, clock } = this.#deps
     const deadlineMs = clock.now() + CONFLICT_WAIT_MS
     for (;;) {
       const { operators } = driver
@@ -102,17 +102,17 @@ export class DriverCommands {
       } catch (error) {
         const other = subjectsOf(task).flatMap((subject) => operators.of(subject) ?? [])[0]
         const isOver = clock.now() >= deadlineMs || (isOfRange(request) && other?.reason === BY_COMMAND)
-        if (isOver || !(error instanceof CordilleraError) || error.code !== 'CONFLICT') throw error
+        if (isOver || !hasCode(error, 'CONFLICT')) throw error
         if (other !== undefined && isNodeTask(other.task)) await operators.cancel(other.operatorId).catch(ignoreCoded)
         await operators.await(other?.operatorId ?? 0, deadlineMs - clock.now()).catch(ignoreCoded)
       }
-      await new Promise<void>((resolve) => clock.after(PAUSE_MS, resolve))
+      await sleep(clock, PAUSE_MS)
     }
   }
 
   /** Cancels any other operator on the range, because it cannot finish without a leader. */
   async #recover({ rangeId, acceptDataLoss }: Infer<typeof recovery>): Promise<OperatorRecord> {
-    const { operators } = this.#parts.driver
+    const { operators } = this.#deps.driver
     const running = operators.of(`range ${rangeId}`)
     if (running?.task.kind === 'recover') {
       if (acceptDataLoss) return running
@@ -120,7 +120,7 @@ export class DriverCommands {
         detail: `a recovery of range ${rangeId} is running: operator ${running.operatorId}`,
       })
     }
-    const { detail, after } = await this.#parts.operations.recovering.assess(rangeId)
+    const { detail, after } = await this.#deps.operations.recovering.assess(rangeId)
     if (!acceptDataLoss) throw new CordilleraError('BAD_REQUEST', { detail })
     const other = operators.of(`range ${rangeId}`)
     if (other !== undefined) {
@@ -132,15 +132,15 @@ export class DriverCommands {
 
   async #isSame(task: OperatorTask, request: OperatorRequest): Promise<boolean> {
     if (task.kind !== 'change-replicas' || request.kind !== 'change-replicas') return isSame(task, request)
-    return task.rangeId === request.rangeId && (await this.#parts.driver.plans.isSameChange(task, request))
+    return task.rangeId === request.rangeId && (await this.#deps.driver.plans.isSameChange(task, request))
   }
 
   #planOnNode({ kind, nodeId }: NodeTask): NodeTask {
-    const { driver } = this.#parts
+    const { driver } = this.#deps
     driver.plans.assertNode(nodeId)
     const membership = driver.membershipOf(nodeId)
-    const isGoing = membership === 'decommissioning' || membership === 'decommissioned'
-    if (isGoing && (kind === 'drain' || kind === 'undrain')) {
+    const isLeaving = membership === 'decommissioning' || membership === 'decommissioned'
+    if (isLeaving && (kind === 'drain' || kind === 'undrain')) {
       throw new CordilleraError('CONFLICT', { detail: `node ${nodeId} is ${membership}: recommission it first` })
     }
     if (membership === 'draining' && kind === 'recommission') {

@@ -11,7 +11,7 @@ import type { LoadMeter } from './load-meter.js'
  * Tells the placement driver, wherever it is, about once a second what has changed of the ranges that are led here; everything when
  * it is another driver, when that one asks for it, and now and then. What it answers is what this node is to be.
  */
-export interface HeartbeatsParts {
+export interface HeartbeatsDeps {
   readonly replicas: Replicas
   readonly state: StateStore
   readonly load: LoadMeter
@@ -23,7 +23,7 @@ export interface HeartbeatsParts {
   onAnswer(answer: HeartbeatAnswer): void
 }
 
-interface Told {
+interface Reported {
   readonly at: string
   readonly bytes: number
   readonly load: number
@@ -49,20 +49,20 @@ interface Measured {
 }
 
 export class Heartbeats {
-  readonly #parts: HeartbeatsParts
-  readonly #told = new Map<RangeId, Told>()
+  readonly #deps: HeartbeatsDeps
+  readonly #reported = new Map<RangeId, Reported>()
   /** Of what has been told, ranges that rested without load, as they were: there is nothing new of them while they are that. */
-  readonly #resting = new Map<RangeId, { readonly descriptor: Descriptor; readonly term: Term }>()
+  readonly #quiesced = new Map<RangeId, { readonly descriptor: Descriptor; readonly term: Term }>()
   /** Since when a range has been of its version. */
   readonly #since = new Map<RangeId, { readonly version: number; readonly atMs: number }>()
   readonly #measured = new Map<RangeId, Measured>()
   #driver: NodeId = 0
   #sequence = 0
   #beatsToFull = 0
-  #isUnderWay = false
+  #isInFlight = false
 
-  constructor(parts: HeartbeatsParts) {
-    this.#parts = parts
+  constructor(deps: HeartbeatsDeps) {
+    this.#deps = deps
   }
 
   /**
@@ -70,24 +70,24 @@ export class Heartbeats {
    * that do not rest, unless the driver lacks everything.
    */
   onSecond(isSweep = true): void {
-    if (this.#isUnderWay) return
-    this.#isUnderWay = true
+    if (this.#isInFlight) return
+    this.#isInFlight = true
     this.#beat(isSweep)
       .catch((error) => {
-        if (!(error instanceof CordilleraError)) this.#parts.logger.error('heartbeat-failed', { error: String(error) })
+        if (!(error instanceof CordilleraError)) this.#deps.logger.error('heartbeat-failed', { error: String(error) })
         this.#driver = 0
       })
       .finally(() => {
-        this.#isUnderWay = false
+        this.#isInFlight = false
       })
   }
 
   async #beat(isSweep: boolean): Promise<void> {
-    const { calls, finder, onAnswer } = this.#parts
+    const { calls, finder, onAnswer } = this.#deps
     const driver = finder.nodesOf(SYSTEM_RANGE_ID).find((node) => calls.canReach(node)) ?? 0
     if (driver === 0) return
-    if (driver !== this.#driver || this.#beatsToFull-- <= 0) this.#startAnew(driver)
-    const isFull = this.#told.size === 0
+    if (driver !== this.#driver || this.#beatsToFull-- <= 0) this.#resync(driver)
+    const isFull = this.#reported.size === 0
     const ranges = await this.#changed(isSweep || isFull)
     if (isFull) this.#beatsToFull = fullBeats(ranges.length)
     const heartbeat = { sequence: ++this.#sequence, isFull, ranges, loadDrift: this.#loadDrift() }
@@ -96,69 +96,69 @@ export class Heartbeats {
     onAnswer(answer)
   }
 
-  #startAnew(driver: NodeId): void {
+  #resync(driver: NodeId): void {
     this.#driver = driver
-    this.#told.clear()
-    this.#resting.clear()
+    this.#reported.clear()
+    this.#quiesced.clear()
   }
 
   async #changed(isSweep: boolean): Promise<RangeBeat[]> {
-    const { replicas, load } = this.#parts
+    const { replicas, load } = this.#deps
     const beats: RangeBeat[] = []
     const led = new Set<RangeId>()
     for (const replica of [...(isSweep ? replicas.replicas() : replicas.awake())]) {
       if (replica.isClosed || !replica.isUsable) continue
       const { rangeId, epoch } = replica.descriptor
       led.add(rangeId)
-      if (this.#isRestingAsTold(replica)) continue
+      if (this.#isStillQuiesced(replica)) continue
       this.#noteVersion(rangeId, epoch.version)
       const bytes = await this.#bytesOf(replica)
       const split = load.splitOf(replica)
       const isLoadKnown = load.steadyOf(rangeId) !== undefined
-      const at = [
-        ...[replica.term, epoch.version, epoch.confVersion, isLoadKnown],
-        ...[this.#behind(replica), split?.kind, split?.key],
-      ].join(':')
+      const behind = this.#behind(replica)
+      const at = [replica.term, epoch.version, epoch.confVersion, isLoadKnown, behind, split?.kind, split?.key].join(
+        ':',
+      )
       const now = { at, bytes, load: this.#loadOf(rangeId) }
-      const isResting = replica.core.quiescent && isLoadKnown && now.load === 0 && split === undefined
-      if (isResting) this.#resting.set(rangeId, { descriptor: replica.descriptor, term: replica.term })
-      else this.#resting.delete(rangeId)
-      if (!isNews(this.#told.get(rangeId), now)) continue
-      this.#told.set(rangeId, now)
+      const isQuiesced = replica.core.quiescent && isLoadKnown && now.load === 0 && split === undefined
+      if (isQuiesced) this.#quiesced.set(rangeId, { descriptor: replica.descriptor, term: replica.term })
+      else this.#quiesced.delete(rangeId)
+      if (!hasChanged(this.#reported.get(rangeId), now)) continue
+      this.#reported.set(rangeId, now)
       beats.push({ ...this.#describe(replica, bytes), ...(split && { loadSplit: split }) })
     }
     if (!isSweep) return beats
-    for (const known of [this.#told, this.#resting, this.#since, this.#measured]) {
+    for (const known of [this.#reported, this.#quiesced, this.#since, this.#measured]) {
       for (const rangeId of known.keys()) if (!led.has(rangeId)) known.delete(rangeId)
     }
     return beats
   }
 
-  #isRestingAsTold({ descriptor, term, core }: Replica): boolean {
-    const rested = this.#resting.get(descriptor.rangeId)
-    if (rested === undefined || !core.quiescent) return false
-    return rested.descriptor === descriptor && rested.term === term && this.#loadOf(descriptor.rangeId) === 0
+  #isStillQuiesced({ descriptor, term, core }: Replica): boolean {
+    const quiesced = this.#quiesced.get(descriptor.rangeId)
+    if (quiesced === undefined || !core.quiescent) return false
+    return quiesced.descriptor === descriptor && quiesced.term === term && this.#loadOf(descriptor.rangeId) === 0
   }
 
   #loadOf(rangeId: RangeId): number {
-    const { readsPerSec = 0, writesPerSec = 0 } = this.#parts.load.steadyOf(rangeId) ?? {}
+    const { readsPerSec = 0, writesPerSec = 0 } = this.#deps.load.steadyOf(rangeId) ?? {}
     return readsPerSec + writesPerSec
   }
 
   /** See {@link Heartbeat}. Of ranges of which {@link PART} is all that is not told, so that it is about 1. */
   #loadDrift(): number {
-    let [told, now] = [0, 0]
-    for (const [rangeId, { load }] of this.#told) {
+    let [reported, now] = [0, 0]
+    for (const [rangeId, { load }] of this.#reported) {
       if (load * PART < LOAD_MIN) continue
-      told += load
+      reported += load
       now += this.#loadOf(rangeId)
     }
-    return told === 0 ? 1 : now / told
+    return reported === 0 ? 1 : now / reported
   }
 
   /** Asking the engine costs more than all the rest of a beat: ranges at rest are not asked for. */
   async #bytesOf({ descriptor, core: { appliedIndex } }: Replica): Promise<number> {
-    const { state, clock } = this.#parts
+    const { state, clock } = this.#deps
     const { rangeId, epoch } = descriptor
     const known = this.#measured.get(rangeId)
     const isSame = known?.version === epoch.version && known.appliedIndex === appliedIndex
@@ -169,7 +169,7 @@ export class Heartbeats {
   }
 
   #describe(replica: Replica, bytes: number): RangeBeat {
-    const { clock, load } = this.#parts
+    const { clock, load } = this.#deps
     const { descriptor, term } = replica
     const { rangeId } = descriptor
     const steady = load.steadyOf(rangeId)
@@ -191,7 +191,7 @@ export class Heartbeats {
 
   #noteVersion(rangeId: RangeId, version: number): void {
     if (this.#since.get(rangeId)?.version === version) return
-    this.#since.set(rangeId, { version, atMs: this.#parts.clock.now() })
+    this.#since.set(rangeId, { version, atMs: this.#deps.clock.now() })
   }
 
   #behind({ core, descriptor, replicaId }: Replica): NodeId[] {
@@ -203,11 +203,11 @@ export class Heartbeats {
   }
 }
 
-function isNews(told: Told | undefined, now: Told): boolean {
-  if (told === undefined || told.at !== now.at) return true
+function hasChanged(reported: Reported | undefined, now: Reported): boolean {
+  if (reported === undefined || reported.at !== now.at) return true
   const isOther = (before: number, after: number, min: number): boolean =>
     Math.abs(after - before) > Math.max(min, PART * Math.max(before, after))
-  return isOther(told.bytes, now.bytes, BYTES_MIN) || isOther(told.load, now.load, LOAD_MIN)
+  return isOther(reported.bytes, now.bytes, BYTES_MIN) || isOther(reported.load, now.load, LOAD_MIN)
 }
 
 function fullBeats(ranges: number): number {

@@ -52,8 +52,8 @@ function leaderOfAll(
     },
   }
   const links = { isUp: () => true, sendRaft: () => true, sendSnapshot: () => true, call: () => true }
-  const parts = { nodeId: 1, replicas: fake as unknown as Replicas, links, clock, logger: silentLogger }
-  const placement = new LeaderPlacement(parts)
+  const deps = { nodeId: 1, replicas: fake as unknown as Replicas, links, clock, logger: silentLogger }
+  const placement = new LeaderPlacement(deps)
   const targets = async (): Promise<Set<number>> => {
     given.clear()
     for (let second = 0; second < 60; second++) {

@@ -18,7 +18,7 @@ import {
  * another one. Leaderships that belong elsewhere are handed over a few at a time, to nodes that have been up for a while, have
  * caught up, and whose stores are fit to lead.
  */
-export interface LeaderPlacementParts {
+export interface LeaderPlacementDeps {
   readonly nodeId: NodeId
   readonly replicas: Replicas
   readonly links: ReplicaLinks
@@ -32,24 +32,24 @@ const DRIVER_SILENT_MS = 10_000
 const LATECOMER_MS = 1_000
 
 export class LeaderPlacement {
-  readonly #parts: LeaderPlacementParts
+  readonly #deps: LeaderPlacementDeps
   readonly #upSince = new Map<NodeId, number>()
   #driverHeardAt = Number.NEGATIVE_INFINITY
   /** Until then others may come for what is not led yet; infinite: nothing is waited for. */
   #awaitsUntil = Number.POSITIVE_INFINITY
 
-  constructor(parts: LeaderPlacementParts) {
-    this.#parts = parts
+  constructor(deps: LeaderPlacementDeps) {
+    this.#deps = deps
   }
 
   /** This node has started: what it can lead alone, it leads. */
   onStart(): void {
-    this.onLinkUp(this.#parts.nodeId)
+    this.onLinkUp(this.#deps.nodeId)
   }
 
   /** A link has come up: campaigns where this node should lead and nobody is known to. */
   onLinkUp(node: NodeId): void {
-    const nowMs = this.#parts.clock.now()
+    const nowMs = this.#deps.clock.now()
     this.#upSince.set(node, nowMs)
     this.#awaitsUntil = nowMs + LATECOMER_MS
     this.#campaign(this.#knownNodes())
@@ -57,7 +57,7 @@ export class LeaderPlacement {
 
   /** For what nobody leads and this node should, as long as only these can. */
   #campaign(candidates: ReadonlySet<NodeId>): void {
-    const { replicas, nodeId } = this.#parts
+    const { replicas, nodeId } = this.#deps
     const live = this.#liveNodes()
     const fit = new Set([...candidates].filter((each) => replicas.stores.isFit(each)))
     for (const replica of replicas.replicas()) {
@@ -70,12 +70,12 @@ export class LeaderPlacement {
 
   /** The placement driver is at work: it balances leaderships, and this leaves it alone as long as it is heard. */
   onDriverHeard(): void {
-    this.#driverHeardAt = this.#parts.clock.now()
+    this.#driverHeardAt = this.#deps.clock.now()
   }
 
   /** Hands over what should be led elsewhere. */
   onSecond(): void {
-    const { nodeId: self, clock, replicas, logger } = this.#parts
+    const { nodeId: self, clock, replicas, logger } = this.#deps
     const { stores } = replicas
     if (clock.now() >= this.#awaitsUntil) {
       this.#awaitsUntil = Number.POSITIVE_INFINITY
@@ -121,7 +121,7 @@ export class LeaderPlacement {
 
   #knownNodes(): Set<NodeId> {
     const nodes = new Set<NodeId>()
-    for (const replica of this.#parts.replicas.replicas()) {
+    for (const replica of this.#deps.replicas.replicas()) {
       for (const { nodeId } of replica.descriptor.replicas) nodes.add(nodeId)
     }
     return nodes
@@ -132,7 +132,7 @@ export class LeaderPlacement {
   }
 
   #isUp(nodeId: NodeId): boolean {
-    return nodeId === this.#parts.nodeId || this.#parts.links.isUp(nodeId)
+    return nodeId === this.#deps.nodeId || this.#deps.links.isUp(nodeId)
   }
 }
 

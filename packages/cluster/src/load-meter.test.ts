@@ -15,7 +15,9 @@ it('samples what is led here and more than half as busy as what is to be split, 
   const epoch = { version: 1, confVersion: 1 }
   const one: FakeReplica = {
     descriptor: { rangeId: 2, start: '', end: null, epoch },
-    ...{ isUsable: true, sampler: undefined, counts: { reads: 0, writes: 0 } },
+    isUsable: true,
+    sampler: undefined,
+    counts: { reads: 0, writes: 0 },
   }
   const replica = one as unknown as Replica
   const meter = new LoadMeter(new SeededRandom(1))
@@ -60,7 +62,9 @@ it('samples what is led here and more than half as busy as what is to be split, 
 it('knows a steady load after five whole seconds as leader, and is not moved by one that is another', () => {
   const one = {
     descriptor: { rangeId: 2, start: '', end: null, epoch: { version: 1, confVersion: 1 } },
-    ...{ isUsable: false, sampler: undefined, counts: { reads: 0, writes: 0 } },
+    isUsable: false,
+    sampler: undefined,
+    counts: { reads: 0, writes: 0 },
   }
   const held: (typeof one)[] = [one]
   const meter = new LoadMeter(new SeededRandom(1))
@@ -91,7 +95,9 @@ it('knows a steady load after five whole seconds as leader, and is not moved by 
 it('samples busy ranges every second, and the others with the next sweep, over all the time that has passed', () => {
   const [busy, quiet] = [2, 3].map((rangeId) => ({
     descriptor: { rangeId, start: '', end: null, epoch: { version: 1, confVersion: 1 } },
-    ...{ isUsable: true, sampler: undefined, counts: { reads: 0, writes: 0 } },
+    isUsable: true,
+    sampler: undefined,
+    counts: { reads: 0, writes: 0 },
   })) as unknown as [Replica, Replica]
   const meter = new LoadMeter(new SeededRandom(1))
   meter.sample([busy, quiet], true)

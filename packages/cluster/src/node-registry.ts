@@ -30,7 +30,7 @@ export interface ClusterMembers {
   nodeIds(): readonly NodeId[]
 }
 
-export interface NodeRegistryParts {
+export interface NodeRegistryDeps {
   readonly router: Pick<Router, 'put' | 'scan'>
   readonly clock: Clock
   readonly logger: Logger
@@ -42,13 +42,13 @@ const NODES_MAX = 10_000
 const PREFIX = systemKey('node')
 
 export class NodeRegistry {
-  readonly #parts: NodeRegistryParts
+  readonly #deps: NodeRegistryDeps
   #known: readonly Registration[] = []
   #isReading = false
   #isClosed = false
 
-  constructor(parts: NodeRegistryParts) {
-    this.#parts = parts
+  constructor(deps: NodeRegistryDeps) {
+    this.#deps = deps
   }
 
   /** What was read last; empty before that. */
@@ -58,7 +58,7 @@ export class NodeRegistry {
 
   /** Writes the registration, in the background, until it is durable or the registry is closed. */
   register(registration: Registration, onDone: () => void): void {
-    const { router, clock, logger } = this.#parts
+    const { router, clock, logger } = this.#deps
     const value = new TextEncoder().encode(JSON.stringify(registration))
     const attempt = (): void => {
       if (this.#isClosed) return
@@ -81,7 +81,7 @@ export class NodeRegistry {
   refresh(onRead: () => void): void {
     if (this.#isReading || this.#isClosed) return
     this.#isReading = true
-    const { router, clock, logger } = this.#parts
+    const { router, clock, logger } = this.#deps
     const span = {
       start: PREFIX,
       end: prefixEnd(PREFIX)!,

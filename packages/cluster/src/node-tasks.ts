@@ -1,17 +1,17 @@
-import { type Clock, CordilleraError, type NodeId } from '@cordillera/base'
-import type { ClusterIndex } from './cluster-index.js'
+import { type Clock, CordilleraError, type NodeId, sleep } from '@cordillera/base'
+import type { ClusterIndex, IndexedRange } from './cluster-index.js'
 import type { Memberships } from './memberships.js'
 import type { NodeTask } from './operator.js'
 import type { ClusterPicture, Membership } from './rules/cluster-picture.js'
 import { decideDecommission } from './rules/decommission.js'
 import { drainObstacle } from './rules/drain-obstacle.js'
 
-export interface NodeTasksParts {
+export interface NodeTasksDeps {
   readonly clock: Clock
   readonly memberships: Memberships
   readonly index: ClusterIndex
   /** Whether the node is there to be told anything. */
-  isHeard(nodeId: NodeId): boolean
+  isLive(nodeId: NodeId): boolean
   /** Undefined: not everything is known yet. */
   tryPicture(): ClusterPicture | undefined
   /** False: the leadership by which this was begun has ended. */
@@ -23,25 +23,25 @@ export interface NodeTasksParts {
  * done by the driver's rounds, which see the membership.
  */
 export class NodeTasks {
-  readonly #parts: NodeTasksParts
+  readonly #deps: NodeTasksDeps
   /** What nodes were told that they are, and how many times by now. */
-  readonly #told = new Map<NodeId, { readonly membership: Membership; readonly times: number }>()
+  readonly #notified = new Map<NodeId, { readonly membership: Membership; readonly times: number }>()
 
-  constructor(parts: NodeTasksParts) {
-    this.#parts = parts
+  constructor(deps: NodeTasksDeps) {
+    this.#deps = deps
   }
 
   /** The node has asked what it is; this is the answer. */
-  tell(nodeId: NodeId): Membership {
-    const membership = this.#parts.memberships.of(nodeId)
-    const told = this.#told.get(nodeId)
-    this.#told.set(nodeId, { membership, times: told?.membership === membership ? told.times + 1 : 1 })
+  notify(nodeId: NodeId): Membership {
+    const membership = this.#deps.memberships.of(nodeId)
+    const notified = this.#notified.get(nodeId)
+    this.#notified.set(nodeId, { membership, times: notified?.membership === membership ? notified.times + 1 : 1 })
     return membership
   }
 
   /** Resolves when the node is what it was to be. Rejects with `UNAVAILABLE`, and what is left to do, when that takes longer. */
   async perform({ kind, nodeId }: NodeTask, timeoutMs: number): Promise<undefined> {
-    const { clock, memberships, isCurrent } = this.#parts
+    const { clock, memberships, isCurrent } = this.#deps
     if (!isCurrent()) throw new CordilleraError('UNAVAILABLE', { detail: 'another node places ranges now' })
     // Who was decommissioned is not to be emptied once more.
     if (kind === 'decommission' && memberships.of(nodeId) === 'decommissioned') return undefined
@@ -51,7 +51,7 @@ export class NodeTasks {
       if (clock.now() >= deadlineMs || !isCurrent()) {
         throw new CordilleraError('UNAVAILABLE', { detail: this.#whatIsLeft(kind, nodeId) })
       }
-      await new Promise<void>((resolve) => clock.after(PAUSE_MS, resolve))
+      await sleep(clock, PAUSE_MS)
     }
     if (kind === 'decommission') await memberships.set(nodeId, 'decommissioned')
     return undefined
@@ -59,7 +59,7 @@ export class NodeTasks {
 
   /** A node that was to be emptied, or to lead nothing, is a member again. */
   async abandon({ kind, nodeId }: NodeTask): Promise<void> {
-    const { memberships, isCurrent } = this.#parts
+    const { memberships, isCurrent } = this.#deps
     if ((kind === 'decommission' || kind === 'drain') && isCurrent()) await memberships.set(nodeId, 'member')
   }
 
@@ -70,18 +70,18 @@ export class NodeTasks {
 
   /** Whether the node has been told what it is, and has come again since; or is not there to be told. */
   #knows(kind: NodeTask['kind'], nodeId: NodeId): boolean {
-    const told = this.#told.get(nodeId)
-    const isTold = told?.membership === MEMBERSHIPS[kind] && told.times > 1
-    return isTold || !this.#parts.isHeard(nodeId)
+    const notified = this.#notified.get(nodeId)
+    const isNotified = notified?.membership === MEMBERSHIPS[kind] && notified.times > 1
+    return isNotified || !this.#deps.isLive(nodeId)
   }
 
   #isClear(kind: NodeTask['kind'], nodeId: NodeId): boolean {
-    const { index } = this.#parts
+    const { index } = this.#deps
     return index.isWhole && index.ranges().every((range) => !isHeldOn(range, kind, nodeId))
   }
 
   #whatIsLeft(kind: NodeTask['kind'], nodeId: NodeId): string {
-    const left = this.#parts.index.ranges().filter((range) => isHeldOn(range, kind, nodeId)).length
+    const left = this.#deps.index.ranges().filter((range) => isHeldOn(range, kind, nodeId)).length
     const obstacle = this.#obstacle(kind, nodeId)
     const held = `node ${nodeId} still ${kind === 'drain' ? 'leads' : 'has replicas of'} ${left} ranges`
     return obstacle === undefined ? held : `${held}: ${obstacle}`
@@ -89,7 +89,7 @@ export class NodeTasks {
 
   /** What has come up since it was begun, and would keep it from ever ending. */
   #obstacle(kind: NodeTask['kind'], nodeId: NodeId): string | undefined {
-    const picture = this.#parts.tryPicture()
+    const picture = this.#deps.tryPicture()
     if (picture === undefined) return undefined
     if (kind === 'drain') return drainObstacle(picture, nodeId)
     const { verdict, detail } = decideDecommission(picture, nodeId)
@@ -112,11 +112,6 @@ const MEMBERSHIPS = {
   recommission: 'member',
 } as const satisfies Record<NodeTask['kind'], Membership>
 
-interface Held {
-  readonly leader: NodeId
-  readonly descriptor: { readonly replicas: readonly { readonly nodeId: NodeId }[] }
-}
-
-function isHeldOn({ leader, descriptor }: Held, kind: NodeTask['kind'], nodeId: NodeId): boolean {
+function isHeldOn({ leader, descriptor }: IndexedRange, kind: NodeTask['kind'], nodeId: NodeId): boolean {
   return kind === 'drain' ? leader === nodeId : descriptor.replicas.some((place) => place.nodeId === nodeId)
 }

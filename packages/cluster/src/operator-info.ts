@@ -81,7 +81,14 @@ export function describeOperator(record: OperatorRecord): OperatorInfo {
   const rangeId = isNodeTask(task) ? null : task.rangeId
   const goal = goalOf(task)
   return {
-    ...{ operatorId, kind: task.kind, rangeId, nodeId: nodeId ?? null, state, ...(goal && { goal }), reason, step },
+    operatorId,
+    kind: task.kind,
+    rangeId,
+    nodeId: nodeId ?? null,
+    state,
+    ...(goal && { goal }),
+    reason,
+    step,
     startedAt: isoTime(record.startedAtMs),
     deadline: isoTime(record.deadlineMs),
     endedAt: record.endedAtMs === null ? null : isoTime(record.endedAtMs),

@@ -11,7 +11,7 @@ import type { Operator } from './rules/operator.js'
  * From what somebody asks for to what an operator is to do, with everything fixed that must be the same at every try: keys, ids,
  * versions. What is wrong with a request is said here, and nothing is changed.
  */
-export interface OperatorPlansParts {
+export interface OperatorPlansDeps {
   readonly operations: RangeOperations
   readonly members: ClusterMembers
   /** What people have asked of it. Throws `UNAVAILABLE` where nobody knows. */
@@ -21,15 +21,15 @@ export interface OperatorPlansParts {
 export type RangeRequest = Extract<OperatorRequest, { readonly rangeId: RangeId }>
 
 export class OperatorPlans {
-  readonly #parts: OperatorPlansParts
+  readonly #deps: OperatorPlansDeps
 
-  constructor(parts: OperatorPlansParts) {
-    this.#parts = parts
+  constructor(deps: OperatorPlansDeps) {
+    this.#deps = deps
   }
 
   /** Rejects with `NOT_FOUND`, `BAD_REQUEST` or `CONFLICT`; with `UNAVAILABLE` when the cluster could not be asked. */
   async plan(request: RangeRequest): Promise<RangeTask> {
-    const range = await this.#parts.operations.finder.require(request.rangeId)
+    const range = await this.#deps.operations.finder.require(request.rangeId)
     if (range.rangeId === SYSTEM_RANGE_ID && (request.kind === 'split' || request.kind === 'merge')) {
       throw conflict('the system range is neither cut nor merged')
     }
@@ -56,10 +56,10 @@ export class OperatorPlans {
     task: Extract<RangeTask, { readonly kind: 'change-replicas' }>,
     { rangeId, add, remove }: Extract<RangeRequest, { readonly kind: 'change-replicas' }>,
   ): Promise<boolean> {
-    const { replicas } = await this.#parts.operations.finder.require(rangeId)
-    const going = remove === undefined ? undefined : replicas.find(({ nodeId }) => nodeId === remove)
-    const isSameGoing = remove === undefined ? task.remove === undefined : task.remove === going?.replicaId
-    return task.add === add && isSameGoing && (remove === undefined || going !== undefined)
+    const { replicas } = await this.#deps.operations.finder.require(rangeId)
+    const leaving = remove === undefined ? undefined : replicas.find(({ nodeId }) => nodeId === remove)
+    const isSameRemoval = remove === undefined ? task.remove === undefined : task.remove === leaving?.replicaId
+    return task.add === add && isSameRemoval && (remove === undefined || leaving !== undefined)
   }
 
   /** For what placement has decided on. */
@@ -76,8 +76,11 @@ export class OperatorPlans {
         return { kind: 'change-replicas', rangeId, add: operator.to }
       case 'remove-replica':
         return {
-          ...{ kind: 'change-replicas', rangeId, remove: operator.replicaId },
-          ...{ from: operator.from, votersLeft: operator.votersLeft },
+          kind: 'change-replicas',
+          rangeId,
+          remove: operator.replicaId,
+          from: operator.from,
+          votersLeft: operator.votersLeft,
         }
       default: {
         const { replicaId, from, to, leads } = operator
@@ -87,29 +90,29 @@ export class OperatorPlans {
   }
 
   assertNode(nodeId: NodeId): void {
-    if (this.#parts.members.registered().some((node) => node.nodeId === nodeId)) return
+    if (this.#deps.members.registered().some((node) => node.nodeId === nodeId)) return
     throw new CordilleraError('NOT_FOUND', { detail: `there is no node ${nodeId}` })
   }
 
   async #planSplit(range: Descriptor, wanted: string | undefined): Promise<RangeTask> {
     const { rangeId, epoch, start } = range
-    const key = wanted ?? (await this.#parts.operations.splitting.middleKey(rangeId))
+    const key = wanted ?? (await this.#deps.operations.splitting.middleKey(rangeId))
     if (key === undefined) throw conflict(`range ${rangeId} holds too little to be cut; name a key`)
     if (key === start) throw conflict(`the key is the first one of range ${rangeId} already`)
     if (!spanContains(range, key)) {
       throw await this.#outside(rangeId, key)
     }
-    const rightId = await this.#parts.operations.rangeIds.allocate()
+    const rightId = await this.#deps.operations.rangeIds.allocate()
     return { kind: 'split', rangeId, version: epoch.version, key, rightId }
   }
 
   async #planMerge({ rangeId, end }: Descriptor): Promise<RangeTask> {
     if (end === null) throw conflict(`range ${rangeId} is the last one and has no right neighbour`)
-    const right = await this.#parts.operations.finder.findHolder(end)
+    const right = await this.#deps.operations.finder.findHolder(end)
     if (right === undefined || right.start !== end) {
       throw new CordilleraError('UNAVAILABLE', { detail: `the right neighbour of range ${rangeId} could not be found` })
     }
-    const attempt = await this.#parts.operations.mergeAttempts.allocate()
+    const attempt = await this.#deps.operations.mergeAttempts.allocate()
     return { kind: 'merge', rangeId, rightId: right.rangeId, key: end, attempt }
   }
 
@@ -130,21 +133,22 @@ export class OperatorPlans {
     const isThere = replicas.some(({ nodeId, type }) => nodeId === add && type === 'voter')
     if (isThere) throw conflict(`range ${rangeId} has a replica on node ${add} already`)
     if (add !== undefined) this.#assertTakes(add)
-    const going = replicas.find(({ nodeId }) => nodeId === from)
-    if (from !== undefined && going === undefined) throw conflict(`range ${rangeId} has no replica on node ${from}`)
+    const leaving = replicas.find(({ nodeId }) => nodeId === from)
+    if (from !== undefined && leaving === undefined) throw conflict(`range ${rangeId} has no replica on node ${from}`)
     if (add === undefined && replicas.filter(({ type }) => type === 'voter').length === 1) {
       throw conflict(`range ${rangeId} has no other replica than that on node ${from}`)
     }
     return {
-      ...{ kind: 'change-replicas', rangeId },
+      kind: 'change-replicas',
+      rangeId,
       ...(add !== undefined && { add }),
-      ...(going !== undefined && { remove: going.replicaId, from: going.nodeId }),
+      ...(leaving !== undefined && { remove: leaving.replicaId, from: leaving.nodeId }),
     }
   }
 
   /** The range may have been cut just there since somebody looked: by the same command, given at the same time. */
   async #outside(rangeId: RangeId, key: Key): Promise<CordilleraError> {
-    const holder = await this.#parts.operations.finder.findHolder(key)
+    const holder = await this.#deps.operations.finder.findHolder(key)
     if (holder?.start === key) return conflict(`the key is a boundary already: range ${holder.rangeId} begins there`)
     const elsewhere = holder === undefined ? '' : `; range ${holder.rangeId} holds it`
     return new CordilleraError('BAD_REQUEST', { detail: `the key is outside range ${rangeId}${elsewhere}` })
@@ -152,7 +156,7 @@ export class OperatorPlans {
 
   /** Placement would take it away again from a node that is to have less, not more. */
   #assertTakes(nodeId: NodeId): void {
-    const membership = this.#parts.membershipOf(nodeId)
+    const membership = this.#deps.membershipOf(nodeId)
     if (membership === 'member') return
     throw conflict(
       `node ${nodeId} is ${membership}: ${membership === 'draining' ? 'undrain' : 'recommission'} it first`,

@@ -1,4 +1,4 @@
-import { CordilleraError, type ErrorCode, type Key, ManualClock, silentLogger } from '@cordillera/base'
+import { CordilleraError, type ErrorCode, type Key, ManualClock, silentLogger, sleep } from '@cordillera/base'
 import type { TableRow } from '@cordillera/router'
 import { describe, expect, it } from 'vitest'
 import type { NodeTask, OperatorTask } from './operator.js'
@@ -61,11 +61,13 @@ function world() {
   let lastId = 0
   const driver = (): Operators =>
     new Operators({
-      ...{ table, clock, logger: silentLogger },
+      table,
+      clock,
+      logger: silentLogger,
       ids: { allocate: () => new Promise((resolve) => clock.after(5, () => resolve(++lastId))) },
       actions: {
         perform: async (task) => {
-          await new Promise<void>((resolve) => clock.after(100, resolve))
+          await sleep(clock, 100)
           performed.push(task)
           const code = outcomes.shift()
           if (code !== undefined) throw new CordilleraError(code)
@@ -174,7 +176,7 @@ describe('operators', () => {
       for (let afterMs = 95; afterMs < 112; afterMs++) {
         const { clock, table, operators } = world()
         const { operatorId } = await clock.run(start(operators, transfer(5)))
-        await clock.run(new Promise<void>((resolve) => clock.after(afterMs, resolve)))
+        await clock.run(sleep(clock, afterMs))
         table.failures = [...failures]
         const cancelled = operators.cancel(operatorId).catch(codeOf)
         const { state } = await clock.run(operators.await(operatorId, DEADLINE_MS))

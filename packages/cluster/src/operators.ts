@@ -1,4 +1,4 @@
-import { type Clock, CordilleraError, ignoreCoded, type Logger, type Version } from '@cordillera/base'
+import { type Clock, CordilleraError, hasCode, ignoreCoded, type Logger, sleep, type Version } from '@cordillera/base'
 import { systemKey } from '@cordillera/ranges'
 import type { IdAllocator, SystemTable } from '@cordillera/router'
 import { type OperatorRecord, type OperatorTask, type Subject, subjectsOf, tryReadOperator } from './operator.js'
@@ -21,7 +21,7 @@ export interface OperatorActions {
   abandon(task: OperatorTask): Promise<void>
 }
 
-export interface OperatorsParts {
+export interface OperatorsDeps {
   readonly table: Pick<SystemTable, 'list' | 'get' | 'put' | 'delete'>
   readonly ids: Pick<IdAllocator, 'allocate'>
   readonly actions: OperatorActions
@@ -43,7 +43,7 @@ const RECENT_MAX = 200
 const FINAL: readonly string[] = ['CONFLICT', 'BAD_REQUEST', 'NOT_FOUND']
 
 export class Operators {
-  readonly #parts: OperatorsParts
+  readonly #deps: OperatorsDeps
   readonly #running = new Map<number, Running>()
   /** Ended ones, the newest last. */
   #recent: OperatorRecord[] = []
@@ -53,13 +53,13 @@ export class Operators {
   readonly #writing = new Set<number>()
   #isClosed = false
 
-  constructor(parts: OperatorsParts) {
-    this.#parts = parts
+  constructor(deps: OperatorsDeps) {
+    this.#deps = deps
   }
 
   /** Reads what there is and goes on with it. Once, before anything else. */
   async load(): Promise<void> {
-    const rows = await this.#parts.table.list(PREFIX)
+    const rows = await this.#deps.table.list(PREFIX)
     for (const { value, version } of rows) {
       const record = tryReadOperator(value)
       if (record === undefined) continue
@@ -74,11 +74,11 @@ export class Operators {
    * one, which was not told that a record had arrived. One whose range or node is busy waits for the next time. Rejects as the table.
    */
   async refresh(): Promise<void> {
-    for (const { value, version } of await this.#parts.table.list(PREFIX)) {
+    for (const { value, version } of await this.#deps.table.list(PREFIX)) {
       const record = tryReadOperator(value)
       if (record?.state !== 'running' || this.#isClosed || this.#knows(record.operatorId)) continue
       if (subjectsOf(record.task).some((subject) => this.taskOf(subject) !== undefined)) continue
-      this.#parts.logger.info('operator-taken-over', { operatorId: record.operatorId })
+      this.#deps.logger.info('operator-taken-over', { operatorId: record.operatorId })
       this.#run({ record, version, waiters: new Set() })
     }
   }
@@ -109,7 +109,7 @@ export class Operators {
    * `isLast`: none of them was begun later for one of its subjects.
    */
   recent(doneMs: number, failedMs: number): (OperatorRecord & { readonly isLast: boolean })[] {
-    const nowMs = this.#parts.clock.wallMs()
+    const nowMs = this.#deps.clock.wallMs()
     const isRecent = ({ state, endedAtMs }: OperatorRecord): boolean =>
       // By the clock of whoever drove it: what is far from now in either direction is not recent, or it would be for as long.
       Math.abs(nowMs - (endedAtMs ?? 0)) < (state === 'done' ? doneMs : failedMs)
@@ -145,7 +145,7 @@ export class Operators {
     const running = this.#running.get(operatorId)
     if (running === undefined) return this.#ended(operatorId)
     await new Promise<void>((resolve) => {
-      const timer = this.#parts.clock.after(timeoutMs, resolve)
+      const timer = this.#deps.clock.after(timeoutMs, resolve)
       running.waiters.add(() => {
         timer.cancel()
         resolve()
@@ -167,10 +167,10 @@ export class Operators {
     }
     running.record = { ...running.record, isCancelled: true }
     try {
-      running.version = await this.#parts.table.put(keyOf(running.record), running.record, running.version)
+      running.version = await this.#deps.table.put(keyOf(running.record), running.record, running.version)
     } catch (error) {
       // It has ended meanwhile, or an earlier cancellation has arrived after all.
-      if (!(error instanceof CordilleraError) || error.code !== 'VERSION_MISMATCH') throw error
+      if (!hasCode(error, 'VERSION_MISMATCH')) throw error
     }
     return running.record
   }
@@ -182,12 +182,18 @@ export class Operators {
   }
 
   async #begin(task: OperatorTask, reason: string, timeoutMs: number): Promise<OperatorRecord> {
-    const { ids, clock, table, logger } = this.#parts
+    const { ids, clock, table, logger } = this.#deps
     const startedAtMs = clock.wallMs()
     const operatorId = await ids.allocate(1)
     const record: OperatorRecord = {
-      ...{ operatorId, state: 'running', task, reason, step: 'begun' },
-      ...{ startedAtMs, deadlineMs: startedAtMs + timeoutMs, endedAtMs: null },
+      operatorId,
+      state: 'running',
+      task,
+      reason,
+      step: 'begun',
+      startedAtMs,
+      deadlineMs: startedAtMs + timeoutMs,
+      endedAtMs: null,
     }
     this.#writing.add(operatorId)
     try {
@@ -203,12 +209,12 @@ export class Operators {
   #run(running: Running): void {
     this.#running.set(running.record.operatorId, running)
     this.#perform(running).catch((error) => {
-      this.#parts.logger.error('operator-failed', { operatorId: running.record.operatorId, error: String(error) })
+      this.#deps.logger.error('operator-failed', { operatorId: running.record.operatorId, error: String(error) })
     })
   }
 
   async #perform(running: Running): Promise<void> {
-    const { clock, actions, logger } = this.#parts
+    const { clock, actions, logger } = this.#deps
     while (!this.#isClosed) {
       const { task, deadlineMs, isCancelled } = running.record
       if (isCancelled || clock.wallMs() >= deadlineMs) {
@@ -221,21 +227,21 @@ export class Operators {
         return
       } catch (error) {
         if (!(error instanceof CordilleraError)) throw error
-        const told = { code: error.code, detail: error.message }
+        const failure = { code: error.code, detail: error.message }
         if (FINAL.includes(error.code)) {
-          await this.#end(running, { state: 'failed', error: told })
+          await this.#end(running, { state: 'failed', error: failure })
           return
         }
         running.record = { ...running.record, step: error.message }
-        logger.debug('operator-retried', { operatorId: running.record.operatorId, ...told })
+        logger.debug('operator-retried', { operatorId: running.record.operatorId, ...failure })
       }
-      await new Promise<void>((resolve) => clock.after(PAUSE_MS, resolve))
+      await sleep(clock, PAUSE_MS)
     }
   }
 
   async #giveUp(running: Running): Promise<void> {
     const { record } = running
-    await this.#parts.actions.abandon(record.task).catch(ignoreCoded)
+    await this.#deps.actions.abandon(record.task).catch(ignoreCoded)
     const error = { code: 'UNAVAILABLE', detail: `not done by its deadline: ${record.step}` }
     await this.#end(
       running,
@@ -245,7 +251,7 @@ export class Operators {
 
   /** Whoever waits is told once that is durable; until it is, it is tried again. */
   async #end(running: Running, end: Partial<OperatorRecord>): Promise<void> {
-    const { clock, table, logger } = this.#parts
+    const { clock, table, logger } = this.#deps
     const ended = { ...running.record, ...end, endedAtMs: clock.wallMs() }
     while (!this.#isClosed) {
       try {
@@ -254,9 +260,9 @@ export class Operators {
       } catch (error) {
         ignoreCoded(error)
         logger.debug('operator-end-unwritten', { operatorId: ended.operatorId, error: String(error) })
-        const isLate = error instanceof CordilleraError && error.code === 'VERSION_MISMATCH'
+        const isLate = hasCode(error, 'VERSION_MISMATCH')
         if (isLate && !(await this.#isRunningStill(running).catch(() => true))) break
-        await new Promise<void>((resolve) => clock.after(PAUSE_MS, resolve))
+        await sleep(clock, PAUSE_MS)
       }
     }
     if (this.#isClosed) return
@@ -271,7 +277,7 @@ export class Operators {
 
   /** As written: by a cancellation that arrived. If not, somebody else has ended it, or the end had arrived that was not told. */
   async #isRunningStill(running: Running): Promise<boolean> {
-    const row = await this.#parts.table.get(keyOf(running.record))
+    const row = await this.#deps.table.get(keyOf(running.record))
     if (row === undefined || tryReadOperator(row.value)?.state !== 'running') return false
     running.version = row.version
     return true
@@ -280,7 +286,7 @@ export class Operators {
   async #forgetOld(): Promise<void> {
     this.#recent.sort((a, b) => a.operatorId - b.operatorId)
     const old = this.#recent.splice(0, Math.max(0, this.#recent.length - RECENT_MAX))
-    for (const record of old) await this.#parts.table.delete(keyOf(record)).catch(ignoreCoded)
+    for (const record of old) await this.#deps.table.delete(keyOf(record)).catch(ignoreCoded)
   }
 
   #ended(operatorId: number): OperatorRecord {

@@ -14,7 +14,7 @@ import {
 } from './operator-info.js'
 import { NOT_HERE } from './placement-driver.js'
 
-export interface PlacementClientParts {
+export interface PlacementClientDeps {
   readonly calls: Calls
   readonly operations: RangeOperations
   readonly router: Pick<Router, 'descriptors'>
@@ -28,10 +28,10 @@ const AWAIT_ROUND_MS = 5_000
 
 /** The admin commands of any node. Most go to the driver, on the leader of the system range. */
 export class PlacementClient {
-  readonly #parts: PlacementClientParts
+  readonly #deps: PlacementClientDeps
 
-  constructor(parts: PlacementClientParts) {
-    this.#parts = parts
+  constructor(deps: PlacementClientDeps) {
+    this.#deps = deps
   }
 
   async startOperator(request: OperatorRequest): Promise<OperatorInfo> {
@@ -43,7 +43,7 @@ export class PlacementClient {
   }
 
   async awaitOperator(operatorId: number, timeoutMs: number): Promise<OperatorInfo> {
-    const { clock } = this.#parts
+    const { clock } = this.#deps
     const deadlineMs = clock.now() + timeoutMs
     for (;;) {
       const leftMs = Math.max(0, deadlineMs - clock.now())
@@ -58,9 +58,9 @@ export class PlacementClient {
 
   /** The current verdict of each rule, then the range's operators, newest first. */
   async explain(rangeId: RangeId): Promise<RangeExplanation> {
-    await this.#parts.operations.finder.require(rangeId)
+    await this.#deps.operations.finder.require(rangeId)
     const [rules, all] = await Promise.all([this.#ask(commands.explain, rangeId), this.operators()])
-    const at = isoTime(this.#parts.clock.wallMs())
+    const at = isoTime(this.#deps.clock.wallMs())
     const now = rules.map(({ kind, verdict, code, detail }): RangeDecision => {
       return {
         at,
@@ -80,11 +80,11 @@ export class PlacementClient {
   }
 
   settings(): Promise<ClusterSettings> {
-    return readSettings(this.#parts.table)
+    return readSettings(this.#deps.table)
   }
 
   async setSettings(patch: Partial<ClusterSettings>): Promise<ClusterSettings> {
-    const changed = await changeSettings(this.#parts.table, patch)
+    const changed = await changeSettings(this.#deps.table, patch)
     // The driver polls the settings. Make it read them now, so that it stops using the old ones.
     await this.#ask(commands.refresh, null).catch(ignoreCoded)
     return changed
@@ -92,7 +92,7 @@ export class PlacementClient {
 
   /** Compares the replicas of one range, or of all ranges. */
   async hashes(rangeId: RangeId | undefined): Promise<readonly RangeHashes[]> {
-    const { operations, router } = this.#parts
+    const { operations, router } = this.#deps
     if (rangeId !== undefined) return [await operations.scrub.compare(rangeId)]
     const compared: RangeHashes[] = []
     for (const range of [...router.descriptors()]) {
@@ -115,13 +115,13 @@ export class PlacementClient {
       return describeOperator(await this.#ask(commands.recover, { rangeId, acceptDataLoss }))
     }
     // Operators live in the system range, so this one is recorded only after the recovery.
-    const { systemRecovering } = this.#parts.operations
+    const { systemRecovering } = this.#deps.operations
     if (!acceptDataLoss) throw new CordilleraError('BAD_REQUEST', { detail: await systemRecovering.assess() })
     return describeOperator(await this.#ask(commands.systemRecovered, { version: await systemRecovering.recover() }))
   }
 
   #ask<Request, Reply>(call: Call<Request, Reply>, request: NoInfer<Request>): Promise<Reply> {
-    const { calls, operations } = this.#parts
+    const { calls, operations } = this.#deps
     let detail = 'the placement driver could not be reached in time'
     return operations.leaders.search<Reply>({
       rangeId: SYSTEM_RANGE_ID,

@@ -1,4 +1,4 @@
-import { type Key, ManualClock, silentLogger } from '@cordillera/base'
+import { type Key, ManualClock, silentLogger, sleep } from '@cordillera/base'
 import type { RangeOperations } from '@cordillera/range-operations'
 import { type Descriptor, systemKey } from '@cordillera/ranges'
 import type { SystemTable, TableRow } from '@cordillera/router'
@@ -62,7 +62,7 @@ function startDriver(): {
     for (let second = 0; second < seconds; second++) {
       driver.onHeartbeat(1, { sequence: ++sequence, isFull: sequence === 1, ranges: news, loadDrift: 1 })
       driver.onRound()
-      await clock.run(new Promise<void>((resolve) => void clock.after(1_000, resolve)))
+      await clock.run(sleep(clock, 1_000))
     }
     return counts.pictures - before
   }

@@ -35,7 +35,7 @@ import type { Decision, Explanation, Operator } from './rules/operator.js'
  * have told it, has `placement` decide, and begins operators. A new leader goes on with the operators that it finds, and hears
  * everything else anew; nothing of what an earlier one knew is needed for it.
  */
-export interface PlacementDriverParts {
+export interface PlacementDriverDeps {
   readonly table: SystemTable
   readonly ids: Pick<IdAllocator, 'allocate'>
   readonly calls: Calls
@@ -49,7 +49,7 @@ export interface PlacementDriverParts {
   readonly logger: Logger
 }
 
-interface Seat {
+interface Leadership {
   readonly operators: Operators
   readonly index: ClusterIndex
   readonly memberships: Memberships
@@ -91,37 +91,41 @@ export class PlacementDriver {
   readonly plans: OperatorPlans
   readonly #pins: BoundaryPins
   readonly #initialStarts: ReadonlySet<Key>
-  readonly #parts: PlacementDriverParts
-  #seat: Seat | undefined
+  readonly #deps: PlacementDriverDeps
+  #leadership: Leadership | undefined
 
-  constructor(parts: PlacementDriverParts) {
-    this.#parts = parts
-    this.plans = new OperatorPlans({ ...parts, membershipOf: (nodeId) => this.membershipOf(nodeId) })
-    this.#pins = new BoundaryPins(parts.table)
-    this.#initialStarts = new Set(parts.founded.map(({ start }) => start))
-    parts.calls.handle(HEARTBEAT, (heartbeat, from) => this.onHeartbeat(from, heartbeat))
+  constructor(deps: PlacementDriverDeps) {
+    this.#deps = deps
+    this.plans = new OperatorPlans({ ...deps, membershipOf: (nodeId) => this.membershipOf(nodeId) })
+    this.#pins = new BoundaryPins(deps.table)
+    this.#initialStarts = new Set(deps.founded.map(({ start }) => start))
+    deps.calls.handle(HEARTBEAT, (heartbeat, from) => this.onHeartbeat(from, heartbeat))
   }
 
   /** This node's replica of the system range leads. Replaces an earlier leadership. */
   onLeading(): void {
     this.onLeadingEnded()
-    const { table, clock, operations } = this.#parts
+    const { table, clock, operations } = this.#deps
     const index = new ClusterIndex()
     const memberships = new Memberships(table)
     const nodeTasks = new NodeTasks({
-      ...{ clock, index, memberships },
-      isHeard: (nodeId) => this.#isHeard(seat, nodeId, clock.now()),
-      tryPicture: () => this.#tryPicture(seat),
-      isCurrent: () => this.#seat === seat,
+      clock,
+      index,
+      memberships,
+      isLive: (nodeId) => this.#isLive(leadership, nodeId, clock.now()),
+      tryPicture: () => this.#tryPicture(leadership),
+      isCurrent: () => this.#leadership === leadership,
     })
     const actions: OperatorActions = {
       perform: (task, ms) =>
         isNodeTask(task) ? nodeTasks.perform(task, ms) : performRangeTask(operations, this.#pins, task, ms),
       abandon: (task) => (isNodeTask(task) ? nodeTasks.abandon(task) : abandonRangeTask(operations, task)),
     }
-    const seat: Seat = {
-      operators: new Operators({ ...this.#parts, actions }),
-      ...{ index, memberships, nodeTasks },
+    const leadership: Leadership = {
+      operators: new Operators({ ...this.#deps, actions }),
+      index,
+      memberships,
+      nodeTasks,
       sinceMs: clock.now(),
       contacts: new Map(),
       planning: new Map(),
@@ -134,13 +138,13 @@ export class PlacementDriver {
       ledCount: 0,
       unknown: [],
     }
-    this.#seat = seat
-    this.#load(seat)
+    this.#leadership = leadership
+    this.#load(leadership)
   }
 
   onLeadingEnded(): void {
-    this.#seat?.operators.close()
-    this.#seat = undefined
+    this.#leadership?.operators.close()
+    this.#leadership = undefined
   }
 
   /** Throws `UNAVAILABLE` where the system range is not led, or the operators have not been read yet. */
@@ -148,52 +152,52 @@ export class PlacementDriver {
     return this.#loaded().operators
   }
 
-  #loaded(): Seat {
-    if (this.#seat?.isLoaded !== true) throw notHere()
-    return this.#seat
+  #loaded(): Leadership {
+    if (this.#leadership?.isLoaded !== true) throw notHere()
+    return this.#leadership
   }
 
   /** A node has told what has changed. Throws `UNAVAILABLE` where the system range is not led. */
   onHeartbeat(nodeId: NodeId, heartbeat: Heartbeat): HeartbeatAnswer {
-    const seat = this.#seat
-    if (seat === undefined) throw notHere()
-    const resync = !seat.index.onHeartbeat(nodeId, heartbeat, this.#parts.clock.now())
-    return { resync, membership: seat.nodeTasks.tell(nodeId), settings: seat.settings }
+    const leadership = this.#leadership
+    if (leadership === undefined) throw notHere()
+    const resync = !leadership.index.onHeartbeat(nodeId, heartbeat, this.#deps.clock.now())
+    return { resync, membership: leadership.nodeTasks.notify(nodeId), settings: leadership.settings }
   }
 
   /** To be called about once a second. */
   onRound(): void {
-    const seat = this.#seat
-    if (seat?.isLoaded !== true) return
-    const { clock, logger } = this.#parts
+    const leadership = this.#leadership
+    if (leadership?.isLoaded !== true) return
+    const { clock, logger } = this.#deps
     const beganMs = clock.now()
-    if (beganMs - seat.refreshedAtMs >= REFRESH_MS) this.#refresh(seat)
-    if (!seat.pace.isDue(beganMs, () => this.#outlook(seat, beganMs))) return
-    this.#survey(seat)
-    const picture = this.#tryPicture(seat)
+    if (beganMs - leadership.refreshedAtMs >= REFRESH_MS) this.#refresh(leadership)
+    if (!leadership.pace.isDue(beganMs, () => this.#fingerprint(leadership, beganMs))) return
+    this.#survey(leadership)
+    const picture = this.#tryPicture(leadership)
     if (picture === undefined) return
     const decisions = decide(picture)
     for (const decision of decisions) {
-      this.#begin(seat, decision).catch((error) => {
+      this.#begin(leadership, decision).catch((error) => {
         logger.debug('decision-not-begun', { ...decision.operator, error: String(error) })
       })
     }
     if (decisions.length > 0 || picture.underWay.length > 0) return
     // What is due when a node has been there, or away, for long enough is not to wait.
-    const isCalm = picture.nodes.every(({ membership, contact }) => {
+    const isStable = picture.nodes.every(({ membership, contact }) => {
       const mayLead = contact.kind === 'up' && beganMs - contact.sinceMs >= picture.settings.leaderGraceMs
       return mayLead || membership === 'decommissioned'
     })
-    seat.pace.rest(beganMs, picture.ranges.length, isCalm ? this.#outlook(seat, beganMs) : undefined)
+    leadership.pace.pause(beganMs, picture.ranges.length, isStable ? this.#fingerprint(leadership, beganMs) : undefined)
   }
 
   /** The same as long as there is nothing new of ranges and nodes, nor of what is wanted of them. */
-  #outlook(seat: Seat, nowMs: number): string {
-    const { members, stores } = this.#parts
+  #fingerprint(leadership: Leadership, nowMs: number): string {
+    const { members, stores } = this.#deps
     const seen = members.registered().map(({ nodeId }) => {
-      return [nodeId, membershipIn(seat, nodeId), this.#isHeard(seat, nodeId, nowMs), stores.isFit(nodeId)]
+      return [nodeId, membershipIn(leadership, nodeId), this.#isLive(leadership, nodeId, nowMs), stores.isFit(nodeId)]
     })
-    return JSON.stringify([seat.index.changes, seat.settings, seen])
+    return JSON.stringify([leadership.index.changes, leadership.settings, seen])
   }
 
   /** What every rule says of the range now. Throws `UNAVAILABLE` where nothing is known yet. */
@@ -203,17 +207,17 @@ export class PlacementDriver {
 
   /** Nodes that are none any more; empty where nobody places ranges. */
   decommissioned(): NodeId[] {
-    return this.#seat?.memberships.decommissioned() ?? []
+    return this.#leadership?.memberships.decommissioned() ?? []
   }
 
   membershipOf(nodeId: NodeId): Membership {
-    if (this.#seat === undefined) throw notHere()
-    return membershipIn(this.#seat, nodeId)
+    if (this.#leadership === undefined) throw notHere()
+    return membershipIn(this.#leadership, nodeId)
   }
 
   /** What keeps a node from giving its leaderships away; undefined: nothing that is known here yet. */
   drainObstacle(nodeId: NodeId): string | undefined {
-    const picture = this.#seat === undefined ? undefined : this.#tryPicture(this.#seat)
+    const picture = this.#leadership === undefined ? undefined : this.#tryPicture(this.#leadership)
     return picture && drainObstacle(picture, nodeId)
   }
 
@@ -227,9 +231,10 @@ export class PlacementDriver {
 
   /** A node that is there, and is not in the picture as such yet. */
   #newcomer(): NodeId | undefined {
-    const { members, calls } = this.#parts
+    const { members, calls } = this.#deps
     const registered = new Set(members.registered().map(({ nodeId }) => nodeId))
-    const isNew = (id: NodeId): boolean => !registered.has(id) || this.#seat?.index.heardAtMs(id) === undefined
+    const isNew = (id: NodeId): boolean =>
+      !registered.has(id) || this.#leadership?.index.lastHeartbeatMs(id) === undefined
     for (const nodeId of members.nodeIds()) if (calls.canReach(nodeId) && isNew(nodeId)) return nodeId
     return undefined
   }
@@ -243,37 +248,37 @@ export class PlacementDriver {
   }
 
   /** Undefined: not everything has been heard of yet, or the settings have not been read. */
-  #tryPicture(seat: Seat): ClusterPicture | undefined {
-    const { clock, members, stores } = this.#parts
+  #tryPicture(leadership: Leadership): ClusterPicture | undefined {
+    const { clock, members, stores } = this.#deps
     const nowMs = clock.now()
-    if (seat.settings === undefined || !this.#hasHeardAll(seat, nowMs)) return undefined
-    const ranges = seat.index.ranges().map((range, i, all) => {
-      const isHeard = this.#isHeard(seat, range.leader, nowMs)
+    if (leadership.settings === undefined || !this.#hasAllReports(leadership, nowMs)) return undefined
+    const ranges = leadership.index.ranges().map((range, i, all) => {
+      const isLive = this.#isLive(leadership, range.leader, nowMs)
       const { start } = range.descriptor
       // No merge reaches over what is unknown.
       const startIsPinned =
         this.#initialStarts.has(start) || this.#pins.has(start) || all[i - 1]?.descriptor.end !== start
-      return { startIsPinned, ...range, leader: isHeard ? range.leader : 0 }
+      return { startIsPinned, ...range, leader: isLive ? range.leader : 0 }
     })
     const pictured = members.registered().map(({ nodeId, locality }): NodePicture => {
-      const contact = this.#contact(seat, nodeId, nowMs)
+      const contact = this.#contact(leadership, nodeId, nowMs)
       return {
         nodeId,
         locality: parseLocality(locality) ?? [],
-        membership: membershipIn(seat, nodeId),
+        membership: membershipIn(leadership, nodeId),
         contact,
         isUnhealthy: !stores.isFit(nodeId),
       }
     })
-    const underWay = new Map(seat.planning)
-    for (const { task, state, isLast } of seat.operators.recent(UNSEEN_MS, BACK_OFF_MS)) {
+    const underWay = new Map(leadership.planning)
+    for (const { task, state, isLast } of leadership.operators.recent(UNSEEN_MS, BACK_OFF_MS)) {
       // A range that is being recovered has no leader: nothing is decided about it, and nothing begins.
       if (isNodeTask(task) || task.kind === 'recover') continue
       // What a later one has undone never shows, and is not to be waited for.
       const isOver = state === 'done' && (!isLast || isInPicture(task, ranges))
-      if (!isOver) underWay.set(task.rangeId, operatorOf(task, seat.index))
+      if (!isOver) underWay.set(task.rangeId, operatorOf(task, leadership.index))
     }
-    const settings = settingsOf(seat.settings, this.#parts.founded.length)
+    const settings = settingsOf(leadership.settings, this.#deps.founded.length)
     return { nowMs, settings, nodes: pictured, ranges, underWay: [...underWay.values()] }
   }
 
@@ -281,100 +286,102 @@ export class PlacementDriver {
    * All nodes that can be reached have told what they lead, and that is everything; or who has told nothing of a range has had his
    * time, and others were asked for it. What nobody at all knows of is not in the picture: nothing can be done about it.
    */
-  #hasHeardAll({ index, sinceMs, unknown }: Seat, nowMs: number): boolean {
-    const { members, calls } = this.#parts
+  #hasAllReports({ index, sinceMs, unknown }: Leadership, nowMs: number): boolean {
+    const { members, calls } = this.#deps
     if (!index.isWholeBut(unknown)) return false
     if (nowMs - sinceMs >= SILENT_MS) return true
-    return members.registered().every(({ nodeId }) => !calls.canReach(nodeId) || index.heardAtMs(nodeId) !== undefined)
+    return members
+      .registered()
+      .every(({ nodeId }) => !calls.canReach(nodeId) || index.lastHeartbeatMs(nodeId) !== undefined)
   }
 
-  #survey(seat: Seat): void {
-    const { clock, logger, operations, router } = this.#parts
+  #survey(leadership: Leadership): void {
+    const { clock, logger, operations, router } = this.#deps
     const nowMs = clock.now()
-    const unled = seat.index.unled()
+    const unled = leadership.index.unled()
     if (unled.length === 0) {
-      seat.unledSinceMs = undefined
-      seat.unknown = []
+      leadership.unledSinceMs = undefined
+      leadership.unknown = []
       return
     }
-    const { ledCount } = seat.index
+    const { ledCount } = leadership.index
     // Elections are under way, thousands of them where a cluster starts.
-    if (ledCount > seat.ledCount && nowMs - seat.sinceMs < STARTING_MS) seat.unledSinceMs = nowMs
-    seat.ledCount = ledCount
-    seat.unledSinceMs ??= nowMs
-    if (nowMs - seat.unledSinceMs < SURVEY_MS) return
-    seat.unledSinceMs = nowMs
+    if (ledCount > leadership.ledCount && nowMs - leadership.sinceMs < STARTING_MS) leadership.unledSinceMs = nowMs
+    leadership.ledCount = ledCount
+    leadership.unledSinceMs ??= nowMs
+    if (nowMs - leadership.unledSinceMs < SURVEY_MS) return
+    leadership.unledSinceMs = nowMs
     operations.finder.survey(unled).then(
       () => {
-        seat.index.fillGaps(router.descriptors(), clock.now())
-        seat.unknown = seat.index.gaps()
+        leadership.index.fillGaps(router.descriptors(), clock.now())
+        leadership.unknown = leadership.index.gaps()
       },
       (error) => logger.error('ranges-not-surveyed', { error: String(error) }),
     )
   }
 
-  #isHeard(seat: Seat, nodeId: NodeId, nowMs: number): boolean {
-    const heardAtMs = seat.index.heardAtMs(nodeId)
-    return this.#parts.calls.canReach(nodeId) && heardAtMs !== undefined && nowMs - heardAtMs < SILENT_MS
+  #isLive(leadership: Leadership, nodeId: NodeId, nowMs: number): boolean {
+    const lastHeartbeatMs = leadership.index.lastHeartbeatMs(nodeId)
+    return this.#deps.calls.canReach(nodeId) && lastHeartbeatMs !== undefined && nowMs - lastHeartbeatMs < SILENT_MS
   }
 
-  #contact(seat: Seat, nodeId: NodeId, nowMs: number): NodePicture['contact'] {
-    const kind = this.#isHeard(seat, nodeId, nowMs) ? 'up' : 'down'
-    const known = seat.contacts.get(nodeId)
+  #contact(leadership: Leadership, nodeId: NodeId, nowMs: number): NodePicture['contact'] {
+    const kind = this.#isLive(leadership, nodeId, nowMs) ? 'up' : 'down'
+    const known = leadership.contacts.get(nodeId)
     if (known?.kind === kind) return known
     // Who was there when this driver began has been there for long enough; who was not is counted from then on.
-    const contact = { kind, sinceMs: known === undefined ? seat.sinceMs : nowMs } as const
-    seat.contacts.set(nodeId, contact)
+    const contact = { kind, sinceMs: known === undefined ? leadership.sinceMs : nowMs } as const
+    leadership.contacts.set(nodeId, contact)
     return contact
   }
 
-  async #begin(seat: Seat, { operator, code, detail }: Decision): Promise<void> {
+  async #begin(leadership: Leadership, { operator, code, detail }: Decision): Promise<void> {
     const { rangeId } = operator
-    if (seat.planning.has(rangeId) || seat.operators.of(`range ${rangeId}`) !== undefined) return
-    seat.planning.set(rangeId, operator)
+    if (leadership.planning.has(rangeId) || leadership.operators.of(`range ${rangeId}`) !== undefined) return
+    leadership.planning.set(rangeId, operator)
     try {
       const task = await this.plans.planDecided(operator)
       // It may have been switched off while that was planned.
-      const isStillWanted = this.#seat === seat && seat.settings?.placementEnabled === true
-      if (isStillWanted) await seat.operators.start(task, `${code}: ${detail}`, OPERATOR_MS)
+      const isStillWanted = this.#leadership === leadership && leadership.settings?.placementEnabled === true
+      if (isStillWanted) await leadership.operators.start(task, `${code}: ${detail}`, OPERATOR_MS)
     } finally {
-      seat.planning.delete(rangeId)
+      leadership.planning.delete(rangeId)
     }
   }
 
   /** Reads the settings and memberships: what is decided once it resolves goes by them. Rejects as they are read. */
   async refresh(): Promise<void> {
-    const seat = this.#loaded()
-    await this.#read(seat)
-    seat.pace.wake()
+    const leadership = this.#loaded()
+    await this.#read(leadership)
+    leadership.pace.wake()
   }
 
-  #refresh(seat: Seat): void {
-    this.#read(seat).catch((error) => this.#parts.logger.debug('settings-unread', { error: String(error) }))
+  #refresh(leadership: Leadership): void {
+    this.#read(leadership).catch((error) => this.#deps.logger.debug('settings-unread', { error: String(error) }))
   }
 
-  async #read(seat: Seat): Promise<void> {
-    const { table, clock } = this.#parts
-    seat.refreshedAtMs = clock.now()
-    const reading = ++seat.readings
-    const operators = seat.isLoaded ? seat.operators.refresh() : undefined
-    const reads = [readSettings(table), seat.memberships.refresh(), this.#pins.refresh(), operators] as const
+  async #read(leadership: Leadership): Promise<void> {
+    const { table, clock } = this.#deps
+    leadership.refreshedAtMs = clock.now()
+    const reading = ++leadership.readings
+    const operators = leadership.isLoaded ? leadership.operators.refresh() : undefined
+    const reads = [readSettings(table), leadership.memberships.refresh(), this.#pins.refresh(), operators] as const
     const [settings] = await Promise.all(reads)
     // One that was begun earlier has older news.
-    if (reading === seat.readings) seat.settings = settings
+    if (reading === leadership.readings) leadership.settings = settings
   }
 
-  #load(seat: Seat): void {
-    if (this.#seat !== seat) return
-    const { clock, logger } = this.#parts
-    seat.operators.load().then(
+  #load(leadership: Leadership): void {
+    if (this.#leadership !== leadership) return
+    const { clock, logger } = this.#deps
+    leadership.operators.load().then(
       () => {
-        seat.isLoaded = true
-        logger.info('placement-driver-began', { operators: seat.operators.list().length })
+        leadership.isLoaded = true
+        logger.info('placement-driver-began', { operators: leadership.operators.list().length })
       },
       (error) => {
         logger.debug('operators-unread', { error: String(error) })
-        clock.after(RETRY_MS, () => this.#load(seat))
+        clock.after(RETRY_MS, () => this.#load(leadership))
       },
     )
   }
@@ -384,7 +391,7 @@ export class PlacementDriver {
  * A node counts as draining, or as leaving, from the moment that somebody is told it may: whoever asks for another one meanwhile is
  * told of both.
  */
-function membershipIn({ memberships, operators }: Seat, nodeId: NodeId): Membership {
+function membershipIn({ memberships, operators }: Leadership, nodeId: NodeId): Membership {
   const membership = memberships.of(nodeId)
   const kind = operators.taskOf(`node ${nodeId}`)?.kind
   if (kind === 'drain' && membership === 'member') return 'draining'

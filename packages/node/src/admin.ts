@@ -91,5 +91,5 @@ export const nodeReportSchema = v.object({
   fsyncP99Ms: v.number(),
   ranges: v.array(rangeReport),
   /** The range id and replica id of each quarantined replica. */
-  silenced: v.array(v.tuple([schema.id, schema.id])),
+  quarantined: v.array(v.tuple([schema.id, schema.id])),
 })

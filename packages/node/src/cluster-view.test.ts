@@ -41,7 +41,7 @@ function reportOf(nodeId: number, leads: readonly number[]): NodeReport {
     fsyncP50Ms: 1,
     fsyncP99Ms: 2,
     ranges,
-    silenced: [],
+    quarantined: [],
   }
 }
 
@@ -103,10 +103,10 @@ describe('the picture of a cluster', () => {
   it('says which replicas are damaged, and which ranges stopped for it', () => {
     const silence = (nodeId: number, ...rangeIds: number[]): NodeReport => {
       const report = reportOf(nodeId, nodeId === 1 ? [1, 2, 3, 4, 5] : [])
-      const silenced = rangeIds.map(
+      const quarantined = rangeIds.map(
         (rangeId) => [rangeId, report.ranges.find((range) => range.rangeId === rangeId)!.replicaId] as const,
       )
-      return { ...report, silenced }
+      return { ...report, quarantined }
     }
     const one = pictureOf(silence(1), silence(2), silence(3, 3, 4))
     expect(describeCluster(one)).toMatchObject({ healthy: false, health: '2 replicas with a damaged log' })

@@ -36,7 +36,7 @@ export function describeCluster(picture: Picture): ClusterInfo {
   const leaderless = ranges.filter((range) => range.leader === null)
   const problems: string[] = []
   if (leaderless.length > 0) problems.push(`${count(leaderless.length, 'range')} without a leader`)
-  problems.push(...damageIn(picture), ...unfitStoresIn(picture))
+  problems.push(...damageIn(picture), ...unhealthyStoresIn(picture))
   if (dead.length > 0) {
     problems.push(`${count(dead.length, 'node')} not reachable (${dead.map((node) => node.nodeId).join(', ')})`)
   }
@@ -63,7 +63,7 @@ function nodesByState(picture: Picture): string[] {
 }
 
 /** Disks that are slow or nearly full. They serve, with less than what the cluster can bear. */
-function unfitStoresIn({ reports }: Picture): string[] {
+function unhealthyStoresIn({ reports }: Picture): string[] {
   const nodesWhere = (holds: (store: StoreReport) => boolean): NodeId[] =>
     [...reports.values()].filter(({ store }) => holds(store)).map(({ nodeId }) => nodeId)
   const problems: string[] = []
@@ -78,16 +78,20 @@ function unfitStoresIn({ reports }: Picture): string[] {
 
 /** Ranges that stopped because a majority of their replicas are damaged, and other damage, which is repaired. */
 function damageIn({ descriptors, reports }: Picture): string[] {
-  const isSilenced = (rangeId: RangeId, place: { readonly nodeId: NodeId; readonly replicaId: ReplicaId }): boolean =>
-    reports.get(place.nodeId)?.silenced.some(([range, replica]) => range === rangeId && replica === place.replicaId) ===
-    true
+  const isQuarantined = (
+    rangeId: RangeId,
+    place: { readonly nodeId: NodeId; readonly replicaId: ReplicaId },
+  ): boolean =>
+    reports
+      .get(place.nodeId)
+      ?.quarantined.some(([range, replica]) => range === rangeId && replica === place.replicaId) === true
   const stopped: RangeId[] = []
   let damaged = 0
   for (const { rangeId, replicas } of descriptors) {
     const voters = replicas.filter(({ type }) => type !== 'learner')
-    const silenced = voters.filter((place) => isSilenced(rangeId, place)).length
-    damaged += silenced
-    if (silenced * 2 >= voters.length && silenced > 0) stopped.push(rangeId)
+    const quarantined = voters.filter((place) => isQuarantined(rangeId, place)).length
+    damaged += quarantined
+    if (quarantined * 2 >= voters.length && quarantined > 0) stopped.push(rangeId)
   }
   const problems: string[] = []
   if (stopped.length > 0) {
@@ -151,7 +155,7 @@ export function describeRange(picture: Picture, descriptor: Descriptor): RangeIn
   })
   return {
     rangeId: descriptor.rangeId,
-    ...boundsForPeople(descriptor),
+    ...displayBounds(descriptor),
     epoch: descriptor.epoch,
     leader: leader?.nodeId ?? null,
     term: leader?.report.term ?? 0,
@@ -182,7 +186,7 @@ export interface RangeFilter {
 }
 
 /** Bounds without the keyspace's prefix. The first keyspace that a range holds keys of names it. */
-function boundsForPeople(descriptor: Descriptor): Pick<RangeInfo, 'keyspace' | 'spread' | 'start' | 'end'> {
+function displayBounds(descriptor: Descriptor): Pick<RangeInfo, 'keyspace' | 'spread' | 'start' | 'end'> {
   const start = splitKeyspace(descriptor.start)
   const end = descriptor.end === null ? undefined : splitKeyspace(descriptor.end)
   const first = start ?? end

@@ -1,4 +1,12 @@
-import { CordilleraError, everyTick, InvariantViolation, type NodeId, SweepPace, type Timer } from '@cordillera/base'
+import {
+  CordilleraError,
+  everyTick,
+  InvariantViolation,
+  type NodeId,
+  SweepPace,
+  sleep,
+  type Timer,
+} from '@cordillera/base'
 import {
   Admissions,
   DriverCommands,
@@ -33,9 +41,9 @@ import type { NodeConfig, NodePorts } from './config.js'
 import { type FoundedIdentity, Founding } from './joining/founding.js'
 import { firstFreeIds } from './joining/founding-document.js'
 import { createFoundingReplicas } from './joining/founding-replicas.js'
-import type { NodeAt } from './joining/join-messages.js'
-import { Whereabouts } from './joining/node-membership.js'
-import { PeerBook } from './joining/peer-file.js'
+import type { NodeAddress } from './joining/join-messages.js'
+import { NodeMembership } from './joining/node-membership.js'
+import { PeerFile } from './joining/peer-file.js'
 import { LatencyWindow } from './latency-window.js'
 import { type NodeMetrics, takeMetrics } from './metrics.js'
 import { nodeRangeCall } from './node-range-call.js'
@@ -46,7 +54,7 @@ import { ServedRanges } from './served-ranges.js'
 import { openState, restoreReplicas } from './store/open-state.js'
 import { RosterKeeper } from './store/replica-roster.js'
 import { SpaceMeter } from './store/space-meter.js'
-import { StoreTalk } from './store-gossip.js'
+import { StoreGossip } from './store-gossip.js'
 
 /**
  * One node: everything below it put together from ports, in one place, from top to bottom.
@@ -81,7 +89,7 @@ export class CordilleraNode {
   readonly #replicas: Replicas
   readonly #links: PeerLinks
   readonly #calls: Calls
-  readonly #whereabouts: Whereabouts
+  readonly #members: NodeMembership
   readonly #oracle: Oracle
   readonly #timestamps: TimestampClient
   readonly #leaderPlacement: LeaderPlacement
@@ -89,7 +97,7 @@ export class CordilleraNode {
   readonly #served: ServedRanges
   /** As the placement driver said last. */
   #membership = 'member'
-  readonly #storeTalk: StoreTalk
+  readonly #storeGossip: StoreGossip
   readonly #space: SpaceMeter
   readonly #load: LoadMeter
   readonly #sweeps = new SweepPace()
@@ -136,16 +144,16 @@ export class CordilleraNode {
     await links.start()
     const identity = await founding.found()
     await createFoundingReplicas({ state, log, founding }, identity)
-    const book = new PeerBook(ports.identityDisk, logger)
-    const remembered = await book.read()
-    const node = new CordilleraNode({ config, ports, identity, state, log, links, fsyncs, book, remembered })
+    const peerFile = new PeerFile(ports.identityDisk, logger)
+    const remembered = await peerFile.read()
+    const node = new CordilleraNode({ config, ports, identity, state, log, links, fsyncs, peerFile, remembered })
     replicas = node.#replicas
     node.#attach(founding)
     node.#begin()
     return node
   }
 
-  private constructor(parts: {
+  private constructor(deps: {
     readonly config: NodeConfig
     readonly ports: NodePorts
     readonly identity: FoundedIdentity
@@ -153,10 +161,10 @@ export class CordilleraNode {
     readonly log: RaftLog
     readonly links: PeerLinks
     readonly fsyncs: LatencyWindow
-    readonly book: PeerBook
-    readonly remembered: readonly NodeAt[]
+    readonly peerFile: PeerFile
+    readonly remembered: readonly NodeAddress[]
   }) {
-    const { config, ports, identity, state, log, links, fsyncs, book, remembered } = parts
+    const { config, ports, identity, state, log, links, fsyncs, peerFile, remembered } = deps
     const { clock, random, logger, transport } = ports
     this.identity = identity
     this.#ports = ports
@@ -171,7 +179,7 @@ export class CordilleraNode {
     const { nodeId, document } = identity
     const calls = new Calls(nodeId, links)
     this.#calls = calls
-    const nodes = () => this.#whereabouts.nodeIds()
+    const nodes = () => this.#members.nodeIds()
 
     // Without HTTP there are no cursors that could outlive this process.
     const returnMs = config.httpAddress === '' ? 0 : CURSORS_RETURN_MS
@@ -196,7 +204,13 @@ export class CordilleraNode {
     this.snapshots = snapshots
     this.router = new Router({ ranges, snapshots, incarnation: identity.incarnation, clock, random, logger })
     this.#replicas = new Replicas({
-      ...{ nodeId, clock, random, logger, log, state, links },
+      nodeId,
+      clock,
+      random,
+      logger,
+      log,
+      state,
+      links,
       limits: config.replicas,
       timestamps: this.#timestamps,
       oracle: this.#oracle,
@@ -207,7 +221,7 @@ export class CordilleraNode {
         this.router.learn(descriptors)
         this.#roster.write(this.#state)
       },
-      onStoreChanged: () => this.#storeTalk.broadcast(),
+      onStoreChanged: () => this.#storeGossip.broadcast(),
       onFatal: (error) => this.fail(error),
     })
 
@@ -215,9 +229,9 @@ export class CordilleraNode {
     const replicas = this.#replicas
     const { stores } = replicas
     const core = { nodeId, identity, clock, random, logger, links, calls, router, replicas, stores, state, nodes }
-    this.#whereabouts = new Whereabouts({ ...core, config, transport, book, remembered })
+    this.#members = new NodeMembership({ ...core, config, transport, peerFile, remembered })
     this.#leaderPlacement = new LeaderPlacement(core)
-    this.#storeTalk = new StoreTalk(core)
+    this.#storeGossip = new StoreGossip(core)
     this.#replicatedIndexes = new ReplicatedIndexes(calls, replicas)
     this.#space = new SpaceMeter({
       ...core,
@@ -234,14 +248,14 @@ export class CordilleraNode {
     })
 
     const { operations } = this
-    const table = new SystemTable({ router: () => router, clock })
-    const ids = new IdAllocator({ router: () => router, clock, name: 'operator', first: 1 })
+    const table = new SystemTable({ router, clock })
+    const ids = new IdAllocator({ router, clock, name: 'operator', first: 1 })
     const cluster = {
       ...core,
       operations,
       finder: operations.finder,
       table,
-      members: this.#whereabouts,
+      members: this.#members,
       load: this.#load,
     }
     this.driver = new PlacementDriver({ ...cluster, ids, founded: document.descriptors })
@@ -280,7 +294,11 @@ export class CordilleraNode {
   metrics(): NodeMetrics {
     return takeMetrics({
       timestamps: this.#timestamps,
-      ...{ log: this.#log, state: this.#state, replicas: this.#replicas, router: this.router, links: this.#links },
+      log: this.#log,
+      state: this.#state,
+      replicas: this.#replicas,
+      router: this.router,
+      links: this.#links,
     })
   }
 
@@ -294,7 +312,7 @@ export class CordilleraNode {
     return whyUnready({
       phase: this.#phase,
       membership: this.#membership,
-      whereabouts: this.#whereabouts,
+      members: this.#members,
       served: this.#served,
     })
   }
@@ -310,9 +328,9 @@ export class CordilleraNode {
     this.#phase = 'draining'
     const { clock, logger } = this.#ports
     logger.info('draining')
-    for (const { nodeId } of this.#whereabouts.registered()) this.#announceDraining(nodeId)
+    for (const { nodeId } of this.#members.registered()) this.#announceDraining(nodeId)
     const deadline = clock.now() + timeoutMs
-    await Promise.race([this.router.drain(), new Promise<void>((resolve) => clock.after(timeoutMs, resolve))])
+    await Promise.race([this.router.drain(), sleep(clock, timeoutMs)])
     await this.#replicas.drain(Math.max(0, deadline - clock.now()))
     logger.info('drained')
   }
@@ -340,11 +358,13 @@ export class CordilleraNode {
       everyTick(clock, SECOND_MS, () => this.#onSecond()),
       everyTick(clock, SPACE_MS, () => this.#space.measure()),
     ]
-    this.#whereabouts.start()
+    this.#members.start()
     this.#timestamps.start()
     this.#leaderPlacement.onStart()
     this.#ports.logger.info('node-started', {
-      ...{ clusterId, nodeId, incarnation },
+      clusterId,
+      nodeId,
+      incarnation,
       replicas: this.#replicas.size,
       silenced: this.#replicas.silenced.size,
     })
@@ -352,7 +372,7 @@ export class CordilleraNode {
 
   #stop(): void {
     this.#phase = 'closed'
-    this.#whereabouts.close()
+    this.#members.close()
     this.operations.leaders.close()
     for (const timer of this.#timers) timer.cancel()
     this.#timestamps.close()
@@ -378,7 +398,7 @@ export class CordilleraNode {
     const { clock } = this.#ports
     const replicas = this.#replicas
     const calls = this.#calls
-    const places = () => this.#whereabouts.places()
+    const places = () => this.#members.places()
     const handlers: PeerHandlers = {
       onGuest: async (body) =>
         isGreeting(body) ? encodeWelcome({ clusterId: identity.clusterId, members: places() }) : founding.onGuest(body),
@@ -394,7 +414,7 @@ export class CordilleraNode {
     }
     this.#links.attach(handlers, new ClientRequests({ calls, replicas, router, snapshots, clock, places }))
     const admissions = new Admissions({
-      router: () => router,
+      router,
       clock,
       first: firstFreeIds(identity.document).firstNodeId,
     })
@@ -415,16 +435,16 @@ export class CordilleraNode {
     this.driver.onRound()
     this.operations.onRound()
     if (this.#phase === 'running') this.#leaderPlacement.onSecond()
-    this.#storeTalk.broadcast()
+    this.#storeGossip.broadcast()
   }
 
   #onLinkUp(node: NodeId, incarnation: number): void {
     // Recoveries must be the first thing that the peer hears.
     this.operations.recoveryWatch.onLinkUp(node)
     this.#replicas.onLinkUp(node, incarnation)
-    this.#whereabouts.onLinkUp(node)
+    this.#members.onLinkUp(node)
     this.#replicas.stores.forgetPeer(node)
-    this.#storeTalk.onLinkUp(node)
+    this.#storeGossip.onLinkUp(node)
     if (this.#phase === 'running') this.#leaderPlacement.onLinkUp(node)
     else this.#announceDraining(node)
   }

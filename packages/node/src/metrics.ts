@@ -13,7 +13,7 @@ export interface NodeMetrics {
 const CONDITIONS: Readonly<Record<StoreCondition, number>> = { healthy: 0, slow: 1, stalled: 2, dead: 3 }
 const LEVELS: Readonly<Record<SpaceLevel, number>> = { ample: 0, short: 1, out: 2 }
 
-export function takeMetrics(parts: {
+export function takeMetrics(deps: {
   readonly log: RaftLog
   readonly state: StateStore
   readonly replicas: Replicas
@@ -21,7 +21,7 @@ export function takeMetrics(parts: {
   readonly timestamps: TimestampClient
   readonly links: PeerLinks
 }): NodeMetrics {
-  const { log, state, replicas, router, links } = parts
+  const { log, state, replicas, router, links } = deps
   let leaders = 0
   let quiescent = 0
   let total = 0
@@ -69,7 +69,7 @@ export function takeMetrics(parts: {
     peerBytesSentTotal: peers.bytesSent,
     peerFramesReceivedTotal: peers.framesReceived,
     peerBytesReceivedTotal: peers.bytesReceived,
-    ...routerNumbers(router.stats, parts.timestamps),
+    ...routerNumbers(router.stats, deps.timestamps),
   }
 }
 

@@ -13,7 +13,7 @@ import type { FoundedIdentity } from './joining/founding.js'
 import type { LatencyWindow } from './latency-window.js'
 
 /** What nodes tell each other about themselves, and the picture of the cluster that comes of it: as good as who answers in time. */
-export interface NodeReportsParts {
+export interface NodeReportsDeps {
   readonly identity: FoundedIdentity
   readonly replicas: Replicas
   readonly state: StateStore
@@ -37,16 +37,16 @@ const REPORT = defineCall({ name: 'report', request: v.null(), reply: nodeReport
 const LOOKUPS_MAX = 32
 
 export class NodeReports {
-  readonly #parts: NodeReportsParts
+  readonly #deps: NodeReportsDeps
 
-  constructor(parts: NodeReportsParts) {
-    this.#parts = parts
-    parts.calls.handle(REPORT, () => this.#own())
+  constructor(deps: NodeReportsDeps) {
+    this.#deps = deps
+    deps.calls.handle(REPORT, () => this.#own())
   }
 
   /** This node's. */
   async #own(): Promise<NodeReport> {
-    const { identity, replicas, state, load, fsyncs, membership, driver } = this.#parts
+    const { identity, replicas, state, load, fsyncs, membership, driver } = this.#deps
     const { readsPerSec, writesPerSec } = load.total
     let bytes = 0
     const ranges: NodeRangeReport[] = []
@@ -69,7 +69,7 @@ export class NodeReports {
       fsyncP50Ms: fsyncs.percentile(0.5),
       fsyncP99Ms: fsyncs.percentile(0.99),
       ranges,
-      silenced: [...replicas.silenced].flatMap(([rangeId, { state, reason }]) => {
+      quarantined: [...replicas.silenced].flatMap(([rangeId, { state, reason }]) => {
         return reason === 'given-up' ? [] : [[rangeId, state.replicaId] as const]
       }),
     }
@@ -77,9 +77,9 @@ export class NodeReports {
 
   /** Of the whole cluster, as far as nodes answer. */
   async picture(): Promise<Picture> {
-    const { identity, calls, logger, router, version } = this.#parts
+    const { identity, calls, logger, router, version } = this.#deps
     const { nodeId, clusterId } = identity
-    const registered = this.#parts.members.registered()
+    const registered = this.#deps.members.registered()
     const reports = new Map<NodeId, NodeReport>([[nodeId, await this.#own()]])
     const asked = registered.map(async (node) => {
       if (node.nodeId === nodeId || !calls.canReach(node.nodeId)) return
@@ -96,7 +96,7 @@ export class NodeReports {
   }
   /** Who leads a range knows it first; what this node has not heard of yet is looked up. */
   async #learnNewer(reports: ReadonlyMap<NodeId, NodeReport>): Promise<void> {
-    const { router, finder } = this.#parts
+    const { router, finder } = this.#deps
     const known = new Map([...router.descriptors()].map(({ rangeId, epoch }) => [rangeId, epoch]))
     const newer = new Set<RangeId>()
     for (const { ranges } of reports.values()) {

@@ -4,11 +4,11 @@ import { type ReadinessFacts, whyUnready } from './readiness.js'
 const ready: ReadinessFacts = {
   phase: 'running',
   membership: 'member',
-  whereabouts: { isRegistered: true },
+  members: { isRegistered: true },
   served: { areAll: true },
 }
 const unserved = { served: { areAll: false } }
-const unregistered = { whereabouts: { isRegistered: false } }
+const unregistered = { members: { isRegistered: false } }
 const why = (facts: Partial<ReadinessFacts> = {}) => whyUnready({ ...ready, ...facts })
 
 describe('a node that is not ready', () => {

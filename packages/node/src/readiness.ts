@@ -1,5 +1,5 @@
 import type { NodeState } from './admin.js'
-import type { Whereabouts } from './joining/node-membership.js'
+import type { NodeMembership } from './joining/node-membership.js'
 import type { ServedRanges } from './served-ranges.js'
 
 /**
@@ -10,14 +10,14 @@ export interface ReadinessFacts {
   readonly phase: 'running' | 'draining' | 'closed'
   /** As the placement driver said last: `member`, or one of {@link NodeState}. */
   readonly membership: string
-  readonly whereabouts: Pick<Whereabouts, 'isRegistered'>
+  readonly members: Pick<NodeMembership, 'isRegistered'>
   readonly served: Pick<ServedRanges, 'areAll'>
 }
 
-export function whyUnready({ phase, membership, whereabouts, served }: ReadinessFacts): string | undefined {
+export function whyUnready({ phase, membership, members, served }: ReadinessFacts): string | undefined {
   if (phase !== 'running') return phase === 'draining' ? 'the node is about to stop' : 'the node has stopped'
   if (membership !== 'member') return ASKED[membership as keyof typeof ASKED] ?? `the node is ${membership}`
-  if (!whereabouts.isRegistered) {
+  if (!members.isRegistered) {
     return 'the node has not been registered yet: it joins once a majority of the cluster is up'
   }
   return served.areAll ? undefined : 'a range has no leader that this node can reach; is a majority of the nodes up?'

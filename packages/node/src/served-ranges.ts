@@ -15,7 +15,7 @@ import * as v from 'valibot'
  * member can be reached says nothing by itself, it may be cut off from the leader, or the leader from this node. So a node is
  * unready while a leader is away, and ready soon after there is another one, whether or not clients come and find out.
  */
-export interface ServedRangesParts {
+export interface ServedRangesDeps {
   readonly nodeId: NodeId
   readonly replicas: Pick<Replicas, 'replica'>
   readonly router: Pick<Router, 'descriptors' | 'leaderOf'>
@@ -28,7 +28,7 @@ export interface ServedRangesParts {
 const LEADERS = defineCall({ name: 'leaders', request: v.array(schema.id), reply: v.array(v.nullable(schema.count)) })
 
 export class ServedRanges {
-  readonly #parts: ServedRangesParts
+  readonly #deps: ServedRangesDeps
   /** Who leads what is not here, as members said when they were asked last; 0: nobody, as far as they know. */
   readonly #reportedLeaders = new Map<RangeId, NodeId>()
   #rounds = 0
@@ -37,14 +37,14 @@ export class ServedRanges {
   #count = 0
   #isAsking = false
 
-  constructor(parts: ServedRangesParts) {
-    this.#parts = parts
-    parts.calls.handle(LEADERS, (rangeIds) => this.#leadersOf(rangeIds))
+  constructor(deps: ServedRangesDeps) {
+    this.#deps = deps
+    deps.calls.handle(LEADERS, (rangeIds) => this.#leadersOf(rangeIds))
   }
 
   /** Of every range that is known here. */
   get areAll(): boolean {
-    for (const descriptor of this.#parts.router.descriptors()) if (!this.#isServed(descriptor)) return false
+    for (const descriptor of this.#deps.router.descriptors()) if (!this.#isServed(descriptor)) return false
     return true
   }
 
@@ -65,13 +65,13 @@ export class ServedRanges {
 
   #leadersOf(rangeIds: readonly RangeId[]): (NodeId | null)[] {
     return rangeIds.map((rangeId) => {
-      const replica = this.#parts.replicas.replica(rangeId)
+      const replica = this.#deps.replicas.replica(rangeId)
       return replica?.isMember ? this.#leaderAt(replica) : null
     })
   }
 
   #isServed(descriptor: Descriptor): boolean {
-    const { nodeId: self, replicas, links } = this.#parts
+    const { nodeId: self, replicas, links } = this.#deps
     const replica = this.#isHere(descriptor) ? replicas.replica(descriptor.rangeId) : undefined
     if (replica === undefined) return this.#isReached(descriptor.rangeId)
     const leader = this.#leaderAt(replica)
@@ -80,23 +80,23 @@ export class ServedRanges {
 
   /** What was left here of a replica that is in the range no more knows nothing of its leader. */
   #isHere({ rangeId, replicas }: Descriptor): boolean {
-    const { nodeId: self } = this.#parts
-    return this.#parts.replicas.replica(rangeId) !== undefined && replicas.some(({ nodeId }) => nodeId === self)
+    const { nodeId: self } = this.#deps
+    return this.#deps.replicas.replica(rangeId) !== undefined && replicas.some(({ nodeId }) => nodeId === self)
   }
 
   #leaderAt(replica: Replica): NodeId {
-    return replica.core.role === 'leader' ? this.#parts.nodeId : replica.nodeOf(replica.core.leader)
+    return replica.core.role === 'leader' ? this.#deps.nodeId : replica.nodeOf(replica.core.leader)
   }
 
   #isReached(rangeId: RangeId): boolean {
-    const { router, links } = this.#parts
+    const { router, links } = this.#deps
     return [router.leaderOf(rangeId), this.#reportedLeaders.get(rangeId) ?? 0].some(
       (node) => node !== 0 && links.isUp(node),
     )
   }
 
   #unservedElsewhere(): { readonly known: ReadonlySet<RangeId>; readonly askable: ReadonlyMap<NodeId, RangeId[]> } {
-    const { router, links, finder } = this.#parts
+    const { router, links, finder } = this.#deps
     const known = new Set<RangeId>()
     const askable = new Map<NodeId, RangeId[]>()
     const round = this.#rounds++
@@ -119,7 +119,7 @@ export class ServedRanges {
 
   /** Never rejects. */
   async #ask(node: NodeId, rangeIds: readonly RangeId[]): Promise<void> {
-    const { calls, finder } = this.#parts
+    const { calls, finder } = this.#deps
     const leaders = await calls.tryAsk(node, LEADERS, rangeIds)
     if (leaders === undefined) return
     for (const [i, rangeId] of rangeIds.entries()) {

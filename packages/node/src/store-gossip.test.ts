@@ -3,14 +3,14 @@ import type { StoreReport } from '@cordillera/replicas'
 import { Calls } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { expect, it } from 'vitest'
-import { StoreTalk, storeReportSchema } from './store-gossip.js'
+import { StoreGossip, storeReportSchema } from './store-gossip.js'
 
 const SLOW: StoreReport = { condition: 'slow', space: 'ample' }
-const FIT: StoreReport = { condition: 'healthy', space: 'ample' }
+const HEALTHY: StoreReport = { condition: 'healthy', space: 'ample' }
 
 /** Node 1 of three; `deaf` nodes answer nothing but an error. */
-function talkOf(): {
-  readonly talk: StoreTalk
+function gossipOf(): {
+  readonly gossip: StoreGossip
   readonly said: string[]
   readonly deaf: Set<number>
   report: StoreReport
@@ -18,8 +18,8 @@ function talkOf(): {
 } {
   const said: string[] = []
   const deaf = new Set<number>()
-  const state = { report: FIT, onPeer: () => {} }
-  const talk = new StoreTalk({
+  const state = { report: HEALTHY, onPeer: () => {} }
+  const gossip = new StoreGossip({
     nodes: () => [1, 2, 3],
     stores: state,
     calls: new Calls(1, {
@@ -32,7 +32,7 @@ function talkOf(): {
     }),
   })
   return Object.assign(state, {
-    talk,
+    gossip,
     said,
     deaf,
     settle: async () => {
@@ -43,31 +43,31 @@ function talkOf(): {
 }
 
 it('says what has changed, once to each, and again to who has not heard it', async () => {
-  const world = talkOf()
-  world.talk.broadcast()
+  const world = gossipOf()
+  world.gossip.broadcast()
   expect(await world.settle()).toEqual([])
   world.report = SLOW
   world.deaf.add(3)
-  world.talk.broadcast()
+  world.gossip.broadcast()
   expect(await world.settle()).toEqual(['2 slow', '3 slow'])
   world.deaf.delete(3)
-  world.talk.broadcast()
+  world.gossip.broadcast()
   expect(await world.settle()).toEqual(['3 slow'])
-  world.talk.broadcast()
+  world.gossip.broadcast()
   expect(await world.settle()).toEqual([])
-  world.report = FIT
-  world.talk.broadcast()
+  world.report = HEALTHY
+  world.gossip.broadcast()
   expect(await world.settle()).toEqual(['2 healthy', '3 healthy'])
 })
 
 it('tells a node that has been met anew, unless there is nothing to tell', async () => {
-  const world = talkOf()
-  world.talk.onLinkUp(2)
+  const world = gossipOf()
+  world.gossip.onLinkUp(2)
   expect(await world.settle()).toEqual([])
   world.report = SLOW
-  world.talk.broadcast()
+  world.gossip.broadcast()
   await world.settle()
-  world.talk.onLinkUp(2)
+  world.gossip.onLinkUp(2)
   expect(await world.settle()).toEqual(['2 slow'])
 })
 

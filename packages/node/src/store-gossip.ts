@@ -8,7 +8,7 @@ import * as v from 'valibot'
  * that changes, and again until each has heard it. A node that has just been met expects a store that is fit, and is told
  * when it is not. Who does not hear it loses time, nothing else.
  */
-export interface StoreTalkParts {
+export interface StoreGossipDeps {
   readonly calls: Calls
   /** Every node that may be concerned. */
   nodes(): readonly NodeId[]
@@ -22,20 +22,20 @@ export const storeReportSchema = v.object({
 
 const STORE_HEALTH = defineCall({ name: 'store', request: storeReportSchema, reply: schema.nothing })
 
-export class StoreTalk {
-  readonly #parts: StoreTalkParts
+export class StoreGossip {
+  readonly #deps: StoreGossipDeps
   /** What each node has answered that it knows; a node that is missing expects a store that is fit. */
   readonly #known = new Map<NodeId, StoreReport>()
   readonly #asking = new Set<NodeId>()
 
-  constructor(parts: StoreTalkParts) {
-    this.#parts = parts
-    parts.calls.handle(STORE_HEALTH, (report, from) => parts.stores.onPeer(from, report))
+  constructor(deps: StoreGossipDeps) {
+    this.#deps = deps
+    deps.calls.handle(STORE_HEALTH, (report, from) => deps.stores.onPeer(from, report))
   }
 
   /** Says what was not heard yet; to be called when the report has changed, and now and then. */
   broadcast(): void {
-    for (const node of this.#parts.nodes()) this.#send(node)
+    for (const node of this.#deps.nodes()) this.#send(node)
   }
 
   onLinkUp(node: NodeId): void {
@@ -44,11 +44,11 @@ export class StoreTalk {
   }
 
   #send(node: NodeId): void {
-    const { calls, stores } = this.#parts
+    const { calls, stores } = this.#deps
     const { report } = stores
     const known = this.#known.get(node) ?? HEALTHY
-    const isNews = known.condition !== report.condition || known.space !== report.space
-    if (!isNews || node === calls.self || this.#asking.has(node) || !calls.canReach(node)) return
+    const hasChanged = known.condition !== report.condition || known.space !== report.space
+    if (!hasChanged || node === calls.self || this.#asking.has(node) || !calls.canReach(node)) return
     this.#asking.add(node)
     calls.ask(node, STORE_HEALTH, report).then(
       () => {

@@ -9,7 +9,7 @@ import type { Router } from '@cordillera/router'
  * age asks its transaction's record, which is aborted the same way. Ages count from when the present leader has first
  * seen them, by its own clock: to be wrong about one costs a slow coordinator another try, and nothing else.
  */
-export interface AbandonedTransactionsParts {
+export interface AbandonedTransactionsDeps {
   readonly replicas: Pick<Replicas, 'awake'>
   readonly router: Pick<Router, 'transactions'>
   readonly clock: Clock
@@ -22,20 +22,20 @@ const ROUND_MAX = 256
 const CALL_MS = 5_000
 
 export class AbandonedTransactions {
-  readonly #parts: AbandonedTransactionsParts
+  readonly #deps: AbandonedTransactionsDeps
   /** When what is there now was first seen. */
   #seenAtMs = new Map<string, number>()
   readonly #busy = new Set<string>()
 
-  constructor(parts: AbandonedTransactionsParts) {
-    this.#parts = parts
+  constructor(deps: AbandonedTransactionsDeps) {
+    this.#deps = deps
   }
 
   /** To be called about once a second. Records come first, everywhere: one frees every lock of its transaction. */
   onRound(): void {
     const seen = new Map<string, number>()
     const tables: TransactionTable[] = []
-    for (const replica of this.#parts.replicas.awake()) {
+    for (const replica of this.#deps.replicas.awake()) {
       const { transactions } = replica.state.dedupTable
       if (replica.isUsable && !transactions.isEmpty) tables.push(transactions)
     }
@@ -52,7 +52,7 @@ export class AbandonedTransactions {
   }
 
   #note(name: string, seen: Map<string, number>, act: () => Promise<void>): void {
-    const { clock, logger } = this.#parts
+    const { clock, logger } = this.#deps
     const nowMs = clock.now()
     const sinceMs = this.#seenAtMs.get(name) ?? nowMs
     seen.set(name, sinceMs)
@@ -64,7 +64,7 @@ export class AbandonedTransactions {
   }
 
   async #end({ transaction, primaryKey, secondaryKeys, state, version: committed }: TransactionRecord): Promise<void> {
-    const { router, clock, logger } = this.#parts
+    const { router, clock, logger } = this.#deps
     const deadlineMs = clock.now() + CALL_MS
     const isDecided = state === 'committed' || state === 'aborted'
     const version = isDecided ? committed : await router.transactions.abort(transaction, primaryKey, deadlineMs)
@@ -74,7 +74,7 @@ export class AbandonedTransactions {
   }
 
   async #settle({ transaction, primaryKey, mutation }: Intent): Promise<void> {
-    const { router, clock } = this.#parts
+    const { router, clock } = this.#deps
     const deadlineMs = clock.now() + CALL_MS
     const known = await router.transactions.abort(transaction, primaryKey, deadlineMs)
     const version = known === 'over' ? 0 : known

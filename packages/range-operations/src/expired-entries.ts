@@ -17,7 +17,7 @@ import type { SnapshotSource } from '@cordillera/timestamps'
  * Each store removes old idempotency records itself, once its replica has applied an entry that
  * says that they are too old. If nothing is written to a range, this class writes such an entry.
  */
-export interface ExpiredEntriesParts {
+export interface ExpiredEntriesDeps {
   readonly replicas: Pick<Replicas, 'replicas' | 'aged'>
   readonly state: Pick<
     StateStore,
@@ -36,18 +36,18 @@ const RECORDS_MS = 300_000
 const CALL_MS = 5_000
 
 export class ExpiredEntries {
-  readonly #parts: ExpiredEntriesParts
+  readonly #deps: ExpiredEntriesDeps
   #isBusy = false
   #nextMs = 0
   #nextRecordsMs = 0
 
-  constructor(parts: ExpiredEntriesParts) {
-    this.#parts = parts
+  constructor(deps: ExpiredEntriesDeps) {
+    this.#deps = deps
   }
 
   /** To be called about once a second. */
   onRound(): void {
-    const { clock, state, logger } = this.#parts
+    const { clock, state, logger } = this.#deps
     const nowMs = clock.now()
     // The clock only says when it is worth asking for the time.
     if (this.#isBusy || nowMs < this.#nextMs) return
@@ -64,7 +64,7 @@ export class ExpiredEntries {
   }
 
   async #collect(hasRecords: boolean): Promise<void> {
-    const { clock, state, replicas } = this.#parts
+    const { clock, state, replicas } = this.#deps
     const at = await this.#timestamp()
     if (hasRecords) await this.#collectRecords(replicas.aged.note(at))
     for (let from: Key | undefined, isBegun = false; !isBegun || from !== undefined; isBegun = true) {
@@ -78,7 +78,7 @@ export class ExpiredEntries {
   }
 
   async #collectRecords(tenMinutesAgo: Version): Promise<void> {
-    const { clock, state } = this.#parts
+    const { clock, state } = this.#deps
     const waiting: Key[] = []
     for (let from: Key | undefined, isBegun = false; !isBegun || from !== undefined; isBegun = true) {
       const start: Key | undefined = from
@@ -94,7 +94,7 @@ export class ExpiredEntries {
   }
 
   #timestamp(): Promise<Version> {
-    const { snapshots, clock } = this.#parts
+    const { snapshots, clock } = this.#deps
     return new Promise((resolve, reject) => {
       snapshots.open(0, clock.now() + CALL_MS, (error, at) => {
         if (error !== undefined) reject(error)
@@ -113,12 +113,12 @@ export class ExpiredEntries {
   }
 
   #led(): readonly Replica[] {
-    return [...this.#parts.replicas.replicas()].filter(({ isUsable }) => isUsable)
+    return [...this.#deps.replicas.replicas()].filter(({ isUsable }) => isUsable)
   }
 
   /** Whatever keeps it from being deleted: the next look finds it again. */
   #delete(key: Key): Promise<void> {
-    const { router, clock } = this.#parts
+    const { router, clock } = this.#deps
     return new Promise((resolve, reject) => {
       const onDone = (error: CordilleraError | undefined): void => {
         if (error === undefined || error.code === 'VERSION_MISMATCH') resolve()

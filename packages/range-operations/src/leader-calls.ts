@@ -34,7 +34,7 @@ export interface LeaderSearch<Reply> {
   timeoutDetail(): string
 }
 
-export interface LeaderCallsParts {
+export interface LeaderCallsDeps {
   readonly calls: Calls
   readonly replicas: Pick<Replicas, 'replica'>
   readonly finder: Pick<RangeFinder, 'nodesOf' | 'onLost'>
@@ -45,11 +45,11 @@ const STEP_PAUSE_MS = 50
 
 /** Carries calls to the leader of a range, whichever node that is. */
 export class LeaderCalls {
-  readonly #parts: LeaderCallsParts
+  readonly #deps: LeaderCallsDeps
   #isClosed = false
 
-  constructor(parts: LeaderCallsParts) {
-    this.#parts = parts
+  constructor(deps: LeaderCallsDeps) {
+    this.#deps = deps
   }
 
   /** The handler runs only on a leader that has applied the entries of all earlier terms. */
@@ -57,8 +57,8 @@ export class LeaderCalls {
     step: Step<Request, Outcome>,
     handler: NoInfer<(leader: Replica, request: Request) => Promise<Outcome | Undecided>>,
   ): void {
-    this.#parts.calls.handle(step, (request) => {
-      const replica = this.#parts.replicas.replica(step.rangeOf(request))
+    this.#deps.calls.handle(step, (request) => {
+      const replica = this.#deps.replicas.replica(step.rangeOf(request))
       if (replica?.core.role !== 'leader') return 'not-leader'
       return replica.isUsable ? handler(replica, request) : 'running'
     })
@@ -71,7 +71,7 @@ export class LeaderCalls {
       rangeId,
       timeoutMs,
       pauseMs: STEP_PAUSE_MS,
-      ask: async (node) => (await this.#parts.calls.tryAsk(node, step, request)) ?? 'not-leader',
+      ask: async (node) => (await this.#deps.calls.tryAsk(node, step, request)) ?? 'not-leader',
       timeoutDetail: () => `range ${rangeId} has not finished "${step.name}" yet`,
     })
   }
@@ -81,7 +81,7 @@ export class LeaderCalls {
    * `UNAVAILABLE` after the timeout. The request may still take effect after that.
    */
   async search<Reply>({ rangeId, timeoutMs, pauseMs, ask, timeoutDetail }: LeaderSearch<Reply>): Promise<Reply> {
-    const { calls, finder, clock } = this.#parts
+    const { calls, finder, clock } = this.#deps
     const deadlineMs = clock.now() + timeoutMs
     for (;;) {
       let hasLeader = false

@@ -1,7 +1,7 @@
 import { type Descriptor, decodeDescriptor } from '@cordillera/ranges'
 import { Calls } from '@cordillera/rpc'
 import { expect, it } from 'vitest'
-import { RangeFinder, type RangeFinderParts } from './range-finder.js'
+import { RangeFinder, type RangeFinderDeps } from './range-finder.js'
 
 it('tells of the ranges with any of the keys that it is asked for, which are named in order', async () => {
   const bounds = ['', 'c', 'g', 'm', 't']
@@ -9,13 +9,13 @@ it('tells of the ranges with any of the keys that it is asked for, which are nam
     return { rangeId: i + 1, start, end: bounds[i + 1] ?? null, epoch: { version: 1, confVersion: 1 }, replicas: [] }
   })
   const calls = new Calls(1, { isUp: () => false, ask: () => expect.unreachable() })
-  new RangeFinder({ calls, router: { descriptors: () => believed } } as unknown as RangeFinderParts)
+  new RangeFinder({ calls, router: { descriptors: () => believed } } as unknown as RangeFinderDeps)
   const spans = [
     { start: 'b', end: 'c' },
     { start: 'l', end: 'n' },
   ]
-  const told = (await calls.onAsk(2, 'cached-ranges', spans)) as Uint8Array[]
-  expect(told.map((bytes) => decodeDescriptor(bytes).rangeId)).toEqual([1, 3, 4])
+  const reported = (await calls.onAsk(2, 'cached-ranges', spans)) as Uint8Array[]
+  expect(reported.map((bytes) => decodeDescriptor(bytes).rangeId)).toEqual([1, 3, 4])
   for (const bad of [[...spans].reverse(), [{ start: 'b', end: 'a' }], 'b', [{ end: null }]]) {
     await expect(calls.onAsk(2, 'cached-ranges', bad)).rejects.toMatchObject({ code: 'BAD_REQUEST' })
   }

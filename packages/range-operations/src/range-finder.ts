@@ -22,7 +22,7 @@ import * as v from 'valibot'
  * A gateway that does not find a range where it was, or knows of none that has a key, asks everybody who is there; what it learns
  * is a hint like any other.
  */
-export interface RangeFinderParts {
+export interface RangeFinderDeps {
   readonly replicas: Replicas
   readonly state: StateStore
   readonly calls: Calls
@@ -67,13 +67,13 @@ const PAUSE_MS = 500
 const MISSING_PAUSE_MS = 100
 
 export class RangeFinder {
-  readonly #parts: RangeFinderParts
+  readonly #deps: RangeFinderDeps
   readonly #searchedAt = new Map<RangeId, number>()
   #missedAt = Number.NEGATIVE_INFINITY
 
-  constructor(parts: RangeFinderParts) {
-    this.#parts = parts
-    const { calls, replicas } = parts
+  constructor(deps: RangeFinderDeps) {
+    this.#deps = deps
+    const { calls, replicas } = deps
     calls.handle(DURABLE_RANGE, (rangeId) => this.#durableRange(rangeId))
     calls.handle(HOLDER, (key) => this.#holderOf(key) ?? null)
     calls.handle(CACHED_RANGES, (spans) => this.#cachedRanges(spans))
@@ -82,7 +82,7 @@ export class RangeFinder {
 
   /** The nodes that may lead the range, most likely first. Empty if the range is unknown. */
   nodesOf(rangeId: RangeId): NodeId[] {
-    const { replicas, router } = this.#parts
+    const { replicas, router } = this.#deps
     const replica = replicas.replica(rangeId)
     const descriptor = replica?.descriptor ?? this.#cached(rangeId)
     if (descriptor === undefined) return []
@@ -94,7 +94,7 @@ export class RangeFinder {
 
   /** Nobody was found who has the range. */
   onLost(rangeId: RangeId): void {
-    const { clock, nodes, logger } = this.#parts
+    const { clock, nodes, logger } = this.#deps
     const now = clock.now()
     if (now - (this.#searchedAt.get(rangeId) ?? Number.NEGATIVE_INFINITY) < PAUSE_MS) return
     this.#searchedAt.set(rangeId, now)
@@ -105,7 +105,7 @@ export class RangeFinder {
 
   /** One that nobody has may be part of another one by now, which has its first key. */
   async #search(rangeId: RangeId, nodes: Iterable<NodeId>): Promise<void> {
-    const { replicas, router } = this.#parts
+    const { replicas, router } = this.#deps
     const here = replicas.replica(rangeId)
     if (here !== undefined) router.learn([here.descriptor])
     if ((await this.ask(rangeId, nodes)).length > 0) return
@@ -116,16 +116,16 @@ export class RangeFinder {
   /** The range that has the key, the newest of those that nodes tell of, this one among them. */
   async findHolder(key: Key): Promise<Descriptor | undefined> {
     const here = this.#holderOf(key)
-    const told = await this.#askRoute(key, this.#parts.nodes())
+    const reported = await this.#askRoute(key, this.#deps.nodes())
     let newest = here
-    for (const one of told) if (newest === undefined || isNewerDescriptor(one, newest)) newest = one
-    if (newest !== undefined) this.#parts.router.learn([newest])
+    for (const one of reported) if (newest === undefined || isNewerDescriptor(one, newest)) newest = one
+    if (newest !== undefined) this.#deps.router.learn([newest])
     return newest
   }
 
   /** Nobody here knows which range has the key: replicas of this node are looked through, then others are asked. */
   onMissing(key: Key): void {
-    const { clock, nodes, logger, router } = this.#parts
+    const { clock, nodes, logger, router } = this.#deps
     const here = this.#holderOf(key)
     if (here !== undefined) {
       router.learn([here])
@@ -139,13 +139,13 @@ export class RangeFinder {
 
   /** The range, wherever it is; undefined: nobody who is there has it. */
   async find(rangeId: RangeId): Promise<Descriptor | undefined> {
-    const { replicas, nodes } = this.#parts
+    const { replicas, nodes } = this.#deps
     return replicas.replica(rangeId)?.descriptor ?? newestOf(await this.ask(rangeId, nodes()))
   }
 
   /** The newest of what nodes tell of the range, this one among them. */
   async newest(rangeId: RangeId): Promise<Descriptor | undefined> {
-    const { replicas, nodes } = this.#parts
+    const { replicas, nodes } = this.#deps
     const here = replicas.replica(rangeId)
     const own = here === undefined ? [] : [{ replicaId: here.replicaId, descriptor: here.descriptor }]
     return newestOf([...own, ...(await this.ask(rangeId, nodes()))])
@@ -160,32 +160,32 @@ export class RangeFinder {
 
   /** The range that this one has become part of, for good, as far as anybody remembers it; undefined: nobody does. */
   async absorbedBy(rangeId: RangeId): Promise<RangeId | undefined> {
-    const { calls, nodes } = this.#parts
+    const { calls, nodes } = this.#deps
     const replies = await Promise.all(Array.from(nodes(), (node) => calls.tryAsk(node, ABSORBED_BY, rangeId)))
     return replies.find((by) => typeof by === 'number')
   }
 
   /** Teaches the router what other nodes know about the spans, which are sorted and disjoint. */
   survey(spans: readonly Span[]): Promise<void> {
-    const { nodes, router } = this.#parts
+    const { nodes, router } = this.#deps
     return this.#askOthers(nodes(), CACHED_RANGES, spans, (descriptors) => {
       for (const descriptor of descriptors) router.learn([descriptor])
     })
   }
 
   #cached(rangeId: RangeId): Descriptor | undefined {
-    return [...this.#parts.router.descriptors()].find((descriptor) => descriptor.rangeId === rangeId)
+    return [...this.#deps.router.descriptors()].find((descriptor) => descriptor.rangeId === rangeId)
   }
 
   #cachedRanges(spans: readonly Span[]): Descriptor[] {
-    return [...this.#parts.router.descriptors()].filter((descriptor) => {
+    return [...this.#deps.router.descriptors()].filter((descriptor) => {
       const span = firstEndingAfter(spans, descriptor)
       return span !== undefined && spansOverlap(span, descriptor)
     })
   }
 
   #holderOf(key: Key): Descriptor | undefined {
-    for (const { descriptor } of this.#parts.replicas.replicas()) if (spanContains(descriptor, key)) return descriptor
+    for (const { descriptor } of this.#deps.replicas.replicas()) if (spanContains(descriptor, key)) return descriptor
     return undefined
   }
 
@@ -193,13 +193,13 @@ export class RangeFinder {
     const holders: Descriptor[] = []
     await this.#askOthers(nodes, HOLDER, key, (holder) => {
       holders.push(holder)
-      this.#parts.router.learn([holder])
+      this.#deps.router.learn([holder])
     })
     return holders
   }
 
   async #durableRange(rangeId: RangeId): Promise<Required<KnownDescriptor> | null> {
-    const { replicas, state } = this.#parts
+    const { replicas, state } = this.#deps
     const replica = replicas.replica(rangeId)
     if (replica === undefined || !replica.isMember) return null
     const { replicaId, descriptor } = replica
@@ -214,7 +214,7 @@ export class RangeFinder {
       if (reply.descriptor.rangeId === rangeId) known.push(reply)
     })
     const newest = newestOf(known)
-    if (newest !== undefined) this.#parts.router.learn([newest])
+    if (newest !== undefined) this.#deps.router.learn([newest])
     return known
   }
 
@@ -225,7 +225,7 @@ export class RangeFinder {
     request: Request,
     onReply: (reply: NonNullable<Reply>) => void,
   ): Promise<void> {
-    const { calls } = this.#parts
+    const { calls } = this.#deps
     const asked = Array.from(nodes, async (node) => {
       const reply = node === calls.self ? undefined : await calls.tryAsk(node, call, request)
       if (reply) onReply(reply)

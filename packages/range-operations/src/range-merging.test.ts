@@ -3,13 +3,17 @@ import type { AdminCommand, Descriptor } from '@cordillera/ranges'
 import { Calls } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
 import { LeaderCalls } from './leader-calls.js'
-import { RangeMerging, type RangeMergingParts } from './range-merging.js'
-import { ReplicaUpkeep, type ReplicaUpkeepParts } from './replica-upkeep.js'
+import { RangeMerging, type RangeMergingDeps } from './range-merging.js'
+import { ReplicaUpkeep, type ReplicaUpkeepDeps } from './replica-upkeep.js'
 
 /** What nodes do about merges, at moments that no cluster is easily brought to. */
 const places = [1, 2, 3].map((nodeId) => ({ replicaId: 100 + nodeId, nodeId, type: 'voter' as const }))
 const frozen: Descriptor = {
-  ...{ rangeId: 50, start: 'm', end: null, epoch: { version: 3, confVersion: 1 }, replicas: places },
+  rangeId: 50,
+  start: 'm',
+  end: null,
+  epoch: { version: 3, confVersion: 1 },
+  replicas: places,
   merge: { kind: 'frozen', leftId: 60, attempt: 1 },
 }
 const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
@@ -18,9 +22,9 @@ const ATTEMPT = { leftId: 60, rightId: 50, attempt: 1 }
 
 /** Calls to the leaders of other ranges go to node 2. */
 function mergingOf(fakes: object): RangeMerging {
-  const parts = fakes as RangeMergingParts
+  const deps = fakes as RangeMergingDeps
   const finder = { nodesOf: () => [2], onLost: () => {} }
-  return new RangeMerging({ ...parts, leaders: new LeaderCalls({ ...parts, finder, clock: new ManualClock() }) })
+  return new RangeMerging({ ...deps, leaders: new LeaderCalls({ ...deps, finder, clock: new ManualClock() }) })
 }
 
 /** What becomes of replica 103, frozen, on node 3, when nobody else has its range and `holder` has its first key. */
@@ -31,7 +35,7 @@ async function destroyed(
   const gone: number[] = []
   const state = { replicaId: 103, descriptor: frozen }
   const replica = { descriptor: frozen, state, core: { leader: 0 }, isMember: true, isRestoring: false }
-  const parts = {
+  const deps = {
     nodeId: 3,
     replicas: {
       silenced: new Map(),
@@ -46,7 +50,7 @@ async function destroyed(
     logger: silentLogger,
     replacement: { replace: async () => {} },
   }
-  const upkeep = new ReplicaUpkeep(parts as unknown as ReplicaUpkeepParts)
+  const upkeep = new ReplicaUpkeep(deps as unknown as ReplicaUpkeepDeps)
   for (let round = 0; round < 10; round++) {
     upkeep.onRound()
     for (let i = 0; i < 5; i++) await turn()
@@ -80,8 +84,13 @@ describe('a right that is at a merge of its own', () => {
     const proposed: AdminCommand[] = []
     const replica = {
       descriptor: {
-        ...{ rangeId: 8, start: 'm', end: 'z', epoch: { version: 4, confVersion: 2 }, replicas: places },
-        ...{ merge: { kind: 'absorbing', rightId: 9, attempt: 2 }, lastMerge: 2 },
+        rangeId: 8,
+        start: 'm',
+        end: 'z',
+        epoch: { version: 4, confVersion: 2 },
+        replicas: places,
+        merge: { kind: 'absorbing', rightId: 9, attempt: 2 },
+        lastMerge: 2,
       },
       core: { role: 'leader' },
       isUsable: true,
@@ -93,8 +102,8 @@ describe('a right that is at a merge of its own', () => {
     const links = { isUp: () => true, ask: async () => 'aborted' }
     const calls = new Calls(1, links)
     const replicas = { replica: () => replica, confirm: async () => true }
-    const parts = { nodeId: 1, replicas, state: {}, calls, finder: {}, logger: silentLogger }
-    mergingOf(parts)
+    const deps = { nodeId: 1, replicas, state: {}, calls, finder: {}, logger: silentLogger }
+    mergingOf(deps)
     expect(await calls.onAsk(2, 'thaw', { leftId: 7, rightId: 8, attempt: 1 })).toBe('running')
     expect(proposed).toEqual([])
     const { merge: _, ...idle } = replica.descriptor
@@ -107,7 +116,7 @@ describe('a right that is at a merge of its own', () => {
 describe('a left that was recovered from a replica that had never heard of an attempt', () => {
   const left: Descriptor = { ...frozen, rangeId: 60, start: 'a', end: 'm', epoch: { version: 7, confVersion: 1 } }
 
-  function at(descriptor: Descriptor, others: Partial<RangeMergingParts> = {}) {
+  function at(descriptor: Descriptor, others: Partial<RangeMergingDeps> = {}) {
     const proposed: AdminCommand[] = []
     const { merge: _, ...idle } = descriptor
     const replica = {
@@ -136,8 +145,8 @@ describe('a left that was recovered from a replica that had never heard of an at
       quarantine: { damaged: new Set() },
       confirm: async () => true,
     }
-    const parts = { nodeId: 1, replicas, state: {}, calls, finder: {}, logger: silentLogger, ...others }
-    return { calls, merging: mergingOf(parts), replica, proposed, asked }
+    const deps = { nodeId: 1, replicas, state: {}, calls, finder: {}, logger: silentLogger, ...others }
+    return { calls, merging: mergingOf(deps), replica, proposed, asked }
   }
 
   it('refuses it in its log, and no attempt that it has had', async () => {
@@ -167,14 +176,14 @@ describe('a left that was recovered from a replica that had never heard of an at
       [50, { reason: 'diverged', state: { descriptor: frozen, appliedIndex: 9, flushedIndex: 9 } }],
     ])
     const replicas = { replica: () => undefined, silenced }
-    const { calls } = at(frozen, { replicas } as unknown as Partial<RangeMergingParts>)
+    const { calls } = at(frozen, { replicas } as unknown as Partial<RangeMergingDeps>)
     expect(await calls.onAsk(2, 'frozen', ATTEMPT)).toBe(null)
     const whole = {
       replica: () => ({ state: { descriptor: frozen, appliedIndex: 9, flushedIndex: 9 } }),
       silenced: new Map(),
       quarantine: { damaged: new Set() },
     }
-    const sound = at(frozen, { replicas: whole } as unknown as Partial<RangeMergingParts>)
+    const sound = at(frozen, { replicas: whole } as unknown as Partial<RangeMergingDeps>)
     expect(await sound.calls.onAsk(2, 'frozen', ATTEMPT)).toBeInstanceOf(Uint8Array)
   })
 })

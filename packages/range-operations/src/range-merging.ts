@@ -25,7 +25,7 @@ import { DURABLE_RANGE, type RangeFinder } from './range-finder.js'
  */
 export type MergeGoal = Infer<typeof MERGE.request>
 
-export interface RangeMergingParts {
+export interface RangeMergingDeps {
   readonly replicas: Replicas
   readonly state: StateStore
   readonly calls: Calls
@@ -80,15 +80,15 @@ const ROUNDS_MAX = 4
 const FROZEN_ROUNDS_MAX = 8
 
 export class RangeMerging {
-  readonly #parts: RangeMergingParts
+  readonly #deps: RangeMergingDeps
   /** Lefts whose step is under way here. */
   readonly #busy = new Set<RangeId>()
   /** For how many rounds a range that is led here has been at its attempt. */
   readonly #rounds = new Map<RangeId, { readonly attempt: number; count: number }>()
 
-  constructor(parts: RangeMergingParts) {
-    this.#parts = parts
-    const { leaders, calls } = parts
+  constructor(deps: RangeMergingDeps) {
+    this.#deps = deps
+    const { leaders, calls } = deps
     leaders.handle(MERGE, (left, goal) => this.#exclusively(left, () => this.#step(left, goal)))
     leaders.handle(STATE, (left, attempt) => this.#stateOf(left, attempt))
     leaders.handle(ABORT, (left, { attempt }) => this.#abort(left, attempt))
@@ -103,19 +103,19 @@ export class RangeMerging {
    * with `UNAVAILABLE` when it is not done after `timeoutMs`: it may be all the same, and may be asked for again.
    */
   async merge(goal: MergeGoal, timeoutMs: number): Promise<void> {
-    const answer = await this.#parts.leaders.run(MERGE, goal, timeoutMs)
+    const answer = await this.#deps.leaders.run(MERGE, goal, timeoutMs)
     if (answer === 'done') return
     throw new CordilleraError(answer === 'unreachable' ? 'UNAVAILABLE' : 'CONFLICT', { detail: DETAILS[answer](goal) })
   }
 
   /** Gives the attempt up, if it is not too late; resolves when that has been said to its left. As {@link merge} otherwise. */
   async abort(goal: MergeGoal, timeoutMs: number): Promise<void> {
-    await this.#parts.leaders.run(ABORT, goal, timeoutMs)
+    await this.#deps.leaders.run(ABORT, goal, timeoutMs)
   }
 
   /** To be called about once a second: attempts of ranges that are led here come to an end. */
   onRound(): void {
-    for (const replica of this.#parts.replicas.awake()) {
+    for (const replica of this.#deps.replicas.awake()) {
       const { rangeId, merge } = replica.descriptor
       if (merge === undefined || !replica.isUsable) {
         this.#rounds.delete(rangeId)
@@ -159,7 +159,7 @@ export class RangeMerging {
   }
 
   async #begin(replica: Replica, { leftId, rightId, key, attempt }: MergeGoal): Promise<MergeAnswer | Undecided> {
-    const { calls, finder, state } = this.#parts
+    const { calls, finder, state } = this.#deps
     const { descriptor } = replica
     if (descriptor.end !== key) return this.#confirmed(replica, 'impossible')
     const right = await finder.find(rightId)
@@ -174,7 +174,7 @@ export class RangeMerging {
   }
 
   async #absorb(replica: Replica, { leftId, rightId, attempt }: MergeGoal): Promise<void> {
-    const { leaders, logger } = this.#parts
+    const { leaders, logger } = this.#deps
     // On the same stores as the right: one that is gone will not say that it is frozen there.
     if (!this.#areReachable(replica.descriptor)) {
       await this.#propose(replica, { kind: 'abort', attempt })
@@ -196,12 +196,12 @@ export class RangeMerging {
   }
 
   #areReachable({ replicas }: Descriptor): boolean {
-    return replicas.every(({ nodeId }) => this.#parts.calls.canReach(nodeId))
+    return replicas.every(({ nodeId }) => this.#deps.calls.canReach(nodeId))
   }
 
   /** As all of its stores have it durably; undefined while not all of them say so. */
   async #frozenEverywhere(rightId: RangeId, leftId: RangeId, attempt: number): Promise<Descriptor | undefined> {
-    const { calls, finder } = this.#parts
+    const { calls, finder } = this.#deps
     const known = await finder.find(rightId)
     if (known === undefined) return undefined
     const request = { leftId, rightId, attempt }
@@ -218,7 +218,7 @@ export class RangeMerging {
   }
 
   async #frozenHere({ leftId, rightId, attempt }: Attempt): Promise<Descriptor | null> {
-    const { replicas, state } = this.#parts
+    const { replicas, state } = this.#deps
     // One that is silenced is damaged, differs from the others, or was given up: it is to be replaced, and not merged.
     const held = replicas.replica(rightId)?.state
     if (held === undefined || !isFrozenBy(held.descriptor, leftId, attempt)) return null
@@ -233,7 +233,7 @@ export class RangeMerging {
     if (isFrozenBy(replica.descriptor, leftId, attempt)) return this.#confirmed(replica, 'frozen')
     if (replica.descriptor.merge !== undefined) return 'refused'
     const { version } = replica.descriptor.epoch
-    const state = await this.#parts.leaders.run(STATE, request, STEP_MS)
+    const state = await this.#deps.leaders.run(STATE, request, STEP_MS)
     if (state !== 'absorbing') return 'refused'
     await this.#propose(replica, { kind: 'freeze', version, leftId, attempt })
     return 'running'
@@ -243,7 +243,7 @@ export class RangeMerging {
   async #thaw(replica: Replica, request: Attempt): Promise<'thawed' | 'refused' | Undecided> {
     const { leftId, attempt } = request
     const { epoch, merge } = replica.descriptor
-    if ((await this.#parts.leaders.run(STATE, request, STEP_MS)) !== 'aborted') return 'refused'
+    if ((await this.#deps.leaders.run(STATE, request, STEP_MS)) !== 'aborted') return 'refused'
     // A merge of its own does not raise its version before it ends: what may still freeze it would find it as it was.
     if (merge !== undefined && !isFrozenBy(replica.descriptor, leftId, attempt)) return 'running'
     const isThawed = await this.#propose(replica, { kind: 'thaw', version: epoch.version, leftId, attempt })
@@ -251,7 +251,7 @@ export class RangeMerging {
   }
 
   async #stateOf(replica: Replica, { leftId, attempt }: Attempt): Promise<StateAnswer | Undecided> {
-    if (!(await this.#parts.replicas.confirm(leftId))) return 'running'
+    if (!(await this.#deps.replicas.confirm(leftId))) return 'running'
     return stateOf(replica.descriptor, attempt)
   }
 
@@ -264,7 +264,7 @@ export class RangeMerging {
 
   /** At the leader of a right that has been frozen for long: see `refuseMerge`. What comes of it, the left's leader sees to. */
   #askRefusal(rightId: RangeId, { leftId, attempt }: FrozenState): Promise<StateAnswer> {
-    return this.#parts.leaders.run(REFUSE, { leftId, rightId, attempt }, STEP_MS)
+    return this.#deps.leaders.run(REFUSE, { leftId, rightId, attempt }, STEP_MS)
   }
 
   /** At the left's leader. Without effect on an attempt that it knows of. */
@@ -279,7 +279,7 @@ export class RangeMerging {
 
   /** The attempt is aborted: the right is thawed, and then the left forgets it. Nobody else can have merged with it meanwhile. */
   async #finishAbort(replica: Replica): Promise<void> {
-    const { leaders, finder } = this.#parts
+    const { leaders, finder } = this.#deps
     const { merge, rangeId: leftId } = replica.descriptor
     if (merge?.kind !== 'aborted') return
     const { rightId, attempt } = merge
@@ -292,7 +292,7 @@ export class RangeMerging {
   }
 
   async #confirmed<Answer extends string>(replica: Replica, answer: Answer): Promise<Answer | Undecided> {
-    return (await this.#parts.replicas.confirm(replica.descriptor.rangeId)) ? answer : 'running'
+    return (await this.#deps.replicas.confirm(replica.descriptor.rangeId)) ? answer : 'running'
   }
 
   #propose(replica: Replica, command: AdminCommand): Promise<boolean> {

@@ -21,7 +21,7 @@ import { ReplicaResizing } from './replica-resizing.js'
 import { ReplicaUpkeep } from './replica-upkeep.js'
 import { OwnSpans, StoredSpans } from './stored-spans.js'
 
-export interface RangeOperationsParts {
+export interface RangeOperationsDeps {
   readonly nodeId: NodeId
   /** The lowest ids that the founding of the cluster left unused. */
   readonly firstRangeId: RangeId
@@ -59,36 +59,36 @@ export class RangeOperations {
   readonly spans: StoredSpans
   readonly #background: readonly { onRound(): void }[]
 
-  constructor(parts: RangeOperationsParts) {
-    const { router, clock } = parts
-    const allocator = (name: string, first: number) => new IdAllocator({ router: () => router, clock, name, first })
-    this.rangeIds = allocator('range', parts.firstRangeId)
+  constructor(deps: RangeOperationsDeps) {
+    const { router, clock } = deps
+    const allocator = (name: string, first: number) => new IdAllocator({ router, clock, name, first })
+    this.rangeIds = allocator('range', deps.firstRangeId)
     this.mergeAttempts = allocator('merge', 1)
-    const replicaIds = allocator('replica', parts.firstReplicaId)
+    const replicaIds = allocator('replica', deps.firstReplicaId)
 
-    this.finder = new RangeFinder(parts)
-    this.leaders = new LeaderCalls({ ...parts, finder: this.finder })
-    const shared = { ...parts, finder: this.finder, leaders: this.leaders, replicaIds }
+    this.finder = new RangeFinder(deps)
+    this.leaders = new LeaderCalls({ ...deps, finder: this.finder })
+    const shared = { ...deps, finder: this.finder, leaders: this.leaders, replicaIds }
     this.splitting = new RangeSplitting(shared)
     this.merging = new RangeMerging(shared)
     this.replacement = new ReplicaReplacement(shared)
     this.resizing = new ReplicaResizing(shared)
     this.scrub = new RangeScrub(shared)
-    this.spans = new StoredSpans(parts)
-    new OwnSpans(parts)
+    this.spans = new StoredSpans(deps)
+    new OwnSpans(deps)
 
-    const table = new RecoveriesTable(new SystemTable({ router: () => router, clock }))
+    const table = new RecoveriesTable(new SystemTable({ router, clock }))
     this.recoveryWatch = new RecoveryWatch(shared)
     this.recovering = new RangeRecovering({ ...shared, table, watch: this.recoveryWatch })
-    this.systemRecovering = new SystemRecovering({ ...parts, recovering: this.recovering, watch: this.recoveryWatch })
+    this.systemRecovering = new SystemRecovering({ ...deps, recovering: this.recovering, watch: this.recoveryWatch })
 
     this.#background = [
       this.recoveryWatch,
       new ReplicaUpkeep({ ...shared, replacement: this.replacement }),
       this.merging,
       this.scrub,
-      new AbandonedTransactions(parts),
-      new ExpiredEntries(parts),
+      new AbandonedTransactions(deps),
+      new ExpiredEntries(deps),
     ]
   }
 

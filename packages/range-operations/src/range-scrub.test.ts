@@ -1,6 +1,6 @@
-import { ManualClock, type RangeId } from '@cordillera/base'
+import { ManualClock, type RangeId, sleep } from '@cordillera/base'
 import { describe, expect, it } from 'vitest'
-import { oddOnes, RangeScrub, type RangeScrubParts, type VoterHash } from './range-scrub.js'
+import { outliers, RangeScrub, type RangeScrubDeps, type VoterHash } from './range-scrub.js'
 
 /** Voters 1, 2, … on nodes 11, 12, …, by their hashes; null: no answer. */
 function voters(...hashes: (string | null)[]): VoterHash[] {
@@ -10,7 +10,7 @@ function voters(...hashes: (string | null)[]): VoterHash[] {
   }))
 }
 
-const oddIds = (...hashes: (string | null)[]): number[] => oddOnes(voters(...hashes)).map(({ replicaId }) => replicaId)
+const oddIds = (...hashes: (string | null)[]): number[] => outliers(voters(...hashes)).map(({ replicaId }) => replicaId)
 
 describe('the odd ones out', () => {
   it('are those that differ from a majority of all voters, whoever of them has answered', () => {
@@ -34,7 +34,7 @@ describe('the odd ones out', () => {
   it('are none while the range changes its voters', () => {
     const [first, second, third] = voters('a', 'a', 'b')
     const outgoing = { ...third!, place: { ...third!.place, type: 'outgoing' as const } }
-    expect(oddOnes([first!, second!, outgoing])).toEqual([])
+    expect(outliers([first!, second!, outgoing])).toEqual([])
   })
 })
 
@@ -51,10 +51,10 @@ it('looks at the range that has waited for longest, whatever their order', async
     random: { below: () => firstMs.shift()! },
     finder: { require: async (rangeId: RangeId) => void looked.push(rangeId) },
     logger: { debug: () => {} },
-  } as unknown as RangeScrubParts)
+  } as unknown as RangeScrubDeps)
   for (let round = 0; round < 5; round++) {
     scrub.onRound()
-    await clock.run(new Promise<void>((resolve) => void clock.after(1_000, resolve)))
+    await clock.run(sleep(clock, 1_000))
   }
   expect(looked).toEqual([2, 3, 1])
 })

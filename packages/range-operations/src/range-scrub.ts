@@ -33,7 +33,7 @@ export interface RangeHashes {
  * Each node looks at the ranges that it leads, each about once in `scrubMs`, one after the other, and at those that
  * people ask for.
  */
-export interface RangeScrubParts {
+export interface RangeScrubDeps {
   readonly replicas: Replicas
   readonly finder: RangeFinder
   readonly calls: Calls
@@ -68,26 +68,26 @@ export interface VoterHash {
 }
 
 export class RangeScrub {
-  readonly #parts: RangeScrubParts
+  readonly #deps: RangeScrubDeps
   /** When ranges that are led here are looked at next. */
   readonly #dueMs = new Map<RangeId, number>()
   readonly #sweeps = new SweepPace()
   #isBusy = false
 
-  constructor(parts: RangeScrubParts) {
-    this.#parts = parts
-    const { calls, replicas } = parts
-    const hasher = new ReplicaHasher(parts)
+  constructor(deps: RangeScrubDeps) {
+    this.#deps = deps
+    const { calls, replicas } = deps
+    const hasher = new ReplicaHasher(deps)
     calls.handle(HASH, (request) => hasher.hash(request))
     calls.handle(QUARANTINE, ({ rangeId, replicaId }) => replicas.quarantine.add(rangeId, replicaId, 'diverged'))
   }
 
   /** To be called about once a second. */
   onRound(): void {
-    if (!this.#sweeps.isDue(this.#parts.replicas.size)) return
+    if (!this.#sweeps.isDue(this.#deps.replicas.size)) return
     const rangeId = this.#nextDue()
     if (rangeId === undefined || this.#isBusy) return
-    const { clock, logger, scrubMs } = this.#parts
+    const { clock, logger, scrubMs } = this.#deps
     this.#isBusy = true
     this.#dueMs.set(rangeId, clock.now() + scrubMs)
     this.compare(rangeId)
@@ -100,13 +100,13 @@ export class RangeScrub {
   /** Rejects with `NOT_FOUND`, and with `UNAVAILABLE` when no snapshot could be opened; who does not answer has no hash. */
   async compare(rangeId: RangeId): Promise<RangeHashes> {
     const first = await this.#ask(rangeId)
-    const isOdd = oddOnes(first.voters).length > 0
-    const { descriptor, voters } = isOdd ? await this.#ask(rangeId) : first
-    const odd = oddOnes(voters).filter((place) =>
-      oddOnes(first.voters).some(({ replicaId }) => replicaId === place.replicaId),
+    const hasOutliers = outliers(first.voters).length > 0
+    const { descriptor, voters } = hasOutliers ? await this.#ask(rangeId) : first
+    const diverged = outliers(voters).filter((place) =>
+      outliers(first.voters).some(({ replicaId }) => replicaId === place.replicaId),
     )
     if (areDifferent(voters)) this.#logDivergence(descriptor, voters)
-    for (const place of odd) await this.#quarantine(descriptor, place)
+    for (const place of diverged) await this.#quarantine(descriptor, place)
     const indexes = voters.flatMap(({ hash }) => hash?.appliedIndex ?? [])
     return {
       rangeId,
@@ -119,7 +119,7 @@ export class RangeScrub {
 
   /** The one that has waited for longest: where there are more than can be looked at in time, all are late alike. */
   #nextDue(): RangeId | undefined {
-    const { replicas, clock, random, scrubMs } = this.#parts
+    const { replicas, clock, random, scrubMs } = this.#deps
     const nowMs = clock.now()
     for (const rangeId of this.#dueMs.keys()) {
       if (replicas.replica(rangeId)?.core.role !== 'leader') this.#dueMs.delete(rangeId)
@@ -140,7 +140,7 @@ export class RangeScrub {
   }
 
   async #ask(rangeId: RangeId): Promise<{ readonly descriptor: Descriptor; readonly voters: readonly VoterHash[] }> {
-    const { finder, snapshots } = this.#parts
+    const { finder, snapshots } = this.#deps
     const descriptor = await finder.require(rangeId)
     const at = await this.#openSnapshot()
     try {
@@ -153,14 +153,14 @@ export class RangeScrub {
   }
 
   #openSnapshot(): Promise<number> {
-    const { snapshots, clock } = this.#parts
+    const { snapshots, clock } = this.#deps
     return new Promise((resolve, reject) => {
       snapshots.open(0, clock.now() + SNAPSHOT_MS, (error, at) => (error === undefined ? resolve(at) : reject(error)))
     })
   }
 
   async #askOne({ rangeId, epoch }: Descriptor, place: ReplicaPlace, at: number): Promise<ReplicaHash | undefined> {
-    const { calls, logger } = this.#parts
+    const { calls, logger } = this.#deps
     const { nodeId, replicaId } = place
     try {
       return await calls.ask(nodeId, HASH, { rangeId, replicaId, version: epoch.version, at })
@@ -175,15 +175,15 @@ export class RangeScrub {
     const hashes = voters.map(
       ({ place, hash }) => `${place.replicaId}@${place.nodeId} ${hash?.hash.slice(0, 16) ?? '-'}`,
     )
-    this.#parts.logger.error('replicas-diverged', { rangeId, hashes })
+    this.#deps.logger.error('replicas-diverged', { rangeId, hashes })
   }
 
   async #quarantine({ rangeId }: Descriptor, { replicaId, nodeId }: ReplicaPlace): Promise<void> {
     try {
-      await this.#parts.calls.ask(nodeId, QUARANTINE, { rangeId, replicaId })
+      await this.#deps.calls.ask(nodeId, QUARANTINE, { rangeId, replicaId })
     } catch (error) {
       if (!(error instanceof CordilleraError)) throw error
-      this.#parts.logger.error('replica-not-quarantined', { rangeId, replicaId, nodeId, detail: error.message })
+      this.#deps.logger.error('replica-not-quarantined', { rangeId, replicaId, nodeId, detail: error.message })
     }
   }
 }
@@ -193,7 +193,7 @@ function areDifferent(voters: readonly VoterHash[]): boolean {
 }
 
 /** Voters that differ from what a majority of all voters have; none where there is no such majority, or two configurations. */
-export function oddOnes(voters: readonly VoterHash[]): ReplicaPlace[] {
+export function outliers(voters: readonly VoterHash[]): ReplicaPlace[] {
   if (voters.some(({ place }) => place.type !== 'voter')) return []
   const counts = new Map<string, number>()
   for (const { hash } of voters) if (hash !== undefined) counts.set(hash.hash, (counts.get(hash.hash) ?? 0) + 1)

@@ -14,7 +14,7 @@ import type { RangeFinder } from './range-finder.js'
  */
 export type SplitGoal = Infer<typeof SPLIT.request>
 
-export interface RangeSplittingParts {
+export interface RangeSplittingDeps {
   readonly replicas: Replicas
   readonly state: StateStore
   readonly calls: Calls
@@ -38,16 +38,16 @@ const SPLIT = defineStep({
 const MIDDLE_KEY = defineCall({ name: 'middle', request: schema.id, reply: v.nullish(v.string()), timeoutMs: 10_000 })
 
 export class RangeSplitting {
-  readonly #parts: RangeSplittingParts
+  readonly #deps: RangeSplittingDeps
   /** Being proposed. */
   readonly #splitting = new Set<RangeId>()
 
-  constructor(parts: RangeSplittingParts) {
-    this.#parts = parts
-    parts.leaders.handle(SPLIT, (leader, goal) => this.#step(leader, goal))
-    parts.calls.handle(MIDDLE_KEY, (rangeId) => {
-      const replica = parts.replicas.replica(rangeId)
-      return replica?.core.role === 'leader' ? parts.state.middleKey(replica.descriptor) : null
+  constructor(deps: RangeSplittingDeps) {
+    this.#deps = deps
+    deps.leaders.handle(SPLIT, (leader, goal) => this.#step(leader, goal))
+    deps.calls.handle(MIDDLE_KEY, (rangeId) => {
+      const replica = deps.replicas.replica(rangeId)
+      return replica?.core.role === 'leader' ? deps.state.middleKey(replica.descriptor) : null
     })
   }
 
@@ -57,13 +57,13 @@ export class RangeSplitting {
    */
   async split(goal: SplitGoal, timeoutMs: number): Promise<void> {
     const { rangeId, version, rightId } = goal
-    const answer = await this.#parts.leaders.run(SPLIT, goal, timeoutMs)
+    const answer = await this.#deps.leaders.run(SPLIT, goal, timeoutMs)
     if (answer === 'impossible') {
       throw new CordilleraError('BAD_REQUEST', {
         detail: `the key is outside range ${rangeId}, or already its first key`,
       })
     }
-    if (answer === 'done' || (await this.#parts.finder.find(rightId)) !== undefined) return
+    if (answer === 'done' || (await this.#deps.finder.find(rightId)) !== undefined) return
     throw new CordilleraError('CONFLICT', {
       detail: `range ${rangeId} has changed and no longer has version ${version}`,
     })
@@ -71,7 +71,7 @@ export class RangeSplitting {
 
   /** A key that splits the range's bytes about in half, if its leader can name one. */
   async middleKey(rangeId: RangeId): Promise<Key | undefined> {
-    const { calls, finder } = this.#parts
+    const { calls, finder } = this.#deps
     for (const node of finder.nodesOf(rangeId)) {
       const key = await calls.tryAsk(node, MIDDLE_KEY, rangeId)
       if (typeof key === 'string') return key
@@ -84,7 +84,7 @@ export class RangeSplitting {
     const refusal = refusalOf(replica, goal)
     if (refusal !== undefined) {
       // A deposed leader may know of less.
-      return refusal !== 'running' && (await this.#parts.replicas.confirm(goal.rangeId)) ? refusal : 'running'
+      return refusal !== 'running' && (await this.#deps.replicas.confirm(goal.rangeId)) ? refusal : 'running'
     }
     this.#splitting.add(goal.rangeId)
     try {
@@ -96,13 +96,13 @@ export class RangeSplitting {
 
   async #propose(replica: Replica, goal: SplitGoal): Promise<Answer | Undecided> {
     const { replicas: places, epoch } = replica.descriptor
-    const first = await this.#parts.replicaIds.allocate(places.length)
+    const first = await this.#deps.replicaIds.allocate(places.length)
     if (refusalOf(replica, goal) !== undefined) return 'running'
     const replicaIds = places.map((_, i) => first + i)
     const command: SplitCommand = { kind: 'split', epoch, key: goal.key, rangeId: goal.rightId, replicaIds }
     const reply = await new Promise<{ kind: string }>((resolve) => replica.proposeAdmin(command, resolve))
     const { rangeId, rightId } = goal
-    this.#parts.logger.info('split-proposed', { rangeId, rightId, outcome: reply.kind })
+    this.#deps.logger.info('split-proposed', { rangeId, rightId, outcome: reply.kind })
     return reply.kind === 'written' ? 'done' : 'running'
   }
 }

@@ -47,9 +47,9 @@ export class ReplicaHasher {
   /** One replica at a time. */
   #last: Promise<unknown> = Promise.resolve()
 
-  constructor(parts: { readonly replicas: Pick<Replicas, 'replica' | 'execute'>; readonly clock: Clock }) {
-    this.#replicas = parts.replicas
-    this.#clock = parts.clock
+  constructor(deps: { readonly replicas: Pick<Replicas, 'replica' | 'execute'>; readonly clock: Clock }) {
+    this.#replicas = deps.replicas
+    this.#clock = deps.clock
   }
 
   /** Rejects with `NOT_FOUND` when the replica is not here, with `UNAVAILABLE` when it cannot be read as a whole at the moment. */

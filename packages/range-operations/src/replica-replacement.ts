@@ -13,7 +13,7 @@ import { decideReplacement, type ReplacementGoal, type ReplacementStep } from '.
  * leader keeps nothing: where it stands is in the range's descriptor, so it goes on under any leader, and who asks may be
  * someone else as well. That it stops half-way when nobody asks any more is the price; the range is none the worse.
  */
-export interface ReplicaReplacementParts {
+export interface ReplicaReplacementDeps {
   readonly replicas: Replicas
   readonly leaders: LeaderCalls
   readonly logger: Logger
@@ -34,13 +34,13 @@ const REPLACE = defineStep({
 const LAG_ENTRIES_MAX = 1_024
 
 export class ReplicaReplacement {
-  readonly #parts: ReplicaReplacementParts
+  readonly #deps: ReplicaReplacementDeps
   /** Ranges for which an id is being allocated. */
   readonly #adding = new Set<RangeId>()
 
-  constructor(parts: ReplicaReplacementParts) {
-    this.#parts = parts
-    parts.leaders.handle(REPLACE, (leader, goal) => this.#step(leader, goal))
+  constructor(deps: ReplicaReplacementDeps) {
+    this.#deps = deps
+    deps.leaders.handle(REPLACE, (leader, goal) => this.#step(leader, goal))
   }
 
   /**
@@ -48,7 +48,7 @@ export class ReplicaReplacement {
    * the node, and with `UNAVAILABLE` when it is not done after `timeoutMs`: it may go on all the same.
    */
   async replace(rangeId: RangeId, replicaId: ReplicaId, nodeId: NodeId, timeoutMs: number): Promise<void> {
-    const answer = await this.#parts.leaders.run(REPLACE, { rangeId, replicaId, nodeId }, timeoutMs)
+    const answer = await this.#deps.leaders.run(REPLACE, { rangeId, replicaId, nodeId }, timeoutMs)
     if (answer === 'done') return
     throw new CordilleraError('CONFLICT', { detail: `node ${nodeId} already has a voter of range ${rangeId}` })
   }
@@ -59,7 +59,7 @@ export class ReplicaReplacement {
     const step = decide(replica, goal)
     if (step.kind === 'done' || step.kind === 'impossible') {
       // A deposed leader may know of less: who still leads has applied what was committed when it was asked.
-      if (!(await this.#parts.replicas.confirm(rangeId)) || decide(replica, goal).kind !== step.kind) return 'running'
+      if (!(await this.#deps.replicas.confirm(rangeId)) || decide(replica, goal).kind !== step.kind) return 'running'
       return step.kind
     }
     if (step.kind === 'add') await this.#add(replica, goal)
@@ -70,9 +70,7 @@ export class ReplicaReplacement {
 
   /** A leader hands over before it is replaced, because removing a leader can cost an election timeout. */
   #tryHandOver(replica: Replica, goal: ReplacementGoal): boolean {
-    return (
-      goal.replicaId === replica.replicaId && this.#parts.replicas.leaderships.move(replica, 'leaving') === 'moving'
-    )
+    return goal.replicaId === replica.replicaId && this.#deps.replicas.leaderships.move(replica, 'leaving') === 'moving'
   }
 
   async #add(replica: Replica, goal: ReplacementGoal): Promise<void> {
@@ -80,7 +78,7 @@ export class ReplicaReplacement {
     if (this.#adding.has(rangeId)) return
     this.#adding.add(rangeId)
     try {
-      const replicaId = await this.#parts.replicaIds.allocate(1)
+      const replicaId = await this.#deps.replicaIds.allocate(1)
       // Meanwhile another leader may have been asked, and have added one: that is applied here, or this is refused.
       if (decide(replica, goal).kind !== 'add') return
       this.#propose(replica, 'replica-added', [{ kind: 'add-learner', replicaId, nodeId: goal.nodeId }])
@@ -93,7 +91,7 @@ export class ReplicaReplacement {
     const { rangeId } = replica.descriptor
     const result = replica.proposeChanges(changes)
     const outcome = result.kind === 'refused' ? result.reason : `at ${result.index}`
-    this.#parts.logger.info(event, {
+    this.#deps.logger.info(event, {
       rangeId,
       changes: changes.map(({ kind, replicaId }) => `${kind} ${replicaId}`),
       outcome,

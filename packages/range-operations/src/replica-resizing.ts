@@ -11,7 +11,7 @@ import { decideAddition, decideRemoval, type ResizingStep } from './resizing.js'
  * Gives a range a replica more, or takes one away, and hands its leadership over: like `ReplicaReplacement`, each question to the
  * range's leader moves it one step further, and where it stands is in the range.
  */
-export interface ReplicaResizingParts {
+export interface ReplicaResizingDeps {
   readonly nodeId: NodeId
   readonly replicas: Replicas
   readonly calls: Calls
@@ -31,13 +31,13 @@ const REMOVE = defineStep({ name: 'remove-replica', request: removal, outcomes, 
 const TRANSFER = defineStep({ name: 'transfer', request: rangeAndNode, outcomes, rangeOf })
 
 export class ReplicaResizing {
-  readonly #parts: ReplicaResizingParts
+  readonly #deps: ReplicaResizingDeps
   /** For which an id is being allocated. */
   readonly #adding = new Set<RangeId>()
 
-  constructor(parts: ReplicaResizingParts) {
-    this.#parts = parts
-    const { leaders, calls } = parts
+  constructor(deps: ReplicaResizingDeps) {
+    this.#deps = deps
+    const { leaders, calls } = deps
     leaders.handle(ADD, async (leader, { nodeId }) => {
       const decide = () => decideAddition(leader.descriptor, nodeId, (peer) => isCaughtUp(leader, peer))
       if (decide().kind !== 'add') return this.#step(leader, decide)
@@ -55,7 +55,7 @@ export class ReplicaResizing {
 
   /** Resolves when the range has a voter on the node. Rejects with `UNAVAILABLE` when it has not after `timeoutMs`. */
   async add(rangeId: RangeId, nodeId: NodeId, timeoutMs: number): Promise<void> {
-    await this.#parts.leaders.run(ADD, { rangeId, nodeId }, timeoutMs)
+    await this.#deps.leaders.run(ADD, { rangeId, nodeId }, timeoutMs)
   }
 
   /**
@@ -63,7 +63,7 @@ export class ReplicaResizing {
    * of it, or could decide on nothing because they cannot be reached; as {@link add}.
    */
   async remove(rangeId: RangeId, replicaId: ReplicaId, votersLeft: number, timeoutMs: number): Promise<void> {
-    const answer = await this.#parts.leaders.run(REMOVE, { rangeId, replicaId, votersLeft }, timeoutMs)
+    const answer = await this.#deps.leaders.run(REMOVE, { rangeId, replicaId, votersLeft }, timeoutMs)
     if (answer === 'unsafe') {
       const detail = `without replica ${replicaId}, range ${rangeId} would have no reachable majority; bring its nodes back, or add a replica first`
       throw new CordilleraError('CONFLICT', { detail })
@@ -76,14 +76,14 @@ export class ReplicaResizing {
 
   /** Resolves when the range is led on the node. Rejects with `CONFLICT` when it has no voter there; as {@link add}. */
   async transfer(rangeId: RangeId, nodeId: NodeId, timeoutMs: number): Promise<void> {
-    const answer = await this.#parts.leaders.run(TRANSFER, { rangeId, nodeId }, timeoutMs)
+    const answer = await this.#deps.leaders.run(TRANSFER, { rangeId, nodeId }, timeoutMs)
     if (answer === 'impossible') {
       throw new CordilleraError('CONFLICT', { detail: `range ${rangeId} has no voter on node ${nodeId}` })
     }
   }
 
   async #step(replica: Replica, decide: () => ResizingStep): Promise<Answer | Undecided> {
-    const { replicas } = this.#parts
+    const { replicas } = this.#deps
     const { rangeId } = replica.descriptor
     const step = decide()
     if (step.kind === 'done' || step.kind === 'impossible' || step.kind === 'unsafe') {
@@ -100,7 +100,7 @@ export class ReplicaResizing {
     if (this.#adding.has(rangeId)) return
     this.#adding.add(rangeId)
     try {
-      const replicaId = await this.#parts.replicaIds.allocate(1)
+      const replicaId = await this.#deps.replicaIds.allocate(1)
       if (decide().kind === 'add') this.#propose(replica, [{ kind: 'add-learner', replicaId, nodeId }])
     } finally {
       this.#adding.delete(rangeId)
@@ -111,19 +111,16 @@ export class ReplicaResizing {
     const result = replica.proposeChanges(changes)
     const outcome = result.kind === 'refused' ? result.reason : `at ${result.index}`
     const { rangeId } = replica.descriptor
-    this.#parts.logger.info('replicas-resized', { rangeId, changes: changes.map(({ kind }) => kind), outcome })
+    this.#deps.logger.info('replicas-resized', { rangeId, changes: changes.map(({ kind }) => kind), outcome })
   }
 
   async #handOver(replica: Replica, nodeId: NodeId): Promise<Answer | Undecided> {
-    const { replicas, nodeId: self } = this.#parts
+    const { replicas, nodeId: self } = this.#deps
     const { rangeId, replicas: places } = replica.descriptor
-    const answer = nodeId === self ? 'done' : places.some((one) => isVoterOn(one, nodeId)) ? undefined : 'impossible'
+    const hasVoter = places.some((place) => place.nodeId === nodeId && place.type === 'voter')
+    const answer = nodeId === self ? 'done' : hasVoter ? undefined : 'impossible'
     if (answer === undefined) replicas.leaderships.move(replica, 'operator', nodeId)
     else if (await replicas.confirm(rangeId)) return answer
     return 'running'
   }
-}
-
-function isVoterOn(place: { readonly nodeId: NodeId; readonly type: string }, nodeId: NodeId): boolean {
-  return place.nodeId === nodeId && place.type === 'voter'
 }

@@ -21,7 +21,7 @@ import type { ReplicaReplacement } from './replica-replacement.js'
  * have told; so one that was away for longer than all whom it knew were in the range finds those who are. Where nobody has the
  * range, it may have become part of another one.
  */
-export interface ReplicaUpkeepParts {
+export interface ReplicaUpkeepDeps {
   readonly nodeId: NodeId
   readonly replicas: Replicas
   readonly state: StateStore
@@ -38,9 +38,9 @@ const ASKED_MAX = 32
 const REPLACE_MS = 30_000
 
 export class ReplicaUpkeep {
-  readonly #parts: ReplicaUpkeepParts
+  readonly #deps: ReplicaUpkeepDeps
   /** What was told of ranges last, newer than what is known here. */
-  readonly #told = new Map<RangeId, KnownDescriptor>()
+  readonly #reported = new Map<RangeId, KnownDescriptor>()
   readonly #leaderless = new Map<RangeId, number>()
   readonly #replacing = new Set<ReplicaId>()
   /** Those whose turn it was already, when there are more than are asked about in a round. */
@@ -48,20 +48,20 @@ export class ReplicaUpkeep {
   readonly #sweeps = new SweepPace()
   #isAsking = false
 
-  constructor(parts: ReplicaUpkeepParts) {
-    this.#parts = parts
+  constructor(deps: ReplicaUpkeepDeps) {
+    this.#deps = deps
   }
 
   /** To be called about once a second: one round; nothing happens while the last one is under way. */
   onRound(): void {
-    for (const state of this.#parts.replicas.quarantine.damaged) this.#quarantine(state)
-    if (!this.#sweeps.isDue(this.#parts.replicas.size)) return
+    for (const state of this.#deps.replicas.quarantine.damaged) this.#quarantine(state)
+    if (!this.#sweeps.isDue(this.#deps.replicas.size)) return
     for (const [rangeId, replicaId] of this.#dead()) this.#replace(rangeId, replicaId)
     if (this.#isAsking) return
-    const doubted = this.#takeTurns(this.#doubted())
-    if (doubted.length === 0) return
+    const suspects = this.#takeTurns(this.#suspects())
+    if (suspects.length === 0) return
     this.#isAsking = true
-    Promise.all(doubted.map((state) => this.#check(state)))
+    Promise.all(suspects.map((state) => this.#check(state)))
       .catch((error) => this.#onError(error))
       .finally(() => {
         this.#isAsking = false
@@ -74,7 +74,7 @@ export class ReplicaUpkeep {
    * lowest id goes first, because the range may need the others.
    */
   #quarantine(state: ReplicaState): void {
-    const { replicas, finder } = this.#parts
+    const { replicas, finder } = this.#deps
     const { replicaId: own, descriptor } = state
     if (this.#replacing.has(own)) return
     this.#replacing.add(own)
@@ -96,7 +96,7 @@ export class ReplicaUpkeep {
    * room for a successor.
    */
   *#dead(): Generator<readonly [RangeId, ReplicaId]> {
-    const { replicas, state, nodeId: self } = this.#parts
+    const { replicas, state, nodeId: self } = this.#deps
     for (const [rangeId, { state: silenced, reason }] of replicas.silenced) {
       if (reason !== 'given-up') yield [rangeId, silenced.replicaId]
     }
@@ -110,24 +110,24 @@ export class ReplicaUpkeep {
   }
 
   /** Those about whom there is something to ask. */
-  #doubted(): ReplicaState[] {
-    const { replicas } = this.#parts
+  #suspects(): ReplicaState[] {
+    const { replicas } = this.#deps
     // `RecoveryWatch` keeps old replicas of the system range for longer.
     const isKept = ({ state, reason }: SilencedReplica): boolean =>
       reason === 'given-up' && state.descriptor.rangeId === SYSTEM_RANGE_ID
-    const doubted = [...replicas.silenced.values()].filter((one) => !isKept(one)).map(({ state }) => state)
+    const suspects = [...replicas.silenced.values()].filter((one) => !isKept(one)).map(({ state }) => state)
     for (const { descriptor, state, core, isMember, isRestoring } of replicas.replicas()) {
       const { rangeId } = descriptor
       const rounds = core.leader === 0 ? (this.#leaderless.get(rangeId) ?? 0) + 1 : 0
       this.#leaderless.set(rangeId, rounds)
-      if (!isRestoring && (!isMember || rounds >= LEADERLESS_ROUNDS)) doubted.push(state)
+      if (!isRestoring && (!isMember || rounds >= LEADERLESS_ROUNDS)) suspects.push(state)
     }
-    return doubted
+    return suspects
   }
 
   /** As many as are asked about in one round: the next ones, and after the last the first again. */
-  #takeTurns(doubted: readonly ReplicaState[]): readonly ReplicaState[] {
-    const waiting = doubted.filter(({ replicaId }) => !this.#asked.has(replicaId))
+  #takeTurns(suspects: readonly ReplicaState[]): readonly ReplicaState[] {
+    const waiting = suspects.filter(({ replicaId }) => !this.#asked.has(replicaId))
     if (waiting.length <= ASKED_MAX) {
       this.#asked.clear()
       return waiting
@@ -138,32 +138,32 @@ export class ReplicaUpkeep {
   }
 
   async #check(state: ReplicaState): Promise<void> {
-    const { replicas, logger } = this.#parts
+    const { replicas, logger } = this.#deps
     const { replicaId, descriptor } = state
     const { rangeId } = descriptor
-    const told = this.#told.get(rangeId)?.descriptor.replicas ?? []
-    const nodes = new Set([...descriptor.replicas, ...told].map(({ nodeId }) => nodeId))
-    const known = await this.#parts.finder.ask(rangeId, nodes)
+    const reported = this.#reported.get(rangeId)?.descriptor.replicas ?? []
+    const nodes = new Set([...descriptor.replicas, ...reported].map(({ nodeId }) => nodeId))
+    const known = await this.#deps.finder.ask(rangeId, nodes)
     const newest = newestOf(known)
     const own = { replicaId, descriptor: state.descriptor }
-    if (newest !== undefined) this.#told.set(rangeId, known.find((one) => one.descriptor === newest)!)
+    if (newest !== undefined) this.#reported.set(rangeId, known.find((one) => one.descriptor === newest)!)
     // Those that have missed a merge tell each other that they wait for it.
     const isForgotten = known.every((one) => isFrozen(one.descriptor))
     const isGone = isSurelyRemoved(replicaId, [own, ...known]) || (isForgotten && (await this.#isMergedAway(state)))
     if (!isGone) {
-      if (newest === undefined || compareEpochs(newest.epoch, descriptor.epoch) <= 0) await this.#lookElsewhere(state)
+      if (newest === undefined || compareEpochs(newest.epoch, descriptor.epoch) <= 0) await this.#searchElsewhere(state)
       return
     }
     logger.info('replica-removed', { rangeId, replicaId })
-    this.#told.delete(rangeId)
+    this.#reported.delete(rangeId)
     await replicas.destroy(state)
   }
 
   /** Nobody who was in the range knows more: they may all have left it. Whoever is in it now is asked the next time. */
-  async #lookElsewhere({ replicaId, descriptor: { rangeId, start, epoch } }: ReplicaState): Promise<void> {
-    const holder = await this.#parts.finder.findHolder(start)
+  async #searchElsewhere({ replicaId, descriptor: { rangeId, start, epoch } }: ReplicaState): Promise<void> {
+    const holder = await this.#deps.finder.findHolder(start)
     if (holder === undefined || holder.rangeId !== rangeId || compareEpochs(holder.epoch, epoch) <= 0) return
-    this.#told.set(rangeId, { replicaId, descriptor: holder })
+    this.#reported.set(rangeId, { replicaId, descriptor: holder })
   }
 
   /**
@@ -172,7 +172,7 @@ export class ReplicaUpkeep {
    * to come to be here, it is needed.
    */
   async #isMergedAway({ descriptor }: ReplicaState): Promise<boolean> {
-    const { finder, replicas, state, nodeId: self } = this.#parts
+    const { finder, replicas, state, nodeId: self } = this.#deps
     const { merge, rangeId, start, epoch } = descriptor
     const holder = await finder.findHolder(start)
     if (holder === undefined || holder.rangeId === rangeId || holder.epoch.version <= epoch.version) return false
@@ -184,7 +184,7 @@ export class ReplicaUpkeep {
   }
 
   #replace(rangeId: RangeId, replicaId: ReplicaId): void {
-    const { replacement, nodeId, logger } = this.#parts
+    const { replacement, nodeId, logger } = this.#deps
     if (this.#replacing.has(replicaId)) return
     this.#replacing.add(replicaId)
     replacement
@@ -199,8 +199,8 @@ export class ReplicaUpkeep {
 
   /** What the disk refuses stops the store by itself. */
   #onError(error: unknown): void {
-    if (error instanceof CordilleraError) this.#parts.logger.debug('upkeep-failed', { detail: String(error) })
-    else this.#parts.replicas.onFatal(error)
+    if (error instanceof CordilleraError) this.#deps.logger.debug('upkeep-failed', { detail: String(error) })
+    else this.#deps.replicas.onFatal(error)
   }
 }
 

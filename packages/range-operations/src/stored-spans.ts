@@ -1,4 +1,4 @@
-import { type Clock, CordilleraError, isClientId, type Key, type NodeId } from '@cordillera/base'
+import { type Clock, CordilleraError, isClientId, type Key, type NodeId, sleep } from '@cordillera/base'
 import { type Span, SYSTEM_SPAN, spansOverlap } from '@cordillera/ranges'
 import type { Replicas } from '@cordillera/replicas'
 import { type Calls, defineCall, schema } from '@cordillera/rpc'
@@ -14,7 +14,7 @@ export interface KeySpan {
 
 type MeasuredPart = readonly [start: Key, end: Key, bytes: number]
 
-export interface StoredSpansParts {
+export interface StoredSpansDeps {
   readonly calls: Calls
   readonly clock: Clock
   /** Those who may have something of it; who cannot be reached is left out. */
@@ -52,10 +52,10 @@ const PAUSE_MS = 50
 
 /** Measures and compacts key spans on every reachable node. Nodes and clients both use it. */
 export class StoredSpans {
-  readonly #parts: StoredSpansParts
+  readonly #deps: StoredSpansDeps
 
-  constructor(parts: StoredSpansParts) {
-    this.#parts = parts
+  constructor(deps: StoredSpansDeps) {
+    this.#deps = deps
   }
 
   /**
@@ -63,7 +63,7 @@ export class StoredSpans {
    * Rejects with `UNAVAILABLE` when the leaders of all of it did not answer by the deadline.
    */
   async approximateBytes({ start, end }: KeySpan, deadlineMs: number): Promise<number> {
-    const { clock, nodes, calls } = this.#parts
+    const { clock, nodes, calls } = this.#deps
     const measure = (node: NodeId): Promise<readonly MeasuredPart[]> =>
       calls.ask(node, MEASURE, { start, end }).catch(() => [])
     for (;;) {
@@ -73,13 +73,13 @@ export class StoredSpans {
       if (clock.now() >= deadlineMs) {
         throw new CordilleraError('UNAVAILABLE', { detail: 'not every range of the span has a leader that answers' })
       }
-      await new Promise<void>((resolve) => clock.after(PAUSE_MS, resolve))
+      await sleep(clock, PAUSE_MS)
     }
   }
 
   /** Has every store that can be reached compact what it has of the span. Rejects with `UNAVAILABLE` when none did. */
   async compact(span: KeySpan): Promise<void> {
-    const asked = Array.from(this.#parts.nodes(), (node) => this.#compactOn(node, span))
+    const asked = Array.from(this.#deps.nodes(), (node) => this.#compactOn(node, span))
     const failures = (await Promise.allSettled(asked)).flatMap((one) => (one.status === 'rejected' ? [one.reason] : []))
     if (failures.length < asked.length) return
     throw new CordilleraError('UNAVAILABLE', { detail: 'no node could compact its data', cause: failures[0] })
@@ -87,13 +87,13 @@ export class StoredSpans {
 
   async #compactOn(node: NodeId, { start, end }: KeySpan): Promise<void> {
     for (let from = start; from < end; ) {
-      const next = await this.#parts.calls.ask(node, COMPACT, { start: from, end })
+      const next = await this.#deps.calls.ask(node, COMPACT, { start: from, end })
       from = typeof next === 'string' && next > from ? next : end
     }
   }
 }
 
-export interface OwnSpansParts {
+export interface OwnSpansDeps {
   readonly calls: Calls
   readonly replicas: Pick<Replicas, 'replicas'>
   readonly state: Pick<StateStore, 'approximateBytes' | 'compact'>
@@ -101,34 +101,34 @@ export interface OwnSpansParts {
 
 /** Handles the calls of {@link StoredSpans} for this node's store. */
 export class OwnSpans {
-  readonly #parts: OwnSpansParts
+  readonly #deps: OwnSpansDeps
   /** Compactions run one at a time. */
   #compacting: Promise<unknown> = Promise.resolve()
 
-  constructor(parts: OwnSpansParts) {
-    this.#parts = parts
-    parts.calls.handle(MEASURE, (span, from) => this.#measure(authorize(span, from)))
-    parts.calls.handle(COMPACT, (span, from) => this.#compact(authorize(span, from)))
+  constructor(deps: OwnSpansDeps) {
+    this.#deps = deps
+    deps.calls.handle(MEASURE, (span, from) => this.#measure(authorize(span, from)))
+    deps.calls.handle(COMPACT, (span, from) => this.#compact(authorize(span, from)))
   }
 
   async #measure(span: KeySpan): Promise<MeasuredPart[]> {
     const measured: MeasuredPart[] = []
-    for (const replica of [...this.#parts.replicas.replicas()]) {
+    for (const replica of [...this.#deps.replicas.replicas()]) {
       if (replica.isClosed || !replica.isUsable || !spansOverlap(span, replica.descriptor)) continue
       const part = within(span, replica.descriptor)
-      measured.push([part.start, part.end, await this.#parts.state.approximateBytes(part)])
+      measured.push([part.start, part.end, await this.#deps.state.approximateBytes(part)])
     }
     return measured
   }
 
   async #compact(span: KeySpan): Promise<Key | null> {
-    const here = Array.from(this.#parts.replicas.replicas(), ({ descriptor }) => descriptor)
+    const here = Array.from(this.#deps.replicas.replicas(), ({ descriptor }) => descriptor)
       .filter((descriptor) => spansOverlap(span, descriptor))
       .map((descriptor) => within(span, descriptor))
       .sort(byStart)
     const [first, second] = here
     if (first === undefined) return null
-    const compacted = this.#compacting.then(() => this.#parts.state.compact(first))
+    const compacted = this.#compacting.then(() => this.#deps.state.compact(first))
     this.#compacting = compacted.catch(() => {})
     await compacted
     return second?.start ?? null

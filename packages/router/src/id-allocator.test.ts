@@ -32,7 +32,7 @@ class OneKey {
 }
 
 function allocator(key: OneKey): IdAllocator {
-  return new IdAllocator({ router: () => key, clock: new ManualClock(), name: 'replica', first: 52 })
+  return new IdAllocator({ router: key, clock: new ManualClock(), name: 'replica', first: 52 })
 }
 
 it('ids are given out once, by whomever they are asked for', async () => {

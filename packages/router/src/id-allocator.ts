@@ -7,7 +7,7 @@ import type { Router } from './router.js'
  * `next/<name>`, and taken by a conditional write. One whose taking has an unknown outcome is never used.
  */
 export interface IdAllocatorParts {
-  readonly router: () => Pick<Router, 'get' | 'put'>
+  readonly router: Pick<Router, 'get' | 'put'>
   readonly clock: Clock
   readonly name: string
   /** The least id that the cluster's founding has left. The same on every node. */
@@ -39,7 +39,7 @@ export class IdAllocator {
   #read(deadlineMs: number): Promise<VersionedValue | undefined> {
     const { router, name } = this.#parts
     return new Promise((resolve, reject) => {
-      router().get(systemKey('next', name), deadlineMs, (error, value) => (error ? reject(error) : resolve(value)))
+      router.get(systemKey('next', name), deadlineMs, (error, value) => (error ? reject(error) : resolve(value)))
     })
   }
 
@@ -54,7 +54,7 @@ export class IdAllocator {
         else if (error !== undefined) reject(error)
         else resolve(true)
       }
-      router().put(systemKey('next', name), value, deadlineMs, done, guard)
+      router.put(systemKey('next', name), value, deadlineMs, done, guard)
     })
   }
 }

@@ -7,7 +7,7 @@ import type { Router } from './router.js'
  * writer has seen, so that of two who write one, one learns that it was late.
  */
 export interface SystemTableParts {
-  readonly router: () => Pick<Router, 'get' | 'put' | 'delete' | 'scan'>
+  readonly router: Pick<Router, 'get' | 'put' | 'delete' | 'scan'>
   readonly clock: Clock
 }
 
@@ -37,7 +37,7 @@ export class SystemTable {
         if (error !== undefined) reject(error)
         else resolve(found && { key, version: found.version, value: parsed(found.value) })
       }
-      router().get(key, clock.now() + TIMEOUT_MS, done)
+      router.get(key, clock.now() + TIMEOUT_MS, done)
     })
   }
 
@@ -50,14 +50,14 @@ export class SystemTable {
         if (error !== undefined) reject(error)
         else resolve(version)
       }
-      router().put(key, bytes, clock.now() + TIMEOUT_MS, done, { ifVersion })
+      router.put(key, bytes, clock.now() + TIMEOUT_MS, done, { ifVersion })
     })
   }
 
   delete(key: Key): Promise<void> {
     const { router, clock } = this.#parts
     return new Promise((resolve, reject) => {
-      router().delete(key, clock.now() + TIMEOUT_MS, (error) => (error === undefined ? resolve() : reject(error)))
+      router.delete(key, clock.now() + TIMEOUT_MS, (error) => (error === undefined ? resolve() : reject(error)))
     })
   }
 
@@ -66,7 +66,7 @@ export class SystemTable {
     const { router, clock } = this.#parts
     const span = { start: prefix, end: prefixEnd(prefix)! }
     const plan = { ...span, reverse: false, limit: ROWS_MAX, bytesMax: BYTES_MAX, values: true, at: 0 }
-    const { entries } = await router().scan(plan, clock.now() + TIMEOUT_MS)
+    const { entries } = await router.scan(plan, clock.now() + TIMEOUT_MS)
     return entries.map(({ key, version, value }) => ({ key, version, value: parsed(value) }))
   }
 }

@@ -11,8 +11,14 @@ const CLIENT = CLIENT_IDS_FROM + 1
 const NEWEST: Version = 500
 const read = { kind: 'read', rangeId: 2, epochVersion: 1, at: 0, byFollower: false, keys: ['a\x00k'] } as const
 const timestamps: TimestampsRequest = {
-  ...{ kind: 'timestamps', rangeId: 1, nodeId: 1 },
-  ...{ replicaId: 7, term: 9, count: 3, oldestSnapshot: 4, hasSnapshots: false },
+  kind: 'timestamps',
+  rangeId: 1,
+  nodeId: 1,
+  replicaId: 7,
+  term: 9,
+  count: 3,
+  oldestSnapshot: 4,
+  hasSnapshots: false,
 }
 const written: RangeReply = { kind: 'written', outcomes: [1] }
 

@@ -11,7 +11,7 @@ import type { Replicas } from '@cordillera/replicas'
 import { defaultRouterLimits, type Router } from '@cordillera/router'
 import type { Calls, ClientHandlers, RangeReply, RangeRequest, TimestampsRequest, WriteRequest } from '@cordillera/rpc'
 import type { Snapshots } from '@cordillera/timestamps'
-import type { NodeAt } from '../joining/join-messages.js'
+import type { NodeAddress } from '../joining/join-messages.js'
 import { ADDRESSES, type LedRange, NEW_TIMESTAMP, RANGES, RANGES_MAX } from './client-messages.js'
 
 /**
@@ -26,13 +26,13 @@ import { ADDRESSES, type LedRange, NEW_TIMESTAMP, RANGES, RANGES_MAX } from './c
  *
  * What breaks this is `CORRUPT`, and ends the connection.
  */
-export interface ClientRequestsParts {
+export interface ClientRequestsDeps {
   readonly replicas: Pick<Replicas, 'execute'>
   readonly router: Pick<Router, 'descriptors' | 'leaderOf'>
   readonly snapshots: Pick<Snapshots, 'open' | 'close'>
   readonly calls: Calls
   readonly clock: Clock
-  places(): readonly NodeAt[]
+  places(): readonly NodeAddress[]
 }
 
 type Reply = (reply: RangeReply) => void
@@ -49,11 +49,11 @@ const NOT_READY: RangeReply = { ...EXPIRED, reason: 'not-ready' }
 
 export class ClientRequests implements ClientHandlers {
   readonly onAsk: Calls['onAsk']
-  readonly #parts: ClientRequestsParts
+  readonly #deps: ClientRequestsDeps
 
-  constructor(parts: ClientRequestsParts) {
-    this.#parts = parts
-    const { calls, places } = parts
+  constructor(deps: ClientRequestsDeps) {
+    this.#deps = deps
+    const { calls, places } = deps
     this.onAsk = calls.onAsk
     calls.handle(NEW_TIMESTAMP, () => this.#newTimestamp())
     calls.handle(ADDRESSES, places)
@@ -61,7 +61,7 @@ export class ClientRequests implements ClientHandlers {
   }
 
   onRangeRequest(client: NodeId, request: RangeRequest, reply: Reply): void {
-    const { replicas } = this.#parts
+    const { replicas } = this.#deps
     if (request.kind === 'timestamps') {
       replicas.execute(inNameOf(client, request), reply)
       return
@@ -79,7 +79,7 @@ export class ClientRequests implements ClientHandlers {
 
   /** The snapshot is open here for as long as it is read: what this node does not know yet, the oracle does. */
   #atSnapshot(at: Version, reply: Reply, read: (done: Reply) => void): void {
-    const { snapshots, clock } = this.#parts
+    const { snapshots, clock } = this.#deps
     snapshots.open(at, clock.now() + TIMESTAMP_MS, (error) => {
       if (error !== undefined) {
         reply(error.code === 'BAD_REQUEST' ? EXPIRED : NOT_READY)
@@ -93,7 +93,7 @@ export class ClientRequests implements ClientHandlers {
   }
 
   #newTimestamp(): Promise<Version> {
-    const { snapshots, clock } = this.#parts
+    const { snapshots, clock } = this.#deps
     return new Promise((resolve, reject) => {
       snapshots.open(0, clock.now() + TIMESTAMP_MS, (error, at) => {
         if (error !== undefined) {
@@ -107,7 +107,7 @@ export class ClientRequests implements ClientHandlers {
   }
 
   #rangesFrom(key: string): LedRange[] {
-    const { router } = this.#parts
+    const { router } = this.#deps
     const found: LedRange[] = []
     for (const descriptor of router.descriptors()) {
       if (descriptor.end !== null && descriptor.end <= key) continue

@@ -1,6 +1,6 @@
-import { type Clock, CordilleraError, type Logger, type NodeId, type Timer } from '@cordillera/base'
+import { type Clock, CordilleraError, type Logger, type NodeId, sleep, type Timer } from '@cordillera/base'
 import type { Calls, PeerLinks, Transport } from '@cordillera/rpc'
-import type { NodeAt } from '../joining/join-messages.js'
+import type { NodeAddress } from '../joining/join-messages.js'
 import { ADDRESSES, decodeWelcome, GREETING, type Welcome } from './client-messages.js'
 
 /**
@@ -8,7 +8,7 @@ import { ADDRESSES, decodeWelcome, GREETING, type Welcome } from './client-messa
  * the nodes that it is connected to, again and again. A cluster that comes back elsewhere is found through any node whose address
  * is still what somebody said last.
  */
-export interface ClusterAddressesParts {
+export interface ClusterAddressesDeps {
   /** `host:port`, as they were given; one at least. */
   readonly addresses: readonly string[]
   readonly transport: Pick<Transport, 'ask'>
@@ -25,16 +25,16 @@ const REFRESH_MS = 10_000
 const MISSING_MS = 1_000
 
 export class ClusterAddresses {
-  readonly #parts: ClusterAddressesParts
+  readonly #deps: ClusterAddressesDeps
   #clusterId = ''
-  #members: readonly NodeAt[] = []
+  #members: readonly NodeAddress[] = []
   #askedAtMs = Number.NEGATIVE_INFINITY
   #turn = 0
   #timer: Timer | undefined
   #isClosed = false
 
-  constructor(parts: ClusterAddressesParts) {
-    this.#parts = parts
+  constructor(deps: ClusterAddressesDeps) {
+    this.#deps = deps
   }
 
   /**
@@ -42,7 +42,7 @@ export class ClusterAddresses {
    * (another secret, another version), and with UNAVAILABLE when none has answered by the deadline.
    */
   async find(deadlineMs: number): Promise<string> {
-    const { clock, addresses } = this.#parts
+    const { clock, addresses } = this.#deps
     for (;;) {
       const error = await this.#greet()
       if (error === undefined) break
@@ -51,7 +51,7 @@ export class ClusterAddresses {
         const detail = `no node of a cluster answers at ${addresses.join(', ')}: ${messageOf(error)}`
         throw new CordilleraError('UNAVAILABLE', { detail, cause: error })
       }
-      await new Promise<void>((resolve) => clock.after(RETRY_MS, resolve))
+      await sleep(clock, RETRY_MS)
     }
     this.#watch()
     return this.#clusterId
@@ -60,12 +60,12 @@ export class ClusterAddresses {
   /** Has the nodes found dialled. To be called once the links know who this client is. */
   dial(): void {
     if (this.#isClosed) return
-    this.#parts.links.setPeers(new Map(this.#members.map(({ nodeId, peerAddress }) => [nodeId, peerAddress])))
+    this.#deps.links.setPeers(new Map(this.#members.map(({ nodeId, peerAddress }) => [nodeId, peerAddress])))
   }
 
   /** The nodes that are connected. */
   up(): NodeId[] {
-    return this.#members.map(({ nodeId }) => nodeId).filter((nodeId) => this.#parts.links.isUp(nodeId))
+    return this.#members.map(({ nodeId }) => nodeId).filter((nodeId) => this.#deps.links.isUp(nodeId))
   }
 
   /** One of them, each in its turn; undefined: there is none. */
@@ -81,7 +81,7 @@ export class ClusterAddresses {
 
   /** Asks at every address that is known; the first answer counts. Resolves to why there was none. */
   async #greet(): Promise<unknown> {
-    const { addresses, transport } = this.#parts
+    const { addresses, transport } = this.#deps
     const known = new Set([...addresses, ...this.#members.map(({ peerAddress }) => peerAddress)])
     const asked = Array.from(known, async (address) => {
       const welcome = decodeWelcome(await transport.ask(address, GREETING, GREETING_MS))
@@ -91,7 +91,7 @@ export class ClusterAddresses {
       return welcome
     })
     try {
-      this.#hear(await Promise.any(asked))
+      this.#learn(await Promise.any(asked))
       return undefined
     } catch (error) {
       const errors: unknown[] = error instanceof AggregateError ? error.errors : [error]
@@ -99,13 +99,13 @@ export class ClusterAddresses {
     }
   }
 
-  #hear({ clusterId, members }: Welcome): void {
+  #learn({ clusterId, members }: Welcome): void {
     this.#clusterId = clusterId
     this.#members = members
   }
 
   #watch(): void {
-    const { clock, links, logger } = this.#parts
+    const { clock, links, logger } = this.#deps
     this.#timer = clock.after(MISSING_MS, () => {
       const isMissing = this.#members.some(({ nodeId }) => !links.isUp(nodeId))
       if (!isMissing && clock.now() - this.#askedAtMs < REFRESH_MS) {
@@ -127,8 +127,8 @@ export class ClusterAddresses {
       const error = await this.#greet()
       if (error !== undefined) throw error
     } else {
-      const members = await this.#parts.calls.ask(node, ADDRESSES, null)
-      this.#hear({ clusterId: this.#clusterId, members })
+      const members = await this.#deps.calls.ask(node, ADDRESSES, null)
+      this.#learn({ clusterId: this.#clusterId, members })
     }
     this.dial()
   }

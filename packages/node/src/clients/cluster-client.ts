@@ -44,7 +44,7 @@ const INCARNATION = 1
 const RETRY_MS = 50
 /** How often ranges are asked for. */
 const RANGES_PAUSE_MS = 50
-const FAREWELL_MS = 500
+const RELEASE_MS = 500
 
 export class ClusterClient {
   readonly snapshots: Snapshots
@@ -114,7 +114,7 @@ export class ClusterClient {
   async close(): Promise<void> {
     if (!this.#isLeaving) {
       this.#isLeaving = true
-      if (this.#router !== undefined) await this.#sayFarewell(this.#router)
+      if (this.#router !== undefined) await this.#releaseSession(this.#router)
       this.#addresses.close()
       this.#timestamps.close()
       this.#router?.close()
@@ -154,10 +154,10 @@ export class ClusterClient {
   }
 
   /** Tells ranges and the oracle that they may drop the client's session and snapshots. */
-  #sayFarewell(router: Router): Promise<void> {
+  #releaseSession(router: Router): Promise<void> {
     const { clock } = this.#ports
     return new Promise((resolve) => {
-      const timer = clock.after(FAREWELL_MS, resolve)
+      const timer = clock.after(RELEASE_MS, resolve)
       void Promise.all([this.#timestamps.leave(), router.endSession()]).then(() => {
         timer.cancel()
         resolve()

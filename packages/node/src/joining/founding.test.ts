@@ -7,7 +7,11 @@ import type { Identity } from './identity.js'
 import { encodeJoinMessage } from './join-messages.js'
 
 const init = (nodes: number, listenMs = 0, evidence: FoundingEvidence = 'none'): FoundingConfig => ({
-  ...{ kind: 'init', nodes, ranges: 4, evidence, listenMs },
+  kind: 'init',
+  nodes,
+  ranges: 4,
+  evidence,
+  listenMs,
   addresses: [],
 })
 const join = (...addresses: string[]): FoundingConfig => ({ kind: 'join', addresses })

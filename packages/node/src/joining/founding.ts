@@ -10,7 +10,7 @@ import {
   encodeJoinMessage,
   type JoinAnswer,
   type JoinQuestion,
-  type NodeAt,
+  type NodeAddress,
 } from './join-messages.js'
 
 /**
@@ -137,9 +137,9 @@ export class Founding {
     const { founding } = this.#config
     const { clock } = this.#ports
     const listenUntilMs = clock.now() + (founding.kind === 'init' ? founding.listenMs : 0)
-    this.#hearOf(addressesOf(this.#config))
+    this.#addAddresses(addressesOf(this.#config))
     if (this.#identity?.phase === 'founding' && this.#identity.evidence !== 'none') {
-      this.#hearOf(this.#identity.places.map(({ node }) => node.peerAddress))
+      this.#addAddresses(this.#identity.places.map(({ node }) => node.peerAddress))
     }
     for (;;) {
       await Promise.all([...this.#others.keys()].map((address) => this.#askOther(address)))
@@ -150,7 +150,7 @@ export class Founding {
       })
       const identity = this.#identity!
       if (identity.phase !== 'founding') return
-      if (leftMs <= 0) this.#sayWaiting(this.#whyUnfounded(identity) ?? '')
+      if (leftMs <= 0) this.#reportWaiting(this.#whyUnfounded(identity) ?? '')
       await Promise.race([this.#founded, sleep(clock, leftMs > 0 ? Math.min(leftMs, ASK_MS) : ASK_MS)])
     }
   }
@@ -161,7 +161,7 @@ export class Founding {
     else if (answer.kind === 'empty') {
       this.#others.set(address, EMPTY)
       // One of these addresses may belong to a member of a former cluster.
-      this.#hearOf(answer.addresses)
+      this.#addAddresses(answer.addresses)
     } else {
       this.#others.set(address, 'it may belong to a cluster')
       await this.#inTurn(() => this.#onAnswer(answer))
@@ -181,7 +181,7 @@ export class Founding {
     return undefined
   }
 
-  #sayWaiting(reason: string): void {
+  #reportWaiting(reason: string): void {
     if (reason === this.#waitsFor) return
     this.#waitsFor = reason
     this.#ports.logger.info('waiting-for-cluster', { reason })
@@ -234,7 +234,7 @@ export class Founding {
     return { kind: 'begin', member: this.#placeOf(member) }
   }
 
-  #placeOf({ nodeId, incarnation }: { readonly nodeId: NodeId; readonly incarnation: Incarnation }): NodeAt {
+  #placeOf({ nodeId, incarnation }: { readonly nodeId: NodeId; readonly incarnation: Incarnation }): NodeAddress {
     return { nodeId, incarnation, peerAddress: this.#config.peerAddress }
   }
 
@@ -264,7 +264,7 @@ export class Founding {
     // Of two founders, the one that was told to found a cluster takes the one that was chosen by a list.
     if (question.founds === 'init') return evidence === 'list' ? this.#empty() : { kind: 'wait' }
     if (question.founds === 'list' && evidence === 'list') return { kind: 'wait' }
-    if (evidence !== 'none') this.#hearOf([question.peerAddress])
+    if (evidence !== 'none') this.#addAddresses([question.peerAddress])
     // A joiner that lost its directory comes with another token from the address of its place: nobody was told of either.
     const former =
       places.find(({ token }) => token === question.token) ??
@@ -285,7 +285,7 @@ export class Founding {
     return { kind: 'empty', addresses: addressesOf(this.#config) }
   }
 
-  #hearOf(addresses: readonly string[]): void {
+  #addAddresses(addresses: readonly string[]): void {
     for (const address of addresses) {
       if (address !== this.#config.peerAddress && !this.#others.has(address)) this.#others.set(address, 'no answer yet')
     }
@@ -339,7 +339,7 @@ export class Founding {
       if (answer.kind !== 'wait') unanswered.push(`${address} belongs to no cluster yet`)
       else unanswered.push(`${address} does not admit this node yet`)
     }
-    this.#sayWaiting(unanswered.join('; '))
+    this.#reportWaiting(unanswered.join('; '))
     await sleep(this.#ports.clock, ASK_MS)
   }
 

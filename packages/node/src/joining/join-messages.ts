@@ -11,7 +11,7 @@ const QUESTION_BYTES_MAX = 16 << 10
 const MEMBERS_MAX = 10_000
 
 /** The address of one incarnation of a node. */
-export type NodeAt = Infer<typeof member>
+export type NodeAddress = Infer<typeof member>
 const member = v.object({ nodeId: schema.nodeId, incarnation: schema.id, peerAddress: shortText })
 export const membersSchema = v.pipe(v.array(member), v.maxLength(MEMBERS_MAX))
 

@@ -1,4 +1,4 @@
-import { CordilleraError, ManualClock, silentLogger } from '@cordillera/base'
+import { CordilleraError, ManualClock, silentLogger, sleep } from '@cordillera/base'
 import { systemKey } from '@cordillera/ranges'
 import { defaultReplicasLimits } from '@cordillera/replicas'
 import type { PeerLinks } from '@cordillera/rpc'
@@ -7,16 +7,16 @@ import * as v from 'valibot'
 import { expect, it } from 'vitest'
 import { foundingDocument } from './founding-document.js'
 import { membersSchema } from './join-messages.js'
-import { Whereabouts } from './node-membership.js'
+import { NodeMembership } from './node-membership.js'
 
 const clusterId = 'c'.repeat(32)
 const nodes = [1, 2, 3].map((nodeId) => ({ nodeId, peerAddress: `old-${nodeId}:1`, httpAddress: '', locality: '' }))
 const document = foundingDocument(clusterId, nodes, 4)
 
 /** Nodes that have moved and cannot read the registry: a link is up where one dials where the other listens. */
-class Town {
+class Network {
   readonly clock = new ManualClock()
-  readonly nodes = new Map<number, Whereabouts>()
+  readonly nodes = new Map<number, NodeMembership>()
   readonly addresses = new Map<number, ReadonlyMap<number, string>>()
   readonly up = new Set<string>()
   asks = 0
@@ -24,7 +24,7 @@ class Town {
   /** Undefined: it cannot be read. */
   registry: readonly object[] | undefined
 
-  add(nodeId: number): Whereabouts {
+  add(nodeId: number): NodeMembership {
     const identity = { clusterId, nodeId, incarnation: 2, document, replicasCreated: true }
     const limits = defaultReplicasLimits
     const log = { segmentBytes: 1 << 20, cacheBytesMax: 1 << 20 }
@@ -39,7 +39,7 @@ class Town {
       isUp: (other) => this.up.has(`${nodeId} ${other}`),
       setPeers: (addresses) => void this.addresses.set(nodeId, addresses),
     }
-    const node = new Whereabouts({
+    const node = new NodeMembership({
       config: { ...at, founding: { kind: 'none' }, replicas: limits, scrubMs: 1_000, log, version: '' },
       identity,
       router: {
@@ -61,7 +61,7 @@ class Town {
       transport: { ask: () => Promise.reject(unreachable) },
       clock: this.clock,
       logger: silentLogger,
-      book: { keep: () => {} },
+      peerFile: { keep: () => {} },
       remembered: [],
     })
     this.nodes.set(nodeId, node)
@@ -69,7 +69,7 @@ class Town {
   }
 
   pass(ms: number): Promise<void> {
-    return this.clock.run(new Promise<void>((resolve) => this.clock.after(ms, resolve)))
+    return this.clock.run(sleep(this.clock, ms))
   }
 
   link(one: number, other: number): void {
@@ -84,48 +84,48 @@ class Town {
 }
 
 it('two nodes that moved, and that a third one knows, find each other although nobody can read the registry', async () => {
-  const town = new Town()
-  for (const nodeId of [1, 2, 3]) town.add(nodeId).start()
-  expect(town.addresses.get(2)).toEqual(
+  const network = new Network()
+  for (const nodeId of [1, 2, 3]) network.add(nodeId).start()
+  expect(network.addresses.get(2)).toEqual(
     new Map([
       [1, 'old-1:1'],
       [3, 'old-3:1'],
     ]),
   )
-  town.link(2, 1)
-  town.link(3, 1)
-  await town.pass(1)
-  expect(town.addresses.get(3)?.get(2)).toBe('new-2:1')
-  await town.pass(5_000)
-  expect(town.addresses.get(2)?.get(3)).toBe('new-3:1')
-  town.link(2, 3)
-  await town.pass(5_000)
+  network.link(2, 1)
+  network.link(3, 1)
+  await network.pass(1)
+  expect(network.addresses.get(3)?.get(2)).toBe('new-2:1')
+  await network.pass(5_000)
+  expect(network.addresses.get(2)?.get(3)).toBe('new-3:1')
+  network.link(2, 3)
+  await network.pass(5_000)
   // Nobody is at rest who cannot be found by others yet.
-  const before = town.asks
-  await town.pass(60_000)
-  expect(town.asks).toBeGreaterThan(before)
-  town.isRegistryWritten = true
-  await town.pass(5_000)
-  const { asks } = town
-  await town.pass(60_000)
-  expect(town.asks).toBe(asks)
-  for (const node of town.nodes.values()) node.close()
+  const before = network.asks
+  await network.pass(60_000)
+  expect(network.asks).toBeGreaterThan(before)
+  network.isRegistryWritten = true
+  await network.pass(5_000)
+  const { asks } = network
+  await network.pass(60_000)
+  expect(network.asks).toBe(asks)
+  for (const node of network.nodes.values()) node.close()
 })
 
 it('passes on the latest start of a node that it knows of, whoever told it', async () => {
-  const town = new Town()
+  const network = new Network()
   const at = { httpAddress: '', locality: '' }
-  town.registry = [2, 5, 1].map((incarnation, i) => ({
+  network.registry = [2, 5, 1].map((incarnation, i) => ({
     nodeId: i + 1,
     incarnation,
     peerAddress: `kept-${i + 1}:1`,
     ...at,
   }))
-  const node = town.add(1)
+  const node = network.add(1)
   node.start()
-  const told = [2, 3].map((nodeId) => ({ nodeId, incarnation: 4, peerAddress: `told-${nodeId}:1` }))
-  node.onPlaces(told)
-  await town.pass(11_000)
+  const reported = [2, 3].map((nodeId) => ({ nodeId, incarnation: 4, peerAddress: `told-${nodeId}:1` }))
+  node.onPlaces(reported)
+  await network.pass(11_000)
   expect(node.onPlaces([])).toEqual([
     { nodeId: 1, incarnation: 2, peerAddress: 'new-1:1' },
     { nodeId: 2, incarnation: 5, peerAddress: 'kept-2:1' },

@@ -6,8 +6,8 @@ import type { PeerLinks, Transport } from '@cordillera/rpc'
 import { type Calls, defineCall } from '@cordillera/rpc'
 import type { NodeConfig } from '../config.js'
 import { addressesOf, type FoundedIdentity } from './founding.js'
-import { membersSchema, type NodeAt } from './join-messages.js'
-import type { PeerBook } from './peer-file.js'
+import { membersSchema, type NodeAddress } from './join-messages.js'
+import type { PeerFile } from './peer-file.js'
 import { PeerFinder } from './peer-finder.js'
 
 /**
@@ -19,16 +19,16 @@ import { PeerFinder } from './peer-finder.js'
  * peers, as soon as it meets them and again and again, where it is itself and where it knows others to be; their answer says the same.
  * Two nodes that both know a third find each other through it, whoever of them leads.
  */
-export interface WhereaboutsParts {
+export interface NodeMembershipDeps {
   readonly config: NodeConfig
   readonly identity: FoundedIdentity
   readonly router: Pick<Router, 'put' | 'scan'>
   readonly calls: Calls
   readonly links: Pick<PeerLinks, 'isUp' | 'setPeers'>
   readonly transport: Pick<Transport, 'ask'>
-  readonly book: Pick<PeerBook, 'keep'>
+  readonly peerFile: Pick<PeerFile, 'keep'>
   /** What the book said at the start. */
-  readonly remembered: readonly NodeAt[]
+  readonly remembered: readonly NodeAddress[]
   readonly clock: Clock
   readonly logger: Logger
 }
@@ -40,8 +40,8 @@ const FIND_MS = 2_000
 /** Two nodes swap the addresses that they know. */
 const EXCHANGE_ADDRESSES = defineCall({ name: 'exchange-addresses', request: membersSchema, reply: membersSchema })
 
-export class Whereabouts {
-  readonly #parts: WhereaboutsParts
+export class NodeMembership {
+  readonly #deps: NodeMembershipDeps
   readonly #registry: NodeRegistry
   readonly #finder: PeerFinder
   #timers: Timer[] = []
@@ -49,19 +49,19 @@ export class Whereabouts {
   #isRegistered = false
   #isClosed = false
 
-  constructor(parts: WhereaboutsParts) {
-    const { config, identity, transport, logger, remembered } = parts
+  constructor(deps: NodeMembershipDeps) {
+    const { config, identity, transport, logger, remembered } = deps
     const addresses = addressesOf(config)
-    this.#parts = parts
+    this.#deps = deps
     this.#finder = new PeerFinder({ transport, logger, identity, addresses, own: config })
-    this.#finder.hear(remembered, () => {})
-    this.#registry = new NodeRegistry(parts)
-    parts.calls.handle(EXCHANGE_ADDRESSES, (places) => this.onPlaces(places))
+    this.#finder.learn(remembered, () => {})
+    this.#registry = new NodeRegistry(deps)
+    deps.calls.handle(EXCHANGE_ADDRESSES, (places) => this.onPlaces(places))
   }
 
   /** Registers this node and begins to look for the others. Needs the links to be identified. */
   start(): void {
-    const { identity, config, clock } = this.#parts
+    const { identity, config, clock } = this.#deps
     const { nodeId, incarnation } = identity
     const { peerAddress, httpAddress, locality } = config
     this.#setPeers()
@@ -81,14 +81,14 @@ export class Whereabouts {
   /** The registry; where it has not been read, the founding document's nodes. By id. */
   registered(): RegisteredNode[] {
     const byId = new Map<NodeId, RegisteredNode>()
-    for (const node of this.#parts.identity.document.nodes) byId.set(node.nodeId, node)
+    for (const node of this.#deps.identity.document.nodes) byId.set(node.nodeId, node)
     for (const node of this.#registry.known()) byId.set(node.nodeId, node)
     return [...byId.values()].sort((a, b) => a.nodeId - b.nodeId)
   }
 
   /** Every node that has been heard of: also those that no registry that was read says anything of. */
   nodeIds(): NodeId[] {
-    return [this.#parts.identity.nodeId, ...this.#addresses().keys()].sort((a, b) => a - b)
+    return [this.#deps.identity.nodeId, ...this.#addresses().keys()].sort((a, b) => a - b)
   }
 
   onLinkUp(node: NodeId): void {
@@ -99,17 +99,18 @@ export class Whereabouts {
   }
 
   /** A peer says where nodes listen, and is told the same. */
-  onPlaces(places: readonly NodeAt[]): NodeAt[] {
-    this.#finder.hear(places, () => this.#setPeers())
+  onPlaces(places: readonly NodeAddress[]): NodeAddress[] {
+    this.#finder.learn(places, () => this.#setPeers())
     return this.places()
   }
 
   /** Where this node is, and everybody that it knows of: as they say themselves, unless a later start is registered. */
-  places(): NodeAt[] {
+  places(): NodeAddress[] {
     const places = new Map(this.#finder.places().map((place) => [place.nodeId, place]))
     for (const { nodeId, incarnation, peerAddress } of this.#registry.known()) {
-      const told = places.get(nodeId)
-      if (told === undefined || told.incarnation < incarnation) places.set(nodeId, { nodeId, incarnation, peerAddress })
+      const reported = places.get(nodeId)
+      if (reported === undefined || reported.incarnation < incarnation)
+        places.set(nodeId, { nodeId, incarnation, peerAddress })
     }
     return [...places.values()]
   }
@@ -129,8 +130,8 @@ export class Whereabouts {
 
   /** So that they are found when this node starts again, whoever is gone by then. */
   #keepPeers(): void {
-    const { book, identity } = this.#parts
-    if (!this.#isClosed) book.keep(this.places().filter(({ nodeId }) => nodeId !== identity.nodeId))
+    const { peerFile, identity } = this.#deps
+    if (!this.#isClosed) peerFile.keep(this.places().filter(({ nodeId }) => nodeId !== identity.nodeId))
   }
 
   /** Asks the addresses that were named, and one peer after the other. */
@@ -148,19 +149,19 @@ export class Whereabouts {
   }
 
   #missing(): NodeId[] {
-    return [...this.#addresses().keys()].filter((nodeId) => !this.#parts.links.isUp(nodeId))
+    return [...this.#addresses().keys()].filter((nodeId) => !this.#deps.links.isUp(nodeId))
   }
 
   #exchange(peer: NodeId): void {
-    const { calls, logger } = this.#parts
+    const { calls, logger } = this.#deps
     calls
       .ask(peer, EXCHANGE_ADDRESSES, this.places())
-      .then((answer) => this.#finder.hear(answer, () => this.#setPeers()))
+      .then((answer) => this.#finder.learn(answer, () => this.#setPeers()))
       .catch((error) => logger.debug('places-untold', { node: peer, error: String(error) }))
   }
 
   #setPeers(): void {
-    if (!this.#isClosed) this.#parts.links.setPeers(this.#addresses())
+    if (!this.#isClosed) this.#deps.links.setPeers(this.#addresses())
   }
 
   /** Where the other nodes listen, as far as is known. */
@@ -168,7 +169,7 @@ export class Whereabouts {
     const incarnations = new Map(this.#registry.known().map(({ nodeId, incarnation }) => [nodeId, incarnation]))
     const addresses = new Map<NodeId, string>()
     for (const { nodeId, peerAddress } of this.registered()) {
-      if (nodeId === this.#parts.identity.nodeId) continue
+      if (nodeId === this.#deps.identity.nodeId) continue
       addresses.set(nodeId, this.#finder.addressOf(nodeId, peerAddress, incarnations.get(nodeId) ?? 0))
     }
     for (const { nodeId, peerAddress } of this.#finder.found()) {

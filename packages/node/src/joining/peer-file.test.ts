@@ -1,8 +1,8 @@
-import { ManualClock, silentLogger } from '@cordillera/base'
+import { ManualClock, silentLogger, sleep } from '@cordillera/base'
 import { MemoryDisk } from '@cordillera/storage'
 import { expect, it } from 'vitest'
 import { replaceSmallFile } from '../small-file.js'
-import { PeerBook } from './peer-file.js'
+import { PeerFile } from './peer-file.js'
 
 const peers = [
   { nodeId: 3, incarnation: 2, peerAddress: 'c:3' },
@@ -11,18 +11,18 @@ const peers = [
 
 /** Long enough for any write that is under way. */
 function pass(clock: ManualClock): Promise<void> {
-  return clock.run(new Promise<void>((resolve) => clock.after(1_000, resolve)))
+  return clock.run(sleep(clock, 1_000))
 }
 
 it('peers are remembered over a loss of power, by id, and written when they have changed alone', async () => {
   const clock = new ManualClock()
   const disk = new MemoryDisk({ clock })
-  const book = new PeerBook(disk, silentLogger)
-  expect(await clock.run(book.read())).toEqual([])
-  book.keep(peers)
+  const peerFile = new PeerFile(disk, silentLogger)
+  expect(await clock.run(peerFile.read())).toEqual([])
+  peerFile.keep(peers)
   await pass(clock)
   disk.crash({ keep: 'none' })
-  const again = new PeerBook(disk, silentLogger)
+  const again = new PeerFile(disk, silentLogger)
   expect(await clock.run(again.read())).toEqual([peers[1], peers[0]])
   const { write } = disk.counts
   again.keep([...peers].reverse())
@@ -36,8 +36,8 @@ it('what is no list of peers is none', async () => {
   for (const text of ['', '{', '{}', '[1]', '[{"nodeId":1}]']) {
     await clock.run(replaceSmallFile(disk, 'peers', new TextEncoder().encode(text)))
     const warnings: string[] = []
-    const book = new PeerBook(disk, { ...silentLogger, warn: (event) => warnings.push(event) })
-    expect(await clock.run(book.read())).toEqual([])
+    const peerFile = new PeerFile(disk, { ...silentLogger, warn: (event) => warnings.push(event) })
+    expect(await clock.run(peerFile.read())).toEqual([])
     expect(warnings).toEqual(['peers-unread'])
   }
 })

@@ -2,7 +2,7 @@ import type { Logger } from '@cordillera/base'
 import type { Disk } from '@cordillera/storage'
 import * as v from 'valibot'
 import { readSmallFile, replaceSmallFile } from '../small-file.js'
-import { membersSchema, type NodeAt } from './join-messages.js'
+import { membersSchema, type NodeAddress } from './join-messages.js'
 
 /**
  * Where the other nodes listened when they were heard of last, kept in the data directory: nodes whose founders are all gone, and
@@ -11,7 +11,7 @@ import { membersSchema, type NodeAt } from './join-messages.js'
  */
 const FILE = 'peers'
 
-export class PeerBook {
+export class PeerFile {
   readonly #disk: Disk
   readonly #logger: Logger
   #kept = ''
@@ -23,7 +23,7 @@ export class PeerBook {
   }
 
   /** Never rejects. */
-  async read(): Promise<NodeAt[]> {
+  async read(): Promise<NodeAddress[]> {
     try {
       const bytes = await readSmallFile(this.#disk, FILE)
       if (bytes === undefined) return []
@@ -38,7 +38,7 @@ export class PeerBook {
   }
 
   /** Writes them in the background, unless they are what was written last. */
-  keep(peers: readonly NodeAt[]): void {
+  keep(peers: readonly NodeAddress[]): void {
     const text = JSON.stringify([...peers].sort((a, b) => a.nodeId - b.nodeId))
     if (this.#isWriting || text === this.#kept) return
     this.#isWriting = true

@@ -97,15 +97,15 @@ it('does not count itself, nor nodes that are no members yet', async () => {
 it('believes what members say of members, the newest start first, and passes it on', () => {
   const { it: found } = finder()
   let news = 0
-  const hear = (nodeId: number, incarnation: number, peerAddress: string): void =>
-    found.hear([{ nodeId, incarnation, peerAddress }], () => news++)
-  hear(2, 4, 'new-2:1')
-  hear(2, 4, 'new-2:1')
-  hear(2, 3, 'stale-2:1')
+  const learn = (nodeId: number, incarnation: number, peerAddress: string): void =>
+    found.learn([{ nodeId, incarnation, peerAddress }], () => news++)
+  learn(2, 4, 'new-2:1')
+  learn(2, 4, 'new-2:1')
+  learn(2, 3, 'stale-2:1')
   // Started again where it was: what is said of the start in between is old.
-  hear(2, 6, 'new-2:1')
-  hear(2, 5, 'stale-2:1')
-  hear(1, 9, 'somebody-else:1')
+  learn(2, 6, 'new-2:1')
+  learn(2, 5, 'stale-2:1')
+  learn(1, 9, 'somebody-else:1')
   expect(news).toBe(1)
   expect(found.addressOf(2, 'old-2:1', 3)).toBe('new-2:1')
   expect(found.places()).toEqual([

@@ -1,7 +1,7 @@
 import type { Incarnation, Logger, NodeId } from '@cordillera/base'
 import type { Transport } from '@cordillera/rpc'
 import type { FoundedIdentity } from './founding.js'
-import { decodeAnswer, encodeJoinMessage, type NodeAt } from './join-messages.js'
+import { decodeAnswer, encodeJoinMessage, type NodeAddress } from './join-messages.js'
 
 /**
  * Finds members of this node's cluster, whatever the registry says of them: at the addresses that `--join` names, and by
@@ -12,11 +12,11 @@ import { decodeAnswer, encodeJoinMessage, type NodeAt } from './join-messages.js
  * the newest start counts, whoever tells of it.
  */
 export class PeerFinder {
-  readonly #parts: PeerFinderParts
-  readonly #found = new Map<NodeId, NodeAt>()
+  readonly #deps: PeerFinderDeps
+  readonly #found = new Map<NodeId, NodeAddress>()
 
-  constructor(parts: PeerFinderParts) {
-    this.#parts = parts
+  constructor(deps: PeerFinderDeps) {
+    this.#deps = deps
   }
 
   /**
@@ -33,7 +33,7 @@ export class PeerFinder {
    * rejects. Who has replaced a missing node's directory by an empty one learns from the question that its cluster lives.
    */
   async ask(missing: ReadonlyMap<NodeId, string>, onFound: () => void): Promise<void> {
-    const { transport, identity, addresses, own, logger } = this.#parts
+    const { transport, identity, addresses, own, logger } = this.#deps
     const { clusterId } = identity.document
     const sought = new Map<string, NodeId | undefined>(addresses.map((address) => [address, undefined]))
     for (const [nodeId, address] of missing) sought.set(address, nodeId)
@@ -51,34 +51,34 @@ export class PeerFinder {
   }
 
   /** Other nodes, as they have answered, or others said. */
-  found(): Iterable<NodeAt> {
+  found(): Iterable<NodeAddress> {
     return this.#found.values()
   }
 
-  /** Where this node is, and the others are that it was told of: plain data, for {@link hear} elsewhere. */
-  places(): NodeAt[] {
-    const { identity, own } = this.#parts
+  /** Where this node is, and the others are that it was told of: plain data, for {@link learn} elsewhere. */
+  places(): NodeAddress[] {
+    const { identity, own } = this.#deps
     const { nodeId, incarnation } = identity
     return [{ nodeId, incarnation, peerAddress: own.peerAddress }, ...this.#found.values()]
   }
 
   /** Another member's {@link places}; `onFound` runs for each that is news. */
-  hear(places: readonly NodeAt[], onFound: () => void): void {
+  learn(places: readonly NodeAddress[], onFound: () => void): void {
     for (const member of places) this.#onFound(member, onFound)
   }
 
-  #onFound(member: NodeAt, onFound: () => void): void {
+  #onFound(member: NodeAddress, onFound: () => void): void {
     const { nodeId, incarnation, peerAddress } = member
     const former = this.#found.get(nodeId)
-    if (nodeId === this.#parts.identity.nodeId || (former !== undefined && incarnation < former.incarnation)) return
+    if (nodeId === this.#deps.identity.nodeId || (former !== undefined && incarnation < former.incarnation)) return
     this.#found.set(nodeId, member)
     if (peerAddress === former?.peerAddress) return
-    this.#parts.logger.info('peer-found', { node: nodeId, address: peerAddress })
+    this.#deps.logger.info('peer-found', { node: nodeId, address: peerAddress })
     onFound()
   }
 }
 
-export interface PeerFinderParts {
+export interface PeerFinderDeps {
   readonly transport: Pick<Transport, 'ask'>
   readonly logger: Logger
   readonly identity: FoundedIdentity

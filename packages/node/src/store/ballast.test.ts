@@ -11,7 +11,10 @@ class World {
   readonly stores = { freeBytes: 0, isShort: false, isRoomWanted: false }
   readonly state = { compactionBytes: 7 * MIB }
   readonly ballast = new Ballast({
-    ...{ disk: this.disk, logger: silentLogger, stores: this.stores, state: this.state },
+    disk: this.disk,
+    logger: silentLogger,
+    stores: this.stores,
+    state: this.state,
   })
 
   async measure(level: 'ample' | 'short' | 'wanted', times = 1): Promise<number> {

@@ -10,7 +10,7 @@ import type { Disk, StateStore } from '@cordillera/storage'
  * compaction needs, up to a limit, and grows in small steps while there is plenty of room. An
  * operator may delete it at any time.
  */
-export interface BallastParts {
+export interface BallastDeps {
   readonly disk: Disk
   readonly logger: Logger
   readonly stores: Pick<Replicas['stores'], 'freeBytes' | 'isShort' | 'isRoomWanted'>
@@ -24,13 +24,13 @@ const STEP_BYTES = 4 << 20
 const PLENTY_FACTOR = 2
 
 export class Ballast {
-  readonly #parts: BallastParts
+  readonly #deps: BallastDeps
   /** Undefined until the directory has been searched for it. */
   #bytes: number | undefined
   #isBusy = false
 
-  constructor(parts: BallastParts) {
-    this.#parts = parts
+  constructor(deps: BallastDeps) {
+    this.#deps = deps
   }
 
   get bytes(): number {
@@ -39,7 +39,7 @@ export class Ballast {
 
   /** The disk was measured. A step that fails is tried again after the next measurement. */
   onMeasured(): void {
-    const { stores, state } = this.#parts
+    const { stores, state } = this.#deps
     const { freeBytes, isShort, isRoomWanted } = stores
     const wantedBytes = Math.min(state.compactionBytes, BYTES_MAX)
     const hasPlenty = !isShort && freeBytes > PLENTY_FACTOR * wantedBytes
@@ -55,25 +55,25 @@ export class Ballast {
     if (this.#isBusy) return
     this.#isBusy = true
     step()
-      .catch((error) => this.#parts.logger.debug('ballast-unchanged', { error: String(error) }))
+      .catch((error) => this.#deps.logger.debug('ballast-unchanged', { error: String(error) }))
       .finally(() => {
         this.#isBusy = false
       })
   }
 
   async #find(): Promise<void> {
-    this.#bytes = await ballastBytes(this.#parts.disk)
+    this.#bytes = await ballastBytes(this.#deps.disk)
   }
 
   async #release(): Promise<void> {
-    const { disk, logger } = this.#parts
+    const { disk, logger } = this.#deps
     const bytes = await releaseBallast(disk)
     this.#bytes = 0
     if (bytes > 0) logger.warn('ballast-released', { bytes })
   }
 
   async #grow(wantedBytes: number): Promise<void> {
-    const file = await this.#parts.disk.open(NAME, { create: true })
+    const file = await this.#deps.disk.open(NAME, { create: true })
     try {
       this.#bytes = await file.size()
       if (this.#bytes >= wantedBytes) return

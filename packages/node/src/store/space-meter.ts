@@ -4,7 +4,7 @@ import type { Disk, StateStore } from '@cordillera/storage'
 import { Ballast } from './ballast.js'
 
 /** Measures what room is left, one measurement at a time: a disk that does not answer must not collect them. */
-export interface SpaceMeterParts {
+export interface SpaceMeterDeps {
   readonly disk: Pick<Disk, 'freeBytes'>
   /** The same disk, for files in the directory of the ballast. */
   readonly ballastDisk: Disk
@@ -15,20 +15,20 @@ export interface SpaceMeterParts {
 }
 
 export class SpaceMeter {
-  readonly #parts: SpaceMeterParts
+  readonly #deps: SpaceMeterDeps
   readonly #ballast: Ballast
   #isMeasuring = false
 
-  constructor(parts: SpaceMeterParts) {
-    this.#parts = parts
-    const { ballastDisk: disk, logger, stores, state } = parts
+  constructor(deps: SpaceMeterDeps) {
+    this.#deps = deps
+    const { ballastDisk: disk, logger, stores, state } = deps
     this.#ballast = new Ballast({ disk, logger, stores, state })
   }
 
   measure(): void {
     if (this.#isMeasuring) return
     this.#isMeasuring = true
-    const { disk, logger } = this.#parts
+    const { disk, logger } = this.#deps
     disk
       .freeBytes()
       .then((freeBytes) => this.#onMeasured(freeBytes))
@@ -39,7 +39,7 @@ export class SpaceMeter {
   }
 
   #onMeasured(freeBytes: number): void {
-    const { stores, isClosed } = this.#parts
+    const { stores, isClosed } = this.#deps
     if (isClosed()) return
     stores.onFreeBytes(freeBytes, this.#ballast.bytes)
     this.#ballast.onMeasured()

@@ -2,7 +2,7 @@ import { CordilleraError, ManualClock, silentLogger } from '@cordillera/base'
 import { type Descriptor, encodeDescriptor, type RangeRecovery } from '@cordillera/ranges'
 import { Calls } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
-import { RangeRecovering, type RangeRecoveringParts } from './range-recovering.js'
+import { RangeRecovering, type RangeRecoveringDeps } from './range-recovering.js'
 import { RecoveriesTable } from './recoveries.js'
 import type { RecoveryWatch } from './recovery-watch.js'
 
@@ -39,8 +39,11 @@ class World {
         return ifVersion + 1
       },
     }
-    const parts = {
-      ...{ nodeId: 9, clock: this.clock, logger: silentLogger, table: new RecoveriesTable(table) },
+    const deps = {
+      nodeId: 9,
+      clock: this.clock,
+      logger: silentLogger,
+      table: new RecoveriesTable(table),
       replicas: { replica: () => undefined, silenced: new Map(), descriptors: () => [] },
       state: { replicas: new Map() },
       calls: new Calls(9, {
@@ -51,7 +54,7 @@ class World {
       nodes: () => [1, 2, 3, 4, 5, 9],
       replicaIds: { allocate: async () => ++this.#replicaId },
     }
-    return new RangeRecovering(parts as unknown as RangeRecoveringParts)
+    return new RangeRecovering(deps as unknown as RangeRecoveringDeps)
   }
 
   /** The code that a try ends with, after as much time as it takes. */

@@ -1,4 +1,4 @@
-import { type Clock, CordilleraError, type NodeId, type RangeId } from '@cordillera/base'
+import { type Clock, CordilleraError, type NodeId, type RangeId, sleep } from '@cordillera/base'
 import { encodeDescriptor, isSurvivor, type RangeRecovery, recoveredVersion, spansOverlap } from '@cordillera/ranges'
 import { newestOf, type Replicas } from '@cordillera/replicas'
 import type { IdAllocator } from '@cordillera/router'
@@ -22,7 +22,7 @@ import type { RecoveryWatch } from './recovery-watch.js'
  * learns of it (`RecoveryWatch`). So whoever asks may die, or ask twice, or not be alone. As long as the replica that was decided on
  * can be reached there is no other decision; one that replaces it has a higher version, by which it is given up.
  */
-export interface RangeRecoveringParts {
+export interface RangeRecoveringDeps {
   readonly nodeId: NodeId
   readonly replicas: Replicas
   readonly state: Pick<StateStore, 'replicas'>
@@ -58,11 +58,11 @@ type SurveyReply = Infer<typeof SURVEY.reply>
 const WATCH_MS = 3_000
 
 export class RangeRecovering {
-  readonly #parts: RangeRecoveringParts
+  readonly #deps: RangeRecoveringDeps
 
-  constructor(parts: RangeRecoveringParts) {
-    this.#parts = parts
-    parts.calls.handle(SURVEY, (request) => this.#onSurvey(request))
+  constructor(deps: RangeRecoveringDeps) {
+    this.#deps = deps
+    deps.calls.handle(SURVEY, (request) => this.#onSurvey(request))
   }
 
   /**
@@ -70,7 +70,7 @@ export class RangeRecovering {
    * range must not be recovered.
    */
   async assess(rangeId: RangeId): Promise<{ readonly detail: string; readonly after: number }> {
-    const { recoveries } = await this.#parts.table.read()
+    const { recoveries } = await this.#deps.table.read()
     const { detail } = possible(assessRecovery(rangeId, await this.#survey(rangeId)))
     return { detail, after: lastOf(recoveries, rangeId)?.version ?? 0 }
   }
@@ -89,7 +89,7 @@ export class RangeRecovering {
    * otherwise as {@link assess}, having done nothing. A decision that is newer than `after` is the one that was asked for.
    */
   async recover(rangeId: RangeId, after: number): Promise<object> {
-    const { table, watch } = this.#parts
+    const { table, watch } = this.#deps
     const known = await table.read()
     watch.learn(known.recoveries)
     const decided = lastOf(known.recoveries, rangeId)
@@ -99,15 +99,15 @@ export class RangeRecovering {
         return { nodeId: decided.nodeId, replicaId: decided.successor }
       // The replica that was decided on goes on by itself, as soon as its node knows of it.
       const isThere = survey.replicas.some(({ replicaId, descriptor }) => isSurvivor(replicaId, descriptor, decided))
-      if (decided.version > after || isThere) throw onItsWay(decided)
+      if (decided.version > after || isThere) throw inProgress(decided)
     }
     const recovery = await this.#decide(rangeId, known, possible(assessRecovery(rangeId, survey)).survivor)
     watch.learn(await table.add(known, recovery))
-    throw onItsWay(recovery)
+    throw inProgress(recovery)
   }
 
   #onSurvey({ rangeId, span }: SurveyRequest): SurveyReply {
-    const { nodeId, replicas, calls, nodes } = this.#parts
+    const { nodeId, replicas, calls, nodes } = this.#deps
     const others = [...replicas.descriptors()].filter((other) => {
       const isFrozenByIt = other.merge?.kind === 'frozen' && other.merge.leftId === rangeId
       return other.rangeId !== rangeId && (isFrozenByIt || (span !== undefined && spansOverlap(other, span)))
@@ -117,7 +117,7 @@ export class RangeRecovering {
   }
 
   #replicaHere(rangeId: RangeId): SurveyedReplica | undefined {
-    const { replicas, state: store, nodeId } = this.#parts
+    const { replicas, state: store, nodeId } = this.#deps
     const replica = replicas.replica(rangeId)
     if (replica !== undefined && !replica.isMember) return undefined
     if (replica?.isRestoring) throw new CordilleraError('UNAVAILABLE', { detail: 'a snapshot is being installed' })
@@ -130,39 +130,47 @@ export class RangeRecovering {
     const isDiverged = replica === undefined && replicas.silenced.get(rangeId)?.reason === 'diverged'
     const lastIndex = log?.lastIndex ?? appliedIndex
     return {
-      ...{ nodeId, replicaId, descriptor, leads: replica?.core.role === 'leader', takesPart: replica !== undefined },
-      ...{ isDamaged: log === undefined, isDiverged, lastIndex, lastTerm: log?.termAt(lastIndex) ?? appliedTerm },
-      ...{ commitIndex: replica?.core.commitIndex ?? appliedIndex, appliedIndex },
+      nodeId,
+      replicaId,
+      descriptor,
+      leads: replica?.core.role === 'leader',
+      takesPart: replica !== undefined,
+      isDamaged: log === undefined,
+      isDiverged,
+      lastIndex,
+      lastTerm: log?.termAt(lastIndex) ?? appliedTerm,
+      commitIndex: replica?.core.commitIndex ?? appliedIndex,
+      appliedIndex,
     }
   }
 
   async #survey(rangeId: RangeId): Promise<RecoverySurvey> {
-    const { nodes } = this.#parts
+    const { nodes } = this.#deps
     const first = await this.#ask({ rangeId })
     const newest = newestOf(first.flatMap(({ replica }) => replica ?? []))
-    const told =
+    const reported =
       newest === undefined ? first : await this.#ask({ rangeId, span: { start: newest.start, end: newest.end } })
     return {
-      replicas: told.flatMap(({ replica }) => replica ?? []),
-      answered: new Set(told.map(({ nodeId }) => nodeId)),
-      reachable: new Set([...first, ...told].flatMap(({ nodeId, reachable }) => [nodeId, ...reachable])),
+      replicas: reported.flatMap(({ replica }) => replica ?? []),
+      answered: new Set(reported.map(({ nodeId }) => nodeId)),
+      reachable: new Set([...first, ...reported].flatMap(({ nodeId, reachable }) => [nodeId, ...reachable])),
       nodes: [...nodes()],
-      others: told.flatMap(({ others }) => others),
+      others: reported.flatMap(({ others }) => others),
     }
   }
 
   async #ask(request: SurveyRequest): Promise<SurveyReply[]> {
-    const { calls, nodes } = this.#parts
+    const { calls, nodes } = this.#deps
     const asked = Array.from(new Set([calls.self, ...nodes()]), (node) => calls.tryAsk(node, SURVEY, request))
     return (await Promise.all(asked)).filter((reply) => reply !== undefined)
   }
 
   /** What was lost stays lost for a while; then the survivor is decided on, if it is the same. */
   async #decide(rangeId: RangeId, known: KnownRecoveries, survivor: SurveyedReplica): Promise<RangeRecovery> {
-    const { clock, replicaIds } = this.#parts
+    const { clock, replicaIds } = this.#deps
     const { replicaId, nodeId, descriptor } = survivor
     const successor = await replicaIds.allocate(1)
-    await new Promise<void>((resolve) => clock.after(WATCH_MS, resolve))
+    await sleep(clock, WATCH_MS)
     const again = possible(assessRecovery(rangeId, await this.#survey(rangeId))).survivor
     if (again.replicaId !== replicaId || again.descriptor.epoch.version !== descriptor.epoch.version) {
       throw new CordilleraError('UNAVAILABLE', { detail: `what is left of range ${rangeId} has changed meanwhile` })
@@ -186,6 +194,6 @@ function possible(assessed: RecoveryAssessment): Extract<RecoveryAssessment, { k
   return assessed
 }
 
-function onItsWay({ rangeId, nodeId }: RangeRecovery): CordilleraError {
+function inProgress({ rangeId, nodeId }: RangeRecovery): CordilleraError {
   return new CordilleraError('UNAVAILABLE', { detail: `range ${rangeId} is about to go on, on node ${nodeId}` })
 }

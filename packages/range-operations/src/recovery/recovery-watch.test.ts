@@ -2,15 +2,21 @@ import { silentLogger } from '@cordillera/base'
 import type { Descriptor, RangeRecovery } from '@cordillera/ranges'
 import { VERSIONS_PER_RECOVERY } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
-import { RecoveryWatch, type RecoveryWatchParts } from './recovery-watch.js'
+import { RecoveryWatch, type RecoveryWatchDeps } from './recovery-watch.js'
 
 /** What a node destroys of what was given up: range 7 was recovered; the lost ones had merged range 8 with it, or recovered twice. */
 const places = [1, 2, 3].map((nodeId) => ({ replicaId: 10 + nodeId, nodeId, type: 'voter' as const }))
 const range: Descriptor = { rangeId: 7, start: 'f', end: 'p', epoch: { version: 5, confVersion: 3 }, replicas: places }
 const merged: Descriptor = { ...range, end: 'z', epoch: { version: 9, confVersion: 3 } }
 const recovery: RangeRecovery = {
-  ...{ rangeId: 7, start: 'f', end: 'p', from: 5, version: VERSIONS_PER_RECOVERY },
-  ...{ survivor: 11, nodeId: 1, successor: 90 },
+  rangeId: 7,
+  start: 'f',
+  end: 'p',
+  from: 5,
+  version: VERSIONS_PER_RECOVERY,
+  survivor: 11,
+  nodeId: 1,
+  successor: 90,
 }
 const again: RangeRecovery = {
   ...recovery,
@@ -36,8 +42,8 @@ async function fateOf(replicaId: number, descriptor: Descriptor, holders: Descri
   }
   const findHolder = async (key: string) =>
     holders.find(({ start, end }) => start <= key && (end === null || key < end))
-  const parts = { replicas, calls: { handle: () => {} }, finder: { findHolder }, logger: silentLogger, nodes: () => [] }
-  const watch = new RecoveryWatch(parts as unknown as RecoveryWatchParts)
+  const deps = { replicas, calls: { handle: () => {} }, finder: { findHolder }, logger: silentLogger, nodes: () => [] }
+  const watch = new RecoveryWatch(deps as unknown as RecoveryWatchDeps)
   watch.learn(recoveries)
   for (let i = 0; i < 20; i++) await turn()
   return fate

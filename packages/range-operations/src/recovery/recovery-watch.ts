@@ -29,7 +29,7 @@ import { decodeRecoveries, RECOVERIES_KEY, recoveriesSchema } from './recoveries
  * until it is acknowledged. So a node that comes back hears of it from the oracle's node before it gets a timestamp there:
  * nothing is written in what was given up.
  */
-export interface RecoveryWatchParts {
+export interface RecoveryWatchDeps {
   readonly replicas: Replicas
   readonly state: StateStore
   readonly calls: Calls
@@ -42,7 +42,7 @@ export interface RecoveryWatchParts {
 const RECOVERIES = defineCall({ name: 'recoveries', request: recoveriesSchema, reply: schema.nothing })
 
 export class RecoveryWatch {
-  readonly #parts: RecoveryWatchParts
+  readonly #deps: RecoveryWatchDeps
   #known: readonly RangeRecovery[] = []
   #readVersion: Version = 0
   /** Up to which recovery others are known to know of them, by its version; since their link came up. */
@@ -50,9 +50,9 @@ export class RecoveryWatch {
   readonly #sending = new Set<NodeId>()
   readonly #busy = new Set<ReplicaId>()
 
-  constructor(parts: RecoveryWatchParts) {
-    this.#parts = parts
-    parts.calls.handle(RECOVERIES, (recoveries) => this.learn(recoveries))
+  constructor(deps: RecoveryWatchDeps) {
+    this.#deps = deps
+    deps.calls.handle(RECOVERIES, (recoveries) => this.learn(recoveries))
   }
 
   /** Every recovery that this node knows of. */
@@ -62,7 +62,7 @@ export class RecoveryWatch {
 
   onRound(): void {
     this.#readHere()
-    for (const node of this.#parts.nodes()) this.#send(node)
+    for (const node of this.#deps.nodes()) this.#send(node)
     this.#act()
   }
 
@@ -81,7 +81,7 @@ export class RecoveryWatch {
 
   /** What was committed is the same wherever it is read; here it may be read late. */
   #readHere(): void {
-    const { replicas, state, logger } = this.#parts
+    const { replicas, state, logger } = this.#deps
     const replica = replicas.replica(SYSTEM_RANGE_ID)
     if (replica === undefined || replica.isRestoring) return
     try {
@@ -97,7 +97,7 @@ export class RecoveryWatch {
   }
 
   #send(node: NodeId): void {
-    const { calls } = this.#parts
+    const { calls } = this.#deps
     const latest = latestOf(this.#known)
     const isCurrent = (this.#acknowledged.get(node) ?? 0) >= latest
     if (node === calls.self || isCurrent || this.#sending.has(node) || !calls.canReach(node)) return
@@ -106,12 +106,12 @@ export class RecoveryWatch {
       .ask(node, RECOVERIES, this.#known)
       .then(() => this.#acknowledged.set(node, latest), ignoreCoded)
       .finally(() => this.#sending.delete(node))
-      .catch((error) => this.#parts.replicas.onFatal(error))
+      .catch((error) => this.#deps.replicas.onFatal(error))
   }
 
   #act(): void {
     if (this.#known.length === 0) return
-    const { replicas } = this.#parts
+    const { replicas } = this.#deps
     const here = [...replicas.replicas()].map(({ state }) => state)
     for (const { state } of replicas.silenced.values()) here.push(state)
     for (const state of here) {
@@ -124,7 +124,7 @@ export class RecoveryWatch {
   }
 
   #actionFor(state: ReplicaState): Promise<unknown> | undefined {
-    const { replicas, logger } = this.#parts
+    const { replicas, logger } = this.#deps
     const { replicaId, descriptor } = state
     const { rangeId } = descriptor
     const by = abandonedBy(replicaId, descriptor, this.#known)
@@ -141,7 +141,7 @@ export class RecoveryWatch {
   }
 
   async #collect(state: ReplicaState, by: RangeRecovery): Promise<void> {
-    if (await this.#isReplaced(state.descriptor, by)) await this.#parts.replicas.destroy(state)
+    if (await this.#isReplaced(state.descriptor, by)) await this.#deps.replicas.destroy(state)
   }
 
   /**
@@ -152,7 +152,7 @@ export class RecoveryWatch {
   async #isReplaced({ start, end, epoch }: Descriptor, { from }: RangeRecovery): Promise<boolean> {
     const least = epoch.version > from ? recoveredVersion(epoch.version, []) : epoch.version + 1
     for (let key: Key | null = start; key !== null && (end === null || key < end); ) {
-      const holder: Descriptor | undefined = await this.#parts.finder.findHolder(key)
+      const holder: Descriptor | undefined = await this.#deps.finder.findHolder(key)
       if (holder === undefined || holder.epoch.version < least) return false
       // Keep this replica: if the only copy of the system range is lost too, another recovery can
       // continue from it.
@@ -164,8 +164,8 @@ export class RecoveryWatch {
 
   /** What the disk refuses stops the store by itself. */
   #onError(error: unknown): void {
-    if (error instanceof CordilleraError) this.#parts.logger.debug('recovery-failed', { detail: String(error) })
-    else this.#parts.replicas.onFatal(error)
+    if (error instanceof CordilleraError) this.#deps.logger.debug('recovery-failed', { detail: String(error) })
+    else this.#deps.replicas.onFatal(error)
   }
 }
 

@@ -1,13 +1,13 @@
 import { DedupTable } from '@cordillera/ranges'
 import { Calls } from '@cordillera/rpc'
 import { expect, it } from 'vitest'
-import { SystemRecovering, type SystemRecoveringParts } from './system-recovering.js'
+import { SystemRecovering, type SystemRecoveringDeps } from './system-recovering.js'
 
 it('counts what was written before the node was started as seen', async () => {
   const dedupTable = new DedupTable()
   dedupTable.open({ nodeId: 4, incarnation: 1 }, 0, 7_000)
   dedupTable.open({ nodeId: 5, incarnation: 1 }, 0, 9_000)
-  const parts = {
+  const deps = {
     replicas: { replicas: () => [{ newestTimestamp: 0 }], descriptors: () => [] },
     state: { replicas: new Map([[12, { dedupTable }]]), safePoint: 5_000 },
     nodes: () => [4, 5],
@@ -16,6 +16,6 @@ it('counts what was written before the node was started as seen', async () => {
     newestTimestamp: () => 0,
     watch: { known: [] },
   }
-  new SystemRecovering(parts as unknown as SystemRecoveringParts)
-  expect(await parts.calls.onAsk(5, 'seen', null)).toMatchObject({ timestamp: 9_000, replicaId: 12, nodeId: 5 })
+  new SystemRecovering(deps as unknown as SystemRecoveringDeps)
+  expect(await deps.calls.onAsk(5, 'seen', null)).toMatchObject({ timestamp: 9_000, replicaId: 12, nodeId: 5 })
 })

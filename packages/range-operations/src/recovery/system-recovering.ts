@@ -1,4 +1,4 @@
-import { type Clock, CordilleraError, type Key, type Logger, type NodeId, type Version } from '@cordillera/base'
+import { type Clock, CordilleraError, type Key, type Logger, type NodeId, sleep, type Version } from '@cordillera/base'
 import {
   type RangeRecovery,
   recoveredVersion,
@@ -25,7 +25,7 @@ import { idsUnseen, rowsAfterRecovery, type SeenByStore, type SystemRows } from 
  * the range continues. The rest works as after any recovery: `RecoveryWatch` tells the other nodes.
  * See decisions/0003.
  */
-export interface SystemRecoveringParts {
+export interface SystemRecoveringDeps {
   readonly nodeId: NodeId
   readonly replicas: Replicas
   readonly state: StateStore
@@ -66,13 +66,13 @@ const SEEN = defineCall({
 })
 
 export class SystemRecovering {
-  readonly #parts: SystemRecoveringParts
-  #underWay: Promise<number> | undefined
+  readonly #deps: SystemRecoveringDeps
+  #running: Promise<number> | undefined
 
-  constructor(parts: SystemRecoveringParts) {
-    this.#parts = parts
-    parts.calls.handle(RECOVER, () => this.#recoverOnce())
-    parts.calls.handle(SEEN, () => this.#seenHere())
+  constructor(deps: SystemRecoveringDeps) {
+    this.#deps = deps
+    deps.calls.handle(RECOVER, () => this.#recoverOnce())
+    deps.calls.handle(SEEN, () => this.#seenHere())
   }
 
   /**
@@ -91,11 +91,11 @@ export class SystemRecovering {
    */
   async recover(): Promise<number> {
     const { survivor } = await this.#survey()
-    return this.#parts.calls.ask(survivor.nodeId, RECOVER, null)
+    return this.#deps.calls.ask(survivor.nodeId, RECOVER, null)
   }
 
   async #survey(): Promise<{ readonly survivor: SurveyedReplica; readonly detail: string }> {
-    const { survivor, detail, survey } = await this.#parts.recovering.survivorOf(SYSTEM_RANGE_ID)
+    const { survivor, detail, survey } = await this.#deps.recovering.survivorOf(SYSTEM_RANGE_ID)
     const silent = [...survey.reachable].filter((nodeId) => !survey.answered.has(nodeId))
     if (silent.length > 0) {
       throw unavailable(
@@ -107,16 +107,16 @@ export class SystemRecovering {
 
   /** Only one call runs at a time. Calls during that time get the same answer. */
   #recoverOnce(): Promise<number> {
-    this.#underWay ??= this.#recoverHere().finally(() => {
-      this.#underWay = undefined
+    this.#running ??= this.#recoverHere().finally(() => {
+      this.#running = undefined
     })
-    return this.#underWay
+    return this.#running
   }
 
   async #recoverHere(): Promise<number> {
-    const { nodeId: self, clock, replicas, state: store, logger, watch } = this.#parts
+    const { nodeId: self, clock, replicas, state: store, logger, watch } = this.#deps
     const before = (await this.#survey()).survivor
-    await new Promise<void>((resolve) => clock.after(WATCH_MS, resolve))
+    await sleep(clock, WATCH_MS)
     const seen = await this.#seen()
     const { survivor } = await this.#survey()
     const { replicaId, descriptor } = survivor
@@ -129,8 +129,14 @@ export class SystemRecovering {
     const version = Math.max(recoveredVersion(epoch.version, known), versionOfNow(clock))
     const successor = highest(seen.map((one) => one.replicaId)) + idsUnseen(self)
     const recovery: RangeRecovery = {
-      ...{ rangeId: SYSTEM_RANGE_ID, start, end, from: epoch.version, version },
-      ...{ survivor: replicaId, nodeId: self, successor },
+      rangeId: SYSTEM_RANGE_ID,
+      start,
+      end,
+      from: epoch.version,
+      version,
+      survivor: replicaId,
+      nodeId: self,
+      successor,
     }
     let recoveries: readonly RangeRecovery[] = []
     logger.warn('system-range-recovering', { replicaId, successor, version })
@@ -150,13 +156,13 @@ export class SystemRecovering {
 
   /** Asks every reachable store for the highest timestamp and ids that it has seen. */
   async #seen(): Promise<SeenByStore[]> {
-    const { calls, nodes } = this.#parts
+    const { calls, nodes } = this.#deps
     const reachable = [...new Set([calls.self, ...nodes()])].filter((node) => calls.canReach(node))
     return Promise.all(reachable.map((node) => calls.ask(node, SEEN, null)))
   }
 
   #seenHere(): SeenByStore {
-    const { replicas, state, nodes, router, newestTimestamp, watch } = this.#parts
+    const { replicas, state, nodes, router, newestTimestamp, watch } = this.#deps
     const descriptors = [...router.descriptors(), ...replicas.descriptors()]
     const places = descriptors.flatMap((descriptor) => descriptor.replicas)
     const used = [...replicas.replicas()].map((replica) => replica.newestTimestamp)
