@@ -42,8 +42,8 @@ export const containmentMutants = [
     name: 'defect-of-one-replica-ends-the-turn',
     row: 'one replica that throws does not stop the others',
     file: 'packages/replicas/src/ready-loop.ts',
-    find: 'replica.process()\n      } catch (error) {\n        this.#parts.onReplicaFailed(replica, error)',
-    put: 'replica.process()\n      } catch (error) {\n        this.#parts.onFatal(error)',
+    find: 'replica.process()\n      } catch (error) {\n        replica.onFailed(error)',
+    put: 'replica.process()\n      } catch (error) {\n        this.#shared.onFatal(error)',
     test: 'packages/replicas',
   },
 ]

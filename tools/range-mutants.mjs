@@ -26,7 +26,7 @@ export const rangeMutants = [
     name: 'follower-reads-what-it-has',
     row: 'thesis 6.4: a follower asks the leader first',
     file: 'packages/replicas/src/reads/replica-reads.ts',
-    find: 'this.#byFollower.add(request, reply, decisions)',
+    find: 'this.#followerQueue.push({ request, reply, indexMin: 0, decisions })',
     put: 'this.#answer({ request, reply, indexMin: 0 })',
     test: 'packages/replicas',
   },

@@ -18,7 +18,7 @@ export const transactionMutants = [
   {
     name: 'read-passes-over-locks',
     row: 'rule: a reader who meets a lock asks the record',
-    file: 'packages/replicas/src/reads/lock-decisions.ts',
+    file: 'packages/replicas/src/reads/intent-decisions.ts',
     find: "return intent.mutation.kind !== 'check' && intent.since < this.at",
     put: "return intent.mutation.kind !== 'check' && intent.since < 0",
     profile: 'swarm',
@@ -35,8 +35,8 @@ export const transactionMutants = [
     name: 'newest-decided-as-of-no-time',
     row: 'rule: what has a lower version than something acknowledged has committed for a reader who comes later, or never does',
     file: 'packages/replicas/src/reads/replica-reads.ts',
-    find: 'host.askOutcome(intent, decisions.at)',
-    put: 'host.askOutcome(intent, request.at)',
+    find: 'shared.askOutcome(intent, decisions.at)',
+    put: 'shared.askOutcome(intent, request.at)',
     profile: 'swarm',
     seed: 131,
   },
@@ -51,7 +51,7 @@ export const transactionMutants = [
   {
     name: 'any-of-several-changes-is-seen',
     row: 'rule: of several changes of a locked key a reader sees the latest',
-    file: 'packages/replicas/src/reads/lock-decisions.ts',
+    file: 'packages/replicas/src/reads/intent-decisions.ts',
     find: 'if (version <= (versions.get(key) ?? 0)) continue',
     put: 'if (version === 0) continue',
     profile: 'swarm',
@@ -67,7 +67,7 @@ export const transactionMutants = [
   {
     name: 'lock-without-a-record-is-aborted',
     row: 'rule: who finds no record looks again whether the lock is still there',
-    file: 'packages/replicas/src/reads/lock-decisions.ts',
+    file: 'packages/replicas/src/reads/intent-decisions.ts',
     find: "return state === 'absent'\n",
     put: "return state === 'absent' && version > 0\n",
     test: 'packages/replicas',

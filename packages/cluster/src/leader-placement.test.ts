@@ -40,7 +40,7 @@ function leaderOfAll(
     nodeOf: () => 1,
   }))
   const fake = {
-    stores: { isUnfit: unfit.includes(1), isFit: (node: number) => !unfit.includes(node) },
+    stores: { isUnhealthy: unfit.includes(1), isHealthy: (node: number) => !unfit.includes(node) },
     replicas: () => replicas,
     replica: (rangeId: number) => replicas[rangeId - 1],
     leaderships: {

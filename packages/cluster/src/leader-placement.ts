@@ -59,7 +59,7 @@ export class LeaderPlacement {
   #campaign(candidates: ReadonlySet<NodeId>): void {
     const { replicas, nodeId } = this.#deps
     const live = this.#liveNodes()
-    const fit = new Set([...candidates].filter((each) => replicas.stores.isFit(each)))
+    const fit = new Set([...candidates].filter((each) => replicas.stores.isHealthy(each)))
     for (const replica of replicas.replicas()) {
       if (replica.core.role !== 'follower' || replica.core.leader !== 0) continue
       const preferred = preferredLeader(replica.descriptor, fit) || preferredLeader(replica.descriptor, candidates)
@@ -82,7 +82,7 @@ export class LeaderPlacement {
       this.#campaign(this.#liveNodes())
     }
     // What can leave is handed over as it is; the rest stays where it is.
-    if (stores.isUnfit) return
+    if (stores.isUnhealthy) return
     const nowMs = clock.now()
     if (nowMs - this.#driverHeardAt < DRIVER_SILENT_MS) return
     const led: LedRange[] = []
@@ -96,7 +96,7 @@ export class LeaderPlacement {
       nodeId,
       isUp: this.#isUp(nodeId),
       upSinceMs: this.#upSince.get(nodeId) ?? nowMs,
-      isDraining: replicas.leaderships.drainingNodes.has(nodeId) || !stores.isFit(nodeId),
+      isDraining: replicas.leaderships.drainingNodes.has(nodeId) || !stores.isHealthy(nodeId),
       leaders: leaders.get(nodeId) ?? 0,
     }))
     const decisions = decideLeaderTransfers({ self, nowMs, nodes, led }, defaultTransferLimits)

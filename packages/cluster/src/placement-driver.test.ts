@@ -30,14 +30,14 @@ function beat(at: number, bytes = 0): RangeBeat {
 function startDriver(): {
   readonly rows: TableRow[]
   readonly counts: { pictures: number; surveys: number }
-  readonly store: { isFit: boolean }
+  readonly store: { isHealthy: boolean }
   /** Returns how often the driver has looked in these seconds. */
   looksIn(seconds: number, news?: readonly RangeBeat[]): Promise<number>
 } {
   const clock = new ManualClock()
   const rows: TableRow[] = []
   const counts = { pictures: 0, surveys: 0 }
-  const store = { isFit: true }
+  const store = { isHealthy: true }
   // Only the first range is not in `founded`, so each picture looks up exactly one pin.
   const has = vi.spyOn(BoundaryPins.prototype, 'has').mockImplementation(() => ++counts.pictures > 0)
   onTestFinished(() => has.mockRestore())
@@ -51,7 +51,7 @@ function startDriver(): {
     logger: silentLogger,
     calls: new Calls(1, { isUp: () => false, ask: () => expect.unreachable() }),
     members: { registered: () => [{ nodeId: 1, peerAddress: '', httpAddress: '', locality: '' }], nodeIds: () => [1] },
-    stores: { isFit: () => store.isFit },
+    stores: { isHealthy: () => store.isHealthy },
     router: { descriptors: () => [] },
     operations: { finder: { survey: async () => counts.surveys++ } } as unknown as RangeOperations,
     founded: Array.from({ length: RANGES - 1 }, (_, at) => beat(at + 1).descriptor),
@@ -86,7 +86,7 @@ it('rests by the number of ranges, and longer while there is nothing new', async
   for (let second = 1; second <= 20; second++) looks += await looksIn(1, [beat(7, second << 10)])
   expect(looks).toBe(10)
   await looksIn(64)
-  store.isFit = false
+  store.isHealthy = false
   expect(await looksIn(2)).toBe(1)
   await looksIn(64)
   rows.push({ key: systemKey('membership', 1), version: 1, value: { nodeId: 1, membership: 'draining' } })

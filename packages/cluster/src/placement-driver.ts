@@ -42,7 +42,7 @@ export interface PlacementDriverDeps {
   readonly operations: RangeOperations
   readonly members: ClusterMembers
   readonly router: Pick<Router, 'descriptors'>
-  readonly stores: Pick<Replicas['stores'], 'isFit'>
+  readonly stores: Pick<Replicas['stores'], 'isHealthy'>
   /** The initial ranges of the cluster. Automatic merges keep their boundaries. */
   readonly founded: readonly Descriptor[]
   readonly clock: Clock
@@ -195,7 +195,12 @@ export class PlacementDriver {
   #fingerprint(leadership: Leadership, nowMs: number): string {
     const { members, stores } = this.#deps
     const seen = members.registered().map(({ nodeId }) => {
-      return [nodeId, membershipIn(leadership, nodeId), this.#isLive(leadership, nodeId, nowMs), stores.isFit(nodeId)]
+      return [
+        nodeId,
+        membershipIn(leadership, nodeId),
+        this.#isLive(leadership, nodeId, nowMs),
+        stores.isHealthy(nodeId),
+      ]
     })
     return JSON.stringify([leadership.index.changes, leadership.settings, seen])
   }
@@ -267,7 +272,7 @@ export class PlacementDriver {
         locality: parseLocality(locality) ?? [],
         membership: membershipIn(leadership, nodeId),
         contact,
-        isUnhealthy: !stores.isFit(nodeId),
+        isUnhealthy: !stores.isHealthy(nodeId),
       }
     })
     const underWay = new Map(leadership.planning)

@@ -366,7 +366,7 @@ export class CordilleraNode {
       nodeId,
       incarnation,
       replicas: this.#replicas.size,
-      silenced: this.#replicas.silenced.size,
+      silenced: this.#replicas.registry.quarantined.size,
     })
   }
 
@@ -402,13 +402,13 @@ export class CordilleraNode {
     const handlers: PeerHandlers = {
       onGuest: async (body) =>
         isGreeting(body) ? encodeWelcome({ clusterId: identity.clusterId, members: places() }) : founding.onGuest(body),
-      onRaft: (from, rangeId, message) => replicas.onRaft(from, rangeId, message),
+      onRaft: (from, rangeId, message) => replicas.dispatcher.onRaft(from, rangeId, message),
       onRangeRequest: (_from, request, reply) => replicas.executeForeign(request, reply),
-      onSnapshot: (from, message) => replicas.onSnapshot(from, message),
+      onSnapshot: (from, message) => replicas.dispatcher.onSnapshot(from, message),
       onAsk: calls.onAsk,
-      onLinkUp: (node, incarnation) => this.#onLinkUp(node, incarnation),
-      onLinkDown: (node) => replicas.onLinkDown(node),
-      onNodeGone: (node) => replicas.onNodeGone(node),
+      onLinkUp: (node) => this.#onLinkUp(node),
+      onLinkDown: (node) => replicas.dispatcher.onLinkDown(node),
+      onNodeGone: (node) => replicas.dispatcher.onNodeGone(node),
       onOutdated: (by, detail) => this.fail(outdated(by, detail)),
       onFatal: (error) => this.fail(error),
     }
@@ -438,10 +438,10 @@ export class CordilleraNode {
     this.#storeGossip.broadcast()
   }
 
-  #onLinkUp(node: NodeId, incarnation: number): void {
+  #onLinkUp(node: NodeId): void {
     // Recoveries must be the first thing that the peer hears.
     this.operations.recoveryWatch.onLinkUp(node)
-    this.#replicas.onLinkUp(node, incarnation)
+    this.#replicas.dispatcher.onLinkUp(node)
     this.#members.onLinkUp(node)
     this.#replicas.stores.forgetPeer(node)
     this.#storeGossip.onLinkUp(node)

@@ -54,7 +54,7 @@ export function takeMetrics(deps: {
     replicas: total,
     leaders,
     quiescentReplicas: quiescent,
-    silencedReplicas: replicas.silenced.size,
+    silencedReplicas: replicas.registry.quarantined.size,
     raftMessagesSentTotal: counts.raftMessagesSent,
     raftMessagesReceivedTotal: counts.raftMessagesReceived,
     raftMessagesUnsentTotal: counts.raftMessagesUnsent,

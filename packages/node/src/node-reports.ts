@@ -69,7 +69,7 @@ export class NodeReports {
       fsyncP50Ms: fsyncs.percentile(0.5),
       fsyncP99Ms: fsyncs.percentile(0.99),
       ranges,
-      quarantined: [...replicas.silenced].flatMap(([rangeId, { state, reason }]) => {
+      quarantined: [...replicas.registry.quarantined].flatMap(([rangeId, { state, reason }]) => {
         return reason === 'given-up' ? [] : [[rangeId, state.replicaId] as const]
       }),
     }

@@ -22,7 +22,7 @@ export class ReplicatedIndexes {
   constructor(calls: Calls, replicas: Replicas) {
     this.#calls = calls
     this.#replicas = replicas
-    calls.handle(REPLICATED, (indexes) => replicas.retention.onSaidReplicated(indexes))
+    calls.handle(REPLICATED, (indexes) => replicas.retention.onReplicated(indexes))
   }
 
   onSecond(): void {
@@ -31,7 +31,7 @@ export class ReplicatedIndexes {
     for (const [node, indexes] of retention.replicatedIndexes()) {
       if (node === this.#calls.self || !this.#calls.canReach(node)) continue
       this.#calls.ask(node, REPLICATED, indexes).then(
-        () => retention.onSaid(node, indexes),
+        () => retention.onAcknowledged(node, indexes),
         () => {}, // The next round sends them again.
       )
     }

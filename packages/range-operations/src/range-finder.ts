@@ -77,7 +77,7 @@ export class RangeFinder {
     calls.handle(DURABLE_RANGE, (rangeId) => this.#durableRange(rangeId))
     calls.handle(HOLDER, (key) => this.#holderOf(key) ?? null)
     calls.handle(CACHED_RANGES, (spans) => this.#cachedRanges(spans))
-    calls.handle(ABSORBED_BY, (rangeId) => replicas.absorbed.by(rangeId))
+    calls.handle(ABSORBED_BY, (rangeId) => replicas.registry.mergedInto.get(rangeId))
   }
 
   /** The nodes that may lead the range, most likely first. Empty if the range is unknown. */

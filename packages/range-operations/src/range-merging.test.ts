@@ -38,12 +38,12 @@ async function destroyed(
   const deps = {
     nodeId: 3,
     replicas: {
-      silenced: new Map(),
+      registry: { quarantined: new Map() },
       quarantine: { damaged: new Set() },
       replicas: () => [replica],
       awake: () => [replica],
       replica: (id: number) => (id === 60 && left !== undefined ? { isMember: true, descriptor: left } : undefined),
-      destroy: async ({ replicaId }: { replicaId: number }) => void gone.push(replicaId),
+      lifecycle: { destroy: async ({ replicaId }: { replicaId: number }) => void gone.push(replicaId) },
     },
     state: { replicas: new Map([[103, state]]), mayCreate: (id: number) => id !== 103 },
     finder: { ask: async () => [], findHolder: async () => holder },
@@ -141,7 +141,7 @@ describe('a left that was recovered from a replica that had never heard of an at
       replica: (id: number) => (id === descriptor.rangeId ? replica : undefined),
       replicas: () => [replica],
       awake: () => [replica],
-      silenced: new Map(),
+      registry: { quarantined: new Map() },
       quarantine: { damaged: new Set() },
       confirm: async () => true,
     }
@@ -175,12 +175,12 @@ describe('a left that was recovered from a replica that had never heard of an at
     const silenced = new Map([
       [50, { reason: 'diverged', state: { descriptor: frozen, appliedIndex: 9, flushedIndex: 9 } }],
     ])
-    const replicas = { replica: () => undefined, silenced }
+    const replicas = { replica: () => undefined, registry: { quarantined: silenced } }
     const { calls } = at(frozen, { replicas } as unknown as Partial<RangeMergingDeps>)
     expect(await calls.onAsk(2, 'frozen', ATTEMPT)).toBe(null)
     const whole = {
       replica: () => ({ state: { descriptor: frozen, appliedIndex: 9, flushedIndex: 9 } }),
-      silenced: new Map(),
+      registry: { quarantined: new Map() },
       quarantine: { damaged: new Set() },
     }
     const sound = at(frozen, { replicas: whole } as unknown as Partial<RangeMergingDeps>)

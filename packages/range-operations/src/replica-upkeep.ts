@@ -5,8 +5,8 @@ import {
   isSurelyRemoved,
   type KnownDescriptor,
   newestOf,
+  type QuarantinedReplica,
   type Replicas,
-  type SilencedReplica,
 } from '@cordillera/replicas'
 import type { ReplicaState, StateStore } from '@cordillera/storage'
 import type { RangeFinder } from './range-finder.js'
@@ -97,7 +97,7 @@ export class ReplicaUpkeep {
    */
   *#dead(): Generator<readonly [RangeId, ReplicaId]> {
     const { replicas, state, nodeId: self } = this.#deps
-    for (const [rangeId, { state: silenced, reason }] of replicas.silenced) {
+    for (const [rangeId, { state: silenced, reason }] of replicas.registry.quarantined) {
       if (reason !== 'given-up') yield [rangeId, silenced.replicaId]
     }
     for (const { descriptor, replicaId: own } of replicas.replicas()) {
@@ -113,9 +113,9 @@ export class ReplicaUpkeep {
   #suspects(): ReplicaState[] {
     const { replicas } = this.#deps
     // `RecoveryWatch` keeps old replicas of the system range for longer.
-    const isKept = ({ state, reason }: SilencedReplica): boolean =>
+    const isKept = ({ state, reason }: QuarantinedReplica): boolean =>
       reason === 'given-up' && state.descriptor.rangeId === SYSTEM_RANGE_ID
-    const suspects = [...replicas.silenced.values()].filter((one) => !isKept(one)).map(({ state }) => state)
+    const suspects = [...replicas.registry.quarantined.values()].filter((one) => !isKept(one)).map(({ state }) => state)
     for (const { descriptor, state, core, isMember, isRestoring } of replicas.replicas()) {
       const { rangeId } = descriptor
       const rounds = core.leader === 0 ? (this.#leaderless.get(rangeId) ?? 0) + 1 : 0
@@ -156,7 +156,7 @@ export class ReplicaUpkeep {
     }
     logger.info('replica-removed', { rangeId, replicaId })
     this.#reported.delete(rangeId)
-    await replicas.destroy(state)
+    await replicas.lifecycle.destroy(state)
   }
 
   /** Nobody who was in the range knows more: they may all have left it. Whoever is in it now is asked the next time. */
@@ -177,7 +177,7 @@ export class ReplicaUpkeep {
     const holder = await finder.findHolder(start)
     if (holder === undefined || holder.rangeId === rangeId || holder.epoch.version <= epoch.version) return false
     if (merge?.kind !== 'frozen') return true
-    const left = replicas.replica(merge.leftId) ?? replicas.silenced.get(merge.leftId)?.state
+    const left = replicas.replica(merge.leftId) ?? replicas.registry.quarantined.get(merge.leftId)?.state
     if (left !== undefined)
       return (left.descriptor.lastMerge ?? 0) >= merge.attempt && !isAt(left.descriptor, merge.attempt)
     return !holder.replicas.some((place) => place.nodeId === self && state.mayCreate(place.replicaId))

@@ -4,6 +4,7 @@ import type { Replica } from './replica.js'
 import type { ReplicasOptions } from './replicas-options.js'
 
 interface Fake {
+  campaign(): void
   isClosed: boolean
   isUsable: boolean
   core: { role: string; leader: number }
@@ -14,32 +15,32 @@ const MANY = 3 * CAMPAIGNS_MAX
 
 function start(): { readonly campaigns: Campaigns; readonly fakes: readonly Fake[]; readonly begun: Fake[] } {
   const begun: Fake[] = []
-  const campaigns = new Campaigns(ELECTION_TIMEOUT_TICKS, (replica) => {
-    const fake = replica as unknown as Fake
-    fake.core.role = 'pre-candidate'
-    begun.push(fake)
-  })
+  const campaigns = new Campaigns(ELECTION_TIMEOUT_TICKS)
+  function campaign(this: Fake): void {
+    this.core.role = 'pre-candidate'
+    begun.push(this)
+  }
   const fakes = Array.from(
     { length: MANY },
-    (): Fake => ({ isClosed: false, isUsable: false, core: { role: 'follower', leader: 0 } }),
+    (): Fake => ({ isClosed: false, isUsable: false, core: { role: 'follower', leader: 0 }, campaign }),
   )
   for (const fake of fakes) campaigns.add(fake as unknown as Replica)
   return { campaigns, fakes, begun }
 }
 
-it('thousands of elections begin as earlier ones end: won and usable, or lost', () => {
+it('starts a queued election when an earlier one is lost or its winner can serve', () => {
   const { campaigns, fakes, begun } = start()
   expect(begun).toEqual(fakes.slice(0, CAMPAIGNS_MAX))
   Object.assign(fakes[0]!, { isUsable: true, core: { role: 'leader', leader: 1 } })
   fakes[1]!.core = { role: 'follower', leader: 2 }
-  // It leads, and nobody has heard of it yet.
+  // Elected, but not yet able to serve.
   fakes[2]!.core = { role: 'leader', leader: 1 }
   campaigns.tick()
   expect(begun).toEqual(fakes.slice(0, CAMPAIGNS_MAX + 2))
   expect(campaigns.isBusy).toBe(true)
 })
 
-it('who does not win holds up the others for an election timeout', () => {
+it('frees the slot of an undecided election after an election timeout', () => {
   const { campaigns, fakes, begun } = start()
   for (let tick = 0; tick < ELECTION_TIMEOUT_TICKS; tick++) campaigns.tick()
   expect(begun.length).toBe(CAMPAIGNS_MAX)
@@ -47,7 +48,7 @@ it('who does not win holds up the others for an election timeout', () => {
   expect(begun).toEqual(fakes.slice(0, 2 * CAMPAIGNS_MAX))
 })
 
-it('nobody campaigns who follows a leader by then, or is gone', () => {
+it('skips replicas that have found a leader or closed while queued', () => {
   const { campaigns, fakes, begun } = start()
   const [led, gone] = fakes.slice(CAMPAIGNS_MAX)
   led!.core.leader = 2
@@ -56,13 +57,13 @@ it('nobody campaigns who follows a leader by then, or is gone', () => {
   expect(begun).toEqual(fakes.filter((fake) => fake !== led && fake !== gone))
 })
 
-it('the voters of a range whose leader is gone take turns in the order of the descriptor, without those that are down or unfit', () => {
+it('voters campaign in descriptor order, skipping disconnected and unhealthy ones', () => {
   const places = [3, 5, 1, 4, 2].map((nodeId) => ({ nodeId, replicaId: 10 + nodeId, type: 'voter' as const }))
   const replicas = places.map((place) => (place.nodeId === 1 ? { ...place, type: 'learner' as const } : place))
   const descriptor = { rangeId: 2, start: '', end: null, epoch: { version: 1, confVersion: 1 }, replicas }
   const links = { isUp: (node: number) => node !== 3 } as ReplicasOptions['links']
-  const turnsOf = (unfit: number) => {
-    const stores = { isFit: (node: number) => node !== unfit }
+  const turnsOf = (unhealthy: number) => {
+    const stores = { isHealthy: (node: number) => node !== unhealthy }
     return [5, 4, 2].map((nodeId) => turnToCampaign(descriptor, { nodeId, links }, stores))
   }
   expect([turnsOf(0), turnsOf(4)]).toEqual([

@@ -1,48 +1,31 @@
-import type { Clock, CordilleraError } from '@cordillera/base'
-import type { Entry, RaftGroup } from '@cordillera/raft-core'
-import type { ReplicaState, StateStore } from '@cordillera/storage'
-import type { EntryApplier } from './entry-applier.js'
+import type { CordilleraError } from '@cordillera/base'
+import type { Entry } from '@cordillera/raft-core'
+import type { ReplicaContext } from './context.js'
+import { EntryApplier } from './entry-applier.js'
 import { isAlone } from './open-raft-group.js'
 
-/**
- * Applies the committed entries of a replica in order. Waits at an entry that cannot be applied
- * yet.
- *
- * An entry with a condition needs the stored version of a key. If this replica cannot read it,
- * others may, so this one must not decide what the entry does. It waits until the value can be read
- * or the replica is replaced. A replica without peers has to decide: the condition fails. It
- * answers and applies nothing more until that decision is durable. Otherwise the value might be
- * readable after a restart, and the same entry would do something else.
- */
-export interface CommittedEntriesDeps {
-  readonly applier: EntryApplier
-  readonly core: RaftGroup
-  readonly state: ReplicaState
-  readonly store: StateStore
-  readonly clock: Clock
-  onUnreadable(error: CordilleraError): void
-  /** `count` entries have been applied, up to `last`. */
-  onApplied(last: Entry, count: number): void
-  /** Asks the host to call {@link CommittedEntries.goOn}. */
-  wake(): void
-  /** The state could not be flushed. */
-  onFatal(error: unknown): void
-}
-
-/** Delay before a blocked entry is tried again. */
 const RETRY_MS = 500
 const NONE: readonly Entry[] = []
 
+/**
+ * Applies a replica's committed entries in order, and blocks at one that needs an unreadable value.
+ *
+ * Other replicas may be able to read the value, so this one must not decide the entry's outcome. It
+ * waits until the read succeeds or the replica is replaced. A sole voter has to decide, and fails
+ * the condition. It makes that outcome durable before it continues, because after a restart the
+ * value might be readable again.
+ */
 export class CommittedEntries {
-  readonly #deps: CommittedEntriesDeps
+  readonly #replica: ReplicaContext
+  readonly #applier: EntryApplier
   #waiting: readonly Entry[] = NONE
   #phase: 'free' | 'blocked' | 'ready' = 'free'
 
-  constructor(deps: CommittedEntriesDeps) {
-    this.#deps = deps
+  constructor(replica: ReplicaContext) {
+    this.#replica = replica
+    this.#applier = new EntryApplier(replica)
   }
 
-  /** Whether committed entries wait to be applied. */
   get isBlocked(): boolean {
     return this.#phase !== 'free'
   }
@@ -53,9 +36,8 @@ export class CommittedEntries {
       this.#waiting = [...this.#waiting, ...committed]
       return
     }
-    const { applier } = this.#deps
     for (let i = 0; i < committed.length; i++) {
-      const failure = applier.apply(committed[i]!)
+      const failure = this.#applier.apply(committed[i]!)
       if (failure === undefined) continue
       this.#onApplied(committed, i)
       this.#block(failure, committed.slice(i))
@@ -65,7 +47,7 @@ export class CommittedEntries {
   }
 
   /** Continues after a blocked entry. Returns false if it is still blocked. */
-  goOn(): boolean {
+  resume(): boolean {
     if (this.#phase !== 'ready') return false
     const entries = this.#waiting
     this.#waiting = NONE
@@ -75,16 +57,17 @@ export class CommittedEntries {
   }
 
   #block(failure: CordilleraError, entries: readonly Entry[]): void {
-    const { applier, state, store, clock, onUnreadable, onFatal } = this.#deps
+    const { state } = this.#replica
+    const { state: store, clock, onFatal } = this.#replica.shared
     this.#phase = 'blocked'
     this.#waiting = entries
-    onUnreadable(failure)
+    this.#replica.onUnreadable(failure)
     if (!isAlone(state)) {
       clock.after(RETRY_MS, () => this.#release())
       return
     }
     this.#waiting = entries.slice(1)
-    const answer = applier.applyUnreadable(entries[0]!)
+    const answer = this.#applier.applyUnreadable(entries[0]!)
     this.#onApplied(entries, 1)
     store.flush().then(() => {
       answer()
@@ -92,16 +75,15 @@ export class CommittedEntries {
     }, onFatal)
   }
 
-  /** Called when the first `count` entries have been applied. */
   #onApplied(entries: readonly Entry[], count: number): void {
     if (count === 0) return
     const last = entries[count - 1]!
-    this.#deps.core.onApplied(last.index)
-    this.#deps.onApplied(last, count)
+    this.#replica.core.onApplied(last.index)
+    this.#replica.onApplied(last, count)
   }
 
   #release(): void {
     this.#phase = 'ready'
-    this.#deps.wake()
+    this.#replica.markDirty()
   }
 }

@@ -4,7 +4,7 @@ import type { RangeReply, RangeRequest } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
 import { keyIn, readOf, Stores, writeOf } from './testing/stores.js'
 
-/** A message of LevelDB. */
+/** An error as LevelDB reports it. */
 const SHORTAGE = new Error('IO error: /db/000005.ldb: Too many open files')
 
 /** Flushes `keys` on every store, and drops their values from memory. */
@@ -22,7 +22,6 @@ async function withFlushed(nodes: number, keys: (descriptor: Descriptor) => read
   return { stores, descriptor }
 }
 
-/** Damages the stored value. */
 async function damage(stores: Stores, nodeId: number, key: Key): Promise<void> {
   const batch = stores.stores.get(nodeId)!.engine.batch()
   batch.put(`d${key}`, Buffer.from('these bytes have rotted'))
@@ -53,7 +52,7 @@ describe('a damaged value on the only replica', () => {
     const replicaId = descriptor.replicas[0]!.replicaId
     expect(state.replicas.get(replicaId)!.flushedIndex).toBe(state.replicas.get(replicaId)!.appliedIndex)
 
-    expect(await stores.execute(writeOf(descriptor, bad, 'mended'))).toMatchObject({ kind: 'written' })
+    expect(await stores.execute(writeOf(descriptor, bad, 'repaired'))).toMatchObject({ kind: 'written' })
     await stores.clock.run(stores.stores.get(1)!.state.flush())
     await stores.restart(1)
     await stores.untilLedBy(1)
@@ -63,7 +62,7 @@ describe('a damaged value on the only replica', () => {
 })
 
 describe('a value that one of three replicas cannot read', () => {
-  it('costs a leader its leadership, and then its place', async () => {
+  it('makes the leader step down and enter quarantine', async () => {
     const { stores, descriptor } = await withFlushed(3, (of) => [keyIn(of, 'bad')])
     const bad = keyIn(descriptor, 'bad')
     const { version } = { version: versionIn(await stores.execute(readOf(descriptor, bad))) }
@@ -80,7 +79,7 @@ describe('a value that one of three replicas cannot read', () => {
 
     const { replicaId } = applied[0]!
     await stores.clock.run(replicas.quarantine.add(descriptor.rangeId, replicaId, 'state-damaged'))
-    expect(replicas.silenced.get(descriptor.rangeId)?.reason).toBe('state-damaged')
+    expect(replicas.registry.quarantined.get(descriptor.rangeId)?.reason).toBe('state-damaged')
     await stores.restart(1)
     expect(stores.stores.get(1)!.replicas.replica(descriptor.rangeId)).toBeUndefined()
     expect(fatal).toEqual([])
@@ -124,7 +123,7 @@ it('a defect in one replica stops that replica, not its store', async () => {
   replicas.execute(writeOf(broken!, key, 'after'), (reply) => replies.push(reply))
   await stores.until(() => replies.length > 0, 'an answer')
   expect(replies).toEqual([{ kind: 'unknown' }])
-  expect(replicas.silenced.get(broken!.rangeId)?.reason).toBe('failed')
+  expect(replicas.registry.quarantined.get(broken!.rangeId)?.reason).toBe('failed')
   replicas.execute(readOf(broken!, key), (reply) => replies.push(reply))
   expect(replies[1]).toMatchObject({ reason: 'damaged' })
   expect(await stores.execute(writeOf(other!, keyIn(other!, 'k'), 'goes on'))).toMatchObject({ kind: 'written' })

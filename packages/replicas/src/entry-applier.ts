@@ -1,16 +1,7 @@
-import {
-  assert,
-  assertNever,
-  type CordilleraError,
-  type Key,
-  type LogIndex,
-  type Term,
-  type Version,
-} from '@cordillera/base'
+import { assert, assertNever, type CordilleraError, type LogIndex, type Term } from '@cordillera/base'
 import { ENTRY_HEADER_BYTES, type Entry, EntryType, entryPayload, isChange } from '@cordillera/raft-core'
 import {
   type AdminCommand,
-  type ApplyView,
   abortMerge,
   applyEntry,
   type BlockResult,
@@ -19,10 +10,8 @@ import {
   type Descriptor,
   decodeAdminCommand,
   decodeReplicaChanges,
-  type EntryConditions,
   endMerge,
   freeze,
-  type IdempotencyRecord,
   isFrozen,
   isFrozenBy,
   type MergeCommand,
@@ -31,127 +20,38 @@ import {
   raiseVersion,
   refuseMerge,
   type SplitCommand,
-  spanContains,
   splitDescriptor,
   thaw,
-  UNREADABLE,
 } from '@cordillera/ranges'
-import type { RangeReply, RefusedReply } from '@cordillera/rpc'
-import { isReadFailure, type NewReplica, type ReplicaState, type StateStore } from '@cordillera/storage'
+import type { RangeReply } from '@cordillera/rpc'
+import type { StateStore } from '@cordillera/storage'
+import type { ReplicaContext } from './context.js'
 import { changeDescriptor, leaveDescriptor } from './membership.js'
-import type { PendingBlock, Proposals } from './proposals.js'
-import type { TimestampOrder } from './timestamp-order.js'
+import type { PendingBlock } from './proposals.js'
+import { StateView } from './state-view.js'
 
 /**
- * What committed entries do to one replica's part of the state, in the order of the log, and the answers to those who proposed
- * them here.
- *
- * Whether an entry takes effect is decided from the replicated state alone. A range that is cut keeps its log; the right half
- * begins one of its own, behind the entry (1, 1) that nobody has: who has no right half gets it by a snapshot.
+ * After a split, the right half's log starts after this imaginary entry. No log contains it, so a
+ * store that missed the split needs a snapshot.
  */
-export interface EntryApplierParts {
-  readonly state: ReplicaState
-  readonly store: StateStore
-  readonly order: TimestampOrder
-  readonly proposals: Proposals
-  refused(reason: RefusedReply['reason']): RefusedReply
-  /** The entry at the applied index has changed who is in the range. */
-  onReplicasChanged(): void
-  /** It has cut the range: `right` is the other half's replica on this store. */
-  onSplit(right: ReplicaState): void
-  /** It has merged the range with its right neighbour: `right` was that one's replica on this store. */
-  onMerged(right: ReplicaState): void
-  /** It was a command to the range, and has taken effect. */
-  onAdminApplied(command: AdminCommand): void
-}
-
-/** Where the log of a right half begins. */
 export const SPLIT_BASE: { readonly index: LogIndex; readonly term: Term } = { index: 1, term: 1 }
 
 /**
- * Versions that the conditions of the current entry need. Entries are applied one at a time, so one
- * map is enough.
+ * Applies committed entries to the state and answers their proposers. The outcome of an entry
+ * depends only on replicated state.
  */
-const readAhead = new Map<Key, Version>()
-/** Idempotency records that the current entry needs, by id and key. */
-const recordsAhead = new Map<string, IdempotencyRecord | 'unreadable' | undefined>()
-
-/** A class, and no literal with getters: V8 would give each of thousands a shape of its own. */
-class StateView implements ApplyView {
-  readonly #state: ReplicaState
-  readonly #store: StateStore
-
-  constructor(state: ReplicaState, store: StateStore) {
-    this.#state = state
-    this.#store = store
-  }
-
-  get descriptor(): Descriptor {
-    return this.#state.descriptor
-  }
-
-  get dedupTable(): ReplicaState['dedupTable'] {
-    return this.#state.dedupTable
-  }
-
-  /**
-   * Reads the versions that the conditions need, before anything changes. Returns the error if a
-   * read fails. With `isDecided`, it returns no error, and such versions are {@link UNREADABLE}.
-   */
-  readAhead({ keys, requests, timestamp }: EntryConditions, isDecided: boolean): CordilleraError | undefined {
-    readAhead.clear()
-    recordsAhead.clear()
-    for (const { key, id } of requests) {
-      if (!spanContains(this.descriptor, key)) continue
-      try {
-        recordsAhead.set(id + key, this.#store.idempotencyRecordOf(key, id))
-      } catch (error) {
-        if (!isReadFailure(error)) throw error
-        if (!isDecided) return error
-        recordsAhead.set(id + key, 'unreadable')
-      }
-    }
-    for (const key of keys) {
-      if (!spanContains(this.descriptor, key)) continue
-      try {
-        readAhead.set(key, this.#store.versionOf(key, timestamp))
-      } catch (error) {
-        if (!isReadFailure(error)) throw error
-        if (!isDecided) return error
-        readAhead.set(key, UNREADABLE)
-      }
-    }
-    return undefined
-  }
-
-  versionOf(key: Key, at: Version): Version {
-    return readAhead.get(key) ?? this.#store.versionOf(key, at)
-  }
-
-  endOf(key: Key, at: Version): Version {
-    if (readAhead.get(key) === UNREADABLE) return 0
-    const { expiresAt = 0 } = this.#store.get(key) ?? {}
-    return expiresAt <= at ? expiresAt : 0
-  }
-
-  idempotencyRecordOf(key: Key, id: string): IdempotencyRecord | 'unreadable' | undefined {
-    return recordsAhead.get(id + key)
-  }
-}
-
 export class EntryApplier {
-  readonly #parts: EntryApplierParts
+  readonly #replica: ReplicaContext
+  readonly #store: StateStore
   readonly #view: StateView
 
-  constructor(parts: EntryApplierParts) {
-    this.#parts = parts
-    this.#view = new StateView(parts.state, parts.store)
+  constructor(replica: ReplicaContext) {
+    this.#replica = replica
+    this.#store = replica.shared.state
+    this.#view = new StateView(replica.state, this.#store)
   }
 
-  /**
-   * Returns an error if a condition needs a value that cannot be read here. Nothing has changed
-   * then, because another replica may be able to read the value.
-   */
+  /** Returns an error, and changes nothing, if a condition needs an unreadable value. */
   apply(entry: Entry): CordilleraError | undefined {
     if (entry.type === EntryType.command) {
       const conditions = conditionsOf(entry.bytes, ENTRY_HEADER_BYTES)
@@ -161,8 +61,8 @@ export class EntryApplier {
     } else if (isChange(entry.type)) this.#applyChange(entry)
     else if (entry.type === EntryType.admin) this.#applyAdmin(entry, decodeAdminCommand(entryPayload(entry)))
     else {
-      this.#parts.store.apply(this.#parts.state, entry.index, entry.term, [])
-      this.#parts.proposals.takeApplied(entry.index, entry.term)
+      this.#store.apply(this.#replica.state, entry.index, entry.term, [])
+      this.#replica.proposals.takeApplied(entry.index, entry.term)
     }
     return undefined
   }
@@ -179,32 +79,35 @@ export class EntryApplier {
   }
 
   #applyAdmin(entry: Entry, command: AdminCommand): void {
-    const { proposals, onAdminApplied } = this.#parts
+    const { core, state, proposals } = this.#replica
     const isEffective = this.#takeEffect(entry, command)
+    if (!isEffective) this.#store.apply(state, entry.index, entry.term, [])
     const waiting = proposals.takeApplied(entry.index, entry.term)
     if (waiting !== undefined) this.#answer(waiting, [isEffective ? APPLIED : MISMATCH])
-    if (isEffective) onAdminApplied(command)
+    if (!isEffective) return
+    // Merges wait for every replica, and a right half needs votes, so followers should apply soon.
+    core.announceCommit()
+    if (command.kind !== 'split' && command.kind !== 'merge') this.#replica.onRangeChanged(command)
   }
 
-  /** False: it has none. */
   #takeEffect(entry: Entry, command: AdminCommand): boolean {
     if (command.kind === 'split') return this.#applySplit(entry, command)
     if (command.kind === 'merge') return this.#applyMerge(entry, command)
-    const { state, store } = this.#parts
+    const { state } = this.#replica
     const next = nextDescriptor(state.descriptor, command)
-    store.apply(state, entry.index, entry.term, [], next)
+    if (next !== undefined) this.#store.apply(state, entry.index, entry.term, [], next)
     return next !== undefined
   }
 
   /** With `held`, the waiting requests are added to it instead of being answered. */
   #applyCommands(entry: Entry, held?: PendingBlock[]): readonly BlockResult[] {
-    const { state, store, order, proposals } = this.#parts
-    // Only a proposer needs results: a leader, or one that was.
+    const { state, order, proposals } = this.#replica
+    // Only the proposer needs results.
     const wantResults = proposals.size > 0
     const applied = applyEntry(this.#view, entry.bytes, ENTRY_HEADER_BYTES, wantResults)
     const { timestamp, commandCount, writes, idempotencyRecords, results } = applied
     order.onApplied(timestamp, timestamp + commandCount - 1)
-    store.apply(state, entry.index, entry.term, writes, state.descriptor, idempotencyRecords)
+    this.#store.apply(state, entry.index, entry.term, writes, state.descriptor, idempotencyRecords)
     const waiting = proposals.takeApplied(entry.index, entry.term)
     if (waiting === undefined) return NO_RESULTS
     if (held === undefined) this.#answer(waiting, results)
@@ -213,56 +116,45 @@ export class EntryApplier {
   }
 
   #applyChange(entry: Entry): void {
-    const { state, store, proposals, onReplicasChanged } = this.#parts
+    const { state, proposals } = this.#replica
     const { descriptor } = state
     const next = isFrozen(descriptor)
       ? descriptor
       : entry.type === EntryType.leave
         ? leaveDescriptor(descriptor)
         : changeDescriptor(descriptor, decodeReplicaChanges(entryPayload(entry)))
-    store.apply(state, entry.index, entry.term, [], next)
+    this.#store.apply(state, entry.index, entry.term, [], next)
     proposals.takeApplied(entry.index, entry.term)
-    if (next !== descriptor) onReplicasChanged()
+    if (next !== descriptor) this.#replica.onRangeChanged({ kind: 'membership' })
   }
 
   #applySplit(entry: Entry, command: SplitCommand): boolean {
-    const { state, store, onSplit } = this.#parts
-    const halves = this.#decideSplit(command)
-    if (halves === undefined) store.apply(state, entry.index, entry.term, [])
-    else onSplit(store.applySplit(state, entry.index, entry.term, halves.left, halves.right))
-    return halves !== undefined
-  }
-
-  #applyMerge(entry: Entry, { epoch, attempt, right }: MergeCommand): boolean {
-    const { state, store, onMerged } = this.#parts
-    const { descriptor, replicaId: own } = state
-    const place = descriptor.replicas.find(({ replicaId }) => replicaId === own)
-    const whole = place === undefined ? undefined : merge(descriptor, epoch, right, attempt)
-    if (place === undefined || whole === undefined) {
-      store.apply(state, entry.index, entry.term, [])
-      return false
-    }
-    const going = store.replicas.get(placeOn(right, place.nodeId)!.replicaId)
-    // Who proposed this has made sure of it, and it is durable.
-    assert(
-      going !== undefined && isFrozenBy(going.descriptor, descriptor.rangeId, attempt),
-      'the right of a merge is frozen on every store',
-    )
-    store.applyMerge(state, entry.index, entry.term, whole, going)
-    onMerged(going)
+    const { state } = this.#replica
+    const halves = splitDescriptor(state.descriptor, command)
+    const at = state.descriptor.replicas.findIndex(({ replicaId }) => replicaId === state.replicaId)
+    // A removed replica keeps its whole span until it is destroyed.
+    if (typeof halves === 'string' || at < 0) return false
+    const half = { replicaId: command.replicaIds[at]!, descriptor: halves.right, applied: SPLIT_BASE }
+    const right = this.#store.applySplit(state, entry.index, entry.term, halves.left, half)
+    this.#replica.onRangeChanged({ kind: 'split', right })
     return true
   }
 
-  /** Undefined: it has no effect. */
-  #decideSplit(command: SplitCommand): { readonly left: Descriptor; readonly right: NewReplica } | undefined {
-    const { descriptor, replicaId: own } = this.#parts.state
-    const halves = splitDescriptor(descriptor, command)
-    if (typeof halves === 'string') return undefined
-    const at = descriptor.replicas.findIndex(({ replicaId }) => replicaId === own)
-    // One that was removed keeps its whole span until it is destroyed, with everything in it.
-    if (at < 0) return undefined
-    const { left, right: half } = halves
-    return { left, right: { replicaId: command.replicaIds[at]!, descriptor: half, applied: SPLIT_BASE } }
+  #applyMerge(entry: Entry, { epoch, attempt, right }: MergeCommand): boolean {
+    const { state } = this.#replica
+    const { descriptor, replicaId: own } = state
+    const place = descriptor.replicas.find(({ replicaId }) => replicaId === own)
+    const whole = place === undefined ? undefined : merge(descriptor, epoch, right, attempt)
+    if (place === undefined || whole === undefined) return false
+    const merged = this.#store.replicas.get(placeOn(right, place.nodeId)!.replicaId)
+    // The proposer checked that the freeze is durable on every store.
+    assert(
+      merged !== undefined && isFrozenBy(merged.descriptor, descriptor.rangeId, attempt),
+      'the right range of a merge is frozen on every store',
+    )
+    this.#store.applyMerge(state, entry.index, entry.term, whole, merged)
+    this.#replica.onRangeChanged({ kind: 'merge', right: merged })
+    return true
   }
 
   #answer(waiting: readonly PendingBlock[], results: readonly BlockResult[]): void {
@@ -272,13 +164,13 @@ export class EntryApplier {
       const reply: RangeReply =
         result.kind === 'applied'
           ? { kind: 'written', outcomes: result.outcomes }
-          : this.#parts.refused('epoch-mismatch')
+          : this.#replica.refused('epoch-mismatch')
       waiting[i]!.reply(reply)
     }
   }
 }
 
-/** What commands make of a range of the same span; undefined: they have no effect. */
+/** Returns undefined if the command has no effect. */
 function nextDescriptor(
   descriptor: Descriptor,
   command: Exclude<AdminCommand, SplitCommand | MergeCommand>,

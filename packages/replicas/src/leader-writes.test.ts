@@ -1,8 +1,9 @@
 import { ManualClock } from '@cordillera/base'
-import { ENTRY_HEADER_BYTES, type RaftGroup } from '@cordillera/raft-core'
+import { ENTRY_HEADER_BYTES } from '@cordillera/raft-core'
 import { applyEntry, DedupTable, WriteBlockBuilder } from '@cordillera/ranges'
 import type { TimestampClaim, TimestampWaiter } from '@cordillera/timestamps'
 import { describe, expect, it } from 'vitest'
+import type { ReplicaContext } from './context.js'
 import { LeaderWrites } from './leader-writes.js'
 import { type PendingBlock, Proposals } from './proposals.js'
 import { AgedTimestamps } from './reads/aged-timestamps.js'
@@ -34,18 +35,17 @@ function setUp(entryBytesMax = 1 << 20) {
       get term() {
         return core.term
       },
-    } as unknown as RaftGroup,
+    },
     order,
     proposals: new Proposals(),
-    entryBytesMax,
-    host: {
-      askTimestampsForWrites: (waiter) => asks.push(waiter) > 0,
-      isHoldingWrites: false,
+    shared: {
+      limits: { entryBytesMax },
+      gate: { askForWrites: (waiter: TimestampWaiter) => asks.push(waiter) > 0, isHoldingWrites: false },
       aged: new AgedTimestamps(new ManualClock()),
     },
-    wake: () => {},
-    refused: (reason) => ({ kind: 'refused', reason, leader: 0, descriptors: [] }),
-  })
+    markDirty: () => {},
+    refused: (reason: string) => ({ kind: 'refused', reason, leader: 0, descriptors: [] }),
+  } as unknown as ReplicaContext)
   const add = (name: string, count = 1): void => {
     const builder = new WriteBlockBuilder(1)
     for (let i = 0; i < count; i++) builder.put(0, `${name}${i}`, new Uint8Array(8))
@@ -56,7 +56,7 @@ function setUp(entryBytesMax = 1 << 20) {
     }
     writes.add(block)
   }
-  /** A request leaves. */
+  /** Simulates sending a timestamp request. */
   const claim = (): TimestampClaim => {
     const claimed = writes.claim()
     expect(claimed).toBeDefined()
@@ -65,8 +65,8 @@ function setUp(entryBytesMax = 1 << 20) {
   return { core, order, writes, asks, replies, add, claim }
 }
 
-describe('the writes of a leader', () => {
-  it('that came before the request left share its answer and an entry; later ones ask again', () => {
+describe('LeaderWrites', () => {
+  it('puts writes that precede a timestamp request in one entry, and asks again for later ones', () => {
     const s = setUp()
     s.add('a')
     s.add('b', 2)
@@ -86,7 +86,7 @@ describe('the writes of a leader', () => {
     expect(s.writes.claim()).toBeUndefined()
   })
 
-  it('whose timestamps were asked for in an earlier term ask again', () => {
+  it('discards timestamps that were requested in an earlier term', () => {
     const s = setUp()
     s.add('a')
     const claim = s.claim()
@@ -98,7 +98,7 @@ describe('the writes of a leader', () => {
     expect(s.core.proposed).toEqual([[20]])
   })
 
-  it('whose timestamps are not above the floor, or not above what was proposed, ask again, in their order', () => {
+  it('discards timestamps at or below the floor or the last proposal', () => {
     const s = setUp()
     s.add('a')
     const claim = s.claim()
@@ -115,7 +115,7 @@ describe('the writes of a leader', () => {
     expect(s.core.proposed[1]).toEqual([31, 32])
   })
 
-  it('of several requests under way are proposed in the order of their timestamps, whichever comes first', () => {
+  it('proposes in timestamp order even if replies arrive out of order', () => {
     const s = setUp()
     s.add('a')
     const early = s.claim()
@@ -128,7 +128,7 @@ describe('the writes of a leader', () => {
     expect(s.core.proposed).toEqual([[20], [30]])
   })
 
-  it('are claimed anew, all of them, when their request is sent again', () => {
+  it('claims all waiting writes again when a request is retried', () => {
     const s = setUp()
     s.add('a')
     const lost = s.claim()
@@ -141,7 +141,7 @@ describe('the writes of a leader', () => {
     expect(s.core.proposed).toEqual([[10, 11]])
   })
 
-  it('become several entries when they are many bytes, with timestamps in one row', () => {
+  it('splits a large claim into entries with consecutive timestamps', () => {
     const s = setUp(60)
     for (const name of ['a', 'b', 'c']) s.add(name, 2)
     s.claim().grant(10)
@@ -152,7 +152,7 @@ describe('the writes of a leader', () => {
     ])
   })
 
-  it('are refused when leadership is lost, and when the proposal is', () => {
+  it('refuses writes when leadership is lost or Raft refuses the proposal', () => {
     const s = setUp()
     s.add('a')
     const claim = s.claim()

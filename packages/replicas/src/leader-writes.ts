@@ -1,67 +1,52 @@
 import type { Term, Version } from '@cordillera/base'
-import { ENTRY_HEADER_BYTES, type RaftGroup } from '@cordillera/raft-core'
+import { ENTRY_HEADER_BYTES } from '@cordillera/raft-core'
 import { joinBlocks } from '@cordillera/ranges'
 import type { RefusedReply } from '@cordillera/rpc'
 import type { TimestampClaim, TimestampWaiter } from '@cordillera/timestamps'
-import type { PendingBlock, Proposals } from './proposals.js'
-import type { ReplicaHost } from './replica-host.js'
-import type { TimestampOrder } from './timestamp-order.js'
+import type { ReplicaContext } from './context.js'
+import type { PendingBlock } from './proposals.js'
 
 /**
- * A leader's writes on their way into the log: they gather, are claimed when a request for timestamps leaves, and are
- * proposed with its answer, unless the answer came too late for `TimestampOrder`; then they gather again, in front. Those that
- * came with timestamps are proposed at once, under the same condition.
+ * Gets timestamps for a leader's writes and proposes them.
  *
- * Blocks that share a claim become one entry, up to `entryBytesMax`. Every block ends in `proposals`, or is refused.
+ * Blocks queue up until the next request to the oracle claims them. The blocks of one claim become
+ * one entry, up to `entryBytesMax`. If `TimestampOrder` rejects their timestamps, they return to
+ * the front of the queue. Every block is either proposed or refused.
  */
-export interface LeaderWritesParts {
-  readonly core: RaftGroup
-  readonly order: TimestampOrder
-  readonly proposals: Proposals
-  readonly entryBytesMax: number
-  readonly host: Pick<ReplicaHost, 'askTimestampsForWrites' | 'isHoldingWrites' | 'aged'>
-  /** Something was proposed. */
-  readonly wake: () => void
-  readonly refused: (reason: RefusedReply['reason']) => RefusedReply
-}
-
 export class LeaderWrites implements TimestampWaiter {
-  readonly #parts: LeaderWritesParts
-  #gathering: PendingBlock[] = []
-  /** Of requests under way. */
+  readonly #replica: ReplicaContext
+  #queued: PendingBlock[] = []
   #claims: Claim[] = []
   #bytes = 0
-  /** The last block whose timestamps came too late. */
+  /** The latest waiting block that could not use its own timestamps. No block may overtake it. */
   #late: PendingBlock | undefined
   #isAsking = false
 
-  constructor(parts: LeaderWritesParts) {
-    this.#parts = parts
+  constructor(replica: ReplicaContext) {
+    this.#replica = replica
   }
 
   get isEmpty(): boolean {
-    return this.#gathering.length === 0 && this.#claims.length === 0
+    return this.#queued.length === 0 && this.#claims.length === 0
   }
 
-  /** Of blocks that wait. */
   get bytes(): number {
     return this.#bytes
   }
 
   add(block: PendingBlock): void {
-    this.#gathering.push(block)
+    this.#queued.push(block)
     this.#bytes += block.block.length
     this.#ask()
   }
 
   /**
-   * Takes a block that came with its own timestamps, from `first` on, and proposes it at once. The
-   * block joins the waiting ones instead if its timestamps are too old for `TimestampOrder`, if
-   * writes are held back, or if another such block is waiting.
+   * Proposes a block that arrived with its own timestamps. Queues it instead if they are too old,
+   * if writes are held back, or if an earlier such block is still queued.
    */
   addWithTimestamps(block: PendingBlock, first: Version): void {
-    const { order, core, host } = this.#parts
-    if (this.#late === undefined && !host.isHoldingWrites && order.admitsOlder(first, core.term)) {
+    const { order, core, shared } = this.#replica
+    if (this.#late === undefined && !shared.gate.isHoldingWrites && order.admitsOlder(first, core.term)) {
       this.propose(first, block.count, [block])
       return
     }
@@ -71,84 +56,78 @@ export class LeaderWrites implements TimestampWaiter {
 
   claim(): TimestampClaim | undefined {
     this.#isAsking = false
-    const { role, term } = this.#parts.core
-    if (role !== 'leader' || this.#gathering.length === 0) return undefined
-    const claim = new Claim(this, this.#gathering, term)
-    this.#gathering = []
+    const { role, term } = this.#replica.core
+    if (role !== 'leader' || this.#queued.length === 0) return undefined
+    const claim = new Claim(this, this.#queued, term)
+    this.#queued = []
     this.#claims.push(claim)
     return claim
   }
 
-  /** The claim's timestamps have come. */
   onGranted(claim: Claim, first: Version): void {
     if (!this.#tryDrop(claim)) return
-    const { order, core } = this.#parts
+    const { order, core } = this.#replica
     if (order.admits(first, claim.term, core.term)) {
       for (const { block } of claim.blocks) this.#bytes -= block.length
       this.#proposeFrom(first, claim.blocks)
     } else {
-      this.#gatherAgain(claim)
+      this.#requeue(claim)
       this.#ask()
     }
   }
 
-  /** The claim's request brings nothing; the waiter is asked again by whoever sends it anew. */
+  /** The request failed. The timestamp client asks for a new claim when it retries. */
   onReleased(claim: Claim): void {
-    if (this.#tryDrop(claim)) this.#gatherAgain(claim)
+    if (this.#tryDrop(claim)) this.#requeue(claim)
   }
 
-  /** Proposes one entry with a timestamp that the caller vouches for. */
+  /** Proposes one entry. The caller guarantees that its timestamps are admissible. */
   propose(first: Version, count: number, blocks: readonly PendingBlock[]): void {
-    const { core, order, proposals, host, refused } = this.#parts
-    const bytes = joinBlocks(
-      ENTRY_HEADER_BYTES,
-      first,
-      blocks.map((waiting) => waiting.block),
-      host.aged.note(first),
-    )
-    const result = core.propose(bytes)
+    const { core, order, proposals, shared } = this.#replica
+    const payloads = blocks.map(({ block }) => block)
+    const result = core.propose(joinBlocks(ENTRY_HEADER_BYTES, first, payloads, shared.aged.note(first)))
     if (result.kind === 'proposed') {
       order.onProposed(first, first + count - 1, result.term)
       proposals.add(result.index, result.term, blocks)
-      this.#parts.wake()
+      this.#replica.markDirty()
       return
     }
-    const refusal = refused(result.reason === 'overloaded' ? 'overloaded' : 'not-leader')
+    const refusal = this.#replica.refused(result.reason === 'overloaded' ? 'overloaded' : 'not-leader')
     for (const waiting of blocks) waiting.reply(refusal)
   }
 
-  /** What was not proposed has no effect: it is refused. */
+  /** Refuses every block that has not been proposed. */
   refuseAll(reason: RefusedReply['reason']): void {
     if (this.isEmpty) return
-    const blocks = this.#claims.flatMap((claim) => claim.blocks).concat(this.#gathering)
+    const blocks = this.#claims.flatMap((claim) => claim.blocks).concat(this.#queued)
     this.#claims = []
-    this.#gathering = []
+    this.#queued = []
     this.#late = undefined
     this.#bytes = 0
-    const refusal = this.#parts.refused(reason)
+    const refusal = this.#replica.refused(reason)
     for (const waiting of blocks) waiting.reply(refusal)
   }
 
-  /** False: it is none of ours any more. There are one or two at a time. */
+  /** Returns false if the claim has already ended. */
   #tryDrop(claim: Claim): boolean {
     const at = this.#claims.indexOf(claim)
     if (at >= 0) this.#claims.splice(at, 1)
     return at >= 0
   }
 
-  #gatherAgain(claim: Claim): void {
-    this.#gathering = claim.blocks.concat(this.#gathering)
+  #requeue(claim: Claim): void {
+    this.#queued = claim.blocks.concat(this.#queued)
   }
 
   #ask(): void {
-    if (this.#isAsking || this.#gathering.length === 0) return
-    this.#isAsking = this.#parts.host.askTimestampsForWrites(this)
+    if (this.#isAsking || this.#queued.length === 0) return
+    this.#isAsking = this.#replica.shared.gate.askForWrites(this)
     if (!this.#isAsking) this.refuseAll('no-timestamps')
   }
 
   #proposeFrom(timestamp: Version, blocks: readonly PendingBlock[]): void {
     if (this.#late !== undefined && blocks.includes(this.#late)) this.#late = undefined
-    const { entryBytesMax } = this.#parts
+    const { entryBytesMax } = this.#replica.shared.limits
     let first = timestamp
     let from = 0
     while (from < blocks.length) {
@@ -166,7 +145,7 @@ export class LeaderWrites implements TimestampWaiter {
   }
 }
 
-/** The writes that share a request for timestamps, and the term in which it left. */
+/** The writes that share a timestamp request, and the term in which it was sent. */
 class Claim implements TimestampClaim {
   readonly count: number
   readonly #writes: LeaderWrites

@@ -1,7 +1,6 @@
 import type { NodeId, ReplicaId, Term } from '@cordillera/base'
+import type { StoreContext } from './context.js'
 import type { Replica } from './replica.js'
-import type { ReplicasOptions } from './replicas-options.js'
-import type { StoreWatch } from './store/store-watch.js'
 
 /**
  * Why a leadership should move, strongest reason first.
@@ -25,23 +24,21 @@ interface Attempt {
 /** Minimum interval between attempts. A failing transfer blocks writes for an election timeout. */
 export const RETRY_MS = 3_000
 
-/** Starts every leadership transfer of a store, so that two transfers never work against each other. */
+/** Starts every leadership transfer of a store, so that transfers never compete. */
 export class LeadershipMover {
   /** Peers that have announced a shutdown since their link came up. */
   readonly drainingNodes = new Set<NodeId>()
-  readonly #options: ReplicasOptions
-  readonly #stores: StoreWatch
+  readonly #shared: StoreContext
   #attempts = new WeakMap<Replica, Attempt>()
   #wasUnhealthy = false
 
-  constructor(options: ReplicasOptions, stores: StoreWatch) {
-    this.#options = options
-    this.#stores = stores
+  constructor(shared: StoreContext) {
+    this.#shared = shared
   }
 
   /**
-   * Transfers the leadership to the node `target`, or to the best successor. A transfer can fail, so
-   * callers repeat the call for as long as they want the move.
+   * Transfers the leadership to the node `target`, or to the best successor. A transfer can fail,
+   * so callers repeat the call for as long as they want the move.
    *
    * - `moving`: a transfer is running. If it has a stronger reason, it keeps its own target.
    * - `paused`: the last attempt failed, and it is too early for the next.
@@ -62,52 +59,53 @@ export class LeadershipMover {
     if (to === 0) return 'impossible'
     if (running?.reason === reason && running.to === to) return 'moving'
 
-    const nowMs = this.#options.clock.now()
+    const nowMs = this.#shared.clock.now()
     // A draining node has no time to pause.
     if (hasFailed && reason !== 'draining' && (target === undefined || to === last.to)) {
       if (nowMs - last.startedAtMs < RETRY_MS) return 'paused'
       if (reason === 'unhealthy' && core.progressOf(to)?.recentlyActive !== true) return 'impossible'
     }
     if (core.transferLeadership(to) === 'refused') return 'impossible'
-    if (reason === 'unhealthy' && running?.reason !== reason) this.#stores.counts.leadershipsShed++
+    if (reason === 'unhealthy' && running?.reason !== reason) this.#shared.stores.counts.leadershipsShed++
     this.#attempts.set(replica, { reason, term: core.term, to, startedAtMs: nowMs })
     replica.markDirty()
     return 'moving'
   }
 
   /**
-   * Tells a successor to campaign at once, because the leader is about to enter quarantine. There is
-   * no time for a transfer, and quiescent followers would not notice the loss.
+   * Tells a successor to campaign at once, because the leader is about to enter quarantine. There
+   * is no time for a transfer, and quiescent followers would not notice the loss.
    */
   resign(replica: Replica): void {
     const { core, replicaId: from, descriptor } = replica
     const to = core.role === 'leader' ? this.#successor(replica, 'unhealthy', 0) : 0
     if (to === 0) return
     const message = { kind: 'timeout-now', from, to, term: core.term } as const
-    this.#options.links.sendRaft(replica.nodeOf(to), descriptor.rangeId, message)
+    this.#shared.links.sendRaft(replica.nodeOf(to), descriptor.rangeId, message)
   }
 
   /**
-   * While this store is unhealthy, moves its leaderships away and delays its campaigns, in every range
-   * that has a healthy quorum without it. This works with a stalled log, since a transfer needs no sync.
+   * While this store is unhealthy, moves its leaderships away and delays its campaigns, in every
+   * range that has a healthy quorum without it. This works with a stalled log, since a transfer
+   * needs no sync.
    */
   onTick(replicas: Iterable<Replica>): void {
-    const { isUnfit } = this.#stores
-    if (!isUnfit && !this.#wasUnhealthy) return
-    if (!isUnfit) this.#attempts = new WeakMap()
+    const { isUnhealthy } = this.#shared.stores
+    if (!isUnhealthy && !this.#wasUnhealthy) return
+    if (!isUnhealthy) this.#attempts = new WeakMap()
     for (const replica of replicas) {
-      const mayLeave = isUnfit && this.#stores.canLeave(replica.descriptor)
-      replica.core.campaignDelayTicks = mayLeave ? 2 * this.#options.limits.electionTimeoutTicks : 0
+      const mayLeave = isUnhealthy && this.#shared.stores.canLeave(replica.descriptor)
+      replica.core.campaignDelayTicks = mayLeave ? 2 * this.#shared.limits.electionTimeoutTicks : 0
       if (mayLeave) this.move(replica, 'unhealthy')
     }
-    this.#wasUnhealthy = isUnfit
+    this.#wasUnhealthy = isUnhealthy
   }
 
   /** Returns the best connected voter, or 0. `failed` is the target of the last failed attempt. */
   #successor({ core, descriptor }: Replica, reason: MoveReason, failed: ReplicaId): ReplicaId {
     const candidates = descriptor.replicas.flatMap(({ replicaId, nodeId, type }) => {
-      if (nodeId === this.#options.nodeId || type === 'learner' || !this.#options.links.isUp(nodeId)) return []
-      const isHealthy = this.#stores.isFit(nodeId)
+      if (nodeId === this.#shared.nodeId || type === 'learner' || !this.#shared.links.isUp(nodeId)) return []
+      const isHealthy = this.#shared.stores.isHealthy(nodeId)
       if (reason === 'unhealthy' && !isHealthy) return []
       const progress = core.progressOf(replicaId)
       // Most important first. The longest log breaks a tie.

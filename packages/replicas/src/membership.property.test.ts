@@ -21,7 +21,7 @@ function sorted(ids: readonly number[]): number[] {
   return [...ids].sort((a, b) => a - b)
 }
 
-it('a descriptor changes as its configuration does, each place where it was, each change a version', () => {
+it('a descriptor follows its configuration, keeps its nodes, and counts every change', () => {
   let joint = 0
   fc.assert(
     fc.property(fc.array(fc.array(step, { maxLength: 4 }), { maxLength: 10 }), (all) => {
@@ -63,7 +63,7 @@ it('a descriptor changes as its configuration does, each place where it was, eac
   expect(joint).toBeGreaterThan(100)
 })
 
-describe('a replica is surely removed', () => {
+describe('isSurelyRemoved', () => {
   const before = first
   const joint = changeDescriptor(changeDescriptor(before, [{ kind: 'add-learner', replicaId: 4, nodeId: 4 }]), [
     { kind: 'promote', replicaId: 4, nodeId: 4 },
@@ -73,12 +73,12 @@ describe('a replica is surely removed', () => {
   const say = (descriptor: Descriptor, ...replicaIds: number[]) =>
     replicaIds.map((replicaId) => ({ replicaId, descriptor }))
 
-  it('when a quorum of those who remain knows it', () => {
+  it('holds once a quorum of the remaining voters knows of the removal', () => {
     expect(isSurelyRemoved(3, [...say(before, 3), ...say(after, 1, 4)])).toBe(true)
     expect(isSurelyRemoved(3, [...say(after, 3), ...say(after, 1, 2)])).toBe(true)
   })
 
-  it('and neither on its own word or a single one’s, nor while it may be needed, nor when nobody tells', () => {
+  it('does not hold without a quorum, in a joint configuration, or for a member', () => {
     expect(isSurelyRemoved(3, say(after, 3))).toBe(false)
     expect(isSurelyRemoved(3, [...say(after, 3), ...say(after, 1), ...say(joint, 2, 4)])).toBe(false)
     expect(isSurelyRemoved(3, [...say(joint, 3), ...say(joint, 1, 2, 4)])).toBe(false)
@@ -86,7 +86,7 @@ describe('a replica is surely removed', () => {
     expect(isSurelyRemoved(3, [])).toBe(false)
   })
 
-  it('and not by those who have not heard of it yet', () => {
+  it('ignores reports from before the replica joined', () => {
     const [own] = say(after, 4)
     expect(isSurelyRemoved(4, [own!, ...say(before, 1, 2, 3)])).toBe(false)
   })

@@ -16,9 +16,8 @@ import {
 } from '@cordillera/ranges'
 
 /**
- * Between a range's descriptor, which says where replicas are, and its group's configuration, which says who decides: the same
- * thing twice, `configurationOf(withConfiguration(d, c)) = c`, so that what raft-core knows of changes is not written again.
- * Pure. Every change raises `confVersion` by one, and so does leaving a joint configuration.
+ * Converts a descriptor to a Raft configuration; `withConfiguration` is the inverse. Descriptors
+ * can thus reuse raft-core's rules for membership changes.
  */
 export function configurationOf({ replicas }: Descriptor): Configuration {
   const idsOf = (...types: readonly ReplicaType[]): ReplicaId[] =>
@@ -31,7 +30,7 @@ export function configurationOf({ replicas }: Descriptor): Configuration {
   }
 }
 
-/** What a descriptor is once `changes` have been applied. They were found possible when they were proposed. */
+/** Applies changes that were validated when they were proposed. */
 export function changeDescriptor(descriptor: Descriptor, changes: readonly ReplicaChange[]): Descriptor {
   const next = changeConfiguration(configurationOf(descriptor), stepsOf(changes))
   assert(typeof next !== 'string', 'a change that was proposed can be applied')
@@ -41,7 +40,7 @@ export function changeDescriptor(descriptor: Descriptor, changes: readonly Repli
   return withConfiguration({ ...descriptor, replicas: [...descriptor.replicas, ...added] }, next)
 }
 
-/** What a descriptor is once its joint configuration is left; itself when it is not joint. */
+/** Leaves the joint configuration, if there is one. */
 export function leaveDescriptor(descriptor: Descriptor): Descriptor {
   const configuration = configurationOf(descriptor)
   return isJoint(configuration) ? withConfiguration(descriptor, leaveJoint(configuration)) : descriptor
@@ -51,7 +50,6 @@ export function stepsOf(changes: readonly ReplicaChange[]): ChangeStep[] {
   return changes.map(({ kind, replicaId }) => ({ kind, replicaId }))
 }
 
-/** The configuration, at the places of the descriptor; who is in neither half and no learner has no place any more. */
 function withConfiguration(descriptor: Descriptor, configuration: Configuration): Descriptor {
   const replicas = descriptor.replicas.flatMap((place): ReplicaPlace[] => {
     const type = typeOf(configuration, place.replicaId)
@@ -63,19 +61,19 @@ function withConfiguration(descriptor: Descriptor, configuration: Configuration)
 
 function typeOf(configuration: Configuration, replicaId: ReplicaId): ReplicaType | undefined {
   const { voters, outgoing, learners } = configuration
-  const isComing = voters.includes(replicaId)
-  const isGoing = outgoing.includes(replicaId)
-  if (isComing) return isGoing || !isJoint(configuration) ? 'voter' : 'incoming'
-  if (isGoing) return 'outgoing'
+  const isIncoming = voters.includes(replicaId)
+  const isOutgoing = outgoing.includes(replicaId)
+  if (isIncoming) return isOutgoing || !isJoint(configuration) ? 'voter' : 'incoming'
+  if (isOutgoing) return 'outgoing'
   return learners.includes(replicaId) ? 'learner' : undefined
 }
 
-/** Whether those that are counted can decide for the range: in both halves of a joint configuration. */
+/** A joint configuration needs a majority in both halves. */
 export function isQuorumOf(descriptor: Descriptor, counts: (replicaId: ReplicaId) => boolean): boolean {
   return isQuorum(configurationOf(descriptor), counts)
 }
 
-/** What a replica that takes part has said: its range as it is in its durable state. */
+/** The durable descriptor that an active replica has reported. */
 export interface KnownDescriptor {
   readonly replicaId: ReplicaId
   readonly descriptor: Descriptor
@@ -84,13 +82,14 @@ export interface KnownDescriptor {
 }
 
 /**
- * Whether a replica is in its range no more, and nobody will ever need its vote again: a quorum of the newest configuration
- * that anyone has told of, which is not joint and does not have it, knows that configuration durably. Whoever can win an
- * election then is of that quorum or learns from one of it, with the votes, that the joint configuration before was left
- * (see `changes.ts` of raft-core). Until then those who remain may need the vote of one that was removed.
+ * Whether a replica has been removed and its vote will never be needed again.
  *
- * `known` has what the replica's own state says among it, where it has one: a range that is told of as it was before the
- * replica came is older than that.
+ * The newest reported configuration must exclude the replica, must not be joint, and must be
+ * durable on a quorum. Any future leader then belongs to that quorum or learns the configuration
+ * from its votes (see `changes.ts` in raft-core).
+ *
+ * `known` must include the replica's own descriptor, if it has one. Otherwise reports from before
+ * it joined would look like a removal.
  */
 export function isSurelyRemoved(replicaId: ReplicaId, known: readonly KnownDescriptor[]): boolean {
   const newest = newestOf(known)

@@ -9,7 +9,7 @@ const RIGHT = 3
 const ATTEMPT = 9
 const limits = { laggardEntriesMax: 20, stateFlushMs: 300 }
 
-/** A cluster of three and two neighbours, with a key in each. */
+/** Opens two adjacent ranges with one key each. */
 async function open(nodes = 3): Promise<{ stores: Stores; left: Descriptor; right: Descriptor }> {
   const stores = await Stores.open(nodes, 2, limits)
   await stores.untilLed()
@@ -53,7 +53,7 @@ async function freeze(stores: Stores, attempt = ATTEMPT): Promise<void> {
   expect(await command(stores, RIGHT, frozen)).toMatchObject({ kind: 'written' })
 }
 
-/** On every store that is there, durably. */
+/** Waits until the freeze is durable on every store. */
 async function untilFrozen(stores: Stores): Promise<void> {
   const all = [...stores.stores.values()]
   const isFrozen = (store: Store): boolean => isFrozenBy(replicaAt(store, RIGHT)!.descriptor, LEFT, ATTEMPT)
@@ -76,8 +76,8 @@ async function untilMerged(stores: Stores): Promise<void> {
   await stores.until(() => [...stores.stores.values()].every(isMerged), 'one range on every store')
 }
 
-describe('a range that is frozen', () => {
-  it('takes nothing, on its old version or its new one, and is as it was once it is thawed', async () => {
+describe('a frozen range', () => {
+  it('refuses requests for either epoch, and serves again once thawed', async () => {
     const { stores, right } = await open()
     await freeze(stores)
     const frozen = rangeAt(stores, RIGHT)
@@ -101,7 +101,7 @@ describe('a range that is frozen', () => {
     expect(rangeAt(stores, LEFT)).toMatchObject({ end: right.start, epoch: { version: 1 }, lastMerge: ATTEMPT })
   })
 
-  it('does nothing with what was proposed behind the freeze, also of its new version', async () => {
+  it('ignores writes proposed after the freeze, even for its new epoch', async () => {
     const { stores, right } = await open()
     const leader = replicaAt(stores.leaderOf(RIGHT)!, RIGHT)!
     await command(stores, LEFT, { kind: 'begin', version: 1, rightId: RIGHT, attempt: ATTEMPT })
@@ -116,8 +116,8 @@ describe('a range that is frozen', () => {
   })
 })
 
-describe('two ranges that merge', () => {
-  it('are one on every store, with what both held and remember, and who comes for the right is told', async () => {
+describe('a merge', () => {
+  it('combines data and dedup tables on every store, and redirects requests for the right range', async () => {
     const { stores, left, right } = await open()
     const retry = ({ rangeId, epoch }: Descriptor): RangeRequest => {
       const builder = new WriteBlockBuilder(epoch.version, { nodeId: 9, incarnation: 1 })
@@ -153,7 +153,7 @@ describe('two ranges that merge', () => {
     }
   })
 
-  it('on a lone node as well', async () => {
+  it('works on a single node', async () => {
     const { stores } = await open(1)
     await freeze(stores)
     await untilFrozen(stores)
@@ -163,10 +163,10 @@ describe('two ranges that merge', () => {
     await stores.until(() => stores.leaderOf(LEFT) !== undefined, 'a leader')
     await untilMerged(stores)
     expect(await read(stores, rangeAt(stores, LEFT), 'y')).toBe('right')
-    expect(stores.stores.get(1)!.replicas.silenced.size).toBe(0)
+    expect(stores.stores.get(1)!.replicas.registry.quarantined.size).toBe(0)
   })
 
-  it('lose nothing when every store loses power before the merge is in the state database, or behind it', async () => {
+  it('survives a power failure of all stores, before or after it is flushed', async () => {
     for (const isFlushed of [false, true]) {
       const { stores } = await open()
       await freeze(stores)
@@ -186,7 +186,7 @@ describe('two ranges that merge', () => {
   })
 })
 
-describe('a store that was away while two ranges merged', () => {
+describe('a store that missed a merge', () => {
   async function withoutOne(): Promise<{ stores: Stores; away: Store }> {
     const { stores } = await open()
     await freeze(stores)
@@ -199,16 +199,16 @@ describe('a store that was away while two ranges merged', () => {
     return { stores, away }
   }
 
-  it('merges them by its log', async () => {
+  it('applies it from the log', async () => {
     const { stores, away } = await withoutOne()
     await write(stores, rangeAt(stores, LEFT), 'z', 'meanwhile')
     stores.rejoin(away.nodeId)
     await untilMerged(stores)
-    await stores.until(() => away.state.get('z') !== undefined, 'what came behind the merge')
+    await stores.until(() => away.state.get('z') !== undefined, 'the write after the merge')
     expect(away.replicas.counts.snapshotsInstalled).toBe(0)
   })
 
-  it('gets the whole by a snapshot, which takes the place of both', async () => {
+  it('replaces both ranges with one snapshot', async () => {
     const { stores, away } = await withoutOne()
     for (let i = 0; i < 50; i++) await write(stores, rangeAt(stores, LEFT), `z${i}`, 'of the whole')
     await stores.pass(1_000)
@@ -221,7 +221,7 @@ describe('a store that was away while two ranges merged', () => {
     expect(away.fatal).toEqual([])
   })
 
-  it('gets by a snapshot what was cut again since, and the rest of it by another one', async () => {
+  it('catches up by snapshots if the merged range has split again', async () => {
     const { stores, away } = await withoutOne()
     const { epoch } = rangeAt(stores, LEFT)
     const split = { kind: 'split', epoch, key: 't', rangeId: 60, replicaIds: [201, 202, 203] } as const

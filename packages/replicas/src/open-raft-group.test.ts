@@ -5,7 +5,7 @@ import { describe, expect, it } from 'vitest'
 import { isOutdated, openRaftGroup } from './open-raft-group.js'
 import { defaultReplicasLimits } from './replicas-options.js'
 
-/** A log that ends at index and term `end`, which knows of a flush up to `flushed`. */
+/** A log that ends at `end` and has recorded a flush up to `flushed`. */
 function logWith(end: readonly [index: number, term: number], flushed = 0): GroupLog {
   let [index, term] = end
   const log = {
@@ -45,24 +45,24 @@ function open(state: ReplicaState, log: GroupLog) {
 }
 
 describe('opening a group', () => {
-  it('begins the log again where the state is ahead of it', () => {
+  it('resets the log if the state is ahead of it', () => {
     const log = logWith([5, 2])
     expect(open(stateAt(9, 2), log)).toMatchObject({ term: 2, appliedIndex: 9, lastIndex: 9 })
   })
 
-  it('begins the log again where the state is a snapshot of another branch', () => {
+  it('resets the log if the state is a snapshot that conflicts with it', () => {
     const log = logWith([9, 2])
     expect(open(stateAt(9, 1), log)).toMatchObject({ term: 2, appliedIndex: 9, lastIndex: 9 })
     expect(log.termAt(9)).toBe(1)
   })
 
-  it('tells a state whose lost flushes the log can replay from one that is outdated', () => {
+  it('treats a state as outdated only if the log cannot replay its lost flushes', () => {
     const log = { ...logWith([9, 2], 8), compactedIndex: 5 } as GroupLog
     expect(isOutdated(stateAt(5, 2), log)).toBe(false)
     expect(isOutdated(stateAt(4, 2), log)).toBe(true)
   })
 
-  it('refuses a log that has not heard of the term of what was applied', () => {
+  it('rejects a log whose term is older than the applied term', () => {
     const refused = expect.objectContaining({
       code: 'DIRECTORY_INVALID',
       message: expect.stringContaining('lost its end'),

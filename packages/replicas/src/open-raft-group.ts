@@ -6,13 +6,10 @@ import { configurationOf } from './membership.js'
 import type { ReplicasLimits } from './replicas-options.js'
 
 /**
- * The Raft group of a replica as its log and its state say together.
+ * Opens a Raft group from its log and its state. Either one may be ahead of the other.
  *
- * The state may be ahead of the log, which then begins again there. It may also have lost its last
- * flushes, if the log still has the entries since then (see {@link isOutdated}). If the state has a
- * later term than the log, the result is `DIRECTORY_INVALID`. A term is durable in the log before
- * its entries are applied, so the log must have lost its end. A vote or acknowledged entries may be
- * lost with it.
+ * Throws `DIRECTORY_INVALID` if the state has a later term than the log. A term is durable before
+ * its entries apply, so the log must have lost its end, and perhaps a vote or acknowledged entries.
  */
 export function openRaftGroup(
   state: ReplicaState,
@@ -25,7 +22,7 @@ export function openRaftGroup(
       detail: `the log is older than the state database: range ${descriptor.rangeId} has applied an entry of term ${state.appliedTerm}, its log ends in term ${log.hardState.term}. The log lost its end, or an older copy was put back. Empty the directory`,
     })
   }
-  // Ahead of it, or on another branch: a snapshot was installed, and the log had no time to begin again behind it.
+  // A crash can fall between installing a snapshot and resetting the log.
   if (log.termAt(state.appliedIndex) !== state.appliedTerm) log.reset(state.appliedIndex, state.appliedTerm)
   const hardState: HardState = {
     ...log.hardState,
@@ -57,20 +54,19 @@ export function isOutdated(state: ReplicaState, log: GroupLog): boolean {
   return log.compactedIndex > state.appliedIndex
 }
 
-/** Nobody else could decide anything in its range. */
+/** Whether the range has no other voter. */
 export function isAlone({ descriptor, replicaId: own }: Pick<ReplicaState, 'descriptor' | 'replicaId'>): boolean {
   return descriptor.replicas.every(({ type, replicaId }) => type === 'learner' || replicaId === own)
 }
 
 /**
- * A replica that has applied nothing since its range was cut out of another one. Its state can be durable before its group is: a
- * group that is not there has promised nothing, because promises leave behind the flush that makes it durable.
+ * Whether the replica has applied nothing since a split created it. Its state can become durable
+ * before its log does. That is safe, because it sends no vote or acknowledgement until then.
  */
 export function isRightHalf({ appliedIndex, appliedTerm }: ReplicaState): boolean {
   return appliedIndex === SPLIT_BASE.index && appliedTerm === SPLIT_BASE.term
 }
 
-/** The group of a right half, whose log begins behind {@link SPLIT_BASE}. */
 export function beginSplitLog(log: RaftLog, replicaId: ReplicaId): void {
   const { index, term } = SPLIT_BASE
   const group = log.createGroup(replicaId)
@@ -79,10 +75,10 @@ export function beginSplitLog(log: RaftLog, replicaId: ReplicaId): void {
 }
 
 /**
- * Removes the logs of replicas that were destroyed. Logs of other replicas that are not in the state stay, with their votes and
- * entries. Such a replica comes when a split, which is in the left half's log, applies again, or by a snapshot.
+ * Removes the logs of destroyed replicas. Other logs without a state keep their votes and entries,
+ * because a replayed split or a snapshot will bring their replica back.
  */
-export function forgetOrphans(log: RaftLog, state: StateStore): void {
+export function removeOrphanedLogs(log: RaftLog, state: StateStore): void {
   for (const replicaId of [...log.groups.keys()]) {
     if (!state.replicas.has(replicaId) && !state.mayCreate(replicaId)) log.removeGroup(replicaId)
   }

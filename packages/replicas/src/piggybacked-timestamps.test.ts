@@ -5,14 +5,13 @@ import { describe, expect, it } from 'vitest'
 import type { Replica } from './replica.js'
 import { keyIn, readOf, type Store, Stores, writeOf } from './testing/stores.js'
 
-/** Writes that bring their timestamp, or the confirmation of the oracle beside the range's leader; a schedule for each rule. */
 interface Scene {
   readonly stores: Stores
   readonly range: Descriptor
   readonly key: string
-  /** Beside it is the oracle. */
+  /** Runs the oracle. */
   readonly system: Store
-  /** Of the range. */
+  /** Leads `range`. */
   readonly leader: Store
   readonly third: Store
 }
@@ -37,14 +36,14 @@ async function moveTo(stores: Stores, { rangeId }: Descriptor, to: Store): Promi
   await stores.until(() => to.replicas.replica(rangeId)!.isUsable, 'leadership has moved')
 }
 
-/** As it leaves `from` now. */
+/** Builds the request as `from` would send it now. */
 function leaving(from: Store, to: Store, range: Descriptor, key: string, value: string): WriteRequest {
   const request = writeOf(range, key, value) as WriteRequest
   const piggyback = from.replicas.piggybacked.onLeaving(to.nodeId, 1)
   return piggyback === undefined ? request : { ...request, piggyback }
 }
 
-/** Its answer, and how many entries were proposed for it at once. */
+/** Returns the write's version, and the number of entries proposed on arrival. */
 async function arrive({ stores, range }: Scene, at: Store, request: WriteRequest): Promise<[Version, number]> {
   const { core } = at.replicas.replica(range.rangeId)!
   const { lastIndex } = core
@@ -62,8 +61,8 @@ async function textAt({ stores, range, key }: Scene, at: Version): Promise<strin
   return value && new TextDecoder().decode(value.value)
 }
 
-describe('a write from another node', () => {
-  it('gets its timestamp as it arrives where the oracle is beside the leader', async () => {
+describe('a forwarded write', () => {
+  it('gets its timestamp on arrival if the leader’s node runs the oracle', async () => {
     const scene = await open('together')
     const { stores, leader, third, range, key } = scene
     const request = leaving(third, leader, range, key, 'second')
@@ -71,7 +70,7 @@ describe('a write from another node', () => {
     expect(await arrive(scene, leader, request)).toEqual([between + 1, 1])
   })
 
-  it('brings it where the oracle is beside the gateway', async () => {
+  it('carries its timestamp if the gateway runs the oracle', async () => {
     const scene = await open('apart')
     const { stores, leader, system, range, key } = scene
     const request = leaving(system, leader, range, key, 'second')
@@ -79,7 +78,7 @@ describe('a write from another node', () => {
     expect(await arrive(scene, leader, request)).toEqual([between - 1, 1])
   })
 
-  it('waits for one where the oracle is elsewhere, or who vouches for it is in another term or no quorum', async () => {
+  it('waits for a timestamp if the oracle is elsewhere or is not confirmed', async () => {
     const apart = await open('apart')
     expect(apart.third.replicas.piggybacked.onLeaving(apart.leader.nodeId, 1)).toMatchObject({ first: 0 })
     const request = writeOf(apart.range, apart.key, 'second') as WriteRequest
@@ -104,7 +103,7 @@ describe('a write from another node', () => {
 })
 
 describe('two reads at one timestamp agree', () => {
-  it('although a write brings a timestamp from before the first one', async () => {
+  it('if a forwarded write carries an older timestamp', async () => {
     const scene = await open('apart')
     const { stores, leader, system, range, key } = scene
     const request = leaving(system, leader, range, key, 'late')
@@ -115,7 +114,7 @@ describe('two reads at one timestamp agree', () => {
     expect([first, await textAt(scene, at)]).toEqual(['first', 'first'])
   })
 
-  it('although the oracle beside the leader was deposed while the write was on its way', async () => {
+  it('if the oracle on the leader’s node is deposed while a write is in flight', async () => {
     const { scene, late } = await openDeposed()
     const { stores, leader, range } = scene
     const at = stores.oracle.take()
@@ -126,7 +125,7 @@ describe('two reads at one timestamp agree', () => {
     expect([first, await textAt(scene, at)]).toEqual(['first', 'first'])
   })
 
-  it('although that one was served by an earlier leader', async () => {
+  it('if an earlier leader served the first read', async () => {
     const scene = await open('apart')
     const { stores, third, system, range, key } = scene
     const request = leaving(system, third, range, key, 'late')
@@ -140,8 +139,8 @@ describe('two reads at one timestamp agree', () => {
 })
 
 /**
- * A write that vouches for the oracle beside `leader` is on its way there, from `third`. Meanwhile `leader` hears nothing of the system
- * range, and another oracle is elected, whose numbers are above all that the former one still has. `system` leads the range.
+ * A write that confirms the oracle on `leader` is in flight from `third`. Meanwhile a new oracle
+ * with higher timestamps is elected, unknown to `leader`. For now, `system` leads the range.
  */
 async function openDeposed(): Promise<{ scene: Scene; late: WriteRequest }> {
   const scene = await open('apart')
@@ -154,14 +153,14 @@ async function openDeposed(): Promise<{ scene: Scene; late: WriteRequest }> {
   for (const { replicas } of [other, third]) {
     const replica = replicas.replica(1)!
     replica.core.onLeaderUnreachable()
-    replicas.markDirty(replica)
+    replica.markDirty()
   }
   await stores.until(() => [other, third].some(({ replicas }) => replicas.replica(1)!.isUsable), 'a new oracle')
   return { scene: { ...scene, system: other, leader: former }, late }
 }
 
-describe('a write that came with a timestamp', () => {
-  it('is not proposed below what an earlier leader had proposed and this one has not applied', async () => {
+describe('a write that carries a timestamp', () => {
+  it('is never proposed below an unapplied entry of an earlier leader', async () => {
     const { scene, late } = await openDeposed()
     const { stores, range, key, leader, system: earlier, third } = scene
     const [own, its] = [leader, earlier].map(({ replicas }) => replicas.replica(range.rangeId)!) as [Replica, Replica]
@@ -177,14 +176,14 @@ describe('a write that came with a timestamp', () => {
     for (const { replicas } of [leader, third]) {
       const replica = replicas.replica(range.rangeId)!
       replica.core.onLeaderUnreachable()
-      replicas.markDirty(replica)
+      replica.markDirty()
     }
     await stores.until(() => own.core.role === 'leader', 'the next leader')
     expect((await arrive(scene, leader, late))[1]).toBe(0)
     expect([...stores.stores.values()].flatMap(({ fatal }) => fatal)).toEqual([])
   })
 
-  it('does not overtake one from the same gateway whose timestamp came too late', async () => {
+  it('does not overtake an earlier write whose timestamp was rejected', async () => {
     const scene = await open('apart')
     const { stores, leader, system, range, key } = scene
     const first = leaving(system, leader, range, key, 'first')
@@ -197,19 +196,19 @@ describe('a write that came with a timestamp', () => {
 })
 
 describe('a timestamp of a deposed oracle', () => {
-  it('is not used, where the write arrives or where it comes from', async () => {
+  it('is rejected, whether that oracle is on the gateway or on the leader', async () => {
     const scene = await open('apart')
     const { stores, leader, system, range, key } = scene
     stores.cutOff.add(system.nodeId)
     for (const store of stores.stores.values()) {
-      if (store !== system) store.replicas.onNodeGone(system.nodeId)
+      if (store !== system) store.replicas.dispatcher.onNodeGone(system.nodeId)
     }
     await stores.until(() => stores.leaderOf(1) !== undefined, 'a new oracle')
     expect(system.replicas.replica(1)!.core.role).toBe('leader')
     const given = leaving(system, leader, range, key, 'second')
     expect(given.piggyback?.first).toBeGreaterThan(0)
     expect((await arrive(scene, leader, given))[1]).toBe(0)
-    // To the deposed one, the others are in another term.
+    // The deposed oracle sees that the sender is in another term.
     const successor = stores.leaderOf(1)!
     const asked = successor.replicas.piggybacked.onLeaving(system.nodeId, 1)!
     expect(system.replicas.piggybacked.onArrived({ ...given, piggyback: { ...asked, first: 0 } })).toBe(0)

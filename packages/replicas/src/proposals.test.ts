@@ -10,7 +10,7 @@ function blockInto(replies: string[], name: string): PendingBlock {
 }
 
 describe('Proposals', () => {
-  it('gives the waiters of an entry when that very entry applies', () => {
+  it('returns the blocks of an entry when it applies', () => {
     const replies: string[] = []
     const proposals = new Proposals()
     const block = blockInto(replies, 'a')
@@ -21,7 +21,7 @@ describe('Proposals', () => {
     expect(replies).toEqual([])
   })
 
-  it('answers "lost" once an entry of a later term has been applied at the place or before it', () => {
+  it('answers "lost" once a later term applies at or before the index', () => {
     const replies: string[] = []
     const proposals = new Proposals()
     proposals.add(5, 2, [blockInto(replies, 'a')])
@@ -33,7 +33,7 @@ describe('Proposals', () => {
     expect(proposals.size).toBe(0)
   })
 
-  it('does not take a later leadership for lost', () => {
+  it('keeps the proposals of a later term', () => {
     const replies: string[] = []
     const proposals = new Proposals()
     const kept = blockInto(replies, 'c')
@@ -46,7 +46,7 @@ describe('Proposals', () => {
     expect(proposals.takeApplied(7, 4)).toEqual([kept])
   })
 
-  it('keeps the proposals of two leaderships apart, at one index too', () => {
+  it('distinguishes proposals of two terms at the same index', () => {
     const replies: string[] = []
     const proposals = new Proposals()
     proposals.add(5, 2, [blockInto(replies, 'a')])
@@ -60,7 +60,7 @@ describe('Proposals', () => {
     expect(proposals.size).toBe(0)
   })
 
-  it('answers what is still open with "unknown" when the replica goes away', () => {
+  it('answers "unknown" to open proposals when they are abandoned', () => {
     const replies: string[] = []
     const proposals = new Proposals()
     for (let index = 1; index <= 200; index++) proposals.add(index, 1, [blockInto(replies, `${index}`)])

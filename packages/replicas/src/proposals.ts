@@ -1,19 +1,8 @@
 import type { LogIndex, Term } from '@cordillera/base'
 import type { RangeReply } from '@cordillera/rpc'
 
-/**
- * Write blocks of one replica on their way: waiting to be proposed, and proposed but not yet applied.
- *
- * Every block is answered exactly once. What was proposed as the entry (index, term) is answered when the entry that
- * commits at that index is applied: with its result if it is that very entry, with `lost` if another leader's entry
- * took the place, because then the proposal can never commit (Log Matching; paper 5.3). An applied entry of a later term
- * also rules out every earlier term's proposal behind it, because terms never fall along a log. Losing leadership alone
- * tells nothing, so the block waits; its caller has a deadline of its own.
- */
-
 export type ReplyTo = (reply: RangeReply) => void
 
-/** One block of one request. */
 export interface PendingBlock {
   readonly block: Uint8Array
   readonly count: number
@@ -31,21 +20,27 @@ const UNKNOWN: RangeReply = { kind: 'unknown' }
 /** Replaces an answered proposal, so that its blocks can be freed. */
 const ANSWERED: Proposed = { index: 0, term: 0, blocks: [] }
 
+/**
+ * Proposed blocks that wait for their outcome. Each is answered exactly once.
+ *
+ * A proposal is `lost` once another entry applies at its index (Log Matching). It is also lost once
+ * an entry of a later term applies before it, because terms never fall along a log. Losing the
+ * leadership proves nothing, so the block keeps waiting.
+ */
 export class Proposals {
   readonly #proposed: Proposed[] = []
   #head = 0
-  /** No open proposal is of an earlier term; may be too low. */
+  /** A lower bound on the terms of the open proposals. */
   #termMin: Term = 0
 
-  /** Entries proposed here whose outcome is open. */
   get size(): number {
     return this.#proposed.length - this.#head
   }
 
-  /** Remembers who waits for the entry; indexes come in rising order within a term. */
+  /** Indexes must rise within a term. */
   add(index: LogIndex, term: Term, blocks: readonly PendingBlock[]): void {
     if (this.size === 0) this.#termMin = term
-    // A later term may propose at an index that an earlier term's lost proposal still waits for: keep both, in order.
+    // A later term may reuse the index of an open proposal. Keep both, sorted by index.
     this.#proposed.push({ index, term, blocks })
     let at = this.#proposed.length - 1
     while (at > this.#head && this.#proposed[at - 1]!.index > index) {
@@ -55,8 +50,8 @@ export class Proposals {
   }
 
   /**
-   * Takes who waits for the entry that was just applied, if it was proposed here, after answering `lost` to everyone
-   * whose proposal was replaced at or below this index, or can never commit above it.
+   * Returns the blocks of the entry that has just been applied, if it was proposed here. Answers
+   * `lost` to every proposal that the entry rules out.
    */
   takeApplied(index: LogIndex, term: Term): readonly PendingBlock[] | undefined {
     let found: readonly PendingBlock[] | undefined
@@ -84,21 +79,17 @@ export class Proposals {
     this.#termMin = term
   }
 
-  /**
-   * A snapshot took the place of the log up to `index`, and with it of the entries that would have told: what was proposed
-   * there may have committed or not.
-   */
+  /** A snapshot has replaced the log up to `index`, so those outcomes are unknown. */
   onRestored(index: LogIndex): void {
     while (this.#head < this.#proposed.length && this.#proposed[this.#head]!.index <= index) {
       for (const waiting of this.#proposed[this.#head++]!.blocks) waiting.reply(UNKNOWN)
     }
   }
 
-  /** Answers everything with "outcome unknown": the replica goes away. */
   abandon(): void {
-    const rest = this.#proposed.splice(this.#head)
+    const open = this.#proposed.splice(this.#head)
     this.#proposed.length = 0
     this.#head = 0
-    for (const { blocks } of rest) for (const waiting of blocks) waiting.reply(UNKNOWN)
+    for (const { blocks } of open) for (const waiting of blocks) waiting.reply(UNKNOWN)
   }
 }

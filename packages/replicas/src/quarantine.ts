@@ -1,71 +1,40 @@
-import { type Clock, CordilleraError, type Logger, type NodeId, type RangeId, type ReplicaId } from '@cordillera/base'
+import { CordilleraError, type RangeId, type ReplicaId } from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { RefusedReply } from '@cordillera/rpc'
-import type { GroupLog, RaftLog } from '@cordillera/storage'
-import { isReadFailure, type ReplicaState, type StateStore } from '@cordillera/storage'
+import { isReadFailure, type ReplicaState } from '@cordillera/storage'
+import type { StoreContext } from './context.js'
 import type { LeadershipMover } from './leadership-mover.js'
 import { isAlone } from './open-raft-group.js'
 import type { Replica } from './replica.js'
+import type { QuarantinedReplica, ReplicaRegistry } from './replica-registry.js'
 
-/**
- * Why a replica of this store is in quarantine.
- *
- * - `log-damaged`, `log-missing`: its vote and its acknowledgements may be forgotten.
- * - `state-damaged`: some of its stored data cannot be read, or is gone.
- * - `diverged`: its data differs from that of a majority of its range.
- * - `failed`: a defect stopped it in the middle of its work. After a restart it is tried again.
- * - `given-up`: its range was recovered without it.
- */
-export type SilenceReason = 'log-damaged' | 'log-missing' | 'state-damaged' | 'diverged' | 'failed' | 'given-up'
-
-/** A replica in quarantine. */
-export interface SilencedReplica {
-  readonly state: ReplicaState
-  readonly reason: SilenceReason
-  /** Its log, unless that is damaged. */
-  readonly log?: GroupLog
-}
-
-export interface QuarantineDeps {
-  readonly nodeId: NodeId
-  readonly clock: Clock
-  readonly logger: Logger
-  readonly log: RaftLog
-  readonly state: StateStore
-  readonly mover: LeadershipMover
-  /** The active replica of the range on this store. */
-  replica(rangeId: RangeId): Replica | undefined
-  /** Removes the replica from the active ones. */
-  leave(replica: Replica): void
-  onFatal(error: unknown): void
+interface QuarantineDeps {
+  readonly registry: ReplicaRegistry
+  readonly leaderships: LeadershipMover
+  close(replica: Replica): void
 }
 
 /** Minimum interval between log messages about one damaged replica. */
 const LOG_MS = 60_000
 
 /**
- * Contains faults: a damaged replica must not stop its store. A replica in quarantine neither votes
- * nor answers until the other replicas of its range have replaced it.
+ * Contains faults, so that a damaged replica does not stop its store. A quarantined replica neither
+ * votes nor answers, and waits for its peers to replace it.
  */
 export class Quarantine {
-  readonly byRange = new Map<RangeId, SilencedReplica>()
-  /**
-   * Replicas with damaged data that are still active. They go into quarantine once their ranges
-   * have a quorum without them.
-   */
+  /** Damaged replicas that stay active until their ranges have a quorum without them. */
   readonly damaged = new Set<ReplicaState>()
+  readonly #shared: StoreContext
   readonly #deps: QuarantineDeps
   readonly #loggedAtMs = new WeakMap<ReplicaState, number>()
 
-  constructor(deps: QuarantineDeps) {
+  constructor(shared: StoreContext, deps: QuarantineDeps) {
+    this.#shared = shared
     this.#deps = deps
   }
 
-  /**
-   * Puts a replica in quarantine until it is replaced under a new id. Throws `LOG_DAMAGED` or
-   * `STATE_DAMAGED` if it has no peers.
-   */
-  addDamaged(state: ReplicaState, reason: Exclude<SilenceReason, 'failed' | 'given-up'>): void {
+  /** Throws `LOG_DAMAGED` or `STATE_DAMAGED` if there is no peer to repair the replica from. */
+  addDamaged(state: ReplicaState, reason: Exclude<QuarantinedReplica['reason'], 'failed' | 'given-up'>): void {
     const { descriptor, replicaId } = state
     const { rangeId } = descriptor
     if (isAlone(state)) {
@@ -76,54 +45,49 @@ export class Quarantine {
       })
     }
     this.#add({ state, reason })
-    this.#deps.logger.error('replica-silenced', { rangeId, replicaId, reason })
+    this.#shared.logger.error('replica-silenced', { rangeId, replicaId, reason })
   }
 
-  /** Entries of its log are damaged. If it has no peers, the store stops. */
   onLogDamaged(replica: Replica, error: CordilleraError): void {
-    if (isAlone(replica.state)) this.#deps.onFatal(error)
-    else this.#silence(replica, 'log-damaged')
+    if (isAlone(replica.state)) this.#shared.onFatal(error)
+    else this.#resignAndAdd(replica, 'log-damaged')
   }
 
-  /**
-   * Puts an active replica in quarantine. This is durable when it resolves, because its log is
-   * marked as damaged. The range must have a quorum without it.
-   */
+  /** Quarantines an active replica, durably. The range must have a quorum without it. */
   async add(rangeId: RangeId, replicaId: ReplicaId, reason: 'diverged' | 'state-damaged'): Promise<void> {
-    const replica = this.#deps.replica(rangeId)
+    const replica = this.#deps.registry.active.get(rangeId)
     if (replica?.replicaId !== replicaId || replica.isRestoring || isAlone(replica.state)) return
     replica.log.markDamaged()
-    this.#silence(replica, reason)
-    await this.#deps.log.flush()
+    this.#resignAndAdd(replica, reason)
+    await this.#shared.log.flush()
   }
 
+  /** Quarantines a replica whose range was recovered without it. */
   giveUp(replica: Replica): void {
     if (replica.isRestoring) return
-    this.#deps.leave(replica)
+    this.#deps.close(replica)
     this.#add({ state: replica.state, reason: 'given-up', log: replica.log })
   }
 
   /**
-   * Stored data of the replica cannot be read, temporarily or for good. A leader hands its
-   * leadership over. The replica stays active for now, because other replicas of the range may be
-   * damaged as well. Returns the reason for refusing the reader.
+   * Moves the leadership away after a failed read. The replica stays active for now, because its
+   * peers may be damaged too. Returns the reason for refusing the reader.
    */
   onUnreadable(replica: Replica, error: CordilleraError): RefusedReply['reason'] {
     const isDamaged = error.code === 'STATE_DAMAGED'
     if (isDamaged) this.#noteDamage(replica.state, error)
     if (replica.core.role !== 'leader') return 'not-leader'
-    if (this.#deps.mover.move(replica, 'unhealthy') !== 'impossible') return 'not-ready'
+    if (this.#deps.leaderships.move(replica, 'unhealthy') !== 'impossible') return 'not-ready'
     return isDamaged ? 'damaged' : 'unreadable'
   }
 
   /**
-   * The replica goes into quarantine. Its memory may hold half of a change, so it is never flushed.
-   * After a restart, the replica continues from its last flush. The store stops only if the fault
-   * concerns all of it.
+   * Quarantines a replica that threw. Its memory may hold half a change, so it is never flushed
+   * again, and a restart resumes from its last flush. A fault of the whole store stops the store.
    */
   onFailed(replica: Replica, error: unknown): void {
     if (replica.isClosed) return
-    const { log, state, logger, mover, leave, onFatal } = this.#deps
+    const { log, state, logger, onFatal } = this.#shared
     const { rangeId } = replica.descriptor
     const isOfReplica = !(error instanceof CordilleraError) || error.code === 'CORRUPT' || isReadFailure(error)
     const isOfStore = !isOfReplica || log.failure !== undefined || state.failure !== undefined
@@ -135,41 +99,34 @@ export class Quarantine {
     logger.error('replica-failed', { rangeId, replicaId: replica.replicaId, error: message, stack })
     try {
       state.excludeFromFlushes(replica.state)
-      mover.resign(replica)
-      leave(replica)
+      this.#deps.leaderships.resign(replica)
+      this.#deps.close(replica)
       this.#add({ state: replica.state, reason: 'failed', log: replica.log })
     } catch (second) {
       onFatal(second)
     }
   }
 
-  /** The refusal for requests to a range whose only replica has failed here. */
-  refusal(rangeId: RangeId): RefusedReply | undefined {
-    const silenced = this.byRange.get(rangeId)
-    if (silenced?.reason !== 'failed' || !isAlone(silenced.state)) return undefined
-    return { kind: 'refused', reason: 'damaged', leader: this.#deps.nodeId, descriptors: [] }
-  }
-
   /** The replica was destroyed or replaced. */
   forget(state: ReplicaState): void {
     const { rangeId } = state.descriptor
     this.damaged.delete(state)
-    if (this.byRange.get(rangeId)?.state === state) this.byRange.delete(rangeId)
+    if (this.#deps.registry.quarantined.get(rangeId)?.state === state) this.#deps.registry.quarantined.delete(rangeId)
   }
 
-  #silence(replica: Replica, reason: 'log-damaged' | 'state-damaged' | 'diverged'): void {
-    this.#deps.mover.resign(replica)
-    this.#deps.leave(replica)
+  #resignAndAdd(replica: Replica, reason: 'log-damaged' | 'state-damaged' | 'diverged'): void {
+    this.#deps.leaderships.resign(replica)
+    this.#deps.close(replica)
     this.addDamaged(replica.state, reason)
   }
 
-  #add(silenced: SilencedReplica): void {
-    this.damaged.delete(silenced.state)
-    this.byRange.set(silenced.state.descriptor.rangeId, silenced)
+  #add(replica: QuarantinedReplica): void {
+    this.damaged.delete(replica.state)
+    this.#deps.registry.quarantined.set(replica.state.descriptor.rangeId, replica)
   }
 
   #noteDamage(state: ReplicaState, error: CordilleraError): void {
-    const { clock, logger } = this.#deps
+    const { clock, logger } = this.#shared
     if (!isAlone(state)) this.damaged.add(state)
     const nowMs = clock.now()
     if (nowMs - (this.#loggedAtMs.get(state) ?? Number.NEGATIVE_INFINITY) < LOG_MS) return

@@ -1,8 +1,9 @@
 import { expect, it } from 'vitest'
+import type { StoreContext } from './context.js'
 import { AwakeGroups, HELD_TICKS_MAX } from './quiescence.js'
 import type { Replica } from './replica.js'
 
-/** Ticks that reached each group of a store, which is `behind` or not. */
+/** Counts the ticks that reach a leader and a follower. */
 function startStore(): {
   readonly store: { behind: boolean }
   readonly ticks: { leader: number; follower: number }
@@ -10,25 +11,19 @@ function startStore(): {
 } {
   const store = { behind: false }
   const ticks = { leader: 0, follower: 0 }
-  const awake = new AwakeGroups({
-    nodeId: 1,
-    links: { isUp: () => true },
-    idleTicksBeforeRest: Number.POSITIVE_INFINITY,
-    isRunning: () => true,
-    isBehind: () => store.behind,
-    markDirty: () => {},
-  })
+  const limits = { idleTicksBeforeQuiesce: Number.POSITIVE_INFINITY }
+  const awake = new AwakeGroups({ phase: 'running', limits } as StoreContext)
   for (const role of ['leader', 'follower'] as const) {
     const core = { role, quiescent: false, hasReady: () => false, tick: () => ticks[role]++ }
-    awake.add({ core, isIdle: true, idleTicks: 0, requestsSinceTick: 0 } as unknown as Replica)
+    awake.replicas.add({ core, isIdle: true, idleTicks: 0, requestsSinceTick: 0 } as unknown as Replica)
   }
   const tick = (times: number): void => {
-    for (let i = 0; i < times; i++) awake.tick()
+    for (let i = 0; i < times; i++) awake.tick(store.behind)
   }
   return { store, ticks, tick }
 }
 
-it('election timeouts stand still while a store is behind, and leaders are ticked', () => {
+it('an overloaded store holds its election timers but ticks its leaders', () => {
   const { store, ticks, tick } = startStore()
   tick(3)
   store.behind = true
@@ -39,14 +34,14 @@ it('election timeouts stand still while a store is behind, and leaders are ticke
   expect(ticks.follower).toBe(5)
 })
 
-it('a store that is always behind holds them once', () => {
+it('a permanently overloaded store holds its timers only once', () => {
   const { store, ticks, tick } = startStore()
   store.behind = true
   tick(5 * HELD_TICKS_MAX)
   expect(ticks.follower).toBe(4 * HELD_TICKS_MAX)
 })
 
-it('nor does one that is behind most of the time hold them most of the time', () => {
+it('a mostly overloaded store still runs its timers most of the time', () => {
   const { store, ticks, tick } = startStore()
   for (let round = 0; round < 100; round++) {
     store.behind = false

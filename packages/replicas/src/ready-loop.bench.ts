@@ -1,28 +1,25 @@
 /**
- * What Raft and the state cost without sockets, on disks in memory (which cost time, too): CPU a write, in µs.
+ * Measures CPU time per write, on in-memory disks and without sockets.
  *
- * - `apply`: one replica's committed entries of 1, 16 and 64 writes take effect (`EntryApplier`).
- * - `ready loop`: three stores in this process, 16 ranges; a write is proposed, appended three times, acknowledged and applied
- *   three times. Messages are handed over as objects; turns and timers are those of a virtual clock.
+ * - `apply`: one replica applies entries of 1, 16 and 64 writes.
+ * - `ready loop`: three stores with 16 ranges propose, append and apply each write.
  *
- * Run by hand: `npx rolldown packages/replicas/src/ready-loop.bench.ts --platform node --format esm -o bench.mjs`, then
+ * Bundle this file with `npx rolldown FILE --platform node --format esm -o bench.mjs`, then run
  * `node bench.mjs`.
  */
 import { Buffer } from 'node:buffer'
 import { ENTRY_HEADER_BYTES, type Entry, EntryType, sealEntry } from '@cordillera/raft-core'
 import { joinBlocks, WriteBlockBuilder } from '@cordillera/ranges'
 import { EntryApplier } from './entry-applier.js'
-import { Proposals } from './proposals.js'
 import { keyIn, Stores } from './testing/stores.js'
-import { TimestampOrder } from './timestamp-order.js'
 
 const VALUE = Buffer.alloc(256, 'v')
 const KEYS = 10_000
-/** In a round. */
+/** Per round. */
 const WRITES = 32_000
 const ROUNDS = 6
 
-/** The least of all rounds but the first: what else the machine does only adds. */
+/** Takes the fastest round after a warm-up, since noise only adds time. */
 async function leastCpu(run: (round: number) => Promise<void> | void): Promise<string> {
   let least = Number.POSITIVE_INFINITY
   for (let round = 0; round < ROUNDS; round++) {
@@ -36,18 +33,12 @@ async function leastCpu(run: (round: number) => Promise<void> | void): Promise<s
 
 async function benchApply(perEntry: number): Promise<void> {
   const stores = await Stores.open(1, 1)
-  const { state: store } = stores.stores.get(1)!
   const { rangeId, epoch } = stores.descriptors[1]!
-  const state = [...store.replicas.values()].find(({ descriptor }) => descriptor.rangeId === rangeId)!
-  const unexpected = (): never => {
-    throw new Error('commands alone are applied here')
-  }
-  const applier = new EntryApplier({
-    ...{ state, store, order: new TimestampOrder(), proposals: new Proposals() },
-    ...{ refused: unexpected, onReplicasChanged: unexpected, onSplit: unexpected, onMerged: unexpected },
-    onAdminApplied: unexpected,
-  })
-  let [index, timestamp] = [state.appliedIndex, 0]
+  const replica = stores.stores.get(1)!.replicas.replica(rangeId)!
+  // Keep the ready loop from applying entries of its own.
+  replica.close()
+  const applier = new EntryApplier(replica)
+  let [index, timestamp] = [replica.state.appliedIndex, 0]
   const builder = new WriteBlockBuilder(epoch.version, { nodeId: 1, incarnation: 1 })
   const makeEntry = (): Entry => {
     const blocks = Array.from({ length: perEntry }, () => {
@@ -62,7 +53,7 @@ async function benchApply(perEntry: number): Promise<void> {
   console.log(`apply, ${perEntry} writes an entry: ${cpu} µs a write`)
 }
 
-async function benchReadyLoop(underWay: number): Promise<void> {
+async function benchReadyLoop(running: number): Promise<void> {
   const stores = await Stores.open(3, 16)
   await stores.untilLed()
   const ranges = stores.descriptors.slice(1)
@@ -80,12 +71,12 @@ async function benchReadyLoop(underWay: number): Promise<void> {
   const cpu = await leastCpu(async (round) => {
     const end = (round + 1) * WRITES
     while (answered < end) {
-      while (sent < end && sent - answered < underWay) send()
+      while (sent < end && sent - answered < running) send()
       await stores.clock.next()
     }
   })
-  console.log(`ready loop, ${underWay} writes under way: ${cpu} µs a write, all three stores`)
+  console.log(`ready loop, ${running} writes under way: ${cpu} µs a write, all three stores`)
 }
 
 for (const perEntry of [1, 16, 64]) await benchApply(perEntry)
-for (const underWay of [64, 1024]) await benchReadyLoop(underWay)
+for (const running of [64, 1024]) await benchReadyLoop(running)

@@ -1,70 +1,54 @@
-import type { Clock } from '@cordillera/base'
 import type { Ready } from '@cordillera/raft-core'
-import type { RaftLog } from '@cordillera/storage'
+import type { StoreContext } from './context.js'
+import { AwakeGroups } from './quiescence.js'
 import type { Replica } from './replica.js'
 
-/**
- * A turn: every replica that has something to do, up to some hundreds, is processed once; what they
- * appended becomes durable with one flush of the shared log; when that resolves, their promises are
- * sent, in the order in which they were made. If a replica throws, the host is told and the other
- * replicas go on. If a flush fails, the host is told and calls {@link close}.
- */
-export interface ReadyLoopParts {
-  readonly clock: Clock
-  readonly log: RaftLog
-  readonly counts: { turns: number }
-  onReplicaFailed(replica: Replica, error: unknown): void
-  onFatal(error: unknown): void
-}
-
-/** Of thousands that have something to do, because a cluster starts, the rest waits: peers must hear from this node in between. */
+/** Keeps turns short enough for peers to hear from this node in between. */
 const TURN_REPLICAS_MAX = 512
 
+/**
+ * Processes replicas in turns. A turn visits each dirty replica once and makes all their appends
+ * durable with one sync of the shared log. Votes and acknowledgements follow the sync, in order. A
+ * replica that throws does not affect the others. A failed sync stops the store.
+ */
 export class ReadyLoop {
-  readonly #parts: ReadyLoopParts
+  readonly awake: AwakeGroups
+  readonly #shared: StoreContext
   #dirty: Replica[] = []
-  /** Replicas and readies of the turn under way that wait for its flush, pairwise. */
+  /** Alternating replicas and readies that wait for this turn's sync. */
   #syncing: (Replica | Ready)[] = []
   #isScheduled = false
-  #isClosed = false
 
-  constructor(parts: ReadyLoopParts) {
-    this.#parts = parts
+  constructor(shared: StoreContext) {
+    this.#shared = shared
+    this.awake = new AwakeGroups(shared)
   }
 
-  /** More waits than the next turn takes: others hear late of this store, and it of them. */
   get isBehind(): boolean {
     return this.#dirty.length > TURN_REPLICAS_MAX
   }
 
-  /** Has the replica processed with the next turn. */
   add(replica: Replica): void {
+    if (!replica.core.quiescent) this.awake.replicas.add(replica)
     if (replica.dirty) return
     replica.dirty = true
     this.#dirty.push(replica)
     if (!this.#isScheduled) this.#schedule()
   }
 
-  /** From within {@link Replica.process}: it has appended what the ready says. */
   needSync(replica: Replica, ready: Ready): void {
     this.#syncing.push(replica, ready)
   }
 
-  /** Nothing is processed any more. */
-  close(): void {
-    this.#isClosed = true
-    this.#dirty = []
-  }
-
   #schedule(): void {
     this.#isScheduled = true
-    this.#parts.clock.defer(() => this.#turn())
+    this.#shared.clock.defer(() => this.#turn())
   }
 
   #turn(): void {
     this.#isScheduled = false
-    if (this.#isClosed) return
-    this.#parts.counts.turns++
+    if (this.#shared.phase === 'closed') return
+    this.#shared.counts.turns++
     const dirty = this.#dirty
     this.#dirty = dirty.splice(TURN_REPLICAS_MAX)
     if (this.#dirty.length > 0) this.#schedule()
@@ -73,7 +57,7 @@ export class ReadyLoop {
       try {
         replica.process()
       } catch (error) {
-        this.#parts.onReplicaFailed(replica, error)
+        replica.onFailed(error)
       }
     }
     if (this.#syncing.length > 0) this.#flush()
@@ -82,20 +66,17 @@ export class ReadyLoop {
   #flush(): void {
     const syncing = this.#syncing
     this.#syncing = []
-    this.#parts.log.flush().then(
-      () => this.#onFlushed(syncing),
-      (error) => this.#parts.onFatal(error),
-    )
+    this.#shared.log.flush().then(() => this.#onFlushed(syncing), this.#shared.onFatal)
   }
 
   #onFlushed(syncing: (Replica | Ready)[]): void {
-    if (this.#isClosed) return
+    if (this.#shared.phase === 'closed') return
     for (let i = 0; i < syncing.length; i += 2) {
       const replica = syncing[i] as Replica
       try {
         replica.onSynced(syncing[i + 1] as Ready)
       } catch (error) {
-        this.#parts.onReplicaFailed(replica, error)
+        replica.onFailed(error)
       }
     }
   }

@@ -1,5 +1,4 @@
 import {
-  type Clock,
   CordilleraError,
   type Key,
   type LogIndex,
@@ -25,140 +24,97 @@ import {
   WriteBlockBuilder,
 } from '@cordillera/ranges'
 import type { Asker, RangeRequest, RefusedReply, WriteRequest } from '@cordillera/rpc'
-import type { GroupLog, ReplicaState, StateStore } from '@cordillera/storage'
-import type { SystemRange } from '@cordillera/timestamps'
-import { answerTimestamps, type LeadershipCheck } from '@cordillera/timestamps'
+import type { GroupLog, ReplicaState } from '@cordillera/storage'
+import { answerTimestamps, type LeadershipCheck, type SystemRange } from '@cordillera/timestamps'
 import { CommittedEntries } from './committed-entries.js'
-import { EntryApplier } from './entry-applier.js'
+import type { RangeChange, ReplicaContext, StoreContext } from './context.js'
 import { LeaderWrites } from './leader-writes.js'
 import { configurationOf, stepsOf } from './membership.js'
+import { openRaftGroup } from './open-raft-group.js'
 import { type PendingBlock, Proposals, type ReplyTo } from './proposals.js'
 import { ReplicaReads } from './reads/replica-reads.js'
-import type { ReplicaHost, ReplicaLimits, ReplicaObserver } from './replica-host.js'
-import type { RequestSampler } from './request-sampler.js'
 import { TimestampOrder } from './timestamp-order.js'
 
-/**
- * One replica: a Raft group's core, its log and its part of the state, and the requests that wait for them.
- *
- * Everything here is synchronous; the host (`Replicas`) calls {@link process} once a turn for a replica that has
- * something to do, makes what it appended durable together with all other replicas, and comes back with
- * {@link onSynced}. Writes wait for their timestamps first: those that share a request for them become one entry. Reads
- * of one turn share one round of confirmation. Every request is answered exactly once. Nothing is served to a reader, and
- * no timestamp is given out, before leadership was confirmed by a round begun after the request. Which timestamps may
- * be used is `TimestampOrder`'s to say.
- */
+/** The parts of the store that a replica reports to. All replicas share one such object. */
+export interface ReplicaHost {
+  readonly loop: { add(replica: Replica): void; needSync(replica: Replica, ready: Ready): void }
+  readonly sender: { send(replica: Replica, peer: ReplicaId): void }
+  readonly lifecycle: { onRangeChanged(replica: Replica, change: RangeChange): void }
+  readonly quarantine: {
+    onLogDamaged(replica: Replica, error: CordilleraError): void
+    onUnreadable(replica: Replica, error: CordilleraError): RefusedReply['reason']
+    onFailed(replica: Replica, error: unknown): void
+  }
+  readonly observer: ReplicaObserver | undefined
+}
 
-/** So many right halves a refusal tells of. */
+/** Lets an invariant checker watch replicas. It must not throw or change anything. */
+export interface ReplicaObserver {
+  onOpened(replica: Replica): void
+  /** The entries of `ready` are appended but not durable. Nothing is sent or applied yet. */
+  onReady(replica: Replica, ready: Ready): void
+  /** The entries of `ready` are durable but not yet acknowledged. */
+  onSynced(replica: Replica, ready: Ready): void
+  onConfiguration(replica: Replica): void
+  onRestored(replica: Replica): void
+  /** Called before `right` is opened. */
+  onSplit(replica: Replica, right: ReplicaState): void
+  /** Called before `right` is closed. */
+  onMerged(replica: Replica, right: ReplicaState): void
+}
+
+/** Sees each accepted request before it takes effect, to sample the load. It must not throw. */
+export interface RequestSampler {
+  onRequest(request: RangeRequest): void
+}
+
+/** Maximum number of split-off ranges in a refusal. */
 const SPLIT_OFF_MAX = 8
 const NONE: readonly never[] = []
-/** More than a range has replicas that come and go at a time. */
-const STRANGERS_MAX = 16
+/** More than the replicas that join or leave a range at one time. */
+const UNLISTED_PEERS_MAX = 16
 
-export class Replica implements SystemRange, LeadershipCheck {
+/**
+ * One member of a Raft group: its core, log and state, and the requests that wait for them.
+ *
+ * Requests and messages mark the replica dirty. The ready loop then calls {@link process}, syncs
+ * the shared log, and calls {@link onSynced}.
+ */
+export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
   readonly core: RaftGroup
   readonly log: GroupLog
   readonly state: ReplicaState
-  readonly #store: StateStore
+  readonly shared: StoreContext
+  readonly order = new TimestampOrder()
+  readonly proposals = new Proposals()
   readonly #host: ReplicaHost
-  readonly #limits: ReplicaLimits
-  readonly #observer: ReplicaObserver | undefined
-  readonly #order = new TimestampOrder()
   readonly #writes: LeaderWrites
-  readonly #proposals = new Proposals()
   readonly #reads: ReplicaReads
   readonly #committed: CommittedEntries
-  /** The term in which this replica was last said to lead with everything earlier applied. */
   #usableTerm: Term = 0
   #closed = false
   #loading = false
   #isRestoring = false
-  /** What was cut off from this range lately, the last first: who comes here for it is told where it is. */
+  /** Ranges recently split off from this one, newest first. Refusals point routers to them. */
   #splitOff: readonly ReplicaState[] = NONE
-  /** Where replicas are that have spoken to this one and are not in its descriptor (yet, or any more). */
-  #strangers: Map<ReplicaId, NodeId> | undefined
-  /** Requests since the last tick: a busy group does not rest. */
+  /** The nodes of peers that have sent messages but are not in the descriptor. */
+  #unlistedPeers: Map<ReplicaId, NodeId> | undefined
   requestsSinceTick = 0
-  /** Ticks in a row without a request. */
   idleTicks = 0
-  /** Owned by the host: already in its list for this turn. */
+  /** True while the replica is queued in the ready loop. */
   dirty = false
-  /** Cumulative, for load figures. */
   readonly counts = { reads: 0, writes: 0, entriesApplied: 0 }
-  /** Undefined while nobody wants to know. */
   sampler: RequestSampler | undefined
 
-  constructor(parts: {
-    readonly core: RaftGroup
-    readonly log: GroupLog
-    readonly state: ReplicaState
-    readonly store: StateStore
-    readonly clock: Clock
-    readonly host: ReplicaHost
-    readonly limits: ReplicaLimits
-    readonly observer: ReplicaObserver | undefined
-  }) {
-    this.core = parts.core
-    this.log = parts.log
-    this.state = parts.state
-    this.#store = parts.store
-    this.#host = parts.host
-    this.#limits = parts.limits
-    this.#observer = parts.observer
-    const { core, state, store, host } = parts
-    // One of each for all parts: there are thousands of replicas.
-    const refused = (reason: RefusedReply['reason']): RefusedReply => this.refused(reason)
-    const wake = (): void => host.markDirty(this)
-    const applier = new EntryApplier({
-      state,
-      store,
-      order: this.#order,
-      proposals: this.#proposals,
-      refused,
-      onReplicasChanged: () => this.#onReplicasChanged(),
-      onSplit: (right) => this.#onSplit(right),
-      onMerged: (right) => {
-        this.#observer?.onMerged(this, right)
-        host.onMerged(this, right)
-      },
-      onAdminApplied: (command) => this.#onAdminApplied(command),
-    })
-    this.#committed = new CommittedEntries({
-      applier,
-      core,
-      state,
-      store,
-      wake,
-      clock: parts.clock,
-      onUnreadable: (error) => void host.quarantine.onUnreadable(this, error),
-      onApplied: (last, count) => this.#onApplied(last, count),
-      onFatal: (error) => host.onFatal(error),
-    })
-    this.#writes = new LeaderWrites({
-      core,
-      host,
-      order: this.#order,
-      proposals: this.#proposals,
-      entryBytesMax: parts.limits.entryBytesMax,
-      wake,
-      refused,
-    })
-    this.#reads = new ReplicaReads({
-      core,
-      state,
-      store,
-      host,
-      order: this.#order,
-      askLeader: (request, onReply) => {
-        const leader = this.core.role === 'leader' ? 0 : this.nodeOf(this.core.leader)
-        return leader !== 0 && host.call(leader, request, onReply)
-      },
-      wake,
-      refused,
-      onUnreadable: (error) => host.quarantine.onUnreadable(this, error),
-      onFailed: (error) => host.quarantine.onFailed(this, error),
-      phase: () => (this.#closed ? 'closed' : this.#isRestoring ? 'restoring' : 'serving'),
-    })
+  constructor(state: ReplicaState, log: GroupLog, shared: StoreContext, host: ReplicaHost) {
+    this.core = openRaftGroup(state, log, shared)
+    this.log = log
+    this.state = state
+    this.shared = shared
+    this.#host = host
+    this.#writes = new LeaderWrites(this)
+    this.#reads = new ReplicaReads(this)
+    this.#committed = new CommittedEntries(this)
   }
 
   get descriptor(): Descriptor {
@@ -169,13 +125,13 @@ export class Replica implements SystemRange, LeadershipCheck {
     return this.state.replicaId
   }
 
-  /** The node of a replica of this range; 0 when it is unknown. */
+  /** Returns 0 if the replica is unknown. */
   nodeOf(replicaId: ReplicaId): NodeId {
     for (const place of this.descriptor.replicas) if (place.replicaId === replicaId) return place.nodeId
-    return this.#strangers?.get(replicaId) ?? 0
+    return this.#unlistedPeers?.get(replicaId) ?? 0
   }
 
-  /** A replica on the node that can lead; another one where none can; 0 where there is none. */
+  /** Returns the replica on a node, preferring a voter, or 0. */
   replicaOn(nodeId: NodeId): ReplicaId {
     let found: ReplicaId = 0
     for (const { replicaId, nodeId: node, type } of this.descriptor.replicas) {
@@ -184,36 +140,42 @@ export class Replica implements SystemRange, LeadershipCheck {
     return found
   }
 
-  /** Whether this replica is in its range, as far as it knows. */
+  /** 0 if no leader is known. */
+  get leaderNode(): NodeId {
+    return this.nodeOf(this.core.role === 'leader' ? this.replicaId : this.core.leader)
+  }
+
   get isMember(): boolean {
     return this.descriptor.replicas.some(({ replicaId }) => replicaId === this.replicaId)
   }
 
-  /** See `TimestampOrder.newest`. */
   get newestTimestamp(): Version {
-    return this.#order.newest
+    return this.order.newest
   }
 
   get isClosed(): boolean {
     return this.#closed
   }
 
-  /** It leads, and has applied everything that was committed before its term. */
+  /** True for a leader that has applied everything committed before its term. */
   get isUsable(): boolean {
     return this.core.role === 'leader' && this.#usableTerm === this.core.term
   }
 
-  /** A snapshot is taking the place of the state. */
+  /** True while a snapshot is replacing the state. */
   get isRestoring(): boolean {
     return this.#isRestoring
   }
 
-  /** True while nothing of a request waits here. */
-  get isIdle(): boolean {
-    return this.#writes.isEmpty && this.#proposals.size === 0 && this.#reads.size === 0
+  get isServing(): boolean {
+    return !this.#closed && !this.#isRestoring
   }
 
-  /** Takes a request; its reply comes on a later turn, or at once. A write's block is well-formed. */
+  get isIdle(): boolean {
+    return this.#writes.isEmpty && this.proposals.size === 0 && this.#reads.size === 0
+  }
+
+  /** Calls `reply` exactly once, possibly before returning. A write's block must be well-formed. */
   execute(request: RangeRequest, reply: ReplyTo): void {
     const refusal = this.#decideRefusal(request)
     if (refusal !== undefined) {
@@ -227,10 +189,10 @@ export class Replica implements SystemRange, LeadershipCheck {
         this.counts.writes += request.count
         if (this.#meetsOnlyClosedIntents(request)) {
           reply({ kind: 'written', outcomes: new Array<number>(request.count).fill(OUTCOME_LOCKED) })
-        } else this.#take(request, reply)
+        } else this.#write(request, reply)
         return
       case 'timestamps':
-        answerTimestamps(request, this, this.#host.oracle, reply)
+        answerTimestamps(request, this, this.shared.oracle, reply)
         break
       default:
         if (request.kind === 'read' || request.kind === 'scan')
@@ -238,17 +200,17 @@ export class Replica implements SystemRange, LeadershipCheck {
         if (request.kind === 'read' && this.isUsable && this.#reads.tryAddConfirmed(request, reply)) return
         this.#reads.add(request, reply)
     }
-    this.#host.markDirty(this)
+    this.markDirty()
   }
 
-  #take(request: WriteRequest, reply: ReplyTo): void {
+  #write(request: WriteRequest, reply: ReplyTo): void {
     const block: PendingBlock = { block: request.block, count: request.count, reply }
-    const first = this.#host.piggybacked.onArrived(request)
+    const first = this.shared.piggybacked.onArrived(request)
     if (first === 0) this.#writes.add(block)
     else this.#writes.addWithTimestamps(block, first)
   }
 
-  /** Who waits for a lock asks again and again: that costs no entry. */
+  /** Blocked writers poll. Answering them here saves a log entry per poll. */
   #meetsOnlyClosedIntents({ block }: WriteRequest): boolean {
     const { transactions } = this.state.dedupTable
     return transactions.hasIntents && meetsOnlyClosedIntents(decodeWriteBlock(block), transactions)
@@ -260,47 +222,51 @@ export class Replica implements SystemRange, LeadershipCheck {
     if (this.core.role !== 'leader' && !(mayFollow && this.isMember)) return 'not-leader'
     if (isFrozen(this.descriptor) && request.kind !== 'index') return 'merging'
     if (request.kind === 'write') {
-      return this.#writes.bytes + request.block.length > this.#limits.pendingBytesMax ? 'overloaded' : undefined
+      return this.#writes.bytes + request.block.length > this.shared.limits.pendingBytesMax ? 'overloaded' : undefined
     }
-    if (this.#reads.size >= this.#limits.readsMax) return 'overloaded'
+    if (this.#reads.size >= this.shared.limits.readsMax) return 'overloaded'
     if (request.kind === 'timestamps') return request.rangeId === SYSTEM_RANGE_ID ? undefined : 'not-ready'
     if (request.kind === 'index') return undefined
     return request.epochVersion === this.descriptor.epoch.version ? undefined : 'epoch-mismatch'
   }
 
-  /** `from`: the node that it came from. */
   step(message: Message, from: NodeId): void {
-    if (this.nodeOf(message.from) !== from) this.#meetStranger(message.from, from)
-    if (message.kind === 'snapshot-request' && this.core.role !== 'leader') this.#seed(message.from)
+    if (this.nodeOf(message.from) !== from) this.#addUnlistedPeer(message.from, from)
+    if (message.kind === 'snapshot-request' && this.core.role !== 'leader') this.#sendFirstSnapshot(message.from)
     else this.core.step(message)
-    this.#host.markDirty(this)
+    this.markDirty()
   }
 
   /**
-   * A replica of this range that never was there, and so has promised nothing, may begin with what anyone of the range has applied:
-   * that is committed, whoever leads, and nobody may.
+   * Any member may send a new replica its first snapshot, since applied state is committed. The
+   * range may be unable to elect a leader until that replica can vote.
    */
-  #seed(peer: ReplicaId): void {
+  #sendFirstSnapshot(peer: ReplicaId): void {
     const isMember = this.descriptor.replicas.some(({ replicaId }) => replicaId === peer)
-    if (isMember && this.isMember && !this.#closed && !this.#isRestoring) this.#host.sendSnapshot(this, peer)
+    if (isMember && this.isMember && this.isServing) this.#host.sender.send(this, peer)
   }
 
   /** Schedules a call of {@link process}. */
   markDirty(): void {
-    this.#host.markDirty(this)
+    if (!this.#closed) this.#host.loop.add(this)
   }
 
-  /** One turn's work: asks what has gathered, then drains the core once. */
+  campaign(): void {
+    this.core.campaign()
+    this.markDirty()
+  }
+
+  /** Does one turn's work. */
   process(): void {
     if (this.#closed) return
-    if (this.#committed.goOn()) this.#reads.serve()
+    if (this.#committed.resume()) this.#reads.serve()
     this.#reads.ask()
     if (!this.core.hasReady()) return
     const ready = this.core.takeReady()
     if (ready.entries.length > 0 || ready.hardState !== undefined) this.log.append(ready.entries, ready.hardState)
-    this.#observer?.onReady(this, ready)
+    this.#host.observer?.onReady(this, ready)
     this.#send(ready.messages)
-    if (ready.syncToken !== 0) this.#host.needSync(this, ready)
+    if (ready.syncToken !== 0) this.#host.loop.needSync(this, ready)
     else this.#send(ready.messagesAfterSync)
     if (ready.roleChange !== undefined) this.#onRoleChange()
     this.#committed.apply(ready.committed)
@@ -308,31 +274,30 @@ export class Replica implements SystemRange, LeadershipCheck {
     for (const { readId, index } of ready.reads) this.#reads.onConfirmed(readId, index)
     this.#reads.serve()
     if (ready.load !== undefined) this.#load(ready.load)
-    for (const peer of ready.snapshots) this.#host.sendSnapshot(this, peer)
-    if (this.core.hasReady()) this.#host.markDirty(this)
+    for (const peer of ready.snapshots) this.#host.sender.send(this, peer)
+    if (this.core.hasReady()) this.markDirty()
   }
 
-  /** The log is durable up to and including what `ready` appended. */
+  /** Called once everything that `ready` appended is durable. */
   onSynced(ready: Ready): void {
     if (this.#closed) return
-    this.#observer?.onSynced(this, ready)
+    this.#host.observer?.onSynced(this, ready)
     this.#send(ready.messagesAfterSync)
     this.core.onSynced(ready.syncToken)
-    if (this.core.hasReady()) this.#host.markDirty(this)
+    if (this.core.hasReady()) this.markDirty()
   }
 
-  /** Proposes a change of replicas. Refused for the reasons of `RaftGroup.proposeChange`. */
   proposeChanges(changes: readonly ReplicaChange[]): ReturnType<RaftGroup['proposeChange']> {
     if (this.#closed || isFrozen(this.descriptor)) return { kind: 'refused', reason: 'not-leader', leader: 0 }
     const bytes = encodeReplicaChanges(changes, ENTRY_HEADER_BYTES)
     const result = this.core.proposeChange(stepsOf(changes), bytes)
-    if (result.kind === 'proposed') this.#host.markDirty(this)
+    if (result.kind === 'proposed') this.markDirty()
     return result
   }
 
   /**
-   * Proposes a command to the range itself; `reply` is called once: `written` when it has taken effect, with `epoch-mismatch`
-   * when it surely has not, because the range is another one by now; otherwise as for a write.
+   * Replies `written` if the command took effect, `epoch-mismatch` if the range has changed so that
+   * it had none, and otherwise as for a write.
    */
   proposeAdmin(command: AdminCommand, reply: ReplyTo): void {
     const result = this.#closed
@@ -342,72 +307,63 @@ export class Replica implements SystemRange, LeadershipCheck {
       reply(this.refused(result?.reason === 'overloaded' ? 'overloaded' : 'not-leader'))
       return
     }
-    this.#proposals.add(result.index, result.term, [{ block: NO_BYTES, count: 0, reply }])
-    this.#host.markDirty(this)
+    this.proposals.add(result.index, result.term, [{ block: NO_BYTES, count: 0, reply }])
+    this.markDirty()
   }
 
-  /** The snapshot for the peer arrived, or did not. */
   onSnapshotEnded(peer: ReplicaId): void {
     if (this.#closed) return
     this.core.onSnapshotEnded(peer)
-    this.#host.markDirty(this)
+    this.markDirty()
   }
 
   /**
-   * A complete snapshot is at hand. False: it is not wanted. Otherwise nothing is applied until {@link finishRestore}, and it
-   * may be installed once the log is durable up to here.
+   * Returns false if the snapshot is not wanted. Otherwise nothing is applied until
+   * `finishRestore`, and the caller may install the snapshot after syncing the log.
    */
   tryBeginRestore(index: LogIndex, term: Term): boolean {
     if (this.#closed || this.#committed.isBlocked || !this.core.tryBeginRestore(index, term)) return false
     this.#isRestoring = true
     this.process()
-    this.#host.markDirty(this)
+    this.markDirty()
     return true
   }
 
-  /** The state is the snapshot's, durably. */
+  /** Called once the snapshot is durably installed. */
   finishRestore(): void {
     this.#isRestoring = false
     if (this.#closed) return
     const { appliedIndex: index, appliedTerm: term } = this.state
     const snapshot = { index, term, configuration: configurationOf(this.descriptor) }
     if (this.core.finishRestore(snapshot)) this.log.reset(index, term)
-    this.#proposals.onRestored(index)
-    this.#observer?.onRestored(this)
-    this.#host.onDescriptorChanged(this)
-    this.#host.markDirty(this)
+    this.proposals.onRestored(index)
+    this.#host.observer?.onRestored(this)
+    this.onRangeChanged({ kind: 'snapshot' })
+    this.markDirty()
   }
 
-  /**
-   * The oracle is silent. Requests that wait for a timestamp had no effect, so they can be sent
-   * again.
-   */
+  /** Called when the oracle is silent. The refused requests had no effect and can be retried. */
   refuseTimestampWaiters(): void {
     this.#writes.refuseAll('no-timestamps')
     this.#reads.refuseTimestampWaiters('no-timestamps')
   }
 
-  /** Answers "unknown" to what was proposed: its outcome is known elsewhere sooner than here. */
-  abandonProposals(): void {
-    this.#proposals.abandon()
-  }
-
-  /** Refuses what waits and answers "unknown" to what was proposed. Nothing is processed afterwards. */
+  /** Refuses waiting requests, and answers `unknown` to proposed writes. */
   close(): void {
     this.#closed = true
     this.#writes.refuseAll('closing')
     this.#reads.refuseAll('closing')
-    this.#proposals.abandon()
+    this.proposals.abandon()
   }
 
-  // --- for what runs beside the leader of the system range ---
+  // The oracle's view of the system range.
 
   get term(): Term {
     return this.core.term
   }
 
   get(key: Key): VersionedValue | undefined {
-    return this.#store.get(key)
+    return this.shared.state.get(key)
   }
 
   propose(version: Version, key: Key, value: Uint8Array, onEnd: (isApplied: boolean) => void): void {
@@ -424,42 +380,46 @@ export class Replica implements SystemRange, LeadershipCheck {
 
   confirm(entries: 'committed' | 'proposed', done: ReplyTo): void {
     this.#reads.confirm(entries === 'proposed' ? this.core.lastIndex : 0, done)
-    this.#host.markDirty(this)
+    this.markDirty()
   }
 
-  #onReplicasChanged(): void {
-    this.#strangers = undefined
-    this.core.onConfiguration(configurationOf(this.descriptor))
-    this.#observer?.onConfiguration(this)
-    this.#host.onDescriptorChanged(this)
+  // Called by the read, write and apply paths.
+
+  refused(reason: RefusedReply['reason']): RefusedReply {
+    return { kind: 'refused', reason, leader: this.leaderNode, descriptors: this.#descriptorsFor(reason) }
   }
 
-  /** The others are to apply it soon as well: somebody waits for all of them, or for a leader. */
-  #onAdminApplied({ kind }: AdminCommand): void {
-    this.core.announceCommit()
-    if (kind === 'recover') this.#host.onDescriptorChanged(this)
-    else if (kind !== 'split' && kind !== 'merge') this.#host.onMergeStep(this, kind)
+  onRangeChanged(change: RangeChange): void {
+    if (change.kind === 'split') this.#splitOff = [change.right, ...this.#splitOff.slice(0, SPLIT_OFF_MAX - 1)]
+    if (change.kind === 'membership') {
+      this.#unlistedPeers = undefined
+      this.core.onConfiguration(configurationOf(this.descriptor))
+      this.#host.observer?.onConfiguration(this)
+    }
+    this.#host.lifecycle.onRangeChanged(this, change)
   }
 
-  #onSplit(right: ReplicaState): void {
-    this.#splitOff = [right, ...this.#splitOff.slice(0, SPLIT_OFF_MAX - 1)]
-    this.#observer?.onSplit(this, right)
-    this.#host.onSplit(this, right)
+  onUnreadable(error: CordilleraError): RefusedReply['reason'] {
+    return this.#host.quarantine.onUnreadable(this, error)
   }
 
-  /** Their number is bounded by forgetting all of them. */
-  #meetStranger(replicaId: ReplicaId, nodeId: NodeId): void {
-    if (this.#strangers === undefined || this.#strangers.size >= STRANGERS_MAX) this.#strangers = new Map()
-    this.#strangers.set(replicaId, nodeId)
+  onFailed(error: unknown): void {
+    this.#host.quarantine.onFailed(this, error)
   }
 
-  /** Once it has applied an entry of its own term, a leader knows all that was committed before (thesis 6.4). */
-  #onApplied(last: Entry, count: number): void {
+  /** Once it applies an entry of its own term, a leader has every earlier commit (thesis 6.4). */
+  onApplied(last: Entry, count: number): void {
     const { core } = this
     this.counts.entriesApplied += count
     if (this.#usableTerm === core.term || core.role !== 'leader' || last.term !== core.term) return
     this.#usableTerm = core.term
-    this.#host.onLeadershipUsable(this)
+    if (this.descriptor.rangeId === SYSTEM_RANGE_ID) this.shared.onSystemLeadership(this)
+  }
+
+  #addUnlistedPeer(replicaId: ReplicaId, nodeId: NodeId): void {
+    if (this.#unlistedPeers === undefined || this.#unlistedPeers.size >= UNLISTED_PEERS_MAX)
+      this.#unlistedPeers = new Map()
+    this.#unlistedPeers.set(replicaId, nodeId)
   }
 
   #load(load: { readonly from: LogIndex; readonly to: LogIndex; readonly bytesMax: number }): void {
@@ -470,45 +430,43 @@ export class Replica implements SystemRange, LeadershipCheck {
         this.#loading = false
         if (this.#closed) return
         this.core.onLoaded()
-        this.#host.markDirty(this)
+        this.markDirty()
       },
       (error) => {
         const isDamage = error instanceof CordilleraError && error.code === 'LOG_DAMAGED'
-        if (!isDamage) this.#host.onFatal(error)
+        if (!isDamage) this.shared.onFatal(error)
         else if (!this.#closed) this.#host.quarantine.onLogDamaged(this, error)
       },
     )
   }
 
   #onRoleChange(): void {
-    // What had gathered for a proposal was not proposed; the new leader may take it.
-    if (this.core.role !== 'leader') {
+    const { counts, stores, logger, onSystemLeadership } = this.shared
+    const { role, term } = this.core
+    const { rangeId } = this.descriptor
+    if (role === 'leader') counts.leaderChanges++
+    else {
       this.#writes.refuseAll('not-leader')
       this.#reads.refuseAll('not-leader')
-      // The new leader knows their outcome. This replica may never learn it.
-      if (this.#committed.isBlocked) this.#proposals.abandon()
+      // A replica that cannot apply may never learn the outcomes. The new leader knows them.
+      if (this.#committed.isBlocked || stores.report.condition === 'stalled') this.proposals.abandon()
+      if (rangeId === SYSTEM_RANGE_ID) onSystemLeadership(undefined)
     }
-    this.#host.onRoleChange(this)
+    logger.debug('role-changed', { rangeId, role, term, leader: this.leaderNode })
   }
 
   #send(messages: readonly Message[]): void {
+    const { links, counts } = this.shared
     for (const message of messages) {
       const node = this.nodeOf(message.to)
-      const sent = node !== 0 && this.#host.send(node, this, message)
-      if (!sent && message.kind === 'append-request') this.core.onPeerUnreachable(message.to)
+      const isSent = node !== 0 && links.sendRaft(node, this.descriptor.rangeId, message)
+      if (isSent) counts.raftMessagesSent++
+      else if (node !== 0) counts.raftMessagesUnsent++
+      if (!isSent && message.kind === 'append-request') this.core.onPeerUnreachable(message.to)
     }
   }
 
-  refused(reason: RefusedReply['reason']): RefusedReply {
-    return {
-      kind: 'refused',
-      reason,
-      leader: this.core.role === 'leader' ? this.nodeOf(this.replicaId) : this.nodeOf(this.core.leader),
-      descriptors: this.#descriptorsFor(reason),
-    }
-  }
-
-  /** Who asks the wrong node may not know who is in the range by now, nor what of it is another one. */
+  /** Helps the router to correct its cached descriptors. */
   #descriptorsFor(reason: RefusedReply['reason']): readonly Descriptor[] {
     if (reason === 'not-leader' || reason === 'merging') return [this.descriptor]
     return reason === 'epoch-mismatch' ? [this.descriptor, ...this.#splitOff.map(({ descriptor }) => descriptor)] : []

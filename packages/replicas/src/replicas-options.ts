@@ -4,10 +4,8 @@ import type { Descriptor, Intent } from '@cordillera/ranges'
 import type { DecidedReply, RangeReply, RangeRequest, SnapshotMessage } from '@cordillera/rpc'
 import type { RaftLog, StateStore } from '@cordillera/storage'
 import type { SystemRange, TimestampIssuer, TimestampSource } from '@cordillera/timestamps'
-import type { ReplicaObserver } from './replica-host.js'
-import { defaultStoreLimits, type StoreLimits, type StoreReport } from './store/store-watch.js'
+import { defaultStoreLimits, type StoreReport } from './store/store-watch.js'
 
-/** The way to other nodes; what `PeerLinks` offers. */
 export interface ReplicaLinks {
   sendRaft(to: NodeId, rangeId: RangeId, message: Message): boolean
   sendSnapshot(to: NodeId, message: SnapshotMessage): boolean
@@ -32,47 +30,18 @@ export interface ReplicasOptions {
    * terms. Called with undefined when it no longer leads.
    */
   readonly onSystemLeadership: (range: SystemRange | undefined) => void
-  /** What a transaction has come to, as its record says: see `OutcomeRequest` of wire. Rejects when that cannot be had. */
-  readonly askOutcome: (lock: Intent, at: Version) => Promise<DecidedReply>
-  readonly observer?: ReplicaObserver
-  /** A range's replicas have changed, a replica has come to be here, or a range was cut: then both halves. */
+  /** Reads the record of an intent's transaction. Rejects if the record is unreachable. */
+  readonly askOutcome: (intent: Intent, at: Version) => Promise<DecidedReply>
+  /** Reports new and changed descriptors. A split reports both halves together. */
   readonly onDescriptors: (descriptors: readonly Descriptor[]) => void
-  /** What others should know of this store's disk has changed. */
   readonly onStoreChanged: (report: StoreReport) => void
   /** Called once, when the store has stopped itself. */
   readonly onFatal: (error: unknown) => void
 }
 
-export interface ReplicasLimits {
-  readonly store: StoreLimits
-  readonly tickMs: number
-  readonly electionTimeoutTicks: number
-  readonly heartbeatIntervalTicks: number
-  readonly inflightMessagesMax: number
-  readonly inflightBytesMax: number
-  readonly appendBytesMax: number
-  readonly committedBytesMax: number
-  readonly uncommittedBytesMax: number
-  readonly entryBytesMax: number
-  readonly pendingBytesMax: number
-  readonly readsMax: number
-  /** Ticks without a request after which a group may rest. */
-  readonly idleTicksBeforeRest: number
-  /**
-   * The memtable is flushed when it holds about this much, or twice as much including overwritten values. The exact
-   * size differs by node, see `flush-schedule.ts`.
-   */
-  readonly stateFlushBytes: number
-  /** The memtable is flushed at this age too, on some nodes up to a quarter earlier. */
-  readonly stateFlushMs: number
-  /** How long a flush may wait for the safe point, unless twice `stateFlushBytes` are unflushed. */
-  readonly stateFlushPatienceMs: number
-  /** What a range's log keeps for replicas that lag, at most; then they are sent a snapshot. */
-  readonly laggardEntriesMax: number
-  readonly laggardBytesMax: number
-}
+export type ReplicasLimits = Readonly<typeof defaultReplicasLimits>
 
-export const defaultReplicasLimits: ReplicasLimits = {
+export const defaultReplicasLimits = {
   store: defaultStoreLimits,
   tickMs: 100,
   electionTimeoutTicks: 10,
@@ -82,41 +51,29 @@ export const defaultReplicasLimits: ReplicasLimits = {
   appendBytesMax: 1 << 20,
   committedBytesMax: 1 << 20,
   uncommittedBytesMax: 32 << 20,
+  /** Limits an entry that combines the blocks of several requests. */
   entryBytesMax: 1 << 20,
+  /** Limits the writes of one replica that wait for timestamps. */
   pendingBytesMax: 16 << 20,
   readsMax: 16_384,
-  idleTicksBeforeRest: 10,
+  idleTicksBeforeQuiesce: 10,
+  /** Approximate memtable size and age that trigger a flush. See `flush-schedule.ts`. */
   stateFlushBytes: 32 << 20,
   stateFlushMs: 30_000,
+  /** How long a flush may wait for the safe point, unless the memtable has doubled. */
   stateFlushPatienceMs: 5_000,
+  /** How much log a range keeps for lagging replicas. Beyond that they need a snapshot. */
   laggardEntriesMax: 10_000,
   laggardBytesMax: 16 << 20,
 }
 
-export interface ReplicasCounts {
-  proposals: number
-  entriesApplied: number
-  raftMessagesSent: number
-  raftMessagesReceived: number
-  raftMessagesUnsent: number
-  leaderChanges: number
-  turns: number
-  snapshotsSent: number
-  snapshotsInstalled: number
-  snapshotBytesSent: number
-}
-
-export function newReplicasCounts(): ReplicasCounts {
-  return {
-    proposals: 0,
-    entriesApplied: 0,
-    raftMessagesSent: 0,
-    raftMessagesReceived: 0,
-    raftMessagesUnsent: 0,
-    leaderChanges: 0,
-    turns: 0,
-    snapshotsSent: 0,
-    snapshotsInstalled: 0,
-    snapshotBytesSent: 0,
-  }
+export class ReplicasCounts {
+  raftMessagesSent = 0
+  raftMessagesReceived = 0
+  raftMessagesUnsent = 0
+  leaderChanges = 0
+  turns = 0
+  snapshotsSent = 0
+  snapshotsInstalled = 0
+  snapshotBytesSent = 0
 }

@@ -11,7 +11,7 @@ function textOf(reply: RangeReply): string | undefined {
 }
 
 describe('Replicas', () => {
-  it('makes the batches of many groups durable with fewer fdatasyncs than batches', async () => {
+  it('shares log syncs between groups', async () => {
     const stores = await Stores.open(3, 16)
     await stores.untilLed()
     const before = [...stores.stores.values()].map(({ log }) => log.stats.syncs)
@@ -67,7 +67,7 @@ describe('Replicas', () => {
     ])
   })
 
-  it('takes nothing of a malformed block', async () => {
+  it('rejects a malformed block without logging it', async () => {
     const stores = await Stores.open(1, 1)
     await stores.untilLed()
     const descriptor = stores.descriptors[1]!
@@ -82,29 +82,30 @@ describe('Replicas', () => {
     expect(log.stats.entries).toBe(before)
   })
 
-  it('rests when idle, and wakes with a write, and with a lost link', async () => {
+  it('quiesces when idle, and wakes on a write or a lost link', async () => {
     const stores = await Stores.open(3, 8)
     await stores.untilLed()
     const user = stores.descriptors.slice(1).map(({ rangeId }) => rangeId)
-    const resting = (): number =>
+    const quiescent = (): number =>
       [...stores.stores.values()].reduce((sum, { replicas }) => {
         return sum + user.filter((rangeId) => replicas.replica(rangeId)!.core.quiescent).length
       }, 0)
-    await stores.until(() => resting() === 3 * user.length, 'rest')
+    await stores.until(() => quiescent() === 3 * user.length, 'quiescence')
     const { messages } = stores
     await stores.pass(10_000)
-    // The system range never rests: a heartbeat and its answer with two followers every 300 ms.
+    // The system range stays awake: two heartbeats and two replies every 300 ms.
     expect(stores.messages - messages).toBeLessThan((10_000 / 300 + 2) * 4)
 
     const descriptor = stores.descriptors[3]!
     expect((await stores.execute(writeOf(descriptor, descriptor.start, 'x'))).kind).toBe('written')
-    await stores.until(() => resting() === 3 * user.length, 'rest again')
+    await stores.until(() => quiescent() === 3 * user.length, 'quiescence')
 
     const gone = stores.leaderOf(descriptor.rangeId)!
     stores.cutOff.add(gone.nodeId)
     for (const store of stores.stores.values()) {
       for (const other of stores.stores.keys()) {
-        if (other !== store.nodeId && (store === gone || other === gone.nodeId)) store.replicas.onLinkDown(other)
+        if (other !== store.nodeId && (store === gone || other === gone.nodeId))
+          store.replicas.dispatcher.onLinkDown(other)
       }
     }
     await stores.untilLed()
@@ -119,7 +120,7 @@ describe('Replicas', () => {
     const { rangeId } = stores.descriptors[1]!
     const gone = stores.leaderOf(rangeId)!
     stores.cutOff.add(gone.nodeId)
-    for (const store of stores.stores.values()) if (store !== gone) store.replicas.onNodeGone(gone.nodeId)
+    for (const store of stores.stores.values()) if (store !== gone) store.replicas.dispatcher.onNodeGone(gone.nodeId)
     const before = stores.clock.now()
     await stores.until(() => stores.leaderOf(rangeId) !== undefined, 'a new leader')
     expect(stores.clock.now() - before).toBeLessThan(1_000)
@@ -142,7 +143,7 @@ describe('Replicas', () => {
     expect(textOf(await stores.execute(readOf(descriptor, descriptor.start)))).toBe('later')
   })
 
-  it('stops at a failed fsync: nothing is acknowledged, and it is said once', async () => {
+  it('stops at a failed fsync, acknowledges nothing, and reports it once', async () => {
     const stores = await Stores.open(1, 4)
     await stores.untilLed()
     const { disk, fatal, replicas } = stores.stores.get(1)!
@@ -158,7 +159,7 @@ describe('Replicas', () => {
     expect(replies.map(({ kind }) => kind)).toEqual(stores.descriptors.map(() => 'unknown'))
   })
 
-  it('stops when the log fails while the state is being flushed, and leaves no rejection to nobody', async () => {
+  it('stops without an unhandled rejection if the log fails during a flush', async () => {
     const stores = await Stores.open(1, 1, { stateFlushBytes: 1 })
     await stores.untilLed()
     const { disk, fatal, state, replicas } = stores.stores.get(1)!
@@ -185,7 +186,7 @@ describe('Replicas', () => {
     expect([fatal.length, unhandled]).toEqual([1, []])
   })
 
-  it('stops when the log has failed with nothing under way, and does not throw at who asks it to forget entries', async () => {
+  it('stops instead of throwing if log compaction fails', async () => {
     const stores = await Stores.open(1, 1, { stateFlushBytes: 1 })
     await stores.untilLed()
     const { fatal, replicas } = stores.stores.get(1)!
@@ -200,7 +201,7 @@ describe('Replicas', () => {
     expect(fatal).toMatchObject([{ code: 'DISK_FAILED' }])
   })
 
-  it('forgets log entries only when they are flushed here and held by everyone', async () => {
+  it('compacts the log once entries are flushed locally and held by all replicas', async () => {
     const stores = await Stores.open(3, 1, { stateFlushBytes: 1 })
     await stores.untilLed()
     const descriptor = stores.descriptors[1]!
@@ -223,30 +224,30 @@ describe('Replicas', () => {
     expect(log.compactedIndex).toBe(core.lastIndex)
   })
 
-  it('forgets the entries of a group that rests, and says so until it is heard', async () => {
+  it('compacts a quiescent group, and repeats its index until peers acknowledge it', async () => {
     const stores = await Stores.open(3, 1, { stateFlushBytes: 1, stateFlushMs: 1 })
     await stores.untilLed()
     const descriptor = stores.descriptors[1]!
     const leader = stores.leaderOf(descriptor.rangeId)!
     for (let i = 0; i < 10; i++) await stores.execute(writeOf(descriptor, `${descriptor.start}${i}`, 'x'))
     const { log, core } = leader.replicas.replica(descriptor.rangeId)!
-    await stores.until(() => core.quiescent, 'the group rests')
+    await stores.until(() => core.quiescent, 'the group quiesces')
     const news = (node: number): unknown =>
       leader.replicas.retention
         .replicatedIndexes()
         .get(node)
         ?.find(([rangeId]) => rangeId === descriptor.rangeId)
     const others = [1, 2, 3].filter((node) => node !== leader.nodeId)
-    const said = others.map(news)
-    expect(said).toEqual(others.map(() => [descriptor.rangeId, core.lastIndex]))
+    const reported = others.map(news)
+    expect(reported).toEqual(others.map(() => [descriptor.rangeId, core.lastIndex]))
     expect(log.compactedIndex).toBe(core.lastIndex)
-    leader.replicas.retention.onSaid(others[0]!, [[descriptor.rangeId, core.lastIndex]])
-    expect(others.map(news)).toEqual([undefined, said[1]])
-    leader.replicas.onLinkUp(others[0]!, 2)
-    expect(news(others[0]!)).toEqual(said[0])
+    leader.replicas.retention.onAcknowledged(others[0]!, [[descriptor.rangeId, core.lastIndex]])
+    expect(others.map(news)).toEqual([undefined, reported[1]])
+    leader.replicas.dispatcher.onLinkUp(others[0]!)
+    expect(news(others[0]!)).toEqual(reported[0])
   })
 
-  it('flushes by what there is to write, and later when the same keys are written over', async () => {
+  it('flushes later if the same keys are overwritten', async () => {
     const stores = await Stores.open(3, 1, { stateFlushBytes: 2_000, stateFlushMs: 1e9, stateFlushPatienceMs: 0 })
     await stores.untilLed()
     const descriptor = stores.descriptors[1]!
@@ -263,7 +264,7 @@ describe('Replicas', () => {
     }
     await unflushedAtFlush(1)
     const [distinct, overwritten] = [await unflushedAtFlush(1_000), await unflushedAtFlush(1)]
-    // A quarter more or three quarters less, as the node's turn comes.
+    // The node's phase puts a flush between 0.25 and 1.25 times the configured size.
     expect(distinct).toBeGreaterThanOrEqual(500)
     expect(distinct).toBeLessThan(2_700)
     expect(overwritten).toBeGreaterThan(1.6 * distinct)
@@ -314,12 +315,12 @@ describe('Replicas', () => {
     await stores.until(() => lastIndex() > before, 'the follower catches up')
   })
 
-  it('flushes at another time than the other stores that take in the same writes', async () => {
+  it('staggers the flushes of stores that receive the same writes', async () => {
     const stores = await Stores.open(3, 1, { stateFlushBytes: 10_000, stateFlushMs: 1e9, stateFlushPatienceMs: 0 })
     await stores.untilLed()
     const descriptor = stores.descriptors[1]!
     const all = [...stores.stores.values()].map(({ state }) => state)
-    /** How many writes there were when a store had flushed so often. */
+    /** The number of writes at each flush of each store. */
     const writesAt = all.map((): number[] => [])
     for (let i = 1; writesAt.some((flushes) => flushes.length < 4); i++) {
       await stores.execute(writeOf(descriptor, `${descriptor.start}${i}`, 'x'))
@@ -334,7 +335,7 @@ describe('Replicas', () => {
     }
   })
 
-  it('has a flush wait for the safe point, but not for ever while more is written', async () => {
+  it('delays a flush for the safe point, until the memtable has doubled', async () => {
     const stores = await Stores.open(3, 1, { stateFlushBytes: 1_000, stateFlushMs: 1e9, stateFlushPatienceMs: 1e9 })
     await stores.untilLed()
     const descriptor = stores.descriptors[1]!
@@ -348,7 +349,7 @@ describe('Replicas', () => {
     await stores.until(() => state.stats.flushes > flushes, 'it is written')
   })
 
-  it('does not count as held by everyone what the leader’s own disk does not hold yet', async () => {
+  it('does not report entries as replicated before the leader has synced them', async () => {
     const stores = await Stores.open(3, 1, { stateFlushBytes: 1 })
     await stores.untilLed()
     const descriptor = stores.descriptors[1]!
@@ -359,14 +360,15 @@ describe('Replicas', () => {
     const durable = core.durableIndex
     leader.replicas.execute(writeOf(descriptor, keyIn(descriptor, 'a'), 'x'), () => {})
     await stores.until(() => core.commitIndex > durable, 'the followers alone commit')
-    const said = [...leader.replicas.retention.replicatedIndexes().values()].flat()
-    for (const [rangeId, index] of said) if (rangeId === descriptor.rangeId) expect(index).toBeLessThanOrEqual(durable)
+    const reported = [...leader.replicas.retention.replicatedIndexes().values()].flat()
+    for (const [rangeId, index] of reported)
+      if (rangeId === descriptor.rangeId) expect(index).toBeLessThanOrEqual(durable)
     expect(core.durableIndex).toBe(durable)
     leader.disk.releaseSyncs()
     await stores.until(() => core.durableIndex === core.lastIndex, 'the sync')
   })
 
-  it('silences a replica whose log turns out to be rotten, and no other', async () => {
+  it('quarantines only the replica whose log is damaged', async () => {
     const stores = await Stores.open(3, 3)
     await stores.untilLed()
     const descriptor = stores.descriptors[1]!
@@ -381,8 +383,8 @@ describe('Replicas', () => {
     vi.spyOn(log, 'load').mockRejectedValueOnce(new CordilleraError('LOG_DAMAGED'))
     const replies: RangeReply[] = []
     damaged.replicas.execute(writeOf(descriptor, keyIn(descriptor, 'a'), 'x'), (reply) => replies.push(reply))
-    await stores.until(() => damaged.replicas.silenced.size > 0, 'it is silenced')
-    expect([...damaged.replicas.silenced]).toMatchObject([[rangeId, { reason: 'log-damaged' }]])
+    await stores.until(() => damaged.replicas.registry.quarantined.size > 0, 'the quarantine')
+    expect([...damaged.replicas.registry.quarantined]).toMatchObject([[rangeId, { reason: 'log-damaged' }]])
     expect(replies.map(({ kind }) => kind)).toEqual(['unknown'])
     await stores.untilLed()
     expect(stores.leaderOf(rangeId)).not.toBe(damaged)
@@ -405,7 +407,7 @@ describe('Replicas', () => {
     await stores.untilLed()
   })
 
-  it('leaves elections to who should lead for two timeouts when it has opened, and no longer', async () => {
+  it('postpones elections by two timeouts after opening', async () => {
     const stores = await Stores.open(3, 8)
     await stores.pass(2_800)
     const opened = [...stores.stores.values()].flatMap(({ replicas }) => [...replicas.replicas()])
@@ -414,26 +416,26 @@ describe('Replicas', () => {
     expect(stores.descriptors.filter(({ rangeId }) => stores.leaderOf(rangeId) === undefined)).toEqual([])
   })
 
-  it('lets followers rest when a link comes and goes that is not their leader’s', async () => {
+  it('wakes a follower only when the link to its leader changes', async () => {
     const stores = await Stores.open(3, 5)
     await stores.untilLedBy(1)
     await stores.pass(3_000)
-    const resting = (): number[] =>
+    const quiescent = (): number[] =>
       [...stores.stores.values()].map((store) => {
         return [...store.replicas.replicas()].filter(({ core }) => core.quiescent).length
       })
-    expect(resting()).toEqual([5, 5, 5])
-    stores.stores.get(2)!.replicas.onLinkUp(3, 1)
-    stores.stores.get(3)!.replicas.onLinkDown(2)
-    expect(resting()).toEqual([5, 5, 5])
-    stores.stores.get(1)!.replicas.onLinkUp(3, 1)
-    stores.stores.get(3)!.replicas.onLinkUp(1, 1)
-    expect(resting()).toEqual([0, 5, 0])
+    expect(quiescent()).toEqual([5, 5, 5])
+    stores.stores.get(2)!.replicas.dispatcher.onLinkUp(3)
+    stores.stores.get(3)!.replicas.dispatcher.onLinkDown(2)
+    expect(quiescent()).toEqual([5, 5, 5])
+    stores.stores.get(1)!.replicas.dispatcher.onLinkUp(3)
+    stores.stores.get(3)!.replicas.dispatcher.onLinkUp(1)
+    expect(quiescent()).toEqual([0, 5, 0])
     await stores.pass(1_000)
-    expect(resting()).toEqual([5, 5, 5])
+    expect(quiescent()).toEqual([5, 5, 5])
   })
 
-  it('has another one lead at once what it falls silent about, even if all rested', async () => {
+  it('replaces a quarantined leader at once, even in a quiescent group', async () => {
     const stores = await Stores.open(3, 3)
     const replicas = await stores.untilLedBy(1)
     await stores.pass(3_000)
@@ -445,7 +447,7 @@ describe('Replicas', () => {
     expect([2, 3]).toContain(stores.leaderOf(rangeId)?.nodeId)
   })
 
-  it('begins no more elections once it drains, whoever waits for his turn', async () => {
+  it('starts no queued elections while it drains', async () => {
     const stores = await Stores.open(3, CAMPAIGNS_MAX + 20)
     const { replicas } = stores.stores.get(1)!
     for (const replica of replicas.replicas()) replicas.campaigns.add(replica)
@@ -455,14 +457,14 @@ describe('Replicas', () => {
     expect(replicas.campaigns.isBusy).toBe(true)
   })
 
-  it('leaves ranges whose leader is gone to the next in their descriptors, from one election each', async () => {
+  it('replaces a dead leader with the next voter in one election', async () => {
     const stores = await Stores.open(3, 60)
     const replicas = await stores.untilLedBy(1)
-    // Everybody has heard of the leaders.
+    // Let the followers learn of their leaders.
     await stores.pass(500)
     const led = stores.descriptors.map(({ rangeId }) => ({ nodeId: 2, term: replicas.replica(rangeId)!.core.term + 1 }))
     stores.isolate(1)
-    for (const nodeId of [2, 3]) stores.stores.get(nodeId)!.replicas.onNodeGone(1)
+    for (const nodeId of [2, 3]) stores.stores.get(nodeId)!.replicas.dispatcher.onNodeGone(1)
     await stores.untilLed()
     const next = stores.descriptors.map(({ rangeId }) => {
       const { nodeId, replicas } = stores.leaderOf(rangeId)!
@@ -471,7 +473,7 @@ describe('Replicas', () => {
     expect(next).toEqual(led)
   })
 
-  it('ends its drain when everybody drains, without handing leaderships back and forth', async () => {
+  it('ends the drain without moving leaderships if all nodes drain', async () => {
     const stores = await Stores.open(3, 6)
     await stores.untilLed()
     await stores.pass(1_000)

@@ -2,13 +2,13 @@ import type { LogIndex, NodeId, RangeId, ReplicaId, Term } from '@cordillera/bas
 import type { Epoch } from '@cordillera/ranges'
 import type { Replica } from './replica.js'
 
-/** What one replica knows of its range, for the admin API; plain data that travels between nodes. */
+/** One replica's view of its range, for the admin API. */
 export interface RangeReport {
   readonly rangeId: RangeId
   readonly epoch: Epoch
   readonly replicaId: ReplicaId
   readonly isLeader: boolean
-  /** The node believed to lead; 0 when none is known. */
+  /** 0 if no leader is known. */
   readonly leader: NodeId
   readonly term: Term
   readonly lastIndex: LogIndex
@@ -24,7 +24,7 @@ export function reportRange(replica: Replica): RangeReport {
     epoch: descriptor.epoch,
     replicaId,
     isLeader: core.role === 'leader',
-    leader: core.role === 'leader' ? replica.nodeOf(replicaId) : replica.nodeOf(core.leader),
+    leader: replica.leaderNode,
     term: core.term,
     lastIndex: core.lastIndex,
     commitIndex: core.commitIndex,

@@ -9,7 +9,7 @@ const RIGHT = 50
 const REPLICAS = [101, 102, 103]
 const limits = { laggardEntriesMax: 20, stateFlushMs: 300 }
 
-/** A cluster of three and one range of it, with a key in either half. */
+/** Opens a range with one key in each half. */
 async function open(some: object = {}): Promise<{ stores: Stores; range: Descriptor; leader: Store }> {
   const stores = await Stores.open(3, 1, some)
   await stores.untilLed()
@@ -49,16 +49,16 @@ function halvesAt(store: Store, { rangeId }: Descriptor): (Descriptor | undefine
   return [rangeId, RIGHT].map((id) => replicaAt(store, id)?.descriptor)
 }
 
-function isCutAt(store: Store, range: Descriptor): boolean {
+function isSplitAt(store: Store, range: Descriptor): boolean {
   return replicaAt(store, RIGHT) !== undefined && replicaAt(store, range.rangeId)?.descriptor.end === 'm'
 }
 
-async function untilCut(stores: Stores, range: Descriptor): Promise<void> {
-  const isCut = (): boolean => [...stores.stores.values()].every((store) => isCutAt(store, range))
+async function untilSplit(stores: Stores, range: Descriptor): Promise<void> {
+  const isCut = (): boolean => [...stores.stores.values()].every((store) => isSplitAt(store, range))
   await stores.until(isCut, 'both halves on every store')
 }
 
-/** A follower that was away while the range was cut, and what its halves are. */
+/** Splits the range while one follower is isolated. */
 async function withoutOne(): Promise<{ stores: Stores; left: Descriptor; right: Descriptor; away: Store }> {
   const { stores, range, leader } = await open(limits)
   const away = [...stores.stores.values()].find((store) => store !== leader)!
@@ -73,19 +73,19 @@ async function untilEqual(stores: Stores, rangeId: number, one: Store, other: St
   await stores.until(() => {
     const [a, b] = [replicaAt(one, rangeId)?.state, replicaAt(other, rangeId)?.state]
     return a !== undefined && a.appliedIndex === b?.appliedIndex
-  }, 'two replicas that have applied as much')
+  }, 'equal applied indexes')
 }
 
-describe('a range that is cut', () => {
-  it('has both halves on every store, each with everything that it held, and the right one a leader at once', async () => {
+describe('a split', () => {
+  it('creates both halves on every store, and elects the right half’s leader at once', async () => {
     const { stores, range, leader } = await open()
     const begin = stores.clock.now()
     expect(await split(stores, range)).toEqual({ kind: 'written', outcomes: [] })
     await stores.until(() => stores.leaderOf(RIGHT) !== undefined, 'a leader of the right half')
     expect(stores.leaderOf(RIGHT)).toBe(leader)
-    // Neither a heartbeat nor an election timeout was waited for.
+    // Faster than a heartbeat or an election timeout.
     expect(stores.clock.now() - begin).toBeLessThan(50)
-    await untilCut(stores, range)
+    await untilSplit(stores, range)
     const epoch = { version: 2, confVersion: 1 }
     const replicas = REPLICAS.map((replicaId, i) => ({ replicaId, nodeId: i + 1, type: 'voter' as const }))
     const left = { ...range, end: 'm', epoch }
@@ -98,12 +98,12 @@ describe('a range that is cut', () => {
     for (const { fatal } of stores.stores.values()) expect(fatal).toEqual([])
   })
 
-  it('refuses what was meant for the whole, with both halves for an answer, also when it was proposed before', async () => {
+  it('refuses requests for the old epoch with both descriptors, even those in flight', async () => {
     const { stores, range, leader } = await open()
     const replies: RangeReply[] = []
     const replica = replicaAt(leader, range.rangeId)!
     replica.proposeAdmin(commandFor(range), () => {})
-    // Behind the split in the log, with the epoch that it still had.
+    // These requests follow the split but carry the old epoch.
     leader.replicas.execute(writeOf(range, 'y', 'too late'), (reply) => replies.push(reply))
     leader.replicas.execute(readOf(range, 'y', stores.oracle.take()), (reply) => replies.push(reply))
     await stores.until(() => replies.length === 2, 'answers')
@@ -115,7 +115,7 @@ describe('a range that is cut', () => {
     expect(await read(stores, right!, 'y')).toBe('y before')
   })
 
-  it('is not cut for another epoch, nor where it ends, and says so', async () => {
+  it('is refused for a stale epoch or at the range’s boundary', async () => {
     const { stores, range, leader } = await open()
     expect(await split(stores, { ...range, epoch: { version: 1, confVersion: 0 } })).toMatchObject({
       kind: 'refused',
@@ -126,7 +126,7 @@ describe('a range that is cut', () => {
     await write(stores, range, 'y', 'still here')
   })
 
-  it('remembers in its right half what was done there before: a retry has one effect', async () => {
+  it('copies the dedup table to the right half, so a retry has one effect', async () => {
     const { stores, range, leader } = await open()
     const retry = ({ rangeId, epoch }: Descriptor): RangeRequest => {
       const builder = new WriteBlockBuilder(epoch.version, { nodeId: 9, incarnation: 1 })
@@ -143,18 +143,18 @@ describe('a range that is cut', () => {
   })
 })
 
-describe('a store that was away while a range was cut', () => {
-  it('cuts it by its log, when that is all it lacks', async () => {
+describe('a store that missed a split', () => {
+  it('applies it from the log', async () => {
     const { stores, left, right, away } = await withoutOne()
     await write(stores, right, 'z', 'meanwhile')
     stores.rejoin(away.nodeId)
-    await untilCut(stores, left)
+    await untilSplit(stores, left)
     await untilEqual(stores, RIGHT, stores.leaderOf(RIGHT)!, away)
     expect(Buffer.from(away.state.get('z')!.value).toString()).toBe('meanwhile')
     expect(away.replicas.counts.snapshotsInstalled).toBe(0)
   })
 
-  it('gets no snapshot of the right half before the whole has made room for it, and then both halves', async () => {
+  it('accepts the right half’s snapshot only after the left half has shrunk', async () => {
     const { stores, left, right, away } = await withoutOne()
     for (let i = 0; i < 50; i++) {
       await write(stores, left, `c${i}`, 'left')
@@ -169,11 +169,11 @@ describe('a store that was away while a range was cut', () => {
       if (isAsked) asked.push(replicaAt(away, left.rangeId)!.descriptor.end === 'm')
       return false
     }
-    // The right half's leader is heard first.
+    // Make the right half's offer arrive first.
     const losing = stores.leaderOf(RIGHT)!
     stores.loses = ({ from }) => from === replicaAt(losing, left.rangeId)!.replicaId && offered.size === 0
     stores.rejoin(away.nodeId)
-    await untilCut(stores, left)
+    await untilSplit(stores, left)
     for (const { rangeId } of [left, right]) await untilEqual(stores, rangeId, stores.leaderOf(rangeId)!, away)
     expect(new Set(asked)).toEqual(new Set([true]))
     for (const key of ['b', 'c49', 'y', 'z49']) {
@@ -184,13 +184,13 @@ describe('a store that was away while a range was cut', () => {
   })
 })
 
-describe('a right half that one store has leapt over', () => {
-  it('has its leader, by the vote of that store, while another one is gone', async () => {
+describe('a store that skipped a split by snapshot', () => {
+  it('gets the right half from a candidate that needs its vote', async () => {
     const { stores, left, right, away } = await withoutOne()
     for (let i = 0; i < 50; i++) await write(stores, left, `c${i}`, 'left')
     await stores.pass(1_000)
     const [one, other] = [...stores.stores.values()].filter((store) => store !== away)
-    // What is said of the right half is lost until the left one is cut, by a snapshot.
+    // Drop the right half's messages until the left half's snapshot is installed.
     const halves = new Set(right.replicas.map(({ replicaId }) => replicaId))
     stores.loses = ({ to }) => halves.has(to)
     stores.rejoin(away.nodeId)
@@ -207,11 +207,11 @@ describe('a right half that one store has leapt over', () => {
 })
 
 describe('a crash', () => {
-  it('of every store, before anything of a split is in the state database, loses nothing of either half', async () => {
+  it('of all stores before a split is flushed loses nothing', async () => {
     const { stores, range } = await open()
     await split(stores, range)
     await stores.until(() => stores.leaderOf(RIGHT) !== undefined, 'a leader of the right half')
-    await untilCut(stores, range)
+    await untilSplit(stores, range)
     const [left, right] = halvesAt(stores.leaderOf(RIGHT)!, range)
     await write(stores, left!, 'c', 'left')
     await write(stores, right!, 'z', 'right')
@@ -227,25 +227,25 @@ describe('a crash', () => {
     }
     const isLed = (): boolean => stores.leaderOf(RIGHT) !== undefined && stores.leaderOf(range.rangeId) !== undefined
     await stores.until(isLed, 'leaders of both halves')
-    await untilCut(stores, range)
+    await untilSplit(stores, range)
     for (const [half, key] of [[left, 'b'] as const, [right, 'y'] as const]) {
       expect(await read(stores, half!, key)).toBe(`${key} before`)
     }
     expect([await read(stores, left!, 'c'), await read(stores, right!, 'z')]).toEqual(['left', 'right'])
   })
 
-  it('behind the flush of a split finds both halves at once', async () => {
+  it('after a split is flushed reopens both halves', async () => {
     const { stores, range } = await open({ stateFlushMs: 100 })
     await split(stores, range)
-    await untilCut(stores, range)
+    await untilSplit(stores, range)
     await stores.pass(1_000)
     for (const nodeId of [1, 2, 3]) {
       await stores.restart(nodeId)
-      expect(isCutAt(stores.stores.get(nodeId)!, range)).toBe(true)
+      expect(isSplitAt(stores.stores.get(nodeId)!, range)).toBe(true)
     }
   })
 
-  it('behind a state flush that was faster than the log finds a right half that has promised nothing', async () => {
+  it('before the right half’s log is durable does not quarantine it', async () => {
     for (const nodes of [3, 1]) {
       const stores = await Stores.open(nodes, 1, { stateFlushMs: 1e9 })
       await stores.untilLed()
@@ -259,7 +259,7 @@ describe('a crash', () => {
       await stores.clock.run(store.state.flush())
       await stores.restart(store.nodeId)
       const { replicas, fatal } = stores.stores.get(store.nodeId)!
-      expect([...replicas.silenced.keys()]).toEqual([])
+      expect([...replicas.registry.quarantined.keys()]).toEqual([])
       expect(replicas.replica(RIGHT)).toBeDefined()
       await stores.until(() => stores.leaderOf(RIGHT) !== undefined, 'a leader of the right half')
       expect(fatal).toEqual([])

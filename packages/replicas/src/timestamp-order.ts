@@ -1,46 +1,66 @@
 import { assert, type Term, type Version } from '@cordillera/base'
 
 /**
- * Which timestamps a range's leader may still use: all rules that make two reads at one timestamp agree, in one place.
+ * Decides which timestamps a range's leader may use, so that two reads at one timestamp agree.
  *
- * A read at timestamp S sees, of every key, the newest version at or below S. Two such reads agree when the set of
- * versions at or below S no longer changes once the first of them is served. With the oracle's promises (a timestamp is
- * given out once; an answer is above everything given out before its request was sent) that follows from:
+ * A read at timestamp S returns each key's newest version at or below S. So the goal is this: once
+ * a read at S has been served, the range never gains another version at or below S.
  *
- * 1. *A write's timestamp is asked for after the write arrived, and in the term in which it is proposed*: a claim is made
- *    as its request leaves, takes the writes that are there, and notes the term, which `admits` compares. An answer is for
- *    nobody who came after the request had left (`LeaderWrites`). One that a gateway brings (`PiggybackedTimestamps`) was asked for after the
- *    write had come to the gateway; `admitsOlder` wants it to be above one that was asked for in the term: as good as asked for then.
- * 2. *Entries are proposed in the order of their timestamps*: `admits` wants more than everything proposed here.
- * 3. *A write's timestamp is above every read that was begun here*: a read first raises the floor to its S; `admits` wants
- *    more than the floor. What is not admitted is discarded and asked for again, never changed.
- * 4. *A read waits for everything proposed before it*: it notes the log's last index when it raises the floor and is
- *    served once that much has applied (`Replica.execute`).
- * 5. *A read is served only after leadership was confirmed by a round begun after it arrived.*
+ * ## Assumptions
  *
- * Within one term: a version at or below S comes from an entry proposed before the read (then rule 4 has it applied
- * first) or after it (then rule 3 puts it above S). Across terms: let a leader of term t serve S, and a later leader
- * propose. By rule 5 a quorum was still in term t after the read had arrived, so the later leader was elected after
- * that; by rule 1 its timestamps were asked for later still; and S had been given out before the read was sent. So all
- * its versions are above S. What an earlier leader proposed is in the later leader's log or can never commit; what is in
- * the log is applied before any read is confirmed (a leader confirms nothing before an entry of its own term has
- * committed). A proposal of term t that the read did not wait for comes from rule 2 and 3 above S again. The floor
- * therefore need not outlive a term, and a new leader needs no timestamp of its own for one: rule 1 is that timestamp.
+ * - The oracle issues each timestamp only once.
+ * - Its reply is above every timestamp that it had issued when the request was sent.
+ * - The oracle issued S before the read was sent.
  *
- * What a transaction wrote is resolved by an entry with a later timestamp than its version. That changes nothing: a reader at or
- * above that version has met the lock, which rule 3 puts below it, and has been told of the commit; the commit itself is an
- * entry like any other (`ranges/decisions/0003-transactions.md`).
+ * ## Rules
  *
- * Rule 2 also holds across terms, by the same argument, and is asserted when entries apply.
+ * 1. The leader requests a write's timestamp after the write arrives, and in the term in which it
+ *    proposes the write (`LeaderWrites`, `admits`).
+ * 2. The leader proposes entries in timestamp order (`admits`).
+ * 3. An arriving read raises the leader's *floor* to S, and later proposals must be above the floor
+ *    (`admits`). A rejected timestamp is never adjusted. The leader requests a new one.
+ * 4. A read waits until every entry proposed before it has been applied (`ReplicaReads.add`).
+ * 5. A read is served only after a round that began after its arrival has confirmed the leader.
+ *
+ * ## Proof
+ *
+ * Suppose that the leader of term t serves a read at S. Take any write W that ever commits. We show
+ * that W was applied before the read was served, or that its timestamp is above S.
+ *
+ * - W was proposed in an earlier term. The leader serves no read until an entry of term t has been
+ *   applied. W commits, so it precedes that entry in the log. W was applied first.
+ * - W was proposed in term t, before the read arrived. By rule 4, W was applied first.
+ * - W was proposed in term t, after the read arrived. By rule 3, W is above S.
+ * - W was proposed in a later term. By rule 5, a quorum was still in term t after the read arrived,
+ *   so W's leader was elected after S was issued. By rule 1, it requested W's timestamp later
+ *   still. So W is above S.
+ *
+ * The last case does not use the floor, so a new leader need not learn its predecessor's floor. A
+ * similar argument extends rule 2 across terms, which `onApplied` asserts.
+ *
+ * ## Timestamps that arrive with a write
+ *
+ * A forwarded write can get its timestamp without a request by the leader
+ * (`PiggybackedTimestamps`). That timestamp is issued after the write reached the gateway, but it
+ * may predate the leader's term. `admitsOlder` accepts it only above a timestamp that the leader
+ * has requested and proposed in this term. That one is above S by the last case, so the forwarded
+ * write is too.
+ *
+ * ## Transactions
+ *
+ * Resolving an intent stores its value at the commit version, which may be at or below S. This does
+ * not change what a read at S returns. The intent is older than the commit, so by the proof the
+ * read either found it resolved or asked the transaction's record. That lookup is itself a read at
+ * S, and the commit is an ordinary write (`ranges/decisions/0003-transactions.md`).
  */
 export class TimestampOrder {
   #floor: Version = 0
   #last: Version = 0
-  /** In which `#last` was proposed here; the first timestamp of each term was asked for in it. */
+  /** The term of the last local proposal. A term's first proposal always follows rule 1. */
   #term: Term = 0
   #lastApplied: Version = 0
 
-  /** No write at or below may be proposed any more. */
+  /** No write may be proposed at or below this timestamp. */
   get floor(): Version {
     return this.#floor
   }
@@ -50,32 +70,27 @@ export class TimestampOrder {
     return Math.max(this.#floor, this.#last)
   }
 
-  /** A read at `timestamp` has begun. */
   raiseFloor(timestamp: Version): void {
     if (timestamp > this.#floor) this.#floor = timestamp
   }
 
-  /** Whether commands from `first` on, asked for in `askedIn`, may be proposed in `term`. */
+  /** Whether timestamps from `first`, requested in term `askedIn`, may be proposed in `term`. */
   admits(first: Version, askedIn: Term, term: Term): boolean {
     return askedIn === term && first > this.#floor && first > this.#last
   }
 
-  /**
-   * As {@link admits}, for commands whose timestamps may have been given out before `term`, or by an oracle that nobody was elected after
-   * before the term alone.
-   */
+  /** Like {@link admits}, for timestamps that may predate `term` or come from a deposed oracle. */
   admitsOlder(first: Version, term: Term): boolean {
     return this.admits(first, this.#term, term)
   }
 
-  /** An entry with the versions `first` to `last` was proposed in `term`. */
   onProposed(first: Version, last: Version, term: Term): void {
     assert(first > this.#last, 'entries are proposed in the order of their timestamps')
     this.#last = Math.max(first, last)
     this.#term = term
   }
 
-  /** An entry with the versions `first` to `last` was applied, whoever proposed it. */
+  /** Called for every applied write, whichever leader proposed it. */
   onApplied(first: Version, last: Version): void {
     assert(first > this.#lastApplied, 'timestamps rise along the log of a range')
     this.#lastApplied = Math.max(first, last)

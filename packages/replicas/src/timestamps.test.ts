@@ -4,17 +4,14 @@ import type { RangeReply, RangeRequest } from '@cordillera/rpc'
 import { describe, expect, it, vi } from 'vitest'
 import { keyIn, readOf, type Store, Stores, writeOf } from './testing/stores.js'
 
-/**
- * A schedule made by hand for each rule of `TimestampOrder`: with the rule taken out, two reads at one timestamp
- * disagree, or an invariant of the order breaks.
- */
+/** One hand-made schedule for each rule of `TimestampOrder`. Each test fails without its rule. */
 function textOf(reply: RangeReply | undefined): string | undefined {
   if (reply?.kind !== 'values') throw new Error(`a reply of kind ${reply?.kind}`)
   const value = reply.values[0]
   return value && new TextDecoder().decode(value.value)
 }
 
-/** Begins at a store; the reply is the first element once it is there. */
+/** Returns an array that collects the reply. */
 function begin({ replicas }: Store, request: RangeRequest): RangeReply[] {
   const replies: RangeReply[] = []
   replicas.execute(request, (reply) => replies.push(reply))
@@ -26,10 +23,10 @@ function versionOf(reply: RangeReply | undefined): Version {
   return reply.outcomes[0]!
 }
 
-/** The process of the store is gone, as far as the others can tell; it does not know. */
+/** The other stores think that this one has died. It does not notice. */
 function cutOff(stores: Stores, gone: Store): void {
   stores.cutOff.add(gone.nodeId)
-  for (const store of stores.stores.values()) if (store !== gone) store.replicas.onNodeGone(gone.nodeId)
+  for (const store of stores.stores.values()) if (store !== gone) store.replicas.dispatcher.onNodeGone(gone.nodeId)
 }
 
 async function open(nodes = 3): Promise<{ stores: Stores; descriptor: Descriptor; key: string; leader: Store }> {
@@ -41,11 +38,11 @@ async function open(nodes = 3): Promise<{ stores: Stores; descriptor: Descriptor
 }
 
 describe('two reads at one timestamp agree', () => {
-  it('although a write had its timestamp before the first one began, and was not proposed yet', async () => {
+  it('if a write with an older timestamp is not yet proposed (rule 3)', async () => {
     const { stores, descriptor, key, leader } = await open()
     stores.oracle.isHolding = true
     const written = begin(leader, writeOf(descriptor, key, 'late'))
-    await stores.until(() => stores.oracle.onTheWay === 1, 'the write has its timestamp')
+    await stores.until(() => stores.oracle.inFlight === 1, 'the write has its timestamp')
     const at = stores.oracle.take()
     const first = textOf(await stores.execute(readOf(descriptor, key, at)))
     stores.oracle.deliver()
@@ -55,7 +52,7 @@ describe('two reads at one timestamp agree', () => {
     expect(textOf(await stores.execute(readOf(descriptor, key, stores.oracle.take())))).toBe('late')
   })
 
-  it('although a write was proposed before the first one began, and had not committed', async () => {
+  it('if a write with an older timestamp is proposed but not yet committed (rule 4)', async () => {
     const { stores, descriptor, key, leader } = await open()
     stores.loses = (message) => message.kind === 'append-request' && message.entries.length > 0
     const { core } = leader.replicas.replica(descriptor.rangeId)!
@@ -73,11 +70,11 @@ describe('two reads at one timestamp agree', () => {
     expect(textOf(read[0])).toBe('early')
   })
 
-  it('although the leader that served the first one was deposed with a write under way', async () => {
+  it('if a deposed leader still holds a write with an older timestamp', async () => {
     const { stores, descriptor, key, leader } = await open()
     stores.oracle.isHolding = true
     const lost = begin(leader, writeOf(descriptor, key, 'lost'))
-    await stores.until(() => stores.oracle.onTheWay === 1, 'the write has its timestamp')
+    await stores.until(() => stores.oracle.inFlight === 1, 'the write has its timestamp')
     cutOff(stores, leader)
     stores.oracle.isHolding = false
     await stores.untilLed()
@@ -92,7 +89,7 @@ describe('two reads at one timestamp agree', () => {
     expect(textOf(await stores.execute(readOf(descriptor, key)))).toBeUndefined()
   })
 
-  it('and look up a part at a time, no more than fits in a reply', async () => {
+  it('and look up keys in batches until the reply is full', async () => {
     const stores = await Stores.open(1, 1)
     await stores.untilLed()
     const descriptor = stores.descriptors[1]!
@@ -120,11 +117,11 @@ describe('two reads at one timestamp agree', () => {
 })
 
 describe('a write', () => {
-  it('that came after the request for timestamps had left is not served by its answer', async () => {
+  it('never uses a timestamp that was requested before it arrived (rule 1)', async () => {
     const { stores, descriptor, key, leader } = await open()
     stores.oracle.isHolding = true
     const early = begin(leader, writeOf(descriptor, key, 'early'))
-    await stores.until(() => stores.oracle.onTheWay === 1, 'the request has left')
+    await stores.until(() => stores.oracle.inFlight === 1, 'the request has left')
     const between = stores.oracle.take()
     const late = begin(leader, writeOf(descriptor, `${key}2`, 'late'))
     await stores.pass(100)
@@ -134,7 +131,7 @@ describe('a write', () => {
     expect(versionOf(late[0])).toBeGreaterThan(between)
   })
 
-  it('gets versions of its own in one entry, rising with its commands', async () => {
+  it('shares an entry with concurrent writes, at consecutive versions', async () => {
     const { stores, descriptor, key, leader } = await open()
     const replies = ['a', 'b', 'c'].map((suffix) => begin(leader, writeOf(descriptor, key + suffix, 'v')))
     const { core } = leader.replicas.replica(descriptor.rangeId)!
@@ -161,7 +158,7 @@ describe('the leader of the system range', () => {
     }
   }
 
-  it('is told once it knows everything that was committed, and when it is deposed', async () => {
+  it('starts the oracle once earlier commits have applied, and stops it when deposed', async () => {
     const { stores } = await open()
     const leader = stores.leaderOf(system(stores).rangeId)!
     const { core, state } = leader.replicas.replica(1)!
@@ -175,7 +172,7 @@ describe('the leader of the system range', () => {
     await stores.until(() => leader.issuer.leadership === undefined, 'the former one has heard')
   })
 
-  it('gives out timestamps at once when the request shows that it still leads, else after a round', async () => {
+  it('issues timestamps at once if the request confirms its term, otherwise after a round', async () => {
     const { stores } = await open()
     const leader = stores.leaderOf(1)!
     const { term } = leader.replicas.replica(1)!.core
@@ -189,7 +186,7 @@ describe('the leader of the system range', () => {
     }
   })
 
-  it('gives them out once what the oracle had to write first has applied, and asks it no third time', async () => {
+  it('asks the oracle once more after the oracle’s own write has applied', async () => {
     const { stores } = await open()
     const leader = stores.leaderOf(1)!
     const { term } = leader.replicas.replica(1)!.core
@@ -213,7 +210,7 @@ describe('the leader of the system range', () => {
     expect(refused).toMatchObject([{ kind: 'refused', reason: 'not-ready' }])
   })
 
-  it('gives out none when it was deposed and does not know it', async () => {
+  it('issues no timestamps after it was deposed unawares', async () => {
     const { stores } = await open()
     const former = stores.leaderOf(1)!
     const { core } = former.replicas.replica(1)!
@@ -222,7 +219,7 @@ describe('the leader of the system range', () => {
     await stores.until(() => stores.leaderOf(1) !== undefined, 'a new leader')
     expect([core.role, core.term]).toEqual(['leader', term])
     const successor = stores.leaderOf(1)!
-    // Of its own node, and of a node that already knows better: what its process says now counts.
+    // Ask from its own node and from the new leader's, both with the new term.
     const later = successor.replicas.replica(1)!.core.term
     const replies = [former.nodeId, successor.nodeId].map((nodeId) => begin(former, ask(nodeId, later)))
     await stores.pass(200)
@@ -232,12 +229,12 @@ describe('the leader of the system range', () => {
     expect(former.issuer.next).toBe(1000)
   })
 
-  it('proposes what the oracle writes above timestamps that are on their way, which are asked for again', async () => {
+  it('discards timestamps in flight that the oracle’s own write overtakes (rule 2)', async () => {
     const { stores } = await open()
     const leader = stores.leaderOf(1)!
     stores.oracle.isHolding = true
     const written = begin(leader, writeOf(system(stores), '\x00a', 'v'))
-    await stores.until(() => stores.oracle.onTheWay === 1, 'the write has its timestamp')
+    await stores.until(() => stores.oracle.inFlight === 1, 'the write has its timestamp')
     const version = stores.oracle.take()
     const ends: boolean[] = []
     leader.issuer.leadership!.propose(version, '\x00b', new Uint8Array(1), (isApplied) => ends.push(isApplied))
@@ -249,7 +246,7 @@ describe('the leader of the system range', () => {
     expect(leader.fatal).toEqual([])
   })
 
-  it('says that a proposal never applies when another leader’s entry has taken its place', async () => {
+  it('tells the oracle when another leader’s entry has replaced its proposal', async () => {
     const { stores } = await open()
     const former = stores.leaderOf(1)!
     const { leadership } = former.issuer
@@ -263,7 +260,7 @@ describe('the leader of the system range', () => {
     expect(ends).toEqual([false])
   })
 
-  it('alone answers for timestamps', async () => {
+  it('is the only leader that issues timestamps', async () => {
     const { stores, descriptor, leader } = await open()
     const replies = begin(leader, { ...ask(leader.nodeId, 1), rangeId: descriptor.rangeId })
     await stores.until(() => replies.length > 0, 'an answer')

@@ -44,7 +44,7 @@ class World {
       clock: this.clock,
       logger: silentLogger,
       table: new RecoveriesTable(table),
-      replicas: { replica: () => undefined, silenced: new Map(), descriptors: () => [] },
+      replicas: { replica: () => undefined, registry: { quarantined: new Map() }, descriptors: () => [] },
       state: { replicas: new Map() },
       calls: new Calls(9, {
         isUp: (node: number) => node !== 9 && !this.lost.has(node),

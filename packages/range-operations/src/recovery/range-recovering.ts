@@ -126,8 +126,8 @@ export class RangeRecovering {
     // A replica whose state was lost cannot be the survivor.
     if (state === undefined || (replica === undefined && state.appliedIndex === 0)) return undefined
     const { replicaId, descriptor, appliedIndex, appliedTerm } = state
-    const log = replica?.log ?? replicas.silenced.get(rangeId)?.log
-    const isDiverged = replica === undefined && replicas.silenced.get(rangeId)?.reason === 'diverged'
+    const log = replica?.log ?? replicas.registry.quarantined.get(rangeId)?.log
+    const isDiverged = replica === undefined && replicas.registry.quarantined.get(rangeId)?.reason === 'diverged'
     const lastIndex = log?.lastIndex ?? appliedIndex
     return {
       nodeId,

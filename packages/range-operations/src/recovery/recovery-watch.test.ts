@@ -32,12 +32,14 @@ async function fateOf(replicaId: number, descriptor: Descriptor, holders: Descri
   const fate: string[] = []
   const state = { replicaId, descriptor }
   const replicas = {
-    silenced: new Map(),
+    registry: { quarantined: new Map() },
     replica: (id: number) => (id === descriptor.rangeId ? { state } : undefined),
     replicas: () => [{ state }],
-    giveUp: () => fate.push('silenced'),
-    destroy: async () => void fate.push('destroyed'),
-    recover: async (_state: unknown, { successor }: RangeRecovery) => fate.push(`goes on as ${successor}`),
+    quarantine: { giveUp: () => fate.push('silenced') },
+    lifecycle: {
+      destroy: async () => void fate.push('destroyed'),
+      recover: async (_state: unknown, { successor }: RangeRecovery) => fate.push(`goes on as ${successor}`),
+    },
     onFatal: (error: unknown) => fate.push(String(error)),
   }
   const findHolder = async (key: string) =>

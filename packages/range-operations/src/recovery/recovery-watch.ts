@@ -113,7 +113,7 @@ export class RecoveryWatch {
     if (this.#known.length === 0) return
     const { replicas } = this.#deps
     const here = [...replicas.replicas()].map(({ state }) => state)
-    for (const { state } of replicas.silenced.values()) here.push(state)
+    for (const { state } of replicas.registry.quarantined.values()) here.push(state)
     for (const state of here) {
       if (this.#busy.has(state.replicaId)) continue
       const action = this.#actionFor(state)
@@ -132,16 +132,16 @@ export class RecoveryWatch {
       const replica = replicas.replica(rangeId)
       if (replica?.state === state) {
         logger.warn('replica-given-up', { rangeId, replicaId, version: descriptor.epoch.version, by: by.version })
-        replicas.giveUp(replica)
+        replicas.quarantine.giveUp(replica)
       }
       return this.#collect(state, by)
     }
     const recovery = this.#known.findLast((one) => isSurvivor(replicaId, descriptor, one))
-    return recovery && replicas.recover(state, recovery)
+    return recovery && replicas.lifecycle.recover(state, recovery)
   }
 
   async #collect(state: ReplicaState, by: RangeRecovery): Promise<void> {
-    if (await this.#isReplaced(state.descriptor, by)) await this.#deps.replicas.destroy(state)
+    if (await this.#isReplaced(state.descriptor, by)) await this.#deps.replicas.lifecycle.destroy(state)
   }
 
   /**

@@ -147,7 +147,7 @@ export class SystemRecovering {
       for (const [key, value] of rows.rows) block.put(0, key, value)
       return { timestamp: rows.timestamp, block: block.take() }
     }
-    if (!(await replicas.recover(state, recovery, write))) {
+    if (!(await replicas.lifecycle.recover(state, recovery, write))) {
       throw unavailable('the last copy of the system range has yet to apply what it knows to be committed')
     }
     watch.learn(recoveries)

@@ -4,9 +4,8 @@ import { IDEMPOTENCY_MS } from '@cordillera/ranges'
 const NOTED_EVERY_MS = 10_000
 
 /**
- * Remembers a timestamp that is at least ten minutes old by this process's monotonic clock. So
- * idempotency records last ten minutes even if someone sets the oracle's clock. For the first ten
- * minutes there is no such timestamp.
+ * Tracks a timestamp that is at least ten minutes old by the local monotonic clock. Idempotency
+ * records therefore last ten minutes even if the oracle's clock jumps.
  */
 export class AgedTimestamps {
   readonly #clock: Clock
@@ -17,7 +16,7 @@ export class AgedTimestamps {
     this.#clock = clock
   }
 
-  /** Records `timestamp`, which has been given out. Returns one from ten minutes ago, or 0. */
+  /** Records an issued timestamp. Returns one from ten minutes ago, or 0 until then. */
   note(timestamp: Version): Version {
     const nowMs = this.#clock.now()
     const noted = this.#noted

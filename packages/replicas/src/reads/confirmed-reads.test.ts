@@ -4,7 +4,6 @@ import type { Asker, RangeReply, ReadRequest } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
 import { keyIn, readOf, type Store, Stores, writeOf } from '../testing/stores.js'
 
-/** Reads that come from another replica of the range, whose term confirms the leader. */
 async function open(): Promise<{ stores: Stores; range: Descriptor; key: string; leader: Store; other: Store }> {
   const stores = await Stores.open(3, 1)
   await stores.untilLed()
@@ -21,7 +20,7 @@ function askerOf({ replicas }: Store, { rangeId }: Descriptor): Asker {
   return { replicaId, term: core.term }
 }
 
-/** What has been answered by now, and later. */
+/** Returns an array that collects the replies. */
 function ask({ replicas }: Store, range: Descriptor, key: string, asker: Asker): string[] {
   const answers: string[] = []
   replicas.execute({ ...(readOf(range, key) as ReadRequest), asker }, (reply) => answers.push(textOf(reply)))
@@ -32,7 +31,7 @@ function textOf(reply: RangeReply): string {
   return reply.kind === 'values' ? Buffer.from(reply.values[0]!.value).toString() : reply.kind
 }
 
-describe('a read that another replica of the range vouches for', () => {
+describe('a read that carries the term of another voter', () => {
   it('is answered at once, without a message', async () => {
     const { stores, range, key, leader, other } = await open()
     const { messages } = stores
@@ -40,9 +39,9 @@ describe('a read that another replica of the range vouches for', () => {
     expect(stores.messages).toBe(messages)
   })
 
-  it('is not answered by a deposed leader with what was replaced since', async () => {
+  it('never gets a stale value from a deposed leader', async () => {
     const { stores, range, key, leader, other } = await open()
-    // Nobody tells it.
+    // The leader does not notice.
     stores.cutOff.add(leader.nodeId)
     await stores.until(() => stores.leaderOf(range.rangeId) !== undefined, 'another leader')
     await stores.execute(writeOf(range, key, 'new'))
@@ -51,7 +50,7 @@ describe('a read that another replica of the range vouches for', () => {
     expect(answers).toEqual(['refused'])
   })
 
-  it('takes a round when who vouches is in another term, or no voter', async () => {
+  it('needs a round if the term differs or the sender is not another voter', async () => {
     const { stores, range, key, leader, other } = await open()
     const asker = askerOf(other, range)
     for (const stranger of [{ ...asker, term: asker.term - 1 }, { ...asker, replicaId: 99 }, askerOf(leader, range)]) {

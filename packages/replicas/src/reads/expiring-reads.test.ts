@@ -3,11 +3,10 @@ import type { RangeReply } from '@cordillera/rpc'
 import { expect, it } from 'vitest'
 import { keyIn, readOf, Stores, stepOf } from '../testing/stores.js'
 
-/** Readers of the newest version of what expires: whether it is there is for the oracle to say, and no clock here. */
 const version = (reply: RangeReply): Version => (reply.kind === 'written' ? reply.outcomes[0]! : 0)
 const found = (reply: RangeReply): Version | undefined => (reply.kind === 'values' ? reply.values[0]?.version : -1)
 
-it('an entry is there until the oracle has come to its end, to readers of the newest and to conditions', async () => {
+it('reads and conditions judge expiry by timestamps, not by the local clock', async () => {
   const stores = await Stores.open(3, 1)
   await stores.untilLed()
   const descriptor = stores.descriptors[1]!

@@ -4,9 +4,8 @@ import type { DecidedReply, RangeReply, RangeRequest } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
 import { keyIn, readOf, type Store, Stores, stepOf, writeOf } from '../testing/stores.js'
 
-/** Readers who meet a lock, one schedule for each of the answers that they may get, and for what may happen before it comes. */
 const transaction = { nodeId: 7, incarnation: 1, sequence: 9 }
-const HOME = 'home'
+const PRIMARY_KEY = 'primary'
 
 function textsOf(reply: RangeReply | undefined): (string | undefined)[] {
   const text = (value: { readonly value: Uint8Array } | undefined) => value && new TextDecoder().decode(value.value)
@@ -25,7 +24,7 @@ const put = (key: string, value: string): Mutation => ({ kind: 'put', key, value
 class Scene {
   asked = 0
   askedAt: Version = 0
-  /** What the record says, at every look. */
+  /** The reply to each lookup of the transaction's record. */
   answer: () => DecidedReply | Promise<DecidedReply> = () => ({ kind: 'decided', state: 'pending', version: 0 })
 
   private constructor(
@@ -57,7 +56,14 @@ class Scene {
   }
 
   async lock(...mutations: Mutation[]): Promise<Version> {
-    const step = { step: 'lock', begunAfter: 0, transaction, primaryKey: HOME, mutations, secondaryKeys: [] } as const
+    const step = {
+      step: 'lock',
+      begunAfter: 0,
+      transaction,
+      primaryKey: PRIMARY_KEY,
+      mutations,
+      secondaryKeys: [],
+    } as const
     return versionOf(await this.stores.execute(stepOf(this.descriptor, mutations[0]!.key, step)))
   }
 
@@ -86,8 +92,8 @@ class Scene {
   }
 }
 
-describe('a reader who meets a lock', () => {
-  it('that is a late copy, of a transaction that committed before it, sees what has been written since', async () => {
+describe('a read that meets an intent', () => {
+  it('ignores a late duplicate from a transaction that has already committed', async () => {
     const scene = await Scene.open()
     const committed = scene.stores.oracle.take()
     await scene.write('k', 'later')
@@ -97,7 +103,7 @@ describe('a reader who meets a lock', () => {
     expect(await scene.scan()).toEqual([['k=later'], false])
   })
 
-  it('sees what is below it while its transaction is pending, or was aborted, and waits for nothing', async () => {
+  it('returns the old value at once if the transaction is pending or aborted', async () => {
     const scene = await Scene.open()
     await scene.write('k', 'old')
     await scene.lock(put(scene.key('k'), 'new'))
@@ -107,7 +113,7 @@ describe('a reader who meets a lock', () => {
     }
   })
 
-  it('asks for the newest as of a timestamp above all that was acknowledged before', async () => {
+  it('asks for the outcome at a timestamp above every acknowledged write', async () => {
     const scene = await Scene.open()
     await scene.lock(put(scene.key('k'), 'new'))
     const acknowledged = await scene.write('m', 'of somebody else')
@@ -115,7 +121,7 @@ describe('a reader who meets a lock', () => {
     expect(scene.askedAt).toBeGreaterThan(acknowledged)
   })
 
-  it('sees its change once that is committed, at or above the version of that alone', async () => {
+  it('sees a committed value only at or above its version', async () => {
     const scene = await Scene.open()
     await scene.write('k', 'old')
     const before = scene.stores.oracle.take()
@@ -138,7 +144,7 @@ describe('a reader who meets a lock', () => {
     ])
   })
 
-  it('looks again where there is no record: it may have been resolved, and forgotten, in the meantime', async () => {
+  it('reads again if the record is absent, since the intent may have been resolved', async () => {
     const scene = await Scene.open()
     await scene.write('k', 'old')
     await scene.lock(put(scene.key('k'), 'new'))
@@ -146,7 +152,10 @@ describe('a reader who meets a lock', () => {
     scene.answer = async () => {
       await new Promise<void>((resolve) => {
         const request = stepOf(scene.descriptor, scene.key('k'), {
-          ...{ step: 'resolve', transaction, version, keys: [scene.key('k')] },
+          step: 'resolve',
+          transaction,
+          version,
+          keys: [scene.key('k')],
         })
         scene.leader.replicas.execute(request, () => resolve())
       })
@@ -155,7 +164,7 @@ describe('a reader who meets a lock', () => {
     expect([await scene.read('k', scene.stores.oracle.take()), scene.asked]).toEqual(['new', 1])
   })
 
-  it('and is behind, as a follower may be, waits until it has caught up with where there is no record any more', async () => {
+  it('waits for a lagging follower to catch up if the record is absent', async () => {
     const scene = await Scene.open()
     const { stores, descriptor, leader } = scene
     await scene.write('k', 'old')
@@ -181,7 +190,7 @@ describe('a reader who meets a lock', () => {
     expect([scene.asked, textsOf(replies[0])]).toEqual([1, ['new']])
   })
 
-  it('passes over a lock without a record that is still there', async () => {
+  it('ignores an intent that remains although its record is absent', async () => {
     const scene = await Scene.open()
     await scene.write('k', 'old')
     await scene.lock(put(scene.key('k'), 'new'))
@@ -190,7 +199,7 @@ describe('a reader who meets a lock', () => {
     expect(scene.asked).toBe(2)
   })
 
-  it('is refused, and may come again, when nobody can tell', async () => {
+  it('is refused if the record is unreachable', async () => {
     const scene = await Scene.open()
     await scene.lock(put(scene.key('k'), 'new'))
     scene.answer = () => Promise.reject(new Error('out of reach'))
@@ -198,7 +207,7 @@ describe('a reader who meets a lock', () => {
     expect(await scene.read('other')).toBe(undefined)
   })
 
-  it('sees in a scan what is written and deleted through locks, in order, within its limits', async () => {
+  it('merges committed puts and deletes into a scan, in order and within the limit', async () => {
     const scene = await Scene.open()
     for (const name of ['b', 'd', 'f']) await scene.write(name, 'old')
     const changes = [put(scene.key('a'), 'new'), put(scene.key('d'), 'new'), put(scene.key('g'), 'new')]
@@ -221,8 +230,8 @@ describe('a reader who meets a lock', () => {
   })
 })
 
-describe('a record', () => {
-  it('that was read as pending at a timestamp is committed above that, though its timestamp was on the way', async () => {
+describe('a transaction record', () => {
+  it('commits above any read that saw it pending, even with an older timestamp in flight', async () => {
     const { stores, descriptor, leader, ...scene } = Object.assign(await Scene.open(), {})
     const primaryKey = keyIn(descriptor, 'h')
     const lock = {
@@ -239,7 +248,7 @@ describe('a record', () => {
     leader.replicas.execute(stepOf(descriptor, primaryKey, { step: 'commit', transaction }), (reply) =>
       committed.push(reply),
     )
-    await stores.until(() => stores.oracle.onTheWay === 1, 'the commit has its timestamp')
+    await stores.until(() => stores.oracle.inFlight === 1, 'the commit has its timestamp')
     const at = stores.oracle.take()
     const { rangeId, epoch } = descriptor
     const question: RangeRequest = {

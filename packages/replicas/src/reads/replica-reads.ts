@@ -1,5 +1,4 @@
-import type { CordilleraError, Key, LogIndex, Version } from '@cordillera/base'
-import type { RaftGroup } from '@cordillera/raft-core'
+import type { Key, LogIndex, Version } from '@cordillera/base'
 import {
   type Intent,
   isFrozen,
@@ -8,93 +7,70 @@ import {
   spanContains,
   type VersionedValue,
 } from '@cordillera/ranges'
-import type {
-  Asker,
-  IndexRequest,
-  OutcomeRequest,
-  RangeReply,
-  ReadRequest,
-  RefusedReply,
-  ScanRequest,
-} from '@cordillera/rpc'
-import { isReadFailure, type ReplicaState, type StateStore } from '@cordillera/storage'
+import type { Asker, OutcomeRequest, RangeReply, ReadRequest, RefusedReply, ScanRequest } from '@cordillera/rpc'
+import { isReadFailure, type StateStore } from '@cordillera/storage'
+import type { ReplicaContext } from '../context.js'
 import type { ReplyTo } from '../proposals.js'
-import type { ReplicaHost } from '../replica-host.js'
-import type { TimestampOrder } from '../timestamp-order.js'
-import { FollowerReads } from './follower-reads.js'
-import { IntentDecisions, intentsAt, intentsWithin, isChanging, seenThrough } from './lock-decisions.js'
+import { IntentDecisions, intentsAt, intentsWithin, isChanging, seenThrough } from './intent-decisions.js'
 import { type WaitingRead, WaitingReads } from './waiting-reads.js'
 
-/**
- * What is asked of one replica and changes nothing: it waits for the confirmation that somebody leads, here or elsewhere, in a
- * round begun after it arrived, then for the state to have applied as much as that says, and is answered. What the range is
- * may have changed by then: the epoch and the span are looked at last.
- */
-export interface ReplicaReadsParts {
-  readonly core: RaftGroup
-  readonly state: ReplicaState
-  readonly store: StateStore
-  readonly order: TimestampOrder
-  /** Asks the leader, elsewhere; false: nobody is known to lead, or it cannot be reached. */
-  askLeader(request: IndexRequest, onReply: (reply: RangeReply | undefined) => void): boolean
-  readonly host: Pick<ReplicaHost, 'askTimestamps' | 'askOutcome'>
-  /** Stored data cannot be read. Returns the reason for refusing the reader. */
-  onUnreadable(error: CordilleraError): RefusedReply['reason']
-  /** A read failed because of a defect. */
-  onFailed(error: unknown): void
-  /** {@link ReplicaReads.ask} is to be called. */
-  wake(): void
-  refused(reason: RefusedReply['reason']): RefusedReply
-  /** `restoring`: the state is being replaced, and is nothing at the moment. */
-  phase(): 'serving' | 'restoring' | 'closed'
-}
-
-/** Values in one reply to a read; well below the limit of a frame. */
+/** Keeps a reply well below the frame limit. */
 const VALUES_BYTES_MAX = 4 << 20
-/** Look-ups at a timestamp that are under way together for one read: their values are in memory before they are counted. */
+/** Concurrent lookups per read. Their values take memory before they can be counted. */
 const LOOK_UPS_MAX = 32
-const NOBODY: Asker = { replicaId: 0, term: 0 }
+const NO_ASKER: Asker = { replicaId: 0, term: 0 }
 
+/**
+ * Serves a replica's read-only requests. Each one passes through these steps:
+ *
+ * 1. Leadership is confirmed, by evidence from after the request arrived (thesis 6.4).
+ * 2. The state catches up with the confirmed index.
+ * 3. The epoch and span are checked, since the range may have changed in the meantime.
+ * 4. Intents in the way are decided, and the values are read.
+ */
 export class ReplicaReads {
-  readonly #parts: ReplicaReadsParts
+  readonly #replica: ReplicaContext
   readonly #waiting = new WaitingReads()
   /** Reads that wait for a new timestamp. */
-  readonly #untimed = new Set<ReplyTo>()
-  /** Undefined until the first: most replicas never serve any. */
-  #byFollower: FollowerReads | undefined
+  readonly #awaitingTimestamp = new Set<ReplyTo>()
+  /** Follower reads that the leader has not been asked about yet. */
+  #followerQueue: WaitingRead[] | undefined
+  #followerReadsInFlight = 0
 
-  constructor(parts: ReplicaReadsParts) {
-    this.#parts = parts
+  constructor(replica: ReplicaContext) {
+    this.#replica = replica
   }
 
-  /** Not yet answered. */
   get size(): number {
-    return this.#waiting.size + this.#untimed.size + (this.#byFollower?.size ?? 0)
+    return (
+      this.#waiting.size +
+      this.#awaitingTimestamp.size +
+      (this.#followerQueue?.length ?? 0) +
+      this.#followerReadsInFlight
+    )
   }
 
-  /** Takes a request of a leader; as a follower, a read or scan that may be served by one. */
   add(request: WaitingRead['request'], reply: ReplyTo, decisions?: IntentDecisions): void {
-    const { core, order } = this.#parts
-    const isFollowed = (request.kind === 'read' || request.kind === 'scan') && core.role !== 'leader'
-    if (isFollowed) {
-      this.#byFollower ??= this.#followerReads()
-      this.#byFollower.add(request, reply, decisions)
+    const { core, order } = this.#replica
+    if ((request.kind === 'read' || request.kind === 'scan') && core.role !== 'leader') {
+      this.#followerQueue ??= []
+      this.#followerQueue.push({ request, reply, indexMin: 0, decisions })
     } else {
       if (request.at > 0) order.raiseFloor(request.at)
       const indexMin = request.at > 0 ? core.lastIndex : 0
-      this.#waiting.add({ request, reply, indexMin, ...(decisions === undefined ? {} : { decisions }) })
+      this.#waiting.add({ request, reply, indexMin, decisions })
     }
   }
 
   /**
-   * Takes a read of the newest values from a node whose replica confirms, by the term that it was in after the read had come to it,
-   * that this one leads: no round is needed. False: it does not, or this one may not know yet what is committed.
+   * Skips the confirmation round if the gateway's own replica was in the leader's term after the
+   * read arrived there, and the two form a quorum. Returns false if a round is needed.
    */
   tryAddConfirmed(request: ReadRequest, reply: ReplyTo): boolean {
-    const { core, state, phase } = this.#parts
-    const { replicaId, term } = request.asker ?? NOBODY
-    if (request.at > 0 || phase() !== 'serving' || !core.isConfirmedBy(replicaId, term)) return false
-    const read: WaitingRead = { request, reply, indexMin: 0 }
+    const { core, state } = this.#replica
+    const { replicaId, term } = request.asker ?? NO_ASKER
+    if (request.at > 0 || !this.#replica.isServing || !core.isConfirmedBy(replicaId, term)) return false
+    const read: WaitingRead = { request, reply, indexMin: 0, decisions: undefined }
     if (state.appliedIndex >= core.commitIndex) this.#answer(read)
     else this.#waiting.addConfirmed(core.commitIndex, [read])
     return true
@@ -102,15 +78,15 @@ export class ReplicaReads {
 
   /** Replies `indexed` once a new round has confirmed leadership and `indexMin` is applied. */
   confirm(indexMin: LogIndex, reply: ReplyTo): void {
-    const { rangeId } = this.#parts.state.descriptor
-    this.#waiting.add({ request: { kind: 'index', rangeId, at: 0 }, reply, indexMin })
+    const { rangeId } = this.#replica.state.descriptor
+    this.#waiting.add({ request: { kind: 'index', rangeId, at: 0 }, reply, indexMin, decisions: undefined })
   }
 
-  /** Asks for the confirmation of all that has gathered. */
+  /** Starts one confirmation round for all queued reads. */
   ask(): void {
-    this.#byFollower?.flush()
-    if (!this.#waiting.hasGathered) return
-    const result = this.#parts.core.requestRead()
+    if (this.#followerQueue?.length) this.#askLeader(this.#followerQueue.splice(0))
+    if (!this.#waiting.hasQueued) return
+    const result = this.#replica.core.requestRead()
     if (result.kind === 'asked') this.#waiting.onAsked(result.readId)
     else this.#refuse(this.#waiting.takeDropped(undefined), 'not-leader')
   }
@@ -123,10 +99,10 @@ export class ReplicaReads {
     this.#refuse(this.#waiting.takeDropped(readId), 'not-leader')
   }
 
-  /** Answers what has been confirmed and applied. */
+  /** Answers the reads whose confirmed index has been applied. */
   serve(): void {
-    const { state, phase } = this.#parts
-    if (phase() !== 'serving') return
+    const { state } = this.#replica
+    if (!this.#replica.isServing) return
     for (;;) {
       const reads = this.#waiting.tryTake(state.appliedIndex)
       if (reads === undefined) return
@@ -134,73 +110,72 @@ export class ReplicaReads {
     }
   }
 
-  /** What somebody else was asked about ends with that answer. */
+  /** Reads that wait for another node are left to end with its reply. */
   refuseAll(reason: RefusedReply['reason']): void {
     this.refuseTimestampWaiters(reason)
-    this.#refuse([...this.#waiting.takeAll(), ...(this.#byFollower?.takeGathered() ?? [])], reason)
+    this.#refuse([...this.#waiting.takeAll(), ...(this.#followerQueue?.splice(0) ?? [])], reason)
   }
 
-  /** Refuses the reads that wait for a new timestamp. */
   refuseTimestampWaiters(reason: RefusedReply['reason']): void {
-    if (this.#untimed.size === 0) return
-    const refusal = this.#parts.refused(reason)
-    const replies = [...this.#untimed]
-    this.#untimed.clear()
+    if (this.#awaitingTimestamp.size === 0) return
+    const refusal = this.#replica.refused(reason)
+    const replies = [...this.#awaitingTimestamp]
+    this.#awaitingTimestamp.clear()
     for (const reply of replies) reply(refusal)
   }
 
-  #followerReads(): FollowerReads {
-    const parts = this.#parts
-    return new FollowerReads({
-      rangeId: () => parts.state.descriptor.rangeId,
-      ask: (request, onReply) => parts.askLeader(request, onReply),
-      onIndexed: (index, reads) => {
-        this.#waiting.addConfirmed(index, reads)
-        if (parts.phase() === 'closed') this.refuseAll('closing')
-        else this.serve()
-      },
-      onRefused: (reads) => this.#refuse(reads, 'not-leader'),
-    })
+  /** Gets one read index for a turn's follower reads. The leader also raises its floor to `at`. */
+  #askLeader(reads: readonly WaitingRead[]): void {
+    const { core, state, shared, leaderNode } = this.#replica
+    const at = reads.reduce((newest, { request }) => Math.max(newest, request.at), 0)
+    const onReply = (reply?: RangeReply): void => {
+      this.#followerReadsInFlight -= reads.length
+      if (reply?.kind !== 'indexed') this.#refuse(reads, 'not-leader')
+      else if (this.#replica.isClosed) this.#refuse(reads, 'closing')
+      else {
+        this.#waiting.addConfirmed(reply.index, reads)
+        this.serve()
+      }
+    }
+    this.#followerReadsInFlight += reads.length
+    const request = { kind: 'index', rangeId: state.descriptor.rangeId, at } as const
+    if (core.role === 'leader' || leaderNode === 0 || !shared.links.call(leaderNode, request, onReply)) onReply()
   }
 
   #refuse(reads: readonly WaitingRead[], reason: RefusedReply['reason']): void {
     if (reads.length === 0) return
-    const refusal = this.#parts.refused(reason)
+    const refusal = this.#replica.refused(reason)
     for (const read of reads) read.reply(refusal)
   }
 
   #answer({ request, reply, decisions }: WaitingRead): void {
-    const { state } = this.#parts
+    const { state } = this.#replica
     if (request.kind === 'index') reply({ kind: 'indexed', index: state.appliedIndex })
     else {
       const refusal = this.#refusalOf(request)
       if (refusal !== undefined) reply(refusal)
       else if (request.kind === 'outcome') reply(this.#outcomeOf(request))
-      else this.#readPast(request, reply, decisions)
+      else this.#readThroughIntents(request, reply, decisions)
     }
   }
 
-  /** The range may have changed since the request came. */
   #refusalOf(request: ReadRequest | ScanRequest | OutcomeRequest): RefusedReply | undefined {
-    const { state, store, refused } = this.#parts
-    if (request.epochVersion !== state.descriptor.epoch.version) return refused('epoch-mismatch')
-    if (isFrozen(state.descriptor)) return refused('merging')
-    const isLate = request.kind !== 'outcome' && request.at > 0 && request.at < store.safePoint
-    return isLate ? refused('snapshot-expired') : undefined
+    const { state, shared } = this.#replica
+    if (request.epochVersion !== state.descriptor.epoch.version) return this.#replica.refused('epoch-mismatch')
+    if (isFrozen(state.descriptor)) return this.#replica.refused('merging')
+    const isLate = request.kind !== 'outcome' && request.at > 0 && request.at < shared.state.safePoint
+    return isLate ? this.#replica.refused('snapshot-expired') : undefined
   }
 
   #outcomeOf({ transaction }: OutcomeRequest): RangeReply {
-    const record = this.#parts.state.dedupTable.transactions.recordOf(transaction)
+    const record = this.#replica.state.dedupTable.transactions.recordOf(transaction)
     return { kind: 'decided', state: record?.state ?? 'absent', version: record?.version ?? 0 }
   }
 
-  /** Serves the read, once it is known what the locks in its way have come to. */
-  #readPast(request: ReadRequest | ScanRequest, reply: ReplyTo, earlier: IntentDecisions | undefined): void {
-    const { transactions } = this.#parts.state.dedupTable
+  #readThroughIntents(request: ReadRequest | ScanRequest, reply: ReplyTo, earlier: IntentDecisions | undefined): void {
+    const { transactions } = this.#replica.state.dedupTable
     if (!transactions.hasIntents) {
-      if (request.kind === 'scan') this.#scan(request, reply)
-      else if (request.at > 0) void this.#readValuesAt(request, reply)
-      else this.#readNewest(request, reply)
+      this.#read(request, reply)
       return
     }
     if (earlier === undefined && request.kind === 'read' && request.at === 0) {
@@ -214,22 +189,24 @@ export class ReplicaReads {
         ? intentsAt(transactions, request.keys, decisions)
         : intentsWithin(transactions, request, decisions)
     const unknown = decisions.unknown(intents)
-    if (unknown.length > 0) {
-      this.#askDecisions(unknown, request, reply, decisions)
-      return
-    }
-    const seen = seenThrough(intents, decisions)
+    if (unknown.length > 0) this.#askDecisions(unknown, request, reply, decisions)
+    else this.#read(request, reply, seenThrough(intents, decisions))
+  }
+
+  #read(request: ReadRequest | ScanRequest, reply: ReplyTo, seen?: SeenThrough): void {
     if (request.kind === 'scan') this.#scan(request, reply, seen)
     else if (request.at > 0) void this.#readValuesAt(request, reply, seen)
     else this.#readNewest(request, reply, seen)
   }
 
   /**
-   * Transactions that share a key may commit in another order than that of their versions. So what the newest is behind a lock is decided as of a
-   * fresh timestamp: what has a lower version than something that was acknowledged before has committed by then, or never does.
+   * Transactions that share a key may commit out of version order. So a read of the latest value
+   * decides intents at a fresh timestamp, which is above every acknowledged write.
    */
   #decideNow(request: ReadRequest, reply: ReplyTo): void {
-    this.#atNow(reply, (at) => this.#answer({ request, reply, indexMin: 0, decisions: new IntentDecisions(at) }))
+    this.#withFreshTimestamp(reply, (at) =>
+      this.#answer({ request, reply, indexMin: 0, decisions: new IntentDecisions(at) }),
+    )
   }
 
   #askDecisions(
@@ -238,41 +215,40 @@ export class ReplicaReads {
     reply: ReplyTo,
     decisions: IntentDecisions,
   ): void {
-    const { host, refused, phase, wake } = this.#parts
-    Promise.all(intents.map((intent) => host.askOutcome(intent, decisions.at))).then(
+    Promise.all(intents.map((intent) => this.#replica.shared.askOutcome(intent, decisions.at))).then(
       (outcomes) => {
         let isStale = false
         for (const [i, outcome] of outcomes.entries())
           isStale = decisions.add(intents[i]!.transaction, outcome) || isStale
-        if (phase() !== 'serving') reply(refused(phase() === 'closed' ? 'closing' : 'not-ready'))
+        if (!this.#replica.isServing) reply(this.#replica.refused(this.#replica.isClosed ? 'closing' : 'not-ready'))
         else if (isStale) {
           this.add(request, reply, decisions)
-          wake()
+          this.#replica.markDirty()
         } else this.#answer({ request, reply, indexMin: 0, decisions })
       },
-      () => reply(refused('overloaded')),
+      () => reply(this.#replica.refused('overloaded')),
     )
   }
 
-  /** At least one value; then as many as fit in a reply. The reader asks again for the rest. */
+  /** Returns as many values as fit in a reply, at least one. The reader asks again for the rest. */
   #readNewest(request: ReadRequest, reply: ReplyTo, seen?: SeenThrough): void {
-    const { state, store, refused } = this.#parts
+    const { state, shared } = this.#replica
     const values: (VersionedValue | undefined)[] = []
     let bytes = 0
     for (const key of request.keys) {
       if (!spanContains(state.descriptor, key)) {
-        reply(refused('epoch-mismatch'))
+        reply(this.#replica.refused('epoch-mismatch'))
         return
       }
       let value: ReturnType<StateStore['get']>
       try {
-        value = seen?.has(key) ? seen.get(key) : store.get(key)
+        value = seen?.has(key) ? seen.get(key) : shared.state.get(key)
       } catch (error) {
         this.#onReadFailed(error, reply, values)
         return
       }
       if (value?.expiresAt !== undefined) {
-        this.#readNow(request, reply)
+        this.#readExpiring(request, reply)
         return
       }
       bytes += value?.value.length ?? 0
@@ -282,51 +258,47 @@ export class ReplicaReads {
     reply({ kind: 'values', values })
   }
 
-  /** Whether a value that expires is still there depends on the time: the newest is what a fresh timestamp shows. */
-  #readNow(request: ReadRequest, reply: ReplyTo): void {
-    this.#atNow(reply, (at) => {
-      // Nobody has said that it is being read at: so late an answer may find it collected.
+  /** Expiry depends on the oracle's time, so an expiring value is read at a fresh timestamp. */
+  #readExpiring(request: ReadRequest, reply: ReplyTo): void {
+    this.#withFreshTimestamp(reply, (at) => {
+      // No snapshot protects this timestamp, so the safe point may pass it.
       const onRead: ReplyTo = (answer) => {
-        if (answer.kind === 'refused' && answer.reason === 'snapshot-expired') this.#readNow(request, reply)
+        if (answer.kind === 'refused' && answer.reason === 'snapshot-expired') this.#readExpiring(request, reply)
         else reply(answer)
       }
       this.add({ ...request, at }, onRead)
-      this.#parts.wake()
+      this.#replica.markDirty()
     })
   }
 
-  /** Goes on with a fresh timestamp, unless the replica serves nothing any more. */
-  #atNow(reply: ReplyTo, goOn: (at: Version) => void): void {
-    const { host, refused, phase } = this.#parts
+  #withFreshTimestamp(reply: ReplyTo, resume: (at: Version) => void): void {
     // Two reads of one caller may have the same callback.
     const waiting: ReplyTo = (refusal) => reply(refusal)
-    this.#untimed.add(waiting)
+    this.#awaitingTimestamp.add(waiting)
     const grant = (at: Version): void => {
-      if (!this.#untimed.delete(waiting)) return
-      if (phase() === 'serving') goOn(at)
-      else reply(refused(phase() === 'closed' ? 'closing' : 'not-ready'))
+      if (!this.#awaitingTimestamp.delete(waiting)) return
+      if (this.#replica.isServing) resume(at)
+      else reply(this.#replica.refused(this.#replica.isClosed ? 'closing' : 'not-ready'))
     }
-    const isAsked = host.askTimestamps({
-      claim: () => (this.#untimed.has(waiting) ? { count: 1, grant, release: () => {} } : undefined),
+    const isAsked = this.#replica.shared.gate.ask({
+      claim: () => (this.#awaitingTimestamp.has(waiting) ? { count: 1, grant, release: () => {} } : undefined),
     })
     if (!isAsked) this.refuseTimestampWaiters('no-timestamps')
   }
 
-  /** As {@link #readValues}, at a timestamp. What lies in the past may have to be looked for. */
   async #readValuesAt(request: ReadRequest, reply: ReplyTo, seen?: SeenThrough): Promise<void> {
-    const { state, refused, phase } = this.#parts
+    const { state } = this.#replica
     const { keys, at } = request
     for (const key of keys) {
       if (spanContains(state.descriptor, key)) continue
-      reply(refused('epoch-mismatch'))
+      reply(this.#replica.refused('epoch-mismatch'))
       return
     }
     const values: (VersionedValue | undefined)[] = []
     let bytes = 0
     for (let from = 0; from < keys.length && bytes <= VALUES_BYTES_MAX; from += LOOK_UPS_MAX) {
-      // The data at a timestamp never changes, unless the range was split or merged. In that case
-      // the reader asks again for the rest.
-      if (from > 0 && (phase() !== 'serving' || this.#refusalOf(request) !== undefined)) break
+      // If the range has split or merged in the meantime, the reader asks again for the rest.
+      if (from > 0 && (!this.#replica.isServing || this.#refusalOf(request) !== undefined)) break
       const part = keys.slice(from, from + LOOK_UPS_MAX)
       const found = await Promise.all(part.map((key) => this.#lookUp(key, at, seen)))
       for (const value of found) {
@@ -346,7 +318,7 @@ export class ReplicaReads {
   #lookUp(key: Key, at: Version, seen: SeenThrough | undefined): LookedUp | Promise<LookedUp> {
     if (seen?.has(key)) return seen.get(key)
     try {
-      const found = this.#parts.store.getAt(key, at)
+      const found = this.#replica.shared.state.getAt(key, at)
       return found instanceof Promise ? found.catch((error) => new FailedRead(error)) : found
     } catch (error) {
       return new FailedRead(error)
@@ -354,14 +326,14 @@ export class ReplicaReads {
   }
 
   #scan(request: ScanRequest, reply: ReplyTo, seen?: SeenThrough): void {
-    const { state, store, refused } = this.#parts
+    const { state, shared } = this.#replica
     const { start, end } = state.descriptor
     const inside = request.start >= start && (end === null || (request.end !== null && request.end <= end))
     if (!inside) {
-      reply(refused('epoch-mismatch'))
+      reply(this.#replica.refused('epoch-mismatch'))
       return
     }
-    const scan = (part: Parameters<StateStore['scan']>[0]): ReturnType<StateStore['scan']> => store.scan(part)
+    const scan = (part: Parameters<StateStore['scan']>[0]): ReturnType<StateStore['scan']> => shared.state.scan(part)
     const scanned = seen === undefined || seen.size === 0 ? scan(request) : scanThrough(scan, request, seen)
     scanned.then(
       ({ entries, more }) => reply({ kind: 'scanned', entries, more }),
@@ -369,18 +341,14 @@ export class ReplicaReads {
     )
   }
 
-  /**
-   * Answer with the values found so far. The reader asks again for the rest and then gets the
-   * error.
-   */
+  /** Returns the values found so far. The reader gets the error when it asks for the rest. */
   #onReadFailed(error: unknown, reply: ReplyTo, found: readonly (VersionedValue | undefined)[] = []): void {
-    const { refused, phase, onUnreadable, onFailed } = this.#parts
-    if (phase() === 'closed') reply(refused('closing'))
+    if (this.#replica.isClosed) reply(this.#replica.refused('closing'))
     else if (found.length > 0) reply({ kind: 'values', values: found })
-    else if (isReadFailure(error)) reply(refused(onUnreadable(error)))
+    else if (isReadFailure(error)) reply(this.#replica.refused(this.#replica.onUnreadable(error)))
     else {
-      reply(refused('closing'))
-      onFailed(error)
+      reply(this.#replica.refused('closing'))
+      this.#replica.onFailed(error)
     }
   }
 }

@@ -23,10 +23,10 @@ describe('WaitingReads', () => {
     expect(reads.tryTake(7)).toEqual([a, b])
     expect(reads.tryTake(100)).toBeUndefined()
     expect(reads.size).toBe(1)
-    expect(reads.hasGathered).toBe(true)
+    expect(reads.hasQueued).toBe(true)
   })
 
-  it('never serves a read by a round asked for before it came', () => {
+  it('never serves a read from a round that began before it arrived', () => {
     const reads = new WaitingReads()
     reads.add(read('a'))
     reads.onAsked(1)
@@ -40,7 +40,7 @@ describe('WaitingReads', () => {
     expect(reads.tryTake(4)).toEqual([late])
   })
 
-  it('serves older rounds with a newer one: leadership still held later', () => {
+  it('confirms earlier rounds along with a later one', () => {
     const reads = new WaitingReads()
     const [a, b] = [read('a'), read('b')]
     reads.add(a)
@@ -52,7 +52,7 @@ describe('WaitingReads', () => {
     expect(reads.size).toBe(0)
   })
 
-  it('serves a read no earlier than it wants, and lets others pass', () => {
+  it('holds a read until its own index applies, without blocking others', () => {
     const reads = new WaitingReads()
     const [patient, a, b] = [read('patient', 20), read('a'), read('b')]
     reads.add(patient)
@@ -66,7 +66,7 @@ describe('WaitingReads', () => {
     expect(reads.tryTake(20)).toEqual([patient])
   })
 
-  it('gives back dropped rounds, and what had gathered, exactly once', () => {
+  it('returns dropped and queued reads exactly once', () => {
     const reads = new WaitingReads()
     const [a, b, c] = [read('a'), read('b'), read('c')]
     reads.add(a)

@@ -1,22 +1,15 @@
 import type { LogIndex } from '@cordillera/base'
 import type { IndexRequest, OutcomeRequest, ReadRequest, ScanRequest } from '@cordillera/rpc'
 import type { ReplyTo } from '../proposals.js'
-import type { IntentDecisions } from './lock-decisions.js'
+import type { IntentDecisions } from './intent-decisions.js'
 
-/**
- * Reads of one replica on their way through ReadIndex (thesis 6.4).
- *
- * All reads that arrive while a round of confirmation is being asked for share it; a round serves only reads that
- * arrived before it was sent, once its index, and what the reads themselves wait for, has applied. Rounds are confirmed
- * and served in the order in which they were asked.
- */
 export interface WaitingRead {
   readonly request: ReadRequest | ScanRequest | IndexRequest | OutcomeRequest
   readonly reply: ReplyTo
-  /** Must have applied as well: what was proposed before a read at a timestamp began. 0 for reads of the newest. */
+  /** For a read at a timestamp, the last index at its arrival, which must also apply. Else 0. */
   readonly indexMin: LogIndex
-  /** What it has found out about the locks in its way, when it comes a second time. */
-  readonly decisions?: IntentDecisions
+  /** Kept from the first pass, if the read has to be confirmed again. */
+  readonly decisions?: IntentDecisions | undefined
 }
 
 interface Round {
@@ -30,8 +23,12 @@ interface Confirmed {
   readonly reads: readonly WaitingRead[]
 }
 
+/**
+ * Queues reads for ReadIndex (thesis 6.4). A confirmation round serves only the reads that arrived
+ * before it began. Rounds are confirmed in order.
+ */
 export class WaitingReads {
-  #gathering: WaitingRead[] = []
+  #queued: WaitingRead[] = []
   #indexMin: LogIndex = 0
   readonly #rounds: Round[] = []
   readonly #confirmed: Confirmed[] = []
@@ -39,34 +36,28 @@ export class WaitingReads {
   readonly #later: Confirmed[] = []
   #size = 0
 
-  /** Reads not yet answered. */
   get size(): number {
     return this.#size
   }
 
-  /** Rounds asked for and not yet confirmed. */
-  get roundsUnderWay(): number {
-    return this.#rounds.length
-  }
-
-  get hasGathered(): boolean {
-    return this.#gathering.length > 0
+  get hasQueued(): boolean {
+    return this.#queued.length > 0
   }
 
   add(read: WaitingRead): void {
-    this.#gathering.push(read)
+    this.#queued.push(read)
     if (read.indexMin > this.#indexMin) this.#indexMin = read.indexMin
     this.#size++
   }
 
-  /** Everything gathered so far belongs to the round `readId`. */
+  /** Assigns all queued reads to the round `readId`. */
   onAsked(readId: number): void {
-    this.#rounds.push({ readId, reads: this.#gathering, indexMin: this.#indexMin })
-    this.#gathering = []
+    this.#rounds.push({ readId, reads: this.#queued, indexMin: this.#indexMin })
+    this.#queued = []
     this.#indexMin = 0
   }
 
-  /** Rounds up to `readId` are confirmed at `index`: older ones are, because leadership held later still. */
+  /** Confirming a round also confirms all earlier ones. */
   onConfirmed(readId: number, index: LogIndex): void {
     while (this.#rounds.length > 0 && this.#rounds[0]!.readId <= readId) {
       const { reads, indexMin } = this.#rounds.shift()!
@@ -79,13 +70,12 @@ export class WaitingReads {
     }
   }
 
-  /** Reads that a leader elsewhere has confirmed. */
+  /** Adds reads that were confirmed without a local round. */
   addConfirmed(index: LogIndex, reads: readonly WaitingRead[]): void {
     this.#size += reads.length
     this.#confirmed.push({ index, reads })
   }
 
-  /** The next reads that may be served from a state at `appliedIndex`. */
   tryTake(appliedIndex: LogIndex): readonly WaitingRead[] | undefined {
     return this.#tryTakeOf(this.#confirmed, appliedIndex) ?? this.#tryTakeOf(this.#later, appliedIndex)
   }
@@ -98,11 +88,11 @@ export class WaitingReads {
     return next.reads
   }
 
-  /** Every read of the given round, or gathered (undefined), which will not be confirmed. */
+  /** Takes the reads of a dropped round, or with undefined the reads that have no round yet. */
   takeDropped(readId: number | undefined): readonly WaitingRead[] {
     if (readId === undefined) {
-      const reads = this.#gathering
-      this.#gathering = []
+      const reads = this.#queued
+      this.#queued = []
       this.#size -= reads.length
       return reads
     }
@@ -113,19 +103,9 @@ export class WaitingReads {
     return reads
   }
 
-  /** Every read: leadership is lost. What a confirmed one waits for may never come. */
   takeAll(): readonly WaitingRead[] {
-    const all = [
-      ...this.#gathering,
-      ...this.#rounds.flatMap((r) => r.reads),
-      ...this.#confirmed.flatMap((c) => c.reads),
-      ...this.#later.flatMap((c) => c.reads),
-    ]
-    this.#gathering = []
-    this.#rounds.length = 0
-    this.#confirmed.length = 0
-    this.#later.length = 0
+    const batches = [this.#rounds.splice(0), this.#confirmed.splice(0), this.#later.splice(0)].flat()
     this.#size = 0
-    return all
+    return [...this.#queued.splice(0), ...batches.flatMap(({ reads }) => reads)]
   }
 }

@@ -2,36 +2,24 @@ import { CordilleraError, type NodeId, paced, type RangeId, type ReplicaId } fro
 import { isFrozen, type Span, spansOverlap } from '@cordillera/ranges'
 import type { SnapshotCancelled, SnapshotChunk, SnapshotOffer, SnapshotOutcome } from '@cordillera/rpc'
 import { type ReplicaState, SNAPSHOT_PAUSE_MS_MAX, type SnapshotHead, type StagedSnapshot } from '@cordillera/storage'
+import type { StoreContext } from '../context.js'
 import type { Replica } from '../replica.js'
-import { mayCreate, type SnapshotsHost } from './snapshots-host.js'
+import type { ReplicaLifecycle } from '../replica-lifecycle.js'
+import type { ReplicaRegistry } from '../replica-registry.js'
 
-/**
- * Snapshots that arrive, for replicas that are here and fell behind, and for new ones.
- *
- * So many are taken at a time; other offers wait for their turn. A chunk is on the disk before another is asked for, so a
- * stream has {@link CREDITS} chunks in memory and on the way at most, and heartbeats never wait behind more than that. The disk
- * is shared with the log, whose syncs everybody waits for: it is left alone after each chunk. Once all
- * of it is here and whole, it is installed: a replica that is here is asked whether it still wants it and applies nothing
- * meanwhile; a new one begins with it, its term on the disk before.
- *
- * Two at once for one replica: the later offer takes the place of the earlier one, unless that is being installed. Who
- * speaks of a stream that the other does not know is told that it is over.
- */
 interface Stream {
-  /** 0 once the connection is lost, and it is being installed all the same. */
+  /** 0 if the link was lost during installation. */
   node: NodeId
   readonly id: number
   readonly rangeId: RangeId
   readonly to: ReplicaId
-  /** What it will have, as far as its sender has said. */
   span: Span
   readonly bytes: number
-  /** Undefined while it waits for its turn. */
-  staged: StagedSnapshot | undefined
-  /** Chunks that it may still send, and those for which the sender could not be told yet. */
+  staged?: StagedSnapshot
+  /** Chunks that the sender may still send. `owed` counts credits that are not sent yet. */
   credits: number
   owed: number
-  /** Chunks are staged one behind the other. */
+  /** Stages the chunks one after another. */
   work: Promise<void>
   phase: 'waiting' | 'receiving' | 'installing' | 'over'
   heardAt: number
@@ -39,22 +27,32 @@ interface Stream {
 
 const STREAMS_MAX = 1
 const CREDITS = 2
-/** A sender is told that a snapshot is still being installed. */
+/** Interval of keep-alive messages during installation. */
 const ALIVE_MS = 5_000
-/** A sender from which nothing comes makes room for others. */
-const STILL_MS = 20_000
+/** A silent sender loses its turn after this time. */
+const IDLE_TIMEOUT_MS = 20_000
 
+/**
+ * Receives snapshots for new and lagging replicas, one at a time (decision 0002).
+ *
+ * Each chunk is staged on disk before it earns the sender another credit. Only a complete snapshot
+ * is installed. A newer offer for the same replica replaces an older one, unless that is already
+ * being installed.
+ */
 export class SnapshotReceiver {
-  readonly #host: SnapshotsHost
+  readonly #shared: StoreContext
+  readonly #registry: ReplicaRegistry
+  readonly #lifecycle: ReplicaLifecycle
   readonly #streams = new Set<Stream>()
-  /** Answers that the connection had no room for. */
-  #unsaid: { readonly node: NodeId; readonly streamId: number; readonly outcome: SnapshotOutcome }[] = []
+  /** Replies that the link had no room for. */
+  #unsent: { readonly node: NodeId; readonly streamId: number; readonly outcome: SnapshotOutcome }[] = []
 
-  constructor(host: SnapshotsHost) {
-    this.#host = host
+  constructor(shared: StoreContext, registry: ReplicaRegistry, lifecycle: ReplicaLifecycle) {
+    this.#shared = shared
+    this.#registry = registry
+    this.#lifecycle = lifecycle
   }
 
-  /** Whether something is on its way for the replica. */
   expects(replicaId: ReplicaId): boolean {
     return this.#of(replicaId) !== undefined
   }
@@ -79,13 +77,13 @@ export class SnapshotReceiver {
       this.#giveUp(stream)
       stream.node = 0
     }
-    this.#unsaid = this.#unsaid.filter((answer) => answer.node !== node)
+    this.#unsent = this.#unsent.filter((answer) => answer.node !== node)
   }
 
   onTick(): void {
-    const now = this.#host.clock.now()
+    const now = this.#shared.clock.now()
     for (const stream of [...this.#streams]) {
-      if (stream.phase === 'receiving' && stream.credits > 0 && now - stream.heardAt >= STILL_MS) {
+      if (stream.phase === 'receiving' && stream.credits > 0 && now - stream.heardAt >= IDLE_TIMEOUT_MS) {
         this.#refuse(stream, 'failed')
       } else if (stream.owed > 0) {
         this.#tryGrant(stream, 0)
@@ -94,7 +92,7 @@ export class SnapshotReceiver {
         this.#tryGrant(stream, 0)
       }
     }
-    for (const { node, streamId, outcome } of this.#unsaid.splice(0)) this.#answer(node, streamId, outcome)
+    for (const { node, streamId, outcome } of this.#unsent.splice(0)) this.#answer(node, streamId, outcome)
     this.#beginNext()
   }
 
@@ -102,7 +100,7 @@ export class SnapshotReceiver {
     for (const stream of [...this.#streams]) this.#giveUp(stream)
   }
 
-  /** The replica has come to be in another way: what is offered to it and waits is not needed. */
+  /** A split has created the replica, so a waiting offer is no longer needed. */
   onCreated(replicaId: ReplicaId): void {
     const stream = this.#of(replicaId)
     if (stream?.phase === 'waiting') this.#refuse(stream, 'unwanted')
@@ -112,41 +110,26 @@ export class SnapshotReceiver {
   #onOffer(node: NodeId, { streamId: id, rangeId, to, span, bytes }: SnapshotOffer): void {
     const earlier = this.#of(to)
     if (earlier?.node === node && earlier.id === id) {
-      // Offered again: its turn has not come, or its sender's.
-      earlier.heardAt = this.#host.clock.now()
+      // The sender repeats its offer while either side waits for its turn.
+      earlier.heardAt = this.#shared.clock.now()
       earlier.span = span
       return
     }
-    const isKnown = this.#host.replica(rangeId)?.replicaId === to
-    if (earlier?.phase === 'installing' || !(isKnown || mayCreate(this.#host, rangeId, to))) {
+    const isKnown = this.#registry.active.get(rangeId)?.replicaId === to
+    if (earlier?.phase === 'installing' || !(isKnown || this.#registry.mayCreate(rangeId, to))) {
       this.#answer(node, id, 'unwanted')
       return
     }
     if (earlier !== undefined) this.#refuse(earlier, 'unwanted')
     let offeredBytes = bytes
     for (const stream of this.#streams) offeredBytes += stream.bytes
-    if (!this.#host.hasRoom(offeredBytes)) {
+    if (!this.#shared.stores.hasRoomForRanges(offeredBytes)) {
       this.#answer(node, id, 'failed')
       return
     }
-    const heardAt = this.#host.clock.now()
+    const heardAt = this.#shared.clock.now()
     const work = Promise.resolve()
-    this.#streams.add({
-      ...{
-        node,
-        id,
-        rangeId,
-        to,
-        span,
-        bytes,
-        staged: undefined,
-        credits: 0,
-        owed: 0,
-        work,
-        phase: 'waiting',
-        heardAt,
-      },
-    })
+    this.#streams.add({ node, id, rangeId, to, span, bytes, credits: 0, owed: 0, work, phase: 'waiting', heardAt })
     this.#beginNext()
   }
 
@@ -159,14 +142,14 @@ export class SnapshotReceiver {
       if (!this.#tryGrant(stream, CREDITS)) continue
       free--
       stream.phase = 'receiving'
-      stream.staged = this.#host.state.stageSnapshot(stream.to)
-      stream.heardAt = this.#host.clock.now()
+      stream.staged = this.#shared.state.stageSnapshot(stream.to)
+      stream.heardAt = this.#shared.clock.now()
     }
   }
 
   #onChunk(stream: Stream, chunk: Uint8Array): void {
     if (stream.phase !== 'receiving') return
-    stream.heardAt = this.#host.clock.now()
+    stream.heardAt = this.#shared.clock.now()
     if (stream.credits === 0) {
       this.#refuse(stream, 'failed')
       return
@@ -179,56 +162,56 @@ export class SnapshotReceiver {
     const { staged } = stream
     if (stream.phase !== 'receiving' || staged === undefined) return
     const isFirst = staged.head === undefined
-    await paced(this.#host.clock, () => staged.add(chunk), SNAPSHOT_PAUSE_MS_MAX)
+    await paced(this.#shared.clock, () => staged.add(chunk), SNAPSHOT_PAUSE_MS_MAX)
     if (!this.#isReceiving(stream)) return
     if (isFirst && !this.#isWanted(stream, staged.head!)) this.#refuse(stream, 'unwanted')
     else if (staged.isComplete) await this.#install(stream, staged)
     else this.#grant(stream)
   }
 
-  /** Looked at again after every wait. */
+  /** A method, so that TypeScript does not narrow the phase across an `await`. */
   #isReceiving({ phase }: Stream): boolean {
     return phase === 'receiving'
   }
 
-  /** Whether it is for a replica that is behind it, or for one that may be here. */
   #isWanted(stream: Stream, { descriptor, index }: SnapshotHead): boolean {
     const { rangeId, to } = stream
-    const { nodeId } = this.#host
+    const { nodeId } = this.#shared
     if (descriptor.rangeId !== rangeId) return false
-    const replica = this.#host.replica(rangeId)
+    const replica = this.#registry.active.get(rangeId)
     if (this.#isOccupied(stream, descriptor)) return false
     if (replica !== undefined) {
-      // What is frozen has all that it will ever need, and may be merged at any moment, unless it was thawed since.
+      // A frozen replica has all its data and may be merged at any moment.
       const isAsFrozen = isFrozen(replica.descriptor) && isFrozen(descriptor)
       return replica.replicaId === to && index > replica.core.commitIndex && !isAsFrozen
     }
-    if (!this.#isForgetful(to, descriptor)) return false
-    if (!mayCreate(this.#host, rangeId, to)) return false
+    if (!this.#hasLostNothing(to, descriptor)) return false
+    if (!this.#registry.mayCreate(rangeId, to)) return false
     return descriptor.replicas.some((place) => place.replicaId === to && place.nodeId === nodeId)
   }
 
   /**
-   * Whether nothing can have been promised in the name of a replica that is not here. After damage of which it is not known whose
-   * it was, a voter may have been the right half of a range, with a vote and entries that are lost.
+   * Whether a missing replica has certainly lost no vote or acknowledgement. After log damage of
+   * unknown ownership, a missing voter may be the right half of a split whose log was lost.
    */
-  #isForgetful(to: ReplicaId, { replicas }: SnapshotHead['descriptor']): boolean {
-    const { log } = this.#host
+  #hasLostNothing(to: ReplicaId, { replicas }: SnapshotHead['descriptor']): boolean {
+    const { log } = this.#shared
     if (!log.hasUnattributedDamage || log.groups.has(to)) return true
     return replicas.some(({ replicaId, type }) => replicaId === to && type === 'learner')
   }
 
   /**
-   * Whether another range here has any of the span: one that was cut elsewhere and not yet here, or one that has yet to go. The
-   * replica itself, the damaged one that makes room for it, and those that wait to be merged with it, are no others.
+   * Whether another local replica overlaps the span, such as one that has yet to apply a split.
+   * Ignores the replicas that the snapshot replaces: its target, a quarantined predecessor, and
+   * neighbours that are frozen for a merge with it.
    */
   #isOccupied({ rangeId, to }: Stream, span: Span): boolean {
-    const former = this.#host.silencedState(rangeId)
-    for (const other of this.#host.state.replicas.values()) {
+    const former = this.#registry.quarantined.get(rangeId)?.state
+    for (const other of this.#shared.state.replicas.values()) {
       const isOther = other.replicaId !== to && other !== former && !isFrozenFor(other, rangeId)
       if (isOther && spansOverlap(other.descriptor, span)) return true
     }
-    // Those that are being installed are not among them yet.
+    // Snapshots that are being installed are not in the state yet.
     for (const { phase, staged } of this.#streams) {
       if (phase !== 'installing' || staged === undefined || staged.replicaId === to) continue
       if (spansOverlap(staged.head!.descriptor, span)) return true
@@ -239,8 +222,8 @@ export class SnapshotReceiver {
   async #install(stream: Stream, staged: StagedSnapshot): Promise<void> {
     stream.phase = 'installing'
     const head = staged.head!
-    const replica = this.#host.replica(stream.rangeId)
-    const startedAt = this.#host.clock.now()
+    const replica = this.#registry.active.get(stream.rangeId)
+    const startedAt = this.#shared.clock.now()
     const isInstalled =
       replica === undefined
         ? await this.#installNew(stream, staged, head)
@@ -250,57 +233,57 @@ export class SnapshotReceiver {
       this.#refuse(stream, 'unwanted')
       return
     }
-    this.#host.counts.snapshotsInstalled++
-    const ms = Math.round(this.#host.clock.now() - startedAt)
+    this.#shared.counts.snapshotsInstalled++
+    const ms = Math.round(this.#shared.clock.now() - startedAt)
     const { rangeId, to: replicaId, node: from } = stream
-    this.#host.logger.info('snapshot-installed', { rangeId, replicaId, from, index: head.index, ms })
+    this.#shared.logger.info('snapshot-installed', { rangeId, replicaId, from, index: head.index, ms })
     this.#answer(stream.node, stream.id, 'installed')
     this.#end(stream)
   }
 
   async #installIn(replica: Replica, staged: StagedSnapshot, { index, term }: SnapshotHead): Promise<boolean> {
-    const { log } = this.#host
+    const { log } = this.#shared
     if (replica.replicaId !== staged.replicaId || !replica.tryBeginRestore(index, term)) return false
-    // The term of a snapshot is durable before the snapshot is.
+    // The snapshot's term must be durable before the snapshot is.
     await log.flush()
     if (replica.isClosed) return false
-    await this.#installAbsorbing(staged)
+    await this.#installAndMerge(staged)
     replica.finishRestore()
     return true
   }
 
-  /** What has merged with the range since goes as the snapshot comes. */
-  async #installAbsorbing(staged: StagedSnapshot): Promise<ReplicaState> {
-    const { state, log } = this.#host
+  /** The same write removes the neighbours that have merged into the range. */
+  async #installAndMerge(staged: StagedSnapshot): Promise<ReplicaState> {
+    const { state, log } = this.#shared
     const { descriptor } = staged.head!
-    const going = [...state.replicas.values()].filter((one) => {
+    const merged = [...state.replicas.values()].filter((one) => {
       return isFrozenFor(one, descriptor.rangeId) && spansOverlap(one.descriptor, descriptor)
     })
-    this.#host.absorb(descriptor.rangeId, going)
-    const installed = await state.installSnapshot(staged, going)
-    for (const { replicaId } of going) log.removeGroup(replicaId)
+    for (const one of merged) this.#lifecycle.closeMerged(one, descriptor.rangeId)
+    const installed = await state.installSnapshot(staged, merged)
+    for (const { replicaId } of merged) log.removeGroup(replicaId)
     return installed
   }
 
   async #installNew(stream: Stream, staged: StagedSnapshot, head: SnapshotHead): Promise<boolean> {
-    const { log } = this.#host
+    const { log } = this.#shared
     if (!this.#isWanted(stream, head)) return false
     const { to: replicaId, rangeId } = stream
-    const former = this.#host.silencedState(rangeId)
-    if (former !== undefined) await this.#host.destroy(former)
-    // One that was the right half of a range, before a crash, may have voted, and have entries that count: they are kept.
+    const former = this.#registry.quarantined.get(rangeId)?.state
+    if (former !== undefined) await this.#lifecycle.destroy(former)
+    // Keep an existing log. A right half may have voted and acknowledged entries before a crash.
     const group = log.groups.get(replicaId) ?? log.createGroup(replicaId)
     const { hardState } = group
     if (head.term > hardState.term) group.append([], { term: head.term, vote: 0, commitIndex: hardState.commitIndex })
     await log.flush()
-    this.#host.onCreated(await this.#installAbsorbing(staged))
+    this.#lifecycle.openCreated(await this.#installAndMerge(staged))
     return true
   }
 
   #onError(stream: Stream, error: unknown): void {
     if (stream.phase === 'over') return
     const code = error instanceof CordilleraError ? error.code : undefined
-    const { logger } = this.#host
+    const { logger } = this.#shared
     if (code === 'CORRUPT' && stream.phase === 'receiving') {
       logger.warn('snapshot-corrupt', { rangeId: stream.rangeId, from: stream.node, detail: String(error) })
       this.#refuse(stream, 'failed')
@@ -308,21 +291,19 @@ export class SnapshotReceiver {
     }
     stream.phase = 'over'
     this.#streams.delete(stream)
-    // What the disk refuses, or an invariant that is broken, stops the store; a store that is closed was stopped.
-    if (code !== 'CLOSED') this.#host.onFatal(error)
+    if (code !== 'CLOSED') this.#shared.onFatal(error)
   }
 
-  /** Without a credit nothing more would come: it is owed until it can be said. */
+  /** A lost credit would stall the stream, so it stays owed until it is sent. */
   #grant(stream: Stream): void {
     stream.owed++
     this.#tryGrant(stream, 0)
   }
 
-  /** Grants so many chunks, and what is owed. */
   #tryGrant(stream: Stream, count: number): boolean {
     const { node, id: streamId } = stream
     const chunks = count + stream.owed
-    const isSent = this.#host.links.sendSnapshot(node, { kind: 'snapshot-credit', streamId, chunks })
+    const isSent = this.#shared.links.sendSnapshot(node, { kind: 'snapshot-credit', streamId, chunks })
     if (!isSent) return false
     stream.credits += chunks
     stream.owed = 0
@@ -334,14 +315,14 @@ export class SnapshotReceiver {
     this.#giveUp(stream)
   }
 
-  /** Now, or as soon as the connection has room; once it is lost, nobody waits for it any more. */
+  /** Retries on later ticks while the link is up but full. */
   #answer(node: NodeId, streamId: number, outcome: SnapshotOutcome): void {
-    const { links } = this.#host
+    const { links } = this.#shared
     if (links.sendSnapshot(node, { kind: 'snapshot-ended', streamId, outcome })) return
-    if (node !== 0 && links.isUp(node)) this.#unsaid.push({ node, streamId, outcome })
+    if (node !== 0 && links.isUp(node)) this.#unsent.push({ node, streamId, outcome })
   }
 
-  /** What is being installed already goes on. */
+  /** An installation cannot be interrupted. */
   #giveUp(stream: Stream): void {
     if (stream.phase === 'installing') return
     stream.staged?.abandon()
@@ -360,7 +341,6 @@ export class SnapshotReceiver {
   }
 }
 
-/** Whether it waits to be merged with the range. */
 function isFrozenFor({ descriptor: { merge } }: ReplicaState, leftId: RangeId): boolean {
   return merge?.kind === 'frozen' && merge.leftId === leftId
 }

@@ -1,18 +1,10 @@
-import { CordilleraError, type LogIndex, type NodeId, type ReplicaId } from '@cordillera/base'
+import { CordilleraError, type LogIndex, type NodeId, type ReplicaId, sleep } from '@cordillera/base'
 import type { SnapshotCredit, SnapshotEnded, SnapshotMessage } from '@cordillera/rpc'
 import { isReadFailure, type OutgoingSnapshot } from '@cordillera/storage'
+import type { StoreContext } from '../context.js'
 import type { Replica } from '../replica.js'
-import type { SnapshotsHost } from './snapshots-host.js'
+import type { TokenBucket } from './token-bucket.js'
 
-/**
- * Snapshots on their way to peers that the log cannot serve.
- *
- * A stream begins with an offer, made again until it is answered; what it reads is opened with the first credit, so that
- * nothing is held for a receiver that has no room yet, and chunks leave as credits come and the node's rate allows, in turn; a
- * receiver whose chunk waits for that is told so by the offer, again. However it ends (the receiver says
- * so, the connection is lost, it stands still for {@link STILL_MS}), the core is told, and asks the peer where it is. There
- * is one stream a peer at a time.
- */
 interface Stream {
   readonly id: number
   readonly replica: Replica
@@ -22,75 +14,69 @@ interface Stream {
   bytes: number
   credits: number
   /** Undefined until the first credit. */
-  opening: Promise<OutgoingSnapshot> | undefined
-  /** At or below that of what is read; 0 until its opening begins. */
+  opening?: Promise<OutgoingSnapshot>
+  /** A lower bound on the snapshot's index, or 0 before it is opened. */
   index: LogIndex
-  isPumping: boolean
-  isOver: boolean
-  /** Since something was heard of the receiver, or since it was offered last. */
+  isPumping?: boolean
+  isOver?: boolean
+  /** Time of the last reply or offer. */
   heardAt: number
-  /** Set while a chunk waits for the node's rate: ends that. */
-  release: (() => void) | undefined
+  /** Ends the wait for the rate limit, if a chunk is waiting. */
+  release?: (() => void) | undefined
 }
 
-const STILL_MS = 60_000
+const IDLE_TIMEOUT_MS = 60_000
 const OFFER_MS = 5_000
-/** How long what follows an installed snapshot is kept for its receiver. */
+/** How long the entries after an installed snapshot are kept for its receiver. */
 const FOLLOW_MS = 30_000
-/** When the connection takes nothing more. */
 const RETRY_MS = 20
 
+/**
+ * Streams snapshots to peers that cannot catch up from the log, one stream per peer.
+ *
+ * The sender repeats its offer until the first credit arrives, and only then opens the snapshot.
+ * While a chunk waits for the rate limit, the offer doubles as a keep-alive. However the stream
+ * ends, Raft goes back to probing the peer.
+ */
 export class SnapshotSender {
-  readonly #host: SnapshotsHost
+  readonly #shared: StoreContext
+  readonly #rate: TokenBucket
   readonly #streams = new Map<number, Stream>()
-  /** Peers that have installed one lately, and still lack what follows it. */
+  /** Peers that have recently installed a snapshot and are catching up from the log. */
   readonly #following = new Map<
     ReplicaId,
     { readonly replica: Replica; readonly index: LogIndex; readonly until: number }
   >()
   #lastId = 0
 
-  constructor(host: SnapshotsHost) {
-    this.#host = host
+  constructor(shared: StoreContext, rate: TokenBucket) {
+    this.#shared = shared
+    this.#rate = rate
   }
 
-  /** A peer wants a snapshot. */
   send(replica: Replica, peer: ReplicaId): void {
-    // An earlier one that is still under way ends as this one would.
     for (const stream of this.#streams.values()) if (stream.replica === replica && stream.peer === peer) return
-    const stream: Stream = {
-      ...{ id: ++this.#lastId, replica, peer, node: replica.nodeOf(peer) },
-      ...{
-        bytes: 0,
-        credits: 0,
-        opening: undefined,
-        index: 0,
-        isPumping: false,
-        isOver: false,
-        heardAt: 0,
-        release: undefined,
-      },
-    }
+    const node = replica.nodeOf(peer)
+    const stream: Stream = { id: ++this.#lastId, replica, peer, node, bytes: 0, credits: 0, index: 0, heardAt: 0 }
     this.#streams.set(stream.id, stream)
     void this.#begin(stream)
   }
 
-  /** From a receiver. */
   onMessage(from: NodeId, message: SnapshotCredit | SnapshotEnded): void {
     const stream = this.#streams.get(message.streamId)
     if (stream === undefined || stream.node !== from) {
       const { streamId } = message
       if (message.kind === 'snapshot-credit')
-        this.#host.links.sendSnapshot(from, { kind: 'snapshot-cancelled', streamId })
+        this.#shared.links.sendSnapshot(from, { kind: 'snapshot-cancelled', streamId })
       return
     }
-    stream.heardAt = this.#host.clock.now()
+    stream.heardAt = this.#shared.clock.now()
     if (message.kind === 'snapshot-credit') {
       stream.credits += message.chunks
       void this.#pump(stream)
       return
     }
-    const { logger, counts } = this.#host
+    const { logger, counts } = this.#shared
     const { rangeId } = stream.replica.descriptor
     if (message.outcome === 'installed') {
       counts.snapshotsSent++
@@ -106,20 +92,20 @@ export class SnapshotSender {
   }
 
   onTick(): void {
-    const now = this.#host.clock.now()
+    const now = this.#shared.clock.now()
     for (const [peer, { until }] of this.#following) if (now >= until) this.#following.delete(peer)
     for (const stream of [...this.#streams.values()]) {
-      const stillMs = now - stream.heardAt
+      const idleMs = now - stream.heardAt
       if (stream.opening === undefined) {
-        // What only waits for its turn holds nothing.
-        if (stillMs >= OFFER_MS && !this.#offer(stream)) this.#end(stream)
+        // A stream that waits for its turn holds no resources, so it never times out.
+        if (idleMs >= OFFER_MS && !this.#offer(stream)) this.#end(stream)
       } else if (stream.release !== undefined) {
-        if (stillMs >= OFFER_MS) this.#offer(stream)
-      } else if (stillMs >= STILL_MS) this.#cancel(stream)
+        if (idleMs >= OFFER_MS) this.#offer(stream)
+      } else if (idleMs >= IDLE_TIMEOUT_MS) this.#cancel(stream)
     }
   }
 
-  /** The log behind this is needed when the receiver has what is under way; undefined when nothing is. */
+  /** Receivers of this replica's snapshots still need the entries after the returned index. */
   pinnedIndex(replica: Replica): LogIndex | undefined {
     let least: LogIndex | undefined
     for (const stream of this.#streams.values()) {
@@ -133,7 +119,6 @@ export class SnapshotSender {
     return least
   }
 
-  /** The replica goes away. */
   forget(replica: Replica): void {
     for (const stream of [...this.#streams.values()]) if (stream.replica === replica) this.#cancel(stream)
   }
@@ -143,19 +128,17 @@ export class SnapshotSender {
   }
 
   async #begin(stream: Stream): Promise<void> {
-    // Only an estimate: the receiver finds out if it is wrong.
-    stream.bytes = await this.#host.state.approximateBytes(stream.replica.descriptor).catch(() => 0)
+    stream.bytes = await this.#shared.state.approximateBytes(stream.replica.descriptor).catch(() => 0)
     if (!stream.isOver && !this.#offer(stream)) this.#end(stream)
   }
 
-  /** False: surely not sent. */
   #offer(stream: Stream): boolean {
     const { id: streamId, replica, peer: to, node, bytes } = stream
-    stream.heardAt = this.#host.clock.now()
+    stream.heardAt = this.#shared.clock.now()
     const { descriptor, replicaId: from } = replica
     const { rangeId, start, end } = descriptor
     const offer = { kind: 'snapshot-offer', streamId, rangeId, from, to, span: { start, end }, bytes } as const
-    return node !== 0 && this.#host.links.sendSnapshot(node, offer)
+    return node !== 0 && this.#shared.links.sendSnapshot(node, offer)
   }
 
   async #pump(stream: Stream): Promise<void> {
@@ -163,9 +146,9 @@ export class SnapshotSender {
     stream.isPumping = true
     try {
       if (stream.opening === undefined) {
-        // What is opened is not before this: the log behind it is kept from now on.
+        // Pin the log now. The snapshot will be at or after this index.
         stream.index = stream.replica.state.flushedIndex
-        stream.opening = this.#host.state.openSnapshot(stream.replica.state)
+        stream.opening = this.#shared.state.openSnapshot(stream.replica.state)
       }
       const snapshot = await stream.opening
       stream.index = snapshot.head.index
@@ -179,18 +162,17 @@ export class SnapshotSender {
     } catch (error) {
       if (stream.isOver) return
       this.#cancel(stream)
-      // The state is closed, or the replica is being replaced; a state that failed says so itself.
-      if (!(error instanceof CordilleraError)) this.#host.onFatal(error)
-      else if (isReadFailure(error)) this.#host.onUnreadable(stream.replica, error)
+      // Ignore a closed state or a replaced replica. A failed state reports itself.
+      if (!(error instanceof CordilleraError)) this.#shared.onFatal(error)
+      else if (isReadFailure(error)) stream.replica.onUnreadable(error)
     } finally {
       stream.isPumping = false
     }
   }
 
-  /** Waits until the node's rate allows so many bytes. */
   async #hold(stream: Stream, bytes: number): Promise<void> {
-    const { clock, snapshotRate } = this.#host
-    const delayMs = snapshotRate.claim(bytes, clock.now())
+    const { clock } = this.#shared
+    const delayMs = this.#rate.claim(bytes, clock.now())
     if (delayMs === 0 || stream.isOver) return
     await new Promise<void>((resolve) => {
       const timer = clock.after(delayMs, resolve)
@@ -203,20 +185,20 @@ export class SnapshotSender {
     stream.heardAt = clock.now()
   }
 
-  /** Waits until the connection has room. */
+  /** Waits until the link has room. */
   async #deliver(stream: Stream, message: SnapshotMessage & { readonly chunk: Uint8Array }): Promise<void> {
-    const { links, clock, counts } = this.#host
+    const { links, clock, counts } = this.#shared
     while (!stream.isOver) {
       if (links.sendSnapshot(stream.node, message)) {
         counts.snapshotBytesSent += message.chunk.length
         return
       }
-      await new Promise<void>((resolve) => clock.after(RETRY_MS, resolve))
+      await sleep(clock, RETRY_MS)
     }
   }
 
   #cancel(stream: Stream): void {
-    this.#host.links.sendSnapshot(stream.node, { kind: 'snapshot-cancelled', streamId: stream.id })
+    this.#shared.links.sendSnapshot(stream.node, { kind: 'snapshot-cancelled', streamId: stream.id })
     this.#end(stream)
   }
 

@@ -7,7 +7,6 @@ import { keyIn, readOf, type Store, Stores, writeOf } from '../testing/stores.js
 
 const limits = { laggardEntriesMax: 20, stateFlushMs: 300 }
 
-/** A cluster of three, one range of it, and who leads it. */
 async function open(spares = 0): Promise<{ stores: Stores; range: Descriptor; leader: Store }> {
   const stores = await Stores.open(3, 2, limits, spares)
   await stores.untilLed()
@@ -37,10 +36,10 @@ async function untilEqual(stores: Stores, range: Descriptor, one: Store, other: 
   await stores.until(() => {
     const [a, b] = [replicaAt(one, range)?.state, replicaAt(other, range)?.state]
     return a !== undefined && a.appliedIndex === b?.appliedIndex
-  }, 'two replicas that have applied as much')
+  }, 'equal applied indexes')
 }
 
-/** Until it is taken: who is to be promoted must have been heard. */
+/** Retries, because a learner can be promoted only after it has replied. */
 async function propose(stores: Stores, range: Descriptor, ...changes: ReplicaChange[]): Promise<void> {
   const refusals = new Set<string>()
   await stores.until(
@@ -53,7 +52,7 @@ async function propose(stores: Stores, range: Descriptor, ...changes: ReplicaCha
   )
 }
 
-/** A follower that was away for so long that the log has forgotten what it needs. */
+/** Isolates a follower until the entries that it needs are compacted. */
 async function withLaggard(): Promise<{ stores: Stores; range: Descriptor; leader: Store; laggard: Store }> {
   const { stores, range, leader } = await open()
   await write(stores, range, 3)
@@ -64,8 +63,8 @@ async function withLaggard(): Promise<{ stores: Stores; range: Descriptor; leade
   return { stores, range, leader, laggard }
 }
 
-describe('a follower that fell behind', () => {
-  it('holds no log back beyond the limits, and gets a snapshot when it returns', async () => {
+describe('a lagging follower', () => {
+  it('does not pin the log beyond the limits, and gets a snapshot when it returns', async () => {
     const { stores, range, leader, laggard } = await withLaggard()
     for (const store of [leader, ...[...stores.stores.values()].filter((one) => one !== laggard)]) {
       const { log } = replicaAt(store, range)
@@ -82,7 +81,7 @@ describe('a follower that fell behind', () => {
     expect([leader.fatal, laggard.fatal]).toEqual([[], []])
   })
 
-  it('is caught up by the log as long as it is within the limits', async () => {
+  it('catches up from the log while it is within the limits', async () => {
     const { stores, range, leader } = await open()
     const laggard = [...stores.stores.values()].find((store) => store !== leader)!
     stores.isolate(laggard.nodeId)
@@ -107,7 +106,7 @@ describe('a follower that fell behind', () => {
     await untilEqual(stores, range, leader, laggard)
   })
 
-  it('begins again with the snapshot when the connection is lost in the middle of it', async () => {
+  it('restarts a snapshot that a lost link interrupted', async () => {
     const { stores, range, leader, laggard } = await withLaggard()
     stores.rejoin(laggard.nodeId)
     const isChunk = ({ kind }: SnapshotMessage): boolean => kind === 'snapshot-chunk'
@@ -124,7 +123,7 @@ describe('a follower that fell behind', () => {
     expect(values(laggard, range, 60)).toEqual(values(leader, range, 60))
   })
 
-  it('owes what the connection had no room for: credits, and the word that it is installed', async () => {
+  it('resends credits and the final reply if the link was full', async () => {
     const { stores, range, leader, laggard } = await withLaggard()
     const refused = new Map<string, number>()
     stores.refusesSnapshot = ({ kind }) => {
@@ -135,7 +134,7 @@ describe('a follower that fell behind', () => {
     stores.rejoin(laggard.nodeId)
     await untilEqual(stores, range, leader, laggard)
     expect(laggard.replicas.counts.snapshotsInstalled).toBe(1)
-    await stores.until(() => leader.replicas.counts.snapshotsSent === 1, 'the word that it is installed')
+    await stores.until(() => leader.replicas.counts.snapshotsSent === 1, 'the final reply')
     expect([...refused.keys()].sort()).toEqual([
       'snapshot-chunk',
       'snapshot-credit',
@@ -144,11 +143,11 @@ describe('a follower that fell behind', () => {
     ])
   })
 
-  it('is sent as slowly as the rate of the node says, and neither side gives up on it', async () => {
+  it('receives its snapshot at the rate limit without timing out', async () => {
     const { stores, range, leader, laggard } = await withLaggard()
     const isChunk = ({ kind }: SnapshotMessage): boolean => kind === 'snapshot-chunk'
     stores.snapshotMessages.length = 0
-    // A piece is ahead of it that takes 100 s: more than a silent sender, or receiver, is given.
+    // An earlier chunk takes 100 s, which is longer than either side's timeout.
     leader.replicas.snapshotRate.bytesPerSec = 1_000
     leader.replicas.snapshotRate.claim(100_000, stores.clock.now())
     stores.rejoin(laggard.nodeId)
@@ -164,7 +163,7 @@ describe('a follower that fell behind', () => {
     await untilEqual(stores, range, leader, laggard)
   })
 
-  it('finds what follows its snapshot, though the sender flushed while that was being opened', async () => {
+  it('needs only one snapshot if the sender flushes while opening it', async () => {
     const { stores, range, leader, laggard } = await withLaggard()
     const open = leader.state.openSnapshot.bind(leader.state)
     leader.state.openSnapshot = async (replica) => {
@@ -179,8 +178,8 @@ describe('a follower that fell behind', () => {
     expect(replicaAt(leader, range).state.flushedIndex).toBeGreaterThan(60)
   })
 
-  it('is whole after a crash at any moment of the installation', async () => {
-    // The state's own tests try every moment; here, that the log begins again behind it.
+  it('restarts its log after the installed snapshot', async () => {
+    // The storage tests cover crashes during the installation.
     const { stores, range, leader, laggard } = await withLaggard()
     const { replicaId } = replicaAt(laggard, range)
     stores.rejoin(laggard.nodeId)
@@ -192,7 +191,7 @@ describe('a follower that fell behind', () => {
     await untilEqual(stores, range, leader, laggard)
   })
 
-  it('takes what a deposed leader sends as well, and not what brings nothing new', async () => {
+  it('drops a stream that the sender does not know, and a snapshot with nothing new', async () => {
     const { stores, range, leader, laggard } = await withLaggard()
     stores.rejoin(laggard.nodeId)
     await untilEqual(stores, range, leader, laggard)
@@ -208,18 +207,18 @@ describe('a follower that fell behind', () => {
       bytes: 0,
     } as const
     stores.snapshotMessages.length = 0
-    laggard.replicas.onSnapshot(from, offer)
-    // The leader knows nothing of this stream, and says so when it is asked for the first chunk.
+    laggard.replicas.dispatcher.onSnapshot(from, offer)
+    // The leader does not know this stream, and cancels it at the first credit.
     await stores.until(
       () => stores.snapshotMessages.some(({ kind }) => kind === 'snapshot-cancelled'),
       'the end of a stream that the sender does not know',
     )
     const snapshot = await stores.clock.run(leader.state.openSnapshot(replicaAt(leader, range).state))
     const head = (await stores.clock.run(snapshot.next()))!
-    // The leader does not know this one either.
+    // Keep the leader from cancelling the second stream.
     stores.refusesSnapshot = ({ kind }) => kind === 'snapshot-cancelled'
-    laggard.replicas.onSnapshot(from, { ...offer, streamId: 100 })
-    laggard.replicas.onSnapshot(from, { kind: 'snapshot-chunk', streamId: 100, chunk: head })
+    laggard.replicas.dispatcher.onSnapshot(from, { ...offer, streamId: 100 })
+    laggard.replicas.dispatcher.onSnapshot(from, { kind: 'snapshot-chunk', streamId: 100, chunk: head })
     await stores.until(
       () => stores.snapshotMessages.some((each) => each.kind === 'snapshot-ended' && each.outcome === 'unwanted'),
       'a refusal',
@@ -228,8 +227,8 @@ describe('a follower that fell behind', () => {
   })
 })
 
-describe('the log of a store', () => {
-  it('that has outgrown its bound forgets all that is flushed of the groups that keep it', async () => {
+describe('an oversized log', () => {
+  it('drops all flushed entries of the groups that pin it', async () => {
     const { stores, range, leader } = await open()
     const laggard = [...stores.stores.values()].find((store) => store !== leader)!
     stores.isolate(laggard.nodeId)
@@ -245,8 +244,8 @@ describe('the log of a store', () => {
   })
 })
 
-describe('a replica on another node', () => {
-  it('begins as a learner with a snapshot, becomes a voter, and the old one goes when a quorum knows', async () => {
+describe('a new replica', () => {
+  it('starts as a learner from a snapshot, then replaces a voter', async () => {
     const { stores, range, leader } = await open(1)
     await write(stores, range, 5)
     const spare = stores.stores.get(4)!
@@ -275,15 +274,15 @@ describe('a replica on another node', () => {
     expect(descriptor.epoch).toEqual({ version: 1, confVersion: 4 })
     await write(stores, range, 5, 'after')
     await untilEqual(stores, range, leader, spare)
-    await stores.clock.run(leaving.replicas.destroy(old.state))
+    await stores.clock.run(leaving.replicas.lifecycle.destroy(old.state))
     expect([replicaAt(leaving, range), leaving.log.groups.get(old.replicaId)]).toEqual([undefined, undefined])
     expect(leaving.state.mayCreate(old.replicaId)).toBe(false)
-    // What was destroyed is not destroyed again.
-    await stores.clock.run(leaving.replicas.destroy(old.state))
+    // Destroying it again does nothing.
+    await stores.clock.run(leaving.replicas.lifecycle.destroy(old.state))
     expect([...leaving.fatal, ...leader.fatal, ...spare.fatal]).toEqual([])
   })
 
-  it('is not made under an id that was there before, nor beside another replica of its range', async () => {
+  it('never reuses an id or joins a store that has an active replica of its range', async () => {
     const { stores, range, leader } = await open()
     const other = [...stores.stores.values()].find((store) => store !== leader)!
     const old = replicaAt(other, range)
@@ -293,14 +292,14 @@ describe('a replica on another node', () => {
     expect(other.state.replicas.has(100)).toBe(false)
     await propose(stores, range, { kind: 'remove', replicaId: 100, nodeId: other.nodeId })
     await stores.pass(1_000)
-    await stores.clock.run(other.replicas.destroy(old.state))
-    // It is a voter still, and its leader goes on speaking to it: nothing may begin again under its id.
+    await stores.clock.run(other.replicas.lifecycle.destroy(old.state))
+    // The leader still sends to the destroyed voter. That must not recreate it.
     await stores.pass(3_000)
     expect(replicaAt(other, range)).toBeUndefined()
     await write(stores, range, 3)
   })
 
-  it('takes the place of a silenced one on the same node', async () => {
+  it('replaces a quarantined replica on the same node', async () => {
     const { stores, range, leader } = await open()
     await write(stores, range, 5)
     const damaged = [...stores.stores.values()].find((store) => store !== leader)!
@@ -309,14 +308,14 @@ describe('a replica on another node', () => {
     await propose(stores, range, { kind: 'add-learner', replicaId: 100, nodeId: damaged.nodeId })
     await stores.until(() => replicaAt(damaged, range)?.replicaId === 100, 'the successor')
     await untilEqual(stores, range, leader, damaged)
-    expect(damaged.replicas.silenced.size).toBe(0)
+    expect(damaged.replicas.registry.quarantined.size).toBe(0)
     expect(damaged.state.mayCreate(old.replicaId)).toBe(false)
     expect(values(damaged, range, 5)).toEqual(values(leader, range, 5))
   })
 })
 
 describe('a follower', () => {
-  it('serves reads that say that it may, once it has applied what the leader says', async () => {
+  it('serves follower reads once it has applied the leader’s index', async () => {
     const { stores, range, leader } = await open()
     const follower = [...stores.stores.values()].find((store) => store !== leader)!
     const ask = (at = 0): unknown[] => {
@@ -352,7 +351,7 @@ describe('a follower', () => {
     expect(written.outcomes[0]).toBeGreaterThan(at)
   })
 
-  it('refuses them when nobody is known to lead, and when the leader cannot be reached', async () => {
+  it('refuses follower reads if the leader is unreachable', async () => {
     const { stores, range, leader } = await open()
     const follower = [...stores.stores.values()].find((store) => store !== leader)!
     stores.isolate(leader.nodeId)

@@ -7,7 +7,7 @@ const pieces = fc.array(fc.record({ bytes: fc.integer({ min: 1, max: 5_000 }), p
   maxLength: 60,
 })
 
-it('lets go no more than the rate, a burst and a piece, over any time, and in order', () => {
+it('keeps order, and never exceeds the rate by more than a burst and a chunk', () => {
   fc.assert(
     fc.property(pieces, fc.integer({ min: 100, max: 20_000 }), (list, bytesPerSec) => {
       const bucket = new TokenBucket(bytesPerSec)
@@ -20,7 +20,7 @@ it('lets go no more than the rate, a burst and a piece, over any time, and in or
         let bytes = 0
         for (const [j, { atMs, bytes: more }] of sent.slice(i).entries()) {
           if (j > 0) expect(atMs).toBeGreaterThanOrEqual(sent[i + j - 1]!.atMs - 1e-6)
-          // All but the last piece are paid for.
+          // All but the last chunk are paid for.
           expect(bytes).toBeLessThanOrEqual(((atMs - first.atMs + BURST_MS) / 1_000) * bytesPerSec + 1e-3)
           bytes += more
         }
@@ -29,7 +29,7 @@ it('lets go no more than the rate, a burst and a piece, over any time, and in or
   )
 })
 
-it('lets go the rate in full to who always has something, also when he comes late by less than a burst', () => {
+it('gives a busy sender the full rate, even if its timers are slightly late', () => {
   const bucket = new TokenBucket(1_000_000)
   let nowMs = 0
   for (let i = 0; i < 1_000; i++) nowMs += bucket.claim(10_000, nowMs) + (i % 3) * 5
@@ -37,7 +37,7 @@ it('lets go the rate in full to who always has something, also when he comes lat
   expect(nowMs).toBeLessThan(10_020)
 })
 
-it('goes by a new rate from the next claim on', () => {
+it('applies a new rate from the next claim', () => {
   const bucket = new TokenBucket(1_000)
   expect(bucket.claim(1_000, 0)).toBe(0)
   bucket.bytesPerSec = 10_000

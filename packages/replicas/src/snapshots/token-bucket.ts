@@ -1,9 +1,6 @@
 /**
- * Lets bytes go at a rate at most: who has a piece to send claims it, and sends it after the delay that this answers.
- *
- * Over any time, what is let go is at most the rate times that time and {@link BURST_MS} more, and one piece: a piece leaves as soon
- * as all before it are paid for, however large it is. Pieces are let go in the order of their claims. A new rate holds for the
- * claims that come after. Where a clock is needed, the caller has it.
+ * A rate limiter. Chunks leave in order, each as soon as all earlier ones are paid for. So any
+ * period passes at most its share of the rate, plus {@link BURST_MS} worth, plus one chunk.
  */
 export class TokenBucket {
   bytesPerSec: number
@@ -14,7 +11,7 @@ export class TokenBucket {
     this.bytesPerSec = bytesPerSec
   }
 
-  /** The ms until the piece may leave. It counts as sent. */
+  /** Returns how many milliseconds the caller must wait before it sends the chunk. */
   claim(bytes: number, nowMs: number): number {
     const leavesAtMs = Math.max(this.#paidAtMs, nowMs - BURST_MS)
     this.#paidAtMs = leavesAtMs + (bytes / this.bytesPerSec) * 1_000
@@ -22,5 +19,5 @@ export class TokenBucket {
   }
 }
 
-/** What was not used for so long may be made up for at once, so that late timers cost nothing. */
+/** Unused time is credited up to this limit, so that late timers cost no throughput. */
 export const BURST_MS = 100

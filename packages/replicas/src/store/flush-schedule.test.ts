@@ -4,12 +4,12 @@ import { isFlushDue } from './flush-schedule.js'
 const LIMITS = { stateFlushBytes: 32_000, stateFlushMs: 30_000 }
 const TICK_MS = 100
 
-/** Three stores that take in the same writes; a flush takes no time. */
+/** Three stores that receive the same writes and flush instantly. */
 class ThreeStores {
   readonly #stores = [1, 2, 3].map((node) => ({ node, unflushed: 0, flushed: 0, at: 0, times: [] as number[] }))
   #now = 0
 
-  /** When each of them flushes, in ms; so many bytes are written a tick, of which this share is not written over. */
+  /** Returns each store's flush times. `distinct` is the share of bytes not overwritten. */
   run(seconds: number, bytesPerTick: number, distinct = 1): number[][] {
     for (const store of this.#stores) store.times = []
     for (const end = this.#now + seconds * 1_000; this.#now < end; this.#now += TICK_MS) {
@@ -27,7 +27,7 @@ class ThreeStores {
     return this.#stores.map(({ times }) => times)
   }
 
-  /** As somebody else wants it. */
+  /** Forces an unscheduled flush. */
   flush(...nodes: number[]): void {
     for (const store of this.#stores) if (nodes.includes(store.node)) this.#flush(store, 1)
   }
@@ -38,15 +38,15 @@ class ThreeStores {
   }
 }
 
-/** The least distance in time between flushes of different stores, as a share of the mean time between two of one. */
+/** The smallest gap between two flushes, as a share of one store's flush period. */
 function leastGap(times: readonly number[][]): number {
   const all = times.flat().sort((a, b) => a - b)
   const period = ((all[all.length - 1]! - all[0]!) * times.length) / (all.length - 1)
   return Math.min(...all.slice(1).map((at, i) => at - all[i]!)) / period
 }
 
-describe('stores that take in the same writes', () => {
-  it('flush for size at different times, for hours, whatever a tick brings', () => {
+describe('stores that receive the same writes', () => {
+  it('stay staggered for hours at any write rate', () => {
     for (const bytes of [320, 731, 1_777]) {
       const times = new ThreeStores().run(10_000, bytes)
       expect(leastGap(times.map((list) => list.slice(1)))).toBeGreaterThan(0.12)
@@ -54,7 +54,7 @@ describe('stores that take in the same writes', () => {
     }
   })
 
-  it('come apart again after flushes that somebody else wanted, of all or of one', () => {
+  it('return to their phases after a forced flush', () => {
     for (const nodes of [[1, 2, 3], [2]]) {
       const stores = new ThreeStores()
       stores.run(33, 777)
@@ -64,7 +64,7 @@ describe('stores that take in the same writes', () => {
     }
   })
 
-  it('flush little for its age, none later than it may be, and not always together', () => {
+  it('flush small memtables by age, on time and rarely together', () => {
     const times = new ThreeStores().run(3_000, 1)
     for (const list of times)
       for (const [i, at] of list.slice(1).entries()) expect(at - list[i]!).toBeLessThanOrEqual(30_000)
@@ -76,7 +76,7 @@ describe('stores that take in the same writes', () => {
 
 it('waits for up to twice the size if keys are overwritten, and never flushes an empty memtable', () => {
   for (const { length } of new ThreeStores().run(400, 3_200, 0.001)) {
-    // By age alone it would be 18, and for each flush's worth 400.
+    // Age alone would give 18 flushes, and counting every byte 400.
     expect(length).toBeGreaterThan(150)
     expect(length).toBeLessThan(380)
   }

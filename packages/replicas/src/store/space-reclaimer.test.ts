@@ -85,7 +85,7 @@ it('waits while a compaction would not fit, and while nothing may be flushed', a
   w.stores.freeBytes = 100 * MIB
   w.stores.canFlush = false
   expect(await w.run()).toEqual([])
-  // The ballast is not for a store that has nothing to delete.
+  // Without deletes, removing the ballast would not help.
   expect(w.stores.isRoomWanted).toBe(false)
   w.ranges[2]!.state.deletes++
   expect(await w.run()).toEqual([])

@@ -1,17 +1,18 @@
-import { type Clock, CordilleraError, type Key, type Logger, type RangeId, type ReplicaId } from '@cordillera/base'
+import {
+  type Clock,
+  CordilleraError,
+  type Key,
+  type Logger,
+  type RangeId,
+  type ReplicaId,
+  sleep,
+} from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
 import type { StateStore } from '@cordillera/storage'
 import type { Replica } from '../replica.js'
 import type { StoreWatch } from './store-watch.js'
 
-/**
- * Compacts the state database while the disk is short of room, until there is enough.
- *
- * LevelDB keeps deleted and overwritten values until it happens to merge their tables. So the first
- * pass compacts all ranges, and later ones those with new deletes. After each step, it rests for as
- * long as the step took.
- */
-export interface SpaceReclaimerParts {
+interface SpaceReclaimerDeps {
   readonly clock: Clock
   readonly logger: Logger
   readonly state: Pick<StateStore, 'flush' | 'approximateBytes' | 'compactFlushed' | 'compactionBytes' | 'holdsHistory'>
@@ -20,34 +21,37 @@ export interface SpaceReclaimerParts {
 }
 
 /**
- * How long a flush waits for the safe point on a disk that is short of room. If it did not wait, it
- * would have to write older versions again, and deletes would take room instead of making it.
+ * How long a flush waits for the safe point when space is short. Without the wait it would rewrite
+ * old versions, and deletes would use space instead of freeing it.
  */
 export const SHORT_PATIENCE_MS = 60_000
-/** Neighbouring ranges are compacted together up to this. */
+/** Adjacent ranges are compacted together up to this size. */
 const STEP_BYTES = 64 << 20
-/** Pause between two steps, and between two passes. */
-const REST_MS_MIN = 500
-const REST_MS_MAX = 60_000
+const PAUSE_MS_MIN = 500
+const PAUSE_MS_MAX = 60_000
 
+/**
+ * Compacts the state database while the disk is short of space.
+ *
+ * LevelDB keeps deleted and overwritten values until it happens to merge their tables. The first
+ * pass compacts all ranges, and later passes those with new deletes. Each step is followed by a
+ * pause at least as long.
+ */
 export class SpaceReclaimer {
-  readonly #parts: SpaceReclaimerParts
-  readonly #byRange: ReadonlyMap<RangeId, Pick<Replica, 'replicaId' | 'descriptor' | 'state'>>
-  /** The deletes of each replica that a compaction has seen, since the disk became short. */
+  readonly #deps: SpaceReclaimerDeps
+  readonly #byRange: ReadonlyMap<RangeId, Replica>
+  /** Each replica's delete count at its last compaction. */
   #seen = new Map<ReplicaId, number>()
   #isRunning = false
-  #restMs = REST_MS_MIN
+  #pauseMs = PAUSE_MS_MIN
 
-  constructor(
-    parts: SpaceReclaimerParts,
-    byRange: ReadonlyMap<RangeId, Pick<Replica, 'replicaId' | 'descriptor' | 'state'>>,
-  ) {
-    this.#parts = parts
+  constructor(deps: SpaceReclaimerDeps, byRange: ReadonlyMap<RangeId, Replica>) {
+    this.#deps = deps
     this.#byRange = byRange
   }
 
   onTick(): void {
-    const { clock, stores, onFatal } = this.#parts
+    const { clock, stores, onFatal } = this.#deps
     if (this.#isRunning) return
     if (!stores.isShort) {
       if (this.#seen.size > 0) this.#seen = new Map()
@@ -64,16 +68,13 @@ export class SpaceReclaimer {
         if (!(error instanceof CordilleraError)) onFatal(error)
       })
       .finally(() => {
-        clock.after(this.#restMs, () => {
+        clock.after(this.#pauseMs, () => {
           this.#isRunning = false
         })
       })
   }
 
-  /**
-   * Whether a replica has deletes that no compaction has seen yet. `unseen` is the count assumed
-   * for replicas that were never compacted.
-   */
+  /** `unseen` is the delete count assumed for replicas that were never compacted. */
   #hasNew(unseen: number | undefined): boolean {
     for (const { replicaId, state } of this.#byRange.values()) {
       if ((this.#seen.get(replicaId) ?? unseen) !== state.deletes) return true
@@ -82,7 +83,7 @@ export class SpaceReclaimer {
   }
 
   async #pass(): Promise<void> {
-    const { clock, logger, state, stores } = this.#parts
+    const { clock, logger, state, stores } = this.#deps
     const due = [...this.#byRange.values()]
       .filter((replica) => this.#seen.get(replica.replicaId) !== replica.state.deletes)
       .sort((a, b) => (a.descriptor.start < b.descriptor.start ? -1 : 1))
@@ -97,27 +98,26 @@ export class SpaceReclaimer {
       await state.compactFlushed(span)
       for (const [replicaId, count] of deletes.slice(from, to)) this.#seen.set(replicaId, count)
       from = to
-      await new Promise<void>((resolve) => clock.after(Math.max(REST_MS_MIN, clock.now() - beganAt), resolve))
+      await sleep(clock, Math.max(PAUSE_MS_MIN, clock.now() - beganAt))
     }
     // Old snapshots still need the deleted values. Another pass is needed once they are closed.
-    this.#restMs = state.holdsHistory ? Math.min(4 * this.#restMs, REST_MS_MAX) : REST_MS_MIN
+    this.#pauseMs = state.holdsHistory ? Math.min(4 * this.#pauseMs, PAUSE_MS_MAX) : PAUSE_MS_MIN
     if (state.holdsHistory) for (const [replicaId] of deletes) this.#seen.delete(replicaId)
     logger.info('space-reclaimed', { ranges: due.length, before: freeBytes, after: stores.freeBytes })
   }
 
   #hasRoom(): boolean {
-    const { stores, state } = this.#parts
+    const { stores, state } = this.#deps
     return stores.canFlush && stores.freeBytes > state.compactionBytes
   }
 
-  /** Ranges from `from` on that are next to each other, as long as they are small. */
   async #nextStep(spans: readonly Span[], from: number): Promise<{ readonly span: Span; readonly to: number }> {
     const { start } = spans[from]!
     let end: Key | null = start
     let bytes = 0
     let to = from
     while (to < spans.length && spans[to]!.start === end && bytes < STEP_BYTES) {
-      bytes += await this.#parts.state.approximateBytes(spans[to]!)
+      bytes += await this.#deps.state.approximateBytes(spans[to]!)
       end = spans[to]!.end
       to++
     }

@@ -2,7 +2,7 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { defaultStoreHealthLimits, StoreHealth } from './store-health.js'
 
-/** What a disk does for a while: syncs of one duration, one after the other, or nothing at all. */
+/** A period of back-to-back syncs of one duration, or a stall. */
 const phase = fc.record({
   forMs: fc.oneof(fc.integer({ min: 100, max: 5_000 }), fc.integer({ min: 100, max: 60_000 })),
   syncMs: fc.oneof(
@@ -18,7 +18,7 @@ interface Turn {
   readonly holdMs: number
 }
 
-/** When it became unfit and fit, and what was seen of its condition. */
+/** Returns the transitions between healthy and unhealthy. */
 function run(phases: readonly { readonly forMs: number; readonly syncMs: number }[]): { turns: Turn[]; dead: boolean } {
   const health = new StoreHealth(defaultStoreHealthLimits, 0)
   const turns: Turn[] = []
@@ -42,7 +42,7 @@ function run(phases: readonly { readonly forMs: number; readonly syncMs: number 
   return { turns, dead: false }
 }
 
-test('whatever a disk does, an unfit store stays so for its hold, and relapses lengthen that', () => {
+test('a store stays unhealthy for its hold period, which relapses lengthen', () => {
   fc.assert(
     fc.property(fc.array(phase, { minLength: 1, maxLength: 60 }), (phases) => {
       const { holdMsMin, holdMsMax } = defaultStoreHealthLimits
@@ -63,7 +63,7 @@ test('whatever a disk does, an unfit store stays so for its hold, and relapses l
   )
 })
 
-test('no disk makes a store flap: in half a minute it becomes unfit three times at most', () => {
+test('a store becomes unhealthy at most three times in 30 seconds', () => {
   fc.assert(
     fc.property(fc.array(phase, { minLength: 1, maxLength: 100 }), (phases) => {
       const starts = run(phases).turns.filter(({ isHealthy }) => !isHealthy)
@@ -76,7 +76,7 @@ test('no disk makes a store flap: in half a minute it becomes unfit three times 
   )
 })
 
-test('a disk that is well for good is believed in the end', () => {
+test('a store whose disk recovers eventually becomes healthy', () => {
   fc.assert(
     fc.property(fc.array(phase, { maxLength: 30 }), (phases) => {
       const before = run(phases)

@@ -1,11 +1,10 @@
 import { expect, test } from 'vitest'
 import { defaultStoreHealthLimits, type StoreCondition, StoreHealth, type StoreHealthLimits } from './store-health.js'
 
-/** A disk on which one sync follows the other, looked at every 100 ms. */
+/** A disk that syncs continuously and is checked every 100 ms. */
 class Disk {
   readonly health: StoreHealth
   nowMs = 1_000
-  /** Every condition that it was in, without repetitions. */
   readonly seen: StoreCondition[] = ['healthy']
   #beganMs = 1_000
 
@@ -13,7 +12,6 @@ class Disk {
     this.health = new StoreHealth(limits, this.nowMs)
   }
 
-  /** Syncs that take so long each, one after the other. */
   run(forMs: number, syncMs: number): this {
     const untilMs = this.nowMs + forMs
     while (this.nowMs < untilMs) {
@@ -22,33 +20,33 @@ class Disk {
         this.health.onSync(this.nowMs - this.#beganMs)
         this.#beganMs = this.nowMs
       }
-      if (this.nowMs % 100 === 0) this.look()
+      if (this.nowMs % 100 === 0) this.check()
     }
     return this
   }
 
-  look(): void {
+  check(): void {
     const condition = this.health.check(this.nowMs, this.nowMs - this.#beganMs)
     if (condition !== this.seen.at(-1)) this.seen.push(condition)
   }
 
-  /** The process stands still in the middle of a sync. */
+  /** Pauses the process during a sync. */
   pause(ms: number): this {
     this.nowMs += ms
-    this.look()
+    this.check()
     return this
   }
 }
 
 const NEVER = Number.POSITIVE_INFINITY
 
-test('syncs of a good disk, and a bad one now and then, leave it healthy', () => {
+test('occasional slow syncs leave a store healthy', () => {
   const disk = new Disk()
   for (let i = 0; i < 20; i++) disk.run(3_000, 20).run(600, 600)
   expect(disk.seen).toEqual(['healthy'])
 })
 
-test('a disk that is slow most of the time is slow soon', () => {
+test('continuous slow syncs are detected quickly', () => {
   const disk = new Disk().run(5_000, 20)
   const beganMs = disk.nowMs
   while (disk.health.condition === 'healthy') disk.run(100, 400)
@@ -56,7 +54,7 @@ test('a disk that is slow most of the time is slow soon', () => {
   expect(disk.seen).toEqual(['healthy', 'slow'])
 })
 
-test('a sync under way is a stall after a second, and the end after thirty', () => {
+test('a hanging sync means stalled after one second and dead after thirty', () => {
   const disk = new Disk().run(500, 20).run(900, NEVER)
   expect(disk.health.condition).toBe('healthy')
   disk.run(300, NEVER)
@@ -69,7 +67,7 @@ test('a sync under way is a stall after a second, and the end after thirty', () 
   expect(disk.seen).toEqual(['healthy', 'stalled', 'dead'])
 })
 
-test('after a stall it is healthy only once it has been well for a hold', () => {
+test('recovery from a stall takes a hold period', () => {
   const disk = new Disk().run(3_000, NEVER)
   const endedMs = disk.nowMs
   while (disk.health.condition !== 'healthy') disk.run(100, 20)
@@ -78,7 +76,7 @@ test('after a stall it is healthy only once it has been well for a hold', () => 
   expect(disk.nowMs - endedMs).toBeLessThan(10_000)
 })
 
-test('without a sync nothing shows that it is well', () => {
+test('recovery needs completed syncs', () => {
   const limits = defaultStoreHealthLimits
   const health = new StoreHealth(limits, 0)
   for (let nowMs = 100; nowMs <= 2_000; nowMs += 100) health.check(nowMs, nowMs)
@@ -88,7 +86,7 @@ test('without a sync nothing shows that it is well', () => {
   expect(health.check(60_100, 0)).toBe('healthy')
 })
 
-test('relapses double the hold up to its maximum, and a long good time makes it short again', () => {
+test('relapses double the hold up to its maximum, and a long healthy period resets it', () => {
   const disk = new Disk({ ...defaultStoreHealthLimits, holdMsMax: 20_000 })
   const holds: number[] = []
   for (let i = 0; i < 4; i++) {
@@ -101,7 +99,7 @@ test('relapses double the hold up to its maximum, and a long good time makes it 
   expect(disk.health.holdMs).toBe(5_000)
 })
 
-test('a process that was stopped in the middle of a sync did not see a stall', () => {
+test('a process pause during a sync is not a stall', () => {
   const disk = new Disk().run(1_000, 20).pause(120_000)
   expect(disk.health.condition).toBe('healthy')
   disk.run(5_000, 20)

@@ -1,29 +1,23 @@
 /**
- * Whether a store's disk is fit to lead on, from how long its syncs take: a state machine with handed-in time.
+ * The condition of a disk, judged by its sync times.
  *
- * `slow` is a matter of shares, not of single syncs: a level rises by the duration of every slow sync and leaks half of the
- * time that passes, so it stays near zero unless more than about half of the time goes into slow syncs. `stalled` is one
- * sync that has been under way for long; `dead` is one that has been for so long that the store is to stop, and is final.
+ * - `slow`: more than about half of the time goes into slow syncs. A leaky bucket measures this:
+ *   every slow sync raises its level, and half of the elapsed time drains from it.
+ * - `stalled`: the current sync has taken too long.
+ * - `dead`: it has taken so long that the store must stop. This is final.
  *
- * It does not flap. A store that became unfit is fit again only after the level has been zero for a whole hold, during which
- * syncs were seen to complete; a store that relapses soon after it recovered is held twice as long as the time before, up to
- * a maximum.
- *
- * Only time in which it was looked at counts: a process that was stopped for a minute in the middle of a sync did not see
- * its disk stall. So {@link StoreHealth.check} is to be called every {@link STEP_MS_MAX} at the latest.
+ * To prevent flapping, recovery needs a whole hold period with an empty bucket and some good syncs.
  */
 export type StoreCondition = 'healthy' | 'slow' | 'stalled' | 'dead'
 
 export interface StoreHealthLimits {
-  /** A sync that takes so long is slow. Above what a good disk does under load, well below an election timeout. */
+  /** Above a good disk's sync time under load, and well below an election timeout. */
   readonly slowSyncMs: number
-  /** Time in slow syncs, of about twice that time, that makes a store slow. */
+  /** The bucket level at which a store is slow. */
   readonly slowLevelMs: number
-  /** A sync under way for so long is a stall: those that are not over by then tend to last. */
   readonly stalledSyncMs: number
-  /** A sync under way for so long ends the store. Only a disk that is lost, or nearly, takes it. */
   readonly deadSyncMs: number
-  /** How long a store must have been well to be healthy again; it doubles with every relapse, up to the maximum. */
+  /** The hold period doubles with every relapse, up to the maximum. */
   readonly holdMsMin: number
   readonly holdMsMax: number
 }
@@ -37,29 +31,25 @@ export const defaultStoreHealthLimits: StoreHealthLimits = {
   holdMsMax: 300_000,
 }
 
-/** No more than this counts of the time between two looks. */
+/** The most time that counts between two checks. A paused process has not seen a stall. */
 export const STEP_MS_MAX = 500
-/** The part of the passing time that the level leaks. */
 const LEAK = 0.5
-/** The level never exceeds this many times `slowLevelMs`: what is long over is soon forgotten. */
+/** Caps the level, in multiples of `slowLevelMs`, so that old trouble drains quickly. */
 const LEVELS_MAX = 2
-/** Syncs that must have completed well before a store is believed to be healthy again. */
 const GOOD_SYNCS_MIN = 3
-/** A store that was healthy for so many times its last hold has not relapsed: it is held as if for the first time. */
+/** After this many healthy hold periods, new trouble is no longer a relapse. */
 const FORGIVEN_HOLDS = 4
 
 export class StoreHealth {
   readonly #limits: StoreHealthLimits
   #condition: StoreCondition = 'healthy'
   #checkedAtMs: number
-  /** How long the sync under way was seen to go on. */
-  #underWayMs = 0
+  /** Observed duration of the current sync. */
+  #currentSyncMs = 0
   #levelMs = 0
-  /** Nothing was wrong since. */
   #goodSinceMs: number
   #goodSyncs = 0
   #holdMs: number
-  /** When it last became healthy; undefined before it was ever anything else. */
   #recoveredAtMs: number | undefined
 
   constructor(limits: StoreHealthLimits, nowMs: number) {
@@ -73,45 +63,43 @@ export class StoreHealth {
     return this.#condition
   }
 
-  /** How long the store must be well until it is healthy, as of the last time it was not. */
   get holdMs(): number {
     return this.#holdMs
   }
 
-  /** A sync has completed. Allocates nothing. */
   onSync(durationMs: number): void {
     const { slowSyncMs } = this.#limits
-    // What was seen of it, and what may have passed since the last look.
-    const seenMs = Math.min(durationMs, this.#underWayMs + STEP_MS_MAX)
-    this.#underWayMs = 0
+    const seenMs = Math.min(durationMs, this.#currentSyncMs + STEP_MS_MAX)
+    this.#currentSyncMs = 0
     if (seenMs < slowSyncMs) this.#goodSyncs++
     else this.#raise(seenMs)
   }
 
-  /** Looks at the time; `writingForMs`: how long the sync under way has been going on, 0 for none. */
+  /** `writingForMs` is the age of the current sync, or 0. Call at least every `STEP_MS_MAX`. */
   check(nowMs: number, writingForMs: number): StoreCondition {
     const stepMs = Math.max(0, nowMs - this.#checkedAtMs)
     this.#checkedAtMs = nowMs
-    this.#underWayMs = writingForMs === 0 ? 0 : Math.min(writingForMs, this.#underWayMs + Math.min(stepMs, STEP_MS_MAX))
+    this.#currentSyncMs =
+      writingForMs === 0 ? 0 : Math.min(writingForMs, this.#currentSyncMs + Math.min(stepMs, STEP_MS_MAX))
     this.#levelMs = Math.max(0, this.#levelMs - LEAK * stepMs)
     const { slowSyncMs, slowLevelMs } = this.#limits
-    // What is under way is not in the level yet.
-    const underWayMs = this.#underWayMs >= slowSyncMs ? this.#underWayMs : 0
-    if (this.#levelMs > 0 || underWayMs > 0) {
+    // The level does not include the current sync yet.
+    const currentSyncMs = this.#currentSyncMs >= slowSyncMs ? this.#currentSyncMs : 0
+    if (this.#levelMs > 0 || currentSyncMs > 0) {
       this.#goodSinceMs = nowMs
       this.#goodSyncs = 0
     }
-    this.#turn(this.#next(nowMs, this.#levelMs + underWayMs >= slowLevelMs), nowMs)
+    this.#turn(this.#next(nowMs, this.#levelMs + currentSyncMs >= slowLevelMs), nowMs)
     return this.#condition
   }
 
   #next(nowMs: number, isSlow: boolean): StoreCondition {
     const { stalledSyncMs, deadSyncMs } = this.#limits
-    if (this.#condition === 'dead' || this.#underWayMs >= deadSyncMs) return 'dead'
-    if (this.#underWayMs >= stalledSyncMs) return 'stalled'
+    if (this.#condition === 'dead' || this.#currentSyncMs >= deadSyncMs) return 'dead'
+    if (this.#currentSyncMs >= stalledSyncMs) return 'stalled'
     if (this.#condition === 'healthy') return isSlow ? 'slow' : 'healthy'
-    const isWell = nowMs - this.#goodSinceMs >= this.#holdMs && this.#goodSyncs >= GOOD_SYNCS_MIN
-    return isWell ? 'healthy' : 'slow'
+    const hasRecovered = nowMs - this.#goodSinceMs >= this.#holdMs && this.#goodSyncs >= GOOD_SYNCS_MIN
+    return hasRecovered ? 'healthy' : 'slow'
   }
 
   #turn(next: StoreCondition, nowMs: number): void {

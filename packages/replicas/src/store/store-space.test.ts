@@ -11,7 +11,7 @@ const levels = (reserve: number, ...bytesFree: number[]): string[] => {
   return bytesFree.map((bytes) => space.onMeasured(free(bytes), NOTHING))
 }
 
-test('levels are entered below the reserve and a quarter of it, and left with half as much again', () => {
+test('levels begin below the reserve and a quarter of it, and end at 1.5 times that', () => {
   expect(levels(100, 100, 99, 149, 150)).toEqual(['ample', 'short', 'short', 'ample'])
   expect(levels(100, 25, 24, 37, 38, 149, 150)).toEqual(['short', 'out', 'out', 'short', 'short', 'ample'])
   expect(levels(100, 10, 1_000)).toEqual(['out', 'ample'])
@@ -30,17 +30,17 @@ test('without a reserve, only accepted writes need room', () => {
   expect(space.onMeasured(free(51), { ...NOTHING, compactionBytes: 51 })).toBe('ample')
 })
 
-test('values are refused while what was accepted still has to be flushed and compacted', () => {
+test('accepted writes reserve space for their flush and compaction', () => {
   const space = new StoreSpace(100)
-  // A flush takes LevelDB's log and a table; merging the table writes it again. A quarter of the
-  // reserve is left then.
+  // LevelDB's log, the table and its compaction take 100 each. A quarter of the reserve must
+  // remain.
   expect(space.onMeasured(free(325), { ...NOTHING, unflushedBytes: 100 })).toBe('ample')
   expect(space.onMeasured(free(324), { ...NOTHING, unflushedBytes: 100 })).toBe('short')
   expect(space.onMeasured(free(224), { unflushedBytes: 0, compactionBytes: 100, segmentBytes: 50 })).toBe('short')
   expect(space.onMeasured(free(225), { unflushedBytes: 0, compactionBytes: 100, segmentBytes: 50 })).toBe('ample')
 })
 
-test('nothing is flushed where a flush would not fit', () => {
+test('a store is out of space if a flush would not fit', () => {
   const space = new StoreSpace(100)
   expect(space.onMeasured(free(199), { ...NOTHING, unflushedBytes: 100 })).toBe('out')
   expect(space.onMeasured(free(200), { ...NOTHING, unflushedBytes: 100 })).toBe('short')
@@ -71,14 +71,14 @@ test('accepted writes count before the next measurement, and flushed ones do not
   expect(space.onMeasured(free(400), NOTHING)).toBe('ample')
 })
 
-test('what moves by less than half of the reserve does not change the level back and forth', () => {
+test('small changes in free space do not make the level flap', () => {
   fc.assert(
     fc.property(
       fc.integer({ min: 0, max: 1_000 }),
       fc.array(fc.integer({ min: 0, max: 12 }), { maxLength: 50 }),
       (base, moves) => {
         const seen = levels(100, ...moves.map((move) => base + move))
-        // It only ever gets worse while it moves within so little.
+        // The level may only get worse.
         const order = ['ample', 'short', 'out']
         for (let i = 1; i < seen.length; i++) {
           expect(order.indexOf(seen[i]!)).toBeGreaterThanOrEqual(order.indexOf(seen[i - 1]!))

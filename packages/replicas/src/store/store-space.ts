@@ -1,14 +1,12 @@
 /**
- * How much room a store's disk has left, as three levels with a hysteresis:
+ * How much disk space a store has left.
  *
- * - `short`: less than the reserve, or less than a quarter of it once everything accepted has been
- *   flushed and compacted. Values are refused. Deletes, reads and whatever keeps the store going
- *   are not.
- * - `out`: less than a quarter of the reserve, or no room for a flush, even without the ballast.
- *   Clients write nothing: the rest is for the log's own records and the system range.
+ * - `short`: less than the reserve, or less than a quarter of it once all accepted writes are
+ *   flushed and compacted. Puts are refused, while deletes and reads continue.
+ * - `out`: less than a quarter of the reserve, or too little for a flush, even without the ballast.
+ *   Only the system range and the log's own records are written.
  *
- * A worse level is entered at once. It is left only with 1.5 times the room, so that a log segment
- * more or less does not matter.
+ * Leaving a level takes 1.5 times its share of the reserve, so one log segment cannot flip it.
  */
 export type SpaceLevel = 'ample' | 'short' | 'out'
 
@@ -30,7 +28,6 @@ export interface SpaceMeasurement {
   readonly isLogShort: boolean
 }
 
-/** Of the reserve. */
 const OUT_SHARE = 0.25
 const LEAVE_FACTOR = 1.5
 /** A snapshot is staged, then installed, and LevelDB merges it. */
@@ -60,7 +57,6 @@ export class StoreSpace {
     return this.#level
   }
 
-  /** As last measured; infinite before that. */
   get freeBytes(): number {
     return this.#measured.freeBytes
   }
@@ -89,14 +85,14 @@ export class StoreSpace {
 
   #decide({ unflushedBytes, compactionBytes, segmentBytes }: SpaceNeeds): SpaceLevel {
     const { freeBytes, ballastBytes, isLogShort } = this.#measured
-    const restBytes = this.#reserveBytes * OUT_SHARE
+    const floorBytes = this.#reserveBytes * OUT_SHARE
     const flushBytes = unflushedBytes + Math.min(unflushedBytes, FLUSH_LOG_BYTES_MAX)
-    this.#canFlush = !isLogShort && freeBytes >= Math.max(restBytes, flushBytes)
-    const outBytes = Math.max(restBytes * (this.#level === 'out' ? LEAVE_FACTOR : 1), flushBytes)
+    this.#canFlush = !isLogShort && freeBytes >= Math.max(floorBytes, flushBytes)
+    const outBytes = Math.max(floorBytes * (this.#level === 'out' ? LEAVE_FACTOR : 1), flushBytes)
     if (isLogShort || freeBytes + ballastBytes < outBytes) return 'out'
     // Compactions write flushed data again.
     const neededBytes = flushBytes + unflushedBytes + compactionBytes + segmentBytes
-    this.#shortBytes = Math.max(this.#reserveBytes, neededBytes + restBytes)
+    this.#shortBytes = Math.max(this.#reserveBytes, neededBytes + floorBytes)
     const marginBytes = this.#level === 'ample' ? 0 : this.#reserveBytes * (LEAVE_FACTOR - 1)
     return freeBytes < this.#shortBytes + marginBytes ? 'short' : 'ample'
   }

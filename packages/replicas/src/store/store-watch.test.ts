@@ -25,7 +25,7 @@ const PUT = writeOf(new WriteBlockBuilder(1).delete(1, 'k').put(2, 'k', Buffer.f
 const DELETE = writeOf(new WriteBlockBuilder(1).delete(1, 'k', { ifVersion: 3 }).delete(2, 'l'))
 const READ: RangeRequest = { kind: 'read', rangeId: 2, epochVersion: 1, at: 0, byFollower: false, keys: ['k'] }
 
-/** Node 1's view; nodes in `down` are not reached. */
+/** The cluster as node 1 sees it. */
 class World {
   readonly clock = new ManualClock()
   readonly down = new Set<number>()
@@ -33,7 +33,7 @@ class World {
   readonly dead: CordilleraError[] = []
   probes = 0
   readonly stats = { writingForMs: 0, spaceShort: false, descriptorsShort: false }
-  needs = { unflushedBytes: 0, compactionBytes: 0, segmentBytes: 0 }
+  readonly state = { unflushedBytes: 0, compactionBytes: 0 }
   readonly watch = new StoreWatch({
     nodeId: 1,
     clock: this.clock,
@@ -42,13 +42,14 @@ class World {
       probe: () => {
         this.probes++
       },
+      unpreparedBytes: 0,
       stats: this.stats as never,
     },
     limits: { ...defaultStoreLimits, diskReserveBytes: RESERVE },
-    isUp: (node) => !this.down.has(node),
-    needs: () => this.needs,
+    links: { isUp: (node) => !this.down.has(node) },
+    state: this.state,
     onChanged: (report) => this.reports.push(report),
-    onDead: (error) => this.dead.push(error),
+    onFatal: (error) => this.dead.push(error),
   })
 
   async ticks(count: number, writing: boolean): Promise<void> {
@@ -69,8 +70,8 @@ class World {
   }
 }
 
-describe('room', () => {
-  it('refuses values where the stores with room are no quorum, and takes what has none', () => {
+describe('disk space', () => {
+  it('refuses puts, but not deletes or reads, if no quorum has space', () => {
     const w = new World()
     expect(w.takes(PUT)).toBe(true)
     w.watch.onFreeBytes(RESERVE - 1)
@@ -86,7 +87,7 @@ describe('room', () => {
     expect(w.takes(PUT)).toBe(true)
   })
 
-  it('refuses on a lone store, and on one whose peers with room are away', () => {
+  it('refuses puts on a short store that is alone or needed for the quorum', () => {
     const w = new World()
     w.watch.onFreeBytes(RESERVE / 2)
     expect(w.takes(PUT, [1])).toBe(false)
@@ -97,32 +98,32 @@ describe('room', () => {
     expect(w.takes(PUT)).toBe(true)
   })
 
-  it('refuses values that were accepted faster than the disk is measured', async () => {
+  it('counts writes accepted since the last measurement', async () => {
     const w = new World()
     w.watch.onFreeBytes(10 * RESERVE)
     expect(w.takes(PUT, [1])).toBe(true)
-    w.needs = { ...w.needs, unflushedBytes: 4 * RESERVE }
+    w.state.unflushedBytes = 4 * RESERVE
     await w.ticks(1, false)
     expect(w.takes(PUT, [1])).toBe(false)
-    w.needs = { ...w.needs, unflushedBytes: 0 }
+    w.state.unflushedBytes = 0
     await w.ticks(1, false)
     expect(w.takes(PUT, [1])).toBe(false)
     w.watch.onFreeBytes(6 * RESERVE)
     expect(w.takes(PUT, [1])).toBe(true)
   })
 
-  it('refuses deletes as well once a quorum is out of room, and drops what other leaders send', () => {
+  it('refuses deletes and drops appends once space has run out', () => {
     const w = new World()
     w.watch.onFreeBytes(0)
     w.peer(3, 'out')
     expect(w.takes(DELETE)).toBe(false)
-    const append = { kind: 'append-request', ...{ from: 1, to: 2, term: 1, prevIndex: 0, prevTerm: 0, commitIndex: 0 } }
+    const append = { kind: 'append-request', from: 1, to: 2, term: 1, prevIndex: 0, prevTerm: 0, commitIndex: 0 }
     const full = { ...append, entries: [{}] } as never
-    expect(w.watch.takes(on(2), full)).toBe(false)
-    expect(w.watch.takes(on(1), full)).toBe(true)
-    expect(w.watch.takes(on(2), { ...append, entries: [] } as never)).toBe(true)
+    expect(w.watch.accepts(on(2), full)).toBe(false)
+    expect(w.watch.accepts(on(1), full)).toBe(true)
+    expect(w.watch.accepts(on(2), { ...append, entries: [] } as never)).toBe(true)
     w.watch.onFreeBytes(RESERVE / 2)
-    expect(w.watch.takes(on(2), full)).toBe(true)
+    expect(w.watch.accepts(on(2), full)).toBe(true)
     expect(w.takes(DELETE)).toBe(true)
   })
 
@@ -134,14 +135,19 @@ describe('room', () => {
       const entries = [sealEntry(1, 1, EntryType.command, bytes)]
       const message = {
         kind: 'append-request',
-        ...{ from: 1, to: 2, term: 1, prevIndex: 0, prevTerm: 0, commitIndex: 0 },
+        from: 1,
+        to: 2,
+        term: 1,
+        prevIndex: 0,
+        prevTerm: 0,
+        commitIndex: 0,
       }
       return { ...message, entries } as never
     }
     w.watch.onFreeBytes(0, RESERVE)
-    expect([w.watch.takes(on(2), append(PUT)), w.watch.takes(on(2), append(DELETE))]).toEqual([false, true])
+    expect([w.watch.accepts(on(2), append(PUT)), w.watch.accepts(on(2), append(DELETE))]).toEqual([false, true])
     w.watch.onFreeBytes(0, 0)
-    expect([w.watch.takes(on(2), append(PUT)), w.watch.takes(on(2), append(DELETE))]).toEqual([false, false])
+    expect([w.watch.accepts(on(2), append(PUT)), w.watch.accepts(on(2), append(DELETE))]).toEqual([false, false])
   })
 
   it('counts both halves of a joint configuration', () => {
@@ -155,19 +161,19 @@ describe('room', () => {
   })
 })
 
-describe('who is fit', () => {
-  it('leaves only where the others that are up and fit are a quorum', async () => {
+describe('store health', () => {
+  it('gives up leaderships only if the other healthy, connected stores form a quorum', async () => {
     const w = new World()
     const range = descriptorOf(2, [1, 2, 3])
     await w.ticks(12, true)
     expect(w.reports).toEqual([{ condition: 'stalled', space: 'ample' }])
-    expect(w.watch.isUnfit).toBe(true)
+    expect(w.watch.isUnhealthy).toBe(true)
     const handOver = { kind: 'timeout-now', from: 1, to: 2, term: 1 } as const
-    expect(w.watch.takes(on(2), handOver)).toBe(false)
+    expect(w.watch.accepts(on(2), handOver)).toBe(false)
     expect(w.watch.canLeave(range)).toBe(true)
     w.down.add(2)
     expect(w.watch.canLeave(range)).toBe(false)
-    expect(w.watch.takes(on(2), handOver)).toBe(true)
+    expect(w.watch.accepts(on(2), handOver)).toBe(true)
     w.down.clear()
     w.peer(3, 'ample', 'slow')
     expect(w.watch.canLeave(range)).toBe(false)
@@ -176,7 +182,7 @@ describe('who is fit', () => {
     expect(w.watch.canLeave(range)).toBe(true)
   })
 
-  it('measures an unfit store that nobody writes to, and ends one whose sync does not return', async () => {
+  it('probes an idle unhealthy store, and stops one whose sync hangs', async () => {
     const w = new World()
     await w.ticks(12, true)
     w.watch.onSync(1_200)
@@ -186,7 +192,7 @@ describe('who is fit', () => {
     expect(w.dead).toMatchObject([{ code: 'DISK_FAILED', details: { isStalled: true } }])
   })
 
-  it('gives leaderships away while the log waits for a descriptor, and recovers afterwards', async () => {
+  it('reports a stall but does not stop while the log waits for a file descriptor', async () => {
     const w = new World()
     w.stats.descriptorsShort = true
     await w.ticks(1_000, true)

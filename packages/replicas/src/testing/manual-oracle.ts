@@ -1,39 +1,36 @@
 import type { Clock, Version } from '@cordillera/base'
 import type { SystemRange, TimestampIssuer, TimestampSource, TimestampWaiter } from '@cordillera/timestamps'
 
-/** An oracle outside of the cluster: it gives out numbers when the test lets it, and never one twice. */
+/** A timestamp oracle whose replies a test can delay. */
 export class ManualOracle {
   next: Version = 1
-  /** See `TimestampSource`. */
   isSilent = false
-  /** While true, answers that were given out are on their way until {@link deliver}. */
+  /** While true, replies stay in flight until {@link deliver}. */
   isHolding = false
   readonly #clock: Clock
-  #onTheWay: (() => void)[] = []
+  #inFlight: (() => void)[] = []
 
   constructor(clock: Clock) {
     this.#clock = clock
   }
 
-  get onTheWay(): number {
-    return this.#onTheWay.length
+  get inFlight(): number {
+    return this.#inFlight.length
   }
 
-  /** A number for the test itself. */
   take(): Version {
     return this.next++
   }
 
-  /** What has been held arrives, and later answers do at once. */
   deliver(): void {
     this.isHolding = false
-    for (const arrive of this.#onTheWay.splice(0)) arrive()
+    for (const arrive of this.#inFlight.splice(0)) arrive()
   }
 
-  /** A node's way to this oracle: one request under way, and one queued behind it. */
+  /** One node's client, with at most one request in flight. */
   source(): TimestampSource {
     const queued: TimestampWaiter[] = []
-    let isUnderWay = false
+    let isInFlight = false
     const leave = (): void => {
       const claims = queued.splice(0).flatMap((waiter) => waiter.claim() ?? [])
       let first = this.next
@@ -43,15 +40,15 @@ export class ManualOracle {
           claim.grant(first)
           first += claim.count
         }
-        isUnderWay = false
+        isInFlight = false
         if (queued.length > 0) ask()
       }
-      if (this.isHolding) this.#onTheWay.push(arrive)
+      if (this.isHolding) this.#inFlight.push(arrive)
       else this.#clock.defer(arrive)
     }
     const ask = (): void => {
-      if (isUnderWay) return
-      isUnderWay = true
+      if (isInFlight) return
+      isInFlight = true
       this.#clock.defer(leave)
     }
     const isSilent = (): boolean => this.isSilent
@@ -67,7 +64,7 @@ export class ManualOracle {
   }
 }
 
-/** Notes what it is told, and gives out 1000, 1001, … once it leads. */
+/** Records leadership changes, and issues timestamps from 1000 while it leads. */
 export class FakeIssuer implements TimestampIssuer {
   leadership: SystemRange | undefined
   next: Version = 1000

@@ -15,7 +15,6 @@ import { Replicas } from '../replicas.js'
 import { defaultReplicasLimits, type ReplicasLimits } from '../replicas-options.js'
 import { FakeIssuer, ManualOracle } from './manual-oracle.js'
 
-/** Stores of a few nodes in one process, on a clock that the test drives; messages arrive a turn later. */
 export interface Store {
   readonly nodeId: NodeId
   readonly disk: MemoryDisk
@@ -27,27 +26,24 @@ export interface Store {
   readonly issuer: FakeIssuer
 }
 
-/** What a process leaves behind. */
 type Durable = Pick<Store, 'disk' | 'engine'>
 
 export class Stores {
   readonly clock = new ManualClock()
   readonly oracle = new ManualOracle(this.clock)
-  /** Messages that are lost. */
   loses: (message: Message) => boolean = () => false
   readonly stores = new Map<NodeId, Store>()
   readonly descriptors: readonly Descriptor[]
-  /** Nodes that nobody reaches. */
+  /** Nodes whose messages are dropped without notice. */
   readonly cutOff = new Set<NodeId>()
   messages = 0
-  /** Who asks for transactions' records. */
-  askOutcome: (lock: Intent, at: Version) => Promise<DecidedReply> = () =>
-    Promise.reject(new Error('there is nobody to ask'))
+  askOutcome: (intent: Intent, at: Version) => Promise<DecidedReply> = () =>
+    Promise.reject(new Error('the test has not set askOutcome'))
   readonly snapshotMessages: SnapshotMessage[] = []
-  /** For which the connection has no room. */
+  /** Simulates a full link. */
   refusesSnapshot: (message: SnapshotMessage) => boolean = () => false
 
-  /** `spares`: further nodes, which have no replica yet. */
+  /** `spares` is the number of additional nodes without replicas. */
   static async open(nodes: number, ranges: number, limits: Partial<ReplicasLimits> = {}, spares = 0): Promise<Stores> {
     const stores = new Stores(nodes, ranges)
     for (let nodeId = 1; nodeId <= nodes + spares; nodeId++) await stores.#open(nodeId, limits)
@@ -68,16 +64,15 @@ export class Stores {
     }))
   }
 
-  /** Lets time pass until the condition holds; fails when it does not within a virtual minute. */
+  /** Fails if the condition does not hold within a virtual minute. */
   async until(condition: () => boolean, what: string): Promise<void> {
     const deadline = this.clock.now() + 60_000
     while (!condition()) {
-      if (this.clock.now() > deadline) throw new Error(`a minute has passed without: ${what}`)
-      if (!(await this.clock.next()) && !condition()) throw new Error(`nothing is left to happen, and yet not: ${what}`)
+      if (this.clock.now() > deadline) throw new Error(`timed out waiting for: ${what}`)
+      if (!(await this.clock.next()) && !condition()) throw new Error(`ran out of events while waiting for: ${what}`)
     }
   }
 
-  /** Lets so much time pass. */
   async pass(ms: number): Promise<void> {
     const end = this.clock.now() + ms
     let isOver = false
@@ -87,21 +82,20 @@ export class Stores {
     while (!isOver && this.clock.now() <= end) await this.clock.next()
   }
 
-  /** Nobody reaches the node, and everybody knows. */
+  /** Cuts a node off and reports its links as down. */
   isolate(nodeId: NodeId): void {
     this.cutOff.add(nodeId)
     for (const [other, { replicas }] of this.stores) {
-      if (other !== nodeId) replicas.onLinkDown(nodeId)
-      else for (const peer of this.stores.keys()) if (peer !== nodeId) replicas.onLinkDown(peer)
+      if (other !== nodeId) replicas.dispatcher.onLinkDown(nodeId)
+      else for (const peer of this.stores.keys()) if (peer !== nodeId) replicas.dispatcher.onLinkDown(peer)
     }
   }
 
-  /** The opposite. */
   rejoin(nodeId: NodeId): void {
     this.cutOff.delete(nodeId)
     for (const [other, { replicas }] of this.stores) {
-      if (other !== nodeId) replicas.onLinkUp(nodeId, 1)
-      else for (const peer of this.stores.keys()) if (peer !== nodeId) replicas.onLinkUp(peer, 1)
+      if (other !== nodeId) replicas.dispatcher.onLinkUp(nodeId)
+      else for (const peer of this.stores.keys()) if (peer !== nodeId) replicas.dispatcher.onLinkUp(peer)
     }
   }
 
@@ -115,15 +109,14 @@ export class Stores {
     await this.until(() => this.descriptors.every(({ rangeId }) => this.leaderOf(rangeId)), 'a leader for every range')
   }
 
-  /** Has the node begin the elections of all ranges; returns its replicas, which lead. */
   async untilLedBy(nodeId: NodeId): Promise<Replicas> {
     const { replicas } = this.stores.get(nodeId)!
-    for (const replica of replicas.replicas()) replicas.campaign(replica)
+    for (const replica of replicas.replicas()) replica.campaign()
     await this.untilLed()
     return replicas
   }
 
-  /** Executes at the range's leader and lets time pass until it is answered. */
+  /** Sends the request to its range's leader and waits for the reply. */
   async execute(request: RangeRequest): Promise<RangeReply> {
     const replies: RangeReply[] = []
     this.leaderOf(request.rangeId)!.replicas.execute(request, (reply) => replies.push(reply))
@@ -131,7 +124,7 @@ export class Stores {
     return replies[0]!
   }
 
-  /** The machine of the node loses power, and begins again from what its disks hold durably. */
+  /** Restarts a node after a power failure. */
   async restart(nodeId: NodeId, limits: Partial<ReplicasLimits> = {}): Promise<void> {
     const { replicas, disk, engine } = this.stores.get(nodeId)!
     this.isolate(nodeId)
@@ -178,7 +171,7 @@ export class Stores {
         onSystemLeadership: (range) => {
           issuer.leadership = range
         },
-        askOutcome: (lock, at) => this.askOutcome(lock, at),
+        askOutcome: (intent, at) => this.askOutcome(intent, at),
         onDescriptors: () => {},
         onStoreChanged: () => {},
         onFatal: (error) => fatal.push(error),
@@ -192,7 +185,7 @@ export class Stores {
     if (!this.#reaches(from, to) || this.refusesSnapshot(message)) return false
     this.snapshotMessages.push(message)
     this.clock.defer(() => {
-      if (this.#reaches(from, to)) this.stores.get(to)!.replicas.onSnapshot(from, message)
+      if (this.#reaches(from, to)) this.stores.get(to)!.replicas.dispatcher.onSnapshot(from, message)
     })
     return true
   }
@@ -214,7 +207,8 @@ export class Stores {
     if (!this.#reaches(from, to)) return false
     this.messages++
     this.clock.defer(() => {
-      if (this.#reaches(from, to) && !this.loses(message)) this.stores.get(to)!.replicas.onRaft(from, rangeId, message)
+      if (this.#reaches(from, to) && !this.loses(message))
+        this.stores.get(to)!.replicas.dispatcher.onRaft(from, rangeId, message)
     })
     return true
   }
@@ -226,13 +220,11 @@ export function writeOf(descriptor: Descriptor, key: string, value: string): Ran
   return { kind: 'write', rangeId: descriptor.rangeId, count: 1, block: builder.take() }
 }
 
-/** A part of a transaction. */
 export function stepOf(descriptor: Descriptor, key: string, step: TransactionStep): RangeRequest {
   const block = new WriteBlockBuilder(descriptor.epoch.version).transact(0, key, step).take()
   return { kind: 'write', rangeId: descriptor.rangeId, count: 1, block }
 }
 
-/** `at` 0: the newest version. */
 export function readOf(descriptor: Descriptor, key: string, at = 0): RangeRequest {
   return {
     kind: 'read',
@@ -244,7 +236,6 @@ export function readOf(descriptor: Descriptor, key: string, at = 0): RangeReques
   }
 }
 
-/** A key within the range's span. */
 export function keyIn(descriptor: Descriptor, suffix: string): string {
   return `${descriptor.start === '' ? '\x00' : descriptor.start}${suffix}`
 }

@@ -2,7 +2,6 @@ import type { Descriptor, RangeRecovery } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
 import { readOf, type Store, Stores, writeOf } from './testing/stores.js'
 
-/** A survivor that has more in its log than it knows to be committed, and what becomes of it. */
 const SUCCESSOR = 900
 const VERSION = 2 ** 20
 
@@ -13,7 +12,7 @@ interface Left {
   readonly recovery: RangeRecovery
 }
 
-/** The leader of three, alone; `tail` was proposed to it since. */
+/** Isolates the leader of three replicas, then proposes `tail` to it. */
 async function left(...tail: readonly ('write' | 'split' | 'change')[]): Promise<Left> {
   const stores = await Stores.open(3, 1)
   await stores.untilLed()
@@ -38,7 +37,7 @@ async function left(...tail: readonly ('write' | 'split' | 'change')[]): Promise
 
 function recover({ replicas, state }: Store, recovery: RangeRecovery): Promise<boolean> {
   const former = state.replicas.get(recovery.survivor)
-  return former === undefined ? Promise.resolve(false) : replicas.recover(former, recovery)
+  return former === undefined ? Promise.resolve(false) : replicas.lifecycle.recover(former, recovery)
 }
 
 async function untilUsable({ stores, range }: Left, store: Store): Promise<Descriptor> {
@@ -57,7 +56,7 @@ async function read({ stores }: Left, store: Store, range: Descriptor, key: stri
 }
 
 describe('a survivor', () => {
-  it('goes on alone, with all that its log has, under a new id', async () => {
+  it('continues alone under a new id, with its whole log', async () => {
     const world = await left('write')
     const { stores, survivor, recovery } = world
     expect(await stores.clock.run(recover(survivor, recovery))).toBe(true)
@@ -68,11 +67,11 @@ describe('a survivor', () => {
     expect(await read(world, survivor, range, 'c')).toBe('unsure')
     expect([...survivor.log.groups.keys()]).not.toContain(recovery.survivor)
     expect(survivor.state.mayCreate(recovery.survivor)).toBe(false)
-    // Once more, it is done.
+    // Repeating the recovery does nothing.
     expect(await recover(survivor, recovery)).toBe(false)
   })
 
-  it.each(['split', 'change'] as const)('does not do the %s that its log has', async (what) => {
+  it.each(['split', 'change'] as const)('skips an uncommitted %s in its log', async (what) => {
     const world = await left('write', what)
     const { stores, survivor, recovery, range: before } = world
     await stores.clock.run(recover(survivor, recovery))
@@ -82,7 +81,7 @@ describe('a survivor', () => {
     expect(await read(world, survivor, range, 'c')).toBe('unsure')
   })
 
-  it('and what it was apart from do not hear each other', async () => {
+  it('stays separate from its former peers when they return', async () => {
     const world = await left('write')
     const { stores, survivor, recovery, range } = world
     await stores.clock.run(recover(survivor, recovery))
@@ -101,7 +100,7 @@ describe('a survivor', () => {
     for (const { fatal } of stores.stores.values()) expect(fatal).toEqual([])
   })
 
-  it('is not what it was when that was decided', async () => {
+  it('refuses a recovery that was planned for another epoch or span', async () => {
     const { survivor, recovery } = await left()
     for (const other of [{ from: 2 }, { end: 'x' }]) {
       expect(await recover(survivor, { ...recovery, ...other })).toBe(false)
@@ -109,7 +108,7 @@ describe('a survivor', () => {
     expect(survivor.replicas.replica(recovery.rangeId)!.replicaId).toBe(recovery.survivor)
   })
 
-  it('is the old one, or the new one whole, wherever the power is lost', async () => {
+  it('is either the old replica or the complete new one after a power failure', async () => {
     const kinds = new Set<string>()
     for (let ms = 0; ms < 12; ms++) {
       const world = await left('write', 'change')
@@ -120,7 +119,7 @@ describe('a survivor', () => {
       stores.isolate(survivor.nodeId)
       const again = stores.stores.get(survivor.nodeId)!
       kinds.add(again.state.replicas.has(recovery.survivor) ? 'old' : 'new')
-      // What it knows to be committed is applied first.
+      // Let it apply its committed entries first.
       await stores.pass(100)
       await stores.clock.run(recover(again, recovery))
       const range = await untilUsable(world, again)

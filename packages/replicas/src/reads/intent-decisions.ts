@@ -15,28 +15,30 @@ import {
 import type { DecidedReply } from '@cordillera/rpc'
 
 /**
- * What the locks in a read's way mean to it.
+ * The outcomes of the transactions whose intents a read has met.
  *
- * A reader at a timestamp sees a lock's change if its transaction has committed at or below that; a reader of the newest decides as of a
- * fresh one. Whether it has, its record says, unless the lock itself does. Of a transaction without a record, either nothing is committed, or all
- * of its locks were resolved before the record went: so who is told `absent` looks once more, *having confirmed anew* that what
- * it looks at is up to date; a lock that is there still belongs to a transaction that has not committed.
+ * A read sees an intent's value if its transaction committed at or below the read's timestamp.
+ * Unless the intent carries its commit version, the reader asks the transaction's record.
+ *
+ * An absent record is ambiguous. Either the transaction has not committed, or all its intents were
+ * resolved and the record was deleted. So the reader confirms again that its replica is up to date.
+ * If the intent is still there, the transaction has not committed.
  */
 export class IntentDecisions {
   readonly at: Version
-  /** By transaction: the version of its changes, 0 when there are none; `absent`: once so. */
-  readonly #known = new Map<string, Version | 'absent'>()
+  /** The commit version of each transaction, or 0 if it has not committed. */
+  readonly #known = new Map<string, Version>()
 
   constructor(at: Version) {
     this.at = at
   }
 
-  /** A lock that this reader may not pass over. Whatever its transaction comes to has a higher version than it. */
+  /** Whether the intent can affect this read. A transaction always commits above `since`. */
   concerns(intent: Intent): boolean {
     return intent.mutation.kind !== 'check' && intent.since < this.at
   }
 
-  /** Of these locks, one a transaction that nothing is known of. */
+  /** Returns one intent for each transaction whose outcome is still unknown. */
   unknown(intents: readonly Intent[]): Intent[] {
     const first = new Map<string, Intent>()
     for (const intent of intents) {
@@ -47,42 +49,39 @@ export class IntentDecisions {
     return [...first.values()]
   }
 
-  /** True: what was looked at must be confirmed anew. */
+  /** Returns true if the read must be confirmed again. */
   add(transaction: TransactionId, { state, version }: DecidedReply): boolean {
-    this.#known.set(idOf(transaction), state === 'absent' ? 'absent' : state === 'committed' ? version : 0)
+    this.#known.set(idOf(transaction), state === 'committed' ? version : 0)
     return state === 'absent'
   }
 
-  /** The version of the lock's change; 0: this reader does not see it. */
+  /** Returns the intent's commit version, or 0 if this read does not see it. */
   versionOf(intent: Intent): Version {
     const version = intent.version > 0 ? intent.version : this.#known.get(idOf(intent.transaction))
-    return typeof version === 'number' && version > intent.since && version <= this.at ? version : 0
+    return version !== undefined && version > intent.since && version <= this.at ? version : 0
   }
 }
 
-/** The locks at these keys that concern the reader. */
-export function intentsAt(dedupTable: TransactionTable, keys: readonly Key[], decisions: IntentDecisions): Intent[] {
+export function intentsAt(table: TransactionTable, keys: readonly Key[], decisions: IntentDecisions): Intent[] {
   const intents: Intent[] = []
   for (const key of keys)
-    for (const intent of dedupTable.intentsOf(key)) if (decisions.concerns(intent)) intents.push(intent)
+    for (const intent of table.intentsOf(key)) if (decisions.concerns(intent)) intents.push(intent)
   return intents
 }
 
-/** The locks within the span that concern the reader. */
-export function intentsWithin(dedupTable: TransactionTable, span: Span, decisions: IntentDecisions): Intent[] {
+export function intentsWithin(table: TransactionTable, span: Span, decisions: IntentDecisions): Intent[] {
   const intents: Intent[] = []
-  for (const intent of dedupTable.intents()) {
+  for (const intent of table.intents()) {
     if (spanContains(span, intent.mutation.key) && decisions.concerns(intent)) intents.push(intent)
   }
   return intents
 }
 
-/** Whether one of these keys is about to change, or may be. */
-export function isChanging(dedupTable: TransactionTable, keys: readonly Key[]): boolean {
-  return keys.some((key) => dedupTable.intentsOf(key).some(({ mutation }) => mutation.kind !== 'check'))
+export function isChanging(table: TransactionTable, keys: readonly Key[]): boolean {
+  return keys.some((key) => table.intentsOf(key).some(({ mutation }) => mutation.kind !== 'check'))
 }
 
-/** All of these locks are decided. Of several changes of a key the latest is seen. */
+/** The latest visible value of each key. Every intent must be decided. */
 export function seenThrough(intents: readonly Intent[], decisions: IntentDecisions): SeenThrough {
   const versions = new Map<Key, Version>()
   const seen = new Map<Key, VersionedValue | undefined>()

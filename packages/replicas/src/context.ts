@@ -1,0 +1,47 @@
+import type { CordilleraError, NodeId } from '@cordillera/base'
+import type { Entry, RaftGroup } from '@cordillera/raft-core'
+import type { AdminCommand } from '@cordillera/ranges'
+import type { RefusedReply } from '@cordillera/rpc'
+import type { ReplicaState } from '@cordillera/storage'
+import type { PiggybackedTimestamps } from './piggybacked-timestamps.js'
+import type { Proposals } from './proposals.js'
+import type { AgedTimestamps } from './reads/aged-timestamps.js'
+import type { ReplicasCounts, ReplicasOptions } from './replicas-options.js'
+import type { StoreWatch } from './store/store-watch.js'
+import type { TimestampGate } from './timestamp-gate.js'
+import type { TimestampOrder } from './timestamp-order.js'
+
+/** The services that all replicas of a store share. */
+export interface StoreContext extends ReplicasOptions {
+  phase: 'running' | 'draining' | 'closed'
+  readonly counts: ReplicasCounts
+  readonly stores: StoreWatch
+  readonly gate: TimestampGate
+  readonly aged: AgedTimestamps
+  readonly piggybacked: PiggybackedTimestamps
+  /** Stops the store. Only the first call has an effect. */
+  readonly onFatal: (error: unknown) => void
+}
+
+/** A `Replica` as its read, write and apply paths see it. */
+export interface ReplicaContext {
+  readonly shared: StoreContext
+  readonly core: RaftGroup
+  readonly state: ReplicaState
+  readonly order: TimestampOrder
+  readonly proposals: Proposals
+  readonly leaderNode: NodeId
+  readonly isServing: boolean
+  readonly isClosed: boolean
+  markDirty(): void
+  refused(reason: RefusedReply['reason']): RefusedReply
+  onApplied(last: Entry, count: number): void
+  onRangeChanged(change: RangeChange): void
+  onUnreadable(error: CordilleraError): RefusedReply['reason']
+  onFailed(error: unknown): void
+}
+
+/** Why a descriptor has changed. `right` is the local replica that was split off or merged in. */
+export type RangeChange =
+  | { readonly kind: 'split' | 'merge'; readonly right: ReplicaState }
+  | { readonly kind: 'membership' | 'snapshot' | Exclude<AdminCommand['kind'], 'split' | 'merge'> }

@@ -1,0 +1,100 @@
+import type { NodeId, RangeId } from '@cordillera/base'
+import type { Message } from '@cordillera/raft-core'
+import type { SnapshotMessage } from '@cordillera/rpc'
+import { turnToCampaign } from './campaigns.js'
+import type { StoreContext } from './context.js'
+import type { LeadershipMover } from './leadership-mover.js'
+import { wakeForLink } from './quiescence.js'
+import type { ReplicaRegistry } from './replica-registry.js'
+import type { SnapshotReceiver } from './snapshots/snapshot-receiver.js'
+import type { SnapshotSender } from './snapshots/snapshot-sender.js'
+import type { LogRetention } from './store/log-retention.js'
+
+interface DispatcherDeps {
+  readonly registry: ReplicaRegistry
+  readonly sender: SnapshotSender
+  readonly receiver: SnapshotReceiver
+  readonly retention: LogRetention
+  readonly leaderships: LeadershipMover
+}
+
+/** Delivers Raft messages, snapshot messages and link events from other nodes. */
+export class MessageDispatcher {
+  readonly #shared: StoreContext
+  readonly #deps: DispatcherDeps
+
+  constructor(shared: StoreContext, deps: DispatcherDeps) {
+    this.#shared = shared
+    this.#deps = deps
+  }
+
+  onRaft(from: NodeId, rangeId: RangeId, message: Message): void {
+    const { phase, counts, stores, gate } = this.#shared
+    if (phase === 'closed') return
+    counts.raftMessagesReceived++
+    const replica = this.#deps.registry.active.get(rangeId)
+    if (replica === undefined || replica.replicaId !== message.to) {
+      this.#onMissingReplica(from, rangeId, message)
+      return
+    }
+    // Two draining nodes would pass a leadership back and forth.
+    if (message.kind === 'timeout-now' && phase === 'draining') return
+    if (!stores.accepts(replica, message)) return
+    // The leader resends dropped entries.
+    if (gate.isHoldingWrites && message.kind === 'append-request' && message.entries.length > 0) return
+    try {
+      replica.step(message, from)
+    } catch (error) {
+      replica.onFailed(error)
+    }
+  }
+
+  onSnapshot(from: NodeId, message: SnapshotMessage): void {
+    if (this.#shared.phase === 'closed') return
+    const { sender, receiver } = this.#deps
+    if (message.kind === 'snapshot-credit' || message.kind === 'snapshot-ended') sender.onMessage(from, message)
+    else receiver.onMessage(from, message)
+  }
+
+  onLinkUp(node: NodeId): void {
+    const { registry, retention, leaderships } = this.#deps
+    retention.onLinkUp(node)
+    leaderships.drainingNodes.delete(node)
+    wakeForLink(registry.active.values(), node)
+  }
+
+  onLinkDown(node: NodeId): void {
+    const { registry, sender, receiver } = this.#deps
+    for (const { core, descriptor } of registry.active.values()) {
+      if (core.role !== 'leader') continue
+      for (const { nodeId, replicaId } of descriptor.replicas) if (nodeId === node) core.onPeerUnreachable(replicaId)
+    }
+    sender.onLinkDown(node)
+    receiver.onLinkDown(node)
+    wakeForLink(registry.active.values(), node)
+  }
+
+  /** The node's process has ended, so its followers need not wait for an election timeout. */
+  onNodeGone(node: NodeId): void {
+    for (const replica of this.#deps.registry.active.values()) {
+      if (replica.core.role === 'leader' || replica.leaderNode !== node) continue
+      replica.core.onLeaderUnreachable(turnToCampaign(replica.descriptor, this.#shared, this.#shared.stores))
+      replica.markDirty()
+    }
+  }
+
+  /**
+   * A split or a snapshot has yet to create the replica. Asks a leader for a snapshot at once, and
+   * a candidate at its second request: this store may have skipped the split and hold the deciding
+   * vote.
+   */
+  #onMissingReplica(from: NodeId, rangeId: RangeId, message: Message): void {
+    const { registry, receiver } = this.#deps
+    const { to, term, kind } = message
+    if (!registry.mayCreate(rangeId, to)) return
+    const isRepeated = kind === 'vote-request' && registry.pendingVotes.has(to)
+    if (kind === 'vote-request') registry.pendingVotes.set(to, { from, message })
+    if (!(isRepeated || kind === 'heartbeat' || kind === 'append-request') || receiver.expects(to)) return
+    this.#shared.links.sendRaft(from, rangeId, { kind: 'snapshot-request', from: to, to: message.from, term })
+  }
+}

@@ -1,0 +1,87 @@
+import { CordilleraError, type Key, type LogIndex, type Version } from '@cordillera/base'
+import { ENTRY_HEADER_BYTES, type Entry, EntryType, sealEntry } from '@cordillera/raft-core'
+import { decodeCommands, encodeAdminCommand, joinBlocks, type RangeRecovery } from '@cordillera/ranges'
+import type { GroupLog, RaftLog, ReplicaState } from '@cordillera/storage'
+
+/** The commands in the log after the applied index. They may still take effect. */
+export interface LogTail {
+  /** At or above every version in the tail. */
+  readonly newest: Version
+  readonly puts: readonly { readonly key: Key; readonly value: Uint8Array }[]
+}
+
+/** The new group applies these commands before it serves any request. */
+export interface FirstWrite {
+  /** Above everything in the survivor's log. */
+  readonly timestamp: Version
+  /** Must be encoded for the range's epoch after the recovery. */
+  readonly block: Uint8Array
+}
+
+export type ChooseFirstWrite = (tail: LogTail) => FirstWrite
+
+/**
+ * Durably writes the log of a recovered range, and returns how many entries it took over. Safe to
+ * repeat after a crash.
+ *
+ * The log holds the survivor's unapplied entries, acknowledged or not, and then a `recover` command
+ * in a new term. They commit once the new group has elected its leader. Membership changes, splits
+ * and merges belong to the old configuration, so they become empty entries.
+ */
+export async function writeRecoveryLog(
+  log: RaftLog,
+  { replicaId, appliedIndex, appliedTerm }: ReplicaState,
+  { successor, version }: RangeRecovery,
+  chooseFirstWrite?: ChooseFirstWrite,
+): Promise<number> {
+  const former = log.groups.get(replicaId)
+  const tail = former === undefined || former.damaged ? [] : await tailOf(former, appliedIndex)
+  const firstWrite = chooseFirstWrite?.(writtenIn(tail))
+  const group = log.groups.get(successor) ?? log.createGroup(successor)
+  const term = 1 + Math.max(appliedTerm, former?.hardState.term ?? 0, group.hardState.term)
+  const command = encodeAdminCommand({ kind: 'recover', version }, ENTRY_HEADER_BYTES)
+  group.append([], { term, vote: 0, commitIndex: 0 })
+  group.reset(appliedIndex, appliedTerm)
+  const entries = [...tail, sealEntry(term, appliedIndex + 1 + tail.length, EntryType.admin, command)]
+  if (firstWrite !== undefined) {
+    const { timestamp, block } = firstWrite
+    const bytes = joinBlocks(ENTRY_HEADER_BYTES, timestamp, [block])
+    entries.push(sealEntry(term, appliedIndex + 1 + entries.length, EntryType.command, bytes))
+  }
+  group.append(entries, undefined)
+  await log.flush()
+  return tail.length
+}
+
+/** Reads the entries after the applied index, up to the first damaged one. */
+async function tailOf(log: GroupLog, appliedIndex: LogIndex): Promise<Entry[]> {
+  const tail: Entry[] = []
+  try {
+    for (let next = appliedIndex + 1; next <= log.lastIndex; next = appliedIndex + 1 + tail.length) {
+      const entries = log.entries(next, log.lastIndex, READ_BYTES)
+      if (entries === undefined) await log.load(next, log.lastIndex, READ_BYTES)
+      else tail.push(...entries.map(withoutConfiguration))
+    }
+  } catch (error) {
+    if (!(error instanceof CordilleraError) || error.code !== 'LOG_DAMAGED') throw error
+  }
+  return tail
+}
+
+function writtenIn(tail: readonly Entry[]): LogTail {
+  const commands = tail.filter(({ type }) => type === EntryType.command)
+  const written = commands.map(({ bytes }) => decodeCommands(bytes, ENTRY_HEADER_BYTES))
+  const last = written.at(-1)
+  return {
+    newest: last === undefined ? 0 : last.timestamp + last.commands.length,
+    puts: written.flatMap((entry) => entry.commands.flatMap((command) => (command.kind === 'put' ? [command] : []))),
+  }
+}
+
+function withoutConfiguration(entry: Entry): Entry {
+  const { type, term, index } = entry
+  if (type === EntryType.command || type === EntryType.empty) return entry
+  return sealEntry(term, index, EntryType.empty, new Uint8Array(ENTRY_HEADER_BYTES))
+}
+
+const READ_BYTES = 1 << 20

@@ -1,0 +1,38 @@
+import type { TimestampWaiter } from '@cordillera/timestamps'
+import type { ReplicasOptions } from './replicas-options.js'
+import type { StoreWatch } from './store/store-watch.js'
+
+/** Passes timestamp requests on, and holds those of writes back while the memtable is full. */
+export class TimestampGate {
+  readonly #options: ReplicasOptions
+  readonly #stores: StoreWatch
+  readonly #held: TimestampWaiter[] = []
+
+  constructor(options: ReplicasOptions, stores: StoreWatch) {
+    this.#options = options
+    this.#stores = stores
+  }
+
+  /** If no flush fits on the disk, waiting is pointless and `StoreWatch` decides instead. */
+  get isHoldingWrites(): boolean {
+    return this.#options.state.isFull && this.#stores.canFlush
+  }
+
+  /** Returns false if the oracle is silent. The waiter then gets no timestamps. */
+  ask(waiter: TimestampWaiter): boolean {
+    const { timestamps } = this.#options
+    if (!timestamps.isSilent) timestamps.ask(waiter)
+    return !timestamps.isSilent
+  }
+
+  askForWrites(waiter: TimestampWaiter): boolean {
+    if (!this.isHoldingWrites) return this.ask(waiter)
+    this.#held.push(waiter)
+    return true
+  }
+
+  onTick(): void {
+    if (this.#held.length === 0 || this.isHoldingWrites) return
+    for (const waiter of this.#held.splice(0)) this.#options.timestamps.ask(waiter)
+  }
+}
