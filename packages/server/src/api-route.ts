@@ -1,73 +1,71 @@
-import type { ErrorCode } from '@cordillera/base'
+import { CordilleraError, type ErrorCode } from '@cordillera/base'
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
-import type { TObject, TSchema } from 'typebox'
-import { IdParams, NoQuery } from './admin-schemas.js'
+import { type Static, type TObject, type TSchema, Type } from 'typebox'
 import { refuseConditions, refuseTrailers } from './conditions.js'
-import { BODY_BYTES_MAX, checkedBody, parseJsonBody, type RouteBody } from './json-body.js'
-import { NoBody } from './operator-schemas.js'
-import type { BodyLimit, RequestBodies } from './request-body.js'
+import type { MemoryBudget } from './held-bytes.js'
+import { checkedBody, parseJsonBody, type RouteBody } from './json-body.js'
+import { COMMAND_BODY_BYTES_MAX } from './limits.js'
+import { problemOf, sendProblem } from './problem.js'
+import { parseQuery, splitTarget } from './query.js'
+import { type BodyLimit, readBody } from './request-body.js'
+import { StrictObject } from './schemas.js'
 
-/**
- * A resource's method as one value: the router, the checks and the OpenAPI document are made from it, so that they
- * cannot disagree.
- */
+/** One method of one path. Routing, validation and the OpenAPI document all derive from it. */
 export interface ApiRoute {
   readonly method: 'GET' | 'POST' | 'PUT' | 'DELETE'
-  /** As OpenAPI writes it. At most one parameter, which is a positive number: `request.params` is `IdParams`. */
+  /** In OpenAPI syntax. It can have one numeric parameter, which {@link idOf} returns. */
   readonly path: string
-  /** Unique; names the function in generated clients. */
   readonly operationId: string
-  readonly tag: ApiTag
+  readonly tag: 'keys' | 'cluster' | 'nodes' | 'ranges' | 'operators' | 'settings' | 'health'
   readonly summary: string
   readonly description?: string
-  /** Left out: no parameter is taken. */
+  /** By default, all query parameters are refused. */
   readonly query?: TObject
-  /** Of anything but a GET. Left out: a body is empty or `{}`. */
+  /** By default, the body must be empty or `{}`. */
   readonly body?: RouteBody
   /** `handle` reads and checks the body itself. */
   readonly readsBody?: true
-  /** Whether the route supports `Idempotency-Key`. Other routes refuse it. */
   readonly takesIdempotencyKey?: true
   readonly answers: Readonly<Record<number, ApiAnswer>>
-  /** Besides those that any route may answer. */
-  readonly refusals: readonly ErrorCode[]
-  /** The query and the body are checked; failures are thrown. */
+  /** Error codes in addition to those that every route can return. */
+  readonly refusals?: readonly ErrorCode[]
+  /** Called after the query and the body were validated. */
   handle(request: FastifyRequest, reply: FastifyReply): unknown
 }
 
-export type ApiTag = 'keys' | 'cluster' | 'nodes' | 'ranges' | 'operators' | 'settings' | 'health'
-
 export interface ApiAnswer {
   readonly description: string
-  /** Of JSON, which is written by it. */
+  /** Serializes the JSON body. */
   readonly schema?: TSchema
-  /** Media types of answers that are not JSON, or not alone. */
+  /** Media types that have no schema. */
   readonly mediaTypes?: readonly string[]
-  /** Headers, each with what it says. */
+  /** Descriptions by header name. */
   readonly headers?: Readonly<Record<string, string>>
 }
 
-/** A path of the API and how to match it, so that another method on it is answered 405 and not 404. */
-export interface Resource {
-  readonly pattern: RegExp
-  readonly methods: string
-}
-
 const PARAMETER = /\{\w+\}/
-/** A part of a path that is a number; anything else is not a path of this API. */
 const ID = ':id(^\\d{1,16}$)'
 
-/** Registers the routes and returns which resources there are. */
-export function addRoutes(app: FastifyInstance, routes: readonly ApiRoute[], bodies: RequestBodies): Resource[] {
+export function addRoutes(app: FastifyInstance, routes: readonly ApiRoute[], budget: MemoryBudget): void {
   app.removeAllContentTypeParsers()
-  // Handlers read the body themselves, whatever its type.
+  // Bodies are JSON regardless of Content-Type, because `curl -d` labels them as forms.
   app.addContentTypeParser('*', (_, __, done) => done(null))
-  for (const route of routes) addRoute(app, route, bodies)
-  return resourcesOf(routes)
+  for (const route of routes) addRoute(app, route, budget)
+  app.addHook('onRequest', async (request, reply) => {
+    const { path, query } = splitTarget(request.raw.url ?? '')
+    if (!request.is404) {
+      request.query = parseQuery(query)
+      return
+    }
+    const methods = allowedMethods(routes, path)
+    if (methods === '') throw new CordilleraError('NOT_FOUND', { detail: 'unknown path; see /v1/openapi.json' })
+    const error = new CordilleraError('METHOD_NOT_ALLOWED', { detail: `the method must be one of ${methods}` })
+    sendProblem(reply.hijack().raw, problemOf(error), ['Allow', methods])
+  })
 }
 
-function addRoute(app: FastifyInstance, route: ApiRoute, bodies: RequestBodies): void {
-  const { method, path, query = NoQuery, body } = route
+function addRoute(app: FastifyInstance, route: ApiRoute, budget: MemoryBudget): void {
+  const { method, path, query = Empty, body } = route
   const response = Object.fromEntries(
     Object.entries(route.answers).flatMap(([status, { schema }]) => (schema === undefined ? [] : [[status, schema]])),
   )
@@ -78,7 +76,7 @@ function addRoute(app: FastifyInstance, route: ApiRoute, bodies: RequestBodies):
     handler: async (request, reply) => {
       refuseConditions(request.headers, method === 'GET', route.takesIdempotencyKey === true)
       if (method !== 'GET' && !route.readsBody) {
-        const bytes = await bodies.read(request.raw, BODY_LIMIT)
+        const bytes = await readBody(request.raw, budget, BODY_LIMIT)
         refuseTrailers(request.raw)
         request.body = checkedBody(body ?? NO_BODY, parseJsonBody(bytes))
       }
@@ -87,18 +85,19 @@ function addRoute(app: FastifyInstance, route: ApiRoute, bodies: RequestBodies):
   })
 }
 
-const BODY_LIMIT: BodyLimit = { bytesMax: BODY_BYTES_MAX, code: 'BAD_REQUEST' }
-const NO_BODY: RouteBody = { schema: NoBody, examples: {} }
+const BODY_LIMIT: BodyLimit = { bytesMax: COMMAND_BODY_BYTES_MAX, code: 'BAD_REQUEST' }
+const IdParams = Type.Object({ id: Type.Integer({ minimum: 1 }) })
+const Empty = StrictObject({})
+const NO_BODY: RouteBody = { schema: Empty, examples: {} }
 
-function resourcesOf(routes: readonly ApiRoute[]): Resource[] {
-  const methodsByPath = new Map<string, string[]>()
-  for (const { method, path } of routes) {
-    const methods = methodsByPath.get(path) ?? []
-    methods.push(...(method === 'GET' ? ['GET', 'HEAD'] : [method]))
-    methodsByPath.set(path, methods)
-  }
-  return Array.from(methodsByPath, ([path, methods]) => ({
-    pattern: new RegExp(`^${path.replaceAll('.', '\\.').replace(PARAMETER, '\\d{1,16}')}$`),
-    methods: methods.join(', '),
-  }))
+function allowedMethods(routes: readonly ApiRoute[], path: string): string {
+  const id = /\/(\d{1,16})(?:\/|$)/.exec(path)?.[1] ?? '0'
+  return routes
+    .filter((route) => route.path.replace(PARAMETER, id) === path)
+    .map(({ method }) => (method === 'GET' ? 'GET, HEAD' : method))
+    .join(', ')
+}
+
+export function idOf(request: FastifyRequest): number {
+  return (request.params as Static<typeof IdParams>).id
 }

@@ -1,13 +1,13 @@
+import { Buffer } from 'node:buffer'
 import { once } from 'node:events'
 import { type IncomingMessage, request } from 'node:http'
 import { CordilleraError } from '@cordillera/base'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
-import type { ScanAnswer } from './admin-schemas.js'
 import type { RangesPage } from './range-pages.js'
+import type { ScanAnswer } from './scan.js'
 import { range } from './testing/fake-node.js'
 import { type Answer, type Served, serveFake } from './testing/http-client.js'
 
-/** Everything but single keys: the scan, the admin API's shapes, metrics, and what unknown paths and methods answer. */
 let served: Served
 beforeAll(async () => {
   served = await serveFake()
@@ -58,7 +58,7 @@ describe('GET /v1/kv', () => {
     expect(keysOf(await served.get(`/v1/kv${query}`))).toEqual(keys)
   })
 
-  it('goes on at a cursor alone, with its own direction, bounds and flags', async () => {
+  it('a cursor keeps the direction, bounds and flags of its scan', async () => {
     fill('a', 'b', 'c', 'd', 'e')
     const first = await served.get('/v1/kv?start=61&end=65&reverse=true&values=false&limit=3&encoding=hex')
     expect(first.json<ScanAnswer>().entries).toEqual(['64', '63', '62'].map((key) => ({ key, version: 7 })))
@@ -66,7 +66,7 @@ describe('GET /v1/kv', () => {
     expect(second).toEqual({ entries: [{ key: '61', version: 7 }] })
   })
 
-  it('spells an entry that is not UTF-8 in base64url of its own', async () => {
+  it('falls back to base64url for entries that are not UTF-8', async () => {
     fill('text', '\xff\xfe')
     served.node.data.set('default\x00value', { version: 9, value: Buffer.from([0xc3]) })
     expect((await served.get('/v1/kv')).json<ScanAnswer>().entries).toEqual([
@@ -76,7 +76,7 @@ describe('GET /v1/kv', () => {
     ])
   })
 
-  it('streams everything as lines', async () => {
+  it('streams all entries as NDJSON', async () => {
     fill('a', 'b', 'c', 'd', 'e')
     const answer = await served.send({ path: '/v1/kv?limit=2', headers: { accept: 'application/x-ndjson' } })
     expect(answer.headers['content-type']).toBe('application/x-ndjson')
@@ -109,7 +109,7 @@ describe('GET /v1/kv', () => {
     expect(served.node.deadlines.length - before).toBe(40)
   })
 
-  it('ends a stream that fails with the problem, and not properly', async () => {
+  it('aborts a failing stream after a line with the error', async () => {
     fill('a', 'b', 'c')
     served.node.pagesMax = 2
     const req = request({ port: served.port, path: '/v1/kv?limit=1', headers: { accept: 'application/x-ndjson' } })
@@ -161,7 +161,7 @@ describe('GET /v1/kv', () => {
     expect(answer.json()).toMatchObject({ status: 413, code: 'KEY_TOO_LARGE' })
   })
 
-  it('answers a failure of the router', async () => {
+  it('passes on errors of the router', async () => {
     served.node.failure = new CordilleraError('UNAVAILABLE')
     const answer = await served.get('/v1/kv')
     expect(answer).toMatchObject({ status: 503 })
@@ -181,7 +181,7 @@ describe('the admin API', () => {
     expect((await served.get('/v1/admin/nodes/9')).json()).toMatchObject({ status: 404, code: 'NOT_FOUND' })
   })
 
-  it('lists ranges with bounds as text, null for what is unknown or infinite', async () => {
+  it('lists ranges with text bounds, and null for unknown or unbounded values', async () => {
     const { ranges } = await served.node.ranges({})
     expect((await served.get('/v1/admin/ranges')).json()).toEqual({ ranges })
     expect((await served.get('/v1/admin/ranges/3')).json()).toEqual({ ranges: [ranges[2]] })
@@ -205,7 +205,7 @@ describe('the admin API', () => {
     }
   })
 
-  it('pages through ranges, also when one vanishes in between', async () => {
+  it('pages through ranges even if one disappears between pages', async () => {
     const all = served.node.rangeList
     const first = (await served.get('/v1/admin/ranges?limit=2')).json<RangesPage>()
     expect(first.ranges.map((r) => r.rangeId)).toEqual([1, 2])
@@ -234,7 +234,7 @@ describe('paths and methods', () => {
     '/v2/kv/a',
     '/%',
     '/v1/admin/nodes/1/x',
-  ])('%s is not there', async (path) => {
+  ])('%s does not exist', async (path) => {
     for (const method of ['GET', 'POST', 'PROPFIND']) {
       const answer = await served.send({ method, path })
       expect([400, 404]).toContain(answer.status)
@@ -244,7 +244,7 @@ describe('paths and methods', () => {
   })
 
   it.each(['/v1/kv', '/livez', '/metrics', '/v1/admin/cluster', '/v1/admin/nodes/1', '/v1/admin/ranges?limit=1'])(
-    '%s takes no other method',
+    '%s allows only GET and HEAD',
     async (path) => {
       for (const method of ['POST', 'PUT', 'DELETE', 'PATCH', 'OPTIONS', 'PROPFIND']) {
         const answer = await served.send({
@@ -267,10 +267,10 @@ describe('paths and methods', () => {
 })
 
 describe('GET /metrics', () => {
-  it('counts syncs, requests and what the node counts, and no ranges', async () => {
+  it('reports syncs, requests and node counters, but nothing per range', async () => {
     const fresh = await serveFake()
-    fresh.server.onLogSync({ durationMs: 1.5, entries: 4, bytes: 1_000 })
-    fresh.server.onLogSync({ durationMs: 700, entries: 1, bytes: 24 })
+    fresh.server.metrics.onLogSync({ durationMs: 1.5, entries: 4, bytes: 1_000 })
+    fresh.server.metrics.onLogSync({ durationMs: 700, entries: 1, bytes: 24 })
     await fresh.send({ method: 'PUT', path: '/v1/kv/m', body: 'x' })
     const answer = await fresh.get('/metrics')
     expect(answer.headers['content-type']).toMatch(/^text\/plain/)

@@ -1,42 +1,60 @@
-import type { Clock, Logger } from '@cordillera/base'
-import type { FastifyInstance } from 'fastify'
-import { type ApiRoute, addRoutes, type Resource } from './api-route.js'
+import type { Server } from 'node:http'
+import type { CordilleraError, Logger } from '@cordillera/base'
+import fastify, { type FastifyError, type FastifyInstance, type FastifyReply } from 'fastify'
+import { type ApiRoute, addRoutes } from './api-route.js'
 import { batchRoute } from './batch-route.js'
 import { clusterRoutes } from './cluster-routes.js'
-import type { Gate } from './gate.js'
 import { healthRoutes } from './health-routes.js'
-import type { HeldBytes } from './held-bytes.js'
+import { overloaded } from './held-bytes.js'
+import { badEncoding } from './key-codec.js'
 import type { ServerMetrics } from './metrics.js'
 import { openApiDocument } from './openapi.js'
 import { operatorRoutes } from './operator-routes.js'
-import { RequestBodies } from './request-body.js'
+import { badRequest, clientError, problemOf, sendProblem, shown } from './problem.js'
+import { answerUnparsable } from './request-head.js'
 import { scanRoute } from './scan-route.js'
+import type { ServerDeps } from './server-deps.js'
 import { settingsRoutes } from './settings-routes.js'
-import { WorkTurns } from './work-turns.js'
 
-/** All routes except those of single keys. */
-export interface ApiPorts {
-  readonly gate: Gate
-  readonly clock: Clock
-  readonly metrics: ServerMetrics
-  readonly logger: Logger
-  readonly held: HeldBytes
+/** Creates the fastify app, which serves everything except single keys. */
+export function createApp(server: Server, { logger, meter, budget }: ServerDeps): FastifyInstance {
+  const onError = (error: FastifyError, _: unknown, reply: FastifyReply): void =>
+    sendProblem(reply.hijack().raw, problemOf(translateError(error, logger)))
+  const app = fastify({
+    serverFactory: () => server,
+    clientErrorHandler: answerUnparsable,
+    frameworkErrors: onError,
+    ajv: { customOptions: { removeAdditional: false, coerceTypes: true, useDefaults: false, allErrors: false } },
+  })
+  app.setErrorHandler(onError)
+  app.addHook('onSend', async (_, reply, payload) => {
+    if (typeof payload === 'string' && !budget.tryHoldAnswer(reply.raw, payload.length)) throw overloaded()
+    return payload
+  })
+  app.addHook('onResponse', async (request, reply) => meter.record(request.method, reply.statusCode, reply.elapsedTime))
+  return app
 }
 
-/** Adds the routes and returns what exists. */
-export function addApiRoutes(app: FastifyInstance, ports: ApiPorts): Resource[] {
-  const { gate, metrics, clock, held } = ports
-  const turns = new WorkTurns(clock)
-  const bodies = new RequestBodies(held)
+function translateError(error: FastifyError, logger: Logger): CordilleraError {
+  const { code, message, statusCode = 500, validation } = error
+  const unknown = validation?.[0]?.params.additionalProperty
+  if (unknown !== undefined) return badRequest(`unknown parameter ${shown(unknown)}`)
+  if (code === 'FST_ERR_BAD_URL') return badEncoding('the path has invalid percent-encoding')
+  if (code === 'FST_ERR_CTP_INVALID_MEDIA_TYPE')
+    return badRequest('invalid Content-Type; omit it or use application/json')
+  return statusCode >= 400 && statusCode < 500 ? badRequest(message) : clientError(error, logger)
+}
+
+export function addApiRoutes(app: FastifyInstance, deps: ServerDeps, metrics: ServerMetrics): void {
   const routes = [
-    scanRoute({ ...ports, turns }),
-    batchRoute({ ...ports, bodies, turns }),
-    ...clusterRoutes(gate),
-    ...operatorRoutes(ports),
-    ...settingsRoutes(gate),
-    ...healthRoutes(gate, metrics),
+    scanRoute(deps),
+    batchRoute(deps),
+    ...clusterRoutes(deps.gate),
+    ...operatorRoutes(deps),
+    ...settingsRoutes(deps.gate),
+    ...healthRoutes(deps.gate, metrics),
   ]
-  return addRoutes(app, [...routes, documentRoute(routes)], bodies)
+  addRoutes(app, [...routes, documentRoute(routes)], deps.budget)
 }
 
 function documentRoute(others: readonly ApiRoute[]): ApiRoute {
@@ -46,9 +64,8 @@ function documentRoute(others: readonly ApiRoute[]): ApiRoute {
     path: '/v1/openapi.json',
     operationId: 'getOpenApi',
     tag: 'cluster',
-    summary: 'This document',
+    summary: 'Get this document',
     answers: { 200: { description: 'OpenAPI 3.1.', mediaTypes: ['application/json'] } },
-    refusals: [],
     handle: (_, reply) => {
       document ??= JSON.stringify(openApiDocument([...others, route]))
       return reply.type('application/json; charset=utf-8').send(document)

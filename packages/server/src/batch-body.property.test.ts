@@ -1,13 +1,14 @@
 import { Buffer } from 'node:buffer'
 import { SeededRandom } from '@cordillera/base'
 import { expect, it } from 'vitest'
-import { BATCH_OPERATIONS_MAX, type BatchOp, operationLimit, operationsOf } from './batch-body.js'
+import { type BatchOp, operationLimit, operationsOf } from './batch-body.js'
+import { BATCH_OPERATIONS_MAX } from './limits.js'
 import { testClock } from './testing/http-client.js'
-import { WorkTurns } from './work-turns.js'
+import { TimeSlices } from './work-turns.js'
 
-const turns = new WorkTurns(testClock)
+const slices = new TimeSlices(testClock)
 
-async function read(text: string | Uint8Array, shared = turns): Promise<BatchOp[]> {
+async function read(text: string | Uint8Array, shared = slices): Promise<BatchOp[]> {
   const all: BatchOp[] = []
   for await (const ops of operationsOf(Buffer.from(text as string), shared)) all.push(...ops)
   return all
@@ -47,7 +48,7 @@ it('refuses bytes that are not UTF-8', async () => {
   await expect(read(bytes)).rejects.toMatchObject({ code: 'BAD_REQUEST' })
 })
 
-it('counts operations while they arrive, however they are cut', () => {
+it('counts operations across chunk boundaries', () => {
   const op = '{"op":"put","key":"],[{\\\\","value":"\\",,"}'
   for (const size of [1, 7, 64 * 1024]) {
     const [enough, tooMany] = [operationLimit(), operationLimit()]
@@ -73,6 +74,6 @@ it('parses a few operations at a time', async () => {
     },
   }
   const op = '{"op":"del","key":"a"}'
-  expect(await read(`{"ops":[${op}${`,${op}`.repeat(9_999)}]}`, new WorkTurns(clock))).toHaveLength(10_000)
+  expect(await read(`{"ops":[${op}${`,${op}`.repeat(9_999)}]}`, new TimeSlices(clock))).toHaveLength(10_000)
   expect(rounds).toBeGreaterThan(3)
 })

@@ -1,10 +1,26 @@
-import { Buffer, isUtf8 } from 'node:buffer'
-import { CordilleraError } from '@cordillera/base'
+import type { Buffer } from 'node:buffer'
+import { asBuffer, CordilleraError } from '@cordillera/base'
 import { type Static, Type } from 'typebox'
 import { Compile } from 'typebox/compile'
-import { BODY_BYTES_MAX, checkedBody, notJson, parseJsonBody, refusal, refusalOfItem } from './json-body.js'
-import { TtlSchema } from './operator-schemas.js'
-import type { WorkTurns } from './work-turns.js'
+import {
+  BACKSLASH,
+  CLOSING_BRACE,
+  CLOSING_BRACKET,
+  COMMA,
+  checkedBody,
+  decodeUtf8,
+  notJson,
+  OPENING_BRACE,
+  OPENING_BRACKET,
+  parseJson,
+  parseJsonBody,
+  QUOTE,
+  refusalOfItem,
+} from './json-body.js'
+import { BATCH_OPERATIONS_MAX, COMMAND_BODY_BYTES_MAX } from './limits.js'
+import { badRequest } from './problem.js'
+import { StrictObject, TtlSchema } from './schemas.js'
+import type { TimeSlices } from './work-turns.js'
 
 /**
  * The body of `POST /v1/batch`, parsed and checked a few operations at a time. Parsing all of it at
@@ -21,37 +37,25 @@ const OpEncoding = Type.Optional(
   Type.Literal('base64url', { description: 'Encoding of this operation’s key and value.' }),
 )
 const BatchOp = Type.Union([
-  Type.Object(
-    {
-      op: Type.Literal('put'),
-      key: Type.String(),
-      value: Type.String(),
-      ifVersion: IfVersion,
-      ttlMs: Type.Optional(TtlSchema),
-      encoding: OpEncoding,
-    },
-    { additionalProperties: false },
-  ),
-  Type.Object(
-    { op: Type.Literal('del'), key: Type.String(), ifVersion: IfVersion, encoding: OpEncoding },
-    { additionalProperties: false },
-  ),
+  StrictObject({
+    op: Type.Literal('put'),
+    key: Type.String(),
+    value: Type.String(),
+    ifVersion: IfVersion,
+    ttlMs: Type.Optional(TtlSchema),
+    encoding: OpEncoding,
+  }),
+  StrictObject({ op: Type.Literal('del'), key: Type.String(), ifVersion: IfVersion, encoding: OpEncoding }),
 ])
 export type BatchOp = Static<typeof BatchOp>
 
-/** A larger batch would block the replicas of a range for too long. */
-export const BATCH_OPERATIONS_MAX = 10_000
-
-export const BatchBody = Type.Object(
-  {
-    ops: Type.Array(BatchOp, {
-      minItems: 1,
-      maxItems: BATCH_OPERATIONS_MAX,
-      description: 'Executed in order. If a key occurs twice, the last operation wins.',
-    }),
-  },
-  { additionalProperties: false },
-)
+export const BatchBody = StrictObject({
+  ops: Type.Array(BatchOp, {
+    minItems: 1,
+    maxItems: BATCH_OPERATIONS_MAX,
+    description: 'Executed in order. If a key occurs twice, the last operation wins.',
+  }),
+})
 
 /**
  * Counts operations in the chunks of a body as they arrive. Returns BATCH_TOO_LARGE as soon as
@@ -81,9 +85,9 @@ export function operationLimit(): (chunk: Uint8Array) => CordilleraError | undef
 /** Commas at this depth separate operations. */
 const LIST_DEPTH = 2
 
-/** Takes a complete body. Throws BAD_REQUEST. */
-export async function* operationsOf(body: Uint8Array, turns: WorkTurns): AsyncGenerator<readonly BatchOp[]> {
-  const bytes = Buffer.from(body.buffer, body.byteOffset, body.length)
+/** Parses a complete body. Throws BAD_REQUEST. */
+export async function* operationsOf(body: Uint8Array, slices: TimeSlices): AsyncGenerator<readonly BatchOp[]> {
+  const bytes = asBuffer(body)
   let at = START.exec(bytes.toString('latin1', 0, MARGIN_BYTES_MAX))?.[0].length
   if (at === undefined) {
     yield whole(bytes)
@@ -96,30 +100,30 @@ export async function* operationsOf(body: Uint8Array, turns: WorkTurns): AsyncGe
     const ops = checkedGroup(bytes.subarray(at, end), count)
     count += ops.length
     if (ops.length === 0)
-      throw count === 0 ? refusal('ops must have at least one operation') : notJson('a comma before ]')
+      throw count === 0 ? badRequest('ops must have at least one operation') : notJson('trailing comma')
     yield ops
     at = end + 1
-    if (turns.isOver()) await turns.next()
+    if (slices.isOver()) await slices.next()
   }
   const rest = bytes.toString('latin1', at, at + MARGIN_BYTES_MAX)
-  if (!END.test(rest) || at + MARGIN_BYTES_MAX < bytes.length) throw refusal('the body must have only the member ops')
+  if (!END.test(rest) || at + MARGIN_BYTES_MAX < bytes.length)
+    throw badRequest('the body must have only the member ops')
 }
 
-/** For bodies that begin in an unusual way. */
+/** The fallback for bodies that do not start with `{"ops":[`. */
 function whole(bytes: Buffer): readonly BatchOp[] {
-  if (bytes.length > BODY_BYTES_MAX) throw refusal('the body must be a JSON object whose only member is ops')
+  if (bytes.length > COMMAND_BODY_BYTES_MAX) throw badRequest('the body must be a JSON object whose only member is ops')
   return (checkedBody({ schema: BatchBody, examples: {} }, parseJsonBody(bytes)) as Static<typeof BatchBody>).ops
 }
 
 const START = /^[ \t\r\n]*\{[ \t\r\n]*"ops"[ \t\r\n]*:[ \t\r\n]*\[/
-/** Bytes before and after the list of operations. */
+/** Bytes allowed before and after the list of operations. */
 const MARGIN_BYTES_MAX = 1024
 const END = /^[ \t\r\n]*\}[ \t\r\n]*$/
 const GROUP_BYTES_MIN = 16 * 1024
-/** The longest spelling of the largest key and value. */
+/** Fits the largest key and value, even if every byte is escaped. */
 const OPERATION_BYTES_MAX = 8 << 20
-const [QUOTE, BACKSLASH, COMMA] = [0x22, 0x5c, 0x2c]
-const [OPENING_BRACKET, CLOSING_BRACKET, OPENING_BRACE, CLOSING_BRACE] = [0x5b, 0x5d, 0x7b, 0x7d]
+
 const DEPTH_MAX = 4
 
 /**
@@ -139,7 +143,7 @@ function endOfGroup(bytes: Buffer, from: number): number {
     } else if (byte === COMMA) {
       if (depth === 0 && i - from >= GROUP_BYTES_MIN) return i
     } else if (byte === OPENING_BRACE || byte === OPENING_BRACKET) {
-      if (++depth > DEPTH_MAX) throw refusal('an operation is nested too deeply')
+      if (++depth > DEPTH_MAX) throw badRequest('an operation is nested too deeply')
     } else if (byte === CLOSING_BRACE || byte === CLOSING_BRACKET) {
       if (depth-- > 0) continue
       if (byte === CLOSING_BRACKET) return i
@@ -147,17 +151,11 @@ function endOfGroup(bytes: Buffer, from: number): number {
     }
   }
   if (endMax < bytes.length) throw new CordilleraError('BATCH_TOO_LARGE', { detail: 'an operation is too large' })
-  throw notJson('it ends half-way')
+  throw notJson('unexpected end')
 }
 
 function checkedGroup(text: Buffer, countBefore: number): readonly BatchOp[] {
-  if (!isUtf8(text)) throw refusal('the body is not UTF-8')
-  let ops: unknown[]
-  try {
-    ops = JSON.parse(`[${text.toString('utf8')}]`)
-  } catch (cause) {
-    throw notJson(cause instanceof Error ? cause.message : String(cause))
-  }
+  const ops = parseJson(`[${decodeUtf8(text)}]`) as unknown[]
   operationCheck ??= Compile(BatchOp)
   for (let i = 0; i < ops.length; i++) {
     if (!operationCheck.Check(ops[i])) throw refusalOfItem('ops', countBefore + i, ops[i])

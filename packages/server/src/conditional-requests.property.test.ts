@@ -2,7 +2,6 @@ import fc from 'fast-check'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { type Served, serveFake } from './testing/http-client.js'
 
-/** Conditional requests in any order against a naive twin, and headers that nobody should send. */
 let served: Served
 beforeAll(async () => {
   served = await serveFake()
@@ -14,12 +13,11 @@ const method = fc.constantFrom('PUT', 'DELETE', 'GET', 'HEAD')
 const step = fc.record({
   method,
   header: fc.constantFrom('if-match', 'if-none-match'),
-  /** The present version, one that never was, or any. */
   field: fc.constantFrom('present', 'other', '*', undefined),
 })
 
 describe('conditional requests', () => {
-  it('do what a twin with one variable does', async () => {
+  it('behave like a model with one variable', async () => {
     await fc.assert(
       fc.asyncProperty(fc.array(step, { maxLength: 20 }), async (steps) => {
         served.node.data.clear()
@@ -43,7 +41,7 @@ describe('conditional requests', () => {
     )
   })
 
-  it('with any headers are answered with a code, and write nothing when they are refused', async () => {
+  it('survive arbitrary headers, and write nothing when refused', async () => {
     const field = fc.oneof(
       fc.constantFrom('*', '"1"', 'W/"1"', '"1", "2"', '', 'k', '"k"'),
       fc.array(fc.constantFrom(...'W/"*1k, \\;=\t\xe9'), { maxLength: 10 }).map((chars) => chars.join('')),

@@ -1,7 +1,6 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { type Answer, RawConnection, type Served, serveFake } from './testing/http-client.js'
 
-/** Conditions and Idempotency-Key over a real socket: what reaches the node, what has an effect, and what is answered. */
 let served: Served
 beforeAll(async () => {
   served = await serveFake()
@@ -21,7 +20,7 @@ const put = (headers: Headers = {}, body = 'new', path = PATH) => write('PUT', h
 const value = () => served.node.data.get('default\x00a')?.value.toString()
 const version = (answer: Answer) => Number(answer.headers.etag!.slice(1, -1))
 
-/** The key exists, and its tag is returned. */
+/** Creates the key and returns its ETag. */
 async function existing(): Promise<string> {
   return (await put({}, 'old')).headers.etag!
 }
@@ -43,7 +42,7 @@ describe('a plain write', () => {
 describe.each(['PUT', 'DELETE'])('%s', (method) => {
   const effect = method === 'PUT' ? 'new' : undefined
 
-  it('with If-Match takes effect on that version alone', async () => {
+  it('with If-Match requires that version', async () => {
     const etag = await existing()
     expectMismatch(await write(method, { 'if-match': '"9007199254740991"' }), etag)
     expect(value()).toBe('old')
@@ -55,7 +54,7 @@ describe.each(['PUT', 'DELETE'])('%s', (method) => {
     expectMismatch(await write(method, { 'if-match': etag }), method === 'PUT' ? written.headers.etag : undefined)
   })
 
-  it('with If-Match: * takes effect on what is there', async () => {
+  it('with If-Match: * requires an existing key', async () => {
     expectMismatch(await write(method, { 'if-match': '*' }), undefined)
     await existing()
     expect((await write(method, { 'if-match': '*' })).status).toBe(204)
@@ -63,7 +62,7 @@ describe.each(['PUT', 'DELETE'])('%s', (method) => {
     expect(served.node.guards[0]).toEqual({ ifPresent: true })
   })
 
-  it('with If-None-Match: * takes effect on what is not there', async () => {
+  it('with If-None-Match: * requires a missing key', async () => {
     const created = await write(method, { 'if-none-match': '*' })
     expect(created.status).toBe(204)
     expect(version(created)).toBeGreaterThan(0)
@@ -78,16 +77,16 @@ describe.each(['PUT', 'DELETE'])('%s', (method) => {
     ['both stars', { 'if-match': '*', 'if-none-match': '*' }, 'not both'],
     ['a list', { 'if-match': '"1", "2"' }, 'only one entity tag'],
     ['a weak tag', { 'if-match': 'W/"1"' }, 'strong'],
-    ['a star in a list', { 'if-match': '*, "1"' }, 'If-Match is *'],
-    ['no tag', { 'if-match': '' }, 'If-Match is *'],
+    ['a star in a list', { 'if-match': '*, "1"' }, 'If-Match must be *'],
+    ['no tag', { 'if-match': '' }, 'If-Match must be *'],
     ['a tag without quotes', { 'if-match': '1' }, 'double quotes'],
     ['version 0', { 'if-match': '"0"' }, 'a version in double quotes'],
     ['a leading zero', { 'if-match': '"01"' }, 'a version in double quotes'],
     ['a version beyond 53 bits', { 'if-match': '"9007199254740992"' }, 'a version in double quotes'],
-    ['a tag of someone else', { 'if-match': '"abc"' }, 'a version in double quotes'],
-    ['If-None-Match with a tag', { 'if-none-match': '"1"' }, 'the only If-None-Match'],
-    ['If-None-Match with a list', { 'if-none-match': '*, "1"' }, 'the only If-None-Match'],
-    ['an empty If-None-Match', { 'if-none-match': '' }, 'the only If-None-Match'],
+    ['a foreign tag', { 'if-match': '"abc"' }, 'a version in double quotes'],
+    ['If-None-Match with a tag', { 'if-none-match': '"1"' }, 'only If-None-Match'],
+    ['If-None-Match with a list', { 'if-none-match': '*, "1"' }, 'only If-None-Match'],
+    ['an empty If-None-Match', { 'if-none-match': '' }, 'only If-None-Match'],
     ['an empty Idempotency-Key', { 'idempotency-key': '' }, 'Idempotency-Key'],
     ['an Idempotency-Key with a space', { 'idempotency-key': 'a b' }, 'visible ASCII'],
     ['two Idempotency-Keys', { 'idempotency-key': 'a, b' }, 'visible ASCII'],
@@ -100,7 +99,7 @@ describe.each(['PUT', 'DELETE'])('%s', (method) => {
     expect(served.node.guards).toEqual([])
   })
 
-  it('with an Idempotency-Key takes effect once, and a retry has the first answer', async () => {
+  it('with an Idempotency-Key takes effect once, and a retry gets the first answer', async () => {
     const first = await write(method, { 'idempotency-key': `once-${method}` })
     expect(first.status).toBe(204)
     await put({}, 'later')
@@ -121,7 +120,7 @@ describe.each(['PUT', 'DELETE'])('%s', (method) => {
 })
 
 describe('an Idempotency-Key', () => {
-  it('used for another request is 422', async () => {
+  it('cannot be reused for a different request', async () => {
     const headers = { 'idempotency-key': 'reused' }
     await put(headers, 'one')
     const others = [
@@ -137,7 +136,7 @@ describe('an Idempotency-Key', () => {
     expect(value()).toBe('one')
   })
 
-  it('belongs to one key of the store, however that is spelled, and to one keyspace', async () => {
+  it('is scoped to one key in one keyspace, in any encoding', async () => {
     const headers = { 'idempotency-key': 'scope' }
     const first = version(await put(headers, 'v'))
     expect(version(await put(headers, 'v', '/v1/kv/61?encoding=hex&timeoutMs=900'))).toBe(first)
@@ -146,7 +145,7 @@ describe('an Idempotency-Key', () => {
     expect((await put(headers, 'other', '/v1/kv/a?keyspace=orders')).status).toBe(204)
   })
 
-  it('is nothing that a read looks at', async () => {
+  it('is ignored by reads', async () => {
     const etag = await existing()
     const read = await served.send({ path: PATH, headers: { 'idempotency-key': 'a b' } })
     expect([read.status, read.headers.etag]).toEqual([200, etag])
@@ -157,7 +156,7 @@ describe.each(['GET', 'HEAD'])('%s', (method) => {
   const read = (headers: Headers) => served.send({ method, path: PATH, headers })
   const content = method === 'GET' ? 'old' : ''
 
-  it('with If-None-Match is 304 without a body when the version is among them', async () => {
+  it('returns 304 if If-None-Match lists the version', async () => {
     const etag = await existing()
     for (const field of [etag, `W/${etag}`, '*', `"x", ${etag}`, `"5,6",W/${etag},`]) {
       const answer = await read({ 'if-none-match': field })
@@ -170,7 +169,7 @@ describe.each(['GET', 'HEAD'])('%s', (method) => {
     }
   })
 
-  it('with If-Match is 412 when the version is not among them', async () => {
+  it('returns 412 unless If-Match lists the version', async () => {
     const etag = await existing()
     for (const field of ['"9007199254740991"', `W/${etag}`, '"x"']) {
       const answer = await read({ 'if-match': field })
@@ -180,20 +179,20 @@ describe.each(['GET', 'HEAD'])('%s', (method) => {
     for (const field of [etag, '*', `"x", ${etag}`]) expect((await read({ 'if-match': field })).status).toBe(200)
   })
 
-  it('with both looks at If-Match first', async () => {
+  it('evaluates If-Match before If-None-Match', async () => {
     const etag = await existing()
     expect((await read({ 'if-match': etag, 'if-none-match': etag })).status).toBe(304)
     expect((await read({ 'if-match': '"x"', 'if-none-match': etag })).status).toBe(412)
     expect((await read({ 'if-match': etag, 'if-none-match': '"x"' })).status).toBe(200)
   })
 
-  it('of a key that is not there is 404 under every condition', async () => {
+  it('returns 404 for a missing key under every condition', async () => {
     for (const header of ['if-match', 'if-none-match']) {
       for (const field of ['*', '"1"']) expect((await read({ [header]: field })).status).toBe(404)
     }
   })
 
-  it('with a garbled condition is refused', async () => {
+  it('refuses a malformed condition', async () => {
     await existing()
     for (const header of ['if-match', 'if-none-match']) {
       for (const field of ['', '1', '"1', '"1" "2"', '*, "1"']) {
@@ -203,8 +202,8 @@ describe.each(['GET', 'HEAD'])('%s', (method) => {
   })
 })
 
-describe('a read that was not changed', () => {
-  it('leaves the connection in order, and is counted', async () => {
+describe('a 304 answer', () => {
+  it('keeps the connection usable and is counted', async () => {
     const fresh = await serveFake()
     const { etag } = (await fresh.send({ method: 'PUT', path: PATH, body: 'v' })).headers
     await fresh.send({ path: PATH, headers: { 'if-none-match': etag! } })
@@ -231,7 +230,7 @@ describe('an unsupported condition', () => {
     expect(value()).toBe('old')
   })
 
-  it('does not count beside If-Match', async () => {
+  it('is ignored if it is If-Unmodified-Since together with If-Match', async () => {
     const etag = await existing()
     expect((await served.send({ path: PATH, headers: { 'if-match': etag, 'if-unmodified-since': DATE } })).status).toBe(
       200,
@@ -257,7 +256,7 @@ describe('an unsupported condition', () => {
     await existing()
     expect((await served.send({ method, path, body, headers })).status).toBe(400)
     expect(value()).toBe('old')
-    expect(served.node.operatorLog.requests).toEqual([])
+    expect(served.node.placement.requests).toEqual([])
   })
 })
 
@@ -271,7 +270,7 @@ describe('a condition in an unusual place', () => {
   const line = 'PUT /v1/kv/a HTTP/1.1\r\nHost: x\r\n'
 
   it.each([0, 100, 995, 998, 999, 1_998, 1_999, 2_000, 5_000, 8_000])(
-    'holds after %i other headers',
+    'is not dropped after %i other headers',
     async (others) => {
       await existing()
       const head = `${line}Content-Length: 3\r\n${'X: 12\r\n'.repeat(others)}If-None-Match: *\r\n\r\n`

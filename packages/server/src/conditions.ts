@@ -1,5 +1,5 @@
 import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
-import { CordilleraError, type Key, type Version } from '@cordillera/base'
+import type { CordilleraError, Key, Version } from '@cordillera/base'
 import type { WriteGuard } from '@cordillera/ranges'
 import {
   type EntityTag,
@@ -11,23 +11,21 @@ import {
   tryVersion,
 } from './entity-tags.js'
 import { idempotencyOf, parseIdempotencyKey } from './idempotency.js'
+import { badRequest } from './problem.js'
 
 /**
- * Conditional requests (RFC 9110, 13) and writes that take effect once.
- *
- * Conditions of reads are checked here, on the value that was read. Conditions of writes are
- * checked where the write is applied. A write can have only one condition; others are refused with
- * BAD_REQUEST.
+ * Conditional requests (RFC 9110, 13). The gateway evaluates the conditions of a read. The
+ * condition of a write travels with it, and the range evaluates it.
  */
 export interface ReadConditions {
   readonly ifMatch: TagField | undefined
   readonly ifNoneMatch: TagField | undefined
 }
 
-/** Undefined without conditions. Throws BAD_REQUEST for headers that are malformed or cannot be kept. */
+/** Throws BAD_REQUEST for malformed or unsupported conditions. */
 export function readConditionsOf(headers: IncomingHttpHeaders): ReadConditions | undefined {
   const ifMatch = headers['if-match']
-  // Where both are given, If-Match alone counts (RFC 9110, 13.1.4).
+  // If-Match overrides If-Unmodified-Since (RFC 9110, 13.1.4).
   if (ifMatch === undefined) refuseDate(headers)
   const ifNoneMatch = headers['if-none-match']
   if (ifMatch === undefined && ifNoneMatch === undefined) return undefined
@@ -37,27 +35,23 @@ export function readConditionsOf(headers: IncomingHttpHeaders): ReadConditions |
   }
 }
 
-/** The status for a value of this version, in the order of RFC 9110, 13.2.2. */
+/** Evaluates the conditions in the order of RFC 9110, 13.2.2. */
 export function decideRead({ ifMatch, ifNoneMatch }: ReadConditions, version: Version): 200 | 304 | 412 {
   if (ifMatch !== undefined && !matchesStrongly(ifMatch, version)) return 412
   return ifNoneMatch !== undefined && matchesWeakly(ifNoneMatch, version) ? 304 : 200
 }
 
-/** What a write asks for besides its effect. */
-export interface WriteDemand {
-  /** Without `idempotency`, which takes the body. */
+export interface WriteConditions {
+  /** Lacks `idempotency`, which depends on the body. */
   readonly condition: WriteGuard
   readonly idempotencyKey: string | undefined
 }
 
-/**
- * Undefined for a plain write. Throws BAD_REQUEST, and then nothing may be written. `ttlMs` is the
- * lifetime of the new value.
- */
-export function writeDemandOf(headers: IncomingHttpHeaders, ttlMs?: number): WriteDemand | undefined {
+/** Returns undefined for a plain write. Throws BAD_REQUEST. */
+export function writeConditionsOf(headers: IncomingHttpHeaders, ttlMs?: number): WriteConditions | undefined {
   const ifMatch = headers['if-match']
   const ifNoneMatch = headers['if-none-match']
-  // Repeated, the header arrives joined by a comma and a space, which no idempotency key contains.
+  // A repeated header arrives joined by ", " and is refused, because a key cannot have spaces.
   const idempotencyKey = headers['idempotency-key'] as string | undefined
   refuseUnknownConditions(headers, ifMatch !== undefined)
   const isUnconditional = ifMatch === undefined && ifNoneMatch === undefined
@@ -69,10 +63,7 @@ export function writeDemandOf(headers: IncomingHttpHeaders, ttlMs?: number): Wri
   }
 }
 
-/**
- * For resources without versions. Throws BAD_REQUEST for headers that could forbid the request, or
- * prevent a second execution. Headers that only save an answer are ignored.
- */
+/** For resources without versions. Throws BAD_REQUEST for headers that are unsafe to ignore. */
 export function refuseConditions(headers: IncomingHttpHeaders, isRead: boolean, takesIdempotencyKey: boolean): void {
   if (headers['if-match'] !== undefined) throw refusal('this resource does not support If-Match')
   if (isRead) {
@@ -85,7 +76,6 @@ export function refuseConditions(headers: IncomingHttpHeaders, isRead: boolean, 
   throw refusal('this resource does not support Idempotency-Key')
 }
 
-/** A write is refused if it has an unknown condition or only a part of a value. */
 function refuseUnknownConditions(headers: IncomingHttpHeaders, hasIfMatch: boolean): void {
   for (const name in headers) {
     if (name === 'range' || name === 'content-range') throw refusal(`${name} is not supported; send the whole value`)
@@ -103,15 +93,12 @@ export function refuseTrailers({ rawTrailers }: IncomingMessage): void {
 
 function refuseDate(headers: IncomingHttpHeaders): void {
   if (headers['if-unmodified-since'] === undefined) return
-  const detail = 'If-Unmodified-Since is not supported; use If-Match with a version'
-  throw new CordilleraError('BAD_REQUEST', { detail })
+  throw badRequest('If-Unmodified-Since is not supported; use If-Match with a version')
 }
 
-/**
- * The conditions in the form in which the leader gets them. `key` has the prefix of its keyspace.
- */
-export function guardOf(demand: WriteDemand, method: 'PUT' | 'DELETE', key: Key, body: Uint8Array): WriteGuard {
-  const { condition, idempotencyKey } = demand
+/** `key` includes its keyspace prefix. */
+export function guardOf(conditions: WriteConditions, method: 'PUT' | 'DELETE', key: Key, body: Uint8Array): WriteGuard {
+  const { condition, idempotencyKey } = conditions
   if (idempotencyKey === undefined) return condition
   const met = condition.ifPresent ? '*' : `${condition.ifVersion ?? ''}`
   const spelled = condition.ttlMs === undefined ? met : `${met} ttl ${condition.ttlMs}`
@@ -124,14 +111,14 @@ function conditionOf(ifMatch: string | undefined, ifNoneMatch: string | undefine
   }
   if (ifNoneMatch !== undefined) {
     if (ifNoneMatch === '*') return { ifVersion: 0 }
-    throw refusal('the only If-None-Match of a write is *, which means: if the key does not exist')
+    throw refusal('a write supports only If-None-Match: *')
   }
   if (ifMatch === undefined) return {}
   const field = parseTagField('If-Match', ifMatch)
-  return field === '*' ? { ifPresent: true } : { ifVersion: theVersion(field) }
+  return field === '*' ? { ifPresent: true } : { ifVersion: singleVersion(field) }
 }
 
-function theVersion(tags: readonly EntityTag[]): Version {
+function singleVersion(tags: readonly EntityTag[]): Version {
   const tag = tags[0]!
   if (tags.length > 1) throw refusal('a write can have only one entity tag in If-Match')
   if (isWeak(tag)) throw refusal('a write needs a strong entity tag in If-Match, without W/')
@@ -141,5 +128,5 @@ function theVersion(tags: readonly EntityTag[]): Version {
 }
 
 function refusal(detail: string): CordilleraError {
-  return new CordilleraError('BAD_REQUEST', { detail: `${detail}; nothing was written` })
+  return badRequest(`${detail}; nothing was written`)
 }

@@ -1,9 +1,9 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { OwnHosts } from './cross-site.js'
+import { AllowedHosts } from './cross-site.js'
 import { RawConnection, type Served, serveFake, testClock } from './testing/http-client.js'
 
 describe('hosts of a node', () => {
-  const hosts = new OwnHosts(['db-1.example', 'DB-2.example.'])
+  const hosts = new AllowedHosts(['db-1.example', 'DB-2.example.'])
 
   it.each([
     ...['localhost', 'LOCALHOST:7070', 'node_1', 'localhost.', '127.0.0.1', '10.0.0.7:80', '[::1]', '[::1]:7070'],
@@ -17,7 +17,6 @@ describe('hosts of a node', () => {
   ])('do not include %j', (host) => expect(hosts.includes(host)).toBe(false))
 })
 
-/** Requests as browsers send them for a rebound DNS name, and for pages of other sites. */
 describe('a page of another site', () => {
   let served: Served
   beforeAll(async () => {
@@ -56,10 +55,10 @@ describe('a page of another site', () => {
     const [method, path] = route.split(' ')
     expect(await statusOf(`${method} http://evil.example${path}`, '1.1', own)).toBe('400')
     expect([...served.node.data.keys()]).toEqual(['default\x00secret'])
-    expect(served.node.operatorLog.requests).toEqual([])
+    expect(served.node.placement.requests).toEqual([])
   })
 
-  it('is told apart from own pages, typed addresses and other programs', async () => {
+  it('is distinguished from our own pages, the address bar and other programs', async () => {
     const get = (version: string, ...headers: string[]) => statusOf('GET /v1/kv/secret', version, ...headers)
     expect(await get('1.1', 'Host: localhost:7070', 'Sec-Fetch-Site: none')).toBe('200')
     const own = ['Sec-Fetch-Site: same-origin', 'Origin: https://db-1.example']
@@ -68,7 +67,7 @@ describe('a page of another site', () => {
     expect(await get('1.0')).toBe('200')
   })
 
-  it('an unknown host is refused with advice', async () => {
+  it('is pointed to --http-host if its host is unknown', async () => {
     const answer = await served.send({ path: '/v1/kv/secret', headers: { host: 'db-2.example' } })
     expect(answer.json().detail).toContain('--http-host')
   })

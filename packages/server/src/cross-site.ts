@@ -1,6 +1,7 @@
 import type { IncomingMessage } from 'node:http'
 import { isIP, isIPv6 } from 'node:net'
-import { CordilleraError } from '@cordillera/base'
+import type { CordilleraError } from '@cordillera/base'
+import { badRequest, shown } from './problem.js'
 
 /**
  * Keeps web pages of other sites from using a node that the browser can reach.
@@ -10,10 +11,9 @@ import { CordilleraError } from '@cordillera/base'
  * server. So the node only accepts hosts that no attacker can own: IP addresses, names without a
  * dot, and configured names.
  */
-export class OwnHosts {
+export class AllowedHosts {
   readonly #names: ReadonlySet<string>
 
-  /** `names`: host names with a dot, as in `db-1.example`. */
   constructor(names: readonly string[] = []) {
     this.#names = new Set(names.map(plainName))
   }
@@ -28,15 +28,16 @@ export class OwnHosts {
   }
 }
 
-/** BAD_REQUEST for a request that a page of another site may have sent; undefined otherwise. */
-export function crossSiteRefusal(req: IncomingMessage, hosts: OwnHosts): CordilleraError | undefined {
+/** Returns BAD_REQUEST if a page of another site may have sent the request. */
+export function crossSiteRefusal(req: IncomingMessage, hosts: AllowedHosts): CordilleraError | undefined {
   const { host, origin, 'sec-fetch-site': site } = req.headers
   for (const named of [host, authorityOf(req.url ?? '')]) {
-    if (named !== undefined && !hosts.includes(named)) return foreignHost(named)
+    if (named === undefined || hosts.includes(named)) continue
+    return badRequest(`unknown host ${shown(named)}; if that is this node, name it with --http-host`)
   }
   const isOwnSite = site === undefined || site === 'same-origin' || site === 'none'
   if (isOwnSite && (origin === undefined || isOwnOrigin(origin, host))) return undefined
-  return new CordilleraError('BAD_REQUEST', { detail: 'requests from web pages of other sites are refused' })
+  return badRequest('requests from web pages of other sites are refused')
 }
 
 /** A name or a bracketed IPv6 address, with an optional port. */
@@ -58,12 +59,4 @@ function isOwnOrigin(origin: string, host: string | undefined): boolean {
   const { protocol, host: from } = new URL(origin)
   const own = `${protocol}//${host}`
   return from !== '' && URL.canParse(own) && new URL(own).host === from
-}
-
-const SHOWN_CHARS_MAX = 100
-
-function foreignHost(host: string): CordilleraError {
-  const shown = host.slice(0, SHOWN_CHARS_MAX)
-  const detail = `unknown host "${shown}"; if that is this node, name it with --http-host`
-  return new CordilleraError('BAD_REQUEST', { detail })
 }

@@ -3,20 +3,21 @@ import { crc32 } from 'node:zlib'
 import { assert, ByteReader, ByteWriter, CordilleraError, type Key, type Version } from '@cordillera/base'
 import { isKeyspaceName, KEY_BYTES_MAX, KEYSPACE_NAME_BYTES_MAX } from '@cordillera/ranges'
 import type { Encoding } from './key-codec.js'
+import { PAGE_ENTRIES_MAX } from './limits.js'
+import { badRequest } from './problem.js'
 
 /**
- * Where a scan goes on: opaque to clients, base64url, complete in itself, so that any node can continue it.
+ * The rest of a scan. A cursor encodes all of it, so any node can continue the scan.
  *
- * It holds the snapshot, the keyspace, the span that is left (within the keyspace, so that it cannot name anything
- * beyond), the direction and the flags of the first request. A checksum tells a damaged cursor from a real one; it is not
- * a secret, and all that a forged one can say beyond a plain request is another snapshot, which the router checks.
+ * The checksum detects damage, not forgery. Forging gains nothing: the bounds cannot leave the
+ * keyspace, and the router validates the snapshot.
  */
 export interface ScanState {
   readonly keyspace: string
   readonly spread: boolean
-  /** The snapshot that every page sees; 0 before the first page, and never in a cursor. */
+  /** The snapshot version, or 0 before the first page. */
   readonly at: Version
-  /** Inclusive; without the keyspace's prefix, and without a bucket. */
+  /** Inclusive. The bounds have no keyspace prefix and no bucket. */
   readonly start: Key
   /** Exclusive; null is the end of the keyspace. */
   readonly end: Key | null
@@ -32,31 +33,29 @@ const REVERSE = 1
 const VALUES = 2
 const BOUNDED = 4
 const SPREAD = 8
-/** A start is one byte longer than a key when it stands right behind one. */
+/** A scan resumes at the last key plus a zero byte. */
 const BOUND_BYTES_MAX = KEY_BYTES_MAX + 1
-const LIMIT_MAX = 10_000
 
-/** Of a scan that has read a page. */
 export function encodeCursor(state: ScanState): string {
-  assert(state.at > 0, 'a cursor continues a snapshot')
+  assert(state.at > 0, 'a cursor needs a snapshot')
   const writer = new ByteWriter(64)
   writer.u8(FORMAT).u8(flagsOf(state)).u8(ENCODINGS.indexOf(state.encoding)).varint(state.limit).varint(state.at)
   writer.key(state.keyspace).key(state.start)
   if (state.end !== null) writer.key(state.end)
-  writer.u32(checksum(writer.view()))
+  writer.u32(crc32(writer.view()))
   return writer.view().toString('base64url')
 }
 
-/** Throws BAD_REQUEST for anything that {@link encodeCursor} did not write. */
+/** Throws BAD_REQUEST for an invalid cursor. */
 export function decodeCursor(text: string): ScanState {
   const bytes = Buffer.from(text, 'base64url')
-  if (bytes.length < 8 || bytes.toString('base64url') !== text) throw invalid()
+  if (bytes.length < 8 || bytes.toString('base64url') !== text) throw invalidCursor()
   const body = bytes.subarray(0, -4)
-  if (bytes.readUInt32LE(body.length) !== checksum(body)) throw invalid()
+  if (bytes.readUInt32LE(body.length) !== crc32(body)) throw invalidCursor()
   try {
     return readState(new ByteReader(body))
   } catch (error) {
-    if (error instanceof CordilleraError) throw invalid()
+    if (error instanceof CordilleraError) throw invalidCursor()
     throw error
   }
 }
@@ -72,7 +71,7 @@ function readState(reader: ByteReader): ScanState {
   const end = (flags & BOUNDED) === 0 ? null : reader.key(BOUND_BYTES_MAX)
   reader.end()
   const known = format === FORMAT && flags <= (REVERSE | VALUES | BOUNDED | SPREAD) && encoding !== undefined
-  if (!known || limit < 1 || limit > LIMIT_MAX || at === 0 || !isKeyspaceName(keyspace)) throw invalid()
+  if (!known || limit < 1 || limit > PAGE_ENTRIES_MAX || at === 0 || !isKeyspaceName(keyspace)) throw invalidCursor()
   const reverse = (flags & REVERSE) !== 0
   const values = (flags & VALUES) !== 0
   const spread = (flags & SPREAD) !== 0
@@ -83,10 +82,6 @@ function flagsOf({ reverse, values, end, spread }: ScanState): number {
   return (reverse ? REVERSE : 0) | (values ? VALUES : 0) | (end === null ? 0 : BOUNDED) | (spread ? SPREAD : 0)
 }
 
-function checksum(bytes: Uint8Array): number {
-  return crc32(bytes)
-}
-
-function invalid(): CordilleraError {
-  return new CordilleraError('BAD_REQUEST', { detail: 'the cursor is not one that this API gave out' })
+export function invalidCursor(): CordilleraError {
+  return badRequest('invalid cursor; pass the cursor of the previous page unchanged')
 }

@@ -3,7 +3,6 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { etagOf, isWeak, matchesStrongly, matchesWeakly, parseTagField, tryVersion } from './entity-tags.js'
 
-/** Fields that the grammar allows are read as they were meant, everything else is refused with a code. */
 const version = fc.oneof(fc.integer({ min: 1, max: 12 }), fc.integer({ min: 1, max: Number.MAX_SAFE_INTEGER }))
 const opaque = fc
   .array(fc.constantFrom(...'017,*W/\\!~\x80\xff'), { maxLength: 6 })
@@ -12,7 +11,7 @@ const tag = fc
   .tuple(fc.constantFrom('', 'W/'), fc.oneof(opaque, version.map(etagOf)))
   .map(([weak, text]) => weak + text)
 const gap = fc.constantFrom(',', ', ', ' ,', ' ,\t', ',,', ', ,')
-/** Tags joined in every way that RFC 9110 lets a recipient meet. */
+/** Tags joined by every separator that RFC 9110 allows. */
 const field = fc
   .tuple(
     fc.array(tag, { minLength: 1, maxLength: 5 }),
@@ -25,8 +24,8 @@ const field = fc
     return { tags, text: before + text + after }
   })
 
-describe('a field of tags', () => {
-  it('is read as its tags', () => {
+describe('a list of entity tags', () => {
+  it('is parsed into its tags', () => {
     fc.assert(
       fc.property(field, ({ tags, text }) => {
         expect(parseTagField('If-Match', text)).toEqual(tags)
@@ -35,7 +34,7 @@ describe('a field of tags', () => {
     expect(parseTagField('If-Match', '*')).toBe('*')
   })
 
-  it('matches as RFC 9110 compares', () => {
+  it('follows the comparison rules of RFC 9110', () => {
     fc.assert(
       fc.property(field, version, ({ tags, text }, present) => {
         const parsed = parseTagField('If-None-Match', text)
@@ -46,7 +45,7 @@ describe('a field of tags', () => {
     expect(matchesStrongly('*', 1) && matchesWeakly('*', 1)).toBe(true)
   })
 
-  it('that is garbled is refused with a code, and nothing is lost of what is read', () => {
+  it('is either parsed without loss or refused', () => {
     const anything = fc.oneof(
       fc.string(),
       fc.array(fc.constantFrom(...'W/"*17, \t\x7f\u0100w'), { maxLength: 12 }).map((chars) => chars.join('')),
@@ -65,7 +64,7 @@ describe('a field of tags', () => {
   })
 
   it.each(['', ' ', ',', '7', '"7', '7"', '"7""8"', '"7" "8"', 'w/"7"', 'W/ "7"', '*, "7"', '"7", *', '"a b"', '**'])(
-    'is not %j',
+    'cannot be %j',
     (text) => {
       expect(tryParse(text)).toBeUndefined()
     },
@@ -73,7 +72,7 @@ describe('a field of tags', () => {
 })
 
 describe('the version of a tag', () => {
-  it('is the one that it was made of', () => {
+  it('survives a round trip', () => {
     fc.assert(
       fc.property(version, (present) => {
         expect(tryVersion(etagOf(present))).toBe(present)
@@ -84,7 +83,7 @@ describe('the version of a tag', () => {
     )
   })
 
-  it('has one spelling', () => {
+  it('has one canonical form', () => {
     fc.assert(
       fc.property(tag, (one) => {
         const present = tryVersion(one)

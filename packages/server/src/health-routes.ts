@@ -1,16 +1,14 @@
 import { CordilleraError } from '@cordillera/base'
 import type { FastifyReply } from 'fastify'
 import type { ApiRoute } from './api-route.js'
-import type { Gate, Readiness } from './gate.js'
+import type { Gate } from './gate.js'
 import type { ServerMetrics } from './metrics.js'
 
-/** What watches a process asks: is it alive, is it ready, what does it count. */
 export function healthRoutes(gate: Gate, metrics: ServerMetrics): ApiRoute[] {
   const health = {
     method: 'GET',
     tag: 'health',
-    answers: { 200: { description: 'Yes: `ok`.', mediaTypes: ['text/plain'] } },
-    refusals: [],
+    answers: { 200: { description: 'The check passed. The body is `ok`.', mediaTypes: ['text/plain'] } },
   } as const
   return [
     {
@@ -18,27 +16,27 @@ export function healthRoutes(gate: Gate, metrics: ServerMetrics): ApiRoute[] {
       path: '/livez',
       operationId: 'isAlive',
       summary: 'Check that the process runs and its store has not failed',
-      handle: (_, reply) => sendHealth(reply, gate.liveness()),
+      handle: (_, reply) => sendHealth(reply, gate.whyFailed()),
     },
     {
       ...health,
       path: '/readyz',
       operationId: 'isReady',
       summary: 'Check that this node can serve requests',
-      handle: (_, reply) => sendHealth(reply, gate.readiness()),
+      handle: (_, reply) => sendHealth(reply, gate.whyUnready()),
     },
     {
       ...health,
       path: '/metrics',
       operationId: 'getMetrics',
-      summary: 'Metrics in the text format of Prometheus',
-      answers: { 200: { description: "Prometheus' text format.", mediaTypes: ['text/plain'] } },
+      summary: 'Get Prometheus metrics',
+      answers: { 200: { description: 'Metrics in the Prometheus text format.', mediaTypes: ['text/plain'] } },
       handle: async (_, reply) => reply.type(metrics.contentType).send(await metrics.text()),
     },
   ]
 }
 
-function sendHealth(reply: FastifyReply, health: Readiness): FastifyReply {
-  if (!health.ready) throw new CordilleraError('UNAVAILABLE', { detail: health.reason })
+function sendHealth(reply: FastifyReply, detail: string | undefined): FastifyReply {
+  if (detail !== undefined) throw new CordilleraError('UNAVAILABLE', { detail })
   return reply.type('text/plain; charset=utf-8').send('ok\n')
 }

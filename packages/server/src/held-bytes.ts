@@ -1,23 +1,19 @@
 import type { ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import { type Clock, CordilleraError } from '@cordillera/base'
-
-/** Smaller items are not counted, so that small requests still work when the budget is used up. */
-export const SMALL_BYTES = 16 * 1024
+import { SLOW_CLIENT_MS, SMALL_BYTES } from './limits.js'
 
 /**
- * The memory budget of HTTP: request bodies, unsent answers, pages of scans, and requests that
- * arrived before their turn.
- *
- * When a connection closes, its share is released.
+ * The one memory budget of HTTP. It covers bodies, scan pages, unsent answers and pipelined
+ * requests. The share of a connection is released when the connection closes.
  */
-export class HeldBytes {
+export class MemoryBudget {
   readonly #clock: Clock
   readonly #bytesMax: number
   readonly #bySocket = new Map<Socket, Holding>()
   readonly #waiting = new Set<() => boolean>()
   #bytes = 0
-  #lookedAtMs = Number.NEGATIVE_INFINITY
+  #sweptAtMs = Number.NEGATIVE_INFINITY
 
   constructor(clock: Clock, bytesMax: number) {
     this.#clock = clock
@@ -28,10 +24,7 @@ export class HeldBytes {
     return this.#bytes
   }
 
-  /**
-   * Changes the size of an item; 0 means that it does not exist. Returns false and changes nothing
-   * if there is no room.
-   */
+  /** Grows or shrinks an item. Returns false and changes nothing if there is no room. */
   tryResize(socket: Socket, from: number, to: number): boolean {
     const more = counted(to) - counted(from)
     if (more > 0 && !this.#hasRoom(more)) return false
@@ -55,10 +48,7 @@ export class HeldBytes {
     return true
   }
 
-  /**
-   * As {@link tryReserve}, but waits for room, first come first served. Rejects with OVERLOADED at
-   * the deadline.
-   */
+  /** Like {@link tryReserve}, but queues for room. Rejects with OVERLOADED at the deadline. */
   async reserve(bytes: number, deadlineMs: number): Promise<void> {
     if (this.#waiting.size === 0 && this.tryReserve(bytes)) return
     await new Promise<void>((resolve, reject) => {
@@ -111,17 +101,16 @@ export class HeldBytes {
 
   #hasRoom(more: number): boolean {
     if (more === 0 || this.#bytes + more <= this.#bytesMax) return true
-    this.#cutSlowClients()
+    this.#disconnectSlowClients()
     return false
   }
 
-  /** Disconnects slow clients, because other requests need the memory. */
-  #cutSlowClients(): void {
+  #disconnectSlowClients(): void {
     const nowMs = this.#clock.now()
-    if (nowMs - this.#lookedAtMs < LOOK_MS) return
-    this.#lookedAtMs = nowMs
+    if (nowMs - this.#sweptAtMs < SWEEP_MS) return
+    this.#sweptAtMs = nowMs
     for (const [socket, { bytes, sinceMs }] of this.#bySocket) {
-      if (bytes > 0 && nowMs - sinceMs >= SLOW_MS) socket.destroy()
+      if (bytes > 0 && nowMs - sinceMs >= SLOW_CLIENT_MS) socket.destroy()
     }
   }
 
@@ -134,12 +123,10 @@ export class HeldBytes {
 
 interface Holding {
   bytes: number
-  /** Since when it has held memory. */
   sinceMs: number
 }
 
-const SLOW_MS = 20_000
-const LOOK_MS = 1_000
+const SWEEP_MS = 1_000
 
 export function overloaded(): CordilleraError {
   return new CordilleraError('OVERLOADED', {

@@ -3,7 +3,6 @@ import { getDefaultHighWaterMark, setDefaultHighWaterMark } from 'node:stream'
 import { afterEach, describe, expect, it } from 'vitest'
 import { RawConnection, type Served, serveFake } from './testing/http-client.js'
 
-/** What only a raw socket can send, and what happens when the server closes or the store fails. */
 let served: Served
 const connections: RawConnection[] = []
 afterEach(async () => {
@@ -24,7 +23,7 @@ function open(): RawConnection {
 const head = (method: string, path: string, ...headers: string[]) =>
   `${[`${method} ${path} HTTP/1.1`, 'Host: x', ...headers].join('\r\n')}\r\n\r\n`
 
-describe('a request that is not whole', () => {
+describe('an incomplete or malformed request', () => {
   it.each([
     ['with a declared length', `${head('PUT', '/v1/kv/half', 'Content-Length: 10')}half`],
     ['in chunks', `${head('PUT', '/v1/kv/half', 'Transfer-Encoding: chunked')}4\r\nhalf\r\n`],
@@ -43,7 +42,7 @@ describe('a request that is not whole', () => {
     expect(served.node.data.size).toBe(0)
   })
 
-  it('begins nothing when it is a command', async () => {
+  it('starts no operator', async () => {
     await start({ headTimeoutMs: 50, requestTimeoutMs: 50, sweepMs: 10 })
     const bytes = `${head('POST', '/v1/admin/nodes/1/drain', 'Content-Length: 10')}{`
     const ended = await open()
@@ -55,7 +54,7 @@ describe('a request that is not whole', () => {
       .write(bytes)
       .until((c) => c.closed)
     expect(slow.received).toContain('did not arrive in time')
-    expect(served.node.operatorLog.requests).toEqual([])
+    expect(served.node.placement.requests).toEqual([])
   })
 
   it('is refused when it takes too long', async () => {
@@ -77,7 +76,7 @@ describe('a request that is not whole', () => {
     ['no host', 'GET /v1/kv/a HTTP/1.1\r\n\r\n'],
     ['a strange expectation', head('PUT', '/v1/kv/a', 'Content-Length: 1', 'Expect: miracles')],
     ['headers without end', `GET /v1/kv/a HTTP/1.1\r\n${'X-Long: 1234567890\r\n'.repeat(5_000)}`],
-  ])('that is malformed (%s) answers 400 and closes', async (_, bytes) => {
+  ])('gets 400 and is disconnected: %s', async (_, bytes) => {
     await start()
     const connection = await open()
       .write(bytes)
@@ -89,7 +88,7 @@ describe('a request that is not whole', () => {
     expect((await served.get('/livez')).status).toBe(200)
   })
 
-  it('is refused with a transfer coding that is not known', async () => {
+  it('is refused if its transfer coding is unknown', async () => {
     await start()
     const coding = 'Transfer-Encoding: gzip, chunked'
     const connection = open().write(`${head('PUT', '/v1/kv/a', coding)}1\r\nx\r\n0\r\n\r\n`)
@@ -98,7 +97,7 @@ describe('a request that is not whole', () => {
     expect(served.node.data.size).toBe(0)
   })
 
-  it('is refused after the answer to the one before it', async () => {
+  it('is refused only after the previous request is answered', async () => {
     await start()
     served.node.holding = true
     const connection = open().write(`${head('GET', '/v1/kv/a')}\x00garbage\r\n\r\n`)
@@ -144,7 +143,7 @@ describe('a client that closes its sending side', () => {
 })
 
 describe('pipelined requests', () => {
-  it('begin one after the other', async () => {
+  it('run one at a time', async () => {
     await start()
     served.node.holding = true
     const connection = open().write(head('GET', '/v1/kv/a').repeat(3) + head('DELETE', '/v1/kv/b'))
@@ -157,7 +156,7 @@ describe('pipelined requests', () => {
     await connection.until((c) => c.received.includes('HTTP/1.1 204'))
   })
 
-  it('are told apart from bodies, however they are cut', async () => {
+  it('are distinguished from bodies at any packet boundary', async () => {
     await start()
     const body = head('GET', '/v1/kv/in-a-body')
     const bytes = [
@@ -207,8 +206,8 @@ it('releases the memory of values that fit into the buffer of a socket', async (
   }
 })
 
-describe('connections at the limit', () => {
-  it('make room for a new one when one of them is idle, first one that was never used', async () => {
+describe('at the connection limit, the server', () => {
+  it('closes an idle connection, preferably an unused one', async () => {
     await start({ connectionsMax: 3 })
     served.node.holding = true
     const busy = open().write(head('GET', '/v1/kv/a'))
@@ -229,7 +228,7 @@ describe('connections at the limit', () => {
     await busy.until((c) => c.received.includes('404'))
   })
 
-  it('refuse a new one while all of them wait for an answer', async () => {
+  it('refuses a new connection if all others are busy', async () => {
     await start({ connectionsMax: 1 })
     served.node.holding = true
     const busy = open().write(head('GET', '/v1/kv/a'))
@@ -259,7 +258,7 @@ describe('Expect: 100-continue', () => {
     await connection.write('{}').until((c) => c.received.includes('HTTP/1.1 202'))
   })
 
-  it('of a body that is too large is refused without it', async () => {
+  it('is refused at once if the declared body is too large', async () => {
     await start()
     const length = `Content-Length: ${(1 << 20) + 1}`
     const connection = open().write(head('PUT', '/v1/kv/e', length, 'Expect: 100-continue'))
@@ -269,8 +268,8 @@ describe('Expect: 100-continue', () => {
   })
 })
 
-describe('a body that nobody asked for', () => {
-  it.each(['GET', 'DELETE', 'HEAD'])('of %s is dropped, and the connection goes on', async (method) => {
+describe('an unexpected body', () => {
+  it.each(['GET', 'DELETE', 'HEAD'])('of a %s is discarded, and the connection stays open', async (method) => {
     await start()
     const body = 'x'.repeat(100_000)
     const connection = open().write(head(method, '/v1/kv/b', `Content-Length: ${body.length}`) + body)
@@ -280,8 +279,8 @@ describe('a body that nobody asked for', () => {
   })
 })
 
-describe('bodies that are being received', () => {
-  it('have a budget together', async () => {
+describe('unfinished uploads', () => {
+  it('share one budget', async () => {
     await start({ heldBytesMax: 100_000 })
     const first = open().write(head('PUT', '/v1/kv/one', 'Content-Length: 90000') + 'x'.repeat(80_000))
     await served.get('/livez')
@@ -333,7 +332,7 @@ describe('a page of a scan', () => {
 })
 
 describe('closing', () => {
-  it('answers what is under way with Connection: close, and takes nothing more', async () => {
+  it('answers running requests with Connection: close and accepts no more', async () => {
     await start()
     served.node.holding = true
     const busy = open().write(`${head('PUT', '/v1/kv/last', 'Content-Length: 1')}1`)
@@ -347,17 +346,17 @@ describe('closing', () => {
     await closed
   })
 
-  it('waits for no operator', async () => {
+  it('does not wait for operators', async () => {
     await start()
     const command = served.send({ method: 'POST', path: '/v1/admin/nodes/1/drain?wait=true&timeoutMs=60000' })
-    await until(() => served.node.operatorLog.waitingCount === 1)
+    await until(() => served.node.placement.waitingCount === 1)
     const question = served.get('/v1/admin/operators/1?wait=true&timeoutMs=60000')
-    await until(() => served.node.operatorLog.waitingCount === 2)
+    await until(() => served.node.placement.waitingCount === 2)
     await served.server.close(10_000)
     expect([(await command).status, (await question).status]).toEqual([202, 200])
   })
 
-  it('cuts off what takes longer than the bound', async () => {
+  it('disconnects clients after the grace period', async () => {
     await start()
     served.node.holding = true
     const busy = open().write(head('GET', '/v1/kv/never'))
@@ -370,19 +369,19 @@ describe('closing', () => {
 })
 
 describe('health', () => {
-  it('says starting, ready, not ready, draining and failed', async () => {
+  it('reports ready, not ready, draining and failed', async () => {
     await start()
     expect(await served.get('/livez')).toMatchObject({ status: 200, text: 'ok\n' })
     expect((await served.get('/readyz')).status).toBe(200)
-    served.node.unready = 'somebody has asked to drain the node'
+    served.node.unready = 'the node is being drained'
     const unready = await served.get('/readyz')
     expect(unready.json()).toMatchObject({ status: 503, code: 'UNAVAILABLE', detail: served.node.unready })
     expect(unready.headers['retry-after']).toBe('1')
     served.node.unready = undefined
-    served.server.drain()
+    served.server.gate.drain()
     expect((await served.get('/readyz')).json().detail).toContain('draining')
     expect((await served.get('/v1/kv/a')).status).toBe(404)
-    served.server.fail('EIO')
+    served.server.gate.fail('EIO')
     expect((await served.get('/livez')).json()).toMatchObject({ status: 503, detail: 'EIO' })
     expect((await served.send({ method: 'PUT', path: '/v1/kv/a', body: 'x' })).status).toBe(503)
     expect((await served.get('/v1/admin/cluster')).status).toBe(503)

@@ -5,13 +5,12 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { idempotencyOf, parseIdempotencyKey } from './idempotency.js'
 
-/** One key for both spellings, and different bytes for whatever makes another operation or another request. */
 const visible = fc.stringMatching(/^[\x21-\x7e]{1,255}$/)
 const bare = visible.filter((key) => !key.startsWith('"'))
 const quote = (key: string) => `"${key.replaceAll(/["\\]/g, '\\$&')}"`
 
-describe('the header', () => {
-  it('is the key as it is, or quoted', () => {
+describe('the Idempotency-Key header', () => {
+  it('may be bare or quoted', () => {
     fc.assert(
       fc.property(visible, bare, (key, bareKey) => {
         expect(parseIdempotencyKey(quote(key))).toBe(key)
@@ -20,7 +19,7 @@ describe('the header', () => {
     )
   })
 
-  it('that is anything else is refused with a code', () => {
+  it('is refused in any other form', () => {
     fc.assert(
       fc.property(fc.oneof(fc.string(), fc.stringMatching(/^"[ -~]*"?$/), fc.stringMatching(/^[\\"a ]*$/)), (text) => {
         const key = tryParse(text)
@@ -46,17 +45,17 @@ describe('the header', () => {
     '\x7f',
     '\xe9',
     'x'.repeat(256),
-  ])('is not %j', (text) => {
+  ])('cannot be %j', (text) => {
     expect(tryParse(text)).toBeUndefined()
   })
 
-  it('may have 255 characters, quotes and escapes aside', () => {
+  it('may have 255 characters, not counting quotes and escapes', () => {
     expect(parseIdempotencyKey('x'.repeat(255))).toHaveLength(255)
     expect(parseIdempotencyKey(quote('"'.repeat(255)))).toHaveLength(255)
   })
 })
 
-describe('the 32 bytes', () => {
+describe('idempotencyOf', () => {
   const key = fc.uint8Array({ maxLength: 5 }).map((bytes) => `default\x00${keyFromBytes(bytes)}`)
   const request = fc.record({
     method: fc.constantFrom('PUT', 'DELETE'),
@@ -65,7 +64,7 @@ describe('the 32 bytes', () => {
   })
   const operation = fc.record({ key, idempotencyKey: fc.stringMatching(/^[\x21-\x7e]{1,3}$/), request })
 
-  it('differ in the first half by the operation, in the second by the request', () => {
+  it('identifies the operation in the first half and the request in the second', () => {
     fc.assert(
       fc.property(operation, operation, (a, b) => {
         const [left, right] = [a, b].map((one) => idempotencyOf(one.key, one.idempotencyKey, one.request))
@@ -81,7 +80,7 @@ describe('the 32 bytes', () => {
     )
   })
 
-  it('are the ones that every node makes, now and later', () => {
+  it('has a stable format', () => {
     const sha = (text: string) => createHash('sha256').update(text, 'latin1').digest('hex').slice(0, 32)
     const made = idempotencyOf('default\x00k\xff', 'abc', { method: 'PUT', condition: '7', body: Buffer.from('v') })
     expect(Buffer.from(made).toString('hex')).toBe(sha('default\x00k\xff\x00abc') + sha('PUT\x007\x00v'))

@@ -1,40 +1,39 @@
-import { Buffer, isUtf8 } from 'node:buffer'
-import { CordilleraError } from '@cordillera/base'
+import { isUtf8 } from 'node:buffer'
+import { asBuffer, type CordilleraError } from '@cordillera/base'
 import type { TObject, TSchema } from 'typebox'
 import { Value } from 'typebox/value'
-
-/**
- * Bodies of commands: one flat JSON object, checked against the schema that the OpenAPI document shows, without
- * converting anything. Every refusal is BAD_REQUEST and names the member.
- *
- * The body is read as JSON whatever its Content-Type says, since `curl -d` calls it a form.
- */
-export const BODY_BYTES_MAX = 64 * 1024
+import { badRequest, shown } from './problem.js'
 
 export interface RouteBody {
   readonly schema: TObject
-  /** Whether an empty one is refused although no member is required. */
+  /** Refuse a missing body even if all members are optional. */
   readonly required?: true | undefined
-  /** By a name each, for the OpenAPI document. */
   readonly examples: Readonly<Record<string, object>>
 }
 
-/** No route needs more than 3. Deep nesting costs far more time and memory than its bytes suggest. */
+/** Deep nesting costs far more time and memory than its size suggests. No route needs over 3. */
 const NESTING_MAX = 32
 
-/** The JSON value, or undefined for a body without a byte. */
+/** Returns undefined for an empty body. */
 export function parseJsonBody(bytes: Uint8Array): unknown {
   if (bytes.length === 0) return undefined
-  if (!isUtf8(bytes)) throw refusal('the body is not UTF-8')
-  if (isNestedDeeper(bytes, NESTING_MAX)) throw refusal(`the body is nested more than ${NESTING_MAX} levels deep`)
+  if (isNestedDeeper(bytes, NESTING_MAX)) throw badRequest(`the body is nested more than ${NESTING_MAX} levels deep`)
+  return parseJson(decodeUtf8(bytes))
+}
+
+export function decodeUtf8(bytes: Uint8Array): string {
+  if (!isUtf8(bytes)) throw badRequest('the body is not UTF-8')
+  return asBuffer(bytes).toString('utf8')
+}
+
+export function parseJson(text: string): unknown {
   try {
-    return JSON.parse(Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('utf8'))
+    return JSON.parse(text)
   } catch (cause) {
     throw notJson(cause instanceof Error ? cause.message : String(cause))
   }
 }
 
-/** Whether arrays and objects in JSON text are nested more than `depthMax` deep. */
 function isNestedDeeper(text: Uint8Array, depthMax: number): boolean {
   let depth = 0
   let isInString = false
@@ -45,38 +44,34 @@ function isNestedDeeper(text: Uint8Array, depthMax: number): boolean {
       else if (byte === BACKSLASH) at++
     } else if (byte === QUOTE) {
       isInString = true
-    } else if (byte === OPEN_BRACKET || byte === OPEN_BRACE) {
+    } else if (byte === OPENING_BRACKET || byte === OPENING_BRACE) {
       if (++depth > depthMax) return true
-    } else if (byte === CLOSE_BRACKET || byte === CLOSE_BRACE) {
+    } else if (byte === CLOSING_BRACKET || byte === CLOSING_BRACE) {
       depth--
     }
   }
   return false
 }
 
-const QUOTE = 0x22
-const BACKSLASH = 0x5c
-const OPEN_BRACKET = 0x5b
-const CLOSE_BRACKET = 0x5d
-const OPEN_BRACE = 0x7b
-const CLOSE_BRACE = 0x7d
+export const [QUOTE, BACKSLASH, COMMA] = [0x22, 0x5c, 0x2c]
+export const [OPENING_BRACKET, CLOSING_BRACKET, OPENING_BRACE, CLOSING_BRACE] = [0x5b, 0x5d, 0x7b, 0x7d]
 
-/** The body of a command; a command that needs no member needs no body either. */
+/** Validates a body without coercing types. Throws BAD_REQUEST with the name of the bad member. */
 export function checkedBody({ schema, required }: RouteBody, body: unknown): object {
   const requiredMembers: readonly string[] = schema.required ?? []
   if (body === undefined) {
     if (!needsBody({ schema, required })) return {}
-    throw refusal(`the body is missing: a JSON object with ${Object.keys(schema.properties).join(', ')}`)
+    throw badRequest(`the body is missing; send a JSON object with ${Object.keys(schema.properties).join(', ')}`)
   }
   if (typeof body !== 'object' || body === null || Array.isArray(body)) {
-    throw refusal(`the body is a JSON object, not ${shown(body)}`)
+    throw badRequest(`the body must be a JSON object, not ${shown(body)}`)
   }
   refuseUnknownMembers(schema, body)
   const missing = requiredMembers.find((name) => !Object.hasOwn(body, name))
-  if (missing !== undefined) throw refusal(`the member ${missing} is missing`)
+  if (missing !== undefined) throw badRequest(`the member ${missing} is missing`)
   const members = Object.entries(body)
   if (members.length < membersMinOf(schema)) {
-    throw refusal(`the body has at least one of ${Object.keys(schema.properties).join(', ')}`)
+    throw badRequest(`the body must have at least one of ${Object.keys(schema.properties).join(', ')}`)
   }
   for (const [name, value] of members) {
     const member = schema.properties[name]!
@@ -85,7 +80,6 @@ export function checkedBody({ schema, required }: RouteBody, body: unknown): obj
   return body
 }
 
-/** Whether there must be a body at all. */
 export function needsBody({ schema, required }: Pick<RouteBody, 'schema' | 'required'>): boolean {
   return required ?? ((schema.required ?? []).length > 0 || membersMinOf(schema) > 0)
 }
@@ -98,53 +92,32 @@ function refuseUnknownMembers({ properties }: TObject, body: object): void {
   const known = Object.keys(properties)
   const unknown = Object.keys(body).find((name) => !known.includes(name))
   if (unknown === undefined) return
-  const takes = known.length === 0 ? 'the body has no members here' : `known are ${known.join(', ')}`
-  throw refusal(`unknown member ${shown(unknown)}; ${takes}`)
+  const takes = known.length === 0 ? 'this command takes no members' : `known are ${known.join(', ')}`
+  throw badRequest(`unknown member ${shown(unknown)}; ${takes}`)
 }
 
-/** Of a list, what is wrong with the first item that is wrong. */
 function refusalOf(name: string, member: TSchema, value: unknown): CordilleraError {
   const { items, minItems = 0 } = member as { items?: TSchema; minItems?: number }
-  if (items === undefined) return refusal(`${name} is ${expectation(member)}, not ${shown(value)}`)
-  if (!Array.isArray(value)) return refusal(`${name} is a list, not ${shown(value)}`)
-  if (value.length < minItems) return refusal(`${name} has at least ${minItems} of them`)
+  if (items === undefined) return badRequest(`${name} must be ${expectation(member)}, not ${shown(value)}`)
+  if (!Array.isArray(value)) return badRequest(`${name} must be a list, not ${shown(value)}`)
+  if (value.length < minItems) return badRequest(`${name} must have at least ${minItems} item(s)`)
   const at = value.findIndex((item) => !Value.Check(items, item))
   return refusalOfItem(name, at, value[at])
 }
 
 export function refusalOfItem(name: string, at: number, value: unknown): CordilleraError {
-  return refusal(`${name}[${at}] is not one of what the API takes here: ${shown(value)}`)
+  return badRequest(`${name}[${at}] is not valid: ${shown(value)}`)
 }
 
-/** In words, what the schema of a member allows. */
 function expectation(member: TSchema): string {
   const { type, minimum, maximum } = member as { type?: string; minimum?: number; maximum?: number }
-  switch (type) {
-    case 'boolean':
-      return 'true or false'
-    case 'string':
-      return 'a text'
-    default: {
-      const noun = type === 'integer' ? 'a whole number' : 'a number'
-      return maximum === undefined || maximum === Number.MAX_SAFE_INTEGER
-        ? `${noun} of at least ${minimum}`
-        : `${noun} from ${minimum} to ${maximum}`
-    }
-  }
-}
-
-const SHOWN_CHARS_MAX = 60
-
-/** A value of the client's, as JSON, short. */
-function shown(value: unknown): string {
-  const json = JSON.stringify(value)
-  return json.length <= SHOWN_CHARS_MAX ? json : `${json.slice(0, SHOWN_CHARS_MAX)}…`
+  if (type === 'boolean') return 'true or false'
+  if (type === 'string') return 'a string'
+  const noun = type === 'integer' ? 'an integer' : 'a number'
+  const isUnbounded = maximum === undefined || maximum === Number.MAX_SAFE_INTEGER
+  return isUnbounded ? `${noun} of at least ${minimum}` : `${noun} from ${minimum} to ${maximum}`
 }
 
 export function notJson(reason: string): CordilleraError {
-  return refusal(`the body is not JSON: ${reason}`)
-}
-
-export function refusal(detail: string): CordilleraError {
-  return new CordilleraError('BAD_REQUEST', { detail })
+  return badRequest(`the body is not JSON: ${reason}`)
 }

@@ -5,16 +5,15 @@ import { describe, expect, it } from 'vitest'
 import { decodeKeyPath, decodePercent, encodeEntry } from './key-codec.js'
 import { parseQuery, splitTarget } from './query.js'
 
-/** Keys survive every spelling unchanged, and nothing but a coded error comes out of arbitrary text. */
 const bytes = fc.uint8Array({ minLength: 1, maxLength: 64 })
 const text = fc.string({ unit: 'grapheme', minLength: 1, maxLength: 64 })
-/** Request targets arrive with one char a byte. */
+/** URLs arrive as latin1 strings. */
 const rawText = fc
   .array(fc.constantFrom(...'%%%0aFg/.+&=?\xc3\xa9\xff'), { maxLength: 24 })
   .map((chars) => chars.join(''))
 
 describe('a key', () => {
-  it('is the UTF-8 of its text, however much of it is escaped', () => {
+  it('decodes to the same UTF-8 whichever bytes are escaped', () => {
     fc.assert(
       fc.property(text, fc.infiniteStream(fc.boolean()), (original, choices) => {
         const raw = [...Buffer.from(original)]
@@ -28,7 +27,7 @@ describe('a key', () => {
     )
   })
 
-  it('is what encodeURIComponent made of it', () => {
+  it('survives encodeURIComponent', () => {
     fc.assert(
       fc.property(text, (original) => {
         expect(decodeKeyPath(encodeURIComponent(original), 'text')).toBe(keyFromText(original))
@@ -36,7 +35,7 @@ describe('a key', () => {
     )
   })
 
-  it.each(['hex', 'base64url'] as const)('is any bytes in %s', (encoding) => {
+  it.each(['hex', 'base64url'] as const)('can hold any bytes in %s', (encoding) => {
     fc.assert(
       fc.property(bytes, (original) => {
         const spelled = Buffer.from(original).toString(encoding)
@@ -46,7 +45,7 @@ describe('a key', () => {
     )
   })
 
-  it('has one spelling in base64url, padding aside', () => {
+  it('has one base64url form, except for padding', () => {
     fc.assert(
       fc.property(fc.stringMatching(/^[A-Za-z0-9_=+/-]{1,12}$/), (spelled) => {
         const key = tryDecode(() => decodeKeyPath(spelled, 'base64url'))
@@ -56,7 +55,7 @@ describe('a key', () => {
     )
   })
 
-  it('comes out of JSON as it went in, with an encoding of its own when it is not text', () => {
+  it('survives JSON even if it is not text', () => {
     fc.assert(
       fc.property(bytes, bytes, (key, value) => {
         const entry = JSON.parse(JSON.stringify(encodeEntry(keyFromBytes(key), value, 'text')))
@@ -78,7 +77,7 @@ describe('arbitrary text', () => {
     )
   })
 
-  it('is decoded as decodeURIComponent does, where that accepts it', () => {
+  it('decodes like decodeURIComponent for valid input', () => {
     fc.assert(
       fc.property(rawText, (raw) => {
         const ascii = raw.replace(/[^\x20-\x7e]/g, '')
@@ -93,7 +92,7 @@ describe('arbitrary text', () => {
     )
   })
 
-  it('in a query is what URLSearchParams wrote', () => {
+  it('survives URLSearchParams', () => {
     fc.assert(
       fc.property(fc.dictionary(text, text, { maxKeys: 5 }), (parameters) => {
         const parsed = parseQuery(new URLSearchParams(parameters).toString())

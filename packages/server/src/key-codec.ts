@@ -1,35 +1,32 @@
 import { Buffer, isUtf8 } from 'node:buffer'
-import { CordilleraError, type Key, keyToText } from '@cordillera/base'
+import { asBuffer, CordilleraError, type Key, keyToText } from '@cordillera/base'
 import { KEY_BYTES_MAX } from '@cordillera/ranges'
 
 /**
- * Keys and values as they appear in URLs and JSON, to and from bytes.
+ * How keys and values are written in URLs and JSON. `text` must be valid UTF-8.
  *
- * A key is percent-decoded exactly once and never normalized: `a/../b`, `//` and `%2F` are what they say. As text it
- * must be valid UTF-8; `hex` and `base64url` give any bytes. What is not exactly one spelling of some bytes is refused
- * with BAD_ENCODING. Request targets arrive with one char a byte, so an unescaped byte above 0x7f stands for itself.
+ * A key is percent-decoded once and never normalized, so `a/../b` and `b` are different keys. URLs
+ * arrive as latin1 strings, so an unescaped byte above 0x7f stands for itself.
  */
 export type Encoding = 'text' | 'hex' | 'base64url'
 
-/** A user's key from the raw text of a path. Throws KEY_EMPTY, KEY_TOO_LARGE or BAD_ENCODING. */
+/** Throws KEY_EMPTY, KEY_TOO_LARGE or BAD_ENCODING. */
 export function decodeKeyPath(raw: string, encoding: Encoding): Key {
-  const key = decodeKey(decodePercent(raw), encoding)
-  if (key.length === 0) throw new CordilleraError('KEY_EMPTY', { detail: 'a key has at least one byte' })
+  return nonEmpty(decodeKey(decodePercent(raw), encoding))
+}
+
+export function nonEmpty(key: Key): Key {
+  if (key.length === 0) throw new CordilleraError('KEY_EMPTY', { detail: 'the key must not be empty' })
   return key
 }
 
-/** A key, or a bound of a span, from a parameter. It may be empty. Throws KEY_TOO_LARGE or BAD_ENCODING. */
+/** Decodes a key or a bound, which may be empty. Throws KEY_TOO_LARGE or BAD_ENCODING. */
 export function decodeKey(text: Key, encoding: Encoding, bytesMax = KEY_BYTES_MAX): Key {
   const key = decodeBytes(text, encoding)
-  if (key.length > bytesMax) {
-    throw new CordilleraError('KEY_TOO_LARGE', {
-      detail: `a key has at most ${bytesMax} bytes, not ${key.length}`,
-    })
-  }
-  return key
+  if (key.length <= bytesMax) return key
+  throw new CordilleraError('KEY_TOO_LARGE', { detail: `a key can have at most ${bytesMax} bytes, not ${key.length}` })
 }
 
-/** `%XX` becomes a byte, everything else stays. Throws BAD_ENCODING. */
 export function decodePercent(raw: string): Key {
   let percent = raw.indexOf('%')
   if (percent < 0) return raw
@@ -38,9 +35,7 @@ export function decodePercent(raw: string): Key {
   do {
     const high = hexDigit(raw.charCodeAt(percent + 1))
     const low = hexDigit(raw.charCodeAt(percent + 2))
-    if (high < 0 || low < 0) {
-      throw new CordilleraError('BAD_ENCODING', { detail: 'a % is followed by two hex digits; a percent sign is %25' })
-    }
+    if (high < 0 || low < 0) throw badEncoding('% must be followed by two hex digits; write a percent sign as %25')
     decoded += raw.slice(from, percent) + String.fromCharCode(high * 16 + low)
     from = percent + 3
     percent = raw.indexOf('%', from)
@@ -48,55 +43,51 @@ export function decodePercent(raw: string): Key {
   return decoded + raw.slice(from)
 }
 
-/** One entry's key and value in JSON. `encoding` says that this entry alone is spelled differently from the rest. */
+/** `encoding` is set if text was requested but the entry is not UTF-8. */
 export interface EncodedEntry {
   key: string
   value?: string
   encoding?: 'base64url'
 }
 
-/** `value` undefined: only the key is wanted. */
 export function encodeEntry(key: Key, value: Uint8Array | undefined, encoding: Encoding): EncodedEntry {
   if (encoding === 'text') {
     const text = keyToText(key)
     if (text !== undefined && (value === undefined || isUtf8(value))) {
-      return value === undefined ? { key: text } : { key: text, value: bufferOf(value).toString('utf8') }
+      return value === undefined ? { key: text } : { key: text, value: asBuffer(value).toString('utf8') }
     }
     return { ...encodeEntry(key, value, 'base64url'), encoding: 'base64url' }
   }
   const encoded = Buffer.from(key, 'latin1').toString(encoding)
-  return value === undefined ? { key: encoded } : { key: encoded, value: bufferOf(value).toString(encoding) }
+  return value === undefined ? { key: encoded } : { key: encoded, value: asBuffer(value).toString(encoding) }
 }
 
 function decodeBytes(text: Key, encoding: Encoding): Key {
   switch (encoding) {
     case 'text':
       if (!isAscii(text) && !isUtf8(Buffer.from(text, 'latin1'))) {
-        throw new CordilleraError('BAD_ENCODING', {
-          detail: 'the key is not UTF-8; give bytes with encoding=base64url',
-        })
+        throw badEncoding('the key is not UTF-8; use encoding=base64url')
       }
       return text
     case 'hex':
-      if (text.length % 2 !== 0 || !HEX.test(text)) {
-        throw new CordilleraError('BAD_ENCODING', { detail: 'hex is an even number of the digits 0-9 and a-f' })
-      }
+      if (text.length % 2 !== 0 || !HEX.test(text)) throw badEncoding('hex must be pairs of the digits 0-9 and a-f')
       return Buffer.from(text, 'hex').toString('latin1')
     case 'base64url': {
       const digits = text.length % 4 === 0 ? text.replace(/={1,2}$/, '') : text
       const bytes = Buffer.from(digits, 'base64url')
       if (!BASE64URL.test(digits) || bytes.toString('base64url') !== digits) {
-        throw new CordilleraError('BAD_ENCODING', { detail: 'base64url is A-Z a-z 0-9 - _ (RFC 4648, section 5)' })
+        throw badEncoding('invalid base64url; see RFC 4648, section 5')
       }
       return bytes.toString('latin1')
     }
   }
 }
 
+const LONE_SURROGATE = /\p{Surrogate}/u
 const HEX = /^[0-9a-fA-F]*$/
 const BASE64URL = /^[A-Za-z0-9_-]*$/
 
-/** -1 for anything else, also for the NaN behind the end of a text. */
+/** Returns -1 for other characters, and for the NaN that `charCodeAt` returns past the end. */
 function hexDigit(code: number): number {
   if (code >= 0x30 && code <= 0x39) return code - 0x30
   const letter = code | 0x20
@@ -108,6 +99,12 @@ function isAscii(text: string): boolean {
   return true
 }
 
-function bufferOf(bytes: Uint8Array): Buffer {
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
+/** JSON strings can hold lone surrogates, which `Buffer.from` would silently replace. */
+export function utf8Of(text: string): Buffer {
+  if (LONE_SURROGATE.test(text)) throw badEncoding('the text has a lone surrogate; send binary data as base64url')
+  return Buffer.from(text, 'utf8')
+}
+
+export function badEncoding(detail: string): CordilleraError {
+  return new CordilleraError('BAD_ENCODING', { detail })
 }

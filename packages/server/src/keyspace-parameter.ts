@@ -1,29 +1,26 @@
-import { CordilleraError } from '@cordillera/base'
-import { isKeyspaceName } from '@cordillera/ranges'
+import type { Key } from '@cordillera/base'
+import { DEFAULT_KEYSPACE, isKeyspaceName, spreadKey } from '@cordillera/ranges'
+import { badRequest } from './problem.js'
 
-/** Which keyspace: a spread one is another than the plain one of its name. */
+/** A spread (hash-partitioned) keyspace is separate from the plain keyspace of the same name. */
 export interface KeyspaceChoice {
   readonly keyspace: string
   readonly spread: boolean
 }
 
-/** The keyspace that the parameters name; undefined when they name none. Throws as {@link checkKeyspace}. */
-export function chosenKeyspace(
-  keyspace: string | undefined,
-  spread: boolean | undefined = false,
-): KeyspaceChoice | undefined {
+export const DEFAULT_CHOICE: KeyspaceChoice = { keyspace: DEFAULT_KEYSPACE, spread: false }
+
+export function chosenKeyspace(keyspace: string | undefined, spread = false): KeyspaceChoice | undefined {
   checkKeyspace(keyspace, spread)
   return keyspace === undefined ? undefined : { keyspace, spread }
 }
 
-/** Throws BAD_REQUEST unless the parameters name a keyspace, or none. A new one needs no founding. */
 export function checkKeyspace(keyspace: string | undefined, spread: boolean): void {
-  if (keyspace === undefined) {
-    if (!spread) return
-    throw new CordilleraError('BAD_REQUEST', { detail: 'spread says how a keyspace is kept, and none is named' })
-  }
-  if (isKeyspaceName(keyspace)) return
-  throw new CordilleraError('BAD_REQUEST', {
-    detail: 'a keyspace is named by a letter or digit, then at most 63 letters, digits, dots, - and _',
-  })
+  if (keyspace === undefined && spread) throw badRequest('spread requires keyspace')
+  if (keyspace === undefined || isKeyspaceName(keyspace)) return
+  throw badRequest('keyspace must be 1 to 64 letters, digits, ".", "-" or "_", and start with a letter or digit')
+}
+
+export function storedKey(prefix: Key, spread: boolean, userKey: Key): Key {
+  return spread ? spreadKey(prefix, userKey) : prefix + userKey
 }

@@ -1,11 +1,11 @@
+import { Buffer } from 'node:buffer'
 import { once } from 'node:events'
 import { type IncomingMessage, request } from 'node:http'
 import { crc32 } from 'node:zlib'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
-import type { ScanAnswer } from './admin-schemas.js'
+import type { ScanAnswer } from './scan.js'
 import { type Answer, type Served, serveFake } from './testing/http-client.js'
 
-/** `?keyspace=` everywhere, and scans whose every page sees what the first one saw. */
 let served: Served
 beforeAll(async () => {
   served = await serveFake()
@@ -34,7 +34,7 @@ function linesOf(answer: Pick<Answer, 'text'>): Record<string, unknown>[] {
 }
 
 describe('a keyspace', () => {
-  it('has keys of its own', async () => {
+  it('has its own keys', async () => {
     await write('PUT', '/v1/kv/a', 'default')
     const written = await write('PUT', '/v1/kv/a?keyspace=orders', 'orders')
     await write('PUT', '/v1/kv/ff?encoding=hex&keyspace=orders', 'bytes')
@@ -53,7 +53,7 @@ describe('a keyspace', () => {
     expect(await scan(`?keyspace=${keyspace}`)).toMatchObject({ entries: [{ key: 'x'.repeat(4096) }] })
   })
 
-  it('is scanned alone, forwards and backwards, by prefix and bounds, to its end', async () => {
+  it('limits scans in both directions, with prefixes and bounds', async () => {
     fill('default\x00a', 'orders\x00a', 'orders\x00b/1', 'orders\x00b/2', 'orders\x00\xff\xff', 'orders-2\x00x')
     expect(keysOf(await scan('?keyspace=orders&encoding=hex'))).toEqual(['61', '622f31', '622f32', 'ffff'])
     expect(keysOf(await scan('?keyspace=orders&prefix=b/'))).toEqual(['b/1', 'b/2'])
@@ -63,7 +63,7 @@ describe('a keyspace', () => {
     expect(await scan('?keyspace=nobody')).toEqual({ entries: [] })
   })
 
-  it('is named by the cursor alone', async () => {
+  it('is stored in the cursor', async () => {
     fill('default\x00a', 'default\x00b', 'orders\x00a', 'orders\x00b', 'orders\x00c')
     const first = await scan('?keyspace=orders&limit=1')
     const second = await scan(`?cursor=${first.cursor}`)
@@ -74,7 +74,7 @@ describe('a keyspace', () => {
   })
 
   it.each(['', 'a/b', '-a', '.a', 'a%00', '%C3%A9', 'x'.repeat(65), 'a+b', 'orders&keyspace=orders'])(
-    'is not named %j',
+    'cannot be named %j',
     async (name) => {
       for (const [method, path] of [
         ['PUT', '/v1/kv/a'],
@@ -92,7 +92,7 @@ describe('a keyspace', () => {
 })
 
 describe('a scan', () => {
-  it('sees one snapshot through all its cursors, whatever is written meanwhile', async () => {
+  it('sees one snapshot on all pages despite concurrent writes', async () => {
     fill('default\x00a', 'default\x00b', 'default\x00c', 'default\x00d')
     const first = await scan('?limit=2')
     expect(Object.keys(first).sort()).toEqual(['cursor', 'entries'])
@@ -109,14 +109,14 @@ describe('a scan', () => {
     expect(served.node.snapshots.has(continued!.at)).toBe(true)
   })
 
-  it('is continued by the same cursor as often as it is asked for', async () => {
+  it('can use the same cursor twice', async () => {
     fill('default\x00a', 'default\x00b', 'default\x00c')
     const { cursor } = await scan('?limit=1')
     const [once, twice] = [await scan(`?cursor=${cursor}`), await scan(`?cursor=${cursor}`)]
     expect(once).toEqual(twice)
   })
 
-  it('whose snapshot has expired is 410', async () => {
+  it('returns 410 if its snapshot has expired', async () => {
     fill('default\x00a', 'default\x00b')
     const { cursor } = await scan('?limit=1')
     served.node.snapshots.clear()
@@ -127,7 +127,7 @@ describe('a scan', () => {
     expect(lines.status).toBe(410)
   })
 
-  it('streamed sees the first page’s snapshot to the end', async () => {
+  it('streams all pages from one snapshot', async () => {
     fill(...['a', 'b', 'c', 'd', 'e'].map((key) => `orders\x00${key}`))
     const path = '/v1/kv?limit=2&keyspace=orders'
     const answer = await served.send({ path, headers: { accept: 'application/x-ndjson' } })
@@ -139,7 +139,7 @@ describe('a scan', () => {
     expect(rest[0]).toBeGreaterThan(0)
   })
 
-  it('streamed from a cursor goes on at its snapshot', async () => {
+  it('streams from the snapshot of its cursor', async () => {
     fill('default\x00a', 'default\x00b', 'default\x00c')
     const { cursor } = await scan('?limit=1')
     await write('PUT', '/v1/kv/b', 'changed')
@@ -148,7 +148,7 @@ describe('a scan', () => {
     expect(linesOf(answer).map((line) => line.value)).toEqual(['v-default\x00b', 'v-default\x00c'])
   })
 
-  it('whose snapshot expires while it is streamed is cut, behind the problem', async () => {
+  it('reports the error and aborts if its snapshot expires mid-stream', async () => {
     fill('default\x00a', 'default\x00b', 'default\x00c')
     served.node.expireAfterPages = 2
     const req = request({ port: served.port, path: '/v1/kv?limit=1', headers: { accept: 'application/x-ndjson' } })
@@ -167,7 +167,7 @@ describe('a scan', () => {
 })
 
 describe('a cursor', () => {
-  /** A cursor's bytes with a checksum that fits, as nobody gave them out. */
+  /** Changes a cursor and repairs its checksum. */
   const forge = (change: (body: Buffer) => Buffer, cursor: string): string => {
     const body = change(Buffer.from(cursor, 'base64url').subarray(0, -4))
     const sum = Buffer.alloc(4)
@@ -176,11 +176,11 @@ describe('a cursor', () => {
   }
 
   it.each<[string, (body: Buffer) => Buffer]>([
-    ['of the format before', (body) => Buffer.concat([Buffer.of(1), body.subarray(1)])],
-    ['of a format to come', (body) => Buffer.concat([Buffer.of(3), body.subarray(1)])],
+    ['in an older format', (body) => Buffer.concat([Buffer.of(1), body.subarray(1)])],
+    ['in a newer format', (body) => Buffer.concat([Buffer.of(3), body.subarray(1)])],
     ['without a snapshot', (body) => Buffer.concat([body.subarray(0, 4), Buffer.of(0), body.subarray(5)])],
-    ['of another name', (body) => Buffer.from(body.toString('latin1').replace('orders', 'ord/rs'), 'latin1')],
-    ['with a rest', (body) => Buffer.concat([body, Buffer.of(0)])],
+    ['with an invalid keyspace', (body) => Buffer.from(body.toString('latin1').replace('orders', 'ord/rs'), 'latin1')],
+    ['with trailing bytes', (body) => Buffer.concat([body, Buffer.of(0)])],
   ])('%s is refused', async (_, change) => {
     fill('orders\x00a', 'orders\x00b')
     served.node.snapshots.set(0, served.node.data)
@@ -191,8 +191,8 @@ describe('a cursor', () => {
     expect(answer.json().detail).toContain('cursor')
   })
 
-  it('given out before cursors named their snapshot is refused', async () => {
-    // Format 1: format, flags, encoding, limit 1, start "b" behind its length, checksum.
+  it('in the old format without a snapshot is refused', async () => {
+    // Format 1: format, flags, encoding, limit 1, length-prefixed start "b", checksum.
     const body = Buffer.from([1, 2, 0, 1, 1, 0x62])
     const sum = Buffer.alloc(4)
     sum.writeUInt32LE(crc32(body))

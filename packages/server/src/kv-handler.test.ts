@@ -3,7 +3,6 @@ import { CordilleraError } from '@cordillera/base'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { type Served, serveFake, testClock } from './testing/http-client.js'
 
-/** Single keys over a real loopback socket: what is stored under which key, and what each kind of bad input answers. */
 let served: Served
 beforeAll(async () => {
   served = await serveFake()
@@ -18,7 +17,7 @@ const put = (path: string, body: string | Uint8Array = '', headers: Record<strin
   served.send({ method: 'PUT', path, body, headers })
 
 describe('a key', () => {
-  it('is written, read, described and deleted', async () => {
+  it('supports PUT, GET, HEAD and DELETE', async () => {
     const written = await put('/v1/kv/a', 'hello')
     expect(written.status).toBe(204)
     expect(written.headers.etag).toMatch(/^"\d+"$/)
@@ -77,13 +76,13 @@ describe('a key', () => {
     expect((await served.get(path)).body.equals(value)).toBe(true)
   })
 
-  it('keeps any bytes as they are', async () => {
+  it('stores arbitrary bytes unchanged', async () => {
     const value = Buffer.from(Array.from({ length: 256 }, (_, i) => i))
     await put('/v1/kv/bytes', value)
     expect((await served.get('/v1/kv/bytes')).body.equals(value)).toBe(true)
   })
 
-  it('has a deadline of five seconds, or the one asked for', async () => {
+  it('has a timeout of five seconds unless timeoutMs is given', async () => {
     const before = testClock.now()
     await served.get('/v1/kv/a')
     await served.get('/v1/kv/a?timeoutMs=200')
@@ -145,7 +144,7 @@ describe('bad input', () => {
     expect(served.node.data.size).toBe(0)
   })
 
-  it('a part of a value is refused, not taken for the whole', async () => {
+  it('a partial write is refused', async () => {
     for (const method of ['PUT', 'DELETE']) {
       const answer = await served.send({ method, path: '/v1/kv/a', headers: { 'content-range': 'bytes 0-1/2' } })
       expect(answer.json()).toMatchObject({ status: 400, code: 'BAD_REQUEST' })
@@ -157,7 +156,7 @@ describe('bad input', () => {
   it.each([
     ['by its declared length', {}],
     ['while it arrives', { 'transfer-encoding': 'chunked' }],
-  ])('a value that is too large is refused %s, and the connection goes on', async (_, headers) => {
+  ])('an oversized value is refused %s, and the connection stays open', async (_, headers) => {
     const answer = await put('/v1/kv/a', Buffer.alloc((1 << 20) + 1), headers)
     expect(answer.json()).toMatchObject({ status: 413, code: 'VALUE_TOO_LARGE' })
     const large = await put('/v1/kv/a', Buffer.alloc(12 << 20), headers)
@@ -183,7 +182,7 @@ describe('a failure of the node', () => {
     }
   })
 
-  it('that has no code is INTERNAL, logged, and does not show', async () => {
+  it('without a code is logged, and clients see only INTERNAL', async () => {
     served.node.failure = new TypeError('secret') as unknown as CordilleraError
     const answer = await served.get('/v1/kv/a')
     expect(answer.json()).toMatchObject({ status: 500, code: 'INTERNAL' })

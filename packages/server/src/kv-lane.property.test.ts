@@ -4,7 +4,7 @@ import fc from 'fast-check'
 import { afterEach, describe, expect, it } from 'vitest'
 import { RawConnection, type Served, serveFake, testClock } from './testing/http-client.js'
 
-/** The short way against `node:http`, which one more header leads to: nobody can tell them apart by their answers. */
+/** Compares the fast path with `node:http`. An extra header forces a request onto the latter. */
 let served: Served
 afterEach(() => served.close())
 
@@ -26,7 +26,7 @@ function bytesOf({ method, rawKey, value }: Asked, ...more: string[]): Buffer {
   return Buffer.concat([Buffer.from(`${head}\r\n\r\n`), method === 'PUT' ? value : Buffer.alloc(0)])
 }
 
-/** One after the other, on one connection. */
+/** Sends the requests one at a time on one connection. */
 async function answersTo(port: number, requests: readonly Buffer[]): Promise<string[]> {
   const connection = new RawConnection(port)
   const answers: string[] = []
@@ -45,12 +45,12 @@ function isWhole(answer: string): boolean {
   return headEnd >= 0 && answer.length === headEnd + 4 + Number(length)
 }
 
-/** Nobody is made to wait after a refusal. */
-const restless: Clock = { ...testClock, after: (_, callback) => testClock.after(0, callback) }
+/** Skips the pause after an overload. */
+const unthrottled: Clock = { ...testClock, after: (_, callback) => testClock.after(0, callback) }
 
 describe('plain requests', () => {
-  it('are answered as by node:http, to the byte', async () => {
-    served = await serveFake({}, restless)
+  it('get byte for byte the same answers as from node:http', async () => {
+    served = await serveFake({}, unthrottled)
     await fc.assert(
       fc.asyncProperty(
         fc.array(asked, { minLength: 1, maxLength: 12 }),
@@ -64,7 +64,7 @@ describe('plain requests', () => {
               served.port,
               requests.map((request) => bytesOf(request, ...more)),
             )
-            // Versions count on.
+            // Versions differ between the runs.
             runs.push(answers.map((answer) => answer.replace(/ETag: "\d+"/, 'ETag')))
           }
           expect(runs[0]).toEqual(runs[1])
@@ -74,7 +74,7 @@ describe('plain requests', () => {
     )
   })
 
-  it('are answered in order when more come before the answer, cut anywhere', async () => {
+  it('are answered in order when pipelined, at any packet boundary', async () => {
     served = await serveFake()
     const texts = ['one', 'two', 'three', 'four']
     for (const text of texts) await served.send({ method: 'PUT', path: `/v1/kv/${text}`, body: text })
@@ -89,7 +89,7 @@ describe('plain requests', () => {
     }
   })
 
-  it('are answered before the connection ends, when the client or the server wants to end it', async () => {
+  it('are answered before either side closes the connection', async () => {
     served = await serveFake()
     const put = bytesOf({ method: 'PUT', rawKey: 'a', value: Buffer.from('v') })
     const half = await new RawConnection(served.port)
@@ -103,7 +103,7 @@ describe('plain requests', () => {
     await idle.until(({ closed }) => closed)
   })
 
-  it('keep a connection no longer than was said', async () => {
+  it('obey the header and keep-alive timeouts', async () => {
     served = await serveFake({ headTimeoutMs: 30, keepAliveMs: 60 })
     await new RawConnection(served.port).until(({ closed }) => closed)
     const used = new RawConnection(served.port).write(bytesOf({ method: 'GET', rawKey: 'a', value: Buffer.alloc(0) }))

@@ -1,73 +1,55 @@
-import { Buffer } from 'node:buffer'
+import type { Buffer } from 'node:buffer'
 import type { Socket } from 'node:net'
-import { type Clock, CordilleraError, httpDate, type Logger, type Version } from '@cordillera/base'
+import { asBuffer, CordilleraError, httpDate, type Version } from '@cordillera/base'
 import type { VersionedValue } from '@cordillera/ranges'
-import type { OwnHosts } from './cross-site.js'
 import { etagOf } from './entity-tags.js'
-import type { Gate } from './gate.js'
-import { type HeldBytes, overloaded, SMALL_BYTES } from './held-bytes.js'
-import { plainKey } from './kv-handler.js'
+import { overloaded } from './held-bytes.js'
+import { keyOfPath } from './kv-handler.js'
+import { DEFAULT_TIMEOUT_MS, RETRY_AFTER_MS, SMALL_BYTES } from './limits.js'
+import type { PacedConnections } from './paced-connection.js'
 import { type PlainRequest, readPlainRequest } from './plain-request.js'
-import { clientError, problemAnswer } from './problem.js'
-import type { RequestMeter } from './request-meter.js'
+import { clientError, problemOf, rawProblem } from './problem.js'
+import type { ServerDeps } from './server-deps.js'
 
 /**
- * The short way for what load consists of: whole, plain GETs and PUTs of keys, one after the other on a connection that is kept.
- *
- * They are answered as `KvHandler` would, for less than half of what `node:http` takes. Whatever is anything else, in the
- * smallest detail (`plain-request.ts`), goes to `node:http` with the bytes as they came, and its connection stays there: nothing
- * of HTTP is interpreted twice, and what is unusual is interpreted by `node:http` alone.
+ * Serves plain GETs and PUTs directly on the socket, with the same answers as `KvHandler`. Every
+ * connection starts here, and moves to `node:http` at its first request that is not plain.
  */
-export interface KvLaneParts {
-  readonly gate: Gate
-  readonly hosts: OwnHosts
-  readonly clock: Clock
-  readonly meter: RequestMeter
-  readonly logger: Logger
-  readonly held: HeldBytes
-  /** For the first request of a connection. */
-  readonly headTimeoutMs: number
-  /** For the next one. */
-  readonly keepAliveMs: number
-  /** For clients that do not read their answers. */
-  readonly sendTimeoutMs: number
-  readonly timeoutMs: number
-  /** Takes a connection over as if it had just been accepted. */
-  readonly toHttp: (socket: Socket) => void
-}
-
-export class KvLane {
-  readonly #parts: KvLaneParts
-  readonly #connections = new Set<LaneConnection>()
+export class FastPath {
+  readonly connections = new Set<FastConnection>()
   /** Connections that have not sent a request yet, oldest first. */
-  readonly #unused = new Set<LaneConnection>()
-  readonly #dates: Dates
+  readonly unused = new Set<FastConnection>()
+  readonly fallback: PacedConnections
+  readonly #deps: ServerDeps
+  #date = ''
+  #dateExpiresMs = Number.NEGATIVE_INFINITY
 
-  constructor(parts: KvLaneParts) {
-    this.#parts = parts
-    this.#dates = new Dates(parts.clock)
-    parts.gate.onClosing(() => {
-      for (const connection of this.#connections) connection.endWhenIdle()
+  constructor(deps: ServerDeps, fallback: PacedConnections) {
+    this.#deps = deps
+    this.fallback = fallback
+    deps.gate.onClosing(() => {
+      for (const connection of this.connections) connection.endWhenIdle()
     })
   }
 
   accept(socket: Socket): void {
-    const connection = new LaneConnection(this.#parts, this.#dates, socket, {
-      onUsed: () => void this.#unused.delete(connection),
-      onLeft: () => {
-        this.#connections.delete(connection)
-        this.#unused.delete(connection)
-      },
-    })
-    this.#connections.add(connection)
-    this.#unused.add(connection)
+    const connection = new FastConnection(this.#deps, this, socket)
+    this.connections.add(connection)
+    this.unused.add(connection)
   }
 
-  /**
-   * Closes an idle connection, if there is one. Connections that never sent a request go first.
-   */
+  /** Formats the `Date` header at most once per second. */
+  dateAt(nowMs: number): string {
+    if (nowMs >= this.#dateExpiresMs) {
+      this.#date = httpDate(this.#deps.clock.wallMs())
+      this.#dateExpiresMs = nowMs + 1_000
+    }
+    return this.#date
+  }
+
+  /** Closes an idle connection, preferably one that never sent a request. */
   dropIdle(): boolean {
-    for (const connections of [this.#unused, this.#connections]) {
+    for (const connections of [this.unused, this.connections]) {
       for (const { socket, isIdle } of connections) {
         if (!isIdle) continue
         socket.destroy()
@@ -77,90 +59,68 @@ export class KvLane {
     return false
   }
 
-  /** Cuts off what is still here. */
   destroy(): void {
-    for (const { socket } of this.#connections) socket.destroy()
+    for (const { socket } of this.connections) socket.destroy()
   }
 }
 
-/**
- * Who was refused for the node's load is not heard for as long as `Retry-After` says: whoever comes back at once, thousands of times a second,
- * would keep the node from answering anybody.
- */
-const REFUSED_REST_MS = 1_000
-
-interface LaneEvents {
-  /** The first request has come. */
-  onUsed(): void
-  onLeft(): void
-}
-
-class LaneConnection {
+class FastConnection {
   readonly socket: Socket
-  readonly #parts: KvLaneParts
-  readonly #dates: Dates
-  readonly #events: LaneEvents
-  readonly #keptAlive: string
+  readonly #deps: ServerDeps
+  readonly #owner: FastPath
+  readonly #keepAliveHeaders: string
   #method: PlainRequest['method'] = 'GET'
   #startMs = 0
   #isBusy = false
   #isEnding = false
-  #isResting = false
-  /**
-   * Bytes received while the previous request was being answered. They were put back into the
-   * socket's buffer.
-   */
+  #isThrottled = false
+  /** Bytes that arrived before the previous answer. They wait in the socket's buffer. */
   #earlyBytes = 0
-  /** The value that the client has not read yet, if it is a large one. */
+  /** Size of a large value that the client has not read yet. */
   #unsentBytes = 0
   #known: PlainRequest | undefined
 
-  constructor(parts: KvLaneParts, dates: Dates, socket: Socket, events: LaneEvents) {
-    this.#parts = parts
-    this.#dates = dates
+  constructor(deps: ServerDeps, owner: FastPath, socket: Socket) {
+    this.#deps = deps
+    this.#owner = owner
     this.socket = socket
-    this.#events = events
-    this.#keptAlive = `Connection: keep-alive\r\nKeep-Alive: timeout=${Math.floor(parts.keepAliveMs / 1000)}\r\n\r\n`
-    socket.setTimeout(parts.headTimeoutMs)
+    this.#keepAliveHeaders = `Connection: keep-alive\r\nKeep-Alive: timeout=${Math.floor(deps.limits.keepAliveMs / 1000)}\r\n\r\n`
+    socket.setTimeout(deps.limits.headTimeoutMs)
     socket.on('data', this.#onData).on('end', this.#onEnd).on('timeout', this.#onTimeout)
-    socket.on('drain', this.#onDrain).on('error', ignore).on('close', this.#onClose)
+    socket.on('drain', this.#onDrain).on('error', ignore).on('close', this.#unregister)
   }
 
   get isIdle(): boolean {
     const { destroyed, readableLength, writableLength } = this.socket
-    return !this.#isBusy && !this.#isResting && readableLength + writableLength === 0 && !destroyed
+    return !this.#isBusy && !this.#isThrottled && readableLength + writableLength === 0 && !destroyed
   }
 
-  /** After the answer that is under way, if there is one. */
   endWhenIdle(): void {
     this.#isEnding = true
-    // What came while the connection rested is answered before.
-    if (this.#isResting && this.socket.readableLength > 0) this.#wake()
+    // First answer a request that arrived while the connection was throttled.
+    if (this.#isThrottled && this.socket.readableLength > 0) this.#unthrottle()
     else if (!this.#isBusy) this.socket.end()
   }
 
   readonly #onData = (chunk: Buffer): void => {
     if (this.#isEnding && this.socket.writableEnded) return
     if (this.#isBusy) {
-      this.#keep(chunk)
+      this.#putBack(chunk)
       return
     }
     if (this.#earlyBytes > 0) {
-      this.#parts.held.tryResize(this.socket, this.#earlyBytes, 0)
+      this.#deps.budget.tryResize(this.socket, this.#earlyBytes, 0)
       this.#earlyBytes = 0
     }
-    const request = readPlainRequest(chunk, this.#known, this.#parts.hosts)
-    if (request === undefined) this.#leave(chunk)
+    const request = readPlainRequest(chunk, this.#known, this.#deps.hosts)
+    if (request === undefined) this.#handOver(chunk)
     else this.#serve(request, chunk)
   }
 
-  /**
-   * Puts bytes that arrived early back into the socket's buffer. If there is no room for them, the
-   * connection closes after the current answer.
-   */
-  #keep(early: Buffer): void {
+  /** If the budget has no room for the bytes, the connection closes after the current answer. */
+  #putBack(early: Buffer): void {
     this.socket.pause()
-    if (this.#parts.held.tryResize(this.socket, 0, early.length)) {
+    if (this.#deps.budget.tryResize(this.socket, 0, early.length)) {
       this.#earlyBytes = early.length
       this.socket.unshift(early)
     } else {
@@ -168,39 +128,39 @@ class LaneConnection {
     }
   }
 
-  /** The connection belongs to `node:http` from now on. */
-  #leave(unread: Buffer): void {
+  /** Hands the connection to `node:http` for good. */
+  #handOver(unread: Buffer): void {
     const { socket } = this
-    this.#events.onLeft()
+    this.#unregister()
     socket.setTimeout(0)
     socket.off('data', this.#onData).off('end', this.#onEnd).off('timeout', this.#onTimeout)
-    socket.off('drain', this.#onDrain).off('error', ignore).off('close', this.#onClose)
-    this.#parts.toHttp(socket)
+    socket.off('drain', this.#onDrain).off('error', ignore).off('close', this.#unregister)
+    this.#owner.fallback.accept(socket)
     socket.unshift(unread)
   }
 
   #serve(request: PlainRequest, chunk: Buffer): void {
-    const { gate, clock, timeoutMs, keepAliveMs } = this.#parts
+    const { gate, clock, limits } = this.#deps
     if (this.#known === undefined) {
-      this.socket.setTimeout(keepAliveMs)
-      this.#events.onUsed()
+      this.socket.setTimeout(limits.keepAliveMs)
+      this.#owner.unused.delete(this)
     }
     this.#known = request
     this.#isBusy = true
     this.#method = request.method
     this.#startMs = clock.now()
     try {
-      const { router } = gate.nodeForData(this.#startMs)
-      const key = plainKey(request.rawKey)
-      const deadlineMs = this.#startMs + timeoutMs
-      if (request.method === 'GET') router.get(key, deadlineMs, this.#onGot)
+      const { router } = gate.admit(this.#startMs)
+      const key = keyOfPath(request.rawKey)
+      const deadlineMs = this.#startMs + DEFAULT_TIMEOUT_MS
+      if (request.method === 'GET') router.get(key, deadlineMs, this.#onRead)
       else router.put(key, chunk.subarray(request.bodyAt), deadlineMs, this.#onWritten)
     } catch (error) {
       this.#refuse(error)
     }
   }
 
-  readonly #onGot = (error: CordilleraError | undefined, found?: VersionedValue): void => {
+  readonly #onRead = (error: CordilleraError | undefined, found?: VersionedValue): void => {
     if (error !== undefined) this.#refuse(error)
     else if (found === undefined) this.#refuse(new CordilleraError('KEY_NOT_FOUND'))
     else this.#answerValue(found)
@@ -208,76 +168,75 @@ class LaneConnection {
 
   readonly #onWritten = (error: CordilleraError | undefined, version: Version): void => {
     if (error !== undefined) this.#refuse(error)
-    else this.#answer(204, `HTTP/1.1 204 No Content\r\nETag: ${etagOf(version)}\r\n${this.#end()}`)
+    else this.#answer(204, `HTTP/1.1 204 No Content\r\nETag: ${etagOf(version)}\r\n${this.#headEnd()}`)
   }
 
   #answerValue({ value, version }: VersionedValue): void {
     const type = `HTTP/1.1 200 OK\r\nContent-Type: application/octet-stream\r\nContent-Length: ${value.length}\r\n`
-    const head = `${type}ETag: ${etagOf(version)}\r\n${this.#end()}`
-    const bytes = Buffer.from(value.buffer, value.byteOffset, value.length)
+    const head = `${type}ETag: ${etagOf(version)}\r\n${this.#headEnd()}`
+    const bytes = asBuffer(value)
     if (bytes.length <= SMALL_BYTES) this.#answer(200, head + bytes.toString('latin1'))
-    else if (this.#parts.held.tryResize(this.socket, 0, bytes.length)) this.#answer(200, head, bytes)
+    else if (this.#deps.budget.tryResize(this.socket, 0, bytes.length)) this.#answer(200, head, bytes)
     else this.#refuse(overloaded())
   }
 
   #refuse(cause: unknown): void {
-    const error = clientError(cause, this.#parts.logger)
-    const { status, head, body } = problemAnswer(error)
-    // A range can have too much to do as well; that is no reason not to hear of others.
-    this.#isResting = error.code === 'OVERLOADED' && error.details?.rangeId === undefined
-    this.#answer(status, `${head}${this.#end()}${body}`)
+    const error = clientError(cause, this.#deps.logger)
+    const problem = problemOf(error)
+    // One overloaded range is no reason to hold back requests for other ranges.
+    this.#isThrottled = error.code === 'OVERLOADED' && error.details?.rangeId === undefined
+    this.#answer(problem.status, rawProblem(problem, this.#headEnd()))
   }
 
-  #rest(): void {
+  /** Stops reading for the `Retry-After` period. Instant retries would starve other clients. */
+  #throttle(): void {
     this.socket.pause()
-    this.#parts.clock.after(REFUSED_REST_MS, () => this.#wake())
+    this.#deps.clock.after(RETRY_AFTER_MS, () => this.#unthrottle())
   }
 
-  #wake(): void {
-    if (!this.#isResting) return
-    this.#isResting = false
+  #unthrottle(): void {
+    if (!this.#isThrottled) return
+    this.#isThrottled = false
     if (!this.socket.destroyed && !this.socket.writableNeedDrain) this.socket.resume()
   }
 
-  /** The last lines of a head. */
-  #end(): string {
-    if (this.#parts.gate.closing) this.#isEnding = true
-    return `Date: ${this.#dates.at(this.#startMs)}\r\n${this.#isEnding ? 'Connection: close\r\n\r\n' : this.#keptAlive}`
+  #headEnd(): string {
+    if (this.#deps.gate.closing) this.#isEnding = true
+    return `Date: ${this.#owner.dateAt(this.#startMs)}\r\n${this.#isEnding ? 'Connection: close\r\n\r\n' : this.#keepAliveHeaders}`
   }
 
-  /** `text` has a char a byte. */
-  #answer(status: number, text: string, behind?: Buffer): void {
+  /** `text` is written as latin1. */
+  #answer(status: number, text: string, largeBody?: Buffer): void {
     const { socket } = this
-    const { meter, clock } = this.#parts
+    const { meter, clock } = this.#deps
     this.#isBusy = false
     meter.record(this.#method, status, clock.now() - this.#startMs)
     if (socket.destroyed) return
-    if (behind !== undefined) socket.cork()
-    let isTaken = socket.write(text, 'latin1')
-    if (behind !== undefined) {
-      isTaken = socket.write(behind)
+    if (largeBody !== undefined) socket.cork()
+    let hasRoom = socket.write(text, 'latin1')
+    if (largeBody !== undefined) {
+      hasRoom = socket.write(largeBody)
       socket.uncork()
-      // Without a full buffer there is no 'drain'.
-      if (isTaken) this.#parts.held.tryResize(socket, behind.length, 0)
-      else this.#unsentBytes = behind.length
+      // The socket emits 'drain' only if its buffer was full.
+      if (hasRoom) this.#deps.budget.tryResize(socket, largeBody.length, 0)
+      else this.#unsentBytes = largeBody.length
     }
     if (this.#isEnding) socket.end()
-    else if (this.#isResting) this.#rest()
-    else if (!isTaken) this.#awaitReader()
+    else if (this.#isThrottled) this.#throttle()
+    else if (!hasRoom) this.#awaitReader()
     else if (this.#earlyBytes > 0) socket.resume()
   }
 
   #awaitReader(): void {
     this.socket.pause()
-    this.socket.setTimeout(this.#parts.sendTimeoutMs)
+    this.socket.setTimeout(this.#deps.limits.sendTimeoutMs)
   }
 
-  /** The client has read its answer and may ask again. */
   readonly #onDrain = (): void => {
-    this.#parts.held.tryResize(this.socket, this.#unsentBytes, 0)
+    this.#deps.budget.tryResize(this.socket, this.#unsentBytes, 0)
     this.#unsentBytes = 0
-    if (this.#isBusy || this.#isResting) return
-    this.socket.setTimeout(this.#parts.keepAliveMs)
+    if (this.#isBusy || this.#isThrottled) return
+    this.socket.setTimeout(this.#deps.limits.keepAliveMs)
     this.socket.resume()
   }
 
@@ -287,25 +246,9 @@ class LaneConnection {
     if (!this.#isBusy) this.socket.destroy()
   }
 
-  readonly #onClose = (): void => this.#events.onLeft()
-}
-
-/** `Date` headers, made once a second. */
-class Dates {
-  readonly #clock: Clock
-  #text = ''
-  #untilMs = Number.NEGATIVE_INFINITY
-
-  constructor(clock: Clock) {
-    this.#clock = clock
-  }
-
-  at(nowMs: number): string {
-    if (nowMs >= this.#untilMs) {
-      this.#text = httpDate(this.#clock.wallMs())
-      this.#untilMs = nowMs + 1_000
-    }
-    return this.#text
+  readonly #unregister = (): void => {
+    this.#owner.connections.delete(this)
+    this.#owner.unused.delete(this)
   }
 }
 

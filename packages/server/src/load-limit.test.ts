@@ -1,19 +1,19 @@
 import { describe, expect, test } from 'vitest'
 import { LoadLimit } from './load-limit.js'
 
-/** A node that serves so many requests a second, in order, whatever waits; time goes on in steps of 10 ms. */
+/** A node that serves requests in order at a fixed rate, simulated in steps of 10 ms. */
 class SlowNode {
   nowMs = 5_000
   served = 0
   servedMs = 0
   refused = 0
-  /** Waits for a range without a leader. */
+  /** Requests that wait for a leaderless range. */
   stuck = 0
   readonly limit = new LoadLimit(this)
-  /** When they came. */
+  /** Arrival times. */
   readonly waiting: number[] = []
 
-  /** `arriving` and `serving`: requests a second. */
+  /** The rates are in requests per second. */
   run(ms: number, arriving: number, serving: number): void {
     let due = 0
     let done = 0
@@ -35,7 +35,7 @@ class SlowNode {
 }
 
 describe('a node that serves 3,000 requests a second', () => {
-  test('refuses what is above that once it would wait for a second, and serves as many as before', () => {
+  test('sheds excess load once the queue is a second long, and keeps its throughput', () => {
     const node = new SlowNode()
     node.run(5_000, 6_000, 3_000)
     expect(node.refused).toBeGreaterThan(0)
@@ -47,7 +47,7 @@ describe('a node that serves 3,000 requests a second', () => {
     expect(node.waiting.length).toBeLessThanOrEqual(3_100)
   })
 
-  test('takes everything again when less comes', () => {
+  test('stops refusing when the load drops', () => {
     const node = new SlowNode()
     node.run(10_000, 6_000, 3_000)
     node.run(3_000, 1_000, 3_000)
@@ -56,7 +56,7 @@ describe('a node that serves 3,000 requests a second', () => {
     expect(node.refused).toBe(refused)
   })
 
-  test('takes a burst after a rest, however many come at once', () => {
+  test('accepts a burst after an idle period', () => {
     const node = new SlowNode()
     node.run(1_000, 100, 3_000)
     node.run(20_000, 0, 3_000)
@@ -65,7 +65,7 @@ describe('a node that serves 3,000 requests a second', () => {
     expect(node.refused).toBe(0)
   })
 
-  test('takes a burst after a rest that followed an overload', () => {
+  test('accepts a burst after recovering from an overload', () => {
     const node = new SlowNode()
     node.run(5_000, 6_000, 3_000)
     expect(node.refused).toBeGreaterThan(0)
@@ -75,7 +75,7 @@ describe('a node that serves 3,000 requests a second', () => {
     expect(node.refused).toBe(refused)
   })
 
-  test('refuses nothing because of what waits for a range without a leader', () => {
+  test('does not mistake a leaderless range for an overload', () => {
     const node = new SlowNode()
     node.run(1_000, 1_000, 3_000)
     node.stuck = 4_500
@@ -83,7 +83,7 @@ describe('a node that serves 3,000 requests a second', () => {
     expect(node.refused).toBe(0)
   })
 
-  test('stops to refuse when only such a range is left to wait for', () => {
+  test('stops refusing when only a leaderless range has a backlog', () => {
     const node = new SlowNode()
     node.run(5_000, 6_000, 3_000)
     node.stuck = 2_500
@@ -94,7 +94,7 @@ describe('a node that serves 3,000 requests a second', () => {
     expect(node.refused).toBe(refused)
   })
 
-  test('refuses nothing while nothing at all is served, as during an election', () => {
+  test('refuses nothing while an election stalls all requests', () => {
     const node = new SlowNode()
     node.run(2_000, 1_000, 3_000)
     node.run(2_000, 1_000, 0)

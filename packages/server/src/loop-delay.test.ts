@@ -1,17 +1,15 @@
-import { type Clock, ManualClock } from '@cordillera/base'
+import { type Clock, ManualClock, silentLogger } from '@cordillera/base'
 import { expect, it } from 'vitest'
-import { Gate } from './gate.js'
 import { ServerMetrics } from './metrics.js'
-import { RequestMeter } from './request-meter.js'
+import { createServerDeps } from './server-deps.js'
 
-it('shows how late the event loop was, without the interval at which it is looked at', async () => {
+it('the event loop delay excludes the sampling interval', async () => {
   const clock = new ManualClock()
   const busy = {
     now: () => clock.now(),
     after: (delayMs: number, callback: () => void) => clock.after(delayMs + 70, callback),
   } as Partial<Clock> as Clock
-  const meter = new RequestMeter()
-  const metrics = new ServerMetrics(new Gate(meter), meter, busy)
+  const metrics = new ServerMetrics(createServerDeps({ clock: busy, logger: silentLogger }))
   await clock.next()
   const text = await metrics.text()
   expect(text).toContain('cordillera_event_loop_delay_seconds_sum 0.07\n')

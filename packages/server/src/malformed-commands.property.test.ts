@@ -2,7 +2,6 @@ import fc from 'fast-check'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { type Served, serveFake } from './testing/http-client.js'
 
-/** Whatever a client sends to a command: an answer, never 500, and every refusal is a problem with a code. */
 let served: Served
 beforeAll(async () => {
   served = await serveFake()
@@ -73,7 +72,7 @@ describe('a command', () => {
     },
   )
 
-  it('is answered, whatever its body', async () => {
+  it('never fails with 500 for any body', async () => {
     await fc.assert(
       fc.asyncProperty(command, body, query, contentType, async ([method, path], content, search, type) => {
         const bytes = Array.isArray(content) ? `{${content.join(',')}}` : content
@@ -94,12 +93,12 @@ describe('a command', () => {
       { numRuns: 400 },
     )
     expect(served.logged).toEqual([])
-    for (const request of served.node.operatorLog.requests) {
+    for (const request of served.node.placement.requests) {
       for (const value of Object.values(request)) expect(['string', 'number']).toContain(typeof value)
     }
   })
 
-  it('is answered, whatever its path', async () => {
+  it('never fails with 500 for any path', async () => {
     const part = fc.oneof(
       fc.constantFrom(
         'nodes',

@@ -1,16 +1,13 @@
-import { errorKinds } from '@cordillera/base'
+import { errorKinds, silentLogger } from '@cordillera/base'
 import { Validator } from '@seriousme/openapi-schema-validator'
 import fastify from 'fastify'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { addApiRoutes } from './api-routes.js'
-import { Gate } from './gate.js'
-import { HeldBytes } from './held-bytes.js'
 import { ServerMetrics } from './metrics.js'
-import { RequestMeter } from './request-meter.js'
+import { createServerDeps } from './server-deps.js'
 import { ClusterSettingsSchema } from './settings-schema.js'
 import { type Served, serveFake, testClock } from './testing/http-client.js'
 
-/** The OpenAPI document: valid, complete, and true of the server that gives it out. */
 interface Operation {
   readonly operationId: string
   readonly parameters?: readonly { name: string; in: string }[]
@@ -41,7 +38,7 @@ const operations = () =>
   )
 
 describe('the OpenAPI document', () => {
-  it('is valid OpenAPI 3.1, and its references lead somewhere', async () => {
+  it('is valid OpenAPI 3.1, and its references resolve', async () => {
     const validator = new Validator()
     expect(await validator.validate({ ...structuredClone(document) })).toEqual({ valid: true })
     expect(validator.version).toBe('3.1')
@@ -49,17 +46,15 @@ describe('the OpenAPI document', () => {
     for (const [, name] of references) expect(document.components.schemas).toHaveProperty(name!)
   })
 
-  it('has every route that is registered, and no other', async () => {
+  it('lists exactly the registered routes', async () => {
     const app = fastify()
     const registered: string[] = []
     app.addHook('onRoute', ({ method, url }) => {
       if (method !== 'HEAD') registered.push(`${String(method).toLowerCase()} ${url.replace(/:id\(.*?\)/, '{}')}`)
     })
-    const meter = new RequestMeter()
-    const gate = new Gate(meter)
-    const metrics = new ServerMetrics(gate, meter, testClock)
-    const logger = { debug: () => {}, info: () => {}, warn: () => {}, error: () => {} }
-    addApiRoutes(app, { gate, metrics, clock: testClock, logger, held: new HeldBytes(testClock, 0) })
+    const deps = createServerDeps({ clock: testClock, logger: silentLogger })
+    const metrics = new ServerMetrics(deps)
+    addApiRoutes(app, deps, metrics)
     const documented = operations()
       .filter(({ path }) => path !== '/v1/kv/{key}')
       .map(({ path, method }) => `${method} ${path.replace(/\{\w+\}/, '{}')}`)
@@ -68,7 +63,7 @@ describe('the OpenAPI document', () => {
     await app.close()
   })
 
-  it('is true of the methods of every path, single keys included', async () => {
+  it('lists the allowed methods of every path', async () => {
     for (const [path, item] of Object.entries(document.paths)) {
       const target = path.replace('{key}', 'a').replace(/\{\w+\}/, '9')
       for (const method of METHODS) {
@@ -79,7 +74,7 @@ describe('the OpenAPI document', () => {
     }
   })
 
-  it('lists every status that an answer had', async () => {
+  it('lists every status that the server returns', async () => {
     for (const { path, method, operation } of operations()) {
       const target = path.replace('{key}', 'a').replace(/\{\w+\}/, '2')
       for (const body of [undefined, '{', '{"node":2}', '{"add":2}', '{"acceptDataLoss":true}']) {
@@ -89,7 +84,7 @@ describe('the OpenAPI document', () => {
     }
   })
 
-  it('has examples of bodies that the server takes', async () => {
+  it('has example bodies that the server accepts', async () => {
     const examples = operations().flatMap(({ path, method, operation }) =>
       Object.values(operation.requestBody?.content['application/json']?.examples ?? {}).map(({ value }) => {
         return { method: method.toUpperCase(), path: path.replace(/\{\w+\}/, '2'), body: JSON.stringify(value) }
@@ -98,13 +93,13 @@ describe('the OpenAPI document', () => {
     expect(examples.length).toBeGreaterThan(4)
     for (const example of examples) {
       const { detail, code } = (await served.send(example)).json()
-      // Two examples do not fit the ranges and nodes of the fake, which says so after the schema has.
+      // Two examples pass validation, but do not fit the fake's ranges and nodes.
       const isOfTheFake = /^the key is not in range|there is no node 4/.test(detail ?? '')
       if (!isOfTheFake) expect([example, code]).toEqual([example, undefined])
     }
   })
 
-  it('documents every code of the registry, and where it may come', () => {
+  it('documents every error code', () => {
     const text = JSON.stringify(document.components.schemas.Problem)
     for (const [code, { status }] of Object.entries(errorKinds)) expect(text).toContain(`\`${code}\` (${status})`)
     const ids = operations().map(({ operation }) => operation.operationId)
@@ -115,7 +110,7 @@ describe('the OpenAPI document', () => {
     }
   })
 
-  it('gives each setting with its bounds and what it means', () => {
+  it('documents the bounds and meaning of each setting', () => {
     const { ClusterSettings } = document.components.schemas
     expect(ClusterSettings).toEqual(JSON.parse(JSON.stringify(ClusterSettingsSchema)))
     for (const setting of Object.values(ClusterSettings!.properties)) expect(setting).toHaveProperty('description')

@@ -3,16 +3,12 @@ import type { TSchema } from 'typebox'
 import { NodeSchema, RangeSchema } from './admin-schemas.js'
 import type { ApiAnswer, ApiRoute } from './api-route.js'
 import { needsBody, type RouteBody } from './json-body.js'
-import { keyPath } from './key-path.js'
+import { kvPathItem } from './key-path.js'
 import { OperatorSchema } from './operator-schemas.js'
 import { PROBLEM_TYPE } from './problem.js'
 import { ProblemSchema } from './problem-schema.js'
 import { ClusterSettingsSchema } from './settings-schema.js'
 
-/**
- * The OpenAPI 3.1 document, made from the routes: what is checked and what is described are the same schemas. Single
- * keys, which have no such route, are described by hand in `key-path.ts`.
- */
 export function openApiDocument(routes: readonly ApiRoute[]): object {
   const paths: Record<string, Record<string, object>> = {}
   for (const route of routes) {
@@ -25,12 +21,12 @@ export function openApiDocument(routes: readonly ApiRoute[]): object {
       version: '1',
       summary: 'A sharded, replicated key-value storage engine',
       description:
-        'Any node answers any request. Errors are `application/problem+json` with a `code`. Every GET has a HEAD. The `Host` header must be an IP address, a name without a dot, or a name given with `--http-host`. Requests from web pages of other sites are refused.',
+        'Any node answers any request. Errors are `application/problem+json` with a `code`. Every GET route also supports HEAD. The `Host` header must be an IP address, a name without a dot, or a name given with `--http-host`. Requests from web pages of other sites are refused.',
       license: { name: 'MIT', identifier: 'MIT' },
     },
     servers: [{ url: '/', description: 'The node that this document came from.' }],
     tags: Object.entries(TAGS).map(([name, description]) => ({ name, description })),
-    paths: { ...paths, '/v1/kv/{key}': keyPath(refusalsOf) },
+    paths: { ...paths, '/v1/kv/{key}': kvPathItem(refusalsOf) },
     components: {},
   })
 }
@@ -41,11 +37,10 @@ const TAGS: Readonly<Record<ApiRoute['tag'], string>> = {
   nodes: 'Processes, each with its own disk.',
   ranges: 'Contiguous spans of keys. Each is a Raft group.',
   operators: 'Running and finished changes of placement.',
-  settings: 'Settings of placement.',
+  settings: 'Cluster-wide settings.',
   health: 'Health checks and metrics.',
 }
 
-/** Schemas that have a name of their own in the document, wherever they stand. */
 const COMPONENTS: Readonly<Record<string, TSchema>> = {
   ClusterSettings: ClusterSettingsSchema,
   Node: NodeSchema,
@@ -54,20 +49,19 @@ const COMPONENTS: Readonly<Record<string, TSchema>> = {
   Range: RangeSchema,
 }
 
-/** Errors that any route may answer. */
-const REFUSALS_OF_ALL = ['BAD_REQUEST', 'INTERNAL', 'OVERLOADED', 'UNAVAILABLE'] as const satisfies readonly ErrorCode[]
+const COMMON_ERRORS = ['BAD_REQUEST', 'INTERNAL', 'OVERLOADED', 'UNAVAILABLE'] as const satisfies readonly ErrorCode[]
 
 function operationOf(route: ApiRoute): object {
-  const { operationId, tag, summary, description, body, refusals } = route
+  const { operationId, tag, summary, description, body, refusals = [] } = route
   const answers = Object.entries(route.answers).map(([status, answer]) => [status, answerOf(answer)] as const)
   return {
     operationId,
     tags: [tag],
     summary,
-    ...(description === undefined ? {} : { description }),
+    description,
     parameters: parametersOf(route),
-    ...(body === undefined ? {} : { requestBody: requestBodyOf(body) }),
-    responses: merged(refusalsOf([...REFUSALS_OF_ALL, ...refusals]), Object.fromEntries(answers)),
+    requestBody: body && requestBodyOf(body),
+    responses: merged(refusalsOf(refusals), Object.fromEntries(answers)),
   }
 }
 
@@ -99,20 +93,23 @@ function answerOf({ description, schema, mediaTypes = [], headers = {} }: ApiAns
   const content: Record<string, object> = {}
   if (schema !== undefined) content['application/json'] = { schema }
   for (const type of mediaTypes) content[type] = type === PROBLEM_TYPE ? { schema: ProblemSchema } : {}
-  const said = Object.entries(headers).map(([name, text]) => [name, { description: text, schema: { type: 'string' } }])
-  return { description, content, ...(said.length > 0 && { headers: Object.fromEntries(said) }) }
+  const fields = Object.entries(headers).map(([name, text]) => [
+    name,
+    { description: text, schema: { type: 'string' } },
+  ])
+  return { description, content, ...(fields.length > 0 && { headers: Object.fromEntries(fields) }) }
 }
 
-export interface DocumentedAnswer {
+interface DocumentedAnswer {
   readonly description: string
   readonly content?: Readonly<Record<string, object>>
   readonly headers?: object
 }
 
-/** Answers by status for these codes: a status says which of its codes it may be. */
-export function refusalsOf(codes: readonly ErrorCode[]): Record<string, DocumentedAnswer> {
+/** Groups error codes by status. */
+function refusalsOf(codes: readonly ErrorCode[]): Record<string, DocumentedAnswer> {
   const answers: Record<string, DocumentedAnswer> = {}
-  for (const code of new Set(codes)) {
+  for (const code of new Set([...COMMON_ERRORS, ...codes])) {
     const { status, title, retry } = errorKinds[code]
     const sentence = `\`${code}\`: ${title}${retry === 'never' ? '' : ` (retry: ${retry})`}.`
     const known = answers[status]?.description
@@ -124,7 +121,7 @@ export function refusalsOf(codes: readonly ErrorCode[]): Record<string, Document
   return answers
 }
 
-/** Where both say something about a status, both sentences stand. */
+/** Joins the descriptions if a status occurs in both arguments. */
 function merged(
   refusals: Readonly<Record<string, DocumentedAnswer>>,
   answers: Readonly<Record<string, DocumentedAnswer>>,
@@ -137,12 +134,11 @@ function merged(
   return all
 }
 
-/** A copy that is JSON and nothing else. */
 function plain(value: object): unknown {
   return JSON.parse(JSON.stringify(value))
 }
 
-/** The document with every component in one place, and references to it elsewhere. */
+/** Replaces each occurrence of a component's schema with a `$ref`. */
 function withReferences(document: object): object {
   const schemas = Object.entries(COMPONENTS).map(([name, schema]) => [name, JSON.stringify(schema)] as const)
   const names = new Map(schemas.map(([name, json]) => [json, name]))

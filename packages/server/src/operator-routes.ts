@@ -1,13 +1,12 @@
-import { CordilleraError } from '@cordillera/base'
-import type { FastifyReply, FastifyRequest } from 'fastify'
-import type { IdParams } from './admin-schemas.js'
-import type { ApiRoute } from './api-route.js'
+import type { FastifyRequest } from 'fastify'
+import { type ApiRoute, idOf } from './api-route.js'
 import {
-  answerCancellation,
   answerCommand,
-  awaitEnd,
+  awaitOperator,
   commandAnswers,
-  type OperatorPorts,
+  replyOperator,
+  startAndWait,
+  viewOperator,
   waitMsOf,
 } from './operator-answers.js'
 import {
@@ -23,18 +22,32 @@ import {
   TransferLeaderBody,
   WaitQuery,
 } from './operator-schemas.js'
-import type { NodeCommand, OperatorRequest, ServedNode } from './served-node.js'
+import { badRequest } from './problem.js'
+import type { NodeCommand, ServedNode } from './served-node.js'
+import type { ServerDeps } from './server-deps.js'
 import { splitKeyOf } from './split-key.js'
-import { viewOperator } from './view-operator.js'
 
-/**
- * Commands to nodes and ranges, each of which begins an operator, and the operators themselves.
- *
- * A command that is sent again returns the operator that already does the same, or one that is done, or CONFLICT with what
- * was found done.
- */
-export function operatorRoutes(ports: OperatorPorts): ApiRoute[] {
-  return [...NODE_COMMANDS.map((command) => nodeCommand(ports, command)), ...rangeCommands(ports), ...operators(ports)]
+/** A route that starts an operator for the node or range in its path. */
+interface Command extends Omit<ApiRoute, 'method' | 'tag' | 'answers' | 'handle'> {
+  start(node: ServedNode, id: number, request: FastifyRequest): Promise<OperatorInfo>
+}
+
+export function operatorRoutes(deps: ServerDeps): ApiRoute[] {
+  const routeOf = (tag: ApiRoute['tag'], { start, ...command }: Command): ApiRoute => ({
+    method: 'POST',
+    tag,
+    query: WaitQuery,
+    answers: commandAnswers,
+    refusals: ['NOT_FOUND', 'CONFLICT', 'OUTCOME_UNKNOWN'],
+    ...command,
+    handle: async (request, reply) =>
+      answerCommand(reply, await startAndWait(deps, request, (node) => start(node, idOf(request), request))),
+  })
+  return [
+    ...nodeCommands.map((command) => routeOf('nodes', command)),
+    ...rangeCommands.map((command) => routeOf('ranges', command)),
+    ...operators(deps),
+  ]
 }
 
 const NODE_COMMAND_SUMMARIES: Readonly<Record<NodeCommand, string>> = {
@@ -44,120 +57,80 @@ const NODE_COMMAND_SUMMARIES: Readonly<Record<NodeCommand, string>> = {
   recommission: 'Undo decommission',
 }
 
-function nodeCommand(ports: OperatorPorts, command: NodeCommand): ApiRoute {
-  return {
-    method: 'POST',
-    path: `/v1/admin/nodes/{nodeId}/${command}`,
-    operationId: `${command}Node`,
-    tag: 'nodes',
-    summary: NODE_COMMAND_SUMMARIES[command],
-    query: WaitQuery,
-    answers: commandAnswers,
-    refusals: ['NOT_FOUND', 'CONFLICT', 'OUTCOME_UNKNOWN'],
-    handle: (request, reply) =>
-      answerCommand(ports, request, reply, (node) =>
-        node.placement.startOperator({ kind: command, nodeId: idOf(request) }),
-      ),
-  }
-}
+const nodeCommands = NODE_COMMANDS.map(
+  (kind): Command => ({
+    path: `/v1/admin/nodes/{nodeId}/${kind}`,
+    operationId: `${kind}Node`,
+    summary: NODE_COMMAND_SUMMARIES[kind],
+    start: (node, nodeId) => node.placement.startOperator({ kind, nodeId }),
+  }),
+)
 
-type Begin = (node: ServedNode, request: FastifyRequest, rangeId: number) => Promise<OperatorInfo>
+const rangeCommands: readonly Command[] = [
+  {
+    path: '/v1/admin/ranges/{rangeId}/split',
+    operationId: 'splitRange',
+    summary: 'Split a range',
+    description:
+      '`key` has the same format as the bounds of the range. In a hash-partitioned keyspace, it starts with a bucket. If a range already begins there, the answer is CONFLICT.',
+    query: SplitQuery,
+    body: { schema: SplitBody, examples: { 'at a key': { key: 'm' }, 'where it balances': {} } },
+    refusals: ['NOT_FOUND', 'CONFLICT', 'OUTCOME_UNKNOWN', 'BAD_ENCODING', 'KEY_TOO_LARGE'],
+    start: startSplit,
+  },
+  {
+    path: '/v1/admin/ranges/{rangeId}/merge',
+    operationId: 'mergeRange',
+    summary: 'Merge a range with its right neighbour',
+    description: 'Without `version`, a repeated request merges the next neighbour too.',
+    body: { schema: MergeBody, examples: { 'as it is': {} } },
+    start: (node, rangeId, { body }) =>
+      node.placement.startOperator({ kind: 'merge', rangeId, ...(body as MergeBody) }),
+  },
+  {
+    path: '/v1/admin/ranges/{rangeId}/transfer-leader',
+    operationId: 'transferLeader',
+    summary: 'Make another replica the leader',
+    body: { schema: TransferLeaderBody, examples: { 'to node 2': { node: 2 } } },
+    start: (node, rangeId, { body }) =>
+      node.placement.startOperator({ kind: 'transfer-leader', rangeId, nodeId: (body as TransferLeaderBody).node }),
+  },
+  {
+    path: '/v1/admin/ranges/{rangeId}/replicas',
+    operationId: 'changeReplicas',
+    summary: 'Add, remove or move a replica',
+    body: { schema: ReplicasBody, examples: { 'from node 1 to node 4': { add: 4, remove: 1 } } },
+    start: (node, rangeId, { body }) => {
+      const change = body as ReplicasBody
+      if (change.add === change.remove) throw badRequest('add and remove must be different nodes')
+      return node.placement.startOperator({ kind: 'change-replicas', rangeId, ...change })
+    },
+  },
+  {
+    path: '/v1/admin/ranges/{rangeId}/recover',
+    operationId: 'recoverRange',
+    summary: 'Recover a range that lost most of its replicas',
+    description:
+      'The range continues from its most up-to-date replica that can be reached. Acknowledged writes may be lost. Without `"acceptDataLoss": true`, nothing happens, and the error says what may be lost. The answer is CONFLICT if the range has a leader, may still elect one, or is being merged, and NOT_FOUND if no replica can be reached. Recover range 1, the system range, first.',
+    body: { schema: RecoverBody, examples: { confirmed: { acceptDataLoss: true } } },
+    start: (node, rangeId, { body }) =>
+      node.placement.recoverRange(rangeId, (body as RecoverBody).acceptDataLoss === true),
+  },
+]
 
-function rangeCommands(ports: OperatorPorts): ApiRoute[] {
-  const command = (
-    name: string,
-    parts: Pick<ApiRoute, 'operationId' | 'summary'> & Partial<ApiRoute>,
-    begin: Begin,
-  ): ApiRoute => ({
-    method: 'POST',
-    path: `/v1/admin/ranges/{rangeId}/${name}`,
-    tag: 'ranges',
-    query: WaitQuery,
-    answers: commandAnswers,
-    refusals: ['NOT_FOUND', 'CONFLICT', 'OUTCOME_UNKNOWN'],
-    ...parts,
-    handle: (request, reply) => answerCommand(ports, request, reply, (node) => begin(node, request, idOf(request))),
-  })
-  return [
-    command('split', splitParts, beginSplit),
-    command('merge', mergeParts, (node, request, rangeId) =>
-      node.placement.startOperator({ kind: 'merge', rangeId, ...(request.body as MergeBody) }),
-    ),
-    command('transfer-leader', transferParts, (node, request, rangeId) => {
-      const { node: nodeId } = request.body as TransferLeaderBody
-      return node.placement.startOperator({ kind: 'transfer-leader', rangeId, nodeId })
-    }),
-    command('replicas', replicasParts, (node, request, rangeId) =>
-      node.placement.startOperator(replicasRequestOf(rangeId, request.body as ReplicasBody)),
-    ),
-    command('recover', recoverParts, (node, request, rangeId) =>
-      node.placement.recoverRange(rangeId, (request.body as RecoverBody).acceptDataLoss === true),
-    ),
-  ]
-}
-
-const splitParts = {
-  operationId: 'splitRange',
-  summary: 'Split a range',
-  description:
-    '`key` is spelled like the bounds of the range, in a hash-partitioned keyspace with its bucket. If a range already begins there, the answer is CONFLICT.',
-  query: SplitQuery,
-  body: { schema: SplitBody, examples: { 'at a key': { key: 'm' }, 'where it balances': {} } },
-  refusals: ['NOT_FOUND', 'CONFLICT', 'OUTCOME_UNKNOWN', 'BAD_ENCODING', 'KEY_TOO_LARGE'],
-} as const
-
-const mergeParts = {
-  operationId: 'mergeRange',
-  summary: 'Merge a range with its right neighbour',
-  description: 'Without `version`, a repeated request merges the next neighbour too.',
-  body: { schema: MergeBody, examples: { 'as it is': {} } },
-}
-
-const transferParts = {
-  operationId: 'transferLeader',
-  summary: 'Make another replica the leader',
-  body: { schema: TransferLeaderBody, examples: { 'to node 2': { node: 2 } } },
-}
-
-const replicasParts = {
-  operationId: 'changeReplicas',
-  summary: 'Add, remove or move a replica',
-  body: { schema: ReplicasBody, examples: { 'from node 1 to node 4': { add: 4, remove: 1 } } },
-}
-
-const recoverParts = {
-  operationId: 'recoverRange',
-  summary: 'Recover a range that lost most of its replicas',
-  description:
-    'The range continues from its most up-to-date replica that can be reached. Acknowledged writes may be lost. Without `"acceptDataLoss": true`, nothing happens, and the error says what may be lost. The answer is CONFLICT if the range has a leader, may still elect one, or is being merged, and NOT_FOUND if no replica can be reached. Recover range 1, the system range, first.',
-  body: { schema: RecoverBody, examples: { confirmed: { acceptDataLoss: true } } },
-}
-
-async function beginSplit(node: ServedNode, request: FastifyRequest, rangeId: number): Promise<OperatorInfo> {
+async function startSplit(node: ServedNode, rangeId: number, request: FastifyRequest): Promise<OperatorInfo> {
   const query = request.query as SplitQuery
-  const { key, ...seen } = request.body as SplitBody
+  const { key, ...expected } = request.body as SplitBody
   if (key !== undefined) {
     const whole = await splitKeyOf(node, rangeId, key, query)
-    return node.placement.startOperator({ kind: 'split', rangeId, key: whole, ...seen })
+    return node.placement.startOperator({ kind: 'split', rangeId, key: whole, ...expected })
   }
-  const useless = (['encoding', 'keyspace', 'spread'] as const).find((name) => query[name] !== undefined)
-  if (useless === undefined) return node.placement.startOperator({ kind: 'split', rangeId, ...seen })
-  throw new CordilleraError('BAD_REQUEST', { detail: `${useless} says how key is meant, and there is no key` })
+  const stray = (['encoding', 'keyspace', 'spread'] as const).find((name) => query[name] !== undefined)
+  if (stray === undefined) return node.placement.startOperator({ kind: 'split', rangeId, ...expected })
+  throw badRequest(`${stray} requires key`)
 }
 
-function replicasRequestOf(rangeId: number, { add, remove }: ReplicasBody): OperatorRequest {
-  if (add === remove) {
-    throw new CordilleraError('BAD_REQUEST', { detail: `add and remove are both node ${add}: nothing would change` })
-  }
-  return {
-    kind: 'change-replicas',
-    rangeId,
-    ...(add === undefined ? {} : { add }),
-    ...(remove === undefined ? {} : { remove }),
-  }
-}
-
-function operators(ports: OperatorPorts): ApiRoute[] {
+function operators(deps: ServerDeps): ApiRoute[] {
   const one = { path: '/v1/admin/operators/{operatorId}', tag: 'operators', query: WaitQuery } as const
   return [
     {
@@ -167,8 +140,7 @@ function operators(ports: OperatorPorts): ApiRoute[] {
       tag: 'operators',
       summary: 'List running and recent operators, newest first',
       answers: { 200: { description: 'The operators.', schema: OperatorsSchema } },
-      refusals: [],
-      handle: async () => ({ operators: (await ports.gate.node().placement.operators()).map(viewOperator) }),
+      handle: async () => ({ operators: (await deps.gate.node().placement.operators()).map(viewOperator) }),
     },
     {
       ...one,
@@ -179,25 +151,23 @@ function operators(ports: OperatorPorts): ApiRoute[] {
       refusals: ['NOT_FOUND'],
       handle: async (request) => {
         const waitMs = waitMsOf(request.query as WaitQuery)
-        return { operator: viewOperator(await awaitEnd(ports.gate, idOf(request), waitMs)) }
+        return { operator: viewOperator(await awaitOperator(deps.gate, idOf(request), waitMs)) }
       },
     },
     {
       ...one,
       method: 'DELETE',
       operationId: 'cancelOperator',
-      summary: 'Cancel an operator, unless it is past undoing',
+      summary: 'Cancel an operator if it can still be undone',
       answers: {
-        200: { description: 'It has finished; see `state`.', schema: OperatorAnswerSchema },
-        202: { description: 'It will finish soon.', schema: OperatorAnswerSchema },
+        200: { description: 'The operator has finished; see `state`.', schema: OperatorAnswerSchema },
+        202: { description: 'The operator will finish soon.', schema: OperatorAnswerSchema },
       },
       refusals: ['NOT_FOUND', 'CONFLICT', 'OUTCOME_UNKNOWN'],
-      handle: (request: FastifyRequest, reply: FastifyReply) =>
-        answerCancellation(ports, request, reply, (node) => node.placement.cancelOperator(idOf(request))),
+      handle: async (request, reply) => {
+        const operator = await startAndWait(deps, request, (node) => node.placement.cancelOperator(idOf(request)))
+        return replyOperator(reply, operator.state === 'running' ? 202 : 200, operator)
+      },
     },
   ]
-}
-
-function idOf(request: FastifyRequest): number {
-  return (request.params as IdParams).id
 }

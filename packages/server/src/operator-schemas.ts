@@ -1,33 +1,7 @@
-import { TTL_MS_MAX } from '@cordillera/ranges'
 import { type Static, Type } from 'typebox'
+import { Count, EncodingSchema, SpreadSchema, StrictObject, TimeoutSchema } from './schemas.js'
 
-/**
- * Operators, the commands that begin them, explanations and hashes, as JSON Schema.
- *
- * Bodies of commands are flat objects of numbers, texts and truths, so that a refusal can name the member. What is not
- * named here is refused.
- */
-export const Id = Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER })
-
-export const TimeoutSchema = Type.Integer({
-  minimum: 1,
-  maximum: 60_000,
-  description: 'Milliseconds; by default 5,000.',
-})
-
-export const TtlSchema = Type.Integer({
-  minimum: 1,
-  maximum: TTL_MS_MAX,
-  description: 'The entry expires after this many milliseconds; by default never.',
-})
-
-export const EncodingSchema = Type.Enum(['hex', 'base64url'], {
-  description: 'Encoding of the keys; by default text.',
-})
-
-export const SpreadSchema = Type.Boolean({
-  description: 'true: use the hash-partitioned keyspace of this name, which is separate from the plain one.',
-})
+const Id = Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER })
 
 export const NODE_COMMANDS = ['drain', 'undrain', 'decommission', 'recommission'] as const
 
@@ -43,11 +17,11 @@ const GoalSchema = Type.Object(
     encoding: Type.Optional(Type.String({ description: 'Encoding of `key`; by default text.' })),
     keyspace: Type.Optional(Type.String({ description: 'The keyspace of `key`.' })),
     spread: Type.Optional(Type.Literal(true)),
-    right: Type.Optional(Type.Integer({ ...Id, description: 'Split or merge: the right one of the two ranges.' })),
+    right: Type.Optional(Type.Integer({ ...Id, description: 'Split or merge: the id of the right-hand range.' })),
     add: Type.Optional(Type.Integer({ ...Id, description: 'The node that gets a replica.' })),
     remove: Type.Optional(Type.Integer({ ...Id, description: 'The node that loses its replica.' })),
   },
-  { description: 'Details of the change, if kind, range and node do not say everything.' },
+  { description: 'Further parameters of the change.' },
 )
 
 export const OperatorSchema = Type.Object(
@@ -61,7 +35,7 @@ export const OperatorSchema = Type.Object(
     reason: Type.String({ description: 'Why it was started.' }),
     step: Type.String({ description: 'The current or last step.' }),
     startedAt: Time,
-    deadline: Type.String({ format: 'date-time', description: 'When it gives up (ISO 8601, UTC).' }),
+    deadline: Type.String({ format: 'date-time', description: 'When the operator times out (ISO 8601, UTC).' }),
     endedAt: Type.Union([Time, Type.Null()]),
     error: Type.Optional(
       Type.Object(
@@ -80,7 +54,6 @@ export const OperatorSchema = Type.Object(
   { description: 'A running or finished change of placement.' },
 )
 export type OperatorInfo = Readonly<Static<typeof OperatorSchema>>
-export type OperatorState = OperatorInfo['state']
 
 export const OperatorAnswerSchema = Type.Object({ operator: OperatorSchema })
 export const OperatorsSchema = Type.Object({ operators: Type.Array(OperatorSchema) })
@@ -90,46 +63,37 @@ const waitParameters = {
   timeoutMs: Type.Optional(TimeoutSchema),
 }
 
-export const WaitQuery = Type.Object(waitParameters, { additionalProperties: false })
+export const WaitQuery = StrictObject(waitParameters)
 export type WaitQuery = Static<typeof WaitQuery>
 
-export const SplitQuery = Type.Object(
-  {
-    ...waitParameters,
-    keyspace: Type.Optional(Type.String({ description: 'The keyspace of `key`; by default that of the range.' })),
-    spread: Type.Optional(SpreadSchema),
-    encoding: Type.Optional(EncodingSchema),
-  },
-  { additionalProperties: false },
-)
+export const SplitQuery = StrictObject({
+  ...waitParameters,
+  keyspace: Type.Optional(Type.String({ description: 'The keyspace of `key`; by default that of the range.' })),
+  spread: Type.Optional(SpreadSchema),
+  encoding: Type.Optional(EncodingSchema),
+})
 export type SplitQuery = Static<typeof SplitQuery>
 
-export const NoBody = Type.Object({}, { additionalProperties: false })
-
-/** Of a range as somebody has seen it: given twice, a command that changes it acts once. */
+/** Makes a split or merge safe to retry. */
 const VersionSchema = Type.Integer({
   ...Id,
   description: 'Expected `epoch.version` of the range. If it was split or merged since, the answer is CONFLICT.',
 })
 
-export const MergeBody = Type.Object({ version: Type.Optional(VersionSchema) }, { additionalProperties: false })
+export const MergeBody = StrictObject({ version: Type.Optional(VersionSchema) })
 export type MergeBody = Static<typeof MergeBody>
 
-export const SplitBody = Type.Object(
-  {
-    version: Type.Optional(VersionSchema),
-    key: Type.Optional(
-      Type.String({ description: 'First key of the right half; by default one that balances both halves.' }),
-    ),
-  },
-  { additionalProperties: false },
-)
+export const SplitBody = StrictObject({
+  version: Type.Optional(VersionSchema),
+  key: Type.Optional(
+    Type.String({ description: 'First key of the right half; by default one that balances both halves.' }),
+  ),
+})
 export type SplitBody = Static<typeof SplitBody>
 
-export const TransferLeaderBody = Type.Object(
-  { node: Type.Integer({ ...Id, description: 'A node that has a voting replica of the range.' }) },
-  { additionalProperties: false },
-)
+export const TransferLeaderBody = StrictObject({
+  node: Type.Integer({ ...Id, description: 'A node that has a voting replica of the range.' }),
+})
 export type TransferLeaderBody = Static<typeof TransferLeaderBody>
 
 export const ReplicasBody = Type.Object(
@@ -141,14 +105,11 @@ export const ReplicasBody = Type.Object(
 )
 export type ReplicasBody = Static<typeof ReplicasBody>
 
-export const RecoverBody = Type.Object(
-  {
-    acceptDataLoss: Type.Optional(
-      Type.Boolean({ description: 'Must be true. Otherwise nothing happens, and the error says what may be lost.' }),
-    ),
-  },
-  { additionalProperties: false },
-)
+export const RecoverBody = StrictObject({
+  acceptDataLoss: Type.Optional(
+    Type.Boolean({ description: 'Must be true. Otherwise nothing happens, and the error says what may be lost.' }),
+  ),
+})
 export type RecoverBody = Static<typeof RecoverBody>
 
 const DecisionSchema = Type.Object({
@@ -166,24 +127,20 @@ export interface RangeExplanation {
   readonly decisions: readonly Readonly<Static<typeof DecisionSchema>>[]
 }
 
-const Index = Type.Integer({ minimum: 0 })
 const ReplicaHashSchema = Type.Object({
   nodeId: Id,
-  appliedIndex: Index,
+  appliedIndex: Count,
   hash: Type.Union([Type.String(), Type.Null()], { description: 'Null if the replica did not answer.' }),
 })
 
-export const HashQuery = Type.Object({ range: Type.Optional(Id) }, { additionalProperties: false })
+export const HashQuery = StrictObject({ range: Type.Optional(Id) })
 export type HashQuery = Static<typeof HashQuery>
 
 export const HashesSchema = Type.Object({
   ranges: Type.Array(
     Type.Object({
       rangeId: Id,
-      index: Type.Integer({
-        minimum: 0,
-        description: 'Log index up to which the data was compared.',
-      }),
+      index: Type.Integer({ minimum: 0, description: 'Log index up to which the data was compared.' }),
       replicas: Type.Array(ReplicaHashSchema),
     }),
   ),

@@ -2,7 +2,7 @@ import { type Clock, CordilleraError } from '@cordillera/base'
 import { expect, test, vi } from 'vitest'
 import { RawConnection, serveFake, testClock } from './testing/http-client.js'
 
-/** What `LoadLimit` refuses, by each way that requests of data take. */
+/** One request for each code path that reads or writes data. */
 const REQUESTS = [
   { path: '/v1/kv/a' },
   { path: '/v1/kv/a', headers: { 'if-none-match': '"7"' } },
@@ -18,7 +18,7 @@ const REQUESTS = [
   },
 ]
 
-test('while every answer is late, more is refused at once, and operators are still answered', async () => {
+test('an overloaded node refuses reads and writes, but serves the admin API', async () => {
   let laterMs = 0
   const now = () => testClock.now() + laterMs
   const served = await serveFake({}, { ...testClock, now, after: (_, callback) => testClock.after(0, callback) })
@@ -53,11 +53,11 @@ test('while every answer is late, more is refused at once, and operators are sti
   }
 })
 
-test('who was refused is heard again when Retry-After has passed, and others at once', async () => {
-  const rests: (() => void)[] = []
+test('only the refused connection is paused for the Retry-After period', async () => {
+  const pauses: (() => void)[] = []
   const after: Clock['after'] = (delayMs, callback) => {
     if (delayMs !== 1_000) return testClock.after(delayMs, callback)
-    rests.push(callback)
+    pauses.push(callback)
     return { cancel: () => {} }
   }
   const served = await serveFake({}, { ...testClock, after })
@@ -68,15 +68,15 @@ test('who was refused is heard again when Retry-After has passed, and others at 
     let answered = 0
     const again = served.get('/v1/kv/a').finally(() => answered++)
     for (let i = 0; i < 10; i++) expect((await served.get('/v1/kv/b')).status).toBe(404)
-    expect([answered, rests.length]).toEqual([0, 1])
-    rests[0]!()
+    expect([answered, pauses.length]).toEqual([0, 1])
+    pauses[0]!()
     expect((await again).status).toBe(404)
   } finally {
     await served.close()
   }
 })
 
-test('what came from who was refused is answered before the server closes', async () => {
+test('a request on a paused connection is answered before the server closes', async () => {
   const served = await serveFake()
   served.node.failure = new CordilleraError('OVERLOADED')
   const connection = new RawConnection(served.port).write('GET /v1/kv/a HTTP/1.1\r\nHost: x\r\n\r\n')

@@ -2,17 +2,17 @@ import { Buffer } from 'node:buffer'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { expect, it } from 'vitest'
-import { OwnHosts } from './cross-site.js'
+import { AllowedHosts } from './cross-site.js'
 import { type PlainRequest, readPlainRequest as readFor } from './plain-request.js'
 
-const hosts = new OwnHosts()
+const hosts = new AllowedHosts()
 const readPlainRequest = (chunk: Buffer, known: PlainRequest | undefined) => readFor(chunk, known, hosts)
 
 const whole = (line: string, headers: readonly string[], body = '') =>
   Buffer.from(`${[line, ...headers].join('\r\n')}\r\n\r\n${body}`, 'latin1')
 const PUT = ['Host: x', 'Connection: keep-alive', 'Content-Length: 5']
 
-it('is a GET or PUT of a key, whole, with headers that make no difference', () => {
+it('accepts a complete GET or PUT with harmless headers', () => {
   const put = whole('PUT /v1/kv/a/%2F//b HTTP/1.1', PUT, 'value')
   const request = readPlainRequest(put, undefined)
   expect(request).toMatchObject({ method: 'PUT', rawKey: 'a/%2F//b', bodyBytes: 5 })
@@ -21,7 +21,7 @@ it('is a GET or PUT of a key, whole, with headers that make no difference', () =
   expect(readPlainRequest(get, request)).toMatchObject({ method: 'GET', rawKey: 'a', bodyAt: get.length })
 })
 
-it.each([{}, { method: 'PUT', body: 'value' }])('is what `fetch` sends: %o', async (options) => {
+it.each([{}, { method: 'PUT', body: 'value' }])('accepts the headers of fetch: %o', async (options) => {
   const headers = await new Promise<readonly string[]>((resolve) => {
     const server = createServer((req, res) => {
       resolve(req.rawHeaders)
@@ -34,7 +34,7 @@ it.each([{}, { method: 'PUT', body: 'value' }])('is what `fetch` sends: %o', asy
   expect(readPlainRequest(whole(`${method} /v1/kv/a HTTP/1.1`, lines, body), undefined)).toMatchObject({ method })
 })
 
-it('is read with the length of its own headers, whatever came before', () => {
+it('does not reuse the length of a request with other headers', () => {
   const first = readPlainRequest(whole('PUT /v1/kv/a HTTP/1.1', PUT, 'value'), undefined)
   const other = whole('PUT /v1/kv/a HTTP/1.1', ['Host: x', 'Content-Length: 2'], 'no')
   expect(readPlainRequest(other, first)).toMatchObject({ bodyBytes: 2 })
@@ -67,11 +67,11 @@ it.each([
   ['two lengths', 'PUT /v1/kv/a HTTP/1.1', ['Host: x', 'Content-Length: 0', 'Content-Length: 0']],
   ['a length with a sign', 'PUT /v1/kv/a HTTP/1.1', ['Host: x', 'Content-Length: +0']],
   ['chunks', 'PUT /v1/kv/a HTTP/1.1', ['Host: x', 'Transfer-Encoding: chunked']],
-])('is not plain with %s', (_, line, headers) => {
+])('declines a request with %s', (_, line, headers) => {
   expect(readPlainRequest(whole(line, headers), undefined)).toBeUndefined()
 })
 
-it('is none when anything is missing, or follows', () => {
+it('declines a chunk with missing or extra bytes', () => {
   const put = whole('PUT /v1/kv/a HTTP/1.1', PUT, 'value')
   const known = readPlainRequest(put, undefined)
   for (let length = 0; length < put.length; length++) {

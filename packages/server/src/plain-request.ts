@@ -1,21 +1,19 @@
 import type { Buffer } from 'node:buffer'
-import type { OwnHosts } from './cross-site.js'
-import { KV_PATH } from './kv-path.js'
+import type { AllowedHosts } from './cross-site.js'
+import { KV_PATH } from './kv-handler.js'
 
 /**
- * Recognizes one whole, plain request for a key in what a connection has brought; anything else is none.
+ * A request that the fast path can serve:
+ * - It is an HTTP/1.1 GET or PUT of a key, without a query.
+ * - It has one Host, one Content-Length if it is a PUT, and otherwise only harmless headers.
+ * - It arrived in one chunk, with nothing after it.
  *
- * Plain is: GET or PUT of a key without a query, HTTP/1.1, one Host, nothing but headers that make no difference here, a
- * Content-Length for a PUT, and the whole of it, with nothing behind it, in one piece. There is one way to read such a
- * request (RFC 9112): no chunked body, no second length, no folded line, no bare line end.
+ * RFC 9112 allows only one reading of such a request, so no two parsers can disagree about it.
  */
 export interface PlainRequest {
   readonly method: 'GET' | 'PUT'
-  /** As sent, not decoded. */
   readonly rawKey: string
-  /** Where the body begins; it goes on to the end. */
   readonly bodyAt: number
-  /** From the end of the request line to the empty line. */
   readonly headers: string
   readonly bodyBytes: number
 }
@@ -25,11 +23,11 @@ const METHOD_CHARS = 3
 const TARGET_AT = METHOD_CHARS + 1
 const VERSION = ' HTTP/1.1'
 
-/** `known`: an earlier request of the connection. Clients say the same headers again and again; they are read once. */
+/** `known` is the previous request of the connection. Identical headers are not parsed again. */
 export function readPlainRequest(
   chunk: Buffer,
   known: PlainRequest | undefined,
-  hosts: OwnHosts,
+  hosts: AllowedHosts,
 ): PlainRequest | undefined {
   const text = chunk.toString('latin1', 0, Math.min(chunk.length, HEAD_BYTES_MAX))
   const isPut = text.startsWith('PUT ')
@@ -48,8 +46,8 @@ export function readPlainRequest(
   return bodyAt + bodyBytes === chunk.length ? { method, rawKey, bodyAt, headers, bodyBytes } : undefined
 }
 
-/** NaN: there is something that has to be looked at. */
-function plainBodyBytes(headers: string, method: PlainRequest['method'], ownHosts: OwnHosts): number {
+/** Returns the length of the body, or NaN if the headers are not plain. */
+function plainBodyBytes(headers: string, method: PlainRequest['method'], ownHosts: AllowedHosts): number {
   let hosts = 0
   let bodyBytes = method === 'PUT' ? Number.NaN : 0
   const lines = headers.split('\r\n')
@@ -63,7 +61,7 @@ function plainBodyBytes(headers: string, method: PlainRequest['method'], ownHost
         if (value!.toLowerCase() !== 'keep-alive') return Number.NaN
         break
       case 'content-length':
-        // A second one finds a number.
+        // The length is already set for a GET, or if this header is repeated.
         if (!Number.isNaN(bodyBytes) || !LENGTH.test(value!)) return Number.NaN
         bodyBytes = Number(value)
         break
@@ -71,7 +69,7 @@ function plainBodyBytes(headers: string, method: PlainRequest['method'], ownHost
       case 'accept-encoding':
       case 'accept-language':
       case 'content-type':
-      // Of `fetch` in Node.js.
+      // Sent by `fetch` in Node.js.
       case 'sec-fetch-mode':
       case 'user-agent':
         break
@@ -82,7 +80,7 @@ function plainBodyBytes(headers: string, method: PlainRequest['method'], ownHost
   return hosts === 1 ? bodyBytes : Number.NaN
 }
 
-/** No query, no fragment, nothing that is not ASCII. */
+/** Visible ASCII except `#` and `?`. */
 const PLAIN_KEY = /^[!"$->@-~]+$/
 const HEADER = /^([A-Za-z-]+):[ \t]*([!-~](?:[ -~]*[!-~])?)[ \t]*$/
 const LENGTH = /^\d{1,7}$/

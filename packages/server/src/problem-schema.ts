@@ -2,7 +2,6 @@ import { type ErrorCode, errorKinds } from '@cordillera/base'
 import { type Static, Type } from 'typebox'
 import { OperatorSchema } from './operator-schemas.js'
 
-/** RFC 9457, with every code of the registry. */
 const codes = Object.keys(errorKinds) as ErrorCode[]
 
 export const ProblemSchema = Type.Object(

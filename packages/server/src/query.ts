@@ -1,12 +1,8 @@
-import { CordilleraError, type Key } from '@cordillera/base'
+import type { Key } from '@cordillera/base'
 import { decodePercent } from './key-codec.js'
+import { badRequest, shown } from './problem.js'
 
-/**
- * The query of a request target, read strictly: a name at most once, valid percent-encoding, nothing guessed.
- *
- * Values are byte strings, since keys arrive in them. A `+` is a space, as in every form and `URLSearchParams`; a plus
- * sign is `%2B`. (In a path a `+` is a plus sign.)
- */
+/** Parses a query into byte strings, and refuses repeated names. As in forms, `+` is a space. */
 export function parseQuery(query: string): Record<string, Key> {
   const values: Record<string, Key> = Object.create(null)
   if (query === '') return values
@@ -14,13 +10,13 @@ export function parseQuery(query: string): Record<string, Key> {
     if (pair === '') continue
     const equals = pair.indexOf('=')
     const name = decodeForm(equals < 0 ? pair : pair.slice(0, equals))
-    if (name in values) throw new CordilleraError('BAD_REQUEST', { detail: `the parameter ${name} is given twice` })
+    if (name in values) throw badRequest(`the parameter ${shown(name)} is given twice`)
     values[name] = equals < 0 ? '' : decodeForm(pair.slice(equals + 1))
   }
   return values
 }
 
-/** The path and the query of a request target. An absolute target (RFC 9112, 3.2.2) loses its scheme and authority. */
+/** Drops the scheme and authority of an absolute target (RFC 9112, 3.2.2). */
 export function splitTarget(target: string): { path: string; query: string } {
   let from = 0
   if (target.charCodeAt(0) !== SLASH) {

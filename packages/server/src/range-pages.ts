@@ -1,22 +1,16 @@
 import { Buffer } from 'node:buffer'
-import { CordilleraError, type Key } from '@cordillera/base'
-import { DEFAULT_KEYSPACE, keyspacePrefix, keyspaceSpan, spreadKey } from '@cordillera/ranges'
+import { CordilleraError } from '@cordillera/base'
+import { keyspacePrefix, keyspaceSpan } from '@cordillera/ranges'
 import type { RangeInfo, RangesQuery } from './admin-schemas.js'
+import { invalidCursor } from './cursor.js'
 import { decodeKey, encodeEntry } from './key-codec.js'
-import { chosenKeyspace, type KeyspaceChoice } from './keyspace-parameter.js'
-import type { ServedRangeFilter } from './served-node.js'
+import { chosenKeyspace, DEFAULT_CHOICE, storedKey } from './keyspace-parameter.js'
+import { DEFAULT_PAGE_ENTRIES } from './limits.js'
+import { badRequest } from './problem.js'
+import type { ServedNode, ServedRangeFilter } from './served-node.js'
 
-/**
- * The list of ranges for people: filters from the query, pages in key order, bounds as text. A bound of
- * a spread keyspace begins with its bucket; a key to look for does not.
- *
- * A cursor names the last range of its page and where that began, so that paging goes on at the right place even when
- * the range was merged away in the meantime.
- */
-const LIMIT_DEFAULT = 1_000
-
-/** A range with its bounds as JSON spells them. */
-export type RangeView = RangeInfo & { readonly encoding?: string }
+/** A range with its bounds encoded for JSON. */
+type RangeView = RangeInfo & { readonly encoding?: string }
 
 export interface RangesPage {
   readonly ranges: RangeView[]
@@ -26,23 +20,18 @@ export interface RangesPage {
 export function rangeFilterOf(query: RangesQuery): ServedRangeFilter {
   const { key, node, encoding } = query
   const chosen = chosenKeyspace(query.keyspace, query.spread)
-  if (key === undefined && encoding !== undefined) {
-    throw new CordilleraError('BAD_REQUEST', { detail: 'encoding says how key is spelled, and there is no key' })
-  }
+  if (key === undefined && encoding !== undefined) throw badRequest('encoding requires key')
+  const { keyspace, spread } = chosen ?? DEFAULT_CHOICE
+  const prefix = keyspacePrefix(keyspace, spread)
   return {
-    ...(key === undefined ? {} : { key: storedKey(decodeKey(key, encoding ?? 'text'), chosen) }),
+    ...(key === undefined ? {} : { key: storedKey(prefix, spread, decodeKey(key, encoding ?? 'text')) }),
     ...(node === undefined ? {} : { node }),
-    ...(chosen === undefined ? {} : { span: keyspaceSpan(chosen.keyspace, chosen.spread) }),
+    ...(chosen === undefined ? {} : { span: keyspaceSpan(keyspace, spread) }),
   }
-}
-
-function storedKey(key: Key, chosen: KeyspaceChoice | undefined): Key {
-  const prefix = keyspacePrefix(chosen?.keyspace ?? DEFAULT_KEYSPACE, chosen?.spread)
-  return chosen?.spread ? spreadKey(prefix, key) : prefix + key
 }
 
 export function rangesPage(all: readonly RangeInfo[], query: RangesQuery): RangesPage {
-  const limit = query.limit ?? LIMIT_DEFAULT
+  const limit = query.limit ?? DEFAULT_PAGE_ENTRIES
   const from = query.cursor === undefined ? 0 : resumeAt(all, query.cursor)
   const page = all.slice(from, from + limit)
   const last = page.at(-1)
@@ -64,20 +53,26 @@ export function viewRange(range: RangeInfo): RangeView {
   }
 }
 
+/** Includes the start key, so paging can continue even if the range is merged away. */
 function cursorAt(range: RangeInfo): string {
   return Buffer.from(`${range.rangeId}\n${position(range)}`, 'latin1').toString('base64url')
 }
 
 function resumeAt(all: readonly RangeInfo[], cursor: string): number {
   const match = /^(\d{1,16})\n(.*)$/s.exec(Buffer.from(cursor, 'base64url').toString('latin1'))
-  if (match === null)
-    throw new CordilleraError('BAD_REQUEST', { detail: 'the cursor is not one that this API gave out' })
+  if (match === null) throw invalidCursor()
   const same = all.findIndex((range) => range.rangeId === Number(match[1]))
   if (same >= 0) return same + 1
-  const behind = all.findIndex((range) => position(range) > match[2]!)
-  return behind < 0 ? all.length : behind
+  const next = all.findIndex((range) => position(range) > match[2]!)
+  return next < 0 ? all.length : next
 }
 
 function position(range: RangeInfo): string {
   return range.keyspace === '' ? '' : keyspacePrefix(range.keyspace, range.spread) + range.start
+}
+
+export async function findRange(node: ServedNode, rangeId: number): Promise<RangeInfo> {
+  const range = (await node.ranges({})).ranges.find((one) => one.rangeId === rangeId)
+  if (range === undefined) throw new CordilleraError('NOT_FOUND', { detail: `there is no range ${rangeId}` })
+  return range
 }

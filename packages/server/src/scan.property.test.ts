@@ -1,13 +1,12 @@
+import { Buffer } from 'node:buffer'
 import { CordilleraError, keyFromBytes } from '@cordillera/base'
 import { keyspacePrefix, spreadKey } from '@cordillera/ranges'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import type { ScanAnswer } from './admin-schemas.js'
 import { decodeCursor, encodeCursor, type ScanState } from './cursor.js'
-import { jsonOf, scanOf, scanPart } from './scan.js'
+import { jsonOf, type ScanAnswer, scanOf, scanPart } from './scan.js'
 import { FakeNode } from './testing/fake-node.js'
 
-/** Pages joined together are the whole span, once each, in order; cursors survive and nothing else passes for one. */
 const key = fc.uint8Array({ maxLength: 6 }).map(keyFromBytes)
 const scanState: fc.Arbitrary<ScanState> = fc.record({
   keyspace: fc.stringMatching(/^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$/),
@@ -22,7 +21,7 @@ const scanState: fc.Arbitrary<ScanState> = fc.record({
 })
 
 describe('a cursor', () => {
-  it('is decoded to what was encoded', () => {
+  it('survives a round trip', () => {
     fc.assert(
       fc.property(scanState, (state) => {
         expect(decodeCursor(encodeCursor(state))).toEqual(state)
@@ -30,7 +29,7 @@ describe('a cursor', () => {
     )
   })
 
-  it('that was not given out is refused', () => {
+  it('is refused if it is random or damaged', () => {
     const refused = (text: string) => {
       try {
         decodeCursor(text)
@@ -52,7 +51,7 @@ describe('a cursor', () => {
 })
 
 describe('pages', () => {
-  it('joined together are the span', async () => {
+  it('cover the span exactly once, in order', async () => {
     const hex = (text: string) => Buffer.from(text, 'latin1').toString('hex')
     await fc.assert(
       fc.asyncProperty(
@@ -92,7 +91,7 @@ describe('pages', () => {
             expect(answer.entries.length).toBeLessThanOrEqual(limit)
             seen.push(...answer.entries.map((entry) => entry.key))
             if (answer.cursor === undefined) break
-            // Pages to come see none of this.
+            // Later pages must not see these changes.
             node.data.clear()
             node.data.set(stored(String.fromCharCode(limit)), { version: 2, value: new Uint8Array() })
             state = scanOf({ cursor: answer.cursor })

@@ -1,43 +1,70 @@
-import { assert, CordilleraError, type Key, prefixEnd } from '@cordillera/base'
-import {
-  BUCKET_BYTES,
-  bucketPrefixes,
-  DEFAULT_KEYSPACE,
-  keyspaceSpan,
-  type ScanEntry,
-  type ScanResult,
-} from '@cordillera/ranges'
-import type { ScanQuery } from './admin-schemas.js'
+import { assert, type Key, prefixEnd } from '@cordillera/base'
+import { BUCKET_BYTES, bucketPrefixes, keyspaceSpan, type ScanEntry, type ScanResult } from '@cordillera/ranges'
+import { type Static, Type } from 'typebox'
 import { decodeCursor, encodeCursor, type ScanState } from './cursor.js'
 import { decodeKey, type EncodedEntry, type Encoding, encodeEntry } from './key-codec.js'
-import { chosenKeyspace } from './keyspace-parameter.js'
+import { chosenKeyspace, DEFAULT_CHOICE } from './keyspace-parameter.js'
+import { DEFAULT_PAGE_ENTRIES } from './limits.js'
+import { badRequest } from './problem.js'
+import {
+  Count,
+  CursorSchema,
+  EncodingSchema,
+  KeyspaceSchema,
+  LimitSchema,
+  SpreadSchema,
+  StrictObject,
+  TimeoutSchema,
+} from './schemas.js'
 import type { ServedRouter } from './served-node.js'
 
-/**
- * Scans of a keyspace, a page at a time, all of them at the first one's snapshot. A page ends at its limit or when it
- * holds 8 MiB, or when the node has no memory for more; it carries a cursor exactly when there may be more, so a client follows cursors until
- * there is none. A spread keyspace is scanned in the order of users' keys as well: the router merges its buckets.
- */
-const LIMIT_DEFAULT = 1_000
+export const ScanQuery = StrictObject({
+  keyspace: Type.Optional(KeyspaceSchema),
+  spread: Type.Optional(SpreadSchema),
+  prefix: Type.Optional(
+    Type.String({ description: 'Only keys with this prefix. Cannot be combined with `start` or `end`.' }),
+  ),
+  start: Type.Optional(Type.String({ description: 'First key, inclusive.' })),
+  end: Type.Optional(Type.String({ description: 'End of the span, exclusive.' })),
+  limit: Type.Optional(LimitSchema),
+  reverse: Type.Optional(Type.Boolean()),
+  values: Type.Optional(Type.Boolean({ description: 'false: return only keys and versions.' })),
+  cursor: Type.Optional(CursorSchema),
+  encoding: Type.Optional(EncodingSchema),
+  timeoutMs: Type.Optional(TimeoutSchema),
+})
+export type ScanQuery = Static<typeof ScanQuery>
 
-/** Maximum size of one answer of the router, which has at least one entry. */
+export const ScanSchema = Type.Object({
+  entries: Type.Array(
+    Type.Object({
+      key: Type.String(),
+      value: Type.Optional(Type.String()),
+      version: Count,
+      encoding: Type.Optional(Type.String()),
+    }),
+  ),
+  cursor: Type.Optional(CursorSchema),
+})
+export type ScanAnswer = Static<typeof ScanSchema>
+
+/** A page consists of parts. Each is one answer of the router, with at least one entry. */
 export const PART_BYTES_MAX = 1 << 20
 
-/** What a checked query asks for. Throws coded errors for combinations that have no meaning. */
 export function scanOf(query: ScanQuery): ScanState {
   if (query.cursor !== undefined) return continued(query, query.cursor)
   const encoding: Encoding = query.encoding ?? 'text'
   const options = {
-    ...(chosenKeyspace(query.keyspace, query.spread) ?? { keyspace: DEFAULT_KEYSPACE, spread: false }),
+    ...(chosenKeyspace(query.keyspace, query.spread) ?? DEFAULT_CHOICE),
     at: 0,
     reverse: query.reverse ?? false,
     values: query.values ?? true,
-    limit: query.limit ?? LIMIT_DEFAULT,
+    limit: query.limit ?? DEFAULT_PAGE_ENTRIES,
     encoding,
   }
   if (query.prefix !== undefined) {
     if (query.start !== undefined || query.end !== undefined) {
-      throw new CordilleraError('BAD_REQUEST', { detail: 'a scan takes either prefix or start and end, not both' })
+      throw badRequest('prefix cannot be combined with start or end')
     }
     const prefix = decodeKey(query.prefix, encoding)
     return { start: prefix, end: prefixEnd(prefix) ?? null, ...options }
@@ -49,7 +76,6 @@ export function scanOf(query: ScanQuery): ScanState {
   }
 }
 
-/** The entries that the router reads at once. Rejects as the router does. */
 export async function scanPart(router: ServedRouter, scan: ScanState, deadlineMs: number): Promise<ScanResult> {
   if (scan.end !== null && scan.start >= scan.end) return { entries: [], more: false, at: scan.at }
   const { start, end, reverse, limit, values, at } = scan
@@ -61,16 +87,16 @@ export async function scanPart(router: ServedRouter, scan: ScanState, deadlineMs
   return router.scan({ start: keyspace.start + start, end: wholeEnd, ...page }, deadlineMs)
 }
 
-/** What is left of a scan after a page, at that page's snapshot; undefined after the last one. */
+/** Returns the rest of the scan, pinned to the page's snapshot, or undefined at the end. */
 export function restOf(scan: ScanState, page: ScanResult): ScanState | undefined {
   const last = page.entries.at(-1)
   if (!page.more || last === undefined) return undefined
-  assert(scan.at === 0 || scan.at === page.at, 'a page is read at the snapshot that was asked for')
+  assert(scan.at === 0 || scan.at === page.at, 'a page must come from the requested snapshot')
   const key = userKey(scan, last.key)
   return scan.reverse ? { ...scan, at: page.at, end: key } : { ...scan, at: page.at, start: `${key}\x00` }
 }
 
-/** A page as JSON, in pieces. */
+/** Serializes a page in pieces. */
 export function* jsonOf(scan: ScanState, page: ScanResult): Generator<string> {
   let text = '{"entries":['
   let separator = ''
@@ -86,7 +112,7 @@ export function* jsonOf(scan: ScanState, page: ScanResult): Generator<string> {
   yield rest === undefined ? `${text}]}` : `${text}],"cursor":"${encodeCursor(rest)}"}`
 }
 
-/** Every page from this one on, a line of JSON an entry; the next page is asked for when the last one was consumed. */
+/** Serializes all remaining entries as NDJSON. Reads ahead no further than one page. */
 export async function* linesOf(
   scan: ScanState,
   firstPage: ScanResult,
@@ -111,17 +137,13 @@ export async function* linesOf(
   }
 }
 
-/** Handed to the socket at once. */
 const PIECE_CHARS = 64 * 1024
 
-const CURSOR_HOLDS = ['keyspace', 'spread', 'prefix', 'start', 'end', 'reverse', 'values', 'encoding'] as const
+const CURSOR_PARAMETERS = ['keyspace', 'spread', 'prefix', 'start', 'end', 'reverse', 'values', 'encoding'] as const
 
 function continued(query: ScanQuery, cursor: string): ScanState {
-  for (const name of CURSOR_HOLDS) {
-    if (query[name] !== undefined) {
-      throw new CordilleraError('BAD_REQUEST', { detail: `a cursor continues its own scan: leave out ${name}` })
-    }
-  }
+  const conflict = CURSOR_PARAMETERS.find((name) => query[name] !== undefined)
+  if (conflict !== undefined) throw badRequest(`cursor cannot be combined with ${conflict}`)
   const state = decodeCursor(cursor)
   return query.limit === undefined ? state : { ...state, limit: query.limit }
 }

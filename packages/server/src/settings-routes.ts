@@ -1,8 +1,7 @@
 import type { ApiRoute } from './api-route.js'
 import type { Gate } from './gate.js'
-import { ClusterSettingsSchema, type SettingsPatch, SettingsPatchSchema } from './settings-schema.js'
+import { type ClusterSettings, ClusterSettingsSchema, SettingsPatchSchema } from './settings-schema.js'
 
-/** The cluster's settings, all at once. Their bounds and meanings are in the OpenAPI document. */
 export function settingsRoutes(gate: Gate): ApiRoute[] {
   const answers = { 200: { description: 'All settings.', schema: ClusterSettingsSchema } }
   const resource = { path: '/v1/admin/settings', tag: 'settings', answers } as const
@@ -12,7 +11,6 @@ export function settingsRoutes(gate: Gate): ApiRoute[] {
       method: 'GET',
       operationId: 'getSettings',
       summary: 'Show the cluster settings',
-      refusals: [],
       handle: () => gate.node().placement.settings(),
     },
     {
@@ -22,7 +20,7 @@ export function settingsRoutes(gate: Gate): ApiRoute[] {
       summary: 'Change some settings',
       refusals: ['OUTCOME_UNKNOWN'],
       body: { schema: SettingsPatchSchema, required: true, examples: { pause: { placementEnabled: false } } },
-      handle: (request) => gate.node().placement.setSettings(request.body as SettingsPatch),
+      handle: (request) => gate.node().placement.setSettings(request.body as Partial<ClusterSettings>),
     },
   ]
 }

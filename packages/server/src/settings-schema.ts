@@ -1,12 +1,7 @@
 import { type Static, Type } from 'typebox'
+import { StrictObject } from './schemas.js'
 
-/**
- * The cluster's settings, each with its unit, bounds and meaning: what `PUT` checks, what the OpenAPI document says and
- * what `cordillera settings show` prints.
- *
- * Bounds here concern one setting alone. What two settings owe to one another (a merge must not call for the next split)
- * is checked where they are merged, by the node.
- */
+/** The schema bounds each setting by itself. The node checks rules that involve two settings. */
 const GIB = 2 ** 30
 const WEEK_MS = 7 * 24 * 3_600_000
 
@@ -47,23 +42,21 @@ const settings = {
   movesPerNodeMax: Type.Integer({
     minimum: 1,
     maximum: 64,
-    description: 'Replicas that move to or from one node at the same time.',
+    description: 'Maximum concurrent replica moves to or from one node.',
   }),
   snapshotBytesPerSecMax: Type.Integer({
     minimum: 64 * 1024,
     maximum: 10 * GIB,
-    description: 'Bandwidth that one node uses to send Raft snapshots.',
+    description: 'Maximum bandwidth that one node uses to send Raft snapshots.',
   }),
   balanceTolerance: Type.Number({
     minimum: 0,
     maximum: 1,
-    description: 'Difference between nodes that starts a move: 0.05 is 5 %.',
+    description: 'Imbalance between nodes that triggers a move: 0.05 is 5 %.',
   }),
 }
 
-export const ClusterSettingsSchema = Type.Object(settings, { additionalProperties: false })
+export const ClusterSettingsSchema = StrictObject(settings)
 export type ClusterSettings = Readonly<Static<typeof ClusterSettingsSchema>>
 
-/** Any of the settings. */
 export const SettingsPatchSchema = Type.Partial(ClusterSettingsSchema, { additionalProperties: false })
-export type SettingsPatch = Partial<ClusterSettings>

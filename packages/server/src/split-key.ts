@@ -1,33 +1,21 @@
-import { CordilleraError, type Key, keyFromText } from '@cordillera/base'
-import {
-  BUCKET_BYTES,
-  DEFAULT_KEYSPACE,
-  isSpreadBound,
-  KEY_BYTES_MAX,
-  keyspacePrefix,
-  SYSTEM_RANGE_ID,
-} from '@cordillera/ranges'
+import { CordilleraError, type Key } from '@cordillera/base'
+import { BUCKET_BYTES, isSpreadBound, KEY_BYTES_MAX, keyspacePrefix, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { RangeInfo } from './admin-schemas.js'
-import { decodeKey, type Encoding } from './key-codec.js'
-import { chosenKeyspace, type KeyspaceChoice } from './keyspace-parameter.js'
+import { decodeKey, type Encoding, utf8Of } from './key-codec.js'
+import { chosenKeyspace, DEFAULT_CHOICE, type KeyspaceChoice } from './keyspace-parameter.js'
 import type { SplitQuery } from './operator-schemas.js'
-import { viewRange } from './range-pages.js'
+import { badRequest } from './problem.js'
+import { findRange, viewRange } from './range-pages.js'
 import type { ServedNode } from './served-node.js'
 
 /**
- * The whole key at which a range is to be split, from one that a person writes: relative to the range's keyspace, or to
- * another one that is named. In a spread keyspace it is a bound as the list of ranges shows them: a bucket, and the rest.
- *
- * Throws BAD_REQUEST, with the range's bounds, for a key that the range does not hold, and CONFLICT when a range begins
- * there already, as after the same command. Ranges change meanwhile, so the node checks again.
+ * Turns the split key of a request into a stored key. Throws BAD_REQUEST if it is outside the
+ * range, and CONFLICT if it is already a boundary. The node checks again, because ranges can
+ * change.
  */
 export async function splitKeyOf(node: ServedNode, rangeId: number, text: string, query: SplitQuery): Promise<Key> {
-  const { ranges } = await node.ranges({})
-  const range = ranges.find((one) => one.rangeId === rangeId)
-  if (range === undefined) throw new CordilleraError('NOT_FOUND', { detail: `there is no range ${rangeId}` })
-  if (rangeId === SYSTEM_RANGE_ID) {
-    throw new CordilleraError('BAD_REQUEST', { detail: `range ${rangeId} is the system range: it has no users' keys` })
-  }
+  const range = await findRange(node, rangeId)
+  if (rangeId === SYSTEM_RANGE_ID) throw badRequest(`range ${rangeId} is the system range and cannot be split`)
   const { keyspace, spread } = chosenKeyspace(query.keyspace, query.spread) ?? keyspaceOf(range)
   const bound = boundOf(text, query, spread)
   const key = keyspacePrefix(keyspace, spread) + bound
@@ -39,22 +27,19 @@ export async function splitKeyOf(node: ServedNode, rangeId: number, text: string
   }
   if (holder?.rangeId === rangeId) return key
   const elsewhere = holder === undefined ? '' : `; range ${holder.rangeId} holds it`
-  throw new CordilleraError('BAD_REQUEST', { detail: `the key is not in ${boundsOf(range)}${elsewhere}` })
+  throw badRequest(`the key is not in ${boundsOf(range)}${elsewhere}`)
 }
 
 function keyspaceOf({ keyspace, spread = false }: RangeInfo): KeyspaceChoice {
-  return keyspace === '' ? { keyspace: DEFAULT_KEYSPACE, spread: false } : { keyspace, spread }
+  return keyspace === '' ? DEFAULT_CHOICE : { keyspace, spread }
 }
 
 function boundOf(text: string, { encoding = 'text' }: { encoding?: Encoding }, spread: boolean): Key {
-  const bytes = bytesOf(text)
+  const bytes = utf8Of(text).toString('latin1')
   if (!spread) return decodeKey(bytes, encoding)
   const bound = decodeKey(bytes, encoding, KEY_BYTES_MAX + BUCKET_BYTES)
   if (isSpreadBound(bound)) return bound
-  throw new CordilleraError('BAD_REQUEST', {
-    detail:
-      'a spread keyspace is split at a bucket, 0 to 9 or a to f, or at one with a key behind it, as in the list of ranges',
-  })
+  throw badRequest('a spread keyspace must be split at a bucket (0-9, a-f), optionally followed by a key')
 }
 
 function isBoundary(range: RangeInfo, { keyspace, spread }: KeyspaceChoice, bound: Key): boolean {
@@ -67,10 +52,4 @@ function boundsOf(range: RangeInfo): string {
   const spelled = encoding === undefined ? '' : ` in ${encoding}`
   const keyspace = range.keyspace === '' ? '' : ` of ${range.spread ? 'spread ' : ''}keyspace ${range.keyspace}`
   return `range ${range.rangeId}, which holds [${JSON.stringify(start)}, ${last})${keyspace}${spelled}`
-}
-
-/** A text of JSON may hold half a surrogate pair, which has no UTF-8. */
-function bytesOf(text: string): Key {
-  if (/\p{Surrogate}/u.test(text)) throw new CordilleraError('BAD_ENCODING', { detail: 'the key is not valid Unicode' })
-  return keyFromText(text)
 }

@@ -1,10 +1,10 @@
+import { Buffer } from 'node:buffer'
 import { keyspacePrefix, spreadKey } from '@cordillera/ranges'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
-import type { ScanAnswer } from './admin-schemas.js'
+import type { ScanAnswer } from './scan.js'
 import { range } from './testing/fake-node.js'
 import { type Served, serveFake } from './testing/http-client.js'
 
-/** `?spread=true`: where keys are kept, scans in the order of keys, and ranges whose bounds begin with a bucket. */
 let served: Served
 beforeAll(async () => {
   served = await serveFake()
@@ -13,7 +13,7 @@ afterAll(() => served.close())
 beforeEach(() => {
   served.node.data.clear()
   served.node.filters.length = 0
-  served.node.operatorLog.requests.length = 0
+  served.node.placement.requests.length = 0
 })
 
 const SPREAD = 'keyspace=orders&spread=true'
@@ -24,7 +24,7 @@ const scan = async (query: string) => (await served.get(`/v1/kv?${query}`)).json
 const keysOf = (answer: ScanAnswer) => answer.entries.map(({ key }) => key)
 
 describe('a key of a spread keyspace', () => {
-  it('is kept behind its bucket, and is no key of the plain keyspace', async () => {
+  it('is stored under its bucket, apart from the plain keyspace', async () => {
     const written = await send('PUT', `/v1/kv/a?${SPREAD}`, 'v')
     expect([...served.node.data.keys()]).toEqual([stored('a')])
     const read = await served.get(`/v1/kv/a?${SPREAD}`)
@@ -40,7 +40,7 @@ describe('a key of a spread keyspace', () => {
     expect(served.node.data.size).toBe(0)
   })
 
-  it('is the same key in every spelling, also when its bytes are no text', async () => {
+  it('is the same in every encoding, even if it is not UTF-8', async () => {
     await send('PUT', `/v1/kv/%C3%A9?${SPREAD}`, '1')
     expect((await served.get(`/v1/kv/c3a9?encoding=hex&${SPREAD}`)).text).toBe('1')
     // Half a surrogate pair, as bytes.
@@ -49,7 +49,7 @@ describe('a key of a spread keyspace', () => {
     expect(keysOf(await scan(`${SPREAD}&encoding=hex`))).toEqual(['c3a9', 'eda080'])
   })
 
-  it('takes conditions and idempotency keys', async () => {
+  it('supports conditions and idempotency keys', async () => {
     const path = `/v1/kv/a?${SPREAD}`
     const once = { 'idempotency-key': 'k1' }
     const first = await send('PUT', path, 'v', { ...once, 'if-none-match': '*' })
@@ -63,7 +63,7 @@ describe('a key of a spread keyspace', () => {
     expect((await send('PUT', '/v1/kv/a?keyspace=orders', 'other', once)).status).toBe(204)
   })
 
-  it('has the length of any other', async () => {
+  it('has the usual size limit', async () => {
     const query = `keyspace=${'k'.repeat(64)}&spread=true`
     expect((await send('PUT', `/v1/kv/${'x'.repeat(4096)}?${query}`, 'v')).status).toBe(204)
     expect(keysOf(await scan(query))).toEqual(['x'.repeat(4096)])
@@ -73,7 +73,7 @@ describe('a key of a spread keyspace', () => {
   })
 
   it.each(['spread=true', 'keyspace=orders&spread=yes', 'keyspace=orders&spread=', 'keyspace=a/b&spread=true'])(
-    'is not meant by %s',
+    'cannot be addressed with %s',
     async (query) => {
       for (const [method, path] of [
         ['PUT', '/v1/kv/a'],
@@ -97,7 +97,7 @@ describe('a scan of a spread keyspace', () => {
     served.node.data.set('orders\x00plain', { version: 7, value: Buffer.from('plain') })
   })
 
-  it('is in the order of keys, by prefix and bounds, both ways', async () => {
+  it('returns keys in order, in both directions, with prefixes and bounds', async () => {
     expect(keysOf(await scan(SPREAD))).toEqual(KEYS)
     expect(keysOf(await scan(`${SPREAD}&reverse=true&limit=3`))).toEqual(KEYS.slice(-3).reverse())
     expect(keysOf(await scan(`${SPREAD}&prefix=order-01`))).toEqual(KEYS.slice(10, 20))
@@ -106,7 +106,7 @@ describe('a scan of a spread keyspace', () => {
     expect(keysOf(await scan('keyspace=orders'))).toEqual(['plain'])
   })
 
-  it('goes on by a cursor that knows its keyspace, at one snapshot', async () => {
+  it('continues from a cursor at the same snapshot', async () => {
     const first = await scan(`${SPREAD}&limit=25`)
     await send('PUT', `/v1/kv/order-0250?${SPREAD}`, 'later')
     expect(keysOf(await scan(`cursor=${first.cursor}`))).toEqual(KEYS.slice(25))
@@ -114,7 +114,7 @@ describe('a scan of a spread keyspace', () => {
     expect(both.json()).toMatchObject({ status: 400, code: 'BAD_REQUEST' })
   })
 
-  it('streams all as lines', async () => {
+  it('streams all entries as NDJSON', async () => {
     const headers = { accept: 'application/x-ndjson' }
     const { text } = await served.send({ path: `/v1/kv?${SPREAD}&limit=7`, headers })
     expect(
@@ -129,7 +129,7 @@ describe('a scan of a spread keyspace', () => {
 describe('ranges of a spread keyspace', () => {
   const split = (rangeId: number, key: string, query = '') =>
     send('POST', `/v1/admin/ranges/${rangeId}/split${query}`, JSON.stringify({ key }))
-  const keysAsked = () => served.node.operatorLog.requests.map((request) => 'key' in request && request.key)
+  const keysAsked = () => served.node.placement.requests.map((request) => 'key' in request && request.key)
   beforeEach(() => {
     const spread = { spread: true }
     served.node.rangeList = [
@@ -139,14 +139,14 @@ describe('ranges of a spread keyspace', () => {
     ]
   })
 
-  it('are asked for by keyspace, and by a key without its bucket', async () => {
+  it('can be filtered by keyspace, and by a key without its bucket', async () => {
     await served.get(`/v1/admin/ranges?${SPREAD}`)
     await served.get(`/v1/admin/ranges?${SPREAD}&key=a`)
     const span = { start: 'orders\x01', end: 'orders\x02' }
     expect(served.node.filters).toEqual([{ span }, { key: stored('a'), span }])
   })
 
-  it('say that they are, and show bounds with their buckets', async () => {
+  it('are marked as spread, and their bounds include the bucket', async () => {
     const { ranges } = (await served.get('/v1/admin/ranges')).json<{ ranges: Record<string, unknown>[] }>()
     expect(ranges.map(({ keyspace, spread, start, end }) => [keyspace, spread, start, end])).toEqual([
       ['default', undefined, '', '8'],
@@ -155,7 +155,7 @@ describe('ranges of a spread keyspace', () => {
     ])
   })
 
-  it('are split at what is shown as a bound', async () => {
+  it('can be split at a key that starts with a bucket', async () => {
     await split(4, '3')
     await split(5, 'forder-7')
     await split(5, '66ff', '?encoding=hex')
@@ -170,7 +170,7 @@ describe('ranges of a spread keyspace', () => {
     ])
   })
 
-  it('are not split at anything else', async () => {
+  it('cannot be split at other keys', async () => {
     for (const key of ['order-7', 'G', '\u00e9']) {
       const answer = (await split(4, key)).json()
       expect(answer).toMatchObject({ status: 400, code: 'BAD_REQUEST' })

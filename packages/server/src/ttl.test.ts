@@ -1,7 +1,6 @@
 import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
 import { type Served, serveFake } from './testing/http-client.js'
 
-/** `ttlMs` over a real socket: what reaches the node, and what is refused. */
 let served: Served
 beforeAll(async () => {
   served = await serveFake()
@@ -14,14 +13,14 @@ beforeEach(() => {
 const send = (method: string, query: string, headers: Record<string, string> = {}) =>
   served.send({ method, path: `/v1/kv/a${query}`, headers, ...(method === 'PUT' && { body: 'v' }) })
 
-it('a put says how long its entry is to last, also beside conditions', async () => {
+it('a PUT passes on ttlMs, with or without conditions', async () => {
   expect((await send('PUT', '?ttlMs=1500')).status).toBe(204)
   const etag = (await send('PUT', '')).headers.etag!
   expect((await send('PUT', '?ttlMs=1&timeoutMs=900', { 'if-match': etag })).status).toBe(204)
   expect(served.node.guards).toEqual([{ ttlMs: 1500 }, undefined, { ttlMs: 1, ifVersion: Number(etag.slice(1, -1)) }])
 })
 
-it('another time to live is another request under one Idempotency-Key', async () => {
+it('an Idempotency-Key cannot be reused with a different ttlMs', async () => {
   const once = { 'idempotency-key': 'ttl' }
   const statuses = []
   for (const query of ['?ttlMs=5', '?ttlMs=5', '?ttlMs=6', '']) statuses.push((await send('PUT', query, once)).status)
@@ -43,7 +42,7 @@ it.each([
   expect(served.node.guards).toEqual([])
 })
 
-it('a batch says so for each of its puts', async () => {
+it('each put in a batch can have its own ttlMs', async () => {
   const batch = (ops: object[]) => served.send({ method: 'POST', path: '/v1/batch', body: JSON.stringify({ ops }) })
   const put = { op: 'put', key: 'a', value: 'v' }
   expect(

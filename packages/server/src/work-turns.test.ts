@@ -1,17 +1,17 @@
 import { expect, test } from 'vitest'
-import { WorkTurns } from './work-turns.js'
+import { TimeSlices } from './work-turns.js'
 
-test('long work of many requests gets one short turn per round of the event loop', async () => {
+test('all long work shares one time slice per event loop iteration', async () => {
   let nowMs = 0
   const rounds: (() => void)[] = []
   const defer = (callback: () => void): void => void rounds.push(callback)
-  const turns = new WorkTurns({ now: () => nowMs, wallMs: () => nowMs, after: () => ({ cancel() {} }), defer })
+  const slices = new TimeSlices({ now: () => nowMs, wallMs: () => nowMs, after: () => ({ cancel() {} }), defer })
   const done: string[] = []
   const work = async (name: string): Promise<void> => {
     for (let step = 0; step < 3; step++) {
       nowMs += 4
       done.push(name)
-      if (turns.isOver()) await turns.next()
+      if (slices.isOver()) await slices.next()
     }
   }
   const all = [work('a'), work('b')]

@@ -1,14 +1,13 @@
 import type { Clock } from '@cordillera/base'
 
 /**
- * Cuts long synchronous work (parsing a large batch, writing a page of a scan) into short turns.
- *
- * All such work together gets {@link TURN_MS} per round of the event loop, so Raft and other
- * requests can go on. Call `if (turns.isOver()) await turns.next()` between small steps.
+ * Splits long synchronous work, such as parsing a batch, into time slices. All such work shares one
+ * slice per event loop iteration, so Raft keeps ticking. Call `if (slices.isOver()) await
+ * slices.next()` between small steps.
  */
-const TURN_MS = 5
+const SLICE_MS = 5
 
-export class WorkTurns {
+export class TimeSlices {
   readonly #clock: Clock
   readonly #waiting: (() => void)[] = []
   #hasBegun = false
@@ -22,7 +21,7 @@ export class WorkTurns {
     const nowMs = this.#clock.now()
     if (this.#hasBegun) return nowMs >= this.#endsMs
     this.#hasBegun = true
-    this.#endsMs = nowMs + TURN_MS
+    this.#endsMs = nowMs + SLICE_MS
     this.#clock.defer(this.#onNextRound)
     return false
   }

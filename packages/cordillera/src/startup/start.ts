@@ -68,20 +68,21 @@ async function startOnce(config: StartConfig, logger: Logger, clock: SystemClock
     logger.info('http-listening', { address: formatAddress(httpAddress) })
     const { founding, locality, diskReserveBytes } = config
     const replicas = { ...defaultReplicasLimits, store: { ...defaultReplicasLimits.store, diskReserveBytes } }
-    const observer = { onLogSync: server.onLogSync.bind(server), onWaiting: server.wait.bind(server) }
+    const { metrics, gate } = server
+    const observer = { onLogSync: metrics.onLogSync.bind(metrics), onWaiting: gate.wait.bind(gate) }
     const { node, stop: stopNode } = await startInDirectory(
       directory,
       { peerAddress: advertise, httpAddress: addresses.http, founding, locality, replicas, log: LOG },
       { clock, random, transport, logger, observer },
     )
-    server.serve(node)
+    server.gate.serve(node)
     void node.failed.then((error) => {
-      server.fail(error.message)
+      server.gate.fail(error.message)
       // With a stalled disk the process may be slow to exit, so disconnect the clients now.
       void server.close(0)
     })
     const stop = async (): Promise<void> => {
-      server.drain()
+      server.gate.drain()
       await server.close(HTTP_GRACE_MS)
       await stopNode()
     }

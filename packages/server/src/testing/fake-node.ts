@@ -1,20 +1,17 @@
 import { Buffer } from 'node:buffer'
 import { CordilleraError, type Key, type Version } from '@cordillera/base'
-import type { Mutation, ScanPlan, ScanResult, VersionedValue, WriteGuard } from '@cordillera/ranges'
+import {
+  keyspacePrefix,
+  type Mutation,
+  type ScanPlan,
+  type ScanResult,
+  type VersionedValue,
+  type WriteGuard,
+} from '@cordillera/ranges'
 import type { ClusterInfo, NodeInfo, RangeInfo } from '../admin-schemas.js'
-import type { OperatorInfo, RangeExplanation, RangeHashes } from '../operator-schemas.js'
-import type {
-  OperatorRequest,
-  ServedNode,
-  ServedPlacement,
-  ServedRangeFilter,
-  ServedRouter,
-  WriteDone,
-} from '../served-node.js'
-import type { ClusterSettings } from '../settings-schema.js'
-import { FakeOperators, holds } from './fake-operators.js'
+import type { ServedNode, ServedRangeFilter, ServedRouter, WriteDone } from '../served-node.js'
+import { FakePlacement } from './fake-operators.js'
 
-/** A version, or the refusal. */
 type Outcome = Version | CordilleraError
 
 interface Operation {
@@ -22,35 +19,25 @@ interface Operation {
   readonly outcome: Outcome
 }
 
-/**
- * A node in memory: a sorted map, a version a write, conditions, writes that take effect once, snapshots for scans, and
- * switches that make it fail or wait.
- */
-export class FakeNode implements ServedNode, ServedPlacement {
-  readonly placement: ServedPlacement = this
+/** An in-memory node with switches that make it fail or wait. */
+export class FakeNode implements ServedNode {
   readonly data = new Map<Key, VersionedValue>()
   readonly deadlines: number[] = []
-  /** Of every write, in order. */
   readonly guards: (WriteGuard | undefined)[] = []
-  /** Of every page of a scan, in order. */
   readonly pages: ScanPlan[] = []
-  /** By version: what a scan that began then sees. Cleared, they have expired. */
+  /** Clear this map to expire all snapshots. */
   readonly snapshots = new Map<Version, ReadonlyMap<Key, VersionedValue>>()
   readonly filters: ServedRangeFilter[] = []
   unready: string | undefined
-  /** What every operation answers instead. */
+  /** If set, all reads and writes fail with this error. */
   failure: CordilleraError | undefined
   /** While true, answers wait in {@link held}. */
   holding = false
   readonly held: (() => void)[] = []
   pagesMax = Number.POSITIVE_INFINITY
-  /** After so many pages every snapshot has expired. */
   expireAfterPages = Number.POSITIVE_INFINITY
   rangeList: RangeInfo[] = [range(1, '', '', '\x01'), range(2, 'default', '', '8'), range(3, 'default', '8', null)]
-  operatorLog = new FakeOperators({
-    range: (rangeId) => this.rangeList.some((one) => one.rangeId === rangeId),
-    node: (nodeId) => nodeId <= 2,
-  })
+  placement = new FakePlacement(() => this.rangeList.map(({ rangeId }) => rangeId))
   #version = 0
   readonly #operations = new Map<string, Operation>()
 
@@ -63,27 +50,17 @@ export class FakeNode implements ServedNode, ServedPlacement {
       this.deadlines.push(deadlineMs)
       this.#answer(() => done(this.failure, this.failure === undefined ? this.data.get(key) : undefined))
     },
-    scan: async (page, deadlineMs) => {
-      this.deadlines.push(deadlineMs)
-      if (this.failure !== undefined) throw this.failure
-      if (this.pagesMax-- <= 0) throw new CordilleraError('UNAVAILABLE', { detail: 'no leader' })
-      return this.#scan(page)
-    },
+    scan: async (page, deadlineMs) => this.#scan(page, deadlineMs, ['']),
     transactions: {
       write: async (mutations, deadlineMs, idempotency) => {
         this.deadlines.push(deadlineMs)
-        this.#failIfAsked()
+        if (this.failure !== undefined) throw this.failure
         const outcome = this.#once(() => this.#runAll(mutations), idempotency)
         if (outcome instanceof Error) throw outcome
         return outcome
       },
     },
-    scanMerged: async (page, deadlineMs) => {
-      this.deadlines.push(deadlineMs)
-      if (this.failure !== undefined) throw this.failure
-      if (this.pagesMax-- <= 0) throw new CordilleraError('UNAVAILABLE', { detail: 'no leader' })
-      return this.#scan(page, page.prefixes)
-    },
+    scanMerged: async (page, deadlineMs) => this.#scan(page, deadlineMs, page.prefixes),
   }
 
   async cluster(): Promise<ClusterInfo> {
@@ -101,56 +78,12 @@ export class FakeNode implements ServedNode, ServedPlacement {
     return { ranges: key === undefined ? this.rangeList : this.rangeList.filter((one) => holds(one, key)) }
   }
 
-  async startOperator(request: OperatorRequest): Promise<OperatorInfo> {
-    this.#failIfAsked()
-    return this.operatorLog.start(request)
-  }
-
-  async operators(): Promise<OperatorInfo[]> {
-    return this.operatorLog.list
-  }
-
-  awaitOperator(operatorId: number, timeoutMs: number): Promise<OperatorInfo> {
-    return this.operatorLog.await(operatorId, timeoutMs)
-  }
-
-  async cancelOperator(operatorId: number): Promise<OperatorInfo> {
-    return this.operatorLog.cancel(operatorId)
-  }
-
-  async explain(rangeId: number): Promise<RangeExplanation> {
-    return this.operatorLog.explain(rangeId)
-  }
-
-  async settings(): Promise<ClusterSettings> {
-    this.#failIfAsked()
-    return this.operatorLog.current
-  }
-
-  async setSettings(patch: Partial<ClusterSettings>): Promise<ClusterSettings> {
-    this.#failIfAsked()
-    return this.operatorLog.set(patch)
-  }
-
-  async hashes(rangeId: number | undefined): Promise<RangeHashes[]> {
-    const ids = this.rangeList.map((one) => one.rangeId)
-    return this.operatorLog.hashes(ids, rangeId)
-  }
-
-  async recoverRange(rangeId: number, acceptDataLoss: boolean): Promise<OperatorInfo> {
-    return this.operatorLog.recover(rangeId, acceptDataLoss)
-  }
-
   metrics(): object {
     return { routerWritesTotal: 7, ranges: 3, logFsyncTotal: 99, nested: {} }
   }
 
   whyUnready(): string | undefined {
     return this.unready
-  }
-
-  #failIfAsked(): void {
-    if (this.failure !== undefined) throw this.failure
   }
 
   #answer(callback: () => void): void {
@@ -185,7 +118,6 @@ export class FakeNode implements ServedNode, ServedPlacement {
     return outcome
   }
 
-  /** All of it at one version, or nothing. */
   #runAll(mutations: readonly Mutation[]): Outcome {
     for (const { key, guard } of mutations) {
       const version = this.data.get(key)?.version ?? 0
@@ -210,8 +142,10 @@ export class FakeNode implements ServedNode, ServedPlacement {
     return written
   }
 
-  /** The span behind each prefix, in the order of what stands behind it. */
-  #scan(page: ScanPlan, prefixes: readonly Key[] = ['']): ScanResult {
+  #scan(page: ScanPlan, deadlineMs: number, prefixes: readonly Key[]): ScanResult {
+    this.deadlines.push(deadlineMs)
+    if (this.failure !== undefined) throw this.failure
+    if (this.pagesMax-- <= 0) throw new CordilleraError('UNAVAILABLE', { detail: 'no leader' })
     const { start, end, reverse, limit, values, bytesMax } = page
     this.pages.push(page)
     const at = page.at === 0 ? ++this.#version : page.at
@@ -268,4 +202,9 @@ export function range(rangeId: number, keyspace: string, start: Key, end: Key | 
     writesPerSec: 0,
     replicas: [{ replicaId: rangeId * 10, nodeId: 1, type: 'voter', commitIndex: 5, appliedIndex: null, lag: null }],
   }
+}
+
+function holds(range: RangeInfo, key: Key): boolean {
+  const prefix = range.keyspace === '' ? '' : keyspacePrefix(range.keyspace, range.spread)
+  return key >= prefix + range.start && (range.end === null || key < prefix + range.end)
 }

@@ -1,18 +1,16 @@
-import { CordilleraError, type Key } from '@cordillera/base'
-import { keyspacePrefix } from '@cordillera/ranges'
+import { CordilleraError } from '@cordillera/base'
 import type { OperatorInfo, RangeExplanation, RangeHashes } from '../operator-schemas.js'
-import type { OperatorRequest } from '../served-node.js'
+import type { OperatorRequest, ServedPlacement } from '../served-node.js'
 import type { ClusterSettings } from '../settings-schema.js'
 
-/** The operators and settings of a node in memory: what was asked for, and operators that end when they are told to. */
-export class FakeOperators {
+/** Records requests. Its operators run until a test calls {@link end}. */
+export class FakePlacement implements ServedPlacement {
   readonly requests: OperatorRequest[] = []
   readonly waits: number[] = []
-  readonly patches: Partial<ClusterSettings>[] = []
   list: OperatorInfo[] = []
-  /** What a new operator becomes at once. */
+  /** The initial state of new operators. */
   next: Pick<OperatorInfo, 'state' | 'error' | 'result' | 'goal'> = { state: 'running' }
-  /** What waiting rejects with. */
+  startFailure: Error | undefined
   waitFailure: Error | undefined
   current: ClusterSettings = {
     placementEnabled: true,
@@ -27,13 +25,22 @@ export class FakeOperators {
     balanceTolerance: 0.05,
   }
   readonly #waiting = new Set<() => void>()
-  readonly #knows: { readonly range: (rangeId: number) => boolean; readonly node: (nodeId: number) => boolean }
+  readonly #rangeIds: () => number[]
 
-  constructor(knows: { range: (rangeId: number) => boolean; node: (nodeId: number) => boolean }) {
-    this.#knows = knows
+  constructor(rangeIds: () => number[]) {
+    this.#rangeIds = rangeIds
   }
 
-  start(request: OperatorRequest): OperatorInfo {
+  async operators(): Promise<OperatorInfo[]> {
+    return this.list
+  }
+
+  async settings(): Promise<ClusterSettings> {
+    return this.current
+  }
+
+  async startOperator(request: OperatorRequest): Promise<OperatorInfo> {
+    if (this.startFailure !== undefined) throw this.startFailure
     this.requests.push(request)
     const rangeId = 'rangeId' in request ? request.rangeId : null
     const nodeIds = request.kind === 'change-replicas' ? [request.add, request.remove] : [nodeOf(request)]
@@ -43,7 +50,7 @@ export class FakeOperators {
     return this.list.find(same) ?? this.#add(request.kind, rangeId, nodeOf(request) ?? null)
   }
 
-  recover(rangeId: number, acceptDataLoss: boolean): OperatorInfo {
+  async recoverRange(rangeId: number, acceptDataLoss: boolean): Promise<OperatorInfo> {
     this.#check(rangeId, [])
     if (acceptDataLoss) return this.#add('recover', rangeId, null)
     throw new CordilleraError('BAD_REQUEST', { detail: 'the last 3 entries of node 2 may be lost' })
@@ -55,7 +62,7 @@ export class FakeOperators {
     return found
   }
 
-  async await(operatorId: number, timeoutMs: number): Promise<OperatorInfo> {
+  async awaitOperator(operatorId: number, timeoutMs: number): Promise<OperatorInfo> {
     this.waits.push(timeoutMs)
     if (this.waitFailure !== undefined) throw this.waitFailure
     if (this.find(operatorId).state === 'running' && timeoutMs > 0) {
@@ -79,12 +86,12 @@ export class FakeOperators {
     return ended
   }
 
-  cancel(operatorId: number): OperatorInfo {
+  async cancelOperator(operatorId: number): Promise<OperatorInfo> {
     if (this.find(operatorId).state !== 'running') throw new CordilleraError('CONFLICT', { detail: 'it has ended' })
     return this.end(operatorId, { state: 'cancelled' })
   }
 
-  explain(rangeId: number): RangeExplanation {
+  async explain(rangeId: number): Promise<RangeExplanation> {
     this.#check(rangeId, [])
     const at = '2026-01-01T00:00:00.000Z'
     return {
@@ -93,8 +100,7 @@ export class FakeOperators {
     }
   }
 
-  set(patch: Partial<ClusterSettings>): ClusterSettings {
-    this.patches.push(patch)
+  async setSettings(patch: Partial<ClusterSettings>): Promise<ClusterSettings> {
     const merged = { ...this.current, ...patch }
     if (merged.rangeMergeBytes * 2 > merged.rangeSplitBytes) {
       throw new CordilleraError('BAD_REQUEST', { detail: 'rangeMergeBytes must be at most half of rangeSplitBytes' })
@@ -103,9 +109,9 @@ export class FakeOperators {
     return merged
   }
 
-  hashes(rangeIds: readonly number[], rangeId: number | undefined): RangeHashes[] {
+  async hashes(rangeId: number | undefined): Promise<RangeHashes[]> {
     if (rangeId !== undefined) this.#check(rangeId, [])
-    return rangeIds
+    return this.#rangeIds()
       .filter((id) => rangeId === undefined || id === rangeId)
       .map((id) => ({
         rangeId: id,
@@ -115,11 +121,11 @@ export class FakeOperators {
   }
 
   #check(rangeId: number | null, nodeIds: readonly (number | undefined)[]): void {
-    if (rangeId !== null && !this.#knows.range(rangeId)) {
+    if (rangeId !== null && !this.#rangeIds().includes(rangeId)) {
       throw new CordilleraError('NOT_FOUND', { detail: `there is no range ${rangeId}` })
     }
     for (const nodeId of nodeIds) {
-      if (nodeId === undefined || this.#knows.node(nodeId)) continue
+      if (nodeId === undefined || nodeId <= 2) continue
       throw new CordilleraError('NOT_FOUND', { detail: `there is no node ${nodeId}` })
     }
   }
@@ -144,10 +150,4 @@ export class FakeOperators {
 
 function nodeOf(request: OperatorRequest): number | undefined {
   return 'nodeId' in request ? request.nodeId : undefined
-}
-
-/** Whether a range with these bounds of a user's keys holds the whole key. */
-export function holds(range: { keyspace: string; spread?: boolean; start: Key; end: Key | null }, key: Key): boolean {
-  const prefix = range.keyspace === '' ? '' : keyspacePrefix(range.keyspace, range.spread)
-  return key >= prefix + range.start && (range.end === null || key < prefix + range.end)
 }

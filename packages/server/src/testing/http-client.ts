@@ -2,11 +2,12 @@ import { Buffer } from 'node:buffer'
 import { Agent, type IncomingHttpHeaders, request } from 'node:http'
 import { connect } from 'node:net'
 import type { Clock, Logger } from '@cordillera/base'
-import { type HttpLimits, HttpServer } from '../http-server.js'
+import { HttpServer } from '../http-server.js'
+import type { HttpLimits } from '../limits.js'
 import type { Problem } from '../problem-schema.js'
 import { FakeNode } from './fake-node.js'
 
-/** A server on a free loopback port over a fake node, and a client that sends exactly what it is told. */
+/** A server with a fake node on a free loopback port, and a client for it. */
 export interface Served {
   readonly server: HttpServer
   readonly node: FakeNode
@@ -30,7 +31,6 @@ export interface Answer {
   readonly headers: IncomingHttpHeaders
   readonly body: Buffer
   readonly text: string
-  /** The body as JSON. */
   json<T = Problem>(): T
 }
 
@@ -55,7 +55,7 @@ export async function serveFake(
   const server = await HttpServer.create({ clock, logger, limits, hostNames })
   const node = new FakeNode()
   const { port } = await server.listen({ host: '127.0.0.1', port: 0 })
-  server.serve(node)
+  server.gate.serve(node)
   const agent = new Agent({ keepAlive: true })
   const send = (options: SendOptions): Promise<Answer> => sendRequest(port, agent, options)
   return {
@@ -93,7 +93,7 @@ function sendRequest(
   })
 }
 
-/** A raw connection: sends bytes, collects everything that comes back. */
+/** Sends raw bytes and collects the replies. */
 export class RawConnection {
   received = ''
   closed = false
@@ -118,19 +118,13 @@ export class RawConnection {
     return this
   }
 
-  /** Closes the sending half. */
   end(): this {
     this.#socket.end()
     return this
   }
 
-  /** Reads nothing until {@link resume}. */
   pause(): void {
     this.#socket.pause()
-  }
-
-  resume(): void {
-    this.#socket.resume()
   }
 
   destroy(): void {

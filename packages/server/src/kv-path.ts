@@ -1,2 +1,0 @@
-/** What is behind it names a key. */
-export const KV_PATH = '/v1/kv/'

@@ -1,0 +1,42 @@
+/** The limits of the HTTP API. Those of keys and values are in `@cordillera/ranges`. */
+
+export const defaultHttpLimits = {
+  /** At the limit, a new connection replaces an idle one, or is closed if all are busy. */
+  connectionsMax: 20_000,
+  /** The request line and all headers. Must fit the largest key when it is percent-encoded. */
+  headBytesMax: 64 * 1024,
+  /** The size of the `MemoryBudget`. */
+  heldBytesMax: 256 << 20,
+  headTimeoutMs: 15_000,
+  /** Time to receive a whole request, including its body. */
+  requestTimeoutMs: 60_000,
+  /** A client that reads nothing of its answer for this long is disconnected. */
+  sendTimeoutMs: 30_000,
+  /** Longer than the minute for which proxies keep idle connections. */
+  keepAliveMs: 65_000,
+  /** How often `node:http` checks its timeouts. */
+  sweepMs: 5_000,
+}
+export type HttpLimits = Readonly<typeof defaultHttpLimits>
+
+export const HEADERS_MAX = 1_000
+export const DEFAULT_TIMEOUT_MS = 5_000
+export const TIMEOUT_MS_MAX = 60_000
+export const RETRY_AFTER_MS = 1_000
+
+export const COMMAND_BODY_BYTES_MAX = 64 * 1024
+/** Fits 4 MiB of keys and values, even if every byte is escaped. */
+export const BATCH_BODY_BYTES_MAX = 32 << 20
+/** A larger batch would block the replicas of a range for too long. */
+export const BATCH_OPERATIONS_MAX = 10_000
+/** A client that sends more of a refused body is disconnected. */
+export const DISCARDED_BYTES_MAX = 64 << 20
+
+export const DEFAULT_PAGE_ENTRIES = 1_000
+export const PAGE_ENTRIES_MAX = 10_000
+export const PAGE_BYTES_MAX = 8 << 20
+
+/** The budget ignores items up to this size, so small requests work even when it is used up. */
+export const SMALL_BYTES = 16 * 1024
+/** When the budget is used up, clients that have held memory this long are disconnected. */
+export const SLOW_CLIENT_MS = 20_000

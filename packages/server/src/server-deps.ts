@@ -1,0 +1,36 @@
+import type { Clock, Logger } from '@cordillera/base'
+import { AllowedHosts } from './cross-site.js'
+import { Gate } from './gate.js'
+import { MemoryBudget } from './held-bytes.js'
+import { defaultHttpLimits, type HttpLimits } from './limits.js'
+import { RequestMeter } from './request-meter.js'
+import { TimeSlices } from './work-turns.js'
+
+export interface HttpServerOptions {
+  readonly clock: Clock
+  readonly logger: Logger
+  readonly limits?: Partial<HttpLimits>
+  /** Host names that clients may use. IP addresses and names without a dot always work. */
+  readonly hostNames?: readonly string[]
+}
+
+/** The state that all handlers of one server share. */
+export type ServerDeps = Readonly<ReturnType<typeof createServerDeps>>
+
+export function createServerDeps(options: HttpServerOptions) {
+  const { clock, logger } = options
+  const limits: HttpLimits = { ...defaultHttpLimits, ...options.limits }
+  const meter = new RequestMeter()
+  const gate = new Gate(meter)
+  const budget = new MemoryBudget(clock, limits.heldBytesMax)
+  return {
+    clock,
+    logger,
+    limits,
+    meter,
+    gate,
+    budget,
+    slices: new TimeSlices(clock),
+    hosts: new AllowedHosts(options.hostNames),
+  }
+}
