@@ -1,5 +1,5 @@
 import { CordilleraError } from '@cordillera/base'
-import { LoadLimit, type ServedRequests } from './load-limit.js'
+import { LoadLimit, type ServedRequests } from './load/load-limit.js'
 import type { ServedNode } from './served-node.js'
 
 /** A draining node still serves requests, but reports that it is not ready. `failed` is final. */
@@ -86,6 +86,6 @@ export class Gate {
   #whyUnavailable(): string {
     if (this.#state.kind === 'failed') return `the store has stopped: ${this.#state.reason}`
     const waitsFor = this.#state.kind === 'starting' ? this.#state.waitsFor : ''
-    return waitsFor === '' ? 'the node is starting' : `the node waits for its cluster: ${waitsFor}`
+    return waitsFor === '' ? 'the node is starting' : `the node is waiting for its cluster: ${waitsFor}`
   }
 }

@@ -1,5 +1,5 @@
-export type { ClusterInfo, NodeInfo } from './admin-schemas.js'
+export type { ClusterInfo, NodeInfo } from './admin/cluster-schemas.js'
+export type { OperatorInfo, RangeExplanation } from './admin/operator-schemas.js'
+export type { ClusterSettings } from './admin/settings-schema.js'
 export { HttpServer } from './http-server.js'
-export type { OperatorInfo, RangeExplanation } from './operator-schemas.js'
 export type { ServedNode } from './served-node.js'
-export type { ClusterSettings } from './settings-schema.js'

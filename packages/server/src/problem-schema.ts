@@ -1,6 +1,6 @@
 import { type ErrorCode, errorKinds } from '@cordillera/base'
 import { type Static, Type } from 'typebox'
-import { OperatorSchema } from './operator-schemas.js'
+import { OperatorSchema } from './admin/operator-schemas.js'
 
 const codes = Object.keys(errorKinds) as ErrorCode[]
 

@@ -1,8 +1,8 @@
 import type { CordilleraError, Key, NodeId, Version } from '@cordillera/base'
 import type { Mutation, ScanPlan, ScanResult, Span, VersionedValue, WriteGuard } from '@cordillera/ranges'
-import type { ClusterInfo, NodeInfo, RangeInfo } from './admin-schemas.js'
-import type { NODE_COMMANDS, OperatorInfo, RangeExplanation, RangeHashes } from './operator-schemas.js'
-import type { ClusterSettings } from './settings-schema.js'
+import type { ClusterInfo, NodeInfo, RangeInfo } from './admin/cluster-schemas.js'
+import type { NODE_COMMANDS, OperatorInfo, RangeExplanation, RangeHashes } from './admin/operator-schemas.js'
+import type { ClusterSettings } from './admin/settings-schema.js'
 
 /**
  * The server's view of a node. Every call completes exactly once, by its deadline. Failures must be

@@ -1,10 +1,10 @@
 import type { Clock, Logger } from '@cordillera/base'
-import { AllowedHosts } from './cross-site.js'
+import { AllowedHosts } from './connections/cross-site.js'
 import { Gate } from './gate.js'
-import { MemoryBudget } from './held-bytes.js'
 import { defaultHttpLimits, type HttpLimits } from './limits.js'
-import { RequestMeter } from './request-meter.js'
-import { TimeSlices } from './work-turns.js'
+import { MemoryBudget } from './load/memory-budget.js'
+import { TimeSlices } from './load/time-slices.js'
+import { RequestMeter } from './metrics/request-meter.js'
 
 export interface HttpServerOptions {
   readonly clock: Clock

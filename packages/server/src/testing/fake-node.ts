@@ -8,9 +8,9 @@ import {
   type VersionedValue,
   type WriteGuard,
 } from '@cordillera/ranges'
-import type { ClusterInfo, NodeInfo, RangeInfo } from '../admin-schemas.js'
+import type { ClusterInfo, NodeInfo, RangeInfo } from '../admin/cluster-schemas.js'
 import type { ServedNode, ServedRangeFilter, ServedRouter, WriteDone } from '../served-node.js'
-import { FakePlacement } from './fake-operators.js'
+import { FakePlacement } from './fake-placement.js'
 
 type Outcome = Version | CordilleraError
 

@@ -1,0 +1,91 @@
+import { CordilleraError } from '@cordillera/base'
+import type { Gate } from '../gate.js'
+import { type ApiRoute, idOf } from '../routing/api-route.js'
+import { ClusterSchema, type NodeInfo, NodesSchema, RangesQuery, RangesSchema } from './cluster-schemas.js'
+import { ExplanationSchema, HashesSchema, HashQuery } from './operator-schemas.js'
+import { findRange, rangeFilterOf, rangesPage, viewRange } from './range-pages.js'
+
+export function clusterRoutes(gate: Gate): ApiRoute[] {
+  return [
+    {
+      method: 'GET',
+      path: '/v1/admin/cluster',
+      operationId: 'getCluster',
+      tag: 'cluster',
+      summary: 'Show the cluster and its health',
+      answers: { 200: { description: 'The cluster.', schema: ClusterSchema } },
+      handle: () => gate.node().cluster(),
+    },
+    {
+      method: 'GET',
+      path: '/v1/admin/nodes',
+      operationId: 'listNodes',
+      tag: 'nodes',
+      summary: 'List nodes',
+      answers: { 200: { description: 'The nodes.', schema: NodesSchema } },
+      handle: async () => ({ nodes: await gate.node().nodes() }),
+    },
+    {
+      method: 'GET',
+      path: '/v1/admin/nodes/{nodeId}',
+      operationId: 'getNode',
+      tag: 'nodes',
+      summary: 'Show a node',
+      answers: { 200: { description: 'A list with only this node.', schema: NodesSchema } },
+      refusals: ['NOT_FOUND'],
+      handle: async (request) => ({ nodes: [await findNode(gate, idOf(request))] }),
+    },
+    {
+      method: 'GET',
+      path: '/v1/admin/ranges',
+      operationId: 'listRanges',
+      tag: 'ranges',
+      summary: 'List ranges in key order',
+      query: RangesQuery,
+      answers: { 200: { description: 'A page. The last one has no `cursor`.', schema: RangesSchema } },
+      refusals: ['NOT_FOUND', 'BAD_ENCODING', 'KEY_TOO_LARGE'],
+      handle: async (request) => {
+        const query = request.query as RangesQuery
+        if (query.node !== undefined) await findNode(gate, query.node)
+        return rangesPage((await gate.node().ranges(rangeFilterOf(query))).ranges, query)
+      },
+    },
+    {
+      method: 'GET',
+      path: '/v1/admin/ranges/{rangeId}',
+      operationId: 'getRange',
+      tag: 'ranges',
+      summary: 'Show a range',
+      answers: { 200: { description: 'A list with only this range.', schema: RangesSchema } },
+      refusals: ['NOT_FOUND'],
+      handle: async (request) => ({ ranges: [viewRange(await findRange(gate.node(), idOf(request)))] }),
+    },
+    {
+      method: 'GET',
+      path: '/v1/admin/ranges/{rangeId}/explain',
+      operationId: 'explainRange',
+      tag: 'ranges',
+      summary: 'Explain the placement of a range',
+      answers: { 200: { description: 'Decisions, newest first.', schema: ExplanationSchema } },
+      refusals: ['NOT_FOUND'],
+      handle: (request) => gate.node().placement.explain(idOf(request)),
+    },
+    {
+      method: 'GET',
+      path: '/v1/admin/hash',
+      operationId: 'hashRanges',
+      tag: 'ranges',
+      summary: 'Compare the replicas of ranges by hash, and replace those that differ from the majority',
+      query: HashQuery,
+      answers: { 200: { description: 'The hashes of all ranges, or of one.', schema: HashesSchema } },
+      refusals: ['NOT_FOUND'],
+      handle: async (request) => ({ ranges: await gate.node().placement.hashes((request.query as HashQuery).range) }),
+    },
+  ]
+}
+
+async function findNode(gate: Gate, id: number): Promise<NodeInfo> {
+  const node = (await gate.node().nodes()).find(({ nodeId }) => nodeId === id)
+  if (node === undefined) throw new CordilleraError('NOT_FOUND', { detail: `there is no node ${id}` })
+  return node
+}

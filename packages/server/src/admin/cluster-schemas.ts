@@ -1,0 +1,80 @@
+import { type Static, Type } from 'typebox'
+import { Count, CursorSchema, EncodingSchema, LimitSchema, SpreadSchema, StrictObject } from '../routing/schemas.js'
+
+export const ClusterSchema = Type.Object({
+  clusterId: Type.String(),
+  version: Type.String(),
+  nodeCount: Count,
+  rangeCount: Count,
+  healthy: Type.Boolean(),
+  health: Type.String({ description: 'The health in one sentence.' }),
+})
+export type ClusterInfo = Readonly<Static<typeof ClusterSchema>>
+
+const NODE_STATES = ['live', 'dead', 'draining', 'decommissioning', 'decommissioned'] as const
+
+export const NodeSchema = Type.Object({
+  nodeId: Count,
+  peerAddress: Type.String(),
+  httpAddress: Type.String(),
+  locality: Type.String(),
+  state: Type.Enum([...NODE_STATES]),
+  replicas: Count,
+  leaders: Count,
+  bytes: Type.Number(),
+  readsPerSec: Type.Number(),
+  writesPerSec: Type.Number(),
+  fsyncP50Ms: Type.Number(),
+  fsyncP99Ms: Type.Number(),
+})
+export type NodeInfo = Readonly<Static<typeof NodeSchema>>
+export const NodesSchema = Type.Object({ nodes: Type.Array(NodeSchema) })
+
+const CountOrNull = Type.Union([Count, Type.Null()], { description: 'Null if the node did not answer.' })
+
+const RangeReplicaSchema = Type.Object({
+  replicaId: Count,
+  nodeId: Count,
+  type: Type.Enum(['voter', 'incoming', 'outgoing', 'learner']),
+  commitIndex: CountOrNull,
+  appliedIndex: CountOrNull,
+  lag: CountOrNull,
+})
+
+export const RangeSchema = Type.Object({
+  rangeId: Count,
+  keyspace: Type.String({ description: 'Empty for the system range.' }),
+  spread: Type.Optional(
+    Type.Boolean({ description: 'true for a hash-partitioned keyspace. Its bounds begin with a bucket, 0 to f.' }),
+  ),
+  start: Type.String(),
+  end: Type.Union([Type.String(), Type.Null()], { description: 'Null: there is no upper bound.' }),
+  encoding: Type.Optional(Type.String({ description: 'base64url if a bound is not UTF-8.' })),
+  epoch: Type.Object({ version: Count, confVersion: Count }),
+  leader: Type.Union([Count, Type.Null()]),
+  term: Count,
+  bytes: Type.Number(),
+  readsPerSec: Type.Number(),
+  writesPerSec: Type.Number(),
+  replicas: Type.Array(RangeReplicaSchema),
+})
+type RangeRow = Static<typeof RangeSchema>
+
+/** A range as the node reports it. The bounds are byte strings without the keyspace prefix. */
+export type RangeInfo = Readonly<Omit<RangeRow, 'encoding' | 'replicas'>> & {
+  readonly replicas: readonly Readonly<RangeRow['replicas'][number]>[]
+}
+export const RangesSchema = Type.Object({ ranges: Type.Array(RangeSchema), cursor: Type.Optional(CursorSchema) })
+
+export const RangesQuery = StrictObject({
+  key: Type.Optional(Type.String({ description: 'Only the range of this key.' })),
+  encoding: Type.Optional(EncodingSchema),
+  node: Type.Optional(Type.Integer({ minimum: 1, description: 'Only ranges with a replica on this node.' })),
+  keyspace: Type.Optional(
+    Type.String({ description: 'Only ranges of this keyspace. With `key`: the keyspace of the key.' }),
+  ),
+  spread: Type.Optional(SpreadSchema),
+  limit: Type.Optional(LimitSchema),
+  cursor: Type.Optional(CursorSchema),
+})
+export type RangesQuery = Static<typeof RangesQuery>

@@ -1,0 +1,173 @@
+import type { FastifyRequest } from 'fastify'
+import { badRequest } from '../problem.js'
+import { type ApiRoute, idOf } from '../routing/api-route.js'
+import type { NodeCommand, ServedNode } from '../served-node.js'
+import type { ServerDeps } from '../server-deps.js'
+import {
+  answerCommand,
+  awaitOperator,
+  commandAnswers,
+  replyOperator,
+  startAndWait,
+  viewOperator,
+  waitMsOf,
+} from './operator-answers.js'
+import {
+  MergeBody,
+  NODE_COMMANDS,
+  OperatorAnswerSchema,
+  type OperatorInfo,
+  OperatorsSchema,
+  RecoverBody,
+  ReplicasBody,
+  SplitBody,
+  SplitQuery,
+  TransferLeaderBody,
+  WaitQuery,
+} from './operator-schemas.js'
+import { splitKeyOf } from './split-key.js'
+
+/** A route that starts an operator for the node or range in its path. */
+interface Command extends Omit<ApiRoute, 'method' | 'tag' | 'answers' | 'handle'> {
+  start(node: ServedNode, id: number, request: FastifyRequest): Promise<OperatorInfo>
+}
+
+export function operatorRoutes(deps: ServerDeps): ApiRoute[] {
+  const routeOf = (tag: ApiRoute['tag'], { start, ...command }: Command): ApiRoute => ({
+    method: 'POST',
+    tag,
+    query: WaitQuery,
+    answers: commandAnswers,
+    refusals: ['NOT_FOUND', 'CONFLICT', 'OUTCOME_UNKNOWN'],
+    ...command,
+    handle: async (request, reply) =>
+      answerCommand(reply, await startAndWait(deps, request, (node) => start(node, idOf(request), request))),
+  })
+  return [
+    ...nodeCommands.map((command) => routeOf('nodes', command)),
+    ...rangeCommands.map((command) => routeOf('ranges', command)),
+    ...operators(deps),
+  ]
+}
+
+const NODE_COMMAND_SUMMARIES: Readonly<Record<NodeCommand, string>> = {
+  drain: 'Drain a node: move its leaderships away',
+  undrain: 'Undo drain',
+  decommission: 'Decommission a node: move all its replicas away for good',
+  recommission: 'Undo decommission',
+}
+
+const nodeCommands = NODE_COMMANDS.map(
+  (kind): Command => ({
+    path: `/v1/admin/nodes/{nodeId}/${kind}`,
+    operationId: `${kind}Node`,
+    summary: NODE_COMMAND_SUMMARIES[kind],
+    start: (node, nodeId) => node.placement.startOperator({ kind, nodeId }),
+  }),
+)
+
+const rangeCommands: readonly Command[] = [
+  {
+    path: '/v1/admin/ranges/{rangeId}/split',
+    operationId: 'splitRange',
+    summary: 'Split a range',
+    description:
+      '`key` has the same format as the bounds of the range. In a hash-partitioned keyspace, it starts with a bucket. If a range already begins there, the answer is CONFLICT.',
+    query: SplitQuery,
+    body: { schema: SplitBody, examples: { 'at a key': { key: 'm' }, 'where it balances': {} } },
+    refusals: ['NOT_FOUND', 'CONFLICT', 'OUTCOME_UNKNOWN', 'BAD_ENCODING', 'KEY_TOO_LARGE'],
+    start: startSplit,
+  },
+  {
+    path: '/v1/admin/ranges/{rangeId}/merge',
+    operationId: 'mergeRange',
+    summary: 'Merge a range with its right neighbour',
+    description: 'Without `version`, a repeated request merges the next neighbour too.',
+    body: { schema: MergeBody, examples: { 'as it is': {} } },
+    start: (node, rangeId, { body }) =>
+      node.placement.startOperator({ kind: 'merge', rangeId, ...(body as MergeBody) }),
+  },
+  {
+    path: '/v1/admin/ranges/{rangeId}/transfer-leader',
+    operationId: 'transferLeader',
+    summary: 'Make another replica the leader',
+    body: { schema: TransferLeaderBody, examples: { 'to node 2': { node: 2 } } },
+    start: (node, rangeId, { body }) =>
+      node.placement.startOperator({ kind: 'transfer-leader', rangeId, nodeId: (body as TransferLeaderBody).node }),
+  },
+  {
+    path: '/v1/admin/ranges/{rangeId}/replicas',
+    operationId: 'changeReplicas',
+    summary: 'Add, remove or move a replica',
+    body: { schema: ReplicasBody, examples: { 'from node 1 to node 4': { add: 4, remove: 1 } } },
+    start: (node, rangeId, { body }) => {
+      const change = body as ReplicasBody
+      if (change.add === change.remove) throw badRequest('add and remove must be different nodes')
+      return node.placement.startOperator({ kind: 'change-replicas', rangeId, ...change })
+    },
+  },
+  {
+    path: '/v1/admin/ranges/{rangeId}/recover',
+    operationId: 'recoverRange',
+    summary: 'Recover a range that lost most of its replicas',
+    description:
+      'The range continues from its most up-to-date replica that can be reached. Acknowledged writes may be lost. Without `"acceptDataLoss": true`, nothing happens, and the error says what may be lost. The answer is CONFLICT if the range has a leader, may still elect one, or is being merged, and NOT_FOUND if no replica can be reached. Recover range 1, the system range, first.',
+    body: { schema: RecoverBody, examples: { confirmed: { acceptDataLoss: true } } },
+    start: (node, rangeId, { body }) =>
+      node.placement.recoverRange(rangeId, (body as RecoverBody).acceptDataLoss === true),
+  },
+]
+
+async function startSplit(node: ServedNode, rangeId: number, request: FastifyRequest): Promise<OperatorInfo> {
+  const query = request.query as SplitQuery
+  const { key, ...expected } = request.body as SplitBody
+  if (key !== undefined) {
+    const whole = await splitKeyOf(node, rangeId, key, query)
+    return node.placement.startOperator({ kind: 'split', rangeId, key: whole, ...expected })
+  }
+  const stray = (['encoding', 'keyspace', 'spread'] as const).find((name) => query[name] !== undefined)
+  if (stray === undefined) return node.placement.startOperator({ kind: 'split', rangeId, ...expected })
+  throw badRequest(`${stray} requires key`)
+}
+
+function operators(deps: ServerDeps): ApiRoute[] {
+  const one = { path: '/v1/admin/operators/{operatorId}', tag: 'operators', query: WaitQuery } as const
+  return [
+    {
+      method: 'GET',
+      path: '/v1/admin/operators',
+      operationId: 'listOperators',
+      tag: 'operators',
+      summary: 'List running and recent operators, newest first',
+      answers: { 200: { description: 'The operators.', schema: OperatorsSchema } },
+      handle: async () => ({ operators: (await deps.gate.node().placement.operators()).map(viewOperator) }),
+    },
+    {
+      ...one,
+      method: 'GET',
+      operationId: 'getOperator',
+      summary: 'Show an operator; with `wait=true`, once it has finished',
+      answers: { 200: { description: 'The operator, whatever its state.', schema: OperatorAnswerSchema } },
+      refusals: ['NOT_FOUND'],
+      handle: async (request) => {
+        const waitMs = waitMsOf(request.query as WaitQuery)
+        return { operator: viewOperator(await awaitOperator(deps.gate, idOf(request), waitMs)) }
+      },
+    },
+    {
+      ...one,
+      method: 'DELETE',
+      operationId: 'cancelOperator',
+      summary: 'Cancel an operator if it can still be undone',
+      answers: {
+        200: { description: 'The operator has finished; see `state`.', schema: OperatorAnswerSchema },
+        202: { description: 'The operator will finish soon.', schema: OperatorAnswerSchema },
+      },
+      refusals: ['NOT_FOUND', 'CONFLICT', 'OUTCOME_UNKNOWN'],
+      handle: async (request, reply) => {
+        const operator = await startAndWait(deps, request, (node) => node.placement.cancelOperator(idOf(request)))
+        return replyOperator(reply, operator.state === 'running' ? 202 : 200, operator)
+      },
+    },
+  ]
+}

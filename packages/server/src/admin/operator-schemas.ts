@@ -1,0 +1,152 @@
+import { type Static, Type } from 'typebox'
+import { Count, EncodingSchema, SpreadSchema, StrictObject, TimeoutSchema } from '../routing/schemas.js'
+
+const Id = Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER })
+
+export const NODE_COMMANDS = ['drain', 'undrain', 'decommission', 'recommission'] as const
+
+const OPERATOR_KINDS = ['split', 'merge', 'transfer-leader', 'change-replicas', ...NODE_COMMANDS, 'recover'] as const
+const OPERATOR_STATES = ['running', 'done', 'failed', 'cancelled'] as const
+
+const Time = Type.String({ format: 'date-time', description: 'ISO 8601, UTC.' })
+const IdOrNull = Type.Union([Id, Type.Null()])
+
+const GoalSchema = Type.Object(
+  {
+    key: Type.Optional(Type.String({ description: 'Split: first key of the right half.' })),
+    encoding: Type.Optional(Type.String({ description: 'Encoding of `key`; by default text.' })),
+    keyspace: Type.Optional(Type.String({ description: 'The keyspace of `key`.' })),
+    spread: Type.Optional(Type.Literal(true)),
+    right: Type.Optional(Type.Integer({ ...Id, description: 'Split or merge: the id of the right-hand range.' })),
+    add: Type.Optional(Type.Integer({ ...Id, description: 'The node that gets a replica.' })),
+    remove: Type.Optional(Type.Integer({ ...Id, description: 'The node that loses its replica.' })),
+  },
+  { description: 'Further parameters of the change.' },
+)
+
+export const OperatorSchema = Type.Object(
+  {
+    operatorId: Id,
+    kind: Type.Enum([...OPERATOR_KINDS]),
+    rangeId: IdOrNull,
+    nodeId: IdOrNull,
+    state: Type.Enum([...OPERATOR_STATES]),
+    goal: Type.Optional(GoalSchema),
+    reason: Type.String({ description: 'Why it was started.' }),
+    step: Type.String({ description: 'The current or last step.' }),
+    startedAt: Time,
+    deadline: Type.String({ format: 'date-time', description: 'When the operator times out (ISO 8601, UTC).' }),
+    endedAt: Type.Union([Time, Type.Null()]),
+    error: Type.Optional(
+      Type.Object(
+        { code: Type.String(), detail: Type.String() },
+        { description: 'Why it failed. Only on failed operators.' },
+      ),
+    ),
+    result: Type.Optional(
+      Type.Unsafe<object>({
+        type: 'object',
+        additionalProperties: true,
+        description: 'The result. Split: `left` and `right`, the ids of the two ranges.',
+      }),
+    ),
+  },
+  { description: 'A running or finished change of placement.' },
+)
+export type OperatorInfo = Readonly<Static<typeof OperatorSchema>>
+
+export const OperatorAnswerSchema = Type.Object({ operator: OperatorSchema })
+export const OperatorsSchema = Type.Object({ operators: Type.Array(OperatorSchema) })
+
+const waitParameters = {
+  wait: Type.Optional(Type.Boolean({ description: 'Answer when the operator has finished, or at the timeout.' })),
+  timeoutMs: Type.Optional(TimeoutSchema),
+}
+
+export const WaitQuery = StrictObject(waitParameters)
+export type WaitQuery = Static<typeof WaitQuery>
+
+export const SplitQuery = StrictObject({
+  ...waitParameters,
+  keyspace: Type.Optional(Type.String({ description: 'The keyspace of `key`; by default that of the range.' })),
+  spread: Type.Optional(SpreadSchema),
+  encoding: Type.Optional(EncodingSchema),
+})
+export type SplitQuery = Static<typeof SplitQuery>
+
+/** Makes a split or merge safe to retry. */
+const VersionSchema = Type.Integer({
+  ...Id,
+  description: 'Expected `epoch.version` of the range. If it was split or merged since, the answer is CONFLICT.',
+})
+
+export const MergeBody = StrictObject({ version: Type.Optional(VersionSchema) })
+export type MergeBody = Static<typeof MergeBody>
+
+export const SplitBody = StrictObject({
+  version: Type.Optional(VersionSchema),
+  key: Type.Optional(
+    Type.String({ description: 'First key of the right half; by default one that balances both halves.' }),
+  ),
+})
+export type SplitBody = Static<typeof SplitBody>
+
+export const TransferLeaderBody = StrictObject({
+  node: Type.Integer({ ...Id, description: 'A node that has a voting replica of the range.' }),
+})
+export type TransferLeaderBody = Static<typeof TransferLeaderBody>
+
+export const ReplicasBody = Type.Object(
+  {
+    add: Type.Optional(Type.Integer({ ...Id, description: 'The node that gets a replica.' })),
+    remove: Type.Optional(Type.Integer({ ...Id, description: 'The node that loses its replica.' })),
+  },
+  { additionalProperties: false, minProperties: 1, description: '`add`, `remove` or both, which moves a replica.' },
+)
+export type ReplicasBody = Static<typeof ReplicasBody>
+
+export const RecoverBody = StrictObject({
+  acceptDataLoss: Type.Optional(
+    Type.Boolean({ description: 'Must be true. Otherwise nothing happens, and the error says what may be lost.' }),
+  ),
+})
+export type RecoverBody = Static<typeof RecoverBody>
+
+const DecisionSchema = Type.Object({
+  at: Time,
+  kind: Type.String({ description: 'The kind of change that was considered.' }),
+  verdict: Type.Enum(['yes', 'no']),
+  code: Type.String({ description: 'The reason as a code.' }),
+  detail: Type.String({ description: 'The reason in words.' }),
+})
+
+export const ExplanationSchema = Type.Object({ rangeId: Id, decisions: Type.Array(DecisionSchema) })
+export interface RangeExplanation {
+  readonly rangeId: number
+  /** Newest first. */
+  readonly decisions: readonly Readonly<Static<typeof DecisionSchema>>[]
+}
+
+const ReplicaHashSchema = Type.Object({
+  nodeId: Id,
+  appliedIndex: Count,
+  hash: Type.Union([Type.String(), Type.Null()], { description: 'Null if the replica did not answer.' }),
+})
+
+export const HashQuery = StrictObject({ range: Type.Optional(Id) })
+export type HashQuery = Static<typeof HashQuery>
+
+export const HashesSchema = Type.Object({
+  ranges: Type.Array(
+    Type.Object({
+      rangeId: Id,
+      index: Type.Integer({ minimum: 0, description: 'Log index up to which the data was compared.' }),
+      replicas: Type.Array(ReplicaHashSchema),
+    }),
+  ),
+})
+export interface RangeHashes {
+  readonly rangeId: number
+  readonly index: number
+  readonly replicas: readonly Readonly<Static<typeof ReplicaHashSchema>>[]
+}

@@ -1,0 +1,26 @@
+import type { Gate } from '../gate.js'
+import type { ApiRoute } from '../routing/api-route.js'
+import { type ClusterSettings, ClusterSettingsSchema, SettingsPatchSchema } from './settings-schema.js'
+
+export function settingsRoutes(gate: Gate): ApiRoute[] {
+  const answers = { 200: { description: 'All settings.', schema: ClusterSettingsSchema } }
+  const resource = { path: '/v1/admin/settings', tag: 'settings', answers } as const
+  return [
+    {
+      ...resource,
+      method: 'GET',
+      operationId: 'getSettings',
+      summary: 'Show the cluster settings',
+      handle: () => gate.node().placement.settings(),
+    },
+    {
+      ...resource,
+      method: 'PUT',
+      operationId: 'setSettings',
+      summary: 'Change some settings',
+      refusals: ['OUTCOME_UNKNOWN'],
+      body: { schema: SettingsPatchSchema, required: true, examples: { pause: { placementEnabled: false } } },
+      handle: (request) => gate.node().placement.setSettings(request.body as Partial<ClusterSettings>),
+    },
+  ]
+}

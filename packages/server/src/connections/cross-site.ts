@@ -1,0 +1,62 @@
+import type { IncomingMessage } from 'node:http'
+import { isIP, isIPv6 } from 'node:net'
+import type { CordilleraError } from '@cordillera/base'
+import { badRequest, shown } from '../problem.js'
+
+/**
+ * Keeps web pages of other sites from using a node that the browser can reach.
+ *
+ * Browsers name the site of a page in `Sec-Fetch-Site` and `Origin`. That does not help if an
+ * attacker points a DNS name at the node (DNS rebinding), because the page then talks to its "own"
+ * server. So the node only accepts hosts that no attacker can own: IP addresses, names without a
+ * dot, and configured names.
+ */
+export class AllowedHosts {
+  readonly #names: ReadonlySet<string>
+
+  constructor(names: readonly string[] = []) {
+    this.#names = new Set(names.map(plainName))
+  }
+
+  /** Whether `host`, the value of a `Host` header, names this node. The port does not matter. */
+  includes(host: string): boolean {
+    const [, bracketed, name] = HOST.exec(host) ?? []
+    if (bracketed !== undefined) return isIPv6(bracketed)
+    if (name === undefined) return false
+    const plain = plainName(name)
+    return !plain.includes('.') || isIP(plain) !== 0 || this.#names.has(plain)
+  }
+}
+
+/** Returns BAD_REQUEST if a page of another site may have sent the request. */
+export function crossSiteRefusal(req: IncomingMessage, hosts: AllowedHosts): CordilleraError | undefined {
+  const { host, origin, 'sec-fetch-site': site } = req.headers
+  for (const named of [host, authorityOf(req.url ?? '')]) {
+    if (named === undefined || hosts.includes(named)) continue
+    return badRequest(`unknown host ${shown(named)}; if that is this node, name it with --http-host`)
+  }
+  const isOwnSite = site === undefined || site === 'same-origin' || site === 'none'
+  if (isOwnSite && (origin === undefined || isOwnOrigin(origin, host))) return undefined
+  return badRequest('requests from web pages of other sites are refused')
+}
+
+/** A name or a bracketed IPv6 address, with an optional port. */
+const HOST = /^(?:\[([\da-f:.]+)\]|([\w-]+(?:\.[\w-]+)*\.?))(?::\d{0,5})?$/i
+
+/** DNS names are case-insensitive and may end with a dot. */
+function plainName(name: string): string {
+  return name.toLowerCase().replace(/\.$/, '')
+}
+
+/** The host in a target like `http://host/path`, which overrides `Host` (RFC 9112, 3.2.2). */
+function authorityOf(target: string): string | undefined {
+  return target.startsWith('/') ? undefined : /^[a-z][a-z\d+.-]*:\/\/([^/?#]*)/i.exec(target)?.[1]
+}
+
+/** The scheme only matters for its default port, because a proxy may have terminated TLS. */
+function isOwnOrigin(origin: string, host: string | undefined): boolean {
+  if (host === undefined || !URL.canParse(origin)) return false
+  const { protocol, host: from } = new URL(origin)
+  const own = `${protocol}//${host}`
+  return from !== '' && URL.canParse(own) && new URL(own).host === from
+}

@@ -1,0 +1,109 @@
+import { Buffer } from 'node:buffer'
+import { keyspacePrefix, spreadKey } from '@cordillera/ranges'
+import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
+import { type Served, serveFake } from '../testing/http-client.js'
+
+let served: Served
+beforeAll(async () => {
+  served = await serveFake()
+})
+afterAll(() => served.close())
+beforeEach(() => served.node.data.clear())
+
+const send = (body: unknown, query = '', headers: Record<string, string> = {}) =>
+  served.send({
+    method: 'POST',
+    path: `/v1/batch${query}`,
+    headers,
+    body: typeof body === 'string' ? body : JSON.stringify(body),
+  })
+const put = (key: string, value: string, more: object = {}) => ({ op: 'put', key, value, ...more })
+const held = () =>
+  Object.fromEntries([...served.node.data].map(([key, { value }]) => [key, Buffer.from(value).toString()]))
+
+describe('a batch', () => {
+  it('writes all keys at the version that it returns', async () => {
+    await send({ ops: [put('gone', 'x')] })
+    const answer = await send({ ops: [put('a', '1'), put('b/é', ''), { op: 'del', key: 'gone' }] })
+    expect([answer.status, answer.json()]).toEqual([200, { version: expect.any(Number) }])
+    expect(held()).toEqual({ 'default\0a': '1', [`default\0b/${Buffer.from('é').toString('latin1')}`]: '' })
+    const { version } = answer.json<{ version: number }>()
+    expect((await served.get('/v1/kv/a')).headers.etag).toBe(`"${version}"`)
+  })
+
+  it('honours the keyspace and encoding parameters', async () => {
+    const key = Buffer.from([0xff, 0]).toString('base64url')
+    await send({ ops: [put(key, Buffer.from([1]).toString('base64url'))] }, '?keyspace=orders&encoding=base64url')
+    await send({ ops: [put('ff01', '02')] }, '?keyspace=orders&encoding=hex')
+    await send({ ops: [put(key, '', { encoding: 'base64url' }), put('text', 't')] }, '?keyspace=orders&spread=true')
+    const [plain, spread] = [keyspacePrefix('orders'), keyspacePrefix('orders', true)]
+    expect([...served.node.data.keys()]).toEqual([
+      ...[`${plain}\xff\0`, `${plain}\xff\x01`, spreadKey(spread, '\xff\0'), spreadKey(spread, 'text')],
+    ])
+  })
+
+  it('writes nothing if one condition fails', async () => {
+    const { version } = (await send({ ops: [put('a', '1')] })).json<{ version: number }>()
+    const refused = await send({ ops: [put('b', '2', { ifVersion: 0 }), put('a', '2', { ifVersion: version + 1 })] })
+    expect([refused.status, refused.json<{ code: string }>().code]).toEqual([412, 'VERSION_MISMATCH'])
+    expect(held()).toEqual({ 'default\0a': '1' })
+    expect((await send({ ops: [put('b', '2', { ifVersion: 0 }), put('a', '2', { ifVersion: version })] })).status).toBe(
+      200,
+    )
+  })
+
+  it('takes effect once per Idempotency-Key, which no other batch can reuse', async () => {
+    const once = { 'idempotency-key': 'transfer-7' }
+    const first = (await send({ ops: [put('a', '1')] }, '', once)).json()
+    await send({ ops: [put('a', 'later')] })
+    expect((await send({ ops: [put('a', '1')] }, '?timeoutMs=900', once)).json()).toEqual(first)
+    expect(held()).toEqual({ 'default\0a': 'later' })
+    expect((await send({ ops: [put('a', 'other')] }, '', once)).status).toBe(422)
+  })
+
+  it.each([
+    ['no operations', { ops: [] }, 400, 'BAD_REQUEST', 'ops must have at least one'],
+    ['no list', { ops: 'all' }, 400, 'BAD_REQUEST', 'ops must be a list'],
+    ['no member', {}, 400, 'BAD_REQUEST', 'the member ops is missing'],
+    ['an unknown operation', { ops: [put('a', '1'), { op: 'incr', key: 'a' }] }, 400, 'BAD_REQUEST', 'ops[1] is not'],
+    ['a put without a value', { ops: [{ op: 'put', key: 'a' }] }, 400, 'BAD_REQUEST', 'ops[0] is not'],
+    ['an unknown member', { ops: [put('a', '1', { ttl: 5 })] }, 400, 'BAD_REQUEST', 'ops[0] is not'],
+    ['a negative version', { ops: [put('a', '1', { ifVersion: -1 })] }, 400, 'BAD_REQUEST', 'ops[0] is not'],
+    ['an empty key', { ops: [put('', '1')] }, 400, 'KEY_EMPTY', ''],
+    ['a lone surrogate', '{"ops":[{"op":"put","key":"\\ud800","value":""}]}', 400, 'BAD_ENCODING', 'surrogate'],
+    [
+      'a lone surrogate as a value',
+      '{"ops":[{"op":"put","key":"a","value":"\\udc00"}]}',
+      400,
+      'BAD_ENCODING',
+      'surrogate',
+    ],
+    ['invalid base64url', { ops: [put('a=b', '', { encoding: 'base64url' })] }, 400, 'BAD_ENCODING', ''],
+    ['a key that is too large', { ops: [put('k'.repeat(4097), '')] }, 413, 'KEY_TOO_LARGE', '4096'],
+    [
+      'too many operations',
+      { ops: Array.from({ length: 10_001 }, () => ({ op: 'del', key: 'a' })) },
+      413,
+      'BATCH_TOO_LARGE',
+      '10000 operations',
+    ],
+    [
+      'too many bytes',
+      { ops: Array.from({ length: 9 }, (_, i) => put(`${i}`, 'v'.repeat(1 << 20))) },
+      413,
+      'BATCH_TOO_LARGE',
+      '4194304 bytes',
+    ],
+    ['an oversized body', { ops: [put('a', 'v'.repeat(33 << 20))] }, 413, 'BATCH_TOO_LARGE', 'bytes'],
+  ] as const)('with %s is refused, and nothing is written', async (_, body, status, code, detail) => {
+    const answer = await send(body)
+    expect([answer.status, answer.json<{ code: string }>().code]).toEqual([status, code])
+    expect(answer.json<{ detail: string }>().detail).toContain(detail)
+    expect(served.node.data.size).toBe(0)
+  })
+
+  it('refuses other methods and unknown parameters', async () => {
+    expect((await served.get('/v1/batch')).status).toBe(405)
+    expect((await send({ ops: [put('a', '1')] }, '?prefix=a')).status).toBe(400)
+  })
+})

@@ -1,0 +1,130 @@
+import { Buffer } from 'node:buffer'
+import { createHash } from 'node:crypto'
+import { CordilleraError } from '@cordillera/base'
+import { BATCH_BYTES_MAX, guardedBy, keyspacePrefix, type Mutation } from '@cordillera/ranges'
+import type { FastifyRequest } from 'fastify'
+import { type Static, Type } from 'typebox'
+import { type BodyLimit, readBody } from '../connections/request-body.js'
+import { BATCH_BODY_BYTES_MAX, BATCH_OPERATIONS_MAX, DEFAULT_TIMEOUT_MS } from '../limits.js'
+import { overloaded } from '../load/memory-budget.js'
+import type { TimeSlices } from '../load/time-slices.js'
+import type { ApiRoute } from '../routing/api-route.js'
+import { EncodingSchema, KeyspaceSchema, SpreadSchema, StrictObject, TimeoutSchema } from '../routing/schemas.js'
+import type { ServerDeps } from '../server-deps.js'
+import { BatchBody, type BatchOp, operationLimit, operationsOf } from './batch-body.js'
+import { refuseTrailers } from './conditions.js'
+import { idempotencyOf, parseIdempotencyKey } from './idempotency.js'
+import { decodeKey, type Encoding, nonEmpty, utf8Of } from './key-codec.js'
+import { chosenKeyspace, DEFAULT_CHOICE, storedKey } from './keyspace-parameter.js'
+import { KEY_ERRORS, WRITE_ERRORS } from './kv-openapi.js'
+
+const BatchQuery = StrictObject({
+  keyspace: Type.Optional(KeyspaceSchema),
+  spread: Type.Optional(SpreadSchema),
+  encoding: Type.Optional(EncodingSchema),
+  timeoutMs: Type.Optional(TimeoutSchema),
+})
+type BatchQuery = Static<typeof BatchQuery>
+
+const BatchSchema = Type.Object({
+  version: Type.Integer({ minimum: 1, description: 'The version of every key that was written.' }),
+})
+
+export function batchRoute(deps: ServerDeps): ApiRoute {
+  return {
+    method: 'POST',
+    path: '/v1/batch',
+    operationId: 'writeBatch',
+    tag: 'keys',
+    summary: 'Write several keys atomically',
+    description:
+      'All operations take effect, or none, even across ranges. With `Idempotency-Key`, a retry gets the first answer if its first key is the same. Keys and values together can have at most 4 MiB.',
+    query: BatchQuery,
+    body: {
+      schema: BatchBody,
+      examples: {
+        transfer: {
+          ops: [
+            { op: 'put', key: 'accounts/1', value: '70' },
+            { op: 'put', key: 'accounts/2', value: '130' },
+            { op: 'put', key: 'transfers/7', value: '', ifVersion: 0, ttlMs: 86_400_000 },
+          ],
+        },
+      },
+    },
+    readsBody: true,
+    takesIdempotencyKey: true,
+    answers: { 200: { description: 'All operations took effect.', schema: BatchSchema } },
+    refusals: [...KEY_ERRORS, ...WRITE_ERRORS, 'VALUE_TOO_LARGE', 'BATCH_TOO_LARGE', 'DISK_FULL'],
+    handle: (request) => writeBatch(request, deps),
+  }
+}
+
+async function writeBatch(request: FastifyRequest, deps: ServerDeps): Promise<object> {
+  const { gate, clock, budget, slices } = deps
+  gate.admit(clock.now())
+  const limit: BodyLimit = { bytesMax: BATCH_BODY_BYTES_MAX, code: 'BATCH_TOO_LARGE', inspect: operationLimit() }
+  const body = await readBody(request.raw, budget, limit)
+  refuseTrailers(request.raw)
+  const deadlineMs = clock.now() + ((request.query as BatchQuery).timeoutMs ?? DEFAULT_TIMEOUT_MS)
+  const heldBytes = body.length + Math.min(PARSED_SIZE_FACTOR * body.length, PARSED_BYTES_MAX)
+  if (!budget.tryReserve(heldBytes)) throw overloaded()
+  try {
+    const { mutations, idempotency } = await readBatch(request, body, slices)
+    return { version: await gate.node().router.transactions.write(mutations, deadlineMs, idempotency) }
+  } finally {
+    budget.release(heldBytes)
+  }
+}
+
+/** Memory of small parsed operations, relative to their text. */
+const PARSED_SIZE_FACTOR = 10
+const PARSED_BYTES_MAX = BATCH_BYTES_MAX + 512 * BATCH_OPERATIONS_MAX
+
+interface Batch {
+  readonly mutations: readonly Mutation[]
+  readonly idempotency: Uint8Array | undefined
+}
+
+async function readBatch({ headers, query }: FastifyRequest, body: Uint8Array, slices: TimeSlices): Promise<Batch> {
+  const { timeoutMs: _, ...options } = query as BatchQuery
+  const toMutation = mutationsIn(options)
+  const field = headers['idempotency-key'] as string | undefined
+  const idempotencyKey = field === undefined ? undefined : parseIdempotencyKey(field)
+  const fingerprint = idempotencyKey === undefined ? undefined : createHash('sha256')
+  const mutations: Mutation[] = []
+  let bytes = 0
+  for await (const ops of operationsOf(body, slices)) {
+    for (const op of ops) {
+      const mutation = toMutation(op)
+      bytes += mutation.key.length + (mutation.kind === 'put' ? mutation.value.length : 0)
+      mutations.push(mutation)
+      fingerprint?.update(`${JSON.stringify(op)}\n`)
+    }
+    // The router checks the exact limit. This count includes keyspace prefixes, hence the margin.
+    if (bytes > 2 * BATCH_BYTES_MAX) {
+      const detail = `a batch can have at most ${BATCH_BYTES_MAX} bytes of keys and values`
+      throw new CordilleraError('BATCH_TOO_LARGE', { detail })
+    }
+  }
+  if (idempotencyKey === undefined || fingerprint === undefined) return { mutations, idempotency: undefined }
+  const asked = { method: 'POST', condition: JSON.stringify(options), body: fingerprint.digest() }
+  return { mutations, idempotency: idempotencyOf(mutations[0]!.key, idempotencyKey, asked) }
+}
+
+function mutationsIn(query: BatchQuery): (op: BatchOp) => Mutation {
+  const { keyspace, spread } = chosenKeyspace(query.keyspace, query.spread) ?? DEFAULT_CHOICE
+  const prefix = keyspacePrefix(keyspace, spread)
+  return (op) => {
+    const encoding = op.encoding ?? query.encoding ?? 'text'
+    const text = encoding === 'text' ? utf8Of(op.key).toString('latin1') : op.key
+    const key = storedKey(prefix, spread, nonEmpty(decodeKey(text, encoding)))
+    if (op.op === 'del') return { kind: 'delete', key, ...guardedBy({ ifVersion: op.ifVersion }) }
+    return { kind: 'put', key, value: bytesOf(op.value, encoding), ...guardedBy(op) }
+  }
+}
+
+function bytesOf(text: string, encoding: Encoding): Uint8Array {
+  if (encoding === 'text') return utf8Of(text)
+  return Buffer.from(decodeKey(text, encoding, Number.POSITIVE_INFINITY), 'latin1')
+}

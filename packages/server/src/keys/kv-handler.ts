@@ -1,0 +1,175 @@
+import type { ServerResponse } from 'node:http'
+import { CordilleraError, type Key, NO_BYTES, type Version } from '@cordillera/base'
+import { DEFAULT_KEYSPACE, keyspacePrefix, TTL_MS_MAX, VALUE_BYTES_MAX } from '@cordillera/ranges'
+import { parseQuery } from '../connections/query.js'
+import { type BodyLimit, collectBody, refusalOfLength } from '../connections/request-body.js'
+import { DEFAULT_TIMEOUT_MS, TIMEOUT_MS_MAX } from '../limits.js'
+import { overloaded } from '../load/memory-budget.js'
+import { badRequest, clientError, problemOf, sendProblem, shown } from '../problem.js'
+import type { WriteDone } from '../served-node.js'
+import type { ServerDeps } from '../server-deps.js'
+import { decideRead, guardOf, readConditionsOf, refuseTrailers, writeConditionsOf } from './conditions.js'
+import { etagOf } from './entity-tags.js'
+import { decodeKeyPath, type Encoding } from './key-codec.js'
+import { checkKeyspace, storedKey } from './keyspace-parameter.js'
+
+export const KV_PATH = '/v1/kv/'
+const ALLOWED_METHODS = 'GET, HEAD, PUT, DELETE'
+const VALUE_LIMIT: BodyLimit = { bytesMax: VALUE_BYTES_MAX, code: 'VALUE_TOO_LARGE' }
+
+interface KvOptions {
+  readonly prefix: Key
+  readonly spread: boolean
+  readonly encoding: Encoding
+  readonly timeoutMs: number
+  readonly ttlMs: number | undefined
+}
+
+const PLAIN: KvOptions = {
+  prefix: keyspacePrefix(DEFAULT_KEYSPACE),
+  spread: false,
+  encoding: 'text',
+  timeoutMs: DEFAULT_TIMEOUT_MS,
+  ttlMs: undefined,
+}
+
+/**
+ * Serves the requests for `/v1/kv/{key}` that the fast path declines. It is still a hot path, so it
+ * creates no promise, timer or URL object. The router enforces the deadline.
+ */
+export class KvHandler {
+  readonly #deps: ServerDeps
+
+  constructor(deps: ServerDeps) {
+    this.#deps = deps
+  }
+
+  handle(res: ServerResponse, rawKey: string, query: string, expectsContinue: boolean): void {
+    const { method } = res.req
+    const startMs = this.#deps.clock.now()
+    try {
+      if (method !== 'GET' && method !== 'PUT' && method !== 'HEAD' && method !== 'DELETE') {
+        throw new CordilleraError('METHOD_NOT_ALLOWED', { detail: `the method must be one of ${ALLOWED_METHODS}` })
+      }
+      const options = query === '' ? PLAIN : parseKvOptions(query, method === 'PUT')
+      const key = keyOfPath(rawKey, options)
+      if (method === 'PUT') this.#put(res, key, options, startMs, expectsContinue)
+      else if (method === 'DELETE') this.#delete(res, key, options, startMs)
+      else this.#get(res, key, options, startMs)
+    } catch (error) {
+      this.#refuse(res, error, startMs)
+    }
+  }
+
+  #get(res: ServerResponse, key: Key, options: KvOptions, startMs: number): void {
+    const conditions = readConditionsOf(res.req.headers)
+    this.#deps.gate.admit(startMs).router.get(key, startMs + options.timeoutMs, (error, found) => {
+      if (error !== undefined || found === undefined) {
+        return this.#refuse(res, error ?? new CordilleraError('KEY_NOT_FOUND'), startMs)
+      }
+      const { value, version } = found
+      const status = conditions === undefined ? 200 : decideRead(conditions, version)
+      if (status === 412) return this.#refuse(res, versionMismatch(version), startMs)
+      if (status === 304) return this.#answer(res, 304, ['ETag', etagOf(version)], startMs)
+      const body = res.req.method === 'HEAD' ? undefined : value
+      if (!this.#deps.budget.tryHoldAnswer(res, body?.length ?? 0)) return this.#refuse(res, overloaded(), startMs)
+      const length = String(value.length)
+      const headers = ['Content-Type', 'application/octet-stream', 'Content-Length', length, 'ETag', etagOf(version)]
+      this.#answer(res, 200, headers, startMs, body)
+    })
+  }
+
+  #put(res: ServerResponse, key: Key, options: KvOptions, startMs: number, expectsContinue: boolean): void {
+    const { gate, budget, clock } = this.#deps
+    const { req } = res
+    const conditions = writeConditionsOf(req.headers, options.ttlMs)
+    const tooLarge = refusalOfLength(req, VALUE_LIMIT)
+    if (tooLarge !== undefined) throw tooLarge
+    gate.admit(startMs)
+    if (expectsContinue) res.writeContinue()
+    collectBody(req, budget, VALUE_LIMIT, (refusal, body) => {
+      if (refusal !== undefined) return this.#refuse(res, refusal, startMs)
+      try {
+        refuseTrailers(req)
+        const guard = conditions === undefined ? undefined : guardOf(conditions, 'PUT', key, body)
+        gate.node().router.put(key, body, clock.now() + options.timeoutMs, this.#written(res, startMs), guard)
+      } catch (error) {
+        this.#refuse(res, error, startMs)
+      }
+    })
+  }
+
+  #delete(res: ServerResponse, key: Key, options: KvOptions, startMs: number): void {
+    const conditions = writeConditionsOf(res.req.headers)
+    const guard = conditions === undefined ? undefined : guardOf(conditions, 'DELETE', key, NO_BYTES)
+    const { router } = this.#deps.gate.admit(startMs)
+    router.delete(key, startMs + options.timeoutMs, this.#written(res, startMs), guard)
+  }
+
+  #written(res: ServerResponse, startMs: number): WriteDone {
+    return (error, version) => {
+      if (error !== undefined) this.#refuse(res, error, startMs)
+      else this.#answer(res, 204, ['ETag', etagOf(version)], startMs)
+    }
+  }
+
+  #answer(res: ServerResponse, status: number, headers: string[], startMs: number, body?: Uint8Array): void {
+    if (!res.destroyed) res.writeHead(status, headers).end(body)
+    this.#deps.meter.record(res.req.method, status, this.#deps.clock.now() - startMs)
+  }
+
+  #refuse(res: ServerResponse, cause: unknown, startMs: number): void {
+    const error = clientError(cause, this.#deps.logger)
+    const problem = problemOf(error)
+    sendProblem(res, problem, refusalHeaders(error))
+    this.#deps.meter.record(res.req.method, problem.status, this.#deps.clock.now() - startMs)
+  }
+}
+
+export function keyOfPath(rawKey: string, { prefix, spread, encoding }: KvOptions = PLAIN): Key {
+  return storedKey(prefix, spread, decodeKeyPath(rawKey, encoding))
+}
+
+function versionMismatch(version: Version): CordilleraError {
+  return new CordilleraError('VERSION_MISMATCH', { detail: `the key has version ${version}`, details: { version } })
+}
+
+function refusalHeaders(error: CordilleraError): string[] {
+  if (error.code === 'METHOD_NOT_ALLOWED') return ['Allow', ALLOWED_METHODS]
+  const version = error.code === 'VERSION_MISMATCH' ? error.details?.version : undefined
+  return typeof version === 'number' && version > 0 ? ['ETag', etagOf(version)] : []
+}
+
+function parseKvOptions(query: string, isPut: boolean): KvOptions {
+  const parameters = parseQuery(query)
+  let { prefix, spread, encoding, timeoutMs, ttlMs } = PLAIN
+  let keyspace: string | undefined
+  for (const name in parameters) {
+    const value = parameters[name]!
+    if (name === 'encoding') encoding = parseEncoding(value)
+    else if (name === 'timeoutMs') timeoutMs = parsePositive(name, value, TIMEOUT_MS_MAX)
+    else if (name === 'keyspace') keyspace = value
+    else if (name === 'ttlMs' && isPut) ttlMs = parsePositive(name, value, TTL_MS_MAX)
+    else if (name === 'spread') spread = parseSpread(value)
+    else throw badRequest(`unknown parameter ${shown(name)}; use keyspace, spread, encoding, timeoutMs or ttlMs (PUT)`)
+  }
+  checkKeyspace(keyspace, spread)
+  if (keyspace !== undefined) prefix = keyspacePrefix(keyspace, spread)
+  return { prefix, spread, encoding, timeoutMs, ttlMs }
+}
+
+function parseSpread(value: string): boolean {
+  if (value === 'true' || value === 'false') return value === 'true'
+  throw badRequest('spread must be true or false')
+}
+
+function parseEncoding(value: string): Encoding {
+  if (value === 'hex' || value === 'base64url') return value
+  throw badRequest('encoding must be hex or base64url')
+}
+
+function parsePositive(name: string, text: string, max: number): number {
+  const value = /^\d{1,13}$/.test(text) ? Number(text) : 0
+  if (value >= 1 && value <= max) return value
+  throw badRequest(`${name} must be an integer from 1 to ${max}`)
+}

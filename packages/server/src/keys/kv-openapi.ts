@@ -1,0 +1,75 @@
+import type { ErrorCode } from '@cordillera/base'
+import { EncodingSchema, SpreadSchema, TimeoutSchema, TtlSchema } from '../routing/schemas.js'
+
+/** Describes `/v1/kv/{key}` by hand, because `KvHandler` is not in the route table. */
+export function kvPathItem(refusalsOf: (codes: readonly ErrorCode[]) => object): object {
+  const refusals = (...codes: readonly ErrorCode[]): object => refusalsOf([...KEY_ERRORS, 'STATE_DAMAGED', ...codes])
+  return {
+    parameters: [
+      {
+        name: 'key',
+        in: 'path',
+        required: true,
+        description: 'Everything after `/v1/kv/`, including slashes. Percent-decoded once.',
+        schema: { type: 'string', minLength: 1 },
+      },
+      parameter('query', 'keyspace', 'The keyspace; by default `default`.'),
+      parameter('query', 'spread', 'true: use the hash-partitioned keyspace of this name.', SpreadSchema),
+      parameter('query', 'encoding', 'Encoding of the key; by default text.', EncodingSchema),
+      parameter('query', 'timeoutMs', 'Timeout in milliseconds; by default 5,000.', TimeoutSchema),
+    ],
+    get: read('getKey', 'Read a key', refusals('KEY_NOT_FOUND', 'VERSION_MISMATCH')),
+    head: read('headKey', 'Read the version and size of a key', refusals('KEY_NOT_FOUND', 'VERSION_MISMATCH')),
+    put: {
+      ...write('putKey', 'Write a key', refusals(...WRITE_ERRORS, 'VALUE_TOO_LARGE'), [
+        parameter('query', 'ttlMs', 'The entry expires after this many milliseconds; by default never.', TtlSchema),
+      ]),
+      requestBody: { required: true, content: { '*/*': {} }, description: 'The value as raw bytes. It may be empty.' },
+    },
+    delete: write('deleteKey', 'Delete a key, whether it exists or not', refusals(...WRITE_ERRORS)),
+  }
+}
+
+export const KEY_ERRORS = ['BAD_ENCODING', 'KEY_EMPTY', 'KEY_TOO_LARGE'] as const
+export const WRITE_ERRORS = ['VERSION_MISMATCH', 'IDEMPOTENCY_KEY_REUSED', 'OUTCOME_UNKNOWN'] as const
+
+const STRING = { type: 'string' }
+const ETAG = { ETag: { description: 'The version, in quotes.', schema: STRING } }
+
+function read(operationId: string, summary: string, refusals: object): object {
+  const content = operationId === 'headKey' ? {} : { content: { 'application/octet-stream': {} } }
+  return {
+    operationId,
+    tags: ['keys'],
+    summary,
+    parameters: [
+      parameter('header', 'If-Match', 'Answer only if the key has one of these versions.'),
+      parameter('header', 'If-None-Match', 'Answer only if the key has none of these versions.'),
+    ],
+    responses: {
+      200: { description: 'The raw value.', headers: ETAG, ...content },
+      304: { description: 'The key still has a version in `If-None-Match`.', headers: ETAG },
+      ...refusals,
+    },
+  }
+}
+
+function write(operationId: string, summary: string, refusals: object, parameters: readonly object[] = []): object {
+  const once = 'A retry with the same idempotency key within 10 minutes gets the first answer.'
+  return {
+    operationId,
+    tags: ['keys'],
+    summary,
+    parameters: [
+      ...parameters,
+      parameter('header', 'If-Match', 'Write only if the key has this version. `*`: only if it exists.'),
+      parameter('header', 'If-None-Match', '`*`: write only if the key does not exist.', { ...STRING, const: '*' }),
+      parameter('header', 'Idempotency-Key', once, { type: 'string', minLength: 1, maxLength: 257 }),
+    ],
+    responses: { 204: { description: 'The write is durable on a quorum.', headers: ETAG }, ...refusals },
+  }
+}
+
+function parameter(place: 'query' | 'header', name: string, description: string, schema: object = STRING): object {
+  return { name, in: place, required: false, description, schema }
+}

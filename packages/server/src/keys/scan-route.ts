@@ -1,0 +1,103 @@
+import { Readable } from 'node:stream'
+import type { Logger } from '@cordillera/base'
+import type { ScanResult } from '@cordillera/ranges'
+import type { FastifyReply, FastifyRequest } from 'fastify'
+import { DEFAULT_TIMEOUT_MS, PAGE_BYTES_MAX, SMALL_BYTES } from '../limits.js'
+import type { TimeSlices } from '../load/time-slices.js'
+import { clientError, problemOf } from '../problem.js'
+import type { ApiRoute } from '../routing/api-route.js'
+import type { ServerDeps } from '../server-deps.js'
+import { jsonOf, linesOf, PART_BYTES_MAX, restOf, ScanQuery, ScanSchema, scanOf, scanPart } from './scan.js'
+
+export function scanRoute(deps: ServerDeps): ApiRoute {
+  return {
+    method: 'GET',
+    path: '/v1/kv',
+    operationId: 'scan',
+    tag: 'keys',
+    summary: 'List entries in key order, from one snapshot',
+    description: `With \`Accept: ${NDJSON}\`, the answer has all entries, one per line. If it fails midway, the last line is \`{"error": …}\`.`,
+    query: ScanQuery,
+    answers: {
+      200: { description: 'A page. The last one has no `cursor`.', schema: ScanSchema, mediaTypes: [NDJSON] },
+    },
+    refusals: ['BAD_ENCODING', 'KEY_TOO_LARGE', 'SNAPSHOT_EXPIRED'],
+    handle: (request, reply) => scan(request, reply, deps),
+  }
+}
+
+const NDJSON = 'application/x-ndjson'
+
+async function scan(request: FastifyRequest, reply: FastifyReply, deps: ServerDeps): Promise<unknown> {
+  const { gate, clock, budget, slices } = deps
+  const query = request.query as ScanQuery
+  const startMs = clock.now()
+  const { router } = gate.admit(startMs)
+  const state = scanOf(query)
+  const timeoutMs = query.timeoutMs ?? DEFAULT_TIMEOUT_MS
+  const readPart = (next: typeof state) => scanPart(router, next, clock.now() + timeoutMs)
+  let [reserved, answerBytes] = [PART_BYTES_MAX, 0]
+  await budget.reserve(reserved, startMs + timeoutMs)
+  try {
+    let part = await readPart(state)
+    if (request.headers.accept?.includes(NDJSON)) {
+      // The stream buffers one part at a time.
+      answerBytes = PART_BYTES_MAX
+      const lines = endWithProblem(linesOf(state, part, readPart), deps.logger)
+      return reply.type(NDJSON).send(streamOf(request, lines, slices))
+    }
+    const entries = [...part.entries]
+    answerBytes = bytesOf(part)
+    for (
+      let rest = restOf(state, part);
+      rest !== undefined && entries.length < state.limit && answerBytes + PART_BYTES_MAX <= PAGE_BYTES_MAX;
+      rest = restOf(rest, part)
+    ) {
+      if (!budget.tryReserve(PART_BYTES_MAX)) break
+      reserved += PART_BYTES_MAX
+      part = await readPart({ ...rest, limit: state.limit - entries.length })
+      for (const entry of part.entries) entries.push(entry)
+      answerBytes += bytesOf(part)
+    }
+    const json = jsonOf(state, { entries, more: part.more, at: part.at })
+    reply.type('application/json; charset=utf-8')
+    return answerBytes <= SMALL_BYTES ? [...json].join('') : reply.send(streamOf(request, json, slices))
+  } finally {
+    budget.release(reserved, reply.raw, answerBytes)
+  }
+}
+
+/** Sends the pieces of an answer as fast as the client reads them. A HEAD request gets none. */
+function streamOf(
+  { method }: FastifyRequest,
+  pieces: Iterable<string> | AsyncIterable<string>,
+  slices: TimeSlices,
+): Readable {
+  async function* sliced(): AsyncGenerator<string> {
+    for await (const piece of pieces) {
+      yield piece
+      if (slices.isOver()) await slices.next()
+    }
+  }
+  return Readable.from(method === 'HEAD' ? [] : sliced(), { objectMode: true, highWaterMark: 1 })
+}
+
+/** Approximate size of a page in memory. */
+function bytesOf({ entries }: ScanResult): number {
+  let bytes = 0
+  for (const { key, value } of entries) bytes += key.length + value.length + ENTRY_BYTES
+  return bytes
+}
+
+const ENTRY_BYTES = 256
+
+/** The status is already sent, so a failure adds a last line and then aborts the response. */
+async function* endWithProblem(lines: AsyncGenerator<string>, logger: Logger): AsyncGenerator<string> {
+  try {
+    yield* lines
+  } catch (cause) {
+    const error = clientError(cause, logger)
+    yield `${JSON.stringify({ error: problemOf(error) })}\n`
+    throw error
+  }
+}

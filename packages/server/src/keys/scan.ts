@@ -1,0 +1,161 @@
+import { assert, type Key, prefixEnd } from '@cordillera/base'
+import { BUCKET_BYTES, bucketPrefixes, keyspaceSpan, type ScanEntry, type ScanResult } from '@cordillera/ranges'
+import { type Static, Type } from 'typebox'
+import { DEFAULT_PAGE_ENTRIES } from '../limits.js'
+import { badRequest } from '../problem.js'
+import {
+  Count,
+  CursorSchema,
+  EncodingSchema,
+  KeyspaceSchema,
+  LimitSchema,
+  SpreadSchema,
+  StrictObject,
+  TimeoutSchema,
+} from '../routing/schemas.js'
+import type { ServedRouter } from '../served-node.js'
+import { decodeCursor, encodeCursor, type ScanState } from './cursor.js'
+import { decodeKey, type EncodedEntry, type Encoding, encodeEntry } from './key-codec.js'
+import { chosenKeyspace, DEFAULT_CHOICE } from './keyspace-parameter.js'
+
+export const ScanQuery = StrictObject({
+  keyspace: Type.Optional(KeyspaceSchema),
+  spread: Type.Optional(SpreadSchema),
+  prefix: Type.Optional(
+    Type.String({ description: 'Only keys with this prefix. Cannot be combined with `start` or `end`.' }),
+  ),
+  start: Type.Optional(Type.String({ description: 'First key, inclusive.' })),
+  end: Type.Optional(Type.String({ description: 'End of the span, exclusive.' })),
+  limit: Type.Optional(LimitSchema),
+  reverse: Type.Optional(Type.Boolean()),
+  values: Type.Optional(Type.Boolean({ description: 'false: return only keys and versions.' })),
+  cursor: Type.Optional(CursorSchema),
+  encoding: Type.Optional(EncodingSchema),
+  timeoutMs: Type.Optional(TimeoutSchema),
+})
+export type ScanQuery = Static<typeof ScanQuery>
+
+export const ScanSchema = Type.Object({
+  entries: Type.Array(
+    Type.Object({
+      key: Type.String(),
+      value: Type.Optional(Type.String()),
+      version: Count,
+      encoding: Type.Optional(Type.String()),
+    }),
+  ),
+  cursor: Type.Optional(CursorSchema),
+})
+export type ScanAnswer = Static<typeof ScanSchema>
+
+/** A page consists of parts. Each is one answer of the router, with at least one entry. */
+export const PART_BYTES_MAX = 1 << 20
+
+export function scanOf(query: ScanQuery): ScanState {
+  if (query.cursor !== undefined) return continued(query, query.cursor)
+  const encoding: Encoding = query.encoding ?? 'text'
+  const options = {
+    ...(chosenKeyspace(query.keyspace, query.spread) ?? DEFAULT_CHOICE),
+    at: 0,
+    reverse: query.reverse ?? false,
+    values: query.values ?? true,
+    limit: query.limit ?? DEFAULT_PAGE_ENTRIES,
+    encoding,
+  }
+  if (query.prefix !== undefined) {
+    if (query.start !== undefined || query.end !== undefined) {
+      throw badRequest('prefix cannot be combined with start or end')
+    }
+    const prefix = decodeKey(query.prefix, encoding)
+    return { start: prefix, end: prefixEnd(prefix) ?? null, ...options }
+  }
+  return {
+    start: query.start === undefined ? '' : decodeKey(query.start, encoding),
+    end: query.end === undefined ? null : decodeKey(query.end, encoding),
+    ...options,
+  }
+}
+
+export async function scanPart(router: ServedRouter, scan: ScanState, deadlineMs: number): Promise<ScanResult> {
+  if (scan.end !== null && scan.start >= scan.end) return { entries: [], more: false, at: scan.at }
+  const { start, end, reverse, limit, values, at } = scan
+  const page = { reverse, limit, values, bytesMax: PART_BYTES_MAX, at }
+  if (scan.spread)
+    return router.scanMerged({ prefixes: bucketPrefixes(scan.keyspace), start, end, ...page }, deadlineMs)
+  const keyspace = keyspaceSpan(scan.keyspace)
+  const wholeEnd = end === null ? keyspace.end : keyspace.start + end
+  return router.scan({ start: keyspace.start + start, end: wholeEnd, ...page }, deadlineMs)
+}
+
+/** Returns the rest of the scan, pinned to the page's snapshot, or undefined at the end. */
+export function restOf(scan: ScanState, page: ScanResult): ScanState | undefined {
+  const last = page.entries.at(-1)
+  if (!page.more || last === undefined) return undefined
+  assert(scan.at === 0 || scan.at === page.at, 'a page must come from the requested snapshot')
+  const key = userKey(scan, last.key)
+  return scan.reverse ? { ...scan, at: page.at, end: key } : { ...scan, at: page.at, start: `${key}\x00` }
+}
+
+/** Serializes a page in pieces. */
+export function* jsonOf(scan: ScanState, page: ScanResult): Generator<string> {
+  let text = '{"entries":['
+  let separator = ''
+  for (const entry of page.entries) {
+    text += separator + JSON.stringify(answerEntry(scan, entry))
+    separator = ','
+    if (text.length >= PIECE_CHARS) {
+      yield text
+      text = ''
+    }
+  }
+  const rest = restOf(scan, page)
+  yield rest === undefined ? `${text}]}` : `${text}],"cursor":"${encodeCursor(rest)}"}`
+}
+
+/** Serializes all remaining entries as NDJSON. Reads ahead no further than one page. */
+export async function* linesOf(
+  scan: ScanState,
+  firstPage: ScanResult,
+  nextPage: (scan: ScanState) => Promise<ScanResult>,
+): AsyncGenerator<string> {
+  let at = scan
+  let page = firstPage
+  for (;;) {
+    let lines = ''
+    for (const entry of page.entries) {
+      lines += `${JSON.stringify(answerEntry(at, entry))}\n`
+      if (lines.length >= PIECE_CHARS) {
+        yield lines
+        lines = ''
+      }
+    }
+    if (lines !== '') yield lines
+    const rest = restOf(at, page)
+    if (rest === undefined) return
+    page = await nextPage(rest)
+    at = rest
+  }
+}
+
+const PIECE_CHARS = 64 * 1024
+
+const CURSOR_PARAMETERS = ['keyspace', 'spread', 'prefix', 'start', 'end', 'reverse', 'values', 'encoding'] as const
+
+function continued(query: ScanQuery, cursor: string): ScanState {
+  const conflict = CURSOR_PARAMETERS.find((name) => query[name] !== undefined)
+  if (conflict !== undefined) throw badRequest(`cursor cannot be combined with ${conflict}`)
+  const state = decodeCursor(cursor)
+  return query.limit === undefined ? state : { ...state, limit: query.limit }
+}
+
+function answerEntry(scan: ScanState, entry: ScanEntry): EncodedEntry & { version: number } {
+  const encoded = encodeEntry(userKey(scan, entry.key), scan.values ? entry.value : undefined, scan.encoding)
+  const { key, value, encoding } = encoded
+  const { version } = entry
+  const answer = value === undefined ? { key, version } : { key, value, version }
+  return encoding === undefined ? answer : { ...answer, encoding }
+}
+
+function userKey(scan: ScanState, key: Key): Key {
+  return key.slice(scan.keyspace.length + 1 + (scan.spread ? BUCKET_BYTES : 0))
+}

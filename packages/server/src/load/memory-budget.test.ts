@@ -1,0 +1,50 @@
+import { Socket } from 'node:net'
+import { ManualClock } from '@cordillera/base'
+import { expect, test } from 'vitest'
+import { SMALL_BYTES } from '../limits.js'
+import { MemoryBudget } from './memory-budget.js'
+
+const clock = new ManualClock()
+
+test('the memory of a connection counts until it is released or the connection closes', async () => {
+  const budget = new MemoryBudget(clock, 100_000)
+  const [one, other] = [new Socket(), new Socket()]
+  expect(budget.tryResize(one, 0, 60_000)).toBe(true)
+  expect(budget.tryResize(other, 0, 60_000)).toBe(false)
+  expect(budget.tryResize(other, 0, SMALL_BYTES)).toBe(true)
+  expect(budget.bytes).toBe(60_000)
+  expect(budget.tryResize(one, 60_000, 30_000)).toBe(true)
+  expect(budget.tryResize(other, 0, 60_000)).toBe(true)
+  const closed = new Promise((resolve) => other.once('close', resolve))
+  other.destroy()
+  await closed
+  expect(budget.bytes).toBe(30_000)
+  expect(budget.tryResize(other, 60_000, 0)).toBe(true)
+  expect(budget.bytes).toBe(30_000)
+})
+
+test('reservations wait in order until their deadline', async () => {
+  const budget = new MemoryBudget(clock, 1_000_000)
+  await budget.reserve(800_000, clock.now() + 1_000)
+  const order: string[] = []
+  const late = budget.reserve(600_000, clock.now() + 10).catch(({ code }) => order.push(code))
+  const large = budget.reserve(900_000, clock.now() + 1_000).then(() => order.push('large'))
+  const small = budget.reserve(100_000, clock.now() + 1_000).then(() => order.push('small'))
+  await clock.run(late)
+  budget.release(800_000)
+  await Promise.all([large, small])
+  expect(order).toEqual(['OVERLOADED', 'large', 'small'])
+  expect(budget.bytes).toBe(1_000_000)
+})
+
+test('slow clients are cut off when others need the memory', async () => {
+  const budget = new MemoryBudget(clock, 100_000)
+  const [slow, other] = [new Socket(), new Socket()]
+  budget.tryResize(slow, 0, 60_000)
+  await clock.run(new Promise<void>((resolve) => void clock.after(60_000, resolve)))
+  expect(budget.tryResize(other, 0, 40_000)).toBe(true)
+  expect(slow.destroyed).toBe(false)
+  const reserved = budget.reserve(50_000, clock.now() + 1_000)
+  expect([slow.destroyed, other.destroyed]).toEqual([true, false])
+  await reserved
+})

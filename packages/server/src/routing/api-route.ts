@@ -1,0 +1,103 @@
+import { CordilleraError, type ErrorCode } from '@cordillera/base'
+import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
+import { type Static, type TObject, type TSchema, Type } from 'typebox'
+import { parseQuery, splitTarget } from '../connections/query.js'
+import { type BodyLimit, readBody } from '../connections/request-body.js'
+import { refuseConditions, refuseTrailers } from '../keys/conditions.js'
+import { COMMAND_BODY_BYTES_MAX } from '../limits.js'
+import type { MemoryBudget } from '../load/memory-budget.js'
+import { problemOf, sendProblem } from '../problem.js'
+import { checkedBody, parseJsonBody, type RouteBody } from './json-body.js'
+import { StrictObject } from './schemas.js'
+
+/** One method of one path. Routing, validation and the OpenAPI document all derive from it. */
+export interface ApiRoute {
+  readonly method: 'GET' | 'POST' | 'PUT' | 'DELETE'
+  /** In OpenAPI syntax. It can have one numeric parameter, which {@link idOf} returns. */
+  readonly path: string
+  readonly operationId: string
+  readonly tag: 'keys' | 'cluster' | 'nodes' | 'ranges' | 'operators' | 'settings' | 'health'
+  readonly summary: string
+  readonly description?: string
+  /** By default, all query parameters are refused. */
+  readonly query?: TObject
+  /** By default, the body must be empty or `{}`. */
+  readonly body?: RouteBody
+  /** `handle` reads and checks the body itself. */
+  readonly readsBody?: true
+  readonly takesIdempotencyKey?: true
+  readonly answers: Readonly<Record<number, ApiAnswer>>
+  /** Error codes in addition to those that every route can return. */
+  readonly refusals?: readonly ErrorCode[]
+  /** Called after the query and the body were validated. */
+  handle(request: FastifyRequest, reply: FastifyReply): unknown
+}
+
+export interface ApiAnswer {
+  readonly description: string
+  /** Serializes the JSON body. */
+  readonly schema?: TSchema
+  /** Media types that have no schema. */
+  readonly mediaTypes?: readonly string[]
+  /** Descriptions by header name. */
+  readonly headers?: Readonly<Record<string, string>>
+}
+
+const PARAMETER = /\{\w+\}/
+const ID = ':id(^\\d{1,16}$)'
+
+export function addRoutes(app: FastifyInstance, routes: readonly ApiRoute[], budget: MemoryBudget): void {
+  app.removeAllContentTypeParsers()
+  // Bodies are JSON regardless of Content-Type, because `curl -d` labels them as forms.
+  app.addContentTypeParser('*', (_, __, done) => done(null))
+  for (const route of routes) addRoute(app, route, budget)
+  app.addHook('onRequest', async (request, reply) => {
+    const { path, query } = splitTarget(request.raw.url ?? '')
+    if (!request.is404) {
+      request.query = parseQuery(query)
+      return
+    }
+    const methods = allowedMethods(routes, path)
+    if (methods === '') throw new CordilleraError('NOT_FOUND', { detail: 'unknown path; see /v1/openapi.json' })
+    const error = new CordilleraError('METHOD_NOT_ALLOWED', { detail: `the method must be one of ${methods}` })
+    sendProblem(reply.hijack().raw, problemOf(error), ['Allow', methods])
+  })
+}
+
+function addRoute(app: FastifyInstance, route: ApiRoute, budget: MemoryBudget): void {
+  const { method, path, query = Empty, body } = route
+  const response = Object.fromEntries(
+    Object.entries(route.answers).flatMap(([status, { schema }]) => (schema === undefined ? [] : [[status, schema]])),
+  )
+  app.route({
+    method,
+    url: path.replace(PARAMETER, ID),
+    schema: { querystring: query, ...(PARAMETER.test(path) ? { params: IdParams } : {}), response },
+    handler: async (request, reply) => {
+      refuseConditions(request.headers, method === 'GET', route.takesIdempotencyKey === true)
+      if (method !== 'GET' && !route.readsBody) {
+        const bytes = await readBody(request.raw, budget, BODY_LIMIT)
+        refuseTrailers(request.raw)
+        request.body = checkedBody(body ?? NO_BODY, parseJsonBody(bytes))
+      }
+      return route.handle(request, reply)
+    },
+  })
+}
+
+const BODY_LIMIT: BodyLimit = { bytesMax: COMMAND_BODY_BYTES_MAX, code: 'BAD_REQUEST' }
+const IdParams = Type.Object({ id: Type.Integer({ minimum: 1 }) })
+const Empty = StrictObject({})
+const NO_BODY: RouteBody = { schema: Empty, examples: {} }
+
+function allowedMethods(routes: readonly ApiRoute[], path: string): string {
+  const id = /\/(\d{1,16})(?:\/|$)/.exec(path)?.[1] ?? '0'
+  return routes
+    .filter((route) => route.path.replace(PARAMETER, id) === path)
+    .map(({ method }) => (method === 'GET' ? 'GET, HEAD' : method))
+    .join(', ')
+}
+
+export function idOf(request: FastifyRequest): number {
+  return (request.params as Static<typeof IdParams>).id
+}

@@ -1,0 +1,75 @@
+import type { Server } from 'node:http'
+import type { CordilleraError, Logger } from '@cordillera/base'
+import fastify, { type FastifyError, type FastifyInstance, type FastifyReply } from 'fastify'
+import { clusterRoutes } from '../admin/cluster-routes.js'
+import { healthRoutes } from '../admin/health-routes.js'
+import { operatorRoutes } from '../admin/operator-routes.js'
+import { settingsRoutes } from '../admin/settings-routes.js'
+import { answerUnparsable } from '../connections/request-head.js'
+import { batchRoute } from '../keys/batch-route.js'
+import { badEncoding } from '../keys/key-codec.js'
+import { scanRoute } from '../keys/scan-route.js'
+import { overloaded } from '../load/memory-budget.js'
+import type { ServerMetrics } from '../metrics/server-metrics.js'
+import { badRequest, clientError, problemOf, sendProblem, shown } from '../problem.js'
+import type { ServerDeps } from '../server-deps.js'
+import { type ApiRoute, addRoutes } from './api-route.js'
+import { openApiDocument } from './openapi.js'
+
+/** Creates the fastify app, which serves everything except single keys. */
+export function createApp(server: Server, { logger, meter, budget }: ServerDeps): FastifyInstance {
+  const onError = (error: FastifyError, _: unknown, reply: FastifyReply): void =>
+    sendProblem(reply.hijack().raw, problemOf(translateError(error, logger)))
+  const app = fastify({
+    serverFactory: () => server,
+    clientErrorHandler: answerUnparsable,
+    frameworkErrors: onError,
+    ajv: { customOptions: { removeAdditional: false, coerceTypes: true, useDefaults: false, allErrors: false } },
+  })
+  app.setErrorHandler(onError)
+  app.addHook('onSend', async (_, reply, payload) => {
+    if (typeof payload === 'string' && !budget.tryHoldAnswer(reply.raw, payload.length)) throw overloaded()
+    return payload
+  })
+  app.addHook('onResponse', async (request, reply) => meter.record(request.method, reply.statusCode, reply.elapsedTime))
+  return app
+}
+
+function translateError(error: FastifyError, logger: Logger): CordilleraError {
+  const { code, message, statusCode = 500, validation } = error
+  const unknown = validation?.[0]?.params.additionalProperty
+  if (unknown !== undefined) return badRequest(`unknown parameter ${shown(unknown)}`)
+  if (code === 'FST_ERR_BAD_URL') return badEncoding('the path has invalid percent-encoding')
+  if (code === 'FST_ERR_CTP_INVALID_MEDIA_TYPE')
+    return badRequest('invalid Content-Type; omit it or use application/json')
+  return statusCode >= 400 && statusCode < 500 ? badRequest(message) : clientError(error, logger)
+}
+
+export function addApiRoutes(app: FastifyInstance, deps: ServerDeps, metrics: ServerMetrics): void {
+  const routes = [
+    scanRoute(deps),
+    batchRoute(deps),
+    ...clusterRoutes(deps.gate),
+    ...operatorRoutes(deps),
+    ...settingsRoutes(deps.gate),
+    ...healthRoutes(deps.gate, metrics),
+  ]
+  addRoutes(app, [...routes, documentRoute(routes)], deps.budget)
+}
+
+function documentRoute(others: readonly ApiRoute[]): ApiRoute {
+  let document: string | undefined
+  const route: ApiRoute = {
+    method: 'GET',
+    path: '/v1/openapi.json',
+    operationId: 'getOpenApi',
+    tag: 'cluster',
+    summary: 'Get this document',
+    answers: { 200: { description: 'OpenAPI 3.1.', mediaTypes: ['application/json'] } },
+    handle: (_, reply) => {
+      document ??= JSON.stringify(openApiDocument([...others, route]))
+      return reply.type('application/json; charset=utf-8').send(document)
+    },
+  }
+  return route
+}

@@ -1,0 +1,123 @@
+import { isUtf8 } from 'node:buffer'
+import { asBuffer, type CordilleraError } from '@cordillera/base'
+import type { TObject, TSchema } from 'typebox'
+import { Value } from 'typebox/value'
+import { badRequest, shown } from '../problem.js'
+
+export interface RouteBody {
+  readonly schema: TObject
+  /** Refuse a missing body even if all members are optional. */
+  readonly required?: true | undefined
+  readonly examples: Readonly<Record<string, object>>
+}
+
+/** Deep nesting costs far more time and memory than its size suggests. No route needs over 3. */
+const NESTING_MAX = 32
+
+/** Returns undefined for an empty body. */
+export function parseJsonBody(bytes: Uint8Array): unknown {
+  if (bytes.length === 0) return undefined
+  if (isNestedDeeper(bytes, NESTING_MAX)) throw badRequest(`the body is nested more than ${NESTING_MAX} levels deep`)
+  return parseJson(decodeUtf8(bytes))
+}
+
+export function decodeUtf8(bytes: Uint8Array): string {
+  if (!isUtf8(bytes)) throw badRequest('the body is not UTF-8')
+  return asBuffer(bytes).toString('utf8')
+}
+
+export function parseJson(text: string): unknown {
+  try {
+    return JSON.parse(text)
+  } catch (cause) {
+    throw notJson(cause instanceof Error ? cause.message : String(cause))
+  }
+}
+
+function isNestedDeeper(text: Uint8Array, depthMax: number): boolean {
+  let depth = 0
+  let isInString = false
+  for (let at = 0; at < text.length; at++) {
+    const byte = text[at]!
+    if (isInString) {
+      if (byte === QUOTE) isInString = false
+      else if (byte === BACKSLASH) at++
+    } else if (byte === QUOTE) {
+      isInString = true
+    } else if (byte === OPENING_BRACKET || byte === OPENING_BRACE) {
+      if (++depth > depthMax) return true
+    } else if (byte === CLOSING_BRACKET || byte === CLOSING_BRACE) {
+      depth--
+    }
+  }
+  return false
+}
+
+export const [QUOTE, BACKSLASH, COMMA] = [0x22, 0x5c, 0x2c]
+export const [OPENING_BRACKET, CLOSING_BRACKET, OPENING_BRACE, CLOSING_BRACE] = [0x5b, 0x5d, 0x7b, 0x7d]
+
+/** Validates a body without coercing types. Throws BAD_REQUEST with the name of the bad member. */
+export function checkedBody({ schema, required }: RouteBody, body: unknown): object {
+  const requiredMembers: readonly string[] = schema.required ?? []
+  if (body === undefined) {
+    if (!needsBody({ schema, required })) return {}
+    throw badRequest(`the body is missing; send a JSON object with ${Object.keys(schema.properties).join(', ')}`)
+  }
+  if (typeof body !== 'object' || body === null || Array.isArray(body)) {
+    throw badRequest(`the body must be a JSON object, not ${shown(body)}`)
+  }
+  refuseUnknownMembers(schema, body)
+  const missing = requiredMembers.find((name) => !Object.hasOwn(body, name))
+  if (missing !== undefined) throw badRequest(`the member ${missing} is missing`)
+  const members = Object.entries(body)
+  if (members.length < membersMinOf(schema)) {
+    throw badRequest(`the body must have at least one of ${Object.keys(schema.properties).join(', ')}`)
+  }
+  for (const [name, value] of members) {
+    const member = schema.properties[name]!
+    if (!Value.Check(member, value)) throw refusalOf(name, member, value)
+  }
+  return body
+}
+
+export function needsBody({ schema, required }: Pick<RouteBody, 'schema' | 'required'>): boolean {
+  return required ?? ((schema.required ?? []).length > 0 || membersMinOf(schema) > 0)
+}
+
+function membersMinOf(schema: TObject): number {
+  return (schema as { minProperties?: number }).minProperties ?? 0
+}
+
+function refuseUnknownMembers({ properties }: TObject, body: object): void {
+  const known = Object.keys(properties)
+  const unknown = Object.keys(body).find((name) => !known.includes(name))
+  if (unknown === undefined) return
+  const takes = known.length === 0 ? 'this command takes no members' : `allowed members: ${known.join(', ')}`
+  throw badRequest(`unknown member ${shown(unknown)}; ${takes}`)
+}
+
+function refusalOf(name: string, member: TSchema, value: unknown): CordilleraError {
+  const { items, minItems = 0 } = member as { items?: TSchema; minItems?: number }
+  if (items === undefined) return badRequest(`${name} must be ${expectation(member)}, not ${shown(value)}`)
+  if (!Array.isArray(value)) return badRequest(`${name} must be a list, not ${shown(value)}`)
+  if (value.length < minItems) return badRequest(`${name} must have at least ${minItems} item(s)`)
+  const at = value.findIndex((item) => !Value.Check(items, item))
+  return refusalOfItem(name, at, value[at])
+}
+
+export function refusalOfItem(name: string, at: number, value: unknown): CordilleraError {
+  return badRequest(`${name}[${at}] is not valid: ${shown(value)}`)
+}
+
+function expectation(member: TSchema): string {
+  const { type, minimum, maximum } = member as { type?: string; minimum?: number; maximum?: number }
+  if (type === 'boolean') return 'true or false'
+  if (type === 'string') return 'a string'
+  const noun = type === 'integer' ? 'an integer' : 'a number'
+  const isUnbounded = maximum === undefined || maximum === Number.MAX_SAFE_INTEGER
+  return isUnbounded ? `${noun} of at least ${minimum}` : `${noun} from ${minimum} to ${maximum}`
+}
+
+export function notJson(reason: string): CordilleraError {
+  return badRequest(`the body is not JSON: ${reason}`)
+}
