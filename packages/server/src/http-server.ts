@@ -5,6 +5,7 @@ import type { FastifyInstance } from 'fastify'
 import { FastPath } from './connections/fast-path.js'
 import { PacedConnections } from './connections/paced-connection.js'
 import { splitTarget } from './connections/query.js'
+import { discardBody } from './connections/request-body.js'
 import { headRefusal } from './connections/request-head.js'
 import type { Gate } from './gate.js'
 import { KV_PATH, KvHandler } from './keys/kv-handler.js'
@@ -85,15 +86,18 @@ export class HttpServer {
   #accept(socket: Socket): void {
     this.#connectionCount++
     socket.on('close', () => this.#connectionCount--)
-    if (this.#connectionCount <= this.#deps.limits.connectionsMax || this.#fastPath.dropIdle()) {
-      this.#fastPath.accept(socket)
-    } else {
-      this.#server.closeIdleConnections()
-      socket.destroy()
-    }
+    if (this.#connectionCount <= this.#deps.limits.connectionsMax || this.#dropIdle()) this.#fastPath.accept(socket)
+    else socket.destroy()
+  }
+
+  /** Tries the path with more connections first, so a flood on one path spares the other. */
+  #dropIdle(): boolean {
+    return [this.#fastPath, this.#paced].sort((a, b) => b.size - a.size).some((path) => path.dropIdle())
   }
 
   #dispatch(req: IncomingMessage, res: ServerResponse, expectsContinue: boolean): void {
+    // No handler reads these bodies, so node:http would buffer them outside the budget.
+    if (req.method === 'GET' || req.method === 'HEAD') discardBody(req)
     const { path, query } = splitTarget(req.url ?? '')
     const refusal = headRefusal(req, this.#deps.hosts)
     if (refusal !== undefined) {

@@ -40,3 +40,5 @@ export const PAGE_BYTES_MAX = 8 << 20
 export const SMALL_BYTES = 16 * 1024
 /** When the budget is used up, clients that have held memory this long are disconnected. */
 export const SLOW_CLIENT_MS = 20_000
+/** Scans that wait for memory. They outlive their connections, so they need their own limit. */
+export const WAITING_SCANS_MAX = 10_000

@@ -32,6 +32,10 @@ export class FastPath {
     })
   }
 
+  get size(): number {
+    return this.connections.size
+  }
+
   accept(socket: Socket): void {
     const connection = new FastConnection(this.#deps, this, socket)
     this.connections.add(connection)

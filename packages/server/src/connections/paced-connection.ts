@@ -1,8 +1,9 @@
 import type { Buffer } from 'node:buffer'
 import type { IncomingMessage, Server, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
+import { SMALL_BYTES } from '../limits.js'
 import { overloaded } from '../load/memory-budget.js'
-import { closeWithProblem } from '../problem.js'
+import { badRequest, closeWithProblem } from '../problem.js'
 import type { ServerDeps } from '../server-deps.js'
 
 /**
@@ -26,7 +27,7 @@ export class PacedConnections {
     this.#attachParser = (socket) => {
       for (const listener of listeners) listener.call(server, socket)
     }
-    for (const event of ['request', 'checkContinue']) {
+    for (const event of ['request', 'checkContinue', 'checkExpectation']) {
       server.prependListener(event, (req, res) => this.#bySocket.get(req.socket)?.onRequest(req, res))
     }
     server.on('timeout', (socket: Socket) => {
@@ -42,6 +43,20 @@ export class PacedConnections {
     this.#attachParser(socket)
     this.#bySocket.set(socket, new PacedConnection(socket, this.#deps))
     socket.on('close', () => this.#bySocket.delete(socket))
+  }
+
+  get size(): number {
+    return this.#bySocket.size
+  }
+
+  /** Closes the oldest connection without a running request, even if it has sent part of a head. */
+  dropIdle(): boolean {
+    for (const [socket, { response }] of this.#bySocket) {
+      if (response !== undefined || socket.destroyed) continue
+      socket.destroy()
+      return true
+    }
+    return false
   }
 }
 
@@ -61,6 +76,7 @@ class PacedConnection {
   #headBytes = 0
   #keptBytes = 0
   #isRefused = false
+  #isYielding = false
 
   constructor(socket: Socket, deps: ServerDeps) {
     this.#socket = socket
@@ -77,9 +93,10 @@ class PacedConnection {
     this.response = res
     if (this.#deps.gate.closing) res.shouldKeepAlive = false
     this.#bodyBytesLeft = Number(req.headers['content-length'] ?? 0)
-    this.#deps.budget.tryResize(this.#socket, this.#headBytes, 0)
+    const headBytes = this.#headBytes
     this.#headBytes = 0
     res.once('close', () => {
+      this.#deps.budget.tryResize(this.#socket, headBytes, 0)
       if (this.#request === req) this.#onAnswered()
     })
   }
@@ -95,25 +112,37 @@ class PacedConnection {
       }
       const piece = chunk.subarray(at, this.#endOfPiece(chunk, at))
       at += piece.length
-      this.#pass(piece)
+      const isHead = this.#bodyBytesLeft === 0 && this.#request?.complete !== false
+      if (isHead && !this.#tryGrowHead(piece.length)) return
+      const isChunked = !isHead && this.#bodyBytesLeft === 0
+      this.#bodyBytesLeft = Math.max(0, this.#bodyBytesLeft - piece.length)
+      this.#parse(piece)
+      // Tiny chunks and empty lines take far longer to parse than their size suggests.
+      const isCostly = chunk.length > SMALL_BYTES && (isChunked || this.#headBytes > 0)
+      if (isCostly && this.#deps.slices.isOver()) void this.#yield()
     }
+  }
+
+  async #yield(): Promise<void> {
+    this.#isYielding = true
+    await this.#deps.slices.next()
+    this.#isYielding = false
+    if (!this.#socket._paused) this.#socket.resume()
   }
 
   /** `node:http` sets `_paused` while answers wait for the client. It accepts no bytes then. */
   #canParse(): boolean {
     const isBusy = this.response !== undefined && this.#request?.complete === true
-    return !isBusy && !this.#socket._paused && !this.#socket.isPaused()
+    return !isBusy && !this.#isYielding && !this.#socket._paused && !this.#socket.isPaused()
   }
 
-  #pass(piece: Buffer): void {
-    const before = this.#request
-    const isBody = this.#bodyBytesLeft > 0 || before?.complete === false
-    if (isBody) this.#bodyBytesLeft = Math.max(0, this.#bodyBytesLeft - piece.length)
-    this.#parse(piece)
-    if (isBody || this.#request !== before) return
-    const headBytes = this.#headBytes + piece.length
-    if (this.#deps.budget.tryResize(this.#socket, this.#headBytes, headBytes)) this.#headBytes = headBytes
+  #tryGrowHead(bytes: number): boolean {
+    const { budget, limits } = this.#deps
+    // The limit of node:http usually applies first, but it does not count empty lines or padding.
+    if (this.#headBytes > 2 * limits.headBytesMax) this.#refuse(badRequest('the request head is too long'))
+    else if (budget.tryResize(this.#socket, this.#headBytes, this.#headBytes + bytes)) this.#headBytes += bytes
     else this.#refuse()
+    return !this.#isRefused
   }
 
   /** A piece ends with the declared body, or at the next empty line. */
@@ -122,28 +151,35 @@ class PacedConnection {
     const seam = this.#tail + chunk.toString('latin1', at, at + HEAD_END.length - 1)
     const inSeam = seam.indexOf(HEAD_END)
     const found = inSeam < 0 ? chunk.indexOf(HEAD_END, at, 'latin1') : at + inSeam - this.#tail.length
-    const end = found < 0 ? chunk.length : found + HEAD_END.length
-    this.#tail = found < 0 ? (this.#tail + chunk.toString('latin1', Math.max(at, end - 3), end)).slice(-3) : ''
-    return end
+    // A match that starts in the previous chunk has a negative position.
+    const isFound = inSeam >= 0 || found >= 0
+    this.#tail = isFound ? '' : (this.#tail + chunk.toString('latin1', Math.max(at, chunk.length - 3))).slice(-3)
+    return isFound ? found + HEAD_END.length : chunk.length
   }
 
   /** Puts the rest back into the socket's buffer. It arrives again when the socket is resumed. */
   #putBack(rest: Buffer): void {
     this.#socket.pause()
-    this.#isRefused = !this.#deps.budget.tryResize(this.#socket, 0, rest.length)
-    if (this.#isRefused) return
-    this.#keptBytes = rest.length
-    this.#socket.unshift(rest)
+    if (this.#deps.budget.tryResize(this.#socket, 0, rest.length)) {
+      this.#keptBytes = rest.length
+      this.#socket.unshift(rest)
+    } else if (this.response?.req.complete || this.response?.headersSent) {
+      // The error follows the current answer.
+      this.#isRefused = true
+    } else {
+      this.#refuse()
+    }
   }
 
   #onAnswered(): void {
     this.response = undefined
+    if (this.#request?.complete) this.#request = undefined
     if (this.#isRefused) this.#refuse()
     else if (!this.#socket._paused) this.#socket.resume()
   }
 
-  #refuse(): void {
+  #refuse(error = overloaded()): void {
     this.#isRefused = true
-    closeWithProblem(this.#socket, overloaded())
+    closeWithProblem(this.#socket, error)
   }
 }

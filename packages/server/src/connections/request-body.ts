@@ -98,10 +98,13 @@ function bodyTooLarge({ bytesMax, code }: BodyLimit): CordilleraError {
   return new CordilleraError(code, { detail: `the body can have at most ${bytesMax} bytes` })
 }
 
+export function hasBody(req: IncomingMessage): boolean {
+  return req.headers['transfer-encoding'] !== undefined || (declaredBytes(req) ?? 0) > 0
+}
+
 /** Drains the rest of a body, so that the client sees the answer instead of a reset. */
 export function discardBody(req: IncomingMessage): void {
-  const hasBody = req.headers['transfer-encoding'] !== undefined || (declaredBytes(req) ?? 0) > 0
-  if (!hasBody || req.complete || req.listenerCount('data') > 0) return
+  if (!hasBody(req) || req.complete || req.listenerCount('data') > 0) return
   let left = DISCARDED_BYTES_MAX
   req.on('error', ignore).on('data', (chunk: Buffer) => {
     left -= chunk.length

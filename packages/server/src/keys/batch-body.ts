@@ -124,6 +124,8 @@ const GROUP_BYTES_MIN = 16 * 1024
 /** Fits the largest key and value, even if every byte is escaped. */
 const OPERATION_BYTES_MAX = 8 << 20
 
+/** A valid operation is flat and has up to six members. Parsing millions would block Raft. */
+const MEMBERS_MAX = 16
 const DEPTH_MAX = 4
 
 /**
@@ -133,6 +135,7 @@ const DEPTH_MAX = 4
 function endOfGroup(bytes: Buffer, from: number): number {
   const endMax = Math.min(bytes.length, from + OPERATION_BYTES_MAX)
   let depth = 0
+  let members = 1
   let isText = false
   for (let i = from; i < endMax; i++) {
     const byte = bytes[i]
@@ -142,6 +145,8 @@ function endOfGroup(bytes: Buffer, from: number): number {
       if (byte === BACKSLASH) i++
     } else if (byte === COMMA) {
       if (depth === 0 && i - from >= GROUP_BYTES_MIN) return i
+      members = depth === 0 ? 1 : members + 1
+      if (members > MEMBERS_MAX) throw badRequest('an operation has too many members')
     } else if (byte === OPENING_BRACE || byte === OPENING_BRACKET) {
       if (++depth > DEPTH_MAX) throw badRequest('an operation is nested too deeply')
     } else if (byte === CLOSING_BRACE || byte === CLOSING_BRACKET) {

@@ -2,7 +2,7 @@ import type { ServerResponse } from 'node:http'
 import { CordilleraError, type Key, NO_BYTES, type Version } from '@cordillera/base'
 import { DEFAULT_KEYSPACE, keyspacePrefix, TTL_MS_MAX, VALUE_BYTES_MAX } from '@cordillera/ranges'
 import { parseQuery } from '../connections/query.js'
-import { type BodyLimit, collectBody, refusalOfLength } from '../connections/request-body.js'
+import { type BodyLimit, collectBody, discardBody, hasBody, refusalOfLength } from '../connections/request-body.js'
 import { DEFAULT_TIMEOUT_MS, TIMEOUT_MS_MAX } from '../limits.js'
 import { overloaded } from '../load/memory-budget.js'
 import { badRequest, clientError, problemOf, sendProblem, shown } from '../problem.js'
@@ -54,7 +54,7 @@ export class KvHandler {
       const options = query === '' ? PLAIN : parseKvOptions(query, method === 'PUT')
       const key = keyOfPath(rawKey, options)
       if (method === 'PUT') this.#put(res, key, options, startMs, expectsContinue)
-      else if (method === 'DELETE') this.#delete(res, key, options, startMs)
+      else if (method === 'DELETE') this.#delete(res, key, options, startMs, expectsContinue)
       else this.#get(res, key, options, startMs)
     } catch (error) {
       this.#refuse(res, error, startMs)
@@ -99,11 +99,26 @@ export class KvHandler {
     })
   }
 
-  #delete(res: ServerResponse, key: Key, options: KvOptions, startMs: number): void {
+  #delete(res: ServerResponse, key: Key, options: KvOptions, startMs: number, expectsContinue: boolean): void {
     const conditions = writeConditionsOf(res.req.headers)
     const guard = conditions === undefined ? undefined : guardOf(conditions, 'DELETE', key, NO_BYTES)
-    const { router } = this.#deps.gate.admit(startMs)
-    router.delete(key, startMs + options.timeoutMs, this.#written(res, startMs), guard)
+    const { gate, clock } = this.#deps
+    const { router } = gate.admit(startMs)
+    if (!hasBody(res.req)) {
+      router.delete(key, startMs + options.timeoutMs, this.#written(res, startMs), guard)
+      return
+    }
+    // The body is ignored, but a condition could follow it in a trailer.
+    if (expectsContinue) res.writeContinue()
+    discardBody(res.req)
+    res.req.once('end', () => {
+      try {
+        refuseTrailers(res.req)
+        gate.node().router.delete(key, clock.now() + options.timeoutMs, this.#written(res, startMs), guard)
+      } catch (error) {
+        this.#refuse(res, error, startMs)
+      }
+    })
   }
 
   #written(res: ServerResponse, startMs: number): WriteDone {

@@ -1,7 +1,7 @@
 import { assert, type Key, prefixEnd } from '@cordillera/base'
 import { BUCKET_BYTES, bucketPrefixes, keyspaceSpan, type ScanEntry, type ScanResult } from '@cordillera/ranges'
 import { type Static, Type } from 'typebox'
-import { DEFAULT_PAGE_ENTRIES } from '../limits.js'
+import { DEFAULT_PAGE_ENTRIES, SMALL_BYTES } from '../limits.js'
 import { badRequest } from '../problem.js'
 import {
   Count,
@@ -101,7 +101,9 @@ export function* jsonOf(scan: ScanState, page: ScanResult): Generator<string> {
   let text = '{"entries":['
   let separator = ''
   for (const entry of page.entries) {
-    text += separator + JSON.stringify(answerEntry(scan, entry))
+    text += separator
+    if (scan.values && entry.value.length > SMALL_BYTES) text = yield* largeEntry(text, scan, entry)
+    else text += JSON.stringify(answerEntry(scan, entry))
     separator = ','
     if (text.length >= PIECE_CHARS) {
       yield text
@@ -123,7 +125,9 @@ export async function* linesOf(
   for (;;) {
     let lines = ''
     for (const entry of page.entries) {
-      lines += `${JSON.stringify(answerEntry(at, entry))}\n`
+      if (scan.values && entry.value.length > SMALL_BYTES) lines = yield* largeEntry(lines, at, entry)
+      else lines += JSON.stringify(answerEntry(at, entry))
+      lines += '\n'
       if (lines.length >= PIECE_CHARS) {
         yield lines
         lines = ''
@@ -135,6 +139,26 @@ export async function* linesOf(
     page = await nextPage(rest)
     at = rest
   }
+}
+
+/**
+ * Appends an entry to `text`, yields full pieces, and returns the remainder. Escaping can make a
+ * value six times larger than the budget assumes, so it happens only as fast as the client reads.
+ */
+function* largeEntry(text: string, scan: ScanState, entry: ScanEntry): Generator<string, string> {
+  const { key, value = '', ...rest } = answerEntry(scan, entry)
+  let piece = `${text}{"key":${JSON.stringify(key)},"value":"`
+  for (let at = 0; at < value.length; ) {
+    let end = at + SMALL_BYTES
+    // Keep surrogate pairs together.
+    if ((value.codePointAt(end - 1) ?? 0) > 0xffff) end++
+    piece += JSON.stringify(value.slice(at, end)).slice(1, -1)
+    at = end
+    if (piece.length < PIECE_CHARS) continue
+    yield piece
+    piece = ''
+  }
+  return `${piece}",${JSON.stringify(rest).slice(1)}`
 }
 
 const PIECE_CHARS = 64 * 1024

@@ -1,7 +1,7 @@
 import { Socket } from 'node:net'
 import { ManualClock } from '@cordillera/base'
 import { expect, test } from 'vitest'
-import { SMALL_BYTES } from '../limits.js'
+import { SMALL_BYTES, WAITING_SCANS_MAX } from '../limits.js'
 import { MemoryBudget } from './memory-budget.js'
 
 const clock = new ManualClock()
@@ -47,4 +47,10 @@ test('slow clients are cut off when others need the memory', async () => {
   const reserved = budget.reserve(50_000, clock.now() + 1_000)
   expect([slow.destroyed, other.destroyed]).toEqual([true, false])
   await reserved
+})
+
+test('the queue of reservations is bounded', async () => {
+  const budget = new MemoryBudget(new ManualClock(), 0)
+  for (let i = 0; i < WAITING_SCANS_MAX; i++) void budget.reserve(100_000, 1_000)
+  await expect(budget.reserve(100_000, 1_000)).rejects.toMatchObject({ code: 'OVERLOADED' })
 })

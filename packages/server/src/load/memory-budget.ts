@@ -1,7 +1,7 @@
 import type { ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import { type Clock, CordilleraError } from '@cordillera/base'
-import { SLOW_CLIENT_MS, SMALL_BYTES } from '../limits.js'
+import { SLOW_CLIENT_MS, SMALL_BYTES, WAITING_SCANS_MAX } from '../limits.js'
 
 /**
  * The one memory budget of HTTP. It covers bodies, scan pages, unsent answers and pipelined
@@ -51,6 +51,7 @@ export class MemoryBudget {
   /** Like {@link tryReserve}, but queues for room. Rejects with OVERLOADED at the deadline. */
   async reserve(bytes: number, deadlineMs: number): Promise<void> {
     if (this.#waiting.size === 0 && this.tryReserve(bytes)) return
+    if (this.#waiting.size >= WAITING_SCANS_MAX) throw overloaded()
     await new Promise<void>((resolve, reject) => {
       const timer = this.#clock.after(deadlineMs - this.#clock.now(), () => {
         this.#waiting.delete(tryAgain)
