@@ -1,9 +1,8 @@
 /**
- * What an append costs, on real files: CPU and time per entry of 256 B at 64 and 1024 entries a sync, over 16 groups.
+ * Measures the cost of appending 256-byte entries to 16 groups, on real files.
  *
- * Run by hand: `npx rolldown packages/storage/src/log/append.bench.ts --platform node --format esm -o bench.mjs`, then
- * `node --expose-gc bench.mjs DIRECTORY`. Its `Disk` is the smallest that works; the store's own lives in the
- * composition root.
+ *     npx rolldown packages/storage/src/log/append.bench.ts -p node -f esm -o bench.mjs
+ *     node --expose-gc bench.mjs DIRECTORY
  */
 import { Buffer } from 'node:buffer'
 import { mkdtemp, open, readdir, rename, rm } from 'node:fs/promises'
@@ -82,7 +81,7 @@ async function benchLog(directory: string, perSync: number, syncs: number): Prom
       await log.flush()
     }
   }
-  // Twice over: the first rounds warm up and make the log move on to a zeroed segment; the next one is zeroed meanwhile.
+  // Warm up, roll over to a zeroed segment, and wait until the next one is zeroed too.
   await new Promise((resolve) => setTimeout(resolve, 1500))
   await write(rounds.splice(0, syncs))
   await new Promise((resolve) => setTimeout(resolve, 1500))
@@ -100,7 +99,7 @@ async function benchLog(directory: string, perSync: number, syncs: number): Prom
   await log.close()
 }
 
-/** The two ways to hand a batch to the disk, CPU alone: one copy into a buffer, or the entries' own buffers. */
+/** Compares the CPU cost of copying a batch into one buffer with that of `writev`. */
 async function benchGather(directory: string, count: number): Promise<void> {
   const handle = await open(join(directory, 'gather'), 'w')
   const entries = makeEntries(1, count)

@@ -4,31 +4,27 @@ import type { ReplicaId } from '@cordillera/base'
 import { roundUpToSector, SECTOR_BYTES, tryReadU53, writeU53 } from './segment-format.js'
 
 /**
- * The header of a batch: what one write and one fdatasync made durable.
- *
- * It is stored twice: in front of the batch, and again inside the header of the batch that follows. A batch is written
- * only after the one before it is durable, so whenever a bad batch is damage rather than a tear, a later batch exists,
- * and the copy lies in other sectors than the original, even for batches of one sector. Its checksum covers the
- * segment's sequence number and the batch's number; the body's checksum is seeded with both. Decoding never throws.
+ * The header of a batch, the unit of one synced write. The next batch's header repeats it, so
+ * damage can still be attributed to groups if the original is lost. Decoding never throws.
  *
  * | offset | size | field |
  * | --- | --- | --- |
  * | 0 | 4 | magic |
- * | 4 | 4 | length of the header |
- * | 8 | 4 | length of the batch, a multiple of the sector |
- * | 12 | 4 | checksum of the body (records and padding) |
- * | 16 | 8 | sequence number of the segment |
- * | 24 | 8 | number of the batch, one more than the one before it, across segments |
+ * | 4 | 4 | header length |
+ * | 8 | 4 | batch length, a multiple of the sector size |
+ * | 12 | 4 | body checksum (records and padding) |
+ * | 16 | 8 | segment sequence number |
+ * | 24 | 8 | batch number, consecutive across segments |
  * | 32 | 8 | sequence number of the oldest segment that recovery reads |
- * | 40 | 4 + 4 | kind, number of groups |
- * | 48 | 8 + 4·5 | the batch before: sequence, header length, length (0: there is none), checksum, kind, groups |
- * | 76 | 8 each | its groups, then those of the batch before |
- * | … | 4 | checksum of the header |
+ * | 40 | 4 + 4 | kind, group count |
+ * | 48 | 8 + 4 + 4 | previous batch: sequence, header length, batch length (0 if absent) |
+ * | 64 | 4 + 4 + 4 | previous batch: body checksum, kind, group count |
+ * | 76 | 8 each | groups of this batch, then of the previous one |
+ * | … | 4 | header checksum |
  */
 export interface BatchHeader extends BatchSummary {
   readonly number: number
   readonly headSequence: number
-  /** The copy of the header before this one; its number is one less. */
   readonly previous: BatchSummary | undefined
 }
 
@@ -39,11 +35,11 @@ export interface BatchSummary {
   readonly byteLength: number
   readonly bodyCrc: number
   readonly kind: BatchKind
-  /** Every group that a record of the batch names, once. */
+  /** The distinct groups that have records in the batch. */
   readonly groups: readonly ReplicaId[]
 }
 
-/** `seal` and `end` are empty: the store went idle; the log goes on in the next segment, whose header is durable. */
+/** `seal` and `end` are empty. `end` says that the log continues in the next segment. */
 export const BatchKind = { data: 0, seal: 1, end: 2 } as const
 export type BatchKind = (typeof BatchKind)[keyof typeof BatchKind]
 
@@ -55,21 +51,19 @@ export function batchHeaderBytes(groupCount: number, previousGroupCount: number)
   return FIXED_BYTES + 8 * (groupCount + previousGroupCount) + CRC_BYTES
 }
 
-/** The length of an empty batch behind one that names `previousGroupCount` groups. */
 export function emptyBatchBytes(previousGroupCount: number): number {
   return roundUpToSector(batchHeaderBytes(0, previousGroupCount))
 }
 
 const seedBytes = Buffer.alloc(16)
 
-/** What the checksum of a body starts from: it holds for no other segment and no other batch. */
+/** Seeds the body checksum, so that a body is valid only for this segment and batch. */
 export function bodySeed(sequence: number, number: number): number {
   writeU53(seedBytes, 0, sequence)
   writeU53(seedBytes, 8, number)
   return crc32(seedBytes)
 }
 
-/** Writes `header.headerBytes` bytes at `at`. */
 export function writeBatchHeader(buffer: Buffer, at: number, header: BatchHeader): void {
   const { previous } = header
   buffer.writeUInt32LE(BATCH_MAGIC, at)
@@ -92,7 +86,7 @@ export function writeBatchHeader(buffer: Buffer, at: number, header: BatchHeader
   buffer.writeUInt32LE(crc32(buffer.subarray(at, to)), to)
 }
 
-/** The whole header at `at`, or undefined. Does not look at the body, which may reach past the input. */
+/** Returns undefined unless the header is intact. The body may extend past the buffer. */
 export function tryReadBatchHeader(buffer: Buffer, at: number): BatchHeader | undefined {
   if (at + FIXED_BYTES + CRC_BYTES > buffer.length || buffer.readUInt32LE(at) !== BATCH_MAGIC) return undefined
   const headerBytes = buffer.readUInt32LE(at + 4)
@@ -115,7 +109,6 @@ export function tryReadBatchHeader(buffer: Buffer, at: number): BatchHeader | un
   return { sequence, headerBytes, byteLength, bodyCrc, kind, groups, number, headSequence, previous }
 }
 
-/** Whether the body behind the header at `at` is what was written with it. */
 export function isBodyWhole(buffer: Buffer, at: number, summary: BatchSummary, number: number): boolean {
   const end = at + summary.byteLength
   if (at < 0 || end > buffer.length) return false

@@ -16,16 +16,15 @@ import { roundUpToSector, SEGMENT_HEADER_BYTES } from './segment-format.js'
 import type { SegmentShelf } from './segment-pool.js'
 import type { SegmentTable } from './segment-table.js'
 
-/** Where the log goes on. */
 export interface WritePosition {
-  /** In the active segment. */
+  /** Offset in the active segment. */
   readonly position: number
   /** The number of the next batch. */
   readonly number: number
   readonly previous: BatchSummary | undefined
 }
 
-/** What one write and one fdatasync took, for whoever watches the disk. */
+/** Describes one synced write. */
 export interface SyncSample {
   readonly durationMs: number
   readonly records: number
@@ -48,17 +47,16 @@ export interface BatchWriterOptions {
   readonly onSync: (sample: SyncSample) => void
 }
 
-/** More groups in one batch would make its header, and the copy of it in the next one, large. */
+/** Limits the size of a header and of its copy. */
 const BATCH_GROUPS_MAX = 4096
-/** A buffer that had to grow beyond this for one large batch is not kept. */
+/** The buffer shrinks back to this size after a larger batch. */
 const KEPT_BUFFER_BYTES_MAX = 16 * 1024 * 1024
 
 /**
- * Writes batches, one at a time: a batch is begun only after the one before it is durable.
+ * Writes batches. A batch starts only after the previous one is durable.
  *
- * Records are copied once, into a buffer that is used again for the next batch. Every batch states the oldest segment
- * that recovery needs as of itself; segments before it are given back once that batch and one more are durable, so that
- * the loss of one batch never makes recovery look for a file that is gone.
+ * Each batch names the oldest segment that recovery needs. Older segments are released once that
+ * batch and one more are durable, so losing the last batch never sends recovery to a deleted file.
  */
 export class BatchWriter {
   readonly #options: BatchWriterOptions
@@ -67,7 +65,7 @@ export class BatchWriter {
   #number: number
   #previous: BatchSummary | undefined
   #declaredHead = 0
-  /** When the write under way, or the wait for its segment, began; undefined when there is none. */
+  /** Start time of the current write, or of the wait for its segment. */
   writingSince: number | undefined
 
   constructor(options: BatchWriterOptions, start: WritePosition) {
@@ -77,22 +75,21 @@ export class BatchWriter {
     this.#previous = start.previous
   }
 
-  /** The number of the last batch that is durable; 0 for none. Counts up by one, for as long as the log exists. */
+  /** The number of the last durable batch, or 0. */
   get durableBatch(): number {
     return this.#number - 1
   }
 
-  /** Whether nothing but an empty batch lies at the end of the log. */
   get isSealed(): boolean {
     return this.#previous === undefined || this.#previous.kind !== BatchKind.data
   }
 
-  /** Whether what the run names has been written, not only laid out. */
+  /** False while the run's batch is laid out but not yet on disk. */
   isWritten({ sequence, offset }: Run): boolean {
     return offset < this.#position || sequence !== this.#options.segments.active.sequence
   }
 
-  /** Makes the records from `start` durable, as many as one batch takes. */
+  /** Writes and syncs as many records from `start` as fit in one batch. */
   async write(records: readonly PendingRecord[], start: number): Promise<WrittenBatch> {
     if (this.#shouldMoveOn()) await this.#moveOn()
     let plan = this.#plan(records, start)
@@ -109,7 +106,7 @@ export class BatchWriter {
     return { taken: end - start, groups }
   }
 
-  /** Ends the log with an empty batch, so that damage to the last one with records cannot pass for a tear. */
+  /** Appends an empty batch, so that damage to the previous one cannot pass for a torn write. */
   async seal(): Promise<void> {
     const bytes = emptyBatchBytes(this.#previous?.groups.length ?? 0) + emptyBatchBytes(0)
     if (bytes > this.#room) await this.#moveOn()
@@ -120,7 +117,7 @@ export class BatchWriter {
     return this.#options.segmentBytes - this.#position
   }
 
-  /** A segment that was begun before it was zeroed is left as soon as a zeroed one is ready. */
+  /** The log leaves a partly zeroed segment as soon as a fully zeroed one is ready. */
   #shouldMoveOn(): boolean {
     const { segments, shelf, segmentBytes } = this.#options
     const { active } = segments
@@ -128,7 +125,7 @@ export class BatchWriter {
     return isPartial && shelf.isReady(active.sequence + 1)
   }
 
-  /** Which records fit in a batch here, such that the end of the segment can still be marked behind it. */
+  /** Selects the records of the next batch, leaving room for the segment's end mark. */
   #plan(records: readonly PendingRecord[], start: number): { end: number; groups: LoggedGroup[]; bytesMax: number } {
     const groups: LoggedGroup[] = []
     const previousGroups = this.#previous?.groups.length ?? 0
@@ -187,12 +184,12 @@ export class BatchWriter {
   }
 
   /**
-   * Goes on in the next segment. Its header is durable before the mark that ends this one is written, and the mark is
-   * durable before anything is written there: a log whose end mark leads nowhere has lost a segment.
+   * Switches segments. The new header, the end mark and the first new batch become durable in that
+   * order, so an end mark without a next segment proves that a segment was lost.
    */
   async #moveOn(): Promise<void> {
     const { segments, shelf, clock } = this.#options
-    // Its header may have to be written and synced first.
+    // Taking the segment may have to wait for the disk.
     this.writingSince = clock.now()
     const next = await shelf.take(segments.active.sequence + 1)
     await this.#write(BatchKind.end, [], emptyBatchBytes(this.#previous?.groups.length ?? 0), 0, () => {})
@@ -213,7 +210,7 @@ export class BatchWriter {
   }
 }
 
-/** The most bytes that the records of one entry may take, in a log with segments of this size. */
+/** The size of the largest entry that fits in a segment. */
 export function entryBytesMax(segmentBytes: number): number {
   const framing = SEGMENT_HEADER_BYTES + roundUpToSector(batchHeaderBytes(1, 0) + 64) + emptyBatchBytes(1)
   return segmentBytes - framing

@@ -14,28 +14,26 @@ export interface CarryForwardOptions {
   readonly segmentBytes: number
   readonly enqueue: (record: PendingRecord) => void
   readonly flush: () => Promise<void>
-  /** An invariant is broken, or the like: the store stops. */
   readonly onFailure: (error: unknown) => void
 }
 
-/** How many segments are in use before the oldest one is emptied, and how much of it may be alive then. */
+/** Carrying starts at this segment count, if at most this share of the oldest one is live. */
 const SEGMENTS_KEPT = 3
 const LIVE_SHARE_MAX = 1 / 8
-/** Carried at once, so that the batches of others stay small. */
+/** Bytes carried per flush. Keeps the batches small that other groups wait for. */
 const CHUNK_BYTES = 256 * 1024
 
 /**
- * Empties the oldest segment when little of it is alive, by writing that little again at the end of the log.
+ * Frees the oldest segment by copying its few live records to the end of the log.
  *
- * Idle groups keep a few entries and a hard state for ever; without this they would pin every segment behind them. A
- * segment that is mostly alive is left alone: its groups are busy, and their host compacts. So at least seven eighths of
- * a segment are won for each one emptied. A segment of which something cannot be read stays where it is until the group
- * concerned is removed.
+ * Idle groups keep a hard state and some entries forever, and would otherwise pin the whole log. A
+ * segment with many live records is left to the host's compaction. One with an unreadable record
+ * stays until the affected group is removed.
  */
 export class CarryForward {
   readonly #options: CarryForwardOptions
   #running: Promise<void> | undefined
-  /** The last segment of which something could not be carried. */
+  /** The last segment that had an unreadable record. */
   #stuckSequence = 0
   #isStopped = false
   #chunkBytes = 0
@@ -45,7 +43,6 @@ export class CarryForward {
     this.#options = options
   }
 
-  /** Begins when there is reason to, and nothing under way. */
   tryBegin(): void {
     if (this.#running || this.#isStopped) return
     const { segments, segmentBytes } = this.#options
@@ -58,7 +55,6 @@ export class CarryForward {
     })
   }
 
-  /** Carries nothing more; resolves when nothing is under way. */
   async stop(): Promise<void> {
     this.#isStopped = true
     await this.#running
@@ -70,7 +66,7 @@ export class CarryForward {
       await this.#carryEntries(segment.sequence)
       await this.#options.flush()
     } catch (error) {
-      // A failed or closing log has told everyone who waits for it.
+      // A failed or closing log has already notified its callers.
       if (!(error instanceof CordilleraError)) this.#options.onFailure(error)
     }
   }
@@ -106,7 +102,6 @@ export class CarryForward {
     }
   }
 
-  /** Waits for the disk each time that enough has come together. */
   async #enqueue(record: PendingRecord): Promise<void> {
     if (this.#isStopped) throw new CordilleraError('CLOSED')
     this.#options.enqueue(record)

@@ -30,7 +30,7 @@ const header = fc
     return { ...own, headerBytes, number, headSequence, previous }
   })
 
-/** Bytes with a few changes: some bits flipped, a piece overwritten, the end cut off. */
+/** Flips bits, overwrites bytes and sometimes truncates. */
 function mutate(bytes: Buffer, seed: number): Buffer {
   const random = new SeededRandom(seed)
   const changed = Buffer.from(bytes)
@@ -43,7 +43,7 @@ function mutate(bytes: Buffer, seed: number): Buffer {
 }
 
 describe('batch headers', () => {
-  it('are read back as they were written', () => {
+  it('round-trip', () => {
     fc.assert(
       fc.property(header, fc.nat(100), (written, at) => {
         const buffer = Buffer.alloc(at + written.headerBytes)
@@ -53,7 +53,7 @@ describe('batch headers', () => {
     )
   })
 
-  it('are not read when any of their bits changed, nor out of random bytes, and never throw', () => {
+  it('reject flipped bits and random bytes without throwing', () => {
     fc.assert(
       fc.property(header, fc.nat(), fc.uint8Array({ maxLength: 300 }), (written, bit, noise) => {
         const buffer = Buffer.alloc(written.headerBytes)
@@ -67,7 +67,7 @@ describe('batch headers', () => {
 })
 
 describe('bodies', () => {
-  it('are whole in no other segment and as no other batch', () => {
+  it('are valid only for their own segment and batch number', () => {
     const body = Buffer.alloc(512, 7)
     const bodyCrc = crc32(body.subarray(80), bodySeed(3, 9))
     const summary = { sequence: 3, headerBytes: 80, byteLength: 512, bodyCrc, kind: BatchKind.data, groups: [] }
@@ -79,7 +79,7 @@ describe('bodies', () => {
 })
 
 describe('segment headers', () => {
-  it('survive the loss of one copy, and are not read out of anything else', () => {
+  it('survive the loss of one copy and reject random bytes', () => {
     fc.assert(
       fc.property(u53, fc.nat(1), fc.uint8Array({ maxLength: 4096 }), (sequence, copy, noise) => {
         const bytes = encodeSegmentHeader(sequence)
@@ -119,7 +119,7 @@ describe('records', () => {
       return buffer.subarray(0, at + RECORD_HEAD_BYTES)
     })
 
-  it('are CORRUPT or records, whatever the bytes', () => {
+  it('decode or throw CORRUPT for any input', () => {
     fc.assert(
       fc.property(
         fc.oneof(
@@ -144,8 +144,8 @@ describe('records', () => {
   })
 })
 
-describe('a whole log', () => {
-  it('opens or is refused with a code, whatever became of its files, and never invents an entry', async () => {
+describe('a log with randomly damaged files', () => {
+  it('opens or fails with an error code, and never invents an entry', async () => {
     const fixture = await openFixture({ segmentBytes: 32 * 1024 })
     for (let round = 1; round <= 12; round++) {
       for (let id = 1; id <= 3; id++) {
@@ -178,7 +178,7 @@ describe('a whole log', () => {
           if (group.damaged) damaged++
           for (let index = 1; index <= group.lastIndex; index++) expect(group.termAt(index)).toBe(group.replicaId)
           expect(group.lastIndex).toBeLessThanOrEqual(24)
-          // Of a sealed log one bit alone takes nothing without the group saying so. (More can take seal and batch.)
+          // One bit never causes silent loss. Wider damage can destroy both batch and seal.
           if (isOneBit && !group.damaged) expect(group.lastIndex).toBe(24)
         }
       }),

@@ -6,11 +6,8 @@ import { entry, type Fixture, openFixture, readAll, terms } from './log-fixture.
 import { RaftLog } from './raft-log.js'
 
 /**
- * A log that loses power anywhere, against a naive twin.
- *
- * The twin keeps, for every group, each state that it was ever in, in order. After a crash the group must be in one of
- * the states from the last one known to be durable to the newest: nothing that was flushed is missing, nothing was
- * invented, and no mixture of two states appears.
+ * A naive twin records every state of every group. After a crash, each group must be in exactly one
+ * of these states, and in none older than its last flush.
  */
 interface TwinState {
   readonly entries: readonly Entry[]
@@ -21,7 +18,7 @@ interface TwinState {
 }
 
 interface Twin {
-  /** Undefined: the group does not exist. The last one is the newest. */
+  /** Oldest first. Undefined means that the group does not exist. */
   states: (TwinState | undefined)[]
   durableFrom: number
 }
@@ -99,7 +96,7 @@ const action: fc.Arbitrary<Action> = fc.oneof(
 class Run {
   readonly #fixture: Fixture
   readonly #twins = new Map<number, Twin>()
-  /** Each slot's present replica: ids are never used again. */
+  /** The current replica of each slot. Ids are never reused. */
   readonly #ids = [1, 2, 3, 4, 5]
   #nextId = 6
   #term = 1
@@ -166,7 +163,7 @@ class Run {
     if (count > 5) this.#term++
     group.append(added, undefined)
     const kept = state.entries.filter((each) => each.index < from)
-    // One append may become durable entry by entry: each prefix is a state that the log may be found in.
+    // Any prefix of an append may survive a crash.
     for (let i = 1; i <= count; i++) twin.states.push({ ...state, entries: [...kept, ...added.slice(0, i)] })
   }
 
@@ -274,7 +271,7 @@ function describe(state: TwinState | undefined): string {
   return `${log} | ${term} for ${vote} | flushed ${state.flushedIndex}`
 }
 
-it('recovers each group to a state between the last durable one and the newest, wherever the power fails', async () => {
+it('recovers each group to its last flushed state or a later one after any crash', async () => {
   let recoveries = 0
   let carried = 0
   let recycled = 0

@@ -1,27 +1,25 @@
 import type { LogIndex } from '@cordillera/base'
 import type { Entry } from '@cordillera/raft-core'
 
-/** What an entry costs in memory besides its bytes. */
+/** Estimated memory per entry, in addition to its bytes. */
 export const ENTRY_OVERHEAD_BYTES = 96
 
 /**
- * The newest entries of one group, contiguous up to the end of its log.
- *
- * Entries that are not durable yet are pinned: they count in the cache's bytes and are never evicted, so that an index
- * missing here is always on disk.
+ * The newest entries of one group. Mutating methods return the bytes that they add or free. Entries
+ * stay pinned until they are durable, so an entry that is missing here is on disk.
  */
 export class EntryTail {
   #entries: Entry[] = []
   #start = 0
   #firstIndex: LogIndex
-  /** Everything from here on is pinned. */
+  /** Entries from this index on must not be evicted. */
   pinnedFrom: LogIndex = Number.MAX_SAFE_INTEGER
 
   constructor(nextIndex: LogIndex) {
     this.#firstIndex = nextIndex
   }
 
-  /** The index behind the log's last entry when the tail is empty. */
+  /** In an empty tail, the next index to append. */
   get firstIndex(): LogIndex {
     return this.#firstIndex
   }
@@ -35,7 +33,6 @@ export class EntryTail {
     return position < 0 ? undefined : this.#entries[this.#start + position]
   }
 
-  /** The entries must follow what is there. Returns the bytes that they add. */
   append(entries: readonly Entry[]): number {
     let bytes = 0
     for (const entry of entries) {
@@ -45,7 +42,7 @@ export class EntryTail {
     return bytes
   }
 
-  /** Forgets `index` and everything behind it; `index` is the next to be appended. Returns the bytes let go. */
+  /** Drops `index` and all later entries. */
   truncateFrom(index: LogIndex): number {
     const keep = Math.max(0, Math.min(this.count, index - this.#firstIndex))
     if (keep === this.count && keep > 0) return 0
@@ -55,13 +52,11 @@ export class EntryTail {
     return bytes
   }
 
-  /** Forgets everything up to `index`. Returns the bytes let go. */
   dropThrough(index: LogIndex): number {
     const gone = Math.max(0, Math.min(this.count, index + 1 - this.#firstIndex))
     return this.#shift(gone)
   }
 
-  /** Empties the tail. Returns the bytes let go. */
   reset(nextIndex: LogIndex): number {
     const bytes = bytesOf(this.#entries, this.#start)
     this.#entries = []
@@ -70,7 +65,7 @@ export class EntryTail {
     return bytes
   }
 
-  /** Evicts the older half of what is not pinned, or all of it when it is little. Returns the bytes let go. */
+  /** Evicts the older half of the unpinned entries, or all of them if there are few. */
   evict(): number {
     const evictable = Math.min(this.count, this.pinnedFrom - this.#firstIndex)
     if (evictable <= 0) return 0
@@ -102,11 +97,10 @@ export interface LoadedWindow {
 }
 
 /**
- * Bounds the bytes of all groups' tails and loaded windows together.
+ * Limits the memory of all tails and loaded windows. The least recently used tail shrinks first.
  *
- * The groups whose entries were used longest ago give theirs up first, the older half at a time. Windows live in a
- * quarter of the limit, oldest out first; one that was just loaded stays at least until its reader has had a turn,
- * and {@link reserve} makes further loads wait meanwhile, so that loads do not chase each other's entries away.
+ * Windows get a quarter of the limit and are evicted oldest first. A new window stays until its
+ * reader has had a turn. {@link reserve} delays other loads meanwhile, to prevent thrashing.
  */
 export class EntryCache {
   readonly #bytesMax: number
@@ -127,12 +121,10 @@ export class EntryCache {
     return this.#tailBytes + this.#windowBytes
   }
 
-  /** The tail grew (or shrank, when negative). */
   count(bytes: number): void {
     this.#tailBytes += bytes
   }
 
-  /** Marks the tail as used just now. */
   touch(tail: EntryTail): void {
     this.#tails.delete(tail)
     this.#tails.add(tail)
@@ -142,7 +134,7 @@ export class EntryCache {
     this.#tails.delete(tail)
   }
 
-  /** Makes room, as far as pins allow. */
+  /** Shrinks to the limit, as far as pinned entries allow. */
   evict(): void {
     let unhelpful = 0
     while (this.bytes > this.#bytesMax && unhelpful < this.#tails.size) {
@@ -173,7 +165,6 @@ export class EntryCache {
     }
   }
 
-  /** What was reserved turned out to take more, or less. */
   adjustReserved(bytes: number): void {
     this.#reservedBytes += bytes
   }
@@ -197,7 +188,6 @@ export class EntryCache {
     return undefined
   }
 
-  /** Drops the owner's windows: their entries are no longer what the log says. */
   dropWindows(owner: object): void {
     if (this.#windows.length === 0) return
     this.#windows = this.#windows.filter((window) => {

@@ -14,21 +14,17 @@ export interface RunPlace {
 }
 
 export interface LogWrites {
-  /** Whether the run's batch has been written, and can be read. */
   isWritten(run: Run): boolean
-  /** See `RaftLog.flush`. */
   flush(): Promise<void>
 }
 
-/** Neighbouring records are read together up to this size, with at most this much of others' between two of them. */
+/** Records are fetched in one read if it stays within these limits. */
 const READ_BYTES_MAX = 1024 * 1024
 const READ_GAP_BYTES_MAX = 32 * 1024
 
 /**
- * Reads entries back from the segments.
- *
- * Every record is verified by itself, against the running checksum of the batch that it was written in: bytes that rot
- * on disk never reach a peer or the state. Loads are bounded together by the cache.
+ * Reads entries back from disk. Each record is verified against its batch's running checksum, so
+ * damaged bytes never reach a peer or the state database.
  */
 export class EntryLoader {
   readonly #segments: SegmentTable
@@ -50,7 +46,7 @@ export class EntryLoader {
     await this.#cache.reserve(bytesMax)
     let reserved = bytesMax
     try {
-      // Entries that are carried forward count where they are being written, from the moment that their batch is laid out.
+      // Carried entries point to their new location before its batch is on disk.
       const isBeingWritten = selectRuns(group, from, to, bytesMax).some(({ run }) => !this.#writes.isWritten(run))
       if (isBeingWritten) await this.#writes.flush()
       const { changes } = group
@@ -72,9 +68,8 @@ export class EntryLoader {
   }
 
   /**
-   * The whole record of each run, or, in its place, the error that says why it cannot be trusted; its group is then
-   * marked as damaged. The runs are neighbours in one segment ({@link neighboursEnd}). Empty when the segment is no
-   * longer part of the log.
+   * Reads neighbouring records (see {@link neighboursEnd}). A bad record yields an error and marks
+   * its group as damaged. Returns nothing if the segment has left the log.
    */
   async readRecords(places: readonly RunPlace[]): Promise<(Buffer | CordilleraError)[]> {
     const first = places[0]!.run
@@ -139,7 +134,7 @@ function selectRuns(group: LoggedGroup, from: LogIndex, to: LogIndex, bytesMax: 
   return selected
 }
 
-/** The place behind those that are read together with the one at `start`. All lie in order. */
+/** The exclusive end of the runs that can be read together with the one at `start`. */
 export function neighboursEnd(places: readonly RunPlace[], start: number): number {
   const first = places[start]!.run
   let end = start + 1

@@ -3,7 +3,7 @@ import type { SyncSample } from './batch-writer.js'
 import { entries, entry, openCopy, openFixture } from './log-fixture.js'
 
 describe('group commit', () => {
-  it('makes what 16 groups append in one turn durable with one fdatasync', async () => {
+  it('syncs once for 16 groups that append in the same turn', async () => {
     const fixture = await openFixture()
     const { disk, log, clock } = fixture
     await clock.drain(40)
@@ -19,7 +19,7 @@ describe('group commit', () => {
     expect((await openCopy(fixture)).log.groups.size).toBe(16)
   })
 
-  it('gathers what comes while a write is under way into the next batch', async () => {
+  it('puts appends that arrive during a write into the next batch', async () => {
     const samples: SyncSample[] = []
     const { disk, log, clock } = await openFixture({ syncObserver: (sample) => samples.push(sample) })
     await clock.drain(40)
@@ -58,7 +58,7 @@ describe('group commit', () => {
     ])
   })
 
-  it('shares the batch under way with a flush that has nothing to add, and resolves at once when there is none', async () => {
+  it('lets an empty flush share the running batch, or resolve at once', async () => {
     const { log, clock, disk } = await openFixture()
     await clock.drain(40)
     const before = disk.counts.sync
@@ -73,7 +73,7 @@ describe('group commit', () => {
     await clock.run(flush)
   })
 
-  it('holds back nothing on an idle store: the write is begun in the very turn', async () => {
+  it('starts writing in the same turn when idle', async () => {
     const { log, clock, disk } = await openFixture()
     await clock.drain(40)
     const before = disk.counts.write
@@ -87,7 +87,7 @@ describe('group commit', () => {
     expect(clock.now()).toBe(now)
   })
 
-  it('splits what does not fit in one batch, and resolves once all of it is durable', async () => {
+  it('splits a large flush into batches and waits for all of them', async () => {
     const fixture = await openFixture()
     const { log, clock } = fixture
     log.createGroup(1).append(entries(1, 100, 1, 2000), undefined)
@@ -109,7 +109,7 @@ describe('group commit', () => {
     expect(disk.counts.write).toBe(before)
   })
 
-  it('writes an empty batch when it is asked to show how the disk is, and recovers with any number of them', async () => {
+  it('writes an empty batch per probe, and recovers afterwards', async () => {
     const fixture = await openFixture()
     const { log, clock } = fixture
     log.createGroup(1).append([entry(1, 1)], undefined)
@@ -127,7 +127,7 @@ describe('group commit', () => {
     expect(reopened.log.groups.get(1)).toMatchObject({ damaged: false, lastIndex: 2 })
   })
 
-  it('tells how long a write has been going on', async () => {
+  it('reports the age of the running write', async () => {
     const { log, clock, disk } = await openFixture()
     await clock.drain(40)
     log.createGroup(1).append([entry(1, 1)], undefined)
@@ -142,7 +142,7 @@ describe('group commit', () => {
   })
 })
 
-describe('a disk that fails', () => {
+describe('a failing disk', () => {
   for (const [operation, code] of [
     ['sync', 'EIO'],
     ['write', 'EIO'],
@@ -179,7 +179,7 @@ describe('a disk that fails', () => {
     await expect(log.flush()).rejects.toMatchObject({ code: 'DISK_FAILED' })
   })
 
-  it('waits for room for the next segment, and says so meanwhile', async () => {
+  it('makes the log report a space shortage until the next segment fits', async () => {
     const { log, clock, disk } = await openFixture()
     disk.capacityBytes = disk.usedBytes + 20 * 1024
     await clock.drain(30)
@@ -192,7 +192,7 @@ describe('a disk that fails', () => {
     expect(disk.usedBytes).toBeGreaterThan(64 * 1024)
   })
 
-  it('waits for room for the name of the next segment as well', async () => {
+  it('makes the log wait when there is no space to create a file', async () => {
     const fixture = await openFixture()
     const { log, clock, disk } = fixture
     await clock.drain(40)
@@ -210,7 +210,7 @@ describe('a disk that fails', () => {
     expect(reopened.log.groups.get(1)).toMatchObject({ damaged: false, lastIndex: group.lastIndex })
   })
 
-  it('refuses to open with DISK_FAILED', async () => {
+  it('makes open() fail with DISK_FAILED', async () => {
     const fixture = await openFixture()
     await expect(openCopy(fixture, (disk) => disk.fail({ operation: 'read', code: 'EIO' }))).rejects.toMatchObject({
       code: 'DISK_FAILED',

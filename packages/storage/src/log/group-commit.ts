@@ -7,7 +7,6 @@ export interface GroupCommitOptions {
   readonly clock: Clock
   readonly writer: BatchWriter
   readonly sealAfterMs: number
-  /** A batch is durable; these groups have records in it. */
   readonly onDurable: (groups: readonly LoggedGroup[]) => void
   readonly onFailure: (error: CordilleraError) => void
 }
@@ -20,19 +19,16 @@ interface Waiters {
 
 const DONE = Promise.resolve()
 
-/**
- * Turns of the event loop between the end of one batch and the beginning of the next, in which what the first one has
- * made durable is acknowledged and what that brings arrives. See decisions/0005.
- */
+/** Gives acknowledgements time to leave and new writes time to arrive. See decision 0005. */
 const TURNS_BETWEEN_BATCHES = 4
 
 /**
- * Collects records and makes them durable, one batch after the other.
+ * Collects records and makes them durable in batches.
  *
- * Everything that is enqueued while a write and its sync are under way, and a few turns of the event loop longer, goes
- * into the next batch, and everyone who waits for that one shares a promise. An idle log begins at once, after the
- * microtasks already queued, so that groups which append in the same turn share a batch. A failure is final: a failed fsync may have dropped the very pages that a
- * second one would report as written.
+ * Records enqueued during a write share the next batch and its promise. An idle log starts after
+ * the queued microtasks, so groups that append in the same turn also share a batch.
+ *
+ * A failure is final: a failed fsync may drop pages that a retry would then report as written.
  */
 export class GroupCommit {
   readonly #options: GroupCommitOptions
@@ -43,7 +39,7 @@ export class GroupCommit {
   #failure: CordilleraError | undefined
   #sealTimer: Timer | undefined
   #isSealDue = false
-  /** The seal is to be written even if the log is sealed. */
+  /** Forces a seal even if the log is already sealed. */
   #isProbeDue = false
   #commits = 0
   pendingBytes = 0
@@ -61,7 +57,6 @@ export class GroupCommit {
     this.pendingBytes += pendingBytes(record)
   }
 
-  /** Resolves when everything enqueued before is durable. */
   flush(): Promise<void> {
     if (this.#failure) return Promise.reject(this.#failure)
     if (this.#pending.length === 0 && !this.#next) return this.#current?.promise ?? DONE
@@ -79,7 +74,7 @@ export class GroupCommit {
     if (this.#failure) throw this.#failure
   }
 
-  /** Writes an empty batch when nothing else is being written, so that the disk is measured. */
+  /** Writes an empty batch if the log is idle, to measure the disk. */
   probe(): void {
     if (this.#running || this.#failure) return
     this.#isSealDue = true
@@ -87,13 +82,11 @@ export class GroupCommit {
     this.#running = this.#run()
   }
 
-  /** Seals the log. Nothing is written afterwards. */
   async close(): Promise<void> {
     await this.seal()
     this.#sealTimer?.cancel()
   }
 
-  /** The disk failed: everyone who waits is told, and nobody is served again. */
   fail(cause: unknown): void {
     if (this.#failure) return
     const error = new CordilleraError('DISK_FAILED', { detail: 'a write to the Raft log failed', cause })
@@ -160,7 +153,7 @@ export class GroupCommit {
     if (isWanted) await this.#options.writer.seal()
   }
 
-  /** Records that nobody flushes, and the seal, are written once nothing was committed for a while. */
+  /** Writes any unflushed records and a seal once the log has been idle for a while. */
   #armSeal(): void {
     if (this.#sealTimer || this.#failure || this.#options.writer.isSealed) return
     const commits = this.#commits

@@ -7,10 +7,10 @@ import type { SegmentTable } from './segment-table.js'
 const NO_HARD_STATE: HardState = { term: 0, vote: 0, commitIndex: 0 }
 
 /**
- * What the log says of one group, record after record, and which segments it says it in.
+ * One group's state according to its log records, and the segments that hold them.
  *
- * The same methods follow the writing of batches and their replay, so that what recovery finds is what was written.
- * The image runs behind what the group's owner sees by the records that are enqueued and not yet laid out in a batch.
+ * Writing and replay call the same methods, so recovery rebuilds exactly this image. It excludes
+ * records that are enqueued but not yet laid out in a batch.
  */
 export class GroupImage {
   readonly runs = new RunTable()
@@ -29,7 +29,7 @@ export class GroupImage {
     return Math.max(this.runs.lastIndex, this.compactedIndex)
   }
 
-  /** A record of entries: replaces what is at its first index and everything behind it. */
+  /** Replaces all entries from the run's first index on. */
   addEntries(run: Run, segments: SegmentTable): void {
     this.runs.truncateFrom(run.from, segments)
     this.runs.push(run, segments)
@@ -73,7 +73,7 @@ export class GroupImage {
     return { hardState, compactedIndex, compactedTerm, flushedIndex, lastIndex, damaged }
   }
 
-  /** A carried state: takes over what is newer than what is known, and cuts nothing but what is compacted. */
+  /** Adopts the newer parts of a carried state. Drops only compacted entries. */
   carryState(state: CarriedState, sequence: number, segments: SegmentTable): void {
     const known = this.hardState
     const newer = state.hardState.term >= known.term ? state.hardState : known
@@ -84,12 +84,11 @@ export class GroupImage {
     this.damaged ||= state.damaged
   }
 
-  /** Whether the group's state, without its entries, would be lost with this segment. */
+  /** Whether the segment holds a live record of this group, other than entries. */
   needsStateIn(sequence: number): boolean {
     return this.#hardStateSequence === sequence || this.#flushedSequence === sequence || this.#baseSequence === sequence
   }
 
-  /** The runs of entries that would be lost with this segment. */
   runsIn(sequence: number): Run[] {
     const runs: Run[] = []
     for (let i = 0; i < this.runs.count; i++) {
@@ -99,7 +98,6 @@ export class GroupImage {
     return runs
   }
 
-  /** Lets go of every segment; the image is not used again. */
   release(segments: SegmentTable): void {
     this.runs.clear(segments)
     for (const sequence of [this.#hardStateSequence, this.#flushedSequence, this.#baseSequence]) {

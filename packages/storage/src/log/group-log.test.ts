@@ -7,7 +7,7 @@ async function flushed(fixture: Fixture): Promise<void> {
 }
 
 describe('a group’s log', () => {
-  it('shows what is appended at once, replaces from the first index on, and knows every term', async () => {
+  it('exposes appends at once and replaces conflicting entries', async () => {
     const fixture = await openFixture()
     const group = fixture.log.createGroup(1)
     group.append(entries(1, 5, 1), undefined)
@@ -22,7 +22,7 @@ describe('a group’s log', () => {
     expect(terms(await readAll(await openCopy(fixture), 1))).toBe('1@1 2@1 3@1 4@2 5@2 6@3')
   })
 
-  it('hands out at least one entry, then as many as fit', async () => {
+  it('returns as many entries as fit, but at least one', async () => {
     const fixture = await openFixture()
     const group = fixture.log.createGroup(1)
     group.append(entries(1, 10, 1, 100), undefined)
@@ -32,7 +32,7 @@ describe('a group’s log', () => {
     expect(group.entries(11, 12, 1e6)).toBeUndefined()
   })
 
-  it('keeps the cache bounded, but never evicts what is not durable', async () => {
+  it('bounds the cache, but evicts only durable entries', async () => {
     const fixture = await openFixture({ cacheBytesMax: 32 * 1024 })
     const groups = [1, 2, 3].map((id) => fixture.log.createGroup(id))
     for (const group of groups) group.append(entries(1, 100, 1, 900), undefined)
@@ -48,7 +48,7 @@ describe('a group’s log', () => {
     }
   })
 
-  it('keeps a replacement pinned while only what it replaced has become durable', async () => {
+  it('keeps new entries pinned when the entries they replace become durable', async () => {
     const { log, clock } = await openFixture({ cacheBytesMax: 1, batchBytesMax: 1000 })
     await clock.drain(40)
     const group = log.createGroup(1)
@@ -66,7 +66,7 @@ describe('a group’s log', () => {
     expect(group.entries(5, 6, 1e6)).toBeUndefined()
   })
 
-  it('loads for many groups at once, each keeping its entries until it had a turn to read them', async () => {
+  it('keeps the entries of concurrent loads until their readers have had a turn', async () => {
     const first = await openFixture({ cacheBytesMax: 32 * 1024 })
     for (let id = 1; id <= 50; id++) first.log.createGroup(id).append(entries(1, 20, 1, 500), undefined)
     await flushed(first)
@@ -81,7 +81,7 @@ describe('a group’s log', () => {
     expect(read).toBeGreaterThanOrEqual(50 * 15)
   })
 
-  it('does not show what a load read when the log was truncated meanwhile', async () => {
+  it('discards a load if the log was truncated meanwhile', async () => {
     const fixture = await openCopy(await withEntries(1, 20))
     const group = fixture.log.groups.get(1)!
     const load = group.load(1, 20, 1e6)
@@ -92,7 +92,7 @@ describe('a group’s log', () => {
     expect(terms(await readAll(fixture, 1))).toBe('1@1 2@1 3@1 4@1 5@9 6@9')
   })
 
-  it('notices rot when it reads entries back, and marks the group durably', async () => {
+  it('detects damage during a load and marks the group durably', async () => {
     const fixture = await openCopy(await withEntries(1, 20))
     const { disk, log, clock } = fixture
     const name = disk.names().find((each) => {
@@ -108,7 +108,7 @@ describe('a group’s log', () => {
     expect(healed.log.groups.get(1)!.damaged).toBe(true)
   })
 
-  it('keeps hard state, compaction and flushed index over a restart, the commit index within the log', async () => {
+  it('recovers its metadata and clamps the commit index to the log', async () => {
     const fixture = await openFixture()
     const group = fixture.log.createGroup(1)
     group.append(entries(1, 10, 3), { term: 4, vote: 7, commitIndex: 99 })
@@ -124,7 +124,7 @@ describe('a group’s log', () => {
     expect(again.termAt(6)).toBe(3)
   })
 
-  it('says from where on it stays within entries and bytes', async () => {
+  it('computes the retention index from entry and byte limits', async () => {
     const fixture = await openFixture()
     const group = fixture.log.createGroup(1)
     for (let index = 1; index <= 20; index++) {
@@ -141,7 +141,7 @@ describe('a group’s log', () => {
     expect(group.retentionIndex(100, 10)).toBe(19)
   })
 
-  it('goes on behind a reset', async () => {
+  it('continues after a reset', async () => {
     const fixture = await openFixture()
     const group = fixture.log.createGroup(1)
     group.append(entries(1, 10, 3), undefined)
@@ -155,7 +155,7 @@ describe('a group’s log', () => {
     expect(reopened.log.groups.get(1)!.termAt(50)).toBe(4)
   })
 
-  it('refuses gaps, compacted indexes and entries that no segment holds', async () => {
+  it('rejects gaps, compacted indexes and oversized entries', async () => {
     const fixture = await openFixture()
     const group = fixture.log.createGroup(1)
     group.append(entries(1, 10, 1), undefined)

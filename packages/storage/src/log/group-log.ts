@@ -2,41 +2,38 @@ import type { LogIndex, ReplicaId, Term } from '@cordillera/base'
 import type { Entry, HardState, LogReader } from '@cordillera/raft-core'
 
 /**
- * The log of one Raft group in the store's shared log.
- *
- * What is appended shows at once in memory and is durable once a `RaftLog.flush()` called afterwards resolves. Every
- * method that writes throws `DISK_FAILED` after a failure of the disk and `CLOSED` after closing.
+ * One Raft group's part of the shared log. Changes are visible at once and durable after the next
+ * `RaftLog.flush()`. Writes throw `DISK_FAILED` after a disk failure and `CLOSED` after closing.
  */
 export interface GroupLog extends LogReader {
   readonly replicaId: ReplicaId
-  /** The newest one appended; all zero before. As recovered, `commitIndex` is within the log. */
+  /** Initially all zero. Recovery clamps `commitIndex` to the log. */
   readonly hardState: HardState
-  /** The index up to which the state database was known to be durable when the log was opened; 0 for unknown. */
+  /** The last {@link recordFlushed} index that recovery found, or 0. */
   readonly recoveredFlushedIndex: LogIndex
   /**
-   * Records of this group were lost. Its vote and entries must not count: no vote, no counted append, and the replica is
+   * The group has lost records. Its replica must not vote or count towards a quorum, and must be
    * replaced under a new id. The mark is durable before `RaftLog.open` resolves.
    */
   readonly damaged: boolean
   /**
-   * Enqueues hard state and entries. The entries are contiguous; the first one's index is at most `lastIndex + 1` and
-   * above `compactedIndex`, and replaces what is there and behind it. Neither the array nor their bytes ever change.
+   * Appends contiguous entries, replacing the log from the first one's index on. That index must be
+   * in `(compactedIndex, lastIndex + 1]`. Do not modify the array or the entries afterwards.
    */
   append(entries: readonly Entry[], hardState: HardState | undefined): void
-  /** Entries up to `index` may be forgotten; the term at `index` is kept. Only for what the state durably holds. */
+  /** Drops entries through `index` but keeps its term. The state must be flushed that far. */
   compactTo(index: LogIndex): void
-  /** The least index such that what is behind it has so many entries, and takes so many bytes of the log, at most. */
+  /** The lowest index to compact to that leaves the log within both limits. */
   retentionIndex(entriesMax: number, bytesMax: number): LogIndex
-  /** The state database durably holds everything up to `index`. Rides in the next batch. */
+  /** Records that the state database is durable through `index`. */
   recordFlushed(index: LogIndex): void
-  /** Empties the log and goes on behind `(index, term)`: a snapshot was installed, or the state is ahead of the log. */
+  /** Empties the log and continues after `(index, term)`, for example after a snapshot. */
   reset(index: LogIndex, term: Term): void
-  /** Marks the group as damaged, durably with the next flush. */
   markDamaged(): void
   /**
-   * Reads entries from disk, such that `entries(from, …)` finds them at least until the turn after this resolves. Reads
-   * about as many as fit in `bytesMax`. Resolves without effect when they are in memory or the log has changed
-   * meanwhile. Rejects with `LOG_DAMAGED` when the bytes on disk are not what was written; the group is then damaged.
+   * Loads about `bytesMax` from disk, so that `entries(from, …)` succeeds at least until the next
+   * turn. Does nothing if the entries are cached or the log changed meanwhile. If they are damaged,
+   * marks the group and rejects with `LOG_DAMAGED`.
    */
   load(from: LogIndex, to: LogIndex, bytesMax: number): Promise<void>
 }

@@ -4,7 +4,6 @@ import { ENTRY_HEADER_BYTES, type Entry, EntryType, sealEntry } from '@cordiller
 import { MemoryDisk } from './memory-disk.js'
 import { RaftLog, type RaftLogOptions } from './raft-log.js'
 
-/** What the tests of this package share: a log on a disk in memory, under a clock that they drive. */
 export interface Fixture {
   readonly clock: ManualClock
   readonly disk: MemoryDisk
@@ -24,7 +23,7 @@ export async function openFixture(
   return { clock, disk, log, options }
 }
 
-/** Opens a log on the disk's present contents, leaving disk and log alone. */
+/** Opens a second log on a copy of the disk. */
 export async function openCopy(fixture: Fixture, change: (disk: MemoryDisk) => void = () => {}): Promise<Fixture> {
   const clock = new ManualClock()
   const disk = fixture.disk.clone(clock)
@@ -50,7 +49,6 @@ function withRoom(payload: string): Buffer {
   return Buffer.concat([Buffer.alloc(ENTRY_HEADER_BYTES), Buffer.from(payload)])
 }
 
-/** Every entry of the group, read back from memory or disk. */
 export async function readAll(fixture: Fixture, replicaId: number): Promise<Entry[]> {
   const group = fixture.log.groups.get(replicaId)!
   const found: Entry[] = []

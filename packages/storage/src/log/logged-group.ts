@@ -6,21 +6,17 @@ import type { GroupLog } from './group-log.js'
 import type { PendingRecord } from './pending-record.js'
 import { ENTRIES_RECORD_BYTES_MAX, RecordKind } from './record.js'
 
-/** What a group needs of the log that it is part of. */
 export interface LogServices {
   readonly cache: EntryCache
   readonly entryBytesMax: number
-  /** Throws when the log takes nothing more. */
   assertWritable(): void
   enqueue(record: PendingRecord): void
   loadInto(group: LoggedGroup, from: LogIndex, to: LogIndex, bytesMax: number): Promise<void>
 }
 
 /**
- * A group as its owner sees it: the image of what is laid out in the log, and what has been enqueued since.
- *
- * Everything that is not durable yet is in the tail; so an index below the tail's first is in the image's runs, and
- * those say the same about it as the owner's view.
+ * A group's image plus the changes enqueued since. All entries that are not durable are in the
+ * tail, so the image is up to date for every index below the tail.
  */
 export class LoggedGroup implements GroupLog {
   readonly replicaId: ReplicaId
@@ -29,7 +25,7 @@ export class LoggedGroup implements GroupLog {
   hardState: HardState
   compactedIndex: LogIndex
   lastIndex: LogIndex
-  /** Counts truncations and resets, so that a load under way notices them. */
+  /** Counts truncations and resets, so that a running load notices them. */
   changes = 0
   isRemoved = false
   readonly tail: EntryTail
@@ -59,7 +55,7 @@ export class LoggedGroup implements GroupLog {
     return this.#damaged
   }
 
-  /** Whether the log knows of this group, or will with the next batch. */
+  /** Whether the group's creation record has been enqueued. */
   get isCreated(): boolean {
     return this.#isCreated
   }
@@ -154,28 +150,24 @@ export class LoggedGroup implements GroupLog {
     return this.#services.loadInto(this, from, to, bytesMax)
   }
 
-  /** The entries from `start` to before `end` have been laid out in a batch. */
   onLaidOut(entries: readonly Entry[], start: number, end: number): void {
     let last = end - 1
     while (last >= start && this.tail.tryGet(entries[last]!.index) !== entries[last]) last--
     if (last >= start) this.#laidOutThrough = entries[last]!.index
   }
 
-  /** What was laid out is durable. */
   onDurable(): void {
     const { tail } = this
     tail.pinnedFrom = Math.max(tail.pinnedFrom, this.#laidOutThrough + 1)
     if (tail.pinnedFrom > this.lastIndex) tail.pinnedFrom = Number.MAX_SAFE_INTEGER
   }
 
-  /** Bytes read from disk were not what was written. */
   onDamageFound(): void {
     if (this.#damaged || this.isRemoved) return
     this.#damaged = this.image.damaged = true
     this.#services.enqueue({ kind: RecordKind.carriedState, group: this })
   }
 
-  /** The group is gone; its handle is of no more use. */
   onRemoved(): void {
     const { cache } = this.#services
     this.isRemoved = true
@@ -201,7 +193,7 @@ export class LoggedGroup implements GroupLog {
     this.#laidOutThrough = Math.min(this.#laidOutThrough, index - 1)
   }
 
-  /** One record for entries of one term, up to a size. */
+  /** Starts a new record whenever the term changes or the record is full. */
   #enqueueEntries(entries: readonly Entry[]): void {
     const { entryBytesMax } = this.#services
     const recordBytesMax = Math.min(ENTRIES_RECORD_BYTES_MAX, entryBytesMax)

@@ -20,7 +20,7 @@ function write(text: string, position = 0): Promise<void> {
 }
 
 describe('MemoryDisk', () => {
-  it('keeps what was synced and loses what was not', async () => {
+  it('keeps only synced bytes after a power failure', async () => {
     await write('one')
     await clock.run(file.sync())
     await write('two')
@@ -30,7 +30,7 @@ describe('MemoryDisk', () => {
     expect(disk.contents('a').length).toBe(3)
   })
 
-  it('keeps everything when the process alone dies, and its open files never answer again', async () => {
+  it('keeps all bytes after a process crash, and never completes pending operations', async () => {
     await write('two')
     const pending = file.sync()
     disk.crash({ keep: 'all' })
@@ -56,7 +56,7 @@ describe('MemoryDisk', () => {
     expect(seen.size).toBeGreaterThan(8)
   })
 
-  it('loses names that were not synced, and undoes removals', async () => {
+  it('reverts unsynced directory changes after a power failure', async () => {
     await clock.run(disk.open('b', { create: true }))
     await clock.run(disk.remove('a'))
     expect(disk.names()).toEqual(['b'])
@@ -68,7 +68,7 @@ describe('MemoryDisk', () => {
     expect(disk.names()).toEqual(['c'])
   })
 
-  it('does not make bytes durable by the sync after one that failed', async () => {
+  it('does not make bytes durable when a failed sync is retried', async () => {
     await write('one')
     disk.fail({ operation: 'sync', code: 'EIO', name: 'a' })
     await expect(clock.run(file.sync())).rejects.toMatchObject({ code: 'EIO' })
@@ -78,7 +78,7 @@ describe('MemoryDisk', () => {
     expect(disk.contents('a').toString()).not.toContain('one')
   })
 
-  it('fails as asked, and fills up', async () => {
+  it('injects faults and enforces its capacity', async () => {
     disk.fail({ operation: 'write', code: 'ENOSPC', times: 2 })
     await expect(write('x')).rejects.toMatchObject({ code: 'ENOSPC' })
     await expect(write('x')).rejects.toMatchObject({ code: 'ENOSPC' })
@@ -104,14 +104,14 @@ describe('MemoryDisk', () => {
     expect(disk.contents('a').toString()).toBe('one')
   })
 
-  it('rejects a write whose chunks changed under it', async () => {
+  it('rejects a write whose chunks change in flight', async () => {
     const chunk = Buffer.from('abc')
     const pending = file.write([chunk], 0)
     chunk[0] = 0
     await expect(clock.run(pending)).rejects.toMatchObject({ code: 'EINVAL' })
   })
 
-  it('takes as long as it is told', async () => {
+  it('applies the configured latency', async () => {
     const slow = new MemoryDisk({ clock, latencyMs: (operation) => (operation === 'sync' ? 8 : 0) })
     const target = await clock.run(slow.open('a', { create: true }))
     const before = clock.now()

@@ -3,7 +3,7 @@ import type { Clock, Random } from '@cordillera/base'
 import type { Disk, DiskFile } from './disk.js'
 import { MemoryFile } from './memory-file.js'
 
-/** What survives a crash besides what was synced: everything (the process alone died), nothing, or what chance keeps. */
+/** The unsynced data that survives a crash. `all` means that only the process died. */
 export type CrashKeeps = 'all' | 'none' | Random
 
 export type DiskOperation =
@@ -21,17 +21,17 @@ export type DiskOperation =
 export interface Fault {
   readonly operation: DiskOperation
   readonly code: 'EIO' | 'ENOSPC' | 'EMFILE'
-  /** The file concerned; any by default. */
+  /** Default: any file. */
   readonly name?: string
-  /** How often; once by default. */
+  /** Default: 1. */
   readonly times?: number
 }
 
 export interface MemoryDiskOptions {
   readonly clock: Clock
-  /** Asked for every operation; 0, the default, completes it when the turn ends. */
+  /** With the default of 0, an operation completes at the end of the turn. */
   readonly latencyMs?: (operation: DiskOperation, bytes: number) => number
-  /** Writes that would make the disk hold more fail with ENOSPC. */
+  /** Writes beyond this size fail with ENOSPC. */
   readonly capacityBytes?: number
 }
 
@@ -50,7 +50,7 @@ interface PendingFault {
   times: number
 }
 
-/** A place in a file; the same name and position in a file that was begun more often is another one. */
+/** A position in a file. `begun` distinguishes the uses of a recycled file. */
 export interface WrittenAt {
   readonly name: string
   readonly begun: number
@@ -58,14 +58,11 @@ export interface WrittenAt {
 }
 
 /**
- * A disk in memory that loses power: the reference implementation of `Disk` for tests and the simulator.
+ * A deterministic in-memory disk that can lose power, for tests and the simulator.
  *
- * Bytes are durable when a sync that began after their write has completed, names when a `syncDirectory` has. A failed
- * sync drops what it was to write: the bytes can still be read, and no later sync makes them durable (as Linux does).
- * Everything completes through the given clock, so that a run is as deterministic as its clock.
- *
- * After {@link crash} the files that were open are dead: their operations never complete, as for a process that is no
- * more. A write's chunks that changed before it completed are a defect of the caller and reject the write.
+ * - As on Linux, bytes stay readable after a failed sync, but no later sync makes them durable.
+ * - Operations in flight at a crash never complete.
+ * - A write fails if the caller changes its chunks before it completes.
  */
 export class MemoryDisk implements Disk {
   readonly #clock: Clock
@@ -78,10 +75,9 @@ export class MemoryDisk implements Disk {
   readonly #writesUnderWay = new Set<WriteUnderWay>()
   #life = 0
   #lastWritten: WrittenAt | undefined
-  /** How often each file was begun anew: written at 0. A segment that is recycled is. */
+  /** Counts each file's writes at position 0, as when a segment is recycled. */
   readonly #begun = new Map<string, number>()
   capacityBytes: number
-  /** How often each operation was called. */
   readonly counts: Record<DiskOperation, number> = {
     list: 0,
     open: 0,
@@ -147,8 +143,9 @@ export class MemoryDisk implements Disk {
   }
 
   /**
-   * Loses power, or the process alone (`keep: 'all'`: nothing is lost, and nothing has become durable). Of each file's unsynced sectors, writes under way included, chance
-   * keeps none, all, those written up to a point, or any subset; of the unsynced changes of names it keeps those up to a point. Faults and stalls end.
+   * Crashes, and clears faults and stalls. `all` loses nothing, but makes nothing durable either. A
+   * `Random` keeps a prefix of the unsynced directory changes. Of each file's unsynced sectors,
+   * including writes in flight, it keeps none, all, a prefix or a subset.
    */
   crash(options: { readonly keep: CrashKeeps }): void {
     const { keep } = options
@@ -168,17 +165,15 @@ export class MemoryDisk implements Disk {
     this.#life++
   }
 
-  /** The next matching operations fail. */
   fail(fault: Fault): void {
     this.#faults.push({ fault, times: fault.times ?? 1 })
   }
 
-  /** What was still to fail does not. */
   clearFaults(): void {
     this.#faults.length = 0
   }
 
-  /** Where the last {@link DiskFile.writeThrough} was begun. */
+  /** The position of the last {@link DiskFile.writeThrough}. */
   get lastWrittenThrough(): WrittenAt | undefined {
     return this.#lastWritten
   }
@@ -194,22 +189,19 @@ export class MemoryDisk implements Disk {
     for (const complete of stalled) complete()
   }
 
-  /** Rot: flips one bit, on disk and in every later read. */
+  /** This and the next three methods tamper with the disk instantly and durably. */
   flipBit(name: string, offset: number, bit: number): void {
     this.#existing(name).flipBit(offset, bit)
   }
 
-  /** Cuts the file off, durably. */
   truncateFile(name: string, size: number): void {
     this.#existing(name).truncateDurably(size)
   }
 
-  /** Overwrites bytes, durably, behind everyone's back. */
   overwrite(name: string, offset: number, bytes: Uint8Array): void {
     this.#existing(name).overwrite(offset, bytes)
   }
 
-  /** A new file, durably, behind everyone's back. */
   place(name: string, bytes: Uint8Array): void {
     const file = new MemoryFile()
     file.overwrite(0, bytes)
@@ -217,7 +209,6 @@ export class MemoryDisk implements Disk {
     this.#durableNames.set(name, file)
   }
 
-  /** What a read of the whole file would find now. */
   contents(name: string): Buffer {
     const file = this.#existing(name)
     const bytes = Buffer.alloc(file.size)
@@ -225,12 +216,11 @@ export class MemoryDisk implements Disk {
     return bytes
   }
 
-  /** The names present, sorted. */
   names(): string[] {
     return [...this.#names.keys()].sort()
   }
 
-  /** Another disk with the same bytes, all of them durable. Its operations complete through `clock`. */
+  /** Returns a copy in which all current bytes are durable. */
   clone(clock: Clock): MemoryDisk {
     const copy = new MemoryDisk({ clock, latencyMs: this.#latencyMs, capacityBytes: this.capacityBytes })
     for (const [name, file] of this.#names) copy.#names.set(name, file.clone())
@@ -287,7 +277,7 @@ export class MemoryDisk implements Disk {
     }
   }
 
-  /** Runs the action when the operation completes, in the life in which it was called. */
+  /** Runs the action after the operation's latency, unless the disk crashes first. */
   #run<T>(operation: DiskOperation, name: string, bytes: number, action: () => T): Promise<T> {
     this.counts[operation]++
     const life = this.#life

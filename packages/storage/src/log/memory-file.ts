@@ -5,24 +5,19 @@ const PAGE_BYTES = 4096
 const SECTOR_BYTES = 512
 const SECTORS_PER_PAGE = PAGE_BYTES / SECTOR_BYTES
 
-/** A sync under way: the sectors as they were when it began. */
+/** The sectors as they were when a sync started. */
 export interface MemorySync {
   readonly sectors: Map<number, Buffer>
   readonly size: number
 }
 
-/**
- * The bytes of one file of a `MemoryDisk`: what reads see, and what would be there after losing power now.
- *
- * Pages of zeros take no memory. Durability is kept by the sector: a crash may keep any of those that were written and
- * not synced.
- */
+/** A file's readable bytes and, by sector, its durable bytes. Zero pages take no memory. */
 export class MemoryFile {
   #current = new Map<number, Buffer>()
   #durable = new Map<number, Buffer>()
   #size = 0
   #durableSize = 0
-  /** In the order of their first writing since the last sync. */
+  /** Sectors in the order in which they were first written. */
   #unsynced = new Set<number>()
   readonly #syncs = new Set<MemorySync>()
 
@@ -56,7 +51,7 @@ export class MemoryFile {
     this.#size = size
   }
 
-  /** Of everything unsynced, or of the sectors that these bytes lie in. */
+  /** Starts to sync the sectors that overlap the byte range. */
   beginSync(from = 0, to = Number.POSITIVE_INFINITY): MemorySync {
     const sectors = new Map<number, Buffer>()
     for (const sector of this.#unsynced) {
@@ -75,12 +70,12 @@ export class MemoryFile {
     cut(this.#durable, sync.size)
   }
 
-  /** The sync failed: what it was to write stays readable and is not written by any later sync. */
+  /** After a failed sync, the sectors stay readable but are never synced. */
   dropSync(sync: MemorySync): void {
     this.#syncs.delete(sync)
   }
 
-  /** The process died, the kernel did not: reads see what they saw, and what was being synced is not durable yet. */
+  /** After a process crash, the sectors of running syncs count as unsynced again. */
   abandonSyncs(): void {
     for (const sync of this.#syncs) for (const sector of sync.sectors.keys()) this.#unsynced.add(sector)
     this.#syncs.clear()
@@ -117,7 +112,6 @@ export class MemoryFile {
     this.#durableSize = size
   }
 
-  /** A file with the same bytes, all durable. */
   clone(): MemoryFile {
     const copy = new MemoryFile()
     copy.#current = clonePages(this.#current)

@@ -9,16 +9,14 @@ import type { Run } from './run-table.js'
 import type { SegmentTable } from './segment-table.js'
 
 /**
- * Records that wait for their batch, and how they are laid out in it.
- *
- * Laying a record out also tells its group's image, in the order of the log. What is carried is decided only here: the
- * records before it in the queue may have replaced or compacted what was about to be carried.
+ * A record that waits for its batch. Laying it out updates the group's image, in log order. Carried
+ * entries are checked again then, because an earlier record may have dropped them.
  */
 export type PendingRecord =
   | {
       readonly kind: typeof RecordKind.entries
       readonly group: LoggedGroup
-      /** Those from `start` to before `end`: contiguous, of one term. */
+      /** The slice `[start, end)` is contiguous and has one term. */
       readonly entries: readonly Entry[]
       readonly start: number
       readonly end: number
@@ -40,11 +38,10 @@ export type PendingRecord =
       readonly kind: typeof RecordKind.carriedEntries
       readonly group: LoggedGroup
       readonly run: Run
-      /** The payload of the run's record, verified. */
       readonly payload: Buffer
     }
 
-/** The most bytes that the record takes in a body, head included. */
+/** An upper bound on the record's encoded size. */
 export function pendingBytes(record: PendingRecord): number {
   switch (record.kind) {
     case RecordKind.entries:
@@ -70,7 +67,7 @@ export function pendingBytes(record: PendingRecord): number {
 export interface Layout {
   readonly buffer: Buffer
   readonly sequence: number
-  /** Where the batch begins in its segment. */
+  /** The batch's offset in its segment. */
   readonly position: number
   readonly segments: SegmentTable
   /** The next free byte in the buffer. */
@@ -80,7 +77,7 @@ export interface Layout {
   entries: number
 }
 
-/** Encodes the record at `layout.at` and moves it on. */
+/** Encodes the record and advances `layout.at`. */
 export function layOut(record: PendingRecord, layout: Layout): void {
   const { group } = record
   const { image } = group

@@ -19,31 +19,25 @@ export interface RaftLogOptions {
   readonly disk: Disk
   readonly clock: Clock
   readonly logger: Logger
-  /** The size of a segment's file; 64 MiB. An entry must fit in one. */
+  /** Segment file size (64 MiB). Every entry must fit in one segment. */
   readonly segmentBytes?: number
-  /**
-   * Entries held in memory, all groups together; 16 MiB: seconds of a busy log. Who needs what is older reads it from disk, and more would
-   * be work for the garbage collector. What is not durable yet is held in any case.
-   */
+  /** Cache for durable entries (16 MiB). A larger one burdens the garbage collector. */
   readonly cacheBytesMax?: number
-  /** A batch takes no more records above this; 8 MiB. */
+  /** Size limit of a batch with several records (8 MiB). */
   readonly batchBytesMax?: number
-  /** Segments in use beyond this are reported; 2 GiB. */
+  /** Log size that triggers `onLogBytesMax` (2 GiB). */
   readonly logBytesMax?: number
-  /** An idle log is sealed after this; 100 ms. */
+  /** Idle time before the log is sealed (100 ms). */
   readonly sealAfterMs?: number
-  /** Files kept to be used again, besides the next segment; 1. */
+  /** Old files kept for reuse, besides the next segment (1). */
   readonly sparesMax?: number
-  /** A new segment is zeroed in chunks of this; 1 MiB. */
+  /** Bytes zeroed per sync in a new segment (1 MiB). */
   readonly zeroChunkBytes?: number
-  /**
-   * Segments are prepared in advance only while the disk has more free space than this; by default
-   * always.
-   */
+  /** Zeroing pauses while the disk has less free space than this (0). */
   readonly freeBytesMin?: () => number
-  /** Called for every write+fdatasync, empty batches included. */
+  /** Called after every batch, even an empty one. */
   readonly syncObserver?: (sample: SyncSample) => void
-  /** The log passed `logBytesMax`: these groups keep its oldest segment. Called once for each such segment. */
+  /** Reports the groups that pin the oldest segment, once per segment. */
   readonly onLogBytesMax?: (report: LogBytesReport) => void
 }
 
@@ -52,7 +46,7 @@ export interface LogBytesReport {
   readonly groups: readonly ReplicaId[]
 }
 
-/** Cumulative since opening, unless it says otherwise. */
+/** Totals since the log was opened, followed by current values from `segments` on. */
 export interface RaftLogStats {
   readonly syncs: number
   readonly records: number
@@ -62,18 +56,17 @@ export interface RaftLogStats {
   readonly recycledSegments: number
   readonly loads: number
   readonly loadedBytes: number
-  /** Now. */
   readonly segments: number
   readonly spareSegments: number
   readonly logBytes: number
   readonly cacheBytes: number
   /** Enqueued and not yet in a batch. */
   readonly pendingBytes: number
-  /** How long the write+fdatasync under way, or the wait for a segment to write to, has been going on; 0 for none. */
+  /** Age of the current write, or of the wait for a segment. 0 when idle. */
   readonly writingForMs: number
   /** The disk has no room for the next segment. */
   readonly spaceShort: boolean
-  /** The process may open no more files, so the next segment has to wait. */
+  /** The next segment is waiting for a free file descriptor. */
   readonly descriptorsShort: boolean
 }
 
@@ -83,11 +76,8 @@ type Settings = Required<Omit<RaftLogOptions, 'syncObserver' | 'onLogBytesMax'>>
 const MIB = 1024 * 1024
 
 /**
- * The one log of a store, shared by all its Raft groups: one write and one fdatasync serve every group that had
- * something to write.
- *
- * Not safe for two users of one directory. After a failure of the disk nothing succeeds any more: every call throws or
- * rejects with `DISK_FAILED`.
+ * The log that all Raft groups of a store share, so that one synced write serves them all. The
+ * caller must lock the directory. After a disk failure, every call fails with `DISK_FAILED`.
  */
 export class RaftLog {
   readonly #settings: Settings
@@ -104,17 +94,16 @@ export class RaftLog {
   #closing: Promise<void> | undefined
   #reportedSequence = 0
   /**
-   * A part of the log was lost and it cannot be said whose: every group here is damaged, and so is any replica of the
-   * store that is not here.
+   * Records of unknown groups were lost. All groups that existed then are damaged, including those
+   * that are now missing from the log.
    */
   readonly hasUnattributedDamage: boolean
-  /** The number of the last batch that recovery found; 0 for none. No less than {@link durableBatch} ever was before. */
+  /** The last batch that recovery found, or 0. Lower than `durableBatch` was only after a loss. */
   readonly recoveredBatch: number
 
   /**
-   * Recovers the log; see `decisions/0002-tear-or-damage.md` for the rules. What was lost is in the groups' `damaged`.
-   * Throws `LOG_DAMAGED` when nothing at all can be read of a log that was not empty, `DIRECTORY_INVALID` for a log
-   * of another format, `DISK_FAILED` when reading or writing fails.
+   * Recovers the log (see decision 0002). Throws `LOG_DAMAGED` if no batch of a used log is
+   * readable, `DIRECTORY_INVALID` for another format, and `DISK_FAILED` on I/O errors.
    */
   static async open(options: RaftLogOptions): Promise<RaftLog> {
     const settings = parse(options)
@@ -185,22 +174,20 @@ export class RaftLog {
     })
   }
 
-  /** Why nothing succeeds any more, once the disk has failed. */
   get failure(): CordilleraError | undefined {
     return this.#commit.failure
   }
 
-  /** The number of the last batch that is durable. A log that is opened later and has fewer is not this one any more. */
+  /** The number of the last durable batch. Batches are numbered across restarts. */
   get durableBatch(): number {
     return this.#writer.durableBatch
   }
 
-  /** The groups that exist, by their replica. */
   get groups(): ReadonlyMap<ReplicaId, GroupLog> {
     return this.#groups
   }
 
-  /** A group with an empty log. In memory; durable with the first thing written to it. Ids are never used again. */
+  /** Creates an empty group, which becomes durable with its first write. Never reuse an id. */
   createGroup(replicaId: ReplicaId): GroupLog {
     this.#assertOpen()
     assert(!this.#groups.has(replicaId), 'a group is created once')
@@ -209,7 +196,7 @@ export class RaftLog {
     return group
   }
 
-  /** Forgets the group and its log, durably with the next flush. Its handle must not be used again. */
+  /** Durable with the next flush. Do not use the group's handle afterwards. */
   removeGroup(replicaId: ReplicaId): void {
     this.#assertOpen()
     const group = this.#groups.get(replicaId)
@@ -220,23 +207,20 @@ export class RaftLog {
   }
 
   /**
-   * Makes everything that was enqueued durable, across all groups.
-   *
-   * Resolves only after the sync has returned: votes and acknowledgements may be released then, and not before. While a
-   * write is under way all callers share the next one and its promise. Rejects with `DISK_FAILED` after any failure; a
-   * failed sync is never tried again.
+   * Makes all enqueued records durable. Send votes and acknowledgements only after this resolves.
+   * Calls during a write share the next one. A failed sync is never retried.
    */
   flush(): Promise<void> {
     if (this.#closing && !this.#commit.failure) return Promise.reject(new CordilleraError('CLOSED'))
     return this.#commit.flush()
   }
 
-  /** Has an idle log write an empty batch, so that `syncObserver` hears how its disk is. Nothing on a busy or ended one. */
+  /** Writes an empty batch if the log is idle, so that `syncObserver` gets a sample. */
   probe(): void {
     if (!this.#closing) this.#commit.probe()
   }
 
-  /** Flushes, seals the log and closes its files. Idempotent. Rejects with `DISK_FAILED` if anything is not durable. */
+  /** Flushes, seals and closes. Idempotent. Rejects with `DISK_FAILED` if the disk has failed. */
   close(): Promise<void> {
     this.#closing ??= this.#close()
     return this.#closing
@@ -266,7 +250,6 @@ export class RaftLog {
     }
   }
 
-  /** Whatever recovery found out is durable, and the log sealed, before anyone uses it. */
   async #begin(): Promise<void> {
     this.#shelf.prepare(this.#segments.active.sequence + 1)
     for (const group of this.#groups.values()) {

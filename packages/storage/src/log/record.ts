@@ -4,13 +4,12 @@ import { decodeEntry, ENTRY_HEADER_BYTES, type HardState } from '@cordillera/raf
 import { tryReadU53, writeU53 } from './segment-format.js'
 
 /**
- * The records in a batch's body. Each has a head of {@link RECORD_HEAD_BYTES} (kind, flags, payload length, group) and
- * a payload; integers are little-endian, the rest of the body is zero.
+ * A batch body is a sequence of records, padded with zeros. Each record has a head (`u32 kind, u32
+ * payload length, u64 group`, little-endian) and a payload.
  *
- * Records of entries hold contiguous entries of one term, the very bytes that travel between peers. `entries`
- * truncates: its first index replaces what is there and everything behind it. `carriedEntries` and `carriedState` move
- * what is live out of an old segment and never truncate what replay has already seen. Decoding throws `CORRUPT` and
- * nothing else, and allocates by no length that it has not checked.
+ * Entries are stored in their wire format, contiguous and with one term per record. An `entries`
+ * record replaces the log from its first index on. Carried records never truncate a healthy group.
+ * Decoding throws only `CORRUPT`, and checks every length before using it.
  */
 export const RecordKind = {
   padding: 0,
@@ -27,7 +26,7 @@ export const RecordKind = {
 export type RecordKind = (typeof RecordKind)[keyof typeof RecordKind]
 
 export const RECORD_HEAD_BYTES = 16
-/** A record of entries ends at this size (or holds one larger entry), so that reading one back is bounded. */
+/** Bounds the cost of reading a record back. Only a single entry may exceed it. */
 export const ENTRIES_RECORD_BYTES_MAX = 256 * 1024
 
 /** Everything about a group but its entries. */
@@ -36,12 +35,11 @@ export interface CarriedState {
   readonly compactedIndex: LogIndex
   readonly compactedTerm: Term
   readonly flushedIndex: LogIndex
-  /** Where the group's log ended when this was written. */
+  /** The group's last index when the record was written. */
   readonly lastIndex: LogIndex
   readonly damaged: boolean
 }
 
-/** The bytes of each record's payload; for entries it is the entries'. */
 export const PAYLOAD_BYTES = { hardState: 24, index: 8, indexAndTerm: 16, carriedState: 64 } as const
 
 export type LogRecord =
@@ -82,7 +80,7 @@ export function writeRecordHead(
   return at + RECORD_HEAD_BYTES
 }
 
-/** Writes integers, 8 bytes each; returns the position behind them. */
+/** Writes 8 bytes per value and returns the end position. */
 export function writeIntegers(buffer: Buffer, at: number, ...values: readonly number[]): number {
   let to = at
   for (const value of values) {
@@ -92,7 +90,6 @@ export function writeIntegers(buffer: Buffer, at: number, ...values: readonly nu
   return to
 }
 
-/** All records of a body, in order. */
 export function decodeRecords(buffer: Buffer, start: number, end: number): LogRecord[] {
   const records: LogRecord[] = []
   let at = start
@@ -156,7 +153,7 @@ function decodeEntriesRecord(
   return { kind, group, firstIndex: first.index, count, term: first.term, start, byteLength: bytes + RECORD_HEAD_BYTES }
 }
 
-/** Where the entries `from` to `to` lie in a record's payload. They must be in it. */
+/** The part of a record's payload that holds the entries `from` through `to`. */
 export function sliceEntries(payload: Buffer, from: LogIndex, to: LogIndex): Buffer {
   let start = 0
   let at = 0

@@ -12,10 +12,7 @@ import { encodeSegmentHeader, roundUpToSector, SECTOR_BYTES, tryDecodeSegmentHea
 import { newSegment, SegmentTable } from './segment-table.js'
 import { walkSegment } from './segment-walk.js'
 
-/**
- * Recovery from hand-made damage. The log under test lies in one segment: batches of the groups 1, 2, 3, then 1 and 2
- * together, each flushed; what follows them differs from case to case.
- */
+/** Most tests damage a log with four batches: for group 1, group 2, group 3, and groups 1 and 2. */
 interface Batch {
   readonly name: string
   readonly sequence: number
@@ -46,7 +43,7 @@ async function write(fixture: Fixture, group: number, from: number, to: number, 
   await fixture.clock.run(fixture.log.flush())
 }
 
-/** A log whose active segment is a whole one. */
+/** Opens a log whose active segment is fully zeroed. */
 async function openSettled(): Promise<Fixture> {
   const fixture = await openFixture()
   await write(fixture, 9, 1, 1, 1)
@@ -96,7 +93,7 @@ describe('recovery', () => {
     expect(await logsOf(await closeAndReopen(fixture))).toEqual(WHOLE)
   })
 
-  it('survives a flipped bit in any byte of a batch: nothing is lost, or the groups of that batch say so', async () => {
+  it('survives a flipped header bit, and marks the groups of a batch with a flipped body bit', async () => {
     const { fixture, batches } = await openWithBatches()
     for (const batch of batches.slice(0, 3)) {
       for (let offset = 0; offset < batch.byteLength; offset++) {
@@ -109,7 +106,7 @@ describe('recovery', () => {
     }
   })
 
-  it('takes a bad last batch for a tear, wherever its bit flipped, and forgets it', async () => {
+  it('discards a bad last batch as a torn write', async () => {
     const { fixture, batches } = await openWithBatches()
     const last = batches[3]!
     for (let offset = 0; offset < last.byteLength; offset += 5) {
@@ -118,7 +115,7 @@ describe('recovery', () => {
     }
   })
 
-  it('takes a bad last batch for damage once the log was sealed behind it', async () => {
+  it('treats a bad last batch as damage once the log is sealed', async () => {
     const { fixture, batches } = await openWithBatches()
     const last = batches[3]!
     await fixture.clock.drain(60)
@@ -131,7 +128,7 @@ describe('recovery', () => {
     expect(await logsOf(copy)).toEqual(WHOLE)
   })
 
-  it('forgets a batch that tore at any sector boundary, in any order, and goes on behind the one before it', async () => {
+  it('discards a batch torn at any sector, and continues after the previous one', async () => {
     const fixture = await openSettled()
     await write(fixture, 1, 1, 3, 1)
     const before = fixture.disk.contents(batchesOf(fixture.disk).at(-1)!.name)
@@ -153,14 +150,14 @@ describe('recovery', () => {
     }
   })
 
-  it('damages every group when neither a header nor its copy can be read, but none that is created later', async () => {
+  it('marks all existing groups as damaged when a header and its copy are lost', async () => {
     const { fixture, batches } = await openWithBatches()
     const copy = await openCopy(fixture, (disk) => {
       disk.flipBit(batches[1]!.name, batches[1]!.at + 9, 1)
       disk.flipBit(batches[2]!.name, batches[2]!.at + 9, 1)
     })
     expect(copy.log.hasUnattributedDamage).toBe(true)
-    // Group 3 was created behind the loss, in a batch that its copied header brings back.
+    // Group 3 was created after the loss, in a batch whose header copy survived.
     const damaged = { 1: 'damaged', 2: 'damaged', 3: WHOLE[3], 9: 'damaged' }
     expect(await logsOf(copy)).toEqual(damaged)
     await write(copy, 50, 1, 2, 9)
@@ -183,7 +180,7 @@ describe('recovery', () => {
     expect(await logsOf(copy)).toMatchObject({ 1: WHOLE[1], 2: WHOLE[2], 3: 'damaged' })
   })
 
-  it('does not revive a valid batch of the file’s former life at the very place and number of the next one', async () => {
+  it('ignores a stale batch in a recycled file, even with the expected position and number', async () => {
     const { fixture, batches } = await openWithBatches()
     const last = batches[3]!
     for (const sequence of [last.sequence - 1, last.sequence]) {
@@ -196,7 +193,7 @@ describe('recovery', () => {
     }
   })
 
-  it('does not take a former life behind a torn batch for a later batch', async () => {
+  it('does not mistake a torn write for damage when a stale batch follows it', async () => {
     const { fixture, batches } = await openWithBatches()
     const last = batches[3]!
     const copy = await openCopy(fixture, (disk) => {
@@ -206,13 +203,13 @@ describe('recovery', () => {
     expect(await logsOf(copy)).toEqual({ ...WHOLE, 1: '1@1 2@1 3@1', 2: '1@1 2@1 3@1 4@1' })
   })
 
-  it('knows a segment whose header is gone by its batches', async () => {
+  it('identifies a segment by its batches when its header is lost', async () => {
     const { fixture, batches } = await openWithBatches()
     const copy = await openCopy(fixture, (disk) => disk.overwrite(batches[0]!.name, 0, Buffer.alloc(4096, 0xa5)))
     expect(await logsOf(copy)).toEqual(WHOLE)
   })
 
-  it('takes the file that has batches when others were prepared for the same segment and never used', async () => {
+  it('prefers the file with batches when several have the same sequence number', async () => {
     const { fixture, batches } = await openWithBatches()
     const { sequence } = batches[0]!
     for (let index = 3; index < 60; index++) {
@@ -235,7 +232,7 @@ describe('recovery', () => {
     }
   })
 
-  it('damages every group when a segment is missing', async () => {
+  it('marks all groups as damaged when a segment is missing', async () => {
     const { fixture, batches } = await openWithBatches()
     const name = batches[0]!.name
     const copy = await openCopy(fixture, (disk) => disk.overwrite(name, 0, Buffer.alloc(64 * 1024)))
@@ -245,7 +242,7 @@ describe('recovery', () => {
     expect(await logsOf(await openCopy(copy))).toEqual({ 9: 'damaged', 60: '1@1' })
   })
 
-  it('recovers from a damaged end mark: nothing was in it', async () => {
+  it('loses nothing when an end mark is damaged', async () => {
     const { fixture } = await openWithBatches()
     const mark = batchesOf(fixture.disk).find((batch) => batch.kind === BatchKind.end)!
     for (let offset = 0; offset < mark.byteLength; offset += 31) {
@@ -254,7 +251,7 @@ describe('recovery', () => {
     }
   })
 
-  it('refuses a log of which nothing can be read, and one of another format', async () => {
+  it('rejects a completely unreadable log and an unknown format', async () => {
     const { fixture } = await openWithBatches()
     await fixture.clock.drain(40)
     const lost = openCopy(fixture, (disk) => {
@@ -270,7 +267,7 @@ describe('recovery', () => {
     await expect(newer).rejects.toMatchObject({ code: 'DIRECTORY_INVALID' })
   })
 
-  it('writes its last batch again before anyone relies on it: the process may have died before its fsync', async () => {
+  it('rewrites the last batch, which may never have been synced', async () => {
     const { fixture } = await openWithBatches()
     const log = fixture.log.groups.get(3)!
     fixture.disk.fail({ operation: 'sync', code: 'EIO' })
@@ -284,7 +281,7 @@ describe('recovery', () => {
     expect(await logsOf(fixture)).toEqual({ ...WHOLE, 3: '1@2 2@2 3@2' })
   })
 
-  it('ignores a whole batch whose number is not the next one: what a torn batch left behind', async () => {
+  it('ignores an intact batch with an outdated number', async () => {
     const { fixture, batches } = await openWithBatches()
     const last = batches[3]!
     const copy = await openCopy(fixture, (disk) => {
@@ -293,7 +290,7 @@ describe('recovery', () => {
     expect(await logsOf(copy)).toEqual(WHOLE)
   })
 
-  it('needs no segment that is gone when the last batch is bad', async () => {
+  it('does not need a deleted segment when the last batch is bad', async () => {
     const fixture = await openFixture({ sparesMax: 0 })
     const group = fixture.log.createGroup(1)
     for (let round = 0; round < 60; round++) {
@@ -332,20 +329,20 @@ describe('replay', () => {
     return replay
   }
 
-  it('takes a carried state for all that there is of an idle group', () => {
+  it('restores an idle group from its carried state alone', () => {
     expect(replayState(2).images.get(5)).toMatchObject({ ...STATE, damaged: false, lastIndex: 2 })
   })
 
-  it('notices that a log ends before a carried state says it did', () => {
+  it('detects a log that is shorter than its carried state says', () => {
     expect(replayState(3).images.get(5)!.damaged).toBe(true)
   })
 
-  it('does not trust a group that it meets only behind damage that cannot be attributed', () => {
+  it('marks a group that first appears after unattributed damage', () => {
     expect(replayState(2, (replay) => replay.onDamage(undefined)).images.get(5)!.damaged).toBe(true)
   })
 })
 
-/** A valid batch with one entry of a group, of term 4. */
+/** A valid batch with one entry of term 4. */
 function makeBatch(sequence: number, number: number, group: number, index: number): Buffer {
   const { bytes } = entry(index, 4)
   const headerBytes = batchHeaderBytes(1, 0)

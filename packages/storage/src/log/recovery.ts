@@ -9,31 +9,27 @@ import { SEGMENT_HEADER_BYTES } from './segment-format.js'
 import { newSegment, SegmentTable } from './segment-table.js'
 import { type WalkEnd, type WalkStep, walkSegment } from './segment-walk.js'
 
-/**
- * Finds the segments that make up the log and replays them.
- *
- * The newest segment with a batch says, in that batch, which segment is the oldest that counts; everything else is a
- * spare, even with the header of a segment that counts. A bad batch is a tear, and forgotten, only if nothing valid lies behind it in its segment or in a later one. A
- * segment that is missing between others, or behind an end mark, is damage that cannot be attributed. Nothing is
- * written but the last batch, again: it may be in the operating system's memory alone (after a crash of the process,
- * even after an fsync of it that failed), and becomes durable before anyone builds on it.
- */
 export interface Recovered {
   readonly segments: SegmentTable
   readonly images: ReadonlyMap<ReplicaId, GroupImage>
-  /** Where to go on in the newest segment; undefined when segment `nextSequence` has to be made first. */
+  /** Write offset in the newest segment. Undefined if `nextSequence` must be created first. */
   readonly position: number | undefined
   readonly nextSequence: number
   readonly nextNumber: number
   readonly previous: BatchSummary | undefined
   readonly hasUnattributedDamage: boolean
-  /** Files that hold nothing of the log. */
+  /** Files that are not part of the log. */
   readonly spares: readonly SegmentFile[]
 }
 
 /**
- * Throws `LOG_DAMAGED` when there is a log of which not a single batch can be read, and `DIRECTORY_INVALID` for a
- * format of another version.
+ * Finds the log's segments and replays them, following the rules of decision 0002.
+ *
+ * The newest batch names the oldest segment to read. All other files are spares. A bad batch is a
+ * torn write only if no valid batch follows it. A missing segment is unattributed damage.
+ *
+ * Recovery writes nothing but the last batch, again. After a process crash or a failed fsync, that
+ * batch may exist only in the page cache.
  */
 export async function recover(disk: Disk, logger: Logger): Promise<Recovered> {
   const reader = new WholeReader()
@@ -90,8 +86,8 @@ async function findNewest(files: readonly SegmentFile[], reader: WholeReader): P
 }
 
 /**
- * The file of each segment. Several may have its header: one that was prepared, and not used before a crash, is a spare
- * afterwards, and stays one for a while. Batches are in one of them at most.
+ * Several files can have the same header, because a crash turns a prepared segment into a spare. At
+ * most one of them has batches.
  */
 async function filesBySequence(files: readonly SegmentFile[], reader: WholeReader): Promise<Map<number, SegmentFile>> {
   const bySequence = new Map<number, SegmentFile>()
@@ -106,7 +102,6 @@ async function filesBySequence(files: readonly SegmentFile[], reader: WholeReade
   return bySequence
 }
 
-/** Reads the log's segments in their order. */
 class LogReading {
   readonly #files: ReadonlyMap<number, SegmentFile>
   readonly #segments = new SegmentTable()
@@ -163,7 +158,7 @@ class LogReading {
     }
   }
 
-  /** The segment before this one ended without its mark, and yet there is this one. */
+  /** Handles a previous segment that lacks its end mark. */
   #endPrevious(sequence: number, bytes: Buffer): void {
     const header = tryReadBatchHeader(bytes, SEGMENT_HEADER_BYTES)
     const { nextNumber } = this.#end

@@ -8,25 +8,23 @@ import type { Run } from './run-table.js'
 import type { SegmentTable } from './segment-table.js'
 
 /**
- * Rebuilds every group's image from the records of whole batches, in their order, and keeps account of damage.
+ * Rebuilds the group images from intact batches, and tracks damage.
  *
- * Damage that names its groups concerns those alone. Damage that does not concerns every group that existed then: all
- * those met before, and those met later without the record of their creation. From its damage on a group's entries are
- * not believed until a record says where its log ended when the damage was found (or it is reset). A group whose log
- * has a gap in the end, or ends before a carried state says that it did, is damaged too: something was lost unseen.
+ * - Unattributed damage affects every group, unless its creation record comes later.
+ * - After damage, a group's new entries are ignored until a reset or a damage mark.
+ * - A group is also damaged if its log has a gap, or ends earlier than a carried state says.
  */
 export class Replay {
   readonly images = new Map<ReplicaId, GroupImage>()
   readonly #segments: SegmentTable
   readonly #progress = new Map<ReplicaId, Progress>()
-  /** A part of the log was lost, and it cannot be said whose. */
   hasUnattributedDamage = false
 
   constructor(segments: SegmentTable) {
     this.#segments = segments
   }
 
-  /** Throws `CORRUPT`, before anything is changed, when the body is not a sequence of records. */
+  /** Throws `CORRUPT`, without changing anything, if the body is malformed. */
   replayBatch(bytes: Buffer, at: number, summary: BatchSummary, number: number): void {
     const end = at + summary.byteLength
     const records = decodeRecords(bytes, at + summary.headerBytes, end)
@@ -54,7 +52,7 @@ export class Replay {
     }
   }
 
-  /** Records of these groups were lost; undefined: of any group. */
+  /** Notes that these groups lost records. Undefined means that any group may have. */
   onDamage(groups: readonly ReplicaId[] | undefined): void {
     if (groups === undefined) this.hasUnattributedDamage = true
     for (const group of groups ?? this.images.keys()) {

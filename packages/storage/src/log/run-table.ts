@@ -7,27 +7,24 @@ export interface Run {
   readonly count: number
   readonly term: Term
   readonly sequence: number
-  /** Where the record begins in the segment, and its length. It may hold further entries, before and behind. */
+  /** The record's position in the segment. It may also hold entries outside the run. */
   readonly offset: number
   readonly byteLength: number
-  /** The batch's running checksum before the record and behind it, by which the record is verified on its own. */
+  /** The batch's running checksum before and after the record, to verify it on its own. */
   readonly crcBefore: number
   readonly crcAfter: number
 }
 
 const CELLS = 8
 const NO_CELLS = new Float64Array(0)
-/** A smaller table keeps its room until it is empty. */
+/** A table up to this size shrinks only when it becomes empty. */
 const KEPT_CELLS = 128 * CELLS
 
 /**
- * Where a group's entries lie, and their terms: a flat array of eight numbers per run, in the order of the indexes,
- * never overlapping. Every change keeps the segments' counts of what they are needed for.
+ * Maps a group's indexes to terms and disk locations, and maintains the segments' reference counts.
+ * Runs are sorted and disjoint. Gaps occur only during recovery, until carried entries fill them.
  *
- * While a range is written to, it fills until the state is flushed and then loses nearly everything, over and over: room is given up by
- * halves, so that it need not be found anew each time. At rest it loses the last run, and all room with it.
- *
- * During recovery there may be gaps, which carried entries fill; afterwards there are none.
+ * A busy table fills up and nearly empties with every state flush, so it shrinks only by halves.
  */
 export class RunTable {
   #cells = NO_CELLS
@@ -73,7 +70,7 @@ export class RunTable {
     return position < 0 ? undefined : this.#cells[position * CELLS + 2]
   }
 
-  /** The run whose record begins there, or -1: whether what was read is still what counts. */
+  /** Like {@link find}, but returns -1 if the entry is no longer in the given record. */
   findRecord(index: LogIndex, sequence: number, offset: number): number {
     const position = this.find(index)
     if (position < 0) return -1
@@ -81,7 +78,7 @@ export class RunTable {
     return this.#cells[c + 3] === sequence && this.#cells[c + 4] === offset ? position : -1
   }
 
-  /** Of the runs that do not fit in so many bytes, counted from the last one, the last index; 0 when all fit. */
+  /** The last index before the newest runs that fit in `bytesMax`, or 0 if all fit. */
   lastBefore(bytesMax: number): LogIndex {
     let position = this.count - 1
     for (let bytes = 0; position >= 0; position--) {
@@ -91,13 +88,11 @@ export class RunTable {
     return 0
   }
 
-  /** Adds a run behind all others. */
   push(run: Run, segments: SegmentTable): void {
     assert(run.from > this.lastIndex && run.count > 0, 'runs are added in order')
     this.#insert(this.#count, run, segments)
   }
 
-  /** Forgets `index` and everything behind it. */
   truncateFrom(index: LogIndex, segments: SegmentTable): void {
     while (this.#count > 0 && this.#cells[(this.#count - 1) * CELLS]! >= index) {
       this.#release(this.#count - 1, segments)
@@ -109,17 +104,14 @@ export class RunTable {
     }
   }
 
-  /** Forgets the runs that end at or before `index`; one that reaches beyond stays as it is. */
+  /** Drops the runs that end at or before `index`. */
   dropThrough(index: LogIndex, segments: SegmentTable): void {
     let gone = 0
     while (gone < this.count && this.#endOf(gone) <= index) this.#release(gone++, segments)
     if (gone > 0) this.#remove(0, gone)
   }
 
-  /**
-   * Puts a run in the place of what is there for its indexes, and cuts nothing else: what lies behind it stays. What is
-   * left in front is forgotten when it ends at or before `compactedIndex`.
-   */
+  /** Replaces only the indexes that the run covers, then drops compacted runs before it. */
   overlay(run: Run, compactedIndex: LogIndex, segments: SegmentTable): void {
     const end = run.from + run.count - 1
     let position = this.#lowerBound(run.from)
@@ -194,7 +186,7 @@ export class RunTable {
     return this.#cells[position * CELLS]! + this.#cells[position * CELLS + 1]! - 1
   }
 
-  /** The first run that ends at or behind `index`. */
+  /** The first run that ends at or after `index`. */
   #lowerBound(index: LogIndex): number {
     let high = this.count
     if (high > 0 && this.#cells[(high - 1) * CELLS]! <= index) return index <= this.#endOf(high - 1) ? high - 1 : high

@@ -4,19 +4,17 @@ import type { Disk, DiskFile } from './disk.js'
 import { SEGMENT_HEADER_BYTES, segmentSlot, tryDecodeSegmentHeader } from './segment-format.js'
 import { highestSequence } from './segment-walk.js'
 
-/** A file of the log, found at opening. */
 export interface SegmentFile {
   readonly slot: number
   readonly file: DiskFile
   readonly bytes: number
-  /** By its header, or else by its batches; undefined when nothing in it can be read. */
+  /** From the file's header, or else from its batches. Undefined if neither is readable. */
   readonly sequence: number | undefined
 }
 
-/** A segment is read whole; no larger file is one of ours. */
+/** Segments are read into memory, so larger files are rejected. */
 const FILE_BYTES_MAX = 1024 * 1024 * 1024
 
-/** Opens every file whose name is that of a segment. Other files of the directory are left alone. */
 export async function openSegmentFiles(disk: Disk, reader: WholeReader): Promise<SegmentFile[]> {
   const files: SegmentFile[] = []
   for (const name of (await disk.list()).sort()) {
@@ -35,7 +33,7 @@ export async function openSegmentFiles(disk: Disk, reader: WholeReader): Promise
   return files
 }
 
-/** Reads files whole, one at a time, into one buffer. */
+/** Reads entire files into one reused buffer. */
 export class WholeReader {
   #buffer: Buffer = Buffer.alloc(0)
 

@@ -3,12 +3,10 @@ import { crc32 } from 'node:zlib'
 import { CordilleraError } from '@cordillera/base'
 
 /**
- * The fixed parts of a segment file.
+ * A segment file starts with two copies of its header, 2 KiB apart. Sector-aligned batches follow.
  *
- * A file begins with {@link SEGMENT_HEADER_BYTES} that hold the segment's header twice, 2 KiB apart; batches follow,
- * each beginning at a multiple of {@link SECTOR_BYTES}. The header names the format and the segment's sequence number,
- * which orders the segments and which every batch repeats: what does not carry it belongs to a former life of the
- * file. The file's name says nothing; it only keeps segments apart from the other files of the directory.
+ * The header's sequence number orders the segments; file names do not. Every batch repeats that
+ * number, which distinguishes it from stale batches in a recycled file.
  */
 export const SECTOR_BYTES = 512
 export const SEGMENT_HEADER_BYTES = 4096
@@ -23,13 +21,12 @@ export function segmentName(slot: number): string {
   return `raft-log-${slot}`
 }
 
-/** The slot in a segment file's name, or undefined when the file is none of the log's. */
+/** Returns undefined if the name is not that of a segment file. */
 export function segmentSlot(name: string): number | undefined {
   const match = NAME.exec(name)
   return match ? Number(match[1]) : undefined
 }
 
-/** Both copies, ready to be written at position 0. */
 export function encodeSegmentHeader(sequence: number): Buffer {
   const bytes = Buffer.alloc(SEGMENT_HEADER_BYTES)
   for (const at of HEADER_COPIES_AT) {
@@ -42,8 +39,8 @@ export function encodeSegmentHeader(sequence: number): Buffer {
 }
 
 /**
- * The sequence number, from whichever copy is whole (the higher one when they differ: a header whose rewriting tore);
- * undefined when neither is. Throws `DIRECTORY_INVALID` for a whole header of another format version.
+ * Returns the sequence number from an intact copy, if any. If a torn rewrite left two different
+ * ones, the higher wins. Throws `DIRECTORY_INVALID` for another format version.
  */
 export function tryDecodeSegmentHeader(bytes: Buffer): number | undefined {
   let sequence: number | undefined

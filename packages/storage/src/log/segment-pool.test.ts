@@ -3,7 +3,7 @@ import { expect, it } from 'vitest'
 import { MemoryDisk } from './memory-disk.js'
 import { SegmentShelf } from './segment-pool.js'
 
-it('has room again once the next segment is one that is used again, though nothing had to be allocated for it', async () => {
+it('clears the space shortage when the next segment is a recycled file', async () => {
   const clock = new ManualClock()
   const disk = new MemoryDisk({ clock })
   const failures: unknown[] = []
@@ -26,7 +26,7 @@ it('has room again once the next segment is one that is used again, though nothi
   shelf.prepare(2)
   await clock.drain(10)
   expect(shelf.spaceShort).toBe(true)
-  // The log cannot wait: it goes on in what there is.
+  // The log cannot wait, so it takes the partly zeroed file.
   await clock.run(shelf.take(2))
   expect(shelf.spaceShort).toBe(true)
   disk.capacityBytes = Number.POSITIVE_INFINITY
@@ -58,7 +58,7 @@ it('waits for a free descriptor, even when the log needs the segment at once', a
   expect(failures).toEqual([])
 })
 
-it('leaves the reserve of the disk alone, and hands out unfinished files when the log cannot wait', async () => {
+it('respects the disk reserve, and hands out a partly zeroed file on demand', async () => {
   const clock = new ManualClock()
   const disk = new MemoryDisk({ clock, capacityBytes: 30 << 10 })
   const shelf = new SegmentShelf({

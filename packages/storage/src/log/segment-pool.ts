@@ -4,16 +4,6 @@ import type { Disk, DiskFile } from './disk.js'
 import { encodeSegmentHeader, SEGMENT_HEADER_BYTES, segmentName } from './segment-format.js'
 import { newSegment, type Segment } from './segment-table.js'
 
-/**
- * Keeps the next segment ready, so that the log goes on without waiting when one is full.
- *
- * A new file is zeroed in chunks. Each chunk is synced by itself, so a group commit waits for one
- * chunk at most. A recycled file needs only a header, because its old records have another sequence
- * number. If the log needs the segment earlier, it takes the file as it is. Appends after the
- * zeroed part only make syncs slower. At most `sparesMax` old files are kept for reuse. Zeroing
- * pauses while the disk is full, or has less than `freeBytesMin` left. A new file waits for a free
- * descriptor. Any other failure is handed to `onFailure`.
- */
 export interface ShelfOptions {
   readonly disk: Disk
   readonly clock: Clock
@@ -25,7 +15,7 @@ export interface ShelfOptions {
   readonly onFailure: (error: unknown) => void
 }
 
-/** A file that nobody needs. Its contents do not matter; its blocks up to `allocatedBytes` are allocated. */
+/** An unused file whose blocks are allocated up to `allocatedBytes`. */
 export interface Spare {
   readonly slot: number
   readonly file: DiskFile
@@ -51,11 +41,8 @@ export class SegmentShelf {
   #closed = false
   #removals: Promise<void> = Promise.resolve()
   recycled = 0
-  /** Disk space that the segment being prepared still needs. */
   unpreparedBytes = 0
-  /** The disk had no room for the next segment when it was last tried. */
   spaceShort = false
-  /** The process may open no more files, so the next segment has to wait. */
   descriptorsShort = false
 
   constructor(options: ShelfOptions) {
@@ -66,12 +53,11 @@ export class SegmentShelf {
     return this.#spares.length
   }
 
-  /** A name that is in use. */
   claimSlot(slot: number): void {
     this.#slots.add(slot)
   }
 
-  /** Begins to prepare the segment in the background. */
+  /** Prepares the segment in the background. */
   prepare(sequence: number): void {
     const preparation: Preparation = {
       sequence,
@@ -89,7 +75,7 @@ export class SegmentShelf {
     return this.#preparation?.sequence === sequence && this.#preparation.ready !== undefined
   }
 
-  /** The segment, with its header durable: at once when it is ready, else as soon as it can be written to. */
+  /** Cuts zeroing short, and returns the segment once its header is durable. */
   async take(sequence: number): Promise<Segment> {
     if (this.#preparation?.sequence !== sequence) this.prepare(sequence)
     const preparation = this.#preparation!
@@ -101,7 +87,7 @@ export class SegmentShelf {
     return segment
   }
 
-  /** Takes a segment that the log no longer needs: to be used again, or removed. */
+  /** Recycles or removes a segment once its reads have finished. */
   offer(segment: Segment): void {
     if (segment.readers > 0) {
       segment.onUnread = () => this.offer(segment)
@@ -111,7 +97,6 @@ export class SegmentShelf {
     this.addSpare(segment)
   }
 
-  /** Takes a file: to be used again, or removed. */
   addSpare(spare: Spare): void {
     const { sparesMax, segmentBytes } = this.#options
     const isWanted = !this.#closed && this.#spares.length < sparesMax && spare.allocatedBytes <= segmentBytes
@@ -119,7 +104,6 @@ export class SegmentShelf {
     else this.#discard(spare)
   }
 
-  /** Stops the preparation and closes what is on the shelf. */
   async close(): Promise<void> {
     this.#closed = true
     this.#preparation?.wake?.()
@@ -136,7 +120,7 @@ export class SegmentShelf {
     if (taken === undefined) return undefined
     const { slot, file, allocatedBytes: from } = taken
     const allocatedBytes = await this.#zero(file, from, preparation)
-    // One that is used again has all its room from the beginning.
+    // Also covers a recycled file, which needed no new space.
     if (allocatedBytes >= this.#options.segmentBytes) this.spaceShort = false
     if (this.#closed) {
       await file.close()
@@ -149,10 +133,7 @@ export class SegmentShelf {
     return segment
   }
 
-  /**
-   * Waits while the disk is full or there is no free descriptor. Undefined once the shelf is
-   * closed.
-   */
+  /** Waits for disk space or a file descriptor if necessary. Returns undefined once closed. */
   async #tryCreate(preparation: Preparation): Promise<Spare | undefined> {
     while (!this.#closed) {
       try {
@@ -217,7 +198,7 @@ export class SegmentShelf {
     return this.#pause(preparation, DESCRIPTOR_RETRY_MS)
   }
 
-  /** Throws what is not for want of room. */
+  /** Rethrows every error but ENOSPC. */
   async #waitForRoom(error: unknown, preparation: Preparation, zeroedBytes: number): Promise<void> {
     if ((error as { code?: unknown }).code !== 'ENOSPC') throw error
     const { logger, segmentBytes } = this.#options

@@ -1,20 +1,18 @@
 import { assert } from '@cordillera/base'
 import type { DiskFile } from './disk.js'
 
-/** A file in use as part of the log. */
 export interface Segment {
   readonly sequence: number
   readonly slot: number
   readonly file: DiskFile
-  /** How far the file's blocks are allocated: zeroed or written. */
+  /** Bytes that have been zeroed or written. */
   allocatedBytes: number
-  /** How many facts about groups recovery would take from here: runs of entries, hard states, compaction points. */
+  /** Live runs, hard states, flushed indexes and compaction points in this segment. */
   references: number
-  /** Bytes of the records of entries among them. */
+  /** Size of the live entry records. */
   liveBytes: number
-  /** Reads under way; the file is neither recycled nor closed while there are any. */
+  /** Running reads. They keep the file from being recycled or closed. */
   readers: number
-  /** Called when the last reader is done. */
   onUnread: (() => void) | undefined
 }
 
@@ -32,10 +30,8 @@ export function newSegment(sequence: number, slot: number, file: DiskFile, alloc
 }
 
 /**
- * The segments that make up the log, oldest first, with a count of what each is still needed for.
- *
- * Segments leave only at the front: recovery reads everything from the oldest one that is needed to the newest, so an
- * old record can never be met without the later ones that supersede it.
+ * The log's segments, oldest first. Segments leave only from the front, so recovery never sees a
+ * record without the later records that supersede it.
  */
 export class SegmentTable {
   readonly #segments: Segment[] = []
@@ -45,7 +41,6 @@ export class SegmentTable {
     return this.#segments.length
   }
 
-  /** The segment that batches are written to. */
   get active(): Segment {
     return this.#segments[this.#segments.length - 1]!
   }
@@ -89,13 +84,12 @@ export class SegmentTable {
     assert(segment.references >= 0 && segment.liveBytes >= 0, 'a segment is released as often as it is retained')
   }
 
-  /** The oldest segment that recovery needs: nothing refers to those before it. */
+  /** The oldest segment that recovery needs. */
   get headSequence(): number {
     for (const segment of this.#segments) if (segment.references > 0) return segment.sequence
     return this.active.sequence
   }
 
-  /** Removes the segments before `headSequence` and hands them over. */
   takeBefore(headSequence: number): Segment[] {
     let count = 0
     while (count < this.#segments.length - 1 && this.#segments[count]!.sequence < headSequence) count++

@@ -2,42 +2,29 @@ import type { Buffer } from 'node:buffer'
 import { type BatchHeader, BatchKind, type BatchSummary, isBodyWhole, tryReadBatchHeader } from './batch-header.js'
 import { SECTOR_BYTES, SEGMENT_HEADER_BYTES } from './segment-format.js'
 
-/**
- * Goes through the batches of one segment and tells whole ones, damaged ones and the end apart.
- *
- * Only headers that carry this segment's sequence number count: all else is a former life of the file. Batches are
- * numbered without gaps and a batch is written only after the one before it was durable. Therefore:
- *
- * - A batch that is not whole, with any later header of this segment behind it, is damage. When its own header or the
- *   copy in the next header is whole, the damage is attributed to the groups listed there; when the copy shows that the
- *   body is whole too, nothing was lost and the batch counts.
- * - What lies between two headers and is covered by neither a header nor a copy is damage that cannot be attributed.
- * - A batch that is not whole with nothing later behind it ends the walk. It is a tear if the log has nothing later in
- *   other segments either; that is for the caller to say.
- */
 export type WalkStep =
   | {
       readonly kind: 'batch'
       readonly at: number
       readonly summary: BatchSummary
       readonly number: number
-      /** Undefined when the batch was found by the copy of its header. */
+      /** Undefined if only the copy of the header survived. */
       readonly headSequence: number | undefined
     }
   | {
       readonly kind: 'damage'
       readonly at: number
       readonly number: number
-      /** Lists the groups whose records were lost. Undefined: it cannot be said whose. */
+      /** Names the groups that lost records. Undefined if they are unknown. */
       readonly summary: BatchSummary | undefined
       readonly headSequence: number | undefined
     }
 
-/** Where a walk ended: behind the last batch; `nextNumber` is undefined when not a single batch was met. */
+/** The position after the last batch. `nextNumber` is undefined if no batch is known. */
 export interface WalkEnd {
   readonly at: number
   readonly nextNumber: number | undefined
-  /** The last batch is the mark that the log goes on in the next segment. */
+  /** Whether the last batch is an end mark. */
   readonly isEnded: boolean
 }
 
@@ -46,7 +33,16 @@ interface Found {
   readonly header: BatchHeader
 }
 
-/** `nextNumber` is the number of the first batch, when it is known. */
+/**
+ * Yields a segment's batches and damaged stretches, starting at batch `nextNumber` if known.
+ *
+ * Headers with another sequence number are stale and ignored. Batch numbers are consecutive, and a
+ * batch is written only after the previous one is durable. Therefore:
+ * - A bad batch followed by a later header is damage to the groups that its header, or the copy,
+ *   lists. If the copy shows that the body is intact, nothing was lost.
+ * - Bytes between two headers that no header or copy covers are unattributed damage.
+ * - A bad batch without a later header ends the walk. The caller decides if it is a torn write.
+ */
 export function* walkSegment(
   bytes: Buffer,
   sequence: number,
@@ -78,7 +74,7 @@ export function* walkSegment(
 interface Bad {
   readonly at: number
   readonly number: number | undefined
-  /** The bad batch's own header, when that is whole. */
+  /** The bad batch's header, if intact. */
   readonly own: BatchHeader | undefined
 }
 
@@ -116,7 +112,7 @@ export function tryFindLater(bytes: Buffer, sequence: number, at: number, number
   return undefined
 }
 
-/** The highest sequence number in a whole header of a batch: which segment a file is whose own header is gone. */
+/** Identifies a segment by its batches when its own header is lost. */
 export function highestSequence(bytes: Buffer): number | undefined {
   let highest: number | undefined
   for (let position = SEGMENT_HEADER_BYTES; position + SECTOR_BYTES <= bytes.length; position += SECTOR_BYTES) {

@@ -4,7 +4,7 @@ import { entries, type Fixture, openCopy, openFixture, readAll, terms } from './
 import { MemoryDisk } from './memory-disk.js'
 import type { LogBytesReport } from './raft-log.js'
 
-/** Writes so much for one group, which compacts behind itself, that the log goes through many segments. */
+/** Appends and compacts, so that the log moves through many segments. */
 async function keepBusy(fixture: Fixture, group: number, rounds: number): Promise<void> {
   const log = fixture.log.groups.get(group) ?? fixture.log.createGroup(group)
   for (let round = 0; round < rounds; round++) {
@@ -15,7 +15,7 @@ async function keepBusy(fixture: Fixture, group: number, rounds: number): Promis
 }
 
 describe('space', () => {
-  it('carries idle groups forward, so that a busy one keeps the log small, and files are used again', async () => {
+  it('carries idle groups forward and recycles their segments', async () => {
     const fixture = await openFixture()
     for (let id = 1; id <= 40; id++) {
       const idle = fixture.log.createGroup(id)
@@ -39,7 +39,7 @@ describe('space', () => {
     }
   })
 
-  it('carries entries without cutting off what the group wrote later', async () => {
+  it('carries entries without truncating later ones', async () => {
     const fixture = await openFixture()
     const idle = fixture.log.createGroup(1)
     idle.append(entries(1, 3, 1, 10), { term: 1, vote: 2, commitIndex: 0 })
@@ -54,7 +54,7 @@ describe('space', () => {
     expect(reopened.log.groups.get(1)).toMatchObject({ damaged: false, hardState: { term: 2, vote: 1 } })
   })
 
-  it('does not carry what is replaced between its reading and its writing', async () => {
+  it('skips entries that are replaced while they are being carried', async () => {
     const fixture = await openFixture()
     const { log, clock, disk } = fixture
     const idle = Array.from({ length: 10 }, (_, i) => log.createGroup(i + 1))
@@ -88,7 +88,7 @@ describe('space', () => {
     }
   })
 
-  it('does not use a segment again while it is being read', async () => {
+  it('does not recycle a segment during a read', async () => {
     let readMs = 0
     const clock = new ManualClock()
     const disk = new MemoryDisk({ clock, latencyMs: (operation) => (operation === 'read' ? readMs : 0) })
@@ -108,7 +108,7 @@ describe('space', () => {
     expect(group.damaged).toBe(false)
   })
 
-  it('reads entries that are being carried forward once they have been written', async () => {
+  it('waits until carried entries are written before reading them', async () => {
     const clock = new ManualClock()
     const disk = new MemoryDisk({ clock, latencyMs: (operation) => (operation === 'read' ? 0 : 1) })
     const fixture = await openFixture({ clock, disk, cacheBytesMax: 1 })
@@ -132,7 +132,7 @@ describe('space', () => {
     expect(idle.map(({ damaged }) => damaged)).toEqual([false, false])
   })
 
-  it('does not let go of a segment whose entries nobody compacts, and reports the groups that keep it', async () => {
+  it('keeps a segment with uncompacted entries, and reports the groups that pin it', async () => {
     const reports: LogBytesReport[] = []
     const fixture = await openFixture({ logBytesMax: 256 * 1024, onLogBytesMax: (report) => reports.push(report) })
     const slow = fixture.log.createGroup(7)
@@ -149,7 +149,7 @@ describe('space', () => {
     expect(terms(await readAll(await openCopy(fixture), 7))).toBe('196@1 197@1 198@1 199@1 200@1')
   })
 
-  it('forgets a removed group, and keeps none of its segments', async () => {
+  it('frees the segments of a removed group', async () => {
     const fixture = await openFixture()
     const group = fixture.log.createGroup(7)
     group.append(entries(1, 100, 1, 3000), { term: 1, vote: 0, commitIndex: 0 })
@@ -163,7 +163,7 @@ describe('space', () => {
     expect([...(await openCopy(fixture)).log.groups.keys()]).toEqual([8])
   })
 
-  it('goes on in a segment that is not zeroed yet when writes are faster than zeroing', async () => {
+  it('uses partly zeroed segments when writes outpace zeroing', async () => {
     const fixture = await openFixture({ zeroChunkBytes: 512 })
     const group = fixture.log.createGroup(1)
     group.append(entries(1, 200, 1, 3000), undefined)

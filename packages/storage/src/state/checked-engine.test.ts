@@ -5,7 +5,6 @@ import { BATCHES, batchKey } from './engine-keys.js'
 import { MemoryEngine } from './memory-engine.js'
 import { ManualClock } from './testing/manual-clock.js'
 
-/** A checked engine, and the one below it. */
 class Bench {
   readonly clock = new ManualClock()
   below = new MemoryEngine({ clock: this.clock })
@@ -32,7 +31,7 @@ class Bench {
     await this.clock.until(batch.write())
   }
 
-  /** Changes a row behind the back of the checked engine. */
+  /** Changes a row directly in the underlying engine. */
   async spoil(key: string, change: (row: Uint8Array) => Uint8Array | undefined): Promise<void> {
     const batch = this.below.batch()
     const row = change(this.below.get(key)!)
@@ -59,7 +58,7 @@ class Bench {
 const damaged = { code: 'STATE_DAMAGED' }
 
 describe('rows', () => {
-  it('are read as they were written', async () => {
+  it('round-trip', async () => {
     const bench = await Bench.start()
     await bench.put('k1', 'a value')
     await bench.put('k2', '')
@@ -68,7 +67,7 @@ describe('rows', () => {
     expect(await bench.scan()).toEqual(['k1=a value', 'k2='])
   })
 
-  it('are refused after any bit has flipped', async () => {
+  it('are rejected if any bit flips', async () => {
     const bench = await Bench.start()
     await bench.put('k1', 'value')
     const length = bench.below.get('k1')!.length
@@ -85,7 +84,7 @@ describe('rows', () => {
     expect(await bench.scan()).toEqual(['k1=value'])
   })
 
-  it('are refused under the key of another, and when they are cut off', async () => {
+  it('are rejected if truncated or stored under another key', async () => {
     const bench = await Bench.start()
     await bench.put('k1', 'value')
     await bench.put('k2', 'value')
@@ -97,8 +96,8 @@ describe('rows', () => {
   })
 })
 
-describe('a batch that the engine has lost', () => {
-  it('is noticed at the next opening, unless it was the last', async () => {
+describe('a lost batch', () => {
+  it('is detected on open, unless it was the last one', async () => {
     for (const [lost, isNoticed] of [
       [1, true],
       [2, true],
@@ -113,14 +112,14 @@ describe('a batch that the engine has lost', () => {
     }
   })
 
-  it('is noticed at every opening', async () => {
+  it('is detected again on every open', async () => {
     const bench = await Bench.start()
     for (let i = 1; i <= 5; i++) await bench.put(`k${i}`, 'value')
     await bench.spoil(batchKey(3), () => undefined)
     for (let i = 0; i < 3; i++) await expect(bench.restart()).rejects.toMatchObject(damaged)
   })
 
-  it('is noticed when it was the first after an opening', async () => {
+  it('is detected if it was the first after a restart', async () => {
     const bench = await Bench.start()
     await bench.put('k1', 'value')
     await bench.restart()
@@ -130,7 +129,7 @@ describe('a batch that the engine has lost', () => {
   })
 })
 
-it('deletes the rows of batches that an opening has verified', async () => {
+it('deletes old batch markers after a restart', async () => {
   const bench = await Bench.start()
   for (let i = 0; i < 1_500; i++) await bench.put('k', 'value')
   expect(await bench.batches()).toBe(1_500)

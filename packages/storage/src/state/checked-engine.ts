@@ -6,42 +6,32 @@ import { openRow, RowSealer } from './row-checksum.js'
 import type { EngineBatch, EngineIterator, EngineSnapshot, LostKeys, StateEngine } from './state-engine.js'
 
 /**
- * Wraps an engine that may lose or alter data. A read returns what was written, or throws
- * `STATE_DAMAGED`.
+ * Wraps an engine that may lose or alter data, so that such reads throw `STATE_DAMAGED`.
  *
- * - Every row carries a checksum; see `row-checksum.ts`.
- * - Every batch writes a row with its number. LevelDB silently drops damaged records of its log,
- *   which leaves a gap in the numbers. {@link open} notices the gap. If the last batches are
- *   missing, there is no gap. The state is then as after a crash, and the Raft log knows whether it
- *   is too old.
+ * - Every row has a checksum.
+ * - Every batch writes a numbered marker row. LevelDB silently drops damaged log records, and
+ *   {@link open} detects the gap. Losing the last batches leaves no gap, but is like a crash: the
+ *   Raft log knows whether the state is too old.
+ * - Reading a lost key fails until the key is written again.
  *
- * - Reads of keys that were lost fail until the key is written again; see `LostKeys`.
- *
- * The row of a batch can be deleted once LevelDB has moved the batch into a table. That has
- * happened if the database was closed since, or if twice its write buffer was written since.
+ * A marker can be deleted once its batch is in a LevelDB table. That is the case after a restart,
+ * or after `SETTLED_BYTES` of later writes.
  */
 export class CheckedEngine implements StateEngine {
   readonly #engine: StateEngine
   readonly #sealer = new RowSealer()
-  /** Usually none. */
   readonly #lost: readonly LostKeys[]
   /** The next batch's number. */
   #next: number
-  /** The first batch whose row must exist. */
+  /** The first batch whose marker must exist. */
   #first: number
-  /** Rows from here to `#first` are no longer needed. The next batches delete them. */
+  /** Markers from here up to `#first` are waiting to be deleted. */
   #garbage: number
-  /**
-   * Bytes written since the database was opened, and the value of this counter when each batch from
-   * `#first` on was written.
-   */
+  /** Bytes written since opening, and that count at each batch from `#first` on. */
   #bytes = 0
   #writtenAt: number[] = []
 
-  /**
-   * Throws `STATE_DAMAGED` if batches are missing. With `acceptsLoss`, the next batch closes the
-   * gap instead.
-   */
+  /** Throws `STATE_DAMAGED` on a gap. With `acceptsLoss`, the next batch closes it instead. */
   static async open(engine: StateEngine, { acceptsLoss } = { acceptsLoss: false }): Promise<CheckedEngine> {
     const { oldest, first, found, last } = await readBatches(engine)
     const expected = last - first + 1
@@ -83,15 +73,12 @@ export class CheckedEngine implements StateEngine {
     }
   }
 
-  /**
-   * Iterates only for the keys, to delete rows that may be damaged. The values still have their
-   * checksums.
-   */
+  /** Skips verification, so that damaged rows can be deleted. Use only the keys. */
   uncheckedSnapshot(): EngineSnapshot {
     return this.#engine.snapshot()
   }
 
-  /** Batches must be written one after the other. */
+  /** Write only one batch at a time. */
   batch(): EngineBatch {
     const batch = this.#engine.batch()
     let bytes = 0
@@ -102,8 +89,7 @@ export class CheckedEngine implements StateEngine {
       },
       delete: (key) => {
         bytes += key.length
-        // Among lost keys, an empty row marks a deletion. A missing row would mean that the value
-        // is unknown.
+        // Among lost keys a missing row means "unknown", so an empty row is the tombstone.
         if (this.#isLost(key, key)) batch.put(key, this.#sealer.seal(key, NOTHING))
         else batch.delete(key)
       },
@@ -154,17 +140,14 @@ export class CheckedEngine implements StateEngine {
 
 /** Twice LevelDB's write buffer plus twice the largest batch. Older batches are in tables. */
 const SETTLED_BYTES = 256 << 20
-/** Fewer rows are not worth a deletion. */
+/** Markers are retired in groups of at least this size. */
 const SETTLED_BATCHES = 64
-/** Maximum number of these rows that one batch deletes. */
+/** The most markers that one batch deletes. */
 const GARBAGE_MAX = 1024
 
 interface WrittenBatches {
-  /** The first that has a row. */
   readonly oldest: number
-  /** The first that must have one. */
   readonly first: number
-  /** How many rows there are from `first` on. */
   readonly found: number
   readonly last: number
 }
@@ -205,7 +188,7 @@ class CheckedIterator implements EngineIterator {
   }
 
   async next(count: number): Promise<readonly (readonly [Key, Uint8Array])[]> {
-    // The caller owns the rows: they are changed in place, because a scan has thousands.
+    // Update the rows in place, because a scan has thousands.
     const rows = (await this.#iterator.next(count)) as [Key, Uint8Array][]
     for (const row of rows) row[1] = openRow(row[0], row[1])
     return rows

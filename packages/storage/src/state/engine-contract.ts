@@ -2,16 +2,7 @@ import { Buffer } from 'node:buffer'
 import { type Key, SeededRandom } from '@cordillera/base'
 import type { EngineBatch, EngineIterator, StateEngine } from './state-engine.js'
 
-/**
- * What every {@link StateEngine} must do, as tests that each implementation runs against itself:
- *
- * ```ts
- * stateEngineContract({ describe, it, expect }, 'memory', async () => …)
- * ```
- *
- * The test functions are handed in, so that this package needs no test runner to be installed. Contracts about crashes
- * are the implementation's to test.
- */
+/** The caller passes in its test functions, so that this package needs no test runner. */
 export interface ContractTools {
   describe(name: string, body: () => void): void
   it(name: string, body: () => Promise<void>): void
@@ -24,11 +15,10 @@ export interface ContractExpectation {
   readonly rejects: { toThrow(): Promise<void> }
 }
 
-/** An empty database of its own for a test. */
+/** A fresh database for one test. */
 export interface EngineUnderTest {
-  /** Opens it, and again after the engine of the last call was closed. */
+  /** May be called again after the previous engine was closed. */
   open(): Promise<StateEngine>
-  /** Called at the end of a test, the last engine being closed. */
   dispose(): Promise<void>
 }
 
@@ -64,7 +54,7 @@ type Define = (title: string, body: Test) => void
 type Expect = ContractTools['expect']
 
 function testPoints(test: Define, expect: Expect): void {
-  test('an absent key has no value; an empty value is a value', async (engine) => {
+  test('distinguishes a missing key from an empty value', async (engine) => {
     expect(engine.get('a')).toBe(undefined)
     await write(engine, (batch) => batch.put('a', Buffer.alloc(0)))
     expect(engine.get('a')?.length).toBe(0)
@@ -72,7 +62,7 @@ function testPoints(test: Define, expect: Expect): void {
     expect(engine.get('aa')).toBe(undefined)
   })
 
-  test('what a read returns belongs to the caller', async (engine) => {
+  test('returns buffers that the caller may modify', async (engine) => {
     await write(engine, (batch) => batch.put('a', Buffer.from('value')))
     engine.get('a')!.fill(0)
     expect(text(engine.get('a'))).toBe('value')
@@ -81,7 +71,7 @@ function testPoints(test: Define, expect: Expect): void {
     expect(text(engine.get('a'))).toBe('value')
   })
 
-  test('values of a mebibyte, and a closed database keeps everything', async (engine, under) => {
+  test('keeps a 1 MiB value across a restart', async (engine, under) => {
     const large = Buffer.alloc(1 << 20, 7)
     await write(engine, (batch) => batch.put('large', large))
     await engine.close()
@@ -96,7 +86,7 @@ function testPoints(test: Define, expect: Expect): void {
 }
 
 function testBatches(test: Define, expect: Expect): void {
-  test('a batch shows nothing before it is written, and then everything', async (engine) => {
+  test('a batch becomes visible only when it is written', async (engine) => {
     const batch = engine.batch()
     batch.put('a', Buffer.from('1'))
     batch.put('b', Buffer.from('2'))
@@ -128,7 +118,7 @@ function testBatches(test: Define, expect: Expect): void {
     expect([text(engine.get('a')), text(engine.get('b'))]).toEqual(['first', 'ot'])
   })
 
-  test('deleting what is not there, and writing nothing, are no errors', async (engine) => {
+  test('accepts an empty batch and the deletion of a missing key', async (engine) => {
     await write(engine, (batch) => batch.delete('nothing'))
     await write(engine, () => {})
     expect(await entriesOf(engine, '', null, false)).toEqual([])
@@ -136,7 +126,7 @@ function testBatches(test: Define, expect: Expect): void {
 }
 
 function testKeys(test: Define, expect: Expect): void {
-  test('keys of any bytes are told apart, ordered as bytes and returned unchanged', async (engine) => {
+  test('preserves and orders keys with any bytes', async (engine) => {
     const keys: Key[] = []
     for (let byte = 0; byte < 256; byte++) {
       const char = String.fromCharCode(byte)
@@ -151,7 +141,7 @@ function testKeys(test: Define, expect: Expect): void {
     for (const [key, value] of found) expect(Buffer.from(value).toString('latin1')).toBe(key)
   })
 
-  test('a key is never mistaken for a shorter one, whatever was read before', async (engine) => {
+  test('never confuses a key with one of its prefixes', async (engine) => {
     const lengths = [1, 2, 31, 32, 33, 40, 63, 64, 65, 66, 127, 500, 2081, 4162]
     const keys = lengths.flatMap((length) => ['a'.repeat(length), '\xe9'.repeat(length), `a${'\xe9'.repeat(length)}`])
     await write(engine, (batch) => {
@@ -183,7 +173,7 @@ function testSpans(test: Define, expect: Expect): void {
     expect(await keysOf(engine, 'd', 'e', true)).toEqual([])
   })
 
-  test('an iterator gives at least one and at most as many entries as asked for, then none', async (engine) => {
+  test('an iterator returns between one and `count` rows until it ends', async (engine) => {
     await write(engine, (batch) => {
       for (let i = 0; i < 100; i++) batch.put(`k${100 + i}`, Buffer.alloc(5000, i))
     })
@@ -209,7 +199,7 @@ function testSpans(test: Define, expect: Expect): void {
 }
 
 function testRoom(test: Define, expect: Expect): void {
-  test('what a span takes is known once it is compacted, and what was deleted takes nothing then', async (engine) => {
+  test('reports the size of a span, and frees deleted rows by compaction', async (engine) => {
     const span = { start: 'k', end: 'l' }
     const keys = Array.from({ length: 100 }, (_, i) => `k${100 + i}`)
     await write(engine, (batch) => {
@@ -261,7 +251,7 @@ function testSnapshots(test: Define, expect: Expect): void {
 }
 
 function testTwin(test: Define, expect: Expect): void {
-  test('equals a naive twin over random batches, reads and spans, across reopening', async (engine, under) => {
+  test('matches a naive twin under random operations and restarts', async (engine, under) => {
     const random = new SeededRandom(7)
     const twin = new Map<Key, string>()
     let current = engine

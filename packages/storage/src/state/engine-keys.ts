@@ -2,25 +2,22 @@ import type { Key, ReplicaId, Version } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
 
 /**
- * How one engine's key space is shared out: a tag of one char in front of everything.
+ * The layout of the engine's keys. Each starts with a column tag. Numbers are 14 hex digits.
  *
  * | key | value |
  * | --- | --- |
- * | `b` + number, 14 hex digits | a batch that was written; see `checked-engine.ts` |
- * | `d` + key | a stored value of `ranges`: the newest of each key of all replicas, in the global order of keys |
- * | `h` + escaped key + inverted version, 14 hex digits | an older version: see `history.ts` |
- * | `i` + escaped key + id, 16 bytes | what a request with an idempotency key came to |
- * | `m` + replica id, 14 hex digits | what the replica's range remembers of operations |
- * | `p` + replica id, 14 hex digits + number, 14 hex digits | a chunk of a snapshot that has arrived and is not installed |
- * | `r` + replica id, 14 hex digits | the replica's record: applied index and term, descriptor; or its tombstone |
- * | `s` | the store's record: how many replica records there are, a digest of them, the safe point |
- * | `x` + end, 14 hex digits + key | nothing: the key's value expires then, or did. See `expiry-index.ts` |
+ * | `b` + batch number | marker of a written batch; see `CheckedEngine` |
+ * | `d` + key | the key's newest value |
+ * | `h` + escaped key + inverted version | an older value; see `History` |
+ * | `i` + escaped key + 16-byte id | the outcome of a request with an idempotency key |
+ * | `m` + replica id | the replica's dedup table |
+ * | `p` + replica id + chunk number | a chunk of a staged snapshot |
+ * | `r` + replica id | the replica's record or tombstone |
+ * | `s` | the store record |
+ * | `x` + expiry + key | empty; see `ExpiryIndex` |
  *
- * Every value is followed by a checksum, which `CheckedEngine` adds and removes.
- *
- * Data of a range is one contiguous span whatever replica it belongs to, so that a split moves nothing. So is history:
- * escaping (`\x00` as `\x00\xff`, and `\x00\x01` behind the key) keeps the order, and no escaped key begins another. Newer
- * versions of a key come first.
+ * Data keys contain no replica id, so a split moves nothing. Escaping turns `\x00` into `\x00\xff`
+ * and appends `\x00\x01`. This preserves order, and no escaped key is a prefix of another.
  */
 const BATCH_TAG = 'b'
 const DATA_TAG = 'd'
@@ -36,19 +33,15 @@ const KEY_END = '\x00\x01'
 
 export const STORE_RECORD_KEY: Key = 's'
 
-/** Every replica's record. */
 export const REPLICA_RECORDS: Span = { start: REPLICA_TAG, end: 's' }
-/** All older versions. */
 export const HISTORY = { start: HISTORY_TAG, end: 'i' }
 
-/** The rows of all batches. */
 export const BATCHES = { start: BATCH_TAG, end: 'c' }
 
 export function batchKey(number: number): Key {
   return BATCH_TAG + hex(number)
 }
 
-/** The number that {@link batchKey} was called with. */
 export function numberOfBatch(engineKey: Key): number {
   return Number.parseInt(engineKey.slice(1), 16)
 }
@@ -61,7 +54,6 @@ export function isData(engineKey: Key): boolean {
   return engineKey.startsWith(DATA_TAG)
 }
 
-/** The key that {@link dataKey} was given. */
 export function keyOfData(engineKey: Key): Key {
   return engineKey.slice(1)
 }
@@ -79,7 +71,6 @@ export function historyKeyAt(key: Key, at: Version): Key {
   return historyKey(key, at)
 }
 
-/** The key that {@link historyKey} was given. */
 export function keyOfHistory(engineKey: Key): Key {
   return unescapeKey(engineKey.slice(1, -ID_DIGITS - KEY_END.length))
 }
@@ -97,14 +88,12 @@ export function isHistory(engineKey: Key): boolean {
   return engineKey.startsWith(HISTORY_TAG)
 }
 
-/** All idempotency records. */
 export const IDEMPOTENCY_RECORDS = { start: IDEMPOTENCY_TAG, end: 'j' }
 
 export function idempotencyKey(key: Key, id: string): Key {
   return IDEMPOTENCY_TAG + escapeKey(key) + id
 }
 
-/** The arguments that {@link idempotencyKey} was called with. */
 export function readIdempotencyKey(engineKey: Key): { readonly key: Key; readonly id: string } {
   const keyEnd = -IDEMPOTENCY_ID_BYTES - KEY_END.length
   return { key: unescapeKey(engineKey.slice(1, keyEnd)), id: engineKey.slice(-IDEMPOTENCY_ID_BYTES) }
@@ -124,20 +113,17 @@ export function isIdempotencyKey(engineKey: Key): boolean {
   return engineKey.startsWith(IDEMPOTENCY_TAG)
 }
 
-/** All ends of values. */
 export const EXPIRIES = { start: EXPIRY_TAG, end: 'y' }
 
 export function expiryKey(expiresAt: Version, key: Key): Key {
   return EXPIRY_TAG + hex(expiresAt) + key
 }
 
-/** What {@link expiryKey} was given. */
 export function readExpiryKey(engineKey: Key): { readonly expiresAt: Version; readonly key: Key } {
   const keyAt = 1 + ID_DIGITS
   return { expiresAt: Number.parseInt(engineKey.slice(1, keyAt), 16), key: engineKey.slice(keyAt) }
 }
 
-/** All chunks of snapshots that are not installed. */
 export const STAGED: Span = { start: STAGED_TAG, end: 'q' }
 
 export function stagedKey(replicaId: ReplicaId, chunk: number): Key {
@@ -156,7 +142,7 @@ export function replicaRecordKey(replicaId: ReplicaId): Key {
   return REPLICA_TAG + hex(replicaId)
 }
 
-/** The escaped keys from a bound on are those of the keys from it on: the end mark sorts below every continuation. */
+/** A bound needs no terminator, because `KEY_END` sorts below every continuation. */
 function escapeBound(bound: Key): Key {
   return bound.replaceAll('\x00', '\x00\xff')
 }

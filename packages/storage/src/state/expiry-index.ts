@@ -5,20 +5,14 @@ import { isReadFailure, readFailure } from './read-failure.js'
 import type { EngineBatch, StateEngine } from './state-engine.js'
 import type { Writers } from './writers.js'
 
-/**
- * Which keys of a store expire when, so that nobody has to look for them: an empty row, under its end and its key, for every value
- * with an end that a flush or a snapshot puts into the engine.
- *
- * A row may outlive its value, and is removed when it is due; it is never missing. Values without an end cost nothing here.
- */
 export interface DueExpiries {
-  /** Their newest values, which are in the engine, have expired. */
+  /** Keys whose newest value is flushed and has expired. */
   readonly keys: readonly Key[]
-  /** Where to go on; undefined: these were the last. */
+  /** The cursor for the next call, or undefined at the end. */
   readonly next: Key | undefined
 }
 
-/** A point read each, in one turn of the event loop. */
+/** Each row costs a point read, all in one turn of the event loop. */
 const ROWS_AT_ONCE = 256
 const NO_BYTES = new Uint8Array(0)
 
@@ -36,20 +30,20 @@ export class ExpiryIndex {
     this.#engine = engine
   }
 
-  /** Nothing in the engine expires before; infinity: nothing does at all. */
+  /** A lower bound on the expiries in the engine, or Infinity. */
   get earliest(): Version {
     return this.#earliest
   }
 
-  /** Beside the value, in the batch that puts it. */
+  /** Call with the batch that writes the value. */
   put(batch: EngineBatch, key: Key, expiresAt: Version): void {
     batch.put(expiryKey(expiresAt, key), NO_BYTES)
     this.#note(expiresAt)
   }
 
   /**
-   * What is due at `at`, from `from` on (undefined: from the first), some at a time. Removes the rows among them that have no value any
-   * more. A task of the writers': between a look at a value and the end of its row nobody writes.
+   * Returns a page of keys that have expired at `at`, and deletes stale index rows. Must run as a
+   * writer task, so that no value changes between the check and the deletion.
    */
   async due(
     writers: Writers,
@@ -77,7 +71,7 @@ export class ExpiryIndex {
           if (newest !== undefined && isExpired(newest, at)) keys.push(key)
         } else outlived.push(row)
       } catch (error) {
-        // Keep the row until the value is written again, and go on with the others.
+        // Keep the row until the damaged value is overwritten.
         if (!isReadFailure(readFailure(error))) throw error
       }
     }

@@ -3,15 +3,15 @@ import type { Generation, PlaceList } from './memtable.js'
 import type { TakenCut } from './pending-flush.js'
 import type { LiveReplica } from './replica-catalog.js'
 
-/** What one atomic write of a flush is about: some replicas, and all that was written to them since the last cut. */
+/** One atomic batch of a flush: some replicas and all their writes. */
 export interface FlushPart {
   readonly replicas: readonly LiveReplica[]
   readonly places: readonly PlaceList[]
 }
 
 /**
- * Divides a cut into parts of about `bytesMax`, each of whole replicas, so that a crash between two leaves every replica at one of
- * its cuts. A cut in which keys went from one replica to another is one part.
+ * Divides a flush into parts of about `bytesMax`. No replica spans two parts, so each is consistent
+ * after a crash. A flush that includes a split or merge is never divided.
  */
 export function divideCut(
   { advanced, hasMovedKeys, forsaken }: TakenCut,

@@ -17,7 +17,7 @@ const descriptor: Descriptor = {
 }
 const everything = { start: '', end: null, reverse: false, limit: 1000, bytesMax: 1 << 20, values: true }
 
-/** One replica over everything; versions are given. */
+/** A store with one replica that covers all keys. */
 class Past {
   readonly clock = new ManualClock()
   engine = new MemoryEngine({ clock: this.clock })
@@ -32,7 +32,7 @@ class Past {
 
   async open(): Promise<void> {
     const { engine, clock } = this
-    // Without a cache, what was flushed is in the engine alone.
+    // Disable the cache, so that reads of flushed keys reach the engine.
     this.store = await clock.until(StateStore.open({ engine, clock, logger: silentLogger, memoryBytesMax: 0 }))
   }
 
@@ -60,7 +60,7 @@ class Past {
     return entries.map(({ key, version, value }) => `${key}@${version}=${Buffer.from(value)}`)
   }
 
-  /** Older versions in the engine. */
+  /** Counts the history records in the engine. */
   async records(): Promise<number> {
     const snapshot = this.engine.snapshot()
     const iterator = snapshot.iterate({ ...HISTORY, reverse: false })
@@ -76,7 +76,7 @@ class Past {
   }
 }
 
-/** What iterators of the engine return from now on. */
+/** Counts the rows that the engine's iterators return. */
 function countRows(engine: MemoryEngine): { readonly read: number } {
   const rows = { read: 0 }
   const open = engine.snapshot.bind(engine)
@@ -101,7 +101,7 @@ function countRows(engine: MemoryEngine): { readonly read: number } {
 }
 
 describe('older versions', () => {
-  it('are seen from where the safe point is, before, during and after flushes and a crash', async () => {
+  it('stay readable across flushes and a crash', async () => {
     const past = await Past.start()
     past.write(10, 'a', 'one')
     past.write(11, 'b', 'keeps')
@@ -127,7 +127,7 @@ describe('older versions', () => {
     await seen()
   })
 
-  it('that a page does not see are not read beyond the page', async () => {
+  it('are not scanned beyond the end of a page', async () => {
     const past = await Past.start()
     const keyOf = (i: number): Key => `k${`${i}`.padStart(4, '0')}`
     for (let i = 0; i < 5_000; i++) past.write(i + 1, keyOf(i), 'first')
@@ -147,7 +147,7 @@ describe('older versions', () => {
     await scanBothWays()
     expect(rows.read).toBeLessThan(100)
 
-    // Now the engine holds no newest version that would say how far to look.
+    // Now the data column is empty, so it cannot bound the scan.
     for (let i = 0; i < 5_000; i++) past.write(20_000 + i, keyOf(i), null)
     await past.flush()
     for (let i = 0; i < 5_000; i++) past.write(30_000 + i, keyOf(i), 'third')
@@ -156,8 +156,8 @@ describe('older versions', () => {
     expect(rows.read - before).toBeLessThan(100)
   })
 
-  describe('and a flush that has time', () => {
-    /** Two versions of a key, the second above the safe point, and a flush that may take five seconds. */
+  describe('during a flush that may wait', () => {
+    /** Overwrites a key above the safe point, and starts a flush that may wait five seconds. */
     async function begin(): Promise<{ past: Past; flush: Promise<unknown> }> {
       const past = await Past.start()
       past.write(10, 'a', 'one')
@@ -178,7 +178,7 @@ describe('older versions', () => {
       expect([past.clock.now(), await past.records(), await past.at('a', 20)]).toEqual([4_000, 0, 'two'])
     })
 
-    it('are kept when it is over, or somebody else wants to write, or it must hurry', async () => {
+    it('are kept if a timeout, another writer or hurry() ends the wait', async () => {
       const ends: Record<number, (past: Past) => unknown> = {
         5000: () => {},
         0: (past) => past.store.flush(5_000),
@@ -192,7 +192,7 @@ describe('older versions', () => {
       }
     })
 
-    it('are kept when somebody had wanted to write before it began', async () => {
+    it('are kept if an urgent flush was already queued', async () => {
       const past = await Past.start()
       past.write(10, 'a', 'one')
       const flushes = [past.store.flush()]
@@ -204,7 +204,7 @@ describe('older versions', () => {
     })
   })
 
-  it('are not looked up, nor kept, when the safe point has passed what supersedes them', async () => {
+  it('are neither read nor kept once the safe point has passed the overwrite', async () => {
     const past = await Past.start()
     past.write(10, 'a', 'one')
     await past.flush()
@@ -217,7 +217,7 @@ describe('older versions', () => {
     expect(await past.at('a', 20)).toBe('two')
   })
 
-  it('count as what there is to flush while an old snapshot sees them, as the last flush has found', async () => {
+  it('count towards bytesToFlush while a snapshot holds the safe point back', async () => {
     const past = await Past.start()
     const overwrite = (from: number): number => {
       for (let version = from; version < from + 10; version++) past.write(version, 'k', 'x')
@@ -231,7 +231,7 @@ describe('older versions', () => {
     expect(overwrite(21)).toBe(once)
   })
 
-  it('are collected once the safe point has passed them, in rounds that end', async () => {
+  it('are collected over several flushes once the safe point has passed them', async () => {
     const past = await Past.start()
     for (let i = 0; i < 30_000; i++) past.write(i + 1, `k${i}`, 'first')
     await past.flush()
@@ -253,7 +253,7 @@ describe('older versions', () => {
     expect(await past.records()).toBeLessThanOrEqual(3)
   })
 
-  it('that no snapshot sees any more are collected by a compaction, all of its span and nothing beside it', async () => {
+  it('are collected by a compaction, within its span only', async () => {
     const past = await Past.start()
     const keys = [...Array.from({ length: 50_000 }, (_, i) => `k${i}`), 'm']
     for (const [i, key] of keys.entries()) past.write(i + 1, key, 'first')
@@ -269,7 +269,7 @@ describe('older versions', () => {
     expect(past.store.safePoint).toBe(109_998)
   })
 
-  it('go with their replica', async () => {
+  it('are removed with their replica', async () => {
     const past = await Past.start()
     past.write(10, 'a', 'one')
     past.write(20, 'a', 'two')
@@ -279,7 +279,7 @@ describe('older versions', () => {
     expect(await past.records()).toBe(0)
   })
 
-  it('take memory for the window of the safe point alone, however often a key is overwritten', async () => {
+  it('of a hot key are kept only back to the safe point', async () => {
     const past = await Past.start()
     past.write(1, 'hot', 'x')
     for (let version = 2; version < 20_000; version++) {
@@ -288,7 +288,6 @@ describe('older versions', () => {
     }
     const { safePoint } = past.store
     await past.flush()
-    // What the window holds, and not more: the chain was cut on the way.
     expect(await past.records()).toBe(19_999 - safePoint)
   })
 })
@@ -307,12 +306,12 @@ describe('the safe point', () => {
     expect(past.store.safePoint).toBe(7)
   })
 
-  it('bounds the database: an hour of overwriting 10,000 keys stays within 3× of the live data and its window', async () => {
+  it('keeps the database within 3× the live data during an hour of overwrites', async () => {
     const past = await Past.start()
     const keys = 10_000
     const value = 'v'.repeat(100)
     const live = keys * (6 + 8 + value.length)
-    // A flush every 30 s for an hour, at 1,000 writes/s; the safe point is 2 s behind.
+    // One flush every 30 s at 1,000 writes/s. The safe point lags by 2 s.
     const window = 2_000 * (6 + 16 + 15 + value.length)
     let version = 0
     let largest = 0

@@ -11,19 +11,11 @@ import { HISTORY, historyKey, historyKeyAt, historySpan, isHistory, keyOfHistory
 import { isReadFailure, readFailure } from './read-failure.js'
 import type { EngineBatch, EngineIterator, EngineSnapshot } from './state-engine.js'
 
-/**
- * Versions that are not a key's newest any more, while a snapshot may see them: one record each, under the key and the
- * inverted version, `7 bytes supersededAt, stored value`. A record is seen by the snapshots from its version up to, and
- * without, `supersededAt`: so a deletion needs no record, and one look finds the version that a snapshot sees.
- *
- * A record is made when a flush writes a newer version that is above the safe point, and collected once the safe point
- * has reached `supersededAt`.
- */
 const SUPERSEDED_BYTES = 7
 
 export interface HistoryRecord extends VersionedValue {
   readonly key: Key
-  /** The version, of a value or a deletion, that took its place. */
+  /** The version of the write or deletion that replaced this value. */
   readonly supersededAt: Version
 }
 
@@ -36,9 +28,8 @@ export function putHistory(batch: EngineBatch, record: HistoryRecord): void {
 }
 
 /**
- * Marks a value that could not be read when version `supersededAt` replaced it. Snapshots that
- * might need it get an error, instead of finding nothing. Its version is unknown, but higher than
- * those of all other records of the key.
+ * Marks a value that was unreadable when it was replaced, so that reads fail instead of finding
+ * nothing. Its version is unknown, but higher than that of the key's other records.
  */
 export async function putLostHistory(
   snapshot: EngineSnapshot,
@@ -72,17 +63,15 @@ export function decodeHistory(engineKey: Key, bytes: Uint8Array): HistoryRecord 
   return { key: keyOfHistory(engineKey), ...stored, supersededAt: readSupersededAt(bytes) }
 }
 
-/** Whether the record stands for a value that was lost; see {@link putLostHistory}. */
 export function isLostHistory(engineKey: Key, bytes: Uint8Array): boolean {
   return isHistory(engineKey) && bytes.length === SUPERSEDED_BYTES
 }
 
-/** Whether a snapshot at `at` sees the record. */
 export function isSeenAt(record: HistoryRecord, at: Version): boolean {
   return record.version <= at && at < record.supersededAt && !isExpired(record, at)
 }
 
-/** What {@link decodeHistory} makes of the record where a snapshot at `at` sees it. Most of them are not, and cost little. */
+/** Decodes the record if it is visible at `at`. Superseded records are skipped cheaply. */
 export function decodeHistoryAt(engineKey: Key, bytes: Uint8Array, at: Version): HistoryRecord | undefined {
   if (bytes.length >= SUPERSEDED_BYTES && readSupersededAt(bytes) <= at) return undefined
   const record = decodeHistory(engineKey, bytes)

@@ -11,12 +11,10 @@ import type { EngineBatch, StateEngine } from './state-engine.js'
 import type { Writers } from './writers.js'
 
 /**
- * Outcomes of requests with an idempotency key. Records applied since the last flush are in memory.
- * All others are only in the engine.
+ * Outcomes of requests with an idempotency key. Only unflushed records are kept in memory.
  *
- * Log entries say which records have expired, so replicas need not delete them at the same time. A
- * record can be deleted once its replica has durably applied an entry that says that it has
- * expired. No later entry needs it then, even after a restart.
+ * Log entries decide when records expire, so replicas need not delete them in step. A replica may
+ * delete a record once it has flushed the entry that expired it. Replay never needs it after that.
  */
 export class IdempotencyRecords {
   readonly #engine: StateEngine
@@ -34,15 +32,12 @@ export class IdempotencyRecords {
     this.#engine = engine
   }
 
-  /** Memory held by records that are not flushed yet: an estimate. */
+  /** Estimated memory of the unflushed records. */
   get bytes(): number {
     return this.#active.bytes + (this.#frozen?.bytes ?? 0)
   }
 
-  /**
-   * The creation time of the oldest record in the engine, or an earlier one. Infinity if there are
-   * no records.
-   */
+  /** A lower bound on the creation times of the records in the engine, or Infinity. */
   get earliest(): Version {
     return this.#earliest
   }
@@ -58,16 +53,13 @@ export class IdempotencyRecords {
     for (const record of records) this.#active.add(rangeId, record)
   }
 
-  /** Begins the next cut: {@link feed} writes what was added before, until {@link settle}. */
+  /** Sets the current records aside for a flush. */
   cut(): void {
     this.#frozen = this.#active
     this.#active = new AppliedRecords()
   }
 
-  /**
-   * Adds the records of some or all ranges of the cut to the batch. Each turn of the event loop
-   * writes a few hundred, or twice as many as were applied since the last turn.
-   */
+  /** Adds the frozen records of `ranges` (default: all) to the batch, paced like `putWrites`. */
   async feed(batch: EngineBatch, clock: Clock, ranges?: readonly RangeId[]): Promise<void> {
     let fed = 0
     let slice = RECORDS_AT_ONCE
@@ -82,7 +74,6 @@ export class IdempotencyRecords {
     }
   }
 
-  /** The cut is durable in the engine. */
   settle(): void {
     this.#frozen = undefined
   }
@@ -93,10 +84,8 @@ export class IdempotencyRecords {
   }
 
   /**
-   * Deletes some expired records, beginning where the last call ended. Runs as a task of the
-   * writers. `waiting` gets a key of every range with older records than `tenMinutesAgo` that
-   * cannot be deleted yet. These ranges must first apply and flush an entry that says that the
-   * records have expired.
+   * Deletes a page of expired records. Must run as a writer task. `waiting` has one key for each
+   * range that must flush a newer entry before its old records can be deleted.
    */
   async collect(
     writers: Writers,
@@ -147,7 +136,7 @@ const ROWS_AT_ONCE = 2_000
 /** Memory that a record takes, without its key. */
 const RECORD_BYTES = 256
 
-/** Records that were applied between two cuts. */
+/** The records applied between two flushes. */
 class AppliedRecords {
   bytes = 0
   readonly #all = new Map<string, IdempotencyRecord>()
@@ -169,7 +158,6 @@ class AppliedRecords {
     this.bytes += RECORD_BYTES + record.key.length
   }
 
-  /** Records of some ranges, or of all. */
   *of(ranges: readonly RangeId[] | undefined): Iterable<IdempotencyRecord> {
     for (const rangeId of ranges ?? this.#byRange.keys()) yield* this.#byRange.get(rangeId) ?? []
   }

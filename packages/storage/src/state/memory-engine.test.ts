@@ -10,7 +10,7 @@ function put(engine: MemoryEngine, key: string, value: string): Promise<void> {
 }
 
 describe('the memory engine', () => {
-  it('loses in a crash what had not resolved, although it was visible', async () => {
+  it('loses a visible but unsynced write in a crash', async () => {
     const clock = new ManualClock()
     const engine = new MemoryEngine({ clock, writeDelayMs: 5 })
     await clock.until(put(engine, 'a', 'durable'))
@@ -27,7 +27,7 @@ describe('the memory engine', () => {
     expect(() => engine.get('a')).toThrow()
   })
 
-  it('keeps after a kill what was visible', async () => {
+  it('keeps visible writes after a kill', async () => {
     const clock = new ManualClock()
     const engine = new MemoryEngine({ clock, writeDelayMs: 5 })
     void put(engine, 'a', 'visible')
@@ -35,7 +35,7 @@ describe('the memory engine', () => {
     expect(engine.kill().get('a')?.toString()).toBe('visible')
   })
 
-  it('holds writes up, and goes on in order; what waited is lost in a crash', async () => {
+  it('resumes stalled writes in order, or loses them in a crash', async () => {
     const clock = new ManualClock()
     const engine = new MemoryEngine({ clock })
     engine.stallWrites()
@@ -56,7 +56,7 @@ describe('the memory engine', () => {
     expect(after.get('a')?.toString()).toBe('2')
   })
 
-  it('fails writes when told to, whole, and heals', async () => {
+  it('fails writes atomically until the fault is cleared', async () => {
     const clock = new ManualClock()
     const engine = new MemoryEngine({ clock })
     engine.failWrites(new Error('EIO'))

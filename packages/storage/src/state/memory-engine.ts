@@ -4,25 +4,23 @@ import { lowerBound } from './sorted-runs.js'
 import type { EngineBatch, EngineIterator, EngineSnapshot, StateEngine } from './state-engine.js'
 
 /**
- * A {@link StateEngine} in memory, for tests and simulation: sorted, deterministic, and able to crash.
+ * A deterministic in-memory engine that can crash, for tests and the simulator.
  *
- * A batch becomes visible one turn of the clock after `write()` and durable, resolving, `writeDelayMs` (or one more
- * turn) later, as a real one does: what is visible may still be lost. Iterators take a turn a step. {@link crash} and {@link reopen} return a new
- * engine over what was durable and leave this one behind: it refuses reads, and its writes never come to an end.
+ * A batch is visible one turn after `write()`. It is durable `writeDelayMs`, or one turn, later.
+ * After a crash, the old engine rejects reads and never completes its writes.
  */
 export class MemoryEngine implements StateEngine {
   readonly #clock: Clock
   readonly #writeDelayMs: number
-  /** Visible. Replaced, never changed. */
   #visible: Table
   #durable: Table
   #status: 'open' | 'closed' | 'dead' = 'open'
   #writeFailure: unknown
   #readFailureOf: ((key: Key) => unknown) | undefined
-  /** What waits until writes go on; undefined while nothing holds them up. */
+  /** Defined while writes are stalled. */
   #stalled: (() => void)[] | undefined
   #lastWrite: Promise<void> = Promise.resolve()
-  /** The last batches, each with the rows that it replaced. */
+  /** The latest batches, each with the table that it was applied to. */
   #batches: { readonly before: Table; readonly writes: ReadonlyMap<Key, Uint8Array | undefined> }[] = []
   #openSnapshots = 0
 
@@ -33,20 +31,16 @@ export class MemoryEngine implements StateEngine {
     this.#durable = EMPTY
   }
 
-  /**
-   * From now on, reads of a key fail with the error that this returns for it. Undefined ends all
-   * failures.
-   */
+  /** Makes point reads throw the error returned for their key. Undefined clears the fault. */
   failReads(failureOf: ((key: Key) => unknown) | undefined): void {
     this.#readFailureOf = failureOf
   }
 
-  /** From now on writes reject with `error` and write nothing; undefined heals. */
+  /** Makes writes reject with `error`. Undefined clears the fault. */
   failWrites(error: unknown): void {
     this.#writeFailure = error
   }
 
-  /** From now on writes do not begin, until {@link releaseWrites}. */
   stallWrites(): void {
     this.#stalled ??= []
   }
@@ -57,10 +51,7 @@ export class MemoryEngine implements StateEngine {
     for (const begin of stalled) begin()
   }
 
-  /**
-   * Does what LevelDB does when it opens: earlier batches are now in tables, so none of them can be
-   * lost alone.
-   */
+  /** Protects past batches from {@link withoutBatch}, as reopening LevelDB does. */
   settleBatches(): void {
     this.#batches = []
   }
@@ -69,30 +60,27 @@ export class MemoryEngine implements StateEngine {
     return this.#visible.keys.length === 0
   }
 
-  /** Snapshots not closed yet: for tests that look for leaks. */
+  /** For leak tests. */
   get openSnapshots(): number {
     return this.#openSnapshots
   }
 
-  /** The power fails: the engine after the restart, with what was durable. Writes under way are lost. */
+  /** Simulates a power failure. Returns a new engine with the durable rows. */
   crash(): MemoryEngine {
     return this.#successor(this.#durable)
   }
 
-  /** The process was killed, the machine was not: as {@link crash}, but what was visible has survived. */
+  /** Simulates a process crash. Returns a new engine with the visible rows. */
   kill(): MemoryEngine {
     return this.#successor(this.#visible)
   }
 
-  /** Another engine, not opened by anyone, with what is visible now, all of it durable: an image of the disk. */
+  /** Returns a copy in which all visible rows are durable. */
   clone(): MemoryEngine {
     return this.#withTable(this.#visible)
   }
 
-  /**
-   * An image of the disk that has lost one of the last batches, as LevelDB does when its log is damaged. `age` counts back from
-   * the last one, which has 0. Undefined: there is no such batch.
-   */
+  /** Returns a copy that has lost a recent batch (`age` 0 is the last), if that batch exists. */
   withoutBatch(age: number): MemoryEngine | undefined {
     const at = this.#batches.length - 1 - age
     if (at < 0) return undefined
@@ -100,7 +88,7 @@ export class MemoryEngine implements StateEngine {
     return this.#withTable(later.reduce((table, { writes }) => merged(table, writes), this.#batches[at]!.before))
   }
 
-  /** An image of the disk with one bit flipped in the value of the row at `place`, a fraction of all rows. */
+  /** Returns a copy with one bit flipped. `fraction`, in [0, 1), selects the row. */
   withFlippedBit(place: number): MemoryEngine {
     const { keys, values } = this.#visible
     const at = Math.floor(place * keys.length)
@@ -109,7 +97,6 @@ export class MemoryEngine implements StateEngine {
     return this.#withTable({ keys, values: values.with(at, value) })
   }
 
-  /** Opens again what was closed. */
   reopen(): MemoryEngine {
     assert(this.#status === 'closed', 'only a closed engine is opened again')
     return this.#successor(this.#durable)
@@ -160,7 +147,6 @@ export class MemoryEngine implements StateEngine {
     return bytes
   }
 
-  /** It keeps nothing that is deleted. */
   async compact(): Promise<void> {}
 
   compactionBytes(): number {
@@ -218,7 +204,7 @@ export class MemoryEngine implements StateEngine {
     return engine
   }
 
-  /** The result of `step`, a turn later; a rejection once the engine is closed, never anything once it is dead. */
+  /** Runs `step` a turn later. Rejects if the engine is closed, and hangs if it has crashed. */
   #nextTurn<T>(step: () => T): Promise<T> {
     return new Promise((resolve, reject) => {
       this.#clock.defer(() => {
@@ -240,7 +226,7 @@ function closed(): CordilleraError {
   return new CordilleraError('CLOSED', { detail: 'the engine is not open' })
 }
 
-/** Keys in order, and their values at the same places. Immutable. */
+/** Sorted keys and their values. */
 interface Table {
   readonly keys: readonly Key[]
   readonly values: readonly Uint8Array[]

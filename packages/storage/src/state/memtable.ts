@@ -3,17 +3,16 @@ import { type Descriptor, type Span, spansOverlap, type Write } from '@cordiller
 import { SortedRuns } from './sorted-runs.js'
 import { hashOf, NOWHERE, type Place, WriteTable } from './write-table.js'
 
-/** What a write costs beside key and value: an estimate. */
+/** Estimated memory per write, in addition to key and value. */
 export const ENTRY_OVERHEAD_BYTES = 96
-/** A key that is overwritten all the time has what is behind it cut so often. */
+/** How often an overwrite prunes its key's versions. This bounds the memory of hot keys. */
 const WRITES_BETWEEN_CUTS = 64
 
 /**
- * The versions of every key written between two cuts, the newest first; of the others, those that a snapshot at or above
- * the safe point may still see, and possibly some more.
+ * The writes between two flushes, including all versions visible at or above the safe point.
  *
- * Values are views of the entries they came in and are never changed. The order of keys is kept apart for every
- * descriptor under which they were written, so that a scan sorts the keys of the ranges that it looks at alone.
+ * Values are views into log entries. Keys are sorted on demand and per descriptor, so a scan sorts
+ * only the ranges that it reads.
  */
 export class Generation {
   readonly writes: WriteTable
@@ -24,31 +23,26 @@ export class Generation {
   #newestVersion: Version = 0
   #overwrites = 0
 
-  /** `writes` is empty, and nobody else's. */
+  /** Takes ownership of `writes`, which must be empty. */
   constructor(hashSeed: number, writes = new WriteTable()) {
     this.#hashSeed = hashSeed
     this.writes = writes
   }
 
-  /**
-   * Keys and values ever written to this generation, with overhead. What was overwritten still counts: it may share
-   * its memory with something that was not, and the log that holds it waits for the flush all the same.
-   */
+  /** The size of all writes. Overwritten ones count, because they may still pin log entries. */
   get bytes(): number {
     return this.#bytes
   }
 
-  /** The newest version of every key, with overhead: what a flush of this generation writes at least. */
+  /** The size of each key's newest version, which is the least that a flush writes. */
   get distinctBytes(): number {
     return this.#distinctBytes
   }
 
-  /** No version here is above it. */
   get newestVersion(): Version {
     return this.#newestVersion
   }
 
-  /** Versions of a key rise. */
   write(descriptor: Descriptor, writes: readonly Write[], safePoint: Version): void {
     const table = this.writes
     const order = this.#order(descriptor)
@@ -74,14 +68,14 @@ export class Generation {
     this.#distinctBytes += bytes - overwrittenBytes
   }
 
-  /** The newest write of the key at or below `at`; undefined when all are above it. `hash` is {@link hashOf} the key. */
+  /** The key's newest write at or below `at`. `hash` comes from {@link hashOf}. */
   find(key: Key, hash: number, at: Version = Number.POSITIVE_INFINITY): Write | undefined {
     let place = this.writes.find(key, hash)
     while (place !== NOWHERE && this.writes.versionOf(place) > at) place = this.writes.olderOf(place)
     return place === NOWHERE ? undefined : this.writes.writeOf(place, key)
   }
 
-  /** Ascending runs that together hold every key of the span, and maybe keys outside. No key twice. */
+  /** Disjoint sorted runs that contain all keys in the span, and possibly others. */
   runsOver(span: Span): (readonly Key[])[] {
     const runs: (readonly Key[])[] = []
     for (const [descriptor, order] of this.#orders) {
@@ -94,7 +88,7 @@ export class Generation {
     return runs
   }
 
-  /** Where the newest writes of all keys are, by the range that they were written to: lists, no key twice. */
+  /** The slot of each key's newest write, grouped by range. */
   placesByRange(): Map<RangeId, readonly PlaceList[]> {
     const byRange = new Map<RangeId, PlaceList[]>()
     for (const [{ rangeId }, { places }] of this.#orders) {
@@ -105,7 +99,7 @@ export class Generation {
     return byRange
   }
 
-  /** Gives up the order, and all versions but the newest: only point reads of those from now on. */
+  /** Drops the key order and older versions. Only point reads work afterwards. */
   forgetOrder(): void {
     this.#orders.clear()
     const { writes } = this
@@ -113,7 +107,7 @@ export class Generation {
       writes.forgetBehind(place)
   }
 
-  /** Takes over the values of a later generation. Both must have forgotten their order. */
+  /** Copies in the values of a later memtable. Both must already be caches. */
   absorb(later: Generation): void {
     const { writes } = later
     for (let place = writes.nextNewest(NOWHERE); place !== NOWHERE; place = writes.nextNewest(place)) {
@@ -126,7 +120,7 @@ export class Generation {
     this.#bytes += later.bytes
   }
 
-  /** Keeps what `newest` supersedes if a snapshot may still see that. */
+  /** Keeps the previous version if a snapshot may still need it. */
   #overwrite(place: Place, newest: Write, safePoint: Version): void {
     const { writes } = this
     assert(newest.version > writes.versionOf(place), 'the versions of a key rise')
@@ -139,7 +133,7 @@ export class Generation {
     if (++this.#overwrites % WRITES_BETWEEN_CUTS === 0) this.#cutBehind(place, safePoint)
   }
 
-  /** Forgets what no snapshot at or above the safe point can see: what is behind the first version at or below it. */
+  /** Drops everything older than the newest version at or below the safe point. */
   #cutBehind(newest: Place, safePoint: Version): void {
     const { writes } = this
     let place = newest
@@ -157,7 +151,7 @@ export class Generation {
   }
 }
 
-/** Of one entry at a time; used again for the next. */
+/** Scratch space, reused for every entry. */
 let hashes = new Int32Array(1024)
 
 function hashesOf(writes: readonly Write[], seed: number): Int32Array {
@@ -171,7 +165,7 @@ export type PlaceList = readonly Place[]
 /** The keys that were written under a descriptor. */
 interface KeyOrder {
   readonly places: Place[]
-  /** So many of them are in `sorted`: those that a scan has asked for. */
+  /** How many of the slots have been added to `sorted`. */
   sortedCount: number
   readonly sorted: SortedRuns
 }

@@ -6,11 +6,10 @@ import { lowerBound } from './sorted-runs.js'
 import { hashOf, type WriteTable } from './write-table.js'
 
 /**
- * Applied writes that the engine does not hold yet, and a cache of those that it does, by generation.
+ * A store's memtables. Writes go to the *active* one. A flush makes it *immutable* and writes it
+ * out. It then stays *cached* for point reads.
  *
- * Writes go to the *active* generation. A cut makes it the *frozen* one, which never changes again and is written to
- * the engine. Once that is durable it is *clean*: it answers point reads until newer clean generations displace it.
- * The newest generation that knows a key is right; older clean ones are therefore dropped before newer ones.
+ * The newest memtable that has a key wins, so cached memtables must be evicted oldest first.
  */
 export class Overlay {
   readonly #memoryBytesMax: number
@@ -20,43 +19,37 @@ export class Overlay {
   /** Newest first. */
   readonly #clean: Generation[] = []
   #cleanBytes = 0
-  /** Of a generation that was dropped, for one to come: memory that is new to a process is dear. */
+  /** An evicted table, kept for reuse because fresh pages are expensive. */
   #spare: WriteTable | undefined
 
-  /**
-   * `memoryBytesMax` limits everything here. Unflushed writes come first, and the cache gets the
-   * rest.
-   */
+  /** Unflushed writes have first claim on `memoryBytesMax`. The cache gets the rest. */
   constructor(memoryBytesMax: number, hashSeed: number) {
     this.#memoryBytesMax = memoryBytesMax
     this.#hashSeed = hashSeed
     this.#active = new Generation(hashSeed)
   }
 
-  /** Bytes that are not durable in the engine yet. */
   get unflushedBytes(): number {
     return this.#active.bytes + (this.#frozen === undefined ? 0 : this.#frozen.bytes)
   }
 
-  /** There is no room for writes until a flush ends. */
   get isFull(): boolean {
     return this.unflushedBytes >= this.#memoryBytesMax
   }
 
-  /** Of what the next cut has: everything, or the newest version of every key. */
   bytesOfNextCut(isHistoryHeld: boolean): number {
     return isHistoryHeld ? this.#active.bytes : this.#active.distinctBytes
   }
 
-  /** What is known of the key; undefined: only the engine knows. */
+  /** Returns undefined if the caller must ask the engine. */
   get(key: Key): Write | undefined {
     const hash = hashOf(key, this.#hashSeed)
     return this.#active.find(key, hash) ?? this.#frozen?.find(key, hash) ?? this.#flushed(key, hash)
   }
 
   /**
-   * What is known of the key as a snapshot at `at`, not below the safe point, sees it: `engine` when only the engine's
-   * newest version, or its history, can tell; `history` when that newest version is known, and above `at`.
+   * The write visible at `at`, or where to look next. `history` means that the engine's newest
+   * version is known to be above `at`.
    */
   getAt(key: Key, at: Version): Write | 'engine' | 'history' {
     const hash = hashOf(key, this.#hashSeed)
@@ -67,7 +60,7 @@ export class Overlay {
     return flushed.version <= at ? flushed : 'history'
   }
 
-  /** The newest version in the engine, as far as it is cached. */
+  /** The engine's newest version of the key, if cached. */
   flushed(key: Key): Write | undefined {
     return this.#flushed(key, hashOf(key, this.#hashSeed))
   }
@@ -80,13 +73,12 @@ export class Overlay {
     return undefined
   }
 
-  /** See `Generation.write`. */
   write(descriptor: Descriptor, writes: readonly Write[], safePoint: Version): void {
     this.#active.write(descriptor, writes, safePoint)
     if (this.#cleanBytes > 0) this.#trim()
   }
 
-  /** Freezes what was written up to now and returns it. One cut at a time. */
+  /** Makes the active memtable immutable and returns it. */
   cut(): Generation {
     assert(this.#frozen === undefined, 'a cut follows the settling of the one before')
     this.#frozen = this.#active
@@ -95,7 +87,6 @@ export class Overlay {
     return this.#frozen
   }
 
-  /** The frozen generation is durable in the engine. */
   settle(): void {
     const frozen = this.#frozen
     assert(frozen !== undefined, 'only what was cut settles')
@@ -109,16 +100,14 @@ export class Overlay {
     this.#trim()
   }
 
-  /** Forgets the cache. */
   dropClean(): void {
     this.#clean.length = 0
     this.#cleanBytes = 0
   }
 
   /**
-   * The unflushed entries of a span as a snapshot at `at` sees them (0: the newest), in the direction's order, deletions
-   * included; at least as many as a page of these limits can take up, and the one behind it. The result does not change
-   * with later writes.
+   * Returns the span's unflushed entries and tombstones at `at` (0 for the newest), in scan order.
+   * Stops one entry past a full page. Later writes do not affect the result.
    */
   collect(span: Span, at: Version, reverse: boolean, limits: PageLimits): Overlaid {
     const generations = this.#frozen === undefined ? [this.#active] : [this.#active, this.#frozen]
@@ -154,25 +143,25 @@ export class Overlay {
 
 export interface Overlaid {
   readonly entries: readonly OverlaidEntry[]
-  /** Where the page ends at the latest: of the engine nothing beyond is needed, whatever it holds there. */
+  /** The part of the requested span that the page can reach. */
   readonly span: Span
 }
 
 export interface OverlaidEntry {
   readonly key: Key
   readonly version: Version
-  /** Undefined: deleted, or expired. */
+  /** Undefined if deleted or expired. */
   readonly value: Uint8Array | undefined
 }
 
-/** Every clean generation costs a point read that misses a look-up more. */
+/** Each cached memtable adds a lookup to every cache miss. */
 const CLEAN_GENERATIONS_MAX = 4
-/** More than a usual generation of small values has. */
+/** Above the size of a typical table of small values. */
 const SPARE_BYTES_MAX = 32 << 20
-/** So few entries are moved into the newest clean generation, at once, rather than kept as one of their own. */
+/** A memtable up to this size is merged into the newest cached one. */
 const ABSORBED_ENTRIES_MAX = 2048
 
-/** A place in an ascending run: the keys at `from` (inclusive) to `to` (exclusive) are still to come. */
+/** The unread part `[from, to)` of a sorted run. */
 interface Cursor {
   readonly run: readonly Key[]
   from: number
@@ -191,7 +180,7 @@ function openCursors(generations: readonly Generation[], span: Span): Cursor[] {
   return cursors
 }
 
-/** The next key in order over all cursors, passed by every one that has it. */
+/** Returns the next key in scan order, and advances every cursor that has it. */
 function takeNext(cursors: readonly Cursor[], reverse: boolean): Key | undefined {
   let next: Key | undefined
   for (const cursor of cursors) {
@@ -212,7 +201,7 @@ function peek(cursor: Cursor, reverse: boolean): Key | undefined {
   return cursor.run[reverse ? cursor.to - 1 : cursor.from]
 }
 
-/** What readers get of a write; undefined when it deletes. */
+/** Returns undefined for a tombstone. */
 export function present({ version, value, expiresAt }: Write): VersionedValue | undefined {
   if (value === undefined) return undefined
   return expiresAt === undefined ? { version, value } : { version, value, expiresAt }

@@ -8,7 +8,7 @@ import { ManualClock } from './testing/manual-clock.js'
 
 const sizes = fc.array(fc.oneof(fc.nat(20), fc.nat(2_000)), { maxLength: 1_500, size: 'max' })
 
-/** Where half of the bytes are before it, of keys `0000`, `0001`, … with values of these sizes. */
+/** The middle of the keys `0000`, `0001`, … with values of these sizes. */
 async function middleOf(lengths: readonly number[]): Promise<number | undefined> {
   const clock = new ManualClock()
   const engine = new MemoryEngine({ clock })
@@ -38,7 +38,7 @@ describe('the middle of a span', () => {
         const weights = lengths.map((length) => length + 5)
         const sum = (to: number): number => weights.slice(0, to).reduce((all, one) => all + one, 0)
         const total = sum(lengths.length)
-        // Off by one value, or by one part in so many as are remembered.
+        // Allow for one value plus the sampling error.
         expect(Math.abs(sum(middle!) - total / 2)).toBeLessThanOrEqual(Math.max(...weights) + total / 128)
       }),
       { numRuns: 60 },

@@ -3,21 +3,17 @@ import type { Span } from '@cordillera/ranges'
 import { dataSpan, keyOfData } from './engine-keys.js'
 import type { StateEngine } from './state-engine.js'
 
-/** Rows that are read at once. */
 const ROWS_MAX = 512
-/** Keys that are remembered on the way: the middle is missed by one part in half as many at most. */
+/** With this many samples, the result is off by at most 1/256 of the span. */
 const MARKS_MAX = 512
 
 interface Mark {
   readonly key: Key
-  /** Of everything before it. */
+  /** The size of all rows before the key. */
   readonly bytes: number
 }
 
-/**
- * The key of the span that comes nearest to having half of its bytes before it; never the first one. Reads everything once, at
- * its leisure, and remembers a bounded number of keys.
- */
+/** Finds the key that best halves the span's bytes, in one paced scan. Never the first key. */
 export async function findMiddleKey(engine: StateEngine, clock: Clock, span: Span): Promise<Key | undefined> {
   const snapshot = engine.snapshot()
   const iterator = snapshot.iterate({ ...dataSpan(span), reverse: false })

@@ -4,17 +4,16 @@ import { dataSpan, historySpan, idempotencySpan } from './engine-keys.js'
 import { CHUNK_BYTES, type EngineRow, SnapshotColumn, SnapshotEncoder, type SnapshotHead } from './snapshot-codec.js'
 import type { EngineIterator, EngineSnapshot } from './state-engine.js'
 
-/** Rows that are read at once. */
 const ROWS_MAX = 512
 
-/** A snapshot that is being read, one chunk at a time. */
+/** Reads a Raft snapshot from the engine, one chunk at a time. */
 export class OutgoingSnapshot {
   readonly head: SnapshotHead
   readonly #encoder = new SnapshotEncoder()
   readonly #snapshot: EngineSnapshot
   readonly #onClosed: () => void
   readonly #columns: Column[]
-  /** What is left of the memory. */
+  /** The part that has not been sent yet. */
   #dedupTable: Uint8Array
   #isBegun = false
   #isEnded = false
@@ -34,9 +33,7 @@ export class OutgoingSnapshot {
     ]
   }
 
-  /**
-   * The next chunk, which the caller owns; undefined behind the last. One call at a time. Rejects with `CLOSED` once closed.
-   */
+  /** The next chunk, owned by the caller, or undefined at the end. Calls must not overlap. */
   next(): Promise<Uint8Array | undefined> {
     if (this.#closing !== undefined) return Promise.reject(new CordilleraError('CLOSED'))
     const chunk = this.#next()
@@ -83,11 +80,11 @@ export class OutgoingSnapshot {
 interface Column {
   readonly column: SnapshotColumn
   readonly iterator: EngineIterator
-  /** Read, and not in a chunk yet. */
+  /** Rows that did not fit in the last chunk. */
   rows: readonly EngineRow[]
 }
 
-/** As many rows as a chunk takes, at least one; none at the end. */
+/** Takes one chunk's worth of rows. Empty at the end of the column. */
 async function takeRows(source: Column): Promise<readonly EngineRow[]> {
   const taken: EngineRow[] = []
   for (let bytes = 0; bytes < CHUNK_BYTES; ) {

@@ -11,7 +11,7 @@ export interface PageLimits {
   readonly values: boolean
 }
 
-/** Live entries of a scan, in order, up to its limits. */
+/** Collects scan results up to the limits. The first entry always fits. */
 export class Page {
   readonly entries: ScanEntry[] = []
   readonly #limits: PageLimits
@@ -22,12 +22,11 @@ export class Page {
     this.#limits = limits
   }
 
-  /** True once an entry did not fit: there is more behind this page. */
+  /** True once an entry did not fit, which means that the scan has more. */
   get full(): boolean {
     return this.#full
   }
 
-  /** Adds an entry, or returns false when the page has no room for it; it takes none from then on. */
   tryAdd(key: Key, version: Version, value: Uint8Array): boolean {
     const { limit, bytesMax, values } = this.#limits
     const bytes = this.#bytes + key.length + (values ? value.length : 0)

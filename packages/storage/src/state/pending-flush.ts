@@ -11,20 +11,17 @@ import {
 } from './replica-catalog.js'
 
 export interface TakenCut {
-  /** To be written as they are now. */
+  /** Replicas that have changed since the last flush. */
   readonly advanced: readonly LiveReplica[]
-  /** Their tombstones are due. */
+  /** Replicas that were merged away and need tombstones. */
   readonly absorbed: readonly LiveReplica[]
-  /** Keys went from one replica to another: what they are now is durable together, or not at all. */
+  /** A split or merge happened, so the flush must be a single atomic batch. */
   readonly hasMovedKeys: boolean
   /** Writes to these ranges must not be flushed. */
   readonly forsaken: readonly RangeId[]
 }
 
-/**
- * What entries do to the replicas of a store, in memory, and which of them the next flush must write: those that have applied
- * something since the last cut, come to be by a split, or gone by a merge.
- */
+/** Applies entries to the replicas in memory, and tracks the changes for the next flush. */
 export class AppliedCut {
   readonly #catalog: ReplicaCatalog
   readonly #overlay: Overlay
@@ -42,7 +39,6 @@ export class AppliedCut {
     return this.#advanced.length === 0
   }
 
-  /** Begins the next cut. */
   take(): TakenCut {
     const absorbed = this.#absorbed
     const advanced = this.#advanced.filter((replica) => !absorbed.includes(replica) && !replica.forsaken)

@@ -4,23 +4,19 @@ import { CordilleraError, InvariantViolation } from '@cordillera/base'
 const SHORTAGE = /too many open files|cannot allocate memory|resource temporarily unavailable/i
 
 /**
- * The error for a reader if the engine threw `cause` or returned damaged bytes. It is `UNAVAILABLE`
- * if a later read may succeed, and otherwise `STATE_DAMAGED`. Defects and errors with a code are
- * returned unchanged.
+ * Maps an engine error to `UNAVAILABLE` if a retry may succeed, and otherwise to `STATE_DAMAGED`.
+ * Invariant violations and errors with a code other than `CORRUPT` pass through.
  */
 export function readFailure(cause: unknown): unknown {
   if (cause instanceof InvariantViolation) return cause
   if (cause instanceof CordilleraError && cause.code !== 'CORRUPT') return cause
   const why = cause instanceof Error ? cause.message : String(cause)
   const detail = `stored data cannot be read: ${why}`
-  // LevelDB has one code for all errors of the platform, so only the message can tell them apart.
+  // LevelDB uses one code for all I/O errors, so only the message distinguishes them.
   return new CordilleraError(SHORTAGE.test(why) ? 'UNAVAILABLE' : 'STATE_DAMAGED', { detail, cause })
 }
 
-/**
- * Whether stored data could not be read, temporarily or for good, while the store itself still
- * works.
- */
+/** Whether one read failed, temporarily or permanently, while the store still works. */
 export function isReadFailure(error: unknown): error is CordilleraError {
   return error instanceof CordilleraError && (error.code === 'STATE_DAMAGED' || error.code === 'UNAVAILABLE')
 }

@@ -34,7 +34,7 @@ const storeRecord = fc.record({ count: fc.nat(), digest: fc.nat(), safePoint: fc
 const damage = fc.record({ at: fc.nat(), flip: fc.integer({ min: 1, max: 255 }) })
 
 describe('records', () => {
-  it('are read as they were written', () => {
+  it('round-trip', () => {
     fc.assert(
       fc.property(record, storeRecord, (replica, store) => {
         expect(decodeReplicaRecord(encodeReplicaRecord(replica))).toEqual(replica)
@@ -43,7 +43,7 @@ describe('records', () => {
     )
   })
 
-  it('are refused when any byte is altered or cut off', () => {
+  it('are rejected if altered or truncated', () => {
     fc.assert(
       fc.property(record, storeRecord, damage, (replica, store, { at, flip }) => {
         for (const [bytes, decode] of [
@@ -60,7 +60,7 @@ describe('records', () => {
     )
   })
 
-  it('that are anything else are refused, and nothing but CORRUPT is thrown', () => {
+  it('throw only CORRUPT for random bytes', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 60 }), (bytes) => {
         for (const decode of [decodeReplicaRecord, decodeStoreRecord]) {

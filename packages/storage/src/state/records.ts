@@ -12,15 +12,12 @@ import {
 import { type Descriptor, PREFIXED_KEY_BYTES_MAX, readDescriptor, type Span, writeDescriptor } from '@cordillera/ranges'
 
 /**
- * The byte layouts of what the store must be able to trust, each ended by a CRC-32 of its own, because the engine can
- * lose and alter data silently.
+ * Metadata records. Each starts with `u8 format` and ends with a CRC-32. Decoders throw `CORRUPT`.
  *
- * A replica's record: `u8 format=3, u8 kind, varint replicaId`, then for the kinds 1 (live) and 3 (installing) `varint
- * appliedIndex, varint appliedTerm, u32 memoryChecksum, descriptor`, for kind 3 `key start, u8 bounded, [key end]` of what it
- * clears, for kind 2 (removed) nothing. The store's record: `u8 format=3, varint
- * count, u32 digest, varint safePoint`: the number of replica records and the sum of their checksums, by which a missing
- * or outdated one is noticed.
- * Decoders throw `CORRUPT` for everything else.
+ * - Removed replica: `u8 kind, varint replicaId`.
+ * - Live replica: adds `varint appliedIndex, varint appliedTerm, u32 dedupChecksum, descriptor`.
+ * - Installing replica: further adds the span to clear, `key start, u8 bounded, [key end]`.
+ * - Store: `varint count, u32 digest, varint safePoint`.
  */
 const FORMAT = 3
 const LIVE = 1
@@ -37,25 +34,25 @@ export interface LiveRecord {
   readonly appliedIndex: LogIndex
   readonly appliedTerm: Term
   readonly descriptor: Descriptor
-  /** Of the memory of operations, which lies under a key of its own; 0: there is none yet. */
+  /** 0 if no dedup table has been written yet. */
   readonly dedupChecksum: number
 }
 
-/** A snapshot that is all there is taking the place of what is there, and these are its indexes. */
+/** A fully staged snapshot is replacing the replica's data. */
 export interface InstallingRecord extends Omit<LiveRecord, 'kind'> {
   readonly kind: 'installing'
-  /** Its own span, and what the replica had before: nobody else's. */
+  /** Covers the snapshot's span and the spans of the replicas that it replaces. */
   readonly clears: Span
 }
 
-/** A tombstone: the id is never used again. */
+/** A tombstone, which prevents reuse of the id. */
 export interface RemovedRecord {
   readonly kind: 'removed'
   readonly replicaId: ReplicaId
 }
 
 export interface StoreRecord {
-  /** Replica records, tombstones among them. */
+  /** The number of replica records, including tombstones. */
   readonly count: number
   /** Sum of their checksums, modulo 2^32. */
   readonly digest: number
@@ -116,12 +113,11 @@ export function decodeStoreRecord(bytes: Uint8Array): StoreRecord {
   return record
 }
 
-/** The checksum at the end of an encoded record. */
 export function recordChecksum(bytes: Uint8Array): number {
   return asBuffer(bytes).readUInt32LE(bytes.length - CHECKSUM_BYTES)
 }
 
-/** Of an encoded memory; never 0, which is "none". */
+/** Never 0, which stands for a missing table. */
 export function dedupChecksum(bytes: Uint8Array): number {
   return crc32(bytes) || 1
 }
@@ -130,7 +126,7 @@ function seal(writer: ByteWriter): Uint8Array {
   return writer.u32(crc32(writer.view())).take()
 }
 
-/** Checks checksum and format; the reader is behind the format. */
+/** Verifies checksum and format, and returns a reader for the rest. */
 function unseal(bytes: Uint8Array, what: string): ByteReader {
   const end = bytes.length - CHECKSUM_BYTES
   if (end < 1) throw malformed(what, 'it is cut off')

@@ -9,7 +9,7 @@ import { tryOpenRow } from './row-checksum.js'
 import type { StateEngine } from './state-engine.js'
 
 export interface EngineRepair {
-  /** The replicas that the engine had, according to the files beside it. */
+  /** The replicas that the engine should have, according to the store's other files. */
   readonly replicas: readonly { readonly replicaId: ReplicaId; readonly descriptor: Descriptor }[]
   readonly removed: readonly ReplicaId[]
   /** Minimum values of numbers that are stored under these keys. */
@@ -24,9 +24,8 @@ export interface RepairedRows {
 }
 
 /**
- * Repairs a damaged engine so that it can be opened, with the data that is left. Some keys are then
- * missing or have older values, and deleted ones may be back. Only for replicas without peers,
- * after the operator has accepted the loss.
+ * Makes a damaged engine openable. Keys may be missing, stale or undeleted afterwards. Use it only
+ * for replicas without peers, after the operator has accepted the loss.
  */
 export async function repairEngine(engine: StateEngine, repair: EngineRepair): Promise<RepairedRows> {
   const rows = await removeDamagedRows(engine)
@@ -64,7 +63,7 @@ export async function repairEngine(engine: StateEngine, repair: EngineRepair): P
   return rows
 }
 
-/** A margin for numbers that were given out and lost. */
+/** Skips numbers whose allocation may have been lost. */
 const SPARE_NUMBERS = 1_000
 const ROWS_AT_ONCE = 1_000
 
@@ -80,7 +79,7 @@ async function removeDamagedRows(engine: StateEngine): Promise<RepairedRows> {
       const batch = engine.batch()
       for (const [key, row] of rows) {
         const value = tryOpenRow(key, row)
-        // Data rows without a value mark deletions among lost keys.
+        // An empty data row is a tombstone among lost keys.
         if (value !== undefined && !(isData(key) && value.length === 0)) kept++
         else {
           damaged++

@@ -18,22 +18,20 @@ import type { EngineBatch, EngineSnapshot, StateEngine } from './state-engine.js
 export interface ReplicaState {
   readonly replicaId: ReplicaId
   readonly descriptor: Descriptor
-  /** What reads see. */
   readonly appliedIndex: LogIndex
-  /** The term of the entry at the applied index. */
   readonly appliedTerm: Term
-  /** What survives a crash: from here on the log must be replayed, and not from earlier. */
+  /** The applied index that survives a crash. Replay must start right after it. */
   readonly flushedIndex: LogIndex
-  /** What the range remembers of operations. Whoever applies an entry changes it, before `apply` is told of the entry. */
+  /** The caller updates it for each entry before calling `StateStore.apply`. */
   readonly dedupTable: DedupTable
-  /** Keys that it has deleted since the store was opened. */
+  /** Keys deleted since the store was opened. */
   readonly deletes: number
 }
 
 export interface NewReplica {
   readonly replicaId: ReplicaId
   readonly descriptor: Descriptor
-  /** Where its log begins: the state is as after this entry. */
+  /** The entry after which the replica's log starts. */
   readonly applied: { readonly index: LogIndex; readonly term: Term }
 }
 
@@ -45,13 +43,13 @@ export interface LiveReplica extends ReplicaState {
   flushedIndex: LogIndex
   dedupTable: DedupTable
   deletes: number
-  /** Applied something since the last cut. */
+  /** Has applied an entry since the last flush started. */
   advanced: boolean
-  /** Is being removed, or replaced by a snapshot: applies nothing. */
+  /** Is being removed or replaced, and must not apply entries. */
   sealed: boolean
   /** Whether it is never flushed again; see `StateStore.excludeFromFlushes`. */
   forsaken: boolean
-  /** What the memory's changes counted when it was last written, and the checksum of that; 0 before. */
+  /** The value of `dedupTable.changes` when the table was last written. */
   dedupChangesWritten: number
   dedupChecksum: number
   /** `dedupTable.tenMinutesAgo` as it is durable here, or an earlier one. */
@@ -66,24 +64,19 @@ export interface StagedRecords {
 }
 
 /**
- * The replicas of a store and their durable records.
- *
- * A record is trusted only with its checksum, and the set of records only with the digest in the store's record:
- * opening notices one that is altered, missing or older than the last batch said. Batches that stage records must be
- * written one after the other, each committed or the store given up.
+ * A store's replicas and their durable records. The store record holds a digest of all replica
+ * records, so loading detects one that is missing or stale.
  */
 export class ReplicaCatalog {
   readonly live = new Map<ReplicaId, LiveReplica>()
-  /** As found at the opening: to be installed before anything else is done. */
+  /** Snapshot installations that a crash interrupted. */
   readonly installing: InstallingRecord[] = []
-  /** Ids of removed replicas. */
   readonly removed: ReplicaId[] = []
-  /** Checksums of all durable records, tombstones among them. */
+  /** Checksums of all durable records, including tombstones. */
   readonly #checksums = new Map<ReplicaId, number>()
   #digest = 0
   /** Written with every batch. See `StateStore.safePoint`. */
   safePoint: Version = 0
-  /** There was nothing at the opening. */
   isNew = false
 
   /** Reads and verifies the records. Throws `CORRUPT`. */
@@ -107,17 +100,16 @@ export class ReplicaCatalog {
     return catalog
   }
 
-  /** Whether this store never had a replica. */
   get isEmpty(): boolean {
     return this.#checksums.size === 0
   }
 
-  /** Lives here, did, or is being installed. */
+  /** Whether the replica is live, removed or being installed. */
   knows(replicaId: ReplicaId): boolean {
     return this.live.has(replicaId) || this.#checksums.has(replicaId)
   }
 
-  /** Throws unless the ids are new to this store, and all spans, theirs and those that stay in use, are disjoint. */
+  /** Asserts that the ids are unused and the spans are free. */
   assertCreatable(
     added: readonly Pick<LiveRecord, 'replicaId' | 'descriptor'>[],
     going: readonly Pick<ReplicaState, 'replicaId'>[] = [],
@@ -130,7 +122,7 @@ export class ReplicaCatalog {
     this.assertDisjoint(added, going)
   }
 
-  /** Throws unless all spans, these and those of all other replicas but some that go, are disjoint. */
+  /** Asserts that no replicas overlap once `changed` are in place and `absorbed` are gone. */
   assertDisjoint(
     changed: readonly Pick<LiveRecord, 'replicaId' | 'descriptor'>[],
     going: readonly Pick<ReplicaState, 'replicaId'>[] = [],
@@ -231,10 +223,8 @@ export function uniteDedupTables(left: LiveReplica, right: LiveReplica): void {
   left.dedupChangesWritten = NEVER
 }
 
-/** No count of changes is this. */
 const NEVER = -1
 
-/** A replica as its record, which is durable, says. */
 export function liveReplica(record: LiveRecord, dedupTable: DedupTable): LiveReplica {
   const { replicaId, descriptor, appliedIndex, appliedTerm } = record
   return {
@@ -254,7 +244,7 @@ export function liveReplica(record: LiveRecord, dedupTable: DedupTable): LiveRep
   }
 }
 
-/** Puts the replica's memory into the batch if it has changed; returns its checksum, for the record. */
+/** Adds the dedup table to the batch if it has changed. Returns its checksum. */
 export function stageDedupTable(batch: EngineBatch, replica: LiveReplica): number {
   const { dedupTable, replicaId } = replica
   if (dedupTable.changes === replica.dedupChangesWritten) return replica.dedupChecksum

@@ -21,14 +21,13 @@ export class RowSealer {
   }
 }
 
-/** The value of a sealed row, as a view of it. Throws `STATE_DAMAGED`. */
+/** Verifies a row and returns a view of its value. Throws `STATE_DAMAGED`. */
 export function openRow(key: Key, row: Uint8Array): Uint8Array {
   const value = tryOpenRow(key, row)
   if (value === undefined) throw damagedRow(key)
   return value
 }
 
-/** As {@link openRow}; undefined where the row is damaged. */
 export function tryOpenRow(key: Key, row: Uint8Array): Uint8Array | undefined {
   const length = row.length - CHECKSUM_BYTES
   if (length < 0) return undefined
@@ -36,10 +35,7 @@ export function tryOpenRow(key: Key, row: Uint8Array): Uint8Array | undefined {
   return asBuffer(row).readInt32LE(length) === (checksumOf(key, value) | 0) ? value : undefined
 }
 
-/**
- * The seed is a hash of the key (FNV-1a). Keys that differ in one character never have the same
- * hash.
- */
+/** Seeded with the key's FNV-1a hash, which changes whenever a single character does. */
 function checksumOf(key: Key, value: Uint8Array): number {
   let seed = 0x811c9dc5
   for (let i = 0; i < key.length; i++) seed = Math.imul(seed ^ key.charCodeAt(i), 0x01000193)

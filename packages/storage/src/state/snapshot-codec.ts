@@ -32,24 +32,21 @@ import {
 import { decodeHistory, isLostHistory } from './history.js'
 
 /**
- * A snapshot of a range as a row of chunks: a head, rows and pieces of the memory, an end. Every chunk is `u8 kind`, then
+ * A snapshot is a sequence of chunks. Each starts with `u8 kind`:
  *
- * | kind | |
- * | --- | --- |
- * | 1 head | `u8 format=2, descriptor, varint index, varint term, varint safePoint` |
- * | 2 rows | until its end: `u8 column, key, bytes value`; column 0: a key and its stored value, 1: a record of the history, 2: an idempotency record |
- * | 3 end | `varint chunks, u32 checksum`: a CRC-32 over all chunks before it, one behind the other |
- * | 4 memory | a piece of what the range remembers of operations, encoded; nothing at all when it remembers nothing |
+ * - 1, head: `u8 format, descriptor, varint index, varint term, varint safePoint`.
+ * - 4, dedup table: a piece of the encoded table, if the range has one.
+ * - 2, rows: repeated `u8 column, key, bytes value`, in engine order, with untagged keys.
+ * - 3, end: `varint chunks, u32 checksum`, the count and CRC-32 of all earlier chunks.
  *
- * Rows are what the engine holds, byte for byte, in its order. A chunk is about {@link CHUNK_BYTES} long, and longer only by a
- * single row.
+ * A chunk holds about {@link CHUNK_BYTES}, plus at most one row.
  */
 export interface SnapshotHead {
   readonly descriptor: Descriptor
-  /** The last entry that it holds the effects of. */
+  /** The last entry that the snapshot includes. */
   readonly index: LogIndex
   readonly term: Term
-  /** The sender may have collected what only readers below it would see. */
+  /** Versions that are visible only below this may be missing. */
   readonly safePoint: Version
 }
 
@@ -70,7 +67,6 @@ export const SnapshotColumn = { data: DATA, history: HISTORY, idempotency: IDEMP
 /** A row by the key under which the engine has it. */
 export type EngineRow = readonly [engineKey: Key, value: Uint8Array]
 
-/** Makes the chunks, in order; counts and sums them up for the end. */
 export class SnapshotEncoder {
   readonly #out = new ByteWriter(4096)
   #chunks = 0
@@ -87,7 +83,6 @@ export class SnapshotEncoder {
     return this.#take()
   }
 
-  /** `rows` of one column; their engine keys lose their tag. */
   rows(column: SnapshotColumn, rows: readonly EngineRow[]): Uint8Array {
     this.#out.u8(ROWS)
     for (const [engineKey, value] of rows) this.#out.u8(column).key(engineKey.slice(1)).bytes(value)
@@ -106,7 +101,7 @@ export class SnapshotEncoder {
   }
 }
 
-/** Checks chunks as they come in; each as a whole and in its place. Throws `CORRUPT` at the first that is not right. */
+/** Validates chunks and their order as they arrive. Throws `CORRUPT`. */
 export class SnapshotDecoder {
   #head: SnapshotHead | undefined
   readonly #dedupTable: Uint8Array[] = []
@@ -114,17 +109,15 @@ export class SnapshotDecoder {
   #checksum = 0
   #isComplete = false
 
-  /** Known from the first chunk on. */
   get head(): SnapshotHead | undefined {
     return this.#head
   }
 
-  /** What the range remembers of operations, encoded, as far as it has come; empty: nothing. */
+  /** The encoded bytes received so far. */
   get dedupTable(): Uint8Array {
     return Buffer.concat(this.#dedupTable)
   }
 
-  /** The end has come, and fits what came before it. */
   get isComplete(): boolean {
     return this.#isComplete
   }
@@ -149,7 +142,7 @@ export class SnapshotDecoder {
   }
 }
 
-/** The rows of a chunk, by their engine keys; none of one that has no rows. Throws `CORRUPT`, also for keys outside of the span. */
+/** Yields the chunk's rows, if any. Throws `CORRUPT`, also for keys outside the span. */
 export function* readRows(chunk: Uint8Array, span: Span): Generator<EngineRow> {
   const reader = new ByteReader(chunk)
   if (reader.u8() !== ROWS) return
@@ -175,7 +168,7 @@ function keyOf(engineKey: Key): Key {
   return isIdempotencyKey(engineKey) ? readIdempotencyKey(engineKey).key : keyOfData(engineKey)
 }
 
-/** What is installed must be readable later. */
+/** Rejects rows that could not be decoded after installation. */
 function checkRows(chunk: Uint8Array, span: Span): void {
   for (const [engineKey, value] of readRows(chunk, span)) {
     if (isLostHistory(engineKey, value)) continue

@@ -10,7 +10,7 @@ import { CHUNK_BYTES, SnapshotColumn, SnapshotEncoder, type SnapshotHead } from 
 import { StateStore } from './state-store.js'
 import { ManualClock } from './testing/manual-clock.js'
 
-/** A store with replicas of `[a, m)` and `[m, ∞)`, by their ids; 0: it has none. */
+/** A store with replicas of `[a, m)` and `[m, ∞)`. An id of 0 omits the replica. */
 class Bench {
   readonly clock = new ManualClock()
   engine = new MemoryEngine({ clock: this.clock, writeDelayMs: 1 })
@@ -51,7 +51,7 @@ class Bench {
     this.store.apply(replica, replica.appliedIndex + 1, 3, writes)
   }
 
-  /** All chunks of a snapshot of the replica, with everything applied. */
+  /** Flushes, and returns all chunks of a snapshot of the replica. */
   async chunks(id: number): Promise<Uint8Array[]> {
     await this.clock.until(this.store.flush())
     const snapshot = await this.clock.until(this.store.openSnapshot(this.replica(id)))
@@ -106,7 +106,7 @@ async function source(): Promise<{ bench: Bench; chunks: Uint8Array[] }> {
   return { bench, chunks: await bench.chunks(1) }
 }
 
-it('the middle of a range is looked for once the safe point has passed what is flushed for it, or after some seconds', async () => {
+it('middleKey waits a few seconds for the safe point before it flushes', async () => {
   for (const isPassed of [true, false]) {
     const bench = await Bench.start(1, 2)
     bench.apply(1, 10, { b: 'old', c: 'old' })
@@ -121,7 +121,7 @@ it('the middle of a range is looked for once the safe point has passed what is f
 })
 
 describe('a snapshot of a range', () => {
-  it('has everything applied before it, its history and its memory, for a store that has nothing', async () => {
+  it('creates a replica with data, history and dedup table', async () => {
     const { bench, chunks } = await source()
     const other = await Bench.start(0, 9)
     other.apply(9, 5, { y: 'stays' })
@@ -159,7 +159,7 @@ describe('a snapshot of a range', () => {
     expect(found).toEqual([undefined, 10, 10])
   })
 
-  it('takes the place of all that a replica had, flushed or not', async () => {
+  it('replaces both flushed and unflushed data', async () => {
     const { chunks } = await source()
     const other = await Bench.start(4, 9)
     other.apply(4, 3, { a: 'flushed', b: 'flushed' })
@@ -180,7 +180,7 @@ describe('a snapshot of a range', () => {
     expect(await other.rows()).toEqual(['b@20=new', 'd\x00e@20=', 'f@30=x', 'y@5=stays'])
   })
 
-  it('leaves a store that can be opened when it is the first thing a store is given and the process dies', async () => {
+  it('does not keep an empty store from opening after a crash during staging', async () => {
     const { chunks } = await source()
     const other = new Bench()
     await other.open()
@@ -191,7 +191,7 @@ describe('a snapshot of a range', () => {
     expect(await other.stagedCount()).toBe(0)
   })
 
-  it('is installed as a whole or not at all, wherever the process dies', async () => {
+  it('is installed atomically despite a crash at any point', async () => {
     const { chunks } = await source()
     const outcomes = new Set<string>()
     for (let steps = 0; steps < 80; steps++) {
@@ -205,7 +205,6 @@ describe('a snapshot of a range', () => {
         return other.store.installSnapshot(staged)
       })()
       installed.catch(() => undefined)
-      // A write takes 1 ms; half of the crashes are in the middle of one.
       for (let step = 0; step < steps >> 1; step++) {
         await other.clock.turn()
         await other.clock.pass(0.5)
@@ -219,7 +218,7 @@ describe('a snapshot of a range', () => {
     expect([...outcomes].sort()).toEqual(['1/1 a@3=before,y@5=stays', '3/3 b@20=new,d\x00e@20=,f@30=x,y@5=stays'])
   })
 
-  it('is refused when a byte is wrong, and when chunks are missing, twice or in another order', async () => {
+  it('is rejected if chunks are damaged, missing, repeated or out of order', async () => {
     const { chunks } = await source()
     const other = await Bench.start(0, 9)
     const refused = expect.objectContaining({ code: 'CORRUPT' })
@@ -244,7 +243,7 @@ describe('a snapshot of a range', () => {
     expect(await other.rows()).toEqual([])
   })
 
-  it('is refused when it is whole, and holds what could not be read later', async () => {
+  it('is rejected if its checksum is valid but its contents are malformed', async () => {
     const other = await Bench.start(0, 9)
     const head = { descriptor: leftRange, index: 3, term: 3, safePoint: 0 }
     const refused = expect.objectContaining({ code: 'CORRUPT' })
@@ -264,7 +263,7 @@ describe('a snapshot of a range', () => {
     await expect(stage('b', value, Buffer.from('no memory'))).rejects.toEqual(refused)
   })
 
-  it('that lost a chunk on the disk while it was being installed keeps the store from opening', async () => {
+  it('keeps the store from opening if a chunk is lost during installation', async () => {
     const { chunks } = await source()
     const other = await Bench.start(0, 9)
     const staged = other.store.stageSnapshot(4)
@@ -281,7 +280,7 @@ describe('a snapshot of a range', () => {
     await expect(other.open()).rejects.toMatchObject({ code: 'STATE_DAMAGED' })
   })
 
-  it('comes in chunks of a bounded length, however long its values are', async () => {
+  it('has bounded chunks even with large values', async () => {
     const { bench } = await source()
     for (let i = 0; i < 40; i++) bench.apply(1, 100 + i, { [`k${i}`]: 'v'.repeat(50_000), [`l${i}`]: '' })
     const chunks = await bench.chunks(1)
@@ -290,12 +289,12 @@ describe('a snapshot of a range', () => {
     const other = await Bench.start(0, 9)
     await other.install(4, chunks)
     const expected = (await bench.rows()).filter((row) => !row.startsWith('z'))
-    // Compared as hashes: should they differ, nobody wants to see them.
+    // Compare hashes to keep a failure's output short.
     const hash = (rows: readonly string[]) => createHash('sha256').update(rows.join()).digest('hex')
     expect(hash(await other.rows())).toEqual(hash(expected))
   })
 
-  it('leaves nothing behind when it is given up', async () => {
+  it('leaves no chunks when abandoned', async () => {
     const { chunks } = await source()
     const other = await Bench.start(0, 9)
     const staged = other.store.stageSnapshot(4)
@@ -308,7 +307,7 @@ describe('a snapshot of a range', () => {
     expect(await other.stagedCount()).toBe(0)
   })
 
-  it('is not taken back by an older one, and not put where something else is', async () => {
+  it('is rejected if it is stale or overlaps another replica', async () => {
     const { chunks } = await source()
     const other = await Bench.start(4, 9)
     for (const version of [1, 2, 3]) other.apply(4, version, {})
@@ -319,7 +318,7 @@ describe('a snapshot of a range', () => {
     expect(await other.rows()).toEqual(['b@4=goes on'])
   })
 
-  it('of a range that has been cut since makes room for the rest, wherever the process dies', async () => {
+  it('clears the right half after a split, despite a crash at any point', async () => {
     const { bench } = await source()
     const right = { ...descriptor(11, 'd', 'm'), epoch: { version: 2, confVersion: 1 } }
     const left = { ...leftRange, end: 'd', epoch: right.epoch }
@@ -352,7 +351,7 @@ describe('a snapshot of a range', () => {
     }
   })
 
-  it('of a range that has merged since takes the place of both, wherever the process dies', async () => {
+  it('replaces both replicas after a merge, despite a crash at any point', async () => {
     const { bench } = await source()
     await bench.clock.until(bench.store.flush())
     const whole = { ...leftRange, end: null, epoch: { version: 2, confVersion: 1 } }
@@ -385,7 +384,7 @@ describe('a snapshot of a range', () => {
     expect(outcomes.size).toBe(2)
   })
 
-  it('is as of the last flush, without another one, unless the range is another since', async () => {
+  it('uses the last flush unless the epoch has changed', async () => {
     const { bench } = await source()
     const headOf = async (): Promise<SnapshotHead> => {
       const snapshot = await bench.clock.until(bench.store.openSnapshot(bench.replica(1)))
@@ -413,7 +412,7 @@ describe('a snapshot of a range', () => {
     expect(bench.store.stats.flushes).toBe(flushes + 3)
   })
 
-  it('is as of the flush made for it, though the range has become another meanwhile', async () => {
+  it('uses the flush that it triggered, even if the epoch changes again', async () => {
     const { bench } = await source()
     const replica = bench.replica(1)
     const become = (confVersion: number): void => {
@@ -430,7 +429,7 @@ describe('a snapshot of a range', () => {
     expect(head).toMatchObject({ index: 4, descriptor: { epoch: { confVersion: 2 } } })
   })
 
-  it('leaves nothing open when its record cannot be read, or the store closes', async () => {
+  it('leaks nothing if its record is unreadable or the store closes', async () => {
     const { bench } = await source()
     const opening = bench.store.openSnapshot(bench.replica(1)).catch((error) => error)
     await bench.clock.until(bench.store.close())

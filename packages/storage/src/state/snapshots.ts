@@ -47,11 +47,10 @@ export interface SnapshotsOptions {
   onInstalled(hasHistory: boolean): void
 }
 
-/** Rows that are deleted at once. */
 const DELETED_MAX = 512
 /**
- * The longest rest after a chunk, or the deletion of so many rows: some MiB a second on a disk that is busy with others. A
- * range that lacks a replica is one failure nearer to being lost, and must not wait until nobody writes.
+ * The longest pause between installation steps. It still allows a few MiB/s on a busy disk, because
+ * an under-replicated range cannot wait for a quiet moment.
  */
 export const SNAPSHOT_PAUSE_MS_MAX = 20
 
@@ -60,14 +59,14 @@ export class Snapshots {
   readonly #staged = new Map<ReplicaId, StagedSnapshot>()
   readonly #outgoing = new Set<OutgoingSnapshot>()
   readonly #installing = new Set<ReplicaId>()
-  /** Others use the disk, too. */
+  /** False during recovery, when nothing else needs the disk. */
   #isOpen = false
 
   constructor(options: SnapshotsOptions) {
     this.#options = options
   }
 
-  /** At the opening: what was being installed is, and what was not will not be. Throws `CORRUPT`. */
+  /** Finishes interrupted installations and deletes all other staged chunks. */
   async recover(): Promise<void> {
     const { catalog } = this.#options
     for (const record of catalog.installing.splice(0)) await this.#finish(record, undefined)
@@ -88,13 +87,13 @@ export class Snapshots {
   }
 
   /**
-   * Undefined when the engine has no such replica, or one of an earlier epoch. Waits for no writer, and none for it: everything that
-   * they write of a replica is one batch, and so seen or not.
+   * Returns undefined unless the engine has the replica at `epoch` or later. There is no need to
+   * wait for the writer, because every change to a live replica is one atomic batch.
    */
   async #openFlushed(replicaId: ReplicaId, epoch: Epoch): Promise<OutgoingSnapshot | undefined> {
     const { engine, catalog } = this.#options
     const snapshot = engine.snapshot()
-    // Not below what the snapshot lacks already.
+    // At least as high as any safe point that history was collected for.
     const { safePoint } = catalog
     let outgoing: OutgoingSnapshot | undefined
     try {
@@ -126,7 +125,7 @@ export class Snapshots {
     const onAbandoned = (): void => {
       if (this.#staged.get(replicaId) !== staged) return
       this.#staged.delete(replicaId)
-      // Should the disk refuse this, it refuses everything from now on.
+      // The writer records a failure itself.
       writers.enqueue(() => this.#deleteIn(stagedSpan(replicaId))).catch(() => undefined)
     }
     const staged = new StagedSnapshot(replicaId, put, onAbandoned)
@@ -181,12 +180,11 @@ export class Snapshots {
     return this.#finish(installing, live)
   }
 
-  /** Whatever is open is closed. */
   async close(): Promise<void> {
     for (const outgoing of [...this.#outgoing]) await outgoing.close()
   }
 
-  /** The record says `installing`. Can be done again from the start. */
+  /** Steps 3 and 4. Safe to repeat after a crash. */
   async #finish(installing: InstallingRecord, live: LiveReplica | undefined): Promise<ReplicaState> {
     const { catalog, writers, engine } = this.#options
     const { clears, ...indexes } = installing
@@ -214,7 +212,6 @@ export class Snapshots {
     })
   }
 
-  /** From the staged chunks, which are checked again: the engine may have lost some. `bytes`: the encoded memory. */
   async #putRows({
     replicaId,
     descriptor,
@@ -262,7 +259,7 @@ export class Snapshots {
 
   async #deleteAll(span: Span): Promise<void> {
     const { writers } = this.#options
-    // Behind what was deleted: it is in the way of every iterator for a while.
+    // Resume after the deleted keys, because their tombstones slow iterators down.
     for (let start: string | undefined = span.start; start !== undefined; ) {
       const rest: Span = { start, end: span.end }
       start = await this.#step(() => writers.enqueue(() => this.#deleteIn(rest, DELETED_MAX)))
@@ -273,7 +270,7 @@ export class Snapshots {
     return this.#isOpen ? paced(this.#options.clock, step, SNAPSHOT_PAUSE_MS_MAX) : step()
   }
 
-  /** Of a writer: deletes what is in the span, so many keys at most. Returns where there may be more. */
+  /** Deletes up to `max` rows in a writer task. Returns where to resume, if any may be left. */
   async #deleteIn(span: Span, max?: number): Promise<string | undefined> {
     const { engine, writers } = this.#options
     const batch = engine.batch()
@@ -293,7 +290,7 @@ async function findIn(snapshot: EngineSnapshot, key: Key): Promise<Uint8Array | 
   }
 }
 
-/** From the first of their keys to the last: of a range before and after it was cut or joined, and of those that it was joined with. */
+/** The smallest span that contains all the given spans. */
 function coverOf(spans: readonly Span[]): Span {
   const [first, ...others] = spans as [Span, ...Span[]]
   return others.reduce((cover, { start, end }) => {

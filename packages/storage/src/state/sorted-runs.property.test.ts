@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest'
 import { lowerBound, SortedRuns } from './sorted-runs.js'
 
 describe('sorted runs', () => {
-  it('hold every key once, in few ascending runs, whenever they are asked', () => {
+  it('hold every key once, in a logarithmic number of runs', () => {
     const steps = fc.array(fc.oneof({ weight: 6, arbitrary: fc.string({ maxLength: 4 }) }, fc.constant(null)), {
       maxLength: 300,
       size: 'max',
@@ -27,7 +27,7 @@ describe('sorted runs', () => {
     )
   })
 
-  it('leave a run that was handed out unchanged', () => {
+  it('never modify a returned run', () => {
     const runs = new SortedRuns()
     for (const key of ['c', 'a']) runs.add(key)
     const [early] = runs.settled()
@@ -36,7 +36,7 @@ describe('sorted runs', () => {
     expect(early).toEqual(['a', 'c'])
   })
 
-  it('are searched as a naive twin would', () => {
+  it('give the same lower bound as a linear search', () => {
     fc.assert(
       fc.property(fc.uniqueArray(fc.string()), fc.string(), (keys, key) => {
         const run = keys.sort()

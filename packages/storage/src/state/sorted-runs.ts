@@ -1,10 +1,8 @@
 import type { Key } from '@cordillera/base'
 
 /**
- * Distinct keys in byte order, for a writer that adds many and a reader that asks seldom.
- *
- * Adding is a push. Asking sorts what was added since and merges it with earlier runs of similar size, so that every
- * key takes part in a logarithmic number of merges and there are never more than a logarithmic number of runs.
+ * A lazily sorted key set. Adding is a push. Reading sorts the new keys and merges runs of similar
+ * size, so there are O(log n) runs and each key is merged O(log n) times.
  */
 export class SortedRuns {
   #added: Key[] = []
@@ -16,7 +14,7 @@ export class SortedRuns {
     this.#added.push(key)
   }
 
-  /** Every key in exactly one of the ascending runs. Valid until the next call; the runs themselves never change. */
+  /** Disjoint sorted runs. The list is valid until the next call; the runs are immutable. */
   settled(): readonly (readonly Key[])[] {
     if (this.#added.length > 0) {
       let run: readonly Key[] = this.#added.sort()

@@ -1,7 +1,7 @@
 import { CordilleraError, type ReplicaId } from '@cordillera/base'
 import { SnapshotDecoder, type SnapshotHead } from './snapshot-codec.js'
 
-/** A snapshot that arrives. */
+/** An incoming Raft snapshot, stored on disk until it is installed. */
 export class StagedSnapshot {
   readonly replicaId: ReplicaId
   readonly #decoder = new SnapshotDecoder()
@@ -21,25 +21,20 @@ export class StagedSnapshot {
     this.#onAbandoned = onAbandoned
   }
 
-  /** Known from the first chunk on. */
   get head(): SnapshotHead | undefined {
     return this.#decoder.head
   }
 
-  /** What the range remembers of operations, encoded; empty: nothing. Once it is complete. */
   get dedupTable(): Uint8Array {
     return this.#decoder.dedupTable
   }
 
-  /** All chunks are here, durable, and fit each other. */
+  /** Whether all chunks are verified and durable. */
   get isComplete(): boolean {
     return this.#decoder.isComplete && this.#stored === this.#count
   }
 
-  /**
-   * Takes the next chunk, in the order of the sender; it is durable when it resolves. Rejects with `CORRUPT` when it is not
-   * that one, and with `CLOSED` when the snapshot was given up.
-   */
+  /** Stores the next chunk durably. Rejects with `CORRUPT` if it is malformed or out of order. */
   async add(chunk: Uint8Array): Promise<void> {
     if (this.#isAbandoned) throw new CordilleraError('CLOSED', { detail: 'the snapshot was given up' })
     this.#decoder.add(chunk)
@@ -47,7 +42,7 @@ export class StagedSnapshot {
     this.#stored++
   }
 
-  /** Takes no more chunks, and removes those that are here. Too late, and ignored, once it is being installed. */
+  /** Deletes the chunks, unless installation has started. */
   abandon(): void {
     this.#isAbandoned = true
     this.#onAbandoned()

@@ -1,30 +1,24 @@
 import type { Key } from '@cordillera/base'
 
 /**
- * The ordered key-value database under the state: `classic-level` on a real disk, a map in memory elsewhere.
- *
- * Keys are byte strings (see `Key`) in byte order. Point reads are synchronous (measured: 12 µs against 19–56 for an
- * asynchronous one). Any failure of the disk rejects or throws with the platform's error.
+ * An ordered key-value database: `classic-level` in production, `MemoryEngine` in tests. Keys are
+ * in byte order. Disk failures surface as the platform's errors.
  */
 export interface StateEngine {
   /** Key spans in which rows were lost. If a key there has no row, its value is unknown. */
   readonly lostKeys?: readonly LostKeys[]
-  /** The newest value, or undefined. The caller owns the buffer. */
+  /** Synchronous, because that is much cheaper (decision 0002). The caller owns the buffer. */
   get(key: Key): Uint8Array | undefined
-  /** A consistent view as of this call; later writes do not show. Close its iterators, then it. */
+  /** A consistent view as of this call. Close its iterators before closing it. */
   snapshot(): EngineSnapshot
-  /** An empty batch. */
   batch(): EngineBatch
-  /** What the span takes on disk, as an estimate: the newest writes may not show yet. */
+  /** The span's size on disk. May omit recent writes. */
   approximateBytes(span: { readonly start: Key; readonly end: Key }): Promise<number>
-  /** Gives back what deleted and overwritten values of the span take on disk. Nothing that is read changes. */
+  /** Frees the disk space of the span's deleted and overwritten values. */
   compact(span: { readonly start: Key; readonly end: Key }): Promise<void>
-  /**
-   * The most that compactions may write before they free anything, because they delete old tables
-   * last. Called often; takes microseconds.
-   */
+  /** The most that compactions may write before they free any space. Must be cheap to call. */
   compactionBytes(): number
-  /** Rejects nothing that was written; idempotent. */
+  /** Lets started writes finish. Idempotent. */
   close(): Promise<void>
 }
 
@@ -34,29 +28,22 @@ export interface LostKeys {
   readonly last: Key
 }
 
-/** Collects writes in order; the last of a key wins. Nothing is visible before {@link write}. */
+/** The last write to a key wins. Nothing is visible before {@link write}. */
 export interface EngineBatch {
-  /** Copies key and value before it returns: the caller may use the buffer again. */
+  /** Copies the value, so the caller may reuse the buffer. */
   put(key: Key, value: Uint8Array): void
   delete(key: Key): void
-  /**
-   * Writes all or nothing, durable (`sync: true`) when it resolves. The batch is not used again. Of two that are under way at once either
-   * may be the later one: LevelDB takes them from several threads. See `Writers`.
-   */
+  /** Writes atomically and syncs. Call it once. Concurrent batches may land in any order. */
   write(): Promise<void>
 }
 
 export interface EngineSnapshot {
-  /** Entries from `start` (inclusive) to `end` (exclusive, null for infinity), backwards from the end if `reverse`. */
   iterate(span: { readonly start: Key; readonly end: Key | null; readonly reverse: boolean }): EngineIterator
   close(): Promise<void>
 }
 
 export interface EngineIterator {
-  /**
-   * At least one and at most `count` further entries, in order; an empty array at the end. One call at a time. The
-   * caller owns the buffers.
-   */
+  /** Returns 1 to `count` rows, owned by the caller, or none at the end. Calls must not overlap. */
   next(count: number): Promise<readonly (readonly [Key, Uint8Array])[]>
   close(): Promise<void>
 }

@@ -17,23 +17,20 @@ import { StateStore } from './state-store.js'
 import { ManualClock } from './testing/manual-clock.js'
 
 /**
- * Random histories of a store against a naive twin: one map, a log of all writes, and the cuts that were acknowledged.
+ * Runs random writes, reads, splits, merges, flushes and crashes against a naive twin.
  *
- * Flushes take a random number of turns, in which writes, reads, scans, further flushes and crashes happen. Every read
- * and scan, of the newest versions or at a timestamp from the safe point on, equals the twin of its moment; after a crash
- * the replicas are where they all were at one moment, or each at one of its own when flushes are written in parts, not before
- * what was acknowledged, and the state is exactly what the
- * writes up to there amount to, the memory of operations included. Some values expire, which every reader at a timestamp sees, and
- * those who look for expired keys find them all. Ranges are cut in two now and then: halves come to be, and
- * are lost in a crash, together.
+ * - Every read and scan matches the twin as of the call, including expiry.
+ * - A crash loses no acknowledged flush. Data and dedup tables match the recovered indexes.
+ * - All replicas recover to the same moment, unless flushes are written in parts.
+ * - Both halves of a split survive a crash, or neither does.
  */
 type Row = { readonly version: number; readonly value: string }
-/** A value, when it expires (0: never), and its version. */
+/** Key, value, version and expiry (0 for never). */
 type Written = readonly [Key, string | null, number, number]
 /** Every version of every key, oldest first; null is a deletion. */
 type Twin = Map<Key, { readonly version: number; readonly value: string | null; readonly expiresAt: number }[]>
 type Writes = readonly Written[]
-/** What an entry does: writes, or a cut, or a merge: with the other replica of it. `ageMs`: what its range remembers behind it. */
+/** `right` is the other replica of a split or merge. `ageMs` is `tenMinutesAgo` afterwards. */
 interface Applied {
   readonly writes: Writes
   readonly right?: number
@@ -42,7 +39,7 @@ interface Applied {
 interface Model {
   readonly start: Key
   end: Key | null
-  /** Where its log begins, and what the range remembers there. */
+  /** The index and `ageMs` at the start of the log. */
   readonly base: number
   readonly baseAgeMs: number
   readonly log: Applied[]
@@ -56,7 +53,7 @@ type Step =
   | { readonly kind: 'get'; readonly key: number; readonly back: number }
   | { readonly kind: 'safe-point'; readonly back: number }
   | { readonly kind: 'scan'; readonly scan: ScanSpec }
-/** A key, its value, and after how many versions that expires; 0: never. */
+/** Key, value and lifetime in versions (0 for unlimited). */
 type Chosen = readonly [number, string | null, number]
 interface ScanSpec {
   readonly start: number
@@ -65,7 +62,7 @@ interface ScanSpec {
   readonly limit: number
   readonly bytesMax: number
   readonly values: boolean
-  /** So far in the past; null for the newest. */
+  /** How many versions to look back, or null for the newest. */
   readonly back: number | null
 }
 
@@ -120,7 +117,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   { weight: 1, arbitrary: fc.record({ kind: fc.constantFrom('crash' as const, 'kill' as const) }) },
 )
 
-/** A write that expires was asked for by a request with an idempotency key, too. */
+/** Every expiring write also gets an idempotency record. */
 function recordsOf(writes: Writes): IdempotencyRecord[] {
   return writes.flatMap(([key, value, version, expiresAt]) => {
     if (value === null || expiresAt === 0) return []
@@ -137,18 +134,18 @@ class History {
   readonly #flushPartBytesMax: number
   /** Everything ever applied and not lost, by replica. */
   readonly #models = new Map<number, Model>()
-  /** Merged away, by those that go on. */
+  /** Replicas that were merged away. */
   readonly #gone = new Map<number, Model>()
   #lastId = 3
   #twin: Twin = new Map()
   #version = 0
   /** The applied indexes of all replicas at every moment since the last crash. */
   #moments = new Set<string>()
-  /** What the last flush said to be durable. */
+  /** The result of the last flush. */
   #acknowledged: ReadonlyMap<number, number> = new Map()
   #wrong: unknown
   #isCrashing = false
-  /** Scans under way, with what they must return. */
+  /** Running scans and their expected results. */
   #scans: { readonly result: Promise<ScanPage>; readonly expected: ScanPage }[] = []
 
   constructor(writeDelayMs: number, memoryBytesMax: number, flushPartBytesMax: number) {
@@ -206,7 +203,7 @@ class History {
     expect([waiting, this.#store.earliestIdempotencyRecord]).toEqual([[], Number.POSITIVE_INFINITY])
   }
 
-  /** Everything is flushed. Once somebody has deleted them, they are found no more, and nothing is left of them. */
+  /** Checks that all expired keys are found, and leave the index once deleted. */
   async #checkExpired(): Promise<void> {
     const now = this.#version + 50
     const isExpired = (key: Key): boolean => {
@@ -271,7 +268,7 @@ class History {
     this.#moments.add(textOf(this.#indexes()))
   }
 
-  /** Every record that counts is found. Those that are too old may be gone. */
+  /** Checks that every unexpired record is found. */
   #checkRecords(): void {
     const entries = [...this.#models.values(), ...this.#gone.values()].flatMap(({ log }) => log)
     const writes = entries.flatMap((one) => one.writes).sort(([, , one], [, , other]) => one - other)
@@ -314,7 +311,7 @@ class History {
     this.#moments.add(textOf(this.#indexes()))
   }
 
-  /** With its neighbour, if that is durable. */
+  /** Merges with the right neighbour, if that has been flushed. */
   #merge(id: number): void {
     const model = this.#models.get(id)!
     const [right] = [...this.#models].find(([, { start }]) => start === model.end) ?? []
@@ -333,7 +330,7 @@ class History {
     this.#moments.add(textOf(this.#indexes()))
   }
 
-  /** A timestamp that may be read at. */
+  /** A timestamp at or above the safe point. */
   #timestamp(back: number): number {
     return Math.max(1, this.#store.safePoint, this.#version + 1 - back)
   }
@@ -347,12 +344,12 @@ class History {
       for (const [id, index] of before) {
         if (index > (flushed.get(id) ?? index)) this.#wrong ??= 'a flush missed what was applied'
       }
-      // A half that came to be behind the cut has not been flushed at all.
+      // Ignore right halves that were created after the flush started.
       const cut = new Map([...flushed].filter(([id, index]) => id <= descriptors.length || index > 0))
       if (!this.#wasMoment(cut)) this.#wrong ??= 'a flush was not one cut'
     }
     store.flush().then(onFlushed, (error) => {
-      // Of a store whose engine has crashed under it nothing is expected.
+      // A flush may fail if its engine has crashed.
       if (store === this.#store && !this.#isCrashing) this.#wrong ??= error
     })
   }
@@ -378,7 +375,7 @@ class History {
       const isThere = recovered.has(id)
       const wasLost = !isThere && this.#models.delete(id)
       if (!isThere) continue
-      // Not merged after all.
+      // Any merge of this replica was lost.
       this.#gone.delete(id)
       this.#models.set(id, model)
       expect(wasLost).toBe(false)
@@ -409,7 +406,7 @@ class History {
     await this.#finishScans()
   }
 
-  /** A flush in parts may bring some replicas further than others, but they are those of one moment: they came and went together. */
+  /** After a partial flush, indexes may be from different moments, but the set of ids may not. */
   #expectCuts(recovered: ReadonlyMap<number, number>): void {
     const moments = [...this.#moments].map((moment) => moment.split(' '))
     const ids = [...recovered.keys()]
@@ -422,7 +419,7 @@ class History {
     for (const [id, index] of recovered) expect(moments.flat()).toContain(`${id}:${index}`)
   }
 
-  /** Of those that are still there: what has merged since the cut was in it as well. */
+  /** Whether the indexes all held at one moment, ignoring replicas merged away since. */
   #wasMoment(cut: ReadonlyMap<number, number>): boolean {
     const isOf = (moment: string): boolean => {
       const places = moment.split(' ').map((place) => place.split(':').map(Number) as [number, number])
@@ -515,7 +512,7 @@ function readable({ entries, more }: ScanPage): unknown {
   return { rows: entries.map(({ key, version, value }) => `${key}@${version}=${Buffer.from(value)}`), more }
 }
 
-describe('a store with any history', () => {
+describe('a store under random operations', () => {
   it('equals its naive twin, before and after every crash', async () => {
     const history = fc.array(step, { maxLength: 120, size: 'max' })
     await fc.assert(

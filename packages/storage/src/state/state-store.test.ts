@@ -9,7 +9,7 @@ import type { ReplicaState } from './replica-catalog.js'
 import { StateStore } from './state-store.js'
 import { ManualClock } from './testing/manual-clock.js'
 
-/** Two ranges, `[a, m)` as replica 1 and `[m, ∞)` as replica 2, in a store over an engine in memory. */
+/** A store with replica 1 for `[a, m)` and replica 2 for `[m, ∞)`. */
 class Bench {
   readonly clock = new ManualClock()
   readonly samples: FlushSample[] = []
@@ -46,7 +46,7 @@ class Bench {
     await this.open(memoryBytesMax, flushPartBytesMax)
   }
 
-  /** 300 entries for each of the replicas, which a flush writes in a part of its own. */
+  /** Applies enough entries that each replica is flushed in its own part. */
   static async startWithTwoParts(): Promise<Bench> {
     const bench = await Bench.start()
     await bench.reopen(1 << 20, 1000)
@@ -111,7 +111,7 @@ function readable({ entries, more }: Awaited<ReturnType<StateStore['scan']>>): {
   return { entries: entries.map(({ key, version, value }) => `${key}@${version}=${text(value)}`), more }
 }
 
-it('ends a flush before the writes that arrive meanwhile outgrow it', async () => {
+it("flushes faster than new writes arrive", async () => {
   const bench = await Bench.start()
   const applyMany = (turn: number): void => {
     const values = Object.fromEntries(Array.from({ length: 1000 }, (_, i) => [`b${turn}-${i}`, 'x']))
@@ -133,7 +133,7 @@ it('ends a flush before the writes that arrive meanwhile outgrow it', async () =
   expect(bench.store.unflushedBytes).toBeLessThan(bytes)
 })
 
-it('gives the memory of cached entries to new writes, and reports when none is left', async () => {
+it("evicts cached entries for new writes, and reports when memory is full", async () => {
   const bench = await Bench.start()
   await bench.reopen(10_000)
   const value = 'x'.repeat(1000)
@@ -155,7 +155,7 @@ it('gives the memory of cached entries to new writes, and reports when none is l
 })
 
 describe('applied entries', () => {
-  it('are visible at once, with their version, and move the index', async () => {
+  it("are visible at once and advance the applied index", async () => {
     const bench = await Bench.start()
     bench.apply(1, { b: 'one', c: '' })
     expect(bench.store.get('b')).toMatchObject({ version: 1 })
@@ -166,7 +166,7 @@ describe('applied entries', () => {
     expect(bench.replica(2)).toMatchObject({ appliedIndex: 5, appliedTerm: 1, flushedIndex: 5 })
   })
 
-  it('must follow one another, keep their terms and stay in the span', async () => {
+  it("are rejected with a wrong index, term, span or replica", async () => {
     const { store, replica } = await Bench.start().then((bench) => ({ ...bench, replica: bench.replica(2) }))
     const write = [Write.of('z', 5, Buffer.from('x'))]
     expect(() => store.apply(replica, 5, 1, write)).toThrow('one behind the other')
@@ -193,7 +193,7 @@ describe('applied entries', () => {
 })
 
 describe('a flush', () => {
-  it('is one cut: what is applied while it is written belongs to the next', async () => {
+  it("excludes entries applied after it started", async () => {
     const bench = await Bench.start(10)
     for (let i = 0; i < 600; i++) bench.apply(1, { [`b${i}`]: 'cut' })
     const flush = bench.store.flush()
@@ -216,7 +216,7 @@ describe('a flush', () => {
     expect(bench.replica(1).appliedIndex).toBe(600)
   })
 
-  it('takes turns with the event loop', async () => {
+  it("yields to the event loop", async () => {
     const bench = await Bench.start()
     for (let i = 0; i < 2000; i++) bench.apply(1, { [`b${i}`]: 'x' })
     const flush = bench.store.flush()
@@ -228,7 +228,7 @@ describe('a flush', () => {
     expect(text(bench.engine.get(dataKey('b0')))).toContain('x')
   })
 
-  it('is all or nothing when the power fails at any of its turns', async () => {
+  it("is atomic despite a power failure at any point", async () => {
     for (let turns = 0; turns < 12; turns++) {
       const bench = await Bench.start()
       for (let i = 0; i < 700; i++) bench.apply(1, { [`b${i}`]: 'x' })
@@ -237,7 +237,7 @@ describe('a flush', () => {
       const onFlushed = (): void => {
         done = true
       }
-      // The engine is gone under a flush that the crash has caught.
+      // The crash may fail the flush.
       bench.store.flush().then(onFlushed, () => {})
       for (let i = 0; i < turns; i++) await bench.clock.turn()
       await bench.crash()
@@ -247,7 +247,7 @@ describe('a flush', () => {
     }
   })
 
-  it('that is large is written in parts, and of each replica all or nothing when the power fails between them', async () => {
+  it("keeps each replica atomic when it is written in parts", async () => {
     const found = new Set<string>()
     for (let turns = 0; turns < 16; turns++) {
       const bench = await Bench.startWithTwoParts()
@@ -262,7 +262,7 @@ describe('a flush', () => {
     expect([...found]).toEqual(['0 0', '300 0', '300 300'])
   })
 
-  it('that fails between two parts stops the store, with whole replicas on the disk', async () => {
+  it("stops the store and leaves consistent replicas if a later part fails", async () => {
     const bench = await Bench.startWithTwoParts()
     const flush = bench.store.flush()
     flush.catch(() => undefined)
@@ -275,7 +275,7 @@ describe('a flush', () => {
     expect((await bench.scan()).entries.length).toBe(300)
   })
 
-  it('counts what it wrote, also when nothing of it is kept', async () => {
+  it("counts its entries even without a cache", async () => {
     const bench = await Bench.start()
     await bench.reopen(0)
     for (let i = 0; i < 3000; i++) bench.apply(1, { [`b${i}`]: 'x' })
@@ -283,7 +283,7 @@ describe('a flush', () => {
     expect(bench.samples.at(-1)).toMatchObject({ entries: 3000, replicas: 1 })
   })
 
-  it('during another waits, is shared by all who wait, and covers what they applied', async () => {
+  it("is shared by all calls made during the previous one", async () => {
     const bench = await Bench.start(10)
     bench.apply(1, { b: '1' })
     const first = bench.store.flush()
@@ -298,14 +298,14 @@ describe('a flush', () => {
     expect(bench.store.stats.flushes).toBe(2)
   })
 
-  it('with nothing to do writes nothing', async () => {
+  it("writes nothing if nothing was applied", async () => {
     const bench = await Bench.start()
     bench.engine.failWrites(new Error('not to be written'))
     expect(Object.fromEntries(await bench.flush())).toEqual({ 1: 0, 2: 5 })
     expect(bench.store.stats.flushes).toBe(0)
   })
 
-  it('that fails stops the store for good and loses nothing before', async () => {
+  it("stops the store on failure, and keeps earlier data", async () => {
     const bench = await Bench.start()
     bench.apply(1, { b: 'flushed' })
     await bench.flush()
@@ -326,7 +326,7 @@ describe('a flush', () => {
     expect(bench.get('b')).toBe('flushed')
   })
 
-  it('that fails takes with it what waits behind it', async () => {
+  it("fails queued writes when it fails", async () => {
     const bench = await Bench.start(10)
     bench.apply(1, { b: 'x' })
     const flush = bench.store.flush()
@@ -339,7 +339,7 @@ describe('a flush', () => {
     expect([...bench.store.replicas.keys()]).toEqual([1, 2])
   })
 
-  it('leaves nothing unflushed, of which all that was applied counts, overwritten or deleted or not', async () => {
+  it("resets unflushedBytes, which includes overwritten values", async () => {
     const bench = await Bench.start()
     let before = 0
     for (let i = 0; i < 100; i++) {
@@ -352,7 +352,7 @@ describe('a flush', () => {
     expect(bench.store.unflushedBytes).toBe(0)
   })
 
-  it('tells what a flush would write: of every key the newest version', async () => {
+  it("resets bytesToFlush, which counts only the newest versions", async () => {
     const bench = await Bench.start()
     bench.apply(1, { b: 'x', c: 'long' })
     const once = bench.store.bytesToFlush
@@ -374,8 +374,8 @@ describe('a flush', () => {
   })
 })
 
-describe('the cache of what was flushed', () => {
-  it('answers reads without the engine, and is always right', async () => {
+describe("the cache of flushed writes", () => {
+  it("returns the newest values without reading the engine", async () => {
     const bench = await Bench.start()
     bench.apply(1, { b: '1', c: '1', d: '1' })
     await bench.flush()
@@ -385,7 +385,7 @@ describe('the cache of what was flushed', () => {
     expect(bench.store.stats.engineReads).toBe(0)
   })
 
-  it('is bounded in bytes, and never answers with a value that it outlived', async () => {
+  it("is bounded and never returns a stale value", async () => {
     const bench = await Bench.start()
     await bench.open(3000)
     for (let round = 0; round < 20; round++) {
@@ -399,7 +399,7 @@ describe('the cache of what was flushed', () => {
 })
 
 describe('a scan', () => {
-  it('lays unflushed entries over flushed ones, deletions too, in both directions', async () => {
+  it("merges unflushed writes and tombstones with flushed rows, in both directions", async () => {
     const bench = await Bench.start()
     bench.apply(1, { b: 'f', c: 'f', d: 'f' })
     bench.apply(2, { n: 'f' })
@@ -436,7 +436,7 @@ describe('a scan', () => {
     expect(await bench.scan({ bytesMax: 3, values: false })).toEqual({ entries: ['b@1=', 'c@1=', 'd@1='], more: false })
   })
 
-  it('sees the moment of the call: later writes and flushes do not show', async () => {
+  it("ignores writes and flushes after the call", async () => {
     const bench = await Bench.start()
     bench.apply(1, { b: 'f', c: 'f' })
     await bench.flush()
@@ -469,7 +469,7 @@ describe('replicas', () => {
     expect(bench.replica(2)).toMatchObject({ descriptor: descriptor(2, 'm', null), appliedIndex: 5, appliedTerm: 1 })
   })
 
-  it('are created all or none, and never with an id or a span that is taken', async () => {
+  it("are created atomically, and only with an unused id and a free span", async () => {
     const bench = await Bench.start()
     const applied = { index: 0, term: 0 }
     const attempts = [
@@ -486,7 +486,7 @@ describe('replicas', () => {
     expect(bench.replica(3)).toBe(created)
   })
 
-  it('are removed with their data; the neighbours stay, and the id is never used again', async () => {
+  it("are removed with their data and leave a tombstone", async () => {
     const bench = await Bench.start()
     bench.apply(1, { b: 'flushed' })
     await bench.flush()
@@ -509,8 +509,8 @@ describe('replicas', () => {
   })
 })
 
-describe('succession', () => {
-  it('makes another replica of one, in one write: the old one, or the new one with all of it', async () => {
+describe("reassigning a replica", () => {
+  it("leaves either the old or the complete new replica after a crash", async () => {
     const outcomes = new Set<string>()
     for (let ms = 0; ms < 8; ms++) {
       const bench = await Bench.start()
@@ -553,25 +553,25 @@ describe('opening', () => {
     expect(bench.engine.openSnapshots).toBe(0)
   }
 
-  it('notices a record that was altered', () =>
+  it("detects an altered record", () =>
     spoil((engine) => {
       const bytes = engine.get(replicaRecordKey(1))!
       bytes[4]! ^= 1
       return [replicaRecordKey(1), bytes]
     }))
 
-  it('notices a record that is missing', () => spoil(() => [replicaRecordKey(2), undefined]))
+  it("detects a missing record", () => spoil(() => [replicaRecordKey(2), undefined]))
 
-  it('notices that a memory of operations was altered', () =>
+  it("detects an altered dedup table", () =>
     spoil((engine) => {
       const bytes = engine.get(dedupKey(1))!
       bytes[1]! ^= 1
       return [dedupKey(1), bytes]
     }))
 
-  it('notices that a memory of operations is missing', () => spoil(() => [dedupKey(1), undefined]))
+  it("detects a missing dedup table", () => spoil(() => [dedupKey(1), undefined]))
 
-  it('notices that a memory of operations is older than the record', async () => {
+  it("detects a stale dedup table", async () => {
     const bench = await Bench.start()
     bench.apply(1, { b: 'x' })
     await bench.flush()
@@ -584,12 +584,12 @@ describe('opening', () => {
     await expect(bench.crash()).rejects.toMatchObject({ code: 'STATE_DAMAGED' })
   })
 
-  it('notices a record under the key of another', () =>
+  it("detects a record under the wrong key", () =>
     spoil((engine) => [replicaRecordKey(2), engine.get(replicaRecordKey(1))!]))
 
-  it('notices that the record of the store is missing', () => spoil(() => [STORE_RECORD_KEY, undefined]))
+  it("detects a missing store record", () => spoil(() => [STORE_RECORD_KEY, undefined]))
 
-  it('notices a record that is older than the last batch, though it is whole', async () => {
+  it("detects an intact but stale record", async () => {
     const bench = await Bench.start()
     const old = bench.engine.get(replicaRecordKey(1))!
     bench.apply(1, { b: 'x' })
@@ -602,7 +602,7 @@ describe('opening', () => {
 })
 
 describe('closing', () => {
-  it('flushes, and refuses what comes afterwards', async () => {
+  it("flushes, and rejects later calls", async () => {
     const bench = await Bench.start(5)
     bench.apply(1, { b: 'x' })
     const scan = bench.store.scan(everything)
@@ -618,7 +618,7 @@ describe('closing', () => {
     expect(bench.get('b')).toBe('x')
   })
 
-  it('waits for the scans that are under way', async () => {
+  it("waits for running scans", async () => {
     const bench = await Bench.start()
     for (let i = 0; i < 3500; i++) bench.apply(1, { [`b${i}`]: 'x' })
     await bench.flush()
@@ -628,7 +628,7 @@ describe('closing', () => {
     expect(bench.engine.openSnapshots).toBe(0)
   })
 
-  it('closes the engine although the last flush fails', async () => {
+  it("closes the engine even if the last flush fails", async () => {
     const bench = await Bench.start()
     bench.apply(1, { b: 'x' })
     bench.engine.failWrites(new Error('EIO'))

@@ -47,30 +47,16 @@ import type { StagedSnapshot } from './staged-snapshot.js'
 import type { StateEngine } from './state-engine.js'
 import { Writers } from './writers.js'
 
-/**
- * The state of all replicas of a store: what their logs, applied, amount to.
- *
- * Applied entries are visible at once and durable with the next flush, which writes those of a replica and the index they
- * bring it to in one atomic, synced batch. After a crash every replica is exactly at its flushed index.
- * Reads and scans see every applied entry and nothing else; a scan sees one moment.
- *
- * Of every key the newest version is one look-up away. Older ones are kept for the snapshots at or above the safe point:
- * in the overlay, and in the engine's history when a flush writes over them. Any failure of the engine to
- * write is fatal: the store keeps what it has, and refuses every call from then on. It never decides when to flush.
- */
 export interface StateStoreOptions {
-  /** Owned by the store from now on. */
+  /** The store takes ownership and closes it. */
   readonly engine: StateEngine
   readonly clock: Clock
   readonly logger: Logger
-  /**
-   * Memory for unflushed writes (128 MiB). The part that they do not need caches flushed values.
-   * The host holds writes back while {@link StateStore.isFull}.
-   */
+  /** Memory for unflushed writes (128 MiB). The unused part caches flushed values. */
   readonly memoryBytesMax?: number
-  /** About so much of a flush is one write to the engine (8 MiB); never less than what there is of a replica. */
+  /** Target size of one flush batch (8 MiB). A replica is never divided. */
   readonly flushPartBytesMax?: number
-  /** Any number that those who choose keys do not know (0). */
+  /** A secret that keeps clients from crafting hash collisions (0). */
   readonly hashSeed?: number
   /** Called after every flush; must not throw. */
   readonly onFlush?: (sample: FlushSample) => void
@@ -85,10 +71,9 @@ interface Columns {
 
 const MEMORY_BYTES_MAX = 128 << 20
 const FLUSH_PART_BYTES_MAX = 8 << 20
-/** Longer than the safe point takes to pass the newest writes, when no snapshot holds it. */
+/** Long enough for the safe point to pass the newest writes, unless a snapshot holds it back. */
 const MIDDLE_PATIENCE_MS = 4_000
 
-/** Cumulative counts. */
 export interface StateStats {
   flushes: number
   entriesFlushed: number
@@ -124,7 +109,7 @@ export class StateStore {
   readonly #expiries: ExpiryIndex
   readonly #idempotency: IdempotencyRecords
 
-  /** Verifies the records of all replicas. Throws `STATE_DAMAGED` when they cannot be trusted, or writes were lost. */
+  /** Throws `STATE_DAMAGED` if replica records are damaged or writes were lost. */
   static async open(options: StateStoreOptions): Promise<StateStore> {
     try {
       return await StateStore.#open(options)
@@ -194,47 +179,44 @@ export class StateStore {
     })
   }
 
-  /** Whether a replica with this id has never been here. */
+  /** Whether this store has never used the id. */
   mayCreate(replicaId: ReplicaId): boolean {
     return !this.#catalog.knows(replicaId)
   }
 
-  /** Replicas that were here and are gone. Grows at its end. */
+  /** Append-only. */
   get removedReplicas(): readonly ReplicaId[] {
     return this.#catalog.removed
   }
 
-  /** Whether this store never had a replica. */
   get isEmpty(): boolean {
     return this.#catalog.isEmpty
   }
 
-  /** A snapshot is taking the place of what this replica has; it is not to be removed. */
+  /** While this is true, the replica must not be removed. */
   isInstalling(replicaId: ReplicaId): boolean {
     return this.#snapshots.isInstalling(replicaId)
   }
 
-  /** The replicas that live here. */
   get replicas(): ReadonlyMap<ReplicaId, ReplicaState> {
     return this.#catalog.live
   }
 
-  /** Memory held by what is not durable yet; what was overwritten counts. */
+  /** Memory held by unflushed writes, including overwritten ones. */
   get unflushedBytes(): number {
     return this.#overlay.unflushedBytes + this.#idempotency.bytes
   }
 
-  /** Unflushed writes have used all their memory. New writes must wait for the end of a flush. */
+  /** While this is true, the host must hold back new writes. */
   get isFull(): boolean {
     return this.#overlay.isFull
   }
 
-  /** What a flush that began now would write: of every key one version, or all while an old snapshot may still see them. An estimate. */
+  /** Estimated size of the next flush. Includes older versions while a snapshot needs them. */
   get bytesToFlush(): number {
     return this.#overlay.bytesOfNextCut(this.#flusher.isHistoryHeld) + this.#idempotency.bytes
   }
 
-  /** Whether a flush is being written. */
   get flushing(): boolean {
     return this.#flusher.isFlushing
   }
@@ -248,17 +230,14 @@ export class StateStore {
     return created!
   }
 
-  /**
-   * Adds replicas whose spans are empty here, in one atomic write; durable when it resolves. Their ids were never used
-   * on this store and their spans overlap with no replica's. `removed` are ids that must not be used either.
-   */
+  /** Durably adds empty replicas, and tombstones for `removed`, in one atomic write. */
   createReplicas(added: readonly NewReplica[], removed: readonly ReplicaId[] = []): Promise<readonly ReplicaState[]> {
     return this.#lifecycle.create(added, removed)
   }
 
   /**
-   * The newest value, expired or not; undefined for an absent key. It may be a view of an applied entry: do not change it.
-   * Throws what {@link isReadFailure} knows when the value cannot be read, as every read here does.
+   * The newest value, even if expired. Do not modify it: it may be a view into a log entry. Like
+   * all reads, throws a read failure (see `isReadFailure`) if the value is unreadable.
    */
   get(key: Key): VersionedValue | undefined {
     this.#assertServing()
@@ -267,7 +246,7 @@ export class StateStore {
     return this.#readEngine(key)
   }
 
-  /** The version of the newest value; 0 when there is none, or it has expired at `at`. */
+  /** The newest value's version, or 0 if the key is missing or has expired at `at`. */
   versionOf(key: Key, at: Version): Version {
     const overlaid = this.#overlay.get(key)
     if (overlaid !== undefined) return overlaid.versionAt(at)
@@ -275,10 +254,7 @@ export class StateStore {
     return found === undefined || isExpired(found, at) ? 0 : found.version
   }
 
-  /**
-   * The value that a snapshot at `at` sees, as of the moment of the call. `at` is not below the safe point. A promise when
-   * it has to be looked for in the history.
-   */
+  /** The value at `at`, which must not be below the safe point. Async only for history reads. */
   getAt(key: Key, at: Version): VersionedValue | undefined | Promise<VersionedValue | undefined> {
     this.#assertServing()
     const overlaid = this.#overlay.getAt(key, at)
@@ -291,34 +267,30 @@ export class StateStore {
   }
 
   /**
-   * What no snapshot at or above it can see may be gone. A reader at a timestamp below it is refused by whoever serves
-   * it. Never goes back; durable with the next flush, and with whatever was collected for it.
+   * Versions visible only below the safe point may be gone, so the host must refuse such reads. It
+   * only advances, and becomes durable with the next flush or history collection.
    */
   get safePoint(): Version {
     return this.#catalog.safePoint
   }
 
-  /** Nobody will read below `to` any more. Ignored when it is not ahead. */
   advanceSafePoint(to: Version): void {
     if (to <= this.#catalog.safePoint) return
     this.#catalog.safePoint = to
     this.#flusher.onSafePoint(to)
   }
 
-  /** No value that is flushed expires before; infinity: none does at all. */
+  /** A lower bound on the expiries of flushed values, or Infinity. */
   get earliestExpiry(): Version {
     return this.#expiries.earliest
   }
 
-  /**
-   * Keys whose newest value has expired at `at`, flushed ones alone, from where an earlier call ended; some at a time, and
-   * {@link DueExpiries.next} says whether there may be more. They stay until somebody deletes them.
-   */
+  /** Returns a page of flushed keys that have expired at `at`. Does not delete them. */
   expiredKeys(at: Version, from?: Key): Promise<DueExpiries> {
     return this.#writers.enqueue(() => this.#expiries.due(this.#writers, at, from, (key) => this.get(key)))
   }
 
-  /** The outcome of a request with an idempotency key; it may be too old to count. */
+  /** The caller must check whether the record has expired. */
   idempotencyRecordOf(key: Key, id: string): IdempotencyRecord | undefined {
     this.#assertServing()
     try {
@@ -328,15 +300,11 @@ export class StateStore {
     }
   }
 
-  /**
-   * The creation time of the oldest flushed idempotency record, or an earlier one. Infinity if
-   * there are none.
-   */
+  /** A lower bound on the creation times of flushed idempotency records, or Infinity. */
   get earliestIdempotencyRecord(): Version {
     return this.#idempotency.earliest
   }
 
-  /** See `IdempotencyRecords.collect`. */
   collectIdempotencyRecords(
     tenMinutesAgo: Version,
     from?: Key,
@@ -347,9 +315,8 @@ export class StateStore {
   }
 
   /**
-   * Applies the entry at `index`, the one behind the replica's last; visible at once, durable with the next flush. Keys
-   * lie in the replica's span, and versions rise. Values are kept as they are: they must not change any more. `descriptor`
-   * is what the range is from this entry on, of the same span.
+   * Applies the replica's next entry. Keys must be in its span, and their versions must increase.
+   * Values are not copied and must not change. A new `descriptor` must have the same span.
    */
   apply(
     replica: ReplicaState,
@@ -364,26 +331,19 @@ export class StateStore {
     this.#applied.apply(this.#ownReplica(replica), index, term, writes, descriptor)
   }
 
-  /**
-   * Applies an entry that cuts the replica's range in two: it keeps the left half, and a new replica, as if its log began at
-   * `right.applied`, has the right one, with a copy of the memory. No data moves. Durable with the next flush, both or neither.
-   */
+  /** Applies a split and returns the new right half. Both halves become durable together. */
   applySplit(replica: ReplicaState, index: LogIndex, term: Term, left: Descriptor, right: NewReplica): ReplicaState {
     this.#assertServing()
     return this.#applied.split(this.#ownReplica(replica), index, term, left, right)
   }
 
-  /**
-   * Applies an entry that makes one range of two: the left's replica has what both have, and remembers what both do; the right's
-   * is gone, and leaves a tombstone. No data moves. Durable with the next flush, all of it or nothing. The right has applied
-   * everything that it ever will.
-   */
+  /** Applies a merge and removes `right`, which must have applied its last change. */
   applyMerge(left: ReplicaState, index: LogIndex, term: Term, whole: Descriptor, right: ReplicaState): void {
     this.#assertServing()
     this.#applied.merge(this.#ownReplica(left), index, term, whole, this.#ownReplica(right))
   }
 
-  /** One page of a span, as of the moment of the call: exactly what was applied before. */
+  /** Reads one page. It reflects exactly the entries applied before the call. */
   scan(request: ScanPlan): Promise<ScanPage> {
     const refusal = this.#writers.refusal()
     if (refusal !== undefined) return Promise.reject(refusal)
@@ -391,7 +351,7 @@ export class StateStore {
     return this.#track(this.#scan(request))
   }
 
-  /** Closing the store waits for it. Throws the same errors as {@link get}. */
+  /** Makes {@link close} wait for the read, and classifies its errors. */
   async #track<T>(read: Promise<T>): Promise<T> {
     this.#scans.add(read)
     try {
@@ -413,13 +373,13 @@ export class StateStore {
     }
   }
 
-  /** What the span's data takes on disk, as an estimate: what is not flushed yet does not show. 0 once closed. */
+  /** The size of the span's flushed data on disk. 0 once closed. */
   approximateBytes(span: Span): Promise<number> {
     if (this.#writers.refusal() !== undefined) return Promise.resolve(0)
     return this.#engine.approximateBytes(dataSpan(span))
   }
 
-  /** Whether older versions may be in the database, which go once no snapshot sees them. */
+  /** Whether the engine may contain older versions. */
   get holdsHistory(): boolean {
     return this.#history.isHeld
   }
@@ -429,16 +389,12 @@ export class StateStore {
     return this.#writers.refusal() === undefined ? this.#engine.compactionBytes() : 0
   }
 
-  /**
-   * Flushes, then gives back what deleted and overwritten values of the span take on disk, all older versions included that no snapshot
-   * at or above the safe point sees.
-   */
+  /** Flushes, collects the span's obsolete history, and frees its unused disk space. */
   async compact(span: Span): Promise<void> {
     await this.flush()
     await this.compactFlushed(span)
   }
 
-  /** As {@link compact}, without a flush of its own. */
   async compactFlushed(span: Span): Promise<void> {
     await this.#track(this.#history.collectAll(span, this.#catalog, this.#writers))
     const compacted = [dataSpan, historySpan, idempotencySpan].reduce(
@@ -448,77 +404,60 @@ export class StateStore {
     await this.#track(compacted)
   }
 
-  /** A key that leaves about as many bytes of keys and values on either side; undefined when there are not two keys. */
+  /** A key that roughly halves the span's bytes. Undefined with fewer than two keys. */
   async middleKey(span: Span): Promise<Key | undefined> {
     await this.flush(MIDDLE_PATIENCE_MS)
     return this.#track(findMiddleKey(this.#engine, this.#clock, span))
   }
 
   /**
-   * Makes everything applied before the call durable: one consistent cut of all replicas, and of each replica in one atomic write.
-   * Resolves to the flushed index of every replica. One flush at a time: a call during one waits for it and then
-   * flushes anew, together with every other call that waits. Rejects with `DISK_FAILED`, for ever, once one failed.
+   * Makes all applied entries durable, and returns each replica's flushed index. Calls during a
+   * flush share the next one.
    *
-   * Whoever has no need of it at once grants it some time, in which the safe point may pass what it writes, and nothing that is
-   * superseded has to be kept. It takes that time while nobody else waits for it, and until {@link hurry}.
+   * The flush waits up to `waitMsMax` for the safe point to pass its writes, which saves writing
+   * history. {@link hurry} or another writer task ends the wait.
    */
   flush(patienceMs = 0): Promise<ReadonlyMap<ReplicaId, LogIndex>> {
     return this.#flusher.flush(patienceMs)
   }
 
-  /** A flush under way takes no more time than it needs. */
   hurry(): void {
     this.#flusher.hurry()
   }
 
-  /**
-   * Removes a replica that applies nothing any more, and everything in its span, in one atomic write; durable when it
-   * resolves. A tombstone stays: the id is never used again. The batch holds every key of the span at once.
-   */
+  /** Replaces the replica with a tombstone and deletes all its keys, in one atomic batch. */
   removeReplica(replica: ReplicaState): Promise<void> {
     return this.#lifecycle.remove(this.#ownReplica(replica))
   }
 
   /**
-   * Never flushes the replica again, because its memory may hold half of a change. After a restart,
-   * the replica is as it was last flushed. If its range was split or merged since then, the next
-   * flush fails.
+   * Never flushes the replica again, because it may have applied half an entry. A restart returns
+   * it to its last flush. If a split or merge is also unflushed, the next flush fails.
    */
   excludeFromFlushes(replica: ReplicaState): void {
     this.#applied.forsake(this.#ownReplica(replica))
   }
 
-  /**
-   * Makes another replica of one that applies nothing any more: the same state under an id that was never used here; a tombstone
-   * stays of what it was. One atomic write; durable when it resolves.
-   */
+  /** Atomically hands the replica's state to a new id, and leaves a tombstone for the old one. */
   reassignReplica(replica: ReplicaState, successor: Successor): Promise<ReplicaState> {
     return this.#lifecycle.succeed(this.#ownReplica(replica), successor)
   }
 
-  /**
-   * A snapshot of the replica's range, with its history: as of the last flush, which its log reaches back to, or as of one that this
-   * asks for when the range's epoch is another since. Close it; closing the store does.
-   */
+  /** Opens a Raft snapshot as of the last flush, or flushes first if the epoch has changed. */
   openSnapshot(replica: ReplicaState): Promise<OutgoingSnapshot> {
     const refusal = this.#writers.refusal()
     if (refusal !== undefined) return Promise.reject(refusal)
     return this.#track(this.#snapshots.open(this.#ownReplica(replica)))
   }
 
-  /**
-   * Takes the chunks of a snapshot for a replica: one that is here, or a new one. They are kept on the disk, and nothing else
-   * changes before {@link installSnapshot}. What was staged for it before is given up.
-   */
+  /** Starts receiving a snapshot, and abandons any earlier one for this replica. */
   stageSnapshot(replicaId: ReplicaId): StagedSnapshot {
     return this.#snapshots.stage(replicaId)
   }
 
   /**
-   * Puts a complete snapshot in the place of everything that the replica has, its memory included: all of it or nothing, also
-   * when the process dies. A replica that is here applies nothing meanwhile and is not ahead of it; a new one's id was never used
-   * here. Its span overlaps with no other replica's, but for those that have merged with it, which go as it comes
-   * (`absorbed`), with all that they had. Durable when it resolves.
+   * Atomically replaces or creates a replica from a complete snapshot, which must be ahead of it.
+   * Also removes `absorbed`, the replicas that were merged into the range. No others may overlap.
    */
   installSnapshot(staged: StagedSnapshot, absorbed: readonly ReplicaState[] = []): Promise<ReplicaState> {
     return this.#snapshots.install(
@@ -527,15 +466,13 @@ export class StateStore {
     )
   }
 
-  /** Why nothing succeeds any more, once the engine has failed. */
   get failure(): CordilleraError | undefined {
     return this.#writers.failure
   }
 
   /**
-   * Flushes, waits for scans under way and closes the engine; every later call is refused with `CLOSED`. A store that
-   * has failed closes without flushing. So does one on a nearly full disk (`isFlushing` false): its
-   * log is replayed instead. Rejects when the last flush failed; the engine is closed all the same.
+   * Flushes, waits for running reads, and closes the engine even if the flush fails. On a nearly
+   * full disk, pass false to skip the flush and rely on log replay.
    */
   close(isFlushing = true): Promise<void> {
     this.#closing ??= this.#close(isFlushing)

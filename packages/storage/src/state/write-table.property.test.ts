@@ -5,9 +5,9 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { hashOf, NOWHERE, type Place, WriteTable } from './write-table.js'
 
-/** What is done with a key: `forget` is for what is behind its newest write. */
+/** `forget` drops a key's older versions. */
 type Step = readonly [how: 'supersede' | 'replace' | 'forget', key: number, value: Value]
-/** Null deletes; how long it lives, 0 for ever; whether its memory is that of the value before. */
+/** Null deletes. A TTL of 0 never expires. A shared value uses the previous value's buffer. */
 type Value = readonly [text: string | null, ttlMs: number, isShared: boolean]
 
 const step = fc.tuple(
@@ -17,10 +17,10 @@ const step = fc.tuple(
 )
 
 const SEED = 7
-/** Distinct, of all lengths, with all bytes. */
+/** Distinct keys with varied lengths and bytes. */
 const KEYS: readonly Key[] = Array.from({ length: 41 }, (_, i) => String.fromCharCode(i * 6).repeat(i % 5) + i)
 
-/** Beside a map of lists, the newest first. */
+/** A table and its naive twin, a map of version lists. */
 class Twins {
   readonly table = new WriteTable()
   #twin = new Map<Key, unknown[]>()
@@ -50,7 +50,6 @@ class Twins {
     this.#twin.set(key, [factsOf(write), ...(how === 'supersede' ? before : [])])
   }
 
-  /** Two that lie in one piece of memory come as different views of it. */
   #write(key: Key, [text, ttlMs, isShared]: Value): Write {
     const version = ++this.#version
     if (text === null) return Write.of(key, version, undefined)
@@ -95,8 +94,8 @@ function factsOf({ key, version, value, expiresAt }: Write): unknown {
   return { key, version, value: value === undefined ? null : Buffer.from(value).toString(), expiresAt }
 }
 
-describe('a table of writes', () => {
-  it('holds what a map of lists would, and again once it was cleared', () => {
+describe('WriteTable', () => {
+  it('matches a map of lists, also after clear()', () => {
     const steps = fc.array(step, { maxLength: 200, size: 'max' })
     fc.assert(
       fc.property(steps, steps, fc.boolean(), (first, second, areAllAlike) => {
@@ -111,7 +110,7 @@ describe('a table of writes', () => {
     )
   })
 
-  it('tells keys apart that were made to have one hash under another seed', () => {
+  it('separates keys that collide under another seed', () => {
     const byHash = new Map<number, Key>()
     const pairs: [Key, Key][] = []
     for (let i = 1; i < 1 << 18; i++) {
@@ -129,7 +128,7 @@ describe('a table of writes', () => {
     }
   })
 
-  it('lets go of the memory of values that were written over', () => {
+  it('releases the buffers of overwritten values', () => {
     const table = new WriteTable()
     const hash = hashOf('a', SEED)
     const valueAt = (i: number): Buffer => Buffer.alloc(10_000, `${i}`)
@@ -152,7 +151,7 @@ describe('a table of writes', () => {
     expect(table.find('key', hashOf('key', SEED))).toBe(NOWHERE)
   })
 
-  it('takes no more room for a key that is written over and over', () => {
+  it('reuses slots when a key is overwritten repeatedly', () => {
     const table = new WriteTable()
     const place = table.add('a', hashOf('a', SEED), Write.of('a', 1, Buffer.from('0')))
     for (let version = 2; version < 5_000; version++) {

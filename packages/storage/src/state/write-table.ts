@@ -3,23 +3,16 @@ import type { Key, Version } from '@cordillera/base'
 import { ExpiringWrite, Write } from '@cordillera/ranges'
 
 /**
- * Writes by key, the newest and older ones, in one piece of memory: no object for any of them, which the garbage collector would copy
- * twice while it is young and visit for as long as it lives, and two places in memory to look at instead of six.
- *
- * A write is known by its *place*, a number. That of a key's newest write stays the same when the key is written over; places of older
- * ones are used again. Values stay where they are, in the entries that brought them, which are held for as long as a write here
- * needs them.
- *
- * At a place, in units of 8 bytes from the beginning, lie `f64 version, i32 source, i32 start, i32 end, i32 older, i32 keyLength`, 4
- * bytes of nothing, and the bytes of the key, if it is the key's newest write.
+ * A write's offset in the table, in 8-byte units. A key's newest write always keeps its slot.
+ * Layout: `f64 version, i32 source, i32 start, i32 end, i32 older, i32 keyLength`, 4 bytes of
+ * padding, and the key (newest writes only).
  */
 export type Place = number
 
-/** Of a key that was never written, and of what is behind the oldest write. */
 export const NOWHERE = -1
 
 const UNIT_BYTES = 8
-/** Fields behind the version, in 32 bits each. */
+/** Field offsets, in 32-bit words. */
 const SOURCE = 2
 const START = 3
 const END = 4
@@ -32,10 +25,7 @@ const NOT_NEWEST = -1
 const KEYS_MIN = 1024
 const UNITS_MIN = 8 * KEYS_MIN
 
-/**
- * See {@link WriteTable.find}. One char of a key is a byte. All of the seed takes part in every step, so that keys that were made
- * to fall together without knowing it do not; it is no cryptographic hash.
- */
+/** Not cryptographic, but keys crafted to collide under one seed do not collide under others. */
 export function hashOf(key: Key, seed: number): number {
   let hash = seed
   for (let i = 0; i < key.length; i++) {
@@ -47,45 +37,40 @@ export function hashOf(key: Key, seed: number): number {
 }
 
 export class WriteTable {
-  /** Open addressing: a hash, then the place of the key's newest write plus 1; 0 is free. At most half are taken. */
+  /** Open addressing, at most half full. A bucket is `hash, slot + 1`, with 0 for empty. */
   #buckets = new Int32Array(4 * KEYS_MIN)
   /** Views of the same memory. */
   #bytes = Buffer.allocUnsafeSlow(UNITS_MIN * UNIT_BYTES)
   #fields = new Int32Array(this.#bytes.buffer)
   #versions = new Float64Array(this.#bytes.buffer)
-  /** Where the next place is. */
   #end = 0
-  /** The first of the places that are free again, linked by their `OLDER`. */
+  /** Head of the free list, linked through `OLDER`. */
   #free: Place = NOWHERE
   #keyCount = 0
-  /** Memory that values lie in, and how many writes need it. */
+  /** The buffers that values point into, and their reference counts. */
   #sources: (Buffer | undefined)[] = []
   #uses: number[] = []
-  /** As it came with the last write. Those of one entry follow each other. */
+  /** Consecutive writes from one entry share their source. */
   #lastSource: Uint8Array | undefined
   readonly #expiries = new Map<Place, Version>()
-  /** Written and never read: what is not used is not looked at. */
+  /** Receives prefetched words, so that the compiler cannot drop the loads. */
   #fetched = new Int32Array(0)
 
-  /** Distinct keys. */
   get keyCount(): number {
     return this.#keyCount
   }
 
-  /** What its writes take beside their values. */
+  /** Memory in use, excluding values. */
   get bytes(): number {
     return this.#bytes.length + this.#buckets.byteLength
   }
 
-  /** Pieces of memory that are held for values: for tests that look for leaks. */
+  /** For leak tests. */
   get heldSources(): number {
     return this.#sources.filter((source) => source !== undefined).length
   }
 
-  /**
-   * Looks at where the first `count` of these hashes lead, so that {@link find} has it in the processor's cache: what is looked at in a row
-   * is waited for together, and what is looked at between other things one by one.
-   */
+  /** Warms the CPU cache for {@link find}. In a tight loop, the cache misses overlap. */
   fetch(hashes: Int32Array, count: number): void {
     const buckets = this.#buckets
     const fields = this.#fields
@@ -99,7 +84,7 @@ export class WriteTable {
     }
   }
 
-  /** The newest write of the key. `hash` is {@link hashOf} it, with the same seed for all of a table: who looks in several computes it once. */
+  /** The key's newest write. All hashes for a table must use the same seed. */
   find(key: Key, hash: number): Place {
     const buckets = this.#buckets
     const mask = buckets.length - 1
@@ -110,7 +95,7 @@ export class WriteTable {
     }
   }
 
-  /** The first write of a key that has none here. */
+  /** Adds a key that is not in the table yet. */
   add(key: Key, hash: number, write: Write): Place {
     if (4 * this.#keyCount >= this.#buckets.length) this.#growBuckets()
     const { length } = key
@@ -126,7 +111,7 @@ export class WriteTable {
     return place
   }
 
-  /** A newer write of the key at `place`, of which that is the place from now on. What was there is behind it, at a place of its own. */
+  /** Stores a newer write in `slot`, and moves the previous one down the version chain. */
   supersede(place: Place, write: Write): void {
     const older = this.#takeFree()
     const fields = this.#fields
@@ -142,14 +127,13 @@ export class WriteTable {
     this.#put(place, write)
   }
 
-  /** A newer write of the key at `place`; what was there, and all that is behind, is forgotten. */
+  /** Stores a newer write in `slot`, and drops all older versions. */
   replace(place: Place, write: Write): void {
     this.forgetBehind(place)
     this.#letGo(place)
     this.#put(place, write)
   }
 
-  /** Forgets what is older than the write at `place`. */
   forgetBehind(place: Place): void {
     const fields = this.#fields
     let at = fields[2 * place + OLDER]!
@@ -163,7 +147,7 @@ export class WriteTable {
     }
   }
 
-  /** The newest write of another key, all in a row from that of `before`; from the first for {@link NOWHERE}, which is the end as well. */
+  /** Iterates over each key's newest write. Starts and ends with {@link NO_SLOT}. */
   nextNewest(before: Place): Place {
     const fields = this.#fields
     const keyLength = before === NOWHERE ? 0 : fields[2 * before + KEY_LENGTH]!
@@ -181,18 +165,16 @@ export class WriteTable {
     return Math.max(0, this.#fields[field + END]! - this.#fields[field + START]!)
   }
 
-  /** The write that the one at `place` took the place of, if it is known. */
   olderOf(place: Place): Place {
     return this.#fields[2 * place + OLDER]!
   }
 
-  /** Of a newest write. */
+  /** Valid only for a key's newest write. */
   keyOf(place: Place): Key {
     const start = (place + HEADER_UNITS) * UNIT_BYTES
     return this.#bytes.toString('latin1', start, start + this.#fields[2 * place + KEY_LENGTH]!)
   }
 
-  /** A new object. `key` is that of the write. */
   writeOf(place: Place, key: Key): Write {
     const field = 2 * place
     const version = this.#versions[place]!
@@ -206,7 +188,7 @@ export class WriteTable {
     return new ExpiringWrite(key, version, source, start, end, expiresAt)
   }
 
-  /** Forgets everything and keeps its memory, for others to come. */
+  /** Empties the table but keeps its memory. */
   clear(): void {
     this.#buckets.fill(0)
     this.#end = 0
@@ -248,7 +230,7 @@ export class WriteTable {
     fields[field + END] = source.byteOffset + write.end
   }
 
-  /** Holds the memory that `source` is a view of, once for all views in a row. */
+  /** Retains the underlying buffer, once for consecutive views of it. */
   #hold(source: Uint8Array): void {
     this.#lastSource = source
     const { buffer } = source
@@ -259,7 +241,6 @@ export class WriteTable {
     this.#uses.push(0)
   }
 
-  /** The write at this place needs its value's memory no longer. */
   #letGo(place: Place): void {
     const source = this.#fields[2 * place + SOURCE]!
     if (source !== NOWHERE && --this.#uses[source]! === 0 && source < this.#sources.length - 1)
@@ -274,7 +255,6 @@ export class WriteTable {
     this.#expiries.set(to, expiresAt)
   }
 
-  /** For an older write. */
   #takeFree(): Place {
     const free = this.#free
     if (free === NOWHERE) return this.#take(HEADER_UNITS)

@@ -2,7 +2,7 @@ import { type LogFields, silentLogger } from '@cordillera/base'
 import { expect, test } from 'vitest'
 import { Writers } from './writers.js'
 
-test('a write that failed refuses everybody from then on, and its cause is logged once, readably', async () => {
+test('a failed write rejects all later tasks and is logged once', async () => {
   const logged: [string, LogFields | undefined][] = []
   const writers = new Writers({ ...silentLogger, error: (event, fields) => logged.push([event, fields]) })
   const batch = { put() {}, delete() {}, write: () => Promise.reject(new Error('EIO: no more')) }

@@ -2,41 +2,38 @@ import { CordilleraError, type Logger } from '@cordillera/base'
 import type { EngineBatch } from './state-engine.js'
 
 /**
- * Whoever writes to the engine, one behind the other. A write that failed is fatal: what is unflushed can never be made
- * durable here, and everybody is refused from then on (`DISK_FAILED`); after {@link end} with `CLOSED`.
+ * Runs the tasks that write to the engine, one at a time. After a failed write, all tasks are
+ * refused with `DISK_FAILED`. After {@link end}, new ones are refused with `CLOSED`.
  */
 export class Writers {
   readonly #logger: Logger
   #failure: CordilleraError | undefined
   #isEnded = false
   #last: Promise<unknown> = Promise.resolve()
-  /** Tasks that have not begun. */
   #waiting = 0
   readonly #onWaiting: () => void
 
-  /** `onWaiting` hears of every task, before it has to wait. */
+  /** `onWaiting` is called whenever an urgent task is enqueued. */
   constructor(logger: Logger, onWaiting: () => void = () => {}) {
     this.#logger = logger
     this.#onWaiting = onWaiting
   }
 
-  /** Why nothing is written any more, once a write has failed. */
   get failure(): CordilleraError | undefined {
     return this.#failure
   }
 
-  /** Why nothing is served any more. */
+  /** The error for new requests, if the store has failed or closed. */
   refusal(): CordilleraError | undefined {
     if (this.#failure !== undefined) return this.#failure
     return this.#isEnded ? new CordilleraError('CLOSED') : undefined
   }
 
-  /** Whether a task waits for the one that runs. */
   get isAnyoneWaiting(): boolean {
     return this.#waiting > 0
   }
 
-  /** Runs the task once earlier ones have ended. A patient task does not count as waiting. */
+  /** Tasks are urgent unless `canWait` is set. */
   enqueue<T>(task: () => Promise<T>, isPatient = false): Promise<T> {
     const refusal = this.refusal()
     if (refusal !== undefined) return Promise.reject(refusal)
@@ -53,7 +50,7 @@ export class Writers {
     return writer
   }
 
-  /** Of a task: durable when it resolves. */
+  /** Call only from a task. */
   async write(batch: EngineBatch): Promise<void> {
     try {
       await batch.write()
@@ -62,7 +59,7 @@ export class Writers {
     }
   }
 
-  /** Returns the error that everybody gets from now on. */
+  /** Stops the store, and returns the error for all callers. */
   fail(cause: unknown): CordilleraError {
     if (this.#failure === undefined) {
       this.#failure = new CordilleraError('DISK_FAILED', { detail: 'the state database could not be written', cause })
@@ -71,12 +68,10 @@ export class Writers {
     return this.#failure
   }
 
-  /** Nothing new is taken. */
   end(): void {
     this.#isEnded = true
   }
 
-  /** Every task has ended, well or not. */
   async idle(): Promise<void> {
     await this.#last
   }
