@@ -2,6 +2,7 @@ import type { Key, Version } from '@cordillera/base'
 import { expiryOfStored, isExpired, type VersionedValue } from '@cordillera/ranges'
 import { dataKey, EXPIRIES, expiryKey, readExpiryKey } from './engine-keys.js'
 import { isReadFailure, readFailure } from './read-failure.js'
+import { firstRows } from './read-rows.js'
 import type { EngineBatch, StateEngine } from './state-engine.js'
 import type { Writers } from './writers.js'
 
@@ -22,7 +23,7 @@ export class ExpiryIndex {
 
   static async open(engine: StateEngine): Promise<ExpiryIndex> {
     const index = new ExpiryIndex(engine)
-    for (const [row] of await index.#rows(EXPIRIES.start, 1)) index.#note(readExpiryKey(row).expiresAt)
+    for (const [row] of await firstRows(engine, EXPIRIES, 1)) index.#note(readExpiryKey(row).expiresAt)
     return index
   }
 
@@ -52,7 +53,7 @@ export class ExpiryIndex {
     newestOf: (key: Key) => VersionedValue | undefined,
   ): Promise<DueExpiries> {
     if (from === undefined) this.#earliest = Number.POSITIVE_INFINITY
-    const rows = await this.#rows(from ?? EXPIRIES.start, ROWS_AT_ONCE)
+    const rows = await firstRows(this.#engine, { start: from ?? EXPIRIES.start, end: EXPIRIES.end }, ROWS_AT_ONCE)
     const keys: Key[] = []
     const outlived: Key[] = []
     let isEnd = rows.length < ROWS_AT_ONCE
@@ -85,16 +86,5 @@ export class ExpiryIndex {
 
   #note(expiresAt: Version): void {
     if (expiresAt < this.#earliest) this.#earliest = expiresAt
-  }
-
-  async #rows(start: Key, count: number): Promise<readonly (readonly [Key, Uint8Array])[]> {
-    const snapshot = this.#engine.snapshot()
-    const iterator = snapshot.iterate({ start, end: EXPIRIES.end, reverse: false })
-    try {
-      return await iterator.next(count)
-    } finally {
-      await iterator.close()
-      await snapshot.close()
-    }
   }
 }

@@ -6,6 +6,7 @@ import {
   spanContains,
 } from '@cordillera/ranges'
 import { IDEMPOTENCY_RECORDS, idempotencyKey, readIdempotencyKey } from './engine-keys.js'
+import { firstRows } from './read-rows.js'
 import type { LiveReplica } from './replica-catalog.js'
 import type { EngineBatch, StateEngine } from './state-engine.js'
 import type { Writers } from './writers.js'
@@ -24,7 +25,7 @@ export class IdempotencyRecords {
 
   static async open(engine: StateEngine): Promise<IdempotencyRecords> {
     const records = new IdempotencyRecords(engine)
-    if ((await records.#rows(IDEMPOTENCY_RECORDS.start, 1)).length > 0) records.onPut(0)
+    if ((await firstRows(engine, IDEMPOTENCY_RECORDS, 1)).length > 0) records.onPut(0)
     return records
   }
 
@@ -94,7 +95,8 @@ export class IdempotencyRecords {
     from: Key | undefined,
   ): Promise<{ readonly waiting: readonly Key[]; readonly next: Key | undefined }> {
     if (from === undefined) this.#earliest = Number.POSITIVE_INFINITY
-    const rows = await this.#rows(from ?? IDEMPOTENCY_RECORDS.start, ROWS_AT_ONCE)
+    const { start, end } = IDEMPOTENCY_RECORDS
+    const rows = await firstRows(this.#engine, { start: from ?? start, end }, ROWS_AT_ONCE)
     const waiting = new Map<ReplicaId, Key>()
     const batch = this.#engine.batch()
     let removed = 0
@@ -117,17 +119,6 @@ export class IdempotencyRecords {
     if (removed > 0) await writers.write(batch)
     const next = rows.length < ROWS_AT_ONCE ? undefined : `${rows[rows.length - 1]![0]}\x00`
     return { waiting: [...waiting.values()], next }
-  }
-
-  async #rows(start: Key, count: number): Promise<readonly (readonly [Key, Uint8Array])[]> {
-    const snapshot = this.#engine.snapshot()
-    const iterator = snapshot.iterate({ start, end: IDEMPOTENCY_RECORDS.end, reverse: false })
-    try {
-      return await iterator.next(count)
-    } finally {
-      await iterator.close()
-      await snapshot.close()
-    }
   }
 }
 

@@ -111,7 +111,7 @@ function readable({ entries, more }: Awaited<ReturnType<StateStore['scan']>>): {
   return { entries: entries.map(({ key, version, value }) => `${key}@${version}=${text(value)}`), more }
 }
 
-it("flushes faster than new writes arrive", async () => {
+it('flushes faster than new writes arrive', async () => {
   const bench = await Bench.start()
   const applyMany = (turn: number): void => {
     const values = Object.fromEntries(Array.from({ length: 1000 }, (_, i) => [`b${turn}-${i}`, 'x']))
@@ -133,7 +133,7 @@ it("flushes faster than new writes arrive", async () => {
   expect(bench.store.unflushedBytes).toBeLessThan(bytes)
 })
 
-it("evicts cached entries for new writes, and reports when memory is full", async () => {
+it('evicts cached entries for new writes, and reports when memory is full', async () => {
   const bench = await Bench.start()
   await bench.reopen(10_000)
   const value = 'x'.repeat(1000)
@@ -154,8 +154,35 @@ it("evicts cached entries for new writes, and reports when memory is full", asyn
   expect(bench.store.isFull).toBe(false)
 })
 
+it('finds all expired keys and idempotency records when the engine returns short chunks', async () => {
+  const bench = await Bench.start()
+  const keys = ['b', 'c', 'd']
+  const id = 'x'.repeat(16)
+  const writes = keys.map((key) => Write.of(key, 1, Buffer.from('x'), 1))
+  const records = keys.map((key) => ({ key, id, fingerprint: id, outcome: 1, madeAt: 1 }))
+  bench.store.apply(bench.replica(1), 1, 3, writes, undefined, records)
+  bench.apply(1, {})
+  await bench.flush()
+
+  // LevelDB also limits a chunk by its bytes.
+  const open = bench.engine.snapshot.bind(bench.engine)
+  bench.engine.snapshot = () => {
+    const { iterate, close } = open()
+    return {
+      close,
+      iterate: (span) => {
+        const iterator = iterate(span)
+        return { next: () => iterator.next(1), close: () => iterator.close() }
+      },
+    }
+  }
+  expect.soft(await bench.clock.until(bench.store.expiredKeys(1e12))).toEqual({ keys, next: undefined })
+  await bench.clock.until(bench.store.collectIdempotencyRecords(2))
+  expect(keys.filter((key) => bench.store.idempotencyRecordOf(key, id))).toEqual([])
+})
+
 describe('applied entries', () => {
-  it("are visible at once and advance the applied index", async () => {
+  it('are visible at once and advance the applied index', async () => {
     const bench = await Bench.start()
     bench.apply(1, { b: 'one', c: '' })
     expect(bench.store.get('b')).toMatchObject({ version: 1 })
@@ -166,7 +193,7 @@ describe('applied entries', () => {
     expect(bench.replica(2)).toMatchObject({ appliedIndex: 5, appliedTerm: 1, flushedIndex: 5 })
   })
 
-  it("are rejected with a wrong index, term, span or replica", async () => {
+  it('are rejected with a wrong index, term, span or replica', async () => {
     const { store, replica } = await Bench.start().then((bench) => ({ ...bench, replica: bench.replica(2) }))
     const write = [Write.of('z', 5, Buffer.from('x'))]
     expect(() => store.apply(replica, 5, 1, write)).toThrow('one behind the other')
@@ -193,7 +220,7 @@ describe('applied entries', () => {
 })
 
 describe('a flush', () => {
-  it("excludes entries applied after it started", async () => {
+  it('excludes entries applied after it started', async () => {
     const bench = await Bench.start(10)
     for (let i = 0; i < 600; i++) bench.apply(1, { [`b${i}`]: 'cut' })
     const flush = bench.store.flush()
@@ -216,7 +243,7 @@ describe('a flush', () => {
     expect(bench.replica(1).appliedIndex).toBe(600)
   })
 
-  it("yields to the event loop", async () => {
+  it('yields to the event loop', async () => {
     const bench = await Bench.start()
     for (let i = 0; i < 2000; i++) bench.apply(1, { [`b${i}`]: 'x' })
     const flush = bench.store.flush()
@@ -228,7 +255,7 @@ describe('a flush', () => {
     expect(text(bench.engine.get(dataKey('b0')))).toContain('x')
   })
 
-  it("is atomic despite a power failure at any point", async () => {
+  it('is atomic despite a power failure at any point', async () => {
     for (let turns = 0; turns < 12; turns++) {
       const bench = await Bench.start()
       for (let i = 0; i < 700; i++) bench.apply(1, { [`b${i}`]: 'x' })
@@ -247,7 +274,7 @@ describe('a flush', () => {
     }
   })
 
-  it("keeps each replica atomic when it is written in parts", async () => {
+  it('keeps each replica atomic when it is written in parts', async () => {
     const found = new Set<string>()
     for (let turns = 0; turns < 16; turns++) {
       const bench = await Bench.startWithTwoParts()
@@ -262,7 +289,7 @@ describe('a flush', () => {
     expect([...found]).toEqual(['0 0', '300 0', '300 300'])
   })
 
-  it("stops the store and leaves consistent replicas if a later part fails", async () => {
+  it('stops the store and leaves consistent replicas if a later part fails', async () => {
     const bench = await Bench.startWithTwoParts()
     const flush = bench.store.flush()
     flush.catch(() => undefined)
@@ -275,7 +302,7 @@ describe('a flush', () => {
     expect((await bench.scan()).entries.length).toBe(300)
   })
 
-  it("counts its entries even without a cache", async () => {
+  it('counts its entries even without a cache', async () => {
     const bench = await Bench.start()
     await bench.reopen(0)
     for (let i = 0; i < 3000; i++) bench.apply(1, { [`b${i}`]: 'x' })
@@ -283,7 +310,7 @@ describe('a flush', () => {
     expect(bench.samples.at(-1)).toMatchObject({ entries: 3000, replicas: 1 })
   })
 
-  it("is shared by all calls made during the previous one", async () => {
+  it('is shared by all calls made during the previous one', async () => {
     const bench = await Bench.start(10)
     bench.apply(1, { b: '1' })
     const first = bench.store.flush()
@@ -298,14 +325,14 @@ describe('a flush', () => {
     expect(bench.store.stats.flushes).toBe(2)
   })
 
-  it("writes nothing if nothing was applied", async () => {
+  it('writes nothing if nothing was applied', async () => {
     const bench = await Bench.start()
     bench.engine.failWrites(new Error('not to be written'))
     expect(Object.fromEntries(await bench.flush())).toEqual({ 1: 0, 2: 5 })
     expect(bench.store.stats.flushes).toBe(0)
   })
 
-  it("stops the store on failure, and keeps earlier data", async () => {
+  it('stops the store on failure, and keeps earlier data', async () => {
     const bench = await Bench.start()
     bench.apply(1, { b: 'flushed' })
     await bench.flush()
@@ -326,7 +353,7 @@ describe('a flush', () => {
     expect(bench.get('b')).toBe('flushed')
   })
 
-  it("fails queued writes when it fails", async () => {
+  it('fails queued writes when it fails', async () => {
     const bench = await Bench.start(10)
     bench.apply(1, { b: 'x' })
     const flush = bench.store.flush()
@@ -339,7 +366,7 @@ describe('a flush', () => {
     expect([...bench.store.replicas.keys()]).toEqual([1, 2])
   })
 
-  it("resets unflushedBytes, which includes overwritten values", async () => {
+  it('resets unflushedBytes, which includes overwritten values', async () => {
     const bench = await Bench.start()
     let before = 0
     for (let i = 0; i < 100; i++) {
@@ -352,7 +379,7 @@ describe('a flush', () => {
     expect(bench.store.unflushedBytes).toBe(0)
   })
 
-  it("resets bytesToFlush, which counts only the newest versions", async () => {
+  it('resets bytesToFlush, which counts only the newest versions', async () => {
     const bench = await Bench.start()
     bench.apply(1, { b: 'x', c: 'long' })
     const once = bench.store.bytesToFlush
@@ -374,8 +401,8 @@ describe('a flush', () => {
   })
 })
 
-describe("the cache of flushed writes", () => {
-  it("returns the newest values without reading the engine", async () => {
+describe('the cache of flushed writes', () => {
+  it('returns the newest values without reading the engine', async () => {
     const bench = await Bench.start()
     bench.apply(1, { b: '1', c: '1', d: '1' })
     await bench.flush()
@@ -385,7 +412,7 @@ describe("the cache of flushed writes", () => {
     expect(bench.store.stats.engineReads).toBe(0)
   })
 
-  it("is bounded and never returns a stale value", async () => {
+  it('is bounded and never returns a stale value', async () => {
     const bench = await Bench.start()
     await bench.open(3000)
     for (let round = 0; round < 20; round++) {
@@ -399,7 +426,7 @@ describe("the cache of flushed writes", () => {
 })
 
 describe('a scan', () => {
-  it("merges unflushed writes and tombstones with flushed rows, in both directions", async () => {
+  it('merges unflushed writes and tombstones with flushed rows, in both directions', async () => {
     const bench = await Bench.start()
     bench.apply(1, { b: 'f', c: 'f', d: 'f' })
     bench.apply(2, { n: 'f' })
@@ -436,7 +463,7 @@ describe('a scan', () => {
     expect(await bench.scan({ bytesMax: 3, values: false })).toEqual({ entries: ['b@1=', 'c@1=', 'd@1='], more: false })
   })
 
-  it("ignores writes and flushes after the call", async () => {
+  it('ignores writes and flushes after the call', async () => {
     const bench = await Bench.start()
     bench.apply(1, { b: 'f', c: 'f' })
     await bench.flush()
@@ -469,7 +496,7 @@ describe('replicas', () => {
     expect(bench.replica(2)).toMatchObject({ descriptor: descriptor(2, 'm', null), appliedIndex: 5, appliedTerm: 1 })
   })
 
-  it("are created atomically, and only with an unused id and a free span", async () => {
+  it('are created atomically, and only with an unused id and a free span', async () => {
     const bench = await Bench.start()
     const applied = { index: 0, term: 0 }
     const attempts = [
@@ -486,7 +513,7 @@ describe('replicas', () => {
     expect(bench.replica(3)).toBe(created)
   })
 
-  it("are removed with their data and leave a tombstone", async () => {
+  it('are removed with their data and leave a tombstone', async () => {
     const bench = await Bench.start()
     bench.apply(1, { b: 'flushed' })
     await bench.flush()
@@ -509,8 +536,8 @@ describe('replicas', () => {
   })
 })
 
-describe("reassigning a replica", () => {
-  it("leaves either the old or the complete new replica after a crash", async () => {
+describe('reassigning a replica', () => {
+  it('leaves either the old or the complete new replica after a crash', async () => {
     const outcomes = new Set<string>()
     for (let ms = 0; ms < 8; ms++) {
       const bench = await Bench.start()
@@ -553,25 +580,25 @@ describe('opening', () => {
     expect(bench.engine.openSnapshots).toBe(0)
   }
 
-  it("detects an altered record", () =>
+  it('detects an altered record', () =>
     spoil((engine) => {
       const bytes = engine.get(replicaRecordKey(1))!
       bytes[4]! ^= 1
       return [replicaRecordKey(1), bytes]
     }))
 
-  it("detects a missing record", () => spoil(() => [replicaRecordKey(2), undefined]))
+  it('detects a missing record', () => spoil(() => [replicaRecordKey(2), undefined]))
 
-  it("detects an altered dedup table", () =>
+  it('detects an altered dedup table', () =>
     spoil((engine) => {
       const bytes = engine.get(dedupKey(1))!
       bytes[1]! ^= 1
       return [dedupKey(1), bytes]
     }))
 
-  it("detects a missing dedup table", () => spoil(() => [dedupKey(1), undefined]))
+  it('detects a missing dedup table', () => spoil(() => [dedupKey(1), undefined]))
 
-  it("detects a stale dedup table", async () => {
+  it('detects a stale dedup table', async () => {
     const bench = await Bench.start()
     bench.apply(1, { b: 'x' })
     await bench.flush()
@@ -584,12 +611,12 @@ describe('opening', () => {
     await expect(bench.crash()).rejects.toMatchObject({ code: 'STATE_DAMAGED' })
   })
 
-  it("detects a record under the wrong key", () =>
+  it('detects a record under the wrong key', () =>
     spoil((engine) => [replicaRecordKey(2), engine.get(replicaRecordKey(1))!]))
 
-  it("detects a missing store record", () => spoil(() => [STORE_RECORD_KEY, undefined]))
+  it('detects a missing store record', () => spoil(() => [STORE_RECORD_KEY, undefined]))
 
-  it("detects an intact but stale record", async () => {
+  it('detects an intact but stale record', async () => {
     const bench = await Bench.start()
     const old = bench.engine.get(replicaRecordKey(1))!
     bench.apply(1, { b: 'x' })
@@ -602,7 +629,7 @@ describe('opening', () => {
 })
 
 describe('closing', () => {
-  it("flushes, and rejects later calls", async () => {
+  it('flushes, and rejects later calls', async () => {
     const bench = await Bench.start(5)
     bench.apply(1, { b: 'x' })
     const scan = bench.store.scan(everything)
@@ -618,7 +645,7 @@ describe('closing', () => {
     expect(bench.get('b')).toBe('x')
   })
 
-  it("waits for running scans", async () => {
+  it('waits for running scans', async () => {
     const bench = await Bench.start()
     for (let i = 0; i < 3500; i++) bench.apply(1, { [`b${i}`]: 'x' })
     await bench.flush()
@@ -628,7 +655,7 @@ describe('closing', () => {
     expect(bench.engine.openSnapshots).toBe(0)
   })
 
-  it("closes the engine even if the last flush fails", async () => {
+  it('closes the engine even if the last flush fails', async () => {
     const bench = await Bench.start()
     bench.apply(1, { b: 'x' })
     bench.engine.failWrites(new Error('EIO'))
