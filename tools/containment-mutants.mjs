@@ -26,7 +26,7 @@ export const containmentMutants = [
     name: 'half-a-change-is-flushed',
     row: 'what a failed replica has in memory is never flushed',
     file: 'packages/storage/src/state/pending-flush.ts',
-    find: ' && !replica.forsaken)',
+    find: ' && !replica.excluded)',
     put: ')',
     test: 'packages/replicas',
   },

@@ -50,8 +50,8 @@ export const dedupMutants = [
     name: 'idempotency-records-missing-in-snapshots',
     row: '27, 35: a replica that came by a snapshot runs a request again',
     file: 'packages/storage/src/state/outgoing-snapshot.ts',
-    find: 'iterate(idempotencySpan(head.descriptor))',
-    put: 'iterate(idempotencySpan({ start: head.descriptor.start, end: head.descriptor.start }))',
-    test: 'packages/storage/src/state/snapshots.test',
+    find: 'RANGE_COLUMNS.map(',
+    put: 'RANGE_COLUMNS.slice(0, 2).map(',
+    test: 'packages/storage/src/state/snapshots/snapshots.test',
   },
 ]

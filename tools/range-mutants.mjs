@@ -98,8 +98,8 @@ export const rangeMutants = [
     name: 'merge-forgets-operations',
     row: '7: an operation is done once, also across a merge',
     file: 'packages/storage/src/state/pending-flush.ts',
-    find: 'uniteDedupTables(live, going)\n',
-    put: 'void uniteDedupTables\n',
+    find: 'live.dedupTable.unite(right.dedupTable)',
+    put: 'live.dedupTable',
     test: 'packages/storage/src/state',
   },
   {
@@ -153,9 +153,9 @@ export const rangeMutants = [
   {
     name: 'store-without-record',
     row: '14: nothing is in a state database before its record is',
-    file: 'packages/storage/src/state/state-store.ts',
-    find: 'if (catalog.isNew) await',
-    put: 'if (catalog.isNew && catalog.safePoint > 0) await',
+    file: 'packages/storage/src/state/replica-catalog.ts',
+    find: 'await catalog.write(engine.batch(), [])',
+    put: '',
     test: 'packages/storage/src/state',
   },
   {

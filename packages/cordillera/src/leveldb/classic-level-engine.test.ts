@@ -115,7 +115,8 @@ describe('a state store on classic-level', () => {
       epoch: { version: 1, confVersion: 1 },
       replicas: [{ replicaId: 7, nodeId: 1, type: 'voter' as const }],
     }
-    let replica = await store.createReplica(descriptor, 7, { index: 0, term: 0 })
+    await store.createReplicas([{ replicaId: 7, descriptor, applied: { index: 0, term: 0 } }])
+    let replica = store.replicas.get(7)!
     const apply = (index: number, key: string, value: string | undefined): void => {
       const bytes = value === undefined ? undefined : Buffer.from(value)
       store.apply(replica, index, 1, [Write.of(key, index, bytes)])

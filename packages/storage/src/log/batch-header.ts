@@ -109,7 +109,7 @@ export function tryReadBatchHeader(buffer: Buffer, at: number): BatchHeader | un
   return { sequence, headerBytes, byteLength, bodyCrc, kind, groups, number, headSequence, previous }
 }
 
-export function isBodyWhole(buffer: Buffer, at: number, summary: BatchSummary, number: number): boolean {
+export function isBodyIntact(buffer: Buffer, at: number, summary: BatchSummary, number: number): boolean {
   const end = at + summary.byteLength
   if (at < 0 || end > buffer.length) return false
   const crc = crc32(buffer.subarray(at + summary.headerBytes, end), bodySeed(summary.sequence, number))
@@ -120,13 +120,13 @@ function tryReadPrevious(
   buffer: Buffer,
   at: number,
   groupCount: number,
-  previousGroupCount: number,
+  previousCount: number,
 ): BatchSummary | undefined {
   const headerBytes = buffer.readUInt32LE(at + 56)
   const byteLength = buffer.readUInt32LE(at + 60)
   const sequence = tryReadU53(buffer, at + 48)
   const kind = buffer.readUInt32LE(at + 68)
-  const groups = tryReadGroups(buffer, at + FIXED_BYTES + 8 * groupCount, previousGroupCount)
+  const groups = tryReadGroups(buffer, at + FIXED_BYTES + 8 * groupCount, previousCount)
   if (byteLength === 0 || byteLength % SECTOR_BYTES !== 0 || headerBytes > byteLength) return undefined
   if (sequence === undefined || groups === undefined || !isBatchKind(kind)) return undefined
   return { sequence, headerBytes, byteLength, bodyCrc: buffer.readUInt32LE(at + 64), kind, groups }

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { crc32 } from 'node:zlib'
-import { assert, type Clock, type ReplicaId } from '@cordillera/base'
+import { assert, type Clock } from '@cordillera/base'
 import {
   BatchKind,
   type BatchSummary,
@@ -11,18 +11,11 @@ import {
 } from './batch-header.js'
 import type { LoggedGroup } from './logged-group.js'
 import { type Layout, layOut, type PendingRecord, pendingBytes } from './pending-record.js'
+import type { Recovered } from './recovery.js'
 import type { Run } from './run-table.js'
 import { roundUpToSector, SEGMENT_HEADER_BYTES } from './segment-format.js'
-import type { SegmentShelf } from './segment-pool.js'
+import type { SegmentPool } from './segment-pool.js'
 import type { SegmentTable } from './segment-table.js'
-
-export interface WritePosition {
-  /** Offset in the active segment. */
-  readonly position: number
-  /** The number of the next batch. */
-  readonly number: number
-  readonly previous: BatchSummary | undefined
-}
 
 /** Describes one synced write. */
 export interface SyncSample {
@@ -41,7 +34,7 @@ export interface WrittenBatch {
 export interface BatchWriterOptions {
   readonly clock: Clock
   readonly segments: SegmentTable
-  readonly shelf: SegmentShelf
+  readonly pool: SegmentPool
   readonly segmentBytes: number
   readonly batchBytesMax: number
   readonly onSync: (sample: SyncSample) => void
@@ -68,10 +61,10 @@ export class BatchWriter {
   /** Start time of the current write, or of the wait for its segment. */
   writingSince: number | undefined
 
-  constructor(options: BatchWriterOptions, start: WritePosition) {
+  constructor(options: BatchWriterOptions, start: Recovered) {
     this.#options = options
-    this.#position = start.position
-    this.#number = start.number
+    this.#position = start.position ?? SEGMENT_HEADER_BYTES
+    this.#number = start.nextNumber
     this.#previous = start.previous
   }
 
@@ -91,10 +84,10 @@ export class BatchWriter {
 
   /** Writes and syncs as many records from `start` as fit in one batch. */
   async write(records: readonly PendingRecord[], start: number): Promise<WrittenBatch> {
-    if (this.#shouldMoveOn()) await this.#moveOn()
+    if (this.#shouldRollOver()) await this.#rollOver()
     let plan = this.#plan(records, start)
     if (plan.end === start) {
-      await this.#moveOn()
+      await this.#rollOver()
       plan = this.#plan(records, start)
       assert(plan.end > start, 'every record fits in a segment of its own')
     }
@@ -102,14 +95,14 @@ export class BatchWriter {
     await this.#write(BatchKind.data, groups, bytesMax, end - start, (layout) => {
       for (let i = start; i < end; i++) layOut(records[i]!, layout)
     })
-    this.#shrinkBuffer()
+    if (this.#buffer.length > KEPT_BUFFER_BYTES_MAX) this.#buffer = Buffer.allocUnsafeSlow(KEPT_BUFFER_BYTES_MAX)
     return { taken: end - start, groups }
   }
 
   /** Appends an empty batch, so that damage to the previous one cannot pass for a torn write. */
   async seal(): Promise<void> {
     const bytes = emptyBatchBytes(this.#previous?.groups.length ?? 0) + emptyBatchBytes(0)
-    if (bytes > this.#room) await this.#moveOn()
+    if (bytes > this.#room) await this.#rollOver()
     else await this.#write(BatchKind.seal, [], bytes, 0, () => {})
   }
 
@@ -118,11 +111,11 @@ export class BatchWriter {
   }
 
   /** The log leaves a partly zeroed segment as soon as a fully zeroed one is ready. */
-  #shouldMoveOn(): boolean {
-    const { segments, shelf, segmentBytes } = this.#options
+  #shouldRollOver(): boolean {
+    const { segments, pool, segmentBytes } = this.#options
     const { active } = segments
     const isPartial = active.allocatedBytes < segmentBytes && this.#position > SEGMENT_HEADER_BYTES
-    return isPartial && shelf.isReady(active.sequence + 1)
+    return isPartial && pool.isReady(active.sequence + 1)
   }
 
   /** Selects the records of the next batch, leaving room for the segment's end mark. */
@@ -167,7 +160,8 @@ export class BatchWriter {
     const byteLength = roundUpToSector(layout.at)
     buffer.fill(0, layout.at, byteLength)
     const bodyCrc = crc32(buffer.subarray(layout.at, byteLength), layout.crc)
-    const summary = { sequence, headerBytes, byteLength, bodyCrc, kind, groups: groupIds(groups) }
+    const ids = groups.map((group) => group.replicaId)
+    const summary = { sequence, headerBytes, byteLength, bodyCrc, kind, groups: ids }
     const { headSequence } = segments
     writeBatchHeader(buffer, 0, { number: this.#number, headSequence, previous: this.#previous, ...summary })
     this.writingSince = clock.now()
@@ -178,7 +172,7 @@ export class BatchWriter {
     active.allocatedBytes = Math.max(active.allocatedBytes, this.#position)
     this.#number++
     this.#previous = summary
-    for (const segment of segments.takeBefore(this.#declaredHead)) this.#options.shelf.offer(segment)
+    for (const segment of segments.takeBefore(this.#declaredHead)) this.#options.pool.offer(segment)
     this.#declaredHead = headSequence
     this.#options.onSync({ durationMs, records, entries: layout.entries, groups: groups.length, bytes: byteLength })
   }
@@ -187,15 +181,15 @@ export class BatchWriter {
    * Switches segments. The new header, the end mark and the first new batch become durable in that
    * order, so an end mark without a next segment proves that a segment was lost.
    */
-  async #moveOn(): Promise<void> {
-    const { segments, shelf, clock } = this.#options
+  async #rollOver(): Promise<void> {
+    const { segments, pool, clock } = this.#options
     // Taking the segment may have to wait for the disk.
     this.writingSince = clock.now()
-    const next = await shelf.take(segments.active.sequence + 1)
+    const next = await pool.take(segments.active.sequence + 1)
     await this.#write(BatchKind.end, [], emptyBatchBytes(this.#previous?.groups.length ?? 0), 0, () => {})
     segments.push(next)
     this.#position = SEGMENT_HEADER_BYTES
-    shelf.prepare(next.sequence + 1)
+    pool.prepare(next.sequence + 1)
   }
 
   #reserve(bytes: number): Buffer {
@@ -204,18 +198,10 @@ export class BatchWriter {
     }
     return this.#buffer
   }
-
-  #shrinkBuffer(): void {
-    if (this.#buffer.length > KEPT_BUFFER_BYTES_MAX) this.#buffer = Buffer.allocUnsafeSlow(KEPT_BUFFER_BYTES_MAX)
-  }
 }
 
 /** The size of the largest entry that fits in a segment. */
 export function entryBytesMax(segmentBytes: number): number {
   const framing = SEGMENT_HEADER_BYTES + roundUpToSector(batchHeaderBytes(1, 0) + 64) + emptyBatchBytes(1)
   return segmentBytes - framing
-}
-
-function groupIds(groups: readonly LoggedGroup[]): ReplicaId[] {
-  return groups.map((group) => group.replicaId)
 }

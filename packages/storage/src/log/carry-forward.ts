@@ -1,6 +1,6 @@
 import type { Buffer } from 'node:buffer'
 import { CordilleraError, type Logger } from '@cordillera/base'
-import { type EntryLoader, neighboursEnd, type RunPlace } from './entry-loader.js'
+import { type EntryLoader, type GroupRun, neighboursEnd } from './entry-loader.js'
 import type { LoggedGroup } from './logged-group.js'
 import { type PendingRecord, pendingBytes } from './pending-record.js'
 import { RECORD_HEAD_BYTES, RecordKind } from './record.js'
@@ -79,20 +79,20 @@ export class CarryForward {
   }
 
   async #carryEntries(sequence: number): Promise<void> {
-    const places: RunPlace[] = []
+    const groupRuns: GroupRun[] = []
     for (const group of this.#options.groups.values()) {
-      for (const run of group.image.runsIn(sequence)) places.push({ group, run })
+      for (const run of group.image.runsIn(sequence)) groupRuns.push({ group, run })
     }
-    places.sort((a, b) => a.run.offset - b.run.offset)
-    for (let start = 0; start < places.length; ) {
-      const end = neighboursEnd(places, start)
-      const records = await this.#options.loader.readRecords(places.slice(start, end))
-      for (let i = 0; i < records.length; i++) await this.#carryRecord(places[start + i]!, records[i]!)
+    groupRuns.sort((a, b) => a.run.offset - b.run.offset)
+    for (let start = 0; start < groupRuns.length; ) {
+      const end = neighboursEnd(groupRuns, start)
+      const records = await this.#options.loader.readRecords(groupRuns.slice(start, end))
+      for (let i = 0; i < records.length; i++) await this.#carryRecord(groupRuns[start + i]!, records[i]!)
       start = end
     }
   }
 
-  async #carryRecord({ group, run }: RunPlace, record: Buffer | CordilleraError): Promise<void> {
+  async #carryRecord({ group, run }: GroupRun, record: Buffer | CordilleraError): Promise<void> {
     if (record instanceof CordilleraError) {
       this.#stuckSequence = run.sequence
       this.#options.logger.error('log-damaged', { ...record.details, detail: record.message })

@@ -8,7 +8,7 @@ import {
   type BatchSummary,
   batchHeaderBytes,
   bodySeed,
-  isBodyWhole,
+  isBodyIntact,
   tryReadBatchHeader,
   writeBatchHeader,
 } from './batch-header.js'
@@ -71,10 +71,10 @@ describe('bodies', () => {
     const body = Buffer.alloc(512, 7)
     const bodyCrc = crc32(body.subarray(80), bodySeed(3, 9))
     const summary = { sequence: 3, headerBytes: 80, byteLength: 512, bodyCrc, kind: BatchKind.data, groups: [] }
-    expect(isBodyWhole(body, 0, summary, 9)).toBe(true)
-    expect(isBodyWhole(body, 0, summary, 10)).toBe(false)
-    expect(isBodyWhole(body, 0, { ...summary, sequence: 2 }, 9)).toBe(false)
-    expect(isBodyWhole(body, 512, summary, 9)).toBe(false)
+    expect(isBodyIntact(body, 0, summary, 9)).toBe(true)
+    expect(isBodyIntact(body, 0, summary, 10)).toBe(false)
+    expect(isBodyIntact(body, 0, { ...summary, sequence: 2 }, 9)).toBe(false)
+    expect(isBodyIntact(body, 512, summary, 9)).toBe(false)
   })
 })
 
@@ -164,10 +164,10 @@ describe('a log with randomly damaged files', () => {
           for (let i = 0; i < count; i++) {
             const name = disk.names()[random.below(disk.names().length)]!
             const at = random.below(disk.contents(name).length)
-            const manner = random.below(10)
-            isOneBit &&= manner < 6
-            if (manner < 6) disk.flipBit(name, at, random.below(8))
-            else if (manner < 9) disk.overwrite(name, at, Buffer.alloc(1 + random.below(3000), random.below(256)))
+            const mode = random.below(10)
+            isOneBit &&= mode < 6
+            if (mode < 6) disk.flipBit(name, at, random.below(8))
+            else if (mode < 9) disk.overwrite(name, at, Buffer.alloc(1 + random.below(3000), random.below(256)))
             else disk.truncateFile(name, at)
           }
         }).catch((error: unknown) => {

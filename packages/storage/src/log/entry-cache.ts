@@ -2,7 +2,7 @@ import type { LogIndex } from '@cordillera/base'
 import type { Entry } from '@cordillera/raft-core'
 
 /** Estimated memory per entry, in addition to its bytes. */
-export const ENTRY_OVERHEAD_BYTES = 96
+const ENTRY_OVERHEAD_BYTES = 96
 
 /**
  * The newest entries of one group. Mutating methods return the bytes that they add or free. Entries
@@ -46,7 +46,7 @@ export class EntryTail {
   truncateFrom(index: LogIndex): number {
     const keep = Math.max(0, Math.min(this.count, index - this.#firstIndex))
     if (keep === this.count && keep > 0) return 0
-    const bytes = bytesOf(this.#entries, this.#start + keep)
+    const bytes = cachedBytes(this.#entries, this.#start + keep)
     this.#entries.length = this.#start + keep
     if (keep === 0) this.#firstIndex = index
     return bytes
@@ -58,7 +58,7 @@ export class EntryTail {
   }
 
   reset(nextIndex: LogIndex): number {
-    const bytes = bytesOf(this.#entries, this.#start)
+    const bytes = cachedBytes(this.#entries, this.#start)
     this.#entries = []
     this.#start = 0
     this.#firstIndex = nextIndex
@@ -73,9 +73,8 @@ export class EntryTail {
   }
 
   #shift(count: number): number {
-    let bytes = 0
     const end = this.#start + count
-    for (let i = this.#start; i < end; i++) bytes += this.#entries[i]!.bytes.length + ENTRY_OVERHEAD_BYTES
+    const bytes = cachedBytes(this.#entries, this.#start, end)
     this.#start = end
     this.#firstIndex += count
     if (this.#start * 2 >= this.#entries.length) {
@@ -136,12 +135,12 @@ export class EntryCache {
 
   /** Shrinks to the limit, as far as pinned entries allow. */
   evict(): void {
-    let unhelpful = 0
-    while (this.bytes > this.#bytesMax && unhelpful < this.#tails.size) {
+    let pinnedTails = 0
+    while (this.bytes > this.#bytesMax && pinnedTails < this.#tails.size) {
       const tail: EntryTail = this.#tails.values().next().value!
       const bytes = tail.evict()
       this.#tailBytes -= bytes
-      unhelpful = bytes === 0 ? unhelpful + 1 : 0
+      pinnedTails = bytes === 0 ? pinnedTails + 1 : 0
       this.#tails.delete(tail)
       if (tail.count > 0) this.#tails.add(tail)
     }
@@ -201,8 +200,8 @@ export class EntryCache {
   }
 }
 
-function bytesOf(entries: readonly Entry[], start: number): number {
+export function cachedBytes(entries: readonly Entry[], start: number, end = entries.length): number {
   let bytes = 0
-  for (let i = start; i < entries.length; i++) bytes += entries[i]!.bytes.length + ENTRY_OVERHEAD_BYTES
+  for (let i = start; i < end; i++) bytes += entries[i]!.bytes.length + ENTRY_OVERHEAD_BYTES
   return bytes
 }

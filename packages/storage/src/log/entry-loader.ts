@@ -2,13 +2,13 @@ import { Buffer } from 'node:buffer'
 import { crc32 } from 'node:zlib'
 import { type Clock, CordilleraError, type LogIndex } from '@cordillera/base'
 import { decodeEntry, type Entry } from '@cordillera/raft-core'
-import { ENTRY_OVERHEAD_BYTES, type EntryCache } from './entry-cache.js'
+import { cachedBytes, type EntryCache } from './entry-cache.js'
 import type { LoggedGroup } from './logged-group.js'
 import { RECORD_HEAD_BYTES } from './record.js'
 import type { Run } from './run-table.js'
-import { beginRead, endRead, type SegmentTable } from './segment-table.js'
+import type { SegmentTable } from './segment-table.js'
 
-export interface RunPlace {
+export interface GroupRun {
   readonly group: LoggedGroup
   readonly run: Run
 }
@@ -32,7 +32,6 @@ export class EntryLoader {
   readonly #clock: Clock
   readonly #writes: LogWrites
   loads = 0
-  loadedBytes = 0
 
   constructor(segments: SegmentTable, cache: EntryCache, clock: Clock, writes: LogWrites) {
     this.#segments = segments
@@ -54,10 +53,8 @@ export class EntryLoader {
       if (from <= group.compactedIndex || from > last || this.#cache.findWindow(group, from)) return
       const entries = await this.#read(selectRuns(group, from, last, bytesMax), from, last, bytesMax)
       if (group.changes !== changes || entries.length === 0) return
-      let bytes = 0
-      for (const entry of entries) bytes += entry.bytes.length + ENTRY_OVERHEAD_BYTES
+      const bytes = cachedBytes(entries, 0)
       this.loads++
-      this.loadedBytes += bytes
       this.#cache.adjustReserved(bytes - reserved)
       reserved = bytes
       this.#cache.addWindow({ owner: group, from, entries, bytes })
@@ -71,37 +68,39 @@ export class EntryLoader {
    * Reads neighbouring records (see {@link neighboursEnd}). A bad record yields an error and marks
    * its group as damaged. Returns nothing if the segment has left the log.
    */
-  async readRecords(places: readonly RunPlace[]): Promise<(Buffer | CordilleraError)[]> {
-    const first = places[0]!.run
-    const last = places[places.length - 1]!.run
+  async readRecords(groupRuns: readonly GroupRun[]): Promise<(Buffer | CordilleraError)[]> {
+    const first = groupRuns[0]!.run
+    const last = groupRuns[groupRuns.length - 1]!.run
     const segment = this.#segments.tryFind(first.sequence)
     if (!segment) return []
     const bytes = Buffer.allocUnsafeSlow(last.offset + last.byteLength - first.offset)
-    beginRead(segment)
+    segment.readers++
     try {
       const length = await segment.file.read(bytes, first.offset)
-      return places.map((place) => {
-        const start = place.run.offset - first.offset
-        const record = bytes.subarray(start, start + place.run.byteLength)
+      return groupRuns.map((groupRun) => {
+        const start = groupRun.run.offset - first.offset
+        const record = bytes.subarray(start, start + groupRun.run.byteLength)
         const isRead = start + record.length <= length
-        return isRead && crc32(record, place.run.crcBefore) === place.run.crcAfter ? record : damageAt(place, undefined)
+        return isRead && crc32(record, groupRun.run.crcBefore) === groupRun.run.crcAfter
+          ? record
+          : damageAt(groupRun, undefined)
       })
     } catch (error) {
-      return places.map((place) => damageAt(place, error))
+      return groupRuns.map((groupRun) => damageAt(groupRun, error))
     } finally {
-      endRead(segment)
+      if (--segment.readers === 0) segment.onIdle?.()
     }
   }
 
-  async #read(places: readonly RunPlace[], from: LogIndex, to: LogIndex, bytesMax: number): Promise<Entry[]> {
+  async #read(groupRuns: readonly GroupRun[], from: LogIndex, to: LogIndex, bytesMax: number): Promise<Entry[]> {
     const entries: Entry[] = []
     let bytes = 0
-    for (let start = 0; start < places.length; ) {
-      const end = neighboursEnd(places, start)
-      const records = await this.readRecords(places.slice(start, end))
+    for (let start = 0; start < groupRuns.length; ) {
+      const end = neighboursEnd(groupRuns, start)
+      const records = await this.readRecords(groupRuns.slice(start, end))
       if (records.length === 0) return entries
       for (let i = 0; i < records.length; i++) {
-        const { run } = places[start + i]!
+        const { run } = groupRuns[start + i]!
         const record = records[i]!
         if (record instanceof CordilleraError) throw record
         for (let at = RECORD_HEAD_BYTES; at < record.length; ) {
@@ -121,9 +120,9 @@ export class EntryLoader {
 }
 
 /** The runs from `from` to `to` until their bytes pass `bytesMax`. */
-function selectRuns(group: LoggedGroup, from: LogIndex, to: LogIndex, bytesMax: number): RunPlace[] {
+function selectRuns(group: LoggedGroup, from: LogIndex, to: LogIndex, bytesMax: number): GroupRun[] {
   const { runs } = group.image
-  const selected: RunPlace[] = []
+  const selected: GroupRun[] = []
   let bytes = 0
   for (let position = runs.find(from); position >= 0 && position < runs.count && bytes < bytesMax; position++) {
     const run = runs.at(position)
@@ -135,12 +134,12 @@ function selectRuns(group: LoggedGroup, from: LogIndex, to: LogIndex, bytesMax: 
 }
 
 /** The exclusive end of the runs that can be read together with the one at `start`. */
-export function neighboursEnd(places: readonly RunPlace[], start: number): number {
-  const first = places[start]!.run
+export function neighboursEnd(groupRuns: readonly GroupRun[], start: number): number {
+  const first = groupRuns[start]!.run
   let end = start + 1
-  for (; end < places.length; end++) {
-    const before = places[end - 1]!.run
-    const { run } = places[end]!
+  for (; end < groupRuns.length; end++) {
+    const before = groupRuns[end - 1]!.run
+    const { run } = groupRuns[end]!
     const gap = run.offset - (before.offset + before.byteLength)
     if (run.sequence !== first.sequence || gap < 0 || gap > READ_GAP_BYTES_MAX) break
     if (run.offset + run.byteLength - first.offset > READ_BYTES_MAX) break
@@ -148,7 +147,7 @@ export function neighboursEnd(places: readonly RunPlace[], start: number): numbe
   return end
 }
 
-function damageAt({ group, run }: RunPlace, cause: unknown): CordilleraError {
+function damageAt({ group, run }: GroupRun, cause: unknown): CordilleraError {
   group.onDamageFound()
   return new CordilleraError('LOG_DAMAGED', {
     detail: `entries of replica ${group.replicaId} cannot be read back from the log`,

@@ -36,7 +36,7 @@ export class GroupImage {
   }
 
   carryEntries(run: Run, segments: SegmentTable): void {
-    this.runs.overlay(run, this.compactedIndex, segments)
+    this.runs.replace(run, this.compactedIndex, segments)
   }
 
   setHardState(hardState: HardState, sequence: number, segments: SegmentTable): void {

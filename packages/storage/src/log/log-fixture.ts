@@ -11,7 +11,7 @@ export interface Fixture {
   readonly options: RaftLogOptions
 }
 
-export const SMALL = { segmentBytes: 64 * 1024, zeroChunkBytes: 16 * 1024, cacheBytesMax: 64 * 1024 } as const
+const SMALL = { segmentBytes: 64 * 1024, zeroChunkBytes: 16 * 1024, cacheBytesMax: 64 * 1024 } as const
 
 export async function openFixture(
   overrides: Partial<RaftLogOptions> & { readonly clock?: ManualClock; readonly disk?: MemoryDisk } = {},
@@ -28,9 +28,7 @@ export async function openCopy(fixture: Fixture, change: (disk: MemoryDisk) => v
   const clock = new ManualClock()
   const disk = fixture.disk.clone(clock)
   change(disk)
-  const options = { ...fixture.options, disk, clock }
-  const log = await clock.run(RaftLog.open(options))
-  return { clock, disk, log, options }
+  return openFixture({ ...fixture.options, disk, clock })
 }
 
 export function entry(index: number, term: number, payload: string | number = `${index}@${term}`): Entry {

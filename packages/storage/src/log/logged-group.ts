@@ -106,7 +106,7 @@ export class LoggedGroup implements GroupLog {
   compactTo(index: LogIndex): void {
     this.#beginWrite()
     if (index <= this.compactedIndex) return
-    assert(index <= this.lastIndex, 'only what is in the log is compacted')
+    assert(index <= this.lastIndex, 'compaction stays within the log')
     const term = this.termAt(index)
     assert(term !== undefined, 'the term of an entry in the log is known')
     this.compactedIndex = index
@@ -130,7 +130,7 @@ export class LoggedGroup implements GroupLog {
 
   reset(index: LogIndex, term: Term): void {
     this.#beginWrite()
-    assert(index >= this.compactedIndex && (index > 0 || term === 0), 'a log never goes back behind its compaction')
+    assert(index >= this.compactedIndex && (index > 0 || term === 0), 'a reset does not precede the compacted index')
     this.changes++
     const { cache } = this.#services
     cache.dropWindows(this)

@@ -6,17 +6,7 @@ import { MemoryFile } from './memory-file.js'
 /** The unsynced data that survives a crash. `all` means that only the process died. */
 export type CrashKeeps = 'all' | 'none' | Random
 
-export type DiskOperation =
-  | 'list'
-  | 'open'
-  | 'rename'
-  | 'remove'
-  | 'syncDirectory'
-  | 'size'
-  | 'read'
-  | 'write'
-  | 'sync'
-  | 'truncate'
+export type DiskOperation = Exclude<keyof Disk | keyof DiskFile, 'freeBytes' | 'writeThrough' | 'close'>
 
 export interface Fault {
   readonly operation: DiskOperation
@@ -35,19 +25,12 @@ export interface MemoryDiskOptions {
   readonly capacityBytes?: number
 }
 
-interface DirectoryChange {
-  readonly apply: (names: Map<string, MemoryFile>) => void
-}
+type DirectoryChange = (names: Map<string, MemoryFile>) => void
 
-interface WriteUnderWay {
+interface InFlightWrite {
   readonly file: MemoryFile
   readonly bytes: Buffer
   readonly position: number
-}
-
-interface PendingFault {
-  readonly fault: Fault
-  times: number
 }
 
 /** A position in a file. `begun` distinguishes the uses of a recycled file. */
@@ -67,13 +50,13 @@ export interface WrittenAt {
 export class MemoryDisk implements Disk {
   readonly #clock: Clock
   readonly #latencyMs: (operation: DiskOperation, bytes: number) => number
-  readonly #faults: PendingFault[] = []
+  readonly #faults: { readonly fault: Fault; times: number }[] = []
   #names = new Map<string, MemoryFile>()
   #durableNames = new Map<string, MemoryFile>()
   #changes: DirectoryChange[] = []
   #stalled: (() => void)[] | undefined
-  readonly #writesUnderWay = new Set<WriteUnderWay>()
-  #life = 0
+  readonly #inFlightWrites = new Set<InFlightWrite>()
+  #crashCount = 0
   #lastWritten: WrittenAt | undefined
   /** Counts each file's writes at position 0, as when a segment is recycled. */
   readonly #begun = new Map<string, number>()
@@ -134,7 +117,7 @@ export class MemoryDisk implements Disk {
   syncDirectory(): Promise<void> {
     const changes = this.#changes.length
     return this.#run('syncDirectory', '', 0, () => {
-      for (const { apply } of this.#changes.splice(0, changes)) apply(this.#durableNames)
+      for (const apply of this.#changes.splice(0, changes)) apply(this.#durableNames)
     })
   }
 
@@ -149,20 +132,20 @@ export class MemoryDisk implements Disk {
    */
   crash(options: { readonly keep: CrashKeeps }): void {
     const { keep } = options
-    if (keep !== 'none') for (const { file, bytes, position } of this.#writesUnderWay) file.write(bytes, position)
-    this.#writesUnderWay.clear()
+    if (keep !== 'none') for (const { file, bytes, position } of this.#inFlightWrites) file.write(bytes, position)
+    this.#inFlightWrites.clear()
     if (keep === 'all') {
       for (const file of this.#names.values()) file.abandonSyncs()
     } else {
       const changes = keep === 'none' ? 0 : keep.below(this.#changes.length + 1)
-      for (const { apply } of this.#changes.slice(0, changes)) apply(this.#durableNames)
+      for (const apply of this.#changes.slice(0, changes)) apply(this.#durableNames)
       this.#changes = []
       for (const file of new Set(this.#durableNames.values())) file.crash(keep)
       this.#names = new Map(this.#durableNames)
     }
     this.#stalled = undefined
     this.#faults.length = 0
-    this.#life++
+    this.#crashCount++
   }
 
   fail(fault: Fault): void {
@@ -241,10 +224,10 @@ export class MemoryDisk implements Disk {
     const write = (chunks: readonly Uint8Array[], position: number): Promise<void> => {
       const bytes = Buffer.concat(chunks)
       if (position === 0) this.#begun.set(name, (this.#begun.get(name) ?? 0) + 1)
-      const underWay = { file, bytes, position }
-      if (!isClosed) this.#writesUnderWay.add(underWay)
+      const inFlight = { file, bytes, position }
+      if (!isClosed) this.#inFlightWrites.add(inFlight)
       return run('write', bytes.length, () => {
-        this.#writesUnderWay.delete(underWay)
+        this.#inFlightWrites.delete(inFlight)
         if (!Buffer.concat(chunks).equals(bytes)) throw diskError('EINVAL', 'a chunk changed while it was written')
         const growth = Math.max(0, position + bytes.length - file.size)
         if (growth > 0 && this.usedBytes + growth > this.capacityBytes) throw diskError('ENOSPC', 'the disk is full')
@@ -280,11 +263,11 @@ export class MemoryDisk implements Disk {
   /** Runs the action after the operation's latency, unless the disk crashes first. */
   #run<T>(operation: DiskOperation, name: string, bytes: number, action: () => T): Promise<T> {
     this.counts[operation]++
-    const life = this.#life
+    const crashCount = this.#crashCount
     const code = this.#takeFault(operation, name)
     return new Promise<T>((resolve, reject) => {
       const complete = (): void => {
-        if (life !== this.#life) return
+        if (crashCount !== this.#crashCount) return
         if (operation === 'sync' && this.#stalled) {
           this.#stalled.push(complete)
           return
@@ -313,9 +296,9 @@ export class MemoryDisk implements Disk {
     return pending.fault.code
   }
 
-  #change(apply: (names: Map<string, MemoryFile>) => void): void {
+  #change(apply: DirectoryChange): void {
     apply(this.#names)
-    this.#changes.push({ apply })
+    this.#changes.push(apply)
   }
 
   #existing(name: string): MemoryFile {

@@ -1,8 +1,8 @@
 import { Buffer } from 'node:buffer'
 import type { Random } from '@cordillera/base'
+import { SECTOR_BYTES } from './segment-format.js'
 
 const PAGE_BYTES = 4096
-const SECTOR_BYTES = 512
 const SECTORS_PER_PAGE = PAGE_BYTES / SECTOR_BYTES
 
 /** The sectors as they were when a sync started. */
@@ -47,7 +47,7 @@ export class MemoryFile {
   }
 
   truncate(size: number): void {
-    cut(this.#current, size)
+    truncatePages(this.#current, size)
     this.#size = size
   }
 
@@ -67,7 +67,7 @@ export class MemoryFile {
     if (!this.#syncs.delete(sync)) return
     for (const [sector, bytes] of sync.sectors) put(this.#durable, bytes, sector * SECTOR_BYTES)
     this.#durableSize = sync.size
-    cut(this.#durable, sync.size)
+    truncatePages(this.#durable, sync.size)
   }
 
   /** After a failed sync, the sectors stay readable but are never synced. */
@@ -108,7 +108,7 @@ export class MemoryFile {
 
   truncateDurably(size: number): void {
     this.truncate(size)
-    cut(this.#durable, size)
+    truncatePages(this.#durable, size)
     this.#durableSize = size
   }
 
@@ -121,12 +121,12 @@ export class MemoryFile {
   }
 
   #keepSome(pending: Map<number, Buffer>, random: Random): void {
-    const manner = random.below(4)
+    const mode = random.below(4)
     const upTo = random.below(pending.size + 1)
     let position = 0
     let end = 0
     for (const [sector, bytes] of pending) {
-      const isKept = manner === 1 || (manner === 2 && position < upTo) || (manner === 3 && random.below(2) === 0)
+      const isKept = mode === 1 || (mode === 2 && position < upTo) || (mode === 3 && random.below(2) === 0)
       position++
       if (!isKept) continue
       put(this.#durable, bytes, sector * SECTOR_BYTES)
@@ -135,7 +135,7 @@ export class MemoryFile {
     this.#durableSize = Math.min(Math.max(this.#durableSize, end), Math.max(this.#size, this.#durableSize))
     if (this.#size < this.#durableSize && random.below(2) === 0) {
       this.#durableSize = this.#size
-      cut(this.#durable, this.#size)
+      truncatePages(this.#durable, this.#size)
     }
   }
 
@@ -154,7 +154,7 @@ function put(pages: Map<number, Buffer>, bytes: Uint8Array, position: number): v
     const number = Math.floor(at / PAGE_BYTES)
     const within = at % PAGE_BYTES
     const chunk = bytes.subarray(done, done + PAGE_BYTES - within)
-    if (chunk.length === PAGE_BYTES && isZero(chunk)) pages.delete(number)
+    if (chunk.length === PAGE_BYTES && ZEROS.equals(chunk)) pages.delete(number)
     else pageOf(pages, number).set(chunk, within)
     done += chunk.length
   }
@@ -169,20 +169,14 @@ function pageOf(pages: Map<number, Buffer>, number: number): Buffer {
   return page
 }
 
-function cut(pages: Map<number, Buffer>, size: number): void {
+function truncatePages(pages: Map<number, Buffer>, size: number): void {
   const last = Math.floor(size / PAGE_BYTES)
   for (const number of pages.keys()) if (number > last) pages.delete(number)
   pages.get(last)?.fill(0, size % PAGE_BYTES)
 }
 
 function clonePages(pages: Map<number, Buffer>): Map<number, Buffer> {
-  const copy = new Map<number, Buffer>()
-  for (const [number, page] of pages) copy.set(number, Buffer.from(page))
-  return copy
+  return new Map(Array.from(pages, ([number, page]) => [number, Buffer.from(page)]))
 }
 
 const ZEROS = Buffer.alloc(PAGE_BYTES)
-
-function isZero(chunk: Uint8Array): boolean {
-  return ZEROS.equals(chunk)
-}

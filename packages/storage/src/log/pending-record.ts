@@ -159,19 +159,8 @@ function layOutState(kind: RecordKind, group: LoggedGroup, image: GroupImage, la
   const { term, vote, commitIndex } = state.hardState
   const { compactedIndex, compactedTerm, flushedIndex, lastIndex } = state
   const damaged = state.damaged ? 1 : 0
-  layOutIntegers(
-    layout,
-    kind,
-    group,
-    term,
-    vote,
-    commitIndex,
-    compactedIndex,
-    compactedTerm,
-    flushedIndex,
-    lastIndex,
-    damaged,
-  )
+  const values = [term, vote, commitIndex, compactedIndex, compactedTerm, flushedIndex, lastIndex, damaged]
+  layOutIntegers(layout, kind, group, ...values)
   image.carryState(state, layout.sequence, layout.segments)
 }
 

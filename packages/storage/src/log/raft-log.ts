@@ -12,8 +12,8 @@ import type { PendingRecord } from './pending-record.js'
 import { RecordKind } from './record.js'
 import { type Recovered, recover } from './recovery.js'
 import { SEGMENT_HEADER_BYTES } from './segment-format.js'
-import { SegmentShelf } from './segment-pool.js'
-import { closeUnread, type SegmentTable } from './segment-table.js'
+import { SegmentPool } from './segment-pool.js'
+import { closeWhenIdle, type SegmentTable } from './segment-table.js'
 
 export interface RaftLogOptions {
   readonly disk: Disk
@@ -55,9 +55,7 @@ export interface RaftLogStats {
   readonly carriedEntries: number
   readonly recycledSegments: number
   readonly loads: number
-  readonly loadedBytes: number
   readonly segments: number
-  readonly spareSegments: number
   readonly logBytes: number
   readonly cacheBytes: number
   /** Enqueued and not yet in a batch. */
@@ -70,8 +68,7 @@ export interface RaftLogStats {
   readonly descriptorsShort: boolean
 }
 
-type Settings = Required<Omit<RaftLogOptions, 'syncObserver' | 'onLogBytesMax'>> &
-  Pick<RaftLogOptions, 'syncObserver' | 'onLogBytesMax'>
+type Settings = ReturnType<typeof parse>
 
 const MIB = 1024 * 1024
 
@@ -83,7 +80,7 @@ export class RaftLog {
   readonly #settings: Settings
   readonly #groups = new Map<ReplicaId, LoggedGroup>()
   readonly #segments: SegmentTable
-  readonly #shelf: SegmentShelf
+  readonly #pool: SegmentPool
   readonly #writer: BatchWriter
   readonly #commit: GroupCommit
   readonly #cache: EntryCache
@@ -98,7 +95,7 @@ export class RaftLog {
    * that are now missing from the log.
    */
   readonly hasUnattributedDamage: boolean
-  /** The last batch that recovery found, or 0. Lower than `durableBatch` was only after a loss. */
+  /** The last batch that recovery found, or 0. It reveals a log that was rolled back. */
   readonly recoveredBatch: number
 
   /**
@@ -111,11 +108,11 @@ export class RaftLog {
       await settings.disk.syncDirectory()
       const recovered = await recover(settings.disk, settings.logger)
       let log: RaftLog | undefined
-      const shelf = newShelf(settings, recovered, (error) => {
+      const pool = newPool(settings, recovered, (error) => {
         if (log) log.#commit.fail(error)
       })
-      if (recovered.position === undefined) recovered.segments.push(await shelf.take(recovered.nextSequence))
-      log = new RaftLog(settings, recovered, shelf)
+      if (recovered.position === undefined) recovered.segments.push(await pool.take(recovered.nextSequence))
+      log = new RaftLog(settings, recovered, pool)
       await log.#begin()
       return log
     } catch (error) {
@@ -124,12 +121,12 @@ export class RaftLog {
     }
   }
 
-  private constructor(settings: Settings, recovered: Recovered, shelf: SegmentShelf) {
+  private constructor(settings: Settings, recovered: Recovered, pool: SegmentPool) {
     const { clock, segmentBytes } = settings
     const { segments } = recovered
     this.#settings = settings
     this.#segments = segments
-    this.#shelf = shelf
+    this.#pool = pool
     this.#cache = new EntryCache(settings.cacheBytesMax)
     this.#loader = new EntryLoader(segments, this.#cache, clock, {
       isWritten: (run) => this.#writer.isWritten(run),
@@ -138,12 +135,8 @@ export class RaftLog {
     this.hasUnattributedDamage = recovered.hasUnattributedDamage
     this.recoveredBatch = recovered.nextNumber - 1
     this.#writer = new BatchWriter(
-      { clock, segments, shelf, segmentBytes, batchBytesMax: settings.batchBytesMax, onSync: (s) => this.#onSync(s) },
-      {
-        position: recovered.position ?? SEGMENT_HEADER_BYTES,
-        number: recovered.nextNumber,
-        previous: recovered.previous,
-      },
+      { clock, segments, pool, segmentBytes, batchBytesMax: settings.batchBytesMax, onSync: (s) => this.#onSync(s) },
+      recovered,
     )
     this.#commit = new GroupCommit({
       clock,
@@ -228,30 +221,29 @@ export class RaftLog {
 
   /** Disk space that the segment being prepared still needs. */
   get unpreparedBytes(): number {
-    return this.#shelf.unpreparedBytes
+    return this.#pool.unpreparedBytes
   }
 
   get stats(): RaftLogStats {
     const { writingSince } = this.#writer
     return {
       carriedEntries: this.#carry.carriedEntries,
-      recycledSegments: this.#shelf.recycled,
+      recycledSegments: this.#pool.recycled,
       loads: this.#loader.loads,
-      loadedBytes: this.#loader.loadedBytes,
       segments: this.#segments.count,
-      spareSegments: this.#shelf.spareCount,
       logBytes: this.#segments.allocatedBytes,
       cacheBytes: this.#cache.bytes,
       pendingBytes: this.#commit.pendingBytes,
       writingForMs: writingSince === undefined ? 0 : this.#settings.clock.now() - writingSince,
-      spaceShort: this.#shelf.spaceShort,
-      descriptorsShort: this.#shelf.descriptorsShort,
+      spaceShort: this.#pool.spaceShort,
+      descriptorsShort: this.#pool.descriptorsShort,
       ...this.#counts,
     }
   }
 
+  /** Makes the damage marks durable and seals the log before it is used. */
   async #begin(): Promise<void> {
-    this.#shelf.prepare(this.#segments.active.sequence + 1)
+    this.#pool.prepare(this.#segments.active.sequence + 1)
     for (const group of this.#groups.values()) {
       if (group.damaged) this.#services.enqueue({ kind: RecordKind.carriedState, group })
     }
@@ -263,8 +255,8 @@ export class RaftLog {
       await this.#carry.stop()
       await this.#commit.close()
     } finally {
-      await this.#shelf.close()
-      for (const segment of this.#segments) await closeUnread(segment)
+      await this.#pool.close()
+      for (const segment of this.#segments) await closeWhenIdle(segment)
     }
   }
 
@@ -305,18 +297,16 @@ export class RaftLog {
   }
 }
 
-function newShelf(settings: Settings, recovered: Recovered, onFailure: (error: unknown) => void): SegmentShelf {
-  const shelf = new SegmentShelf({ ...settings, onFailure })
-  for (const { slot } of recovered.segments) shelf.claimSlot(slot)
-  for (const { slot } of recovered.spares) shelf.claimSlot(slot)
+function newPool(settings: Settings, recovered: Recovered, onFailure: (error: unknown) => void): SegmentPool {
+  const pool = new SegmentPool({ ...settings, onFailure })
+  for (const { slot } of recovered.segments) pool.claimSlot(slot)
+  for (const { slot } of recovered.spares) pool.claimSlot(slot)
   const newestLast = [...recovered.spares].sort((a, b) => (a.sequence ?? 0) - (b.sequence ?? 0))
-  for (const { slot, file, bytes } of newestLast) {
-    shelf.addSpare({ slot, file, allocatedBytes: bytes })
-  }
-  return shelf
+  for (const { slot, file, bytes } of newestLast) pool.addSpare({ slot, file, allocatedBytes: bytes })
+  return pool
 }
 
-function parse(options: RaftLogOptions): Settings {
+function parse(options: RaftLogOptions) {
   const settings = {
     segmentBytes: 64 * MIB,
     cacheBytesMax: 16 * MIB,
@@ -329,7 +319,7 @@ function parse(options: RaftLogOptions): Settings {
     ...options,
   }
   if (settings.segmentBytes % SEGMENT_HEADER_BYTES !== 0 || settings.segmentBytes < 4 * SEGMENT_HEADER_BYTES) {
-    throw new CordilleraError('CONFIG_INVALID', { detail: 'segmentBytes is a multiple of 4096, at least 16 KiB' })
+    throw new CordilleraError('CONFIG_INVALID', { detail: 'segmentBytes must be a multiple of 4096, at least 16 KiB' })
   }
   return settings
 }

@@ -64,7 +64,7 @@ async function openWithBatches(): Promise<{ fixture: Fixture; batches: Batch[] }
   return { fixture, batches: batches.slice(-4) }
 }
 
-const WHOLE: Record<number, string> = {
+const INTACT: Record<number, string> = {
   1: '1@1 2@1 3@1 4@3 5@3',
   2: '1@1 2@1 3@1 4@3 5@3',
   3: '1@2 2@2',
@@ -88,9 +88,9 @@ describe('recovery', () => {
   it('finds everything that was flushed', async () => {
     const { fixture } = await openWithBatches()
     const copy = await openCopy(fixture)
-    expect(await logsOf(copy)).toEqual(WHOLE)
+    expect(await logsOf(copy)).toEqual(INTACT)
     expect(batchesOf(copy.disk).at(-1)!.kind, 'sealed before anyone uses it').toBe(BatchKind.seal)
-    expect(await logsOf(await closeAndReopen(fixture))).toEqual(WHOLE)
+    expect(await logsOf(await closeAndReopen(fixture))).toEqual(INTACT)
   })
 
   it('survives a flipped header bit, and marks the groups of a batch with a flipped body bit', async () => {
@@ -98,7 +98,7 @@ describe('recovery', () => {
     for (const batch of batches.slice(0, 3)) {
       for (let offset = 0; offset < batch.byteLength; offset++) {
         const copy = await openCopy(fixture, (disk) => disk.flipBit(batch.name, batch.at + offset, offset % 8))
-        const expected = { ...WHOLE }
+        const expected = { ...INTACT }
         if (offset >= batch.headerBytes) for (const group of batch.groups) expected[group] = 'damaged'
         expect(await logsOf(copy), `batch ${batch.number}, byte ${offset}`).toEqual(expected)
         expect(copy.log.hasUnattributedDamage).toBe(false)
@@ -111,7 +111,7 @@ describe('recovery', () => {
     const last = batches[3]!
     for (let offset = 0; offset < last.byteLength; offset += 5) {
       const copy = await openCopy(fixture, (disk) => disk.flipBit(last.name, last.at + offset, 3))
-      expect(await logsOf(copy), `byte ${offset}`).toEqual({ ...WHOLE, 1: '1@1 2@1 3@1', 2: '1@1 2@1 3@1 4@1' })
+      expect(await logsOf(copy), `byte ${offset}`).toEqual({ ...INTACT, 1: '1@1 2@1 3@1', 2: '1@1 2@1 3@1 4@1' })
     }
   })
 
@@ -122,10 +122,10 @@ describe('recovery', () => {
     expect(batchesOf(fixture.disk).at(-1)!.kind).toBe(BatchKind.seal)
     for (let offset = last.headerBytes; offset < last.byteLength; offset += 5) {
       const copy = await openCopy(fixture, (disk) => disk.flipBit(last.name, last.at + offset, 3))
-      expect(await logsOf(copy)).toEqual({ ...WHOLE, 1: 'damaged', 2: 'damaged' })
+      expect(await logsOf(copy)).toEqual({ ...INTACT, 1: 'damaged', 2: 'damaged' })
     }
     const copy = await openCopy(fixture, (disk) => disk.flipBit(last.name, last.at + 20, 3))
-    expect(await logsOf(copy)).toEqual(WHOLE)
+    expect(await logsOf(copy)).toEqual(INTACT)
   })
 
   it('discards a batch torn at any sector, and continues after the previous one', async () => {
@@ -136,16 +136,18 @@ describe('recovery', () => {
     const torn = batchesOf(fixture.disk).at(-1)!
     const sectors = torn.byteLength / SECTOR_BYTES
     expect(sectors).toBeGreaterThan(6)
-    for (let cut = 0; cut < sectors; cut++) {
+    for (let sector = 0; sector < sectors; sector++) {
       for (const keepsFront of [true, false]) {
         const copy = await openCopy(fixture, (disk) => {
-          const at = keepsFront ? torn.at + cut * SECTOR_BYTES : torn.at
-          const end = keepsFront ? torn.at + torn.byteLength : torn.at + (cut + 1) * SECTOR_BYTES
+          const at = keepsFront ? torn.at + sector * SECTOR_BYTES : torn.at
+          const end = keepsFront ? torn.at + torn.byteLength : torn.at + (sector + 1) * SECTOR_BYTES
           disk.overwrite(torn.name, at, before.subarray(at, end))
         })
         expect(await logsOf(copy)).toEqual({ 1: '1@1 2@1 3@1', 9: '1@1 2@1' })
         await write(copy, 1, 4, 5, 7)
-        expect(await logsOf(await openCopy(copy)), `after a tear at ${cut}`).toMatchObject({ 1: '1@1 2@1 3@1 4@7 5@7' })
+        expect(await logsOf(await openCopy(copy)), `after a tear at ${sector}`).toMatchObject({
+          1: '1@1 2@1 3@1 4@7 5@7',
+        })
       }
     }
   })
@@ -158,7 +160,7 @@ describe('recovery', () => {
     })
     expect(copy.log.hasUnattributedDamage).toBe(true)
     // Group 3 was created after the loss, in a batch whose header copy survived.
-    const damaged = { 1: 'damaged', 2: 'damaged', 3: WHOLE[3], 9: 'damaged' }
+    const damaged = { 1: 'damaged', 2: 'damaged', 3: INTACT[3], 9: 'damaged' }
     expect(await logsOf(copy)).toEqual(damaged)
     await write(copy, 50, 1, 2, 9)
     const again = await closeAndReopen(copy)
@@ -177,7 +179,7 @@ describe('recovery', () => {
     }
     copy = await closeAndReopen(copy)
     expect(Math.min(...batchesOf(copy.disk).map((batch) => batch.sequence))).toBeGreaterThan(sequence)
-    expect(await logsOf(copy)).toMatchObject({ 1: WHOLE[1], 2: WHOLE[2], 3: 'damaged' })
+    expect(await logsOf(copy)).toMatchObject({ 1: INTACT[1], 2: INTACT[2], 3: 'damaged' })
   })
 
   it('ignores a stale batch in a recycled file, even with the expected position and number', async () => {
@@ -189,7 +191,7 @@ describe('recovery', () => {
         disk.overwrite(last.name, last.at + last.byteLength, stale)
       })
       const isRevived = sequence === last.sequence
-      expect((await logsOf(copy))[1]).toBe(isRevived ? `${WHOLE[1]} 6@4` : WHOLE[1])
+      expect((await logsOf(copy))[1]).toBe(isRevived ? `${INTACT[1]} 6@4` : INTACT[1])
     }
   })
 
@@ -200,13 +202,13 @@ describe('recovery', () => {
       disk.flipBit(last.name, last.at + last.headerBytes + 3, 1)
       disk.overwrite(last.name, last.at + last.byteLength, makeBatch(last.sequence - 1, last.number + 1, 3, 3))
     })
-    expect(await logsOf(copy)).toEqual({ ...WHOLE, 1: '1@1 2@1 3@1', 2: '1@1 2@1 3@1 4@1' })
+    expect(await logsOf(copy)).toEqual({ ...INTACT, 1: '1@1 2@1 3@1', 2: '1@1 2@1 3@1 4@1' })
   })
 
   it('identifies a segment by its batches when its header is lost', async () => {
     const { fixture, batches } = await openWithBatches()
     const copy = await openCopy(fixture, (disk) => disk.overwrite(batches[0]!.name, 0, Buffer.alloc(4096, 0xa5)))
-    expect(await logsOf(copy)).toEqual(WHOLE)
+    expect(await logsOf(copy)).toEqual(INTACT)
   })
 
   it('prefers the file with batches when several have the same sequence number', async () => {
@@ -247,7 +249,7 @@ describe('recovery', () => {
     const mark = batchesOf(fixture.disk).find((batch) => batch.kind === BatchKind.end)!
     for (let offset = 0; offset < mark.byteLength; offset += 31) {
       const copy = await openCopy(fixture, (disk) => disk.flipBit(mark.name, mark.at + offset, 0))
-      expect(await logsOf(copy), `byte ${offset}`).toEqual(WHOLE)
+      expect(await logsOf(copy), `byte ${offset}`).toEqual(INTACT)
     }
   })
 
@@ -275,10 +277,10 @@ describe('recovery', () => {
     await expect(fixture.clock.run(fixture.log.flush())).rejects.toMatchObject({ code: 'DISK_FAILED' })
     fixture.disk.crash({ keep: 'all' })
     fixture.log = await fixture.clock.run(RaftLog.open(fixture.options))
-    expect(await logsOf(fixture)).toEqual({ ...WHOLE, 3: '1@2 2@2 3@2' })
+    expect(await logsOf(fixture)).toEqual({ ...INTACT, 3: '1@2 2@2 3@2' })
     fixture.disk.crash({ keep: 'none' })
     fixture.log = await fixture.clock.run(RaftLog.open(fixture.options))
-    expect(await logsOf(fixture)).toEqual({ ...WHOLE, 3: '1@2 2@2 3@2' })
+    expect(await logsOf(fixture)).toEqual({ ...INTACT, 3: '1@2 2@2 3@2' })
   })
 
   it('ignores an intact batch with an outdated number', async () => {
@@ -287,7 +289,7 @@ describe('recovery', () => {
     const copy = await openCopy(fixture, (disk) => {
       disk.overwrite(last.name, last.at + last.byteLength, makeBatch(last.sequence, last.number, 1, 6))
     })
-    expect(await logsOf(copy)).toEqual(WHOLE)
+    expect(await logsOf(copy)).toEqual(INTACT)
   })
 
   it('does not need a deleted segment when the last batch is bad', async () => {

@@ -4,7 +4,7 @@ import { BatchKind, type BatchSummary, tryReadBatchHeader } from './batch-header
 import type { Disk } from './disk.js'
 import type { GroupImage } from './group-image.js'
 import { Replay } from './replay.js'
-import { openSegmentFiles, type SegmentFile, WholeReader } from './segment-files.js'
+import { openSegmentFiles, type SegmentFile, SegmentReader } from './segment-files.js'
 import { SEGMENT_HEADER_BYTES } from './segment-format.js'
 import { newSegment, SegmentTable } from './segment-table.js'
 import { type WalkEnd, type WalkStep, walkSegment } from './segment-walk.js'
@@ -32,25 +32,25 @@ export interface Recovered {
  * batch may exist only in the page cache.
  */
 export async function recover(disk: Disk, logger: Logger): Promise<Recovered> {
-  const reader = new WholeReader()
+  const reader = new SegmentReader()
   const files = await openSegmentFiles(disk, reader)
   const newest = await findNewest(files, reader)
-  if (!newest) return nothing(files)
+  if (!newest) return emptyLog(files)
   const inLog = new Map<number, SegmentFile>()
   for (const [sequence, file] of newest.bySequence) {
     if (sequence >= newest.headSequence && sequence <= newest.lastSequence) inLog.set(sequence, file)
   }
   const spares = files.filter((file) => inLog.get(file.sequence ?? 0) !== file)
-  const reading = new LogReading(inLog, reader, logger)
+  const reading = new LogRecovery(inLog, reader, logger)
   for (let sequence = newest.headSequence; sequence <= newest.lastSequence; sequence++) await reading.read(sequence)
   return reading.finish(newest.lastSequence, spares)
 }
 
-function nothing(files: readonly SegmentFile[]): Recovered {
+function emptyLog(files: readonly SegmentFile[]): Recovered {
   const lastSequence = files.reduce((highest, { sequence }) => Math.max(highest, sequence ?? 0), 0)
   if (lastSequence > 2) {
     throw new CordilleraError('LOG_DAMAGED', {
-      detail: `not a single batch can be read of the log's ${files.length} segments; its contents are lost`,
+      detail: `the Raft log is lost: none of its ${files.length} segments has a readable batch`,
     })
   }
   return {
@@ -71,7 +71,7 @@ interface Newest {
   readonly lastSequence: number
 }
 
-async function findNewest(files: readonly SegmentFile[], reader: WholeReader): Promise<Newest | undefined> {
+async function findNewest(files: readonly SegmentFile[], reader: SegmentReader): Promise<Newest | undefined> {
   const bySequence = await filesBySequence(files, reader)
   const newestFirst = [...bySequence].sort(([a], [b]) => b - a)
   for (const [sequence, file] of newestFirst) {
@@ -89,7 +89,10 @@ async function findNewest(files: readonly SegmentFile[], reader: WholeReader): P
  * Several files can have the same header, because a crash turns a prepared segment into a spare. At
  * most one of them has batches.
  */
-async function filesBySequence(files: readonly SegmentFile[], reader: WholeReader): Promise<Map<number, SegmentFile>> {
+async function filesBySequence(
+  files: readonly SegmentFile[],
+  reader: SegmentReader,
+): Promise<Map<number, SegmentFile>> {
   const bySequence = new Map<number, SegmentFile>()
   for (const file of files) {
     const { sequence } = file
@@ -102,16 +105,16 @@ async function filesBySequence(files: readonly SegmentFile[], reader: WholeReade
   return bySequence
 }
 
-class LogReading {
+class LogRecovery {
   readonly #files: ReadonlyMap<number, SegmentFile>
   readonly #segments = new SegmentTable()
   readonly #replay = new Replay(this.#segments)
-  readonly #reader: WholeReader
+  readonly #reader: SegmentReader
   readonly #logger: Logger
   #end: WalkEnd = { at: SEGMENT_HEADER_BYTES, nextNumber: undefined, isEnded: true }
   #last: { file: SegmentFile; step: WalkStep } | undefined
 
-  constructor(files: ReadonlyMap<number, SegmentFile>, reader: WholeReader, logger: Logger) {
+  constructor(files: ReadonlyMap<number, SegmentFile>, reader: SegmentReader, logger: Logger) {
     this.#files = files
     this.#reader = reader
     this.#logger = logger
@@ -136,26 +139,17 @@ class LogReading {
     this.#end = next.value
   }
 
-  async finish(lastSequence: number, spares: readonly SegmentFile[]): Promise<Recovered> {
+  async finish(nextSequence: number, spares: readonly SegmentFile[]): Promise<Recovered> {
     this.#replay.finish()
     await this.#rewriteLast()
     const { nextNumber, at } = this.#end
     assert(nextNumber !== undefined, 'a log that was found has a batch')
     const { images, hasUnattributedDamage } = this.#replay
-    const position = this.#segments.tryFind(lastSequence) ? at : undefined
+    const position = this.#segments.tryFind(nextSequence) ? at : undefined
     const previous = this.#last?.step.summary
     const segments = this.#segments
     this.#logger.info('log-recovered', { segments: segments.count, groups: images.size, batch: nextNumber - 1 })
-    return {
-      segments,
-      images,
-      position,
-      nextSequence: lastSequence,
-      nextNumber,
-      previous,
-      hasUnattributedDamage,
-      spares,
-    }
+    return { segments, images, position, nextSequence, nextNumber, previous, hasUnattributedDamage, spares }
   }
 
   /** Handles a previous segment that lacks its end mark. */

@@ -31,7 +31,7 @@ export class Replay {
     let crc = bodySeed(summary.sequence, number)
     let checked = at + summary.headerBytes
     for (const record of records) {
-      if (!isOfEntries(record)) {
+      if (!isEntriesRecord(record)) {
         this.#replay(record, summary.sequence)
         continue
       }
@@ -130,11 +130,11 @@ export class Replay {
     }
   }
 
-  #image(group: ReplicaId, isBorn: boolean): GroupImage {
+  #image(group: ReplicaId, isCreation: boolean): GroupImage {
     let image = this.images.get(group)
     if (!image) {
       image = new GroupImage()
-      image.damaged = this.hasUnattributedDamage && !isBorn
+      image.damaged = this.hasUnattributedDamage && !isCreation
       this.images.set(group, image)
     }
     return image
@@ -150,7 +150,7 @@ export class Replay {
   }
 }
 
-function isOfEntries(record: LogRecord): record is EntriesRecord {
+function isEntriesRecord(record: LogRecord): record is EntriesRecord {
   return record.kind === RecordKind.entries || record.kind === RecordKind.carriedEntries
 }
 

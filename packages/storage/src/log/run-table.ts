@@ -35,11 +35,6 @@ export class RunTable {
   }
 
   /** 0 when there is no run. */
-  get firstIndex(): LogIndex {
-    return this.#count === 0 ? 0 : this.#cells[0]!
-  }
-
-  /** 0 when there is no run. */
   get lastIndex(): LogIndex {
     return this.#count === 0 ? 0 : this.#endOf(this.#count - 1)
   }
@@ -112,15 +107,18 @@ export class RunTable {
   }
 
   /** Replaces only the indexes that the run covers, then drops compacted runs before it. */
-  overlay(run: Run, compactedIndex: LogIndex, segments: SegmentTable): void {
+  replace(run: Run, compactedIndex: LogIndex, segments: SegmentTable): void {
     const end = run.from + run.count - 1
     let position = this.#lowerBound(run.from)
     if (position < this.count && this.#cells[position * CELLS]! < run.from) {
       const c = position * CELLS
-      const behind = this.#endOf(position) > end ? this.at(position) : undefined
+      const remainder = this.#endOf(position) > end ? this.at(position) : undefined
       this.#cells[c + 1] = run.from - this.#cells[c]!
       position++
-      if (behind) this.#insertRest(position, behind, end, segments)
+      if (remainder) {
+        const count = remainder.from + remainder.count - 1 - end
+        this.#insert(position, { ...remainder, from: end + 1, count }, segments)
+      }
     }
     while (position < this.count && this.#cells[position * CELLS]! <= end) {
       if (this.#endOf(position) > end) {
@@ -140,10 +138,6 @@ export class RunTable {
     for (let position = 0; position < this.count; position++) this.#release(position, segments)
     this.#cells = NO_CELLS
     this.#count = 0
-  }
-
-  #insertRest(position: number, run: Run, end: LogIndex, segments: SegmentTable): void {
-    this.#insert(position, { ...run, from: end + 1, count: run.from + run.count - 1 - end }, segments)
   }
 
   #insert(position: number, run: Run, segments: SegmentTable): void {

@@ -15,7 +15,7 @@ export interface SegmentFile {
 /** Segments are read into memory, so larger files are rejected. */
 const FILE_BYTES_MAX = 1024 * 1024 * 1024
 
-export async function openSegmentFiles(disk: Disk, reader: WholeReader): Promise<SegmentFile[]> {
+export async function openSegmentFiles(disk: Disk, reader: SegmentReader): Promise<SegmentFile[]> {
   const files: SegmentFile[] = []
   for (const name of (await disk.list()).sort()) {
     const slot = segmentSlot(name)
@@ -34,7 +34,7 @@ export async function openSegmentFiles(disk: Disk, reader: WholeReader): Promise
 }
 
 /** Reads entire files into one reused buffer. */
-export class WholeReader {
+export class SegmentReader {
   #buffer: Buffer = Buffer.alloc(0)
 
   /** The bytes are valid until the next call. */

@@ -1,10 +1,11 @@
 import { Buffer } from 'node:buffer'
 import type { Clock, Logger } from '@cordillera/base'
+import { nextTurn } from '../next-turn.js'
 import type { Disk, DiskFile } from './disk.js'
 import { encodeSegmentHeader, SEGMENT_HEADER_BYTES, segmentName } from './segment-format.js'
 import { newSegment, type Segment } from './segment-table.js'
 
-export interface ShelfOptions {
+export interface SegmentPoolOptions {
   readonly disk: Disk
   readonly clock: Clock
   readonly logger: Logger
@@ -24,20 +25,26 @@ export interface Spare {
 
 interface Preparation {
   readonly sequence: number
-  readonly done: Promise<Segment | undefined>
-  ready: Segment | undefined
-  hurry: boolean
+  isReady: boolean
+  isUrgent: boolean
   wake: (() => void) | undefined
 }
 
 const SPACE_RETRY_MS = 1000
 const DESCRIPTOR_RETRY_MS = 100
 
-export class SegmentShelf {
-  readonly #options: ShelfOptions
+/**
+ * Prepares the next segment in the background (decision 0004).
+ *
+ * A recycled file needs only a new header. A new file is zeroed in separately synced chunks, so a
+ * commit waits for one chunk at most. If the log needs the file early, its syncs are merely slower.
+ * Preparation waits for disk space and file descriptors. Other errors go to `onFailure`.
+ */
+export class SegmentPool {
+  readonly #options: SegmentPoolOptions
   readonly #spares: Spare[] = []
   readonly #slots = new Set<number>()
-  #preparation: Preparation | undefined
+  #preparation: (Preparation & { readonly done: Promise<Segment | undefined> }) | undefined
   #closed = false
   #removals: Promise<void> = Promise.resolve()
   recycled = 0
@@ -45,12 +52,8 @@ export class SegmentShelf {
   spaceShort = false
   descriptorsShort = false
 
-  constructor(options: ShelfOptions) {
+  constructor(options: SegmentPoolOptions) {
     this.#options = options
-  }
-
-  get spareCount(): number {
-    return this.#spares.length
   }
 
   claimSlot(slot: number): void {
@@ -59,27 +62,21 @@ export class SegmentShelf {
 
   /** Prepares the segment in the background. */
   prepare(sequence: number): void {
-    const preparation: Preparation = {
-      sequence,
-      done: Promise.resolve(undefined),
-      ready: undefined,
-      hurry: false,
-      wake: undefined,
-    }
+    const preparation: Preparation = { sequence, isReady: false, isUrgent: false, wake: undefined }
     const done = this.#prepare(preparation)
     done.catch((error: unknown) => this.#options.onFailure(error))
     this.#preparation = Object.assign(preparation, { done })
   }
 
   isReady(sequence: number): boolean {
-    return this.#preparation?.sequence === sequence && this.#preparation.ready !== undefined
+    return this.#preparation?.sequence === sequence && this.#preparation.isReady
   }
 
   /** Cuts zeroing short, and returns the segment once its header is durable. */
   async take(sequence: number): Promise<Segment> {
     if (this.#preparation?.sequence !== sequence) this.prepare(sequence)
     const preparation = this.#preparation!
-    preparation.hurry = true
+    preparation.isUrgent = true
     preparation.wake?.()
     const segment = await preparation.done
     if (!segment) throw new Error('the log is closing')
@@ -90,10 +87,10 @@ export class SegmentShelf {
   /** Recycles or removes a segment once its reads have finished. */
   offer(segment: Segment): void {
     if (segment.readers > 0) {
-      segment.onUnread = () => this.offer(segment)
+      segment.onIdle = () => this.offer(segment)
       return
     }
-    segment.onUnread = undefined
+    segment.onIdle = undefined
     this.addSpare(segment)
   }
 
@@ -128,9 +125,8 @@ export class SegmentShelf {
     }
     await file.write([encodeSegmentHeader(preparation.sequence)], 0)
     await file.sync()
-    const segment = newSegment(preparation.sequence, slot, file, Math.max(allocatedBytes, SEGMENT_HEADER_BYTES))
-    preparation.ready = segment
-    return segment
+    preparation.isReady = true
+    return newSegment(preparation.sequence, slot, file, Math.max(allocatedBytes, SEGMENT_HEADER_BYTES))
   }
 
   /** Waits for disk space or a file descriptor if necessary. Returns undefined once closed. */
@@ -142,7 +138,7 @@ export class SegmentShelf {
         return spare
       } catch (error) {
         if (isOutOfDescriptors(error)) await this.#waitForDescriptor(preparation)
-        else if (preparation.hurry) throw error
+        else if (preparation.isUrgent) throw error
         else await this.#waitForRoom(error, preparation, 0)
       }
     }
@@ -171,7 +167,7 @@ export class SegmentShelf {
     const { segmentBytes, zeroChunkBytes, freeBytesMin, disk, clock } = this.#options
     const zeros = Buffer.alloc(Math.min(zeroChunkBytes, segmentBytes))
     let at = from
-    while (at < segmentBytes && !preparation.hurry && !this.#closed) {
+    while (at < segmentBytes && !preparation.isUrgent && !this.#closed) {
       this.unpreparedBytes = segmentBytes - at
       if ((await disk.freeBytes()) < freeBytesMin()) {
         await this.#pause(preparation, SPACE_RETRY_MS)
@@ -182,7 +178,7 @@ export class SegmentShelf {
         await file.write([chunk], at)
         await file.sync()
         at += chunk.length
-        await new Promise<void>((resolve) => clock.defer(resolve))
+        await nextTurn(clock)
       } catch (error) {
         await this.#waitForRoom(error, preparation, at)
       }

@@ -13,20 +13,11 @@ export interface Segment {
   liveBytes: number
   /** Running reads. They keep the file from being recycled or closed. */
   readers: number
-  onUnread: (() => void) | undefined
+  onIdle: (() => void) | undefined
 }
 
 export function newSegment(sequence: number, slot: number, file: DiskFile, allocatedBytes: number): Segment {
-  return {
-    sequence,
-    slot,
-    file,
-    allocatedBytes,
-    references: 0,
-    liveBytes: 0,
-    readers: 0,
-    onUnread: undefined,
-  }
+  return { sequence, slot, file, allocatedBytes, references: 0, liveBytes: 0, readers: 0, onIdle: undefined }
 }
 
 /**
@@ -45,10 +36,6 @@ export class SegmentTable {
     return this.#segments[this.#segments.length - 1]!
   }
 
-  get oldest(): Segment {
-    return this.#segments[0]!
-  }
-
   get allocatedBytes(): number {
     let bytes = 0
     for (const segment of this.#segments) bytes += segment.allocatedBytes
@@ -56,7 +43,7 @@ export class SegmentTable {
   }
 
   push(segment: Segment): void {
-    assert(this.count === 0 || segment.sequence > this.active.sequence, 'segments are used in their order')
+    assert(this.count === 0 || segment.sequence > this.active.sequence, 'segments are used in order')
     this.#segments.push(segment)
     this.#bySequence.set(segment.sequence, segment)
   }
@@ -67,7 +54,7 @@ export class SegmentTable {
 
   find(sequence: number): Segment {
     const segment = this.#bySequence.get(sequence)
-    assert(segment, 'what is needed lies in a segment of the log')
+    assert(segment, 'a referenced segment is part of the log')
     return segment
   }
 
@@ -95,7 +82,7 @@ export class SegmentTable {
     while (count < this.#segments.length - 1 && this.#segments[count]!.sequence < headSequence) count++
     const taken = this.#segments.splice(0, count)
     for (const segment of taken) {
-      assert(segment.references === 0, 'a segment that is needed is not given away')
+      assert(segment.references === 0, 'a referenced segment is never recycled')
       this.#bySequence.delete(segment.sequence)
     }
     return taken
@@ -106,21 +93,11 @@ export class SegmentTable {
   }
 }
 
-/** Keeps the segment's file open and unchanged until {@link endRead}. */
-export function beginRead(segment: Segment): void {
-  segment.readers++
-}
-
-export function endRead(segment: Segment): void {
-  segment.readers--
-  if (segment.readers === 0) segment.onUnread?.()
-}
-
 /** Closes the file once its reads are done. */
-export async function closeUnread(segment: Segment): Promise<void> {
+export async function closeWhenIdle(segment: Segment): Promise<void> {
   if (segment.readers > 0) {
     await new Promise<void>((resolve) => {
-      segment.onUnread = resolve
+      segment.onIdle = resolve
     })
   }
   await segment.file.close()

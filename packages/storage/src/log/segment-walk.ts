@@ -1,5 +1,5 @@
 import type { Buffer } from 'node:buffer'
-import { type BatchHeader, BatchKind, type BatchSummary, isBodyWhole, tryReadBatchHeader } from './batch-header.js'
+import { type BatchHeader, BatchKind, type BatchSummary, isBodyIntact, tryReadBatchHeader } from './batch-header.js'
 import { SECTOR_BYTES, SEGMENT_HEADER_BYTES } from './segment-format.js'
 
 export type WalkStep =
@@ -53,7 +53,7 @@ export function* walkSegment(
   for (;;) {
     const header = tryReadBatchHeader(bytes, at)
     const isNext = header?.sequence === sequence && (number === undefined || header.number === number)
-    if (header && isNext && isBodyWhole(bytes, at, header, header.number)) {
+    if (header && isNext && isBodyIntact(bytes, at, header, header.number)) {
       yield { kind: 'batch', at, summary: header, number: header.number, headSequence: header.headSequence }
       at += header.byteLength
       number = header.number + 1
@@ -96,7 +96,7 @@ function* stepsBetween(bytes: Buffer, sequence: number, bad: Bad, later: Found):
     return
   }
   if (copyAt > at || (number !== undefined && copyNumber > number)) yield lost
-  if (isBodyWhole(bytes, copyAt, copy, copyNumber)) {
+  if (isBodyIntact(bytes, copyAt, copy, copyNumber)) {
     yield { kind: 'batch', at: copyAt, summary: copy, number: copyNumber, headSequence: undefined }
   } else {
     yield { kind: 'damage', at: copyAt, number: copyNumber, summary: copy, headSequence: undefined }
@@ -104,7 +104,7 @@ function* stepsBetween(bytes: Buffer, sequence: number, bad: Bad, later: Found):
 }
 
 /** The first header of this segment from `at` on with a number above `number`. */
-export function tryFindLater(bytes: Buffer, sequence: number, at: number, number: number): Found | undefined {
+function tryFindLater(bytes: Buffer, sequence: number, at: number, number: number): Found | undefined {
   for (let position = at; position + SECTOR_BYTES <= bytes.length; position += SECTOR_BYTES) {
     const header = tryReadBatchHeader(bytes, position)
     if (header?.sequence === sequence && header.number > number) return { at: position, header }

@@ -1,9 +1,19 @@
 import { Buffer } from 'node:buffer'
-import { CordilleraError, type Key } from '@cordillera/base'
+import { asBuffer, CordilleraError, type Key, keyAfter, NO_BYTES } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
 import { BATCHES, batchKey, numberOfBatch } from './engine-keys.js'
+import { chunksOf } from './read-rows.js'
 import { openRow, RowSealer } from './row-checksum.js'
-import type { EngineBatch, EngineIterator, EngineSnapshot, LostKeys, StateEngine } from './state-engine.js'
+import type {
+  BoundedSpan,
+  DirectedSpan,
+  EngineBatch,
+  EngineIterator,
+  EngineRow,
+  EngineSnapshot,
+  LostKeys,
+  StateEngine,
+} from './state-engine.js'
 
 /**
  * Wraps an engine that may lose or alter data, so that such reads throw `STATE_DAMAGED`.
@@ -33,14 +43,24 @@ export class CheckedEngine implements StateEngine {
 
   /** Throws `STATE_DAMAGED` on a gap. With `acceptsLoss`, the next batch closes it instead. */
   static async open(engine: StateEngine, { acceptsLoss } = { acceptsLoss: false }): Promise<CheckedEngine> {
-    const { oldest, first, found, last } = await readBatches(engine)
+    const numbers: number[] = []
+    // Each marker names the first batch whose marker must exist. The last marker decides.
+    let first = 1
+    for await (const rows of chunksOf(engine, BATCHES)) {
+      for (const [key, row] of rows) {
+        numbers.push(numberOfBatch(key))
+        first = Number(asBuffer(openRow(key, row)).toString())
+      }
+    }
+    const last = numbers.at(-1) ?? 0
+    const found = numbers.filter((number) => number >= first).length
     const expected = last - first + 1
     if (found < expected && !acceptsLoss) {
       throw new CordilleraError('STATE_DAMAGED', {
-        detail: `the state database has lost ${expected - found} of the ${expected} batches that were written last`,
+        detail: `the state database has lost ${expected - found} of its last ${expected} batches`,
       })
     }
-    return new CheckedEngine(engine, oldest, last + 1)
+    return new CheckedEngine(engine, numbers[0] ?? 1, last + 1)
   }
 
   private constructor(engine: StateEngine, garbage: number, next: number) {
@@ -63,19 +83,23 @@ export class CheckedEngine implements StateEngine {
 
   snapshot(): EngineSnapshot {
     const snapshot = this.#engine.snapshot()
-    return {
-      iterate: (span) => {
-        const iterator = new CheckedIterator(snapshot.iterate(span))
-        if (this.#lost.length === 0) return iterator
-        return new WholeSpanIterator(iterator, span, (first, last) => this.#isLost(first, last))
-      },
-      close: () => snapshot.close(),
-    }
+    return { iterate: (span) => this.#verify(snapshot.iterate(span), span), close: () => snapshot.close() }
   }
 
-  /** Skips verification, so that damaged rows can be deleted. Use only the keys. */
-  uncheckedSnapshot(): EngineSnapshot {
-    return this.#engine.snapshot()
+  /**
+   * Adds deletions of the span's rows to the batch, even if they are damaged. Stops at about `max`
+   * rows. Returns their number and the key to resume from.
+   */
+  async deleteSpan(batch: EngineBatch, span: Span, max = Infinity): Promise<{ count: number; next: Key }> {
+    let next = span.start
+    let count = 0
+    for await (const rows of chunksOf(this.#engine, span, DELETES_PER_TURN)) {
+      for (const [key] of rows) batch.delete(key)
+      count += rows.length
+      next = keyAfter(rows.at(-1)![0])
+      if (count >= max) break
+    }
+    return { count, next }
   }
 
   /** Write only one batch at a time. */
@@ -90,21 +114,21 @@ export class CheckedEngine implements StateEngine {
       delete: (key) => {
         bytes += key.length
         // Among lost keys a missing row means "unknown", so an empty row is the tombstone.
-        if (this.#isLost(key, key)) batch.put(key, this.#sealer.seal(key, NOTHING))
+        if (this.#isLost(key, key)) batch.put(key, this.#sealer.seal(key, NO_BYTES))
         else batch.delete(key)
       },
       write: () => {
-        this.#number(batch, bytes)
+        this.#putMarker(batch, bytes)
         return batch.write()
       },
     }
   }
 
-  approximateBytes(span: { readonly start: Key; readonly end: Key }): Promise<number> {
+  approximateBytes(span: BoundedSpan): Promise<number> {
     return this.#engine.approximateBytes(span)
   }
 
-  compact(span: { readonly start: Key; readonly end: Key }): Promise<void> {
+  compact(span: BoundedSpan): Promise<void> {
     return this.#engine.compact(span)
   }
 
@@ -116,12 +140,29 @@ export class CheckedEngine implements StateEngine {
     return this.#engine.close()
   }
 
+  /** Wraps the iterator so that it fails at a damaged row, or when it reaches lost keys. */
+  #verify(iterator: EngineIterator, { start, end, reverse }: DirectedSpan): EngineIterator {
+    const next = async (count: number): Promise<readonly EngineRow[]> => {
+      // Update the rows in place, because a scan has thousands.
+      const rows = (await iterator.next(count)) as [Key, Uint8Array][]
+      for (const row of rows) row[1] = openRow(row[0], row[1])
+      if (this.#lost.length === 0) return rows
+      const reached = rows.at(-1)?.[0]
+      const [first, last] = reverse ? [reached ?? start, end] : [start, reached ?? end]
+      if (this.#isLost(first, last)) throw lostKeys(first)
+      if (reverse) end = reached ?? end
+      else start = reached ?? start
+      return rows
+    }
+    return { next, close: () => iterator.close() }
+  }
+
   /** Whether any row from `first` to `last` may be lost. */
   #isLost(first: Key, last: Key | null): boolean {
     return this.#lost.some((keys) => first <= keys.last && (last === null || keys.first <= last))
   }
 
-  #number(batch: EngineBatch, bytes: number): void {
+  #putMarker(batch: EngineBatch, bytes: number): void {
     this.#bytes += bytes
     this.#writtenAt.push(this.#bytes)
     const settledAt = this.#bytes - SETTLED_BYTES
@@ -144,100 +185,9 @@ const SETTLED_BYTES = 256 << 20
 const SETTLED_BATCHES = 64
 /** The most markers that one batch deletes. */
 const GARBAGE_MAX = 1024
-
-interface WrittenBatches {
-  readonly oldest: number
-  readonly first: number
-  readonly found: number
-  readonly last: number
-}
-
-async function readBatches(engine: StateEngine): Promise<WrittenBatches> {
-  const snapshot = engine.snapshot()
-  try {
-    const newest = snapshot.iterate({ ...BATCHES, reverse: true })
-    const [row] = await newest.next(1)
-    await newest.close()
-    if (row === undefined) return { oldest: 1, first: 1, found: 0, last: 0 }
-    const last = numberOfBatch(row[0])
-    const first = Number(Buffer.from(openRow(...row)).toString())
-    let oldest = last
-    let found = 0
-    const rows = snapshot.iterate({ ...BATCHES, reverse: false })
-    for (;;) {
-      const chunk = await rows.next(1000)
-      if (chunk.length === 0) break
-      oldest = Math.min(oldest, numberOfBatch(chunk[0]![0]))
-      for (const [key, bytes] of chunk) {
-        openRow(key, bytes)
-        if (numberOfBatch(key) >= first) found++
-      }
-    }
-    await rows.close()
-    return { oldest, first, found, last }
-  } finally {
-    await snapshot.close()
-  }
-}
-
-class CheckedIterator implements EngineIterator {
-  readonly #iterator: EngineIterator
-
-  constructor(iterator: EngineIterator) {
-    this.#iterator = iterator
-  }
-
-  async next(count: number): Promise<readonly (readonly [Key, Uint8Array])[]> {
-    // Update the rows in place, because a scan has thousands.
-    const rows = (await this.#iterator.next(count)) as [Key, Uint8Array][]
-    for (const row of rows) row[1] = openRow(row[0], row[1])
-    return rows
-  }
-
-  close(): Promise<void> {
-    return this.#iterator.close()
-  }
-}
-
-/** An iterator that fails when it reaches keys that may be lost. */
-class WholeSpanIterator implements EngineIterator {
-  readonly #iterator: EngineIterator
-  readonly #isLost: (first: Key, last: Key | null) => boolean
-  readonly #reverse: boolean
-  /** The rest of the span. */
-  #start: Key
-  #end: Key | null
-
-  constructor(
-    iterator: EngineIterator,
-    { start, end, reverse }: Span & { readonly reverse: boolean },
-    isLost: (first: Key, last: Key | null) => boolean,
-  ) {
-    this.#iterator = iterator
-    this.#isLost = isLost
-    this.#reverse = reverse
-    this.#start = start
-    this.#end = end
-  }
-
-  async next(count: number): Promise<readonly (readonly [Key, Uint8Array])[]> {
-    const rows = await this.#iterator.next(count)
-    const reached = rows.at(-1)?.[0]
-    const [first, last] = this.#reverse ? [reached ?? this.#start, this.#end] : [this.#start, reached ?? this.#end]
-    if (this.#isLost(first, last)) throw lostKeys(first)
-    if (reached !== undefined && this.#reverse) this.#end = reached
-    else if (reached !== undefined) this.#start = reached
-    return rows
-  }
-
-  close(): Promise<void> {
-    return this.#iterator.close()
-  }
-}
-
-const NOTHING = new Uint8Array(0)
+const DELETES_PER_TURN = 256
 
 function lostKeys(engineKey: Key): CordilleraError {
-  const detail = 'damage to the state database has taken away what was stored here'
+  const detail = 'the data stored here was lost when the state database was damaged'
   return new CordilleraError('STATE_DAMAGED', { detail, details: { engineKey } })
 }

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { type Key, SeededRandom } from '@cordillera/base'
-import type { EngineBatch, EngineIterator, StateEngine } from './state-engine.js'
+import type { EngineBatch, EngineIterator, EngineRow, StateEngine } from './state-engine.js'
 
 /** The caller passes in its test functions, so that this package needs no test runner. */
 export interface ContractTools {
@@ -22,38 +22,33 @@ export interface EngineUnderTest {
   dispose(): Promise<void>
 }
 
-type Entries = (readonly [Key, Uint8Array])[]
-type Test = (engine: StateEngine, under: EngineUnderTest) => Promise<void>
+type Test = (engine: StateEngine, database: EngineUnderTest) => Promise<void>
 
+/** The tests that every {@link StateEngine} must pass. Each engine tests crashes separately. */
 export function stateEngineContract(tools: ContractTools, name: string, create: () => Promise<EngineUnderTest>): void {
   const { describe, it, expect } = tools
   const test = (title: string, body: Test): void => {
     it(title, async () => {
-      const under = await create()
-      const engine = await under.open()
+      const database = await create()
+      const engine = await database.open()
       try {
-        await body(engine, under)
+        await body(engine, database)
       } finally {
         await engine.close()
-        await under.dispose()
+        await database.dispose()
       }
     })
   }
   describe(`the state engine contract: ${name}`, () => {
-    testPoints(test, expect)
-    testBatches(test, expect)
-    testKeys(test, expect)
-    testSpans(test, expect)
-    testRoom(test, expect)
-    testSnapshots(test, expect)
-    testTwin(test, expect)
+    testReadsAndWrites(test, expect)
+    testIteration(test, expect)
   })
 }
 
 type Define = (title: string, body: Test) => void
 type Expect = ContractTools['expect']
 
-function testPoints(test: Define, expect: Expect): void {
+function testReadsAndWrites(test: Define, expect: Expect): void {
   test('distinguishes a missing key from an empty value', async (engine) => {
     expect(engine.get('a')).toBe(undefined)
     await write(engine, (batch) => batch.put('a', Buffer.alloc(0)))
@@ -71,21 +66,19 @@ function testPoints(test: Define, expect: Expect): void {
     expect(text(engine.get('a'))).toBe('value')
   })
 
-  test('keeps a 1 MiB value across a restart', async (engine, under) => {
+  test('keeps a 1 MiB value across a restart', async (engine, database) => {
     const large = Buffer.alloc(1 << 20, 7)
     await write(engine, (batch) => batch.put('large', large))
     await engine.close()
     await engine.close()
-    const again = await under.open()
+    const again = await database.open()
     try {
       expect(large.equals(again.get('large')!)).toBe(true)
     } finally {
       await again.close()
     }
   })
-}
 
-function testBatches(test: Define, expect: Expect): void {
   test('a batch becomes visible only when it is written', async (engine) => {
     const batch = engine.batch()
     batch.put('a', Buffer.from('1'))
@@ -123,9 +116,7 @@ function testBatches(test: Define, expect: Expect): void {
     await write(engine, () => {})
     expect(await entriesOf(engine, '', null, false)).toEqual([])
   })
-}
 
-function testKeys(test: Define, expect: Expect): void {
   test('preserves and orders keys with any bytes', async (engine) => {
     const keys: Key[] = []
     for (let byte = 0; byte < 256; byte++) {
@@ -155,7 +146,7 @@ function testKeys(test: Define, expect: Expect): void {
   })
 }
 
-function testSpans(test: Define, expect: Expect): void {
+function testIteration(test: Define, expect: Expect): void {
   const keysOf = async (engine: StateEngine, start: Key, end: Key | null, reverse: boolean): Promise<Key[]> =>
     (await entriesOf(engine, start, end, reverse)).map(([key]) => key)
 
@@ -196,9 +187,7 @@ function testSpans(test: Define, expect: Expect): void {
     await snapshot.close()
     await snapshot.close()
   })
-}
 
-function testRoom(test: Define, expect: Expect): void {
   test('reports the size of a span, and frees deleted rows by compaction', async (engine) => {
     const span = { start: 'k', end: 'l' }
     const keys = Array.from({ length: 100 }, (_, i) => `k${100 + i}`)
@@ -214,9 +203,7 @@ function testRoom(test: Define, expect: Expect): void {
     await engine.compact(span)
     expect((await engine.approximateBytes(span)) < 10_000).toBe(true)
   })
-}
 
-function testSnapshots(test: Define, expect: Expect): void {
   test('a snapshot does not change, and all its iterators agree', async (engine) => {
     await write(engine, (batch) => {
       for (const key of ['a', 'b', 'c']) batch.put(key, Buffer.from('old'))
@@ -248,10 +235,8 @@ function testSnapshots(test: Define, expect: Expect): void {
     await engine.close()
     await expect((async () => batch.write())()).rejects.toThrow()
   })
-}
 
-function testTwin(test: Define, expect: Expect): void {
-  test('matches a naive twin under random operations and restarts', async (engine, under) => {
+  test('matches a naive twin under random operations and restarts', async (engine, database) => {
     const random = new SeededRandom(7)
     const twin = new Map<Key, string>()
     let current = engine
@@ -286,7 +271,7 @@ function testTwin(test: Define, expect: Expect): void {
         if (round % 8 === 7) await current.compact({ start: anyKey(), end: 'l' })
         if (round % 20 !== 19) continue
         await current.close()
-        current = await under.open()
+        current = await database.open()
       }
     } finally {
       await current.close()
@@ -306,7 +291,7 @@ async function write(engine: StateEngine, fill: (batch: EngineBatch) => void): P
   await batch.write()
 }
 
-async function entriesOf(engine: StateEngine, start: Key, end: Key | null, reverse: boolean): Promise<Entries> {
+async function entriesOf(engine: StateEngine, start: Key, end: Key | null, reverse: boolean): Promise<EngineRow[]> {
   const snapshot = engine.snapshot()
   const iterator = snapshot.iterate({ start, end, reverse })
   try {
@@ -317,8 +302,8 @@ async function entriesOf(engine: StateEngine, start: Key, end: Key | null, rever
   }
 }
 
-async function drained(iterator: EngineIterator): Promise<Entries> {
-  const entries: Entries = []
+async function drained(iterator: EngineIterator): Promise<EngineRow[]> {
+  const entries: EngineRow[] = []
   for (;;) {
     const chunk = await iterator.next(3)
     if (chunk.length === 0) return entries
@@ -326,7 +311,7 @@ async function drained(iterator: EngineIterator): Promise<Entries> {
   }
 }
 
-function readable(entries: Entries): [Key, string | undefined][] {
+function readable(entries: EngineRow[]): [Key, string | undefined][] {
   return entries.map(([key, value]) => [key, text(value)])
 }
 

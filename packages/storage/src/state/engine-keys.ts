@@ -1,5 +1,6 @@
 import type { Key, ReplicaId, Version } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
+import type { BoundedSpan } from './state-engine.js'
 
 /**
  * The layout of the engine's keys. Each starts with a column tag. Numbers are 14 hex digits.
@@ -31,6 +32,13 @@ const ID_DIGITS = 14
 const IDEMPOTENCY_ID_BYTES = 16
 const KEY_END = '\x00\x01'
 
+/** The columns that hold a range's rows. Snapshots identify them by their index here. */
+export const RANGE_COLUMNS = [
+  { tag: DATA_TAG, spanOf: dataSpan, keyOf: keyOfData },
+  { tag: HISTORY_TAG, spanOf: historySpan, keyOf: keyOfHistory },
+  { tag: IDEMPOTENCY_TAG, spanOf: idempotencySpan, keyOf: (engineKey: Key) => readIdempotencyKey(engineKey).key },
+] as const
+
 export const STORE_RECORD_KEY: Key = 's'
 
 export const REPLICA_RECORDS: Span = { start: REPLICA_TAG, end: 's' }
@@ -58,7 +66,7 @@ export function keyOfData(engineKey: Key): Key {
   return engineKey.slice(1)
 }
 
-export function dataSpan(span: Span): { start: Key; end: Key } {
+export function dataSpan(span: Span): BoundedSpan {
   return { start: DATA_TAG + span.start, end: span.end === null ? 'e' : DATA_TAG + span.end }
 }
 
@@ -66,22 +74,12 @@ export function historyKey(key: Key, version: Version): Key {
   return `${HISTORY_TAG}${escapeKey(key)}${hex(Number.MAX_SAFE_INTEGER - version)}`
 }
 
-/** Where the versions of the key begin that are not above `at`. */
-export function historyKeyAt(key: Key, at: Version): Key {
-  return historyKey(key, at)
-}
-
 export function keyOfHistory(engineKey: Key): Key {
   return unescapeKey(engineKey.slice(1, -ID_DIGITS - KEY_END.length))
 }
 
-export function historySpan({ start, end }: Span): { start: Key; end: Key } {
+export function historySpan({ start, end }: Span): BoundedSpan {
   return { start: HISTORY_TAG + escapeBound(start), end: end === null ? HISTORY.end : HISTORY_TAG + escapeBound(end) }
-}
-
-/** The engine key of a record of the history without its tag. */
-export function historyEngineKey(untagged: Key): Key {
-  return HISTORY_TAG + untagged
 }
 
 export function isHistory(engineKey: Key): boolean {
@@ -99,14 +97,9 @@ export function readIdempotencyKey(engineKey: Key): { readonly key: Key; readonl
   return { key: unescapeKey(engineKey.slice(1, keyEnd)), id: engineKey.slice(-IDEMPOTENCY_ID_BYTES) }
 }
 
-export function idempotencySpan({ start, end }: Span): { start: Key; end: Key } {
+function idempotencySpan({ start, end }: Span): BoundedSpan {
   const { end: last } = IDEMPOTENCY_RECORDS
   return { start: IDEMPOTENCY_TAG + escapeBound(start), end: end === null ? last : IDEMPOTENCY_TAG + escapeBound(end) }
-}
-
-/** The engine key of an idempotency record without its tag. */
-export function idempotencyEngineKey(untagged: Key): Key {
-  return IDEMPOTENCY_TAG + untagged
 }
 
 export function isIdempotencyKey(engineKey: Key): boolean {

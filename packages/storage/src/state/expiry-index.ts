@@ -1,10 +1,10 @@
-import type { Key, Version } from '@cordillera/base'
+import { type Key, keyAfter, NO_BYTES, type Version } from '@cordillera/base'
 import { expiryOfStored, isExpired, type VersionedValue } from '@cordillera/ranges'
 import { dataKey, EXPIRIES, expiryKey, readExpiryKey } from './engine-keys.js'
 import { isReadFailure, readFailure } from './read-failure.js'
 import { firstRows } from './read-rows.js'
 import type { EngineBatch, StateEngine } from './state-engine.js'
-import type { Writers } from './writers.js'
+import type { EngineWriter } from './writers.js'
 
 export interface DueExpiries {
   /** Keys whose newest value is flushed and has expired. */
@@ -15,8 +15,11 @@ export interface DueExpiries {
 
 /** Each row costs a point read, all in one turn of the event loop. */
 const ROWS_AT_ONCE = 256
-const NO_BYTES = new Uint8Array(0)
 
+/**
+ * Indexes the engine's expiring values by expiry. Every such value has an index row. A row may
+ * outlive its value, and is then deleted when it comes due.
+ */
 export class ExpiryIndex {
   readonly #engine: StateEngine
   #earliest: Version = Number.POSITIVE_INFINITY
@@ -47,7 +50,7 @@ export class ExpiryIndex {
    * writer task, so that no value changes between the check and the deletion.
    */
   async due(
-    writers: Writers,
+    writer: EngineWriter,
     at: Version,
     from: Key | undefined,
     newestOf: (key: Key) => VersionedValue | undefined,
@@ -55,7 +58,7 @@ export class ExpiryIndex {
     if (from === undefined) this.#earliest = Number.POSITIVE_INFINITY
     const rows = await firstRows(this.#engine, { start: from ?? EXPIRIES.start, end: EXPIRIES.end }, ROWS_AT_ONCE)
     const keys: Key[] = []
-    const outlived: Key[] = []
+    const stale: Key[] = []
     let isEnd = rows.length < ROWS_AT_ONCE
     for (const [row] of rows) {
       const { expiresAt, key } = readExpiryKey(row)
@@ -70,18 +73,18 @@ export class ExpiryIndex {
           this.#note(expiresAt)
           const newest = newestOf(key)
           if (newest !== undefined && isExpired(newest, at)) keys.push(key)
-        } else outlived.push(row)
+        } else stale.push(row)
       } catch (error) {
         // Keep the row until the damaged value is overwritten.
         if (!isReadFailure(readFailure(error))) throw error
       }
     }
-    if (outlived.length > 0) {
+    if (stale.length > 0) {
       const batch = this.#engine.batch()
-      for (const row of outlived) batch.delete(row)
-      await writers.write(batch)
+      for (const row of stale) batch.delete(row)
+      await writer.write(batch)
     }
-    return { keys, next: isEnd ? undefined : `${rows[rows.length - 1]![0]}\x00` }
+    return { keys, next: isEnd ? undefined : keyAfter(rows.at(-1)![0]) }
   }
 
   #note(expiresAt: Version): void {

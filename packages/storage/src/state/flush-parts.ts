@@ -1,49 +1,46 @@
 import { assert } from '@cordillera/base'
-import type { Generation, PlaceList } from './memtable.js'
-import type { TakenCut } from './pending-flush.js'
+import type { Memtable, SlotList } from './memtable.js'
+import type { FlushContents } from './pending-flush.js'
 import type { LiveReplica } from './replica-catalog.js'
 
 /** One atomic batch of a flush: some replicas and all their writes. */
 export interface FlushPart {
   readonly replicas: readonly LiveReplica[]
-  readonly places: readonly PlaceList[]
+  readonly slots: readonly SlotList[]
 }
 
 /**
  * Divides a flush into parts of about `bytesMax`. No replica spans two parts, so each is consistent
  * after a crash. A flush that includes a split or merge is never divided.
  */
-export function divideCut(
-  { advanced, hasMovedKeys, forsaken }: TakenCut,
-  generation: Generation,
-  bytesMax: number,
-): readonly FlushPart[] {
-  const byRange = generation.placesByRange()
-  let fed = 0
-  for (const rangeId of forsaken) {
-    for (const list of byRange.get(rangeId) ?? []) fed += list.length
+export function divideFlush(contents: FlushContents, memtable: Memtable, bytesMax: number): readonly FlushPart[] {
+  const { dirty, hasMovedKeys, excluded } = contents
+  const byRange = memtable.slotsByRange()
+  let assigned = 0
+  for (const rangeId of excluded) {
+    for (const list of byRange.get(rangeId) ?? []) assigned += list.length
     byRange.delete(rangeId)
   }
-  if (hasMovedKeys || generation.distinctBytes <= bytesMax)
-    return [{ replicas: advanced, places: [...byRange.values()].flat() }]
-  const keysMax = (generation.writes.keyCount * bytesMax) / generation.distinctBytes
+  if (hasMovedKeys || memtable.distinctBytes <= bytesMax)
+    return [{ replicas: dirty, slots: [...byRange.values()].flat() }]
+  const keysMax = (memtable.writes.keyCount * bytesMax) / memtable.distinctBytes
   const parts: FlushPart[] = []
   let replicas: LiveReplica[] = []
-  let places: PlaceList[] = []
+  let slots: SlotList[] = []
   let keys = 0
-  for (const replica of advanced) {
+  for (const replica of dirty) {
     replicas.push(replica)
     for (const list of byRange.get(replica.descriptor.rangeId) ?? []) {
-      places.push(list)
+      slots.push(list)
       keys += list.length
     }
-    if (keys < keysMax && replica !== advanced[advanced.length - 1]) continue
-    parts.push({ replicas, places })
-    fed += keys
+    if (keys < keysMax && replica !== dirty[dirty.length - 1]) continue
+    parts.push({ replicas, slots })
+    assigned += keys
     replicas = []
-    places = []
+    slots = []
     keys = 0
   }
-  assert(fed === generation.writes.keyCount, 'whoever was written to has advanced')
+  assert(assigned === memtable.writes.keyCount, 'every written key belongs to a dirty replica')
   return parts
 }

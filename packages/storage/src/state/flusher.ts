@@ -1,217 +1,247 @@
-import type { Clock, Key, LogIndex, ReplicaId, Version } from '@cordillera/base'
-import { decodeStoredValue, type VersionedValue } from '@cordillera/ranges'
-import { feedBatch } from './batch-feed.js'
-import { dataKey, dedupKey } from './engine-keys.js'
+import { Buffer } from 'node:buffer'
+import type { Clock, Key, LogIndex, ReplicaId, Timer, Version } from '@cordillera/base'
+import {
+  decodeStoredValue,
+  isExpired,
+  STORED_VALUE_HEADER_BYTES_MAX,
+  type VersionedValue,
+  writeStoredValue,
+} from '@cordillera/ranges'
+import { nextTurn } from '../next-turn.js'
+import type { CheckedEngine } from './checked-engine.js'
+import { dataKey } from './engine-keys.js'
 import type { ExpiryIndex } from './expiry-index.js'
-import { divideCut, type FlushPart } from './flush-parts.js'
-import type { HeldHistory } from './held-history.js'
-import { putLostHistory } from './history.js'
+import { divideFlush, type FlushPart } from './flush-parts.js'
+import { type History, putHistory } from './history.js'
 import type { IdempotencyRecords } from './idempotency-records.js'
-import type { PlaceList } from './memtable.js'
-import { type Overlay, present } from './memtables.js'
-import { Patience } from './patience.js'
-import type { AppliedCut } from './pending-flush.js'
+import { ENTRY_OVERHEAD_BYTES, type SlotList } from './memtable.js'
+import { type Memtables, valueOfWrite } from './memtables.js'
+import type { PendingFlush } from './pending-flush.js'
 import { isReadFailure, readFailure } from './read-failure.js'
-import type { LiveRecord } from './records.js'
-import { type LiveReplica, type ReplicaCatalog, stageDedupTable } from './replica-catalog.js'
-import type { EngineBatch, StateEngine } from './state-engine.js'
-import type { WriteTable } from './write-table.js'
-import type { Writers } from './writers.js'
+import { type LiveRecord, tombstone } from './records.js'
+import { type ReplicaCatalog, stageDedupTable } from './replica-catalog.js'
+import type { EngineBatch } from './state-engine.js'
+import { NO_SLOT, type Slot, type WriteTable } from './write-table.js'
+import type { EngineWriter } from './writers.js'
 
-/**
- * Writes what was applied to the engine: one consistent cut of all replicas at a time, with the indexes that it brings them to, and
- * with the older versions that snapshots may still see. What is written of a replica is one atomic, synced batch; a large cut takes
- * several, one behind the other (`divideCut`), for a batch is one piece of memory that moves as it grows.
- *
- * A flush that is granted some time waits in it for the safe point, while nobody else wants to write: what no snapshot sees any
- * more costs neither a look-up, nor a record, nor the collection of that.
- */
-export interface FlushSample {
-  /** Distinct keys written. */
-  readonly entries: number
-  /** What there was to write, with overhead. */
-  readonly bytes: number
-  /** Older versions that snapshots may still see. */
-  readonly history: number
-  /** Replicas whose flushed index rose. */
-  readonly replicas: number
-  /** From the cut until it was durable. */
-  readonly durationMs: number
-}
+/** The minimum that a flush writes per turn of the event loop: whichever is reached first. */
+const SLICE_ENTRIES = 256
+const SLICE_BYTES = 256 << 10
+/** Bytes flushed per byte applied meanwhile. The next flush is then at most half as large. */
+const PACE = 2
 
-type FlushedIndexes = ReadonlyMap<ReplicaId, LogIndex>
-
-export interface FlusherParts {
-  readonly engine: StateEngine
+/** The components of a store, shared by flushes and snapshots. */
+export interface StoreDeps {
+  readonly engine: CheckedEngine
   readonly clock: Clock
   readonly catalog: ReplicaCatalog
-  readonly overlay: Overlay
-  readonly applied: AppliedCut
-  readonly writers: Writers
-  readonly history: HeldHistory
+  readonly memtables: Memtables
+  readonly pending: PendingFlush
+  readonly writer: EngineWriter
+  readonly history: History
   readonly expiries: ExpiryIndex
   readonly idempotency: IdempotencyRecords
-  /** About so much is written at once. */
-  readonly partBytesMax: number
-  /** Must not throw. */
-  readonly onFlush: (sample: FlushSample) => void
 }
 
-interface StagedPart {
+type FlushStats = Record<'flushes' | 'entriesFlushed' | 'bytesFlushed' | 'historyFlushed', number>
+type FlushedIndexes = ReadonlyMap<ReplicaId, LogIndex>
+
+/** The batch of a {@link FlushPart}, while it is being filled. */
+interface PartBatch {
   readonly batch: EngineBatch
   readonly records: readonly LiveRecord[]
-  readonly places: readonly PlaceList[]
+  readonly slots: readonly SlotList[]
+  /** Keys whose previous value is unreadable but may still be needed. */
+  readonly lost: [key: Key, supersededAt: Version][]
+  historyCount: number
 }
 
+/** Writes memtables to the engine, each replica atomically with its applied index. */
 export class Flusher {
-  readonly #parts: FlusherParts
-  readonly #patience: Patience
-  /** A flush that has not made its cut yet: whoever asks now is served by it. */
+  readonly #deps: StoreDeps
+  readonly #partBytesMax: number
+  readonly #stats: FlushStats
+  /** The queued flush, which new callers share. */
   #next: Promise<FlushedIndexes> | undefined
-  #nextPatienceMs = 0
-  #isFlushing = false
-  /** Timeout of the current or last flush. */
-  #patienceMs = 0
-  #isHistoryHeld = false
+  #nextWaitMsMax = 0
+  /** The limit of the current or last flush. */
+  #waitMsMax = 0
+  /** Set while a flush waits for the safe point to reach `version`. */
+  #waiting: { readonly version: Version; readonly resolve: () => void; readonly timer: Timer } | undefined
+  /** Whether the safe point still lagged after the last flush that could wait for it. */
+  #isSafePointLagging = false
+  isFlushing = false
 
-  constructor(parts: FlusherParts) {
-    this.#parts = parts
-    this.#patience = new Patience(parts.clock)
+  constructor(deps: StoreDeps, partBytesMax: number, stats: FlushStats) {
+    this.#deps = deps
+    this.#partBytesMax = partBytesMax
+    this.#stats = stats
   }
 
-  get isFlushing(): boolean {
-    return this.#isFlushing
-  }
-
-  /** Whether a snapshot was open for so long that the last flush that had time had to write what it still sees. */
-  get isHistoryHeld(): boolean {
-    return this.#isHistoryHeld
+  get bytesToFlush(): number {
+    return this.#deps.memtables.bytesToFlush(this.#isSafePointLagging)
   }
 
   /** See `StateStore.flush`. */
-  flush(patienceMs: number): Promise<FlushedIndexes> {
-    const { writers } = this.#parts
-    const refusal = writers.refusal()
+  flush(waitMsMax: number): Promise<FlushedIndexes> {
+    const { writer } = this.#deps
+    const refusal = writer.refusal()
     if (refusal !== undefined) return Promise.reject(refusal)
-    this.#nextPatienceMs = this.#next === undefined ? patienceMs : Math.min(patienceMs, this.#nextPatienceMs)
-    // A caller with less time must not wait for the timeout of the flush under way.
-    const isPatient = patienceMs > this.#patienceMs
-    if (!isPatient) this.hurry()
-    this.#next ??= writers.enqueue(() => {
+    this.#nextWaitMsMax = this.#next === undefined ? waitMsMax : Math.min(waitMsMax, this.#nextWaitMsMax)
+    // A caller with less time must not wait for the running flush to time out.
+    const canWait = waitMsMax > this.#waitMsMax
+    if (!canWait) this.hurry()
+    this.#next ??= writer.enqueue(() => {
       this.#next = undefined
-      return this.flushNow(this.#nextPatienceMs)
-    }, isPatient)
+      return this.flushNow(this.#nextWaitMsMax)
+    }, canWait)
     return this.#next
   }
 
-  /** A flush under way waits no longer. */
+  /** Ends the wait for the safe point. */
   hurry(): void {
-    this.#patience.end()
+    this.#waiting?.timer.cancel()
+    this.#waiting?.resolve()
+    this.#waiting = undefined
   }
 
   onSafePoint(to: Version): void {
-    this.#patience.onSafePoint(to)
+    if (this.#waiting !== undefined && to >= this.#waiting.version) this.hurry()
   }
 
-  /** Of a task of the writers. */
-  async flushNow(patienceMs = 0): Promise<FlushedIndexes> {
-    const { applied, catalog, writers } = this.#parts
-    if (!applied.isEmpty) {
-      this.#isFlushing = true
-      this.#patienceMs = patienceMs
+  /** Call only from a writer task. */
+  async flushNow(waitMsMax = 0): Promise<FlushedIndexes> {
+    const { pending, catalog, writer } = this.#deps
+    if (!pending.isEmpty) {
+      this.isFlushing = true
+      this.#waitMsMax = waitMsMax
       try {
-        await this.#writeCut(patienceMs)
+        await this.#flush(waitMsMax)
       } catch (error) {
-        throw writers.fail(error)
+        throw writer.fail(error)
       } finally {
-        this.#isFlushing = false
+        this.isFlushing = false
       }
     }
     return new Map(Array.from(catalog.live.values(), (replica) => [replica.replicaId, replica.flushedIndex]))
   }
 
-  /** Everything up to the first `await` is the cut; what is applied later belongs to the next one. */
-  async #writeCut(patienceMs: number): Promise<void> {
-    const { clock, catalog, overlay, idempotency, writers } = this.#parts
-    const startedAt = clock.now()
-    const bytes = overlay.bytesOfNextCut(this.#isHistoryHeld)
-    const frozen = overlay.cut()
-    idempotency.cut()
-    const cut = this.#parts.applied.take()
-    const parts = divideCut(cut, frozen, this.#parts.partBytesMax).map((part) => this.#stage(part))
-    if (patienceMs > 0 && frozen.newestVersion > catalog.safePoint && !writers.isAnyoneWaiting)
-      await this.#patience.wait(frozen.newestVersion, patienceMs)
-    if (patienceMs > 0) this.#isHistoryHeld = frozen.newestVersion > catalog.safePoint
-    let history = 0
-    const isWhole = parts.length === 1 && cut.forsaken.length === 0
-    for (const part of parts) history += await this.#write(part, frozen.writes, cut.absorbed, isWhole)
-    const [entries, replicas] = [frozen.writes.keyCount, cut.advanced.length]
-    // It may be forgotten from then on.
-    overlay.settle()
-    idempotency.settle()
-    const durationMs = clock.now() - startedAt
-    this.#parts.onFlush({ entries, bytes, history, replicas, durationMs })
+  async #flush(waitMsMax: number): Promise<void> {
+    const { clock, catalog, memtables, pending, history, idempotency, writer } = this.#deps
+    // Capture everything before the first await. Later entries belong to the next flush.
+    const bytes = this.bytesToFlush
+    const memtable = memtables.freeze()
+    idempotency.freeze()
+    const contents = pending.take()
+    const parts = divideFlush(contents, memtable, this.#partBytesMax).map((part) => this.#startBatch(part))
+
+    const version = memtable.newestVersion
+    if (waitMsMax > 0 && version > catalog.safePoint && !writer.hasUrgentTask) {
+      await new Promise<void>((resolve) => {
+        this.#waiting = { version, resolve, timer: clock.after(waitMsMax, () => this.hurry()) }
+      })
+    }
+    if (waitMsMax > 0) this.#isSafePointLagging = version > catalog.safePoint
+
+    const hasAllRanges = parts.length === 1 && contents.excluded.length === 0
+    // A flush with absorbed replicas has only one part.
+    const tombstones = contents.absorbed.map(({ replicaId }) => tombstone(replicaId))
+    for (const part of parts) {
+      const { batch, records } = part
+      const { safePoint } = catalog
+      await history.collect(batch, safePoint)
+      await this.#putWrites(part, memtable.writes, safePoint)
+      for (const [key, supersededAt] of part.lost) await history.putLost(batch, key, supersededAt, catalog.safePoint)
+      part.historyCount += part.lost.length
+      if (part.historyCount > 0) history.onPut()
+      const ranges = hasAllRanges ? undefined : records.map(({ descriptor }) => descriptor.rangeId)
+      await idempotency.putRecords(batch, clock, ranges)
+      await catalog.write(batch, [...records, ...tombstones], writer)
+      for (const { replicaId, appliedIndex } of records) {
+        const replica = catalog.live.get(replicaId)
+        if (replica !== undefined) replica.flushedIndex = appliedIndex
+      }
+      this.#stats.historyFlushed += part.historyCount
+    }
+    this.#stats.flushes++
+    this.#stats.bytesFlushed += bytes
+    this.#stats.entriesFlushed += memtable.writes.keyCount
+    // This may recycle the memtable.
+    memtables.onFlushed()
+    idempotency.onFlushed()
   }
 
-  /** What its replicas are at the cut. */
-  #stage({ replicas, places }: FlushPart): StagedPart {
-    const batch = this.#parts.engine.batch()
-    const records: LiveRecord[] = []
-    for (const replica of replicas) {
+  #startBatch({ replicas, slots }: FlushPart): PartBatch {
+    const batch = this.#deps.engine.batch()
+    const records = replicas.map((replica): LiveRecord => {
       const { replicaId, descriptor, appliedIndex, appliedTerm } = replica
       const dedupChecksum = stageDedupTable(batch, replica)
-      records.push({ kind: 'live', replicaId, descriptor, appliedIndex, appliedTerm, dedupChecksum })
-    }
-    return { batch, records, places }
-  }
-
-  /**
-   * Returns the number of older versions that snapshots may still see. Replicas were `absorbed` by others of the same part: there is one
-   * alone then.
-   */
-  async #write(
-    { batch, records, places }: StagedPart,
-    writes: WriteTable,
-    absorbed: readonly LiveReplica[],
-    isWhole: boolean,
-  ): Promise<number> {
-    const { clock, catalog, overlay, expiries, idempotency } = this.#parts
-    const { safePoint } = catalog
-    await this.#parts.history.collect(batch, safePoint)
-    const unflushedBytes = (): number => overlay.unflushedBytes
-    const lost: [Key, Version][] = []
-    const onLost = (key: Key, supersededAt: Version): void => void lost.push([key, supersededAt])
-    const flushed = (key: Key): VersionedValue | 'unreadable' | undefined => this.#flushed(key)
-    let history = await feedBatch(batch, {
-      writes,
-      places,
-      clock,
-      safePoint,
-      expiries,
-      unflushedBytes,
-      flushed,
-      onLost,
+      return { kind: 'live', replicaId, descriptor, appliedIndex, appliedTerm, dedupChecksum }
     })
-    if (lost.length > 0) history += await this.#putLost(batch, lost)
-    if (history > 0) this.#parts.history.onPut()
-    await idempotency.feed(batch, clock, isWhole ? undefined : records.map(({ descriptor }) => descriptor.rangeId))
-    const removed = absorbed.map(({ replicaId }) => ({ kind: 'removed', replicaId }) as const)
-    for (const { replicaId } of removed) batch.delete(dedupKey(replicaId))
-    const staged = catalog.stage(batch, [...records, ...removed])
-    await batch.write()
-    catalog.commit(staged)
-    for (const { replicaId, appliedIndex } of records) catalog.onFlushed(replicaId, appliedIndex)
-    return history
+    return { batch, records, slots, lost: [], historyCount: 0 }
   }
 
   /**
-   * The newest version in the engine, before a flush overwrites it. If it is damaged, the flush
-   * must go on, because it repairs the key.
+   * Fills the batch in slices, yielding in between. Slices grow with the load. Otherwise each flush
+   * could be larger than the last, until memory runs out.
    */
-  #flushed(key: Key): VersionedValue | 'unreadable' | undefined {
-    const { overlay, engine } = this.#parts
-    const cached = overlay.flushed(key)
-    if (cached !== undefined) return present(cached)
+  async #putWrites(part: PartBatch, writes: WriteTable, safePoint: Version): Promise<void> {
+    const { clock, memtables, expiries } = this.#deps
+    const { batch } = part
+    let scratch = Buffer.allocUnsafeSlow(4096)
+    let entries = 0
+    let bytes = 0
+    let bytesMin = 0
+    for (const list of part.slots) {
+      for (const slot of list) {
+        const key = writes.keyOf(slot)
+        const { version, value, expiresAt } = writes.writeOf(slot, key)
+        if (version > safePoint) bytes += this.#putHistory(part, writes, slot, key, safePoint)
+        if (value === undefined) {
+          batch.delete(dataKey(key))
+        } else {
+          const needed = STORED_VALUE_HEADER_BYTES_MAX + value.length
+          if (needed > scratch.length) scratch = Buffer.allocUnsafeSlow(needed * 2)
+          batch.put(dataKey(key), scratch.subarray(0, writeStoredValue(scratch, version, value, expiresAt)))
+          if (expiresAt !== undefined) expiries.put(batch, key, expiresAt)
+          bytes += needed
+        }
+        bytes += ENTRY_OVERHEAD_BYTES + key.length
+        if ((++entries < SLICE_ENTRIES && bytes < SLICE_BYTES) || bytes < bytesMin) continue
+        entries = 0
+        bytes = 0
+        const before = memtables.unflushedBytes
+        await nextTurn(clock)
+        bytesMin = PACE * (memtables.unflushedBytes - before)
+      }
+    }
+  }
+
+  /** Saves the key's versions that were superseded above the safe point. Returns their size. */
+  #putHistory(part: PartBatch, writes: WriteTable, newest: Slot, key: Key, safePoint: Version): number {
+    let bytes = 0
+    let supersededAt = writes.versionOf(newest)
+    for (let slot = newest; slot !== NO_SLOT && supersededAt > safePoint; ) {
+      slot = writes.olderOf(slot)
+      const older = slot === NO_SLOT ? this.#flushedValue(key) : writes.writeOf(slot, key)
+      if (older === 'unreadable') part.lost.push([key, supersededAt])
+      if (older === 'unreadable' || older === undefined) break
+      const { version, value, expiresAt } = older
+      if (value !== undefined && !isExpired(older, safePoint)) {
+        putHistory(part.batch, { key, version, value, supersededAt, expiresAt })
+        bytes += STORED_VALUE_HEADER_BYTES_MAX + value.length
+        part.historyCount++
+      }
+      supersededAt = version
+    }
+    return bytes
+  }
+
+  /** The value about to be overwritten. Damage must not fail the flush, which repairs the key. */
+  #flushedValue(key: Key): VersionedValue | 'unreadable' | undefined {
+    const { memtables, engine } = this.#deps
+    const cached = memtables.flushed(key)
+    if (cached !== undefined) return valueOfWrite(cached)
     try {
       const stored = engine.get(dataKey(key))
       return stored === undefined ? undefined : decodeStoredValue(stored)
@@ -219,18 +249,5 @@ export class Flusher {
       if (isReadFailure(readFailure(error))) return 'unreadable'
       throw error
     }
-  }
-
-  /** Returns how many there are. */
-  async #putLost(batch: EngineBatch, lost: readonly (readonly [Key, Version])[]): Promise<number> {
-    const { engine, catalog } = this.#parts
-    const snapshot = engine.snapshot()
-    try {
-      for (const [key, supersededAt] of lost)
-        await putLostHistory(snapshot, batch, key, supersededAt, catalog.safePoint)
-    } finally {
-      await snapshot.close()
-    }
-    return lost.length
   }
 }

@@ -1,22 +1,139 @@
 import { Buffer } from 'node:buffer'
-import { asBuffer, CordilleraError, type Key, type Version } from '@cordillera/base'
+import { asBuffer, CordilleraError, type Key, keyAfter, type Version } from '@cordillera/base'
 import {
   decodeStoredValue,
   isExpired,
+  type Span,
   STORED_VALUE_HEADER_BYTES_MAX,
   type VersionedValue,
   writeStoredValue,
 } from '@cordillera/ranges'
-import { HISTORY, historyKey, historyKeyAt, historySpan, isHistory, keyOfHistory } from './engine-keys.js'
+import { HISTORY, historyKey, historySpan, isHistory, keyOfHistory } from './engine-keys.js'
 import { isReadFailure, readFailure } from './read-failure.js'
-import type { EngineBatch, EngineIterator, EngineSnapshot } from './state-engine.js'
+import { chunksOf, firstRows } from './read-rows.js'
+import type { ReplicaCatalog } from './replica-catalog.js'
+import type { EngineBatch, StateEngine } from './state-engine.js'
+import type { EngineWriter } from './writers.js'
 
 const SUPERSEDED_BYTES = 7
+/** Records examined per batch, and per turn of the event loop. */
+const SWEEP_RECORDS_MAX = 20_000
+const CHUNK_RECORDS = 500
 
 export interface HistoryRecord extends VersionedValue {
   readonly key: Key
   /** The version of the write or deletion that replaced this value. */
   readonly supersededAt: Version
+}
+
+/** The progress of garbage collection through the history column. */
+interface Sweep {
+  start: Key
+  readonly end: Key
+  /** Whether any record may remain before `start`. */
+  hasKept: boolean
+}
+
+/**
+ * Older versions that snapshots may still read, stored as `7 bytes supersededAt, stored value`.
+ *
+ * A record is visible in `[version, supersededAt)`. Deletions therefore need no record, and one
+ * seek finds the visible version. A record is garbage once the safe point reaches `supersededAt`.
+ */
+export class History {
+  readonly #engine: StateEngine
+  #sweep: Sweep = { hasKept: false, ...HISTORY }
+  /** The safe point at the end of the last sweep. The next sweep waits until it has moved. */
+  #sweptAt: Version = 0
+  #mayHaveRecords: boolean
+
+  static async open(engine: StateEngine): Promise<History> {
+    return new History(engine, (await firstRows(engine, HISTORY, 1)).length > 0)
+  }
+
+  private constructor(engine: StateEngine, hasRecords: boolean) {
+    this.#engine = engine
+    this.#mayHaveRecords = hasRecords
+  }
+
+  /** While this is false, reads can skip the history column. */
+  get mayHaveRecords(): boolean {
+    return this.#mayHaveRecords
+  }
+
+  /** Call before new records become visible. */
+  onPut(): void {
+    this.#mayHaveRecords = true
+    // A running sweep may already have passed their keys.
+    if (this.#sweep.start !== HISTORY.start) this.#sweep.hasKept = true
+  }
+
+  async find(key: Key, at: Version): Promise<VersionedValue | undefined> {
+    const { end } = historySpan({ start: key, end: keyAfter(key) })
+    const [row] = await firstRows(this.#engine, { start: historyKey(key, at), end }, 1)
+    return row && decodeHistoryAt(...row, at)
+  }
+
+  /**
+   * Marks a value that was unreadable when it was replaced, so that reads fail instead of finding
+   * nothing. Its version is unknown, but higher than that of the key's other records.
+   */
+  async putLost(batch: EngineBatch, key: Key, supersededAt: Version, safePoint: Version): Promise<void> {
+    let from = Math.max(1, safePoint)
+    try {
+      const [newest] = await firstRows(this.#engine, historySpan({ start: key, end: keyAfter(key) }), 1)
+      if (newest !== undefined) from = Math.max(from, readSupersededAt(newest[1]))
+    } catch (error) {
+      // That record is damaged too, so reading it fails anyway.
+      if (!isReadFailure(readFailure(error))) throw error
+    }
+    const bytes = Buffer.allocUnsafe(SUPERSEDED_BYTES)
+    writeSupersededAt(bytes, supersededAt)
+    batch.put(historyKey(key, Math.min(from, supersededAt - 1)), bytes)
+  }
+
+  /** Adds a bounded number of garbage deletions to a flush's batch. */
+  async collect(batch: EngineBatch, safePoint: Version): Promise<void> {
+    if (!this.#mayHaveRecords || safePoint === this.#sweptAt) return
+    try {
+      if (await this.#advance(this.#sweep, batch, safePoint)) return
+      if (!this.#sweep.hasKept) this.#mayHaveRecords = false
+      this.#sweep = { hasKept: false, ...HISTORY }
+    } catch (error) {
+      // An unreadable record must not fail the flush. Retry when the safe point has moved.
+      if (!isReadFailure(readFailure(error))) throw error
+    }
+    this.#sweptAt = safePoint
+  }
+
+  /** Deletes all garbage in the span, and lets other writer tasks run between batches. */
+  async collectAll(span: Span, catalog: ReplicaCatalog, writer: EngineWriter): Promise<void> {
+    if (!this.#mayHaveRecords) return
+    const sweep = { hasKept: false, ...historySpan(span) }
+    const collectBatch = async (): Promise<boolean> => {
+      const batch = this.#engine.batch()
+      const hasMore = await this.#advance(sweep, batch, catalog.safePoint)
+      // The safe point must become durable together with the deletions.
+      await catalog.write(batch, [], writer)
+      return hasMore
+    }
+    while (await writer.enqueue(collectBatch));
+  }
+
+  /** Returns false once the sweep has reached its end. */
+  async #advance(sweep: Sweep, batch: EngineBatch, safePoint: Version): Promise<boolean> {
+    let seen = 0
+    for await (const rows of chunksOf(this.#engine, sweep, CHUNK_RECORDS)) {
+      for (const [key, bytes] of rows) {
+        if (readSupersededAt(bytes) <= safePoint) batch.delete(key)
+        else sweep.hasKept = true
+      }
+      sweep.start = keyAfter(rows.at(-1)![0])
+      seen += rows.length
+      if (seen >= SWEEP_RECORDS_MAX) return true
+    }
+    return false
+  }
 }
 
 export function putHistory(batch: EngineBatch, record: HistoryRecord): void {
@@ -27,37 +144,10 @@ export function putHistory(batch: EngineBatch, record: HistoryRecord): void {
   batch.put(historyKey(key, version), bytes.subarray(0, SUPERSEDED_BYTES + length))
 }
 
-/**
- * Marks a value that was unreadable when it was replaced, so that reads fail instead of finding
- * nothing. Its version is unknown, but higher than that of the key's other records.
- */
-export async function putLostHistory(
-  snapshot: EngineSnapshot,
-  batch: EngineBatch,
-  key: Key,
-  supersededAt: Version,
-  safePoint: Version,
-): Promise<void> {
-  const iterator = snapshot.iterate({ ...historySpan({ start: key, end: `${key}\x00` }), reverse: false })
-  let from = Math.max(1, safePoint)
-  try {
-    const [newest] = await iterator.next(1)
-    if (newest !== undefined) from = Math.max(from, readSupersededAt(newest[1]))
-  } catch (error) {
-    // This record is damaged as well. A read of it fails.
-    if (!isReadFailure(readFailure(error))) throw error
-  } finally {
-    await iterator.close()
-  }
-  const bytes = Buffer.allocUnsafe(SUPERSEDED_BYTES)
-  writeSupersededAt(bytes, supersededAt)
-  batch.put(historyKey(key, Math.min(from, supersededAt - 1)), bytes)
-}
-
-/** Throws `CORRUPT`, also for marks from {@link putLostHistory}. */
+/** Throws `CORRUPT`, also for marks from {@link History.putLost}. */
 export function decodeHistory(engineKey: Key, bytes: Uint8Array): HistoryRecord {
   if (bytes.length < SUPERSEDED_BYTES) {
-    throw new CordilleraError('CORRUPT', { detail: 'malformed record of an older version: it is cut off' })
+    throw new CordilleraError('CORRUPT', { detail: 'a history record is truncated' })
   }
   const stored = decodeStoredValue(asBuffer(bytes).subarray(SUPERSEDED_BYTES))
   return { key: keyOfHistory(engineKey), ...stored, supersededAt: readSupersededAt(bytes) }
@@ -67,99 +157,11 @@ export function isLostHistory(engineKey: Key, bytes: Uint8Array): boolean {
   return isHistory(engineKey) && bytes.length === SUPERSEDED_BYTES
 }
 
-export function isSeenAt(record: HistoryRecord, at: Version): boolean {
-  return record.version <= at && at < record.supersededAt && !isExpired(record, at)
-}
-
 /** Decodes the record if it is visible at `at`. Superseded records are skipped cheaply. */
 export function decodeHistoryAt(engineKey: Key, bytes: Uint8Array, at: Version): HistoryRecord | undefined {
   if (bytes.length >= SUPERSEDED_BYTES && readSupersededAt(bytes) <= at) return undefined
   const record = decodeHistory(engineKey, bytes)
-  return isSeenAt(record, at) ? record : undefined
-}
-
-/** The record of the key that a snapshot at `at` sees. */
-export async function findHistory(
-  snapshot: EngineSnapshot,
-  key: Key,
-  at: Version,
-): Promise<VersionedValue | undefined> {
-  const { end } = historySpan({ start: key, end: `${key}\x00` })
-  const iterator = snapshot.iterate({ start: historyKeyAt(key, at), end, reverse: false })
-  try {
-    const [first] = await iterator.next(1)
-    return first === undefined ? undefined : decodeHistoryAt(...first, at)
-  } finally {
-    await iterator.close()
-  }
-}
-
-/** Records that one pass of collection looks at, and at once. */
-const PASS_RECORDS_MAX = 20_000
-const CHUNK_RECORDS = 500
-
-/**
- * Collects history in rounds over a span of the column, a bounded part of it in every pass.
- */
-export class HistoryCollector {
-  readonly #span: { readonly start: Key; readonly end: Key }
-  #from: Key
-  /** Whether this round over the column has met a record that stays. */
-  #hasKept = false
-
-  constructor(span = HISTORY) {
-    this.#span = span
-    this.#from = span.start
-  }
-
-  /** Records were put: a round that has begun may have passed their places already. */
-  onPut(): void {
-    if (this.#from !== this.#span.start) this.#hasKept = true
-  }
-
-  /**
-   * Puts deletions of records that no snapshot at or above the safe point sees into the batch. `nothing-left`: a whole
-   * round has met none that stays.
-   */
-  async collect(
-    snapshot: EngineSnapshot,
-    batch: EngineBatch,
-    safePoint: Version,
-  ): Promise<'to-be-continued' | 'some-left' | 'nothing-left'> {
-    const iterator = snapshot.iterate({ ...this.#span, start: this.#from, reverse: false })
-    try {
-      for (let seen = 0; seen < PASS_RECORDS_MAX; ) {
-        const chunk = await iterator.next(CHUNK_RECORDS)
-        if (chunk.length === 0) return this.#onRoundEnd()
-        seen += chunk.length
-        for (const [key, bytes] of chunk) {
-          if (readSupersededAt(bytes) <= safePoint) batch.delete(key)
-          else this.#hasKept = true
-        }
-        this.#from = `${chunk[chunk.length - 1]![0]}\x00`
-      }
-      return 'to-be-continued'
-    } finally {
-      await iterator.close()
-    }
-  }
-
-  #onRoundEnd(): 'some-left' | 'nothing-left' {
-    const end = this.#hasKept ? 'some-left' : 'nothing-left'
-    this.#from = this.#span.start
-    this.#hasKept = false
-    return end
-  }
-}
-
-/** Whether the engine holds any history. */
-export async function hasHistory(snapshot: EngineSnapshot): Promise<boolean> {
-  const iterator: EngineIterator = snapshot.iterate({ ...HISTORY, reverse: false })
-  try {
-    return (await iterator.next(1)).length > 0
-  } finally {
-    await iterator.close()
-  }
+  return record.version <= at && !isExpired(record, at) ? record : undefined
 }
 
 function writeSupersededAt(bytes: Buffer, version: Version): void {

@@ -1,15 +1,16 @@
-import type { Clock, Key, RangeId, ReplicaId, Version } from '@cordillera/base'
+import { type Clock, type Key, keyAfter, type RangeId, type ReplicaId, type Version } from '@cordillera/base'
 import {
   decodeIdempotencyRecord,
   encodeIdempotencyRecord,
   type IdempotencyRecord,
   spanContains,
 } from '@cordillera/ranges'
+import { nextTurn } from '../next-turn.js'
 import { IDEMPOTENCY_RECORDS, idempotencyKey, readIdempotencyKey } from './engine-keys.js'
 import { firstRows } from './read-rows.js'
 import type { LiveReplica } from './replica-catalog.js'
 import type { EngineBatch, StateEngine } from './state-engine.js'
-import type { Writers } from './writers.js'
+import type { EngineWriter } from './writers.js'
 
 /**
  * Outcomes of requests with an idempotency key. Only unflushed records are kept in memory.
@@ -20,7 +21,7 @@ import type { Writers } from './writers.js'
 export class IdempotencyRecords {
   readonly #engine: StateEngine
   #active = new AppliedRecords()
-  #frozen: AppliedRecords | undefined
+  #immutable: AppliedRecords | undefined
   #earliest: Version = Number.POSITIVE_INFINITY
 
   static async open(engine: StateEngine): Promise<IdempotencyRecords> {
@@ -35,7 +36,7 @@ export class IdempotencyRecords {
 
   /** Estimated memory of the unflushed records. */
   get bytes(): number {
-    return this.#active.bytes + (this.#frozen?.bytes ?? 0)
+    return this.#active.bytes + (this.#immutable?.bytes ?? 0)
   }
 
   /** A lower bound on the creation times of the records in the engine, or Infinity. */
@@ -44,7 +45,7 @@ export class IdempotencyRecords {
   }
 
   find(key: Key, id: string): IdempotencyRecord | undefined {
-    const applied = this.#active.find(key, id) ?? this.#frozen?.find(key, id)
+    const applied = this.#active.find(key, id) ?? this.#immutable?.find(key, id)
     if (applied !== undefined) return applied
     const row = this.#engine.get(idempotencyKey(key, id))
     return row === undefined ? undefined : decodeIdempotencyRecord(key, id, row)
@@ -55,28 +56,28 @@ export class IdempotencyRecords {
   }
 
   /** Sets the current records aside for a flush. */
-  cut(): void {
-    this.#frozen = this.#active
+  freeze(): void {
+    this.#immutable = this.#active
     this.#active = new AppliedRecords()
   }
 
-  /** Adds the frozen records of `ranges` (default: all) to the batch, paced like `putWrites`. */
-  async feed(batch: EngineBatch, clock: Clock, ranges?: readonly RangeId[]): Promise<void> {
-    let fed = 0
+  /** Adds the frozen records of `ranges` (default: all) to the batch, in paced slices. */
+  async putRecords(batch: EngineBatch, clock: Clock, ranges?: readonly RangeId[]): Promise<void> {
+    let written = 0
     let slice = RECORDS_AT_ONCE
-    for (const record of this.#frozen?.of(ranges) ?? []) {
+    for (const record of this.#immutable?.of(ranges) ?? []) {
       batch.put(idempotencyKey(record.key, record.id), encodeIdempotencyRecord(record))
       this.onPut(record.madeAt)
-      if (++fed < slice) continue
+      if (++written < slice) continue
       const { count } = this.#active
-      await new Promise<void>((resolve) => clock.defer(resolve))
-      fed = 0
+      await nextTurn(clock)
+      written = 0
       slice = Math.max(RECORDS_AT_ONCE, 2 * (this.#active.count - count))
     }
   }
 
-  settle(): void {
-    this.#frozen = undefined
+  onFlushed(): void {
+    this.#immutable = undefined
   }
 
   /** Notes that the engine has a record from this time or later. */
@@ -89,7 +90,7 @@ export class IdempotencyRecords {
    * range that must flush a newer entry before its old records can be deleted.
    */
   async collect(
-    writers: Writers,
+    writer: EngineWriter,
     replicas: readonly LiveReplica[],
     tenMinutesAgo: Version,
     from: Key | undefined,
@@ -116,8 +117,8 @@ export class IdempotencyRecords {
       }
       this.onPut(madeAt)
     }
-    if (removed > 0) await writers.write(batch)
-    const next = rows.length < ROWS_AT_ONCE ? undefined : `${rows[rows.length - 1]![0]}\x00`
+    if (removed > 0) await writer.write(batch)
+    const next = rows.length < ROWS_AT_ONCE ? undefined : keyAfter(rows.at(-1)![0])
     return { waiting: [...waiting.values()], next }
   }
 }

@@ -1,7 +1,15 @@
 import { Buffer } from 'node:buffer'
 import { assert, type Clock, CordilleraError, type Key } from '@cordillera/base'
 import { lowerBound } from './sorted-runs.js'
-import type { EngineBatch, EngineIterator, EngineSnapshot, StateEngine } from './state-engine.js'
+import type {
+  BoundedSpan,
+  DirectedSpan,
+  EngineBatch,
+  EngineIterator,
+  EngineRow,
+  EngineSnapshot,
+  StateEngine,
+} from './state-engine.js'
 
 /**
  * A deterministic in-memory engine that can crash, for tests and the simulator.
@@ -12,8 +20,8 @@ import type { EngineBatch, EngineIterator, EngineSnapshot, StateEngine } from '.
 export class MemoryEngine implements StateEngine {
   readonly #clock: Clock
   readonly #writeDelayMs: number
-  #visible: Table
-  #durable: Table
+  #visible = EMPTY
+  #durable = EMPTY
   #status: 'open' | 'closed' | 'dead' = 'open'
   #writeFailure: unknown
   #readFailureOf: ((key: Key) => unknown) | undefined
@@ -27,8 +35,6 @@ export class MemoryEngine implements StateEngine {
   constructor(options: { readonly clock: Clock; readonly writeDelayMs?: number }) {
     this.#clock = options.clock
     this.#writeDelayMs = options.writeDelayMs ?? 0
-    this.#visible = EMPTY
-    this.#durable = EMPTY
   }
 
   /** Makes point reads throw the error returned for their key. Undefined clears the fault. */
@@ -89,9 +95,9 @@ export class MemoryEngine implements StateEngine {
   }
 
   /** Returns a copy with one bit flipped. `fraction`, in [0, 1), selects the row. */
-  withFlippedBit(place: number): MemoryEngine {
+  withFlippedBit(fraction: number): MemoryEngine {
     const { keys, values } = this.#visible
-    const at = Math.floor(place * keys.length)
+    const at = Math.floor(fraction * keys.length)
     const value = Buffer.from(values[at]!)
     value[value.length >> 1]! ^= 1
     return this.#withTable({ keys, values: values.with(at, value) })
@@ -117,7 +123,7 @@ export class MemoryEngine implements StateEngine {
     const table = this.#visible
     let open = true
     return {
-      iterate: (span) => new TableIterator(table, span, (step) => this.#nextTurn(step)),
+      iterate: (span) => this.#iterate(table, span),
       close: async () => {
         if (open) this.#openSnapshots--
         open = false
@@ -140,7 +146,7 @@ export class MemoryEngine implements StateEngine {
     }
   }
 
-  async approximateBytes({ start, end }: { readonly start: Key; readonly end: Key }): Promise<number> {
+  async approximateBytes({ start, end }: BoundedSpan): Promise<number> {
     const { keys, values } = this.#visible
     let bytes = 0
     for (const [i, key] of keys.entries()) if (key >= start && key < end) bytes += key.length + values[i]!.length
@@ -204,14 +210,26 @@ export class MemoryEngine implements StateEngine {
     return engine
   }
 
-  /** Runs `step` a turn later. Rejects if the engine is closed, and hangs if it has crashed. */
-  #nextTurn<T>(step: () => T): Promise<T> {
-    return new Promise((resolve, reject) => {
-      this.#clock.defer(() => {
-        if (this.#status === 'open') resolve(step())
-        else if (this.#status === 'closed') reject(closed())
+  /** Each step takes a turn. It rejects if the engine is closed, and hangs if it has crashed. */
+  #iterate({ keys, values }: Table, { start, end, reverse }: DirectedSpan): EngineIterator {
+    let from = lowerBound(keys, start)
+    let to = end === null ? keys.length : lowerBound(keys, end)
+    const take = (count: number): EngineRow[] => {
+      const rows: EngineRow[] = []
+      while (rows.length < count && from < to) {
+        const at = reverse ? --to : from++
+        rows.push([keys[at]!, Buffer.from(values[at]!)])
+      }
+      return rows
+    }
+    const next = (count: number): Promise<EngineRow[]> =>
+      new Promise((resolve, reject) => {
+        this.#clock.defer(() => {
+          if (this.#status === 'open') resolve(take(count))
+          else if (this.#status === 'closed') reject(closed())
+        })
       })
-    })
+    return { next, close: async () => {} }
   }
 
   #assertOpen(): void {
@@ -254,42 +272,4 @@ function merged(table: Table, writes: ReadonlyMap<Key, Uint8Array | undefined>):
   }
   copyBelow(undefined)
   return { keys, values }
-}
-
-type NextTurn = <T>(step: () => T) => Promise<T>
-
-class TableIterator implements EngineIterator {
-  readonly #table: Table
-  readonly #reverse: boolean
-  readonly #nextTurn: NextTurn
-  #from: number
-  #to: number
-
-  constructor(
-    table: Table,
-    span: { readonly start: Key; readonly end: Key | null; readonly reverse: boolean },
-    nextTurn: NextTurn,
-  ) {
-    this.#table = table
-    this.#nextTurn = nextTurn
-    this.#reverse = span.reverse
-    this.#from = lowerBound(table.keys, span.start)
-    this.#to = span.end === null ? table.keys.length : lowerBound(table.keys, span.end)
-  }
-
-  next(count: number): Promise<readonly (readonly [Key, Uint8Array])[]> {
-    return this.#nextTurn(() => this.#take(count))
-  }
-
-  async close(): Promise<void> {}
-
-  #take(count: number): (readonly [Key, Uint8Array])[] {
-    const { keys, values } = this.#table
-    const entries: (readonly [Key, Uint8Array])[] = []
-    while (entries.length < count && this.#from < this.#to) {
-      const at = this.#reverse ? --this.#to : this.#from++
-      entries.push([keys[at]!, Buffer.from(values[at]!)])
-    }
-    return entries
-  }
 }

@@ -1,12 +1,12 @@
 import { assert, type Key, type RangeId, type Version } from '@cordillera/base'
 import { type Descriptor, type Span, spansOverlap, type Write } from '@cordillera/ranges'
 import { SortedRuns } from './sorted-runs.js'
-import { hashOf, NOWHERE, type Place, WriteTable } from './write-table.js'
+import { hashOf, NO_SLOT, type Slot, WriteTable } from './write-table.js'
 
 /** Estimated memory per write, in addition to key and value. */
 export const ENTRY_OVERHEAD_BYTES = 96
 /** How often an overwrite prunes its key's versions. This bounds the memory of hot keys. */
-const WRITES_BETWEEN_CUTS = 64
+const OVERWRITES_PER_PRUNE = 64
 
 /**
  * The writes between two flushes, including all versions visible at or above the safe point.
@@ -14,7 +14,7 @@ const WRITES_BETWEEN_CUTS = 64
  * Values are views into log entries. Keys are sorted on demand and per descriptor, so a scan sorts
  * only the ranges that it reads.
  */
-export class Generation {
+export class Memtable {
   readonly writes: WriteTable
   readonly #hashSeed: number
   readonly #orders = new Map<Descriptor, KeyOrder>()
@@ -47,19 +47,19 @@ export class Generation {
     const table = this.writes
     const order = this.#order(descriptor)
     const hashes = hashesOf(writes, this.#hashSeed)
-    table.fetch(hashes, writes.length)
+    table.prefetch(hashes, writes.length)
     let bytes = 0
     let overwrittenBytes = 0
     for (let i = 0; i < writes.length; i++) {
       const newest = writes[i]!
       const { key, version } = newest
       const hash = hashes[i]!
-      const place = table.find(key, hash)
-      if (place === NOWHERE) {
-        order.places.push(table.add(key, hash, newest))
+      const slot = table.find(key, hash)
+      if (slot === NO_SLOT) {
+        order.slots.push(table.add(key, hash, newest))
       } else {
-        overwrittenBytes += ENTRY_OVERHEAD_BYTES + key.length + table.valueLengthOf(place)
-        this.#overwrite(place, newest, safePoint)
+        overwrittenBytes += ENTRY_OVERHEAD_BYTES + key.length + table.valueLengthOf(slot)
+        this.#overwrite(slot, newest, safePoint)
       }
       if (version > this.#newestVersion) this.#newestVersion = version
       bytes += ENTRY_OVERHEAD_BYTES + key.length + newest.valueLength
@@ -70,9 +70,9 @@ export class Generation {
 
   /** The key's newest write at or below `at`. `hash` comes from {@link hashOf}. */
   find(key: Key, hash: number, at: Version = Number.POSITIVE_INFINITY): Write | undefined {
-    let place = this.writes.find(key, hash)
-    while (place !== NOWHERE && this.writes.versionOf(place) > at) place = this.writes.olderOf(place)
-    return place === NOWHERE ? undefined : this.writes.writeOf(place, key)
+    let slot = this.writes.find(key, hash)
+    while (slot !== NO_SLOT && this.writes.versionOf(slot) > at) slot = this.writes.olderOf(slot)
+    return slot === NO_SLOT ? undefined : this.writes.writeOf(slot, key)
   }
 
   /** Disjoint sorted runs that contain all keys in the span, and possibly others. */
@@ -80,71 +80,70 @@ export class Generation {
     const runs: (readonly Key[])[] = []
     for (const [descriptor, order] of this.#orders) {
       if (!spansOverlap(descriptor, span)) continue
-      const { places, sorted } = order
-      for (; order.sortedCount < places.length; order.sortedCount++)
-        sorted.add(this.writes.keyOf(places[order.sortedCount]!))
+      const { slots, sorted } = order
+      for (; order.sortedCount < slots.length; order.sortedCount++)
+        sorted.add(this.writes.keyOf(slots[order.sortedCount]!))
       runs.push(...sorted.settled())
     }
     return runs
   }
 
   /** The slot of each key's newest write, grouped by range. */
-  placesByRange(): Map<RangeId, readonly PlaceList[]> {
-    const byRange = new Map<RangeId, PlaceList[]>()
-    for (const [{ rangeId }, { places }] of this.#orders) {
+  slotsByRange(): Map<RangeId, readonly SlotList[]> {
+    const byRange = new Map<RangeId, SlotList[]>()
+    for (const [{ rangeId }, { slots }] of this.#orders) {
       const lists = byRange.get(rangeId)
-      if (lists === undefined) byRange.set(rangeId, [places])
-      else lists.push(places)
+      if (lists === undefined) byRange.set(rangeId, [slots])
+      else lists.push(slots)
     }
     return byRange
   }
 
   /** Drops the key order and older versions. Only point reads work afterwards. */
-  forgetOrder(): void {
+  convertToCache(): void {
     this.#orders.clear()
     const { writes } = this
-    for (let place = writes.nextNewest(NOWHERE); place !== NOWHERE; place = writes.nextNewest(place))
-      writes.forgetBehind(place)
+    for (let slot = writes.nextNewest(NO_SLOT); slot !== NO_SLOT; slot = writes.nextNewest(slot)) writes.dropOlder(slot)
   }
 
   /** Copies in the values of a later memtable. Both must already be caches. */
-  absorb(later: Generation): void {
+  absorb(later: Memtable): void {
     const { writes } = later
-    for (let place = writes.nextNewest(NOWHERE); place !== NOWHERE; place = writes.nextNewest(place)) {
-      const key = writes.keyOf(place)
+    for (let slot = writes.nextNewest(NO_SLOT); slot !== NO_SLOT; slot = writes.nextNewest(slot)) {
+      const key = writes.keyOf(slot)
       const hash = hashOf(key, this.#hashSeed)
       const before = this.writes.find(key, hash)
-      if (before === NOWHERE) this.writes.add(key, hash, writes.writeOf(place, key))
-      else this.writes.replace(before, writes.writeOf(place, key))
+      if (before === NO_SLOT) this.writes.add(key, hash, writes.writeOf(slot, key))
+      else this.writes.replace(before, writes.writeOf(slot, key))
     }
     this.#bytes += later.bytes
   }
 
   /** Keeps the previous version if a snapshot may still need it. */
-  #overwrite(place: Place, newest: Write, safePoint: Version): void {
+  #overwrite(slot: Slot, newest: Write, safePoint: Version): void {
     const { writes } = this
-    assert(newest.version > writes.versionOf(place), 'the versions of a key rise')
+    assert(newest.version > writes.versionOf(slot), 'the versions of a key rise')
     if (newest.version <= safePoint) {
-      writes.replace(place, newest)
+      writes.replace(slot, newest)
       return
     }
-    if (writes.versionOf(place) <= safePoint) writes.forgetBehind(place)
-    writes.supersede(place, newest)
-    if (++this.#overwrites % WRITES_BETWEEN_CUTS === 0) this.#cutBehind(place, safePoint)
+    if (writes.versionOf(slot) <= safePoint) writes.dropOlder(slot)
+    writes.supersede(slot, newest)
+    if (++this.#overwrites % OVERWRITES_PER_PRUNE === 0) this.#prune(slot, safePoint)
   }
 
   /** Drops everything older than the newest version at or below the safe point. */
-  #cutBehind(newest: Place, safePoint: Version): void {
+  #prune(newest: Slot, safePoint: Version): void {
     const { writes } = this
-    let place = newest
-    while (place !== NOWHERE && writes.versionOf(place) > safePoint) place = writes.olderOf(place)
-    if (place !== NOWHERE) writes.forgetBehind(place)
+    let slot = newest
+    while (slot !== NO_SLOT && writes.versionOf(slot) > safePoint) slot = writes.olderOf(slot)
+    if (slot !== NO_SLOT) writes.dropOlder(slot)
   }
 
   #order(descriptor: Descriptor): KeyOrder {
     let order = this.#orders.get(descriptor)
     if (order === undefined) {
-      order = { places: [], sortedCount: 0, sorted: new SortedRuns() }
+      order = { slots: [], sortedCount: 0, sorted: new SortedRuns() }
       this.#orders.set(descriptor, order)
     }
     return order
@@ -160,11 +159,11 @@ function hashesOf(writes: readonly Write[], seed: number): Int32Array {
   return hashes
 }
 
-export type PlaceList = readonly Place[]
+export type SlotList = readonly Slot[]
 
 /** The keys that were written under a descriptor. */
 interface KeyOrder {
-  readonly places: Place[]
+  readonly slots: Slot[]
   /** How many of the slots have been added to `sorted`. */
   sortedCount: number
   readonly sorted: SortedRuns

@@ -1,7 +1,14 @@
-import { assert, type Key, type Version } from '@cordillera/base'
-import { type Descriptor, isExpired, type Span, type VersionedValue, type Write } from '@cordillera/ranges'
-import { Generation } from './memtable.js'
-import { Page, type PageLimits } from './page.js'
+import { assert, type Key, keyAfter, type Version } from '@cordillera/base'
+import {
+  type Descriptor,
+  isExpired,
+  type ScanPlan,
+  type Span,
+  type VersionedValue,
+  type Write,
+} from '@cordillera/ranges'
+import { Memtable } from './memtable.js'
+import { Page } from './page.js'
 import { lowerBound } from './sorted-runs.js'
 import { hashOf, type WriteTable } from './write-table.js'
 
@@ -11,14 +18,14 @@ import { hashOf, type WriteTable } from './write-table.js'
  *
  * The newest memtable that has a key wins, so cached memtables must be evicted oldest first.
  */
-export class Overlay {
+export class Memtables {
   readonly #memoryBytesMax: number
   readonly #hashSeed: number
-  #active: Generation
-  #frozen: Generation | undefined
+  #active: Memtable
+  #immutable: Memtable | undefined
   /** Newest first. */
-  readonly #clean: Generation[] = []
-  #cleanBytes = 0
+  readonly #cached: Memtable[] = []
+  #cachedBytes = 0
   /** An evicted table, kept for reuse because fresh pages are expensive. */
   #spare: WriteTable | undefined
 
@@ -26,25 +33,25 @@ export class Overlay {
   constructor(memoryBytesMax: number, hashSeed: number) {
     this.#memoryBytesMax = memoryBytesMax
     this.#hashSeed = hashSeed
-    this.#active = new Generation(hashSeed)
+    this.#active = new Memtable(hashSeed)
   }
 
   get unflushedBytes(): number {
-    return this.#active.bytes + (this.#frozen === undefined ? 0 : this.#frozen.bytes)
+    return this.#active.bytes + (this.#immutable === undefined ? 0 : this.#immutable.bytes)
   }
 
   get isFull(): boolean {
     return this.unflushedBytes >= this.#memoryBytesMax
   }
 
-  bytesOfNextCut(isHistoryHeld: boolean): number {
-    return isHistoryHeld ? this.#active.bytes : this.#active.distinctBytes
+  bytesToFlush(includesHistory: boolean): number {
+    return includesHistory ? this.#active.bytes : this.#active.distinctBytes
   }
 
   /** Returns undefined if the caller must ask the engine. */
   get(key: Key): Write | undefined {
     const hash = hashOf(key, this.#hashSeed)
-    return this.#active.find(key, hash) ?? this.#frozen?.find(key, hash) ?? this.#flushed(key, hash)
+    return this.#active.find(key, hash) ?? this.#immutable?.find(key, hash) ?? this.#flushed(key, hash)
   }
 
   /**
@@ -53,7 +60,7 @@ export class Overlay {
    */
   getAt(key: Key, at: Version): Write | 'engine' | 'history' {
     const hash = hashOf(key, this.#hashSeed)
-    const unflushed = this.#active.find(key, hash, at) ?? this.#frozen?.find(key, hash, at)
+    const unflushed = this.#active.find(key, hash, at) ?? this.#immutable?.find(key, hash, at)
     if (unflushed !== undefined) return unflushed
     const flushed = this.#flushed(key, hash)
     if (flushed === undefined) return 'engine'
@@ -66,8 +73,8 @@ export class Overlay {
   }
 
   #flushed(key: Key, hash: number): Write | undefined {
-    for (const generation of this.#clean) {
-      const write = generation.find(key, hash)
+    for (const memtable of this.#cached) {
+      const write = memtable.find(key, hash)
       if (write !== undefined) return write
     }
     return undefined
@@ -75,65 +82,67 @@ export class Overlay {
 
   write(descriptor: Descriptor, writes: readonly Write[], safePoint: Version): void {
     this.#active.write(descriptor, writes, safePoint)
-    if (this.#cleanBytes > 0) this.#trim()
+    if (this.#cachedBytes > 0) this.#trim()
   }
 
   /** Makes the active memtable immutable and returns it. */
-  cut(): Generation {
-    assert(this.#frozen === undefined, 'a cut follows the settling of the one before')
-    this.#frozen = this.#active
-    this.#active = new Generation(this.#hashSeed, this.#spare)
+  freeze(): Memtable {
+    assert(this.#immutable === undefined, 'only one memtable is flushed at a time')
+    this.#immutable = this.#active
+    this.#active = new Memtable(this.#hashSeed, this.#spare)
     this.#spare = undefined
-    return this.#frozen
+    return this.#immutable
   }
 
-  settle(): void {
-    const frozen = this.#frozen
-    assert(frozen !== undefined, 'only what was cut settles')
-    this.#frozen = undefined
-    frozen.forgetOrder()
-    const newest = this.#clean[0]
-    const small = frozen.writes.keyCount <= ABSORBED_ENTRIES_MAX
-    this.#cleanBytes += frozen.bytes
-    if (small && newest !== undefined && newest.bytes + frozen.bytes <= this.#memoryBytesMax / 2) newest.absorb(frozen)
-    else this.#clean.unshift(frozen)
+  onFlushed(): void {
+    const immutable = this.#immutable
+    assert(immutable !== undefined, 'a flushed memtable is immutable')
+    this.#immutable = undefined
+    immutable.convertToCache()
+    const newest = this.#cached[0]
+    const small = immutable.writes.keyCount <= ABSORBED_ENTRIES_MAX
+    this.#cachedBytes += immutable.bytes
+    if (small && newest !== undefined && newest.bytes + immutable.bytes <= this.#memoryBytesMax / 2)
+      newest.absorb(immutable)
+    else this.#cached.unshift(immutable)
     this.#trim()
   }
 
-  dropClean(): void {
-    this.#clean.length = 0
-    this.#cleanBytes = 0
+  dropCache(): void {
+    this.#cached.length = 0
+    this.#cachedBytes = 0
   }
 
   /**
    * Returns the span's unflushed entries and tombstones at `at` (0 for the newest), in scan order.
    * Stops one entry past a full page. Later writes do not affect the result.
    */
-  collect(span: Span, at: Version, reverse: boolean, limits: PageLimits): Overlaid {
-    const generations = this.#frozen === undefined ? [this.#active] : [this.#active, this.#frozen]
-    const cursors = openCursors(generations, span)
-    const page = new Page(limits)
-    const entries: OverlaidEntry[] = []
+  collect(plan: ScanPlan): UnflushedPage {
+    const { start, end, at, reverse, limit, bytesMax, values } = plan
+    const memtables = this.#immutable === undefined ? [this.#active] : [this.#active, this.#immutable]
+    const cursors = openCursors(memtables, plan)
+    const page = new Page({ limit, bytesMax, values })
+    const entries: UnflushedEntry[] = []
     for (;;) {
       const key = takeNext(cursors, reverse)
-      if (key === undefined) return { entries, span }
+      if (key === undefined) return { entries, span: plan }
       const hash = hashOf(key, this.#hashSeed)
       const newest = at === 0 ? undefined : at
-      const seen = this.#active.find(key, hash, newest) ?? this.#frozen?.find(key, hash, newest)
+      const seen = this.#active.find(key, hash, newest) ?? this.#immutable?.find(key, hash, newest)
       if (seen === undefined) continue
       const { version } = seen
       const value = at > 0 && isExpired(seen, at) ? undefined : seen.value
       entries.push({ key, version, value })
       if (value === undefined || page.tryAdd(key, version, value)) continue
-      return { entries, span: reverse ? { start: key, end: span.end } : { start: span.start, end: `${key}\x00` } }
+      return { entries, span: reverse ? { start: key, end } : { start, end: keyAfter(key) } }
     }
   }
 
   #trim(): void {
     const bytesMax = this.#memoryBytesMax - this.unflushedBytes
-    while (this.#clean.length > CLEAN_GENERATIONS_MAX || (this.#clean.length > 0 && this.#cleanBytes > bytesMax)) {
-      const dropped = this.#clean.pop()!
-      this.#cleanBytes -= dropped.bytes
+    while (this.#cached.length > CACHED_MEMTABLES_MAX || (this.#cached.length > 0 && this.#cachedBytes > bytesMax)) {
+      const dropped = this.#cached.pop()!
+      this.#cachedBytes -= dropped.bytes
       if (dropped.writes.bytes > SPARE_BYTES_MAX) continue
       dropped.writes.clear()
       this.#spare = dropped.writes
@@ -141,13 +150,13 @@ export class Overlay {
   }
 }
 
-export interface Overlaid {
-  readonly entries: readonly OverlaidEntry[]
+export interface UnflushedPage {
+  readonly entries: readonly UnflushedEntry[]
   /** The part of the requested span that the page can reach. */
   readonly span: Span
 }
 
-export interface OverlaidEntry {
+export interface UnflushedEntry {
   readonly key: Key
   readonly version: Version
   /** Undefined if deleted or expired. */
@@ -155,7 +164,7 @@ export interface OverlaidEntry {
 }
 
 /** Each cached memtable adds a lookup to every cache miss. */
-const CLEAN_GENERATIONS_MAX = 4
+const CACHED_MEMTABLES_MAX = 4
 /** Above the size of a typical table of small values. */
 const SPARE_BYTES_MAX = 32 << 20
 /** A memtable up to this size is merged into the newest cached one. */
@@ -168,10 +177,10 @@ interface Cursor {
   to: number
 }
 
-function openCursors(generations: readonly Generation[], span: Span): Cursor[] {
+function openCursors(memtables: readonly Memtable[], span: Span): Cursor[] {
   const cursors: Cursor[] = []
-  for (const generation of generations) {
-    for (const run of generation.runsOver(span)) {
+  for (const memtable of memtables) {
+    for (const run of memtable.runsOver(span)) {
       const from = lowerBound(run, span.start)
       const to = span.end === null ? run.length : lowerBound(run, span.end)
       if (from < to) cursors.push({ run, from, to })
@@ -202,7 +211,7 @@ function peek(cursor: Cursor, reverse: boolean): Key | undefined {
 }
 
 /** Returns undefined for a tombstone. */
-export function present({ version, value, expiresAt }: Write): VersionedValue | undefined {
+export function valueOfWrite({ version, value, expiresAt }: Write): VersionedValue | undefined {
   if (value === undefined) return undefined
   return expiresAt === undefined ? { version, value } : { version, value, expiresAt }
 }

@@ -1,10 +1,10 @@
 import { Buffer } from 'node:buffer'
+import { ManualClock } from '@cordillera/base'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { dataKey } from './engine-keys.js'
 import { MemoryEngine } from './memory-engine.js'
 import { findMiddleKey } from './middle-key.js'
-import { ManualClock } from './testing/manual-clock.js'
 
 const sizes = fc.array(fc.oneof(fc.nat(20), fc.nat(2_000)), { maxLength: 1_500, size: 'max' })
 
@@ -15,8 +15,8 @@ async function middleOf(lengths: readonly number[]): Promise<number | undefined>
   const batch = engine.batch()
   for (const [i, length] of lengths.entries()) batch.put(dataKey(keyAt(i)), Buffer.alloc(length))
   batch.put(dataKey('z'), Buffer.alloc(1 << 20))
-  await clock.until(batch.write())
-  const found = await clock.until(findMiddleKey(engine, clock, { start: '', end: 'z' }))
+  await clock.run(batch.write())
+  const found = await clock.run(findMiddleKey(engine, clock, { start: '', end: 'z' }))
   expect(engine.openSnapshots).toBe(0)
   return found === undefined ? undefined : Number(found)
 }

@@ -5,9 +5,9 @@ import type { StateEngine } from './state-engine.js'
 
 const ROWS_MAX = 512
 /** With this many samples, the result is off by at most 1/256 of the span. */
-const MARKS_MAX = 512
+const SAMPLES_MAX = 512
 
-interface Mark {
+interface Sample {
   readonly key: Key
   /** The size of all rows before the key. */
   readonly bytes: number
@@ -17,7 +17,7 @@ interface Mark {
 export async function findMiddleKey(engine: StateEngine, clock: Clock, span: Span): Promise<Key | undefined> {
   const snapshot = engine.snapshot()
   const iterator = snapshot.iterate({ ...dataSpan(span), reverse: false })
-  let marks: Mark[] = []
+  let samples: Sample[] = []
   let step = 1
   let bytes = 0
   try {
@@ -25,12 +25,12 @@ export async function findMiddleKey(engine: StateEngine, clock: Clock, span: Spa
       const rows = await paced(clock, () => iterator.next(ROWS_MAX))
       if (rows.length === 0) break
       for (const [key, value] of rows) {
-        const last = marks[marks.length - 1]
+        const last = samples[samples.length - 1]
         if (bytes > 0 && (last === undefined || bytes - last.bytes >= step)) {
-          marks.push({ key: keyOfData(key), bytes })
-          if (marks.length >= MARKS_MAX) {
-            step = (2 * bytes) / MARKS_MAX
-            marks = marks.filter((_, i) => i % 2 === 0)
+          samples.push({ key: keyOfData(key), bytes })
+          if (samples.length >= SAMPLES_MAX) {
+            step = (2 * bytes) / SAMPLES_MAX
+            samples = samples.filter((_, i) => i % 2 === 0)
           }
         }
         bytes += key.length + value.length
@@ -40,13 +40,6 @@ export async function findMiddleKey(engine: StateEngine, clock: Clock, span: Spa
     await iterator.close()
     await snapshot.close()
   }
-  return nearest(marks, bytes / 2)?.key
-}
-
-function nearest(marks: readonly Mark[], bytes: number): Mark | undefined {
-  let best: Mark | undefined
-  for (const mark of marks) {
-    if (best === undefined || Math.abs(mark.bytes - bytes) < Math.abs(best.bytes - bytes)) best = mark
-  }
-  return best
+  const distance = (sample: Sample): number => Math.abs(sample.bytes - bytes / 2)
+  return samples.sort((a, b) => distance(a) - distance(b))[0]?.key
 }

@@ -1,8 +1,7 @@
 import { CordilleraError } from '@cordillera/base'
-import type { Span } from '@cordillera/ranges'
-import { dataSpan, historySpan, idempotencySpan } from './engine-keys.js'
-import { CHUNK_BYTES, type EngineRow, SnapshotColumn, SnapshotEncoder, type SnapshotHead } from './snapshot-codec.js'
-import type { EngineIterator, EngineSnapshot } from './state-engine.js'
+import { RANGE_COLUMNS } from './engine-keys.js'
+import { CHUNK_BYTES, SnapshotEncoder, type SnapshotHead } from './snapshot-codec.js'
+import type { EngineIterator, EngineRow, EngineSnapshot } from './state-engine.js'
 
 const ROWS_MAX = 512
 
@@ -15,7 +14,7 @@ export class OutgoingSnapshot {
   readonly #columns: Column[]
   /** The part that has not been sent yet. */
   #dedupTable: Uint8Array
-  #isBegun = false
+  #isHeadSent = false
   #isEnded = false
   #busy: Promise<unknown> = Promise.resolve()
   #closing: Promise<void> | undefined
@@ -25,12 +24,9 @@ export class OutgoingSnapshot {
     this.#snapshot = snapshot
     this.#dedupTable = dedupTable
     this.#onClosed = onClosed
-    const iterate = (span: Span): EngineIterator => snapshot.iterate({ ...span, reverse: false })
-    this.#columns = [
-      { column: SnapshotColumn.data, iterator: iterate(dataSpan(head.descriptor)), rows: [] },
-      { column: SnapshotColumn.history, iterator: iterate(historySpan(head.descriptor)), rows: [] },
-      { column: SnapshotColumn.idempotency, iterator: iterate(idempotencySpan(head.descriptor)), rows: [] },
-    ]
+    this.#columns = RANGE_COLUMNS.map(({ spanOf }, column) => {
+      return { column, iterator: snapshot.iterate({ ...spanOf(head.descriptor), reverse: false }), rows: [] }
+    })
   }
 
   /** The next chunk, owned by the caller, or undefined at the end. Calls must not overlap. */
@@ -47,8 +43,8 @@ export class OutgoingSnapshot {
   }
 
   async #next(): Promise<Uint8Array | undefined> {
-    if (!this.#isBegun) {
-      this.#isBegun = true
+    if (!this.#isHeadSent) {
+      this.#isHeadSent = true
       return this.#encoder.head(this.head)
     }
     if (this.#dedupTable.length > 0) {
@@ -56,9 +52,8 @@ export class OutgoingSnapshot {
       this.#dedupTable = this.#dedupTable.subarray(CHUNK_BYTES)
       return this.#encoder.dedupTable(piece)
     }
-    for (;;) {
-      const [first] = this.#columns
-      if (first === undefined) break
+    while (this.#columns.length > 0) {
+      const first = this.#columns[0]!
       const rows = await takeRows(first)
       if (rows.length > 0) return this.#encoder.rows(first.column, rows)
       this.#columns.shift()
@@ -78,7 +73,7 @@ export class OutgoingSnapshot {
 }
 
 interface Column {
-  readonly column: SnapshotColumn
+  readonly column: number
   readonly iterator: EngineIterator
   /** Rows that did not fit in the last chunk. */
   rows: readonly EngineRow[]

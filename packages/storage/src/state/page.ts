@@ -1,15 +1,7 @@
 import { type Key, NO_BYTES, type Version } from '@cordillera/base'
-import type { ScanEntry } from '@cordillera/ranges'
+import type { ScanEntry, ScanPlan } from '@cordillera/ranges'
 
-/** Where a page ends. At least one entry fits, whatever the limits. */
-export interface PageLimits {
-  /** Entries. */
-  readonly limit: number
-  /** Keys and the values returned, together. */
-  readonly bytesMax: number
-  /** False: values come back empty and do not count. */
-  readonly values: boolean
-}
+type PageLimits = Pick<ScanPlan, 'limit' | 'bytesMax' | 'values'>
 
 /** Collects scan results up to the limits. The first entry always fits. */
 export class Page {

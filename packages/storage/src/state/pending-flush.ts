@@ -1,61 +1,57 @@
 import { assert, type LogIndex, type RangeId, type Term } from '@cordillera/base'
 import { type Descriptor, spanContains, type Write } from '@cordillera/ranges'
-import type { Overlay } from './memtables.js'
-import {
-  keepLeftDedupTable,
-  type LiveReplica,
-  type NewReplica,
-  type ReplicaCatalog,
-  splitReplica,
-  uniteDedupTables,
-} from './replica-catalog.js'
+import type { Memtables } from './memtables.js'
+import { type LiveReplica, liveReplica, type NewReplica, newRecord, type ReplicaCatalog } from './replica-catalog.js'
 
-export interface TakenCut {
+/** A value of `dedupChangesWritten` that forces the next flush to write the table. */
+const UNWRITTEN = -1
+
+export interface FlushContents {
   /** Replicas that have changed since the last flush. */
-  readonly advanced: readonly LiveReplica[]
+  readonly dirty: readonly LiveReplica[]
   /** Replicas that were merged away and need tombstones. */
   readonly absorbed: readonly LiveReplica[]
   /** A split or merge happened, so the flush must be a single atomic batch. */
   readonly hasMovedKeys: boolean
   /** Writes to these ranges must not be flushed. */
-  readonly forsaken: readonly RangeId[]
+  readonly excluded: readonly RangeId[]
 }
 
 /** Applies entries to the replicas in memory, and tracks the changes for the next flush. */
-export class AppliedCut {
+export class PendingFlush {
   readonly #catalog: ReplicaCatalog
-  readonly #overlay: Overlay
-  #advanced: LiveReplica[] = []
+  readonly #memtables: Memtables
+  #dirty: LiveReplica[] = []
   #absorbed: LiveReplica[] = []
   #hasMovedKeys = false
-  #forsaken: LiveReplica[] = []
+  #excluded: LiveReplica[] = []
 
-  constructor(catalog: ReplicaCatalog, overlay: Overlay) {
+  constructor(catalog: ReplicaCatalog, memtables: Memtables) {
     this.#catalog = catalog
-    this.#overlay = overlay
+    this.#memtables = memtables
   }
 
   get isEmpty(): boolean {
-    return this.#advanced.length === 0
+    return this.#dirty.length === 0
   }
 
-  take(): TakenCut {
+  take(): FlushContents {
     const absorbed = this.#absorbed
-    const advanced = this.#advanced.filter((replica) => !absorbed.includes(replica) && !replica.forsaken)
-    const forsaken = this.#forsaken.map(({ descriptor }) => descriptor.rangeId)
-    for (const replica of this.#advanced) replica.advanced = false
+    const dirty = this.#dirty.filter((replica) => !absorbed.includes(replica) && !replica.excluded)
+    const excluded = this.#excluded.map(({ descriptor }) => descriptor.rangeId)
+    for (const replica of this.#dirty) replica.dirty = false
     const hasMovedKeys = this.#hasMovedKeys
-    this.#advanced = []
+    this.#dirty = []
     this.#absorbed = []
     this.#hasMovedKeys = false
-    this.#forsaken = []
-    assert(!hasMovedKeys || forsaken.length === 0, 'a range that was cut or merged is flushed with its neighbour')
-    return { advanced, absorbed, hasMovedKeys, forsaken }
+    this.#excluded = []
+    assert(!hasMovedKeys || excluded.length === 0, 'a range that was split or merged is flushed with its neighbour')
+    return { dirty, absorbed, hasMovedKeys, excluded }
   }
 
-  forsake(live: LiveReplica): void {
-    live.forsaken = true
-    this.#forsaken.push(live)
+  exclude(live: LiveReplica): void {
+    live.excluded = true
+    this.#excluded.push(live)
   }
 
   apply(live: LiveReplica, index: LogIndex, term: Term, writes: readonly Write[], descriptor: Descriptor): void {
@@ -65,41 +61,47 @@ export class AppliedCut {
         assert(spanContains(live.descriptor, key), 'a replica writes within its span')
         if (value === undefined) live.deletes++
       }
-      this.#overlay.write(live.descriptor, writes, this.#catalog.safePoint)
+      this.#memtables.write(live.descriptor, writes, this.#catalog.safePoint)
     }
     const { start, end } = live.descriptor
-    assert(descriptor.start === start && descriptor.end === end, 'an entry leaves the span as it is')
+    assert(descriptor.start === start && descriptor.end === end, 'only splits and merges change a span')
     this.#advance(live, index, term, descriptor)
   }
 
   split(live: LiveReplica, index: LogIndex, term: Term, left: Descriptor, right: NewReplica): LiveReplica {
     const { start, end } = live.descriptor
     const isWhole = left.start === start && left.end === right.descriptor.start && right.descriptor.end === end
-    assert(isWhole && left.rangeId === live.descriptor.rangeId, 'the halves of a range are the range')
-    const { replicaId, descriptor, applied } = right
+    assert(isWhole && left.rangeId === live.descriptor.rangeId, 'the halves of a split cover the range exactly')
+    const { replicaId, descriptor } = right
     assert(!this.#catalog.knows(replicaId), 'a replica id is never used again')
     assertNext(live, index, term)
     this.#advance(live, index, term, left)
     this.#hasMovedKeys = true
-    const indexes = { appliedIndex: applied.index, appliedTerm: applied.term }
-    const created = splitReplica({ replicaId, descriptor, ...indexes }, live.dedupTable)
-    keepLeftDedupTable(live)
+    const created = liveReplica(newRecord(right), live.dedupTable.copyWithin(descriptor))
+    Object.assign(created, { flushedIndex: 0, flushedTenMinutesAgo: 0, dedupChangesWritten: UNWRITTEN })
+    // Intents and transaction records follow their keys.
+    if (!live.dedupTable.transactions.isEmpty) {
+      live.dedupTable = live.dedupTable.copyWithin(left)
+      live.dedupChangesWritten = UNWRITTEN
+    }
     this.#catalog.live.set(replicaId, created)
-    this.#noteAdvanced(created)
+    this.#markDirty(created)
     return created
   }
 
-  merge(live: LiveReplica, index: LogIndex, term: Term, whole: Descriptor, going: LiveReplica): void {
+  merge(live: LiveReplica, index: LogIndex, term: Term, whole: Descriptor, right: LiveReplica): void {
     const { start, end, rangeId } = live.descriptor
-    const isWhole = whole.start === start && end === going.descriptor.start && whole.end === going.descriptor.end
-    assert(isWhole && whole.rangeId === rangeId, 'two neighbours are the whole')
+    const isWhole = whole.start === start && end === right.descriptor.start && whole.end === right.descriptor.end
+    assert(isWhole && whole.rangeId === rangeId, 'a merged range covers both neighbours exactly')
     assertNext(live, index, term)
-    assert(!going.sealed, 'a replica that is being removed merges with nothing')
-    going.sealed = true
-    this.#catalog.live.delete(going.replicaId)
-    this.#absorbed.push(going)
+    assert(!right.sealed, 'a replica that is being removed is not merged')
+    right.sealed = true
+    this.#catalog.live.delete(right.replicaId)
+    this.#absorbed.push(right)
     this.#hasMovedKeys = true
-    uniteDedupTables(live, going)
+    live.dedupTable = live.dedupTable.unite(right.dedupTable)
+    live.flushedTenMinutesAgo = Math.min(live.flushedTenMinutesAgo, right.flushedTenMinutesAgo)
+    live.dedupChangesWritten = UNWRITTEN
     this.#advance(live, index, term, whole)
   }
 
@@ -109,18 +111,18 @@ export class AppliedCut {
     live.descriptor = descriptor
     live.appliedIndex = index
     live.appliedTerm = term
-    this.#noteAdvanced(live)
+    this.#markDirty(live)
   }
 
-  #noteAdvanced(live: LiveReplica): void {
-    if (live.advanced) return
-    live.advanced = true
-    this.#advanced.push(live)
+  #markDirty(live: LiveReplica): void {
+    if (live.dirty) return
+    live.dirty = true
+    this.#dirty.push(live)
   }
 }
 
 function assertNext(live: LiveReplica, index: LogIndex, term: Term): void {
   assert(!live.sealed, 'a replica that is being removed applies nothing')
-  assert(index === live.appliedIndex + 1, 'entries are applied one behind the other')
+  assert(index === live.appliedIndex + 1, 'entries are applied in order')
   assert(term >= live.appliedTerm, 'terms do not go back in a log')
 }

@@ -1,14 +1,29 @@
 import type { Span } from '@cordillera/ranges'
-import type { EngineRow } from './snapshot-codec.js'
-import type { StateEngine } from './state-engine.js'
+import type { EngineRow, EngineSnapshot, StateEngine } from './state-engine.js'
 
-/** The span's first `count` rows as of the call. Returns fewer only if the span has no more. */
-export async function firstRows(
-  engine: Pick<StateEngine, 'snapshot'>,
-  span: Span,
-  count: number,
-): Promise<EngineRow[]> {
+/** Iterates over a snapshot of the span, in non-empty chunks of at most `count` rows. */
+export async function* chunksOf(engine: StateEngine, span: Span, count = 1000): AsyncGenerator<readonly EngineRow[]> {
   const snapshot = engine.snapshot()
+  const iterator = snapshot.iterate({ start: span.start, end: span.end, reverse: false })
+  try {
+    for (let rows = await iterator.next(count); rows.length > 0; rows = await iterator.next(count)) yield rows
+  } finally {
+    await iterator.close()
+    await snapshot.close()
+  }
+}
+
+/** The span's first `count` rows as of the call. Returns fewer only at the end of the span. */
+export async function firstRows(engine: StateEngine, span: Span, count: number): Promise<EngineRow[]> {
+  const snapshot = engine.snapshot()
+  try {
+    return await firstRowsIn(snapshot, span, count)
+  } finally {
+    await snapshot.close()
+  }
+}
+
+export async function firstRowsIn(snapshot: EngineSnapshot, span: Span, count: number): Promise<EngineRow[]> {
   const iterator = snapshot.iterate({ start: span.start, end: span.end, reverse: false })
   const rows: EngineRow[] = []
   try {
@@ -20,6 +35,5 @@ export async function firstRows(
     return rows
   } finally {
     await iterator.close()
-    await snapshot.close()
   }
 }

@@ -52,8 +52,8 @@ describe('records', () => {
         ] as const) {
           const altered = Buffer.from(bytes)
           altered[at % altered.length]! ^= flip
-          for (const spoilt of [altered, bytes.subarray(0, at % bytes.length)]) {
-            expect(() => decode(spoilt)).toThrow(expect.objectContaining({ code: 'CORRUPT' }))
+          for (const damaged of [altered, bytes.subarray(0, at % bytes.length)]) {
+            expect(() => decode(damaged)).toThrow(expect.objectContaining({ code: 'CORRUPT' }))
           }
         }
       }),

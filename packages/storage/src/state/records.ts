@@ -20,10 +20,7 @@ import { type Descriptor, PREFIXED_KEY_BYTES_MAX, readDescriptor, type Span, wri
  * - Store: `varint count, u32 digest, varint safePoint`.
  */
 const FORMAT = 3
-const LIVE = 1
-const REMOVED = 2
-const INSTALLING = 3
-const KINDS = { live: LIVE, removed: REMOVED, installing: INSTALLING } as const
+const KINDS = { live: 1, removed: 2, installing: 3 } as const
 const CHECKSUM_BYTES = 4
 
 export type ReplicaRecord = LiveRecord | InstallingRecord | RemovedRecord
@@ -59,6 +56,10 @@ export interface StoreRecord {
   readonly safePoint: Version
 }
 
+export function tombstone(replicaId: ReplicaId): RemovedRecord {
+  return { kind: 'removed', replicaId }
+}
+
 export function encodeReplicaRecord(record: ReplicaRecord): Uint8Array {
   const writer = new ByteWriter(128)
   writer.u8(FORMAT).u8(KINDS[record.kind]).varint(record.replicaId)
@@ -74,17 +75,17 @@ export function decodeReplicaRecord(bytes: Uint8Array): ReplicaRecord {
   const reader = unseal(bytes, 'replica record')
   const kind = reader.u8()
   const replicaId = reader.varint()
-  if (kind === REMOVED) {
+  if (kind === KINDS.removed) {
     reader.end()
     return { kind: 'removed', replicaId }
   }
-  if (kind !== LIVE && kind !== INSTALLING) throw malformed('replica record', `kind ${kind} is unknown`)
+  if (kind !== KINDS.live && kind !== KINDS.installing) throw malformed('replica record', `kind ${kind} is unknown`)
   const appliedIndex = reader.varint()
   const appliedTerm = reader.varint()
   const dedupChecksum = reader.u32()
   const indexes = { replicaId, appliedIndex, appliedTerm, descriptor: readDescriptor(reader), dedupChecksum }
   const record: ReplicaRecord =
-    kind === LIVE ? { kind: 'live', ...indexes } : { kind: 'installing', ...indexes, clears: readSpan(reader) }
+    kind === KINDS.live ? { kind: 'live', ...indexes } : { kind: 'installing', ...indexes, clears: readSpan(reader) }
   reader.end()
   return record
 }
@@ -98,7 +99,7 @@ function writeSpan(writer: ByteWriter, { start, end }: Span): void {
 function readSpan(reader: ByteReader): Span {
   const start = reader.key(PREFIXED_KEY_BYTES_MAX)
   const bounded = reader.u8()
-  if (bounded > 1) throw malformed('replica record', 'a bound is neither there nor absent')
+  if (bounded > 1) throw malformed('replica record', 'its span is malformed')
   return { start, end: bounded === 0 ? null : reader.key(PREFIXED_KEY_BYTES_MAX) }
 }
 
@@ -129,7 +130,7 @@ function seal(writer: ByteWriter): Uint8Array {
 /** Verifies checksum and format, and returns a reader for the rest. */
 function unseal(bytes: Uint8Array, what: string): ByteReader {
   const end = bytes.length - CHECKSUM_BYTES
-  if (end < 1) throw malformed(what, 'it is cut off')
+  if (end < 1) throw malformed(what, 'it is truncated')
   if (crc32(bytes.subarray(0, end)) !== recordChecksum(bytes)) throw malformed(what, 'its checksum does not match')
   const reader = new ByteReader(bytes, 0, end)
   if (reader.u8() !== FORMAT) throw malformed(what, 'its format is unknown')
@@ -137,5 +138,5 @@ function unseal(bytes: Uint8Array, what: string): ByteReader {
 }
 
 function malformed(what: string, why: string): CordilleraError {
-  return new CordilleraError('CORRUPT', { detail: `the state database holds a ${what} that cannot be trusted: ${why}` })
+  return new CordilleraError('CORRUPT', { detail: `the state database has a damaged ${what}: ${why}` })
 }

@@ -1,16 +1,17 @@
 import { Buffer } from 'node:buffer'
-import type { Key, LogIndex, ReplicaId, Term, Version } from '@cordillera/base'
-import { type Descriptor, decodeStoredValue, encodeStoredValue, spansOverlap } from '@cordillera/ranges'
+import type { Key, LogIndex, ReplicaId, Term } from '@cordillera/base'
+import { decodeStoredValue, encodeStoredValue, spansOverlap } from '@cordillera/ranges'
 import { CheckedEngine } from './checked-engine.js'
 import { dataKey, dedupKey, isData, REPLICA_RECORDS, STORE_RECORD_KEY } from './engine-keys.js'
-import { decodeReplicaRecord, decodeStoreRecord, dedupChecksum, type LiveRecord } from './records.js'
-import { ReplicaCatalog } from './replica-catalog.js'
+import { chunksOf } from './read-rows.js'
+import { decodeReplicaRecord, decodeStoreRecord, dedupChecksum, type LiveRecord, tombstone } from './records.js'
+import { ReplicaCatalog, type ReplicaIdentity } from './replica-catalog.js'
 import { tryOpenRow } from './row-checksum.js'
 import type { StateEngine } from './state-engine.js'
 
 export interface EngineRepair {
   /** The replicas that the engine should have, according to the store's other files. */
-  readonly replicas: readonly { readonly replicaId: ReplicaId; readonly descriptor: Descriptor }[]
+  readonly replicas: readonly ReplicaIdentity[]
   readonly removed: readonly ReplicaId[]
   /** Minimum values of numbers that are stored under these keys. */
   readonly counters: ReadonlyMap<Key, number>
@@ -30,7 +31,15 @@ export interface RepairedRows {
 export async function repairEngine(engine: StateEngine, repair: EngineRepair): Promise<RepairedRows> {
   const rows = await removeDamagedRows(engine)
   const checked = await CheckedEngine.open(engine, { acceptsLoss: true })
-  const { records, removed, safePoint } = await readRecords(checked)
+  const records: LiveRecord[] = []
+  const removed = new Set<ReplicaId>()
+  for await (const chunk of chunksOf(checked, REPLICA_RECORDS)) {
+    for (const [, bytes] of chunk) {
+      const record = decodeReplicaRecord(bytes)
+      if (record.kind === 'live') records.push(record)
+      else removed.add(record.replicaId)
+    }
+  }
   for (const { replicaId, descriptor } of repair.replicas) {
     if (records.some((one) => one.replicaId === replicaId || spansOverlap(one.descriptor, descriptor))) continue
     if (removed.has(replicaId)) continue
@@ -39,25 +48,25 @@ export async function repairEngine(engine: StateEngine, repair: EngineRepair): P
   for (const replicaId of repair.removed) removed.add(replicaId)
   const batch = checked.batch()
   const catalog = new ReplicaCatalog()
-  catalog.safePoint = safePoint
+  const store = checked.get(STORE_RECORD_KEY)
+  if (store !== undefined) catalog.safePoint = decodeStoreRecord(store).safePoint
   const repaired = records.map((record): LiveRecord => {
     const { replicaId } = record
     const { index, term } = repair.compacted(replicaId)
     const applied = index > record.appliedIndex ? { appliedIndex: index, appliedTerm: term } : {}
     const dedupTable = checked.get(dedupKey(replicaId))
-    const isRemembered = dedupTable !== undefined && dedupChecksum(dedupTable) === record.dedupChecksum
-    if (!isRemembered) batch.delete(dedupKey(replicaId))
-    return { ...record, ...applied, dedupChecksum: isRemembered ? record.dedupChecksum : 0 }
+    const isIntact = dedupTable !== undefined && dedupChecksum(dedupTable) === record.dedupChecksum
+    if (!isIntact) batch.delete(dedupKey(replicaId))
+    return { ...record, ...applied, dedupChecksum: isIntact ? record.dedupChecksum : 0 }
   })
   for (const { replicaId } of records) removed.delete(replicaId)
-  catalog.stage(batch, [...repaired, ...Array.from(removed, (replicaId) => ({ kind: 'removed', replicaId }) as const)])
   for (const [key, least] of repair.counters) {
     const stored = checked.get(dataKey(key))
     const found = stored && decodeStoredValue(stored)
     const value = Math.max(least, Number(found === undefined ? 0 : Buffer.from(found.value).toString()) || 0)
     batch.put(dataKey(key), encodeStoredValue(found?.version ?? 1, Buffer.from(String(value + SPARE_NUMBERS))))
   }
-  await batch.write()
+  await catalog.write(batch, [...repaired, ...Array.from(removed, tombstone)])
   // Rewrites tables that have damaged blocks.
   await engine.compact({ start: '', end: '\x7f' })
   return rows
@@ -65,60 +74,22 @@ export async function repairEngine(engine: StateEngine, repair: EngineRepair): P
 
 /** Skips numbers whose allocation may have been lost. */
 const SPARE_NUMBERS = 1_000
-const ROWS_AT_ONCE = 1_000
 
 async function removeDamagedRows(engine: StateEngine): Promise<RepairedRows> {
-  const snapshot = engine.snapshot()
-  const iterator = snapshot.iterate({ start: '', end: null, reverse: false })
   let kept = 0
   let damaged = 0
-  try {
-    for (;;) {
-      const rows = await iterator.next(ROWS_AT_ONCE)
-      if (rows.length === 0) return { kept, damaged }
-      const batch = engine.batch()
-      for (const [key, row] of rows) {
-        const value = tryOpenRow(key, row)
-        // An empty data row is a tombstone among lost keys.
-        if (value !== undefined && !(isData(key) && value.length === 0)) kept++
-        else {
-          damaged++
-          batch.delete(key)
-        }
-      }
-      await batch.write()
-    }
-  } finally {
-    await iterator.close()
-    await snapshot.close()
-  }
-}
-
-interface LeftRecords {
-  readonly records: LiveRecord[]
-  readonly removed: Set<ReplicaId>
-  readonly safePoint: Version
-}
-
-async function readRecords(engine: CheckedEngine): Promise<LeftRecords> {
-  const records: LiveRecord[] = []
-  const removed = new Set<ReplicaId>()
-  const snapshot = engine.snapshot()
-  const iterator = snapshot.iterate({ ...REPLICA_RECORDS, reverse: false })
-  try {
-    for (;;) {
-      const rows = await iterator.next(ROWS_AT_ONCE)
-      if (rows.length === 0) break
-      for (const [, bytes] of rows) {
-        const record = decodeReplicaRecord(bytes)
-        if (record.kind === 'live') records.push(record)
-        else removed.add(record.replicaId)
+  for await (const rows of chunksOf(engine, { start: '', end: null })) {
+    const batch = engine.batch()
+    for (const [key, row] of rows) {
+      const value = tryOpenRow(key, row)
+      // An empty data row is a tombstone among lost keys.
+      if (value !== undefined && !(isData(key) && value.length === 0)) kept++
+      else {
+        damaged++
+        batch.delete(key)
       }
     }
-  } finally {
-    await iterator.close()
-    await snapshot.close()
+    await batch.write()
   }
-  const store = engine.get(STORE_RECORD_KEY)
-  return { records, removed, safePoint: store === undefined ? 0 : decodeStoreRecord(store).safePoint }
+  return { kept, damaged }
 }

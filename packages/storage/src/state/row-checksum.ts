@@ -24,8 +24,9 @@ export class RowSealer {
 /** Verifies a row and returns a view of its value. Throws `STATE_DAMAGED`. */
 export function openRow(key: Key, row: Uint8Array): Uint8Array {
   const value = tryOpenRow(key, row)
-  if (value === undefined) throw damagedRow(key)
-  return value
+  if (value !== undefined) return value
+  const detail = `the stored row ${JSON.stringify(key)} is damaged: its checksum does not match`
+  throw new CordilleraError('STATE_DAMAGED', { detail, details: { engineKey: key } })
 }
 
 export function tryOpenRow(key: Key, row: Uint8Array): Uint8Array | undefined {
@@ -40,9 +41,4 @@ function checksumOf(key: Key, value: Uint8Array): number {
   let seed = 0x811c9dc5
   for (let i = 0; i < key.length; i++) seed = Math.imul(seed ^ key.charCodeAt(i), 0x01000193)
   return crc32(value, seed >>> 0)
-}
-
-function damagedRow(engineKey: Key): CordilleraError {
-  const detail = `the stored row ${JSON.stringify(engineKey)} is damaged: its checksum does not match`
-  return new CordilleraError('STATE_DAMAGED', { detail, details: { engineKey } })
 }

@@ -1,45 +1,156 @@
-import type { OverlaidEntry } from './memtables.js'
-import type { Page } from './page.js'
-import type { RowSource } from './rows.js'
+import type { Key, Version } from '@cordillera/base'
+import { decodeStoredValue, isExpired, type ScanEntry, type ScanPage, type ScanPlan } from '@cordillera/ranges'
+import { dataSpan, historySpan, keyOfData, keyOfHistory } from './engine-keys.js'
+import { decodeHistoryAt } from './history.js'
+import type { Memtables, UnflushedEntry } from './memtables.js'
+import { Page } from './page.js'
+import type { EngineIterator, StateEngine } from './state-engine.js'
 
-/** So many rows are asked of the engine at once, at most. */
 const CHUNK_ROWS_MAX = 1000
 
-/**
- * Fills a page from unflushed entries laid over the engine's rows, both in the scan's order and of the same moment. An
- * unflushed entry hides the engine's of the same key; a deletion hides it and adds nothing. Ends when the page is full
- * or both are exhausted. Does not close the source.
- */
-export async function fillPage(
+/** Reads a page. Captures the memtables and the engine before its first await, so they agree. */
+export async function scanPage(
+  engine: StateEngine,
+  memtables: Memtables,
+  plan: ScanPlan,
+  hasHistory: boolean,
+): Promise<ScanPage> {
+  const { at, reverse, limit, bytesMax, values } = plan
+  const page = new Page({ limit, bytesMax, values })
+  const { entries, span } = memtables.collect(plan)
+  const snapshot = engine.snapshot()
+  let newest: ColumnCursor | undefined
+  let older: ColumnCursor | undefined
+  try {
+    newest = new ColumnCursor(snapshot.iterate({ reverse, ...dataSpan(span) }), 'data', plan)
+    if (at > 0 && hasHistory) {
+      older = new ColumnCursor(snapshot.iterate({ reverse, ...historySpan(span) }), 'history', plan)
+    }
+    await fillPage(page, entries, newest, older, plan)
+  } finally {
+    await newest?.iterator.close()
+    await older?.iterator.close()
+    await snapshot.close()
+  }
+  return { entries: page.entries, more: page.full }
+}
+
+/** Merges unflushed entries with the engine's rows. For equal keys, the unflushed entry wins. */
+async function fillPage(
   page: Page,
-  overlaid: readonly OverlaidEntry[],
-  rows: RowSource,
-  { reverse, limit }: { readonly reverse: boolean; readonly limit: number },
+  unflushed: readonly UnflushedEntry[],
+  newest: ColumnCursor,
+  older: ColumnCursor | undefined,
+  { reverse, limit }: ScanPlan,
 ): Promise<void> {
   let at = 0
   for (;;) {
-    // One more than fits tells whether there is more.
-    const wanted = Math.max(1, limit - page.entries.length + 1)
-    const chunk = await rows.next(Math.min(wanted, CHUNK_ROWS_MAX))
-    if (chunk.length === 0) break
-    for (const { key, version, value } of chunk) {
-      while (at < overlaid.length && precedes(overlaid[at]!, key, reverse)) {
-        if (!tryAdd(page, overlaid[at++]!)) return
+    // One extra row shows whether there is more.
+    const count = Math.min(Math.max(1, limit - page.entries.length + 1), CHUNK_ROWS_MAX)
+    const rows = await (older === undefined ? newest.next(count) : nextMerged(newest, older, count, reverse))
+    if (rows.length === 0) break
+    for (const { key, version, value } of rows) {
+      while (at < unflushed.length && precedes(unflushed[at]!.key, key, reverse)) {
+        if (!tryAdd(page, unflushed[at++]!)) return
       }
-      if (at < overlaid.length && overlaid[at]!.key === key) {
-        if (!tryAdd(page, overlaid[at++]!)) return
-        continue
-      }
-      if (!page.tryAdd(key, version, value)) return
+      const isHidden = at < unflushed.length && unflushed[at]!.key === key
+      const fits = isHidden ? tryAdd(page, unflushed[at++]!) : page.tryAdd(key, version, value)
+      if (!fits) return
     }
   }
-  while (at < overlaid.length) if (!tryAdd(page, overlaid[at++]!)) return
+  while (at < unflushed.length) if (!tryAdd(page, unflushed[at++]!)) return
 }
 
-function precedes(entry: OverlaidEntry, key: string, reverse: boolean): boolean {
-  return reverse ? entry.key > key : entry.key < key
+/**
+ * Merges the visible rows of two columns, which never share a key. Reads each column only as far as
+ * the other requires, because searching for its next visible row could scan the whole span.
+ */
+async function nextMerged(a: ColumnCursor, b: ColumnCursor, count: number, reverse: boolean): Promise<ScanEntry[]> {
+  const rows: ScanEntry[] = []
+  while (rows.length < count) {
+    const first = a.peek
+    const second = b.peek
+    if (first && second) rows.push((precedes(first.key, second.key, reverse) ? a : b).take())
+    else if (first && b.isPast(first.key)) rows.push(a.take())
+    else if (second && a.isPast(second.key)) rows.push(b.take())
+    else {
+      const [one, other] = [a, b].filter((cursor) => cursor.peek === undefined && !cursor.isAtEnd)
+      if (one === undefined) break
+      await (other !== undefined && one.isAheadOf(other) ? other : one).fill(count)
+    }
+  }
+  return rows
 }
 
-function tryAdd(page: Page, { key, version, value }: OverlaidEntry): boolean {
+/** Buffers the rows of one column that are visible to a scan. */
+class ColumnCursor {
+  readonly iterator: EngineIterator
+  readonly #column: 'data' | 'history'
+  readonly #plan: ScanPlan
+  #rows: ScanEntry[] = []
+  #position = 0
+  /** The last key read, visible or not. More versions of it may follow. */
+  #reached: Key | undefined
+  isAtEnd = false
+
+  constructor(iterator: EngineIterator, column: 'data' | 'history', plan: ScanPlan) {
+    this.iterator = iterator
+    this.#column = column
+    this.#plan = plan
+  }
+
+  get peek(): ScanEntry | undefined {
+    return this.#rows[this.#position]
+  }
+
+  take(): ScanEntry {
+    return this.#rows[this.#position++]!
+  }
+
+  /** Whether all rows that are not buffered yet come after `key`. */
+  isPast(key: Key): boolean {
+    return this.isAtEnd || (this.#reached !== undefined && precedes(key, this.#reached, this.#plan.reverse))
+  }
+
+  isAheadOf(other: ColumnCursor): boolean {
+    return this.#reached !== undefined && (other.#reached === undefined || this.isPast(other.#reached))
+  }
+
+  /** Replaces the buffer with the visible rows, if any, of the next chunk. */
+  async fill(count: number): Promise<void> {
+    const chunk = await this.iterator.next(count)
+    const { at } = this.#plan
+    const isData = this.#column === 'data'
+    this.#rows = []
+    this.#position = 0
+    for (const [key, bytes] of chunk) {
+      const row = isData ? decodeDataAt(key, bytes, at) : decodeHistoryAt(key, bytes, at)
+      if (row !== undefined) this.#rows.push(row)
+    }
+    const last = chunk.at(-1)
+    this.#reached = last && (isData ? keyOfData(last[0]) : keyOfHistory(last[0]))
+    this.isAtEnd = last === undefined
+  }
+
+  /** For a scan of this column alone. Returns no rows only at the end. */
+  async next(count: number): Promise<ScanEntry[]> {
+    do await this.fill(count)
+    while (this.#rows.length === 0 && !this.isAtEnd)
+    return this.#rows
+  }
+}
+
+function decodeDataAt(engineKey: Key, bytes: Uint8Array, at: Version): ScanEntry | undefined {
+  const stored = decodeStoredValue(bytes)
+  const { version, value } = stored
+  const isVisible = at === 0 || (version <= at && !isExpired(stored, at))
+  return isVisible ? { key: keyOfData(engineKey), version, value } : undefined
+}
+
+function precedes(a: Key, b: Key, reverse: boolean): boolean {
+  return reverse ? a > b : a < b
+}
+
+function tryAdd(page: Page, { key, version, value }: UnflushedEntry): boolean {
   return value === undefined || page.tryAdd(key, version, value)
 }

@@ -1,14 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { crc32 } from 'node:zlib'
-import {
-  ByteReader,
-  ByteWriter,
-  CordilleraError,
-  type Key,
-  type LogIndex,
-  type Term,
-  type Version,
-} from '@cordillera/base'
+import { ByteReader, ByteWriter, CordilleraError, type LogIndex, type Term, type Version } from '@cordillera/base'
 import {
   DedupTable,
   type Descriptor,
@@ -19,17 +11,9 @@ import {
   spanContains,
   writeDescriptor,
 } from '@cordillera/ranges'
-import {
-  dataKey,
-  historyEngineKey,
-  idempotencyEngineKey,
-  isHistory,
-  isIdempotencyKey,
-  keyOfData,
-  keyOfHistory,
-  readIdempotencyKey,
-} from './engine-keys.js'
+import { isHistory, isIdempotencyKey, RANGE_COLUMNS, readIdempotencyKey } from './engine-keys.js'
 import { decodeHistory, isLostHistory } from './history.js'
+import type { EngineRow } from './state-engine.js'
 
 /**
  * A snapshot is a sequence of chunks. Each starts with `u8 kind`:
@@ -55,17 +39,8 @@ export const CHUNK_BYTES = 256 << 10
 const HEAD = 1
 const ROWS = 2
 const END = 3
-const MEMORY = 4
+const DEDUP_TABLE = 4
 const FORMAT = 2
-const DATA = 0
-const HISTORY = 1
-const IDEMPOTENCY = 2
-
-export type SnapshotColumn = typeof DATA | typeof HISTORY | typeof IDEMPOTENCY
-export const SnapshotColumn = { data: DATA, history: HISTORY, idempotency: IDEMPOTENCY } as const
-
-/** A row by the key under which the engine has it. */
-export type EngineRow = readonly [engineKey: Key, value: Uint8Array]
 
 export class SnapshotEncoder {
   readonly #out = new ByteWriter(4096)
@@ -79,11 +54,11 @@ export class SnapshotEncoder {
   }
 
   dedupTable(piece: Uint8Array): Uint8Array {
-    this.#out.u8(MEMORY).raw(piece)
+    this.#out.u8(DEDUP_TABLE).raw(piece)
     return this.#take()
   }
 
-  rows(column: SnapshotColumn, rows: readonly EngineRow[]): Uint8Array {
+  rows(column: number, rows: readonly EngineRow[]): Uint8Array {
     this.#out.u8(ROWS)
     for (const [engineKey, value] of rows) this.#out.u8(column).key(engineKey.slice(1)).bytes(value)
     return this.#take()
@@ -123,15 +98,15 @@ export class SnapshotDecoder {
   }
 
   add(chunk: Uint8Array): void {
-    if (this.#isComplete) throw malformed('a chunk behind the end')
+    if (this.#isComplete) throw malformed('a chunk after the end')
     const reader = new ByteReader(chunk)
     const kind = reader.u8()
     if ((kind === HEAD) !== (this.#head === undefined)) throw malformed('a head that is not the first chunk')
     if (kind === HEAD) this.#head = readHead(reader)
     else if (kind === ROWS) checkRows(chunk, this.#head!.descriptor)
-    else if (kind === MEMORY) this.#dedupTable.push(Buffer.from(chunk.subarray(1)))
+    else if (kind === DEDUP_TABLE) this.#dedupTable.push(Buffer.from(chunk.subarray(1)))
     else if (kind !== END || reader.varint() !== this.#chunks || reader.u32() !== this.#checksum) {
-      throw malformed('an end that does not fit what came before it')
+      throw malformed('the end chunk does not match the earlier chunks')
     } else {
       reader.end()
       if (this.#dedupTable.length > 0) DedupTable.decode(this.dedupTable)
@@ -147,25 +122,12 @@ export function* readRows(chunk: Uint8Array, span: Span): Generator<EngineRow> {
   const reader = new ByteReader(chunk)
   if (reader.u8() !== ROWS) return
   while (reader.remaining > 0) {
-    const column = reader.u8()
-    const key = reader.key(ENGINE_KEY_BYTES_MAX)
-    const value = reader.bytes()
-    const engineKey = engineKeyOf(column, key)
-    if (!spanContains(span, keyOf(engineKey))) throw malformed('a row of another range')
-    yield [engineKey, value]
+    const column = RANGE_COLUMNS[reader.u8()]
+    if (column === undefined) throw malformed('a row of an unknown column')
+    const engineKey = column.tag + reader.key(ENGINE_KEY_BYTES_MAX)
+    if (!spanContains(span, column.keyOf(engineKey))) throw malformed('a row of another range')
+    yield [engineKey, reader.bytes()]
   }
-}
-
-function engineKeyOf(column: number, untagged: Key): Key {
-  if (column === DATA) return dataKey(untagged)
-  if (column === HISTORY) return historyEngineKey(untagged)
-  if (column === IDEMPOTENCY) return idempotencyEngineKey(untagged)
-  throw malformed('a row of an unknown column')
-}
-
-function keyOf(engineKey: Key): Key {
-  if (isHistory(engineKey)) return keyOfHistory(engineKey)
-  return isIdempotencyKey(engineKey) ? readIdempotencyKey(engineKey).key : keyOfData(engineKey)
 }
 
 /** Rejects rows that could not be decoded after installation. */
@@ -173,19 +135,15 @@ function checkRows(chunk: Uint8Array, span: Span): void {
   for (const [engineKey, value] of readRows(chunk, span)) {
     if (isLostHistory(engineKey, value)) continue
     if (isHistory(engineKey)) decodeHistory(engineKey, value)
-    else if (isIdempotencyKey(engineKey)) decodeIdempotencyRecord(keyOf(engineKey), '', value)
+    else if (isIdempotencyKey(engineKey)) decodeIdempotencyRecord(readIdempotencyKey(engineKey).key, '', value)
     else decodeStoredValue(value)
   }
 }
 
 function readHead(reader: ByteReader): SnapshotHead {
   if (reader.u8() !== FORMAT) throw malformed('an unknown format')
-  const head = {
-    descriptor: readDescriptor(reader),
-    index: reader.varint(),
-    term: reader.varint(),
-    safePoint: reader.varint(),
-  }
+  const descriptor = readDescriptor(reader)
+  const head = { descriptor, index: reader.varint(), term: reader.varint(), safePoint: reader.varint() }
   reader.end()
   return head
 }

@@ -1,36 +1,35 @@
 import { Buffer } from 'node:buffer'
 import { createHash } from 'node:crypto'
-import { type Key, silentLogger } from '@cordillera/base'
+import { type Key, ManualClock, silentLogger, sleep } from '@cordillera/base'
 import { type Descriptor, STORED_VALUE_HEADER_BYTES_MAX, Write, writeStoredValue } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
 import { dataKey, replicaRecordKey, STAGED, stagedKey } from './engine-keys.js'
 import { MemoryEngine } from './memory-engine.js'
 import type { ReplicaState } from './replica-catalog.js'
-import { CHUNK_BYTES, SnapshotColumn, SnapshotEncoder, type SnapshotHead } from './snapshot-codec.js'
+import { CHUNK_BYTES, SnapshotEncoder, type SnapshotHead } from './snapshot-codec.js'
 import { StateStore } from './state-store.js'
-import { ManualClock } from './testing/manual-clock.js'
 
 /** A store with replicas of `[a, m)` and `[m, ∞)`. An id of 0 omits the replica. */
-class Bench {
+class Fixture {
   readonly clock = new ManualClock()
   engine = new MemoryEngine({ clock: this.clock, writeDelayMs: 1 })
   store!: StateStore
 
-  static async start(left: number, right: number): Promise<Bench> {
-    const bench = new Bench()
-    await bench.open()
+  static async start(left: number, right: number): Promise<Fixture> {
+    const fixture = new Fixture()
+    await fixture.open()
     const applied = { index: 0, term: 0 }
     const added = [
       { replicaId: left, descriptor: leftRange, applied },
       { replicaId: right, descriptor: rightRange, applied },
     ]
-    await bench.clock.until(bench.store.createReplicas(added.filter(({ replicaId }) => replicaId > 0)))
-    return bench
+    await fixture.clock.run(fixture.store.createReplicas(added.filter(({ replicaId }) => replicaId > 0)))
+    return fixture
   }
 
   async open(): Promise<void> {
     const { engine, clock } = this
-    this.store = await this.clock.until(StateStore.open({ engine, clock, logger: silentLogger }))
+    this.store = await this.clock.run(StateStore.open({ engine, clock, logger: silentLogger }))
   }
 
   async crash(how: 'crash' | 'kill' = 'crash'): Promise<void> {
@@ -53,11 +52,11 @@ class Bench {
 
   /** Flushes, and returns all chunks of a snapshot of the replica. */
   async chunks(id: number): Promise<Uint8Array[]> {
-    await this.clock.until(this.store.flush())
-    const snapshot = await this.clock.until(this.store.openSnapshot(this.replica(id)))
+    await this.clock.run(this.store.flush())
+    const snapshot = await this.clock.run(this.store.openSnapshot(this.replica(id)))
     const chunks: Uint8Array[] = []
     for (;;) {
-      const chunk = await this.clock.until(snapshot.next())
+      const chunk = await this.clock.run(snapshot.next())
       if (chunk === undefined) break
       chunks.push(chunk)
     }
@@ -67,20 +66,20 @@ class Bench {
 
   async install(id: number, chunks: readonly Uint8Array[]): Promise<ReplicaState> {
     const staged = this.store.stageSnapshot(id)
-    for (const chunk of chunks) await this.clock.until(staged.add(chunk))
-    return this.clock.until(this.store.installSnapshot(staged))
+    for (const chunk of chunks) await this.clock.run(staged.add(chunk))
+    return this.clock.run(this.store.installSnapshot(staged))
   }
 
   async rows(at = 0): Promise<string[]> {
     const limits = { reverse: false, limit: 1_000, bytesMax: 1 << 20, values: true }
-    const { entries } = await this.clock.until(this.store.scan({ start: '', end: null, at, ...limits }))
+    const { entries } = await this.clock.run(this.store.scan({ start: '', end: null, at, ...limits }))
     return entries.map(({ key, version, value }) => `${key}@${version}=${Buffer.from(value)}`)
   }
 
   async stagedCount(): Promise<number> {
     const snapshot = this.engine.snapshot()
     const iterator = snapshot.iterate({ ...STAGED, reverse: false })
-    const { length } = await this.clock.until(iterator.next(1_000))
+    const { length } = await this.clock.run(iterator.next(1_000))
     await iterator.close()
     await snapshot.close()
     return length
@@ -96,43 +95,43 @@ function descriptor(rangeId: number, start: Key, end: Key | null): Descriptor {
 }
 
 /** A store whose left range was written at 10, 20 and 30, with history, and its snapshot. */
-async function source(): Promise<{ bench: Bench; chunks: Uint8Array[] }> {
-  const bench = await Bench.start(1, 2)
-  bench.apply(1, 10, { b: 'old', c: 'gone later' })
-  await bench.clock.until(bench.store.flush())
-  bench.apply(1, 20, { b: 'new', c: null, 'd\x00e': '' })
-  bench.apply(2, 25, { z: 'of another range' })
-  bench.apply(1, 30, { f: 'x' })
-  return { bench, chunks: await bench.chunks(1) }
+async function source(): Promise<{ fixture: Fixture; chunks: Uint8Array[] }> {
+  const fixture = await Fixture.start(1, 2)
+  fixture.apply(1, 10, { b: 'old', c: 'gone later' })
+  await fixture.clock.run(fixture.store.flush())
+  fixture.apply(1, 20, { b: 'new', c: null, 'd\x00e': '' })
+  fixture.apply(2, 25, { z: 'of another range' })
+  fixture.apply(1, 30, { f: 'x' })
+  return { fixture, chunks: await fixture.chunks(1) }
 }
 
 it('middleKey waits a few seconds for the safe point before it flushes', async () => {
   for (const isPassed of [true, false]) {
-    const bench = await Bench.start(1, 2)
-    bench.apply(1, 10, { b: 'old', c: 'old' })
-    await bench.clock.until(bench.store.flush())
-    bench.apply(1, 20, { b: 'new', c: 'new' })
-    const middle = bench.store.middleKey(leftRange)
-    await bench.clock.pass(1_000)
-    if (isPassed) bench.store.advanceSafePoint(20)
-    expect(await bench.clock.until(middle)).toBe('c')
-    expect(bench.store.stats.historyFlushed).toBe(isPassed ? 0 : 2)
+    const fixture = await Fixture.start(1, 2)
+    fixture.apply(1, 10, { b: 'old', c: 'old' })
+    await fixture.clock.run(fixture.store.flush())
+    fixture.apply(1, 20, { b: 'new', c: 'new' })
+    const middle = fixture.store.middleKey(leftRange)
+    await fixture.clock.run(sleep(fixture.clock, 1_000))
+    if (isPassed) fixture.store.advanceSafePoint(20)
+    expect(await fixture.clock.run(middle)).toBe('c')
+    expect(fixture.store.stats.historyFlushed).toBe(isPassed ? 0 : 2)
   }
 })
 
 describe('a snapshot of a range', () => {
   it('creates a replica with data, history and dedup table', async () => {
-    const { bench, chunks } = await source()
-    const other = await Bench.start(0, 9)
+    const { fixture, chunks } = await source()
+    const other = await Fixture.start(0, 9)
     other.apply(9, 5, { y: 'stays' })
     const replica = await other.install(4, chunks)
     expect(replica).toMatchObject({ replicaId: 4, appliedIndex: 3, appliedTerm: 3, flushedIndex: 3 })
     expect(replica.descriptor).toEqual(leftRange)
-    expect(replica.dedupTable.tenMinutesAgo).toBe(bench.replica(1).dedupTable.tenMinutesAgo)
+    expect(replica.dedupTable.tenMinutesAgo).toBe(fixture.replica(1).dedupTable.tenMinutesAgo)
     for (const at of [0, 30]) expect(await other.rows(at)).toEqual(['b@20=new', 'd\x00e@20=', 'f@30=x', 'y@5=stays'])
     expect(await other.rows(15)).toEqual(['b@10=old', 'c@10=gone later', 'y@5=stays'])
     other.apply(4, 40, { b: 'newer' })
-    await other.clock.until(other.store.flush())
+    await other.clock.run(other.store.flush())
     await other.crash()
     expect(await other.rows()).toEqual(['b@40=newer', 'd\x00e@20=', 'f@30=x', 'y@5=stays'])
     expect(other.replica(4)).toMatchObject({ appliedIndex: 4 })
@@ -143,14 +142,14 @@ describe('a snapshot of a range', () => {
     const record = (key: Key, version: number) => {
       return { key, id: 'one operation   ', fingerprint: 'what it asks for', outcome: version, madeAt: version }
     }
-    const [from, to] = [await Bench.start(1, 2), await Bench.start(1, 2)]
-    for (const [bench, records] of [
+    const [from, to] = [await Fixture.start(1, 2), await Fixture.start(1, 2)]
+    for (const [fixture, records] of [
       [from, [record('b\x00', 10), record('c', 10)]],
       [to, [record('b', 5)]],
     ] as const) {
-      bench.apply(1, 5, {})
-      bench.store.apply(bench.replica(1), 2, 3, [], bench.replica(1).descriptor, records)
-      await bench.clock.until(bench.store.flush())
+      fixture.apply(1, 5, {})
+      fixture.store.apply(fixture.replica(1), 2, 3, [], fixture.replica(1).descriptor, records)
+      await fixture.clock.run(fixture.store.flush())
     }
     from.apply(1, 20, { b: 'x' })
     await to.install(1, await from.chunks(1))
@@ -161,10 +160,10 @@ describe('a snapshot of a range', () => {
 
   it('replaces both flushed and unflushed data', async () => {
     const { chunks } = await source()
-    const other = await Bench.start(4, 9)
+    const other = await Fixture.start(4, 9)
     other.apply(4, 3, { a: 'flushed', b: 'flushed' })
     other.apply(9, 5, { y: 'stays' })
-    await other.clock.until(other.store.flush())
+    await other.clock.run(other.store.flush())
     other.apply(4, 4, { e: 'not flushed' })
     expect(other.store.get('e')).toBeDefined()
     const replica = other.replica(4)
@@ -182,9 +181,9 @@ describe('a snapshot of a range', () => {
 
   it('does not keep an empty store from opening after a crash during staging', async () => {
     const { chunks } = await source()
-    const other = new Bench()
+    const other = new Fixture()
     await other.open()
-    await other.clock.until(other.store.stageSnapshot(4).add(chunks[0]!))
+    await other.clock.run(other.store.stageSnapshot(4).add(chunks[0]!))
     expect(await other.stagedCount()).toBeGreaterThan(0)
     await other.crash('kill')
     expect(other.store.replicas.size).toBe(0)
@@ -194,11 +193,11 @@ describe('a snapshot of a range', () => {
   it('is installed atomically despite a crash at any point', async () => {
     const { chunks } = await source()
     const outcomes = new Set<string>()
-    for (let steps = 0; steps < 80; steps++) {
-      const other = await Bench.start(4, 9)
+    for (let steps = 0; steps < 120; steps++) {
+      const other = await Fixture.start(4, 9)
       other.apply(4, 3, { a: 'before' })
       other.apply(9, 5, { y: 'stays' })
-      await other.clock.until(other.store.flush())
+      await other.clock.run(other.store.flush())
       const staged = other.store.stageSnapshot(4)
       const installed = (async () => {
         for (const chunk of chunks) await staged.add(chunk)
@@ -206,8 +205,7 @@ describe('a snapshot of a range', () => {
       })()
       installed.catch(() => undefined)
       for (let step = 0; step < steps >> 1; step++) {
-        await other.clock.turn()
-        await other.clock.pass(0.5)
+        await other.clock.next()
       }
       await other.crash(steps % 2 === 0 ? 'crash' : 'kill')
       const rows = (await other.rows()).join()
@@ -220,18 +218,18 @@ describe('a snapshot of a range', () => {
 
   it('is rejected if chunks are damaged, missing, repeated or out of order', async () => {
     const { chunks } = await source()
-    const other = await Bench.start(0, 9)
+    const other = await Fixture.start(0, 9)
     const refused = expect.objectContaining({ code: 'CORRUPT' })
     const stage = async (each: readonly Uint8Array[]): Promise<boolean> => {
       const staged = other.store.stageSnapshot(4)
-      for (const chunk of each) await other.clock.until(staged.add(chunk))
+      for (const chunk of each) await other.clock.run(staged.add(chunk))
       return staged.isComplete
     }
     for (const [at, chunk] of chunks.entries()) {
       for (let byte = 0; byte < chunk.length; byte++) {
-        const spoilt = Buffer.from(chunk)
-        spoilt[byte]! ^= 0x10
-        await expect(stage(chunks.with(at, spoilt)), `byte ${byte} of chunk ${at}`).rejects.toEqual(refused)
+        const damaged = Buffer.from(chunk)
+        damaged[byte]! ^= 0x10
+        await expect(stage(chunks.with(at, damaged)), `byte ${byte} of chunk ${at}`).rejects.toEqual(refused)
       }
       await expect(stage(chunks.with(at, chunk.subarray(0, -1))), `cut off: chunk ${at}`).rejects.toEqual(refused)
       await expect(stage([...chunks.slice(0, at + 1), ...chunks.slice(at)])).rejects.toEqual(refused)
@@ -244,51 +242,50 @@ describe('a snapshot of a range', () => {
   })
 
   it('is rejected if its checksum is valid but its contents are malformed', async () => {
-    const other = await Bench.start(0, 9)
+    const other = await Fixture.start(0, 9)
     const head = { descriptor: leftRange, index: 3, term: 3, safePoint: 0 }
     const refused = expect.objectContaining({ code: 'CORRUPT' })
     const stage = async (key: Key, value: Uint8Array, dedupTable?: Uint8Array): Promise<void> => {
       const encoder = new SnapshotEncoder()
       const staged = other.store.stageSnapshot(4)
-      await other.clock.until(staged.add(encoder.head(head)))
-      if (dedupTable !== undefined) await other.clock.until(staged.add(encoder.dedupTable(dedupTable)))
-      await other.clock.until(staged.add(encoder.rows(SnapshotColumn.data, [[dataKey(key), value]])))
-      await other.clock.until(staged.add(encoder.end()))
+      await other.clock.run(staged.add(encoder.head(head)))
+      if (dedupTable !== undefined) await other.clock.run(staged.add(encoder.dedupTable(dedupTable)))
+      await other.clock.run(staged.add(encoder.rows(0, [[dataKey(key), value]])))
+      await other.clock.run(staged.add(encoder.end()))
     }
     const value = Buffer.alloc(STORED_VALUE_HEADER_BYTES_MAX + 1)
     writeStoredValue(value, 7, Buffer.from('x'))
     await stage('b', value)
     await expect(stage('z', value)).rejects.toEqual(refused)
     await expect(stage('b', value.subarray(0, 3))).rejects.toEqual(refused)
-    await expect(stage('b', value, Buffer.from('no memory'))).rejects.toEqual(refused)
+    await expect(stage('b', value, Buffer.from('not a dedup table'))).rejects.toEqual(refused)
   })
 
   it('keeps the store from opening if a chunk is lost during installation', async () => {
     const { chunks } = await source()
-    const other = await Bench.start(0, 9)
+    const other = await Fixture.start(0, 9)
     const staged = other.store.stageSnapshot(4)
-    for (const chunk of chunks) await other.clock.until(staged.add(chunk))
+    for (const chunk of chunks) await other.clock.run(staged.add(chunk))
     other.store.installSnapshot(staged).catch(() => undefined)
     while (other.engine.get(replicaRecordKey(4)) === undefined) {
-      await other.clock.turn()
-      await other.clock.pass(0.5)
+      await other.clock.next()
     }
     other.engine = other.engine.kill()
     const batch = other.engine.batch()
     batch.delete(stagedKey(4, 1))
-    await other.clock.until(batch.write())
+    await other.clock.run(batch.write())
     await expect(other.open()).rejects.toMatchObject({ code: 'STATE_DAMAGED' })
   })
 
   it('has bounded chunks even with large values', async () => {
-    const { bench } = await source()
-    for (let i = 0; i < 40; i++) bench.apply(1, 100 + i, { [`k${i}`]: 'v'.repeat(50_000), [`l${i}`]: '' })
-    const chunks = await bench.chunks(1)
+    const { fixture } = await source()
+    for (let i = 0; i < 40; i++) fixture.apply(1, 100 + i, { [`k${i}`]: 'v'.repeat(50_000), [`l${i}`]: '' })
+    const chunks = await fixture.chunks(1)
     expect(chunks.length).toBeGreaterThan(8)
     for (const { length } of chunks) expect(length).toBeLessThan(CHUNK_BYTES + 50_100)
-    const other = await Bench.start(0, 9)
+    const other = await Fixture.start(0, 9)
     await other.install(4, chunks)
-    const expected = (await bench.rows()).filter((row) => !row.startsWith('z'))
+    const expected = (await fixture.rows()).filter((row) => !row.startsWith('z'))
     // Compare hashes to keep a failure's output short.
     const hash = (rows: readonly string[]) => createHash('sha256').update(rows.join()).digest('hex')
     expect(hash(await other.rows())).toEqual(hash(expected))
@@ -296,20 +293,20 @@ describe('a snapshot of a range', () => {
 
   it('leaves no chunks when abandoned', async () => {
     const { chunks } = await source()
-    const other = await Bench.start(0, 9)
+    const other = await Fixture.start(0, 9)
     const staged = other.store.stageSnapshot(4)
-    await other.clock.until(staged.add(chunks[0]!))
+    await other.clock.run(staged.add(chunks[0]!))
     expect(await other.stagedCount()).toBe(1)
     staged.abandon()
     await expect(staged.add(chunks[1]!)).rejects.toMatchObject({ code: 'CLOSED' })
     other.apply(9, 5, { y: 'x' })
-    await other.clock.until(other.store.flush())
+    await other.clock.run(other.store.flush())
     expect(await other.stagedCount()).toBe(0)
   })
 
   it('is rejected if it is stale or overlaps another replica', async () => {
     const { chunks } = await source()
-    const other = await Bench.start(4, 9)
+    const other = await Fixture.start(4, 9)
     for (const version of [1, 2, 3]) other.apply(4, version, {})
     await expect(other.install(4, chunks)).rejects.toThrow('never goes back')
     await expect(other.install(5, chunks)).rejects.toThrow('never overlap')
@@ -319,144 +316,144 @@ describe('a snapshot of a range', () => {
   })
 
   it('clears the right half after a split, despite a crash at any point', async () => {
-    const { bench } = await source()
+    const { fixture } = await source()
     const right = { ...descriptor(11, 'd', 'm'), epoch: { version: 2, confVersion: 1 } }
     const left = { ...leftRange, end: 'd', epoch: right.epoch }
-    bench.store.applySplit(bench.replica(1), 4, 3, left, {
-      ...{ replicaId: 5, descriptor: right, applied: { index: 1, term: 1 } },
+    fixture.store.applySplit(fixture.replica(1), 4, 3, left, {
+      replicaId: 5,
+      descriptor: right,
+      applied: { index: 1, term: 1 },
     })
-    const [lefts, rights] = [await bench.chunks(1), await bench.chunks(5)]
+    const [lefts, rights] = [await fixture.chunks(1), await fixture.chunks(5)]
     for (let diesAfter = 0; diesAfter < 60; diesAfter += 3) {
-      const other = await Bench.start(4, 9)
-      other.apply(4, 3, { b: 'behind', e: 'of the right' })
-      await other.clock.until(other.store.flush())
+      const other = await Fixture.start(4, 9)
+      other.apply(4, 3, { b: 'stale', e: 'of the right' })
+      await other.clock.run(other.store.flush())
       await expect(other.install(6, rights)).rejects.toThrow('never overlap')
       const staged = other.store.stageSnapshot(4)
-      for (const chunk of lefts) await other.clock.until(staged.add(chunk))
+      for (const chunk of lefts) await other.clock.run(staged.add(chunk))
       other.store.installSnapshot(staged).catch(() => undefined)
       for (let i = 0; i < diesAfter; i++) {
-        await other.clock.turn()
-        await other.clock.pass(0.5)
+        await other.clock.next()
       }
       await other.crash()
       const rows = await other.rows()
       if (other.replica(4).appliedIndex === 1) {
-        expect(rows).toEqual(['b@3=behind', 'e@3=of the right'])
+        expect(rows).toEqual(['b@3=stale', 'e@3=of the right'])
         await other.install(4, lefts)
       }
       expect(await other.rows()).toEqual(['b@20=new'])
       expect(other.replica(4).descriptor).toEqual(left)
       await other.install(6, rights)
-      expect(await other.rows()).toEqual((await bench.rows()).filter((row) => !row.startsWith('z')))
+      expect(await other.rows()).toEqual((await fixture.rows()).filter((row) => !row.startsWith('z')))
     }
   })
 
   it('replaces both replicas after a merge, despite a crash at any point', async () => {
-    const { bench } = await source()
-    await bench.clock.until(bench.store.flush())
+    const { fixture } = await source()
+    await fixture.clock.run(fixture.store.flush())
     const whole = { ...leftRange, end: null, epoch: { version: 2, confVersion: 1 } }
-    bench.store.applyMerge(bench.replica(1), 4, 3, whole, bench.replica(2))
-    const chunks = await bench.chunks(1)
+    fixture.store.applyMerge(fixture.replica(1), 4, 3, whole, fixture.replica(2))
+    const chunks = await fixture.chunks(1)
     const outcomes = new Set<string>()
     for (let diesAfter = 0; diesAfter < 60; diesAfter += 3) {
-      const other = await Bench.start(4, 9)
-      other.apply(4, 3, { b: 'behind' })
+      const other = await Fixture.start(4, 9)
+      other.apply(4, 3, { b: 'stale' })
       other.apply(9, 4, { y: 'of the right' })
-      await other.clock.until(other.store.flush())
+      await other.clock.run(other.store.flush())
       const staged = other.store.stageSnapshot(4)
-      for (const chunk of chunks) await other.clock.until(staged.add(chunk))
+      for (const chunk of chunks) await other.clock.run(staged.add(chunk))
       await expect(other.store.installSnapshot(staged)).rejects.toThrow('never overlap')
       const again = other.store.stageSnapshot(4)
-      for (const chunk of chunks) await other.clock.until(again.add(chunk))
+      for (const chunk of chunks) await other.clock.run(again.add(chunk))
       other.store.installSnapshot(again, [other.replica(9)]).catch(() => undefined)
       for (let i = 0; i < diesAfter; i++) {
-        await other.clock.turn()
-        await other.clock.pass(0.5)
+        await other.clock.next()
       }
       await other.crash()
       const isInstalled = other.replica(4).appliedIndex === 4
       outcomes.add(`${isInstalled}`)
       expect(other.store.replicas.has(9)).toBe(!isInstalled)
       expect(other.store.mayCreate(9)).toBe(false)
-      if (isInstalled) expect(await other.rows()).toEqual(await bench.rows())
-      else expect(await other.rows()).toEqual(['b@3=behind', 'y@4=of the right'])
+      if (isInstalled) expect(await other.rows()).toEqual(await fixture.rows())
+      else expect(await other.rows()).toEqual(['b@3=stale', 'y@4=of the right'])
     }
     expect(outcomes.size).toBe(2)
   })
 
   it('uses the last flush unless the epoch has changed', async () => {
-    const { bench } = await source()
+    const { fixture } = await source()
     const headOf = async (): Promise<SnapshotHead> => {
-      const snapshot = await bench.clock.until(bench.store.openSnapshot(bench.replica(1)))
+      const snapshot = await fixture.clock.run(fixture.store.openSnapshot(fixture.replica(1)))
       await snapshot.close()
       return snapshot.head
     }
-    const { flushes } = bench.store.stats
-    bench.apply(1, 40, { b: 'later' })
+    const { flushes } = fixture.store.stats
+    fixture.apply(1, 40, { b: 'later' })
     expect(await headOf()).toMatchObject({ index: 3, descriptor: leftRange })
-    expect(bench.store.stats.flushes).toBe(flushes)
-    const replica = bench.replica(1)
-    const flushing = bench.store.flush(1_000)
+    expect(fixture.store.stats.flushes).toBe(flushes)
+    const replica = fixture.replica(1)
+    const flushing = fixture.store.flush(1_000)
     expect(await headOf()).toMatchObject({ index: 3 })
-    expect(bench.store.flushing).toBe(true)
-    await bench.clock.until(flushing)
+    expect(fixture.store.flushing).toBe(true)
+    await fixture.clock.run(flushing)
     expect(await headOf()).toMatchObject({ index: 4 })
     for (const epoch of [
       { version: 1, confVersion: 2 },
       { version: 2, confVersion: 2 },
     ]) {
       const changed = { ...leftRange, epoch }
-      bench.store.apply(replica, replica.appliedIndex + 1, 3, [], changed)
+      fixture.store.apply(replica, replica.appliedIndex + 1, 3, [], changed)
       expect(await headOf()).toMatchObject({ index: replica.appliedIndex, descriptor: changed })
     }
-    expect(bench.store.stats.flushes).toBe(flushes + 3)
+    expect(fixture.store.stats.flushes).toBe(flushes + 3)
   })
 
   it('uses the flush that it triggered, even if the epoch changes again', async () => {
-    const { bench } = await source()
-    const replica = bench.replica(1)
+    const { fixture } = await source()
+    const replica = fixture.replica(1)
     const become = (confVersion: number): void => {
       const epoch = { version: 1, confVersion }
-      bench.store.apply(replica, replica.appliedIndex + 1, 3, [], { ...leftRange, epoch })
+      fixture.store.apply(replica, replica.appliedIndex + 1, 3, [], { ...leftRange, epoch })
     }
     become(2)
-    bench.engine.stallWrites()
-    const opening = bench.store.openSnapshot(replica)
-    for (let i = 0; i < 10; i++) await bench.clock.turn()
+    fixture.engine.stallWrites()
+    const opening = fixture.store.openSnapshot(replica)
+    for (let i = 0; i < 10; i++) await fixture.clock.next()
     become(3)
-    bench.engine.releaseWrites()
-    const { head } = await bench.clock.until(opening)
+    fixture.engine.releaseWrites()
+    const { head } = await fixture.clock.run(opening)
     expect(head).toMatchObject({ index: 4, descriptor: { epoch: { confVersion: 2 } } })
   })
 
   it('leaks nothing if its record is unreadable or the store closes', async () => {
-    const { bench } = await source()
-    const opening = bench.store.openSnapshot(bench.replica(1)).catch((error) => error)
-    await bench.clock.until(bench.store.close())
+    const { fixture } = await source()
+    const opening = fixture.store.openSnapshot(fixture.replica(1)).catch((error) => error)
+    await fixture.clock.run(fixture.store.close())
     await opening
-    expect(bench.engine.openSnapshots).toBe(0)
+    expect(fixture.engine.openSnapshots).toBe(0)
 
-    const other = await Bench.start(1, 2)
+    const other = await Fixture.start(1, 2)
     const batch = other.engine.batch()
     batch.put(replicaRecordKey(1), new Uint8Array(9))
-    await other.clock.until(batch.write())
-    await expect(other.clock.until(other.store.openSnapshot(other.replica(1)))).rejects.toMatchObject({
+    await other.clock.run(batch.write())
+    await expect(other.clock.run(other.store.openSnapshot(other.replica(1)))).rejects.toMatchObject({
       code: 'STATE_DAMAGED',
     })
     expect(other.engine.openSnapshots).toBe(0)
   })
 
   it('does not change while it is read, and is closed with the store', async () => {
-    const { bench } = await source()
-    const snapshot = await bench.clock.until(bench.store.openSnapshot(bench.replica(1)))
-    for (const _ of ['head', 'memory']) await bench.clock.until(snapshot.next())
-    bench.apply(1, 40, { b: 'later' })
-    await bench.clock.until(bench.store.flush())
-    const rows = await bench.clock.until(snapshot.next())
+    const { fixture } = await source()
+    const snapshot = await fixture.clock.run(fixture.store.openSnapshot(fixture.replica(1)))
+    for (const _ of ['head', 'dedup table']) await fixture.clock.run(snapshot.next())
+    fixture.apply(1, 40, { b: 'later' })
+    await fixture.clock.run(fixture.store.flush())
+    const rows = await fixture.clock.run(snapshot.next())
     expect(Buffer.from(rows!).includes('later')).toBe(false)
     expect(Buffer.from(rows!).includes('new')).toBe(true)
-    await bench.clock.until(bench.store.close())
+    await fixture.clock.run(fixture.store.close())
     await expect(snapshot.next()).rejects.toMatchObject({ code: 'CLOSED' })
-    expect(bench.engine.openSnapshots).toBe(0)
+    expect(fixture.engine.openSnapshots).toBe(0)
   })
 })

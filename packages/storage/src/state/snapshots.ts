@@ -1,74 +1,57 @@
-import { assert, type Clock, CordilleraError, type Key, paced, type ReplicaId } from '@cordillera/base'
+import { assert, CordilleraError, type Key, keyAfter, NO_BYTES, paced, type ReplicaId } from '@cordillera/base'
 import { DedupTable, type Epoch, expiryOfStored, type Span } from '@cordillera/ranges'
-import { feedDeletes } from './batch-feed.js'
-import type { CheckedEngine } from './checked-engine.js'
 import {
-  dataSpan,
   dedupKey,
-  historySpan,
-  idempotencySpan,
+  isData,
   isHistory,
   isIdempotencyKey,
   keyOfData,
+  RANGE_COLUMNS,
   replicaRecordKey,
   STAGED,
   stagedKey,
   stagedSpan,
 } from './engine-keys.js'
-import type { ExpiryIndex } from './expiry-index.js'
-import type { IdempotencyRecords } from './idempotency-records.js'
+import type { Flusher, StoreDeps } from './flusher.js'
 import { OutgoingSnapshot } from './outgoing-snapshot.js'
-import { decodeReplicaRecord, dedupChecksum, type InstallingRecord, type LiveRecord } from './records.js'
-import { type LiveReplica, liveReplica, type ReplicaCatalog, type ReplicaState } from './replica-catalog.js'
-import { readRows, SnapshotDecoder, type SnapshotHead } from './snapshot-codec.js'
+import { chunksOf, firstRowsIn } from './read-rows.js'
+import { decodeReplicaRecord, dedupChecksum, type InstallingRecord, type LiveRecord, tombstone } from './records.js'
+import { type LiveReplica, liveReplica, type ReplicaState } from './replica-catalog.js'
+import { readRows, SnapshotDecoder } from './snapshot-codec.js'
 import { StagedSnapshot } from './staged-snapshot.js'
-import type { EngineSnapshot } from './state-engine.js'
-import type { Writers } from './writers.js'
 
-/**
- * Snapshots of ranges: read out of the engine, and installed, all or nothing.
- *
- * What arrives is staged in the engine, chunk by chunk, beside what is there. Once it is all there and whole, one write turns
- * the replica's record into `installing`: from then on the snapshot is what the replica is, and the rest is done again after
- * a crash until it is finished. The old rows go, the new ones come, in batches of bounded size with other writers and pauses
- * between them, and one last write makes the record `live`, with the memory, and removes the chunks. Before that first write,
- * nothing has changed but the disk's free space: chunks without such a record are removed when they are given up, or at the
- * next opening.
- */
-export interface SnapshotsOptions {
-  readonly clock: Clock
-  readonly engine: CheckedEngine
-  readonly catalog: ReplicaCatalog
-  readonly writers: Writers
-  readonly expiries: ExpiryIndex
-  readonly idempotency: IdempotencyRecords
-  /** Of a writer: makes everything applied durable. */
-  flush(): Promise<unknown>
-  onInstalled(hasHistory: boolean): void
-}
-
-const DELETED_MAX = 512
+const DELETES_PER_STEP = 512
 /**
  * The longest pause between installation steps. It still allows a few MiB/s on a busy disk, because
  * an under-replicated range cannot wait for a quiet moment.
  */
 export const SNAPSHOT_PAUSE_MS_MAX = 20
 
+/**
+ * Reads and installs Raft snapshots. Installation is atomic, although it takes many batches:
+ *
+ * 1. Stage the chunks in the engine. A restart discards them.
+ * 2. Set the replica's record to `installing`. From here on, a restart finishes the job.
+ * 3. Delete the old rows and write the new ones, in small batches with pauses.
+ * 4. In one batch, set the record to `live`, write the dedup table and delete the chunks.
+ */
 export class Snapshots {
-  readonly #options: SnapshotsOptions
+  readonly #deps: StoreDeps
+  readonly #flusher: Flusher
   readonly #staged = new Map<ReplicaId, StagedSnapshot>()
   readonly #outgoing = new Set<OutgoingSnapshot>()
   readonly #installing = new Set<ReplicaId>()
   /** False during recovery, when nothing else needs the disk. */
   #isOpen = false
 
-  constructor(options: SnapshotsOptions) {
-    this.#options = options
+  constructor(deps: StoreDeps, flusher: Flusher) {
+    this.#deps = deps
+    this.#flusher = flusher
   }
 
   /** Finishes interrupted installations and deletes all other staged chunks. */
   async recover(): Promise<void> {
-    const { catalog } = this.#options
+    const { catalog } = this.#deps
     for (const record of catalog.installing.splice(0)) await this.#finish(record, undefined)
     await this.#deleteAll(STAGED)
     this.#isOpen = true
@@ -78,11 +61,11 @@ export class Snapshots {
   async open({ replicaId, descriptor: { epoch } }: ReplicaState): Promise<OutgoingSnapshot> {
     const flushed = await this.#openFlushed(replicaId, epoch)
     if (flushed !== undefined) return flushed
-    return this.#options.writers.enqueue(async () => {
-      await this.#options.flush()
-      const anew = await this.#openFlushed(replicaId, epoch)
-      if (anew === undefined) throw new CordilleraError('CLOSED', { detail: 'the replica is being replaced' })
-      return anew
+    return this.#deps.writer.enqueue(async () => {
+      await this.#flusher.flushNow()
+      const fresh = await this.#openFlushed(replicaId, epoch)
+      if (fresh === undefined) throw new CordilleraError('CLOSED', { detail: 'the replica is being replaced' })
+      return fresh
     })
   }
 
@@ -91,19 +74,21 @@ export class Snapshots {
    * wait for the writer, because every change to a live replica is one atomic batch.
    */
   async #openFlushed(replicaId: ReplicaId, epoch: Epoch): Promise<OutgoingSnapshot | undefined> {
-    const { engine, catalog } = this.#options
+    const { engine, catalog } = this.#deps
     const snapshot = engine.snapshot()
     // At least as high as any safe point that history was collected for.
     const { safePoint } = catalog
+    const get = async (key: Key): Promise<Uint8Array | undefined> =>
+      (await firstRowsIn(snapshot, { start: key, end: keyAfter(key) }, 1))[0]?.[1]
     let outgoing: OutgoingSnapshot | undefined
     try {
-      const bytes = await findIn(snapshot, replicaRecordKey(replicaId))
+      const bytes = await get(replicaRecordKey(replicaId))
       const record = bytes === undefined ? undefined : decodeReplicaRecord(bytes)
       if (record?.kind !== 'live') return undefined
       const { descriptor, appliedIndex: index, appliedTerm: term } = record
       const { version, confVersion } = descriptor.epoch
       if (version < epoch.version || confVersion < epoch.confVersion) return undefined
-      const dedupTable = (await findIn(snapshot, dedupKey(replicaId))) ?? new Uint8Array(0)
+      const dedupTable = (await get(dedupKey(replicaId))) ?? NO_BYTES
       const onClosed = (): boolean => this.#outgoing.delete(outgoing!)
       outgoing = new OutgoingSnapshot(snapshot, { descriptor, index, term, safePoint }, dedupTable, onClosed)
       this.#outgoing.add(outgoing)
@@ -114,19 +99,19 @@ export class Snapshots {
   }
 
   stage(replicaId: ReplicaId): StagedSnapshot {
-    const { writers, engine } = this.#options
+    const { writer, engine } = this.#deps
     this.#staged.get(replicaId)?.abandon()
     const put = (chunk: Uint8Array, number: number): Promise<void> =>
-      writers.enqueue(() => {
+      writer.enqueue(() => {
         const batch = engine.batch()
         batch.put(stagedKey(replicaId, number), chunk)
-        return writers.write(batch)
+        return writer.write(batch)
       })
     const onAbandoned = (): void => {
       if (this.#staged.get(replicaId) !== staged) return
       this.#staged.delete(replicaId)
       // The writer records a failure itself.
-      writers.enqueue(() => this.#deleteIn(stagedSpan(replicaId))).catch(() => undefined)
+      writer.enqueue(() => this.#deleteIn(stagedSpan(replicaId))).catch(() => undefined)
     }
     const staged = new StagedSnapshot(replicaId, put, onAbandoned)
     this.#staged.set(replicaId, staged)
@@ -147,9 +132,9 @@ export class Snapshots {
   }
 
   async #install(staged: StagedSnapshot, absorbed: readonly LiveReplica[]): Promise<ReplicaState> {
-    const { catalog, writers, engine } = this.#options
+    const { catalog, writer, engine } = this.#deps
     const { replicaId, head, dedupTable } = staged
-    assert(staged.isComplete && head !== undefined, 'a snapshot is all there before it is installed')
+    assert(staged.isComplete && head !== undefined, 'a snapshot is complete before it is installed')
     assert(this.#staged.get(replicaId) === staged, 'nothing else was staged for the replica')
     this.#staged.delete(replicaId)
     const { descriptor, index: appliedIndex, term: appliedTerm } = head
@@ -162,20 +147,15 @@ export class Snapshots {
     if (live === undefined) catalog.assertCreatable([installing], absorbed)
     else {
       assert(appliedIndex > live.appliedIndex && !live.sealed, 'the applied index never goes back')
-      assert(live.descriptor.rangeId === descriptor.rangeId, 'a snapshot is of the replica’s range')
+      assert(live.descriptor.rangeId === descriptor.rangeId, 'a snapshot belongs to the replica’s range')
       catalog.assertDisjoint([installing], absorbed)
       live.sealed = true
     }
-    for (const going of absorbed) going.sealed = true
-    await writers.enqueue(async () => {
-      await this.#options.flush()
-      const batch = engine.batch()
-      const removed = absorbed.map((going) => ({ kind: 'removed', replicaId: going.replicaId }) as const)
-      for (const going of removed) batch.delete(dedupKey(going.replicaId))
-      const records = catalog.stage(batch, [installing, ...removed])
-      await writers.write(batch)
-      catalog.commit(records)
-      for (const going of removed) catalog.live.delete(going.replicaId)
+    for (const replica of absorbed) replica.sealed = true
+    await writer.enqueue(async () => {
+      await this.#flusher.flushNow()
+      const tombstones = absorbed.map((replica) => tombstone(replica.replicaId))
+      await catalog.write(engine.batch(), [installing, ...tombstones], writer)
     })
     return this.#finish(installing, live)
   }
@@ -186,25 +166,22 @@ export class Snapshots {
 
   /** Steps 3 and 4. Safe to repeat after a crash. */
   async #finish(installing: InstallingRecord, live: LiveReplica | undefined): Promise<ReplicaState> {
-    const { catalog, writers, engine } = this.#options
+    const { catalog, writer, engine } = this.#deps
     const { clears, ...indexes } = installing
     const { replicaId } = indexes
-    await this.#deleteAll(dataSpan(clears))
-    await this.#deleteAll(historySpan(clears))
-    await this.#deleteAll(idempotencySpan(clears))
+    for (const { spanOf } of RANGE_COLUMNS) await this.#deleteAll(spanOf(clears))
     const { head, bytes, hasHistory } = await this.#putRows(installing)
     const record: LiveRecord = { ...indexes, kind: 'live' }
     const dedupTable = bytes.length === 0 ? new DedupTable() : DedupTable.decode(bytes)
-    return writers.enqueue(async () => {
+    return writer.enqueue(async () => {
       const batch = engine.batch()
       catalog.safePoint = Math.max(catalog.safePoint, head.safePoint)
-      const records = catalog.stage(batch, [record])
       if (bytes.length === 0) batch.delete(dedupKey(replicaId))
       else batch.put(dedupKey(replicaId), bytes)
-      await feedDeletes(batch, engine, stagedSpan(replicaId))
-      await writers.write(batch)
-      catalog.commit(records)
-      this.#options.onInstalled(hasHistory)
+      await engine.deleteSpan(batch, stagedSpan(replicaId))
+      await catalog.write(batch, [record], writer)
+      this.#deps.memtables.dropCache()
+      if (hasHistory) this.#deps.history.onPut()
       const fresh = liveReplica(record, dedupTable)
       const replica = live === undefined ? fresh : Object.assign(live, fresh)
       catalog.live.set(replicaId, replica)
@@ -212,89 +189,60 @@ export class Snapshots {
     })
   }
 
-  async #putRows({
-    replicaId,
-    descriptor,
-  }: InstallingRecord): Promise<{ head: SnapshotHead; bytes: Uint8Array; hasHistory: boolean }> {
-    const { writers, engine, expiries } = this.#options
+  /** Verifies the staged chunks again, because the engine may have lost some. */
+  async #putRows({ replicaId, descriptor }: InstallingRecord) {
+    const { writer, engine, expiries, idempotency } = this.#deps
     const decoder = new SnapshotDecoder()
     let hasHistory = false
-    const snapshot = engine.snapshot()
-    const iterator = snapshot.iterate({ ...stagedSpan(replicaId), reverse: false })
-    try {
-      for (;;) {
-        const [entry] = await iterator.next(1)
-        if (entry === undefined) break
-        const [, chunk] = entry
-        decoder.add(chunk)
-        const put = (): Promise<void> => {
-          const batch = engine.batch()
-          for (const [key, value] of readRows(chunk, descriptor)) {
-            batch.put(key, value)
-            if (isHistory(key)) {
-              hasHistory = true
-              continue
-            }
-            if (isIdempotencyKey(key)) {
-              this.#options.idempotency.onPut(0)
-              continue
-            }
-            const expiresAt = expiryOfStored(value)
-            if (expiresAt !== undefined) expiries.put(batch, keyOfData(key), expiresAt)
-          }
-          return writers.write(batch)
+    for await (const [row] of chunksOf(engine, stagedSpan(replicaId), 1)) {
+      const [, chunk] = row!
+      decoder.add(chunk)
+      await this.#step(() => {
+        const batch = engine.batch()
+        for (const [key, value] of readRows(chunk, descriptor)) {
+          batch.put(key, value)
+          if (isHistory(key)) hasHistory = true
+          if (isIdempotencyKey(key)) idempotency.onPut(0)
+          const expiresAt = isData(key) ? expiryOfStored(value) : undefined
+          if (expiresAt !== undefined) expiries.put(batch, keyOfData(key), expiresAt)
         }
-        await this.#step(() => writers.enqueue(put))
-      }
-    } finally {
-      await iterator.close()
-      await snapshot.close()
+        return writer.write(batch)
+      })
     }
     const { head } = decoder
     if (!decoder.isComplete || head === undefined) {
-      throw new CordilleraError('CORRUPT', { detail: `the snapshot of replica ${replicaId} is not all there any more` })
+      throw new CordilleraError('CORRUPT', { detail: `the staged snapshot of replica ${replicaId} is incomplete` })
     }
     return { head, bytes: decoder.dedupTable, hasHistory }
   }
 
   async #deleteAll(span: Span): Promise<void> {
-    const { writers } = this.#options
     // Resume after the deleted keys, because their tombstones slow iterators down.
     for (let start: string | undefined = span.start; start !== undefined; ) {
       const rest: Span = { start, end: span.end }
-      start = await this.#step(() => writers.enqueue(() => this.#deleteIn(rest, DELETED_MAX)))
+      start = await this.#step(() => this.#deleteIn(rest, DELETES_PER_STEP))
     }
   }
 
-  #step<T>(step: () => Promise<T>): Promise<T> {
-    return this.#isOpen ? paced(this.#options.clock, step, SNAPSHOT_PAUSE_MS_MAX) : step()
+  #step<T>(task: () => Promise<T>): Promise<T> {
+    const step = (): Promise<T> => this.#deps.writer.enqueue(task)
+    return this.#isOpen ? paced(this.#deps.clock, step, SNAPSHOT_PAUSE_MS_MAX) : step()
   }
 
-  /** Deletes up to `max` rows in a writer task. Returns where to resume, if any may be left. */
-  async #deleteIn(span: Span, max?: number): Promise<string | undefined> {
-    const { engine, writers } = this.#options
+  /** Deletes about `max` rows in a writer task. Returns where to resume, if any may be left. */
+  async #deleteIn(span: Span, max = Infinity): Promise<string | undefined> {
+    const { engine, writer } = this.#deps
     const batch = engine.batch()
-    const { count, end } = await feedDeletes(batch, engine, span, max)
-    if (count > 0) await writers.write(batch)
-    return count === max ? end : undefined
-  }
-}
-
-async function findIn(snapshot: EngineSnapshot, key: Key): Promise<Uint8Array | undefined> {
-  const iterator = snapshot.iterate({ start: key, end: `${key}\x00`, reverse: false })
-  try {
-    const [row] = await iterator.next(1)
-    return row?.[1]
-  } finally {
-    await iterator.close()
+    const { count, next } = await engine.deleteSpan(batch, span, max)
+    if (count > 0) await writer.write(batch)
+    return count >= max ? next : undefined
   }
 }
 
 /** The smallest span that contains all the given spans. */
 function coverOf(spans: readonly Span[]): Span {
-  const [first, ...others] = spans as [Span, ...Span[]]
-  return others.reduce((cover, { start, end }) => {
+  return spans.reduce((cover, { start, end }) => {
     const isLonger = cover.end !== null && (end === null || end > cover.end)
     return { start: start < cover.start ? start : cover.start, end: isLonger ? end : cover.end }
-  }, first)
+  })
 }

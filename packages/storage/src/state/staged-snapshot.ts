@@ -1,21 +1,19 @@
 import { CordilleraError, type ReplicaId } from '@cordillera/base'
 import { SnapshotDecoder, type SnapshotHead } from './snapshot-codec.js'
 
+type PutChunk = (chunk: Uint8Array, number: number) => Promise<void>
+
 /** An incoming Raft snapshot, stored on disk until it is installed. */
 export class StagedSnapshot {
   readonly replicaId: ReplicaId
   readonly #decoder = new SnapshotDecoder()
-  readonly #put: (chunk: Uint8Array, number: number) => Promise<void>
+  readonly #put: PutChunk
   readonly #onAbandoned: () => void
   #count = 0
   #stored = 0
   #isAbandoned = false
 
-  constructor(
-    replicaId: ReplicaId,
-    put: (chunk: Uint8Array, number: number) => Promise<void>,
-    onAbandoned: () => void,
-  ) {
+  constructor(replicaId: ReplicaId, put: PutChunk, onAbandoned: () => void) {
     this.replicaId = replicaId
     this.#put = put
     this.#onAbandoned = onAbandoned
@@ -36,7 +34,7 @@ export class StagedSnapshot {
 
   /** Stores the next chunk durably. Rejects with `CORRUPT` if it is malformed or out of order. */
   async add(chunk: Uint8Array): Promise<void> {
-    if (this.#isAbandoned) throw new CordilleraError('CLOSED', { detail: 'the snapshot was given up' })
+    if (this.#isAbandoned) throw new CordilleraError('CLOSED', { detail: 'the snapshot was abandoned' })
     this.#decoder.add(chunk)
     await this.#put(chunk, this.#count++)
     this.#stored++

@@ -1,4 +1,5 @@
 import type { Key } from '@cordillera/base'
+import type { Span } from '@cordillera/ranges'
 
 /**
  * An ordered key-value database: `classic-level` in production, `MemoryEngine` in tests. Keys are
@@ -13,14 +14,18 @@ export interface StateEngine {
   snapshot(): EngineSnapshot
   batch(): EngineBatch
   /** The span's size on disk. May omit recent writes. */
-  approximateBytes(span: { readonly start: Key; readonly end: Key }): Promise<number>
+  approximateBytes(span: BoundedSpan): Promise<number>
   /** Frees the disk space of the span's deleted and overwritten values. */
-  compact(span: { readonly start: Key; readonly end: Key }): Promise<void>
+  compact(span: BoundedSpan): Promise<void>
   /** The most that compactions may write before they free any space. Must be cheap to call. */
   compactionBytes(): number
   /** Lets started writes finish. Idempotent. */
   close(): Promise<void>
 }
+
+export type EngineRow = readonly [key: Key, value: Uint8Array]
+export type BoundedSpan = Span & { readonly end: Key }
+export type DirectedSpan = Span & { readonly reverse: boolean }
 
 /** Both ends inclusive. */
 export interface LostKeys {
@@ -38,12 +43,12 @@ export interface EngineBatch {
 }
 
 export interface EngineSnapshot {
-  iterate(span: { readonly start: Key; readonly end: Key | null; readonly reverse: boolean }): EngineIterator
+  iterate(span: DirectedSpan): EngineIterator
   close(): Promise<void>
 }
 
 export interface EngineIterator {
   /** Returns 1 to `count` rows, owned by the caller, or none at the end. Calls must not overlap. */
-  next(count: number): Promise<readonly (readonly [Key, Uint8Array])[]>
+  next(count: number): Promise<readonly EngineRow[]>
   close(): Promise<void>
 }

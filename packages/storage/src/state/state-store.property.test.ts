@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { type Key, silentLogger } from '@cordillera/base'
+import { type Key, ManualClock, silentLogger } from '@cordillera/base'
 import {
   type Descriptor,
   type IdempotencyRecord,
@@ -11,10 +11,10 @@ import {
 } from '@cordillera/ranges'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { hasHistory } from './history.js'
+import { HISTORY } from './engine-keys.js'
 import { MemoryEngine } from './memory-engine.js'
+import { firstRows } from './read-rows.js'
 import { StateStore } from './state-store.js'
-import { ManualClock } from './testing/manual-clock.js'
 
 /**
  * Runs random writes, reads, splits, merges, flushes and crashes against a naive twin.
@@ -166,18 +166,18 @@ class History {
       memoryBytesMax: this.#memoryBytesMax,
       flushPartBytesMax: this.#flushPartBytesMax,
     }
-    this.#store = await this.clock.until(StateStore.open(options))
+    this.#store = await this.clock.run(StateStore.open(options))
     if (this.#store.replicas.size > 0) return
     const applied = { index: 0, term: 0 }
     const added = descriptors.map((descriptor, i) => ({ replicaId: i + 1, descriptor, applied }))
-    await this.clock.until(this.#store.createReplicas(added))
+    await this.clock.run(this.#store.createReplicas(added))
   }
 
   async run(steps: readonly Step[]): Promise<void> {
     await this.open()
     for (const each of steps) await this.#take(each)
     await this.#finishScans()
-    await this.clock.until(this.#store.flush())
+    await this.clock.run(this.#store.flush())
     await this.#collectAll()
     for (const { appliedIndex, flushedIndex } of this.#store.replicas.values()) expect(flushedIndex).toBe(appliedIndex)
     await this.#crash('crash')
@@ -189,17 +189,15 @@ class History {
   async #collectAll(): Promise<void> {
     this.#store.advanceSafePoint(this.#version + 1)
     this.#apply(1, [])
-    await this.clock.until(this.#store.flush())
-    const snapshot = this.#engine.snapshot()
-    expect(await this.clock.until(hasHistory(snapshot))).toBe(false)
-    await snapshot.close()
+    await this.clock.run(this.#store.flush())
+    expect(await this.clock.run(firstRows(this.#engine, HISTORY, 1))).toEqual([])
     for (const key of KEYS) await this.#check(key, this.#version + 1)
     await this.#checkExpired()
     this.#checkRecords()
     this.#version += 50
     for (const id of this.#models.keys()) this.#apply(id, [])
-    await this.clock.until(this.#store.flush())
-    const { waiting } = await this.clock.until(this.#store.collectIdempotencyRecords(this.#version - 20))
+    await this.clock.run(this.#store.flush())
+    const { waiting } = await this.clock.run(this.#store.collectIdempotencyRecords(this.#version - 20))
     expect([waiting, this.#store.earliestIdempotencyRecord]).toEqual([[], Number.POSITIVE_INFINITY])
   }
 
@@ -209,16 +207,16 @@ class History {
     const isExpired = (key: Key): boolean => {
       return rowAt(this.#twin, key, 0) !== undefined && rowAt(this.#twin, key, now) === undefined
     }
-    const { keys } = await this.clock.until(this.#store.expiredKeys(now))
+    const { keys } = await this.clock.run(this.#store.expiredKeys(now))
     expect(new Set(keys)).toEqual(new Set(KEYS.filter(isExpired)))
     for (const [id, { start, end }] of this.#models) {
       const keysHere = KEYS.filter((key) => key >= start && (end === null || key < end))
       const deleted = keysHere.flatMap((key, i): Chosen[] => (keys.includes(key) ? [[i, null, 0]] : []))
       this.#apply(id, deleted)
     }
-    expect(await this.clock.until(this.#store.expiredKeys(now))).toEqual({ keys: [], next: undefined })
-    await this.clock.until(this.#store.flush())
-    expect(await this.clock.until(this.#store.expiredKeys(now))).toEqual({ keys: [], next: undefined })
+    expect(await this.clock.run(this.#store.expiredKeys(now))).toEqual({ keys: [], next: undefined })
+    await this.clock.run(this.#store.flush())
+    expect(await this.clock.run(this.#store.expiredKeys(now))).toEqual({ keys: [], next: undefined })
     expect(this.#store.earliestExpiry).toBe(Number.POSITIVE_INFINITY)
   }
 
@@ -233,7 +231,7 @@ class History {
     else if (each.kind === 'scan') this.#scan(each.scan)
     else if (each.kind === 'flush') this.#flush()
     else if (each.kind === 'collect') this.#collectRecords()
-    else if (each.kind === 'turns') for (let i = 0; i < each.count; i++) await this.#pass()
+    else if (each.kind === 'turns') for (let i = 0; i < each.count; i++) await this.clock.next()
     else await this.#crash(each.kind)
   }
 
@@ -316,13 +314,13 @@ class History {
     const model = this.#models.get(id)!
     const [right] = [...this.#models].find(([, { start }]) => start === model.end) ?? []
     if (right === undefined) return
-    const [left, going] = [this.#store.replicas.get(id)!, this.#store.replicas.get(right)!]
-    if (going.flushedIndex === 0 && right > descriptors.length) return
-    const ageMs = Math.max(left.dedupTable.tenMinutesAgo, going.dedupTable.tenMinutesAgo)
+    const [left, absorbed] = [this.#store.replicas.get(id)!, this.#store.replicas.get(right)!]
+    if (absorbed.flushedIndex === 0 && right > descriptors.length) return
+    const ageMs = Math.max(left.dedupTable.tenMinutesAgo, absorbed.dedupTable.tenMinutesAgo)
     model.log.push({ writes: [], right, ageMs })
-    const version = Math.max(left.descriptor.epoch.version, going.descriptor.epoch.version) + 1
-    const whole = { ...left.descriptor, end: going.descriptor.end, epoch: { version, confVersion: 1 } }
-    this.#store.applyMerge(left, lastIndex(model), 1, whole, going)
+    const version = Math.max(left.descriptor.epoch.version, absorbed.descriptor.epoch.version) + 1
+    const whole = { ...left.descriptor, end: absorbed.descriptor.end, epoch: { version, confVersion: 1 } }
+    this.#store.applyMerge(left, lastIndex(model), 1, whole, absorbed)
     model.end = whole.end
     this.#gone.set(right, this.#models.get(right)!)
     this.#models.delete(right)
@@ -342,21 +340,16 @@ class History {
       if (store !== this.#store) return
       this.#acknowledged = flushed
       for (const [id, index] of before) {
-        if (index > (flushed.get(id) ?? index)) this.#wrong ??= 'a flush missed what was applied'
+        if (index > (flushed.get(id) ?? index)) this.#wrong ??= 'a flush missed applied entries'
       }
       // Ignore right halves that were created after the flush started.
-      const cut = new Map([...flushed].filter(([id, index]) => id <= descriptors.length || index > 0))
-      if (!this.#wasMoment(cut)) this.#wrong ??= 'a flush was not one cut'
+      const indexes = new Map([...flushed].filter(([id, index]) => id <= descriptors.length || index > 0))
+      if (!this.#wasMoment(indexes)) this.#wrong ??= 'a flush mixed different moments'
     }
     store.flush().then(onFlushed, (error) => {
       // A flush may fail if its engine has crashed.
       if (store === this.#store && !this.#isCrashing) this.#wrong ??= error
     })
-  }
-
-  async #pass(): Promise<void> {
-    await this.clock.turn()
-    await this.clock.pass(1)
   }
 
   async #crash(how: 'crash' | 'kill'): Promise<void> {
@@ -367,7 +360,7 @@ class History {
     this.#isCrashing = false
     const recovered = this.#indexes()
     if (this.#flushPartBytesMax > 0) expect(this.#moments).toContain(textOf(recovered))
-    else this.#expectCuts(recovered)
+    else this.#expectPartialFlush(recovered)
     for (const [id, index] of this.#acknowledged) {
       if (index > 0 && !this.#gone.has(id)) expect(recovered.get(id)).toBeGreaterThanOrEqual(index)
     }
@@ -407,7 +400,7 @@ class History {
   }
 
   /** After a partial flush, indexes may be from different moments, but the set of ids may not. */
-  #expectCuts(recovered: ReadonlyMap<number, number>): void {
+  #expectPartialFlush(recovered: ReadonlyMap<number, number>): void {
     const moments = [...this.#moments].map((moment) => moment.split(' '))
     const ids = [...recovered.keys()]
     expect(
@@ -420,10 +413,10 @@ class History {
   }
 
   /** Whether the indexes all held at one moment, ignoring replicas merged away since. */
-  #wasMoment(cut: ReadonlyMap<number, number>): boolean {
+  #wasMoment(indexes: ReadonlyMap<number, number>): boolean {
     const isOf = (moment: string): boolean => {
       const places = moment.split(' ').map((place) => place.split(':').map(Number) as [number, number])
-      return textOf(new Map(places.filter(([id]) => cut.has(id) || !this.#gone.has(id)))) === textOf(cut)
+      return textOf(new Map(places.filter(([id]) => indexes.has(id) || !this.#gone.has(id)))) === textOf(indexes)
     }
     return [...this.#moments].some(isOf)
   }
@@ -438,7 +431,7 @@ class History {
     expect(this.#store.versionOf(key, now)).toBe(rowAt(this.#twin, key, now)?.version ?? 0)
     const expected = rowAt(this.#twin, key, at)
     const found = this.#store.getAt(key, at)
-    expect(readableRow(found instanceof Promise ? await this.clock.until(found) : found)).toEqual(expected)
+    expect(readableRow(found instanceof Promise ? await this.clock.run(found) : found)).toEqual(expected)
   }
 
   #scan(spec: ScanSpec): void {
@@ -453,7 +446,7 @@ class History {
 
   async #finishScans(): Promise<void> {
     for (const { result, expected } of this.#scans)
-      expect(readable(await this.clock.until(result))).toEqual(readable(expected))
+      expect(readable(await this.clock.run(result))).toEqual(readable(expected))
     this.#scans = []
   }
 }

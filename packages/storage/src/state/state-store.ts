@@ -10,6 +10,7 @@ import {
   type Version,
 } from '@cordillera/base'
 import {
+  DedupTable,
   type Descriptor,
   decodeStoredValue,
   type IdempotencyRecord,
@@ -21,31 +22,31 @@ import {
   type Write,
 } from '@cordillera/ranges'
 import { CheckedEngine } from './checked-engine.js'
-import { dataKey, dataSpan, historySpan, idempotencySpan } from './engine-keys.js'
+import { dataKey, dataSpan, dedupKey, RANGE_COLUMNS } from './engine-keys.js'
 import { type DueExpiries, ExpiryIndex } from './expiry-index.js'
-import { Flusher, type FlushSample } from './flusher.js'
-import { HeldHistory } from './held-history.js'
+import { Flusher, type StoreDeps } from './flusher.js'
+import { History } from './history.js'
 import { IdempotencyRecords } from './idempotency-records.js'
-import { Overlay, present } from './memtables.js'
+import { Memtables, valueOfWrite } from './memtables.js'
 import { findMiddleKey } from './middle-key.js'
 import type { OutgoingSnapshot } from './outgoing-snapshot.js'
-import { Page, type PageLimits } from './page.js'
-import { AppliedCut } from './pending-flush.js'
+import { PendingFlush } from './pending-flush.js'
 import { readFailure } from './read-failure.js'
+import { dedupChecksum, tombstone } from './records.js'
 import {
   type LiveReplica,
+  liveReplica,
   type NewReplica,
+  newRecord,
   ReplicaCatalog,
+  type ReplicaIdentity,
   type ReplicaState,
-  writeFirstRecord,
 } from './replica-catalog.js'
-import { ReplicaLifecycle, type Successor } from './replica-lifecycle.js'
-import { openRows, type RowSource } from './rows.js'
-import { fillPage } from './scan.js'
+import { scanPage } from './scan.js'
 import { Snapshots } from './snapshots.js'
 import type { StagedSnapshot } from './staged-snapshot.js'
 import type { StateEngine } from './state-engine.js'
-import { Writers } from './writers.js'
+import { EngineWriter } from './writers.js'
 
 export interface StateStoreOptions {
   /** The store takes ownership and closes it. */
@@ -58,61 +59,49 @@ export interface StateStoreOptions {
   readonly flushPartBytesMax?: number
   /** A secret that keeps clients from crafting hash collisions (0). */
   readonly hashSeed?: number
-  /** Called after every flush; must not throw. */
-  readonly onFlush?: (sample: FlushSample) => void
-}
-
-/** Columns of the engine beside the newest versions. */
-interface Columns {
-  readonly history: HeldHistory
-  readonly expiries: ExpiryIndex
-  readonly idempotency: IdempotencyRecords
 }
 
 const MEMORY_BYTES_MAX = 128 << 20
 const FLUSH_PART_BYTES_MAX = 8 << 20
 /** Long enough for the safe point to pass the newest writes, unless a snapshot holds it back. */
-const MIDDLE_PATIENCE_MS = 4_000
+const MIDDLE_KEY_WAIT_MS = 4_000
 
-export interface StateStats {
-  flushes: number
-  entriesFlushed: number
-  /** As `bytesToFlush` was when it was cut. */
-  bytesFlushed: number
-  historyFlushed: number
-  /** Point reads that the overlay and its cache could not answer. */
-  engineReads: number
-  scans: number
-}
-
+/**
+ * The result of applying the logs of all replicas of a store.
+ *
+ * Applied entries are visible at once and durable after the next flush, which the host schedules.
+ * After a crash, every replica is exactly at its flushed index. A failed write is fatal: later
+ * calls fail with `DISK_FAILED`.
+ */
 export class StateStore {
-  readonly #engine: CheckedEngine
-  readonly #clock: Clock
-  readonly #catalog: ReplicaCatalog
-  readonly #overlay: Overlay
-  readonly stats: StateStats = {
-    flushes: 0,
-    entriesFlushed: 0,
-    bytesFlushed: 0,
-    historyFlushed: 0,
-    engineReads: 0,
-    scans: 0,
-  }
-  readonly #applied: AppliedCut
-  readonly #writers: Writers
-  readonly #snapshots: Snapshots
+  /** Totals since opening. `engineReads` counts the point reads that missed all memtables. */
+  readonly stats = { flushes: 0, entriesFlushed: 0, bytesFlushed: 0, historyFlushed: 0, engineReads: 0 }
+  readonly #deps: StoreDeps
   readonly #flusher: Flusher
-  readonly #lifecycle: ReplicaLifecycle
-  readonly #scans = new Set<Promise<unknown>>()
+  readonly #snapshots: Snapshots
+  readonly #reads = new Set<Promise<unknown>>()
   #closing: Promise<void> | undefined
-  readonly #history: HeldHistory
-  readonly #expiries: ExpiryIndex
-  readonly #idempotency: IdempotencyRecords
 
   /** Throws `STATE_DAMAGED` if replica records are damaged or writes were lost. */
   static async open(options: StateStoreOptions): Promise<StateStore> {
     try {
-      return await StateStore.#open(options)
+      const engine = await CheckedEngine.open(options.engine)
+      const catalog = await ReplicaCatalog.load(engine)
+      const memtables = new Memtables(options.memoryBytesMax ?? MEMORY_BYTES_MAX, options.hashSeed ?? 0)
+      const deps: StoreDeps = {
+        engine,
+        clock: options.clock,
+        catalog,
+        memtables,
+        pending: new PendingFlush(catalog, memtables),
+        writer: new EngineWriter(options.logger, () => store.hurry()),
+        history: await History.open(engine),
+        expiries: await ExpiryIndex.open(engine),
+        idempotency: await IdempotencyRecords.open(engine),
+      }
+      const store = new StateStore(deps, options.flushPartBytesMax ?? FLUSH_PART_BYTES_MAX)
+      await store.#snapshots.recover()
+      return store
     } catch (error) {
       throw error instanceof CordilleraError && error.code === 'CORRUPT'
         ? new CordilleraError('STATE_DAMAGED', { detail: error.message, cause: error })
@@ -120,77 +109,24 @@ export class StateStore {
     }
   }
 
-  static async #open(options: StateStoreOptions): Promise<StateStore> {
-    const engine = await CheckedEngine.open(options.engine)
-    const catalog = await ReplicaCatalog.load(engine)
-    if (catalog.isNew) await writeFirstRecord(engine, catalog)
-    const [history, expiries] = [await HeldHistory.open(engine), await ExpiryIndex.open(engine)]
-    const idempotency = await IdempotencyRecords.open(engine)
-    const store = new StateStore(options, engine, catalog, { history, expiries, idempotency })
-    await store.#snapshots.recover()
-    return store
-  }
-
-  private constructor(
-    options: StateStoreOptions,
-    engine: CheckedEngine,
-    catalog: ReplicaCatalog,
-    { history, expiries, idempotency }: Columns,
-  ) {
-    this.#engine = engine
-    this.#clock = options.clock
-    this.#writers = new Writers(options.logger, () => this.#flusher.hurry())
-    this.#overlay = new Overlay(options.memoryBytesMax ?? MEMORY_BYTES_MAX, options.hashSeed ?? 0)
-    this.#catalog = catalog
-    this.#applied = new AppliedCut(catalog, this.#overlay)
-    this.#history = history
-    this.#expiries = expiries
-    this.#idempotency = idempotency
-    this.#flusher = new Flusher({
-      engine,
-      clock: options.clock,
-      catalog,
-      overlay: this.#overlay,
-      applied: this.#applied,
-      writers: this.#writers,
-      history,
-      expiries,
-      idempotency,
-      partBytesMax: options.flushPartBytesMax ?? FLUSH_PART_BYTES_MAX,
-      onFlush: (sample) => {
-        this.stats.flushes++
-        this.stats.bytesFlushed += sample.bytes
-        this.stats.entriesFlushed += sample.entries
-        this.stats.historyFlushed += sample.history
-        options.onFlush?.(sample)
-      },
-    })
-    const flush = (): Promise<unknown> => this.#flusher.flushNow()
-    this.#lifecycle = new ReplicaLifecycle({ engine, catalog, overlay: this.#overlay, writers: this.#writers, flush })
-    this.#snapshots = new Snapshots({
-      clock: options.clock,
-      engine,
-      catalog,
-      writers: this.#writers,
-      expiries,
-      idempotency,
-      flush,
-      onInstalled: (hasHistory) => this.#onInstalled(hasHistory),
-    })
+  private constructor(deps: StoreDeps, flushPartBytesMax: number) {
+    this.#deps = deps
+    this.#flusher = new Flusher(deps, flushPartBytesMax, this.stats)
+    this.#snapshots = new Snapshots(deps, this.#flusher)
   }
 
   /** Whether this store has never used the id. */
   mayCreate(replicaId: ReplicaId): boolean {
-    return !this.#catalog.knows(replicaId)
+    return !this.#deps.catalog.knows(replicaId)
   }
 
   /** Append-only. */
   get removedReplicas(): readonly ReplicaId[] {
-    return this.#catalog.removed
+    return this.#deps.catalog.removed
   }
 
   get isEmpty(): boolean {
-    return this.#catalog.isEmpty
+    return this.#deps.catalog.isEmpty
   }
 
   /** While this is true, the replica must not be removed. */
@@ -199,40 +135,39 @@ export class StateStore {
   }
 
   get replicas(): ReadonlyMap<ReplicaId, ReplicaState> {
-    return this.#catalog.live
+    return this.#deps.catalog.live
   }
 
   /** Memory held by unflushed writes, including overwritten ones. */
   get unflushedBytes(): number {
-    return this.#overlay.unflushedBytes + this.#idempotency.bytes
+    return this.#deps.memtables.unflushedBytes + this.#deps.idempotency.bytes
   }
 
   /** While this is true, the host must hold back new writes. */
   get isFull(): boolean {
-    return this.#overlay.isFull
+    return this.#deps.memtables.isFull
   }
 
   /** Estimated size of the next flush. Includes older versions while a snapshot needs them. */
   get bytesToFlush(): number {
-    return this.#overlay.bytesOfNextCut(this.#flusher.isHistoryHeld) + this.#idempotency.bytes
+    return this.#flusher.bytesToFlush + this.#deps.idempotency.bytes
   }
 
   get flushing(): boolean {
     return this.#flusher.isFlushing
   }
 
-  async createReplica(
-    descriptor: Descriptor,
-    replicaId: ReplicaId,
-    applied: { readonly index: LogIndex; readonly term: Term },
-  ): Promise<ReplicaState> {
-    const [created] = await this.createReplicas([{ replicaId, descriptor, applied }])
-    return created!
-  }
-
   /** Durably adds empty replicas, and tombstones for `removed`, in one atomic write. */
   createReplicas(added: readonly NewReplica[], removed: readonly ReplicaId[] = []): Promise<readonly ReplicaState[]> {
-    return this.#lifecycle.create(added, removed)
+    const { engine, catalog, writer } = this.#deps
+    return writer.enqueue(async () => {
+      const records = added.map(newRecord)
+      catalog.assertCreatable(records)
+      await catalog.write(engine.batch(), [...records, ...removed.map(tombstone)], writer)
+      const created = records.map((record) => liveReplica(record, new DedupTable()))
+      for (const replica of created) catalog.live.set(replica.replicaId, replica)
+      return created
+    })
   }
 
   /**
@@ -241,15 +176,15 @@ export class StateStore {
    */
   get(key: Key): VersionedValue | undefined {
     this.#assertServing()
-    const overlaid = this.#overlay.get(key)
-    if (overlaid !== undefined) return present(overlaid)
+    const write = this.#deps.memtables.get(key)
+    if (write !== undefined) return valueOfWrite(write)
     return this.#readEngine(key)
   }
 
   /** The newest value's version, or 0 if the key is missing or has expired at `at`. */
   versionOf(key: Key, at: Version): Version {
-    const overlaid = this.#overlay.get(key)
-    if (overlaid !== undefined) return overlaid.versionAt(at)
+    const write = this.#deps.memtables.get(key)
+    if (write !== undefined) return write.versionAt(at)
     const found = this.get(key)
     return found === undefined || isExpired(found, at) ? 0 : found.version
   }
@@ -257,13 +192,13 @@ export class StateStore {
   /** The value at `at`, which must not be below the safe point. Async only for history reads. */
   getAt(key: Key, at: Version): VersionedValue | undefined | Promise<VersionedValue | undefined> {
     this.#assertServing()
-    const overlaid = this.#overlay.getAt(key, at)
-    if (typeof overlaid !== 'string') return isExpired(overlaid, at) ? undefined : present(overlaid)
-    if (overlaid === 'engine') {
+    const write = this.#deps.memtables.getAt(key, at)
+    if (typeof write !== 'string') return isExpired(write, at) ? undefined : valueOfWrite(write)
+    if (write === 'engine') {
       const newest = this.#readEngine(key)
       if (newest !== undefined && newest.version <= at) return isExpired(newest, at) ? undefined : newest
     }
-    return this.#history.isHeld ? this.#track(this.#history.find(key, at)) : undefined
+    return this.#deps.history.mayHaveRecords ? this.#track(this.#deps.history.find(key, at)) : undefined
   }
 
   /**
@@ -271,30 +206,31 @@ export class StateStore {
    * only advances, and becomes durable with the next flush or history collection.
    */
   get safePoint(): Version {
-    return this.#catalog.safePoint
+    return this.#deps.catalog.safePoint
   }
 
   advanceSafePoint(to: Version): void {
-    if (to <= this.#catalog.safePoint) return
-    this.#catalog.safePoint = to
+    if (to <= this.#deps.catalog.safePoint) return
+    this.#deps.catalog.safePoint = to
     this.#flusher.onSafePoint(to)
   }
 
   /** A lower bound on the expiries of flushed values, or Infinity. */
   get earliestExpiry(): Version {
-    return this.#expiries.earliest
+    return this.#deps.expiries.earliest
   }
 
   /** Returns a page of flushed keys that have expired at `at`. Does not delete them. */
   expiredKeys(at: Version, from?: Key): Promise<DueExpiries> {
-    return this.#writers.enqueue(() => this.#expiries.due(this.#writers, at, from, (key) => this.get(key)))
+    const { writer, expiries } = this.#deps
+    return writer.enqueue(() => expiries.due(writer, at, from, (key) => this.get(key)))
   }
 
   /** The caller must check whether the record has expired. */
   idempotencyRecordOf(key: Key, id: string): IdempotencyRecord | undefined {
     this.#assertServing()
     try {
-      return this.#idempotency.find(key, id)
+      return this.#deps.idempotency.find(key, id)
     } catch (error) {
       throw readFailure(error)
     }
@@ -302,16 +238,12 @@ export class StateStore {
 
   /** A lower bound on the creation times of flushed idempotency records, or Infinity. */
   get earliestIdempotencyRecord(): Version {
-    return this.#idempotency.earliest
+    return this.#deps.idempotency.earliest
   }
 
-  collectIdempotencyRecords(
-    tenMinutesAgo: Version,
-    from?: Key,
-  ): Promise<{ readonly waiting: readonly Key[]; readonly next: Key | undefined }> {
-    return this.#writers.enqueue(() =>
-      this.#idempotency.collect(this.#writers, [...this.#catalog.live.values()], tenMinutesAgo, from),
-    )
+  collectIdempotencyRecords(tenMinutesAgo: Version, from?: Key): ReturnType<IdempotencyRecords['collect']> {
+    const { writer, idempotency, catalog } = this.#deps
+    return writer.enqueue(() => idempotency.collect(writer, [...catalog.live.values()], tenMinutesAgo, from))
   }
 
   /**
@@ -327,46 +259,46 @@ export class StateStore {
     idempotencyRecords: readonly IdempotencyRecord[] = [],
   ): void {
     this.#assertServing()
-    if (idempotencyRecords.length > 0) this.#idempotency.add(descriptor.rangeId, idempotencyRecords)
-    this.#applied.apply(this.#ownReplica(replica), index, term, writes, descriptor)
+    if (idempotencyRecords.length > 0) this.#deps.idempotency.add(descriptor.rangeId, idempotencyRecords)
+    this.#deps.pending.apply(this.#ownReplica(replica), index, term, writes, descriptor)
   }
 
   /** Applies a split and returns the new right half. Both halves become durable together. */
   applySplit(replica: ReplicaState, index: LogIndex, term: Term, left: Descriptor, right: NewReplica): ReplicaState {
     this.#assertServing()
-    return this.#applied.split(this.#ownReplica(replica), index, term, left, right)
+    return this.#deps.pending.split(this.#ownReplica(replica), index, term, left, right)
   }
 
   /** Applies a merge and removes `right`, which must have applied its last change. */
   applyMerge(left: ReplicaState, index: LogIndex, term: Term, whole: Descriptor, right: ReplicaState): void {
     this.#assertServing()
-    this.#applied.merge(this.#ownReplica(left), index, term, whole, this.#ownReplica(right))
+    this.#deps.pending.merge(this.#ownReplica(left), index, term, whole, this.#ownReplica(right))
   }
 
   /** Reads one page. It reflects exactly the entries applied before the call. */
   scan(request: ScanPlan): Promise<ScanPage> {
-    const refusal = this.#writers.refusal()
+    const refusal = this.#deps.writer.refusal()
     if (refusal !== undefined) return Promise.reject(refusal)
-    this.stats.scans++
-    return this.#track(this.#scan(request))
+    const { engine, memtables, history } = this.#deps
+    return this.#track(scanPage(engine, memtables, request, history.mayHaveRecords))
   }
 
   /** Makes {@link close} wait for the read, and classifies its errors. */
   async #track<T>(read: Promise<T>): Promise<T> {
-    this.#scans.add(read)
+    this.#reads.add(read)
     try {
       return await read
     } catch (error) {
-      throw this.#writers.refusal() ?? readFailure(error)
+      throw this.#deps.writer.refusal() ?? readFailure(error)
     } finally {
-      this.#scans.delete(read)
+      this.#reads.delete(read)
     }
   }
 
   #readEngine(key: Key): VersionedValue | undefined {
     this.stats.engineReads++
     try {
-      const stored = this.#engine.get(dataKey(key))
+      const stored = this.#deps.engine.get(dataKey(key))
       return stored === undefined ? undefined : decodeStoredValue(stored)
     } catch (error) {
       throw readFailure(error)
@@ -375,18 +307,18 @@ export class StateStore {
 
   /** The size of the span's flushed data on disk. 0 once closed. */
   approximateBytes(span: Span): Promise<number> {
-    if (this.#writers.refusal() !== undefined) return Promise.resolve(0)
-    return this.#engine.approximateBytes(dataSpan(span))
+    if (this.#deps.writer.refusal() !== undefined) return Promise.resolve(0)
+    return this.#deps.engine.approximateBytes(dataSpan(span))
   }
 
   /** Whether the engine may contain older versions. */
   get holdsHistory(): boolean {
-    return this.#history.isHeld
+    return this.#deps.history.mayHaveRecords
   }
 
   /** See `StateEngine.compactionBytes`. 0 once closed. */
   get compactionBytes(): number {
-    return this.#writers.refusal() === undefined ? this.#engine.compactionBytes() : 0
+    return this.#deps.writer.refusal() === undefined ? this.#deps.engine.compactionBytes() : 0
   }
 
   /** Flushes, collects the span's obsolete history, and frees its unused disk space. */
@@ -396,18 +328,17 @@ export class StateStore {
   }
 
   async compactFlushed(span: Span): Promise<void> {
-    await this.#track(this.#history.collectAll(span, this.#catalog, this.#writers))
-    const compacted = [dataSpan, historySpan, idempotencySpan].reduce(
-      (before, column) => before.then(() => this.#engine.compact(column(span))),
-      Promise.resolve(),
-    )
-    await this.#track(compacted)
+    await this.#track(this.#deps.history.collectAll(span, this.#deps.catalog, this.#deps.writer))
+    const compactColumns = async (): Promise<void> => {
+      for (const { spanOf } of RANGE_COLUMNS) await this.#deps.engine.compact(spanOf(span))
+    }
+    await this.#track(compactColumns())
   }
 
   /** A key that roughly halves the span's bytes. Undefined with fewer than two keys. */
   async middleKey(span: Span): Promise<Key | undefined> {
-    await this.flush(MIDDLE_PATIENCE_MS)
-    return this.#track(findMiddleKey(this.#engine, this.#clock, span))
+    await this.flush(MIDDLE_KEY_WAIT_MS)
+    return this.#track(findMiddleKey(this.#deps.engine, this.#deps.clock, span))
   }
 
   /**
@@ -417,8 +348,8 @@ export class StateStore {
    * The flush waits up to `waitMsMax` for the safe point to pass its writes, which saves writing
    * history. {@link hurry} or another writer task ends the wait.
    */
-  flush(patienceMs = 0): Promise<ReadonlyMap<ReplicaId, LogIndex>> {
-    return this.#flusher.flush(patienceMs)
+  flush(waitMsMax = 0): Promise<ReadonlyMap<ReplicaId, LogIndex>> {
+    return this.#flusher.flush(waitMsMax)
   }
 
   hurry(): void {
@@ -427,7 +358,16 @@ export class StateStore {
 
   /** Replaces the replica with a tombstone and deletes all its keys, in one atomic batch. */
   removeReplica(replica: ReplicaState): Promise<void> {
-    return this.#lifecycle.remove(this.#ownReplica(replica))
+    const { engine, catalog, memtables, writer } = this.#deps
+    const { replicaId, descriptor } = replica
+    this.#ownReplica(replica).sealed = true
+    return writer.enqueue(async () => {
+      await this.#flusher.flushNow()
+      const batch = engine.batch()
+      for (const { spanOf } of RANGE_COLUMNS) await engine.deleteSpan(batch, spanOf(descriptor))
+      await catalog.write(batch, [tombstone(replicaId)], writer)
+      memtables.dropCache()
+    })
   }
 
   /**
@@ -435,17 +375,36 @@ export class StateStore {
    * it to its last flush. If a split or merge is also unflushed, the next flush fails.
    */
   excludeFromFlushes(replica: ReplicaState): void {
-    this.#applied.forsake(this.#ownReplica(replica))
+    this.#deps.pending.exclude(this.#ownReplica(replica))
   }
 
   /** Atomically hands the replica's state to a new id, and leaves a tombstone for the old one. */
-  reassignReplica(replica: ReplicaState, successor: Successor): Promise<ReplicaState> {
-    return this.#lifecycle.succeed(this.#ownReplica(replica), successor)
+  reassignReplica(replica: ReplicaState, { replicaId, descriptor }: ReplicaIdentity): Promise<ReplicaState> {
+    const { engine, catalog, writer } = this.#deps
+    const old = this.#ownReplica(replica)
+    assert(!old.excluded, 'a reassigned replica can be flushed')
+    old.sealed = true
+    return writer.enqueue(async () => {
+      await this.#flusher.flushNow()
+      const { appliedIndex, appliedTerm, dedupTable, descriptor: before } = old
+      assert(!catalog.knows(replicaId), 'a replica id is never used again')
+      assert(before.start === descriptor.start && before.end === descriptor.end, 'a successor has the same span')
+      assert(!old.dirty, 'a reassigned replica is fully flushed')
+      const batch = engine.batch()
+      const bytes = dedupTable.encode()
+      batch.put(dedupKey(replicaId), bytes)
+      const applied = { index: appliedIndex, term: appliedTerm }
+      const record = { ...newRecord({ replicaId, descriptor, applied }), dedupChecksum: dedupChecksum(bytes) }
+      await catalog.write(batch, [tombstone(old.replicaId), record], writer)
+      const successor = liveReplica(record, dedupTable)
+      catalog.live.set(replicaId, successor)
+      return successor
+    })
   }
 
   /** Opens a Raft snapshot as of the last flush, or flushes first if the epoch has changed. */
   openSnapshot(replica: ReplicaState): Promise<OutgoingSnapshot> {
-    const refusal = this.#writers.refusal()
+    const refusal = this.#deps.writer.refusal()
     if (refusal !== undefined) return Promise.reject(refusal)
     return this.#track(this.#snapshots.open(this.#ownReplica(replica)))
   }
@@ -460,14 +419,12 @@ export class StateStore {
    * Also removes `absorbed`, the replicas that were merged into the range. No others may overlap.
    */
   installSnapshot(staged: StagedSnapshot, absorbed: readonly ReplicaState[] = []): Promise<ReplicaState> {
-    return this.#snapshots.install(
-      staged,
-      absorbed.map((replica) => this.#ownReplica(replica)),
-    )
+    const replicas = absorbed.map((replica) => this.#ownReplica(replica))
+    return this.#snapshots.install(staged, replicas)
   }
 
   get failure(): CordilleraError | undefined {
-    return this.#writers.failure
+    return this.#deps.writer.failure
   }
 
   /**
@@ -476,52 +433,29 @@ export class StateStore {
    */
   close(isFlushing = true): Promise<void> {
     this.#closing ??= this.#close(isFlushing)
-    this.#writers.end()
+    this.#deps.writer.end()
     return this.#closing
   }
 
   async #close(isFlushing: boolean): Promise<void> {
     try {
-      if (isFlushing && this.#writers.failure === undefined) await this.flush()
+      if (isFlushing && this.#deps.writer.failure === undefined) await this.flush()
     } finally {
-      await this.#writers.idle()
-      await Promise.allSettled(this.#scans)
+      await this.#deps.writer.idle()
+      await Promise.allSettled(this.#reads)
       await this.#snapshots.close()
-      await this.#engine.close()
+      await this.#deps.engine.close()
     }
-  }
-
-  /** Overlay and engine of the moment of the call: the first `await` is behind both. */
-  async #scan(request: ScanPlan): Promise<ScanPage> {
-    const { reverse } = request
-    const limits: PageLimits = { limit: request.limit, bytesMax: request.bytesMax, values: request.values }
-    const page = new Page(limits)
-    const { entries, span } = this.#overlay.collect(request, request.at, reverse, limits)
-    const snapshot = this.#engine.snapshot()
-    let rows: RowSource | undefined
-    try {
-      rows = openRows(snapshot, { hasHistory: this.#history.isHeld, ...request, ...span })
-      await fillPage(page, entries, rows, request)
-    } finally {
-      await rows?.close()
-      await snapshot.close()
-    }
-    return { entries: page.entries, more: page.full }
-  }
-
-  #onInstalled(hasHistory: boolean): void {
-    this.#overlay.dropClean()
-    if (hasHistory) this.#history.onPut()
   }
 
   #ownReplica(replica: ReplicaState): LiveReplica {
-    const live = this.#catalog.live.get(replica.replicaId)
-    assert(live !== undefined && live === replica, 'the replica is one of this store')
+    const live = this.#deps.catalog.live.get(replica.replicaId)
+    assert(live !== undefined && live === replica, 'the replica belongs to this store')
     return live
   }
 
   #assertServing(): void {
-    const refusal = this.#writers.refusal()
+    const refusal = this.#deps.writer.refusal()
     if (refusal !== undefined) throw refusal
   }
 }

@@ -3,7 +3,7 @@ import type { Key } from '@cordillera/base'
 import { Write } from '@cordillera/ranges'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { hashOf, NOWHERE, type Place, WriteTable } from './write-table.js'
+import { hashOf, NO_SLOT, type Slot, WriteTable } from './write-table.js'
 
 /** `forget` drops a key's older versions. */
 type Step = readonly [how: 'supersede' | 'replace' | 'forget', key: number, value: Value]
@@ -25,7 +25,7 @@ class Twins {
   readonly table = new WriteTable()
   #twin = new Map<Key, unknown[]>()
   #version = 0
-  #dedupTable = Buffer.alloc(0)
+  #buffer = Buffer.alloc(0)
   readonly #hashOf: (key: Key) => number
 
   constructor(hashOfKey: (key: Key) => number) {
@@ -35,50 +35,50 @@ class Twins {
   take([how, at, value]: Step): void {
     const key = KEYS[at]!
     const hash = this.#hashOf(key)
-    const place = this.table.find(key, hash)
+    const slot = this.table.find(key, hash)
     const before = this.#twin.get(key) ?? []
-    expect(place === NOWHERE).toBe(before.length === 0)
+    expect(slot === NO_SLOT).toBe(before.length === 0)
     if (how === 'forget') {
-      if (place === NOWHERE) return
-      this.table.forgetBehind(place)
+      if (slot === NO_SLOT) return
+      this.table.dropOlder(slot)
       this.#twin.set(key, before.slice(0, 1))
       return
     }
     const write = this.#write(key, value)
-    if (place === NOWHERE) this.table.add(key, hash, write)
-    else this.table[how](place, write)
+    if (slot === NO_SLOT) this.table.add(key, hash, write)
+    else this.table[how](slot, write)
     this.#twin.set(key, [factsOf(write), ...(how === 'supersede' ? before : [])])
   }
 
   #write(key: Key, [text, ttlMs, isShared]: Value): Write {
     const version = ++this.#version
     if (text === null) return Write.of(key, version, undefined)
-    const [from, bytes] = [isShared ? this.#dedupTable.length : 0, Buffer.from(text)]
-    if (!isShared || this.#dedupTable.buffer.byteLength < from + bytes.length)
-      this.#dedupTable = Buffer.from(new ArrayBuffer(64), 0, 0)
-    const start = this.#dedupTable.length
-    this.#dedupTable = Buffer.from(this.#dedupTable.buffer, 0, start + bytes.length)
-    bytes.copy(this.#dedupTable, start)
-    return Write.of(key, version, this.#dedupTable.subarray(start), ttlMs === 0 ? undefined : ttlMs)
+    const [from, bytes] = [isShared ? this.#buffer.length : 0, Buffer.from(text)]
+    if (!isShared || this.#buffer.buffer.byteLength < from + bytes.length)
+      this.#buffer = Buffer.from(new ArrayBuffer(64), 0, 0)
+    const start = this.#buffer.length
+    this.#buffer = Buffer.from(this.#buffer.buffer, 0, start + bytes.length)
+    bytes.copy(this.#buffer, start)
+    return Write.of(key, version, this.#buffer.subarray(start), ttlMs === 0 ? undefined : ttlMs)
   }
 
   check(): void {
     const found = new Map<Key, unknown[]>()
-    for (let place = this.table.nextNewest(NOWHERE); place !== NOWHERE; place = this.table.nextNewest(place)) {
-      const key = this.table.keyOf(place)
-      expect(this.table.find(key, this.#hashOf(key))).toBe(place)
-      found.set(key, this.#behind(place, key))
+    for (let slot = this.table.nextNewest(NO_SLOT); slot !== NO_SLOT; slot = this.table.nextNewest(slot)) {
+      const key = this.table.keyOf(slot)
+      expect(this.table.find(key, this.#hashOf(key))).toBe(slot)
+      found.set(key, this.#versionsOf(slot, key))
     }
     expect(found).toEqual(this.#twin)
     expect(this.table.keyCount).toBe(this.#twin.size)
   }
 
-  #behind(newest: Place, key: Key): unknown[] {
+  #versionsOf(newest: Slot, key: Key): unknown[] {
     const facts = []
-    for (let place = newest; place !== NOWHERE; place = this.table.olderOf(place)) {
-      const write = this.table.writeOf(place, key)
-      expect(this.table.versionOf(place)).toBe(write.version)
-      expect(this.table.valueLengthOf(place)).toBe(write.valueLength)
+    for (let slot = newest; slot !== NO_SLOT; slot = this.table.olderOf(slot)) {
+      const write = this.table.writeOf(slot, key)
+      expect(this.table.versionOf(slot)).toBe(write.version)
+      expect(this.table.valueLengthOf(slot)).toBe(write.valueLength)
       facts.push(factsOf(write))
     }
     return facts
@@ -132,8 +132,8 @@ describe('WriteTable', () => {
     const table = new WriteTable()
     const hash = hashOf('a', SEED)
     const valueAt = (i: number): Buffer => Buffer.alloc(10_000, `${i}`)
-    const place = table.add('a', hash, Write.of('a', 1, valueAt(1)))
-    for (let version = 2; version <= 100; version++) table.replace(place, Write.of('a', version, valueAt(version)))
+    const slot = table.add('a', hash, Write.of('a', 1, valueAt(1)))
+    for (let version = 2; version <= 100; version++) table.replace(slot, Write.of('a', version, valueAt(version)))
     expect(table.heldSources).toBe(1)
   })
 
@@ -145,18 +145,18 @@ describe('WriteTable', () => {
     expect(table.keyCount).toBe(20_000)
     for (let i = 0; i < 20_000; i++) {
       const key = keyAt(i)
-      const place = table.find(key, hashOf(key, SEED))
-      expect([table.keyOf(place), table.versionOf(place)]).toEqual([key, i + 1])
+      const slot = table.find(key, hashOf(key, SEED))
+      expect([table.keyOf(slot), table.versionOf(slot)]).toEqual([key, i + 1])
     }
-    expect(table.find('key', hashOf('key', SEED))).toBe(NOWHERE)
+    expect(table.find('key', hashOf('key', SEED))).toBe(NO_SLOT)
   })
 
   it('reuses slots when a key is overwritten repeatedly', () => {
     const table = new WriteTable()
-    const place = table.add('a', hashOf('a', SEED), Write.of('a', 1, Buffer.from('0')))
+    const slot = table.add('a', hashOf('a', SEED), Write.of('a', 1, Buffer.from('0')))
     for (let version = 2; version < 5_000; version++) {
-      if (version % 10 === 0) table.forgetBehind(place)
-      table.supersede(place, Write.of('a', version, Buffer.from(`${version}`)))
+      if (version % 10 === 0) table.dropOlder(slot)
+      table.supersede(slot, Write.of('a', version, Buffer.from(`${version}`)))
     }
     expect(table.bytes).toBe(new WriteTable().bytes)
   })

@@ -7,9 +7,9 @@ import { ExpiringWrite, Write } from '@cordillera/ranges'
  * Layout: `f64 version, i32 source, i32 start, i32 end, i32 older, i32 keyLength`, 4 bytes of
  * padding, and the key (newest writes only).
  */
-export type Place = number
+export type Slot = number
 
-export const NOWHERE = -1
+export const NO_SLOT = -1
 
 const UNIT_BYTES = 8
 /** Field offsets, in 32-bit words. */
@@ -36,6 +36,10 @@ export function hashOf(key: Key, seed: number): number {
   return hash ^ (hash >>> 13)
 }
 
+/**
+ * A hash table from keys to version chains. It lives in typed arrays, so that the garbage collector
+ * has no object per write to trace (decision 0006). Values stay in their log entries.
+ */
 export class WriteTable {
   /** Open addressing, at most half full. A bucket is `hash, slot + 1`, with 0 for empty. */
   #buckets = new Int32Array(4 * KEYS_MIN)
@@ -45,14 +49,14 @@ export class WriteTable {
   #versions = new Float64Array(this.#bytes.buffer)
   #end = 0
   /** Head of the free list, linked through `OLDER`. */
-  #free: Place = NOWHERE
+  #free: Slot = NO_SLOT
   #keyCount = 0
   /** The buffers that values point into, and their reference counts. */
   #sources: (Buffer | undefined)[] = []
   #uses: number[] = []
   /** Consecutive writes from one entry share their source. */
   #lastSource: Uint8Array | undefined
-  readonly #expiries = new Map<Place, Version>()
+  readonly #expiries = new Map<Slot, Version>()
   /** Receives prefetched words, so that the compiler cannot drop the loads. */
   #fetched = new Int32Array(0)
 
@@ -71,7 +75,7 @@ export class WriteTable {
   }
 
   /** Warms the CPU cache for {@link find}. In a tight loop, the cache misses overlap. */
-  fetch(hashes: Int32Array, count: number): void {
+  prefetch(hashes: Int32Array, count: number): void {
     const buckets = this.#buckets
     const fields = this.#fields
     const mask = buckets.length - 1
@@ -79,67 +83,67 @@ export class WriteTable {
     const fetched = this.#fetched
     for (let i = 0; i < count; i++) fetched[i] = buckets[((hashes[i]! << 1) & mask) + 1]!
     for (let i = 0; i < count; i++) {
-      const place = fetched[i]! - 1
-      if (place !== NOWHERE) fetched[i] = fields[2 * place + KEY_LENGTH]!
+      const slot = fetched[i]! - 1
+      if (slot !== NO_SLOT) fetched[i] = fields[2 * slot + KEY_LENGTH]!
     }
   }
 
   /** The key's newest write. All hashes for a table must use the same seed. */
-  find(key: Key, hash: number): Place {
+  find(key: Key, hash: number): Slot {
     const buckets = this.#buckets
     const mask = buckets.length - 1
     for (let at = (hash << 1) & mask; ; at = (at + 2) & mask) {
-      const place = buckets[at + 1]! - 1
-      if (place === NOWHERE) return NOWHERE
-      if (buckets[at] === hash && this.#isKeyOf(place, key)) return place
+      const slot = buckets[at + 1]! - 1
+      if (slot === NO_SLOT) return NO_SLOT
+      if (buckets[at] === hash && this.#isKeyOf(slot, key)) return slot
     }
   }
 
   /** Adds a key that is not in the table yet. */
-  add(key: Key, hash: number, write: Write): Place {
+  add(key: Key, hash: number, write: Write): Slot {
     if (4 * this.#keyCount >= this.#buckets.length) this.#growBuckets()
     const { length } = key
-    const place = this.#take(HEADER_UNITS + Math.ceil(length / UNIT_BYTES))
-    const start = (place + HEADER_UNITS) * UNIT_BYTES
+    const slot = this.#take(HEADER_UNITS + Math.ceil(length / UNIT_BYTES))
+    const start = (slot + HEADER_UNITS) * UNIT_BYTES
     const bytes = this.#bytes
     for (let i = 0; i < length; i++) bytes[start + i] = key.charCodeAt(i)
-    this.#fields[2 * place + KEY_LENGTH] = length
-    this.#fields[2 * place + OLDER] = NOWHERE
-    this.#put(place, write)
-    this.#occupy(hash, place)
+    this.#fields[2 * slot + KEY_LENGTH] = length
+    this.#fields[2 * slot + OLDER] = NO_SLOT
+    this.#put(slot, write)
+    this.#occupy(hash, slot)
     this.#keyCount++
-    return place
+    return slot
   }
 
   /** Stores a newer write in `slot`, and moves the previous one down the version chain. */
-  supersede(place: Place, write: Write): void {
+  supersede(slot: Slot, write: Write): void {
     const older = this.#takeFree()
     const fields = this.#fields
-    const [from, to] = [2 * place, 2 * older]
+    const [from, to] = [2 * slot, 2 * older]
     fields[to + SOURCE] = fields[from + SOURCE]!
     fields[to + START] = fields[from + START]!
     fields[to + END] = fields[from + END]!
     fields[to + OLDER] = fields[from + OLDER]!
     fields[to + KEY_LENGTH] = NOT_NEWEST
-    this.#versions[older] = this.#versions[place]!
-    if (this.#expiries.size > 0) this.#moveExpiry(place, older)
+    this.#versions[older] = this.#versions[slot]!
+    if (this.#expiries.size > 0) this.#moveExpiry(slot, older)
     fields[from + OLDER] = older
-    this.#put(place, write)
+    this.#put(slot, write)
   }
 
   /** Stores a newer write in `slot`, and drops all older versions. */
-  replace(place: Place, write: Write): void {
-    this.forgetBehind(place)
-    this.#letGo(place)
-    this.#put(place, write)
+  replace(slot: Slot, write: Write): void {
+    this.dropOlder(slot)
+    this.#release(slot)
+    this.#put(slot, write)
   }
 
-  forgetBehind(place: Place): void {
+  dropOlder(slot: Slot): void {
     const fields = this.#fields
-    let at = fields[2 * place + OLDER]!
-    fields[2 * place + OLDER] = NOWHERE
-    while (at !== NOWHERE) {
-      this.#letGo(at)
+    let at = fields[2 * slot + OLDER]!
+    fields[2 * slot + OLDER] = NO_SLOT
+    while (at !== NO_SLOT) {
+      this.#release(at)
       const next = fields[2 * at + OLDER]!
       fields[2 * at + OLDER] = this.#free
       this.#free = at
@@ -148,42 +152,42 @@ export class WriteTable {
   }
 
   /** Iterates over each key's newest write. Starts and ends with {@link NO_SLOT}. */
-  nextNewest(before: Place): Place {
+  nextNewest(before: Slot): Slot {
     const fields = this.#fields
-    const keyLength = before === NOWHERE ? 0 : fields[2 * before + KEY_LENGTH]!
-    let place = before === NOWHERE ? 0 : before + HEADER_UNITS + Math.ceil(keyLength / UNIT_BYTES)
-    while (place < this.#end && fields[2 * place + KEY_LENGTH] === NOT_NEWEST) place += HEADER_UNITS
-    return place < this.#end ? place : NOWHERE
+    const keyLength = before === NO_SLOT ? 0 : fields[2 * before + KEY_LENGTH]!
+    let slot = before === NO_SLOT ? 0 : before + HEADER_UNITS + Math.ceil(keyLength / UNIT_BYTES)
+    while (slot < this.#end && fields[2 * slot + KEY_LENGTH] === NOT_NEWEST) slot += HEADER_UNITS
+    return slot < this.#end ? slot : NO_SLOT
   }
 
-  versionOf(place: Place): Version {
-    return this.#versions[place]!
+  versionOf(slot: Slot): Version {
+    return this.#versions[slot]!
   }
 
-  valueLengthOf(place: Place): number {
-    const field = 2 * place
+  valueLengthOf(slot: Slot): number {
+    const field = 2 * slot
     return Math.max(0, this.#fields[field + END]! - this.#fields[field + START]!)
   }
 
-  olderOf(place: Place): Place {
-    return this.#fields[2 * place + OLDER]!
+  olderOf(slot: Slot): Slot {
+    return this.#fields[2 * slot + OLDER]!
   }
 
   /** Valid only for a key's newest write. */
-  keyOf(place: Place): Key {
-    const start = (place + HEADER_UNITS) * UNIT_BYTES
-    return this.#bytes.toString('latin1', start, start + this.#fields[2 * place + KEY_LENGTH]!)
+  keyOf(slot: Slot): Key {
+    const start = (slot + HEADER_UNITS) * UNIT_BYTES
+    return this.#bytes.toString('latin1', start, start + this.#fields[2 * slot + KEY_LENGTH]!)
   }
 
-  writeOf(place: Place, key: Key): Write {
-    const field = 2 * place
-    const version = this.#versions[place]!
+  writeOf(slot: Slot, key: Key): Write {
+    const field = 2 * slot
+    const version = this.#versions[slot]!
     const held = this.#fields[field + SOURCE]!
-    if (held === NOWHERE) return Write.of(key, version, undefined)
+    if (held === NO_SLOT) return Write.of(key, version, undefined)
     const source = this.#sources[held]!
     const start = this.#fields[field + START]!
     const end = this.#fields[field + END]!
-    const expiresAt = this.#expiries.size === 0 ? undefined : this.#expiries.get(place)
+    const expiresAt = this.#expiries.size === 0 ? undefined : this.#expiries.get(slot)
     if (expiresAt === undefined) return new Write(key, version, source, start, end)
     return new ExpiringWrite(key, version, source, start, end, expiresAt)
   }
@@ -192,7 +196,7 @@ export class WriteTable {
   clear(): void {
     this.#buckets.fill(0)
     this.#end = 0
-    this.#free = NOWHERE
+    this.#free = NO_SLOT
     this.#keyCount = 0
     this.#sources = []
     this.#uses = []
@@ -200,29 +204,29 @@ export class WriteTable {
     this.#expiries.clear()
   }
 
-  #isKeyOf(place: Place, key: Key): boolean {
+  #isKeyOf(slot: Slot, key: Key): boolean {
     const { length } = key
-    if (this.#fields[2 * place + KEY_LENGTH] !== length) return false
+    if (this.#fields[2 * slot + KEY_LENGTH] !== length) return false
     const bytes = this.#bytes
-    const start = (place + HEADER_UNITS) * UNIT_BYTES
+    const start = (slot + HEADER_UNITS) * UNIT_BYTES
     for (let i = 0; i < length; i++) if (bytes[start + i] !== key.charCodeAt(i)) return false
     return true
   }
 
-  #put(place: Place, write: Write): void {
-    const field = 2 * place
+  #put(slot: Slot, write: Write): void {
+    const field = 2 * slot
     const fields = this.#fields
-    this.#versions[place] = write.version
+    this.#versions[slot] = write.version
     const { expiresAt } = write
-    if (expiresAt !== undefined) this.#expiries.set(place, expiresAt)
+    if (expiresAt !== undefined) this.#expiries.set(slot, expiresAt)
     if (write.isDeletion) {
-      fields[field + SOURCE] = NOWHERE
+      fields[field + SOURCE] = NO_SLOT
       fields[field + START] = 0
       fields[field + END] = write.end
       return
     }
     const { source } = write
-    if (source !== this.#lastSource) this.#hold(source)
+    if (source !== this.#lastSource) this.#retain(source)
     const held = this.#sources.length - 1
     this.#uses[held]!++
     fields[field + SOURCE] = held
@@ -231,7 +235,7 @@ export class WriteTable {
   }
 
   /** Retains the underlying buffer, once for consecutive views of it. */
-  #hold(source: Uint8Array): void {
+  #retain(source: Uint8Array): void {
     this.#lastSource = source
     const { buffer } = source
     const last = this.#sources.length - 1
@@ -241,29 +245,29 @@ export class WriteTable {
     this.#uses.push(0)
   }
 
-  #letGo(place: Place): void {
-    const source = this.#fields[2 * place + SOURCE]!
-    if (source !== NOWHERE && --this.#uses[source]! === 0 && source < this.#sources.length - 1)
+  #release(slot: Slot): void {
+    const source = this.#fields[2 * slot + SOURCE]!
+    if (source !== NO_SLOT && --this.#uses[source]! === 0 && source < this.#sources.length - 1)
       this.#sources[source] = undefined
-    if (this.#expiries.size > 0) this.#expiries.delete(place)
+    if (this.#expiries.size > 0) this.#expiries.delete(slot)
   }
 
-  #moveExpiry(from: Place, to: Place): void {
+  #moveExpiry(from: Slot, to: Slot): void {
     const expiresAt = this.#expiries.get(from)
     if (expiresAt === undefined) return
     this.#expiries.delete(from)
     this.#expiries.set(to, expiresAt)
   }
 
-  #takeFree(): Place {
+  #takeFree(): Slot {
     const free = this.#free
-    if (free === NOWHERE) return this.#take(HEADER_UNITS)
+    if (free === NO_SLOT) return this.#take(HEADER_UNITS)
     this.#free = this.#fields[2 * free + OLDER]!
     return free
   }
 
-  #take(units: number): Place {
-    const place = this.#end
+  #take(units: number): Slot {
+    const slot = this.#end
     this.#end += units
     if (this.#end > this.#versions.length) {
       const bytes = Buffer.allocUnsafeSlow(2 * this.#end * UNIT_BYTES)
@@ -272,16 +276,16 @@ export class WriteTable {
       this.#fields = new Int32Array(bytes.buffer)
       this.#versions = new Float64Array(bytes.buffer)
     }
-    return place
+    return slot
   }
 
-  #occupy(hash: number, place: Place): void {
+  #occupy(hash: number, slot: Slot): void {
     const buckets = this.#buckets
     const mask = buckets.length - 1
     let at = (hash << 1) & mask
     while (buckets[at + 1] !== 0) at = (at + 2) & mask
     buckets[at] = hash
-    buckets[at + 1] = place + 1
+    buckets[at + 1] = slot + 1
   }
 
   #growBuckets(): void {

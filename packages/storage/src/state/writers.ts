@@ -5,7 +5,7 @@ import type { EngineBatch } from './state-engine.js'
  * Runs the tasks that write to the engine, one at a time. After a failed write, all tasks are
  * refused with `DISK_FAILED`. After {@link end}, new ones are refused with `CLOSED`.
  */
-export class Writers {
+export class EngineWriter {
   readonly #logger: Logger
   #failure: CordilleraError | undefined
   #isEnded = false
@@ -29,25 +29,25 @@ export class Writers {
     return this.#isEnded ? new CordilleraError('CLOSED') : undefined
   }
 
-  get isAnyoneWaiting(): boolean {
+  get hasUrgentTask(): boolean {
     return this.#waiting > 0
   }
 
   /** Tasks are urgent unless `canWait` is set. */
-  enqueue<T>(task: () => Promise<T>, isPatient = false): Promise<T> {
+  enqueue<T>(task: () => Promise<T>, canWait = false): Promise<T> {
     const refusal = this.refusal()
     if (refusal !== undefined) return Promise.reject(refusal)
-    if (!isPatient) {
+    if (!canWait) {
       this.#waiting++
       this.#onWaiting()
     }
-    const writer = this.#last.then(() => {
-      if (!isPatient) this.#waiting--
+    const result = this.#last.then(() => {
+      if (!canWait) this.#waiting--
       if (this.#failure !== undefined) throw this.#failure
       return task()
     })
-    this.#last = writer.catch(() => undefined)
-    return writer
+    this.#last = result.catch(() => undefined)
+    return result
   }
 
   /** Call only from a task. */
