@@ -25,7 +25,7 @@ export const containmentMutants = [
   {
     name: 'half-a-change-is-flushed',
     row: 'what a failed replica has in memory is never flushed',
-    file: 'packages/storage/src/state/pending-flush.ts',
+    file: 'packages/storage/src/state/flush/pending-flush.ts',
     find: ' && !replica.excluded)',
     put: ')',
     test: 'packages/replicas',
@@ -33,7 +33,7 @@ export const containmentMutants = [
   {
     name: 'flush-fails-over-a-damaged-value',
     row: 'a write mends a damaged value',
-    file: 'packages/storage/src/state/flusher.ts',
+    file: 'packages/storage/src/state/flush/flusher.ts',
     find: "if (isReadFailure(readFailure(error))) return 'unreadable'",
     put: "if (error === undefined) return 'unreadable'",
     test: 'packages/replicas',

@@ -49,7 +49,7 @@ export const dedupMutants = [
   {
     name: 'idempotency-records-missing-in-snapshots',
     row: '27, 35: a replica that came by a snapshot runs a request again',
-    file: 'packages/storage/src/state/outgoing-snapshot.ts',
+    file: 'packages/storage/src/state/snapshots/outgoing-snapshot.ts',
     find: 'RANGE_COLUMNS.map(',
     put: 'RANGE_COLUMNS.slice(0, 2).map(',
     test: 'packages/storage/src/state/snapshots/snapshots.test',

@@ -143,7 +143,7 @@ export const mutants = [
   {
     name: 'applied-index-apart-from-the-data',
     row: '15: applied index stored apart from the data',
-    file: 'packages/storage/src/state/flusher.ts',
+    file: 'packages/storage/src/state/flush/flusher.ts',
     find: 'await catalog.write(batch, [...records, ...tombstones], writer)',
     put: 'await catalog.write(this.#deps.engine.batch(), [...records, ...tombstones], writer)\n      await batch.write()',
     profile: 'disk',

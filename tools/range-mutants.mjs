@@ -97,7 +97,7 @@ export const rangeMutants = [
   {
     name: 'merge-forgets-operations',
     row: '7: an operation is done once, also across a merge',
-    file: 'packages/storage/src/state/pending-flush.ts',
+    file: 'packages/storage/src/state/flush/pending-flush.ts',
     find: 'live.dedupTable.unite(right.dedupTable)',
     put: 'live.dedupTable',
     test: 'packages/storage/src/state',

@@ -5,15 +5,15 @@ export const stateMutants = [
   {
     name: 'value-checksum-not-checked',
     row: 'rule: a read returns what was written, or fails',
-    file: 'packages/storage/src/state/row-checksum.ts',
+    file: 'packages/storage/src/state/engine/row-checksum.ts',
     find: '=== (checksumOf(key, value) | 0) ? value : undefined',
     put: '=== (checksumOf(key, value) | 0) || key !== undefined ? value : undefined',
-    test: 'packages/storage/src/state/checked-engine.test.ts',
+    test: 'packages/storage/src/state/engine/checked-engine.test.ts',
   },
   {
     name: 'missing-flush-not-noticed',
     row: 'rule: opening notices every write that the state database has lost',
-    file: 'packages/storage/src/state/checked-engine.ts',
+    file: 'packages/storage/src/state/engine/checked-engine.ts',
     find: 'if (found < expected && !acceptsLoss) {',
     put: 'if (found < expected && !acceptsLoss && last < 0) {',
     test: 'packages/simulator/src/damaged-state.test.ts',
@@ -37,7 +37,7 @@ export const stateMutants = [
   {
     name: 'lost-key-read-as-missing',
     row: 'rule: a key that damage has taken away is not reported as missing',
-    file: 'packages/storage/src/state/checked-engine.ts',
+    file: 'packages/storage/src/state/engine/checked-engine.ts',
     find: 'if (this.#isLost(key, key)) throw lostKeys(key)',
     put: '',
     test: 'packages/cordillera/src/damaged-directory.test.ts',

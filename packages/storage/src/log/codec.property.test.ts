@@ -12,9 +12,9 @@ import {
   tryReadBatchHeader,
   writeBatchHeader,
 } from './batch-header.js'
-import { entries, openCopy, openFixture } from './log-fixture.js'
 import { decodeRecords, RECORD_HEAD_BYTES, RecordKind, writeIntegers, writeRecordHead } from './record.js'
 import { encodeSegmentHeader, tryDecodeSegmentHeader } from './segment-format.js'
+import { entries, openCopy, openFixture } from './testing/log-fixture.js'
 
 const u53 = fc.maxSafeNat()
 const u32 = fc.nat(0xffffffff)

@@ -2,8 +2,8 @@ import { SeededRandom } from '@cordillera/base'
 import type { Entry, HardState } from '@cordillera/raft-core'
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
-import { entry, type Fixture, openFixture, readAll, terms } from './log-fixture.js'
 import { RaftLog } from './raft-log.js'
+import { entry, type Fixture, openFixture, readAll, terms } from './testing/log-fixture.js'
 
 /**
  * A naive twin records every state of every group. After a crash, each group must be in exactly one

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import type { SyncSample } from './batch-writer.js'
-import { entries, entry, openCopy, openFixture } from './log-fixture.js'
+import { entries, entry, openCopy, openFixture } from './testing/log-fixture.js'
 
 describe('group commit', () => {
   it('syncs once for 16 groups that append in the same turn', async () => {

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
-import { entries, entry, type Fixture, openCopy, openFixture, readAll, terms } from './log-fixture.js'
 import { walkSegment } from './segment-walk.js'
+import { entries, entry, type Fixture, openCopy, openFixture, readAll, terms } from './testing/log-fixture.js'
 
 async function flushed(fixture: Fixture): Promise<void> {
   await fixture.clock.run(fixture.log.flush())

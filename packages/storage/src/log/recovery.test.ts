@@ -3,7 +3,6 @@ import { crc32 } from 'node:zlib'
 import { describe, expect, it } from 'vitest'
 import { BatchKind, batchHeaderBytes, bodySeed, tryReadBatchHeader, writeBatchHeader } from './batch-header.js'
 import type { DiskFile } from './disk.js'
-import { entries, entry, type Fixture, openCopy, openFixture, readAll, terms } from './log-fixture.js'
 import type { MemoryDisk } from './memory-disk.js'
 import { RaftLog } from './raft-log.js'
 import { RECORD_HEAD_BYTES, RecordKind, writeIntegers, writeRecordHead } from './record.js'
@@ -11,6 +10,7 @@ import { Replay } from './replay.js'
 import { encodeSegmentHeader, roundUpToSector, SECTOR_BYTES, tryDecodeSegmentHeader } from './segment-format.js'
 import { newSegment, SegmentTable } from './segment-table.js'
 import { walkSegment } from './segment-walk.js'
+import { entries, entry, type Fixture, openCopy, openFixture, readAll, terms } from './testing/log-fixture.js'
 
 /** Most tests damage a log with four batches: for group 1, group 2, group 3, and groups 1 and 2. */
 interface Batch {

@@ -1,8 +1,8 @@
 import { ManualClock } from '@cordillera/base'
 import { describe, expect, it } from 'vitest'
-import { entries, type Fixture, openCopy, openFixture, readAll, terms } from './log-fixture.js'
 import { MemoryDisk } from './memory-disk.js'
 import type { LogBytesReport } from './raft-log.js'
+import { entries, type Fixture, openCopy, openFixture, readAll, terms } from './testing/log-fixture.js'
 
 /** Appends and compacts, so that the log moves through many segments. */
 async function keepBusy(fixture: Fixture, group: number, rounds: number): Promise<void> {

@@ -1,10 +1,10 @@
 import { type Key, keyAfter, NO_BYTES, type Version } from '@cordillera/base'
 import { expiryOfStored, isExpired, type VersionedValue } from '@cordillera/ranges'
-import { dataKey, EXPIRIES, expiryKey, readExpiryKey } from './engine-keys.js'
-import { isReadFailure, readFailure } from './read-failure.js'
-import { firstRows } from './read-rows.js'
-import type { EngineBatch, StateEngine } from './state-engine.js'
-import type { EngineWriter } from './writers.js'
+import { dataKey, EXPIRIES, expiryKey, readExpiryKey } from './engine/engine-keys.js'
+import type { EngineWriter } from './engine/engine-writer.js'
+import { isReadFailure, readFailure } from './engine/read-failure.js'
+import { firstRows } from './engine/read-rows.js'
+import type { EngineBatch, StateEngine } from './engine/state-engine.js'
 
 export interface DueExpiries {
   /** Keys whose newest value is flushed and has expired. */

@@ -8,12 +8,12 @@ import {
   type VersionedValue,
   writeStoredValue,
 } from '@cordillera/ranges'
-import { HISTORY, historyKey, historySpan, isHistory, keyOfHistory } from './engine-keys.js'
-import { isReadFailure, readFailure } from './read-failure.js'
-import { chunksOf, firstRows } from './read-rows.js'
+import { HISTORY, historyKey, historySpan, isHistory, keyOfHistory } from './engine/engine-keys.js'
+import type { EngineWriter } from './engine/engine-writer.js'
+import { isReadFailure, readFailure } from './engine/read-failure.js'
+import { chunksOf, firstRows } from './engine/read-rows.js'
+import type { EngineBatch, StateEngine } from './engine/state-engine.js'
 import type { ReplicaCatalog } from './replica-catalog.js'
-import type { EngineBatch, StateEngine } from './state-engine.js'
-import type { EngineWriter } from './writers.js'
 
 const SUPERSEDED_BYTES = 7
 /** Records examined per batch, and per turn of the event loop. */

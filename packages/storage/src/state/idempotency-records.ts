@@ -6,11 +6,11 @@ import {
   spanContains,
 } from '@cordillera/ranges'
 import { nextTurn } from '../next-turn.js'
-import { IDEMPOTENCY_RECORDS, idempotencyKey, readIdempotencyKey } from './engine-keys.js'
-import { firstRows } from './read-rows.js'
+import { IDEMPOTENCY_RECORDS, idempotencyKey, readIdempotencyKey } from './engine/engine-keys.js'
+import type { EngineWriter } from './engine/engine-writer.js'
+import { firstRows } from './engine/read-rows.js'
+import type { EngineBatch, StateEngine } from './engine/state-engine.js'
 import type { LiveReplica } from './replica-catalog.js'
-import type { EngineBatch, StateEngine } from './state-engine.js'
-import type { EngineWriter } from './writers.js'
 
 /**
  * Outcomes of requests with an idempotency key. Only unflushed records are kept in memory.

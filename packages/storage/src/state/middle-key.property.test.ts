@@ -2,8 +2,8 @@ import { Buffer } from 'node:buffer'
 import { ManualClock } from '@cordillera/base'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { dataKey } from './engine-keys.js'
-import { MemoryEngine } from './memory-engine.js'
+import { dataKey } from './engine/engine-keys.js'
+import { MemoryEngine } from './engine/memory-engine.js'
 import { findMiddleKey } from './middle-key.js'
 
 const sizes = fc.array(fc.oneof(fc.nat(20), fc.nat(2_000)), { maxLength: 1_500, size: 'max' })

@@ -1,7 +1,7 @@
 import { type Clock, type Key, paced } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
-import { dataSpan, keyOfData } from './engine-keys.js'
-import type { StateEngine } from './state-engine.js'
+import { dataSpan, keyOfData } from './engine/engine-keys.js'
+import type { StateEngine } from './engine/state-engine.js'
 
 const ROWS_MAX = 512
 /** With this many samples, the result is off by at most 1/256 of the span. */

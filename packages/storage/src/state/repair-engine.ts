@@ -1,13 +1,13 @@
 import { Buffer } from 'node:buffer'
 import type { Key, LogIndex, ReplicaId, Term } from '@cordillera/base'
 import { decodeStoredValue, encodeStoredValue, spansOverlap } from '@cordillera/ranges'
-import { CheckedEngine } from './checked-engine.js'
-import { dataKey, dedupKey, isData, REPLICA_RECORDS, STORE_RECORD_KEY } from './engine-keys.js'
-import { chunksOf } from './read-rows.js'
+import { CheckedEngine } from './engine/checked-engine.js'
+import { dataKey, dedupKey, isData, REPLICA_RECORDS, STORE_RECORD_KEY } from './engine/engine-keys.js'
+import { chunksOf } from './engine/read-rows.js'
+import { tryOpenRow } from './engine/row-checksum.js'
+import type { StateEngine } from './engine/state-engine.js'
 import { decodeReplicaRecord, decodeStoreRecord, dedupChecksum, type LiveRecord, tombstone } from './records.js'
 import { ReplicaCatalog, type ReplicaIdentity } from './replica-catalog.js'
-import { tryOpenRow } from './row-checksum.js'
-import type { StateEngine } from './state-engine.js'
 
 export interface EngineRepair {
   /** The replicas that the engine should have, according to the store's other files. */

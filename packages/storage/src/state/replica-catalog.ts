@@ -1,7 +1,9 @@
 import { assert, CordilleraError, type LogIndex, type ReplicaId, type Term, type Version } from '@cordillera/base'
 import { DedupTable, type Descriptor, type Span, spansOverlap } from '@cordillera/ranges'
-import { dedupKey, REPLICA_RECORDS, replicaRecordKey, STORE_RECORD_KEY } from './engine-keys.js'
-import { chunksOf, firstRows } from './read-rows.js'
+import { dedupKey, REPLICA_RECORDS, replicaRecordKey, STORE_RECORD_KEY } from './engine/engine-keys.js'
+import type { EngineWriter } from './engine/engine-writer.js'
+import { chunksOf, firstRows } from './engine/read-rows.js'
+import type { EngineBatch, StateEngine } from './engine/state-engine.js'
 import {
   decodeReplicaRecord,
   decodeStoreRecord,
@@ -13,8 +15,6 @@ import {
   type ReplicaRecord,
   recordChecksum,
 } from './records.js'
-import type { EngineBatch, StateEngine } from './state-engine.js'
-import type { EngineWriter } from './writers.js'
 
 /** A replica of this store. Indexes never go back; `flushedIndex <= appliedIndex`. */
 export interface ReplicaState {

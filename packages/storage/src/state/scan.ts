@@ -1,10 +1,10 @@
 import type { Key, Version } from '@cordillera/base'
 import { decodeStoredValue, isExpired, type ScanEntry, type ScanPage, type ScanPlan } from '@cordillera/ranges'
-import { dataSpan, historySpan, keyOfData, keyOfHistory } from './engine-keys.js'
+import { dataSpan, historySpan, keyOfData, keyOfHistory } from './engine/engine-keys.js'
+import type { EngineIterator, StateEngine } from './engine/state-engine.js'
 import { decodeHistoryAt } from './history.js'
-import type { Memtables, UnflushedEntry } from './memtables.js'
+import type { Memtables, UnflushedEntry } from './memtable/memtables.js'
 import { Page } from './page.js'
-import type { EngineIterator, StateEngine } from './state-engine.js'
 
 const CHUNK_ROWS_MAX = 1000
 

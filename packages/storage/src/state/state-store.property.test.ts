@@ -11,9 +11,9 @@ import {
 } from '@cordillera/ranges'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { HISTORY } from './engine-keys.js'
-import { MemoryEngine } from './memory-engine.js'
-import { firstRows } from './read-rows.js'
+import { HISTORY } from './engine/engine-keys.js'
+import { MemoryEngine } from './engine/memory-engine.js'
+import { firstRows } from './engine/read-rows.js'
 import { StateStore } from './state-store.js'
 
 /**

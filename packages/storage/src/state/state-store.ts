@@ -21,17 +21,18 @@ import {
   type VersionedValue,
   type Write,
 } from '@cordillera/ranges'
-import { CheckedEngine } from './checked-engine.js'
-import { dataKey, dataSpan, dedupKey, RANGE_COLUMNS } from './engine-keys.js'
+import { CheckedEngine } from './engine/checked-engine.js'
+import { dataKey, dataSpan, dedupKey, RANGE_COLUMNS } from './engine/engine-keys.js'
+import { EngineWriter } from './engine/engine-writer.js'
+import { readFailure } from './engine/read-failure.js'
+import type { StateEngine } from './engine/state-engine.js'
 import { type DueExpiries, ExpiryIndex } from './expiry-index.js'
-import { Flusher, type StoreDeps } from './flusher.js'
+import { Flusher, type StoreDeps } from './flush/flusher.js'
+import { PendingFlush } from './flush/pending-flush.js'
 import { History } from './history.js'
 import { IdempotencyRecords } from './idempotency-records.js'
-import { Memtables, valueOfWrite } from './memtables.js'
+import { Memtables, valueOfWrite } from './memtable/memtables.js'
 import { findMiddleKey } from './middle-key.js'
-import type { OutgoingSnapshot } from './outgoing-snapshot.js'
-import { PendingFlush } from './pending-flush.js'
-import { readFailure } from './read-failure.js'
 import { dedupChecksum, tombstone } from './records.js'
 import {
   type LiveReplica,
@@ -43,10 +44,9 @@ import {
   type ReplicaState,
 } from './replica-catalog.js'
 import { scanPage } from './scan.js'
-import { Snapshots } from './snapshots.js'
-import type { StagedSnapshot } from './staged-snapshot.js'
-import type { StateEngine } from './state-engine.js'
-import { EngineWriter } from './writers.js'
+import type { OutgoingSnapshot } from './snapshots/outgoing-snapshot.js'
+import { Snapshots } from './snapshots/snapshots.js'
+import type { StagedSnapshot } from './snapshots/staged-snapshot.js'
 
 export interface StateStoreOptions {
   /** The store takes ownership and closes it. */

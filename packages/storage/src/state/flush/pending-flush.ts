@@ -1,7 +1,7 @@
 import { assert, type LogIndex, type RangeId, type Term } from '@cordillera/base'
 import { type Descriptor, spanContains, type Write } from '@cordillera/ranges'
-import type { Memtables } from './memtables.js'
-import { type LiveReplica, liveReplica, type NewReplica, newRecord, type ReplicaCatalog } from './replica-catalog.js'
+import type { Memtables } from '../memtable/memtables.js'
+import { type LiveReplica, liveReplica, type NewReplica, newRecord, type ReplicaCatalog } from '../replica-catalog.js'
 
 /** A value of `dedupChangesWritten` that forces the next flush to write the table. */
 const UNWRITTEN = -1

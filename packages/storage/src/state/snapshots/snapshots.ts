@@ -11,12 +11,12 @@ import {
   STAGED,
   stagedKey,
   stagedSpan,
-} from './engine-keys.js'
-import type { Flusher, StoreDeps } from './flusher.js'
+} from '../engine/engine-keys.js'
+import { chunksOf, firstRowsIn } from '../engine/read-rows.js'
+import type { Flusher, StoreDeps } from '../flush/flusher.js'
+import { decodeReplicaRecord, dedupChecksum, type InstallingRecord, type LiveRecord, tombstone } from '../records.js'
+import { type LiveReplica, liveReplica, type ReplicaState } from '../replica-catalog.js'
 import { OutgoingSnapshot } from './outgoing-snapshot.js'
-import { chunksOf, firstRowsIn } from './read-rows.js'
-import { decodeReplicaRecord, dedupChecksum, type InstallingRecord, type LiveRecord, tombstone } from './records.js'
-import { type LiveReplica, liveReplica, type ReplicaState } from './replica-catalog.js'
 import { readRows, SnapshotDecoder } from './snapshot-codec.js'
 import { StagedSnapshot } from './staged-snapshot.js'
 

@@ -1,6 +1,6 @@
 import { type LogFields, silentLogger } from '@cordillera/base'
 import { expect, test } from 'vitest'
-import { EngineWriter } from './writers.js'
+import { EngineWriter } from './engine-writer.js'
 
 test('a failed write rejects all later tasks and is logged once', async () => {
   const logged: [string, LogFields | undefined][] = []

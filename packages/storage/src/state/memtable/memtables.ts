@@ -7,8 +7,8 @@ import {
   type VersionedValue,
   type Write,
 } from '@cordillera/ranges'
+import { Page } from '../page.js'
 import { Memtable } from './memtable.js'
-import { Page } from './page.js'
 import { lowerBound } from './sorted-runs.js'
 import { hashOf, type WriteTable } from './write-table.js'
 

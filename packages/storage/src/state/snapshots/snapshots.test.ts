@@ -3,11 +3,11 @@ import { createHash } from 'node:crypto'
 import { type Key, ManualClock, silentLogger, sleep } from '@cordillera/base'
 import { type Descriptor, STORED_VALUE_HEADER_BYTES_MAX, Write, writeStoredValue } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
-import { dataKey, replicaRecordKey, STAGED, stagedKey } from './engine-keys.js'
-import { MemoryEngine } from './memory-engine.js'
-import type { ReplicaState } from './replica-catalog.js'
+import { dataKey, replicaRecordKey, STAGED, stagedKey } from '../engine/engine-keys.js'
+import { MemoryEngine } from '../engine/memory-engine.js'
+import type { ReplicaState } from '../replica-catalog.js'
+import { StateStore } from '../state-store.js'
 import { CHUNK_BYTES, SnapshotEncoder, type SnapshotHead } from './snapshot-codec.js'
-import { StateStore } from './state-store.js'
 
 /** A store with replicas of `[a, m)` and `[m, ∞)`. An id of 0 omits the replica. */
 class Fixture {

@@ -1,7 +1,7 @@
 import { CordilleraError } from '@cordillera/base'
-import { RANGE_COLUMNS } from './engine-keys.js'
+import { RANGE_COLUMNS } from '../engine/engine-keys.js'
+import type { EngineIterator, EngineRow, EngineSnapshot } from '../engine/state-engine.js'
 import { CHUNK_BYTES, SnapshotEncoder, type SnapshotHead } from './snapshot-codec.js'
-import type { EngineIterator, EngineRow, EngineSnapshot } from './state-engine.js'
 
 const ROWS_MAX = 512
 

@@ -11,9 +11,9 @@ import {
   spanContains,
   writeDescriptor,
 } from '@cordillera/ranges'
-import { isHistory, isIdempotencyKey, RANGE_COLUMNS, readIdempotencyKey } from './engine-keys.js'
-import { decodeHistory, isLostHistory } from './history.js'
-import type { EngineRow } from './state-engine.js'
+import { isHistory, isIdempotencyKey, RANGE_COLUMNS, readIdempotencyKey } from '../engine/engine-keys.js'
+import type { EngineRow } from '../engine/state-engine.js'
+import { decodeHistory, isLostHistory } from '../history.js'
 
 /**
  * A snapshot is a sequence of chunks. Each starts with `u8 kind`:

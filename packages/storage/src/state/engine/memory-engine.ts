@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { assert, type Clock, CordilleraError, type Key } from '@cordillera/base'
-import { lowerBound } from './sorted-runs.js'
+import { lowerBound } from '../memtable/sorted-runs.js'
 import type {
   BoundedSpan,
   DirectedSpan,
