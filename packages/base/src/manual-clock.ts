@@ -33,6 +33,22 @@ export class ManualClock implements Clock {
     this.#deferred.push(callback)
   }
 
+  get pendingTimers(): number {
+    return this.#timers.length
+  }
+
+  /** Runs deferred callbacks until none is left. No time passes. */
+  turn(): void {
+    while (this.#deferred.length > 0) this.step()
+  }
+
+  /** Runs all callbacks that are due within `ms`, without waiting for promises. */
+  advance(ms: number): void {
+    const until = this.#now + ms
+    while (this.#deferred.length > 0 || this.#timers.some(({ at }) => at <= until)) this.step()
+    this.#now = until
+  }
+
   /** Advances until the promise settles. Throws instead of hanging if no callback is left. */
   async run<T>(promise: Promise<T>): Promise<T> {
     let isSettled = false

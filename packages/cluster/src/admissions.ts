@@ -1,6 +1,6 @@
 import { hasCode, type NodeId } from '@cordillera/base'
 import { systemKey } from '@cordillera/ranges'
-import { IdAllocator, SystemTable, type SystemTableParts } from '@cordillera/router'
+import { IdAllocator, SystemTable, type SystemTableDeps } from '@cordillera/router'
 import { parse, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 
@@ -13,7 +13,7 @@ export class Admissions {
   readonly #ids: IdAllocator
 
   /** `first`: the least id that the founding has left. */
-  constructor({ first, ...deps }: SystemTableParts & { readonly first: NodeId }) {
+  constructor({ first, ...deps }: SystemTableDeps & { readonly first: NodeId }) {
     this.#table = new SystemTable(deps)
     this.#ids = new IdAllocator({ ...deps, name: 'node', first })
   }

@@ -1,7 +1,7 @@
 import { type Clock, type Key, type Logger, type NodeId, prefixEnd } from '@cordillera/base'
 import { systemKey } from '@cordillera/ranges'
 import type { Router } from '@cordillera/router'
-import { parsed } from '@cordillera/router'
+import { tryParseJson } from '@cordillera/router'
 import { type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 
@@ -113,6 +113,6 @@ export class NodeRegistry {
 
 /** Undefined when it is no registration of this version, or not of the node whose key it is under. */
 function tryReadRegistration(key: Key, value: Uint8Array): Registration | undefined {
-  const { success, output } = v.safeParse(registrationSchema, parsed(value))
+  const { success, output } = v.safeParse(registrationSchema, tryParseJson(value))
   return success && key === systemKey('node', output.nodeId) ? output : undefined
 }

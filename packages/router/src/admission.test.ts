@@ -3,14 +3,14 @@ import { Admission } from './admission.js'
 import { defaultRouterLimits } from './limits.js'
 import { newRouterStats } from './router-stats.js'
 
-it('parts of operations are waited for, and keep others out when they are ten times as many', async () => {
+it('transaction steps delay a drain, and block operations at ten times the limit', async () => {
   const stats = newRouterStats()
   const admission = new Admission({ ...defaultRouterLimits, operationsMax: 2 }, stats)
   expect(admission.tryAdmit('a', 1)).toBeUndefined()
-  const parts = Array.from({ length: 20 }, () => admission.admitPart(() => {}))
+  const steps = Array.from({ length: 20 }, () => admission.admitStep(() => {}))
   expect(stats.operationsWaiting).toBe(1)
   expect(admission.tryAdmit('b', 1)?.code).toBe('OVERLOADED')
-  parts.pop()!(undefined, undefined)
+  steps.pop()!(undefined, undefined)
   admission.onAnswered(1)
   expect(admission.tryAdmit('b', 1)).toBeUndefined()
   let isDrained = false
@@ -18,7 +18,7 @@ it('parts of operations are waited for, and keep others out when they are ten ti
   admission.onAnswered(2)
   await Promise.resolve()
   expect([stats.operationsWaiting, isDrained]).toEqual([0, false])
-  for (const onDone of parts) onDone(undefined, undefined)
-  admission.onAnswered(parts.length)
+  for (const onDone of steps) onDone(undefined, undefined)
+  admission.onAnswered(steps.length)
   await drained
 })

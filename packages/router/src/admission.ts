@@ -4,15 +4,13 @@ import type { RouterLimits } from './limits.js'
 import { refuseKey, refuseLoad, routerClosed } from './refusals.js'
 import type { RouterStats } from './router-stats.js'
 
-/**
- * Which operations a router takes, and how many wait: bounded in number and bytes, none once it drains.
- */
+/** Limits the number and size of waiting operations, and lets the router drain. */
 export class Admission {
   readonly #limits: RouterLimits
   readonly #stats: RouterStats
-  /** All that waits, and what of it is a part of an operation. */
+  /** Operations and transaction steps together. */
   #waiting = 0
-  #parts = 0
+  #steps = 0
   #phase: 'open' | 'draining' | 'closed' = 'open'
   #onDrained: (() => void)[] = []
 
@@ -25,12 +23,6 @@ export class Admission {
     return this.#phase === 'closed'
   }
 
-  /** Nothing waits, parts of operations included. */
-  get isIdle(): boolean {
-    return this.#waiting === 0
-  }
-
-  /** Counts the operation in, or says why not. */
   tryAdmit(key: Key, valueBytes: number): CordilleraError | undefined {
     if (this.#phase !== 'open') return routerClosed()
     const refusal = refuseKey(key.length)
@@ -38,7 +30,7 @@ export class Admission {
     const stats = this.#stats
     const { operationsMax, operationBytesMax } = this.#limits
     const bytes = stats.operationBytesWaiting + key.length + valueBytes
-    const isFull = stats.operationsWaiting >= operationsMax || this.#parts >= PARTS_MAX * operationsMax
+    const isFull = stats.operationsWaiting >= operationsMax || this.#steps >= STEPS_PER_OPERATION_MAX * operationsMax
     if (isFull || bytes > operationBytesMax) {
       stats.overloaded++
       return refuseLoad(stats)
@@ -48,10 +40,10 @@ export class Admission {
   }
 
   /**
-   * Counts in what an operation that was admitted is made of, or leaves to be done. A batch over many ranges is many of them: they are waited
-   * for, and keep others out only when they are {@link PARTS_MAX} times as many as operations may be. Returns its callback.
+   * Counts a step of a transaction, and returns the callback to use for it. Steps are never
+   * refused. They delay a drain, and block new operations only at their own, higher limit.
    */
-  admitPart<Result>(done: Done<Result>): Done<Result> {
+  admitStep<Result>(done: Done<Result>): Done<Result> {
     this.#count(1, 1)
     return (error, result) => {
       this.#count(0, -1)
@@ -67,10 +59,9 @@ export class Admission {
     for (const resolve of waiters) resolve()
   }
 
-  /** Admits nothing from now on; resolves once everything admitted is answered. */
   drain(): Promise<void> {
     if (this.#phase === 'open') this.#phase = 'draining'
-    if (this.isIdle) return Promise.resolve()
+    if (this.#waiting === 0) return Promise.resolve()
     return new Promise((resolve) => this.#onDrained.push(resolve))
   }
 
@@ -78,12 +69,12 @@ export class Admission {
     this.#phase = 'closed'
   }
 
-  #count(waiting: number, parts: number): void {
+  #count(waiting: number, steps: number): void {
     this.#waiting += waiting
-    this.#parts += parts
-    // The parts of one request are answered one behind the other.
-    this.#stats.operationsWaiting = Math.max(0, this.#waiting - this.#parts)
+    this.#steps += steps
+    // A reply lowers `#waiting` at once, but `#steps` only callback by callback.
+    this.#stats.operationsWaiting = Math.max(0, this.#waiting - this.#steps)
   }
 }
 
-const PARTS_MAX = 10
+const STEPS_PER_OPERATION_MAX = 10

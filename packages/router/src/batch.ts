@@ -163,7 +163,7 @@ export class WriteBatch extends Batch<Key, Version> {
   }
 
   /**
-   * Answers each write, or keeps it for a retry. It is kept if it met an intent, or if the range has
+   * Answers each write, or keeps it for a retry. It is kept if it met an intent, or if the range
    * evicted this session and no earlier attempt can have been applied. Lock steps are always
    * answered, because their coordinator decides how long to wait.
    */

@@ -5,14 +5,14 @@ import { describe, expect, it } from 'vitest'
 import { changeAt, PureRanges } from './testing/pure-ranges.js'
 
 /**
- * Batches that write the same keys of several ranges whatever those hold, by the real coordinator and what really applies:
- * they need not wait for each other, and still take effect whole, in one order, for readers at any timestamp.
+ * Runs the real coordinator against the real apply logic. Unconditional batches on the same keys do
+ * not wait for each other, but must be atomic and ordered at every timestamp.
  */
 const KEYS = ['b', 'd', 'g', 'n', 'r', 'x']
 
 interface Written {
   readonly values: ReadonlyMap<Key, string>
-  /** 0: surely nothing was written; undefined: nobody knows. */
+  /** 0 if nothing was written, undefined if the outcome is unknown. */
   version: Version | undefined
 }
 
@@ -34,7 +34,7 @@ class World {
     this.ranges = new PureRanges(this.clock, this.#random)
   }
 
-  /** `disturbed`: some coordinators die, somebody cleans up too early, and borders move. */
+  /** If `disturbed`, coordinators die, cleanup runs too early, and range boundaries move. */
   async play(coordinators: number, disturbed: boolean): Promise<void> {
     const janitor = this.ranges.coordinator(50)
     const writing = Array.from({ length: coordinators }, (_, i) => this.#write(i + 1, disturbed))
@@ -42,7 +42,7 @@ class World {
     await this.clock.run(Promise.race([Promise.all(writing), this.#pause(20_000)]))
     this.#isBusy = false
     await this.clock.run(Promise.all(others))
-    // Late copies arrive until long after.
+    // Let delayed duplicates arrive.
     await this.clock.run(this.#pause(2_000))
     const clean = async (): Promise<void> => {
       while (await this.ranges.clean(janitor).catch(() => true)) await this.#pause(5)
@@ -93,8 +93,8 @@ class World {
   }
 }
 
-describe('batches that write whatever is there', () => {
-  it('take effect whole or not at all, and in the same order for every reader', { timeout: 120_000 }, async () => {
+describe('unconditional batches', () => {
+  it('are atomic, and all readers see them in the same order', { timeout: 120_000 }, async () => {
     const counts = { written: 0, unknown: 0 }
     await fc.assert(
       fc.asyncProperty(fc.nat(), fc.integer({ min: 2, max: 5 }), async (seed, coordinators) => {

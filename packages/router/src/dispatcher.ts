@@ -35,12 +35,18 @@ import {
   WriteBatch,
 } from './batch.js'
 import type { RouterLimits } from './limits.js'
+import { INTENT_PAUSE_MS, LOOKUP_MS } from './limits.js'
 import type { Numbering } from './numbering.js'
 import { diskFull, outcomeError, scattered, snapshotExpired, timedOut, unreadable } from './refusals.js'
 import { Route } from './route.js'
 import { type Attempt, decideNext, isLost, type Outcome } from './route-decision.js'
 import { countSent, type RouterStats } from './router-stats.js'
 import { clip } from './scan-walk.js'
+
+/** How often deadlines are checked. A timeout may be reported this much too late. */
+const SWEEP_MS = 50
+/** After a range reports full disks, puts fail for this long without being sent. */
+const DISK_FULL_MS = 250
 
 export interface DispatcherDeps {
   readonly ranges: RangeDirectory
@@ -318,7 +324,7 @@ export class Dispatcher {
   }
 
   #answerWrites(batch: WriteBatch, outcomes: readonly OutcomeCode[]): void {
-    const { numbering, snapshots, clock, limits } = this.#deps
+    const { numbering, snapshots, clock } = this.#deps
     const { live } = batch
     numbering.latestSeen = Math.max(numbering.latestSeen, outcomes[outcomes.length - 1]!)
     if (!outcomes.some(isTemporary)) {
@@ -333,7 +339,7 @@ export class Dispatcher {
     else batch.state = 'parked'
     if (outcomes.includes(OUTCOME_FORGOTTEN)) {
       // The range has evicted this session, and accepts only writes that are provably newer.
-      numbering.renewTime(snapshots, clock.now() + limits.outcomeMs, () => {
+      numbering.renewTime(snapshots, clock.now() + LOOKUP_MS, () => {
         if (!batch.mayBeProposed) batch.sentAfter = numbering.latestSeen
         this.#retryAfterPause(batch)
       })
@@ -342,10 +348,10 @@ export class Dispatcher {
 
   /** Fails the operations that a final refusal applies to, and returns their number. */
   #failRefused(batch: AnyBatch, refusal: RefusedReply): number {
-    const { clock, limits, stats } = this.#deps
+    const { clock, stats } = this.#deps
     if (refusal.reason === 'snapshot-expired') return batch.fail(snapshotExpired(), () => true)
     if (refusal.reason === 'disk-full') {
-      batch.route.fullUntilMs = clock.now() + limits.diskFullMs
+      batch.route.fullUntilMs = clock.now() + DISK_FULL_MS
       const failed = batch.kind === 'write' ? batch.failValues(diskFull(batch.route)) : 0
       stats.diskFull += failed
       return failed
@@ -355,10 +361,10 @@ export class Dispatcher {
   }
 
   #retryAfterPause(batch: WriteBatch): void {
-    const { clock, random, limits } = this.#deps
+    const { clock, random } = this.#deps
     if (batch.state !== 'parked') return
-    batch.route.lastError = 'a transaction that has locked a key'
-    clock.after(1 + random.below(limits.lockPauseMs), () => {
+    batch.route.lastError = 'a transaction has locked the key'
+    clock.after(1 + random.below(INTENT_PAUSE_MS), () => {
       if (batch.state === 'parked') this.#retry(batch)
     })
   }
@@ -383,7 +389,7 @@ export class Dispatcher {
   // --- deadlines ---
 
   #scheduleSweep(): void {
-    this.#sweepTimer ??= this.#deps.clock.after(this.#deps.limits.sweepMs, () => this.#sweep())
+    this.#sweepTimer ??= this.#deps.clock.after(SWEEP_MS, () => this.#sweep())
   }
 
   #sweep(): void {

@@ -5,7 +5,7 @@ import { IdAllocator } from './id-allocator.js'
 
 type Outcome = 'written' | 'unknown' | 'unknown-written'
 
-/** One key, whose conditional writes end as the script says. */
+/** A single key whose conditional writes have scripted outcomes. */
 class OneKey {
   value: { version: Version; value: Uint8Array } | undefined
   outcomes: Outcome[] = []
@@ -35,7 +35,7 @@ function allocator(key: OneKey): IdAllocator {
   return new IdAllocator({ router: key, clock: new ManualClock(), name: 'replica', first: 52 })
 }
 
-it('ids are given out once, by whomever they are asked for', async () => {
+it('concurrent allocators never return the same id', async () => {
   const key = new OneKey()
   const [a, b] = [allocator(key), allocator(key)]
   const ids = await Promise.all([a.allocate(), b.allocate(), a.allocate(), b.allocate(), b.allocate()])
@@ -43,13 +43,13 @@ it('ids are given out once, by whomever they are asked for', async () => {
   expect(await allocator(key).allocate()).toBe(57)
 })
 
-it('an id whose taking has an unknown outcome is never given out by mistake', async () => {
+it('an id is not used if its allocation had an unknown outcome', async () => {
   const key = new OneKey()
   key.outcomes = ['unknown', 'unknown-written']
   expect(await allocator(key).allocate()).toBe(53)
 })
 
-it('a counter that is no number is corrupt', async () => {
+it('a counter that is not a number fails with CORRUPT', async () => {
   const key = new OneKey()
   key.value = { version: 3, value: Buffer.from('many') }
   await expect(allocator(key).allocate()).rejects.toMatchObject({ code: 'CORRUPT' })

@@ -2,54 +2,48 @@ import { type Clock, CordilleraError, type Version } from '@cordillera/base'
 import { systemKey, type VersionedValue } from '@cordillera/ranges'
 import type { Router } from './router.js'
 
-/**
- * Ids that are given out once, ever, in the whole cluster: the next one of a name is kept in the system range, under
- * `next/<name>`, and taken by a conditional write. One whose taking has an unknown outcome is never used.
- */
-export interface IdAllocatorParts {
+export interface IdAllocatorDeps {
   readonly router: Pick<Router, 'get' | 'put'>
   readonly clock: Clock
   readonly name: string
-  /** The least id that the cluster's founding has left. The same on every node. */
+  /** The first id not used when the cluster was founded. It must be the same on every node. */
   readonly first: number
 }
 
 const TIMEOUT_MS = 5_000
 
+/** Allocates cluster-wide unique ids by compare-and-set on the system key `next/<name>`. */
 export class IdAllocator {
-  readonly #parts: IdAllocatorParts
+  readonly #deps: IdAllocatorDeps
 
-  constructor(parts: IdAllocatorParts) {
-    this.#parts = parts
+  constructor(deps: IdAllocatorDeps) {
+    this.#deps = deps
   }
 
-  /**
-   * The first of so many in a row. Rejects with `UNAVAILABLE`, `OVERLOADED`, `CLOSED` or `CORRUPT`; then nothing was taken, or
-   * nobody has it.
-   */
+  /** Resolves to the first of `count` consecutive ids. A failure may leave a gap. */
   async allocate(count = 1): Promise<number> {
-    const deadlineMs = this.#parts.clock.now() + TIMEOUT_MS
+    const deadlineMs = this.#deps.clock.now() + TIMEOUT_MS
     for (;;) {
       const known = await this.#read(deadlineMs)
-      const id = known === undefined ? this.#parts.first : numberIn(known.value)
+      const id = known === undefined ? this.#deps.first : parseId(known.value)
       if (await this.#tryTake(id + count, known?.version ?? 0, deadlineMs)) return id
     }
   }
 
   #read(deadlineMs: number): Promise<VersionedValue | undefined> {
-    const { router, name } = this.#parts
+    const { router, name } = this.#deps
     return new Promise((resolve, reject) => {
       router.get(systemKey('next', name), deadlineMs, (error, value) => (error ? reject(error) : resolve(value)))
     })
   }
 
   #tryTake(next: number, ifVersion: Version, deadlineMs: number): Promise<boolean> {
-    const { router, name } = this.#parts
+    const { router, name } = this.#deps
     const value = new TextEncoder().encode(String(next))
     const guard = { ifVersion }
     return new Promise((resolve, reject) => {
       const done = (error: CordilleraError | undefined): void => {
-        // Somebody else was faster; or it was taken, and is nobody's.
+        // After an unknown outcome, the ids may belong to another node.
         if (error?.code === 'VERSION_MISMATCH' || error?.code === 'OUTCOME_UNKNOWN') resolve(false)
         else if (error !== undefined) reject(error)
         else resolve(true)
@@ -59,9 +53,9 @@ export class IdAllocator {
   }
 }
 
-function numberIn(bytes: Uint8Array): number {
+function parseId(bytes: Uint8Array): number {
   const id = Number(new TextDecoder().decode(bytes))
   if (!Number.isSafeInteger(id) || id < 1)
-    throw new CordilleraError('CORRUPT', { detail: 'a counter of ids is no number' })
+    throw new CordilleraError('CORRUPT', { detail: 'the id counter is not a positive integer' })
   return id
 }

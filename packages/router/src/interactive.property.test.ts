@@ -7,18 +7,18 @@ import type { Isolation, TransactionView } from './transaction-view.js'
 import type { Transactions } from './transactions.js'
 
 /**
- * Interactive transactions, by the real coordinator and what really applies, against their naive twin: one map, on
- * which those that have committed run one after the other, in the order of their versions.
+ * Compares the real coordinator and apply logic with a map on which the committed transactions run
+ * serially, in version order.
  */
 const KEYS = ['b', 'd', 'g', 'n', 'r', 'x']
 
 interface Attempt {
   readonly at: Version
   readonly isolation: Isolation
-  /** What was read, not counting its own writes. */
+  /** Reads, except those of the transaction's own writes. */
   readonly seen: Map<Key, string | undefined>
   readonly wrote: Map<Key, string | undefined>
-  /** 0: surely not committed; undefined: nobody knows. */
+  /** 0 if not committed, undefined if the outcome is unknown. */
   version: Version | undefined
 }
 
@@ -34,7 +34,7 @@ class World {
     this.ranges = new PureRanges(this.clock, this.#random)
   }
 
-  /** Clients, some of which die, while somebody cleans up too early, and borders move. */
+  /** Runs the clients while some die, cleanup runs too early, and range boundaries move. */
   async play(clients: number): Promise<void> {
     const janitor = this.ranges.coordinator(50)
     const isBusy = { value: true }
@@ -50,7 +50,7 @@ class World {
     await this.clock.run(Promise.race([Promise.all(working), this.#pause(20_000)]))
     isBusy.value = false
     await this.clock.run(disturbing)
-    // Late copies arrive until long after.
+    // Let delayed duplicates arrive.
     await this.clock.run(this.#pause(2_000))
     const clean = async (): Promise<void> => {
       while (await this.ranges.clean(janitor).catch(() => true)) await this.#pause(5)
@@ -129,7 +129,6 @@ class World {
   }
 }
 
-/** Of the attempt, or undefined: it has not taken effect. */
 function committedAt({ wrote, version }: Attempt, history: ReadonlyMap<Key, readonly Change[]>): Version | undefined {
   if (version !== undefined) return version === 0 ? undefined : version
   const [key, value] = [...wrote].find(([, written]) => written !== undefined) ?? []
@@ -137,7 +136,7 @@ function committedAt({ wrote, version }: Attempt, history: ReadonlyMap<Key, read
 }
 
 describe('interactive transactions', () => {
-  it('take effect whole or not at all, and are what they would be one after the other', {
+  it('are atomic and keep their isolation level', {
     timeout: 120_000,
   }, async () => {
     const counts = { committed: 0, conflicts: 0, unknown: 0 }
@@ -148,7 +147,7 @@ describe('interactive transactions', () => {
         const { history } = world.ranges
         for (const attempt of world.attempts) {
           const { at, isolation, seen, wrote, version } = attempt
-          // What nobody was told of and only deletes leaves no trace to know it by.
+          // With an unknown outcome and only deletes, the history cannot identify the attempt.
           const isTraceless = version === undefined && [...wrote.values()].every((value) => value === undefined)
           if (isTraceless) continue
           const committed = committedAt(attempt, history)
@@ -174,7 +173,7 @@ describe('interactive transactions', () => {
       }),
       { numRuns: Number(process.env.CORDILLERA_RUNS ?? 150) },
     )
-    // Chance makes all three.
+    // The run must have produced all three outcomes.
     expect(Math.min(...Object.values(counts))).toBeGreaterThan(20)
   })
 })

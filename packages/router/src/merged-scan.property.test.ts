@@ -6,8 +6,7 @@ import { MergedScan, type MergedScanPlan } from './merged-scan.js'
 import type { AskPage } from './scan-walk.js'
 
 /**
- * Against a plain sorted list: the entries of many prefixes, merged, are the entries of one, whatever the pages they are
- * read in, the order in which these arrive, and where one range ends and another begins.
+ * Compares merged scans with a sorted list, for any page sizes, reply order and range boundaries.
  */
 type Outcome = ScanResult | CordilleraError
 
@@ -15,11 +14,11 @@ const PREFIXES = ['k\x010', 'k\x011', 'k\x012', 'k\x01f']
 
 interface Store {
   readonly entries: readonly ScanEntry[]
-  /** Where ranges begin; a page does not go beyond one. */
+  /** Range boundaries. No page crosses one. */
   readonly borders: readonly Key[]
 }
 
-/** Answers when it is told to, in any order. Counts what it was asked for. */
+/** Holds replies until the test releases them, and counts requests. */
 class Pages {
   readonly held: (() => void)[] = []
   asked = 0
@@ -97,17 +96,16 @@ const plan = fc.record({
 })
 
 function storeOf(rows: readonly [Key, Key, number][], borders: readonly Key[]): Store {
-  // As in a keyspace: one suffix is under one prefix.
+  // As in a real keyspace, each key is in only one bucket.
   const bySuffix = new Map(rows.map(([prefix, key, size]) => [key, { prefix, size }]))
   const entries = Array.from(bySuffix, ([key, { prefix, size }]) => {
     return { key: prefix + key, version: 1, value: Buffer.alloc(size) }
   })
-  // Beside the prefixes there are other keys, which nobody asked for.
+  // Neighbouring keys that the scan must not return.
   for (const key of ['k\x01', 'k\x013', 'k\x01g', 'k\x02']) entries.push({ key, version: 1, value: Buffer.alloc(1) })
   return { entries: entries.sort((a, b) => (a.key < b.key ? -1 : 1)), borders: [...borders].sort() }
 }
 
-/** What a merged scan is to answer, from a list. */
 function expected({ entries }: Store, { start, end, reverse, limit, bytesMax }: MergedScanPlan): ScanResult {
   const inside = entries
     .filter(({ key }) => PREFIXES.includes(key.slice(0, 3)))
@@ -126,7 +124,7 @@ function expected({ entries }: Store, { start, end, reverse, limit, bytesMax }: 
 }
 
 describe('a merged scan', () => {
-  it('is the scan of one sorted list', () => {
+  it('matches the scan of a sorted list', () => {
     fc.assert(
       fc.property(
         fc.array(entry, { maxLength: 60 }),
@@ -153,7 +151,7 @@ describe('a merged scan', () => {
     )
   const whole = { prefixes: PREFIXES, start: '', end: null, reverse: false, values: true, bytesMax: 8 << 20, at: 0 }
 
-  it('reads an even spread in one round, little more than it gives', () => {
+  it('reads evenly spread keys in one round, with little excess', () => {
     const pages = new Pages(numbered(3000, (i) => PREFIXES[i % 4]!))
     const outcome = run({ ...whole, limit: 1000 }, pages) as ScanResult
     expect(outcome.entries).toHaveLength(1000)
@@ -161,7 +159,7 @@ describe('a merged scan', () => {
     expect(pages.entriesRead).toBeLessThan(1_210)
   })
 
-  it('reads in few rounds what lies under one prefix alone', () => {
+  it('needs few rounds if all keys are in one bucket', () => {
     const pages = new Pages(numbered(10_000, () => PREFIXES[2]!))
     const outcome = run({ ...whole, limit: 10_000 }, pages) as ScanResult
     expect([outcome.entries.length, outcome.more]).toEqual([10_000, false])
@@ -171,26 +169,26 @@ describe('a merged scan', () => {
     expect(limited.entriesRead).toBeLessThan(16 * 2)
   })
 
-  it('reads large values in parts of the page', () => {
+  it('divides the byte limit among the buckets', () => {
     const pages = new Pages(numbered(400, (i) => PREFIXES[i % 4]!, 1_000))
     const outcome = run({ ...whole, limit: 1_000, bytesMax: 100_000 }, pages) as ScanResult
     expect([outcome.entries.length, outcome.more]).toEqual([99, true])
     expect(pages.entriesRead).toBeLessThan(99 * 2.5)
   })
 
-  it('fails with the first failure, once nothing is under way any more', () => {
+  it('reports the first error once no request is in flight', () => {
     const pages = new Pages(numbered(10, (i) => PREFIXES[i % 4]!))
     pages.fails = true
     expect(run({ ...whole, limit: 10 }, pages)).toMatchObject({ code: 'SNAPSHOT_EXPIRED' })
   })
 
-  it('asks for nothing that cannot be', () => {
+  it('sends no request for an empty span', () => {
     const pages = new Pages(numbered(10, (i) => PREFIXES[i % 4]!))
     expect(run({ ...whole, start: 'b', end: 'a', limit: 10 }, pages)).toEqual({ at: 77, entries: [], more: false })
     expect(pages.asked).toBe(0)
   })
 
-  it('goes to the end of each prefix, and no further', () => {
+  it('stops at the end of each prefix', () => {
     for (const prefix of PREFIXES) expect(prefixEnd(prefix)! > `${prefix}\xff\xff`).toBe(true)
     const pages = new Pages(storeOf([[PREFIXES[0]!, '\xff\xff', 1]], []))
     expect(run({ ...whole, limit: 10 }, pages)).toMatchObject({ entries: [{ key: 'k\x010\xff\xff' }], more: false })

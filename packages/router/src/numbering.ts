@@ -3,11 +3,11 @@ import type { Session } from '@cordillera/ranges'
 import type { SnapshotSource } from '@cordillera/timestamps'
 import { OutstandingSequences } from './outstanding.js'
 
-/** How a router numbers its writes, so that ranges recognize copies: see `DedupTable` of ranges. */
+/** Identifies a router's writes, so that a range's dedup table recognizes retries. */
 export class Numbering {
   readonly outstanding = new OutstandingSequences()
   readonly session: Session
-  /** The latest timestamp that the router knows to have been given out. */
+  /** The newest timestamp known to have been issued. */
   latestSeen: Version
 
   constructor(session: Session, latestSeen: Version = 0) {
@@ -15,7 +15,7 @@ export class Numbering {
     this.latestSeen = latestSeen
   }
 
-  /** Raises `latestSeen` to a new timestamp if the oracle answers; `done` runs either way. */
+  /** Tries to raise `latestSeen` to a fresh timestamp. `done` runs even if that fails. */
   renewTime(snapshots: SnapshotSource, deadlineMs: number, done: () => void): void {
     snapshots.open(0, deadlineMs, (error, at) => {
       if (error === undefined) {

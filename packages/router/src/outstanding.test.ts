@@ -2,7 +2,7 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { OutstandingSequences } from './outstanding.js'
 
-test('the lowest outstanding number is that of a set, however many are answered around it', () => {
+test('the lowest outstanding number is correct for any order of answers', () => {
   fc.assert(
     fc.property(fc.array(fc.nat(40), { maxLength: 300 }), fc.integer({ min: 1, max: 900 }), (choices, burst) => {
       const numbers = new OutstandingSequences()

@@ -1,17 +1,13 @@
 /**
- * The numbers of a router's writes, and which of them are still to be answered.
- *
- * Numbers rise by one and are never used again. What is below {@link lowest} was answered: no request sent from now on
- * carries it, so the ranges may forget what it came to (see `DedupTable` of ranges). Costs a byte for every number
- * from the lowest outstanding one on.
+ * Hands out the sequence numbers of writes and tracks which are unanswered. No future request
+ * carries a number below {@link lowest}, so ranges may drop those from their dedup tables.
  */
 export class OutstandingSequences {
-  /** Answered or not, by number modulo length, which is a power of two. */
+  /** A ring buffer with one byte per number. Its length is a power of two. */
   #isAnswered = new Uint8Array(1024)
   #lowest = 1
   #next = 1
 
-  /** Every number below it was answered. */
   get lowest(): number {
     return this.#lowest
   }

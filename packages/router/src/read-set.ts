@@ -2,15 +2,13 @@ import { type Key, keyAfter, type Version } from '@cordillera/base'
 import type { ScanPlan, ScanResult } from '@cordillera/ranges'
 
 /**
- * What a transaction has read of its snapshot: spans, and how many keys each of them held. A key by itself is a span of
- * one.
- *
- * That is enough to find out whether anything has changed since, keys that have come or gone included: what a span
- * holds later is the same if none of its keys has a version above the snapshot, and there are as many.
+ * A span that a transaction has read, and the number of keys in it. This is enough to detect
+ * phantoms: the span is unchanged if it has the same number of keys and none is newer than the
+ * snapshot.
  */
 export interface ReadSpan {
   readonly start: Key
-  /** Exclusive; null is infinity. */
+  /** Exclusive. Null means unbounded. */
   readonly end: Key | null
   readonly keys: number
 }
@@ -22,33 +20,35 @@ export class ReadSet {
     return this.#spans
   }
 
-  /** Spans that follow each other, as the pages of an iterator do, become one. */
+  /** Merges adjacent spans, such as the pages of an iterator. */
   add(span: ReadSpan): void {
     const last = this.#spans[this.#spans.length - 1]
-    const isBehind = last !== undefined && last.end === span.start
+    const isAfter = last !== undefined && last.end === span.start
     const isBefore = last !== undefined && span.end === last.start
-    if (isBehind || isBefore) {
-      const [first, second] = isBehind ? [last, span] : [span, last]
+    if (isAfter || isBefore) {
+      const [first, second] = isAfter ? [last, span] : [span, last]
       this.#spans[this.#spans.length - 1] = { start: first.start, end: second.end, keys: first.keys + second.keys }
     } else this.#spans.push(span)
   }
 }
 
-/** The keys, each once, when nothing but single keys was read, and not many. */
-export function tryReadKeys(spans: readonly ReadSpan[], most: number): Key[] | undefined {
+/** Returns the distinct keys if all reads were point reads of at most `keysMax` keys. */
+export function tryReadKeys(spans: readonly ReadSpan[], keysMax: number): Key[] | undefined {
   if (spans.some(({ start, end }) => end !== keyAfter(start))) return undefined
   const keys = new Set(spans.map(({ start }) => start))
-  return keys.size > most ? undefined : [...keys]
+  return keys.size > keysMax ? undefined : [...keys]
 }
 
-/** Whether the spans hold at `at` what they held at `since`, which is earlier. */
+/** True if the spans have the same contents at `at` as at the earlier version `since`. */
 export async function isUnchanged(
   spans: readonly ReadSpan[],
   { since, at }: { readonly since: Version; readonly at: Version },
   scan: (plan: ScanPlan) => Promise<ScanResult>,
 ): Promise<boolean> {
-  for (let i = 0; i < spans.length; i += AT_ONCE) {
-    const same = await Promise.all(spans.slice(i, i + AT_ONCE).map((span) => isSame(span, { since, at }, scan)))
+  for (let i = 0; i < spans.length; i += CONCURRENT_SCANS) {
+    const same = await Promise.all(
+      spans.slice(i, i + CONCURRENT_SCANS).map((span) => isSame(span, { since, at }, scan)),
+    )
     if (same.includes(false)) return false
   }
   return true
@@ -70,6 +70,6 @@ async function isSame(
   }
 }
 
-const AT_ONCE = 32
+const CONCURRENT_SCANS = 32
 const PAGE_ENTRIES = 4_096
 const PAGE_BYTES = 1 << 20

@@ -4,9 +4,7 @@ import type { RefusedReply } from '@cordillera/rpc'
 import type { AnyBatch, BatchRoute } from './batch.js'
 import type { RouterStats } from './router-stats.js'
 
-/** The errors that a router answers with, worded for a person. */
-
-/** Counted with the keyspace's prefix: the gateway's own check of a user's key is finer. */
+/** A backstop. The gateway checks the exact limit, without the keyspace's prefix. */
 export function refuseKey(keyBytes: number): CordilleraError | undefined {
   if (keyBytes <= PREFIXED_KEY_BYTES_MAX) return undefined
   const detail = `the key has ${keyBytes} bytes with the prefix of its keyspace; the limit is ${PREFIXED_KEY_BYTES_MAX}`
@@ -33,14 +31,12 @@ export function diskFull({ rangeId }: BatchRoute): CordilleraError {
   return new CordilleraError('DISK_FULL', { detail, details: { rangeId } })
 }
 
-/** For operations of the batch whose deadline has passed. */
 export function timedOut(batch: AnyBatch): CordilleraError {
   const isUnknown = batch.kind === 'write' && (batch.state === 'in-flight' || batch.mayBeProposed)
   return isUnknown ? unknownOutcome(batch.route, batch.node) : unavailable(batch.route)
 }
 
-/** Surely not applied. One error for all operations of a batch. */
-export function unavailable(route: BatchRoute): CordilleraError {
+function unavailable(route: BatchRoute): CordilleraError {
   const { rangeId, descriptor, lastError } = route
   if (descriptor === undefined) {
     return new CordilleraError('UNAVAILABLE', { detail: 'the range of the key was not found in time' })
@@ -54,12 +50,11 @@ export function unavailable(route: BatchRoute): CordilleraError {
   return new CordilleraError('UNAVAILABLE', { detail, details: { rangeId } })
 }
 
-export function unknownOutcome(route: BatchRoute, node: NodeId): CordilleraError {
+function unknownOutcome(route: BatchRoute, node: NodeId): CordilleraError {
   const detail = `node ${node} got the write for range ${route.rangeId} but did not answer; read the key before you write it again`
   return new CordilleraError('OUTCOME_UNKNOWN', { detail, details: { rangeId: route.rangeId, node } })
 }
 
-/** What a command that did not write is answered with. */
 export function outcomeError(outcome: OutcomeCode, { route, node, mayBeProposed }: AnyBatch): CordilleraError {
   const { rangeId } = route
   switch (outcomeKind(outcome)) {
@@ -99,12 +94,11 @@ export function outcomeError(outcome: OutcomeCode, { route, node, mayBeProposed 
   }
 }
 
-/** A group that lies in one range no more. */
+/** The keys of a transaction step are no longer in one range. */
 export function scattered(): CordilleraError {
   return new CordilleraError('CONFLICT', { detail: 'the range was split', details: { scattered: true } })
 }
 
-/** Stored data that the request needs cannot be read, and no other replica can take over. */
 export function unreadable({ reason }: RefusedReply, { route, node }: AnyBatch): CordilleraError {
   const { rangeId } = route
   const details = { rangeId, node }

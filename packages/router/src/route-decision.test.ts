@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { type Attempt, decideNext, type Outcome } from './route-decision.js'
 import { refused } from './testing/recorded-calls.js'
 
-/** Node 1 was asked, with two operations; node 4 is down. */
+/** Two writes sent to node 1 while node 4 is down. */
 function attempt(parts: Partial<Attempt> = {}): Attempt {
   return {
     kind: 'write',
@@ -25,20 +25,20 @@ test.each<[string, Outcome, Partial<Attempt>, string]>([
   ['fewer values than asked', { kind: 'values', values: [undefined] }, { kind: 'read' }, 'answer settle'],
   ['a page', scanned, { kind: 'scan', count: 1 }, 'answer settle'],
 
-  ['a write with a version too few', { kind: 'written', outcomes: [7] }, {}, 'may-be-proposed rotate'],
+  ['a write with too few versions', { kind: 'written', outcomes: [7] }, {}, 'may-be-proposed rotate'],
   ['a write answered with values', values, {}, 'may-be-proposed rotate'],
   ['a read answered with versions', written, { kind: 'read' }, 'retry rotate'],
   ['a read answered with no value at all', { kind: 'values', values: [] }, { kind: 'read' }, 'retry rotate'],
-  ['a read answered with a value too many', values, { kind: 'read', count: 1 }, 'retry rotate'],
-  ['a page that goes nowhere', { ...scanned, more: true }, { kind: 'scan' }, 'retry rotate'],
+  ['a read answered with too many values', values, { kind: 'read', count: 1 }, 'retry rotate'],
+  ['an empty page that claims more entries', { ...scanned, more: true }, { kind: 'scan' }, 'retry rotate'],
 
   ['a write whose connection was lost', { kind: 'lost' }, {}, 'may-be-proposed rotate'],
-  ['a write of unknown end', { kind: 'unknown' }, {}, 'may-be-proposed rotate'],
+  ['a write with an unknown outcome', { kind: 'unknown' }, {}, 'may-be-proposed rotate'],
   ['a read whose connection was lost', { kind: 'lost' }, { kind: 'read' }, 'retry rotate'],
-  ['a read of unknown end', { kind: 'unknown' }, { kind: 'read' }, 'retry rotate'],
+  ['a read with an unknown outcome', { kind: 'unknown' }, { kind: 'read' }, 'retry rotate'],
   ['a scan whose connection was lost', { kind: 'lost' }, { kind: 'scan' }, 'retry rotate'],
-  ['a snapshot that is gone', refused('snapshot-expired', 1), { kind: 'scan' }, 'expired settle'],
-  ['a write that did not leave', { kind: 'not-sent' }, {}, 'retry rotate'],
+  ['an expired snapshot', refused('snapshot-expired', 1), { kind: 'scan' }, 'expired settle'],
+  ['a write that was not sent', { kind: 'not-sent' }, {}, 'retry rotate'],
 
   ['not the leader, no hint', refused('not-leader'), {}, 'retry rotate'],
   ['not the leader, with a hint', refused('not-leader', 2), {}, 'retry follow 2'],
@@ -57,11 +57,31 @@ test.each<[string, Outcome, Partial<Attempt>, string]>([
   ['a damaged value', refused('damaged', 1), { kind: 'read' }, 'unreadable settle'],
   ['a scan over something that cannot be read now', refused('unreadable', 1), { kind: 'scan' }, 'unreadable settle'],
   ['full disks', refused('disk-full', 1), {}, 'disk-full settle'],
-  ['full disks, for a write that may be there', refused('disk-full', 1), { mayBeProposed: true }, 'retry stay'],
-  ['a mismatch with news, from the leader', refused('epoch-mismatch', 1), { isRouteStale: true }, 'retry keep'],
-  ['a mismatch with news, from another', refused('epoch-mismatch', 2), { isRouteStale: true }, 'retry follow 2'],
-  ['a mismatch with news and no leader', refused('epoch-mismatch'), { isRouteStale: true }, 'retry rotate'],
-  ['a mismatch without news', refused('epoch-mismatch', 1), {}, 'retry stay'],
+  [
+    'full disks, for a write that may have been proposed',
+    refused('disk-full', 1),
+    { mayBeProposed: true },
+    'retry stay',
+  ],
+  [
+    'a mismatch with newer descriptors, from the leader',
+    refused('epoch-mismatch', 1),
+    { isRouteStale: true },
+    'retry keep',
+  ],
+  [
+    'a mismatch with newer descriptors, from a follower',
+    refused('epoch-mismatch', 2),
+    { isRouteStale: true },
+    'retry follow 2',
+  ],
+  [
+    'a mismatch with newer descriptors and no leader',
+    refused('epoch-mismatch'),
+    { isRouteStale: true },
+    'retry rotate',
+  ],
+  ['a mismatch without newer descriptors', refused('epoch-mismatch', 1), {}, 'retry stay'],
 ])('%s', (_name, outcome, parts, expected) => {
   const { operations, next } = decideNext(outcome, attempt(parts))
   expect(`${operations} ${typeof next === 'object' ? `follow ${next.follow}` : next}`).toBe(expected)

@@ -1,45 +1,26 @@
 import type { AnyBatch } from './batch.js'
 
-/** Counters of a router; all but the first two only grow. */
-export interface RouterStats {
-  /** Accepted and not yet answered, a batch being one, and their bytes of keys and values. */
-  operationsWaiting: number
-  operationBytesWaiting: number
-  /** Operations accepted. */
-  writes: number
-  reads: number
-  scans: number
-  /** Requests sent; a request carries the operations of one kind for one range. */
-  writeRequests: number
-  readRequests: number
-  scanRequests: number
-  outcomeRequests: number
-  /** Requests sent to this node itself, of all. */
-  localRequests: number
-  /** Requests refused or lost whose operations were sent again, and of these, hints followed at once. */
-  retries: number
-  redirects: number
-  /** Operations answered with an error, by code. */
-  overloaded: number
-  diskFull: number
-  unavailable: number
-  outcomeUnknown: number
-}
+export type RouterStats = ReturnType<typeof newRouterStats>
 
-export function newRouterStats(): RouterStats {
+/** The first two fields are gauges, and the rest are counters. Their names become metric names. */
+export function newRouterStats() {
   return {
     operationsWaiting: 0,
     operationBytesWaiting: 0,
+    // Admitted operations.
     writes: 0,
     reads: 0,
     scans: 0,
+    // Requests sent. `localRequests` counts those that stayed in this process.
     writeRequests: 0,
     readRequests: 0,
     scanRequests: 0,
     outcomeRequests: 0,
     localRequests: 0,
+    // Retried requests. `redirects` counts those that followed a leader hint.
     retries: 0,
     redirects: 0,
+    // Failed operations, by error code.
     overloaded: 0,
     diskFull: 0,
     unavailable: 0,
@@ -47,7 +28,6 @@ export function newRouterStats(): RouterStats {
   }
 }
 
-/** A request of this kind has left; `isLocal`: for this node itself. */
 export function countSent(stats: RouterStats, kind: AnyBatch['kind'], isLocal: boolean): void {
   if (kind === 'write') stats.writeRequests++
   else if (kind === 'read') stats.readRequests++

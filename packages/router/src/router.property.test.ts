@@ -1,4 +1,4 @@
-import { CordilleraError, SeededRandom, silentLogger, type Version } from '@cordillera/base'
+import { CordilleraError, ManualClock, SeededRandom, silentLogger, type Version } from '@cordillera/base'
 import type { Descriptor } from '@cordillera/ranges'
 import { RangeDirectory } from '@cordillera/rpc'
 import fc from 'fast-check'
@@ -6,12 +6,10 @@ import { expect, test } from 'vitest'
 import { defaultRouterLimits, Router } from './index.js'
 import { RecordedSnapshots, range } from './testing/recorded-calls.js'
 import { type Faults, UnreliableCluster } from './testing/unreliable-cluster.js'
-import { VirtualClock } from './testing/virtual-clock.js'
 
 /**
- * Against a cluster that loses, refuses, executes and forgets at random while ranges split and leaders move: every
- * operation is answered once, no write is executed twice, an acknowledged one was executed, a refused one was not and
- * never will be.
+ * The cluster drops and refuses requests at random while ranges split and leaders move. Every
+ * operation must be answered once. An acknowledged write must run once, and a refused one never.
  */
 const chance = (max: number) => fc.integer({ min: 0, max })
 const faults: fc.Arbitrary<Faults> = fc.record({
@@ -38,7 +36,7 @@ const NO_FAULTS: Faults = {
 const halves: Descriptor[] = [range({ rangeId: 5, end: 'm' }), range({ rangeId: 6, start: 'm' })]
 
 function setUp(seed: number, chosen: Faults) {
-  const clock = new VirtualClock()
+  const clock = new ManualClock()
   const random = new SeededRandom(seed)
   const cluster = new UnreliableCluster(clock, random, chosen, halves)
   const limits = { ...defaultRouterLimits, requestOperationsMax: 5, requestsInFlightMax: 3, operationsMax: 200 }
@@ -57,7 +55,7 @@ function setUp(seed: number, chosen: Faults) {
   return { clock, random, cluster, router }
 }
 
-test('a write is executed at most once, and its answer is true', () => {
+test('a write runs at most once, and its answer is correct', () => {
   fc.assert(
     fc.property(fc.integer(), faults, (seed, chosen) => {
       const { clock, random, cluster, router } = setUp(seed, chosen)
@@ -92,7 +90,7 @@ test('a write is executed at most once, and its answer is true', () => {
       }
       expect(cluster.misrouted).toEqual([])
       expect(router.stats).toMatchObject({ operationsWaiting: 0, operationBytesWaiting: 0 })
-      expect(clock.pendingTimers).toBeLessThanOrEqual(12) // Pauses of routes that are still looking for their leader.
+      expect(clock.pendingTimers).toBeLessThanOrEqual(12) // Backoff timers of leader searches.
     }),
     { numRuns: 150 },
   )
@@ -139,7 +137,7 @@ test('a scan over ranges agrees with a sorted map', async () => {
         bytesMax: fc.integer({ min: 1, max: 200 }),
       }),
       async ({ seed, chosen, start, end, ...rest }) => {
-        // A scan is sent again only when its connection is lost: it waits for a replica that keeps silent.
+        // No silent replicas: a scan is retried only when its connection is lost.
         const { clock, random, cluster, router } = setUp(seed, { ...chosen, silent: 0 })
         for (let i = random.below(40); i > 0; i--) {
           const key = String.fromCharCode(97 + random.below(26)) + random.below(2)

@@ -45,7 +45,7 @@ function settle(s: ReturnType<typeof setUp>, ...keys: string[]): void {
 const nodesOf = (sent: Sent[]): number[] => sent.map(({ node }) => node)
 
 describe('batching', () => {
-  test('the writes of one turn for one range are one request, the reads another', () => {
+  test('a turn sends one write request and one read request per range', () => {
     const s = setUp({}, halves)
     settle(s, 'a', 'z')
     const answers = ['a', 'b', 'z', 'c'].map((key) => s.put(key, `value of ${key}`))
@@ -109,7 +109,7 @@ describe('batching', () => {
     ])
   })
 
-  test('beyond the requests in flight, operations gather into the next one', () => {
+  test('operations share the next request while all slots are in use', () => {
     const s = setUp({ requestsInFlightMax: 2 })
     settle(s, 'a')
     for (let i = 0; i < 6; i++) {
@@ -126,7 +126,7 @@ describe('batching', () => {
     expect(keysOf(s.calls.last.request)).toEqual(['2', '3', '4', '5'])
   })
 
-  test('fewer values than asked answer the first reads; the others are asked for again', () => {
+  test('a partial reply answers the first reads, and the rest are retried', () => {
     const s = setUp()
     settle(s, 'a')
     const reads = ['a', 'b', 'c'].map((key) => s.get(key))
@@ -192,7 +192,7 @@ describe('finding the leader', () => {
     }
   })
 
-  test('everything for a range without a leader waits behind one probe', () => {
+  test('all operations wait for one probe while the leader is unknown', () => {
     const s = setUp({ requestOperationsMax: 10, requestsInFlightMax: 99 })
     for (let i = 0; i < 100; i++) s.put(`${i}`)
     for (let i = 0; i < 100; i++) s.get(`${i}`)
@@ -207,7 +207,7 @@ describe('finding the leader', () => {
     expect(new Set(nodesOf(s.calls.sent.slice(1)))).toEqual(new Set([2]))
   })
 
-  test('requests under way to a deposed leader come back and follow one probe, in their order', () => {
+  test('requests refused by a deposed leader are retried in order after one probe', () => {
     const s = setUp({ requestsInFlightMax: 3 })
     settle(s, 'a')
     for (const key of ['a', 'b', 'c']) {
@@ -227,7 +227,7 @@ describe('finding the leader', () => {
     ])
   })
 
-  test('late news of an earlier leader does not disturb the present one', () => {
+  test('a late refusal from a former leader is ignored', () => {
     const s = setUp()
     settle(s, 'a')
     s.put('a')
@@ -246,7 +246,7 @@ describe('finding the leader', () => {
     expect(s.calls.last).toMatchObject({ node: 2 })
   })
 
-  test('requests under way to an earlier leader do not count towards the bound of the present one', () => {
+  test('requests to a former leader do not use up slots', () => {
     const s = setUp({ requestsInFlightMax: 2 })
     settle(s, 'a')
     for (const key of ['a', 'b']) {
@@ -270,7 +270,7 @@ describe('finding the leader', () => {
     ])
   })
 
-  test('a leader whose node goes down is not even tried', () => {
+  test('a leader whose node is down is skipped', () => {
     const s = setUp()
     settleOn(s, 2)
     s.calls.down.add(2)
@@ -279,7 +279,7 @@ describe('finding the leader', () => {
     expect(nodesOf(s.calls.sent)).toEqual([3])
   })
 
-  test('pauses are short again after a success', () => {
+  test('a success resets the backoff', () => {
     const s = setUp()
     s.calls.script = () => refused('not-leader')
     s.put('a')
@@ -306,7 +306,7 @@ describe('finding the leader', () => {
     expect(s.router.leaderOf(5)).toBe(3)
   })
 
-  test('what did not leave is sent to another replica', () => {
+  test('a request that could not be sent goes to another replica', () => {
     const s = setUp()
     s.calls.refusesToSend.add(1)
     const answers = s.put('a')
@@ -316,7 +316,7 @@ describe('finding the leader', () => {
     expect(answers).toEqual([1])
   })
 
-  test('an overloaded leader is asked again after a pause, not another node', () => {
+  test('an overloaded leader is retried after a pause', () => {
     const s = setUp()
     settle(s, 'a')
     s.put('a')
@@ -328,7 +328,7 @@ describe('finding the leader', () => {
     expect(nodesOf(s.calls.sent)).toEqual([1, 1])
   })
 
-  test('full disks are said at once, deletes go by themselves, and values are asked for again after a while', () => {
+  test('full disks fail puts at once for a while, but let deletes through', () => {
     const s = setUp()
     settle(s, 'a')
     const refusedPuts = [s.put('a'), s.put('b')]
@@ -342,7 +342,7 @@ describe('finding the leader', () => {
     s.calls.last.reply(written(s.calls.last.request))
     expect(deleted).toHaveLength(1)
     expect(s.calls.sent).toHaveLength(2)
-    // Without asking: the leader has just said so.
+    // This put fails without a request.
     expect(codeOf(s.put('a'))).toBe('DISK_FULL')
     s.clock.advance(300)
     expect(s.calls.sent).toHaveLength(2)
@@ -353,7 +353,7 @@ describe('finding the leader', () => {
     expect(s.router.stats).toMatchObject({ operationsWaiting: 0, operationBytesWaiting: 0, diskFull: 3 })
   })
 
-  test('deletes that are refused too are answered, not tried until their deadline', () => {
+  test('deletes fail at once if the full range refuses them too', () => {
     const s = setUp()
     settle(s, 'a')
     const answers = s.delete('a')
@@ -363,7 +363,7 @@ describe('finding the leader', () => {
     expect(s.router.stats).toMatchObject({ operationsWaiting: 0, operationBytesWaiting: 0 })
   })
 
-  test('a write that may have been proposed is not said to be refused for want of room', () => {
+  test('a write that may have been proposed never fails with DISK_FULL', () => {
     const s = setUp()
     settle(s, 'a')
     const answers = s.put('a')
@@ -377,7 +377,7 @@ describe('finding the leader', () => {
     expect(codeOf(answers)).toBe('OUTCOME_UNKNOWN')
   })
 
-  test('a leader learned from elsewhere ends a pause', () => {
+  test('a leader hint ends the backoff', () => {
     const s = setUp()
     s.calls.script = (node) => (node === 1 ? refused('not-leader') : undefined)
     s.put('a')
@@ -387,7 +387,7 @@ describe('finding the leader', () => {
     expect(nodesOf(s.calls.sent)).toEqual([1, 3])
   })
 
-  test('but not when that node has just refused', () => {
+  test('a hint to the node that just refused does not end the backoff', () => {
     const s = setUp()
     s.calls.script = () => refused('not-leader')
     s.put('a')
@@ -401,7 +401,7 @@ describe('finding the leader', () => {
     expect(nodesOf(s.calls.sent)).toEqual([1, 1])
   })
 
-  test('a silent leader: others are asked, and what it has is sent again', () => {
+  test('requests to a silent leader are retried on other replicas', () => {
     const s = setUp()
     settle(s, 'a')
     const [write, read] = [s.put('a'), s.get('b')]
@@ -417,7 +417,7 @@ describe('finding the leader', () => {
     expect(s.router.leaderOf(5)).toBe(2)
   })
 
-  test('an answer to an earlier sending of reads is not taken for that of the present one', () => {
+  test('a reply to an earlier attempt of a read is ignored', () => {
     const s = setUp()
     settle(s, 'a')
     const [early, late] = [s.get('a', s.clock.now() + 900), s.get('b')]
@@ -430,7 +430,7 @@ describe('finding the leader', () => {
     expect(late).toEqual([{ version: 1, value: Buffer.from('b') }])
   })
 
-  test('a long scan is waited for, and does not hold up what comes behind it', async () => {
+  test('a slow scan is not retried and does not block later operations', async () => {
     const s = setUp()
     const plan = { start: 'a', end: 'z', reverse: false, limit: 10, bytesMax: 1000, values: true, at: 0 }
     const scan = s.router.scan(plan, s.clock.now() + 5000)
@@ -460,7 +460,7 @@ describe('outcomes', () => {
     ['answered as unknown', { kind: 'unknown' }],
     ['answered with nonsense', { kind: 'values', values: [] }],
   ]
-  test.each(doubts)('a write %s is sent again under its number', (_name, reply) => {
+  test.each(doubts)('a write %s is retried with the same sequence number', (_name, reply) => {
     const s = setUp()
     const answers = [s.put('a'), s.delete('b')]
     s.clock.turn()
@@ -473,7 +473,7 @@ describe('outcomes', () => {
     expect(answers).toEqual([[8], [9]])
   })
 
-  test.each(doubts)('a write %s and then only refused is of unknown outcome for ever', (_name, reply) => {
+  test.each(doubts)('a write %s keeps its unknown outcome despite later refusals', (_name, reply) => {
     const s = setUp()
     const answers = [s.put('a'), s.delete('b')]
     s.clock.turn()
@@ -486,7 +486,7 @@ describe('outcomes', () => {
     expect(s.router.stats).toMatchObject({ operationsWaiting: 0, outcomeUnknown: 2, unavailable: 1 })
   })
 
-  test('doubt goes along when ranges change, and stays with those that it is about', () => {
+  test('an unknown outcome survives a split and does not spread to fresh writes', () => {
     const s = setUp()
     const answers = ['a', 'z', 'b'].map((key) => s.put(key))
     s.clock.turn()
@@ -499,7 +499,7 @@ describe('outcomes', () => {
     expect(later.map(codeOf)).toEqual(['UNAVAILABLE', 'UNAVAILABLE'])
   })
 
-  test('what did not write is answered as such, each command by itself', () => {
+  test('each write in a request gets its own result', () => {
     const s = setUp()
     const answers = ['a', 'b', 'c', 'd', 'e', 'f'].map((key) => s.put(key))
     s.clock.turn()
@@ -511,7 +511,7 @@ describe('outcomes', () => {
     expect(answers.slice(3).map(codeOf)).toEqual(['IDEMPOTENCY_KEY_REUSED', 'OVERLOADED', 'OUTCOME_UNKNOWN'])
   })
 
-  test('a write is sent again under its number to a range that has evicted the session', () => {
+  test('a write keeps its sequence number when the range has evicted the session', () => {
     const s = setUp()
     settle(s, 'a')
     const answers = [s.put('a'), s.put('b')]
@@ -546,7 +546,7 @@ describe('outcomes', () => {
     expect(s.calls.sent).toHaveLength(length)
   })
 
-  test('a session that ends tells every range that it wrote to, and changes nothing there', async () => {
+  test('ending the session sends a no-op to every range that it wrote to', async () => {
     const s = setUp({}, halves)
     settle(s, 'a', 'z')
     s.put('a')
@@ -561,7 +561,7 @@ describe('outcomes', () => {
     await ended
   })
 
-  test('every request says which numbers are still outstanding', () => {
+  test('every request carries the lowest outstanding sequence number', () => {
     const s = setUp({ requestsInFlightMax: 9 })
     settle(s, 'a')
     for (const key of ['a', 'b', 'c']) {
@@ -601,7 +601,7 @@ describe('outcomes', () => {
     expect(answers).toEqual([{ version: 1, value: Buffer.from('a') }])
   })
 
-  test('the deadline passes while a write is with the leader: unknown, and its slot is free again', () => {
+  test('a write that times out in flight has an unknown outcome and frees its slot', () => {
     const s = setUp({ requestsInFlightMax: 1 })
     settle(s, 'a')
     const early = s.put('a', 'v', s.clock.now() + 300)
@@ -619,7 +619,7 @@ describe('outcomes', () => {
     expect(s.router.stats).toMatchObject({ operationsWaiting: 0, operationBytesWaiting: 0, outcomeUnknown: 1 })
   })
 
-  test('the deadline passes while a write waits for another try: surely not written, and never sent afterwards', () => {
+  test('a write that times out in the queue is UNAVAILABLE and is never sent again', () => {
     const s = setUp()
     const early = s.put('a', 'v', s.clock.now() + 300)
     const late = s.put('b', 'w')
@@ -632,7 +632,7 @@ describe('outcomes', () => {
     expect(commandsOf(s.calls.last.request)).toMatchObject([{ kind: 'put', key: 'b', value: Buffer.from('w') }])
   })
 
-  test('a write answered as unknown in time is left out when its batch turns out to be refused', () => {
+  test('a retry leaves out writes that have timed out', () => {
     const s = setUp()
     const early = s.put('a', 'v', s.clock.now() + 300)
     const late = s.put('b')
@@ -645,7 +645,7 @@ describe('outcomes', () => {
     expect(late).toEqual([1])
   })
 
-  test('the deadline of a read is never an unknown outcome, wherever it is', () => {
+  test('a read that times out is UNAVAILABLE', () => {
     const s = setUp()
     const read = s.get('a', s.clock.now() + 100)
     s.clock.advance(200)
@@ -653,7 +653,7 @@ describe('outcomes', () => {
     expect(s.calls.sent).toHaveLength(1)
   })
 
-  test('a deadline that has passed before the turn ends sends nothing', () => {
+  test('an operation that is already overdue is not sent', () => {
     const s = setUp()
     const answers = s.put('a', 'v', s.clock.now() - 1)
     s.clock.turn()
@@ -661,7 +661,7 @@ describe('outcomes', () => {
     expect(s.calls.sent).toEqual([])
   })
 
-  test('impatient clients do not bring a leader into doubt', () => {
+  test('short deadlines do not start a leader search', () => {
     const s = setUp({ requestsInFlightMax: 2 })
     settle(s, 'a')
     for (let i = 0; i < 20; i++) {
@@ -673,7 +673,7 @@ describe('outcomes', () => {
   })
 })
 
-describe('bounds', () => {
+describe('limits', () => {
   test('too many operations or bytes are refused at once, until others are answered', () => {
     const s = setUp({ operationsMax: 3, operationBytesMax: 20 })
     const waiting = [s.put('a', '12345678'), s.put('b', '12345678')]
@@ -687,7 +687,7 @@ describe('bounds', () => {
     expect(s.get('d')).toEqual([])
   })
 
-  test('a batch is one operation, whatever it is made of', async () => {
+  test('an atomic batch counts as one operation', async () => {
     const s = setUp({ operationsMax: 3 })
     const write = (): Promise<unknown> =>
       s.router.transactions
@@ -707,7 +707,7 @@ describe('bounds', () => {
     expect(await next).toBe(1)
   })
 
-  test('questions about transactions do not wait for each other', () => {
+  test('transaction lookups run in parallel', () => {
     const s = setUp({ requestsInFlightMax: 1 })
     settle(s, 'a')
     const before = s.calls.sent.length
@@ -719,7 +719,7 @@ describe('bounds', () => {
     expect(s.calls.sent.length - before).toBe(5)
   })
 
-  test('an answered operation makes room for what its callback begins', () => {
+  test('an operation frees its capacity before its callback runs', () => {
     const s = setUp({ operationsMax: 2 })
     s.calls.script = (_node, request) => success(request)
     const answers: unknown[] = []
@@ -756,7 +756,7 @@ describe('bounds', () => {
 })
 
 describe('ranges that change', () => {
-  test('a mismatch brings the new ranges: one redirect, commands in order', () => {
+  test('an epoch mismatch reroutes writes in order, with one retry', () => {
     const s = setUp()
     settle(s, 'a')
     const answers = ['a', 'z', 'b', 'y', 'a'].map((key, i) => s.put(key, `${i}`))
@@ -776,7 +776,7 @@ describe('ranges that change', () => {
     expect(s.router.stats).toMatchObject({ operationsWaiting: 0, operationBytesWaiting: 0 })
   })
 
-  test('reads and scans are routed anew as well', async () => {
+  test('reads and scans are rerouted too', async () => {
     const s = setUp()
     settle(s, 'a')
     const read = s.get('z')
@@ -798,7 +798,7 @@ describe('ranges that change', () => {
     ])
   })
 
-  test('a mismatch without news is retried with pauses', () => {
+  test('an epoch mismatch without newer descriptors backs off', () => {
     const s = setUp()
     settle(s, 'a')
     s.calls.script = () => refused('epoch-mismatch', 1, [range({ rangeId: 5, version: 1 })])
@@ -814,7 +814,7 @@ describe('ranges that change', () => {
   test.each([
     ['left first', [left, right]],
     ['right first', [right, left]],
-  ])('what waits is routed anew, in order, and never sent to the old range: %s', (_name, news) => {
+  ])('queued operations are rerouted in order and never sent to the old range: %s', (_name, news) => {
     const s = setUp({ requestOperationsMax: 2 })
     s.calls.script = () => refused('not-leader')
     const keys = ['a', 'z', 'b', 'y', 'c', 'x', 'd']
@@ -835,7 +835,7 @@ describe('ranges that change', () => {
     expect(new Set(s.calls.sent.map(({ request }) => epochOf(request)))).toEqual(new Set([2]))
   })
 
-  test('a range cut out of another is first asked for where that one was led', () => {
+  test('after a split, the new range is first tried on the old leader', () => {
     const s = setUp()
     settleOn(s, 2)
     s.router.learn([range({ rangeId: 5, end: 'm', version: 2 }), range({ rangeId: 6, start: 'm', version: 2 })])
@@ -844,7 +844,7 @@ describe('ranges that change', () => {
     expect(nodesOf(s.calls.sent)).toEqual([2])
   })
 
-  test('a refusal that comes too late for its operations teaches the new ranges all the same', () => {
+  test('descriptors are learned even from a late refusal', () => {
     const s = setUp()
     s.put('a', 'v', s.clock.now() + 100)
     s.clock.advance(200)
@@ -853,7 +853,7 @@ describe('ranges that change', () => {
     expect([...s.router.descriptors()]).toEqual(children)
   })
 
-  test('a merge takes the right range’s waiting operations along', () => {
+  test('a merge reroutes the operations queued for the right range', () => {
     const s = setUp({}, halves)
     s.calls.script = () => refused('not-leader')
     const answers = [s.put('a'), s.put('z')]
@@ -865,7 +865,7 @@ describe('ranges that change', () => {
     expect(s.calls.last.request.rangeId).toBe(5)
   })
 
-  test('a change of membership alone disturbs nothing', () => {
+  test('a membership change reroutes nothing', () => {
     const s = setUp()
     settle(s, 'a')
     s.put('a')
@@ -875,7 +875,7 @@ describe('ranges that change', () => {
     expect(s.router.leaderOf(5)).toBe(1)
   })
 
-  test.each(['az', 'za'])('the key that someone is asked for is one that is still missing: %s', (keys) => {
+  test.each(['az', 'za'])('only a key without a known range is reported as missing: %s', (keys) => {
     const s = setUp({}, [])
     for (const key of keys) s.put(key)
     s.clock.turn()
@@ -889,7 +889,7 @@ describe('ranges that change', () => {
     expect(s.missing.length).toBeLessThan(5)
   })
 
-  test('operations wait for a range that is not known, and someone is asked for it', () => {
+  test('operations wait while their range is looked up', () => {
     const s = setUp({}, [range({ rangeId: 5, end: 'm' })])
     const early = s.put('z', 'v', s.clock.now() + 100)
     const late = [s.put('zz'), s.get('zz')]
@@ -908,7 +908,7 @@ describe('ranges that change', () => {
 describe('scans', () => {
   const plan = { start: 'a', end: 'z', reverse: false, limit: 10, bytesMax: 1000, values: true, at: 0 }
 
-  test('read every range at one snapshot, which is open meanwhile', async () => {
+  test('read all ranges at one open snapshot', async () => {
     const s = setUp({}, halves)
     s.calls.script = (_node, request) => success(request)
     const scan = s.router.scan(plan, s.clock.now() + 1000)
@@ -921,7 +921,7 @@ describe('scans', () => {
     expect([s.snapshots.opened, s.snapshots.closed]).toEqual([[0], [[77, false]]])
   })
 
-  test('go on at the snapshot that is named, and leave it open while there is more', async () => {
+  test('continue at a given snapshot, and keep it while there are more entries', async () => {
     const s = setUp()
     const entries = [{ key: 'c', version: 1, value: Buffer.alloc(0) }]
     s.calls.script = () => ({ kind: 'scanned', entries, more: true })
@@ -931,7 +931,7 @@ describe('scans', () => {
     expect([s.snapshots.opened, s.snapshots.closed]).toEqual([[33], [[33, true]]])
   })
 
-  test('behind several prefixes use one snapshot, and leave it open while one of them has more', async () => {
+  test('use one snapshot for all prefixes, and keep it while any has more entries', async () => {
     const s = setUp()
     s.calls.script = (_node, request) => {
       const { start } = request as ScanRequest
@@ -948,7 +948,7 @@ describe('scans', () => {
     expect([s.router.stats.operationsWaiting, s.router.stats.scans]).toEqual([0, 1])
   })
 
-  test('end when the snapshot has expired', async () => {
+  test('fail when the snapshot has expired', async () => {
     const s = setUp()
     s.calls.script = () => refused('snapshot-expired', 1)
     const scan = s.router.scan({ ...plan, at: 33 }, s.clock.now() + 1000)
@@ -964,8 +964,8 @@ describe('scans', () => {
   })
 })
 
-describe('keys at a snapshot', () => {
-  test('travel with those of the same snapshot, and wait for no other', async () => {
+describe('snapshot reads', () => {
+  test('share a request per snapshot, and do not wait for other snapshots', async () => {
     const s = setUp({ requestsInFlightMax: 1 }, halves)
     settle(s, 'a')
     const getAt = (key: string, at: number) => s.router.getAt(key, at, s.clock.now() + 5_000)
@@ -983,7 +983,7 @@ describe('keys at a snapshot', () => {
     expect((await Promise.all(found)).map((one) => Buffer.from(one!.value).toString())).toEqual(['a', 'b', 'a'])
   })
 
-  test('are asked of the range that has them, at their snapshot, when ranges change; and fail when it is gone', async () => {
+  test('keep their snapshot when rerouted, and fail when it expires', async () => {
     const s = setUp({}, halves)
     settle(s, 'a')
     const found = s.router.getAt('b', 7, s.clock.now() + 5_000)
@@ -1001,7 +1001,7 @@ describe('keys at a snapshot', () => {
   })
 })
 
-describe('the end', () => {
+describe('shutdown', () => {
   test('draining refuses new operations and waits for the others', async () => {
     const s = setUp()
     const answers = s.put('a')

@@ -57,7 +57,6 @@ export class Router {
       clock,
       random,
       logger,
-      limits,
       numbering,
       admission,
       rangeOf: (key) => ranges.cache.find(key)?.rangeId ?? 0,
@@ -67,7 +66,7 @@ export class Router {
         else dispatcher.askOutcome(query, deadlineMs, done)
       },
       send: ({ sequence, key, step, guard }, deadlineMs, done) => {
-        dispatcher.write(dispatcher.routeOf(key), sequence, key, step, guard, deadlineMs, admission.admitPart(done))
+        dispatcher.write(dispatcher.routeOf(key), sequence, key, step, guard, deadlineMs, admission.admitStep(done))
       },
     })
   }

@@ -2,7 +2,7 @@ import { CordilleraError, type ErrorCode } from '@cordillera/base'
 import { expect, it } from 'vitest'
 import { runTransaction, type TransactionHost } from './run-transaction.js'
 
-/** Refuses its commits with these codes, one after the other; then it takes them. */
+/** Fails one commit with each of the given codes, and accepts the rest. */
 class Host implements TransactionHost {
   opened = 0
   closed = 0
@@ -44,31 +44,31 @@ const run = (host: Host, act: () => void = () => {}) =>
     return view.at
   })
 
-it('what was surely not committed runs again, on a new snapshot', async () => {
+it('retries on a new snapshot after a conflict or an expired snapshot', async () => {
   const host = new Host('TRANSACTION_CONFLICT', 'SNAPSHOT_EXPIRED')
   expect(await run(host)).toBe(30)
   expect(host).toMatchObject({ opened: 3, closed: 3, commits: 3, waits: 2 })
 })
 
-it('but not for ever', async () => {
+it('stops retrying when the host gives up', async () => {
   const host = new Host(...Array.from({ length: 9 }, () => 'TRANSACTION_CONFLICT' as const))
   await expect(run(host)).rejects.toMatchObject({ code: 'TRANSACTION_CONFLICT', retry: 'same-node' })
   expect(host).toMatchObject({ opened: 4, closed: 4 })
 })
 
-it('what may have been committed never runs again', async () => {
+it('never retries after an unknown outcome', async () => {
   const host = new Host('OUTCOME_UNKNOWN')
   await expect(run(host)).rejects.toMatchObject({ code: 'OUTCOME_UNKNOWN' })
   expect(host).toMatchObject({ opened: 1, closed: 1, commits: 1 })
 })
 
-it('what comes too late is refused, and not lost in silence', async () => {
+it('refuses writes after the transaction has ended', async () => {
   const host = new Host()
   const view = await runTransaction(host, 'snapshot', async (one) => one)
   expect(() => view.write('a', new Uint8Array(1))).toThrow('ended')
 })
 
-it('an exception ends it, and nothing is committed; nor is there anything to commit when nothing was written', async () => {
+it('commits nothing after an exception or without writes', async () => {
   const host = new Host()
   const failure = new Error('no')
   const failing = run(host, () => {

@@ -3,33 +3,24 @@ import {
   type Isolation,
   type TransactionChange,
   TransactionView,
-  type TransactionViewParts,
+  type TransactionViewDeps,
 } from './transaction-view.js'
 
-/** What an interactive transaction needs: a port, implemented over a router. */
+/** See `Snapshots.open`, `Transactions.commit` and `Transactions.backOff` for the contracts. */
 export interface TransactionHost {
-  /** Opens a snapshot: above everything acknowledged before the call. */
   openSnapshot(): Promise<{ readonly version: Version; close(): void }>
-  readonly get: TransactionViewParts['get']
-  readonly scan: TransactionViewParts['scan']
-  /** As `Transactions.commit`. */
+  readonly get: TransactionViewDeps['get']
+  readonly scan: TransactionViewDeps['scan']
   commit(change: TransactionChange): Promise<Version>
-  /**
-   * Waits before another try, longer each time; false, at once, when there is to be none so long after the first
-   * conflict.
-   */
   backOff(tries: number, sinceMs: number): Promise<boolean>
   now(): number
 }
 
 /**
- * Runs an interactive transaction: `act` reads and writes through the view, and what it has written is committed when
- * it resolves.
+ * Runs `act` in an interactive transaction, and commits its writes when it resolves.
  *
- * When somebody else came first (TRANSACTION_CONFLICT), or the snapshot has expired, nothing was written, and `act`
- * runs again, on a new snapshot, until the host says that it is enough. Whatever else it rejects with ends the
- * transaction: nothing is written. So does OUTCOME_UNKNOWN from the commit, of which nobody can say whether it was:
- * that is never run again.
+ * After a conflict or an expired snapshot, `act` runs again on a new snapshot until the host gives
+ * up. Any other error ends the transaction. In particular, OUTCOME_UNKNOWN is never retried.
  */
 export async function runTransaction<Result>(
   host: TransactionHost,
@@ -41,7 +32,7 @@ export async function runTransaction<Result>(
     try {
       return await runOnce(host, isolation, act)
     } catch (error) {
-      if (!isWorthAnotherTry(error)) throw error
+      if (!isRetryable(error)) throw error
       sinceMs ??= host.now()
       if (!(await host.backOff(tries, sinceMs))) throw error
     }
@@ -70,7 +61,7 @@ async function runOnce<Result>(
   }
 }
 
-function isWorthAnotherTry(error: unknown): boolean {
+function isRetryable(error: unknown): boolean {
   return (
     error instanceof CordilleraError && (error.code === 'TRANSACTION_CONFLICT' || error.code === 'SNAPSHOT_EXPIRED')
   )

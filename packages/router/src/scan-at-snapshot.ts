@@ -2,16 +2,16 @@ import type { CordilleraError } from '@cordillera/base'
 import type { ScanPlan, ScanResult } from '@cordillera/ranges'
 import type { SnapshotSource } from '@cordillera/timestamps'
 import { MergedScan, type MergedScanPlan } from './merged-scan.js'
-import { type ScanParts, ScanWalk } from './scan-walk.js'
+import { type ScanDeps, ScanWalk } from './scan-walk.js'
 
-/** Scans once the snapshot is open. When it ends the snapshot is closed, and may be opened again if there is more. */
+/** Holds a snapshot during the scan, and keeps it for a cursor if there are more entries. */
 export function scanAtSnapshot(
   snapshots: SnapshotSource,
   plan: ScanPlan | MergedScanPlan,
-  parts: Pick<ScanParts, 'deadlineMs' | 'askPage'>,
+  deps: Pick<ScanDeps, 'deadlineMs' | 'askPage'>,
 ): Promise<ScanResult> {
   return new Promise((resolve, reject) => {
-    snapshots.open(plan.at, parts.deadlineMs, (error, at) => {
+    snapshots.open(plan.at, deps.deadlineMs, (error, at) => {
       if (error !== undefined) {
         reject(error)
         return
@@ -21,8 +21,8 @@ export function scanAtSnapshot(
         if (outcome instanceof Error) reject(outcome)
         else resolve(outcome)
       }
-      if ('prefixes' in plan) new MergedScan({ plan, at, onEnd, ...parts }).begin()
-      else new ScanWalk({ plan, at, onEnd, ...parts }).begin()
+      if ('prefixes' in plan) new MergedScan({ plan, at, onEnd, ...deps }).begin()
+      else new ScanWalk({ plan, at, onEnd, ...deps }).begin()
     })
   })
 }

@@ -2,32 +2,25 @@ import { CordilleraError, type Key, type Version } from '@cordillera/base'
 import type { Descriptor, ScanEntry, ScanPlan, ScanResult } from '@cordillera/ranges'
 import type { Done, PageResult } from './batch.js'
 
-/**
- * Walks a span over its ranges, in order, one page at a time, and puts the pages together, all at one timestamp.
- *
- * `limit` and `bytesMax` hold for the whole, and `more` is exact: when they end the scan at a range's border, the next ranges are asked for one key more.
- */
-
-/** Asks the range at the span's beginning (its end, when reversed) for the part of the span that it holds. */
+/** Reads a page from the first range of the span, or from the last one in a reverse scan. */
 export type AskPage = (span: ScanPlan, deadlineMs: number, done: Done<PageResult>) => void
 
-/** What of a plan bounds a page, and which snapshot it is of. */
-export type PageLimits = Pick<ScanPlan, 'limit' | 'bytesMax' | 'at'>
-
-/** What a scan needs besides its plan. */
-export interface ScanParts {
-  /** The snapshot, open. */
+export interface ScanDeps {
+  /** An open snapshot. */
   readonly at: Version
   readonly deadlineMs: number
   readonly askPage: AskPage
-  /** Called once. */
   readonly onEnd: (outcome: ScanResult | CordilleraError) => void
 }
 
-export interface ScanWalkOptions extends ScanParts {
+interface ScanWalkOptions extends ScanDeps {
   readonly plan: ScanPlan
 }
 
+/**
+ * Scans a span range by range at one snapshot. `limit` and `bytesMax` apply to the whole result. If
+ * they end the scan at a range boundary, it looks for one more key, so that `more` is exact.
+ */
 export class ScanWalk {
   readonly #options: ScanWalkOptions
   readonly #entries: ScanEntry[] = []
@@ -73,12 +66,11 @@ export class ScanWalk {
       this.#finish(true)
       return
     }
-    const hasNext = more ? this.#goBehind(entries[entries.length - 1]!.key) : this.#goBeyond(covered)
+    const hasNext = more ? this.#advancePastKey(entries[entries.length - 1]!.key) : this.#advancePastRange(covered)
     if (hasNext) this.#ask()
     else this.#finish(false)
   }
 
-  /** False when the entry is one too many. */
   #tryAdd(entry: ScanEntry): boolean {
     const bytes = entry.key.length + entry.value.length
     const { limit, bytesMax } = this.#options.plan
@@ -89,15 +81,15 @@ export class ScanWalk {
     return true
   }
 
-  /** What is left behind the last entry of a page. */
-  #goBehind(key: Key): boolean {
+  /** Returns false if the span is exhausted. */
+  #advancePastKey(key: Key): boolean {
     if (this.#options.plan.reverse) this.#end = key
     else this.#start = `${key}\x00`
     return this.#end === null || this.#start < this.#end
   }
 
-  /** What is left beyond a range's part that was read to its end. */
-  #goBeyond(covered: ScanPlan): boolean {
+  /** Returns false if this was the last range of the span. */
+  #advancePastRange(covered: ScanPlan): boolean {
     if (this.#options.plan.reverse) {
       this.#end = covered.start
       return this.#start < covered.start
@@ -112,17 +104,15 @@ export class ScanWalk {
   }
 }
 
-/** The part of the span that lies in the range. */
 export function clip(span: ScanPlan, within: Descriptor): ScanPlan {
   const start = span.start > within.start ? span.start : within.start
   const end = within.end === null || (span.end !== null && span.end < within.end) ? span.end : within.end
   return { ...span, start, end }
 }
 
-/** Throws `BAD_REQUEST` for a plan that means nothing. */
-export function refusePage(plan: PageLimits): CordilleraError | undefined {
-  if (!Number.isSafeInteger(plan.limit) || plan.limit < 1) return badRequest('limit must be a whole number from 1')
-  if (!Number.isSafeInteger(plan.at) || plan.at < 0) return badRequest('a snapshot is named by its timestamp')
+export function refusePage(plan: ScanPlan): CordilleraError | undefined {
+  if (!Number.isSafeInteger(plan.limit) || plan.limit < 1) return badRequest('limit must be a positive integer')
+  if (!Number.isSafeInteger(plan.at) || plan.at < 0) return badRequest('the snapshot must be a valid timestamp')
   return plan.bytesMax >= 1 ? undefined : badRequest('bytesMax must be at least 1')
 }
 

@@ -9,89 +9,82 @@ import {
 } from '@cordillera/ranges'
 import { ReadSet, type ReadSpan } from './read-set.js'
 
-/**
- * What an interactive transaction sees, and is to change: its snapshot, and over it what it has written so far, which
- * nobody else sees.
- *
- * Nothing is locked, and nothing leaves this process but reads. A serializable transaction also remembers what it has
- * read.
- */
 export type Isolation = 'snapshot' | 'serializable'
 
-/** What a transaction wants to commit. */
 export interface TransactionChange {
-  /** The snapshot that it has read. */
+  /** The transaction's snapshot. */
   readonly at: Version
-  /** One a key, and one at least. */
+  /** Never empty, and at most one per key. */
   readonly mutations: readonly Mutation[]
-  /** Must hold what they held at the snapshot. */
+  /** The commit fails if any of these has changed since the snapshot. */
   readonly reads: readonly ReadSpan[]
 }
 
-/** By key; undefined: deleted. Their versions are 0: nobody knows them yet. */
+/** Buffered writes, with version 0. Undefined marks a delete. */
 export type Written = ReadonlyMap<Key, VersionedValue | undefined>
 
-export type ViewPlan = Omit<ScanPlan, 'at'>
+type ViewPlan = Omit<ScanPlan, 'at'>
 
-export interface TransactionViewParts {
-  /** Open until the transaction has ended. */
+export interface TransactionViewDeps {
+  /** A snapshot that stays open until the transaction ends. */
   readonly at: Version
   readonly isolation: Isolation
-  /** What a snapshot sees of one key. */
   readonly get: (key: Key, at: Version) => Promise<VersionedValue | undefined>
   readonly scan: (plan: ScanPlan) => Promise<ScanPage>
 }
 
+/**
+ * An interactive transaction's snapshot, with its own buffered writes on top. It takes no locks and
+ * sends only reads. A serializable transaction also records its read set.
+ */
 export class TransactionView {
-  readonly #parts: TransactionViewParts
+  readonly #deps: TransactionViewDeps
   readonly #reads = new ReadSet()
   #written = new Map<Key, VersionedValue | undefined>()
   #isShared = false
   #hasEnded = false
   #bytes = 0
 
-  constructor(parts: TransactionViewParts) {
-    this.#parts = parts
+  constructor(deps: TransactionViewDeps) {
+    this.#deps = deps
   }
 
-  /** The snapshot. */
   get at(): Version {
-    return this.#parts.at
+    return this.#deps.at
   }
 
-  /** What has been written up to now. It does not change: later writes are in another one. */
+  /** The writes so far. Later writes do not change the returned map. */
   get written(): Written {
     this.#isShared = true
     return this.#written
   }
 
-  /** `written`: as of then. */
   async get(key: Key, written: Written = this.#written): Promise<VersionedValue | undefined> {
     if (written.has(key)) return written.get(key)
-    const { at, isolation, get } = this.#parts
+    const { at, isolation, get } = this.#deps
     const found = await get(key, at)
     if (isolation === 'serializable')
       this.#reads.add({ start: key, end: keyAfter(key), keys: found === undefined ? 0 : 1 })
     return found
   }
 
-  /** A page of the span; `more` is exact. */
   scan(plan: ViewPlan, written: Written = this.written): Promise<ScanPage> {
     return scanThrough((part: ViewPlan) => this.#read(part), plan, written)
   }
 
-  /** As {@link writeAll}. */
   write(key: Key, value: Uint8Array | undefined): void {
     this.writeAll([[key, value]])
   }
 
   /**
-   * All of them, the last one of each key, or none. Values must not change any more; undefined deletes. Throws
-   * BATCH_TOO_LARGE when it is more than can be committed.
+   * Buffers all writes, or none if it throws BATCH_TOO_LARGE. Undefined deletes the key. The values
+   * must not change afterwards.
    */
   writeAll(writes: Iterable<readonly [key: Key, value: Uint8Array | undefined]>): void {
     if (this.#hasEnded) {
-      throw new CordilleraError('BAD_REQUEST', { detail: 'the transaction has ended without this write' })
+      throw new CordilleraError('BAD_REQUEST', {
+        detail: 'the transaction has already ended; this write was not applied',
+      })
     }
     const changes = new Map(writes)
     let bytes = this.#bytes
@@ -100,7 +93,7 @@ export class TransactionView {
       bytes += bytesOf(key, value)
     }
     if (bytes > BATCH_BYTES_MAX) {
-      const detail = `a transaction that writes ${bytes} bytes of keys and values; at most ${BATCH_BYTES_MAX} are taken`
+      const detail = `the transaction writes ${bytes} bytes of keys and values; the limit is ${BATCH_BYTES_MAX}`
       throw new CordilleraError('BATCH_TOO_LARGE', { detail })
     }
     if (this.#isShared) this.#written = new Map(this.#written)
@@ -110,8 +103,7 @@ export class TransactionView {
   }
 
   /**
-   * Takes no write from now on. Returns what is to be committed; undefined: nothing was written, and what was read is of
-   * one moment anyway.
+   * Refuses further writes. Returns undefined if the transaction is read-only and needs no commit.
    */
   end(): TransactionChange | undefined {
     this.#hasEnded = true
@@ -119,19 +111,17 @@ export class TransactionView {
     const mutations = [...this.#written].map(([key, written]): Mutation => {
       return written === undefined ? { kind: 'delete', key } : { kind: 'put', key, value: written.value }
     })
-    return { at: this.#parts.at, mutations, reads: this.#reads.spans }
+    return { at: this.#deps.at, mutations, reads: this.#reads.spans }
   }
 
-  /** Of the snapshot. */
-  async #read(plan: ViewPlan): ReturnType<TransactionViewParts['scan']> {
-    const { at, isolation, scan } = this.#parts
+  async #read(plan: ViewPlan): Promise<ScanPage> {
+    const { at, isolation, scan } = this.#deps
     const page = await scan({ ...plan, at })
     if (isolation === 'serializable') this.#reads.add({ ...coveredBy(plan, page), keys: page.entries.length })
     return page
   }
 }
 
-/** What of the plan's span the page has shown. */
 function coveredBy({ start, end, reverse }: ViewPlan, { entries, more }: ScanPage): { start: Key; end: Key | null } {
   if (!more) return { start, end }
   const last = entries[entries.length - 1]!.key

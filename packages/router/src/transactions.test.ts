@@ -1,21 +1,22 @@
 import { CordilleraError, type Key, keyAfter, ManualClock, SeededRandom, silentLogger } from '@cordillera/base'
 import type { Command, Mutation, TransactionStep } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
-import { defaultRouterLimits } from './limits.js'
 import { Numbering } from './numbering.js'
-import { Transactions, type TransactionsParts } from './transactions.js'
+import { Transactions, type TransactionsDeps } from './transactions.js'
 
-/** What the coordinator sends, and what it makes of the answers. Every key is in a range of its own. */
+/** A coordinator with scripted replies. The first character of a key selects its range. */
 class World {
   readonly clock = new ManualClock()
   readonly sent: Command[] = []
   readonly transactions: Transactions
   #timestamp = 100
 
-  /** `refusal`: of the command, sent for the n-th time at this key with this step, from 1. */
+  /** `times` counts the attempts of this step on this key, starting at 1. */
   constructor(refusal: (step: TransactionStep['step'], key: Key, times: number) => CordilleraError | undefined) {
-    const parts: TransactionsParts = {
-      ...{ clock: this.clock, random: new SeededRandom(1), logger: silentLogger, limits: defaultRouterLimits },
+    const deps: TransactionsDeps = {
+      clock: this.clock,
+      random: new SeededRandom(1),
+      logger: silentLogger,
       numbering: new Numbering({ nodeId: 1, incarnation: 1 }),
       rangeOf: (key) => key.charCodeAt(0),
       admission: { tryAdmit: () => undefined, onAnswered: () => {} },
@@ -29,7 +30,7 @@ class World {
       scan: () => Promise.reject(new Error('nothing is read')),
       askOutcome: () => {},
     }
-    this.transactions = new Transactions(parts)
+    this.transactions = new Transactions(deps)
   }
 
   sentTo(step: TransactionStep['step'], key: Key): Command[] {
@@ -51,9 +52,9 @@ const put = (key: Key, guard?: Mutation['guard']): Mutation => {
 }
 const locked = new CordilleraError('CONFLICT', { detail: 'locked', details: { locked: true } })
 
-describe('a lock that meets another one', () => {
-  it('is sent again under its own number, so that a late copy of it finds what it came to', async () => {
-    // The first try waits for nobody; the second one waits until the lock is gone.
+describe('a lock step that meets an intent', () => {
+  it('is retried with the same sequence number, so that late copies are deduplicated', async () => {
+    // Only the second try of the transaction waits for the intent.
     const world = new World((step, key, times) => (step === 'lock' && key === 'b' && times < 5 ? locked : undefined))
     expect(await world.write(put('a'), put('b'))).toBeGreaterThan(0)
     const [first, ...second] = world.sentTo('lock', 'b')
@@ -64,7 +65,7 @@ describe('a lock that meets another one', () => {
 })
 
 describe('a transaction whose commit is refused', () => {
-  it('leaves no locks behind, whatever the reason', async () => {
+  it('leaves no intents behind', async () => {
     const reused = new CordilleraError('IDEMPOTENCY_KEY_REUSED', { detail: 'reused' })
     const world = new World((step) => (step === 'commit' ? reused : undefined))
     await expect(world.write(put('a'), put('b'))).rejects.toBe(reused)
@@ -78,14 +79,14 @@ describe('a commit whose answer is lost', () => {
   const unknown = new CordilleraError('OUTCOME_UNKNOWN', { detail: 'lost' })
   const change = { at: 90, mutations: [put('a'), put('b')], reads: [] }
 
-  it('is what its home says that it was', async () => {
+  it('takes its outcome from the transaction record', async () => {
     const world = new World((step) => (step === 'commit' ? unknown : undefined))
     const version = await world.clock.run(world.transactions.commit(change, 10_000))
     expect(version).toBeGreaterThan(0)
     expect([world.sentTo('commit', 'a').length, world.sentTo('abort', 'a').length]).toEqual([1, 1])
   })
 
-  it('is sent anew once it surely will not take effect', async () => {
+  it('is retried once the first transaction is known to be aborted', async () => {
     const aborted = new CordilleraError('CONFLICT', { detail: 'aborted' })
     const world = new World((step, _key, times) => {
       if (step === 'commit' && times === 1) return unknown
@@ -95,7 +96,7 @@ describe('a commit whose answer is lost', () => {
     expect(world.sentTo('commit', 'a').length).toBe(2)
   })
 
-  it('stays unknown when nobody says', async () => {
+  it('has an unknown outcome if the record is unreachable', async () => {
     const world = new World((step) => (step === 'commit' || step === 'abort' ? unknown : undefined))
     await expect(world.clock.run(world.transactions.commit(change, 10_000))).rejects.toBe(unknown)
     expect(world.sentTo('commit', 'a').length).toBe(1)
@@ -103,7 +104,7 @@ describe('a commit whose answer is lost', () => {
 })
 
 describe('several mutations of one key', () => {
-  it('are the last one, but none with a condition, which would not be looked at', async () => {
+  it('collapse to the last one, and are refused if that would drop a condition', async () => {
     const world = new World(() => undefined)
     await world.write(put('a'), put('a'), put('b'))
     expect(world.sentTo('lock', 'a').length).toBe(1)
@@ -113,8 +114,8 @@ describe('several mutations of one key', () => {
   })
 })
 
-describe('what an interactive transaction has read', () => {
-  it('is looked at by the command that writes, once however often it was read', async () => {
+describe('a read set within one range', () => {
+  it('is validated by the write, once per key', async () => {
     const world = new World(() => undefined)
     const read = (key: Key) => ({ start: key, end: keyAfter(key), keys: 1 })
     const change = { at: 90, mutations: [put('a1')], reads: [read('a2'), read('a3'), read('a2')] }

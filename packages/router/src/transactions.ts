@@ -22,30 +22,33 @@ import {
 import type { DecidedReply } from '@cordillera/rpc'
 import type { Admission } from './admission.js'
 import type { Done, OutcomeQuery } from './batch.js'
-import type { RouterLimits } from './limits.js'
+import { INTENT_PAUSE_MS, LOOKUP_MS } from './limits.js'
 import type { Numbering } from './numbering.js'
 import { isUnchanged, tryReadKeys } from './read-set.js'
 import { refuseKey, refuseValue } from './refusals.js'
 import type { TransactionChange } from './transaction-view.js'
 
 /**
- * Atomic writes over any ranges: their coordinator.
- *
- * What lies in one range is one command. Otherwise every key is locked, with what is to become of it, in parallel; once
- * all locks have applied the transaction's record, beside its first key, is committed, and that is the moment at which
- * all of it takes effect; the locks are resolved afterwards, behind the caller's back. Readers who meet a lock ask the
- * record. A coordinator that dies leaves locks that others abort or resolve ({@link abort}, {@link end}). An
- * interactive transaction is such a write, on condition that nobody has come in between ({@link commit}). The argument
- * is in `ranges/decisions/0003-transactions.md`.
+ * A transaction waits between one and two times this long for other intents. That must be less than
+ * the age at which it would be aborted as abandoned.
  */
-export interface TransactionsParts {
+const INTENT_WAIT_MS = 1_000
+/** How long the coordinator tries to clean up before it leaves that to the ranges' leaders. */
+const CLEANUP_MS = 2_000
+/** Time allowed for writing intents, on top of waiting for other transactions. */
+const LOCK_ROUND_MS = 2_000
+/** How long an interactive transaction is retried after its first conflict. */
+const RETRY_MS = 10_000
+/** Most keys that a write validates itself. A larger read set is read again. */
+const CHECKS_MAX = 256
+
+export interface TransactionsDeps {
   readonly clock: Clock
   readonly random: Random
   readonly logger: Logger
-  readonly limits: RouterLimits
   readonly numbering: Numbering
   readonly admission: Pick<Admission, 'tryAdmit' | 'onAnswered'>
-  /** As far as is known; 0: it is not. */
+  /** Returns 0 if the range is unknown. */
   rangeOf(key: Key): RangeId
   send(command: StepCommand, deadlineMs: number, done: Done<Version>): void
   scan(plan: ScanPlan, deadlineMs: number): Promise<ScanResult>
@@ -54,102 +57,104 @@ export interface TransactionsParts {
 
 type StepCommand = Extract<Command, { kind: 'transaction' }>
 
-/** A transaction whose locks are to be resolved. */
 export interface DecidedTransaction {
   readonly transaction: TransactionId
   readonly primaryKey: Key
   readonly secondaryKeys: readonly Key[]
-  /** 0: it was aborted. */
+  /** 0 if the transaction was aborted. */
   readonly version: Version
 }
 
-/** A transaction of this coordinator. */
 interface BegunTransaction extends Omit<DecidedTransaction, 'version'> {
-  /** A timestamp from before the transaction began. Everything that it sends is newer. */
+  /** A timestamp issued before the transaction began. */
   readonly begunAfter: Version
 }
 
-/** A write on its way. */
-interface Attempted {
+interface PendingWrite {
   readonly mutations: readonly Mutation[]
   readonly deadlineMs: number
-  /** Its idempotency. */
+  /** Carries the idempotency key. */
   readonly guard?: WriteGuard | undefined
-  /** What must hold at the commit's timestamp; looked at once all locks have applied. */
-  readonly stillHolds?: (at: Version) => Promise<boolean>
-  /** So long is asked what it has come to when no answer has arrived. */
-  readonly settledUntilMs: number
+  /** Validates the read set at the commit timestamp, once all intents are written. */
+  readonly validateReads?: (at: Version) => Promise<boolean>
+  /** Deadline for finding out the outcome after a lost reply. */
+  readonly recoverUntilMs: number
 }
 
+/**
+ * Coordinates atomic writes.
+ *
+ * A write within one range is a single command. Otherwise the coordinator writes an intent to every
+ * key, and then commits the transaction's record in the range of the primary key. All changes take
+ * effect at that moment, and the intents are resolved in the background. A reader that meets an
+ * intent looks up the record. If the coordinator dies, other nodes finish its work with {@link
+ * abort} and {@link end}. The proof is in `ranges/decisions/0003-transactions.md`.
+ */
 export class Transactions {
-  /** Cumulative. */
-  readonly counts = { groups: 0, distributed: 0, conflicts: 0 }
-  readonly #parts: TransactionsParts
+  readonly #deps: TransactionsDeps
 
-  constructor(parts: TransactionsParts) {
-    this.#parts = parts
+  constructor(deps: TransactionsDeps) {
+    this.#deps = deps
   }
 
   /**
-   * All of the mutations, or none, at the version it resolves to. Of several of one key the last counts, and no other has a guard. Values must not change
-   * until then. `idempotency`, as in `WriteGuard`, makes it one operation with every other write of that id and these keys. Rejects with BAD_REQUEST (no mutation, or a guard of one that would not count), KEY_TOO_LARGE, VALUE_TOO_LARGE, BATCH_TOO_LARGE, OVERLOADED, CLOSED,
-   * IDEMPOTENCY_KEY_REUSED, VERSION_MISMATCH (a guard fails), DISK_FULL and UNAVAILABLE, when surely nothing was, or will be, written; and with
-   * OUTCOME_UNKNOWN.
+   * Applies all mutations or none, and resolves to their version. The values must not change until
+   * then. The last mutation of a key wins, and earlier ones must not have a condition. Writes with
+   * the same `idempotency` and keys count as one operation.
+   *
+   * Fails like `Router.put`, or with BAD_REQUEST or BATCH_TOO_LARGE. Every error except
+   * OUTCOME_UNKNOWN means that nothing was or will be written.
    */
   async write(mutations: readonly Mutation[], deadlineMs: number, idempotency?: Uint8Array): Promise<Version> {
     const guard = idempotency === undefined ? undefined : { idempotency }
-    return this.#admit({ mutations, deadlineMs, guard, settledUntilMs: deadlineMs })
+    return this.#admit({ mutations, deadlineMs, guard, recoverUntilMs: deadlineMs })
   }
 
   /**
-   * Writes what an interactive transaction has come to, if no key that it writes, and nothing of what it says that it
-   * has read, has changed after its snapshot; otherwise it rejects with TRANSACTION_CONFLICT, and nothing is or will be
-   * written. Beside that as {@link write}. Before it says OUTCOME_UNKNOWN it asks for `transactionEndMs` more what
-   * became of it.
+   * Commits an interactive transaction, like {@link write}. Rejects with TRANSACTION_CONFLICT if a
+   * written key or the read set has changed since the snapshot. It may overrun the deadline by
+   * {@link CLEANUP_MS} to avoid an unknown outcome.
    */
   async commit({ at: since, mutations, reads }: TransactionChange, deadlineMs: number): Promise<Version> {
-    const { limits, scan } = this.#parts
+    const { scan } = this.#deps
     const guard = { notAfter: since }
     const writes = mutations.map((mutation): Mutation => ({ ...mutation, guard }))
-    const attempted = { deadlineMs, settledUntilMs: deadlineMs + limits.transactionEndMs }
+    const pending = { deadlineMs, recoverUntilMs: deadlineMs + CLEANUP_MS }
     const written = new Set(mutations.map(({ key }) => key))
     const checks = tryReadKeys(reads, CHECKS_MAX)
       ?.filter((key) => !written.has(key))
       .map((key): Mutation => ({ kind: 'check', key, guard }))
     try {
-      // Within one range, conditions are looked at in the moment of the write.
+      // Within one range, the write itself can validate the reads.
       if (checks !== undefined && this.#isLocal([...writes, ...checks])) {
-        return await this.#admit({ ...attempted, mutations: [...writes, ...checks] })
+        return await this.#admit({ ...pending, mutations: [...writes, ...checks] })
       }
-      const stillHolds = (at: Version): Promise<boolean> =>
+      const validateReads = (at: Version): Promise<boolean> =>
         isUnchanged(reads, { since, at }, (plan) => scan(plan, deadlineMs))
-      return await this.#admit({ ...attempted, mutations: writes, ...(reads.length > 0 && { stillHolds }) })
+      return await this.#admit({ ...pending, mutations: writes, ...(reads.length > 0 && { validateReads }) })
     } catch (error) {
-      throw error instanceof CordilleraError && error.code === 'VERSION_MISMATCH' ? overtaken(error) : error
+      throw error instanceof CordilleraError && error.code === 'VERSION_MISMATCH' ? transactionConflict(error) : error
     }
   }
 
-  /**
-   * Waits before another try of what has met a conflict, up to {@link RETRY_MS} after the first one; false: it is too
-   * late for that.
-   */
+  /** Pauses before a retry. Returns false if the first conflict, at `sinceMs`, is too long ago. */
   async backOff(tries: number, sinceMs: number): Promise<boolean> {
-    if (this.#parts.clock.now() - sinceMs >= RETRY_MS) return false
+    if (this.#deps.clock.now() - sinceMs >= RETRY_MS) return false
     await this.#pause(tries)
     return true
   }
 
   /**
-   * What a transaction has come to, as a read at its home at `at` sees it. Not counted as load:
-   * reads wait for it, for `outcomeMs` at most; then it rejects with UNAVAILABLE. One that is staged, and that the
-   * reader would see, is waited for.
+   * Reads a transaction's record as of `at`, or rejects with UNAVAILABLE. If the transaction is
+   * staged at or below `at`, this waits for the decision. It bypasses admission, because admitted
+   * reads depend on it.
    */
   async outcomeOf(
     { transaction, primaryKey }: Pick<Intent, 'transaction' | 'primaryKey'>,
     at: Version,
   ): Promise<DecidedReply> {
-    const { clock, limits, askOutcome } = this.#parts
-    const deadlineMs = clock.now() + limits.outcomeMs
+    const { clock, askOutcome } = this.#deps
+    const deadlineMs = clock.now() + LOOKUP_MS
     for (let tries = 0; ; tries++) {
       const reply = await new Promise<DecidedReply>((resolve, reject) => {
         askOutcome({ transaction, primaryKey, at }, deadlineMs, (error, answer) =>
@@ -162,8 +167,9 @@ export class Transactions {
   }
 
   /**
-   * Sees to it that a transaction does not commit any more; resolves to the version that it has committed at, 0 when it never
-   * will. `over`: it is not there, and surely does not begin; what is still locked for it has not committed.
+   * Aborts a transaction unless it has committed. Resolves to its commit version, or 0 if aborted.
+   * `over` means that the range has forgotten it: it cannot start there, and any remaining intents
+   * are uncommitted.
    */
   async abort(
     transaction: TransactionId,
@@ -176,13 +182,11 @@ export class Transactions {
     } catch (error) {
       if (!(error instanceof CordilleraError)) throw error
       if (error.code === 'CONFLICT') return 0
-      // The range does not remember it any more, so that it surely does not begin there.
       if (error.details?.expired === true) return 'over'
       throw error
     }
   }
 
-  /** Resolves what of the transaction is locked at these keys. */
   async resolve(decided: DecidedTransaction, keys: readonly Key[], deadlineMs: number): Promise<void> {
     const { transaction, version } = decided
     const resolved = this.#byRange(keys, (key) => key).map(async (group) => {
@@ -196,81 +200,77 @@ export class Transactions {
     await Promise.all(resolved)
   }
 
-  /** Resolves every lock of a transaction that is decided, then has its record forgotten. */
+  /** Resolves all intents of a decided transaction, and only then deletes its record. */
   async end(decided: DecidedTransaction, deadlineMs: number): Promise<void> {
     const { transaction, primaryKey, secondaryKeys } = decided
     await this.resolve(decided, secondaryKeys, deadlineMs)
     await this.#send(primaryKey, { step: 'forget', transaction }, deadlineMs)
   }
 
-  async #admit(attempted: Attempted): Promise<Version> {
-    const { distinct, bytes } = checked(attempted.mutations)
-    const refusal = this.#parts.admission.tryAdmit(distinct[0]!.key, bytes)
+  async #admit(pending: PendingWrite): Promise<Version> {
+    const { distinct, bytes } = checkBatch(pending.mutations)
+    const refusal = this.#deps.admission.tryAdmit(distinct[0]!.key, bytes)
     if (refusal !== undefined) throw refusal
     try {
-      return await this.#write({ ...attempted, mutations: distinct })
+      return await this.#write({ ...pending, mutations: distinct })
     } finally {
-      this.#parts.admission.onAnswered(1)
+      this.#deps.admission.onAnswered(1)
     }
   }
 
-  async #write(attempted: Attempted): Promise<Version> {
-    const { clock } = this.#parts
+  async #write(pending: PendingWrite): Promise<Version> {
+    const { clock } = this.#deps
     for (let tries = 0; ; tries++) {
-      const isGroup = attempted.stillHolds === undefined && this.#isLocal(attempted.mutations)
-      const version = isGroup ? await this.#writeGroup(attempted) : await this.#writeDistributed(attempted, tries)
+      const isGroup = pending.validateReads === undefined && this.#isLocal(pending.mutations)
+      const version = isGroup ? await this.#writeGroup(pending) : await this.#writeDistributed(pending, tries)
       if (version !== 'again') return version
-      this.counts.conflicts++
-      if (clock.now() >= attempted.deadlineMs) throw conflict()
+      if (clock.now() >= pending.deadlineMs) throw contended()
       await this.#pause(tries)
     }
   }
 
   #isLocal(mutations: readonly Mutation[]): boolean {
-    const { rangeOf } = this.#parts
+    const { rangeOf } = this.#deps
     const first = rangeOf(mutations[0]!.key)
     return first !== 0 && mutations.every(({ key }) => rangeOf(key) === first)
   }
 
-  /** One command of one range. `again`: surely nothing was written, and it may be another one by now. */
-  async #writeGroup({ mutations, deadlineMs, guard, settledUntilMs }: Attempted): Promise<Version | 'again'> {
-    const { outstanding, session, latestSeen: begunAfter } = this.#parts.numbering
+  /** Writes within one range. `again` means that nothing was written and a retry is safe. */
+  async #writeGroup({ mutations, deadlineMs, guard, recoverUntilMs }: PendingWrite): Promise<Version | 'again'> {
+    const { outstanding, session, latestSeen: begunAfter } = this.#deps.numbering
     const { key } = mutations[0]!
-    this.counts.groups++
-    // While it is held, no range forgets what the numbers above it came to.
+    // While this sequence number is outstanding, ranges remember the outcomes of all later ones.
     const hold = outstanding.take()
     const sequence = outstanding.take()
     try {
       return await this.#send(key, { step: 'group', mutations }, deadlineMs, { sequence, guard })
     } catch (error) {
-      // It may have been written, before the range was cut: the one of its first key knows, or makes sure that it never
-      // will be.
+      // An earlier attempt may have been applied, even before a split. The range of the first key
+      // either knows the outcome or makes sure that the write never applies.
       const begun = { transaction: { sequence, ...session }, primaryKey: key, secondaryKeys: [], begunAfter }
-      if (isScattered(error)) return await this.#settle(begun, deadlineMs, unknownAfter(error))
-      if (isUnknown(error)) return await this.#settle(begun, settledUntilMs, error)
+      if (isScattered(error)) return await this.#recoverOutcome(begun, deadlineMs, unknownAfterSplit(error))
+      if (isUnknown(error)) return await this.#recoverOutcome(begun, recoverUntilMs, error)
       throw error
     } finally {
       outstanding.onAnswered(hold)
     }
   }
 
-  async #writeDistributed(attempted: Attempted, tries: number): Promise<Version | 'again'> {
-    const { outstanding, session, latestSeen: begunAfter } = this.#parts.numbering
-    const { mutations, deadlineMs, guard } = attempted
-    this.counts.distributed++
+  async #writeDistributed(pending: PendingWrite, tries: number): Promise<Version | 'again'> {
+    const { outstanding, session, latestSeen: begunAfter } = this.#deps.numbering
+    const { mutations, deadlineMs, guard } = pending
     const primaryKey = mutations[0]!.key
     const before = guard === undefined ? undefined : await this.#recall(primaryKey, guard, deadlineMs)
     if (before !== undefined) return before
-    // While it is held, no range forgets what the numbers above it came to: a lock may be asked for again, and so may
-    // the outcome.
+    // As in `#writeGroup`: ranges must remember the outcomes of the lock steps and the commit.
     const hold = outstanding.take()
     const transaction: TransactionId = { sequence: outstanding.take(), ...session }
-    const ended = { transaction, primaryKey, secondaryKeys: mutations.slice(1).map(({ key }) => key), begunAfter }
+    const begun = { transaction, primaryKey, secondaryKeys: mutations.slice(1).map(({ key }) => key), begunAfter }
     try {
-      const failures = await this.#lockAll(ended, mutations, deadlineMs, tries)
-      if (failures.length === 0) return await this.#commit(ended, attempted)
-      this.#endLater(ended)
-      const final = failures.find((error) => !isWorthAnotherTry(error))
+      const failures = await this.#lockAll(begun, mutations, deadlineMs, tries)
+      if (failures.length === 0) return await this.#commit(begun, pending)
+      this.#endLater(begun)
+      const final = failures.find((error) => !isRetryable(error))
       if (final !== undefined) throw final
       return 'again'
     } finally {
@@ -278,39 +278,35 @@ export class Transactions {
     }
   }
 
-  /** All locks have applied. */
   async #commit(
-    ended: BegunTransaction,
-    { deadlineMs, guard, stillHolds, settledUntilMs }: Attempted,
+    begun: BegunTransaction,
+    { deadlineMs, guard, validateReads, recoverUntilMs }: PendingWrite,
   ): Promise<Version | 'again'> {
-    const { transaction, primaryKey } = ended
+    const { transaction, primaryKey } = begun
     try {
-      if (stillHolds !== undefined) {
+      if (validateReads !== undefined) {
         const staged = await this.#send(primaryKey, { step: 'stage', transaction }, deadlineMs)
-        if (!(await stillHolds(staged - 1))) throw overtaken(undefined)
+        if (!(await validateReads(staged - 1))) throw transactionConflict(undefined)
       }
       const version = await this.#send(primaryKey, { step: 'commit', transaction }, deadlineMs, { guard })
-      // With an id, the version may be that of an earlier try.
-      this.#endLater(guard === undefined ? { version, ...ended } : ended)
+      // With an idempotency key, the version may belong to an earlier transaction.
+      this.#endLater(guard === undefined ? { version, ...begun } : begun)
       return version
     } catch (error) {
       if (isUnknown(error)) {
-        const settled = await this.#settle(ended, settledUntilMs, error)
-        this.#endLater({ version: settled === 'again' ? 0 : settled, ...ended })
+        const settled = await this.#recoverOutcome(begun, recoverUntilMs, error)
+        this.#endLater({ version: settled === 'again' ? 0 : settled, ...begun })
         return settled
       }
-      this.#endLater(ended)
-      // Whoever has aborted it in the meantime has had reason to think that nobody was there.
+      this.#endLater(begun)
+      // Another node took the transaction for abandoned and aborted it.
       if (error instanceof CordilleraError && error.code === 'CONFLICT') return 'again'
       throw error
     }
   }
 
-  /**
-   * What an operation has come to whose answer did not arrive; `again`: it never takes effect. Throws `unknown` when
-   * nobody says.
-   */
-  async #settle(
+  /** Finds out the outcome after a lost reply, or throws `unknown`. */
+  async #recoverOutcome(
     { transaction, primaryKey, begunAfter }: BegunTransaction,
     untilMs: number,
     unknown: unknown,
@@ -321,9 +317,9 @@ export class Transactions {
   }
 
   /**
-   * Locks all keys, those of one range at once; resolves to why not. The first time all ranges are asked together, and nobody waits
-   * for another's lock. A transaction that has met one goes from range to range in the order of keys from then on, and waits: of
-   * two that want the same keys, the first to have one has the others sooner or later.
+   * Writes the intents, with one command per range, and resolves to the errors. The first try goes
+   * to all ranges in parallel and does not wait for other intents. Later tries wait, and visit the
+   * ranges in key order so that they cannot deadlock.
    */
   async #lockAll(
     { transaction, primaryKey, secondaryKeys, begunAfter }: BegunTransaction,
@@ -331,10 +327,10 @@ export class Transactions {
     deadlineMs: number,
     tries: number,
   ): Promise<unknown[]> {
-    const { clock, random, limits } = this.#parts
+    const { clock, random } = this.#deps
     const isOrdered = tries > 0
-    const waitsUntilMs = isOrdered ? clock.now() + limits.lockWaitMs + random.below(limits.lockWaitMs) : 0
-    const until = { waitsUntilMs, deadlineMs: Math.min(deadlineMs, clock.now() + limits.lockWaitMs + LOCK_ROUND_MS) }
+    const waitsUntilMs = isOrdered ? clock.now() + INTENT_WAIT_MS + random.below(INTENT_WAIT_MS) : 0
+    const until = { waitsUntilMs, deadlineMs: Math.min(deadlineMs, clock.now() + INTENT_WAIT_MS + LOCK_ROUND_MS) }
     const groups = this.#byRange(mutations, ({ key }) => key)
     const lock = (group: readonly Mutation[]): Promise<Version> => {
       const hasPrimaryKey = group.some(({ key }) => key === primaryKey)
@@ -346,12 +342,8 @@ export class Transactions {
         mutations: group,
         secondaryKeys: hasPrimaryKey ? secondaryKeys : [],
       } as const
-      return this.#lock(
-        hasPrimaryKey ? primaryKey : group[0]!.key,
-        step,
-        hasPrimaryKey ? transaction.sequence : undefined,
-        until,
-      )
+      if (hasPrimaryKey) return this.#lock(primaryKey, step, transaction.sequence, until)
+      return this.#lock(group[0]!.key, step, undefined, until)
     }
     if (!isOrdered) {
       const locked = await Promise.allSettled(groups.map(lock))
@@ -370,17 +362,18 @@ export class Transactions {
   }
 
   /**
-   * Sends the lock, again and again while another one is in its way. Its number stays: what met a lock is not remembered, and a copy
-   * that arrives late, when the transaction is over, must find what the lock came to.
+   * Retries a lock step while other intents block it. The dedup table does not record a blocked
+   * attempt, so all attempts share one sequence number. Otherwise a delayed copy could write
+   * intents after the transaction has ended.
    */
   async #lock(
     key: Key,
     step: TransactionStep,
-    number: number | undefined,
+    reserved: number | undefined,
     until: { readonly waitsUntilMs: number; readonly deadlineMs: number },
   ): Promise<Version> {
-    const { clock, numbering } = this.#parts
-    const sequence = number ?? numbering.outstanding.take()
+    const { clock, numbering } = this.#deps
+    const sequence = reserved ?? numbering.outstanding.take()
     for (;;) {
       try {
         return await this.#send(key, step, until.deadlineMs, { sequence })
@@ -392,11 +385,10 @@ export class Transactions {
     }
   }
 
-  /** As far as is known. */
   #byRange<Item>(items: readonly Item[], keyOf: (item: Item) => Key): Item[][] {
     const groups = new Map<RangeId, Item[]>()
     for (const item of items) {
-      const rangeId = this.#parts.rangeOf(keyOf(item))
+      const rangeId = this.#deps.rangeOf(keyOf(item))
       const group = groups.get(rangeId)
       if (group === undefined) groups.set(rangeId, [item])
       else group.push(item)
@@ -404,7 +396,7 @@ export class Transactions {
     return [...groups.values()]
   }
 
-  /** What an earlier try of the same operation came to; undefined: nothing yet. */
+  /** Returns the version of an earlier write with the same idempotency key, if any. */
   async #recall(primaryKey: Key, guard: WriteGuard, deadlineMs: number): Promise<Version | undefined> {
     try {
       return await this.#send(primaryKey, { step: 'recall' }, deadlineMs, { guard })
@@ -414,15 +406,15 @@ export class Transactions {
     }
   }
 
-  /** Nobody waits for it: what is left undone here, the leaders of the ranges do after a while. */
-  #endLater(ended: BegunTransaction & { readonly version?: Version }): void {
-    const { clock, limits, logger } = this.#parts
-    const deadlineMs = clock.now() + limits.transactionEndMs
-    const { transaction, primaryKey, begunAfter, version } = ended
+  /** Cleans up in the background. If this fails, the ranges' leaders finish the job later. */
+  #endLater(begun: BegunTransaction & { readonly version?: Version }): void {
+    const { clock, logger } = this.#deps
+    const deadlineMs = clock.now() + CLEANUP_MS
+    const { transaction, primaryKey, begunAfter, version } = begun
     const decided =
       version === undefined ? this.abort(transaction, primaryKey, deadlineMs, begunAfter) : Promise.resolve(version)
     decided
-      .then((known) => this.end({ ...ended, version: known === 'over' ? 0 : known }, deadlineMs))
+      .then((known) => this.end({ ...begun, version: known === 'over' ? 0 : known }, deadlineMs))
       .catch((error) => logger.debug('transaction-left', { error: String(error) }))
   }
 
@@ -432,7 +424,7 @@ export class Transactions {
     deadlineMs: number,
     options: { readonly sequence?: number; readonly guard?: WriteGuard | undefined } = {},
   ): Promise<Version> {
-    const { send, numbering } = this.#parts
+    const { send, numbering } = this.#deps
     const { sequence = numbering.outstanding.take(), guard } = options
     const command: StepCommand = { kind: 'transaction', sequence, key, step, ...(guard === undefined ? {} : { guard }) }
     return new Promise((resolve, reject) => {
@@ -441,26 +433,18 @@ export class Transactions {
   }
 
   #pause(tries: number): Promise<void> {
-    const { clock, random, limits } = this.#parts
-    const mostMs = limits.lockPauseMs * 2 ** Math.min(tries, 5)
-    return new Promise((resolve) => clock.after(1 + random.below(mostMs), resolve))
+    const { clock, random } = this.#deps
+    const pauseMaxMs = INTENT_PAUSE_MS * 2 ** Math.min(tries, 5)
+    return new Promise((resolve) => clock.after(1 + random.below(pauseMaxMs), resolve))
   }
 }
-
-/** What locks may take besides waiting for others. */
-const LOCK_ROUND_MS = 2_000
-/** An interactive transaction that has met conflicts for so long is not tried again. */
-const RETRY_MS = 10_000
-/** Keys that were read and are looked at by the command that writes; more are read again. */
-const CHECKS_MAX = 256
 
 function isUnknown(error: unknown): boolean {
   return error instanceof CordilleraError && error.code === 'OUTCOME_UNKNOWN'
 }
 
-function overtaken(cause: unknown): CordilleraError {
-  const detail =
-    'somebody has written what this transaction has read or was to write; nothing of it was written. Run it again'
+function transactionConflict(cause: unknown): CordilleraError {
+  const detail = 'another write changed a key that this transaction uses; nothing was written. Run it again'
   return new CordilleraError('TRANSACTION_CONFLICT', { detail, cause })
 }
 
@@ -468,26 +452,28 @@ function isScattered(error: unknown): boolean {
   return error instanceof CordilleraError && error.details?.scattered === true
 }
 
-function conflict(): CordilleraError {
-  const detail = 'other transactions were in the way of this one for too long; nothing was written. Try again'
+function contended(): CordilleraError {
+  const detail = 'other transactions blocked this one for too long; nothing was written. Try again'
   return new CordilleraError('UNAVAILABLE', { detail })
 }
 
-function unknownAfter(cause: unknown): CordilleraError {
-  const detail =
-    'the range was cut while the write was under way, and its outcome did not arrive; read before writing again'
+function unknownAfterSplit(cause: unknown): CordilleraError {
+  const detail = 'the range was split during the write, and the outcome is unknown; read before you write again'
   return new CordilleraError('OUTCOME_UNKNOWN', { detail, cause })
 }
 
-/** The lock may have met another one, or nobody who answers; either way the transaction is aborted and tried anew. */
-function isWorthAnotherTry(error: unknown): boolean {
+/** Even an unknown outcome of a lock step allows a retry, because the transaction is aborted. */
+function isRetryable(error: unknown): boolean {
   if (!(error instanceof CordilleraError)) return false
   return error.code === 'UNAVAILABLE' || error.code === 'OUTCOME_UNKNOWN' || error.code === 'CONFLICT'
 }
 
-/** The last mutation of each key, in the order of first mention. Throws as `write` rejects. */
-function checked(mutations: readonly Mutation[]): { readonly distinct: readonly Mutation[]; readonly bytes: number } {
-  if (mutations.length === 0) throw new CordilleraError('BAD_REQUEST', { detail: 'a batch of nothing' })
+/** Validates a batch. Keeps the last mutation of each key, in order of first appearance. */
+function checkBatch(mutations: readonly Mutation[]): {
+  readonly distinct: readonly Mutation[]
+  readonly bytes: number
+} {
+  if (mutations.length === 0) throw new CordilleraError('BAD_REQUEST', { detail: 'the batch is empty' })
   const distinct = new Map<Key, Mutation>()
   let bytes = 0
   for (const mutation of mutations) {
@@ -503,6 +489,6 @@ function checked(mutations: readonly Mutation[]): { readonly distinct: readonly 
     distinct.set(key, mutation)
   }
   if (bytes <= BATCH_BYTES_MAX) return { distinct: [...distinct.values()], bytes }
-  const detail = `a batch of ${bytes} bytes of keys and values; at most ${BATCH_BYTES_MAX} are taken`
+  const detail = `the batch has ${bytes} bytes of keys and values; the limit is ${BATCH_BYTES_MAX}`
   throw new CordilleraError('BATCH_TOO_LARGE', { detail })
 }

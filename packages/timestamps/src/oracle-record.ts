@@ -1,18 +1,18 @@
 import { ByteReader, ByteWriter, CordilleraError, type NodeId, type Version } from '@cordillera/base'
 
 /**
- * The oracle's record: `u8 format`, 2 with clients and 1 without, `bound, safePoint`, and both again, each as a u53, then the holders as
- * varints. A record of which one byte was altered on disk would make the oracle give out numbers twice: the copies do not agree then. Holders
- * that are wrong end a snapshot early or late.
+ * Layout: `u8 format, u53 bound, u53 safePoint, u53 bound, u53 safePoint, varint holders…`.
+ *
+ * The second copies detect corruption, which could make the oracle issue a timestamp twice. A
+ * corrupt holder only makes a snapshot expire early or late.
  */
 export interface OracleRecord {
-  /** Everything given out so far is at or below. */
+  /** No issued timestamp is above the bound. */
   readonly bound: Version
-  /** What no snapshot at or above it can see may be collected. */
   readonly safePoint: Version
-  /** Whether clients may have snapshots open, of which the next oracle is to hear before it moves the safe point. */
+  /** Clients may have open snapshots, so the next oracle must wait for their reports. */
   readonly hasClients: boolean
-  /** The nodes that had snapshots open. */
+  /** The nodes with open snapshots. */
   readonly holders: readonly NodeId[]
 }
 
@@ -26,7 +26,6 @@ export function encodeOracleRecord({ bound, safePoint, hasClients, holders }: Or
   return out.take()
 }
 
-/** Throws `CORRUPT`. */
 export function decodeOracleRecord(bytes: Uint8Array): OracleRecord {
   const reader = new ByteReader(bytes)
   const format = reader.u8()
@@ -39,5 +38,5 @@ export function decodeOracleRecord(bytes: Uint8Array): OracleRecord {
 }
 
 function corrupt(): CordilleraError {
-  return new CordilleraError('CORRUPT', { detail: "the oracle's record cannot be trusted" })
+  return new CordilleraError('CORRUPT', { detail: "the oracle's record is corrupt" })
 }

@@ -5,11 +5,10 @@ import { ORACLE_KEY, Oracle, type SystemRange } from './oracle.js'
 import { decodeOracleRecord, encodeOracleRecord } from './oracle-record.js'
 import { SILENT_EMPTY_MS, SILENT_MS, UNHEARD_MS } from './safe-point-keeper.js'
 
-/** The system range, as far as the oracles of its leaders see it. */
 class FakeRange {
   readonly clock = new ManualClock()
   stored: VersionedValue | undefined
-  /** Proposals not applied yet; each applies, or never does. */
+  /** Pending proposals, which the test applies or drops. */
   readonly proposals: { readonly version: Version; end(isApplied: boolean): void }[] = []
   proposed = 0
   /** Whether proposals apply at once. */
@@ -58,7 +57,7 @@ const ask = (count: number, nodeId = 1, oldestSnapshot = 0, hasSnapshots = true)
 }
 
 describe('the oracle', () => {
-  it('gives out numbers from 1, each once, and says for a count of 0 what is above all of them', () => {
+  it('issues each timestamp once, and returns the next one for a count of 0', () => {
     const range = new FakeRange()
     const oracle = range.oracle()
     expect(oracle.issue(ask(1))).toBeUndefined()
@@ -69,7 +68,7 @@ describe('the oracle', () => {
     expect(first).toBeGreaterThan(range.stored!.version)
   })
 
-  it('gives out nothing before its bound has applied in its own term', () => {
+  it('issues nothing until its bound is applied in its own term', () => {
     const range = new FakeRange()
     range.isPrompt = false
     const oracle = range.oracle()
@@ -79,7 +78,7 @@ describe('the oracle', () => {
     expect(oracle.issue(ask(1))).toBeDefined()
   })
 
-  it('gives out nothing above its bound, and raises it in time', () => {
+  it('issues nothing above its bound, and raises the bound early', () => {
     const range = new FakeRange()
     const oracle = range.oracle(100)
     oracle.onLeading(range.leadership(1))
@@ -97,7 +96,7 @@ describe('the oracle', () => {
     expect(oracle.issue(ask(7))!.first).toBeGreaterThan(last)
   })
 
-  it('begins above the bound of every earlier one, who may still be at it', () => {
+  it('starts above the bound of an earlier oracle that is still running', () => {
     const range = new FakeRange()
     const [former, latter] = [range.oracle(), range.oracle()]
     former.onLeading(range.leadership(1))
@@ -113,7 +112,7 @@ describe('the oracle', () => {
     }
   })
 
-  it('asks again for a bound that was refused, while it leads', async () => {
+  it('retries a refused bound for as long as it leads', async () => {
     const range = new FakeRange()
     range.isPrompt = false
     const oracle = range.oracle()
@@ -130,7 +129,7 @@ describe('the oracle', () => {
     expect(range.proposals).toHaveLength(2)
   })
 
-  it('does not take what an earlier term proposed for its own', () => {
+  it('ignores the result of a proposal from an earlier term', () => {
     const range = new FakeRange()
     range.isPrompt = false
     const oracle = range.oracle()
@@ -141,7 +140,7 @@ describe('the oracle', () => {
     expect(oracle.issue(ask(1))).toBeUndefined()
   })
 
-  it('does not trust a record that was altered, or that is not within its own bound', () => {
+  it('rejects a record that is corrupt or not within its own bound', () => {
     const range = new FakeRange()
     const record = { bound: 50, safePoint: 3, hasClients: true, holders: [] }
     const bytes = encodeOracleRecord(record)
@@ -157,8 +156,7 @@ describe('the oracle', () => {
   })
 })
 
-describe('the time', () => {
-  /** Its wall clock is where the test sets it. */
+describe('timestamps', () => {
   class ClockedRange extends FakeRange {
     wallMs = 1_800_000_000_000
 
@@ -175,14 +173,14 @@ describe('the time', () => {
     return { range, oracle, read: () => oracle.issue(ask(1))!.first / 1_000 - range.clock.wallMs() }
   }
 
-  it('is what its numbers say, in microseconds, also after hours in which nobody asked', async () => {
+  it('are wall-clock microseconds, even after idle hours', async () => {
     const { range, read } = timed()
     expect(read()).toBeCloseTo(0, 0)
     await range.pass(7_200_000)
     expect(read()).toBeCloseTo(0, 0)
   })
 
-  it('follows a clock that jumps forward, and goes half as fast while it is ahead of one that jumps back', async () => {
+  it('follow a clock that jumps forward, and rise at half speed after it jumps back', async () => {
     const { range, read } = timed()
     range.wallMs += 60_000
     expect(read()).toBeCloseTo(0, 0)
@@ -196,7 +194,7 @@ describe('the time', () => {
     expect(read()).toBeCloseTo(0, 0)
   })
 
-  it('never goes back with another leader, whose clock is behind, and is three seconds ahead at most', () => {
+  it('never go back under a new leader, and jump by at most three seconds', () => {
     const { range, read } = timed()
     const last = read() + range.clock.wallMs()
     const next = range.oracle(3_000_000)
@@ -206,14 +204,14 @@ describe('the time', () => {
     expect(first - last).toBeLessThan(3_001)
   })
 
-  it('is not that of a clock beyond all years, which would use the numbers up', () => {
+  it('ignore a clock in the far future', () => {
     const { range, oracle, read } = timed()
     read()
     range.wallMs = 9_000_000_000_000
     expect(oracle.issue(ask(1))!.first).toBeLessThan(2 ** 52)
   })
 
-  it('is not brought forward by clients, however many numbers they ask for', async () => {
+  it('cannot be pushed ahead by greedy clients', async () => {
     const { range, oracle, read } = timed()
     const client = CLIENT_IDS_FROM + 7
     oracle.issue(ask(1, client))
@@ -229,7 +227,7 @@ describe('the time', () => {
     expect(oracle.issue(ask(600_000))).toBeDefined()
   })
 
-  it('is given out all the same when the record of a bound takes longer than bounds last', async () => {
+  it('are issued even if writing a bound takes longer than its span', async () => {
     const { range, oracle } = timed()
     range.isPrompt = false
     await range.pass(10_000)
@@ -243,7 +241,7 @@ describe('the time', () => {
 })
 
 describe('the safe point', () => {
-  it('is the least of what the nodes report, is durable before it is said, and never goes back', async () => {
+  it('is the oldest reported snapshot, is durable before it is announced, and never goes back', async () => {
     const range = new FakeRange()
     range.nodes = [1, 2]
     const oracle = range.oracle(1000)
@@ -266,7 +264,7 @@ describe('the safe point', () => {
     expect(range.record.safePoint).toBe(80)
   })
 
-  it('waits for every known node after an election, but not for ever, and forgets those that are silent', async () => {
+  it('waits a limited time for every node after an election, and drops silent nodes', async () => {
     const range = new FakeRange()
     range.nodes = [1, 2]
     const oracle = range.oracle(1000)
@@ -289,7 +287,7 @@ describe('the safe point', () => {
     expect(oracle.issue(ask(1, 1, 90))!.safePoint).toBe(90)
   })
 
-  it('does not wait for long for a node that is silent and had no snapshots, the next oracle neither', async () => {
+  it('waits only briefly for a silent node without snapshots, even after an election', async () => {
     const range = new FakeRange()
     range.nodes = [1, 2, 3]
     let oracle = range.oracle(1000)
@@ -331,7 +329,7 @@ describe('the safe point', () => {
     expect(range.record.safePoint).toBe(last)
   })
 
-  it('waits, after an election, for cursors whose snapshots nobody reports', async () => {
+  it('waits for returning cursors after an election', async () => {
     const range = new FakeRange()
     const oracle = range.oracle(1000, 5_000)
     oracle.onLeading(range.leadership(1))
@@ -342,14 +340,14 @@ describe('the safe point', () => {
     expect(oracle.issue(ask(1, 1, 70))!.safePoint).toBe(70)
   })
 
-  it('is held by a client, through a change of the oracle, until the client was silent for long', async () => {
+  it('is held by a client across elections, until the client times out', async () => {
     const range = new FakeRange()
     const client = CLIENT_IDS_FROM + 7
     let oracle = range.oracle(1000)
     oracle.onLeading(range.leadership(1))
     const first = oracle.issue(ask(500))!.first
     const held = first + 100
-    // Not before the record speaks of clients.
+    // The client gets no timestamp until the record mentions clients.
     range.isPrompt = false
     expect(oracle.issue(ask(1, client, held))).toBeUndefined()
     expect(oracle.issue(ask(1, client, held))).toBeUndefined()
@@ -378,7 +376,7 @@ describe('the safe point', () => {
     expect(range.record.hasClients).toBe(false)
   })
 
-  it('is not what a client says of the future', async () => {
+  it('cannot be pushed into the future by a client', async () => {
     const range = new FakeRange()
     range.nodes = []
     const oracle = range.oracle(1000)
@@ -392,7 +390,7 @@ describe('the safe point', () => {
     expect(safePoint).toBeLessThanOrEqual(first)
   })
 
-  it('writes nothing while nobody asks for timestamps', async () => {
+  it('is not written while the cluster is idle', async () => {
     const range = new FakeRange()
     const oracle = range.oracle(1000)
     oracle.onLeading(range.leadership(1))

@@ -2,15 +2,8 @@ import { type Clock, CordilleraError, type Version } from '@cordillera/base'
 import type { TimestampsRequest } from '@cordillera/rpc'
 import type { TimestampSource } from './timestamp-source.js'
 
-/**
- * The snapshots that are open on this node: what it reports as its oldest one keeps their versions from being collected.
- *
- * A snapshot is a fresh timestamp. It stays open while it is used, and for {@link IDLE_MS} after a use that may go on (a
- * scan whose cursor somebody holds). At most {@link IDLE_MAX} idle ones are kept; beyond it the least recently used is
- * given up. What is given up, or was reported by nobody, can still be read until the safe point has passed it.
- */
 export const IDLE_MS = 300_000
-export const IDLE_MAX = 100_000
+const IDLE_MAX = 100_000
 
 type Done = (error: CordilleraError | undefined, at: Version) => void
 
@@ -18,16 +11,22 @@ type Client = TimestampSource & { readonly newestKnown: Version }
 
 export type SnapshotSource = Pick<Snapshots, 'open' | 'close'>
 
+/**
+ * Tracks this process's snapshots. Reporting the oldest one holds back the safe point.
+ *
+ * A snapshot stays open while it is in use, and for {@link IDLE_MS} afterwards if a cursor may
+ * return to it. A closed or evicted snapshot remains readable until the safe point passes it.
+ */
 export class Snapshots {
   readonly #clock: Clock
   readonly #client: Client
   readonly #uses = new Map<Version, number>()
-  /** When each idle one was last used; the least recent first. */
+  /** When each idle snapshot was last used, least recent first. */
   readonly #idle = new Map<Version, number>()
-  /** At or below every open one. */
+  /** A lower bound on all open snapshots. */
   #oldest: Version = Number.POSITIVE_INFINITY
   #oldestAtMs = Number.NEGATIVE_INFINITY
-  /** Those that have no timestamp yet. */
+  /** Snapshots that are waiting for the oracle. */
   #opening = 0
 
   constructor(clock: Clock, client: Client) {
@@ -39,7 +38,6 @@ export class Snapshots {
     return this.#uses.size + this.#idle.size
   }
 
-  /** What the oracle is to know of them. */
   report(): Pick<TimestampsRequest, 'oldestSnapshot' | 'hasSnapshots'> {
     return { oldestSnapshot: this.#oldestSnapshot(), hasSnapshots: this.size + this.#opening > 0 }
   }
@@ -54,8 +52,9 @@ export class Snapshots {
   }
 
   /**
-   * Opens a new snapshot (`at` 0), above everything that was acknowledged anywhere before this call, or one that was
-   * given out before. UNAVAILABLE when no timestamp came in time, BAD_REQUEST when `at` was never given out.
+   * Opens the snapshot at `at`. If `at` is 0, opens a new one that includes every write
+   * acknowledged before this call. Fails with UNAVAILABLE at the deadline, or with BAD_REQUEST if
+   * `at` is in the future.
    */
   open(at: Version, deadlineMs: number, done: Done): void {
     if (at > 0 && at <= this.#client.newestKnown) {
@@ -72,11 +71,11 @@ export class Snapshots {
       if (error === undefined) this.#use(opened)
       done(error, opened)
     }
-    // For a snapshot that is named, the answer is only the proof that it was given out, or was not.
+    // For an existing snapshot, the fresh timestamp only proves that `at` is in the past.
     const grant = (first: Version): void => {
       if (at === 0) answer(undefined, first)
       else if (at < first) answer(undefined, at)
-      else answer(neverGivenOut(), 0)
+      else answer(notIssued(), 0)
     }
     const timer = this.#clock.after(Math.max(0, deadlineMs - this.#clock.now()), () => answer(noTimestamp(), 0))
     this.#opening++
@@ -85,21 +84,17 @@ export class Snapshots {
     })
   }
 
-  close(at: Version, mayGoOn: boolean): void {
+  close(at: Version, mayResume: boolean): void {
     const uses = this.#uses.get(at) ?? 0
     if (uses > 1) {
       this.#uses.set(at, uses - 1)
       return
     }
     this.#uses.delete(at)
-    if (!mayGoOn) return
+    if (!mayResume) return
     this.#idle.delete(at)
     this.#idle.set(at, this.#clock.now())
-    if (this.#idle.size <= IDLE_MAX) return
-    for (const leastRecent of this.#idle.keys()) {
-      this.#idle.delete(leastRecent)
-      return
-    }
+    if (this.#idle.size > IDLE_MAX) this.#idle.delete(this.#idle.keys().next().value!)
   }
 
   #use(at: Version): void {
@@ -122,7 +117,7 @@ function noTimestamp(): CordilleraError {
   return new CordilleraError('UNAVAILABLE', { detail: 'the oracle did not answer in time' })
 }
 
-function neverGivenOut(): CordilleraError {
+function notIssued(): CordilleraError {
   return new CordilleraError('BAD_REQUEST', {
     detail: 'the snapshot has a timestamp that does not exist yet',
   })

@@ -107,8 +107,8 @@ function setUp(descriptors = [systemRange([1, 2, 3])]) {
   }
 }
 
-describe('a client of the oracle', () => {
-  it('has one request under way, and one queued for everyone who came meanwhile', () => {
+describe('the timestamp client', () => {
+  it('keeps one request in flight, and batches later waiters into the next', () => {
     const s = setUp()
     const [a, b, c, d] = [s.waiter(2), s.waiter(3), s.waiter(1), s.waiter(4)]
     s.client.ask(a)
@@ -127,7 +127,7 @@ describe('a client of the oracle', () => {
     expect(s.client.newestKnown).toBe(24)
   })
 
-  it('gives an answer to nobody who came after the request had left', () => {
+  it('grants nothing to a waiter that arrived after the request was sent', () => {
     const s = setUp()
     const [early, late] = [s.waiter(1), s.waiter(1)]
     s.client.ask(early)
@@ -139,7 +139,7 @@ describe('a client of the oracle', () => {
     expect(late.got).toEqual([20])
   })
 
-  it('asks everyone anew when the request is sent again, those who came meanwhile too', () => {
+  it('makes new claims when it gives up on a silent leader, and ignores the late reply', () => {
     const s = setUp()
     const [early, late] = [s.waiter(1), s.waiter(1)]
     s.client.ask(early)
@@ -210,7 +210,7 @@ describe('a client of the oracle', () => {
     expect([waiter.got, s.clock.step()]).toEqual([[], false])
   })
 
-  it('refreshes now and then, and passes the safe point on', async () => {
+  it('refreshes the safe point periodically', async () => {
     const s = setUp()
     s.client.start()
     expect(s.sent(0).request).toMatchObject({
@@ -235,7 +235,7 @@ describe('a client of the oracle', () => {
   })
 })
 
-it('a client of the oracle that knows a timestamp reports no snapshot below it', () => {
+it('the first report is above the timestamp that the client started with', () => {
   const s = setUp()
   s.client.start(700)
   expect(s.sent(0).request).toMatchObject({ count: 0, oldestSnapshot: 701 })
@@ -292,7 +292,7 @@ describe('snapshots', () => {
     expect(s.snapshots.report()).toMatchObject({ hasSnapshots: false })
   })
 
-  it('are counted by their uses', async () => {
+  it('are reference counted', async () => {
     const s = setUp()
     s.client.ask(s.waiter(1))
     s.sent(0).answer(90)
@@ -304,7 +304,7 @@ describe('snapshots', () => {
     expect(await oldest(s)).toBe(91)
   })
 
-  it('that other nodes know of are asked about; those in the future are refused', () => {
+  it('from other nodes are accepted unless they are in the future', () => {
     const s = setUp()
     const [known, future] = [open(s, 200), open(s, 202)]
     s.sent(0).answer(201)
@@ -312,7 +312,7 @@ describe('snapshots', () => {
     expect(future).toEqual(['BAD_REQUEST'])
   })
 
-  it('that get no timestamp in time are not open', async () => {
+  it('fail to open if the oracle does not answer in time', async () => {
     const s = setUp()
     const answers = open(s, 0)
     await s.pass(1_100)

@@ -1,5 +1,5 @@
 import { encodeDescriptor } from '@cordillera/ranges'
-import { parsed } from '@cordillera/router'
+import { tryParseJson } from '@cordillera/router'
 import { defineCall, type Infer, parse, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { hex128 } from '../joining/founding-document.js'
@@ -20,7 +20,7 @@ export function encodeWelcome(welcome: Welcome): Uint8Array {
 }
 
 export function decodeWelcome(bytes: Uint8Array): Welcome {
-  return parse(welcomeSchema, parsed(bytes), 'CORRUPT', 'welcome message')
+  return parse(welcomeSchema, tryParseJson(bytes), 'CORRUPT', 'welcome message')
 }
 
 export const NEW_TIMESTAMP = defineCall({

@@ -1,6 +1,6 @@
 import type { Version } from '@cordillera/base'
 import { type RangeRecovery, systemKey } from '@cordillera/ranges'
-import { parsed, type SystemTable } from '@cordillera/router'
+import { type SystemTable, tryParseJson } from '@cordillera/router'
 import { parse, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 
@@ -57,5 +57,5 @@ function readRecoveries(value: unknown): readonly RangeRecovery[] {
 
 /** As the record holds them. Throws `CORRUPT`. */
 export function decodeRecoveries(bytes: Uint8Array): readonly RangeRecovery[] {
-  return readRecoveries(parsed(bytes))
+  return readRecoveries(tryParseJson(bytes))
 }

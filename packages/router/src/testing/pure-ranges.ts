@@ -18,19 +18,17 @@ import {
 } from '@cordillera/ranges'
 import type { DecidedReply } from '@cordillera/rpc'
 import type { AnyBatch } from '../batch.js'
-import { defaultRouterLimits } from '../limits.js'
 import { Numbering } from '../numbering.js'
 import { outcomeError, scattered } from '../refusals.js'
 import { Transactions } from '../transactions.js'
 
 /**
- * Two ranges, as applying sees them, with the whole history of every key: what coordinators send applies here, in an
- * order that chance makes, late, twice, or without an answer, while the border between the two moves. Every entry's
- * version is a fresh timestamp.
+ * Two ranges that run the real apply logic and keep the history of every key. Commands are
+ * reordered, delayed, duplicated or left unanswered at random, while the boundary moves.
  */
 export interface Change {
   readonly version: Version
-  /** Undefined: deleted. */
+  /** Undefined for a delete. */
   readonly value: string | undefined
 }
 
@@ -52,12 +50,15 @@ export class PureRanges {
     this.#random = random
   }
 
-  /** A coordinator. It hears and says nothing any more once `isDead` says so. */
+  /** The coordinator stops sending and receiving once `isDead` returns true. */
   coordinator(nodeId: number, isDead: () => boolean = () => false): Transactions {
     const { clock } = this
     const numbering = new Numbering({ nodeId, incarnation: 1 })
     return new Transactions({
-      ...{ clock, random: this.#random, logger: silentLogger, limits: defaultRouterLimits, numbering },
+      clock,
+      random: this.#random,
+      logger: silentLogger,
+      numbering,
       rangeOf: (key) => (key < this.#border ? 1 : 2),
       admission: { tryAdmit: () => undefined, onAnswered: () => {} },
       send: (command, deadlineMs, done) => {
@@ -84,7 +85,6 @@ export class PureRanges {
     return ++this.#timestamp
   }
 
-  /** As a reader at `plan.at` sees it. */
   async scan(plan: ScanPlan): Promise<ScanResult> {
     const reader = this.coordinator(99)
     const decided = new Map<string, DecidedReply>()
@@ -96,12 +96,12 @@ export class PureRanges {
       const unknown = intents.find((intent) => intent.version === 0 && !decided.has(nameOf(intent)))
       if (unknown === undefined) return this.#page(plan, intents, decided)
       const reply = await reader.outcomeOf(unknown, plan.at)
-      // Of `absent` the next look decides.
+      // If the record is absent, the next pass decides.
       decided.set(nameOf(unknown), reply)
     }
   }
 
-  /** The border moves: one range was cut, and its right half merged with its neighbour, or the other way round. */
+  /** Moves the boundary, as a split followed by a merge would. */
   moveBorder(): void {
     const whole = this.#tables[0].unite(this.#tables[1])
     this.#border = 'cfimpt'[this.#random.below(6)]!
@@ -112,7 +112,9 @@ export class PureRanges {
     ]
   }
 
-  /** Ends one transaction that has left something, as leaders do when it is old: here at any time. */
+  /**
+   * Cleans up one unfinished transaction. Unlike a real leader, it does not wait until it is old.
+   */
   async clean(by: Transactions): Promise<boolean> {
     const deadlineMs = this.clock.now() + 1_000
     const record = this.#records()[0]
@@ -165,7 +167,7 @@ export class PureRanges {
     return { at, entries: entries.slice(0, limit), more: entries.length > limit }
   }
 
-  /** Until it is known what it came to, or the deadline has passed. What was lost may still arrive. */
+  /** Retries until the outcome is known or the deadline passes. Lost copies may still arrive. */
   #send(
     session: Session,
     lowest: number,
@@ -197,7 +199,9 @@ export class PureRanges {
     const builder = new WriteBlockBuilder(this.#epochVersion, { nodeId, incarnation })
     builder.transact(command.sequence, command.key, command.step, command.guard)
     const descriptor: Descriptor = {
-      ...{ rangeId: isRight ? 2 : 1, epoch: { version: this.#epochVersion, confVersion: 1 }, replicas: [] },
+      rangeId: isRight ? 2 : 1,
+      epoch: { version: this.#epochVersion, confVersion: 1 },
+      replicas: [],
       ...(isRight ? { start: this.#border, end: LAST_KEY } : { start: FIRST_KEY, end: this.#border }),
     }
     const dedupTable = this.#tables[isRight ? 1 : 0]
@@ -227,7 +231,6 @@ export class PureRanges {
   }
 }
 
-/** What a reader at `at` sees. */
 export function changeAt(changes: readonly Change[] | undefined, at: Version): Change | undefined {
   return changes?.findLast(({ version }) => version <= at)
 }

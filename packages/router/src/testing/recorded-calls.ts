@@ -2,6 +2,7 @@ import {
   CordilleraError,
   type Key,
   keyFromText,
+  ManualClock,
   type NodeId,
   SeededRandom,
   silentLogger,
@@ -12,9 +13,7 @@ import type { RangeReply, RangeRequest, ReadRequest, ScanRequest, WriteRequest }
 import { type RangeCall, RangeDirectory } from '@cordillera/rpc'
 import type { SnapshotSource } from '@cordillera/timestamps'
 import { defaultRouterLimits, Router, type RouterLimits } from '../index.js'
-import { VirtualClock } from './virtual-clock.js'
 
-/** A request that was sent, and the way to end it. */
 export interface Sent {
   readonly node: NodeId
   readonly request: RangeRequest
@@ -22,17 +21,17 @@ export interface Sent {
   reply(reply: RangeReply | undefined): void
 }
 
-/** A `RangeCall` that keeps what is sent until the test answers it. */
+/** Holds requests until the test answers them. */
 export class RecordedCalls implements RangeCall {
   readonly self = 1
   readonly down = new Set<NodeId>()
   readonly refusesToSend = new Set<NodeId>()
   readonly sent: Sent[] = []
-  /** Answers by itself when set and not undefined. */
+  /** Answers a request automatically, unless it returns undefined. */
   script: ((node: NodeId, request: RangeRequest) => RangeReply | 'lost' | undefined) | undefined
-  readonly #clock: VirtualClock
+  readonly #clock: ManualClock
 
-  constructor(clock: VirtualClock) {
+  constructor(clock: ManualClock) {
     this.#clock = clock
   }
 
@@ -49,7 +48,6 @@ export class RecordedCalls implements RangeCall {
     return !this.down.has(node)
   }
 
-  /** The last request sent. */
   get last(): Sent {
     return this.sent.at(-1)!
   }
@@ -65,16 +63,16 @@ export class RecordedSnapshots implements SnapshotSource {
     done(undefined, at === 0 ? 77 : at)
   }
 
-  close(at: Version, mayGoOn: boolean): void {
-    this.closed.push([at, mayGoOn])
+  close(at: Version, mayResume: boolean): void {
+    this.closed.push([at, mayResume])
   }
 }
 
 export type Answer<Result> = CordilleraError | Result
 
-/** A router over recorded calls, on a virtual clock. Nodes are 1 (this one), 2 and 3. */
+/** A router on node 1 of three, with recorded calls and a manual clock. */
 export function setUp(limits: Partial<RouterLimits> = {}, descriptors: Descriptor[] = [range({ rangeId: 5 })]) {
-  const clock = new VirtualClock()
+  const clock = new ManualClock()
   const calls = new RecordedCalls(clock)
   const missing: Key[] = []
   const snapshots = new RecordedSnapshots()
@@ -104,7 +102,6 @@ export function setUp(limits: Partial<RouterLimits> = {}, descriptors: Descripto
     ranges,
     missing,
     snapshots,
-    /** Runs `put` and collects its answers: a version or an error. */
     put(key: string, value = 'v', deadlineMs = within()): Answer<Version>[] {
       const answers: Answer<Version>[] = []
       router.put(keyFromText(key), Buffer.from(value), deadlineMs, (error, version) => answers.push(error ?? version))
@@ -134,7 +131,7 @@ export function written(request: RangeRequest, version = 1): RangeReply {
   return { kind: 'written', outcomes: Array.from({ length: (request as WriteRequest).count }, () => version) }
 }
 
-/** Values that are the keys. */
+/** Answers each key with itself as the value. */
 export function values(request: RangeRequest): RangeReply {
   const { keys } = request as ReadRequest
   return { kind: 'values', values: keys.map((key) => ({ version: 1, value: Buffer.from(key) })) }

@@ -10,7 +10,7 @@ import {
 } from '@cordillera/ranges'
 import type { RangeCall, RangeReply, RangeRequest, ReadRequest, ScanRequest, WriteRequest } from '@cordillera/rpc'
 
-/** What goes wrong, each a chance in 100 for a request or, for the last two, for a step. */
+/** Probabilities in percent, per request. The last two are per step. */
 export interface Faults {
   readonly notSent: number
   readonly lostBefore: number
@@ -23,12 +23,12 @@ export interface Faults {
 }
 
 /**
- * Ranges on three nodes that execute, refuse, drop and keep silent at random, and split and change leaders meanwhile.
- * Keeps the truth about what was executed.
+ * Three nodes that execute, refuse, drop or ignore requests at random, while ranges split and
+ * leaders move. Records which writes were executed.
  */
 export class UnreliableCluster implements RangeCall {
   readonly self = 1
-  /** How often each value (they are unique) was written, under which key. */
+  /** How often each write was executed. Values are unique. */
   readonly executed = new Map<string, number>()
   readonly misrouted: Key[] = []
   readonly data = new Map<Key, { version: number; value: Uint8Array }>()
@@ -61,7 +61,6 @@ export class UnreliableCluster implements RangeCall {
     return true
   }
 
-  /** Something changes, perhaps. */
   step(): void {
     if (this.#happens('leaderMoves')) this.leaders.set(this.#anyRange().rangeId, 1 + this.#random.below(3))
     if (this.#happens('splits') && this.ranges.length < 12) this.#split(this.#anyRange())
@@ -96,7 +95,7 @@ export class UnreliableCluster implements RangeCall {
     return request.kind === 'read' ? this.#read(request, descriptor) : this.#scan(request)
   }
 
-  /** As a replica applies it; undefined: the epoch is another one. */
+  /** Returns undefined on an epoch mismatch. */
   #write(request: WriteRequest, descriptor: Descriptor): RangeReply | undefined {
     const isUnknown = this.#happens('unknown')
     if (isUnknown && this.#random.below(2) === 0) return { kind: 'unknown' }

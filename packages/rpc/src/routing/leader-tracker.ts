@@ -3,7 +3,7 @@ import type { ReplicaPlace } from '@cordillera/ranges'
 import type { RefusedReply } from '../range-call.js'
 
 /**
- * After this long without a reply, a sender asks another replica who leads. It is longer than a
+ * After this long without a reply, a sender looks for another leader. It is longer than a
  * slow fsync and shorter than a client's timeout.
  */
 export const SILENT_LEADER_MS = 1_000
