@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { cp, mkdtemp, readdir, readFile, readlink, rm, truncate, writeFile } from 'node:fs/promises'
+import { cp, mkdtemp, readdir, readFile, rm, truncate, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
@@ -181,14 +181,4 @@ it('opens with a damaged log once the loss is accepted', async () => {
     expect(await outcome(copy)).toBe('whole')
     await rm(copy, { recursive: true })
   }
-})
-
-it.runIf(process.platform === 'linux')('leaves no file open after a failed start', async () => {
-  const copy = join(root, 'failed')
-  await cp(whole, copy, { recursive: true })
-  for (const name of await readdir(join(copy, 'log'))) await flipInEntry(join(copy, 'log', name))
-  expect(await outcome(copy)).toBe('LOG_DAMAGED')
-  const descriptors = await readdir('/proc/self/fd')
-  const paths = await Promise.all(descriptors.map((fd) => readlink(`/proc/self/fd/${fd}`).catch(() => '')))
-  expect(paths.filter((path) => path.startsWith(copy))).toEqual([])
 })

@@ -1,4 +1,4 @@
-import { mkdtemp, rm } from 'node:fs/promises'
+import { mkdtemp, readdir, readlink, rm } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
@@ -88,4 +88,14 @@ it('releases the directory and ports if it cannot start', async () => {
   const neither = await config({ dataPath: other, founding: { kind: 'none' } })
   await expect(startNode(neither, silentLogger)).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
   expect((await fetch(`${await start(await config({ dataPath: other }))}/v1/kv/a`)).status).toBe(404)
+})
+
+it.runIf(process.platform === 'linux')('leaves no file open after a failed start', async () => {
+  const given = await config()
+  await start(given)
+  await started.pop()!.stop()
+  await expect(startNode({ ...given, http: given.peer }, silentLogger)).rejects.toThrow('choose another --peer')
+  const descriptors = await readdir('/proc/self/fd')
+  const paths = await Promise.all(descriptors.map((fd) => readlink(`/proc/self/fd/${fd}`).catch(() => '')))
+  expect(paths.filter((path) => path.startsWith(root))).toEqual([])
 })
