@@ -1,7 +1,7 @@
 import { type Clock, CordilleraError, hasCode, ignoreCoded, sleep } from '@cordillera/base'
 import type { RangeOperations } from '@cordillera/range-operations'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import { type Calls, defineCall, type Infer, schema } from '@cordillera/rpc'
+import { type Call, type Calls, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { nodeTaskMs } from './node-tasks.js'
 import {
@@ -26,23 +26,24 @@ function command<Request, Reply>(
   request: v.GenericSchema<unknown, Request>,
   reply: v.GenericSchema<unknown, Reply>,
   timeoutMs = COMMAND_MS,
-) {
-  return defineCall({ name, request, reply, timeoutMs })
+): Call<Request, Reply> {
+  return { name, request, reply, timeoutMs }
 }
 
+const operator: v.GenericSchema<unknown, OperatorRecord> = operatorSchema
 const explanation = v.object({ kind: v.string(), verdict: v.string(), code: v.string(), detail: v.string() })
 const recovery = v.object({ rangeId: v.number(), acceptDataLoss: v.boolean() })
 
 /** The calls that `PlacementClient` sends to the driver. */
 export const commands = {
-  start: command('start-operator', operatorRequestSchema, operatorSchema),
-  list: command('list-operators', v.null(), v.array(operatorSchema)),
-  await: command('await-operator', v.object({ operatorId: v.number(), timeoutMs: schema.amount }), operatorSchema),
-  cancel: command('cancel-operator', v.number(), operatorSchema),
+  start: command('start-operator', operatorRequestSchema, operator),
+  list: command('list-operators', v.null(), v.array(operator)),
+  await: command('await-operator', v.object({ operatorId: v.number(), timeoutMs: schema.amount }), operator),
+  cancel: command('cancel-operator', v.number(), operator),
   explain: command('explain-range', schema.id, v.array(explanation)),
   refresh: command('refresh-settings', v.null(), schema.nothing),
-  recover: command('recover-range', recovery, operatorSchema, RECOVER_COMMAND_MS),
-  systemRecovered: command('system-recovered', v.object({ version: schema.id }), operatorSchema, RECOVER_COMMAND_MS),
+  recover: command('recover-range', recovery, operator, RECOVER_COMMAND_MS),
+  systemRecovered: command('system-recovered', v.object({ version: schema.id }), operator, RECOVER_COMMAND_MS),
 }
 
 const BY_COMMAND = 'by command'

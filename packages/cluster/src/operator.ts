@@ -55,7 +55,8 @@ export const operatorSchema = v.object({
   result: v.exactOptional(v.custom<object>((value) => typeof value === 'object' && value !== null)),
 })
 
-export type OperatorRecord = Infer<typeof operatorSchema>
+// An interface, so that declaration files can refer to it by name.
+export interface OperatorRecord extends Infer<typeof operatorSchema> {}
 export type OperatorTask = Infer<typeof task>
 export type RangeTask = Extract<OperatorTask, { rangeId: RangeId }>
 export type NodeTask = Exclude<OperatorTask, RangeTask>
