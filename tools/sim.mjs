@@ -89,8 +89,8 @@ async function runOnce(options, events = false) {
 async function printSmaller(options) {
   const smallest = await shrink(options, {
     tryRun: async (candidate) => {
-      const { violations, struck } = await runOnce(candidate)
-      return violations.length > 0 ? { struck } : undefined
+      const { violations, faultsDrawn } = await runOnce(candidate)
+      return violations.length > 0 ? { faultsDrawn } : undefined
     },
     onSmaller: ({ faultsMs, faults }) =>
       console.error(`smaller: ${faultsMs} ms, without ${faults.leftOut?.length ?? 0} faults`),

@@ -5,19 +5,15 @@ import type { Replica } from '@cordillera/replicas'
 import { readData } from './replica-data.js'
 import type { SimulatedCluster } from './simulated-cluster.js'
 import type { SimulatedNode } from './simulated-node.js'
-import { differences, type Held, type ReplicaQueues, undrained, unrepaired } from './verdicts.js'
+import { checkDrained, checkRepaired, differences, type ReplicaData, type ReplicaQueues } from './verdicts.js'
 import type { Workload } from './workload.js'
 
-/**
- * What a cluster owes once everything was healed, each within a bound of virtual time: every range can be written and read
- * through every node, what is broken is mended, queues drain, and the replicas hold the same. What it does not keep comes
- * back as violations.
- */
+/** After the faults are healed, every range must serve reads and writes within this time. */
 export const LIVENESS_MS = 30_000
-/** Nodes write a little for themselves at all times, never for long. */
+/** Nodes keep making short internal writes, so the queues are not empty at every moment. */
 const DRAINED_MS = 5_000
 const REPAIR_MS = 30_000
-/** The placement driver reads them as often. */
+/** The placement driver rereads its settings within this time. */
 const SETTINGS_READ_MS = 6_000
 
 /** Writes and reads a key of every range through every node. */
@@ -48,20 +44,20 @@ export async function probe(cluster: SimulatedCluster, workload: Workload, deadl
   return [...missing].map((name) => `liveness: no ${name} within ${LIVENESS_MS} ms of healing`)
 }
 
-/** One of every range that users' keys are in. */
+/** One key in each user range. */
 function probedKeys({ machines }: SimulatedCluster): Set<string> {
   const prefix = keyspacePrefix('default')
   const starts = machines.flatMap(({ replicas }) => replicas.map(({ descriptor }) => descriptor.start))
-  const isOfUsers = (start: Key): boolean => start === SYSTEM_SPAN.end || start.startsWith(prefix)
-  return new Set(starts.filter(isOfUsers).map((start) => `${start.slice(prefix.length)}probe`))
+  const isUserRange = (start: Key): boolean => start === SYSTEM_SPAN.end || start.startsWith(prefix)
+  return new Set(starts.filter(isUserRange).map((start) => `${start.slice(prefix.length)}probe`))
 }
 
-/** Replicas still go where there are fewer, and would while they are compared. What is out of order is still put in order. */
+/** Stops rebalancing, which would move replicas while they are compared. Repairs continue. */
 export async function endBalancing(cluster: SimulatedCluster): Promise<void> {
   const { clock } = cluster
   const deadlineMs = clock.now() + REPAIR_MS
-  // A node may still stop itself for what was done to its disk, with the question.
-  const asked = async <T>(ask: (placement: CordilleraNode['placement']) => Promise<T>): Promise<T> => {
+  // An earlier disk fault may still stop the node before it answers.
+  const withRetries = async <T>(ask: (placement: CordilleraNode['placement']) => Promise<T>): Promise<T> => {
     for (;;) {
       try {
         return await cluster.settle(ask(cluster.nodes()[0]!.placement), 10_000)
@@ -71,38 +67,38 @@ export async function endBalancing(cluster: SimulatedCluster): Promise<void> {
       await clock.run(500)
     }
   }
-  await asked((placement) => placement.setSettings({ balanceTolerance: 1_000 }))
+  await withRetries((placement) => placement.setSettings({ balanceTolerance: 1_000 }))
   await clock.run(SETTINGS_READ_MS)
   const running = async (): Promise<boolean> => {
-    const operators = await asked((placement) => placement.operators())
+    const operators = await withRetries((placement) => placement.operators())
     return operators.some(({ state }) => state === 'running')
   }
   while ((await running()) && clock.now() < deadlineMs) await clock.run(500)
 }
 
-/** Replicas whose logs were damaged are replaced, those that were removed destroyed, and merges ended, without anybody's doing. */
+/**
+ * Waits until the cluster has replaced damaged replicas, destroyed removed ones and finished its
+ * merges. Returns the repairs that are overdue.
+ */
 export async function repair({ clock, machines: all }: SimulatedCluster): Promise<string[]> {
-  // Nobody talks to a machine whose disks went back in time.
   const machines = all.filter(({ isOutdated }) => !isOutdated)
   const nodeIds = new Set(machines.flatMap(({ node }) => node?.identity.nodeId ?? []))
   const broken = (): string[] =>
     machines.flatMap(({ address, node, replicas }) => {
-      // A machine that is gone has what it had when it was there.
+      // A stopped machine still lists the replicas of its last process.
       if (node === undefined) return []
-      return unrepaired({ address, silenced: node.metrics().silencedReplicas ?? 0, replicas }, nodeIds)
+      return checkRepaired({ address, quarantined: node.metrics().silencedReplicas ?? 0, replicas }, nodeIds)
     })
   const deadlineMs = clock.now() + REPAIR_MS
   while (broken().length > 0 && clock.now() < deadlineMs) await clock.run(200)
   return broken()
 }
 
-/** Ranges have every key once, as far as the newest replicas have come. */
+/** Checks that the newest descriptors cover the key space exactly once. */
 export function checkSpans({ checker, machines }: SimulatedCluster): void {
   const all = new Map<RangeId, Descriptor>()
-  for (const { replicas, isOutdated } of machines) {
-    // What was put back may have missed anything.
+  for (const { descriptors, isOutdated } of machines) {
     if (isOutdated) continue
-    const descriptors = replicas.map(({ descriptor }) => descriptor)
     checker.checkSpans(descriptors, false)
     for (const descriptor of descriptors) {
       const known = all.get(descriptor.rangeId)
@@ -112,22 +108,20 @@ export function checkSpans({ checker, machines }: SimulatedCluster): void {
   checker.checkSpans([...all.values()], true)
 }
 
-/** Lets the followers catch up, closes every node and looks at what their state databases hold. */
+/** Lets followers catch up, closes every node and compares their state databases. */
 export async function compareReplicas(cluster: SimulatedCluster): Promise<string[]> {
   const { clock } = cluster
-  // One whose disks are empty, or were put back, or whose log could not be read at all, has nothing any more.
   const machines = cluster.machines.filter(({ node, isOutdated }) => node !== undefined && !isOutdated)
   await clock.run(5_000)
   await clock.runUntil(() => machines.every((machine) => waiting(machine).length === 0), DRAINED_MS)
   const violations = machines.flatMap(waiting)
-  const held = machines.map(({ replicas }) => replicas.map(({ descriptor }) => descriptor))
+  const held = machines.map(({ descriptors }) => descriptors)
   for (const machine of machines) machine.close()
   const isDown = (): boolean => machines.every(({ status }) => status.kind === 'down')
   if (!(await clock.runUntil(isDown, 30_000))) {
     return machines.map(({ address, status }) => `closing: ${address} is ${status.kind}`)
   }
-  /** By range, what the first machine that holds it has of it. */
-  const expected = new Map<RangeId, Held>()
+  const expected = new Map<RangeId, ReplicaData>()
   for (const [i, { address, engine }] of machines.entries()) {
     const all = await cluster.settle(readData(engine), 10_000)
     for (const descriptor of held[i]!) {
@@ -142,7 +136,7 @@ export async function compareReplicas(cluster: SimulatedCluster): Promise<string
 
 function waiting({ address, node, replicas }: SimulatedNode): string[] {
   const routerOperations = node?.metrics().routerOperationsWaiting ?? 0
-  return undrained({ address, routerOperations, replicas: replicas.map(queuesOf) })
+  return checkDrained({ address, routerOperations, replicas: replicas.map(queuesOf) })
 }
 
 function queuesOf({ isIdle, core, descriptor, state }: Replica): ReplicaQueues {

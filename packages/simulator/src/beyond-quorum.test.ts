@@ -6,14 +6,11 @@ import { SimulatedCluster } from './simulated-cluster.js'
 import type { SimulatedNode } from './simulated-node.js'
 import { turnsOfNode } from './testing/turns-of-node.js'
 
-/**
- * Where a majority's disks are damaged for good, no quorum remembers what it acknowledged: the only right result is to
- * stop. Whatever is still answered is right, and nothing else is.
- */
+/** A range with a damaged majority may have lost acknowledged writes, so it must stop. */
 const RANGES = 3
 const KEYS = Array.from({ length: 12 }, (_, i) => `${keyspacePrefix('default')}${i.toString(16)}`)
 
-/** What an operation through the machine ends with: a value, `written`, or the code. */
+/** Resolves with the value read, `written`, or an error code. */
 function attempt(simulated: SimulatedCluster, machine: SimulatedNode, key: string, value?: string): Promise<string> {
   const deadlineMs = simulated.clock.now() + 1_000
   const { router } = machine.node!
@@ -31,7 +28,7 @@ function attempt(simulated: SimulatedCluster, machine: SimulatedNode, key: strin
   )
 }
 
-/** Every file of the log is full of rot, but for the batch that was written last. */
+/** Corrupts every log segment, sparing only the last batch. */
 function ruin(machine: SimulatedNode): void {
   const { logDisk } = machine
   const { lastWrittenThrough: last } = logDisk
@@ -43,7 +40,7 @@ function ruin(machine: SimulatedNode): void {
 }
 
 test.each([1, 2, 3, 4, 5])(
-  'seed %i: a damaged minority is repaired, a damaged majority stops and says so',
+  'seed %i: a damaged minority is repaired, and a damaged majority stops and is reported',
   async (seed) => {
     const simulated = new SimulatedCluster({
       seed,
@@ -60,7 +57,7 @@ test.each([1, 2, 3, 4, 5])(
       }
     }
     const [first, second, third] = machines as [SimulatedNode, SimulatedNode, SimulatedNode]
-    // Of the first nothing is missing any more when the second is ruined: its replicas were replaced by then.
+    // The first machine's replicas are replaced before the second machine is damaged.
     for (const ruined of [[first], [second], [first, second]]) {
       for (const machine of ruined) {
         ruin(machine)

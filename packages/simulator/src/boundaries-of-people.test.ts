@@ -2,7 +2,6 @@ import { beforeEach, describe, expect, it } from 'vitest'
 import { SimulatedCluster } from './simulated-cluster.js'
 import { turnsOfNode } from './testing/turns-of-node.js'
 
-/** Where people cut ranges: placement merges what is small and cold, and leaves those boundaries to people. */
 let cluster: SimulatedCluster
 
 type Command = Parameters<ReturnType<typeof placement>['startOperator']>[0]
@@ -31,8 +30,8 @@ beforeEach(async () => {
   await cluster.clock.run(10_000)
 })
 
-describe('a boundary that a person has put', () => {
-  it('stays, whoever places ranges, until a person takes it away', async () => {
+describe('a manual split', () => {
+  it('survives a change of placement driver and is undone only by a manual merge', async () => {
     const before = await ranges()
     const { goal, result } = await done({ kind: 'split', rangeId: 2, key: 'default\x001' })
     const { right } = result as { right: number }
@@ -55,7 +54,7 @@ describe('a boundary that a person has put', () => {
 })
 
 describe('an operator', () => {
-  it('says which nodes a change of replicas is about', async () => {
+  it('names the nodes of a replica change in its goal', async () => {
     await settle(placement().setSettings({ placementEnabled: false }))
     const range = (await ranges()).find(({ rangeId }) => rangeId === 2)!
     const gone = range.replicas.find(({ nodeId }) => nodeId !== range.leader)!.nodeId

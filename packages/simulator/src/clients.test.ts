@@ -8,7 +8,6 @@ import { turnsOfNode } from './testing/turns-of-node.js'
 import { ProcessClock } from './virtual-clock.js'
 import { VirtualTransport } from './virtual-transport.js'
 
-/** Clients without a node, on machines of their own. */
 let cluster: SimulatedCluster
 let clients: number
 beforeEach(async () => {
@@ -23,7 +22,6 @@ class Client {
   readonly host = cluster.network.host(`client-${++clients}:1`)
   #client: ClusterClient | undefined
 
-  /** Knows the address of one node. */
   async connect(address = cluster.machines[0]!.address): Promise<this> {
     const { clock, host } = this
     host.powerOn()
@@ -66,7 +64,7 @@ class Client {
     return entries.map(({ key, value }) => `${key.slice(8)}=${Buffer.from(value)}`)
   }
 
-  /** False: another one came first. */
+  /** Returns false if another client wrote first. */
   async increment(key: Key): Promise<boolean> {
     const found = await this.#call<{ value: Uint8Array; version: number } | undefined>(5_000, (deadlineMs, done) => {
       this.core.router.get(key, deadlineMs, done)
@@ -89,12 +87,11 @@ class Client {
   }
 }
 
-/** Lets time pass until then. */
 function until<T>(promise: Promise<T>): Promise<T> {
   return cluster.settle(promise, 30_000)
 }
 
-/** One in each range. */
+/** One key in each range. */
 const KEYS = ['0', '5', '9', 'e'].map((key) => `default\x00${key}`)
 
 async function took(promise: Promise<unknown>): Promise<number> {
@@ -104,7 +101,7 @@ async function took(promise: Promise<unknown>): Promise<number> {
 }
 
 describe('a client', () => {
-  it('reads and writes in all ranges at once, in one trip each, at snapshots of its own', async () => {
+  it('reads and writes every range in one round trip, and opens snapshots', async () => {
     const client = await new Client().connect()
     await until(Promise.all(KEYS.map((key) => client.put(key, 'first'))))
     expect(await took(client.put(KEYS[0]!, 'second'))).toBeLessThan(30)
@@ -119,11 +116,11 @@ describe('a client', () => {
     expect(cluster.failures).toEqual([])
   })
 
-  it('is told that nobody is there, and leaves nothing behind', async () => {
+  it('gets UNAVAILABLE if no node is listening', async () => {
     await expect(new Client().connect('nobody:1')).rejects.toMatchObject({ code: 'UNAVAILABLE' })
   })
 
-  it('goes on when the leader of a range dies, and when all nodes were stopped and started again', async () => {
+  it('survives the death of a leader and a restart of the whole cluster', async () => {
     const client = await new Client().connect()
     await until(Promise.all(KEYS.map((key) => client.put(key, 'before'))))
     for (const machine of cluster.machines) {
@@ -141,7 +138,7 @@ describe('a client', () => {
     expect(cluster.failures).toEqual([])
   })
 
-  it('has its snapshot while it lives, whoever is the oracle, and holds it for a minute when it has died', async () => {
+  it('keeps its snapshot through an oracle failover, and for a minute after it dies', async () => {
     const [client, other] = [await new Client().connect(), await new Client().connect()]
     await until(client.put(KEYS[0]!, 'old'))
     const at = await until(client.snapshot())
@@ -162,7 +159,7 @@ describe('a client', () => {
     expect(cluster.failures).toEqual([])
   })
 
-  it('counts exactly, together with another client, in one session each', async () => {
+  it('shares a counter with another client without losing increments, using one session', async () => {
     const pair = [await new Client().connect(), await new Client().connect()]
     let increments = 0
     for (let round = 0; round < 50; round++) {

@@ -2,7 +2,6 @@ import { beforeEach, describe, expect, it } from 'vitest'
 import { SimulatedCluster } from './simulated-cluster.js'
 import { turnsOfNode } from './testing/turns-of-node.js'
 
-/** Commands that contradict each other, or what is there: one counts, the others are refused, and no range loses what it needs. */
 let cluster: SimulatedCluster
 
 const placement = (machine = 0) => cluster.machines[machine]!.node!.placement
@@ -30,13 +29,13 @@ beforeEach(async () => {
   cluster.startAll()
   expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
   cluster.machines[3]!.start()
-  const isThere = () => cluster.machines[3]!.node?.isReady() === true
-  expect(await cluster.clock.runUntil(isThere, 30_000)).toBe(true)
+  const isPresent = () => cluster.machines[3]!.node?.isReady() === true
+  expect(await cluster.clock.runUntil(isPresent, 30_000)).toBe(true)
   await cluster.clock.run(10_000)
 })
 
-describe('decommissions', () => {
-  it('of two nodes of four at once: one is refused, and every range keeps its three replicas', async () => {
+describe('a decommission', () => {
+  it('is refused if a concurrent one leaves only three nodes', async () => {
     const [one, other] = cluster.machines.slice(1, 3).map(({ node }) => node!.identity.nodeId)
     const commands = [
       placement(0).startOperator({ kind: 'decommission', nodeId: one! }),
@@ -52,7 +51,7 @@ describe('decommissions', () => {
     expect(cluster.failures).toEqual([])
   })
 
-  it('are not undone by another word: what they made of a node is taken back by its own', async () => {
+  it('is undone by recommission, but not by drain or undrain', async () => {
     const [nodeId] = cluster.machines.slice(1, 2).map(({ node }) => node!.identity.nodeId)
     await settle(placement().startOperator({ kind: 'decommission', nodeId: nodeId! }))
     for (const kind of ['drain', 'undrain'] as const) {
@@ -65,8 +64,8 @@ describe('decommissions', () => {
   })
 })
 
-describe('a decommission of who was decommissioned', () => {
-  it('is done at once, and makes nobody be emptied again', async () => {
+describe('a repeated decommission', () => {
+  it('succeeds without emptying the node again', async () => {
     const { nodeId } = cluster.machines[1]!.node!.identity
     const decommission = async () => {
       const { operatorId } = await placement().startOperator({ kind: 'decommission', nodeId })
@@ -88,7 +87,7 @@ describe('a decommission of who was decommissioned', () => {
 })
 
 describe('a drain', () => {
-  it('is refused where nobody could take the leaderships over', async () => {
+  it('is refused if no other node could take over as leader', async () => {
     await settle(placement(3).setSettings({ placementEnabled: false }))
     const { ranges } = await settle(cluster.machines[0]!.node!.ranges({}))
     const nodes = ranges.find(({ rangeId }) => rangeId === 1)!.replicas.map(({ nodeId }) => nodeId)
@@ -100,8 +99,8 @@ describe('a drain', () => {
   })
 })
 
-describe('what a node is to have that is to have less', () => {
-  it('is refused, by the word that would let it', async () => {
+describe('a draining node', () => {
+  it('gets no replicas or leaderships, and the error suggests undrain', async () => {
     await settle(placement(3).setSettings({ placementEnabled: false }))
     const { ranges } = await settle(cluster.machines[0]!.node!.ranges({}))
     const range = ranges.find(({ rangeId, replicas }) => rangeId !== 1 && replicas.length === 3)!
@@ -123,8 +122,8 @@ describe('what a node is to have that is to have less', () => {
   })
 })
 
-describe('a cut that several ask for at once', () => {
-  it('is made once, and the others are told that it is there', async () => {
+describe('a repeated split', () => {
+  it('is refused because the boundary exists', async () => {
     const cut = () => placement(3).startOperator({ kind: 'split', rangeId: 2, key: 'default\x001' })
     const { operatorId } = await settle(cut())
     await settle(placement().awaitOperator(operatorId, 15_000))
@@ -134,8 +133,8 @@ describe('a cut that several ask for at once', () => {
   })
 })
 
-describe('a change of the range as somebody has seen it', () => {
-  it('is made once, however often it is asked for', async () => {
+describe('a merge that names a range version', () => {
+  it('is refused when repeated', async () => {
     const rangeId = 2
     const { ranges } = await settle(cluster.machines[0]!.node!.ranges({}))
     const { version } = ranges.find((range) => range.rangeId === rangeId)!.epoch
@@ -149,10 +148,10 @@ describe('a change of the range as somebody has seen it', () => {
 })
 
 describe('settings', () => {
-  it('count from the moment that they are answered', async () => {
+  it('take effect as soon as they are acknowledged', async () => {
     await settle(placement(3).setSettings({ replicas: 1 }))
     const nodeId = cluster.machines[1]!.node!.identity.nodeId
-    // Three replicas on three nodes would be in the way.
+    // With the old replica count, the second decommission would fail for lack of nodes.
     await settle(placement(3).startOperator({ kind: 'decommission', nodeId }))
     await settle(placement(3).setSettings({ placementEnabled: false }))
     const other = cluster.machines[2]!.node!.identity.nodeId
@@ -161,8 +160,8 @@ describe('settings', () => {
   })
 })
 
-describe('a replica that is to go', () => {
-  it('stays where the others could decide on nothing without it', async () => {
+describe('removing a replica', () => {
+  it('fails if the remaining replicas have no reachable majority', async () => {
     await settle(placement().setSettings({ placementEnabled: false }))
     const [, second, third] = cluster.machines
     third!.crash('killed')
@@ -181,8 +180,8 @@ describe('a replica that is to go', () => {
   })
 })
 
-describe('a replica that was removed while its machine was away', () => {
-  it('is collected when that is back, though everybody whom it remembers has left the range since', async () => {
+describe('a replica that was removed while its node was down', () => {
+  it('is destroyed after the restart, even if all its former peers have left the range', async () => {
     await settle(placement(3).setSettings({ placementEnabled: false }))
     const [a, b, c, d] = cluster.machines.map(({ node }) => node!.identity.nodeId)
     const third = cluster.machines[2]!

@@ -1,18 +1,18 @@
 import { Buffer } from 'node:buffer'
 import { keyspacePrefix, type Mutation } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
+import { hexFraction } from './requests.js'
 import { SimulatedCluster } from './simulated-cluster.js'
 import type { SimulatedNode } from './simulated-node.js'
 import { turnsOfNode } from './testing/turns-of-node.js'
-import { hexFraction } from './workload.js'
 
 /**
- * Some links between nodes are cut, yet every node reaches every other one through others (rows 7 and 41 of the list of failures).
- * All ranges take writes through all nodes while the cut lasts.
+ * Partial partitions in which all nodes stay connected through others (failures 7 and 41 in
+ * test/README.md). Every range must accept writes through every node.
  */
 const RANGES = 6
 const KEYS = Array.from({ length: RANGES }, (_, i) => `${keyspacePrefix('default')}${hexFraction(i / RANGES)}key`)
-/** Time to notice a silent link and to find another way. */
+/** Time to notice a silent link and find another route. */
 const FOUND_MS = 4_000
 
 async function founded(seed: number, nodes: number): Promise<SimulatedCluster> {
@@ -67,25 +67,28 @@ test.each([
   [0, 1, 'one'],
   [1, 0, 'one'],
   [2, 1, 'one'],
-] as const)('with the link from machine %i to %i cut in %s of its directions, all ranges go on', async (a, b, ways) => {
-  const cluster = await founded(a + 3 * b, 3)
-  cut(cluster, a, b, ways)
-  await cluster.clock.run(FOUND_MS)
-  const leaderChanges = (): number =>
-    cluster.nodes().reduce((sum, node) => sum + (node.metrics().leaderChangesTotal ?? 0), 0)
-  const before = leaderChanges()
-  for (let round = 0; round < 3; round++) {
-    await expectProgress(cluster)
+] as const)(
+  'all ranges stay available with the link from machine %i to %i cut (directions: %s)',
+  async (a, b, ways) => {
+    const cluster = await founded(a + 3 * b, 3)
+    cut(cluster, a, b, ways)
+    await cluster.clock.run(FOUND_MS)
+    const leaderChanges = (): number =>
+      cluster.nodes().reduce((sum, node) => sum + (node.metrics().leaderChangesTotal ?? 0), 0)
+    const before = leaderChanges()
+    for (let round = 0; round < 3; round++) {
+      await expectProgress(cluster)
+      await cluster.clock.run(10_000)
+    }
+    expect(leaderChanges()).toBe(before)
+    cluster.network.heal()
     await cluster.clock.run(10_000)
-  }
-  expect(leaderChanges()).toBe(before)
-  cluster.network.heal()
-  await cluster.clock.run(10_000)
-  await expectProgress(cluster)
-  expectSound(cluster)
-})
+    await expectProgress(cluster)
+    expectSound(cluster)
+  },
+)
 
-test('five nodes that are only linked in a chain go on', async () => {
+test('five nodes connected only in a chain stay available', async () => {
   const cluster = await founded(20, 5)
   for (let a = 0; a < 5; a++) for (let b = a + 2; b < 5; b++) cut(cluster, a, b)
   await cluster.clock.run(2 * FOUND_MS)
@@ -96,7 +99,7 @@ test('five nodes that are only linked in a chain go on', async () => {
   expectSound(cluster)
 })
 
-test('a link that comes and goes does not interrupt anything for long', async () => {
+test('a flapping link causes only brief interruptions', async () => {
   const cluster = await founded(21, 3)
   let failed = 0
   for (let second = 0; second < 60; second++) {

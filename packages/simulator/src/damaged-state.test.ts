@@ -2,13 +2,13 @@ import { Buffer } from 'node:buffer'
 import { SeededRandom } from '@cordillera/base'
 import { keyspacePrefix } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
+import { hexFraction } from './requests.js'
 import { SimulatedCluster } from './simulated-cluster.js'
 import { turnsOfNode } from './testing/turns-of-node.js'
-import { hexFraction } from './workload.js'
 
 /**
- * A state database that was damaged while its node was down. The node starts under its own name, its replicas are replaced
- * from their peers, and no acknowledged value is ever missing.
+ * A state database is damaged while its node is down. The node keeps its id, its replicas are
+ * replaced from their peers, and no acknowledged value is lost.
  */
 const KEYS = Array.from({ length: 40 }, (_, i) => `${keyspacePrefix('default')}${hexFraction(i / 40)}row`)
 
@@ -18,7 +18,7 @@ async function founded(nodes: number): Promise<SimulatedCluster> {
   expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
   for (const key of KEYS) {
     await cluster.settle(put(cluster, key), 6_000)
-    // Several flushes.
+    // Spread the writes over several flushes.
     await cluster.clock.run(500)
   }
   return cluster
@@ -44,13 +44,13 @@ async function expectValues(cluster: SimulatedCluster): Promise<void> {
   }
 }
 
-/** With this seed, the database loses a batch first, and everything later. */
+/** Seeds that make `rotState` lose one batch, or the whole database. */
 const kinds = [
   ['lost batch', 5],
   ['lost', 7],
 ] as const
 
-test.each(kinds)('a node with a %s has its replicas replaced', async (kind, seed) => {
+test.each(kinds)('a node with damaged state (%s) has its replicas replaced', async (kind, seed) => {
   const cluster = await founded(3)
   const machine = cluster.machines[1]!
   const { nodeId } = machine.node!.identity
@@ -63,14 +63,14 @@ test.each(kinds)('a node with a %s has its replicas replaced', async (kind, seed
   const isReplaced = (): boolean => machine.replicas.length === former.length && cluster.isReady()
   expect(await cluster.clock.runUntil(isReplaced, 60_000)).toBe(true)
   expect(machine.replicas.filter(({ replicaId }) => former.includes(replicaId))).toEqual([])
-  // No other node has them now.
+  // Make the new replicas leaders, so that they serve the reads.
   for (const { descriptor } of machine.replicas) {
     await cluster.settle(cluster.nodes()[0]!.operations.resizing.transfer(descriptor.rangeId, nodeId, 10_000), 20_000)
   }
   await expectValues(cluster)
 })
 
-test.each(kinds)('a lone node with a %s refuses to start, every time', async (_, seed) => {
+test.each(kinds)('a lone node with damaged state (%s) always refuses to start', async (_, seed) => {
   const cluster = await founded(1)
   const machine = cluster.machines[0]!
   machine.rotState(new SeededRandom(seed))

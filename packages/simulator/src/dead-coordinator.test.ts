@@ -5,17 +5,17 @@ import { expect, test } from 'vitest'
 import { SimulatedCluster } from './simulated-cluster.js'
 import { turnsOfNode } from './testing/turns-of-node.js'
 
-/** Three seconds until it counts as abandoned, one until somebody looks, and what the commands take. */
+/** Three seconds to count as abandoned, one until the next sweep, and one for the cleanup. */
 const BOUND_MS = 5_000
 const value = Buffer.from('of a dead one')
 
 test.for([
   ['pending', '1', 'e'],
   ['staged', '1', 'e'],
-  // Both in the range of the record: nobody else asks for it.
+  // Both keys are in the record's range, so no other range asks for the record.
   ['staged', '1', '2'],
 ] as const)(
-  'what a coordinator had locked when it died is free within five seconds: its record was %s, its keys %s and %s',
+  'the intents of a dead coordinator are resolved within five seconds (%s, keys %s and %s)',
   { timeout: 120_000 },
   async ([state, ...names]) => {
     const keys = names.map((name) => `${keyspacePrefix('default')}${name}`)

@@ -2,14 +2,10 @@ import { Buffer } from 'node:buffer'
 import type { Version } from '@cordillera/base'
 import { keyspacePrefix, SYSTEM_RANGE_ID, type WriteGuard } from '@cordillera/ranges'
 import { beforeEach, expect, test } from 'vitest'
+import { hexFraction } from './requests.js'
 import { SimulatedCluster } from './simulated-cluster.js'
 import { turnsOfNode } from './testing/turns-of-node.js'
-import { hexFraction } from './workload.js'
 
-/**
- * Entries that expire while the clocks of machines are wrong, jump, and leaders die: they end for everybody at one moment, no snapshot
- * ever changes, and nothing is left of them on any disk.
- */
 const KEYS = Array.from({ length: 24 }, (_, i) => `${keyspacePrefix('default')}${hexFraction((i + 0.5) / 24)}`)
 const SPAN = { start: KEYS[0]!, end: keyspacePrefix('default').replace('\0', '\x01') }
 
@@ -31,7 +27,7 @@ function put(key: string, guard: WriteGuard): Promise<Version> {
   return cluster.settle(written, 11_000)
 }
 
-function isThere(key: string, through: number): Promise<boolean> {
+function isPresent(key: string, through: number): Promise<boolean> {
   const read = new Promise<boolean>((resolve, reject) => {
     nodeAt(through).router.get(key, cluster.clock.now() + 10_000, (error, found) =>
       error ? reject(error) : resolve(found !== undefined),
@@ -45,7 +41,7 @@ async function scan(through: number, at: Version, limit = 1_000, start = SPAN.st
   return cluster.settle(nodeAt(through).router.scan(plan, cluster.clock.now() + 10_000), 11_000)
 }
 
-/** What the databases of all machines hold of the keys, and of their ends. */
+/** Counts the data rows and expiry rows on all machines. */
 async function rowsLeft(): Promise<number> {
   let count = 0
   for (const { engine } of cluster.machines) {
@@ -63,7 +59,6 @@ async function rowsLeft(): Promise<number> {
   return count
 }
 
-/** Of the ranges of users. */
 function appliedIndexes(): number[] {
   const replicas = cluster.machines.flatMap((machine) => machine.replicas)
   return replicas
@@ -71,7 +66,7 @@ function appliedIndexes(): number[] {
     .map(({ state }) => state.appliedIndex)
 }
 
-test('end at once for every reader, through any node, and a cursor that is read slowly sees its one snapshot', async () => {
+test('entries expire on all nodes, but a slow cursor still sees its snapshot', async () => {
   for (const key of KEYS) await put(key, { ttlMs: 20_000 })
   const snapshots = nodeAt(0).snapshots
   const at = await cluster.settle(
@@ -90,7 +85,7 @@ test('end at once for every reader, through any node, and a cursor that is read 
   }
   expect(seen).toEqual(KEYS)
   for (let through = 0; through < 3; through++) {
-    expect(await isThere(KEYS[through]!, through)).toBe(false)
+    expect(await isPresent(KEYS[through]!, through)).toBe(false)
     expect((await scan(through, 0)).entries).toEqual([])
     expect((await scan(through, at)).entries).toHaveLength(KEYS.length)
   }
@@ -98,7 +93,7 @@ test('end at once for every reader, through any node, and a cursor that is read 
   expect(cluster.failures).toEqual([])
 })
 
-test('leave nothing on any disk within a minute, and groups that have none rest', async () => {
+test('expired entries leave all disks within a minute, and then the ranges stop writing', async () => {
   for (const key of KEYS) await put(key, { ttlMs: 5_000 })
   await cluster.clock.run(4_000)
   expect(await rowsLeft()).toBeGreaterThan(KEYS.length)
@@ -110,7 +105,7 @@ test('leave nothing on any disk within a minute, and groups that have none rest'
   expect(cluster.failures).toEqual([])
 })
 
-test('are gone for good once somebody has seen them gone, whatever clocks say and whoever leads', async () => {
+test('an expired entry never reappears, despite clock jumps and leader changes', async () => {
   const gone = new Set<string>()
   const snapshots: { readonly at: Version; readonly keys: readonly string[] }[] = []
   for (const [i, key] of KEYS.entries()) await put(key, { ttlMs: 2_000 + 1_500 * i })
@@ -126,7 +121,7 @@ test('are gone for good once somebody has seen them gone, whatever clocks say an
       machine.clock.jump(offsetMs)
     }
     for (const [i, key] of KEYS.entries()) {
-      if (!(await isThere(key, i))) gone.add(key)
+      if (!(await isPresent(key, i))) gone.add(key)
       else expect(gone).not.toContain(key)
     }
     const { entries, at } = await scan(round, 0)

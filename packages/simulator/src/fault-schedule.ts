@@ -1,5 +1,6 @@
 import { type Random, SeededRandom } from '@cordillera/base'
 import { Commands } from './commands.js'
+import { oneOf } from './random-choice.js'
 import {
   COMMANDS,
   type DISK_FAULTS,
@@ -11,13 +12,19 @@ import {
 import type { SimulatedCluster } from './simulated-cluster.js'
 import type { Crash, DiskImage, SimulatedNode } from './simulated-node.js'
 
+const SUPERVISED_MS = 5_000
+/** An `old-image` fault is skipped if the cluster is not calm within this time. */
+const IMAGE_WAIT_MS = 6_000
+/** In a calm cluster, all nodes learn each other's latest state within this time. */
+const GOSSIP_MS = 1_500
+const DETECTION_MS = 3_000
+
 /**
- * What goes wrong, when, and for how long: one thing after the other, each healed by itself after a while, several at
- * once. Everything from the seed; what one fault does and how long it lasts depends on no other, so that one can be left
- * out. {@link FaultSchedule.stop} begins nothing new; {@link FaultSchedule.heal} undoes all.
+ * Injects random faults and undoes each after a while. Faults may overlap. Each has its own random
+ * source, so the shrinker can leave one out without changing the others.
  *
- * The *atlas* of what may be damaged for good: the disk of one machine, the same for a whole run (`victim`), so that a
- * quorum keeps everything that was durable.
+ * Only one machine per run, the victim, suffers permanent disk damage. A quorum therefore keeps all
+ * durable data.
  */
 export class FaultSchedule {
   readonly #cluster: SimulatedCluster
@@ -25,13 +32,13 @@ export class FaultSchedule {
   readonly #mix: FaultMix
   readonly #deck: readonly FaultKind[]
   readonly #victim: SimulatedNode
-  #struck = 0
+  /** Number of faults drawn, including those left out. */
+  faultsDrawn = 0
   #isStopped = false
-  #isHeld = false
-  #underWay = 0
-  /** How often what happened. */
+  #isSuspended = false
+  #activeFaults = 0
   readonly counts = new Map<string, number>()
-  readonly commands: Commands
+  readonly #commands: Commands
 
   constructor(cluster: SimulatedCluster, mix: FaultMix) {
     this.#cluster = cluster
@@ -41,44 +48,35 @@ export class FaultSchedule {
       new Array<FaultKind>(share).fill(kind as FaultKind),
     )
     this.#victim = oneOf(this.#random, cluster.machines)
-    this.commands = new Commands(cluster, this.#victim)
-  }
-
-  /** How many faults there have been, those left out included. */
-  get struck(): number {
-    return this.#struck
+    this.#commands = new Commands(cluster, this.#victim)
   }
 
   start(): void {
     if (this.#deck.length === 0) return
     this.#cluster.clock.after(this.#random.below(this.#mix.pauseMsMax), () => {
       if (this.#isStopped) return
-      if (this.#isHeld) return this.start()
+      if (this.#isSuspended) return this.start()
       const kind = oneOf(this.#random, this.#deck)
       const random = new SeededRandom(this.#random.u32())
-      const place = this.#struck++
-      if (!this.#mix.leftOut?.includes(place)) new Strike(this, this.#cluster, random, this.#victim).run(kind)
+      const position = this.faultsDrawn++
+      if (!this.#mix.leftOut?.includes(position)) this.#inject(random, kind)
       this.start()
     })
   }
 
-  stop(): void {
-    this.#isStopped = true
-  }
-
-  /** Heals the network, the clocks and the disks, and starts what is down. */
+  /** Stops injecting faults, heals the network, clocks and disks, and restarts stopped nodes. */
   heal(): void {
-    this.stop()
+    this.#isStopped = true
     const { network, machines } = this.#cluster
     network.heal()
     for (const machine of machines) {
       machine.heal()
-      this.restart(machine)
+      this.#restart(machine)
       this.#supervise(machine, this.#cluster.clock.now() + SUPERVISED_MS)
     }
   }
 
-  /** What failed just before may still stop a node a moment later: it is started again, as whoever runs it would do. */
+  /** Restarts a node that a disk fault stops shortly after healing. */
   #supervise(machine: SimulatedNode, untilMs: number): void {
     const { clock } = this.#cluster
     clock.after(500, () => {
@@ -88,319 +86,269 @@ export class FaultSchedule {
   }
 
   /**
-   * Started as soon as it is down: a node that is closing first finishes that, or fails on a disk that was bad. One without its disks, or
-   * with old ones, is started once: it may have been refused for good.
+   * Retries until the node is up. A node with wiped or outdated disks gets only one attempt,
+   * because the cluster may reject it for good.
    */
-  restart(machine: SimulatedNode): void {
+  #restart(machine: SimulatedNode): void {
     machine.start()
     const { kind } = machine.status
     const isRefused = kind !== 'closing' && (machine.isWiped || machine.isOutdated)
-    if (kind !== 'up' && !isRefused) this.#cluster.clock.after(100, () => this.restart(machine))
+    if (kind !== 'up' && !isRefused) this.#cluster.clock.after(100, () => this.#restart(machine))
   }
 
-  /** Undoes a fault, unless everything is healed before. */
-  later(random: Random, action: () => void): void {
-    this.#underWay++
-    this.#cluster.clock.after(50 + random.below(this.#mix.durationMsMax), () => {
-      this.#underWay--
-      if (!this.#isStopped) action()
-    })
-  }
-
-  /** Nothing new goes wrong until {@link release}. */
-  hold(): void {
-    this.#isHeld = true
-  }
-
-  release(): void {
-    this.#isHeld = false
-  }
-
-  /** Every fault is undone, and everyone is there and hears everyone. Machines that are gone for good never will be. */
-  get isCalm(): boolean {
-    return !this.#isStopped && this.#underWay === 0 && this.#cluster.isWhole()
-  }
-
-  get isStopped(): boolean {
-    return this.#isStopped
-  }
-
-  note(kind: FaultKind, where: string): void {
+  #note(kind: FaultKind, where: string): void {
     this.counts.set(kind, (this.counts.get(kind) ?? 0) + 1)
-    this.#cluster.note(`fault ${this.#struck - 1} ${kind} ${where}`)
-  }
-}
-
-const SUPERVISED_MS = 5_000
-/** How long the others are given to become calm before an old image is given up. */
-const IMAGE_WAIT_MS = 6_000
-/** In a calm cluster everyone has heard everyone's latest state by then. */
-const HEARD_MS = 1_500
-const FOUND_OUT_MS = 3_000
-
-/** One fault, with its own source of chance. */
-class Strike {
-  readonly #schedule: FaultSchedule
-  readonly #cluster: SimulatedCluster
-  readonly #random: Random
-  readonly #victim: SimulatedNode
-
-  constructor(schedule: FaultSchedule, cluster: SimulatedCluster, random: Random, victim: SimulatedNode) {
-    this.#schedule = schedule
-    this.#cluster = cluster
-    this.#random = random
-    this.#victim = victim
+    this.#cluster.note(`fault ${this.faultsDrawn - 1} ${kind} ${where}`)
   }
 
-  run(kind: FaultKind): void {
-    const machine = oneOf(this.#random, this.#cluster.machines)
-    if (isOneOf(NETWORK_FAULTS, kind)) this.#strikeNetwork(kind, machine)
-    else if (isOneOf(PROCESS_FAULTS, kind)) this.#strikeProcess(kind, machine)
+  #inject(random: Random, kind: FaultKind): void {
+    const machine = oneOf(random, this.#cluster.machines)
+    if (isOneOf(NETWORK_FAULTS, kind)) this.#injectNetwork(random, kind, machine)
+    else if (isOneOf(PROCESS_FAULTS, kind)) this.#injectProcess(random, kind, machine)
     else if (isOneOf(COMMANDS, kind)) {
-      const begun = this.#schedule.commands.begin(kind, machine, this.#random)
-      if (begun !== undefined) this.#schedule.note(kind, begun)
-    } else this.#strikeDisk(kind, machine)
+      const begun = this.#commands.begin(kind, machine, random)
+      if (begun !== undefined) this.#note(kind, begun)
+    } else this.#injectDisk(random, kind, machine)
   }
 
-  #strikeNetwork(kind: (typeof NETWORK_FAULTS)[number], { address: from }: SimulatedNode): void {
+  #injectNetwork(random: Random, kind: (typeof NETWORK_FAULTS)[number], { address: from }: SimulatedNode): void {
     const others = this.#cluster.machines.map(({ address }) => address).filter((address) => address !== from)
-    const to = oneOf(this.#random, others)
+    const to = oneOf(random, others)
     const inward = others.map((other) => [other, from] as const)
     const outward = others.map((other) => [from, other] as const)
     switch (kind) {
       case 'partition':
-        this.#block(kind, [
-          [from, to],
-          [to, from],
-        ])
+        this.#block(random, kind, bothWays(from, to))
         break
       case 'halves':
       case 'bridge':
-        this.#separate(kind, others, from)
+        this.#separate(random, kind, others, from)
         break
       case 'one-way':
-        this.#block(kind, [[from, to]])
+        this.#block(random, kind, [[from, to]])
         break
       case 'isolate':
-        this.#block(kind, oneOf(this.#random, [inward, outward, [...inward, ...outward]]))
+        this.#block(random, kind, oneOf(random, [inward, outward, [...inward, ...outward]]))
         break
       case 'slow':
-        this.#slow(kind, from, to, 1 + this.#random.below(oneOf(this.#random, [20, 600])))
+        this.#slow(random, kind, from, to, 1 + random.below(oneOf(random, [20, 600])))
         break
       case 'clog':
-        this.#slow(kind, from, to, 1_000 + this.#random.below(4_000))
+        this.#slow(random, kind, from, to, 1_000 + random.below(4_000))
         break
       case 'reset':
         this.#cluster.network.reset(from, to)
-        this.#schedule.note(kind, `${from} ${to}`)
+        this.#note(kind, `${from} ${to}`)
     }
   }
 
-  /** `between` is on one side, or, as a bridge, on both. */
-  #separate(kind: 'halves' | 'bridge', others: readonly string[], between: string): void {
-    const left = others.filter(() => this.#random.below(2) === 0)
+  /** The machine `between` joins one side, or reaches both as a bridge. */
+  #separate(random: Random, kind: 'halves' | 'bridge', others: readonly string[], between: string): void {
+    const left = others.filter(() => random.below(2) === 0)
     const right = others.filter((address) => !left.includes(address))
     if (kind === 'halves') left.push(between)
-    const ways = left.flatMap((a) => right.flatMap((b) => [[a, b] as const, [b, a] as const]))
-    if (ways.length > 0) this.#block(kind, ways)
+    const ways = left.flatMap((a) => right.flatMap((b) => bothWays(a, b)))
+    if (ways.length > 0) this.#block(random, kind, ways)
   }
 
-  #strikeProcess(kind: (typeof PROCESS_FAULTS)[number], machine: SimulatedNode): void {
+  #injectProcess(random: Random, kind: (typeof PROCESS_FAULTS)[number], machine: SimulatedNode): void {
     const { address, clock } = machine
     switch (kind) {
       case 'kill':
-        this.#crash(kind, machine, 'killed')
+        this.#crash(random, kind, machine, 'killed')
         break
       case 'kill-all':
-        for (const each of this.#cluster.machines) this.#crash(kind, each, 'killed')
+        for (const each of this.#cluster.machines) this.#crash(random, kind, each, 'killed')
         break
       case 'close':
         machine.close()
-        this.#until(kind, address, () => this.#schedule.restart(machine))
+        this.#until(random, kind, address, () => this.#restart(machine))
         break
       case 'pause':
         machine.pause()
-        this.#until(kind, address, () => machine.resume())
+        this.#until(random, kind, address, () => machine.resume())
         break
       case 'drift': {
-        const rate = 0.8 + this.#random.below(400) / 1_000
+        const rate = 0.8 + random.below(400) / 1_000
         clock.drift(rate)
-        this.#until(kind, `${address} ${rate}`, () => clock.drift(1))
+        this.#until(random, kind, `${address} ${rate}`, () => clock.drift(1))
         break
       }
       case 'clock-jump': {
-        const offsetMs = (this.#random.below(2_000) - 1_000) * 1_000
+        const offsetMs = (random.below(2_000) - 1_000) * 1_000
         clock.jump(offsetMs)
-        this.#until(kind, `${address} ${offsetMs}`, () => clock.jump(0))
+        this.#until(random, kind, `${address} ${offsetMs}`, () => clock.jump(0))
       }
     }
   }
 
-  #strikeDisk(kind: (typeof DISK_FAULTS)[number], machine: SimulatedNode): void {
+  #injectDisk(random: Random, kind: (typeof DISK_FAULTS)[number], machine: SimulatedNode): void {
     const { address } = machine
     switch (kind) {
       case 'power-loss':
-        this.#crash(kind, machine, 'power-lost')
+        this.#crash(random, kind, machine, 'power-lost')
         break
       case 'power-loss-all':
-        for (const each of this.#cluster.machines) this.#crash(kind, each, 'power-lost')
+        for (const each of this.#cluster.machines) this.#crash(random, kind, each, 'power-lost')
         break
       case 'stall':
         machine.stallSyncs()
-        this.#until(kind, address, () => machine.releaseSyncs())
+        this.#until(random, kind, address, () => machine.releaseSyncs())
         break
       case 'slow-disk':
-        machine.syncExtraMs = 5 + this.#random.below(200)
-        this.#until(kind, `${address} ${machine.syncExtraMs}`, () => {
+        machine.syncExtraMs = 5 + random.below(200)
+        this.#until(random, kind, `${address} ${machine.syncExtraMs}`, () => {
           machine.syncExtraMs = 0
         })
         break
       case 'disk-error':
-        machine.failDisk(oneOf(this.#random, ['write', 'sync'] as const))
-        this.#until(kind, address, () => this.#schedule.restart(machine))
+        machine.failDisk(machine.logDisk, oneOf(random, ['write', 'sync'] as const))
+        this.#until(random, kind, address, () => this.#restart(machine))
         break
       case 'disk-full':
-        machine.fillDisk(this.#random.below(100 << 10))
-        this.#until(kind, address, () => {
+        machine.fillDisk(random.below(100 << 10))
+        this.#until(random, kind, address, () => {
           machine.emptyDisk()
-          this.#schedule.restart(machine)
+          this.#restart(machine)
         })
         break
       case 'state-error':
         machine.failState()
-        this.#until(kind, address, () => {
+        this.#until(random, kind, address, () => {
           machine.healState()
-          this.#schedule.restart(machine)
+          this.#restart(machine)
         })
         break
       case 'state-stall':
         machine.stallState()
-        this.#until(kind, address, () => machine.releaseState())
+        this.#until(random, kind, address, () => machine.releaseState())
         break
       case 'identity-error':
-        // It is written when a node starts.
+        // A node writes its identity when it starts.
         machine.crash('killed')
-        machine.failIdentity(oneOf(this.#random, ['write', 'sync'] as const))
+        machine.failDisk(machine.identityDisk, oneOf(random, ['write', 'sync'] as const))
         machine.start()
-        this.#until(kind, address, () => this.#schedule.restart(machine))
+        this.#until(random, kind, address, () => this.#restart(machine))
         break
       case 'rot':
-        if (!this.#isStillMissed()) this.#rot()
+        if (!this.#isVictimBeingReplaced()) this.#rot(random)
         break
       case 'state-rot':
-        if (this.#isStillMissed() || this.#victim.status.kind === 'down') break
-        this.#until(kind, `${this.#victim.address} ${this.#victim.rotState(this.#random)}`, () => {
-          this.#schedule.restart(this.#victim)
+        if (this.#isVictimBeingReplaced() || this.#victim.status.kind === 'down') break
+        this.#until(random, kind, `${this.#victim.address} ${this.#victim.rotState(random)}`, () => {
+          this.#restart(this.#victim)
         })
         break
       case 'wipe':
-        if (this.#isStillMissed()) break
+        if (this.#isVictimBeingReplaced()) break
         this.#victim.wipe()
-        this.#until(kind, this.#victim.address, () => this.#victim.start())
+        this.#until(random, kind, this.#victim.address, () => this.#victim.start())
         break
       case 'old-image':
-        if (!this.#isStillMissed()) this.#keepImage()
+        if (!this.#isVictimBeingReplaced()) this.#scheduleRollback(random)
     }
   }
 
   /**
-   * A machine whose disks were replaced came back as another node. While ranges still count on the one that it was, they may count on
-   * both: it must not lose its disks again, or they have lost two voters.
+   * A wiped victim rejoins as a new node. Until its old replicas are replaced, a range may have
+   * voters on both the old and the new node. More damage would cost that range two voters.
    */
-  #isStillMissed(): boolean {
+  #isVictimBeingReplaced(): boolean {
     if (!this.#victim.isWiped) return false
     const { machines } = this.#cluster
     const present = new Set(machines.map(({ node }) => node?.identity.nodeId))
-    return machines.some(({ replicas }) =>
-      replicas.some(({ descriptor }) => descriptor.replicas.some(({ nodeId }) => !present.has(nodeId))),
-    )
+    const replicas = machines.flatMap(({ descriptors }) => descriptors.flatMap((range) => range.replicas))
+    return replicas.some(({ nodeId }) => !present.has(nodeId))
   }
 
   /**
-   * The victim's disks as they are now come back some seconds later, or its log loses its end, once everyone has heard
-   * from it since: what nobody who still lives has heard of, nobody can miss. It must be found out before anything else
-   * goes wrong.
+   * Copies the victim's disks and rolls them back a few seconds later. Peers can detect a rollback
+   * only if they have seen a later state, so the rollback waits for a calm period. Other faults are
+   * suspended until it is detected.
    */
-  #keepImage(): void {
+  #scheduleRollback(random: Random): void {
     const victim = this.#victim
-    if (victim.node === undefined || victim.isRotten) return
+    if (victim.node === undefined || victim.isDamaged) return
     const image = victim.image()
     const before = victim.logDisk.lastWrittenThrough
     const { clock } = this.#cluster
-    clock.after(500 + this.#random.below(3_000), () => {
-      if (this.#schedule.isStopped || victim.isRotten) return
-      this.#schedule.hold()
+    clock.after(500 + random.below(3_000), () => {
+      if (this.#isStopped || victim.isDamaged) return
+      this.#isSuspended = true
       const deadlineMs = clock.now() + IMAGE_WAIT_MS
       let since = clock.now()
       let writtenAt = victim.logDisk.lastWrittenThrough
       const whenCalm = (): void => {
-        const { isCalm } = this.#schedule
+        const isCalm = !this.#isStopped && this.#activeFaults === 0 && this.#cluster.isWhole()
         if (!isCalm) {
           since = clock.now()
           writtenAt = victim.logDisk.lastWrittenThrough
         }
-        // A machine without replicas writes nothing, and has nothing to forget.
+        // A machine without replicas writes nothing, so it has nothing to lose.
         const hasWritten = writtenAt !== before
-        if (isCalm && hasWritten && clock.now() - since >= HEARD_MS) this.#restore(image, writtenAt)
-        else if (this.#schedule.isStopped || clock.now() > deadlineMs) this.#schedule.release()
+        if (isCalm && hasWritten && clock.now() - since >= GOSSIP_MS) this.#rollBack(random, image, writtenAt)
+        else if (this.#isStopped || clock.now() > deadlineMs) this.#isSuspended = false
         else clock.after(100, whenCalm)
       }
       whenCalm()
     })
   }
 
-  #restore(image: DiskImage, writtenAt: SimulatedNode['logDisk']['lastWrittenThrough']): void {
+  #rollBack(random: Random, image: DiskImage, writtenAt: SimulatedNode['logDisk']['lastWrittenThrough']): void {
     const victim = this.#victim
-    const isEndLost = this.#random.below(2) === 0 && victim.tryLoseEnd(writtenAt)
+    const isEndLost = random.below(2) === 0 && victim.tryTruncateLog(writtenAt)
     if (!isEndLost) victim.restore(image)
-    this.#schedule.note('old-image', `${victim.address} ${isEndLost ? 'end of the log' : 'all'}`)
+    this.#note('old-image', `${victim.address} ${isEndLost ? 'end of the log' : 'all'}`)
     const { clock } = this.#cluster
-    const deadlineMs = clock.now() + FOUND_OUT_MS
-    const untilFoundOut = (): void => {
-      if (victim.status.kind === 'failed') this.#schedule.release()
-      else if (clock.now() < deadlineMs) clock.after(10, untilFoundOut)
-      else this.#cluster.failures.push(`the old image of ${victim.address} was not found out`)
+    const deadlineMs = clock.now() + DETECTION_MS
+    const untilDetected = (): void => {
+      if (victim.status.kind === 'failed') this.#isSuspended = false
+      else if (clock.now() < deadlineMs) clock.after(10, untilDetected)
+      else this.#cluster.failures.push(`the old image of ${victim.address} was not detected`)
     }
-    untilFoundOut()
+    untilDetected()
   }
 
-  /** Found when the place is next read, which is at a start at the latest. */
-  #rot(): void {
-    const where = this.#victim.rot(this.#random)
+  /** The node notices the damage when it next reads that part of the log, or when it restarts. */
+  #rot(random: Random): void {
+    const where = this.#victim.rot(random)
     if (where === undefined) return
-    this.#schedule.note('rot', `${this.#victim.address} ${where}`)
-    if (this.#random.below(2) === 0) this.#crash('kill', this.#victim, 'killed')
+    this.#note('rot', `${this.#victim.address} ${where}`)
+    if (random.below(2) === 0) this.#crash(random, 'kill', this.#victim, 'killed')
   }
 
-  #until(kind: FaultKind, where: string, undo: () => void): void {
-    this.#schedule.note(kind, where)
-    this.#schedule.later(this.#random, undo)
+  /** Records a fault and undoes it after a random time, unless `heal` comes first. */
+  #until(random: Random, kind: FaultKind, where: string, undo: () => void): void {
+    this.#note(kind, where)
+    this.#activeFaults++
+    this.#cluster.clock.after(50 + random.below(this.#mix.durationMsMax), () => {
+      this.#activeFaults--
+      if (!this.#isStopped) undo()
+    })
   }
 
-  #crash(kind: FaultKind, machine: SimulatedNode, how: Crash): void {
+  #crash(random: Random, kind: FaultKind, machine: SimulatedNode, how: Crash): void {
     machine.crash(how)
-    this.#until(kind, machine.address, () => machine.start())
+    this.#until(random, kind, machine.address, () => machine.start())
   }
 
-  #slow(kind: FaultKind, from: string, to: string, extraMs: number): void {
+  #slow(random: Random, kind: FaultKind, from: string, to: string, extraMs: number): void {
     const { network } = this.#cluster
     network.slow(from, to, extraMs)
-    this.#until(kind, `${from} ${to} ${extraMs}`, () => network.slow(from, to, 0))
+    this.#until(random, kind, `${from} ${to} ${extraMs}`, () => network.slow(from, to, 0))
   }
 
-  #block(kind: FaultKind, ways: readonly (readonly [string, string])[]): void {
+  #block(random: Random, kind: FaultKind, ways: readonly (readonly [string, string])[]): void {
     const { network } = this.#cluster
     for (const [from, to] of ways) network.block(from, to)
-    this.#until(kind, ways.map((way) => way.join('>')).join(' '), () => {
+    this.#until(random, kind, ways.map((way) => way.join('>')).join(' '), () => {
       for (const [from, to] of ways) network.unblock(from, to)
     })
   }
 }
 
+const bothWays = (a: string, b: string) => [[a, b] as const, [b, a] as const]
+
 function isOneOf<T extends string>(kinds: readonly T[], kind: string): kind is T {
   return (kinds as readonly string[]).includes(kind)
-}
-
-function oneOf<T>(random: Random, items: readonly T[]): T {
-  return items[random.below(items.length)]!
 }

@@ -6,7 +6,7 @@ function cluster(options: { seed: number; late?: number }): SimulatedCluster {
   return new SimulatedCluster({ runTurns: turnsOfNode, ranges: 3, ...options })
 }
 
-/** Different founding documents that the running nodes have. */
+/** The distinct founding documents of the running nodes. */
 function documents(simulated: SimulatedCluster): Set<string> {
   return new Set(simulated.nodes().map((node) => JSON.stringify(node.identity.document)))
 }
@@ -26,7 +26,7 @@ test('three machines found one cluster, and every range gets a leader', async ()
   expect(simulated.failures).toEqual([])
 })
 
-test('joiners may come first and wait', async () => {
+test('joining nodes wait for a founder that starts late', async () => {
   const simulated = cluster({ seed: 2 })
   simulated.machines[2]!.start()
   simulated.machines[1]!.start()
@@ -37,7 +37,7 @@ test('joiners may come first and wait', async () => {
 })
 
 test.each(Array.from({ length: 30 }, (_, i) => i + 1))(
-  'whoever dies while it is founded, one cluster comes of it (%i)',
+  'seed %i: crashes during founding still produce exactly one cluster',
   async (seed) => {
     const simulated = cluster({ seed })
     const random = simulated.fork()
@@ -57,7 +57,7 @@ test.each(Array.from({ length: 30 }, (_, i) => i + 1))(
   },
 )
 
-test('a fourth machine joins, whoever of the others is there, and is given replicas', async () => {
+test('a fourth machine joins while the founder is down, and receives replicas', async () => {
   const simulated = cluster({ seed: 3, late: 1 })
   const [first, , , fourth] = simulated.machines
   simulated.startAll()
@@ -73,7 +73,7 @@ test('a fourth machine joins, whoever of the others is there, and is given repli
   expect(simulated.failures).toEqual([])
 })
 
-test('of four machines that come at once three found the cluster and one joins', async () => {
+test('when four machines start at once, three found the cluster and one joins', async () => {
   const simulated = cluster({ seed: 4, late: 1 })
   for (const machine of simulated.machines) machine.start()
   const isSettled = () => simulated.nodes().length === 4 && simulated.isReady() && simulated.isWhole()

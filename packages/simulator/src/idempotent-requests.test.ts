@@ -18,7 +18,7 @@ async function done(command: { kind: 'split'; rangeId: number; key: Key } | { ki
   expect((await settle(placement.awaitOperator(operatorId, 15_000))).state).toBe('done')
 }
 
-/** Always the same request for a key, through any node. */
+/** Sends a put whose idempotency id depends only on the key. */
 function request(node: number, key: Key): Promise<Version> {
   const idempotency = Buffer.alloc(32, key)
   const written = new Promise<Version>((resolve, reject) => {

@@ -4,7 +4,7 @@ import { expect, test } from 'vitest'
 import { SimulatedCluster } from './simulated-cluster.js'
 import { turnsOfNode } from './testing/turns-of-node.js'
 
-test('a node that joins a grown cluster by a member that leads nothing of the system range is found by all, and finds all', async () => {
+test('a node can join a grown cluster through a follower of the system range', async () => {
   const cluster = new SimulatedCluster({ seed: 3, runTurns: turnsOfNode, nodes: 1, late: 3, ranges: 2 })
   const { clock, machines } = cluster
   const until = async (condition: () => boolean, ms = 60_000) => expect(await clock.runUntil(condition, ms)).toBe(true)
@@ -25,7 +25,7 @@ test('a node that joins a grown cluster by a member that leads nothing of the sy
   fourth.start({ kind: 'join', addresses: [machines[0]!.address] })
   await until(() => fourth.node?.isReady() === true)
   const { nodeId } = fourth.node!.identity
-  // The registry is read as often.
+  // Wait until every node has reread the registry.
   await clock.run(11_000)
   for (const { node } of machines) {
     expect((await cluster.settle(node!.nodes(), 20_000)).map((one) => one.nodeId)).toContain(nodeId)

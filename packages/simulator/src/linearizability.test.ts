@@ -5,7 +5,7 @@ import type { Operation } from './operation.js'
 
 const FOREVER = Number.POSITIVE_INFINITY
 
-/** `put a 1-3`, `get a 4-5`, `get - 4-5` (nothing), `get '' 4-5`, `delete 4-?`; one client an operation. */
+/** Parses lines like `put a 1-3`, `get - 4-5` (absent) and `delete 4-?` (unknown outcome). */
 function history(...lines: string[]): Operation[] {
   return lines.map((line, client) => {
     const parts = line.split(' ')
@@ -27,42 +27,42 @@ const bad: [string, string[]][] = [
   ['a stale read', ['put a 1-2', 'put b 3-4', 'get a 5-6']],
   ['a lost write', ['put a 1-2', 'get - 3-4']],
   ['a resurrected delete', ['put a 1-2', 'delete 3-4', 'get - 5-6', 'get a 7-8']],
-  ['a deleted value read', ['put a 1-2', 'delete 3-4', 'get a 5-6']],
-  ['nothing for the empty value', ["put '' 1-2", 'get - 3-4']],
-  ['the empty value for nothing', ['put a 1-2', 'delete 3-4', "get '' 5-6"]],
+  ['a read of a deleted value', ['put a 1-2', 'delete 3-4', 'get a 5-6']],
+  ['an empty value read as absent', ["put '' 1-2", 'get - 3-4']],
+  ['an absent key read as empty', ['put a 1-2', 'delete 3-4', "get '' 5-6"]],
   ['the empty value before any write', ["get '' 1-2"]],
-  ['an unknown write read, then unread', ['put a 1-2', 'put b 3-?', 'get b 4-5', 'get a 6-7']],
-  ['an unknown delete read, then unread', ['put a 1-2', 'delete 3-?', 'get - 4-5', 'get a 6-7']],
+  ['an unknown write that is seen and then undone', ['put a 1-2', 'put b 3-?', 'get b 4-5', 'get a 6-7']],
+  ['an unknown delete that is seen and then undone', ['put a 1-2', 'delete 3-?', 'get - 4-5', 'get a 6-7']],
   ['a value nobody wrote', ['put a 1-2', 'get z 3-4']],
   ['a read from the future', ['get a 1-2', 'put a 3-4']],
-  ['a read from an unknown future', ['get a 1-2', 'put a 3-?']],
+  ['a read of a later unknown write', ['get a 1-2', 'put a 3-?']],
   ['two readers who disagree', ['put a 1-9', 'put b 1-9', 'get a 10-11', 'get b 12-13', 'get a 14-15']],
   ['one unknown write used twice', ['put a 1-2', 'delete 3-?', 'get - 4-5', 'put b 6-7', 'get - 8-9', 'get b 10-11']],
 ]
 
 const good: [string, string[]][] = [
-  ['nothing at all', []],
+  ['an empty history', []],
   ['a read of nothing', ['get - 1-2']],
   ['a sequence', ['put a 1-2', 'get a 3-4', 'delete 5-6', 'get - 7-8', "put '' 9-10", "get '' 11-12"]],
   ['a read during a write, either way', ['put a 1-2', 'put b 3-8', 'get a 4-5', 'get b 6-7']],
   ['concurrent writes, read in either order', ['put a 1-9', 'put b 1-9', 'get b 2-3', 'get a 4-5']],
-  ['touching intervals are concurrent', ['put a 1-2', 'put b 2-3', 'get a 4-5']],
-  ['an unknown write that never was', ['put a 1-2', 'put b 3-?', 'get a 4-5', 'get a 6-7']],
+  ['touching intervals as concurrent', ['put a 1-2', 'put b 2-3', 'get a 4-5']],
+  ['an unknown write that never took effect', ['put a 1-2', 'put b 3-?', 'get a 4-5', 'get a 6-7']],
   ['an unknown write that took effect late', ['put a 1-2', 'put b 3-?', 'get a 4-5', 'put c 6-7', 'get b 8-9']],
   ['an unknown read', ['put a 1-2', 'get - 3-?', 'get a 4-5']],
   ['two unknown deletes', ['delete 1-?', 'delete 2-?', 'put a 3-4', 'get - 5-6', 'put b 7-8', 'get - 9-10']],
 ]
 
-test.each(bad)('%s is found', (_name, lines) => {
+test.each(bad)('rejects %s', (_name, lines) => {
   const verdict = checkLinearizable(history(...lines))
   expect(verdict).toMatchObject({ ok: false, key: 'k' })
 })
 
-test.each(good)('%s is accepted', (_name, lines) => {
+test.each(good)('accepts %s', (_name, lines) => {
   expect(checkLinearizable(history(...lines))).toEqual({ ok: true })
 })
 
-test('keys are independent, and the guilty one is named', () => {
+test('checks keys independently and names the one that fails', () => {
   const fine = history('put a 1-2', 'get a 3-4')
   const guilty = history('put a 1-2', 'get - 3-4').map((operation) => ({ ...operation, key: 'guilty' }))
   const verdict = checkLinearizable([...fine, ...guilty])
@@ -73,7 +73,7 @@ test('keys are independent, and the guilty one is named', () => {
   })
 })
 
-test('agrees with trying every order, on tiny histories', () => {
+test('agrees with a brute-force search on tiny histories', () => {
   const random = new SeededRandom(7)
   const verdicts = { true: 0, false: 0 }
   for (let round = 0; round < 20_000; round++) {
@@ -113,7 +113,7 @@ function randomHistory(random: SeededRandom, count: number): Operation[] {
   })
 }
 
-/** By the definition: some order of the known operations and any of the unknown ones. */
+/** Tries every order of the known operations with any subset of the unknown ones. */
 function naive(operations: readonly Operation[], value: string | null = null): boolean {
   if (operations.every(({ returnedAt }) => returnedAt === FOREVER)) return true
   return operations.some((operation, at) => {
@@ -124,7 +124,7 @@ function naive(operations: readonly Operation[], value: string | null = null): b
   })
 }
 
-/** A history that a true register gave: every operation takes effect somewhere in its interval. */
+/** Generates a linearizable history by running clients against a real register. */
 function execute(random: SeededRandom, count: number, clients: number, equalPercent: number, unknownPercent: number) {
   const operations: Operation[] = []
   const busy: { client: number; kind: Operation['kind']; value: string | null; invokedAt: number; done: boolean }[] = []

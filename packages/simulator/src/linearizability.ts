@@ -4,11 +4,11 @@ import { RegisterSearch } from './register-search.js'
 export type Verdict = { readonly ok: true } | { readonly ok: false; readonly key: string; readonly detail: string }
 
 /**
- * Whether the history could have come from one copy of the data, every operation taking effect at one moment between
- * its invocation and its return. Every key is a register of its own and begins without a value.
+ * Checks that each operation could have taken effect atomically between its invocation and its
+ * return. Every key is a separate, initially empty register.
  *
- * Exact: no history is refused that has an order, none accepted that has none. Exponential only in the concurrency of
- * writes of equal values to one key.
+ * The check is exact. Its cost is exponential only in the number of concurrent writes of equal
+ * values to one key.
  */
 export function checkLinearizable(history: readonly Operation[]): Verdict {
   const byKey = new Map<string, Operation[]>()

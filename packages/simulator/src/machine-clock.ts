@@ -1,10 +1,8 @@
 import type { Clock, Timer } from '@cordillera/base'
 
 /**
- * The clock of one machine. It can stand still with everything on it (a stopped process, a virtual machine that is
- * moved), go too fast or too slow, and show a wrong time of day.
- *
- * What falls due while it is paused runs after {@link resume}, in its order, a turn each.
+ * A machine's clock, which can pause, drift and jump. Callbacks that fall due during a pause run in
+ * order after it, one per turn.
  */
 export class MachineClock implements Clock {
   readonly #clock: Clock
@@ -15,7 +13,7 @@ export class MachineClock implements Clock {
   #isPaused = false
   #held: (() => void)[] = []
 
-  /** `originMs`: what it shows now. A little differs, so that machines do not tick together. */
+  /** `originMs` is the initial reading. It differs so that machines do not tick in lockstep. */
   constructor(clock: Clock, originMs: number) {
     this.#clock = clock
     this.#sinceMs = clock.now()
@@ -58,7 +56,7 @@ export class MachineClock implements Clock {
     for (const callback of this.#held.splice(0)) this.defer(callback)
   }
 
-  /** Seconds of this clock in a true one, from now on. Timers that run keep their length. */
+  /** Sets the speed relative to true time. Pending timers are not affected. */
   drift(rate: number): void {
     const nowMs = this.now()
     this.#sinceMs = this.#clock.now()
@@ -66,7 +64,7 @@ export class MachineClock implements Clock {
     this.#rate = rate
   }
 
-  /** Sets the time of day wrong by so much. */
+  /** Sets the error of the wall clock. */
   jump(offsetMs: number): void {
     this.#wallOffsetMs = offsetMs
   }

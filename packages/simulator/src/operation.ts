@@ -1,17 +1,17 @@
 /**
- * What one client did to one key, as it saw it.
+ * One operation on one key, as its client observed it. It precedes another only if it returned
+ * strictly before the other was invoked. All times come from one clock, in any unit.
  *
- * An operation precedes another when it returned strictly before the other was invoked; all else is concurrent. Times
- * are of one clock, in any unit. `returnedAt` is Infinity where the outcome is unknown: such a write may take effect at
- * any time after its invocation, or never; such a read says nothing.
+ * `returnedAt` is Infinity if the outcome is unknown. Such a write may take effect at any time
+ * after its invocation, or never. Such a read is ignored.
  */
 export interface Operation {
   readonly client: number
   readonly key: string
   readonly kind: 'put' | 'delete' | 'get'
-  /** What was written or read; null is "no value", for a delete always. The empty string is a value. */
+  /** The value written or read. Null for a delete or an absent key. */
   readonly value: string | null
-  /** A put that took effect only because this was the value before it; null is "no value". Undefined: unconditional. */
+  /** The previous value that a conditional put requires. Null requires an absent key. */
   readonly expected?: string | null | undefined
   readonly invokedAt: number
   readonly returnedAt: number

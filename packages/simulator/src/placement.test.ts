@@ -2,7 +2,6 @@ import { beforeEach, expect, test } from 'vitest'
 import { SimulatedCluster } from './simulated-cluster.js'
 import { turnsOfNode } from './testing/turns-of-node.js'
 
-/** What placement does by itself in a running cluster, and that it comes to an end. */
 let cluster: SimulatedCluster
 
 const until = async (condition: () => boolean, ms: number) =>
@@ -21,7 +20,7 @@ beforeEach(async () => {
   await cluster.clock.run(40_000)
 })
 
-test('a cluster that is balanced makes no move in five minutes', async () => {
+test('a balanced cluster makes no move in five minutes', async () => {
   const before = await operators()
   expect(before.length).toBeGreaterThan(0)
   expect(before.filter(({ state }) => state !== 'done')).toEqual([])
@@ -30,7 +29,7 @@ test('a cluster that is balanced makes no move in five minutes', async () => {
   expect(cluster.failures).toEqual([])
 })
 
-test('what a dead node had is made again elsewhere, and collected there when it is back', async () => {
+test('the replicas of a dead node are replaced, and destroyed when it returns', async () => {
   await settle(placement().setSettings({ deadNodeAfterMs: 60_000 }))
   const dead = cluster.machines[3]!
   const { nodeId } = dead.node!.identity
@@ -38,11 +37,11 @@ test('what a dead node had is made again elsewhere, and collected there when it 
   expect(had.length).toBeGreaterThan(3)
   dead.crash('killed')
   await cluster.clock.run(50_000)
-  // It may come back.
-  const isThere = async () => (await ranges()).some(({ replicas }) => replicas.some((one) => one.nodeId === nodeId))
-  expect(await isThere()).toBe(true)
+  // The node does not count as dead yet.
+  const isPresent = async () => (await ranges()).some(({ replicas }) => replicas.some((one) => one.nodeId === nodeId))
+  expect(await isPresent()).toBe(true)
   await cluster.clock.run(60_000)
-  expect(await isThere()).toBe(false)
+  expect(await isPresent()).toBe(false)
   expect((await ranges()).every(({ replicas }) => replicas.length === 3)).toBe(true)
 
   dead.start()
@@ -52,18 +51,18 @@ test('what a dead node had is made again elsewhere, and collected there when it 
   const placed = now.filter(({ replicas }) => replicas.some((one) => one.nodeId === nodeId))
   expect(placed.length).toBeGreaterThan(3)
   const here = dead.replicas.map(({ descriptor, replicaId }) => [descriptor.rangeId, replicaId])
-  const told = placed.map(({ rangeId, replicas }) => [
+  const listed = placed.map(({ rangeId, replicas }) => [
     rangeId,
     replicas.find((one) => one.nodeId === nodeId)!.replicaId,
   ])
-  expect(here.sort()).toEqual(told.sort())
+  expect(here.sort()).toEqual(listed.sort())
   const before = await operators()
   await cluster.clock.run(60_000)
   expect(await operators()).toEqual(before)
   expect(cluster.failures).toEqual([])
 })
 
-test('a decommission that can go on no more says what it waits for, and goes on when that is there', async () => {
+test('a blocked decommission names the missing node, and resumes when it returns', async () => {
   const [going, other] = cluster.machines.slice(1, 3)
   const { nodeId } = going!.node!.identity
   const { operatorId } = await settle(placement().startOperator({ kind: 'decommission', nodeId }))

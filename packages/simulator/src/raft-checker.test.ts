@@ -3,10 +3,9 @@ import type { Descriptor } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
 import { type CheckedReplica, RaftChecker } from './raft-checker.js'
 
-/** Planted histories: each breaks one promise, and the checker must name it; the same without the break is clean. */
 const RANGE = { rangeId: 2, start: '', end: null, epoch: { version: 1, confVersion: 1 } }
 
-class Planted implements CheckedReplica {
+class FakeReplica implements CheckedReplica {
   readonly descriptor = RANGE
   readonly core = {
     role: 'follower',
@@ -60,13 +59,13 @@ class Planted implements CheckedReplica {
     return this.#ready({ committed })
   }
 
-  /** Everything so far is said to be durable, and then the messages leave. */
+  /** Reports all writes as durable, then sends the messages. */
   sync(...messagesAfterSync: Message[]): this {
     this.checker.onSynced(this, { ...NOTHING, syncToken: this.#tokens, messagesAfterSync })
     return this
   }
 
-  /** At once, without waiting for anything. */
+  /** Sends without waiting for a sync. */
   send(...messages: Message[]): this {
     this.checker.onReady(this, { ...NOTHING, messages })
     return this
@@ -79,7 +78,6 @@ class Planted implements CheckedReplica {
     return this
   }
 
-  /** As of the entries applied so far. */
   configure(voters: number[], outgoing: number[] = []): this {
     this.state.appliedIndex = this.core.commitIndex
     this.core.configuration = { voters, outgoing, learners: [] }
@@ -87,7 +85,7 @@ class Planted implements CheckedReplica {
     return this
   }
 
-  /** Of the log nothing is left when it has another entry there. */
+  /** Installs a snapshot, and discards the log if it does not match. */
   restore(index: number, term: number): this {
     Object.assign(this.state, { appliedIndex: index, appliedTerm: term })
     this.core.commitIndex = Math.max(this.core.commitIndex, index)
@@ -120,21 +118,25 @@ function entry(index: number, term: number, text = ''): Entry {
   return sealEntry(term, index, EntryType.command, Buffer.from(`${' '.repeat(18)}${text}`))
 }
 
-/** Durable everywhere first, then applied. */
-function commit(replicas: readonly Planted[], ...entries: Entry[]): void {
+function commit(replicas: readonly FakeReplica[], ...entries: Entry[]): void {
   for (const replica of replicas) replica.append(...entries).sync()
   for (const replica of replicas) replica.apply(...entries)
 }
 
-/** What the checker says of three replicas' history. */
-function found(history: (a: Planted, b: Planted, c: Planted) => void): string[] {
+function found(history: (a: FakeReplica, b: FakeReplica, c: FakeReplica) => void): string[] {
   const checker = new RaftChecker()
-  history(new Planted(checker, 1), new Planted(checker, 2), new Planted(checker, 3))
+  history(new FakeReplica(checker, 1), new FakeReplica(checker, 2), new FakeReplica(checker, 3))
   return checker.violations
 }
 
-describe('a planted history', () => {
-  it.each<[string, (a: Planted, b: Planted, c: Planted) => void, (a: Planted, b: Planted, c: Planted) => void]>([
+describe('the checker accepts a correct history and reports a broken variant', () => {
+  it.each<
+    [
+      string,
+      (a: FakeReplica, b: FakeReplica, c: FakeReplica) => void,
+      (a: FakeReplica, b: FakeReplica, c: FakeReplica) => void,
+    ]
+  >([
     ['election safety', (a, b) => [a.lead(1), b.lead(2)], (a, b) => [a.lead(1), b.lead(1)]],
     [
       'leader append-only',
@@ -264,7 +266,7 @@ describe('coverage', () => {
     return checker.violations.length
   }
 
-  it('is every key exactly once', () => {
+  it('a cluster must hold every key exactly once', () => {
     expect(check(true, range(2, 'm', null), range(1, '', 'm'))).toBe(0)
     expect(check(true, range(1, '', 'm'), range(2, 'n', null))).toBe(1)
     expect(check(true, range(1, '', 'm'), range(2, 'l', null))).toBe(1)
@@ -274,14 +276,14 @@ describe('coverage', () => {
     expect(check(true)).toBe(1)
   })
 
-  it('of one store is at most once', () => {
+  it('a store may hold a key at most once', () => {
     expect(check(false, range(1, 'b', 'c'), range(2, 'x', 'y'))).toBe(0)
     expect(check(false, range(1, 'b', 'y'), range(2, 'x', 'z'))).toBe(1)
     expect(check(false)).toBe(0)
   })
 })
 
-describe('a promise leaves', () => {
+describe('a vote or acknowledgement', () => {
   const vote = (term: number, to: number): Message => {
     return { kind: 'vote-reply', pre: false, granted: true, from: 1, to, term, commitIndex: 0, commitTerm: 0 }
   }
@@ -292,14 +294,14 @@ describe('a promise leaves', () => {
   const accepted = (term: number, index: number): Message => {
     return { kind: 'append-reply', accepted: true, from: 1, to: 2, term, index, hintIndex: 0, hintTerm: 0 }
   }
-  const violationsOf = (history: (replica: Planted) => void): string[] => {
+  const violationsOf = (history: (replica: FakeReplica) => void): string[] => {
     const checker = new RaftChecker()
-    history(new Planted(checker, 1))
+    history(new FakeReplica(checker, 1))
     return checker.violations
   }
   const early = [expect.stringMatching(/^promises: .* before it is durable/)]
 
-  it('when it is durable', () => {
+  it('may be sent once it is durable', () => {
     expect(violationsOf((one) => one.vote(2, 3).sync(vote(2, 3)))).toEqual([])
     expect(violationsOf((one) => one.vote(2, 1).sync(candidacy(2)))).toEqual([])
     expect(violationsOf((one) => one.append(entry(1, 1)).sync(accepted(1, 1)))).toEqual([])
@@ -307,7 +309,7 @@ describe('a promise leaves', () => {
     expect(violationsOf((one) => one.append(entry(1, 1)).sync().send(accepted(1, 1), accepted(1, 0)))).toEqual([])
   })
 
-  it('and never before', () => {
+  it('must not be sent before it is durable', () => {
     expect(violationsOf((one) => one.vote(2, 3).send(vote(2, 3)))).toEqual(early)
     expect(violationsOf((one) => one.vote(2, 1).send(candidacy(2)))).toEqual(early)
     expect(violationsOf((one) => one.append(entry(1, 1)).send(accepted(1, 1)))).toEqual(early)
@@ -316,16 +318,16 @@ describe('a promise leaves', () => {
     expect(violationsOf((one) => one.send(vote(1, 3)))).toEqual(early)
   })
 
-  it('late as well, from a term that is over, and when nothing is promised', () => {
+  it('needs no sync if it is a rejection, a pre-vote or from a past term', () => {
     expect(violationsOf((one) => one.vote(2, 3).vote(3, 2).sync(vote(2, 3), accepted(2, 9)))).toEqual([])
     const refused: Message = { ...vote(2, 3), granted: false } as Message
-    const rehearsal: Message = { ...vote(2, 3), pre: true } as Message
+    const preVote: Message = { ...vote(2, 3), pre: true } as Message
     const rejected: Message = { ...accepted(1, 5), accepted: false } as Message
-    expect(violationsOf((one) => one.send(refused, rehearsal, rejected))).toEqual([])
+    expect(violationsOf((one) => one.send(refused, preVote, rejected))).toEqual([])
   })
 })
 
-describe('with every split and merge the ranges', () => {
+describe('splits and merges', () => {
   const range = (rangeId: number, start: string, end: string | null, version: number): Descriptor => {
     const replicas = [{ replicaId: 100 + rangeId, nodeId: 1, type: 'voter' as const }]
     return { rangeId, start, end, epoch: { version, confVersion: 1 }, replicas }
@@ -333,9 +335,9 @@ describe('with every split and merge the ranges', () => {
   const dedupTable = { encode: () => new Uint8Array(0) }
   let replicaId = 10
 
-  /** A replica of the range, as the entry at `index` has left it. */
+  /** A replica that has applied the entry at `index`. */
   function at(descriptor: Descriptor, index = 0) {
-    const replica = new Planted(new RaftChecker(), ++replicaId)
+    const replica = new FakeReplica(new RaftChecker(), ++replicaId)
     return Object.assign(replica, { descriptor, state: { appliedIndex: index, appliedTerm: 1 } })
   }
 
@@ -349,25 +351,25 @@ describe('with every split and merge the ranges', () => {
 
   const right = (descriptor: Descriptor) => ({ descriptor, appliedIndex: 1, appliedTerm: 1, dedupTable })
 
-  it('have every key once', () => {
+  it('pass if the ranges cover every key once', () => {
     const checker = world(range(2, '', 'm', 1), range(3, 'm', null, 1))
     const whole = at(range(3, 'm', 't', 2), 5)
     checker.onSplit(whole, right(range(4, 't', null, 2)))
     const merged = at(range(2, '', 't', 4), 7)
     checker.onMerged(merged, right(range(3, 'm', 't', 3)))
-    // One that lags says what was.
+    // A lagging replica applies the earlier split.
     checker.onSplit(at(range(3, 'm', 't', 2), 5), right(range(4, 't', null, 2)))
     checker.onSplit(at(range(4, 't', 'v', 3), 9), right(range(5, 'v', null, 3)))
     expect(checker.violations).toEqual([])
   })
 
-  it('lose none', () => {
+  it('must not leave a gap', () => {
     const checker = world(range(2, '', null, 1))
     checker.onSplit(at(range(2, '', 'm', 2), 5), right(range(3, 'n', null, 2)))
-    expect(checker.violations).toEqual([expect.stringContaining('coverage: nobody has')])
+    expect(checker.violations).toEqual([expect.stringContaining('coverage: gap between')])
   })
 
-  it('have none twice', () => {
+  it('must not create an overlap', () => {
     const split = world(range(2, '', null, 1))
     split.onSplit(at(range(2, '', 'n', 2), 5), right(range(3, 'm', null, 2)))
     expect(split.violations).toEqual([expect.stringContaining('overlap')])
@@ -376,7 +378,7 @@ describe('with every split and merge the ranges', () => {
     expect(merged.violations).toEqual([expect.stringContaining('overlap')])
   })
 
-  it('are cut into the same halves, and made of the same, everywhere', () => {
+  it('must have the same result on every replica', () => {
     const split = world(range(2, '', null, 1))
     split.onSplit(at(range(2, '', 'm', 2), 5), right(range(3, 'm', null, 2)))
     split.onSplit(at(range(2, '', 'n', 2), 5), right(range(3, 'n', null, 2)))

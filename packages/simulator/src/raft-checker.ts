@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import type { Key, LogIndex, RangeId, ReplicaId, Term } from '@cordillera/base'
+import type { LogIndex, RangeId, ReplicaId, Term } from '@cordillera/base'
 import {
   type Configuration,
   type Entry,
@@ -8,40 +8,11 @@ import {
   type Message,
   type Ready,
 } from '@cordillera/raft-core'
-import { type Descriptor, type Epoch, encodeDescriptor, VERSIONS_PER_RECOVERY } from '@cordillera/ranges'
+import { type Descriptor, encodeDescriptor, VERSIONS_PER_RECOVERY } from '@cordillera/ranges'
 
-/**
- * What Raft promises, looked at with every step of every replica of a cluster, from outside of it (paper, figure 3, and
- * what a store owes it):
- *
- * - *election safety*: a term has one leader,
- * - *leader append-only*: a leader replaces nothing in its log,
- * - *log matching*: an entry of an index and a term is the same everywhere, and so is the term before it,
- * - *leader completeness*: a leader has everything that was committed in earlier terms,
- * - *state machine safety*: replicas apply the same entries, one behind the other, none twice in a life; a snapshot never takes
- *   one back,
- * - *durability*: what is committed is durable on a quorum, of both halves of a joint configuration; what was said to be
- *   durable is there after a crash,
- * - *promises*: a vote, the own candidacy and an acknowledgement leave when they are durable, and not before,
- * - *hard state*: terms and commit indexes never go back, and a vote is never changed within its term,
- * - *splits*, *merges*: a range is cut into the same halves everywhere, and made of the same two,
- * - *coverage*: ranges have every key once, with every split and merge, as far as the newest replicas have come; no two of a
- *   store have the same.
- *
- * A range that goes on without its majority, by a person's word, is another one from there on, of which nothing is known: what
- * it was may say other things, and has its own promises to keep.
- *
- * It remembers everything ever written, so that what two replicas that never met disagree on is found as well. What it
- * finds is in {@link violations}; it goes on behind it.
- */
 export interface CheckedReplica {
   readonly replicaId: ReplicaId
-  readonly descriptor: {
-    readonly rangeId: RangeId
-    readonly start: Key
-    readonly end: Key | null
-    readonly epoch: Epoch
-  }
+  readonly descriptor: Pick<Descriptor, 'rangeId' | 'start' | 'end' | 'epoch'>
   readonly core: {
     readonly role: string
     readonly term: Term
@@ -57,11 +28,11 @@ export interface CheckedReplica {
   readonly state: { readonly appliedIndex: LogIndex; readonly appliedTerm: Term }
 }
 
-interface Described {
+interface HasDescriptor {
   readonly descriptor: Descriptor
 }
 
-interface Remembering {
+interface HasDedupTable {
   readonly dedupTable: { encode(): Uint8Array }
 }
 
@@ -70,14 +41,14 @@ type CheckedReady = Pick<
   'entries' | 'hardState' | 'syncToken' | 'committed' | 'roleChange' | 'messages' | 'messagesAfterSync'
 >
 
-/** What one replica wrote, over all its lives. */
+/** The writes of one replica. They outlive its process, so that recovery can be checked. */
 interface Written {
   lastIndex: LogIndex
   term: Term
   vote: ReplicaId
   commitIndex: LogIndex
   appliedIndex: LogIndex
-  /** `baseIndex`: a snapshot holds everything up to there. */
+  /** A snapshot covers the entries up to `baseIndex`. */
   durable: {
     readonly terms: Map<LogIndex, Term>
     baseIndex: LogIndex
@@ -85,42 +56,55 @@ interface Written {
     term: Term
     vote: ReplicaId
   }
-  /** Not durable yet, in order. */
   unsynced: { readonly token: number; readonly entries: readonly Entry[]; readonly hardState: HardState | undefined }[]
 }
 
 interface RangeHistory {
   readonly leaders: Map<Term, ReplicaId>
-  /** By `index:term`, what is before the entry and what it holds. */
+  /** Maps `index:term` to the previous entry's term and this entry's bytes. */
   readonly entries: Map<string, string>
-  /** By index; `inTerm`: when it was known to be committed, at the latest. */
+  /** Each entry was committed in `inTerm` or earlier. */
   readonly committed: Map<LogIndex, { readonly term: Term; readonly bytes: string; readonly inTerm: Term }>
   committedIndex: LogIndex
-  /** From behind which entry on they are in force where that has been applied; in order. */
-  readonly configurations: { readonly behind: LogIndex; readonly configuration: Configuration }[]
+  /** In log order. Each takes effect once a replica has applied `afterIndex`. */
+  readonly configurations: { readonly afterIndex: LogIndex; readonly configuration: Configuration }[]
 }
 
 const VIOLATIONS_MAX = 20
 
-/** In place of the descriptor of a range that has become part of another one. */
-const MERGED: CheckedReplica['descriptor'] = {
-  rangeId: 0,
-  start: '',
-  end: '',
-  epoch: { version: 0, confVersion: 0 },
-}
+/** Marks a range that was merged into its left neighbour. */
+const MERGED: CheckedReplica['descriptor'] = { rangeId: 0, start: '', end: '', epoch: { version: 0, confVersion: 0 } }
 
+/**
+ * Checks these invariants at every step of every replica. The first five are from figure 3 of the
+ * Raft paper.
+ *
+ * - Election safety: a term has at most one leader.
+ * - Leader append-only: a leader never overwrites its log.
+ * - Log matching: entries with equal index and term have equal bytes and equal preceding terms.
+ * - Leader completeness: a leader has all entries committed in earlier terms.
+ * - State machine safety: replicas apply the same entries in order, once per process. A snapshot
+ *   never moves a replica backwards.
+ * - Durability: a committed entry is durable on a quorum (on both, in a joint configuration), and
+ *   synced data survives a crash.
+ * - Promises: votes, candidacies and acknowledgements are durable before they are sent.
+ * - Hard state: terms and commit indexes never decrease, and a vote never changes within its term.
+ * - Splits and merges have the same result on every replica.
+ * - Coverage: the newest descriptors cover every key once, and ranges on one store never overlap.
+ *
+ * The checker remembers every write, so it also compares replicas that never met. After a forced
+ * recovery, it checks the old and the new history of the range separately.
+ */
 export class RaftChecker {
   readonly violations: string[] = []
   readonly #ranges = new Map<string, RangeHistory>()
   readonly #replicas = new Map<ReplicaId, Written>()
-  /** By range and index, what became of it. */
+  /** The result of each split, by range and log index. */
   readonly #splits = new Map<string, string>()
   readonly #merges = new Map<string, string>()
-  /** The ranges of the newest history, as the first replica that came so far has them; undefined once one was recovered. */
+  /** The newest descriptor of each range. Undefined after a forced recovery. */
   #tiling: Map<RangeId, CheckedReplica['descriptor']> | undefined = new Map()
 
-  /** A life of the replica begins with what its disk held. */
   onOpened(replica: CheckedReplica): void {
     const { log } = replica
     const before = this.#replicas.get(replica.replicaId)
@@ -141,21 +125,21 @@ export class RaftChecker {
     this.#noteRange(replica.descriptor)
   }
 
-  /** The configuration of the replica is another one, from its applied index on. */
   onConfiguration(replica: CheckedReplica): void {
     const { configurations } = this.#range(replica)
-    const behind = replica.state.appliedIndex
+    const afterIndex = replica.state.appliedIndex
     const newest = configurations.at(-1)
-    if (newest !== undefined && newest.behind >= behind) return
-    configurations.push({ behind, configuration: replica.core.configuration })
+    if (newest !== undefined && newest.afterIndex >= afterIndex) return
+    configurations.push({ afterIndex, configuration: replica.core.configuration })
   }
 
-  /** A snapshot has taken the place of the state, and of the log as far as it does not fit. */
+  /** Called after a snapshot has replaced the state, and the log too if it did not match. */
   onRestored(replica: CheckedReplica): void {
     const { log, state } = replica
     const written = this.#replicas.get(replica.replicaId)!
     const { appliedIndex: index, appliedTerm: term } = state
-    if (index <= written.appliedIndex) this.#fail(`state machine safety: a snapshot takes it back to ${index}`, replica)
+    if (index <= written.appliedIndex)
+      this.#fail(`state machine safety: a snapshot rewinds the replica to ${index}`, replica)
     const known = this.#range(replica).committed.get(index)
     if (known === undefined || known.term !== term) {
       this.#fail(`state machine safety: a snapshot of entry ${index} of term ${term}, which was not committed`, replica)
@@ -165,15 +149,14 @@ export class RaftChecker {
     durable.baseIndex = Math.max(durable.baseIndex, index)
     this.onConfiguration(replica)
     if (log.compactedIndex < index) return
-    // Nothing of the log is left, nor will be of what is on its way to the disk.
+    // The log was discarded, including the entries that are still being written.
     durable.terms.clear()
     durable.terms.set(index, term)
     durable.lastIndex = written.lastIndex = index
     written.unsynced = written.unsynced.map((one) => ({ ...one, entries: [] }))
   }
 
-  /** The entry at the applied index has cut the range: everywhere into the same halves. */
-  onSplit(replica: CheckedReplica & Described, right: Described & CheckedReplica['state']): void {
+  onSplit(replica: CheckedReplica & HasDescriptor, right: HasDescriptor & CheckedReplica['state']): void {
     const { descriptor, state } = replica
     const at = `${historyOf(descriptor)}:${state.appliedIndex}`
     const halves = `${textOf(descriptor)} ${textOf(right.descriptor)}`
@@ -182,8 +165,8 @@ export class RaftChecker {
     else if (known !== halves) this.#fail(`split: ${halves} here and ${known} there`, replica)
     const { committed, committedIndex } = this.#range(right)
     const { appliedIndex: index, appliedTerm: term } = right
-    if (committedIndex > 0 && known === undefined) this.#fail('split: the right half was there before', replica)
-    // What its log begins behind.
+    if (committedIndex > 0 && known === undefined) this.#fail('split: the right half already existed', replica)
+    // The right half's log starts after this entry.
     committed.set(index, { term, bytes: '', inTerm: term })
     this.#range(right).committedIndex = Math.max(committedIndex, index)
     if (known !== undefined) return
@@ -192,23 +175,22 @@ export class RaftChecker {
     this.#checkTiling()
   }
 
-  /** The entry at the applied index has made one range of two: everywhere of the same, which remembers the same. */
-  onMerged(replica: CheckedReplica & Described, right: Described & Remembering): void {
+  onMerged(replica: CheckedReplica & HasDescriptor, right: HasDescriptor & HasDedupTable): void {
     const { descriptor, state } = replica
     const at = `${historyOf(descriptor)}:${state.appliedIndex}`
-    const remembered = Buffer.from(right.dedupTable.encode()).toString('hex')
-    const whole = `${textOf(descriptor)} ${textOf(right.descriptor)} ${remembered}`
+    const dedupTable = Buffer.from(right.dedupTable.encode()).toString('hex')
+    const whole = `${textOf(descriptor)} ${textOf(right.descriptor)} ${dedupTable}`
     const known = this.#merges.get(at)
     if (known === undefined) this.#merges.set(at, whole)
     else if (known !== whole) this.#fail(`merge: ${whole} here and ${known} there`, replica)
     if (known !== undefined) return
     this.#noteRange(descriptor)
-    // Its id is never used again; replicas of it that lag are of no version that is newer.
+    // The marker keeps a lagging replica from bringing the range back. Ids are never reused.
     this.#tiling?.set(right.descriptor.rangeId, MERGED)
     this.#checkTiling()
   }
 
-  /** What `ready` appends is in the log, and not durable yet. */
+  /** Called when the entries of `ready` are in the log but not yet durable. */
   onReady(replica: CheckedReplica, ready: CheckedReady): void {
     const written = this.#replicas.get(replica.replicaId)!
     const range = this.#range(replica)
@@ -224,7 +206,6 @@ export class RaftChecker {
     for (const entry of ready.committed) this.#onCommitted(replica, written, range, entry)
   }
 
-  /** Everything up to `ready` is said to be durable. */
   onSynced(replica: CheckedReplica, ready: CheckedReady): void {
     const written = this.#replicas.get(replica.replicaId)!
     const { unsynced, durable } = written
@@ -242,7 +223,7 @@ export class RaftChecker {
     this.#checkSent(replica, written, ready.messagesAfterSync)
   }
 
-  /** What it says of itself must survive its next crash. What is of a term that it has left, durably, binds it no more. */
+  /** Votes and acknowledgements must be durable when sent, unless a later term already is. */
   #checkSent(replica: CheckedReplica, { durable }: Written, messages: readonly Message[]): void {
     for (const message of messages) {
       if (message.term < durable.term) continue
@@ -251,7 +232,7 @@ export class RaftChecker {
       if (isVote || isCandidacy) {
         const votedFor = isVote ? message.to : message.from
         if (durable.term !== message.term || durable.vote !== votedFor) {
-          this.#fail(`promises: a vote for ${votedFor} leaves before it is durable`, replica)
+          this.#fail(`promises: a vote for ${votedFor} is sent before it is durable`, replica)
         }
       } else if (message.kind === 'append-reply' && message.accepted) {
         const isDurable = message.index <= Math.max(durable.baseIndex, durable.lastIndex)
@@ -260,7 +241,7 @@ export class RaftChecker {
     }
   }
 
-  /** The ranges of one store, and those of the whole cluster when it is known to be `whole`. */
+  /** Checks that the ranges do not overlap. With `isWhole`, they must also cover all keys. */
   checkSpans(descriptors: readonly CheckedReplica['descriptor'][], isWhole: boolean): void {
     const sorted = [...descriptors].sort((a, b) => (a.start < b.start ? -1 : a.start > b.start ? 1 : 0))
     if (isWhole && sorted[0]?.start !== '') this.#note('coverage: no range has the first key')
@@ -269,15 +250,15 @@ export class RaftChecker {
       if (next === undefined) {
         if (isWhole && end !== null) this.#note(`coverage: range ${rangeId} is the last and has an end`)
       } else if (end === null || end > next.start) {
-        this.#note(`coverage: the ranges ${rangeId} and ${next.rangeId} overlap`)
+        this.#note(`coverage: ranges ${rangeId} and ${next.rangeId} overlap`)
       } else if (isWhole && end < next.start) {
-        this.#note(`coverage: nobody has what is between the ranges ${rangeId} and ${next.rangeId}`)
+        this.#note(`coverage: gap between ranges ${rangeId} and ${next.rangeId}`)
       }
     }
   }
 
   #noteRange(descriptor: CheckedReplica['descriptor']): void {
-    // What was lost has ranges of its own then, of which some may come back.
+    // After a forced recovery, lost replicas may return with conflicting spans.
     if (descriptor.epoch.confVersion >= VERSIONS_PER_RECOVERY) this.#tiling = undefined
     const known = this.#tiling?.get(descriptor.rangeId)
     const isNewer = known === undefined || (known !== MERGED && descriptor.epoch.version >= known.epoch.version)
@@ -285,17 +266,15 @@ export class RaftChecker {
   }
 
   #checkTiling(): void {
-    if (this.#tiling !== undefined)
-      this.checkSpans(
-        [...this.#tiling.values()].filter((one) => one !== MERGED),
-        true,
-      )
+    if (this.#tiling === undefined) return
+    const ranges = [...this.#tiling.values()].filter((one) => one !== MERGED)
+    this.checkSpans(ranges, true)
   }
 
   #checkRecovered(replica: CheckedReplica, { durable, unsynced }: Written): void {
     const { log, state } = replica
     const { appliedIndex } = state
-    // A snapshot of another branch, installed just before the crash: what is behind it in the log never was committed.
+    // A snapshot installed just before the crash may have discarded an uncommitted log suffix.
     const isRestored = log.lastIndex === appliedIndex && durable.terms.get(appliedIndex) !== state.appliedTerm
     if (!isRestored) this.#checkRecoveredLog(replica, durable, unsynced)
     this.#checkRecoveredVote(replica, durable, unsynced)
@@ -305,7 +284,7 @@ export class RaftChecker {
     const { log } = replica
     let leastLast = durable.lastIndex
     for (const { entries } of unsynced) if (entries.length > 0) leastLast = Math.min(leastLast, entries[0]!.index - 1)
-    if (log.lastIndex < leastLast) this.#fail(`durability: the log ended at ${leastLast} at least`, replica)
+    if (log.lastIndex < leastLast) this.#fail(`durability: the log lost entries up to ${leastLast}`, replica)
     for (let index = log.compactedIndex + 1; index <= log.lastIndex; index++) {
       const term = log.termAt(index)
       const isWritten = unsynced.some(({ entries }) => entries.some((e) => e.index === index && e.term === term))
@@ -319,7 +298,8 @@ export class RaftChecker {
     const { term, vote } = log.hardState
     const written = [durable, ...unsynced.flatMap(({ hardState }) => hardState ?? [])]
     const isAnyOf = written.some((one) => one.term === term && one.vote === vote)
-    // A right half that came by a snapshot, after its log had been there before its state: of its term, without a vote.
+    // If the right half of a split had a log before it received its state in a snapshot, it adopts
+    // the snapshot's term without a vote.
     const isRaised = vote === 0 && written.every((one) => one.term < term)
     if (!isAnyOf && !isRaised)
       this.#fail(`hard state: term ${durable.term}, vote ${durable.vote} became ${term}, ${vote}`, replica)
@@ -328,7 +308,7 @@ export class RaftChecker {
   #onHardState(replica: CheckedReplica, written: Written, { term, vote }: HardState): void {
     if (term < written.term) this.#fail(`hard state: the term ${written.term} goes back to ${term}`, replica)
     if (term === written.term && written.vote !== 0 && vote !== written.vote) {
-      this.#fail(`hard state: the vote of term ${term} for ${written.vote} becomes one for ${vote}`, replica)
+      this.#fail(`hard state: the vote in term ${term} changes from ${written.vote} to ${vote}`, replica)
     }
     written.term = term
     written.vote = vote
@@ -353,15 +333,16 @@ export class RaftChecker {
     }
   }
 
-  /** `firstOwn`: the first entry that it appended as a leader, if it has. */
+  /** `firstOwn` is the first entry that the new leader appended, if any. */
   #onElected(replica: CheckedReplica, range: RangeHistory, term: Term, firstOwn: LogIndex | undefined): void {
     const other = range.leaders.get(term)
     if (other !== undefined && other !== replica.replicaId) {
-      this.#fail(`election safety: term ${term} has replica ${other} as well`, replica)
+      this.#fail(`election safety: term ${term} already has leader ${other}`, replica)
     }
     range.leaders.set(term, replica.replicaId)
     const { log } = replica
-    // Whoever has the last one has all before it, by log matching. An earlier term's leader may come late.
+    // By log matching, it is enough to check the last entry committed in an earlier term. Later
+    // terms may already have commits, because a candidate can learn of its victory late.
     let last = range.committedIndex
     while (last > log.compactedIndex && (range.committed.get(last)?.inTerm ?? term) >= term) last--
     const known = range.committed.get(last)
@@ -375,14 +356,14 @@ export class RaftChecker {
   #onCommitted(replica: CheckedReplica, written: Written, range: RangeHistory, entry: Entry): void {
     const { index, term } = entry
     if (index !== written.appliedIndex + 1) {
-      this.#fail(`state machine safety: entry ${index} is applied behind ${written.appliedIndex}`, replica)
+      this.#fail(`state machine safety: entry ${index} is applied after ${written.appliedIndex}`, replica)
     }
     written.appliedIndex = index
     const bytes = bytesOf(entry)
     const known = range.committed.get(index)
     if (known !== undefined) {
       if (known.term !== term || known.bytes !== bytes) {
-        this.#fail(`state machine safety: entry ${index} is of term ${term} here and ${known.term} there`, replica)
+        this.#fail(`state machine safety: entry ${index} has term ${term} here and ${known.term} there`, replica)
       }
       return
     }
@@ -394,14 +375,17 @@ export class RaftChecker {
       return index <= durable.baseIndex || (index <= durable.lastIndex && durable.terms.get(index) === term)
     }
     if (!this.#configurationsFor(range, index).some((configuration) => isQuorum(configuration, holds))) {
-      this.#fail(`durability: entry ${index} is applied, and durable on no quorum`, replica)
+      this.#fail(`durability: entry ${index} is applied but not durable on a quorum`, replica)
     }
   }
 
-  /** By which an entry may have been committed: that in force before it, or, where it was not applied yet, the one before. */
+  /**
+   * An entry commits under the last configuration that precedes it, or under the one before that if
+   * the leader had not applied the change yet.
+   */
   #configurationsFor({ configurations }: RangeHistory, index: LogIndex): Configuration[] {
     let at = configurations.length - 1
-    while (at > 0 && configurations[at]!.behind >= index) at--
+    while (at > 0 && configurations[at]!.afterIndex >= index) at--
     return configurations.slice(Math.max(0, at - 1), at + 1).map(({ configuration }) => configuration)
   }
 
@@ -427,7 +411,7 @@ export class RaftChecker {
   }
 }
 
-/** A recovery raises the `confVersion` above all that was before; a merge leaves that of the range that goes on. */
+/** A forced recovery starts a new history. It raises `confVersion` past all earlier values. */
 function historyOf({ rangeId, epoch }: CheckedReplica['descriptor']): string {
   return `${rangeId}.${Math.floor(epoch.confVersion / VERSIONS_PER_RECOVERY)}`
 }

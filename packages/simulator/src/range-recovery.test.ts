@@ -8,11 +8,10 @@ import type { SimulatedNode } from './simulated-node.js'
 import { turnsOfNode } from './testing/turns-of-node.js'
 
 /**
- * A range whose majority is lost stands, until a person has it go on from what is left: what that has is kept, whoever is killed
- * meanwhile. What was lost may come back at any time and in any company: nothing is written in its name any more, nobody believes
- * it, and it goes.
+ * A range that loses its majority is unavailable until an operator recovers it from a surviving
+ * replica. If the lost replicas return, they must accept no writes and be destroyed.
  *
- * Five machines; the system range is on the first three, the range in question on the last three.
+ * The system range is on nodes 1 to 3, and the range under test on nodes 3 to 5.
  */
 const KEPT = `${keyspacePrefix('default')}kept`
 const TORN = `${keyspacePrefix('default')}torn`
@@ -20,7 +19,6 @@ const TORN = `${keyspacePrefix('default')}torn`
 class World {
   readonly cluster: SimulatedCluster
   readonly machines: readonly SimulatedNode[]
-  /** By the nodes' ids. */
   readonly #byNode = new Map<number, SimulatedNode>()
   rangeId = 0
 
@@ -67,7 +65,7 @@ class World {
     expect(await this.cluster.clock.runUntil(what, ms)).toBe(true)
   }
 
-  /** Whose replicas of the range take part. */
+  /** The nodes with an open replica of the range. */
   holders(): number[] {
     const has = ({ replicas }: SimulatedNode) => replicas.some(({ descriptor }) => descriptor.rangeId === this.rangeId)
     const holding = [...this.#byNode].filter(([, machine]) => machine.node !== undefined && has(machine))
@@ -82,7 +80,7 @@ class World {
       })
   }
 
-  /** In the newest version; 0 for nobody. */
+  /** The node that leads the newest version of the range, or 0. */
   leader(): number {
     const leaders = this.#replicas().filter(({ isUsable }) => isUsable)
     leaders.sort((a, b) => b.descriptor.epoch.version - a.descriptor.epoch.version || b.term - a.term)
@@ -93,7 +91,7 @@ class World {
     return this.cluster.settle(this.node(1).placement.setSettings({ placementEnabled }), 10_000)
   }
 
-  /** What it ends with: a value, `written`, or the code. */
+  /** Resolves with the value read, `written`, or an error code. */
   attempt(nodeId: number, key: string, value?: string): Promise<string> {
     const deadlineMs = this.cluster.clock.now() + 2_000
     const { router } = this.node(nodeId)
@@ -109,7 +107,6 @@ class World {
     return this.cluster.settle(outcome, 5_000)
   }
 
-  /** The outcome of an attempt to recover the range, by the words of its refusal. */
   async recover(nodeId: number, acceptDataLoss: boolean): Promise<OperatorInfo | CordilleraError> {
     try {
       return await this.cluster.settle(this.node(nodeId).placement.recoverRange(this.rangeId, acceptDataLoss), 30_000)
@@ -123,13 +120,13 @@ class World {
     return this.cluster.settle(this.node(2).placement.awaitOperator(operatorId, 60_000), 70_000)
   }
 
-  /** Acknowledged by the nodes 4 and 5 alone, which are lost behind it. */
+  /** Commits a write on nodes 4 and 5 only, then cuts their power. */
   async loseMajority(): Promise<void> {
     expect(await this.attempt(1, KEPT, 'kept')).toBe('written')
     expect(await this.attempt(1, TORN, 'before')).toBe('written')
     await this.cluster.clock.run(3_000)
     for (const other of [1, 2, 4, 5]) this.#cut(3, other)
-    // One that does not know yet that it leads no more would take the write into its log, and it is not lost then.
+    // A stale leader on node 3 would append the write to its log, so the write would survive.
     const isDeposed = (): boolean =>
       this.machine(3).replicas.every(({ descriptor, core }) => {
         return descriptor.rangeId !== this.rangeId || core.role !== 'leader'
@@ -138,7 +135,7 @@ class World {
     expect(await this.attempt(1, TORN, 'lost')).toBe('written')
     for (const lost of [4, 5]) {
       this.machine(lost).crash('power-lost')
-      // What was held up on its way would still arrive.
+      // Drop the blocked messages, which would otherwise arrive after healing.
       this.cluster.network.reset(this.machine(3).address, this.machine(lost).address)
     }
     this.cluster.network.heal()
@@ -150,7 +147,7 @@ class World {
     this.cluster.network.block(to, from)
   }
 
-  /** The lost ones hear each other and nobody else. */
+  /** Partitions nodes 4 and 5 from the others. */
   cutOffLost(): void {
     for (const lost of [4, 5]) for (const other of [1, 2, 3]) this.#cut(lost, other)
   }
@@ -160,7 +157,7 @@ class World {
   }
 }
 
-test.each([1, 2, 3])('seed %i: a range goes on from its last replica, and what was lost comes back', async (seed) => {
+test.each([1, 2, 3])('seed %i: a range recovers from its last replica and rejects the lost ones', async (seed) => {
   const world = await World.founded(seed)
   const { cluster } = world
   expect(await world.recover(1, true)).toMatchObject({ code: 'CONFLICT', message: expect.stringContaining('leader') })
@@ -178,7 +175,7 @@ test.each([1, 2, 3])('seed %i: a range goes on from its last replica, and what w
 
   const begun = await world.recover(2, true)
   expect(begun).toMatchObject({ kind: 'recover', state: 'running', rangeId: world.rangeId })
-  // Asked twice, it is the same.
+  // A second request returns the same operator.
   expect(await world.recover(3, true)).toMatchObject({ operatorId: (begun as OperatorInfo).operatorId })
   const ended = await world.ended(begun as OperatorInfo)
   expect(ended).toMatchObject({ state: 'done', result: { nodeId: 3 } })
@@ -188,7 +185,7 @@ test.each([1, 2, 3])('seed %i: a range goes on from its last replica, and what w
   expect(await world.attempt(1, TORN)).toBe('before')
   expect(await world.attempt(2, TORN, 'after')).toBe('written')
 
-  // Back among themselves, the lost ones are a majority of what the range was; nothing is written there.
+  // The returning nodes are a majority of the old range, but must not accept writes.
   world.cutOffLost()
   for (const lost of [4, 5]) world.machine(lost).start()
   await cluster.clock.run(8_000)
@@ -207,44 +204,41 @@ test.each([1, 2, 3])('seed %i: a range goes on from its last replica, and what w
   world.expectSound()
 })
 
-test.each([4, 5, 6, 7])(
-  'seed %i: what is acknowledged by nodes that come back is in the range that goes on',
-  async (seed) => {
-    const world = await World.founded(seed)
-    const { cluster } = world
-    await world.loseMajority()
-    await cluster.clock.run(3_000)
-    expect(await world.ended((await world.recover(1, true)) as OperatorInfo)).toMatchObject({ state: 'done' })
-    for (const lost of [4, 5]) world.machine(lost).start()
-    let acknowledged = 'before'
-    let outcomes = 0
-    for (let i = 0; i < 400; i++) {
-      const nodeId = 4 + (i % 2)
-      if (world.machine(nodeId).node === undefined) {
-        await cluster.clock.run(5)
-        continue
-      }
-      const outcome = await world.attempt(nodeId, TORN, `value ${i}`)
-      if (outcome !== 'written') continue
-      acknowledged = `value ${i}`
-      outcomes++
-      expect(await world.attempt(1, TORN)).toBe(acknowledged)
+test.each([4, 5, 6, 7])('seed %i: writes acknowledged by returning nodes are in the recovered range', async (seed) => {
+  const world = await World.founded(seed)
+  const { cluster } = world
+  await world.loseMajority()
+  await cluster.clock.run(3_000)
+  expect(await world.ended((await world.recover(1, true)) as OperatorInfo)).toMatchObject({ state: 'done' })
+  for (const lost of [4, 5]) world.machine(lost).start()
+  let acknowledged = 'before'
+  let outcomes = 0
+  for (let i = 0; i < 400; i++) {
+    const nodeId = 4 + (i % 2)
+    if (world.machine(nodeId).node === undefined) {
+      await cluster.clock.run(5)
+      continue
     }
-    expect(outcomes).toBeGreaterThan(100)
-    await world.until(() => world.holders().join() === '3', 20_000)
-    expect(await world.attempt(5, TORN)).toBe(acknowledged)
-    world.expectSound()
-  },
-)
+    const outcome = await world.attempt(nodeId, TORN, `value ${i}`)
+    if (outcome !== 'written') continue
+    acknowledged = `value ${i}`
+    outcomes++
+    expect(await world.attempt(1, TORN)).toBe(acknowledged)
+  }
+  expect(outcomes).toBeGreaterThan(100)
+  await world.until(() => world.holders().join() === '3', 20_000)
+  expect(await world.attempt(5, TORN)).toBe(acknowledged)
+  world.expectSound()
+})
 
-test.each(Array.from({ length: 12 }, (_, i) => i))('case %i: nodes are killed while it goes on', async (i) => {
+test.each(Array.from({ length: 12 }, (_, i) => i))('case %i: recovery survives node crashes', async (i) => {
   const world = await World.founded(100 + i)
   const { cluster } = world
   await world.loseMajority()
   await cluster.clock.run(3_000)
   const begun = await world.recover(2, true)
   expect(begun).toMatchObject({ state: 'running' })
-  // It is decided on after 3 s; the survivor's log, and then its state, are written in the ms behind that.
+  // The survivor is chosen after 3 s. It writes its log and then its state within milliseconds.
   await cluster.clock.run(3_000 + 6 * i)
   const driver = [1, 2, 3].find((nodeId) =>
     world.machine(nodeId).replicas.some(({ descriptor, core }) => {
@@ -258,7 +252,7 @@ test.each(Array.from({ length: 12 }, (_, i) => i))('case %i: nodes are killed wh
   await world.until(() => [1, 2, 3].every((nodeId) => world.machine(nodeId).node !== undefined), 30_000)
   let ended = await world.ended(begun as OperatorInfo)
   if (ended.state === 'failed') {
-    // The survivor was gone before it was decided on: nothing was done.
+    // The survivor crashed before it was chosen, so nothing has changed.
     expect(ended.error?.code).toBe('NOT_FOUND')
     await cluster.clock.run(5_000)
     ended = await world.ended((await world.recover(2, true)) as OperatorInfo)

@@ -5,7 +5,7 @@ import { drawOptions, PROFILES } from './seed-options.js'
 
 const drawn = drawOptions(7, 'swarm')
 
-test('reads what was drawn, and what is kept', () => {
+test('accepts drawn options and saved regressions', () => {
   for (const profile of PROFILES) {
     for (let seed = 0; seed < 100; seed++) {
       const options = drawOptions(seed, profile)
@@ -19,12 +19,12 @@ test('reads what was drawn, and what is kept', () => {
 test.each([
   ['{', /not JSON/],
   ['null', /must be object/],
-  ['{"seed":1}', /must be there/],
-  [JSON.stringify({ ...drawn, sed: 1 }), /sed: is not known/],
+  ['{"seed":1}', /must be set/],
+  [JSON.stringify({ ...drawn, sed: 1 }), /sed: unknown option/],
   [JSON.stringify({ ...drawn, nodes: '3' }), /nodes: must be integer/],
   [JSON.stringify({ ...drawn, nodes: 0 }), /nodes: must be >= 1/],
   [JSON.stringify({ ...drawn, profile: 'storm' }), /profile/],
-  [JSON.stringify({ ...drawn, faults: { ...drawn.faults, shares: { storm: 1 } } }), /storm: is not known/],
+  [JSON.stringify({ ...drawn, faults: { ...drawn.faults, shares: { storm: 1 } } }), /storm: unknown option/],
   [JSON.stringify({ ...drawn, workload: { ...drawn.workload, hotShare: 2 } }), /hotShare: must be <= 1/],
   [JSON.stringify({ ...drawn, bank: { clients: 1, accounts: 1 } }), /accounts: must be >= 3/],
 ])('refuses %s', (json, message) => {

@@ -2,10 +2,6 @@ import { type TSchema, Type } from 'typebox'
 import { Value } from 'typebox/value'
 import { FAULT_KINDS, PROFILES, type SeedOptions } from './seed-options.js'
 
-/**
- * Options of a run that came from outside of the program: from a failing run's line, from a person. What is not as
- * {@link SeedOptions} says is refused, and named.
- */
 const count = (minimum: number, maximum: number): TSchema => Type.Integer({ minimum, maximum })
 const ms = (minimum: number): TSchema => Type.Number({ minimum, maximum: 3_600_000 })
 const closed = { additionalProperties: false } as const
@@ -51,7 +47,7 @@ const SeedOptionsSchema = Type.Object(
   closed,
 )
 
-/** Throws an Error that says what is wrong and where. */
+/** Parses and validates the JSON of `--options`. Throws an error that names the bad field. */
 export function readOptions(json: string): SeedOptions {
   let value: unknown
   try {
@@ -62,10 +58,10 @@ export function readOptions(json: string): SeedOptions {
   const [first] = Value.Errors(SeedOptionsSchema, value)
   if (first === undefined) return value as SeedOptions
   const place = first.instancePath === '' ? '' : `${first.instancePath.slice(1).replaceAll('/', '.')}: `
-  throw new Error(`options: ${place}${first.keyword === 'boolean' ? 'is not known' : whatIsWrong(first)}`)
+  throw new Error(`options: ${place}${first.keyword === 'boolean' ? 'unknown option' : describeError(first)}`)
 }
 
-function whatIsWrong({ keyword, message, params }: { keyword: string; message: string; params: unknown }): string {
+function describeError({ keyword, message, params }: { keyword: string; message: string; params: unknown }): string {
   const { requiredProperties } = params as { requiredProperties?: string[] }
-  return keyword === 'required' ? `${requiredProperties?.join(', ')} must be there` : message
+  return keyword === 'required' ? `${requiredProperties?.join(', ')} must be set` : message
 }

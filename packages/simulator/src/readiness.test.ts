@@ -3,7 +3,7 @@ import { beforeEach, describe, expect, it } from 'vitest'
 import { SimulatedCluster } from './simulated-cluster.js'
 import { turnsOfNode } from './testing/turns-of-node.js'
 
-/** A node that clients are sent to, and a range that it has no replica of. */
+/** The gateway holds no replica of the range. */
 let cluster: SimulatedCluster
 let gateway: Machine
 let range: { readonly rangeId: number; readonly start: string }
@@ -43,17 +43,17 @@ beforeEach(async () => {
 })
 
 describe('a node without a replica of a range', () => {
-  it.each(['asked', 'not asked'])('is ready again once others lead it: %s before', async (asked) => {
+  it.each(['asked', 'not asked'])('is ready again after a failover (range %s before)', async (asked) => {
     if (asked === 'asked') await write()
     leader().crash('killed')
     await until(() => !isReady(), 5_000)
-    // No client asks for anything.
+    // Readiness must return without any client traffic.
     await until(isReady, 20_000)
     await write()
     expect(cluster.failures).toEqual([])
   })
 
-  it('is ready, and serves, while it reaches the leader through others alone', async () => {
+  it('stays ready and serves writes if it reaches the leader only through other nodes', async () => {
     const [here, there] = [gateway.address, leader().address]
     for (const [from, to] of [
       [here, there],

@@ -1,30 +1,31 @@
 import { describeOperation, type Operation } from './operation.js'
 
 /**
- * The search for a linear order of the operations on one register: Wing and Gong's, with Lowe's memory of the states
- * already refuted ("Testing for linearizability", 2017).
+ * Searches for a linear order of the operations on one register. This is Wing and Gong's algorithm
+ * with Lowe's cache of refuted states ("Testing for linearizability", 2017). A conditional write
+ * counts as an atomic read and write.
  *
- * Exact shortcuts keep it near linear on real histories: a read that fits now is placed now; a value that is still to
- * be read and will not be written again is not overwritten; writes of one value are placed in the order of their
- * returns, unknown ones in that of their invocations; values nobody will read are all the same. A write of unknown
- * outcome that alone can explain a read did happen, before that read returned; one whose value was never read need not
- * have happened. A conditional write reads one value and writes another at the same moment.
+ * These shortcuts keep the search exact, and nearly linear on real histories:
+ * - A read of the current value is placed at once.
+ * - A value is not overwritten if it has reads left but no writes.
+ * - Writes of one value are placed in order of return, unknown writes in order of invocation.
+ * - Values with no reads left are interchangeable.
+ * - If only one unknown write can explain a read, it happened before that read returned.
+ * - An unknown write whose value is never read is dropped.
  */
 
 interface Known {
   readonly operation: Operation
   readonly isRead: boolean
   readonly value: number
-  /** A write that must find this value; it counts among those who still read it. */
   readonly expected: number | undefined
   readonly invokedAt: number
   readonly returnedAt: number
 }
 
-/** One write placed, the reads that followed at once, and what may be tried next. */
+/** A search frame: one placed write, the reads placed after it, and the writes to try next. */
 interface Step {
   readonly previousValue: number
-  /** A known operation, or the value of an unknown write. */
   readonly write: Choice | undefined
   readonly reads: readonly number[]
   readonly lowBefore: number
@@ -36,23 +37,23 @@ type Choice =
   | { readonly kind: 'known'; readonly at: number; readonly value: number }
   | { readonly kind: 'unknown'; readonly value: number }
 
-/** The value before any write: none. */
+/** The number of the initial, absent value. */
 const NOTHING = 0
-/** Stands for every value that nobody will read any more: they are all alike. */
+/** Stands for any value with no reads left. */
 const DEAD = -1
 
 export class RegisterSearch {
   /** In order of invocation. */
   readonly #known: readonly Known[]
-  /** Invocations of writes of unknown outcome by value, ascending. */
+  /** For each value, the sorted invocation times of its unknown writes. */
   readonly #unknown: ReadonlyMap<number, readonly number[]>
   readonly #unknownUsed = new Map<number, number>()
   readonly #readsLeft: number[]
   readonly #writesLeft: number[]
   readonly #placed: Uint8Array
-  /** States met before, with how many unknown writes of each value they had used. */
+  /** Visited states, with the number of unknown writes of each value that each visit had used. */
   readonly #refuted = new Map<string, number[][]>()
-  /** Everything before it is placed. */
+  /** Index of the first unplaced operation. */
   #low = 0
   #placedCount = 0
   #value = NOTHING
@@ -74,7 +75,7 @@ export class RegisterSearch {
     for (const [value, invocations] of unknown) this.#writesLeft[value]! += invocations.length
   }
 
-  /** Undefined when there is an order; else what could not be placed in the longest attempt. */
+  /** Returns undefined if an order exists. Otherwise describes where the best attempt failed. */
   run(): string | undefined {
     const steps: Step[] = [this.#step(undefined)]
     for (let step = steps.at(-1); step !== undefined; step = steps.at(-1)) {
@@ -132,7 +133,7 @@ export class RegisterSearch {
     return { known, unknown }
   }
 
-  /** Places the choice and every read that fits then. */
+  /** Places a write, then every read that it enables. */
   #step(choice: Choice | undefined): Step {
     const [previousValue, lowBefore] = [this.#value, this.#low]
     if (choice !== undefined) {
@@ -193,7 +194,7 @@ export class RegisterSearch {
     return reads
   }
 
-  /** What may be placed next: nothing that is not placed returned before it was invoked. */
+  /** The unplaced operations that no other unplaced operation precedes. */
   #open(): number[] {
     const open: number[] = []
     let firstReturn = Number.POSITIVE_INFINITY
@@ -204,7 +205,7 @@ export class RegisterSearch {
       firstReturn = Math.min(firstReturn, returnedAt)
       open.push(at)
     }
-    // An early break may have let in what a later, shorter operation excludes.
+    // `firstReturn` may have dropped since an operation was added.
     return open.filter((at) => this.#known[at]!.invokedAt <= firstReturn)
   }
 
@@ -214,7 +215,7 @@ export class RegisterSearch {
     const conditional = open.filter((at) => this.#known[at]!.expected === this.#value).map((at) => this.#choose(at))
     if (!isDead && this.#writesLeft[this.#value] === 0) return conditional
     let firstReturn = Number.POSITIVE_INFINITY
-    // Of writes of one value, or of values nobody will read, the one that returns first can always go first.
+    // Among interchangeable writes, the one that returns first can always go first.
     const firstByValue = new Map<number, number>()
     for (const at of open) {
       const { isRead, value, expected, returnedAt } = this.#known[at]!
@@ -250,7 +251,7 @@ export class RegisterSearch {
     const used = Array.from(this.#unknown.keys(), (value) => this.#unknownUsed.get(value) ?? 0)
     const seen = this.#refuted.get(state)
     if (seen === undefined) this.#refuted.set(state, [used])
-    // Whoever has used fewer of the unknown writes can do everything that another can.
+    // A visit that had used fewer unknown writes had all the options of this one.
     else if (seen.some((fewer) => fewer.every((count, i) => count <= used[i]!))) return false
     else seen.push(used)
     return true
@@ -266,6 +267,6 @@ export class RegisterSearch {
     const waits = reader === undefined ? '' : `; ${describeOperation(reader.operation)} still waits for it`
     this.#deepest =
       `after ${this.#placedCount} of ${this.#known.length} operations the value is ` +
-      `${value === null ? 'nothing' : JSON.stringify(value)}${waits}; none of these leads further: ${open.slice(0, 8).join('; ')}`
+      `${value === null ? 'nothing' : JSON.stringify(value)}${waits}; none of these can come next: ${open.slice(0, 8).join('; ')}`
   }
 }

@@ -1,11 +1,11 @@
 import { Buffer } from 'node:buffer'
 import type { StateEngine } from '@cordillera/storage'
 
-/** Of `state`'s engine keys those of data, whichever replica they belong to. */
+/** The data rows of all replicas in the state database. */
 const DATA_SPAN = { start: 'd', end: 'e', reverse: false } as const
 const PAGE = 1_000
 
-/** Every key of the store with its stored value as text (version included), system keys too. */
+/** Reads every key of a store, including system keys. The values include their versions. */
 export async function readData(engine: StateEngine): Promise<Map<string, string>> {
   const data = new Map<string, string>()
   const snapshot = engine.snapshot()

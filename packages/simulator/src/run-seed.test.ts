@@ -5,10 +5,10 @@ import { drawOptions, type Profile, type SeedOptions } from './seed-options.js'
 import { turnsOfNode } from './testing/turns-of-node.js'
 import type { RunTurns } from './virtual-clock.js'
 
-/** Of one seed, in real time. A run takes one second, or ten when much goes on in it. */
+/** Real time per seed. A run usually takes one to ten seconds. */
 const TIMEOUT_MS = 120_000
 
-/** It ends with its test: one that goes round in circles would take its processor from all that follow. */
+/** Aborts the run when its test ends, so that a livelock cannot starve later tests. */
 const runOf = (options: SeedOptions, signal: AbortSignal) => {
   const runTurns: RunTurns = (turn) =>
     turnsOfNode(() => {
@@ -25,16 +25,12 @@ const regressions: { found: string; options: SeedOptions }[] = JSON.parse(
   readFileSync(new URL('../regressions.json', import.meta.url), 'utf8'),
 )
 
-// Runs that once found a defect, as the shrinker left them. Vitest fails a run with an unhandled rejection.
-test.for(regressions)(
-  'what it found once stays fixed: $found',
-  { timeout: TIMEOUT_MS },
-  async (regression, { signal }) => {
-    expect((await runOf(regression.options, signal)).violations).toEqual([])
-  },
-)
+// Shrunk runs that once found a bug. Vitest also fails on unhandled rejections.
+test.for(regressions)('regression: $found', { timeout: TIMEOUT_MS }, async (regression, { signal }) => {
+  expect((await runOf(regression.options, signal)).violations).toEqual([])
+})
 
-test('the same seed is the same run, and another one is not', async ({ signal }) => {
+test('equal seeds give identical runs, and different seeds do not', async ({ signal }) => {
   const [first, again, other] = [
     await run(77, 'swarm', 5_000, signal),
     await run(77, 'swarm', 5_000, signal),
@@ -45,14 +41,14 @@ test('the same seed is the same run, and another one is not', async ({ signal })
   expect(other.traceHash).not.toBe(first.traceHash)
 })
 
-test('faults are counted, and can be left out one by one: that is how the shrinker works', async ({ signal }) => {
+test('faults are counted and can be left out individually', async ({ signal }) => {
   const options = { ...drawOptions(5, 'network'), faultsMs: 5_000 }
   const without = (leftOut: readonly number[]) => runOf({ ...options, faults: { ...options.faults, leftOut } }, signal)
-  const { struck } = await runOf(options, signal)
-  expect(struck).toBeGreaterThan(3)
-  const none = await without(Array.from({ length: struck }, (_, i) => i))
-  expect(none.struck).toBe(struck)
+  const { faultsDrawn } = await runOf(options, signal)
+  expect(faultsDrawn).toBeGreaterThan(3)
+  const none = await without(Array.from({ length: faultsDrawn }, (_, i) => i))
+  expect(none.faultsDrawn).toBe(faultsDrawn)
   expect([...none.faults]).toEqual([])
-  const last = await without(Array.from({ length: struck - 1 }, (_, i) => i))
+  const last = await without(Array.from({ length: faultsDrawn - 1 }, (_, i) => i))
   expect([...last.faults.values()]).toEqual([1])
 })

@@ -1,13 +1,11 @@
 import { Buffer } from 'node:buffer'
 import { expect, test } from 'vitest'
-import { faultOfPage, isCovered } from './scan-page.js'
+import { checkPage, isCovered } from './scan-page.js'
 
-/** Planted pages: each breaks one promise and must be named; the same without the break is clean. */
 const plan = { start: 'b', end: 'y', reverse: false, limit: 3, bytesMax: 1_000, at: 0 }
 const page = (keys: string, more = false, at = 5) => ({
   at,
   more,
-  // An empty value is a value.
   entries: [...keys].map((key) => ({ key, value: Buffer.alloc(0) })),
 })
 
@@ -19,26 +17,26 @@ test.each([
   [{ ...plan, bytesMax: 2 }, page('bc', true)],
   [{ ...plan, at: 5 }, page('b')],
   [{ ...plan, end: null }, page('z')],
-])('sound %#', (asked, answer) => {
-  expect(faultOfPage(asked, answer)).toBeUndefined()
+])('accepts valid page %#', (asked, answer) => {
+  expect(checkPage(asked, answer)).toBeUndefined()
 })
 
 test.each([
-  [plan, page('ab'), /a, which is not of its span/],
-  [plan, page('xy'), /y, which is not of its span/],
-  [plan, page('cb'), /b behind c/],
-  [plan, page('bb'), /b behind b/],
-  [{ ...plan, reverse: true }, page('bc'), /c behind b/],
-  [plan, page('bcde'), /4 entries of at most 3/],
-  [plan, page('', true), /there is more/],
-  [plan, page('bc', true), /there is more/],
-  [{ ...plan, at: 4 }, page('b'), /another snapshot/],
+  [plan, page('ab'), /a, which is outside its span/],
+  [plan, page('xy'), /y, which is outside its span/],
+  [plan, page('cb'), /b after c/],
+  [plan, page('bb'), /b after b/],
+  [{ ...plan, reverse: true }, page('bc'), /c after b/],
+  [plan, page('bcde'), /4 entries, but the limit is 3/],
+  [plan, page('', true), /not full/],
+  [plan, page('bc', true), /not full/],
+  [{ ...plan, at: 4 }, page('b'), /requested snapshot/],
   [plan, page('b', false, 0), /no snapshot/],
-])('broken %#: %s %s', (asked, answer, detail) => {
-  expect(faultOfPage(asked, answer)).toMatch(detail)
+])('rejects invalid page %#: %s %s', (asked, answer, detail) => {
+  expect(checkPage(asked, answer)).toMatch(detail)
 })
 
-test('a page says nothing about what is behind its end', () => {
+test('a partial page does not cover keys after its last entry', () => {
   expect(['a', 'c', 'd'].map((key) => isCovered(plan, page('bc', true), key))).toEqual([true, true, false])
   expect(['a', 'c', 'd'].map((key) => isCovered({ reverse: true }, page('dc', true), key))).toEqual([false, true, true])
   expect(isCovered(plan, page('bc'), 'd')).toBe(true)

@@ -1,14 +1,14 @@
 import { Buffer } from 'node:buffer'
 import { keyspacePrefix } from '@cordillera/ranges'
 import { beforeEach, expect, test } from 'vitest'
+import { hexFraction } from './requests.js'
 import { SimulatedCluster } from './simulated-cluster.js'
 import type { SimulatedNode } from './simulated-node.js'
 import { turnsOfNode } from './testing/turns-of-node.js'
-import { hexFraction } from './workload.js'
 
 /**
- * State databases that lose rows and do not say so (row 28 of the list of failures): the replica that has something else than
- * the majority is found, takes part no more, not after a crash either, and is replaced, without anybody's doing.
+ * A state database silently loses rows (failure 28 in test/README.md). The scrub quarantines the
+ * replica that differs from the majority, and the cluster replaces it.
  */
 const RANGES = 3
 const keyOf = (name: string): string => `${keyspacePrefix('default')}${hexFraction(0.5)}${name}`
@@ -26,7 +26,7 @@ async function founded(options: { readonly scrubMs?: number }): Promise<void> {
   cluster.startAll()
   expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
   for (const key of KEYS) await put(key, `first ${key}`)
-  // All of it is flushed.
+  // Wait for a flush.
   await cluster.clock.run(5_000)
 }
 
@@ -49,7 +49,7 @@ function get(key: string): Promise<string | undefined> {
   return cluster.settle(read, 6_000)
 }
 
-/** The row is gone from the machine's database, and nobody was told; what it had in memory is gone as well. */
+/** Deletes a row from the state database while the node is down. */
 async function lose(machine: SimulatedNode, key: string): Promise<void> {
   machine.close()
   expect(await cluster.clock.runUntil(() => machine.status.kind === 'down', 10_000)).toBe(true)
@@ -71,12 +71,12 @@ async function hashes(): Promise<(string | null)[]> {
   return found!.replicas.map(({ hash }) => hash)
 }
 
-const silenced = (): number[] => cluster.nodes().map((node) => node.metrics().silencedReplicas!)
+const quarantined = (): number[] => cluster.nodes().map((node) => node.metrics().silencedReplicas!)
 const events = (): string[] => cluster.failures.map((text) => text.split(' ')[3]!)
 
 async function expectReplaced(machine: SimulatedNode, former: number): Promise<void> {
   const isReplaced = (): boolean =>
-    rangeOf(machine)?.replicaId !== former && silenced().every((count) => count === 0) && cluster.isReady()
+    rangeOf(machine)?.replicaId !== former && quarantined().every((count) => count === 0) && cluster.isReady()
   expect(await cluster.clock.runUntil(isReplaced, 60_000)).toBe(true)
   await cluster.clock.run(5_000)
   expect(new Set(await hashes()).size).toBe(1)
@@ -84,7 +84,7 @@ async function expectReplaced(machine: SimulatedNode, former: number): Promise<v
   expect(events()).toEqual(['replicas-diverged', 'replica-silenced'])
 }
 
-test('replicas of every range have equal hashes, the system range too, while they are written', async () => {
+test('the replicas of every range have equal hashes during writes', async () => {
   let writes = 0
   const writing = async (): Promise<void> => {
     for (; writes < 300; writes++) await begunPut(keyOf(`more-${writes % 50}`), `${writes}`)
@@ -107,11 +107,11 @@ test('a follower that lost a row is replaced', async () => {
   const { replicaId } = rangeOf(follower)
   await lose(follower, LOST)
   expect(new Set(await hashes()).size).toBe(2)
-  expect(silenced().reduce((a, b) => a + b)).toBe(1)
+  expect(quarantined().reduce((a, b) => a + b)).toBe(1)
   await expectReplaced(follower, replicaId)
 })
 
-test('a leader that lost a row is replaced, and the row is read again', async () => {
+test('a leader that lost a row is replaced, and the row is readable again', async () => {
   const leader = cluster.machines.find((machine) => rangeOf(machine).core.role === 'leader')!
   const { replicaId, descriptor } = rangeOf(leader)
   await lose(leader, LOST)
@@ -122,35 +122,32 @@ test('a leader that lost a row is replaced, and the row is read again', async ()
   await expectReplaced(leader, replicaId)
 })
 
-test.each(['killed', 'power-lost'] as const)(
-  'who was %s right after it was found out does not take part again',
-  async (how) => {
-    const follower = cluster.machines.find((machine) => rangeOf(machine).core.role !== 'leader')!
-    const { replicaId } = rangeOf(follower)
-    await lose(follower, LOST)
-    await hashes()
-    follower.crash(how)
-    follower.start()
-    expect(await cluster.clock.runUntil(() => follower.node !== undefined, 10_000)).toBe(true)
-    expect(rangeOf(follower)?.replicaId).not.toBe(replicaId)
-    const isReplaced = (): boolean => silenced().every((count) => count === 0) && cluster.isReady()
-    expect(await cluster.clock.runUntil(isReplaced, 60_000)).toBe(true)
-    await cluster.clock.run(5_000)
-    expect(new Set(await hashes()).size).toBe(1)
-  },
-)
+test.each(['killed', 'power-lost'] as const)('a quarantine survives an immediate crash (%s)', async (how) => {
+  const follower = cluster.machines.find((machine) => rangeOf(machine).core.role !== 'leader')!
+  const { replicaId } = rangeOf(follower)
+  await lose(follower, LOST)
+  await hashes()
+  follower.crash(how)
+  follower.start()
+  expect(await cluster.clock.runUntil(() => follower.node !== undefined, 10_000)).toBe(true)
+  expect(rangeOf(follower)?.replicaId).not.toBe(replicaId)
+  const isReplaced = (): boolean => quarantined().every((count) => count === 0) && cluster.isReady()
+  expect(await cluster.clock.runUntil(isReplaced, 60_000)).toBe(true)
+  await cluster.clock.run(5_000)
+  expect(new Set(await hashes()).size).toBe(1)
+})
 
-test('where there is no majority, nobody is silenced, and it is said', async () => {
+test('divergence without a majority is logged, and no replica is quarantined', async () => {
   const [first, second] = cluster.machines
   await lose(first!, LOST)
   await lose(second!, OTHER)
   expect(new Set(await hashes()).size).toBe(3)
   await cluster.clock.run(5_000)
-  expect(silenced()).toEqual([0, 0, 0])
+  expect(quarantined()).toEqual([0, 0, 0])
   expect(events()).toEqual(['replicas-diverged'])
 })
 
-test('it is found without being asked for', async () => {
+test('the periodic scrub finds a lost row', async () => {
   await founded({ scrubMs: 20_000 })
   const follower = cluster.machines.find((machine) => rangeOf(machine).core.role !== 'leader')!
   const { replicaId } = rangeOf(follower)
@@ -159,11 +156,11 @@ test('it is found without being asked for', async () => {
   await expectReplaced(follower, replicaId)
 })
 
-test('a range that is not there, and voters that do not answer', async () => {
+test('an unknown range is an error, and an unreachable voter has no hash', async () => {
   const [asked, , third] = cluster.machines
   await expect(cluster.settle(asked!.node!.placement.hashes(999), 60_000)).rejects.toMatchObject({ code: 'NOT_FOUND' })
   third!.crash('killed')
-  // What it led has another leader by then: without one, nobody can say that what he has is up to date.
+  // Wait for new leaders. Without one, a replica cannot confirm that it is up to date.
   await cluster.clock.run(5_000)
   expect((await hashes()).filter((hash) => hash === null).length).toBe(1)
   expect(cluster.failures).toEqual([])

@@ -1,60 +1,41 @@
-import { type Random, SeededRandom } from '@cordillera/base'
+import { SeededRandom } from '@cordillera/base'
 import type { BankOptions } from './bank.js'
-import type { TransactionClientsOptions } from './transaction-clients.js'
+import { oneOf } from './random-choice.js'
 import type { Delays } from './virtual-network.js'
 import type { WorkloadOptions } from './workload.js'
 
-/**
- * What a run of a seed consists of, as plain JSON: the same options are the same run. {@link drawOptions} makes them from
- * a seed and a profile; a failing run's are what the shrinker reduces and what is kept.
- */
+/** The full description of a run, as plain JSON. Equal options give identical runs. */
 export interface SeedOptions {
   readonly seed: number
   readonly profile: Profile
   readonly nodes: number
-  /** Machines that join the founded cluster while things go wrong, or at its end; 0 when it is not there. */
+  /** Number of extra machines that join during the faults. Default: 0. */
   readonly late?: number
   /** Initial ranges besides the system range. */
   readonly ranges: number
-  /** How long things go wrong, in virtual time. */
+  /** Virtual time during which faults are injected. */
   readonly faultsMs: number
   readonly faults: FaultMix
   readonly workload: WorkloadOptions
-  /** Not there: nobody moves money. */
   readonly bank?: BankOptions
-  /** Not there: no interactive transactions. */
-  readonly transactions?: TransactionClientsOptions
+  readonly transactions?: BankOptions
   readonly delays: Delays
-  /** `laggardEntriesMax`: with so few entries kept, a machine that was away gets snapshots. */
+  /** A low `laggardEntriesMax` makes returning nodes catch up from snapshots. */
   readonly log: { readonly segmentBytes: number; readonly laggardEntriesMax?: number }
   readonly state: { readonly flushBytes: number; readonly flushMs: number; readonly patienceMs?: number }
 }
 
-/** Which faults, how often, and for how long. */
 export interface FaultMix {
-  /** Shares; a kind that is not there does not happen. */
+  /** Relative frequencies. Omitted kinds never occur. */
   readonly shares: Partial<Record<FaultKind, number>>
-  /** Between one fault and the next. */
+  /** Longest time between the starts of two faults. */
   readonly pauseMsMax: number
   readonly durationMsMax: number
-  /** Faults, by their place in the run, that are left out: nothing else changes for it. */
+  /** Zero-based positions of faults to skip. The others keep their times and random sources. */
   readonly leftOut?: readonly number[]
 }
 
-/**
- * - network: `partition` (two machines), `halves` (two groups of machines), `bridge` (two groups that only one machine
- *   reaches both of), `one-way`, `isolate` (a machine, inward, outward or both), `slow` (a way), `clog` (a way takes
- *   seconds), `reset` (connections, and what is under way),
- * - processes: `kill`, `kill-all`, `close` (as a signal does), `pause`, `drift`, `clock-jump`,
- * - disks: `power-loss`, `power-loss-all`, `stall` (syncs), `slow-disk`, `disk-error` (EIO at a write or sync), `disk-full`,
- *   `rot` (a bit of what was synced, or a segment is cut off), `wipe` (everything is gone), `old-image` (everything is as
- *   it was seconds ago, or the log has lost its end), `state-error` (the state database fails its writes), `state-stall` (they
- *   do not come to an end), `state-rot` (it loses one of its last batches, or everything, or a bit, or is an older one), `identity-error` (EIO at
- *   a write or sync of the identity),
- * - by command: `move` (a replica, to a machine that has none of its range), `split` (a range, at any key),
- *   `merge` (a range with its right neighbour), `transfer` (a leadership), `decommission` (a node, which is taken back some
- *   seconds later).
- */
+/** The package's README describes each kind of fault. */
 export const NETWORK_FAULTS = ['partition', 'halves', 'bridge', 'one-way', 'isolate', 'slow', 'clog', 'reset'] as const
 export const PROCESS_FAULTS = ['kill', 'kill-all', 'close', 'pause', 'drift', 'clock-jump'] as const
 export const DISK_FAULTS = [
@@ -87,11 +68,11 @@ export type Profile = keyof typeof FAULTS_BY_PROFILE | 'swarm'
 export const PROFILES: readonly Profile[] = ['calm', 'network', 'disk', 'crash', 'swarm']
 
 /**
- * `swarm` leaves out a good half of all kinds of faults, others for each seed (Groce et al., Swarm Testing, ISSTA 2012);
- * the others have all kinds of their own.
+ * Derives options from a seed. The `swarm` profile enables a random half of all fault kinds (Groce
+ * et al., "Swarm Testing", ISSTA 2012). The other profiles enable one family each.
  */
 export function drawOptions(seed: number, profile: Profile): SeedOptions {
-  // Not the run's own source: the options of a seed may gain a field without another run for those before it.
+  // This source is separate from the run's, so drawing a new option does not disturb the run.
   const random = new SeededRandom(seed + 2 ** 40)
   const between = (min: number, max: number): number => min + random.below(max - min + 1)
   const anywhere = FAULT_KINDS.filter((kind) => !DRAWN_LAST.includes(kind))
@@ -129,7 +110,7 @@ export function drawOptions(seed: number, profile: Profile): SeedOptions {
     state: { flushBytes: oneOf(random, [4, 8, 32]) << 10, flushMs: oneOf(random, [500, 3_000]) },
     late: profile === 'swarm' && random.below(4) === 0 ? between(1, 2) : 0,
   }
-  // Three nodes can spare none.
+  // Decommissioning needs a spare node.
   const isSpare = profile === 'swarm' && options.nodes + (options.late ?? 0) > 3
   if (isSpare && random.below(2) === 0) shares.decommission = between(1, 3)
   const bank = random.below(2) === 0 ? undefined : { clients: between(1, 4), accounts: between(3, 8) }
@@ -140,10 +121,6 @@ export function drawOptions(seed: number, profile: Profile): SeedOptions {
   return { ...options, state, ...(bank && { bank }), ...(transactions && { transactions }) }
 }
 
-/** What came later is drawn behind everything else, so that seeds keep their other faults. */
+/** Newer kinds are drawn last, so that existing seeds keep their other faults. */
 const DRAWN_FOR_SWARM: readonly FaultKind[] = ['transfer', 'state-error', 'state-stall', 'identity-error']
 const DRAWN_LAST: readonly FaultKind[] = ['decommission', 'state-rot', ...DRAWN_FOR_SWARM]
-
-function oneOf<T>(random: Random, items: readonly T[]): T {
-  return items[random.below(items.length)]!
-}

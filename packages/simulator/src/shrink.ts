@@ -1,61 +1,46 @@
 import type { SeedOptions } from './seed-options.js'
 
-/**
- * Makes a failing run smaller: leaves out faults, in halves, then quarters, then one by one (Zeller and Hildebrandt,
- * Simplifying and Isolating Failure-Inducing Input, TSE 2002), and shortens what is left. A candidate counts only when it
- * fails as well; that it may fail of something else is for the reader to see.
- */
-export interface ShrinkPorts {
-  /** Runs the options: how many faults there were, if the run failed; undefined when it kept every promise. */
-  readonly tryRun: (options: SeedOptions) => Promise<{ readonly struck: number } | undefined>
-  /** Called for every smaller run that fails. */
+interface ShrinkDeps {
+  /** Returns the number of faults drawn if the run fails, and undefined if it passes. */
+  readonly tryRun: (options: SeedOptions) => Promise<{ readonly faultsDrawn: number } | undefined>
   readonly onSmaller: (options: SeedOptions) => void
 }
 
-/** Returns the smallest run found; the options themselves when they do not fail. */
-export async function shrink(options: SeedOptions, ports: ShrinkPorts): Promise<SeedOptions> {
-  const first = await ports.tryRun(options)
+/**
+ * Returns the smallest failing run it can find, or `options` if they pass. It shortens the run,
+ * then leaves out ever smaller groups of faults (Zeller and Hildebrandt, "Simplifying and Isolating
+ * Failure-Inducing Input", TSE 2002). The result may fail for a different reason.
+ */
+export async function shrink(options: SeedOptions, deps: ShrinkDeps): Promise<SeedOptions> {
+  const first = await deps.tryRun(options)
   if (first === undefined) return options
   let best = options
-  let { struck } = first
+  let { faultsDrawn } = first
   const attempt = async (candidate: SeedOptions): Promise<boolean> => {
-    const failed = await ports.tryRun(candidate)
+    const failed = await deps.tryRun(candidate)
     if (failed === undefined) return false
     best = candidate
-    struck = failed.struck
-    ports.onSmaller(candidate)
+    faultsDrawn = failed.faultsDrawn
+    deps.onSmaller(candidate)
     return true
   }
-  best = await shorten(best, attempt)
-  await leaveOut(best, struck, attempt)
-  for (const simpler of SIMPLER) {
-    const candidate = simpler(best)
-    if (candidate !== undefined) await attempt(candidate)
+  while (best.faultsMs > 500) {
+    if (!(await attempt({ ...best, faultsMs: Math.floor(best.faultsMs / 2) }))) break
   }
+  await leaveOut(best, faultsDrawn, attempt)
+  if (best.ranges > 1) await attempt({ ...best, ranges: 1 })
+  await attempt({ ...best, workload: { ...best.workload, clients: 2 } })
+  await attempt({ ...best, workload: { ...best.workload, keys: 1 } })
   return best
 }
 
 type Attempt = (candidate: SeedOptions) => Promise<boolean>
 
-/** Less time for things to go wrong, as long as it halves. */
-async function shorten(options: SeedOptions, attempt: Attempt): Promise<SeedOptions> {
-  let best = options
-  while (best.faultsMs > 500) {
-    const shorter = { ...best, faultsMs: Math.floor(best.faultsMs / 2) }
-    if (!(await attempt(shorter))) return best
-    best = shorter
-  }
-  return best
-}
-
-/** As few faults as possible of the `struck` first ones. */
-async function leaveOut(options: SeedOptions, struck: number, attempt: Attempt): Promise<void> {
-  const before = new Set(options.faults.leftOut)
-  let kept = Array.from({ length: struck }, (_, i) => i).filter((i) => !before.has(i))
+async function leaveOut(options: SeedOptions, faultsDrawn: number, attempt: Attempt): Promise<void> {
+  const all = Array.from({ length: faultsDrawn }, (_, i) => i)
+  let kept = all.filter((i) => !options.faults.leftOut?.includes(i))
   const without = (out: ReadonlySet<number>): SeedOptions => {
-    const leftOut = Array.from({ length: struck }, (_, i) => i).filter(
-      (i) => before.has(i) || !kept.includes(i) || out.has(i),
-    )
+    const leftOut = all.filter((i) => !kept.includes(i) || out.has(i))
     return { ...options, faults: { ...options.faults, leftOut } }
   }
   for (let size = Math.ceil(kept.length / 2); size >= 1; size = size === 1 ? 0 : Math.ceil(size / 2)) {
@@ -65,14 +50,4 @@ async function leaveOut(options: SeedOptions, struck: number, attempt: Attempt):
       else from += size
     }
   }
-}
-
-const SIMPLER: readonly ((options: SeedOptions) => SeedOptions | undefined)[] = [
-  (options) => (options.ranges === 1 ? undefined : { ...options, ranges: 1 }),
-  (options) => withWorkload(options, { clients: 2 }),
-  (options) => withWorkload(options, { keys: 1 }),
-]
-
-function withWorkload(options: SeedOptions, change: Partial<SeedOptions['workload']>): SeedOptions {
-  return { ...options, workload: { ...options.workload, ...change } }
 }

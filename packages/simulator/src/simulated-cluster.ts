@@ -7,32 +7,24 @@ import { Trace } from './trace.js'
 import { type RunTurns, VirtualClock } from './virtual-clock.js'
 import { type Delays, VirtualNetwork } from './virtual-network.js'
 
-/**
- * Machines, the network between them and the time they live in: everything that happens follows from the seed.
- *
- * The first machine founds the cluster and the others join it, whenever they are started on empty disks: those with a place while
- * it is founded, late ones afterwards.
- */
 export interface SimulatedClusterOptions {
   readonly seed: number
   readonly runTurns: RunTurns
-  /** Places in the cluster; 3 by default. */
+  /** Number of founding nodes. Default: 3. */
   readonly nodes?: number
-  /** Machines beyond the places, which join the founded cluster when they are started; 0 by default. */
+  /** Number of extra machines that can join later. Default: 0. */
   readonly late?: number
-  /** Initial ranges besides the system range; 4 by default. */
+  /** Initial ranges besides the system range. Default: 4. */
   readonly ranges?: number
   readonly limits?: Partial<ReplicasLimits>
-  /** 32 KiB by default. */
   readonly segmentBytes?: number
-  /** See `NodeConfig.scrubMs`; a day by default. */
   readonly scrubMs?: number
   readonly delays?: Delays
-  /** Everything that any node logs, for looking into one run. */
-  readonly onEvent?: (text: string) => void
+  /** Receives every fault and every log event. */
+  readonly onEvent?: ((text: string) => void) | undefined
 }
 
-/** Small enough that flushes and compactions happen in a short run, and that disks are found slow, or full, and well again. */
+/** Small enough that a short run sees flushes, compactions and changes of disk health. */
 const smallLimits = {
   stateFlushBytes: 8 << 10,
   stateFlushMs: 3_000,
@@ -40,14 +32,15 @@ const smallLimits = {
   store: { ...defaultStoreLimits, slowSyncMs: 100, holdMsMin: 1_000, diskReserveBytes: 64 << 10 },
 } as const
 
-/** What a node may log as an error when its disk is bad. */
-const OF_A_BAD_DISK =
+/** Errors that a node may log after a disk fault. */
+const BAD_DISK_ERRORS =
   /^error (?:log-failed|state-write-failed|state-damaged|log-damaged|replica-silenced|replica-damaged|recoveries-unread .*could not be written|store-stopped .*(?:Raft log|state database)|process-failed .*(?:DISK_FAILED|LOG_DAMAGED|JOIN_REFUSED|EIO: ))/
-/** What is said of a machine with an old image of its disks, and by it. */
-const OF_AN_OLD_IMAGE = /^error (?:store-stopped|process-failed) .*(?:knows a later state|log is older than the state)/
+/** Errors that a node may log after its disks were rolled back. */
+const ROLLBACK_ERRORS = /^error (?:store-stopped|process-failed) .*(?:knows a later state|log is older than the state)/
 
 const DAY_MS = 24 * 3_600_000
 
+/** Machines, network and time, all driven by one seed. The first machine founds the cluster. */
 export class SimulatedCluster {
   readonly clock: VirtualClock
   readonly network: VirtualNetwork
@@ -55,20 +48,18 @@ export class SimulatedCluster {
   readonly checker = new RaftChecker()
   readonly machines: readonly SimulatedNode[]
   readonly #random: SeededRandom
-  readonly #places: number
+  readonly #founders: number
   readonly #onEvent: SimulatedClusterOptions['onEvent']
-  /** Defects seen so far: what nodes failed with. */
+  /** Unexpected errors. Each one is a bug. */
   readonly failures: string[] = []
 
   constructor(options: SimulatedClusterOptions) {
-    const { seed, nodes = 3, late = 0, ranges = 4, segmentBytes = 32 << 10 } = options
-    const { scrubMs = DAY_MS } = options
+    const { seed, nodes = 3, late = 0, ranges = 4, segmentBytes = 32 << 10, delays, scrubMs = DAY_MS } = options
     this.#random = new SeededRandom(seed)
     this.#onEvent = options.onEvent
-    this.#places = nodes
+    this.#founders = nodes
     this.clock = new VirtualClock({ runTurns: options.runTurns })
-    const delays = options.delays === undefined ? {} : { delays: options.delays }
-    this.network = new VirtualNetwork({ clock: this.clock, random: this.fork(), trace: this.trace, ...delays })
+    this.network = new VirtualNetwork({ clock: this.clock, random: this.fork(), trace: this.trace, delays })
     const addresses = Array.from({ length: nodes + late }, (_, i) => `machine-${i + 1}:7000`)
     const limits = { ...defaultReplicasLimits, ...smallLimits, ...options.limits }
     this.machines = addresses.map((address, i) => {
@@ -81,19 +72,17 @@ export class SimulatedCluster {
       const onEvent = (level: string, event: string, fields?: LogFields): void => {
         const text = `${level} ${event}${fields === undefined ? '' : ` ${JSON.stringify(fields)}`}`
         const isExpected =
-          (machine.hasBadDisk && OF_A_BAD_DISK.test(text)) ||
-          (machine.isOutdated && OF_AN_OLD_IMAGE.test(text)) ||
+          (machine.hasBadDisk && BAD_DISK_ERRORS.test(text)) ||
+          (machine.isOutdated && ROLLBACK_ERRORS.test(text)) ||
           (event === 'peer-outdated' && this.machines.some(({ isOutdated }) => isOutdated))
         if (level === 'error' && !isExpected) this.failures.push(`${this.clock.now()} ${address} ${text}`)
-        // What an error says has stacks in it, and with them where the program lies.
+        // Errors contain stack traces, whose file paths must not affect the trace hash.
         this.note(`${address} ${text}`, `${address} ${level === 'error' ? event : text}`)
       }
-      const host = this.network.host(address)
-      const random = this.fork()
       const machine: SimulatedNode = new SimulatedNode({
         clock: this.clock,
-        host,
-        random,
+        host: this.network.host(address),
+        random: this.fork(),
         founding,
         refounding,
         limits,
@@ -106,12 +95,12 @@ export class SimulatedCluster {
     })
   }
 
-  /** Another source of random numbers, from the same seed. */
+  /** Derives an independent random source from the seed. */
   fork(): SeededRandom {
     return new SeededRandom(this.#random.u32() * 2 ** 20 + this.#random.below(2 ** 20))
   }
 
-  /** Something that belongs to the run's fingerprint, as `traced`. */
+  /** Reports `text` to `onEvent` and adds `traced` to the trace hash. */
   note(text: string, traced = text): void {
     this.trace.noteText(`${this.clock.now()} ${traced}`)
     this.#onEvent?.(`${this.clock.now().toFixed(3)} ${text}`)
@@ -122,40 +111,30 @@ export class SimulatedCluster {
     return this.machines.flatMap(({ node }) => node ?? [])
   }
 
-  /** Late ones are started by themselves. */
+  /** Starts the founding nodes, but not the late ones. */
   startAll(): void {
-    for (const machine of this.machines.slice(0, this.#places)) machine.start()
+    for (const machine of this.machines.slice(0, this.#founders)) machine.start()
   }
 
-  /** Whether every machine that was ever started is up, and every two of them hear each other. */
+  /** True if all machines that were ever started are up and connected to each other. */
   isWhole(): boolean {
     const machines = this.machines.filter(({ wasStarted }) => wasStarted)
     return machines.every(({ node }) => node?.metrics().peerLinksUp === machines.length - 1)
   }
 
-  /**
-   * Whether every machine that was ever started is up and its node sees a leader for every range; one whose disk went bad need not
-   * be up.
-   */
+  /** True if all machines that were ever started are ready. A damaged machine may be down. */
   isReady(): boolean {
-    return this.machines.every(({ node, isRotten, wasStarted }) => node?.isReady() ?? (isRotten || !wasStarted))
+    return this.machines.every(({ node, isDamaged, wasStarted }) => node?.isReady() ?? (isDamaged || !wasStarted))
   }
 
-  /** Waits for what happens in virtual time. Throws what it rejects with; an Error after `timeoutMs`. */
+  /** Advances virtual time until the promise settles. Throws after `timeoutMs`. */
   async settle<T>(promise: Promise<T>, timeoutMs: number): Promise<T> {
-    let outcome: { readonly value: T } | { readonly error: unknown } | undefined
-    promise.then(
-      (value) => {
-        outcome = { value }
-      },
-      (error) => {
-        outcome = { error }
-      },
-    )
-    if (!(await this.clock.runUntil(() => outcome !== undefined, timeoutMs))) {
-      throw new Error(`nothing came of it within ${timeoutMs} virtual ms`)
+    let isSettled = false
+    const onSettled = (): void => {
+      isSettled = true
     }
-    if ('error' in outcome!) throw outcome.error
-    return outcome!.value
+    promise.then(onSettled, onSettled)
+    if (await this.clock.runUntil(() => isSettled, timeoutMs)) return promise
+    throw new Error(`the promise did not settle within ${timeoutMs} virtual ms`)
   }
 }

@@ -1,5 +1,6 @@
 import { CordilleraError, type LogFields, type Logger, type Random, SeededRandom } from '@cordillera/base'
 import { CordilleraNode, type FoundingConfig } from '@cordillera/node'
+import type { Descriptor } from '@cordillera/ranges'
 import type { Replica, ReplicaObserver, ReplicasLimits } from '@cordillera/replicas'
 import { MemoryDisk, MemoryEngine, type WrittenAt } from '@cordillera/storage'
 import { MachineClock } from './machine-clock.js'
@@ -9,36 +10,32 @@ import type { VirtualHost } from './virtual-network.js'
 import { VirtualTransport } from './virtual-transport.js'
 
 /**
- * One machine with its disks, and the node that runs on it, or does not: the production node on virtual ports.
- *
- * `killed`: the process dies, and what it gave to the system survives. `power-lost`: of what was not synced chance
- * keeps what it likes, and the other machines hear nothing. Either way nothing of the old life acts any more.
+ * A killed process keeps all its writes, and its connections are reset. A power loss keeps a random
+ * part of the unsynced writes, and connections go silent.
  */
 export type Crash = 'killed' | 'power-lost'
 
-export type NodeStatus =
+type NodeStatus =
   | { readonly kind: 'down' }
   | { readonly kind: 'starting' }
   | { readonly kind: 'up' | 'closing'; readonly node: CordilleraNode }
-  /** It refused to start, or stopped itself. */
+  /** The node refused to start, or stopped itself. */
   | { readonly kind: 'failed'; readonly error: unknown }
 
-export interface SimulatedNodeOptions {
+interface SimulatedNodeOptions {
   readonly clock: VirtualClock
   readonly host: VirtualHost
   readonly random: Random
   readonly founding: FoundingConfig
-  /** How it is started once its disks were replaced: whoever does that founds no second cluster. */
+  /** Replaces `founding` after a wipe, so that the node does not found a second cluster. */
   readonly refounding: FoundingConfig
   readonly limits: ReplicasLimits
   readonly segmentBytes: number
   readonly scrubMs: number
   readonly checker: RaftChecker
-  /** Every event that the node logs. */
   readonly onEvent: (level: string, event: string, fields?: LogFields) => void
 }
 
-/** The disks of a machine, as they were at some time. */
 export interface DiskImage {
   readonly identity: MemoryDisk
   readonly log: MemoryDisk
@@ -46,29 +43,29 @@ export interface DiskImage {
 }
 
 const LOG_CACHE_BYTES_MAX = 16 << 10
-/** So little that a node often dies between two parts of a flush. */
+/** Small, so that nodes often crash in the middle of a flush. */
 const FLUSH_PART_BYTES_MAX = 1 << 10
 const ENGINE_WRITE_MS = 3
 const DRAIN_TIMEOUT_MS = 2_000
 
+/** A machine with virtual disks that runs the production node, and the faults it can suffer. */
 export class SimulatedNode {
   readonly address: string
   identityDisk: MemoryDisk
   logDisk: MemoryDisk
+  engine: MemoryEngine
   readonly clock: MachineClock
-  /** What every sync takes longer. */
   syncExtraMs = 0
-  /** Its disk was made to fail, or lose something, so that it may stop itself or some of its replicas. */
+  /** A disk fault was injected, so the node may stop itself or some of its replicas. */
   hasBadDisk = false
-  /** Something of its log is not what was written, or everything is gone. */
-  isRotten = false
+  /** Synced log data was corrupted or lost. */
+  isDamaged = false
   isWiped = false
-  /** Its disks were put back as they were some time ago: it may be started once, and is to be found out. */
+  /** The disks were rolled back. The node starts only once more, and must be rejected. */
   isOutdated = false
   wasStarted = false
   readonly #options: SimulatedNodeOptions
   readonly #newDisk: () => MemoryDisk
-  #engine: MemoryEngine
   #engineAtStart: MemoryEngine | undefined
   #process: ProcessClock
   #status: NodeStatus = { kind: 'down' }
@@ -86,7 +83,7 @@ export class SimulatedNode {
     this.#newDisk = () => new MemoryDisk({ clock: this.clock, latencyMs })
     this.identityDisk = this.#newDisk()
     this.logDisk = this.#newDisk()
-    this.#engine = this.#newEngine()
+    this.engine = this.#newEngine()
     this.#process = new ProcessClock(this.clock)
   }
 
@@ -94,27 +91,25 @@ export class SimulatedNode {
     return this.#status
   }
 
-  /** The running node; undefined while it is not up. */
   get node(): CordilleraNode | undefined {
     return this.#status.kind === 'up' ? this.#status.node : undefined
   }
 
-  /** The replicas that take part in this life; once the node has ended, none does. */
+  /** The open replicas of the latest process. */
   get replicas(): readonly Replica[] {
     return this.#replicas.filter(({ isClosed }) => !isClosed)
   }
 
-  /** Whether this node still answers: until it was closed or died. */
+  get descriptors(): Descriptor[] {
+    return this.replicas.map(({ descriptor }) => descriptor)
+  }
+
+  /** True until `node` has closed or crashed. */
   runs(node: CordilleraNode): boolean {
     return 'node' in this.#status && this.#status.node === node
   }
 
-  /** The state database, which may be opened while the node is down. */
-  get engine(): MemoryEngine {
-    return this.#engine
-  }
-
-  /** Starts the process; it is up once it has an identity, which may be never. */
+  /** Starts the process. The node is up once it has an identity, which may never happen. */
   start(founding: FoundingConfig = this.#founding): void {
     if (this.#status.kind !== 'down' && this.#status.kind !== 'failed') return
     this.wasStarted = true
@@ -145,15 +140,15 @@ export class SimulatedNode {
         identityDisk: this.identityDisk,
         logDisk: this.logDisk,
         openEngine: async ({ anew }) => {
-          if (anew) this.#engine = this.#newEngine()
-          this.#engine.settleBatches()
-          this.#engineAtStart = this.#engine.clone()
-          return this.#engine
+          if (anew) this.engine = this.#newEngine()
+          this.engine.settleBatches()
+          this.#engineAtStart = this.engine.clone()
+          return this.engine
         },
         transport: new VirtualTransport({ host, clock: process }),
         logger: this.#logger(process),
-        // What an old image has forgotten is not held against the replicas: they are not to be heard at all.
-        ...(this.isOutdated ? {} : { observer: { replicas: this.#observed(checker) } }),
+        // Rolled-back replicas have lost durable data by design, so the checker skips them.
+        ...(this.isOutdated ? {} : { observer: { replicas: this.#observer(checker) } }),
       },
     ).then(
       (node) => this.#onStarted(process, node),
@@ -171,11 +166,11 @@ export class SimulatedNode {
     const keep = how === 'killed' ? 'all' : random
     this.identityDisk.crash({ keep })
     this.logDisk.crash({ keep })
-    this.#engine = how === 'killed' ? this.#engine.kill() : this.#engine.crash()
+    this.engine = how === 'killed' ? this.engine.kill() : this.engine.crash()
     this.#status = { kind: 'down' }
   }
 
-  /** Drains and closes the node as a signal would; it is down then. */
+  /** Drains and closes the node, as SIGTERM does. */
   close(): void {
     const { node } = this
     if (node === undefined) return
@@ -187,14 +182,14 @@ export class SimulatedNode {
       if (!process.isAlive) return
       process.kill()
       this.#options.host.killProcess()
-      await this.#engine.close()
-      this.#engine = this.#engine.reopen()
+      await this.engine.close()
+      this.engine = this.engine.reopen()
       this.#status = { kind: 'down' }
     }
     closing().catch((error) => this.#onFailed(process, error))
   }
 
-  /** Everything on the machine stands still, and what is sent to it waits. */
+  /** Freezes the machine. Incoming messages wait. */
   pause(): void {
     this.clock.pause()
     this.#options.host.pause()
@@ -213,38 +208,30 @@ export class SimulatedNode {
     this.clock.defer(() => this.logDisk.releaseSyncs())
   }
 
-  /** The next write to the log, or sync of it, fails. */
-  failDisk(operation: 'write' | 'sync'): void {
+  /** Fails the next write or sync on one of the machine's disks. */
+  failDisk(disk: MemoryDisk, operation: 'write' | 'sync'): void {
     this.hasBadDisk = true
-    this.logDisk.fail({ operation, code: 'EIO' })
+    disk.fail({ operation, code: 'EIO' })
   }
 
-  /** The state database writes nothing any more, until it is opened again or {@link healState}. */
+  /** Fails all writes to the state database until it is reopened or healed. */
   failState(): void {
     this.hasBadDisk = true
-    this.#engine.failWrites(new Error('EIO: the state database cannot be written'))
+    this.engine.failWrites(new Error('EIO: the state database cannot be written'))
   }
 
   healState(): void {
-    this.#engine.failWrites(undefined)
+    this.engine.failWrites(undefined)
   }
 
-  /** Its writes come to no end until {@link releaseState}. */
   stallState(): void {
-    this.#engine.stallWrites()
+    this.engine.stallWrites()
   }
 
   releaseState(): void {
-    this.clock.defer(() => this.#engine.releaseWrites())
+    this.clock.defer(() => this.engine.releaseWrites())
   }
 
-  /** The next write to the disk of the identity, or sync of it, fails. */
-  failIdentity(operation: 'write' | 'sync'): void {
-    this.hasBadDisk = true
-    this.identityDisk.fail({ operation, code: 'EIO' })
-  }
-
-  /** There is room for so many more bytes of the log. */
   fillDisk(bytesLeft: number): void {
     this.hasBadDisk = true
     this.logDisk.capacityBytes = this.logDisk.usedBytes + bytesLeft
@@ -255,8 +242,8 @@ export class SimulatedNode {
   }
 
   /**
-   * Flips a bit of the log, or cuts a segment off that is no more written to. Spares the batch that was written last,
-   * which could not be told from one that tore. Returns where; undefined when there is nothing else.
+   * Flips a bit in the log or truncates an older segment, and returns the location, if any. The
+   * last batch is spared, because damage there is indistinguishable from a torn write.
    */
   rot(random: Random): string | undefined {
     const { logDisk } = this
@@ -267,7 +254,7 @@ export class SimulatedNode {
     if (name === undefined || length === 0) return undefined
     const offset = random.below(length)
     this.hasBadDisk = true
-    this.isRotten = true
+    this.isDamaged = true
     if (name !== last?.name && random.below(3) === 0) {
       logDisk.truncateFile(name, offset)
       return `${name} cut at ${offset}`
@@ -276,65 +263,56 @@ export class SimulatedNode {
     return `${name} ${offset}`
   }
 
-  /**
-   * Kills the process and damages its state database. It loses one of its last batches or
-   * everything, gets a flipped bit, or returns to its state at the start of the process. Returns
-   * what happened.
-   */
+  /** Kills the process, damages its state database and returns a description of the damage. */
   rotState(random: Random): string {
     this.crash('killed')
     this.hasBadDisk = true
     const age = 1 + random.below(6)
     const kind = random.below(5)
-    if (kind === 2 && !this.#engine.isEmpty) {
+    if (kind === 2 && !this.engine.isEmpty) {
       const place = random.below(1_000) / 1_000
-      this.#engine = this.#engine.withFlippedBit(place)
+      this.engine = this.engine.withFlippedBit(place)
       return `bit at ${place}`
     }
     if (kind === 1 && this.#engineAtStart !== undefined) {
-      this.#engine = this.#engineAtStart.clone()
+      this.engine = this.#engineAtStart.clone()
       return 'older copy'
     }
-    const engine = kind === 0 ? undefined : this.#engine.withoutBatch(age)
-    if (engine !== undefined) {
-      this.#engine = engine
-      return `lost batch ${age}`
-    }
-    this.#engine = this.#newEngine()
-    return 'lost'
+    const engine = kind === 0 ? undefined : this.engine.withoutBatch(age)
+    this.engine = engine ?? this.#newEngine()
+    return engine === undefined ? 'lost' : `lost batch ${age}`
   }
 
-  /** The process dies, and its disks are replaced by empty ones. */
+  /** Kills the process and replaces its disks with empty ones. */
   wipe(): void {
     this.crash('killed')
     this.hasBadDisk = true
-    this.isRotten = true
+    this.isDamaged = true
     this.isWiped = true
     this.identityDisk = this.#newDisk()
     this.logDisk = this.#newDisk()
-    this.#engine = this.#newEngine()
+    this.engine = this.#newEngine()
   }
 
-  /** What is on its disks now, to be put back later by {@link restore}. */
   image(): DiskImage {
     const { clock } = this
-    return { identity: this.identityDisk.clone(clock), log: this.logDisk.clone(clock), engine: this.#engine.clone() }
+    return { identity: this.identityDisk.clone(clock), log: this.logDisk.clone(clock), engine: this.engine.clone() }
   }
 
-  /** The process dies, the disks are as they were, and it starts once more: it must be found out, and stop. */
+  /** Restarts the process on an old image of its disks. */
   restore({ identity, log, engine }: DiskImage): void {
     this.crash('killed')
     this.identityDisk = identity
     this.logDisk = log
-    this.#engine = engine
+    this.engine = engine
     this.#launchOutdated()
   }
 
   /**
-   * As {@link restore}, but of the disks only the log lost its end, from `from` on, which was synced. False, with nothing
-   * done, when the log has moved on from that file.
+   * Restarts the process with its log truncated at `from`. Does nothing and returns false if the
+   * log has moved on to another segment.
    */
-  tryLoseEnd(from: WrittenAt | undefined): boolean {
+  tryTruncateLog(from: WrittenAt | undefined): boolean {
     const last = this.logDisk.lastWrittenThrough
     if (from === undefined || last?.name !== from.name || last.begun !== from.begun) return false
     this.crash('killed')
@@ -345,7 +323,7 @@ export class SimulatedNode {
 
   #launchOutdated(): void {
     this.hasBadDisk = true
-    this.isRotten = true
+    this.isDamaged = true
     this.isOutdated = true
     this.#launch(this.#founding)
   }
@@ -358,7 +336,7 @@ export class SimulatedNode {
     return new MemoryEngine({ clock: this.clock, writeDelayMs: ENGINE_WRITE_MS })
   }
 
-  /** Undoes everything but rot. */
+  /** Undoes all faults except damage to data. */
   heal(): void {
     this.resume()
     this.clock.drift(1)
@@ -372,8 +350,8 @@ export class SimulatedNode {
     this.releaseState()
   }
 
-  /** The ranges of this store are looked at behind every step that may have changed them, when the next one begins. */
-  #observed(checker: RaftChecker): ReplicaObserver {
+  /** After the store's ranges change, the next `onReady` checks that they do not overlap. */
+  #observer(checker: RaftChecker): ReplicaObserver {
     const replicas: Replica[] = []
     this.#replicas = replicas
     let isChanged = false
@@ -384,11 +362,7 @@ export class SimulatedNode {
         checker.onOpened(replica)
       },
       onReady: (replica, ready) => {
-        if (isChanged)
-          checker.checkSpans(
-            this.replicas.map(({ descriptor }) => descriptor),
-            false,
-          )
+        if (isChanged) checker.checkSpans(this.descriptors, false)
         isChanged = false
         checker.onReady(replica, ready)
       },
@@ -415,7 +389,6 @@ export class SimulatedNode {
     void node.failed.then((error) => this.#onFailed(process, error))
   }
 
-  /** The process ends by itself. Its disks keep what it wrote. */
   #onFailed(process: ProcessClock, error: unknown): void {
     if (!process.isAlive) return
     this.#options.onEvent('error', 'process-failed', { error: describe(error) })

@@ -1,21 +1,24 @@
 import { Buffer } from 'node:buffer'
 import { keyspacePrefix } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
+import { hexFraction } from './requests.js'
 import { SimulatedCluster } from './simulated-cluster.js'
 import { turnsOfNode } from './testing/turns-of-node.js'
-import { hexFraction } from './workload.js'
 
-/** Row 31 of the list of failures: over a narrow connection heartbeats wait behind a part of a snapshot, never behind all of it. */
+/** Heartbeats must never wait for a whole snapshot (failure 31 in test/README.md). */
 const RANGES = 4
 const VALUE_BYTES = 100 << 10
 const VALUES = 80
-/** 2 MB/s: the snapshot of one range takes a second, as long as a link may be silent, and two chunks a quarter of that. */
+/** At 2 MB/s, a snapshot takes a second, which is the link timeout. Two chunks take 250 ms. */
 const BYTES_PER_MS = 2_000
 
-test('a node that is sent snapshots over a narrow connection misses no leader meanwhile, and none is lost', async () => {
+test('snapshots over a slow link cause no elections or disconnects', async () => {
   const events: string[] = []
   const cluster = new SimulatedCluster({
-    ...{ seed: 31, runTurns: turnsOfNode, ranges: RANGES, segmentBytes: 1 << 20 },
+    seed: 31,
+    runTurns: turnsOfNode,
+    ranges: RANGES,
+    segmentBytes: 1 << 20,
     limits: { laggardEntriesMax: 5, stateFlushBytes: 1 << 20 },
     onEvent: (text) => events.push(text),
   })

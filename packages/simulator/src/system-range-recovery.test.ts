@@ -24,7 +24,7 @@ class World {
     await this.until(() => this.cluster.isReady(), 30_000)
   }
 
-  /** Waits until the range of the key has a replica on one of these machines. */
+  /** Picks a key whose range has a replica on one of these machines. */
   useKeyOn(machines: readonly SimulatedNode[]): void {
     const ids = machines.map(({ node }) => node!.identity.nodeId)
     const range = [...machines[0]!.node!.router.descriptors()].find(({ rangeId, replicas }) => {
@@ -41,7 +41,7 @@ class World {
     return this.cluster.machines.filter(({ node }) => node !== undefined)
   }
 
-  /** Active replicas of the system range, by the version of the range. */
+  /** Counts the open replicas of the system range by range version. */
   copies(): Map<number, number> {
     const counts = new Map<number, number>()
     for (const { replicas } of this.alive) {
@@ -59,7 +59,7 @@ class World {
     )
   }
 
-  /** These machines can reach each other, but no others. */
+  /** Partitions these machines from the others. */
   cutOff(machines: readonly SimulatedNode[]): void {
     const { network } = this.cluster
     for (const a of machines) {
@@ -71,7 +71,7 @@ class World {
     }
   }
 
-  async isOne(): Promise<void> {
+  async expectReunited(): Promise<void> {
     const { cluster } = this
     const all = cluster.machines.length
     await this.until(() => this.alive.length === all && cluster.isWhole(), 60_000)
@@ -80,7 +80,7 @@ class World {
     expect([...cluster.checker.violations, ...cluster.failures]).toEqual([])
   }
 
-  /** The new version, or 0. */
+  /** Resolves with the new version, or 0 on failure. */
   put(machine: SimulatedNode, value: string): Promise<number> {
     const { router } = machine.node!
     const deadlineMs = this.cluster.clock.now() + 2_000
@@ -119,7 +119,7 @@ class World {
     }
   }
 
-  /** Every range that has no leader is recovered, unless all of its copies are lost. */
+  /** Recovers every leaderless range that still has a replica. */
   async recoverOthers(machine: SimulatedNode): Promise<void> {
     for (const { rangeId } of [...machine.node!.router.descriptors()]) {
       const outcome = await this.recover(machine, rangeId)
@@ -129,14 +129,14 @@ class World {
 }
 
 test.each([
-  [1, 5, 3, 'run on'],
-  [2, 3, 2, 'run on'],
+  [1, 5, 3, 'keep running'],
+  [2, 3, 2, 'keep running'],
   [6, 5, 3, 'lose power too'],
-])('seed %i: of %i nodes, %i are lost; the others %s and recover by a command', async (seed, nodes, lost, fate) => {
+])('seed %i: a cluster of %i nodes recovers after %i are lost and the others %s', async (seed, nodes, lost, fate) => {
   const world = new World(seed, nodes)
   const { cluster } = world
   const { machines, clock } = cluster
-  // The clock of the lost oracle was an hour ahead: so are all versions.
+  // The lost oracle's clock was an hour ahead, and so are all its versions.
   for (const machine of machines.slice(0, lost)) machine.clock.jump(3_600_000)
   await world.found()
   const { nodeId } = machines[0]!.node!.identity
@@ -148,7 +148,7 @@ test.each([
   await clock.run(2_000)
   const gone = machines.slice(0, lost)
   const left = machines.slice(lost)
-  for (const machine of fate === 'run on' ? gone : machines) machine.crash('power-lost')
+  for (const machine of fate === 'keep running' ? gone : machines) machine.crash('power-lost')
   for (const machine of left) machine.start()
   await clock.run(5_000)
   expect(await world.put(left[0]!, 'lost')).toBe(0)
@@ -164,7 +164,7 @@ test.each([
 
   // The returning nodes are a majority of the old range.
   for (const machine of gone) machine.start()
-  await world.isOne()
+  await world.expectReunited()
   for (const machine of machines) expect(await world.scanned(machine)).toBe('after')
 })
 
@@ -204,7 +204,7 @@ test('the survivor is lost too, and returns after a second recovery', async () =
   expect(await world.recover(second, SYSTEM_RANGE_ID)).toBe('done')
   await world.cluster.settle(second.node!.placement.setSettings({ balanceTolerance: 0.25 }), 20_000)
   for (const machine of machines) machine.start()
-  await world.isOne()
+  await world.expectReunited()
   const { balanceTolerance } = await world.cluster.settle(first!.node!.placement.settings(), 20_000)
   expect(balanceTolerance).toBe(0.25)
   expect(await world.put(first!, 'one cluster')).toBeGreaterThan(0)
@@ -223,7 +223,7 @@ test('an old majority that returns in isolation gives way as soon as it hears of
   await clock.run(10_000)
   expect(world.leaders().length).toBe(2)
   network.heal()
-  await world.isOne()
+  await world.expectReunited()
   expect(await world.put(machines[0]!, 'one cluster')).toBeGreaterThan(0)
   for (const machine of machines) expect(await world.scanned(machine)).toBe('one cluster')
 })

@@ -1,21 +1,14 @@
-/**
- * A fingerprint of everything that happened, in order: two runs of one seed must end with the same. It tells runs
- * apart, and resists no attacker (FNV-1a, two lanes of 32 bits).
- */
+/** A hash of all events of a run, in order. It uses two 32-bit lanes of FNV-1a. */
 export class Trace {
   #a = 0x811c9dc5
   #b = 0xc9dc5811
-  /** How many things were noted. */
-  count = 0
 
   noteText(text: string): void {
-    this.count++
     for (let i = 0; i < text.length; i++) this.#add(text.charCodeAt(i))
     this.#add(0xffff)
   }
 
   noteBytes(bytes: Uint8Array): void {
-    this.count++
     for (let i = 0; i < bytes.length; i++) this.#add(bytes[i]!)
     this.#add(0xffff)
   }

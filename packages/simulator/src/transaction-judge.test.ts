@@ -1,12 +1,16 @@
 import { expect, it } from 'vitest'
-import { type JudgedTransaction, judgeTransactions } from './transaction-judge.js'
+import { checkTransactions, type RecordedTransaction } from './transaction-judge.js'
 
-const first: JudgedTransaction = {
-  ...{ name: 'first', isolation: 'serializable', at: 10, version: 20 },
-  ...{ seen: new Map([['a', undefined]]), wrote: new Map([['a', '1']]) },
+const first: RecordedTransaction = {
+  name: 'first',
+  isolation: 'serializable',
+  at: 10,
+  version: 20,
+  seen: new Map([['a', undefined]]),
+  wrote: new Map([['a', '1']]),
 }
 
-it('transactions that were one after the other are right', () => {
+it('accepts serial transactions', () => {
   const second = {
     ...first,
     name: 'second',
@@ -16,21 +20,21 @@ it('transactions that were one after the other are right', () => {
     wrote: new Map([['a', undefined]]),
   }
   const third = { ...second, name: 'third', at: 35, version: 0, seen: new Map([['a', undefined]]) }
-  expect(judgeTransactions([third, second, first])).toEqual([])
+  expect(checkTransactions([third, second, first])).toEqual([])
 })
 
-it('what is not right is called by its name', () => {
+it('reports lost updates, write skew and torn snapshots', () => {
   const late = { ...first, at: 15, version: 30, wrote: new Map([['b', '2']]) }
   const all = [
-    judgeTransactions([first, { ...late, name: 'a lost update', isolation: 'snapshot', wrote: first.wrote }]),
-    judgeTransactions([first, { ...late, name: 'a write skew' }]),
-    judgeTransactions([first, { ...late, name: 'write skew by snapshots', isolation: 'snapshot' }]),
-    judgeTransactions([first, { ...late, name: 'a reader of half', at: 25, version: 0 }]),
+    checkTransactions([first, { ...late, name: 'a lost update', isolation: 'snapshot', wrote: first.wrote }]),
+    checkTransactions([first, { ...late, name: 'a write skew' }]),
+    checkTransactions([first, { ...late, name: 'write skew by snapshots', isolation: 'snapshot' }]),
+    checkTransactions([first, { ...late, name: 'a stale reader', at: 25, version: 0 }]),
   ]
   expect(all).toEqual([
     ['lost update: a lost update (15 to 30) wrote a over 20'],
     ['not serializable: a write skew has read a=undefined, which was 1 at 29'],
     [],
-    ['torn snapshot: a reader of half has read a=undefined, which was 1 at 25'],
+    ['torn snapshot: a stale reader has read a=undefined, which was 1 at 25'],
   ])
 })

@@ -1,21 +1,17 @@
 import type { Key, Version } from '@cordillera/base'
 import type { Isolation } from '@cordillera/router'
 
-/**
- * Whether interactive transactions, and batches beside them, were what they are said to be, by a naive twin: one list of changes for every key,
- * in the order of the versions at which transactions committed. Nobody else writes these keys.
- */
-export interface JudgedTransaction {
+export interface RecordedTransaction {
   readonly name: string
-  /** `blind`: a batch that read nothing, and writes whatever is there. */
+  /** A `blind` transaction is a batch that writes without reading. */
   readonly isolation: Isolation | 'blind'
-  /** Its snapshot. */
+  /** The snapshot version. */
   readonly at: Version
-  /** What it has read there, its own writes apart; undefined: nothing. */
+  /** Values read from the snapshot. Undefined means absent. */
   readonly seen: ReadonlyMap<Key, string | undefined>
-  /** Undefined: deleted. */
+  /** Undefined means deleted. */
   readonly wrote: ReadonlyMap<Key, string | undefined>
-  /** 0: it has not committed. */
+  /** The commit version, or 0 if the transaction did not commit. */
   readonly version: Version
 }
 
@@ -24,8 +20,11 @@ interface Change {
   readonly value: string | undefined
 }
 
-/** A sentence for each promise that was broken. */
-export function judgeTransactions(transactions: readonly JudgedTransaction[]): string[] {
+/**
+ * Replays the committed writes in version order and returns the isolation violations. The
+ * transactions must be the only writers of their keys.
+ */
+export function checkTransactions(transactions: readonly RecordedTransaction[]): string[] {
   const history = new Map<Key, Change[]>()
   for (const { wrote, version } of [...transactions].sort((a, b) => a.version - b.version)) {
     if (version === 0) continue

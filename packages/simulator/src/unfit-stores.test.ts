@@ -1,15 +1,14 @@
 import { Buffer } from 'node:buffer'
 import { keyspacePrefix } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
+import { hexFraction } from './requests.js'
 import { SimulatedCluster } from './simulated-cluster.js'
 import type { SimulatedNode } from './simulated-node.js'
 import { turnsOfNode } from './testing/turns-of-node.js'
-import { hexFraction } from './workload.js'
 
 /**
- * Slow, stalled and full disks (rows 23 and 24 of the list of failures): leaderships leave, writes go on where a quorum is
- * fit, are refused with a code where none has room, and everything is as before once the disk is, without anybody's doing
- * and without leaderships going back and forth.
+ * Slow, stalled and full disks (failures 23 and 24 in test/README.md). Writes continue while a
+ * quorum is healthy. Leaderships leave a bad store and return when it recovers, without flapping.
  */
 const RANGES = 6
 const KEYS = Array.from({ length: RANGES }, (_, i) => `${keyspacePrefix('default')}${hexFraction(i / RANGES)}key`)
@@ -24,7 +23,7 @@ class World {
     this.machines = this.cluster.machines
   }
 
-  /** Founded, and with leaders where they are to be. */
+  /** Founds a cluster and waits until its leaders are balanced. */
   static async founded(seed: number, nodes = 3): Promise<World> {
     const world = new World(seed, nodes)
     world.cluster.startAll()
@@ -42,7 +41,7 @@ class World {
     expect(await this.cluster.clock.runUntil(what, ms)).toBe(true)
   }
 
-  /** What the operation ends with, `ok` or a code, and after how long. */
+  /** Resolves with `ok` or an error code, and the latency. */
   async attempt(machine: SimulatedNode, kind: 'put' | 'delete' | 'get', key: string): Promise<[string, number]> {
     const { clock } = this.cluster
     const begin = clock.now()
@@ -60,7 +59,7 @@ class World {
     return [outcome, clock.now() - begin]
   }
 
-  /** How operations of one kind on every range, through every machine but some, end: a code each, and the slowest. */
+  /** Runs the operation on every range through every machine other than `except`. */
   async attemptAll(
     kind: 'put' | 'delete' | 'get',
     except?: SimulatedNode,
@@ -82,7 +81,6 @@ class World {
     return this.machines.reduce((sum, { node }) => sum + (node?.metrics().leaderChangesTotal ?? 0), 0)
   }
 
-  /** Nothing was found to be wrong. */
   expectSound(): void {
     expect([...this.cluster.checker.violations, ...this.cluster.failures]).toEqual([])
   }
@@ -95,20 +93,20 @@ function leadersOf(machine: SimulatedNode): number {
 const OK = new Set(['ok'])
 
 test.each([1, 2, 3])(
-  'seed %i: a stalled store gives up its leaderships, and gets them back once it is well',
+  'seed %i: a stalled store gives up its leaderships and regains them when it recovers',
   async (seed) => {
     const world = await World.founded(seed)
     const victim = world.machines[seed % 3]!
     const before = world.leaderChanges()
     victim.stallSyncs()
-    // What meets the stall waits until it is found to be one, a second, and no longer.
+    // Writes wait only until the stall is detected, which takes a second.
     const first = await world.attemptAll('put')
     expect(first.outcomes).toEqual(OK)
     expect(first.slowestMs).toBeLessThan(1_500)
     await world.until(() => leadersOf(victim) === 0, 3_000)
-    // Leaderships that moved are the only ones that did.
+    // Allow one leader change per range.
     expect(world.leaderChanges() - before).toBeLessThanOrEqual(RANGES + 1)
-    // The others may share them out anew.
+    // Let the other nodes rebalance their leaders.
     await world.pass(5_000)
     const settled = world.leaderChanges()
     for (let round = 0; round < 3; round++) {
@@ -127,7 +125,7 @@ test.each([1, 2, 3])(
   },
 )
 
-test('a store whose sync does not return stops itself; the others go on, and it comes back when it is started', async () => {
+test('a store whose sync hangs stops itself, and rejoins after a restart', async () => {
   const world = await World.founded(4)
   const victim = world.machines[1]!
   victim.hasBadDisk = true
@@ -145,13 +143,13 @@ test('a store whose sync does not return stops itself; the others go on, and it 
   world.expectSound()
 })
 
-test('a slow store leads nothing, and a store that is slow again and again does so less and less often', async () => {
+test('a store that is repeatedly slow regains leaderships less and less often', async () => {
   const world = await World.founded(5)
   const victim = world.machines[2]!
   let isLeading = true
   let returns = 0
   for (let second = 0; second < 120; second++) {
-    // Bad for five seconds in ten.
+    // The disk is slow for five seconds in ten.
     victim.syncExtraMs = second % 10 < 5 ? 300 : 0
     for (const key of KEYS.slice(0, 2)) await world.attempt(world.machines[0]!, 'put', key)
     await world.pass(1_000)
@@ -165,7 +163,7 @@ test('a slow store leads nothing, and a store that is slow again and again does 
   world.expectSound()
 })
 
-test('where all stores are slow nothing moves, and everything is served', async () => {
+test('if all stores are slow, no leadership moves and all writes succeed', async () => {
   const world = await World.founded(6)
   for (const machine of world.machines) machine.syncExtraMs = 400
   await world.attemptAll('put')
@@ -178,7 +176,7 @@ test('where all stores are slow nothing moves, and everything is served', async 
     expect(slowestMs).toBeLessThan(3_000)
   }
   expect(world.leaderChanges()).toBe(before)
-  // Nor is it without leaders for long when one of them dies.
+  // Slow stores still elect new leaders when one of them dies.
   const [victim, ...others] = world.machines
   const gone = new Set(victim!.replicas.map(({ replicaId }) => replicaId))
   victim!.crash('killed')
@@ -188,29 +186,26 @@ test('where all stores are slow nothing moves, and everything is served', async 
   world.expectSound()
 })
 
-test.each([7, 8])(
-  'seed %i: full disks refuse values at once, and nothing else; they take them again by themselves',
-  async (seed) => {
-    const world = await World.founded(seed)
-    expect((await world.attemptAll('put')).outcomes).toEqual(OK)
-    const incarnations = world.machines.map(({ node }) => node)
-    // Less than the reserve, more than a quarter of it, also when the log prepares one more segment.
-    for (const machine of world.machines) machine.fillDisk(56 << 10)
-    await world.pass(2_000)
-    const puts = await world.attemptAll('put')
-    expect(puts.outcomes).toEqual(new Set(['DISK_FULL']))
-    expect(puts.slowestMs).toBeLessThan(100)
-    expect((await world.attemptAll('get')).outcomes).toEqual(OK)
-    expect((await world.attemptAll('delete')).outcomes).toEqual(OK)
-    for (const machine of world.machines) machine.emptyDisk()
-    await world.pass(2_000)
-    expect((await world.attemptAll('put')).outcomes).toEqual(OK)
-    expect(world.machines.map(({ node }) => node)).toEqual(incarnations)
-    world.expectSound()
-  },
-)
+test.each([7, 8])('seed %i: full disks refuse only puts, and accept them again when space is freed', async (seed) => {
+  const world = await World.founded(seed)
+  expect((await world.attemptAll('put')).outcomes).toEqual(OK)
+  const incarnations = world.machines.map(({ node }) => node)
+  // Free space stays between 25 % and 100 % of the reserve, even after one more log segment.
+  for (const machine of world.machines) machine.fillDisk(56 << 10)
+  await world.pass(2_000)
+  const puts = await world.attemptAll('put')
+  expect(puts.outcomes).toEqual(new Set(['DISK_FULL']))
+  expect(puts.slowestMs).toBeLessThan(100)
+  expect((await world.attemptAll('get')).outcomes).toEqual(OK)
+  expect((await world.attemptAll('delete')).outcomes).toEqual(OK)
+  for (const machine of world.machines) machine.emptyDisk()
+  await world.pass(2_000)
+  expect((await world.attemptAll('put')).outcomes).toEqual(OK)
+  expect(world.machines.map(({ node }) => node)).toEqual(incarnations)
+  world.expectSound()
+})
 
-test('a full disk on one node costs no write: its leaderships leave, and return with the room', async () => {
+test('one full disk fails no writes, and its node leads again when space is freed', async () => {
   const world = await World.founded(9)
   const victim = world.machines[1]!
   victim.fillDisk(8 << 10)
@@ -229,7 +224,7 @@ test('a full disk on one node costs no write: its leaderships leave, and return 
   world.expectSound()
 })
 
-test('deletes and values that come together are told apart', async () => {
+test('full disks accept deletes that are batched with a refused put', async () => {
   const world = await World.founded(10)
   for (const machine of world.machines) machine.fillDisk(40 << 10)
   await world.pass(2_000)

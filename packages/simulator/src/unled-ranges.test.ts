@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { SimulatedCluster } from './simulated-cluster.js'
 import { turnsOfNode } from './testing/turns-of-node.js'
 
-test('a range that nobody leads keeps no other one from being repaired, though the placement driver has died with its leader', async () => {
+test('a leaderless range does not keep a new placement driver from repairing other ranges', async () => {
   const cluster = new SimulatedCluster({ seed: 7, runTurns: turnsOfNode, nodes: 5, ranges: 8 })
   const { clock, machines } = cluster
   cluster.startAll()
@@ -44,14 +44,14 @@ test('a range that nobody leads keeps no other one from being repaired, though t
     return voters.length === 3 && voters.every(({ nodeId }) => !lost.includes(nodeId))
   }
   await clock.run(30_000)
-  // It is said what it waits for, by somebody who is there.
+  // The new driver can explain why the range is stuck.
   const explained = cluster.settle(live[0]!.node!.placement.explain(stopped[0]!), 20_000)
   expect((await explained).decisions.length).toBeGreaterThan(0)
   expect(await clock.runUntil(() => others.every(isRepaired), 120_000)).toBe(true)
   expect(cluster.failures).toEqual([])
 })
 
-test('a new placement driver goes on within five seconds where every range is led', async () => {
+test('a new placement driver is ready within five seconds if every range has a leader', async () => {
   const cluster = new SimulatedCluster({ seed: 8, runTurns: turnsOfNode, nodes: 5, ranges: 8 })
   const { clock, machines } = cluster
   cluster.startAll()
@@ -62,7 +62,7 @@ test('a new placement driver goes on within five seconds where every range is le
   expect(await clock.runUntil(() => explainedBy(cluster, 2) !== undefined, 5_000)).toBe(true)
 })
 
-test('a new placement driver goes on within ten seconds where many ranges that it has never heard of are not led', async () => {
+test('a new placement driver is ready within ten seconds despite many unknown, leaderless ranges', async () => {
   const cluster = new SimulatedCluster({ seed: 9, runTurns: turnsOfNode, nodes: 5, ranges: 10 })
   const { clock, machines } = cluster
   cluster.startAll()
@@ -70,7 +70,7 @@ test('a new placement driver goes on within ten seconds where many ranges that i
   const driver = machines.find(({ replicas }) => replicas.some(isSystemLeader))!
   const { placement, router } = driver.node!
   await cluster.settle(placement.setSettings({ placementEnabled: false }), 10_000)
-  // One range is on the driver's node and on two others.
+  // Move one range to the driver's node and two others.
   const nodesOf = (rangeId: number) =>
     [...router.descriptors()].find((one) => one.rangeId === rangeId)!.replicas.map(({ nodeId }) => nodeId)
   const idOf = (machine: typeof driver) => machine.node!.identity.nodeId
@@ -106,7 +106,7 @@ function driverOf({ machines }: SimulatedCluster) {
   return machines.find(({ node, replicas }) => node !== undefined && replicas.some(isSystemLeader))?.node?.driver
 }
 
-/** What placement says of the range, at once, wherever it is; undefined: nothing yet. */
+/** The driver's verdicts for the range, or undefined if no driver is ready. */
 function explainedBy(cluster: SimulatedCluster, rangeId: number): string[] | undefined {
   try {
     return driverOf(cluster)

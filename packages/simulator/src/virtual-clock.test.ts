@@ -4,7 +4,7 @@ import { ProcessClock, VirtualClock } from './virtual-clock.js'
 
 const clockAt = () => new VirtualClock({ runTurns: turnsOfNode })
 
-test('events run in order of time, then of registration; time jumps', async () => {
+test('events run in order of time, then of registration', async () => {
   const clock = clockAt()
   const seen: string[] = []
   const note = (name: string) => () => seen.push(`${name}@${clock.now()}`)
@@ -18,7 +18,7 @@ test('events run in order of time, then of registration; time jumps', async () =
   expect(clock.now()).toBe(100)
 })
 
-test('promise jobs, however deep, run before the next event of the same moment', async () => {
+test('all chained promise jobs run before the next event', async () => {
   const clock = clockAt()
   const seen: string[] = []
   clock.after(1, () => {
@@ -33,7 +33,7 @@ test('promise jobs, however deep, run before the next event of the same moment',
   expect(seen).toEqual(['deferred', 'jobs', 'event'])
 })
 
-test('what is deferred runs behind everything due, and what that defers a round later', async () => {
+test('deferred callbacks run after due timers, and nested ones in the next round', async () => {
   const clock = clockAt()
   const seen: string[] = []
   clock.after(1, () => {
@@ -50,7 +50,7 @@ test('what is deferred runs behind everything due, and what that defers a round 
   expect(seen).toEqual(['due-1', 'due-2', 'deferred-1', 'deferred-2', 'due-3', 'deferred-3'])
 })
 
-test('runUntil says whether the condition came to hold, and what was thrown', async () => {
+test('runUntil reports success or timeout, and rejects if a callback throws', async () => {
   const clock = clockAt()
   let isDone = false
   clock.after(5, () => {
@@ -66,7 +66,7 @@ test('runUntil says whether the condition came to hold, and what was thrown', as
   await expect(clock.run(10)).rejects.toThrow('thrown')
 })
 
-test('a dead process does nothing any more', async () => {
+test('the callbacks of a killed process never run', async () => {
   const clock = clockAt()
   const process = new ProcessClock(clock)
   const seen: string[] = []
@@ -77,7 +77,7 @@ test('a dead process does nothing any more', async () => {
   expect(seen).toEqual([])
 })
 
-test('the same events come in the same order for any heap of them', async () => {
+test('50,000 shuffled events run in order', async () => {
   const clock = clockAt()
   const seen: number[] = []
   for (let i = 0; i < 50_000; i++) clock.after((i * 7919) % 1009, () => seen.push(clock.now()))

@@ -1,21 +1,20 @@
 import { assert, type Clock, type Timer } from '@cordillera/base'
 
 /**
- * Calls `turn` again and again until it returns false, each time only when every promise job that the call before has
- * caused has run. Handed in, because only the platform's event loop can tell; `turnsOfNode` does it.
+ * Calls `turn` until it returns false, and drains all promise jobs between calls. Only the
+ * platform's event loop can do that: see `turnsOfNode`.
  */
 export type RunTurns = (turn: () => boolean) => Promise<void>
 
-/** Turns at one moment after which the simulated program is taken to go round in circles. */
+/** More turns than this without time advancing count as a livelock. */
 const TURNS_AT_ONE_MOMENT_MAX = 1_000_000
-/** What `wallMs` says at virtual time zero. */
 const WALL_ORIGIN_MS = 1_767_225_600_000
 
 /**
- * Time that passes only when nothing is left to do: events in order of their time, then of their registration.
+ * A clock that jumps from event to event. Events run in order of time, then of registration.
  *
- * A turn is one callback and all promise jobs it causes. As in the platform's loop everything due at a moment runs
- * first, then what was deferred until then, in order; what that defers waits for the next round. Work takes no time.
+ * A turn is one callback and all the promise jobs it causes. As in Node, due timers run before
+ * deferred callbacks. A callback deferred by a deferred callback waits for the next round.
  */
 export class VirtualClock implements Clock {
   readonly #runTurns: RunTurns
@@ -49,11 +48,11 @@ export class VirtualClock implements Clock {
   }
 
   /**
-   * Lets time pass until the condition holds, looked at before every turn: true; or until `timeoutMs` have passed, or
-   * nothing would ever happen again: false. Rejects with what a callback threw.
+   * Advances time until the condition holds, which is tested before every turn. Returns false after
+   * `timeoutMs`. Rejects if a callback throws.
    */
   async runUntil(condition: () => boolean, timeoutMs: number): Promise<boolean> {
-    assert(!this.#isRunning, 'time passes once at a time')
+    assert(!this.#isRunning, 'runUntil calls do not overlap')
     this.#isRunning = true
     const endMs = this.#nowMs + timeoutMs
     let outcome: boolean | undefined
@@ -70,14 +69,14 @@ export class VirtualClock implements Clock {
     return outcome!
   }
 
-  /** Lets `durationMs` pass. */
   async run(durationMs: number): Promise<void> {
     await this.runUntil(() => false, durationMs)
   }
 
-  /** One callback; false when there is none before the end. */
+  /** Runs one callback. Returns false if none is due by `endMs`. */
   #turn(endMs: number): boolean {
-    if (this.#roundAt === this.#round.length && !this.#events.isDue(this.#nowMs)) {
+    const atMs = this.#events.nextAtMs()
+    if (this.#roundAt === this.#round.length && (atMs === undefined || atMs > this.#nowMs)) {
       this.#round = this.#deferred
       this.#roundAt = 0
       this.#deferred = []
@@ -89,7 +88,6 @@ export class VirtualClock implements Clock {
       deferred()
       return true
     }
-    const atMs = this.#events.nextAtMs()
     if (atMs === undefined || atMs > endMs) return false
     if (atMs > this.#nowMs) {
       this.#nowMs = atMs
@@ -103,11 +101,11 @@ export class VirtualClock implements Clock {
   #count(): void {
     this.turns++
     this.#turnsAtMoment++
-    assert(this.#turnsAtMoment < TURNS_AT_ONE_MOMENT_MAX, 'time goes on')
+    assert(this.#turnsAtMoment < TURNS_AT_ONE_MOMENT_MAX, 'virtual time advances (no livelock)')
   }
 }
 
-/** A clock for one life of a process: after {@link ProcessClock.kill} nothing registered with it runs. */
+/** The clock of one process. Its callbacks never run after {@link ProcessClock.kill}. */
 export class ProcessClock implements Clock {
   readonly #clock: Clock
   #isAlive = true
@@ -165,7 +163,7 @@ class Event implements Timer {
   }
 }
 
-/** A binary heap. Cancelled events stay until it is their turn. */
+/** A binary heap. Cancelled events are removed when they reach the top. */
 class EventQueue {
   readonly #heap: Event[] = []
   #order = 0
@@ -176,18 +174,13 @@ class EventQueue {
     let at = heap.length
     heap.push(event)
     while (at > 0) {
-      const above = (at - 1) >> 1
-      if (!event.isBefore(heap[above]!)) break
-      heap[at] = heap[above]!
-      at = above
+      const parent = (at - 1) >> 1
+      if (!event.isBefore(heap[parent]!)) break
+      heap[at] = heap[parent]!
+      at = parent
     }
     heap[at] = event
     return event
-  }
-
-  isDue(nowMs: number): boolean {
-    const atMs = this.nextAtMs()
-    return atMs !== undefined && atMs <= nowMs
   }
 
   nextAtMs(): number | undefined {
@@ -195,7 +188,7 @@ class EventQueue {
     return this.#heap[0]?.atMs
   }
 
-  /** The first event's callback; there must be one. */
+  /** Removes the first event, which must exist, and returns its callback. */
   take(): () => void {
     const event = this.#heap[0]!
     const callback = event.callback!
@@ -210,12 +203,12 @@ class EventQueue {
     if (heap.length === 0) return
     let at = 0
     for (;;) {
-      let below = 2 * at + 1
-      if (below >= heap.length) break
-      if (below + 1 < heap.length && heap[below + 1]!.isBefore(heap[below]!)) below++
-      if (!heap[below]!.isBefore(last)) break
-      heap[at] = heap[below]!
-      at = below
+      let child = 2 * at + 1
+      if (child >= heap.length) break
+      if (child + 1 < heap.length && heap[child + 1]!.isBefore(heap[child]!)) child++
+      if (!heap[child]!.isBefore(last)) break
+      heap[at] = heap[child]!
+      at = child
     }
     heap[at] = last
   }

@@ -1,52 +1,48 @@
 import { Buffer } from 'node:buffer'
 import { assert, type Clock, type Random } from '@cordillera/base'
 import type { Trace } from './trace.js'
-import { VirtualSocket } from './virtual-socket.js'
 
-/**
- * Hosts with one address each, and connections between them that behave as TCP does: in order, each message once or
- * not at all, held up (not lost) while the way is blocked, cut by resets, refused where nobody listens, and silent
- * where the power is gone. Every delay comes from the seed.
- */
-export interface VirtualNetworkOptions {
+interface VirtualNetworkOptions {
   readonly clock: Clock
   readonly random: Random
   readonly trace: Trace
-  readonly delays?: Delays
+  readonly delays?: Delays | undefined
 }
 
 export interface Delays {
-  /** A message takes between `minMs` and `maxMs`, uniformly, … */
+  /** Delays are uniform between `minMs` and `maxMs`. */
   readonly minMs: number
   readonly maxMs: number
-  /** … and one of so many takes `rareMs` longer. */
+  /** One message in `rareEvery` takes `rareMs` longer. */
   readonly rareEvery: number
   readonly rareMs: number
 }
 
-export const defaultDelays: Delays = { minMs: 0.1, maxMs: 1, rareEvery: 200, rareMs: 15 }
+const defaultDelays: Delays = { minMs: 0.1, maxMs: 1, rareEvery: 200, rareMs: 15 }
 
-/** What travels: bytes, or a value that nobody changes. */
-export type Parcel = Uint8Array | object
+/** Bytes, or an immutable object. */
+export type Payload = Uint8Array | object
 
-/** Takes connections; called on a turn of its own. */
-export type Accept = (socket: VirtualSocket) => void
+type Accept = (socket: VirtualSocket) => void
 
-interface Way {
+interface Link {
   blocked: boolean
   extraMs: number
   bytesPerMs: number
 }
 
+/**
+ * Connects hosts as TCP does: messages arrive in order and at most once. A blocked link delays
+ * messages, and a reset drops them. All delays derive from the seed.
+ */
 export class VirtualNetwork {
   readonly clock: Clock
   readonly #random: Random
   readonly #trace: Trace
   readonly #delays: Delays
   readonly #hosts = new Map<string, VirtualHost>()
-  readonly #ways = new Map<string, Way>()
+  readonly #links = new Map<string, Link>()
   readonly #pipes = new Set<Pipe>()
-  delivered = 0
 
   constructor(options: VirtualNetworkOptions) {
     this.clock = options.clock
@@ -55,7 +51,7 @@ export class VirtualNetwork {
     this.#delays = options.delays ?? defaultDelays
   }
 
-  /** The host at the address, which exists from now on. */
+  /** Returns the host at the address, creating it if needed. */
   host(address: string): VirtualHost {
     let host = this.#hosts.get(address)
     if (host === undefined) {
@@ -65,65 +61,59 @@ export class VirtualNetwork {
     return host
   }
 
-  // --- faults ---
-
-  /** One way only: nothing sent from one reaches the other until {@link unblock}. */
+  /** Holds back messages in one direction until {@link unblock}. */
   block(from: string, to: string): void {
-    this.#way(from, to).blocked = true
+    this.#link(from, to).blocked = true
   }
 
   unblock(from: string, to: string): void {
-    this.#way(from, to).blocked = false
+    this.#link(from, to).blocked = false
     this.resume()
   }
 
-  /** Goes on with whatever is not held up any more. */
+  /** Resumes delivery on pipes that are no longer blocked. */
   resume(): void {
     for (const pipe of this.#pipes) pipe.resume()
   }
 
-  /** From now on everything sent this way takes so much longer. */
   slow(from: string, to: string, extraMs: number): void {
-    this.#way(from, to).extraMs = extraMs
+    this.#link(from, to).extraMs = extraMs
   }
 
-  /** From now on a connection carries so much this way, one message behind the other. */
+  /** Limits the bandwidth of each connection in one direction. */
   narrow(from: string, to: string, bytesPerMs: number): void {
-    this.#way(from, to).bytesPerMs = bytesPerMs
+    this.#link(from, to).bytesPerMs = bytesPerMs
   }
 
-  /** Cuts every connection between the two; what is under way is lost, and both sides are told. */
+  /** Resets all connections between two hosts. Messages in flight are lost. */
   reset(a: string, b: string): void {
     for (const pipe of [...this.#pipes]) {
       const { from, to } = pipe
-      if ((from === a && to === b) || (from === b && to === a)) pipe.cut()
+      if ((from === a && to === b) || (from === b && to === a)) pipe.reset()
     }
   }
 
   heal(): void {
-    this.#ways.clear()
+    this.#links.clear()
     this.resume()
   }
 
-  // --- for sockets ---
-
   isBlocked(from: string, to: string): boolean {
-    return (this.#ways.get(`${from}>${to}`)?.blocked ?? false) || this.#hosts.get(to)?.isPaused === true
+    return (this.#links.get(`${from}>${to}`)?.blocked ?? false) || this.#hosts.get(to)?.isPaused === true
   }
 
   delayMs(from: string, to: string): number {
     const { minMs, maxMs, rareEvery, rareMs } = this.#delays
     const jitterMs = (this.#random.below(4096) / 4096) * (maxMs - minMs)
     const rare = this.#random.below(rareEvery) === 0 ? rareMs : 0
-    return minMs + jitterMs + rare + (this.#ways.get(`${from}>${to}`)?.extraMs ?? 0)
+    return minMs + jitterMs + rare + (this.#links.get(`${from}>${to}`)?.extraMs ?? 0)
   }
 
-  /** How long so many bytes hold up what follows them. */
-  carryingMs(from: string, to: string, bytes: number): number {
-    return bytes / (this.#ways.get(`${from}>${to}`)?.bytesPerMs ?? Number.POSITIVE_INFINITY)
+  transmissionMs(from: string, to: string, bytes: number): number {
+    return bytes / (this.#links.get(`${from}>${to}`)?.bytesPerMs ?? Number.POSITIVE_INFINITY)
   }
 
-  flip(): boolean {
+  flipCoin(): boolean {
     return this.#random.below(2) === 0
   }
 
@@ -137,30 +127,29 @@ export class VirtualNetwork {
     this.#pipes.delete(pipe)
   }
 
-  note(from: string, to: string, what: string, parcel?: Parcel): void {
-    this.delivered++
+  note(from: string, to: string, what: string, payload?: Payload): void {
     this.#trace.noteText(`${this.clock.now()} ${from}>${to} ${what}`)
-    if (parcel instanceof Uint8Array) this.#trace.noteBytes(parcel)
+    if (payload instanceof Uint8Array) this.#trace.noteBytes(payload)
   }
 
-  #way(from: string, to: string): Way {
+  #link(from: string, to: string): Link {
     const name = `${from}>${to}`
-    let way = this.#ways.get(name)
-    if (way === undefined) {
-      way = { blocked: false, extraMs: 0, bytesPerMs: Number.POSITIVE_INFINITY }
-      this.#ways.set(name, way)
+    let link = this.#links.get(name)
+    if (link === undefined) {
+      link = { blocked: false, extraMs: 0, bytesPerMs: Number.POSITIVE_INFINITY }
+      this.#links.set(name, link)
     }
-    return way
+    return link
   }
 }
 
-/** One machine: an address, at most one listener, and the ends of connections of the process that runs on it. */
+/** A machine's network interface: its address, its listener and its open sockets. */
 export class VirtualHost {
   readonly network: VirtualNetwork
   readonly address: string
   readonly sockets = new Set<VirtualSocket>()
   isPowered = true
-  #isPaused = false
+  isPaused = false
   #accept: Accept | undefined
 
   constructor(network: VirtualNetwork, address: string) {
@@ -168,25 +157,16 @@ export class VirtualHost {
     this.address = address
   }
 
-  /** Nothing that arrives is looked at until {@link resume}. */
-  get isPaused(): boolean {
-    return this.#isPaused
-  }
-
   pause(): void {
-    this.#isPaused = true
+    this.isPaused = true
   }
 
   resume(): void {
-    this.#isPaused = false
+    this.isPaused = false
     this.network.resume()
   }
 
-  get accept(): Accept | undefined {
-    return this.#accept
-  }
-
-  /** Returns what stops listening. */
+  /** Returns a function that stops listening. */
   listen(accept: Accept): () => void {
     assert(this.#accept === undefined, 'an address has one listener')
     this.#accept = accept
@@ -207,24 +187,23 @@ export class VirtualHost {
     return socket
   }
 
-  /** The process ends; the system closes its connections, which may overtake what is still under way. */
+  /** Resets all connections, as the operating system does when a process dies. */
   killProcess(): void {
     this.#accept = undefined
-    for (const socket of [...this.sockets]) socket.abandon('reset')
+    for (const socket of [...this.sockets]) socket.terminate()
   }
 
-  /** The machine ends: nobody is told anything, and nothing answers until {@link powerOn}. */
+  /** Drops all connections without telling the peers, and ignores traffic until powered on. */
   powerOff(): void {
     this.#accept = undefined
     this.isPowered = false
-    for (const socket of [...this.sockets]) socket.abandon('silence')
+    for (const socket of [...this.sockets]) socket.abandon()
   }
 
   powerOn(): void {
     this.isPowered = true
   }
 
-  /** Somebody's dial has arrived. */
   onDial(inward: Pipe, outward: Pipe): void {
     if (!this.isPowered) return
     if (this.#accept === undefined) {
@@ -233,18 +212,96 @@ export class VirtualHost {
     }
     const socket = new VirtualSocket(this, outward)
     inward.onArrival = (item) => socket.onArrival(item)
-    socket.isConnected = true
     outward.push({ kind: 'accepted' })
     this.#accept(socket)
   }
 }
 
-export type Item =
+/** One end of a connection. It makes no callbacks once it is closed. */
+export class VirtualSocket {
+  readonly #host: VirtualHost
+  readonly #outward: Pipe
+  #state: 'open' | 'closed' | 'forgotten' = 'open'
+  onConnected: () => void = () => {}
+  onMessage: (payload: Payload) => void = () => {}
+  onClose: (why: 'refused' | 'closed') => void = () => {}
+
+  constructor(host: VirtualHost, outward: Pipe) {
+    this.#host = host
+    this.#outward = outward
+    host.sockets.add(this)
+  }
+
+  get isOpen(): boolean {
+    return this.#state === 'open'
+  }
+
+  get queuedBytes(): number {
+    return this.#outward.bytes
+  }
+
+  send(payload: Payload): void {
+    if (!this.isOpen) return
+    const isBytes = payload instanceof Uint8Array
+    const copy = isBytes ? Buffer.from(payload) : payload
+    this.#outward.push({ kind: 'parcel', payload: copy, sent: isBytes ? payload : undefined })
+  }
+
+  /** Closes the connection after the messages in flight. Nothing more is received. */
+  close(): void {
+    if (!this.#leave('closed')) return
+    this.#outward.push({ kind: 'close' })
+  }
+
+  /** Closes the connection. Messages in flight are lost half of the time. */
+  terminate(): void {
+    if (!this.#leave('closed')) return
+    if (this.#host.network.flipCoin()) this.#outward.clear()
+    this.#outward.push({ kind: 'close' })
+  }
+
+  /** The peer notices only when it sends something after this host is back. */
+  abandon(): void {
+    if (this.#leave('forgotten')) this.#outward.clear()
+  }
+
+  onArrival(item: Item): void {
+    if (this.#state !== 'open') {
+      if (this.#state === 'forgotten' && item.kind === 'parcel' && this.#host.isPowered) {
+        this.#state = 'closed'
+        this.#outward.push({ kind: 'close' })
+      }
+      return
+    }
+    switch (item.kind) {
+      case 'accepted':
+        this.onConnected()
+        break
+      case 'parcel':
+        this.onMessage(item.payload)
+        break
+      case 'refused':
+      case 'close': {
+        this.#leave('closed')
+        this.onClose(item.kind === 'refused' ? 'refused' : 'closed')
+      }
+    }
+  }
+
+  #leave(state: 'closed' | 'forgotten'): boolean {
+    if (this.#state !== 'open') return false
+    this.#state = state
+    this.#host.sockets.delete(this)
+    return true
+  }
+}
+
+type Item =
   | { readonly kind: 'dial' | 'accepted' | 'refused' | 'close' }
-  | { readonly kind: 'parcel'; readonly parcel: Parcel; readonly sent: Uint8Array | undefined }
+  | { readonly kind: 'parcel'; readonly payload: Payload; readonly sent: Uint8Array | undefined }
 
 /** One direction of one connection. */
-export class Pipe {
+class Pipe {
   readonly from: string
   readonly to: string
   onArrival: (item: Item) => void = () => {}
@@ -252,9 +309,9 @@ export class Pipe {
   #queue: { readonly item: Item; readonly atMs: number }[] = []
   #isScheduled = false
   #lastAtMs = 0
-  /** What was sent before has left by then. */
+  /** The time when all queued bytes will have left the sender. */
   #freeAtMs = 0
-  /** Parcels under way. */
+  /** Bytes in flight. */
   bytes = 0
 
   constructor(network: VirtualNetwork, from: string, to: string) {
@@ -264,16 +321,15 @@ export class Pipe {
   }
 
   push(item: Item): void {
-    const bytes = item.kind === 'parcel' ? sizeOf(item.parcel) : 0
+    const bytes = item.kind === 'parcel' ? sizeOf(item.payload) : 0
     const { clock } = this.#network
-    this.#freeAtMs = Math.max(this.#freeAtMs, clock.now()) + this.#network.carryingMs(this.from, this.to, bytes)
+    this.#freeAtMs = Math.max(this.#freeAtMs, clock.now()) + this.#network.transmissionMs(this.from, this.to, bytes)
     this.#lastAtMs = Math.max(this.#lastAtMs, this.#freeAtMs + this.#network.delayMs(this.from, this.to))
     this.#queue.push({ item, atMs: this.#lastAtMs })
     this.bytes += bytes
     this.resume()
   }
 
-  /** What is under way is lost. */
   clear(): void {
     this.#queue = []
     this.#lastAtMs = 0
@@ -281,7 +337,7 @@ export class Pipe {
     this.bytes = 0
   }
 
-  cut(): void {
+  reset(): void {
     this.clear()
     this.push({ kind: 'close' })
   }
@@ -304,14 +360,12 @@ export class Pipe {
       this.#queue.shift()
       const { item } = first
       if (item.kind === 'parcel') {
-        this.bytes -= sizeOf(item.parcel)
-        const { sent, parcel } = item
-        assert(
-          sent === undefined || Buffer.compare(sent, parcel as Uint8Array) === 0,
-          'a frame given away is not changed',
-        )
+        this.bytes -= sizeOf(item.payload)
+        const { sent, payload } = item
+        const isUnchanged = sent === undefined || Buffer.compare(sent, payload as Uint8Array) === 0
+        assert(isUnchanged, 'a frame is not modified after it is sent')
       }
-      this.#network.note(this.from, this.to, item.kind, item.kind === 'parcel' ? item.parcel : undefined)
+      this.#network.note(this.from, this.to, item.kind, item.kind === 'parcel' ? item.payload : undefined)
       this.onArrival(item)
       if (item.kind === 'close') this.#network.forget(this)
     }
@@ -319,6 +373,6 @@ export class Pipe {
   }
 }
 
-function sizeOf(parcel: Parcel): number {
-  return parcel instanceof Uint8Array ? parcel.length : 0
+function sizeOf(payload: Payload): number {
+  return payload instanceof Uint8Array ? payload.length : 0
 }

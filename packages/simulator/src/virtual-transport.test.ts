@@ -46,7 +46,7 @@ async function startPair() {
   return { one, two }
 }
 
-test('two nodes meet over one connection, whoever dials first', async () => {
+test('two nodes that dial each other share one connection', async () => {
   await startNode(1)
   await startNode(2)
   await clock.run(1_000)
@@ -54,7 +54,7 @@ test('two nodes meet over one connection, whoever dials first', async () => {
   expect(events).toContain('1: refused 3')
 })
 
-test('frames arrive in order and are copies', async () => {
+test('frames arrive in order', async () => {
   const { one } = await startPair()
   for (let i = 0; i < 50; i++) expect(one.send(2, Uint8Array.of(i))).toBe(true)
   await clock.run(100)
@@ -64,15 +64,15 @@ test('frames arrive in order and are copies', async () => {
   expect(one.send(3, Uint8Array.of(1))).toBe(false)
 })
 
-test('a sender that changes a frame it gave away is found', async () => {
+test('modifying a frame after sending it fails an assertion', async () => {
   const { one } = await startPair()
   const frame = Uint8Array.of(1)
   one.send(2, frame)
   frame[0] = 2
-  await expect(clock.run(100)).rejects.toThrow('given away')
+  await expect(clock.run(100)).rejects.toThrow('not modified')
 })
 
-test('one way blocked holds frames up until it is healed, and the other way works', async () => {
+test('a blocked direction delays its frames while the other direction works', async () => {
   const { one, two } = await startPair()
   network.block(addressOf(1), addressOf(2))
   one.send(2, Uint8Array.of(7))
@@ -84,7 +84,7 @@ test('one way blocked holds frames up until it is healed, and the other way work
   expect(await clock.runUntil(heard('2: frame 1 7'), 100)).toBe(true)
 })
 
-test('a reset loses what is under way and tells both sides, who meet again', async () => {
+test('a reset drops frames in flight, and both sides reconnect', async () => {
   const { one } = await startPair()
   one.send(2, Uint8Array.of(9))
   network.reset(addressOf(1), addressOf(2))
@@ -95,7 +95,7 @@ test('a reset loses what is under way and tells both sides, who meet again', asy
   expect(of('2')).toEqual(['2: down 1', '2: up 1.1'])
 })
 
-test('a killed process is noticed and refused; its newer incarnation is taken', async () => {
+test('a peer notices a killed process and accepts its next incarnation', async () => {
   await startPair()
   network.host(addressOf(2)).killProcess()
   expect(await clock.runUntil(heard('1: refused 2'), 1_000)).toBe(true)
@@ -104,7 +104,7 @@ test('a killed process is noticed and refused; its newer incarnation is taken', 
   expect(await clock.runUntil(heard('1: up 2.2'), 3_000)).toBe(true)
 })
 
-test('a machine without power is silence', async () => {
+test('a machine without power is silent', async () => {
   const { one } = await startPair()
   network.host(addressOf(2)).powerOff()
   one.send(2, Uint8Array.of(1))
@@ -115,7 +115,7 @@ test('a machine without power is silence', async () => {
   expect(await clock.runUntil(heard('1: down 2'), 100)).toBe(true)
 })
 
-test('guests are answered, refused with the code, and not left waiting', async () => {
+test('a guest gets an answer, an error code or a timeout', async () => {
   const { one } = await startPair()
   const ask = async (address: string, byte: number) => {
     const asked = one.ask(address, Uint8Array.of(byte), 500).then(

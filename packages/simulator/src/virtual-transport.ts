@@ -1,16 +1,10 @@
 import { assert, type Clock, CordilleraError, type Incarnation, type NodeId, type Timer } from '@cordillera/base'
 import { FRAME_BYTES_MAX, type NodeIdentity, type Transport, type TransportHandlers } from '@cordillera/rpc'
-import type { Parcel, VirtualHost } from './virtual-network.js'
-import type { VirtualSocket } from './virtual-socket.js'
+import type { Payload, VirtualHost, VirtualSocket } from './virtual-network.js'
 
-/**
- * The mesh over virtual sockets, with the rules and delays of the one over WebSockets: both sides dial, of two
- * connections between the same incarnations the one that the higher node id dialled stays, a newer incarnation replaces
- * an older one, and what replaces is reported down and up.
- */
 export interface VirtualTransportOptions {
   readonly host: VirtualHost
-  /** Of the process: it dies with it. */
+  /** The process's clock, so that the timers die with the process. */
   readonly clock: Clock
 }
 
@@ -35,18 +29,23 @@ interface Connection {
 }
 
 interface Peer {
-  address: string | undefined
-  connection: Connection | undefined
-  dialling: VirtualSocket | undefined
-  redial: Timer | undefined
+  address?: string | undefined
+  connection?: Connection | undefined
+  dialling?: VirtualSocket | undefined
+  redial?: Timer | undefined
   redialMs: number
 }
 
+/**
+ * The mesh on virtual sockets, with the rules and delays of the WebSocket mesh. Both sides dial,
+ * and the connection dialled by the higher node id wins. A newer incarnation replaces an older one.
+ * A replaced connection is reported as down, then up.
+ */
 export class VirtualTransport implements Transport {
   readonly #host: VirtualHost
   readonly #clock: Clock
   readonly #peers = new Map<NodeId, Peer>()
-  readonly #strangers = new Set<VirtualSocket>()
+  readonly #handshaking = new Set<VirtualSocket>()
   #handlers: TransportHandlers | undefined
   #identity: NodeIdentity | undefined
   #stopListening: () => void = () => {}
@@ -60,7 +59,7 @@ export class VirtualTransport implements Transport {
   async start(handlers: TransportHandlers): Promise<void> {
     assert(this.#handlers === undefined, 'a transport is started once')
     this.#handlers = handlers
-    this.#stopListening = this.#host.listen((socket) => this.#onStranger(socket))
+    this.#stopListening = this.#host.listen((socket) => this.#onAccepted(socket))
   }
 
   identify(identity: NodeIdentity): void {
@@ -105,12 +104,12 @@ export class VirtualTransport implements Transport {
       const timer = this.#clock.after(timeoutMs, () => fail('it did not answer in time'))
       socket.onConnected = () => socket.send({ kind: 'guest', body: body.slice() } satisfies Hello)
       socket.onClose = (why) => fail(why)
-      socket.onParcel = (parcel) => {
-        const hello = parcel as Hello
+      socket.onMessage = (payload) => {
+        const hello = payload as Hello
         timer.cancel()
         socket.close()
         if (hello.kind === 'answer') resolve(hello.body)
-        else reject(hello.kind === 'failure' ? hello.error : new Error('a guest gets an answer'))
+        else reject(hello.kind === 'failure' ? hello.error : new Error('unexpected reply to a guest request'))
       }
     })
   }
@@ -124,38 +123,29 @@ export class VirtualTransport implements Transport {
       peer.dialling?.terminate()
       peer.connection?.socket.terminate()
     }
-    for (const socket of this.#strangers) socket.terminate()
+    for (const socket of this.#handshaking) socket.terminate()
   }
 
   #peer(nodeId: NodeId): Peer {
     let peer = this.#peers.get(nodeId)
     if (peer === undefined) {
-      const redialMs = REDIAL_MIN_MS
-      peer = {
-        address: undefined,
-        connection: undefined,
-        dialling: undefined,
-        redial: undefined,
-        redialMs,
-      }
+      peer = { redialMs: REDIAL_MIN_MS }
       this.#peers.set(nodeId, peer)
     }
     return peer
   }
 
-  // --- accepting ---
-
-  #onStranger(socket: VirtualSocket): void {
-    this.#strangers.add(socket)
+  #onAccepted(socket: VirtualSocket): void {
+    this.#handshaking.add(socket)
     const timer = this.#clock.after(HANDSHAKE_MS, () => socket.terminate())
     socket.onClose = () => {
       timer.cancel()
-      this.#strangers.delete(socket)
+      this.#handshaking.delete(socket)
     }
-    socket.onParcel = (parcel) => {
+    socket.onMessage = (payload) => {
       timer.cancel()
-      this.#strangers.delete(socket)
-      const hello = parcel as Hello
+      this.#handshaking.delete(socket)
+      const hello = payload as Hello
       if (hello.kind === 'guest') this.#serveGuest(socket, hello.body)
       else if (hello.kind === 'hello') this.#onHello(socket, hello)
       else socket.close()
@@ -201,8 +191,6 @@ export class VirtualTransport implements Transport {
     return existing.dialledBy === self && hello.nodeId < self ? 'duplicate' : undefined
   }
 
-  // --- dialling ---
-
   #scheduleDial(nodeId: NodeId, peer: Peer, delayMs: number): void {
     const self = this.#identity!.nodeId
     if (this.#isClosed || nodeId === self) return
@@ -234,16 +222,16 @@ export class VirtualTransport implements Transport {
       onEnd()
       if (why === 'refused' && !this.#isClosed) this.#handlers!.onRefused(nodeId)
     }
-    socket.onParcel = (parcel) => {
+    socket.onMessage = (payload) => {
       timer.cancel()
-      if (this.#welcome(nodeId, peer, socket, parcel)) return
+      if (this.#tryFinishDial(nodeId, peer, socket, payload)) return
       socket.close()
       onEnd()
     }
   }
 
-  #welcome(nodeId: NodeId, peer: Peer, socket: VirtualSocket, parcel: Parcel): boolean {
-    const hello = parcel as Hello
+  #tryFinishDial(nodeId: NodeId, peer: Peer, socket: VirtualSocket, payload: Payload): boolean {
+    const hello = payload as Hello
     if (hello.kind !== 'hello' || hello.nodeId !== nodeId) return false
     if (this.#refusal(hello, peer) !== undefined) return false
     const self = this.#identity!.nodeId
@@ -254,8 +242,6 @@ export class VirtualTransport implements Transport {
     this.#establish({ socket, peer: nodeId, incarnation: hello.incarnation, dialledBy: self })
     return true
   }
-
-  // --- connected ---
 
   #establish(connection: Connection): void {
     const { socket, peer: nodeId, incarnation } = connection
@@ -268,7 +254,7 @@ export class VirtualTransport implements Transport {
     peer.connection = connection
     peer.redialMs = REDIAL_MIN_MS
     peer.redial?.cancel()
-    socket.onParcel = (frame) => {
+    socket.onMessage = (frame) => {
       if (peer.connection === connection) this.#handlers!.onFrame(nodeId, frame as Uint8Array)
     }
     socket.onClose = () => this.#onClosed(peer, connection)

@@ -1,12 +1,11 @@
 import type { RunTurns } from '../virtual-clock.js'
 
-/** Turns a pass of the event loop, of which each costs a look at the operating system. */
-const TURNS_A_PASS = 64
+/** Turns are batched, because each pass of the event loop costs a system call. */
+const TURNS_PER_PASS = 64
 
 /**
- * The turns of a simulation on Node's own event loop: before each `setImmediate` callback Node runs every promise job
- * that is left, however many those cause, so that none is ever overtaken. The one place where the simulator touches
- * the platform; it lives with the test code because that is the only root that composes simulations.
+ * Runs turns on Node's event loop, which drains all promise jobs before each `setImmediate`
+ * callback. This is the simulator's only use of the real event loop.
  */
 export const turnsOfNode: RunTurns = (turn) =>
   new Promise((resolve, reject) => {
@@ -24,7 +23,7 @@ export const turnsOfNode: RunTurns = (turn) =>
     const pass = (): void => {
       run()
       if (isOver) return
-      for (let i = 1; i < TURNS_A_PASS; i++) setImmediate(run)
+      for (let i = 1; i < TURNS_PER_PASS; i++) setImmediate(run)
       setImmediate(pass)
     }
     setImmediate(pass)
