@@ -96,7 +96,7 @@ export const mutants = [
     file: 'packages/rpc/src/connections.ts',
     find: 'if (route === undefined) return',
     put: 'if (route !== undefined) return',
-    test: 'packages/simulator/src/cut-links.test.ts',
+    test: 'packages/simulator/src/scenarios/cut-links.test.ts',
   },
   {
     name: 'any-file-of-a-segment',

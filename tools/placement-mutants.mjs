@@ -12,7 +12,7 @@ export const placementMutants = [
     file: 'packages/replicas/src/snapshots/snapshot-receiver.ts',
     find: 'const CREDITS = 2',
     put: 'const CREDITS = 200',
-    test: 'packages/simulator/src/snapshot-transfer',
+    test: 'packages/simulator/src/scenarios/snapshot-transfer',
   },
   {
     name: 'merges-by-the-load-of-a-moment',
@@ -36,7 +36,7 @@ export const placementMutants = [
     file: 'packages/cluster/src/node-tasks.ts',
     find: "return kind === 'decommission' && verdict === 'blocked' ? detail : undefined",
     put: "return kind === 'decommission' && verdict === 'done' ? detail : undefined",
-    test: 'packages/simulator/src/placement.test',
+    test: 'packages/simulator/src/scenarios/placement.test',
   },
   {
     name: 'operator-left-lying',

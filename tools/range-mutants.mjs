@@ -132,7 +132,7 @@ export const rangeMutants = [
     file: 'packages/replicas/src/quarantine.ts',
     find: '    replica.log.markDamaged()\n',
     put: '',
-    test: 'packages/simulator/src/scrub.test.ts',
+    test: 'packages/simulator/src/scenarios/scrub.test.ts',
   },
   {
     name: 'hash-without-values',
@@ -140,7 +140,7 @@ export const rangeMutants = [
     file: 'packages/range-operations/src/replica-hash.ts',
     find: 'out.key(key).u53(version).bytes(value)',
     put: "out.key('').u53(0).bytes(value.subarray(0, 0))",
-    test: 'packages/simulator/src/scrub.test.ts',
+    test: 'packages/simulator/src/scenarios/scrub.test.ts',
   },
   {
     name: 'learner-remembers-its-leader',

@@ -16,7 +16,7 @@ export const stateMutants = [
     file: 'packages/storage/src/state/engine/checked-engine.ts',
     find: 'if (found < expected && !acceptsLoss) {',
     put: 'if (found < expected && !acceptsLoss && last < 0) {',
-    test: 'packages/simulator/src/damaged-state.test.ts',
+    test: 'packages/simulator/src/scenarios/damaged-state.test.ts',
   },
   {
     name: 'outdated-state-taken',
@@ -48,6 +48,6 @@ export const stateMutants = [
     file: 'packages/node/src/store/open-state.ts',
     find: 'if (!state.isEmpty || held.replicas.length === 0)',
     put: 'if (!state.isEmpty || held.replicas.length >= 0)',
-    test: 'packages/simulator/src/damaged-state.test.ts',
+    test: 'packages/simulator/src/scenarios/damaged-state.test.ts',
   },
 ]

@@ -216,7 +216,7 @@ export const transactionMutants = [
     file: 'packages/range-operations/src/abandoned-transactions.ts',
     find: "const isDecided = state === 'committed' || state === 'aborted'",
     put: "const isDecided = state !== 'pending'",
-    test: 'packages/simulator/src/dead-coordinator',
+    test: 'packages/simulator/src/scenarios/dead-coordinator',
   },
   {
     name: 'unknown-outcome-runs-again',

@@ -1,9 +1,9 @@
 import { readFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
+import type { RunTurns } from './environment/virtual-clock.js'
 import { runSeed } from './run-seed.js'
 import { drawOptions, type Profile, type SeedOptions } from './seed-options.js'
 import { turnsOfNode } from './testing/turns-of-node.js'
-import type { RunTurns } from './virtual-clock.js'
 
 /** Real time per seed. A run usually takes one to ten seconds. */
 const TIMEOUT_MS = 120_000

@@ -1,8 +1,8 @@
 import { SeededRandom } from '@cordillera/base'
-import type { BankOptions } from './bank.js'
+import type { Delays } from './environment/virtual-network.js'
 import { oneOf } from './random-choice.js'
-import type { Delays } from './virtual-network.js'
-import type { WorkloadOptions } from './workload.js'
+import type { BankOptions } from './workloads/bank.js'
+import type { WorkloadOptions } from './workloads/workload.js'
 
 /** The full description of a run, as plain JSON. Equal options give identical runs. */
 export interface SeedOptions {

@@ -1,4 +1,4 @@
-import type { RunTurns } from '../virtual-clock.js'
+import type { RunTurns } from '../environment/virtual-clock.js'
 
 /** Turns are batched, because each pass of the event loop costs a system call. */
 const TURNS_PER_PASS = 64

@@ -1,0 +1,140 @@
+import { type LogFields, SeededRandom } from '@cordillera/base'
+import type { CordilleraNode, FoundingConfig } from '@cordillera/node'
+import { defaultReplicasLimits, defaultStoreLimits, type ReplicasLimits } from '@cordillera/replicas'
+import { RaftChecker } from '../checkers/raft-checker.js'
+import { SimulatedNode } from './simulated-node.js'
+import { Trace } from './trace.js'
+import { type RunTurns, VirtualClock } from './virtual-clock.js'
+import { type Delays, VirtualNetwork } from './virtual-network.js'
+
+export interface SimulatedClusterOptions {
+  readonly seed: number
+  readonly runTurns: RunTurns
+  /** Number of founding nodes. Default: 3. */
+  readonly nodes?: number
+  /** Number of extra machines that can join later. Default: 0. */
+  readonly late?: number
+  /** Initial ranges besides the system range. Default: 4. */
+  readonly ranges?: number
+  readonly limits?: Partial<ReplicasLimits>
+  readonly segmentBytes?: number
+  readonly scrubMs?: number
+  readonly delays?: Delays
+  /** Receives every fault and every log event. */
+  readonly onEvent?: ((text: string) => void) | undefined
+}
+
+/** Small enough that a short run sees flushes, compactions and changes of disk health. */
+const smallLimits = {
+  stateFlushBytes: 8 << 10,
+  stateFlushMs: 3_000,
+  stateFlushPatienceMs: 0,
+  store: { ...defaultStoreLimits, slowSyncMs: 100, holdMsMin: 1_000, diskReserveBytes: 64 << 10 },
+} as const
+
+/** Errors that a node may log after a disk fault. */
+const BAD_DISK_ERRORS =
+  /^error (?:log-failed|state-write-failed|state-damaged|log-damaged|replica-silenced|replica-damaged|recoveries-unread .*could not be written|store-stopped .*(?:Raft log|state database)|process-failed .*(?:DISK_FAILED|LOG_DAMAGED|JOIN_REFUSED|EIO: ))/
+/** Errors that a node may log after its disks were rolled back. */
+const ROLLBACK_ERRORS = /^error (?:store-stopped|process-failed) .*(?:knows a later state|log is older than the state)/
+
+const DAY_MS = 24 * 3_600_000
+
+/** Machines, network and time, all driven by one seed. The first machine founds the cluster. */
+export class SimulatedCluster {
+  readonly clock: VirtualClock
+  readonly network: VirtualNetwork
+  readonly trace = new Trace()
+  readonly checker = new RaftChecker()
+  readonly machines: readonly SimulatedNode[]
+  readonly #random: SeededRandom
+  readonly #founders: number
+  readonly #onEvent: SimulatedClusterOptions['onEvent']
+  /** Unexpected errors. Each one is a bug. */
+  readonly failures: string[] = []
+
+  constructor(options: SimulatedClusterOptions) {
+    const { seed, nodes = 3, late = 0, ranges = 4, segmentBytes = 32 << 10, delays, scrubMs = DAY_MS } = options
+    this.#random = new SeededRandom(seed)
+    this.#onEvent = options.onEvent
+    this.#founders = nodes
+    this.clock = new VirtualClock({ runTurns: options.runTurns })
+    this.network = new VirtualNetwork({ clock: this.clock, random: this.fork(), trace: this.trace, delays })
+    const addresses = Array.from({ length: nodes + late }, (_, i) => `machine-${i + 1}:7000`)
+    const limits = { ...defaultReplicasLimits, ...smallLimits, ...options.limits }
+    this.machines = addresses.map((address, i) => {
+      const founding: FoundingConfig =
+        i === 0
+          ? { kind: 'init', nodes, ranges, evidence: 'none', listenMs: 0, addresses: [] }
+          : { kind: 'join', addresses: i < nodes ? [addresses[0]!] : addresses.slice(0, nodes) }
+      const others = addresses.slice(0, nodes).filter((one) => one !== address)
+      const refounding: FoundingConfig = i === 0 ? { kind: 'join', addresses: others } : founding
+      const onEvent = (level: string, event: string, fields?: LogFields): void => {
+        const text = `${level} ${event}${fields === undefined ? '' : ` ${JSON.stringify(fields)}`}`
+        const isExpected =
+          (machine.hasBadDisk && BAD_DISK_ERRORS.test(text)) ||
+          (machine.isOutdated && ROLLBACK_ERRORS.test(text)) ||
+          (event === 'peer-outdated' && this.machines.some(({ isOutdated }) => isOutdated))
+        if (level === 'error' && !isExpected) this.failures.push(`${this.clock.now()} ${address} ${text}`)
+        // Errors contain stack traces, whose file paths must not affect the trace hash.
+        this.note(`${address} ${text}`, `${address} ${level === 'error' ? event : text}`)
+      }
+      const machine: SimulatedNode = new SimulatedNode({
+        clock: this.clock,
+        host: this.network.host(address),
+        random: this.fork(),
+        founding,
+        refounding,
+        limits,
+        segmentBytes,
+        scrubMs,
+        checker: this.checker,
+        onEvent,
+      })
+      return machine
+    })
+  }
+
+  /** Derives an independent random source from the seed. */
+  fork(): SeededRandom {
+    return new SeededRandom(this.#random.u32() * 2 ** 20 + this.#random.below(2 ** 20))
+  }
+
+  /** Reports `text` to `onEvent` and adds `traced` to the trace hash. */
+  note(text: string, traced = text): void {
+    this.trace.noteText(`${this.clock.now()} ${traced}`)
+    this.#onEvent?.(`${this.clock.now().toFixed(3)} ${text}`)
+  }
+
+  /** The nodes that are up. */
+  nodes(): CordilleraNode[] {
+    return this.machines.flatMap(({ node }) => node ?? [])
+  }
+
+  /** Starts the founding nodes, but not the late ones. */
+  startAll(): void {
+    for (const machine of this.machines.slice(0, this.#founders)) machine.start()
+  }
+
+  /** True if all machines that were ever started are up and connected to each other. */
+  isWhole(): boolean {
+    const machines = this.machines.filter(({ wasStarted }) => wasStarted)
+    return machines.every(({ node }) => node?.metrics().peerLinksUp === machines.length - 1)
+  }
+
+  /** True if all machines that were ever started are ready. A damaged machine may be down. */
+  isReady(): boolean {
+    return this.machines.every(({ node, isDamaged, wasStarted }) => node?.isReady() ?? (isDamaged || !wasStarted))
+  }
+
+  /** Advances virtual time until the promise settles. Throws after `timeoutMs`. */
+  async settle<T>(promise: Promise<T>, timeoutMs: number): Promise<T> {
+    let isSettled = false
+    const onSettled = (): void => {
+      isSettled = true
+    }
+    promise.then(onSettled, onSettled)
+    if (await this.clock.runUntil(() => isSettled, timeoutMs)) return promise
+    throw new Error(`the promise did not settle within ${timeoutMs} virtual ms`)
+  }
+}

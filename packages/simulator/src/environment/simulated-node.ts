@@ -1,0 +1,410 @@
+import { CordilleraError, type LogFields, type Logger, type Random, SeededRandom } from '@cordillera/base'
+import { CordilleraNode, type FoundingConfig } from '@cordillera/node'
+import type { Descriptor } from '@cordillera/ranges'
+import type { Replica, ReplicaObserver, ReplicasLimits } from '@cordillera/replicas'
+import { MemoryDisk, MemoryEngine, type WrittenAt } from '@cordillera/storage'
+import type { RaftChecker } from '../checkers/raft-checker.js'
+import { MachineClock } from './machine-clock.js'
+import { ProcessClock, type VirtualClock } from './virtual-clock.js'
+import type { VirtualHost } from './virtual-network.js'
+import { VirtualTransport } from './virtual-transport.js'
+
+/**
+ * A killed process keeps all its writes, and its connections are reset. A power loss keeps a random
+ * part of the unsynced writes, and connections go silent.
+ */
+export type Crash = 'killed' | 'power-lost'
+
+type NodeStatus =
+  | { readonly kind: 'down' }
+  | { readonly kind: 'starting' }
+  | { readonly kind: 'up' | 'closing'; readonly node: CordilleraNode }
+  /** The node refused to start, or stopped itself. */
+  | { readonly kind: 'failed'; readonly error: unknown }
+
+interface SimulatedNodeOptions {
+  readonly clock: VirtualClock
+  readonly host: VirtualHost
+  readonly random: Random
+  readonly founding: FoundingConfig
+  /** Replaces `founding` after a wipe, so that the node does not found a second cluster. */
+  readonly refounding: FoundingConfig
+  readonly limits: ReplicasLimits
+  readonly segmentBytes: number
+  readonly scrubMs: number
+  readonly checker: RaftChecker
+  readonly onEvent: (level: string, event: string, fields?: LogFields) => void
+}
+
+export interface DiskImage {
+  readonly identity: MemoryDisk
+  readonly log: MemoryDisk
+  readonly engine: MemoryEngine
+}
+
+const LOG_CACHE_BYTES_MAX = 16 << 10
+/** Small, so that nodes often crash in the middle of a flush. */
+const FLUSH_PART_BYTES_MAX = 1 << 10
+const ENGINE_WRITE_MS = 3
+const DRAIN_TIMEOUT_MS = 2_000
+
+/** A machine with virtual disks that runs the production node, and the faults it can suffer. */
+export class SimulatedNode {
+  readonly address: string
+  identityDisk: MemoryDisk
+  logDisk: MemoryDisk
+  engine: MemoryEngine
+  readonly clock: MachineClock
+  syncExtraMs = 0
+  /** A disk fault was injected, so the node may stop itself or some of its replicas. */
+  hasBadDisk = false
+  /** Synced log data was corrupted or lost. */
+  isDamaged = false
+  isWiped = false
+  /** The disks were rolled back. The node starts only once more, and must be rejected. */
+  isOutdated = false
+  wasStarted = false
+  readonly #options: SimulatedNodeOptions
+  readonly #newDisk: () => MemoryDisk
+  #engineAtStart: MemoryEngine | undefined
+  #process: ProcessClock
+  #status: NodeStatus = { kind: 'down' }
+  #replicas: Replica[] = []
+
+  constructor(options: SimulatedNodeOptions) {
+    const { clock, host, random } = options
+    this.#options = options
+    this.address = host.address
+    this.clock = new MachineClock(clock, random.below(100_000) / 1_000)
+    const latencyMs = (operation: string): number => {
+      if (operation !== 'sync' && operation !== 'syncDirectory') return random.below(100) / 1_000
+      return 0.5 + random.below(3_000) / 1_000 + (random.below(300) === 0 ? 100 : 0) + this.syncExtraMs
+    }
+    this.#newDisk = () => new MemoryDisk({ clock: this.clock, latencyMs })
+    this.identityDisk = this.#newDisk()
+    this.logDisk = this.#newDisk()
+    this.engine = this.#newEngine()
+    this.#process = new ProcessClock(this.clock)
+  }
+
+  get status(): NodeStatus {
+    return this.#status
+  }
+
+  get node(): CordilleraNode | undefined {
+    return this.#status.kind === 'up' ? this.#status.node : undefined
+  }
+
+  /** The open replicas of the latest process. */
+  get replicas(): readonly Replica[] {
+    return this.#replicas.filter(({ isClosed }) => !isClosed)
+  }
+
+  get descriptors(): Descriptor[] {
+    return this.replicas.map(({ descriptor }) => descriptor)
+  }
+
+  /** True until `node` has closed or crashed. */
+  runs(node: CordilleraNode): boolean {
+    return 'node' in this.#status && this.#status.node === node
+  }
+
+  /** Starts the process. The node is up once it has an identity, which may never happen. */
+  start(founding: FoundingConfig = this.#founding): void {
+    if (this.#status.kind !== 'down' && this.#status.kind !== 'failed') return
+    this.wasStarted = true
+    if (!this.isOutdated) this.#launch(founding)
+  }
+
+  #launch(founding: FoundingConfig): void {
+    const { host, limits, random, segmentBytes, scrubMs, checker } = this.#options
+    host.powerOn()
+    const process = new ProcessClock(this.clock)
+    this.#process = process
+    this.#status = { kind: 'starting' }
+    CordilleraNode.start(
+      {
+        peerAddress: this.address,
+        httpAddress: '',
+        founding,
+        locality: '',
+        replicas: limits,
+        scrubMs,
+        log: { segmentBytes, cacheBytesMax: LOG_CACHE_BYTES_MAX },
+        state: { flushPartBytesMax: FLUSH_PART_BYTES_MAX },
+        version: 'simulated',
+      },
+      {
+        clock: process,
+        random: new SeededRandom(random.u32()),
+        identityDisk: this.identityDisk,
+        logDisk: this.logDisk,
+        openEngine: async ({ anew }) => {
+          if (anew) this.engine = this.#newEngine()
+          this.engine.settleBatches()
+          this.#engineAtStart = this.engine.clone()
+          return this.engine
+        },
+        transport: new VirtualTransport({ host, clock: process }),
+        logger: this.#logger(process),
+        // Rolled-back replicas have lost durable data by design, so the checker skips them.
+        ...(this.isOutdated ? {} : { observer: { replicas: this.#observer(checker) } }),
+      },
+    ).then(
+      (node) => this.#onStarted(process, node),
+      (error) => this.#onFailed(process, error),
+    )
+  }
+
+  crash(how: Crash): void {
+    const { host, random } = this.#options
+    if (this.#status.kind === 'down') return
+    this.#process.kill()
+    this.resume()
+    if (how === 'killed') host.killProcess()
+    else host.powerOff()
+    const keep = how === 'killed' ? 'all' : random
+    this.identityDisk.crash({ keep })
+    this.logDisk.crash({ keep })
+    this.engine = how === 'killed' ? this.engine.kill() : this.engine.crash()
+    this.#status = { kind: 'down' }
+  }
+
+  /** Drains and closes the node, as SIGTERM does. */
+  close(): void {
+    const { node } = this
+    if (node === undefined) return
+    const process = this.#process
+    this.#status = { kind: 'closing', node }
+    const closing = async (): Promise<void> => {
+      await node.drain(DRAIN_TIMEOUT_MS)
+      await node.close()
+      if (!process.isAlive) return
+      process.kill()
+      this.#options.host.killProcess()
+      await this.engine.close()
+      this.engine = this.engine.reopen()
+      this.#status = { kind: 'down' }
+    }
+    closing().catch((error) => this.#onFailed(process, error))
+  }
+
+  /** Freezes the machine. Incoming messages wait. */
+  pause(): void {
+    this.clock.pause()
+    this.#options.host.pause()
+  }
+
+  resume(): void {
+    this.clock.resume()
+    this.#options.host.resume()
+  }
+
+  stallSyncs(): void {
+    this.logDisk.stallSyncs()
+  }
+
+  releaseSyncs(): void {
+    this.clock.defer(() => this.logDisk.releaseSyncs())
+  }
+
+  /** Fails the next write or sync on one of the machine's disks. */
+  failDisk(disk: MemoryDisk, operation: 'write' | 'sync'): void {
+    this.hasBadDisk = true
+    disk.fail({ operation, code: 'EIO' })
+  }
+
+  /** Fails all writes to the state database until it is reopened or healed. */
+  failState(): void {
+    this.hasBadDisk = true
+    this.engine.failWrites(new Error('EIO: the state database cannot be written'))
+  }
+
+  healState(): void {
+    this.engine.failWrites(undefined)
+  }
+
+  stallState(): void {
+    this.engine.stallWrites()
+  }
+
+  releaseState(): void {
+    this.clock.defer(() => this.engine.releaseWrites())
+  }
+
+  fillDisk(bytesLeft: number): void {
+    this.hasBadDisk = true
+    this.logDisk.capacityBytes = this.logDisk.usedBytes + bytesLeft
+  }
+
+  emptyDisk(): void {
+    this.logDisk.capacityBytes = Number.POSITIVE_INFINITY
+  }
+
+  /**
+   * Flips a bit in the log or truncates an older segment, and returns the location, if any. The
+   * last batch is spared, because damage there is indistinguishable from a torn write.
+   */
+  rot(random: Random): string | undefined {
+    const { logDisk } = this
+    const { lastWrittenThrough: last } = logDisk
+    const names = logDisk.names()
+    const name = names[random.below(Math.max(1, names.length))]
+    const length = name === undefined ? 0 : name === last?.name ? last.position : logDisk.contents(name).length
+    if (name === undefined || length === 0) return undefined
+    const offset = random.below(length)
+    this.hasBadDisk = true
+    this.isDamaged = true
+    if (name !== last?.name && random.below(3) === 0) {
+      logDisk.truncateFile(name, offset)
+      return `${name} cut at ${offset}`
+    }
+    logDisk.flipBit(name, offset, random.below(8))
+    return `${name} ${offset}`
+  }
+
+  /** Kills the process, damages its state database and returns a description of the damage. */
+  rotState(random: Random): string {
+    this.crash('killed')
+    this.hasBadDisk = true
+    const age = 1 + random.below(6)
+    const kind = random.below(5)
+    if (kind === 2 && !this.engine.isEmpty) {
+      const place = random.below(1_000) / 1_000
+      this.engine = this.engine.withFlippedBit(place)
+      return `bit at ${place}`
+    }
+    if (kind === 1 && this.#engineAtStart !== undefined) {
+      this.engine = this.#engineAtStart.clone()
+      return 'older copy'
+    }
+    const engine = kind === 0 ? undefined : this.engine.withoutBatch(age)
+    this.engine = engine ?? this.#newEngine()
+    return engine === undefined ? 'lost' : `lost batch ${age}`
+  }
+
+  /** Kills the process and replaces its disks with empty ones. */
+  wipe(): void {
+    this.crash('killed')
+    this.hasBadDisk = true
+    this.isDamaged = true
+    this.isWiped = true
+    this.identityDisk = this.#newDisk()
+    this.logDisk = this.#newDisk()
+    this.engine = this.#newEngine()
+  }
+
+  image(): DiskImage {
+    const { clock } = this
+    return { identity: this.identityDisk.clone(clock), log: this.logDisk.clone(clock), engine: this.engine.clone() }
+  }
+
+  /** Restarts the process on an old image of its disks. */
+  restore({ identity, log, engine }: DiskImage): void {
+    this.crash('killed')
+    this.identityDisk = identity
+    this.logDisk = log
+    this.engine = engine
+    this.#launchOutdated()
+  }
+
+  /**
+   * Restarts the process with its log truncated at `from`. Does nothing and returns false if the
+   * log has moved on to another segment.
+   */
+  tryTruncateLog(from: WrittenAt | undefined): boolean {
+    const last = this.logDisk.lastWrittenThrough
+    if (from === undefined || last?.name !== from.name || last.begun !== from.begun) return false
+    this.crash('killed')
+    this.logDisk.truncateFile(from.name, from.position)
+    this.#launchOutdated()
+    return true
+  }
+
+  #launchOutdated(): void {
+    this.hasBadDisk = true
+    this.isDamaged = true
+    this.isOutdated = true
+    this.#launch(this.#founding)
+  }
+
+  get #founding(): FoundingConfig {
+    return this.isWiped ? this.#options.refounding : this.#options.founding
+  }
+
+  #newEngine(): MemoryEngine {
+    return new MemoryEngine({ clock: this.clock, writeDelayMs: ENGINE_WRITE_MS })
+  }
+
+  /** Undoes all faults except damage to data. */
+  heal(): void {
+    this.resume()
+    this.clock.drift(1)
+    this.clock.jump(0)
+    this.syncExtraMs = 0
+    this.emptyDisk()
+    this.logDisk.clearFaults()
+    this.identityDisk.clearFaults()
+    this.releaseSyncs()
+    this.healState()
+    this.releaseState()
+  }
+
+  /** After the store's ranges change, the next `onReady` checks that they do not overlap. */
+  #observer(checker: RaftChecker): ReplicaObserver {
+    const replicas: Replica[] = []
+    this.#replicas = replicas
+    let isChanged = false
+    return {
+      onOpened: (replica) => {
+        replicas.push(replica)
+        isChanged = true
+        checker.onOpened(replica)
+      },
+      onReady: (replica, ready) => {
+        if (isChanged) checker.checkSpans(this.descriptors, false)
+        isChanged = false
+        checker.onReady(replica, ready)
+      },
+      onSynced: (replica, ready) => checker.onSynced(replica, ready),
+      onConfiguration: (replica) => checker.onConfiguration(replica),
+      onRestored: (replica) => {
+        isChanged = true
+        checker.onRestored(replica)
+      },
+      onSplit: (replica, right) => {
+        isChanged = true
+        checker.onSplit(replica, right)
+      },
+      onMerged: (replica, right) => {
+        isChanged = true
+        checker.onMerged(replica, right)
+      },
+    }
+  }
+
+  #onStarted(process: ProcessClock, node: CordilleraNode): void {
+    if (!process.isAlive) return
+    this.#status = { kind: 'up', node }
+    void node.failed.then((error) => this.#onFailed(process, error))
+  }
+
+  #onFailed(process: ProcessClock, error: unknown): void {
+    if (!process.isAlive) return
+    this.#options.onEvent('error', 'process-failed', { error: describe(error) })
+    this.crash('killed')
+    this.#status = { kind: 'failed', error }
+  }
+
+  #logger(process: ProcessClock): Logger {
+    const log = (level: string) => (event: string, fields?: LogFields) => {
+      if (process.isAlive) this.#options.onEvent(level, event, fields)
+    }
+    return { debug: log('debug'), info: log('info'), warn: log('warn'), error: log('error') }
+  }
+}
+
+function describe(error: unknown): string {
+  if (error instanceof CordilleraError) return `${error.code}: ${error.message}`
+  return error instanceof Error ? (error.stack ?? error.message) : String(error)
+}

@@ -1,0 +1,354 @@
+import { type Random, SeededRandom } from '@cordillera/base'
+import type { SimulatedCluster } from '../environment/simulated-cluster.js'
+import type { Crash, DiskImage, SimulatedNode } from '../environment/simulated-node.js'
+import { oneOf } from '../random-choice.js'
+import {
+  COMMANDS,
+  type DISK_FAULTS,
+  type FaultKind,
+  type FaultMix,
+  NETWORK_FAULTS,
+  PROCESS_FAULTS,
+} from '../seed-options.js'
+import { Commands } from './commands.js'
+
+const SUPERVISED_MS = 5_000
+/** An `old-image` fault is skipped if the cluster is not calm within this time. */
+const IMAGE_WAIT_MS = 6_000
+/** In a calm cluster, all nodes learn each other's latest state within this time. */
+const GOSSIP_MS = 1_500
+const DETECTION_MS = 3_000
+
+/**
+ * Injects random faults and undoes each after a while. Faults may overlap. Each has its own random
+ * source, so the shrinker can leave one out without changing the others.
+ *
+ * Only one machine per run, the victim, suffers permanent disk damage. A quorum therefore keeps all
+ * durable data.
+ */
+export class FaultSchedule {
+  readonly #cluster: SimulatedCluster
+  readonly #random: Random
+  readonly #mix: FaultMix
+  readonly #deck: readonly FaultKind[]
+  readonly #victim: SimulatedNode
+  /** Number of faults drawn, including those left out. */
+  faultsDrawn = 0
+  #isStopped = false
+  #isSuspended = false
+  #activeFaults = 0
+  readonly counts = new Map<string, number>()
+  readonly #commands: Commands
+
+  constructor(cluster: SimulatedCluster, mix: FaultMix) {
+    this.#cluster = cluster
+    this.#random = cluster.fork()
+    this.#mix = mix
+    this.#deck = Object.entries(mix.shares).flatMap(([kind, share]) =>
+      new Array<FaultKind>(share).fill(kind as FaultKind),
+    )
+    this.#victim = oneOf(this.#random, cluster.machines)
+    this.#commands = new Commands(cluster, this.#victim)
+  }
+
+  start(): void {
+    if (this.#deck.length === 0) return
+    this.#cluster.clock.after(this.#random.below(this.#mix.pauseMsMax), () => {
+      if (this.#isStopped) return
+      if (this.#isSuspended) return this.start()
+      const kind = oneOf(this.#random, this.#deck)
+      const random = new SeededRandom(this.#random.u32())
+      const position = this.faultsDrawn++
+      if (!this.#mix.leftOut?.includes(position)) this.#inject(random, kind)
+      this.start()
+    })
+  }
+
+  /** Stops injecting faults, heals the network, clocks and disks, and restarts stopped nodes. */
+  heal(): void {
+    this.#isStopped = true
+    const { network, machines } = this.#cluster
+    network.heal()
+    for (const machine of machines) {
+      machine.heal()
+      this.#restart(machine)
+      this.#supervise(machine, this.#cluster.clock.now() + SUPERVISED_MS)
+    }
+  }
+
+  /** Restarts a node that a disk fault stops shortly after healing. */
+  #supervise(machine: SimulatedNode, untilMs: number): void {
+    const { clock } = this.#cluster
+    clock.after(500, () => {
+      if (machine.status.kind === 'failed' && machine.hasBadDisk && !machine.isWiped) machine.start()
+      if (clock.now() < untilMs) this.#supervise(machine, untilMs)
+    })
+  }
+
+  /**
+   * Retries until the node is up. A node with wiped or outdated disks gets only one attempt,
+   * because the cluster may reject it for good.
+   */
+  #restart(machine: SimulatedNode): void {
+    machine.start()
+    const { kind } = machine.status
+    const isRefused = kind !== 'closing' && (machine.isWiped || machine.isOutdated)
+    if (kind !== 'up' && !isRefused) this.#cluster.clock.after(100, () => this.#restart(machine))
+  }
+
+  #note(kind: FaultKind, where: string): void {
+    this.counts.set(kind, (this.counts.get(kind) ?? 0) + 1)
+    this.#cluster.note(`fault ${this.faultsDrawn - 1} ${kind} ${where}`)
+  }
+
+  #inject(random: Random, kind: FaultKind): void {
+    const machine = oneOf(random, this.#cluster.machines)
+    if (isOneOf(NETWORK_FAULTS, kind)) this.#injectNetwork(random, kind, machine)
+    else if (isOneOf(PROCESS_FAULTS, kind)) this.#injectProcess(random, kind, machine)
+    else if (isOneOf(COMMANDS, kind)) {
+      const begun = this.#commands.begin(kind, machine, random)
+      if (begun !== undefined) this.#note(kind, begun)
+    } else this.#injectDisk(random, kind, machine)
+  }
+
+  #injectNetwork(random: Random, kind: (typeof NETWORK_FAULTS)[number], { address: from }: SimulatedNode): void {
+    const others = this.#cluster.machines.map(({ address }) => address).filter((address) => address !== from)
+    const to = oneOf(random, others)
+    const inward = others.map((other) => [other, from] as const)
+    const outward = others.map((other) => [from, other] as const)
+    switch (kind) {
+      case 'partition':
+        this.#block(random, kind, bothWays(from, to))
+        break
+      case 'halves':
+      case 'bridge':
+        this.#separate(random, kind, others, from)
+        break
+      case 'one-way':
+        this.#block(random, kind, [[from, to]])
+        break
+      case 'isolate':
+        this.#block(random, kind, oneOf(random, [inward, outward, [...inward, ...outward]]))
+        break
+      case 'slow':
+        this.#slow(random, kind, from, to, 1 + random.below(oneOf(random, [20, 600])))
+        break
+      case 'clog':
+        this.#slow(random, kind, from, to, 1_000 + random.below(4_000))
+        break
+      case 'reset':
+        this.#cluster.network.reset(from, to)
+        this.#note(kind, `${from} ${to}`)
+    }
+  }
+
+  /** The machine `between` joins one side, or reaches both as a bridge. */
+  #separate(random: Random, kind: 'halves' | 'bridge', others: readonly string[], between: string): void {
+    const left = others.filter(() => random.below(2) === 0)
+    const right = others.filter((address) => !left.includes(address))
+    if (kind === 'halves') left.push(between)
+    const ways = left.flatMap((a) => right.flatMap((b) => bothWays(a, b)))
+    if (ways.length > 0) this.#block(random, kind, ways)
+  }
+
+  #injectProcess(random: Random, kind: (typeof PROCESS_FAULTS)[number], machine: SimulatedNode): void {
+    const { address, clock } = machine
+    switch (kind) {
+      case 'kill':
+        this.#crash(random, kind, machine, 'killed')
+        break
+      case 'kill-all':
+        for (const each of this.#cluster.machines) this.#crash(random, kind, each, 'killed')
+        break
+      case 'close':
+        machine.close()
+        this.#until(random, kind, address, () => this.#restart(machine))
+        break
+      case 'pause':
+        machine.pause()
+        this.#until(random, kind, address, () => machine.resume())
+        break
+      case 'drift': {
+        const rate = 0.8 + random.below(400) / 1_000
+        clock.drift(rate)
+        this.#until(random, kind, `${address} ${rate}`, () => clock.drift(1))
+        break
+      }
+      case 'clock-jump': {
+        const offsetMs = (random.below(2_000) - 1_000) * 1_000
+        clock.jump(offsetMs)
+        this.#until(random, kind, `${address} ${offsetMs}`, () => clock.jump(0))
+      }
+    }
+  }
+
+  #injectDisk(random: Random, kind: (typeof DISK_FAULTS)[number], machine: SimulatedNode): void {
+    const { address } = machine
+    switch (kind) {
+      case 'power-loss':
+        this.#crash(random, kind, machine, 'power-lost')
+        break
+      case 'power-loss-all':
+        for (const each of this.#cluster.machines) this.#crash(random, kind, each, 'power-lost')
+        break
+      case 'stall':
+        machine.stallSyncs()
+        this.#until(random, kind, address, () => machine.releaseSyncs())
+        break
+      case 'slow-disk':
+        machine.syncExtraMs = 5 + random.below(200)
+        this.#until(random, kind, `${address} ${machine.syncExtraMs}`, () => {
+          machine.syncExtraMs = 0
+        })
+        break
+      case 'disk-error':
+        machine.failDisk(machine.logDisk, oneOf(random, ['write', 'sync'] as const))
+        this.#until(random, kind, address, () => this.#restart(machine))
+        break
+      case 'disk-full':
+        machine.fillDisk(random.below(100 << 10))
+        this.#until(random, kind, address, () => {
+          machine.emptyDisk()
+          this.#restart(machine)
+        })
+        break
+      case 'state-error':
+        machine.failState()
+        this.#until(random, kind, address, () => {
+          machine.healState()
+          this.#restart(machine)
+        })
+        break
+      case 'state-stall':
+        machine.stallState()
+        this.#until(random, kind, address, () => machine.releaseState())
+        break
+      case 'identity-error':
+        // A node writes its identity when it starts.
+        machine.crash('killed')
+        machine.failDisk(machine.identityDisk, oneOf(random, ['write', 'sync'] as const))
+        machine.start()
+        this.#until(random, kind, address, () => this.#restart(machine))
+        break
+      case 'rot':
+        if (!this.#isVictimBeingReplaced()) this.#rot(random)
+        break
+      case 'state-rot':
+        if (this.#isVictimBeingReplaced() || this.#victim.status.kind === 'down') break
+        this.#until(random, kind, `${this.#victim.address} ${this.#victim.rotState(random)}`, () => {
+          this.#restart(this.#victim)
+        })
+        break
+      case 'wipe':
+        if (this.#isVictimBeingReplaced()) break
+        this.#victim.wipe()
+        this.#until(random, kind, this.#victim.address, () => this.#victim.start())
+        break
+      case 'old-image':
+        if (!this.#isVictimBeingReplaced()) this.#scheduleRollback(random)
+    }
+  }
+
+  /**
+   * A wiped victim rejoins as a new node. Until its old replicas are replaced, a range may have
+   * voters on both the old and the new node. More damage would cost that range two voters.
+   */
+  #isVictimBeingReplaced(): boolean {
+    if (!this.#victim.isWiped) return false
+    const { machines } = this.#cluster
+    const present = new Set(machines.map(({ node }) => node?.identity.nodeId))
+    const replicas = machines.flatMap(({ descriptors }) => descriptors.flatMap((range) => range.replicas))
+    return replicas.some(({ nodeId }) => !present.has(nodeId))
+  }
+
+  /**
+   * Copies the victim's disks and rolls them back a few seconds later. Peers can detect a rollback
+   * only if they have seen a later state, so the rollback waits for a calm period. Other faults are
+   * suspended until it is detected.
+   */
+  #scheduleRollback(random: Random): void {
+    const victim = this.#victim
+    if (victim.node === undefined || victim.isDamaged) return
+    const image = victim.image()
+    const before = victim.logDisk.lastWrittenThrough
+    const { clock } = this.#cluster
+    clock.after(500 + random.below(3_000), () => {
+      if (this.#isStopped || victim.isDamaged) return
+      this.#isSuspended = true
+      const deadlineMs = clock.now() + IMAGE_WAIT_MS
+      let since = clock.now()
+      let writtenAt = victim.logDisk.lastWrittenThrough
+      const whenCalm = (): void => {
+        const isCalm = !this.#isStopped && this.#activeFaults === 0 && this.#cluster.isWhole()
+        if (!isCalm) {
+          since = clock.now()
+          writtenAt = victim.logDisk.lastWrittenThrough
+        }
+        // A machine without replicas writes nothing, so it has nothing to lose.
+        const hasWritten = writtenAt !== before
+        if (isCalm && hasWritten && clock.now() - since >= GOSSIP_MS) this.#rollBack(random, image, writtenAt)
+        else if (this.#isStopped || clock.now() > deadlineMs) this.#isSuspended = false
+        else clock.after(100, whenCalm)
+      }
+      whenCalm()
+    })
+  }
+
+  #rollBack(random: Random, image: DiskImage, writtenAt: SimulatedNode['logDisk']['lastWrittenThrough']): void {
+    const victim = this.#victim
+    const isEndLost = random.below(2) === 0 && victim.tryTruncateLog(writtenAt)
+    if (!isEndLost) victim.restore(image)
+    this.#note('old-image', `${victim.address} ${isEndLost ? 'end of the log' : 'all'}`)
+    const { clock } = this.#cluster
+    const deadlineMs = clock.now() + DETECTION_MS
+    const untilDetected = (): void => {
+      if (victim.status.kind === 'failed') this.#isSuspended = false
+      else if (clock.now() < deadlineMs) clock.after(10, untilDetected)
+      else this.#cluster.failures.push(`the old image of ${victim.address} was not detected`)
+    }
+    untilDetected()
+  }
+
+  /** The node notices the damage when it next reads that part of the log, or when it restarts. */
+  #rot(random: Random): void {
+    const where = this.#victim.rot(random)
+    if (where === undefined) return
+    this.#note('rot', `${this.#victim.address} ${where}`)
+    if (random.below(2) === 0) this.#crash(random, 'kill', this.#victim, 'killed')
+  }
+
+  /** Records a fault and undoes it after a random time, unless `heal` comes first. */
+  #until(random: Random, kind: FaultKind, where: string, undo: () => void): void {
+    this.#note(kind, where)
+    this.#activeFaults++
+    this.#cluster.clock.after(50 + random.below(this.#mix.durationMsMax), () => {
+      this.#activeFaults--
+      if (!this.#isStopped) undo()
+    })
+  }
+
+  #crash(random: Random, kind: FaultKind, machine: SimulatedNode, how: Crash): void {
+    machine.crash(how)
+    this.#until(random, kind, machine.address, () => machine.start())
+  }
+
+  #slow(random: Random, kind: FaultKind, from: string, to: string, extraMs: number): void {
+    const { network } = this.#cluster
+    network.slow(from, to, extraMs)
+    this.#until(random, kind, `${from} ${to} ${extraMs}`, () => network.slow(from, to, 0))
+  }
+
+  #block(random: Random, kind: FaultKind, ways: readonly (readonly [string, string])[]): void {
+    const { network } = this.#cluster
+    for (const [from, to] of ways) network.block(from, to)
+    this.#until(random, kind, ways.map((way) => way.join('>')).join(' '), () => {
+      for (const [from, to] of ways) network.unblock(from, to)
+    })
+  }
+}
+
+const bothWays = (a: string, b: string) => [[a, b] as const, [b, a] as const]
+
+function isOneOf<T extends string>(kinds: readonly T[], kind: string): kind is T {
+  return (kinds as readonly string[]).includes(kind)
+}

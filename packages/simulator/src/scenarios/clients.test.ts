@@ -1,0 +1,184 @@
+import { Buffer } from 'node:buffer'
+import { ByteReader, type Key, silentLogger } from '@cordillera/base'
+import { ClusterClient } from '@cordillera/node'
+import { type DedupTable, spanContains } from '@cordillera/ranges'
+import { beforeEach, describe, expect, it } from 'vitest'
+import { SimulatedCluster } from '../environment/simulated-cluster.js'
+import { ProcessClock } from '../environment/virtual-clock.js'
+import { VirtualTransport } from '../environment/virtual-transport.js'
+import { turnsOfNode } from '../testing/turns-of-node.js'
+
+let cluster: SimulatedCluster
+let clients: number
+beforeEach(async () => {
+  clients = 0
+  cluster = new SimulatedCluster({ seed: 5, runTurns: turnsOfNode, ranges: 4 })
+  cluster.startAll()
+  expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
+})
+
+class Client {
+  readonly clock = new ProcessClock(cluster.clock)
+  readonly host = cluster.network.host(`client-${++clients}:1`)
+  #client: ClusterClient | undefined
+
+  async connect(address = cluster.machines[0]!.address): Promise<this> {
+    const { clock, host } = this
+    host.powerOn()
+    const ports = { clock, random: cluster.fork(), logger: silentLogger }
+    const transport = new VirtualTransport({ host, clock })
+    this.#client = await until(ClusterClient.connect([address], 10_000, { ...ports, transport }))
+    return this
+  }
+
+  get core(): ClusterClient {
+    return this.#client!
+  }
+
+  kill(): void {
+    this.clock.kill()
+    this.host.killProcess()
+  }
+
+  put(key: Key, value: string, timeoutMs = 5_000): Promise<number> {
+    return this.#call(timeoutMs, (deadlineMs, done) => {
+      this.core.router.put(key, Buffer.from(value), deadlineMs, done)
+    })
+  }
+
+  async get(key: Key): Promise<string | undefined> {
+    const found = await this.#call<{ value: Uint8Array } | undefined>(5_000, (deadlineMs, done) => {
+      this.core.router.get(key, deadlineMs, done)
+    })
+    return found && Buffer.from(found.value).toString()
+  }
+
+  snapshot(): Promise<number> {
+    return this.#call(5_000, (deadlineMs, done) => this.core.snapshots.open(0, deadlineMs, done))
+  }
+
+  async scan(at: number): Promise<string[]> {
+    const span = { start: 'default\x00', end: 'default\x01', reverse: false }
+    const plan = { ...span, limit: 100, bytesMax: 1 << 20, values: true, at }
+    const { entries } = await this.core.router.scan(plan, cluster.clock.now() + 5_000)
+    return entries.map(({ key, value }) => `${key.slice(8)}=${Buffer.from(value)}`)
+  }
+
+  /** Returns false if another client wrote first. */
+  async increment(key: Key): Promise<boolean> {
+    const found = await this.#call<{ value: Uint8Array; version: number } | undefined>(5_000, (deadlineMs, done) => {
+      this.core.router.get(key, deadlineMs, done)
+    })
+    const value = Buffer.from(String(1 + Number(found === undefined ? 0 : Buffer.from(found.value).toString())))
+    const guard = { ifVersion: found?.version ?? 0 }
+    try {
+      await this.#call(5_000, (deadlineMs, done) => this.core.router.put(key, value, deadlineMs, done, guard))
+      return true
+    } catch (error) {
+      if ((error as { code?: string }).code === 'VERSION_MISMATCH') return false
+      throw error
+    }
+  }
+
+  #call<T>(timeoutMs: number, begin: (deadlineMs: number, done: (error: unknown, value: T) => void) => void) {
+    return new Promise<T>((resolve, reject) => {
+      begin(cluster.clock.now() + timeoutMs, (error, value) => (error ? reject(error) : resolve(value)))
+    })
+  }
+}
+
+function until<T>(promise: Promise<T>): Promise<T> {
+  return cluster.settle(promise, 30_000)
+}
+
+/** One key in each range. */
+const KEYS = ['0', '5', '9', 'e'].map((key) => `default\x00${key}`)
+
+async function took(promise: Promise<unknown>): Promise<number> {
+  const sinceMs = cluster.clock.now()
+  await until(promise)
+  return cluster.clock.now() - sinceMs
+}
+
+describe('a client', () => {
+  it('reads and writes every range in one round trip, and opens snapshots', async () => {
+    const client = await new Client().connect()
+    await until(Promise.all(KEYS.map((key) => client.put(key, 'first'))))
+    expect(await took(client.put(KEYS[0]!, 'second'))).toBeLessThan(30)
+    expect(await took(client.get(KEYS[0]!))).toBeLessThan(20)
+    const snapshot = client.snapshot()
+    expect(await took(snapshot)).toBeLessThan(30)
+    const mutations = KEYS.map((key) => ({ kind: 'put', key, value: Buffer.from('third') }) as const)
+    const write = client.core.router.transactions.write(mutations, cluster.clock.now() + 5_000)
+    expect(await took(write)).toBeLessThan(150)
+    expect(await until(client.scan(await snapshot))).toEqual(['0=second', '5=first', '9=first', 'e=first'])
+    expect(await until(client.scan(0))).toEqual(['0=third', '5=third', '9=third', 'e=third'])
+    expect(cluster.failures).toEqual([])
+  })
+
+  it('gets UNAVAILABLE if no node is listening', async () => {
+    await expect(new Client().connect('nobody:1')).rejects.toMatchObject({ code: 'UNAVAILABLE' })
+  })
+
+  it('survives the death of a leader and a restart of the whole cluster', async () => {
+    const client = await new Client().connect()
+    await until(Promise.all(KEYS.map((key) => client.put(key, 'before'))))
+    for (const machine of cluster.machines) {
+      machine.crash('killed')
+      await until(Promise.all(KEYS.map((key) => client.put(key, machine.address))))
+      machine.start()
+      expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
+    }
+    for (const machine of cluster.machines) machine.crash('power-lost')
+    await expect(until(client.put(KEYS[0]!, 'to nobody', 500))).rejects.toMatchObject({ retry: expect.any(String) })
+    for (const machine of cluster.machines) machine.start()
+    await until(client.put(KEYS[0]!, 'after', 20_000))
+    const values = await until(Promise.all(KEYS.map((key) => client.get(key))))
+    expect(values).toEqual(['after', ...Array(3).fill(cluster.machines[2]!.address)])
+    expect(cluster.failures).toEqual([])
+  })
+
+  it('keeps its snapshot through an oracle failover, and for a minute after it dies', async () => {
+    const [client, other] = [await new Client().connect(), await new Client().connect()]
+    await until(client.put(KEYS[0]!, 'old'))
+    const at = await until(client.snapshot())
+    await until(other.put(KEYS[0]!, 'new'))
+    const oracle = cluster.machines.find(({ replicas }) =>
+      replicas.some(({ descriptor, core }) => descriptor.rangeId === 1 && core.role === 'leader'),
+    )!
+    oracle.crash('killed')
+    await until(other.put(KEYS[0]!, 'newer'))
+    oracle.start()
+    await cluster.clock.run(30_000)
+    expect(await until(client.scan(at))).toEqual(['0=old'])
+    client.kill()
+    await cluster.clock.run(30_000)
+    expect(await until(other.scan(at))).toEqual(['0=old'])
+    await cluster.clock.run(45_000)
+    await expect(until(other.scan(at))).rejects.toMatchObject({ code: 'SNAPSHOT_EXPIRED' })
+    expect(cluster.failures).toEqual([])
+  })
+
+  it('shares a counter with another client without losing increments, using one session', async () => {
+    const pair = [await new Client().connect(), await new Client().connect()]
+    let increments = 0
+    for (let round = 0; round < 50; round++) {
+      const counted = await until(Promise.all(pair.map((client) => client.increment(KEYS[1]!))))
+      increments += counted.filter(Boolean).length
+      await cluster.clock.run(10_000)
+    }
+    expect(increments).toBeGreaterThanOrEqual(50)
+    expect(await until(pair[0]!.get(KEYS[1]!))).toBe(String(increments))
+    const replicas = cluster.machines.flatMap((machine) => machine.replicas)
+    const counting = replicas.filter(({ descriptor }) => spanContains(descriptor, KEYS[1]!))
+    expect(counting.map(({ state }) => sessionsIn(state.dedupTable))).toEqual([2, 2, 2])
+    expect(cluster.failures).toEqual([])
+  }, 60_000)
+})
+
+function sessionsIn(dedupTable: DedupTable): number {
+  const reader = new ByteReader(dedupTable.encode())
+  reader.u8()
+  const [, , sessions] = [reader.varint(), reader.varint(), reader.varint()]
+  return sessions
+}

@@ -1,0 +1,71 @@
+import type { Random } from '@cordillera/base'
+import type { SimulatedCluster } from '../environment/simulated-cluster.js'
+import type { SimulatedNode } from '../environment/simulated-node.js'
+import { oneOf } from '../random-choice.js'
+
+const GATEWAY_POLL_MS = 20
+
+/** Concurrent clients that run one workload and collect the violations they observe. */
+export abstract class ClientGroup {
+  readonly violations: string[] = []
+  protected readonly cluster: SimulatedCluster
+  protected readonly random: Random
+  protected busy = 0
+  protected isStopped = false
+  #historyTime = 0
+
+  constructor(cluster: SimulatedCluster) {
+    this.cluster = cluster
+    this.random = cluster.fork()
+  }
+
+  get isIdle(): boolean {
+    return this.busy === 0
+  }
+
+  abstract start(): void
+
+  /** Starts no new operations. Running operations continue until they finish. */
+  stop(): void {
+    this.isStopped = true
+  }
+
+  protected pickGateway(): SimulatedNode | undefined {
+    const up = this.cluster.machines.filter(({ node }) => node !== undefined)
+    return up.length === 0 ? undefined : oneOf(this.random, up)
+  }
+
+  /**
+   * Returns a callback for a request's answer. `onEnd` runs once: with that answer, or with
+   * `ifLost` if the gateway, which must be up now, dies first.
+   */
+  protected watchGateway<T>(machine: SimulatedNode, ifLost: T, onEnd: (answer: T) => void): (answer: T) => void {
+    const node = machine.node!
+    let isOver = false
+    const end = (answer: T): void => {
+      if (isOver) return
+      isOver = true
+      onEnd(answer)
+    }
+    const poll = (): void => {
+      if (!machine.runs(node)) end(ifLost)
+      else if (!isOver) this.cluster.clock.after(GATEWAY_POLL_MS, poll)
+    }
+    poll()
+    return end
+  }
+
+  protected sleep(ms: number): Promise<void> {
+    return new Promise((resolve) => this.cluster.clock.after(ms, resolve))
+  }
+
+  protected randomMs(maxMs: number): number {
+    return this.random.below(maxMs * 1_000) / 1_000
+  }
+
+  /** Virtual time, made strictly increasing so that a history keeps the order of its events. */
+  protected historyTime(): number {
+    this.#historyTime = Math.max(this.#historyTime + 1e-6, this.cluster.clock.now())
+    return this.#historyTime
+  }
+}

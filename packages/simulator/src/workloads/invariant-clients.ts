@@ -1,0 +1,158 @@
+import { Buffer } from 'node:buffer'
+import { CordilleraError, type Key, type Version } from '@cordillera/base'
+import type { CordilleraNode } from '@cordillera/node'
+import type { WriteGuard } from '@cordillera/ranges'
+import { checkCounter, checkSnapshot } from '../checkers/invariants.js'
+import { checkPage } from '../checkers/scan-page.js'
+import type { SimulatedCluster } from '../environment/simulated-cluster.js'
+import { ClientGroup } from './client-group.js'
+import { FULL_SCAN, get, hexFraction, PREFIX, put, type Seen } from './requests.js'
+
+/** Think time. Shorter pauses mean more operations and therefore slower runs. */
+const PAUSE_MS_MAX = 150
+const LOST = new Error('the request or its answer was lost')
+
+/**
+ * Clients whose results can be checked without a linearizability search.
+ *
+ * - A writer visits keys in different ranges in order, and writes n to each in round n.
+ * - Scanners read those keys in either direction, at once or page by page. They must see n … n, n-1
+ *   … n-1, including every write acknowledged before the scan began.
+ * - Counters increment one key with conditional, idempotent writes, and retry until they know the
+ *   outcome. The final value must equal the number of acknowledged increments.
+ */
+export class InvariantClients extends ClientGroup {
+  /** Number of successful requests. */
+  operations = 0
+  readonly #keys: readonly Key[]
+  readonly #counterKey: Key
+  /** The last acknowledged round of each key. */
+  readonly #acknowledged: number[]
+  #round = 0
+  #increments = 0
+  #ids = 0
+  readonly #finished = { scans: 0, cursors: 0 }
+
+  constructor(cluster: SimulatedCluster, ranges: number) {
+    super(cluster)
+    this.#keys = Array.from({ length: ranges }, (_, i) => `${PREFIX}${hexFraction((i + 0.5) / ranges)}round`)
+    this.#counterKey = `${PREFIX}${hexFraction(0.7)}counter`
+    this.#acknowledged = this.#keys.map(() => 0)
+  }
+
+  start(): void {
+    void this.#run(() => this.#writeRound())
+    void this.#run(() => this.#scan(false))
+    void this.#run(() => this.#scan(true))
+    for (let i = 0; i < 3; i++) void this.#run(() => this.#increment())
+  }
+
+  /** Call once the cluster is healed and the clients are idle. */
+  async check(): Promise<void> {
+    const { value } = await this.#read(this.#counterKey)
+    const detail = checkCounter(Number(value ?? 0), this.#increments)
+    if (detail !== undefined) this.violations.push(detail)
+  }
+
+  async #run(act: () => Promise<void>): Promise<void> {
+    this.busy++
+    while (!this.isStopped) {
+      await act()
+      await this.sleep(this.random.below(PAUSE_MS_MAX))
+    }
+    this.busy--
+  }
+
+  async #writeRound(): Promise<void> {
+    const round = ++this.#round
+    for (const [i, key] of this.#keys.entries()) {
+      // Retries share an id, so that a delayed attempt cannot overwrite a later round.
+      const idempotency = this.#newId()
+      while ((await this.#put(key, `${round}`, { idempotency })) instanceof Error) await this.sleep(20)
+      this.#acknowledged[i] = round
+    }
+  }
+
+  async #scan(isSlow: boolean): Promise<void> {
+    const before = [...this.#acknowledged]
+    const seen = new Map<Key, number>()
+    const reverse = this.#finished[isSlow ? 'cursors' : 'scans'] % 2 === 1
+    let { start, end } = FULL_SCAN
+    let at: Version = 0
+    for (;;) {
+      const deadlineMs = this.cluster.clock.now() + 2_000
+      const plan = { start, end, reverse, limit: isSlow ? 2 : 100, bytesMax: 1 << 20, values: true, at }
+      const page = await this.#attempt((node) => node.router.scan(plan, deadlineMs))
+      if (page instanceof Error) {
+        if (page instanceof CordilleraError && page.code === 'SNAPSHOT_EXPIRED') return
+        if (this.isStopped) return
+        await this.sleep(30)
+        continue
+      }
+      const fault = checkPage(plan, page)
+      if (fault !== undefined) this.violations.push(`a page at ${page.at} ${fault}`)
+      at = page.at
+      for (const { key, value } of page.entries) {
+        if (this.#keys.includes(key)) seen.set(key, Number(Buffer.from(value).toString()))
+      }
+      if (!page.more) break
+      const last = page.entries.at(-1)!.key
+      if (reverse) end = last
+      else start = `${last}\x00`
+      if (isSlow) await this.sleep(this.random.below(300))
+    }
+    this.#finished[isSlow ? 'cursors' : 'scans']++
+    const values = this.#keys.map((key) => seen.get(key) ?? 0)
+    const detail = checkSnapshot(values, before)
+    if (detail !== undefined) this.violations.push(`a snapshot at ${at} ${detail}`)
+  }
+
+  async #increment(): Promise<void> {
+    const { value, version } = await this.#read(this.#counterKey)
+    const idempotency = this.#newId()
+    const next = `${Number(value ?? 0) + 1}`
+    for (;;) {
+      const answer = await this.#put(this.#counterKey, next, { ifVersion: version, idempotency })
+      if (!(answer instanceof Error)) {
+        this.#increments++
+        return
+      }
+      if (answer instanceof CordilleraError && answer.code === 'VERSION_MISMATCH') return
+      await this.sleep(this.random.below(50))
+    }
+  }
+
+  #newId(): Uint8Array {
+    const id = Buffer.alloc(32)
+    id.writeUInt32LE(++this.#ids)
+    return id
+  }
+
+  async #read(key: Key): Promise<Seen> {
+    for (;;) {
+      const found = await this.#attempt((node) => get(node, key, this.cluster.clock.now() + 1_000))
+      if (!(found instanceof Error)) return found
+      await this.sleep(20)
+    }
+  }
+
+  async #put(key: Key, value: string, guard: WriteGuard): Promise<Version | Error> {
+    // A short timeout leaves many outcomes unknown.
+    const timeoutMs = 30 + this.random.below(400)
+    return await this.#attempt((node) => put(node, key, value, this.cluster.clock.now() + timeoutMs, guard))
+  }
+
+  /** Sends a request through a random gateway, and drops one answer in ten. */
+  #attempt<T>(act: (node: CordilleraNode) => Promise<T>): Promise<T | Error> {
+    const machine = this.pickGateway()
+    if (machine === undefined) return Promise.resolve(LOST)
+    const isDropped = this.random.below(10) === 0 && !this.isStopped
+    return new Promise((resolve) => {
+      const end = this.watchGateway<T | Error>(machine, LOST, (result) => {
+        if (!(result instanceof Error)) this.operations++
+        resolve(isDropped ? LOST : result)
+      })
+      act(machine.node!).then(end, (error) => end(error instanceof Error ? error : new Error(String(error))))
+    })
+  }
+}
