@@ -4,9 +4,8 @@ import { malformed } from './raft-codec.js'
 import { RecordKind } from './record.js'
 
 /**
- * The layouts of calls whose shape is open: ask `u8 kind, callId, text method, bytes body`; answer `u8 kind, callId,
- * bytes body`; failed `u8 kind, callId, text code, text detail`. Bodies are those of `open-body`; received ones are
- * views of the frame and not yet checked, so that a call which nobody waits for costs nothing.
+ * Records for typed calls: `u8 kind, callId`, then `text method, bytes body` for a request, `bytes
+ * body` for an answer, or `text code, text detail` for a failure.
  */
 export const METHOD_BYTES_MAX = 128
 const DETAIL_BYTES_MAX = 4096

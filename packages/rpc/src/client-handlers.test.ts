@@ -53,7 +53,7 @@ beforeEach(async () => {
   clock.settle()
 })
 
-it('a client asks of ranges, and is no node that comes and goes', async () => {
+it("a client reaches only the client handlers and causes no link events", async () => {
   const replies: unknown[] = []
   expect(client.call(1, read, (reply) => replies.push(reply))).toBe(true)
   const asked = client.ask(1, 'session', null, 100)
@@ -75,7 +75,7 @@ it.each<[string, (links: PeerLinks) => void]>([
       transport.send(1, outdated.varint(0).text('stop').take())
     },
   ],
-])('a client that speaks of %s loses its connection, and the node hears nothing of it', (_what, say) => {
+])("a client that sends %s is disconnected before any handler runs", (_what, say) => {
   say(client)
   clock.settle()
   expect(events).toEqual(['up 1', 'down 1'])

@@ -1,8 +1,6 @@
 /**
- * What a message costs to encode and to decode, in ns, and what a call costs through two `PeerLinks` without sockets.
- *
- * Run by hand: `npx rolldown packages/rpc/src/codec.bench.ts --platform node --format esm -o bench.mjs`, then
- * `node bench.mjs`.
+ * Measures encoding and decoding, in ns per message. Bundle it, then run `node bench.mjs`:
+ * `npx rolldown packages/rpc/src/codec/codec.bench.ts --platform node --format esm -o bench.mjs`
  */
 import { Buffer } from 'node:buffer'
 import { type Message, sealEntry } from '@cordillera/raft-core'

@@ -15,14 +15,14 @@ import { calls, messages, requests, snapshotMessages } from './testing/samples.j
 
 const corrupt = expect.objectContaining({ code: 'CORRUPT' })
 
-/** The only outcome is the highest version there can be: it was refused once as if others followed it. */
+/** Regression: the overflow check once rejected a single outcome at the highest version. */
 const atHighestVersion: { request: RangeRequest; reply: RangeReply } = {
   request: { kind: 'write', rangeId: 1, block: Buffer.from('block'), count: 1 },
   reply: { kind: 'written', outcomes: [Number.MAX_SAFE_INTEGER] },
 }
 
-describe('records', () => {
-  it('of Raft are read as they were written, in order, however many share a frame', () => {
+describe("the codec", () => {
+  it("round-trips Raft messages in order", () => {
     fc.assert(
       fc.property(fc.array(fc.tuple(fc.integer({ min: 1, max: 2 ** 40 }), messages), { maxLength: 20 }), (all) => {
         const frames = framesOf(({ out }) => {
@@ -34,7 +34,7 @@ describe('records', () => {
     )
   })
 
-  it('of requests and their replies are read as they were written', () => {
+  it("round-trips requests and replies", () => {
     fc.assert(
       fc.property(fc.array(calls, { maxLength: 8 }), (all) => {
         const sink = new RecordedSink()
@@ -57,7 +57,7 @@ describe('records', () => {
     )
   })
 
-  it('of snapshots are read as they were written', () => {
+  it("round-trips snapshot messages", () => {
     fc.assert(
       fc.property(fc.array(snapshotMessages, { maxLength: 10 }), (all) => {
         const frames = framesOf(({ out }) => {
@@ -68,7 +68,7 @@ describe('records', () => {
     )
   })
 
-  it('of open shape, pings and pongs are read as they were written', () => {
+  it("round-trips typed calls, pings and pongs", () => {
     const body = Buffer.from([0xc0])
     const frames = framesOf(({ out }) => {
       out.u8(RecordKind.ping).varint(300).u8(RecordKind.pong).varint(1)
@@ -81,7 +81,7 @@ describe('records', () => {
     expect(recordsOf(frames)).toEqual([...expected, { callId: 8, error }])
   })
 
-  it('that are no answer to what was asked are refused, and those nobody waits for are skipped', () => {
+  it("rejects replies that do not match their request, and skips unexpected ones", () => {
     fc.assert(
       fc.property(calls, requests, ({ request, reply }, other) => {
         const frames = framesOf((target) => {
@@ -105,8 +105,8 @@ describe('records', () => {
   })
 })
 
-describe('large replies', () => {
-  it('come in several frames and one piece', () => {
+describe("a large reply", () => {
+  it("to a read is split across frames and reassembled", () => {
     const values = Array.from({ length: 40 }, (_, i) =>
       i % 5 === 0 ? undefined : { version: i, value: Buffer.alloc(1 << 20, i) },
     )
@@ -131,7 +131,7 @@ describe('large replies', () => {
     })
   })
 
-  it('of scans as well', () => {
+  it("to a scan is split across frames and reassembled", () => {
     const entries = Array.from({ length: 5000 }, (_, i) => ({
       key: `key ${i}`,
       version: i + 1,
@@ -161,7 +161,7 @@ describe('the entries of an append', () => {
     return record.message.entries[0]!.bytes
   }
 
-  it('are views of a frame that is little more than them, and copies out of a larger one', () => {
+  it("are copied only if the frame is much larger than they are", () => {
     const [small] = framesOf(({ out }) => writeMessage(out, 1, append(50_000)))
     expect(decoded(small!).buffer).toBe(small!.buffer)
     const [large] = framesOf(({ out }) => {
@@ -173,7 +173,7 @@ describe('the entries of an append', () => {
     expect(Buffer.compare(bytes, append(50_000).entries[0]!.bytes)).toBe(0)
   })
 
-  it('are contiguous and in the order of their terms, or refused', () => {
+  it("are rejected if indexes have gaps or terms are out of order", () => {
     const entry = (term: number, index: number) => sealEntry(term, index, 0, Buffer.alloc(20))
     const bad = [
       [entry(3, 11)],
@@ -189,7 +189,7 @@ describe('the entries of an append', () => {
   })
 })
 
-describe('garbage', () => {
+describe("readFrame", () => {
   const anyFrame = fc
     .tuple(fc.array(fc.tuple(fc.integer({ min: 1, max: 9 }), messages), { maxLength: 5 }), fc.array(calls))
     .map(([raft, all]) => {
@@ -215,7 +215,7 @@ describe('garbage', () => {
     }
   }
 
-  it('of random bytes is CORRUPT or a record, and nothing else', () => {
+  it("throws only CORRUPT on random bytes", () => {
     fc.assert(
       fc.property(
         fc.uint8Array({ maxLength: 200 }),
@@ -234,7 +234,7 @@ describe('garbage', () => {
     )
   })
 
-  it('of mutated frames is CORRUPT or a record, and nothing else', () => {
+  it("throws only CORRUPT on mutated frames", () => {
     const mutation = fc.record({ at: fc.nat(), byte: fc.nat(255), cut: fc.option(fc.nat()) })
     fc.assert(
       fc.property(anyFrame, fc.array(mutation, { minLength: 1, maxLength: 4 }), (sample, mutations) => {
@@ -253,7 +253,7 @@ describe('garbage', () => {
     )
   })
 
-  it('that claims huge counts or lengths is refused before anything is allocated', () => {
+  it("rejects huge counts and lengths without allocating", () => {
     const huge = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x0f]
     const bodies = [
       [RecordKind.appendRequest, 1, 1, 2, 3, 0, 0, 0, ...huge, ...huge],

@@ -17,7 +17,7 @@ const step = fc.record({
   ms: fc.constantFrom(10, 100, 300, 1_500),
 })
 
-/** Every call is a number, higher than all before. */
+/** Calls carry increasing numbers, so that receivers can check their order. */
 class World {
   readonly clock = new ManualClock()
   readonly network = new MemoryNetwork(this.clock)
@@ -75,7 +75,7 @@ class World {
     for (const transport of this.network.nodes.values()) transport.mode = 'open'
   }
 
-  /** Nodes connect again wherever they can. */
+  /** Reconnects every pair that is not cut, then advances time. */
   pass(ms: number): void {
     for (const a of NODES) {
       for (const b of NODES) {
@@ -105,7 +105,7 @@ class World {
   }
 }
 
-it('calls arrive in order and at most once, whatever is cut, and every two nodes meet again', async () => {
+it("calls arrive in order and at most once under link failures, and all pairs reconnect", async () => {
   await fc.assert(
     fc.asyncProperty(fc.array(step, { minLength: 40, maxLength: 80 }), async (steps) => {
       const world = new World()

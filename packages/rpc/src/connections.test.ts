@@ -13,7 +13,7 @@ let network: MemoryNetwork
 let links: Map<NodeId, PeerLinks>
 let events: string[]
 
-/** Nodes with these direct connections. */
+/** Starts `count` nodes and connects the given pairs. */
 async function start(count: number, pairs: readonly (readonly [NodeId, NodeId])[]): Promise<void> {
   const addresses = new Map(Array.from({ length: count }, (_, i) => [i + 1, `node-${i + 1}:1`]))
   for (const node of addresses.keys()) {
@@ -76,7 +76,7 @@ describe('two nodes without a direct connection', () => {
     expect(events).toHaveLength(4)
   })
 
-  it('reach each other along a chain of others', async () => {
+  it("reach each other through a chain of relays", async () => {
     await start(5, [
       [1, 4],
       [4, 2],
@@ -88,7 +88,7 @@ describe('two nodes without a direct connection', () => {
     }
   })
 
-  it('take a longer way when the ones they had are cut as well', async () => {
+  it("find a longer route when the short ones fail", async () => {
     await start(4, [
       [1, 3],
       [1, 4],
@@ -103,7 +103,7 @@ describe('two nodes without a direct connection', () => {
     expect(isHeard(1, 2) && isHeard(2, 1)).toBe(true)
   })
 
-  it('report lost calls when the node between them has no room for a frame', async () => {
+  it("report lost calls when the relay drops a frame", async () => {
     await start(3, [
       [1, 3],
       [2, 3],
@@ -119,7 +119,7 @@ describe('two nodes without a direct connection', () => {
     expect(isHeard(1, 2) && isHeard(2, 1)).toBe(true)
   })
 
-  it('stay apart if no node reaches both', async () => {
+  it("stay disconnected if there is no route", async () => {
     await start(4, [
       [1, 3],
       [2, 4],
@@ -128,7 +128,7 @@ describe('two nodes without a direct connection', () => {
     expect(isHeard(1, 3)).toBe(true)
     const sent = network.nodes.get(1)!.sent.length
     clock.pass(10_000)
-    // Pings alone.
+    // Only pings.
     expect(network.nodes.get(1)!.sent.length - sent).toBeLessThan(40)
   })
 })
@@ -152,7 +152,7 @@ describe('a direct connection that comes back', () => {
     expect(isHeard(1, 2) && isHeard(2, 1)).toBe(true)
   })
 
-  it('is used less and less often when it fails again and again', async () => {
+  it("is used less and less if it keeps flapping", async () => {
     await start(3, triangle)
     events = []
     for (let second = 0; second < 300; second += 10) {
@@ -166,7 +166,7 @@ describe('a direct connection that comes back', () => {
     expect([relayed(1), relayed(2)]).toEqual([0, 0])
   })
 
-  it('is used at once by a peer that was started again', async () => {
+  it("is used at once if the peer has restarted", async () => {
     await start(3, triangle)
     network.cut(1, 2)
     clock.pass(2_000)

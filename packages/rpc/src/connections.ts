@@ -27,31 +27,24 @@ interface Relayed {
 
 interface Peer {
   readonly node: NodeId
-  /** The peer's incarnation at the other end of the transport's connection; 0 for none. */
+  /** The peer's incarnation on the direct connection, or 0 if there is no such connection. */
   direct: Incarnation
-  /** Where frames for this peer go. */
+  /** The connection that carries this peer's frames. */
   used: 'direct' | Relayed | undefined
   /** A relayed connection that the peer has not accepted yet. */
   opening: { readonly id: number; readonly route: readonly NodeId[] } | undefined
-  /** While no link works: the time until the next route is tried, and the number of tried ones. */
+  /** While the link is down: time until the next route is tried. */
   waitTicks: number
   attempts: number
-  /**
-   * While a relayed connection is used: how long the direct one has been answering, and since when
-   * it is silent.
-   */
+  /** While relaying: how long the direct connection has been answering probes. */
   provenTicks: number
   silentTicks: number
-  /**
-   * How long the direct connection must answer before it is used again. Grows each time that it
-   * soon fails again.
-   */
+  /** How long it must answer them before it takes over. Doubles each time it flaps. */
   trialTicks: number
-  /** Since the direct connection was last chosen over a relayed one. */
+  /** How long the direct connection has been in use. */
   chosenTicks: number
 }
 
-/** In ticks of 100 ms. */
 const OPEN_AFTER_TICKS = 5
 const OPEN_AGAIN_TICKS = 10
 const PROBE_TICKS = 3
@@ -60,31 +53,25 @@ const TRIAL_TICKS_MIN = 20
 const TRIAL_TICKS_MAX = 1_200
 
 /**
- * One connection to each peer: the direct one, or one through other nodes while that does not work.
+ * Keeps one connection to each peer, and relays it through other nodes while the direct one is
+ * broken (decision 0006). The layers above never see the difference.
  *
- * The upper layers need every node to reach every other one. Leaders of ranges ask the system range
- * for timestamps, gateways ask leaders, and the placement driver asks all nodes. This class hides a
- * broken link between two healthy nodes from them. See decisions/0006.
- *
- * Nodes tell each other which links are broken. Of two nodes without a link, the one with the lower
- * id opens a relayed connection over the shortest route. The nodes on the route keep no state,
- * because every frame carries the route. Frames are numbered, and a missing number ends the
- * connection. Once the direct connection has worked for a while, the node with the lower id returns
- * to it. Its first frame there tells the other node to do the same.
+ * Nodes gossip which links are missing. The lower node id of a disconnected pair opens a relayed
+ * connection over the shortest route. Relays keep no state, because each frame carries its route.
+ * Frames are numbered, and a gap ends the connection. Once the direct connection is stable again,
+ * the lower id switches back, and its first frame there makes the peer follow.
  */
 export class Connections {
   readonly #transport: Transport
   readonly #logger: Logger
   readonly #handlers: Pick<TransportHandlers, 'onUp' | 'onDown' | 'onRefused' | 'onFrame'>
-  /** Whether pings of the connection in use are echoed. */
   readonly #isUp: (node: NodeId) => boolean
   readonly #peers = new Map<NodeId, Peer>()
   readonly #map = new LinkMap()
-  /** The cluster's other nodes. */
   #nodes: readonly NodeId[] = []
   #own: NodeIdentity = { clusterId: '', nodeId: NONE, incarnation: 0 }
   #said: MissingLinks | undefined
-  /** The peer's queue was full. */
+  /** Set if a full queue refused the last report. */
   #mustRepeat = false
   #opened = 0
 
@@ -110,7 +97,6 @@ export class Connections {
     this.#transport.setPeers(addresses)
   }
 
-  /** See {@link Transport.send}. */
   send(to: NodeId, frame: Uint8Array): boolean {
     const used = this.#peers.get(to)?.used
     if (!isRelayed(used)) return this.#transport.send(to, frame)
@@ -119,7 +105,7 @@ export class Connections {
     return true
   }
 
-  /** Reports that the current connection does not work. `onDown` is not called for it. */
+  /** Drops the current connection without calling `onDown`. */
   disconnect(node: NodeId, reason: string): void {
     const peer = this.#peers.get(node)
     if (isRelayed(peer?.used)) {
@@ -132,7 +118,6 @@ export class Connections {
     }
   }
 
-  /** Peers that are reached through others. */
   get relayed(): number {
     let count = 0
     for (const { used } of this.#peers.values()) if (isRelayed(used)) count++
@@ -146,7 +131,6 @@ export class Connections {
     return this.#transport.close()
   }
 
-  // --- the transport's events ---
 
   onUp(node: NodeId, incarnation: Incarnation): void {
     if (isClientId(node) || isClientId(this.#own.nodeId)) {
@@ -189,13 +173,13 @@ export class Connections {
         this.#onControl(peer, frame)
         return
       }
-      // The peer has chosen the direct connection: this is its first frame there.
+      // A data frame means that the peer has switched to the direct connection.
       if (peer.used !== 'direct' && peer.direct !== 0) this.#useDirect(peer)
     }
     this.#handlers.onFrame(from, frame)
   }
 
-  /** To be called every 100 ms. */
+  /** Call this every 100 ms. */
   tick(): void {
     if (this.#own.nodeId === NONE || isClientId(this.#own.nodeId)) return
     for (const peer of this.#peers.values()) {
@@ -217,7 +201,6 @@ export class Connections {
     }
   }
 
-  // --- the direct connection ---
 
   #useDirect(peer: Peer): void {
     if (peer.used !== undefined) this.#handlers.onDown(peer.node)
@@ -236,7 +219,7 @@ export class Connections {
     peer.direct = 0
   }
 
-  /** A relayed connection works. The direct one has to work for a while before it takes over. */
+  /** Probes the direct connection while relaying, and switches to it once it proves stable. */
   #tryDirect(peer: Peer): void {
     if (++peer.silentTicks > SILENT_TICKS) {
       peer.direct = 0
@@ -257,7 +240,6 @@ export class Connections {
     else this.#onRelayed(peer, readRelayed(reader), frame)
   }
 
-  // --- who misses whom ---
 
   #sayMissing(): void {
     const missing = this.#nodes.filter((node) => this.#peers.get(node)?.used !== 'direct' || !this.#isUp(node))
@@ -273,7 +255,7 @@ export class Connections {
     }
   }
 
-  /** Forward the report to nodes that the reporting node cannot reach. */
+  /** Forwards the report to the nodes that its author cannot reach. */
   #onMissing(from: Peer, report: MissingLinks): void {
     if (report.node === this.#own.nodeId || !this.#map.hear(report)) return
     for (const node of report.missing) {
@@ -284,7 +266,6 @@ export class Connections {
     }
   }
 
-  // --- connections through others ---
 
   #open(peer: Peer): void {
     const { nodeId, incarnation } = this.#own
@@ -310,7 +291,7 @@ export class Connections {
     const at = route.indexOf(this.#own.nodeId)
     if (at < 1 || route[at - 1] !== from.node) throw malformed('a relayed frame off its route')
     const next = route[at + 1]
-    // If the next node cannot take the frame, the receiver notices the missing number or echo.
+    // If this send fails, the receiver sees a gap in the sequence or misses a pong.
     if (next !== undefined) this.#transport.send(next, frame)
     else this.#onArrived(this.#peer(route[0]!), relayed)
   }

@@ -1,14 +1,11 @@
 import type { NodeId } from '@cordillera/base'
 import { type MissingLinks, ROUTE_NODES_MAX } from './relay-codec.js'
 
-/**
- * Knows from the reports of nodes which of them have direct links, and finds routes over these
- * links.
- */
+/** The graph of direct links, built from each node's report of its missing ones. */
 export class LinkMap {
   readonly #said = new Map<NodeId, MissingLinks>()
 
-  /** Returns false if a later report of the same node is known. */
+  /** Returns false unless the report is newer than the node's previous one. */
   hear(report: MissingLinks): boolean {
     const former = this.#said.get(report.node)
     if (former !== undefined && !isLater(report, former)) return false
@@ -16,16 +13,12 @@ export class LinkMap {
     return true
   }
 
-  /** The reports of nodes without a direct link to `node`. Other nodes must forward them. */
+  /** The reports that must be forwarded to `node`, because their authors cannot reach it. */
   unheardBy(node: NodeId): MissingLinks[] {
     return [...this.#said.values()].filter(({ missing }) => missing.includes(node))
   }
 
-  /**
-   * The shortest route from one node to another through at least one of `nodes`, including both
-   * ends. Undefined if there is none. If several routes are equally short, each `attempt` prefers a
-   * different one.
-   */
+  /** Finds the shortest indirect route, including both ends. `attempt` breaks ties. */
   route(from: NodeId, to: NodeId, nodes: readonly NodeId[], attempt: number): NodeId[] | undefined {
     const first = nodes.length === 0 ? 0 : (from + to + attempt) % nodes.length
     const candidates = [...nodes.slice(first), ...nodes.slice(0, first)].filter((node) => node !== to && node !== from)
@@ -47,7 +40,7 @@ export class LinkMap {
     return undefined
   }
 
-  /** A link works if both nodes say so. If one has reported nothing, the other's word counts. */
+  /** True if `a` reports a working link and `b` does not contradict it. */
   #areLinked(a: NodeId, b: NodeId): boolean {
     const [ofA, ofB] = [this.#said.get(a), this.#said.get(b)]
     return ofA !== undefined && !ofA.missing.includes(b) && ofB?.missing.includes(a) !== true

@@ -25,8 +25,8 @@ const { body } = fc.letrec((tie) => ({
   ),
 }))
 
-describe('a body of open shape', () => {
-  it('is read as it was written', () => {
+describe("the body codec", () => {
+  it("round-trips plain data", () => {
     fc.assert(
       fc.property(body, (value) => {
         expect(decodeBody(encodeBody(value))).toEqual(value)
@@ -35,13 +35,13 @@ describe('a body of open shape', () => {
     )
   })
 
-  it('leaves out undefined properties and keeps maps as objects', () => {
+  it("omits undefined properties and decodes maps as objects", () => {
     expect(decodeBody(encodeBody({ a: 1, b: undefined, c: [undefined] }))).toEqual({ a: 1, c: [null] })
     expect(decodeBody(encodeBody(new Map([[7, 'seven']])))).toEqual({ 7: 'seven' })
     expect(decodeBody(encodeBody(undefined))).toBeNull()
   })
 
-  it('does not reach a prototype', () => {
+  it("prevents prototype pollution", () => {
     const bytes = Buffer.concat([
       Buffer.from([0x81, 0xa9]),
       Buffer.from('__proto__'),
@@ -52,7 +52,7 @@ describe('a body of open shape', () => {
     expect((decoded as { x?: number }).x).toBeUndefined()
   })
 
-  it('of random bytes, and of mutated ones, is CORRUPT or plain data and nothing else', () => {
+  it("throws only CORRUPT on random and mutated bytes", () => {
     const decode = (bytes: Uint8Array): void => {
       try {
         decodeBody(bytes)
@@ -72,7 +72,7 @@ describe('a body of open shape', () => {
     )
   })
 
-  it('with huge counts, too much depth or an extension type is refused', () => {
+  it("rejects huge counts, deep nesting and extension types", () => {
     const nested = (depth: number): Uint8Array => Buffer.concat([Buffer.alloc(depth, 0x91), Buffer.from([0xc0])])
     expect(decodeBody(nested(BODY_DEPTH_MAX))).toBeDefined()
     const bad = [
@@ -91,7 +91,7 @@ describe('a body of open shape', () => {
     for (const bytes of bad) expect(() => decodeBody(bytes)).toThrow(corrupt)
   })
 
-  it('that cannot be sent is refused before it is', () => {
+  it("refuses to encode cycles, dates and oversized bodies", () => {
     const cyclic: unknown[] = []
     cyclic.push(cyclic)
     for (const bad of [cyclic, new Date(), Buffer.alloc(9 << 20)]) {

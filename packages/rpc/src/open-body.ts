@@ -3,11 +3,11 @@ import { type Options, Packr, Unpackr } from 'msgpackr'
 import { malformed } from './raft-codec.js'
 
 /**
- * Bodies whose shape is open, as MessagePack: null, booleans, numbers, strings, bytes, arrays and maps with scalar keys
- * (which come back as plain objects), nested at most {@link BODY_DEPTH_MAX} deep. `undefined` properties are left out.
+ * The bodies of typed calls, as MessagePack. They hold JSON values and bytes. Maps decode to plain
+ * objects, and `undefined` properties are omitted.
  *
- * Received bytes are walked before they are decoded: every length is checked against what is there, extension types are
- * refused, so that decoding cannot allocate more than in proportion to the input, nor build anything but plain data.
+ * msgpackr trusts declared lengths and runs extensions, so we validate the bytes first. Decoding
+ * then allocates in proportion to the input and builds only plain data.
  */
 export const BODY_BYTES_MAX = 8 * 1024 * 1024
 export const BODY_DEPTH_MAX = 32
@@ -22,7 +22,7 @@ const packing: Options & { readonly skipValues: readonly unknown[] } = {
 const packr = new Packr(packing)
 const unpackr = new Unpackr({ useRecords: false, mapsAsObjects: true, int64AsType: 'number' })
 
-/** Throws `BAD_REQUEST` for what does not fit the bounds or is no plain data. The result is the caller's. */
+/** Throws `BAD_REQUEST` unless the body is plain data within the limits. */
 export function encodeBody(body: unknown): Uint8Array {
   try {
     const bytes = packr.pack(body)
@@ -33,7 +33,7 @@ export function encodeBody(body: unknown): Uint8Array {
   }
 }
 
-/** Throws `CORRUPT`. Byte strings are copies. */
+/** Throws `CORRUPT`. Byte strings are views of the input. */
 export function decodeBody(bytes: Uint8Array): unknown {
   checkBody(bytes)
   try {
@@ -43,14 +43,13 @@ export function decodeBody(bytes: Uint8Array): unknown {
   }
 }
 
-/** Throws `CORRUPT` unless `bytes` are exactly one value within the bounds. Allocates nothing. */
 export function checkBody(bytes: Uint8Array): void {
   if (bytes.length > BODY_BYTES_MAX) throw malformed('a body above the limit')
   const end = skipValue(asBuffer(bytes), 0, 0)
   if (end !== bytes.length) throw malformed('bytes behind a body')
 }
 
-/** Returns where the value at `at` ends. */
+/** Returns the offset after the value. */
 function skipValue(bytes: Buffer, at: number, depth: number): number {
   if (at >= bytes.length) throw malformed('a body that is cut off')
   const token = bytes[at]!
@@ -110,7 +109,6 @@ function skipItems(bytes: Buffer, start: number, count: number, depth: number, i
   return at
 }
 
-/** Strings and integers. */
 function isScalar(token: number | undefined): boolean {
   if (token === undefined) return false
   const isString = (token >= 0xa0 && token <= 0xbf) || (token >= 0xd9 && token <= 0xdb)

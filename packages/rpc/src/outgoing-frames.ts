@@ -3,14 +3,12 @@ import { assert, ByteWriter } from '@cordillera/base'
 import type { RecordTarget } from './range-reply-codec.js'
 import { FRAME_BYTES_LEAVE, FRAME_BYTES_MAX, FRAME_HEAD_BYTES, FRAME_ROOM_BYTES } from './record.js'
 
-/** A writer that grew beyond this for one large record is not kept. */
+/** A writer that grew beyond this is replaced, to release its memory. */
 const WRITER_BYTES_MAX = 1024 * 1024
 
 /**
- * What waits to leave for one peer: the frame under construction, and frames that the transport's queue had no room for.
- *
- * Records leave in the order in which they were written; none is lost unless the connection is. While the transport is
- * full ({@link isBlocked}) whoever can do without should not write more; `waitingBytes` is for the bounds of the others.
+ * The send buffer for one peer: the open frame, and finished frames that the transport refused.
+ * Records keep their order and are never dropped, so writers must limit `waitingBytes` themselves.
  */
 export class OutgoingFrames implements RecordTarget {
   readonly #send: (frame: Uint8Array) => boolean
@@ -21,16 +19,13 @@ export class OutgoingFrames implements RecordTarget {
   framesSent = 0
   bytesSent = 0
 
-  /**
-   * `send` hands a frame to the transport for good; false: it has no room. `durableBatch` is asked when a frame is
-   * complete: whatever its records say is durable lies in that batch of the log or before it.
-   */
+  /** `durableBatch` is read when a frame is complete, so it covers every acknowledgement inside. */
   constructor(send: (frame: Uint8Array) => boolean, durableBatch: () => number) {
     this.#send = send
     this.#durableBatch = durableBatch
   }
 
-  /** The frame under construction; write whole records to it, each followed by {@link endRecord}. */
+  /** The open frame. Call {@link endRecord} after each record, then read this getter again. */
   get out(): ByteWriter {
     return this.#writer
   }
@@ -43,7 +38,6 @@ export class OutgoingFrames implements RecordTarget {
     return this.#waiting.length > 0
   }
 
-  /** Bytes that the transport had no room for, and of the frame under construction. */
   get waitingBytes(): number {
     return this.#waitingBytes + this.#writer.length
   }
@@ -52,7 +46,6 @@ export class OutgoingFrames implements RecordTarget {
     if (this.#writer.length >= FRAME_BYTES_LEAVE) this.flush()
   }
 
-  /** The frame under construction leaves, behind those that wait. */
   flush(): void {
     if (this.isEmpty) return
     const frame = this.#takeFrame()
@@ -61,7 +54,6 @@ export class OutgoingFrames implements RecordTarget {
     this.#waitingBytes += frame.length
   }
 
-  /** Offers the waiting frames to the transport again. */
   retry(): void {
     let sent = 0
     while (sent < this.#waiting.length && this.#trySend(this.#waiting[sent]!)) {
@@ -71,7 +63,6 @@ export class OutgoingFrames implements RecordTarget {
     if (sent > 0) this.#waiting = this.#waiting.slice(sent)
   }
 
-  /** Forgets everything. */
   clear(): void {
     this.#waiting = []
     this.#waitingBytes = 0
@@ -85,7 +76,7 @@ export class OutgoingFrames implements RecordTarget {
     return true
   }
 
-  /** The writer's bytes in a buffer of their own, which the transport will own. */
+  /** Copies the frame, because the transport takes ownership of it. */
   #takeFrame(): Uint8Array {
     const { length } = this.#writer
     assert(length <= FRAME_BYTES_MAX, 'a frame is within its limit')

@@ -5,37 +5,34 @@ import type { RangeReply, RangeRequest } from './range-call.js'
 import type { SnapshotMessage } from './snapshot-message.js'
 
 /**
- * What a node does with what its peers say. Called on later turns, in the order of arrival.
+ * Receives messages from other nodes, in order and never from within a send.
  *
- * A handler that throws `CORRUPT` has the connection dropped; another coded error is logged; anything else is a defect
- * or a broken invariant and goes to {@link onFatal}. The loop over a frame's records goes on in each case but the first.
+ * If a handler throws `CORRUPT`, the connection is dropped. Other coded errors are logged, and all
+ * remaining errors go to {@link onFatal}. In those two cases the next record is still delivered.
  */
 export interface PeerHandlers {
-  /** Entries' bytes stay valid for ever and pin at most about twice their size. */
+  /** Entries may be kept. They pin at most 8 KiB or twice the size of their append. */
   onRaft(from: NodeId, rangeId: RangeId, message: Message): void
   /**
-   * A write block is a view of the frame: copy what is kept. `reply` is to be called exactly once, now or later; it
-   * copies, and is without effect once the connection is gone.
+   * A write block is a view of the frame, so copy it to keep it. Call `reply` exactly once. It
+   * copies its argument, and does nothing after the connection is lost.
    */
   onRangeRequest(from: NodeId, request: RangeRequest, reply: (reply: RangeReply) => void): void
   /** A chunk is a view of the frame. */
   onSnapshot(from: NodeId, message: SnapshotMessage): void
-  /** A call of open shape. A rejection with a coded error is sent as such, others as `INTERNAL`. */
+  /** A typed call. Coded errors reach the caller unchanged, and others become `INTERNAL`. */
   onAsk(from: NodeId, method: string, body: unknown): Promise<unknown>
-  /** The link works both ways. Messages of the peer may arrive shortly before. */
+  /** The link works in both directions. The peer's first messages may arrive before this. */
   onLinkUp(node: NodeId, incarnation: Incarnation): void
-  /** Follows every `onLinkUp`: the connection is gone, or pings went unanswered for too long and it was dropped. */
+  /** Called once for every `onLinkUp`, when the connection is lost or pings time out. */
   onLinkDown(node: NodeId): void
-  /** A dial was answered with "connection refused": the node's process is gone. May be called again and again. */
+  /** The node's host refused a connection, so its process is dead. May be called repeatedly. */
   onNodeGone(node: NodeId): void
-  /**
-   * A peer has heard of a later state of this node than it has (see `peer-lives`): it must stop, for it may have forgotten
-   * what it promised.
-   */
+  /** A peer has seen a later state of this node, which must stop. See `PeerHistory`. */
   onOutdated(by: NodeId, detail: string): void
-  /** A guest's question, while founding. A rejection with a coded error is sent as such. */
+  /** A request from a process that has not joined yet. Coded errors reach the caller. */
   onGuest(body: Uint8Array): Promise<Uint8Array>
-  /** A broken invariant, or a defect, met in a handler: the store must stop. */
+  /** A handler hit a bug or a broken invariant. The store must stop. */
   onFatal(error: unknown): void
 }
 

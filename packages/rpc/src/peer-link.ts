@@ -26,49 +26,44 @@ import { RECORD_BYTES_MAX, RecordKind } from './record.js'
 import { writeSnapshotMessage } from './snapshot-codec.js'
 import type { SnapshotMessage } from './snapshot-message.js'
 
-/** Bounds of one link. Counts and bytes are per peer. */
 export interface PeerLinkLimits {
-  /** How often a ping leaves, and after how long without an echo the connection is dropped. */
   readonly pingIntervalMs: number
   readonly silentMs: number
-  /** Range requests that wait for their replies. */
+  /** Outstanding range requests. */
   readonly callsMax: number
   readonly callBytesMax: number
-  /** Calls of open shape under way, in each direction. */
+  /** Outstanding typed calls. */
   readonly asksMax: number
-  /** Bytes that wait to leave, beyond which reads are answered `overloaded`; at twice this the connection is dropped. */
+  /** Above this many unsent bytes, reads are refused. At twice as many, the link is dropped. */
   readonly waitingBytesMax: number
 }
 
-/** What a link needs of its owner. */
 export interface PeerLinkHost {
   readonly clock: Clock
   readonly logger: Logger
   readonly handlers: PeerHandlers
   readonly limits: PeerLinkLimits
-  /** Something was written: flush this link in a few turns. */
+  /** The link has unsent records. Flush it within a few turns. */
   onDirty(link: PeerLink): void
-  /** This node, for the first record of every link and the head of every frame. */
   readonly own: { life: Life; readonly durableBatch: () => number }
   readonly lives: Pick<PeerLives, 'begin' | 'onDurable'>
-  /** The connection is to be dropped, on this turn. */
+  /** Must drop the connection synchronously. */
   onBroken(link: PeerLink, reason: string): void
 }
 
 const REFUSED_OVERLOADED: RangeReply = { kind: 'refused', reason: 'overloaded', leader: 0, descriptors: [] }
-/** Keys and counts of a record take this much beside the bytes that are counted. */
+/** Upper bound for the length prefix of a key. */
 const KEY_OVERHEAD_BYTES = 4
 
-/** How long an echo may wait for a frame to leave with. */
+/** How long a pong may wait to share a frame with other records. */
 const ECHO_WAITS_MS = 300
 
 /**
- * One connection to one incarnation of a peer: what waits to leave, what waits for replies, and whether it is alive.
+ * One connection to one incarnation of a peer. A link is never reused, so a late reply cannot reach
+ * a later incarnation.
  *
- * It is `probing` until a ping of ours was echoed, then `up`, and `closed` for good when the connection is gone. Once it is up, pings
- * and echoes leave with other things, or with each other: an idle link costs one frame every 400 ms in each direction. A reply
- * that is late is dropped with its link: it never reaches another incarnation. To a peer that has lost what it had before
- * (see `peer-lives`) the link is `refused`: it is told so, nothing of it is read any more, and it is dropped as silent.
+ * It starts as `probing`, is `up` after the first pong, and ends as `closed`. If the peer has lost
+ * durable state, the link is `refused`: it tells the peer, ignores all input, and times out.
  */
 export class PeerLink implements RecordSink {
   readonly node: NodeId
@@ -83,7 +78,7 @@ export class PeerLink implements RecordSink {
   #pingSequence = 0
   #sinceEchoMs = 0
   #sincePingMs = 0
-  /** The peer's last ping, when it has not been echoed yet, and for how long; 0 for none. */
+  /** The sequence number of the ping that still needs a pong, or 0. */
   #owedEcho = 0
   #owedMs = 0
   #servedCalls = 0
@@ -114,12 +109,10 @@ export class PeerLink implements RecordSink {
     return this.#state === 'closed' || this.#state === 'refused'
   }
 
-  /** Whether more may be written: the link is up and the transport takes frames. */
   get isWritable(): boolean {
     return this.#state === 'up' && !this.frames.isBlocked
   }
 
-  // --- outgoing ---
 
   sendRaft(rangeId: RangeId, message: Message): void {
     writeMessage(this.frames.out, rangeId, message)
@@ -131,7 +124,7 @@ export class PeerLink implements RecordSink {
     this.#endRecord()
   }
 
-  /** False: a bound is reached, and nothing was sent. */
+  /** Returns false, and sends nothing, if too many requests are outstanding. */
   call(request: RangeRequest, onReply: OnReply): boolean {
     const items = request.kind === 'read' ? request.keys.length : 0
     assert(requestBytes(request) + items * KEY_OVERHEAD_BYTES <= RECORD_BYTES_MAX, 'a request fits in a frame')
@@ -151,13 +144,12 @@ export class PeerLink implements RecordSink {
     })
   }
 
-  /** Everything written leaves; it stays in order when the transport is full. */
   flush(): void {
     this.#isDirty = false
     if (this.#state !== 'closed') this.#leave()
   }
 
-  /** Time passes: pings, retries, and the verdict that nobody answers, counted in time during which we were running. */
+  /** Silence is counted in ticks, so a stall of this process does not count against the peer. */
   tick(elapsedMs: number): void {
     const { limits } = this.#host
     this.#sinceEchoMs += elapsedMs
@@ -168,13 +160,13 @@ export class PeerLink implements RecordSink {
     }
     if (this.frames.isBlocked) this.frames.retry()
     if (this.#owedEcho > 0) this.#owedMs += elapsedMs
-    // A tick later than it is due: a heartbeat that leaves as often takes the ping along.
+    // Wait one extra tick, so that a heartbeat with the same interval can carry the ping.
     if (this.#sincePingMs <= limits.pingIntervalMs && this.#owedMs <= ECHO_WAITS_MS) return
     this.#writeOwed()
     this.#endRecord()
   }
 
-  /** The connection is gone: everyone who waits is told, in the order of asking. */
+  /** Fails all outstanding calls. */
   close(): void {
     if (this.#state === 'closed') return
     this.#state = 'closed'
@@ -193,7 +185,7 @@ export class PeerLink implements RecordSink {
     this.frames.out.u8(RecordKind.pong).varint(sequence)
   }
 
-  /** What has been written leaves, and what is owed, or soon due, with it. */
+  /** Sends the open frame, adding a pending pong and a ping that is at least half due. */
   #leave(): void {
     if (!this.frames.isEmpty) this.#writeOwed()
     this.frames.flush()
@@ -204,7 +196,7 @@ export class PeerLink implements RecordSink {
     if (this.#sincePingMs * 2 >= this.#host.limits.pingIntervalMs) this.#ping()
   }
 
-  /** `isUrgent`: the writes of a whole node wait for it, so it leaves at once, with what was written before it. */
+  /** Urgent records flush the frame at once, because all writes of a node wait for them. */
   #endRecord(isUrgent = false): void {
     this.frames.endRecord()
     if (isUrgent) this.#leave()
@@ -213,7 +205,6 @@ export class PeerLink implements RecordSink {
     this.#host.onDirty(this)
   }
 
-  // --- incoming ---
 
   onDurable(batch: number): void {
     if (this.#hasBegun) this.#host.lives.onDurable(this.node, batch)
@@ -236,7 +227,7 @@ export class PeerLink implements RecordSink {
     this.#host.handlers.onOutdated(this.node, detail)
   }
 
-  /** The first one is echoed at once: the peer waits for that. */
+  /** Answers the first ping without delay, because the peer's link is down until then. */
   onPing(sequence: number): void {
     if (sequence > 1) {
       this.#owedEcho = sequence
@@ -324,7 +315,7 @@ export class PeerLink implements RecordSink {
     this.asks.fail(callId, error)
   }
 
-  /** Whatever a handler, or the decoding of a frame, has thrown. */
+  /** Handles an error from a handler or from decoding a frame. */
   onHandlerError(error: unknown): void {
     const { logger, handlers } = this.#host
     if (!(error instanceof CordilleraError)) handlers.onFatal(error)
@@ -355,7 +346,7 @@ export class PeerLink implements RecordSink {
     this.#endRecord()
   }
 
-  /** Replies are written although the link may be blocked: the peer waits for them. */
+  /** Queues the reply even if the transport is full, or the peer would wait forever. */
   #writeReply(callId: number, reply: RangeReply): void {
     if (this.#state === 'closed') return
     const { frames } = this
@@ -367,7 +358,7 @@ export class PeerLink implements RecordSink {
     if (frames.waitingBytes > 2 * waitingBytesMax) this.#breakLater()
   }
 
-  /** Not on this turn: a handler's reply must not find every other call of the link settled behind its back. */
+  /** Deferred, so that the link's other calls do not fail in the middle of a handler. */
   #breakLater(): void {
     this.#host.clock.defer(() => {
       if (this.#state !== 'closed') this.#host.onBroken(this, 'the peer does not read')
@@ -383,7 +374,7 @@ export class PeerLink implements RecordSink {
   }
 }
 
-/** In the system range: the round by which the oracle confirms that it leads. */
+/** In the system range, these messages confirm the timestamp oracle's leadership. */
 function isOfReadRound(message: Message): boolean {
   return (message.kind === 'heartbeat' || message.kind === 'heartbeat-reply') && message.readRound > 0
 }

@@ -8,9 +8,9 @@ import { ManualClock } from './testing/manual-clock.js'
 import { MemoryNetwork, type MemoryTransport } from './testing/memory-network.js'
 
 /**
- * Whatever connections, full queues, deaf peers and late replies do: ups and downs alternate, every accepted call is
- * settled exactly once and with its own answer, and what arrives of one connection is what was sent over it, in order
- * and without a gap.
+ * Injects disconnects, full queues, lost frames and late replies. Checks that ups and downs
+ * alternate, that each accepted call is settled once with its own reply, and that messages arrive
+ * in order on the connection that sent them.
  */
 type Step =
   | { readonly kind: 'connect' | 'cut' | 'settle' | 'raft' | 'call' | 'answer' | 'late-answer' }
@@ -39,7 +39,7 @@ interface Outcome {
   readonly replies: (RangeReply | undefined)[]
 }
 
-/** Node 1 calls and sends, node 2 answers; everything that the test looks at is written down. */
+/** Node 1 sends and calls, and node 2 answers. */
 class Model {
   readonly clock = new ManualClock()
   readonly network = new MemoryNetwork(this.clock)
@@ -50,7 +50,7 @@ class Model {
   readonly outcomes: Outcome[] = []
   readonly #waiting: (() => void)[] = []
   readonly fatal: unknown[] = []
-  /** Terms of the heartbeats that arrived since the last connection, and those sent over it. */
+  /** The terms of the Raft messages on the current connection. */
   arrived: number[] = []
   sent: number[] = []
   #links!: PeerLinks
@@ -137,7 +137,7 @@ class Model {
     this.outcomes.push(isSent ? outcome : { call: outcome.call, replies: [undefined] })
   }
 
-  /** What arrived is a subsequence of what was sent over this very connection, in order, each at most once. */
+  /** The received messages must be a subsequence of those sent on this connection. */
   #checkArrived(): void {
     let at = 0
     for (const term of this.arrived) {
@@ -163,7 +163,7 @@ class Model {
 }
 
 describe('two nodes', () => {
-  it('agree on what was said, whatever happens to their connections', async () => {
+  it("keep messages in order and settle every call under connection faults", async () => {
     let answered = 0
     let lost = 0
     await fc.assert(

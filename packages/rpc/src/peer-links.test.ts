@@ -33,7 +33,7 @@ interface Peer {
   readonly events: unknown[]
   readonly requests: { readonly request: RangeRequest; readonly reply: (reply: RangeReply) => void }[]
   readonly fatal: unknown[]
-  /** Replaces handlers for the rest of the test. */
+  /** Tests may overwrite individual handlers. */
   readonly handlers: PeerHandlers
 }
 
@@ -79,7 +79,7 @@ beforeEach(() => {
 })
 
 describe('a link', () => {
-  it('is up only once a ping was echoed, and says so once', async () => {
+  it("comes up once, after the first pong", async () => {
     const [a, b] = [await peer(1), await peer(2)]
     network.connect(1, 2)
     expect(a.links.isUp(2)).toBe(false)
@@ -92,7 +92,7 @@ describe('a link', () => {
     expect(b.events).toEqual([['up', 1, 1]])
   })
 
-  it('that works in one direction only never comes up, and is dropped', async () => {
+  it("never comes up if it works in only one direction", async () => {
     const [a, b] = [await peer(1), await peer(2)]
     b.transport.mode = 'deaf'
     network.connect(1, 2)
@@ -103,7 +103,7 @@ describe('a link', () => {
     expect([...a.events, ...b.events]).toEqual([])
   })
 
-  it('does not come up by echoes of pings that were never sent', async () => {
+  it("ignores pongs for pings that it never sent", async () => {
     const [a, b] = [await peer(1), await peer(2)]
     b.transport.mode = 'deaf'
     network.connect(1, 2)
@@ -116,7 +116,7 @@ describe('a link', () => {
     expect(a.links.isUp(2)).toBe(true)
   })
 
-  it('that is replaced by a connection to a newer incarnation goes down first, and its calls are settled', async () => {
+  it("goes down and settles its calls before a newer incarnation replaces it", async () => {
     const [a] = await pair()
     const replies: unknown[] = []
     a.links.call(2, write, (reply) => replies.push(reply))
@@ -130,7 +130,7 @@ describe('a link', () => {
     ])
   })
 
-  it('goes down when pings are not echoed for a second, and not before', async () => {
+  it("goes down after a second without a pong", async () => {
     const [a, b] = await pair()
     clock.pass(10_000)
     b.transport.mode = 'deaf'
@@ -145,7 +145,7 @@ describe('a link', () => {
     expect(a.links.sendRaft(2, 1, heartbeat(1))).toBe(false)
   })
 
-  it('costs a frame each way every 400 ms while it is idle, and none besides heartbeats', async () => {
+  it("sends one frame per 400 ms when idle, and piggybacks pings on heartbeats", async () => {
     const [one, two] = await pair()
     clock.pass(3_000)
     const framesSent = (): number => one.links.stats.framesSent + two.links.stats.framesSent
@@ -162,7 +162,7 @@ describe('a link', () => {
     expect([one.links.isUp(2), two.links.isUp(1)]).toEqual([true, true])
   })
 
-  it('is not dropped because this process itself stood still', async () => {
+  it("survives a stall of its own process", async () => {
     const [a] = await pair()
     clock.pass(1_000)
     clock.stall(30_000)
@@ -170,7 +170,7 @@ describe('a link', () => {
     expect(a.events).toEqual([['up', 2, 1]])
   })
 
-  it('that is lost is told, once, and comes up again with another connection', async () => {
+  it("reports a lost connection once, and comes back up after a reconnect", async () => {
     const [a] = await pair()
     network.cut(1, 2)
     network.connect(1, 2)
@@ -182,7 +182,7 @@ describe('a link', () => {
     ])
   })
 
-  it('passes on that a dial was refused', async () => {
+  it("reports a refused dial", async () => {
     const [a] = await pair()
     a.transport.handlers.onRefused(2)
     expect(a.events.at(-1)).toEqual(['gone', 2])
@@ -190,7 +190,7 @@ describe('a link', () => {
 })
 
 describe('frames', () => {
-  it('carry everything of one turn, in order', async () => {
+  it("batch all messages of a turn in order", async () => {
     const [a, b] = await pair()
     a.transport.sent.length = 0
     for (let i = 1; i <= 50; i++) expect(a.links.sendRaft(2, i, heartbeat(i))).toBe(true)
@@ -200,7 +200,7 @@ describe('frames', () => {
     expect(b.events.slice(1)).toEqual(Array.from({ length: 50 }, (_, i) => ['raft', 1, i + 1, i + 1]))
   })
 
-  it('leave within the turn when they are large, or when flushed', async () => {
+  it("are sent at once when they are large or flushed", async () => {
     const [a, b] = await pair()
     a.transport.sent.length = 0
     const large = { ...write, block: Buffer.alloc(FRAME_BYTES_LEAVE) } as RangeRequest
@@ -215,7 +215,7 @@ describe('frames', () => {
     expect(b.events.at(-1)).toEqual(['raft', 1, 1, 1])
   })
 
-  it('with timestamps, or the round that confirms them, leave at once', async () => {
+  it("are sent at once for timestamp requests and oracle confirmations", async () => {
     const turnsOf = async (send: (links: PeerLinks) => void): Promise<number> => {
       const [a] = await pair()
       a.transport.sent.length = 0
@@ -248,7 +248,7 @@ describe('frames', () => {
     expect(await turnsOf((links) => links.sendRaft(2, 1, heartbeat(1)))).toBe(usual)
   })
 
-  it('to other peers go on gathering meanwhile', async () => {
+  it("keep batching while an urgent frame goes to another peer", async () => {
     const [a] = await pair()
     await peer(3)
     network.connect(1, 3)
@@ -266,7 +266,7 @@ describe('frames', () => {
     expect(perTurn).toEqual([1, 1, 1, 2, 2, 2])
   })
 
-  it('of garbage drop the connection and nothing else', async () => {
+  it("that are malformed only drop the connection", async () => {
     const [a, b] = await pair()
     b.transport.handlers.onFrame(1, Buffer.from([...head, 255, 1]))
     b.transport.handlers.onFrame(1, Buffer.from([0, 0]))
@@ -277,7 +277,7 @@ describe('frames', () => {
     expect([...a.fatal, ...b.fatal]).toEqual([])
   })
 
-  it('go on behind a handler that throws, unless what it met is corrupt', async () => {
+  it("are read on after a handler throws, unless the error is CORRUPT", async () => {
     const [a, b] = await pair()
     const seen: number[] = []
     b.handlers.onRaft = (_from, rangeId) => {
@@ -293,7 +293,7 @@ describe('frames', () => {
     expect(b.transport.disconnected).toEqual([1])
   })
 
-  it('that the transport has no room for wait, in order, and more is refused meanwhile', async () => {
+  it("wait in order while the transport is full, and new sends are refused", async () => {
     const [a, b] = await pair()
     a.transport.mode = 'full'
     expect(a.links.sendRaft(2, 1, heartbeat(1))).toBe(true)
@@ -312,8 +312,8 @@ describe('frames', () => {
   })
 })
 
-describe('a call', () => {
-  it('gets its reply, whatever the order of the replies', async () => {
+describe("a range request", () => {
+  it("gets its own reply when replies are reordered", async () => {
     const [a, b] = await pair()
     const replies: unknown[] = []
     a.links.call(2, write, (reply) => replies.push(reply))
@@ -326,7 +326,7 @@ describe('a call', () => {
     expect(replies).toEqual([{ kind: 'values', values: [undefined] }, written])
   })
 
-  it('is answered with undefined, exactly once, when the connection is lost; a late reply goes nowhere', async () => {
+  it("gets undefined once if the connection is lost, and never a late reply", async () => {
     const [a, b] = await pair()
     const replies: unknown[] = []
     a.links.call(2, write, (reply) => replies.push(['lost', reply, a.links.isUp(2)]))
@@ -345,7 +345,7 @@ describe('a call', () => {
     expect(replies[1]).toEqual(['new', written])
   })
 
-  it('may call again from within its reply', async () => {
+  it("can be retried from its own callback", async () => {
     const [a] = await pair()
     const results: boolean[] = []
     a.links.call(2, write, () => results.push(a.links.call(2, write, () => {})))
@@ -353,7 +353,7 @@ describe('a call', () => {
     expect(results).toEqual([false])
   })
 
-  it('is refused beyond the bounds in number and in bytes', async () => {
+  it("is refused above the count and byte limits", async () => {
     const [a, b] = await pair({ callsMax: 3, callBytesMax: 100 })
     for (let i = 0; i < 3; i++) expect(a.links.call(2, write, () => {})).toBe(true)
     expect(a.links.call(2, write, () => {})).toBe(false)
@@ -365,7 +365,7 @@ describe('a call', () => {
     expect(a.links.call(2, write, () => {})).toBe(false)
   })
 
-  it('answered with something else drops the connection', async () => {
+  it("drops the connection if the reply does not match", async () => {
     const [a, b] = await pair()
     const replies: unknown[] = []
     a.links.call(2, read(2), (reply) => replies.push(reply))
@@ -376,7 +376,7 @@ describe('a call', () => {
     expect(a.transport.disconnected).toEqual([2])
   })
 
-  it('to read may be answered for its first keys alone, but not for none', async () => {
+  it("accepts a partial read reply, but not an empty one", async () => {
     const [a, b] = await pair()
     const replies: unknown[] = []
     for (let i = 0; i < 2; i++) a.links.call(2, read(2), (reply) => replies.push(reply))
@@ -391,7 +391,7 @@ describe('a call', () => {
     expect(a.transport.disconnected).toEqual([2])
   })
 
-  it('answered twice is a broken invariant of the answering node', async () => {
+  it("must not be answered twice", async () => {
     const [a, b] = await pair()
     a.links.call(2, write, () => {})
     clock.settle()
@@ -399,7 +399,7 @@ describe('a call', () => {
     expect(() => b.requests[0]!.reply(written)).toThrow(InvariantViolation)
   })
 
-  it('whose values would pile up behind a peer that does not read is refused instead', async () => {
+  it("is refused if its values would overflow the send buffer", async () => {
     const [a, b] = await pair({ waitingBytesMax: 3 << 20 })
     const replies: (RangeReply | undefined)[] = []
     for (let i = 0; i < 3; i++) a.links.call(2, read(1), (reply) => replies.push(reply))
@@ -412,7 +412,7 @@ describe('a call', () => {
     expect(replies.map((reply) => reply?.kind)).toEqual(['values', 'values', 'refused'])
   })
 
-  it('is settled by close, which calls no handler afterwards', async () => {
+  it("is settled by close, after which no handler runs", async () => {
     const [a] = await pair()
     const replies: unknown[] = []
     a.links.call(2, write, (reply) => replies.push(reply))
@@ -426,7 +426,7 @@ describe('a call', () => {
   })
 })
 
-describe('a call of open shape', () => {
+describe("a typed call", () => {
   const settled = async (): Promise<void> => {
     for (let i = 0; i < 10; i++) {
       await undefined
@@ -441,7 +441,7 @@ describe('a call of open shape', () => {
     expect(await answer).toEqual({ from: 1, method: 'report', body: { x: [1, 'two'] } })
   })
 
-  it('rejects with the code of the other side, or INTERNAL', async () => {
+  it("rejects with the peer's error code, or INTERNAL", async () => {
     const [a, b] = await pair()
     b.handlers.onAsk = async (_from, method) => {
       if (method === 'coded') throw new CordilleraError('NOT_FOUND', { detail: 'no such thing' })
@@ -457,7 +457,7 @@ describe('a call of open shape', () => {
     expect(b.fatal).toEqual([expect.any(InvariantViolation)])
   })
 
-  it('rejects when no answer comes in time, the link goes or was never there, and beyond the bound', async () => {
+  it("rejects on a timeout, a lost or missing link, and above the limit", async () => {
     const [a, b] = await pair({ asksMax: 2 })
     b.handlers.onAsk = () => new Promise(() => {})
     const late = a.links.ask(2, 'm', null, 50)
@@ -475,11 +475,11 @@ describe('a call of open shape', () => {
   })
 })
 
-describe('a peer that comes back', () => {
+describe("a restarted peer", () => {
   const start = (node: Peer, incarnation: number, recoveredBatch: number, nonce = incarnation): void =>
     node.links.identify({ clusterId: 'c', nodeId: node.node, incarnation }, { recoveredBatch, nonce })
 
-  /** Nodes 1 and 2 speak, 2 through batch 105 of its log; then 2 goes, and comes back as the given start. */
+  /** Node 2 reports batch 105 as durable, stops, and reconnects with the given boot. */
   async function comeBack(incarnation: number, recoveredBatch: number, nonce?: number): Promise<[Peer, Peer]> {
     const [a, b] = [await peer(1), await peer(2, {}, 3)]
     start(a, 1, 0)
@@ -498,7 +498,7 @@ describe('a peer that comes back', () => {
     return [a, again]
   }
 
-  it('with all that it was heard to have is met again', async () => {
+  it("is accepted if it still has everything that it reported", async () => {
     const [a, b] = await comeBack(4, 105)
     expect(a.events.slice(-2)).toEqual([
       ['down', 2],
@@ -511,7 +511,7 @@ describe('a peer that comes back', () => {
     ['has lost the end of its log', 4, 104, undefined, /durable through batch 105, and start 4 found 104/],
     ['is an earlier start', 2, 105, undefined, /start 3 was met before, and this one says it is start 2/],
     ['is another process of the same start', 3, 105, 9, /another process says that it is start 3 too/],
-  ])('and %s is told so, and nothing of it is read', async (_, incarnation, recoveredBatch, nonce, detail) => {
+  ])("is notified and then ignored if it %s", async (_, incarnation, recoveredBatch, nonce, detail) => {
     const [a, b] = await comeBack(incarnation, recoveredBatch, nonce)
     b.transport.send(1, Buffer.concat([head, Buffer.from([RecordKind.ping, 7])]))
     clock.settle()

@@ -38,15 +38,13 @@ export interface PeerLinksOptions {
   readonly clock: Clock
   readonly logger: Logger
   readonly handlers: PeerHandlers
-  /** The number of the log's last durable batch, now; see `peer-lives`. */
+  /** The last durable batch of this node's log. See {@link PeerHistory}. */
   readonly durableBatch: () => number
   readonly limits?: Partial<PeerLinkLimits>
 }
 
-/** Counters, except for the two numbers of links. */
 export interface PeerLinksStats {
   readonly linksUp: number
-  /** Links whose frames go through other nodes, because the direct connection does not work. */
   readonly linksRelayed: number
   readonly framesSent: number
   readonly bytesSent: number
@@ -54,23 +52,17 @@ export interface PeerLinksStats {
   readonly bytesReceived: number
 }
 
-/** How finely liveness is looked at; also how often a full transport is offered its frames again. */
 const TICK_MS = 100
 const RETRY_MS = 5
 
-/**
- * Turns of the event loop that a frame gathers for. A frame costs its two ends about as much as ten messages in it do;
- * a turn of a busy loop brings further messages, and one of an idle loop passes in microseconds. See decisions/0004.
- */
+/** Event loop turns during which a frame collects records (decision 0004). */
 const FLUSH_TURNS = 3
 
 /**
- * Frames, calls and liveness over a {@link Transport}.
+ * Adds batching, request matching and failure detection to a {@link Transport}.
  *
- * What is written within a few turns leaves in one frame a peer, in order. A link is up only while pings are echoed,
- * so it works both ways. Sends are refused (false) when the link is not up or its queues are full; a call that was
- * accepted gets exactly one reply, or undefined when the connection is lost. A peer that sends garbage loses its
- * connection. Nothing of one connection reaches another: after `onLinkDown` everything under way is settled.
+ * Sends copy their message. They return false, and send nothing, if the link is down or its queue
+ * is full. All outstanding calls on a link are settled before `onLinkDown` runs.
  */
 export class PeerLinks {
   readonly #transport: Transport
@@ -85,7 +77,6 @@ export class PeerLinks {
   #turnsToFlush = 0
   #framesReceived = 0
   #bytesReceived = 0
-  /** Of links that are gone. */
   #framesSent = 0
   #bytesSent = 0
 
@@ -111,7 +102,7 @@ export class PeerLinks {
     this.#connections = new Connections({ transport, logger, handlers: events, isUp: (node) => this.isUp(node) })
   }
 
-  /** Listens; from now on guests are answered. Rejects as the transport's `start` does. */
+  /** Starts listening. Only guests are served until {@link identify} is called. */
   async start(): Promise<void> {
     await this.#transport.start({
       onUp: (peer, incarnation) => this.#connections.onUp(peer, incarnation),
@@ -134,7 +125,7 @@ export class PeerLinks {
     this.#clientHost = clientLinkHost(this.#host, clients)
   }
 
-  /** Says who this node is, and which start of it; from now on peers are met. */
+  /** Starts connecting to peers. */
   identify(identity: NodeIdentity, start: Omit<Life, 'incarnation'>): void {
     this.#host.own.life = { incarnation: identity.incarnation, ...start }
     this.#connections.identify(identity)
@@ -145,7 +136,6 @@ export class PeerLinks {
     this.#connections.setPeers(addresses)
   }
 
-  /** Writes the message into the peer's next frame; the entries' bytes are copied. False: surely not sent. */
   sendRaft(to: NodeId, rangeId: RangeId, message: Message): boolean {
     const link = this.#links.get(to)
     if (link === undefined || !link.isWritable) return false
@@ -153,7 +143,6 @@ export class PeerLinks {
     return true
   }
 
-  /** Writes the message into the peer's next frame; copies. False: surely not sent. */
   sendSnapshot(to: NodeId, message: SnapshotMessage): boolean {
     const link = this.#links.get(to)
     if (link === undefined || !link.isWritable) return false
@@ -161,19 +150,17 @@ export class PeerLinks {
     return true
   }
 
-  /**
-   * Sends a request; copies it. True: `onReply` runs exactly once, on a later turn, with the reply or, when the
-   * connection was lost first, with undefined. False: surely not sent, and `onReply` never runs.
-   */
+  /** If this returns true, `onReply` runs exactly once, on a later turn. */
   call(to: NodeId, request: RangeRequest, onReply: OnReply): boolean {
     const link = this.#links.get(to)
     return link?.isWritable === true && link.call(request, onReply)
   }
 
   /**
-   * Asks for something of open shape (see `open-body`); `method` is a short ASCII name. Rejects with the remote's coded
-   * error, with `UNAVAILABLE` or `OVERLOADED` when it surely was not sent, `BAD_REQUEST` when the body is not plain data,
-   * and `OUTCOME_UNKNOWN` when no answer came in time or the connection was lost.
+   * Sends a typed call. Rejects with the peer's error, or with:
+   * - `UNAVAILABLE` or `OVERLOADED` if the call was not sent,
+   * - `BAD_REQUEST` if it cannot be encoded,
+   * - `OUTCOME_UNKNOWN` after a timeout or a lost connection.
    */
   async ask(to: NodeId, method: string, body: unknown, timeoutMs: number): Promise<unknown> {
     if (method.length * 4 > METHOD_BYTES_MAX) throw new CordilleraError('BAD_REQUEST', { detail: 'a long method name' })
@@ -184,7 +171,7 @@ export class PeerLinks {
     return decodeBody(await link.ask(method, body, timeoutMs))
   }
 
-  /** Connected, and pings are echoed. */
+  /** True while the peer answers pings. */
   isUp(node: NodeId): boolean {
     return this.#links.get(node)?.isUp === true
   }
@@ -194,7 +181,7 @@ export class PeerLinks {
     else this.flush()
   }
 
-  /** What was written leaves now instead of in a few turns. */
+  /** Sends all open frames now. */
   readonly flush = (): void => {
     const dirty = this.#dirty
     if (dirty.length === 0) return
@@ -225,7 +212,7 @@ export class PeerLinks {
     }
   }
 
-  /** Sends what is written, settles every call, closes the transport. Calls no handler afterwards. Idempotent. */
+  /** Flushes, settles all calls and closes the transport. No handler runs later. Idempotent. */
   async close(): Promise<void> {
     if (!this.#isClosed) {
       this.flush()
@@ -237,7 +224,6 @@ export class PeerLinks {
     await this.#connections.close()
   }
 
-  // --- the transport's events ---
 
   #onUp(peer: NodeId, incarnation: number): void {
     if (this.#isClosed) return
@@ -287,7 +273,6 @@ export class PeerLinks {
     }
   }
 
-  // --- links ---
 
   #onBroken(link: PeerLink, reason: string): void {
     if (link.isClosed) return
@@ -307,7 +292,7 @@ export class PeerLinks {
     }
   }
 
-  /** From here on the link is not found any more; only then those who wait on it are told. */
+  /** Removes the link first, so that the callbacks of failed calls cannot use it again. */
   #forget(link: PeerLink): void {
     this.#links.delete(link.node)
     this.#framesSent += link.frames.framesSent

@@ -1,11 +1,11 @@
 import type { Incarnation, NodeId } from '@cordillera/base'
 
-/** One start of a node. */
+/** Identifies one start of a node. */
 export interface Life {
   readonly incarnation: Incarnation
-  /** The number of the last batch that recovery found in its log. */
+  /** The last batch that recovery found in the log. */
   readonly recoveredBatch: number
-  /** Drawn at the start: two starts from the same bytes differ in it. */
+  /** Random. Distinguishes two processes that started from copies of one directory. */
   readonly nonce: number
 }
 
@@ -15,24 +15,20 @@ interface Known {
 }
 
 /**
- * What this node has heard of the others' durable state, for as long as it runs: who comes back with less is not who it
- * was.
+ * Detects peers that have lost durable state (decision 0005).
  *
- * A vote, and an acknowledgement, are worth what the sender still has of them after a restart. A directory that was put
- * back from an older copy, that runs twice, or whose log lost its end after it was synced (which recovery cannot tell
- * from a batch that tore) forgets promises that others rely on, and would break them: two leaders in one term, a
- * committed entry gone, an operation's number used twice. Every frame says through which batch the sender's log is
- * durable, and so no later start may find less than was ever heard; nor may an earlier start come after a later one,
- * nor two have the same incarnation.
+ * A node forgets votes and acknowledgements if its directory is restored from a backup or cloned,
+ * or if the synced tail of its log is destroyed. That can elect two leaders in one term, lose
+ * committed entries, or reuse operation ids. The node cannot notice this itself, but its peers can,
+ * because every frame carries the sender's last durable batch. See also Alagappan et al.,
+ * "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018.
  *
- * Nothing of this outlives the listener: when all that have heard are restarted as well, nobody can tell. Whoever
- * restores one node's directory from an image must not restart the others with it. (Alagappan et al., Protocol-Aware
- * Recovery for Consensus-Based Storage, FAST 2018, is why a replica must not guess here.)
+ * The history is only in memory. A rollback goes unnoticed if all peers restart as well.
  */
 export class PeerLives {
   readonly #known = new Map<NodeId, Known>()
 
-  /** A node says which of its starts this is; the answer says why it cannot be, undefined: it can. */
+  /** Records the boot, or returns the reason why it contradicts the node's history. */
   begin(node: NodeId, life: Life): string | undefined {
     const known = this.#known.get(node)
     const contradiction = known && contradictionOf(known, life)
@@ -42,7 +38,6 @@ export class PeerLives {
     return undefined
   }
 
-  /** A node, whose start has begun, says that its log is durable through this batch. */
   onDurable(node: NodeId, batch: number): void {
     const known = this.#known.get(node)
     if (known !== undefined && batch > known.durableBatch) known.durableBatch = batch

@@ -6,12 +6,7 @@ interface PendingAsk {
   readonly timer: Timer
 }
 
-/**
- * Calls of open shape of one connection that wait for their answers, bounded in number and each in time.
- *
- * Every promise is settled: by the answer, by its timeout or by {@link failAll}; in the last two cases with
- * `OUTCOME_UNKNOWN`, because the question was sent.
- */
+/** A connection's outstanding typed calls. Each is answered, times out, or fails with the link. */
 export class PendingAsks {
   readonly #clock: Clock
   readonly #countMax: number
@@ -27,7 +22,6 @@ export class PendingAsks {
     return this.#asks.size >= this.#countMax
   }
 
-  /** Runs `send` with the new call's id, then waits for its answer. */
   add(timeoutMs: number, send: (id: number) => void): Promise<Uint8Array> {
     const id = ++this.#lastId
     return new Promise((resolve, reject) => {
@@ -37,7 +31,6 @@ export class PendingAsks {
     })
   }
 
-  /** Without effect when nobody waits for the answer. */
   answer(id: number, body: Uint8Array): void {
     this.#take(id)?.resolve(body)
   }

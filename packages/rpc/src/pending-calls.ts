@@ -11,12 +11,7 @@ interface PendingCall {
   readonly shape: ReplyShape
 }
 
-/**
- * Range requests of one connection that wait for their replies, bounded in number and in bytes of the requests.
- *
- * Every call that was added is settled exactly once: by its reply, or by {@link takeAll} when the connection is gone.
- * Ids count up from 1 and are never used again on the connection.
- */
+/** A connection's outstanding range requests. Each is taken once, and ids are never reused. */
 export class PendingCalls {
   readonly #countMax: number
   readonly #bytesMax: number
@@ -33,7 +28,7 @@ export class PendingCalls {
     return this.#calls.size
   }
 
-  /** The call's id; undefined, with nothing added, when a bound is reached. One request may exceed the bytes alone. */
+  /** Returns the call id, or undefined at a limit. A lone request may exceed the byte limit. */
   tryAdd(request: RangeRequest, onReply: OnReply): number | undefined {
     const bytes = requestBytes(request)
     if (this.#calls.size >= this.#countMax) return undefined
@@ -48,7 +43,6 @@ export class PendingCalls {
     return this.#calls.get(id)?.shape
   }
 
-  /** Removes the call; undefined when nobody waits for it (any more). */
   tryTake(id: number): OnReply | undefined {
     const call = this.#calls.get(id)
     if (call === undefined) return undefined
@@ -57,7 +51,7 @@ export class PendingCalls {
     return call.onReply
   }
 
-  /** Removes every call and hands them out, oldest first. */
+  /** Oldest first. */
   takeAll(): OnReply[] {
     const all = Array.from(this.#calls.values(), ({ onReply }) => onReply)
     this.#calls.clear()

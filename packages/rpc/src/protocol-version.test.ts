@@ -15,8 +15,8 @@ import type { SnapshotMessage } from './snapshot-message.js'
 import { framesOf } from './testing/frames.js'
 
 /**
- * The hash of one sample of every record, by protocol version. When a layout changes, PROTOCOL_VERSION counts up and a
- * line is added; a line that is there never changes.
+ * The hash of the sample records in each protocol version. When a layout changes, increase
+ * PROTOCOL_VERSION and add a line. Never edit an existing line.
  */
 const hashes: Readonly<Record<number, string>> = {
   1: 'ec125d5cdaf592b8552f4c420cdfc606',
@@ -29,16 +29,16 @@ const hashes: Readonly<Record<number, string>> = {
   8: '9179682dda2ed78336a279b695621b39',
   9: 'e3234b36e2c594315fc342e3460aeb00',
   10: 'a96a11a60004cb1f76564a3962dc6108',
-  // Entries come to something else: transactions may lock a key together.
+  // Entries apply differently: transactions may share intents on a key.
   11: 'a96a11a60004cb1f76564a3962dc6108',
   // A request may be refused because there are no timestamps.
   12: 'a96a11a60004cb1f76564a3962dc6108',
-  // Frames may go through other nodes.
+  // Frames may be relayed.
   13: 'a96a11a60004cb1f76564a3962dc6108',
-  // Write blocks say since when their operations were sent.
+  // Write blocks record when their operations were first sent.
   14: 'a96a11a60004cb1f76564a3962dc6108',
   15: '690ac95679ddef1c6d4eb97e382dc5c0',
-  // Offers of snapshots say how large the range is.
+  // Snapshot offers include the size of the range.
   16: '85ff3850cf3186cd3af0aefa240b85a6',
   // Only the bodies of calls changed.
   17: '85ff3850cf3186cd3af0aefa240b85a6',
@@ -153,7 +153,7 @@ const snapshotMessages: SnapshotMessage[] = [
   { kind: 'snapshot-ended', ...stream, outcome: 'failed' },
 ]
 
-it('the protocol version is counted up whenever a layout changes', () => {
+it("the protocol version increases whenever a layout changes", () => {
   const [frame] = framesOf((frames) => {
     const { out } = frames
     out.u8(RecordKind.ping).varint(1).u8(RecordKind.pong).varint(2)

@@ -4,12 +4,8 @@ import { type AppendRequest, decodeEntry, ENTRY_HEADER_BYTES, type Entry, type M
 import { RECORD_BYTES_MAX, RecordKind } from './record.js'
 
 /**
- * The layouts of Raft messages: `u8 kind, rangeId, from, to, term`, then what the kind adds, in the order of its fields;
- * booleans share one byte of flags at the end. An append's entries are their own bytes, as the log has them, one behind
- * the other and never encoded again.
- *
- * Decoded messages are well-formed: ids are not 0, entries are contiguous from `prevIndex + 1`, their terms never fall
- * and are not above the message's. Everything else is `CORRUPT`, before anything is allocated by a length in the input.
+ * Raft records: `u8 kind, rangeId, from, to, term`, then the message's numbers, then its booleans
+ * as one byte of flags. Entries are sent exactly as the log stores them.
  */
 
 const PRE = 1
@@ -17,10 +13,9 @@ const TRANSFER = 2
 const GRANTED = 2
 const ACCEPTED = 1
 const QUIESCE = 1
-/** Backing memory up to this is not worth a copy: small allocations share a pool of this size anyway. */
+/** Copying cannot pin less than this, because it is the size of Node's buffer pool. */
 const PINNED_BYTES_MIN = 8192
 
-/** Appends one record. Copies the entries. Asserts that it fits in a frame. */
 export function writeMessage(out: ByteWriter, rangeId: RangeId, message: Message): void {
   switch (message.kind) {
     case 'append-request':
@@ -77,7 +72,7 @@ function writeAppend(out: ByteWriter, message: AppendRequest): void {
   for (let i = 0; i < entries.length; i++) out.raw(entries[i]!.bytes)
 }
 
-/** Reads a Raft record behind its kind and range id; undefined when the kind is none of Raft's. Throws `CORRUPT`. */
+/** The caller has read the kind and the range id. */
 export function readMessage(reader: ByteReader, kind: number): Message | undefined {
   const from = readId(reader)
   const to = readId(reader)
@@ -148,10 +143,7 @@ function readAppend(reader: ByteReader, from: number, to: number, term: number):
   return { kind: 'append-request', from, to, term, prevIndex, prevTerm, commitIndex, entries }
 }
 
-/**
- * The region in memory that it does not share with much else: entries stay in a cache, and a small one must not keep a
- * large frame alive. Views are kept when they are at least half of the memory that they pin.
- */
+/** Copies small regions, so that a cached entry does not pin a large frame (decision 0001). */
 function ownRegion(region: Buffer): Buffer {
   const pinned = region.buffer.byteLength
   if (pinned <= PINNED_BYTES_MIN || region.length * 2 >= pinned) return region
@@ -166,7 +158,7 @@ export function readId(reader: ByteReader): number {
   return id
 }
 
-/** One byte, of which only the bits of `known` may be set. */
+/** Reads one byte, in which only the `known` bits may be set. */
 export function readFlags(reader: ByteReader, known: number): number {
   const flags = reader.u8()
   if ((flags & ~known) !== 0) throw malformed('unknown flags')

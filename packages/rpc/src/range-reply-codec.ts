@@ -14,21 +14,19 @@ import { writeKey } from './range-request-codec.js'
 import { RecordKind } from './record.js'
 
 /**
- * The layouts of a range's replies: `u8 kind, callId, u8 last, u32 bodyLength`, then the body:
+ * Reply records: `u8 kind, callId, u8 last, u32 bodyLength`, then the body.
  *
- * - written: `u8 1, count, first` when every outcome is one above that before it, as versions of one entry are, else
- *   `u8 0, count, count × (u8 sign, magnitude)`,
- * - values: `count, count × (version, [bytes value])`; version 0 is "absent" and has no value,
- * - scanned: `u8 more, count, count × (key, version, bytes value)`,
- * - issued: `first, safePoint`; indexed: `index`; decided: `state, version`,
- * - refused: `u8 reason, leader, count, count × descriptor`; unknown: nothing.
+ * - written: `u8 1, count, first` if the outcomes are consecutive, or else `u8 0, count, count ×
+ *   (u8 sign, magnitude)`
+ * - values: `count, count × (version, [bytes value])`, where version 0 means absent
+ * - scanned: `u8 more, count, count × (key, version, bytes value)`
+ * - issued: `first, safePoint`; indexed: `index`; decided: `state, version`
+ * - refused: `u8 reason, leader, count, count × descriptor`; unknown: empty
  *
- * Values and scans that are large come in several records of at most about {@link PART_BYTES} and one value, of which
- * only the last is marked so; a reply may thus exceed a frame. A reply is decoded against the request that it answers:
- * another kind, or a number of results that cannot be an answer, is `CORRUPT`. Values are views of their frames.
+ * A reply that does not match its request is `CORRUPT`. Decoded values are views of the frame.
  */
 
-/** A record of a reply ends once it has grown past this. */
+/** Large replies are split into records of about this size, so they can span frames. */
 export const PART_BYTES = 256 * 1024
 
 const LAST = 1
@@ -51,10 +49,9 @@ const reasons: readonly RefusedReply['reason'][] = [
   'unreadable',
 ]
 const STATES = ['absent', 'pending', 'committed', 'aborted', 'staged'] as const
-/** Descriptors are at least this long. */
 const DESCRIPTOR_BYTES_MIN = 7
 
-/** About how many bytes the reply takes; exact enough for bounds. */
+/** An estimate, for enforcing limits. */
 export function replyBytes(reply: RangeReply): number {
   let bytes = 32
   if (reply.kind === 'values') for (const value of reply.values) bytes += 10 + (value?.value.length ?? 0)
@@ -62,14 +59,11 @@ export function replyBytes(reply: RangeReply): number {
   return bytes
 }
 
-/** Where records go: `out` is the frame under construction and may be another one after `endRecord`. */
 export interface RecordTarget {
   readonly out: ByteWriter
-  /** Called behind every record: a frame that is large enough leaves. */
   endRecord(): void
 }
 
-/** Appends the reply, in one record or several. Copies. */
 export function writeReply(target: RecordTarget, callId: number, reply: RangeReply): void {
   switch (reply.kind) {
     case 'written':
@@ -101,7 +95,7 @@ export function writeReply(target: RecordTarget, callId: number, reply: RangeRep
   }
 }
 
-/** Returns where the body begins. */
+/** Returns the offset of the body. */
 function beginRecord(out: ByteWriter, kind: number, callId: number, last: boolean): number {
   out
     .u8(kind)
@@ -187,10 +181,10 @@ function writeValue(out: ByteWriter, value: VersionedValue | undefined): void {
   out.varint(value.version).bytes(value.value)
 }
 
-/** What a reply must fit, and what of it has arrived: one a call that waits. */
+/** The reply that a request expects, and the parts of it received so far. */
 export interface ReplyShape {
   readonly kind: RangeRequest['kind']
-  /** Results wanted: commands; of a read or scan, the most values or entries that may come. */
+  /** The number of results: exact for a write, the maximum for a read or scan. */
   readonly count: number
   values: (VersionedValue | undefined)[] | undefined
   entries: ScanEntry[] | undefined
@@ -206,14 +200,12 @@ function resultsOf(request: RangeRequest): number {
   return request.kind === 'scan' ? request.limit : request.count
 }
 
-/** What precedes a reply's body. */
 export interface ReplyHead {
   readonly callId: number
   readonly last: boolean
   readonly bodyLength: number
 }
 
-/** Reads what is between the kind and the body. Throws `CORRUPT`. */
 export function readReplyHead(reader: ByteReader): ReplyHead {
   const callId = reader.varint()
   const last = readFlags(reader, LAST) === LAST
@@ -222,7 +214,7 @@ export function readReplyHead(reader: ByteReader): ReplyHead {
   return { callId, last, bodyLength }
 }
 
-/** Reads a body of exactly its length; undefined when more records of the same reply follow. Throws `CORRUPT`. */
+/** Returns undefined if the reply continues in another record. */
 export function readReply(
   reader: ByteReader,
   kind: number,

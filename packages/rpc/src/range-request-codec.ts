@@ -13,16 +13,16 @@ import type {
 import { RECORD_BYTES_MAX, RecordKind } from './record.js'
 
 /**
- * The layouts of requests to a range: `u8 kind, callId, rangeId`, then
+ * Request records: `u8 kind, callId, rangeId`, then the body.
  *
- * - write: `count, replicaId, [term, first], bytes block` (the block is opaque here; who proposes it checks it),
- * - read: `epochVersion, at, u8 flags, [replicaId, term], count, count × key`,
- * - scan: `epochVersion, at, u8 flags, key start, [key end], limit, bytesMax`,
- * - timestamps: `nodeId, replicaId, term, count, oldestSnapshot, u8 hasSnapshots`,
- * - index: `at`,
- * - outcome: `epochVersion, at, key home, nodeId, incarnation, sequence`.
+ * - write: `count, replicaId, [term, first], bytes block`
+ * - read: `epochVersion, at, u8 flags, [replicaId, term], count, count × key`
+ * - scan: `epochVersion, at, u8 flags, key start, [key end], limit, bytesMax`
+ * - timestamps: `nodeId, replicaId, term, count, oldestSnapshot, u8 hasSnapshots`
+ * - index: `at`
+ * - outcome: `epochVersion, at, key primaryKey, nodeId, incarnation, sequence`
  *
- * A decoded block is a view of the frame; keys are copies.
+ * A decoded block is an unchecked view of the frame. The leader validates it before proposing.
  */
 
 const HAS_END = 1
@@ -30,12 +30,11 @@ const REVERSE = 2
 const VALUES = 4
 const BY_FOLLOWER = 8
 const HAS_ASKER = 16
-/** A write block's smallest command. */
 const COMMAND_BYTES_MIN = 2
-/** The bound of a scan may be the successor of a key. */
+/** A scan bound may be the successor of a key, which is one byte longer. */
 const BOUND_BYTES_MAX = PREFIXED_KEY_BYTES_MAX + 1
 
-/** What a request weighs while it waits for its reply. */
+/** The size of the payload, for enforcing limits. */
 export function requestBytes(request: RangeRequest): number {
   switch (request.kind) {
     case 'write':
@@ -57,7 +56,6 @@ export function requestBytes(request: RangeRequest): number {
   }
 }
 
-/** Appends one record. Copies. Asserts the limits that the decoder checks. */
 export function writeRequest(out: ByteWriter, callId: number, request: RangeRequest): void {
   switch (request.kind) {
     case 'write':
@@ -117,7 +115,7 @@ export function writeKey(out: ByteWriter, key: Key, bytesMax: number): void {
   out.key(key)
 }
 
-/** Reads a request behind its kind and call id. Throws `CORRUPT`. */
+/** The caller has read the kind and the call id. */
 export function readRequest(reader: ByteReader, kind: number): RangeRequest {
   const rangeId = readId(reader)
   if (kind === RecordKind.write) return readWrite(reader, rangeId)

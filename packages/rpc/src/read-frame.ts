@@ -9,21 +9,19 @@ import { FRAME_BYTES_MAX, FRAME_HEAD_BYTES, FRAME_ROOM_BYTES, RecordKind } from 
 import { readSnapshotMessage } from './snapshot-codec.js'
 import type { SnapshotMessage } from './snapshot-message.js'
 
-/** Who the records of a frame are for. Its methods throw `CORRUPT` alone: handlers behind it are its own affair. */
+/** Receives the records of a frame. Its methods may throw only `CORRUPT`. */
 export interface RecordSink {
-  /** True: the rest of the frame is not wanted. */
+  /** If true, the remaining records are skipped. */
   readonly isDeaf: boolean
-  /** Comes first: through which batch of its log the sender was durable when the frame left. */
+  /** Called first for each frame, with the last durable batch of the sender's log. */
   onDurable(batch: number): void
-  /** One start of the sender: what it found of its log, and a number that no other start has. */
   onLife(recoveredBatch: number, nonce: number): void
-  /** The sender knows of a later state of this node than it has. */
   onOutdated(detail: string): void
   onPing(sequence: number): void
   onPong(sequence: number): void
   onRaft(rangeId: RangeId, message: Message): void
   onRequest(callId: number, request: RangeRequest): void
-  /** What the reply to this call must fit; undefined when nobody waits for it. */
+  /** Returns undefined if the call is not outstanding, in which case its reply is skipped. */
   shapeOf(callId: number): ReplyShape | undefined
   onReply(callId: number, reply: RangeReply): void
   onAsk(callId: number, method: string, body: Uint8Array): void
@@ -32,10 +30,7 @@ export interface RecordSink {
   onSnapshot(message: SnapshotMessage): void
 }
 
-/**
- * Decodes a frame record by record and hands each on before the next is looked at, in order. Throws `CORRUPT` at the
- * first malformed record; those before it have been handed on by then.
- */
+/** Delivers each record before decoding the next. Throws `CORRUPT` at the first malformed one. */
 export function readFrame(frame: Uint8Array, sink: RecordSink): void {
   if (frame.length < FRAME_HEAD_BYTES || frame.length > FRAME_BYTES_MAX) throw malformed('a frame of this length')
   const reader = new ByteReader(frame, FRAME_HEAD_BYTES)

@@ -1,30 +1,21 @@
 /**
- * The shape of a frame: four bytes of room for the transport's checksum, six (big endian) with the number of the batch
- * through which the sender's log was durable when the frame left, then records one behind the other. A record is
- * a kind and a hand-made body that delimits itself; `raft-codec`, `range-request-codec`, `range-reply-codec` and
- * `ask-codec` say how. Integers are varints unless said otherwise.
- *
- * A frame leaves a few turns after it was begun, or as soon as it has grown past {@link FRAME_BYTES_LEAVE}: everything that one
- * turn had for one peer, heartbeats of a thousand groups included, is one frame.
+ * A frame is a 4-byte checksum, the sender's last durable log batch (6 bytes, big endian), and any
+ * number of records. A record is a kind byte and a self-delimiting body. Integers are varints
+ * unless noted. All decoders throw `CORRUPT` on malformed input.
  */
 
-/**
- * Nodes speak to each other only when theirs are equal. Counts up with every change of a layout: a test pins it to a
- * hash of sample encodings.
- */
+/** Peers must have the same version. Increase it whenever a layout changes. */
 export const PROTOCOL_VERSION = 17
 
-/** The first bytes of every frame belong to the transport, which may keep a checksum of the rest there. */
+/** Reserved for the transport at the start of every frame. */
 export const FRAME_ROOM_BYTES = 4
-/** What stands before the first record. */
 export const FRAME_HEAD_BYTES = FRAME_ROOM_BYTES + 6
-/** The hard limit of a frame, in both directions. */
 export const FRAME_BYTES_MAX = 16 * 1024 * 1024
-/** A client's frames are smaller: whoever has a batch to write has room, and nobody fills a node's memory. */
+/** Large enough for any batch, but limits how much memory a client can take up. */
 export const CLIENT_FRAME_BYTES_MAX = 8 * 1024 * 1024
-/** A frame that has grown past this leaves within the turn. */
+/** A frame is sent as soon as it reaches this size. */
 export const FRAME_BYTES_LEAVE = 256 * 1024
-/** What one record may take, so that it fits behind others in a frame that is about to leave. */
+/** The largest record that still fits after an almost flushed frame's other records. */
 export const RECORD_BYTES_MAX = FRAME_BYTES_MAX - FRAME_BYTES_LEAVE - 1024
 
 export const RecordKind = {

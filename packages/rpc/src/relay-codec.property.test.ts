@@ -22,7 +22,7 @@ const relayed: RelayedFrame[] = [
 
 const body = (bytes: Uint8Array): ByteReader => new ByteReader(bytes, FRAME_HEAD_BYTES + 1)
 
-it('decodes what it has encoded', () => {
+it("round-trips reports and relayed frames", () => {
   expect(isAboutConnections(frame)).toBe(false)
   const encoded = encodeMissingLinks(report)
   expect(isAboutConnections(encoded)).toBe(true)
@@ -33,7 +33,7 @@ it('decodes what it has encoded', () => {
   }
 })
 
-it('mutated frames about connections are CORRUPT or well-formed', () => {
+it("throws only CORRUPT on mutated frames", () => {
   const random = new SeededRandom(5)
   const samples = [encodeMissingLinks(report), ...relayed.map(encodeRelayed)]
   for (let i = 0; i < 20_000; i++) {

@@ -3,7 +3,7 @@ import { type ByteReader, ByteWriter, type Incarnation, type NodeId } from '@cor
 import { malformed, readId } from './raft-codec.js'
 import { FRAME_HEAD_BYTES, RecordKind } from './record.js'
 
-/** The nodes that `node` has no direct link to. A later one has a higher `version`, and a restart starts again at 1. */
+/** The nodes that `node` has no direct link to. `version` counts from 1 in each incarnation. */
 export interface MissingLinks {
   readonly node: NodeId
   readonly incarnation: Incarnation
@@ -13,30 +13,26 @@ export interface MissingLinks {
 
 export type RelayStep = 'open' | 'accept' | 'data' | 'end'
 
-/** A frame that other nodes pass on. */
 export interface RelayedFrame {
   readonly step: RelayStep
   /** From the sender to the receiver, both included. */
   readonly route: readonly NodeId[]
-  /** Names the connection; chosen by the node that opened it. */
+  /** An id chosen by the node that opened the connection. */
   readonly connection: number
   /** The sender's incarnation in `open` and `accept`, a sequence number in `data`, 0 in `end`. */
   readonly number: number
-  /** In `data`: a whole frame. */
+  /** Empty except in `data`. */
   readonly frame: Uint8Array
 }
 
 const STEPS: readonly RelayStep[] = ['open', 'accept', 'data', 'end']
-/**
- * Longer routes are not worth their delay. The head of a relayed frame fits into what
- * `RECORD_BYTES_MAX` leaves free.
- */
+/** Limits delay, and keeps the relay header within the slack that `RECORD_BYTES_MAX` leaves. */
 export const ROUTE_NODES_MAX = 6
 const MISSING_MAX = 10_000
 const EMPTY = new Uint8Array(0)
 const HEAD = new Uint8Array(FRAME_HEAD_BYTES)
 
-/** Frames about connections begin with one of these records, and hold nothing else. */
+/** True if the frame is for the relay layer. Such a frame holds exactly one record. */
 export function isAboutConnections(frame: Uint8Array): boolean {
   const kind = frame[FRAME_HEAD_BYTES]
   return kind !== undefined && kind >= RecordKind.probe && kind <= RecordKind.relayed
@@ -53,7 +49,7 @@ export function encodeMissingLinks({ node, incarnation, version, missing }: Miss
   return out.take()
 }
 
-/** The reader stands after the record's kind, as in the other functions here. */
+/** The caller has read the kind. */
 export function readMissingLinks(reader: ByteReader): MissingLinks {
   const [node, incarnation, version] = [readId(reader), readId(reader), readId(reader)]
   const count = reader.varint()
@@ -70,7 +66,7 @@ export function encodeRelayed({ step, route, connection, number, frame }: Relaye
   return frame.length === 0 ? out.take() : Buffer.concat([out.view(), frame])
 }
 
-/** The frame in it is a view. */
+/** The caller has read the kind. The inner frame is a view. */
 export function readRelayed(reader: ByteReader): RelayedFrame {
   const step = STEPS[reader.u8()]
   const length = reader.u8()

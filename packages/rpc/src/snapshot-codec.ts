@@ -4,14 +4,9 @@ import { malformed, readFlags, readId } from './raft-codec.js'
 import { RECORD_BYTES_MAX, RecordKind } from './record.js'
 import type { SnapshotMessage, SnapshotOutcome } from './snapshot-message.js'
 
-/**
- * The layouts of what snapshots travel by: `u8 kind, streamId`, then for an offer `rangeId, from, to, key start, u8
- * bounded, [key end], bytes`, for a chunk `bytes`,
- * for a credit `chunks`, for an end `u8 outcome`. A decoded chunk is a view of the frame.
- */
+/** Snapshot records: `u8 kind, streamId`, then the message's fields in order. */
 const OUTCOMES: readonly SnapshotOutcome[] = ['installed', 'unwanted', 'failed']
 
-/** Appends one record. Copies. */
 export function writeSnapshotMessage(out: ByteWriter, message: SnapshotMessage): void {
   switch (message.kind) {
     case 'snapshot-offer':
@@ -38,7 +33,7 @@ export function writeSnapshotMessage(out: ByteWriter, message: SnapshotMessage):
   }
 }
 
-/** Reads a record behind its kind. Throws `CORRUPT`. */
+/** The caller has read the kind. A chunk is a view of the frame. */
 export function readSnapshotMessage(reader: ByteReader, kind: number): SnapshotMessage {
   const streamId = readId(reader)
   switch (kind) {

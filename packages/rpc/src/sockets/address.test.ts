@@ -7,26 +7,26 @@ import { WebSocketTransport } from './web-socket-transport.js'
 
 const good = ['127.0.0.1:0', 'localhost:7100', 'a-b.example:65535', '[::1]:7100', '[fe80::1]:1', 'x_y:80']
 const bad = ['', 'host', ':80', 'host:', 'host:65536', 'host:-1', '::1:80', 'h/p:80', 'u@h:80', 'a b:80', 'h:80\n']
-/** These have the form, and yet nothing can be dialled. */
+/** These look like host:port, but are not valid in a URL. */
 const undialable = ['256.0.0.1:80', '1.2.3:4.5:80', 'a%b:80', '[:::]:80', '[1.2.3.4]:80', 'a<b:80']
 const invalid = expect.objectContaining({ code: 'CONFIG_INVALID' })
 
 describe('addresses', () => {
-  it('are read as they are written', () => {
+  it("round-trip", () => {
     for (const address of good) expect(formatAddress(parseAddress(address))).toBe(address)
   })
 
-  it('of another form, or that cannot be dialled, are refused', () => {
+  it("are rejected if they are malformed or cannot be dialled", () => {
     for (const address of [...bad, ...undialable]) expect(() => parseAddress(address), address).toThrow(invalid)
   })
 
-  it('that were accepted can be dialled: nothing throws, whatever comes of it', () => {
+  it("that are valid never make dial throw", () => {
     const clock = new RealClock()
     const events = { onOpen() {}, onFailed() {} }
     for (const address of good) expect(() => dial(address, clock, 1_000, events)(), address).not.toThrow()
   })
 
-  it('that cannot be dialled are refused to whoever asks there', async () => {
+  it("that are invalid make ask reject", async () => {
     const listen = { host: '127.0.0.1', port: 0 }
     const transport = new WebSocketTransport({ listen, clock: new RealClock(), logger: silentLogger })
     for (const address of [...bad, ...undialable]) {

@@ -6,8 +6,8 @@ export interface HostPort {
 }
 
 /**
- * `host:port`, the host of an IPv6 address in brackets. Throws `CONFIG_INVALID`, also for what only looks like an
- * address (`256.0.0.1:80`): dialling it would throw, on every node that was told of it.
+ * Parses `host:port` or `[ipv6]:port`, or throws `CONFIG_INVALID`. It also rejects addresses such
+ * as `256.0.0.1:80`, which would make `dial` throw on every node that learns them.
  */
 export function parseAddress(address: string): HostPort {
   const match = /^(?:\[([0-9a-fA-F:.]+)\]|([^:[\]/?#@\s]+)):(\d{1,5})$/.exec(address)
@@ -22,7 +22,7 @@ export function formatAddress({ host, port }: HostPort): string {
   return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
 }
 
-/** Whether only processes of the same machine can reach this host. Names other than `localhost` are not looked up. */
+/** Does not resolve names, so `localhost` is the only name that counts. */
 export function isLoopback(host: string): boolean {
   return /^127\.\d{1,3}\.\d{1,3}\.\d{1,3}$/.test(host) || host === '::1' || host.toLowerCase() === 'localhost'
 }

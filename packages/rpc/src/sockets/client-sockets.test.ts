@@ -20,7 +20,7 @@ afterEach(async () => {
 })
 
 describe('a client', () => {
-  it('is connected to nodes under its id, comes back, and is forgotten', async () => {
+  it("exchanges frames, reconnects, and is forgotten when it closes", async () => {
     const [node, client] = [await member(1), await member(CLIENT)]
     client.knows(node)
     await until(() => node.up.has(CLIENT) && client.up.has(1), 'they are connected')
@@ -40,7 +40,7 @@ describe('a client', () => {
     expect(node.transport.send(CLIENT, frameOf('to nobody'))).toBe(false)
   })
 
-  it('is turned away when there are too many, and by a node with a secret that it does not have', async () => {
+  it("is refused above the client limit or without the secret", async () => {
     const full = await member(1, { limits: { clientsMax: 0 } })
     const secretive = await member(2, { secret: 'known to few' })
     const client = await member(CLIENT)
@@ -51,7 +51,7 @@ describe('a client', () => {
     expect(client.events).toEqual([])
   })
 
-  it('loses its connection by a frame beyond its limit, which nodes may send', async () => {
+  it("has a lower frame size limit than a node", async () => {
     const [node, other, client] = [await member(1), await member(2), await member(CLIENT)]
     client.knows(node)
     other.knows(node)

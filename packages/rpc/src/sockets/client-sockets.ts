@@ -16,15 +16,13 @@ export interface ClientSocketsParts {
 }
 
 /**
- * The connections of clients to this node: they come, nobody dials them, and nothing is remembered of those that have gone.
- *
- * They are told to the same handlers as nodes are, under their ids. Their number is bounded, and so is what waits for each. What is
- * garbage ends the connection with the reason in its close frame.
+ * Incoming connections from clients. They use the same handlers as nodes, but a client is never
+ * dialled, and is forgotten when it disconnects.
  */
 export class ClientSockets {
   readonly #parts: ClientSocketsParts
   readonly #sockets = new Map<NodeId, MessageSocket>()
-  /** Whose end was not yet told. */
+  /** Clients whose `onDown` is still pending. */
   readonly #ended = new Set<NodeId>()
   #isClosed = false
 
@@ -38,7 +36,6 @@ export class ClientSockets {
     return { reason: 'overloaded', detail: 'as many clients are connected as may be' }
   }
 
-  /** A client that comes again has lost its former connection. */
   onEstablished(socket: MessageSocket, { nodeId: client, incarnation }: Hello): void {
     const { handlers, logger } = this.#parts
     this.#end(client, 'replaced')
@@ -71,7 +68,7 @@ export class ClientSockets {
     this.#parts.clock.defer(() => this.#sayDown(client))
   }
 
-  /** What was sent leaves. The listener ends what is left of them. */
+  /** Closes gracefully. The listener destroys sockets that take too long. */
   close(): void {
     this.#isClosed = true
     for (const socket of this.#sockets.values()) socket.close()

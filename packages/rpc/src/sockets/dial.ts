@@ -5,14 +5,11 @@ import { FRAME_BYTES_MAX } from '../record.js'
 import { HANDSHAKE_BYTES_MAX } from './hello.js'
 import { MessageSocket } from './message-socket.js'
 
-/** What a stranger may send in a whole handshake, WebSocket framing included. */
+/** The most that a peer may send during a handshake, including WebSocket framing. */
 export const STRANGER_BYTES_MAX = 4 * HANDSHAKE_BYTES_MAX
-/** The path of the upgrade request: what is not for us is turned away by it. */
 export const PEER_PATH = '/cordillera/peer'
-/** That of clients, whose messages are bounded by `CLIENT_FRAME_BYTES_MAX`. */
 export const CLIENT_PATH = '/cordillera/client'
 
-/** Of every WebSocket, on both sides. `closeTimeout`, in ms, bounds the wait for the other side's part in closing. */
 export const SOCKET_OPTIONS = {
   perMessageDeflate: false,
   maxPayload: FRAME_BYTES_MAX,
@@ -27,8 +24,8 @@ export interface DialEvents {
 }
 
 /**
- * Opens a WebSocket to `address` (`host:port`, valid). Exactly one event follows, on a later turn, within `timeoutMs`,
- * unless it is cancelled with the function that is returned.
+ * Connects to a valid `host:port`, and returns a function that cancels the attempt. Unless it is
+ * cancelled, exactly one event follows asynchronously within `timeoutMs`.
  */
 export function dial(
   address: string,

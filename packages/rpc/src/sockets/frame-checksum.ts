@@ -2,16 +2,12 @@ import { crc32 } from 'node:zlib'
 import { asBuffer, CordilleraError } from '@cordillera/base'
 import { FRAME_BYTES_MAX, FRAME_ROOM_BYTES } from '../record.js'
 
-/**
- * The CRC-32 of a frame, in the room that `wire` leaves at its beginning: entries go from here into logs, and the 16 bits
- * of TCP's checksum let one damaged segment in 65,536 through.
- */
+/** Adds a CRC-32, because TCP's checksum lets one in 65,536 damaged segments through. */
 export function sealFrame(frame: Uint8Array): void {
   const buffer = asBuffer(frame)
   buffer.writeUInt32LE(crc32(buffer.subarray(FRAME_ROOM_BYTES)), 0)
 }
 
-/** Throws `CORRUPT` unless the frame is as it was sealed, and within its limit. */
 export function checkFrame(frame: Buffer): void {
   if (frame.length < FRAME_ROOM_BYTES || frame.length > FRAME_BYTES_MAX) {
     throw new CordilleraError('CORRUPT', { detail: `a frame of ${frame.length} bytes` })

@@ -14,7 +14,7 @@ interface Guest {
   readonly log: QuietLog
 }
 
-/** Takes one question, sends one answer, or the code of why there is none, and ends the connection, all in `guestMs`. */
+/** Serves one request and closes the connection, all within `guestMs`. */
 export function answerGuest(guest: Guest): void {
   const { socket, clock, log } = guest
   const timer = clock.after(guest.guestMs, () => socket.terminate())

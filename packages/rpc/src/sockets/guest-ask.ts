@@ -5,21 +5,19 @@ import { decodeAnswer, encodeQuestion } from './hello.js'
 import type { MessageSocket } from './message-socket.js'
 
 export interface GuestQuestion {
-  /** `host:port`, valid. */
+  /** A valid `host:port`. */
   readonly address: string
   readonly body: Uint8Array
   readonly timeoutMs: number
   readonly clock: Clock
   readonly secret: string | undefined
-  /** What to call when the transport closes; the question is in it while it is under way. */
+  /** The transport calls these when it closes. The request adds itself while it is running. */
   readonly underWay: Set<() => void>
 }
 
 /**
- * One question to a node that is known by its address alone, over a connection of its own.
- *
- * Rejects with the code that the other side sent, `HANDSHAKE_REFUSED` (details: `reason`), or `UNAVAILABLE` when it
- * could not be reached or did not answer in time; `CLOSED` when this transport closes.
+ * Sends one request over a connection of its own. Rejects with the node's error, with
+ * `HANDSHAKE_REFUSED`, with `UNAVAILABLE` if there is no answer in time, or with `CLOSED`.
  */
 export function askAsGuest(question: GuestQuestion): Promise<Uint8Array> {
   return new Promise((resolve, reject) => new GuestAsk(question, resolve, reject))
@@ -33,7 +31,7 @@ class GuestAsk {
   readonly #reject: (error: unknown) => void
   readonly #onAbort = (): void => this.#fail(new CordilleraError('CLOSED'))
   readonly #cancelTimeout: () => void
-  /** Ends whatever is under way. */
+  /** Cancels the current phase: dial, handshake or request. */
   #cancel: () => void
 
   constructor(question: GuestQuestion, resolve: (answer: Uint8Array) => void, reject: (error: unknown) => void) {

@@ -17,36 +17,35 @@ import {
 } from './hello.js'
 import type { MessageSocket } from './message-socket.js'
 
-/** Why there was no connection. `refused-by-us` and `garbage` were told to the other side, as far as it listens. */
 export type HandshakeFailure =
   | { readonly kind: 'refused-by-peer' | 'refused-by-us'; readonly refusal: Refusal; readonly peer: Hello | undefined }
   | { readonly kind: 'garbage'; readonly detail: string }
   | { readonly kind: 'lost' | 'timeout'; readonly proofSent: boolean }
 
-/** What is said of this side, beside what every hello has. */
 export type OwnHello = Pick<Hello, 'role' | 'clusterId' | 'nodeId' | 'incarnation' | 'expectedNodeId' | 'losses'>
 
 export interface HandshakeHost {
   readonly clock: Clock
   readonly secret: string | undefined
   readonly handshakeMs: number
-  /** `peer` is known to the acceptor alone. */
+  /** `peer` is undefined for the dialler, which speaks first. */
   ownHello(peer: Hello | undefined): OwnHello
-  /** Judges who the other side says it is. Nothing is proved yet. */
+  /** Checks the identity that the peer claims. It is not authenticated yet. */
   decideHello(peer: Hello): Refusal | undefined
-  /** The last word: of the dialler before it sends its proof, of the acceptor once the other's proof is verified. */
+  /** The final check: before the dialler sends its proof, and after the acceptor verifies it. */
   decideAdmission(peer: Hello): Refusal | undefined
-  /** Both sides have agreed. The socket is the host's: it must `listen` before it returns. */
+  /** Takes over the socket, and must call `listen` on it before returning. */
   onEstablished(peer: Hello): void
-  /** The socket is ending or gone. Called at most once, and never after `onEstablished` or {@link Handshake.cancel}. */
+  /** Called at most once, and never after `onEstablished` or {@link Handshake.cancel}. */
   onFailed(failure: HandshakeFailure): void
 }
 
 /**
- * One handshake, of either side: hello both ways, then proof (dialler) and welcome (acceptor).
+ * One side of a handshake. Both sides send a hello, then the dialler sends its proof, and the
+ * acceptor answers with its own proof, the welcome.
  *
- * Proofs are HMAC-SHA256 over both hellos, whose nonces are fresh, with a label of the side: they cannot be replayed or
- * reflected. Nothing that a stranger sends is decoded beyond these messages, all tiny, and all within `handshakeMs`.
+ * A proof is an HMAC-SHA256 of the side's name and both hellos. The name prevents reflection, and
+ * the nonces in the hellos prevent replay.
  */
 export class Handshake {
   readonly #side: 'dialler' | 'acceptor'
@@ -73,24 +72,21 @@ export class Handshake {
     if (side === 'dialler') this.#sendHello()
   }
 
-  /** Of the dialler: from here on the other side may regard the connection as established. */
+  /** Once the dialler has sent its proof, the acceptor may consider the connection established. */
   get isProofSent(): boolean {
     return this.#side === 'dialler' && this.#state === 'proof'
   }
 
-  /** As far as it is known by now. */
   get peer(): Hello | undefined {
     return this.#peer
   }
 
-  /** Gives up without a word. */
   cancel(): void {
     if (this.#state === 'done') return
     this.#end()
     this.#socket.terminate()
   }
 
-  /** Says why and ends. */
   refuse(refusal: Refusal): void {
     if (this.#state === 'done') return
     this.#socket.send(encodeRefusal(refusal))
@@ -178,7 +174,6 @@ export class Handshake {
     this.#socket.send(this.#ownHello)
   }
 
-  /** Over both hellos, the dialler's first; nothing without a secret. */
   #mac(side: 'dialler' | 'acceptor'): Buffer {
     const { secret } = this.#host
     if (secret === undefined) return Buffer.alloc(0)

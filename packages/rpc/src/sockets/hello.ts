@@ -10,27 +10,24 @@ import {
 } from '@cordillera/base'
 
 /**
- * The messages of a handshake, one a WebSocket message, `u8 type` first:
+ * Handshake messages. Each is one WebSocket message that starts with `u8 type`.
  *
- * - hello: `u32 magic, u32 protocolVersion`, then `u8 role, u8 hasSecret, 16 bytes nonce, text clusterId, nodeId,
- *   incarnation, expectedNodeId, losses`. What follows the version is read only when the version is ours.
- * - proof and welcome: 32 bytes of HMAC, or none when there is no secret.
- * - refusal: `u32 magic, text reason, text detail`. This one and the beginning of a hello never change.
+ * - hello: `u32 magic, u32 protocolVersion`, then fields that depend on the version
+ * - proof, welcome: a 32-byte HMAC, or nothing if the cluster has no secret
+ * - refusal: `u32 magic, text reason, text detail`
  *
- * A guest then sends `question: bytes` and gets `answer: bytes` or `failure: text code, text detail`; between nodes
- * frames follow. Everything malformed is `CORRUPT`.
+ * The refusal and the start of the hello must never change, so that any two releases can report a
+ * mismatch. After the handshake, a guest sends one question and gets an answer or a failure.
  */
 export const MessageType = { hello: 1, proof: 2, welcome: 3, refusal: 4, question: 5, answer: 6, failure: 7 } as const
 
 export const MAGIC = 0x4c_44_52_43
 export const NONCE_BYTES = 16
-/** No message of a handshake is larger. */
 export const HANDSHAKE_BYTES_MAX = 1024
 const CLUSTER_ID_BYTES_MAX = 64
 const DETAIL_CHARS_MAX = 200
 const DETAIL_BYTES_MAX = 4 * DETAIL_CHARS_MAX
 
-/** Who connects. */
 const roles = ['node', 'guest', 'client'] as const
 export type Role = (typeof roles)[number]
 
@@ -39,13 +36,13 @@ export interface Hello {
   readonly role: Role
   readonly hasSecret: boolean
   readonly nonce: Uint8Array
-  /** Empty, like the ids 0, for a guest and for a node that has no identity yet. */
+  /** Empty for a guest and for a node that has not joined yet. Their ids are 0. */
   readonly clusterId: string
   readonly nodeId: NodeId
   readonly incarnation: Incarnation
-  /** Who the sender means to talk to; 0 for anyone. */
+  /** The node that the sender wants to reach, or 0 for any. */
   readonly expectedNodeId: NodeId
-  /** How many connections to this peer the sender has lost since it started: tells a race from a second try. */
+  /** Connections to this peer that the sender has lost. Distinguishes a reconnect from a race. */
   readonly losses: number
 }
 
@@ -83,7 +80,7 @@ export function encodeHello(hello: Hello): Buffer {
     .take()
 }
 
-/** A hello of another version has nothing but its version. */
+/** If the protocol versions differ, only the version is decoded. */
 export type DecodedHello = Hello | { readonly protocolVersion: number; readonly role: undefined }
 
 export function decodeHello(bytes: Uint8Array, ownVersion: number): DecodedHello {
@@ -122,7 +119,6 @@ export function encodeRefusal({ reason, detail }: Refusal): Buffer {
   return new ByteWriter(64).u8(MessageType.refusal).u32(MAGIC).text(reason).text(short).take()
 }
 
-/** Undefined when the message is no refusal. */
 export function tryDecodeRefusal(bytes: Uint8Array): Refusal | undefined {
   if (bytes[0] !== MessageType.refusal) return undefined
   const reader = begin(bytes, MessageType.refusal)
@@ -149,7 +145,7 @@ export function encodeFailure(error: unknown): Buffer {
   return new ByteWriter(64).u8(MessageType.failure).text(code).text(detail.slice(0, 1024)).take()
 }
 
-/** The answer, or throws the error that was sent instead of it. An unknown code becomes `INTERNAL`. */
+/** Throws the peer's error if the message is a failure. */
 export function decodeAnswer(bytes: Uint8Array): Uint8Array {
   if (bytes[0] !== MessageType.failure) return begin(bytes, MessageType.answer).raw(bytes.length - 1)
   const reader = begin(bytes, MessageType.failure)

@@ -1,9 +1,7 @@
 /**
- * Two nodes' links over a real loopback connection, both in this process: calls in flights of 64, Raft messages 64 to a
- * turn. Prints CPU of both ends together, per message, and the time of a round trip.
- *
- * Run by hand: `npx rolldown packages/rpc/src/sockets/link.bench.ts --platform node --format esm -o bench.mjs
- * --external ws --external msgpackr`, then `node bench.mjs`.
+ * Measures time and CPU for batches of 64 messages over loopback, with both ends in this process.
+ * Bundle it with `npx rolldown packages/rpc/src/sockets/link.bench.ts --platform node --format esm
+ * -o bench.mjs --external ws --external msgpackr`, then run `node bench.mjs`.
  */
 import { Buffer } from 'node:buffer'
 import { SeededRandom, silentLogger } from '@cordillera/base'

@@ -10,17 +10,15 @@ import { CLIENT_PATH, PEER_PATH, SOCKET_OPTIONS, STRANGER_BYTES_MAX } from './di
 import { MessageSocket } from './message-socket.js'
 import type { QuietLog } from './quiet-log.js'
 
-/** `isClient`: it came by the path of clients, and may be nothing else. */
+/** `isClient` is true if the connection used the client path. */
 export type OnStranger = (socket: MessageSocket, isClient: boolean) => void
 
 const HEADERS_TIMEOUT_MS = 5_000
 const HEADER_BYTES_MAX = 8 * 1024
 
 /**
- * The port where nodes, guests and clients connect: an HTTP server of its own that knows two paths and only upgrades.
- *
- * Everything else (plain HTTP, other protocols, browsers, which send an Origin) is answered or closed at once, logged
- * at most once a minute for each sender, and never reaches further.
+ * The peer port: an HTTP server that accepts only WebSocket upgrades on two paths. It rejects
+ * everything else, including browsers, which it recognizes by their Origin header.
  */
 export class Listener {
   readonly #server: Server
@@ -57,7 +55,7 @@ export class Listener {
     })
   }
 
-  /** Resolves with what is listened at. Rejects with `CONFIG_INVALID` and the system's error as its cause. */
+  /** Resolves to the bound address. Rejects with `CONFIG_INVALID`, caused by the system error. */
   listen({ host, port }: HostPort): Promise<HostPort> {
     return new Promise((resolve, reject) => {
       const onError = (cause: Error): void => {
@@ -73,7 +71,7 @@ export class Listener {
     })
   }
 
-  /** Takes no new connections; resolves once the present ones are gone, which are ended after `graceMs`. */
+  /** Stops accepting and waits for all connections to close. Destroys them after `graceMs`. */
   async close(clock: Clock, graceMs: number): Promise<void> {
     const gone = new Promise<void>((resolve) => this.#server.close(() => resolve()))
     const timer = clock.after(graceMs, () => {
@@ -86,7 +84,7 @@ export class Listener {
   #track(socket: Socket): void {
     this.#sockets.add(socket)
     socket.on('close', () => this.#sockets.delete(socket))
-    // A reset is an event like any other here; nothing of Node's may end the process because of it.
+    // Without a listener, a connection reset would crash the process.
     socket.on('error', () => {})
   }
 

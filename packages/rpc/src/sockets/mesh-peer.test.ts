@@ -8,19 +8,19 @@ const hello = (more: Partial<Hello> = {}): Hello => ({
   ...{ clusterId: 'c', nodeId: 1, incarnation: 3, expectedNodeId: 2, losses: 4, ...more },
 })
 
-describe('a hello', () => {
+describe("decideHello", () => {
   const reasonOf = (more: Partial<Hello>, expected = 0): string | undefined =>
     decideHello(own, hello(more), expected)?.reason
 
-  it('of a member of the cluster that means us is taken', () => {
+  it("accepts a cluster member that dialled this node", () => {
     expect(reasonOf({})).toBeUndefined()
     expect(reasonOf({}, 1)).toBeUndefined()
     expect(reasonOf({ expectedNodeId: 0, incarnation: 4 })).toBeUndefined()
-    // Whether it may come back is for the links to say, once it has proved itself.
+    // Old incarnations are detected later, after authentication.
     expect(reasonOf({ incarnation: 2 })).toBeUndefined()
   })
 
-  it('of anyone else is refused with the reason', () => {
+  it("refuses all others with a reason", () => {
     expect(reasonOf({ clusterId: 'd' })).toBe('cluster')
     expect(reasonOf({ nodeId: 2 })).toBe('self')
     expect(reasonOf({ nodeId: 0 })).toBe('wrong-node')
@@ -30,13 +30,13 @@ describe('a hello', () => {
   })
 })
 
-describe('a connection that is about to be', () => {
+describe("decideAdmission", () => {
   const connection = { socket: undefined as never, incarnation: 3, peerLosses: 4, sinceMs: 0 }
   const peerWith = (more: Partial<MeshPeer>): MeshPeer => Object.assign(new MeshPeer(1), more)
   const reasonOf = (peer: MeshPeer, more: Partial<Hello>, side: 'dialler' | 'acceptor', self = 2): string | undefined =>
     decideAdmission(self, peer, hello(more), side)?.reason
 
-  it('is a duplicate of one that its sender still has, and replaces one that its sender has lost', () => {
+  it("replaces a connection only if the peer has lost it or restarted", () => {
     const peer = peerWith({ connection })
     expect(reasonOf(peer, { losses: 4 }, 'acceptor')).toBe('duplicate')
     expect(reasonOf(peer, { losses: 5 }, 'acceptor')).toBeUndefined()
@@ -46,7 +46,7 @@ describe('a connection that is about to be', () => {
     expect(reasonOf(peer, { incarnation: 2, losses: 9 }, 'acceptor')).toBe('stale-incarnation')
   })
 
-  it('gives way to the own dial whose proof has left, at the higher node id alone', () => {
+  it("prefers the dial of the higher node id when proofs cross", () => {
     const shaking = (isProofSent: boolean, incarnation = 3): MeshPeer =>
       peerWith({ handshake: { isProofSent, peer: hello({ incarnation }) } as never })
     expect(reasonOf(shaking(true), {}, 'acceptor')).toBe('duplicate')

@@ -4,41 +4,25 @@ import type { Handshake } from './handshake.js'
 import type { Hello, Refusal } from './hello.js'
 import type { MessageSocket } from './message-socket.js'
 
-/**
- * What this node knows of one other, and the decisions about its connections, which both ends take alike.
- *
- * Both sides dial, so two connections may be under way at once. The rules:
- *
- * 1. A dialler with an established connection gives its dial up before it sends its proof; whoever accepts a
- *    connection gives its own dial up.
- * 2. Of two dials whose proofs have crossed, the one of the higher node id stays: its sender refuses the other.
- * 3. An established connection is replaced by one of a newer incarnation, or of a sender that has lost more
- *    connections than it had when the established one was made: to it, that one is gone. Anything else is a duplicate,
- *    or stale.
- *
- * Whether an older start may come back when the newer one is gone is not decided here but by the links (`peer-lives` in
- * `wire`), which tell it so: nobody can be told to stop by a refusal, which anyone may send.
- */
 export interface Connection {
   readonly socket: MessageSocket
   readonly incarnation: Incarnation
-  /** The peer's count of losses when it was made. */
+  /** The `losses` in the peer's hello. */
   readonly peerLosses: number
   readonly sinceMs: number
 }
 
 export class MeshPeer {
   readonly nodeId: NodeId
-  /** Where to dial; undefined: not known, it has to come to us. */
+  /** If undefined, we wait for the peer to dial us. */
   address: string | undefined
   connection: Connection | undefined
-  /** Connections to it that were, or may have been, established and are gone. */
+  /** The number of lost connections, including those that only the peer may have established. */
   losses = 0
-  /** Dials since the last connection that was a good one. */
+  /** Dials since the last stable connection. */
   attempts = 0
-  /** The end of a connection was not yet told. */
   owesDown = false
-  /** At most one of these at a time: a dial that waits, that connects, that shakes hands. */
+  /** The three phases of a dial: backoff, connect, handshake. At most one is set. */
   timer: Timer | undefined
   cancelDial: (() => void) | undefined
   handshake: Handshake | undefined
@@ -52,7 +36,7 @@ export class MeshPeer {
   }
 }
 
-/** Judges what the other side says of itself. `expected` is who was dialled; 0 for whoever connects. */
+/** Checks the peer's identity. `expected` is the dialled node, or 0 for an incoming connection. */
 export function decideHello(own: NodeIdentity, hello: Hello, expected: NodeId): Refusal | undefined {
   if (hello.role === 'guest' || hello.clusterId === '') {
     return { reason: 'not-ready', detail: 'the node does not belong to a cluster yet' }
@@ -70,7 +54,16 @@ export function decideHello(own: NodeIdentity, hello: Hello, expected: NodeId): 
   return undefined
 }
 
-/** The last word about a connection that is about to be established. */
+/**
+ * Both nodes dial, so two connections can race. These rules make both keep the same one:
+ *
+ * 1. A node abandons its dial when it accepts a connection, and sends no proof while it has one.
+ * 2. If two proofs cross, the connection dialled by the higher node id wins.
+ * 3. A connection is replaced only if the peer has restarted, or has counted a loss since.
+ *
+ * An older incarnation is refused only while a newer one is connected. Otherwise `PeerHistory`
+ * stops it after the handshake, because an unauthenticated refusal must never stop a node.
+ */
 export function decideAdmission(
   ownNodeId: NodeId,
   peer: MeshPeer,

@@ -22,14 +22,12 @@ export interface MeshParts {
   readonly handlers: TransportHandlers
 }
 
-/** A connection that lived for so long was a good one: after its loss dials begin at once again. */
+/** Losing a connection that has lasted this long resets the backoff. */
 const STABLE_MS = 1_000
 
 /**
- * The connections between this node and the others: at most one a peer, whoever dialled it.
- *
- * Both sides dial. Which of two connections stays follows from what both sides know (see `mesh-peer`), so that they
- * agree without talking. `onDown` of a connection always precedes `onUp` of the next. A client has one as well: nobody dials it.
+ * Keeps at most one connection to each node, and redials it when it is lost. Clients use it too. A
+ * connection's `onDown` always comes before the next one's `onUp`.
  */
 export class Mesh {
   readonly #parts: MeshParts
@@ -81,7 +79,7 @@ export class Mesh {
     this.#dialLater(peer)
   }
 
-  /** Queued frames leave, for `closeMs` at most. Resolves once every connection is gone and was told to be. */
+  /** Waits up to `closeMs` for queued frames. Resolves after the last `onDown`. */
   async close(): Promise<void> {
     const { clock, limits } = this.#parts
     this.#isClosed = true
@@ -102,7 +100,6 @@ export class Mesh {
     timer.cancel()
   }
 
-  // --- what handshakes ask ---
 
   ownHello(peerId: NodeId): OwnHello {
     const { clusterId, nodeId, incarnation } = this.#parts.identity
@@ -126,7 +123,7 @@ export class Mesh {
     return decideAdmission(this.#parts.identity.nodeId, this.#peer(hello.nodeId), hello, side)
   }
 
-  /** Both sides have agreed on this connection: it replaces whatever there was. */
+  /** Replaces any existing connection to the peer. */
   onEstablished(socket: MessageSocket, hello: Hello, side: 'dialler' | 'acceptor'): void {
     const { clock, logger, handlers } = this.#parts
     const peer = this.#peer(hello.nodeId)
@@ -192,9 +189,8 @@ export class Mesh {
     return true
   }
 
-  // --- dialling ---
 
-  /** `beganMs`: when an attempt began that has failed. What it took counts: who did not answer for seconds is not left alone for more. */
+  /** `beganMs` is the start of the failed attempt. Its duration counts towards the backoff. */
   #dialLater(peer: MeshPeer, beganMs?: number): void {
     if (this.#isClosed || peer.address === undefined || peer.connection !== undefined || peer.isDialling) return
     const { clock } = this.#parts
@@ -206,7 +202,6 @@ export class Mesh {
     })
   }
 
-  /** 0, then doubling, of which the upper half is random. */
   #backoffMs(attempts: number): number {
     const { random, limits } = this.#parts
     if (attempts === 0) return 0
@@ -252,14 +247,14 @@ export class Mesh {
 
   #onDialFailed(peer: MeshPeer, failure: HandshakeFailure, beganMs: number): void {
     if (failure.kind === 'lost' || failure.kind === 'timeout') {
-      // The other side may have welcomed us: what it has of this connection counts as lost.
+      // The peer may have accepted the connection, so the next hello must report it as lost.
       if (failure.proofSent) peer.losses++
     }
     logFailure(this.#parts.log, failure, { node: peer.nodeId, address: peer.address })
     this.#dialLater(peer, beganMs)
   }
 
-  /** Ends what is under way and fixes where the next dial goes; undefined: nowhere. */
+  /** Cancels the current dial and sets the address for the next one. */
   #stopDialling(peer: MeshPeer, address: string | undefined): void {
     peer.address = address
     peer.timer?.cancel()
@@ -280,10 +275,9 @@ export class Mesh {
   }
 }
 
-/** What two nodes settle between themselves, or mend by trying again, is not worth a warning. */
+/** These refusals are routine and resolve themselves. */
 const EXPECTED_REASONS: readonly string[] = ['duplicate', 'not-ready', 'closing']
 
-/** One event for every handshake that failed for a reason; both sides log it. */
 export function logFailure(log: QuietLog, failure: HandshakeFailure, who: Readonly<Record<string, unknown>>): void {
   const key = JSON.stringify(who)
   if (failure.kind === 'garbage') {

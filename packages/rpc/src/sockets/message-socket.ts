@@ -2,19 +2,15 @@ import type { Buffer } from 'node:buffer'
 import type { Socket } from 'node:net'
 import type { WebSocket } from 'ws'
 
-/** What ends a socket, as far as this side knows. */
 export interface SocketEvents {
   onMessage(message: Buffer): void
-  /** Called once, last: the connection is gone. `error` when it did not end in order. */
+  /** Called once, after the last message. */
   onClose(error: Error | undefined): void
 }
 
 /**
- * A WebSocket that carries whole binary messages, with a bound on what strangers may send.
- *
- * Memory of received messages is never used again by anyone else (it is a view of what the kernel delivered, or a
- * buffer of its own), so receivers may keep views of it. A text message counts as garbage: the socket is ended. No more
- * bytes are taken, in all, than {@link allow} has allowed, so that a stranger's large message is never gathered.
+ * A WebSocket for binary messages. Received buffers are never reused, so views of them stay valid.
+ * It counts raw TCP bytes, so an unauthenticated peer cannot make `ws` buffer a large message.
  */
 export class MessageSocket {
   readonly #ws: WebSocket
@@ -49,17 +45,16 @@ export class MessageSocket {
     })
   }
 
-  /** For people: where the other end is. */
   get remote(): string {
     return `${this.#tcp.remoteAddress ?? 'unknown'}:${this.#tcp.remotePort ?? 0}`
   }
 
-  /** Replaces who is told. Nobody is told any more after `undefined`. */
+  /** Replaces the listener. */
   listen(events: SocketEvents | undefined): void {
     this.#events = events
   }
 
-  /** So many bytes more may come; `Infinity` lifts the bound, once the other end has proved who it is. */
+  /** Sets how many more bytes the peer may send. `Infinity` removes the limit for good. */
   allow(bytes: number): void {
     this.#allowedBytes = bytes
   }
@@ -68,28 +63,26 @@ export class MessageSocket {
     return this.#ws.readyState === this.#ws.OPEN
   }
 
-  /** Bytes that were sent and are not yet taken by the kernel. */
   get queuedBytes(): number {
     return this.#ws.bufferedAmount
   }
 
-  /** Without effect when the socket is not open. `message` must not change any more. */
+  /** Takes ownership of `message`. Does nothing unless the socket is open. */
   send(message: Uint8Array): void {
     if (this.isOpen) this.#ws.send(message, SEND_OPTIONS)
   }
 
-  /** What was sent leaves, then the connection ends. */
+  /** Sends the queued messages, then closes. */
   close(): void {
     this.#ws.close(1000)
   }
 
-  /** Takes nothing more, says why, and ends the connection. */
+  /** Stops listening, and closes with the reason in the close frame. */
   refuse(reason: string): void {
     this.#events = undefined
     this.#ws.close(POLICY_VIOLATION, reason.slice(0, REASON_CHARS_MAX))
   }
 
-  /** Ends the connection now. */
   terminate(): void {
     this.#ws.terminate()
   }
@@ -100,9 +93,9 @@ export class MessageSocket {
   }
 }
 
-/** RFC 6455, 7.4.1: what came is not what may come. */
+/** RFC 6455, section 7.4.1. */
 const POLICY_VIOLATION = 1008
-/** Of 123 bytes; what is no ASCII takes up to three. */
+/** A close reason holds 123 bytes, and a character takes up to three. */
 const REASON_CHARS_MAX = 41
 
 const SEND_OPTIONS = { binary: true, compress: false, fin: true } as const

@@ -1,27 +1,24 @@
 import { type Clock, CordilleraError, type Logger, type Random } from '@cordillera/base'
 import { type HostPort, isLoopback, parseAddress } from './address.js'
 
-/** Bounds and delays. Configuration is parsed at the edge; here every one has its default. */
 export interface TransportLimits {
-  /** Bytes that wait for one peer to read; beyond it `send` refuses. One frame may exceed it alone. */
+  /** Unsent bytes per node, above which `send` refuses. A lone frame may exceed it. */
   readonly queueBytesMax: number
-  /** A handshake, or a dial, that takes longer is given up. */
+  /** Timeout for connecting, and again for the handshake. */
   readonly handshakeMs: number
-  /** Connections whose handshake is not complete, and as many guests that wait for an answer; more are turned away. */
+  /** Concurrent incoming handshakes. The same limit applies to guests that await an answer. */
   readonly strangersMax: number
   readonly guestQuestionBytesMax: number
-  /** Maximum number of incoming connections of all kinds. Further ones are closed at once. */
+  /** Incoming connections of all kinds. */
   readonly connectionsMax: number
-  /** Connections of clients; more are turned away. */
   readonly clientsMax: number
-  /** As `queueBytesMax`, for one client. */
   readonly clientQueueBytesMax: number
-  /** How long a guest's question may take to be answered. */
+  /** Timeout for serving a guest. */
   readonly guestMs: number
-  /** Dials to one peer: first after a loss at once, then after this, doubling up to the maximum. Half is jitter. */
+  /** The first redial is immediate. Later delays double from this value, and half is jitter. */
   readonly backoffMinMs: number
   readonly backoffMaxMs: number
-  /** How long `close` lets queued frames leave. */
+  /** How long `close` waits for queued frames. */
   readonly closeMs: number
 }
 
@@ -40,22 +37,20 @@ export const defaultTransportLimits: TransportLimits = {
 }
 
 export interface WebSocketTransportOptions {
-  /** Port 0: any; see `WebSocketTransport.address`. Without it nothing listens: a client's transport, which only dials. */
+  /** Port 0 picks a free port. Clients omit this, because they only dial. */
   readonly listen?: HostPort
   readonly clock: Clock
-  /** For the jitter of dials, never for secrets. Default: seeded by the system. */
+  /** Used only for jitter. Randomly seeded by default. */
   readonly random?: Random
   readonly logger: Logger
-  /** `host:port` at which others are told to reach this node, when it is not what is listened at. */
+  /** The `host:port` that other nodes dial, if it differs from `listen`. */
   readonly advertise?: string
-  /** The cluster's secret: whoever connects, guests included, must prove to know it, and so do we. Never sent. */
+  /** Both ends of every connection must prove that they know this. It is never sent. */
   readonly secret?: string
-  /** Allows addresses beyond loopback without a secret, where the network itself keeps strangers out. */
   readonly allowWithoutSecret?: boolean
   readonly limits?: Partial<TransportLimits>
 }
 
-/** Throws `CONFIG_INVALID` with what to do. */
 export function checkOptions(options: WebSocketTransportOptions): void {
   const { listen, advertise, secret, allowWithoutSecret } = options
   if (secret !== undefined && secret.length === 0) {

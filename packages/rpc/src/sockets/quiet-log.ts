@@ -3,7 +3,7 @@ import type { Clock, LogFields, Logger } from '@cordillera/base'
 const REPEAT_MS = 60_000
 const KEYS_MAX = 256
 
-/** Warnings that strangers can cause as often as they like: each (event, key) is logged at most once a minute. */
+/** Keeps outsiders from flooding the log: warns once a minute per event and key. */
 export class QuietLog {
   readonly #logger: Logger
   readonly #clock: Clock

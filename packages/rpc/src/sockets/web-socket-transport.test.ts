@@ -78,7 +78,7 @@ async function proxyTo(target: Member): Promise<Proxy> {
 }
 
 describe('a pair of nodes', () => {
-  it('settles on one connection when both dial at once, again and again, without flapping', async () => {
+  it("agrees on one connection without flapping when both dial at once", async () => {
     for (let round = 0; round < 40; round++) {
       const [a, b] = [(await member(1)).identify(), (await member(2)).identify()]
       a.knows(b)
@@ -94,13 +94,13 @@ describe('a pair of nodes', () => {
     }
   })
 
-  it('needs only one that knows the other', async () => {
+  it("connects if only one knows the other's address", async () => {
     const [a, b] = [(await member(2)).identify(), (await member(1)).identify()]
     b.knows(a)
     await until(() => a.up.has(1) && b.up.has(2), 'both are up')
   })
 
-  it('of several nodes is one each', async () => {
+  it("keeps one stable connection in a mesh of five", async () => {
     const all = await Promise.all([1, 2, 3, 4, 5].map((id) => member(id)))
     for (const one of all) one.identify()
     for (const one of all) one.knows(...all)
@@ -109,7 +109,7 @@ describe('a pair of nodes', () => {
     for (const { events } of all) expect(events.filter((event) => event.startsWith('down'))).toEqual([])
   })
 
-  it('carries frames whole and in order, small and large, each in memory of its own', async () => {
+  it("delivers small and large frames intact and in order", async () => {
     const [a, b] = await pair()
     const sizes = Array.from({ length: 300 }, (_, i) => (i % 50 === 0 ? 3_000_000 : (i * 977) % 5000))
     const frames = sizes.map((size, i) => {
@@ -129,7 +129,7 @@ describe('a pair of nodes', () => {
     }
   })
 
-  it('refuses frames beyond the queue and loses none of those that it took', async () => {
+  it("refuses frames when the queue is full, and delivers all accepted ones", async () => {
     const limits = { queueBytesMax: 8 << 20 }
     const [a, b] = [(await member(1, { limits })).identify(), (await member(2)).identify()]
     a.knows(b)
@@ -143,7 +143,7 @@ describe('a pair of nodes', () => {
     expect(a.transport.send(3, frameOf('nobody'))).toBe(false)
   })
 
-  it('lets what was sent leave when one side closes', async () => {
+  it("delivers queued frames when one side closes", async () => {
     const [a, b] = await pair()
     for (let i = 0; i < 20; i++) a.transport.send(2, Buffer.alloc(100_000, i))
     await a.transport.close()
@@ -154,8 +154,8 @@ describe('a pair of nodes', () => {
   })
 })
 
-describe('a connection that is lost', () => {
-  it('comes back at once after a reset, even in the middle of a frame, and nobody dies', async () => {
+describe("a lost connection", () => {
+  it("is restored after a reset in the middle of a frame", async () => {
     const [a, b] = [(await member(1)).identify(), (await member(2)).identify()]
     const proxy = await proxyTo(b)
     a.transport.setPeers(new Map([[2, proxy.address]]))
@@ -170,7 +170,7 @@ describe('a connection that is lost', () => {
     for (const frame of b.frames) expect(frame.subarray(4).every((byte) => byte === frame[4])).toBe(true)
   })
 
-  it('of a process that is gone says so, and a new incarnation is met', async () => {
+  it("is reported as refused until the peer restarts", async () => {
     const [a, b] = await pair()
     const { port } = b.transport.address!
     await b.transport.close()
@@ -180,7 +180,7 @@ describe('a connection that is lost', () => {
     await until(() => a.events.at(-1) === 'up 2/2' && again.up.has(1), 'the new one is up')
   })
 
-  it('that one side drops is made anew, with its end told first', async () => {
+  it("is reported as down before it comes back up", async () => {
     const [a, b] = await pair()
     a.transport.disconnect(2)
     expect(a.transport.send(2, frameOf('x'))).toBe(false)
@@ -190,12 +190,12 @@ describe('a connection that is lost', () => {
     expect(b.events).toEqual(['up 1/1', 'down 1', 'up 1/1'])
   })
 
-  it('on one side alone is replaced by what that side dials', async () => {
+  it("is replaced even if only one side has noticed", async () => {
     const [a, b] = [(await member(1)).identify(), (await member(2)).identify()]
     const proxy = await proxyTo(a)
     b.transport.setPeers(new Map([[1, proxy.address]]))
     await until(() => a.up.has(2) && b.up.has(1), 'both are up')
-    // b forgets the connection; a is made to believe in it by a proxy that forwards no end of it.
+    // This proxy hides b's disconnect from a.
     const held = await proxyHoldingEnds(a)
     b.transport.setPeers(new Map([[1, held]]))
     proxy.reset()
@@ -207,7 +207,7 @@ describe('a connection that is lost', () => {
   })
 })
 
-/** Passes bytes on, but never that a connection has ended. */
+/** Forwards bytes, but never closes the other side. */
 async function proxyHoldingEnds(target: Member): Promise<string> {
   const server = createServer({ allowHalfOpen: true }, (socket) => {
     const { host, port } = target.transport.address!
@@ -227,7 +227,7 @@ async function proxyHoldingEnds(target: Member): Promise<string> {
 }
 
 describe('a handshake', () => {
-  it('with a newer incarnation replaces the connection, with an older one is refused', async () => {
+  it("lets a newer incarnation take over, and refuses the older one", async () => {
     const a = (await member(1)).identify()
     const old = (await member(2)).identify(1)
     old.knows(a)
@@ -257,7 +257,7 @@ describe('a handshake', () => {
     }
   })
 
-  it('with oneself, or with another node than was dialled, is refused', async () => {
+  it("is refused if a node reaches itself or the wrong node", async () => {
     const [a, b] = [(await member(1)).identify(), (await member(2)).identify()]
     a.transport.setPeers(
       new Map([
@@ -308,7 +308,7 @@ describe('a guest', () => {
     expect(large.length).toBe(30)
   })
 
-  it('gets the code of what went wrong', async () => {
+  it("gets a coded error on failure", async () => {
     const [a, b] = [await member(1), await member(2, { secret: 'x' })]
     const refused = a.transport.ask(b.address, Buffer.alloc(0), 5_000)
     await expect(refused).rejects.toMatchObject({ code: 'HANDSHAKE_REFUSED', details: { reason: 'secret' } })
@@ -327,7 +327,7 @@ describe('a guest', () => {
     await expect(a.transport.ask('nonsense', Buffer.alloc(0), 500)).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
   })
 
-  it('is told when the transport closes', async () => {
+  it("gets CLOSED when its transport closes", async () => {
     const [a, b] = [await member(1), await member(2)]
     b.onGuest = () => new Promise(() => {})
     const asked = expect(a.transport.ask(b.address, Buffer.alloc(0), 5_000)).rejects.toMatchObject({ code: 'CLOSED' })
@@ -337,7 +337,7 @@ describe('a guest', () => {
   })
 })
 
-describe('garbage on the port', () => {
+describe("the transport", () => {
   const closed = (socket: Socket): Promise<string> =>
     new Promise((resolve) => {
       let text = ''
@@ -355,7 +355,7 @@ describe('garbage on the port', () => {
   }
   const ended = (ws: WebSocket): Promise<void> => new Promise((resolve) => ws.on('close', () => resolve()))
 
-  it('of every kind is closed, logged, and leaves the node in service', async () => {
+  it("closes and logs invalid connections, and keeps serving", async () => {
     const [a, b] = await pair()
     const http = tcp(a)
     http.write('GET /v1/kv/x HTTP/1.1\r\nHost: a\r\n\r\n')
@@ -379,21 +379,21 @@ describe('garbage on the port', () => {
     expect(a.events).toEqual(['up 2/1'])
   })
 
-  it('that announces a large message is closed before it is gathered', async () => {
+  it("does not buffer a large message before the handshake", async () => {
     const a = (await member(1, { limits: { handshakeMs: 60_000 } })).identify()
     const socket = tcp(a)
     const upgrade = ['Connection: Upgrade', 'Upgrade: websocket', 'Sec-WebSocket-Version: 13']
     const key = `Sec-WebSocket-Key: ${Buffer.alloc(16).toString('base64')}`
     socket.write(`GET ${PEER_PATH} HTTP/1.1\r\nHost: a\r\n${[...upgrade, key].join('\r\n')}\r\n\r\n`)
     const end = closed(socket)
-    // A masked binary message of 8 MiB, of which 8 KiB come.
+    // The first 8 KiB of a masked binary message of 8 MiB.
     const header = Buffer.from([0x82, 0xff, 0, 0, 0, 0, 0, 0x80, 0, 0, 1, 2, 3, 4])
     await new Promise((resolve) => socket.once('data', resolve))
     socket.write(Buffer.concat([header, Buffer.alloc(8192)]))
     expect(await end).toContain('101 Switching Protocols')
   })
 
-  it('that was dialled and never answers is dialled again at once: waiting for it was pause enough', async () => {
+  it("redials at once after a timeout that outlasted the backoff", async () => {
     let dials = 0
     const server = createServer((socket) => {
       dials++
@@ -415,7 +415,7 @@ describe('garbage on the port', () => {
     expect(delays.filter((delayMs) => delayMs > 0 && delayMs <= 60)).toEqual([])
   })
 
-  it('that stays silent is closed, and too many of them at once are turned away', async () => {
+  it("times out silent handshakes and limits their number", async () => {
     const a = (await member(1, { limits: { handshakeMs: 200, strangersMax: 3 } })).identify()
     const silent = Array.from({ length: 3 }, () => websocket(a))
     await Promise.all(silent.map((ws) => new Promise((resolve) => ws.on('open', resolve))))
@@ -425,7 +425,7 @@ describe('garbage on the port', () => {
     await Promise.all(ends)
   })
 
-  it('in a frame between nodes, damaged on its way, ends the connection, and nothing of it is handed on', async () => {
+  it("drops a damaged frame and its connection", async () => {
     const [a, b] = [(await member(1)).identify(), (await member(2)).identify()]
     const proxy = await proxyTo(b)
     a.transport.setPeers(new Map([[2, proxy.address]]))
@@ -439,14 +439,14 @@ describe('garbage on the port', () => {
   })
 })
 
-describe('options', () => {
+describe("startup", () => {
   const options = (more: object) => ({
     ...{ listen: { host: '127.0.0.1', port: 0 }, clock: undefined as never, logger: undefined as never },
     ...more,
   })
   const invalid = expect.objectContaining({ code: 'CONFIG_INVALID' })
 
-  it('that reach beyond loopback need a secret', () => {
+  it("requires a secret for non-loopback addresses", () => {
     for (const host of ['0.0.0.0', '::', '10.0.0.1', 'example.org', '127.evil.example']) {
       expect(() => new WebSocketTransport(options({ listen: { host, port: 0 } }))).toThrow(invalid)
       new WebSocketTransport(options({ listen: { host, port: 0 }, secret: 'x' }))
@@ -460,7 +460,7 @@ describe('options', () => {
     }
   })
 
-  it('with a port that is in use are refused with the reason', async () => {
+  it("reports a port that is in use", async () => {
     const a = await member(1)
     const second = Member.start(2, { listen: a.transport.address! })
     await expect(second).rejects.toMatchObject({ code: 'CONFIG_INVALID', cause: { code: 'EADDRINUSE' } })

@@ -18,13 +18,7 @@ import {
 } from './options.js'
 import { QuietLog } from './quiet-log.js'
 
-/**
- * {@link Transport} over WebSockets, on a port of its own.
- *
- * One connection a pair of nodes; one message a frame, never compressed, never in fragments; TCP_NODELAY. Nothing is
- * decoded before a handshake has checked protocol version, cluster, node, incarnation and, where there is one, the
- * cluster secret. What waits for a slow peer is bounded. Garbage ends the connection that it came over, and nothing else.
- */
+/** Implements {@link Transport}. Each frame is one uncompressed binary WebSocket message. */
 export class WebSocketTransport implements Transport {
   readonly #options: WebSocketTransportOptions
   readonly #limits: TransportLimits
@@ -40,7 +34,7 @@ export class WebSocketTransport implements Transport {
   #closed: Promise<void> | undefined
   #guests = 0
 
-  /** Throws `CONFIG_INVALID` for addresses beyond loopback without a secret. */
+  /** Throws `CONFIG_INVALID` for a non-loopback address without a secret. */
   constructor(options: WebSocketTransportOptions) {
     checkOptions(options)
     this.#options = options
@@ -50,7 +44,7 @@ export class WebSocketTransport implements Transport {
     this.#listener = new Listener(this.#log, connectionsMax, (socket, isClient) => this.#onStranger(socket, isClient))
   }
 
-  /** What is listened at, with the port that the system chose; undefined before `start`. */
+  /** The bound address. Undefined before `start`. */
   get address(): HostPort | undefined {
     return this.#address
   }
@@ -113,7 +107,6 @@ export class WebSocketTransport implements Transport {
     await listenerClosed
   }
 
-  // --- who connects ---
 
   #onStranger(socket: MessageSocket, isClient: boolean): void {
     if (this.#closed !== undefined || this.#strangers.size >= this.#limits.strangersMax) {
@@ -171,5 +164,4 @@ export class WebSocketTransport implements Transport {
   }
 }
 
-/** What a node without an identity, and a guest, say of themselves. */
 const NOBODY = { role: 'guest', clusterId: '', nodeId: 0, incarnation: 0, expectedNodeId: 0, losses: 0 } as const

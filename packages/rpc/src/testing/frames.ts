@@ -6,7 +6,7 @@ import type { ReplyShape } from '../range-reply-codec.js'
 import { type RecordSink, readFrame } from '../read-frame.js'
 import type { SnapshotMessage } from '../snapshot-message.js'
 
-/** Every record that arrived, in order, as plain data. */
+/** Collects all records as plain data. */
 export class RecordedSink implements RecordSink {
   isDeaf = false
   readonly records: unknown[] = []
@@ -55,7 +55,6 @@ export class RecordedSink implements RecordSink {
   }
 }
 
-/** The frames that `write` fills. */
 export function framesOf(write: (frames: OutgoingFrames) => void, durableBatch = 0): Uint8Array[] {
   const sent: Uint8Array[] = []
   const frames = new OutgoingFrames(

@@ -1,7 +1,7 @@
 import type { Clock, Incarnation, NodeId } from '@cordillera/base'
 import type { NodeIdentity, Transport, TransportHandlers } from '../transport-port.js'
 
-/** Transports of several nodes within one test: connected and cut by the test, frames delivered a turn after their sending. */
+/** In-memory transports that a test connects and disconnects. Frames arrive on the next turn. */
 export class MemoryNetwork {
   readonly #clock: Clock
   readonly nodes = new Map<NodeId, MemoryTransport>()
@@ -24,7 +24,6 @@ export class MemoryNetwork {
     other.handlers.onUp(a, one.incarnation)
   }
 
-  /** Both ends notice. */
   cut(a: NodeId, b: NodeId): void {
     this.nodes.get(a)!.lose(b)
     this.nodes.get(b)!.lose(a)
@@ -37,11 +36,11 @@ export class MemoryTransport implements Transport {
   readonly node: NodeId
   readonly incarnation: Incarnation
   handlers!: TransportHandlers
-  /** One token a connection: frames of an earlier one never arrive. */
+  /** One token per connection, so that frames from an earlier connection are dropped. */
   readonly peers = new Map<NodeId, object>()
   readonly sent: { readonly to: NodeId; readonly frame: Uint8Array }[] = []
   readonly disconnected: NodeId[] = []
-  /** `full`: sends are refused. `deaf`: frames vanish. */
+  /** `full` refuses frames, and `dropping` silently loses them. */
   mode: 'open' | 'full' | 'deaf' = 'open'
   identity: NodeIdentity | undefined
   addresses: ReadonlyMap<NodeId, string> = new Map()

@@ -4,7 +4,7 @@ import fc from 'fast-check'
 import type { RangeReply, RangeRequest, RefusalReason } from '../range-call.js'
 import type { SnapshotMessage } from '../snapshot-message.js'
 
-/** Arbitrary well-formed messages of every kind. */
+/** Generators of well-formed messages. */
 const id = fc.oneof(fc.integer({ min: 1, max: 300 }), fc.integer({ min: 1, max: Number.MAX_SAFE_INTEGER }))
 const number = fc.oneof(fc.nat(300), fc.maxSafeNat())
 const term = fc.oneof(fc.nat(300), fc.nat(2 ** 47))
@@ -165,7 +165,6 @@ const refused = fc.record({
   descriptors: fc.array(descriptors, { maxLength: 3 }),
 })
 
-/** A reply that fits the request. */
 export function repliesTo(request: RangeRequest): fc.Arbitrary<RangeReply> {
   const others = fc.oneof(refused, fc.constant({ kind: 'unknown' as const }))
   switch (request.kind) {

@@ -11,7 +11,7 @@ export interface LogLine {
   readonly fields: LogFields
 }
 
-/** A transport of a test, with everything that it said. */
+/** A transport that records its events, frames and log lines. */
 export class Member {
   readonly transport: WebSocketTransport
   readonly nodeId: NodeId
@@ -19,7 +19,6 @@ export class Member {
   readonly frames: Buffer[] = []
   readonly lines: LogLine[] = []
   onGuest: (body: Uint8Array) => Promise<Uint8Array> = async (body) => body
-  /** Peers that are up, by the events alone; an `onUp` without its `onDown`, or the reverse, throws. */
   readonly up = new Set<NodeId>()
   readonly violations: string[] = []
 
@@ -49,7 +48,6 @@ export class Member {
     return formatAddress(this.transport.address!)
   }
 
-  /** Knows where the others are, under their own ids. */
   knows(...others: readonly Member[]): void {
     this.transport.setPeers(new Map(others.map((other) => [other.nodeId, other.address])))
   }
@@ -88,7 +86,7 @@ export class Member {
   }
 }
 
-/** A frame: four bytes of room, then the text. */
+/** Leaves room for the checksum. */
 export function frameOf(text: string): Buffer {
   return Buffer.concat([Buffer.alloc(4), Buffer.from(text)])
 }

@@ -1,6 +1,5 @@
 import type { Clock, Timer } from '@cordillera/base'
 
-/** The platform's time, for tests over real sockets. */
 export class RealClock implements Clock {
   now(): number {
     return performance.now()
@@ -20,7 +19,7 @@ export class RealClock implements Clock {
   }
 }
 
-/** Resolves once `condition` holds; rejects, saying `what`, when it does not within ten seconds. */
+/** Polls `condition` for up to ten seconds. */
 export async function until(condition: () => boolean, what: string): Promise<void> {
   const deadline = performance.now() + 10_000
   while (!condition()) {
