@@ -93,7 +93,7 @@ export const mutants = [
   {
     name: 'cut-links-stay-cut',
     row: '7, 41: one cut link stops ranges that have a majority',
-    file: 'packages/rpc/src/connections.ts',
+    file: 'packages/rpc/src/relay/connections.ts',
     find: 'if (route === undefined) return',
     put: 'if (route !== undefined) return',
     test: 'packages/simulator/src/scenarios/cut-links.test.ts',
@@ -289,9 +289,9 @@ export const mutants = [
   {
     name: 'old-image-taken-back',
     row: '26: a vote reverted (old disk image)',
-    file: 'packages/rpc/src/peer-lives.ts',
-    find: 'const contradiction = known && contradictionOf(known, life)',
-    put: 'const contradiction = known && life.nonce < 0 ? contradictionOf(known, life) : undefined',
+    file: 'packages/rpc/src/peer-history.ts',
+    find: 'const contradiction = known && contradictionOf(known, boot)',
+    put: 'const contradiction = known && boot.nonce < 0 ? contradictionOf(known, boot) : undefined',
     profile: 'disk',
     seed: 2,
   },

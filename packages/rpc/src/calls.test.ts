@@ -2,7 +2,7 @@ import { CLIENT_IDS_FROM } from '@cordillera/base'
 import * as v from 'valibot'
 import { expect, it, vi } from 'vitest'
 import { Calls, defineCall } from './calls.js'
-import { decodeBody, encodeBody } from './open-body.js'
+import { decodeBody, encodeBody } from './codec/call-body.js'
 import * as schema from './schema.js'
 
 const DECREMENT = defineCall({ name: 'decrement', request: v.object({ id: schema.id }), reply: schema.id })

@@ -1,11 +1,10 @@
-import { ByteWriter, CLIENT_IDS_FROM, silentLogger } from '@cordillera/base'
+import { ByteWriter, CLIENT_IDS_FROM, ManualClock, silentLogger } from '@cordillera/base'
 import { beforeEach, expect, it } from 'vitest'
 import type { ClientHandlers } from './client-handlers.js'
+import { FRAME_HEAD_BYTES, RecordKind } from './codec/record.js'
 import type { PeerHandlers } from './peer-handlers.js'
 import { PeerLinks } from './peer-links.js'
 import type { RangeReply } from './range-call.js'
-import { FRAME_HEAD_BYTES, RecordKind } from './record.js'
-import { ManualClock } from './testing/manual-clock.js'
 import { MemoryNetwork, type MemoryTransport } from './testing/memory-network.js'
 
 const CLIENT = CLIENT_IDS_FROM + 3
@@ -23,7 +22,7 @@ beforeEach(async () => {
   transport = network.transport(CLIENT, 1)
   const handlers: PeerHandlers = {
     onRaft: () => events.push('raft'),
-    onRangeRequest: () => events.push('a request of a node'),
+    onRangeRequest: () => events.push('node request'),
     onSnapshot: () => events.push('snapshot'),
     onAsk: async () => events.push('ask'),
     onLinkUp: (node) => events.push(`up ${node}`),
@@ -35,16 +34,13 @@ beforeEach(async () => {
   }
   const clients: ClientHandlers = {
     onRangeRequest: (from, _request, reply) => {
-      events.push(from === CLIENT ? 'a request of the client' : from)
+      events.push(from === CLIENT ? 'client request' : from)
       reply(values)
     },
     onAsk: async (_from, method) => `${method} for a client`,
   }
   const linksOf = (id: number, own = network.transport(id, 1)): PeerLinks =>
-    new PeerLinks({
-      ...{ transport: own, clock, logger: silentLogger, durableBatch: () => 0 },
-      handlers,
-    })
+    new PeerLinks({ transport: own, clock, logger: silentLogger, durableBatch: () => 0, handlers })
   client = linksOf(CLIENT, transport)
   const node = linksOf(1)
   node.attach(handlers, clients)
@@ -53,7 +49,7 @@ beforeEach(async () => {
   clock.settle()
 })
 
-it("a client reaches only the client handlers and causes no link events", async () => {
+it('a client reaches only the client handlers and causes no link events', async () => {
   const replies: unknown[] = []
   expect(client.call(1, read, (reply) => replies.push(reply))).toBe(true)
   const asked = client.ask(1, 'session', null, 100)
@@ -62,20 +58,20 @@ it("a client reaches only the client handlers and causes no link events", async 
   clock.settle()
   expect(await asked).toBe('session for a client')
   expect(replies).toEqual([values])
-  expect(events).toEqual(['up 1', 'a request of the client'])
+  expect(events).toEqual(['up 1', 'client request'])
 })
 
 it.each<[string, (links: PeerLinks) => void]>([
-  ['Raft', (links) => links.sendRaft(1, 4, { kind: 'timeout-now', from: 1, to: 2, term: 9 })],
-  ['snapshots', (links) => links.sendSnapshot(1, { kind: 'snapshot-cancelled', streamId: 1 })],
+  ['a Raft message', (links) => links.sendRaft(1, 4, { kind: 'timeout-now', from: 1, to: 2, term: 9 })],
+  ['a snapshot message', (links) => links.sendSnapshot(1, { kind: 'snapshot-cancelled', streamId: 1 })],
   [
-    'what a node has forgotten, which would stop it,',
+    'an outdated notice',
     () => {
       const outdated = new ByteWriter(64).raw(new Uint8Array(FRAME_HEAD_BYTES)).u8(RecordKind.outdated)
       transport.send(1, outdated.varint(0).text('stop').take())
     },
   ],
-])("a client that sends %s is disconnected before any handler runs", (_what, say) => {
+])('a client that sends %s is disconnected before any handler runs', (_what, say) => {
   say(client)
   clock.settle()
   expect(events).toEqual(['up 1', 'down 1'])

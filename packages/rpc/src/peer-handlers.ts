@@ -1,5 +1,4 @@
-import type { Incarnation, NodeId, RangeId } from '@cordillera/base'
-import { CordilleraError } from '@cordillera/base'
+import { CordilleraError, type Incarnation, type NodeId, type RangeId } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
 import type { RangeReply, RangeRequest } from './range-call.js'
 import type { SnapshotMessage } from './snapshot-message.js'

@@ -10,24 +10,25 @@ import {
 } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import { writeAnswer, writeAsk, writeAskFailed } from './ask-codec.js'
-import { decodeBody, encodeBody } from './open-body.js'
-import { OutgoingFrames } from './outgoing-frames.js'
+import { writeAnswer, writeAsk, writeAskFailed } from './codec/ask-codec.js'
+import { decodeBody, encodeBody } from './codec/call-body.js'
+import { OutgoingFrames } from './codec/outgoing-frames.js'
+import { writeMessage } from './codec/raft-codec.js'
+import { type ReplyShape, replyBytes, writeReply } from './codec/range-reply-codec.js'
+import { requestBytes, writeRequest } from './codec/range-request-codec.js'
+import type { RecordSink } from './codec/read-frame.js'
+import { RECORD_BYTES_MAX, RecordKind } from './codec/record.js'
+import { writeSnapshotMessage } from './codec/snapshot-codec.js'
 import type { PeerHandlers } from './peer-handlers.js'
-import type { Life, PeerLives } from './peer-lives.js'
+import type { Boot, PeerHistory } from './peer-history.js'
 import { PendingAsks } from './pending-asks.js'
 import { type OnReply, PendingCalls } from './pending-calls.js'
-import { writeMessage } from './raft-codec.js'
 import type { RangeReply, RangeRequest } from './range-call.js'
-import { type ReplyShape, replyBytes, writeReply } from './range-reply-codec.js'
-import { requestBytes, writeRequest } from './range-request-codec.js'
-import type { RecordSink } from './read-frame.js'
-import { RECORD_BYTES_MAX, RecordKind } from './record.js'
-import { writeSnapshotMessage } from './snapshot-codec.js'
 import type { SnapshotMessage } from './snapshot-message.js'
 
 export interface PeerLinkLimits {
   readonly pingIntervalMs: number
+  /** The link is dropped after this long without a pong. */
   readonly silentMs: number
   /** Outstanding range requests. */
   readonly callsMax: number
@@ -38,15 +39,15 @@ export interface PeerLinkLimits {
   readonly waitingBytesMax: number
 }
 
-export interface PeerLinkHost {
+export interface PeerLinkDeps {
   readonly clock: Clock
   readonly logger: Logger
   readonly handlers: PeerHandlers
   readonly limits: PeerLinkLimits
   /** The link has unsent records. Flush it within a few turns. */
   onDirty(link: PeerLink): void
-  readonly own: { life: Life; readonly durableBatch: () => number }
-  readonly lives: Pick<PeerLives, 'begin' | 'onDurable'>
+  readonly own: { boot: Boot; readonly durableBatch: () => number }
+  readonly history: Pick<PeerHistory, 'begin' | 'onDurable'>
   /** Must drop the connection synchronously. */
   onBroken(link: PeerLink, reason: string): void
 }
@@ -56,7 +57,7 @@ const REFUSED_OVERLOADED: RangeReply = { kind: 'refused', reason: 'overloaded', 
 const KEY_OVERHEAD_BYTES = 4
 
 /** How long a pong may wait to share a frame with other records. */
-const ECHO_WAITS_MS = 300
+const PONG_DELAY_MS = 300
 
 /**
  * One connection to one incarnation of a peer. A link is never reused, so a late reply cannot reach
@@ -69,31 +70,31 @@ export class PeerLink implements RecordSink {
   readonly node: NodeId
   readonly incarnation: Incarnation
   readonly frames: OutgoingFrames
-  readonly calls: PendingCalls
-  readonly asks: PendingAsks
-  readonly #host: PeerLinkHost
+  readonly #calls: PendingCalls
+  readonly #asks: PendingAsks
+  readonly #deps: PeerLinkDeps
   #state: 'probing' | 'up' | 'refused' | 'closed' = 'probing'
-  #hasBegun = false
+  #isBootAccepted = false
   #isDirty = false
   #pingSequence = 0
-  #sinceEchoMs = 0
+  #sincePongMs = 0
   #sincePingMs = 0
   /** The sequence number of the ping that still needs a pong, or 0. */
-  #owedEcho = 0
-  #owedMs = 0
+  #pendingPong = 0
+  #pendingPongMs = 0
   #servedCalls = 0
   #servedAsks = 0
 
-  constructor(host: PeerLinkHost, node: NodeId, incarnation: Incarnation, send: (frame: Uint8Array) => boolean) {
-    const { limits, clock } = host
-    this.#host = host
+  constructor(deps: PeerLinkDeps, node: NodeId, incarnation: Incarnation, send: (frame: Uint8Array) => boolean) {
+    const { limits, clock } = deps
+    this.#deps = deps
     this.node = node
     this.incarnation = incarnation
-    this.frames = new OutgoingFrames(send, host.own.durableBatch)
-    this.calls = new PendingCalls(limits.callsMax, limits.callBytesMax)
-    this.asks = new PendingAsks(clock, limits.asksMax)
-    const { recoveredBatch, nonce } = host.own.life
-    this.frames.out.u8(RecordKind.life).varint(recoveredBatch).varint(nonce)
+    this.frames = new OutgoingFrames(send, deps.own.durableBatch)
+    this.#calls = new PendingCalls(limits.callsMax, limits.callBytesMax)
+    this.#asks = new PendingAsks(clock)
+    const { recoveredBatch, nonce } = deps.own.boot
+    this.frames.out.u8(RecordKind.boot).varint(recoveredBatch).varint(nonce)
     this.#ping()
   }
 
@@ -105,7 +106,7 @@ export class PeerLink implements RecordSink {
     return this.#state === 'closed'
   }
 
-  get isDeaf(): boolean {
+  get ignoresInput(): boolean {
     return this.#state === 'closed' || this.#state === 'refused'
   }
 
@@ -113,10 +114,9 @@ export class PeerLink implements RecordSink {
     return this.#state === 'up' && !this.frames.isBlocked
   }
 
-
   sendRaft(rangeId: RangeId, message: Message): void {
     writeMessage(this.frames.out, rangeId, message)
-    this.#endRecord(rangeId === SYSTEM_RANGE_ID && isOfReadRound(message))
+    this.#endRecord(rangeId === SYSTEM_RANGE_ID && isReadRound(message))
   }
 
   sendSnapshot(message: SnapshotMessage): void {
@@ -128,7 +128,7 @@ export class PeerLink implements RecordSink {
   call(request: RangeRequest, onReply: OnReply): boolean {
     const items = request.kind === 'read' ? request.keys.length : 0
     assert(requestBytes(request) + items * KEY_OVERHEAD_BYTES <= RECORD_BYTES_MAX, 'a request fits in a frame')
-    const id = this.calls.tryAdd(request, onReply)
+    const id = this.#calls.tryAdd(request, onReply)
     if (id === undefined) return false
     writeRequest(this.frames.out, id, request)
     this.#endRecord(request.kind === 'timestamps')
@@ -136,9 +136,11 @@ export class PeerLink implements RecordSink {
   }
 
   ask(method: string, body: unknown, timeoutMs: number): Promise<Uint8Array> {
-    if (this.asks.isFull) return Promise.reject(new CordilleraError('OVERLOADED', { detail: 'too many calls wait' }))
+    if (this.#asks.size >= this.#deps.limits.asksMax) {
+      throw new CordilleraError('OVERLOADED', { detail: 'too many outstanding calls' })
+    }
     const bytes = encodeBody(body)
-    return this.asks.add(timeoutMs, (id) => {
+    return this.#asks.add(timeoutMs, (id) => {
       writeAsk(this.frames.out, id, method, bytes)
       this.#endRecord()
     })
@@ -146,23 +148,23 @@ export class PeerLink implements RecordSink {
 
   flush(): void {
     this.#isDirty = false
-    if (this.#state !== 'closed') this.#leave()
+    if (this.#state !== 'closed') this.#sendFrame()
   }
 
   /** Silence is counted in ticks, so a stall of this process does not count against the peer. */
   tick(elapsedMs: number): void {
-    const { limits } = this.#host
-    this.#sinceEchoMs += elapsedMs
+    const { limits } = this.#deps
+    this.#sincePongMs += elapsedMs
     this.#sincePingMs += elapsedMs
-    if (this.#sinceEchoMs >= limits.silentMs) {
-      this.#host.onBroken(this, 'silent')
+    if (this.#sincePongMs >= limits.silentMs) {
+      this.#deps.onBroken(this, 'silent')
       return
     }
     if (this.frames.isBlocked) this.frames.retry()
-    if (this.#owedEcho > 0) this.#owedMs += elapsedMs
+    if (this.#pendingPong > 0) this.#pendingPongMs += elapsedMs
     // Wait one extra tick, so that a heartbeat with the same interval can carry the ping.
-    if (this.#sincePingMs <= limits.pingIntervalMs && this.#owedMs <= ECHO_WAITS_MS) return
-    this.#writeOwed()
+    if (this.#sincePingMs <= limits.pingIntervalMs && this.#pendingPongMs <= PONG_DELAY_MS) return
+    this.#writeKeepalives()
     this.#endRecord()
   }
 
@@ -171,8 +173,8 @@ export class PeerLink implements RecordSink {
     if (this.#state === 'closed') return
     this.#state = 'closed'
     this.frames.clear()
-    this.asks.failAll()
-    for (const onReply of this.calls.takeAll()) this.#settle(onReply, undefined)
+    this.#asks.failAll()
+    for (const onReply of this.#calls.takeAll()) this.#settle(onReply, undefined)
   }
 
   #ping(): void {
@@ -180,41 +182,40 @@ export class PeerLink implements RecordSink {
     this.frames.out.u8(RecordKind.ping).varint(++this.#pingSequence)
   }
 
-  #echo(sequence: number): void {
-    this.#owedEcho = this.#owedMs = 0
+  #pong(sequence: number): void {
+    this.#pendingPong = this.#pendingPongMs = 0
     this.frames.out.u8(RecordKind.pong).varint(sequence)
   }
 
   /** Sends the open frame, adding a pending pong and a ping that is at least half due. */
-  #leave(): void {
-    if (!this.frames.isEmpty) this.#writeOwed()
+  #sendFrame(): void {
+    if (!this.frames.isEmpty) this.#writeKeepalives()
     this.frames.flush()
   }
 
-  #writeOwed(): void {
-    if (this.#owedEcho > 0) this.#echo(this.#owedEcho)
-    if (this.#sincePingMs * 2 >= this.#host.limits.pingIntervalMs) this.#ping()
+  #writeKeepalives(): void {
+    if (this.#pendingPong > 0) this.#pong(this.#pendingPong)
+    if (this.#sincePingMs * 2 >= this.#deps.limits.pingIntervalMs) this.#ping()
   }
 
   /** Urgent records flush the frame at once, because all writes of a node wait for them. */
   #endRecord(isUrgent = false): void {
     this.frames.endRecord()
-    if (isUrgent) this.#leave()
+    if (isUrgent) this.#sendFrame()
     if (this.#isDirty || (this.frames.isEmpty && !this.frames.isBlocked)) return
     this.#isDirty = true
-    this.#host.onDirty(this)
+    this.#deps.onDirty(this)
   }
-
 
   onDurable(batch: number): void {
-    if (this.#hasBegun) this.#host.lives.onDurable(this.node, batch)
+    if (this.#isBootAccepted) this.#deps.history.onDurable(this.node, batch)
   }
 
-  onLife(recoveredBatch: number, nonce: number): void {
-    const { lives, logger } = this.#host
-    const detail = lives.begin(this.node, { incarnation: this.incarnation, recoveredBatch, nonce })
+  onBoot(recoveredBatch: number, nonce: number): void {
+    const { history, logger } = this.#deps
+    const detail = history.begin(this.node, { incarnation: this.incarnation, recoveredBatch, nonce })
     if (detail === undefined) {
-      this.#hasBegun = true
+      this.#isBootAccepted = true
       return
     }
     logger.error('peer-outdated', { node: this.node, incarnation: this.incarnation, detail })
@@ -224,25 +225,25 @@ export class PeerLink implements RecordSink {
   }
 
   onOutdated(detail: string): void {
-    this.#host.handlers.onOutdated(this.node, detail)
+    this.#deps.handlers.onOutdated(this.node, detail)
   }
 
   /** Answers the first ping without delay, because the peer's link is down until then. */
   onPing(sequence: number): void {
     if (sequence > 1) {
-      this.#owedEcho = sequence
+      this.#pendingPong = sequence
       return
     }
-    this.#echo(sequence)
+    this.#pong(sequence)
     this.#endRecord()
   }
 
   onPong(sequence: number): void {
     if (sequence === 0 || sequence > this.#pingSequence) return
-    this.#sinceEchoMs = 0
+    this.#sincePongMs = 0
     if (this.#state !== 'probing') return
     this.#state = 'up'
-    const { logger, handlers } = this.#host
+    const { logger, handlers } = this.#deps
     logger.info('link-up', { node: this.node, incarnation: this.incarnation })
     try {
       handlers.onLinkUp(this.node, this.incarnation)
@@ -253,7 +254,7 @@ export class PeerLink implements RecordSink {
 
   onRaft(rangeId: RangeId, message: Message): void {
     try {
-      this.#host.handlers.onRaft(this.node, rangeId, message)
+      this.#deps.handlers.onRaft(this.node, rangeId, message)
     } catch (error) {
       this.onHandlerError(error)
     }
@@ -261,14 +262,14 @@ export class PeerLink implements RecordSink {
 
   onSnapshot(message: SnapshotMessage): void {
     try {
-      this.#host.handlers.onSnapshot(this.node, message)
+      this.#deps.handlers.onSnapshot(this.node, message)
     } catch (error) {
       this.onHandlerError(error)
     }
   }
 
   onRequest(callId: number, request: RangeRequest): void {
-    const { handlers, limits } = this.#host
+    const { handlers, limits } = this.#deps
     if (this.#servedCalls >= limits.callsMax * 2) {
       this.#writeReply(callId, REFUSED_OVERLOADED)
       return
@@ -289,17 +290,17 @@ export class PeerLink implements RecordSink {
   }
 
   shapeOf(callId: number): ReplyShape | undefined {
-    return this.calls.shapeOf(callId)
+    return this.#calls.shapeOf(callId)
   }
 
   onReply(callId: number, reply: RangeReply): void {
-    const onReply = this.calls.tryTake(callId)
+    const onReply = this.#calls.tryTake(callId)
     if (onReply !== undefined) this.#settle(onReply, reply)
   }
 
   onAsk(callId: number, method: string, body: Uint8Array): void {
-    if (this.#servedAsks >= this.#host.limits.asksMax * 2) {
-      this.#failAsk(callId, new CordilleraError('OVERLOADED', { detail: 'too many calls are served' }))
+    if (this.#servedAsks >= this.#deps.limits.asksMax * 2) {
+      this.#failAsk(callId, new CordilleraError('OVERLOADED', { detail: 'the node is serving too many calls' }))
       return
     }
     const decoded = decodeBody(body)
@@ -308,23 +309,23 @@ export class PeerLink implements RecordSink {
   }
 
   onAnswer(callId: number, body: Uint8Array): void {
-    this.asks.answer(callId, body)
+    this.#asks.answer(callId, body)
   }
 
   onAskFailed(callId: number, error: Error): void {
-    this.asks.fail(callId, error)
+    this.#asks.fail(callId, error)
   }
 
   /** Handles an error from a handler or from decoding a frame. */
   onHandlerError(error: unknown): void {
-    const { logger, handlers } = this.#host
+    const { logger, handlers } = this.#deps
     if (!(error instanceof CordilleraError)) handlers.onFatal(error)
-    else if (error.code === 'CORRUPT') this.#host.onBroken(this, `garbage: ${error.message}`)
+    else if (error.code === 'CORRUPT') this.#deps.onBroken(this, `garbage: ${error.message}`)
     else logger.warn('peer-message-failed', { node: this.node, code: error.code, detail: error.message })
   }
 
   async #serveAsk(callId: number, method: string, body: unknown): Promise<void> {
-    const { handlers, logger } = this.#host
+    const { handlers, logger } = this.#deps
     try {
       const answer = encodeBody(await handlers.onAsk(this.node, method, body))
       if (this.#state === 'closed') return
@@ -350,7 +351,7 @@ export class PeerLink implements RecordSink {
   #writeReply(callId: number, reply: RangeReply): void {
     if (this.#state === 'closed') return
     const { frames } = this
-    const { waitingBytesMax } = this.#host.limits
+    const { waitingBytesMax } = this.#deps.limits
     const isRead = reply.kind === 'values' || reply.kind === 'scanned'
     const wouldOverflow = isRead && frames.waitingBytes + replyBytes(reply) > waitingBytesMax
     writeReply(frames, callId, wouldOverflow ? REFUSED_OVERLOADED : reply)
@@ -360,8 +361,8 @@ export class PeerLink implements RecordSink {
 
   /** Deferred, so that the link's other calls do not fail in the middle of a handler. */
   #breakLater(): void {
-    this.#host.clock.defer(() => {
-      if (this.#state !== 'closed') this.#host.onBroken(this, 'the peer does not read')
+    this.#deps.clock.defer(() => {
+      if (this.#state !== 'closed') this.#deps.onBroken(this, 'the peer is not reading')
     })
   }
 
@@ -375,6 +376,6 @@ export class PeerLink implements RecordSink {
 }
 
 /** In the system range, these messages confirm the timestamp oracle's leadership. */
-function isOfReadRound(message: Message): boolean {
+function isReadRound(message: Message): boolean {
   return (message.kind === 'heartbeat' || message.kind === 'heartbeat-reply') && message.readRound > 0
 }

@@ -1,10 +1,9 @@
-import { silentLogger } from '@cordillera/base'
+import { ManualClock, silentLogger } from '@cordillera/base'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import type { PeerHandlers } from './peer-handlers.js'
 import { PeerLinks } from './peer-links.js'
 import type { RangeReply } from './range-call.js'
-import { ManualClock } from './testing/manual-clock.js'
 import { MemoryNetwork, type MemoryTransport } from './testing/memory-network.js'
 
 /**
@@ -29,7 +28,7 @@ const steps: fc.Arbitrary<Step> = fc.oneof(
     arbitrary: fc.record({
       kind: fc.constant('mode' as const),
       node: fc.constantFrom(1 as const, 2 as const),
-      mode: fc.constantFrom('open' as const, 'open' as const, 'open' as const, 'full' as const, 'deaf' as const),
+      mode: fc.constantFrom('open' as const, 'open' as const, 'open' as const, 'full' as const, 'dropping' as const),
     }),
   },
 )
@@ -163,7 +162,7 @@ class Model {
 }
 
 describe('two nodes', () => {
-  it("keep messages in order and settle every call under connection faults", async () => {
+  it('keep messages in order and settle every call under connection faults', async () => {
     let answered = 0
     let lost = 0
     await fc.assert(

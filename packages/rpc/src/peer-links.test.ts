@@ -1,18 +1,22 @@
-import { CordilleraError, InvariantViolation, type NodeId, silentLogger } from '@cordillera/base'
+import { CordilleraError, InvariantViolation, ManualClock, type NodeId, silentLogger } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
 import { beforeEach, describe, expect, it } from 'vitest'
+import { FRAME_FLUSH_BYTES, FRAME_HEAD_BYTES, RecordKind } from './codec/record.js'
 import type { PeerHandlers } from './peer-handlers.js'
 import type { PeerLinkLimits } from './peer-link.js'
 import { PeerLinks } from './peer-links.js'
 import type { RangeReply, RangeRequest } from './range-call.js'
-import { FRAME_BYTES_LEAVE, FRAME_HEAD_BYTES, RecordKind } from './record.js'
-import { ManualClock } from './testing/manual-clock.js'
 import { MemoryNetwork, type MemoryTransport } from './testing/memory-network.js'
 
 const head = new Uint8Array(FRAME_HEAD_BYTES)
 const heartbeat = (term: number, readRound = 0): Message => ({
-  ...{ kind: 'heartbeat', from: 1, to: 2, term, commitIndex: 3 },
-  ...{ readRound, quiesce: false },
+  kind: 'heartbeat',
+  from: 1,
+  to: 2,
+  term,
+  commitIndex: 3,
+  readRound,
+  quiesce: false,
 })
 const write: RangeRequest = { kind: 'write', rangeId: 4, count: 1, block: Buffer.from('block') }
 const written: RangeReply = { kind: 'written', outcomes: [9] }
@@ -59,7 +63,11 @@ async function peer(node: NodeId, limits: Partial<PeerLinkLimits> = {}, incarnat
   }
   const peer = { durableBatch: 0 }
   const links = new PeerLinks({
-    ...{ transport, clock, logger: silentLogger, handlers, limits },
+    transport,
+    clock,
+    logger: silentLogger,
+    handlers,
+    limits,
     durableBatch: () => peer.durableBatch,
   })
   await links.start()
@@ -79,7 +87,7 @@ beforeEach(() => {
 })
 
 describe('a link', () => {
-  it("comes up once, after the first pong", async () => {
+  it('comes up once, after the first pong', async () => {
     const [a, b] = [await peer(1), await peer(2)]
     network.connect(1, 2)
     expect(a.links.isUp(2)).toBe(false)
@@ -92,9 +100,9 @@ describe('a link', () => {
     expect(b.events).toEqual([['up', 1, 1]])
   })
 
-  it("never comes up if it works in only one direction", async () => {
+  it('never comes up if it works in only one direction', async () => {
     const [a, b] = [await peer(1), await peer(2)]
-    b.transport.mode = 'deaf'
+    b.transport.mode = 'dropping'
     network.connect(1, 2)
     clock.pass(900)
     expect(a.links.isUp(2) || b.links.isUp(1)).toBe(false)
@@ -103,9 +111,9 @@ describe('a link', () => {
     expect([...a.events, ...b.events]).toEqual([])
   })
 
-  it("ignores pongs for pings that it never sent", async () => {
+  it('ignores pongs for pings that it never sent', async () => {
     const [a, b] = [await peer(1), await peer(2)]
-    b.transport.mode = 'deaf'
+    b.transport.mode = 'dropping'
     network.connect(1, 2)
     clock.settle()
     for (const sequence of [0, 2, 99]) {
@@ -116,7 +124,7 @@ describe('a link', () => {
     expect(a.links.isUp(2)).toBe(true)
   })
 
-  it("goes down and settles its calls before a newer incarnation replaces it", async () => {
+  it('goes down and settles its calls before a newer incarnation replaces it', async () => {
     const [a] = await pair()
     const replies: unknown[] = []
     a.links.call(2, write, (reply) => replies.push(reply))
@@ -130,10 +138,10 @@ describe('a link', () => {
     ])
   })
 
-  it("goes down after a second without a pong", async () => {
+  it('goes down after a second without a pong', async () => {
     const [a, b] = await pair()
     clock.pass(10_000)
-    b.transport.mode = 'deaf'
+    b.transport.mode = 'dropping'
     clock.pass(690)
     expect(a.events).toEqual([['up', 2, 1]])
     clock.pass(700)
@@ -145,7 +153,7 @@ describe('a link', () => {
     expect(a.links.sendRaft(2, 1, heartbeat(1))).toBe(false)
   })
 
-  it("sends one frame per 400 ms when idle, and piggybacks pings on heartbeats", async () => {
+  it('sends one frame per 400 ms when idle, and piggybacks pings on heartbeats', async () => {
     const [one, two] = await pair()
     clock.pass(3_000)
     const framesSent = (): number => one.links.stats.framesSent + two.links.stats.framesSent
@@ -162,7 +170,7 @@ describe('a link', () => {
     expect([one.links.isUp(2), two.links.isUp(1)]).toEqual([true, true])
   })
 
-  it("survives a stall of its own process", async () => {
+  it('survives a stall of its own process', async () => {
     const [a] = await pair()
     clock.pass(1_000)
     clock.stall(30_000)
@@ -170,7 +178,7 @@ describe('a link', () => {
     expect(a.events).toEqual([['up', 2, 1]])
   })
 
-  it("reports a lost connection once, and comes back up after a reconnect", async () => {
+  it('reports a lost connection once, and comes back up after a reconnect', async () => {
     const [a] = await pair()
     network.cut(1, 2)
     network.connect(1, 2)
@@ -182,7 +190,7 @@ describe('a link', () => {
     ])
   })
 
-  it("reports a refused dial", async () => {
+  it('reports a refused dial', async () => {
     const [a] = await pair()
     a.transport.handlers.onRefused(2)
     expect(a.events.at(-1)).toEqual(['gone', 2])
@@ -190,7 +198,7 @@ describe('a link', () => {
 })
 
 describe('frames', () => {
-  it("batch all messages of a turn in order", async () => {
+  it('batch all messages of a turn in order', async () => {
     const [a, b] = await pair()
     a.transport.sent.length = 0
     for (let i = 1; i <= 50; i++) expect(a.links.sendRaft(2, i, heartbeat(i))).toBe(true)
@@ -200,10 +208,10 @@ describe('frames', () => {
     expect(b.events.slice(1)).toEqual(Array.from({ length: 50 }, (_, i) => ['raft', 1, i + 1, i + 1]))
   })
 
-  it("are sent at once when they are large or flushed", async () => {
+  it('are sent at once when they are large or flushed', async () => {
     const [a, b] = await pair()
     a.transport.sent.length = 0
-    const large = { ...write, block: Buffer.alloc(FRAME_BYTES_LEAVE) } as RangeRequest
+    const large = { ...write, block: Buffer.alloc(FRAME_FLUSH_BYTES) } as RangeRequest
     for (let i = 0; i < 3; i++) a.links.call(2, large, () => {})
     expect(a.transport.sent.length).toBe(3)
     a.links.sendRaft(2, 1, heartbeat(1))
@@ -215,7 +223,7 @@ describe('frames', () => {
     expect(b.events.at(-1)).toEqual(['raft', 1, 1, 1])
   })
 
-  it("are sent at once for timestamp requests and oracle confirmations", async () => {
+  it('are sent at once for timestamp requests and oracle confirmations', async () => {
     const turnsOf = async (send: (links: PeerLinks) => void): Promise<number> => {
       const [a] = await pair()
       a.transport.sent.length = 0
@@ -248,7 +256,7 @@ describe('frames', () => {
     expect(await turnsOf((links) => links.sendRaft(2, 1, heartbeat(1)))).toBe(usual)
   })
 
-  it("keep batching while an urgent frame goes to another peer", async () => {
+  it('keep batching while an urgent frame goes to another peer', async () => {
     const [a] = await pair()
     await peer(3)
     network.connect(1, 3)
@@ -266,7 +274,7 @@ describe('frames', () => {
     expect(perTurn).toEqual([1, 1, 1, 2, 2, 2])
   })
 
-  it("that are malformed only drop the connection", async () => {
+  it('that are malformed only drop the connection', async () => {
     const [a, b] = await pair()
     b.transport.handlers.onFrame(1, Buffer.from([...head, 255, 1]))
     b.transport.handlers.onFrame(1, Buffer.from([0, 0]))
@@ -277,7 +285,7 @@ describe('frames', () => {
     expect([...a.fatal, ...b.fatal]).toEqual([])
   })
 
-  it("are read on after a handler throws, unless the error is CORRUPT", async () => {
+  it('are read on after a handler throws, unless the error is CORRUPT', async () => {
     const [a, b] = await pair()
     const seen: number[] = []
     b.handlers.onRaft = (_from, rangeId) => {
@@ -293,7 +301,7 @@ describe('frames', () => {
     expect(b.transport.disconnected).toEqual([1])
   })
 
-  it("wait in order while the transport is full, and new sends are refused", async () => {
+  it('wait in order while the transport is full, and new sends are refused', async () => {
     const [a, b] = await pair()
     a.transport.mode = 'full'
     expect(a.links.sendRaft(2, 1, heartbeat(1))).toBe(true)
@@ -312,8 +320,8 @@ describe('frames', () => {
   })
 })
 
-describe("a range request", () => {
-  it("gets its own reply when replies are reordered", async () => {
+describe('a range request', () => {
+  it('gets its own reply when replies are reordered', async () => {
     const [a, b] = await pair()
     const replies: unknown[] = []
     a.links.call(2, write, (reply) => replies.push(reply))
@@ -326,7 +334,7 @@ describe("a range request", () => {
     expect(replies).toEqual([{ kind: 'values', values: [undefined] }, written])
   })
 
-  it("gets undefined once if the connection is lost, and never a late reply", async () => {
+  it('gets undefined once if the connection is lost, and never a late reply', async () => {
     const [a, b] = await pair()
     const replies: unknown[] = []
     a.links.call(2, write, (reply) => replies.push(['lost', reply, a.links.isUp(2)]))
@@ -345,7 +353,7 @@ describe("a range request", () => {
     expect(replies[1]).toEqual(['new', written])
   })
 
-  it("can be retried from its own callback", async () => {
+  it('can be retried from its own callback', async () => {
     const [a] = await pair()
     const results: boolean[] = []
     a.links.call(2, write, () => results.push(a.links.call(2, write, () => {})))
@@ -353,7 +361,7 @@ describe("a range request", () => {
     expect(results).toEqual([false])
   })
 
-  it("is refused above the count and byte limits", async () => {
+  it('is refused above the count and byte limits', async () => {
     const [a, b] = await pair({ callsMax: 3, callBytesMax: 100 })
     for (let i = 0; i < 3; i++) expect(a.links.call(2, write, () => {})).toBe(true)
     expect(a.links.call(2, write, () => {})).toBe(false)
@@ -365,7 +373,7 @@ describe("a range request", () => {
     expect(a.links.call(2, write, () => {})).toBe(false)
   })
 
-  it("drops the connection if the reply does not match", async () => {
+  it('drops the connection if the reply does not match', async () => {
     const [a, b] = await pair()
     const replies: unknown[] = []
     a.links.call(2, read(2), (reply) => replies.push(reply))
@@ -376,7 +384,7 @@ describe("a range request", () => {
     expect(a.transport.disconnected).toEqual([2])
   })
 
-  it("accepts a partial read reply, but not an empty one", async () => {
+  it('accepts a partial read reply, but not an empty one', async () => {
     const [a, b] = await pair()
     const replies: unknown[] = []
     for (let i = 0; i < 2; i++) a.links.call(2, read(2), (reply) => replies.push(reply))
@@ -391,7 +399,7 @@ describe("a range request", () => {
     expect(a.transport.disconnected).toEqual([2])
   })
 
-  it("must not be answered twice", async () => {
+  it('must not be answered twice', async () => {
     const [a, b] = await pair()
     a.links.call(2, write, () => {})
     clock.settle()
@@ -399,7 +407,7 @@ describe("a range request", () => {
     expect(() => b.requests[0]!.reply(written)).toThrow(InvariantViolation)
   })
 
-  it("is refused if its values would overflow the send buffer", async () => {
+  it('is refused if its values would overflow the send buffer', async () => {
     const [a, b] = await pair({ waitingBytesMax: 3 << 20 })
     const replies: (RangeReply | undefined)[] = []
     for (let i = 0; i < 3; i++) a.links.call(2, read(1), (reply) => replies.push(reply))
@@ -412,7 +420,7 @@ describe("a range request", () => {
     expect(replies.map((reply) => reply?.kind)).toEqual(['values', 'values', 'refused'])
   })
 
-  it("is settled by close, after which no handler runs", async () => {
+  it('is settled by close, after which no handler runs', async () => {
     const [a] = await pair()
     const replies: unknown[] = []
     a.links.call(2, write, (reply) => replies.push(reply))
@@ -426,7 +434,7 @@ describe("a range request", () => {
   })
 })
 
-describe("a typed call", () => {
+describe('a typed call', () => {
   const settled = async (): Promise<void> => {
     for (let i = 0; i < 10; i++) {
       await undefined
@@ -457,7 +465,7 @@ describe("a typed call", () => {
     expect(b.fatal).toEqual([expect.any(InvariantViolation)])
   })
 
-  it("rejects on a timeout, a lost or missing link, and above the limit", async () => {
+  it('rejects on a timeout, a lost or missing link, and above the limit', async () => {
     const [a, b] = await pair({ asksMax: 2 })
     b.handlers.onAsk = () => new Promise(() => {})
     const late = a.links.ask(2, 'm', null, 50)
@@ -475,7 +483,7 @@ describe("a typed call", () => {
   })
 })
 
-describe("a restarted peer", () => {
+describe('a restarted peer', () => {
   const start = (node: Peer, incarnation: number, recoveredBatch: number, nonce = incarnation): void =>
     node.links.identify({ clusterId: 'c', nodeId: node.node, incarnation }, { recoveredBatch, nonce })
 
@@ -498,7 +506,7 @@ describe("a restarted peer", () => {
     return [a, again]
   }
 
-  it("is accepted if it still has everything that it reported", async () => {
+  it('is accepted if it still has everything that it reported', async () => {
     const [a, b] = await comeBack(4, 105)
     expect(a.events.slice(-2)).toEqual([
       ['down', 2],
@@ -508,10 +516,10 @@ describe("a restarted peer", () => {
   })
 
   it.each([
-    ['has lost the end of its log', 4, 104, undefined, /durable through batch 105, and start 4 found 104/],
-    ['is an earlier start', 2, 105, undefined, /start 3 was met before, and this one says it is start 2/],
-    ['is another process of the same start', 3, 105, 9, /another process says that it is start 3 too/],
-  ])("is notified and then ignored if it %s", async (_, incarnation, recoveredBatch, nonce, detail) => {
+    ['has lost the end of its log', 4, 104, undefined, /durable through batch 105, but now ends at 104/],
+    ['has an earlier incarnation', 2, 105, undefined, /incarnation 2 connected after incarnation 3/],
+    ['is a clone with the same incarnation', 3, 105, 9, /another process also claims incarnation 3/],
+  ])('is notified and then ignored if it %s', async (_, incarnation, recoveredBatch, nonce, detail) => {
     const [a, b] = await comeBack(incarnation, recoveredBatch, nonce)
     b.transport.send(1, Buffer.concat([head, Buffer.from([RecordKind.ping, 7])]))
     clock.settle()

@@ -11,20 +11,20 @@ import {
   type Timer,
 } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
-import { METHOD_BYTES_MAX } from './ask-codec.js'
-import { type ClientHandlers, clientLinkHost } from './client-handlers.js'
-import { Connections } from './connections.js'
-import { decodeBody } from './open-body.js'
+import { type ClientHandlers, clientLinkDeps } from './client-handlers.js'
+import { METHOD_BYTES_MAX } from './codec/ask-codec.js'
+import { decodeBody } from './codec/call-body.js'
+import { readFrame } from './codec/read-frame.js'
 import type { PeerHandlers } from './peer-handlers.js'
-import { PeerLink, type PeerLinkHost, type PeerLinkLimits } from './peer-link.js'
-import { type Life, PeerLives } from './peer-lives.js'
+import { type Boot, PeerHistory } from './peer-history.js'
+import { PeerLink, type PeerLinkDeps, type PeerLinkLimits } from './peer-link.js'
 import type { OnReply } from './pending-calls.js'
 import type { RangeRequest } from './range-call.js'
-import { readFrame } from './read-frame.js'
+import { Connections } from './relay/connections.js'
 import type { SnapshotMessage } from './snapshot-message.js'
 import type { NodeIdentity, Transport } from './transport-port.js'
 
-export const defaultPeerLinkLimits: PeerLinkLimits = {
+const defaultPeerLinkLimits: PeerLinkLimits = {
   pingIntervalMs: 300,
   silentMs: 1000,
   callsMax: 16_384,
@@ -33,7 +33,7 @@ export const defaultPeerLinkLimits: PeerLinkLimits = {
   waitingBytesMax: 128 * 1024 * 1024,
 }
 
-export interface PeerLinksOptions {
+interface PeerLinksOptions {
   readonly transport: Transport
   readonly clock: Clock
   readonly logger: Logger
@@ -41,15 +41,6 @@ export interface PeerLinksOptions {
   /** The last durable batch of this node's log. See {@link PeerHistory}. */
   readonly durableBatch: () => number
   readonly limits?: Partial<PeerLinkLimits>
-}
-
-export interface PeerLinksStats {
-  readonly linksUp: number
-  readonly linksRelayed: number
-  readonly framesSent: number
-  readonly bytesSent: number
-  readonly framesReceived: number
-  readonly bytesReceived: number
 }
 
 const TICK_MS = 100
@@ -67,36 +58,32 @@ const FLUSH_TURNS = 3
 export class PeerLinks {
   readonly #transport: Transport
   readonly #connections: Connections
-  #host: PeerLinkHost
-  #clientHost: PeerLinkHost | undefined
+  #deps: PeerLinkDeps
+  #clientDeps: PeerLinkDeps | undefined
   readonly #links = new Map<NodeId, PeerLink>()
   #dirty: PeerLink[] = []
   #ticks: Timer | undefined
   #retrying: Timer | undefined
   #isClosed = false
   #turnsToFlush = 0
-  #framesReceived = 0
-  #bytesReceived = 0
-  #framesSent = 0
-  #bytesSent = 0
+  readonly #traffic = { framesSent: 0, bytesSent: 0, framesReceived: 0, bytesReceived: 0 }
 
   constructor(options: PeerLinksOptions) {
     const { transport, clock, logger, handlers, durableBatch } = options
     this.#transport = transport
-    this.#host = {
+    this.#deps = {
       clock,
       logger,
       handlers,
       limits: { ...defaultPeerLinkLimits, ...options.limits },
-      own: { life: { incarnation: 0, recoveredBatch: 0, nonce: 0 }, durableBatch },
-      lives: new PeerLives(),
+      own: { boot: { incarnation: 0, recoveredBatch: 0, nonce: 0 }, durableBatch },
+      history: new PeerHistory(),
       onDirty: (link) => this.#onDirty(link),
       onBroken: (link, reason) => this.#onBroken(link, reason),
     }
     const events = {
       onUp: (peer: NodeId, incarnation: Incarnation) => this.#onUp(peer, incarnation),
       onDown: (peer: NodeId) => this.#onDown(peer),
-      onRefused: (peer: NodeId) => this.#onRefused(peer),
       onFrame: (from: NodeId, frame: Uint8Array) => this.#onFrame(from, frame),
     }
     this.#connections = new Connections({ transport, logger, handlers: events, isUp: (node) => this.isUp(node) })
@@ -107,12 +94,12 @@ export class PeerLinks {
     await this.#transport.start({
       onUp: (peer, incarnation) => this.#connections.onUp(peer, incarnation),
       onDown: (peer) => this.#connections.onDown(peer),
-      onRefused: (peer) => this.#connections.onRefused(peer),
+      onRefused: (peer) => this.#onRefused(peer),
       onFrame: (from, frame) => this.#onArrival(from, frame),
-      onGuest: (body) => this.#host.handlers.onGuest(body),
+      onGuest: (body) => this.#deps.handlers.onGuest(body),
     })
     if (this.#isClosed) return
-    this.#ticks = everyTick(this.#host.clock, TICK_MS, () => {
+    this.#ticks = everyTick(this.#deps.clock, TICK_MS, () => {
       for (const link of [...this.#links.values()]) link.tick(TICK_MS)
       this.#connections.tick()
     })
@@ -121,13 +108,13 @@ export class PeerLinks {
   /** Replaces the handlers and starts to serve clients. Call it before {@link identify}. */
   attach(handlers: PeerHandlers, clients: ClientHandlers): void {
     assert(this.#links.size === 0, 'handlers are attached before the first link exists')
-    this.#host = { ...this.#host, handlers }
-    this.#clientHost = clientLinkHost(this.#host, clients)
+    this.#deps = { ...this.#deps, handlers }
+    this.#clientDeps = clientLinkDeps(this.#deps, clients)
   }
 
   /** Starts connecting to peers. */
-  identify(identity: NodeIdentity, start: Omit<Life, 'incarnation'>): void {
-    this.#host.own.life = { incarnation: identity.incarnation, ...start }
+  identify(identity: NodeIdentity, boot: Omit<Boot, 'incarnation'>): void {
+    this.#deps.own.boot = { incarnation: identity.incarnation, ...boot }
     this.#connections.identify(identity)
   }
 
@@ -163,7 +150,7 @@ export class PeerLinks {
    * - `OUTCOME_UNKNOWN` after a timeout or a lost connection.
    */
   async ask(to: NodeId, method: string, body: unknown, timeoutMs: number): Promise<unknown> {
-    if (method.length * 4 > METHOD_BYTES_MAX) throw new CordilleraError('BAD_REQUEST', { detail: 'a long method name' })
+    if (method.length * 4 > METHOD_BYTES_MAX) throw new CordilleraError('BAD_REQUEST', { detail: 'call name too long' })
     const link = this.#links.get(to)
     if (link === undefined || !link.isWritable) {
       throw new CordilleraError('UNAVAILABLE', { detail: `node ${to} is not reachable from here` })
@@ -177,7 +164,7 @@ export class PeerLinks {
   }
 
   readonly #onTurn = (): void => {
-    if (--this.#turnsToFlush > 0) this.#host.clock.defer(this.#onTurn)
+    if (--this.#turnsToFlush > 0) this.#deps.clock.defer(this.#onTurn)
     else this.flush()
   }
 
@@ -192,24 +179,9 @@ export class PeerLinks {
     }
   }
 
-  get stats(): PeerLinksStats {
-    let linksUp = 0
-    let framesSent = this.#framesSent
-    let bytesSent = this.#bytesSent
-    for (const { node, isUp, frames } of this.#links.values()) {
-      if (isUp && !isClientId(node)) linksUp++
-      framesSent += frames.framesSent
-      bytesSent += frames.bytesSent
-    }
-    const linksRelayed = this.#connections.relayed
-    return {
-      linksUp,
-      linksRelayed,
-      framesSent,
-      bytesSent,
-      framesReceived: this.#framesReceived,
-      bytesReceived: this.#bytesReceived,
-    }
+  get stats() {
+    const linksUp = [...this.#links.values()].filter(({ node, isUp }) => isUp && !isClientId(node)).length
+    return { linksUp, linksRelayed: this.#connections.relayedCount, ...this.#traffic }
   }
 
   /** Flushes, settles all calls and closes the transport. No handler runs later. Idempotent. */
@@ -224,17 +196,21 @@ export class PeerLinks {
     await this.#connections.close()
   }
 
-
   #onUp(peer: NodeId, incarnation: number): void {
     if (this.#isClosed) return
     const former = this.#links.get(peer)
     if (former !== undefined) this.#down(former, 'replaced')
-    const host = isClientId(peer) ? this.#clientHost : this.#host
-    if (host === undefined) {
-      this.#connections.disconnect(peer, 'no clients are served here')
+    const deps = isClientId(peer) ? this.#clientDeps : this.#deps
+    if (deps === undefined) {
+      this.#connections.disconnect(peer, 'this node is not serving clients')
       return
     }
-    const link = new PeerLink(host, peer, incarnation, (frame) => this.#connections.send(peer, frame))
+    const link = new PeerLink(deps, peer, incarnation, (frame) => {
+      if (!this.#connections.send(peer, frame)) return false
+      this.#traffic.framesSent++
+      this.#traffic.bytesSent += frame.length
+      return true
+    })
     this.#links.set(peer, link)
     this.#onDirty(link)
   }
@@ -245,11 +221,11 @@ export class PeerLinks {
   }
 
   #onRefused(peer: NodeId): void {
-    if (this.#isClosed) return
+    if (this.#isClosed || this.#connections.isRelayed(peer)) return
     try {
-      this.#host.handlers.onNodeGone(peer)
+      this.#deps.handlers.onNodeGone(peer)
     } catch (error) {
-      this.#host.handlers.onFatal(error)
+      this.#deps.handlers.onFatal(error)
     }
   }
 
@@ -264,15 +240,14 @@ export class PeerLinks {
   #onFrame(from: NodeId, frame: Uint8Array): void {
     const link = this.#links.get(from)
     if (link === undefined) return
-    this.#framesReceived++
-    this.#bytesReceived += frame.length
+    this.#traffic.framesReceived++
+    this.#traffic.bytesReceived += frame.length
     try {
       readFrame(frame, link)
     } catch (error) {
       link.onHandlerError(error)
     }
   }
-
 
   #onBroken(link: PeerLink, reason: string): void {
     if (link.isClosed) return
@@ -282,21 +257,19 @@ export class PeerLinks {
 
   #down(link: PeerLink, reason: string): void {
     const wasUp = link.isUp
-    this.#host.logger.info('link-down', { node: link.node, incarnation: link.incarnation, reason })
+    this.#deps.logger.info('link-down', { node: link.node, incarnation: link.incarnation, reason })
     this.#forget(link)
     if (!wasUp || this.#isClosed || isClientId(link.node)) return
     try {
-      this.#host.handlers.onLinkDown(link.node)
+      this.#deps.handlers.onLinkDown(link.node)
     } catch (error) {
-      this.#host.handlers.onFatal(error)
+      this.#deps.handlers.onFatal(error)
     }
   }
 
   /** Removes the link first, so that the callbacks of failed calls cannot use it again. */
   #forget(link: PeerLink): void {
     this.#links.delete(link.node)
-    this.#framesSent += link.frames.framesSent
-    this.#bytesSent += link.frames.bytesSent
     link.close()
   }
 
@@ -304,12 +277,12 @@ export class PeerLinks {
     this.#dirty.push(link)
     if (this.#turnsToFlush > 0) return
     this.#turnsToFlush = FLUSH_TURNS
-    this.#host.clock.defer(this.#onTurn)
+    this.#deps.clock.defer(this.#onTurn)
   }
 
   #scheduleRetry(): void {
     if (this.#retrying !== undefined || this.#isClosed) return
-    this.#retrying = this.#host.clock.after(RETRY_MS, () => {
+    this.#retrying = this.#deps.clock.after(RETRY_MS, () => {
       this.#retrying = undefined
       for (const { frames } of this.#links.values()) {
         frames.retry()

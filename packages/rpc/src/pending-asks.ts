@@ -9,23 +9,23 @@ interface PendingAsk {
 /** A connection's outstanding typed calls. Each is answered, times out, or fails with the link. */
 export class PendingAsks {
   readonly #clock: Clock
-  readonly #countMax: number
   readonly #asks = new Map<number, PendingAsk>()
   #lastId = NONE
 
-  constructor(clock: Clock, countMax: number) {
+  constructor(clock: Clock) {
     this.#clock = clock
-    this.#countMax = countMax
   }
 
-  get isFull(): boolean {
-    return this.#asks.size >= this.#countMax
+  get size(): number {
+    return this.#asks.size
   }
 
   add(timeoutMs: number, send: (id: number) => void): Promise<Uint8Array> {
     const id = ++this.#lastId
     return new Promise((resolve, reject) => {
-      const timer = this.#clock.after(timeoutMs, () => this.fail(id, unknown(`no answer within ${timeoutMs} ms`)))
+      const timer = this.#clock.after(timeoutMs, () =>
+        this.fail(id, outcomeUnknown(`no answer within ${timeoutMs} ms`)),
+      )
       this.#asks.set(id, { resolve, reject, timer })
       send(id)
     })
@@ -40,7 +40,8 @@ export class PendingAsks {
   }
 
   failAll(): void {
-    for (const id of [...this.#asks.keys()]) this.fail(id, unknown('the connection was lost before the answer came'))
+    for (const id of [...this.#asks.keys()])
+      this.fail(id, outcomeUnknown('the connection was lost before the reply arrived'))
   }
 
   #take(id: number): PendingAsk | undefined {
@@ -52,6 +53,6 @@ export class PendingAsks {
   }
 }
 
-function unknown(detail: string): CordilleraError {
+function outcomeUnknown(detail: string): CordilleraError {
   return new CordilleraError('OUTCOME_UNKNOWN', { detail })
 }

@@ -1,8 +1,9 @@
 import { NONE } from '@cordillera/base'
+import { type ReplyShape, replyShape } from './codec/range-reply-codec.js'
+import { requestBytes } from './codec/range-request-codec.js'
 import type { RangeReply, RangeRequest } from './range-call.js'
-import { type ReplyShape, replyShape } from './range-reply-codec.js'
-import { requestBytes } from './range-request-codec.js'
 
+/** Gets undefined if the connection was lost. */
 export type OnReply = (reply: RangeReply | undefined) => void
 
 interface PendingCall {
@@ -22,10 +23,6 @@ export class PendingCalls {
   constructor(countMax: number, bytesMax: number) {
     this.#countMax = countMax
     this.#bytesMax = bytesMax
-  }
-
-  get size(): number {
-    return this.#calls.size
   }
 
   /** Returns the call id, or undefined at a limit. A lone request may exceed the byte limit. */

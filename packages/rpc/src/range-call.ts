@@ -69,12 +69,10 @@ export interface ScanRequest {
  * Asks the oracle for `count` consecutive timestamps, possibly 0, and reports the sender's
  * snapshots. The {@link Asker} fields are 0 if the sender has no replica of the system range.
  */
-export interface TimestampsRequest {
+export interface TimestampsRequest extends Asker {
   readonly kind: 'timestamps'
   readonly rangeId: RangeId
   readonly nodeId: NodeId
-  readonly replicaId: ReplicaId
-  readonly term: Term
   readonly count: number
   /** Lower bound for all present and future snapshots of the sender. 2^53-1 if it is leaving. */
   readonly oldestSnapshot: Version
@@ -116,7 +114,7 @@ export type RangeReply =
   | UnknownReply
 
 /** The block is committed and applied. There is one outcome per command (see `outcomeKind`). */
-export interface WrittenReply {
+interface WrittenReply {
   readonly kind: 'written'
   readonly outcomes: readonly number[]
 }
@@ -129,7 +127,7 @@ export interface TimestampsReply {
   readonly safePoint: Version
 }
 
-export interface IndexedReply {
+interface IndexedReply {
   readonly kind: 'indexed'
   readonly index: LogIndex
 }
@@ -142,7 +140,7 @@ export interface DecidedReply {
 }
 
 /** One value per key. A large reply stops early, but covers at least the first key. */
-export interface ValuesReply {
+interface ValuesReply {
   readonly kind: 'values'
   readonly values: readonly (VersionedValue | undefined)[]
 }
@@ -154,27 +152,29 @@ export interface ScannedReply extends ScanPage {
 /** The request had no effect and never will, so it is safe to retry. */
 export interface RefusedReply {
   readonly kind: 'refused'
-  readonly reason: RefusalReason
+  readonly reason: (typeof REFUSAL_REASONS)[number]
   readonly leader: NodeId
   readonly descriptors: readonly Descriptor[]
 }
 
-export type RefusalReason =
-  | 'not-leader'
-  | 'no-range'
-  | 'epoch-mismatch'
-  | 'overloaded'
-  | 'lost'
-  | 'closing'
-  | 'snapshot-expired'
-  | 'not-ready'
-  | 'merging'
-  | 'disk-full'
-  | 'no-timestamps'
-  | 'damaged'
-  | 'unreadable'
+/** A reason is encoded as its index, so only append to this list. */
+export const REFUSAL_REASONS = [
+  'not-leader', // `leader` is the presumed leader, or 0.
+  'no-range', // This node has no replica of the range.
+  'epoch-mismatch', // The span has changed. `descriptors` are the ranges that cover it now.
+  'overloaded',
+  'lost', // Another leader's entry replaced the proposal.
+  'closing',
+  'snapshot-expired', // Versions at this timestamp may have been collected.
+  'not-ready', // The leader cannot issue timestamps yet.
+  'merging', // The range is frozen until its merge commits or aborts.
+  'disk-full', // A quorum lacks the space. Deletes may still be accepted.
+  'no-timestamps', // The oracle has not answered this leader for seconds.
+  'damaged', // The first key or the scanned span is damaged, and no other replica can take over.
+  'unreadable', // Like `damaged`, but a retry may succeed.
+] as const
 
 /** The request was proposed, but its outcome is unknown. */
-export interface UnknownReply {
+interface UnknownReply {
   readonly kind: 'unknown'
 }

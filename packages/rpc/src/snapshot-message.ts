@@ -8,12 +8,12 @@ import type { Span } from '@cordillera/ranges'
  */
 export type SnapshotMessage = SnapshotOffer | SnapshotChunk | SnapshotCancelled | SnapshotCredit | SnapshotEnded
 
-interface OfStream {
+interface StreamMessage {
   /** Chosen by the sender, and unique within the connection. */
   readonly streamId: number
 }
 
-export interface SnapshotOffer extends OfStream {
+export interface SnapshotOffer extends StreamMessage {
   readonly kind: 'snapshot-offer'
   readonly rangeId: RangeId
   readonly from: ReplicaId
@@ -24,23 +24,23 @@ export interface SnapshotOffer extends OfStream {
   readonly bytes: number
 }
 
-export interface SnapshotChunk extends OfStream {
+export interface SnapshotChunk extends StreamMessage {
   readonly kind: 'snapshot-chunk'
   readonly chunk: Uint8Array
 }
 
-export interface SnapshotCancelled extends OfStream {
+export interface SnapshotCancelled extends StreamMessage {
   readonly kind: 'snapshot-cancelled'
 }
 
-export interface SnapshotCredit extends OfStream {
+export interface SnapshotCredit extends StreamMessage {
   readonly kind: 'snapshot-credit'
   /** The number of additional chunks that the sender may send. */
   readonly chunks: number
 }
 
 /** `installed` implies durable. `unwanted` means that the receiver does not need the snapshot. */
-export interface SnapshotEnded extends OfStream {
+export interface SnapshotEnded extends StreamMessage {
   readonly kind: 'snapshot-ended'
   readonly outcome: SnapshotOutcome
 }

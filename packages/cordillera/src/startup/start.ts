@@ -95,11 +95,11 @@ async function startOnce(config: StartConfig, logger: Logger, clock: SystemClock
 
 /** Keeps a share of the connections for other nodes. */
 function peerPortLimits(connectionsMax: number): Partial<TransportLimits> {
-  const { clientsMax, strangersMax } = defaultTransportLimits
+  const { clientsMax, handshakesMax } = defaultTransportLimits
   return {
     connectionsMax,
     clientsMax: Math.min(clientsMax, Math.floor(connectionsMax / 2)),
-    strangersMax: Math.min(strangersMax, Math.floor(connectionsMax / 4)),
+    handshakesMax: Math.min(handshakesMax, Math.floor(connectionsMax / 4)),
   }
 }
 

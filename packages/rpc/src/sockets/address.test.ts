@@ -12,21 +12,21 @@ const undialable = ['256.0.0.1:80', '1.2.3:4.5:80', 'a%b:80', '[:::]:80', '[1.2.
 const invalid = expect.objectContaining({ code: 'CONFIG_INVALID' })
 
 describe('addresses', () => {
-  it("round-trip", () => {
+  it('round-trip', () => {
     for (const address of good) expect(formatAddress(parseAddress(address))).toBe(address)
   })
 
-  it("are rejected if they are malformed or cannot be dialled", () => {
+  it('are rejected if they are malformed or cannot be dialled', () => {
     for (const address of [...bad, ...undialable]) expect(() => parseAddress(address), address).toThrow(invalid)
   })
 
-  it("that are valid never make dial throw", () => {
+  it('that are valid never make dial throw', () => {
     const clock = new RealClock()
     const events = { onOpen() {}, onFailed() {} }
     for (const address of good) expect(() => dial(address, clock, 1_000, events)(), address).not.toThrow()
   })
 
-  it("that are invalid make ask reject", async () => {
+  it('that are invalid make ask reject', async () => {
     const listen = { host: '127.0.0.1', port: 0 }
     const transport = new WebSocketTransport({ listen, clock: new RealClock(), logger: silentLogger })
     for (const address of [...bad, ...undialable]) {

@@ -1,6 +1,6 @@
 import { CLIENT_IDS_FROM } from '@cordillera/base'
 import { afterEach, describe, expect, it } from 'vitest'
-import { CLIENT_FRAME_BYTES_MAX } from '../record.js'
+import { CLIENT_FRAME_BYTES_MAX } from '../codec/record.js'
 import { frameOf, Member, textOf } from './testing/member.js'
 import { until } from './testing/real-clock.js'
 
@@ -20,7 +20,7 @@ afterEach(async () => {
 })
 
 describe('a client', () => {
-  it("exchanges frames, reconnects, and is forgotten when it closes", async () => {
+  it('exchanges frames, reconnects, and is forgotten when it closes', async () => {
     const [node, client] = [await member(1), await member(CLIENT)]
     client.knows(node)
     await until(() => node.up.has(CLIENT) && client.up.has(1), 'they are connected')
@@ -30,7 +30,7 @@ describe('a client', () => {
     expect([node, client].map(({ frames }) => textOf(frames[0]!))).toEqual(['to the node', 'to the client'])
 
     node.transport.disconnect(CLIENT, 'a reason')
-    await until(() => client.events.length === 3, 'it comes again')
+    await until(() => client.events.length === 3, 'the client reconnects')
     expect(client.events).toEqual(['up 1/1', 'down 1', 'up 1/1'])
     const lost = client.lines.find(({ event }) => event === 'peer-connection-lost')
     expect(lost?.fields.error).toBe('refused: a reason')
@@ -40,7 +40,7 @@ describe('a client', () => {
     expect(node.transport.send(CLIENT, frameOf('to nobody'))).toBe(false)
   })
 
-  it("is refused above the client limit or without the secret", async () => {
+  it('is refused above the client limit or without the secret', async () => {
     const full = await member(1, { limits: { clientsMax: 0 } })
     const secretive = await member(2, { secret: 'known to few' })
     const client = await member(CLIENT)
@@ -51,7 +51,7 @@ describe('a client', () => {
     expect(client.events).toEqual([])
   })
 
-  it("has a lower frame size limit than a node", async () => {
+  it('has a lower frame size limit than a node', async () => {
     const [node, other, client] = [await member(1), await member(2), await member(CLIENT)]
     client.knows(node)
     other.knows(node)

@@ -1,52 +1,42 @@
 import type { Buffer } from 'node:buffer'
-import type { Clock, Logger, NodeId } from '@cordillera/base'
-import type { TransportHandlers } from '../transport-port.js'
-import { checkFrame, sealFrame } from './frame-checksum.js'
+import type { NodeId } from '@cordillera/base'
+import { checkFrame } from './frame-checksum.js'
 import type { Hello, Refusal } from './hello.js'
 import type { MessageSocket } from './message-socket.js'
-import type { TransportLimits } from './options.js'
-import type { QuietLog } from './quiet-log.js'
-
-export interface ClientSocketsParts {
-  readonly clock: Clock
-  readonly limits: TransportLimits
-  readonly log: QuietLog
-  readonly logger: Logger
-  readonly handlers: TransportHandlers
-}
+import type { SocketDeps } from './options.js'
 
 /**
  * Incoming connections from clients. They use the same handlers as nodes, but a client is never
  * dialled, and is forgotten when it disconnects.
  */
 export class ClientSockets {
-  readonly #parts: ClientSocketsParts
+  readonly #deps: SocketDeps
   readonly #sockets = new Map<NodeId, MessageSocket>()
   /** Clients whose `onDown` is still pending. */
   readonly #ended = new Set<NodeId>()
   #isClosed = false
 
-  constructor(parts: ClientSocketsParts) {
-    this.#parts = parts
+  constructor(deps: SocketDeps) {
+    this.#deps = deps
   }
 
   decideAdmission(): Refusal | undefined {
     if (this.#isClosed) return { reason: 'closing', detail: 'the node is closing' }
-    if (this.#sockets.size < this.#parts.limits.clientsMax) return undefined
-    return { reason: 'overloaded', detail: 'as many clients are connected as may be' }
+    if (this.#sockets.size < this.#deps.limits.clientsMax) return undefined
+    return { reason: 'overloaded', detail: 'too many clients are connected' }
   }
 
   onEstablished(socket: MessageSocket, { nodeId: client, incarnation }: Hello): void {
-    const { handlers, logger } = this.#parts
+    const { handlers, logger } = this.#deps
     this.#end(client, 'replaced')
-    this.#sayDown(client)
+    this.#reportDown(client)
     this.#sockets.set(client, socket)
     socket.allow(Number.POSITIVE_INFINITY)
     socket.listen({
       onMessage: (frame) => this.#onFrame(client, frame),
       onClose: () => {
         this.#end(client, '')
-        this.#sayDown(client)
+        this.#reportDown(client)
       },
     })
     logger.debug('client-connected', { client, remote: socket.remote })
@@ -54,18 +44,12 @@ export class ClientSockets {
   }
 
   send(client: NodeId, frame: Uint8Array): boolean {
-    const socket = this.#sockets.get(client)
-    if (socket === undefined || !socket.isOpen) return false
-    const { queuedBytes } = socket
-    if (queuedBytes > 0 && queuedBytes + frame.length > this.#parts.limits.clientQueueBytesMax) return false
-    sealFrame(frame)
-    socket.send(frame)
-    return true
+    return this.#sockets.get(client)?.sendFrame(frame, this.#deps.limits.clientQueueBytesMax) ?? false
   }
 
   disconnect(client: NodeId, reason: string): void {
     this.#end(client, reason)
-    this.#parts.clock.defer(() => this.#sayDown(client))
+    this.#deps.clock.defer(() => this.#reportDown(client))
   }
 
   /** Closes gracefully. The listener destroys sockets that take too long. */
@@ -78,11 +62,11 @@ export class ClientSockets {
     try {
       checkFrame(frame)
     } catch (error) {
-      this.#parts.log.warn('client-frame-corrupt', `${client}`, { client, error: String(error) })
+      this.#deps.log.warn('client-frame-corrupt', `${client}`, { client, error: String(error) })
       this.disconnect(client, String(error))
       return
     }
-    this.#parts.handlers.onFrame(client, frame)
+    this.#deps.handlers.onFrame(client, frame)
   }
 
   #end(client: NodeId, reason: string): void {
@@ -90,11 +74,11 @@ export class ClientSockets {
     if (socket === undefined) return
     this.#sockets.delete(client)
     this.#ended.add(client)
-    this.#parts.logger.debug('client-gone', { client, reason })
+    this.#deps.logger.debug('client-gone', { client, reason })
     socket.refuse(reason)
   }
 
-  #sayDown(client: NodeId): void {
-    if (this.#ended.delete(client)) this.#parts.handlers.onDown(client)
+  #reportDown(client: NodeId): void {
+    if (this.#ended.delete(client)) this.#deps.handlers.onDown(client)
   }
 }

@@ -1,12 +1,12 @@
 import type { Socket } from 'node:net'
 import type { Clock, Timer } from '@cordillera/base'
 import { WebSocket } from 'ws'
-import { FRAME_BYTES_MAX } from '../record.js'
+import { FRAME_BYTES_MAX } from '../codec/record.js'
 import { HANDSHAKE_BYTES_MAX } from './hello.js'
 import { MessageSocket } from './message-socket.js'
 
 /** The most that a peer may send during a handshake, including WebSocket framing. */
-export const STRANGER_BYTES_MAX = 4 * HANDSHAKE_BYTES_MAX
+export const UNAUTHENTICATED_BYTES_MAX = 4 * HANDSHAKE_BYTES_MAX
 export const PEER_PATH = '/cordillera/peer'
 export const CLIENT_PATH = '/cordillera/client'
 
@@ -52,7 +52,7 @@ export function dial(
     tcp = response.socket
   })
   ws.on('open', () => {
-    if (end()) events.onOpen(new MessageSocket(ws, tcp!, STRANGER_BYTES_MAX))
+    if (end()) events.onOpen(new MessageSocket(ws, tcp!, UNAUTHENTICATED_BYTES_MAX))
   })
   ws.on('error', (error) => {
     if (end()) events.onFailed(error)

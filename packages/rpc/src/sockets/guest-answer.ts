@@ -1,25 +1,18 @@
-import { type Clock, CordilleraError } from '@cordillera/base'
-import { FRAME_BYTES_MAX } from '../record.js'
+import { CordilleraError } from '@cordillera/base'
+import { FRAME_BYTES_MAX } from '../codec/record.js'
+import type { TransportHandlers } from '../transport-port.js'
 import { decodeQuestion, encodeAnswer, encodeFailure } from './hello.js'
 import type { MessageSocket } from './message-socket.js'
-import type { QuietLog } from './quiet-log.js'
+import type { SocketDeps } from './options.js'
 
-interface Guest {
-  readonly socket: MessageSocket
-  readonly clock: Clock
-  readonly guestMs: number
-  readonly guestQuestionBytesMax: number
-  readonly onQuestion: (body: Uint8Array) => Promise<Uint8Array>
-  readonly onGone: () => void
-  readonly log: QuietLog
-}
+const TIMEOUT_MS = 10_000
+const QUESTION_BYTES_MAX = 64 * 1024
 
-/** Serves one request and closes the connection, all within `guestMs`. */
-export function answerGuest(guest: Guest): void {
-  const { socket, clock, log } = guest
-  const timer = clock.after(guest.guestMs, () => socket.terminate())
+/** Serves one request, then closes the connection. */
+export function answerGuest(socket: MessageSocket, { clock, log, handlers }: SocketDeps, onClose: () => void): void {
+  const timer = clock.after(TIMEOUT_MS, () => socket.terminate())
   let isAsked = false
-  socket.allow(guest.guestQuestionBytesMax)
+  socket.allow(QUESTION_BYTES_MAX)
   socket.listen({
     onMessage: (message) => {
       if (isAsked) {
@@ -27,22 +20,22 @@ export function answerGuest(guest: Guest): void {
         return
       }
       isAsked = true
-      void answer(guest, message).then((reply) => {
+      void answer(handlers, message).then((reply) => {
         socket.send(reply)
         socket.close()
       })
     },
     onClose: (error) => {
       timer.cancel()
-      guest.onGone()
+      onClose()
       if (error !== undefined) log.warn('guest-garbage', socket.remote.replace(/:\d+$/, ''), { error: error.message })
     },
   })
 }
 
-async function answer({ onQuestion }: Guest, message: Uint8Array): Promise<Uint8Array> {
+async function answer(handlers: TransportHandlers, message: Uint8Array): Promise<Uint8Array> {
   try {
-    const reply = encodeAnswer(await onQuestion(decodeQuestion(message)))
+    const reply = encodeAnswer(await handlers.onGuest(decodeQuestion(message)))
     if (reply.length > FRAME_BYTES_MAX) throw new CordilleraError('INTERNAL', { detail: 'the answer is too large' })
     return reply
   } catch (error) {

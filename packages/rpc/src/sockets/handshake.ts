@@ -1,9 +1,8 @@
 import { Buffer } from 'node:buffer'
 import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto'
 import type { Clock, Timer } from '@cordillera/base'
-import { PROTOCOL_VERSION } from '../record.js'
+import { PROTOCOL_VERSION } from '../codec/record.js'
 import {
-  type DecodedHello,
   decodeHello,
   decodeProof,
   encodeHello,
@@ -24,7 +23,7 @@ export type HandshakeFailure =
 
 export type OwnHello = Pick<Hello, 'role' | 'clusterId' | 'nodeId' | 'incarnation' | 'expectedNodeId' | 'losses'>
 
-export interface HandshakeHost {
+interface HandshakeHost {
   readonly clock: Clock
   readonly secret: string | undefined
   readonly handshakeMs: number
@@ -87,7 +86,7 @@ export class Handshake {
     this.#socket.terminate()
   }
 
-  refuse(refusal: Refusal): void {
+  #refuse(refusal: Refusal): void {
     if (this.#state === 'done') return
     this.#socket.send(encodeRefusal(refusal))
     this.#socket.close()
@@ -96,7 +95,7 @@ export class Handshake {
 
   #onMessage(message: Buffer): void {
     try {
-      if (message.length > HANDSHAKE_BYTES_MAX) throw new Error('a message too large for a handshake')
+      if (message.length > HANDSHAKE_BYTES_MAX) throw new Error('handshake message is too large')
       const refusal = tryDecodeRefusal(message)
       if (refusal !== undefined) this.#onRefusal(refusal)
       else if (this.#state === 'hello') this.#onHello(message)
@@ -114,16 +113,16 @@ export class Handshake {
 
   #onHello(message: Buffer): void {
     const hello = decodeHello(message, PROTOCOL_VERSION)
-    if (!isWhole(hello)) {
+    if (hello.role === undefined) {
       const detail = `protocol version ${hello.protocolVersion} is not ${PROTOCOL_VERSION}: use one release on all nodes`
-      this.refuse({ reason: 'protocol-version', detail })
+      this.#refuse({ reason: 'protocol-version', detail })
       return
     }
     this.#peer = hello
     this.#peerHello = Buffer.from(message)
     const refusal = this.#decideSecret(hello) ?? this.#host.decideHello(hello)
     if (refusal !== undefined) {
-      this.refuse(refusal)
+      this.#refuse(refusal)
       return
     }
     if (this.#side === 'acceptor') {
@@ -133,7 +132,7 @@ export class Handshake {
     }
     const last = this.#host.decideAdmission(hello)
     if (last !== undefined) {
-      this.refuse(last)
+      this.#refuse(last)
       return
     }
     this.#socket.send(encodeProof('proof', this.#mac('dialler')))
@@ -145,14 +144,14 @@ export class Handshake {
     const proof = decodeProof(message, this.#side === 'dialler' ? 'welcome' : 'proof')
     const expected = this.#mac(other)
     if (proof.length !== expected.length || !timingSafeEqual(proof, expected)) {
-      this.refuse({ reason: 'secret', detail: 'the cluster secrets of the two nodes differ' })
+      this.#refuse({ reason: 'secret', detail: 'the cluster secrets of the two nodes differ' })
       return
     }
     const peer = this.#peer!
     if (this.#side === 'acceptor') {
       const refusal = this.#host.decideAdmission(peer)
       if (refusal !== undefined) {
-        this.refuse(refusal)
+        this.#refuse(refusal)
         return
       }
       this.#socket.send(encodeProof('welcome', this.#mac('acceptor')))
@@ -196,8 +195,4 @@ export class Handshake {
     this.#timer.cancel()
     this.#socket.listen(undefined)
   }
-}
-
-function isWhole(hello: DecodedHello): hello is Hello {
-  return hello.role !== undefined
 }

@@ -29,8 +29,8 @@ const hellos: fc.Arbitrary<Hello> = fc.record({
   losses: fc.maxSafeNat(),
 })
 
-describe("the handshake codec", () => {
-  it("round-trips all messages within the size limit", () => {
+describe('the handshake codec', () => {
+  it('round-trips all messages within the size limit', () => {
     fc.assert(
       fc.property(hellos, fc.string(), fc.string(), (hello, reason, detail) => {
         const bytes = encodeHello(hello)
@@ -54,7 +54,7 @@ describe("the handshake codec", () => {
     )
   })
 
-  it("throws only CORRUPT on random and mutated bytes", () => {
+  it('throws only CORRUPT on random and mutated bytes', () => {
     const decoders: ((bytes: Uint8Array) => unknown)[] = [
       (bytes) => decodeHello(bytes, 3),
       (bytes) => decodeProof(bytes, 'proof'),

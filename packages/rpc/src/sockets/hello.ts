@@ -1,13 +1,6 @@
 import { Buffer } from 'node:buffer'
-import {
-  ByteReader,
-  ByteWriter,
-  CordilleraError,
-  type ErrorCode,
-  errorKinds,
-  type Incarnation,
-  type NodeId,
-} from '@cordillera/base'
+import { ByteReader, ByteWriter, CordilleraError, type Incarnation, type NodeId } from '@cordillera/base'
+import { readError, writeError } from '../codec/ask-codec.js'
 
 /**
  * Handshake messages. Each is one WebSocket message that starts with `u8 type`.
@@ -19,9 +12,9 @@ import {
  * The refusal and the start of the hello must never change, so that any two releases can report a
  * mismatch. After the handshake, a guest sends one question and gets an answer or a failure.
  */
-export const MessageType = { hello: 1, proof: 2, welcome: 3, refusal: 4, question: 5, answer: 6, failure: 7 } as const
+const MessageType = { hello: 1, proof: 2, welcome: 3, refusal: 4, question: 5, answer: 6, failure: 7 } as const
 
-export const MAGIC = 0x4c_44_52_43
+const MAGIC = 0x4c_44_52_43
 export const NONCE_BYTES = 16
 export const HANDSHAKE_BYTES_MAX = 1024
 const CLUSTER_ID_BYTES_MAX = 64
@@ -29,11 +22,10 @@ const DETAIL_CHARS_MAX = 200
 const DETAIL_BYTES_MAX = 4 * DETAIL_CHARS_MAX
 
 const roles = ['node', 'guest', 'client'] as const
-export type Role = (typeof roles)[number]
 
 export interface Hello {
   readonly protocolVersion: number
-  readonly role: Role
+  readonly role: (typeof roles)[number]
   readonly hasSecret: boolean
   readonly nonce: Uint8Array
   /** Empty for a guest and for a node that has not joined yet. Their ids are 0. */
@@ -46,21 +38,11 @@ export interface Hello {
   readonly losses: number
 }
 
-export type RefusalReason =
-  | 'protocol-version'
-  | 'role'
-  | 'secret'
-  | 'not-ready'
-  | 'cluster'
-  | 'self'
-  | 'wrong-node'
-  | 'stale-incarnation'
-  | 'duplicate'
-  | 'overloaded'
-  | 'closing'
+export const GUEST = { role: 'guest', clusterId: '', nodeId: 0, incarnation: 0, expectedNodeId: 0, losses: 0 } as const
 
 export interface Refusal {
-  readonly reason: RefusalReason | string
+  /** A short code such as `secret` or `duplicate`. Other releases may send unknown ones. */
+  readonly reason: string
   readonly detail: string
 }
 
@@ -81,16 +63,16 @@ export function encodeHello(hello: Hello): Buffer {
 }
 
 /** If the protocol versions differ, only the version is decoded. */
-export type DecodedHello = Hello | { readonly protocolVersion: number; readonly role: undefined }
+type DecodedHello = Hello | { readonly protocolVersion: number; readonly role: undefined }
 
 export function decodeHello(bytes: Uint8Array, ownVersion: number): DecodedHello {
   const reader = begin(bytes, MessageType.hello)
-  if (reader.u32() !== MAGIC) throw malformed('another magic')
+  if (reader.u32() !== MAGIC) throw malformed('wrong magic number')
   const protocolVersion = reader.u32()
   if (protocolVersion !== ownVersion) return { protocolVersion, role: undefined }
   const role = roles[reader.u8()]
   const hasSecret = reader.u8()
-  if (role === undefined || hasSecret > 1) throw malformed('an unknown role or flag')
+  if (role === undefined || hasSecret > 1) throw malformed('unknown role or flag')
   const hello = {
     protocolVersion,
     role,
@@ -122,7 +104,7 @@ export function encodeRefusal({ reason, detail }: Refusal): Buffer {
 export function tryDecodeRefusal(bytes: Uint8Array): Refusal | undefined {
   if (bytes[0] !== MessageType.refusal) return undefined
   const reader = begin(bytes, MessageType.refusal)
-  if (reader.u32() !== MAGIC) throw malformed('another magic')
+  if (reader.u32() !== MAGIC) throw malformed('wrong magic number')
   return { reason: reader.text(64), detail: reader.text(DETAIL_BYTES_MAX) }
 }
 
@@ -139,24 +121,19 @@ export function encodeAnswer(body: Uint8Array): Buffer {
 }
 
 export function encodeFailure(error: unknown): Buffer {
-  const isCoded = error instanceof CordilleraError
-  const code = isCoded ? error.code : 'INTERNAL'
-  const detail = isCoded ? error.message : errorKinds.INTERNAL.title
-  return new ByteWriter(64).u8(MessageType.failure).text(code).text(detail.slice(0, 1024)).take()
+  const coded = error instanceof CordilleraError ? error : new CordilleraError('INTERNAL')
+  return writeError(new ByteWriter(64).u8(MessageType.failure), coded).take()
 }
 
 /** Throws the peer's error if the message is a failure. */
 export function decodeAnswer(bytes: Uint8Array): Uint8Array {
   if (bytes[0] !== MessageType.failure) return begin(bytes, MessageType.answer).raw(bytes.length - 1)
-  const reader = begin(bytes, MessageType.failure)
-  const code = reader.text(64)
-  const detail = reader.text(4096)
-  throw new CordilleraError(Object.hasOwn(errorKinds, code) ? (code as ErrorCode) : 'INTERNAL', { detail })
+  throw readError(begin(bytes, MessageType.failure))
 }
 
 function begin(bytes: Uint8Array, type: number): ByteReader {
   const reader = new ByteReader(bytes)
-  if (reader.u8() !== type) throw malformed('a message of another type than was due')
+  if (reader.u8() !== type) throw malformed('unexpected message type')
   return reader
 }
 

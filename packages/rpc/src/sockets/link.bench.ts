@@ -5,7 +5,7 @@
  */
 import { Buffer } from 'node:buffer'
 import { SeededRandom, silentLogger } from '@cordillera/base'
-import type { PeerHandlers } from '../peer-handlers.js'
+import { type PeerHandlers, refusingHandlers } from '../peer-handlers.js'
 import { PeerLinks } from '../peer-links.js'
 import { formatAddress } from './address.js'
 import { RealClock, until } from './testing/real-clock.js'
@@ -21,17 +21,11 @@ async function open(nodeId: number): Promise<{ links: PeerLinks; address: string
   const listen = { host: '127.0.0.1', port: 0 }
   const transport = new WebSocketTransport({ listen, clock, random: new SeededRandom(nodeId), logger: silentLogger })
   const handlers: PeerHandlers = {
+    ...refusingHandlers,
     onRaft: () => {
       if (++arrived % FLIGHT === 0) onArrived()
     },
     onRangeRequest: (_from, _request, reply) => reply({ kind: 'written', outcomes: [7] }),
-    onSnapshot: () => {},
-    onAsk: async () => null,
-    onLinkUp: () => {},
-    onLinkDown: () => {},
-    onNodeGone: () => {},
-    onOutdated: () => {},
-    onGuest: async (body) => body,
     onFatal: (error) => {
       throw error
     },

@@ -4,14 +4,14 @@ import type { AddressInfo, Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import { type Clock, CordilleraError } from '@cordillera/base'
 import { WebSocketServer } from 'ws'
-import { CLIENT_FRAME_BYTES_MAX } from '../record.js'
+import { CLIENT_FRAME_BYTES_MAX } from '../codec/record.js'
 import { formatAddress, type HostPort } from './address.js'
-import { CLIENT_PATH, PEER_PATH, SOCKET_OPTIONS, STRANGER_BYTES_MAX } from './dial.js'
+import { CLIENT_PATH, PEER_PATH, SOCKET_OPTIONS, UNAUTHENTICATED_BYTES_MAX } from './dial.js'
 import { MessageSocket } from './message-socket.js'
-import type { QuietLog } from './quiet-log.js'
+import type { ThrottledLog } from './throttled-log.js'
 
 /** `isClient` is true if the connection used the client path. */
-export type OnStranger = (socket: MessageSocket, isClient: boolean) => void
+type OnAccept = (socket: MessageSocket, isClient: boolean) => void
 
 const HEADERS_TIMEOUT_MS = 5_000
 const HEADER_BYTES_MAX = 8 * 1024
@@ -23,13 +23,13 @@ const HEADER_BYTES_MAX = 8 * 1024
 export class Listener {
   readonly #server: Server
   readonly #upgrades: ReadonlyMap<string | undefined, WebSocketServer>
-  readonly #log: QuietLog
+  readonly #log: ThrottledLog
   readonly #sockets = new Set<Socket>()
-  readonly #onStranger: OnStranger
+  readonly #onAccept: OnAccept
 
-  constructor(log: QuietLog, connectionsMax: number, onStranger: OnStranger) {
+  constructor(log: ThrottledLog, connectionsMax: number, onAccept: OnAccept) {
     this.#log = log
-    this.#onStranger = onStranger
+    this.#onAccept = onAccept
     const options = { noServer: true, clientTracking: false, ...SOCKET_OPTIONS }
     this.#upgrades = new Map([
       [PEER_PATH, new WebSocketServer(options)],
@@ -47,7 +47,7 @@ export class Listener {
     this.#server.on('request', (request, response) => {
       this.#onGarbage(request.socket, 'plain HTTP')
       const headers = { Connection: 'close', Upgrade: 'websocket', 'Content-Type': 'text/plain' }
-      response.writeHead(426, headers).end('This is the peer port of a Cordillera node; HTTP has another one.\n')
+      response.writeHead(426, headers).end('This is the peer port of a Cordillera node. Use its HTTP port instead.\n')
     })
     this.#server.on('clientError', (error, socket: Duplex) => {
       this.#onGarbage(socket as Socket, error.message)
@@ -59,7 +59,7 @@ export class Listener {
   listen({ host, port }: HostPort): Promise<HostPort> {
     return new Promise((resolve, reject) => {
       const onError = (cause: Error): void => {
-        const detail = `cannot listen at ${formatAddress({ host, port })}: ${cause.message}`
+        const detail = `cannot listen on ${formatAddress({ host, port })}: ${cause.message}`
         reject(new CordilleraError('CONFIG_INVALID', { detail, cause }))
       }
       this.#server.once('error', onError)
@@ -91,12 +91,12 @@ export class Listener {
   #onUpgrade(request: IncomingMessage, socket: Socket, head: Buffer): void {
     const upgrades = this.#upgrades.get(request.url)
     if (upgrades === undefined || request.headers.origin !== undefined) {
-      this.#onGarbage(socket, 'an upgrade that is not for this port')
+      this.#onGarbage(socket, 'upgrade from a browser or for an unknown path')
       socket.end('HTTP/1.1 404 Not Found\r\nConnection: close\r\nContent-Length: 0\r\n\r\n', () => socket.destroy())
       return
     }
     upgrades.handleUpgrade(request, socket, head, (ws) => {
-      this.#onStranger(new MessageSocket(ws, socket, STRANGER_BYTES_MAX), request.url === CLIENT_PATH)
+      this.#onAccept(new MessageSocket(ws, socket, UNAUTHENTICATED_BYTES_MAX), request.url === CLIENT_PATH)
     })
   }
 

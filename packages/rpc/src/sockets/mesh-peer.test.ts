@@ -4,15 +4,23 @@ import { decideAdmission, decideHello, MeshPeer } from './mesh-peer.js'
 
 const own = { clusterId: 'c', nodeId: 2, incarnation: 7 }
 const hello = (more: Partial<Hello> = {}): Hello => ({
-  ...{ protocolVersion: 1, role: 'node', hasSecret: false, nonce: Buffer.alloc(16) },
-  ...{ clusterId: 'c', nodeId: 1, incarnation: 3, expectedNodeId: 2, losses: 4, ...more },
+  protocolVersion: 1,
+  role: 'node',
+  hasSecret: false,
+  nonce: Buffer.alloc(16),
+  clusterId: 'c',
+  nodeId: 1,
+  incarnation: 3,
+  expectedNodeId: 2,
+  losses: 4,
+  ...more,
 })
 
-describe("decideHello", () => {
+describe('decideHello', () => {
   const reasonOf = (more: Partial<Hello>, expected = 0): string | undefined =>
     decideHello(own, hello(more), expected)?.reason
 
-  it("accepts a cluster member that dialled this node", () => {
+  it('accepts a cluster member that dialled this node', () => {
     expect(reasonOf({})).toBeUndefined()
     expect(reasonOf({}, 1)).toBeUndefined()
     expect(reasonOf({ expectedNodeId: 0, incarnation: 4 })).toBeUndefined()
@@ -20,7 +28,7 @@ describe("decideHello", () => {
     expect(reasonOf({ incarnation: 2 })).toBeUndefined()
   })
 
-  it("refuses all others with a reason", () => {
+  it('refuses all others with a reason', () => {
     expect(reasonOf({ clusterId: 'd' })).toBe('cluster')
     expect(reasonOf({ nodeId: 2 })).toBe('self')
     expect(reasonOf({ nodeId: 0 })).toBe('wrong-node')
@@ -30,13 +38,13 @@ describe("decideHello", () => {
   })
 })
 
-describe("decideAdmission", () => {
+describe('decideAdmission', () => {
   const connection = { socket: undefined as never, incarnation: 3, peerLosses: 4, sinceMs: 0 }
   const peerWith = (more: Partial<MeshPeer>): MeshPeer => Object.assign(new MeshPeer(1), more)
   const reasonOf = (peer: MeshPeer, more: Partial<Hello>, side: 'dialler' | 'acceptor', self = 2): string | undefined =>
     decideAdmission(self, peer, hello(more), side)?.reason
 
-  it("replaces a connection only if the peer has lost it or restarted", () => {
+  it('replaces a connection only if the peer has lost it or restarted', () => {
     const peer = peerWith({ connection })
     expect(reasonOf(peer, { losses: 4 }, 'acceptor')).toBe('duplicate')
     expect(reasonOf(peer, { losses: 5 }, 'acceptor')).toBeUndefined()
@@ -46,7 +54,7 @@ describe("decideAdmission", () => {
     expect(reasonOf(peer, { incarnation: 2, losses: 9 }, 'acceptor')).toBe('stale-incarnation')
   })
 
-  it("prefers the dial of the higher node id when proofs cross", () => {
+  it('prefers the dial of the higher node id when proofs cross', () => {
     const shaking = (isProofSent: boolean, incarnation = 3): MeshPeer =>
       peerWith({ handshake: { isProofSent, peer: hello({ incarnation }) } as never })
     expect(reasonOf(shaking(true), {}, 'acceptor')).toBe('duplicate')

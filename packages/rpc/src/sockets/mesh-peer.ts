@@ -21,7 +21,7 @@ export class MeshPeer {
   losses = 0
   /** Dials since the last stable connection. */
   attempts = 0
-  owesDown = false
+  isDownPending = false
   /** The three phases of a dial: backoff, connect, handshake. At most one is set. */
   timer: Timer | undefined
   cancelDial: (() => void) | undefined
@@ -45,11 +45,11 @@ export function decideHello(own: NodeIdentity, hello: Hello, expected: NodeId): 
     return { reason: 'cluster', detail: `cluster ${hello.clusterId} is not cluster ${own.clusterId}` }
   }
   if (hello.nodeId === own.nodeId) {
-    return { reason: 'self', detail: `node ${own.nodeId} was met by itself, or its data directory runs twice` }
+    return { reason: 'self', detail: `node ${own.nodeId} dialled itself, or a copy of it is running` }
   }
   const isWrong = (expected !== 0 && hello.nodeId !== expected) || hello.nodeId === 0
   if (isWrong || (hello.expectedNodeId !== 0 && hello.expectedNodeId !== own.nodeId)) {
-    return { reason: 'wrong-node', detail: `node ${hello.nodeId} met node ${own.nodeId}, which is not whom it was for` }
+    return { reason: 'wrong-node', detail: `nodes ${hello.nodeId} and ${own.nodeId} connected via a wrong address` }
   }
   return undefined
 }
@@ -76,11 +76,11 @@ export function decideAdmission(
   }
   if (connection !== undefined && hello.incarnation === connection.incarnation) {
     const isLostThere = side === 'acceptor' && hello.losses > connection.peerLosses
-    if (!isLostThere) return { reason: 'duplicate', detail: 'there is a connection already' }
+    if (!isLostThere) return { reason: 'duplicate', detail: 'already connected' }
   }
   if (side === 'acceptor' && handshake?.isProofSent === true && ownNodeId > hello.nodeId) {
     const isSame = handshake.peer?.incarnation === hello.incarnation
-    if (isSame) return { reason: 'duplicate', detail: 'the connection that the higher node dialled stays' }
+    if (isSame) return { reason: 'duplicate', detail: 'the dial from the higher node id wins' }
   }
   return undefined
 }

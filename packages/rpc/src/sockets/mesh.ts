@@ -1,25 +1,20 @@
 import type { Buffer } from 'node:buffer'
-import { type Clock, isClientId, type Logger, NONE, type NodeId, type Random } from '@cordillera/base'
-import type { NodeIdentity, TransportHandlers } from '../transport-port.js'
+import { isClientId, NONE, type NodeId, type Random } from '@cordillera/base'
+import type { NodeIdentity } from '../transport-port.js'
 import { parseAddress } from './address.js'
 import { CLIENT_PATH, type DialEvents, dial, PEER_PATH } from './dial.js'
-import { checkFrame, sealFrame } from './frame-checksum.js'
+import { checkFrame } from './frame-checksum.js'
 import { Handshake, type HandshakeFailure, type OwnHello } from './handshake.js'
 import type { Hello, Refusal } from './hello.js'
 import { type Connection, decideAdmission, decideHello, MeshPeer } from './mesh-peer.js'
 import type { MessageSocket } from './message-socket.js'
-import type { TransportLimits } from './options.js'
-import type { QuietLog } from './quiet-log.js'
+import type { SocketDeps } from './options.js'
+import type { ThrottledLog } from './throttled-log.js'
 
-export interface MeshParts {
+interface MeshDeps extends SocketDeps {
   readonly identity: NodeIdentity
-  readonly clock: Clock
   readonly random: Random
-  readonly logger: Logger
-  readonly log: QuietLog
-  readonly limits: TransportLimits
   readonly secret: string | undefined
-  readonly handlers: TransportHandlers
 }
 
 /** Losing a connection that has lasted this long resets the backoff. */
@@ -30,17 +25,17 @@ const STABLE_MS = 1_000
  * connection's `onDown` always comes before the next one's `onUp`.
  */
 export class Mesh {
-  readonly #parts: MeshParts
+  readonly #deps: MeshDeps
   readonly #peers = new Map<NodeId, MeshPeer>()
   #isClosed = false
   #onAllGone: (() => void) | undefined
 
-  constructor(parts: MeshParts) {
-    this.#parts = parts
+  constructor(deps: MeshDeps) {
+    this.#deps = deps
   }
 
   setPeers(addresses: ReadonlyMap<NodeId, string>): void {
-    const { identity, log } = this.#parts
+    const { identity, log } = this.#deps
     for (const peer of this.#peers.values()) if (!addresses.has(peer.nodeId)) this.#stopDialling(peer, undefined)
     for (const [nodeId, address] of addresses) {
       if (nodeId === identity.nodeId) continue
@@ -59,29 +54,22 @@ export class Mesh {
   }
 
   send(to: NodeId, frame: Uint8Array): boolean {
-    const connection = this.#peers.get(to)?.connection
-    if (connection === undefined || !connection.socket.isOpen) return false
-    const { queuedBytes } = connection.socket
-    if (queuedBytes > 0 && queuedBytes + frame.length > this.#parts.limits.queueBytesMax) return false
-    sealFrame(frame)
-    connection.socket.send(frame)
-    return true
+    return this.#peers.get(to)?.connection?.socket.sendFrame(frame, this.#deps.limits.queueBytesMax) ?? false
   }
 
   disconnect(nodeId: NodeId): void {
     const peer = this.#peers.get(nodeId)
     if (peer?.connection === undefined) return
-    this.#parts.logger.info('peer-disconnected', { node: nodeId })
+    this.#deps.logger.info('peer-disconnected', { node: nodeId })
     this.#endConnection(peer)
     peer.attempts = Math.max(1, peer.attempts)
-    peer.owesDown = true
-    this.#parts.clock.defer(() => this.#sayDown(peer))
+    this.#deps.clock.defer(() => this.#reportDown(peer))
     this.#dialLater(peer)
   }
 
   /** Waits up to `closeMs` for queued frames. Resolves after the last `onDown`. */
   async close(): Promise<void> {
-    const { clock, limits } = this.#parts
+    const { clock, limits } = this.#deps
     this.#isClosed = true
     const connections: Connection[] = []
     for (const peer of this.#peers.values()) {
@@ -100,39 +88,29 @@ export class Mesh {
     timer.cancel()
   }
 
-
   ownHello(peerId: NodeId): OwnHello {
-    const { clusterId, nodeId, incarnation } = this.#parts.identity
+    const { clusterId, nodeId, incarnation } = this.#deps.identity
     const losses = this.#peers.get(peerId)?.losses ?? 0
-    return {
-      role: isClientId(nodeId) ? 'client' : 'node',
-      clusterId,
-      nodeId,
-      incarnation,
-      expectedNodeId: peerId,
-      losses,
-    }
+    const role = isClientId(nodeId) ? 'client' : 'node'
+    return { role, clusterId, nodeId, incarnation, expectedNodeId: peerId, losses }
   }
 
   decideHello(hello: Hello, expected: NodeId): Refusal | undefined {
-    return decideHello(this.#parts.identity, hello, expected)
+    return decideHello(this.#deps.identity, hello, expected)
   }
 
   decideAdmission(hello: Hello, side: 'dialler' | 'acceptor'): Refusal | undefined {
     if (this.#isClosed) return { reason: 'closing', detail: 'the node is closing' }
-    return decideAdmission(this.#parts.identity.nodeId, this.#peer(hello.nodeId), hello, side)
+    return decideAdmission(this.#deps.identity.nodeId, this.#peer(hello.nodeId), hello, side)
   }
 
   /** Replaces any existing connection to the peer. */
   onEstablished(socket: MessageSocket, hello: Hello, side: 'dialler' | 'acceptor'): void {
-    const { clock, logger, handlers } = this.#parts
+    const { clock, logger, handlers } = this.#deps
     const peer = this.#peer(hello.nodeId)
     this.#stopDialling(peer, peer.address)
-    if (peer.connection !== undefined) {
-      this.#endConnection(peer)
-      peer.owesDown = true
-    }
-    this.#sayDown(peer)
+    if (peer.connection !== undefined) this.#endConnection(peer)
+    this.#reportDown(peer)
     const { nodeId, incarnation } = hello
     const connection: Connection = { socket, incarnation, peerLosses: hello.losses, sinceMs: clock.now() }
     peer.connection = connection
@@ -150,50 +128,50 @@ export class Mesh {
     try {
       checkFrame(frame)
     } catch (error) {
-      this.#parts.log.warn('peer-frame-corrupt', `${peer.nodeId}`, { node: peer.nodeId, error: String(error) })
+      this.#deps.log.warn('peer-frame-corrupt', `${peer.nodeId}`, { node: peer.nodeId, error: String(error) })
       connection.socket.terminate()
       return
     }
-    this.#parts.handlers.onFrame(peer.nodeId, frame)
+    this.#deps.handlers.onFrame(peer.nodeId, frame)
   }
 
   #onClosed(peer: MeshPeer, connection: Connection, error: Error | undefined): void {
     if (peer.connection !== connection) return
-    const livedMs = this.#parts.clock.now() - connection.sinceMs
+    const livedMs = this.#deps.clock.now() - connection.sinceMs
     const why = error === undefined ? {} : { error: error.message }
-    this.#parts.logger.info('peer-connection-lost', { node: peer.nodeId, livedMs: Math.round(livedMs), ...why })
+    this.#deps.logger.info('peer-connection-lost', { node: peer.nodeId, livedMs: Math.round(livedMs), ...why })
     this.#endConnection(peer)
     if (livedMs >= STABLE_MS) peer.attempts = 0
-    peer.owesDown = true
-    this.#sayDown(peer)
+    this.#reportDown(peer)
     this.#dialLater(peer)
   }
 
   #endConnection(peer: MeshPeer): void {
     const socket = peer.connection?.socket
     peer.connection = undefined
+    peer.isDownPending = true
     peer.losses++
     socket?.listen(undefined)
     socket?.terminate()
   }
 
-  #sayDown(peer: MeshPeer): void {
-    if (!peer.owesDown) return
-    peer.owesDown = false
-    this.#parts.handlers.onDown(peer.nodeId)
+  #reportDown(peer: MeshPeer): void {
+    if (!peer.isDownPending) return
+    peer.isDownPending = false
+    this.#deps.handlers.onDown(peer.nodeId)
     if (this.#onAllGone !== undefined && this.#isAllGone()) this.#onAllGone()
   }
 
   #isAllGone(): boolean {
-    for (const { connection, owesDown } of this.#peers.values()) if (connection !== undefined || owesDown) return false
+    for (const { connection, isDownPending } of this.#peers.values())
+      if (connection !== undefined || isDownPending) return false
     return true
   }
-
 
   /** `beganMs` is the start of the failed attempt. Its duration counts towards the backoff. */
   #dialLater(peer: MeshPeer, beganMs?: number): void {
     if (this.#isClosed || peer.address === undefined || peer.connection !== undefined || peer.isDialling) return
-    const { clock } = this.#parts
+    const { clock } = this.#deps
     const spentMs = beganMs === undefined ? 0 : clock.now() - beganMs
     const delayMs = Math.max(0, this.#backoffMs(peer.attempts++) - spentMs)
     peer.timer = clock.after(delayMs, () => {
@@ -203,14 +181,14 @@ export class Mesh {
   }
 
   #backoffMs(attempts: number): number {
-    const { random, limits } = this.#parts
+    const { random, limits } = this.#deps
     if (attempts === 0) return 0
     const fullMs = Math.min(limits.backoffMaxMs, limits.backoffMinMs * 2 ** Math.min(attempts - 1, 16))
     return fullMs / 2 + random.below(Math.max(1, Math.ceil(fullMs / 2)))
   }
 
   #dial(peer: MeshPeer, address: string): void {
-    const { clock, limits, handlers, logger, identity } = this.#parts
+    const { clock, limits, handlers, logger, identity } = this.#deps
     const beganMs = clock.now()
     const events: DialEvents = {
       onOpen: (socket) => {
@@ -229,7 +207,7 @@ export class Mesh {
   }
 
   #handshake(peer: MeshPeer, socket: MessageSocket, beganMs: number): Handshake {
-    const { clock, secret, limits } = this.#parts
+    const { clock, secret, limits } = this.#deps
     return new Handshake('dialler', socket, {
       clock,
       secret,
@@ -240,18 +218,12 @@ export class Mesh {
       onEstablished: (hello) => this.onEstablished(socket, hello, 'dialler'),
       onFailed: (failure) => {
         peer.handshake = undefined
-        this.#onDialFailed(peer, failure, beganMs)
+        // The peer may have accepted the connection, so the next hello must report it as lost.
+        if ('proofSent' in failure && failure.proofSent) peer.losses++
+        logFailure(this.#deps.log, failure, { node: peer.nodeId, address: peer.address })
+        this.#dialLater(peer, beganMs)
       },
     })
-  }
-
-  #onDialFailed(peer: MeshPeer, failure: HandshakeFailure, beganMs: number): void {
-    if (failure.kind === 'lost' || failure.kind === 'timeout') {
-      // The peer may have accepted the connection, so the next hello must report it as lost.
-      if (failure.proofSent) peer.losses++
-    }
-    logFailure(this.#parts.log, failure, { node: peer.nodeId, address: peer.address })
-    this.#dialLater(peer, beganMs)
   }
 
   /** Cancels the current dial and sets the address for the next one. */
@@ -278,18 +250,22 @@ export class Mesh {
 /** These refusals are routine and resolve themselves. */
 const EXPECTED_REASONS: readonly string[] = ['duplicate', 'not-ready', 'closing']
 
-export function logFailure(log: QuietLog, failure: HandshakeFailure, who: Readonly<Record<string, unknown>>): void {
-  const key = JSON.stringify(who)
+export function logFailure(
+  log: ThrottledLog,
+  failure: HandshakeFailure,
+  fields: Readonly<Record<string, unknown>>,
+): void {
+  const key = JSON.stringify(fields)
   if (failure.kind === 'garbage') {
-    log.warn('handshake-garbage', key, { ...who, detail: failure.detail })
+    log.warn('handshake-garbage', key, { ...fields, detail: failure.detail })
   } else if (failure.kind === 'refused-by-peer' || failure.kind === 'refused-by-us') {
     const { kind, refusal, peer } = failure
     if (EXPECTED_REASONS.includes(refusal.reason)) {
-      log.debug('handshake-put-off', { ...who, reason: refusal.reason })
+      log.debug('handshake-put-off', { ...fields, reason: refusal.reason })
       return
     }
     log.warn('handshake-refused', `${key} ${refusal.reason}`, {
-      ...who,
+      ...fields,
       code: 'HANDSHAKE_REFUSED',
       by: kind === 'refused-by-us' ? 'us' : 'peer',
       reason: refusal.reason,

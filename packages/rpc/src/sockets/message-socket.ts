@@ -1,8 +1,9 @@
 import type { Buffer } from 'node:buffer'
 import type { Socket } from 'node:net'
 import type { WebSocket } from 'ws'
+import { sealFrame } from './frame-checksum.js'
 
-export interface SocketEvents {
+interface SocketEvents {
   onMessage(message: Buffer): void
   /** Called once, after the last message. */
   onClose(error: Error | undefined): void
@@ -25,13 +26,13 @@ export class MessageSocket {
     this.#allowedBytes = bytesMax
     const onData = (chunk: Buffer): void => {
       this.#allowedBytes -= chunk.length
-      if (this.#allowedBytes < 0) this.#fail('more bytes than a stranger may send')
+      if (this.#allowedBytes < 0) this.#fail('the peer exceeded its byte limit')
       else if (this.#allowedBytes === Number.POSITIVE_INFINITY) tcp.off('data', onData)
     }
     tcp.on('data', onData)
     ws.on('message', (data, isBinary) => {
       if (isBinary) this.#events?.onMessage(data as Buffer)
-      else this.#fail('a text message')
+      else this.#fail('unexpected text message')
     })
     ws.on('error', (error) => {
       this.#error ??= error
@@ -59,17 +60,22 @@ export class MessageSocket {
     this.#allowedBytes = bytes
   }
 
-  get isOpen(): boolean {
+  get #isOpen(): boolean {
     return this.#ws.readyState === this.#ws.OPEN
-  }
-
-  get queuedBytes(): number {
-    return this.#ws.bufferedAmount
   }
 
   /** Takes ownership of `message`. Does nothing unless the socket is open. */
   send(message: Uint8Array): void {
-    if (this.isOpen) this.#ws.send(message, SEND_OPTIONS)
+    if (this.#isOpen) this.#ws.send(message, SEND_OPTIONS)
+  }
+
+  /** Adds the checksum and sends. Returns false if the socket is closed or its queue is full. */
+  sendFrame(frame: Uint8Array, queueBytesMax: number): boolean {
+    const queuedBytes = this.#ws.bufferedAmount
+    if (!this.#isOpen || (queuedBytes > 0 && queuedBytes + frame.length > queueBytesMax)) return false
+    sealFrame(frame)
+    this.#ws.send(frame, SEND_OPTIONS)
+    return true
   }
 
   /** Sends the queued messages, then closes. */

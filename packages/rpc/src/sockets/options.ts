@@ -1,5 +1,7 @@
 import { type Clock, CordilleraError, type Logger, type Random } from '@cordillera/base'
+import type { TransportHandlers } from '../transport-port.js'
 import { type HostPort, isLoopback, parseAddress } from './address.js'
+import type { ThrottledLog } from './throttled-log.js'
 
 export interface TransportLimits {
   /** Unsent bytes per node, above which `send` refuses. A lone frame may exceed it. */
@@ -7,14 +9,11 @@ export interface TransportLimits {
   /** Timeout for connecting, and again for the handshake. */
   readonly handshakeMs: number
   /** Concurrent incoming handshakes. The same limit applies to guests that await an answer. */
-  readonly strangersMax: number
-  readonly guestQuestionBytesMax: number
+  readonly handshakesMax: number
   /** Incoming connections of all kinds. */
   readonly connectionsMax: number
   readonly clientsMax: number
   readonly clientQueueBytesMax: number
-  /** Timeout for serving a guest. */
-  readonly guestMs: number
   /** The first redial is immediate. Later delays double from this value, and half is jitter. */
   readonly backoffMinMs: number
   readonly backoffMaxMs: number
@@ -25,12 +24,10 @@ export interface TransportLimits {
 export const defaultTransportLimits: TransportLimits = {
   queueBytesMax: 64 * 1024 * 1024,
   handshakeMs: 3_000,
-  strangersMax: 128,
-  guestQuestionBytesMax: 64 * 1024,
+  handshakesMax: 128,
   connectionsMax: 4_096,
   clientsMax: 1_024,
   clientQueueBytesMax: 16 * 1024 * 1024,
-  guestMs: 10_000,
   backoffMinMs: 100,
   backoffMaxMs: 2_000,
   closeMs: 500,
@@ -47,16 +44,23 @@ export interface WebSocketTransportOptions {
   readonly advertise?: string
   /** Both ends of every connection must prove that they know this. It is never sent. */
   readonly secret?: string
-  readonly allowWithoutSecret?: boolean
   readonly limits?: Partial<TransportLimits>
 }
 
+export interface SocketDeps {
+  readonly clock: Clock
+  readonly limits: TransportLimits
+  readonly log: ThrottledLog
+  readonly logger: Logger
+  readonly handlers: TransportHandlers
+}
+
 export function checkOptions(options: WebSocketTransportOptions): void {
-  const { listen, advertise, secret, allowWithoutSecret } = options
+  const { listen, advertise, secret } = options
   if (secret !== undefined && secret.length === 0) {
     throw new CordilleraError('CONFIG_INVALID', { detail: 'the cluster secret is empty' })
   }
-  if (secret !== undefined || allowWithoutSecret === true || listen === undefined) return
+  if (secret !== undefined || listen === undefined) return
   const hosts = advertise === undefined ? [listen.host] : [listen.host, parseAddress(advertise).host]
   for (const host of hosts) {
     if (isLoopback(host)) continue

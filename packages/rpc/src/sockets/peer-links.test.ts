@@ -39,7 +39,7 @@ async function open(nodeId: NodeId, incarnation: number, port = 0) {
   return { links, events, replies, address: formatAddress(transport.address!), port: transport.address!.port }
 }
 
-it("links carry Raft messages, calls and 40 MiB replies, and settle calls when a peer stops", async () => {
+it('links carry Raft messages, calls and 40 MiB replies, and settle calls when a peer stops', async () => {
   const [a, b] = [await open(1, 1), await open(2, 1)]
   a.links.setPeers(new Map([[2, b.address]]))
   b.links.setPeers(new Map([[1, a.address]]))

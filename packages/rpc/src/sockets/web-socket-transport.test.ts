@@ -78,7 +78,7 @@ async function proxyTo(target: Member): Promise<Proxy> {
 }
 
 describe('a pair of nodes', () => {
-  it("agrees on one connection without flapping when both dial at once", async () => {
+  it('agrees on one connection without flapping when both dial at once', async () => {
     for (let round = 0; round < 40; round++) {
       const [a, b] = [(await member(1)).identify(), (await member(2)).identify()]
       a.knows(b)
@@ -100,7 +100,7 @@ describe('a pair of nodes', () => {
     await until(() => a.up.has(1) && b.up.has(2), 'both are up')
   })
 
-  it("keeps one stable connection in a mesh of five", async () => {
+  it('keeps one stable connection in a mesh of five', async () => {
     const all = await Promise.all([1, 2, 3, 4, 5].map((id) => member(id)))
     for (const one of all) one.identify()
     for (const one of all) one.knows(...all)
@@ -109,7 +109,7 @@ describe('a pair of nodes', () => {
     for (const { events } of all) expect(events.filter((event) => event.startsWith('down'))).toEqual([])
   })
 
-  it("delivers small and large frames intact and in order", async () => {
+  it('delivers small and large frames intact and in order', async () => {
     const [a, b] = await pair()
     const sizes = Array.from({ length: 300 }, (_, i) => (i % 50 === 0 ? 3_000_000 : (i * 977) % 5000))
     const frames = sizes.map((size, i) => {
@@ -129,7 +129,7 @@ describe('a pair of nodes', () => {
     }
   })
 
-  it("refuses frames when the queue is full, and delivers all accepted ones", async () => {
+  it('refuses frames when the queue is full, and delivers all accepted ones', async () => {
     const limits = { queueBytesMax: 8 << 20 }
     const [a, b] = [(await member(1, { limits })).identify(), (await member(2)).identify()]
     a.knows(b)
@@ -138,12 +138,12 @@ describe('a pair of nodes', () => {
     while (sent < 2_000 && a.transport.send(2, Buffer.alloc(1 << 20))) sent++
     expect(sent).toBeGreaterThanOrEqual(8)
     expect(sent).toBeLessThan(2_000)
-    await until(() => b.frames.length === sent, 'what was taken arrives')
+    await until(() => b.frames.length === sent, 'all accepted frames arrive')
     await until(() => a.transport.send(2, frameOf('again')), 'there is room again')
     expect(a.transport.send(3, frameOf('nobody'))).toBe(false)
   })
 
-  it("delivers queued frames when one side closes", async () => {
+  it('delivers queued frames when one side closes', async () => {
     const [a, b] = await pair()
     for (let i = 0; i < 20; i++) a.transport.send(2, Buffer.alloc(100_000, i))
     await a.transport.close()
@@ -154,8 +154,8 @@ describe('a pair of nodes', () => {
   })
 })
 
-describe("a lost connection", () => {
-  it("is restored after a reset in the middle of a frame", async () => {
+describe('a lost connection', () => {
+  it('is restored after a reset in the middle of a frame', async () => {
     const [a, b] = [(await member(1)).identify(), (await member(2)).identify()]
     const proxy = await proxyTo(b)
     a.transport.setPeers(new Map([[2, proxy.address]]))
@@ -170,7 +170,7 @@ describe("a lost connection", () => {
     for (const frame of b.frames) expect(frame.subarray(4).every((byte) => byte === frame[4])).toBe(true)
   })
 
-  it("is reported as refused until the peer restarts", async () => {
+  it('is reported as refused until the peer restarts', async () => {
     const [a, b] = await pair()
     const { port } = b.transport.address!
     await b.transport.close()
@@ -180,7 +180,7 @@ describe("a lost connection", () => {
     await until(() => a.events.at(-1) === 'up 2/2' && again.up.has(1), 'the new one is up')
   })
 
-  it("is reported as down before it comes back up", async () => {
+  it('is reported as down before it comes back up', async () => {
     const [a, b] = await pair()
     a.transport.disconnect(2)
     expect(a.transport.send(2, frameOf('x'))).toBe(false)
@@ -190,7 +190,7 @@ describe("a lost connection", () => {
     expect(b.events).toEqual(['up 1/1', 'down 1', 'up 1/1'])
   })
 
-  it("is replaced even if only one side has noticed", async () => {
+  it('is replaced even if only one side has noticed', async () => {
     const [a, b] = [(await member(1)).identify(), (await member(2)).identify()]
     const proxy = await proxyTo(a)
     b.transport.setPeers(new Map([[1, proxy.address]]))
@@ -227,7 +227,7 @@ async function proxyHoldingEnds(target: Member): Promise<string> {
 }
 
 describe('a handshake', () => {
-  it("lets a newer incarnation take over, and refuses the older one", async () => {
+  it('lets a newer incarnation take over, and refuses the older one', async () => {
     const a = (await member(1)).identify()
     const old = (await member(2)).identify(1)
     old.knows(a)
@@ -257,7 +257,7 @@ describe('a handshake', () => {
     }
   })
 
-  it("is refused if a node reaches itself or the wrong node", async () => {
+  it('is refused if a node reaches itself or the wrong node', async () => {
     const [a, b] = [(await member(1)).identify(), (await member(2)).identify()]
     a.transport.setPeers(
       new Map([
@@ -274,7 +274,7 @@ describe('a handshake', () => {
   it('waits for a node that has no identity yet', async () => {
     const [a, b] = [await member(1), (await member(2)).identify()]
     b.knows(a)
-    await until(() => b.lines.some(({ event }) => event === 'handshake-put-off'), 'it was put off')
+    await until(() => b.lines.some(({ event }) => event === 'handshake-put-off'), 'the handshake was postponed')
     a.identify()
     await until(() => a.up.has(2) && b.up.has(1), 'both are up')
     expect([...a.warned('handshake-refused'), ...b.warned('handshake-refused')]).toEqual([])
@@ -308,7 +308,7 @@ describe('a guest', () => {
     expect(large.length).toBe(30)
   })
 
-  it("gets a coded error on failure", async () => {
+  it('gets a coded error on failure', async () => {
     const [a, b] = [await member(1), await member(2, { secret: 'x' })]
     const refused = a.transport.ask(b.address, Buffer.alloc(0), 5_000)
     await expect(refused).rejects.toMatchObject({ code: 'HANDSHAKE_REFUSED', details: { reason: 'secret' } })
@@ -327,7 +327,7 @@ describe('a guest', () => {
     await expect(a.transport.ask('nonsense', Buffer.alloc(0), 500)).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
   })
 
-  it("gets CLOSED when its transport closes", async () => {
+  it('gets CLOSED when its transport closes', async () => {
     const [a, b] = [await member(1), await member(2)]
     b.onGuest = () => new Promise(() => {})
     const asked = expect(a.transport.ask(b.address, Buffer.alloc(0), 5_000)).rejects.toMatchObject({ code: 'CLOSED' })
@@ -337,7 +337,7 @@ describe('a guest', () => {
   })
 })
 
-describe("the transport", () => {
+describe('the transport', () => {
   const closed = (socket: Socket): Promise<string> =>
     new Promise((resolve) => {
       let text = ''
@@ -355,7 +355,7 @@ describe("the transport", () => {
   }
   const ended = (ws: WebSocket): Promise<void> => new Promise((resolve) => ws.on('close', () => resolve()))
 
-  it("closes and logs invalid connections, and keeps serving", async () => {
+  it('closes and logs invalid connections, and keeps serving', async () => {
     const [a, b] = await pair()
     const http = tcp(a)
     http.write('GET /v1/kv/x HTTP/1.1\r\nHost: a\r\n\r\n')
@@ -379,7 +379,7 @@ describe("the transport", () => {
     expect(a.events).toEqual(['up 2/1'])
   })
 
-  it("does not buffer a large message before the handshake", async () => {
+  it('does not buffer a large message before the handshake', async () => {
     const a = (await member(1, { limits: { handshakeMs: 60_000 } })).identify()
     const socket = tcp(a)
     const upgrade = ['Connection: Upgrade', 'Upgrade: websocket', 'Sec-WebSocket-Version: 13']
@@ -393,7 +393,7 @@ describe("the transport", () => {
     expect(await end).toContain('101 Switching Protocols')
   })
 
-  it("redials at once after a timeout that outlasted the backoff", async () => {
+  it('redials at once after a timeout that outlasted the backoff', async () => {
     let dials = 0
     const server = createServer((socket) => {
       dials++
@@ -415,8 +415,8 @@ describe("the transport", () => {
     expect(delays.filter((delayMs) => delayMs > 0 && delayMs <= 60)).toEqual([])
   })
 
-  it("times out silent handshakes and limits their number", async () => {
-    const a = (await member(1, { limits: { handshakeMs: 200, strangersMax: 3 } })).identify()
+  it('times out silent handshakes and limits their number', async () => {
+    const a = (await member(1, { limits: { handshakeMs: 200, handshakesMax: 3 } })).identify()
     const silent = Array.from({ length: 3 }, () => websocket(a))
     await Promise.all(silent.map((ws) => new Promise((resolve) => ws.on('open', resolve))))
     const ends = silent.map(ended)
@@ -425,32 +425,33 @@ describe("the transport", () => {
     await Promise.all(ends)
   })
 
-  it("drops a damaged frame and its connection", async () => {
+  it('drops a damaged frame and its connection', async () => {
     const [a, b] = [(await member(1)).identify(), (await member(2)).identify()]
     const proxy = await proxyTo(b)
     a.transport.setPeers(new Map([[2, proxy.address]]))
     await until(() => a.up.has(2) && b.up.has(1), 'both are up')
     proxy.damage = true
     a.transport.send(2, Buffer.alloc(300_000, 1))
-    await until(() => a.events.length >= 3 && b.events.length >= 3, 'they met again')
+    await until(() => a.events.length >= 3 && b.events.length >= 3, 'both have reconnected')
     expect(b.warned('peer-frame-corrupt').length).toBe(1)
     expect(b.events.slice(0, 2)).toEqual(['up 1/1', 'down 1'])
     expect(b.frames).toEqual([])
   })
 })
 
-describe("startup", () => {
+describe('startup', () => {
   const options = (more: object) => ({
-    ...{ listen: { host: '127.0.0.1', port: 0 }, clock: undefined as never, logger: undefined as never },
+    listen: { host: '127.0.0.1', port: 0 },
+    clock: undefined as never,
+    logger: undefined as never,
     ...more,
   })
   const invalid = expect.objectContaining({ code: 'CONFIG_INVALID' })
 
-  it("requires a secret for non-loopback addresses", () => {
+  it('requires a secret for non-loopback addresses', () => {
     for (const host of ['0.0.0.0', '::', '10.0.0.1', 'example.org', '127.evil.example']) {
       expect(() => new WebSocketTransport(options({ listen: { host, port: 0 } }))).toThrow(invalid)
       new WebSocketTransport(options({ listen: { host, port: 0 }, secret: 'x' }))
-      new WebSocketTransport(options({ listen: { host, port: 0 }, allowWithoutSecret: true }))
     }
     expect(() => new WebSocketTransport(options({ advertise: '10.0.0.1:7100' }))).toThrow(invalid)
     expect(() => new WebSocketTransport(options({ advertise: 'nonsense' }))).toThrow(invalid)
@@ -460,7 +461,7 @@ describe("startup", () => {
     }
   })
 
-  it("reports a port that is in use", async () => {
+  it('reports a port that is in use', async () => {
     const a = await member(1)
     const second = Member.start(2, { listen: a.transport.address! })
     await expect(second).rejects.toMatchObject({ code: 'CONFIG_INVALID', cause: { code: 'EADDRINUSE' } })

@@ -6,27 +6,28 @@ import { ClientSockets } from './client-sockets.js'
 import { answerGuest } from './guest-answer.js'
 import { askAsGuest } from './guest-ask.js'
 import { Handshake } from './handshake.js'
-import type { Hello, Refusal } from './hello.js'
+import { GUEST, type Hello, type Refusal } from './hello.js'
 import { Listener } from './listener.js'
 import { logFailure, Mesh } from './mesh.js'
 import type { MessageSocket } from './message-socket.js'
 import {
   checkOptions,
   defaultTransportLimits,
+  type SocketDeps,
   type TransportLimits,
   type WebSocketTransportOptions,
 } from './options.js'
-import { QuietLog } from './quiet-log.js'
+import { ThrottledLog } from './throttled-log.js'
 
 /** Implements {@link Transport}. Each frame is one uncompressed binary WebSocket message. */
 export class WebSocketTransport implements Transport {
   readonly #options: WebSocketTransportOptions
   readonly #limits: TransportLimits
-  readonly #log: QuietLog
+  readonly #log: ThrottledLog
   readonly #listener: Listener
-  readonly #strangers = new Set<Handshake>()
-  readonly #asking = new Set<() => void>()
-  #handlers: TransportHandlers | undefined
+  readonly #handshakes = new Set<Handshake>()
+  readonly #guestAborts = new Set<() => void>()
+  #deps: SocketDeps | undefined
   #mesh: Mesh | undefined
   #clients: ClientSockets | undefined
   #peers: ReadonlyMap<NodeId, string> = new Map()
@@ -39,9 +40,9 @@ export class WebSocketTransport implements Transport {
     checkOptions(options)
     this.#options = options
     this.#limits = { ...defaultTransportLimits, ...options.limits }
-    this.#log = new QuietLog(options.logger, options.clock)
+    this.#log = new ThrottledLog(options.logger, options.clock)
     const { connectionsMax } = this.#limits
-    this.#listener = new Listener(this.#log, connectionsMax, (socket, isClient) => this.#onStranger(socket, isClient))
+    this.#listener = new Listener(this.#log, connectionsMax, (socket, isClient) => this.#onAccept(socket, isClient))
   }
 
   /** The bound address. Undefined before `start`. */
@@ -50,19 +51,17 @@ export class WebSocketTransport implements Transport {
   }
 
   async start(handlers: TransportHandlers): Promise<void> {
-    assert(this.#handlers === undefined, 'a transport is started once')
-    this.#handlers = handlers
-    const { listen } = this.#options
+    assert(this.#deps === undefined, 'a transport is started once')
+    const { listen, clock, logger } = this.#options
+    this.#deps = { clock, logger, handlers, log: this.#log, limits: this.#limits }
     if (listen !== undefined) this.#address = await this.#listener.listen(listen)
   }
 
   identify(identity: NodeIdentity): void {
-    assert(this.#handlers !== undefined && this.#mesh === undefined, 'a transport is identified once, after its start')
-    const { clock, logger, secret } = this.#options
-    const random = this.#options.random ?? new SeededRandom(randomInt(2 ** 47))
-    const parts = { identity, clock, random, logger, secret, log: this.#log, limits: this.#limits }
-    this.#mesh = new Mesh({ ...parts, handlers: this.#handlers })
-    this.#clients = new ClientSockets({ ...parts, handlers: this.#handlers })
+    assert(this.#deps !== undefined && this.#mesh === undefined, 'a transport is identified once, after its start')
+    const { secret, random = new SeededRandom(randomInt(2 ** 47)) } = this.#options
+    this.#mesh = new Mesh({ ...this.#deps, identity, random, secret })
+    this.#clients = new ClientSockets(this.#deps)
     this.setPeers(this.#peers)
   }
 
@@ -81,15 +80,11 @@ export class WebSocketTransport implements Transport {
     else this.#mesh?.disconnect(peer)
   }
 
-  ask(address: string, body: Uint8Array, timeoutMs: number): Promise<Uint8Array> {
-    if (this.#closed !== undefined) return Promise.reject(new CordilleraError('CLOSED'))
-    try {
-      parseAddress(address)
-    } catch (error) {
-      return Promise.reject(error)
-    }
+  async ask(address: string, body: Uint8Array, timeoutMs: number): Promise<Uint8Array> {
+    if (this.#closed !== undefined) throw new CordilleraError('CLOSED')
+    parseAddress(address)
     const { clock, secret } = this.#options
-    return askAsGuest({ address, body, timeoutMs, clock, secret, underWay: this.#asking })
+    return askAsGuest({ address, body, timeoutMs, clock, secret, aborts: this.#guestAborts })
   }
 
   close(): Promise<void> {
@@ -99,17 +94,16 @@ export class WebSocketTransport implements Transport {
 
   async #close(): Promise<void> {
     const { clock } = this.#options
-    for (const abort of [...this.#asking]) abort()
-    for (const handshake of this.#strangers) handshake.cancel()
+    for (const abort of [...this.#guestAborts]) abort()
+    for (const handshake of this.#handshakes) handshake.cancel()
     const listenerClosed = this.#address === undefined ? undefined : this.#listener.close(clock, this.#limits.closeMs)
     this.#clients?.close()
     await this.#mesh?.close()
     await listenerClosed
   }
 
-
-  #onStranger(socket: MessageSocket, isClient: boolean): void {
-    if (this.#closed !== undefined || this.#strangers.size >= this.#limits.strangersMax) {
+  #onAccept(socket: MessageSocket, isClient: boolean): void {
+    if (this.#closed !== undefined || this.#handshakes.size >= this.#limits.handshakesMax) {
       socket.terminate()
       return
     }
@@ -118,26 +112,26 @@ export class WebSocketTransport implements Transport {
       clock,
       secret,
       handshakeMs: this.#limits.handshakeMs,
-      ownHello: (peer) => this.#mesh?.ownHello(peer?.nodeId ?? 0) ?? NOBODY,
+      ownHello: (peer) => this.#mesh?.ownHello(peer?.nodeId ?? 0) ?? GUEST,
       decideHello: (hello) => this.#decideHello(hello, isClient),
       decideAdmission: (hello) => this.#decideAdmission(hello),
       onEstablished: (hello) => {
-        this.#strangers.delete(handshake)
+        this.#handshakes.delete(handshake)
         if (hello.role === 'guest') this.#onGuest(socket)
         else if (hello.role === 'client') this.#clients!.onEstablished(socket, hello)
         else this.#mesh!.onEstablished(socket, hello, 'acceptor')
       },
       onFailed: (failure) => {
-        this.#strangers.delete(handshake)
+        this.#handshakes.delete(handshake)
         logFailure(this.#log, failure, { remote: socket.remote.replace(/:\d+$/, '') })
       },
     })
-    this.#strangers.add(handshake)
+    this.#handshakes.add(handshake)
   }
 
   #decideHello(hello: Hello, isClient: boolean): Refusal | undefined {
     if ((hello.role === 'client') !== isClient || isClient !== isClientId(hello.nodeId)) {
-      return { reason: 'role', detail: 'clients have a path, and ids, of their own' }
+      return { reason: 'role', detail: 'the role does not match the path or the id' }
     }
     if (hello.role === 'guest') return undefined
     if (this.#mesh === undefined) return { reason: 'not-ready', detail: 'the node does not belong to a cluster yet' }
@@ -147,21 +141,12 @@ export class WebSocketTransport implements Transport {
   #decideAdmission(hello: Hello): Refusal | undefined {
     if (hello.role === 'node') return this.#mesh!.decideAdmission(hello, 'acceptor')
     if (hello.role === 'client') return this.#clients!.decideAdmission()
-    if (this.#guests < this.#limits.strangersMax) return undefined
-    return { reason: 'overloaded', detail: 'too many guests are being answered' }
+    if (this.#guests < this.#limits.handshakesMax) return undefined
+    return { reason: 'overloaded', detail: 'too many guests are connected' }
   }
 
   #onGuest(socket: MessageSocket): void {
-    const { clock } = this.#options
-    const { guestMs, guestQuestionBytesMax } = this.#limits
-    const handlers = this.#handlers!
     this.#guests++
-    answerGuest({
-      ...{ socket, clock, guestMs, guestQuestionBytesMax, log: this.#log },
-      onQuestion: (body) => handlers.onGuest(body),
-      onGone: () => this.#guests--,
-    })
+    answerGuest(socket, this.#deps!, () => this.#guests--)
   }
 }
-
-const NOBODY = { role: 'guest', clusterId: '', nodeId: 0, incarnation: 0, expectedNodeId: 0, losses: 0 } as const

@@ -1,14 +1,14 @@
 import type { RangeId } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
-import { OutgoingFrames } from '../outgoing-frames.js'
+import { OutgoingFrames } from '../codec/outgoing-frames.js'
+import type { ReplyShape } from '../codec/range-reply-codec.js'
+import { type RecordSink, readFrame } from '../codec/read-frame.js'
 import type { RangeReply, RangeRequest } from '../range-call.js'
-import type { ReplyShape } from '../range-reply-codec.js'
-import { type RecordSink, readFrame } from '../read-frame.js'
 import type { SnapshotMessage } from '../snapshot-message.js'
 
 /** Collects all records as plain data. */
 export class RecordedSink implements RecordSink {
-  isDeaf = false
+  ignoresInput = false
   readonly records: unknown[] = []
   readonly shapes = new Map<number, ReplyShape>()
 
@@ -17,7 +17,7 @@ export class RecordedSink implements RecordSink {
   onDurable(batch: number): void {
     this.durableBatch = batch
   }
-  onLife(recoveredBatch: number, nonce: number): void {
+  onBoot(recoveredBatch: number, nonce: number): void {
     this.records.push({ recoveredBatch, nonce })
   }
   onOutdated(detail: string): void {

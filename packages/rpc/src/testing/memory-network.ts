@@ -1,5 +1,5 @@
 import type { Clock, Incarnation, NodeId } from '@cordillera/base'
-import type { NodeIdentity, Transport, TransportHandlers } from '../transport-port.js'
+import type { Transport, TransportHandlers } from '../transport-port.js'
 
 /** In-memory transports that a test connects and disconnects. Frames arrive on the next turn. */
 export class MemoryNetwork {
@@ -41,9 +41,7 @@ export class MemoryTransport implements Transport {
   readonly sent: { readonly to: NodeId; readonly frame: Uint8Array }[] = []
   readonly disconnected: NodeId[] = []
   /** `full` refuses frames, and `dropping` silently loses them. */
-  mode: 'open' | 'full' | 'deaf' = 'open'
-  identity: NodeIdentity | undefined
-  addresses: ReadonlyMap<NodeId, string> = new Map()
+  mode: 'open' | 'full' | 'dropping' = 'open'
   isClosed = false
 
   constructor(clock: Clock, network: MemoryNetwork, node: NodeId, incarnation: Incarnation) {
@@ -57,19 +55,15 @@ export class MemoryTransport implements Transport {
     this.handlers = handlers
   }
 
-  identify(identity: NodeIdentity): void {
-    this.identity = identity
-  }
+  identify(): void {}
 
-  setPeers(addresses: ReadonlyMap<NodeId, string>): void {
-    this.addresses = addresses
-  }
+  setPeers(): void {}
 
   send(to: NodeId, frame: Uint8Array): boolean {
     const token = this.peers.get(to)
     if (token === undefined || this.mode === 'full') return false
     this.sent.push({ to, frame })
-    if (this.mode === 'deaf') return true
+    if (this.mode === 'dropping') return true
     this.#clock.defer(() => {
       const receiver = this.#network.nodes.get(to)!
       if (this.peers.get(to) === token && receiver.peers.has(this.node)) receiver.handlers.onFrame(this.node, frame)

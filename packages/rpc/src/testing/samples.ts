@@ -1,7 +1,7 @@
 import { EntryType, type Message, sealEntry } from '@cordillera/raft-core'
 import type { Descriptor } from '@cordillera/ranges'
 import fc from 'fast-check'
-import type { RangeReply, RangeRequest, RefusalReason } from '../range-call.js'
+import { type RangeReply, type RangeRequest, REFUSAL_REASONS } from '../range-call.js'
 import type { SnapshotMessage } from '../snapshot-message.js'
 
 /** Generators of well-formed messages. */
@@ -12,6 +12,10 @@ const key = fc.uint8Array({ maxLength: 40 }).map((bytes) => Buffer.from(bytes).t
 const value = fc.uint8Array({ maxLength: 200 }).map((bytes) => Buffer.from(bytes))
 const addressed = { from: id, to: id, term: number }
 const versioned = fc.record({ version: id, value })
+
+function ofKind<const Kind extends string, T>(kind: Kind, fields: { [K in keyof T]: fc.Arbitrary<T[K]> }) {
+  return fc.record<T>(fields).map((record) => ({ kind, ...record }))
+}
 
 const appendRequest = fc
   .record({
@@ -34,24 +38,10 @@ const appendRequest = fc
 
 export const messages: fc.Arbitrary<Message> = fc.oneof(
   appendRequest,
-  fc.record({
-    kind: fc.constant('append-reply' as const),
-    ...addressed,
-    accepted: fc.boolean(),
-    index: number,
-    hintIndex: number,
-    hintTerm: number,
-  }),
-  fc.record({
-    kind: fc.constant('heartbeat' as const),
-    ...addressed,
-    commitIndex: number,
-    readRound: number,
-    quiesce: fc.boolean(),
-  }),
-  fc.record({ kind: fc.constant('heartbeat-reply' as const), ...addressed, readRound: number }),
-  fc.record({
-    kind: fc.constant('vote-request' as const),
+  ofKind('append-reply', { ...addressed, accepted: fc.boolean(), index: number, hintIndex: number, hintTerm: number }),
+  ofKind('heartbeat', { ...addressed, commitIndex: number, readRound: number, quiesce: fc.boolean() }),
+  ofKind('heartbeat-reply', { ...addressed, readRound: number }),
+  ofKind('vote-request', {
     ...addressed,
     pre: fc.boolean(),
     lastIndex: number,
@@ -60,43 +50,38 @@ export const messages: fc.Arbitrary<Message> = fc.oneof(
     commitTerm: number,
     transfer: fc.boolean(),
   }),
-  fc.record({
-    kind: fc.constant('vote-reply' as const),
+  ofKind('vote-reply', {
     ...addressed,
     pre: fc.boolean(),
     granted: fc.boolean(),
     commitIndex: number,
     commitTerm: number,
   }),
-  fc.record({ kind: fc.constantFrom('timeout-now' as const, 'snapshot-request' as const), ...addressed }),
+  fc.record({ kind: fc.constantFrom('timeout-now', 'snapshot-request'), ...addressed }),
 )
 
 const piggyback = fc.record({ replicaId: id, term, first: number })
 export const requests: fc.Arbitrary<RangeRequest> = fc.oneof(
-  fc
-    .record({ kind: fc.constant('write' as const), rangeId: id, block: value })
+  ofKind('write', { rangeId: id, block: value })
     .chain((write) => fc.nat(write.block.length >> 1).map((count) => ({ ...write, count })))
     .chain((write) =>
       fc.option(piggyback, { nil: undefined }).map((one) => (one === undefined ? write : { ...write, piggyback: one })),
     ),
-  fc.record({
-    kind: fc.constant('read' as const),
+  ofKind('read', {
     rangeId: id,
     epochVersion: number,
     at: number,
     byFollower: fc.boolean(),
     keys: fc.array(key, { maxLength: 10 }),
   }),
-  fc.record({
-    kind: fc.constant('outcome' as const),
+  ofKind('outcome', {
     rangeId: id,
     epochVersion: number,
     at: number,
     primaryKey: key,
     transaction: fc.record({ nodeId: id, incarnation: number, sequence: number }),
   }),
-  fc.record({
-    kind: fc.constant('scan' as const),
+  ofKind('scan', {
     rangeId: id,
     epochVersion: number,
     at: number,
@@ -108,8 +93,7 @@ export const requests: fc.Arbitrary<RangeRequest> = fc.oneof(
     bytesMax: number,
     values: fc.boolean(),
   }),
-  fc.record({
-    kind: fc.constant('timestamps' as const),
+  ofKind('timestamps', {
     rangeId: id,
     nodeId: id,
     replicaId: number,
@@ -118,32 +102,19 @@ export const requests: fc.Arbitrary<RangeRequest> = fc.oneof(
     oldestSnapshot: number,
     hasSnapshots: fc.boolean(),
   }),
-  fc.record({ kind: fc.constant('index' as const), rangeId: id, at: number }),
+  ofKind('index', { rangeId: id, at: number }),
 )
 
-const ofStream = { streamId: id }
 const span = fc.record({ start: key, end: fc.option(key) })
 export const snapshotMessages: fc.Arbitrary<SnapshotMessage> = fc.oneof(
-  fc.record({
-    kind: fc.constant('snapshot-offer' as const),
-    ...ofStream,
-    rangeId: id,
-    from: id,
-    to: id,
-    span,
-    bytes: id,
-  }),
-  fc.record({ kind: fc.constant('snapshot-chunk' as const), ...ofStream, chunk: value }),
-  fc.record({ kind: fc.constant('snapshot-cancelled' as const), ...ofStream }),
-  fc.record({ kind: fc.constant('snapshot-credit' as const), ...ofStream, chunks: number }),
-  fc.record({
-    kind: fc.constant('snapshot-ended' as const),
-    ...ofStream,
-    outcome: fc.constantFrom('installed' as const, 'unwanted' as const, 'failed' as const),
-  }),
+  ofKind('snapshot-offer', { streamId: id, rangeId: id, from: id, to: id, span, bytes: id }),
+  ofKind('snapshot-chunk', { streamId: id, chunk: value }),
+  ofKind('snapshot-cancelled', { streamId: id }),
+  ofKind('snapshot-credit', { streamId: id, chunks: number }),
+  ofKind('snapshot-ended', { streamId: id, outcome: fc.constantFrom('installed', 'unwanted', 'failed') }),
 )
 
-export const descriptors: fc.Arbitrary<Descriptor> = fc.record({
+const descriptors: fc.Arbitrary<Descriptor> = fc.record({
   rangeId: id,
   start: key,
   end: fc.constant(null),
@@ -155,18 +126,13 @@ export const descriptors: fc.Arbitrary<Descriptor> = fc.record({
 
 const REPLICA_TYPES = ['voter', 'learner', 'incoming', 'outgoing'] as const
 
-const refused = fc.record({
-  kind: fc.constant('refused' as const),
-  reason: fc.constantFrom<RefusalReason>(
-    ...(['not-leader', 'no-range', 'epoch-mismatch', 'overloaded', 'lost', 'closing'] as const),
-    ...(['snapshot-expired', 'not-ready'] as const),
-  ),
+const refused = ofKind('refused', {
+  reason: fc.constantFrom(...REFUSAL_REASONS),
   leader: number,
   descriptors: fc.array(descriptors, { maxLength: 3 }),
 })
 
-export function repliesTo(request: RangeRequest): fc.Arbitrary<RangeReply> {
-  const others = fc.oneof(refused, fc.constant({ kind: 'unknown' as const }))
+function successesOf(request: RangeRequest): fc.Arbitrary<RangeReply> {
   switch (request.kind) {
     case 'write': {
       const { count } = request
@@ -177,33 +143,30 @@ export function repliesTo(request: RangeRequest): fc.Arbitrary<RangeReply> {
       )
       const each = fc.array(outcome, { minLength: count, maxLength: count })
       const rising = fc.nat(2 ** 52).map((first) => Array.from({ length: count }, (_, i) => first + 1 + i))
-      return fc.oneof(
-        fc.oneof(each, rising).map((outcomes) => ({ kind: 'written' as const, outcomes })),
-        others,
-      )
+      return ofKind('written', { outcomes: fc.oneof(each, rising) })
     }
     case 'read': {
       const { length } = request.keys
       const values = fc.array(fc.option(versioned, { nil: undefined }), { minLength: length, maxLength: length })
-      return fc.oneof(
-        values.map((one) => ({ kind: 'values' as const, values: one })),
-        others,
-      )
+      return ofKind('values', { values })
     }
     case 'scan': {
       const entry = fc.record({ key, version: id, value })
       const entries = fc.array(entry, { maxLength: Math.min(request.limit, 10) })
-      return fc.oneof(fc.record({ kind: fc.constant('scanned' as const), entries, more: fc.boolean() }), others)
+      return ofKind('scanned', { entries, more: fc.boolean() })
     }
     case 'index':
-      return fc.oneof(fc.record({ kind: fc.constant('indexed' as const), index: number }), others)
+      return ofKind('indexed', { index: number })
     case 'outcome': {
-      const state = fc.constantFrom('absent' as const, 'pending' as const, 'committed' as const, 'aborted' as const)
-      return fc.oneof(fc.record({ kind: fc.constant('decided' as const), state, version: number }), others)
+      const state = fc.constantFrom('absent', 'pending', 'committed', 'aborted')
+      return ofKind('decided', { state, version: number })
     }
     case 'timestamps':
-      return fc.oneof(fc.record({ kind: fc.constant('timestamps' as const), first: id, safePoint: number }), others)
+      return ofKind('timestamps', { first: id, safePoint: number })
   }
 }
+
+const failures = fc.oneof(refused, ofKind('unknown', {}))
+const repliesTo = (request: RangeRequest): fc.Arbitrary<RangeReply> => fc.oneof(successesOf(request), failures)
 
 export const calls = requests.chain((request) => repliesTo(request).map((reply) => ({ request, reply })))

@@ -5,19 +5,13 @@ import type { WebSocketTransportOptions } from '../options.js'
 import { WebSocketTransport } from '../web-socket-transport.js'
 import { RealClock } from './real-clock.js'
 
-export interface LogLine {
-  readonly level: string
-  readonly event: string
-  readonly fields: LogFields
-}
-
 /** A transport that records its events, frames and log lines. */
 export class Member {
   readonly transport: WebSocketTransport
   readonly nodeId: NodeId
   readonly events: string[] = []
   readonly frames: Buffer[] = []
-  readonly lines: LogLine[] = []
+  readonly lines: { level: string; event: string; fields: LogFields }[] = []
   onGuest: (body: Uint8Array) => Promise<Uint8Array> = async (body) => body
   readonly up = new Set<NodeId>()
   readonly violations: string[] = []
@@ -69,7 +63,7 @@ export class Member {
       },
       onRefused: (peer) => this.events.push(`refused ${peer}`),
       onFrame: (from, frame) => {
-        if (!this.up.has(from)) this.violations.push(`a frame of node ${from}, which is not up`)
+        if (!this.up.has(from)) this.violations.push(`frame from node ${from}, which is not up`)
         this.frames.push(frame as Buffer)
       },
       onGuest: (body) => this.onGuest(body),

@@ -23,7 +23,7 @@ export class RealClock implements Clock {
 export async function until(condition: () => boolean, what: string): Promise<void> {
   const deadline = performance.now() + 10_000
   while (!condition()) {
-    if (performance.now() > deadline) throw new Error(`waited in vain: ${what}`)
+    if (performance.now() > deadline) throw new Error(`timed out waiting until ${what}`)
     await new Promise((resolve) => setTimeout(resolve, 2))
   }
 }

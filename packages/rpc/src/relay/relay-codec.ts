@@ -1,7 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { type ByteReader, ByteWriter, type Incarnation, type NodeId } from '@cordillera/base'
-import { malformed, readId } from './raft-codec.js'
-import { FRAME_HEAD_BYTES, RecordKind } from './record.js'
+import { EMPTY_HEAD, FRAME_HEAD_BYTES, malformed, RecordKind, readId } from '../codec/record.js'
 
 /** The nodes that `node` has no direct link to. `version` counts from 1 in each incarnation. */
 export interface MissingLinks {
@@ -29,21 +28,19 @@ const STEPS: readonly RelayStep[] = ['open', 'accept', 'data', 'end']
 /** Limits delay, and keeps the relay header within the slack that `RECORD_BYTES_MAX` leaves. */
 export const ROUTE_NODES_MAX = 6
 const MISSING_MAX = 10_000
-const EMPTY = new Uint8Array(0)
-const HEAD = new Uint8Array(FRAME_HEAD_BYTES)
 
 /** True if the frame is for the relay layer. Such a frame holds exactly one record. */
-export function isAboutConnections(frame: Uint8Array): boolean {
+export function isRelayFrame(frame: Uint8Array): boolean {
   const kind = frame[FRAME_HEAD_BYTES]
   return kind !== undefined && kind >= RecordKind.probe && kind <= RecordKind.relayed
 }
 
 export function encodeProbe(kind: typeof RecordKind.probe | typeof RecordKind.probeEcho): Uint8Array {
-  return new ByteWriter(16).raw(HEAD).u8(kind).take()
+  return new ByteWriter(16).raw(EMPTY_HEAD).u8(kind).take()
 }
 
 export function encodeMissingLinks({ node, incarnation, version, missing }: MissingLinks): Uint8Array {
-  const out = new ByteWriter(64).raw(HEAD).u8(RecordKind.missingLinks)
+  const out = new ByteWriter(64).raw(EMPTY_HEAD).u8(RecordKind.missingLinks)
   out.varint(node).varint(incarnation).varint(version).varint(missing.length)
   for (const other of missing) out.varint(other)
   return out.take()
@@ -53,14 +50,14 @@ export function encodeMissingLinks({ node, incarnation, version, missing }: Miss
 export function readMissingLinks(reader: ByteReader): MissingLinks {
   const [node, incarnation, version] = [readId(reader), readId(reader), readId(reader)]
   const count = reader.varint()
-  if (count > MISSING_MAX || count > reader.remaining) throw malformed('a list of links that is too long')
+  if (count > MISSING_MAX || count > reader.remaining) throw malformed('too many missing links')
   const missing = Array.from({ length: count }, () => readId(reader))
   reader.end()
   return { node, incarnation, version, missing }
 }
 
 export function encodeRelayed({ step, route, connection, number, frame }: RelayedFrame): Uint8Array {
-  const out = new ByteWriter(128).raw(HEAD).u8(RecordKind.relayed).u8(STEPS.indexOf(step)).u8(route.length)
+  const out = new ByteWriter(128).raw(EMPTY_HEAD).u8(RecordKind.relayed).u8(STEPS.indexOf(step)).u8(route.length)
   for (const node of route) out.varint(node)
   out.varint(connection).varint(number)
   return frame.length === 0 ? out.take() : Buffer.concat([out.view(), frame])
@@ -70,11 +67,11 @@ export function encodeRelayed({ step, route, connection, number, frame }: Relaye
 export function readRelayed(reader: ByteReader): RelayedFrame {
   const step = STEPS[reader.u8()]
   const length = reader.u8()
-  if (step === undefined || length < 3 || length > ROUTE_NODES_MAX) throw malformed('a relayed frame without a route')
+  if (step === undefined || length < 3 || length > ROUTE_NODES_MAX) throw malformed('invalid relay header')
   const route = Array.from({ length }, () => readId(reader))
-  if (new Set(route).size < length) throw malformed('a route that meets a node twice')
+  if (new Set(route).size < length) throw malformed('route visits a node twice')
   const [connection, number] = [reader.varint(), reader.varint()]
-  const frame = reader.remaining === 0 ? EMPTY : reader.raw(reader.remaining)
-  if ((step === 'data') !== frame.length > FRAME_HEAD_BYTES) throw malformed('a relayed frame of this length')
+  const frame = reader.raw(reader.remaining)
+  if ((step === 'data') !== frame.length > FRAME_HEAD_BYTES) throw malformed('invalid relayed frame length')
   return { step, route, connection, number, frame }
 }

@@ -1,10 +1,10 @@
 import { ByteReader, CordilleraError, SeededRandom } from '@cordillera/base'
 import { expect, it } from 'vitest'
-import { FRAME_HEAD_BYTES, RecordKind } from './record.js'
+import { FRAME_HEAD_BYTES, RecordKind } from '../codec/record.js'
 import {
   encodeMissingLinks,
   encodeRelayed,
-  isAboutConnections,
+  isRelayFrame,
   type MissingLinks,
   type RelayedFrame,
   readMissingLinks,
@@ -22,10 +22,10 @@ const relayed: RelayedFrame[] = [
 
 const body = (bytes: Uint8Array): ByteReader => new ByteReader(bytes, FRAME_HEAD_BYTES + 1)
 
-it("round-trips reports and relayed frames", () => {
-  expect(isAboutConnections(frame)).toBe(false)
+it('round-trips reports and relayed frames', () => {
+  expect(isRelayFrame(frame)).toBe(false)
   const encoded = encodeMissingLinks(report)
-  expect(isAboutConnections(encoded)).toBe(true)
+  expect(isRelayFrame(encoded)).toBe(true)
   expect(readMissingLinks(body(encoded))).toEqual(report)
   for (const one of relayed) {
     const read = readRelayed(body(encodeRelayed(one)))
@@ -33,7 +33,7 @@ it("round-trips reports and relayed frames", () => {
   }
 })
 
-it("throws only CORRUPT on mutated frames", () => {
+it('throws only CORRUPT on mutated frames', () => {
   const random = new SeededRandom(5)
   const samples = [encodeMissingLinks(report), ...relayed.map(encodeRelayed)]
   for (let i = 0; i < 20_000; i++) {

@@ -1,6 +1,6 @@
 import { asBuffer, CordilleraError } from '@cordillera/base'
 import { type Options, Packr, Unpackr } from 'msgpackr'
-import { malformed } from './raft-codec.js'
+import { malformed } from './record.js'
 
 /**
  * The bodies of typed calls, as MessagePack. They hold JSON values and bytes. Maps decode to plain
@@ -43,25 +43,24 @@ export function decodeBody(bytes: Uint8Array): unknown {
   }
 }
 
-export function checkBody(bytes: Uint8Array): void {
-  if (bytes.length > BODY_BYTES_MAX) throw malformed('a body above the limit')
+function checkBody(bytes: Uint8Array): void {
+  if (bytes.length > BODY_BYTES_MAX) throw malformed('body is too large')
   const end = skipValue(asBuffer(bytes), 0, 0)
-  if (end !== bytes.length) throw malformed('bytes behind a body')
+  if (end !== bytes.length) throw malformed('trailing bytes after the body')
 }
 
 /** Returns the offset after the value. */
 function skipValue(bytes: Buffer, at: number, depth: number): number {
-  if (at >= bytes.length) throw malformed('a body that is cut off')
+  if (at >= bytes.length) throw malformed('truncated body')
   const token = bytes[at]!
   if (token <= 0x7f || token >= 0xe0) return at + 1
   if (token <= 0x8f) return skipItems(bytes, at + 1, (token & 0x0f) * 2, depth, true)
   if (token <= 0x9f) return skipItems(bytes, at + 1, token & 0x0f, depth, false)
   if (token <= 0xbf) return skipBytes(bytes, at + 1, token & 0x1f)
+  if (token === 0xc0 || token === 0xc2 || token === 0xc3) return at + 1 // nil, false, true
+  // Floats and integers. The two low bits select a width of 1, 2, 4 or 8 bytes.
+  if (token >= 0xca && token <= 0xd3) return skipBytes(bytes, at + 1, 1 << (token & 3))
   switch (token) {
-    case 0xc0: // nil, false, true
-    case 0xc2:
-    case 0xc3:
-      return at + 1
     case 0xc4: // bytes, strings
     case 0xd9:
       return skipBytes(bytes, at + 2, lengthAt(bytes, at + 1, 1))
@@ -71,20 +70,6 @@ function skipValue(bytes: Buffer, at: number, depth: number): number {
     case 0xc6:
     case 0xdb:
       return skipBytes(bytes, at + 5, lengthAt(bytes, at + 1, 4))
-    case 0xca: // floats and integers
-    case 0xce:
-    case 0xd2:
-      return skipBytes(bytes, at + 1, 4)
-    case 0xcb:
-    case 0xcf:
-    case 0xd3:
-      return skipBytes(bytes, at + 1, 8)
-    case 0xcc:
-    case 0xd0:
-      return skipBytes(bytes, at + 1, 1)
-    case 0xcd:
-    case 0xd1:
-      return skipBytes(bytes, at + 1, 2)
     case 0xdc: // arrays
       return skipItems(bytes, at + 3, lengthAt(bytes, at + 1, 2), depth, false)
     case 0xdd:
@@ -94,33 +79,33 @@ function skipValue(bytes: Buffer, at: number, depth: number): number {
     case 0xdf:
       return skipItems(bytes, at + 5, lengthAt(bytes, at + 1, 4) * 2, depth, true)
     default:
-      throw malformed('a body with a type that is not plain data')
+      throw malformed('unsupported type in the body')
   }
 }
 
 function skipItems(bytes: Buffer, start: number, count: number, depth: number, isMap: boolean): number {
-  if (depth >= BODY_DEPTH_MAX) throw malformed('a body that is nested too deeply')
-  if (count > bytes.length - start) throw malformed('a body with more items than bytes')
+  if (depth >= BODY_DEPTH_MAX) throw malformed('body is nested too deeply')
+  if (count > bytes.length - start) throw malformed('body has more items than bytes')
   let at = start
   for (let i = 0; i < count; i++) {
-    if (isMap && i % 2 === 0 && !isScalar(bytes[at])) throw malformed('a body with a key that is no scalar')
+    if (isMap && i % 2 === 0 && !isStringOrInteger(bytes[at])) throw malformed('invalid map key in the body')
     at = skipValue(bytes, at, depth + 1)
   }
   return at
 }
 
-function isScalar(token: number | undefined): boolean {
+function isStringOrInteger(token: number | undefined): boolean {
   if (token === undefined) return false
   const isString = (token >= 0xa0 && token <= 0xbf) || (token >= 0xd9 && token <= 0xdb)
   return isString || token <= 0x7f || token >= 0xe0 || (token >= 0xcc && token <= 0xd3)
 }
 
 function skipBytes(bytes: Buffer, at: number, length: number): number {
-  if (length > bytes.length - at) throw malformed('a body that is cut off')
+  if (length > bytes.length - at) throw malformed('truncated body')
   return at + length
 }
 
 function lengthAt(bytes: Buffer, at: number, width: 1 | 2 | 4): number {
-  if (at + width > bytes.length) throw malformed('a body that is cut off')
+  if (at + width > bytes.length) throw malformed('truncated body')
   return bytes.readUIntBE(at, width)
 }

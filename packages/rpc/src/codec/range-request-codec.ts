@@ -1,16 +1,14 @@
 import { assert, assertNever, type ByteReader, type ByteWriter, type Key } from '@cordillera/base'
 import { PREFIXED_KEY_BYTES_MAX } from '@cordillera/ranges'
-import { malformed, readFlags, readId } from './raft-codec.js'
 import type {
-  IndexRequest,
   OutcomeRequest,
   RangeRequest,
   ReadRequest,
   ScanRequest,
   TimestampsRequest,
   WriteRequest,
-} from './range-call.js'
-import { RECORD_BYTES_MAX, RecordKind } from './record.js'
+} from '../range-call.js'
+import { malformed, RECORD_BYTES_MAX, RecordKind, readFlags, readId } from './record.js'
 
 /**
  * Request records: `u8 kind, callId, rangeId`, then the body.
@@ -78,10 +76,8 @@ export function writeRequest(out: ByteWriter, callId: number, request: RangeRequ
     case 'timestamps':
       out.u8(RecordKind.timestamps).varint(callId).varint(request.rangeId)
       out.varint(request.nodeId).varint(request.replicaId).varint(request.term)
-      out
-        .varint(request.count)
-        .varint(request.oldestSnapshot)
-        .u8(request.hasSnapshots ? 1 : 0)
+      out.varint(request.count).varint(request.oldestSnapshot)
+      out.u8(request.hasSnapshots ? 1 : 0)
       break
     case 'index':
       out.u8(RecordKind.index).varint(callId).varint(request.rangeId).varint(request.at)
@@ -120,7 +116,7 @@ export function readRequest(reader: ByteReader, kind: number): RangeRequest {
   const rangeId = readId(reader)
   if (kind === RecordKind.write) return readWrite(reader, rangeId)
   if (kind === RecordKind.timestamps) return readTimestamps(reader, rangeId)
-  if (kind === RecordKind.index) return readIndex(reader, rangeId)
+  if (kind === RecordKind.index) return { kind: 'index', rangeId, at: reader.varint() }
   if (kind === RecordKind.outcome) return readOutcome(reader, rangeId)
   return kind === RecordKind.read ? readRead(reader, rangeId) : readScan(reader, rangeId)
 }
@@ -144,10 +140,6 @@ function readTimestamps(reader: ByteReader, rangeId: number): TimestampsRequest 
   const oldestSnapshot = reader.varint()
   const hasSnapshots = reader.u8() !== 0
   return { kind: 'timestamps', rangeId, nodeId, replicaId, term, count, oldestSnapshot, hasSnapshots }
-}
-
-function readIndex(reader: ByteReader, rangeId: number): IndexRequest {
-  return { kind: 'index', rangeId, at: reader.varint() }
 }
 
 function readOutcome(reader: ByteReader, rangeId: number): OutcomeRequest {

@@ -1,7 +1,6 @@
 import { assert, type ByteReader, type ByteWriter, CordilleraError, type ErrorCode, errorKinds } from '@cordillera/base'
-import { BODY_BYTES_MAX } from './open-body.js'
-import { malformed } from './raft-codec.js'
-import { RecordKind } from './record.js'
+import { BODY_BYTES_MAX } from './call-body.js'
+import { malformed, RecordKind } from './record.js'
 
 /**
  * Records for typed calls: `u8 kind, callId`, then `text method, bytes body` for a request, `bytes
@@ -21,26 +20,22 @@ export function writeAnswer(out: ByteWriter, callId: number, body: Uint8Array): 
 }
 
 export function writeAskFailed(out: ByteWriter, callId: number, error: CordilleraError): void {
-  out.u8(RecordKind.askFailed).varint(callId).text(error.code).text(error.message.slice(0, DETAIL_CHARS_MAX))
+  writeError(out.u8(RecordKind.askFailed).varint(callId), error)
+}
+
+export function writeError(out: ByteWriter, error: CordilleraError): ByteWriter {
+  return out.text(error.code).text(error.message.slice(0, DETAIL_CHARS_MAX))
 }
 
 export function readAsk(reader: ByteReader): { readonly method: string; readonly body: Uint8Array } {
   const method = reader.text(METHOD_BYTES_MAX)
-  if (method.length === 0) throw malformed('a call without a method')
+  if (method.length === 0) throw malformed('empty method name')
   return { method, body: reader.bytes(BODY_BYTES_MAX) }
 }
 
-export function readAnswer(reader: ByteReader): Uint8Array {
-  return reader.bytes(BODY_BYTES_MAX)
-}
-
 /** An unknown code becomes `INTERNAL`. */
-export function readAskFailed(reader: ByteReader): CordilleraError {
+export function readError(reader: ByteReader): CordilleraError {
   const code = reader.text(METHOD_BYTES_MAX)
   const detail = reader.text(DETAIL_BYTES_MAX)
-  return new CordilleraError(isErrorCode(code) ? code : 'INTERNAL', { detail })
-}
-
-export function isErrorCode(code: string): code is ErrorCode {
-  return Object.hasOwn(errorKinds, code)
+  return new CordilleraError(Object.hasOwn(errorKinds, code) ? (code as ErrorCode) : 'INTERNAL', { detail })
 }

@@ -3,16 +3,16 @@ import { CordilleraError } from '@cordillera/base'
 import { type Message, sealEntry } from '@cordillera/raft-core'
 import type { Descriptor } from '@cordillera/ranges'
 import { expect, it } from 'vitest'
+import type { RangeReply, RangeRequest } from '../range-call.js'
+import type { SnapshotMessage } from '../snapshot-message.js'
+import { framesOf } from '../testing/frames.js'
 import { writeAnswer, writeAsk, writeAskFailed } from './ask-codec.js'
-import { encodeBody } from './open-body.js'
+import { encodeBody } from './call-body.js'
 import { writeMessage } from './raft-codec.js'
-import type { RangeReply, RangeRequest } from './range-call.js'
 import { writeReply } from './range-reply-codec.js'
 import { writeRequest } from './range-request-codec.js'
 import { PROTOCOL_VERSION, RecordKind } from './record.js'
 import { writeSnapshotMessage } from './snapshot-codec.js'
-import type { SnapshotMessage } from './snapshot-message.js'
-import { framesOf } from './testing/frames.js'
 
 /**
  * The hash of the sample records in each protocol version. When a layout changes, increase
@@ -76,20 +76,47 @@ const requests: RangeRequest[] = [
   },
   { kind: 'read', rangeId: 7, epochVersion: 3, at: 2 ** 40, byFollower: true, keys: ['', 'key\xff'] },
   {
-    ...{ kind: 'read', rangeId: 7, epochVersion: 3, at: 0, byFollower: false, keys: ['key'] },
+    kind: 'read',
+    rangeId: 7,
+    epochVersion: 3,
+    at: 0,
+    byFollower: false,
+    keys: ['key'],
     asker: { replicaId: 300, term: 70_000 },
   },
   {
-    ...{ kind: 'scan', rangeId: 7, epochVersion: 3, at: 0, start: 'a', end: 'b', limit: 100, bytesMax: 1 << 20 },
-    ...{ reverse: true, values: false, byFollower: false },
+    kind: 'scan',
+    rangeId: 7,
+    epochVersion: 3,
+    at: 0,
+    start: 'a',
+    end: 'b',
+    limit: 100,
+    bytesMax: 1 << 20,
+    reverse: true,
+    values: false,
+    byFollower: false,
   },
   {
-    ...{ kind: 'scan', rangeId: 7, epochVersion: 3, at: 0, start: 'a', end: null, limit: 100, bytesMax: 1 << 20 },
-    ...{ reverse: false, values: true, byFollower: true },
+    kind: 'scan',
+    rangeId: 7,
+    epochVersion: 3,
+    at: 0,
+    start: 'a',
+    end: null,
+    limit: 100,
+    bytesMax: 1 << 20,
+    reverse: false,
+    values: true,
+    byFollower: true,
   },
   { kind: 'index', rangeId: 7, at: 2 ** 41 },
   {
-    ...{ kind: 'outcome', rangeId: 7, epochVersion: 3, at: 2 ** 41, primaryKey: 'key' },
+    kind: 'outcome',
+    rangeId: 7,
+    epochVersion: 3,
+    at: 2 ** 41,
+    primaryKey: 'key',
     transaction: { nodeId: 3, incarnation: 70_000, sequence: 2 ** 40 },
   },
   {
@@ -153,11 +180,11 @@ const snapshotMessages: SnapshotMessage[] = [
   { kind: 'snapshot-ended', ...stream, outcome: 'failed' },
 ]
 
-it("the protocol version increases whenever a layout changes", () => {
+it('the protocol version increases whenever a layout changes', () => {
   const [frame] = framesOf((frames) => {
     const { out } = frames
     out.u8(RecordKind.ping).varint(1).u8(RecordKind.pong).varint(2)
-    out.u8(RecordKind.life).varint(70_000).varint(3).u8(RecordKind.outdated).varint(0).text('no')
+    out.u8(RecordKind.boot).varint(70_000).varint(3).u8(RecordKind.outdated).varint(0).text('no')
     for (const message of messages) writeMessage(out, 7, message)
     for (const request of requests) writeRequest(out, 1, request)
     for (const reply of replies) writeReply(frames, 1, reply)

@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
-import { assert, assertNever, type ByteReader, type ByteWriter, CordilleraError, type RangeId } from '@cordillera/base'
+import { assert, assertNever, type ByteReader, type ByteWriter, type RangeId } from '@cordillera/base'
 import { type AppendRequest, decodeEntry, ENTRY_HEADER_BYTES, type Entry, type Message } from '@cordillera/raft-core'
-import { RECORD_BYTES_MAX, RecordKind } from './record.js'
+import { malformed, RECORD_BYTES_MAX, RecordKind, readFlags, readId } from './record.js'
 
 /**
  * Raft records: `u8 kind, rangeId, from, to, term`, then the message's numbers, then its booleans
@@ -73,7 +73,7 @@ function writeAppend(out: ByteWriter, message: AppendRequest): void {
 }
 
 /** The caller has read the kind and the range id. */
-export function readMessage(reader: ByteReader, kind: number): Message | undefined {
+export function readMessage(reader: ByteReader, kind: number): Message {
   const from = readId(reader)
   const to = readId(reader)
   const term = reader.varint()
@@ -101,22 +101,22 @@ export function readMessage(reader: ByteReader, kind: number): Message | undefin
       const commitIndex = reader.varint()
       const commitTerm = reader.varint()
       const flags = readFlags(reader, PRE | TRANSFER)
-      const asked = { pre: (flags & PRE) !== 0, transfer: (flags & TRANSFER) !== 0 }
-      return { kind: 'vote-request', from, to, term, lastIndex, lastTerm, commitIndex, commitTerm, ...asked }
+      const options = { pre: (flags & PRE) !== 0, transfer: (flags & TRANSFER) !== 0 }
+      return { kind: 'vote-request', from, to, term, lastIndex, lastTerm, commitIndex, commitTerm, ...options }
     }
     case RecordKind.voteReply: {
       const commitIndex = reader.varint()
       const commitTerm = reader.varint()
       const flags = readFlags(reader, PRE | GRANTED)
-      const said = { pre: (flags & PRE) !== 0, granted: (flags & GRANTED) !== 0 }
-      return { kind: 'vote-reply', from, to, term, commitIndex, commitTerm, ...said }
+      const verdict = { pre: (flags & PRE) !== 0, granted: (flags & GRANTED) !== 0 }
+      return { kind: 'vote-reply', from, to, term, commitIndex, commitTerm, ...verdict }
     }
     case RecordKind.timeoutNow:
       return { kind: 'timeout-now', from, to, term }
     case RecordKind.snapshotRequest:
       return { kind: 'snapshot-request', from, to, term }
     default:
-      return undefined
+      throw malformed('unknown kind')
   }
 }
 
@@ -127,44 +127,27 @@ function readAppend(reader: ByteReader, from: number, to: number, term: number):
   const count = reader.varint()
   const bytes = reader.varint()
   if (count * ENTRY_HEADER_BYTES > bytes) throw malformed('more entries than bytes')
-  const region = ownRegion(reader.raw(bytes))
+  const region = unpin(reader.raw(bytes))
   const entries: Entry[] = []
   let lastTerm = prevTerm
   let offset = 0
   for (let i = 0; i < count; i++) {
     const entry = decodeEntry(region, offset)
-    if (entry.index !== prevIndex + 1 + i) throw malformed('entries that are not contiguous')
-    if (entry.term < lastTerm || entry.term > term) throw malformed('an entry whose term is out of order')
+    if (entry.index !== prevIndex + 1 + i) throw malformed('entries are not contiguous')
+    if (entry.term < lastTerm || entry.term > term) throw malformed('entry terms are out of order')
     lastTerm = entry.term
     offset += entry.bytes.length
     entries.push(entry)
   }
-  if (offset !== bytes) throw malformed('bytes behind the entries')
+  if (offset !== bytes) throw malformed('trailing bytes after the entries')
   return { kind: 'append-request', from, to, term, prevIndex, prevTerm, commitIndex, entries }
 }
 
 /** Copies small regions, so that a cached entry does not pin a large frame (decision 0001). */
-function ownRegion(region: Buffer): Buffer {
+function unpin(region: Buffer): Buffer {
   const pinned = region.buffer.byteLength
   if (pinned <= PINNED_BYTES_MIN || region.length * 2 >= pinned) return region
   const own = Buffer.allocUnsafe(region.length)
   region.copy(own)
   return own
-}
-
-export function readId(reader: ByteReader): number {
-  const id = reader.varint()
-  if (id === 0) throw malformed('an id of 0')
-  return id
-}
-
-/** Reads one byte, in which only the `known` bits may be set. */
-export function readFlags(reader: ByteReader, known: number): number {
-  const flags = reader.u8()
-  if ((flags & ~known) !== 0) throw malformed('unknown flags')
-  return flags
-}
-
-export function malformed(what: string): CordilleraError {
-  return new CordilleraError('CORRUPT', { detail: `malformed record: ${what}` })
 }

@@ -1,3 +1,5 @@
+import { type ByteReader, CordilleraError } from '@cordillera/base'
+
 /**
  * A frame is a 4-byte checksum, the sender's last durable log batch (6 bytes, big endian), and any
  * number of records. A record is a kind byte and a self-delimiting body. Integers are varints
@@ -8,20 +10,21 @@
 export const PROTOCOL_VERSION = 17
 
 /** Reserved for the transport at the start of every frame. */
-export const FRAME_ROOM_BYTES = 4
-export const FRAME_HEAD_BYTES = FRAME_ROOM_BYTES + 6
+export const CHECKSUM_BYTES = 4
+export const FRAME_HEAD_BYTES = CHECKSUM_BYTES + 6
+export const EMPTY_HEAD = new Uint8Array(FRAME_HEAD_BYTES)
 export const FRAME_BYTES_MAX = 16 * 1024 * 1024
 /** Large enough for any batch, but limits how much memory a client can take up. */
 export const CLIENT_FRAME_BYTES_MAX = 8 * 1024 * 1024
 /** A frame is sent as soon as it reaches this size. */
-export const FRAME_BYTES_LEAVE = 256 * 1024
-/** The largest record that still fits after an almost flushed frame's other records. */
-export const RECORD_BYTES_MAX = FRAME_BYTES_MAX - FRAME_BYTES_LEAVE - 1024
+export const FRAME_FLUSH_BYTES = 256 * 1024
+/** A record of this size fits into any open frame. */
+export const RECORD_BYTES_MAX = FRAME_BYTES_MAX - FRAME_FLUSH_BYTES - 1024
 
 export const RecordKind = {
   ping: 1,
   pong: 2,
-  life: 3,
+  boot: 3,
   outdated: 4,
   probe: 5,
   probeEcho: 6,
@@ -58,3 +61,20 @@ export const RecordKind = {
   snapshotCredit: 59,
   snapshotEnded: 60,
 } as const
+
+export function readId(reader: ByteReader): number {
+  const id = reader.varint()
+  if (id === 0) throw malformed('id is 0')
+  return id
+}
+
+/** Reads one byte, in which only the `known` bits may be set. */
+export function readFlags(reader: ByteReader, known: number): number {
+  const flags = reader.u8()
+  if ((flags & ~known) !== 0) throw malformed('unknown flags')
+  return flags
+}
+
+export function malformed(what: string): CordilleraError {
+  return new CordilleraError('CORRUPT', { detail: `malformed record: ${what}` })
+}

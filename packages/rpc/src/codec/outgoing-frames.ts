@@ -1,7 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { assert, ByteWriter } from '@cordillera/base'
-import type { RecordTarget } from './range-reply-codec.js'
-import { FRAME_BYTES_LEAVE, FRAME_BYTES_MAX, FRAME_HEAD_BYTES, FRAME_ROOM_BYTES } from './record.js'
+import { CHECKSUM_BYTES, EMPTY_HEAD, FRAME_BYTES_MAX, FRAME_FLUSH_BYTES, FRAME_HEAD_BYTES } from './record.js'
 
 /** A writer that grew beyond this is replaced, to release its memory. */
 const WRITER_BYTES_MAX = 1024 * 1024
@@ -10,14 +9,12 @@ const WRITER_BYTES_MAX = 1024 * 1024
  * The send buffer for one peer: the open frame, and finished frames that the transport refused.
  * Records keep their order and are never dropped, so writers must limit `waitingBytes` themselves.
  */
-export class OutgoingFrames implements RecordTarget {
+export class OutgoingFrames {
   readonly #send: (frame: Uint8Array) => boolean
   readonly #durableBatch: () => number
   #writer = newWriter()
   #waiting: Uint8Array[] = []
   #waitingBytes = 0
-  framesSent = 0
-  bytesSent = 0
 
   /** `durableBatch` is read when a frame is complete, so it covers every acknowledgement inside. */
   constructor(send: (frame: Uint8Array) => boolean, durableBatch: () => number) {
@@ -43,20 +40,20 @@ export class OutgoingFrames implements RecordTarget {
   }
 
   endRecord(): void {
-    if (this.#writer.length >= FRAME_BYTES_LEAVE) this.flush()
+    if (this.#writer.length >= FRAME_FLUSH_BYTES) this.flush()
   }
 
   flush(): void {
     if (this.isEmpty) return
     const frame = this.#takeFrame()
-    if (!this.isBlocked && this.#trySend(frame)) return
+    if (!this.isBlocked && this.#send(frame)) return
     this.#waiting.push(frame)
     this.#waitingBytes += frame.length
   }
 
   retry(): void {
     let sent = 0
-    while (sent < this.#waiting.length && this.#trySend(this.#waiting[sent]!)) {
+    while (sent < this.#waiting.length && this.#send(this.#waiting[sent]!)) {
       this.#waitingBytes -= this.#waiting[sent]!.length
       sent++
     }
@@ -69,20 +66,13 @@ export class OutgoingFrames implements RecordTarget {
     this.#writer = newWriter()
   }
 
-  #trySend(frame: Uint8Array): boolean {
-    if (!this.#send(frame)) return false
-    this.framesSent++
-    this.bytesSent += frame.length
-    return true
-  }
-
   /** Copies the frame, because the transport takes ownership of it. */
   #takeFrame(): Uint8Array {
     const { length } = this.#writer
     assert(length <= FRAME_BYTES_MAX, 'a frame is within its limit')
     const frame = Buffer.allocUnsafe(length)
     this.#writer.view().copy(frame)
-    frame.writeUIntBE(this.#durableBatch(), FRAME_ROOM_BYTES, FRAME_HEAD_BYTES - FRAME_ROOM_BYTES)
+    frame.writeUIntBE(this.#durableBatch(), CHECKSUM_BYTES, FRAME_HEAD_BYTES - CHECKSUM_BYTES)
     if (length > WRITER_BYTES_MAX) this.#writer = newWriter()
     else {
       this.#writer.clear()
@@ -95,5 +85,3 @@ export class OutgoingFrames implements RecordTarget {
 function newWriter(): ByteWriter {
   return new ByteWriter(16 * 1024).raw(EMPTY_HEAD)
 }
-
-const EMPTY_HEAD = new Uint8Array(FRAME_HEAD_BYTES)

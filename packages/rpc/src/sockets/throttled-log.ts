@@ -4,7 +4,7 @@ const REPEAT_MS = 60_000
 const KEYS_MAX = 256
 
 /** Keeps outsiders from flooding the log: warns once a minute per event and key. */
-export class QuietLog {
+export class ThrottledLog {
   readonly #logger: Logger
   readonly #clock: Clock
   readonly #loggedAt = new Map<string, number>()

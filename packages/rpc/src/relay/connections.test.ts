@@ -1,9 +1,8 @@
-import { type NodeId, silentLogger } from '@cordillera/base'
+import { ManualClock, type NodeId, silentLogger } from '@cordillera/base'
 import { beforeEach, describe, expect, it } from 'vitest'
-import { PeerLinks } from './peer-links.js'
-import type { RangeReply, RangeRequest } from './range-call.js'
-import { ManualClock } from './testing/manual-clock.js'
-import { MemoryNetwork } from './testing/memory-network.js'
+import { PeerLinks } from '../peer-links.js'
+import type { RangeReply, RangeRequest } from '../range-call.js'
+import { MemoryNetwork } from '../testing/memory-network.js'
 
 const write: RangeRequest = { kind: 'write', rangeId: 4, count: 1, block: Buffer.from('block') }
 const written: RangeReply = { kind: 'written', outcomes: [9] }
@@ -40,7 +39,7 @@ async function start(count: number, pairs: readonly (readonly [NodeId, NodeId])[
   clock.pass(3_000)
 }
 
-function isHeard(from: NodeId, to: NodeId): boolean {
+function canCall(from: NodeId, to: NodeId): boolean {
   const replies: unknown[] = []
   links.get(from)!.call(to, write, (reply) => replies.push(reply))
   clock.pass(100)
@@ -70,13 +69,13 @@ describe('two nodes without a direct connection', () => {
     network.cut(1, 2)
     clock.pass(1_000)
     expect(events.sort()).toEqual(['1 down 2', '1 up 2', '2 down 1', '2 up 1'])
-    expect(isHeard(1, 2) && isHeard(2, 1)).toBe(true)
+    expect(canCall(1, 2) && canCall(2, 1)).toBe(true)
     expect([relayed(1), relayed(2), relayed(3)]).toEqual([1, 1, 0])
     clock.pass(60_000)
     expect(events).toHaveLength(4)
   })
 
-  it("reach each other through a chain of relays", async () => {
+  it('reach each other through a chain of relays', async () => {
     await start(5, [
       [1, 4],
       [4, 2],
@@ -84,11 +83,11 @@ describe('two nodes without a direct connection', () => {
       [5, 3],
     ])
     for (const from of links.keys()) {
-      for (const to of links.keys()) expect(from === to || isHeard(from, to), `${from} to ${to}`).toBe(true)
+      for (const to of links.keys()) expect(from === to || canCall(from, to), `${from} to ${to}`).toBe(true)
     }
   })
 
-  it("find a longer route when the short ones fail", async () => {
+  it('find a longer route when the short ones fail', async () => {
     await start(4, [
       [1, 3],
       [1, 4],
@@ -96,14 +95,14 @@ describe('two nodes without a direct connection', () => {
       [2, 4],
       [3, 4],
     ])
-    expect(isHeard(1, 2)).toBe(true)
+    expect(canCall(1, 2)).toBe(true)
     network.cut(2, 3)
     network.cut(1, 4)
     clock.pass(4_000)
-    expect(isHeard(1, 2) && isHeard(2, 1)).toBe(true)
+    expect(canCall(1, 2) && canCall(2, 1)).toBe(true)
   })
 
-  it("report lost calls when the relay drops a frame", async () => {
+  it('report lost calls when the relay drops a frame', async () => {
     await start(3, [
       [1, 3],
       [2, 3],
@@ -116,16 +115,16 @@ describe('two nodes without a direct connection', () => {
     between.mode = 'open'
     clock.pass(3_000)
     expect(replies).toEqual([undefined])
-    expect(isHeard(1, 2) && isHeard(2, 1)).toBe(true)
+    expect(canCall(1, 2) && canCall(2, 1)).toBe(true)
   })
 
-  it("stay disconnected if there is no route", async () => {
+  it('stay disconnected if there is no route', async () => {
     await start(4, [
       [1, 3],
       [2, 4],
     ])
-    expect(isHeard(1, 2)).toBe(false)
-    expect(isHeard(1, 3)).toBe(true)
+    expect(canCall(1, 2)).toBe(false)
+    expect(canCall(1, 3)).toBe(true)
     const sent = network.nodes.get(1)!.sent.length
     clock.pass(10_000)
     // Only pings.
@@ -149,10 +148,10 @@ describe('a direct connection that comes back', () => {
     expect([relayed(1), relayed(2)]).toEqual([1, 1])
     clock.pass(5_000)
     expect([relayed(1), relayed(2)]).toEqual([0, 0])
-    expect(isHeard(1, 2) && isHeard(2, 1)).toBe(true)
+    expect(canCall(1, 2) && canCall(2, 1)).toBe(true)
   })
 
-  it("is used less and less if it keeps flapping", async () => {
+  it('is used less and less if it keeps flapping', async () => {
     await start(3, triangle)
     events = []
     for (let second = 0; second < 300; second += 10) {
@@ -166,7 +165,7 @@ describe('a direct connection that comes back', () => {
     expect([relayed(1), relayed(2)]).toEqual([0, 0])
   })
 
-  it("is used at once if the peer has restarted", async () => {
+  it('is used at once if the peer has restarted', async () => {
     await start(3, triangle)
     network.cut(1, 2)
     clock.pass(2_000)

@@ -1,21 +1,30 @@
 import { ByteReader, type RangeId } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
-import { readAnswer, readAsk, readAskFailed } from './ask-codec.js'
-import { malformed, readId, readMessage } from './raft-codec.js'
-import type { RangeReply, RangeRequest } from './range-call.js'
-import { type ReplyShape, readReply, readReplyHead } from './range-reply-codec.js'
+import type { RangeReply, RangeRequest } from '../range-call.js'
+import type { SnapshotMessage } from '../snapshot-message.js'
+import { readAsk, readError } from './ask-codec.js'
+import { BODY_BYTES_MAX } from './call-body.js'
+import { readMessage } from './raft-codec.js'
+import { LAST, type ReplyShape, readReply } from './range-reply-codec.js'
 import { readRequest } from './range-request-codec.js'
-import { FRAME_BYTES_MAX, FRAME_HEAD_BYTES, FRAME_ROOM_BYTES, RecordKind } from './record.js'
+import {
+  CHECKSUM_BYTES,
+  FRAME_BYTES_MAX,
+  FRAME_HEAD_BYTES,
+  malformed,
+  RecordKind,
+  readFlags,
+  readId,
+} from './record.js'
 import { readSnapshotMessage } from './snapshot-codec.js'
-import type { SnapshotMessage } from './snapshot-message.js'
 
 /** Receives the records of a frame. Its methods may throw only `CORRUPT`. */
 export interface RecordSink {
   /** If true, the remaining records are skipped. */
-  readonly isDeaf: boolean
+  readonly ignoresInput: boolean
   /** Called first for each frame, with the last durable batch of the sender's log. */
   onDurable(batch: number): void
-  onLife(recoveredBatch: number, nonce: number): void
+  onBoot(recoveredBatch: number, nonce: number): void
   onOutdated(detail: string): void
   onPing(sequence: number): void
   onPong(sequence: number): void
@@ -32,16 +41,14 @@ export interface RecordSink {
 
 /** Delivers each record before decoding the next. Throws `CORRUPT` at the first malformed one. */
 export function readFrame(frame: Uint8Array, sink: RecordSink): void {
-  if (frame.length < FRAME_HEAD_BYTES || frame.length > FRAME_BYTES_MAX) throw malformed('a frame of this length')
+  if (frame.length < FRAME_HEAD_BYTES || frame.length > FRAME_BYTES_MAX) throw malformed('invalid frame length')
   const reader = new ByteReader(frame, FRAME_HEAD_BYTES)
-  if (!sink.isDeaf) sink.onDurable(durableBatchOf(frame))
-  while (reader.remaining > 0 && !sink.isDeaf) {
+  if (!sink.ignoresInput) sink.onDurable(durableBatchOf(frame))
+  while (reader.remaining > 0 && !sink.ignoresInput) {
     const kind = reader.u8()
     if (kind >= RecordKind.voteRequest && kind <= RecordKind.snapshotRequest) {
       const rangeId = readId(reader)
-      const message = readMessage(reader, kind)
-      if (message === undefined) throw malformed('a record of an unknown kind')
-      sink.onRaft(rangeId, message)
+      sink.onRaft(rangeId, readMessage(reader, kind))
     } else if (kind >= RecordKind.write && kind <= RecordKind.outcome) {
       const callId = readId(reader)
       sink.onRequest(callId, readRequest(reader, kind))
@@ -57,19 +64,24 @@ export function readFrame(frame: Uint8Array, sink: RecordSink): void {
 
 function durableBatchOf(frame: Uint8Array): number {
   let batch = 0
-  for (let i = FRAME_ROOM_BYTES; i < FRAME_HEAD_BYTES; i++) batch = batch * 256 + frame[i]!
+  for (let i = CHECKSUM_BYTES; i < FRAME_HEAD_BYTES; i++) batch = batch * 256 + frame[i]!
   return batch
 }
 
 function readReplyRecord(reader: ByteReader, kind: number, sink: RecordSink): void {
-  const head = readReplyHead(reader)
-  const shape = sink.shapeOf(head.callId)
+  const callId = reader.varint()
+  const last = readFlags(reader, LAST) === LAST
+  const bodyLength = reader.u32()
+  if (bodyLength > reader.remaining) throw malformed('truncated reply')
+  const shape = sink.shapeOf(callId)
   if (shape === undefined) {
-    reader.raw(head.bodyLength)
+    reader.skip(bodyLength)
     return
   }
-  const reply = readReply(reader, kind, head, shape)
-  if (reply !== undefined) sink.onReply(head.callId, reply)
+  const end = reader.offset + bodyLength
+  const reply = readReply(reader, kind, last, shape)
+  if (reader.offset !== end) throw malformed('wrong reply length')
+  if (reply !== undefined) sink.onReply(callId, reply)
 }
 
 function readOther(reader: ByteReader, kind: number, sink: RecordSink): void {
@@ -81,8 +93,8 @@ function readOther(reader: ByteReader, kind: number, sink: RecordSink): void {
     case RecordKind.pong:
       sink.onPong(id)
       break
-    case RecordKind.life:
-      sink.onLife(id, reader.varint())
+    case RecordKind.boot:
+      sink.onBoot(id, reader.varint())
       break
     case RecordKind.outdated:
       sink.onOutdated(reader.text(OUTDATED_DETAIL_BYTES_MAX))
@@ -93,13 +105,13 @@ function readOther(reader: ByteReader, kind: number, sink: RecordSink): void {
       break
     }
     case RecordKind.answer:
-      sink.onAnswer(id, readAnswer(reader))
+      sink.onAnswer(id, reader.bytes(BODY_BYTES_MAX))
       break
     case RecordKind.askFailed:
-      sink.onAskFailed(id, readAskFailed(reader))
+      sink.onAskFailed(id, readError(reader))
       break
     default:
-      throw malformed('a record of an unknown kind')
+      throw malformed('unknown kind')
   }
 }
 

@@ -1,7 +1,7 @@
 import type { Incarnation, NodeId } from '@cordillera/base'
 
 /** Identifies one start of a node. */
-export interface Life {
+export interface Boot {
   readonly incarnation: Incarnation
   /** The last batch that recovery found in the log. */
   readonly recoveredBatch: number
@@ -10,7 +10,7 @@ export interface Life {
 }
 
 interface Known {
-  life: Life
+  boot: Boot
   durableBatch: number
 }
 
@@ -25,16 +25,16 @@ interface Known {
  *
  * The history is only in memory. A rollback goes unnoticed if all peers restart as well.
  */
-export class PeerLives {
+export class PeerHistory {
   readonly #known = new Map<NodeId, Known>()
 
   /** Records the boot, or returns the reason why it contradicts the node's history. */
-  begin(node: NodeId, life: Life): string | undefined {
+  begin(node: NodeId, boot: Boot): string | undefined {
     const known = this.#known.get(node)
-    const contradiction = known && contradictionOf(known, life)
+    const contradiction = known && contradictionOf(known, boot)
     if (contradiction !== undefined) return contradiction
-    const durableBatch = Math.max(known?.durableBatch ?? 0, life.recoveredBatch)
-    this.#known.set(node, { life, durableBatch })
+    const durableBatch = Math.max(known?.durableBatch ?? 0, boot.recoveredBatch)
+    this.#known.set(node, { boot, durableBatch })
     return undefined
   }
 
@@ -44,13 +44,13 @@ export class PeerLives {
   }
 }
 
-function contradictionOf({ life, durableBatch }: Known, next: Life): string | undefined {
-  if (next.incarnation < life.incarnation) {
-    return `start ${life.incarnation} was met before, and this one says it is start ${next.incarnation}`
+function contradictionOf({ boot, durableBatch }: Known, next: Boot): string | undefined {
+  if (next.incarnation < boot.incarnation) {
+    return `incarnation ${next.incarnation} connected after incarnation ${boot.incarnation}`
   }
-  if (next.incarnation === life.incarnation) {
-    return next.nonce === life.nonce ? undefined : `another process says that it is start ${next.incarnation} too`
+  if (next.incarnation === boot.incarnation) {
+    return next.nonce === boot.nonce ? undefined : `another process also claims incarnation ${next.incarnation}`
   }
   if (next.recoveredBatch >= durableBatch) return undefined
-  return `its log was durable through batch ${durableBatch}, and start ${next.incarnation} found ${next.recoveredBatch}`
+  return `its log was durable through batch ${durableBatch}, but now ends at ${next.recoveredBatch}`
 }

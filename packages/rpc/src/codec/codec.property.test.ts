@@ -2,16 +2,16 @@ import { CordilleraError } from '@cordillera/base'
 import { type AppendRequest, sealEntry } from '@cordillera/raft-core'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
+import type { RangeReply, RangeRequest } from '../range-call.js'
+import { framesOf, RecordedSink, recordsOf } from '../testing/frames.js'
+import { calls, messages, requests, snapshotMessages } from '../testing/samples.js'
 import { writeAnswer, writeAsk, writeAskFailed } from './ask-codec.js'
 import { writeMessage } from './raft-codec.js'
-import type { RangeReply, RangeRequest } from './range-call.js'
 import { PART_BYTES, replyShape, writeReply } from './range-reply-codec.js'
 import { writeRequest } from './range-request-codec.js'
 import { readFrame } from './read-frame.js'
-import { FRAME_BYTES_LEAVE, FRAME_HEAD_BYTES, RecordKind } from './record.js'
+import { FRAME_FLUSH_BYTES, FRAME_HEAD_BYTES, RecordKind } from './record.js'
 import { writeSnapshotMessage } from './snapshot-codec.js'
-import { framesOf, RecordedSink, recordsOf } from './testing/frames.js'
-import { calls, messages, requests, snapshotMessages } from './testing/samples.js'
 
 const corrupt = expect.objectContaining({ code: 'CORRUPT' })
 
@@ -21,8 +21,8 @@ const atHighestVersion: { request: RangeRequest; reply: RangeReply } = {
   reply: { kind: 'written', outcomes: [Number.MAX_SAFE_INTEGER] },
 }
 
-describe("the codec", () => {
-  it("round-trips Raft messages in order", () => {
+describe('the codec', () => {
+  it('round-trips Raft messages in order', () => {
     fc.assert(
       fc.property(fc.array(fc.tuple(fc.integer({ min: 1, max: 2 ** 40 }), messages), { maxLength: 20 }), (all) => {
         const frames = framesOf(({ out }) => {
@@ -34,7 +34,7 @@ describe("the codec", () => {
     )
   })
 
-  it("round-trips requests and replies", () => {
+  it('round-trips requests and replies', () => {
     fc.assert(
       fc.property(fc.array(calls, { maxLength: 8 }), (all) => {
         const sink = new RecordedSink()
@@ -57,7 +57,7 @@ describe("the codec", () => {
     )
   })
 
-  it("round-trips snapshot messages", () => {
+  it('round-trips snapshot messages', () => {
     fc.assert(
       fc.property(fc.array(snapshotMessages, { maxLength: 10 }), (all) => {
         const frames = framesOf(({ out }) => {
@@ -68,7 +68,7 @@ describe("the codec", () => {
     )
   })
 
-  it("round-trips typed calls, pings and pongs", () => {
+  it('round-trips typed calls, pings and pongs', () => {
     const body = Buffer.from([0xc0])
     const frames = framesOf(({ out }) => {
       out.u8(RecordKind.ping).varint(300).u8(RecordKind.pong).varint(1)
@@ -81,7 +81,7 @@ describe("the codec", () => {
     expect(recordsOf(frames)).toEqual([...expected, { callId: 8, error }])
   })
 
-  it("rejects replies that do not match their request, and skips unexpected ones", () => {
+  it('rejects replies that do not match their request, and skips unexpected ones', () => {
     fc.assert(
       fc.property(calls, requests, ({ request, reply }, other) => {
         const frames = framesOf((target) => {
@@ -105,8 +105,8 @@ describe("the codec", () => {
   })
 })
 
-describe("a large reply", () => {
-  it("to a read is split across frames and reassembled", () => {
+describe('a large reply', () => {
+  it('to a read is split across frames and reassembled', () => {
     const values = Array.from({ length: 40 }, (_, i) =>
       i % 5 === 0 ? undefined : { version: i, value: Buffer.alloc(1 << 20, i) },
     )
@@ -122,7 +122,7 @@ describe("a large reply", () => {
     sink.shapes.set(5, shape)
     const sent = framesOf((frames) => writeReply(frames, 5, { kind: 'values', values }))
     expect(sent.length).toBe(32)
-    for (const { length } of sent) expect(length).toBeLessThan(PART_BYTES + FRAME_BYTES_LEAVE + (1 << 20))
+    for (const { length } of sent) expect(length).toBeLessThan(PART_BYTES + FRAME_FLUSH_BYTES + (1 << 20))
     const [{ reply }] = recordsOf(sent, sink) as [{ reply: { values: typeof values } }]
     expect(reply.values.length).toBe(40)
     reply.values.forEach((value, i) => {
@@ -131,7 +131,7 @@ describe("a large reply", () => {
     })
   })
 
-  it("to a scan is split across frames and reassembled", () => {
+  it('to a scan is split across frames and reassembled', () => {
     const entries = Array.from({ length: 5000 }, (_, i) => ({
       key: `key ${i}`,
       version: i + 1,
@@ -153,7 +153,13 @@ describe("a large reply", () => {
 
 describe('the entries of an append', () => {
   const append = (payloadBytes: number): AppendRequest => ({
-    ...{ kind: 'append-request', from: 1, to: 2, term: 3, prevIndex: 9, prevTerm: 2, commitIndex: 9 },
+    kind: 'append-request',
+    from: 1,
+    to: 2,
+    term: 3,
+    prevIndex: 9,
+    prevTerm: 2,
+    commitIndex: 9,
     entries: [sealEntry(3, 10, 0, Buffer.alloc(18 + payloadBytes, 7))],
   })
   const decoded = (frame: Uint8Array): Uint8Array => {
@@ -161,7 +167,7 @@ describe('the entries of an append', () => {
     return record.message.entries[0]!.bytes
   }
 
-  it("are copied only if the frame is much larger than they are", () => {
+  it('are copied only if the frame is much larger than they are', () => {
     const [small] = framesOf(({ out }) => writeMessage(out, 1, append(50_000)))
     expect(decoded(small!).buffer).toBe(small!.buffer)
     const [large] = framesOf(({ out }) => {
@@ -173,7 +179,7 @@ describe('the entries of an append', () => {
     expect(Buffer.compare(bytes, append(50_000).entries[0]!.bytes)).toBe(0)
   })
 
-  it("are rejected if indexes have gaps or terms are out of order", () => {
+  it('are rejected if indexes have gaps or terms are out of order', () => {
     const entry = (term: number, index: number) => sealEntry(term, index, 0, Buffer.alloc(20))
     const bad = [
       [entry(3, 11)],
@@ -189,7 +195,7 @@ describe('the entries of an append', () => {
   })
 })
 
-describe("readFrame", () => {
+describe('readFrame', () => {
   const anyFrame = fc
     .tuple(fc.array(fc.tuple(fc.integer({ min: 1, max: 9 }), messages), { maxLength: 5 }), fc.array(calls))
     .map(([raft, all]) => {
@@ -215,7 +221,7 @@ describe("readFrame", () => {
     }
   }
 
-  it("throws only CORRUPT on random bytes", () => {
+  it('throws only CORRUPT on random bytes', () => {
     fc.assert(
       fc.property(
         fc.uint8Array({ maxLength: 200 }),
@@ -234,7 +240,7 @@ describe("readFrame", () => {
     )
   })
 
-  it("throws only CORRUPT on mutated frames", () => {
+  it('throws only CORRUPT on mutated frames', () => {
     const mutation = fc.record({ at: fc.nat(), byte: fc.nat(255), cut: fc.option(fc.nat()) })
     fc.assert(
       fc.property(anyFrame, fc.array(mutation, { minLength: 1, maxLength: 4 }), (sample, mutations) => {
@@ -253,7 +259,7 @@ describe("readFrame", () => {
     )
   })
 
-  it("rejects huge counts and lengths without allocating", () => {
+  it('rejects huge counts and lengths without allocating', () => {
     const huge = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x0f]
     const bodies = [
       [RecordKind.appendRequest, 1, 1, 2, 3, 0, 0, 0, ...huge, ...huge],

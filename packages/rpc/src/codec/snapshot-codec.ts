@@ -1,8 +1,7 @@
 import { assert, assertNever, type ByteReader, type ByteWriter } from '@cordillera/base'
 import { PREFIXED_KEY_BYTES_MAX, type Span } from '@cordillera/ranges'
-import { malformed, readFlags, readId } from './raft-codec.js'
-import { RECORD_BYTES_MAX, RecordKind } from './record.js'
-import type { SnapshotMessage, SnapshotOutcome } from './snapshot-message.js'
+import type { SnapshotMessage, SnapshotOutcome } from '../snapshot-message.js'
+import { malformed, RECORD_BYTES_MAX, RecordKind, readFlags, readId } from './record.js'
 
 /** Snapshot records: `u8 kind, streamId`, then the message's fields in order. */
 const OUTCOMES: readonly SnapshotOutcome[] = ['installed', 'unwanted', 'failed']
@@ -52,7 +51,7 @@ export function readSnapshotMessage(reader: ByteReader, kind: number): SnapshotM
       return { kind: 'snapshot-credit', streamId, chunks: reader.varint() }
     default: {
       const outcome = OUTCOMES[reader.u8()]
-      if (outcome === undefined) throw malformed('an unknown outcome of a snapshot')
+      if (outcome === undefined) throw malformed('unknown snapshot outcome')
       return { kind: 'snapshot-ended', streamId, outcome }
     }
   }

@@ -8,10 +8,16 @@ import {
   type VersionedValue,
   writeDescriptor,
 } from '@cordillera/ranges'
-import { malformed, readFlags } from './raft-codec.js'
-import type { RangeReply, RangeRequest, RefusedReply, ScannedReply } from './range-call.js'
+import {
+  type RangeReply,
+  type RangeRequest,
+  REFUSAL_REASONS,
+  type RefusedReply,
+  type ScannedReply,
+} from '../range-call.js'
+import type { OutgoingFrames } from './outgoing-frames.js'
 import { writeKey } from './range-request-codec.js'
-import { RecordKind } from './record.js'
+import { malformed, RecordKind, readFlags } from './record.js'
 
 /**
  * Reply records: `u8 kind, callId, u8 last, u32 bodyLength`, then the body.
@@ -29,25 +35,10 @@ import { RecordKind } from './record.js'
 /** Large replies are split into records of about this size, so they can span frames. */
 export const PART_BYTES = 256 * 1024
 
-const LAST = 1
+export const LAST = 1
 const EACH = 0
 const CONSECUTIVE = 1
 const NEGATIVE = 1
-const reasons: readonly RefusedReply['reason'][] = [
-  'not-leader',
-  'no-range',
-  'epoch-mismatch',
-  'overloaded',
-  'lost',
-  'closing',
-  'snapshot-expired',
-  'not-ready',
-  'merging',
-  'disk-full',
-  'no-timestamps',
-  'damaged',
-  'unreadable',
-]
 const STATES = ['absent', 'pending', 'committed', 'aborted', 'staged'] as const
 const DESCRIPTOR_BYTES_MIN = 7
 
@@ -59,12 +50,7 @@ export function replyBytes(reply: RangeReply): number {
   return bytes
 }
 
-export interface RecordTarget {
-  readonly out: ByteWriter
-  endRecord(): void
-}
-
-export function writeReply(target: RecordTarget, callId: number, reply: RangeReply): void {
+export function writeReply(target: OutgoingFrames, callId: number, reply: RangeReply): void {
   switch (reply.kind) {
     case 'written':
       writeWritten(target, callId, reply.outcomes)
@@ -88,7 +74,7 @@ export function writeReply(target: RecordTarget, callId: number, reply: RangeRep
       writeRefused(target, callId, reply)
       break
     case 'unknown':
-      endRecord(target, target.out, beginRecord(target.out, RecordKind.unknown, callId, true))
+      writeNumbers(target, callId, RecordKind.unknown)
       break
     default:
       assertNever(reply)
@@ -97,20 +83,17 @@ export function writeReply(target: RecordTarget, callId: number, reply: RangeRep
 
 /** Returns the offset of the body. */
 function beginRecord(out: ByteWriter, kind: number, callId: number, last: boolean): number {
-  out
-    .u8(kind)
-    .varint(callId)
-    .u8(last ? LAST : 0)
-    .u32(0)
+  out.u8(kind).varint(callId)
+  out.u8(last ? LAST : 0).u32(0)
   return out.length
 }
 
-function endRecord(target: RecordTarget, out: ByteWriter, bodyAt: number): void {
+function endRecord(target: OutgoingFrames, out: ByteWriter, bodyAt: number): void {
   out.patchU32(bodyAt - 4, out.length - bodyAt)
   target.endRecord()
 }
 
-function writeWritten(target: RecordTarget, callId: number, outcomes: readonly number[]): void {
+function writeWritten(target: OutgoingFrames, callId: number, outcomes: readonly number[]): void {
   const { out } = target
   const bodyAt = beginRecord(out, RecordKind.written, callId, true)
   const first = outcomes[0] ?? 1
@@ -122,22 +105,22 @@ function writeWritten(target: RecordTarget, callId: number, outcomes: readonly n
   endRecord(target, out, bodyAt)
 }
 
-function writeNumbers(target: RecordTarget, callId: number, kind: number, ...numbers: readonly number[]): void {
+function writeNumbers(target: OutgoingFrames, callId: number, kind: number, ...numbers: readonly number[]): void {
   const { out } = target
   const bodyAt = beginRecord(out, kind, callId, true)
   for (const number of numbers) out.varint(number)
   endRecord(target, out, bodyAt)
 }
 
-function writeRefused(target: RecordTarget, callId: number, reply: RefusedReply): void {
+function writeRefused(target: OutgoingFrames, callId: number, reply: RefusedReply): void {
   const { out } = target
   const bodyAt = beginRecord(out, RecordKind.refused, callId, true)
-  out.u8(reasons.indexOf(reply.reason)).varint(reply.leader).varint(reply.descriptors.length)
+  out.u8(REFUSAL_REASONS.indexOf(reply.reason)).varint(reply.leader).varint(reply.descriptors.length)
   for (const descriptor of reply.descriptors) writeDescriptor(out, descriptor)
   endRecord(target, out, bodyAt)
 }
 
-function writeValues(target: RecordTarget, callId: number, values: readonly (VersionedValue | undefined)[]): void {
+function writeValues(target: OutgoingFrames, callId: number, values: readonly (VersionedValue | undefined)[]): void {
   let from = 0
   do {
     let to = from
@@ -151,7 +134,7 @@ function writeValues(target: RecordTarget, callId: number, values: readonly (Ver
   } while (from < values.length)
 }
 
-function writeScanned(target: RecordTarget, callId: number, { entries, more }: ScannedReply): void {
+function writeScanned(target: OutgoingFrames, callId: number, { entries, more }: ScannedReply): void {
   let from = 0
   do {
     let to = from
@@ -200,34 +183,8 @@ function resultsOf(request: RangeRequest): number {
   return request.kind === 'scan' ? request.limit : request.count
 }
 
-export interface ReplyHead {
-  readonly callId: number
-  readonly last: boolean
-  readonly bodyLength: number
-}
-
-export function readReplyHead(reader: ByteReader): ReplyHead {
-  const callId = reader.varint()
-  const last = readFlags(reader, LAST) === LAST
-  const bodyLength = reader.u32()
-  if (bodyLength > reader.remaining) throw malformed('a reply that is cut off')
-  return { callId, last, bodyLength }
-}
-
 /** Returns undefined if the reply continues in another record. */
-export function readReply(
-  reader: ByteReader,
-  kind: number,
-  head: ReplyHead,
-  shape: ReplyShape,
-): RangeReply | undefined {
-  const end = reader.offset + head.bodyLength
-  const reply = readBody(reader, kind, head.last, shape)
-  if (reader.offset !== end) throw malformed('a reply of another length')
-  return reply
-}
-
-function readBody(reader: ByteReader, kind: number, last: boolean, shape: ReplyShape): RangeReply | undefined {
+export function readReply(reader: ByteReader, kind: number, last: boolean, shape: ReplyShape): RangeReply | undefined {
   switch (kind) {
     case RecordKind.written:
       return { kind: 'written', outcomes: readOutcomes(reader, shape) }
@@ -236,14 +193,14 @@ function readBody(reader: ByteReader, kind: number, last: boolean, shape: ReplyS
     case RecordKind.scanned:
       return readScanned(reader, last, shape)
     case RecordKind.issued:
-      if (shape.kind !== 'timestamps') throw malformed('an answer to another request')
+      if (shape.kind !== 'timestamps') throw malformed('reply does not match request')
       return { kind: 'timestamps', first: reader.varint(), safePoint: reader.varint() }
     case RecordKind.indexed:
-      if (shape.kind !== 'index') throw malformed('an answer to another request')
+      if (shape.kind !== 'index') throw malformed('reply does not match request')
       return { kind: 'indexed', index: reader.varint() }
     case RecordKind.decided: {
       const state = STATES[reader.varint()]
-      if (shape.kind !== 'outcome' || state === undefined) throw malformed('an answer to another request')
+      if (shape.kind !== 'outcome' || state === undefined) throw malformed('reply does not match request')
       return { kind: 'decided', state, version: reader.varint() }
     }
     case RecordKind.refused:
@@ -251,18 +208,18 @@ function readBody(reader: ByteReader, kind: number, last: boolean, shape: ReplyS
     case RecordKind.unknown:
       return { kind: 'unknown' }
     default:
-      throw malformed('a reply of an unknown kind')
+      throw malformed('unknown reply kind')
   }
 }
 
 function readOutcomes(reader: ByteReader, shape: ReplyShape): number[] {
   const mode = reader.u8()
   const count = reader.varint()
-  if (shape.kind !== 'write' || count !== shape.count) throw malformed('an answer to another request')
+  if (shape.kind !== 'write' || count !== shape.count) throw malformed('reply does not match request')
   const outcomes: number[] = []
   if (mode === CONSECUTIVE) {
     const first = reader.varint()
-    if (first < 1 || first - 1 > Number.MAX_SAFE_INTEGER - count) throw malformed('versions that are none')
+    if (first < 1 || first - 1 > Number.MAX_SAFE_INTEGER - count) throw malformed('invalid versions')
     for (let i = 0; i < count; i++) outcomes.push(first + i)
   } else if (mode === EACH) {
     for (let i = 0; i < count; i++) {
@@ -270,7 +227,7 @@ function readOutcomes(reader: ByteReader, shape: ReplyShape): number[] {
       const magnitude = reader.varint()
       outcomes.push(isNegative && magnitude !== 0 ? -magnitude : magnitude)
     }
-  } else throw malformed('outcomes in an unknown mode')
+  } else throw malformed('unknown outcome encoding')
   return outcomes
 }
 
@@ -278,13 +235,13 @@ function readValues(reader: ByteReader, last: boolean, shape: ReplyShape): Range
   shape.values ??= []
   const { values } = shape
   const count = reader.varint()
-  if (shape.kind !== 'read' || count > shape.count - values.length) throw malformed('an answer to another request')
+  if (shape.kind !== 'read' || count > shape.count - values.length) throw malformed('reply does not match request')
   for (let i = 0; i < count; i++) {
     const version = reader.varint()
     values.push(version === 0 ? undefined : { version, value: reader.bytes(VALUE_BYTES_MAX) })
   }
   if (!last) return undefined
-  if (values.length === 0 && shape.count > 0) throw malformed('an answer without a value')
+  if (values.length === 0 && shape.count > 0) throw malformed('read reply has no values')
   return { kind: 'values', values }
 }
 
@@ -293,7 +250,7 @@ function readScanned(reader: ByteReader, last: boolean, shape: ReplyShape): Rang
   const { entries } = shape
   const more = readFlags(reader, 1) === 1
   const count = reader.varint()
-  if (shape.kind !== 'scan' || count > shape.count - entries.length) throw malformed('an answer to another request')
+  if (shape.kind !== 'scan' || count > shape.count - entries.length) throw malformed('reply does not match request')
   for (let i = 0; i < count; i++) {
     const key = reader.key(PREFIXED_KEY_BYTES_MAX)
     const version = reader.varint()
@@ -303,8 +260,8 @@ function readScanned(reader: ByteReader, last: boolean, shape: ReplyShape): Rang
 }
 
 function readRefused(reader: ByteReader): RefusedReply {
-  const reason = reasons[reader.u8()]
-  if (reason === undefined) throw malformed('a refusal for an unknown reason')
+  const reason = REFUSAL_REASONS[reader.u8()]
+  if (reason === undefined) throw malformed('unknown refusal reason')
   const leader: NodeId = reader.varint()
   const count = reader.varint()
   if (count * DESCRIPTOR_BYTES_MIN > reader.remaining) throw malformed('more descriptors than bytes')

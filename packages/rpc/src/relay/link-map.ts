@@ -3,19 +3,19 @@ import { type MissingLinks, ROUTE_NODES_MAX } from './relay-codec.js'
 
 /** The graph of direct links, built from each node's report of its missing ones. */
 export class LinkMap {
-  readonly #said = new Map<NodeId, MissingLinks>()
+  readonly #reports = new Map<NodeId, MissingLinks>()
 
   /** Returns false unless the report is newer than the node's previous one. */
-  hear(report: MissingLinks): boolean {
-    const former = this.#said.get(report.node)
+  record(report: MissingLinks): boolean {
+    const former = this.#reports.get(report.node)
     if (former !== undefined && !isLater(report, former)) return false
-    this.#said.set(report.node, report)
+    this.#reports.set(report.node, report)
     return true
   }
 
   /** The reports that must be forwarded to `node`, because their authors cannot reach it. */
-  unheardBy(node: NodeId): MissingLinks[] {
-    return [...this.#said.values()].filter(({ missing }) => missing.includes(node))
+  reportsFor(node: NodeId): MissingLinks[] {
+    return [...this.#reports.values()].filter(({ missing }) => missing.includes(node))
   }
 
   /** Finds the shortest indirect route, including both ends. `attempt` breaks ties. */
@@ -42,7 +42,7 @@ export class LinkMap {
 
   /** True if `a` reports a working link and `b` does not contradict it. */
   #areLinked(a: NodeId, b: NodeId): boolean {
-    const [ofA, ofB] = [this.#said.get(a), this.#said.get(b)]
+    const [ofA, ofB] = [this.#reports.get(a), this.#reports.get(b)]
     return ofA !== undefined && !ofA.missing.includes(b) && ofB?.missing.includes(a) !== true
   }
 }

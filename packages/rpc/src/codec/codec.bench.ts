@@ -2,24 +2,23 @@
  * Measures encoding and decoding, in ns per message. Bundle it, then run `node bench.mjs`:
  * `npx rolldown packages/rpc/src/codec/codec.bench.ts --platform node --format esm -o bench.mjs`
  */
+
 import { Buffer } from 'node:buffer'
 import { type Message, sealEntry } from '@cordillera/raft-core'
+import type { RangeReply, RangeRequest } from '../range-call.js'
+import { RecordedSink } from '../testing/frames.js'
 import { OutgoingFrames } from './outgoing-frames.js'
 import { writeMessage } from './raft-codec.js'
-import type { RangeReply, RangeRequest } from './range-call.js'
 import { replyShape, writeReply } from './range-reply-codec.js'
 import { writeRequest } from './range-request-codec.js'
-import { type RecordSink, readFrame } from './read-frame.js'
+import { readFrame } from './read-frame.js'
 
 const FRAMES = 20_000
 const PER_FRAME = 64
 const from = { from: 101, to: 205, term: 7 }
 const samples: Readonly<Record<string, Message>> = {
   heartbeat: { kind: 'heartbeat', ...from, commitIndex: 123_456, readRound: 9, quiesce: false },
-  'append reply': {
-    ...{ kind: 'append-reply', ...from, accepted: true, index: 123_456 },
-    ...{ hintIndex: 0, hintTerm: 0 },
-  },
+  'append reply': { kind: 'append-reply', ...from, accepted: true, index: 123_456, hintIndex: 0, hintTerm: 0 },
   'append of one entry of 330 B': append(1),
   'append of four entries of 330 B': append(4),
 }
@@ -48,30 +47,20 @@ function append(count: number): Message {
 }
 
 let handled = 0
-class CountingSink implements RecordSink {
-  isDeaf = false
+class CountingSink extends RecordedSink {
   shape: ReturnType<typeof replyShape> | undefined
-  onDurable(): void {}
-  onLife(): void {}
-  onOutdated(): void {}
-  onPing(): void {}
-  onPong(): void {}
-  onSnapshot(): void {}
-  onRaft(): void {
+  override onRaft(): void {
     handled++
   }
-  onRequest(): void {
+  override onRequest(): void {
     handled++
   }
-  shapeOf(): ReturnType<typeof replyShape> | undefined {
+  override shapeOf(): ReturnType<typeof replyShape> | undefined {
     return this.shape === undefined ? undefined : { ...this.shape, values: undefined, entries: undefined }
   }
-  onReply(): void {
+  override onReply(): void {
     handled++
   }
-  onAsk(): void {}
-  onAnswer(): void {}
-  onAskFailed(): void {}
 }
 
 function measure(name: string, write: (frames: OutgoingFrames) => void, sink = new CountingSink()): void {

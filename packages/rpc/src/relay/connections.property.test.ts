@@ -1,16 +1,15 @@
 import { Buffer } from 'node:buffer'
-import { type NodeId, silentLogger } from '@cordillera/base'
+import { ManualClock, type NodeId, silentLogger } from '@cordillera/base'
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
-import { PeerLinks } from './peer-links.js'
-import type { RangeReply, RangeRequest } from './range-call.js'
-import { ManualClock } from './testing/manual-clock.js'
-import { MemoryNetwork } from './testing/memory-network.js'
+import { PeerLinks } from '../peer-links.js'
+import type { RangeReply, RangeRequest } from '../range-call.js'
+import { MemoryNetwork } from '../testing/memory-network.js'
 
 const NODES: readonly NodeId[] = [1, 2, 3, 4, 5]
 const node = fc.constantFrom(...NODES)
 const step = fc.record({
-  what: fc.constantFrom('cut', 'mend', 'reset', 'fill', 'drain', 'drain'),
+  what: fc.constantFrom('cut', 'heal', 'reset', 'fill', 'drain', 'drain'),
   from: node,
   to: node,
   calls: fc.array(fc.tuple(node, node), { minLength: 5, maxLength: 10 }),
@@ -34,7 +33,7 @@ class World {
       const handlers = {
         onRaft: () => {},
         onRangeRequest: (from: NodeId, request: RangeRequest, reply: (reply: RangeReply) => void) => {
-          this.#hear(`${from} to ${self}`, request)
+          this.#record(`${from} to ${self}`, request)
           reply({ kind: 'written', outcomes: [1] })
         },
         onSnapshot: () => {},
@@ -66,11 +65,11 @@ class World {
     this.network.cut(a, b)
   }
 
-  mend(a: NodeId, b: NodeId): void {
+  heal(a: NodeId, b: NodeId): void {
     this.#cut.delete(`${Math.min(a, b)}-${Math.max(a, b)}`)
   }
 
-  mendAll(): void {
+  healAll(): void {
     this.#cut.clear()
     for (const transport of this.network.nodes.values()) transport.mode = 'open'
   }
@@ -93,7 +92,7 @@ class World {
     if (isSent) this.unanswered++
   }
 
-  #hear(way: string, request: RangeRequest): void {
+  #record(way: string, request: RangeRequest): void {
     const call = request.kind === 'write' ? Number(Buffer.from(request.block).toString()) : 0
     this.#check(call > (this.#lastHeard.get(way) ?? 0), `call ${call} came late, or twice, from ${way}`)
     this.#lastHeard.set(way, call)
@@ -105,7 +104,7 @@ class World {
   }
 }
 
-it("calls arrive in order and at most once under link failures, and all pairs reconnect", async () => {
+it('calls arrive in order and at most once under link failures, and all pairs reconnect', async () => {
   await fc.assert(
     fc.asyncProperty(fc.array(step, { minLength: 40, maxLength: 80 }), async (steps) => {
       const world = new World()
@@ -118,12 +117,12 @@ it("calls arrive in order and at most once under link failures, and all pairs re
         if (what === 'fill') world.network.nodes.get(from)!.mode = 'full'
         else if (what === 'drain') world.network.nodes.get(from)!.mode = 'open'
         else if (from !== to && what === 'cut') world.cut(from, to)
-        else if (from !== to && what === 'mend') world.mend(from, to)
+        else if (from !== to && what === 'heal') world.heal(from, to)
         else if (from !== to) world.network.cut(from, to)
         for (const [a, b] of calls) if (a !== b) world.call(a, b)
         world.pass(ms)
       }
-      world.mendAll()
+      world.healAll()
       world.cut(1, 2)
       for (let i = 0; i < 60; i++) world.pass(100)
       for (const [self, links] of world.links) {

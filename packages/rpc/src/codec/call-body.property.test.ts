@@ -1,7 +1,7 @@
 import { CordilleraError } from '@cordillera/base'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { BODY_DEPTH_MAX, decodeBody, encodeBody } from './open-body.js'
+import { BODY_DEPTH_MAX, decodeBody, encodeBody } from './call-body.js'
 
 const corrupt = expect.objectContaining({ code: 'CORRUPT' })
 const scalar = fc.oneof(
@@ -25,8 +25,8 @@ const { body } = fc.letrec((tie) => ({
   ),
 }))
 
-describe("the body codec", () => {
-  it("round-trips plain data", () => {
+describe('the body codec', () => {
+  it('round-trips plain data', () => {
     fc.assert(
       fc.property(body, (value) => {
         expect(decodeBody(encodeBody(value))).toEqual(value)
@@ -35,13 +35,13 @@ describe("the body codec", () => {
     )
   })
 
-  it("omits undefined properties and decodes maps as objects", () => {
+  it('omits undefined properties and decodes maps as objects', () => {
     expect(decodeBody(encodeBody({ a: 1, b: undefined, c: [undefined] }))).toEqual({ a: 1, c: [null] })
     expect(decodeBody(encodeBody(new Map([[7, 'seven']])))).toEqual({ 7: 'seven' })
     expect(decodeBody(encodeBody(undefined))).toBeNull()
   })
 
-  it("prevents prototype pollution", () => {
+  it('prevents prototype pollution', () => {
     const bytes = Buffer.concat([
       Buffer.from([0x81, 0xa9]),
       Buffer.from('__proto__'),
@@ -52,7 +52,7 @@ describe("the body codec", () => {
     expect((decoded as { x?: number }).x).toBeUndefined()
   })
 
-  it("throws only CORRUPT on random and mutated bytes", () => {
+  it('throws only CORRUPT on random and mutated bytes', () => {
     const decode = (bytes: Uint8Array): void => {
       try {
         decodeBody(bytes)
@@ -72,7 +72,7 @@ describe("the body codec", () => {
     )
   })
 
-  it("rejects huge counts, deep nesting and extension types", () => {
+  it('rejects huge counts, deep nesting and extension types', () => {
     const nested = (depth: number): Uint8Array => Buffer.concat([Buffer.alloc(depth, 0x91), Buffer.from([0xc0])])
     expect(decodeBody(nested(BODY_DEPTH_MAX))).toBeDefined()
     const bad = [
@@ -91,7 +91,7 @@ describe("the body codec", () => {
     for (const bytes of bad) expect(() => decodeBody(bytes)).toThrow(corrupt)
   })
 
-  it("refuses to encode cycles, dates and oversized bodies", () => {
+  it('refuses to encode cycles, dates and oversized bodies', () => {
     const cyclic: unknown[] = []
     cyclic.push(cyclic)
     for (const bad of [cyclic, new Date(), Buffer.alloc(9 << 20)]) {
