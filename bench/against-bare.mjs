@@ -9,8 +9,8 @@ import { GOALS, scenariosFor } from './scenarios.mjs'
 import { formatGoals, formatRows, summarise } from './summary.mjs'
 
 /**
- * `npm run bench` without a name: a real cluster of three processes against a bare `node:http` server, in turns, and a
- * line in `results.jsonl`. What is measured, and how to read it, is in README.md. Exits with 1 when a request failed.
+ * The default benchmark: compares a three-node cluster with a bare `node:http` server. Exits with 1
+ * if a request fails.
  */
 const HELP = `npm run bench -- [options]          (NAME --help: another benchmark; run.mjs has their names)
   --rounds N           how often everything is measured (5)
@@ -78,7 +78,7 @@ async function main() {
   }
 }
 
-/** Every round measures everything; within a group the order turns by one a round, so that none is always first. */
+/** Rotates the order of the targets each round, so that no target is always measured first. */
 async function runRounds(cluster, bare) {
   const rounds = []
   for (let round = 0; round < options.rounds; round++) {
@@ -110,7 +110,7 @@ function measureScenario({ operation, connections, target }, cluster, bare) {
   return measure(job, target === 'bare' ? [bare] : cluster.nodes)
 }
 
-/** What the last measurement left to do (a flush of the state) must not burden the next. */
+/** Keeps background work, such as a flush, from spilling into the next measurement. */
 async function waitUntilIdle(cluster) {
   const STEP_MS = 250
   const IDLE_SHARE = 0.1

@@ -9,12 +9,11 @@ import { DATA_PATH, describeRun, keepLine, makeRunDirectory } from './run-record
 import { Zipf } from './zipf.mjs'
 
 /**
- * `npm run bench -- balance`: an uneven load on three nodes, and what placement makes of it. Keys are drawn from a Zipf
- * distribution; then others are the hot ones (the hotspot has moved). Each time placement has `--seconds` to balance the
- * leaders' load; then the load stays as it is for as long, and nothing may move any more.
- *
- * Claims: no request fails; the nodes' shares of the load are within a tenth of each other's mean, or one range alone is
- * more than a node's share; no leadership and no replica moves in the time after. Exits with 1 when one is broken.
+ * Checks that placement balances a skewed (Zipf) load, and does so again after the hotspot moves.
+ * Exits with 1 unless all of these hold:
+ * - No request fails.
+ * - Each node's load is within 10 % of the mean, unless one range alone exceeds a node's share.
+ * - No leader or replica moves once the time for balancing is over.
  */
 const HELP = `npm run bench -- balance [options]
   --seconds N       for placement, and then without a change (60)
@@ -96,7 +95,7 @@ function describe(name, movesBefore, { nodes, hottestRange, total }, moves) {
   }
 }
 
-/** Requests a second at the leaders, the mean over the time. */
+/** Returns the mean requests per second of each node's leaders. */
 async function measureShares(nodes, seconds) {
   const sums = nodes.map(() => 0)
   let samples = 0
@@ -113,13 +112,13 @@ async function measureShares(nodes, seconds) {
   return { nodes: means, total: means.reduce((a, b) => a + b), hottestRange: hottest / samples }
 }
 
-/** What placement did by itself. */
+/** Returns the operators that placement started on its own. */
 async function movesOf(node) {
   const { operators } = await node.json('/v1/admin/operators')
   return operators.filter(({ reason }) => reason !== 'by command')
 }
 
-/** As many requests under way as there are connections, half of them writes, spread evenly over the nodes. */
+/** A closed loop of alternating writes and reads, spread evenly over the nodes. */
 class ZipfLoad {
   salt = 0
   requests = 0

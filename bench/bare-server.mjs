@@ -1,8 +1,8 @@
 import { createServer } from 'node:http'
 
 /**
- * What Node.js itself can do on this machine: a server that keeps nothing. PUT and POST answer with the body they were
- * sent, everything else with the same 256 bytes. It tells its port to the process that forked it.
+ * The baseline: an HTTP server that stores nothing. It echoes the body of a PUT or POST, and
+ * answers other requests with the same 256 bytes.
  */
 const HELLO = Buffer.alloc(256, 'hello ')
 

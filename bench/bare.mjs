@@ -2,7 +2,7 @@ import { fork } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { cpuSecondsOf } from '../tools/local-cluster.mjs'
 
-/** The yardstick of the machine: a `node:http` server that keeps nothing, in a process of its own. */
+/** Starts the baseline server in a child process. */
 export async function startBare() {
   const child = fork(fileURLToPath(new URL('bare-server.mjs', import.meta.url)))
   const { port } = await new Promise((done, failed) => child.once('message', done).once('exit', failed))

@@ -7,9 +7,8 @@ import { DATA_PATH, describeRun, keepLine, makeRunDirectory } from './run-record
 import { formatRows, median, rounded } from './summary.mjs'
 
 /**
- * `npm run bench -- builds DIR …`: this build beside those of other checkouts (an older commit, an experiment), a cluster of
- * three processes each, asked in turns by the same generator. Ratios are to the first of the others in the same round. Two
- * clusters of one build differ as well: name a checkout twice, and the difference is the noise. Exits with 1 when a request failed.
+ * Compares this build with other checkouts, using one three-node cluster per build. Ratios are
+ * relative to the first checkout. Exits with 1 if a request fails.
  */
 const HELP = `npm run bench -- builds DIR [DIR …] [options]
   DIR                  another checkout of this repository, built; "DIR --flag …" gives its processes flags of Node.js
@@ -46,7 +45,7 @@ const options = {
   ranges: Number(flags.ranges),
   kind: 'hex',
 }
-/** How long each cluster works, unmeasured, before the first round: V8 compiles what is hot by then. */
+/** Gives V8 time to optimize the hot paths. */
 const FIRST_WARMUP_SECONDS = flags.quick ? 0.5 : 15
 const COLUMNS = [
   ['', 'name'],
@@ -118,7 +117,7 @@ function loadsOf() {
   )
 }
 
-/** Of each load all builds in a row, so that a ratio compares neighbours; who begins changes with the round. */
+/** Runs each load on all builds back to back, and reverses their order every round. */
 async function measureAll(loads, clusters, round) {
   const figures = new Map()
   const turned = round % 2 === 0 ? clusters : [...clusters].reverse()

@@ -9,9 +9,8 @@ import { DATA_PATH, describeRun, keepLine, makeRunDirectory } from './run-record
 import { formatRows, median, rounded } from './summary.mjs'
 
 /**
- * `npm run bench -- ceiling`: PUTs over HTTP to this engine, to a program that does nothing but what cannot be left out
- * (`ceiling/node.mjs`), and to a bare server, in turns. How much of the bare server a replicated store can reach depends on the
- * machine; how much of the ceiling it reaches, on the store. Every ratio is one of the same round.
+ * Compares PUTs to Cordillera, a bare server and a minimal replicated store (`ceiling/node.mjs`).
+ * The minimal store shows how fast replication can be on this machine.
  */
 const HELP = `npm run bench -- ceiling [options]
   --rounds N           how often everything is measured (5)
@@ -34,7 +33,7 @@ const options = {
   warmupSeconds: flags.quick ? 0.2 : 1,
   keys: flags.quick ? 1_000 : 20_000,
 }
-/** V8 compiles what is hot by then. */
+/** Gives V8 time to optimize the hot paths. */
 const FIRST_WARMUP_SECONDS = flags.quick ? 0.5 : 20
 const COLUMNS = [
   ['', 'name'],

@@ -1,6 +1,6 @@
-/** What a run says about a claim: it holds, is broken, or is untested when the run could not have broken it. */
+/** A claim holds, is broken, or is untested if the run could not have broken it. */
 
-/** @returns `{ claim, verdict, detail }`; untested when there is no `value` */
+/** Returns `{ claim, verdict, detail }`. The claim is untested if `value` is undefined. */
 export function atMost(claim, value, bound, what) {
   return judge(claim, value, value <= bound, `${what}, bound ${bound}`)
 }
@@ -22,12 +22,10 @@ export function printClaims(claims) {
   for (const { claim, verdict, detail } of claims) console.log(`${verdict.padEnd(8)}  ${claim}: ${detail}`)
 }
 
-/** For `results.jsonl`. */
 export function verdictsOf(claims) {
   return Object.fromEntries(claims.map(({ claim, verdict }) => [claim, verdict]))
 }
 
-/** The exit code of a benchmark. */
 export function exitCodeOf(claims) {
   return claims.some(({ verdict }) => verdict === 'broken') ? 1 : 0
 }

@@ -7,10 +7,8 @@ import { DATA_PATH, describeRun, keepLine, makeRunDirectory } from './run-record
 import { formatRows, median } from './summary.mjs'
 
 /**
- * `npm run bench -- embedded`: a database of this process beside `classic-level` with `sync: true`, on one disk and in turns.
- *
- * Both hold the same keys. In every round each scenario runs on one and then on the other, with the order turned; the ratio is
- * that of the round. Exits with 1 when the median of a ratio is below its goal.
+ * Compares an embedded database with `classic-level` (`sync: true`) on the same disk and the same
+ * keys. Exits with 1 if a median ratio misses its goal.
  */
 const HELP = `npm run bench -- embedded [options]
   --rounds N        (5)
@@ -39,7 +37,7 @@ const CHAINS = 256
 const BATCH = 100
 const DURABLY = { sync: true }
 
-/** `run` does one of what `unit` counts `per` of; `chains` of them are under way at one time. */
+/** `chains` loops call `run` concurrently. Each call counts as `per` units. */
 const SCENARIOS = [
   {
     name: 'put-256',
@@ -84,7 +82,7 @@ async function main() {
   }
 }
 
-/** It is the engine's own dependency, not this folder's. */
+/** Loads the copy that Cordillera itself depends on. */
 function importClassicLevel() {
   const { resolve } = createRequire(import.meta.resolve('cordillera'))
   return import(resolve('classic-level'))
@@ -109,7 +107,7 @@ async function measure(scenarios, { ours, theirs }, keys) {
   const rounds = options.quick ? 1 : Number(options.rounds)
   const seconds = options.quick ? 0.2 : Number(options.seconds)
   const rows = new Map(scenarios.map(({ name }) => [name, []]))
-  // What is compiled and cached in the first one is for both.
+  // Warm up both databases.
   for (const scenario of scenarios) for (const db of [ours, theirs]) await rateOf(scenario, db, keys, seconds / 4)
   for (let round = 0; round < rounds; round++) {
     for (const scenario of scenarios) {
@@ -169,7 +167,7 @@ const COLUMNS = [
   ['goal', 'goal', 1],
 ]
 
-/** How many a second. */
+/** Returns units per second. */
 async function rateOf(scenario, db, keys, seconds) {
   const startedAt = performance.now()
   const endsAt = startedAt + seconds * 1_000
@@ -189,7 +187,6 @@ async function rateOf(scenario, db, keys, seconds) {
   return (count * 1_000) / (performance.now() - startedAt)
 }
 
-/** Every entry, one by one. */
 async function iterate(db) {
   let count = 0
   for await (const [key, value] of db.iterator()) count += key.length > 0 && value.length > 0 ? 1 : 0
@@ -200,7 +197,7 @@ async function iterateAll(db) {
   return (await db.iterator().all()).length
 }
 
-/** Keys and values by chance. */
+/** Picks random keys and values. */
 function pickerOf(keys) {
   const values = Array.from({ length: VALUES }, (_, i) => Buffer.alloc(VALUE_BYTES, `${i}`))
   const oneOf = (items) => items[Math.floor(Math.random() * items.length)]

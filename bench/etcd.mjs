@@ -8,9 +8,8 @@ import { DATA_PATH, describeRun, keepLine, makeRunDirectory } from './run-record
 import { formatRows, median, rounded } from './summary.mjs'
 
 /**
- * `npm run bench -- etcd`: this engine beside etcd, three processes each on the same disk, asked in turns by the same
- * generator over HTTP; etcd through its JSON gateway, with its own defaults. Both make a write durable on a majority before
- * they answer, and both read linearizably. Every figure is one of the same round; exits with 1 when a request failed.
+ * Compares three Cordillera nodes with three etcd nodes on the same disk, over HTTP. Both sync
+ * writes on a majority and serve linearizable reads. Exits with 1 if a request fails.
  */
 const HELP = `npm run bench -- etcd [options]
   --rounds N           how often everything is measured (5)
@@ -39,7 +38,7 @@ const options = {
   connections: Number(flags.connections),
   kind: 'hex',
 }
-/** How long the nodes work, unmeasured, before the first round: V8 compiles what is hot by then. */
+/** Gives V8 time to optimize the hot paths. */
 const FIRST_WARMUP_SECONDS = flags.quick ? 0.5 : 20
 const COLUMNS = [
   ['', 'name'],
@@ -78,7 +77,7 @@ async function main() {
   }
 }
 
-/** Writes and reads, of each engine, to one node (etcd: its leader) and to all. */
+/** For etcd, the target `one` is its leader. */
 function scenariosOf(cluster, etcd) {
   const urls = (nodes, target) => (target === 'one' ? nodes.slice(0, 1) : nodes).map(({ url }) => url)
   return ['PUT', 'GET'].flatMap((method) =>
@@ -108,7 +107,7 @@ function turned(scenarios, round) {
 async function measureAll(scenarios) {
   const figures = new Map()
   for (const { name, job, nodes } of scenarios) {
-    // Counters of a log are not compared: etcd has others.
+    // Leave out `metrics()`, because etcd's counters are not comparable.
     const servers = nodes.map((node) => ({ cpuSeconds: () => node.cpuSeconds() }))
     const one = await measure(job, servers)
     figures.set(name, one)

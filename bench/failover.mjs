@@ -7,10 +7,10 @@ import { STORES } from './stores.mjs'
 import { formatRows, median, rounded } from './summary.mjs'
 
 /**
- * `npm run bench -- failover`: how long writes wait when a node goes. Clients write to every range through the nodes that stay; the one
- * that leads the most is killed, or told to stop, and started again. An outage ends when every range has acknowledged a write that was
- * begun after the kill; for a planned stop the slowest write counts. Exits with 1 when a claim is broken: median of the kills at most
- * 1.5 s, none above 3 s; no write slower than 200 ms while a node is stopped.
+ * Measures how long writes stall when the node with the most leaders goes down. Clients write to
+ * every range through the other nodes. Exits with 1 if a goal is missed.
+ * - After a kill, the outage lasts until every range has acknowledged a new write.
+ * - During a graceful stop, the slowest write counts.
  */
 const HELP = `npm run bench -- failover [options]
   --kills N         (20)
@@ -19,7 +19,7 @@ const HELP = `npm run bench -- failover [options]
   --data DIR        bench/.data`
 
 const RANGES = 16
-/** After a node is back, until the next one goes: leaderships return to it. */
+/** Time for leaderships to return to a restarted node. */
 const REST_MS = 3_000
 const VALUE = Buffer.alloc(256, 'v')
 
@@ -33,9 +33,9 @@ const { values: flags } = parseArgs({
   },
 })
 
-/** Writes to every range all the time, each chain one after the other, through the nodes that it is told. */
+/** Writes to every range in a closed loop. */
 class Writers {
-  /** Of each range: when the latest write that was acknowledged had begun. */
+  /** For each range, the start time of the latest acknowledged write. */
   #begunAt = new Array(RANGES).fill(0)
   #slowestMs = 0
   #store
@@ -52,7 +52,6 @@ class Writers {
     this.#store = STORES.http({ urls: nodes.map(({ url }) => url) })
   }
 
-  /** The longest that a write has taken since the last call. */
   takeSlowestMs() {
     const slowest = this.#slowestMs
     this.#slowestMs = 0
@@ -71,7 +70,7 @@ class Writers {
   async #run(range, chain) {
     for (let n = 0; !this.#isStopped; n++) {
       const begunAt = performance.now()
-      // A write that is broken off with its node is not counted, but the next one is.
+      // Only acknowledged writes count.
       const isWritten = await this.#store.write(`${range.toString(16)}-${chain}-${n % 100}`, VALUE).then(
         () => true,
         () => false,
@@ -102,7 +101,7 @@ async function main() {
   }
 }
 
-/** One node goes and comes back: how long writes waited, in milliseconds. */
+/** Takes one node down and restarts it. Returns how long writes stalled, in milliseconds. */
 async function takeAway(cluster, writers, how) {
   const { node, leads } = await busiestLeader(cluster.nodes)
   writers.goThrough(cluster.nodes.filter((other) => other !== node))

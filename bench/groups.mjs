@@ -6,10 +6,8 @@ import { atMost, exitCodeOf, printClaims, verdictsOf } from './claims.mjs'
 import { DATA_PATH, describeRun, keepLine, makeRunDirectory } from './run-record.mjs'
 
 /**
- * `npm run bench -- groups`: what thousands of idle Raft groups cost three processes. Claims, for 10,000 of them: all have a leader
- * 15 s after the processes were started; an idle process takes less than 2 % of a core; a group takes less than 10 KiB of its memory (beside
- * a cluster of 16 groups); a killed node's groups are led again within 5 s, and neither that nor its return makes others elect. Exits
- * with 1 when one is broken.
+ * Measures the start-up time, CPU, memory and failover time of thousands of idle Raft groups on
+ * three nodes. Exits with 1 if a claim is broken.
  */
 const HELP = `npm run bench -- groups [options]
   --ranges N           (10000)
@@ -27,7 +25,7 @@ const { values: flags } = parseArgs({
 const options = { ranges: Number(flags.ranges), seconds: Number(flags.seconds) }
 const FEW = 16
 const START_MS = 120_000
-/** V8 collects what the start has left for so long; a process that idles, and what it takes, is one that has done so for a while. */
+/** V8 needs about two minutes to collect the garbage from start-up. */
 const CALM_MS = 150_000
 const RETURN_MS = 30_000
 
@@ -89,7 +87,7 @@ async function measure(cluster, bytesOfFew) {
   return { foundedSeconds, restartedSeconds, idleShares, bytesPerGroup, led, failoverSeconds, changesPerGroup }
 }
 
-/** Seconds from now until these nodes lead all groups together, the system range's among them. */
+/** Returns the seconds until these nodes lead all ranges, including the system range. */
 async function untilLed(nodes, ranges) {
   const startMs = performance.now()
   for (;;) {

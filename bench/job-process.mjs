@@ -1,16 +1,16 @@
 import { fork } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 
-/** A process that asks and measures: it takes one job at a time, as a message, and lives as long as whoever began it. */
+/** A child process that runs one job at a time and exits with its parent. */
 export class JobProcess {
   #child
 
-  /** `script` calls {@link serveJobs}. */
+  /** `script` must call {@link serveJobs}. */
   constructor(script) {
     this.#child = fork(fileURLToPath(script))
   }
 
-  /** What the job of this `kind` returns; rejects when it throws, or the process ends. */
+  /** Resolves to the job's result. Rejects if the job throws or the process exits. */
   do(job) {
     return new Promise((resolve, reject) => {
       const onExit = (code) => reject(new Error(`the client ended with ${code}`))
@@ -29,7 +29,7 @@ export class JobProcess {
   }
 }
 
-/** The other side: `jobs` by kind. */
+/** Runs in the child. `jobs` maps each kind of job to its function. */
 export function serveJobs(jobs) {
   process.on('message', async ({ kind, ...job }) => {
     try {

@@ -1,6 +1,6 @@
 import { createHash, randomBytes } from 'node:crypto'
 
-/** The keys and values of the load; the same keys in every run, so that reads find what was written before. */
+/** Keys are deterministic, so that reads find the keys of earlier writes. */
 export const KEY_KINDS = {
   /** Spread evenly over the initial ranges. */
   hex: (i) => createHash('sha256').update(`${i}`).digest('hex').slice(0, 32),
@@ -12,8 +12,8 @@ export const VALUE_BYTES = 256
 const VALUES = 1024
 
 /**
- * Every key in one request, in random order, dealt out to the connections: each connection asks its own share over and
- * over. The requests are built before the load begins; building costs no time while it is measured.
+ * Builds one request per key, shuffles them, and divides them among the connections. This happens
+ * up front so that it does not affect the measurement.
  */
 export function dealRequests({ method, kind, keys, connections, api = 'kv' }) {
   const values = method === 'PUT' ? Array.from({ length: VALUES }, () => randomBytes(VALUE_BYTES)) : []
@@ -22,7 +22,7 @@ export function dealRequests({ method, kind, keys, connections, api = 'kv' }) {
   return Array.from({ length: connections }, (_, n) => requests.filter((_, i) => i % connections === n))
 }
 
-/** One request in the words of whoever is asked: `kv` is `/v1/kv`, `etcd` is the JSON gateway of etcd 3.4. */
+/** Request builders for Cordillera and for the JSON gateway of etcd 3.4. */
 const APIS = {
   kv: (method, key, value) => {
     const path = `/v1/kv/${key}`

@@ -9,14 +9,14 @@ import { describeRun, keepLine, makeRunDirectory } from './run-record.mjs'
 import { SteadyLoad } from './steady/steady-load.mjs'
 
 /**
- * `npm run bench -- laggard`: what it costs the others that one of three nodes is down for many writes, and that it
- * returns while writes go on. The phases and the claims are in README.md. Exits with 1 when a claim is broken.
+ * Keeps one of three nodes down for many writes, then lets it catch up under load. README.md
+ * describes the phases. Exits with 1 if a claim is broken.
  */
-/** What a change of the load, or of the leaders, has left behind is worked off after this. */
+/** Time to clear the backlog after the load or the leaders change. */
 const SETTLE_MS = 3_000
 const LED_SECONDS_MAX = 30
 const SAMPLE_SECONDS_MAX = 30
-/** How many times longer than planned the writes may take. */
+/** The `down` phase times out after this multiple of its planned duration. */
 const DOWN_PATIENCE = 3
 
 const options = readOptions()
@@ -43,7 +43,7 @@ async function main({ bounds, isQuick, dataPath, ...load }) {
   }
 }
 
-/** Figures of a quick run are noise; that every write succeeds and the follower returns is not. */
+/** A quick run is too short to judge performance. */
 function isMeantQuick(claim) {
   return claim === 'writes' || claim === 'returns'
 }
@@ -94,7 +94,7 @@ async function runScenario(cluster, options, bounds) {
   }
 }
 
-/** The node that leads least, and of those the latest: whoever dies takes as few leaderships along as can be. */
+/** Chooses the node with the fewest leaders, so that killing it causes the fewest elections. */
 async function chooseLaggard({ nodes }) {
   const [{ nodes: registered }, { ranges }] = await Promise.all([
     nodes[0].json('/v1/admin/nodes'),
@@ -109,7 +109,7 @@ async function chooseLaggard({ nodes }) {
   return { laggard: least.node, laggardId: least.nodeId, nodes: nodes.filter((node) => node !== least.node) }
 }
 
-/** The rate of the run: as asked, or a share of what the cluster can do in a closed loop. */
+/** Returns the write rate for the run: `--rate`, or a share of the measured maximum. */
 async function warmUp(load, { ratePerSec, loadShare, seconds }) {
   if (ratePerSec !== undefined) return ratePerSec
   console.log('What can it do? …')

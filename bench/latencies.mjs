@@ -1,7 +1,4 @@
-/**
- * Counts durations in steps of 10 µs up to 10 s (autocannon's own histogram is in whole milliseconds). What is slower
- * counts as 10 s.
- */
+/** A histogram with 10 µs buckets, capped at 10 s. Autocannon's own has whole milliseconds. */
 const STEPS_PER_MS = 100
 const STEPS = 10_000 * STEPS_PER_MS
 
@@ -18,7 +15,7 @@ export class Latencies {
     return this.#total
   }
 
-  /** In milliseconds: at least `percent` of the durations were not longer. 0 without any. */
+  /** Returns milliseconds, rounded up to the end of the bucket, or 0 if there are no samples. */
   percentile(percent) {
     const rank = Math.ceil((percent / 100) * this.#total)
     let seen = 0

@@ -3,11 +3,11 @@ import { dealRequests, VALUE_BYTES } from './keys.mjs'
 import { Latencies } from './latencies.mjs'
 
 /**
- * The load generator, a process of its own for each measurement: the same code, as warm, whatever it is pointed at.
+ * The HTTP load generator. Each measurement forks a new one, so that it is equally warm for every
+ * target.
  *
- * It takes one job as a message, says `opened` and `closed` when the measured window begins and ends (whoever reads
- * counters reads them then), and answers with what happened in the window. Statuses, errors and short answers are
- * counted from the first request to the last.
+ * It receives one job, sends `opened` and `closed` around the measurement window, and replies with
+ * the results. Errors are counted during the warm-up too.
  */
 process.once('message', async (job) => {
   try {
@@ -18,7 +18,6 @@ process.once('message', async (job) => {
   process.disconnect()
 })
 
-/** Every key once: what fills the cluster before reads. */
 async function requestEachOnce(job) {
   const outcome = await autocannon({ ...options(job), amount: job.keys })
   return { errors: failures(outcome, 0), requests: outcome['2xx'] }
@@ -65,7 +64,6 @@ function options({ urls, method, kind, keys, connections, api }) {
   }
 }
 
-/** Whatever was not a whole, successful answer, by what it was. */
 function failures({ errors, timeouts, non2xx, statusCodeStats }, short) {
   if (errors + timeouts + non2xx + short === 0) return {}
   return { errors, timeouts, non2xx, short, statuses: statusCodeStats }

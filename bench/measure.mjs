@@ -2,16 +2,14 @@ import { fork } from 'node:child_process'
 import { cpus } from 'node:os'
 import { fileURLToPath } from 'node:url'
 
-/**
- * One measurement: a load generator of its own against one target, and what the nodes did meanwhile, read when the
- * measured window opens and when it closes.
- */
 const LOAD = fileURLToPath(new URL('load.mjs', import.meta.url))
 
 /**
- * @param job for `load.mjs`
- * @param servers what works on the requests: `cpuSeconds()`, and `metrics()` where there is a log
- * @param onWindow hears `opened` and `closed`
+ * Runs one load, and reads the servers' counters at both ends of the measurement window.
+ *
+ * @param job see `load.mjs`
+ * @param servers objects with `cpuSeconds()` and, optionally, `metrics()`
+ * @param onWindow called with `opened`, then with `closed`
  */
 export async function measure(job, servers, onWindow = () => {}) {
   let before
@@ -25,7 +23,7 @@ export async function measure(job, servers, onWindow = () => {}) {
   return figuresOf(job, result, await before, await after)
 }
 
-/** Writes every key once. Throws when one was not written. */
+/** Writes every key once. Throws if a write fails. */
 export async function fill(job) {
   const { errors, requests } = await runLoad({ ...job, method: 'PUT', once: true }, () => {})
   if (requests === job.keys && Object.keys(errors).length === 0) return
@@ -61,7 +59,7 @@ async function readCounters(servers) {
   }
 }
 
-/** Milliseconds of all cores since the machine started. */
+/** Returns the idle and total milliseconds of all cores since boot. */
 function readMachine() {
   const times = cpus().map(({ times }) => times)
   const idle = times.reduce((sum, core) => sum + core.idle, 0)

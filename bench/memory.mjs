@@ -8,9 +8,8 @@ import { NativeClient } from './native/native-client.mjs'
 import { DATA_PATH, describeRun, keepLine, makeRunDirectory } from './run-record.mjs'
 
 /**
- * `npm run bench -- memory`: millions of puts over the same keys, and the memory of the nodes that take them. Claims: in the last third of
- * the time a node has at most 1.1 times the memory of the second; with `--down`, while one node is stopped for all of it, the log of
- * the others stays within its bound. Exits with 1 when one is broken.
+ * Overwrites the same keys millions of times. Exits with 1 if a node's memory keeps growing or its
+ * log exceeds the bound.
  */
 const HELP = `npm run bench -- memory [options]
   --puts N             (10000000)
@@ -33,7 +32,7 @@ const WINDOW_SECONDS = 10
 const SAMPLE_MS = 1_000
 const MIB = 1024 * 1024
 const SEGMENT_MIB = 64
-/** With a node down a log keeps 16 MiB for each of 16 ranges, in whole segments, and what is not flushed yet. */
+/** Covers the 16 MiB per range that are retained for a dead node, plus unflushed entries. */
 const LOG_MIB_MAX = 1_024
 
 async function main() {
@@ -62,7 +61,7 @@ async function main() {
   }
 }
 
-/** The memory and the log of every node, once a second. */
+/** Samples the memory and log size of every node. */
 class Watch {
   #series
   #isStopped = false
@@ -71,7 +70,7 @@ class Watch {
   constructor(nodes) {
     this.#series = nodes.map(() => ({ rssMiB: [], logMiB: [] }))
     this.#running = this.#run(nodes)
-    this.#running.catch(() => {}) // Whoever stops it hears of it.
+    this.#running.catch(() => {}) // stop() reports the error.
   }
 
   latest() {

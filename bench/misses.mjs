@@ -8,9 +8,8 @@ import { accessMisses, filesWith } from './profile/access-misses.mjs'
 import { DATA_PATH, makeRunDirectory } from './run-record.mjs'
 
 /**
- * `npm run bench -- misses`: accesses to properties that V8's caches do not serve although the load has gone on for a while. Each takes
- * a microsecond or so, where one that is served takes none. They come from objects that have a hidden class of their own each: see
- * "Objects of one shape" in README.md. Prints the places of one node that were missed most. Keeps no figures.
+ * Prints the property accesses that still miss V8's inline caches after a warm-up. Each miss costs
+ * about a microsecond. See "Inline cache misses" in README.md.
  */
 const HELP = `npm run bench -- misses [options]
   --method put|get     the load (put)

@@ -10,9 +10,8 @@ import { DATA_PATH, describeRun, keepLine, makeRunDirectory } from './run-record
 import { formatRows, median, rounded } from './summary.mjs'
 
 /**
- * `npm run bench -- native`: one process asks three nodes through `connect()`, one operation a call, in turns with what it is
- * compared with: the rate at which a bare `node:http` server echoes PUTs, and that of one file to which 64 entries are appended a sync.
- * Every ratio is one of the same round; exits with 1 when the median of one is below its goal.
+ * Measures a three-node cluster through `connect()`. Single operations are compared with a bare
+ * HTTP server, and batches with appends to a file. Exits with 1 if a median ratio misses its goal.
  */
 const HELP = `npm run bench -- native [options]
   --rounds N           how often everything is measured (5)
@@ -39,7 +38,7 @@ const options = {
   warmupSeconds: flags.quick ? 0.2 : 1,
   keys: Number(flags.keys ?? (flags.quick ? 2_000 : 100_000)),
 }
-/** How long each operation runs, unmeasured, before the first round: V8 compiles what is hot by then. */
+/** Gives V8 time to optimize the hot paths. */
 const FIRST_WARMUP_SECONDS = flags.quick ? 0.2 : 10
 const ECHO = { kind: 'hex', connections: 64, method: 'PUT' }
 const SCENARIOS = [

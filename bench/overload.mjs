@@ -10,11 +10,13 @@ import { SteadyLoad } from './steady/steady-load.mjs'
 import { formatRows, rounded } from './summary.mjs'
 
 /**
- * `npm run bench -- overload`: twice as many writes as a closed loop gets done at best, whatever the nodes answer. The nodes share one core
- * (`taskset`), so that there is another one for asking for more than they can do. First that loop finds the rate; then writes are due at
- * a multiple of it, over thousands of connections; then at half of it. Claims: what completes under overload is at least 60 % of the best
- * rate; everything else is refused, with 429 or 503 and `Retry-After`; and half a minute later a write is as fast as it was. Exits with 1
- * when one is broken.
+ * Offers more writes than the cluster can handle. A closed loop first finds the best rate. An open
+ * loop then runs at half that rate, at a multiple of it, and at half again.
+ *
+ * Exits with 1 unless all of these hold:
+ * - Throughput under overload is at least 60 % of the best rate.
+ * - All other writes get a 429 or 503 with `Retry-After`.
+ * - After 30 s of recovery, the p99 is at most twice its earlier value.
  */
 const HELP = `npm run bench -- overload [options]
   --times X            of the best rate (2)
@@ -57,7 +59,7 @@ async function main() {
   const cluster = await LocalCluster.create({ directory })
   try {
     await cluster.start()
-    // The threads that there are, and with them those that they begin.
+    // Pin the nodes to one core, so that the load generator can outrun them on another.
     for (const { pid } of cluster.nodes) execFileSync('taskset', ['--all-tasks', '--cpu-list', '--pid', '0', `${pid}`])
     const phases = await measureAll(cluster.nodes)
     const rows = [...phases].map(([name, figures]) => rowOf(name, figures))
@@ -82,7 +84,6 @@ async function main() {
   }
 }
 
-/** Figures of the phases, in order, by name. */
 async function measureAll(nodes) {
   const addresses = nodes.map(({ url }) => new URL(url)).map(({ hostname, port }) => ({ host: hostname, port }))
   const place = { addresses, connections: options.connections, keys: 100_000, valueBytes: VALUE_BYTES }

@@ -8,9 +8,8 @@ import { selfTimes } from './profile/self-times.mjs'
 import { DATA_PATH, makeRunDirectory } from './run-record.mjs'
 
 /**
- * `npm run bench -- profile`: where the CPU time of loaded nodes goes. Three processes under the load of the default
- * benchmark; each records a CPU profile (V8's sampling profiler, through the inspector) while the measured window is open.
- * Prints the self times of all nodes together by package and by function, in microseconds a request. Keeps no figures.
+ * Records a CPU profile of each node under load. Prints the combined self times by package and by
+ * function, in microseconds per request.
  */
 const HELP = `npm run bench -- profile [options]
   --method put|get     the load (put)
@@ -23,7 +22,6 @@ const HELP = `npm run bench -- profile [options]
   --node N             only this node's profile (0 is the target), instead of all three
   --data DIR           where the cluster keeps its data (bench/.data)`
 
-/** V8 compiles what is hot by then. */
 const WARMUP_SECONDS = 4
 
 const { values: flags } = parseArgs({
@@ -63,7 +61,7 @@ async function main() {
   }
 }
 
-/** Both write all keys, and give what measures once and tells when the window opens and closes. */
+/** Writes all keys and returns a function that runs the measurement. */
 async function httpLoad(cluster) {
   const job = {
     method: flags.method.toUpperCase(),

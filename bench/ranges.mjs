@@ -11,9 +11,9 @@ import { DATA_PATH, describeRun, keepLine, makeRunDirectory } from './run-record
 import { formatRows, median, rounded } from './summary.mjs'
 
 /**
- * `npm run bench -- ranges`: that all ranges of a node share one log. Clusters of 1, 16 and 256 ranges take the same PUTs in turns; so does
- * one whose keys (`user…`) all began in one of its 16 ranges, after load splits had time to spread them. Claims: every cluster's rate is
- * within 15 % of that with 16 ranges; and one connection alone waits no longer than for a bare server's answer, a sync of the disk and 2 ms. Exits with 1 when one is broken.
+ * Checks that the shared log makes throughput independent of the number of ranges. A fourth cluster
+ * starts with all keys in one range and relies on load-based splits. Exits with 1 if a claim is
+ * broken.
  */
 const HELP = `npm run bench -- ranges [options]
   --rounds N           (5)
@@ -46,7 +46,7 @@ const CLUSTERS = [
   { name: 'user keys', initialRanges: 16, kind: 'user' },
 ]
 const STANDARD = '16 ranges'
-/** Splits for load are off unless somebody sets what calls for one. */
+/** Load-based splitting is off by default. */
 const SPLIT_LOAD_PER_SEC = 1_000
 const COLUMNS = [
   ['', 'name'],
@@ -90,7 +90,7 @@ async function warmUp(clusters) {
   }
 }
 
-/** Of one round: figures by cluster, and how long a bare answer and a sync took. */
+/** Measures every cluster and both baselines once. */
 async function measureAll(clusters, bare, directory, round) {
   const figures = new Map()
   for (let i = 0; i < clusters.length; i++) {

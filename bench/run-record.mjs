@@ -4,13 +4,11 @@ import { cpus } from 'node:os'
 import { join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 
-/** Where a run keeps its data while it lasts, and its figures afterwards; the same for every benchmark. */
 const here = fileURLToPath(new URL('.', import.meta.url))
 
-/** Where data goes when nobody says otherwise. */
 export const DATA_PATH = join(here, '.data')
 
-/** A new directory below `dataPath`. Throws when that is in memory. */
+/** Creates a directory under `dataPath`. Throws if it is on tmpfs. */
 export function makeRunDirectory(dataPath) {
   mkdirSync(resolve(dataPath), { recursive: true })
   const directory = mkdtempSync(join(resolve(dataPath), 'run-'))
@@ -18,14 +16,14 @@ export function makeRunDirectory(dataPath) {
   return directory
 }
 
-/** A fdatasync to memory is none. */
+/** Syncs cost nothing on tmpfs, which would make the results meaningless. */
 function refuseMemory(directory) {
   const TMPFS = 0x01021994
   if (statfsSync(directory).type === TMPFS)
     throw new Error(`${directory} is in memory; name a directory on a disk with --data`)
 }
 
-/** What every line of `results.jsonl` begins with: when, of what, and where it was measured. */
+/** Returns the fields that all records in `results.jsonl` have in common. */
 export function describeRun() {
   return {
     at: new Date().toISOString(),

@@ -1,7 +1,4 @@
-/**
- * `npm run bench -- [NAME] [options]`: starts the benchmark of that name, each a file of its own that reads its options
- * from the command line; without a name, the comparison with a bare server. `--list` names them all.
- */
+/** `npm run bench -- [NAME] [options]` runs one benchmark. `--list` shows them all. */
 const BENCHMARKS = {
   balance: 'an uneven load, and what placement makes of it',
   builds: 'this build beside an older one',

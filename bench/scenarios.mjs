@@ -1,7 +1,4 @@
-/**
- * What is measured: writes and linearizable reads, by connections, sent to one node and to all three. Before them, in
- * each round, the same requests go to the bare server, the yardstick of the machine in that minute.
- */
+/** The scenarios of the default benchmark. Each group includes the bare server as its baseline. */
 const OPERATIONS = ['put', 'get']
 const TARGETS = ['bare', 'one', 'all']
 
@@ -24,7 +21,7 @@ function fits(name, only) {
   return only === undefined || only.split(',').some((part) => name.includes(part))
 }
 
-/** What the figures should reach, in the project's own words; the machine's noise is the reader's to judge. */
+/** A missed goal is printed but does not fail the run, because shared machines are noisy. */
 export const GOALS = [
   { scenarios: ['put-64-one', 'put-64-all'], figure: 'ratio', atLeast: 0.35, is: 'of the bare server' },
   { scenarios: ['get-64-one', 'get-64-all'], figure: 'ratio', atLeast: 0.5, is: 'of the bare server' },

@@ -1,7 +1,7 @@
 import { Agent, request } from 'node:http'
 import { connect } from 'cordillera'
 
-/** How records are asked for: each way reads, writes and scans, and throws when that does not succeed. */
+/** One interface for `connect()` and HTTP. Each method rejects on failure. */
 export const STORES = {
   native: ({ addresses }) => {
     const db = connect(addresses, { valueEncoding: 'buffer' })

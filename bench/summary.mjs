@@ -1,7 +1,4 @@
-/**
- * From the figures of every round to what is printed and kept: medians, and the ratio to the bare server of the same
- * round.
- */
+/** Turns the results of all rounds into medians, ratios and tables. */
 const MEDIANS = [
   'requestsPerSec',
   'p50Ms',
@@ -12,7 +9,7 @@ const MEDIANS = [
   'writesPerSync',
 ]
 
-/** @param rounds a map from a scenario's name to its figures, for each round */
+/** Each round is a map from scenario names to their results. */
 export function summarise(scenarios, rounds) {
   return scenarios.map(({ name, target, operation, connections }) => {
     const figures = rounds.map((round) => round.get(name))
@@ -40,7 +37,7 @@ export function median(values) {
   return sorted.length % 2 === 1 ? sorted[middle] : (sorted[middle - 1] + sorted[middle]) / 2
 }
 
-/** Titles, figures and digits behind the point. */
+/** Each column is `[title, field, decimal places]`. */
 const COLUMNS = [
   ['', 'name'],
   ['req/s', 'requestsPerSec', 0],
@@ -80,7 +77,7 @@ export function formatGoals(goals, rows) {
   )
 }
 
-/** Four significant digits are more than the noise leaves. */
+/** Rounds to four significant digits. */
 export function rounded(value) {
   return Number(value.toPrecision(4))
 }

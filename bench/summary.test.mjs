@@ -4,13 +4,12 @@ import { Latencies } from './latencies.mjs'
 import { scenariosFor } from './scenarios.mjs'
 import { formatGoals, median, summarise } from './summary.mjs'
 
-/** The arithmetic of the figures: what is divided by what. */
-test('a median is the middle, or between the two in the middle', () => {
+test("computes the median of an odd or even number of values", () => {
   expect(median([5, 1, 9])).toBe(5)
   expect(median([4, 1, 9, 2])).toBe(3)
 })
 
-test('percentiles are in steps of 10 µs, and at least that share is not slower', () => {
+test("percentiles round up to the next 10 µs", () => {
   const latencies = new Latencies()
   for (let i = 1; i <= 100; i++) latencies.record(i)
   expect(latencies.count).toBe(100)
@@ -21,7 +20,7 @@ test('percentiles are in steps of 10 µs, and at least that share is not slower'
   expect(new Latencies().percentile(50)).toBe(0)
 })
 
-test('a ratio is to the bare server of the same round', () => {
+test("a ratio compares with the bare server in the same round", () => {
   const [{ scenarios }] = scenariosFor({ connections: [64], only: 'put-64-one' })
   const round = (bare, one, errors = {}) =>
     new Map([
@@ -37,7 +36,7 @@ test('a ratio is to the bare server of the same round', () => {
   expect(formatGoals(goals, rows)[0]).toMatch(/^MISSED/)
 })
 
-test('every key is asked once around, by one connection', () => {
+test("the keys are divided evenly among the connections", () => {
   const shares = dealRequests({ method: 'GET', kind: 'hex', keys: 1000, connections: 64 })
   expect(shares.length).toBe(64)
   const paths = shares.flat().map(({ path }) => path)
@@ -45,7 +44,7 @@ test('every key is asked once around, by one connection', () => {
   expect(Math.max(...shares.map((share) => share.length)) - Math.min(...shares.map((share) => share.length))).toBe(1)
 })
 
-test('etcd is asked for the same keys and values in its own words', () => {
+test("etcd gets the same keys and values in its JSON format", () => {
   const [[put]] = dealRequests({ method: 'PUT', kind: 'user', keys: 1, connections: 1, api: 'etcd' })
   const { key, value } = JSON.parse(put.body)
   expect([put.method, put.path]).toEqual(['POST', '/v3/kv/put'])
@@ -55,7 +54,7 @@ test('etcd is asked for the same keys and values in its own words', () => {
   expect([get.method, get.path, get.body]).toEqual(['POST', '/v3/kv/range', JSON.stringify({ key })])
 })
 
-test('hex keys fall into all sixteen initial ranges alike', () => {
+test("hex keys spread evenly over the 16 initial ranges", () => {
   const counts = new Map()
   for (let i = 0; i < 16_000; i++) {
     const digit = KEY_KINDS.hex(i)[0]

@@ -7,9 +7,8 @@ import { formatRows, rounded } from './summary.mjs'
 import { WORKLOADS } from './ycsb/workloads.mjs'
 
 /**
- * `npm run bench -- ycsb`: the core workloads of YCSB on three nodes, over HTTP and through `connect()`. Each way has a cluster of its
- * own, is loaded with records of 1 KiB, whose keys all begin in one range, and then runs one workload after the other. Exits with 1
- * when an operation fails.
+ * Runs the YCSB core workloads over HTTP and through `connect()`, each on a new three-node cluster.
+ * Records are 1 KiB and start out in one range. Exits with 1 if an operation fails.
  */
 const HELP = `npm run bench -- ycsb [options]
   --workloads A,B      (A,B,C,D,E,F)

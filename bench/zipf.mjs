@@ -1,4 +1,4 @@
-/** Ranks from 0 on, the first the most frequent: rank r has a share proportional to 1 / (r + 1) ** exponent. */
+/** Draws rank r, counted from 0, with a probability proportional to 1 / (r + 1) ** exponent. */
 export class Zipf {
   #sums
 

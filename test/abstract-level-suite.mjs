@@ -7,10 +7,11 @@ import tape from 'tape'
 import { freePorts, LocalCluster } from '../tools/local-cluster.mjs'
 
 /**
- * `node test/abstract-level-suite.mjs embedded|members|connect`: the suite that `abstract-level` publishes for its implementers,
- * unmodified, against a node in this process, a cluster of three nodes in this process, or a client of three other processes. Every
- * database of the suite is a keyspace of its own on the one cluster that serves the whole run. TAP goes to the standard output; the
- * last line counts tests and assertions.
+ * Runs the unmodified `abstract-level` test suite. Prints failed assertions, then a summary line.
+ *
+ * Usage: `node test/abstract-level-suite.mjs embedded|members|connect`
+ *
+ * One cluster serves the whole run. Each database that the suite opens gets its own keyspace.
  */
 const suite = createRequire(import.meta.url)('abstract-level/test')
 
@@ -18,7 +19,7 @@ const directory = mkdtempSync(join(tmpdir(), 'cordillera-suite-'))
 const counts = { tests: 0, assertions: 0, failed: 0 }
 let keyspaces = 0
 
-/** How a database is opened, in its turn: members of a cluster serve one each. */
+/** The suite uses the openers round-robin. */
 const kinds = {
   embedded: async () => ({ openers: [(options) => open(directory, options)], stop: () => {} }),
   members: async () => {
@@ -39,7 +40,7 @@ const kinds = {
 }
 
 const { openers, stop } = await kinds[process.argv[2]]()
-/** Keep what the databases of the suite stand on while those come and go. */
+/** These keep the nodes running while the suite opens and closes its databases. */
 const keepers = openers.map((opener) => opener({ keyspace: 'keeper' }))
 await Promise.all(keepers.map((keeper) => keeper.open()))
 
@@ -56,7 +57,7 @@ tape.onFinish(async () => {
   await stop()
   rmSync(directory, { recursive: true, force: true })
   const { tests, assertions, failed } = counts
-  // The suite leaves databases open, some of which cannot be closed any more, and with them their connections.
+  // Exit explicitly: the suite leaves databases open, and some of them cannot be closed.
   const last = `${tests} tests, ${assertions} assertions, ${failed} failed, ${keyspaces} keyspaces\n`
   process.stdout.write(last, () => process.exit(failed === 0 ? 0 : 1))
 })

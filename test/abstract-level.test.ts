@@ -3,10 +3,6 @@ import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
 
-/**
- * The suite that `abstract-level` publishes for those who implement it, unmodified, in a process of its own. (How it is
- * laid out is said in `abstract-level-suite.mjs`.)
- */
 const SUITE = fileURLToPath(new URL('abstract-level-suite.mjs', import.meta.url))
 const run = promisify(execFile)
 
@@ -20,7 +16,7 @@ test.each([
   console.log(`abstract-level's suite on ${what}: ${last}`)
   const [, tests, assertions, failed] = /^(\d+) tests, (\d+) assertions, (\d+) failed/.exec(last!)!.map(Number)
   expect(failed, stdout).toBe(0)
-  // As many as there are; fewer would mean that some were skipped.
+  // Lower counts would mean that tests were skipped.
   expect(tests).toBeGreaterThanOrEqual(1_400)
   expect(assertions).toBeGreaterThanOrEqual(4_500)
 })

@@ -4,7 +4,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { exchange, get, put, type Sending, send } from './http-client.js'
 import { UnharmedNode } from './unharmed-node.js'
 
-/** What nobody should send over HTTP: a clear answer with a code, nothing is written, and the node goes on. */
+/** A bad HTTP request gets an error code, writes nothing, and does not harm the node. */
 const KEY_BYTES_MAX = 4096
 const VALUE_BYTES_MAX = 1 << 20
 
@@ -54,7 +54,7 @@ const refused: readonly Row[] = [
   ['a cursor that nobody gave', '/v1/kv?cursor=AAAA', {}, 400, 'BAD_REQUEST'],
 ]
 
-describe('over HTTP', () => {
+describe("bad HTTP input", () => {
   test.each(refused)('%s', async (_what, target, sending, status, code) => {
     const answer = await send(node.url, target, sending)
     expect([answer.status, answer.code]).toEqual([status, code])
@@ -63,7 +63,7 @@ describe('over HTTP', () => {
     await node.expectUnharmed()
   })
 
-  test('a method that is not allowed names those that are', async () => {
+  test("a 405 lists the allowed methods", async () => {
     const { headers } = await send(node.url, '/v1/kv/a', { method: 'POST', body: 'x' })
     expect(headers.allow).toContain('PUT')
   })
@@ -91,7 +91,7 @@ describe('over HTTP', () => {
     await node.expectUnharmed()
   })
 
-  test('the largest key and value, and an empty value, are values', async () => {
+  test("accepts the largest key, the largest value and an empty value", async () => {
     const largest = 'k'.repeat(KEY_BYTES_MAX)
     await put(node.url, largest, Buffer.alloc(VALUE_BYTES_MAX, 'v'))
     const answer = await send(node.url, `/v1/kv/${largest}`)
@@ -106,7 +106,7 @@ describe('over HTTP', () => {
   })
 })
 
-/** Sends what there is and hangs up once the node has it. */
+/** Sends the bytes and hangs up. */
 async function abandon(bytes: string): Promise<void> {
   await new Promise<void>((resolve) => {
     const [host, port] = node.process.httpAddress.split(':')

@@ -5,8 +5,8 @@ import { NotSent, send } from './http-client.js'
 import { startCluster } from './scratch.js'
 
 /**
- * Batches over ranges, on a cluster of processes: money is moved between accounts in different ranges while nodes are killed,
- * ranges cut and merged and leaderships moved. Every scan sees the same sum, and what was acknowledged is there.
+ * The bank test: batches transfer money between accounts in different ranges. Every scan must see
+ * the same total, and every acknowledged transfer must survive.
  */
 const ACCOUNTS = 12
 const OPENING_BALANCE = 100
@@ -25,7 +25,7 @@ const keyOf = (i: number): string =>
 
 class Bank {
   readonly counts = { transfers: 0, conflicts: 0, unknown: 0, refused: 0, audits: 0, unread: 0 }
-  /** Of every transfer that was acknowledged: its mark, which stays for ever. */
+  /** The marker keys that acknowledged transfers wrote. */
   readonly marks: string[] = []
   readonly wrong: string[] = []
   isOver = false
@@ -41,7 +41,7 @@ class Bank {
     }
   }
 
-  /** All accounts, as one scan sees them; undefined: it was not answered. */
+  /** Scans all accounts and checks the total. Returns undefined if the scan fails. */
   async audit(url: string): Promise<readonly Entry[] | undefined> {
     const answer = await send(url, '/v1/kv?limit=1000&timeoutMs=3000').catch(() => undefined)
     if (answer?.status !== 200) {
@@ -79,7 +79,7 @@ class Bank {
   }
 }
 
-test('money moves between ranges, and none is made or lost, whatever happens', { timeout: 180_000 }, async () => {
+test("the total balance survives kills, splits, merges and leader transfers", { timeout: 180_000 }, async () => {
   const cluster = await startCluster({ initialRanges: 4 })
   const [one, two, three] = cluster.nodes
   const bank = new Bank(cluster)

@@ -2,13 +2,9 @@ import { connect } from 'cordillera'
 import { expect, test } from 'vitest'
 import { afterTest, newNode, startCluster } from './scratch.js'
 
-/**
- * `connect()` from this process to three others, while those die, move and stop. (What garbage a client may send is in
- * `peer-port.test.ts`; snapshots, sessions and the oracle's changes are in the simulator's `clients.test.ts`.)
- */
 const KEYS = Array.from({ length: 16 }, (_, i) => `${i.toString(16)}-key`)
 
-test('a client goes on when nodes die, move to other addresses, and stop all at once', async () => {
+test("a connect() client keeps working when nodes die, change address or all restart", async () => {
   const cluster = await startCluster()
   const [first, second, third] = cluster.nodes as [Node, Node, Node]
   const db = connect(first.peerAddress, { valueEncoding: 'json' })
@@ -26,7 +22,7 @@ test('a client goes on when nodes die, move to other addresses, and stop all at 
   })
   moved.start()
   await moved.waitUntilReady()
-  // Without the one that has moved there is no majority any more.
+  // From here on, every majority needs the node that moved.
   await second.kill()
   await writeAll('moved')
 

@@ -7,7 +7,7 @@ import { eventually } from './eventually.js'
 import { get, put } from './http-client.js'
 import { newNode, scratchDirectory } from './scratch.js'
 
-/** Nodes that listen on every interface of the machine, and so must share a secret. */
+/** Creates a node that listens on all interfaces, which requires a cluster secret. */
 async function exposedNode(name: string, secret: string, flags: readonly string[]): Promise<NodeProcess> {
   const at = scratchDirectory()
   const file = join(at, 'secret')
@@ -19,7 +19,7 @@ async function exposedNode(name: string, secret: string, flags: readonly string[
   return node
 }
 
-test('nodes beyond loopback, and clients, meet by their secret, and strangers without it stay outside', async () => {
+test("only nodes and clients with the cluster secret can connect", async () => {
   const secret = 'a secret that the members share'
   const founder = await exposedNode('founder', secret, ['--init', '--initial-nodes', '2'])
   founder.start()

@@ -5,10 +5,7 @@ import { eventually } from './eventually.js'
 import { get, put } from './http-client.js'
 import { startCluster } from './scratch.js'
 
-/**
- * The commands of an operator, each a process, on a cluster of processes: what they print, what they end with, and that
- * asking twice, or for what cannot be, is answered clearly and changes nothing.
- */
+/** Runs the admin commands against a real cluster, and checks their output and exit codes. */
 interface Outcome {
   readonly code: number | null
   readonly out: string
@@ -43,7 +40,7 @@ async function json(url: string, ...args: string[]) {
   return JSON.parse(await done(url, ...args, '-o', 'json'))
 }
 
-test('ranges, leaderships, nodes, settings and keys, from the command line', { timeout: 120_000 }, async () => {
+test("commands manage ranges, leaders, nodes, settings and keys", { timeout: 120_000 }, async () => {
   const cluster = await startCluster()
   const [one, two] = cluster.nodes.map(({ url }) => url) as [string, string]
   const second = `${await cluster.nodes[1]!.nodeId()}`
@@ -71,7 +68,7 @@ test('ranges, leaderships, nodes, settings and keys, from the command line', { t
 
   const to = replicas.find(({ nodeId }: { nodeId: number }) => nodeId !== leader).nodeId
   await done(one, 'range', 'transfer-leader', `${rangeId}`, '--to', `${to}`)
-  // Whoever asks for what is so already is told that it is done.
+  // Repeating a transfer succeeds.
   await done(one, 'range', 'transfer-leader', `${rangeId}`, '--to', `${to}`)
   const explained = await json(one, 'range', 'explain', `${rangeId}`)
   expect(explained.decisions.map(({ kind }: { kind: string }) => kind)).toEqual(
@@ -111,14 +108,14 @@ test('ranges, leaderships, nodes, settings and keys, from the command line', { t
   ).toBeGreaterThan(0)
 })
 
-test('a range without its majority goes on from one replica, once a person has said so', {
+test("`range recover --unsafe` revives a range that lost its majority", {
   timeout: 180_000,
 }, async () => {
   const cluster = await startCluster({ nodes: 5 })
   const [one] = cluster.nodes
   for (let i = 0; i < 32; i++) await put(one!.url, `${(i % 16).toString(16)}-${i}`, `${i}`)
   const { ranges } = await one!.json('/v1/admin/ranges?limit=100')
-  // The system range survives two lost nodes; a range with both of them does not.
+  // The system range has five replicas, so it survives the loss of two nodes.
   const data = ranges.filter(({ rangeId }: { rangeId: number }) => rangeId !== 1)
   const lost: number[] = data[0].replicas.slice(0, 2).map(({ nodeId }: { nodeId: number }) => nodeId)
   const stopped = data.filter(({ replicas }: { replicas: { nodeId: number }[] }) =>
@@ -163,7 +160,7 @@ test('a range without its majority goes on from one replica, once a person has s
 test.each([
   ['stdout', '--help', 0],
   ['stderr', 'nonsense', 1],
-] as const)('a reader of %s that goes away ends a command without a stack trace', async (closed, command, status) => {
+] as const)("a command exits without a stack trace when its %s is closed", async (closed, command, status) => {
   const child = spawn(process.execPath, [bin, command], { stdio: ['ignore', 'pipe', 'pipe'] })
   child[closed].destroy()
   let said = ''

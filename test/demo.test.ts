@@ -6,8 +6,7 @@ import { eventually } from './eventually.js'
 import { send } from './http-client.js'
 import { afterTest, scratchDirectory } from './scratch.js'
 
-/** `cordillera demo`, which is what `npm start` runs: it prints what to try, and what it prints works. */
-test('demo serves what it prints, and Ctrl-C ends all of it', { timeout: 120_000 }, async () => {
+test("the commands that the demo prints work, and Ctrl-C stops all nodes", { timeout: 120_000 }, async () => {
   const [httpPort, peerPort] = [await freeRun(3), await freeRun(3)]
   const data = join(scratchDirectory(), 'demo')
   const demo = spawn(
@@ -43,7 +42,7 @@ test('demo serves what it prints, and Ctrl-C ends all of it', { timeout: 120_000
   for (const url of urls) await expect(send(url, '/livez')).rejects.toThrow()
 })
 
-/** The commands as requests; undefined until the last of them is there. */
+/** Parses the printed curl commands. Returns undefined until the last one has appeared. */
 function curlLines(printed: string) {
   const lines = [...printed.matchAll(/^\s*curl (.*)$/gm)].map(([, line]) => line!)
   if (!lines.some((line) => line.includes('/v1/admin/'))) return undefined
@@ -54,7 +53,7 @@ function curlLines(printed: string) {
   }))
 }
 
-/** The first of `count` free ports in a row. */
+/** Returns the first of `count` consecutive free ports. */
 async function freeRun(count: number): Promise<number> {
   return eventually('free ports in a row', async () => {
     const ports = await freePorts(count)

@@ -7,10 +7,10 @@ import { expect, test } from 'vitest'
 import { send } from './http-client.js'
 import { afterTest, newNode, scratchDirectory } from './scratch.js'
 
-/** Processes that may open few files: connections, the log and the state database compete for descriptors. */
+/** Connections, the log and the state database compete for these file descriptors. */
 const OPEN_FILES_MAX = 400
 
-test('a node with 500 idle connections to each port begins its next log segments', { timeout: 120_000 }, async () => {
+test("a node can open log segments with 500 idle connections to each port", { timeout: 120_000 }, async () => {
   const flags = ['--init', '--initial-ranges', '1']
   const node = await newNode({ name: 'few-files', flags, openFilesMax: OPEN_FILES_MAX })
   node.start()
@@ -19,7 +19,7 @@ test('a node with 500 idle connections to each port begins its next log segments
   await Promise.all(addresses.flatMap((address) => Array.from({ length: 500 }, () => openIdle(address))))
   const agent = new Agent({ keepAlive: true })
   afterTest(() => agent.destroy())
-  // A segment has 64 MiB.
+  // Write more than one 64 MiB segment.
   const value = Buffer.alloc(1 << 20)
   for (let i = 0; i < 72; i++) {
     const { status } = await send(node.url, `/v1/kv/${i}`, { method: 'PUT', body: value, agent })
@@ -28,7 +28,7 @@ test('a node with 500 idle connections to each port begins its next log segments
   expect(node.isRunning).toBe(true)
 })
 
-test('an application without free descriptors continues to write once it has some', { timeout: 120_000 }, async () => {
+test("writes resume after an application frees its file descriptors", { timeout: 120_000 }, async () => {
   const script = fileURLToPath(new URL('few-descriptors.mjs', import.meta.url))
   const command = `ulimit -n ${OPEN_FILES_MAX}; exec "$0" "$@"`
   const run = promisify(execFile)

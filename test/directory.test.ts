@@ -5,10 +5,8 @@ import { eventually } from './eventually.js'
 import { get, put } from './http-client.js'
 import { newNode, scratchDirectory, startCluster } from './scratch.js'
 
-/**
- * A data directory belongs to one process at a time, and to one cluster for ever: no flag of a later start changes that.
- */
-test('a second process is told which one has the directory, and the first goes on', async () => {
+/** A data directory belongs to one process at a time, and to one cluster forever. */
+test("a second process cannot use the directory, and reports its owner", async () => {
   const cluster = await startCluster({ nodes: 1 })
   const [owner] = cluster.nodes
   const directory = owner!.dataPath.slice(0, -'/node-1'.length)
@@ -23,14 +21,14 @@ test('a second process is told which one has the directory, and the first goes o
   expect(await get(owner!.url, 'a')).toBe('still here')
 })
 
-test('on an empty directory neither flag is an error with a code', async () => {
+test("an empty directory requires --init or --join", async () => {
   const node = await newNode({ name: 'nobody', flags: [] })
   node.start()
   expect(await node.exited).toEqual({ code: 1, signal: null })
   expect(node.log()).toMatch(/^cordillera: CONFIG_INVALID: .*--init/m)
 })
 
-test('--init and --join on a directory with an identity change nothing', async () => {
+test("--init and --join do not change an existing identity", async () => {
   const first = await startCluster({ nodes: 1 })
   const other = await startCluster({ nodes: 1 })
   const node = first.nodes[0]!
@@ -55,7 +53,7 @@ test('--init and --join on a directory with an identity change nothing', async (
   expect(await other.nodes[0]!.json('/v1/admin/cluster')).toMatchObject({ clusterId: otherId, nodeCount: 1 })
 })
 
-test('a joiner that is restarted with --init founds nothing', async () => {
+test("restarting a member with --init does not create a new cluster", async () => {
   const cluster = await startCluster()
   const [, joiner] = cluster.nodes
   const before = await joiner!.json('/v1/admin/cluster')
@@ -85,7 +83,7 @@ test('a founder whose disk was replaced joins its former cluster with unchanged 
   })
 })
 
-test('nodes with the same list found one cluster, and report what they wait for', async () => {
+test("nodes with the same --join list report missing peers, then form one cluster", async () => {
   const names = ['node-1', 'node-2', 'node-3']
   const nodes = await Promise.all(names.map((name) => newNode({ name, flags: [] })))
   const flags = ['--join', nodes.map(({ peerAddress }) => peerAddress).join(',')]
@@ -102,7 +100,7 @@ test('nodes with the same list found one cluster, and report what they wait for'
   expect(ids[0].nodeCount).toBe(3)
 })
 
-test('a fourth node joins by whomever it asks, and has its id for ever', async () => {
+test("a node can join through any member, and keeps its id across restarts", async () => {
   const cluster = await startCluster()
   for (const [i, member] of cluster.nodes.entries()) {
     const late = await newNode({ name: `late-${i}`, flags: ['--join', member.peerAddress] })
@@ -121,13 +119,13 @@ test('a fourth node joins by whomever it asks, and has its id for ever', async (
   })
 })
 
-/** Of a node, as another one has it. */
+/** Looks up a node's id through `member`. */
 async function idOf(member: NodeProcess, { peerAddress }: NodeProcess): Promise<number | undefined> {
   const { nodes } = await member.json('/v1/admin/nodes')
   return nodes.find((node: { readonly peerAddress: string }) => node.peerAddress === peerAddress)?.nodeId
 }
 
-test('a cluster whose nodes have all moved meets again by --join', async () => {
+test("--join reunites a cluster after all its addresses change", async () => {
   const cluster = await startCluster()
   const [first, ...others] = cluster.nodes
   const { clusterId } = await first!.json('/v1/admin/cluster')
@@ -149,7 +147,7 @@ test('a cluster whose nodes have all moved meets again by --join', async () => {
   })
 })
 
-test('a node whose directory is put back from an older copy is found out, and takes part in nothing', async () => {
+test("a node restored from an older copy of its directory refuses to start", async () => {
   const cluster = await startCluster()
   const [first, , restored] = cluster.nodes
   await put(first!.url, 'a', 'before')
@@ -172,7 +170,7 @@ test('a node whose directory is put back from an older copy is found out, and ta
   expect(await get(first!.url, 'key-19')).toBe('after')
 })
 
-test('a founder waits for its joiners, whoever comes first', async () => {
+test("a joiner may start before the founder", async () => {
   const founder = await newNode({ name: 'founder', flags: ['--init', '--initial-nodes', '2'] })
   const joiner = await newNode({ name: 'joiner', flags: ['--join', founder.peerAddress] })
   joiner.start()

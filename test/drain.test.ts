@@ -4,10 +4,10 @@ import { eventually } from './eventually.js'
 import { get, put, send } from './http-client.js'
 import { startCluster } from './scratch.js'
 
-/** SIGTERM and SIGINT: a node gives its leaderships away, keeps what it acknowledged, and ends with 0. */
+/** On SIGTERM or SIGINT, a node transfers its leaderships and exits with 0. */
 const GOOD_END = { code: 0, signal: null }
 
-test('a node that drains hands its leaderships over while others write on', { timeout: 120_000 }, async () => {
+test("a draining node transfers its leaderships without failing writes", { timeout: 120_000 }, async () => {
   const cluster = await startCluster()
   const [leaving, ...staying] = cluster.nodes
   const leavingId = await leaving!.nodeId()
@@ -40,7 +40,7 @@ test('a node that drains hands its leaderships over while others write on', { ti
   expect(leaders).not.toContain(leavingId)
   expect(leaders).not.toContain(null)
   console.log(`no write failed while a node drained; the longest took ${longestMs.toFixed(0)} ms`)
-  // An election for want of a leader would take a whole election timeout.
+  // Without a transfer, writes would stall for a whole election timeout.
   expect(longestMs).toBeLessThan(1_000)
 
   leaving!.start()
@@ -57,7 +57,7 @@ test.each(['SIGTERM', 'SIGINT'] as const)('%s to all nodes at once loses nothing
   for (const key of keys) expect(await get(cluster.nodes[0]!.url, key)).toBe(key)
 })
 
-test('a lone node under load ends with 0 and keeps what it acknowledged', async () => {
+test("a single node under load exits with 0 and keeps all acknowledged writes", async () => {
   const cluster = await startCluster({ nodes: 1 })
   const [node] = cluster.nodes
   const acknowledged: string[] = []

@@ -1,6 +1,6 @@
 import { open } from 'cordillera'
 
-/** Writes until it is killed, and says what was acknowledged: a line for each key, and one for each batch of two. */
+/** Writes until it is killed, and prints a line for each acknowledged put or batch. */
 const db = open(process.argv[2])
 await db.open()
 await Promise.all(

@@ -12,10 +12,9 @@ import { eventually } from './eventually.js'
 import { send } from './http-client.js'
 import { afterTest, scratchDirectory } from './scratch.js'
 
-/** The database in a process of one's own: beside `classic-level`, killed, shared, and read while it is written. */
 const WRITER = fileURLToPath(new URL('embedded-writer.mjs', import.meta.url))
 
-test('any keys are iterated as classic-level iterates them, whatever the bounds', { timeout: 120_000 }, async () => {
+test("iterators match classic-level for any keys and bounds", { timeout: 120_000 }, async () => {
   const directory = scratchDirectory()
   const encodings = { keyEncoding: 'buffer', valueEncoding: 'utf8' } as const
   const ours = open<Buffer, string>(join(directory, 'ours'), encodings)
@@ -47,7 +46,7 @@ test('any keys are iterated as classic-level iterates them, whatever the bounds'
   )
 })
 
-test('what was acknowledged is there after kill -9, and a batch is there whole or not at all', {
+test("acknowledged writes survive kill -9, and batches stay atomic", {
   timeout: 60_000,
 }, async () => {
   const location = join(scratchDirectory(), 'db')
@@ -73,7 +72,7 @@ test('what was acknowledged is there after kill -9, and a batch is there whole o
   }
 })
 
-test('databases of one location share its node, each a keyspace of its own, and another process is kept out', async () => {
+test("databases at one location share a node, and other processes are locked out", async () => {
   const location = join(scratchDirectory(), 'db')
   const [one, same, other] = [open(location), open(location), open(location, { keyspace: 'other' })]
   await Promise.all([one.put('', 'empty'), other.put('k', 'other')])
@@ -94,7 +93,7 @@ test('databases of one location share its node, each a keyspace of its own, and 
   })
 })
 
-test('what a read sees is fixed when it is called, and a batch is never seen in part', {
+test("a read sees the state at the time of the call, and never a partial batch", {
   timeout: 60_000,
 }, async () => {
   const db = open(join(scratchDirectory(), 'db'))
@@ -124,7 +123,7 @@ test('what a read sees is fixed when it is called, and a batch is never seen in 
   await writer
 })
 
-test('what was called before a database is closed is completed, and what is called later is refused', async () => {
+test("close() completes earlier calls and rejects later ones", async () => {
   const location = join(scratchDirectory(), 'db')
   const [db, beside] = [open(location), open(location)]
   afterTest(() => Promise.all([db, beside].map((one) => one.close())).then(() => {}))
@@ -156,7 +155,7 @@ test('what was called before a database is closed is completed, and what is call
   expect((await Promise.all(called))[0]).toEqual(['old', 'old'])
 })
 
-test('a snapshot is read where it was made, in sublevels and in keyspaces beside it, and refused elsewhere', async () => {
+test("a snapshot works in all sublevels and keyspaces of its location, and nowhere else", async () => {
   const directory = scratchDirectory()
   const [location, elsewhere] = [join(directory, 'db'), join(directory, 'elsewhere')]
   const [db, beside, other] = [open(location), open(location, { keyspace: 'beside' }), open(elsewhere)]
@@ -183,7 +182,7 @@ test('a snapshot is read where it was made, in sublevels and in keyspaces beside
 
 const FOREIGN_SNAPSHOT = 'The snapshot must belong to this database, or to another keyspace at the same location'
 
-test('a database that began alone is one of a cluster when its options say so, and keeps what it has', {
+test("a standalone database grows into a cluster and keeps its data", {
   timeout: 60_000,
 }, async () => {
   const directory = scratchDirectory()
@@ -218,7 +217,7 @@ test('a database that began alone is one of a cluster when its options say so, a
     }
     await others[0]!.clear()
     expect(await client.keys().all()).toEqual([])
-    // What a replica is being copied from stays for as long.
+    // A snapshot transfer pins the deleted data until it ends.
     await eventually('the room of what was deleted', async () => {
       await others[1]!.compactRange('', '~')
       return (await db.approximateSize('', '~')) === 0
@@ -227,7 +226,7 @@ test('a database that began alone is one of a cluster when its options say so, a
   })
 })
 
-test('limits are errors with codes, and change nothing', async () => {
+test("a write that exceeds a limit fails with a code and changes nothing", async () => {
   const db = open<Buffer, Buffer>(join(scratchDirectory(), 'db'), { keyEncoding: 'buffer', valueEncoding: 'buffer' })
   afterTest(() => db.close())
   const [key, value] = [Buffer.alloc(4096, 'k'), Buffer.alloc(1 << 20, 'v')]

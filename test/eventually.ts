@@ -3,8 +3,8 @@ import { setTimeout as pause } from 'node:timers/promises'
 const STEP_MS = 10
 
 /**
- * Waits until `check` gives something that is neither undefined nor false, and resolves to it. Rejects after `timeoutMs`
- * with what was waited for, and with the latest error of `check` when it threw.
+ * Polls `check` until it returns a value other than undefined or false, and resolves to that value.
+ * On timeout, the last error that `check` threw becomes the cause.
  */
 export async function eventually<T>(
   what: string,

@@ -4,8 +4,8 @@ import { expect, test } from 'vitest'
 import { eventually } from './eventually.js'
 import { afterTest, scratchDirectory } from './scratch.js'
 
-/** Conditions and times to live in the database that lives in one's own process, on a real clock and disk. */
-test('a write takes effect on the version that was read alone, in a batch as well, and says which one there is', async () => {
+/** Conditional writes and TTLs in an embedded database, with a real clock and disk. */
+test("a conditional write or batch needs a matching version, and reports a mismatch", async () => {
   const db = open<string, { n: number }>(join(scratchDirectory(), 'db'), { valueEncoding: 'json' })
   afterTest(() => db.close())
   expect(await db.getEntry('k')).toBeUndefined()
@@ -40,7 +40,7 @@ test('a write takes effect on the version that was read alone, in a batch as wel
   }
 })
 
-test('an entry is gone after its time to live, in a sublevel as well, and a snapshot of before still sees it', async () => {
+test("entries expire after their TTL, but stay visible to an earlier snapshot", async () => {
   const location = join(scratchDirectory(), 'db')
   const db = open(location)
   const sublevel = db.sublevel('sessions')

@@ -3,10 +3,10 @@ import { devNull } from 'node:os'
 import { setTimeout as pause } from 'node:timers/promises'
 import { open } from '../packages/cordillera/dist/index.js'
 
-/** An application that uses up its descriptors while it writes. Usage: node few-descriptors.mjs DIRECTORY */
+/** Runs out of file descriptors while writing. Usage: `node few-descriptors.mjs DIRECTORY` */
 const db = open(process.argv[2], { valueEncoding: 'buffer' })
 const value = Buffer.alloc(1 << 20, 7)
-// The log has a spare segment then, so that the state database is the first to need a descriptor.
+// Let the log prepare a spare segment, so that the state database hits the limit first.
 for (let i = 0; i < 30; i++) await db.put(`before ${i}`, value)
 
 const taken = []

@@ -6,13 +6,10 @@ import { eventually } from './eventually.js'
 import { put } from './http-client.js'
 import { afterTest, startCluster } from './scratch.js'
 
-/**
- * Clients try to make a node use much memory with few bytes. The node stays within its budget and
- * serves others.
- */
+/** Small requests must not make a node use a lot of memory or stop serving other clients. */
 const MIB = 1 << 20
 
-test('bodies in chunks of one byte take about their size', async () => {
+test("bodies sent in one-byte chunks use bounded memory", async () => {
   const [node] = (await startCluster({ nodes: 1, initialRanges: 1 })).nodes
   const before = peakBytes(node!)
   const chunks = Buffer.from('1\r\n \r\n'.repeat(MIB / 2))
@@ -25,7 +22,7 @@ test('bodies in chunks of one byte take about their size', async () => {
   expect(peakBytes(node!) - before).toBeLessThan(150 * MIB)
 })
 
-test('scans that arrive in one packet begin one after the other', async () => {
+test("pipelined scans run one at a time", async () => {
   const [node] = (await startCluster({ nodes: 1, initialRanges: 1 })).nodes
   for (let i = 0; i < 8; i++) await put(node!.url, `k${i}`, 'x'.repeat(1_000_000))
   const before = peakBytes(node!)
@@ -45,7 +42,6 @@ function open(node: NodeProcess): Socket {
   return socket
 }
 
-/** Peak memory of the process. */
 function peakBytes(node: NodeProcess): number {
   const [, kib] = /^VmHWM:\s+(\d+) kB$/m.exec(readFileSync(`/proc/${node.pid}/status`, 'utf8'))!
   return Number(kib) * 1024

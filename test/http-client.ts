@@ -2,8 +2,8 @@ import { type Agent, type IncomingHttpHeaders, type OutgoingHttpHeaders, request
 import { connect } from 'node:net'
 
 /**
- * HTTP as it is on the wire: targets are sent as given (`fetch` would mend them), and an error of the connection says
- * whether the request can have arrived.
+ * A raw HTTP client. Unlike `fetch`, it does not normalize the request target, and its errors show
+ * whether the request may have arrived.
  */
 export interface Answer {
   readonly status: number
@@ -18,14 +18,14 @@ export interface Sending {
   readonly body?: string | Uint8Array
   readonly headers?: OutgoingHttpHeaders
   readonly agent?: Agent
-  /** Aborting it breaks the connection, whatever was sent. */
+  /** Aborting destroys the connection, even if the request was sent. */
   readonly signal?: AbortSignal
 }
 
-/** The connection was never made, so nothing can have happened. */
+/** The connection was refused, so the request had no effect. */
 export class NotSent extends Error {}
 
-/** `base` is `http://host:port`, `target` the path and query, as sent. */
+/** `base` is `http://host:port`. `target` is the path and query. */
 export function send(
   base: string,
   target: string,
@@ -52,7 +52,7 @@ export function send(
   })
 }
 
-/** Writes bytes to a port and collects what comes back until the other side closes, or `until` is satisfied. */
+/** Sends raw bytes and collects the response until the server closes the connection. */
 export function exchange(
   address: string,
   bytes: string | Uint8Array,
@@ -76,13 +76,12 @@ function problemCode(headers: IncomingHttpHeaders, body: Buffer): string | undef
   return JSON.parse(body.toString('utf8')).code
 }
 
-/** Writes a key and insists that it was written. */
 export async function put(base: string, key: string, value: string | Uint8Array): Promise<void> {
   const { status, body } = await send(base, `/v1/kv/${key}`, { method: 'PUT', body: value })
   if (status !== 204) throw new Error(`PUT ${key}: ${status} ${body}`)
 }
 
-/** The value of a key as text; null when there is none. */
+/** Returns the value as text, or null if the key does not exist. */
 export async function get(base: string, key: string): Promise<string | null> {
   const { status, body } = await send(base, `/v1/kv/${key}`)
   if (status === 404) return null

@@ -5,19 +5,15 @@ import { eventually } from './eventually.js'
 import { get, put } from './http-client.js'
 import { startCluster } from './scratch.js'
 
-/**
- * A thousand groups that nobody uses cost almost nothing. They are there when somebody does use them, also when the node
- * that led them has died while they rested.
- */
 const RANGES = 1_000
-/** In some ten seconds V8 collects a whole heap, in most it does not: a shorter window shows which of them it met. */
+/** Long enough to average out V8's occasional full garbage collections. */
 const WINDOW_SECONDS = 30
 const SHARE_MAX = 0.05
 const SERVES_AGAIN_MS = 5_000
-/** Longer than stores take to flush what the last balance of leaderships wrote (`stateFlushMs`, and `stateFlushPatienceMs`). */
+/** Longer than a store can delay the flush after the last leader transfer. */
 const SETTLED_MS = 42_000
 
-test('1,000 idle groups in each of three processes', { timeout: 240_000 }, async () => {
+test("1,000 idle groups use little CPU and fail over quickly", { timeout: 240_000 }, async () => {
   const cluster = await startCluster({ initialRanges: RANGES })
   const shares = async (seconds: number): Promise<number[]> => {
     const before = cluster.nodes.map((node) => node.cpuSeconds())
@@ -26,7 +22,7 @@ test('1,000 idle groups in each of three processes', { timeout: 240_000 }, async
     const elapsed = (performance.now() - startMs) / 1000
     return cluster.nodes.map((node, i) => (node.cpuSeconds() - before[i]!) / elapsed)
   }
-  // Elections, first flushes and the first balance of leaderships come to an end; then the window is measured once.
+  // Wait for the initial elections, flushes and rebalancing to finish.
   await eventually('nobody places ranges any more', () => hasSettled(cluster.nodes[0]!), 120_000)
   const measured = await shares(WINDOW_SECONDS)
   console.log(`CPU, idle, ${RANGES} groups: ${measured.map((share) => `${(100 * share).toFixed(1)} %`).join(', ')}`)
@@ -44,7 +40,7 @@ test('1,000 idle groups in each of three processes', { timeout: 240_000 }, async
   for (const key of keys) expect(await get(killed!.url, key)).toBe(key)
 })
 
-/** Placement has begun, or never will, and began nothing of late. */
+/** Returns true if the operators do not change for `SETTLED_MS`. */
 async function hasSettled(node: NodeProcess): Promise<boolean> {
   const { operators: before } = await node.json('/v1/admin/operators')
   await pause(SETTLED_MS)
@@ -52,7 +48,7 @@ async function hasSettled(node: NodeProcess): Promise<boolean> {
   return JSON.stringify(after) === JSON.stringify(before)
 }
 
-/** One in every fourth range. */
+/** One key in about every fourth range. */
 const keys = Array.from({ length: 256 }, (_, i) => `${i.toString(16).padStart(2, '0')}-wakes`)
 
 async function putSoon(url: string, key: string): Promise<void> {

@@ -6,10 +6,7 @@ import { get } from './http-client.js'
 import { RecordedClients } from './recorded-clients.js'
 import { afterTest, newNode, startCluster } from './scratch.js'
 
-/**
- * Nodes join a cluster that is founded, are given replicas and leaderships, and take the place of those that leave, while clients
- * read and write: none of their requests fails, and nothing acknowledged is lost.
- */
+/** Nodes join and leave under load. No request may fail, and no write may be lost. */
 interface Range {
   readonly rangeId: number
   readonly leader: number | null
@@ -21,7 +18,7 @@ async function rangesOf(node: NodeProcess): Promise<Range[]> {
   return ranges
 }
 
-/** Every range has so many voters, nobody else, none on the node that must be empty, and a leader. */
+/** Expects every range to have a leader and exactly `voters` replicas, none on node `empty`. */
 async function expectSettled(node: NodeProcess, voters: number, empty?: number): Promise<void> {
   for (const { rangeId, leader, replicas } of await rangesOf(node)) {
     expect([rangeId, replicas.map(({ type }) => type)]).toEqual([rangeId, Array(voters).fill('voter')])
@@ -30,7 +27,7 @@ async function expectSettled(node: NodeProcess, voters: number, empty?: number):
   }
 }
 
-/** Ranges follow new nodes by more than two replicas at a time. */
+/** Raises the limit on concurrent moves to speed up the test. */
 async function moveFast({ url }: NodeProcess): Promise<void> {
   const answer = await fetch(`${url}/v1/admin/settings`, { method: 'PUT', body: '{"movesPerNodeMax":16}' })
   expect([answer.status, await answer.text()]).toEqual([200, expect.anything()])
@@ -43,7 +40,7 @@ async function joined(name: string, at: NodeProcess): Promise<NodeProcess> {
   return node
 }
 
-test('one node grows to three, a fourth joins, the first is decommissioned and goes, and the others meet again without it', {
+test("a cluster grows from one node to four, and outlives its founder", {
   timeout: 240_000,
 }, async () => {
   const cluster: LocalCluster = await startCluster({ nodes: 1 })
@@ -77,7 +74,7 @@ test('one node grows to three, a fourth joins, the first is decommissioned and g
   expect([clients.unknownWrites, clients.unserved]).toEqual([0, []])
   console.log(`${clients.history.length} operations, ${clients.kept.size} keys kept`)
 
-  // Its clients have gone elsewhere; all flags of the others name it alone.
+  // The others must find each other although `--join` names only the departed node.
   expect(await first.stop()).toEqual({ code: 0, signal: null })
   const rest = [...others, fourth]
   await Promise.all(rest.map((node) => node.kill()))
@@ -94,7 +91,7 @@ test('one node grows to three, a fourth joins, the first is decommissioned and g
   expect(checkLinearizable(clients.history)).toEqual({ ok: true })
 })
 
-test('a node that joins by a member that does not lead the system range is in the registry, and serves every range, once it is ready', {
+test("a node that joins through a system-range follower is registered and serves all ranges", {
   timeout: 180_000,
 }, async () => {
   const cluster: LocalCluster = await startCluster({ nodes: 1, initialRanges: 6 })

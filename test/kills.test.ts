@@ -6,15 +6,11 @@ import { get, send } from './http-client.js'
 import { RecordedClients } from './recorded-clients.js'
 import { afterTest, startCluster } from './scratch.js'
 
-/**
- * `kill -9` under load. Clients read and write through all nodes while each node in turn, and then all of them at once,
- * is killed and started again. What was acknowledged is there, and what was read fits one order of all operations.
- */
 const WRITES_BETWEEN_KILLS = 1_000
 const WRITES_WHILE_DOWN = 300
 const SERVES_AGAIN_MS = 5_000
 
-test('kill -9 of each node in turn, then of all: linearizable, serving, nothing lost', {
+test("the history stays linearizable through kill -9 of each node, then of all", {
   timeout: 300_000,
 }, async () => {
   const cluster = await startCluster()
@@ -57,7 +53,10 @@ async function writes(clients: RecordedClients, count: number): Promise<void> {
   await eventually(`${count} more acknowledged writes`, () => clients.acknowledgedWrites >= goal, 60_000)
 }
 
-/** A node that only led, or only followed, would show less. Who has just lost its peers leads everything until placement has seen them again. */
+/**
+ * Makes sure that the kill hits both leaders and followers. After an earlier kill, one node may
+ * lead every range until placement rebalances.
+ */
 async function untilLeadsAndFollows(node: NodeProcess): Promise<void> {
   const nodeId = await node.nodeId()
   await eventually(`${node.name} leads some ranges and follows in others`, async () => {
@@ -69,7 +68,7 @@ async function untilLeadsAndFollows(node: NodeProcess): Promise<void> {
   })
 }
 
-/** Milliseconds from `since` until a key of each initial range was written through each of the nodes. */
+/** Returns the milliseconds from `since` until every range has taken a write through every node. */
 async function untilEveryRangeServes(nodes: readonly NodeProcess[], since: number): Promise<number> {
   const probes = nodes.flatMap(({ url }) =>
     Array.from({ length: 16 }, (_, i) => ({ url, key: `${i.toString(16)}-probe` })),
@@ -89,7 +88,7 @@ function others(cluster: LocalCluster, node: NodeProcess): readonly NodeProcess[
   return cluster.nodes.filter((one) => one !== node)
 }
 
-/** The same history with a read, at its end, of a value that was overwritten: proof that the checker looks. */
+/** Appends a stale read to the history, to prove that the checker can fail. */
 function withStaleRead({ history, keys }: RecordedClients) {
   const key = keys[0]!
   const first = history.find(

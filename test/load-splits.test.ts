@@ -4,11 +4,6 @@ import { eventually } from './eventually.js'
 import { get, send } from './http-client.js'
 import { afterTest, startCluster } from './scratch.js'
 
-/**
- * Keys that all begin alike are in one range at first. With a limit on the load of a range it is cut where that halves the load,
- * while clients read and write: none of their requests fails, and every value is there. A range with one hot key is not cut, and
- * says why.
- */
 interface Range {
   readonly rangeId: number
   readonly start: string
@@ -18,7 +13,7 @@ const KEYS = 400
 const CLIENTS = 6
 const KEEP = { keepAlive: true }
 
-test('a range is cut where that halves its load; one hot key is not, and explained', { timeout: 40_000 }, async () => {
+test("a busy range splits near the middle of its load, unless it has one hot key", { timeout: 40_000 }, async () => {
   const cluster = await startCluster()
   const urls = cluster.nodes.map(({ url }) => url)
   const agent = new Agent(KEEP)

@@ -7,17 +7,15 @@ import { RecordedClients } from './recorded-clients.js'
 import { afterTest, newNode, startCluster } from './scratch.js'
 
 /**
- * A day of operations in two minutes, under load: one range becomes 64, every leadership moves twice, replicas move to a fourth
- * node that joins, the first node is decommissioned, and 64 ranges become 16. No request fails, nothing acknowledged is lost,
- * and what was read fits one order of all operations.
+ * Runs a day's worth of admin commands in two minutes, under load. No request may fail, no write
+ * may be lost, and the history must be linearizable.
  */
 const CLIENTS = 24
 const QUIET_MS = 6_000
-/** Commands under way at once. */
 const HANDS = 4
 const RANGES = 64
 const COMMAND_MS = 150_000
-/** What writes may take meanwhile, at the 99th percentile, of what they take in the quiet cluster. */
+/** The commands may raise the p99 write latency by this factor. */
 const P99_FACTOR_MAX = 3
 
 interface Range {
@@ -43,13 +41,16 @@ class Operator {
     return (await this.ranges()).filter(({ start }) => start <= key).at(-1)!
   }
 
-  /** What goes on, for whoever reads why a command was not done. */
+  /** Lists the running operators for a failure message. */
   async #running(): Promise<string> {
     const { operators } = await this.#node.json('/v1/admin/operators')
     return JSON.stringify(operators.filter(({ state }: { readonly state: string }) => state === 'running'))
   }
 
-  /** Until it is done: placement, too, changes ranges, and what a command is about may be another range by then. */
+  /**
+   * Retries a command until it is done, or `path` returns undefined. The path is resolved for each
+   * attempt, because placement changes ranges too.
+   */
   async command(path: () => Promise<string | undefined>, name: string, body: object = {}): Promise<void> {
     await eventually(
       `${name} ${JSON.stringify(body)}`,
@@ -77,11 +78,10 @@ async function withHands<T>(items: readonly T[], work: (item: T) => Promise<void
   await Promise.all(Array.from({ length: HANDS }, hand))
 }
 
-/** The first keys of all ranges but the first. */
 const CUTS = Array.from({ length: RANGES - 1 }, (_, i) => ((i + 1) * 4).toString(16).padStart(2, '0'))
 const pathOf = ({ rangeId }: Range): string => `/v1/admin/ranges/${rangeId}`
 
-test('splits, transfers, a node that joins, moves, a decommission and merges, under load', {
+test("clients are unaffected by splits, transfers, moves, a decommission and merges", {
   timeout: 400_000,
 }, async () => {
   const cluster = await startCluster({ initialRanges: 1 })
@@ -129,7 +129,7 @@ test('splits, transfers, a node that joins, moves, a decommission and merges, un
     step(`leaderships, round ${round}`)
   }
 
-  // Small ranges: what takes time is that one waits for the other.
+  // The ranges are small, so moves would spend most of their time queued.
   const settings = { method: 'PUT', body: '{"movesPerNodeMax":8}' }
   expect((await fetch(`${first!.url}/v1/admin/settings`, settings)).status).toBe(200)
   const fourth = await newNode({ name: 'fourth', flags: ['--join', first!.peerAddress] })
@@ -137,7 +137,7 @@ test('splits, transfers, a node that joins, moves, a decommission and merges, un
   await fourth.waitUntilReady()
   step('a fourth node')
   await withHands((await operator.ranges()).slice(0, 8), async ({ rangeId }) => {
-    // Placement fills the new node as well: it may come before the command, and take the place of another replica.
+    // Placement may move this range to the new node before the command does.
     const withoutIt = async (): Promise<string | undefined> => {
       const range = (await operator.ranges()).find((one) => one.rangeId === rangeId)
       return range === undefined || range.replicas.some(({ nodeId }) => nodeId === 4) ? undefined : pathOf(range)
@@ -158,7 +158,7 @@ test('splits, transfers, a node that joins, moves, a decommission and merges, un
     return at < 0 ? undefined : pathOf(ranges[at - 1]!)
   }
   await withHands(going, async (key) => {
-    // Who asks for what is under way already is answered with that: it may be the merge with the neighbour before this one.
+    // The command may return an earlier merge that is still running on the same range.
     while ((await leftOf(key)) !== undefined) await operator.command(() => leftOf(key), 'merge')
   })
   expect(await operator.ranges()).toHaveLength(16)

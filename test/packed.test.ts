@@ -10,13 +10,13 @@ import { get, put, send } from './http-client.js'
 import { afterTest, scratchDirectory } from './scratch.js'
 
 /**
- * What `npm pack` makes of the packages, installed in an empty folder, runs: nothing is missing that only this
- * repository has. The packages' own dependencies come from npm's cache or the registry.
+ * Installs the output of `npm pack` in an empty folder, to catch files that are missing from the
+ * packages. Needs npm's cache or the registry.
  */
 const repository = fileURLToPath(new URL('..', import.meta.url))
 const npm = promisify(execFile)
 
-/** Those of the README, at ports that are free here. */
+/** Returns the README's examples, with their ports replaced by free ones. */
 async function examples(): Promise<string[]> {
   const readme = readFileSync(join(repository, 'packages/cordillera/README.md'), 'utf8')
   const port = /\b7[01]\d\d\b/g
@@ -26,7 +26,7 @@ async function examples(): Promise<string[]> {
   return Array.from(runnable.matchAll(/^```js\n([\s\S]*?)^```$/gm), ([, block]) => block!)
 }
 
-test('the packed packages start a node, and run the examples of the README', { timeout: 300_000 }, async () => {
+test("the installed packages start a node and run the README examples", { timeout: 300_000 }, async () => {
   const directory = scratchDirectory()
   const [packs, app] = [join(directory, 'packs'), join(directory, 'app')]
   for (const path of [packs, app]) mkdirSync(path)

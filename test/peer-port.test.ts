@@ -12,10 +12,7 @@ import { exchange } from './http-client.js'
 import { afterTest } from './scratch.js'
 import { UnharmedNode } from './unharmed-node.js'
 
-/**
- * What nobody should send to the peer port: garbage, and nodes that do not belong here. The connection ends, with a code
- * for those who can understand one, nothing is written, and the node goes on.
- */
+/** Bad input on the peer port closes the connection, writes nothing, and does not harm the node. */
 const node = new UnharmedNode()
 beforeAll(() => node.start())
 afterAll(() => node.close())
@@ -45,7 +42,7 @@ describe('garbage', () => {
     await node.expectUnharmed()
   })
 
-  test('a question that is none', async () => {
+  test("a malformed guest request", async () => {
     const transport = new WebSocketTransport({ listen: ANY_PORT, clock: platformClock, logger: recordTo([]) })
     const asked = transport.ask(node.process.peerAddress, randomBytes(1000), 5_000)
     await expect(asked).rejects.toMatchObject({ code: expect.stringMatching(/^[A-Z_]+$/) })
@@ -55,7 +52,7 @@ describe('garbage', () => {
   test.each([
     ['peer', 2],
     ['client', CLIENT_IDS_FROM + 5],
-  ])('frames of noise from a %s that was let in', async (_who, nodeId) => {
+  ])("random frames from an accepted %s", async (_who, nodeId) => {
     const { clusterId } = await node.process.json('/v1/admin/cluster')
     const peer = await joinMesh({ clusterId, nodeId, incarnation: 1 })
     await eventually('the node lets it in', () => peer.ups > 0)
@@ -65,7 +62,7 @@ describe('garbage', () => {
   })
 })
 
-describe('nodes that do not belong here', () => {
+describe("the handshake refuses", () => {
   test.each([
     ['another cluster', { clusterId: 'another' }],
     ['this very node', { nodeId: 1 }],
@@ -87,7 +84,7 @@ const UPGRADE =
 const NODE_ID = 1
 const ANY_PORT = { host: '127.0.0.1', port: 0 }
 
-/** A real transport that dials the node and says that it is `identity`. */
+/** Dials the node with a real transport that claims to be `identity`. */
 async function joinMesh(identity: NodeIdentity) {
   const logged: LogFields[] = []
   const transport = new WebSocketTransport({ listen: ANY_PORT, clock: platformClock, logger: recordTo(logged) })
@@ -105,13 +102,13 @@ async function joinMesh(identity: NodeIdentity) {
     onGuest: () => Promise.reject(new Error('nobody asks here')),
   })
   transport.identify(identity)
-  // Under its own number the node would not be dialled at all.
+  // A transport never dials its own node id.
   const target = identity.nodeId === NODE_ID ? NODE_ID + 1 : NODE_ID
   transport.setPeers(new Map([[target, node.process.peerAddress]]))
   return peer
 }
 
-/** Seen from the other end: where a transport knocks when it is sent to an address. */
+/** Discovers the WebSocket path by letting a transport dial a dummy server. */
 async function pathThatNodesDial(): Promise<string> {
   const server = createServer().listen(0, '127.0.0.1')
   await once(server, 'listening')

@@ -4,16 +4,15 @@ import type { LocalCluster } from '../tools/local-cluster.mjs'
 import { type Answer, type Sending, send } from './http-client.js'
 
 /**
- * Clients whose promises are checked without a search, over HTTP, through nodes that are killed (those of the simulator
- * do the same in virtual time):
+ * HTTP clients that check invariants as they run, without recording a history.
+ * - A writer sets keys in different ranges to n, in order, then to n + 1. Any snapshot therefore
+ *   reads n … n, n-1 … n-1.
+ * - Scanners page slowly through random nodes. They must see such a snapshot, including every write
+ *   that was acknowledged before the scan began.
+ * - Counters increment one key with `If-Match` and `Idempotency-Key`, and retry until they learn
+ *   the outcome.
  *
- * - a *writer* writes n to keys of different ranges, one after the other, before it begins with n + 1, so that a
- *   snapshot shows n … n, n-1 … n-1,
- * - *scanners* follow cursors, slowly, each page through another node, and must see such a moment, not before what was
- *   acknowledged when they began,
- * - *counters* increment one key with If-Match under an Idempotency-Key, and repeat what got no answer until it gets one.
- *
- * A part of the answers is thrown away, with its connection. Whatever the API does not promise is a violation.
+ * The clients drop some responses on purpose, to force retries.
  */
 const KEYS = 8
 const COUNTERS = 4
@@ -42,7 +41,7 @@ export class PromiseClients {
     this.#running = Promise.all(acts.map((act) => this.#run(act)))
   }
 
-  /** Every client finishes what it began. Then the counter must stand at the number of acknowledged increments. */
+  /** Waits for the clients, then checks the counter against the acknowledged increments. */
   async stop(): Promise<void> {
     this.#isStopping = true
     await this.#running
@@ -109,7 +108,7 @@ export class PromiseClients {
     }
   }
 
-  /** The same request, through any node, until its outcome is known. Without a key: the scan. */
+  /** Retries through random nodes until the outcome is known. Scans if `key` is undefined. */
   async #untilAnswered(
     key: string | undefined,
     sending: Sending,
@@ -130,7 +129,7 @@ export class PromiseClients {
     }
   }
 
-  /** Undefined when the connection was lost, or the answer thrown away. */
+  /** Returns undefined if the response was lost or dropped. */
   async #try(base: string, target: string, sending: Sending): Promise<Answer | undefined> {
     const isLost = Math.random() < LOST
     try {

@@ -7,7 +7,7 @@ import { DataFactory } from 'rdf-data-factory'
 import { expect, test } from 'vitest'
 import { afterTest, scratchDirectory } from './scratch.js'
 
-/** A graph database that others wrote for `abstract-level`, unmodified: the same steps on `classic-level` and on this engine. */
+/** Quadstore is a third-party graph database that runs on any `abstract-level` store. */
 const factory = new DataFactory()
 const node = (name: string) => factory.namedNode(`http://example.org/${name}`)
 const knows = (who: string, whom: string, graph = 'people') =>
@@ -45,7 +45,7 @@ async function work(backend: Backend): Promise<unknown[]> {
   return seen
 }
 
-test('quadstore does on an embedded database what it does on classic-level', async () => {
+test("quadstore returns the same results as on classic-level", async () => {
   const directory = scratchDirectory()
   const ours = open(join(directory, 'ours'))
   afterTest(() => ours.close())

@@ -6,11 +6,7 @@ import { get } from './http-client.js'
 import { RecordedClients } from './recorded-clients.js'
 import { afterTest, startCluster } from './scratch.js'
 
-/**
- * Ranges are cut, handed over and merged by command while clients read and write through all nodes: none of their requests fails,
- * nothing acknowledged is lost, and what was read fits one order of all operations. And when the node that runs the operators is
- * killed in the middle of them, all of them end, and others begin.
- */
+/** Splits, merges and leader transfers under load. The history must stay linearizable. */
 interface Range {
   readonly rangeId: number
   readonly start: string
@@ -36,7 +32,7 @@ async function command(url: string, rangeId: number, name: string, body?: object
   return (JSON.parse(text) as OperatorAnswer).operator
 }
 
-/** The first keys of 16 more ranges; those of the founding are `1`, `2`, … */
+/** The midpoints of the 16 initial ranges. */
 const CUTS = Array.from({ length: 16 }, (_, i) => `${i.toString(16)}8`)
 
 async function split(url: string, key: string): Promise<void> {
@@ -54,7 +50,7 @@ function urlsOf(cluster: LocalCluster): string[] {
   return cluster.nodes.map(({ url }) => url)
 }
 
-test('16 ranges become 32 and 16 again, and every leadership moves, while clients notice nothing', {
+test("no request fails while ranges split, change leaders and merge", {
   timeout: 180_000,
 }, async () => {
   const cluster = await startCluster()
@@ -79,7 +75,7 @@ test('16 ranges become 32 and 16 again, and every leadership moves, while client
   expect(checkLinearizable(clients.history)).toEqual({ ok: true })
 })
 
-test('kill -9 of the node that places ranges, in the middle of it: all ends that was begun, and it goes on elsewhere', {
+test("running operators end after kill -9 of the placement driver, and new ones work", {
   timeout: 180_000,
 }, async () => {
   const cluster = await startCluster()
@@ -90,7 +86,7 @@ test('kill -9 of the node that places ranges, in the middle of it: all ends that
   const driver = await driverOf(cluster)
   const others = cluster.nodes.filter((node) => node !== driver)
   const [one] = others as [NodeProcess]
-  // Begun, and not waited for.
+  // Start operators without waiting for them to finish.
   const begun = CUTS.slice(4, 8).map(async (key) => {
     const holder = (await ranges(one.url)).filter(({ start }) => start <= key).at(-1)!
     await fetch(`${one.url}/v1/admin/ranges/${holder.rangeId}/split`, { method: 'POST', body: JSON.stringify({ key }) })
@@ -104,7 +100,7 @@ test('kill -9 of the node that places ranges, in the middle of it: all ends that
   await driver.kill()
   const killedAt = performance.now()
   await Promise.allSettled([...begun, ...merged])
-  // Cut by the node that places ranges now; a merge waits for every node that holds one of its two ranges.
+  // The new driver can finish the splits. Merges need every replica, so they wait for the restart.
   await eventually('every split has ended', async () => expect(await running(one.url, 'split')).toEqual([]), 60_000)
   console.log(`all splits ended ${((performance.now() - killedAt) / 1_000).toFixed(1)} s after the kill`)
   driver.start()
@@ -118,7 +114,7 @@ test('kill -9 of the node that places ranges, in the middle of it: all ends that
   expect(checkLinearizable(clients.history)).toEqual({ ok: true })
 })
 
-/** Operators that were asked for: others begin by themselves at any time. */
+/** Ignores the operators that placement starts on its own. */
 async function running(url: string, kind: string): Promise<object[]> {
   const answer = await fetch(`${url}/v1/admin/operators`)
   expect(answer.status).toBe(200)

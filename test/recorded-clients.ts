@@ -4,19 +4,19 @@ import type { LocalCluster } from '../tools/local-cluster.mjs'
 import { type Answer, NotSent, send } from './http-client.js'
 
 /**
- * Clients that read and write a few keys through all nodes, and write down what they asked and were told.
- *
- * An operation that was surely not done is left out of the history. A write whose outcome is unknown stays in it without
- * an end, and its client goes on under another number, because a client has one operation at a time. Beside the shared
- * keys every client writes keys of its own, once each: their acknowledged values must be there at the end, whatever the
- * shared keys show. Any other answer than the API promises ends the clients with an error.
+ * HTTP clients that record a history of a few shared keys for the linearizability checker.
+ * - An operation that certainly had no effect is left out.
+ * - A write with an unknown outcome is recorded as never returning. Its client takes a new id,
+ *   because the checker allows one open operation per client.
+ * - Clients also write unique keys, which tests read back to detect lost writes.
+ * - An unexpected response makes `stop()` throw.
  */
 const SHARED_KEYS = 48
 
 export interface RecordedClientsOptions {
   /** 8 by default. */
   readonly count?: number
-  /** Of a request, for clients that are to move on from nodes that are down; that of the API by default. */
+  /** A short request timeout keeps the clients busy during an outage. */
   readonly timeoutMs?: number
 }
 
@@ -24,7 +24,6 @@ export class RecordedClients {
   readonly history: Operation[] = []
   /** Keys that were written once, with the acknowledged values. */
   readonly kept = new Map<string, string>()
-  /** How long each answered write took, since {@link takeWriteMs}. */
   #writeMs: number[] = []
   readonly #urls: readonly string[]
   readonly #count: number
@@ -32,7 +31,7 @@ export class RecordedClients {
   readonly #agent = new Agent({ keepAlive: true })
   #acknowledgedWrites = 0
   #unknownWrites = 0
-  /** Operations that were refused, or not sent at all: what was said, and when. */
+  /** A message for each operation that was refused or could not be sent. */
   readonly unserved: string[] = []
   #clients = 0
   #values = 0
@@ -55,7 +54,7 @@ export class RecordedClients {
     return this.#unknownWrites
   }
 
-  /** In ascending order. */
+  /** Returns the sorted latencies of the writes since the last call. */
   takeWriteMs(): number[] {
     const taken = this.#writeMs.sort((a, b) => a - b)
     this.#writeMs = []
@@ -77,7 +76,6 @@ export class RecordedClients {
     )
   }
 
-  /** Resolves when every client has had its last answer. */
   async stop(): Promise<void> {
     this.#stopping = true
     await this.#running
@@ -85,7 +83,7 @@ export class RecordedClients {
     this.#throwFailure()
   }
 
-  /** Reads a shared key through a node into the history, as a client of its own; the answer must be a certain one. */
+  /** Adds one read to the history. Throws if the read fails. */
   async readBack(base: string, key: string): Promise<void> {
     const invokedAt = performance.now()
     const answer = await send(base, `/v1/kv/${key}`)
@@ -114,7 +112,7 @@ export class RecordedClients {
     return outcome.kind !== 'unknown'
   }
 
-  /** One operation on a shared key. False when its outcome is unknown. */
+  /** Runs one operation on a shared key. Returns false if a write has an unknown outcome. */
   async #operate(client: number, url: string): Promise<boolean> {
     const key = sharedKey(Math.floor(Math.random() * SHARED_KEYS))
     const kind = oneOf(['put', 'put', 'put', 'delete', 'get', 'get'] as const)
@@ -172,7 +170,7 @@ export class RecordedClients {
   }
 }
 
-/** `nothing`: it surely had no effect. */
+/** `nothing` means that the request certainly had no effect. */
 type Outcome = { kind: 'done'; answer: Answer } | { kind: 'nothing' } | { kind: 'unknown' }
 
 const METHODS = { put: 'PUT', delete: 'DELETE', get: 'GET' } as const
@@ -183,7 +181,7 @@ function valueTold(answer: Answer): string | null {
   return answer.body.toString('utf8')
 }
 
-/** Keys begin with every hex digit in turn, and so fall into every initial range. */
+/** The leading hex digit spreads the keys over all initial ranges. */
 function sharedKey(i: number): string {
   return `${(i % 16).toString(16)}-${i}`
 }

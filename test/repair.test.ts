@@ -7,10 +7,7 @@ import { eventually } from './eventually.js'
 import { get, put } from './http-client.js'
 import { startCluster } from './scratch.js'
 
-/**
- * What a node has missed for too long, or lost to its disk, it gets from the others, without anybody's doing: by snapshots, real
- * ones over real sockets into a real database.
- */
+/** Lagging and damaged replicas are repaired from their peers automatically. */
 interface Places {
   readonly ranges: readonly {
     readonly rangeId: number
@@ -24,7 +21,7 @@ interface Places {
   }[]
 }
 
-/** Every range has three voters, each on a node of its own, and nobody lacks anything. */
+/** Waits until every range has a leader, and a caught-up voter on each of the three nodes. */
 async function untilWhole(node: NodeProcess): Promise<Places> {
   return eventually(
     'a whole range everywhere',
@@ -35,7 +32,7 @@ async function untilWhole(node: NodeProcess): Promise<Places> {
         expect(replicas.map(({ nodeId }) => nodeId).sort(), `range ${rangeId}`).toEqual([1, 2, 3])
         for (const { type, lag } of replicas) {
           expect(type, `range ${rangeId}`).toBe('voter')
-          // The system range is never at rest.
+          // Allow some lag, because the system range is never idle.
           expect(lag, `range ${rangeId}`).toBeLessThan(10)
         }
       }
@@ -49,14 +46,14 @@ async function metric(node: NodeProcess, name: string): Promise<number> {
   return (await node.metrics()).get(`cordillera_${name}`) ?? 0
 }
 
-test('a node that was away for more than the log keeps returns by snapshot, while writes go on', async () => {
+test("a node that fell behind the retained log catches up by snapshot, under load", async () => {
   const cluster = await startCluster({ initialRanges: 1 })
   const [first, second, away] = cluster.nodes as [NodeProcess, NodeProcess, NodeProcess]
   await put(first.url, 'kept', 'from before')
   await away.kill()
   const value = 'v'.repeat((1 << 20) - 10)
   for (let i = 0; i < 50; i++) await put(first.url, `large${i}`, `${i} ${value}`)
-  // So at least 16 of 50 MiB are flushed, and more than 16 MiB are not kept for laggards: the log's beginning is gone.
+  // Once 16 of the 50 MiB are flushed, the log is compacted: it retains only 16 MiB for laggards.
   for (const node of [first, second]) {
     await eventually('a shorter log', async () => (await metric(node, 'state_unflushed_bytes')) < 34 << 20, 20_000)
   }
@@ -79,20 +76,20 @@ test('a node that was away for more than the log keeps returns by snapshot, whil
   expect((await metric(first, 'snapshots_sent_total')) + (await metric(second, 'snapshots_sent_total'))).toBe(
     await metric(away, 'snapshots_installed_total'),
   )
-  // It alone, and one other: what it answers, it has.
+  // From here on, every majority needs the node that caught up.
   await first.kill()
   await eventually('the newest value', async () => (await get(away.url, 'meanwhile')) === `${count}`, 10_000)
   expect(await get(away.url, 'kept')).toBe('from before')
   for (let i = 45; i < 50; i++) expect((await get(away.url, `large${i}`))?.slice(0, 3)).toBe(`${i} `)
 })
 
-test('replicas whose log is damaged are replaced under new ids; nothing is lost, and nobody has to do anything', async () => {
+test("replicas with a damaged log are replaced under new ids, without data loss", async () => {
   const cluster = await startCluster({ initialRanges: 8 })
   const [first, second, damaged] = cluster.nodes as [NodeProcess, NodeProcess, NodeProcess]
   for (let i = 0; i < 64; i++) await put(first.url, `${(i % 16).toString(16)}${i}`, `value ${i}`)
   const before = await untilWhole(first)
   await damaged.kill()
-  // A batch in the middle: what comes behind it tells that it was whole once.
+  // Corrupt a batch in the middle. The batches after it prove that this is not a torn tail.
   const logs = join(damaged.dataPath, 'log')
   const name = readdirSync(logs).find((each) => readFileSync(join(logs, each)).includes('value 40'))
   const bytes = readFileSync(join(logs, name!))
@@ -109,7 +106,7 @@ test('replicas whose log is damaged are replaced under new ids; nothing is lost,
   expect(fresh.length).toBeGreaterThan(0)
   expect(fresh.length).toBeLessThan(9)
   for (const id of fresh) expect(id).toBeGreaterThan(Math.max(...idsOf(before)))
-  // Restarted, it stays as it is; and with it and one other everything is there.
+  // The repair survives a restart, and the node can form a majority with one peer.
   await damaged.stop()
   damaged.start()
   await damaged.waitUntilReady()
@@ -121,7 +118,7 @@ test('replicas whose log is damaged are replaced under new ids; nothing is lost,
   }
 })
 
-test('a replica whose database has silently lost a key is found out when hashes are compared, and replaced', async () => {
+test("comparing hashes detects a replica that lost a key, and it is replaced", async () => {
   const cluster = await startCluster({ initialRanges: 4 })
   const [first, , victim] = cluster.nodes as [NodeProcess, NodeProcess, NodeProcess]
   for (let i = 0; i < 16; i++) await put(first.url, `${i.toString(16)}-key`, `value ${i}`)
@@ -131,9 +128,9 @@ test('a replica whose database has silently lost a key is found out when hashes 
     const { ranges } = (await first.json(`/v1/admin/hash?range=${rangeId}`)) as Hashes
     return new Set(ranges[0]!.replicas.map(({ hash }) => hash))
   }
-  // Whoever is compared has applied what there is.
+  // Hashing also makes every replica apply all writes so far.
   expect((await hashes()).size).toBe(1)
-  // Its state is flushed then: the log does not bring the key back.
+  // A graceful stop flushes the state, so replaying the log cannot restore the key.
   await victim.stop()
   const database = new ClassicLevel(join(victim.dataPath, 'state'))
   const key = 'ddefault\x007-key'

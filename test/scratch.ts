@@ -5,8 +5,8 @@ import { afterEach } from 'vitest'
 import { freePorts, LocalCluster, NodeProcess } from '../tools/local-cluster.mjs'
 
 /**
- * What a test starts and writes, gone after it, also when it failed: processes first, then their directories. A failed
- * test shows the last lines that its nodes logged.
+ * Creates nodes and directories that are removed after the test. If the test fails, the end of each
+ * node's output is printed first.
  */
 type Cleanup = (hasFailed: boolean) => Promise<void> | void
 const cleanups: Cleanup[] = []
@@ -15,7 +15,7 @@ afterEach(async ({ task }) => {
   for (const cleanup of cleanups.splice(0).reverse()) await cleanup(task.result?.state === 'fail')
 })
 
-/** Runs after the test, in the reverse order of calls. */
+/** Cleanups run in reverse order of registration. */
 export function afterTest(cleanup: Cleanup): void {
   cleanups.push(cleanup)
 }
@@ -40,21 +40,20 @@ function showLogs(directory: string): void {
 
 const LINES_SHOWN = 40
 
-/** A cluster that is laid out but not started. */
+/** Creates a cluster without starting it. */
 export async function newCluster(options: { nodes?: number; initialRanges?: number } = {}): Promise<LocalCluster> {
   const cluster = await LocalCluster.create({ directory: scratchDirectory(), ...options })
   afterTest(() => cluster.close())
   return cluster
 }
 
-/** A cluster that serves. */
 export async function startCluster(options: { nodes?: number; initialRanges?: number } = {}): Promise<LocalCluster> {
   const cluster = await newCluster(options)
   await cluster.start()
   return cluster
 }
 
-/** One more node, not started, with a directory of its own unless one is given. */
+/** Creates a node without starting it. */
 export async function newNode(options: {
   name: string
   directory?: string

@@ -3,7 +3,6 @@ import { fileURLToPath } from 'node:url'
 import { FAULT_KINDS } from '@cordillera/simulator'
 import { expect, test } from 'vitest'
 
-/** The simulator's command: the same seeds are the same runs in two processes, and it says what it did. */
 const SIM = fileURLToPath(new URL('../tools/sim.mjs', import.meta.url))
 
 function sim(...args: string[]): Promise<{ code: number | null; out: string; err: string }> {
@@ -18,8 +17,7 @@ function sim(...args: string[]): Promise<{ code: number | null; out: string; err
   return new Promise((resolve) => child.on('close', (code) => resolve({ code, ...output })))
 }
 
-// As many for either process, so that they end together.
-test('100 seeds keep every promise, and 50 of them are the same in two processes, to the bit', {
+test("100 seeds pass, and 50 of them give identical results in two processes", {
   timeout: 900_000,
 }, async () => {
   const runs = await Promise.all([sim('--seeds', '1..75', '--json'), sim('--seeds', '26..100', '--json')])
@@ -47,7 +45,7 @@ test('100 seeds keep every promise, and 50 of them are the same in two processes
   }
 })
 
-test('what a failing seed prints is the same run', async () => {
+test("the printed options replay the same run", async () => {
   const [seed] = await Promise.all([sim('--seed', '7', '--json')])
   const { options, traceHash } = JSON.parse(seed.out)
   const again = await sim('--options', JSON.stringify(options), '--json')

@@ -4,13 +4,9 @@ import { eventually } from './eventually.js'
 import { PromiseClients } from './promise-clients.js'
 import { afterTest, startCluster } from './scratch.js'
 
-/**
- * `kill -9` of the node with the oracle, again and again, and of all nodes at once: snapshots stay consistent and fresh,
- * slow cursors keep theirs, and conditional writes that are repeated under an idempotency key take effect once.
- */
 const SYSTEM_RANGE = 1
 
-test('kill -9 of the oracle and of leaders: no torn snapshot, no lost or double increment', {
+test("kill -9 of the oracle causes no torn snapshot and no lost or double increment", {
   timeout: 300_000,
 }, async () => {
   const cluster = await startCluster()
@@ -38,7 +34,6 @@ test('kill -9 of the oracle and of leaders: no torn snapshot, no lost or double 
   expect(clients.counts.mismatches).toBeGreaterThan(0)
 })
 
-/** Until every kind of client has got on. */
 async function more({ counts, violations }: PromiseClients): Promise<void> {
   const { rounds, snapshots, increments } = counts
   await eventually(

@@ -1,10 +1,6 @@
 import { expect, test } from 'vitest'
 import { startCluster } from './scratch.js'
 
-/**
- * A spread keyspace on three real nodes: keys that only grow land in all its buckets, the keyspace is cut between them, and
- * a scan through any node gives the keys in their order, at one snapshot, while others are written.
- */
 interface Range {
   readonly rangeId: number
   readonly keyspace: string
@@ -50,7 +46,7 @@ async function split(url: string, key: string): Promise<void> {
   expect(operator).toMatchObject({ state: 'done' })
 }
 
-test('a spread keyspace is written in all its ranges and read in order', { timeout: 120_000 }, async () => {
+test("a spread keyspace splits between buckets and still scans in key order", { timeout: 120_000 }, async () => {
   const cluster = await startCluster()
   const urls = cluster.nodes.map(({ url }) => url)
   const keys = Array.from({ length: 600 }, (_, i) => keyOf(i))
@@ -70,7 +66,7 @@ test('a spread keyspace is written in all its ranges and read in order', { timeo
   expect(await scan(urls[0]!, `${SPREAD}&limit=37&reverse=true`)).toEqual(keys.toReversed())
   expect(await scan(urls[1]!, `${SPREAD}&start=${keyOf(100)}&end=${keyOf(203)}&limit=50`)).toEqual(keys.slice(100, 203))
   expect(await scan(urls[2]!, `${SPREAD}&prefix=${keyOf(0).slice(0, -2)}`)).toEqual(keys.slice(0, 100))
-  // What is written behind the first page is in none of the later ones.
+  // Later pages do not include keys that were written after the first page.
   let late = 600
   expect(await scan(urls[0]!, `${SPREAD}&limit=100`, () => write(urls[1]!, keyOf(late++)))).toEqual(keys)
   expect(late).toBeGreaterThan(604)

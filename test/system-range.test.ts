@@ -7,8 +7,8 @@ import { get, put } from './http-client.js'
 import { newCluster, newNode } from './scratch.js'
 
 /**
- * Two of three nodes are lost, and the system range with them. An operator brings the cluster back by commands. Then one
- * of the lost nodes returns with its old disk, and a new node takes the place of the other one.
+ * Two of three nodes are lost, so the system range has no majority. After the recovery, one of them
+ * returns with its old disk and a new node replaces the other.
  */
 function recover({ url }: NodeProcess, rangeId: number): Promise<string> {
   return new Promise((resolve, reject) => {
@@ -23,7 +23,7 @@ function recover({ url }: NodeProcess, rangeId: number): Promise<string> {
   })
 }
 
-test('a cluster that lost its system range is brought back by commands', { timeout: 240_000 }, async () => {
+test("`range recover` revives a cluster that lost its system range", { timeout: 240_000 }, async () => {
   const cluster = await newCluster({ nodes: 3, initialRanges: 1 })
   for (const node of cluster.nodes) node.start()
   await cluster.waitUntilReady(90_000)

@@ -5,14 +5,13 @@ import { type Cordillera, open } from 'cordillera'
 import { expect, test } from 'vitest'
 import { afterTest, scratchDirectory } from './scratch.js'
 
-/** `db.transaction`: what its function sees, what comes of it, and what two of them may do to each other. */
 function database(): Cordillera<string, number> {
   const db = open<string, number>(join(scratchDirectory(), 'db'), { valueEncoding: 'json' })
   afterTest(() => db.close())
   return db
 }
 
-test('a transaction sees its own writes over one snapshot, and nobody sees them before it ends', async () => {
+test("a transaction reads one snapshot plus its own writes, which stay private until it commits", async () => {
   const db = database()
   const [sub, same] = [db.sublevel<string, number>('sub', { valueEncoding: 'json' }), { valueEncoding: 'json' }]
   await db.batch(['a', 'b', 'c', 'd'].map((key, i) => ({ type: 'put' as const, key, value: i })))
@@ -61,7 +60,7 @@ test('a transaction sees its own writes over one snapshot, and nobody sees them 
   expect(events).toContain('put b')
 })
 
-test('nothing is written when the function throws, and a transaction holds none within', async () => {
+test("a transaction that throws writes nothing, and transactions do not nest", async () => {
   const db = database()
   const failure = new Error('no')
   const attempt = db.transaction(async (tx) => {
@@ -103,19 +102,19 @@ test('no update is lost', async () => {
   const increment = (): Promise<void> => db.transaction(async (tx) => tx.put('counter', (await tx.get('counter'))! + 1))
   const ended = await Promise.allSettled(Array.from({ length: 30 }, increment))
   const failures = ended.flatMap((one) => (one.status === 'rejected' ? [one.reason.code] : []))
-  // On a slow machine somebody may come too late for ten seconds, and is told so.
+  // On a slow machine, a transaction may keep conflicting until its retries time out.
   expect(failures.filter((code) => code !== 'TRANSACTION_CONFLICT')).toEqual([])
   expect(await db.get('counter')).toBe(30 - failures.length)
 })
 
-test('write skew is possible by snapshot isolation, and impossible when serializable', async () => {
+test("snapshot isolation allows write skew, and serializable isolation prevents it", async () => {
   const db = database()
   for (const isolation of ['snapshot', 'serializable'] as const) {
     await db.batch([
       { type: 'put', key: 'alice', value: 1 },
       { type: 'put', key: 'bob', value: 1 },
     ])
-    /** One may go off duty when another one stays. */
+    /** A doctor may go off duty only if the other one stays. */
     const leave = (who: string, meanwhile: () => Promise<void>): Promise<void> =>
       db.transaction(
         async (tx) => {
@@ -134,7 +133,7 @@ test('write skew is possible by snapshot isolation, and impossible when serializ
   }
 })
 
-test('a serializable transaction meets no phantom', async () => {
+test("a serializable transaction detects phantoms", async () => {
   const db = database()
   let runs = 0
   await db.transaction(
@@ -148,7 +147,7 @@ test('a serializable transaction meets no phantom', async () => {
   expect([runs, await db.get('items')]).toEqual([2, 1])
 })
 
-test('a key that came and went in between is a conflict', async () => {
+test("a key that was created and deleted concurrently causes a conflict", async () => {
   const db = database()
   let runs = 0
   await db.transaction(async (tx) => {
@@ -162,7 +161,7 @@ test('a key that came and went in between is a conflict', async () => {
   expect([runs, await db.get('lock')]).toEqual([2, 2])
 })
 
-test('a clear that was called before deletes nothing of a transaction', async () => {
+test("an earlier clear() does not delete the writes of a transaction", async () => {
   const db = database()
   const keys = Array.from({ length: 12_000 }, (_, i) => `${i}`.padStart(5, '0'))
   await db.batch(keys.map((key) => ({ type: 'put' as const, key, value: 0 })))
@@ -172,7 +171,7 @@ test('a clear that was called before deletes nothing of a transaction', async ()
   expect(await db.iterator().all()).toEqual([[keys[keys.length - 1], 1]])
 })
 
-test('a process does not end while a transaction waits to run again', async () => {
+test("a transaction that waits to retry keeps the process alive", async () => {
   const script = `
     import { open } from 'cordillera'
     const db = open(${JSON.stringify(join(scratchDirectory(), 'db'))})
@@ -188,7 +187,7 @@ test('a process does not end while a transaction waits to run again', async () =
   expect((await run).stdout).toBe('5 own\n')
 })
 
-test('a write within a transaction refuses what it would not keep', async () => {
+test("writes in a transaction reject ttl and ifVersion", async () => {
   const db = database()
   const refused = expect.objectContaining({ code: 'BAD_REQUEST' })
   await db.transaction(async (tx) => {

@@ -5,7 +5,7 @@ import { expect } from 'vitest'
 import { LocalCluster, type NodeProcess } from '../tools/local-cluster.mjs'
 import { get, put } from './http-client.js'
 
-/** One node for all tests of a file that ill-treat it: after each, the same process serves and holds nothing else. */
+/** A node that several tests attack. After each, it must still serve and hold no stray keys. */
 export class UnharmedNode {
   readonly #directory = mkdtempSync(join(tmpdir(), 'cordillera-test-'))
   #cluster: LocalCluster | undefined

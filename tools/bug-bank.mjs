@@ -8,10 +8,11 @@ import { parseArgs } from 'node:util'
 import { mutants } from './mutants.mjs'
 
 /**
- * `npm run bug-bank`: puts each mutant of `mutants.mjs` into a copy of the repository, builds it, and lets the simulator or
- * the tests look for it. Prints the mutant, the seeds that it took, and what caught it, then how many the seeds caught. The seed
- * that is known to catch it comes first, then all from the first on. Exits with 1 when one survives, or when what caught one
- * fails without it as well. A run that ends without a verdict has caught nothing.
+ * `npm run bug-bank` plants each mutant in a copy of the repository and prints the test or
+ * simulator seed that catches it.
+ *
+ * Exits with 1 if a mutant survives, or if that test or seed also fails without the mutant. A
+ * simulator crash does not count as a catch.
  */
 const HELP = `npm run bug-bank -- [NAME …] [options]      (all mutants, or these)
   --by-seeds        those alone that the simulator must catch
@@ -38,7 +39,7 @@ if (chosen.length === 0) throw new Error(`no such mutant; there are ${mutants.ma
 const copy = mkdtempSync(join(tmpdir(), 'cordillera-bug-bank-'))
 process.on('exit', () => rmSync(copy, { recursive: true, force: true }))
 let survivors = 0
-/** What caught a mutant, and must pass without one. @type {Map<string, { profile: string, seed: number }>} */
+/** The seeds that caught a mutant. @type {Map<string, { profile: string, seed: number }>} */
 const catching = new Map()
 let bySeeds = 0
 copyRepository()
@@ -60,7 +61,7 @@ for (const { profile, seed } of catching.values()) {
 console.log(`${chosen.length - survivors} of ${chosen.length} mutants caught, ${bySeeds} of them by seeds`)
 process.exitCode = survivors === 0 ? 0 : 1
 
-/** Packages and tools are copied; what is installed is linked, but for the packages of the repository itself. */
+/** Copies the sources and links the installed dependencies. */
 function copyRepository() {
   const isSource = (/** @type {string} */ path) => !/(?:\/node_modules|\/\.turbo)$/.test(path)
   for (const name of ['packages', 'tools'])
@@ -80,7 +81,10 @@ function build() {
   execFileSync(join(root, 'node_modules/.bin/tsc'), ['-b', 'packages/simulator'], { cwd: copy, stdio: 'inherit' })
 }
 
-/** @param {import('./mutants.mjs').Mutant} mutant @returns {string | undefined} what caught it */
+/**
+ * @param {import('./mutants.mjs').Mutant} mutant
+ * @returns {string | undefined} the failure, or undefined if the mutant survived
+ */
 function look({ file, find, put, profile = 'swarm', seed, test }) {
   const path = join(copy, file)
   const source = readFileSync(path, 'utf8')
@@ -112,7 +116,11 @@ function runTests(path) {
   return failed.length === 0 ? undefined : `tests of ${path}; ${failed[0].fullName}`
 }
 
-/** The first of the seeds that fails, and with what. @param {string} profile @param {number} from @param {number} to */
+/**
+ * Returns the first failing seed and its violation.
+ *
+ * @param {string} profile @param {number} from @param {number} to
+ */
 function simulate(profile, from, to) {
   const args = ['tools/sim.mjs', '--profile', profile, '--seeds', `${from}..${to}`, '--json', '--until-failure']
   const { stdout, status, signal, stderr } = spawnSync(process.execPath, args, {

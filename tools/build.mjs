@@ -1,10 +1,7 @@
 import { spawnSync } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 
-/**
- * `npm run build`: compiles every package, each after those that it imports, and only what has changed. It prints the
- * compiler's output when that fails, and sends no telemetry.
- */
+/** `npm run build` compiles the changed packages in dependency order. It prints only errors. */
 const args = ['--no-install', 'turbo', 'run', 'build', '--ui=stream', '--output-logs=errors-only']
 const { status, stdout, stderr, error } = spawnSync('npx', args, {
   cwd: fileURLToPath(new URL('..', import.meta.url)),

@@ -4,8 +4,8 @@ import { checkRepository } from './package-checks.mjs'
 import { readRepository } from './repository.mjs'
 
 /**
- * `node tools/check-packages.mjs [ROOT]`: prints every violation of the rules in `package-checks.mjs`, one a line, and
- * exits with 1 when there is one.
+ * `node tools/check-packages.mjs [ROOT]` prints each violation of the rules in
+ * `package-checks.mjs`, and exits with 1 if it finds any.
  */
 const here = dirname(fileURLToPath(import.meta.url))
 const repository = readRepository(resolve(process.argv[2] ?? `${here}/..`))

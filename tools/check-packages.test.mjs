@@ -7,8 +7,8 @@ import { checkRepository } from './package-checks.mjs'
 import { readRepository } from './repository.mjs'
 
 /**
- * The check finds what it is for: a small repository that keeps every rule, and one planted violation a test. What is
- * planted is put together from parts, so that this file does not trip the check itself.
+ * Each test plants one violation in a small, valid repository. Forbidden text is assembled from
+ * pieces, so that this file passes the check itself.
  */
 let root
 
@@ -32,7 +32,7 @@ beforeEach(async () => {
 
 afterEach(() => rmSync(root, { recursive: true, force: true }))
 
-test('a repository that keeps the rules has no problems', () => {
+test("a valid repository has no problems", () => {
   expect(problems()).toEqual([])
 })
 
@@ -60,7 +60,7 @@ describe('imports', () => {
     expect(rules()).toContain(rule)
   })
 
-  test('an import inside of a comment does not count', async () => {
+  test("an import in a comment is ignored", async () => {
     await append('packages/base/src/index.ts', "/*\nimport { a } from '@cordillera/rpc'\n*/\n")
     expect(problems()).toEqual([])
   })
@@ -78,7 +78,7 @@ describe('manifests', () => {
     expect(rules()).toContain('dependency-unused')
   })
 
-  test('exports beside "."', async () => {
+  test("exports other than \".\"", async () => {
     await change('packages/base/package.json', { exports: { '.': './dist/index.js', './deep': './dist/deep.js' } })
     expect(rules()).toEqual(['exports'])
   })
@@ -88,7 +88,7 @@ describe('manifests', () => {
     expect(rules()).toEqual(['exports'])
   })
 
-  test('another version than the repository, and than what depends on it', async () => {
+  test("a version that differs from the top-level version", async () => {
     await change('packages/base/package.json', { version: '1.0.1' })
     expect(rules()).toContain('version')
   })
@@ -98,18 +98,18 @@ describe('manifests', () => {
     expect(rules()).toEqual(['version'])
   })
 
-  test('a reference too few and one too many', async () => {
+  test("a missing reference and an extra one", async () => {
     await change('packages/rpc/tsconfig.json', { references: [{ path: '../ranges' }] })
     expect(rules()).toEqual(['references', 'references'])
   })
 
-  test('a package that is in no table, not built, not on the map and without a README', async () => {
+  test("a new package that is not registered or documented", async () => {
     await write('packages/extra/package.json', manifest('extra'))
     expect(rules()).toEqual(['unknown-package', 'readme', 'references', 'readme'])
   })
 })
 
-test('a link that leads nowhere', async () => {
+test("reports a broken link", async () => {
   await write('test/README.md', '[here](../packages/base/README.md) [web](https://example.org/a) [gone](gone.test.ts)')
   expect(problems()).toEqual([expect.objectContaining({ rule: 'link', at: 'test/README.md' })])
 })
@@ -135,7 +135,7 @@ describe('sources', () => {
     expect(rules()).toEqual([rule])
   })
 
-  test('a test may use what the sources may not', async () => {
+  test("tests may use real randomness", async () => {
     await append('packages/rpc/src/two.test.ts', `const a = ${random}\n`)
     expect(problems()).toEqual([])
   })

@@ -4,15 +4,12 @@ import { closeSync, existsSync, mkdirSync, openSync, readdirSync, rmSync, statfs
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 
-/**
- * Faults of real disks, for processes that know nothing of it: system calls on a store's log that fail or take long, by
- * `strace`, and file systems that are small enough to fill up. Each says what is missing where it cannot be had.
- */
+/** Injects disk faults into unmodified processes, using `strace` and small file systems. */
 
-/** Calls with which the log is written and synced. */
+/** The system calls that write and sync the log. */
 const CALLS = 'pwrite64,pwritev,fdatasync,fsync'
 
-/** Why `strace` cannot do its work here; undefined when it can. @returns {Promise<string | undefined>} */
+/** Returns the reason why `strace` is unusable on this machine, or undefined if it works. */
 export async function whyNoTracing() {
   if (process.platform !== 'linux') return 'strace is for Linux'
   if (spawnSync('strace', ['-V']).status !== 0) return 'strace is not installed (apt-get install strace)'
@@ -28,11 +25,10 @@ export async function whyNoTracing() {
 }
 
 /**
- * Makes calls on the files of a node's log fail or wait, until `end()`.
+ * Makes system calls on a node's log files fail or stall until `end()` is called.
  *
  * @param {import('./local-cluster.mjs').NodeProcess} node
- * @param {string} what as `strace` has it: `error=EIO`, `delay_enter=MICROSECONDS`
- * @returns {Promise<{ end: () => Promise<void> }>}
+ * @param {string} what in `strace` syntax, such as `error=EIO` or `delay_enter=MICROSECONDS`
  */
 export async function injectIntoLog(node, what) {
   const log = join(node.dataPath, 'log')
@@ -53,19 +49,19 @@ function attach(pid, options) {
     said += bytes
   })
   const exited = new Promise((resolve) => child.once('exit', resolve))
-  /** With what it ended by itself, within a moment of its beginning. */
+  /** Resolves to the error output if `strace` fails. */
   const refused = exited.then((code) => (code === 0 ? undefined : said.trim().replaceAll('\n', '; ')))
   const end = async () => {
-    // It detaches, and the process goes on without it.
+    // SIGINT makes strace detach and leave the process running.
     child.kill('SIGINT')
-    // Not while it holds a thread that was killed meanwhile.
+    // It hangs instead if it is delaying a thread that has been killed.
     if ((await Promise.race([exited.then(() => true), pause(2_000)])) !== true) child.kill('SIGKILL')
     await exited
   }
   return { refused, end }
 }
 
-/** A small file system in memory, at `path`, until it is unmounted. */
+/** A small tmpfs mounted at `path`. */
 export class SmallDisk {
   /** @param {string} path @param {number} mebibytes */
   constructor(path, mebibytes) {
@@ -75,7 +71,7 @@ export class SmallDisk {
     if (mounted.status !== 0) throw new Error(String(mounted.stderr).trim() || 'mount is not installed')
   }
 
-  /** Why there can be none here; undefined when there can. @param {string} scratch @returns {string | undefined} */
+  /** Returns the reason why mounting fails, or undefined if it works. @param {string} scratch */
   static whyNone(scratch) {
     if (process.platform !== 'linux') return 'small file systems are mounted on Linux only'
     try {
@@ -91,7 +87,7 @@ export class SmallDisk {
     return bavail * bsize
   }
 
-  /** Fills it up until so much is left. @param {number} leftBytes */
+  /** Fills the disk until only `leftBytes` are free. @param {number} leftBytes */
   fill(leftBytes) {
     const file = openSync(join(this.path, 'of-others'), 'a')
     try {
@@ -106,7 +102,7 @@ export class SmallDisk {
     }
   }
 
-  /** Gives back what {@link fill} took. */
+  /** Undoes {@link fill}. */
   empty() {
     rmSync(join(this.path, 'of-others'), { force: true })
   }

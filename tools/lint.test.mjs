@@ -6,10 +6,7 @@ import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 
-/**
- * The linter's configuration finds what it is for: all files are planted in a copy of the configuration, the linter runs
- * once, and every test looks for its file in the report.
- */
+/** Tests the linter's configuration: lints sample files once, then looks for each in the report. */
 const repository = fileURLToPath(new URL('..', import.meta.url))
 const biome = join(dirname(createRequire(import.meta.url).resolve('@biomejs/biome/package.json')), 'bin/biome')
 

@@ -7,14 +7,12 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 
 /**
- * Real nodes for tests and benchmarks: one process each, started through the built command line, on loopback, with
- * their data and output in one directory.
+ * Runs real nodes on loopback for tests and benchmarks, using the built command line.
  *
- * No process outlives the one that started it: each has a channel to it, and drains when that closes; a regular exit
- * kills what is left. Nothing here looks inside of a node: only its HTTP API, its output and what the kernel tells.
+ * No node outlives its parent. A normal exit kills the nodes. If the parent crashes, their IPC
+ * channels close and they shut down.
  */
 
-/** The built command. */
 export const bin = fileURLToPath(new URL('../packages/cordillera/dist/bin.js', import.meta.url))
 
 /** @type {Set<import('node:child_process').ChildProcess>} */
@@ -23,19 +21,27 @@ process.on('exit', () => {
   for (const child of running) child.kill('SIGKILL')
 })
 
-/** Ticks of `/proc/PID/stat` in a second (`getconf CLK_TCK`; 100 on every Linux that Node.js runs on). */
+/** `getconf CLK_TCK`, which is 100 on every Linux that Node.js supports. */
 const PROC_TICKS_PER_SECOND = 100
 const START_TIMEOUT_MS = 30_000
 
 /**
  * @typedef {{ code: number | null, signal: NodeJS.Signals | null }} Exit
- * @typedef {{ name: string, directory: string, httpPort: number, peerPort: number, flags?: readonly string[],
- *   runtimeFlags?: readonly string[], bin?: string | undefined, openFilesMax?: number }} NodeOptions
+ *
+ * @typedef {object} NodeOptions
+ * @property {string} name
+ * @property {string} directory holds the node's data directory and output file
+ * @property {number} httpPort
+ * @property {number} peerPort
+ * @property {readonly string[]} [flags] for `cordillera start`
+ * @property {readonly string[]} [runtimeFlags] for Node.js
+ * @property {string | undefined} [bin] the command of another build
+ * @property {number} [openFilesMax] for `ulimit -n`
  */
 
-/** One node: its place (directory, ports, flags) and, while it runs, its process. It can be started again and again. */
+/** A node that can be stopped and restarted with the same directory and ports. */
 export class NodeProcess {
-  /** @param {NodeOptions} options `flags` are given at every start, `runtimeFlags` to Node.js itself; `bin` is another build. */
+  /** @param {NodeOptions} options */
   constructor({
     name,
     directory,
@@ -58,7 +64,7 @@ export class NodeProcess {
     this.runtimeFlags = runtimeFlags
     /** @type {import('node:child_process').ChildProcess | undefined} */
     this.child = undefined
-    /** How its latest process ended. @type {Promise<Exit>} */
+    /** Resolves when the latest process exits. @type {Promise<Exit>} */
     this.exited = Promise.resolve({ code: null, signal: null })
     mkdirSync(directory, { recursive: true })
   }
@@ -67,7 +73,7 @@ export class NodeProcess {
     return this.child !== undefined
   }
 
-  /** The process id. Throws when it does not run. */
+  /** Throws if the node is not running. */
   get pid() {
     const pid = this.child?.pid
     if (pid === undefined) throw new Error(`${this.name} does not run\n${this.log()}`)
@@ -102,26 +108,25 @@ export class NodeProcess {
     child.channel?.unref()
   }
 
-  /** Sends a signal and waits for the end. @param {NodeJS.Signals} signal @returns {Promise<Exit>} */
+  /** Sends a signal and waits for the process to exit. @param {NodeJS.Signals} signal */
   end(signal) {
     const { child, exited } = this
-    // Whoever waits for the end must not end before it, for want of anything else to do.
+    // Keep the parent alive until the child has exited.
     child?.ref()
     child?.kill(signal)
     return exited
   }
 
-  /** Ends it without a warning. */
   kill() {
     return this.end('SIGKILL')
   }
 
-  /** Lets it drain. */
+  /** Shuts the node down gracefully. */
   stop() {
     return this.end('SIGTERM')
   }
 
-  /** Resolves once the node says that it can serve. Throws with its output when it ends or takes too long. */
+  /** Polls `/readyz`. Throws with the node's output if it exits or takes too long. */
   async waitUntilReady(timeoutMs = START_TIMEOUT_MS) {
     const deadlineMs = performance.now() + timeoutMs
     while (!(await this.isReady())) {
@@ -131,7 +136,6 @@ export class NodeProcess {
     }
   }
 
-  /** Whether `/readyz` says yes. */
   async isReady() {
     try {
       const response = await fetch(`${this.url}/readyz`, { signal: AbortSignal.timeout(2_000) })
@@ -149,7 +153,7 @@ export class NodeProcess {
     return response.json()
   }
 
-  /** Its id in the cluster; the order in which nodes are founded is not that in which they were laid out. */
+  /** Looks up the node's id. Ids follow the order of joining, so they may not match the names. */
   async nodeId() {
     const { nodes } = await this.json('/v1/admin/nodes')
     /** @type {{ nodeId: number, httpAddress: string } | undefined} */
@@ -158,18 +162,17 @@ export class NodeProcess {
     return self.nodeId
   }
 
-  /** The node's `/metrics` that have no labels, by name. @returns {Promise<Map<string, number>>} */
+  /** Returns the metrics without labels, by name. */
   async metrics() {
     const response = await fetch(`${this.url}/metrics`, { signal: AbortSignal.timeout(10_000) })
     return parseMetrics(await response.text())
   }
 
-  /** Seconds of CPU, user and system, that the process has used so far. Linux only. */
   cpuSeconds() {
     return cpuSecondsOf(this.pid)
   }
 
-  /** The last lines of its output, of all its processes. */
+  /** Returns the last lines of the node's output, across restarts. */
   log(lines = 30) {
     try {
       return readFileSync(this.logPath, 'utf8').split('\n').slice(-lines).join('\n')
@@ -179,7 +182,7 @@ export class NodeProcess {
   }
 }
 
-/** Nodes that found one cluster: the first with `--init`, the others with `--join`. */
+/** The first node starts with `--init`, the others with `--join`. */
 export class LocalCluster {
   /** @param {NodeProcess[]} nodes */
   constructor(nodes) {
@@ -187,7 +190,7 @@ export class LocalCluster {
   }
 
   /**
-   * Lays out a cluster below `directory`; nothing runs yet.
+   * Assigns directories and ports without starting any node.
    *
    * @param {{ directory: string, nodes?: number, initialRanges?: number, flags?: readonly string[],
    *   runtimeFlags?: readonly string[], bin?: string }} options
@@ -208,7 +211,7 @@ export class LocalCluster {
     return new LocalCluster(nodes)
   }
 
-  /** Starts every node that does not run, and waits until all are ready. */
+  /** Starts all stopped nodes and waits until every node is ready. */
   async start() {
     for (const node of this.nodes) if (!node.isRunning) node.start()
     await this.waitUntilReady()
@@ -219,18 +222,16 @@ export class LocalCluster {
     await Promise.all(this.nodes.map((node) => node.waitUntilReady(timeoutMs)))
   }
 
-  /** Kills what still runs. */
   async close() {
     await Promise.all(this.nodes.map((node) => node.kill()))
   }
 }
 
 /**
- * Ports on loopback that nobody listens at, below the range from which the kernel picks ports for outgoing connections:
- * a port that is free stays free while a node is down.
+ * Finds free loopback ports below the ephemeral range, so that no outgoing connection takes a
+ * node's port while the node is down.
  *
  * @param {number} count
- * @returns {Promise<number[]>}
  */
 export async function freePorts(count) {
   /** @type {number[]} */
@@ -256,15 +257,15 @@ function isFree(port) {
   })
 }
 
-/** Seconds of CPU, user and system, that a process has used so far. Linux only. @param {number} pid */
+/** Returns the user and system CPU time of a process. Linux only. @param {number} pid */
 export function cpuSecondsOf(pid) {
   const stat = readFileSync(`/proc/${pid}/stat`, 'utf8')
-  // The second field is the program's name in parentheses; it may hold blanks.
+  // The second field is the program name in parentheses, and may contain spaces.
   const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
   return (Number(fields[11]) + Number(fields[12])) / PROC_TICKS_PER_SECOND
 }
 
-/** Settings come from flags alone, not from the environment of whoever runs this. */
+/** Keeps the caller's environment from configuring the nodes. */
 function nodeEnvironment() {
   return Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('CORDILLERA_')))
 }

@@ -9,16 +9,16 @@ import { injectIntoLog, SmallDisk, whyNoTracing } from './disk-faults.mjs'
 import { LocalCluster } from './local-cluster.mjs'
 
 /**
- * Rows 22 to 26 of the list of failures on real processes and real system calls: an fsync that fails, one that stalls, disks
- * that are slow, disks that are full, logs that rot, and old images.
+ * Tests the disk failures of test/README.md (22 to 26) on real processes.
  *
- * `node tools/nightly-disk.mjs [ROW…]` after a build; some rows take a minute. What cannot be done here is named, with the
- * reason, and does not count as a failure; with `--strict` it does.
+ * Usage, after a build: `node tools/nightly-disk.mjs [NUMBER…] [--strict]`
+ *
+ * A test that cannot run on this machine is skipped with a reason. `--strict` makes that a failure.
  */
 
 const MIB = 1 << 20
 const RESERVE_MIB = 64
-/** Two segments of a log are 128 MiB. */
+/** Two log segments alone take 128 MiB. */
 const DISK_MIB = 320
 
 /** @type {string[]} */
@@ -28,7 +28,7 @@ const skipped = []
 const rows = process.argv.slice(2).filter((argument) => /^\d+$/.test(argument))
 const scratch = mkdtempSync(join(tmpdir(), 'cordillera-disk-'))
 
-/** A cluster, what was acknowledged to its client, and checks in plain words. */
+/** A cluster, and a client that remembers its acknowledged writes. */
 class Trial {
   /** @param {LocalCluster} cluster @param {readonly SmallDisk[]} disks */
   constructor(cluster, disks) {
@@ -63,7 +63,7 @@ class Trial {
     for (const disk of this.disks) disk.unmount()
   }
 
-  /** Writes a key of each sixteenth of the key space through a node. @param {number} through */
+  /** Writes 16 keys across the key space. @param {number} through the index of the gateway */
   async put(through) {
     const results = []
     for (let i = 0; i < 16; i++) results.push(await this.putOne(through, `${i.toString(16)}-${this.written++ % 50}`))
@@ -79,7 +79,7 @@ class Trial {
     const began = performance.now()
     const { status } = await this.request(through, 'PUT', key, value)
     if (status === 204) this.acknowledged.set(key, value)
-    // It may have taken effect, or may still.
+    // The outcome is unknown, so the key can no longer be checked.
     else if (status !== 507 && status !== 503) this.acknowledged.delete(key)
     return { status, ms: performance.now() - began }
   }
@@ -95,7 +95,7 @@ class Trial {
     }
   }
 
-  /** Leaderships by place; of a node that is not there, 0. */
+  /** Returns the number of leaders on each node, or 0 for a node that is down. */
   async leaders() {
     const asked = this.nodes.map(async (node) => {
       try {
@@ -126,14 +126,14 @@ class Trial {
     return this.until(async () => ((await this.leaders())[at] ?? 0) > 0, ms, `node ${at + 1} leads again`)
   }
 
-  /** How a node's process ends. @param {import('./local-cluster.mjs').NodeProcess} node */
+  /** Waits for a node to exit. @param {import('./local-cluster.mjs').NodeProcess} node */
   async endOf(node) {
     const { exited } = node
     await this.until(() => !node.isRunning, 30_000, `${node.name} ends`)
     return exited
   }
 
-  /** Everything that was acknowledged, through every node. */
+  /** Reads every acknowledged value through every node. */
   async checkAcknowledged() {
     await this.cluster.waitUntilReady(60_000)
     for (const [key, value] of this.acknowledged) {
@@ -195,7 +195,7 @@ async function stalledSync(trial) {
   const stoppedMs = performance.now() - stalledAt
   expect(hasStopped(), 'it stops itself')
   await trial.until(async () => (await trial.request(2, 'GET', '0')).status === 0, 2_000, 'its connections are gone')
-  // A thread that the tracer holds in a call ends no sooner than one that the disk does.
+  // The process cannot exit while strace holds one of its threads, just as with a real stall.
   await fault.end()
   const { signal } = await trial.endOf(victim)
   expect(signal === 'SIGKILL', `it ended by ${signal}`)
@@ -260,7 +260,7 @@ async function fullDisks(trial) {
 }
 
 /**
- * Clients fill the disks with values, all nodes are killed and started again, and deletes make room.
+ * Fills the disks with values, restarts all nodes, and frees space by deleting.
  *
  * @param {Trial} trial
  */
@@ -299,7 +299,7 @@ async function disksFullOfValues(trial) {
 }
 
 /**
- * No room at all, while clients go on, everywhere; whoever stops for it is started once there is some.
+ * Fills every disk to the last byte under load. Then frees space and restarts any stopped nodes.
  *
  * @param {Trial} trial
  */
@@ -350,7 +350,7 @@ async function withCluster(name, options, act) {
   }
 }
 
-/** Tests of processes that are about the row, on the real disk here. @param {string} file @param {string} name */
+/** Runs the tests in `file` whose names match. @param {string} file @param {string} name */
 async function processTest(file, name) {
   const command = ['--no-install', 'vitest', 'run', '--config', 'tools/vitest.process.config.mjs', file, '-t', name]
   const { status, stdout, stderr } = spawnSync('npx', command, { encoding: 'utf8', timeout: 300_000 })

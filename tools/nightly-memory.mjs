@@ -7,10 +7,10 @@ import { runInNewContext } from 'node:vm'
 import { open } from '../packages/cordillera/dist/index.js'
 
 /**
- * Memory must depend on options, not on history: writes ten million entries through `open()`, and fails when the
- * buffers held after a collection exceed the limit at any million.
+ * Checks that memory does not grow with the data. Writes ten million entries through `open()`, and
+ * measures the live buffers after each million. A million takes about a minute on two cores.
  *
- * `node tools/nightly-memory.mjs [MILLIONS]` after a build; about a minute per million on two cores.
+ * Usage, after a build: `node tools/nightly-memory.mjs [MILLIONS]`
  */
 const BUFFERS_MIB_MAX = 200
 const BATCH = 500

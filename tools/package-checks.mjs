@@ -3,8 +3,8 @@ import { bannedNames, COMPOSITION_ROOT, mayImport, packageName, tryPackageDirect
 import { codeOnly, importsOf, linesWith, packageOf } from './source-text.mjs'
 
 /**
- * The rules that neither the compiler nor the linter enforces. Every check takes the repository (`repository.mjs`) and
- * yields problems: `{ rule, at, detail }`, where `at` is a path with an optional line. No check reads the disk.
+ * Checks the rules that the compiler and the linter do not enforce. Yields `{ rule, at, detail }`
+ * for each violation, where `at` is a path with an optional line number.
  */
 export function* checkRepository(repository) {
   for (const one of repository.packages) {
@@ -126,7 +126,7 @@ function* checkDependencies({ directory, manifest, files }, repository) {
   }
 }
 
-/** What the linter cannot see, because it knows names of globals but not their members, or because it can be told off. */
+/** The linter cannot ban members of globals, and a comment can suppress its rules. */
 const FORBIDDEN = [
   { rule: 'impure', pattern: /\bMath\s*\.\s*random\b/, detail: 'Math.random: take Random from a port', impure: true },
   { rule: 'impure', pattern: /\bAbortSignal\s*\.\s*timeout\b/, detail: 'AbortSignal.timeout: use Clock', impure: true },
@@ -183,7 +183,7 @@ function* checkTopLevel({ tsconfig, readmes, packages }) {
   yield* checkExternalVersions(packages)
 }
 
-/** One version range of an external package throughout, or two copies of it may be loaded. */
+/** Different version ranges could load two copies of an external package. */
 function* checkExternalVersions(packages) {
   const first = new Map()
   for (const { directory, manifest } of packages) {

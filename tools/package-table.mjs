@@ -24,14 +24,13 @@ export const mayImport = Object.fromEntries(Object.keys(buildsOn).map((name) => 
 /** The composition root: the only package that touches real clocks and randomness. */
 export const COMPOSITION_ROOT = 'cordillera'
 
-/** The name under which a package is imported. */
 export const packageName = (directory) => (directory === 'cordillera' ? 'cordillera' : `@cordillera/${directory}`)
 
-/** The directory of a package of this repository, or undefined for any other package. */
+/** Returns the directory of a workspace package, or undefined for an external package. */
 export function tryPackageDirectory(name) {
   if (name === 'cordillera') return 'cordillera'
   return name.startsWith('@cordillera/') ? name.slice('@cordillera/'.length) : undefined
 }
 
-/** Words that say nothing about what is inside. */
+/** Words that are too vague for the name of a file or folder. */
 export const bannedNames = ['util', 'utils', 'helper', 'helpers', 'common', 'manager', 'shared']

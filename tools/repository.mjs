@@ -1,11 +1,7 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 
-/**
- * The repository as the checks see it: every workspace package with its manifests and source texts, read once.
- *
- * It reads `package.json`, `tsconfig.json` and `src`; build output and `node_modules` are never looked at.
- */
+/** Reads the manifests, sources and README links that `package-checks.mjs` needs. */
 export function readRepository(root) {
   const packagesDir = join(root, 'packages')
   const directories = readdirSync(packagesDir, { withFileTypes: true })
@@ -18,7 +14,6 @@ export function readRepository(root) {
     tsconfig: readJson(join(root, 'tsconfig.json')),
     readmes: ['', 'packages/', 'test/', 'bench/'].flatMap((path) => readReadme(root, `${path}README.md`)),
     packages: directories.map((directory) => readPackage(packagesDir, directory)),
-    /** Files outside of the packages whose names and texts are checked too. */
     otherFiles: ['tools', 'bench', 'test'].flatMap((name) => readSources(join(root, name), name)),
   }
 }
@@ -34,7 +29,7 @@ function readPackage(packagesDir, directory) {
   }
 }
 
-/** Source files below `dir`, with `/`-separated paths that begin with `label`. */
+/** Reads the sources under `dir`. Their paths start with `label` and use `/` on every platform. */
 function readSources(dir, label) {
   if (!existsSync(dir)) return []
   return readdirSync(dir, { recursive: true, withFileTypes: true })
@@ -46,7 +41,7 @@ function readSources(dir, label) {
     .map(({ path, full }) => ({ path, text: readFileSync(full, 'utf8'), isTest: isTest(path) }))
 }
 
-/** Tests, benches and what exists for them alone: they do not ship. */
+/** Tests, benchmarks and their support code are not published. */
 function isTest(path) {
   return /\.(?:test|bench)\.(?:ts|tsx|mjs)$/.test(path) || path.includes('/testing/') || path.startsWith('test/')
 }
@@ -55,7 +50,7 @@ function readJson(path) {
   return existsSync(path) ? JSON.parse(readFileSync(path, 'utf8')) : undefined
 }
 
-/** Its text, and the relative links in it with whether they lead somewhere. */
+/** Lists the relative links of a README and whether their targets exist. */
 function readReadme(root, path) {
   const full = join(root, path)
   if (!existsSync(full)) return []

@@ -6,11 +6,10 @@ import { fileURLToPath } from 'node:url'
 import { stripVTControlCharacters } from 'node:util'
 
 /**
- * `npm test`: every check of the repository in a fixed order, and one last line that says how it went:
- * `N passed, N failed`.
+ * `npm test` runs every check and ends with the line `N passed, N failed`.
  *
- * Tests are counted one by one; a check that is not a test (lint, types, build) counts only when it fails, and so does a
- * runner that crashes. It exits with 0 only when nothing failed, nothing was skipped and tests ran in every runner.
+ * Lint, type checks and the build are counted only if they fail. A skipped test counts as failed,
+ * and so does a runner that finds no tests.
  */
 const root = fileURLToPath(new URL('..', import.meta.url))
 const reports = mkdtempSync(join(tmpdir(), 'cordillera-checks-'))
@@ -41,7 +40,7 @@ function runTests(name, config) {
   outcomes.push({ name, ...countTests(report, status), seconds })
 }
 
-/** A runner that reports no failure and still exits with an error (a file that does not load, a crash) counts as one. */
+/** A runner that crashes without reporting a failed test counts as one failure. */
 function countTests(report, status) {
   try {
     const results = JSON.parse(readFileSync(report, 'utf8'))
@@ -58,7 +57,7 @@ function countTests(report, status) {
   }
 }
 
-/** A line for every test that failed, and for every file that did not load: its name, and how its message begins. */
+/** Describes each failed test and each file that did not load. */
 function failuresOf({ testResults }) {
   return testResults.flatMap(({ name, status, message, assertionResults }) => {
     const failed = assertionResults.filter((test) => test.status === 'failed')
@@ -86,7 +85,7 @@ function run(name, command, args) {
   return { status, seconds: (performance.now() - startMs) / 1000 }
 }
 
-/** Prints the outcome of every check, then the line that CI reads. The exit code. */
+/** Prints the summary and returns the exit code. CI reads the last line. */
 function summarise() {
   console.log('')
   for (const { name, passed, failed, seconds } of outcomes) {
@@ -94,7 +93,7 @@ function summarise() {
     const tests = passed + failed > 1 || passed > 0 ? `  ${passed} passed, ${failed} failed` : ''
     console.log(`${verdict.padEnd(7)} ${name.padEnd(18)} ${seconds.toFixed(1).padStart(6)} s${tests}`)
   }
-  // Here, and not only where they failed: whoever sees but the end of a log knows what to look at.
+  // Repeat the failures, because CI may show only the end of the log.
   for (const failure of outcomes.flatMap(({ failures = [] }) => failures).slice(0, 10)) console.log(`\n${failure}`)
   const passed = outcomes.reduce((sum, outcome) => sum + outcome.passed, 0)
   const failed = outcomes.reduce((sum, outcome) => sum + outcome.failed, 0)

@@ -5,8 +5,8 @@ import { drawOptions, PROFILES, runSeed, shrink } from '@cordillera/simulator'
 import { turnsOfNode } from '../packages/simulator/dist/testing/turns-of-node.js'
 
 /**
- * `npm run sim`: runs seeds of the simulator and says what became of them, a line a seed on stdout; progress goes to
- * stderr. Exits with 1 when any promise was broken, and then says how to see it again; with 2 for bad arguments.
+ * `npm run sim` runs simulator seeds. It prints one line per seed to stdout and progress to stderr.
+ * Exits with 1 if a seed fails, and with 2 for bad arguments.
  */
 const HELP = `npm run sim -- [options]
   --seed N          one seed
@@ -20,13 +20,12 @@ const HELP = `npm run sim -- [options]
 
 const PROGRESS_MS = 5_000
 
-/** What nobody waited for, of the seed at hand: a process would have died of it. @type {string[]} */
+/** Unhandled rejections of the current seed. They would crash a real node. @type {string[]} */
 const unhandled = []
 process.on('unhandledRejection', (error) =>
   unhandled.push(error instanceof Error ? (error.stack ?? error.message) : String(error)),
 )
 
-/** Rejects with what is wrong with the arguments. */
 async function parse() {
   const { values } = parseArgs({
     options: {
@@ -50,7 +49,7 @@ async function parse() {
   return { ...values, profile, seeds: { from, to }, options: options === undefined ? undefined : await read(options) }
 }
 
-/** What checks them is large, and seldom needed. @param {string} options */
+/** Loads the validator lazily, because it is large and rarely needed. @param {string} options */
 async function read(options) {
   const { readOptions } = await import('../packages/simulator/dist/read-options.js')
   return readOptions(options)
@@ -118,28 +117,31 @@ function resultOf(report) {
   }
 }
 
-/** @param {import('@cordillera/simulator').SeedReport} report @param {number} ms of the processor's time, whatever else it does */
+/** @param {import('@cordillera/simulator').SeedReport} report @param {number} ms CPU time */
 function lineOf({ options, virtualMs, operations, faults, traceHash, violations, bank }, ms) {
   const kinds = [...faults].map(([kind, times]) => (times === 1 ? kind : `${kind} ×${times}`)).join(', ')
   const verdict = violations.length === 0 ? 'pass' : 'FAIL'
   return `${verdict} ${options.seed} ${traceHash} ${(virtualMs / 1_000).toFixed(0)} s in ${ms.toFixed(0)} ms, ${operations} operations${bank === undefined ? '' : ` (${bank.transfers} transfers)`}; ${kinds || 'no faults'}`
 }
 
-/** @param {import('@cordillera/simulator').SeedReport} report @param {boolean} isGiven whether the options were drawn, or given */
+/**
+ * @param {import('@cordillera/simulator').SeedReport} report
+ * @param {boolean} isGiven true if the run came from `--options`
+ */
 function explain({ options, violations }, isGiven) {
   for (const violation of violations) console.log(`  ${violation}`)
   if (!isGiven) console.log(`  npm run sim -- --profile ${options.profile} --seed ${options.seed}`)
   console.log(`  npm run sim -- --options '${JSON.stringify(options)}'`)
 }
 
-/** What became of the seeds so far, told every few seconds and at the end. */
+/** Collects statistics for the progress line and the summary. */
 class Tally {
   failed = 0
   #done = 0
   #operations = 0
   #virtualMs = 0
   #leastRate = Number.POSITIVE_INFINITY
-  /** The processor's time, of seeds of three nodes in which enough went on: those that have to be fast. @type {number[]} */
+  /** CPU times of busy three-node seeds, to track the simulator's speed. @type {number[]} */
   #fullMs = []
   #startedAt = performance.now()
   #toldAt = performance.now()

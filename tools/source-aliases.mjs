@@ -1,7 +1,7 @@
 import { readdirSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 
-/** For vitest: every workspace package by its name, resolved to its sources. */
+/** Returns vitest aliases that resolve each workspace package to its sources. */
 export function sourceAliases() {
   const packagesDir = fileURLToPath(new URL('../packages/', import.meta.url))
   return readdirSync(packagesDir, { withFileTypes: true })

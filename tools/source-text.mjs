@@ -1,25 +1,23 @@
 /**
- * Reads what the checks need out of TypeScript source text: its imports, and its code without comments.
- *
- * These are regular expressions over formatted sources, not a parser: the formatter puts every import statement at the
- * start of a line. An import that is written inside a string or a comment is not reported.
+ * Scans TypeScript with regular expressions instead of a parser. This relies on the formatter,
+ * which starts every import statement on a new line.
  */
 const STATEMENT = /^[ \t]*(?:import|export)\s+(?:type\s+)?(?:[\w$*\s{},]+?\s+from\s*)?(['"])((?:(?!\1)[^\\\n])+)\1/gm
 const CALL = /\b(?:import|require)\s*\(\s*(['"`])((?:(?!\1)[^\\\n])+)\1/g
 const STRING_OR_COMMENT =
   /'(?:\\.|[^'\\\n])*'|"(?:\\.|[^"\\\n])*"|`(?:\\[\s\S]|[^`\\])*`|\/\*[\s\S]*?\*\/|(?<!\\)\/\/[^\n]*/g
 
-/** The text with comments blanked out; line numbers stay. Strings stay, so that the specifiers of imports are seen. */
+/** Blanks out comments and preserves line numbers. */
 export function withoutComments(text) {
   return text.replace(STRING_OR_COMMENT, (part) => (part.startsWith('/') ? part.replace(/[^\n]/g, ' ') : part))
 }
 
-/** The text with comments and the inside of plain strings blanked out; template strings may hold code and stay. */
+/** Blanks out comments and strings, except template strings, which may contain code. */
 export function codeOnly(text) {
   return text.replace(STRING_OR_COMMENT, (part) => (part.startsWith('`') ? part : part.replace(/[^\n'"]/g, ' ')))
 }
 
-/** Every module that the text imports, re-exports, `import()`s or `require()`s, with its line (from 1). */
+/** Lists the static imports, dynamic imports and re-exports, with 1-based line numbers. */
 export function importsOf(text) {
   const code = withoutComments(text)
   const found = []
@@ -31,7 +29,7 @@ export function importsOf(text) {
   return found.sort((a, b) => a.line - b.line)
 }
 
-/** Lines (from 1) on which the pattern matches. */
+/** Returns the 1-based line number of each match. */
 export function linesWith(text, pattern) {
   return [...text.matchAll(new RegExp(pattern, 'g'))].map(({ index }) => lineAt(text, index))
 }
@@ -42,7 +40,7 @@ function lineAt(text, index) {
   return line
 }
 
-/** `@scope/name/deep/file` is of `@scope/name`, `name/deep` of `name`. */
+/** Strips the subpath: `@scope/name/file` becomes `@scope/name`. */
 export function packageOf(specifier) {
   const parts = specifier.split('/')
   return specifier.startsWith('@') ? parts.slice(0, 2).join('/') : parts[0]

@@ -3,8 +3,8 @@ import { defineConfig } from 'vitest/config'
 import { sourceAliases } from './source-aliases.mjs'
 
 /**
- * Tests of real processes: the built command line, real disks, sockets and signals. One file at a time, because they
- * measure and kill processes. Checkers that they import come from the sources.
+ * Process tests start the built command, but their own imports resolve to the sources. Files run
+ * one at a time because they measure latency and CPU time.
  */
 export default defineConfig({
   root: fileURLToPath(new URL('..', import.meta.url)),

@@ -1,5 +1,6 @@
 /**
- * Messages over one socket, those of one turn in one write: `u32 length, u8 kind, u32 number, body`.
+ * Sends all messages of one event-loop turn in one write. A message is `u32 length, u8 kind, u32
+ * number, body`.
  */
 const KINDS = ['hello', 'put', 'done', 'append', 'copied']
 const HEAD_BYTES = 9
@@ -9,7 +10,7 @@ export class Link {
   #onMessage
   /** @type {Buffer[]} */
   #leaving = []
-  /** The beginning of a message whose end has not come. @type {Buffer | undefined} */
+  /** An incomplete message. @type {Buffer | undefined} */
   #rest
 
   constructor(socket, onMessage) {

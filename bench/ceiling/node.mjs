@@ -4,11 +4,11 @@ import { Link } from './link.mjs'
 import { SyncedLog } from './synced-log.mjs'
 
 /**
- * One of three processes that do for a PUT what nobody can leave out, and nothing else: one log each, synced once for all that
- * waits; an answer when two of three have it; a `Map`. No elections, no recovery, no terms, ranges, versions or limits: it loses data,
- * and stands for what those could cost at the least. Each key has one of the three for its leader; the others pass its PUTs on.
+ * One of three processes that do the least possible work for a replicated PUT. Each has a synced
+ * log and a `Map`. A PUT is forwarded to the key's fixed leader, and acknowledged once two logs
+ * have it. There are no elections, ranges, versions or limits, and there is no recovery.
  *
- * Requests are recognized as `PUT /v1/kv/KEY`, whole and in one piece, which is how the load generator sends them.
+ * Each request must arrive in one chunk, which is how the load generator sends it.
  */
 const NODES = 3
 const MAJORITY = 2
@@ -21,14 +21,13 @@ const KEY_AT = 5
 const log = new SyncedLog(join(directory, `ceiling-${id}`))
 /** @type {Map<string, Buffer>} */
 const values = new Map()
-/** By node. @type {Link[]} */
+/** Indexed by node id. @type {Link[]} */
 const links = []
-/** Entries of this turn, and who waits for them. */
+/** The entries proposed in this turn, and their callbacks. */
 let gathering = { entries: [], waiting: [] }
-/** Batches on their way to a majority. */
 const batches = new Map()
 let lastBatch = 0
-/** What others lead. */
+/** Callbacks of the PUTs that were forwarded to another leader. */
 const passedOn = new Map()
 let lastPassedOn = 0
 
@@ -79,7 +78,6 @@ function apply(bytes) {
   }
 }
 
-/** A message of another node. */
 function onMessage(link, kind, number, body) {
   if (kind === 'hello') links[number] = link
   else if (kind === 'put') propose(body, () => link.send('done', number))
@@ -106,7 +104,7 @@ const server = net.createServer({ noDelay: true }, (socket) => {
   socket.on('error', () => {}).on('data', (request) => onRequest(socket, request))
 })
 server.listen(0, '127.0.0.1', () => process.send({ port: server.address().port, peerPort: peers.address().port }))
-// Each dials those before it.
+// Each node dials the nodes with lower ids.
 process.on('message', (ports) => {
   for (let other = 0; other < id; other++) {
     links[other] = new Link(net.connect(ports[other], '127.0.0.1'), onMessage)

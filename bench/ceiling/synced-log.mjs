@@ -1,10 +1,10 @@
 import fs from 'node:fs'
 
-/** A file of zeros that is written over from the beginning when it is full: nothing is ever read from it. */
+/** The file is preallocated and never read, so writes simply wrap around. */
 const FILE_BYTES = 256 << 20
 const PIECE = Buffer.alloc(4 << 20)
 
-/** One write, which waits for the disk, for all that came while the one before was under way. */
+/** Group commit: one synced write covers all appends that arrived during the previous one. */
 export class SyncedLog {
   #file
   #at = 0

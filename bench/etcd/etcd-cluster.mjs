@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { cpuSecondsOf, freePorts } from '../../tools/local-cluster.mjs'
 
-/** etcd's version, or undefined where it is not installed (Debian: `etcd-server`). */
+/** Returns undefined if etcd is not installed. */
 export function etcdVersion() {
   try {
     return /etcd Version: (\S+)/.exec(execFileSync('etcd', ['--version']).toString())?.[1]
@@ -15,10 +15,10 @@ export function etcdVersion() {
 
 const START_TIMEOUT_MS = 30_000
 
-/** Three nodes of etcd on loopback, with its own defaults: every write is synced on a majority, reads are linearizable. */
+/** Three etcd nodes on loopback, with default settings. */
 export class EtcdCluster {
   constructor(nodes) {
-    /** `name`, `url` and `cpuSeconds()` of each; the leader is the first once {@link start} has resolved. */
+    /** After {@link start}, the first node is the leader. */
     this.nodes = nodes
   }
 

@@ -1,14 +1,7 @@
 import { atMost, format } from '../claims.mjs'
 
-/**
- * What a run of the laggard says about the claims, from its figures alone. A claim holds, is broken, or is untested when
- * the run could not have broken it: too few writes for the bound, or a counter that the nodes do not report.
- */
 
-/**
- * The memory and log of the nodes that stayed, while one was down, and their memory before. "Later" is the last third of
- * the time against the second: what grows with the laggard's absence grows there.
- */
+/** Summarises the memory and log size of the surviving nodes. */
 export function summariseNodes({ quiet, down }) {
   return down[0].nodes.map(({ name }, i) => {
     const series = (figure, samples = down) => samples.map(({ nodes }) => nodes[i][figure])
@@ -26,7 +19,10 @@ export function summariseNodes({ quiet, down }) {
   })
 }
 
-/** The mean of the last third over that of the second; undefined for fewer values than say anything. */
+/**
+ * Divides the mean of the last third by that of the middle third. Returns undefined if there are
+ * too few samples.
+ */
 export function laterGrowth(values) {
   const third = Math.floor(values.length / 3)
   if (third < THIRD_MIN) return undefined
@@ -39,7 +35,7 @@ function mean(values) {
   return values.reduce((sum, value) => sum + value, 0) / values.length
 }
 
-/** What was sent since `before`, and what the returned node has installed; undefined for what is not reported. */
+/** Counts the snapshots since `before`. A counter that a node does not report stays undefined. */
 export function countSnapshots(before, after, returned) {
   const since = (figure) => sum(after.map((one, i) => one[figure] - before[i][figure]))
   return { sent: since('sent'), installed: returned.installed, bytesSent: since('bytesSent') }
@@ -70,14 +66,14 @@ export function decideClaims({ phases, nodes, snapshots, returned, bounds }) {
   ]
 }
 
-/** While leaders are elected anew nobody is promised anything. */
+/** Writes may fail only in the `fall` phase, during elections. */
 function everyWrite(phases) {
   const failed = [...phases].filter(([name, { failures }]) => name !== 'fall' && Object.keys(failures).length > 0)
   const detail = failed.map(([name, { failures }]) => `${name} ${JSON.stringify(failures)}`).join(', ')
   return { claim: 'writes', verdict: failed.length === 0 ? 'holds' : 'broken', detail: detail || 'none failed' }
 }
 
-/** Latencies under a rate that is not kept say how long the run was, nothing else. */
+/** If the cluster cannot keep up, latencies grow with the length of the run and mean nothing. */
 function keptRate(phases, { ratePerSec, rateShareMin }) {
   const shares = STEADY_PHASES.map((name) => phases.get(name).writes / phases.get(name).seconds / ratePerSec)
   const least = Math.min(...shares)

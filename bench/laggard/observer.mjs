@@ -1,13 +1,12 @@
 import { setTimeout as pause } from 'node:timers/promises'
 
 /**
- * Looks at the nodes that stay, again and again and in every phase alike, because looking costs them time: the memory
- * and log of each, and where the replicas of the cluster are.
+ * Samples the memory, log size and replica lag of the surviving nodes. Sampling costs the nodes
+ * time, so it runs at the same rate in every phase.
  */
 export class Observer {
-  /** Of all samples so far, in order: `{ phase, nodes: [{ name, rssMiB, logMiB, cacheMiB }], ranges }`. */
+  /** Each sample is `{ phase, nodes, ranges }`. */
   samples = []
-  /** The name that samples get from now on. */
   phase = ''
   #nodes
   #sampleMs
@@ -18,10 +17,10 @@ export class Observer {
     this.#nodes = nodes
     this.#sampleMs = sampleMs
     this.#loop = this.#run()
-    this.#loop.catch(() => {}) // Whoever waits hears of it.
+    this.#loop.catch(() => {}) // until() and stop() report the error.
   }
 
-  /** The next sample for which this is so, of those begun after the call; undefined when time is up. */
+  /** Waits for a matching sample that started after this call. Returns undefined on timeout. */
   async until(condition, timeoutSeconds) {
     const deadlineMs = performance.now() + timeoutSeconds * 1000
     let at = this.samples.length + 1
@@ -52,7 +51,7 @@ export class Observer {
 }
 
 const MIB = 1024 * 1024
-/** A segment's file has this size from its beginning (`segmentBytes` of `raft-log`). */
+/** Log segments are preallocated at this size (`segmentBytes` in `storage`). */
 const SEGMENT_MIB = 64
 
 async function readNode(node) {
@@ -71,18 +70,16 @@ async function readNode(node) {
   }
 }
 
-/** The largest lag of a node's replicas; undefined while that of one is unknown. */
+/** Returns the largest lag among a node's replicas, or undefined if any lag is unknown. */
 export function lagOf(ranges, nodeId) {
   const lags = ranges.flatMap(({ replicas }) => replicas.filter((one) => one.nodeId === nodeId).map(({ lag }) => lag))
   return lags.includes(null) ? undefined : Math.max(...lags)
 }
 
-/** How many ranges a node leads. */
 export function leadsOf(ranges, nodeId) {
   return ranges.filter(({ leader }) => leader === nodeId).length
 }
 
-/** What a process has sent and installed since it began; undefined for what it does not report. */
 export async function readSnapshots(node) {
   const metrics = await node.metrics()
   return {

@@ -1,7 +1,6 @@
 import { parseArgs } from 'node:util'
 import { DATA_PATH } from '../run-record.mjs'
 
-/** What a run does, and within which bounds its claims hold: read from the command line, checked, complete. */
 const NUMBERS = {
   ranges: { argument: 'N', is: 'initial ranges besides the system range', preset: 4, max: 900 },
   writes: { argument: 'N', is: 'how many writes are acknowledged while the node is down', preset: 200_000 },
@@ -32,7 +31,7 @@ const NUMBERS = {
 
 const QUICK = { writes: 3_000, rate: 500, seconds: 2, keys: 5_000 }
 
-/** How much of a range's log is kept for a laggard before it needs a snapshot. */
+/** How much of a range's log is retained for a lagging follower. */
 const LAGGARD_LOG_BYTES = 16 * 1024 * 1024
 
 export const HELP = `npm run bench -- laggard [options]
@@ -45,7 +44,7 @@ function describe([name, { argument, is, preset }]) {
   return `  ${`--${name} ${argument}`.padEnd(24)}  ${is}${preset === undefined ? '' : ` (${preset})`}`
 }
 
-/** Undefined when help is asked for. Throws for what makes no sense. */
+/** Returns undefined for `--help`. Throws if an option is invalid. */
 export function readOptions(args = process.argv.slice(2)) {
   const { values: flags } = parseArgs({
     args,
@@ -92,7 +91,7 @@ function parse(name, text, preset) {
   throw new Error(`--${name} is a ${argument === 'N' ? 'whole ' : ''}number ${range}; it is "${text}"`)
 }
 
-/** One a range, when each has certainly outgrown what is kept of its log. */
+/** Expects one snapshot per range if the writes clearly exceed the retained log. */
 function snapshotsNeeded({ ranges, writes, valueBytes }) {
   return (writes / ranges) * valueBytes > 2 * LAGGARD_LOG_BYTES ? ranges : 0
 }

@@ -1,7 +1,6 @@
 import { printClaims, verdictsOf } from '../claims.mjs'
 import { formatRows, rounded } from '../summary.mjs'
 
-/** From a run to what is printed, and to the line that is kept. */
 const PHASE_COLUMNS = [
   ['', 'name'],
   ['s', 'seconds', 1],
@@ -24,7 +23,7 @@ const NODE_COLUMNS = [
   ['cache MiB', 'cacheMaxMiB', 0],
 ]
 
-/** Prints the run. Returns the line of `results.jsonl`. */
+/** Prints the report and returns the record for `results.jsonl`. */
 export function printReport({ phases, claims, ...run }) {
   const rows = [...phases].map(([name, figures]) => rowOf(name, figures))
   const ratios = ratiosOf(phases)
@@ -49,7 +48,7 @@ function rowOf(name, { failures, ...figures }) {
   return { name, ...figures, perSec: figures.writes / figures.seconds, failed, ...(failed > 0 ? { failures } : {}) }
 }
 
-/** The p99 while the node returned, to that of the other phases under the same load. */
+/** Compares the p99 during catch-up with that of the other phases. */
 function ratiosOf(phases) {
   const p99Ms = (phase) => phases.get(phase).p99Ms
   return {

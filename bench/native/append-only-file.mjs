@@ -3,16 +3,16 @@ import { join } from 'node:path'
 import { VALUE_BYTES } from '../keys.mjs'
 import { median } from '../summary.mjs'
 
-/** What a disk gives to one process that appends entries to a file: no copy elsewhere, no order to agree on. */
+/** The disk baseline: one process appends to one file, without replication. */
 
-/** How many entries a second are durable when 64 are synced at a time. */
+/** Returns entries per second, at 64 entries per sync. */
 export async function appendRate(directory, seconds) {
   const ENTRIES = 64
   const syncs = await append(directory, ENTRIES * VALUE_BYTES, seconds)
   return (syncs.length * ENTRIES * 1_000) / syncs.reduce((sum, ms) => sum + ms, 0)
 }
 
-/** How long one entry takes to be durable, in milliseconds: the median. */
+/** Returns the median time to write and sync one entry. */
 export async function syncMs(directory) {
   return median(await append(directory, VALUE_BYTES, 2))
 }

@@ -4,8 +4,8 @@ import { KEY_KINDS, VALUE_BYTES } from '../keys.mjs'
 import { Latencies } from '../latencies.mjs'
 
 /**
- * A process that does nothing but ask a cluster through `connect()`. It lives for a whole run, as an application does: what V8
- * compiles in one measurement serves the next. It takes jobs as messages, one at a time, and answers each with what it counted.
+ * The load generator for `connect()`. Like a real application it lives for the whole run, so it
+ * stays warm between measurements.
  */
 const VALUES = Array.from({ length: 1024 }, (_, i) => Buffer.alloc(VALUE_BYTES, `${i} `))
 const BATCH = 100
@@ -18,9 +18,9 @@ const OPERATIONS = {
   put: { counts: 1, run: () => db.put(anyOf(keys), anyOf(VALUES)) },
   get: { counts: 1, run: readOne },
   scan: { counts: 1, run: () => db.iterator({ gte: anyOf(keys), limit: SCAN }).all() },
-  /** Neighbours, as whoever loads sorted data writes them: mostly of one range. */
+  /** Adjacent keys, as in a bulk load. Most of these batches touch one range. */
   batch: { counts: BATCH, run: () => db.batch(neighbours().map(putOf)) },
-  /** Of all ranges. */
+  /** Random keys from all ranges. */
   spread: { counts: BATCH, run: () => db.batch(Array.from({ length: BATCH }, () => putOf(anyOf(keys)))) },
 }
 
@@ -33,7 +33,7 @@ serveJobs({
     }
   },
 
-  /** `chains` of them are under way at one time; `warmupSeconds` are not counted. */
+  /** Keeps `chains` operations in flight. */
   async measure({ operation, chains, seconds, warmupSeconds }) {
     const { run, counts } = OPERATIONS[operation]
     const opensAt = performance.now() + warmupSeconds * 1_000

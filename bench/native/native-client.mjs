@@ -1,12 +1,12 @@
 import { JobProcess } from '../job-process.mjs'
 
-/** The process of `client.mjs`, as whoever measures sees it. */
+/** Controls a `client.mjs` process. */
 export class NativeClient extends JobProcess {
   constructor() {
     super(new URL('client.mjs', import.meta.url))
   }
 
-  /** One measurement, with the processor time that `nodes` took for one operation; the warm-up's rate counts as the same. */
+  /** Adds the nodes' CPU time per operation, assuming that the warm-up ran at the measured rate. */
   async measure(job, nodes) {
     const cpuSeconds = () => nodes.reduce((sum, node) => sum + node.cpuSeconds(), 0)
     const before = cpuSeconds()

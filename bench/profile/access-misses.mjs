@@ -1,15 +1,17 @@
 /**
- * Accesses to properties that V8 could not serve from its caches, out of the log that `--log-ic` makes it write.
+ * Parses the log of V8's `--log-ic`. Its lines have no file name:
+ * `LoadIC,address,µs,line,column,old state,new state,hidden class,property,…`
  *
- * A line is `LoadIC,address,µs,line,column,old state,new state,hidden class,property,…`; it names no file. A place where objects of
- * more than four hidden classes come by is megamorphic (`N`): it is looked up in a table that all code shares, is never inlined,
- * and counts here only when that did not help either.
+ * A site that sees more than four hidden classes is megamorphic (`N`) and uses a global cache. It
+ * shows up here only when that cache misses too.
  */
 
 /**
+ * Counts the misses per site, most frequent first.
+ *
  * @param {string} log
- * @param {number} fromMicros what happened before, while code was warming up, does not count
- * @returns {{ line: number, column: number, property: string, count: number }[]} most first
+ * @param {number} fromMicros the end of the warm-up
+ * @returns {{ line: number, column: number, property: string, count: number }[]}
  */
 export function accessMisses(log, fromMicros) {
   const misses = new Map()
@@ -27,9 +29,9 @@ export function accessMisses(log, fromMicros) {
 }
 
 /**
- * The files in which the property is named there.
+ * Returns the files that mention the property at this position.
  *
- * @param {ReadonlyMap<string, readonly string[]>} sources lines, by file
+ * @param {ReadonlyMap<string, readonly string[]>} sources the lines of each file
  */
 export function filesWith({ line, column, property }, sources) {
   return [...sources].flatMap(([file, lines]) => {

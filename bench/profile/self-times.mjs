@@ -1,8 +1,7 @@
 /**
- * Self times of CPU profiles in the format of the inspector (`Profiler.Profile`), added up over profiles.
- *
- * @returns pairs of name and microseconds, most first; what idled is left out. `byCaller` has native functions (system
- * calls among them) by the function of ours for which they ran.
+ * Sums the self times of inspector CPU profiles, excluding idle time. Returns lists of `[name,
+ * microseconds]`, largest first. `byCaller` attributes native functions, such as system calls, to
+ * their nearest caller in our code.
  */
 export function selfTimes(profiles) {
   const byPackage = new Map()
@@ -18,7 +17,7 @@ export function selfTimes(profiles) {
       }
       return '(event loop)'
     }
-    // A delta is the time since the sample before: that sample's function ran until now.
+    // A delta is the time since the previous sample, so charge it to that sample.
     for (let i = 1; i < samples.length; i++) {
       const frame = frames.get(samples[i - 1])
       if (frame === undefined || frame.functionName === '(idle)') continue

@@ -3,7 +3,7 @@ import { selfTimes } from './self-times.mjs'
 
 const frame = (functionName, url = '', lineNumber = 0) => ({ functionName, url, lineNumber })
 
-test('the time between two samples belongs to what ran at the first; idling belongs to nobody', () => {
+test("charges each interval to the earlier sample, and ignores idle time", () => {
   const profile = {
     nodes: [
       { id: 1, callFrame: frame('(root)'), children: [2, 5] },

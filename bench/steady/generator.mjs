@@ -4,13 +4,11 @@ import { Latencies } from '../latencies.mjs'
 import { PutConnection } from './put-connection.mjs'
 
 /**
- * Writes at a fixed rate, whatever the answers do, through phases that somebody else begins: the process behind
- * `steady-load.mjs`.
+ * An open-loop write generator, controlled by `steady-load.mjs`.
  *
- * A write has a time at which it is due, and its latency counts from then: what waits for a free connection, because
- * earlier answers are late, waits at the cluster's cost, and in the phase in which it was due. Timers are a millisecond
- * coarse; that is in the latencies too, of all phases alike. Without a rate the loop is closed: each connection writes
- * again as soon as it is answered.
+ * Latency counts from the time a write was due, not from the time it was sent. This avoids
+ * coordinated omission, but adds up to a millisecond of timer error. A write belongs to the phase
+ * in which it was due. A phase without a rate runs as a closed loop.
  */
 class Generator {
   #paths
@@ -18,7 +16,7 @@ class Generator {
   #idle = []
   #connections
   #phases = []
-  /** The phase of the write that is due next: one that has ended still sends what was due in it. */
+  /** The phase of the next write. A phase that has ended still sends its backlog. */
   #phaseAt = 0
   #dueMs = 0
   #busy = 0
@@ -38,12 +36,12 @@ class Generator {
     this.#idle.push(...this.#connections)
   }
 
-  /** What the phases so far have been answered. */
+  /** The number of acknowledged writes in each phase. */
   get acknowledged() {
     return this.#phases.map(({ latencies }) => latencies.count)
   }
 
-  /** @param perSec undefined closes the loop */
+  /** Starts a phase. Without `perSec`, it runs as a closed loop. */
   begin({ perSec }) {
     const nowMs = performance.now()
     const periodMs = perSec === undefined ? 0 : 1000 / perSec
@@ -53,7 +51,7 @@ class Generator {
     this.pump()
   }
 
-  /** Sends what is due, as far as there are connections. */
+  /** Sends due writes on the idle connections. */
   pump() {
     const nowMs = performance.now()
     while (this.#idle.length > 0) {
@@ -68,14 +66,14 @@ class Generator {
   }
 
   /**
-   * The phase of the write that is due next; undefined when there is none any more. A phase with another rate counts from its
-   * own beginning; one with the same goes on in step.
+   * Returns the phase of the next write, or undefined if all phases are done. The schedule restarts
+   * only when the rate changes.
    */
   #phaseOfNext(nowMs) {
     for (;;) {
       const phase = this.#phases[this.#phaseAt]
       if (phase === undefined) return undefined
-      // In a closed loop a write is due when there is a connection for it.
+      // In a closed loop, a write is due as soon as a connection is free.
       if (phase.periodMs === 0) this.#dueMs = nowMs
       if (phase.endMs === undefined || phase.endMs > this.#dueMs) return phase
       const next = this.#phases[++this.#phaseAt]
@@ -84,7 +82,7 @@ class Generator {
     }
   }
 
-  /** Sends what was due until now and no more, waits for the answers, and says how the phases went. */
+  /** Sends the backlog, waits for the responses, and returns the results of each phase. */
   async finish() {
     const nowMs = performance.now()
     this.#phases.at(-1).endMs = nowMs
@@ -117,7 +115,7 @@ class Generator {
 }
 
 const VALUES = 1024
-/** Beyond the deadline that a node gives a request by itself. */
+/** Longer than a node's default request timeout. */
 const FINISH_MS = 15_000
 const PROGRESS_MS = 100
 
@@ -125,7 +123,7 @@ function count({ failures }, kind) {
   failures[kind] = (failures[kind] ?? 0) + 1
 }
 
-/** Whoever refuses for want of room says when to come again. */
+/** A 429 or 503 must carry `Retry-After`. */
 function describe(status, head) {
   const isSilent = (status === 429 || status === 503) && !/^retry-after:/im.test(head)
   return isSilent ? `${status} without Retry-After` : `${status}`

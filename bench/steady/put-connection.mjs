@@ -1,14 +1,14 @@
 import { connect } from 'node:net'
 
 /**
- * A kept connection that carries one PUT at a time, for a load generator that shares its machine with what it measures:
- * it writes a request with one call and reads no more of an answer than its status and its length.
+ * A minimal keep-alive client that sends one PUT at a time. It must be cheap, because it shares the
+ * CPU with the cluster.
  *
- * A connection that the server closes between two requests is opened again; one that breaks under a request answers it
- * with status 0, and is opened again too. Nothing is ever sent twice.
+ * It reconnects when the socket closes. A request in flight then ends with status 0 and is not
+ * retried.
  */
 export class PutConnection {
-  /** Any value of the caller's, of the request under way. */
+  /** The caller's data for the request in flight. */
   tag
   #address
   #onConnected
@@ -20,8 +20,8 @@ export class PutConnection {
   #isClosed = false
 
   /**
-   * @param options `host`, `port`; `valueBytes` of every body; `onAnswer(connection, status, head)`, whose head is
-   * undefined for a 204, and after which it is free again; `onConnected()`, called once
+   * `onConnected()` is called once. `onAnswer(connection, status, head)` is called when the
+   * connection is free again. `head` is undefined for a 204.
    */
   constructor({ host, port, valueBytes, onConnected, onAnswer }) {
     this.#address = { host, port }
@@ -84,7 +84,7 @@ export class PutConnection {
 
 const NOTHING = Buffer.alloc(0)
 const HEAD_END = Buffer.from('\r\n\r\n')
-/** Behind "HTTP/1.1 ". */
+/** The length of "HTTP/1.1 ". */
 const STATUS_AT = 9
 const RECONNECT_MS = 10
 

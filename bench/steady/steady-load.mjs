@@ -2,7 +2,7 @@ import { fork } from 'node:child_process'
 import { setTimeout as pause } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 
-/** A load that goes on in a process of its own (`generator.mjs`) while its owner does things to the cluster. */
+/** Runs `generator.mjs` in a child process, while the caller operates on the cluster. */
 const GENERATOR = fileURLToPath(new URL('generator.mjs', import.meta.url))
 
 export class SteadyLoad {
@@ -19,18 +19,17 @@ export class SteadyLoad {
     return load
   }
 
-  /** From now on writes that are due count for this phase. @param perSec as many as can be, when undefined */
+  /** Starts a phase. Without `perSec`, it writes as fast as possible. */
   begin(phase, perSec) {
     this.#phases.push(phase)
     this.#child.send({ kind: 'begin', perSec })
   }
 
-  /** Writes acknowledged that were due in the phase under way. */
+  /** The number of acknowledged writes in the current phase. */
   get acknowledged() {
     return this.#acknowledged[this.#phases.length - 1] ?? 0
   }
 
-  /** Rejects when the phase does not get there in time. */
   async untilAcknowledged(writes, timeoutSeconds) {
     const deadlineMs = performance.now() + timeoutSeconds * 1000
     while (this.acknowledged < writes) {
@@ -42,7 +41,7 @@ export class SteadyLoad {
     }
   }
 
-  /** Ends the load. The figures of every phase, by name. */
+  /** Stops the load and returns the results by phase name. */
   async finish() {
     this.#child.send({ kind: 'finish' })
     const figures = await this.#finished
@@ -69,7 +68,7 @@ export class SteadyLoad {
           failed(this.#failure)
         })
       })
-      this.#finished.catch(() => {}) // Whoever waits hears of it.
+      this.#finished.catch(() => {}) // finish() reports the error.
       child.send({ kind: 'open', ...options })
     })
   }

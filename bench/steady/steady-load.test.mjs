@@ -3,7 +3,6 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { afterEach, expect, test } from 'vitest'
 import { SteadyLoad } from './steady-load.mjs'
 
-/** The load against a server that misbehaves on purpose. */
 let server
 let load
 afterEach(() => {
@@ -24,7 +23,7 @@ async function open(onRequest, connections = 2) {
 
 const written = (response) => response.writeHead(204, { etag: '"1"' }).end()
 
-test('what a stalled server keeps waiting counts from when it was due', async () => {
+test("latency counts from the time a write was due", async () => {
   const stalled = []
   let answer = (response) => stalled.push(response)
   await open((_request, response) => answer(response))
@@ -36,7 +35,7 @@ test('what a stalled server keeps waiting counts from when it was due', async ()
   const { writes, p50Ms, maxMs, failures } = (await load.finish()).get('stall')
   expect(failures).toEqual({})
   expect(writes).toBeGreaterThanOrEqual(200)
-  // Over two connections, two writes alone were sent while it stalled.
+  // Only two writes were actually sent during the stall.
   expect(p50Ms).toBeGreaterThan(50)
   expect(maxMs).toBeGreaterThan(500)
 })
@@ -60,7 +59,7 @@ test('writes belong to the phase in which they were due, and keep its rate', asy
   }
 })
 
-test('what a stall has kept from being sent is sent in the next phase, and counts for its own', async () => {
+test("a backlog is sent in the next phase but counts for the phase that stalled", async () => {
   const stalled = []
   let answer = (response) => stalled.push(response)
   await open((_request, response) => answer(response))
@@ -82,7 +81,7 @@ test('what a stall has kept from being sent is sent in the next phase, and count
   }
 })
 
-test('a refusal and a broken connection are failures of their phase, and the load goes on', async () => {
+test("refusals and broken connections count as failures, and the load continues", async () => {
   let count = 0
   await open((request, response) => {
     count++
@@ -100,7 +99,7 @@ test('a refusal and a broken connection are failures of their phase, and the loa
   expect(figures.get('good').failures).toEqual({})
 })
 
-test('requests are what a server expects', async () => {
+test("sends well-formed requests", async () => {
   const seen = []
   await open((request, response) => {
     seen.push(request)

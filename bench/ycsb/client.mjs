@@ -4,10 +4,7 @@ import { Latencies } from '../latencies.mjs'
 import { STORES } from '../stores.mjs'
 import { Chooser } from './workloads.mjs'
 
-/**
- * The process that asks, for the whole run: it opens a store, loads it, and runs one workload after the other, each as a message.
- * Every operation is waited for; one that fails ends the run.
- */
+/** The YCSB load generator, controlled by `ycsb.mjs`. A failed operation ends the run. */
 const VALUE_BYTES = 1024
 const VALUES = Array.from({ length: 256 }, (_, i) => Buffer.alloc(VALUE_BYTES, `${i} `))
 
@@ -22,7 +19,6 @@ serveJobs({
     store = STORES[via]({ addresses, urls })
   },
 
-  /** Inserts records until there are `records`. */
   async load({ records, chains }) {
     const startedAt = performance.now()
     const latencies = new Latencies()

@@ -1,8 +1,8 @@
 import { Zipf } from '../zipf.mjs'
 
 /**
- * The core workloads of YCSB (Cooper et al., Benchmarking Cloud Serving Systems with YCSB, SoCC 2010): shares of operations, and
- * which records they concern. `zipfian` has its hot records anywhere, `latest` among those that were inserted last.
+ * The core workloads from Cooper et al., "Benchmarking Cloud Serving Systems with YCSB", SoCC 2010.
+ * With `zipfian` the hot records are scattered. With `latest` they are the newest ones.
  */
 export const WORKLOADS = {
   A: { shares: { read: 0.5, update: 0.5 }, records: 'zipfian' },
@@ -13,13 +13,13 @@ export const WORKLOADS = {
   F: { shares: { read: 0.5, modify: 0.5 }, records: 'zipfian' },
 }
 
-/** Of a scan, uniformly from 1 on. */
+/** Scan lengths are uniform from 1 to this limit. */
 export const SCAN_RECORDS_MAX = 100
 const EXPONENT = 0.99
 
-/** What comes next, for as many clients as ask. */
+/** Draws the operations and records of a workload. */
 export class Chooser {
-  /** How many records there are; who inserts one counts it. */
+  /** The number of records. The caller raises it after an insert. */
   count
   #shares
   #isLatest
@@ -42,7 +42,7 @@ export class Chooser {
     return this.#shares[0][0]
   }
 
-  /** The number of a record that is there. */
+  /** Returns the number of an existing record. */
   record() {
     const rank = this.#ranks.draw()
     return this.#isLatest ? this.count - 1 - rank : rank
