@@ -1,64 +1,48 @@
-import { existsSync, rmSync } from 'node:fs'
-import { parseArgs } from 'node:util'
+import { existsSync } from 'node:fs'
 import { bin, LocalCluster } from '../tools/local-cluster.mjs'
 import { startBare } from './bare.mjs'
+import { readFlags } from './flags.mjs'
 import { KEY_KINDS, VALUE_BYTES } from './keys.mjs'
 import { fill, measure } from './measure.mjs'
-import { DATA_PATH, describeRun, keepLine, makeRunDirectory } from './run-record.mjs'
+import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
 import { GOALS, scenariosFor } from './scenarios.mjs'
-import { formatGoals, formatRows, summarise } from './summary.mjs'
+import { formatGoals, formatRows, reportErrors, summarise } from './summary.mjs'
 
 /**
  * The default benchmark: compares a three-node cluster with a bare `node:http` server. Exits with 1
  * if a request fails.
  */
-const HELP = `npm run bench -- [options]          (NAME --help: another benchmark; run.mjs has their names)
-  --rounds N           how often everything is measured (5)
-  --seconds N          length of one measurement (8), after a warm-up of 2
-  --connections N,N    (64,256)
-  --keys N             how many (100000)
-  --kind hex|user      hashes in hex, spread over all ranges (default), or user000…, in one range
-  --only PART,PART     only scenarios whose name contains one of these: put, get-64, all …
-  --data DIR           where the cluster keeps its data, on a real disk (bench/.data)
-  --quick              one round of 2 s with 10,000 keys: does it run at all
-  --scenarios          print their names and stop`
-
-const { values: flags } = parseArgs({
-  options: {
-    rounds: { type: 'string' },
-    seconds: { type: 'string' },
-    connections: { type: 'string' },
-    keys: { type: 'string' },
-    kind: { type: 'string', default: 'hex' },
-    only: { type: 'string' },
-    data: { type: 'string', default: DATA_PATH },
-    quick: { type: 'boolean', default: false },
-    scenarios: { type: 'boolean', default: false },
-    help: { type: 'boolean', default: false },
-  },
+const flags = readFlags('[NAME | --list]', {
+  rounds: { help: 'number of rounds', default: 5, quick: 1 },
+  seconds: { help: 'length of each measurement', default: 8, quick: 2 },
+  connections: { help: 'list of connection counts', default: '64,256' },
+  keys: { help: 'number of keys', default: 100_000, quick: 10_000 },
+  kind: { help: 'keys: hex (all ranges) or user (one range)', default: 'hex' },
+  only: { help: 'filter scenarios by name, such as put,get' },
+  scenarios: { help: 'list the scenarios and exit', default: false },
 })
+
 const options = {
-  rounds: Number(flags.rounds ?? (flags.quick ? 1 : 5)),
-  seconds: Number(flags.seconds ?? (flags.quick ? 2 : 8)),
+  rounds: flags.rounds,
+  seconds: flags.seconds,
   warmupSeconds: flags.quick ? 0.5 : 2,
-  keys: Number(flags.keys ?? (flags.quick ? 10_000 : 100_000)),
-  connections: (flags.connections ?? '64,256').split(',').map(Number),
+  keys: flags.keys,
+  connections: flags.connections.split(',').map(Number),
   kind: flags.kind,
 }
 const groups = scenariosFor({ connections: options.connections, only: flags.only })
 const scenarios = groups.flatMap((group) => group.scenarios)
 
-if (flags.help) console.log(HELP)
-else if (flags.scenarios) console.log(scenarios.map(({ name }) => name).join('\n'))
+if (flags.scenarios) console.log(scenarios.map(({ name }) => name).join('\n'))
 else process.exitCode = await main()
 
 async function main() {
   if (!(options.kind in KEY_KINDS) || scenarios.length === 0) {
-    console.error(HELP)
+    console.error('Unknown --kind, or no scenario matches --only. See --help.')
     return 1
   }
   if (!existsSync(bin)) {
-    console.error('nothing is built: npm run build')
+    console.error('The packages are not built. Run `npm run build`.')
     return 1
   }
   const directory = makeRunDirectory(flags.data)
@@ -70,11 +54,10 @@ async function main() {
     await fill({ ...options, urls: cluster.nodes.map(({ url }) => url), connections: 64 })
     const rows = summarise(scenarios, await runRounds(cluster, bare))
     report(rows)
-    return rows.some(({ errors }) => errors !== undefined) ? 1 : 0
+    return reportErrors(rows)
   } finally {
     bare.stop()
     await Promise.all(cluster.nodes.map((node) => node.stop()))
-    rmSync(directory, { recursive: true, force: true })
   }
 }
 
@@ -84,7 +67,7 @@ async function runRounds(cluster, bare) {
   for (let round = 0; round < options.rounds; round++) {
     const figures = new Map()
     for (const group of groups) {
-      for (const scenario of turned(group.scenarios, round)) {
+      for (const scenario of reordered(group.scenarios, round)) {
         await waitUntilIdle(cluster)
         const one = await measureScenario(scenario, cluster, bare)
         figures.set(scenario.name, one)
@@ -99,7 +82,7 @@ async function runRounds(cluster, bare) {
   return rounds
 }
 
-function turned(items, by) {
+function reordered(items, by) {
   const at = by % items.length
   return [...items.slice(at), ...items.slice(0, at)]
 }
@@ -137,7 +120,5 @@ function report(rows) {
   )
   console.log(formatRows(rows))
   console.log(`\n${formatGoals(GOALS, rows).join('\n')}`)
-  for (const { name, errors } of rows)
-    if (errors !== undefined) console.log(`FAILED  ${name}: ${JSON.stringify(errors)}`)
-  if (!flags.quick) keepLine(run)
+  if (!flags.quick) recordRun(run)
 }

@@ -1,11 +1,11 @@
-import { existsSync, rmSync } from 'node:fs'
+import { existsSync } from 'node:fs'
 import { Agent, request } from 'node:http'
 import { setTimeout as pause } from 'node:timers/promises'
-import { parseArgs } from 'node:util'
 import { bin, LocalCluster } from '../tools/local-cluster.mjs'
+import { readFlags } from './flags.mjs'
 import { KEY_KINDS, VALUE_BYTES } from './keys.mjs'
 import { putSettings } from './put-settings.mjs'
-import { DATA_PATH, describeRun, keepLine, makeRunDirectory } from './run-record.mjs'
+import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
 import { Zipf } from './zipf.mjs'
 
 /**
@@ -15,39 +15,28 @@ import { Zipf } from './zipf.mjs'
  * - Each node's load is within 10 % of the mean, unless one range alone exceeds a node's share.
  * - No leader or replica moves once the time for balancing is over.
  */
-const HELP = `npm run bench -- balance [options]
-  --seconds N       for placement, and then without a change (60)
-  --keys N          keys (1000000)
-  --exponent X      of the Zipf distribution (0.99)
-  --connections N   (64)
-  --split N         rangeSplitLoadPerSec (0: ranges are not split for their load)
-  --data DIR        bench/.data`
+const flags = readFlags('balance', {
+  seconds: { help: 'time to balance, and then to observe', default: 60 },
+  keys: { help: 'number of keys', default: 1_000_000 },
+  exponent: { help: 'Zipf exponent', default: 0.99 },
+  connections: { help: 'number of connections', default: 64 },
+  split: { help: 'rangeSplitLoadPerSec; 0 disables load-based splits', default: 0 },
+})
 
 const SPREAD_MAX = 0.1
 const SAMPLE_MS = 1_000
 
-const { values: options } = parseArgs({
-  options: {
-    seconds: { type: 'string', default: '60' },
-    keys: { type: 'string', default: '1000000' },
-    exponent: { type: 'string', default: '0.99' },
-    connections: { type: 'string', default: '64' },
-    split: { type: 'string', default: '0' },
-    data: { type: 'string', default: DATA_PATH },
-    help: { type: 'boolean', default: false },
-  },
-})
 async function main() {
   if (!existsSync(bin)) {
-    console.error('nothing is built: npm run build')
+    console.error('The packages are not built. Run `npm run build`.')
     return 1
   }
-  const directory = makeRunDirectory(options.data)
+  const directory = makeRunDirectory(flags.data)
   const cluster = await LocalCluster.create({ directory })
   const load = new ZipfLoad(cluster.nodes.map(({ url }) => url))
   try {
     await cluster.start()
-    await putSettings(cluster.nodes[0], { rangeSplitLoadPerSec: Number(options.split) })
+    await putSettings(cluster.nodes[0], { rangeSplitLoadPerSec: flags.split })
     load.start()
     const phases = []
     for (const [name, salt] of [
@@ -55,26 +44,25 @@ async function main() {
       ['hotspot', 1],
     ]) {
       load.salt = salt
-      await pause(Number(options.seconds) * 1_000)
+      await pause(flags.seconds * 1_000)
       const before = await movesOf(cluster.nodes[0])
-      const shares = await measureShares(cluster.nodes, Number(options.seconds))
+      const shares = await measureShares(cluster.nodes, flags.seconds)
       const moves = (await movesOf(cluster.nodes[0])).filter(({ operatorId }) =>
         before.every((one) => one.operatorId !== operatorId),
       )
       phases.push(describe(name, before.length, shares, moves))
     }
     const failures = await load.stop()
-    const { seconds, keys, exponent, connections, split } = options
+    const { seconds, keys, exponent, connections, split } = flags
     const chosen = { seconds, keys, exponent, connections, split }
     const line = { ...describeRun(), benchmark: 'balance', ...chosen, failures, requests: load.requests, phases }
     console.log(JSON.stringify(line, null, 1))
     const isBroken = failures > 0 || phases.some(({ balanced, still }) => !balanced || !still)
-    keepLine(line)
+    recordRun(line)
     return isBroken ? 1 : 0
   } finally {
     await load.stop()
     await cluster.close()
-    rmSync(directory, { recursive: true, force: true })
   }
 }
 
@@ -131,11 +119,11 @@ class ZipfLoad {
 
   constructor(urls) {
     this.#urls = urls
-    this.#ranks = new Zipf(Number(options.keys), Number(options.exponent))
+    this.#ranks = new Zipf(flags.keys, flags.exponent)
   }
 
   start() {
-    this.#running = Promise.all(Array.from({ length: Number(options.connections) }, (_, i) => this.#run(i)))
+    this.#running = Promise.all(Array.from({ length: flags.connections }, (_, i) => this.#run(i)))
   }
 
   async stop() {
@@ -170,5 +158,4 @@ class ZipfLoad {
   }
 }
 
-if (options.help) console.log(HELP)
-else process.exitCode = await main()
+process.exitCode = await main()

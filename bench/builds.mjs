@@ -1,48 +1,31 @@
-import { existsSync, rmSync } from 'node:fs'
+import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
-import { parseArgs } from 'node:util'
 import { bin, LocalCluster } from '../tools/local-cluster.mjs'
+import { readFlags } from './flags.mjs'
 import { fill, measure } from './measure.mjs'
-import { DATA_PATH, describeRun, keepLine, makeRunDirectory } from './run-record.mjs'
-import { formatRows, median, rounded } from './summary.mjs'
+import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
+import { formatRows, median, reportErrors, rounded, summariseRatios } from './summary.mjs'
 
 /**
  * Compares this build with other checkouts, using one three-node cluster per build. Ratios are
  * relative to the first checkout. Exits with 1 if a request fails.
  */
-const HELP = `npm run bench -- builds DIR [DIR …] [options]
-  DIR                  another checkout of this repository, built; "DIR --flag …" gives its processes flags of Node.js
-  --rounds N           how often everything is measured (7)
-  --seconds N          length of one measurement (3), after a warm-up of 1
-  --connections N,N    (1,64,256)
-  --targets T,T        one, all, or both (default)
-  --methods M,M        PUT (default), GET
-  --ranges N           initial ranges (16)
-  --keys N             how many (20000)
-  --data DIR           where the clusters keep their data, on a real disk (bench/.data)
-  --quick              one round of 1 s with 1,000 keys: does it run at all; keeps no figures`
-
-const { values: flags, positionals } = parseArgs({
-  allowPositionals: true,
-  options: {
-    rounds: { type: 'string' },
-    seconds: { type: 'string' },
-    connections: { type: 'string', default: '1,64,256' },
-    targets: { type: 'string', default: 'one,all' },
-    methods: { type: 'string', default: 'PUT' },
-    ranges: { type: 'string', default: '16' },
-    keys: { type: 'string' },
-    data: { type: 'string', default: DATA_PATH },
-    quick: { type: 'boolean', default: false },
-    help: { type: 'boolean', default: false },
-  },
+const flags = readFlags('builds BUILT_CHECKOUT…', {
+  rounds: { help: 'number of rounds', default: 7, quick: 1 },
+  seconds: { help: 'length of each measurement', default: 3, quick: 1 },
+  connections: { help: 'list of connection counts', default: '1,64,256' },
+  targets: { help: 'send to one node, all nodes, or both', default: 'one,all' },
+  methods: { help: 'PUT, GET or PUT,GET', default: 'PUT' },
+  ranges: { help: 'number of initial ranges', default: 16 },
+  keys: { help: 'number of keys', default: 20_000, quick: 1_000 },
 })
+
 const options = {
-  rounds: Number(flags.rounds ?? (flags.quick ? 1 : 7)),
-  seconds: Number(flags.seconds ?? (flags.quick ? 1 : 3)),
+  rounds: flags.rounds,
+  seconds: flags.seconds,
   warmupSeconds: flags.quick ? 0.5 : 1,
-  keys: Number(flags.keys ?? (flags.quick ? 1_000 : 20_000)),
-  ranges: Number(flags.ranges),
+  keys: flags.keys,
+  ranges: flags.ranges,
   kind: 'hex',
 }
 /** Gives V8 time to optimize the hot paths. */
@@ -56,21 +39,20 @@ const COLUMNS = [
   ['idle', 'idleShare', 2],
   ['frames/req', 'framesPerRequest', 2],
   ['rate', 'ratio', 2],
-  ['least', 'ratioMin', 2],
-  ['most', 'ratioMax', 2],
+  ['min', 'ratioMin', 2],
+  ['max', 'ratioMax', 2],
   ['p50', 'p50Ratio', 2],
   ['CPU', 'cpuRatio', 2],
 ]
 const FIGURES = ['requestsPerSec', 'p50Ms', 'p99Ms', 'cpuMicrosPerRequest', 'idleShare', 'framesPerRequest']
 
-if (flags.help || positionals.length === 0) console.log(HELP)
-else process.exitCode = await main()
+process.exitCode = await main()
 
 async function main() {
-  const builds = [...positionals.map(otherBuild), { name: 'this', bin }]
+  const builds = [...flags.positionals.map(otherBuild), { name: 'this', bin }]
   const missing = builds.find((build) => !existsSync(build.bin))
   if (missing !== undefined) {
-    console.error(`${missing.bin} does not exist: npm run build`)
+    console.error(`${missing.bin} does not exist. Run "npm run build" in that checkout.`)
     return 1
   }
   const directory = makeRunDirectory(flags.data)
@@ -97,7 +79,6 @@ async function main() {
     return report(loads, clusters, rounds)
   } finally {
     await Promise.all(clusters.map(({ cluster }) => cluster.close()))
-    rmSync(directory, { recursive: true, force: true })
   }
 }
 
@@ -120,9 +101,9 @@ function loadsOf() {
 /** Runs each load on all builds back to back, and reverses their order every round. */
 async function measureAll(loads, clusters, round) {
   const figures = new Map()
-  const turned = round % 2 === 0 ? clusters : [...clusters].reverse()
+  const reordered = round % 2 === 0 ? clusters : [...clusters].reverse()
   for (const { name, target, job } of loads) {
-    for (const { name: build, nodes } of turned) {
+    for (const { name: build, nodes } of reordered) {
       const urls = (target === 'one' ? nodes.slice(0, 1) : nodes).map(({ url }) => url)
       figures.set(`${name} ${build}`, await measure({ ...job, urls }, nodes))
     }
@@ -134,13 +115,11 @@ async function measureAll(loads, clusters, round) {
 
 function report(loads, clusters, rounds) {
   const rows = loads.flatMap((load) => clusters.map((build) => rowOf(`${load.name} ${build.name}`, load, rounds)))
-  const run = { ...describeRun(), benchmark: 'builds', others: positionals.length, ...options, rows }
-  console.log(`\nMedians of ${options.rounds} rounds of ${options.seconds} s; ratios to ${positionals[0]}\n`)
+  const run = { ...describeRun(), benchmark: 'builds', others: flags.positionals.length, ...options, rows }
+  console.log(`\nMedians of ${options.rounds} rounds of ${options.seconds} s; ratios to ${flags.positionals[0]}\n`)
   console.log(formatRows(rows, COLUMNS))
-  if (!flags.quick) keepLine(run)
-  const failed = rows.filter(({ errors }) => errors !== undefined)
-  for (const { name, errors } of failed) console.log(`FAILED  ${name}: ${JSON.stringify(errors)}`)
-  return failed.length > 0 ? 1 : 0
+  if (!flags.quick) recordRun(run)
+  return reportErrors(rows)
 }
 
 function rowOf(name, load, rounds) {
@@ -148,9 +127,7 @@ function rowOf(name, load, rounds) {
   for (const figure of FIGURES) row[figure] = rounded(median(rounds.map((round) => round.get(name)[figure])))
   const ratios = (figure) => rounds.map((round) => round.get(name)[figure] / round.get(`${load.name} 1`)[figure])
   const rates = ratios('requestsPerSec')
-  row.ratio = rounded(median(rates))
-  row.ratioMin = rounded(Math.min(...rates))
-  row.ratioMax = rounded(Math.max(...rates))
+  Object.assign(row, summariseRatios(rates))
   row.p50Ratio = rounded(median(ratios('p50Ms')))
   row.cpuRatio = rounded(median(ratios('cpuMicrosPerRequest')))
   const errors = rounds.map((round) => round.get(name).errors).filter((one) => Object.keys(one).length > 0)

@@ -1,35 +1,24 @@
 import { fork } from 'node:child_process'
-import { rmSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
-import { parseArgs } from 'node:util'
 import { cpuSecondsOf, LocalCluster } from '../tools/local-cluster.mjs'
 import { startBare } from './bare.mjs'
+import { readFlags } from './flags.mjs'
 import { fill, measure } from './measure.mjs'
-import { DATA_PATH, describeRun, keepLine, makeRunDirectory } from './run-record.mjs'
+import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
 import { formatRows, median, rounded } from './summary.mjs'
 
 /**
  * Compares PUTs to Cordillera, a bare server and a minimal replicated store (`ceiling/node.mjs`).
  * The minimal store shows how fast replication can be on this machine.
  */
-const HELP = `npm run bench -- ceiling [options]
-  --rounds N           how often everything is measured (5)
-  --seconds N          length of one measurement (5), after a warm-up of 1
-  --data DIR           where everything keeps its data, on a real disk (bench/.data)
-  --quick              one round of 1 s: does it run at all; keeps no figures`
-
-const { values: flags } = parseArgs({
-  options: {
-    rounds: { type: 'string' },
-    seconds: { type: 'string' },
-    data: { type: 'string', default: DATA_PATH },
-    quick: { type: 'boolean', default: false },
-    help: { type: 'boolean', default: false },
-  },
+const flags = readFlags('ceiling', {
+  rounds: { help: 'number of rounds', default: 5, quick: 1 },
+  seconds: { help: 'length of each measurement', default: 5, quick: 1 },
 })
+
 const options = {
-  rounds: Number(flags.rounds ?? (flags.quick ? 1 : 5)),
-  seconds: Number(flags.seconds ?? (flags.quick ? 1 : 5)),
+  rounds: flags.rounds,
+  seconds: flags.seconds,
   warmupSeconds: flags.quick ? 0.2 : 1,
   keys: flags.quick ? 1_000 : 20_000,
 }
@@ -73,7 +62,10 @@ async function main() {
       ['cordillera', cluster.nodes],
     ]
     const job = (nodes, connections) => ({
-      ...{ kind: 'hex', method: 'PUT', connections, urls: nodes.map(({ url }) => url) },
+      kind: 'hex',
+      method: 'PUT',
+      connections,
+      urls: nodes.map(({ url }) => url),
       ...options,
     })
     for (const [, nodes] of stores) {
@@ -100,7 +92,6 @@ async function main() {
     bare.stop()
     ceiling.stop()
     await cluster.close()
-    rmSync(directory, { recursive: true, force: true })
   }
 }
 
@@ -120,8 +111,7 @@ function report(rounds) {
   const run = { ...describeRun(), benchmark: 'ceiling', ...options, rows }
   console.log(`\nMedians of ${options.rounds} rounds of ${options.seconds} s, ${run.commit}\n`)
   console.log(formatRows(rows, COLUMNS))
-  if (!flags.quick) keepLine(run)
+  if (!flags.quick) recordRun(run)
 }
 
-if (flags.help) console.log(HELP)
-else await main()
+await main()

@@ -2,11 +2,11 @@
 
 /** Returns `{ claim, verdict, detail }`. The claim is untested if `value` is undefined. */
 export function atMost(claim, value, bound, what) {
-  return judge(claim, value, value <= bound, `${what}, bound ${bound}`)
+  return judge(claim, value, value <= bound, `${what} (at most ${bound})`)
 }
 
 export function atLeast(claim, value, bound, what) {
-  return judge(claim, value, value >= bound, `${what}, bound at least ${bound}`)
+  return judge(claim, value, value >= bound, `${what} (at least ${bound})`)
 }
 
 function judge(claim, value, holds, what) {

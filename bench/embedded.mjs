@@ -1,35 +1,20 @@
-import { rmSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
-import { parseArgs } from 'node:util'
+import { readFlags } from './flags.mjs'
 import { KEY_KINDS, VALUE_BYTES } from './keys.mjs'
-import { DATA_PATH, describeRun, keepLine, makeRunDirectory } from './run-record.mjs'
-import { formatRows, median } from './summary.mjs'
+import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
+import { formatRows, median, roundAll } from './summary.mjs'
 
 /**
  * Compares an embedded database with `classic-level` (`sync: true`) on the same disk and the same
  * keys. Exits with 1 if a median ratio misses its goal.
  */
-const HELP = `npm run bench -- embedded [options]
-  --rounds N        (5)
-  --seconds N       of each scenario on each database in a round (2)
-  --keys N          that both hold (100000)
-  --only A,B        scenarios whose names contain A or B
-  --data DIR        bench/.data
-  --profile NAME    ours alone, for node --cpu-prof: runs one scenario for --seconds, and keeps no figures
-  --quick           does it run at all; keeps no figures and judges none`
-
-const { values: options } = parseArgs({
-  options: {
-    rounds: { type: 'string', default: '5' },
-    seconds: { type: 'string', default: '2' },
-    keys: { type: 'string', default: '100000' },
-    only: { type: 'string' },
-    data: { type: 'string', default: DATA_PATH },
-    profile: { type: 'string' },
-    quick: { type: 'boolean', default: false },
-    help: { type: 'boolean', default: false },
-  },
+const flags = readFlags('embedded', {
+  rounds: { help: 'number of rounds', default: 5, quick: 1 },
+  seconds: { help: 'length of each measurement', default: 2, quick: 0.2 },
+  keys: { help: 'number of keys', default: 100_000, quick: 2_000 },
+  only: { help: 'filter scenarios by name, such as put,get' },
+  profile: { help: 'run only this scenario on Cordillera, for --cpu-prof' },
 })
 
 const VALUES = 256
@@ -63,22 +48,19 @@ const SCENARIOS = [
 
 async function main() {
   const [{ open }, { ClassicLevel }] = await Promise.all([import('cordillera'), importClassicLevel()])
-  const directory = makeRunDirectory(options.data)
+  const directory = makeRunDirectory(flags.data)
   const encodings = { keyEncoding: 'utf8', valueEncoding: 'buffer' }
   const ours = open(join(directory, 'ours'), encodings)
   const theirs = new ClassicLevel(join(directory, 'theirs'), encodings)
-  const keys = Array.from({ length: options.quick ? 2_000 : Number(options.keys) }, (_, i) => KEY_KINDS.hex(i))
+  const keys = Array.from({ length: flags.keys }, (_, i) => KEY_KINDS.hex(i))
   try {
-    if (options.profile !== undefined) return await profile(ours, keys)
+    if (flags.profile !== undefined) return await profile(ours, keys)
     for (const db of [ours, theirs]) await fill(db, keys)
-    const scenarios = SCENARIOS.filter(
-      ({ name }) => options.only?.split(',').some((part) => name.includes(part)) ?? true,
-    )
+    const scenarios = SCENARIOS.filter(({ name }) => flags.only?.split(',').some((part) => name.includes(part)) ?? true)
     const rows = await measure(scenarios, { ours, theirs }, keys)
     return report(scenarios, rows)
   } finally {
     await Promise.all([ours.close(), theirs.close()])
-    rmSync(directory, { recursive: true, force: true })
   }
 }
 
@@ -90,9 +72,9 @@ function importClassicLevel() {
 
 async function profile(db, keys) {
   await fill(db, keys)
-  const scenario = SCENARIOS.find(({ name }) => name === options.profile)
-  if (scenario === undefined) throw new Error(`there is no scenario "${options.profile}"`)
-  console.log(`${Math.round(await rateOf(scenario, db, keys, Number(options.seconds)))} ${scenario.unit}/s`)
+  const scenario = SCENARIOS.find(({ name }) => name === flags.profile)
+  if (scenario === undefined) throw new Error(`there is no scenario "${flags.profile}"`)
+  console.log(`${Math.round(await rateOf(scenario, db, keys, flags.seconds))} ${scenario.unit}/s`)
   return 0
 }
 
@@ -104,8 +86,7 @@ async function fill(db, keys) {
 }
 
 async function measure(scenarios, { ours, theirs }, keys) {
-  const rounds = options.quick ? 1 : Number(options.rounds)
-  const seconds = options.quick ? 0.2 : Number(options.seconds)
+  const { rounds, seconds } = flags
   const rows = new Map(scenarios.map(({ name }) => [name, []]))
   // Warm up both databases.
   for (const scenario of scenarios) for (const db of [ours, theirs]) await rateOf(scenario, db, keys, seconds / 4)
@@ -134,27 +115,18 @@ function report(scenarios, rates) {
     }
   })
   console.log(formatRows(rows, COLUMNS))
-  if (options.quick) return 0
-  const { rounds, seconds, keys } = options
-  keepLine({
+  if (flags.quick) return 0
+  const { rounds, seconds, keys } = flags
+  recordRun({
     ...describeRun(),
     benchmark: 'embedded',
     rounds,
     seconds,
     keys,
     valueBytes: VALUE_BYTES,
-    rows: rows.map(rounded),
+    rows: rows.map(roundAll),
   })
   return rows.every(({ ratio, goal }) => ratio >= goal) ? 0 : 1
-}
-
-function rounded(row) {
-  return Object.fromEntries(
-    Object.entries(row).map(([name, value]) => [
-      name,
-      typeof value === 'number' ? Number(value.toPrecision(4)) : value,
-    ]),
-  )
 }
 
 const COLUMNS = [
@@ -162,8 +134,8 @@ const COLUMNS = [
   ['ours/s', 'ours', 0],
   ['classic-level/s', 'theirs', 0],
   ['ratio', 'ratio', 2],
-  ['least', 'ratioMin', 2],
-  ['most', 'ratioMax', 2],
+  ['min', 'ratioMin', 2],
+  ['max', 'ratioMax', 2],
   ['goal', 'goal', 1],
 ]
 
@@ -206,5 +178,4 @@ function pickerOf(keys) {
   return { ...pick, batch: () => Array.from({ length: BATCH }, operation) }
 }
 
-if (options.help) console.log(HELP)
-else process.exitCode = await main()
+process.exitCode = await main()

@@ -1,41 +1,28 @@
-import { rmSync } from 'node:fs'
-import { parseArgs } from 'node:util'
 import { LocalCluster } from '../tools/local-cluster.mjs'
 import { EtcdCluster, etcdVersion } from './etcd/etcd-cluster.mjs'
+import { readFlags } from './flags.mjs'
 import { VALUE_BYTES } from './keys.mjs'
 import { fill, measure } from './measure.mjs'
-import { DATA_PATH, describeRun, keepLine, makeRunDirectory } from './run-record.mjs'
-import { formatRows, median, rounded } from './summary.mjs'
+import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
+import { formatRows, median, reportErrors, rounded, summariseRatios } from './summary.mjs'
 
 /**
  * Compares three Cordillera nodes with three etcd nodes on the same disk, over HTTP. Both sync
  * writes on a majority and serve linearizable reads. Exits with 1 if a request fails.
  */
-const HELP = `npm run bench -- etcd [options]
-  --rounds N           how often everything is measured (5)
-  --seconds N          length of one measurement (8), after a warm-up of 2
-  --connections N      (64)
-  --keys N             how many (20000)
-  --data DIR           where both keep their data, on a real disk (bench/.data)
-  --quick              one round of 1 s with 1,000 keys: does it run at all; keeps no figures`
-
-const { values: flags } = parseArgs({
-  options: {
-    rounds: { type: 'string' },
-    seconds: { type: 'string' },
-    connections: { type: 'string', default: '64' },
-    keys: { type: 'string' },
-    data: { type: 'string', default: DATA_PATH },
-    quick: { type: 'boolean', default: false },
-    help: { type: 'boolean', default: false },
-  },
+const flags = readFlags('etcd', {
+  rounds: { help: 'number of rounds', default: 5, quick: 1 },
+  seconds: { help: 'length of each measurement', default: 8, quick: 1 },
+  connections: { help: 'number of connections', default: 64 },
+  keys: { help: 'number of keys', default: 20_000, quick: 1_000 },
 })
+
 const options = {
-  rounds: Number(flags.rounds ?? (flags.quick ? 1 : 5)),
-  seconds: Number(flags.seconds ?? (flags.quick ? 1 : 8)),
+  rounds: flags.rounds,
+  seconds: flags.seconds,
   warmupSeconds: flags.quick ? 0.5 : 2,
-  keys: Number(flags.keys ?? (flags.quick ? 1_000 : 20_000)),
-  connections: Number(flags.connections),
+  keys: flags.keys,
+  connections: flags.connections,
   kind: 'hex',
 }
 /** Gives V8 time to optimize the hot paths. */
@@ -47,18 +34,17 @@ const COLUMNS = [
   ['p99 ms', 'p99Ms', 2],
   ['CPU µs/req', 'cpuMicrosPerRequest', 0],
   ['of etcd', 'ratio', 2],
-  ['least', 'ratioMin', 2],
-  ['most', 'ratioMax', 2],
+  ['min', 'ratioMin', 2],
+  ['max', 'ratioMax', 2],
 ]
 const FIGURES = ['requestsPerSec', 'p50Ms', 'p99Ms', 'cpuMicrosPerRequest']
 
-if (flags.help) console.log(HELP)
-else process.exitCode = await main()
+process.exitCode = await main()
 
 async function main() {
   const version = etcdVersion()
   if (version === undefined) {
-    console.error('etcd is not installed (Debian: apt-get install etcd-server); nothing was measured')
+    console.error('etcd is not installed. On Debian, run `apt-get install etcd-server`.')
     return 1
   }
   const directory = makeRunDirectory(flags.data)
@@ -69,11 +55,10 @@ async function main() {
     const scenarios = scenariosOf(cluster, etcd)
     await warmUp(scenarios)
     const rounds = []
-    for (let round = 0; round < options.rounds; round++) rounds.push(await measureAll(turned(scenarios, round)))
+    for (let round = 0; round < options.rounds; round++) rounds.push(await measureAll(reordered(scenarios, round)))
     return report(version, scenarios, rounds)
   } finally {
     await Promise.all([cluster.close(), etcd.close()])
-    rmSync(directory, { recursive: true, force: true })
   }
 }
 
@@ -100,7 +85,7 @@ async function warmUp(scenarios) {
   }
 }
 
-function turned(scenarios, round) {
+function reordered(scenarios, round) {
   return round % 2 === 0 ? scenarios : [...scenarios].reverse()
 }
 
@@ -119,12 +104,10 @@ async function measureAll(scenarios) {
 function report(version, scenarios, rounds) {
   const rows = scenarios.map(({ name }) => rowOf(name, rounds))
   const run = { ...describeRun(), benchmark: 'etcd', etcd: version, ...options, valueBytes: VALUE_BYTES, rows }
-  console.log(`\nMedians of ${options.rounds} rounds of ${options.seconds} s beside etcd ${version}, ${run.commit}\n`)
+  console.log(`\nMedians of ${options.rounds} rounds of ${options.seconds} s against etcd ${version}, ${run.commit}\n`)
   console.log(formatRows(rows, COLUMNS))
-  if (!flags.quick) keepLine(run)
-  const failed = rows.filter(({ errors }) => errors !== undefined)
-  for (const { name, errors } of failed) console.log(`FAILED  ${name}: ${JSON.stringify(errors)}`)
-  return failed.length > 0 ? 1 : 0
+  if (!flags.quick) recordRun(run)
+  return reportErrors(rows)
 }
 
 function rowOf(name, rounds) {
@@ -132,9 +115,7 @@ function rowOf(name, rounds) {
   for (const figure of FIGURES) row[figure] = rounded(median(rounds.map((round) => round.get(name)[figure])))
   if (!name.endsWith('-etcd')) {
     const ratios = rounds.map((round) => round.get(name).requestsPerSec / round.get(`${name}-etcd`).requestsPerSec)
-    row.ratio = rounded(median(ratios))
-    row.ratioMin = rounded(Math.min(...ratios))
-    row.ratioMax = rounded(Math.max(...ratios))
+    Object.assign(row, summariseRatios(ratios))
   }
   const errors = rounds.map((round) => round.get(name).errors).filter((one) => Object.keys(one).length > 0)
   if (errors.length > 0) row.errors = errors

@@ -1,8 +1,7 @@
-import { rmSync } from 'node:fs'
 import { setTimeout as pause } from 'node:timers/promises'
-import { parseArgs } from 'node:util'
 import { LocalCluster } from '../tools/local-cluster.mjs'
-import { DATA_PATH, describeRun, keepLine, makeRunDirectory } from './run-record.mjs'
+import { readFlags } from './flags.mjs'
+import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
 import { STORES } from './stores.mjs'
 import { formatRows, median, rounded } from './summary.mjs'
 
@@ -12,26 +11,16 @@ import { formatRows, median, rounded } from './summary.mjs'
  * - After a kill, the outage lasts until every range has acknowledged a new write.
  * - During a graceful stop, the slowest write counts.
  */
-const HELP = `npm run bench -- failover [options]
-  --kills N         (20)
-  --stops N         planned ones, by SIGTERM (5)
-  --chains N        writes under way to each of 16 ranges (4)
-  --data DIR        bench/.data`
+const flags = readFlags('failover', {
+  kills: { help: 'number of kills (SIGKILL)', default: 20 },
+  stops: { help: 'number of graceful stops (SIGTERM)', default: 5 },
+  chains: { help: 'writes in flight per range', default: 4 },
+})
 
 const RANGES = 16
 /** Time for leaderships to return to a restarted node. */
-const REST_MS = 3_000
+const SETTLE_MS = 3_000
 const VALUE = Buffer.alloc(256, 'v')
-
-const { values: flags } = parseArgs({
-  options: {
-    kills: { type: 'string', default: '20' },
-    stops: { type: 'string', default: '5' },
-    chains: { type: 'string', default: '4' },
-    data: { type: 'string', default: DATA_PATH },
-    help: { type: 'boolean', default: false },
-  },
-})
 
 /** Writes to every range in a closed loop. */
 class Writers {
@@ -43,12 +32,12 @@ class Writers {
   #running
 
   constructor(nodes, chains) {
-    this.goThrough(nodes)
+    this.useGateways(nodes)
     const all = Array.from({ length: RANGES * chains }, (_, i) => this.#run(i % RANGES, i))
     this.#running = Promise.all(all)
   }
 
-  goThrough(nodes) {
+  useGateways(nodes) {
     this.#store = STORES.http({ urls: nodes.map(({ url }) => url) })
   }
 
@@ -58,7 +47,7 @@ class Writers {
     return slowest
   }
 
-  async untilAllSince(ms) {
+  async untilAllWrittenSince(ms) {
     while (this.#begunAt.some((begun) => begun < ms)) await pause(1)
   }
 
@@ -87,37 +76,36 @@ async function main() {
   const cluster = await LocalCluster.create({ directory, initialRanges: RANGES })
   try {
     await cluster.start()
-    const writers = new Writers(cluster.nodes, Number(flags.chains))
-    await pause(REST_MS)
+    const writers = new Writers(cluster.nodes, flags.chains)
+    await pause(SETTLE_MS)
     const kills = []
-    for (let i = 0; i < Number(flags.kills); i++) kills.push(await takeAway(cluster, writers, 'kill'))
+    for (let i = 0; i < flags.kills; i++) kills.push(await measureOutage(cluster, writers, 'kill'))
     const stops = []
-    for (let i = 0; i < Number(flags.stops); i++) stops.push(await takeAway(cluster, writers, 'stop'))
+    for (let i = 0; i < flags.stops; i++) stops.push(await measureOutage(cluster, writers, 'stop'))
     await writers.stop()
     return report(kills, stops)
   } finally {
     await cluster.close()
-    rmSync(directory, { recursive: true, force: true })
   }
 }
 
 /** Takes one node down and restarts it. Returns how long writes stalled, in milliseconds. */
-async function takeAway(cluster, writers, how) {
+async function measureOutage(cluster, writers, how) {
   const { node, leads } = await busiestLeader(cluster.nodes)
-  writers.goThrough(cluster.nodes.filter((other) => other !== node))
+  writers.useGateways(cluster.nodes.filter((other) => other !== node))
   await pause(500)
   writers.takeSlowestMs()
   const at = performance.now()
   const ended = node[how]()
-  await writers.untilAllSince(at)
+  await writers.untilAllWrittenSince(at)
   const outageMs = performance.now() - at
   await ended
   const ms = how === 'kill' ? outageMs : writers.takeSlowestMs()
   console.log(`${how}  ${node.name}, which led ${leads} ranges: ${ms.toFixed(0)} ms`)
   node.start()
   await cluster.waitUntilReady()
-  writers.goThrough(cluster.nodes)
-  await pause(REST_MS)
+  writers.useGateways(cluster.nodes)
+  await pause(SETTLE_MS)
   return ms
 }
 
@@ -142,7 +130,7 @@ function report(kills, stops) {
   if (kills.length > 0) rows.push(row('kill', kills, 1_500, 3_000))
   if (stops.length > 0) rows.push(row('stop', stops, 200, 200))
   console.log(`\n${formatRows(rows, COLUMNS)}`)
-  keepLine({ ...describeRun(), benchmark: 'failover', chains: Number(flags.chains), rows })
+  recordRun({ ...describeRun(), benchmark: 'failover', chains: flags.chains, rows })
   return rows.every((one) => one.median <= one.medianMax && one.most <= one.max) ? 0 : 1
 }
 
@@ -151,9 +139,8 @@ const COLUMNS = [
   ['times', 'count', 0],
   ['median ms', 'median', 0],
   ['goal', 'medianMax', 0],
-  ['most ms', 'most', 0],
+  ['max ms', 'most', 0],
   ['goal', 'max', 0],
 ]
 
-if (flags.help) console.log(HELP)
-else process.exitCode = await main()
+process.exitCode = await main()

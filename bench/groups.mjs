@@ -1,28 +1,19 @@
-import { rmSync } from 'node:fs'
 import { setTimeout as pause } from 'node:timers/promises'
-import { parseArgs } from 'node:util'
 import { LocalCluster } from '../tools/local-cluster.mjs'
 import { atMost, exitCodeOf, printClaims, verdictsOf } from './claims.mjs'
-import { DATA_PATH, describeRun, keepLine, makeRunDirectory } from './run-record.mjs'
+import { readFlags } from './flags.mjs'
+import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
 
 /**
  * Measures the start-up time, CPU, memory and failover time of thousands of idle Raft groups on
  * three nodes. Exits with 1 if a claim is broken.
  */
-const HELP = `npm run bench -- groups [options]
-  --ranges N           (10000)
-  --seconds N          for which idle processes are watched: one or two full collections of garbage fall into it (180)
-  --data DIR           where the cluster keeps its data, on a real disk (bench/.data)`
-
-const { values: flags } = parseArgs({
-  options: {
-    ranges: { type: 'string', default: '10000' },
-    seconds: { type: 'string', default: '180' },
-    data: { type: 'string', default: DATA_PATH },
-    help: { type: 'boolean', default: false },
-  },
+const flags = readFlags('groups', {
+  ranges: { help: 'number of ranges', default: 10_000 },
+  seconds: { help: 'time to measure idle CPU, including full GCs', default: 180 },
 })
-const options = { ranges: Number(flags.ranges), seconds: Number(flags.seconds) }
+
+const options = { ranges: flags.ranges, seconds: flags.seconds }
 const FEW = 16
 const START_MS = 120_000
 /** V8 needs about two minutes to collect the garbage from start-up. */
@@ -39,14 +30,14 @@ async function main() {
   console.log(figures)
   const claims = [
     atMost('founded', figures.foundedSeconds, 15, 's until every group had a leader, from empty disks'),
-    atMost('restarted', figures.restartedSeconds, 15, 's until every group had a leader, after all were stopped'),
+    atMost('restarted', figures.restartedSeconds, 15, 's until every group had a leader, after a full restart'),
     atMost('idle', Math.max(...figures.idleShares) * 100, 2, '% of a core'),
-    atMost('memory', figures.bytesPerGroup / 1024, 10, 'KiB a group'),
-    atMost('failover', figures.failoverSeconds, 5, 's until the groups of a killed node were led again'),
-    atMost('calm', figures.changesPerGroup, 1.1, 'leaders a group that the killed node led, when it fell and returned'),
+    atMost('memory', figures.bytesPerGroup / 1024, 10, 'KiB per group'),
+    atMost('failover', figures.failoverSeconds, 5, 's until the groups of a killed node had new leaders'),
+    atMost('calm', figures.changesPerGroup, 1.1, 'leader changes per group that the killed node led'),
   ]
   printClaims(claims)
-  keepLine({ ...describeRun(), benchmark: 'groups', ...options, ...figures, claims: verdictsOf(claims) })
+  recordRun({ ...describeRun(), benchmark: 'groups', ...options, ...figures, claims: verdictsOf(claims) })
   return exitCodeOf(claims)
 }
 
@@ -58,7 +49,6 @@ async function withCluster(initialRanges, use) {
     return await use(cluster)
   } finally {
     await cluster.close()
-    rmSync(directory, { recursive: true, force: true })
   }
 }
 
@@ -70,20 +60,20 @@ async function measure(cluster, bytesOfFew) {
   for (const node of nodes) node.start()
   const restartedSeconds = await untilLed(nodes, ranges)
   await cluster.waitUntilReady()
-  console.log(`${ranges} groups are led ${foundedSeconds} s after founding, ${restartedSeconds} s after a restart`)
+  console.log(`${ranges} groups had leaders ${foundedSeconds} s after bootstrap, ${restartedSeconds} s after a restart`)
   await pause(CALM_MS)
   const bytesPerGroup = ((await residentBytes(nodes)) - bytesOfFew) / (ranges - FEW) / nodes.length
   const idleShares = await cpuShares(nodes, options.seconds)
 
-  const [killed, ...rest] = nodes
+  const [killed, ...survivors] = nodes
   const led = await sumOf([killed], 'leaders')
-  const changes = await sumOf(rest, 'leader_changes_total')
+  const changes = await sumOf(survivors, 'leader_changes_total')
   await killed.kill()
-  const failoverSeconds = await untilLed(rest, ranges)
+  const failoverSeconds = await untilLed(survivors, ranges)
   killed.start()
   await killed.waitUntilReady(START_MS)
   await pause(RETURN_MS)
-  const changesPerGroup = ((await sumOf(rest, 'leader_changes_total')) - changes) / led
+  const changesPerGroup = ((await sumOf(survivors, 'leader_changes_total')) - changes) / led
   return { foundedSeconds, restartedSeconds, idleShares, bytesPerGroup, led, failoverSeconds, changesPerGroup }
 }
 
@@ -117,5 +107,4 @@ async function cpuShares(nodes, seconds) {
   return nodes.map((node, i) => Number(((node.cpuSeconds() - before[i]) / elapsed).toFixed(4)))
 }
 
-if (flags.help) console.log(HELP)
-else process.exitCode = await main()
+process.exitCode = await main()

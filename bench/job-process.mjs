@@ -13,7 +13,7 @@ export class JobProcess {
   /** Resolves to the job's result. Rejects if the job throws or the process exits. */
   do(job) {
     return new Promise((resolve, reject) => {
-      const onExit = (code) => reject(new Error(`the client ended with ${code}`))
+      const onExit = (code) => reject(new Error(`the client exited with ${code}`))
       this.#child.once('exit', onExit)
       this.#child.once('message', ({ result, failed }) => {
         this.#child.off('exit', onExit)

@@ -1,11 +1,11 @@
-import { existsSync, rmSync } from 'node:fs'
+import { existsSync } from 'node:fs'
 import { setTimeout as pause } from 'node:timers/promises'
 import { bin, LocalCluster } from '../tools/local-cluster.mjs'
 import { countSnapshots, decideClaims, summariseNodes } from './laggard/claims.mjs'
-import { lagOf, leadsOf, Observer, readSnapshots } from './laggard/observer.mjs'
+import { countLeaders, lagOf, Observer, readSnapshots } from './laggard/observer.mjs'
 import { HELP, readOptions } from './laggard/options.mjs'
 import { printReport } from './laggard/report.mjs'
-import { describeRun, keepLine, makeRunDirectory } from './run-record.mjs'
+import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
 import { SteadyLoad } from './steady/steady-load.mjs'
 
 /**
@@ -17,7 +17,7 @@ const SETTLE_MS = 3_000
 const LED_SECONDS_MAX = 30
 const SAMPLE_SECONDS_MAX = 30
 /** The `down` phase times out after this multiple of its planned duration. */
-const DOWN_PATIENCE = 3
+const DOWN_TIMEOUT_FACTOR = 3
 
 const options = readOptions()
 if (options === undefined) console.log(HELP)
@@ -25,7 +25,7 @@ else process.exitCode = await main(options)
 
 async function main({ bounds, isQuick, dataPath, ...load }) {
   if (!existsSync(bin)) {
-    console.error('nothing is built: npm run build')
+    console.error('The packages are not built. Run `npm run build`.')
     return 1
   }
   const directory = makeRunDirectory(dataPath)
@@ -35,16 +35,15 @@ async function main({ bounds, isQuick, dataPath, ...load }) {
     const run = await runScenario(cluster, load, bounds)
     const claims = decideClaims({ ...run, bounds: { ...bounds, ratePerSec: run.ratePerSec } })
     const line = printReport({ ...describeRun(), benchmark: 'laggard', ...load, ...run, bounds, claims })
-    if (!isQuick) keepLine(line)
-    return claims.some(({ claim, verdict }) => verdict === 'broken' && (!isQuick || isMeantQuick(claim))) ? 1 : 0
+    if (!isQuick) recordRun(line)
+    return claims.some(({ claim, verdict }) => verdict === 'broken' && (!isQuick || appliesToQuickRun(claim))) ? 1 : 0
   } finally {
     await cluster.close()
-    rmSync(directory, { recursive: true, force: true })
   }
 }
 
 /** A quick run is too short to judge performance. */
-function isMeantQuick(claim) {
+function appliesToQuickRun(claim) {
   return claim === 'writes' || claim === 'returns'
 }
 
@@ -71,7 +70,7 @@ async function runScenario(cluster, options, bounds) {
     await untilLed(observer, laggardId)
     await pause(SETTLE_MS)
     begin('down')
-    await load.untilAcknowledged(options.writes, (DOWN_PATIENCE * options.writes) / ratePerSec)
+    await load.untilAcknowledged(options.writes, (DOWN_TIMEOUT_FACTOR * options.writes) / ratePerSec)
     await observer.until(() => true, SAMPLE_SECONDS_MAX)
 
     const snapshotsBefore = await Promise.all(nodes.map(readSnapshots))
@@ -103,7 +102,7 @@ async function chooseLaggard({ nodes }) {
   const leads = registered.map(({ nodeId, httpAddress }) => ({
     nodeId,
     node: nodes.find((one) => one.httpAddress === httpAddress),
-    count: leadsOf(ranges, nodeId),
+    count: countLeaders(ranges, nodeId),
   }))
   const least = leads.reduce((best, one) => (one.count <= best.count ? one : best))
   return { laggard: least.node, laggardId: least.nodeId, nodes: nodes.filter((node) => node !== least.node) }
@@ -112,14 +111,14 @@ async function chooseLaggard({ nodes }) {
 /** Returns the write rate for the run: `--rate`, or a share of the measured maximum. */
 async function warmUp(load, { ratePerSec, loadShare, seconds }) {
   if (ratePerSec !== undefined) return ratePerSec
-  console.log('What can it do? …')
+  console.log('Measuring the maximum rate …')
   load.begin('warm-up')
   await pause(SETTLE_MS)
   load.begin('closed')
   const startMs = performance.now()
   await pause(Math.min(seconds * 1000, 5_000))
   const perSec = load.acknowledged / ((performance.now() - startMs) / 1000)
-  if (perSec < 1) throw new Error('no write is acknowledged')
+  if (perSec < 1) throw new Error('no write was acknowledged')
   return Math.ceil(loadShare * perSec)
 }
 

@@ -39,7 +39,7 @@ function runLoad(job, onWindow) {
       else onWindow(kind)
     })
     child.once('error', reject)
-    child.once('exit', (code) => reject(new Error(`the load generator ended with ${code}`)))
+    child.once('exit', (code) => reject(new Error(`the load generator exited with ${code}`)))
     child.send(job)
   })
 }

@@ -1,32 +1,22 @@
-import { rmSync } from 'node:fs'
 import { setTimeout as pause } from 'node:timers/promises'
-import { parseArgs } from 'node:util'
 import { LocalCluster } from '../tools/local-cluster.mjs'
 import { atMost, exitCodeOf, printClaims, verdictsOf } from './claims.mjs'
-import { laterGrowth } from './laggard/claims.mjs'
+import { readFlags } from './flags.mjs'
+import { lateGrowth } from './laggard/claims.mjs'
 import { NativeClient } from './native/native-client.mjs'
-import { DATA_PATH, describeRun, keepLine, makeRunDirectory } from './run-record.mjs'
+import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
 
 /**
  * Overwrites the same keys millions of times. Exits with 1 if a node's memory keeps growing or its
  * log exceeds the bound.
  */
-const HELP = `npm run bench -- memory [options]
-  --puts N             (10000000)
-  --keys N             (100000)
-  --down               one of the three nodes is stopped all the time
-  --data DIR           where the cluster keeps its data, on a real disk (bench/.data)`
-
-const { values: flags } = parseArgs({
-  options: {
-    puts: { type: 'string', default: '10000000' },
-    keys: { type: 'string', default: '100000' },
-    down: { type: 'boolean', default: false },
-    data: { type: 'string', default: DATA_PATH },
-    help: { type: 'boolean', default: false },
-  },
+const flags = readFlags('memory', {
+  puts: { help: 'number of puts', default: 10_000_000 },
+  keys: { help: 'number of keys', default: 100_000 },
+  down: { help: 'keep one of the three nodes stopped', default: false },
 })
-const options = { puts: Number(flags.puts), keys: Number(flags.keys), down: flags.down }
+
+const options = { puts: flags.puts, keys: flags.keys, down: flags.down }
 const CHAINS = 1_000
 const WINDOW_SECONDS = 10
 const SAMPLE_MS = 1_000
@@ -44,25 +34,24 @@ async function main() {
     const nodes = options.down ? cluster.nodes.slice(0, 2) : cluster.nodes
     await client.do({ kind: 'open', addresses: nodes.map((node) => node.peerAddress), count: options.keys })
     if (options.down) await cluster.nodes[2].stop()
-    const watch = new Watch(nodes)
+    const sampler = new Sampler(nodes)
     const startMs = performance.now()
     let puts = 0
     while (puts < options.puts) {
       const job = { operation: 'put', chains: CHAINS, seconds: WINDOW_SECONDS, warmupSeconds: 0 }
       puts += (await client.measure(job, nodes)).perSecond * WINDOW_SECONDS
-      console.log(`${Math.round(puts)} puts, ${watch.latest()}`)
+      console.log(`${Math.round(puts)} puts, ${sampler.latest()}`)
     }
     const seconds = (performance.now() - startMs) / 1_000
-    return report({ puts: Math.round(puts), perSecond: Math.round(puts / seconds), nodes: await watch.stop() })
+    return report({ puts: Math.round(puts), perSecond: Math.round(puts / seconds), nodes: await sampler.stop() })
   } finally {
     client.stop()
     await cluster.close()
-    rmSync(directory, { recursive: true, force: true })
   }
 }
 
 /** Samples the memory and log size of every node. */
-class Watch {
+class Sampler {
   #series
   #isStopped = false
   #running
@@ -98,7 +87,7 @@ class Watch {
 function report({ nodes, ...run }) {
   const rows = nodes.map(({ rssMiB, logMiB }) => ({
     rssMaxMiB: Math.max(...rssMiB),
-    rssLater: laterGrowth(rssMiB),
+    rssLater: lateGrowth(rssMiB),
     logMaxMiB: Math.max(...logMiB),
   }))
   const growth = rows.map(({ rssLater }) => rssLater)
@@ -107,15 +96,14 @@ function report({ nodes, ...run }) {
       'memory',
       growth.includes(undefined) ? undefined : Math.max(...growth),
       1.1,
-      'of the second third in the last',
+      'times the RSS of the middle third',
     ),
-    atMost('log', Math.max(...rows.map(({ logMaxMiB }) => logMaxMiB)), LOG_MIB_MAX, 'MiB of segments in use at most'),
+    atMost('log', Math.max(...rows.map(({ logMaxMiB }) => logMaxMiB)), LOG_MIB_MAX, 'MiB peak log size'),
   ]
   console.log(run, rows)
   printClaims(claims)
-  keepLine({ ...describeRun(), benchmark: 'memory', ...options, ...run, nodes: rows, claims: verdictsOf(claims) })
+  recordRun({ ...describeRun(), benchmark: 'memory', ...options, ...run, nodes: rows, claims: verdictsOf(claims) })
   return exitCodeOf(claims)
 }
 
-if (flags.help) console.log(HELP)
-else process.exitCode = await main()
+process.exitCode = await main()

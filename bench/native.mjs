@@ -1,42 +1,29 @@
-import { rmSync } from 'node:fs'
-import { parseArgs } from 'node:util'
 import { LocalCluster } from '../tools/local-cluster.mjs'
 import { startBare } from './bare.mjs'
+import { readFlags } from './flags.mjs'
 import { VALUE_BYTES } from './keys.mjs'
 import { measure } from './measure.mjs'
 import { appendRate } from './native/append-only-file.mjs'
 import { NativeClient } from './native/native-client.mjs'
-import { DATA_PATH, describeRun, keepLine, makeRunDirectory } from './run-record.mjs'
-import { formatRows, median, rounded } from './summary.mjs'
+import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
+import { formatRows, median, rounded, summariseRatios } from './summary.mjs'
 
 /**
  * Measures a three-node cluster through `connect()`. Single operations are compared with a bare
  * HTTP server, and batches with appends to a file. Exits with 1 if a median ratio misses its goal.
  */
-const HELP = `npm run bench -- native [options]
-  --rounds N           how often everything is measured (5)
-  --seconds N          length of one measurement (5), after a warm-up of 1
-  --keys N             how many (100000)
-  --only PART,PART     only scenarios whose name contains one of these
-  --data DIR           where the cluster keeps its data, on a real disk (bench/.data)
-  --quick              one round of 1 s with 2,000 keys: does it run at all; keeps no figures and judges none`
-
-const { values: flags } = parseArgs({
-  options: {
-    rounds: { type: 'string' },
-    seconds: { type: 'string' },
-    keys: { type: 'string' },
-    only: { type: 'string' },
-    data: { type: 'string', default: DATA_PATH },
-    quick: { type: 'boolean', default: false },
-    help: { type: 'boolean', default: false },
-  },
+const flags = readFlags('native', {
+  rounds: { help: 'number of rounds', default: 5, quick: 1 },
+  seconds: { help: 'length of each measurement', default: 5, quick: 1 },
+  keys: { help: 'number of keys', default: 100_000, quick: 2_000 },
+  only: { help: 'filter scenarios by name, such as put,get' },
 })
+
 const options = {
-  rounds: Number(flags.rounds ?? (flags.quick ? 1 : 5)),
-  seconds: Number(flags.seconds ?? (flags.quick ? 1 : 5)),
+  rounds: flags.rounds,
+  seconds: flags.seconds,
   warmupSeconds: flags.quick ? 0.2 : 1,
-  keys: Number(flags.keys ?? (flags.quick ? 2_000 : 100_000)),
+  keys: flags.keys,
 }
 /** Gives V8 time to optimize the hot paths. */
 const FIRST_WARMUP_SECONDS = flags.quick ? 0.2 : 10
@@ -51,15 +38,15 @@ const SCENARIOS = [
 ]
 const COLUMNS = [
   ['', 'name'],
-  ['a second', 'perSecond', 0],
+  ['ops/s', 'perSecond', 0],
   ['p50 ms', 'p50Ms', 2],
   ['p99 ms', 'p99Ms', 2],
   ['nodes µs', 'cpuMicros', 1],
   ['client µs', 'clientCpuMicros', 1],
-  ['beside', 'beside'],
+  ['baseline', 'beside'],
   ['ratio', 'ratio', 2],
-  ['least', 'ratioMin', 2],
-  ['most', 'ratioMax', 2],
+  ['min', 'ratioMin', 2],
+  ['max', 'ratioMax', 2],
   ['goal', 'goal', 1],
 ]
 const FIGURES = ['perSecond', 'p50Ms', 'p99Ms', 'cpuMicros', 'clientCpuMicros']
@@ -89,7 +76,6 @@ async function main() {
     client.stop()
     bare.stop()
     await cluster.close()
-    rmSync(directory, { recursive: true, force: true })
   }
 }
 
@@ -100,7 +86,7 @@ async function measureAll(scenarios, { cluster, client, references }) {
     const { seconds, warmupSeconds } = options
     const one = await client.measure({ operation, chains, seconds, warmupSeconds }, cluster.nodes)
     figures.set(name, one)
-    console.log(`${name.padEnd(10)} ${one.perSecond.toFixed(0).padStart(7)} a second`)
+    console.log(`${name.padEnd(10)} ${one.perSecond.toFixed(0).padStart(7)} ops/s`)
   }
   return figures
 }
@@ -110,9 +96,7 @@ function report(scenarios, rounds) {
     const row = { name, beside, goal }
     for (const figure of FIGURES) row[figure] = rounded(median(rounds.map((round) => round.get(name)[figure])))
     const ratios = rounds.map((round) => round.get(name).perSecond / round.get(beside))
-    row.ratio = rounded(median(ratios))
-    row.ratioMin = rounded(Math.min(...ratios))
-    row.ratioMax = rounded(Math.max(...ratios))
+    Object.assign(row, summariseRatios(ratios))
     return row
   })
   const references = Object.fromEntries(
@@ -122,12 +106,15 @@ function report(scenarios, rounds) {
     ]),
   )
   const run = { ...describeRun(), benchmark: 'native', ...options, valueBytes: VALUE_BYTES, references, rows }
-  console.log(`\nMedians of ${options.rounds} rounds of ${options.seconds} s, ${run.commit}; beside`, references, '\n')
+  console.log(
+    `\nMedians of ${options.rounds} rounds of ${options.seconds} s, ${run.commit}; baselines:`,
+    references,
+    '\n',
+  )
   console.log(formatRows(rows, COLUMNS))
   if (flags.quick) return 0
-  keepLine(run)
+  recordRun(run)
   return rows.every(({ ratio, goal = 0 }) => ratio >= goal) ? 0 : 1
 }
 
-if (flags.help) console.log(HELP)
-else process.exitCode = await main()
+process.exitCode = await main()

@@ -1,11 +1,10 @@
 import { execFileSync } from 'node:child_process'
-import { rmSync } from 'node:fs'
 import { setTimeout as pause } from 'node:timers/promises'
-import { parseArgs } from 'node:util'
 import { LocalCluster } from '../tools/local-cluster.mjs'
 import { atLeast, atMost, exitCodeOf, printClaims, verdictsOf } from './claims.mjs'
+import { readFlags } from './flags.mjs'
 import { VALUE_BYTES } from './keys.mjs'
-import { DATA_PATH, describeRun, keepLine, makeRunDirectory } from './run-record.mjs'
+import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
 import { SteadyLoad } from './steady/steady-load.mjs'
 import { formatRows, rounded } from './summary.mjs'
 
@@ -18,28 +17,18 @@ import { formatRows, rounded } from './summary.mjs'
  * - All other writes get a 429 or 503 with `Retry-After`.
  * - After 30 s of recovery, the p99 is at most twice its earlier value.
  */
-const HELP = `npm run bench -- overload [options]
-  --times X            of the best rate (2)
-  --seconds N          length of the overload (20)
-  --connections N      of the closed loop (256)
-  --clients N          of the open one, one write at a time each (15000)
-  --data DIR           where the cluster keeps its data, on a real disk (bench/.data)`
-
-const { values: flags } = parseArgs({
-  options: {
-    times: { type: 'string', default: '2' },
-    seconds: { type: 'string', default: '20' },
-    connections: { type: 'string', default: '256' },
-    clients: { type: 'string', default: '15000' },
-    data: { type: 'string', default: DATA_PATH },
-    help: { type: 'boolean', default: false },
-  },
+const flags = readFlags('overload', {
+  times: { help: 'offered load, as a multiple of the best rate', default: 2 },
+  seconds: { help: 'length of the overload', default: 20 },
+  connections: { help: 'connections in the closed loop', default: 256 },
+  clients: { help: 'connections in the open loop', default: 15_000 },
 })
+
 const options = {
-  times: Number(flags.times),
-  seconds: Number(flags.seconds),
-  connections: Number(flags.connections),
-  clients: Number(flags.clients),
+  times: flags.times,
+  seconds: flags.seconds,
+  connections: flags.connections,
+  clients: flags.clients,
 }
 const WARMUP_MS = 10_000
 const CALM_MS = 10_000
@@ -66,21 +55,15 @@ async function main() {
     const [best, before, overload, , after] = rows
     const claims = [
       atLeast('completed', overload.perSec / best.perSec, 0.6, 'of the best rate'),
-      atMost(
-        'otherwise failed',
-        overload.failed + after.failed,
-        0,
-        'writes were neither done nor refused in good form',
-      ),
-      atMost('recovered', after.p99Ms / before.p99Ms, 2, 'times the p99 at half the best rate, before and after'),
+      atMost('otherwise failed', overload.failed + after.failed, 0, 'writes failed without a proper refusal'),
+      atMost('recovered', after.p99Ms / before.p99Ms, 2, 'times the p99 before the overload'),
     ]
     console.log(`\n${formatRows(rows, COLUMNS)}\n`)
     printClaims(claims)
-    keepLine({ ...describeRun(), benchmark: 'overload', ...options, rows, claims: verdictsOf(claims) })
+    recordRun({ ...describeRun(), benchmark: 'overload', ...options, rows, claims: verdictsOf(claims) })
     return exitCodeOf(claims)
   } finally {
     await cluster.close()
-    rmSync(directory, { recursive: true, force: true })
   }
 }
 
@@ -122,5 +105,4 @@ function rowOf(name, { due, seconds, writes, p50Ms, p99Ms, maxMs, failures }) {
   return { name, due: due && rounded(due), ...figures, refused, failed, failures }
 }
 
-if (flags.help) console.log(HELP)
-else process.exitCode = await main()
+process.exitCode = await main()

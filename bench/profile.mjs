@@ -1,43 +1,27 @@
-import { rmSync } from 'node:fs'
-import { parseArgs } from 'node:util'
 import { LocalCluster } from '../tools/local-cluster.mjs'
+import { readFlags } from './flags.mjs'
 import { fill, measure } from './measure.mjs'
 import { NativeClient } from './native/native-client.mjs'
 import { Profiler } from './profile/profiler.mjs'
 import { selfTimes } from './profile/self-times.mjs'
-import { DATA_PATH, makeRunDirectory } from './run-record.mjs'
+import { makeRunDirectory } from './run-record.mjs'
 
 /**
  * Records a CPU profile of each node under load. Prints the combined self times by package and by
  * function, in microseconds per request.
  */
-const HELP = `npm run bench -- profile [options]
-  --method put|get     the load (put)
-  --connections N      (64)
-  --target one|all     all requests to the first node, or spread over the three (one)
-  --native             through connect() instead of HTTP, with as many operations under way; also --method scan, batch and spread
-  --seconds N          how long is sampled (6), after a warm-up of 4
-  --keys N             how many (20000)
-  --top N              functions that are printed (40)
-  --node N             only this node's profile (0 is the target), instead of all three
-  --data DIR           where the cluster keeps its data (bench/.data)`
+const flags = readFlags('profile', {
+  method: { help: 'put or get; with --native also scan, batch, spread', default: 'put' },
+  connections: { help: 'operations in flight', default: 64 },
+  target: { help: 'send to "one" node or to "all"', default: 'one' },
+  native: { help: 'use connect() instead of HTTP', default: false },
+  seconds: { help: 'length of the profile', default: 6 },
+  keys: { help: 'number of keys', default: 20_000 },
+  top: { help: 'number of functions to print', default: 40 },
+  node: { help: 'profile only this node (0 is the target)' },
+})
 
 const WARMUP_SECONDS = 4
-
-const { values: flags } = parseArgs({
-  options: {
-    method: { type: 'string', default: 'put' },
-    connections: { type: 'string', default: '64' },
-    target: { type: 'string', default: 'one' },
-    seconds: { type: 'string', default: '6' },
-    keys: { type: 'string', default: '20000' },
-    top: { type: 'string', default: '40' },
-    node: { type: 'string' },
-    native: { type: 'boolean', default: false },
-    data: { type: 'string', default: DATA_PATH },
-    help: { type: 'boolean', default: false },
-  },
-})
 
 async function main() {
   const directory = makeRunDirectory(flags.data)
@@ -57,7 +41,6 @@ async function main() {
     for (const one of profilers) one.close()
   } finally {
     await cluster.close()
-    rmSync(directory, { recursive: true, force: true })
   }
 }
 
@@ -65,10 +48,10 @@ async function main() {
 async function httpLoad(cluster) {
   const job = {
     method: flags.method.toUpperCase(),
-    connections: Number(flags.connections),
-    keys: Number(flags.keys),
+    connections: flags.connections,
+    keys: flags.keys,
     kind: 'hex',
-    seconds: Number(flags.seconds),
+    seconds: flags.seconds,
     warmupSeconds: WARMUP_SECONDS,
     urls: (flags.target === 'one' ? cluster.nodes.slice(0, 1) : cluster.nodes).map(({ url }) => url),
   }
@@ -84,13 +67,13 @@ async function nativeLoad(cluster) {
   await client.do({
     kind: 'open',
     addresses: cluster.nodes.map((node) => node.peerAddress),
-    count: Number(flags.keys),
+    count: flags.keys,
   })
-  const job = { kind: 'measure', operation: flags.method, chains: Number(flags.connections), warmupSeconds: 0 }
+  const job = { kind: 'measure', operation: flags.method, chains: flags.connections, warmupSeconds: 0 }
   await client.do({ ...job, seconds: WARMUP_SECONDS })
   return async (onWindow) => {
     onWindow('opened')
-    const { perSecond, cpuMicros } = await client.measure({ ...job, seconds: Number(flags.seconds) }, cluster.nodes)
+    const { perSecond, cpuMicros } = await client.measure({ ...job, seconds: flags.seconds }, cluster.nodes)
     onWindow('closed')
     client.stop()
     return { perSecond, cpuMicros }
@@ -98,17 +81,16 @@ async function nativeLoad(cluster) {
 }
 
 function report({ perSecond, cpuMicros }, profiles) {
-  const requests = perSecond * Number(flags.seconds)
+  const requests = perSecond * flags.seconds
   const { byPackage, byFunction, byCaller } = selfTimes(profiles)
   const perRequest = (micros) => (micros / requests).toFixed(2).padStart(8)
-  console.log(`${perSecond.toFixed(0)} req/s, ${cpuMicros.toFixed(0)} µs of CPU a request\n`)
+  console.log(`${perSecond.toFixed(0)} req/s, ${cpuMicros.toFixed(0)} µs of CPU per request\n`)
   console.log('µs/req   package')
   for (const [name, micros] of byPackage) console.log(`${perRequest(micros)} ${name}`)
   console.log('\nµs/req   function')
-  for (const [name, micros] of byFunction.slice(0, Number(flags.top))) console.log(`${perRequest(micros)} ${name}`)
-  console.log('\nµs/req   native function ← for whom')
-  for (const [name, micros] of byCaller.slice(0, Number(flags.top))) console.log(`${perRequest(micros)} ${name}`)
+  for (const [name, micros] of byFunction.slice(0, flags.top)) console.log(`${perRequest(micros)} ${name}`)
+  console.log('\nµs/req   native function ← caller')
+  for (const [name, micros] of byCaller.slice(0, flags.top)) console.log(`${perRequest(micros)} ${name}`)
 }
 
-if (flags.help) console.log(HELP)
-else await main()
+await main()

@@ -1,13 +1,12 @@
-import { rmSync } from 'node:fs'
-import { parseArgs } from 'node:util'
 import { LocalCluster } from '../tools/local-cluster.mjs'
 import { startBare } from './bare.mjs'
 import { atMost, exitCodeOf, printClaims, verdictsOf } from './claims.mjs'
+import { readFlags } from './flags.mjs'
 import { VALUE_BYTES } from './keys.mjs'
 import { fill, measure } from './measure.mjs'
 import { syncMs } from './native/append-only-file.mjs'
 import { putSettings } from './put-settings.mjs'
-import { DATA_PATH, describeRun, keepLine, makeRunDirectory } from './run-record.mjs'
+import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
 import { formatRows, median, rounded } from './summary.mjs'
 
 /**
@@ -15,28 +14,18 @@ import { formatRows, median, rounded } from './summary.mjs'
  * starts with all keys in one range and relies on load-based splits. Exits with 1 if a claim is
  * broken.
  */
-const HELP = `npm run bench -- ranges [options]
-  --rounds N           (5)
-  --seconds N          length of one measurement (5), after a warm-up of 1
-  --connections N      (64)
-  --split-seconds N    load before the first measurement: V8 compiles, and load splits are made (60)
-  --data DIR           where the clusters keep their data, on a real disk (bench/.data)`
-
-const { values: flags } = parseArgs({
-  options: {
-    rounds: { type: 'string', default: '5' },
-    seconds: { type: 'string', default: '5' },
-    connections: { type: 'string', default: '64' },
-    'split-seconds': { type: 'string', default: '60' },
-    data: { type: 'string', default: DATA_PATH },
-    help: { type: 'boolean', default: false },
-  },
+const flags = readFlags('ranges', {
+  rounds: { help: 'number of rounds', default: 5 },
+  seconds: { help: 'length of each measurement', default: 5 },
+  connections: { help: 'number of connections', default: 64 },
+  'split-seconds': { help: 'warm-up time, during which ranges can split', default: 60 },
 })
+
 const options = {
-  rounds: Number(flags.rounds),
-  seconds: Number(flags.seconds),
+  rounds: flags.rounds,
+  seconds: flags.seconds,
   warmupSeconds: 1,
-  connections: Number(flags.connections),
+  connections: flags.connections,
   keys: 20_000,
 }
 const CLUSTERS = [
@@ -76,17 +65,16 @@ async function main() {
   } finally {
     bare.stop()
     await Promise.all(clusters.map((cluster) => cluster.close()))
-    rmSync(directory, { recursive: true, force: true })
   }
 }
 
 async function warmUp(clusters) {
   for (const [i, cluster] of clusters.entries()) {
     const { name, kind } = CLUSTERS[i]
-    console.log(`${name} warms up …`)
+    console.log(`Warming up: ${name}`)
     if (kind === 'user') await putSettings(cluster.nodes[0], { rangeSplitLoadPerSec: SPLIT_LOAD_PER_SEC })
     await fill({ ...options, kind, urls: urlsOf(cluster) })
-    await ask(cluster, kind, { seconds: Number(flags['split-seconds']) })
+    await ask(cluster, kind, { seconds: flags['split-seconds'] })
   }
 }
 
@@ -131,8 +119,10 @@ function report(rounds, ranges) {
   const claims = [
     ...rows
       .filter(({ name }) => name !== STANDARD)
-      .map(({ name, ratio }) => atMost(name, Math.abs(1 - ratio), 0.15, 'away from the rate with 16 ranges')),
-    atMost('alone', median(above), 2, 'ms above a bare answer and a sync'),
+      .map(({ name, ratio }) =>
+        atMost(name, Math.abs(1 - ratio), 0.15, 'relative difference from the rate with 16 ranges'),
+      ),
+    atMost('alone', median(above), 2, 'ms slower than a bare request plus a sync'),
   ]
   const references = Object.fromEntries(
     ['echoMs', 'syncMs'].map((name) => [name, rounded(median(rounds.map((round) => round[name])))]),
@@ -140,9 +130,8 @@ function report(rounds, ranges) {
   console.log(`\n${formatRows(rows, COLUMNS)}\n`, references)
   printClaims(claims)
   const run = { ...describeRun(), benchmark: 'ranges', ...options, valueBytes: VALUE_BYTES }
-  keepLine({ ...run, references, rows, claims: verdictsOf(claims) })
+  recordRun({ ...run, references, rows, claims: verdictsOf(claims) })
   return exitCodeOf(claims)
 }
 
-if (flags.help) console.log(HELP)
-else process.exitCode = await main()
+process.exitCode = await main()

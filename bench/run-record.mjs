@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process'
-import { appendFileSync, mkdirSync, mkdtempSync, statfsSync } from 'node:fs'
+import { appendFileSync, mkdirSync, mkdtempSync, rmSync, statfsSync } from 'node:fs'
 import { cpus } from 'node:os'
 import { join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -8,19 +8,20 @@ const here = fileURLToPath(new URL('.', import.meta.url))
 
 export const DATA_PATH = join(here, '.data')
 
-/** Creates a directory under `dataPath`. Throws if it is on tmpfs. */
+/** Creates a directory under `dataPath` that is removed on exit. Throws if it is on tmpfs. */
 export function makeRunDirectory(dataPath) {
   mkdirSync(resolve(dataPath), { recursive: true })
   const directory = mkdtempSync(join(resolve(dataPath), 'run-'))
-  refuseMemory(directory)
+  process.on('exit', () => rmSync(directory, { recursive: true, force: true }))
+  rejectTmpfs(directory)
   return directory
 }
 
 /** Syncs cost nothing on tmpfs, which would make the results meaningless. */
-function refuseMemory(directory) {
+function rejectTmpfs(directory) {
   const TMPFS = 0x01021994
   if (statfsSync(directory).type === TMPFS)
-    throw new Error(`${directory} is in memory; name a directory on a disk with --data`)
+    throw new Error(`${directory} is on tmpfs. Use --data to choose a directory on a real disk.`)
 }
 
 /** Returns the fields that all records in `results.jsonl` have in common. */
@@ -34,7 +35,7 @@ export function describeRun() {
   }
 }
 
-export function keepLine(run) {
+export function recordRun(run) {
   appendFileSync(join(here, 'results.jsonl'), `${JSON.stringify(run)}\n`)
 }
 

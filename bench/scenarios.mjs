@@ -8,7 +8,7 @@ export function scenariosFor({ connections, only }) {
     .map((group) => ({ ...group, scenarios: TARGETS.map((target) => scenario(group, target)) }))
     .map((group) => ({
       ...group,
-      scenarios: group.scenarios.filter(({ name, target }) => target === 'bare' || fits(name, only)),
+      scenarios: group.scenarios.filter(({ name, target }) => target === 'bare' || matches(name, only)),
     }))
     .filter(({ scenarios }) => scenarios.length > 1)
 }
@@ -17,13 +17,13 @@ function scenario({ operation, connections }, target) {
   return { name: `${operation}-${connections}-${target}`, operation, connections, target }
 }
 
-function fits(name, only) {
+function matches(name, only) {
   return only === undefined || only.split(',').some((part) => name.includes(part))
 }
 
 /** A missed goal is printed but does not fail the run, because shared machines are noisy. */
 export const GOALS = [
-  { scenarios: ['put-64-one', 'put-64-all'], figure: 'ratio', atLeast: 0.35, is: 'of the bare server' },
-  { scenarios: ['get-64-one', 'get-64-all'], figure: 'ratio', atLeast: 0.5, is: 'of the bare server' },
-  { scenarios: ['put-256-one', 'put-256-all'], figure: 'writesPerSync', atLeast: 15, is: "writes a node's fdatasync" },
+  { scenarios: ['put-64-one', 'put-64-all'], figure: 'ratio', atLeast: 0.35, unit: 'of the bare server' },
+  { scenarios: ['get-64-one', 'get-64-all'], figure: 'ratio', atLeast: 0.5, unit: 'of the bare server' },
+  { scenarios: ['put-256-one', 'put-256-all'], figure: 'writesPerSync', atLeast: 15, unit: 'writes per sync' },
 ]

@@ -21,9 +21,7 @@ export function summarise(scenarios, rounds) {
     if (target !== 'bare') {
       const bare = `${operation}-${connections}-bare`
       const ratios = rounds.map((round) => round.get(name).requestsPerSec / round.get(bare).requestsPerSec)
-      row.ratio = rounded(median(ratios))
-      row.ratioMin = rounded(Math.min(...ratios))
-      row.ratioMax = rounded(Math.max(...ratios))
+      Object.assign(row, summariseRatios(ratios))
     }
     const errors = figures.map((one) => one.errors).filter((one) => Object.keys(one).length > 0)
     if (errors.length > 0) row.errors = errors
@@ -67,12 +65,12 @@ function formatCell(value, digits) {
 }
 
 export function formatGoals(goals, rows) {
-  return goals.flatMap(({ scenarios, figure, atLeast, is }) =>
+  return goals.flatMap(({ scenarios, figure, atLeast, unit }) =>
     rows
       .filter(({ name }) => scenarios.includes(name))
       .map(
         (row) =>
-          `${row[figure] >= atLeast ? 'reached' : 'MISSED '}  ${row.name}: ${row[figure]} ${is}, goal ${atLeast}`,
+          `${row[figure] >= atLeast ? 'reached' : 'MISSED '}  ${row.name}: ${row[figure]} ${unit}, goal ${atLeast}`,
       ),
   )
 }
@@ -80,4 +78,21 @@ export function formatGoals(goals, rows) {
 /** Rounds to four significant digits. */
 export function rounded(value) {
   return Number(value.toPrecision(4))
+}
+
+export function roundAll(figures) {
+  return Object.fromEntries(
+    Object.entries(figures).map(([name, value]) => [name, typeof value === 'number' ? rounded(value) : value]),
+  )
+}
+
+export function summariseRatios(ratios) {
+  return roundAll({ ratio: median(ratios), ratioMin: Math.min(...ratios), ratioMax: Math.max(...ratios) })
+}
+
+/** Prints the rows that had failed requests, and returns the exit code. */
+export function reportErrors(rows) {
+  const failed = rows.filter(({ errors }) => errors !== undefined)
+  for (const { name, errors } of failed) console.log(`FAILED  ${name}: ${JSON.stringify(errors)}`)
+  return failed.length > 0 ? 1 : 0
 }

@@ -4,12 +4,12 @@ import { Latencies } from './latencies.mjs'
 import { scenariosFor } from './scenarios.mjs'
 import { formatGoals, median, summarise } from './summary.mjs'
 
-test("computes the median of an odd or even number of values", () => {
+test('computes the median of an odd or even number of values', () => {
   expect(median([5, 1, 9])).toBe(5)
   expect(median([4, 1, 9, 2])).toBe(3)
 })
 
-test("percentiles round up to the next 10 µs", () => {
+test('percentiles round up to the next 10 µs', () => {
   const latencies = new Latencies()
   for (let i = 1; i <= 100; i++) latencies.record(i)
   expect(latencies.count).toBe(100)
@@ -20,7 +20,7 @@ test("percentiles round up to the next 10 µs", () => {
   expect(new Latencies().percentile(50)).toBe(0)
 })
 
-test("a ratio compares with the bare server in the same round", () => {
+test('a ratio compares with the bare server in the same round', () => {
   const [{ scenarios }] = scenariosFor({ connections: [64], only: 'put-64-one' })
   const round = (bare, one, errors = {}) =>
     new Map([
@@ -32,11 +32,11 @@ test("a ratio compares with the bare server in the same round", () => {
   expect(rows[1]).toMatchObject({ requestsPerSec: 100, ratio: 0.5, ratioMin: 0.1, ratioMax: 0.9 })
   expect(rows[0].errors).toBeUndefined()
   expect(rows[1].errors).toEqual([{ non2xx: 1 }])
-  const goals = [{ scenarios: ['put-64-one'], figure: 'ratio', atLeast: 0.51, is: 'of bare' }]
+  const goals = [{ scenarios: ['put-64-one'], figure: 'ratio', atLeast: 0.51, unit: 'of bare' }]
   expect(formatGoals(goals, rows)[0]).toMatch(/^MISSED/)
 })
 
-test("the keys are divided evenly among the connections", () => {
+test('the keys are divided evenly among the connections', () => {
   const shares = dealRequests({ method: 'GET', kind: 'hex', keys: 1000, connections: 64 })
   expect(shares.length).toBe(64)
   const paths = shares.flat().map(({ path }) => path)
@@ -44,7 +44,7 @@ test("the keys are divided evenly among the connections", () => {
   expect(Math.max(...shares.map((share) => share.length)) - Math.min(...shares.map((share) => share.length))).toBe(1)
 })
 
-test("etcd gets the same keys and values in its JSON format", () => {
+test('etcd gets the same keys and values in its JSON format', () => {
   const [[put]] = dealRequests({ method: 'PUT', kind: 'user', keys: 1, connections: 1, api: 'etcd' })
   const { key, value } = JSON.parse(put.body)
   expect([put.method, put.path]).toEqual(['POST', '/v3/kv/put'])
@@ -54,7 +54,7 @@ test("etcd gets the same keys and values in its JSON format", () => {
   expect([get.method, get.path, get.body]).toEqual(['POST', '/v3/kv/range', JSON.stringify({ key })])
 })
 
-test("hex keys spread evenly over the 16 initial ranges", () => {
+test('hex keys spread evenly over the 16 initial ranges', () => {
   const counts = new Map()
   for (let i = 0; i < 16_000; i++) {
     const digit = KEY_KINDS.hex(i)[0]

@@ -1,44 +1,29 @@
-import { rmSync } from 'node:fs'
-import { parseArgs } from 'node:util'
 import { LocalCluster } from '../tools/local-cluster.mjs'
+import { readFlags } from './flags.mjs'
 import { JobProcess } from './job-process.mjs'
-import { DATA_PATH, describeRun, keepLine, makeRunDirectory } from './run-record.mjs'
+import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
 import { formatRows, rounded } from './summary.mjs'
-import { WORKLOADS } from './ycsb/workloads.mjs'
 
 /**
  * Runs the YCSB core workloads over HTTP and through `connect()`, each on a new three-node cluster.
  * Records are 1 KiB and start out in one range. Exits with 1 if an operation fails.
  */
-const HELP = `npm run bench -- ycsb [options]
-  --workloads A,B      (A,B,C,D,E,F)
-  --via http,native    (both)
-  --records N          loaded before (100000)
-  --seconds N          of each workload (10)
-  --chains N           operations under way (64)
-  --data DIR           where the clusters keep their data, on a real disk (bench/.data)
-  --quick              does it run at all: 2,000 records and 1 s each; keeps no figures`
-
-const { values: flags } = parseArgs({
-  options: {
-    workloads: { type: 'string', default: Object.keys(WORKLOADS).join() },
-    via: { type: 'string', default: 'http,native' },
-    records: { type: 'string' },
-    seconds: { type: 'string' },
-    chains: { type: 'string', default: '64' },
-    data: { type: 'string', default: DATA_PATH },
-    quick: { type: 'boolean', default: false },
-    help: { type: 'boolean', default: false },
-  },
+const flags = readFlags('ycsb', {
+  workloads: { help: 'list of workloads', default: 'A,B,C,D,E,F' },
+  via: { help: 'list of APIs', default: 'http,native' },
+  records: { help: 'number of records to load', default: 100_000, quick: 2_000 },
+  seconds: { help: 'length of each measurement', default: 10, quick: 1 },
+  chains: { help: 'operations in flight', default: 64 },
 })
+
 const options = {
-  records: Number(flags.records ?? (flags.quick ? 2_000 : 100_000)),
-  seconds: Number(flags.seconds ?? (flags.quick ? 1 : 10)),
-  chains: Number(flags.chains),
+  records: flags.records,
+  seconds: flags.seconds,
+  chains: flags.chains,
 }
 const COLUMNS = [
   ['', 'name'],
-  ['a second', 'perSecond', 0],
+  ['ops/s', 'perSecond', 0],
   ['p50 ms', 'p50Ms', 2],
   ['p99 ms', 'p99Ms', 2],
 ]
@@ -47,7 +32,7 @@ async function main() {
   const rows = []
   for (const via of flags.via.split(',')) rows.push(...(await runAll(via, flags.workloads.split(','))))
   console.log(`\n${formatRows(rows, COLUMNS)}`)
-  if (!flags.quick) keepLine({ ...describeRun(), benchmark: 'ycsb', ...options, rows })
+  if (!flags.quick) recordRun({ ...describeRun(), benchmark: 'ycsb', ...options, rows })
 }
 
 async function runAll(via, workloads) {
@@ -60,7 +45,7 @@ async function runAll(via, workloads) {
     const row = { name: `${name} ${via}` }
     for (const [figure, value] of Object.entries(figures)) row[figure] = rounded(value)
     rows.push(row)
-    console.log(`${row.name.padEnd(12)} ${figures.perSecond.toFixed(0).padStart(7)} a second`)
+    console.log(`${row.name.padEnd(12)} ${figures.perSecond.toFixed(0).padStart(7)} ops/s`)
   }
   try {
     await cluster.start()
@@ -74,9 +59,7 @@ async function runAll(via, workloads) {
   } finally {
     client.stop()
     await cluster.close()
-    rmSync(directory, { recursive: true, force: true })
   }
 }
 
-if (flags.help) console.log(HELP)
-else await main()
+await main()

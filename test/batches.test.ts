@@ -28,13 +28,13 @@ class Bank {
   /** The marker keys that acknowledged transfers wrote. */
   readonly marks: string[] = []
   readonly wrong: string[] = []
-  isOver = false
+  isStopped = false
   #marks = 0
 
   constructor(readonly cluster: LocalCluster) {}
 
   async work(client: number): Promise<void> {
-    for (let turn = client; !this.isOver; turn++) {
+    for (let turn = client; !this.isStopped; turn++) {
       const { url } = this.cluster.nodes[turn % this.cluster.nodes.length]!
       const accounts = await this.audit(url)
       if (accounts !== undefined) await this.#transfer(url, accounts, turn)
@@ -79,7 +79,7 @@ class Bank {
   }
 }
 
-test("the total balance survives kills, splits, merges and leader transfers", { timeout: 180_000 }, async () => {
+test('the total balance survives kills, splits, merges and leader transfers', { timeout: 180_000 }, async () => {
   const cluster = await startCluster({ initialRanges: 4 })
   const [one, two, three] = cluster.nodes
   const bank = new Bank(cluster)
@@ -113,7 +113,7 @@ test("the total balance survives kills, splits, merges and leader transfers", { 
     await command(`/v1/admin/ranges/${await rangeOf(keyOf(i))}/transfer-leader`, { node: idTwo })
   }
   await transfers(50)
-  step('splits and transfers of leaderships')
+  step('splits and leader transfers')
   for (const node of [three!, one!, three!, one!]) {
     await node.kill()
     await transfers(10)
@@ -125,11 +125,12 @@ test("the total balance survives kills, splits, merges and leader transfers", { 
   for (let i = 1; i < ACCOUNTS; i += 3) await command(`/v1/admin/ranges/${await rangeOf(keyOf(i - 1))}/merge`, {})
   await transfers(50)
   step('merges')
-  bank.isOver = true
+  bank.isStopped = true
   await Promise.all(clients)
   await Promise.all(cluster.nodes.map((node) => node.kill()))
   await cluster.start()
-  for (const { url } of cluster.nodes) await eventually('it is read', async () => (await bank.audit(url)) !== undefined)
+  for (const { url } of cluster.nodes)
+    await eventually('a scan succeeds', async () => (await bank.audit(url)) !== undefined)
   console.log(JSON.stringify(bank.counts))
   expect(bank.wrong).toEqual([])
   for (const mark of bank.marks) expect((await send(one!.url, `/v1/kv/${mark}`)).status).toBe(200)

@@ -7,7 +7,7 @@ import { scratchDirectory } from './scratch.js'
 /** Smoke tests for the benchmarks. They do not judge performance. */
 const bench = fileURLToPath(new URL('../bench/run.mjs', import.meta.url))
 
-test("the default benchmark runs", { timeout: 120_000 }, async () => {
+test('the default benchmark runs', { timeout: 120_000 }, async () => {
   const options = ['--quick', '--seconds', '1', '--keys', '2000', '--connections', '16', '--only', 'all']
   const { stdout } = await promisify(execFile)(process.execPath, [bench, ...options, '--data', scratchDirectory()])
   const rows = stdout.split('\n').filter((line) => /^(put|get)-16-(bare|all) /.test(line))
@@ -15,7 +15,7 @@ test("the default benchmark runs", { timeout: 120_000 }, async () => {
   expect(stdout).not.toContain('NaN')
 })
 
-test("the laggard benchmark runs", { timeout: 120_000 }, async () => {
+test('the laggard benchmark runs', { timeout: 120_000 }, async () => {
   const options = ['--quick', '--seconds', '1', '--writes', '500', '--rate', '200', '--data', scratchDirectory()]
   const { stdout } = await promisify(execFile)(process.execPath, [bench, 'laggard', ...options])
   for (const phase of ['quiet', 'fall', 'down', 'return', 'after'])

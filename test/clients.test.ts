@@ -4,7 +4,7 @@ import { afterTest, newNode, startCluster } from './scratch.js'
 
 const KEYS = Array.from({ length: 16 }, (_, i) => `${i.toString(16)}-key`)
 
-test("a connect() client keeps working when nodes die, change address or all restart", async () => {
+test('a connect() client keeps working when nodes die, change address or all restart', async () => {
   const cluster = await startCluster()
   const [first, second, third] = cluster.nodes as [Node, Node, Node]
   const db = connect(first.peerAddress, { valueEncoding: 'json' })

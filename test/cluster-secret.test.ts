@@ -19,7 +19,7 @@ async function exposedNode(name: string, secret: string, flags: readonly string[
   return node
 }
 
-test("only nodes and clients with the cluster secret can connect", async () => {
+test('only nodes and clients with the cluster secret can connect', async () => {
   const secret = 'a secret that the members share'
   const founder = await exposedNode('founder', secret, ['--init', '--initial-nodes', '2'])
   founder.start()

@@ -3,32 +3,11 @@ import { expect, test } from 'vitest'
 import { bin } from '../tools/local-cluster.mjs'
 import { eventually } from './eventually.js'
 import { get, put } from './http-client.js'
+import { runScript } from './run-script.js'
 import { startCluster } from './scratch.js'
 
 /** Runs the admin commands against a real cluster, and checks their output and exit codes. */
-interface Outcome {
-  readonly code: number | null
-  readonly out: string
-  readonly err: string
-}
-
-function cordillera(url: string, ...args: string[]): Promise<Outcome> {
-  return new Promise((resolve, reject) => {
-    const child = spawn(process.execPath, [bin, ...args], {
-      env: { ...process.env, CORDILLERA_ENDPOINT: url },
-      stdio: ['ignore', 'pipe', 'pipe'],
-    })
-    let [out, err] = ['', '']
-    child.stdout.on('data', (chunk) => {
-      out += chunk
-    })
-    child.stderr.on('data', (chunk) => {
-      err += chunk
-    })
-    child.on('error', reject)
-    child.on('close', (code) => resolve({ code, out, err }))
-  })
-}
+const cordillera = (url: string, ...args: string[]) => runScript(bin, args, { CORDILLERA_ENDPOINT: url })
 
 async function done(url: string, ...args: string[]): Promise<string> {
   const { code, out, err } = await cordillera(url, ...args)
@@ -40,7 +19,7 @@ async function json(url: string, ...args: string[]) {
   return JSON.parse(await done(url, ...args, '-o', 'json'))
 }
 
-test("commands manage ranges, leaders, nodes, settings and keys", { timeout: 120_000 }, async () => {
+test('commands manage ranges, leaders, nodes, settings and keys', { timeout: 120_000 }, async () => {
   const cluster = await startCluster()
   const [one, two] = cluster.nodes.map(({ url }) => url) as [string, string]
   const second = `${await cluster.nodes[1]!.nodeId()}`
@@ -93,7 +72,7 @@ test("commands manage ranges, leaders, nodes, settings and keys", { timeout: 120
   expect((await fetch(`${two}/readyz`)).status).toBe(503)
   expect(await get(two, 'a8/key')).toBe('value')
   await done(one, 'node', 'undrain', second)
-  await eventually('it is ready again', async () => (await fetch(`${two}/readyz`)).status === 200)
+  await eventually('the node is ready again', async () => (await fetch(`${two}/readyz`)).status === 200)
 
   await done(one, 'settings', 'set', 'rangeSplitBytes=33554432')
   expect((await json(two, 'settings', 'show')).rangeSplitBytes).toBe(33_554_432)
@@ -108,7 +87,7 @@ test("commands manage ranges, leaders, nodes, settings and keys", { timeout: 120
   ).toBeGreaterThan(0)
 })
 
-test("`range recover --unsafe` revives a range that lost its majority", {
+test('`range recover --unsafe` revives a range that lost its majority', {
   timeout: 180_000,
 }, async () => {
   const cluster = await startCluster({ nodes: 5 })
@@ -131,7 +110,7 @@ test("`range recover --unsafe` revives a range that lost its majority", {
   const asked = await cordillera(alive.url, 'range', 'recover', `${rangeId}`)
   expect([asked.code, asked.err]).toEqual([1, expect.stringContaining('--unsafe')])
   await eventually(
-    'it may be recovered',
+    'the recovery succeeds',
     async () => {
       const { code, err } = await cordillera(alive.url, 'range', 'recover', `${rangeId}`, '--unsafe', '--yes')
       expect([code, err]).toEqual([0, expect.stringContaining('What may be lost')])
@@ -139,11 +118,11 @@ test("`range recover --unsafe` revives a range that lost its majority", {
     },
     60_000,
   )
-  await eventually('it is written', () => put(alive.url, key, 'again').then(() => true), 30_000)
+  await eventually('a write succeeds', () => put(alive.url, key, 'again').then(() => true), 30_000)
   for (const node of dead) node.start()
   for (const node of dead) await node.waitUntilReady(60_000)
   await eventually(
-    'it has three replicas, and everybody is told the same',
+    'every node sees three voters and the new value',
     async () => {
       for (const node of cluster.nodes) {
         expect(await get(node.url, key)).toBe('again')
@@ -160,13 +139,13 @@ test("`range recover --unsafe` revives a range that lost its majority", {
 test.each([
   ['stdout', '--help', 0],
   ['stderr', 'nonsense', 1],
-] as const)("a command exits without a stack trace when its %s is closed", async (closed, command, status) => {
+] as const)('a command exits without a stack trace when its %s is closed', async (closed, command, status) => {
   const child = spawn(process.execPath, [bin, command], { stdio: ['ignore', 'pipe', 'pipe'] })
   child[closed].destroy()
-  let said = ''
+  let printed = ''
   child[closed === 'stdout' ? 'stderr' : 'stdout'].on('data', (chunk) => {
-    said += chunk
+    printed += chunk
   })
   const code = await new Promise((resolve) => child.on('close', resolve))
-  expect([code, said]).toEqual([status, ''])
+  expect([code, printed]).toEqual([status, ''])
 })

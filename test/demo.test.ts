@@ -6,8 +6,8 @@ import { eventually } from './eventually.js'
 import { send } from './http-client.js'
 import { afterTest, scratchDirectory } from './scratch.js'
 
-test("the commands that the demo prints work, and Ctrl-C stops all nodes", { timeout: 120_000 }, async () => {
-  const [httpPort, peerPort] = [await freeRun(3), await freeRun(3)]
+test('the commands that the demo prints work, and Ctrl-C stops all nodes', { timeout: 120_000 }, async () => {
+  const [httpPort, peerPort] = [await consecutivePorts(3), await consecutivePorts(3)]
   const data = join(scratchDirectory(), 'demo')
   const demo = spawn(
     process.execPath,
@@ -27,7 +27,7 @@ test("the commands that the demo prints work, and Ctrl-C stops all nodes", { tim
   afterTest((hasFailed) => {
     if (hasFailed) console.log(`demo (exit code ${demo.exitCode}):\n${printed}`)
   })
-  const commands = await eventually('it prints curl lines', () => curlLines(printed), 65_000)
+  const commands = await eventually('the demo prints curl commands', () => curlLines(printed), 65_000)
 
   for (const { method, url, body } of commands) {
     const { origin } = new URL(url)
@@ -54,7 +54,7 @@ function curlLines(printed: string) {
 }
 
 /** Returns the first of `count` consecutive free ports. */
-async function freeRun(count: number): Promise<number> {
+async function consecutivePorts(count: number): Promise<number> {
   return eventually('free ports in a row', async () => {
     const ports = await freePorts(count)
     return ports[count - 1] === ports[0]! + count - 1 && ports[0]

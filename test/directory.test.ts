@@ -6,7 +6,7 @@ import { get, put } from './http-client.js'
 import { newNode, scratchDirectory, startCluster } from './scratch.js'
 
 /** A data directory belongs to one process at a time, and to one cluster forever. */
-test("a second process cannot use the directory, and reports its owner", async () => {
+test('a second process cannot use the directory, and reports its owner', async () => {
   const cluster = await startCluster({ nodes: 1 })
   const [owner] = cluster.nodes
   const directory = owner!.dataPath.slice(0, -'/node-1'.length)
@@ -14,21 +14,21 @@ test("a second process cannot use the directory, and reports its owner", async (
   const linesBefore = second.log(1e6)
   second.start()
   expect(await second.exited).toEqual({ code: 1, signal: null })
-  const said = second.log(1e6).slice(linesBefore.length)
-  expect(said).toMatch(/^cordillera: DIRECTORY_IN_USE: /m)
-  expect(said).toContain(`process ${owner!.pid} `)
+  const printed = second.log(1e6).slice(linesBefore.length)
+  expect(printed).toMatch(/^cordillera: DIRECTORY_IN_USE: /m)
+  expect(printed).toContain(`process ${owner!.pid} `)
   await put(owner!.url, 'a', 'still here')
   expect(await get(owner!.url, 'a')).toBe('still here')
 })
 
-test("an empty directory requires --init or --join", async () => {
+test('an empty directory requires --init or --join', async () => {
   const node = await newNode({ name: 'nobody', flags: [] })
   node.start()
   expect(await node.exited).toEqual({ code: 1, signal: null })
   expect(node.log()).toMatch(/^cordillera: CONFIG_INVALID: .*--init/m)
 })
 
-test("--init and --join do not change an existing identity", async () => {
+test('--init and --join do not change an existing identity', async () => {
   const first = await startCluster({ nodes: 1 })
   const other = await startCluster({ nodes: 1 })
   const node = first.nodes[0]!
@@ -53,7 +53,7 @@ test("--init and --join do not change an existing identity", async () => {
   expect(await other.nodes[0]!.json('/v1/admin/cluster')).toMatchObject({ clusterId: otherId, nodeCount: 1 })
 })
 
-test("restarting a member with --init does not create a new cluster", async () => {
+test('restarting a member with --init does not create a new cluster', async () => {
   const cluster = await startCluster()
   const [, joiner] = cluster.nodes
   const before = await joiner!.json('/v1/admin/cluster')
@@ -77,19 +77,19 @@ test('a founder whose disk was replaced joins its former cluster with unchanged 
   await founder!.waitUntilReady()
   expect(await founder!.json('/v1/admin/cluster')).toMatchObject({ clusterId })
   expect(await get(founder!.url, 'a')).toBe('kept')
-  await eventually('it is known as a fourth node', async () => {
+  await eventually('the founder is registered as a fourth node', async () => {
     const { nodes } = await second!.json('/v1/admin/nodes')
     return nodes[3]?.peerAddress === founder!.peerAddress
   })
 })
 
-test("nodes with the same --join list report missing peers, then form one cluster", async () => {
+test('nodes with the same --join list report missing peers, then form one cluster', async () => {
   const names = ['node-1', 'node-2', 'node-3']
   const nodes = await Promise.all(names.map((name) => newNode({ name, flags: [] })))
   const flags = ['--join', nodes.map(({ peerAddress }) => peerAddress).join(',')]
   const [absent, ...others] = nodes
   for (const node of others) node.start(flags)
-  await eventually('they name the one that is missing', async () => {
+  await eventually('/readyz names the missing node', async () => {
     const answers = await Promise.all(others.map(({ url }) => fetch(`${url}/readyz`).then((answer) => answer.text())))
     return answers.every((text) => text.includes(absent!.peerAddress))
   })
@@ -100,20 +100,20 @@ test("nodes with the same --join list report missing peers, then form one cluste
   expect(ids[0].nodeCount).toBe(3)
 })
 
-test("a node can join through any member, and keeps its id across restarts", async () => {
+test('a node can join through any member, and keeps its id across restarts', async () => {
   const cluster = await startCluster()
   for (const [i, member] of cluster.nodes.entries()) {
     const late = await newNode({ name: `late-${i}`, flags: ['--join', member.peerAddress] })
     late.start()
     await late.waitUntilReady()
-    const id = await eventually('it is known', () => idOf(member, late))
+    const id = await eventually('the node is registered', () => idOf(member, late))
     expect(id).toBe(4 + i)
     await late.kill()
     late.start([])
     await late.waitUntilReady()
     expect(await idOf(member, late)).toBe(id)
   }
-  await eventually('everybody knows of six', async () => {
+  await eventually('every node counts six members', async () => {
     const counts = await Promise.all(cluster.nodes.map((node) => node.json('/v1/admin/cluster')))
     return counts.every(({ nodeCount }) => nodeCount === 6)
   })
@@ -125,7 +125,7 @@ async function idOf(member: NodeProcess, { peerAddress }: NodeProcess): Promise<
   return nodes.find((node: { readonly peerAddress: string }) => node.peerAddress === peerAddress)?.nodeId
 }
 
-test("--join reunites a cluster after all its addresses change", async () => {
+test('--join reunites a cluster after all its addresses change', async () => {
   const cluster = await startCluster()
   const [first, ...others] = cluster.nodes
   const { clusterId } = await first!.json('/v1/admin/cluster')
@@ -147,7 +147,7 @@ test("--join reunites a cluster after all its addresses change", async () => {
   })
 })
 
-test("a node restored from an older copy of its directory refuses to start", async () => {
+test('a node restored from an older copy of its directory refuses to start', async () => {
   const cluster = await startCluster()
   const [first, , restored] = cluster.nodes
   await put(first!.url, 'a', 'before')
@@ -163,14 +163,14 @@ test("a node restored from an older copy of its directory refuses to start", asy
   const linesBefore = restored!.log(1e6).length
   restored!.start([])
   expect(await restored!.exited).toEqual({ code: 1, signal: null })
-  const said = restored!.log(1e6).slice(linesBefore)
-  expect(said).toMatch(/DIRECTORY_INVALID: .*knows a later state/)
-  expect(said).not.toContain('"event":"link-up"')
+  const printed = restored!.log(1e6).slice(linesBefore)
+  expect(printed).toMatch(/DIRECTORY_INVALID: .*knows a later state/)
+  expect(printed).not.toContain('"event":"link-up"')
   await put(first!.url, 'a', 'served')
   expect(await get(first!.url, 'key-19')).toBe('after')
 })
 
-test("a joiner may start before the founder", async () => {
+test('a joiner may start before the founder', async () => {
   const founder = await newNode({ name: 'founder', flags: ['--init', '--initial-nodes', '2'] })
   const joiner = await newNode({ name: 'joiner', flags: ['--join', founder.peerAddress] })
   joiner.start()

@@ -5,9 +5,9 @@ import { get, put, send } from './http-client.js'
 import { startCluster } from './scratch.js'
 
 /** On SIGTERM or SIGINT, a node transfers its leaderships and exits with 0. */
-const GOOD_END = { code: 0, signal: null }
+const CLEAN_EXIT = { code: 0, signal: null }
 
-test("a draining node transfers its leaderships without failing writes", { timeout: 120_000 }, async () => {
+test('a draining node transfers its leaderships without failing writes', { timeout: 120_000 }, async () => {
   const cluster = await startCluster()
   const [leaving, ...staying] = cluster.nodes
   const leavingId = await leaving!.nodeId()
@@ -15,10 +15,10 @@ test("a draining node transfers its leaderships without failing writes", { timeo
 
   const acknowledged: string[] = []
   let longestMs = 0
-  let isOver = false
+  let isStopped = false
   const failures: unknown[] = []
   const writers = staying.map(async ({ url }, writer) => {
-    for (let i = 0; !isOver; i++) {
+    for (let i = 0; !isStopped; i++) {
       const key = `${(i % 16).toString(16)}-${writer}-${i}`
       const startMs = performance.now()
       await put(url, key, key).then(
@@ -28,12 +28,12 @@ test("a draining node transfers its leaderships without failing writes", { timeo
       longestMs = Math.max(longestMs, performance.now() - startMs)
     }
   })
-  await eventually('writes flow', () => acknowledged.length > 500)
-  expect(await leaving!.stop()).toEqual(GOOD_END)
+  await eventually('500 writes', () => acknowledged.length > 500)
+  expect(await leaving!.stop()).toEqual(CLEAN_EXIT)
   const leaders = await leadersOf(staying[0]!)
   const written = acknowledged.length
-  await eventually('writes flow on', () => acknowledged.length > written + 500)
-  isOver = true
+  await eventually('500 more writes', () => acknowledged.length > written + 500)
+  isStopped = true
   await Promise.all(writers)
 
   expect(failures).toEqual([])
@@ -52,12 +52,12 @@ test.each(['SIGTERM', 'SIGINT'] as const)('%s to all nodes at once loses nothing
   const cluster = await startCluster()
   const keys = Array.from({ length: 200 }, (_, i) => `${(i % 16).toString(16)}-${i}`)
   await Promise.all(keys.map((key, i) => put(cluster.nodes[i % 3]!.url, key, key)))
-  expect(await Promise.all(cluster.nodes.map((node) => node.end(signal)))).toEqual([GOOD_END, GOOD_END, GOOD_END])
+  expect(await Promise.all(cluster.nodes.map((node) => node.end(signal)))).toEqual([CLEAN_EXIT, CLEAN_EXIT, CLEAN_EXIT])
   await cluster.start()
   for (const key of keys) expect(await get(cluster.nodes[0]!.url, key)).toBe(key)
 })
 
-test("a single node under load exits with 0 and keeps all acknowledged writes", async () => {
+test('a single node under load exits with 0 and keeps all acknowledged writes', async () => {
   const cluster = await startCluster({ nodes: 1 })
   const [node] = cluster.nodes
   const acknowledged: string[] = []
@@ -69,8 +69,8 @@ test("a single node under load exits with 0 and keeps all acknowledged writes", 
       acknowledged.push(key)
     }
   })
-  await eventually('writes flow', () => acknowledged.length > 500)
-  expect(await node!.stop()).toEqual(GOOD_END)
+  await eventually('500 writes', () => acknowledged.length > 500)
+  expect(await node!.stop()).toEqual(CLEAN_EXIT)
   await Promise.all(writers)
   await cluster.start()
   for (const key of acknowledged) expect(await get(node!.url, key)).toBe(key)

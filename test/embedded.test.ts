@@ -14,7 +14,7 @@ import { afterTest, scratchDirectory } from './scratch.js'
 
 const WRITER = fileURLToPath(new URL('embedded-writer.mjs', import.meta.url))
 
-test("iterators match classic-level for any keys and bounds", { timeout: 120_000 }, async () => {
+test('iterators match classic-level for any keys and bounds', { timeout: 120_000 }, async () => {
   const directory = scratchDirectory()
   const encodings = { keyEncoding: 'buffer', valueEncoding: 'utf8' } as const
   const ours = open<Buffer, string>(join(directory, 'ours'), encodings)
@@ -46,7 +46,7 @@ test("iterators match classic-level for any keys and bounds", { timeout: 120_000
   )
 })
 
-test("acknowledged writes survive kill -9, and batches stay atomic", {
+test('acknowledged writes survive kill -9, and batches stay atomic', {
   timeout: 60_000,
 }, async () => {
   const location = join(scratchDirectory(), 'db')
@@ -72,16 +72,16 @@ test("acknowledged writes survive kill -9, and batches stay atomic", {
   }
 })
 
-test("databases at one location share a node, and other processes are locked out", async () => {
+test('databases at one location share a node, and other processes are locked out', async () => {
   const location = join(scratchDirectory(), 'db')
   const [one, same, other] = [open(location), open(location), open(location, { keyspace: 'other' })]
   await Promise.all([one.put('', 'empty'), other.put('k', 'other')])
   expect([await same.get(''), await other.get(''), await one.get('k')]).toEqual(['empty', undefined, undefined])
   const stranger = spawn(process.execPath, [WRITER, location], { stdio: ['ignore', 'ignore', 'pipe'] })
-  const said: Buffer[] = []
-  stranger.stderr.on('data', (chunk: Buffer) => said.push(chunk))
+  const printed: Buffer[] = []
+  stranger.stderr.on('data', (chunk: Buffer) => printed.push(chunk))
   const [code] = await once(stranger, 'close')
-  expect([code, Buffer.concat(said).toString()]).toEqual([1, expect.stringContaining('LEVEL_LOCKED')])
+  expect([code, Buffer.concat(printed).toString()]).toEqual([1, expect.stringContaining('LEVEL_LOCKED')])
   await one.close()
   expect(await same.get('')).toBe('empty')
   await Promise.all([same.close(), other.close()])
@@ -93,7 +93,7 @@ test("databases at one location share a node, and other processes are locked out
   })
 })
 
-test("a read sees the state at the time of the call, and never a partial batch", {
+test('a read sees the state at the time of the call, and never a partial batch', {
   timeout: 60_000,
 }, async () => {
   const db = open(join(scratchDirectory(), 'db'))
@@ -111,23 +111,24 @@ test("a read sees the state at the time of the call, and never a partial batch",
     expect([await db.get('a', { snapshot }), await db.get('a')]).toEqual([before, `${i}`])
     await snapshot.close()
   }
-  let isOver = false
+  let isStopped = false
   const writer = (async () => {
-    for (let i = 51; !isOver; i++) await db.batch(['a', 'b', 'c'].map((key) => ({ type: 'put', key, value: `${i}` })))
+    for (let i = 51; !isStopped; i++)
+      await db.batch(['a', 'b', 'c'].map((key) => ({ type: 'put', key, value: `${i}` })))
   })()
   for (let i = 0; i < 200; i++) {
     const [a, b, c] = i % 2 === 0 ? await db.values().all() : await db.getMany(['a', 'b', 'c'])
     expect([a, b]).toEqual([c, c])
   }
-  isOver = true
+  isStopped = true
   await writer
 })
 
-test("close() completes earlier calls and rejects later ones", async () => {
+test('close() completes earlier calls and rejects later ones', async () => {
   const location = join(scratchDirectory(), 'db')
-  const [db, beside] = [open(location), open(location)]
-  afterTest(() => Promise.all([db, beside].map((one) => one.close())).then(() => {}))
-  await beside.batch(Array.from({ length: 10_000 }, (_, i) => ({ type: 'put' as const, key: `${i}`, value: 'old' })))
+  const [db, sibling] = [open(location), open(location)]
+  afterTest(() => Promise.all([db, sibling].map((one) => one.close())).then(() => {}))
+  await sibling.batch(Array.from({ length: 10_000 }, (_, i) => ({ type: 'put' as const, key: `${i}`, value: 'old' })))
   await db.open()
   const called = [
     db.getMany(['1', '2']),
@@ -147,7 +148,7 @@ test("close() completes earlier calls and rejects later ones", async () => {
   ]
   for (const call of refused) await expect(call()).rejects.toMatchObject({ code: 'LEVEL_DATABASE_NOT_OPEN' })
   await closing
-  expect(await beside.iterator().all()).toEqual([
+  expect(await sibling.iterator().all()).toEqual([
     ['3', 'put'],
     ['4', 'batch'],
     ['5', 'transaction'],
@@ -155,17 +156,17 @@ test("close() completes earlier calls and rejects later ones", async () => {
   expect((await Promise.all(called))[0]).toEqual(['old', 'old'])
 })
 
-test("a snapshot works in all sublevels and keyspaces of its location, and nowhere else", async () => {
+test('a snapshot works in all sublevels and keyspaces of its location, and nowhere else', async () => {
   const directory = scratchDirectory()
   const [location, elsewhere] = [join(directory, 'db'), join(directory, 'elsewhere')]
-  const [db, beside, other] = [open(location), open(location, { keyspace: 'beside' }), open(elsewhere)]
-  afterTest(() => Promise.all([db, beside, other].map((one) => one.close())).then(() => {}))
+  const [db, sibling, other] = [open(location), open(location, { keyspace: 'beside' }), open(elsewhere)]
+  afterTest(() => Promise.all([db, sibling, other].map((one) => one.close())).then(() => {}))
   const sublevel = db.sublevel('sub')
-  const all = [db, beside, sublevel, other]
+  const all = [db, sibling, sublevel, other]
   await Promise.all(all.map((one) => one.put('k', 'before')))
   const snapshot = db.snapshot()
   await Promise.all(all.map((one) => one.put('k', 'after')))
-  const seen = [db, beside, sublevel].map((one) => one.get('k', { snapshot }))
+  const seen = [db, sibling, sublevel].map((one) => one.get('k', { snapshot }))
   expect(await Promise.all(seen)).toEqual(['before', 'before', 'before'])
   const reads = [
     () => other.get('k', { snapshot }),
@@ -182,7 +183,7 @@ test("a snapshot works in all sublevels and keyspaces of its location, and nowhe
 
 const FOREIGN_SNAPSHOT = 'The snapshot must belong to this database, or to another keyspace at the same location'
 
-test("a standalone database grows into a cluster and keeps its data", {
+test('a standalone database grows into a cluster and keeps its data', {
   timeout: 60_000,
 }, async () => {
   const directory = scratchDirectory()
@@ -206,7 +207,7 @@ test("a standalone database grows into a cluster and keeps its data", {
   await application({ http, peer }, async (db) => {
     const client = connect(peer)
     for (const one of [db, ...others, client]) expect(await one.values().all()).toEqual(keys.map(() => value))
-    await eventually('a replica elsewhere', async () => {
+    await eventually('every range has a second replica', async () => {
       const { ranges } = JSON.parse((await send(`http://${http}`, '/v1/admin/ranges?keyspace=default')).body.toString())
       return ranges.every(({ replicas }: { replicas: unknown[] }) => replicas.length > 1)
     })
@@ -218,7 +219,7 @@ test("a standalone database grows into a cluster and keeps its data", {
     await others[0]!.clear()
     expect(await client.keys().all()).toEqual([])
     // A snapshot transfer pins the deleted data until it ends.
-    await eventually('the room of what was deleted', async () => {
+    await eventually('the deleted data is reclaimed', async () => {
       await others[1]!.compactRange('', '~')
       return (await db.approximateSize('', '~')) === 0
     })
@@ -226,7 +227,7 @@ test("a standalone database grows into a cluster and keeps its data", {
   })
 })
 
-test("a write that exceeds a limit fails with a code and changes nothing", async () => {
+test('a write that exceeds a limit fails with a code and changes nothing', async () => {
   const db = open<Buffer, Buffer>(join(scratchDirectory(), 'db'), { keyEncoding: 'buffer', valueEncoding: 'buffer' })
   afterTest(() => db.close())
   const [key, value] = [Buffer.alloc(4096, 'k'), Buffer.alloc(1 << 20, 'v')]

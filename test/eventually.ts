@@ -20,7 +20,8 @@ export async function eventually<T>(
     } catch (error) {
       latest = error
     }
-    if (performance.now() > deadlineMs) throw new Error(`not within ${timeoutMs} ms: ${what}`, { cause: latest })
+    if (performance.now() > deadlineMs)
+      throw new Error(`timed out after ${timeoutMs} ms waiting for: ${what}`, { cause: latest })
     await pause(STEP_MS)
   }
 }

@@ -5,7 +5,7 @@ import { eventually } from './eventually.js'
 import { afterTest, scratchDirectory } from './scratch.js'
 
 /** Conditional writes and TTLs in an embedded database, with a real clock and disk. */
-test("a conditional write or batch needs a matching version, and reports a mismatch", async () => {
+test('a conditional write or batch needs a matching version, and reports a mismatch', async () => {
   const db = open<string, { n: number }>(join(scratchDirectory(), 'db'), { valueEncoding: 'json' })
   afterTest(() => db.close())
   expect(await db.getEntry('k')).toBeUndefined()
@@ -40,7 +40,7 @@ test("a conditional write or batch needs a matching version, and reports a misma
   }
 })
 
-test("entries expire after their TTL, but stay visible to an earlier snapshot", async () => {
+test('entries expire after their TTL, but stay visible to an earlier snapshot', async () => {
   const location = join(scratchDirectory(), 'db')
   const db = open(location)
   const sublevel = db.sublevel('sessions')
@@ -51,8 +51,8 @@ test("entries expire after their TTL, but stay visible to an earlier snapshot", 
   await sublevel.put('ends', 'v', { ttl: 1_500 })
   const snapshot = db.snapshot()
   expect([await db.get('ends', { snapshot }), await sublevel.get('ends')]).toEqual(['v', 'v'])
-  await eventually('the end of an entry', async () => !(await db.has('ends')))
-  await eventually('the end of one of the sublevel', async () => !(await sublevel.has('ends')))
+  await eventually('the entry expires', async () => !(await db.has('ends')))
+  await eventually('the entry in the sublevel expires', async () => !(await sublevel.has('ends')))
   expect(await db.keys().all()).toEqual(['stays'])
   expect(await db.get('ends', { snapshot })).toBe('v')
   expect(await db.values({ snapshot }).all()).toHaveLength(3)

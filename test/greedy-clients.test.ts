@@ -9,7 +9,7 @@ import { afterTest, startCluster } from './scratch.js'
 /** Small requests must not make a node use a lot of memory or stop serving other clients. */
 const MIB = 1 << 20
 
-test("bodies sent in one-byte chunks use bounded memory", async () => {
+test('bodies sent in one-byte chunks use bounded memory', async () => {
   const [node] = (await startCluster({ nodes: 1, initialRanges: 1 })).nodes
   const before = peakBytes(node!)
   const chunks = Buffer.from('1\r\n \r\n'.repeat(MIB / 2))
@@ -22,7 +22,7 @@ test("bodies sent in one-byte chunks use bounded memory", async () => {
   expect(peakBytes(node!) - before).toBeLessThan(150 * MIB)
 })
 
-test("pipelined scans run one at a time", async () => {
+test('pipelined scans run one at a time', async () => {
   const [node] = (await startCluster({ nodes: 1, initialRanges: 1 })).nodes
   for (let i = 0; i < 8; i++) await put(node!.url, `k${i}`, 'x'.repeat(1_000_000))
   const before = peakBytes(node!)
@@ -30,7 +30,7 @@ test("pipelined scans run one at a time", async () => {
   socket.pause()
   socket.write('GET /v1/kv?prefix=k HTTP/1.1\r\nHost: a\r\n\r\n'.repeat(200))
   const heldBytes = async () => (await node!.metrics()).get('cordillera_http_held_bytes') ?? 0
-  await eventually('an answer waits for its reader', async () => (await heldBytes()) > 0)
+  await eventually('a response is buffered', async () => (await heldBytes()) > 0)
   await put(node!.url, 'other', 'served')
   expect(peakBytes(node!) - before).toBeLessThan(200 * MIB)
 })

@@ -13,7 +13,7 @@ export interface Answer {
   readonly code: string | undefined
 }
 
-export interface Sending {
+export interface SendOptions {
   readonly method?: string
   readonly body?: string | Uint8Array
   readonly headers?: OutgoingHttpHeaders
@@ -29,7 +29,7 @@ export class NotSent extends Error {}
 export function send(
   base: string,
   target: string,
-  { method = 'GET', body, headers, agent, signal }: Sending = {},
+  { method = 'GET', body, headers, agent, signal }: SendOptions = {},
 ): Promise<Answer> {
   const { hostname, port } = new URL(base)
   return new Promise((resolve, reject) => {
@@ -53,18 +53,13 @@ export function send(
 }
 
 /** Sends raw bytes and collects the response until the server closes the connection. */
-export function exchange(
-  address: string,
-  bytes: string | Uint8Array,
-  until?: (text: string) => boolean,
-): Promise<string> {
+export function exchange(address: string, bytes: string | Uint8Array): Promise<string> {
   const [host, port] = address.split(':')
   return new Promise((resolve) => {
     const socket = connect({ host: host!, port: Number(port) }, () => socket.write(bytes))
     let text = ''
     socket.on('data', (chunk) => {
       text += chunk.toString('latin1')
-      if (until?.(text)) socket.destroy()
     })
     socket.on('error', () => {})
     socket.on('close', () => resolve(text))

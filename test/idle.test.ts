@@ -13,7 +13,7 @@ const SERVES_AGAIN_MS = 5_000
 /** Longer than a store can delay the flush after the last leader transfer. */
 const SETTLED_MS = 42_000
 
-test("1,000 idle groups use little CPU and fail over quickly", { timeout: 240_000 }, async () => {
+test('1,000 idle groups use little CPU and fail over quickly', { timeout: 240_000 }, async () => {
   const cluster = await startCluster({ initialRanges: RANGES })
   const shares = async (seconds: number): Promise<number[]> => {
     const before = cluster.nodes.map((node) => node.cpuSeconds())
@@ -23,17 +23,17 @@ test("1,000 idle groups use little CPU and fail over quickly", { timeout: 240_00
     return cluster.nodes.map((node, i) => (node.cpuSeconds() - before[i]!) / elapsed)
   }
   // Wait for the initial elections, flushes and rebalancing to finish.
-  await eventually('nobody places ranges any more', () => hasSettled(cluster.nodes[0]!), 120_000)
+  await eventually('placement settles', () => hasSettled(cluster.nodes[0]!), 120_000)
   const measured = await shares(WINDOW_SECONDS)
   console.log(`CPU, idle, ${RANGES} groups: ${measured.map((share) => `${(100 * share).toFixed(1)} %`).join(', ')}`)
   for (const share of measured) expect(share).toBeLessThan(SHARE_MAX)
 
-  const [killed, ...rest] = cluster.nodes
+  const [killed, ...survivors] = cluster.nodes
   const killedAt = performance.now()
   await killed!.kill()
-  await Promise.all(keys.map((key, i) => putSoon(rest[i % 2]!.url, key)))
+  await Promise.all(keys.map((key, i) => putSoon(survivors[i % 2]!.url, key)))
   const outageMs = performance.now() - killedAt
-  console.log(`a node of an idle cluster killed: ${keys.length} ranges took writes after ${outageMs.toFixed(0)} ms`)
+  console.log(`killed an idle node: ${keys.length} ranges took writes after ${outageMs.toFixed(0)} ms`)
   expect(outageMs).toBeLessThan(SERVES_AGAIN_MS)
   killed!.start()
   await killed!.waitUntilReady()

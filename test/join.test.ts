@@ -40,7 +40,7 @@ async function joined(name: string, at: NodeProcess): Promise<NodeProcess> {
   return node
 }
 
-test("a cluster grows from one node to four, and outlives its founder", {
+test('a cluster grows from one node to four, and outlives its founder', {
   timeout: 240_000,
 }, async () => {
   const cluster: LocalCluster = await startCluster({ nodes: 1 })
@@ -51,10 +51,10 @@ test("a cluster grows from one node to four, and outlives its founder", {
   const clients = new RecordedClients({ nodes: [first, ...others] })
   afterTest(() => clients.stop().catch(() => {}))
   clients.start()
-  await eventually('three replicas a range', () => expectSettled(others[1]!, 3).then(() => true), 90_000)
+  await eventually('three replicas per range', () => expectSettled(others[1]!, 3).then(() => true), 90_000)
 
   const fourth = await joined('fourth', others[0]!)
-  await eventually('everybody knows of it', async () => {
+  await eventually('every node counts four members', async () => {
     for (const node of [first, ...others, fourth]) {
       expect(await node.json('/v1/admin/cluster')).toMatchObject({ clusterId, nodeCount: 4 })
     }
@@ -64,8 +64,8 @@ test("a cluster grows from one node to four, and outlives its founder", {
     method: 'POST',
   })
   expect([200, 202]).toContain(answer.status)
-  await eventually('nothing is on the first node', () => expectSettled(fourth, 3, 1).then(() => true), 90_000)
-  await eventually('it is decommissioned', async () => {
+  await eventually('the first node is empty', () => expectSettled(fourth, 3, 1).then(() => true), 90_000)
+  await eventually('the first node is decommissioned', async () => {
     const { nodes: all } = await fourth.json('/v1/admin/nodes')
     expect(all[0]).toMatchObject({ nodeId: 1, state: 'decommissioned', replicas: 0, leaders: 0 })
     return true
@@ -76,30 +76,30 @@ test("a cluster grows from one node to four, and outlives its founder", {
 
   // The others must find each other although `--join` names only the departed node.
   expect(await first.stop()).toEqual({ code: 0, signal: null })
-  const rest = [...others, fourth]
-  await Promise.all(rest.map((node) => node.kill()))
-  for (const node of rest) node.start(['--join', first.peerAddress])
-  for (const node of rest) await node.waitUntilReady()
+  const survivors = [...others, fourth]
+  await Promise.all(survivors.map((node) => node.kill()))
+  for (const node of survivors) node.start(['--join', first.peerAddress])
+  for (const node of survivors) await node.waitUntilReady()
   const kept = [...clients.kept]
   const readers = Array.from({ length: READERS }, async (_, reader) => {
     for (let i = reader; i < kept.length; i += READERS) {
       const [key, value] = kept[i]!
-      expect(await get(rest[i % 3]!.url, key)).toBe(value)
+      expect(await get(survivors[i % 3]!.url, key)).toBe(value)
     }
   })
   await Promise.all(readers)
   expect(checkLinearizable(clients.history)).toEqual({ ok: true })
 })
 
-test("a node that joins through a system-range follower is registered and serves all ranges", {
+test('a node that joins through a system-range follower is registered and serves all ranges', {
   timeout: 180_000,
 }, async () => {
   const cluster: LocalCluster = await startCluster({ nodes: 1, initialRanges: 6 })
   const first = cluster.nodes[0]!
   await moveFast(first)
   const others = [await joined('second', first), await joined('third', first)]
-  await eventually('three replicas a range', () => expectSettled(first, 3).then(() => true), 90_000)
-  await eventually('the system range is led elsewhere', async () => {
+  await eventually('three replicas per range', () => expectSettled(first, 3).then(() => true), 90_000)
+  await eventually('node 2 leads the system range', async () => {
     const to = { method: 'POST', body: JSON.stringify({ node: 2 }) }
     await fetch(`${first.url}/v1/admin/ranges/1/transfer-leader?wait=true&timeoutMs=5000`, to)
     expect((await rangesOf(first))[0]).toMatchObject({ rangeId: 1, leader: 2 })
@@ -111,7 +111,7 @@ test("a node that joins through a system-range follower is registered and serves
     const { status } = await fetch(`${fourth.url}/v1/kv/${digit}?timeoutMs=2000`, { method: 'PUT', body: 'v' })
     expect([digit, status]).toEqual([digit, 204])
   }
-  await eventually('everybody lists it', async () => {
+  await eventually('every node lists four live nodes', async () => {
     for (const node of [first, ...others, fourth]) {
       const { nodes } = await node.json('/v1/admin/nodes')
       expect(nodes.map((one: { nodeId: number; state: string }) => [one.nodeId, one.state])).toEqual([

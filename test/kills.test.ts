@@ -10,7 +10,7 @@ const WRITES_BETWEEN_KILLS = 1_000
 const WRITES_WHILE_DOWN = 300
 const SERVES_AGAIN_MS = 5_000
 
-test("the history stays linearizable through kill -9 of each node, then of all", {
+test('the history stays linearizable through kill -9 of each node, then of all', {
   timeout: 300_000,
 }, async () => {
   const cluster = await startCluster()

@@ -11,15 +11,14 @@ interface Range {
 
 const KEYS = 400
 const CLIENTS = 6
-const KEEP = { keepAlive: true }
 
-test("a busy range splits near the middle of its load, unless it has one hot key", { timeout: 40_000 }, async () => {
+test('a busy range splits near the middle of its load, unless it has one hot key', { timeout: 40_000 }, async () => {
   const cluster = await startCluster()
   const urls = cluster.nodes.map(({ url }) => url)
-  const agent = new Agent(KEEP)
-  let isOver = false
+  const agent = new Agent({ keepAlive: true })
+  let isStopped = false
   afterTest(() => {
-    isOver = true
+    isStopped = true
     agent.destroy()
   })
   const written = new Map<string, string>()
@@ -30,7 +29,7 @@ test("a busy range splits near the middle of its load, unless it has one hot key
     if (![200, 204, 404].includes(answer.status)) failed.push(`${target}: ${answer.status} ${answer.body}`)
   }
   const client = async (id: number): Promise<void> => {
-    for (let i = 0; !isOver; i++) {
+    for (let i = 0; !isStopped; i++) {
       const key = `user${String((id * 37 + i * 101) % KEYS).padStart(8, '0')}-${id}`
       if (i % 2 === 0) {
         await ask(`/v1/kv/${key}`, `${i}`)
@@ -39,7 +38,7 @@ test("a busy range splits near the middle of its load, unless it has one hot key
     }
   }
   const hotClient = async (): Promise<void> => {
-    while (!isOver) await ask('/v1/kv/a-hot-key')
+    while (!isStopped) await ask('/v1/kv/a-hot-key')
   }
   const settings = await send(urls[0]!, '/v1/admin/settings', {
     method: 'PUT',
@@ -50,11 +49,11 @@ test("a busy range splits near the middle of its load, unless it has one hot key
   const startedAt = performance.now()
   const ranges = async (): Promise<Range[]> => (await cluster.nodes[1]!.json('/v1/admin/ranges?limit=1000')).ranges
 
-  const cut = await eventually('the range of all users is cut', async () => {
+  const right = await eventually('the busy range splits', async () => {
     return (await ranges()).find(({ start }) => start.startsWith('user0000'))
   })
-  console.log(`cut at ${cut.start} after ${((performance.now() - startedAt) / 1_000).toFixed(1)} s`)
-  const at = Number(cut.start.slice(4, 12))
+  console.log(`split at ${right.start} after ${((performance.now() - startedAt) / 1_000).toFixed(1)} s`)
+  const at = Number(right.start.slice(4, 12))
   expect(at).toBeGreaterThan(KEYS / 8)
   expect(at).toBeLessThan((KEYS * 7) / 8)
   const { operators } = await cluster.nodes[2]!.json('/v1/admin/operators')
@@ -63,12 +62,12 @@ test("a busy range splits near the middle of its load, unless it has one hot key
   )
 
   const hot = (await ranges()).filter(({ start }) => start !== null && start <= 'a-hot-key').at(-1)!
-  await eventually('why the hot key stays where it is', async () => {
+  await eventually('explain reports the hot key', async () => {
     const { decisions } = await cluster.nodes[0]!.json(`/v1/admin/ranges/${hot.rangeId}/explain`)
     return decisions.some(({ code }: { code: string }) => code === 'ONE_HOT_KEY')
   })
   expect(await ranges()).not.toContainEqual(expect.objectContaining({ start: 'a-hot-key' }))
-  isOver = true
+  isStopped = true
   await Promise.all(clients)
   console.log(`${requests} requests, ${failed.length} failed`)
   expect(failed).toEqual([])

@@ -12,7 +12,7 @@ import { afterTest, newNode, startCluster } from './scratch.js'
  */
 const CLIENTS = 24
 const QUIET_MS = 6_000
-const HANDS = 4
+const CONCURRENT_COMMANDS = 4
 const RANGES = 64
 const COMMAND_MS = 150_000
 /** The commands may raise the p99 write latency by this factor. */
@@ -25,7 +25,7 @@ interface Range {
   readonly replicas: readonly { readonly replicaId: number; readonly nodeId: number }[]
 }
 
-class Operator {
+class Admin {
   readonly #node: NodeProcess
 
   constructor(node: NodeProcess) {
@@ -70,25 +70,25 @@ class Operator {
   }
 }
 
-async function withHands<T>(items: readonly T[], work: (item: T) => Promise<void>): Promise<void> {
+async function forEachConcurrently<T>(items: readonly T[], work: (item: T) => Promise<void>): Promise<void> {
   const left = [...items]
-  const hand = async (): Promise<void> => {
+  const worker = async (): Promise<void> => {
     for (let item = left.shift(); item !== undefined; item = left.shift()) await work(item)
   }
-  await Promise.all(Array.from({ length: HANDS }, hand))
+  await Promise.all(Array.from({ length: CONCURRENT_COMMANDS }, worker))
 }
 
-const CUTS = Array.from({ length: RANGES - 1 }, (_, i) => ((i + 1) * 4).toString(16).padStart(2, '0'))
+const SPLIT_KEYS = Array.from({ length: RANGES - 1 }, (_, i) => ((i + 1) * 4).toString(16).padStart(2, '0'))
 const pathOf = ({ rangeId }: Range): string => `/v1/admin/ranges/${rangeId}`
 
-test("clients are unaffected by splits, transfers, moves, a decommission and merges", {
+test('clients are unaffected by splits, transfers, moves, a decommission and merges', {
   timeout: 400_000,
 }, async () => {
   const cluster = await startCluster({ initialRanges: 1 })
   const [first] = cluster.nodes
   const clients = new RecordedClients(cluster, { count: CLIENTS })
   afterTest(() => clients.stop().catch(() => {}))
-  const operator = new Operator(cluster.nodes[1]!)
+  const admin = new Admin(cluster.nodes[1]!)
   clients.start()
   const steps: string[] = []
   let beganAt = performance.now()
@@ -108,23 +108,23 @@ test("clients are unaffected by splits, transfers, moves, a decommission and mer
   const quiet = all
   all = []
 
-  await withHands(CUTS, (key) =>
-    operator.command(
+  await forEachConcurrently(SPLIT_KEYS, (key) =>
+    admin.command(
       async () => {
-        const holder = await operator.holderOf(key)
+        const holder = await admin.holderOf(key)
         return holder.start === key ? undefined : pathOf(holder)
       },
       'split',
       { key },
     ),
   )
-  expect(await operator.ranges()).toHaveLength(RANGES)
-  step(`${CUTS.length} splits`)
+  expect(await admin.ranges()).toHaveLength(RANGES)
+  step(`${SPLIT_KEYS.length} splits`)
 
   for (const round of [1, 2]) {
-    await withHands(await operator.ranges(), async ({ rangeId, replicas, leader }) => {
+    await forEachConcurrently(await admin.ranges(), async ({ rangeId, replicas, leader }) => {
       const node = replicas.find(({ nodeId }) => nodeId !== leader)!.nodeId
-      await operator.command(async () => `/v1/admin/ranges/${rangeId}`, 'transfer-leader', { node })
+      await admin.command(async () => `/v1/admin/ranges/${rangeId}`, 'transfer-leader', { node })
     })
     step(`leaderships, round ${round}`)
   }
@@ -136,32 +136,32 @@ test("clients are unaffected by splits, transfers, moves, a decommission and mer
   fourth.start()
   await fourth.waitUntilReady()
   step('a fourth node')
-  await withHands((await operator.ranges()).slice(0, 8), async ({ rangeId }) => {
+  await forEachConcurrently((await admin.ranges()).slice(0, 8), async ({ rangeId }) => {
     // Placement may move this range to the new node before the command does.
     const withoutIt = async (): Promise<string | undefined> => {
-      const range = (await operator.ranges()).find((one) => one.rangeId === rangeId)
+      const range = (await admin.ranges()).find((one) => one.rangeId === rangeId)
       return range === undefined || range.replicas.some(({ nodeId }) => nodeId === 4) ? undefined : pathOf(range)
     }
-    await operator.command(withoutIt, 'replicas', { add: 4, remove: 1 })
+    await admin.command(withoutIt, 'replicas', { add: 4, remove: 1 })
   })
   step('moves')
-  await operator.command(async () => '/v1/admin/nodes/1', 'decommission')
-  for (const { replicas } of await operator.ranges()) {
+  await admin.command(async () => '/v1/admin/nodes/1', 'decommission')
+  for (const { replicas } of await admin.ranges()) {
     expect(replicas.map(({ nodeId }) => nodeId).sort()).toEqual([2, 3, 4])
   }
   step('decommission')
 
-  const going = CUTS.filter((_, i) => (i + 1) % 4 !== 0)
+  const mergeKeys = SPLIT_KEYS.filter((_, i) => (i + 1) % 4 !== 0)
   const leftOf = async (key: string): Promise<string | undefined> => {
-    const ranges = await operator.ranges()
+    const ranges = await admin.ranges()
     const at = ranges.findIndex(({ start }) => start === key)
     return at < 0 ? undefined : pathOf(ranges[at - 1]!)
   }
-  await withHands(going, async (key) => {
+  await forEachConcurrently(mergeKeys, async (key) => {
     // The command may return an earlier merge that is still running on the same range.
-    while ((await leftOf(key)) !== undefined) await operator.command(() => leftOf(key), 'merge')
+    while ((await leftOf(key)) !== undefined) await admin.command(() => leftOf(key), 'merge')
   })
-  expect(await operator.ranges()).toHaveLength(16)
+  expect(await admin.ranges()).toHaveLength(16)
   step('merges')
   await clients.stop()
 

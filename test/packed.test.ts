@@ -26,7 +26,7 @@ async function examples(): Promise<string[]> {
   return Array.from(runnable.matchAll(/^```js\n([\s\S]*?)^```$/gm), ([, block]) => block!)
 }
 
-test("the installed packages start a node and run the README examples", { timeout: 300_000 }, async () => {
+test('the installed packages start a node and run the README examples', { timeout: 300_000 }, async () => {
   const directory = scratchDirectory()
   const [packs, app] = [join(directory, 'packs'), join(directory, 'app')]
   for (const path of [packs, app]) mkdirSync(path)
@@ -36,12 +36,12 @@ test("the installed packages start a node and run the README examples", { timeou
   writeFileSync(join(app, 'package.json'), '{ "private": true }')
   await npm('npm', ['install', '--prefer-offline', '--no-audit', '--no-fund', ...tarballs], { cwd: app })
 
-  const said = []
+  const printed = []
   for (const example of await examples()) {
     writeFileSync(join(app, 'example.mjs'), example)
-    said.push((await npm(process.execPath, ['example.mjs'], { cwd: app })).stdout)
+    printed.push((await npm(process.execPath, ['example.mjs'], { cwd: app })).stdout)
   }
-  expect(said).toEqual([
+  expect(printed).toEqual([
     'user:2 Grace\n',
     "{ name: 'Grace', seen: true }\n",
     '[ 70, 30 ]\n',

@@ -21,7 +21,7 @@ describe('garbage', () => {
   test.each([
     ['noise', () => randomBytes(4096)],
     ['zeros', () => Buffer.alloc(4096)],
-    ['a WebSocket that is not for nodes', () => Buffer.from(UPGRADE)],
+    ['a WebSocket on the wrong path', () => Buffer.from(UPGRADE)],
     ['an HTTP request', () => Buffer.from('PUT /v1/kv/peer HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\nx')],
   ])('%s', async (_what, bytes) => {
     expect(await exchange(node.process.peerAddress, bytes())).toMatch(/^(HTTP\/1\.1 4\d\d |$)/)
@@ -42,7 +42,7 @@ describe('garbage', () => {
     await node.expectUnharmed()
   })
 
-  test("a malformed guest request", async () => {
+  test('a malformed guest request', async () => {
     const transport = new WebSocketTransport({ listen: ANY_PORT, clock: platformClock, logger: recordTo([]) })
     const asked = transport.ask(node.process.peerAddress, randomBytes(1000), 5_000)
     await expect(asked).rejects.toMatchObject({ code: expect.stringMatching(/^[A-Z_]+$/) })
@@ -52,24 +52,24 @@ describe('garbage', () => {
   test.each([
     ['peer', 2],
     ['client', CLIENT_IDS_FROM + 5],
-  ])("random frames from an accepted %s", async (_who, nodeId) => {
+  ])('random frames from an accepted %s', async (_who, nodeId) => {
     const { clusterId } = await node.process.json('/v1/admin/cluster')
     const peer = await joinMesh({ clusterId, nodeId, incarnation: 1 })
-    await eventually('the node lets it in', () => peer.ups > 0)
+    await eventually('the node accepts the connection', () => peer.ups > 0)
     for (let i = 0; i < 20; i++) peer.transport.send(NODE_ID, randomBytes(64 + i * 50))
     await eventually('the node ends the connection', () => peer.downs > 0)
     await node.expectUnharmed()
   })
 })
 
-describe("the handshake refuses", () => {
+describe('the handshake refuses', () => {
   test.each([
-    ['another cluster', { clusterId: 'another' }],
-    ['this very node', { nodeId: 1 }],
+    ['a node from another cluster', { clusterId: 'another' }],
+    ['a node with the same id', { nodeId: 1 }],
   ])('%s', async (_what, changes) => {
     const { clusterId } = await node.process.json('/v1/admin/cluster')
     const peer = await joinMesh({ clusterId, nodeId: 2, incarnation: 1, ...changes })
-    await eventually('it is refused with a code', () =>
+    await eventually('the handshake is refused', () =>
       peer.logged.some((fields) => fields.code === 'HANDSHAKE_REFUSED' && fields.by === 'peer'),
     )
     expect(peer.ups).toBe(0)
@@ -99,7 +99,7 @@ async function joinMesh(identity: NodeIdentity) {
     },
     onRefused: () => {},
     onFrame: () => {},
-    onGuest: () => Promise.reject(new Error('nobody asks here')),
+    onGuest: () => Promise.reject(new Error('unexpected guest request')),
   })
   transport.identify(identity)
   // A transport never dials its own node id.
@@ -113,10 +113,10 @@ async function pathThatNodesDial(): Promise<string> {
   const server = createServer().listen(0, '127.0.0.1')
   await once(server, 'listening')
   const { port } = server.address() as AddressInfo
-  const knock = once(server, 'upgrade')
+  const upgrade = once(server, 'upgrade')
   const transport = new WebSocketTransport({ listen: ANY_PORT, clock: platformClock, logger: recordTo([]) })
   const asked = transport.ask(`127.0.0.1:${port}`, Buffer.alloc(0), 5_000).catch(() => {})
-  const [request, socket] = await knock
+  const [request, socket] = await upgrade
   socket.destroy()
   await asked
   server.close()

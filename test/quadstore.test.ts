@@ -21,7 +21,7 @@ async function work(backend: Backend): Promise<unknown[]> {
   const store = new Quadstore({ backend, dataFactory: factory })
   await store.open()
   const seen: unknown[] = []
-  const look = async (...pattern: Parameters<Quadstore['get']>): Promise<void> => {
+  const query = async (...pattern: Parameters<Quadstore['get']>): Promise<void> => {
     const { items } = await store.get(...pattern)
     seen.push(items.map(({ subject, object, graph }) => [subject.value, object.value, graph.value]))
   }
@@ -33,19 +33,19 @@ async function work(backend: Backend): Promise<unknown[]> {
     aged('joan', 80),
     aged('grace', 85),
   ])
-  await look({ subject: node('grace') })
-  await look({ predicate: node('knows'), object: node('ada') })
+  await query({ subject: node('grace') })
+  await query({ predicate: node('knows'), object: node('ada') })
   await store.patch(knows('grace', 'joan'), knows('grace', 'joan', 'past'))
   await store.del(aged('joan', 80))
-  await look({}, { limit: 3, reverse: true })
-  await look({ graph: node('past') })
+  await query({}, { limit: 3, reverse: true })
+  await query({ graph: node('past') })
   await once(store.removeMatches(node('grace')), 'end')
-  await look({})
+  await query({})
   await store.close()
   return seen
 }
 
-test("quadstore returns the same results as on classic-level", async () => {
+test('quadstore returns the same results as on classic-level', async () => {
   const directory = scratchDirectory()
   const ours = open(join(directory, 'ours'))
   afterTest(() => ours.close())

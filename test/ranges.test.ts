@@ -33,7 +33,7 @@ async function command(url: string, rangeId: number, name: string, body?: object
 }
 
 /** The midpoints of the 16 initial ranges. */
-const CUTS = Array.from({ length: 16 }, (_, i) => `${i.toString(16)}8`)
+const SPLIT_KEYS = Array.from({ length: 16 }, (_, i) => `${i.toString(16)}8`)
 
 async function split(url: string, key: string): Promise<void> {
   const holder = (await ranges(url)).filter(({ start }) => start <= key).at(-1)!
@@ -50,7 +50,7 @@ function urlsOf(cluster: LocalCluster): string[] {
   return cluster.nodes.map(({ url }) => url)
 }
 
-test("no request fails while ranges split, change leaders and merge", {
+test('no request fails while ranges split, change leaders and merge', {
   timeout: 180_000,
 }, async () => {
   const cluster = await startCluster()
@@ -58,14 +58,14 @@ test("no request fails while ranges split, change leaders and merge", {
   const clients = new RecordedClients(cluster)
   afterTest(() => clients.stop().catch(() => {}))
   clients.start()
-  for (const [i, key] of CUTS.entries()) await split(urls[i % 3]!, key)
-  const cut = await ranges(urls[0]!)
-  expect(cut).toHaveLength(32)
-  for (const { rangeId, leader, replicas } of cut.slice(0, 8)) {
+  for (const [i, key] of SPLIT_KEYS.entries()) await split(urls[i % 3]!, key)
+  const halves = await ranges(urls[0]!)
+  expect(halves).toHaveLength(32)
+  for (const { rangeId, leader, replicas } of halves.slice(0, 8)) {
     const node = replicas.find(({ nodeId }) => nodeId !== leader)!.nodeId
     expect(await command(urls[1]!, rangeId, 'transfer-leader', { node })).toMatchObject({ state: 'done' })
   }
-  for (const [i, key] of CUTS.entries()) await merge(urls[i % 3]!, key)
+  for (const [i, key] of SPLIT_KEYS.entries()) await merge(urls[i % 3]!, key)
   expect(await ranges(urls[2]!)).toHaveLength(16)
   await clients.stop()
   expect([clients.unknownWrites, clients.unserved]).toEqual([0, []])
@@ -75,23 +75,23 @@ test("no request fails while ranges split, change leaders and merge", {
   expect(checkLinearizable(clients.history)).toEqual({ ok: true })
 })
 
-test("running operators end after kill -9 of the placement driver, and new ones work", {
+test('running operators end after kill -9 of the placement driver, and new ones work', {
   timeout: 180_000,
 }, async () => {
   const cluster = await startCluster()
   const clients = new RecordedClients(cluster, { timeoutMs: 2_000 })
   afterTest(() => clients.stop().catch(() => {}))
   clients.start()
-  for (const key of CUTS.slice(0, 4)) await split(cluster.nodes[0]!.url, key)
+  for (const key of SPLIT_KEYS.slice(0, 4)) await split(cluster.nodes[0]!.url, key)
   const driver = await driverOf(cluster)
   const others = cluster.nodes.filter((node) => node !== driver)
   const [one] = others as [NodeProcess]
   // Start operators without waiting for them to finish.
-  const begun = CUTS.slice(4, 8).map(async (key) => {
+  const begun = SPLIT_KEYS.slice(4, 8).map(async (key) => {
     const holder = (await ranges(one.url)).filter(({ start }) => start <= key).at(-1)!
     await fetch(`${one.url}/v1/admin/ranges/${holder.rangeId}/split`, { method: 'POST', body: JSON.stringify({ key }) })
   })
-  const merged = CUTS.slice(0, 4).map(async (key) => {
+  const merged = SPLIT_KEYS.slice(0, 4).map(async (key) => {
     const all = await ranges(one.url)
     const left = all[all.findIndex(({ start }) => start === key) - 1]!
     await fetch(`${one.url}/v1/admin/ranges/${left.rangeId}/merge`, { method: 'POST' })

@@ -87,8 +87,8 @@ export class RecordedClients {
   async readBack(base: string, key: string): Promise<void> {
     const invokedAt = performance.now()
     const answer = await send(base, `/v1/kv/${key}`)
-    const value = valueTold(answer)
-    this.#record({ client: ++this.#clients, key, kind: 'get', value, invokedAt, returnedAt: performance.now() })
+    const value = valueFrom(answer)
+    this.history.push({ client: ++this.#clients, key, kind: 'get', value, invokedAt, returnedAt: performance.now() })
   }
 
   async #run(): Promise<void> {
@@ -123,11 +123,11 @@ export class RecordedClients {
     if (outcome.kind === 'unknown') {
       if (kind === 'get') return true
       this.#unknownWrites++
-      this.#record({ client, key, kind, value, invokedAt, returnedAt: Number.POSITIVE_INFINITY })
+      this.history.push({ client, key, kind, value, invokedAt, returnedAt: Number.POSITIVE_INFINITY })
       return false
     }
-    const told = kind === 'get' ? valueTold(outcome.answer) : value
-    this.#record({ client, key, kind, value: told, invokedAt, returnedAt: performance.now() })
+    const observed = kind === 'get' ? valueFrom(outcome.answer) : value
+    this.history.push({ client, key, kind, value: observed, invokedAt, returnedAt: performance.now() })
     if (kind !== 'get') this.#acknowledgedWrites++
     return true
   }
@@ -161,10 +161,6 @@ export class RecordedClients {
     return `${++this.#values}`
   }
 
-  #record(operation: Operation): void {
-    this.history.push(operation)
-  }
-
   #throwFailure(): void {
     if (this.#failure !== undefined) throw this.#failure
   }
@@ -175,7 +171,7 @@ type Outcome = { kind: 'done'; answer: Answer } | { kind: 'nothing' } | { kind: 
 
 const METHODS = { put: 'PUT', delete: 'DELETE', get: 'GET' } as const
 
-function valueTold(answer: Answer): string | null {
+function valueFrom(answer: Answer): string | null {
   if (answer.status === 404) return null
   if (answer.status !== 200) throw new Error(`GET: ${answer.status} ${answer.body}`)
   return answer.body.toString('utf8')

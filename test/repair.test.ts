@@ -8,7 +8,7 @@ import { get, put } from './http-client.js'
 import { startCluster } from './scratch.js'
 
 /** Lagging and damaged replicas are repaired from their peers automatically. */
-interface Places {
+interface RangeList {
   readonly ranges: readonly {
     readonly rangeId: number
     readonly leader: number | null
@@ -22,12 +22,12 @@ interface Places {
 }
 
 /** Waits until every range has a leader, and a caught-up voter on each of the three nodes. */
-async function untilWhole(node: NodeProcess): Promise<Places> {
+async function untilHealthy(node: NodeProcess): Promise<RangeList> {
   return eventually(
-    'a whole range everywhere',
+    'all ranges are healthy',
     async () => {
-      const places = (await node.json('/v1/admin/ranges')) as Places
-      for (const { rangeId, leader, replicas } of places.ranges) {
+      const list = (await node.json('/v1/admin/ranges')) as RangeList
+      for (const { rangeId, leader, replicas } of list.ranges) {
         expect(leader, `range ${rangeId}`).not.toBeNull()
         expect(replicas.map(({ nodeId }) => nodeId).sort(), `range ${rangeId}`).toEqual([1, 2, 3])
         for (const { type, lag } of replicas) {
@@ -36,7 +36,7 @@ async function untilWhole(node: NodeProcess): Promise<Places> {
           expect(lag, `range ${rangeId}`).toBeLessThan(10)
         }
       }
-      return places
+      return list
     },
     40_000,
   )
@@ -46,7 +46,7 @@ async function metric(node: NodeProcess, name: string): Promise<number> {
   return (await node.metrics()).get(`cordillera_${name}`) ?? 0
 }
 
-test("a node that fell behind the retained log catches up by snapshot, under load", async () => {
+test('a node that fell behind the retained log catches up by snapshot, under load', async () => {
   const cluster = await startCluster({ initialRanges: 1 })
   const [first, second, away] = cluster.nodes as [NodeProcess, NodeProcess, NodeProcess]
   await put(first.url, 'kept', 'from before')
@@ -72,7 +72,7 @@ test("a node that fell behind the retained log catches up by snapshot, under loa
   }
   const count = await writes
   expect(count).toBeGreaterThan(0)
-  await untilWhole(first)
+  await untilHealthy(first)
   expect((await metric(first, 'snapshots_sent_total')) + (await metric(second, 'snapshots_sent_total'))).toBe(
     await metric(away, 'snapshots_installed_total'),
   )
@@ -83,11 +83,11 @@ test("a node that fell behind the retained log catches up by snapshot, under loa
   for (let i = 45; i < 50; i++) expect((await get(away.url, `large${i}`))?.slice(0, 3)).toBe(`${i} `)
 })
 
-test("replicas with a damaged log are replaced under new ids, without data loss", async () => {
+test('replicas with a damaged log are replaced under new ids, without data loss', async () => {
   const cluster = await startCluster({ initialRanges: 8 })
   const [first, second, damaged] = cluster.nodes as [NodeProcess, NodeProcess, NodeProcess]
   for (let i = 0; i < 64; i++) await put(first.url, `${(i % 16).toString(16)}${i}`, `value ${i}`)
-  const before = await untilWhole(first)
+  const before = await untilHealthy(first)
   await damaged.kill()
   // Corrupt a batch in the middle. The batches after it prove that this is not a torn tail.
   const logs = join(damaged.dataPath, 'log')
@@ -99,9 +99,10 @@ test("replicas with a damaged log are replaced under new ids, without data loss"
   damaged.start()
   await damaged.waitUntilReady()
   expect(damaged.log(1e6)).toContain('"event":"replica-silenced"')
-  const after = await untilWhole(first)
-  await eventually('no silenced replica', async () => (await metric(damaged, 'silenced_replicas')) === 0)
-  const idsOf = ({ ranges }: Places): number[] => ranges.flatMap(({ replicas }) => replicas.map((one) => one.replicaId))
+  const after = await untilHealthy(first)
+  await eventually('no quarantined replica', async () => (await metric(damaged, 'silenced_replicas')) === 0)
+  const idsOf = ({ ranges }: RangeList): number[] =>
+    ranges.flatMap(({ replicas }) => replicas.map((one) => one.replicaId))
   const fresh = idsOf(after).filter((id) => !idsOf(before).includes(id))
   expect(fresh.length).toBeGreaterThan(0)
   expect(fresh.length).toBeLessThan(9)
@@ -110,7 +111,7 @@ test("replicas with a damaged log are replaced under new ids, without data loss"
   await damaged.stop()
   damaged.start()
   await damaged.waitUntilReady()
-  await untilWhole(first)
+  await untilHealthy(first)
   await second.kill()
   for (let i = 0; i < 64; i++) {
     const key = `${(i % 16).toString(16)}${i}`
@@ -118,11 +119,11 @@ test("replicas with a damaged log are replaced under new ids, without data loss"
   }
 })
 
-test("comparing hashes detects a replica that lost a key, and it is replaced", async () => {
+test('comparing hashes detects a replica that lost a key, and it is replaced', async () => {
   const cluster = await startCluster({ initialRanges: 4 })
   const [first, , victim] = cluster.nodes as [NodeProcess, NodeProcess, NodeProcess]
   for (let i = 0; i < 16; i++) await put(first.url, `${i.toString(16)}-key`, `value ${i}`)
-  const before = await untilWhole(first)
+  const before = await untilHealthy(first)
   const { rangeId } = (await rangeOf(first, '7-key'))!
   const hashes = async (): Promise<Set<string | null>> => {
     const { ranges } = (await first.json(`/v1/admin/hash?range=${rangeId}`)) as Hashes
@@ -139,23 +140,23 @@ test("comparing hashes detects a replica that lost a key, and it is replaced", a
   await database.close()
   victim.start()
   await victim.waitUntilReady()
-  await untilWhole(first)
+  await untilHealthy(first)
 
   expect((await hashes()).size).toBe(2)
   expect(cluster.nodes.some((node) => node.log(1e6).includes('"event":"replicas-diverged"'))).toBe(true)
-  const idOnVictim = async ({ ranges }: Places): Promise<number> => {
+  const idOnVictim = async ({ ranges }: RangeList): Promise<number> => {
     const nodeId = await victim.nodeId()
     const range = ranges.find((one) => one.rangeId === rangeId)!
     return range.replicas.find((one) => one.nodeId === nodeId)!.replicaId
   }
   const wrong = await idOnVictim(before)
-  await eventually('another replica in its place', async () => (await idOnVictim(await untilWhole(first))) !== wrong)
+  await eventually('another replica in its place', async () => (await idOnVictim(await untilHealthy(first))) !== wrong)
   expect((await hashes()).size).toBe(1)
   expect(await get(victim.url, '7-key')).toBe('value 7')
 })
 
-async function rangeOf(node: NodeProcess, key: string): Promise<Places['ranges'][number] | undefined> {
-  const { ranges } = (await node.json(`/v1/admin/ranges?key=${key}`)) as Places
+async function rangeOf(node: NodeProcess, key: string): Promise<RangeList['ranges'][number] | undefined> {
+  const { ranges } = (await node.json(`/v1/admin/ranges?key=${key}`)) as RangeList
   return ranges[0]
 }
 

@@ -1,23 +1,13 @@
-import { spawn } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { FAULT_KINDS } from '@cordillera/simulator'
 import { expect, test } from 'vitest'
+import { runScript } from './run-script.js'
 
 const SIM = fileURLToPath(new URL('../tools/sim.mjs', import.meta.url))
 
-function sim(...args: string[]): Promise<{ code: number | null; out: string; err: string }> {
-  const child = spawn(process.execPath, [SIM, ...args], { stdio: ['ignore', 'pipe', 'pipe'] })
-  const output = { out: '', err: '' }
-  child.stdout.on('data', (text) => {
-    output.out += text
-  })
-  child.stderr.on('data', (text) => {
-    output.err += text
-  })
-  return new Promise((resolve) => child.on('close', (code) => resolve({ code, ...output })))
-}
+const sim = (...args: string[]) => runScript(SIM, args)
 
-test("100 seeds pass, and 50 of them give identical results in two processes", {
+test('100 seeds pass, and 50 of them give identical results in two processes', {
   timeout: 900_000,
 }, async () => {
   const runs = await Promise.all([sim('--seeds', '1..75', '--json'), sim('--seeds', '26..100', '--json')])
@@ -39,14 +29,14 @@ test("100 seeds pass, and 50 of them give identical results in two processes", {
   for (const { err } of runs) {
     const summary = err.trim().split('\n').at(-1)
     expect(summary).toMatch(
-      /^75 seeds, 0 failed; \d+ ms at the median of the \d+ of three nodes .* [\d.]+ in the idlest$/,
+      /^75 seeds, 0 failed; median \d+ ms of CPU over \d+ busy three-node seeds; .* [\d.]+ in the idlest seed$/,
     )
     console.log(summary)
   }
 })
 
-test("the printed options replay the same run", async () => {
-  const [seed] = await Promise.all([sim('--seed', '7', '--json')])
+test('the printed options replay the same run', async () => {
+  const seed = await sim('--seed', '7', '--json')
   const { options, traceHash } = JSON.parse(seed.out)
   const again = await sim('--options', JSON.stringify(options), '--json')
   expect(JSON.parse(again.out).traceHash).toBe(traceHash)

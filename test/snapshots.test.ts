@@ -1,32 +1,32 @@
 import { expect, test } from 'vitest'
 import type { LocalCluster, NodeProcess } from '../tools/local-cluster.mjs'
 import { eventually } from './eventually.js'
-import { PromiseClients } from './promise-clients.js'
+import { InvariantClients } from './invariant-clients.js'
 import { afterTest, startCluster } from './scratch.js'
 
 const SYSTEM_RANGE = 1
 
-test("kill -9 of the oracle causes no torn snapshot and no lost or double increment", {
+test('kill -9 of the oracle causes no torn snapshot and no lost or double increment', {
   timeout: 300_000,
 }, async () => {
   const cluster = await startCluster()
-  const clients = new PromiseClients(cluster)
+  const clients = new InvariantClients(cluster)
   afterTest(() => clients.stop().catch(() => {}))
   clients.start()
-  await more(clients)
+  await untilProgress(clients)
   const killed = new Set<string>()
   for (let i = 0; i < 3; i++) {
     const node = await oracleNode(cluster)
     killed.add(node.name)
     await node.kill()
-    await more(clients)
+    await untilProgress(clients)
     node.start()
     await node.waitUntilReady()
-    await more(clients)
+    await untilProgress(clients)
   }
   await Promise.all(cluster.nodes.map((node) => node.kill()))
   await cluster.start()
-  await more(clients)
+  await untilProgress(clients)
   await clients.stop()
   console.log(`oracles killed on ${[...killed].join(', ')}: ${JSON.stringify(clients.counts)}`)
   expect(clients.violations).toEqual([])
@@ -34,7 +34,7 @@ test("kill -9 of the oracle causes no torn snapshot and no lost or double increm
   expect(clients.counts.mismatches).toBeGreaterThan(0)
 })
 
-async function more({ counts, violations }: PromiseClients): Promise<void> {
+async function untilProgress({ counts, violations }: InvariantClients): Promise<void> {
   const { rounds, snapshots, increments } = counts
   await eventually(
     'progress of every client',

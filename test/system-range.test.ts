@@ -1,44 +1,36 @@
-import { spawn } from 'node:child_process'
 import { rmSync } from 'node:fs'
 import { expect, test } from 'vitest'
 import { bin, type NodeProcess } from '../tools/local-cluster.mjs'
 import { eventually } from './eventually.js'
 import { get, put } from './http-client.js'
+import { runScript } from './run-script.js'
 import { newCluster, newNode } from './scratch.js'
 
 /**
  * Two of three nodes are lost, so the system range has no majority. After the recovery, one of them
  * returns with its old disk and a new node replaces the other.
  */
-function recover({ url }: NodeProcess, rangeId: number): Promise<string> {
-  return new Promise((resolve, reject) => {
-    const command = [bin, 'range', 'recover', `${rangeId}`, '--unsafe', '--yes', '--endpoint', url]
-    const child = spawn(process.execPath, command, { stdio: ['ignore', 'ignore', 'pipe'] })
-    let said = ''
-    child.stderr.on('data', (chunk) => {
-      said += chunk
-    })
-    child.on('error', reject)
-    child.on('close', (code) => resolve(`${code} ${said}`))
-  })
+function recover({ url }: NodeProcess, rangeId: number) {
+  return runScript(bin, ['range', 'recover', `${rangeId}`, '--unsafe', '--yes', '--endpoint', url])
 }
 
-test("`range recover` revives a cluster that lost its system range", { timeout: 240_000 }, async () => {
+test('`range recover` revives a cluster that lost its system range', { timeout: 240_000 }, async () => {
   const cluster = await newCluster({ nodes: 3, initialRanges: 1 })
   for (const node of cluster.nodes) node.start()
   await cluster.waitUntilReady(90_000)
   const [left, returning, gone] = cluster.nodes as [NodeProcess, NodeProcess, NodeProcess]
   await put(left.url, 'key', 'before')
-  await eventually('every node has it', async () => (await get(left.url, 'key')) === 'before')
+  await eventually('the value is readable', async () => (await get(left.url, 'key')) === 'before')
   await Promise.all([returning.kill(), gone.kill()])
   rmSync(gone.dataPath, { recursive: true })
 
   for (const rangeId of [1, 2]) {
     const isDone = async (): Promise<true> => {
-      expect(await recover(left, rangeId)).toMatch(/^0 /)
+      const { code, err } = await recover(left, rangeId)
+      expect(code, err).toBe(0)
       return true
     }
-    await eventually('it is recovered', isDone, 90_000)
+    await eventually('the range is recovered', isDone, 90_000)
   }
   expect(await get(left.url, 'key')).toBe('before')
   await put(left.url, 'key', 'after')
@@ -49,7 +41,7 @@ test("`range recover` revives a cluster that lost its system range", { timeout: 
   await Promise.all([returning, joining].map((node) => node.waitUntilReady(90_000)))
   const members = [left, returning, joining]
   await eventually(
-    'each range has one replica on each of the three',
+    'each range has one replica on each node',
     async () => {
       const ids = await Promise.all(members.map((node) => node.nodeId()))
       for (const node of members) {

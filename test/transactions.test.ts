@@ -11,7 +11,7 @@ function database(): Cordillera<string, number> {
   return db
 }
 
-test("a transaction reads one snapshot plus its own writes, which stay private until it commits", async () => {
+test('a transaction reads one snapshot plus its own writes, which stay private until it commits', async () => {
   const db = database()
   const [sub, same] = [db.sublevel<string, number>('sub', { valueEncoding: 'json' }), { valueEncoding: 'json' }]
   await db.batch(['a', 'b', 'c', 'd'].map((key, i) => ({ type: 'put' as const, key, value: i })))
@@ -60,7 +60,7 @@ test("a transaction reads one snapshot plus its own writes, which stay private u
   expect(events).toContain('put b')
 })
 
-test("a transaction that throws writes nothing, and transactions do not nest", async () => {
+test('a transaction that throws writes nothing, and transactions do not nest', async () => {
   const db = database()
   const failure = new Error('no')
   const attempt = db.transaction(async (tx) => {
@@ -107,7 +107,7 @@ test('no update is lost', async () => {
   expect(await db.get('counter')).toBe(30 - failures.length)
 })
 
-test("snapshot isolation allows write skew, and serializable isolation prevents it", async () => {
+test('snapshot isolation allows write skew, and serializable isolation prevents it', async () => {
   const db = database()
   for (const isolation of ['snapshot', 'serializable'] as const) {
     await db.batch([
@@ -133,7 +133,7 @@ test("snapshot isolation allows write skew, and serializable isolation prevents 
   }
 })
 
-test("a serializable transaction detects phantoms", async () => {
+test('a serializable transaction detects phantoms', async () => {
   const db = database()
   let runs = 0
   await db.transaction(
@@ -147,7 +147,7 @@ test("a serializable transaction detects phantoms", async () => {
   expect([runs, await db.get('items')]).toEqual([2, 1])
 })
 
-test("a key that was created and deleted concurrently causes a conflict", async () => {
+test('a key that was created and deleted concurrently causes a conflict', async () => {
   const db = database()
   let runs = 0
   await db.transaction(async (tx) => {
@@ -161,7 +161,7 @@ test("a key that was created and deleted concurrently causes a conflict", async 
   expect([runs, await db.get('lock')]).toEqual([2, 2])
 })
 
-test("an earlier clear() does not delete the writes of a transaction", async () => {
+test('an earlier clear() does not delete the writes of a transaction', async () => {
   const db = database()
   const keys = Array.from({ length: 12_000 }, (_, i) => `${i}`.padStart(5, '0'))
   await db.batch(keys.map((key) => ({ type: 'put' as const, key, value: 0 })))
@@ -171,7 +171,7 @@ test("an earlier clear() does not delete the writes of a transaction", async () 
   expect(await db.iterator().all()).toEqual([[keys[keys.length - 1], 1]])
 })
 
-test("a transaction that waits to retry keeps the process alive", async () => {
+test('a transaction that waits to retry keeps the process alive', async () => {
   const script = `
     import { open } from 'cordillera'
     const db = open(${JSON.stringify(join(scratchDirectory(), 'db'))})
@@ -187,7 +187,7 @@ test("a transaction that waits to retry keeps the process alive", async () => {
   expect((await run).stdout).toBe('5 own\n')
 })
 
-test("writes in a transaction reject ttl and ifVersion", async () => {
+test('writes in a transaction reject ttl and ifVersion', async () => {
   const db = database()
   const refused = expect.objectContaining({ code: 'BAD_REQUEST' })
   await db.transaction(async (tx) => {

@@ -14,9 +14,9 @@ import { mutants } from './mutants.mjs'
  * Exits with 1 if a mutant survives, or if that test or seed also fails without the mutant. A
  * simulator crash does not count as a catch.
  */
-const HELP = `npm run bug-bank -- [NAME …] [options]      (all mutants, or these)
-  --by-seeds        those alone that the simulator must catch
-  --seeds N         at most so many of them for a mutant (500)`
+const HELP = `npm run bug-bank -- [NAME …] [options]      (default: all mutants)
+  --by-seeds        run only the mutants that the simulator must catch
+  --seeds N         maximum seeds per mutant (default: 500)`
 const root = fileURLToPath(new URL('..', import.meta.url))
 const { values: flags, positionals } = parseArgs({
   allowPositionals: true,
@@ -34,7 +34,7 @@ const chosen = mutants.filter(
   ({ name, profile }) =>
     (positionals.length === 0 || positionals.includes(name)) && (!flags['by-seeds'] || profile !== undefined),
 )
-if (chosen.length === 0) throw new Error(`no such mutant; there are ${mutants.map(({ name }) => name).join(', ')}`)
+if (chosen.length === 0) throw new Error(`No such mutant. Choose from: ${mutants.map(({ name }) => name).join(', ')}`)
 
 const copy = mkdtempSync(join(tmpdir(), 'cordillera-bug-bank-'))
 process.on('exit', () => rmSync(copy, { recursive: true, force: true }))
@@ -45,10 +45,10 @@ let bySeeds = 0
 copyRepository()
 for (const test of new Set(chosen.flatMap((mutant) => mutant.test ?? []))) {
   const failure = runTests(test)
-  if (failure !== undefined) throw new Error(`without a mutant there fail ${failure}`)
+  if (failure !== undefined) throw new Error(`tests fail even without a mutant: ${failure}`)
 }
 for (const mutant of chosen) {
-  const caught = look(mutant)
+  const caught = tryMutant(mutant)
   if (caught === undefined) survivors++
   else if (mutant.profile !== undefined) bySeeds++
   console.log(`${caught === undefined ? 'SURVIVED' : 'caught  '} ${mutant.name}: ${caught ?? mutant.row}`)
@@ -56,7 +56,7 @@ for (const mutant of chosen) {
 build()
 for (const { profile, seed } of catching.values()) {
   const violation = simulate(profile, seed, seed)?.violation
-  if (violation !== undefined) throw new Error(`without a mutant seed ${seed} of ${profile} fails: ${violation}`)
+  if (violation !== undefined) throw new Error(`seed ${seed} of ${profile} fails even without a mutant: ${violation}`)
 }
 console.log(`${chosen.length - survivors} of ${chosen.length} mutants caught, ${bySeeds} of them by seeds`)
 process.exitCode = survivors === 0 ? 0 : 1
@@ -85,10 +85,10 @@ function build() {
  * @param {import('./mutants.mjs').Mutant} mutant
  * @returns {string | undefined} the failure, or undefined if the mutant survived
  */
-function look({ file, find, put, profile = 'swarm', seed, test }) {
+function tryMutant({ file, find, put, profile = 'swarm', seed, test }) {
   const path = join(copy, file)
   const source = readFileSync(path, 'utf8')
-  if (source.split(find).length !== 2) throw new Error(`${file} does not have this once: ${find}`)
+  if (source.split(find).length !== 2) throw new Error(`${file} must contain this text exactly once: ${find}`)
   writeFileSync(
     path,
     source.replace(find, () => put),
@@ -131,6 +131,6 @@ function simulate(profile, from, to) {
   if (status === 0) return undefined
   const last = status === 1 ? JSON.parse(stdout.trim().split('\n').at(-1) ?? '') : undefined
   if (last?.verdict !== 'fail')
-    throw new Error(`the simulator ended with ${status ?? signal}, without a verdict\n${stderr}`)
+    throw new Error(`the simulator exited with ${status ?? signal}, without a verdict\n${stderr}`)
   return { seed: Number(last.seed), violation: String(last.violations[0].split('\n')[0]) }
 }

@@ -32,7 +32,7 @@ beforeEach(async () => {
 
 afterEach(() => rmSync(root, { recursive: true, force: true }))
 
-test("a valid repository has no problems", () => {
+test('a valid repository has no problems', () => {
   expect(problems()).toEqual([])
 })
 
@@ -60,7 +60,7 @@ describe('imports', () => {
     expect(rules()).toContain(rule)
   })
 
-  test("an import in a comment is ignored", async () => {
+  test('an import in a comment is ignored', async () => {
     await append('packages/base/src/index.ts', "/*\nimport { a } from '@cordillera/rpc'\n*/\n")
     expect(problems()).toEqual([])
   })
@@ -78,7 +78,7 @@ describe('manifests', () => {
     expect(rules()).toContain('dependency-unused')
   })
 
-  test("exports other than \".\"", async () => {
+  test('exports other than "."', async () => {
     await change('packages/base/package.json', { exports: { '.': './dist/index.js', './deep': './dist/deep.js' } })
     expect(rules()).toEqual(['exports'])
   })
@@ -88,7 +88,7 @@ describe('manifests', () => {
     expect(rules()).toEqual(['exports'])
   })
 
-  test("a version that differs from the top-level version", async () => {
+  test('a version that differs from the top-level version', async () => {
     await change('packages/base/package.json', { version: '1.0.1' })
     expect(rules()).toContain('version')
   })
@@ -98,18 +98,18 @@ describe('manifests', () => {
     expect(rules()).toEqual(['version'])
   })
 
-  test("a missing reference and an extra one", async () => {
+  test('a missing reference and an extra one', async () => {
     await change('packages/rpc/tsconfig.json', { references: [{ path: '../ranges' }] })
     expect(rules()).toEqual(['references', 'references'])
   })
 
-  test("a new package that is not registered or documented", async () => {
+  test('a new package that is not registered or documented', async () => {
     await write('packages/extra/package.json', manifest('extra'))
     expect(rules()).toEqual(['unknown-package', 'readme', 'references', 'readme'])
   })
 })
 
-test("reports a broken link", async () => {
+test('reports a broken link', async () => {
   await write('test/README.md', '[here](../packages/base/README.md) [web](https://example.org/a) [gone](gone.test.ts)')
   expect(problems()).toEqual([expect.objectContaining({ rule: 'link', at: 'test/README.md' })])
 })
@@ -135,7 +135,7 @@ describe('sources', () => {
     expect(rules()).toEqual([rule])
   })
 
-  test("tests may use real randomness", async () => {
+  test('tests may use real randomness', async () => {
     await append('packages/rpc/src/two.test.ts', `const a = ${random}\n`)
     expect(problems()).toEqual([])
   })

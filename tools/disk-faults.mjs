@@ -11,14 +11,14 @@ const CALLS = 'pwrite64,pwritev,fdatasync,fsync'
 
 /** Returns the reason why `strace` is unusable on this machine, or undefined if it works. */
 export async function whyNoTracing() {
-  if (process.platform !== 'linux') return 'strace is for Linux'
+  if (process.platform !== 'linux') return 'strace requires Linux'
   if (spawnSync('strace', ['-V']).status !== 0) return 'strace is not installed (apt-get install strace)'
   const target = spawn('sleep', ['30'], { stdio: 'ignore' })
   try {
     const { refused, end } = attach(target.pid ?? 0, ['-e', 'trace=none'])
     const why = await Promise.race([refused, pause(500)])
     await end()
-    return why === undefined ? undefined : `strace may not attach to a process: ${why}`
+    return why === undefined ? undefined : `strace cannot attach to a process: ${why}`
   } finally {
     target.kill('SIGKILL')
   }
@@ -44,13 +44,13 @@ function attach(pid, options) {
   const child = spawn('strace', ['-f', '-qq', '-o', '/dev/null', '-p', String(pid), ...options], {
     stdio: ['ignore', 'ignore', 'pipe'],
   })
-  let said = ''
+  let output = ''
   child.stderr.on('data', (bytes) => {
-    said += bytes
+    output += bytes
   })
   const exited = new Promise((resolve) => child.once('exit', resolve))
   /** Resolves to the error output if `strace` fails. */
-  const refused = exited.then((code) => (code === 0 ? undefined : said.trim().replaceAll('\n', '; ')))
+  const refused = exited.then((code) => (code === 0 ? undefined : output.trim().replaceAll('\n', '; ')))
   const end = async () => {
     // SIGINT makes strace detach and leave the process running.
     child.kill('SIGINT')
@@ -72,8 +72,8 @@ export class SmallDisk {
   }
 
   /** Returns the reason why mounting fails, or undefined if it works. @param {string} scratch */
-  static whyNone(scratch) {
-    if (process.platform !== 'linux') return 'small file systems are mounted on Linux only'
+  static whyUnavailable(scratch) {
+    if (process.platform !== 'linux') return 'mounting a tmpfs requires Linux'
     try {
       new SmallDisk(join(scratch, 'probe'), 1).unmount()
       return undefined
@@ -89,7 +89,7 @@ export class SmallDisk {
 
   /** Fills the disk until only `leftBytes` are free. @param {number} leftBytes */
   fill(leftBytes) {
-    const file = openSync(join(this.path, 'of-others'), 'a')
+    const file = openSync(join(this.path, 'filler'), 'a')
     try {
       const chunk = Buffer.alloc(1 << 20)
       for (let left = this.freeBytes - leftBytes; left > 0; left = this.freeBytes - leftBytes) {
@@ -104,7 +104,7 @@ export class SmallDisk {
 
   /** Undoes {@link fill}. */
   empty() {
-    rmSync(join(this.path, 'of-others'), { force: true })
+    rmSync(join(this.path, 'filler'), { force: true })
   }
 
   unmount() {

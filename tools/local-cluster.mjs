@@ -76,13 +76,13 @@ export class NodeProcess {
   /** Throws if the node is not running. */
   get pid() {
     const pid = this.child?.pid
-    if (pid === undefined) throw new Error(`${this.name} does not run\n${this.log()}`)
+    if (pid === undefined) throw new Error(`${this.name} is not running\n${this.log()}`)
     return pid
   }
 
   /** Starts the process; see {@link waitUntilReady}. @param {readonly string[]} [flags] */
   start(flags = this.flags) {
-    if (this.child !== undefined) throw new Error(`${this.name} runs already`)
+    if (this.child !== undefined) throw new Error(`${this.name} is already running`)
     const addresses = ['--http', this.httpAddress, '--peer', this.peerAddress]
     const output = openSync(this.logPath, 'a')
     const command = [this.bin, 'start', '--data', this.dataPath, ...addresses, ...flags]
@@ -130,8 +130,9 @@ export class NodeProcess {
   async waitUntilReady(timeoutMs = START_TIMEOUT_MS) {
     const deadlineMs = performance.now() + timeoutMs
     while (!(await this.isReady())) {
-      if (!this.isRunning) throw new Error(`${this.name} ended while it started\n${this.log()}`)
-      if (performance.now() > deadlineMs) throw new Error(`${this.name} is not ready in ${timeoutMs} ms\n${this.log()}`)
+      if (!this.isRunning) throw new Error(`${this.name} exited during start-up\n${this.log()}`)
+      if (performance.now() > deadlineMs)
+        throw new Error(`${this.name} is not ready after ${timeoutMs} ms\n${this.log()}`)
       await pause(20)
     }
   }
@@ -158,7 +159,7 @@ export class NodeProcess {
     const { nodes } = await this.json('/v1/admin/nodes')
     /** @type {{ nodeId: number, httpAddress: string } | undefined} */
     const self = nodes.find((/** @type {{ httpAddress: string }} */ node) => node.httpAddress === this.httpAddress)
-    if (self === undefined) throw new Error(`${this.name} is no member`)
+    if (self === undefined) throw new Error(`${this.name} is not a member of the cluster`)
     return self.nodeId
   }
 
@@ -241,7 +242,7 @@ export async function freePorts(count) {
     if (await isFree(candidate)) ports.push(candidate)
     candidate = candidate === LAST_PORT ? FIRST_PORT : candidate + 1
   }
-  if (ports.length < count) throw new Error(`no ${count} free ports from ${FIRST_PORT} to ${LAST_PORT}`)
+  if (ports.length < count) throw new Error(`cannot find ${count} free ports from ${FIRST_PORT} to ${LAST_PORT}`)
   return ports
 }
 

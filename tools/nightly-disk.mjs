@@ -50,7 +50,7 @@ class Trial {
     const trial = new Trial(cluster, disks)
     try {
       await cluster.start()
-      await trial.until(async () => (await trial.leaders()).every((count) => count > 0), 30_000, 'leaders everywhere')
+      await trial.until(async () => (await trial.leaders()).every((count) => count > 0), 30_000, 'leaders on all nodes')
     } catch (error) {
       await trial.end()
       throw error
@@ -111,7 +111,7 @@ class Trial {
   async until(holds, ms, what) {
     const deadline = performance.now() + ms
     while (!(await holds())) {
-      if (performance.now() > deadline) throw new Error(`not within ${ms} ms: ${what}`)
+      if (performance.now() > deadline) throw new Error(`timed out after ${ms} ms waiting for: ${what}`)
       await pause(100)
     }
   }
@@ -127,9 +127,9 @@ class Trial {
   }
 
   /** Waits for a node to exit. @param {import('./local-cluster.mjs').NodeProcess} node */
-  async endOf(node) {
+  async exitOf(node) {
     const { exited } = node
-    await this.until(() => !node.isRunning, 30_000, `${node.name} ends`)
+    await this.until(() => !node.isRunning, 30_000, `${node.name} exits`)
     return exited
   }
 
@@ -139,10 +139,10 @@ class Trial {
     for (const [key, value] of this.acknowledged) {
       for (const through of this.nodes.keys()) {
         const { status, text } = await this.request(through, 'GET', key)
-        expect(status === 200 && text === value, `${key} is ${status} ${text}, acknowledged was ${value}`)
+        expect(status === 200 && text === value, `${key} is ${status} ${text}, but ${value} was acknowledged`)
       }
     }
-    return `${this.acknowledged.size} acknowledged values are there`
+    return `${this.acknowledged.size} acknowledged values survived`
   }
 }
 
@@ -153,23 +153,23 @@ function expect(holds, what) {
 
 /** @param {{ statuses: Set<number>, slowestMs: number }} result @param {number} status @param {number} ms */
 function expectAll({ statuses, slowestMs }, status, ms) {
-  expect(statuses.size === 1 && statuses.has(status), `answers ${[...statuses].join(', ')}, not ${status}`)
-  expect(slowestMs < ms, `an answer took ${Math.round(slowestMs)} ms, not less than ${ms}`)
+  expect(statuses.size === 1 && statuses.has(status), `got status ${[...statuses].join(', ')}, not ${status}`)
+  expect(slowestMs < ms, `a request took ${Math.round(slowestMs)} ms; the limit is ${ms} ms`)
 }
 
 /** @param {Trial} trial */
 async function failedSync(trial) {
   expectAll(await trial.put(0), 204, 3_000)
   const victim = trial.nodes[1]
-  if (victim === undefined) throw new Error('three nodes')
+  if (victim === undefined) throw new Error('expected three nodes')
   const fault = await injectIntoLog(victim, 'error=EIO')
   await trial.put(0)
-  const { code } = await trial.endOf(victim)
+  const { code } = await trial.exitOf(victim)
   await fault.end()
-  expect(code === 1, `the process ended with ${code}`)
-  expect(victim.log(200).includes('DISK_FAILED'), 'it says DISK_FAILED')
-  await trial.until(async () => (await trial.putOne(0, '0')).status === 204, 10_000, 'the others go on')
-  await trial.until(async () => (await trial.put(2)).statuses.size === 1, 10_000, 'every range goes on')
+  expect(code === 1, `the process exited with ${code}`)
+  expect(victim.log(200).includes('DISK_FAILED'), 'the node did not log DISK_FAILED')
+  await trial.until(async () => (await trial.putOne(0, '0')).status === 204, 10_000, 'a write succeeds')
+  await trial.until(async () => (await trial.put(2)).statuses.size === 1, 10_000, 'every range serves')
   victim.start()
   return trial.checkAcknowledged()
 }
@@ -177,7 +177,7 @@ async function failedSync(trial) {
 /** @param {Trial} trial */
 async function stalledSync(trial) {
   const victim = trial.nodes[2]
-  if (victim === undefined) throw new Error('three nodes')
+  if (victim === undefined) throw new Error('expected three nodes')
   const fault = await injectIntoLog(victim, 'delay_enter=90000000')
   const stalledAt = performance.now()
   const first = await trial.put(0)
@@ -193,70 +193,70 @@ async function stalledSync(trial) {
     await pause(500)
   }
   const stoppedMs = performance.now() - stalledAt
-  expect(hasStopped(), 'it stops itself')
-  await trial.until(async () => (await trial.request(2, 'GET', '0')).status === 0, 2_000, 'its connections are gone')
+  expect(hasStopped(), 'the node did not stop itself')
+  await trial.until(async () => (await trial.request(2, 'GET', '0')).status === 0, 2_000, 'the port closes')
   // The process cannot exit while strace holds one of its threads, just as with a real stall.
   await fault.end()
-  const { signal } = await trial.endOf(victim)
-  expect(signal === 'SIGKILL', `it ended by ${signal}`)
+  const { signal } = await trial.exitOf(victim)
+  expect(signal === 'SIGKILL', `the node exited on signal ${signal}`)
   victim.start()
   await trial.checkAcknowledged()
-  return `slowest write ${Math.round(first.slowestMs)} ms at first, ${Math.round(slowestMs)} ms then; without leaderships after ${Math.round(gaveUpMs)} ms, stopped after ${Math.round(stoppedMs)} ms`
+  return `slowest write ${Math.round(first.slowestMs)} ms at first, ${Math.round(slowestMs)} ms later; gave up its leaderships after ${Math.round(gaveUpMs)} ms, stopped after ${Math.round(stoppedMs)} ms`
 }
 
 /** @param {Trial} trial */
 async function slowSyncs(trial) {
   const victim = trial.nodes[1]
-  if (victim === undefined) throw new Error('three nodes')
+  if (victim === undefined) throw new Error('expected three nodes')
   const fault = await injectIntoLog(victim, 'delay_exit=400000')
   const beganAt = performance.now()
   let gaveUpMs = 0
   while (gaveUpMs === 0) {
     await trial.put(0)
     if ((await trial.leaders())[1] === 0) gaveUpMs = performance.now() - beganAt
-    expect(performance.now() - beganAt < 40_000, 'it gives up its leaderships')
+    expect(performance.now() - beganAt < 40_000, 'the slow node kept its leaderships')
   }
   const result = await trial.put(2)
   await fault.end()
   expectAll(result, 204, 1_000)
   await trial.leadsAgain(1)
   await trial.checkAcknowledged()
-  return `without leaderships after ${Math.round(gaveUpMs)} ms; slowest write then ${Math.round(result.slowestMs)} ms`
+  return `gave up its leaderships after ${Math.round(gaveUpMs)} ms; slowest write then ${Math.round(result.slowestMs)} ms`
 }
 
 /** @param {Trial} trial */
 async function fullDisks(trial) {
   const [first, second, third] = trial.disks
-  if (first === undefined || second === undefined || third === undefined) throw new Error('three disks')
+  if (first === undefined || second === undefined || third === undefined) throw new Error('expected three disks')
   expectAll(await trial.put(0), 204, 3_000)
   second.fill((RESERVE_MIB / 2) * MIB)
   await trial.leadsNothing(1)
   expectAll(await trial.put(1), 204, 2_000)
 
   third.fill((RESERVE_MIB / 2) * MIB)
-  await trial.until(async () => (await trial.putOne(0, '0')).status === 507, 5_000, 'values are refused')
+  await trial.until(async () => (await trial.putOne(0, '0')).status === 507, 5_000, 'a write is refused')
   await pause(1_000)
   for (const through of [0, 1, 2]) expectAll(await trial.put(through), 507, 500)
   for (const [key, value] of [...trial.acknowledged].slice(0, 8)) {
-    expect((await trial.request(1, 'GET', key)).text === value, 'reads go on')
+    expect((await trial.request(1, 'GET', key)).text === value, 'a read failed')
   }
   const [gone] = trial.acknowledged.keys()
   trial.acknowledged.delete(gone ?? '')
-  expect((await trial.request(2, 'DELETE', gone ?? '')).status === 204, 'deletes go on')
+  expect((await trial.request(2, 'DELETE', gone ?? '')).status === 204, 'a delete failed')
   const health = String((await trial.nodes[0]?.json('/v1/admin/cluster'))?.health)
-  expect(health.includes('nearly full'), `the cluster says: ${health}`)
+  expect(health.includes('nearly full'), `unexpected cluster health: ${health}`)
 
   second.empty()
   third.empty()
   const emptiedAt = performance.now()
-  await trial.until(async () => (await trial.put(0)).statuses.has(204), 10_000, 'values are taken again')
+  await trial.until(async () => (await trial.put(0)).statuses.has(204), 10_000, 'writes resume')
   const recoveredMs = performance.now() - emptiedAt
   expect(
     trial.nodes.every(({ isRunning }) => isRunning),
-    'nobody stopped',
+    'a node stopped',
   )
   await trial.checkAcknowledged()
-  return `taken again ${Math.round(recoveredMs)} ms after there was room`
+  return `writes resumed ${Math.round(recoveredMs)} ms after space was freed`
 }
 
 /**
@@ -280,9 +280,9 @@ async function disksFullOfValues(trial) {
     const statuses = await Promise.all(Array.from({ length: 8 }, (_, j) => write(i + j)))
     refused = statuses.filter((status) => status === 507).length
   }
-  expect(refused > 0, 'values are refused')
+  expect(refused > 0, 'no write was refused')
   for (const node of trial.nodes) node.kill()
-  for (const node of trial.nodes) await trial.endOf(node)
+  for (const node of trial.nodes) await trial.exitOf(node)
   for (const node of trial.nodes) node.start()
   await trial.cluster.waitUntilReady(60_000)
   for (const key of keys) {
@@ -290,12 +290,12 @@ async function disksFullOfValues(trial) {
     await trial.until(isDeleted, 20_000, `${key} is deleted`)
   }
   const deletedAt = performance.now()
-  await trial.until(async () => (await trial.put(1)).statuses.has(204), 120_000, 'values are taken again')
+  await trial.until(async () => (await trial.put(1)).statuses.has(204), 120_000, 'writes resume')
   expect(
     trial.nodes.every(({ isRunning }) => isRunning),
-    'nobody stopped',
+    'a node stopped',
   )
-  return `${keys.length} values; taken again ${Math.round(performance.now() - deletedAt)} ms after they were deleted`
+  return `${keys.length} values; writes resumed ${Math.round(performance.now() - deletedAt)} ms after the deletes`
 }
 
 /**
@@ -303,7 +303,7 @@ async function disksFullOfValues(trial) {
  *
  * @param {Trial} trial
  */
-async function noRoomAtAll(trial) {
+async function completelyFullDisks(trial) {
   expectAll(await trial.put(0), 204, 3_000)
   for (const disk of trial.disks) disk.fill(0)
   const fullAt = performance.now()
@@ -315,7 +315,7 @@ async function noRoomAtAll(trial) {
   for (const disk of trial.disks) disk.empty()
   for (const node of stopped) node.start()
   await trial.cluster.waitUntilReady(60_000)
-  await trial.until(async () => (await trial.put(1)).statuses.has(204), 10_000, 'values are taken again')
+  await trial.until(async () => (await trial.put(1)).statuses.has(204), 10_000, 'writes resume')
   return `${stopped.length} nodes stopped; ${await trial.checkAcknowledged()}`
 }
 
@@ -329,8 +329,8 @@ async function row(row, name, why, run) {
   }
   const began = performance.now()
   try {
-    const said = await run()
-    console.log(`pass ${row} ${name}, ${Math.round((performance.now() - began) / 1_000)} s: ${said}`)
+    const output = await run()
+    console.log(`pass ${row} ${name}, ${Math.round((performance.now() - began) / 1_000)} s: ${output}`)
   } catch (error) {
     failures.push(row)
     console.log(`FAIL ${row} ${name}: ${error instanceof Error ? error.stack : error}`)
@@ -359,19 +359,19 @@ async function processTest(file, name) {
 }
 
 const noTracing = await whyNoTracing()
-const noSmallDisks = SmallDisk.whyNone(scratch)
+const noSmallDisks = SmallDisk.whyUnavailable(scratch)
 try {
   await row('22', 'a sync fails', noTracing, () => withCluster('failed', {}, failedSync))
   await row('23', 'a sync stalls', noTracing, () => withCluster('stalled', {}, stalledSync))
   await row('23', 'syncs are slow', noTracing, () => withCluster('slow', {}, slowSyncs))
   await row('24', 'disks are nearly full', noSmallDisks, () => withCluster('full', { small: true }, fullDisks))
-  await row('24', 'disks are full', noSmallDisks, () => withCluster('out', { small: true }, noRoomAtAll))
+  await row('24', 'disks are full', noSmallDisks, () => withCluster('out', { small: true }, completelyFullDisks))
   const ofValues = 'disks are full of values'
   await row('24', ofValues, noSmallDisks, () => withCluster('values', { small: true }, disksFullOfValues))
-  await row('25', 'a log rots', undefined, () => processTest('test/repair.test.ts', 'damaged'))
+  await row('25', 'a log is corrupted', undefined, () => processTest('test/repair.test.ts', 'damaged'))
   await row('26', 'an old image', undefined, () => processTest('test/directory.test.ts', 'older'))
 } finally {
   rmSync(scratch, { recursive: true, force: true })
 }
-if (skipped.length > 0) console.log(`not run here: rows ${[...new Set(skipped)].join(', ')}`)
+if (skipped.length > 0) console.log(`skipped on this machine: ${[...new Set(skipped)].join(', ')}`)
 process.exit(failures.length > 0 || (skipped.length > 0 && process.argv.includes('--strict')) ? 1 : 0)

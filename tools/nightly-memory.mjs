@@ -54,6 +54,6 @@ try {
   rmSync(directory, { recursive: true })
 }
 if (mostMib > BUFFERS_MIB_MAX) {
-  console.error(`Memory grows with what was written: at most ${BUFFERS_MIB_MAX} MiB were expected.`)
+  console.error(`Live buffers exceeded the limit of ${BUFFERS_MIB_MAX} MiB.`)
   process.exitCode = 1
 }

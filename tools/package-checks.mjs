@@ -20,8 +20,8 @@ export function* checkRepository(repository) {
 
 function* checkManifest({ directory, manifest, hasReadme }, repository) {
   const at = `packages/${directory}/package.json`
-  if (!(directory in mayImport)) yield { rule: 'unknown-package', at, detail: 'it is not in the import table' }
-  if (!hasReadme) yield { rule: 'readme', at: `packages/${directory}`, detail: 'a package has a README.md' }
+  if (!(directory in mayImport)) yield { rule: 'unknown-package', at, detail: 'add it to tools/package-table.mjs' }
+  if (!hasReadme) yield { rule: 'readme', at: `packages/${directory}`, detail: 'README.md is missing' }
   if (manifest === undefined) {
     yield { rule: 'manifest', at, detail: 'missing' }
     return
@@ -36,11 +36,11 @@ function* checkManifest({ directory, manifest, hasReadme }, repository) {
   }
   const exported = Object.keys(manifest.exports ?? {})
   if (exported.join() !== '.') {
-    yield { rule: 'exports', at, detail: `exports must expose "." alone, not ${exported.join(' ') || 'nothing'}` }
+    yield { rule: 'exports', at, detail: `exports must expose only ".", not ${exported.join(' ') || 'nothing'}` }
   }
   for (const [dependency, version] of Object.entries(manifest.dependencies ?? {})) {
     if (tryPackageDirectory(dependency) !== undefined && version !== manifest.version) {
-      yield { rule: 'version', at, detail: `${dependency} must be "${manifest.version}", it is "${version}"` }
+      yield { rule: 'version', at, detail: `${dependency} must be "${manifest.version}", not "${version}"` }
     }
   }
 }
@@ -63,8 +63,7 @@ function* checkImports({ directory, files }) {
     for (const { specifier, line } of importsOf(file.text)) {
       const at = `packages/${directory}/${file.path}:${line}`
       if (specifier.startsWith('.')) yield* checkRelativeImport(file, specifier, at)
-      else if (specifier.startsWith('/'))
-        yield { rule: 'import-path', at, detail: `${specifier} is a path of a machine` }
+      else if (specifier.startsWith('/')) yield { rule: 'import-path', at, detail: `${specifier} is an absolute path` }
       else yield* checkPackageImport(directory, allowed, specifier, at)
     }
   }
@@ -90,7 +89,7 @@ function* checkPackageImport(directory, allowed, specifier, at) {
     yield { rule: 'import-deep', at, detail: `${specifier} reaches past the exports of ${packageName(target)}` }
   }
   if (target === directory) {
-    yield { rule: 'import-table', at, detail: 'a package imports its own files by relative paths' }
+    yield { rule: 'import-table', at, detail: 'a package must import its own files by relative paths' }
   } else if (!allowed.includes(target)) {
     yield { rule: 'import-table', at, detail: `${directory} may not import ${target}` }
   }
@@ -122,33 +121,33 @@ function* checkDependencies({ directory, manifest, files }, repository) {
     }
   }
   for (const name of declared.filter((one) => !shipped.has(one))) {
-    yield { rule: 'dependency-unused', at, detail: `${name} is declared but not imported by what ships` }
+    yield { rule: 'dependency-unused', at, detail: `${name} is declared but no published file imports it` }
   }
 }
 
 /** The linter cannot ban members of globals, and a comment can suppress its rules. */
 const FORBIDDEN = [
-  { rule: 'impure', pattern: /\bMath\s*\.\s*random\b/, detail: 'Math.random: take Random from a port', impure: true },
+  { rule: 'impure', pattern: /\bMath\s*\.\s*random\b/, detail: 'Math.random: use Random', impure: true },
   { rule: 'impure', pattern: /\bAbortSignal\s*\.\s*timeout\b/, detail: 'AbortSignal.timeout: use Clock', impure: true },
   { rule: 'impure', pattern: /\bAtomics\s*\.\s*wait/, detail: 'Atomics.wait blocks on real time', impure: true },
   {
     rule: 'switched-off',
     pattern: /\b(?:it|test|describe|suite|bench)\s*\.\s*(?:only|skip|todo|fails|skipIf)\b/,
-    detail: 'a test is switched off or alone',
+    detail: 'a test is skipped or focused',
   },
 ]
 const FORBIDDEN_COMMENTS = [
-  { pattern: /\/[/*]+\s*@ts-(?:ignore|nocheck)\b/, detail: 'the compiler is told to look away' },
+  { pattern: /\/[/*]+\s*@ts-(?:ignore|nocheck)\b/, detail: 'do not suppress type errors' },
   {
     pattern: /\/[/*]+\s*biome-ignore(?:-all|-start)?\s+lint\/style\/noRestricted/,
-    detail: 'the linter is told to look away',
+    detail: 'do not suppress the rules on I/O and globals',
   },
 ]
 const VAGUE_TYPE = /\b(?:class|interface|type|enum)\s+\w*(?:Manager|Helper|Helpers|Util|Utils|Impl)\b/
 
 function* checkText(file, path, directory) {
   for (const part of file.path.split(/[/.\-_]/).filter((word) => bannedNames.includes(word.toLowerCase()))) {
-    yield { rule: 'name', at: path, detail: `"${part}" says nothing about what is inside` }
+    yield { rule: 'name', at: path, detail: `"${part}" is too vague for a name` }
   }
   const code = codeOnly(file.text)
   const mustBePure = directory !== undefined && directory !== COMPOSITION_ROOT && !file.isTest
@@ -157,7 +156,7 @@ function* checkText(file, path, directory) {
     for (const line of linesWith(code, pattern)) yield { rule, at: `${path}:${line}`, detail }
   }
   for (const line of linesWith(code, VAGUE_TYPE)) {
-    yield { rule: 'name', at: `${path}:${line}`, detail: 'Manager, Helper, Util and Impl say nothing' }
+    yield { rule: 'name', at: `${path}:${line}`, detail: 'Manager, Helper, Util and Impl are too vague for a name' }
   }
   for (const { pattern, detail } of FORBIDDEN_COMMENTS) {
     for (const line of linesWith(file.text, pattern)) yield { rule: 'switched-off', at: `${path}:${line}`, detail }
@@ -176,8 +175,8 @@ function* checkTopLevel({ tsconfig, readmes, packages }) {
     }
   }
   for (const { path, links } of readmes) {
-    for (const { target, leads } of links) {
-      if (!leads) yield { rule: 'link', at: path, detail: `${target} does not exist` }
+    for (const { target, exists } of links) {
+      if (!exists) yield { rule: 'link', at: path, detail: `${target} does not exist` }
     }
   }
   yield* checkExternalVersions(packages)

@@ -56,5 +56,5 @@ function readReadme(root, path) {
   if (!existsSync(full)) return []
   const text = readFileSync(full, 'utf8')
   const targets = [...text.matchAll(/\]\(([^)#:\s]+)\)/g)].map(([, target]) => target)
-  return [{ path, links: targets.map((target) => ({ target, leads: existsSync(join(dirname(full), target)) })) }]
+  return [{ path, links: targets.map((target) => ({ target, exists: existsSync(join(dirname(full), target)) })) }]
 }

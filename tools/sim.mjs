@@ -9,14 +9,14 @@ import { turnsOfNode } from '../packages/simulator/dist/testing/turns-of-node.js
  * Exits with 1 if a seed fails, and with 2 for bad arguments.
  */
 const HELP = `npm run sim -- [options]
-  --seed N          one seed
-  --seeds A..B      all of A to B (1..20)
-  --profile NAME    ${PROFILES.join(', ')} (swarm)
-  --options JSON    exactly this run, as a failing one prints it
-  --shrink          makes every run that fails smaller, and prints it
-  --until-failure   no more seeds behind the first that fails
-  --json            one object a seed, a line each
-  --events          what happens, while it happens, on stderr`
+  --seed N          run one seed
+  --seeds A..B      run seeds A to B (default: 1..20)
+  --profile NAME    ${PROFILES.join(', ')} (default: swarm)
+  --options JSON    replay the options that a failed run printed
+  --shrink          minimize each failing run
+  --until-failure   stop at the first failing seed
+  --json            print one JSON line per seed
+  --events          trace events to stderr`
 
 const PROGRESS_MS = 5_000
 
@@ -40,12 +40,12 @@ async function parse() {
     },
   })
   const profile = PROFILES.find((name) => name === values.profile)
-  if (profile === undefined) throw new Error(`--profile is one of ${PROFILES.join(', ')}, not ${values.profile}`)
+  if (profile === undefined) throw new Error(`--profile must be one of ${PROFILES.join(', ')}, not ${values.profile}`)
   const { seed, options } = values
-  if (seed !== undefined && !/^\d{1,12}$/.test(seed)) throw new Error(`--seed is a number, not ${seed}`)
+  if (seed !== undefined && !/^\d{1,12}$/.test(seed)) throw new Error(`--seed must be a number, not ${seed}`)
   const span = /^(\d{1,12})\.\.(\d{1,12})$/.exec(seed === undefined ? (values.seeds ?? '1..20') : `${seed}..${seed}`)
   const [from, to] = [Number(span?.[1]), Number(span?.[2])]
-  if (!(from <= to)) throw new Error(`--seeds is A..B, A being B at most, not ${values.seeds}`)
+  if (!(from <= to)) throw new Error(`--seeds must be A..B with A <= B, not ${values.seeds}`)
   return { ...values, profile, seeds: { from, to }, options: options === undefined ? undefined : await read(options) }
 }
 
@@ -142,9 +142,9 @@ class Tally {
   #virtualMs = 0
   #leastRate = Number.POSITIVE_INFINITY
   /** CPU times of busy three-node seeds, to track the simulator's speed. @type {number[]} */
-  #fullMs = []
+  #busySeedMs = []
   #startedAt = performance.now()
-  #toldAt = performance.now()
+  #printedAt = performance.now()
   #count
 
   /** @param {number} count */
@@ -160,27 +160,27 @@ class Tally {
     this.#leastRate = Math.min(this.#leastRate, operations / (virtualMs / 1_000))
     if (violations.length > 0) this.failed++
     const struck = [...faults.values()].reduce((sum, times) => sum + times, 0)
-    if (options.nodes === 3 && operations >= 500 && struck >= 5) this.#fullMs.push(ms)
-    this.#tell()
+    if (options.nodes === 3 && operations >= 500 && struck >= 5) this.#busySeedMs.push(ms)
+    this.#printProgress()
   }
 
-  #tell() {
+  #printProgress() {
     const now = performance.now()
-    if (this.#done === this.#count || now - this.#toldAt < PROGRESS_MS) return
-    this.#toldAt = now
+    if (this.#done === this.#count || now - this.#printedAt < PROGRESS_MS) return
+    this.#printedAt = now
     const perSecond = this.#done / ((now - this.#startedAt) / 1_000)
     const leftSeconds = ((this.#count - this.#done) / perSecond).toFixed(0)
-    const text = `${this.#done} of ${this.#count} seeds, ${this.failed} failed, ${perSecond.toFixed(1)} a second, ${leftSeconds} s left`
+    const text = `${this.#done} of ${this.#count} seeds, ${this.failed} failed, ${perSecond.toFixed(1)} per second, ${leftSeconds} s left`
     process.stderr.write(process.stderr.isTTY ? `\r${text}\x1b[K` : `${text}\n`)
   }
 
   summary() {
     const rate = (this.#operations / (this.#virtualMs / 1_000)).toFixed(0)
     const full =
-      this.#fullMs.length === 0
-        ? 'none of three nodes with 500 operations and 5 faults'
-        : `${median(this.#fullMs).toFixed(0)} ms at the median of the ${this.#fullMs.length} of three nodes with 500 operations and 5 faults`
-    return `${this.#done} seeds, ${this.failed} failed; ${full}; ${rate} operations per virtual second, ${this.#leastRate.toFixed(1)} in the idlest`
+      this.#busySeedMs.length === 0
+        ? 'no busy three-node seeds'
+        : `median ${median(this.#busySeedMs).toFixed(0)} ms of CPU over ${this.#busySeedMs.length} busy three-node seeds`
+    return `${this.#done} seeds, ${this.failed} failed; ${full}; ${rate} operations per virtual second, ${this.#leastRate.toFixed(1)} in the idlest seed`
   }
 }
 

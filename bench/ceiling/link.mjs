@@ -9,9 +9,9 @@ export class Link {
   #socket
   #onMessage
   /** @type {Buffer[]} */
-  #leaving = []
+  #outgoing = []
   /** An incomplete message. @type {Buffer | undefined} */
-  #rest
+  #partial
 
   constructor(socket, onMessage) {
     this.#socket = socket.setNoDelay(true)
@@ -24,24 +24,24 @@ export class Link {
     head.writeUInt32LE(HEAD_BYTES + (body?.length ?? 0), 0)
     head[4] = KINDS.indexOf(kind)
     head.writeUInt32LE(number, 5)
-    if (this.#leaving.length === 0) setImmediate(() => this.#flush())
-    this.#leaving.push(head)
-    if (body !== undefined) this.#leaving.push(body)
+    if (this.#outgoing.length === 0) setImmediate(() => this.#flush())
+    this.#outgoing.push(head)
+    if (body !== undefined) this.#outgoing.push(body)
   }
 
   #flush() {
-    this.#socket.write(Buffer.concat(this.#leaving))
-    this.#leaving = []
+    this.#socket.write(Buffer.concat(this.#outgoing))
+    this.#outgoing = []
   }
 
   #read(chunk) {
-    const bytes = this.#rest === undefined ? chunk : Buffer.concat([this.#rest, chunk])
+    const bytes = this.#partial === undefined ? chunk : Buffer.concat([this.#partial, chunk])
     let at = 0
     while (bytes.length - at >= 4 && bytes.length - at >= bytes.readUInt32LE(at)) {
       const end = at + bytes.readUInt32LE(at)
       this.#onMessage(this, KINDS[bytes[at + 4]], bytes.readUInt32LE(at + 5), bytes.subarray(at + HEAD_BYTES, end))
       at = end
     }
-    this.#rest = at === bytes.length ? undefined : bytes.subarray(at)
+    this.#partial = at === bytes.length ? undefined : bytes.subarray(at)
   }
 }

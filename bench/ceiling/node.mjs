@@ -28,8 +28,8 @@ let gathering = { entries: [], waiting: [] }
 const batches = new Map()
 let lastBatch = 0
 /** Callbacks of the PUTs that were forwarded to another leader. */
-const passedOn = new Map()
-let lastPassedOn = 0
+const forwarded = new Map()
+let lastForwarded = 0
 
 function put(key, value, onDone) {
   const entry = Buffer.allocUnsafe(KEY_AT + key.length + value.length)
@@ -42,8 +42,8 @@ function put(key, value, onDone) {
     propose(entry, onDone)
     return
   }
-  passedOn.set(++lastPassedOn, onDone)
-  links[leader].send('put', lastPassedOn, entry)
+  forwarded.set(++lastForwarded, onDone)
+  links[leader].send('put', lastForwarded, entry)
 }
 
 function propose(entry, onDone) {
@@ -86,8 +86,8 @@ function onMessage(link, kind, number, body) {
     apply(body)
     log.append(body, () => link.send('copied', number))
   } else {
-    const onDone = passedOn.get(number)
-    passedOn.delete(number)
+    const onDone = forwarded.get(number)
+    forwarded.delete(number)
     onDone()
   }
 }

@@ -44,7 +44,7 @@ export class EtcdCluster {
         this.nodes = [...this.nodes.slice(leader), ...this.nodes.slice(0, leader)]
         return
       }
-      if (performance.now() > deadlineMs) throw new Error(`etcd does not start\n${this.nodes[0].log()}`)
+      if (performance.now() > deadlineMs) throw new Error(`etcd did not start\n${this.nodes[0].log()}`)
       await pause(100)
     }
   }

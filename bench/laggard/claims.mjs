@@ -1,6 +1,5 @@
 import { atMost, format } from '../claims.mjs'
 
-
 /** Summarises the memory and log size of the surviving nodes. */
 export function summariseNodes({ quiet, down }) {
   return down[0].nodes.map(({ name }, i) => {
@@ -10,9 +9,9 @@ export function summariseNodes({ quiet, down }) {
       name,
       rssQuietMiB: Math.max(...series('rssMiB', quiet)),
       rssMaxMiB: Math.max(...series('rssMiB')),
-      rssLater: laterGrowth(series('rssMiB')),
+      rssLater: lateGrowth(series('rssMiB')),
       logMaxMiB: Math.max(...series('logMiB')),
-      logLater: laterGrowth(series('logMiB')),
+      logLater: lateGrowth(series('logMiB')),
       logWrittenMiB: logWritten.at(-1) - logWritten[0],
       cacheMaxMiB: Math.max(...series('cacheMiB')),
     }
@@ -23,7 +22,7 @@ export function summariseNodes({ quiet, down }) {
  * Divides the mean of the last third by that of the middle third. Returns undefined if there are
  * too few samples.
  */
-export function laterGrowth(values) {
+export function lateGrowth(values) {
   const third = Math.floor(values.length / 3)
   if (third < THIRD_MIN) return undefined
   return mean(values.slice(-third)) / mean(values.slice(third, 2 * third))
@@ -53,8 +52,8 @@ export function decideClaims({ phases, nodes, snapshots, returned, bounds }) {
   return [
     everyWrite(phases),
     keptRate(phases, bounds),
-    atMost('memory', highest(nodes.map((one) => one.rssMaxMiB)), bounds.rssMaxMiB, 'MiB resident at most'),
-    atMost('memory-grows', rssLater, bounds.rssLaterMax, 'of the second third in the last'),
+    atMost('memory', highest(nodes.map((one) => one.rssMaxMiB)), bounds.rssMaxMiB, 'MiB peak RSS'),
+    atMost('memory-grows', rssLater, bounds.rssLaterMax, 'times the RSS of the middle third'),
     logBound(nodes, bounds),
     {
       claim: 'returns',
@@ -80,7 +79,7 @@ function keptRate(phases, { ratePerSec, rateShareMin }) {
   return {
     claim: 'rate',
     verdict: least >= rateShareMin ? 'holds' : 'broken',
-    detail: `at least ${format(least)} of ${ratePerSec} writes/s in every phase, bound ${rateShareMin}`,
+    detail: `${format(least)} of ${ratePerSec} writes/s in the slowest phase (at least ${rateShareMin})`,
   }
 }
 
@@ -88,7 +87,7 @@ const STEADY_PHASES = ['quiet', 'down', 'return', 'after']
 
 function logBound(nodes, { logMaxMiB }) {
   const written = Math.min(...nodes.map((one) => one.logWrittenMiB))
-  const claim = atMost('log', highest(nodes.map((one) => one.logMaxMiB)), logMaxMiB, 'MiB of segments in use at most')
+  const claim = atMost('log', highest(nodes.map((one) => one.logMaxMiB)), logMaxMiB, 'MiB peak log size')
   if (claim.verdict !== 'holds' || written > logMaxMiB) return claim
   return { ...claim, verdict: 'untested', detail: `${claim.detail}; only ${format(written)} MiB were logged` }
 }
@@ -96,7 +95,7 @@ function logBound(nodes, { logMaxMiB }) {
 function snapshotBound({ installed }, { snapshotsMin }) {
   const claim = 'snapshots'
   if (installed === undefined) return { claim, verdict: 'untested', detail: 'not reported' }
-  const detail = `${installed} installed, bound at least ${snapshotsMin}`
+  const detail = `${installed} installed (at least ${snapshotsMin})`
   if (snapshotsMin === 0) return { claim, verdict: 'untested', detail: `${detail}: the log may have been enough` }
   return { claim, verdict: installed >= snapshotsMin ? 'holds' : 'broken', detail }
 }

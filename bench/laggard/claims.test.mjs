@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { countSnapshots, decideClaims, laterGrowth, summariseNodes } from './claims.mjs'
+import { countSnapshots, decideClaims, lateGrowth, summariseNodes } from './claims.mjs'
 import { readOptions } from './options.mjs'
 
 const { bounds } = readOptions([])
@@ -17,7 +17,7 @@ function verdicts({ phases = {}, node = {}, snapshots = { installed: 4 }, return
   return Object.fromEntries(claims.map(({ claim, verdict }) => [claim, verdict]))
 }
 
-test("a healthy run meets every claim", () => {
+test('a healthy run meets every claim', () => {
   expect(new Set(Object.values(verdicts()))).toEqual(new Set(['holds']))
 })
 
@@ -30,26 +30,26 @@ test.each([
   ['returns', { returned: false }],
   ['snapshots', { snapshots: { installed: 3 } }],
   ['p99', { phases: { return: { p99Ms: 41 } } }],
-])("the claim \"%s\" can break without affecting the others", (claim, run) => {
+])('the claim "%s" can break without affecting the others', (claim, run) => {
   const { [claim]: broken, ...others } = verdicts(run)
   expect(broken).toBe('broken')
   expect(new Set(Object.values(others))).toEqual(new Set(['holds']))
 })
 
-test("writes may fail during elections", () => {
+test('writes may fail during elections', () => {
   expect(verdicts({ phases: { fall: { failures: { 503: 9 } } } }).writes).toBe('holds')
 })
 
-test("a claim is untested if the run could not have broken it", () => {
+test('a claim is untested if the run could not have broken it', () => {
   expect(verdicts({ node: { logWrittenMiB: 5 } }).log).toBe('untested')
   expect(verdicts({ node: { rssLater: undefined } })['memory-grows']).toBe('untested')
   expect(verdicts({ snapshots: {} }).snapshots).toBe('untested')
   expect(verdicts({ other: readOptions(['--writes', '5000']).bounds }).snapshots).toBe('untested')
 })
 
-test("growth compares the last third with the middle third, given enough samples", () => {
-  expect(laterGrowth([...Array(5).fill(1), ...Array(5).fill(2), ...Array(5).fill(3)])).toBe(1.5)
-  expect(laterGrowth([1, 2, 3])).toBeUndefined()
+test('growth compares the last third with the middle third, given enough samples', () => {
+  expect(lateGrowth([...Array(5).fill(1), ...Array(5).fill(2), ...Array(5).fill(3)])).toBe(1.5)
+  expect(lateGrowth([1, 2, 3])).toBeUndefined()
 })
 
 test('a node is summarised over the phases', () => {
@@ -60,7 +60,7 @@ test('a node is summarised over the phases', () => {
   expect(node).toMatchObject({ name: 'a', rssQuietMiB: 9, rssMaxMiB: 20, logMaxMiB: 64, logWrittenMiB: 30 })
 })
 
-test("counts only new snapshots, and does not treat a missing counter as zero", () => {
+test('counts only new snapshots, and does not treat a missing counter as zero', () => {
   const before = [{ sent: 1, bytesSent: 10 }, { sent: 0 }]
   const after = [{ sent: 4, bytesSent: 50 }, { sent: 1 }]
   expect(countSnapshots(before, after, { installed: 4 })).toEqual({ sent: 4, installed: 4, bytesSent: undefined })

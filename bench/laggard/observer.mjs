@@ -76,7 +76,7 @@ export function lagOf(ranges, nodeId) {
   return lags.includes(null) ? undefined : Math.max(...lags)
 }
 
-export function leadsOf(ranges, nodeId) {
+export function countLeaders(ranges, nodeId) {
   return ranges.filter(({ leader }) => leader === nodeId).length
 }
 

@@ -2,29 +2,29 @@ import { parseArgs } from 'node:util'
 import { DATA_PATH } from '../run-record.mjs'
 
 const NUMBERS = {
-  ranges: { argument: 'N', is: 'initial ranges besides the system range', preset: 4, max: 900 },
-  writes: { argument: 'N', is: 'how many writes are acknowledged while the node is down', preset: 200_000 },
-  'value-bytes': { argument: 'N', is: 'of each write', preset: 1024, max: 1024 * 1024 },
-  keys: { argument: 'N', is: 'how many there are; each write takes one of them at random', preset: 200_000 },
-  connections: { argument: 'N', is: 'at most so many writes are under way', preset: 128 },
-  rate: { argument: 'N', is: 'writes a second (by default measured, see --load)' },
-  load: { argument: 'SHARE', is: 'without --rate: of what a closed loop achieves', preset: 0.5, max: 1 },
-  seconds: { argument: 'N', is: 'how long the phases with three nodes last', preset: 30 },
-  'sample-ms': { argument: 'N', is: 'time between two looks at the nodes', preset: 500, max: 5_000 },
-  lag: { argument: 'N', is: 'a replica with no more entries left to apply has caught up', preset: 200 },
-  'rss-max': { argument: 'MIB', is: 'bound: resident memory of a node that stays', preset: 768 },
+  ranges: { argument: 'N', help: 'initial ranges besides the system range', preset: 4, max: 900 },
+  writes: { argument: 'N', help: 'writes while the node is down', preset: 200_000 },
+  'value-bytes': { argument: 'N', help: 'size of each value', preset: 1024, max: 1024 * 1024 },
+  keys: { argument: 'N', help: 'number of keys', preset: 200_000 },
+  connections: { argument: 'N', help: 'maximum writes in flight', preset: 128 },
+  rate: { argument: 'N', help: 'writes per second; overrides --load' },
+  load: { argument: 'SHARE', help: 'share of the measured maximum rate', preset: 0.5, max: 1 },
+  seconds: { argument: 'N', help: 'length of the quiet and after phases', preset: 30 },
+  'sample-ms': { argument: 'N', help: 'sampling interval', preset: 500, max: 5_000 },
+  lag: { argument: 'N', help: 'lag, in entries, that counts as caught up', preset: 200 },
+  'rss-max': { argument: 'MIB', help: 'maximum RSS of a surviving node', preset: 768 },
   'rss-later-max': {
     argument: 'RATIO',
-    is: 'bound: mean of that, last third of the down phase over the second',
+    help: 'maximum RSS growth during the down phase',
     preset: 1.15,
   },
-  'log-max': { argument: 'MIB', is: 'bound: log segments in use on a node that stays', preset: 192 },
-  'return-max': { argument: 'SECONDS', is: 'bound: until the node has caught up everywhere', preset: 120 },
-  'p99-ratio-max': { argument: 'RATIO', is: 'bound: p99 while it returns over p99 before it was killed', preset: 2 },
-  'rate-share-min': { argument: 'SHARE', is: 'bound: of the rate, kept in every phase', preset: 0.95, max: 1 },
+  'log-max': { argument: 'MIB', help: 'maximum log size of a surviving node', preset: 192 },
+  'return-max': { argument: 'SECONDS', help: 'maximum time to catch up', preset: 120 },
+  'p99-ratio-max': { argument: 'RATIO', help: 'maximum p99 growth during catch-up', preset: 2 },
+  'rate-share-min': { argument: 'SHARE', help: 'minimum share of the rate in each phase', preset: 0.95, max: 1 },
   'snapshots-min': {
     argument: 'N',
-    is: 'bound: snapshots that the returned node installs (one a range; 0 for few writes)',
+    help: 'minimum snapshots installed (default: one per range, 0 in short runs)',
     min: 0,
   },
 }
@@ -36,12 +36,11 @@ const LAGGARD_LOG_BYTES = 16 * 1024 * 1024
 
 export const HELP = `npm run bench -- laggard [options]
 ${Object.entries(NUMBERS).map(describe).join('\n')}
-  --data DIR                where the cluster keeps its data, on a real disk (bench/.data)
-  --quick                   few writes at a low rate: does it run at all; keeps no figures, and only failed
-                            writes and a node that does not return make it fail`
+  --data DIR                data directory, on a real disk (default: bench/.data)
+  --quick                   run a smoke test and record nothing`
 
-function describe([name, { argument, is, preset }]) {
-  return `  ${`--${name} ${argument}`.padEnd(24)}  ${is}${preset === undefined ? '' : ` (${preset})`}`
+function describe([name, { argument, help, preset }]) {
+  return `  ${`--${name} ${argument}`.padEnd(24)}  ${help}${preset === undefined ? '' : ` (default: ${preset})`}`
 }
 
 /** Returns undefined for `--help`. Throws if an option is invalid. */
@@ -88,7 +87,7 @@ function parse(name, text, preset) {
   const isWhole = argument !== 'N' || Number.isInteger(value)
   if (text.trim() !== '' && isWhole && value >= min && value <= max) return value
   const range = `${min === 0 ? 'from 0' : 'above 0'}${max < Number.MAX_SAFE_INTEGER ? ` up to ${max}` : ''}`
-  throw new Error(`--${name} is a ${argument === 'N' ? 'whole ' : ''}number ${range}; it is "${text}"`)
+  throw new Error(`--${name} must be a ${argument === 'N' ? 'whole ' : ''}number ${range}, not "${text}"`)
 }
 
 /** Expects one snapshot per range if the writes clearly exceed the retained log. */

@@ -1,5 +1,5 @@
 import { printClaims, verdictsOf } from '../claims.mjs'
-import { formatRows, rounded } from '../summary.mjs'
+import { formatRows, roundAll } from '../summary.mjs'
 
 const PHASE_COLUMNS = [
   ['', 'name'],
@@ -16,9 +16,9 @@ const NODE_COLUMNS = [
   ['while one is down', 'name'],
   ['RSS before', 'rssQuietMiB', 0],
   ['RSS MiB', 'rssMaxMiB', 0],
-  ['later', 'rssLater', 2],
+  ['growth', 'rssLater', 2],
   ['log MiB', 'logMaxMiB', 0],
-  ['later', 'logLater', 2],
+  ['growth', 'logLater', 2],
   ['logged MiB', 'logWrittenMiB', 0],
   ['cache MiB', 'cacheMaxMiB', 0],
 ]
@@ -63,13 +63,7 @@ function describeReturn({ returned, snapshots, lagMax, quietLagMax }, phases, { 
   const count = (value) => (value === undefined ? 'not reported' : `${value}`)
   return [
     `${returned ? 'caught up after' : 'NOT caught up after'} ${seconds.toFixed(1)} s (no lag above ${lagMax} entries; quiet: at most ${quietLagMax})`,
-    `p99 while it returned: ${toQuiet.toFixed(2)} × quiet, ${toDown.toFixed(2)} × down, ${toAfter.toFixed(2)} × after`,
+    `p99 during catch-up: ${toQuiet.toFixed(2)} × quiet, ${toDown.toFixed(2)} × down, ${toAfter.toFixed(2)} × after`,
     `snapshots sent: ${count(snapshots.sent)}, installed: ${count(snapshots.installed)}, bytes sent: ${count(snapshots.bytesSent)}`,
   ]
-}
-
-function roundAll(figures) {
-  return Object.fromEntries(
-    Object.entries(figures).map(([name, value]) => [name, typeof value === 'number' ? rounded(value) : value]),
-  )
 }

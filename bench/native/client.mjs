@@ -64,7 +64,7 @@ serveJobs({
 
 async function readOne() {
   const value = await db.get(anyOf(keys))
-  if (value?.length !== VALUE_BYTES) throw new Error('a key that was written is not there, or not whole')
+  if (value?.length !== VALUE_BYTES) throw new Error('a value is missing or truncated')
 }
 
 function neighbours() {

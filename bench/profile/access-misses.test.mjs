@@ -7,7 +7,7 @@ LoadIC,0x1,2000,1,7,N,N,0xa,start,,
 StoreIC,0x2,2100,2,3,N,N,0xb,end,,LookupForWrite said 'false'
 LoadIC,0x1,2200,1,7,N,N,0xc,start,,`
 
-test("counts misses per site after the warm-up, and finds the candidate files", () => {
+test('counts misses per site after the warm-up, and finds the candidate files', () => {
   const misses = accessMisses(log, 1_000)
   expect(misses).toEqual([
     { line: 1, column: 7, property: 'start', count: 2 },

@@ -125,8 +125,8 @@ function count({ failures }, kind) {
 
 /** A 429 or 503 must carry `Retry-After`. */
 function describe(status, head) {
-  const isSilent = (status === 429 || status === 503) && !/^retry-after:/im.test(head)
-  return isSilent ? `${status} without Retry-After` : `${status}`
+  const lacksRetryAfter = (status === 429 || status === 503) && !/^retry-after:/im.test(head)
+  return lacksRetryAfter ? `${status} without Retry-After` : `${status}`
 }
 
 function oneOf(items) {

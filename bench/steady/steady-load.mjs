@@ -63,7 +63,7 @@ export class SteadyLoad {
           else done(figures)
         })
         child.once('exit', (code) => {
-          this.#failure = new Error(`the load generator ended with ${code}`)
+          this.#failure = new Error(`the load generator exited with ${code}`)
           reject(this.#failure)
           failed(this.#failure)
         })

@@ -23,7 +23,7 @@ async function open(onRequest, connections = 2) {
 
 const written = (response) => response.writeHead(204, { etag: '"1"' }).end()
 
-test("latency counts from the time a write was due", async () => {
+test('latency counts from the time a write was due', async () => {
   const stalled = []
   let answer = (response) => stalled.push(response)
   await open((_request, response) => answer(response))
@@ -59,7 +59,7 @@ test('writes belong to the phase in which they were due, and keep its rate', asy
   }
 })
 
-test("a backlog is sent in the next phase but counts for the phase that stalled", async () => {
+test('a backlog is sent in the next phase but counts for the phase that stalled', async () => {
   const stalled = []
   let answer = (response) => stalled.push(response)
   await open((_request, response) => answer(response))
@@ -81,7 +81,7 @@ test("a backlog is sent in the next phase but counts for the phase that stalled"
   }
 })
 
-test("refusals and broken connections count as failures, and the load continues", async () => {
+test('refusals and broken connections count as failures, and the load continues', async () => {
   let count = 0
   await open((request, response) => {
     count++
@@ -99,7 +99,7 @@ test("refusals and broken connections count as failures, and the load continues"
   expect(figures.get('good').failures).toEqual({})
 })
 
-test("sends well-formed requests", async () => {
+test('sends well-formed requests', async () => {
   const seen = []
   await open((request, response) => {
     seen.push(request)

@@ -37,7 +37,7 @@ serveJobs({
     const operations = {
       read: async () => {
         const value = await store.read(keyOf(chooser.record()))
-        if (value?.length !== VALUE_BYTES) throw new Error('a record that was written is not there, or not whole')
+        if (value?.length !== VALUE_BYTES) throw new Error('a record is missing or truncated')
       },
       update: () => store.write(keyOf(chooser.record()), anyValue()),
       insert: async () => {
@@ -68,9 +68,9 @@ serveJobs({
   close: () => store.close(),
 })
 
-async function inChains(chains, goesOn, latencies, run) {
+async function inChains(chains, shouldContinue, latencies, run) {
   const chain = async () => {
-    while (goesOn()) {
+    while (shouldContinue()) {
       const startedAt = performance.now()
       await run()
       latencies.record(performance.now() - startedAt)

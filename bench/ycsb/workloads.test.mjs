@@ -3,7 +3,7 @@ import { Chooser, WORKLOADS } from './workloads.mjs'
 
 const DRAWS = 20_000
 
-test.each(Object.entries(WORKLOADS))("workload %s has the specified mix of operations", (name, { shares }) => {
+test.each(Object.entries(WORKLOADS))('workload %s has the specified mix of operations', (name, { shares }) => {
   const chooser = new Chooser(name, 100)
   const counts = {}
   for (let i = 0; i < DRAWS; i++) {
@@ -14,7 +14,7 @@ test.each(Object.entries(WORKLOADS))("workload %s has the specified mix of opera
   for (const [operation, share] of Object.entries(shares)) expect(counts[operation] / DRAWS).toBeCloseTo(share, 1)
 })
 
-test("workload D favours the newest records, even after inserts", () => {
+test('workload D favours the newest records, even after inserts', () => {
   const chooser = new Chooser('D', 1_000)
   chooser.count += 10
   const drawn = Array.from({ length: DRAWS }, () => chooser.record())

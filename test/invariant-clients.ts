@@ -1,7 +1,7 @@
 import { Agent } from 'node:http'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { LocalCluster } from '../tools/local-cluster.mjs'
-import { type Answer, type Sending, send } from './http-client.js'
+import { type Answer, type SendOptions, send } from './http-client.js'
 
 /**
  * HTTP clients that check invariants as they run, without recording a history.
@@ -19,7 +19,7 @@ const COUNTERS = 4
 const COUNTER = '5-counter'
 const LOST = 0.1
 
-export class PromiseClients {
+export class InvariantClients {
   readonly violations: string[] = []
   readonly counts = { rounds: 0, snapshots: 0, increments: 0, mismatches: 0, repeated: 0 }
   readonly #urls: readonly string[]
@@ -99,19 +99,19 @@ export class PromiseClients {
       await pause(Math.random() * 200)
     }
     this.counts.snapshots++
-    const cut = this.#keys.map((key) => seen.get(key) ?? 0)
-    const isOrdered = cut.every((value, i) => i === 0 || value <= cut[i - 1]!)
-    const isWhole = cut[0]! - cut.at(-1)! <= 1
-    const isRecent = cut.every((value, i) => value >= before[i]!)
+    const values = this.#keys.map((key) => seen.get(key) ?? 0)
+    const isOrdered = values.every((value, i) => i === 0 || value <= values[i - 1]!)
+    const isWhole = values[0]! - values.at(-1)! <= 1
+    const isRecent = values.every((value, i) => value >= before[i]!)
     if (!isOrdered || !isWhole || !isRecent) {
-      this.violations.push(`a snapshot shows ${cut}, after ${before} was acknowledged: it is torn, or old`)
+      this.violations.push(`torn or stale snapshot: read ${values} after ${before} was acknowledged`)
     }
   }
 
   /** Retries through random nodes until the outcome is known. Scans if `key` is undefined. */
   async #untilAnswered(
     key: string | undefined,
-    sending: Sending,
+    sending: SendOptions,
     expected: readonly number[],
     query = 'timeoutMs=1000',
   ): Promise<Answer> {
@@ -130,7 +130,7 @@ export class PromiseClients {
   }
 
   /** Returns undefined if the response was lost or dropped. */
-  async #try(base: string, target: string, sending: Sending): Promise<Answer | undefined> {
+  async #try(base: string, target: string, sending: SendOptions): Promise<Answer | undefined> {
     const isLost = Math.random() < LOST
     try {
       if (!isLost) return await send(base, target, { ...sending, agent: this.#agent })

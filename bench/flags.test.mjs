@@ -1,0 +1,21 @@
+import { expect, test } from 'vitest'
+import { readFlags } from './flags.mjs'
+
+const options = { rounds: { default: 5, quick: 1 }, via: { default: 'http' }, down: { default: false }, only: {} }
+const read = (...args) => readFlags('name', options, args)
+
+test('an option has the type of its default', () => {
+  expect(read()).toMatchObject({ rounds: 5, via: 'http', down: false, only: undefined, quick: false })
+  expect(read('--rounds', '0', '--via', '7', '--down')).toMatchObject({ rounds: 0, via: '7', down: true })
+  expect(() => read('--rounds', 'many')).toThrow('--rounds must be a number')
+})
+
+test('--quick changes defaults, but not explicit values', () => {
+  expect(read('--quick')).toMatchObject({ rounds: 1, via: 'http' })
+  expect(read('--quick', '--rounds', '3').rounds).toBe(3)
+})
+
+test('accepts positional arguments only if the usage has them', () => {
+  expect(readFlags('name DIR…', options, ['a', 'b']).positionals).toEqual(['a', 'b'])
+  expect(() => read('a')).toThrow()
+})
