@@ -14,10 +14,21 @@ import { stripVTControlCharacters } from 'node:util'
 const root = fileURLToPath(new URL('..', import.meta.url))
 const reports = mkdtempSync(join(tmpdir(), 'cordillera-checks-'))
 const outcomes = []
+console.log(`Running all checks. This takes about 20 minutes on two cores.
+
+  1. Lint, package rules, types and build
+  2. Unit tests, about 6 minutes
+  3. Process tests, about 13 minutes: they start and kill real nodes on loopback
+
+A summary follows at the end. To run only a part:
+
+  npm run unit -- packages/router
+  npm run build && npm run process -- test/kills.test.ts`)
+
 try {
   runCommand('lint', 'npx', ['--no-install', 'biome', 'check', '--error-on-warnings', '.'])
   runCommand('packages', process.execPath, ['tools/check-packages.mjs'])
-  runCommand('types of tests', 'npx', ['--no-install', 'tsc', '--project', 'tools/tsconfig.checks.json'])
+  runCommand('types', 'npx', ['--no-install', 'tsc', '--project', 'tools/tsconfig.checks.json'])
   const built = runCommand('build', process.execPath, ['tools/build.mjs'])
   runTests('unit tests', 'tools/vitest.config.mjs')
   if (built) runTests('process tests', 'tools/vitest.process.config.mjs')
