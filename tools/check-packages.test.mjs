@@ -66,6 +66,22 @@ describe('imports', () => {
   })
 })
 
+describe('the wall inside storage', () => {
+  test.each([
+    ['log/a.ts', 'may not', '@cordillera/ranges'],
+    ['log/a.ts', 'may not', '../state/b.js'],
+    ['state/a.ts', 'may not', '@cordillera/raft-core'],
+    ['state/flush/a.test.ts', 'may not', '../../log/b.js'],
+    ['log/a.ts', 'may', '@cordillera/raft-core'],
+    ['log/a.ts', 'may', './state/b.js'],
+    ['state/a.ts', 'may', '@cordillera/ranges'],
+    ['index.ts', 'may', './log/b.js'],
+  ])('%s %s import %s', async (path, verdict, specifier) => {
+    await addPackage('storage', { [`src/${path}`]: `import type { B } from '${specifier}'\n` })
+    expect(rules().includes('import-wall')).toBe(verdict === 'may not')
+  })
+})
+
 describe('manifests', () => {
   test('a dependency that nothing imports', async () => {
     await addPackage('base', { 'src/index.ts': 'export {}\n' }, { ws: '^8' })

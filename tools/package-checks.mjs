@@ -1,5 +1,5 @@
 import { posix } from 'node:path'
-import { bannedNames, COMPOSITION_ROOT, mayImport, packageName, tryPackageDirectory } from './package-table.mjs'
+import { bannedNames, COMPOSITION_ROOT, mayImport, packageName, tryPackageDirectory, walls } from './package-table.mjs'
 import { codeOnly, importsOf, linesWith, packageOf } from './source-text.mjs'
 
 /**
@@ -11,6 +11,7 @@ export function* checkRepository(repository) {
     yield* checkManifest(one, repository)
     yield* checkReferences(one)
     yield* checkImports(one)
+    yield* checkWalls(one)
     yield* checkDependencies(one, repository)
     for (const file of one.files) yield* checkText(file, `packages/${one.directory}/${file.path}`, one.directory)
   }
@@ -69,8 +70,25 @@ function* checkImports({ directory, files }) {
   }
 }
 
+function* checkWalls({ directory, files }) {
+  for (const [folder, forbidden] of Object.entries(walls[directory] ?? {})) {
+    for (const file of files.filter(({ path }) => path.startsWith(folder))) {
+      for (const { specifier, line } of importsOf(file.text)) {
+        const target = forbidden.find((prefix) => targetOf(file, specifier).startsWith(prefix))
+        const at = `packages/${directory}/${file.path}:${line}`
+        if (target !== undefined) yield { rule: 'import-wall', at, detail: `${folder} may not import ${target}` }
+      }
+    }
+  }
+}
+
+/** Resolves a relative import to a path within the package. Leaves other specifiers unchanged. */
+function targetOf(file, specifier) {
+  return specifier.startsWith('.') ? posix.join(posix.dirname(file.path), specifier) : specifier
+}
+
 function* checkRelativeImport(file, specifier, at) {
-  const target = posix.normalize(posix.join(posix.dirname(file.path), specifier))
+  const target = targetOf(file, specifier)
   if (!target.startsWith('src/')) {
     yield { rule: 'import-path', at, detail: `${specifier} leaves the package's src` }
   }

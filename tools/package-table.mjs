@@ -21,6 +21,14 @@ const below = (name) => buildsOn[name].flatMap((other) => [other, ...below(other
 /** For each package, all packages that its sources and tests may import. */
 export const mayImport = Object.fromEntries(Object.keys(buildsOn).map((name) => [name, [...new Set(below(name))]]))
 
+/** Walls inside a package: the packages and sibling folders that a folder may not import. */
+export const walls = {
+  storage: {
+    'src/log/': ['@cordillera/ranges', 'src/state/'],
+    'src/state/': ['@cordillera/raft-core', 'src/log/'],
+  },
+}
+
 /** The composition root: the only package that touches real clocks and randomness. */
 export const COMPOSITION_ROOT = 'cordillera'
 
