@@ -1,14 +1,14 @@
 // @ts-check
 
 /**
- * A fault stops the smallest thing that contains it.
+ * Bugs planted in the containment of faults.
  *
  * @type {readonly import('./mutants.mjs').Mutant[]}
  */
 export const containmentMutants = [
   {
     name: 'entry-decided-without-the-value-it-needs',
-    row: 'a replica that cannot read a value must not decide what an entry does',
+    row: 'rule: a replica does not apply an entry that depends on an unreadable value',
     file: 'packages/replicas/src/committed-entries.ts',
     find: 'if (!isAlone(state)) {',
     put: 'if (state.replicaId === 0) {',
@@ -16,7 +16,7 @@ export const containmentMutants = [
   },
   {
     name: 'unreadable-condition-answered-before-it-is-durable',
-    row: 'after a restart the value may be readable, and the entry do something else',
+    row: 'rule: the outcome is flushed first, because a replay might read the value and decide differently',
     file: 'packages/replicas/src/committed-entries.ts',
     find: 'store.flush().then(() => {',
     put: 'Promise.resolve().then(() => {',
@@ -24,7 +24,7 @@ export const containmentMutants = [
   },
   {
     name: 'half-a-change-is-flushed',
-    row: 'what a failed replica has in memory is never flushed',
+    row: 'rule: the memtable of a failed replica is never flushed',
     file: 'packages/storage/src/state/flush/pending-flush.ts',
     find: ' && !replica.excluded)',
     put: ')',
@@ -32,7 +32,7 @@ export const containmentMutants = [
   },
   {
     name: 'flush-fails-over-a-damaged-value',
-    row: 'a write mends a damaged value',
+    row: 'rule: a damaged value can be overwritten',
     file: 'packages/storage/src/state/flush/flusher.ts',
     find: "if (isReadFailure(readFailure(error))) return 'unreadable'",
     put: "if (error === undefined) return 'unreadable'",
@@ -40,7 +40,7 @@ export const containmentMutants = [
   },
   {
     name: 'defect-of-one-replica-ends-the-turn',
-    row: 'one replica that throws does not stop the others',
+    row: 'rule: a replica that throws does not stop the others',
     file: 'packages/replicas/src/ready-loop.ts',
     find: 'replica.process()\n      } catch (error) {\n        replica.onFailed(error)',
     put: 'replica.process()\n      } catch (error) {\n        this.#shared.onFatal(error)',

@@ -1,14 +1,14 @@
 // @ts-check
 
 /**
- * The dedup table and idempotency records: nothing runs twice because a range has forgotten it.
+ * Bugs planted in the dedup table and idempotency records.
  *
  * @type {readonly import('./mutants.mjs').Mutant[]}
  */
 export const dedupMutants = [
   {
     name: 'evicted-session-runs-again',
-    row: '27: a copy of an operation whose session was evicted',
+    row: '27: a retry applies again after its session was evicted',
     file: 'packages/ranges/src/apply/dedup-table.ts',
     find: 'return sentAfter < this.knownSince ||',
     put: 'return sentAfter < 0 ||',
@@ -16,7 +16,7 @@ export const dedupMutants = [
   },
   {
     name: 'dropped-outcome-runs-again',
-    row: '27: a copy of an operation whose outcome was dropped for want of room',
+    row: '27: a retry applies again after its outcome was dropped',
     file: 'packages/ranges/src/apply/dedup-table.ts',
     find: '(sequence < this.droppedBelow && sentAfter < this.droppedAt)',
     put: '(sequence < this.droppedBelow && sentAfter < 0)',
@@ -24,7 +24,7 @@ export const dedupMutants = [
   },
   {
     name: 'eviction-forgotten-at-a-merge',
-    row: '27: the other half of a merged range has evicted the session',
+    row: '27: a merge forgets that one half evicted the session',
     file: 'packages/ranges/src/apply/dedup-table.ts',
     find: 'twin?.knownSince ?? forgottenUntil',
     put: 'twin?.knownSince ?? 0',
@@ -32,7 +32,7 @@ export const dedupMutants = [
   },
   {
     name: 'doubtful-write-sent-as-new',
-    row: '27: only an operation without an earlier copy may be sent with a later time',
+    row: '27: a write that may have been proposed is resent as a new one',
     file: 'packages/router/src/batch.ts',
     find: '(outcome === OUTCOME_FORGOTTEN && !this.mayBeProposed)',
     put: '(outcome === OUTCOME_FORGOTTEN && this.attempts > 0)',
@@ -40,7 +40,7 @@ export const dedupMutants = [
   },
   {
     name: 'idempotency-record-removed-too-early',
-    row: '27, 35: the log may apply again what asks for a record',
+    row: '27, 35: a record is removed while a log replay may still need it',
     file: 'packages/storage/src/state/idempotency-records.ts',
     find: 'madeAt <= replica.flushedTenMinutesAgo',
     put: 'madeAt <= tenMinutesAgo',
@@ -48,7 +48,7 @@ export const dedupMutants = [
   },
   {
     name: 'idempotency-records-missing-in-snapshots',
-    row: '27, 35: a replica that came by a snapshot runs a request again',
+    row: '27, 35: a replica that was built from a snapshot applies a request again',
     file: 'packages/storage/src/state/snapshots/outgoing-snapshot.ts',
     find: 'RANGE_COLUMNS.map(',
     put: 'RANGE_COLUMNS.slice(0, 2).map(',

@@ -8,13 +8,20 @@ import { stateMutants } from './state-mutants.mjs'
 import { transactionMutants } from './transaction-mutants.mjs'
 
 /**
- * The bug bank: faults that systems of this kind have had, and rules of this engine taken out, one at a time. `find` is
- * replaced by `put` in `file`, where it must occur exactly once. `row` names the row of the project's list of failures, or
- * the rule. What must notice is `profile`, seeds of the simulator, `seed` being one that is known to, or `test`, the tests of a path.
+ * A deliberate bug that either the simulator or the unit tests must catch. See `bug-bank.mjs`.
  *
- * @typedef {{ name: string, row: string, file: string, find: string, put: string, profile?: string, seed?: number, test?: string }} Mutant
- * @type {readonly Mutant[]}
+ * @typedef {object} Mutant
+ * @property {string} name
+ * @property {string} row the failure it causes, numbered as in test/README.md, or the broken rule
+ * @property {string} file
+ * @property {string} find text that occurs exactly once in `file`
+ * @property {string} put its replacement
+ * @property {string} [profile] the simulator profile that must catch it
+ * @property {number} [seed] a seed that has caught it before, and is tried first
+ * @property {string} [test] the path prefix of the tests that must catch it
  */
+
+/** @type {readonly Mutant[]} */
 export const mutants = [
   ...raftCoreMutants,
   ...rangeMutants,
@@ -25,7 +32,7 @@ export const mutants = [
   ...containmentMutants,
   {
     name: 'read-without-confirmation',
-    row: '11: reads by a leader that is none any more',
+    row: '11: a deposed leader serves reads',
     file: 'packages/raft-core/src/reads.ts',
     find: 'reads.rounds[0]!.round <= confirmed',
     put: 'reads.rounds[0]!.round <= Math.max(confirmed, reads.round)',
@@ -34,7 +41,7 @@ export const mutants = [
   },
   {
     name: 'vote-without-comparing-logs',
-    row: 'rule: votes for a log at least as new (paper 5.4.1)',
+    row: 'rule: a candidate needs an up-to-date log (paper 5.4.1)',
     file: 'packages/raft-core/src/elections.ts',
     find: 'if (!isUpToDate || !isFree) {',
     put: 'if (!isFree || log.lastIndex > 2 ** 40) {',
@@ -42,7 +49,7 @@ export const mutants = [
   },
   {
     name: 'two-votes-a-term',
-    row: '26: a vote that is changed',
+    row: '26: a replica votes twice in one term',
     file: 'packages/raft-core/src/elections.ts',
     find: 'state.vote === from || (state.vote === NONE && state.leader === NONE)',
     put: 'state.vote === from || state.leader === NONE',
@@ -51,7 +58,7 @@ export const mutants = [
   },
   {
     name: 'append-acknowledged-before-durable',
-    row: '9, 10: acknowledged before its fsync',
+    row: '9, 10: a follower acknowledges before its fsync',
     file: 'packages/raft-core/src/following.ts',
     find: 'state.sendAfterSync(appendReply(state, to, true, index, 0, 0))',
     put: 'state.send(appendReply(state, to, true, index, 0, 0))',
@@ -59,7 +66,7 @@ export const mutants = [
   },
   {
     name: 'leader-counts-its-disk-too-early',
-    row: '10: the own disk counts before its fsync',
+    row: '10: a leader counts its own log before its fsync',
     file: 'packages/raft-core/src/elections.ts',
     find: 'voter === id ? log.durableIndex',
     put: 'voter === id ? log.lastIndex',
@@ -92,15 +99,15 @@ export const mutants = [
   },
   {
     name: 'cut-links-stay-cut',
-    row: '7, 41: one cut link stops ranges that have a majority',
+    row: '7, 41: one broken link stops ranges that have a majority',
     file: 'packages/rpc/src/relay/connections.ts',
     find: 'if (route === undefined) return',
     put: 'if (route !== undefined) return',
     test: 'packages/simulator/src/scenarios/cut-links.test.ts',
   },
   {
-    name: 'any-file-of-a-segment',
-    row: '25: the file of a segment that was prepared and never used is taken for it',
+    name: 'unused-segment-file-recovered',
+    row: '25: recovery mistakes an unused spare file for a segment',
     file: 'packages/storage/src/log/recovery.ts',
     find: 'if (!isTaken || !walkSegment(await reader.read(file), sequence, undefined).next().done) {',
     put: 'if (!isTaken) {',
@@ -108,7 +115,7 @@ export const mutants = [
   },
   {
     name: 'damage-taken-for-a-tear',
-    row: '25: what lies behind a bad batch is forgotten with it',
+    row: '25: a damaged batch is treated as a torn tail, and later batches are lost',
     file: 'packages/storage/src/log/segment-walk.ts',
     find: 'if (!later) return',
     put: 'if (!later || number !== undefined) return',
@@ -117,7 +124,7 @@ export const mutants = [
   },
   {
     name: 'failed-fsync-tried-again',
-    row: '22: fsync fails',
+    row: '22: the log continues after a failed fsync',
     file: 'packages/storage/src/log/group-commit.ts',
     find: '    } catch (error) {\n      this.fail(error)',
     put: '    } catch {\n      this.#current?.resolve()',
@@ -126,7 +133,7 @@ export const mutants = [
   },
   {
     name: 'compacted-by-a-commit-that-is-not-durable-here',
-    row: '29: the log is compacted past what its own disk holds',
+    row: '29: the log is compacted past the durable index',
     file: 'packages/replicas/src/store/log-retention.ts',
     find: 'Math.min(leader.core.commitIndex, leader.core.durableIndex)',
     put: 'leader.core.commitIndex',
@@ -134,7 +141,7 @@ export const mutants = [
   },
   {
     name: 'compacted-before-all-have-it',
-    row: '29: a laggard’s entries are gone',
+    row: '29: the log drops entries that a lagging follower needs',
     file: 'packages/replicas/src/store/log-retention.ts',
     find: 'least = Math.min(least, leader.core.progressOf(place.replicaId)?.matchIndex ?? 0)',
     put: 'least = Math.min(least, leader.core.commitIndex)',
@@ -142,7 +149,7 @@ export const mutants = [
   },
   {
     name: 'applied-index-apart-from-the-data',
-    row: '15: applied index stored apart from the data',
+    row: '15: the applied index and the data are written separately',
     file: 'packages/storage/src/state/flush/flusher.ts',
     find: 'await catalog.write(batch, [...records, ...tombstones], writer)',
     put: 'await catalog.write(this.#deps.engine.batch(), [...records, ...tombstones], writer)\n      await batch.write()',
@@ -151,7 +158,7 @@ export const mutants = [
   },
   {
     name: 'floor-not-raised-by-reads',
-    row: 'rule 3 of timestamps: a write’s timestamp is above every read that was begun',
+    row: 'rule: a write gets a higher timestamp than all earlier reads (timestamp rule 3)',
     file: 'packages/replicas/src/timestamp-order.ts',
     find: 'if (timestamp > this.#floor) this.#floor = timestamp',
     put: 'if (timestamp > this.#floor + 2 ** 50) this.#floor = timestamp',
@@ -159,7 +166,7 @@ export const mutants = [
   },
   {
     name: 'read-does-not-wait-for-what-was-proposed',
-    row: 'rule 4 of timestamps',
+    row: 'rule: a read waits for all earlier proposals (timestamp rule 4)',
     file: 'packages/replicas/src/reads/replica-reads.ts',
     find: 'const indexMin = request.at > 0 ? core.lastIndex : 0',
     put: 'const indexMin = request.at > 0 ? 0 : 0',
@@ -167,7 +174,7 @@ export const mutants = [
   },
   {
     name: 'timestamps-of-an-earlier-term',
-    row: 'rule 1 of timestamps: in flight across an election',
+    row: 'rule: a leader rejects timestamps that it requested in an earlier term (timestamp rule 1)',
     file: 'packages/replicas/src/timestamp-order.ts',
     find: 'askedIn === term && first',
     put: 'askedIn <= term && first',
@@ -175,7 +182,7 @@ export const mutants = [
   },
   {
     name: 'timestamp-from-before-the-term',
-    row: 'rule 1 of timestamps: what a gateway brings is above one that was asked for in the term',
+    row: 'rule: a piggybacked timestamp must exceed one requested in this term (timestamp rule 1)',
     file: 'packages/replicas/src/timestamp-order.ts',
     find: 'return this.admits(first, this.#term, term)',
     put: 'return this.admits(first, term, term)',
@@ -183,7 +190,7 @@ export const mutants = [
   },
   {
     name: 'timestamp-claim-reused',
-    row: 'timestamps: claims are made anew for every attempt',
+    row: 'rule: every attempt to get timestamps makes new claims',
     file: 'packages/timestamps/src/timestamp-client.ts',
     find: 'const claim = waiter.claim()',
     put: 'const claim = earlier.find((one) => one.waiter === waiter)?.claim ?? waiter.claim()',
@@ -191,7 +198,7 @@ export const mutants = [
   },
   {
     name: 'timestamps-of-an-earlier-attempt',
-    row: 'timestamps: only the reply to the latest attempt counts',
+    row: 'rule: only the reply to the latest attempt counts',
     file: 'packages/timestamps/src/timestamp-client.ts',
     find: 'if (this.#inFlight !== attempt) return',
     put: 'if (this.#inFlight === undefined) return',
@@ -199,7 +206,7 @@ export const mutants = [
   },
   {
     name: 'timestamps-issued-after-the-confirming-turn',
-    row: 'timestamps: the oracle issues in the same turn as the confirmation',
+    row: 'rule: the oracle issues timestamps in the turn that confirms its leadership',
     file: 'packages/timestamps/src/answer-timestamps.ts',
     find: "leader.confirm('committed', (round) => {",
     put: "leader.confirm('committed', async (round) => {\n    await Promise.resolve()",
@@ -207,7 +214,7 @@ export const mutants = [
   },
   {
     name: 'timestamp-of-a-deposed-oracle',
-    row: 'rule of the oracle: who receives a timestamp with a write is in its term',
+    row: 'rule: the receiver of a piggybacked timestamp must be in the same term as the oracle',
     file: 'packages/replicas/src/piggybacked-timestamps.ts',
     find: 'system.replicaId === replicaId && system.core.term === term',
     put: 'system.replicaId === replicaId && term > 0',
@@ -215,7 +222,7 @@ export const mutants = [
   },
   {
     name: 'timestamp-for-a-write-unconfirmed',
-    row: 'rule of the oracle: who sends a write to it is in its term',
+    row: 'rule: the sender of a write confirms the oracle only if their terms match',
     file: 'packages/replicas/src/piggybacked-timestamps.ts',
     find: 'return system.core.isConfirmedBy(replicaId, term) ?',
     put: 'return system.core.isConfirmedBy(replicaId, system.core.term) ?',
@@ -223,7 +230,7 @@ export const mutants = [
   },
   {
     name: 'carried-entries-read-before-they-are-written',
-    row: 'what is read back from the log is what was written',
+    row: 'rule: entries are read from disk only after their write has finished',
     file: 'packages/storage/src/log/entry-loader.ts',
     find: 'if (isBeingWritten) await',
     put: 'if (isBeingWritten && to < from) await',
@@ -231,7 +238,7 @@ export const mutants = [
   },
   {
     name: 'oracle-unconfirmed',
-    row: 'rule of the oracle: leadership is confirmed behind every request',
+    row: 'rule: the oracle confirms its leadership after every request',
     file: 'packages/timestamps/src/answer-timestamps.ts',
     find: 'leader.isConfirmedBy(request) ? tryIssue(oracle, request) : undefined',
     put: 'tryIssue(oracle, request)',
@@ -239,7 +246,7 @@ export const mutants = [
   },
   {
     name: 'read-vouched-for-by-another-term',
-    row: '11: who vouches for a leader is in its term',
+    row: '11: a peer in another term confirms a read',
     file: 'packages/raft-core/src/raft-group.ts',
     find: 'const counts = term === state.term ? peer : NONE',
     put: 'const counts = term > 0 ? peer : NONE',
@@ -247,7 +254,7 @@ export const mutants = [
   },
   {
     name: 'oracle-begins-at-its-version',
-    row: 'rule of the oracle: above the bound that it finds',
+    row: 'rule: a new oracle starts above the stored bound',
     file: 'packages/timestamps/src/oracle.ts',
     find: 'next: record.bound + 1,',
     put: 'next: (stored?.version ?? 0) + 1,',
@@ -272,7 +279,7 @@ export const mutants = [
   },
   {
     name: 'condition-not-checked-at-apply',
-    row: 'rule: conditions hold where a write is applied',
+    row: 'rule: conditions are checked when a write is applied',
     file: 'packages/ranges/src/apply/apply-transaction.ts',
     find: '(ifVersion === undefined || ifVersion === newest)',
     put: '(ifVersion === undefined || ifVersion <= newest)',
@@ -280,7 +287,7 @@ export const mutants = [
   },
   {
     name: 'unknown-outcome-called-unavailable',
-    row: 'rule: what may have been proposed is of unknown outcome',
+    row: 'rule: a write that may have been proposed has an unknown outcome',
     file: 'packages/router/src/refusals.ts',
     find: "const isUnknown = batch.kind === 'write' && (batch.state === 'in-flight' || batch.mayBeProposed)",
     put: "const isUnknown = batch.kind === 'write' && batch.count === -1",
@@ -288,7 +295,7 @@ export const mutants = [
   },
   {
     name: 'old-image-taken-back',
-    row: '26: a vote reverted (old disk image)',
+    row: '26: an old disk image reverts a vote',
     file: 'packages/rpc/src/peer-history.ts',
     find: 'const contradiction = known && contradictionOf(known, boot)',
     put: 'const contradiction = known && boot.nonce < 0 ? contradictionOf(known, boot) : undefined',
@@ -297,7 +304,7 @@ export const mutants = [
   },
   {
     name: 'canary',
-    row: 'none: acknowledges what it forgets; if this one is not caught, nothing is',
+    row: 'rule: acknowledged writes are applied (an obvious bug, to test the checkers)',
     file: 'packages/ranges/src/apply/apply-entry.ts',
     find: 'if (outcome === write.version) writes[kept++] = write',
     put: 'if (outcome === write.version && version % 50 !== 0) writes[kept++] = write',

@@ -1,14 +1,14 @@
 // @ts-check
 
 /**
- * Of ranges that are copied, cut, merged, moved and recovered, and of what decides on that.
+ * Bugs planted in snapshots, splits, merges, moves and recovery.
  *
  * @type {readonly import('./mutants.mjs').Mutant[]}
  */
 export const rangeMutants = [
   {
-    name: 'removed-replica-destroyed-on-its-own-word',
-    row: '20: a quorum of the new configuration must know',
+    name: 'removed-replica-destroyed-too-early',
+    row: '20: a replica is destroyed before a quorum knows of its removal',
     file: 'packages/replicas/src/membership.ts',
     find: 'return isQuorum(configuration, (voter) => knowing.some((one) => one.replicaId === voter))',
     put: 'return knowing.length >= 0',
@@ -16,31 +16,31 @@ export const rangeMutants = [
   },
   {
     name: 'log-of-a-laggard-kept-for-ever',
-    row: '29: a dead follower grows the log',
+    row: '29: a dead follower makes the log grow without limit',
     file: 'packages/replicas/src/store/log-retention.ts',
     find: 'Math.max(replicated, replica.log.retentionIndex(laggardEntriesMax, laggardBytesMax))',
     put: 'replicated',
     test: 'packages/replicas',
   },
   {
-    name: 'follower-reads-what-it-has',
-    row: 'thesis 6.4: a follower asks the leader first',
+    name: 'follower-read-without-read-index',
+    row: 'rule: a follower asks the leader for a read index (thesis 6.4)',
     file: 'packages/replicas/src/reads/replica-reads.ts',
     find: 'this.#followerQueue.push({ request, reply, indexMin: 0, decisions })',
     put: 'this.#answer({ request, reply, indexMin: 0 })',
     test: 'packages/replicas',
   },
   {
-    name: 'log-not-begun-again-behind-a-snapshot',
-    row: '14: the log does not fit the state after a crash',
+    name: 'log-not-reset-after-snapshot',
+    row: '14: the log does not match the state after a crash',
     file: 'packages/replicas/src/open-raft-group.ts',
     find: 'if (log.termAt(state.appliedIndex) !== state.appliedTerm) log.reset(',
     put: 'if (state.appliedIndex > log.lastIndex) log.reset(',
     test: 'packages/replicas',
   },
   {
-    name: 'snapshot-beside-the-one-of-another-range',
-    row: 'replicas of one store never overlap',
+    name: 'overlapping-snapshots',
+    row: 'rule: replicas on one store never overlap',
     file: 'packages/replicas/src/snapshots/snapshot-receiver.ts',
     find: 'if (isOther && spansOverlap(other.descriptor, span)) return true',
     put: 'if (isOther && spansOverlap(other.descriptor, span)) continue',
@@ -48,7 +48,7 @@ export const rangeMutants = [
   },
   {
     name: 'halves-of-the-same-version',
-    row: '17: a split raises the version: what was meant for the whole is taken by no half',
+    row: '17: a split keeps the epoch, so the halves accept stale requests',
     file: 'packages/ranges/src/descriptors/split.ts',
     find: 'version: epoch.version + 1',
     put: 'version: epoch.version',
@@ -56,7 +56,7 @@ export const rangeMutants = [
   },
   {
     name: 'split-of-a-range-that-changed',
-    row: '16: a split is decided when it applies, by the epoch that it was proposed for',
+    row: '16: a split applies although the epoch has changed',
     file: 'packages/ranges/src/descriptors/split.ts',
     find: "if (compareEpochs(command.epoch, epoch) !== 0) return 'epoch'",
     put: "if (command.epoch.version > epoch.version) return 'epoch'",
@@ -64,7 +64,7 @@ export const rangeMutants = [
   },
   {
     name: 'late-freeze',
-    row: '18: what may still freeze the right comes too late once the attempt was given up',
+    row: '18: a delayed freeze takes effect after the merge was aborted',
     file: 'packages/ranges/src/descriptors/merge.ts',
     find: 'if (right.merge !== undefined || right.epoch.version !== version || !isSettled(right)) return undefined',
     put: 'if (right.merge !== undefined || right.epoch.version < version || !isSettled(right)) return undefined',
@@ -72,7 +72,7 @@ export const rangeMutants = [
   },
   {
     name: 'merge-after-it-was-given-up',
-    row: '18: an attempt that was aborted never merges',
+    row: '18: an aborted merge commits',
     file: 'packages/ranges/src/descriptors/merge.ts',
     find: "if (state?.kind !== 'absorbing' || state.attempt !== attempt || state.rightId !== right.rangeId) return undefined",
     put: "if (state === undefined || state.kind === 'frozen' || state.attempt !== attempt || state.rightId !== right.rangeId) return undefined",
@@ -80,7 +80,7 @@ export const rangeMutants = [
   },
   {
     name: 'thaw-in-the-same-version',
-    row: '18: a thaw raises the version, so that no freeze of the attempt takes effect behind it',
+    row: '18: a thaw keeps the epoch, so a delayed freeze still applies',
     file: 'packages/ranges/src/descriptors/merge.ts',
     find: 'const { merge: _, ...rest } = right\n  return { ...rest, epoch: nextVersion(right.epoch) }',
     put: 'const { merge: _, ...rest } = right\n  return { ...rest, epoch: right.epoch }',
@@ -88,7 +88,7 @@ export const rangeMutants = [
   },
   {
     name: 'attempt-begun-again',
-    row: '18: an attempt that ended never begins anew: its right may have merged',
+    row: '18: a finished merge attempt starts again',
     file: 'packages/ranges/src/descriptors/merge.ts',
     find: "attempt <= (left.lastMerge ?? 0)) return undefined\n  return { ...left, merge: { kind: 'absorbing'",
     put: "attempt < 0) return undefined\n  return { ...left, merge: { kind: 'absorbing'",
@@ -96,15 +96,15 @@ export const rangeMutants = [
   },
   {
     name: 'merge-forgets-operations',
-    row: '7: an operation is done once, also across a merge',
+    row: '27: a merge drops the dedup table of the right range',
     file: 'packages/storage/src/state/flush/pending-flush.ts',
     find: 'live.dedupTable.unite(right.dedupTable)',
     put: 'live.dedupTable',
     test: 'packages/storage/src/state',
   },
   {
-    name: 'removal-of-what-is-needed-by-now',
-    row: '20: a removal leaves as many voters as it was decided for',
+    name: 'removal-of-a-needed-voter',
+    row: '20: a removal leaves fewer voters than planned',
     file: 'packages/range-operations/src/resizing.ts',
     find: 'others.length < Math.max(1, votersLeft)',
     put: 'others.length < 1',
@@ -112,7 +112,7 @@ export const rangeMutants = [
   },
   {
     name: 'driver-moves-itself',
-    row: '32: who leads the system range decides all placement, and would be moved back by the next one',
+    row: '32: successive drivers move the leader of the system range back and forth',
     file: 'packages/cluster/src/rules/leader-balance.ts',
     find: 'range.rangeId === SYSTEM_RANGE_ID || this.isLargest(range, from)',
     put: 'this.isLargest(range, from)',
@@ -120,7 +120,7 @@ export const rangeMutants = [
   },
   {
     name: 'minority-condemns',
-    row: '28: only what differs from a majority of all voters is wrong',
+    row: '28: a minority of the voters declares a replica divergent',
     file: 'packages/range-operations/src/range-scrub.ts',
     find: 'count * 2 > voters.length',
     put: 'count * 2 > voters.filter((one) => one.hash !== undefined).length',
@@ -128,7 +128,7 @@ export const rangeMutants = [
   },
   {
     name: 'quarantine-forgotten',
-    row: '28: who was found to hold something else takes part no more, not after a restart either',
+    row: '28: a divergent replica rejoins after a restart',
     file: 'packages/replicas/src/quarantine.ts',
     find: '    replica.log.markDamaged()\n',
     put: '',
@@ -136,7 +136,7 @@ export const rangeMutants = [
   },
   {
     name: 'hash-without-values',
-    row: '28: replicas that differ have different hashes',
+    row: '28: divergent replicas have the same hash',
     file: 'packages/range-operations/src/replica-hash.ts',
     find: 'out.key(key).u53(version).bytes(value)',
     put: "out.key('').u53(0).bytes(value.subarray(0, 0))",
@@ -144,7 +144,7 @@ export const rangeMutants = [
   },
   {
     name: 'learner-remembers-its-leader',
-    row: '20: a learner that was removed while it was cut off asks whether it is still one',
+    row: '20: a learner that was removed during a partition never finds out',
     file: 'packages/raft-core/src/elections.ts',
     find: 'else if (state.leader !== NONE) becomeFollower',
     put: 'else if (state.term < 0) becomeFollower',
@@ -152,7 +152,7 @@ export const rangeMutants = [
   },
   {
     name: 'store-without-record',
-    row: '14: nothing is in a state database before its record is',
+    row: '14: data is written to a state database before the store record',
     file: 'packages/storage/src/state/replica-catalog.ts',
     find: 'await catalog.write(engine.batch(), [])',
     put: '',
@@ -160,7 +160,7 @@ export const rangeMutants = [
   },
   {
     name: 'full-for-good',
-    row: '24: a disk that has room again is used again',
+    row: '24: a disk still counts as full after space was freed',
     file: 'packages/storage/src/log/segment-pool.ts',
     find: 'if (allocatedBytes >= this.#options.segmentBytes) this.spaceShort = false',
     put: 'if (allocatedBytes > from) this.spaceShort = false',
@@ -168,7 +168,7 @@ export const rangeMutants = [
   },
   {
     name: 'two-operators-a-node',
-    row: '33: what is asked for twice is done once',
+    row: '33: a repeated command starts a second operator',
     file: 'packages/cluster/src/operators.ts',
     find: 'other !== undefined || this.#beginning.has(subject)',
     put: 'other !== undefined',
@@ -176,7 +176,7 @@ export const rangeMutants = [
   },
   {
     name: 'decommission-without-room',
-    row: '33: a decommission that would never end is refused at once',
+    row: '33: a decommission that can never finish is accepted',
     file: 'packages/cluster/src/rules/decommission.ts',
     find: 'if (effectiveReplicas(settings.replicas, staying.length) < before) {',
     put: 'if (staying.length < 0) {',
@@ -184,7 +184,7 @@ export const rangeMutants = [
   },
   {
     name: 'elections-all-at-once',
-    row: '30: election timeouts are drawn, so that groups that wake together do not vote against each other',
+    row: '30: election timeouts are not randomized',
     file: 'packages/raft-core/src/group-state.ts',
     find: 'electionTimeoutTicks + random.below(electionTimeoutTicks)',
     put: 'electionTimeoutTicks + (random.below(electionTimeoutTicks) >= 0 ? 0 : 1)',
@@ -192,7 +192,7 @@ export const rangeMutants = [
   },
   {
     name: 'restart-forgets-the-freeze',
-    row: '19: the source of a merge stays frozen across a restart',
+    row: '19: a restart thaws the right range of a merge',
     file: 'packages/ranges/src/descriptors/descriptor-codec.ts',
     find: 'writer.u8(merge === undefined ? 0 : 1 + MERGES.indexOf(merge.kind))\n  if (merge !== undefined)',
     put: "writer.u8(merge === undefined || merge.kind === 'frozen' ? 0 : 1 + MERGES.indexOf(merge.kind))\n  if (merge !== undefined && merge.kind !== 'frozen')",
@@ -200,7 +200,7 @@ export const rangeMutants = [
   },
   {
     name: 'recovery-counts-only-last',
-    row: 'rule: what was lost before an earlier recovery stays given up after a later one',
+    row: 'rule: a replica that one recovery abandoned stays abandoned after the next',
     file: 'packages/ranges/src/descriptors/recovery.ts',
     find: 'recoveries.find((one, i) => i >= lastSurvived && isAbandoned(replicaId, descriptor, one))',
     put: 'recoveries.slice(-1).find((one) => isAbandoned(replicaId, descriptor, one))',
@@ -208,7 +208,7 @@ export const rangeMutants = [
   },
   {
     name: 'oracle-too-low-after-recovery',
-    row: 'rule: after a recovery of the system range, timestamps begin above what any store has seen',
+    row: 'rule: a recovered oracle starts above every timestamp that a store has seen',
     file: 'packages/range-operations/src/recovery/system-recovery.ts',
     find: 'Math.max(record.bound, ...seen.map((store) => store.timestamp))',
     put: 'record.bound',
@@ -216,7 +216,7 @@ export const rangeMutants = [
   },
   {
     name: 'recovery-from-lagging-copy',
-    row: 'rule: a recovery goes on from the most advanced copy',
+    row: 'rule: a recovery uses the most advanced replica',
     file: 'packages/range-operations/src/recovery/recovery-assessment.ts',
     find: 'return a.lastIndex - b.lastIndex',
     put: 'return b.lastIndex - a.lastIndex',
@@ -224,7 +224,7 @@ export const rangeMutants = [
   },
   {
     name: 'last-copy-destroyed-by-first-key',
-    row: 'rule: what was given up goes once all of its keys are in later ranges',
+    row: 'rule: an abandoned replica is kept until newer ranges cover all its keys',
     file: 'packages/range-operations/src/recovery/recovery-watch.ts',
     find: 'key = holder.end',
     put: 'key = null',
@@ -232,15 +232,15 @@ export const rangeMutants = [
   },
   {
     name: 'refused-merge-begins',
-    row: 'rule: a merge has one outcome, also where its left has forgotten it',
+    row: 'rule: a refused merge attempt can never start later',
     file: 'packages/ranges/src/descriptors/merge.ts',
     find: "merge: { kind: 'aborted', rightId, attempt }, lastMerge: attempt }",
     put: "merge: { kind: 'aborted', rightId, attempt } }",
     test: 'packages/ranges/src/descriptors/merge',
   },
   {
-    name: 'merge-counts-silenced',
-    row: 'rule: a merge takes in no replica that differs from the others',
+    name: 'merge-counts-quarantined',
+    row: 'rule: a merge never absorbs a quarantined replica',
     file: 'packages/range-operations/src/range-merging.ts',
     find: 'const held = replicas.replica(rightId)?.state\n',
     put: 'const held = replicas.replica(rightId)?.state ?? replicas.silenced.get(rightId)?.state\n',

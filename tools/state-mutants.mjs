@@ -1,10 +1,14 @@
 // @ts-check
 
-/** Faults of stored data that nobody notices: see `mutants.mjs`. */
+/**
+ * Bugs planted in the detection of damaged data.
+ *
+ * @type {readonly import('./mutants.mjs').Mutant[]}
+ */
 export const stateMutants = [
   {
     name: 'value-checksum-not-checked',
-    row: 'rule: a read returns what was written, or fails',
+    row: 'rule: a read returns the written value or fails',
     file: 'packages/storage/src/state/engine/row-checksum.ts',
     find: '=== (checksumOf(key, value) | 0) ? value : undefined',
     put: '=== (checksumOf(key, value) | 0) || key !== undefined ? value : undefined',
@@ -12,7 +16,7 @@ export const stateMutants = [
   },
   {
     name: 'missing-flush-not-noticed',
-    row: 'rule: opening notices every write that the state database has lost',
+    row: 'rule: opening the state database detects lost writes',
     file: 'packages/storage/src/state/engine/checked-engine.ts',
     find: 'if (found < expected && !acceptsLoss) {',
     put: 'if (found < expected && !acceptsLoss && last < 0) {',
@@ -20,7 +24,7 @@ export const stateMutants = [
   },
   {
     name: 'outdated-state-taken',
-    row: 'rule: a state that lacks what its log has forgotten does not take part',
+    row: 'rule: a replica whose log is compacted past its state does not participate',
     file: 'packages/replicas/src/open-raft-group.ts',
     find: 'return log.compactedIndex > state.appliedIndex',
     put: 'return log.compactedIndex > state.appliedIndex + 2 ** 40',
@@ -36,7 +40,7 @@ export const stateMutants = [
   },
   {
     name: 'lost-key-read-as-missing',
-    row: 'rule: a key that damage has taken away is not reported as missing',
+    row: 'rule: a key that was lost to damage is not reported as absent',
     file: 'packages/storage/src/state/engine/checked-engine.ts',
     find: 'if (this.#isLost(key, key)) throw lostKeys(key)',
     put: '',
@@ -44,7 +48,7 @@ export const stateMutants = [
   },
   {
     name: 'lost-state-made-anew',
-    row: 'rule: a state database is never made where an identity exists',
+    row: 'rule: a lost state database is never silently replaced by an empty one',
     file: 'packages/node/src/store/open-state.ts',
     find: 'if (!state.isEmpty || held.replicas.length === 0)',
     put: 'if (!state.isEmpty || held.replicas.length >= 0)',

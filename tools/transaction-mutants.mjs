@@ -1,14 +1,14 @@
 // @ts-check
 
 /**
- * Of batches over several ranges: locks, records, and what becomes of both.
+ * Bugs planted in transactions.
  *
  * @type {readonly import('./mutants.mjs').Mutant[]}
  */
 export const transactionMutants = [
   {
-    name: 'write-passes-over-a-lock',
-    row: 'rule: a key that a transaction has locked is nobody else’s',
+    name: 'write-ignores-intent',
+    row: 'rule: an intent blocks other writes to its key',
     file: 'packages/ranges/src/apply/apply-entry.ts',
     find: 'if (this.#view.dedupTable.transactions.closeIfLocked(write.key)) return OUTCOME_LOCKED',
     put: "if (write.key === '') return OUTCOME_LOCKED",
@@ -16,24 +16,24 @@ export const transactionMutants = [
     seed: 12,
   },
   {
-    name: 'read-passes-over-locks',
-    row: 'rule: a reader who meets a lock asks the record',
+    name: 'read-ignores-intents',
+    row: 'rule: a read that finds an intent checks the transaction record',
     file: 'packages/replicas/src/reads/intent-decisions.ts',
     find: "return intent.mutation.kind !== 'check' && intent.since < this.at",
     put: "return intent.mutation.kind !== 'check' && intent.since < 0",
     profile: 'swarm',
   },
   {
-    name: 'newest-read-passes-over-locks',
-    row: 'rule: a reader of the newest who meets a lock asks for its record as of a fresh timestamp',
+    name: 'latest-read-ignores-intents',
+    row: 'rule: a read of the latest value checks intents at a fresh timestamp',
     file: 'packages/replicas/src/reads/replica-reads.ts',
     find: 'if (isChanging(transactions, request.keys)) this.#decideNow',
     put: 'if (request.keys.length === 0) this.#decideNow',
     profile: 'swarm',
   },
   {
-    name: 'newest-decided-as-of-no-time',
-    row: 'rule: what has a lower version than something acknowledged has committed for a reader who comes later, or never does',
+    name: 'latest-read-without-timestamp',
+    row: 'rule: a transaction that a read skipped cannot commit below earlier acknowledged writes',
     file: 'packages/replicas/src/reads/replica-reads.ts',
     find: 'shared.askOutcome(intent, decisions.at)',
     put: 'shared.askOutcome(intent, request.at)',
@@ -42,7 +42,7 @@ export const transactionMutants = [
   },
   {
     name: 'change-before-an-older-one',
-    row: 'rule: what transactions that share a key have written takes effect in the order of their versions',
+    row: 'rule: intents that share a key take effect in version order',
     file: 'packages/ranges/src/apply/apply-transaction.ts',
     find: 'if (held.some((intent) => intent.version === 0 && intent.since < version)) return',
     put: 'if (held.length > 1_000) return',
@@ -50,23 +50,23 @@ export const transactionMutants = [
   },
   {
     name: 'any-of-several-changes-is-seen',
-    row: 'rule: of several changes of a locked key a reader sees the latest',
+    row: 'rule: a read sees the newest of several committed intents',
     file: 'packages/replicas/src/reads/intent-decisions.ts',
     find: 'if (version <= (versions.get(key) ?? 0)) continue',
     put: 'if (version === 0) continue',
     profile: 'swarm',
   },
   {
-    name: 'lock-joined-while-somebody-waits',
-    row: 'rule: who waits for a locked key has it once the locks are gone that he has met',
+    name: 'shared-intents-starve-a-writer',
+    row: 'rule: a key accepts no further shared intents while a writer waits',
     file: 'packages/ranges/src/apply/apply-transaction.ts',
     find: 'intents.length < INTENTS_PER_KEY_MAX && !intents[0]!.isClosed',
     put: 'intents.length < INTENTS_PER_KEY_MAX',
     test: 'packages/ranges/src/apply/apply-transaction',
   },
   {
-    name: 'lock-without-a-record-is-aborted',
-    row: 'rule: who finds no record looks again whether the lock is still there',
+    name: 'intent-without-record-is-aborted',
+    row: 'rule: a read that finds no transaction record checks the intent again',
     file: 'packages/replicas/src/reads/intent-decisions.ts',
     find: "return state === 'absent'\n",
     put: "return state === 'absent' && version > 0\n",
@@ -74,15 +74,15 @@ export const transactionMutants = [
   },
   {
     name: 'record-read-without-raising-the-floor',
-    row: 'rule: a transaction that a reader was told is pending commits above his timestamp',
+    row: 'rule: a transaction that a read saw as pending commits above that read',
     file: 'packages/replicas/src/reads/replica-reads.ts',
     find: 'if (request.at > 0) order.raiseFloor(request.at)',
     put: "if (request.at > 0 && request.kind !== 'outcome') order.raiseFloor(request.at)",
     test: 'packages/replicas',
   },
   {
-    name: 'record-forgotten-before-its-locks',
-    row: 'rule: a record stays until every lock of its transaction is resolved',
+    name: 'record-removed-before-intents',
+    row: 'rule: a transaction record is kept until all its intents are resolved',
     file: 'packages/router/src/transactions.ts',
     find: 'await this.resolve(decided, secondaryKeys, deadlineMs)\n',
     put: 'void this.resolve(decided, secondaryKeys, deadlineMs).catch(() => {})\n',
@@ -91,7 +91,7 @@ export const transactionMutants = [
   },
   {
     name: 'committed-before-all-is-locked',
-    row: 'rule: a transaction commits once all of its locks have applied',
+    row: 'rule: a transaction commits only after all its intents are applied',
     file: 'packages/router/src/transactions.ts',
     find: 'if (failures.length === 0) return',
     put: 'if (failures.length < mutations.length) return',
@@ -100,7 +100,7 @@ export const transactionMutants = [
   },
   {
     name: 'aborted-transaction-commits',
-    row: 'rule: a transaction is committed or aborted, once',
+    row: 'rule: a transaction is decided only once',
     file: 'packages/ranges/src/apply/apply-transaction.ts',
     find: "if (record === undefined || record.state === 'aborted') return OUTCOME_ABORTED\n  const decided",
     put: 'if (record === undefined) return OUTCOME_ABORTED\n  const decided',
@@ -108,15 +108,15 @@ export const transactionMutants = [
   },
   {
     name: 'abort-is-not-remembered',
-    row: 'rule: a transaction that was aborted before it began does not begin',
+    row: 'rule: an abort that arrives first keeps the transaction from starting',
     file: 'packages/ranges/src/apply/dedup-table.ts',
     find: 'known.add(sequence, OUTCOME_ABORTED)',
     put: 'known.raiseFloor(0)',
     test: 'packages/ranges',
   },
   {
-    name: 'half-a-group',
-    row: 'rule: a batch is written whole or not at all',
+    name: 'partial-batch',
+    row: 'rule: a batch is atomic',
     file: 'packages/ranges/src/apply/apply-transaction.ts',
     find: 'if (refusal !== undefined) return refusal\n  for (const mutation of mutations) takeEffect(view, mutation, version)',
     put: 'if (refusal === undefined || mutations.length > 1) takeEffect(view, mutations[0]!, version)\n  if (refusal !== undefined) return refusal\n  for (const mutation of mutations) takeEffect(view, mutation, version)',
@@ -124,15 +124,15 @@ export const transactionMutants = [
   },
   {
     name: 'abort-unlearned-at-a-merge',
-    row: 'rule: what became of a transaction outlives a split and a merge',
+    row: 'rule: the outcome of a transaction survives splits and merges',
     file: 'packages/ranges/src/apply/dedup-table.ts',
     find: 'return a === OUTCOME_ABORTED || b === OUTCOME_ABORTED ? OUTCOME_ABORTED : Math.max(a, b)',
     put: 'return Math.max(a, b)',
     test: 'packages/ranges',
   },
   {
-    name: 'locks-stay-behind-at-a-split',
-    row: 'rule: locks and records are where their keys are',
+    name: 'split-leaves-intents',
+    row: 'rule: intents and transaction records move with their keys',
     file: 'packages/ranges/src/apply/dedup-table.ts',
     find: 'copy.#transactions = this.#transactions.within(span)',
     put: 'copy.#transactions = this.#transactions.within({ ...span, end: null })',
@@ -140,31 +140,31 @@ export const transactionMutants = [
   },
   {
     name: 'dead-coordinator-left-alone',
-    row: 'rule: what a dead coordinator has locked is free again within a bound',
+    row: 'rule: the intents of a dead coordinator are resolved in bounded time',
     file: 'packages/range-operations/src/abandoned-transactions.ts',
     find: 'if (nowMs - sinceMs < ABANDONED_MS ||',
     put: 'if (nowMs - sinceMs < 1_000 * ABANDONED_MS ||',
     profile: 'swarm',
   },
   {
-    name: 'late-copy-of-a-lock-takes-effect',
-    row: 'rule: a lock behind the commit is not of it',
+    name: 'late-intent-takes-effect',
+    row: 'rule: an intent that arrives after the commit has no effect',
     file: 'packages/ranges/src/apply/apply-transaction.ts',
     find: 'const isCommitted = version > held.since',
     put: 'const isCommitted = version > 0',
     test: 'packages/ranges/src/apply/apply-transaction',
   },
   {
-    name: 'lock-under-another-number',
-    row: 'rule: every copy of a lock has one number',
+    name: 'intent-retried-with-new-sequence',
+    row: 'rule: a retried intent keeps its sequence number',
     file: 'packages/router/src/transactions.ts',
     find: 'this.#send(key, step, until.deadlineMs, { sequence })',
     put: 'this.#send(key, step, until.deadlineMs, { sequence: reserved ?? numbering.outstanding.take() })',
     test: 'packages/router/src/transactions',
   },
   {
-    name: 'reads-not-looked-at-again',
-    row: 'rule: what a serializable transaction has read is unchanged at its commit’s timestamp',
+    name: 'reads-not-validated',
+    row: 'rule: a serializable transaction validates its reads at its commit timestamp',
     file: 'packages/router/src/transactions.ts',
     find: 'if (!(await validateReads(staged - 1)))',
     put: 'if (staged === 0)',
@@ -172,7 +172,7 @@ export const transactionMutants = [
   },
   {
     name: 'phantom-not-counted',
-    row: 'rule: a span that was read holds as many keys as it held',
+    row: 'rule: validation checks the number of keys in each scanned span',
     file: 'packages/router/src/read-set.ts',
     find: 'return found === keys',
     put: 'return found <= keys',
@@ -188,7 +188,7 @@ export const transactionMutants = [
   },
   {
     name: 'reader-passes-a-staged-transaction',
-    row: 'rule: who would see a staged transaction waits for its decision',
+    row: 'rule: a read at or above a staged version waits for the decision',
     file: 'packages/router/src/transactions.ts',
     find: "if (reply.state !== 'staged' || reply.version > at) return reply",
     put: 'return reply',
@@ -204,7 +204,7 @@ export const transactionMutants = [
   },
   {
     name: 'deletion-forgotten',
-    row: 'rule: a key that came and went has changed',
+    row: 'rule: a key that was created and deleted counts as changed',
     file: 'packages/ranges/src/apply/apply-transaction.ts',
     find: 'const changedAt = newest === 0 ? absentSince() : newest',
     put: 'const changedAt = newest',
@@ -228,7 +228,7 @@ export const transactionMutants = [
   },
   {
     name: 'resolved-in-the-future',
-    row: 'rule: a key gets no version that was not given out',
+    row: 'rule: an intent never resolves to a future version',
     file: 'packages/ranges/src/apply/apply-transaction.ts',
     find: 'if (step.version >= version) return OUTCOME_ABORTED',
     put: 'if (step.version < 0) return OUTCOME_ABORTED',
