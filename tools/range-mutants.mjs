@@ -105,7 +105,7 @@ export const rangeMutants = [
   {
     name: 'removal-of-a-needed-voter',
     row: '20: a removal leaves fewer voters than planned',
-    file: 'packages/range-operations/src/resizing.ts',
+    file: 'packages/range-operations/src/change-steps.ts',
     find: 'others.length < Math.max(1, votersLeft)',
     put: 'others.length < 1',
     test: 'packages/range-operations/src',
@@ -209,10 +209,10 @@ export const rangeMutants = [
   {
     name: 'oracle-too-low-after-recovery',
     row: 'rule: a recovered oracle starts above every timestamp that a store has seen',
-    file: 'packages/range-operations/src/recovery/system-recovery.ts',
+    file: 'packages/range-operations/src/recovery/system-rows.ts',
     find: 'Math.max(record.bound, ...seen.map((store) => store.timestamp))',
     put: 'record.bound',
-    test: 'packages/range-operations/src/recovery/system-recovery',
+    test: 'packages/range-operations/src/recovery/system-rows',
   },
   {
     name: 'recovery-from-lagging-copy',
@@ -243,7 +243,7 @@ export const rangeMutants = [
     row: 'rule: a merge never absorbs a quarantined replica',
     file: 'packages/range-operations/src/range-merging.ts',
     find: 'const held = replicas.replica(rightId)?.state\n',
-    put: 'const held = replicas.replica(rightId)?.state ?? replicas.silenced.get(rightId)?.state\n',
+    put: 'const held = replicas.replica(rightId)?.state ?? replicas.registry.quarantined.get(rightId)?.state\n',
     test: 'packages/range-operations/src/range-merging',
   },
 ]

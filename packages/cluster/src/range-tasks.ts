@@ -26,7 +26,7 @@ export async function performRangeTask(
         await pins.unpin(task.key)
         return undefined
       case 'transfer-leader':
-        await operations.resizing.transfer(task.rangeId, task.nodeId, timeoutMs)
+        await operations.replicaChanges.transfer(task.rangeId, task.nodeId, timeoutMs)
         return undefined
       case 'recover':
         return await operations.recovering.recover(task.rangeId, task.after)
@@ -47,14 +47,14 @@ export async function abandonRangeTask({ merging }: RangeOperations, task: Range
 }
 
 async function changeReplicas(
-  { replacement, resizing }: RangeOperations,
+  { replicaChanges }: RangeOperations,
   { rangeId, add, remove, leads, votersLeft = 1 }: Task<'change-replicas'>,
   timeoutMs: number,
 ): Promise<void> {
-  if (add !== undefined && remove !== undefined) await replacement.replace(rangeId, remove, add, timeoutMs)
-  else if (add !== undefined) await resizing.add(rangeId, add, timeoutMs)
-  else if (remove !== undefined) await resizing.remove(rangeId, remove, votersLeft, timeoutMs)
-  if (leads && add !== undefined) await resizing.transfer(rangeId, add, timeoutMs)
+  if (add !== undefined && remove !== undefined) await replicaChanges.replace(rangeId, remove, add, timeoutMs)
+  else if (add !== undefined) await replicaChanges.add(rangeId, add, timeoutMs)
+  else if (remove !== undefined) await replicaChanges.remove(rangeId, remove, votersLeft, timeoutMs)
+  if (leads && add !== undefined) await replicaChanges.transfer(rangeId, add, timeoutMs)
 }
 
 /** Moves the right range to the nodes of the left one, one replica per attempt, and then merges. */

@@ -1,37 +1,28 @@
-import type { Clock, Logger } from '@cordillera/base'
 import { type Intent, idOf, type TransactionRecord, type TransactionTable } from '@cordillera/ranges'
-import type { Replicas } from '@cordillera/replicas'
-import type { Router } from '@cordillera/router'
+import { InFlight } from './in-flight.js'
+import type { NodeContext } from './node-context.js'
+
+const ABANDONED_MS = 3_000
+const IN_FLIGHT_MAX = 256
+const TIMEOUT_MS = 5_000
 
 /**
- * Ends transactions whose coordinator does not, at the leaders of the ranges where they have left something: a record
- * that is older than {@link ABANDONED_MS} is aborted unless it is decided, and its locks are resolved; a lock of that
- * age asks its transaction's record, which is aborted the same way. Ages count from when the present leader has first
- * seen them, by its own clock: to be wrong about one costs a slow coordinator another try, and nothing else.
+ * Finishes transactions whose coordinator has died. When a leader finds an old record or intent, it
+ * aborts the transaction unless it is already decided, and resolves the intents.
+ *
+ * Age counts from when this leader first saw the record or intent. A wrong age is safe: it only
+ * costs a slow coordinator a retry.
  */
-export interface AbandonedTransactionsDeps {
-  readonly replicas: Pick<Replicas, 'awake'>
-  readonly router: Pick<Router, 'transactions'>
-  readonly clock: Clock
-  readonly logger: Logger
-}
-
-export const ABANDONED_MS = 3_000
-/** Transactions and locks seen to in one round. */
-const ROUND_MAX = 256
-const CALL_MS = 5_000
-
 export class AbandonedTransactions {
-  readonly #deps: AbandonedTransactionsDeps
-  /** When what is there now was first seen. */
-  #seenAtMs = new Map<string, number>()
-  readonly #busy = new Set<string>()
+  readonly #deps: NodeContext
+  #firstSeenAtMs = new Map<string, number>()
+  readonly #busy = new InFlight<string>()
 
-  constructor(deps: AbandonedTransactionsDeps) {
+  constructor(deps: NodeContext) {
     this.#deps = deps
   }
 
-  /** To be called about once a second. Records come first, everywhere: one frees every lock of its transaction. */
+  /** Handles records first, because one record frees all intents of its transaction. */
   onRound(): void {
     const seen = new Map<string, number>()
     const tables: TransactionTable[] = []
@@ -41,31 +32,30 @@ export class AbandonedTransactions {
     }
     for (const transactions of tables)
       for (const record of transactions.records())
-        this.#note(`${idOf(record.transaction)} record`, seen, () => this.#end(record))
+        this.#runIfAbandoned(`${idOf(record.transaction)} record`, seen, () => this.#end(record))
     for (const transactions of tables)
       for (const intent of transactions.intents()) {
-        // One that has committed waits for others, which are looked at themselves.
+        // A committed intent only waits for other intents, which get their own turn.
         if (intent.version > 0 || transactions.recordOf(intent.transaction) !== undefined) continue
-        this.#note(`${idOf(intent.transaction)} ${intent.mutation.key}`, seen, () => this.#settle(intent))
+        this.#runIfAbandoned(`${idOf(intent.transaction)} ${intent.mutation.key}`, seen, () =>
+          this.#resolveIntent(intent),
+        )
       }
-    this.#seenAtMs = seen
+    this.#firstSeenAtMs = seen
   }
 
-  #note(name: string, seen: Map<string, number>, act: () => Promise<void>): void {
+  #runIfAbandoned(name: string, seen: Map<string, number>, act: () => Promise<void>): void {
     const { clock, logger } = this.#deps
     const nowMs = clock.now()
-    const sinceMs = this.#seenAtMs.get(name) ?? nowMs
+    const sinceMs = this.#firstSeenAtMs.get(name) ?? nowMs
     seen.set(name, sinceMs)
-    if (nowMs - sinceMs < ABANDONED_MS || this.#busy.has(name) || this.#busy.size >= ROUND_MAX) return
-    this.#busy.add(name)
-    act()
-      .catch((error) => logger.debug('transaction-not-ended', { name, error: String(error) }))
-      .finally(() => this.#busy.delete(name))
+    if (nowMs - sinceMs < ABANDONED_MS || this.#busy.size >= IN_FLIGHT_MAX) return
+    this.#busy.run(name, act).catch((error) => logger.debug('transaction-not-ended', { name, error: String(error) }))
   }
 
   async #end({ transaction, primaryKey, secondaryKeys, state, version: committed }: TransactionRecord): Promise<void> {
     const { router, clock, logger } = this.#deps
-    const deadlineMs = clock.now() + CALL_MS
+    const deadlineMs = clock.now() + TIMEOUT_MS
     const isDecided = state === 'committed' || state === 'aborted'
     const version = isDecided ? committed : await router.transactions.abort(transaction, primaryKey, deadlineMs)
     if (version === 'over') return
@@ -73,15 +63,12 @@ export class AbandonedTransactions {
     logger.debug('transaction-ended', { transaction: idOf(transaction), version })
   }
 
-  async #settle({ transaction, primaryKey, mutation }: Intent): Promise<void> {
+  async #resolveIntent({ transaction, primaryKey, mutation }: Intent): Promise<void> {
     const { router, clock } = this.#deps
-    const deadlineMs = clock.now() + CALL_MS
+    const deadlineMs = clock.now() + TIMEOUT_MS
     const known = await router.transactions.abort(transaction, primaryKey, deadlineMs)
     const version = known === 'over' ? 0 : known
-    await router.transactions.resolve(
-      { transaction, primaryKey, secondaryKeys: [], version },
-      [mutation.key],
-      deadlineMs,
-    )
+    const decision = { transaction, primaryKey, secondaryKeys: [], version }
+    await router.transactions.resolve(decision, [mutation.key], deadlineMs)
   }
 }

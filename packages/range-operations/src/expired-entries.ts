@@ -1,56 +1,36 @@
-import { type Clock, type CordilleraError, type Key, type Logger, paced, type Version } from '@cordillera/base'
+import { type CordilleraError, type Key, paced, type Version } from '@cordillera/base'
 import { spanContains, TIMESTAMPS_PER_MS } from '@cordillera/ranges'
-import type { Replica, Replicas } from '@cordillera/replicas'
-import type { Router } from '@cordillera/router'
-import type { StateStore } from '@cordillera/storage'
-import type { SnapshotSource } from '@cordillera/timestamps'
+import type { Replica } from '@cordillera/replicas'
+import { type NodeContext, openSnapshot } from './node-context.js'
+
+const EXPIRY_SCAN_INTERVAL_MS = 10_000
+const IDEMPOTENCY_SCAN_INTERVAL_MS = 300_000
+const TIMEOUT_MS = 5_000
 
 /**
- * Deletes expired entries to free their disk space. Readers do not see them, deleted or not.
+ * Frees the disk space of expired entries, which readers already ignore.
  *
- * Each node does so for the ranges that it leads, a few hundred keys at a time, by deletions like
- * anybody's, on condition that there is no such key. That holds of an expired entry when the
- * deletion applies, and not of one that was written since; so nothing depends on what this node
- * believes, and every replica deletes the same. A node on which nothing is due does nothing: the
- * store knows when the next entry ends.
+ * The leader sends ordinary deletes on the condition that the key does not exist. An expired entry
+ * meets that condition and a rewritten one does not, so a stale scan does no harm.
  *
- * Each store removes old idempotency records itself, once its replica has applied an entry that
- * says that they are too old. If nothing is written to a range, this class writes such an entry.
+ * Each store drops old idempotency records itself, after a log entry has declared them too old.
+ * This class writes such an entry to idle ranges.
  */
-export interface ExpiredEntriesDeps {
-  readonly replicas: Pick<Replicas, 'replicas' | 'aged'>
-  readonly state: Pick<
-    StateStore,
-    'earliestExpiry' | 'expiredKeys' | 'earliestIdempotencyRecord' | 'collectIdempotencyRecords'
-  >
-  readonly router: Pick<Router, 'delete'>
-  readonly snapshots: SnapshotSource
-  readonly clock: Clock
-  readonly logger: Logger
-}
-
-/** Between two looks at what is due. */
-export const COLLECT_MS = 10_000
-/** Interval between two scans of all idempotency records. */
-const RECORDS_MS = 300_000
-const CALL_MS = 5_000
-
 export class ExpiredEntries {
-  readonly #deps: ExpiredEntriesDeps
+  readonly #deps: NodeContext
   #isBusy = false
   #nextMs = 0
   #nextRecordsMs = 0
 
-  constructor(deps: ExpiredEntriesDeps) {
+  constructor(deps: NodeContext) {
     this.#deps = deps
   }
 
-  /** To be called about once a second. */
   onRound(): void {
     const { clock, state, logger } = this.#deps
     const nowMs = clock.now()
-    // The clock only says when it is worth asking for the time.
     if (this.#isBusy || nowMs < this.#nextMs) return
+    // The wall clock only triggers a scan. The oracle's timestamp decides what has expired.
     const now = clock.wallMs() * TIMESTAMPS_PER_MS
     const hasRecords = nowMs >= this.#nextRecordsMs && state.earliestIdempotencyRecord < Number.POSITIVE_INFINITY
     if (state.earliestExpiry > now && !hasRecords) return
@@ -59,64 +39,52 @@ export class ExpiredEntries {
       .catch((error) => logger.debug('expired-entries-left', { error: String(error) }))
       .finally(() => {
         this.#isBusy = false
-        this.#nextMs = clock.now() + COLLECT_MS
+        this.#nextMs = clock.now() + EXPIRY_SCAN_INTERVAL_MS
       })
   }
 
   async #collect(hasRecords: boolean): Promise<void> {
-    const { clock, state, replicas } = this.#deps
-    const at = await this.#timestamp()
+    const { clock, state, replicas, snapshots } = this.#deps
+    const at = await openSnapshot(this.#deps)
+    snapshots.close(at, false)
     if (hasRecords) await this.#collectRecords(replicas.aged.note(at))
-    for (let from: Key | undefined, isBegun = false; !isBegun || from !== undefined; isBegun = true) {
-      const start: Key | undefined = from
+    let from: Key | undefined
+    do {
       from = await paced(clock, async () => {
-        const { keys, next } = await state.expiredKeys(at, start)
-        await Promise.all(this.#ledHere(keys).map((key) => this.#delete(key)))
+        const { keys, next } = await state.expiredKeys(at, from)
+        await Promise.all(this.#keysLedHere(keys).map((key) => this.#delete(key)))
         return next
       })
-    }
+    } while (from !== undefined)
   }
 
   async #collectRecords(tenMinutesAgo: Version): Promise<void> {
     const { clock, state } = this.#deps
     const waiting: Key[] = []
-    for (let from: Key | undefined, isBegun = false; !isBegun || from !== undefined; isBegun = true) {
-      const start: Key | undefined = from
-      const page = await paced(clock, () => state.collectIdempotencyRecords(tenMinutesAgo, start))
+    let from: Key | undefined
+    do {
+      const page = await paced(clock, () => state.collectIdempotencyRecords(tenMinutesAgo, from))
       waiting.push(...page.waiting)
       from = page.next
-    }
-    this.#nextRecordsMs = clock.now() + RECORDS_MS
+    } while (from !== undefined)
+    this.#nextRecordsMs = clock.now() + IDEMPOTENCY_SCAN_INTERVAL_MS
     if (waiting.length === 0) return
-    // Deleting a key only if it does not exist is an entry that changes nothing.
-    const keys = this.#led().map(({ descriptor }) => waiting.find((key) => spanContains(descriptor, key)))
+    // Deleting a key only if it does not exist adds a log entry without changing any data.
+    const keys = this.#leaders().map(({ descriptor }) => waiting.find((key) => spanContains(descriptor, key)))
     await Promise.all(keys.map((key) => key === undefined || this.#delete(key)))
   }
 
-  #timestamp(): Promise<Version> {
-    const { snapshots, clock } = this.#deps
-    return new Promise((resolve, reject) => {
-      snapshots.open(0, clock.now() + CALL_MS, (error, at) => {
-        if (error !== undefined) reject(error)
-        else {
-          snapshots.close(at, false)
-          resolve(at)
-        }
-      })
-    })
-  }
-
-  #ledHere(keys: readonly Key[]): readonly Key[] {
+  #keysLedHere(keys: readonly Key[]): readonly Key[] {
     if (keys.length === 0) return keys
-    const led = this.#led()
+    const led = this.#leaders()
     return keys.filter((key) => led.some(({ descriptor }) => spanContains(descriptor, key)))
   }
 
-  #led(): readonly Replica[] {
+  #leaders(): readonly Replica[] {
     return [...this.#deps.replicas.replicas()].filter(({ isUsable }) => isUsable)
   }
 
-  /** Whatever keeps it from being deleted: the next look finds it again. */
+  /** If the delete fails, the next scan finds the key again. */
   #delete(key: Key): Promise<void> {
     const { router, clock } = this.#deps
     return new Promise((resolve, reject) => {
@@ -124,7 +92,7 @@ export class ExpiredEntries {
         if (error === undefined || error.code === 'VERSION_MISMATCH') resolve()
         else reject(error)
       }
-      router.delete(key, clock.now() + CALL_MS, onDone, { ifVersion: 0 })
+      router.delete(key, clock.now() + TIMEOUT_MS, onDone, { ifVersion: 0 })
     })
   }
 }

@@ -1,7 +1,9 @@
-import { type Clock, CordilleraError, type NodeId, type RangeId, sleep } from '@cordillera/base'
-import type { Replica, Replicas } from '@cordillera/replicas'
-import type { Call, Calls } from '@cordillera/rpc'
+import { CordilleraError, type NodeId, type RangeId, sleep } from '@cordillera/base'
+import type { Replica } from '@cordillera/replicas'
+import type { IdAllocator } from '@cordillera/router'
+import type { Call } from '@cordillera/rpc'
 import * as v from 'valibot'
+import type { NodeContext } from './node-context.js'
 import type { RangeFinder } from './range-finder.js'
 
 /** `running` means that the leader is still at work, so the caller must ask again. */
@@ -25,7 +27,7 @@ export function defineStep<Request, const Outcome extends string>(step: {
   return { ...step, reply: v.picklist([...step.outcomes, 'running', 'not-leader']), timeoutMs: 5_000 }
 }
 
-export interface LeaderSearch<Reply> {
+interface LeaderSearch<Reply> {
   readonly rangeId: RangeId
   readonly timeoutMs: number
   /** The pause after each pass over the range's nodes. */
@@ -34,11 +36,14 @@ export interface LeaderSearch<Reply> {
   timeoutDetail(): string
 }
 
-export interface LeaderCallsDeps {
-  readonly calls: Calls
-  readonly replicas: Pick<Replicas, 'replica'>
+interface LeaderCallsDeps extends NodeContext {
   readonly finder: Pick<RangeFinder, 'nodesOf' | 'onLost'>
-  readonly clock: Clock
+}
+
+export interface OperationDeps extends NodeContext {
+  readonly finder: RangeFinder
+  readonly leaders: LeaderCalls
+  readonly replicaIds: IdAllocator
 }
 
 const STEP_PAUSE_MS = 50
@@ -62,6 +67,11 @@ export class LeaderCalls {
       if (replica?.core.role !== 'leader') return 'not-leader'
       return replica.isUsable ? handler(replica, request) : 'running'
     })
+  }
+
+  /** Returns the outcome only if the replica still leads, since a deposed leader may be stale. */
+  async confirmed<Outcome extends string>(leader: Replica, outcome: Outcome): Promise<Outcome | 'running'> {
+    return (await this.#deps.replicas.confirm(leader.descriptor.rangeId)) ? outcome : 'running'
   }
 
   /** Repeats the step until it has an outcome. Rejects like {@link search}. */

@@ -1,15 +1,16 @@
 import { type Descriptor, decodeDescriptor } from '@cordillera/ranges'
 import { Calls } from '@cordillera/rpc'
 import { expect, it } from 'vitest'
-import { RangeFinder, type RangeFinderDeps } from './range-finder.js'
+import type { NodeContext } from './node-context.js'
+import { RangeFinder } from './range-finder.js'
 
-it('tells of the ranges with any of the keys that it is asked for, which are named in order', async () => {
+it('reports cached ranges that overlap the spans, and rejects malformed or unsorted spans', async () => {
   const bounds = ['', 'c', 'g', 'm', 't']
-  const believed = bounds.map((start, i): Descriptor => {
+  const cached = bounds.map((start, i): Descriptor => {
     return { rangeId: i + 1, start, end: bounds[i + 1] ?? null, epoch: { version: 1, confVersion: 1 }, replicas: [] }
   })
   const calls = new Calls(1, { isUp: () => false, ask: () => expect.unreachable() })
-  new RangeFinder({ calls, router: { descriptors: () => believed } } as unknown as RangeFinderDeps)
+  new RangeFinder({ calls, router: { descriptors: () => cached } } as unknown as NodeContext)
   const spans = [
     { start: 'b', end: 'c' },
     { start: 'l', end: 'n' },

@@ -1,4 +1,4 @@
-import { type Clock, CordilleraError, type Key, type Logger, type NodeId, type RangeId } from '@cordillera/base'
+import { CordilleraError, type Key, type NodeId, type RangeId } from '@cordillera/base'
 import {
   areInOrder,
   type Descriptor,
@@ -9,31 +9,12 @@ import {
   spanContains,
   spansOverlap,
 } from '@cordillera/ranges'
-import { type KnownDescriptor, newestOf, type Replicas } from '@cordillera/replicas'
-import type { Router } from '@cordillera/router'
-import { type Call, type Calls, defineCall, schema } from '@cordillera/rpc'
-import type { StateStore } from '@cordillera/storage'
+import { type KnownDescriptor, newestOf } from '@cordillera/replicas'
+import { type Call, defineCall, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
+import type { NodeContext } from './node-context.js'
 
-/**
- * Asks other nodes what a range is by now, and answers them: as a replica that takes part has it *durably*, so that what was
- * told stays true when the node that told it loses power.
- *
- * A gateway that does not find a range where it was, or knows of none that has a key, asks everybody who is there; what it learns
- * is a hint like any other.
- */
-export interface RangeFinderDeps {
-  readonly replicas: Replicas
-  readonly state: StateStore
-  readonly calls: Calls
-  readonly router: Pick<Router, 'descriptors' | 'learn' | 'leaderOf'>
-  readonly clock: Clock
-  readonly logger: Logger
-  /** Every node of the cluster, as far as is known. */
-  nodes(): Iterable<NodeId>
-}
-
-/** Flushes the node's replica of a range and describes it. Null if no active replica is there. */
+/** Describes the node's active replica after a flush, so that the reply survives a power loss. */
 export const DURABLE_RANGE = defineCall({
   name: 'range',
   request: schema.id,
@@ -62,16 +43,16 @@ const CACHED_RANGES = defineCall({
 
 const ABSORBED_BY = defineCall({ name: 'absorbed', request: schema.id, reply: v.nullish(schema.id) })
 
-/** How long a range that was looked for is not looked for again. */
-const PAUSE_MS = 500
-const MISSING_PAUSE_MS = 100
+const RANGE_SEARCH_INTERVAL_MS = 500
+const KEY_SEARCH_INTERVAL_MS = 100
 
+/** Locates ranges by asking other nodes, and passes their replies to the router as hints. */
 export class RangeFinder {
-  readonly #deps: RangeFinderDeps
+  readonly #deps: NodeContext
   readonly #searchedAt = new Map<RangeId, number>()
   #missedAt = Number.NEGATIVE_INFINITY
 
-  constructor(deps: RangeFinderDeps) {
+  constructor(deps: NodeContext) {
     this.#deps = deps
     const { calls, replicas } = deps
     calls.handle(DURABLE_RANGE, (rangeId) => this.#durableRange(rangeId))
@@ -92,18 +73,18 @@ export class RangeFinder {
     return [...nodes]
   }
 
-  /** Nobody was found who has the range. */
+  /** Starts a search for a range that was not at its known location. */
   onLost(rangeId: RangeId): void {
     const { clock, nodes, logger } = this.#deps
     const now = clock.now()
-    if (now - (this.#searchedAt.get(rangeId) ?? Number.NEGATIVE_INFINITY) < PAUSE_MS) return
+    if (now - (this.#searchedAt.get(rangeId) ?? Number.NEGATIVE_INFINITY) < RANGE_SEARCH_INTERVAL_MS) return
     this.#searchedAt.set(rangeId, now)
     this.#search(rangeId, nodes()).catch((error) => {
       logger.error('range-not-looked-for', { rangeId, error: String(error) })
     })
   }
 
-  /** One that nobody has may be part of another one by now, which has its first key. */
+  /** If no node has the range, it may have been merged into the holder of its first key. */
   async #search(rangeId: RangeId, nodes: Iterable<NodeId>): Promise<void> {
     const { replicas, router } = this.#deps
     const here = replicas.replica(rangeId)
@@ -113,17 +94,17 @@ export class RangeFinder {
     if (start !== undefined) await this.findHolder(start)
   }
 
-  /** The range that has the key, the newest of those that nodes tell of, this one among them. */
+  /** The newest range on any reachable node that contains the key. */
   async findHolder(key: Key): Promise<Descriptor | undefined> {
     const here = this.#holderOf(key)
-    const reported = await this.#askRoute(key, this.#deps.nodes())
+    const reported = await this.#askForHolders(key, this.#deps.nodes())
     let newest = here
     for (const one of reported) if (newest === undefined || isNewerDescriptor(one, newest)) newest = one
     if (newest !== undefined) this.#deps.router.learn([newest])
     return newest
   }
 
-  /** Nobody here knows which range has the key: replicas of this node are looked through, then others are asked. */
+  /** Starts a search for a key that has no route. */
   onMissing(key: Key): void {
     const { clock, nodes, logger, router } = this.#deps
     const here = this.#holderOf(key)
@@ -132,18 +113,18 @@ export class RangeFinder {
       return
     }
     const now = clock.now()
-    if (now - this.#missedAt < MISSING_PAUSE_MS) return
+    if (now - this.#missedAt < KEY_SEARCH_INTERVAL_MS) return
     this.#missedAt = now
-    this.#askRoute(key, nodes()).catch((error) => logger.error('route-not-looked-for', { error: String(error) }))
+    this.#askForHolders(key, nodes()).catch((error) => logger.error('route-not-looked-for', { error: String(error) }))
   }
 
-  /** The range, wherever it is; undefined: nobody who is there has it. */
+  /** The local replica's descriptor, or else the newest one on other nodes. */
   async find(rangeId: RangeId): Promise<Descriptor | undefined> {
     const { replicas, nodes } = this.#deps
     return replicas.replica(rangeId)?.descriptor ?? newestOf(await this.ask(rangeId, nodes()))
   }
 
-  /** The newest of what nodes tell of the range, this one among them. */
+  /** The newest descriptor on any reachable node, including this one. */
   async newest(rangeId: RangeId): Promise<Descriptor | undefined> {
     const { replicas, nodes } = this.#deps
     const here = replicas.replica(rangeId)
@@ -158,7 +139,7 @@ export class RangeFinder {
     return range
   }
 
-  /** The range that this one has become part of, for good, as far as anybody remembers it; undefined: nobody does. */
+  /** The range that this one was merged into, if any node remembers the merge. */
   async absorbedBy(rangeId: RangeId): Promise<RangeId | undefined> {
     const { calls, nodes } = this.#deps
     const replies = await Promise.all(Array.from(nodes(), (node) => calls.tryAsk(node, ABSORBED_BY, rangeId)))
@@ -189,7 +170,7 @@ export class RangeFinder {
     return undefined
   }
 
-  async #askRoute(key: Key, nodes: Iterable<NodeId>): Promise<Descriptor[]> {
+  async #askForHolders(key: Key, nodes: Iterable<NodeId>): Promise<Descriptor[]> {
     const holders: Descriptor[] = []
     await this.#askOthers(nodes, HOLDER, key, (holder) => {
       holders.push(holder)

@@ -2,11 +2,11 @@ import { ManualClock, silentLogger } from '@cordillera/base'
 import type { AdminCommand, Descriptor } from '@cordillera/ranges'
 import { Calls } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
-import { LeaderCalls } from './leader-calls.js'
-import { RangeMerging, type RangeMergingDeps } from './range-merging.js'
+import { LeaderCalls, type OperationDeps } from './leader-calls.js'
+import { RangeMerging } from './range-merging.js'
 import { ReplicaUpkeep, type ReplicaUpkeepDeps } from './replica-upkeep.js'
 
-/** What nodes do about merges, at moments that no cluster is easily brought to. */
+/** These tests use fakes for states that are hard to reach in a cluster. */
 const places = [1, 2, 3].map((nodeId) => ({ replicaId: 100 + nodeId, nodeId, type: 'voter' as const }))
 const frozen: Descriptor = {
   rangeId: 50,
@@ -22,12 +22,12 @@ const ATTEMPT = { leftId: 60, rightId: 50, attempt: 1 }
 
 /** Calls to the leaders of other ranges go to node 2. */
 function mergingOf(fakes: object): RangeMerging {
-  const deps = fakes as RangeMergingDeps
+  const deps = fakes as OperationDeps
   const finder = { nodesOf: () => [2], onLost: () => {} }
   return new RangeMerging({ ...deps, leaders: new LeaderCalls({ ...deps, finder, clock: new ManualClock() }) })
 }
 
-/** What becomes of replica 103, frozen, on node 3, when nobody else has its range and `holder` has its first key. */
+/** Runs upkeep on frozen replica 103, the last of its range. `holder` now has its first key. */
 async function destroyed(
   left: Partial<Descriptor> | undefined,
   holder: Partial<Descriptor>,
@@ -48,7 +48,7 @@ async function destroyed(
     state: { replicas: new Map([[103, state]]), mayCreate: (id: number) => id !== 103 },
     finder: { ask: async () => [], findHolder: async () => holder },
     logger: silentLogger,
-    replacement: { replace: async () => {} },
+    replicaChanges: { replace: async () => {} },
   }
   const upkeep = new ReplicaUpkeep(deps as unknown as ReplicaUpkeepDeps)
   for (let round = 0; round < 10; round++) {
@@ -58,10 +58,10 @@ async function destroyed(
   return [...new Set(gone)]
 }
 
-describe('a frozen right that its store has missed the merge of', () => {
+describe('a frozen replica whose store missed the merge', () => {
   const holder = { rangeId: 60, start: 'a', end: null, epoch: { version: 5, confVersion: 1 }, replicas: [] }
 
-  it('is kept while its left has yet to merge with it here, or has yet to come to be here', async () => {
+  it('is kept until the local left replica exists and has applied the merge', async () => {
     const left = { rangeId: 60, lastMerge: 1, merge: { kind: 'absorbing', rightId: 50, attempt: 1 } } as const
     expect(await destroyed(left, holder)).toEqual([])
     expect(await destroyed({ rangeId: 60 }, holder)).toEqual([])
@@ -69,18 +69,18 @@ describe('a frozen right that its store has missed the merge of', () => {
     expect(await destroyed(undefined, comes)).toEqual([])
   })
 
-  it('is destroyed once its left here is beyond the merge, or will never be here', async () => {
+  it('is destroyed if the local left replica is past the merge or will never exist', async () => {
     expect(await destroyed({ rangeId: 60, lastMerge: 1 }, { ...holder, rangeId: 70, start: 'm' })).toEqual([103])
     expect(await destroyed(undefined, holder)).toEqual([103])
   })
 
-  it('is kept as long as only older ranges are said to have its key', async () => {
+  it('is kept until a newer range holds its first key', async () => {
     expect(await destroyed(undefined, { ...holder, epoch: { version: 3, confVersion: 9 } })).toEqual([])
   })
 })
 
-describe('a right that is at a merge of its own', () => {
-  it('is not said to be thawed before a thaw has raised its version', async () => {
+describe('a right range that runs its own merge', () => {
+  it('reports a thaw only after the thaw has raised its version', async () => {
     const proposed: AdminCommand[] = []
     const replica = {
       descriptor: {
@@ -113,10 +113,10 @@ describe('a right that is at a merge of its own', () => {
   })
 })
 
-describe('a left that was recovered from a replica that had never heard of an attempt', () => {
+describe('a merge attempt that the left range lost in a recovery', () => {
   const left: Descriptor = { ...frozen, rangeId: 60, start: 'a', end: 'm', epoch: { version: 7, confVersion: 1 } }
 
-  function at(descriptor: Descriptor, others: Partial<RangeMergingDeps> = {}) {
+  function at(descriptor: Descriptor, others: Partial<OperationDeps> = {}) {
     const proposed: AdminCommand[] = []
     const { merge: _, ...idle } = descriptor
     const replica = {
@@ -149,7 +149,7 @@ describe('a left that was recovered from a replica that had never heard of an at
     return { calls, merging: mergingOf(deps), replica, proposed, asked }
   }
 
-  it('refuses it in its log, and no attempt that it has had', async () => {
+  it('is refused once in the log of the left range', async () => {
     const { calls, replica, proposed } = at(left)
     expect(await calls.onAsk(2, 'refuse-merge', ATTEMPT)).toBe('running')
     expect(proposed).toEqual([{ kind: 'refuse', rightId: 50, attempt: 1 }])
@@ -161,7 +161,7 @@ describe('a left that was recovered from a replica that had never heard of an at
     expect(proposed.length).toBe(1)
   })
 
-  it('is asked to by the right, once that has been frozen for long', async () => {
+  it('is reported by the right range after eight frozen rounds', async () => {
     const { merging, asked } = at(frozen)
     for (let round = 0; round < 8; round++) merging.onRound()
     await turn()
@@ -171,19 +171,19 @@ describe('a left that was recovered from a replica that had never heard of an at
     expect(asked).toEqual([['refuse-merge', ATTEMPT]])
   })
 
-  it('a replica that is silenced is not counted as frozen', async () => {
-    const silenced = new Map([
+  it('does not count a quarantined replica as frozen', async () => {
+    const quarantined = new Map([
       [50, { reason: 'diverged', state: { descriptor: frozen, appliedIndex: 9, flushedIndex: 9 } }],
     ])
-    const replicas = { replica: () => undefined, registry: { quarantined: silenced } }
-    const { calls } = at(frozen, { replicas } as unknown as Partial<RangeMergingDeps>)
+    const replicas = { replica: () => undefined, registry: { quarantined } }
+    const { calls } = at(frozen, { replicas } as unknown as Partial<OperationDeps>)
     expect(await calls.onAsk(2, 'frozen', ATTEMPT)).toBe(null)
     const whole = {
       replica: () => ({ state: { descriptor: frozen, appliedIndex: 9, flushedIndex: 9 } }),
       registry: { quarantined: new Map() },
       quarantine: { damaged: new Set() },
     }
-    const sound = at(frozen, { replicas: whole } as unknown as Partial<RangeMergingDeps>)
+    const sound = at(frozen, { replicas: whole } as unknown as Partial<OperationDeps>)
     expect(await sound.calls.onAsk(2, 'frozen', ATTEMPT)).toBeInstanceOf(Uint8Array)
   })
 })

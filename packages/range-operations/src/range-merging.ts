@@ -1,38 +1,18 @@
-import { CordilleraError, ignoreCoded, type Logger, type RangeId } from '@cordillera/base'
+import { CordilleraError, ignoreCoded, type RangeId } from '@cordillera/base'
 import {
   type AdminCommand,
   areAligned,
   type Descriptor,
   encodeDescriptor,
-  type FrozenState,
   isFrozenBy,
   spanContains,
 } from '@cordillera/ranges'
-import type { Replica, Replicas } from '@cordillera/replicas'
-import { type Calls, defineCall, type Infer, schema } from '@cordillera/rpc'
-import type { StateStore } from '@cordillera/storage'
+import type { Replica } from '@cordillera/replicas'
+import { defineCall, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
-import { defineStep, type LeaderCalls, type Undecided } from './leader-calls.js'
-import { DURABLE_RANGE, type RangeFinder } from './range-finder.js'
-
-/**
- * Merges a range with its right neighbour, step by step (see `merge.ts` of ranges, which also says why there is one outcome).
- *
- * Whoever wants it asks the left's leader, again and again; each question moves it one step further, and where it stands is in
- * the two ranges. The left's leader has the right frozen, makes sure that it is frozen durably on all of its stores, which are the
- * left's as well, and only then commits the merge. It gives an attempt up that takes too long, whoever began it, and thaws the
- * right. So an attempt that nobody asks for any more ends by itself.
- */
-export type MergeGoal = Infer<typeof MERGE.request>
-
-export interface RangeMergingDeps {
-  readonly replicas: Replicas
-  readonly state: StateStore
-  readonly calls: Calls
-  readonly leaders: LeaderCalls
-  readonly finder: RangeFinder
-  readonly logger: Logger
-}
+import { InFlight } from './in-flight.js'
+import { defineStep, type OperationDeps, type Undecided } from './leader-calls.js'
+import { DURABLE_RANGE } from './range-finder.js'
 
 /** `attempt` identifies one merge. Each attempt has a higher number than all earlier ones. */
 const attemptSchema = v.object({ leftId: schema.rangeId, rightId: schema.rangeId, attempt: schema.id })
@@ -44,9 +24,9 @@ type Attempt = Infer<typeof attemptSchema>
  * - `unreachable`: a store is down, and a merge needs all of them.
  */
 const OUTCOMES = ['done', 'aborted', 'impossible', 'busy', 'unreachable'] as const
-type MergeAnswer = (typeof OUTCOMES)[number]
+type MergeOutcome = (typeof OUTCOMES)[number]
 const STATES = ['absorbing', 'aborted', 'ended'] as const
-type StateAnswer = (typeof STATES)[number]
+type AttemptState = (typeof STATES)[number]
 
 const MERGE = defineStep({
   name: 'merge',
@@ -55,6 +35,8 @@ const MERGE = defineStep({
   outcomes: OUTCOMES,
   rangeOf: ({ leftId }) => leftId,
 })
+type MergeGoal = Infer<typeof MERGE.request>
+
 const atLeft = { request: attemptSchema, rangeOf: ({ leftId }: Attempt) => leftId }
 const atRight = { request: attemptSchema, rangeOf: ({ rightId }: Attempt) => rightId }
 const STATE = defineStep({ name: 'merge-state', ...atLeft, outcomes: STATES })
@@ -72,25 +54,32 @@ const FROZEN = defineCall({
   timeoutMs: 3_000,
 })
 
-/** What one range's leader asks of another's, within a step. */
+/** Timeout for calls between the two leaders. */
 const STEP_MS = 1_500
-/** So many rounds an attempt may take, a second each, before the left's leader gives it up: clients of the right wait meanwhile. */
+/** The left leader aborts after this many rounds, because the freeze blocks clients. */
 const ROUNDS_MAX = 4
-/** After so many, a right that is still frozen asks whether its left has ever heard of the attempt. */
+/** After this many rounds, a frozen range checks that the left range knows of the attempt. */
 const FROZEN_ROUNDS_MAX = 8
 
+/**
+ * Merges a range with its right neighbour. `merge.ts` in `ranges` has the protocol and its proof.
+ *
+ * The left leader freezes the right range, waits until the freeze is durable on every store, and
+ * then commits. If that takes too long, it aborts and thaws the right range, even without a caller.
+ */
 export class RangeMerging {
-  readonly #deps: RangeMergingDeps
-  /** Lefts whose step is under way here. */
-  readonly #busy = new Set<RangeId>()
-  /** For how many rounds a range that is led here has been at its attempt. */
+  readonly #deps: OperationDeps
+  readonly #busy = new InFlight<RangeId>()
+  /** The age in rounds of the current attempt, for each range that this node leads. */
   readonly #rounds = new Map<RangeId, { readonly attempt: number; count: number }>()
 
-  constructor(deps: RangeMergingDeps) {
+  constructor(deps: OperationDeps) {
     this.#deps = deps
-    const { leaders, calls } = deps
-    leaders.handle(MERGE, (left, goal) => this.#exclusively(left, () => this.#step(left, goal)))
-    leaders.handle(STATE, (left, attempt) => this.#stateOf(left, attempt))
+    const { leaders, calls, replicas } = deps
+    leaders.handle(MERGE, (left, goal) => this.#busy.run(goal.leftId, () => this.#step(left, goal)))
+    leaders.handle(STATE, async (left, { leftId, attempt }) =>
+      (await replicas.confirm(leftId)) ? stateOf(left.descriptor, attempt) : 'running',
+    )
     leaders.handle(ABORT, (left, { attempt }) => this.#abort(left, attempt))
     leaders.handle(REFUSE, (left, attempt) => this.#refuse(left, attempt))
     leaders.handle(FREEZE, (right, attempt) => this.#freeze(right, attempt))
@@ -98,22 +87,21 @@ export class RangeMerging {
     calls.handle(FROZEN, (attempt) => this.#frozenHere(attempt))
   }
 
-  /**
-   * Resolves when the two are one. Rejects with `CONFLICT` when that cannot be, or was given up, in which case both are as they were;
-   * with `UNAVAILABLE` when it is not done after `timeoutMs`: it may be all the same, and may be asked for again.
-   */
+  /** Rejects with `CONFLICT` if the merge is impossible or aborted, leaving both ranges intact. */
   async merge(goal: MergeGoal, timeoutMs: number): Promise<void> {
-    const answer = await this.#deps.leaders.run(MERGE, goal, timeoutMs)
-    if (answer === 'done') return
-    throw new CordilleraError(answer === 'unreachable' ? 'UNAVAILABLE' : 'CONFLICT', { detail: DETAILS[answer](goal) })
+    const outcome = await this.#deps.leaders.run(MERGE, goal, timeoutMs)
+    if (outcome === 'done') return
+    throw new CordilleraError(outcome === 'unreachable' ? 'UNAVAILABLE' : 'CONFLICT', {
+      detail: DETAILS[outcome](goal),
+    })
   }
 
-  /** Gives the attempt up, if it is not too late; resolves when that has been said to its left. As {@link merge} otherwise. */
+  /** Aborts the attempt unless it has already committed. */
   async abort(goal: MergeGoal, timeoutMs: number): Promise<void> {
     await this.#deps.leaders.run(ABORT, goal, timeoutMs)
   }
 
-  /** To be called about once a second: attempts of ranges that are led here come to an end. */
+  /** Ends attempts that are aborted or overdue. */
   onRound(): void {
     for (const replica of this.#deps.replicas.awake()) {
       const { rangeId, merge } = replica.descriptor
@@ -124,74 +112,62 @@ export class RangeMerging {
       const known = this.#rounds.get(rangeId)
       const rounds = known?.attempt === merge.attempt ? known : { attempt: merge.attempt, count: 0 }
       this.#rounds.set(rangeId, rounds)
-      const isLate = ++rounds.count > (merge.kind === 'frozen' ? FROZEN_ROUNDS_MAX : ROUNDS_MAX)
-      if (merge.kind === 'frozen') {
-        if (isLate) this.#askRefusal(rangeId, merge).catch(ignoreCoded)
-      } else if (merge.kind === 'aborted')
-        this.#exclusively(replica, () => this.#finishAbort(replica)).catch(ignoreCoded)
-      else if (isLate) this.#abort(replica, merge.attempt).catch(ignoreCoded)
+      rounds.count++
+      if (merge.kind === 'aborted') {
+        this.#busy.run(rangeId, () => this.#finishAbort(replica)).catch(ignoreCoded)
+      } else if (merge.kind === 'absorbing' && rounds.count > ROUNDS_MAX) {
+        this.#abort(replica, merge.attempt).catch(ignoreCoded)
+      } else if (merge.kind === 'frozen' && rounds.count > FROZEN_ROUNDS_MAX) {
+        const request = { leftId: merge.leftId, rightId: rangeId, attempt: merge.attempt }
+        this.#deps.leaders.run(REFUSE, request, STEP_MS).catch(ignoreCoded)
+      }
     }
   }
 
-  async #exclusively<T>(replica: Replica, action: () => Promise<T>): Promise<T | 'running'> {
-    const { rangeId } = replica.descriptor
-    if (this.#busy.has(rangeId)) return 'running'
-    this.#busy.add(rangeId)
-    try {
-      return await action()
-    } finally {
-      this.#busy.delete(rangeId)
-    }
-  }
-
-  async #step(replica: Replica, goal: MergeGoal): Promise<MergeAnswer | Undecided> {
-    const { merge, lastMerge = 0 } = replica.descriptor
+  async #step(left: Replica, goal: MergeGoal): Promise<MergeOutcome | Undecided> {
+    const { merge, lastMerge = 0 } = left.descriptor
     if (merge !== undefined && merge.attempt !== goal.attempt) {
-      return lastMerge > goal.attempt ? this.#confirmed(replica, endOf(replica.descriptor, goal)) : 'busy'
+      return lastMerge > goal.attempt ? this.#deps.leaders.confirmed(left, finalOutcome(left.descriptor, goal)) : 'busy'
     }
     if (merge === undefined) {
-      if (lastMerge >= goal.attempt) return this.#confirmed(replica, endOf(replica.descriptor, goal))
-      return this.#begin(replica, goal)
+      if (lastMerge >= goal.attempt) return this.#deps.leaders.confirmed(left, finalOutcome(left.descriptor, goal))
+      return this.#begin(left, goal)
     }
-    if (merge.kind === 'absorbing') await this.#absorb(replica, goal)
-    else if (merge.kind === 'aborted') await this.#finishAbort(replica)
+    if (merge.kind === 'absorbing') await this.#absorb(left, goal)
+    else if (merge.kind === 'aborted') await this.#finishAbort(left)
     return 'running'
   }
 
-  async #begin(replica: Replica, { leftId, rightId, key, attempt }: MergeGoal): Promise<MergeAnswer | Undecided> {
+  async #begin(left: Replica, { leftId, rightId, key, attempt }: MergeGoal): Promise<MergeOutcome | Undecided> {
     const { calls, finder, state } = this.#deps
-    const { descriptor } = replica
-    if (descriptor.end !== key) return this.#confirmed(replica, 'impossible')
+    const { descriptor } = left
+    if (descriptor.end !== key) return this.#deps.leaders.confirmed(left, 'impossible')
     const right = await finder.find(rightId)
     if (right === undefined || right.start !== key || right.merge !== undefined) return 'impossible'
     if (!areAligned(descriptor, right)) return 'impossible'
     if (!this.#areReachable(right)) return 'unreachable'
-    // What is flushed now need not be while the right is frozen.
+    // Flush all stores now to keep the freeze short.
     const others = right.replicas.filter(({ nodeId }) => nodeId !== calls.self)
     await Promise.all([state.flush(), ...others.map(({ nodeId }) => calls.tryAsk(nodeId, DURABLE_RANGE, leftId))])
-    await this.#propose(replica, { kind: 'begin', version: descriptor.epoch.version, rightId, attempt })
+    await propose(left, { kind: 'begin', version: descriptor.epoch.version, rightId, attempt })
     return 'running'
   }
 
-  async #absorb(replica: Replica, { leftId, rightId, attempt }: MergeGoal): Promise<void> {
+  async #absorb(left: Replica, { leftId, rightId, attempt }: MergeGoal): Promise<void> {
     const { leaders, logger } = this.#deps
-    // On the same stores as the right: one that is gone will not say that it is frozen there.
-    if (!this.#areReachable(replica.descriptor)) {
-      await this.#propose(replica, { kind: 'abort', attempt })
-      return
-    }
-    const answer = await leaders.run(FREEZE, { leftId, rightId, attempt }, STEP_MS)
-    if (answer === 'refused') {
-      await this.#propose(replica, { kind: 'abort', attempt })
+    // Both ranges use the same stores, and an unreachable store cannot confirm the freeze.
+    const isReachable = this.#areReachable(left.descriptor)
+    if (!isReachable || (await leaders.run(FREEZE, { leftId, rightId, attempt }, STEP_MS)) === 'refused') {
+      await propose(left, { kind: 'abort', attempt })
       return
     }
     const right = await this.#frozenEverywhere(rightId, leftId, attempt)
     if (right === undefined) return
-    if (areAligned(replica.descriptor, right)) {
-      await this.#propose(replica, { kind: 'merge', epoch: replica.descriptor.epoch, attempt, right })
+    if (areAligned(left.descriptor, right)) {
+      await propose(left, { kind: 'merge', epoch: left.descriptor.epoch, attempt, right })
     } else {
       logger.info('merge-of-unlike', { leftId, rightId })
-      await this.#propose(replica, { kind: 'abort', attempt })
+      await propose(left, { kind: 'abort', attempt })
     }
   }
 
@@ -199,7 +175,7 @@ export class RangeMerging {
     return replicas.every(({ nodeId }) => this.#deps.calls.canReach(nodeId))
   }
 
-  /** As all of its stores have it durably; undefined while not all of them say so. */
+  /** The right range's descriptor, if all of its stores report a durable freeze. */
   async #frozenEverywhere(rightId: RangeId, leftId: RangeId, attempt: number): Promise<Descriptor | undefined> {
     const { calls, finder } = this.#deps
     const known = await finder.find(rightId)
@@ -209,7 +185,7 @@ export class RangeMerging {
     const frozen = replies.flatMap((reply) => reply ?? [])
     const [right] = frozen
     if (right === undefined || frozen.length < replies.length) return undefined
-    // The replicas that were asked are those that it has: it has not changed since it was frozen.
+    // A frozen range cannot change its replicas. Check that all of them were asked.
     const isSame = ({ epoch, replicas }: Descriptor): boolean =>
       epoch.version === right.epoch.version &&
       epoch.confVersion === right.epoch.confVersion &&
@@ -219,7 +195,7 @@ export class RangeMerging {
 
   async #frozenHere({ leftId, rightId, attempt }: Attempt): Promise<Descriptor | null> {
     const { replicas, state } = this.#deps
-    // One that is silenced is damaged, differs from the others, or was given up: it is to be replaced, and not merged.
+    // A quarantined replica does not count: its data must not enter the merged range.
     const held = replicas.replica(rightId)?.state
     if (held === undefined || !isFrozenBy(held.descriptor, leftId, attempt)) return null
     const { descriptor, appliedIndex } = held
@@ -227,85 +203,69 @@ export class RangeMerging {
     return descriptor
   }
 
-  /** At the right's leader. The version is read before the left is asked: what was thawed since then is of another one. */
-  async #freeze(replica: Replica, request: Attempt): Promise<'frozen' | 'refused' | Undecided> {
+  /** Reads the version before asking the left range, so that a thaw in between voids the freeze. */
+  async #freeze(right: Replica, request: Attempt): Promise<'frozen' | 'refused' | Undecided> {
     const { leftId, attempt } = request
-    if (isFrozenBy(replica.descriptor, leftId, attempt)) return this.#confirmed(replica, 'frozen')
-    if (replica.descriptor.merge !== undefined) return 'refused'
-    const { version } = replica.descriptor.epoch
+    if (isFrozenBy(right.descriptor, leftId, attempt)) return this.#deps.leaders.confirmed(right, 'frozen')
+    if (right.descriptor.merge !== undefined) return 'refused'
+    const { version } = right.descriptor.epoch
     const state = await this.#deps.leaders.run(STATE, request, STEP_MS)
     if (state !== 'absorbing') return 'refused'
-    await this.#propose(replica, { kind: 'freeze', version, leftId, attempt })
+    await propose(right, { kind: 'freeze', version, leftId, attempt })
     return 'running'
   }
 
-  /** At the right's leader, as {@link #freeze}. */
-  async #thaw(replica: Replica, request: Attempt): Promise<'thawed' | 'refused' | Undecided> {
+  async #thaw(right: Replica, request: Attempt): Promise<'thawed' | 'refused' | Undecided> {
     const { leftId, attempt } = request
-    const { epoch, merge } = replica.descriptor
+    const { epoch, merge } = right.descriptor
     if ((await this.#deps.leaders.run(STATE, request, STEP_MS)) !== 'aborted') return 'refused'
-    // A merge of its own does not raise its version before it ends: what may still freeze it would find it as it was.
-    if (merge !== undefined && !isFrozenBy(replica.descriptor, leftId, attempt)) return 'running'
-    const isThawed = await this.#propose(replica, { kind: 'thaw', version: epoch.version, leftId, attempt })
+    // Wait for the other merge to end. Until the version rises, a late freeze could still apply.
+    if (merge !== undefined && !isFrozenBy(right.descriptor, leftId, attempt)) return 'running'
+    const isThawed = await propose(right, { kind: 'thaw', version: epoch.version, leftId, attempt })
     return isThawed ? 'thawed' : 'running'
   }
 
-  async #stateOf(replica: Replica, { leftId, attempt }: Attempt): Promise<StateAnswer | Undecided> {
-    if (!(await this.#deps.replicas.confirm(leftId))) return 'running'
-    return stateOf(replica.descriptor, attempt)
-  }
-
-  async #abort(replica: Replica, attempt: number): Promise<StateAnswer | Undecided> {
-    const state = stateOf(replica.descriptor, attempt)
-    if (state !== 'absorbing') return this.#confirmed(replica, state)
-    await this.#propose(replica, { kind: 'abort', attempt })
+  async #abort(left: Replica, attempt: number): Promise<AttemptState | Undecided> {
+    const state = stateOf(left.descriptor, attempt)
+    if (state !== 'absorbing') return this.#deps.leaders.confirmed(left, state)
+    await propose(left, { kind: 'abort', attempt })
     return 'running'
   }
 
-  /** At the leader of a right that has been frozen for long: see `refuseMerge`. What comes of it, the left's leader sees to. */
-  #askRefusal(rightId: RangeId, { leftId, attempt }: FrozenState): Promise<StateAnswer> {
-    return this.#deps.leaders.run(REFUSE, { leftId, rightId, attempt }, STEP_MS)
-  }
-
-  /** At the left's leader. Without effect on an attempt that it knows of. */
-  async #refuse(replica: Replica, { rightId, attempt }: Attempt): Promise<StateAnswer | Undecided> {
-    const { merge, lastMerge = 0 } = replica.descriptor
+  /** Aborts an attempt that the left range has never seen. See `refuseMerge`. */
+  async #refuse(left: Replica, { rightId, attempt }: Attempt): Promise<AttemptState | Undecided> {
+    const { merge, lastMerge = 0 } = left.descriptor
     if (merge !== undefined || lastMerge >= attempt) {
-      return this.#confirmed(replica, stateOf(replica.descriptor, attempt))
+      return this.#deps.leaders.confirmed(left, stateOf(left.descriptor, attempt))
     }
-    await this.#propose(replica, { kind: 'refuse', rightId, attempt })
+    await propose(left, { kind: 'refuse', rightId, attempt })
     return 'running'
   }
 
-  /** The attempt is aborted: the right is thawed, and then the left forgets it. Nobody else can have merged with it meanwhile. */
-  async #finishAbort(replica: Replica): Promise<void> {
+  /** Thaws the right range, then ends the attempt. No other merge can take that range meanwhile. */
+  async #finishAbort(left: Replica): Promise<void> {
     const { leaders, finder } = this.#deps
-    const { merge, rangeId: leftId } = replica.descriptor
+    const { merge, rangeId: leftId } = left.descriptor
     if (merge?.kind !== 'aborted') return
     const { rightId, attempt } = merge
-    const answer = await leaders.run(THAW, { leftId, rightId, attempt }, STEP_MS).catch(async (error) => {
-      // It may have moved to where this node does not know of it.
+    const outcome = await leaders.run(THAW, { leftId, rightId, attempt }, STEP_MS).catch(async (error) => {
+      // The right range may have moved.
       await finder.find(rightId)
       throw error
     })
-    if (answer === 'thawed') await this.#propose(replica, { kind: 'end', attempt })
-  }
-
-  async #confirmed<Answer extends string>(replica: Replica, answer: Answer): Promise<Answer | Undecided> {
-    return (await this.#deps.replicas.confirm(replica.descriptor.rangeId)) ? answer : 'running'
-  }
-
-  #propose(replica: Replica, command: AdminCommand): Promise<boolean> {
-    return new Promise((resolve) => replica.proposeAdmin(command, ({ kind }) => resolve(kind === 'written')))
+    if (outcome === 'thawed') await propose(left, { kind: 'end', attempt })
   }
 }
 
-function stateOf({ merge }: Descriptor, attempt: number): StateAnswer {
+function propose(leader: Replica, command: AdminCommand): Promise<boolean> {
+  return new Promise((resolve) => leader.proposeAdmin(command, ({ kind }) => resolve(kind === 'written')))
+}
+
+function stateOf({ merge }: Descriptor, attempt: number): AttemptState {
   return merge === undefined || merge.kind === 'frozen' || merge.attempt !== attempt ? 'ended' : merge.kind
 }
 
-/** Of an attempt that is over. */
-function endOf(left: Descriptor, { key, attempt }: MergeGoal): 'done' | 'aborted' {
+function finalOutcome(left: Descriptor, { key, attempt }: MergeGoal): 'done' | 'aborted' {
   return left.lastMerged === attempt || spanContains(left, key) ? 'done' : 'aborted'
 }
 
@@ -316,4 +276,4 @@ const DETAILS = {
   unreachable: ({ rightId }) =>
     `a node with a replica of range ${rightId} cannot be reached; a merge needs all of them`,
   busy: ({ leftId }) => `range ${leftId} is already being merged`,
-} satisfies Record<Exclude<MergeAnswer, 'done'>, (goal: MergeGoal) => string>
+} satisfies Record<Exclude<MergeOutcome, 'done'>, (goal: MergeGoal) => string>

@@ -1,13 +1,8 @@
-import type { Clock, Logger, NodeId, Random, RangeId, ReplicaId, Version } from '@cordillera/base'
-import type { Replicas } from '@cordillera/replicas'
-import type { Router } from '@cordillera/router'
 import { IdAllocator, SystemTable } from '@cordillera/router'
-import type { Calls } from '@cordillera/rpc'
-import type { StateStore } from '@cordillera/storage'
-import type { SnapshotSource } from '@cordillera/timestamps'
 import { AbandonedTransactions } from './abandoned-transactions.js'
 import { ExpiredEntries } from './expired-entries.js'
 import { LeaderCalls } from './leader-calls.js'
+import type { NodeContext } from './node-context.js'
 import { RangeFinder } from './range-finder.js'
 import { RangeMerging } from './range-merging.js'
 import { RangeScrub } from './range-scrub.js'
@@ -16,31 +11,9 @@ import { RangeRecovering } from './recovery/range-recovering.js'
 import { RecoveriesTable } from './recovery/recoveries.js'
 import { RecoveryWatch } from './recovery/recovery-watch.js'
 import { SystemRecovering } from './recovery/system-recovering.js'
-import { ReplicaReplacement } from './replica-replacement.js'
-import { ReplicaResizing } from './replica-resizing.js'
+import { ReplicaChanges } from './replica-changes.js'
 import { ReplicaUpkeep } from './replica-upkeep.js'
-import { OwnSpans, StoredSpans } from './stored-spans.js'
-
-export interface RangeOperationsDeps {
-  readonly nodeId: NodeId
-  /** The lowest ids that the founding of the cluster left unused. */
-  readonly firstRangeId: RangeId
-  readonly firstReplicaId: ReplicaId
-  readonly calls: Calls
-  readonly replicas: Replicas
-  readonly state: StateStore
-  readonly router: Router
-  readonly snapshots: SnapshotSource
-  /** See `NodeConfig.scrubMs`. */
-  readonly scrubMs: number
-  readonly clock: Clock
-  readonly random: Random
-  readonly logger: Logger
-  /** Every node of the cluster, as far as is known. */
-  nodes(): Iterable<NodeId>
-  /** The newest timestamp that this node knows to have been given out. */
-  newestTimestamp(): Version
-}
+import { LocalSpans, StoredSpans } from './stored-spans.js'
 
 /** Builds everything on a node that finds, changes, repairs or cleans ranges. */
 export class RangeOperations {
@@ -50,8 +23,7 @@ export class RangeOperations {
   readonly mergeAttempts: IdAllocator
   readonly splitting: RangeSplitting
   readonly merging: RangeMerging
-  readonly replacement: ReplicaReplacement
-  readonly resizing: ReplicaResizing
+  readonly replicaChanges: ReplicaChanges
   readonly recoveryWatch: RecoveryWatch
   readonly recovering: RangeRecovering
   readonly systemRecovering: SystemRecovering
@@ -59,7 +31,7 @@ export class RangeOperations {
   readonly spans: StoredSpans
   readonly #background: readonly { onRound(): void }[]
 
-  constructor(deps: RangeOperationsDeps) {
+  constructor(deps: NodeContext) {
     const { router, clock } = deps
     const allocator = (name: string, first: number) => new IdAllocator({ router, clock, name, first })
     this.rangeIds = allocator('range', deps.firstRangeId)
@@ -71,11 +43,10 @@ export class RangeOperations {
     const shared = { ...deps, finder: this.finder, leaders: this.leaders, replicaIds }
     this.splitting = new RangeSplitting(shared)
     this.merging = new RangeMerging(shared)
-    this.replacement = new ReplicaReplacement(shared)
-    this.resizing = new ReplicaResizing(shared)
+    this.replicaChanges = new ReplicaChanges(shared)
     this.scrub = new RangeScrub(shared)
     this.spans = new StoredSpans(deps)
-    new OwnSpans(deps)
+    new LocalSpans(deps)
 
     const table = new RecoveriesTable(new SystemTable({ router, clock }))
     this.recoveryWatch = new RecoveryWatch(shared)
@@ -84,7 +55,7 @@ export class RangeOperations {
 
     this.#background = [
       this.recoveryWatch,
-      new ReplicaUpkeep({ ...shared, replacement: this.replacement }),
+      new ReplicaUpkeep({ ...shared, replicaChanges: this.replicaChanges }),
       this.merging,
       this.scrub,
       new AbandonedTransactions(deps),

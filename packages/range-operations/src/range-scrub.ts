@@ -1,47 +1,19 @@
-import {
-  type Clock,
-  CordilleraError,
-  type Logger,
-  type NodeId,
-  type Random,
-  type RangeId,
-  SweepPace,
-} from '@cordillera/base'
+import { CordilleraError, type NodeId, type RangeId, SweepPace } from '@cordillera/base'
 import type { Descriptor, ReplicaPlace } from '@cordillera/ranges'
-import type { Replicas } from '@cordillera/replicas'
-import { type Calls, defineCall, schema } from '@cordillera/rpc'
-import type { SnapshotSource } from '@cordillera/timestamps'
+import { defineCall, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
-import type { RangeFinder } from './range-finder.js'
+import type { OperationDeps } from './leader-calls.js'
+import { openSnapshot } from './node-context.js'
 import { type ReplicaHash, ReplicaHasher } from './replica-hash.js'
 
-/** What the voters of a range hold at one timestamp, everything up to which is at or below `index` of its log. Null: no answer. */
+/**
+ * Each voter's hash at one snapshot, or null without a reply. The log up to `index` contains all
+ * writes of that snapshot.
+ */
 export interface RangeHashes {
   readonly rangeId: RangeId
   readonly index: number
   readonly replicas: readonly { readonly nodeId: NodeId; readonly appliedIndex: number; readonly hash: string | null }[]
-}
-
-/**
- * Compares what the replicas of ranges hold: databases lose data and do not say so, and defects make replicas diverge.
- *
- * All voters hash the range at one open snapshot ({@link ReplicaHasher}). Where a majority of them agree and one does not, also when
- * they are asked once more, that one is wrong, and is silenced: it takes part no more, not after a restart either, and is
- * replaced as one with a damaged log is. So at no time do fewer than a majority of good ones remain. Without a majority nobody can
- * say who is right: that is only told.
- *
- * Each node looks at the ranges that it leads, each about once in `scrubMs`, one after the other, and at those that
- * people ask for.
- */
-export interface RangeScrubDeps {
-  readonly replicas: Replicas
-  readonly finder: RangeFinder
-  readonly calls: Calls
-  readonly snapshots: SnapshotSource
-  readonly scrubMs: number
-  readonly clock: Clock
-  readonly random: Random
-  readonly logger: Logger
 }
 
 const HASH = defineCall({
@@ -59,22 +31,25 @@ const QUARANTINE = defineCall({
   timeoutMs: 5_000,
 })
 
-const SNAPSHOT_MS = 5_000
-
-/** A voter, and what it answered; undefined: nothing. */
 export interface VoterHash {
   readonly place: ReplicaPlace
   readonly hash: ReplicaHash | undefined
 }
 
+/**
+ * Compares replicas to detect silent data loss and divergence. Each node scrubs the ranges that it
+ * leads, one at a time.
+ *
+ * All voters hash the range at one snapshot. A voter that differs from the majority twice in a row
+ * is quarantined, so a good majority always remains. If no majority agrees, the scrub only logs.
+ */
 export class RangeScrub {
-  readonly #deps: RangeScrubDeps
-  /** When ranges that are led here are looked at next. */
+  readonly #deps: OperationDeps
   readonly #dueMs = new Map<RangeId, number>()
   readonly #sweeps = new SweepPace()
   #isBusy = false
 
-  constructor(deps: RangeScrubDeps) {
+  constructor(deps: OperationDeps) {
     this.#deps = deps
     const { calls, replicas } = deps
     const hasher = new ReplicaHasher(deps)
@@ -82,7 +57,6 @@ export class RangeScrub {
     calls.handle(QUARANTINE, ({ rangeId, replicaId }) => replicas.quarantine.add(rangeId, replicaId, 'diverged'))
   }
 
-  /** To be called about once a second. */
   onRound(): void {
     if (!this.#sweeps.isDue(this.#deps.replicas.size)) return
     const rangeId = this.#nextDue()
@@ -97,16 +71,15 @@ export class RangeScrub {
       })
   }
 
-  /** Rejects with `NOT_FOUND`, and with `UNAVAILABLE` when no snapshot could be opened; who does not answer has no hash. */
+  /** Rejects with `NOT_FOUND`, or with `UNAVAILABLE` if it cannot open a snapshot. */
   async compare(rangeId: RangeId): Promise<RangeHashes> {
-    const first = await this.#ask(rangeId)
-    const hasOutliers = outliers(first.voters).length > 0
-    const { descriptor, voters } = hasOutliers ? await this.#ask(rangeId) : first
-    const diverged = outliers(voters).filter((place) =>
-      outliers(first.voters).some(({ replicaId }) => replicaId === place.replicaId),
-    )
-    if (areDifferent(voters)) this.#logDivergence(descriptor, voters)
-    for (const place of diverged) await this.#quarantine(descriptor, place)
+    const first = await this.#hashVoters(rangeId)
+    const suspects = outliers(first).map(({ replicaId }) => replicaId)
+    const voters = suspects.length > 0 ? await this.#hashVoters(rangeId) : first
+    if (areDifferent(voters)) this.#deps.logger.error('replicas-diverged', { rangeId, hashes: voters.map(describe) })
+    for (const place of outliers(voters)) {
+      if (suspects.includes(place.replicaId)) await this.#quarantine(rangeId, place)
+    }
     const indexes = voters.flatMap(({ hash }) => hash?.appliedIndex ?? [])
     return {
       rangeId,
@@ -117,7 +90,7 @@ export class RangeScrub {
     }
   }
 
-  /** The one that has waited for longest: where there are more than can be looked at in time, all are late alike. */
+  /** Picks the most overdue range, so that a backlog starves no range. */
   #nextDue(): RangeId | undefined {
     const { replicas, clock, random, scrubMs } = this.#deps
     const nowMs = clock.now()
@@ -139,27 +112,20 @@ export class RangeScrub {
     return next
   }
 
-  async #ask(rangeId: RangeId): Promise<{ readonly descriptor: Descriptor; readonly voters: readonly VoterHash[] }> {
+  async #hashVoters(rangeId: RangeId): Promise<VoterHash[]> {
     const { finder, snapshots } = this.#deps
     const descriptor = await finder.require(rangeId)
-    const at = await this.#openSnapshot()
+    const at = await openSnapshot(this.#deps)
     try {
       const places = descriptor.replicas.filter(({ type }) => type !== 'learner')
-      const asked = places.map(async (place) => ({ place, hash: await this.#askOne(descriptor, place, at) }))
-      return { descriptor, voters: await Promise.all(asked) }
+      const asked = places.map(async (place) => ({ place, hash: await this.#tryHash(descriptor, place, at) }))
+      return await Promise.all(asked)
     } finally {
       snapshots.close(at, false)
     }
   }
 
-  #openSnapshot(): Promise<number> {
-    const { snapshots, clock } = this.#deps
-    return new Promise((resolve, reject) => {
-      snapshots.open(0, clock.now() + SNAPSHOT_MS, (error, at) => (error === undefined ? resolve(at) : reject(error)))
-    })
-  }
-
-  async #askOne({ rangeId, epoch }: Descriptor, place: ReplicaPlace, at: number): Promise<ReplicaHash | undefined> {
+  async #tryHash({ rangeId, epoch }: Descriptor, place: ReplicaPlace, at: number): Promise<ReplicaHash | undefined> {
     const { calls, logger } = this.#deps
     const { nodeId, replicaId } = place
     try {
@@ -171,14 +137,7 @@ export class RangeScrub {
     }
   }
 
-  #logDivergence({ rangeId }: Descriptor, voters: readonly VoterHash[]): void {
-    const hashes = voters.map(
-      ({ place, hash }) => `${place.replicaId}@${place.nodeId} ${hash?.hash.slice(0, 16) ?? '-'}`,
-    )
-    this.#deps.logger.error('replicas-diverged', { rangeId, hashes })
-  }
-
-  async #quarantine({ rangeId }: Descriptor, { replicaId, nodeId }: ReplicaPlace): Promise<void> {
+  async #quarantine(rangeId: RangeId, { replicaId, nodeId }: ReplicaPlace): Promise<void> {
     try {
       await this.#deps.calls.ask(nodeId, QUARANTINE, { rangeId, replicaId })
     } catch (error) {
@@ -188,11 +147,15 @@ export class RangeScrub {
   }
 }
 
+function describe({ place, hash }: VoterHash): string {
+  return `${place.replicaId}@${place.nodeId} ${hash?.hash.slice(0, 16) ?? '-'}`
+}
+
 function areDifferent(voters: readonly VoterHash[]): boolean {
   return new Set(voters.flatMap(({ hash }) => hash?.hash ?? [])).size > 1
 }
 
-/** Voters that differ from what a majority of all voters have; none where there is no such majority, or two configurations. */
+/** Voters that differ from a majority of all voters. Empty in a joint configuration. */
 export function outliers(voters: readonly VoterHash[]): ReplicaPlace[] {
   if (voters.some(({ place }) => place.type !== 'voter')) return []
   const counts = new Map<string, number>()

@@ -1,31 +1,14 @@
-import { CordilleraError, type Key, type Logger, type RangeId } from '@cordillera/base'
+import { CordilleraError, type Key, type RangeId } from '@cordillera/base'
 import { type SplitCommand, splitDescriptor } from '@cordillera/ranges'
-import type { Replica, Replicas } from '@cordillera/replicas'
-import type { IdAllocator } from '@cordillera/router'
-import { type Calls, defineCall, type Infer, schema } from '@cordillera/rpc'
-import type { StateStore } from '@cordillera/storage'
+import type { Replica } from '@cordillera/replicas'
+import { defineCall, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
-import { defineStep, type LeaderCalls, type Undecided } from './leader-calls.js'
-import type { RangeFinder } from './range-finder.js'
+import { InFlight } from './in-flight.js'
+import { defineStep, type OperationDeps, type Undecided } from './leader-calls.js'
 
-/**
- * Cuts ranges in two. A split is named by the range, the version that it cuts, the key and the right half's id, which is used for
- * no other: however often it is asked for, it happens once at most, because it raises the version.
- */
-export type SplitGoal = Infer<typeof SPLIT.request>
+type SplitGoal = Infer<typeof SPLIT.request>
 
-export interface RangeSplittingDeps {
-  readonly replicas: Replicas
-  readonly state: StateStore
-  readonly calls: Calls
-  readonly leaders: LeaderCalls
-  readonly finder: RangeFinder
-  readonly logger: Logger
-  readonly replicaIds: Pick<IdAllocator, 'allocate'>
-}
-
-/** `changed`: the range is not of that version any more. `impossible`: the key is not inside of it. */
-type Answer = 'done' | 'changed' | 'impossible'
+type Outcome = 'done' | 'changed' | 'impossible'
 
 const SPLIT = defineStep({
   name: 'split',
@@ -37,12 +20,15 @@ const SPLIT = defineStep({
 
 const MIDDLE_KEY = defineCall({ name: 'middle', request: schema.id, reply: v.nullish(v.string()), timeoutMs: 10_000 })
 
+/**
+ * Splits ranges. A split names an epoch version and raises it, so it happens at most once. The id
+ * of the right half must be unique to the split.
+ */
 export class RangeSplitting {
-  readonly #deps: RangeSplittingDeps
-  /** Being proposed. */
-  readonly #splitting = new Set<RangeId>()
+  readonly #deps: OperationDeps
+  readonly #splitting = new InFlight<RangeId>()
 
-  constructor(deps: RangeSplittingDeps) {
+  constructor(deps: OperationDeps) {
     this.#deps = deps
     deps.leaders.handle(SPLIT, (leader, goal) => this.#step(leader, goal))
     deps.calls.handle(MIDDLE_KEY, (rangeId) => {
@@ -52,18 +38,17 @@ export class RangeSplitting {
   }
 
   /**
-   * Resolves when the range is cut. Rejects with `CONFLICT` when it is another one by now, with `BAD_REQUEST` when the key is not
-   * inside of it, with `UNAVAILABLE` when it is not done after `timeoutMs`: it may be all the same, and may be asked for again.
+   * Rejects with `CONFLICT` if the range has changed, or `BAD_REQUEST` if the key is not inside.
    */
   async split(goal: SplitGoal, timeoutMs: number): Promise<void> {
     const { rangeId, version, rightId } = goal
-    const answer = await this.#deps.leaders.run(SPLIT, goal, timeoutMs)
-    if (answer === 'impossible') {
+    const outcome = await this.#deps.leaders.run(SPLIT, goal, timeoutMs)
+    if (outcome === 'impossible') {
       throw new CordilleraError('BAD_REQUEST', {
         detail: `the key is outside range ${rangeId}, or already its first key`,
       })
     }
-    if (answer === 'done' || (await this.#deps.finder.find(rightId)) !== undefined) return
+    if (outcome === 'done' || (await this.#deps.finder.find(rightId)) !== undefined) return
     throw new CordilleraError('CONFLICT', {
       detail: `range ${rangeId} has changed and no longer has version ${version}`,
     })
@@ -79,22 +64,14 @@ export class RangeSplitting {
     return undefined
   }
 
-  async #step(replica: Replica, goal: SplitGoal): Promise<Answer | Undecided> {
+  async #step(replica: Replica, goal: SplitGoal): Promise<Outcome | Undecided> {
     if (this.#splitting.has(goal.rangeId)) return 'running'
     const refusal = refusalOf(replica, goal)
-    if (refusal !== undefined) {
-      // A deposed leader may know of less.
-      return refusal !== 'running' && (await this.#deps.replicas.confirm(goal.rangeId)) ? refusal : 'running'
-    }
-    this.#splitting.add(goal.rangeId)
-    try {
-      return await this.#propose(replica, goal)
-    } finally {
-      this.#splitting.delete(goal.rangeId)
-    }
+    if (refusal === undefined) return this.#splitting.run(goal.rangeId, () => this.#propose(replica, goal))
+    return refusal === 'running' ? refusal : this.#deps.leaders.confirmed(replica, refusal)
   }
 
-  async #propose(replica: Replica, goal: SplitGoal): Promise<Answer | Undecided> {
+  async #propose(replica: Replica, goal: SplitGoal): Promise<Outcome | Undecided> {
     const { replicas: places, epoch } = replica.descriptor
     const first = await this.#deps.replicaIds.allocate(places.length)
     if (refusalOf(replica, goal) !== undefined) return 'running'
@@ -107,7 +84,7 @@ export class RangeSplitting {
   }
 }
 
-function refusalOf({ descriptor }: Replica, { version, key, rightId }: SplitGoal): Answer | 'running' | undefined {
+function refusalOf({ descriptor }: Replica, { version, key, rightId }: SplitGoal): Outcome | 'running' | undefined {
   const { epoch, replicas } = descriptor
   if (epoch.version !== version) return 'changed'
   const replicaIds = replicas.map((_, i) => i)

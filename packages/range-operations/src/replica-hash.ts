@@ -1,7 +1,6 @@
 import { Buffer } from 'node:buffer'
 import {
   ByteWriter,
-  type Clock,
   CordilleraError,
   type Key,
   paced,
@@ -10,87 +9,83 @@ import {
   type Version,
 } from '@cordillera/base'
 import type { ScanEntry } from '@cordillera/ranges'
-import type { Replica, Replicas } from '@cordillera/replicas'
+import type { Replica } from '@cordillera/replicas'
 import type { RangeReply } from '@cordillera/rpc'
 import { sha256 } from '@noble/hashes/sha2.js'
+import type { NodeContext } from './node-context.js'
 
-/**
- * The hash of what the replicas of this node hold: every key, version and value of a range as its readers see them at one
- * timestamp, read from the replica itself, which first has applied all that was written up to it. Two replicas of a range
- * have the same hash at a timestamp, or one of them is wrong (*two reads at one timestamp agree*).
- *
- * Not in it: what was deleted or written over, and what is remembered of operations.
- */
-export interface HashQuestion {
+interface HashRequest {
   readonly rangeId: RangeId
   readonly replicaId: ReplicaId
-  /** Of the range's epoch: it is hashed as a whole. */
+  /** The epoch version, which fixes the span. */
   readonly version: number
   /** An open snapshot. */
   readonly at: Version
 }
 
 export interface ReplicaHash {
-  /** Everything up to the timestamp is at or below it. */
   readonly appliedIndex: number
   /** SHA-256 in hex. */
   readonly hash: string
 }
 
-/** So much at a time: hashing it takes a few milliseconds, in which nothing else happens. */
+/** Hashing one page blocks the event loop for a few milliseconds. */
 const PAGE_BYTES = 128 << 10
 const PAGE_ENTRIES = 1_000
 
+/**
+ * Hashes every key, version and value that a local replica holds at a snapshot. Two reads at one
+ * version must agree, so different hashes prove that a replica is wrong. The hash does not cover
+ * old versions, tombstones or the dedup table.
+ */
 export class ReplicaHasher {
-  readonly #replicas: Pick<Replicas, 'replica' | 'execute'>
-  readonly #clock: Clock
-  /** One replica at a time. */
-  #last: Promise<unknown> = Promise.resolve()
+  readonly #deps: NodeContext
+  #queue: Promise<unknown> = Promise.resolve()
 
-  constructor(deps: { readonly replicas: Pick<Replicas, 'replica' | 'execute'>; readonly clock: Clock }) {
-    this.#replicas = deps.replicas
-    this.#clock = deps.clock
+  constructor(deps: NodeContext) {
+    this.#deps = deps
   }
 
-  /** Rejects with `NOT_FOUND` when the replica is not here, with `UNAVAILABLE` when it cannot be read as a whole at the moment. */
-  hash(question: HashQuestion): Promise<ReplicaHash> {
-    const hashed = this.#last.then(() => this.#hash(question))
-    this.#last = hashed.catch(() => {})
+  /** Hashes one replica at a time. Rejects with `NOT_FOUND` or `UNAVAILABLE`. */
+  hash(request: HashRequest): Promise<ReplicaHash> {
+    const hashed = this.#queue.then(() => this.#hash(request))
+    this.#queue = hashed.catch(() => {})
     return hashed
   }
 
-  async #hash(question: HashQuestion): Promise<ReplicaHash> {
+  async #hash(request: HashRequest): Promise<ReplicaHash> {
     const hash = sha256.create()
-    const { end, start: first } = this.#replicaOf(question).descriptor
+    const { end, start: first } = this.#replicaOf(request).descriptor
     for (let start: Key | undefined = first; start !== undefined; ) {
       const from: Key = start
-      start = await paced(this.#clock, async () => {
-        const { entries, more } = await this.#page(question, from, end)
+      start = await paced(this.#deps.clock, async () => {
+        const { entries, more } = await this.#page(request, from, end)
         hash.update(encode(entries))
         return more ? `${entries[entries.length - 1]!.key}\x00` : undefined
       })
     }
-    const { appliedIndex } = this.#replicaOf(question).state
+    const { appliedIndex } = this.#replicaOf(request).state
     return { appliedIndex, hash: Buffer.from(hash.digest()).toString('hex') }
   }
 
-  #replicaOf({ rangeId, replicaId }: HashQuestion): Replica {
-    const replica = this.#replicas.replica(rangeId)
+  #replicaOf({ rangeId, replicaId }: HashRequest): Replica {
+    const replica = this.#deps.replicas.replica(rangeId)
     if (replica?.replicaId === replicaId) return replica
-    throw new CordilleraError('NOT_FOUND', { detail: `replica ${replicaId} of range ${rangeId} does not serve here` })
+    throw new CordilleraError('NOT_FOUND', { detail: `replica ${replicaId} of range ${rangeId} is not active here` })
   }
 
-  async #page(question: HashQuestion, start: Key, end: Key | null): Promise<Extract<RangeReply, { kind: 'scanned' }>> {
-    const { rangeId, version: epochVersion, at } = question
+  async #page(request: HashRequest, start: Key, end: Key | null): Promise<Extract<RangeReply, { kind: 'scanned' }>> {
+    const { rangeId, version: epochVersion, at } = request
     const limits = { reverse: false, limit: PAGE_ENTRIES, bytesMax: PAGE_BYTES, values: true }
     const reply = await new Promise<RangeReply>((resolve) => {
       const span = { start, end, at, ...limits }
-      this.#replicas.execute({ kind: 'scan', rangeId, epochVersion, byFollower: true, ...span }, resolve)
+      this.#deps.replicas.execute({ kind: 'scan', rangeId, epochVersion, byFollower: true, ...span }, resolve)
     })
-    this.#replicaOf(question)
+    // Throws if the replica was replaced during the scan.
+    this.#replicaOf(request)
     if (reply.kind === 'scanned') return reply
     const why = reply.kind === 'refused' ? reply.reason : reply.kind
-    throw new CordilleraError('UNAVAILABLE', { detail: `range ${rangeId} cannot be read here as it was: ${why}` })
+    throw new CordilleraError('UNAVAILABLE', { detail: `range ${rangeId} cannot be read at the snapshot: ${why}` })
   }
 }
 

@@ -3,9 +3,9 @@ import type { Span } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
 import { Calls } from '@cordillera/rpc'
 import { beforeEach, describe, expect, it } from 'vitest'
-import { OwnSpans, StoredSpans } from './stored-spans.js'
+import { LocalSpans, StoredSpans } from './stored-spans.js'
 
-/** Three nodes with a replica of each range. A node's store says of a span that it takes its width in letters, times the node's id. */
+/** Three nodes hold every range. A span's size is its width in letters times the node id. */
 const RANGES: readonly Span[] = [
   { start: '', end: 'g' },
   { start: 'g', end: 'n' },
@@ -14,7 +14,7 @@ const RANGES: readonly Span[] = [
 const NODES = [1, 2, 3]
 
 let clock: ManualClock
-/** Of each range; more than one of them while not all have heard of the last election. */
+/** The nodes that claim to lead each range. */
 let leaders: NodeId[][]
 let down: NodeId[]
 let compacted: string[]
@@ -47,7 +47,7 @@ function storeOf(node: NodeId): Calls {
     compact: async ({ start, end }: Span) => void compacted.push(`${node} ${start}-${end}`),
   }
   const calls = new Calls(node, { isUp: () => false, ask: () => expect.unreachable() })
-  new OwnSpans({ calls, replicas: { replicas }, state })
+  new LocalSpans({ calls, replicas: { replicas }, state })
   return calls
 }
 
@@ -55,18 +55,18 @@ function bytesOf(start: Key, end: Key, deadlineMs = 5_000): Promise<number> {
   return clock.run(spans.approximateBytes({ start, end }, deadlineMs))
 }
 
-describe('what a span takes', () => {
-  it('is what the leaders of its ranges say of their parts, together', async () => {
+describe('approximateBytes', () => {
+  it('adds up the estimates of the leaders', async () => {
     expect(await bytesOf('a', 'z')).toBe(6 + 2 * 7 + 12)
     expect(await bytesOf('h', 'k')).toBe(2 * 3)
   })
 
-  it('holds a range once that two nodes believe to lead', async () => {
+  it('counts a range once if two nodes claim to lead it', async () => {
     leaders = [[1], [3, 2], [1]]
     expect(await bytesOf('a', 'z')).toBe(6 + 2 * 7 + 12)
   })
 
-  it('is asked for until every range has a leader that answers, or the deadline has passed', async () => {
+  it('retries until all leaders reply or the deadline passes', async () => {
     down = [2]
     clock.after(1_000, () => {
       leaders[1] = [3]
@@ -78,8 +78,8 @@ describe('what a span takes', () => {
   })
 })
 
-describe('to compact a span', () => {
-  it('has every store that answers compact its parts, range by range in the order of keys', async () => {
+describe('compact', () => {
+  it('compacts range by range, in key order, on every reachable store', async () => {
     down = [2]
     await spans.compact({ start: 'b', end: 'p' })
     const parts = ['b-g', 'g-n', 'n-p']
@@ -89,7 +89,7 @@ describe('to compact a span', () => {
     expect(compacted).toHaveLength(6)
   })
 
-  it('fails when none does', async () => {
+  it('fails if no store is reachable', async () => {
     down = NODES
     await expect(spans.compact({ start: 'b', end: 'p' })).rejects.toMatchObject({ code: 'UNAVAILABLE' })
   })

@@ -1,25 +1,15 @@
-import { type Clock, CordilleraError, isClientId, type Key, type NodeId, sleep } from '@cordillera/base'
+import { CordilleraError, isClientId, type Key, type NodeId, sleep } from '@cordillera/base'
 import { type Span, SYSTEM_SPAN, spansOverlap } from '@cordillera/ranges'
 import type { Replicas } from '@cordillera/replicas'
-import { type Calls, defineCall, schema } from '@cordillera/rpc'
+import { type Calls, defineCall, type Infer, schema } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
 import * as v from 'valibot'
+import type { NodeContext } from './node-context.js'
 
-export interface KeySpan {
-  /** Inclusive. */
-  readonly start: Key
-  /** Exclusive, and above the start. */
-  readonly end: Key
-}
-
+type KeySpan = Infer<typeof keySpan>
 type MeasuredPart = readonly [start: Key, end: Key, bytes: number]
 
-export interface StoredSpansDeps {
-  readonly calls: Calls
-  readonly clock: Clock
-  /** Those who may have something of it; who cannot be reached is left out. */
-  nodes(): Iterable<NodeId>
-}
+type StoredSpansDeps = Pick<NodeContext, 'calls' | 'clock' | 'nodes'>
 
 const keySpan = v.pipe(
   v.object({ start: v.string(), end: v.string() }),
@@ -59,8 +49,8 @@ export class StoredSpans {
   }
 
   /**
-   * What the span's newest values take on disk, in one copy, as the leaders' stores estimate it; what was not flushed does not show.
-   * Rejects with `UNAVAILABLE` when the leaders of all of it did not answer by the deadline.
+   * Estimates the disk space of one copy of the span's newest flushed values. Rejects with
+   * `UNAVAILABLE` unless all leaders reply by the deadline.
    */
   async approximateBytes({ start, end }: KeySpan, deadlineMs: number): Promise<number> {
     const { clock, nodes, calls } = this.#deps
@@ -71,13 +61,13 @@ export class StoredSpans {
       const bytes = sumOf(measured.flat(), { start, end })
       if (bytes !== undefined) return bytes
       if (clock.now() >= deadlineMs) {
-        throw new CordilleraError('UNAVAILABLE', { detail: 'not every range of the span has a leader that answers' })
+        throw new CordilleraError('UNAVAILABLE', { detail: 'a range in the span has no reachable leader' })
       }
       await sleep(clock, PAUSE_MS)
     }
   }
 
-  /** Has every store that can be reached compact what it has of the span. Rejects with `UNAVAILABLE` when none did. */
+  /** Rejects with `UNAVAILABLE` if no store could compact the span. */
   async compact(span: KeySpan): Promise<void> {
     const asked = Array.from(this.#deps.nodes(), (node) => this.#compactOn(node, span))
     const failures = (await Promise.allSettled(asked)).flatMap((one) => (one.status === 'rejected' ? [one.reason] : []))
@@ -93,19 +83,19 @@ export class StoredSpans {
   }
 }
 
-export interface OwnSpansDeps {
+interface LocalSpansDeps {
   readonly calls: Calls
   readonly replicas: Pick<Replicas, 'replicas'>
   readonly state: Pick<StateStore, 'approximateBytes' | 'compact'>
 }
 
 /** Handles the calls of {@link StoredSpans} for this node's store. */
-export class OwnSpans {
-  readonly #deps: OwnSpansDeps
+export class LocalSpans {
+  readonly #deps: LocalSpansDeps
   /** Compactions run one at a time. */
   #compacting: Promise<unknown> = Promise.resolve()
 
-  constructor(deps: OwnSpansDeps) {
+  constructor(deps: LocalSpansDeps) {
     this.#deps = deps
     deps.calls.handle(MEASURE, (span, from) => this.#measure(authorize(span, from)))
     deps.calls.handle(COMPACT, (span, from) => this.#compact(authorize(span, from)))
@@ -140,7 +130,7 @@ function authorize(span: KeySpan, from: NodeId): KeySpan {
   throw new CordilleraError('BAD_REQUEST', { detail: 'clients may not use the system range' })
 }
 
-/** Undefined: a part is missing. While a range changes its leader, or its borders, parts may be there twice: they count once. */
+/** Undefined if a part is missing. Parts can overlap during elections or splits, and count once. */
 function sumOf(measured: readonly MeasuredPart[], { start, end }: KeySpan): number | undefined {
   let at = start
   let sum = 0

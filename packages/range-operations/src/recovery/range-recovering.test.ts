@@ -6,21 +6,20 @@ import { RangeRecovering, type RangeRecoveringDeps } from './range-recovering.js
 import { RecoveriesTable } from './recoveries.js'
 import type { RecoveryWatch } from './recovery-watch.js'
 
-/** Five voters; those on the nodes 3 to 5 are lost, and two are left, of which the first has more. */
+/** Five voters. Nodes 3 to 5 are lost, and node 1 has a longer log than node 2. */
 const places = [1, 2, 3, 4, 5].map((nodeId) => ({ replicaId: 10 + nodeId, nodeId, type: 'voter' as const }))
 const range: Descriptor = { rangeId: 7, start: 'f', end: 'p', epoch: { version: 5, confVersion: 3 }, replicas: places }
 
 class World {
   readonly clock = new ManualClock()
   readonly lost = new Set([3, 4, 5])
-  /** What the record holds, and how often it was written. */
   record: { value: readonly RangeRecovery[]; version: number } | undefined
   #replicaId = 100
 
-  /** What a node says when it is asked; it is no voter's. */
+  /** A node's reply to a survey. Node 9 has no replica. */
   answer(nodeId: number): unknown {
     const ends = { lastTerm: 4, lastIndex: nodeId === 1 ? 21 : 20, commitIndex: 18, appliedIndex: 18 }
-    const flags = { leads: false, takesPart: true, isDamaged: false, isDiverged: false }
+    const flags = { leads: false, isActive: true, isDamaged: false, isDiverged: false }
     const replica = { nodeId, replicaId: 10 + nodeId, descriptor: encodeDescriptor(range), ...flags, ...ends }
     return {
       replica: nodeId === 9 ? undefined : replica,
@@ -57,7 +56,7 @@ class World {
     return new RangeRecovering(deps as unknown as RangeRecoveringDeps)
   }
 
-  /** The code that a try ends with, after as much time as it takes. */
+  /** Runs one attempt and returns its error code, or `done`. */
   async try(driver: RangeRecovering, after = 0): Promise<string> {
     let code: string | undefined
     driver.recover(7, after).then(
@@ -76,8 +75,8 @@ class World {
   }
 }
 
-describe('a recovery is decided on', () => {
-  it('once, for the survivor that has most, by whoever is first of several', async () => {
+describe('the decision to recover a range', () => {
+  it('picks the longest log, and only one of two concurrent drivers records it', async () => {
     const world = new World()
     const [first, second] = [world.driver(), world.driver()]
     const codes = await Promise.all([world.try(first), world.try(second)])
@@ -87,7 +86,7 @@ describe('a recovery is decided on', () => {
     expect(world.record!.version).toBe(1)
   })
 
-  it('not again for the same word, also when the survivor is gone; for another one above it', async () => {
+  it('is replaced only on a new request, even if the survivor is lost', async () => {
     const world = new World()
     await world.try(world.driver())
     world.lost.add(1)
@@ -97,14 +96,14 @@ describe('a recovery is decided on', () => {
     expect(world.record!.value).toMatchObject([{ survivor: 11 }, { survivor: 12, nodeId: 2, version: 2 ** 21 }])
   })
 
-  it('not again while the survivor is as it was, whoever asks', async () => {
+  it('stands while the survivor is reachable and unchanged', async () => {
     const world = new World()
     await world.try(world.driver())
     expect(await world.try(world.driver(), 2 ** 20)).toBe('UNAVAILABLE')
     expect(world.record!.version).toBe(1)
   })
 
-  it('not when what was lost comes back while it is looked at', async () => {
+  it('is not recorded if the majority returns between the surveys', async () => {
     const world = new World()
     world.clock.after(1_000, () => world.lost.clear())
     expect(await world.try(world.driver())).toBe('CONFLICT')

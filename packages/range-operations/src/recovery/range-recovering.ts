@@ -1,10 +1,9 @@
-import { type Clock, CordilleraError, type NodeId, type RangeId, sleep } from '@cordillera/base'
+import { CordilleraError, type RangeId, sleep } from '@cordillera/base'
 import { encodeDescriptor, isSurvivor, type RangeRecovery, recoveredVersion, spansOverlap } from '@cordillera/ranges'
-import { newestOf, type Replicas } from '@cordillera/replicas'
-import type { IdAllocator } from '@cordillera/router'
-import { type Calls, defineCall, type Infer, schema } from '@cordillera/rpc'
-import type { StateStore } from '@cordillera/storage'
+import { newestOf } from '@cordillera/replicas'
+import { defineCall, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
+import type { OperationDeps } from '../leader-calls.js'
 import type { KnownRecoveries, RecoveriesTable } from './recoveries.js'
 import {
   assessRecovery,
@@ -15,24 +14,9 @@ import {
 } from './recovery-assessment.js'
 import type { RecoveryWatch } from './recovery-watch.js'
 
-/**
- * Decides, by a person's word, which replica a range without a majority goes on from, and waits until it does.
- *
- * The decision is one record of the system range, written only over what its writer has seen; what follows is done by whoever
- * learns of it (`RecoveryWatch`). So whoever asks may die, or ask twice, or not be alone. As long as the replica that was decided on
- * can be reached there is no other decision; one that replaces it has a higher version, by which it is given up.
- */
-export interface RangeRecoveringDeps {
-  readonly nodeId: NodeId
-  readonly replicas: Replicas
-  readonly state: Pick<StateStore, 'replicas'>
-  readonly calls: Calls
-  readonly clock: Clock
+export interface RangeRecoveringDeps extends OperationDeps {
   readonly table: RecoveriesTable
   readonly watch: RecoveryWatch
-  /** Every node of the cluster, as far as is known. */
-  nodes(): Iterable<NodeId>
-  readonly replicaIds: Pick<IdAllocator, 'allocate'>
 }
 
 const SURVEY = defineCall({
@@ -51,12 +35,19 @@ const SURVEY = defineCall({
     others: others.map(encodeDescriptor),
   }),
 })
+type PossibleRecovery = Extract<RecoveryAssessment, { kind: 'possible' }>
 type SurveyRequest = Infer<typeof SURVEY.request>
 type SurveyReply = Infer<typeof SURVEY.reply>
 
-/** What was lost is looked for again after so long, before anything is decided. */
-const WATCH_MS = 3_000
+/** The time that lost nodes get to return before the second survey. */
+const GRACE_MS = 3_000
 
+/**
+ * Chooses the survivor of a range that lost its majority, when an operator asks for it.
+ *
+ * The decision is one compare-and-set in the system range, and `RecoveryWatch` carries it out. So
+ * callers may crash, retry or race. See decisions/0001-recovery-without-a-majority.md.
+ */
 export class RangeRecovering {
   readonly #deps: RangeRecoveringDeps
 
@@ -66,27 +57,24 @@ export class RangeRecovering {
   }
 
   /**
-   * What may be lost, for a person, and what {@link recover} is to be told. Rejects with `NOT_FOUND`, and with `CONFLICT` when the
-   * range must not be recovered.
+   * Describes the possible loss, and returns the `after` for {@link recover}. Rejects with
+   * `NOT_FOUND`, or with `CONFLICT` if the range must not be recovered.
    */
   async assess(rangeId: RangeId): Promise<{ readonly detail: string; readonly after: number }> {
     const { recoveries } = await this.#deps.table.read()
-    const { detail } = possible(assessRecovery(rangeId, await this.#survey(rangeId)))
+    const { detail } = await this.survivorOf(rangeId)
     return { detail, after: lastOf(recoveries, rangeId)?.version ?? 0 }
   }
 
-  /** The replica that the range could go on from, and what was found. Rejects as {@link assess}. */
-  async survivorOf(
-    rangeId: RangeId,
-  ): Promise<{ readonly survivor: SurveyedReplica; readonly detail: string; readonly survey: RecoverySurvey }> {
+  /** Surveys the cluster and picks the survivor. Rejects like {@link assess}. */
+  async survivorOf(rangeId: RangeId): Promise<PossibleRecovery & { readonly survey: RecoverySurvey }> {
     const survey = await this.#survey(rangeId)
-    const { survivor, detail } = possible(assessRecovery(rangeId, survey))
-    return { survivor, detail, survey }
+    return { ...requirePossible(rangeId, survey), survey }
   }
 
   /**
-   * One try. Resolves to where the range goes on, once it has a leader there. Rejects with `UNAVAILABLE` while that is on its way,
-   * otherwise as {@link assess}, having done nothing. A decision that is newer than `after` is the one that was asked for.
+   * Resolves once the recovered range has a leader, and rejects with `UNAVAILABLE` until then. A
+   * decision newer than `after` belongs to this request. Also rejects like {@link assess}.
    */
   async recover(rangeId: RangeId, after: number): Promise<object> {
     const { table, watch } = this.#deps
@@ -95,13 +83,13 @@ export class RangeRecovering {
     const decided = lastOf(known.recoveries, rangeId)
     const survey = await this.#survey(rangeId)
     if (decided !== undefined) {
-      if (decided.version > after && isLed(survey, decided))
+      if (decided.version > after && hasLeader(survey, decided))
         return { nodeId: decided.nodeId, replicaId: decided.successor }
-      // The replica that was decided on goes on by itself, as soon as its node knows of it.
+      // The chosen survivor takes over as soon as its node learns of the decision.
       const isThere = survey.replicas.some(({ replicaId, descriptor }) => isSurvivor(replicaId, descriptor, decided))
       if (decided.version > after || isThere) throw inProgress(decided)
     }
-    const recovery = await this.#decide(rangeId, known, possible(assessRecovery(rangeId, survey)).survivor)
+    const recovery = await this.#decide(rangeId, known, requirePossible(rangeId, survey).survivor)
     watch.learn(await table.add(known, recovery))
     throw inProgress(recovery)
   }
@@ -121,7 +109,7 @@ export class RangeRecovering {
     const replica = replicas.replica(rangeId)
     if (replica !== undefined && !replica.isMember) return undefined
     if (replica?.isRestoring) throw new CordilleraError('UNAVAILABLE', { detail: 'a snapshot is being installed' })
-    // Silenced, or about to go on as another one, or to go.
+    // A state without an active replica is quarantined, or is being recovered or destroyed.
     const state = replica?.state ?? [...store.replicas.values()].find((one) => one.descriptor.rangeId === rangeId)
     // A replica whose state was lost cannot be the survivor.
     if (state === undefined || (replica === undefined && state.appliedIndex === 0)) return undefined
@@ -134,7 +122,7 @@ export class RangeRecovering {
       replicaId,
       descriptor,
       leads: replica?.core.role === 'leader',
-      takesPart: replica !== undefined,
+      isActive: replica !== undefined,
       isDamaged: log === undefined,
       isDiverged,
       lastIndex,
@@ -165,15 +153,15 @@ export class RangeRecovering {
     return (await Promise.all(asked)).filter((reply) => reply !== undefined)
   }
 
-  /** What was lost stays lost for a while; then the survivor is decided on, if it is the same. */
+  /** Builds the decision if a second survey picks the same survivor. */
   async #decide(rangeId: RangeId, known: KnownRecoveries, survivor: SurveyedReplica): Promise<RangeRecovery> {
     const { clock, replicaIds } = this.#deps
     const { replicaId, nodeId, descriptor } = survivor
     const successor = await replicaIds.allocate(1)
-    await sleep(clock, WATCH_MS)
-    const again = possible(assessRecovery(rangeId, await this.#survey(rangeId))).survivor
+    await sleep(clock, GRACE_MS)
+    const again = (await this.survivorOf(rangeId)).survivor
     if (again.replicaId !== replicaId || again.descriptor.epoch.version !== descriptor.epoch.version) {
-      throw new CordilleraError('UNAVAILABLE', { detail: `what is left of range ${rangeId} has changed meanwhile` })
+      throw new CordilleraError('UNAVAILABLE', { detail: `the survivor of range ${rangeId} has changed; try again` })
     }
     const { start, end, epoch } = descriptor
     const version = recoveredVersion(epoch.version, known.recoveries)
@@ -185,15 +173,16 @@ function lastOf(recoveries: readonly RangeRecovery[], rangeId: RangeId): RangeRe
   return recoveries.findLast((one) => one.rangeId === rangeId)
 }
 
-function isLed({ replicas }: RecoverySurvey, { version }: RangeRecovery): boolean {
+function hasLeader({ replicas }: RecoverySurvey, { version }: RangeRecovery): boolean {
   return replicas.some(({ leads, descriptor }) => leads && descriptor.epoch.version >= version)
 }
 
-function possible(assessed: RecoveryAssessment): Extract<RecoveryAssessment, { kind: 'possible' }> {
+function requirePossible(rangeId: RangeId, survey: RecoverySurvey): PossibleRecovery {
+  const assessed = assessRecovery(rangeId, survey)
   if (assessed.kind === 'refused') throw new CordilleraError(assessed.code, { detail: assessed.detail })
   return assessed
 }
 
 function inProgress({ rangeId, nodeId }: RangeRecovery): CordilleraError {
-  return new CordilleraError('UNAVAILABLE', { detail: `range ${rangeId} is about to go on, on node ${nodeId}` })
+  return new CordilleraError('UNAVAILABLE', { detail: `range ${rangeId} is being recovered on node ${nodeId}` })
 }

@@ -4,7 +4,7 @@ import { type SystemTable, tryParseJson } from '@cordillera/router'
 import { parse, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 
-/** Where all recoveries of ranges that people have decided on are kept, in one record: each is written over what its writer has seen. */
+/** One row lists all recoveries. They are kept forever, because `abandonedBy` needs them all. */
 export const RECOVERIES_KEY = systemKey('recoveries')
 
 const recovery = v.object({
@@ -26,7 +26,7 @@ export const recoveriesSchema = v.array(
 
 export interface KnownRecoveries {
   readonly recoveries: readonly RangeRecovery[]
-  /** Of the record; 0: there is none. */
+  /** Zero if the row does not exist. */
   readonly recordVersion: Version
 }
 
@@ -37,13 +37,12 @@ export class RecoveriesTable {
     this.#table = table
   }
 
-  /** Rejects as the router does, and with `CORRUPT`. */
   async read(): Promise<KnownRecoveries> {
     const row = await this.#table.get(RECOVERIES_KEY)
     return { recoveries: row === undefined ? [] : readRecoveries(row.value), recordVersion: row?.version ?? 0 }
   }
 
-  /** All there are then: each is kept for ever, see `abandonedBy`. Rejects with `VERSION_MISMATCH` when somebody else has decided meanwhile. */
+  /** Returns the new list. Rejects with `VERSION_MISMATCH` if `known` is stale. */
   async add(known: KnownRecoveries, recovery: RangeRecovery): Promise<readonly RangeRecovery[]> {
     const recoveries = [...known.recoveries, recovery]
     await this.#table.put(RECOVERIES_KEY, recoveries, known.recordVersion)
@@ -55,7 +54,6 @@ function readRecoveries(value: unknown): readonly RangeRecovery[] {
   return parse(recoveriesSchema, value, 'CORRUPT', 'list of range recoveries')
 }
 
-/** As the record holds them. Throws `CORRUPT`. */
 export function decodeRecoveries(bytes: Uint8Array): readonly RangeRecovery[] {
   return readRecoveries(tryParseJson(bytes))
 }

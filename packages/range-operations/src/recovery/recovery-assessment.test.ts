@@ -2,7 +2,7 @@ import type { Descriptor } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
 import { assessRecovery, type RecoverySurvey, type SurveyedReplica } from './recovery-assessment.js'
 
-/** Three voters, of which the ones on nodes 2 and 3 are lost, unless a case says otherwise. */
+/** Three voters. By default, nodes 2 and 3 are lost. */
 const places = [1, 2, 3].map((nodeId) => ({ replicaId: 10 + nodeId, nodeId, type: 'voter' as const }))
 const range: Descriptor = { rangeId: 7, start: 'f', end: 'p', epoch: { version: 5, confVersion: 3 }, replicas: places }
 
@@ -13,7 +13,7 @@ function replicaOn(nodeId: number, some: Partial<SurveyedReplica> = {}): Surveye
     replicaId: 10 + nodeId,
     descriptor: range,
     leads: false,
-    takesPart: true,
+    isActive: true,
     isDamaged: false,
     isDiverged: false,
     ...ends,
@@ -27,8 +27,8 @@ function assess(replicas: readonly SurveyedReplica[], some: Partial<RecoverySurv
   return assessRecovery(7, { replicas, answered, reachable: answered, nodes, others: [], ...some })
 }
 
-describe('a range may be recovered', () => {
-  it('from the only one that is left, and what is lost is said', () => {
+describe('a possible recovery', () => {
+  it('uses the last replica and describes the loss', () => {
     const assessed = assess([replicaOn(1)])
     expect(assessed).toMatchObject({ kind: 'possible', survivor: { replicaId: 11 } })
     expect(assessed.detail).toBe(
@@ -40,7 +40,7 @@ describe('a range may be recovered', () => {
     )
   })
 
-  it('from the most up-to-date of several: a later term before a longer log, a learner too', () => {
+  it('prefers a later term, then a longer log', () => {
     const wide = {
       ...range,
       replicas: [...places, ...[4, 5, 6].map((n) => ({ replicaId: 10 + n, nodeId: n, type: 'voter' as const }))],
@@ -51,7 +51,7 @@ describe('a range may be recovered', () => {
     expect(assess([of(1, 5, 22), of(4, 5, 21)])).toMatchObject({ survivor: { nodeId: 1 } })
   })
 
-  it('whose right neighbour is frozen by a merge that the lost may have done, which is said', () => {
+  it('warns of a merge that the lost nodes may have completed', () => {
     const merge = { kind: 'frozen', leftId: 7, attempt: 3 } as const
     const right = { ...range, rangeId: 8, start: 'p', end: 'z', epoch: { version: 9, confVersion: 3 }, merge }
     const assessed = assess([replicaOn(1)], { others: [right, right] })
@@ -59,9 +59,9 @@ describe('a range may be recovered', () => {
     expect(assessed.detail.match(/Range 8 is frozen by a merge with it/g)).toHaveLength(1)
   })
 
-  it('from one that has not diverged, if there is any', () => {
+  it('prefers a replica that has not diverged', () => {
     const diverged = replicaOn(2, {
-      takesPart: false,
+      isActive: false,
       isDamaged: true,
       isDiverged: true,
       lastIndex: 22,
@@ -73,10 +73,10 @@ describe('a range may be recovered', () => {
     )
   })
 
-  it('where most logs are damaged, from the one that is not, or else from a state', () => {
+  it('counts only the applied entries of a damaged log, and prefers an intact log in a tie', () => {
     const damaged = (nodeId: number, index: number) => {
       return replicaOn(nodeId, {
-        takesPart: false,
+        isActive: false,
         isDamaged: true,
         lastIndex: index,
         commitIndex: index,
@@ -90,16 +90,16 @@ describe('a range may be recovered', () => {
   })
 })
 
-describe('a range is not recovered', () => {
+describe('recovery is refused', () => {
   const refused = (detail: string) => ({ kind: 'refused', code: 'CONFLICT', detail: expect.stringContaining(detail) })
 
-  it('of which nothing is left', () => expect(assess([])).toMatchObject({ code: 'NOT_FOUND' }))
+  it('if no replica is left', () => expect(assess([])).toMatchObject({ code: 'NOT_FOUND' }))
 
-  it('that has a leader, also one that only its own node knows of', () => {
+  it('if any replica claims to lead', () => {
     expect(assess([replicaOn(1, { leads: true })])).toEqual(refused('has a leader on node 1'))
   })
 
-  it('that has most of its replicas, by the newest configuration', () => {
+  it('if the newest configuration has a quorum', () => {
     expect(assess([replicaOn(1), replicaOn(2)])).toEqual(refused('most of its replicas'))
     const joint = [
       ...places.slice(0, 2),
@@ -110,21 +110,21 @@ describe('a range is not recovered', () => {
     expect(assess([replicaOn(1), replicaOn(4, { descriptor: newer })])).toMatchObject({ kind: 'possible' })
   })
 
-  it('while anybody can reach the node of a voter that has not answered', () => {
+  it('if a reachable voter did not reply', () => {
     expect(assess([replicaOn(1)], { reachable: new Set([1, 3, 4]) })).toEqual(refused('node 3, which can be reached'))
   })
 
-  it('in the middle of a merge, or when its keys are in a later range', () => {
+  it('during a merge, or if a newer range holds some of the keys', () => {
     const merging = { ...range, merge: { kind: 'frozen', leftId: 6, attempt: 1 } as const }
     expect(assess([replicaOn(1, { descriptor: merging })])).toEqual(refused('merge'))
     const other = { ...range, rangeId: 8, start: 'k', epoch: { version: 6, confVersion: 3 } }
     expect(assess([replicaOn(1)], { others: [other] })).toEqual(refused('belong to range 8'))
-    // What it was cut out of, on a store that lags.
+    // The range before its split, on a lagging store.
     const whole = { ...range, rangeId: 3, start: '', epoch: { version: 4, confVersion: 3 } }
     expect(assess([replicaOn(1)], { others: [whole] })).toMatchObject({ kind: 'possible' })
   })
 
-  it('before what is known to be committed is applied', () => {
+  it('until the survivor has applied all committed entries', () => {
     expect(assess([replicaOn(1, { commitIndex: 19 })])).toEqual(refused('try again'))
   })
 })

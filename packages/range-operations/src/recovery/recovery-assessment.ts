@@ -4,14 +4,6 @@ import { isQuorumOf, newestOf } from '@cordillera/replicas'
 import { type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 
-/**
- * Whether a range may be made to go on without its majority, from which replica, and what is lost by that, from what the
- * nodes that can be reached say of it. Pure.
- *
- * Refused wherever the range may still come to a leader by itself, or where its keys may belong to a range that lives: while a
- * leader or a majority is there, while anybody can reach the node of a voter that did not answer, in the middle of a merge, and
- * when another range of a later version has some of its keys.
- */
 export type SurveyedReplica = Infer<typeof surveyedReplicaSchema>
 
 export const surveyedReplicaSchema = v.object({
@@ -20,7 +12,7 @@ export const surveyedReplicaSchema = v.object({
   descriptor: schema.descriptor,
   leads: v.boolean(),
   /** The replica votes and may lead. */
-  takesPart: v.boolean(),
+  isActive: v.boolean(),
   /** Its log is damaged, so only its applied state is left. */
   isDamaged: v.boolean(),
   /** Its data differed from that of a majority. */
@@ -32,37 +24,39 @@ export const surveyedReplicaSchema = v.object({
 })
 
 export interface RecoverySurvey {
-  /** Of those who answered, if they have one that thinks itself in the range. */
+  /** Replicas that consider themselves members of the range. */
   readonly replicas: readonly SurveyedReplica[]
   readonly answered: ReadonlySet<NodeId>
-  /** Every node that anyone who answered can reach. */
+  /** Nodes that any responding node can reach. */
   readonly reachable: ReadonlySet<NodeId>
-  /** Every node of the cluster, as far as is known. */
   readonly nodes: readonly NodeId[]
-  /** Other ranges, of those who answered, that have keys of this one as it is known, or are frozen by a merge with it. */
+  /** Other ranges that overlap this one, or that it has frozen. */
   readonly others: readonly Descriptor[]
 }
 
 export type RecoveryAssessment =
   | { readonly kind: 'refused'; readonly code: 'NOT_FOUND' | 'CONFLICT'; readonly detail: string }
-  /** `detail`: what may be lost, for a person. */
   | { readonly kind: 'possible'; readonly survivor: SurveyedReplica; readonly detail: string }
 
+/**
+ * Picks the survivor and describes the possible loss. Refuses if the range may still elect a
+ * leader, or if its keys may belong to another live range.
+ */
 export function assessRecovery(rangeId: RangeId, survey: RecoverySurvey): RecoveryAssessment {
   const { replicas } = survey
   const newest = newestOf(replicas)
   if (newest === undefined) {
-    const detail = `no node that can be reached has a replica of range ${rangeId}`
+    const detail = `no reachable node has a replica of range ${rangeId}`
     return { kind: 'refused', code: 'NOT_FOUND', detail }
   }
   const members = replicas.filter(({ replicaId }) => newest.replicas.some((place) => place.replicaId === replicaId))
   const survivor = mostUpToDate(members)
   const refusal = refusalOf(newest, members, survivor, survey)
   if (refusal !== undefined) return { kind: 'refused', code: 'CONFLICT', detail: `range ${rangeId} ${refusal}` }
-  return { kind: 'possible', survivor, detail: lossOf(newest, survivor, survey) }
+  return { kind: 'possible', survivor, detail: describeLoss(newest, survivor, survey) }
 }
 
-/** One that has not diverged; then in the order of Raft (5.4.1); where two end alike, one that takes part, and then the one that has applied more. */
+/** Follows Raft's log order (section 5.4.1), except that diverged replicas come last. */
 function mostUpToDate(members: readonly SurveyedReplica[]): SurveyedReplica {
   const [first, ...others] = members
   return others.reduce((best, one) => (compareLogs(one, best) > 0 ? one : best), first!)
@@ -72,7 +66,7 @@ function compareLogs(a: SurveyedReplica, b: SurveyedReplica): number {
   if (a.isDiverged !== b.isDiverged) return a.isDiverged ? -1 : 1
   if (a.lastTerm !== b.lastTerm) return a.lastTerm - b.lastTerm
   if (a.lastIndex !== b.lastIndex) return a.lastIndex - b.lastIndex
-  if (a.takesPart !== b.takesPart) return a.takesPart ? 1 : -1
+  if (a.isActive !== b.isActive) return a.isActive ? 1 : -1
   return a.appliedIndex - b.appliedIndex
 }
 
@@ -84,8 +78,8 @@ function refusalOf(
 ): string | undefined {
   const leader = replicas.find(({ leads }) => leads)
   if (leader !== undefined) return `has a leader on node ${leader.nodeId}; there is nothing to recover`
-  const whole = members.filter(({ takesPart }) => takesPart)
-  if (isQuorumOf(newest, (voter) => whole.some(({ replicaId }) => replicaId === voter))) {
+  const active = members.filter(({ isActive }) => isActive)
+  if (isQuorumOf(newest, (voter) => active.some(({ replicaId }) => replicaId === voter))) {
     return 'has most of its replicas and will soon elect a leader'
   }
   const silent = newest.replicas.find(({ nodeId, type }) => {
@@ -100,13 +94,17 @@ function refusalOf(
   })
   if (part !== undefined) return `has keys that now belong to range ${part.rangeId}`
   const isAsNew = survivor.descriptor.epoch.version === newest.epoch.version
-  const committed = Math.max(...whole.map(({ commitIndex }) => commitIndex), 0)
-  const lacks = survivor.takesPart && survivor.appliedIndex < Math.min(committed, survivor.lastIndex)
-  if (!isAsNew || lacks) return 'has not applied all committed entries yet; try again in a moment'
+  const committed = Math.max(...active.map(({ commitIndex }) => commitIndex), 0)
+  const isLagging = survivor.isActive && survivor.appliedIndex < Math.min(committed, survivor.lastIndex)
+  if (!isAsNew || isLagging) return 'has not applied all committed entries yet; try again in a moment'
   return undefined
 }
 
-function lossOf(newest: Descriptor, survivor: SurveyedReplica, { answered, nodes, others }: RecoverySurvey): string {
+function describeLoss(
+  newest: Descriptor,
+  survivor: SurveyedReplica,
+  { answered, nodes, others }: RecoverySurvey,
+): string {
   const { nodeId, replicaId, isDamaged, lastTerm, lastIndex, appliedIndex } = survivor
   const voters = newest.replicas.filter(({ type }) => type !== 'learner')
   const lost = voters.filter((place) => place.replicaId !== replicaId)
@@ -114,22 +112,22 @@ function lossOf(newest: Descriptor, survivor: SurveyedReplica, { answered, nodes
   const base = isDamaged
     ? `the data of replica ${replicaId} on node ${nodeId}, which has applied entry ${lastIndex}; its log is damaged`
     : `replica ${replicaId} on node ${nodeId}, whose log ends with entry ${lastIndex} of term ${lastTerm}`
-  const unsure = lastIndex - appliedIndex
+  const unapplied = lastIndex - appliedIndex
   const frozen = others.filter(({ merge }) => merge?.kind === 'frozen' && merge.leftId === newest.rangeId)
   return [
     `range ${newest.rangeId} would continue from ${base}.`,
     ...(survivor.isDiverged ? ['That replica differs from the others, so its data may be wrong.'] : []),
     'Writes that were acknowledged without it are lost, even if clients have read them.',
-    ...(unsure > 0
-      ? [`Its last ${counted(unsure, 'entry', 'entries')} may never have been acknowledged, but will take effect.`]
+    ...(unapplied > 0
+      ? [`Its last ${counted(unapplied, 'entry', 'entries')} may never have been acknowledged, but will take effect.`]
       : []),
     ...[...new Set(frozen.map(({ rangeId }) => rangeId))].map((rightId) => {
       return `Range ${rightId} is frozen by a merge with it. If the lost nodes completed the merge, their later writes to its keys are lost.`
     }),
-    `The replicas on ${nodesOf(lost.map((place) => place.nodeId))} are abandoned.`,
+    `The replicas on ${listNodes(lost.map((place) => place.nodeId))} are abandoned.`,
     ...(gone.length === 0
       ? []
-      : [`Unreachable: ${nodesOf(gone)}. If any of them comes back, its data of this range is deleted.`]),
+      : [`Unreachable: ${listNodes(gone)}. If any of them comes back, its data of this range is deleted.`]),
   ].join(' ')
 }
 
@@ -137,7 +135,7 @@ function counted(count: number, one: string, many: string): string {
   return `${count} ${count === 1 ? one : many}`
 }
 
-function nodesOf(nodes: readonly NodeId[]): string {
+function listNodes(nodes: readonly NodeId[]): string {
   const sorted = [...new Set(nodes)].sort((a, b) => a - b)
   return `${sorted.length === 1 ? 'node' : 'nodes'} ${sorted.join(', ')}`
 }

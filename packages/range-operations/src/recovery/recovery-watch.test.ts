@@ -1,10 +1,10 @@
 import { silentLogger } from '@cordillera/base'
-import type { Descriptor, RangeRecovery } from '@cordillera/ranges'
-import { VERSIONS_PER_RECOVERY } from '@cordillera/ranges'
+import { type Descriptor, type RangeRecovery, VERSIONS_PER_RECOVERY } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
-import { RecoveryWatch, type RecoveryWatchDeps } from './recovery-watch.js'
+import type { OperationDeps } from '../leader-calls.js'
+import { RecoveryWatch } from './recovery-watch.js'
 
-/** What a node destroys of what was given up: range 7 was recovered; the lost ones had merged range 8 with it, or recovered twice. */
+/** Range 7 was recovered. In some tests, its lost majority had already absorbed range 8. */
 const places = [1, 2, 3].map((nodeId) => ({ replicaId: 10 + nodeId, nodeId, type: 'voter' as const }))
 const range: Descriptor = { rangeId: 7, start: 'f', end: 'p', epoch: { version: 5, confVersion: 3 }, replicas: places }
 const merged: Descriptor = { ...range, end: 'z', epoch: { version: 9, confVersion: 3 } }
@@ -27,7 +27,7 @@ const again: RangeRecovery = {
 }
 const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
 
-/** What becomes of a replica on this node when others say that they have `holders`. */
+/** Lists the actions taken on a local replica when other nodes report `holders`. */
 async function fateOf(replicaId: number, descriptor: Descriptor, holders: Descriptor[], recoveries = [recovery]) {
   const fate: string[] = []
   const state = { replicaId, descriptor }
@@ -35,62 +35,63 @@ async function fateOf(replicaId: number, descriptor: Descriptor, holders: Descri
     registry: { quarantined: new Map() },
     replica: (id: number) => (id === descriptor.rangeId ? { state } : undefined),
     replicas: () => [{ state }],
-    quarantine: { giveUp: () => fate.push('silenced') },
+    quarantine: { giveUp: () => fate.push('quarantined') },
     lifecycle: {
       destroy: async () => void fate.push('destroyed'),
-      recover: async (_state: unknown, { successor }: RangeRecovery) => fate.push(`goes on as ${successor}`),
+      recover: async (_state: unknown, { successor }: RangeRecovery) => fate.push(`continues as ${successor}`),
     },
     onFatal: (error: unknown) => fate.push(String(error)),
   }
   const findHolder = async (key: string) =>
     holders.find(({ start, end }) => start <= key && (end === null || key < end))
   const deps = { replicas, calls: { handle: () => {} }, finder: { findHolder }, logger: silentLogger, nodes: () => [] }
-  const watch = new RecoveryWatch(deps as unknown as RecoveryWatchDeps)
+  const watch = new RecoveryWatch(deps as unknown as OperationDeps)
   watch.learn(recoveries)
   for (let i = 0; i < 20; i++) await turn()
   return fate
 }
 
-describe('what was given up', () => {
-  const goesOn = { ...range, epoch: { version: recovery.version, confVersion: 9 } }
+describe('an abandoned replica', () => {
+  const continued = { ...range, epoch: { version: recovery.version, confVersion: 9 } }
   const right: Descriptor = { ...range, rangeId: 8, start: 'p', end: 'z', epoch: { version: 8, confVersion: 3 } }
 
-  it('is destroyed once all of its keys are in ranges of later versions', async () => {
-    expect(await fateOf(12, range, [goesOn])).toEqual(['silenced', 'destroyed'])
-    expect(await fateOf(12, range, [])).toEqual(['silenced'])
-    expect(await fateOf(12, range, [range])).toEqual(['silenced'])
+  it('is destroyed once newer ranges hold all of its keys', async () => {
+    expect(await fateOf(12, range, [continued])).toEqual(['quarantined', 'destroyed'])
+    expect(await fateOf(12, range, [])).toEqual(['quarantined'])
+    expect(await fateOf(12, range, [range])).toEqual(['quarantined'])
   })
 
-  it('stays, silent, while keys of a range that it was merged with are in no later one', async () => {
-    expect(await fateOf(12, merged, [goesOn])).toEqual(['silenced'])
-    expect(await fateOf(12, merged, [goesOn, right])).toEqual(['silenced'])
-    // Thawed, and split since: it never knew of the merge, nor of what was written in it.
+  it('stays in quarantine until the range that it absorbed is recovered too', async () => {
+    expect(await fateOf(12, merged, [continued])).toEqual(['quarantined'])
+    expect(await fateOf(12, merged, [continued, right])).toEqual(['quarantined'])
+    // This neighbour has thawed and split, but lacks the writes made after the merge.
     const thawed = { ...right, epoch: { version: 12, confVersion: 3 } }
-    expect(await fateOf(12, merged, [goesOn, thawed])).toEqual(['silenced'])
+    expect(await fateOf(12, merged, [continued, thawed])).toEqual(['quarantined'])
     const recovered = { ...right, epoch: { version: again.version, confVersion: 9 } }
-    expect(await fateOf(12, merged, [goesOn, recovered])).toEqual(['silenced', 'destroyed'])
+    expect(await fateOf(12, merged, [continued, recovered])).toEqual(['quarantined', 'destroyed'])
   })
 
-  it('and only lags is destroyed once others have what was cut off from it', async () => {
+  it('is destroyed if it missed a split and both halves exist', async () => {
     const wide = { ...range, end: 'z', epoch: { version: 4, confVersion: 3 } }
-    expect(await fateOf(12, wide, [goesOn, { ...right, epoch: { version: 5, confVersion: 3 } }])).toEqual([
-      ...['silenced', 'destroyed'],
+    expect(await fateOf(12, wide, [continued, { ...right, epoch: { version: 5, confVersion: 3 } }])).toEqual([
+      'quarantined',
+      'destroyed',
     ])
   })
 
-  it('before an earlier recovery is given up after a later one as well', async () => {
-    const twice = { ...goesOn, epoch: { version: again.version, confVersion: 9 } }
+  it('stays abandoned after a second recovery', async () => {
+    const twice = { ...continued, epoch: { version: again.version, confVersion: 9 } }
     const child = { ...range, rangeId: 9, start: 'k', epoch: { version: 6, confVersion: 3 } }
-    expect(await fateOf(22, child, [twice], [recovery, again])).toEqual(['silenced', 'destroyed'])
+    expect(await fateOf(22, child, [twice], [recovery, again])).toEqual(['quarantined', 'destroyed'])
   })
 })
 
 describe('a survivor', () => {
-  it('goes on as the latest recovery that names it as it is says', async () => {
-    expect(await fateOf(11, range, [])).toEqual(['goes on as 90'])
+  it('follows the latest recovery that matches it', async () => {
+    expect(await fateOf(11, range, [])).toEqual(['continues as 90'])
     const succeeded = { ...range, epoch: { version: recovery.version, confVersion: 9 } }
-    expect(await fateOf(90, succeeded, [], [recovery, again])).toEqual(['goes on as 95'])
+    expect(await fateOf(90, succeeded, [], [recovery, again])).toEqual(['continues as 95'])
     const anew = { ...recovery, version: again.version, successor: 96 }
-    expect(await fateOf(11, range, [], [recovery, anew])).toEqual(['goes on as 96'])
+    expect(await fateOf(11, range, [], [recovery, anew])).toEqual(['continues as 96'])
   })
 })

@@ -1,12 +1,4 @@
-import {
-  CordilleraError,
-  ignoreCoded,
-  type Key,
-  type Logger,
-  type NodeId,
-  type ReplicaId,
-  type Version,
-} from '@cordillera/base'
+import { CordilleraError, ignoreCoded, type Key, type NodeId, type ReplicaId, type Version } from '@cordillera/base'
 import {
   abandonedBy,
   type Descriptor,
@@ -15,72 +7,61 @@ import {
   recoveredVersion,
   SYSTEM_RANGE_ID,
 } from '@cordillera/ranges'
-import type { Replicas } from '@cordillera/replicas'
-import { type Calls, defineCall, schema } from '@cordillera/rpc'
-import type { ReplicaState, StateStore } from '@cordillera/storage'
-import type { RangeFinder } from '../range-finder.js'
+import { defineCall, schema } from '@cordillera/rpc'
+import type { ReplicaState } from '@cordillera/storage'
+import { InFlight } from '../in-flight.js'
+import type { OperationDeps } from '../leader-calls.js'
 import { decodeRecoveries, RECOVERIES_KEY, recoveriesSchema } from './recoveries.js'
-
-/**
- * What a node knows of recoveries that were decided on, and what it does for them: a replica here that goes on goes on, and those
- * of what was given up are silenced at once, whenever they turn up, and destroyed when somebody has what the range has become.
- *
- * Who has a replica of the system range reads it there; everyone passes it on, first of all over a link that has come up, and
- * until it is acknowledged. So a node that comes back hears of it from the oracle's node before it gets a timestamp there:
- * nothing is written in what was given up.
- */
-export interface RecoveryWatchDeps {
-  readonly replicas: Replicas
-  readonly state: StateStore
-  readonly calls: Calls
-  readonly finder: Pick<RangeFinder, 'findHolder'>
-  readonly logger: Logger
-  /** Every node of the cluster, as far as is known. */
-  nodes(): Iterable<NodeId>
-}
 
 const RECOVERIES = defineCall({ name: 'recoveries', request: recoveriesSchema, reply: schema.nothing })
 
+/**
+ * Spreads recovery decisions and applies them to local replicas. The survivor takes over. Abandoned
+ * replicas are quarantined at once, and destroyed when newer ranges hold their keys.
+ *
+ * Decisions are sent first on every new link, and repeated until acknowledged. A returning node
+ * thus hears them from the oracle's node before it gets a timestamp, so it cannot write to an
+ * abandoned range.
+ */
 export class RecoveryWatch {
-  readonly #deps: RecoveryWatchDeps
+  readonly #deps: OperationDeps
   #known: readonly RangeRecovery[] = []
   #readVersion: Version = 0
-  /** Up to which recovery others are known to know of them, by its version; since their link came up. */
+  /** The newest recovery version that each peer has acknowledged since its link came up. */
   readonly #acknowledged = new Map<NodeId, number>()
-  readonly #sending = new Set<NodeId>()
-  readonly #busy = new Set<ReplicaId>()
+  readonly #sending = new InFlight<NodeId>()
+  readonly #busy = new InFlight<ReplicaId>()
 
-  constructor(deps: RecoveryWatchDeps) {
+  constructor(deps: OperationDeps) {
     this.#deps = deps
     deps.calls.handle(RECOVERIES, (recoveries) => this.learn(recoveries))
   }
 
-  /** Every recovery that this node knows of. */
   get known(): readonly RangeRecovery[] {
     return this.#known
   }
 
   onRound(): void {
-    this.#readHere()
+    this.#readLocalRow()
     for (const node of this.#deps.nodes()) this.#send(node)
-    this.#act()
+    this.#applyToReplicas()
   }
 
   onLinkUp(node: NodeId): void {
     this.#acknowledged.delete(node)
-    this.#readHere()
+    this.#readLocalRow()
     this.#send(node)
   }
 
-  /** All there are, as somebody has read or written them. */
+  /** `recoveries` must be a complete list. */
   learn(recoveries: readonly RangeRecovery[]): void {
     if (latestOf(recoveries) <= latestOf(this.#known)) return
     this.#known = recoveries
     this.onRound()
   }
 
-  /** What was committed is the same wherever it is read; here it may be read late. */
-  #readHere(): void {
+  /** The local replica may lag, but it only holds committed decisions. */
+  #readLocalRow(): void {
     const { replicas, state, logger } = this.#deps
     const replica = replicas.replica(SYSTEM_RANGE_ID)
     if (replica === undefined || replica.isRestoring) return
@@ -97,33 +78,27 @@ export class RecoveryWatch {
   }
 
   #send(node: NodeId): void {
-    const { calls } = this.#deps
+    const { calls, replicas } = this.#deps
     const latest = latestOf(this.#known)
     const isCurrent = (this.#acknowledged.get(node) ?? 0) >= latest
-    if (node === calls.self || isCurrent || this.#sending.has(node) || !calls.canReach(node)) return
-    this.#sending.add(node)
-    calls
-      .ask(node, RECOVERIES, this.#known)
-      .then(() => this.#acknowledged.set(node, latest), ignoreCoded)
-      .finally(() => this.#sending.delete(node))
-      .catch((error) => this.#deps.replicas.onFatal(error))
+    if (node === calls.self || isCurrent || !calls.canReach(node)) return
+    const send = () => calls.ask(node, RECOVERIES, this.#known).then(() => this.#acknowledged.set(node, latest))
+    this.#sending.run(node, () => send().catch(ignoreCoded)).catch((error) => replicas.onFatal(error))
   }
 
-  #act(): void {
+  #applyToReplicas(): void {
     if (this.#known.length === 0) return
     const { replicas } = this.#deps
     const here = [...replicas.replicas()].map(({ state }) => state)
     for (const { state } of replicas.registry.quarantined.values()) here.push(state)
     for (const state of here) {
       if (this.#busy.has(state.replicaId)) continue
-      const action = this.#actionFor(state)
-      if (action === undefined) continue
-      this.#busy.add(state.replicaId)
-      action.catch((error) => this.#onError(error)).finally(() => this.#busy.delete(state.replicaId))
+      const action = this.#tryStartAction(state)?.catch((error) => this.#onError(error))
+      if (action !== undefined) void this.#busy.run(state.replicaId, () => action)
     }
   }
 
-  #actionFor(state: ReplicaState): Promise<unknown> | undefined {
+  #tryStartAction(state: ReplicaState): Promise<unknown> | undefined {
     const { replicas, logger } = this.#deps
     const { replicaId, descriptor } = state
     const { rangeId } = descriptor
@@ -134,20 +109,22 @@ export class RecoveryWatch {
         logger.warn('replica-given-up', { rangeId, replicaId, version: descriptor.epoch.version, by: by.version })
         replicas.quarantine.giveUp(replica)
       }
-      return this.#collect(state, by)
+      return this.#destroyIfReplaced(state, by)
     }
     const recovery = this.#known.findLast((one) => isSurvivor(replicaId, descriptor, one))
     return recovery && replicas.lifecycle.recover(state, recovery)
   }
 
-  async #collect(state: ReplicaState, by: RangeRecovery): Promise<void> {
+  async #destroyIfReplaced(state: ReplicaState, by: RangeRecovery): Promise<void> {
     if (await this.#isReplaced(state.descriptor, by)) await this.#deps.replicas.lifecycle.destroy(state)
   }
 
   /**
-   * Whether each of its keys is in a later range. Until then this may be the last that is left of some of them: of what the range that
-   * was recovered has become, or of a neighbour that those that were lost had merged it with. What they had made is kept until all of its
-   * keys were recovered: a neighbour that went on without knowing of the merge is no successor of it, whatever its version has become.
+   * True if newer ranges hold all of the replica's keys. Until then it may be the last copy of
+   * some.
+   *
+   * A range that the lost majority created yields only to recovered ranges. A neighbour that missed
+   * the merge lacks the later writes, however often it has split since.
    */
   async #isReplaced({ start, end, epoch }: Descriptor, { from }: RangeRecovery): Promise<boolean> {
     const least = epoch.version > from ? recoveredVersion(epoch.version, []) : epoch.version + 1
@@ -162,14 +139,13 @@ export class RecoveryWatch {
     return true
   }
 
-  /** What the disk refuses stops the store by itself. */
+  /** Coded errors are retried in a later round. A disk failure stops the store on its own. */
   #onError(error: unknown): void {
     if (error instanceof CordilleraError) this.#deps.logger.debug('recovery-failed', { detail: String(error) })
     else this.#deps.replicas.onFatal(error)
   }
 }
 
-/** Each is of a higher version than all before. */
 function latestOf(recoveries: readonly RangeRecovery[]): number {
   return recoveries.reduce((latest, { version }) => Math.max(latest, version), 0)
 }

@@ -3,7 +3,7 @@ import { Calls } from '@cordillera/rpc'
 import { expect, it } from 'vitest'
 import { SystemRecovering, type SystemRecoveringDeps } from './system-recovering.js'
 
-it('counts what was written before the node was started as seen', async () => {
+it('reports timestamps of writes from before the restart', async () => {
   const dedupTable = new DedupTable()
   dedupTable.open({ nodeId: 4, incarnation: 1 }, 0, 7_000)
   dedupTable.open({ nodeId: 5, incarnation: 1 }, 0, 9_000)

@@ -1,4 +1,4 @@
-import { type Clock, CordilleraError, type Key, type Logger, type NodeId, sleep, type Version } from '@cordillera/base'
+import { type Clock, CordilleraError, type Key, sleep } from '@cordillera/base'
 import {
   type RangeRecovery,
   recoveredVersion,
@@ -6,50 +6,31 @@ import {
   VERSIONS_PER_RECOVERY,
   WriteBlockBuilder,
 } from '@cordillera/ranges'
-import type { FirstWrite, LogTail, Replicas } from '@cordillera/replicas'
-import type { Router } from '@cordillera/router'
-import { type Calls, defineCall, schema } from '@cordillera/rpc'
+import type { FirstWrite, LogTail } from '@cordillera/replicas'
+import { defineCall, schema } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
 import * as v from 'valibot'
+import type { NodeContext } from '../node-context.js'
 import type { RangeRecovering } from './range-recovering.js'
 import { recoveriesSchema } from './recoveries.js'
 import type { SurveyedReplica } from './recovery-assessment.js'
 import type { RecoveryWatch } from './recovery-watch.js'
-import { idsUnseen, rowsAfterRecovery, type SeenByStore, type SystemRows } from './system-recovery.js'
+import { idMargin, rowsAfterRecovery, type SeenByStore, type SystemRows } from './system-rows.js'
 
-/**
- * Recovers the system range without its majority, when an operator asks for it.
- *
- * Other ranges are recovered by a record in the system range. That record cannot be written here,
- * so the node with the most advanced replica decides. It puts the record into the log with which
- * the range continues. The rest works as after any recovery: `RecoveryWatch` tells the other nodes.
- * See decisions/0003.
- */
-export interface SystemRecoveringDeps {
-  readonly nodeId: NodeId
-  readonly replicas: Replicas
-  readonly state: StateStore
-  readonly calls: Calls
-  readonly router: Pick<Router, 'descriptors'>
-  readonly clock: Clock
-  readonly logger: Logger
+export interface SystemRecoveringDeps extends NodeContext {
   readonly recovering: RangeRecovering
   readonly watch: RecoveryWatch
-  /** Every node of the cluster, as far as is known. */
-  nodes(): Iterable<NodeId>
-  /** The newest timestamp that this node knows to have been given out. */
-  newestTimestamp(): Version
 }
 
-/** Longer than a restart takes, because a majority that only restarts comes back by itself. */
-const WATCH_MS = 10_000
+/** Longer than a restart, because a restarting majority needs no recovery. */
+const GRACE_MS = 10_000
 
 /** Sent to the survivor's node. The reply is the new version of the range. */
 const RECOVER = defineCall({
   name: 'recover-system',
   request: v.null(),
   reply: schema.id,
-  timeoutMs: WATCH_MS + 20_000,
+  timeoutMs: GRACE_MS + 20_000,
 })
 
 const SEEN = defineCall({
@@ -65,6 +46,11 @@ const SEEN = defineCall({
   timeoutMs: 5_000,
 })
 
+/**
+ * Recovers the system range, which cannot record the decision itself without a majority. Instead,
+ * the survivor's node writes it into the log of the new group. See
+ * decisions/0002-recovery-of-the-system-range.md.
+ */
 export class SystemRecovering {
   readonly #deps: SystemRecoveringDeps
   #running: Promise<number> | undefined
@@ -75,19 +61,15 @@ export class SystemRecovering {
     deps.calls.handle(SEEN, () => this.#seenHere())
   }
 
-  /**
-   * Describes which writes may be lost. Rejects with `NOT_FOUND`, or with `CONFLICT` if there is
-   * nothing to recover.
-   */
+  /** Describes the possible loss. Rejects like {@link RangeRecovering.assess}. */
   async assess(): Promise<string> {
     const { detail } = await this.#survey()
     return `${detail} ${LOSS}`
   }
 
   /**
-   * Resolves to the new version of the range once its survivor has taken over. Rejects as
-   * {@link assess} does, with nothing changed. It also rejects with `UNAVAILABLE` or
-   * `OUTCOME_UNKNOWN`; then call it again.
+   * Resolves to the range's new version once the survivor has taken over. Rejects like {@link
+   * assess}. Retry after `UNAVAILABLE` or `OUTCOME_UNKNOWN`.
    */
   async recover(): Promise<number> {
     const { survivor } = await this.#survey()
@@ -97,15 +79,10 @@ export class SystemRecovering {
   async #survey(): Promise<{ readonly survivor: SurveyedReplica; readonly detail: string }> {
     const { survivor, detail, survey } = await this.#deps.recovering.survivorOf(SYSTEM_RANGE_ID)
     const silent = [...survey.reachable].filter((nodeId) => !survey.answered.has(nodeId))
-    if (silent.length > 0) {
-      throw unavailable(
-        `node ${silent.join(', ')} can be reached and has not answered: what it has seen counts as well`,
-      )
-    }
+    if (silent.length > 0) throw unavailable(`node ${silent.join(', ')} can be reached but did not answer; try again`)
     return { survivor, detail }
   }
 
-  /** Only one call runs at a time. Calls during that time get the same answer. */
   #recoverOnce(): Promise<number> {
     this.#running ??= this.#recoverHere().finally(() => {
       this.#running = undefined
@@ -116,18 +93,18 @@ export class SystemRecovering {
   async #recoverHere(): Promise<number> {
     const { nodeId: self, clock, replicas, state: store, logger, watch } = this.#deps
     const before = (await this.#survey()).survivor
-    await sleep(clock, WATCH_MS)
+    await sleep(clock, GRACE_MS)
     const seen = await this.#seen()
     const { survivor } = await this.#survey()
     const { replicaId, descriptor } = survivor
     const state = store.replicas.get(replicaId)
     if (survivor.nodeId !== self || replicaId !== before.replicaId || state === undefined) {
-      throw unavailable('what is left of the system range has changed meanwhile')
+      throw unavailable('the survivor of the system range has changed; try again')
     }
     const known = seen.flatMap((one) => one.recoveries)
     const { start, end, epoch } = descriptor
     const version = Math.max(recoveredVersion(epoch.version, known), versionOfNow(clock))
-    const successor = highest(seen.map((one) => one.replicaId)) + idsUnseen(self)
+    const successor = highest(seen.map((one) => one.replicaId)) + idMargin(self)
     const recovery: RangeRecovery = {
       rangeId: SYSTEM_RANGE_ID,
       start,
@@ -148,7 +125,7 @@ export class SystemRecovering {
       return { timestamp: rows.timestamp, block: block.take() }
     }
     if (!(await replicas.lifecycle.recover(state, recovery, write))) {
-      throw unavailable('the last copy of the system range has yet to apply what it knows to be committed')
+      throw unavailable('the system range has not applied all committed entries yet; try again')
     }
     watch.learn(recoveries)
     return version
@@ -166,7 +143,7 @@ export class SystemRecovering {
     const descriptors = [...router.descriptors(), ...replicas.descriptors()]
     const places = descriptors.flatMap((descriptor) => descriptor.replicas)
     const used = [...replicas.replicas()].map((replica) => replica.newestTimestamp)
-    // If a replica has not written since its node started, only these tell of its earlier writes.
+    // Only the dedup tables remember timestamps from before the last restart.
     for (const { dedupTable } of state.replicas.values()) used.push(dedupTable.newestUse)
     return {
       timestamp: highest([newestTimestamp(), state.safePoint, ...used]),
@@ -182,8 +159,7 @@ const LOSS =
   'This is the system range. The latest changes of settings, operators and registrations may be lost. Recover other ranges without a majority afterwards, one by one. Continue only if the unreachable nodes are gone for good. If most of them still run, there are two clusters until they meet, and the changes of the other side are then lost.'
 
 /**
- * A later recovery has a higher version, even if the nodes that are left never heard of the earlier
- * one. So a node that missed the later one gives way to it.
+ * Uses the wall clock, so that a later recovery wins over an earlier one that it never heard of.
  */
 function versionOfNow(clock: Clock): number {
   return Math.floor(clock.wallMs() / 1_000) * VERSIONS_PER_RECOVERY
@@ -201,7 +177,7 @@ function rowsFor(store: StateStore, tail: LogTail, seen: readonly SeenByStore[],
   return rowsAfterRecovery(valuesOf, all, recovery)
 }
 
-/** A loop, because there are too many elements to spread. */
+/** There may be too many numbers to spread into `Math.max`. */
 function highest(numbers: readonly number[]): number {
   return numbers.reduce((most, one) => Math.max(most, one), 0)
 }

@@ -76,7 +76,7 @@ export class Commands {
     const { clock } = this.#cluster
     const untilMs = clock.now() + MOVE_MS_MAX
     this.#attempt(rangeName(rangeId), async (node) => {
-      if (clock.now() < untilMs) await node.operations.replacement.replace(rangeId, replicaId, nodeId, ATTEMPT_MS)
+      if (clock.now() < untilMs) await node.operations.replicaChanges.replace(rangeId, replicaId, nodeId, ATTEMPT_MS)
     })
     return `replica ${replicaId} of range ${rangeId} to node ${nodeId}`
   }
@@ -85,7 +85,7 @@ export class Commands {
     const voters = replicas.filter(({ type }) => type === 'voter')
     if (voters.length < 2) return undefined
     const { nodeId } = oneOf(random, voters)
-    this.#attempt(rangeName(rangeId), (node) => node.operations.resizing.transfer(rangeId, nodeId, ATTEMPT_MS))
+    this.#attempt(rangeName(rangeId), (node) => node.operations.replicaChanges.transfer(rangeId, nodeId, ATTEMPT_MS))
     return `leadership of range ${rangeId} to node ${nodeId}`
   }
 

@@ -65,7 +65,10 @@ test.each(kinds)('a node with damaged state (%s) has its replicas replaced', asy
   expect(machine.replicas.filter(({ replicaId }) => former.includes(replicaId))).toEqual([])
   // Make the new replicas leaders, so that they serve the reads.
   for (const { descriptor } of machine.replicas) {
-    await cluster.settle(cluster.nodes()[0]!.operations.resizing.transfer(descriptor.rangeId, nodeId, 10_000), 20_000)
+    await cluster.settle(
+      cluster.nodes()[0]!.operations.replicaChanges.transfer(descriptor.rangeId, nodeId, 10_000),
+      20_000,
+    )
   }
   await expectValues(cluster)
 })

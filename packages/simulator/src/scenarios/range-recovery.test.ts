@@ -47,7 +47,10 @@ class World {
       [2, 5],
     ] as const) {
       const { replicaId } = replica.descriptor.replicas.find(({ nodeId }) => nodeId === from)!
-      await cluster.settle(world.node(3).operations.replacement.replace(world.rangeId, replicaId, to, 30_000), 40_000)
+      await cluster.settle(
+        world.node(3).operations.replicaChanges.replace(world.rangeId, replicaId, to, 30_000),
+        40_000,
+      )
     }
     await world.until(() => world.leader() !== 0 && world.holders().join() === '3,4,5', 30_000)
     return world

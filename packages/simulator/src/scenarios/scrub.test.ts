@@ -116,7 +116,10 @@ test('a leader that lost a row is replaced, and the row is readable again', asyn
   const { replicaId, descriptor } = rangeOf(leader)
   await lose(leader, LOST)
   const { nodeId } = leader.node!.identity
-  await cluster.settle(cluster.nodes()[0]!.operations.resizing.transfer(descriptor.rangeId, nodeId, 10_000), 20_000)
+  await cluster.settle(
+    cluster.nodes()[0]!.operations.replicaChanges.transfer(descriptor.rangeId, nodeId, 10_000),
+    20_000,
+  )
   expect(await get(LOST)).toBeUndefined()
   await hashes()
   await expectReplaced(leader, replicaId)

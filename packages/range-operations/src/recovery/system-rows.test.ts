@@ -2,7 +2,7 @@ import { type RangeRecovery, systemKey } from '@cordillera/ranges'
 import { decodeOracleRecord, encodeOracleRecord, ORACLE_KEY } from '@cordillera/timestamps'
 import { expect, it } from 'vitest'
 import { decodeRecoveries, RECOVERIES_KEY } from './recoveries.js'
-import { rowsAfterRecovery, type SeenByStore } from './system-recovery.js'
+import { rowsAfterRecovery, type SeenByStore } from './system-rows.js'
 
 const text = (value: string): Uint8Array => new TextEncoder().encode(value)
 const recoveryOf = (version: number, nodeId = 2): RangeRecovery => {
@@ -34,12 +34,12 @@ it('the oracle starts above everything that any store has seen', () => {
   }
 })
 
-it('the oracle starts above the bound of the last one, also of a record that was not applied yet', () => {
+it('the oracle starts above its last bound, even if that was not applied yet', () => {
   const stored = { [ORACLE_KEY]: [oracle(50_000_000_000), oracle(60_000_000_000)] }
   expect(recovered(stored, [here]).timestamp).toBeGreaterThan(60_000_000_000)
 })
 
-it('a damaged record of the oracle does not prevent a recovery', () => {
+it('a damaged oracle record does not prevent a recovery', () => {
   expect(recovered({ [ORACLE_KEY]: [text('damaged')] }, [here]).timestamp).toBeGreaterThan(here.timestamp)
 })
 

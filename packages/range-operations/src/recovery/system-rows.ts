@@ -3,55 +3,41 @@ import { type RangeRecovery, systemKey, TIMESTAMPS_PER_MS } from '@cordillera/ra
 import { decodeOracleRecord, encodeOracleRecord, ORACLE_KEY, type OracleRecord } from '@cordillera/timestamps'
 import { decodeRecoveries, RECOVERIES_KEY } from './recoveries.js'
 
-/**
- * The first rows of a recovered system range. Its last replica may lack acknowledged writes. So
- * timestamps, ids and versions, which must never go back, also take into account what all reachable
- * stores have seen.
- */
-
-/** A store's view of the cluster. */
+/** The highest timestamp and ids that a store has seen, and all recoveries that it knows. */
 export interface SeenByStore {
-  /** The newest timestamp that it has used or heard of. */
   readonly timestamp: Version
-  /** The highest id of each kind. */
   readonly rangeId: RangeId
   readonly replicaId: ReplicaId
   readonly nodeId: NodeId
-  /** Every recovery that it knows of. */
   readonly recoveries: readonly RangeRecovery[]
 }
 
 /** The names under which `IdAllocator` keeps the next id of each kind. */
 const ID_NAMES = ['range', 'replica', 'node', 'operator', 'merge'] as const
 
-/**
- * The lost nodes may have had later timestamps than any reachable store. So the next one is this
- * far above all known ones. Entries with a TTL may expire this much earlier.
- */
-const TIMESTAMPS_UNSEEN = 10_000 * TIMESTAMPS_PER_MS
+/** A margin for timestamps that only lost nodes saw. Entries may expire this much earlier. */
+const TIMESTAMP_MARGIN = 10_000 * TIMESTAMPS_PER_MS
 /** The same margin for ids. It is small for node ids, because people type them. */
-const IDS_UNSEEN = 2 ** 20
-const NODE_IDS_UNSEEN = 1_000
+const ID_MARGIN = 2 ** 20
+const NODE_ID_MARGIN = 1_000
 
 export interface SystemRows {
   /** The version of the first row. The others have the versions after it. */
   readonly timestamp: Version
   readonly rows: readonly (readonly [Key, Uint8Array])[]
-  /** The recoveries in the rows. */
   readonly recoveries: readonly RangeRecovery[]
 }
 
-/**
- * The distance by which ids skip ahead in a recovery from this node. It depends on the node. If the
- * first survivor is lost too, a second recovery that knows nothing of the first then has other ids.
- */
-export function idsUnseen(nodeId: NodeId): number {
-  return nodeId * IDS_UNSEEN
+/** The margin depends on the node, so two recoveries unaware of each other use different ids. */
+export function idMargin(nodeId: NodeId): number {
+  return nodeId * ID_MARGIN
 }
 
 /**
- * `valuesOf` returns all values of the key in the surviving replica: the applied one, and those in
- * the rest of its log. `seen` has the reports of all reachable stores, including this one.
+ * Builds the first rows of a recovered system range. The survivor may lack acknowledged writes, so
+ * timestamps and ids must also exceed everything that reachable stores have seen.
+ *
+ * `valuesOf` returns the survivor's applied value of a key, and any later values in its log.
  */
 export function rowsAfterRecovery(
   valuesOf: (key: Key) => readonly Uint8Array[],
@@ -62,7 +48,7 @@ export function rowsAfterRecovery(
   const byVersion = new Map([...known.flat(), recovery].map((one) => [one.version, one]))
   const recoveries = [...byVersion.values()].sort((a, b) => a.version - b.version)
   const record = valuesOf(ORACLE_KEY).flatMap(oracleRecord).reduce(newerRecord, NO_RECORD)
-  const timestamp = 1 + TIMESTAMPS_UNSEEN + Math.max(record.bound, ...seen.map((store) => store.timestamp))
+  const timestamp = 1 + TIMESTAMP_MARGIN + Math.max(record.bound, ...seen.map((store) => store.timestamp))
   const highest = (kind: 'rangeId' | 'replicaId' | 'nodeId'): number => Math.max(...seen.map((store) => store[kind]))
   const highestIds = {
     range: highest('rangeId'),
@@ -73,8 +59,8 @@ export function rowsAfterRecovery(
   }
   const rows: [Key, Uint8Array][] = ID_NAMES.map((name) => {
     const key = systemKey('next', name)
-    const unseen = name === 'node' ? NODE_IDS_UNSEEN : idsUnseen(recovery.nodeId)
-    return [key, text(String(Math.max(highestIds[name], ...valuesOf(key).map(numberIn)) + unseen))]
+    const margin = name === 'node' ? NODE_ID_MARGIN : idMargin(recovery.nodeId)
+    return [key, text(String(Math.max(highestIds[name], ...valuesOf(key).map(numberIn)) + margin))]
   })
   rows.push([RECOVERIES_KEY, text(JSON.stringify(recoveries))])
   // The next oracle begins above this bound, which also leaves room for the versions of these rows.

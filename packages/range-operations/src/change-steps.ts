@@ -1,0 +1,86 @@
+import type { NodeId, ReplicaId } from '@cordillera/base'
+import type { Descriptor, ReplicaChange } from '@cordillera/ranges'
+
+/** The next step of a replica change. It follows from the descriptor, so any leader can take it. */
+export type ChangeStep =
+  /** `unsafe` means that the remaining voters would have no reachable majority. */
+  | { readonly kind: 'done' | 'impossible' | 'unsafe' }
+  | { readonly kind: 'wait'; readonly reason: 'joint' | 'behind' }
+  /** The leader must transfer its leadership before it can be removed. */
+  | { readonly kind: 'hand-over' }
+  /** Add a learner with a new id. */
+  | { readonly kind: 'add'; readonly nodeId: NodeId }
+  /** Propose the changes. A `swap` completes a replacement, and may remove the leader. */
+  | { readonly kind: 'change' | 'swap'; readonly changes: readonly ReplicaChange[] }
+
+export interface ReplacementGoal {
+  readonly replicaId: ReplicaId
+  /** The node of the new replica. It may be the node of the old one. */
+  readonly nodeId: NodeId
+}
+
+const DONE: ChangeStep = { kind: 'done' }
+const JOINT: ChangeStep = { kind: 'wait', reason: 'joint' }
+const BEHIND: ChangeStep = { kind: 'wait', reason: 'behind' }
+
+export function decideAddition(
+  { replicas }: Descriptor,
+  nodeId: NodeId,
+  isCaughtUp: (replicaId: ReplicaId) => boolean,
+): ChangeStep {
+  const here = replicas.find((place) => place.nodeId === nodeId && place.type !== 'outgoing')
+  if (here?.type === 'voter') return DONE
+  if (isJoint(replicas)) return JOINT
+  if (here === undefined) return { kind: 'add', nodeId }
+  if (!isCaughtUp(here.replicaId)) return BEHIND
+  return { kind: 'change', changes: [{ kind: 'promote', replicaId: here.replicaId, nodeId }] }
+}
+
+export function decideRemoval(
+  { replicas }: Descriptor,
+  replicaId: ReplicaId,
+  leader: ReplicaId,
+  votersLeft = 1,
+  isReachable: (nodeId: NodeId) => boolean = () => true,
+): ChangeStep {
+  const leaving = replicas.find((place) => place.replicaId === replicaId)
+  if (leaving === undefined) return DONE
+  if (isJoint(replicas)) return JOINT
+  const others = replicas.filter((place) => place !== leaving && place.type === 'voter')
+  if (leaving.type === 'voter' && others.length < Math.max(1, votersLeft)) return { kind: 'impossible' }
+  const reached = others.filter(({ nodeId }) => isReachable(nodeId)).length
+  if (leaving.type === 'voter' && reached * 2 <= others.length) return { kind: 'unsafe' }
+  if (replicaId === leader) return { kind: 'hand-over' }
+  return { kind: 'change', changes: [{ kind: 'remove', replicaId, nodeId: leaving.nodeId }] }
+}
+
+/**
+ * Adds a learner and waits for it to catch up. One joint change then promotes it and removes the
+ * old voter, so the range never has fewer voters than before. A learner is replaced by a learner.
+ */
+export function decideReplacement(
+  { replicas }: Descriptor,
+  { replicaId, nodeId }: ReplacementGoal,
+  isCaughtUp: (replicaId: ReplicaId) => boolean,
+): ChangeStep {
+  if (isJoint(replicas)) return JOINT
+  const former = replicas.find((place) => place.replicaId === replicaId)
+  if (former === undefined) return DONE
+  const removal: ReplicaChange = { kind: 'remove', replicaId, nodeId: former.nodeId }
+  const others = replicas.filter((place) => place.nodeId === nodeId && place !== former)
+  if (former.type === 'learner') {
+    const successor = others.find((place) => place.replicaId > replicaId)
+    if (successor === undefined) return { kind: 'add', nodeId }
+    return isCaughtUp(successor.replicaId) ? { kind: 'swap', changes: [removal] } : BEHIND
+  }
+  if (others.some(({ type }) => type !== 'learner')) return { kind: 'impossible' }
+  // Older learners on the node may be damaged and awaiting their own replacement.
+  const newest = others.reduce<ReplicaId>((most, place) => Math.max(most, place.replicaId), 0)
+  if (newest === 0) return { kind: 'add', nodeId }
+  if (!isCaughtUp(newest)) return BEHIND
+  return { kind: 'swap', changes: [{ kind: 'promote', replicaId: newest, nodeId }, removal] }
+}
+
+function isJoint(replicas: Descriptor['replicas']): boolean {
+  return replicas.some(({ type }) => type === 'incoming' || type === 'outgoing')
+}

@@ -1,0 +1,37 @@
+import type { Clock, Logger, NodeId, Random, RangeId, ReplicaId, Version } from '@cordillera/base'
+import type { Replicas } from '@cordillera/replicas'
+import type { Router } from '@cordillera/router'
+import type { Calls } from '@cordillera/rpc'
+import type { StateStore } from '@cordillera/storage'
+import type { SnapshotSource } from '@cordillera/timestamps'
+
+/** The parts of a node that range operations use. */
+export interface NodeContext {
+  readonly nodeId: NodeId
+  /** The lowest ids that the founding of the cluster left unused. */
+  readonly firstRangeId: RangeId
+  readonly firstReplicaId: ReplicaId
+  readonly calls: Calls
+  readonly replicas: Replicas
+  readonly state: StateStore
+  readonly router: Router
+  readonly snapshots: SnapshotSource
+  /** The interval between two scrubs of a range. */
+  readonly scrubMs: number
+  readonly clock: Clock
+  readonly random: Random
+  readonly logger: Logger
+  /** All known nodes of the cluster. */
+  nodes(): Iterable<NodeId>
+  /** The newest timestamp that this node has seen. */
+  newestTimestamp(): Version
+}
+
+const SNAPSHOT_TIMEOUT_MS = 5_000
+
+/** Opens a snapshot at a fresh timestamp. The caller must close it. */
+export function openSnapshot({ snapshots, clock }: NodeContext): Promise<Version> {
+  return new Promise((resolve, reject) => {
+    snapshots.open(0, clock.now() + SNAPSHOT_TIMEOUT_MS, (error, at) => (error ? reject(error) : resolve(at)))
+  })
+}

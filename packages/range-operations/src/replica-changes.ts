@@ -1,0 +1,154 @@
+import { CordilleraError, type NodeId, type RangeId, type ReplicaId } from '@cordillera/base'
+import type { ReplicaChange } from '@cordillera/ranges'
+import type { Replica } from '@cordillera/replicas'
+import { schema } from '@cordillera/rpc'
+import * as v from 'valibot'
+import {
+  type ChangeStep,
+  decideAddition,
+  decideRemoval,
+  decideReplacement,
+  type ReplacementGoal,
+} from './change-steps.js'
+import { InFlight } from './in-flight.js'
+import { defineStep, type OperationDeps } from './leader-calls.js'
+
+const outcomes = ['done', 'impossible', 'unsafe'] as const
+type Progress = (typeof outcomes)[number] | 'running'
+
+const rangeOf = ({ rangeId }: { readonly rangeId: RangeId }): RangeId => rangeId
+const rangeAndNode = v.object({ rangeId: schema.rangeId, nodeId: schema.nodeId })
+const removal = v.object({ rangeId: schema.rangeId, replicaId: schema.replicaId, votersLeft: schema.id })
+const replacement = v.object({ ...rangeAndNode.entries, replicaId: schema.replicaId })
+const ADD = defineStep({ name: 'add-replica', request: rangeAndNode, outcomes, rangeOf })
+const REMOVE = defineStep({ name: 'remove-replica', request: removal, outcomes, rangeOf })
+const REPLACE = defineStep({ name: 'replace', request: replacement, outcomes, rangeOf })
+const TRANSFER = defineStep({ name: 'transfer', request: rangeAndNode, outcomes, rangeOf })
+
+/** A learner within this distance of the leader may be promoted. */
+const LAG_ENTRIES_MAX = 1_024
+
+/**
+ * Adds, removes and replaces replicas, and transfers leaderships. If the caller stops asking, a
+ * change stops halfway, which does the range no harm. Impossible changes reject with `CONFLICT`.
+ */
+export class ReplicaChanges {
+  readonly #deps: OperationDeps
+  readonly #adding = new InFlight<RangeId>()
+
+  constructor(deps: OperationDeps) {
+    this.#deps = deps
+    const { leaders, calls } = deps
+    const canReach = (node: NodeId) => calls.canReach(node)
+    leaders.handle(ADD, (leader, { nodeId }) =>
+      this.#step(leader, () => decideAddition(leader.descriptor, nodeId, (peer) => isCaughtUp(leader, peer))),
+    )
+    leaders.handle(REMOVE, (leader, { replicaId, votersLeft }) =>
+      this.#step(leader, () => decideRemoval(leader.descriptor, replicaId, leader.replicaId, votersLeft, canReach)),
+    )
+    leaders.handle(REPLACE, async (leader, goal) => {
+      if (isActiveOnTarget(leader, goal)) return 'impossible'
+      const decide = () => decideReplacement(leader.descriptor, goal, (peer) => isCaughtUp(leader, peer))
+      return this.#step(leader, decide, 'replica-added')
+    })
+    leaders.handle(TRANSFER, (leader, { nodeId }) => this.#transfer(leader, nodeId))
+  }
+
+  /** Resolves once the range has a voter on the node. */
+  async add(rangeId: RangeId, nodeId: NodeId, timeoutMs: number): Promise<void> {
+    await this.#deps.leaders.run(ADD, { rangeId, nodeId }, timeoutMs)
+  }
+
+  /** Removes the replica if at least `votersLeft` voters remain, and most of them are reachable. */
+  async remove(rangeId: RangeId, replicaId: ReplicaId, votersLeft: number, timeoutMs: number): Promise<void> {
+    const outcome = await this.#deps.leaders.run(REMOVE, { rangeId, replicaId, votersLeft }, timeoutMs)
+    if (outcome === 'done') return
+    const problem =
+      outcome === 'unsafe'
+        ? 'no reachable majority; bring its nodes back, or add a replica first'
+        : `fewer than ${votersLeft} voters`
+    throw conflict(`without replica ${replicaId}, range ${rangeId} would have ${problem}`)
+  }
+
+  /** Replaces the replica with a new one on the node. Resolves once the old one is removed. */
+  async replace(rangeId: RangeId, replicaId: ReplicaId, nodeId: NodeId, timeoutMs: number): Promise<void> {
+    const outcome = await this.#deps.leaders.run(REPLACE, { rangeId, replicaId, nodeId }, timeoutMs)
+    if (outcome !== 'done') throw conflict(`node ${nodeId} already has a voter of range ${rangeId}`)
+  }
+
+  /** Resolves once the node leads the range. */
+  async transfer(rangeId: RangeId, nodeId: NodeId, timeoutMs: number): Promise<void> {
+    const outcome = await this.#deps.leaders.run(TRANSFER, { rangeId, nodeId }, timeoutMs)
+    if (outcome !== 'done') throw conflict(`range ${rangeId} has no voter on node ${nodeId}`)
+  }
+
+  async #step(leader: Replica, decide: () => ChangeStep, event = 'replicas-resized'): Promise<Progress> {
+    const { replicas, replicaIds } = this.#deps
+    const { rangeId } = leader.descriptor
+    const step = decide()
+    switch (step.kind) {
+      case 'done':
+      case 'impossible':
+      case 'unsafe':
+        // A deposed leader may have a stale descriptor.
+        return (await replicas.confirm(rangeId)) && decide().kind === step.kind ? step.kind : 'running'
+      case 'add':
+        await this.#adding.run(rangeId, async () => {
+          const replicaId = await replicaIds.allocate(1)
+          // If another leader added a learner meanwhile, either it shows here or Raft refuses ours.
+          if (decide().kind !== 'add') return
+          this.#propose(leader, event, [{ kind: 'add-learner', replicaId, nodeId: step.nodeId }])
+        })
+        break
+      case 'change':
+        this.#propose(leader, event, step.changes)
+        break
+      case 'swap': {
+        // Try to hand over first, because removing a leader can cost an election timeout.
+        const isLeaving = step.changes.some(({ replicaId }) => replicaId === leader.replicaId)
+        if (isLeaving && replicas.leaderships.move(leader, 'leaving') === 'moving') break
+        this.#propose(leader, 'replica-swapped', step.changes)
+        break
+      }
+      case 'hand-over':
+        replicas.leaderships.move(leader, 'leaving')
+        break
+      case 'wait':
+    }
+    return 'running'
+  }
+
+  #propose(leader: Replica, event: string, changes: readonly ReplicaChange[]): void {
+    const result = leader.proposeChanges(changes)
+    this.#deps.logger.info(event, {
+      rangeId: leader.descriptor.rangeId,
+      changes: changes.map(({ kind, replicaId }) => `${kind} ${replicaId}`),
+      outcome: result.kind === 'refused' ? result.reason : `at ${result.index}`,
+    })
+  }
+
+  async #transfer(leader: Replica, target: NodeId): Promise<Progress> {
+    const { replicas, leaders, nodeId: self } = this.#deps
+    if (target === self) return leaders.confirmed(leader, 'done')
+    const hasVoter = leader.descriptor.replicas.some(({ nodeId, type }) => nodeId === target && type === 'voter')
+    if (!hasVoter) return leaders.confirmed(leader, 'impossible')
+    replicas.leaderships.move(leader, 'operator', target)
+    return 'running'
+  }
+}
+
+/** An active replica leaves no room for a successor on its own node. */
+function isActiveOnTarget(leader: Replica, { replicaId, nodeId }: ReplacementGoal): boolean {
+  const isThere = leader.descriptor.replicas.some((place) => place.replicaId === replicaId && place.nodeId === nodeId)
+  return isThere && (replicaId === leader.replicaId || leader.core.progressOf(replicaId)?.recentlyActive === true)
+}
+
+function isCaughtUp({ core, replicaId }: Replica, peer: ReplicaId): boolean {
+  if (peer === replicaId) return true
+  const progress = core.progressOf(peer)
+  return progress?.state === 'replicate' && core.lastIndex - progress.matchIndex <= LAG_ENTRIES_MAX
+}
+
+function conflict(detail: string): CordilleraError {
+  return new CordilleraError('CONFLICT', { detail })
+}
