@@ -33,7 +33,7 @@ export const placementMutants = [
   {
     name: 'blocked-decommission-unexplained',
     row: '33: a blocked decommission hangs without a reason',
-    file: 'packages/cluster/src/node-tasks.ts',
+    file: 'packages/cluster/src/operators/node-tasks.ts',
     find: "return kind === 'decommission' && verdict === 'blocked' ? detail : undefined",
     put: "return kind === 'decommission' && verdict === 'done' ? detail : undefined",
     test: 'packages/simulator/src/scenarios/placement.test',
@@ -41,7 +41,7 @@ export const placementMutants = [
   {
     name: 'operator-not-resumed',
     row: 'rule: a new driver finishes or undoes the running operators',
-    file: 'packages/cluster/src/operators.ts',
+    file: 'packages/cluster/src/operators/operators.ts',
     find: "if (record?.state !== 'running' || this.#isClosed",
     put: "if (record?.state !== 'done' || this.#isClosed",
     test: 'packages/cluster/src/operators',

@@ -169,8 +169,8 @@ export const rangeMutants = [
   {
     name: 'two-operators-a-node',
     row: '33: a repeated command starts a second operator',
-    file: 'packages/cluster/src/operators.ts',
-    find: 'other !== undefined || this.#beginning.has(subject)',
+    file: 'packages/cluster/src/operators/operators.ts',
+    find: 'other !== undefined || this.#starting.has(subject)',
     put: 'other !== undefined',
     test: 'packages/cluster/src',
   },

@@ -17,10 +17,10 @@ const descriptors = Array.from(
   }),
 )
 
-/** Node 1, which leads everything, and whom it hands leaderships to. */
+/** Node 1 leads every range. `targets` collects the targets of its transfers for a minute. */
 function leaderOfAll(
   silent: readonly number[] = [],
-  unfit: readonly number[] = [],
+  unhealthy: readonly number[] = [],
   drainingNodes = new Set<number>(),
 ): {
   readonly placement: LeaderPlacement
@@ -40,7 +40,7 @@ function leaderOfAll(
     nodeOf: () => 1,
   }))
   const fake = {
-    stores: { isUnhealthy: unfit.includes(1), isHealthy: (node: number) => !unfit.includes(node) },
+    stores: { isUnhealthy: unhealthy.includes(1), isHealthy: (node: number) => !unhealthy.includes(node) },
     replicas: () => replicas,
     replica: (rangeId: number) => replicas[rangeId - 1],
     leaderships: {
@@ -65,7 +65,7 @@ function leaderOfAll(
   return { placement, targets }
 }
 
-it('hands no leadership to a node while it drains', async () => {
+it('does not transfer to a draining node', async () => {
   const draining = new Set<number>()
   const { placement, targets } = leaderOfAll([], [], draining)
   for (const node of [1, 2, 3]) placement.onLinkUp(node)
@@ -76,13 +76,13 @@ it('hands no leadership to a node while it drains', async () => {
   expect(await targets()).toEqual(new Set([2, 3]))
 })
 
-it('hands no leadership to a replica that is silent, though its node is there', async () => {
+it('does not transfer to a silent replica on a connected node', async () => {
   const { placement, targets } = leaderOfAll([3])
   for (const node of [1, 2, 3]) placement.onLinkUp(node)
   expect(await targets()).toEqual(new Set([2]))
 })
 
-it('hands no leadership to a node whose store is unfit, and none at all from one: that is done elsewhere', async () => {
+it('does not transfer to or from an unhealthy store', async () => {
   const slow = leaderOfAll([], [3])
   for (const node of [1, 2, 3]) slow.placement.onLinkUp(node)
   expect(await slow.targets()).toEqual(new Set([2]))

@@ -9,15 +9,6 @@ import {
   takeTransfers,
 } from './rules/leader-transfers.js'
 
-/**
- * Carries out where leaders should be: the decisions are `placement`'s, pure; this looks at what this node leads and
- * sees, and asks for elections and transfers.
- *
- * A group that has no leader when enough of its nodes are up is campaigned for by the node that should lead it, a few hundred
- * at a time, so that a starting cluster need not wait for election timeouts; where that node does not come, soon after by
- * another one. Leaderships that belong elsewhere are handed over a few at a time, to nodes that have been up for a while, have
- * caught up, and whose stores are fit to lead.
- */
 export interface LeaderPlacementDeps {
   readonly nodeId: NodeId
   readonly replicas: Replicas
@@ -26,62 +17,61 @@ export interface LeaderPlacementDeps {
   readonly logger: Logger
 }
 
-/** After so long without its word the placement driver is not at work. */
 const DRIVER_SILENT_MS = 10_000
-/** Nodes of a cluster that starts come one after the other: what one that is not there yet should lead is left to it for so long. */
+/** Nodes start one after another. A range waits this long for its preferred leader. */
 const LATECOMER_MS = 1_000
 
+/**
+ * Places leaders without the driver, on every node. It campaigns as soon as a range has a quorum,
+ * so that a starting cluster need not wait for election timeouts. While the driver is silent, it
+ * also balances leaderships.
+ */
 export class LeaderPlacement {
   readonly #deps: LeaderPlacementDeps
   readonly #upSince = new Map<NodeId, number>()
   #driverHeardAt = Number.NEGATIVE_INFINITY
-  /** Until then others may come for what is not led yet; infinite: nothing is waited for. */
-  #awaitsUntil = Number.POSITIVE_INFINITY
+  #latecomerDeadline = Number.POSITIVE_INFINITY
 
   constructor(deps: LeaderPlacementDeps) {
     this.#deps = deps
   }
 
-  /** This node has started: what it can lead alone, it leads. */
   onStart(): void {
     this.onLinkUp(this.#deps.nodeId)
   }
 
-  /** A link has come up: campaigns where this node should lead and nobody is known to. */
   onLinkUp(node: NodeId): void {
     const nowMs = this.#deps.clock.now()
     this.#upSince.set(node, nowMs)
-    this.#awaitsUntil = nowMs + LATECOMER_MS
+    this.#latecomerDeadline = nowMs + LATECOMER_MS
     this.#campaign(this.#knownNodes())
   }
 
-  /** For what nobody leads and this node should, as long as only these can. */
+  /** Campaigns in each leaderless range that prefers this node among `candidates`. */
   #campaign(candidates: ReadonlySet<NodeId>): void {
     const { replicas, nodeId } = this.#deps
     const live = this.#liveNodes()
-    const fit = new Set([...candidates].filter((each) => replicas.stores.isHealthy(each)))
+    const healthy = new Set([...candidates].filter((each) => replicas.stores.isHealthy(each)))
     for (const replica of replicas.replicas()) {
       if (replica.core.role !== 'follower' || replica.core.leader !== 0) continue
-      const preferred = preferredLeader(replica.descriptor, fit) || preferredLeader(replica.descriptor, candidates)
+      const preferred = preferredLeader(replica.descriptor, healthy) || preferredLeader(replica.descriptor, candidates)
       if (preferred !== nodeId) continue
-      if (isMajority(replica.descriptor, live)) replicas.campaigns.add(replica)
+      if (hasLiveQuorum(replica.descriptor, live)) replicas.campaigns.add(replica)
     }
   }
 
-  /** The placement driver is at work: it balances leaderships, and this leaves it alone as long as it is heard. */
   onDriverHeard(): void {
     this.#driverHeardAt = this.#deps.clock.now()
   }
 
-  /** Hands over what should be led elsewhere. */
   onSecond(): void {
     const { nodeId: self, clock, replicas, logger } = this.#deps
     const { stores } = replicas
-    if (clock.now() >= this.#awaitsUntil) {
-      this.#awaitsUntil = Number.POSITIVE_INFINITY
+    if (clock.now() >= this.#latecomerDeadline) {
+      this.#latecomerDeadline = Number.POSITIVE_INFINITY
       this.#campaign(this.#liveNodes())
     }
-    // What can leave is handed over as it is; the rest stays where it is.
+    // The leadership mover takes care of an unhealthy store.
     if (stores.isUnhealthy) return
     const nowMs = clock.now()
     if (nowMs - this.#driverHeardAt < DRIVER_SILENT_MS) return
@@ -100,9 +90,9 @@ export class LeaderPlacement {
       leaders: leaders.get(nodeId) ?? 0,
     }))
     const decisions = decideLeaderTransfers({ self, nowMs, nodes, led }, defaultTransferLimits)
-    for (const { rangeId, to, reason } of takeTransfers(decisions)) {
+    for (const { rangeId, to } of takeTransfers(decisions)) {
       if (replicas.leaderships.move(replicas.replica(rangeId)!, 'balance', to) !== 'moving') continue
-      logger.debug('leader-transfer', { rangeId, to, reason })
+      logger.debug('leader-transfer', { rangeId, to, reason: 'preferred' })
     }
   }
 
@@ -111,7 +101,7 @@ export class LeaderPlacement {
     const lagEntries = new Map<NodeId, number>()
     for (const { nodeId, replicaId } of descriptor.replicas) {
       const progress = core.progressOf(replicaId)
-      // Of a resting group it is not known who would answer; of any other, who is silent is no candidate.
+      // Skip silent followers, unless the group is quiescent and all of them are silent.
       if (progress?.recentlyActive === true || (progress !== undefined && core.quiescent)) {
         lagEntries.set(nodeId, core.lastIndex - progress.matchIndex)
       }
@@ -136,7 +126,7 @@ export class LeaderPlacement {
   }
 }
 
-function isMajority(descriptor: Descriptor, live: ReadonlySet<NodeId>): boolean {
+function hasLiveQuorum(descriptor: Descriptor, live: ReadonlySet<NodeId>): boolean {
   const voters = descriptor.replicas.filter(({ type }) => type !== 'learner')
   const up = voters.filter(({ nodeId }) => live.has(nodeId)).length
   return up * 2 > voters.length

@@ -3,16 +3,16 @@ import type { RangeHashes, RangeOperations } from '@cordillera/range-operations'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { Router, SystemTable } from '@cordillera/router'
 import type { Call, Calls } from '@cordillera/rpc'
-import { type ClusterSettings, changeSettings, readSettings } from './cluster-settings.js'
-import { COMMAND_MS, commands } from './driver-commands.js'
+import { COMMAND_MS, commands } from './driver/driver-commands.js'
+import { NOT_HERE } from './driver/placement-driver.js'
 import {
   describeOperator,
   type OperatorInfo,
   type OperatorRequest,
   type RangeDecision,
   type RangeExplanation,
-} from './operator-info.js'
-import { NOT_HERE } from './placement-driver.js'
+} from './operators/operator-info.js'
+import { type ClusterSettings, changeSettings, readSettings } from './tables/cluster-settings.js'
 
 export interface PlacementClientDeps {
   readonly calls: Calls
@@ -62,13 +62,8 @@ export class PlacementClient {
     const [rules, all] = await Promise.all([this.#ask(commands.explain, rangeId), this.operators()])
     const at = isoTime(this.#deps.clock.wallMs())
     const now = rules.map(({ kind, verdict, code, detail }): RangeDecision => {
-      return {
-        at,
-        kind,
-        verdict: verdict === 'do' ? 'yes' : 'no',
-        code: code.toUpperCase().replaceAll('-', '_'),
-        detail,
-      }
+      const upperCode = code.toUpperCase().replaceAll('-', '_')
+      return { at, kind, verdict: verdict === 'do' ? 'yes' : 'no', code: upperCode, detail }
     })
     const past = all
       .filter((one) => one.rangeId === rangeId)

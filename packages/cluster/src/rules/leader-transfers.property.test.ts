@@ -35,7 +35,7 @@ class Cluster {
   }
 
   /** Lets every live node decide once. Returns the number of transfers. */
-  round(down: NodeId = 0, draining: NodeId = 0): number {
+  round(down: NodeId = 0): number {
     let transfers = 0
     for (const self of this.nodes) {
       if (self === down) continue
@@ -43,7 +43,7 @@ class Cluster {
         nodeId,
         isUp: nodeId !== down,
         upSinceMs: 0,
-        isDraining: nodeId === draining,
+        isDraining: false,
         leaders: this.countOf(nodeId),
       })
       const lagEntries = new Map(this.nodes.map((nodeId) => [nodeId, 0]))
@@ -60,8 +60,8 @@ class Cluster {
     return transfers
   }
 
-  settle(down: NodeId = 0, draining: NodeId = 0): void {
-    for (let rounds = 0; this.round(down, draining) > 0; rounds++) expect(rounds).toBeLessThan(200)
+  settle(down: NodeId = 0): void {
+    for (let rounds = 0; this.round(down) > 0; rounds++) expect(rounds).toBeLessThan(200)
   }
 
   spread(nodes = this.nodes): number {
@@ -117,16 +117,4 @@ test('a dead node’s leaderships spread over the others, and return when it is 
     expect(c.spread()).toBeLessThanOrEqual(1)
     expect(c.moves - before).toBeLessThanOrEqual(6)
   }
-})
-
-test('a draining node ends without leaderships, and the others stay even', () => {
-  fc.assert(
-    fc.property(cluster, (c) => {
-      c.settle()
-      c.settle(0, 1)
-      expect(c.countOf(1)).toBe(0)
-      if (c.nodes.length === 3) expect(c.spread([2, 3])).toBeLessThanOrEqual(1)
-    }),
-    { numRuns: 200 },
-  )
 })

@@ -16,9 +16,9 @@ function range(rangeId: number, nodes: number[], types: ReplicaPlace['type'][] =
 }
 
 /** Node 1 leads ranges 1 to 6, and 4 to 6 prefer node 2. Node 2 leads none, node 3 three. */
-function picture(change: (parts: Mutable) => void = () => {}): LeaderPicture {
+function picture(change: (draft: Mutable) => void = () => {}): LeaderPicture {
   const lags = () => new Map([2, 3].map((nodeId) => [nodeId, 0]))
-  const parts: Mutable = {
+  const draft: Mutable = {
     self: 1,
     nowMs: 10_000,
     nodes: [6, 0, 3].map((leaders, i) => ({ nodeId: i + 1, isUp: true, upSinceMs: 0, isDraining: false, leaders })),
@@ -28,8 +28,8 @@ function picture(change: (parts: Mutable) => void = () => {}): LeaderPicture {
       lagEntries: lags(),
     })),
   }
-  change(parts)
-  return parts
+  change(draft)
+  return draft
 }
 
 type Mutable = {
@@ -41,7 +41,7 @@ type Mutable = {
 
 const show = (p: LeaderPicture, l = limits): string[] =>
   decideLeaderTransfers(p, l).map((d) =>
-    d.kind === 'transfer' ? `${d.rangeId} to ${d.to}: ${d.reason}` : `${d.rangeId} ${d.reason}`,
+    d.kind === 'transfer' ? `${d.rangeId} to ${d.to}` : `${d.rangeId} ${d.reason}`,
   )
 const of4 = (p: LeaderPicture): string => show(p)[3]!
 
@@ -50,119 +50,93 @@ test('leaderships go to the preferred node, a bounded number at once', () => {
     '1 is-preferred',
     '2 is-preferred',
     '3 is-preferred',
-    '4 to 2: preferred',
-    '5 to 2: preferred',
+    '4 to 2',
+    '5 to 2',
     '6 enough-under-way',
   ])
   expect(takeTransfers(decideLeaderTransfers(picture(), limits)).map(({ rangeId }) => rangeId)).toEqual([4, 5])
 })
 
 test('a round counts its earlier decisions and does not overshoot', () => {
-  const p = picture((parts) => {
-    parts.nodes[2]!.leaders = 5
-    for (const led of parts.led) led.descriptor = range(led.descriptor.rangeId, [2, 1, 3])
+  const p = picture((draft) => {
+    draft.nodes[2]!.leaders = 5
+    for (const led of draft.led) led.descriptor = range(led.descriptor.rangeId, [2, 1, 3])
   })
   expect(takeTransfers(decideLeaderTransfers(p, { ...limits, transfersMax: 9 })).length).toBe(3)
 })
 
 test('running transfers count towards the limit', () => {
-  const p = picture((parts) => {
-    parts.led[3]!.isTransferring = true
+  const p = picture((draft) => {
+    draft.led[3]!.isTransferring = true
   })
-  expect(show(p).slice(3)).toEqual(['4 under-way', '5 to 2: preferred', '6 enough-under-way'])
+  expect(show(p).slice(3)).toEqual(['4 under-way', '5 to 2', '6 enough-under-way'])
 })
 
 test('a node gets no leaderships during its grace period', () => {
   expect(
     of4(
-      picture((parts) => {
-        parts.nodes[1]!.upSinceMs = 9500
+      picture((draft) => {
+        draft.nodes[1]!.upSinceMs = 9500
       }),
     ),
   ).toBe('4 in-grace')
   expect(
     of4(
-      picture((parts) => {
-        parts.nodes[1]!.upSinceMs = 9000
+      picture((draft) => {
+        draft.nodes[1]!.upSinceMs = 9000
       }),
     ),
-  ).toBe('4 to 2: preferred')
+  ).toBe('4 to 2')
 })
 
 test('a replica with a large or unknown lag gets no leadership', () => {
-  expect(of4(picture((parts) => void parts.led[3]!.lagEntries.set(2, 11)))).toBe('4 behind')
-  expect(of4(picture((parts) => void parts.led[3]!.lagEntries.delete(2)))).toBe('4 behind')
-  expect(of4(picture((parts) => void parts.led[3]!.lagEntries.set(2, 10)))).toBe('4 to 2: preferred')
+  expect(of4(picture((draft) => void draft.led[3]!.lagEntries.set(2, 11)))).toBe('4 behind')
+  expect(of4(picture((draft) => void draft.led[3]!.lagEntries.delete(2)))).toBe('4 behind')
+  expect(of4(picture((draft) => void draft.led[3]!.lagEntries.set(2, 10)))).toBe('4 to 2')
 })
 
 test('the preference skips nodes that are down or draining', () => {
   expect(
     of4(
-      picture((parts) => {
-        parts.nodes[1]!.isUp = false
+      picture((draft) => {
+        draft.nodes[1]!.isUp = false
       }),
     ),
-  ).toBe('4 to 3: preferred')
+  ).toBe('4 to 3')
   expect(
     of4(
-      picture((parts) => {
-        parts.nodes[1]!.isDraining = true
+      picture((draft) => {
+        draft.nodes[1]!.isDraining = true
       }),
     ),
-  ).toBe('4 to 3: preferred')
+  ).toBe('4 to 3')
 })
 
 test('nothing moves if leaderships are even or the target leads as many', () => {
-  const even = picture((parts) => {
-    for (const [i, leaders] of [6, 5, 6].entries()) parts.nodes[i]!.leaders = leaders
+  const even = picture((draft) => {
+    for (const [i, leaders] of [6, 5, 6].entries()) draft.nodes[i]!.leaders = leaders
   })
   expect(of4(even)).toBe('4 balanced')
-  const elsewhere = picture((parts) => {
-    for (const [i, leaders] of [6, 6, 0].entries()) parts.nodes[i]!.leaders = leaders
+  const elsewhere = picture((draft) => {
+    for (const [i, leaders] of [6, 6, 0].entries()) draft.nodes[i]!.leaders = leaders
   })
   expect(of4(elsewhere)).toBe('4 balanced')
 })
 
 test('running transfers count as done', () => {
-  const p = picture((parts) => {
-    for (const [i, leaders] of [6, 5, 3].entries()) parts.nodes[i]!.leaders = leaders
-    parts.led[5]!.isTransferring = true
+  const p = picture((draft) => {
+    for (const [i, leaders] of [6, 5, 3].entries()) draft.nodes[i]!.leaders = leaders
+    draft.led[5]!.isTransferring = true
   })
   expect(of4(p)).toBe('4 balanced')
 })
 
 test('a node in its grace period does not count as an imbalance', () => {
-  const p = picture((parts) => {
-    for (const [i, leaders] of [6, 5, 0].entries()) parts.nodes[i]!.leaders = leaders
-    parts.nodes[2]!.upSinceMs = 9999
+  const p = picture((draft) => {
+    for (const [i, leaders] of [6, 5, 0].entries()) draft.nodes[i]!.leaders = leaders
+    draft.nodes[2]!.upSinceMs = 9999
   })
   expect(of4(p)).toBe('4 balanced')
-})
-
-test('a draining node spreads its leaderships', () => {
-  const p = picture((parts) => {
-    parts.nodes[0]!.isDraining = true
-  })
-  const decisions = takeTransfers(decideLeaderTransfers(p, { ...limits, transfersMax: 9 }))
-  expect(decisions.map(({ to }) => to)).toEqual([2, 2, 2, 2, 3, 2])
-})
-
-test('a draining node picks the caught-up voter that leads least, ignoring grace periods', () => {
-  const p = picture((parts) => {
-    parts.nodes[0]!.isDraining = true
-    parts.nodes[1]!.upSinceMs = 9999
-    parts.led[0]!.lagEntries.set(2, 99)
-    for (const node of [2, 3]) parts.led[1]!.lagEntries.set(node, 99)
-    parts.led[2]!.descriptor = range(3, [1, 2], ['voter', 'learner'])
-  })
-  expect(show(p, { ...limits, transfersMax: 9 })).toEqual([
-    '1 to 3: draining',
-    '2 behind',
-    '3 no-target',
-    '4 to 2: draining',
-    '5 to 2: draining',
-    '6 to 2: draining',
-  ])
 })
 
 test('the preferred leader is the first live voter in the descriptor’s order', () => {

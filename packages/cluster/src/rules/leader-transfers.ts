@@ -17,6 +17,7 @@ export interface NodeView {
   readonly nodeId: NodeId
   readonly isUp: boolean
   readonly upSinceMs: number
+  /** A draining node gets no leaderships. Its leadership mover hands over those it has. */
   readonly isDraining: boolean
   readonly leaders: number
 }
@@ -31,7 +32,7 @@ export interface LedRange {
 export interface TransferLimits {
   /** Concurrent transfers from one node. */
   readonly transfersMax: number
-  /** How long a node must be up before it gets leaderships, except from a draining node. */
+  /** How long a node must be up before it gets leaderships. */
   readonly graceMs: number
   readonly lagEntriesMax: number
 }
@@ -39,10 +40,8 @@ export interface TransferLimits {
 export const defaultTransferLimits: TransferLimits = { transfersMax: 4, graceMs: 5000, lagEntriesMax: 64 }
 
 export type LeaderDecision =
-  | { readonly kind: 'transfer'; readonly rangeId: RangeId; readonly to: NodeId; readonly reason: TransferReason }
+  | { readonly kind: 'transfer'; readonly rangeId: RangeId; readonly to: NodeId }
   | { readonly kind: 'stay'; readonly rangeId: RangeId; readonly reason: StayReason }
-
-export type TransferReason = 'draining' | 'preferred'
 
 export type StayReason =
   | 'is-preferred'
@@ -76,7 +75,6 @@ class Round {
   readonly #nodes: ReadonlyMap<NodeId, NodeView>
   readonly #live: ReadonlySet<NodeId>
   readonly #leaders: Map<NodeId, number>
-  readonly #isDraining: boolean
   #underWay: number
 
   constructor(picture: LeaderPicture, limits: TransferLimits) {
@@ -84,7 +82,6 @@ class Round {
     this.#picture = picture
     this.#limits = limits
     this.#nodes = new Map(nodes.map((node) => [node.nodeId, node]))
-    this.#isDraining = this.#nodes.get(self)?.isDraining ?? false
     // The deciding node is live, whatever the picture says of it.
     const isLive = ({ nodeId, isUp, isDraining }: NodeView): boolean => (isUp || nodeId === self) && !isDraining
     this.#live = new Set(nodes.filter(isLive).map(({ nodeId }) => nodeId))
@@ -96,12 +93,12 @@ class Round {
   decide(led: LedRange): LeaderDecision {
     const { rangeId } = led.descriptor
     if (led.isTransferring) return { kind: 'stay', rangeId, reason: 'under-way' }
-    const choice = this.#isDraining ? this.#chooseWhenDraining(led) : this.#choosePreferred(led)
+    const choice = this.#choosePreferred(led)
     if (typeof choice === 'string') return { kind: 'stay', rangeId, reason: choice }
     if (this.#underWay >= this.#limits.transfersMax) return { kind: 'stay', rangeId, reason: 'enough-under-way' }
     this.#underWay++
     this.#move(this.#picture.self, choice, 1)
-    return { kind: 'transfer', rangeId, to: choice, reason: this.#isDraining ? 'draining' : 'preferred' }
+    return { kind: 'transfer', rangeId, to: choice }
   }
 
   #choosePreferred(led: LedRange): NodeId | StayReason {
@@ -112,19 +109,6 @@ class Round {
     if (this.#isInGrace(to)) return 'in-grace'
     if (this.#leadersOf(to) >= this.#leadersOf(self) || this.#isBalanced()) return 'balanced'
     return this.#isCaughtUp(led, to) ? to : 'behind'
-  }
-
-  /** The live, caught-up voter that leads the fewest ranges. */
-  #chooseWhenDraining(led: LedRange): NodeId | StayReason {
-    const { self } = this.#picture
-    let best: NodeId | StayReason = 'no-target'
-    for (const { nodeId, type } of led.descriptor.replicas) {
-      if (type !== 'voter' || nodeId === self || !this.#live.has(nodeId)) continue
-      if (!this.#isCaughtUp(led, nodeId)) {
-        if (typeof best === 'string') best = 'behind'
-      } else if (typeof best === 'string' || this.#leadersOf(nodeId) < this.#leadersOf(best)) best = nodeId
-    }
-    return best
   }
 
   #isBalanced(): boolean {

@@ -141,9 +141,7 @@ describe('a merge that names a range version', () => {
     const merge = () => placement().startOperator({ kind: 'merge', rangeId, version })
     const { operatorId } = await settle(merge())
     await settle(placement().awaitOperator(operatorId, 15_000))
-    expect(await settle(outcomeOf(merge()))).toBe(
-      'CONFLICT: range 2 is at version 3, not 1: it was cut or merged since',
-    )
+    expect(await settle(outcomeOf(merge()))).toBe('CONFLICT: range 2 is at version 3, not 1: it has split or merged')
   })
 })
 

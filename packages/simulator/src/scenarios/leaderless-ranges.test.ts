@@ -110,7 +110,7 @@ function driverOf({ machines }: SimulatedCluster) {
 function explainedBy(cluster: SimulatedCluster, rangeId: number): string[] | undefined {
   try {
     return driverOf(cluster)
-      ?.explain(rangeId)
+      ?.term.explain(rangeId)
       .map(({ verdict }) => verdict)
   } catch {
     return undefined

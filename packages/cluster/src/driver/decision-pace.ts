@@ -1,0 +1,29 @@
+const PAUSE_MS_PER_RANGE = 0.5
+const IDLE_MS_PER_RANGE = 32 * PAUSE_MS_PER_RANGE
+const IDLE_MS_MAX = 180_000
+
+/**
+ * Slows the driver down after a round with nothing to do, so that 10,000 idle ranges cost almost
+ * nothing. The pause grows with the number of ranges, and is longer while nothing changes.
+ */
+export class DecisionPace {
+  #pausedUntilMs = Number.NEGATIVE_INFINITY
+  #idlesUntilMs = Number.NEGATIVE_INFINITY
+  #fingerprint = ''
+
+  isDue(nowMs: number, fingerprint: () => string): boolean {
+    return nowMs >= this.#pausedUntilMs && (nowMs >= this.#idlesUntilMs || fingerprint() !== this.#fingerprint)
+  }
+
+  /** Pass no fingerprint if work may soon become due even though nothing changes. */
+  pause(nowMs: number, ranges: number, fingerprint: string | undefined): void {
+    this.#pausedUntilMs = nowMs + PAUSE_MS_PER_RANGE * ranges
+    if (fingerprint === undefined) return
+    this.#idlesUntilMs = nowMs + Math.min(IDLE_MS_MAX, IDLE_MS_PER_RANGE * ranges)
+    this.#fingerprint = fingerprint
+  }
+
+  wake(): void {
+    this.#pausedUntilMs = this.#idlesUntilMs = Number.NEGATIVE_INFINITY
+  }
+}

@@ -1,0 +1,171 @@
+import { type Clock, CordilleraError, hasCode, ignoreCoded, sleep } from '@cordillera/base'
+import type { RangeOperations } from '@cordillera/range-operations'
+import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { type Call, type Calls, type Infer, schema } from '@cordillera/rpc'
+import * as v from 'valibot'
+import {
+  isNodeTask,
+  type NodeTask,
+  OPERATOR_MS,
+  type OperatorRecord,
+  type OperatorTask,
+  operatorSchema,
+  subjectsOf,
+} from '../operators/operator.js'
+import { type OperatorRequest, operatorRequestSchema } from '../operators/operator-info.js'
+import { conflict, type RangeRequest } from '../operators/operator-plans.js'
+import type { PlacementDriver } from './placement-driver.js'
+
+export const COMMAND_MS = 8_000
+/** Long enough to survey the range and to cancel its running operator. */
+const RECOVER_COMMAND_MS = 20_000
+
+function command<Request, Reply>(
+  name: string,
+  request: v.GenericSchema<unknown, Request>,
+  reply: v.GenericSchema<unknown, Reply>,
+  timeoutMs = COMMAND_MS,
+): Call<Request, Reply> {
+  return { name, request, reply, timeoutMs }
+}
+
+const operator: v.GenericSchema<unknown, OperatorRecord> = operatorSchema
+const explanation = v.object({ kind: v.string(), verdict: v.string(), code: v.string(), detail: v.string() })
+const recovery = v.object({ rangeId: v.number(), acceptDataLoss: v.boolean() })
+
+/** The calls that `PlacementClient` sends to the driver. */
+export const commands = {
+  start: command('start-operator', operatorRequestSchema, operator),
+  list: command('list-operators', v.null(), v.array(operator)),
+  await: command('await-operator', v.object({ operatorId: v.number(), timeoutMs: schema.amount }), operator),
+  cancel: command('cancel-operator', v.number(), operator),
+  explain: command('explain-range', schema.id, v.array(explanation)),
+  refresh: command('refresh-settings', v.null(), schema.nothing),
+  recover: command('recover-range', recovery, operator, RECOVER_COMMAND_MS),
+  systemRecovered: command('system-recovered', v.object({ version: schema.id }), operator, RECOVER_COMMAND_MS),
+}
+
+const BY_COMMAND = 'by command'
+const PAUSE_MS = 200
+/**
+ * How long a command waits for a conflicting operator. This is shorter than {@link COMMAND_MS},
+ * but long enough for an operator to finish one attempt and notice that it was cancelled.
+ */
+const CONFLICT_WAIT_MS = 6_000
+const RECOVERY_MS = 120_000
+const NODE_TASK_MS = 60_000
+const DECOMMISSION_MS = 24 * 3_600_000
+
+export interface DriverCommandsDeps {
+  readonly calls: Calls
+  readonly driver: PlacementDriver
+  readonly operations: RangeOperations
+  readonly clock: Clock
+}
+
+/** Handles users' commands on the node that runs the placement driver. */
+export class DriverCommands {
+  readonly #deps: DriverCommandsDeps
+
+  constructor(deps: DriverCommandsDeps) {
+    this.#deps = deps
+    const { calls, driver } = deps
+    calls.handle(commands.start, (request) => this.#start(request))
+    calls.handle(commands.list, () => driver.term.operators.list())
+    calls.handle(commands.await, ({ operatorId, timeoutMs }) => driver.term.operators.await(operatorId, timeoutMs))
+    calls.handle(commands.cancel, (operatorId) => driver.term.operators.cancel(operatorId))
+    calls.handle(commands.explain, (rangeId) => driver.term.explain(rangeId))
+    calls.handle(commands.refresh, () => driver.term.refresh())
+    calls.handle(commands.recover, (request) => this.#recover(request))
+    calls.handle(commands.systemRecovered, ({ version }) => {
+      const task = { kind: 'recover', rangeId: SYSTEM_RANGE_ID, after: version - 1 } as const
+      return driver.term.operators.start(task, BY_COMMAND, RECOVERY_MS)
+    })
+  }
+
+  /**
+   * A command waits for an automatic operator on its range, but fails if another command runs
+   * there. A command for a node cancels the previous one.
+   */
+  async #start(request: OperatorRequest): Promise<OperatorRecord> {
+    const { driver, clock } = this.#deps
+    const deadlineMs = clock.now() + CONFLICT_WAIT_MS
+    for (;;) {
+      const { operators } = driver.term
+      const running = operators.of(isRangeRequest(request) ? `range ${request.rangeId}` : `node ${request.nodeId}`)
+      if (running !== undefined && (await this.#isSame(running.task, request))) return running
+      const planned = isRangeRequest(request) ? await driver.plans.plan(request) : this.#planNodeTask(request)
+      const task: OperatorTask = planned.kind === 'split' ? { ...planned, isPinned: true } : planned
+      try {
+        return await operators.start(task, BY_COMMAND, timeoutOf(task))
+      } catch (error) {
+        const other = subjectsOf(task).flatMap((subject) => operators.of(subject) ?? [])[0]
+        const isOver = clock.now() >= deadlineMs || (isRangeRequest(request) && other?.reason === BY_COMMAND)
+        if (isOver || !hasCode(error, 'CONFLICT')) throw error
+        if (other !== undefined && isNodeTask(other.task)) await operators.cancel(other.operatorId).catch(ignoreCoded)
+        await operators.await(other?.operatorId ?? 0, deadlineMs - clock.now()).catch(ignoreCoded)
+      }
+      await sleep(clock, PAUSE_MS)
+    }
+  }
+
+  /** Cancels any other operator on the range, because it cannot finish without a leader. */
+  async #recover({ rangeId, acceptDataLoss }: Infer<typeof recovery>): Promise<OperatorRecord> {
+    const { operators } = this.#deps.driver.term
+    const running = operators.of(`range ${rangeId}`)
+    if (running?.task.kind === 'recover') {
+      if (acceptDataLoss) return running
+      throw conflict(`a recovery of range ${rangeId} is running: operator ${running.operatorId}`)
+    }
+    const { detail, after } = await this.#deps.operations.recovering.assess(rangeId)
+    if (!acceptDataLoss) throw new CordilleraError('BAD_REQUEST', { detail })
+    const other = operators.of(`range ${rangeId}`)
+    if (other !== undefined) {
+      await operators.cancel(other.operatorId).catch(ignoreCoded)
+      await operators.await(other.operatorId, CONFLICT_WAIT_MS).catch(ignoreCoded)
+    }
+    return await operators.start({ kind: 'recover', rangeId, after }, BY_COMMAND, RECOVERY_MS)
+  }
+
+  async #isSame(task: OperatorTask, request: OperatorRequest): Promise<boolean> {
+    if (task.kind !== 'change-replicas' || request.kind !== 'change-replicas') return isSame(task, request)
+    return task.rangeId === request.rangeId && (await this.#deps.driver.plans.isSameChange(task, request))
+  }
+
+  #planNodeTask({ kind, nodeId }: NodeTask): NodeTask {
+    const { driver } = this.#deps
+    driver.plans.assertNode(nodeId)
+    const membership = driver.term.membershipOf(nodeId)
+    const isLeaving = membership === 'decommissioning' || membership === 'decommissioned'
+    if (isLeaving && (kind === 'drain' || kind === 'undrain')) {
+      throw conflict(`node ${nodeId} is ${membership}: recommission it first`)
+    }
+    if (membership === 'draining' && kind === 'recommission') {
+      throw conflict(`node ${nodeId} is draining, not decommissioned: undrain it`)
+    }
+    const obstacle = kind === 'drain' && membership === 'member' ? driver.term.drainObstacle(nodeId) : undefined
+    if (obstacle !== undefined) throw conflict(obstacle)
+    if (kind === 'decommission' && membership !== 'decommissioned') {
+      const { verdict, code, detail } = driver.term.decommissionOf(nodeId)
+      if (verdict === 'blocked') throw conflict(`${detail} (${code})`)
+    }
+    return { kind, nodeId }
+  }
+}
+
+function isRangeRequest(request: OperatorRequest): request is RangeRequest {
+  return 'rangeId' in request
+}
+
+function isSame(task: OperatorTask, request: OperatorRequest): boolean {
+  if (isNodeTask(task) || !isRangeRequest(request)) return task.kind === request.kind
+  if (task.kind !== request.kind || task.rangeId !== request.rangeId) return false
+  if (task.kind === 'split' && request.kind === 'split') return request.key === undefined || request.key === task.key
+  if (task.kind === 'transfer-leader' && request.kind === 'transfer-leader') return task.nodeId === request.nodeId
+  return task.kind === 'merge'
+}
+
+function timeoutOf(task: OperatorTask): number {
+  if (task.kind === 'decommission') return DECOMMISSION_MS
+  return isNodeTask(task) ? NODE_TASK_MS : OPERATOR_MS
+}

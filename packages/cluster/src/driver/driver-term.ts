@@ -1,0 +1,323 @@
+import { type Clock, CordilleraError, type Key, type Logger, type NodeId, type RangeId } from '@cordillera/base'
+import type { RangeOperations } from '@cordillera/range-operations'
+import type { Descriptor, Span } from '@cordillera/ranges'
+import type { Replicas } from '@cordillera/replicas'
+import type { IdAllocator, Router, SystemTable } from '@cordillera/router'
+import type { Calls } from '@cordillera/rpc'
+import { ClusterIndex } from '../heartbeats/cluster-index.js'
+import type { Heartbeat, HeartbeatAnswer } from '../heartbeats/heartbeat-call.js'
+import { NodeTasks } from '../operators/node-tasks.js'
+import { isNodeTask, OPERATOR_MS } from '../operators/operator.js'
+import type { OperatorPlans } from '../operators/operator-plans.js'
+import { type OperatorActions, Operators } from '../operators/operators.js'
+import { abandonRangeTask, performRangeTask } from '../operators/range-tasks.js'
+import {
+  type ClusterPicture,
+  defaultPlacementSettings,
+  type Membership,
+  type NodePicture,
+  type PlacementSettings,
+} from '../rules/cluster-picture.js'
+import { decide, explainRange } from '../rules/decide.js'
+import { type DecommissionAnswer, decideDecommission } from '../rules/decommission.js'
+import { drainObstacle } from '../rules/drain-obstacle.js'
+import { parseLocality } from '../rules/locality.js'
+import type { Decision, Explanation, Operator } from '../rules/operator.js'
+import { BoundaryPins } from '../tables/boundary-pins.js'
+import { type ClusterSettings, readSettings } from '../tables/cluster-settings.js'
+import { Memberships } from '../tables/memberships.js'
+import type { ClusterMembers } from '../tables/node-registry.js'
+import { DecisionPace } from './decision-pace.js'
+import { isInPicture, operatorOf } from './operators-in-picture.js'
+
+export interface PlacementDriverDeps {
+  readonly table: SystemTable
+  readonly ids: Pick<IdAllocator, 'allocate'>
+  readonly calls: Calls
+  readonly operations: RangeOperations
+  readonly members: ClusterMembers
+  readonly router: Pick<Router, 'descriptors'>
+  readonly stores: Pick<Replicas['stores'], 'isHealthy'>
+  /** The initial ranges of the cluster. Automatic merges keep their boundaries. */
+  readonly founded: readonly Descriptor[]
+  readonly clock: Clock
+  readonly logger: Logger
+}
+
+const RETRY_MS = 500
+const REFRESH_MS = 5_000
+/** A node counts as down after this long without a heartbeat. */
+const SILENT_MS = 6_000
+const SURVEY_MS = 5_000
+/** A starting cluster has elected all the leaders it can within this time. */
+const STARTING_MS = 30_000
+/** The effect of a finished operator shows in heartbeats within this time. */
+const REPORT_DELAY_MS = 4_000
+/** How long the rules leave a range alone after its operator failed or was cancelled. */
+const BACK_OFF_MS = 30_000
+
+/**
+ * The placement driver during one leadership of the system range. It needs nothing from its
+ * predecessor's memory: it resumes the stored operators, and learns the ranges from heartbeats.
+ */
+export class DriverTerm {
+  readonly operators: Operators
+  readonly memberships: Memberships
+  isLoaded = false
+  readonly #deps: PlacementDriverDeps
+  readonly #plans: OperatorPlans
+  readonly #pins: BoundaryPins
+  readonly #nodeTasks: NodeTasks
+  readonly #initialStarts: ReadonlySet<Key>
+  readonly #startedAtMs: number
+  readonly #index = new ClusterIndex()
+  readonly #pace = new DecisionPace()
+  readonly #contacts = new Map<NodeId, NodePicture['contact']>()
+  /** Decisions whose operators are not durable yet. */
+  readonly #planning = new Map<RangeId, Operator>()
+  #settings: ClusterSettings | undefined
+  #refreshedAtMs = Number.NEGATIVE_INFINITY
+  #readsStarted = 0
+  #surveyAtMs: number | undefined
+  #ledCount = 0
+  /** Spans that the last survey did not find on any node. The picture leaves them out. */
+  #missing: readonly Span[] = []
+  #isClosed = false
+
+  constructor(deps: PlacementDriverDeps, plans: OperatorPlans) {
+    const { table, clock, operations, founded } = deps
+    this.#deps = deps
+    this.#plans = plans
+    this.#pins = new BoundaryPins(table)
+    this.#initialStarts = new Set(founded.map(({ start }) => start))
+    this.#startedAtMs = clock.now()
+    this.#surveyAtMs = this.#startedAtMs + SURVEY_MS
+    this.memberships = new Memberships(table)
+    this.#nodeTasks = new NodeTasks({
+      clock,
+      index: this.#index,
+      memberships: this.memberships,
+      isLive: (nodeId) => this.#isLive(nodeId, clock.now()),
+      tryPicture: () => this.#tryPicture(),
+      isCurrent: () => !this.#isClosed,
+    })
+    const actions: OperatorActions = {
+      perform: (task, ms) =>
+        isNodeTask(task) ? this.#nodeTasks.perform(task, ms) : performRangeTask(operations, this.#pins, task, ms),
+      abandon: (task) => (isNodeTask(task) ? this.#nodeTasks.abandon(task) : abandonRangeTask(operations, task)),
+    }
+    this.operators = new Operators({ ...deps, actions })
+    void this.#load()
+  }
+
+  close(): void {
+    this.#isClosed = true
+    this.operators.close()
+  }
+
+  onHeartbeat(nodeId: NodeId, heartbeat: Heartbeat): HeartbeatAnswer {
+    const resync = !this.#index.onHeartbeat(nodeId, heartbeat, this.#deps.clock.now())
+    return { resync, membership: this.#nodeTasks.notify(nodeId), ...(this.#settings && { settings: this.#settings }) }
+  }
+
+  /** Builds a picture of the cluster, applies the rules, and starts an operator per decision. */
+  onRound(): void {
+    const { clock, logger } = this.#deps
+    const nowMs = clock.now()
+    if (nowMs - this.#refreshedAtMs >= REFRESH_MS) {
+      this.#readTables().catch((error) => logger.debug('settings-unread', { error: String(error) }))
+    }
+    if (!this.#pace.isDue(nowMs, () => this.#fingerprint(nowMs))) return
+    this.#survey(nowMs)
+    const picture = this.#tryPicture()
+    if (picture === undefined) return
+    const decisions = decide(picture)
+    for (const decision of decisions) void this.#startOperator(decision)
+    if (decisions.length > 0 || picture.underWay.length > 0) return
+    // Take no long pause while a node may soon leave its grace period or be declared dead.
+    const isStable = picture.nodes.every(({ membership, contact }) => {
+      const mayLead = contact.kind === 'up' && nowMs - contact.sinceMs >= picture.settings.leaderGraceMs
+      return mayLead || membership === 'decommissioned'
+    })
+    this.#pace.pause(nowMs, picture.ranges.length, isStable ? this.#fingerprint(nowMs) : undefined)
+  }
+
+  /** Once this resolves, decisions follow the stored settings and memberships. */
+  async refresh(): Promise<void> {
+    await this.#readTables()
+    this.#pace.wake()
+  }
+
+  explain(rangeId: RangeId): Explanation[] {
+    return explainRange(this.#picture(), rangeId)
+  }
+
+  /** A drain or decommission counts as soon as it is accepted, so concurrent commands see it. */
+  membershipOf(nodeId: NodeId): Membership {
+    const membership = this.memberships.of(nodeId)
+    const kind = this.operators.taskOf(`node ${nodeId}`)?.kind
+    if (kind === 'drain' && membership === 'member') return 'draining'
+    return kind === 'decommission' && membership !== 'decommissioned' ? 'decommissioning' : membership
+  }
+
+  drainObstacle(nodeId: NodeId): string | undefined {
+    const picture = this.#tryPicture()
+    return picture && drainObstacle(picture, nodeId)
+  }
+
+  /** Throws `UNAVAILABLE` instead of refusing if a node that has just joined might make room. */
+  decommissionOf(nodeId: NodeId): DecommissionAnswer {
+    const { members, calls } = this.#deps
+    const answer = decideDecommission(this.#picture(), nodeId)
+    const registered = new Set(members.registered().map((node) => node.nodeId))
+    const isNew = (id: NodeId): boolean => !registered.has(id) || this.#index.lastHeartbeatMs(id) === undefined
+    const newcomer = members.nodeIds().find((id) => calls.canReach(id) && isNew(id))
+    if (answer.verdict !== 'blocked' || newcomer === undefined) return answer
+    throw new CordilleraError('UNAVAILABLE', { detail: `node ${newcomer} has just joined: ${answer.detail}` })
+  }
+
+  /** Changes whenever a range, a node or a setting does. */
+  #fingerprint(nowMs: number): string {
+    const { members, stores } = this.#deps
+    const nodes = members
+      .registered()
+      .map(({ nodeId }) => [nodeId, this.membershipOf(nodeId), this.#isLive(nodeId, nowMs), stores.isHealthy(nodeId)])
+    return JSON.stringify([this.#index.changes, this.#settings, nodes])
+  }
+
+  #picture(): ClusterPicture {
+    const picture = this.#tryPicture()
+    if (picture !== undefined) return picture
+    throw new CordilleraError('UNAVAILABLE', { detail: 'the placement driver is still collecting heartbeats' })
+  }
+
+  #tryPicture(): ClusterPicture | undefined {
+    const { clock, members, stores, founded } = this.#deps
+    const nowMs = clock.now()
+    if (this.#settings === undefined || !this.#hasAllReports(nowMs)) return undefined
+    const ranges = this.#index.ranges().map((range, i, all) => {
+      const { start } = range.descriptor
+      const followsGap = all[i - 1]?.descriptor.end !== start
+      const startIsPinned = this.#initialStarts.has(start) || this.#pins.has(start) || followsGap
+      return { startIsPinned, ...range, leader: this.#isLive(range.leader, nowMs) ? range.leader : 0 }
+    })
+    const nodes = members.registered().map(({ nodeId, locality }) => ({
+      nodeId,
+      locality: parseLocality(locality) ?? [],
+      membership: this.membershipOf(nodeId),
+      contact: this.#contact(nodeId, nowMs),
+      isUnhealthy: !stores.isHealthy(nodeId),
+    }))
+    const underWay = new Map(this.#planning)
+    for (const { task, state, isLast } of this.operators.recent(REPORT_DELAY_MS, BACK_OFF_MS)) {
+      // A range in recovery has no leader, so the rules leave it alone anyway.
+      if (isNodeTask(task) || task.kind === 'recover') continue
+      // Do not wait for an effect that a later operator may have undone.
+      const isOver = state === 'done' && (!isLast || isInPicture(task, ranges))
+      if (!isOver) underWay.set(task.rangeId, operatorOf(task, this.#index))
+    }
+    const settings = placementSettings(this.#settings, founded.length)
+    return { nowMs, settings, nodes, ranges, underWay: [...underWay.values()] }
+  }
+
+  #hasAllReports(nowMs: number): boolean {
+    const { members, calls } = this.#deps
+    if (!this.#index.isComplete(this.#missing)) return false
+    if (nowMs - this.#startedAtMs >= SILENT_MS) return true
+    const reachable = members.registered().filter(({ nodeId }) => calls.canReach(nodeId))
+    return reachable.every(({ nodeId }) => this.#index.lastHeartbeatMs(nodeId) !== undefined)
+  }
+
+  /** Only leaders report ranges, so the driver asks around for those that stay leaderless. */
+  #survey(nowMs: number): void {
+    const { clock, logger, operations, router } = this.#deps
+    const leaderless = this.#index.leaderless()
+    if (leaderless.length === 0) {
+      this.#surveyAtMs = undefined
+      this.#missing = []
+      return
+    }
+    const { ledCount } = this.#index
+    const isElecting = ledCount > this.#ledCount && nowMs - this.#startedAtMs < STARTING_MS
+    this.#ledCount = ledCount
+    if (isElecting || this.#surveyAtMs === undefined) this.#surveyAtMs = nowMs + SURVEY_MS
+    if (nowMs < this.#surveyAtMs) return
+    this.#surveyAtMs = nowMs + SURVEY_MS
+    operations.finder.survey(leaderless).then(
+      () => {
+        this.#index.fillGaps(router.descriptors(), clock.now())
+        this.#missing = this.#index.gaps()
+      },
+      (error) => logger.error('ranges-not-surveyed', { error: String(error) }),
+    )
+  }
+
+  #isLive(nodeId: NodeId, nowMs: number): boolean {
+    const lastHeartbeatMs = this.#index.lastHeartbeatMs(nodeId)
+    return this.#deps.calls.canReach(nodeId) && lastHeartbeatMs !== undefined && nowMs - lastHeartbeatMs < SILENT_MS
+  }
+
+  #contact(nodeId: NodeId, nowMs: number): NodePicture['contact'] {
+    const kind = this.#isLive(nodeId, nowMs) ? 'up' : 'down'
+    const known = this.#contacts.get(nodeId)
+    if (known?.kind === kind) return known
+    const contact = { kind, sinceMs: known === undefined ? this.#startedAtMs : nowMs } as const
+    this.#contacts.set(nodeId, contact)
+    return contact
+  }
+
+  async #startOperator({ operator, code, detail }: Decision): Promise<void> {
+    const { rangeId } = operator
+    if (this.#planning.has(rangeId) || this.operators.of(`range ${rangeId}`) !== undefined) return
+    this.#planning.set(rangeId, operator)
+    try {
+      const task = await this.#plans.planDecided(operator)
+      const isStillWanted = !this.#isClosed && this.#settings?.placementEnabled === true
+      if (isStillWanted) await this.operators.start(task, `${code}: ${detail}`, OPERATOR_MS)
+    } catch (error) {
+      this.#deps.logger.debug('decision-not-begun', { ...operator, error: String(error) })
+    } finally {
+      this.#planning.delete(rangeId)
+    }
+  }
+
+  async #readTables(): Promise<void> {
+    const { table, clock } = this.#deps
+    this.#refreshedAtMs = clock.now()
+    const read = ++this.#readsStarted
+    const reads = [
+      this.operators.refresh(),
+      readSettings(table),
+      this.memberships.refresh(),
+      this.#pins.refresh(),
+    ] as const
+    const [, settings] = await Promise.all(reads)
+    // Reads can finish out of order.
+    if (read === this.#readsStarted) this.#settings = settings
+  }
+
+  async #load(): Promise<void> {
+    if (this.#isClosed) return
+    const { clock, logger } = this.#deps
+    try {
+      await this.operators.load()
+      this.isLoaded = true
+      logger.info('placement-driver-began', { operators: this.operators.list().length })
+    } catch (error) {
+      logger.debug('operators-unread', { error: String(error) })
+      clock.after(RETRY_MS, () => void this.#load())
+    }
+  }
+}
+
+/** Most settings have the same name in both types. */
+function placementSettings(settings: ClusterSettings, rangesMin: number): PlacementSettings {
+  return {
+    ...defaultPlacementSettings,
+    ...settings,
+    mergeCooldownMs: settings.rangeMergeCooldownMs,
+    splitLoadPerSec: settings.rangeSplitLoadPerSec === 0 ? Number.POSITIVE_INFINITY : settings.rangeSplitLoadPerSec,
+    deadAfterMs: settings.deadNodeAfterMs,
+    rangesMin,
+  }
+}

@@ -1,0 +1,41 @@
+import type { RangeId } from '@cordillera/base'
+import type { ClusterIndex } from '../heartbeats/cluster-index.js'
+import type { RangeTask } from '../operators/operator.js'
+import type { ClusterPicture } from '../rules/cluster-picture.js'
+import type { Operator } from '../rules/operator.js'
+
+type PlacementTask = Exclude<RangeTask, { kind: 'recover' }>
+
+/** True once heartbeats show the task's effect. */
+export function isInPicture(task: PlacementTask, ranges: ClusterPicture['ranges']): boolean {
+  const range = ranges.find(({ descriptor }) => descriptor.rangeId === task.rangeId)
+  const hasRight = (rightId: RangeId): boolean => ranges.some(({ descriptor }) => descriptor.rangeId === rightId)
+  if (task.kind === 'split') return hasRight(task.rightId)
+  if (task.kind === 'merge') return !hasRight(task.rightId)
+  if (task.kind === 'transfer-leader') return range?.leader === task.nodeId
+  const places = range?.descriptor.replicas ?? []
+  const isAdded = task.add === undefined || places.some(({ nodeId, type }) => nodeId === task.add && type === 'voter')
+  const isGone = places.every(({ replicaId }) => replicaId !== task.remove)
+  return isAdded && isGone && (task.leads !== true || range?.leader === task.add)
+}
+
+/** Converts a task to the form that the rules use. */
+export function operatorOf(task: PlacementTask, index: ClusterIndex): Operator {
+  const { rangeId } = task
+  const range = index.get(rangeId)
+  switch (task.kind) {
+    case 'split':
+      return { kind: 'split', rangeId, key: task.key }
+    case 'merge':
+      return { kind: 'merge', rangeId, rightId: task.rightId }
+    case 'transfer-leader':
+      return { kind: 'transfer-leader', rangeId, from: range?.leader ?? 0, to: task.nodeId }
+    default: {
+      const { add, remove, leads = false, votersLeft = 1 } = task
+      if (remove === undefined) return { kind: 'add-replica', rangeId, to: add ?? 0 }
+      const from = range?.descriptor.replicas.find(({ replicaId }) => replicaId === remove)?.nodeId ?? 0
+      if (add === undefined) return { kind: 'remove-replica', rangeId, replicaId: remove, from, votersLeft }
+      return { kind: 'replace-replica', rangeId, replicaId: remove, from, to: add, leads }
+    }
+  }
+}

@@ -1,0 +1,105 @@
+import { type Key, ManualClock, silentLogger, sleep } from '@cordillera/base'
+import type { RangeOperations } from '@cordillera/range-operations'
+import { type Descriptor, systemKey } from '@cordillera/ranges'
+import type { SystemTable, TableRow } from '@cordillera/router'
+import { Calls } from '@cordillera/rpc'
+import { expect, it, onTestFinished, vi } from 'vitest'
+import type { RangeReport } from '../heartbeats/heartbeat-call.js'
+import { BoundaryPins } from '../tables/boundary-pins.js'
+import { PlacementDriver } from './placement-driver.js'
+
+const RANGES = 4_000
+const unexpected = (): never => {
+  throw new Error('no operator should start')
+}
+
+function beat(at: number, bytes = 0): RangeReport {
+  const nameOf = (i: number): string => `${i}`.padStart(5, '0')
+  const descriptor: Descriptor = {
+    rangeId: at + 1,
+    start: at === 0 ? '' : nameOf(at),
+    end: at === RANGES - 1 ? null : nameOf(at + 1),
+    epoch: { version: 1, confVersion: 1 },
+    replicas: [{ replicaId: at + 1, nodeId: 1, type: 'voter' }],
+  }
+  const load = { isLoadKnown: true, readsPerSec: 0, writesPerSec: 0, loadMaxPerSec: 0 }
+  return { descriptor, term: 1, bytes, ...load, unchangedMs: 0, behind: [] }
+}
+
+/** The driver of a single-node cluster. */
+function startDriver(): {
+  readonly rows: TableRow[]
+  readonly counts: { pictures: number; surveys: number }
+  readonly store: { isHealthy: boolean }
+  /** Sends a heartbeat every second, and returns how many rounds ran the rules. */
+  roundsIn(seconds: number, changes?: readonly RangeReport[]): Promise<number>
+} {
+  const clock = new ManualClock()
+  const rows: TableRow[] = []
+  const counts = { pictures: 0, surveys: 0 }
+  const store = { isHealthy: true }
+  // Only the first range is not in `founded`, so each picture rounds up exactly one pin.
+  const has = vi.spyOn(BoundaryPins.prototype, 'has').mockImplementation(() => ++counts.pictures > 0)
+  onTestFinished(() => has.mockRestore())
+  const driver = new PlacementDriver({
+    table: {
+      list: async (prefix: Key) => rows.filter(({ key }) => key.startsWith(prefix)),
+      get: async () => undefined,
+    } as Partial<SystemTable> as SystemTable,
+    ids: { allocate: unexpected },
+    clock,
+    logger: silentLogger,
+    calls: new Calls(1, { isUp: () => false, ask: () => expect.unreachable() }),
+    members: { registered: () => [{ nodeId: 1, peerAddress: '', httpAddress: '', locality: '' }], nodeIds: () => [1] },
+    stores: { isHealthy: () => store.isHealthy },
+    router: { descriptors: () => [] },
+    operations: { finder: { survey: async () => counts.surveys++ } } as unknown as RangeOperations,
+    founded: Array.from({ length: RANGES - 1 }, (_, at) => beat(at + 1).descriptor),
+  })
+  let sequence = 0
+  const roundsIn = async (seconds: number, changes: readonly RangeReport[] = []): Promise<number> => {
+    const before = counts.pictures
+    for (let second = 0; second < seconds; second++) {
+      driver.onHeartbeat(1, { sequence: ++sequence, isFull: sequence === 1, ranges: changes, loadDrift: 1 })
+      driver.onRound()
+      await clock.run(sleep(clock, 1_000))
+    }
+    return counts.pictures - before
+  }
+  driver.onLeading()
+  return { rows, counts, store, roundsIn }
+}
+
+it('pauses in proportion to the number of ranges, and longer while nothing changes', async () => {
+  const { rows, store, roundsIn } = startDriver()
+  await roundsIn(
+    3,
+    Array.from({ length: RANGES }, (_, at) => beat(at)),
+  )
+  // Every 2 s during the node's grace period, then every 64 s.
+  expect(await roundsIn(4)).toBe(2)
+  await roundsIn(68)
+  expect(await roundsIn(128)).toBe(2)
+  expect(await roundsIn(4, [beat(7, 1)])).toBeGreaterThan(0)
+  await roundsIn(3)
+  let rounds = 0
+  for (let second = 1; second <= 20; second++) rounds += await roundsIn(1, [beat(7, second << 10)])
+  expect(rounds).toBe(10)
+  await roundsIn(64)
+  store.isHealthy = false
+  expect(await roundsIn(2)).toBe(1)
+  await roundsIn(64)
+  rows.push({ key: systemKey('membership', 1), version: 1, value: { nodeId: 1, membership: 'draining' } })
+  expect(await roundsIn(7)).toBe(1)
+})
+
+it('surveys leaderless ranges, but not while a starting cluster is electing leaders', async () => {
+  const { counts, roundsIn } = startDriver()
+  for (let at = 1; at <= 6; at++) await roundsIn(4, [beat(at)])
+  expect(counts.surveys).toBe(0)
+  await roundsIn(5)
+  expect(counts.surveys).toBe(1)
+  // After the first 30 s, new leaders no longer postpone the survey.
+  for (let at = 7; at <= 11; at++) await roundsIn(4, [beat(at)])
+  expect(counts.surveys).toBeGreaterThanOrEqual(4)
+})

@@ -1,0 +1,49 @@
+import { CordilleraError, type NodeId } from '@cordillera/base'
+import { HEARTBEAT, type Heartbeat, type HeartbeatAnswer } from '../heartbeats/heartbeat-call.js'
+import { OperatorPlans } from '../operators/operator-plans.js'
+import { DriverTerm, type PlacementDriverDeps } from './driver-term.js'
+
+export const NOT_HERE = 'the placement driver is not on this node, or has just started'
+
+/** Exists on every node, and runs a {@link DriverTerm} while the node leads the system range. */
+export class PlacementDriver {
+  readonly plans: OperatorPlans
+  readonly #deps: PlacementDriverDeps
+  #term: DriverTerm | undefined
+
+  constructor(deps: PlacementDriverDeps) {
+    this.#deps = deps
+    this.plans = new OperatorPlans({ ...deps, membershipOf: (nodeId) => this.term.membershipOf(nodeId) })
+    deps.calls.handle(HEARTBEAT, (heartbeat, from) => this.onHeartbeat(from, heartbeat))
+  }
+
+  /** Throws `UNAVAILABLE` unless this node leads and has loaded the operators. */
+  get term(): DriverTerm {
+    if (!this.#term?.isLoaded) throw new CordilleraError('UNAVAILABLE', { detail: NOT_HERE })
+    return this.#term
+  }
+
+  onLeading(): void {
+    this.onLeadingEnded()
+    this.#term = new DriverTerm(this.#deps, this.plans)
+  }
+
+  onLeadingEnded(): void {
+    this.#term?.close()
+    this.#term = undefined
+  }
+
+  onHeartbeat(nodeId: NodeId, heartbeat: Heartbeat): HeartbeatAnswer {
+    if (this.#term === undefined) throw new CordilleraError('UNAVAILABLE', { detail: NOT_HERE })
+    return this.#term.onHeartbeat(nodeId, heartbeat)
+  }
+
+  /** Call about once a second. */
+  onRound(): void {
+    if (this.#term?.isLoaded) this.#term.onRound()
+  }
+
+  decommissioned(): NodeId[] {
+    return this.#term?.memberships.decommissioned() ?? []
+  }
+}

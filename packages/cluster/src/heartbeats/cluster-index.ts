@@ -1,0 +1,150 @@
+import type { Key, NodeId, RangeId } from '@cordillera/base'
+import { compareEpochs, type Descriptor, firstEndingAfter, type Span } from '@cordillera/ranges'
+import { DescriptorCache } from '@cordillera/rpc'
+import type { Heartbeat, RangeReport } from './heartbeat-call.js'
+
+export interface IndexedRange extends Omit<RangeReport, 'unchangedMs'> {
+  readonly leader: NodeId
+  readonly lastChangedMs: number
+}
+
+/** Network delays make `lastChangedMs` vary between reports. */
+const JITTER_MS = 5_000
+const UNKNOWN_LOAD = { isLoadKnown: false, readsPerSec: 0, writesPerSec: 0, loadMaxPerSec: 0 }
+
+/**
+ * The driver's in-memory view of all ranges, built from heartbeats. Its ranges never overlap. A
+ * newer descriptor replaces older ones, and within one epoch the higher term wins.
+ */
+export class ClusterIndex {
+  readonly #order = new DescriptorCache()
+  readonly #ranges = new Map<RangeId, IndexedRange>()
+  readonly #beats = new Map<NodeId, Pick<Heartbeat, 'sequence' | 'loadDrift'> & { readonly atMs: number }>()
+  changes = 0
+
+  /** Returns false after a gap in the sequence. The node must then send a full heartbeat. */
+  onHeartbeat(nodeId: NodeId, { sequence, isFull, ranges, loadDrift }: Heartbeat, nowMs: number): boolean {
+    const known = this.#beats.get(nodeId)
+    if (!isFull && known?.sequence !== sequence - 1) return false
+    this.#beats.set(nodeId, { sequence, loadDrift, atMs: nowMs })
+    for (const beat of ranges) this.#learn(nodeId, beat, nowMs)
+    return true
+  }
+
+  lastHeartbeatMs(nodeId: NodeId): number | undefined {
+    return this.#beats.get(nodeId)?.atMs
+  }
+
+  get(rangeId: RangeId): IndexedRange | undefined {
+    return this.#ranges.get(rangeId)
+  }
+
+  /**
+   * All ranges in key order. An unknown load counts as the mean. Counting it as zero would draw
+   * more leaderships to a node that has just received some.
+   */
+  ranges(): IndexedRange[] {
+    const ranges = Array.from(this.#order.all(), ({ rangeId }) => this.#ranges.get(rangeId)!)
+    const known = ranges.filter(({ isLoadKnown }) => isLoadKnown)
+    const meanOf = (figure: 'readsPerSec' | 'writesPerSec'): number =>
+      known.reduce((sum, range) => sum + range[figure], 0) / Math.max(1, known.length)
+    const mean = { readsPerSec: meanOf('readsPerSec'), writesPerSec: meanOf('writesPerSec') }
+    return ranges.map((range) => (range.isLoadKnown ? this.#withDrift(range) : { ...range, ...mean }))
+  }
+
+  #withDrift(range: IndexedRange): IndexedRange {
+    const { readsPerSec, writesPerSec } = range
+    const { loadDrift = 1 } = this.#beats.get(range.leader) ?? {}
+    if (loadDrift === 1 || readsPerSec + writesPerSec === 0) return range
+    return { ...range, readsPerSec: readsPerSec * loadDrift, writesPerSec: writesPerSec * loadDrift }
+  }
+
+  /** The spans that no known range covers. */
+  gaps(): Span[] {
+    return this.#uncovered(() => true)
+  }
+
+  /** True if every gap lies within `except`. */
+  isComplete(except: readonly Span[] = []): boolean {
+    return this.gaps().every((gap) => isWithin(gap, except))
+  }
+
+  get ledCount(): number {
+    let count = 0
+    for (const { leader } of this.#ranges.values()) if (leader !== 0) count++
+    return count
+  }
+
+  /** The spans for which no leader has reported. */
+  leaderless(): Span[] {
+    return this.#uncovered(({ rangeId }) => this.#ranges.get(rangeId)!.leader !== 0)
+  }
+
+  /** Adds leaderless ranges, which appear in no heartbeat. Never replaces a range with a leader. */
+  fillGaps(descriptors: Iterable<Descriptor>, nowMs: number): void {
+    const leaderless = this.leaderless()
+    for (const descriptor of descriptors) {
+      if (!isWithin(descriptor, leaderless) || !this.#tryInsert(descriptor)) continue
+      const range = { descriptor, leader: 0, term: 0, bytes: 0, behind: [], lastChangedMs: nowMs, ...UNKNOWN_LOAD }
+      this.#ranges.set(descriptor.rangeId, range)
+      this.changes++
+    }
+  }
+
+  #tryInsert(descriptor: Descriptor): boolean {
+    const replaced = this.#order.tryLearn(descriptor)
+    for (const { rangeId } of replaced ?? []) this.#ranges.delete(rangeId)
+    return replaced !== undefined
+  }
+
+  #uncovered(covers: (descriptor: Descriptor) => boolean): Span[] {
+    const gaps: Span[] = []
+    let at: Key | null = ''
+    for (const one of this.#order.all()) {
+      if (!covers(one)) continue
+      if (at !== null && at < one.start) gaps.push({ start: at, end: one.start })
+      at = one.end
+    }
+    if (at !== null) gaps.push({ start: at, end: null })
+    return gaps
+  }
+
+  #learn(nodeId: NodeId, { unchangedMs, ...beat }: RangeReport, nowMs: number): void {
+    const { descriptor, term } = beat
+    const known = this.#ranges.get(descriptor.rangeId)
+    const isKnown = known !== undefined && compareEpochs(known.descriptor.epoch, descriptor.epoch) === 0
+    if (isKnown && term < known.term) return
+    if (!isKnown && !this.#tryInsert(descriptor)) return
+    const isSameSpan = known?.descriptor.epoch.version === descriptor.epoch.version
+    const { isLoadKnown, readsPerSec, writesPerSec } = beat.isLoadKnown || !isSameSpan ? beat : known
+    const load = { isLoadKnown, readsPerSec, writesPerSec }
+    const learned = { leader: nodeId, lastChangedMs: nowMs - unchangedMs, ...beat, ...load }
+    // A full heartbeat mostly repeats itself. Keeping the old objects saves garbage collection.
+    if (isKnown && isRepeated(known, learned)) return
+    this.#ranges.set(descriptor.rangeId, learned)
+    this.changes++
+  }
+}
+
+function isRepeated(known: IndexedRange, reported: IndexedRange): boolean {
+  return (
+    known.leader === reported.leader &&
+    known.term === reported.term &&
+    known.bytes === reported.bytes &&
+    known.isLoadKnown === reported.isLoadKnown &&
+    known.readsPerSec === reported.readsPerSec &&
+    known.writesPerSec === reported.writesPerSec &&
+    known.loadMaxPerSec === reported.loadMaxPerSec &&
+    known.behind.length + reported.behind.length === 0 &&
+    known.loadSplit === undefined &&
+    reported.loadSplit === undefined &&
+    Math.abs(known.lastChangedMs - reported.lastChangedMs) < JITTER_MS
+  )
+}
+
+/** `gaps` must be sorted. */
+function isWithin(span: Span, gaps: readonly Span[]): boolean {
+  const gap = firstEndingAfter(gaps, span)
+  if (gap === undefined || gap.start > span.start) return false
+  return gap.end === null || (span.end !== null && span.end <= gap.end)
+}

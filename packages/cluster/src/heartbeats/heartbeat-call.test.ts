@@ -1,0 +1,50 @@
+import * as v from 'valibot'
+import { expect, it } from 'vitest'
+import { HEARTBEAT, type Heartbeat, type RangeReport } from './heartbeat-call.js'
+
+const beat: RangeReport = {
+  descriptor: { rangeId: 2, start: 'm', end: 'p', epoch: { version: 4, confVersion: 1 }, replicas: [] },
+  term: 1,
+  bytes: 2,
+  isLoadKnown: true,
+  readsPerSec: 3,
+  writesPerSec: 4,
+  loadMaxPerSec: 5,
+  unchangedMs: 6,
+  behind: [7],
+}
+const heartbeat: Heartbeat = { sequence: 3, isFull: true, ranges: [beat], loadDrift: 1.05 }
+const withSplit = (kind: string, key: unknown) =>
+  ({ ...heartbeat, ranges: [{ ...beat, loadSplit: { kind, key } }] }) as Heartbeat
+
+it('decodes an encoded heartbeat', () => {
+  for (const sent of [heartbeat, withSplit('key', 'n'), withSplit('one-hot-key', 'm')]) {
+    expect(v.parse(HEARTBEAT.request, HEARTBEAT.encodeRequest!(sent))).toEqual(sent)
+  }
+})
+
+it('rejects malformed heartbeats', () => {
+  const invalid = [
+    ...[-1, Number.NaN, Number.POSITIVE_INFINITY].map((loadDrift) => ({ ...heartbeat, loadDrift })),
+    { ...heartbeat, ranges: [{ ...beat, bytes: -1 }] },
+    withSplit('other', 'n'),
+    withSplit('key', 7),
+    withSplit('key', 'm'),
+    withSplit('key', 'z'),
+    withSplit('one-hot-key', 'a'),
+  ]
+  for (const body of [null, [], { ...heartbeat, ranges: [[]] }, ...invalid.map(HEARTBEAT.encodeRequest!)]) {
+    expect(v.is(HEARTBEAT.request, body)).toBe(false)
+  }
+})
+
+it('accepts replies with and without settings, and rejects malformed ones', () => {
+  const early = { resync: true, membership: 'draining' }
+  expect(v.parse(HEARTBEAT.reply, early)).toEqual(early)
+  const late = { ...early, settings: { rangeSplitLoadPerSec: 0, snapshotBytesPerSecMax: 1 } }
+  expect(v.parse(HEARTBEAT.reply, { ...late, more: 1 })).toEqual(late)
+  const settings = { rangeSplitLoadPerSec: 1 }
+  for (const body of [null, 7, {}, { resync: true }, { ...early, settings: null }, { ...early, settings }]) {
+    expect(v.is(HEARTBEAT.reply, body)).toBe(false)
+  }
+})

@@ -1,0 +1,83 @@
+import type { NodeId, Term } from '@cordillera/base'
+import { type Descriptor, encodeDescriptor, spanContains } from '@cordillera/ranges'
+import { defineCall, type Infer, schema } from '@cordillera/rpc'
+import * as v from 'valibot'
+import type { LoadSplit } from '../rules/cluster-picture.js'
+
+/** A leader's report on one range. `RangePicture` explains the shared fields. */
+export interface RangeReport {
+  readonly descriptor: Descriptor
+  readonly term: Term
+  readonly bytes: number
+  /** False for a new leader. The driver then keeps the load that was last reported. */
+  readonly isLoadKnown: boolean
+  readonly readsPerSec: number
+  readonly writesPerSec: number
+  readonly loadMaxPerSec: number
+  /** How long the leader has seen the range without a split or merge. */
+  readonly unchangedMs: number
+  readonly behind: readonly NodeId[]
+  readonly loadSplit?: LoadSplit
+}
+
+export interface Heartbeat {
+  readonly sequence: number
+  /** A full heartbeat lists every range that the node leads. Others list only changes. */
+  readonly isFull: boolean
+  readonly ranges: readonly RangeReport[]
+  /**
+   * The node's current load divided by its reported load. Small changes per range go unreported,
+   * but they add up when the whole cluster gets busier.
+   */
+  readonly loadDrift: number
+}
+
+const { amount } = schema
+
+/** A heartbeat can list thousands of ranges, so each travels as a tuple without member names. */
+const rangeReport = v.pipe(
+  v.tuple([
+    schema.descriptor,
+    v.tuple([amount, amount, amount, amount, amount, amount]),
+    v.boolean(),
+    v.array(schema.id),
+    v.nullish(v.object({ kind: v.picklist(['key', 'one-hot-key']), key: v.string() })),
+  ]),
+  v.transform(([descriptor, figures, isLoadKnown, behind, loadSplit]): RangeReport => {
+    const [term, bytes, readsPerSec, writesPerSec, loadMaxPerSec, unchangedMs] = figures
+    const beat = { descriptor, term, bytes, isLoadKnown, readsPerSec, writesPerSec, loadMaxPerSec, unchangedMs, behind }
+    return loadSplit ? { ...beat, loadSplit } : beat
+  }),
+  v.check(hasValidSplit),
+)
+
+function encodeRangeReport(beat: RangeReport): unknown {
+  const figures = [beat.term, beat.bytes, beat.readsPerSec, beat.writesPerSec, beat.loadMaxPerSec, beat.unchangedMs]
+  return [encodeDescriptor(beat.descriptor), figures, beat.isLoadKnown, beat.behind, beat.loadSplit]
+}
+
+function hasValidSplit({ descriptor, loadSplit }: RangeReport): boolean {
+  if (loadSplit === undefined) return true
+  return spanContains(descriptor, loadSplit.key) && (loadSplit.kind !== 'key' || loadSplit.key !== descriptor.start)
+}
+
+/** A node reports to the placement driver, and learns its membership and settings in return. */
+export const HEARTBEAT = defineCall({
+  name: 'heartbeat',
+  request: v.object({
+    sequence: schema.count,
+    isFull: v.boolean(),
+    ranges: v.array(rangeReport),
+    loadDrift: v.pipe(amount, v.finite()),
+  }),
+  encodeRequest: (heartbeat) => ({ ...heartbeat, ranges: heartbeat.ranges.map(encodeRangeReport) }),
+  reply: v.object({
+    /** The next heartbeat must list every range. */
+    resync: v.boolean(),
+    membership: v.string(),
+    /** Missing until the driver has read them. The node then keeps its current settings. */
+    settings: v.optional(v.object({ rangeSplitLoadPerSec: amount, snapshotBytesPerSecMax: amount })),
+  }),
+})
+
+export type HeartbeatAnswer = Infer<typeof HEARTBEAT.reply>

@@ -1,0 +1,100 @@
+import { ManualClock, silentLogger } from '@cordillera/base'
+import type { Replicas } from '@cordillera/replicas'
+import { Calls } from '@cordillera/rpc'
+import type { StateStore } from '@cordillera/storage'
+import { expect, it } from 'vitest'
+import { HEARTBEAT, type Heartbeat } from './heartbeat-call.js'
+import { Heartbeats } from './heartbeats.js'
+import type { Load, LoadMeter } from './load-meter.js'
+
+const descriptorOf = (rangeId: number) => ({
+  rangeId,
+  start: String(rangeId),
+  end: null,
+  epoch: { version: 1, confVersion: 1 },
+  replicas: [{ replicaId: rangeId * 10, nodeId: 1, type: 'voter' as const }],
+})
+
+/** A node that leads ranges 2 and 3. */
+function startedHeartbeats(loads: Map<number, Load>) {
+  const replicas = [2, 3].map((rangeId) => {
+    const core = { appliedIndex: 5, lastIndex: 5, quiescent: false, progressOf: () => undefined }
+    return {
+      isClosed: false,
+      isUsable: true,
+      descriptor: descriptorOf(rangeId),
+      term: 1,
+      replicaId: rangeId * 10,
+      core,
+    }
+  })
+  const load = { steadyOf: (rangeId: number) => loads.get(rangeId), splitOf: () => undefined, maxOf: () => 0 }
+  let onHeartbeat: (heartbeat: Heartbeat) => void = () => {}
+  const calls = new Calls(1, { isUp: () => false, ask: () => expect.unreachable() })
+  calls.handle(HEARTBEAT, (heartbeat) => {
+    onHeartbeat(heartbeat)
+    return { resync: false, membership: 'member' }
+  })
+  const heartbeats = new Heartbeats({
+    replicas: { replicas: () => replicas.values() } as unknown as Replicas,
+    state: { approximateBytes: async () => 0 } as unknown as StateStore,
+    load: load as unknown as LoadMeter,
+    calls,
+    clock: new ManualClock(),
+    logger: silentLogger,
+    finder: { nodesOf: () => [1] },
+    onAnswer: () => {},
+  })
+  const beat = async (): Promise<Heartbeat> => {
+    const received = new Promise<Heartbeat>((resolve) => {
+      onHeartbeat = resolve
+    })
+    heartbeats.onSecond()
+    const heartbeat = await received
+    // Let this heartbeat finish, or the next would be skipped.
+    await new Promise(setImmediate)
+    return heartbeat
+  }
+  return { beat, replicas }
+}
+
+it('reports small load changes as drift, and reports a range again once its load is known', async () => {
+  const loads = new Map([[2, { readsPerSec: 300, writesPerSec: 100 }]])
+  const { beat } = startedHeartbeats(loads)
+  const reported = async (): Promise<unknown> => {
+    const { ranges, loadDrift } = await beat()
+    const rows = ranges.map(({ descriptor, isLoadKnown, readsPerSec }) => [
+      descriptor.rangeId,
+      isLoadKnown,
+      readsPerSec,
+    ])
+    return [rows, Number(loadDrift.toFixed(3))]
+  }
+  expect(await reported()).toEqual([
+    [
+      [2, true, 300],
+      [3, false, 0],
+    ],
+    1,
+  ])
+  loads.set(2, { readsPerSec: 320, writesPerSec: 100 })
+  expect(await reported()).toEqual([[], 1.05])
+  loads.set(3, { readsPerSec: 0, writesPerSec: 0 })
+  expect(await reported()).toEqual([[[3, true, 0]], 1.05])
+  loads.set(2, { readsPerSec: 400, writesPerSec: 100 })
+  expect(await reported()).toEqual([[[2, true, 400]], 1])
+})
+
+it('skips a quiescent range until its term, descriptor or load changes', async () => {
+  const loads = new Map([2, 3].map((rangeId) => [rangeId, { readsPerSec: 0, writesPerSec: 0 }]))
+  const { beat, replicas } = startedHeartbeats(loads)
+  const reported = async (): Promise<number[]> => (await beat()).ranges.map(({ descriptor }) => descriptor.rangeId)
+  for (const { core } of replicas) core.quiescent = true
+  expect([await reported(), await reported()]).toEqual([[2, 3], []])
+  replicas[0]!.term = 2
+  expect([await reported(), await reported()]).toEqual([[2], []])
+  replicas[1]!.descriptor = { ...descriptorOf(3), epoch: { version: 2, confVersion: 1 } }
+  expect([await reported(), await reported()]).toEqual([[3], []])
+  loads.set(2, { readsPerSec: 100, writesPerSec: 0 })
+  expect([await reported(), await reported()]).toEqual([[2], []])
+})

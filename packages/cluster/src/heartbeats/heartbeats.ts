@@ -1,0 +1,199 @@
+import { type Clock, CordilleraError, type Logger, type NodeId, type RangeId, type Term } from '@cordillera/base'
+import type { RangeFinder } from '@cordillera/range-operations'
+import { type Descriptor, SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import type { Replica, Replicas } from '@cordillera/replicas'
+import type { Calls } from '@cordillera/rpc'
+import type { StateStore } from '@cordillera/storage'
+import { HEARTBEAT, type HeartbeatAnswer, type RangeReport } from './heartbeat-call.js'
+import type { LoadMeter } from './load-meter.js'
+
+export interface HeartbeatsDeps {
+  readonly replicas: Replicas
+  readonly state: StateStore
+  readonly load: LoadMeter
+  readonly calls: Calls
+  readonly finder: Pick<RangeFinder, 'nodesOf'>
+  readonly clock: Clock
+  readonly logger: Logger
+  onAnswer(answer: HeartbeatAnswer): void
+}
+
+interface Reported {
+  readonly fingerprint: string
+  readonly bytes: number
+  readonly load: number
+}
+
+/** Heartbeats between two full ones. Reporting an idle range costs more than running it. */
+const FULL_BEATS = 60
+const FULL_BEATS_PER_RANGE = 0.1
+const FULL_BEATS_MAX = 300
+/** Smaller changes wait for the next full heartbeat. */
+const CHANGE_SHARE_MIN = 0.1
+const CHANGE_LOAD_MIN = 5
+const CHANGE_BYTES_MIN = 256 << 10
+/** How often an idle range is measured. Only compactions change its size. */
+const MEASURE_MS = 600_000
+const LAG_ENTRIES_MAX = 1_024
+
+interface Measured {
+  readonly version: number
+  readonly versionSinceMs: number
+  readonly appliedIndex: number
+  readonly atMs: number
+  readonly bytes: number
+}
+
+/** Reports the ranges that this node leads to the placement driver, about once a second. */
+export class Heartbeats {
+  readonly #deps: HeartbeatsDeps
+  readonly #reported = new Map<RangeId, Reported>()
+  /** Ranges that were quiescent and had no load. They are skipped until that changes. */
+  readonly #quiesced = new Map<RangeId, { readonly descriptor: Descriptor; readonly term: Term }>()
+  readonly #measured = new Map<RangeId, Measured>()
+  #driver: NodeId = 0
+  #sequence = 0
+  #beatsToFull = 0
+  #isInFlight = false
+
+  constructor(deps: HeartbeatsDeps) {
+    this.#deps = deps
+  }
+
+  /** Only sweeps and full heartbeats visit quiescent ranges. */
+  onSecond(isSweep = true): void {
+    if (this.#isInFlight) return
+    this.#isInFlight = true
+    this.#beat(isSweep)
+      .catch((error) => {
+        if (!(error instanceof CordilleraError)) this.#deps.logger.error('heartbeat-failed', { error: String(error) })
+        this.#driver = 0
+      })
+      .finally(() => {
+        this.#isInFlight = false
+      })
+  }
+
+  async #beat(isSweep: boolean): Promise<void> {
+    const { calls, finder, onAnswer } = this.#deps
+    const driver = finder.nodesOf(SYSTEM_RANGE_ID).find((node) => calls.canReach(node)) ?? 0
+    if (driver === 0) return
+    if (driver !== this.#driver || this.#beatsToFull-- <= 0) this.#resync(driver)
+    const isFull = this.#reported.size === 0
+    const ranges = await this.#changed(isSweep || isFull)
+    if (isFull) this.#beatsToFull = fullBeats(ranges.length)
+    const heartbeat = { sequence: ++this.#sequence, isFull, ranges, loadDrift: this.#loadDrift() }
+    const answer = await calls.ask(driver, HEARTBEAT, heartbeat)
+    if (answer.resync) this.#driver = 0
+    onAnswer(answer)
+  }
+
+  #resync(driver: NodeId): void {
+    this.#driver = driver
+    this.#reported.clear()
+    this.#quiesced.clear()
+  }
+
+  async #changed(isSweep: boolean): Promise<RangeReport[]> {
+    const { replicas } = this.#deps
+    const beats: RangeReport[] = []
+    const led = new Set<RangeId>()
+    for (const replica of [...(isSweep ? replicas.replicas() : replicas.awake())]) {
+      if (replica.isClosed || !replica.isUsable) continue
+      const { rangeId, epoch } = replica.descriptor
+      led.add(rangeId)
+      if (this.#isStillQuiesced(replica)) continue
+      const beat = this.#describe(replica, await this.#measure(replica))
+      const { descriptor, term, bytes, isLoadKnown, behind, loadSplit } = beat
+      const { version, confVersion } = epoch
+      const fingerprint = [term, version, confVersion, isLoadKnown, behind, loadSplit?.kind, loadSplit?.key].join(':')
+      const now = { fingerprint, bytes, load: beat.readsPerSec + beat.writesPerSec }
+      const isQuiesced = replica.core.quiescent && isLoadKnown && now.load === 0 && loadSplit === undefined
+      if (isQuiesced) this.#quiesced.set(rangeId, { descriptor, term })
+      else this.#quiesced.delete(rangeId)
+      if (!hasChanged(this.#reported.get(rangeId), now)) continue
+      this.#reported.set(rangeId, now)
+      beats.push(beat)
+    }
+    if (!isSweep) return beats
+    for (const known of [this.#reported, this.#quiesced, this.#measured]) {
+      for (const rangeId of known.keys()) if (!led.has(rangeId)) known.delete(rangeId)
+    }
+    return beats
+  }
+
+  #isStillQuiesced({ descriptor, term, core }: Replica): boolean {
+    const quiesced = this.#quiesced.get(descriptor.rangeId)
+    if (quiesced === undefined || !core.quiescent) return false
+    return quiesced.descriptor === descriptor && quiesced.term === term && this.#loadOf(descriptor.rangeId) === 0
+  }
+
+  #loadOf(rangeId: RangeId): number {
+    const { readsPerSec = 0, writesPerSec = 0 } = this.#deps.load.steadyOf(rangeId) ?? {}
+    return readsPerSec + writesPerSec
+  }
+
+  /** Ignores nearly idle ranges, whose load can multiply without being reported. */
+  #loadDrift(): number {
+    let [reported, now] = [0, 0]
+    for (const [rangeId, { load }] of this.#reported) {
+      if (load * CHANGE_SHARE_MIN < CHANGE_LOAD_MIN) continue
+      reported += load
+      now += this.#loadOf(rangeId)
+    }
+    return reported === 0 ? 1 : now / reported
+  }
+
+  /** Cached, because asking the engine for a size costs more than the rest of a heartbeat. */
+  async #measure({ descriptor, core: { appliedIndex } }: Replica): Promise<Measured> {
+    const { state, clock } = this.#deps
+    const { rangeId, epoch } = descriptor
+    const known = this.#measured.get(rangeId)
+    const atMs = clock.now()
+    const isSameSpan = known?.version === epoch.version
+    if (isSameSpan && known.appliedIndex === appliedIndex && atMs - known.atMs < MEASURE_MS) return known
+    const versionSinceMs = isSameSpan ? known.versionSinceMs : atMs
+    const bytes = await state.approximateBytes(descriptor)
+    const measured = { version: epoch.version, versionSinceMs, appliedIndex, atMs, bytes }
+    this.#measured.set(rangeId, measured)
+    return measured
+  }
+
+  #describe(replica: Replica, { bytes, versionSinceMs }: Measured): RangeReport {
+    const { clock, load } = this.#deps
+    const { descriptor, term } = replica
+    const steady = load.steadyOf(descriptor.rangeId)
+    const loadSplit = load.splitOf(replica)
+    return {
+      descriptor,
+      term,
+      bytes,
+      isLoadKnown: steady !== undefined,
+      readsPerSec: steady?.readsPerSec ?? 0,
+      writesPerSec: steady?.writesPerSec ?? 0,
+      loadMaxPerSec: load.maxOf(descriptor.rangeId),
+      unchangedMs: Math.max(0, clock.now() - versionSinceMs),
+      behind: this.#behind(replica),
+      ...(loadSplit && { loadSplit }),
+    }
+  }
+
+  #behind({ core, descriptor, replicaId }: Replica): NodeId[] {
+    return descriptor.replicas.flatMap((place) => {
+      if (place.replicaId === replicaId) return []
+      const progress = core.progressOf(place.replicaId)
+      return progress === undefined || core.lastIndex - progress.matchIndex > LAG_ENTRIES_MAX ? [place.nodeId] : []
+    })
+  }
+}
+
+function hasChanged(reported: Reported | undefined, now: Reported): boolean {
+  if (reported === undefined || reported.fingerprint !== now.fingerprint) return true
+  const differs = (before: number, after: number, min: number): boolean =>
+    Math.abs(after - before) > Math.max(min, CHANGE_SHARE_MIN * Math.max(before, after))
+  return differs(reported.bytes, now.bytes, CHANGE_BYTES_MIN) || differs(reported.load, now.load, CHANGE_LOAD_MIN)
+}
+
+function fullBeats(ranges: number): number {
+  return Math.min(FULL_BEATS_MAX, Math.max(FULL_BEATS, FULL_BEATS_PER_RANGE * ranges))
+}

@@ -1,0 +1,124 @@
+import { countWhile, type Key, type Random } from '@cordillera/base'
+import { keyOfCommand, type Span, spanContains } from '@cordillera/ranges'
+import type { RequestSampler } from '@cordillera/replicas'
+import type { RangeRequest } from '@cordillera/rpc'
+import type { LoadSplit } from '../rules/cluster-picture.js'
+
+const SAMPLES = 256
+const HALF = SAMPLES / 2
+export const SAMPLES_PER_SEC = 40
+const SIDE_SHARE_MIN = 0.35
+const HOT_SHARE_MIN = 0.5
+
+/**
+ * Finds a key that halves a range's load, from a uniform sample of recent requests. A request that
+ * is not sampled costs one subtraction.
+ *
+ * Each side must get over `SIDE_SHARE_MIN` of both the older and the newer half of the samples.
+ * This avoids useless splits under a moving load, such as ascending keys. A scan that crosses the
+ * key counts for neither side.
+ */
+export class LoadSampler implements RequestSampler {
+  readonly #random: Random
+  /** Ring buffers. Sample `i` covers `[starts[i], ends[i])`, and a null end is unbounded. */
+  readonly #starts: Key[] = []
+  readonly #ends: (Key | null)[] = []
+  #oldest = 0
+  /** The mean number of requests per sample. */
+  #stride = 1
+  /** Requests until the next sample. */
+  #skip = 0
+
+  constructor(random: Random) {
+    this.#random = random
+  }
+
+  set loadPerSec(loadPerSec: number) {
+    this.#stride = Math.max(1, Math.round(loadPerSec / SAMPLES_PER_SEC))
+  }
+
+  onRequest(request: RangeRequest): void {
+    switch (request.kind) {
+      case 'write':
+        for (; this.#skip < request.count; this.#skip += this.#gap()) {
+          this.#addKey(keyOfCommand(request.block, this.#skip))
+        }
+        this.#skip -= request.count
+        return
+      case 'read':
+        for (; this.#skip < request.keys.length; this.#skip += this.#gap()) this.#addKey(request.keys[this.#skip]!)
+        this.#skip -= request.keys.length
+        return
+      case 'scan':
+        for (; this.#skip < 1; this.#skip += this.#gap()) this.#add(request.start, request.end)
+        this.#skip--
+        return
+      default: // Other requests have no key.
+    }
+  }
+
+  /** Returns a split key strictly inside `span`, or else a hot key, if the samples show one. */
+  verdict(span: Span): LoadSplit | undefined {
+    if (this.#starts.length < SAMPLES) return undefined
+    const oldest = this.#oldest
+    const starts = inOrder(this.#starts, oldest)
+    const ends = inOrder(this.#ends, oldest)
+    const older = smallerSide(starts.slice(0, HALF), ends.slice(0, HALF))
+    const newer = smallerSide(starts.slice(HALF), ends.slice(HALF))
+    let best = { key: '', least: SIDE_SHARE_MIN * HALF }
+    // Keys nearer to either end leave too little load on that side.
+    const middle = [...starts].sort().slice(SIDE_SHARE_MIN * SAMPLES, SAMPLES - SIDE_SHARE_MIN * SAMPLES + 1)
+    for (const key of new Set(middle)) {
+      if (key === span.start || !spanContains(span, key)) continue
+      const least = Math.min(older(key), newer(key))
+      if (least > best.least) best = { key, least }
+    }
+    if (best.key !== '') return { kind: 'key', key: best.key }
+    const hot = hotKey(starts, ends)
+    return hot === undefined ? undefined : { kind: 'one-hot-key', key: hot }
+  }
+
+  #gap(): number {
+    return 1 + this.#random.below(2 * this.#stride - 1)
+  }
+
+  #addKey(key: Key): void {
+    this.#add(key, successor(key))
+  }
+
+  #add(start: Key, end: Key | null): void {
+    this.#starts[this.#oldest] = start
+    this.#ends[this.#oldest] = end
+    this.#oldest = (this.#oldest + 1) % SAMPLES
+  }
+}
+
+/** Returns a function that counts the samples on the less busy side of a key. */
+function smallerSide(starts: Key[], ends: readonly (Key | null)[]): (key: Key) => number {
+  const sortedStarts = starts.sort()
+  const sortedEnds = ends.filter((end) => end !== null).sort()
+  return (key) => {
+    const left = countWhile(sortedEnds, (end) => end <= key)
+    const right = starts.length - countWhile(sortedStarts, (start) => start < key)
+    return Math.min(left, right)
+  }
+}
+
+function hotKey(starts: readonly Key[], ends: readonly (Key | null)[]): Key | undefined {
+  const counts = new Map<Key, number>()
+  for (const [i, key] of starts.entries()) {
+    if (ends[i] !== successor(key)) continue
+    const count = (counts.get(key) ?? 0) + 1
+    if (count > HOT_SHARE_MIN * SAMPLES) return key
+    counts.set(key, count)
+  }
+  return undefined
+}
+
+function inOrder<T>(ring: readonly T[], oldest: number): T[] {
+  return ring.slice(oldest).concat(ring.slice(0, oldest))
+}
+
+function successor(key: Key): Key {
+  return `${key}\x00`
+}

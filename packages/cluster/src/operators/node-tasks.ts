@@ -1,0 +1,104 @@
+import { type Clock, CordilleraError, type NodeId, sleep } from '@cordillera/base'
+import type { ClusterIndex, IndexedRange } from '../heartbeats/cluster-index.js'
+import type { ClusterPicture, Membership } from '../rules/cluster-picture.js'
+import { decideDecommission } from '../rules/decommission.js'
+import { drainObstacle } from '../rules/drain-obstacle.js'
+import type { Memberships } from '../tables/memberships.js'
+import type { NodeTask } from './operator.js'
+
+export interface NodeTasksDeps {
+  readonly clock: Clock
+  readonly memberships: Memberships
+  readonly index: ClusterIndex
+  isLive(nodeId: NodeId): boolean
+  tryPicture(): ClusterPicture | undefined
+  /** False once the driver has been deposed. */
+  isCurrent(): boolean
+}
+
+/**
+ * Drains and decommissions nodes, or undoes that. A task only stores the new membership and waits.
+ * The placement rules see the membership and move the leaders and replicas.
+ */
+export class NodeTasks {
+  readonly #deps: NodeTasksDeps
+  readonly #notified = new Map<NodeId, { readonly membership: Membership; readonly times: number }>()
+
+  constructor(deps: NodeTasksDeps) {
+    this.#deps = deps
+  }
+
+  /** Returns the membership for a heartbeat reply, and counts how often it was sent. */
+  notify(nodeId: NodeId): Membership {
+    const membership = this.#deps.memberships.of(nodeId)
+    const notified = this.#notified.get(nodeId)
+    this.#notified.set(nodeId, { membership, times: notified?.membership === membership ? notified.times + 1 : 1 })
+    return membership
+  }
+
+  /** After the timeout, rejects with an `UNAVAILABLE` that describes the remaining work. */
+  async perform({ kind, nodeId }: NodeTask, timeoutMs: number): Promise<undefined> {
+    const { clock, memberships, isCurrent } = this.#deps
+    if (!isCurrent()) throw new CordilleraError('UNAVAILABLE', { detail: 'the placement driver has moved' })
+    if (kind === 'decommission' && memberships.of(nodeId) === 'decommissioned') return undefined
+    if (memberships.of(nodeId) !== MEMBERSHIPS[kind]) await memberships.set(nodeId, MEMBERSHIPS[kind])
+    const deadlineMs = clock.now() + timeoutMs
+    while (!this.#isDone(kind, nodeId)) {
+      if (clock.now() >= deadlineMs || !isCurrent()) {
+        throw new CordilleraError('UNAVAILABLE', { detail: this.#describeRemaining(kind, nodeId) })
+      }
+      await sleep(clock, PAUSE_MS)
+    }
+    if (kind === 'decommission') await memberships.set(nodeId, 'decommissioned')
+    return undefined
+  }
+
+  async abandon({ kind, nodeId }: NodeTask): Promise<void> {
+    const { memberships, isCurrent } = this.#deps
+    if ((kind === 'decommission' || kind === 'drain') && isCurrent()) await memberships.set(nodeId, 'member')
+  }
+
+  #isDone(kind: NodeTask['kind'], nodeId: NodeId): boolean {
+    if (kind === 'decommission') return this.#isClear(kind, nodeId)
+    return (kind !== 'drain' || this.#isClear(kind, nodeId)) && this.#hasAcknowledged(kind, nodeId)
+  }
+
+  /** A live node acknowledges its new membership by sending another heartbeat. */
+  #hasAcknowledged(kind: NodeTask['kind'], nodeId: NodeId): boolean {
+    const notified = this.#notified.get(nodeId)
+    const isNotified = notified?.membership === MEMBERSHIPS[kind] && notified.times > 1
+    return isNotified || !this.#deps.isLive(nodeId)
+  }
+
+  #isClear(kind: NodeTask['kind'], nodeId: NodeId): boolean {
+    const { index } = this.#deps
+    return index.isComplete() && index.ranges().every((range) => !isHeldOn(range, kind, nodeId))
+  }
+
+  #describeRemaining(kind: NodeTask['kind'], nodeId: NodeId): string {
+    const left = this.#deps.index.ranges().filter((range) => isHeldOn(range, kind, nodeId)).length
+    const obstacle = this.#obstacle(kind, nodeId)
+    const held = `node ${nodeId} still ${kind === 'drain' ? 'leads' : 'has replicas of'} ${left} ranges`
+    return obstacle === undefined ? held : `${held}: ${obstacle}`
+  }
+
+  #obstacle(kind: NodeTask['kind'], nodeId: NodeId): string | undefined {
+    const picture = this.#deps.tryPicture()
+    if (picture === undefined) return undefined
+    if (kind === 'drain') return drainObstacle(picture, nodeId)
+    const { verdict, detail } = decideDecommission(picture, nodeId)
+    return kind === 'decommission' && verdict === 'blocked' ? detail : undefined
+  }
+}
+
+const PAUSE_MS = 200
+const MEMBERSHIPS = {
+  drain: 'draining',
+  undrain: 'member',
+  decommission: 'decommissioning',
+  recommission: 'member',
+} as const satisfies Record<NodeTask['kind'], Membership>
+
+function isHeldOn({ leader, descriptor }: IndexedRange, kind: NodeTask['kind'], nodeId: NodeId): boolean {
+  return kind === 'drain' ? leader === nodeId : descriptor.replicas.some((place) => place.nodeId === nodeId)
+}

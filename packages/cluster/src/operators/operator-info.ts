@@ -1,0 +1,108 @@
+import type { Key, NodeId, RangeId } from '@cordillera/base'
+import { isoTime } from '@cordillera/base'
+import { splitKeyspace } from '@cordillera/ranges'
+import type { Infer } from '@cordillera/rpc'
+import * as v from 'valibot'
+import { isNodeTask, NODE_TASK_KINDS, type OperatorRecord, type OperatorTask } from './operator.js'
+
+// Users choose these numbers. The planner checks them, because it can give better errors.
+const rangeId = v.number()
+const nodeId = v.number()
+/** If set, the request fails unless the range's epoch has this version. */
+const version = v.exactOptional(v.number())
+
+export const operatorRequestSchema = v.variant('kind', [
+  // `key` includes the keyspace prefix. It defaults to the middle of the range.
+  v.object({ kind: v.literal('split'), rangeId, key: v.exactOptional(v.string()), version }),
+  v.object({ kind: v.literal('merge'), rangeId, version }),
+  v.object({ kind: v.literal('transfer-leader'), rangeId, nodeId }),
+  v.object({
+    kind: v.literal('change-replicas'),
+    rangeId,
+    add: v.exactOptional(nodeId),
+    remove: v.exactOptional(nodeId),
+  }),
+  v.object({ kind: v.picklist(NODE_TASK_KINDS), nodeId }),
+])
+
+export type OperatorRequest = Infer<typeof operatorRequestSchema>
+
+/** An operator as the admin API shows it. */
+export interface OperatorInfo
+  extends Pick<OperatorRecord, 'operatorId' | 'state' | 'reason' | 'step' | 'error' | 'result'> {
+  readonly kind: OperatorRequest['kind'] | 'recover'
+  readonly rangeId: RangeId | null
+  readonly nodeId: NodeId | null
+  readonly goal?: OperatorGoal
+  /** All times are in ISO 8601. */
+  readonly startedAt: string
+  readonly deadline: string
+  readonly endedAt: string | null
+}
+
+interface OperatorGoal {
+  /** The split key, without its keyspace prefix. */
+  readonly key?: string
+  readonly keyspace?: string
+  readonly spread?: true
+  readonly right?: RangeId
+  readonly add?: NodeId
+  readonly remove?: NodeId
+}
+
+export interface RangeExplanation {
+  readonly rangeId: RangeId
+  readonly decisions: readonly RangeDecision[]
+}
+
+export interface RangeDecision {
+  readonly at: string
+  readonly kind: string
+  readonly verdict: 'yes' | 'no'
+  readonly code: string
+  readonly detail: string
+}
+
+export function describeOperator(record: OperatorRecord): OperatorInfo {
+  const { operatorId, task, state, reason, step, error, result } = record
+  const nodeId = 'nodeId' in task ? task.nodeId : task.kind === 'change-replicas' ? task.add : undefined
+  const rangeId = isNodeTask(task) ? null : task.rangeId
+  const goal = goalOf(task)
+  return {
+    operatorId,
+    kind: task.kind,
+    rangeId,
+    nodeId: nodeId ?? null,
+    state,
+    ...(goal && { goal }),
+    reason,
+    step,
+    startedAt: isoTime(record.startedAtMs),
+    deadline: isoTime(record.deadlineMs),
+    endedAt: record.endedAtMs === null ? null : isoTime(record.endedAtMs),
+    ...(error && { error }),
+    ...(result && { result }),
+  }
+}
+
+function goalOf(task: OperatorTask): OperatorGoal | undefined {
+  switch (task.kind) {
+    case 'split':
+      return { ...describeKey(task.key), right: task.rightId }
+    case 'merge':
+      return { right: task.rightId }
+    case 'change-replicas': {
+      const { add, from } = task
+      return { ...(add !== undefined && { add }), ...(from !== undefined && { remove: from }) }
+    }
+    default:
+      return undefined
+  }
+}
+
+function describeKey(storedKey: Key): OperatorGoal {
+  const place = splitKeyspace(storedKey)
+  if (place === undefined) return { key: storedKey }
+  const { keyspace, spread, key } = place
+  return { keyspace, ...(spread && { spread }), key }
+}

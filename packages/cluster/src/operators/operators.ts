@@ -1,0 +1,288 @@
+import { type Clock, CordilleraError, hasCode, ignoreCoded, type Logger, sleep, type Version } from '@cordillera/base'
+import { systemKey } from '@cordillera/ranges'
+import type { IdAllocator, SystemTable } from '@cordillera/router'
+import { type OperatorRecord, type OperatorTask, type Subject, subjectsOf, tryReadOperator } from './operator.js'
+
+export interface OperatorActions {
+  /** Makes one attempt. Coded errors are retried, except for {@link FINAL_CODES}. */
+  perform(task: OperatorTask, timeoutMs: number): Promise<object | undefined>
+  /** Undoes partial work where possible. */
+  abandon(task: OperatorTask): Promise<void>
+}
+
+export interface OperatorsDeps {
+  readonly table: Pick<SystemTable, 'list' | 'get' | 'put' | 'delete'>
+  readonly ids: Pick<IdAllocator, 'allocate'>
+  readonly actions: OperatorActions
+  readonly clock: Clock
+  readonly logger: Logger
+}
+
+interface Running {
+  record: OperatorRecord
+  version: Version
+  readonly waiters: Set<() => void>
+}
+
+const PREFIX = systemKey('operator')
+/** Cancellation and the deadline are checked between attempts. */
+const ATTEMPT_MS = 5_000
+const PAUSE_MS = 300
+const FINISHED_MAX = 200
+const FINAL_CODES: readonly string[] = ['CONFLICT', 'BAD_REQUEST', 'NOT_FOUND']
+
+/**
+ * Stores and runs operators. Each is durable before its first attempt, and is retried until it
+ * succeeds, fails for good, times out or is cancelled.
+ *
+ * A deposed driver may keep working briefly. That is safe, because its successor runs the same task
+ * and every update of a row is a compare-and-set.
+ */
+export class Operators {
+  readonly #deps: OperatorsDeps
+  readonly #running = new Map<number, Running>()
+  #finished: OperatorRecord[] = []
+  /** Reserves the subjects of operators that are not durable yet. */
+  readonly #starting = new Map<Subject, OperatorTask>()
+  /** Ids whose first write is in flight. */
+  readonly #writing = new Set<number>()
+  #isClosed = false
+
+  constructor(deps: OperatorsDeps) {
+    this.#deps = deps
+  }
+
+  /** Resumes the stored operators. Must succeed before any new one starts. */
+  async load(): Promise<void> {
+    const rows = await this.#deps.table.list(PREFIX)
+    for (const { value, version } of rows) {
+      const record = tryReadOperator(value)
+      if (record === undefined) continue
+      if (record.state === 'running') this.#run(record, version)
+      else this.#finished.push(record)
+    }
+    await this.#pruneFinished()
+  }
+
+  /**
+   * Adopts operators that a deposed driver wrote after {@link load}, or whose first write had an
+   * unknown outcome. If a subject is busy, its operator waits for the next refresh.
+   */
+  async refresh(): Promise<void> {
+    for (const { value, version } of await this.#deps.table.list(PREFIX)) {
+      const record = tryReadOperator(value)
+      if (record?.state !== 'running' || this.#isClosed || this.#knows(record.operatorId)) continue
+      if (subjectsOf(record.task).some((subject) => this.taskOf(subject) !== undefined)) continue
+      this.#deps.logger.info('operator-taken-over', { operatorId: record.operatorId })
+      this.#run(record, version)
+    }
+  }
+
+  #knows(id: number): boolean {
+    return this.#running.has(id) || this.#writing.has(id) || this.#finished.some(({ operatorId }) => operatorId === id)
+  }
+
+  /** Running and recently finished operators, newest first. */
+  list(): OperatorRecord[] {
+    const running = Array.from(this.#running.values(), ({ record }) => record)
+    return [...running, ...this.#finished].sort((a, b) => b.operatorId - a.operatorId)
+  }
+
+  of(subject: Subject): OperatorRecord | undefined {
+    for (const { record } of this.#running.values()) if (subjectsOf(record.task).includes(subject)) return record
+    return undefined
+  }
+
+  /** Unlike {@link of}, includes a task that is not durable yet. */
+  taskOf(subject: Subject): OperatorTask | undefined {
+    return this.of(subject)?.task ?? this.#starting.get(subject)
+  }
+
+  /**
+   * Operators that are running, succeeded within `doneMs`, or ended otherwise within `failedMs`.
+   * `isLast` means that no later one among them shares a subject.
+   */
+  recent(doneMs: number, failedMs: number): (OperatorRecord & { readonly isLast: boolean })[] {
+    const nowMs = this.#deps.clock.wallMs()
+    const isRecent = ({ state, endedAtMs }: OperatorRecord): boolean =>
+      // An earlier driver's clock may have been far ahead.
+      Math.abs(nowMs - (endedAtMs ?? 0)) < (state === 'done' ? doneMs : failedMs)
+    const records = [...Array.from(this.#running.values(), ({ record }) => record), ...this.#finished.filter(isRecent)]
+    const last = new Map<Subject, number>()
+    for (const { operatorId, task } of records)
+      for (const subject of subjectsOf(task)) last.set(subject, Math.max(operatorId, last.get(subject) ?? 0))
+    return records.map((record) => {
+      return { ...record, isLast: subjectsOf(record.task).every((subject) => last.get(subject) === record.operatorId) }
+    })
+  }
+
+  /** Resolves once the operator is durable. Rejects with `CONFLICT` if a subject is busy. */
+  async start(task: OperatorTask, reason: string, timeoutMs: number): Promise<OperatorRecord> {
+    const subjects = subjectsOf(task)
+    for (const subject of subjects) {
+      const other = this.of(subject)
+      if (other !== undefined || this.#starting.has(subject)) throw conflict(subject, other)
+    }
+    for (const subject of subjects) this.#starting.set(subject, task)
+    try {
+      return await this.#begin(task, reason, timeoutMs)
+    } finally {
+      for (const subject of subjects) this.#starting.delete(subject)
+    }
+  }
+
+  /** Resolves when the operator ends, or with its current state after `timeoutMs`. */
+  async await(operatorId: number, timeoutMs: number): Promise<OperatorRecord> {
+    const running = this.#running.get(operatorId)
+    if (running === undefined) return this.#requireFinished(operatorId)
+    await new Promise<void>((resolve) => {
+      const timer = this.#deps.clock.after(timeoutMs, resolve)
+      running.waiters.add(() => {
+        timer.cancel()
+        resolve()
+      })
+    })
+    if (this.#isClosed) throw new CordilleraError('UNAVAILABLE', { detail: 'the placement driver has moved' })
+    return running.record
+  }
+
+  /** Resolves once the cancellation is durable. The operator ends after its current attempt. */
+  async cancel(operatorId: number): Promise<OperatorRecord> {
+    const running = this.#running.get(operatorId)
+    if (running === undefined) {
+      const { state } = this.#requireFinished(operatorId)
+      throw new CordilleraError('CONFLICT', { detail: `operator ${operatorId} has already ended: ${state}` })
+    }
+    running.record = { ...running.record, isCancelled: true }
+    try {
+      running.version = await this.#deps.table.put(keyOf(running.record), running.record, running.version)
+    } catch (error) {
+      // The operator has just ended, or an earlier cancellation was written after all.
+      if (!hasCode(error, 'VERSION_MISMATCH')) throw error
+    }
+    return running.record
+  }
+
+  /** Stops work, and leaves the rows for the next driver. */
+  close(): void {
+    this.#isClosed = true
+    for (const { waiters } of this.#running.values()) for (const wake of waiters) wake()
+  }
+
+  async #begin(task: OperatorTask, reason: string, timeoutMs: number): Promise<OperatorRecord> {
+    const { ids, clock, table, logger } = this.#deps
+    const startedAtMs = clock.wallMs()
+    const operatorId = await ids.allocate(1)
+    const record: OperatorRecord = {
+      operatorId,
+      state: 'running',
+      task,
+      reason,
+      step: 'begun',
+      startedAtMs,
+      deadlineMs: startedAtMs + timeoutMs,
+      endedAtMs: null,
+    }
+    this.#writing.add(operatorId)
+    try {
+      const version = await table.put(keyOf(record), record, 0)
+      logger.info('operator-started', { operatorId, ...task, reason })
+      this.#run(record, version)
+    } finally {
+      this.#writing.delete(operatorId)
+    }
+    return record
+  }
+
+  #run(record: OperatorRecord, version: Version): void {
+    const running: Running = { record, version, waiters: new Set() }
+    this.#running.set(record.operatorId, running)
+    this.#perform(running).catch((error) => {
+      this.#deps.logger.error('operator-failed', { operatorId: record.operatorId, error: String(error) })
+    })
+  }
+
+  async #perform(running: Running): Promise<void> {
+    const { clock, actions, logger } = this.#deps
+    while (!this.#isClosed) {
+      const { task, deadlineMs, isCancelled } = running.record
+      if (isCancelled || clock.wallMs() >= deadlineMs) return this.#giveUp(running)
+      try {
+        const result = await actions.perform(task, ATTEMPT_MS)
+        return await this.#end(running, { state: 'done', step: 'done', ...(result && { result }) })
+      } catch (error) {
+        if (!(error instanceof CordilleraError)) throw error
+        const failure = { code: error.code, detail: error.message }
+        if (FINAL_CODES.includes(error.code)) return this.#end(running, { state: 'failed', error: failure })
+        running.record = { ...running.record, step: error.message }
+        logger.debug('operator-retried', { operatorId: running.record.operatorId, ...failure })
+      }
+      await sleep(clock, PAUSE_MS)
+    }
+  }
+
+  async #giveUp(running: Running): Promise<void> {
+    const { record } = running
+    await this.#deps.actions.abandon(record.task).catch(ignoreCoded)
+    if (record.isCancelled) return this.#end(running, { state: 'cancelled', step: 'cancelled' })
+    const error = { code: 'UNAVAILABLE', detail: `deadline exceeded: ${record.step}` }
+    await this.#end(running, { state: 'failed', error })
+  }
+
+  /** Retries until the final state is durable, and only then wakes the waiters. */
+  async #end(running: Running, end: Partial<OperatorRecord>): Promise<void> {
+    const { clock, table, logger } = this.#deps
+    const ended = { ...running.record, ...end, endedAtMs: clock.wallMs() }
+    while (!this.#isClosed) {
+      try {
+        await table.put(keyOf(ended), ended, running.version)
+        break
+      } catch (error) {
+        ignoreCoded(error)
+        logger.debug('operator-end-unwritten', { operatorId: ended.operatorId, error: String(error) })
+        const isMismatch = hasCode(error, 'VERSION_MISMATCH')
+        if (isMismatch && !(await this.#isStoredAsRunning(running).catch(() => true))) break
+        await sleep(clock, PAUSE_MS)
+      }
+    }
+    if (this.#isClosed) return
+    const { operatorId, state } = ended
+    logger.info('operator-ended', { operatorId, state, error: ended.error?.detail })
+    running.record = ended
+    this.#running.delete(operatorId)
+    this.#finished.push(ended)
+    for (const wake of running.waiters) wake()
+    await this.#pruneFinished()
+  }
+
+  /**
+   * After a version mismatch, tells a concurrent cancellation from an end that is already stored.
+   */
+  async #isStoredAsRunning(running: Running): Promise<boolean> {
+    const row = await this.#deps.table.get(keyOf(running.record))
+    if (row === undefined || tryReadOperator(row.value)?.state !== 'running') return false
+    running.version = row.version
+    return true
+  }
+
+  async #pruneFinished(): Promise<void> {
+    this.#finished.sort((a, b) => a.operatorId - b.operatorId)
+    const old = this.#finished.splice(0, Math.max(0, this.#finished.length - FINISHED_MAX))
+    for (const record of old) await this.#deps.table.delete(keyOf(record)).catch(ignoreCoded)
+  }
+
+  #requireFinished(operatorId: number): OperatorRecord {
+    const record = this.#finished.find((one) => one.operatorId === operatorId)
+    if (record === undefined) throw new CordilleraError('NOT_FOUND', { detail: `there is no operator ${operatorId}` })
+    return record
+  }
+}
+
+function keyOf({ operatorId }: OperatorRecord): string {
+  return systemKey('operator', operatorId)
+}
+
+function conflict(subject: Subject, other: OperatorRecord | undefined): CordilleraError {
+  const by = other === undefined ? 'another operator' : `operator ${other.operatorId} (${other.task.kind})`
+  return new CordilleraError('CONFLICT', { detail: `${subject} is being changed by ${by}` })
+}

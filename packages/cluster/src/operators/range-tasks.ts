@@ -1,0 +1,81 @@
+import { CordilleraError, hasCode } from '@cordillera/base'
+import type { RangeOperations } from '@cordillera/range-operations'
+import { areAligned, type Descriptor } from '@cordillera/ranges'
+import type { BoundaryPins } from '../tables/boundary-pins.js'
+import type { RangeTask } from './operator.js'
+
+type Task<Kind> = Omit<Extract<RangeTask, { kind: Kind }>, 'kind'>
+
+const ABORT_MS = 5_000
+
+/** Makes one attempt at the task. Any node may safely repeat it. */
+export async function performRangeTask(
+  operations: RangeOperations,
+  pins: BoundaryPins,
+  task: RangeTask,
+  timeoutMs: number,
+): Promise<object | undefined> {
+  try {
+    switch (task.kind) {
+      case 'split':
+        await operations.splitting.split(task, timeoutMs)
+        if (task.isPinned) await pins.pin(task.key)
+        return { left: task.rangeId, right: task.rightId }
+      case 'merge':
+        await merge(operations, task, timeoutMs)
+        await pins.unpin(task.key)
+        return undefined
+      case 'transfer-leader':
+        await operations.replicaChanges.transfer(task.rangeId, task.nodeId, timeoutMs)
+        return undefined
+      case 'recover':
+        return await operations.recovering.recover(task.rangeId, task.after)
+      case 'change-replicas':
+        await changeReplicas(operations, task, timeoutMs)
+        return undefined
+    }
+  } catch (error) {
+    const by = hasCode(error, 'UNAVAILABLE') ? await operations.finder.absorbedBy(task.rangeId) : undefined
+    if (by === undefined) throw error
+    throw new CordilleraError('NOT_FOUND', { detail: `range ${task.rangeId} has become part of range ${by}` })
+  }
+}
+
+/** Only a merge must be undone. An extra learner or a joint configuration does no harm. */
+export async function abandonRangeTask({ merging }: RangeOperations, task: RangeTask): Promise<void> {
+  if (task.kind === 'merge') await merging.abort({ leftId: task.rangeId, ...task }, ABORT_MS)
+}
+
+async function changeReplicas(
+  { replicaChanges }: RangeOperations,
+  { rangeId, add, remove, leads, votersLeft = 1 }: Task<'change-replicas'>,
+  timeoutMs: number,
+): Promise<void> {
+  if (add !== undefined && remove !== undefined) await replicaChanges.replace(rangeId, remove, add, timeoutMs)
+  else if (add !== undefined) await replicaChanges.add(rangeId, add, timeoutMs)
+  else if (remove !== undefined) await replicaChanges.remove(rangeId, remove, votersLeft, timeoutMs)
+  if (leads && add !== undefined) await replicaChanges.transfer(rangeId, add, timeoutMs)
+}
+
+/** Moves the right range to the nodes of the left one, one replica per attempt, and then merges. */
+async function merge(operations: RangeOperations, task: Task<'merge'>, timeoutMs: number): Promise<void> {
+  const { finder, merging } = operations
+  const [left, right] = await Promise.all([finder.newest(task.rangeId), finder.newest(task.rightId)])
+  const isPending = left?.merge === undefined && right !== undefined && right.merge === undefined
+  if (left !== undefined && isPending && left.end === task.key && !areAligned(left, right)) {
+    await changeReplicas(operations, nextAlignment(left, right), timeoutMs)
+    throw new CordilleraError('UNAVAILABLE', { detail: 'moving both ranges to the same nodes' })
+  }
+  await merging.merge({ leftId: task.rangeId, ...task }, timeoutMs)
+}
+
+function nextAlignment(left: Descriptor, right: Descriptor): Task<'change-replicas'> {
+  const missing = left.replicas.find(({ nodeId }) => right.replicas.every((other) => other.nodeId !== nodeId))
+  const stray = right.replicas.find(({ nodeId }) => left.replicas.every((other) => other.nodeId !== nodeId))
+  return {
+    rangeId: right.rangeId,
+    votersLeft: left.replicas.length,
+    ...(missing && { add: missing.nodeId }),
+    ...(stray && { remove: stray.replicaId }),
+  }
+}

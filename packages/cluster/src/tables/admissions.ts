@@ -1,0 +1,39 @@
+import { hasCode, type NodeId } from '@cordillera/base'
+import { systemKey } from '@cordillera/ranges'
+import { IdAllocator, SystemTable, type SystemTableDeps } from '@cordillera/router'
+import { parse, schema } from '@cordillera/rpc'
+import * as v from 'valibot'
+
+/**
+ * Assigns ids to joining nodes, in the rows `join/<token>`. A token always gets the same id,
+ * whichever node is asked. Ids are never reused.
+ */
+export class Admissions {
+  readonly #table: SystemTable
+  readonly #ids: IdAllocator
+
+  /** `first` is the lowest id that no founding node has. */
+  constructor({ first, ...deps }: SystemTableDeps & { readonly first: NodeId }) {
+    this.#table = new SystemTable(deps)
+    this.#ids = new IdAllocator({ ...deps, name: 'node', first })
+  }
+
+  /** Resolves once the id is durable. Safe to retry. */
+  async admit(token: string): Promise<NodeId> {
+    const key = systemKey('join', token)
+    for (;;) {
+      const row = await this.#table.get(key)
+      if (row !== undefined) return parse(record, row.value, 'CORRUPT', 'admission record').nodeId
+      const nodeId = await this.#ids.allocate(1)
+      try {
+        await this.#table.put(key, { nodeId }, 0)
+        return nodeId
+      } catch (error) {
+        // Another node admitted the same token first.
+        if (!hasCode(error, 'VERSION_MISMATCH')) throw error
+      }
+    }
+  }
+}
+
+const record = v.object({ nodeId: schema.nodeId })

@@ -1,0 +1,51 @@
+import { CordilleraError } from '@cordillera/base'
+import { systemKey } from '@cordillera/ranges'
+import type { SystemTable } from '@cordillera/router'
+import { retryOnConflict } from './retry-on-conflict.js'
+
+/** Cluster-wide settings, stored in the row `settings`. */
+export type ClusterSettings = Readonly<typeof DEFAULTS>
+
+const DEFAULTS = {
+  placementEnabled: true,
+  replicas: 3,
+  rangeSplitBytes: 64 << 20,
+  rangeMergeBytes: 16 << 20,
+  rangeMergeCooldownMs: 300_000,
+  rangeSplitLoadPerSec: 0,
+  deadNodeAfterMs: 300_000,
+  movesPerNodeMax: 2,
+  snapshotBytesPerSecMax: 32 << 20,
+  /** A fraction of the mean. */
+  balanceTolerance: 0.1,
+}
+
+const KEY = systemKey('settings')
+
+export async function readSettings(table: SystemTable): Promise<ClusterSettings> {
+  return withDefaults((await table.get(KEY))?.value)
+}
+
+/** Rejects with `BAD_REQUEST` if the new settings contradict each other. */
+export function changeSettings(table: SystemTable, patch: Partial<ClusterSettings>): Promise<ClusterSettings> {
+  return retryOnConflict(async () => {
+    const row = await table.get(KEY)
+    const next = { ...withDefaults(row?.value), ...patch }
+    if (next.rangeMergeBytes > 0 && next.rangeMergeBytes * 2 > next.rangeSplitBytes) {
+      const detail = 'rangeMergeBytes must be at most half of rangeSplitBytes, or merged ranges would split again'
+      throw new CordilleraError('BAD_REQUEST', { detail })
+    }
+    await table.put(KEY, next, row?.version ?? 0)
+    return next
+  })
+}
+
+/** Ignores unknown settings and values of the wrong type. */
+function withDefaults(stored: unknown): ClusterSettings {
+  const found = typeof stored === 'object' && stored !== null ? (stored as Record<string, unknown>) : {}
+  const settings: Record<string, unknown> = { ...DEFAULTS }
+  for (const [name, value] of Object.entries(DEFAULTS)) {
+    if (typeof found[name] === typeof value) settings[name] = found[name]
+  }
+  return settings as ClusterSettings
+}

@@ -1,0 +1,107 @@
+import { type Clock, type Key, type Logger, type NodeId, prefixEnd } from '@cordillera/base'
+import { systemKey } from '@cordillera/ranges'
+import type { Router } from '@cordillera/router'
+import { tryParseJson } from '@cordillera/router'
+import { type Infer, schema } from '@cordillera/rpc'
+import * as v from 'valibot'
+
+export type Registration = Infer<typeof registrationSchema>
+export type RegisteredNode = Omit<Registration, 'incarnation'>
+
+const registrationSchema = v.object({
+  nodeId: schema.nodeId,
+  incarnation: schema.id,
+  peerAddress: v.string(),
+  httpAddress: v.string(),
+  locality: v.string(),
+})
+
+/** The nodes of the cluster, as far as this node knows them. */
+export interface ClusterMembers {
+  registered(): readonly RegisteredNode[]
+  /** Includes nodes that have joined but are not registered yet. */
+  nodeIds(): readonly NodeId[]
+}
+
+export interface NodeRegistryDeps {
+  readonly router: Pick<Router, 'put' | 'scan'>
+  readonly clock: Clock
+  readonly logger: Logger
+}
+
+const TIMEOUT_MS = 5_000
+const RETRY_MS = 1_000
+const NODES_MAX = 10_000
+const PREFIX = systemKey('node')
+
+/**
+ * The nodes' addresses, in the rows `node/<id>`. A node registers at every start. It writes only
+ * its own row, and its starts are ordered, so it needs no compare-and-set.
+ */
+export class NodeRegistry {
+  readonly #deps: NodeRegistryDeps
+  #known: readonly Registration[] = []
+  #isReading = false
+  #isClosed = false
+
+  constructor(deps: NodeRegistryDeps) {
+    this.#deps = deps
+  }
+
+  /** The result of the last successful read. */
+  known(): readonly Registration[] {
+    return this.#known
+  }
+
+  /** Retries in the background until the row is durable or the registry is closed. */
+  register(registration: Registration, onDone: () => void): void {
+    const { router, clock, logger } = this.#deps
+    const value = new TextEncoder().encode(JSON.stringify(registration))
+    const attempt = (): void => {
+      if (this.#isClosed) return
+      router.put(systemKey('node', registration.nodeId), value, clock.now() + TIMEOUT_MS, (error) => {
+        if (this.#isClosed) return
+        if (error === undefined) {
+          logger.info('node-registered', { nodeId: registration.nodeId })
+          onDone()
+        } else {
+          // The write is idempotent, so even an unknown outcome is safe to retry.
+          logger.debug('registration-retried', { code: error.code })
+          clock.after(RETRY_MS, attempt)
+        }
+      })
+    }
+    attempt()
+  }
+
+  /** Calls `onRead` only on success. Does nothing while another read is in flight. */
+  refresh(onRead: () => void): void {
+    if (this.#isReading || this.#isClosed) return
+    this.#isReading = true
+    const { router, clock, logger } = this.#deps
+    const span = { start: PREFIX, end: prefixEnd(PREFIX)! }
+    const plan = { ...span, reverse: false, limit: NODES_MAX, values: true, bytesMax: 8 << 20, at: 0 }
+    router.scan(plan, clock.now() + TIMEOUT_MS).then(
+      ({ entries }) => {
+        this.#isReading = false
+        if (this.#isClosed) return
+        this.#known = entries.flatMap((entry) => tryReadRegistration(entry.key, entry.value) ?? [])
+        onRead()
+      },
+      (error) => {
+        this.#isReading = false
+        logger.debug('registry-unread', { error: String(error) })
+      },
+    )
+  }
+
+  close(): void {
+    this.#isClosed = true
+  }
+}
+
+/** Returns undefined for a malformed row, or one stored under another node's key. */
+function tryReadRegistration(key: Key, value: Uint8Array): Registration | undefined {
+  const { success, output } = v.safeParse(registrationSchema, tryParseJson(value))
+  return success && key === systemKey('node', output.nodeId) ? output : undefined
+}
