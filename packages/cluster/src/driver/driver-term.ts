@@ -78,6 +78,7 @@ export class DriverTerm {
   #settings: ClusterSettings | undefined
   #refreshedAtMs = Number.NEGATIVE_INFINITY
   #readsStarted = 0
+  #newestRead = 0
   #surveyAtMs: number | undefined
   #ledCount = 0
   /** Spans that the last survey did not find on any node. The picture leaves them out. */
@@ -293,7 +294,9 @@ export class DriverTerm {
     ] as const
     const [, settings] = await Promise.all(reads)
     // Reads can finish out of order.
-    if (read === this.#readsStarted) this.#settings = settings
+    if (read < this.#newestRead) return
+    this.#newestRead = read
+    this.#settings = settings
   }
 
   async #load(): Promise<void> {

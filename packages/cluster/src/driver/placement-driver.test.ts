@@ -28,6 +28,7 @@ function beat(at: number, bytes = 0): RangeReport {
 
 /** The driver of a single-node cluster. */
 function startDriver(): {
+  readonly driver: PlacementDriver
   readonly rows: TableRow[]
   readonly counts: { pictures: number; surveys: number }
   readonly store: { isHealthy: boolean }
@@ -44,7 +45,7 @@ function startDriver(): {
   const driver = new PlacementDriver({
     table: {
       list: async (prefix: Key) => rows.filter(({ key }) => key.startsWith(prefix)),
-      get: async () => undefined,
+      get: async (key: Key) => rows.find((row) => row.key === key),
     } as Partial<SystemTable> as SystemTable,
     ids: { allocate: unexpected },
     clock,
@@ -67,7 +68,7 @@ function startDriver(): {
     return counts.pictures - before
   }
   driver.onLeading()
-  return { rows, counts, store, roundsIn }
+  return { driver, rows, counts, store, roundsIn }
 }
 
 it('pauses in proportion to the number of ranges, and longer while nothing changes', async () => {
@@ -102,4 +103,16 @@ it('surveys leaderless ranges, but not while a starting cluster is electing lead
   // After the first 30 s, new leaders no longer postpone the survey.
   for (let at = 7; at <= 11; at++) await roundsIn(4, [beat(at)])
   expect(counts.surveys).toBeGreaterThanOrEqual(4)
+})
+
+it('uses new settings once a refresh resolves, even if a later one is still reading', async () => {
+  const { driver, rows, roundsIn } = startDriver()
+  await roundsIn(2)
+  rows.push({ key: systemKey('settings'), version: 1, value: { rangeSplitLoadPerSec: 7 } })
+  const first = driver.term.refresh()
+  vi.spyOn(driver.term.memberships, 'refresh').mockReturnValue(new Promise(() => {}))
+  void driver.term.refresh()
+  await first
+  const { settings } = driver.onHeartbeat(1, { sequence: 3, isFull: false, ranges: [], loadDrift: 1 })
+  expect(settings?.rangeSplitLoadPerSec).toBe(7)
 })
