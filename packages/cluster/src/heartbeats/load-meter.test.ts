@@ -112,3 +112,14 @@ it('averages over the whole interval for ranges that only sweeps visit', () => {
   expect(meter.steadyOf(3)?.readsPerSec).toBeCloseTo(10)
   expect(Math.round(meter.total.readsPerSec)).toBe(109)
 })
+
+it('drops a removed replica from the total at the next sweep', () => {
+  const replica = { descriptor: { rangeId: 2, epoch: { version: 1 } }, counts: { reads: 0, writes: 0 } } as Replica
+  const meter = new LoadMeter(new SeededRandom(1))
+  meter.sample([replica], true)
+  replica.counts.reads += 100
+  meter.sample([replica], true)
+  expect(meter.total.readsPerSec).toBe(50)
+  meter.sample([], true)
+  expect(meter.total.readsPerSec).toBe(0)
+})

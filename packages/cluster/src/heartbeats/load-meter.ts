@@ -119,7 +119,10 @@ export class LoadMeter {
     let readsPerSec = 0
     let writesPerSec = 0
     for (const [rangeId, { sampledAt, load }] of this.#byRange) {
-      if (sampledAt !== this.#seconds) this.#byRange.delete(rangeId)
+      if (sampledAt !== this.#seconds) {
+        this.#byRange.delete(rangeId)
+        continue
+      }
       readsPerSec += load.readsPerSec
       writesPerSec += load.writesPerSec
     }
