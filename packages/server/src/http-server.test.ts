@@ -88,11 +88,13 @@ describe('an incomplete or malformed request', () => {
     expect((await served.get('/livez')).status).toBe(200)
   })
 
-  it('is refused if its transfer coding is unknown', async () => {
+  it.each([
+    ['transfer coding', 'Transfer-Encoding: gzip, chunked'],
+    ['content coding', 'Transfer-Encoding: chunked\r\nContent-Encoding: gzip'],
+  ])('is refused if its %s is unknown', async (what, coding) => {
     await start()
-    const coding = 'Transfer-Encoding: gzip, chunked'
     const connection = open().write(`${head('PUT', '/v1/kv/a', coding)}1\r\nx\r\n0\r\n\r\n`)
-    await connection.until((c) => c.received.includes('transfer coding'))
+    await connection.until((c) => c.received.includes(what))
     expect(connection.received).toMatch(/^HTTP\/1\.1 400 /)
     expect(served.node.data.size).toBe(0)
   })

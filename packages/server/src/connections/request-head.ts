@@ -15,6 +15,8 @@ export function headRefusal(req: IncomingMessage, hosts: AllowedHosts): Cordille
   if (coding !== undefined && coding.toLowerCase() !== 'chunked') {
     return badRequest('the only supported transfer coding is chunked')
   }
+  const encoding = req.headers['content-encoding']
+  if (encoding && encoding.toLowerCase() !== 'identity') return badRequest('content codings are not supported')
   const hostCount = countOf(req.rawHeaders, 'host')
   if (hostCount === 0 && req.httpVersionMinor !== 0) return badRequest('the Host header is missing')
   if (hostCount > 1) return badRequest('a request must have only one Host header')
