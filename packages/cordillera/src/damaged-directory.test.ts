@@ -137,6 +137,19 @@ it('opens with a damaged block, whose keys fail until they are written again', a
   await rm(copy, { recursive: true })
 })
 
+it('refuses a list of lost keys that was altered or deleted', async () => {
+  const copy = join(root, 'lost')
+  const list = join(copy, 'state', 'LOST')
+  await cp(whole, copy, { recursive: true })
+  await corruptValue(copy, 7, (bytes, at) => bytes.fill(0xff, at + 10, at + 1_000))
+  expect(await outcome(copy)).toMatch(/unreadable$/)
+  await writeFile(list, (await readFile(list, 'utf8')).replace('key', 'oey'))
+  expect(await outcome(copy)).toBe('STATE_DAMAGED')
+  await rm(list)
+  expect(await outcome(copy)).toBe('STATE_DAMAGED')
+  expect(await outcome(copy, true)).toMatch(/left$/)
+})
+
 it('refuses a directory whose identity file is missing', async () => {
   const copy = join(root, 'copy')
   await cp(whole, copy, { recursive: true })

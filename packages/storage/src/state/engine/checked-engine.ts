@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { asBuffer, CordilleraError, type Key, keyAfter, NO_BYTES } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
-import { BATCHES, batchKey, numberOfBatch } from './engine-keys.js'
+import { BATCHES, batchKey, LOST_KEYS_KEY, numberOfBatch } from './engine-keys.js'
 import { chunksOf } from './read-rows.js'
 import { openRow, RowSealer } from './row-checksum.js'
 import type {
@@ -60,7 +60,9 @@ export class CheckedEngine implements StateEngine {
         detail: `the state database has lost ${expected - found} of its last ${expected} batches`,
       })
     }
-    return new CheckedEngine(engine, numbers[0] ?? 1, last + 1)
+    const checked = new CheckedEngine(engine, numbers[0] ?? 1, last + 1)
+    await checked.#verifyLostKeys(acceptsLoss)
+    return checked
   }
 
   private constructor(engine: StateEngine, garbage: number, next: number) {
@@ -155,6 +157,19 @@ export class CheckedEngine implements StateEngine {
       return rows
     }
     return { next, close: () => iterator.close() }
+  }
+
+  /** The engine's list may only grow. A copy in a row reveals if it was altered or deleted. */
+  async #verifyLostKeys(acceptsLoss: boolean): Promise<void> {
+    const list = this.#lost.map((keys) => JSON.stringify(keys)).join()
+    const copy = asBuffer(this.get(LOST_KEYS_KEY) ?? NO_BYTES).toString()
+    if (list === copy) return
+    if (!list.startsWith(copy) && !acceptsLoss) {
+      throw new CordilleraError('STATE_DAMAGED', { detail: 'the list of lost keys is damaged or missing' })
+    }
+    const batch = this.batch()
+    batch.put(LOST_KEYS_KEY, Buffer.from(list))
+    await batch.write()
   }
 
   /** Whether any row from `first` to `last` may be lost. */

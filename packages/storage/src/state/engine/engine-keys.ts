@@ -11,6 +11,7 @@ import type { BoundedSpan } from './state-engine.js'
  * | `d` + key | the key's newest value |
  * | `h` + escaped key + inverted version | an older value; see `History` |
  * | `i` + escaped key + 16-byte id | the outcome of a request with an idempotency key |
+ * | `l` | a copy of the engine's list of lost keys |
  * | `m` + replica id | the replica's dedup table |
  * | `p` + replica id + chunk number | a chunk of a staged snapshot |
  * | `r` + replica id | the replica's record or tombstone |
@@ -39,6 +40,7 @@ export const RANGE_COLUMNS = [
   { tag: IDEMPOTENCY_TAG, spanOf: idempotencySpan, keyOf: (engineKey: Key) => readIdempotencyKey(engineKey).key },
 ] as const
 
+export const LOST_KEYS_KEY: Key = 'l'
 export const STORE_RECORD_KEY: Key = 's'
 
 export const REPLICA_RECORDS: Span = { start: REPLICA_TAG, end: 's' }
