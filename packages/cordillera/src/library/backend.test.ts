@@ -1,9 +1,11 @@
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { expect, it } from 'vitest'
+import { ClusterClient } from '@cordillera/node'
+import { expect, it, vi } from 'vitest'
 import { writeKey } from '../database/database-store.js'
 import { BackendStore } from './backend-store.js'
+import { startClient } from './connect.js'
 import { splitMemberOptions, startMemberNode } from './member-node.js'
 import { startStandaloneNode } from './standalone-node.js'
 
@@ -28,4 +30,15 @@ it.each([
     await store.close()
     await rm(path, { recursive: true, force: true })
   }
+})
+
+it('an error in a timer stops a client, but not the application', async () => {
+  const fail = vi.fn()
+  const connect = vi.spyOn(ClusterClient, 'connect').mockResolvedValue({ fail } as unknown as ClusterClient)
+  const { clock } = await startClient([]).finally(() => connect.mockRestore())
+  const cause = new Error('a bug')
+  clock.after(0, () => {
+    throw cause
+  })
+  await expect.poll(() => fail).toHaveBeenCalledWith(cause)
 })

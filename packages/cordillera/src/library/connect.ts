@@ -55,13 +55,15 @@ export function connect<KDefault = string, VDefault = string>(
 
 const clients = new BackendPool()
 
-async function startClient(addresses: readonly string[], secretPath: string | undefined): Promise<Backend> {
+export async function startClient(addresses: readonly string[], secretPath?: string): Promise<Backend> {
   const secret = secretPath === undefined ? {} : { secret: await readClusterSecret(secretPath) }
-  const clock = new SystemClock()
+  const onError = (error: unknown): void => void connecting.then((node) => node.fail(error)).catch(() => {})
+  const clock = new SystemClock({ onError })
   const random = systemRandom()
   const logger = silentLogger
   const transport = new WebSocketTransport({ ...secret, clock, random, logger })
-  const node = await ClusterClient.connect(addresses, TIMEOUT_MS, { transport, clock, random, logger })
+  const connecting = ClusterClient.connect(addresses, TIMEOUT_MS, { transport, clock, random, logger })
+  const node = await connecting
   const window = new OperationWindow(WINDOW_LIMITS)
   return { node, spans: node.spans, clock, window, failure: () => node.failure, stop: () => node.close() }
 }

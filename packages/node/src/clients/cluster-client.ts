@@ -213,11 +213,11 @@ export class ClusterClient {
         this.#ports.logger.debug('node-connected', { node })
         this.#onUp()
       },
-      onFatal: (error) => this.#fail(error),
+      onFatal: (error) => this.fail(error),
     }
   }
 
-  #fail(error: unknown): void {
+  fail(error: unknown): void {
     this.#failure ??= error instanceof Error ? error : new Error(String(error))
     this.#ports.logger.error('client-failed', { error: String(error) })
     void this.close()
