@@ -14,7 +14,7 @@ const options = { init: true, initialRanges: 1, peer: '127.0.0.1:0', http: '127.
 it.each([
   ['standalone', (path: string) => startStandaloneNode(path)],
   ['member', (path: string) => startMemberNode(splitMemberOptions(path, options).member!)],
-])('an error in a timer stops a %s node, but not the application', async (_, start) => {
+])('an error in a timer stops a %s node, and the application can reopen it', async (_, start) => {
   const path = await mkdtemp(join(tmpdir(), 'cordillera-backend-'))
   const backend = await start(path)
   const store = new BackendStore(backend, backend.stop)
@@ -26,8 +26,9 @@ it.each([
     })
     await expect.poll(backend.failure).toBe(cause)
     await expect(writeKey(store, 'a\x00k', Uint8Array.of(2))).rejects.toMatchObject({ code: 'CLOSED', cause })
-  } finally {
     await store.close()
+    await (await start(path)).stop()
+  } finally {
     await rm(path, { recursive: true, force: true })
   }
 })

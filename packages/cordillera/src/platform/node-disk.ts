@@ -2,13 +2,14 @@ import { constants } from 'node:fs'
 import { type FileHandle, mkdir, open, readdir, rename, statfs, unlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { platform } from 'node:process'
-import { assert } from '@cordillera/base'
+import { assert, CordilleraError } from '@cordillera/base'
 import type { Disk, DiskFile } from '@cordillera/storage'
 
 /** A real directory as a `Disk`. It ignores subdirectories, and never retries a failed call. */
 export class NodeDisk implements Disk {
   readonly #path: string
   #handles: FileHandle[] = []
+  #isClosed = false
 
   private constructor(path: string) {
     this.#path = path
@@ -38,11 +39,11 @@ export class NodeDisk implements Disk {
     }
   }
 
-  rename(from: string, to: string): Promise<void> {
+  async rename(from: string, to: string): Promise<void> {
     return rename(this.#pathOf(from), this.#pathOf(to))
   }
 
-  remove(name: string): Promise<void> {
+  async remove(name: string): Promise<void> {
     return unlink(this.#pathOf(name))
   }
 
@@ -56,18 +57,21 @@ export class NodeDisk implements Disk {
     return bavail * bsize
   }
 
-  /** Closes the files that are still open, after their pending operations. */
+  /** Waits for pending operations on open files. No file can be changed afterwards. */
   async closeFiles(): Promise<void> {
+    this.#isClosed = true
     await Promise.allSettled(this.#handles.splice(0).map((handle) => handle.close()))
   }
 
   async #openHandle(path: string, flags: number): Promise<FileHandle> {
     const handle = await open(path, constants.O_RDWR | flags, 0o640)
     this.#handles = [...this.#handles.filter(({ fd }) => fd !== -1), handle]
+    if (this.#isClosed) await handle.close()
     return handle
   }
 
   #pathOf(name: string): string {
+    if (this.#isClosed) throw new CordilleraError('CLOSED')
     assert(/^[^/\\\0]+$/.test(name) && name !== '.' && name !== '..', 'expected a file name without a directory')
     return join(this.#path, name)
   }

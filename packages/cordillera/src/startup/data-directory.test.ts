@@ -42,9 +42,8 @@ describe('a data directory', () => {
   })
 
   it('stays locked if the owner file is missing or damaged', async () => {
-    const directory = await take(root)
-    await directory.release()
-    await directory.release()
+    await take(root)
+    await rm(join(root, 'run', 'owner.json'))
     await expect(take(root)).rejects.toThrow('another process')
     await writeFile(join(root, 'run', 'owner.json'), '{"pid":')
     await expect(take(root)).rejects.toThrow('another process')

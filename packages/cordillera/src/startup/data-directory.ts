@@ -3,7 +3,7 @@ import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
 import { IDENTITY_FILE, makeRoomToOpen } from '@cordillera/node'
-import type { Disk, StateEngine } from '@cordillera/storage'
+import type { StateEngine } from '@cordillera/storage'
 import { causeChain, messageOf } from '../errors.js'
 import { backupPath } from '../leveldb/copy-database.js'
 import { NodeDisk } from '../platform/node-disk.js'
@@ -15,7 +15,7 @@ import { NodeDisk } from '../platform/node-disk.js'
  * `run/owner.json` only serves to name the lock holder in error messages.
  */
 export class DataDirectory {
-  readonly identityDisk: Disk
+  readonly identityDisk: NodeDisk
   readonly logDisk: NodeDisk
   readonly #path: string
   readonly #openEngine: OpenEngine
@@ -23,7 +23,7 @@ export class DataDirectory {
 
   private constructor(
     path: string,
-    identityDisk: Disk,
+    identityDisk: NodeDisk,
     logDisk: NodeDisk,
     openEngine: OpenEngine,
     engine: EngineOrDamage,
@@ -69,10 +69,11 @@ export class DataDirectory {
     return this.#engine
   }
 
-  /** Closes all files and releases the lock, for when there is no running node to do so. */
+  /** Releases the lock last, so that a failed node cannot write under the next owner. */
   async close(): Promise<void> {
     await this.logDisk.closeFiles()
-    await this.release()
+    await this.identityDisk.closeFiles()
+    await unlink(join(this.#path, RUN, OWNER)).catch(() => {})
     await this.#closeEngine()
   }
 
@@ -96,11 +97,6 @@ export class DataDirectory {
     } finally {
       await lock.close()
     }
-  }
-
-  /** Removes the owner file. Only closing the engine releases the lock. */
-  async release(): Promise<void> {
-    await unlink(join(this.#path, RUN, OWNER)).catch(() => {})
   }
 }
 

@@ -1,4 +1,4 @@
-import { CordilleraError, type Logger } from '@cordillera/base'
+import { CordilleraError, type Logger, sleep } from '@cordillera/base'
 import { CordilleraNode, type NodeConfig, type NodePorts } from '@cordillera/node'
 import { defaultReplicasLimits } from '@cordillera/replicas'
 import { defaultTransportLimits, type TransportLimits, WebSocketTransport } from '@cordillera/rpc'
@@ -33,6 +33,7 @@ const OPEN_FILES_WANTED = 4_096
 /** Together, these must stay below the stop timeout in `start-command.ts`. */
 const HTTP_GRACE_MS = 5_000
 const DRAIN_TIMEOUT_MS = 5_000
+const CLOSE_TIMEOUT_MS = 3_000
 
 /**
  * Starts a node with a real disk, clock and sockets. Releases them if it fails.
@@ -116,10 +117,8 @@ export async function startInDirectory(
   )
   const stop = async (): Promise<void> => {
     await node.drain(DRAIN_TIMEOUT_MS)
-    await node.close()
-    // A failed node leaves its log open. Its disk may be stalled, so do not wait.
-    void logDisk.closeFiles()
-    await directory.release()
+    // A failed node leaves its files open. Its disk may be stalled, so limit the wait.
+    await node.close().finally(() => Promise.race([directory.close(), sleep(ports.clock, CLOSE_TIMEOUT_MS)]))
   }
   return { node, stop }
 }
