@@ -2,6 +2,7 @@ import { Buffer } from 'node:buffer'
 import { cp, mkdtemp, readdir, readFile, rm, truncate, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { setTimeout } from 'node:timers/promises'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { open } from './library/open.js'
 
@@ -194,4 +195,45 @@ it('opens with a damaged log once the loss is accepted', async () => {
     expect(await outcome(copy)).toBe('whole')
     await rm(copy, { recursive: true })
   }
+})
+
+it('notices a log that was cut off or deleted after a crash', async () => {
+  const running = join(root, 'running')
+  const db = open<string, Buffer>(running, { valueEncoding: 'buffer' })
+  for (let n = 0; n < KEYS; n++) await db.put(`key ${n}`, contentOf(n))
+  await setTimeout(300)
+  const cutOff = async (path: string): Promise<void> => {
+    const at = (await readFile(path)).indexOf(contentOf(45))
+    if (at >= 0) await truncate(path, at)
+  }
+  for (const how of [cutOff, corrupt.remove]) {
+    const copy = join(root, how.name)
+    await cp(running, copy, { recursive: true })
+    for (const name of await readdir(join(copy, 'log'))) await how(join(copy, 'log', name))
+    for (let i = 0; i < 2; i++) expect(await outcome(copy)).toBe('LOG_DAMAGED')
+    expect(await outcome(copy, true)).toBe(how === cutOff ? '45 left' : '0 left')
+  }
+  await db.close()
+})
+
+it('accepts writes after an older identity file was restored', async () => {
+  const copy = join(root, 'restored')
+  await cp(whole, copy, { recursive: true })
+  for (const value of ['first', 'second']) {
+    await cp(join(whole, 'identity'), join(copy, 'identity'))
+    const db = open(copy)
+    await db.put('key', value)
+    expect(await db.get('key')).toBe(value)
+    await db.close()
+  }
+})
+
+it('opens with a log that is older than the state once the loss is accepted', async () => {
+  const copy = join(root, 'rolled-back')
+  await cp(whole, copy, { recursive: true })
+  expect(await outcome(copy)).toBe('whole')
+  for (const name of ['log', 'progress']) await rm(join(copy, name), { recursive: true, force: true })
+  await cp(join(whole, 'log'), join(copy, 'log'), { recursive: true })
+  expect(await outcome(copy)).toBe('LOG_DAMAGED')
+  expect(await outcome(copy, true)).toBe('whole')
 })

@@ -16,6 +16,8 @@ export interface NodeConfig {
   /** Each range that is led here is compared with its other replicas about this often; see `RangeScrub`. */
   readonly scrubMs: number
   readonly log: { readonly segmentBytes: number; readonly cacheBytesMax?: number }
+  /** A batch of the log that was durable before this start. */
+  readonly knownBatch?: number
   readonly state?: Pick<StateStoreOptions, 'flushPartBytesMax' | 'memoryBytesMax'>
   /** The version of the program, for people. */
   readonly version: string

@@ -132,7 +132,7 @@ export class CordilleraNode {
       },
       onLogBytesMax: ({ groups }) => replicas?.retention.onLogBytesMax(groups),
     })
-    await restoreReplicas(opened, log)
+    await restoreReplicas(opened, log, config.knownBatch)
     const founding = new Founding(config, ports)
     // Until the node has an identity, it has no links and only answers other joining nodes.
     const onGuest = async (body: Uint8Array): Promise<Uint8Array> => {
@@ -289,6 +289,10 @@ export class CordilleraNode {
     const picture = await this.#reports.picture()
     const selected = selectDescriptors(picture.descriptors, filter)
     return { ranges: selected.map((descriptor) => describeRange(picture, descriptor)) }
+  }
+
+  get durableBatch(): number {
+    return this.#log.durableBatch
   }
 
   metrics(): NodeMetrics {

@@ -1,9 +1,12 @@
+import { rm } from 'node:fs/promises'
+import { join } from 'node:path'
 import { CordilleraError, type Logger } from '@cordillera/base'
 import { type NodeConfig, repairLogs, repairState } from '@cordillera/node'
 import { ClassicLevelEngine } from '../leveldb/classic-level-engine.js'
 import { copyDatabase } from '../leveldb/copy-database.js'
 import { SystemClock } from '../platform/system-clock.js'
 import { DataDirectory, type OpenEngine } from './data-directory.js'
+import { PROGRESS_FILE } from './progress-file.js'
 
 /**
  * Runs `start`. If it fails because stored data is damaged and the operator accepts the loss,
@@ -34,6 +37,7 @@ async function repair(part: 'log' | 'state', path: string, log: NodeConfig['log'
   try {
     const engine = await directory.openEngine({ anew: false })
     const ports = { ...directory, clock: new SystemClock(), logger }
+    if (part === 'log') await rm(join(path, PROGRESS_FILE), { force: true })
     if (part === 'log') logger.warn('log-repaired', { replicas: await repairLogs(engine, { log }, ports) })
     else logger.warn('state-repaired', { ...(await repairState(engine, { log }, ports)) })
   } finally {

@@ -2,6 +2,7 @@ import { CordilleraError, type Logger, sleep } from '@cordillera/base'
 import { CordilleraNode, type NodeConfig, type NodePorts } from '@cordillera/node'
 import { defaultReplicasLimits } from '@cordillera/replicas'
 import { defaultTransportLimits, type TransportLimits, WebSocketTransport } from '@cordillera/rpc'
+import type { SyncSample } from '@cordillera/storage'
 import { type Address, formatAddress } from '../config/address.js'
 import { readClusterSecret } from '../config/cluster-secret.js'
 import type { StartConfig } from '../config/start-config.js'
@@ -13,6 +14,7 @@ import { systemRandom } from '../platform/system-random.js'
 import { version } from '../version.js'
 import { startWithRepair } from './accept-damage.js'
 import { DataDirectory } from './data-directory.js'
+import { restoreProgress, trackProgress } from './progress-file.js'
 
 export interface StartedNode {
   readonly httpAddress: Address
@@ -111,10 +113,18 @@ export async function startInDirectory(
   ports: Omit<NodePorts, 'identityDisk' | 'logDisk' | 'openEngine'>,
 ): Promise<RunningNode> {
   const { identityDisk, logDisk } = directory
+  const knownBatch = await restoreProgress(identityDisk)
+  let onProgress: (() => void) | undefined
+  const onLogSync = (sample: SyncSample): void => {
+    if (sample.entries > 0) onProgress?.()
+    ports.observer?.onLogSync?.(sample)
+  }
+  const observer = { ...ports.observer, onLogSync }
   const node = await CordilleraNode.start(
-    { ...config, scrubMs: SCRUB_MS, version },
-    { ...ports, identityDisk, logDisk, openEngine: (how) => directory.openEngine(how) },
+    { ...config, knownBatch, scrubMs: SCRUB_MS, version },
+    { ...ports, observer, identityDisk, logDisk, openEngine: (how) => directory.openEngine(how) },
   )
+  onProgress = await trackProgress(identityDisk, node, ports.clock)
   const stop = async (): Promise<void> => {
     await node.drain(DRAIN_TIMEOUT_MS)
     // A failed node leaves its files open. Its disk may be stalled, so limit the wait.

@@ -56,7 +56,14 @@ export async function openState(
  * Throws `STATE_DAMAGED` if the state database lacks entries that the log has dropped, and no other
  * replica has them; `LOG_DAMAGED` if the log itself is damaged or missing.
  */
-export async function restoreReplicas({ state, lost }: OpenedState, log: RaftLog): Promise<void> {
+export async function restoreReplicas({ state, lost }: OpenedState, log: RaftLog, knownBatch = 0): Promise<void> {
+  if (log.recoveredBatch < knownBatch) {
+    // The log has lost its end. Where a replica has peers, they notice that.
+    for (const { replicaId } of [...state.replicas.values()].filter(isAlone)) {
+      const group = log.groups.get(replicaId) ?? log.createGroup(replicaId)
+      group.markDamaged()
+    }
+  }
   const outdated = [...state.replicas.values()].filter((replica) => {
     const group = log.groups.get(replica.replicaId)
     return group !== undefined && isOutdated(replica, group) && isAlone(replica)
@@ -88,7 +95,8 @@ export function hasLostLog(replica: ReplicaState, log: RaftLog): boolean {
   if (!isAlone(replica)) return false
   const group = log.groups.get(replica.replicaId)
   // A replica that has applied nothing may have no log yet.
-  return group === undefined ? replica.appliedIndex > 0 && !isRightHalf(replica) : group.damaged
+  if (group === undefined) return replica.appliedIndex > 0 && !isRightHalf(replica)
+  return group.damaged || group.hardState.term < replica.appliedTerm
 }
 
 /** The replicas that the state database had, according to the files beside it. */
