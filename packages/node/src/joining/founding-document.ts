@@ -32,6 +32,7 @@ export const hex128 = v.pipe(v.string(), v.regex(/^[0-9a-f]{32}$/))
 
 export const SHORT_TEXT_CHARS_MAX = 1024
 export const shortText = v.pipe(v.string(), v.maxLength(SHORT_TEXT_CHARS_MAX))
+export type NodeLocation = Infer<typeof locationSchema>
 export const locationSchema = v.object({ peerAddress: shortText, httpAddress: shortText, locality: shortText })
 export const foundingNodeSchema = v.object({ nodeId: schema.nodeId, ...locationSchema.entries })
 
@@ -76,6 +77,10 @@ function moreForSystem(nodeIds: readonly NodeId[], has: readonly NodeId[]): read
   if (all === has.length) return []
   const nodes = nodeIds.filter((nodeId) => !has.includes(nodeId))
   return initialPlacement({ rangeIds: [SYSTEM_RANGE_ID], nodes, replicas: all - has.length }).get(SYSTEM_RANGE_ID)!
+}
+
+export function locationOf({ peerAddress, httpAddress, locality }: NodeLocation): NodeLocation {
+  return { peerAddress, httpAddress, locality }
 }
 
 export function isFoundingNode({ nodes }: FoundingDocument, nodeId: NodeId): boolean {

@@ -19,6 +19,7 @@ class Network {
   readonly nodes = new Map<number, NodeMembership>()
   readonly addresses = new Map<number, ReadonlyMap<number, string>>()
   readonly up = new Set<string>()
+  readonly probes: object[] = []
   asks = 0
   isRegistryWritten = false
   /** Undefined: it cannot be read. */
@@ -58,7 +59,12 @@ class Network {
       },
       links,
       calls: new Calls(nodeId, links),
-      transport: { ask: () => Promise.reject(unreachable) },
+      transport: {
+        ask: (_address, body) => {
+          this.probes.push(JSON.parse(new TextDecoder().decode(body)))
+          return Promise.reject(unreachable)
+        },
+      },
       clock: this.clock,
       logger: silentLogger,
       peerFile: { keep: () => {} },
@@ -132,4 +138,11 @@ it('passes on the latest start of a node that it knows of, whoever told it', asy
     { nodeId: 3, incarnation: 4, peerAddress: 'told-3:1' },
   ])
   node.close()
+})
+
+it('sends its location, but no other configuration, when it probes for a missing peer', () => {
+  const network = new Network()
+  network.add(1).start()
+  const location = { peerAddress: 'new-1:1', httpAddress: '', locality: '' }
+  expect(network.probes[0]).toEqual({ join: 1, token: '0'.repeat(32), clusterId, seeks: 2, ...location })
 })

@@ -6,6 +6,7 @@ import type { PeerLinks, Transport } from '@cordillera/rpc'
 import { type Calls, defineCall } from '@cordillera/rpc'
 import type { NodeConfig } from '../config.js'
 import { addressesOf, type FoundedIdentity } from './founding.js'
+import { locationOf } from './founding-document.js'
 import { membersSchema, type NodeAddress } from './join-messages.js'
 import type { PeerFile } from './peer-file.js'
 import { PeerFinder } from './peer-finder.js'
@@ -53,7 +54,7 @@ export class NodeMembership {
     const { config, identity, transport, logger, remembered } = deps
     const addresses = addressesOf(config)
     this.#deps = deps
-    this.#finder = new PeerFinder({ transport, logger, identity, addresses, own: config })
+    this.#finder = new PeerFinder({ transport, logger, identity, addresses, own: locationOf(config) })
     this.#finder.learn(remembered, () => {})
     this.#registry = new NodeRegistry(deps)
     deps.calls.handle(EXCHANGE_ADDRESSES, (places) => this.onPlaces(places))
