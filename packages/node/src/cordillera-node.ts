@@ -33,10 +33,8 @@ import {
 import { RaftLog, StateStore } from '@cordillera/storage'
 import { Oracle, type Snapshots, type SystemRange, TimestampClient } from '@cordillera/timestamps'
 import * as v from 'valibot'
-import type { ClusterInfo, NodeInfo, RangeInfo } from './admin.js'
 import { encodeWelcome, isGreeting } from './clients/client-messages.js'
 import { ClientRequests } from './clients/client-requests.js'
-import { describeCluster, describeNode, describeRange, type RangeFilter, selectDescriptors } from './cluster-view.js'
 import type { NodeConfig, NodePorts } from './config.js'
 import { type FoundedIdentity, Founding } from './joining/founding.js'
 import { firstFreeIds } from './joining/founding-document.js'
@@ -44,35 +42,36 @@ import { createFoundingReplicas } from './joining/founding-replicas.js'
 import type { NodeAddress } from './joining/join-messages.js'
 import { NodeMembership } from './joining/node-membership.js'
 import { PeerFile } from './joining/peer-file.js'
-import { LatencyWindow } from './latency-window.js'
-import { type NodeMetrics, takeMetrics } from './metrics.js'
 import { nodeRangeCall } from './node-range-call.js'
-import { NodeReports } from './node-reports.js'
-import { whyUnready } from './readiness.js'
 import { ReplicatedIndexes } from './replicated-indexes.js'
-import { ServedRanges } from './served-ranges.js'
+import type { ClusterInfo, NodeInfo, RangeInfo } from './status/admin.js'
+import {
+  describeCluster,
+  describeNode,
+  describeRange,
+  type RangeFilter,
+  selectDescriptors,
+} from './status/cluster-view.js'
+import { LatencyWindow } from './status/latency-window.js'
+import { type NodeMetrics, takeMetrics } from './status/metrics.js'
+import { NodeReports } from './status/node-reports.js'
+import { whyUnready } from './status/readiness.js'
+import { ServedRanges } from './status/served-ranges.js'
 import { openState, restoreReplicas } from './store/open-state.js'
-import { RosterKeeper } from './store/replica-roster.js'
+import { RosterFile } from './store/replica-roster.js'
 import { SpaceMeter } from './store/space-meter.js'
-import { StoreGossip } from './store-gossip.js'
-
-/**
- * One node: everything below it put together from ports, in one place, from top to bottom.
- *
- * Start: the state database is opened first (with it the directory's lock), then the log; then the node listens, for
- * founding only; then it has an identity, counted up to a new incarnation; only then replicas exist and peers are met.
- * A failure of the disk, or a broken invariant, stops everything and resolves {@link failed}.
- */
+import { StoreGossip } from './store/store-gossip.js'
 
 const SECOND_MS = 1_000
-/** So long cursors may take to come back when all processes were killed. */
+/** How long HTTP cursors have to reclaim their snapshots after the whole cluster restarts. */
 const CURSORS_RETURN_MS = 5_000
-/** How often the disk's free room is measured: much less than it takes to fill the reserve. */
-const SPACE_MS = 500
+/** Must be much shorter than the time it takes to fill the disk reserve. */
+const SPACE_CHECK_MS = 500
 
 /** Asks a peer not to hand leaderships back to the caller. A lost call only costs time. */
 const DRAINING = defineCall({ name: 'draining', request: v.null(), reply: schema.nothing })
 
+/** Builds a node from its ports, and owns its timers and lifecycle. */
 export class CordilleraNode {
   readonly identity: FoundedIdentity
   readonly router: Router
@@ -81,8 +80,9 @@ export class CordilleraNode {
   readonly placement: PlacementClient
   /** Active only while this node leads the system range. */
   readonly driver: PlacementDriver
-  /** Resolves when the store has stopped itself, with the reason. */
+  /** Resolves with the cause if a disk failure or a broken invariant stops the node. */
   readonly failed: Promise<Error>
+  readonly metrics: () => NodeMetrics
   readonly #ports: NodePorts
   readonly #log: RaftLog
   readonly #state: StateStore
@@ -95,7 +95,7 @@ export class CordilleraNode {
   readonly #leaderPlacement: LeaderPlacement
   readonly #heartbeats: Heartbeats
   readonly #served: ServedRanges
-  /** As the placement driver said last. */
+  /** From the placement driver's last heartbeat reply. */
   #membership = 'member'
   readonly #storeGossip: StoreGossip
   readonly #space: SpaceMeter
@@ -103,15 +103,16 @@ export class CordilleraNode {
   readonly #sweeps = new SweepPace()
   readonly #replicatedIndexes: ReplicatedIndexes
   readonly #reports: NodeReports
-  readonly #roster: RosterKeeper
+  readonly #roster: RosterFile
   #timers: Timer[] = []
   #phase: 'running' | 'draining' | 'closed' = 'running'
   #onFailed: (error: Error) => void = () => {}
 
-  /** Resolves once the node has an identity and its replicas are open: after founding, which may take for ever. */
+  /** Resolves once the node belongs to a cluster and its replicas are open. Has no timeout. */
   static async start(config: NodeConfig, ports: NodePorts): Promise<CordilleraNode> {
     const { clock, logger, transport } = ports
     const hashSeed = ports.random.u32()
+    // The state database opens first, because it locks the directory.
     const opened = await openState(ports, (engine) =>
       StateStore.open({ engine, clock, logger, hashSeed, ...config.state }),
     )
@@ -171,7 +172,7 @@ export class CordilleraNode {
     this.#log = log
     this.#state = state
     this.#links = links
-    this.#roster = new RosterKeeper(ports.identityDisk, logger)
+    this.#roster = new RosterFile(ports.identityDisk, logger)
     this.#load = new LoadMeter(random)
     this.failed = new Promise((resolve) => {
       this.#onFailed = resolve
@@ -233,12 +234,7 @@ export class CordilleraNode {
     this.#leaderPlacement = new LeaderPlacement(core)
     this.#storeGossip = new StoreGossip(core)
     this.#replicatedIndexes = new ReplicatedIndexes(calls, replicas)
-    this.#space = new SpaceMeter({
-      ...core,
-      disk: ports.logDisk,
-      ballastDisk: ports.identityDisk,
-      isClosed: () => this.#phase === 'closed',
-    })
+    this.#space = new SpaceMeter({ ...core, ports, isClosed: () => this.#phase === 'closed' })
     this.operations = new RangeOperations({
       ...core,
       ...firstFreeIds(document),
@@ -250,14 +246,8 @@ export class CordilleraNode {
     const { operations } = this
     const table = new SystemTable({ router, clock })
     const ids = new IdAllocator({ router, clock, name: 'operator', first: 1 })
-    const cluster = {
-      ...core,
-      operations,
-      finder: operations.finder,
-      table,
-      members: this.#members,
-      load: this.#load,
-    }
+    const { finder } = operations
+    const cluster = { ...core, operations, finder, table, members: this.#members, load: this.#load }
     this.driver = new PlacementDriver({ ...cluster, ids, founded: document.descriptors })
     new DriverCommands({ ...cluster, driver: this.driver })
     this.placement = new PlacementClient(cluster)
@@ -270,48 +260,33 @@ export class CordilleraNode {
       version: config.version,
       membership: () => (this.#phase === 'draining' ? 'draining' : this.#membership),
     })
+    this.metrics = () => takeMetrics({ ...core, log, timestamps: this.#timestamps })
     calls.handle(DRAINING, (_, from) => void replicas.leaderships.drainingNodes.add(from))
   }
 
-  // --- for people ---
-
   async cluster(): Promise<ClusterInfo> {
-    return describeCluster(await this.#reports.picture())
+    return describeCluster(await this.#reports.view())
   }
 
   async nodes(): Promise<NodeInfo[]> {
-    const picture = await this.#reports.picture()
-    return picture.registered.map((node) => describeNode(picture, node))
+    const view = await this.#reports.view()
+    return view.registered.map((node) => describeNode(view, node))
   }
 
-  /** The ranges that fit the filter, in key order. */
   async ranges(filter: RangeFilter): Promise<{ ranges: RangeInfo[] }> {
-    const picture = await this.#reports.picture()
-    const selected = selectDescriptors(picture.descriptors, filter)
-    return { ranges: selected.map((descriptor) => describeRange(picture, descriptor)) }
+    const view = await this.#reports.view()
+    const selected = selectDescriptors(view.descriptors, filter)
+    return { ranges: selected.map((descriptor) => describeRange(view, descriptor)) }
   }
 
   get durableBatch(): number {
     return this.#log.durableBatch
   }
 
-  metrics(): NodeMetrics {
-    return takeMetrics({
-      timestamps: this.#timestamps,
-      log: this.#log,
-      state: this.#state,
-      replicas: this.#replicas,
-      router: this.router,
-      links: this.#links,
-    })
-  }
-
-  /** Whether it is registered, every range known here has a leader that it can reach, and nobody has asked to drain it. */
   isReady(): boolean {
     return this.whyUnready() === undefined
   }
 
-  /** For a person; undefined when it is ready. */
   whyUnready(): string | undefined {
     return whyUnready({
       phase: this.#phase,
@@ -321,12 +296,7 @@ export class CordilleraNode {
     })
   }
 
-  // --- lifecycle ---
-
-  /**
-   * Takes no new work, answers what is under way and hands every leadership to a reachable peer. Resolves when that is
-   * done, or could not be within `timeoutMs`.
-   */
+  /** Refuses new work, finishes pending requests and transfers all leaderships, or times out. */
   async drain(timeoutMs: number): Promise<void> {
     if (this.#phase !== 'running') return
     this.#phase = 'draining'
@@ -339,7 +309,7 @@ export class CordilleraNode {
     logger.info('drained')
   }
 
-  /** Flushes the state, seals the log and closes everything. Idempotent. Does not hand leaderships over: drain first. */
+  /** Flushes the state and seals the log. Idempotent. Drain first to transfer leaderships. */
   async close(): Promise<void> {
     if (this.#phase === 'closed') return
     this.#stop()
@@ -350,22 +320,21 @@ export class CordilleraNode {
   }
 
   #begin(): void {
-    const { identity } = this
-    const { nodeId, document, clusterId, incarnation } = identity
+    const { nodeId, document, clusterId, incarnation } = this.identity
+    const { clock, random, logger } = this.#ports
     this.router.learn(document.descriptors)
     this.router.learn(this.#replicas.descriptors())
     const { recoveredBatch } = this.#log
-    this.#links.identify({ clusterId, nodeId, incarnation }, { recoveredBatch, nonce: this.#ports.random.u32() })
+    this.#links.identify({ clusterId, nodeId, incarnation }, { recoveredBatch, nonce: random.u32() })
     this.#space.measure()
-    const { clock } = this.#ports
     this.#timers = [
       everyTick(clock, SECOND_MS, () => this.#onSecond()),
-      everyTick(clock, SPACE_MS, () => this.#space.measure()),
+      everyTick(clock, SPACE_CHECK_MS, () => this.#space.measure()),
     ]
     this.#members.start()
     this.#timestamps.start()
     this.#leaderPlacement.onStart()
-    this.#ports.logger.info('node-started', {
+    logger.info('node-started', {
       clusterId,
       nodeId,
       incarnation,
@@ -386,7 +355,7 @@ export class CordilleraNode {
     this.#replicas.close()
   }
 
-  /** The store must not go on: everything stops where it is, and nothing more is acknowledged. */
+  /** Stops the node at once. It acknowledges nothing afterwards. */
   fail(cause: unknown): void {
     if (this.#phase === 'closed') return
     const error = cause instanceof Error ? cause : new InvariantViolation(String(cause))
@@ -402,10 +371,12 @@ export class CordilleraNode {
     const { clock } = this.#ports
     const replicas = this.#replicas
     const calls = this.#calls
-    const places = () => this.#members.places()
+    const memberAddresses = () => this.#members.memberAddresses()
     const handlers: PeerHandlers = {
       onGuest: async (body) =>
-        isGreeting(body) ? encodeWelcome({ clusterId: identity.clusterId, members: places() }) : founding.onGuest(body),
+        isGreeting(body)
+          ? encodeWelcome({ clusterId: identity.clusterId, members: memberAddresses() })
+          : founding.onGuest(body),
       onRaft: (from, rangeId, message) => replicas.dispatcher.onRaft(from, rangeId, message),
       onRangeRequest: (_from, request, reply) => replicas.executeForeign(request, reply),
       onSnapshot: (from, message) => replicas.dispatcher.onSnapshot(from, message),
@@ -416,17 +387,13 @@ export class CordilleraNode {
       onOutdated: (by, detail) => this.fail(outdated(by, detail)),
       onFatal: (error) => this.fail(error),
     }
-    this.#links.attach(handlers, new ClientRequests({ calls, replicas, router, snapshots, clock, places }))
-    const admissions = new Admissions({
-      router,
-      clock,
-      first: firstFreeIds(identity.document).firstNodeId,
-    })
+    this.#links.attach(handlers, new ClientRequests({ calls, replicas, router, snapshots, clock, memberAddresses }))
+    const admissions = new Admissions({ router, clock, first: firstFreeIds(identity.document).firstNodeId })
     founding.admitWith((token) => admissions.admit(token))
   }
 
   #onSecond(): void {
-    // Where no group writes, nobody else is told.
+    // An idle store has no write that would report the failure.
     const failure = this.#log.failure ?? this.#state.failure
     if (failure !== undefined) this.fail(failure)
     if (this.#phase === 'closed') return
@@ -457,7 +424,6 @@ export class CordilleraNode {
     if (node !== this.identity.nodeId) void this.#calls.tryAsk(node, DRAINING, null)
   }
 
-  /** The placement driver is there, and balances leaderships: nobody else is to. */
   #onHeartbeatAnswer({ membership, settings }: HeartbeatAnswer): void {
     this.#membership = membership
     if (settings !== undefined) {
@@ -483,6 +449,6 @@ export class CordilleraNode {
 
 function outdated(by: NodeId, detail: string): CordilleraError {
   return new CordilleraError('DIRECTORY_INVALID', {
-    detail: `node ${by} knows a later state of this node than its data directory has: ${detail}. An old copy was restored, the directory was copied, or the log lost its end. Empty the directory`,
+    detail: `node ${by} knows a later state of this node than its data directory has: ${detail}. An old copy was restored, the directory was copied, or the log was truncated. Empty the directory`,
   })
 }

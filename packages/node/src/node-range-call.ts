@@ -3,18 +3,18 @@ import type { Replicas } from '@cordillera/replicas'
 import type { PeerLinks, RangeCall, RangeRequest } from '@cordillera/rpc'
 
 /**
- * A node's way to replicas: its own in this process, the others over the links.
+ * Sends range requests to local replicas directly, and to remote ones over the links.
  *
- * A read that leaves brings the term of this node's own replica of the range, as it is now, after the read has come: that may
- * be all that its leader needs to answer (`replicas/src/replica-reads.ts`). A write may bring its timestamp, or what saves its leader
- * a question for one (`replicas/src/piggybacked-timestamps.ts`).
+ * An outgoing read carries the local replica's term, sampled after the read arrived. That may be
+ * all the confirmation its leader needs. An outgoing write may carry a timestamp, or a confirmation
+ * for the oracle (`replicas/src/piggybacked-timestamps.ts`).
  */
 export function nodeRangeCall(
   self: NodeId,
   replicas: () => Pick<Replicas, 'execute' | 'replica' | 'piggybacked'>,
   links: Pick<PeerLinks, 'call' | 'isUp'>,
 ): RangeCall {
-  const vouched = (node: NodeId, request: RangeRequest): RangeRequest => {
+  const annotate = (node: NodeId, request: RangeRequest): RangeRequest => {
     if (request.kind === 'write') {
       const piggyback = links.isUp(node) ? replicas().piggybacked.onLeaving(node, request.count) : undefined
       if (piggyback === undefined) return request
@@ -30,7 +30,7 @@ export function nodeRangeCall(
     self,
     isUp: (node) => links.isUp(node),
     send: (node, request, onReply) => {
-      if (node !== self) return links.call(node, vouched(node, request), onReply)
+      if (node !== self) return links.call(node, annotate(node, request), onReply)
       replicas().execute(request, onReply)
       return true
     },

@@ -35,7 +35,7 @@ async function repair(part: 'log' | 'state', path: string, log: NodeConfig['log'
     part === 'log' ? ClassicLevelEngine.open : (state) => ClassicLevelEngine.repair(state, () => copyDatabase(state))
   const directory = await DataDirectory.take(path, { http: '', peer: '' }, openEngine)
   try {
-    const engine = await directory.openEngine({ anew: false })
+    const engine = await directory.openEngine({ replace: false })
     const ports = { ...directory, clock: new SystemClock(), logger }
     if (part === 'log') await rm(join(path, PROGRESS_FILE), { force: true })
     if (part === 'log') logger.warn('log-repaired', { replicas: await repairLogs(engine, { log }, ports) })

@@ -62,9 +62,9 @@ export class DataDirectory {
     return names.includes(STATE) || names.includes(IDENTITY_FILE)
   }
 
-  /** Rejects with `STATE_DAMAGED`. With `anew`, first replaces the database with an empty one. */
-  async openEngine({ anew }: { readonly anew: boolean }): Promise<StateEngine> {
-    if (anew) this.#engine = await this.#replaceEngine()
+  /** Rejects with `STATE_DAMAGED`. With `replace`, first replaces the database with an empty one. */
+  async openEngine({ replace }: { readonly replace: boolean }): Promise<StateEngine> {
+    if (replace) this.#engine = await this.#replaceEngine()
     if (this.#engine instanceof CordilleraError) throw this.#engine
     return this.#engine
   }

@@ -12,7 +12,7 @@ export type Welcome = Infer<typeof welcomeSchema>
 const welcomeSchema = v.object({ clusterId: hex128, members: membersSchema })
 
 export function isGreeting(bytes: Uint8Array): boolean {
-  return bytes.length === GREETING.length && bytes.every((byte, i) => byte === GREETING[i])
+  return Buffer.compare(bytes, GREETING) === 0
 }
 
 export function encodeWelcome(welcome: Welcome): Uint8Array {
@@ -33,8 +33,8 @@ export const NEW_TIMESTAMP = defineCall({
 export const ADDRESSES = defineCall({ name: 'addresses', request: v.null(), reply: membersSchema, allowed: 'clients' })
 
 /** `leader` is 0 if it is unknown. */
-export type LedRange = Infer<typeof ledRange>
-const ledRange = v.object({ descriptor: schema.descriptor, leader: schema.count })
+export type RangeWithLeader = Infer<typeof rangeWithLeader>
+const rangeWithLeader = v.object({ descriptor: schema.descriptor, leader: schema.count })
 
 export const RANGES_MAX = 1_000
 
@@ -42,7 +42,7 @@ export const RANGES_MAX = 1_000
 export const RANGES = defineCall({
   name: 'ranges',
   request: v.string(),
-  reply: v.pipe(v.array(ledRange), v.maxLength(RANGES_MAX)),
+  reply: v.pipe(v.array(rangeWithLeader), v.maxLength(RANGES_MAX)),
   encodeReply: (ranges) =>
     ranges.map(({ descriptor, leader }) => ({ descriptor: encodeDescriptor(descriptor), leader })),
   allowed: 'clients',

@@ -53,7 +53,7 @@ beforeEach(() => {
       close: () => held.pop(),
     },
     calls: new Calls(1, { isUp: () => false, ask: () => expect.unreachable() }),
-    places: () => [{ nodeId: 1, incarnation: 1, peerAddress: 'a:1' }],
+    memberAddresses: () => [{ nodeId: 1, incarnation: 1, peerAddress: 'a:1' }],
   })
 })
 
@@ -94,13 +94,13 @@ const lock = {
 } as const
 
 describe('a client', () => {
-  it('reads and writes as a node does, in sessions of clients', () => {
+  it('can read, and write in a client session', () => {
     const requests = [write(own), deletions(512), read, { ...read, keys: Array(512).fill('a\x00k') }]
     expect(requests.map(ask)).toEqual(Array(4).fill(written))
     expect(executed).toEqual(requests)
   })
 
-  it('takes every step of its own transactions', () => {
+  it('can send every step of its own transactions', () => {
     const ofTransaction = (['stage', 'commit', 'forget'] as const).map((step) => ({ step, transaction }))
     const resolve = { step: 'resolve', transaction, version: 9, keys: ['a\x00k'] } as const
     const abort = { step: 'abort', begunAfter: 3, transaction } as const
@@ -108,14 +108,14 @@ describe('a client', () => {
     for (const step of steps) expect(ask(transact(step))).toEqual(written)
   })
 
-  it('reads at a timestamp that was given out, which is held meanwhile, and at no other', () => {
+  it('can only read at an issued timestamp, which is released afterwards', () => {
     expect(ask({ ...read, at: NEWEST })).toEqual(written)
     expect(ask({ ...read, at: NEWEST + 1 })).toMatchObject({ kind: 'refused', reason: 'snapshot-expired' })
     expect(executed).toHaveLength(1)
     expect(held).toEqual([])
   })
 
-  it('asks the oracle in its own name, and is no voter', () => {
+  it('asks the oracle under its own id and cannot confirm leadership', () => {
     ask(timestamps)
     expect(executed).toEqual([{ ...timestamps, nodeId: CLIENT, replicaId: 0, term: 0 }])
   })
@@ -123,29 +123,32 @@ describe('a client', () => {
   it.each<[string, RangeRequest]>([
     ["a write in a node's session", write({ nodeId: 1, incarnation: 1 })],
     ['a write without a session', write({ nodeId: 0, incarnation: 0 })],
-    ['a write that counts wrong', write({ nodeId: CLIENT, incarnation: 1 }, 2, 5)],
+    ['a write with a wrong count', write({ nodeId: CLIENT, incarnation: 1 }, 2, 5)],
     ['a write to the system range', write({ nodeId: CLIENT, incarnation: 1 }, 1)],
-    ['a write of nothing', deletions(0)],
-    ['a write of more than a router sends', deletions(513)],
+    ['an empty write', deletions(0)],
+    ['an oversized write', deletions(513)],
     [
       "a step of a node's transaction",
       transact({ step: 'abort', begunAfter: 0, transaction: { ...transaction, nodeId: 1 } }),
     ],
-    ["a step of another session's", transact({ step: 'commit', transaction: { ...transaction, incarnation: 6 } })],
-    ['a home in the system range', transact({ ...lock, primaryKey: '\x00oracle' })],
-    ['a participant in the system range', transact({ ...lock, secondaryKeys: ['b\x00k', '\x00oracle'] })],
-    ['a block of noise', { kind: 'write', rangeId: 2, count: 1, block: Buffer.from('noise') }],
-    ['a read of more than a router sends', { ...read, keys: Array(513).fill('a\x00k') }],
+    [
+      "a step of another session's transaction",
+      transact({ step: 'commit', transaction: { ...transaction, incarnation: 6 } }),
+    ],
+    ['a primary key in the system range', transact({ ...lock, primaryKey: '\x00oracle' })],
+    ['a secondary key in the system range', transact({ ...lock, secondaryKeys: ['b\x00k', '\x00oracle'] })],
+    ['a malformed block', { kind: 'write', rangeId: 2, count: 1, block: Buffer.from('noise') }],
+    ['an oversized read', { ...read, keys: Array(513).fill('a\x00k') }],
     ['a read of the system range', { ...read, rangeId: 1 }],
-    ["a follower's question", { kind: 'index', rangeId: 2, at: 0 }],
-    ['timestamps without end', { ...timestamps, count: 2 ** 40 }],
-    ['timestamps of another range', { ...timestamps, rangeId: 2 }],
-  ])('ends its connection by %s', (_what, request) => {
+    ['a read index request', { kind: 'index', rangeId: 2, at: 0 }],
+    ['too many timestamps', { ...timestamps, count: 2 ** 40 }],
+    ['a timestamp request to another range', { ...timestamps, rangeId: 2 }],
+  ])('is disconnected for %s', (_what, request) => {
     expect(() => ask(request)).toThrow(expect.objectContaining({ code: 'CORRUPT' }))
     expect(executed).toEqual([])
   })
 
-  it('learns ranges from a key on, nodes, and a time to begin at; nothing else', async () => {
+  it('can fetch ranges, addresses and a timestamp, but cannot make node calls', async () => {
     const ranges = v.parse(RANGES.reply, await requests.onAsk(CLIENT, 'ranges', 'c'))
     expect(ranges.map(({ descriptor, leader }) => [descriptor.rangeId, leader])).toEqual([
       [2, 3],

@@ -12,79 +12,70 @@ import { defaultRouterLimits, type Router } from '@cordillera/router'
 import type { Calls, ClientHandlers, RangeReply, RangeRequest, TimestampsRequest, WriteRequest } from '@cordillera/rpc'
 import type { Snapshots } from '@cordillera/timestamps'
 import type { NodeAddress } from '../joining/join-messages.js'
-import { ADDRESSES, type LedRange, NEW_TIMESTAMP, RANGES, RANGES_MAX } from './client-messages.js'
+import { ADDRESSES, NEW_TIMESTAMP, RANGES, RANGES_MAX, type RangeWithLeader } from './client-messages.js'
 
-/**
- * Serves clients that speak to this node themselves, as if it asked its own replicas for them, and holds them to what a client may
- * say: whatever reaches a replica from here is something that an honest router could have sent.
- *
- * - Writes are those of a client's session, and go to ranges of keyspaces: the system range is the nodes' own. So are the transactions
- *   that they are parts of: a router takes part in none but its own, and what others leave behind is for the leaders of ranges to end.
- * - A timestamp to read at was given out: a range gives no write a version below one that was read at, and would stop for ever at
- *   one from the future.
- * - Of the oracle a client asks in its own name, and for no vote.
- *
- * What breaks this is `CORRUPT`, and ends the connection.
- */
 export interface ClientRequestsDeps {
   readonly replicas: Pick<Replicas, 'execute'>
   readonly router: Pick<Router, 'descriptors' | 'leaderOf'>
   readonly snapshots: Pick<Snapshots, 'open' | 'close'>
   readonly calls: Calls
   readonly clock: Clock
-  places(): readonly NodeAddress[]
+  memberAddresses(): readonly NodeAddress[]
 }
 
 type Reply = (reply: RangeReply) => void
 
-/** Snapshots that a client opens in one turn. */
+/** The most snapshots that a client may open in one turn. */
 const TIMESTAMPS_MAX = 65_536
-/** Commands of a write, and keys of a read: as many as a client's router sends at once. */
 const OPERATIONS_MAX = defaultRouterLimits.requestOperationsMax
-/** Of a page. */
 const SCAN_BYTES_MAX = 16 * 1024 * 1024
 const TIMESTAMP_MS = 5_000
 const EXPIRED: RangeReply = { kind: 'refused', reason: 'snapshot-expired', leader: 0, descriptors: [] }
 const NOT_READY: RangeReply = { ...EXPIRED, reason: 'not-ready' }
 
+/**
+ * Validates requests from `connect()` clients, so that replicas only see what a correct router
+ * could have sent. An invalid request throws `CORRUPT`, which closes the connection.
+ *
+ * - A write must use a client session and stay out of the system range.
+ * - A transaction step must belong to that session. Only leaders finish abandoned transactions.
+ */
 export class ClientRequests implements ClientHandlers {
   readonly onAsk: Calls['onAsk']
   readonly #deps: ClientRequestsDeps
 
   constructor(deps: ClientRequestsDeps) {
     this.#deps = deps
-    const { calls, places } = deps
+    const { calls, memberAddresses } = deps
     this.onAsk = calls.onAsk
     calls.handle(NEW_TIMESTAMP, () => this.#newTimestamp())
-    calls.handle(ADDRESSES, places)
+    calls.handle(ADDRESSES, memberAddresses)
     calls.handle(RANGES, (key) => this.#rangesFrom(key))
   }
 
   onRangeRequest(client: NodeId, request: RangeRequest, reply: Reply): void {
     const { replicas } = this.#deps
     if (request.kind === 'timestamps') {
-      replicas.execute(inNameOf(client, request), reply)
+      replicas.execute(asClientRequest(client, request), reply)
       return
     }
     if (request.rangeId === SYSTEM_RANGE_ID) throw refused('clients may not use the system range')
-    if (request.kind === 'index') throw refused('followers ask for indexes')
-    if (request.kind === 'read' && request.keys.length > OPERATIONS_MAX) throw refused('a read of too many keys')
-    if (request.kind === 'scan' && request.bytesMax > SCAN_BYTES_MAX) throw refused('a page that is too large')
-    if (request.kind === 'write') {
-      checkWrite(request)
-      replicas.execute(request, reply)
-    } else if (request.at === 0) replicas.execute(request, reply)
+    if (request.kind === 'index') throw refused('only followers may ask for a read index')
+    if (request.kind === 'read' && request.keys.length > OPERATIONS_MAX) throw refused('the read has too many keys')
+    if (request.kind === 'scan' && request.bytesMax > SCAN_BYTES_MAX) throw refused('the scan page is too large')
+    if (request.kind === 'write') checkWrite(request)
+    if (request.kind === 'write' || request.at === 0) replicas.execute(request, reply)
     else this.#atSnapshot(request.at, reply, (done) => replicas.execute(request, done))
   }
 
-  /** The snapshot is open here for as long as it is read: what this node does not know yet, the oracle does. */
+  /**
+   * Holds a snapshot open during the read, which also checks that the oracle has issued `at`. A
+   * range never writes below a version it has served, so a future one would block it forever.
+   */
   #atSnapshot(at: Version, reply: Reply, read: (done: Reply) => void): void {
     const { snapshots, clock } = this.#deps
     snapshots.open(at, clock.now() + TIMESTAMP_MS, (error) => {
-      if (error !== undefined) {
-        reply(error.code === 'BAD_REQUEST' ? EXPIRED : NOT_READY)
-        return
-      }
+      if (error !== undefined) return reply(error.code === 'BAD_REQUEST' ? EXPIRED : NOT_READY)
       read((answer) => {
         snapshots.close(at, false)
         reply(answer)
@@ -96,19 +87,16 @@ export class ClientRequests implements ClientHandlers {
     const { snapshots, clock } = this.#deps
     return new Promise((resolve, reject) => {
       snapshots.open(0, clock.now() + TIMESTAMP_MS, (error, at) => {
-        if (error !== undefined) {
-          reject(error)
-          return
-        }
+        if (error !== undefined) return reject(error)
         snapshots.close(at, false)
         resolve(at)
       })
     })
   }
 
-  #rangesFrom(key: string): LedRange[] {
+  #rangesFrom(key: string): RangeWithLeader[] {
     const { router } = this.#deps
-    const found: LedRange[] = []
+    const found: RangeWithLeader[] = []
     for (const descriptor of router.descriptors()) {
       if (descriptor.end !== null && descriptor.end <= key) continue
       found.push({ descriptor, leader: router.leaderOf(descriptor.rangeId) })
@@ -119,30 +107,30 @@ export class ClientRequests implements ClientHandlers {
 }
 
 function checkWrite({ block, count, piggyback }: WriteRequest): void {
-  if (piggyback !== undefined) throw refused('a write with a timestamp')
+  if (piggyback !== undefined) throw refused('clients may not set write timestamps')
   const steps: TransactionStep[] = []
   const header = checkWriteBlock(block, steps)
-  if (header.count !== count) throw refused('a write that counts its commands wrong')
-  if (count === 0 || count > OPERATIONS_MAX) throw refused(`a write of ${count} commands`)
-  if (!isClientId(header.session.nodeId)) throw refused("a write in a node's session")
+  if (header.count !== count) throw refused('the write has a wrong command count')
+  if (count === 0 || count > OPERATIONS_MAX) throw refused(`a write cannot have ${count} commands`)
+  if (!isClientId(header.session.nodeId)) throw refused("clients may not use a node's session")
   for (const step of steps) checkStep(step, header.session)
 }
 
-/** Whose transaction it is, and that none of its keys, which nodes may follow later, leads them to the system range. */
+/** Also checks the primary and secondary keys, because nodes follow them to resolve intents. */
 function checkStep(step: TransactionStep, { nodeId, incarnation }: Session): void {
   if ('transaction' in step) {
     const { transaction } = step
     const isOwn = transaction.nodeId === nodeId && transaction.incarnation === incarnation
-    if (!isOwn) throw refused("a step of another's transaction")
+    if (!isOwn) throw refused('the transaction belongs to another session')
   }
   const named = step.step === 'lock' ? [step.primaryKey, ...step.secondaryKeys] : []
   for (const key of [...named, ...keysOfStep(step)]) {
-    if (key < SYSTEM_SPAN.end) throw refused("a transaction over the system's keys")
+    if (key < SYSTEM_SPAN.end) throw refused('the transaction includes system keys')
   }
 }
 
-/** A client has no replica whose term could confirm the oracle. */
-function inNameOf(client: NodeId, request: TimestampsRequest): TimestampsRequest {
+/** A client has no replica, so it must not confirm the oracle's leadership. */
+function asClientRequest(client: NodeId, request: TimestampsRequest): TimestampsRequest {
   if (request.rangeId !== SYSTEM_RANGE_ID || request.count > TIMESTAMPS_MAX) throw refused('too many timestamps')
   return { ...request, nodeId: client, replicaId: 0, term: 0 }
 }

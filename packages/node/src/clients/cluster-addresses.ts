@@ -1,15 +1,10 @@
 import { type Clock, CordilleraError, type Logger, type NodeId, sleep, type Timer } from '@cordillera/base'
 import type { Calls, PeerLinks, Transport } from '@cordillera/rpc'
 import type { NodeAddress } from '../joining/join-messages.js'
-import { ADDRESSES, decodeWelcome, GREETING, type Welcome } from './client-messages.js'
+import { ADDRESSES, decodeWelcome, GREETING } from './client-messages.js'
 
-/**
- * Where the nodes of a cluster listen, as a client knows it: first from whoever answers at the addresses that it was given, then from
- * the nodes that it is connected to, again and again. A cluster that comes back elsewhere is found through any node whose address
- * is still what somebody said last.
- */
 export interface ClusterAddressesDeps {
-  /** `host:port`, as they were given; one at least. */
+  /** At least one seed, as `host:port`. */
   readonly addresses: readonly string[]
   readonly transport: Pick<Transport, 'ask'>
   readonly calls: Calls
@@ -20,10 +15,13 @@ export interface ClusterAddressesDeps {
 
 const GREETING_MS = 2_000
 const RETRY_MS = 100
-/** How often nodes are asked, and how often while one that should be there is not connected. */
 const REFRESH_MS = 10_000
-const MISSING_MS = 1_000
+const REFRESH_IF_MISSING_MS = 1_000
 
+/**
+ * Tracks the addresses of a cluster's nodes for a client. It starts from the seed addresses, then
+ * polls connected nodes. If the cluster moves, one unchanged address is enough to find it again.
+ */
 export class ClusterAddresses {
   readonly #deps: ClusterAddressesDeps
   #clusterId = ''
@@ -38,17 +36,17 @@ export class ClusterAddresses {
   }
 
   /**
-   * Resolves with the cluster's id once a node has answered. Rejects with HANDSHAKE_REFUSED when one does not want this client
-   * (another secret, another version), and with UNAVAILABLE when none has answered by the deadline.
+   * Resolves to the cluster id once a node answers. Rejects with `HANDSHAKE_REFUSED` for a wrong
+   * secret or protocol version, and with `UNAVAILABLE` at the deadline.
    */
   async find(deadlineMs: number): Promise<string> {
     const { clock, addresses } = this.#deps
     for (;;) {
       const error = await this.#greet()
       if (error === undefined) break
-      if (isFinal(error)) throw error
+      if (isPermanent(error)) throw error
       if (clock.now() >= deadlineMs || this.#isClosed) {
-        const detail = `no node of a cluster answers at ${addresses.join(', ')}: ${messageOf(error)}`
+        const detail = `no cluster node answers at ${addresses.join(', ')}: ${messageOf(error)}`
         throw new CordilleraError('UNAVAILABLE', { detail, cause: error })
       }
       await sleep(clock, RETRY_MS)
@@ -57,18 +55,17 @@ export class ClusterAddresses {
     return this.#clusterId
   }
 
-  /** Has the nodes found dialled. To be called once the links know who this client is. */
+  /** Connects to all known nodes. Call `links.identify` first. */
   dial(): void {
     if (this.#isClosed) return
     this.#deps.links.setPeers(new Map(this.#members.map(({ nodeId, peerAddress }) => [nodeId, peerAddress])))
   }
 
-  /** The nodes that are connected. */
   up(): NodeId[] {
     return this.#members.map(({ nodeId }) => nodeId).filter((nodeId) => this.#deps.links.isUp(nodeId))
   }
 
-  /** One of them, each in its turn; undefined: there is none. */
+  /** Picks a connected node, round-robin. */
   nextUp(): NodeId | undefined {
     const up = this.up()
     return up[this.#turn++ % Math.max(1, up.length)]
@@ -79,7 +76,7 @@ export class ClusterAddresses {
     this.#timer?.cancel()
   }
 
-  /** Asks at every address that is known; the first answer counts. Resolves to why there was none. */
+  /** Greets all known addresses and takes the first answer. Resolves to an error if all fail. */
   async #greet(): Promise<unknown> {
     const { addresses, transport } = this.#deps
     const known = new Set([...addresses, ...this.#members.map(({ peerAddress }) => peerAddress)])
@@ -91,27 +88,21 @@ export class ClusterAddresses {
       return welcome
     })
     try {
-      this.#learn(await Promise.any(asked))
+      const { clusterId, members } = await Promise.any(asked)
+      this.#clusterId = clusterId
+      this.#members = members
       return undefined
     } catch (error) {
       const errors: unknown[] = error instanceof AggregateError ? error.errors : [error]
-      return errors.find(isFinal) ?? errors[0]
+      return errors.find(isPermanent) ?? errors[0]
     }
-  }
-
-  #learn({ clusterId, members }: Welcome): void {
-    this.#clusterId = clusterId
-    this.#members = members
   }
 
   #watch(): void {
     const { clock, links, logger } = this.#deps
-    this.#timer = clock.after(MISSING_MS, () => {
+    this.#timer = clock.after(REFRESH_IF_MISSING_MS, () => {
       const isMissing = this.#members.some(({ nodeId }) => !links.isUp(nodeId))
-      if (!isMissing && clock.now() - this.#askedAtMs < REFRESH_MS) {
-        this.#watch()
-        return
-      }
+      if (!isMissing && clock.now() - this.#askedAtMs < REFRESH_MS) return this.#watch()
       this.#askedAtMs = clock.now()
       this.#refresh()
         .catch((error) => logger.debug('places-unknown', { error: messageOf(error) }))
@@ -127,15 +118,13 @@ export class ClusterAddresses {
       const error = await this.#greet()
       if (error !== undefined) throw error
     } else {
-      const members = await this.#deps.calls.ask(node, ADDRESSES, null)
-      this.#learn({ clusterId: this.#clusterId, members })
+      this.#members = await this.#deps.calls.ask(node, ADDRESSES, null)
     }
     this.dial()
   }
 }
 
-/** Another secret, or another version: to ask again is of no use. */
-function isFinal(error: unknown): boolean {
+function isPermanent(error: unknown): boolean {
   if (!(error instanceof CordilleraError) || error.code !== 'HANDSHAKE_REFUSED') return false
   const { reason } = error.details ?? {}
   return reason === 'secret' || reason === 'protocol-version'

@@ -11,28 +11,12 @@ import {
 } from '@cordillera/base'
 import { StoredSpans } from '@cordillera/range-operations'
 import { Router } from '@cordillera/router'
-import {
-  type Call,
-  Calls,
-  type PeerHandlers,
-  PeerLinks,
-  RangeDirectory,
-  refusingHandlers,
-  type Transport,
-} from '@cordillera/rpc'
+import { type Call, Calls, PeerLinks, RangeDirectory, refusingHandlers, type Transport } from '@cordillera/rpc'
 import { type Snapshots, TimestampClient } from '@cordillera/timestamps'
 import { NEW_TIMESTAMP, RANGES } from './client-messages.js'
 import { ClusterAddresses } from './cluster-addresses.js'
 
-/**
- * A cluster's client without a node: the same router that nodes have, over links to them.
- *
- * It learns the ranges and their leaders, and sends straight to those; it asks the oracle itself, and so its snapshots hold the safe
- * point as a node's do, for a minute at most after it has gone. It numbers its writes in one session,
- * and gives that back to the ranges when it closes.
- */
 export interface ClientPorts {
-  /** Need not listen. */
   readonly transport: Transport
   readonly clock: Clock
   readonly random: Random
@@ -42,10 +26,16 @@ export interface ClientPorts {
 /** Clients do not restart. Each one has a new id. */
 const INCARNATION = 1
 const RETRY_MS = 50
-/** How often ranges are asked for. */
+/** The minimum interval between two range lookups. */
 const RANGES_PAUSE_MS = 50
 const RELEASE_MS = 500
 
+/**
+ * A cluster client that runs the same router as a node and talks directly to range leaders.
+ *
+ * Its snapshots hold back the safe point, for at most a minute after the client disappears. All its
+ * writes share one session, which it ends when it closes.
+ */
 export class ClusterClient {
   readonly snapshots: Snapshots
   readonly spans: StoredSpans
@@ -63,8 +53,8 @@ export class ClusterClient {
   #onUp: () => void = () => {}
 
   /**
-   * Resolves once the cluster serves this client. Rejects with HANDSHAKE_REFUSED (details: `reason`), or with UNAVAILABLE when that
-   * does not come to pass within `timeoutMs`; nothing is left open then.
+   * Resolves once the cluster serves this client. Rejects with `HANDSHAKE_REFUSED`, or with
+   * `UNAVAILABLE` after `timeoutMs`. A failed attempt leaves nothing open.
    */
   static async connect(addresses: readonly string[], timeoutMs: number, ports: ClientPorts): Promise<ClusterClient> {
     const client = new ClusterClient(addresses, ports)
@@ -81,7 +71,12 @@ export class ClusterClient {
     const { transport, clock, random, logger } = ports
     this.#ports = ports
     this.#id = clientId(random)
-    this.#links = new PeerLinks({ transport, clock, logger, durableBatch: () => 0, handlers: this.#handlers() })
+    const onLinkUp = (node: NodeId): void => {
+      logger.debug('node-connected', { node })
+      this.#onUp()
+    }
+    const handlers = { ...refusingHandlers, onLinkUp, onFatal: (error: unknown) => this.fail(error) }
+    this.#links = new PeerLinks({ transport, clock, logger, handlers, durableBatch: () => 0 })
     const calls = new Calls(this.#id, this.#links)
     this.#calls = calls
     this.#addresses = new ClusterAddresses({ addresses, transport, links: this.#links, calls, clock, logger })
@@ -105,12 +100,12 @@ export class ClusterClient {
     return this.#router!
   }
 
-  /** Why it serves no more, when that was not asked for. */
+  /** The error that closed the client, if any. */
   get failure(): Error | undefined {
     return this.#failure
   }
 
-  /** Answers whatever waits as if its deadline had passed, and leaves nothing open. Idempotent. */
+  /** Fails pending operations as if they had timed out. Idempotent. */
   async close(): Promise<void> {
     if (!this.#isLeaving) {
       this.#isLeaving = true
@@ -129,23 +124,23 @@ export class ClusterClient {
     const identity = { clusterId, nodeId: this.#id, incarnation: INCARNATION }
     this.#links.identify(identity, { recoveredBatch: 0, nonce: random.u32() })
     this.#addresses.dial()
-    let begunAt: Version
+    let firstTimestamp: Version
     for (;;) {
       try {
-        begunAt = await this.#ask(NEW_TIMESTAMP, null)
+        firstTimestamp = await this.#ask(NEW_TIMESTAMP, null)
         break
       } catch (error) {
         if (clock.now() >= deadlineMs || this.#isLeaving) throw error
         await this.#pause()
       }
     }
-    this.#router = this.#newRouter(begunAt)
-    this.#timestamps.start(begunAt)
-    // If nobody tells now, whoever needs to know asks again.
+    this.#router = this.#newRouter(firstTimestamp)
+    this.#timestamps.start(firstTimestamp)
+    // Warm the routing cache. If this fails, the first cache miss tries again.
     this.#onMissing('')
   }
 
-  /** Ends early when a node is connected. */
+  /** Ends early when a link comes up. */
   #pause(): Promise<void> {
     return new Promise((resolve) => {
       this.#onUp = resolve
@@ -171,8 +166,6 @@ export class ClusterClient {
     return new Router({ ranges: this.#ranges, incarnation: INCARNATION, latestSeen, snapshots, clock, random, logger })
   }
 
-  // --- ranges ---
-
   #onLost(rangeId: RangeId): void {
     for (const descriptor of this.router.descriptors()) {
       if (descriptor.rangeId === rangeId) this.#onMissing(descriptor.start)
@@ -186,35 +179,20 @@ export class ClusterClient {
     this.#learnRanges(key).catch((error) => logger.debug('ranges-unknown', { error: String(error) }))
   }
 
-  /** Of one node, each time another. */
   async #learnRanges(key: Key): Promise<void> {
     const ranges = await this.#ask(RANGES, key)
     const { router } = this
     router.learn(ranges.map(({ descriptor }) => descriptor))
     for (const { descriptor, leader } of ranges) {
-      // Whoever has answered here as a leader knows better.
+      // A leader that has answered this client is more reliable than a node's cache.
       if (router.leaderOf(descriptor.rangeId) === 0) this.#ranges.learnLeader(descriptor.rangeId, leader)
     }
   }
-
-  // --- nodes ---
 
   async #ask<Request, Reply>(call: Call<Request, Reply>, request: Request): Promise<Reply> {
     const node = this.#addresses.nextUp()
     if (node === undefined) throw new CordilleraError('UNAVAILABLE', { detail: 'no node is connected' })
     return this.#calls.ask(node, call, request)
-  }
-
-  /** Nodes ask nothing of clients. */
-  #handlers(): PeerHandlers {
-    return {
-      ...refusingHandlers,
-      onLinkUp: (node: NodeId) => {
-        this.#ports.logger.debug('node-connected', { node })
-        this.#onUp()
-      },
-      onFatal: (error) => this.fail(error),
-    }
   }
 
   fail(error: unknown): void {
@@ -224,7 +202,7 @@ export class ClusterClient {
   }
 }
 
-/** Of at least 50 random bits. */
+/** Has 52 random bits, so clients need no registration. */
 function clientId(random: Random): NodeId {
   return CLIENT_IDS_FROM + random.u32() + 2 ** 32 * random.below(2 ** 20)
 }

@@ -9,21 +9,21 @@ const documents = fc
   .tuple(fc.integer({ min: 1, max: 7 }), fc.integer({ min: 1, max: 40 }))
   .map(([nodes, ranges]) => foundingDocument('0'.repeat(32), nodesOf(nodes), ranges))
 
-/** As it comes back from JSON, to be spoiled. */
+/** A mutable document, as parsed from JSON. */
 type Loose = { clusterId: unknown; nodes: Record<string, unknown>[]; descriptors: Record<string, unknown>[] }
 
 function copyOf(document: FoundingDocument): Loose {
   return JSON.parse(JSON.stringify(document)) as Loose
 }
 
-const spoil: Record<string, (document: Loose) => void> = {
-  'another kind of cluster id': (document) => {
+const corruptions: Record<string, (document: Loose) => void> = {
+  'a malformed cluster id': (document) => {
     document.clusterId = 'cluster'
   },
   'no node': (document) => {
     document.nodes = []
   },
-  'a node twice': (document) => {
+  'a duplicate node': (document) => {
     document.nodes.push(document.nodes[0]!)
   },
   'a node without an address': (document) => {
@@ -35,7 +35,7 @@ const spoil: Record<string, (document: Loose) => void> = {
   'a range missing at the end': (document) => {
     document.descriptors.pop()
   },
-  'a range twice': (document) => {
+  'a duplicate range': (document) => {
     document.descriptors.splice(1, 0, document.descriptors[1]!)
   },
   'a gap': (document) => {
@@ -44,7 +44,7 @@ const spoil: Record<string, (document: Loose) => void> = {
   'no end of the system range': (document) => {
     document.descriptors = [{ ...document.descriptors[0]!, end: null }]
   },
-  'a key that is no byte string': (document) => {
+  'a key that is not a byte string': (document) => {
     const [, second, third] = document.descriptors
     second!.end = 'd\u1234'
     if (third !== undefined) third.start = second!.end
@@ -55,10 +55,10 @@ const spoil: Record<string, (document: Loose) => void> = {
   'no replica': (document) => {
     document.descriptors[0]!.replicas = []
   },
-  'a replica on a node that is not named': (document) => {
+  'a replica on an unlisted node': (document) => {
     document.descriptors[0]!.replicas = [{ replicaId: 999, nodeId: 99, type: 'voter' }]
   },
-  'a replica id twice': (document) => {
+  'a duplicate replica id': (document) => {
     document.descriptors[1]!.replicas = document.descriptors[0]!.replicas
   },
   'two replicas on one node': (document) => {
@@ -72,22 +72,22 @@ const spoil: Record<string, (document: Loose) => void> = {
 }
 
 describe('a founding document', () => {
-  it('is one after it went through JSON, for any number of nodes and ranges', () => {
+  it('survives a JSON round trip with any number of nodes and ranges', () => {
     fc.assert(fc.property(documents, (document) => v.is(foundingDocumentSchema, copyOf(document))))
   })
 
-  it.each(Object.entries(spoil))('is none with %s', (_what, change) => {
+  it.each(Object.entries(corruptions))('is invalid with %s', (_what, change) => {
     fc.assert(
       fc.property(documents, (document) => {
-        const spoiled = copyOf(document)
-        change(spoiled)
-        expect(v.is(foundingDocumentSchema, spoiled)).toBe(false)
+        const corrupted = copyOf(document)
+        change(corrupted)
+        expect(v.is(foundingDocumentSchema, corrupted)).toBe(false)
       }),
       { numRuns: 20 },
     )
   })
 
-  it('is nothing else', () => {
+  it('cannot be arbitrary JSON', () => {
     fc.assert(fc.property(fc.jsonValue(), (value) => !v.is(foundingDocumentSchema, value)))
   })
 })

@@ -11,13 +11,7 @@ import {
 import { type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 
-/**
- * What a cluster begins with, made once by the founder and the same on every founding node ever after.
- *
- * What is read, from the disk or from another node, is a document only if a founder could have made it: its descriptors
- * cover the key space exactly once, in order, beginning with the system range; every replica is on a node that it names
- * and has an id of its own.
- */
+/** The initial nodes and ranges of a cluster. The founder creates it, and it never changes. */
 export interface FoundingDocument {
   readonly clusterId: string
   readonly nodes: readonly FoundingNode[]
@@ -53,13 +47,13 @@ export const foundingDocumentSchema: v.GenericSchema<unknown, FoundingDocument> 
 
 const REPLICAS = 3
 
-/** Everything a cluster begins with. Deterministic. Range 1 is the system range; replica ids count up from 1. */
+/** Deterministic. Range 1 is the system range, and replica ids start at 1. */
 export function foundingDocument(clusterId: string, nodes: readonly FoundingNode[], ranges: number): FoundingDocument {
   const spans: readonly Span[] = [SYSTEM_SPAN, ...initialSpans(ranges)]
   const rangeIds = spans.map((_, i) => SYSTEM_RANGE_ID + i)
   const nodeIds = nodes.map(({ nodeId }) => nodeId)
   const placement = initialPlacement({ rangeIds, nodes: nodeIds, replicas: effectiveReplicas(REPLICAS, nodes.length) })
-  placement.get(SYSTEM_RANGE_ID)!.push(...moreForSystem(nodeIds, placement.get(SYSTEM_RANGE_ID)!))
+  placement.get(SYSTEM_RANGE_ID)!.push(...extraSystemNodes(nodeIds, placement.get(SYSTEM_RANGE_ID)!))
   let replicaId: ReplicaId = 0
   const descriptors = spans.map(({ start, end }, i): Descriptor => {
     const rangeId = rangeIds[i]!
@@ -72,7 +66,7 @@ export function foundingDocument(clusterId: string, nodes: readonly FoundingNode
 }
 
 /** The system range may have more replicas than the others. */
-function moreForSystem(nodeIds: readonly NodeId[], has: readonly NodeId[]): readonly NodeId[] {
+function extraSystemNodes(nodeIds: readonly NodeId[], has: readonly NodeId[]): readonly NodeId[] {
   const all = systemReplicas(REPLICAS, { staying: nodeIds.length, living: nodeIds.length })
   if (all === has.length) return []
   const nodes = nodeIds.filter((nodeId) => !has.includes(nodeId))

@@ -17,7 +17,7 @@ const init = (nodes: number, listenMs = 0, evidence: FoundingEvidence = 'none'):
 const join = (...addresses: string[]): FoundingConfig => ({ kind: 'join', addresses })
 const none: FoundingConfig = { kind: 'none' }
 
-/** The founder first. */
+/** The first machine is the founder. */
 const FLAGS: readonly FoundingConfig[] = [init(3), join('node-1:7100'), join('node-3:7100', 'node-1:7100')]
 
 function startAll(world: FoundingWorld): void {
@@ -28,7 +28,7 @@ function untilAllFounded(world: FoundingWorld): Promise<void> {
   return world.until(() => world.machines.every(({ process }) => process?.founded !== undefined), 'all are founded')
 }
 
-/** One cluster: the same document everywhere, a place each, nobody twice. */
+/** All nodes have the same document and distinct ids. */
 function expectOneCluster(world: FoundingWorld): void {
   const founded = world.machines.map(({ process }) => process!.founded!)
   for (const { clusterId, document } of founded) {
@@ -43,10 +43,7 @@ function expectOneCluster(world: FoundingWorld): void {
   }
 }
 
-/**
- * The moment at which anybody is founded, as far as a read of its disk can tell: whatever happens now, everybody has the
- * document durably.
- */
+/** Must hold as soon as any disk shows the phase `founded`, even if all machines lose power. */
 function expectDocumentDurableEverywhere(world: FoundingWorld): void {
   for (const machine of world.machines) machine.crash('none')
   const identities = world.identities()
@@ -72,7 +69,7 @@ describe('founding', () => {
     expect(world.identities().map((identity) => identity?.phase)).toEqual(['founded', 'founded', 'founded'])
   })
 
-  it('gives two who ask at the same moment a place each', async () => {
+  it('gives concurrent joiners different places', async () => {
     const world = new FoundingWorld({ seed: 1, machines: 1 })
     const [machine] = world.machines as [FoundingMachine]
     const { founding } = machine.start(init(4))
@@ -86,7 +83,7 @@ describe('founding', () => {
     expect(places.map(({ node }) => node.nodeId)).toEqual([2, 3])
   })
 
-  it('of a single node needs nobody', async () => {
+  it('needs no peers for a single node', async () => {
     const world = new FoundingWorld({ seed: 1, machines: 1 })
     const process = world.machines[0]!.start(init(1))
     await world.until(() => process.founded !== undefined, 'it is founded')
@@ -94,7 +91,7 @@ describe('founding', () => {
     expect(process.founded!.document.descriptors.every(({ replicas }) => replicas.length === 1)).toBe(true)
   })
 
-  it('waits for as many joiners as were named, and for the founder', async () => {
+  it('waits for the founder and all expected joiners', async () => {
     const world = new FoundingWorld({ seed: 1, machines: 3 })
     world.machines[1]!.start(FLAGS[1]!)
     for (let i = 0; i < 500; i++) await world.next()
@@ -106,7 +103,7 @@ describe('founding', () => {
     expectOneCluster(world)
   })
 
-  it('lets a fourth of three wait while it goes on, and admits it once it is done, as one node whatever crashes', async () => {
+  it('admits a surplus node afterwards, exactly once despite crashes', async () => {
     const world = new FoundingWorld({ seed: 1, machines: 4 })
     const [founder, second, third, fourth] = world.machines as [
       FoundingMachine,
@@ -131,13 +128,13 @@ describe('founding', () => {
     third.start(join(founder.address))
     const members = [founder, second, third]
     await world.until(() => members.every(({ process }) => process!.founded !== undefined), 'the three are founded')
-    // Nobody can ask the system range yet.
+    // No member can reach the system range yet.
     await world.until(() => world.clock.now() >= 40_000, 'a while has passed')
     expect(fourth.identity()?.phase).toBe('joining')
     const tokens: string[] = []
     founder.process!.founding.admitWith((token) => {
       tokens.push(token)
-      // The answer is lost with whoever was to hear it.
+      // The joiner crashes before it gets the reply.
       if (tokens.length === 1) fourth.crash('all')
       if (tokens.length === 2) return Promise.reject(new CordilleraError('UNAVAILABLE', { detail: 'no leader' }))
       return Promise.resolve(4)
@@ -150,11 +147,11 @@ describe('founding', () => {
     expect(again.founded!.document).toEqual(founder.process!.founded!.document)
     fourth.crash('none')
     const member = fourth.start(none)
-    await world.until(() => member.founded !== undefined, 'it is a member still')
+    await world.until(() => member.founded !== undefined, 'it is still a member')
     expect(member.founded).toMatchObject({ nodeId: 4, incarnation: 3 })
   })
 
-  it('goes on to the next address where nobody, or no founder, answers', async () => {
+  it('skips addresses where no founder answers', async () => {
     const world = new FoundingWorld({ seed: 1, machines: 3 })
     const [founder, second, third] = world.machines as [FoundingMachine, FoundingMachine, FoundingMachine]
     founder.start(init(3))
@@ -164,7 +161,7 @@ describe('founding', () => {
     expectOneCluster(world)
   })
 
-  it('gives a joiner that asked from elsewhere before the address it asks from now', async () => {
+  it('updates the address of a joiner that has moved', async () => {
     const world = new FoundingWorld({ seed: 1, machines: 1 })
     const founder = world.machines[0]!.start(init(3))
     const ask = (peerAddress: string) => {
@@ -179,7 +176,7 @@ describe('founding', () => {
     expect(hasPlaces(world.machines[0]!, 1)).toBe(true)
   })
 
-  it('gives a joiner that lost its directory the place at its address, and none to another', async () => {
+  it('reuses the place of a joiner that lost its directory, but only at the same address', async () => {
     const world = new FoundingWorld({ seed: 1, machines: 1 })
     const founder = world.machines[0]!.start(init(4))
     const ask = (digit: string, peerAddress: string) => {
@@ -198,14 +195,14 @@ describe('founding', () => {
   })
 })
 
-describe('founding, when somebody crashes', () => {
+describe('founding with crashes', () => {
   const keeps: [string, (seed: number) => CrashKeeps][] = [
-    ['the process alone', () => 'all'],
-    ['with all that was not synced', () => 'none'],
-    ['with some of what was not synced', (seed) => new SeededRandom(seed)],
+    ['keeps unsynced writes', () => 'all'],
+    ['loses all unsynced writes', () => 'none'],
+    ['loses some unsynced writes', (seed) => new SeededRandom(seed)],
   ]
 
-  it.each(keeps)('at every disk operation of each, %s, ends in one cluster', async (_what, keep) => {
+  it.each(keeps)('ends in one cluster after a crash at any disk operation that %s', async (_what, keep) => {
     const operations = await countOperations()
     for (const [victim, count] of operations.entries()) {
       for (let at = 1; at <= count; at++) {
@@ -217,7 +214,7 @@ describe('founding, when somebody crashes', () => {
         if (isAnybodyFounded(world)) expectDocumentDurableEverywhere(world)
         else if (at % 2 === 0) for (let i = 0; i < 300; i++) await world.next()
         startAll(world)
-        await world.until(() => isAnybodyFounded(world), 'somebody is founded')
+        await world.until(() => isAnybodyFounded(world), 'any node is founded')
         expectDocumentDurableEverywhere(world)
         startAll(world)
         await untilAllFounded(world)
@@ -226,7 +223,7 @@ describe('founding, when somebody crashes', () => {
     }
   })
 
-  it('of a single node, at every disk operation, it is founded at the next start', async () => {
+  it('completes on a single node after a crash at any disk operation', async () => {
     const counting = new FoundingWorld({ seed: 1, machines: 1 })
     const whole = counting.machines[0]!.start(init(1))
     await counting.until(() => whole.founded !== undefined, 'it is founded')
@@ -241,7 +238,7 @@ describe('founding, when somebody crashes', () => {
     }
   })
 
-  it('again and again, with answers lost, it ends in one cluster once they stop', async () => {
+  it('ends in one cluster after repeated crashes and lost messages', async () => {
     for (let seed = 1; seed <= 60; seed++) {
       const world = new FoundingWorld({ seed, machines: 3 })
       world.lossOneIn = 2 + world.random.below(6)
@@ -262,7 +259,7 @@ describe('founding, when somebody crashes', () => {
     }
   })
 
-  it('remembers that the replicas were made', async () => {
+  it('remembers that the replicas were created', async () => {
     const world = new FoundingWorld({ seed: 1, machines: 1 })
     const [machine] = world.machines as [FoundingMachine]
     const first = machine.start(init(1))
@@ -274,7 +271,7 @@ describe('founding, when somebody crashes', () => {
     expect(second.founded).toMatchObject({ incarnation: 2, replicasCreated: true })
   })
 
-  it('starts of a founded cluster ask nobody and count up', async () => {
+  it('lets a member restart alone, with a higher incarnation', async () => {
     const world = new FoundingWorld({ seed: 1, machines: 3 })
     startAll(world)
     await untilAllFounded(world)
@@ -286,7 +283,7 @@ describe('founding, when somebody crashes', () => {
     expect(process.founded).toEqual({ ...before, incarnation: before.incarnation + 1 })
   })
 
-  it('and its disk fails, the founder says so', async () => {
+  it('rejects if the disk of the founder fails', async () => {
     const world = new FoundingWorld({ seed: 1, machines: 3 })
     const [founder] = world.machines as [FoundingMachine]
     founder.start(FLAGS[0]!)
@@ -324,7 +321,7 @@ describe('a founder that needs evidence', () => {
     expectOneCluster(world)
   })
 
-  it('founds nothing with another new disk while a member of the former cluster is away', async () => {
+  it('does not found a cluster with another empty node while a former member is down', async () => {
     const world = new FoundingWorld({ seed: 1, machines: 3 })
     const [founder, second, third] = world.machines as [FoundingMachine, FoundingMachine, FoundingMachine]
     await foundTwo(world, third, second)
@@ -346,9 +343,9 @@ describe('a founder that needs evidence', () => {
   })
 })
 
-describe('a list that all nodes have', () => {
+describe('a shared --join list', () => {
   const ADDRESSES = [1, 2, 3].map((i) => `node-${i}:7100`)
-  /** The first of them founds the cluster. */
+  /** The first node is the founder. */
   const listed = (at: number): FoundingConfig => {
     const addresses = ADDRESSES.filter((_, i) => i !== at)
     return at > 0 ? { kind: 'join', addresses } : ({ ...init(3, 0, 'list'), kind: 'init', addresses } as FoundingConfig)
@@ -364,7 +361,7 @@ describe('a list that all nodes have', () => {
     expectOneCluster(world)
   })
 
-  it('lets each node with a new disk join the cluster that the others have', async () => {
+  it('lets any node rejoin the cluster with a new disk', async () => {
     for (const victim of [0, 1, 2]) {
       const world = new FoundingWorld({ seed: victim, machines: 3 })
       for (const at of [0, 1, 2]) world.machines[at]!.start(listed(at))
@@ -422,7 +419,7 @@ it('there is only one cluster as long as one member keeps its disk', async () =>
       expect(clusters.size, `seed ${seed}, event ${event}`).toBeLessThan(2)
     }
     for (const [at, machine] of world.machines.entries()) if (machine.process === undefined) machine.start(flagsOf(at))
-    // Members would find a founder without addresses, but no member looks for it here.
+    // A founder without addresses relies on probes, which this simulation does not send.
     const expected = seed % 2 === 0 ? machines - 1 : machines
     for (let event = 0; event < 3_000 && members().length < expected; event++) {
       for (const { process } of world.machines) if (process?.founded !== undefined) process.founding.admitWith(admit)
@@ -436,11 +433,10 @@ function clusterOf(identity: Identity | undefined): string | undefined {
   return identity?.phase === 'founded' ? identity.document.clusterId : undefined
 }
 
-describe('the wrong flag', () => {
-  /** All flags that a start could be given by mistake. */
+describe('wrong flags', () => {
   const wrong: FoundingConfig[] = [init(1), init(3), join('node-2:7100'), join('nobody:1'), none]
 
-  it('at any restart while a cluster is founded never makes a second one', async () => {
+  it('never create a second cluster at a restart during founding', async () => {
     const operations = await countOperations()
     for (const [victim, count] of operations.entries()) {
       for (let at = 1; at <= count; at += 2) {
@@ -449,7 +445,7 @@ describe('the wrong flag', () => {
         const machine = world.machines[victim]!
         await world.until(() => machine.operations >= at, `operation ${at}`)
         machine.crash(new SeededRandom(at))
-        // A directory without an identity has not been started before.
+        // Without an identity this would be a first start, where flags do count.
         if (machine.identity() !== undefined) {
           machine.start(wrong[(at >> 1) % wrong.length]!)
           for (let i = 0; i < 400; i++) await world.next()
@@ -462,7 +458,7 @@ describe('the wrong flag', () => {
     }
   })
 
-  it('at a restart of a member is ignored, and said to be', async () => {
+  it('are ignored and logged when a member restarts', async () => {
     const world = new FoundingWorld({ seed: 1, machines: 3 })
     startAll(world)
     await untilAllFounded(world)
@@ -478,7 +474,7 @@ describe('the wrong flag', () => {
     }
   })
 
-  it('that names another cluster does not stop a node that has its document', async () => {
+  it('that name another cluster do not stop a node that has its document', async () => {
     const world = new FoundingWorld({ seed: 1, machines: 4 })
     const [founder, second, third, alone] = world.machines as [
       FoundingMachine,
@@ -500,7 +496,7 @@ describe('the wrong flag', () => {
     expect(third.process!.founded!.clusterId).not.toBe(other.founded!.clusterId)
   })
 
-  it('a founder with a new disk joins its former cluster instead of founding a second one', async () => {
+  it('do not keep a founder with a new disk from rejoining its former cluster', async () => {
     for (const [nodes, evidence] of [
       [1, 'none'],
       [1, 'others'],
@@ -511,13 +507,13 @@ describe('the wrong flag', () => {
       await foundTwo(world, member!, former!)
       former!.crash('all')
       const process = founder!.start(init(nodes, 4_000, evidence))
-      // Machines that have never been members, and that would be enough.
+      // These empty nodes would be enough to found a second cluster.
       for (const stranger of strangers) stranger.start(join(founder!.address))
       const seek = (clusterId: string | undefined, seeks?: number) => {
         const question = { token: '0'.repeat(32), clusterId, ...(seeks && { seeks }), peerAddress: member!.address }
         return process.founding.onGuest(encodeJoinMessage({ ...question, httpAddress: '', locality: '' }))
       }
-      // A node that was told a wrong address looks for nobody in particular.
+      // A node that merely has a wrong address does not set `seeks`.
       await expect(world.clock.run(seek('b'.repeat(32)))).rejects.toMatchObject({ code: 'JOIN_REFUSED' })
       const after = world.clock.now()
       await world.until(() => world.clock.now() >= after + 3_000, 'members have found it')
@@ -535,7 +531,7 @@ describe('the wrong flag', () => {
     }
   })
 
-  it('founds a cluster that goes on when another one looks for its node there', async () => {
+  it('in another cluster do not stop a founded node that gets its probes', async () => {
     const world = new FoundingWorld({ seed: 1, machines: 1 })
     const process = world.machines[0]!.start(init(1, 4_000))
     await world.until(() => process.founded !== undefined, 'it is founded')
@@ -546,7 +542,7 @@ describe('the wrong flag', () => {
     await world.clock.run(process.founding.markReplicasCreated())
   })
 
-  it('with more text than others would take is an error, and nothing is written', async () => {
+  it('with overlong values are rejected before anything is written', async () => {
     const world = new FoundingWorld({ seed: 1, machines: 1 })
     world.localityOf = () => 'rack=x'.repeat(1_000)
     const process = world.machines[0]!.start(init(1))
@@ -555,7 +551,7 @@ describe('the wrong flag', () => {
     expect(world.machines[0]!.identity()).toBeUndefined()
   })
 
-  it('on an empty directory is an error that says what to do', async () => {
+  it('on an empty directory cause an error that says what to do', async () => {
     const world = new FoundingWorld({ seed: 1, machines: 1 })
     const process = world.machines[0]!.start(none)
     await world.until(() => process.error !== undefined, 'it is refused')
@@ -571,7 +567,7 @@ async function foundTwo(world: FoundingWorld, first: FoundingMachine, second: Fo
   await world.until(() => members.every(({ founded }) => founded !== undefined), 'two are founded')
 }
 
-/** How many operations each machine's disk sees when nothing goes wrong. */
+/** Counts the disk operations of each machine in a run without faults. */
 async function countOperations(): Promise<number[]> {
   const world = new FoundingWorld({ seed: 1, machines: 3 })
   startAll(world)
@@ -584,7 +580,7 @@ function hasPlaces(founder: FoundingMachine, count: number): boolean {
   return identity?.phase === 'founding' && identity.places.length === count
 }
 
-/** What a node said under one incarnation it never says under an earlier one: none is used twice. */
+/** The incarnation of a node never decreases. */
 function expectCountedUp(machine: FoundingMachine, incarnations: Map<FoundingMachine, number>): void {
   const incarnation = machine.process?.founded?.incarnation
   if (incarnation === undefined) return

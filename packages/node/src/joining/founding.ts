@@ -1,76 +1,77 @@
 import { assert, CordilleraError, type Incarnation, type NodeId, type Random, sleep } from '@cordillera/base'
 import * as v from 'valibot'
 import type { NodeConfig, NodePorts } from '../config.js'
-import { foundingDocument, locationSchema, SHORT_TEXT_CHARS_MAX } from './founding-document.js'
-import type { FoundingDocument, FoundingIdentity, FoundingNode, Identity, Place } from './identity.js'
-import { readIdentity, writeIdentity } from './identity.js'
 import {
-  decodeAnswer,
-  decodeQuestion,
+  type FoundingDocument,
+  foundingDocument,
+  locationOf,
+  locationSchema,
+  SHORT_TEXT_CHARS_MAX,
+} from './founding-document.js'
+import { type FoundingIdentity, type Identity, type Place, readIdentity, writeIdentity } from './identity.js'
+import {
+  decodeJoinReply,
+  decodeJoinRequest,
   encodeJoinMessage,
-  type JoinAnswer,
-  type JoinQuestion,
-  type NodeAddress,
+  type JoinReply,
+  type JoinRequest,
 } from './join-messages.js'
 
-/**
- * How a cluster begins (DESIGN, "Bootstrap"): the founder hands out places, then one document, then the word to begin.
- *
- * Everything is asked for by the joiners, again and again, and every answer follows from what is durable, so any crash
- * of anyone at any step is made good by asking again. The founder says "begin" only once every joiner has said that
- * the document is durable with it: no election takes place before that anywhere, because no replica exists. A
- * directory with an identity never founds and never asks for a place again, whatever the flags say.
- *
- * A founder whose disk was replaced must not found a second cluster beside its former one. It needs
- * evidence that no former one exists: see `FoundingEvidence`. Until it has that, it looks for a
- * cluster as a joiner does, and joins the cluster of any member that asks for a node at its address.
- *
- * Who comes later joins: any member that reaches the system range gives it an id of its own, durably under its token, and the
- * document, which names the cluster. It holds nothing before placement gives it replicas.
- */
 export interface FoundedIdentity {
   readonly clusterId: string
   readonly nodeId: NodeId
   readonly incarnation: Incarnation
   readonly document: FoundingDocument
-  /** Whether the document's replicas were made by an earlier start. */
+  /** False until the node's initial replicas are durable. */
   readonly replicasCreated: boolean
 }
 
-/** The id of a node that joins, by its token; durable when it resolves. Rejects with a coded error, to be tried again. */
+/** Durably assigns a node id to a join token. The caller retries after a coded error. */
 export type Admit = (token: string) => Promise<NodeId>
 
+type FoundingOptions = Pick<NodeConfig, 'founding' | 'peerAddress' | 'httpAddress' | 'locality'>
+type FoundingPorts = Omit<NodePorts, 'logDisk' | 'openEngine'>
+
+const FOUNDER: NodeId = 1
+const EMPTY = ''
 const ASK_MS = 500
 const ASK_TIMEOUT_MS = 2_000
 
-export { foundingDocument }
-
+/**
+ * Founds or joins a cluster, and answers other nodes that try to. The README shows the protocol.
+ *
+ * Joiners poll, and each reply follows from durable state, so a retry recovers from any crash. The
+ * founder replies `begin` only after every joiner has stored the founding document. No replica
+ * exists before that, so no election can start.
+ *
+ * A founder with a replaced disk must not found a second cluster. Until it has its
+ * `FoundingEvidence`, it searches like a joiner, and joins any cluster that probes for it.
+ */
 export class Founding {
-  readonly #config: NodeConfig
-  readonly #ports: NodePorts
+  readonly #config: FoundingOptions
+  readonly #ports: FoundingPorts
   #identity: Identity | undefined
-  /** Questions are answered one after the other, and none before the identity is known. */
+  /** Serializes requests, and holds them until the identity is loaded. */
   #queue: Promise<unknown>
   #onLoaded: () => void = () => {}
   #onFounded: () => void = () => {}
   #onFailed: (error: unknown) => void = () => {}
-  /** At the founder: rejects when its disk failed. */
+  /** Only the founder waits for this. Rejects with `#failure`. */
   readonly #founded: Promise<void>
   #failure: unknown
-  /** Addresses at which another cluster was met: told once each. */
+  /** Addresses whose refusal has already been logged. */
   readonly #refusedBy = new Set<string>()
-  /** Joiners that have the document durably, by token. */
+  /** Tokens of the joiners that have stored the document. */
   readonly #prepared = new Set<string>()
   #admit: Admit | undefined
   #isListening = true
-  /** At the founder: other addresses, and what is known of each; {@link EMPTY}: it has never belonged to a cluster. */
+  /** For each address that the founder knows: {@link EMPTY}, or why it may not be empty. */
   readonly #others = new Map<string, string>()
-  /** Addresses of members of a former cluster that asked for this node. */
-  readonly #soughtBy = new Set<string>()
-  /** The last reason for waiting that was logged. */
-  #waitsFor = ''
+  /** Addresses of members of a former cluster that have probed for this node. */
+  readonly #probedBy = new Set<string>()
+  #waitReason = ''
 
-  constructor(config: NodeConfig, ports: NodePorts) {
+  constructor(config: FoundingOptions, ports: FoundingPorts) {
     this.#config = config
     this.#ports = ports
     this.#queue = new Promise<void>((resolve) => {
@@ -80,51 +81,50 @@ export class Founding {
       this.#onFounded = resolve
       this.#onFailed = reject
     })
-    // Whoever writes sees the failure as well; nobody has to wait here.
+    // The failed write rejects too, so this promise may go unobserved.
     this.#founded.catch(() => {})
   }
 
   /**
-   * Resolves once this node is a member of a founded cluster; a joiner, or a founder short of joiners, may wait for
-   * ever. Rejects with JOIN_REFUSED, DIRECTORY_INVALID, CONFIG_INVALID, or the disk's error.
+   * Resolves once this node is a member of a cluster. Has no timeout. Rejects with `JOIN_REFUSED`,
+   * `DIRECTORY_INVALID`, `CONFIG_INVALID` or a disk error.
    */
   async found(): Promise<FoundedIdentity> {
-    checkTexts(this.#config)
+    checkLocation(this.#config)
     const former = await readIdentity(this.#ports.identityDisk)
-    await this.#write(former === undefined ? this.#firstIdentity() : countUp(former))
+    await this.#write(former === undefined ? this.#firstIdentity() : { ...former, incarnation: former.incarnation + 1 })
     if (former !== undefined) this.#logIgnoredFlags()
     this.#onLoaded()
     if (this.#identity!.phase === 'founding') await this.#foundOrJoin()
-    else if (this.#isFounder()) await this.#inTurn(() => this.#tryFound())
+    else if (this.#isFounder()) await this.#enqueue(() => this.#tryFound())
     while (this.#identity!.phase !== 'founded') {
       if (this.#isFounder()) await this.#founded
       else await this.#askForPlace()
     }
     const identity = this.#identity!
-    assert(identity.phase === 'founded', 'founding ends founded')
+    assert(identity.phase === 'founded', 'the node is a member after founding')
     const { nodeId, incarnation, document, replicasCreated } = identity
     return { clusterId: document.clusterId, nodeId, incarnation, document, replicasCreated }
   }
 
-  /** The document's replicas are durable in the state database. */
   async markReplicasCreated(): Promise<void> {
-    assert(this.#identity?.phase === 'founded', 'replicas are made by members')
+    assert(this.#identity?.phase === 'founded', 'only members create replicas')
     await this.#write({ ...this.#identity, replicasCreated: true })
   }
 
-  /** From now on this node can ask the system range for the ids of nodes that join. */
+  /** Starts to admit new nodes. Until this call they are told to wait. */
   admitWith(admit: Admit): void {
     this.#admit = admit
   }
 
-  /** Answers a question that came over the transport. Rejects with a coded error, which the asker is told. */
+  /** Answers a join request. The transport passes coded errors on to the sender. */
   async onGuest(body: Uint8Array): Promise<Uint8Array> {
-    const question = decodeQuestion(body)
-    const answer = await this.#inTurn(() => this.#answer(question))
-    return encodeJoinMessage(answer ?? (await this.#answerLater(question)))
+    const request = decodeJoinRequest(body)
+    const reply = await this.#enqueue(() => this.#reply(request))
+    return encodeJoinMessage(reply ?? (await this.#admitNode(request)))
   }
 
-  #inTurn<T>(action: () => Promise<T>): Promise<T> {
+  #enqueue<T>(action: () => Promise<T>): Promise<T> {
     const result = this.#queue.then(action)
     this.#queue = result.catch(() => {})
     return result
@@ -132,7 +132,7 @@ export class Founding {
 
   // --- the founder ---
 
-  /** Resolves once the founding document is fixed, or a cluster was found. Rejects when the disk fails. */
+  /** Resolves once this node has created a founding document or discovered a cluster. */
   async #foundOrJoin(): Promise<void> {
     const { founding } = this.#config
     const { clock } = this.#ports
@@ -145,7 +145,7 @@ export class Founding {
       await Promise.all([...this.#others.keys()].map((address) => this.#askOther(address)))
       const leftMs = listenUntilMs - clock.now()
       this.#isListening = leftMs > 0
-      await this.#inTurn(async () => {
+      await this.#enqueue(async () => {
         if (this.#identity!.phase === 'founding') await this.#tryPrepare()
       })
       const identity = this.#identity!
@@ -156,21 +156,21 @@ export class Founding {
   }
 
   async #askOther(address: string): Promise<void> {
-    const answer = await this.#ask(address)
-    if (typeof answer === 'string') this.#others.set(address, answer)
-    else if (answer.kind === 'empty') {
+    const reply = await this.#ask(address)
+    if (typeof reply === 'string') this.#others.set(address, reply)
+    else if (reply.kind === 'empty') {
       this.#others.set(address, EMPTY)
       // One of these addresses may belong to a member of a former cluster.
-      this.#addAddresses(answer.addresses)
+      this.#addAddresses(reply.addresses)
     } else {
       this.#others.set(address, 'it may belong to a cluster')
-      await this.#inTurn(() => this.#onAnswer(answer))
+      await this.#enqueue(() => this.#onReply(reply))
     }
   }
 
   /** Undefined if the node may found a cluster now. */
   #whyUnfounded({ nodes, places, evidence }: FoundingIdentity): string | undefined {
-    for (const address of this.#soughtBy) return `${address} is looking for this node but has not admitted it yet`
+    for (const address of this.#probedBy) return `${address} is looking for this node but has not admitted it yet`
     for (const [address, known] of evidence === 'none' ? [] : this.#others) {
       if (known !== EMPTY) return `waiting for ${address}, which must be empty or admit this node: ${known}`
     }
@@ -182,71 +182,67 @@ export class Founding {
   }
 
   #reportWaiting(reason: string): void {
-    if (reason === this.#waitsFor) return
-    this.#waitsFor = reason
+    if (reason === this.#waitReason) return
+    this.#waitReason = reason
     this.#ports.logger.info('waiting-for-cluster', { reason })
     this.#ports.observer?.onWaiting?.(reason)
   }
 
-  /** Joins the cluster of a member that looks for this node. A cluster that is founded goes on: addresses change hands. */
-  #noteSeeker({ clusterId, seeks, peerAddress }: JoinQuestion): boolean {
+  /** Handles a probe by a former cluster. A founded node ignores it, as addresses get reused. */
+  #onProbe({ clusterId, seeks, peerAddress }: JoinRequest): boolean {
     const identity = this.#identity!
     if (seeks === undefined || clusterId === undefined || !this.#isFounder()) return false
     if (identity.phase === 'founding' && clusterId !== identity.clusterId) {
-      if (!this.#soughtBy.has(peerAddress)) this.#ports.logger.warn('former-cluster-met', { clusterId, peerAddress })
-      this.#soughtBy.add(peerAddress)
+      if (!this.#probedBy.has(peerAddress)) this.#ports.logger.warn('former-cluster-met', { clusterId, peerAddress })
+      this.#probedBy.add(peerAddress)
       this.#others.set(peerAddress, 'no answer yet')
       return true
     }
     if (identity.phase !== 'prepared' || clusterId === identity.document.clusterId) return false
     this.#failure ??= new CordilleraError('CONFIG_INVALID', {
       detail:
-        `no second cluster is founded: ${peerAddress}, a member of cluster ${clusterId}, looks for its node ${seeks} at this ` +
-        `address. If this node's disk was replaced, empty the directory and start with --join ${peerAddress}; to found ` +
-        'another cluster all the same, choose another --peer',
+        `refusing to found a second cluster: ${peerAddress} in cluster ${clusterId} expects node ${seeks} here. ` +
+        `If this node's disk was replaced, empty the directory and start with --join ${peerAddress}. ` +
+        'To found a separate cluster, choose another --peer',
     })
     this.#onFailed(this.#failure)
     throw this.#failure
   }
 
-  /** Undefined: the question is of somebody who joins the founded cluster. */
-  async #answer(question: JoinQuestion): Promise<JoinAnswer | undefined> {
-    if (this.#noteSeeker(question)) return { kind: 'wait' }
+  /** Returns undefined if the cluster is already founded and the sender needs admission. */
+  async #reply(request: JoinRequest): Promise<JoinReply | undefined> {
+    if (this.#onProbe(request)) return { kind: 'wait' }
     const identity = this.#identity!
     if (identity.phase === 'joining') return this.#empty()
-    if (identity.phase === 'founding') return this.#answerFounding(question)
+    if (identity.phase === 'founding') return this.#assignPlace(request)
     const { clusterId } = identity.document
-    if (identity.phase === 'founded' && question.clusterId === clusterId) return this.#begin(identity)
-    if (question.clusterId !== undefined && question.clusterId !== clusterId) throw refused('it is another cluster')
+    const begin: JoinReply = { kind: 'begin', member: this.#ownAddress(identity) }
+    if (identity.phase === 'founded' && request.clusterId === clusterId) return begin
+    if (request.clusterId !== undefined && request.clusterId !== clusterId) throw wrongCluster()
     if (identity.phase === 'prepared' && !this.#isFounder()) return { kind: 'not-founder' }
-    const place = this.#isFounder() ? identity.places.find(({ token }) => token === question.token) : undefined
+    const place = this.#isFounder() ? identity.places.find(({ token }) => token === request.token) : undefined
     if (place === undefined) return identity.phase === 'founded' ? undefined : { kind: 'wait' }
-    if (question.clusterId === undefined) {
+    if (request.clusterId === undefined) {
       return { kind: 'document', nodeId: place.node.nodeId, document: identity.document }
     }
-    this.#prepared.add(question.token)
+    this.#prepared.add(request.token)
     await this.#tryFound()
-    const after = this.#identity!
-    return after.phase === 'founded' ? this.#begin(after) : { kind: 'wait' }
+    return this.#identity!.phase === 'founded' ? begin : { kind: 'wait' }
   }
 
-  #begin(member: { readonly nodeId: NodeId; readonly incarnation: Incarnation }): JoinAnswer {
-    return { kind: 'begin', member: this.#placeOf(member) }
-  }
-
-  #placeOf({ nodeId, incarnation }: { readonly nodeId: NodeId; readonly incarnation: Incarnation }): NodeAddress {
+  #ownAddress({ nodeId, incarnation }: Pick<FoundedIdentity, 'nodeId' | 'incarnation'>) {
     return { nodeId, incarnation, peerAddress: this.#config.peerAddress }
   }
 
-  async #answerLater({ token, peerAddress }: JoinQuestion): Promise<JoinAnswer> {
+  async #admitNode({ token, peerAddress }: JoinRequest): Promise<JoinReply> {
     const identity = this.#identity!
-    assert(identity.phase === 'founded', 'only a founded cluster is joined')
+    assert(identity.phase === 'founded', 'only members admit nodes')
     const { logger } = this.#ports
     try {
       const nodeId = await this.#admit?.(token)
       if (nodeId === undefined) return { kind: 'wait' }
       logger.info('node-admitted', { nodeId, peerAddress })
-      return { kind: 'member', nodeId, document: identity.document, member: this.#placeOf(identity) }
+      return { kind: 'member', nodeId, document: identity.document, member: this.#ownAddress(identity) }
     } catch (error) {
       if (!(error instanceof CordilleraError)) throw error
       logger.debug('admission-retried', { peerAddress, code: error.code })
@@ -254,26 +250,26 @@ export class Founding {
     }
   }
 
-  async #answerFounding(question: JoinQuestion): Promise<JoinAnswer> {
+  async #assignPlace(request: JoinRequest): Promise<JoinReply> {
     const identity = this.#identity!
-    assert(identity.phase === 'founding', 'places are given while founding')
-    if (question.clusterId !== undefined) throw refused('it is another cluster')
+    assert(identity.phase === 'founding', 'places are only assigned during founding')
+    if (request.clusterId !== undefined) throw wrongCluster()
     const { places, evidence } = identity
     // The node has asked itself through another address.
-    if (question.token === identity.clusterId) return this.#empty()
-    // Of two founders, the one that was told to found a cluster takes the one that was chosen by a list.
-    if (question.founds === 'init') return evidence === 'list' ? this.#empty() : { kind: 'wait' }
-    if (question.founds === 'list' && evidence === 'list') return { kind: 'wait' }
-    if (evidence !== 'none') this.#addAddresses([question.peerAddress])
-    // A joiner that lost its directory comes with another token from the address of its place: nobody was told of either.
+    if (request.token === identity.clusterId) return this.#empty()
+    // A founder started with `--init` takes precedence over one chosen from a list.
+    if (request.founds === 'init') return evidence === 'list' ? this.#empty() : { kind: 'wait' }
+    if (request.founds === 'list' && evidence === 'list') return { kind: 'wait' }
+    if (evidence !== 'none') this.#addAddresses([request.peerAddress])
+    // A joiner keeps its place if it has moved (same token) or lost its directory (same address).
+    // This is safe because no document has been sent yet.
     const former =
-      places.find(({ token }) => token === question.token) ??
-      places.find(({ node }) => node.peerAddress === question.peerAddress)
+      places.find(({ token }) => token === request.token) ??
+      places.find(({ node }) => node.peerAddress === request.peerAddress)
     const nodeId = former?.node.nodeId ?? places.length + 2
-    const { token, peerAddress, httpAddress, locality } = question
+    const { token, peerAddress, httpAddress, locality } = request
     const place: Place = { token, node: { nodeId, peerAddress, httpAddress, locality } }
     if (former?.token === token && isSamePlace(former, place)) return { kind: 'wait' }
-    // A joiner that was started again elsewhere keeps its place; nobody has been told its former address yet.
     const others = places.filter((other) => other !== former)
     await this.#write({ ...identity, places: [...others, place].sort((a, b) => a.node.nodeId - b.node.nodeId) })
     this.#ports.logger.info('place-given', { nodeId, peerAddress })
@@ -281,7 +277,7 @@ export class Founding {
     return { kind: 'wait' }
   }
 
-  #empty(): JoinAnswer {
+  #empty(): JoinReply {
     return { kind: 'empty', addresses: addressesOf(this.#config) }
   }
 
@@ -291,18 +287,13 @@ export class Founding {
     }
   }
 
-  /** Fixes the founding document as soon as the cluster may be founded. */
+  /** Creates the founding document as soon as the cluster may be founded. */
   async #tryPrepare(): Promise<void> {
     const identity = this.#identity!
-    assert(identity.phase === 'founding', 'a document is made by the founder')
+    assert(identity.phase === 'founding', 'only the founder creates the document')
     const { clusterId, incarnation, places, ranges } = identity
     if (this.#isListening || this.#whyUnfounded(identity) !== undefined) return
-    const self: FoundingNode = {
-      nodeId: FOUNDER,
-      peerAddress: this.#config.peerAddress,
-      httpAddress: this.#config.httpAddress,
-      locality: this.#config.locality,
-    }
+    const self = { nodeId: FOUNDER, ...locationOf(this.#config) }
     const document = foundingDocument(clusterId, [self, ...places.map(({ node }) => node)], ranges)
     await this.#write({ phase: 'prepared', incarnation, nodeId: FOUNDER, document, places })
     await this.#tryFound()
@@ -329,25 +320,25 @@ export class Founding {
   async #askForPlace(): Promise<void> {
     const unanswered: string[] = []
     for (const address of this.#addresses()) {
-      const answer = await this.#ask(address)
-      if (typeof answer === 'string') {
-        unanswered.push(answer)
+      const reply = await this.#ask(address)
+      if (typeof reply === 'string') {
+        unanswered.push(reply)
         continue
       }
-      await this.#onAnswer(answer)
+      await this.#onReply(reply)
       if (this.#identity!.phase === 'founded') return
-      if (answer.kind !== 'wait') unanswered.push(`${address} belongs to no cluster yet`)
+      if (reply.kind !== 'wait') unanswered.push(`${address} belongs to no cluster yet`)
       else unanswered.push(`${address} does not admit this node yet`)
     }
     this.#reportWaiting(unanswered.join('; '))
     await sleep(this.#ports.clock, ASK_MS)
   }
 
-  /** The answer, or the reason why none came. */
-  async #ask(address: string): Promise<JoinAnswer | string> {
+  /** Resolves to the reply, or to an error message. */
+  async #ask(address: string): Promise<JoinReply | string> {
     const { transport, logger } = this.#ports
     try {
-      return decodeAnswer(await transport.ask(address, encodeJoinMessage(this.#question()), ASK_TIMEOUT_MS))
+      return decodeJoinReply(await transport.ask(address, encodeJoinMessage(this.#request()), ASK_TIMEOUT_MS))
     } catch (error) {
       if (error instanceof CordilleraError && error.code === 'JOIN_REFUSED') this.#onRefused(address, error)
       logger.debug('join-unanswered', { address, error: String(error) })
@@ -355,7 +346,7 @@ export class Founding {
     }
   }
 
-  /** A node that has a document has a cluster, whatever another cluster at a mistaken address says. */
+  /** A node with a document already has a cluster, so a refusal only means a wrong address. */
   #onRefused(address: string, error: CordilleraError): void {
     if (this.#identity!.phase === 'joining') throw error
     if (this.#refusedBy.has(address)) return
@@ -363,36 +354,34 @@ export class Founding {
     this.#ports.logger.warn('join-refused-by-another', { address, detail: error.message })
   }
 
-  async #onAnswer(answer: JoinAnswer): Promise<void> {
+  async #onReply(reply: JoinReply): Promise<void> {
     const identity = this.#identity!
-    // A founder asks with the id of its future cluster, which no other node knows yet.
+    const { incarnation } = identity
+    // A founder's token is the id of the cluster that it would found.
     const token = identity.phase === 'joining' ? identity.token : identity.phase === 'founding' && identity.clusterId
-    if (answer.kind === 'document' && token) {
-      const { incarnation } = identity
-      const { document, nodeId } = answer
+    if (reply.kind === 'document' && token) {
+      const { document, nodeId } = reply
       const node = document.nodes.find((candidate) => candidate.nodeId === nodeId)
-      assert(node !== undefined, 'a document is for a node that it names')
+      assert(node !== undefined, 'the document lists its recipient')
       await this.#write({ phase: 'prepared', incarnation, nodeId, document, places: [{ token, node }] })
-    } else if (answer.kind === 'member' && token) {
-      const { incarnation } = identity
-      const { document, nodeId, member } = answer
+    } else if (reply.kind === 'member' && token) {
+      const { document, nodeId, member } = reply
       this.#ports.logger.info('cluster-joined', { clusterId: document.clusterId, nodeId, member: member.nodeId })
       await this.#write({ phase: 'founded', incarnation, nodeId, document, places: [], replicasCreated: true })
-    } else if (answer.kind === 'begin' && identity.phase === 'prepared') {
+    } else if (reply.kind === 'begin' && identity.phase === 'prepared') {
       await this.#write({ ...identity, phase: 'founded', replicasCreated: false })
     }
   }
 
-  #question(): JoinQuestion {
+  #request(): JoinRequest {
     const identity = this.#identity!
-    const { peerAddress, httpAddress, locality } = this.#config
-    const at = { peerAddress, httpAddress, locality }
+    const at = locationOf(this.#config)
     if (identity.phase === 'joining') return { token: identity.token, clusterId: undefined, ...at }
     if (identity.phase === 'founding') {
       const founds = identity.evidence === 'list' ? 'list' : 'init'
       return { token: identity.clusterId, clusterId: undefined, founds, ...at }
     }
-    assert(identity.phase === 'prepared', 'who asks is no member yet')
+    assert(identity.phase === 'prepared', 'members do not ask to join')
     return { token: identity.places[0]!.token, clusterId: identity.document.clusterId, ...at }
   }
 
@@ -429,12 +418,12 @@ export class Founding {
 
   #logIgnoredFlags(): void {
     const { kind } = this.#config.founding
-    if (kind === 'init') this.#ports.logger.info('init-ignored', { reason: 'the directory has an identity' })
-    if (kind === 'join')
-      this.#ports.logger.info('join-names-addresses-only', { reason: 'the directory has an identity' })
+    const details = { reason: 'the directory has an identity' }
+    if (kind === 'init') this.#ports.logger.info('init-ignored', details)
+    if (kind === 'join') this.#ports.logger.info('join-names-addresses-only', details)
   }
 
-  /** After a failure nothing more is written, nor said to anybody that would follow from it. */
+  /** The new identity takes effect once it is durable. After one failure, all writes fail. */
   async #write(identity: Identity): Promise<void> {
     if (this.#failure !== undefined) throw this.#failure
     try {
@@ -448,23 +437,16 @@ export class Founding {
   }
 }
 
-const FOUNDER: NodeId = 1
-const EMPTY = ''
-
 export function addressesOf({ founding }: Pick<NodeConfig, 'founding'>): readonly string[] {
   return founding.kind === 'none' ? [] : founding.addresses
 }
 
-/** Others refuse what is longer, and so would this node when it reads it back. */
-function checkTexts(config: NodeConfig): void {
+/** Peers would reject longer values, and so would this node when it reads its identity. */
+function checkLocation(config: FoundingOptions): void {
   if (v.is(locationSchema, config)) return
   throw new CordilleraError('CONFIG_INVALID', {
     detail: `addresses and the locality can have at most ${SHORT_TEXT_CHARS_MAX} characters`,
   })
-}
-
-function countUp(identity: Identity): Identity {
-  return { ...identity, incarnation: identity.incarnation + 1 }
 }
 
 function isSamePlace(a: Place, b: Place): boolean {
@@ -472,13 +454,10 @@ function isSamePlace(a: Place, b: Place): boolean {
   return a.node.peerAddress === peerAddress && a.node.httpAddress === httpAddress && a.node.locality === locality
 }
 
-/** 128 bits. */
 function randomHex(random: Random): string {
-  let hex = ''
-  for (let i = 0; i < 4; i++) hex += random.u32().toString(16).padStart(8, '0')
-  return hex
+  return Array.from({ length: 4 }, () => random.u32().toString(16).padStart(8, '0')).join('')
 }
 
-function refused(why: string): CordilleraError {
-  return new CordilleraError('JOIN_REFUSED', { detail: `the cluster refused this node: ${why}` })
+function wrongCluster(): CordilleraError {
+  return new CordilleraError('JOIN_REFUSED', { detail: 'the cluster refused this node: it belongs to another cluster' })
 }

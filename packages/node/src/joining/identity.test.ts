@@ -8,7 +8,7 @@ import { decodeIdentity, encodeIdentity, type Identity, readIdentity, writeIdent
 
 const node = { nodeId: 1, peerAddress: 'a:1', httpAddress: '', locality: '' }
 
-/** As it would be written, whatever it says. */
+/** Adds a valid header to any text. */
 function sealed(text: string, format = 1): Uint8Array {
   return new TextEncoder().encode(`cordillera-identity ${format} ${crc32(text)}\n${text}\n`)
 }
@@ -35,7 +35,7 @@ describe('the identity of a directory', () => {
     expect(await clock.run(readIdentity(disk))).toEqual(founding)
   })
 
-  it('is the former one or the new one after a crash at any point, and the new one once written', async () => {
+  it('is replaced atomically and durably', async () => {
     const outcomes = new Set<string>()
     for (let seed = 1; seed <= 40; seed++) {
       for (let turns = 0; turns < 12; turns++) {
@@ -62,7 +62,7 @@ describe('the identity of a directory', () => {
     expect([...outcomes].sort()).toEqual(['founding false', 'founding true', 'joining false'])
   })
 
-  it('is refused when a single byte of it is another', () => {
+  it('is rejected if any byte is corrupted', () => {
     const bytes = encodeIdentity(founding)
     fc.assert(
       fc.property(fc.nat(bytes.length - 1), fc.integer({ min: 1, max: 255 }), (at, flip) => {
@@ -76,11 +76,11 @@ describe('the identity of a directory', () => {
         }
       }),
     )
-    expect(() => decodeIdentity(new TextEncoder().encode('{}'))).toThrow('not one of ours')
-    expect(() => decodeIdentity(new Uint8Array(0))).toThrow('not one of ours')
+    expect(() => decodeIdentity(new TextEncoder().encode('{}'))).toThrow('not an identity file')
+    expect(() => decodeIdentity(new Uint8Array(0))).toThrow('not an identity file')
   })
 
-  it('is refused when its checksum is right and what it says is not', () => {
+  it('is rejected if its checksum matches but its contents are invalid', () => {
     const document = foundingDocument('c'.repeat(32), [node], 2)
     const member = { phase: 'founded', incarnation: 1, nodeId: 1, document, places: [], replicasCreated: true }
     const decode = (text: string) => decodeIdentity(sealed(text))
@@ -103,7 +103,7 @@ describe('the identity of a directory', () => {
       JSON.stringify({ ...member, replicasCreated: undefined }),
       JSON.stringify({ ...member, document: { ...document, descriptors: document.descriptors.slice(1) } }),
     ]
-    for (const text of wrong) expect(() => decode(text), text).toThrow('it says what no node writes')
+    for (const text of wrong) expect(() => decode(text), text).toThrow('its contents are invalid')
     expect(() => decodeIdentity(sealed('{}', 2))).toThrow('format 2 is not known')
   })
 })

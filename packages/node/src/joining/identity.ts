@@ -1,25 +1,15 @@
 import { crc32 } from 'node:zlib'
-import { assert, CordilleraError } from '@cordillera/base'
+import { assert, CordilleraError, hasCode } from '@cordillera/base'
+import { tryParseJson } from '@cordillera/router'
 import { type Infer, schema } from '@cordillera/rpc'
 import type { Disk } from '@cordillera/storage'
 import * as v from 'valibot'
 import { readSmallFile, replaceSmallFile } from '../small-file.js'
-import {
-  type FoundingDocument,
-  type FoundingNode,
-  foundingDocumentSchema,
-  foundingNodeSchema,
-  hex128,
-  isFoundingNode,
-} from './founding-document.js'
-
-export type { FoundingDocument, FoundingNode }
+import { foundingDocumentSchema, foundingNodeSchema, hex128, isFoundingNode } from './founding-document.js'
 
 /**
- * Who a directory is, durably: written before anything that follows from it is said to anyone.
- *
- * One small file, replaced whole. It carries a format number and a checksum; anything else in its place is
- * `DIRECTORY_INVALID`, never "no identity". Once founded, a directory keeps its cluster and node id for ever.
+ * The identity of a data directory. A node stores each change before it tells other nodes. Once the
+ * phase is `founded`, the cluster id and the node id never change.
  */
 export type Identity = Infer<typeof identitySchema>
 export type FoundingIdentity = Extract<Identity, { phase: 'founding' }>
@@ -63,22 +53,20 @@ const identitySchema = v.pipe(
 export const IDENTITY_FILE = 'identity'
 const FORMAT = 1
 
-/** The directory's identity; undefined when it has none. Throws `DIRECTORY_INVALID`. */
+/** A damaged file throws `DIRECTORY_INVALID`. Only a missing one counts as "no identity". */
 export async function readIdentity(disk: Disk): Promise<Identity | undefined> {
   const bytes = await readSmallFile(disk, IDENTITY_FILE).catch((error) => {
-    throw error instanceof CordilleraError && error.code === 'CORRUPT' ? invalid(error.message) : error
+    throw hasCode(error, 'CORRUPT') ? invalid(error.message) : error
   })
   return bytes && decodeIdentity(bytes)
 }
 
-/** Durable when it resolves; before that, the former identity or this one is found after a crash. */
 export function writeIdentity(disk: Disk, identity: Identity): Promise<void> {
   return replaceSmallFile(disk, IDENTITY_FILE, encodeIdentity(identity))
 }
 
-/** `format checksum` on the first line, JSON on the second. */
 export function encodeIdentity(identity: Identity): Uint8Array {
-  assert(v.is(identitySchema, identity), 'what is written can be read')
+  assert(v.is(identitySchema, identity), 'only valid identities are written')
   const text = JSON.stringify(identity)
   return new TextEncoder().encode(`cordillera-identity ${FORMAT} ${crc32(text)}\n${text}\n`)
 }
@@ -86,25 +74,15 @@ export function encodeIdentity(identity: Identity): Uint8Array {
 export function decodeIdentity(bytes: Uint8Array): Identity {
   const text = new TextDecoder().decode(bytes)
   const match = /^cordillera-identity (\d+) (\d+)\n(.*)\n$/s.exec(text)
-  if (match === null) throw invalid('it is not one of ours')
+  if (match === null) throw invalid('it is not an identity file')
   const [, format, checksum, body] = match
   if (Number(format) !== FORMAT) throw invalid(`its format ${format} is not known to this version`)
   if (crc32(body!) !== Number(checksum)) throw invalid('its checksum does not match')
-  const { success, output } = v.safeParse(identitySchema, tryParse(body!))
-  if (!success) throw invalid('it says what no node writes')
+  const { success, output } = v.safeParse(identitySchema, tryParseJson(Buffer.from(body!)))
+  if (!success) throw invalid('its contents are invalid')
   return output
 }
 
-function tryParse(text: string): unknown {
-  try {
-    return JSON.parse(text)
-  } catch {
-    return undefined
-  }
-}
-
 function invalid(why: string): CordilleraError {
-  return new CordilleraError('DIRECTORY_INVALID', {
-    detail: `the identity of the data directory cannot be used: ${why}`,
-  })
+  return new CordilleraError('DIRECTORY_INVALID', { detail: `the data directory's identity cannot be used: ${why}` })
 }

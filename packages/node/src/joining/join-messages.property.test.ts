@@ -1,8 +1,8 @@
 import { CordilleraError } from '@cordillera/base'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { foundingDocument } from './founding.js'
-import { decodeAnswer, decodeQuestion, encodeJoinMessage, type JoinAnswer } from './join-messages.js'
+import { foundingDocument } from './founding-document.js'
+import { decodeJoinReply, decodeJoinRequest, encodeJoinMessage, type JoinReply } from './join-messages.js'
 
 const hex = fc.uint8Array({ minLength: 16, maxLength: 16 }).map((bytes) => Buffer.from(bytes).toString('hex'))
 const question = fc.record({
@@ -14,7 +14,7 @@ const question = fc.record({
   locality: fc.string({ maxLength: 100 }),
 })
 const node = { nodeId: 1, peerAddress: 'a:1', httpAddress: '', locality: '' }
-const answers: JoinAnswer[] = [
+const answers: JoinReply[] = [
   { kind: 'wait' },
   { kind: 'not-founder' },
   { kind: 'empty', addresses: ['b:2'] },
@@ -29,16 +29,16 @@ const answers: JoinAnswer[] = [
 ]
 
 describe('join messages', () => {
-  it('are read as they were written', () => {
+  it('survive a round trip', () => {
     fc.assert(
       fc.property(question, (asked) => {
-        expect(decodeQuestion(encodeJoinMessage(asked))).toEqual(asked)
+        expect(decodeJoinRequest(encodeJoinMessage(asked))).toEqual(asked)
       }),
     )
-    for (const answer of answers) expect(decodeAnswer(encodeJoinMessage(answer))).toEqual(answer)
+    for (const answer of answers) expect(decodeJoinReply(encodeJoinMessage(answer))).toEqual(answer)
   })
 
-  it('are refused with a code when they are anything else', () => {
+  it('are rejected with a coded error if malformed', () => {
     const valid = fc.constantFrom(
       ...answers.map(encodeJoinMessage),
       encodeJoinMessage({
@@ -62,7 +62,7 @@ describe('join messages', () => {
           fc.json().map((json) => new TextEncoder().encode(json)),
         ),
         (bytes) => {
-          for (const decode of [decodeQuestion, decodeAnswer]) {
+          for (const decode of [decodeJoinRequest, decodeJoinReply]) {
             try {
               decode(bytes)
             } catch (error) {
@@ -74,12 +74,12 @@ describe('join messages', () => {
       ),
       { numRuns: 500 },
     )
-    expect(() => decodeQuestion(new Uint8Array(20_000))).toThrow(CordilleraError)
+    expect(() => decodeJoinRequest(new Uint8Array(20_000))).toThrow(CordilleraError)
   })
 })
 
 describe('a founding document', () => {
-  it('covers the key space exactly once, with replicas of their own on every node', () => {
+  it('covers the key space exactly once and uses unique ids', () => {
     const nodes = [1, 2, 3, 4, 5].map((nodeId) => ({ ...node, nodeId }))
     const { descriptors } = foundingDocument('0'.repeat(32), nodes, 100)
     expect(descriptors[0]!.start).toBe('')
@@ -88,7 +88,7 @@ describe('a founding document', () => {
     const replicaIds = descriptors.flatMap(({ replicas }) => replicas.map(({ replicaId }) => replicaId))
     expect(new Set(replicaIds).size).toBe(replicaIds.length)
     const counts = descriptors.map(({ replicas }) => new Set(replicas.map(({ nodeId }) => nodeId)).size)
-    // The system range has more than the others.
+    // The system range has more replicas than the others.
     expect(counts).toEqual([5, ...Array(100).fill(3)])
     expect(new Set(descriptors.map(({ rangeId }) => rangeId)).size).toBe(101)
   })

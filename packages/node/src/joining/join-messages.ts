@@ -7,7 +7,7 @@ import { foundingDocumentSchema, hex128, isFoundingNode, locationSchema, shortTe
 // bounded and validated.
 
 const FORMAT = 1
-const QUESTION_BYTES_MAX = 16 << 10
+const REQUEST_BYTES_MAX = 16 << 10
 const MEMBERS_MAX = 10_000
 
 /** The address of one incarnation of a node. */
@@ -15,8 +15,8 @@ export type NodeAddress = Infer<typeof member>
 const member = v.object({ nodeId: schema.nodeId, incarnation: schema.id, peerAddress: shortText })
 export const membersSchema = v.pipe(v.array(member), v.maxLength(MEMBERS_MAX))
 
-export type JoinQuestion = Infer<typeof questionSchema>
-const questionSchema = v.object({
+export type JoinRequest = Infer<typeof requestSchema>
+const requestSchema = v.object({
   /** The joiner stores its token durably. The same token always gets the same node id. */
   token: hex128,
   /** Set once the sender has stored the founding document of this cluster. */
@@ -28,8 +28,8 @@ const questionSchema = v.object({
   ...locationSchema.entries,
 })
 
-export type JoinAnswer = Infer<typeof answerSchema>
-const answerSchema = v.pipe(
+export type JoinReply = Infer<typeof replySchema>
+const replySchema = v.pipe(
   v.variant('kind', [
     // Ask again later.
     v.object({ kind: v.literal('wait') }),
@@ -44,23 +44,23 @@ const answerSchema = v.pipe(
     // The cluster already exists. Join it as `nodeId`, which the document does not list.
     v.object({ kind: v.literal('member'), nodeId: schema.nodeId, document: foundingDocumentSchema, member }),
   ]),
-  v.check((answer) => answer.kind !== 'document' || isFoundingNode(answer.document, answer.nodeId)),
-  v.check((answer) => answer.kind !== 'member' || !isFoundingNode(answer.document, answer.nodeId)),
+  v.check((reply) => reply.kind !== 'document' || isFoundingNode(reply.document, reply.nodeId)),
+  v.check((reply) => reply.kind !== 'member' || !isFoundingNode(reply.document, reply.nodeId)),
 )
 
 const envelope = v.looseObject({ join: v.literal(FORMAT) })
 
-export function encodeJoinMessage(message: JoinQuestion | JoinAnswer): Uint8Array {
+export function encodeJoinMessage(message: JoinRequest | JoinReply): Uint8Array {
   return new TextEncoder().encode(JSON.stringify({ join: FORMAT, ...message }))
 }
 
-export function decodeQuestion(bytes: Uint8Array): JoinQuestion {
-  if (bytes.length <= QUESTION_BYTES_MAX) return decode(questionSchema, bytes)
+export function decodeJoinRequest(bytes: Uint8Array): JoinRequest {
+  if (bytes.length <= REQUEST_BYTES_MAX) return decode(requestSchema, bytes)
   throw new CordilleraError('BAD_REQUEST', { detail: 'the join message is too large' })
 }
 
-export function decodeAnswer(bytes: Uint8Array): JoinAnswer {
-  return decode(answerSchema, bytes)
+export function decodeJoinReply(bytes: Uint8Array): JoinReply {
+  return decode(replySchema, bytes)
 }
 
 function decode<T>(messageSchema: v.GenericSchema<unknown, T>, bytes: Uint8Array): T {

@@ -13,7 +13,7 @@ const clusterId = 'c'.repeat(32)
 const nodes = [1, 2, 3].map((nodeId) => ({ nodeId, peerAddress: `old-${nodeId}:1`, httpAddress: '', locality: '' }))
 const document = foundingDocument(clusterId, nodes, 4)
 
-/** Nodes that have moved and cannot read the registry: a link is up where one dials where the other listens. */
+/** Nodes that have all moved to new addresses. */
 class Network {
   readonly clock = new ManualClock()
   readonly nodes = new Map<number, NodeMembership>()
@@ -22,7 +22,7 @@ class Network {
   readonly probes: object[] = []
   asks = 0
   isRegistryWritten = false
-  /** Undefined: it cannot be read. */
+  /** Undefined while the registry is unavailable. */
   registry: readonly object[] | undefined
 
   add(nodeId: number): NodeMembership {
@@ -35,7 +35,7 @@ class Network {
       ask: async (to, method, body) => {
         expect(method).toBe('exchange-addresses')
         this.asks++
-        return this.nodes.get(to)!.onPlaces(v.parse(membersSchema, body))
+        return this.nodes.get(to)!.onGossip(v.parse(membersSchema, body))
       },
       isUp: (other) => this.up.has(`${nodeId} ${other}`),
       setPeers: (addresses) => void this.addresses.set(nodeId, addresses),
@@ -67,7 +67,7 @@ class Network {
       },
       clock: this.clock,
       logger: silentLogger,
-      peerFile: { keep: () => {} },
+      peerFile: { save: () => {} },
       remembered: [],
     })
     this.nodes.set(nodeId, node)
@@ -89,7 +89,7 @@ class Network {
   }
 }
 
-it('two nodes that moved, and that a third one knows, find each other although nobody can read the registry', async () => {
+it('two nodes that have moved find each other through a third, without the registry', async () => {
   const network = new Network()
   for (const nodeId of [1, 2, 3]) network.add(nodeId).start()
   expect(network.addresses.get(2)).toEqual(
@@ -106,7 +106,7 @@ it('two nodes that moved, and that a third one knows, find each other although n
   expect(network.addresses.get(2)?.get(3)).toBe('new-3:1')
   network.link(2, 3)
   await network.pass(5_000)
-  // Nobody is at rest who cannot be found by others yet.
+  // Nodes keep gossiping until they are registered.
   const before = network.asks
   await network.pass(60_000)
   expect(network.asks).toBeGreaterThan(before)
@@ -118,7 +118,7 @@ it('two nodes that moved, and that a third one knows, find each other although n
   for (const node of network.nodes.values()) node.close()
 })
 
-it('passes on the latest start of a node that it knows of, whoever told it', async () => {
+it('passes on the newest incarnation of each node, from gossip or the registry', async () => {
   const network = new Network()
   const at = { httpAddress: '', locality: '' }
   network.registry = [2, 5, 1].map((incarnation, i) => ({
@@ -130,9 +130,9 @@ it('passes on the latest start of a node that it knows of, whoever told it', asy
   const node = network.add(1)
   node.start()
   const reported = [2, 3].map((nodeId) => ({ nodeId, incarnation: 4, peerAddress: `told-${nodeId}:1` }))
-  node.onPlaces(reported)
+  node.onGossip(reported)
   await network.pass(11_000)
-  expect(node.onPlaces([])).toEqual([
+  expect(node.onGossip([])).toEqual([
     { nodeId: 1, incarnation: 2, peerAddress: 'new-1:1' },
     { nodeId: 2, incarnation: 5, peerAddress: 'kept-2:1' },
     { nodeId: 3, incarnation: 4, peerAddress: 'told-3:1' },

@@ -9,28 +9,28 @@ const peers = [
   { nodeId: 1, incarnation: 1, peerAddress: 'a:1' },
 ]
 
-/** Long enough for any write that is under way. */
+/** Waits for any pending write. */
 function pass(clock: ManualClock): Promise<void> {
   return clock.run(sleep(clock, 1_000))
 }
 
-it('peers are remembered over a loss of power, by id, and written when they have changed alone', async () => {
+it('stores peers durably, sorted by id, and only when they change', async () => {
   const clock = new ManualClock()
   const disk = new MemoryDisk({ clock })
   const peerFile = new PeerFile(disk, silentLogger)
   expect(await clock.run(peerFile.read())).toEqual([])
-  peerFile.keep(peers)
+  peerFile.save(peers)
   await pass(clock)
   disk.crash({ keep: 'none' })
   const again = new PeerFile(disk, silentLogger)
   expect(await clock.run(again.read())).toEqual([peers[1], peers[0]])
   const { write } = disk.counts
-  again.keep([...peers].reverse())
+  again.save([...peers].reverse())
   await pass(clock)
   expect(disk.counts.write).toBe(write)
 })
 
-it('what is no list of peers is none', async () => {
+it('treats a malformed file as empty', async () => {
   const clock = new ManualClock()
   const disk = new MemoryDisk({ clock })
   for (const text of ['', '{', '{}', '[1]', '[{"nodeId":1}]']) {

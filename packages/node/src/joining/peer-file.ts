@@ -4,17 +4,16 @@ import * as v from 'valibot'
 import { readSmallFile, replaceSmallFile } from '../small-file.js'
 import { membersSchema, type NodeAddress } from './join-messages.js'
 
-/**
- * Where the other nodes listened when they were heard of last, kept in the data directory: nodes whose founders are all gone, and
- * whom no flag tells where anybody is, meet again by it. It is a hint: what cannot be read is nothing, and what cannot be written
- * is written the next time.
- */
 const FILE = 'peers'
 
+/**
+ * Stores the last known peer addresses, so a node finds its cluster without `--join` even if all
+ * founding nodes are gone. The file is only a hint, so errors are logged and ignored.
+ */
 export class PeerFile {
   readonly #disk: Disk
   readonly #logger: Logger
-  #kept = ''
+  #savedText = ''
   #isWriting = false
 
   constructor(disk: Disk, logger: Logger) {
@@ -22,14 +21,13 @@ export class PeerFile {
     this.#logger = logger
   }
 
-  /** Never rejects. */
   async read(): Promise<NodeAddress[]> {
     try {
       const bytes = await readSmallFile(this.#disk, FILE)
       if (bytes === undefined) return []
       const text = new TextDecoder().decode(bytes)
       const peers = v.parse(membersSchema, JSON.parse(text))
-      this.#kept = text
+      this.#savedText = text
       return peers
     } catch (error) {
       this.#logger.warn('peers-unread', { error: String(error) })
@@ -37,15 +35,15 @@ export class PeerFile {
     }
   }
 
-  /** Writes them in the background, unless they are what was written last. */
-  keep(peers: readonly NodeAddress[]): void {
+  /** Writes in the background, unless nothing has changed or a write is in progress. */
+  save(peers: readonly NodeAddress[]): void {
     const text = JSON.stringify([...peers].sort((a, b) => a.nodeId - b.nodeId))
-    if (this.#isWriting || text === this.#kept) return
+    if (this.#isWriting || text === this.#savedText) return
     this.#isWriting = true
     replaceSmallFile(this.#disk, FILE, new TextEncoder().encode(text)).then(
       () => {
         this.#isWriting = false
-        this.#kept = text
+        this.#savedText = text
       },
       (error) => {
         this.#isWriting = false

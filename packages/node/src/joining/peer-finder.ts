@@ -1,15 +1,12 @@
-import type { Incarnation, Logger, NodeId } from '@cordillera/base'
+import type { Logger, NodeId } from '@cordillera/base'
 import type { Transport } from '@cordillera/rpc'
 import type { FoundedIdentity } from './founding.js'
-import { decodeAnswer, encodeJoinMessage, type NodeAddress } from './join-messages.js'
+import type { NodeLocation } from './founding-document.js'
+import { decodeJoinReply, encodeJoinMessage, type NodeAddress } from './join-messages.js'
 
 /**
- * Finds members of this node's cluster, whatever the registry says of them: at the addresses that `--join` names, and by
- * what members say of each other.
- *
- * Each address is asked, as a guest asks, who is there; an answer counts only from a member of the same cluster.
- * Addresses that do not answer are asked again with every {@link ask}. A node has one address in each of its starts, and
- * the newest start counts, whoever tells of it.
+ * Finds members of this cluster without the registry, through probes and gossip. Each incarnation
+ * of a node has one address, and the newest incarnation wins.
  */
 export class PeerFinder {
   readonly #deps: PeerFinderDeps
@@ -20,29 +17,20 @@ export class PeerFinder {
   }
 
   /**
-   * Where the node listens: `registered`, with the incarnation that registered it (0 when that is not known), unless a
-   * process at least as new has answered elsewhere.
+   * Probes the `--join` addresses and the last address of each missing node. Never rejects. A node
+   * with a replaced disk learns from the probe that its cluster still exists.
    */
-  addressOf(nodeId: NodeId, registered: string, incarnation: Incarnation): string {
-    const found = this.#found.get(nodeId)
-    return found !== undefined && found.incarnation >= incarnation ? found.peerAddress : registered
-  }
-
-  /**
-   * Asks every address once, and where the `missing` listened last, by id; `onFound` runs for each answer that is news. Never
-   * rejects. Who has replaced a missing node's directory by an empty one learns from the question that its cluster lives.
-   */
-  async ask(missing: ReadonlyMap<NodeId, string>, onFound: () => void): Promise<void> {
+  async probe(missing: ReadonlyMap<NodeId, string>, onFound: () => void): Promise<void> {
     const { transport, identity, addresses, own, logger } = this.#deps
     const { clusterId } = identity.document
     const sought = new Map<string, NodeId | undefined>(addresses.map((address) => [address, undefined]))
     for (const [nodeId, address] of missing) sought.set(address, nodeId)
     await Promise.all(
       Array.from(sought, async ([address, seeks]) => {
-        const question = encodeJoinMessage({ token: MEMBERS_TOKEN, clusterId, ...(seeks && { seeks }), ...own })
+        const request = encodeJoinMessage({ token: PROBE_TOKEN, clusterId, ...(seeks && { seeks }), ...own })
         try {
-          const answer = decodeAnswer(await transport.ask(address, question, ASK_TIMEOUT_MS))
-          if (answer.kind === 'begin') this.#onFound(answer.member, onFound)
+          const reply = decodeJoinReply(await transport.ask(address, request, ASK_TIMEOUT_MS))
+          if (reply.kind === 'begin') this.#onFound(reply.member, onFound)
         } catch (error) {
           logger.debug('peer-not-found', { address, error: String(error) })
         }
@@ -50,21 +38,21 @@ export class PeerFinder {
     )
   }
 
-  /** Other nodes, as they have answered, or others said. */
-  found(): Iterable<NodeAddress> {
-    return this.#found.values()
-  }
-
-  /** Where this node is, and the others are that it was told of: plain data, for {@link learn} elsewhere. */
-  places(): NodeAddress[] {
+  /** Merges registry entries with the addresses found. Includes this node. */
+  memberAddresses(registered: readonly NodeAddress[] = []): NodeAddress[] {
     const { identity, own } = this.#deps
-    const { nodeId, incarnation } = identity
-    return [{ nodeId, incarnation, peerAddress: own.peerAddress }, ...this.#found.values()]
+    const self = { nodeId: identity.nodeId, incarnation: identity.incarnation, peerAddress: own.peerAddress }
+    const newest = new Map([[self.nodeId, self], ...this.#found])
+    for (const { nodeId, incarnation, peerAddress } of registered) {
+      if (incarnation > (newest.get(nodeId)?.incarnation ?? -1))
+        newest.set(nodeId, { nodeId, incarnation, peerAddress })
+    }
+    return [...newest.values()]
   }
 
-  /** Another member's {@link places}; `onFound` runs for each that is news. */
-  learn(places: readonly NodeAddress[], onFound: () => void): void {
-    for (const member of places) this.#onFound(member, onFound)
+  /** Calls `onFound` for each new or changed address. */
+  learn(members: readonly NodeAddress[], onFound: () => void): void {
+    for (const member of members) this.#onFound(member, onFound)
   }
 
   #onFound(member: NodeAddress, onFound: () => void): void {
@@ -82,11 +70,11 @@ export interface PeerFinderDeps {
   readonly transport: Pick<Transport, 'ask'>
   readonly logger: Logger
   readonly identity: FoundedIdentity
-  /** `host:port`, as named by `--join`. */
+  /** From `--join`. */
   readonly addresses: readonly string[]
-  readonly own: { readonly peerAddress: string; readonly httpAddress: string; readonly locality: string }
+  readonly own: NodeLocation
 }
 
 const ASK_TIMEOUT_MS = 1_000
-/** A member's question asks for no place. */
-const MEMBERS_TOKEN = '0'.repeat(32)
+/** A placeholder, because a probe does not ask to join. */
+const PROBE_TOKEN = '0'.repeat(32)

@@ -58,14 +58,14 @@ it('shrinks with the database when room is short', async () => {
   expect(await w.measure('short')).toBe(0)
 })
 
-it('goes on without ballast while the disk refuses it', async () => {
+it('retries after a failed write', async () => {
   const w = new World()
   w.disk.fail({ operation: 'write', code: 'ENOSPC' })
   expect(await w.measure('ample')).toBe(0)
   expect(await w.measure('ample')).toBe(4)
 })
 
-it('makes room for an opening on a full disk, and stays where there is enough', async () => {
+it('is removed before the store opens only if the disk is full', async () => {
   const w = new World()
   await w.measure('ample', 10)
   await w.clock.run(makeRoomToOpen(w.disk))

@@ -2,14 +2,6 @@ import type { Logger } from '@cordillera/base'
 import type { Replicas } from '@cordillera/replicas'
 import type { Disk, StateStore } from '@cordillera/storage'
 
-/**
- * A file that holds room for the store, so that nobody else can fill the disk to the last byte.
- *
- * Opening the state database, flushing deletes and compacting all write before they delete
- * anything. When one of them is due and does not fit, the ballast is removed. It is as large as a
- * compaction needs, up to a limit, and grows in small steps while there is plenty of room. An
- * operator may delete it at any time.
- */
 export interface BallastDeps {
   readonly disk: Disk
   readonly logger: Logger
@@ -20,12 +12,19 @@ export interface BallastDeps {
 const NAME = 'reserved-space'
 const BYTES_MAX = 256 << 20
 const STEP_BYTES = 4 << 20
-/** It grows only while this many times its final size are free. */
+/** The ballast only grows while the free space exceeds this multiple of its target size. */
 const PLENTY_FACTOR = 2
 
+/**
+ * A file that reserves disk space for the store. An operator may delete it at any time.
+ *
+ * Opening the state database, flushing deletes and compacting all write before they free space. The
+ * ballast is removed when one of them does not fit. While space is plentiful, it grows in small
+ * steps to the size that a compaction needs, up to a limit.
+ */
 export class Ballast {
   readonly #deps: BallastDeps
-  /** Undefined until the directory has been searched for it. */
+  /** Undefined until the file has been checked. */
   #bytes: number | undefined
   #isBusy = false
 
@@ -37,14 +36,13 @@ export class Ballast {
     return this.#bytes ?? 0
   }
 
-  /** The disk was measured. A step that fails is tried again after the next measurement. */
+  /** Takes one step. A failed step is retried after the next measurement. */
   onMeasured(): void {
     const { stores, state } = this.#deps
     const { freeBytes, isShort, isRoomWanted } = stores
     const wantedBytes = Math.min(state.compactionBytes, BYTES_MAX)
     const hasPlenty = !isShort && freeBytes > PLENTY_FACTOR * wantedBytes
-    // The database has become smaller. Giving back the surplus may let the node accept values
-    // again.
+    // If the database has shrunk, releasing the surplus may let the node accept writes again.
     const isTooLarge = isShort && this.bytes > 2 * wantedBytes + STEP_BYTES
     if ((isRoomWanted && this.#bytes !== 0) || isTooLarge) this.#run(() => this.#release())
     else if (hasPlenty && this.bytes < wantedBytes) this.#run(() => this.#grow(wantedBytes))
@@ -86,14 +84,12 @@ export class Ballast {
   }
 }
 
-/**
- * Removes the ballast of a closed store if the disk has less free space than the ballast holds.
- */
+/** Removes the ballast of a closed store if it is larger than the free space. */
 export async function makeRoomToOpen(disk: Disk): Promise<void> {
   if ((await disk.freeBytes()) < (await ballastBytes(disk))) await releaseBallast(disk)
 }
 
-/** Returns its size. */
+/** Returns the bytes freed. */
 async function releaseBallast(disk: Disk): Promise<number> {
   const bytes = await ballastBytes(disk)
   if (bytes > 0) await disk.remove(NAME)

@@ -2,59 +2,56 @@ import { CordilleraError } from '@cordillera/base'
 import { isAlone, isOutdated, isRightHalf } from '@cordillera/replicas'
 import type { Disk, RaftLog, ReplicaState, StateEngine, StateStore } from '@cordillera/storage'
 import type { NodePorts } from '../config.js'
-import { placesOn } from '../joining/founding-replicas.js'
+import { initialReplicasOn } from '../joining/founding-replicas.js'
 import { IDENTITY_FILE, readIdentity } from '../joining/identity.js'
 import { type Roster, readRoster } from './replica-roster.js'
 
 export interface OpenedState {
   readonly state: StateStore
-  /** The replicas that a new database must begin with. Undefined if none was lost. */
+  /** The replicas to recreate, or undefined if the database was intact. */
   readonly lost: Roster | undefined
 }
 
 /**
- * Opens the state database, or a new one in the place of one that is damaged or missing.
- *
- * A new one is made only where every replica of this store has peers. {@link restoreReplicas} then
- * has them replaced. Otherwise the node refuses to start with `STATE_DAMAGED` and does not touch
- * the database.
+ * Opens the state database, and replaces it with an empty one if it is damaged or missing. If that
+ * would lose a replica without peers, throws `STATE_DAMAGED` and changes nothing.
  */
 export async function openState(
   { identityDisk, openEngine, logger }: Pick<NodePorts, 'identityDisk' | 'openEngine' | 'logger'>,
   open: (engine: StateEngine) => Promise<StateStore>,
 ): Promise<OpenedState> {
-  const held = await readHeld(identityDisk)
+  const roster = await readExpectedReplicas(identityDisk)
   let state: StateStore | undefined
   try {
-    state = await open(await openEngine({ anew: false }))
+    state = await open(await openEngine({ replace: false }))
     if (!state.isEmpty && (await readIdentity(identityDisk)) === undefined) {
       await state.close()
       throw new CordilleraError('DIRECTORY_INVALID', {
         detail: `the directory has data, but its file "${IDENTITY_FILE}" is missing. Restore the file or a whole backup`,
       })
     }
-    if (!state.isEmpty || held.replicas.length === 0) return { state, lost: undefined }
-    throw refusal('the state database is empty')
+    if (!state.isEmpty || roster.replicas.length === 0) return { state, lost: undefined }
+    throw stateDamaged('the state database is empty')
   } catch (error) {
     if (!(error instanceof CordilleraError) || error.code !== 'STATE_DAMAGED') throw error
-    const alone = held.replicas.filter(isAlone)
+    const alone = roster.replicas.filter(isAlone)
     if (alone.length > 0) {
       await state?.close()
-      throw refusalFor(alone, error)
+      throw unrepairable(alone, error)
     }
-    logger.error('state-damaged', { detail: error.message, replicas: held.replicas.length })
-    // An empty database was created by an earlier start that crashed.
-    state ??= await open(await openEngine({ anew: true }))
-    return { state, lost: held }
+    logger.error('state-damaged', { detail: error.message, replicas: roster.replicas.length })
+    // Reuse the empty database if an earlier start crashed after creating it.
+    state ??= await open(await openEngine({ replace: true }))
+    return { state, lost: roster }
   }
 }
 
 /**
- * Creates the lost replicas again, empty and without a vote. The leader of each range then replaces
- * them under new ids. After a crash, the next start repeats this.
+ * Recreates lost replicas, empty and unable to vote, so their leaders replace them under new ids.
+ * After a crash, the next start repeats this.
  *
- * Throws `STATE_DAMAGED` if the state database lacks entries that the log has dropped, and no other
- * replica has them; `LOG_DAMAGED` if the log itself is damaged or missing.
+ * A replica without peers cannot be replaced. Throws `STATE_DAMAGED` if such a replica's state
+ * lacks entries that its log has dropped, and `LOG_DAMAGED` if its log is damaged or missing.
  */
 export async function restoreReplicas({ state, lost }: OpenedState, log: RaftLog, knownBatch = 0): Promise<void> {
   if (log.recoveredBatch < knownBatch) {
@@ -71,14 +68,14 @@ export async function restoreReplicas({ state, lost }: OpenedState, log: RaftLog
   if (outdated.length > 0) {
     await log.close()
     await state.close()
-    throw refusalFor(outdated, refusal('the state database has lost its last writes'))
+    throw unrepairable(outdated, stateDamaged('the state database has lost its last writes'))
   }
   const unlogged = [...state.replicas.values()].filter((replica) => hasLostLog(replica, log))
   if (unlogged.length > 0) {
     await log.close()
     await state.close()
     const detail = 'the Raft log, which has the latest writes, is damaged or gone'
-    throw refusalFor(unlogged, new CordilleraError('LOG_DAMAGED', { detail }))
+    throw unrepairable(unlogged, new CordilleraError('LOG_DAMAGED', { detail }))
   }
   if (lost === undefined) return
   for (const { replicaId } of lost.replicas) log.groups.get(replicaId)?.markDamaged()
@@ -100,18 +97,18 @@ export function hasLostLog(replica: ReplicaState, log: RaftLog): boolean {
 }
 
 /** The replicas that the state database had, according to the files beside it. */
-export async function readHeld(disk: Disk): Promise<Roster> {
+export async function readExpectedReplicas(disk: Disk): Promise<Roster> {
   const identity = await readIdentity(disk)
   if (identity?.phase !== 'founded' || !identity.replicasCreated) return { replicas: [], removed: [] }
   const { nodeId, document } = identity
-  return (await readRoster(disk)) ?? { replicas: placesOn(nodeId, document.descriptors), removed: [] }
+  return (await readRoster(disk)) ?? { replicas: initialReplicasOn(nodeId, document.descriptors), removed: [] }
 }
 
-export function refusal(detail: string): CordilleraError {
+export function stateDamaged(detail: string): CordilleraError {
   return new CordilleraError('STATE_DAMAGED', { detail })
 }
 
-function refusalFor(alone: Roster['replicas'], cause: CordilleraError): CordilleraError {
+function unrepairable(alone: Roster['replicas'], cause: CordilleraError): CordilleraError {
   const rangeIds = alone.map(({ descriptor }) => descriptor.rangeId)
   const ranges = rangeIds.length === 1 ? `range ${rangeIds[0]}` : `ranges ${rangeIds.join(', ')}`
   const detail =

@@ -4,9 +4,9 @@ import type { NodeConfig, NodePorts } from '../config.js'
 import { hasLostLog } from './open-state.js'
 
 /**
- * Gives replicas whose log is damaged or gone a new one, while the node is down. It begins where the
- * state database is, with the later entries that can still be read. Only for replicas without
- * peers, after the operator has accepted the loss. Returns how many there were.
+ * Rebuilds the lost logs of replicas without peers, offline, once the operator has accepted the
+ * loss. Each new log starts at the applied index and keeps the readable entries after it. Returns
+ * the number of logs rebuilt.
  */
 export async function repairLogs(
   engine: StateEngine,
@@ -19,8 +19,8 @@ export async function repairLogs(
     const damaged = [...state.replicas.values()].filter((replica) => hasLostLog(replica, log))
     for (const { replicaId, appliedIndex, appliedTerm } of damaged) {
       const former = log.groups.get(replicaId)
-      const isBehind = former?.termAt(appliedIndex) === appliedTerm
-      const entries = former !== undefined && isBehind ? await readEntries(former, appliedIndex + 1) : []
+      const matchesState = former?.termAt(appliedIndex) === appliedTerm
+      const entries = former !== undefined && matchesState ? await readEntries(former, appliedIndex + 1) : []
       log.removeGroup(replicaId)
       const group = log.createGroup(replicaId)
       const term = Math.max(appliedTerm, former?.hardState.term ?? 0, entries.at(-1)?.term ?? 0)
@@ -38,19 +38,19 @@ export async function repairLogs(
 
 type Entry = NonNullable<ReturnType<GroupLog['entries']>>[number]
 
-const BYTES_AT_ONCE = 4 << 20
+const READ_BYTES_MAX = 4 << 20
 
-/** Up to the first that cannot be read. */
+/** Stops at the first unreadable entry. */
 async function readEntries(group: GroupLog, from: LogIndex): Promise<readonly Entry[]> {
   const entries: Entry[] = []
   for (let next = from; next <= group.lastIndex; next = from + entries.length) {
     try {
-      await group.load(next, group.lastIndex, BYTES_AT_ONCE)
+      await group.load(next, group.lastIndex, READ_BYTES_MAX)
     } catch (error) {
       if (error instanceof CordilleraError && error.code === 'LOG_DAMAGED') break
       throw error
     }
-    const found = group.entries(next, group.lastIndex, BYTES_AT_ONCE)
+    const found = group.entries(next, group.lastIndex, READ_BYTES_MAX)
     if (found === undefined) break
     entries.push(...found)
   }

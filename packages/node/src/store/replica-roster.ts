@@ -5,13 +5,8 @@ import type { Disk, StateStore } from '@cordillera/storage'
 import { readSmallFile, replaceSmallFile } from '../small-file.js'
 
 /**
- * A small file beside the state database that lists the replicas of this store. If the database is
- * lost, the node knows from it which replicas to replace from their peers, and whether one had no
- * peers.
- *
- * The file follows the database within about a second. It is `u8 format, varint count`, for each
- * replica `varint replicaId, descriptor`, then `varint count` and the ids of removed replicas, and
- * a CRC-32.
+ * Lists this store's replicas in a file beside the state database, with a lag of about a second.
+ * If the database is lost, the file shows which replicas to replace and whether they have peers.
  */
 export interface Roster {
   readonly replicas: readonly { readonly replicaId: ReplicaId; readonly descriptor: Descriptor }[]
@@ -23,7 +18,7 @@ const FILE = 'replicas'
 const FORMAT = 1
 const CHECKSUM_BYTES = 4
 
-export class RosterKeeper {
+export class RosterFile {
   readonly #disk: Disk
   readonly #logger: Logger
   #written = new Map<ReplicaId, Descriptor>()
@@ -36,9 +31,8 @@ export class RosterKeeper {
   }
 
   /**
-   * Writes the file if the replicas have changed. Call it at every change, and about once a second,
-   * because a call during a write does nothing. A replica that the file lacks is not replaced when
-   * the state database is lost.
+   * Writes the file if the replicas have changed. Call this at every change and once a second, as a
+   * call during a write does nothing. An unlisted replica is not replaced after a loss.
    */
   write({ replicas, removedReplicas }: Pick<StateStore, 'replicas' | 'removedReplicas'>): void {
     if (this.#isWriting || this.#isCurrent(replicas, removedReplicas.length)) return
@@ -78,7 +72,7 @@ export async function readRoster(disk: Disk): Promise<Roster | undefined> {
   }
 }
 
-export function encodeRoster({ replicas, removed }: Roster): Uint8Array {
+function encodeRoster({ replicas, removed }: Roster): Uint8Array {
   const out = new ByteWriter(1024).u8(FORMAT).varint(replicas.length)
   for (const { replicaId, descriptor } of replicas) writeDescriptor(out.varint(replicaId), descriptor)
   out.varint(removed.length)
@@ -86,8 +80,7 @@ export function encodeRoster({ replicas, removed }: Roster): Uint8Array {
   return out.u32(crc32(out.view())).take()
 }
 
-/** Throws `CORRUPT`. */
-export function decodeRoster(bytes: Uint8Array): Roster {
+function decodeRoster(bytes: Uint8Array): Roster {
   const end = bytes.length - CHECKSUM_BYTES
   if (end < 0 || new ByteReader(bytes, end).u32() !== crc32(bytes.subarray(0, end))) throw corrupt()
   const reader = new ByteReader(bytes, 0, end)

@@ -1,19 +1,18 @@
 import type { Logger } from '@cordillera/base'
 import type { Replicas } from '@cordillera/replicas'
-import type { Disk, StateStore } from '@cordillera/storage'
+import type { StateStore } from '@cordillera/storage'
+import type { NodePorts } from '../config.js'
 import { Ballast } from './ballast.js'
 
-/** Measures what room is left, one measurement at a time: a disk that does not answer must not collect them. */
 export interface SpaceMeterDeps {
-  readonly disk: Pick<Disk, 'freeBytes'>
-  /** The same disk, for files in the directory of the ballast. */
-  readonly ballastDisk: Disk
+  readonly ports: Pick<NodePorts, 'logDisk' | 'identityDisk'>
   readonly logger: Logger
   readonly stores: Replicas['stores']
   readonly state: StateStore
   isClosed(): boolean
 }
 
+/** Measures free space, one call at a time so that calls do not pile up on a stalled disk. */
 export class SpaceMeter {
   readonly #deps: SpaceMeterDeps
   readonly #ballast: Ballast
@@ -21,15 +20,14 @@ export class SpaceMeter {
 
   constructor(deps: SpaceMeterDeps) {
     this.#deps = deps
-    const { ballastDisk: disk, logger, stores, state } = deps
-    this.#ballast = new Ballast({ disk, logger, stores, state })
+    this.#ballast = new Ballast({ ...deps, disk: deps.ports.identityDisk })
   }
 
   measure(): void {
     if (this.#isMeasuring) return
     this.#isMeasuring = true
-    const { disk, logger } = this.#deps
-    disk
+    const { ports, logger } = this.#deps
+    ports.logDisk
       .freeBytes()
       .then((freeBytes) => this.#onMeasured(freeBytes))
       .catch((error) => logger.debug('space-unmeasured', { error: String(error) }))

@@ -1,22 +1,19 @@
 import { type Clock, CordilleraError, type Logger, ManualClock, SeededRandom, silentLogger } from '@cordillera/base'
 import type { Transport } from '@cordillera/rpc'
-import type { StateEngine } from '@cordillera/storage'
-import { type CrashKeeps, type Disk, type DiskOperation, MemoryDisk } from '@cordillera/storage'
-import type { FoundingConfig, NodeConfig } from '../config.js'
+import { type CrashKeeps, MemoryDisk } from '@cordillera/storage'
+import type { FoundingConfig } from '../config.js'
 import { type FoundedIdentity, Founding } from '../joining/founding.js'
 import { decodeIdentity, type Identity } from '../joining/identity.js'
 
 /**
- * Machines with a disk each, on which processes do nothing but found a cluster; a network that carries guests' questions.
- *
- * A process dies at any moment: from then on nothing that it began comes to an end, as far as it or others can see.
- * Everything follows from the seed.
+ * A seeded simulation of machines that only run {@link Founding}. A process can crash at any
+ * moment, and its pending operations then never complete.
  */
 export class FoundingWorld {
   readonly clock = new ManualClock()
   readonly random: SeededRandom
   readonly machines: FoundingMachine[]
-  /** One question in so many is lost, and one answer in so many; 0 is none. */
+  /** Drops one in this many messages, or none if 0. */
   lossOneIn = 0
   localityOf = (address: string): string => `rack=${address}`
 
@@ -25,17 +22,16 @@ export class FoundingWorld {
     this.machines = Array.from({ length: options.machines }, (_, i) => new FoundingMachine(this, `node-${i + 1}:7100`))
   }
 
-  /** Lets events happen, and looks at the condition before each; fails after so many. */
   async until(condition: () => boolean, what: string, eventsMax = 20_000): Promise<void> {
     for (let event = 0; event < eventsMax; event++) {
       if (condition()) return
       if ((await this.clock.next()) || condition()) continue
-      throw new Error(`nothing is left to happen before ${what}`)
+      throw new Error(`ran out of events before ${what}`)
     }
-    throw new Error(`no end of events before ${what}`)
+    throw new Error(`reached the event limit before ${what}`)
   }
 
-  /** Lets pending promise jobs and one event happen. */
+  /** Runs pending promise jobs and one event. */
   next(): Promise<boolean> {
     return this.clock.next()
   }
@@ -44,7 +40,7 @@ export class FoundingWorld {
     return this.machines.map((machine) => machine.identity())
   }
 
-  carry(from: FoundingProcess, address: string, body: Uint8Array, timeoutMs: number): Promise<Uint8Array> {
+  deliver(from: FoundingProcess, address: string, body: Uint8Array, timeoutMs: number): Promise<Uint8Array> {
     return new Promise((resolve, reject) => {
       const isLost = (): boolean => this.lossOneIn > 0 && this.random.below(this.lossOneIn) === 0
       const whenAlive = (process: FoundingProcess, action: () => void): void => {
@@ -69,7 +65,6 @@ export class FoundingWorld {
   }
 }
 
-/** A directory and the address of whoever runs on it. */
 export class FoundingMachine {
   readonly address: string
   disk: MemoryDisk
@@ -82,31 +77,30 @@ export class FoundingMachine {
     this.disk = new MemoryDisk({ clock: world.clock })
   }
 
-  /** Operations asked of the disk so far. */
+  /** The number of disk operations so far. */
   get operations(): number {
     return Object.values(this.disk.counts).reduce((sum, count) => sum + count, 0)
   }
 
   start(founding: FoundingConfig): FoundingProcess {
-    if (this.process !== undefined) throw new Error('a process runs here already')
+    if (this.process !== undefined) throw new Error('a process is already running')
     this.process = new FoundingProcess(this.#world, this, founding)
     return this.process
   }
 
-  /** Kills the process, if there is one, and the machine with it unless everything is kept. */
+  /** Kills the process. `keep` decides which unsynced writes survive. */
   crash(keep: CrashKeeps): void {
     if (this.process !== undefined) this.process.isAlive = false
     this.process = undefined
     this.disk.crash({ keep })
   }
 
-  /** Kills the process and puts an empty disk in. */
   replaceDisk(): void {
     this.crash('all')
     this.disk = new MemoryDisk({ clock: this.#world.clock })
   }
 
-  /** What a read would find now, durable or not. Throws what is not an identity. */
+  /** The current contents of the file, durable or not. Throws if they are invalid. */
   identity(): Identity | undefined {
     return this.disk.names().includes('identity') ? decodeIdentity(this.disk.contents('identity')) : undefined
   }
@@ -123,14 +117,19 @@ export class FoundingProcess {
     const note = (event: string): number => this.events.push(event)
     const logger: Logger = { ...silentLogger, info: note, warn: note, error: note }
     const transport = {
-      ask: (address: string, body: Uint8Array, timeoutMs: number) => world.carry(this, address, body, timeoutMs),
+      ask: (address: string, body: Uint8Array, timeoutMs: number) => world.deliver(this, address, body, timeoutMs),
     } as Transport
-    this.founding = new Founding(configOf(machine.address, founding, world.localityOf(machine.address)), {
-      clock: this.#mortal(world.clock),
+    const { address } = machine
+    const config = {
+      founding,
+      peerAddress: address,
+      httpAddress: `http.${address}`,
+      locality: world.localityOf(address),
+    }
+    this.founding = new Founding(config, {
+      clock: this.#processClock(world.clock),
       random: new SeededRandom(world.random.u32()),
       identityDisk: machine.disk,
-      logDisk: UNUSED,
-      openEngine: () => Promise.reject<StateEngine>(new Error('founding opens no database')),
       transport,
       logger,
     })
@@ -144,7 +143,7 @@ export class FoundingProcess {
     )
   }
 
-  #mortal(clock: Clock): Clock {
+  #processClock(clock: Clock): Clock {
     return {
       now: () => clock.now(),
       wallMs: () => clock.wallMs(),
@@ -153,12 +152,3 @@ export class FoundingProcess {
     }
   }
 }
-
-/** Founding reads nothing else of the configuration. */
-function configOf(peerAddress: string, founding: FoundingConfig, locality: string): NodeConfig {
-  return { peerAddress, httpAddress: `http.${peerAddress}`, founding, locality } as NodeConfig
-}
-
-const UNUSED = new Proxy({} as Disk, {
-  get: (_target, operation: DiskOperation) => () => Promise.reject(new Error(`founding uses no log: ${operation}`)),
-})

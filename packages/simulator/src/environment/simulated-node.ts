@@ -139,8 +139,8 @@ export class SimulatedNode {
         random: new SeededRandom(random.u32()),
         identityDisk: this.identityDisk,
         logDisk: this.logDisk,
-        openEngine: async ({ anew }) => {
-          if (anew) this.engine = this.#newEngine()
+        openEngine: async ({ replace }) => {
+          if (replace) this.engine = this.#newEngine()
           this.engine.settleBatches()
           this.#engineAtStart = this.engine.clone()
           return this.engine

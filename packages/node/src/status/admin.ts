@@ -2,9 +2,7 @@ import type { NodeId, RangeId, ReplicaId, Term } from '@cordillera/base'
 import type { Epoch, ReplicaType } from '@cordillera/ranges'
 import { type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
-import { storeReportSchema } from './store-gossip.js'
-
-/** The shapes of the admin API, as the node gives them; bounds are without the keyspace's prefix. */
+import { storeReportSchema } from '../store/store-gossip.js'
 
 export interface ClusterInfo {
   readonly clusterId: string
@@ -12,7 +10,7 @@ export interface ClusterInfo {
   readonly nodeCount: number
   readonly rangeCount: number
   readonly healthy: boolean
-  /** A sentence for a person. */
+  /** A human-readable summary. */
   readonly health: string
 }
 
@@ -37,7 +35,7 @@ export interface RangeInfo {
   readonly rangeId: RangeId
   /** Empty for the system range. */
   readonly keyspace: string
-  /** Of a spread keyspace alone: bounds begin with a bucket. */
+  /** Set for a hash-partitioned keyspace, whose bounds start with a bucket. */
   readonly spread?: true
   readonly start: string
   readonly end: string | null
@@ -54,10 +52,10 @@ export interface RangeReplicaInfo {
   readonly replicaId: ReplicaId
   readonly nodeId: NodeId
   readonly type: ReplicaType
-  /** Null when its node did not answer. */
+  /** Null if the replica's node did not answer. */
   readonly commitIndex: number | null
   readonly appliedIndex: number | null
-  /** Entries that the leader has and this replica has not applied. */
+  /** The leader's last index minus this replica's applied index. */
   readonly lag: number | null
 }
 

@@ -8,16 +8,16 @@ import { StoreGossip, storeReportSchema } from './store-gossip.js'
 const SLOW: StoreReport = { condition: 'slow', space: 'ample' }
 const HEALTHY: StoreReport = { condition: 'healthy', space: 'ample' }
 
-/** Node 1 of three; `deaf` nodes answer nothing but an error. */
+/** Node 1 of three. Calls to `failing` nodes reject. */
 function gossipOf(): {
   readonly gossip: StoreGossip
-  readonly said: string[]
-  readonly deaf: Set<number>
+  readonly sent: string[]
+  readonly failing: Set<number>
   report: StoreReport
   settle(): Promise<string[]>
 } {
-  const said: string[] = []
-  const deaf = new Set<number>()
+  const sent: string[] = []
+  const failing = new Set<number>()
   const state = { report: HEALTHY, onPeer: () => {} }
   const gossip = new StoreGossip({
     nodes: () => [1, 2, 3],
@@ -25,32 +25,32 @@ function gossipOf(): {
     calls: new Calls(1, {
       isUp: () => true,
       ask: async (node: number, _method: string, body: unknown) => {
-        said.push(`${node} ${(body as StoreReport).condition}`)
-        if (deaf.has(node)) throw new CordilleraError('UNAVAILABLE')
+        sent.push(`${node} ${(body as StoreReport).condition}`)
+        if (failing.has(node)) throw new CordilleraError('UNAVAILABLE')
         return null
       },
     }),
   })
   return Object.assign(state, {
     gossip,
-    said,
-    deaf,
+    sent,
+    failing,
     settle: async () => {
       for (let i = 0; i < 5; i++) await undefined
-      return said.splice(0)
+      return sent.splice(0)
     },
   })
 }
 
-it('says what has changed, once to each, and again to who has not heard it', async () => {
+it('sends each change to each peer until it is acknowledged', async () => {
   const world = gossipOf()
   world.gossip.broadcast()
   expect(await world.settle()).toEqual([])
   world.report = SLOW
-  world.deaf.add(3)
+  world.failing.add(3)
   world.gossip.broadcast()
   expect(await world.settle()).toEqual(['2 slow', '3 slow'])
-  world.deaf.delete(3)
+  world.failing.delete(3)
   world.gossip.broadcast()
   expect(await world.settle()).toEqual(['3 slow'])
   world.gossip.broadcast()
@@ -60,7 +60,7 @@ it('says what has changed, once to each, and again to who has not heard it', asy
   expect(await world.settle()).toEqual(['2 healthy', '3 healthy'])
 })
 
-it('tells a node that has been met anew, unless there is nothing to tell', async () => {
+it('reports to a reconnected peer only if the store is unhealthy', async () => {
   const world = gossipOf()
   world.gossip.onLinkUp(2)
   expect(await world.settle()).toEqual([])
@@ -71,7 +71,7 @@ it('tells a node that has been met anew, unless there is nothing to tell', async
   expect(await world.settle()).toEqual(['2 slow'])
 })
 
-it('takes reports that are none for what they are', () => {
+it('ignores unknown fields and rejects malformed reports', () => {
   expect(v.parse(storeReportSchema, { condition: 'stalled', space: 'out', more: 1 })).toEqual({
     condition: 'stalled',
     space: 'out',

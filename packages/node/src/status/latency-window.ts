@@ -1,17 +1,13 @@
-/** The newest durations, for percentiles of "now": a ring of a fixed size, sorted only when asked. */
+/** A ring buffer of the most recent durations. */
 export class LatencyWindow {
-  readonly #ring: Float64Array
+  readonly #ring = new Float64Array(512)
   #count = 0
-
-  constructor(size = 512) {
-    this.#ring = new Float64Array(size)
-  }
 
   add(durationMs: number): void {
     this.#ring[this.#count++ % this.#ring.length] = durationMs
   }
 
-  /** The value below which `fraction` of the durations in the window lie; 0 without any. */
+  /** Returns 0 if the window is empty. */
   percentile(fraction: number): number {
     const filled = Math.min(this.#count, this.#ring.length)
     if (filled === 0) return 0

@@ -1,18 +1,18 @@
 import { describe, expect, it } from 'vitest'
-import { type ReadinessFacts, whyUnready } from './readiness.js'
+import { type ReadinessState, whyUnready } from './readiness.js'
 
-const ready: ReadinessFacts = {
+const ready: ReadinessState = {
   phase: 'running',
   membership: 'member',
   members: { isRegistered: true },
-  served: { areAll: true },
+  served: { canReachAllLeaders: true },
 }
-const unserved = { served: { areAll: false } }
+const unserved = { served: { canReachAllLeaders: false } }
 const unregistered = { members: { isRegistered: false } }
-const why = (facts: Partial<ReadinessFacts> = {}) => whyUnready({ ...ready, ...facts })
+const why = (facts: Partial<ReadinessState> = {}) => whyUnready({ ...ready, ...facts })
 
 describe('a node that is not ready', () => {
-  it('lacks a leader, or was not taken in yet', () => {
+  it('reports an unreachable leader or a pending registration', () => {
     expect(why()).toBeUndefined()
     expect(why(unserved)).toContain('no leader that this node can reach')
     expect(why(unregistered)).toContain('not been registered')
@@ -22,13 +22,13 @@ describe('a node that is not ready', () => {
     ['draining', 'undrained'],
     ['decommissioning', 'is being decommissioned'],
     ['decommissioned', 'was decommissioned'],
-    ['something of a later version', 'the node is something of a later version'],
-  ])('is %s, and says so whatever else it lacks', (membership, reason) => {
+    ['in an unknown state', 'the node is in an unknown state'],
+  ])('reports that it is %s before any other reason', (membership, reason) => {
     expect(why({ membership })).toContain(reason)
     expect(why({ membership, ...unregistered, ...unserved })).toBe(why({ membership }))
   })
 
-  it('is about to stop, or has', () => {
+  it('reports that it is stopping or has stopped', () => {
     expect(why({ phase: 'draining', membership: 'draining' })).toBe('the node is about to stop')
     expect(why({ phase: 'closed' })).toBe('the node has stopped')
   })

@@ -2,6 +2,7 @@ import type { Key, NodeId, RangeId, ReplicaId } from '@cordillera/base'
 import type { RegisteredNode } from '@cordillera/cluster'
 import { type Descriptor, type Span, spanContains, spansOverlap, splitKeyspace } from '@cordillera/ranges'
 import type { StoreReport } from '@cordillera/replicas'
+import { locationOf } from '../joining/founding-document.js'
 import type {
   ClusterInfo,
   NodeInfo,
@@ -12,58 +13,46 @@ import type {
   RangeReplicaInfo,
 } from './admin.js'
 
-/**
- * Puts what the nodes report together into one picture of the cluster, for people. Pure: descriptors, reports of the
- * nodes that answered and the registry in, the admin API's shapes out. A node that did not answer shows as unknown
- * (null), never as zero.
- */
+/** The input from which this file's pure functions build the replies of the admin API. */
 
-export interface Picture {
+export interface ClusterView {
   readonly clusterId: string
   readonly version: string
   readonly registered: readonly RegisteredNode[]
   readonly descriptors: readonly Descriptor[]
-  /** By node; nodes that did not answer are absent. */
+  /** Nodes that did not answer are absent. */
   readonly reports: ReadonlyMap<NodeId, NodeReport>
-  /** What these nodes report of a range. */
   readonly reportOf: (nodeId: NodeId, rangeId: RangeId) => NodeRangeReport | undefined
 }
 
-export function describeCluster(picture: Picture): ClusterInfo {
-  const ranges = picture.descriptors.map((descriptor) => describeRange(picture, descriptor))
-  const gone = decommissionedIn(picture)
-  const dead = picture.registered.filter(({ nodeId }) => !picture.reports.has(nodeId) && !gone.has(nodeId))
+export function describeCluster(view: ClusterView): ClusterInfo {
+  const ranges = view.descriptors.map((descriptor) => describeRange(view, descriptor))
+  const dead = nodesIn(view, 'dead')
   const leaderless = ranges.filter((range) => range.leader === null)
   const problems: string[] = []
   if (leaderless.length > 0) problems.push(`${count(leaderless.length, 'range')} without a leader`)
-  problems.push(...damageIn(picture), ...unhealthyStoresIn(picture))
-  if (dead.length > 0) {
-    problems.push(`${count(dead.length, 'node')} not reachable (${dead.map((node) => node.nodeId).join(', ')})`)
-  }
-  const all = [...nodesByState(picture), 'every range has a leader'].join(', ')
+  problems.push(...damageIn(view), ...unhealthyStoresIn(view))
+  if (dead.length > 0) problems.push(`${count(dead.length, 'node')} not reachable (${dead.join(', ')})`)
+  const all = [...nodesByState(view), 'every range has a leader'].join(', ')
   return {
-    clusterId: picture.clusterId,
-    version: picture.version,
-    nodeCount: picture.registered.length,
+    clusterId: view.clusterId,
+    version: view.version,
+    nodeCount: view.registered.length,
     rangeCount: ranges.length,
     healthy: problems.length === 0,
     health: problems.length === 0 ? all : problems.join('; '),
   }
 }
 
-/** How many are live, and who is on his way out; of those who are gone nothing is said. */
-function nodesByState(picture: Picture): string[] {
-  const nodesIn = (state: NodeState): NodeId[] =>
-    picture.registered.flatMap(({ nodeId }) => (stateOf(picture, nodeId) === state ? [nodeId] : []))
+function nodesByState(view: ClusterView): string[] {
   const leaving = (['draining', 'decommissioning'] as const).flatMap((state) => {
-    const nodes = nodesIn(state)
+    const nodes = nodesIn(view, state)
     return nodes.length === 0 ? [] : [`${nodes.length} ${state} (${nodes.join(', ')})`]
   })
-  return [`${count(nodesIn('live').length, 'node')} live`, ...leaving]
+  return [`${count(nodesIn(view, 'live').length, 'node')} live`, ...leaving]
 }
 
-/** Disks that are slow or nearly full. They serve, with less than what the cluster can bear. */
-function unhealthyStoresIn({ reports }: Picture): string[] {
+function unhealthyStoresIn({ reports }: ClusterView): string[] {
   const nodesWhere = (holds: (store: StoreReport) => boolean): NodeId[] =>
     [...reports.values()].filter(({ store }) => holds(store)).map(({ nodeId }) => nodeId)
   const problems: string[] = []
@@ -76,15 +65,9 @@ function unhealthyStoresIn({ reports }: Picture): string[] {
   return problems
 }
 
-/** Ranges that stopped because a majority of their replicas are damaged, and other damage, which is repaired. */
-function damageIn({ descriptors, reports }: Picture): string[] {
-  const isQuarantined = (
-    rangeId: RangeId,
-    place: { readonly nodeId: NodeId; readonly replicaId: ReplicaId },
-  ): boolean =>
-    reports
-      .get(place.nodeId)
-      ?.quarantined.some(([range, replica]) => range === rangeId && replica === place.replicaId) === true
+function damageIn({ descriptors, reports }: ClusterView): string[] {
+  const isQuarantined = (rangeId: RangeId, place: Descriptor['replicas'][number]): boolean =>
+    (reports.get(place.nodeId)?.quarantined ?? []).some(([range, id]) => range === rangeId && id === place.replicaId)
   const stopped: RangeId[] = []
   let damaged = 0
   for (const { rangeId, replicas } of descriptors) {
@@ -101,15 +84,13 @@ function damageIn({ descriptors, reports }: Picture): string[] {
   return problems
 }
 
-export function describeNode(picture: Picture, node: RegisteredNode): NodeInfo {
-  const report = picture.reports.get(node.nodeId)
-  const placed = picture.descriptors.filter((d) => d.replicas.some((place) => place.nodeId === node.nodeId))
+export function describeNode(view: ClusterView, node: RegisteredNode): NodeInfo {
+  const report = view.reports.get(node.nodeId)
+  const placed = view.descriptors.filter((d) => d.replicas.some((place) => place.nodeId === node.nodeId))
   return {
     nodeId: node.nodeId,
-    peerAddress: node.peerAddress,
-    httpAddress: node.httpAddress,
-    locality: node.locality,
-    state: stateOf(picture, node.nodeId),
+    ...locationOf(node),
+    state: stateOf(view, node.nodeId),
     replicas: report?.ranges.length ?? placed.length,
     leaders: report?.ranges.filter((range) => range.isLeader).length ?? 0,
     bytes: report?.bytes ?? 0,
@@ -120,37 +101,35 @@ export function describeNode(picture: Picture, node: RegisteredNode): NodeInfo {
   }
 }
 
-/** Who was decommissioned may be switched off: nobody misses it. */
-function decommissionedIn({ reports }: Picture): Set<NodeId> {
-  return new Set([...reports.values()].flatMap(({ decommissioned }) => decommissioned))
+function nodesIn(view: ClusterView, state: NodeState): NodeId[] {
+  return view.registered.map(({ nodeId }) => nodeId).filter((nodeId) => stateOf(view, nodeId) === state)
 }
 
-function stateOf(picture: Picture, nodeId: NodeId): NodeState {
-  const report = picture.reports.get(nodeId)
-  if (report === undefined) return decommissionedIn(picture).has(nodeId) ? 'decommissioned' : 'dead'
-  return MEMBERSHIPS.find((one) => one === report.membership) ?? 'live'
+function stateOf({ reports }: ClusterView, nodeId: NodeId): NodeState {
+  const report = reports.get(nodeId)
+  if (report !== undefined) return MEMBERSHIPS.find((state) => state === report.membership) ?? 'live'
+  return [...reports.values()].some(({ decommissioned }) => decommissioned.includes(nodeId)) ? 'decommissioned' : 'dead'
 }
 
 const MEMBERSHIPS = ['draining', 'decommissioning', 'decommissioned'] as const satisfies readonly NodeState[]
 
-export function describeRange(picture: Picture, descriptor: Descriptor): RangeInfo {
+export function describeRange(view: ClusterView, descriptor: Descriptor): RangeInfo {
   const reported = new Map<ReplicaId, NodeRangeReport>()
   let leader: { nodeId: NodeId; report: NodeRangeReport } | undefined
   for (const { nodeId, replicaId } of descriptor.replicas) {
-    const report = picture.reportOf(nodeId, descriptor.rangeId)
-    // Of two replicas on a node, one of which replaces the other, only one takes part.
+    const report = view.reportOf(nodeId, descriptor.rangeId)
+    // During a replacement a node can be listed twice, but it runs only one of the replicas.
     if (report?.replicaId !== replicaId) continue
     reported.set(replicaId, report)
     if (report.isLeader && (leader === undefined || report.term > leader.report.term)) leader = { nodeId, report }
   }
   const replicas = descriptor.replicas.map((place): RangeReplicaInfo => {
     const report = reported.get(place.replicaId)
-    const lag = report === undefined || leader === undefined ? null : leader.report.lastIndex - report.appliedIndex
     return {
       ...place,
       commitIndex: report?.commitIndex ?? null,
       appliedIndex: report?.appliedIndex ?? null,
-      lag: lag === null ? null : Math.max(0, lag),
+      lag: report && leader ? Math.max(0, leader.report.lastIndex - report.appliedIndex) : null,
     }
   })
   return {
@@ -166,7 +145,7 @@ export function describeRange(picture: Picture, descriptor: Descriptor): RangeIn
   }
 }
 
-/** The ranges that a filter asks for, in key order. */
+/** Returns the matching descriptors in key order. */
 export function selectDescriptors(descriptors: Iterable<Descriptor>, filter: RangeFilter): Descriptor[] {
   return [...descriptors]
     .filter((descriptor) => {
@@ -178,14 +157,14 @@ export function selectDescriptors(descriptors: Iterable<Descriptor>, filter: Ran
 }
 
 export interface RangeFilter {
-  /** The whole key, with its keyspace's prefix. */
+  /** Includes the keyspace prefix. */
   readonly key?: Key
   readonly node?: NodeId
-  /** Ranges that hold a part of it. */
+  /** Matches ranges that overlap this span. */
   readonly span?: Span
 }
 
-/** Bounds without the keyspace's prefix. The first keyspace that a range holds keys of names it. */
+/** Strips the keyspace prefix. A range that spans several keyspaces is listed under the first. */
 function displayBounds(descriptor: Descriptor): Pick<RangeInfo, 'keyspace' | 'spread' | 'start' | 'end'> {
   const start = splitKeyspace(descriptor.start)
   const end = descriptor.end === null ? undefined : splitKeyspace(descriptor.end)
@@ -198,8 +177,7 @@ function displayBounds(descriptor: Descriptor): Pick<RangeInfo, 'keyspace' | 'sp
   }
 }
 
-/** Finds a report by node and range in constant time. */
-export function indexReports(reports: ReadonlyMap<NodeId, NodeReport>): Picture['reportOf'] {
+export function indexReports(reports: ReadonlyMap<NodeId, NodeReport>): ClusterView['reportOf'] {
   const byNode = new Map<NodeId, Map<RangeId, NodeRangeReport>>()
   for (const [nodeId, { ranges }] of reports) byNode.set(nodeId, new Map(ranges.map((range) => [range.rangeId, range])))
   return (nodeId, rangeId) => byNode.get(nodeId)?.get(rangeId)

@@ -4,12 +4,9 @@ import type { PeerLinks } from '@cordillera/rpc'
 import type { RaftLog, StateStore } from '@cordillera/storage'
 import type { TimestampClient } from '@cordillera/timestamps'
 
-/** Cumulative counters (names end in `Total`) and gauges of one node; flat, never one per range. */
-export interface NodeMetrics {
-  readonly [name: string]: number
-}
+/** A node's gauges and counters. Counter names end in `Total`. There are no per-range metrics. */
+export type NodeMetrics = Readonly<Record<string, number>>
 
-/** What `storeHealth` and `storeSpace` say: 0 is good, and more is worse. */
 const CONDITIONS: Readonly<Record<StoreCondition, number>> = { healthy: 0, slow: 1, stalled: 2, dead: 3 }
 const LEVELS: Readonly<Record<SpaceLevel, number>> = { ample: 0, short: 1, out: 2 }
 
@@ -69,12 +66,12 @@ export function takeMetrics(deps: {
     peerBytesSentTotal: peers.bytesSent,
     peerFramesReceivedTotal: peers.framesReceived,
     peerBytesReceivedTotal: peers.bytesReceived,
-    ...routerNumbers(router.stats, deps.timestamps),
+    ...routerMetrics(router.stats, deps.timestamps),
   }
 }
 
 /** The router's counters include the requests for timestamps. */
-function routerNumbers(
+function routerMetrics(
   { operationsWaiting, operationBytesWaiting, ...counters }: RouterStats,
   timestamps: TimestampClient,
 ): Record<string, number> {

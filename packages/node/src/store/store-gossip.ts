@@ -3,14 +3,8 @@ import type { Replicas, StoreReport } from '@cordillera/replicas'
 import { type Calls, defineCall, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 
-/**
- * Tells the other nodes how this store's disk is, so that they give it no leadership and know where there is room: whenever
- * that changes, and again until each has heard it. A node that has just been met expects a store that is fit, and is told
- * when it is not. Who does not hear it loses time, nothing else.
- */
 export interface StoreGossipDeps {
   readonly calls: Calls
-  /** Every node that may be concerned. */
   nodes(): readonly NodeId[]
   readonly stores: Pick<Replicas['stores'], 'report' | 'onPeer'>
 }
@@ -22,9 +16,13 @@ export const storeReportSchema = v.object({
 
 const STORE_HEALTH = defineCall({ name: 'store', request: storeReportSchema, reply: schema.nothing })
 
+/**
+ * Reports this store's disk health to its peers, so they can keep leaderships off a bad disk. Peers
+ * assume a healthy store after each new connection. A lost report only costs time.
+ */
 export class StoreGossip {
   readonly #deps: StoreGossipDeps
-  /** What each node has answered that it knows; a node that is missing expects a store that is fit. */
+  /** The last report that each peer has acknowledged. */
   readonly #known = new Map<NodeId, StoreReport>()
   readonly #asking = new Set<NodeId>()
 
@@ -33,7 +31,7 @@ export class StoreGossip {
     deps.calls.handle(STORE_HEALTH, (report, from) => deps.stores.onPeer(from, report))
   }
 
-  /** Says what was not heard yet; to be called when the report has changed, and now and then. */
+  /** Call this after every change, and periodically to retry lost reports. */
   broadcast(): void {
     for (const node of this.#deps.nodes()) this.#send(node)
   }
@@ -55,9 +53,7 @@ export class StoreGossip {
         this.#asking.delete(node)
         this.#known.set(node, report)
       },
-      () => {
-        this.#asking.delete(node)
-      },
+      () => this.#asking.delete(node),
     )
   }
 }

@@ -7,12 +7,11 @@ import type { Router } from '@cordillera/router'
 import { type Calls, defineCall } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
 import * as v from 'valibot'
+import type { FoundedIdentity } from '../joining/founding.js'
 import { type NodeRangeReport, type NodeReport, nodeReportSchema } from './admin.js'
-import { indexReports, type Picture } from './cluster-view.js'
-import type { FoundedIdentity } from './joining/founding.js'
+import { type ClusterView, indexReports } from './cluster-view.js'
 import type { LatencyWindow } from './latency-window.js'
 
-/** What nodes tell each other about themselves, and the picture of the cluster that comes of it: as good as who answers in time. */
 export interface NodeReportsDeps {
   readonly identity: FoundedIdentity
   readonly replicas: Replicas
@@ -23,19 +22,17 @@ export interface NodeReportsDeps {
   readonly finder: Pick<RangeFinder, 'newest'>
   readonly load: LoadMeter
   readonly fsyncs: LatencyWindow
-  /** The version of the program, for people. */
   readonly version: string
   readonly members: ClusterMembers
   readonly driver: Pick<PlacementDriver, 'decommissioned'>
-  /** `member`, or what else it is. */
   membership(): string
 }
 
 const REPORT = defineCall({ name: 'report', request: v.null(), reply: nodeReportSchema })
 
-/** So many ranges are looked up at once. */
-const LOOKUPS_MAX = 32
+const CONCURRENT_LOOKUPS_MAX = 32
 
+/** Reports on this node, and collects the reports of all nodes that answer in time. */
 export class NodeReports {
   readonly #deps: NodeReportsDeps
 
@@ -44,7 +41,6 @@ export class NodeReports {
     deps.calls.handle(REPORT, () => this.#own())
   }
 
-  /** This node's. */
   async #own(): Promise<NodeReport> {
     const { identity, replicas, state, load, fsyncs, membership, driver } = this.#deps
     const { readsPerSec, writesPerSec } = load.total
@@ -52,7 +48,6 @@ export class NodeReports {
     const ranges: NodeRangeReport[] = []
     for (const replica of [...replicas.replicas()]) {
       const rangeBytes = await state.approximateBytes(replica.descriptor)
-      // Gone in the meantime.
       if (replica.isClosed) continue
       bytes += rangeBytes
       const report = reportRange(replica)
@@ -75,8 +70,7 @@ export class NodeReports {
     }
   }
 
-  /** Of the whole cluster, as far as nodes answer. */
-  async picture(): Promise<Picture> {
+  async view(): Promise<ClusterView> {
     const { identity, calls, logger, router, version } = this.#deps
     const { nodeId, clusterId } = identity
     const registered = this.#deps.members.registered()
@@ -94,7 +88,7 @@ export class NodeReports {
     const descriptors = [...router.descriptors()]
     return { clusterId, version, registered, descriptors, reports, reportOf: indexReports(reports) }
   }
-  /** Who leads a range knows it first; what this node has not heard of yet is looked up. */
+  /** Looks up each range whose leader reports a newer epoch than the router has cached. */
   async #learnNewer(reports: ReadonlyMap<NodeId, NodeReport>): Promise<void> {
     const { router, finder } = this.#deps
     const known = new Map([...router.descriptors()].map(({ rangeId, epoch }) => [rangeId, epoch]))
@@ -106,6 +100,7 @@ export class NodeReports {
       }
     }
     const left = [...newer]
-    while (left.length > 0) await Promise.all(left.splice(0, LOOKUPS_MAX).map((rangeId) => finder.newest(rangeId)))
+    while (left.length > 0)
+      await Promise.all(left.splice(0, CONCURRENT_LOOKUPS_MAX).map((rangeId) => finder.newest(rangeId)))
   }
 }

@@ -1,0 +1,27 @@
+export interface ReadinessState {
+  readonly phase: 'running' | 'draining' | 'closed'
+  readonly membership: string
+  readonly members: { readonly isRegistered: boolean }
+  readonly served: { readonly canReachAllLeaders: boolean }
+}
+
+/**
+ * Explains why the node should get no new clients, or returns undefined if it is ready. An
+ * operator's own action comes first, so that a drained node is not mistaken for a lost quorum.
+ */
+export function whyUnready({ phase, membership, members, served }: ReadinessState): string | undefined {
+  if (phase !== 'running') return phase === 'draining' ? 'the node is about to stop' : 'the node has stopped'
+  if (membership !== 'member') return MEMBERSHIP_REASONS[membership] ?? `the node is ${membership}`
+  if (!members.isRegistered) {
+    return 'the node has not been registered yet: it joins once a majority of the cluster is up'
+  }
+  return served.canReachAllLeaders
+    ? undefined
+    : 'a range has no leader that this node can reach; is a majority of the nodes up?'
+}
+
+const MEMBERSHIP_REASONS: Readonly<Record<string, string>> = {
+  draining: 'an operator has drained the node: it still serves requests, and is ready again once it is undrained',
+  decommissioning: 'the node is being decommissioned: it still serves requests, and can be recommissioned',
+  decommissioned: 'the node was decommissioned: it still serves requests, and can be switched off or recommissioned',
+}

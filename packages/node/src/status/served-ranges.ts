@@ -1,0 +1,118 @@
+import { type NodeId, type RangeId, SweepPace } from '@cordillera/base'
+import type { RangeFinder } from '@cordillera/range-operations'
+import type { Descriptor } from '@cordillera/ranges'
+import type { Replica, Replicas } from '@cordillera/replicas'
+import type { Router } from '@cordillera/router'
+import type { PeerLinks } from '@cordillera/rpc'
+import { type Calls, defineCall, schema } from '@cordillera/rpc'
+import * as v from 'valibot'
+
+export interface ServedRangesDeps {
+  readonly nodeId: NodeId
+  readonly replicas: Pick<Replicas, 'replica'>
+  readonly router: Pick<Router, 'descriptors' | 'leaderOf'>
+  readonly calls: Calls
+  readonly links: Pick<PeerLinks, 'isUp'>
+  readonly finder: Pick<RangeFinder, 'onLost'>
+}
+
+/** The leader of each range: 0 if it is unknown, or null if the node has no active replica. */
+const LEADERS = defineCall({ name: 'leaders', request: v.array(schema.id), reply: v.array(v.nullable(schema.count)) })
+
+/**
+ * Tracks whether this node can reach the leader of every range, even without client traffic.
+ *
+ * A local replica knows its leader. For other ranges, the last known leader counts while its link
+ * is up. Otherwise the node asks a reachable replica for its leader. Reaching that replica proves
+ * nothing by itself, because either node may be cut off from the leader.
+ */
+export class ServedRanges {
+  readonly #deps: ServedRangesDeps
+  /** The last replies to {@link LEADERS}. */
+  readonly #reportedLeaders = new Map<RangeId, NodeId>()
+  #rounds = 0
+  readonly #sweeps = new SweepPace()
+  #rangeCount = 0
+  #isAsking = false
+
+  constructor(deps: ServedRangesDeps) {
+    this.#deps = deps
+    deps.calls.handle(LEADERS, (rangeIds) => this.#leadersOf(rangeIds))
+  }
+
+  get canReachAllLeaders(): boolean {
+    for (const descriptor of this.#deps.router.descriptors()) if (!this.#isServed(descriptor)) return false
+    return true
+  }
+
+  onSecond(): void {
+    if (this.#isAsking || !this.#sweeps.isDue(this.#rangeCount)) return
+    const descriptors = [...this.#deps.router.descriptors()]
+    const known = new Set(descriptors.map(({ rangeId }) => rangeId))
+    this.#rangeCount = known.size
+    for (const rangeId of this.#reportedLeaders.keys()) if (!known.has(rangeId)) this.#reportedLeaders.delete(rangeId)
+    const lookups = this.#planLookups(descriptors)
+    if (lookups.size === 0) return
+    this.#isAsking = true
+    const asked = Array.from(lookups, ([node, rangeIds]) => this.#ask(node, rangeIds))
+    void Promise.all(asked).finally(() => {
+      this.#isAsking = false
+    })
+  }
+
+  #leadersOf(rangeIds: readonly RangeId[]): (NodeId | null)[] {
+    return rangeIds.map((rangeId) => {
+      const replica = this.#deps.replicas.replica(rangeId)
+      return replica?.isMember ? this.#leaderAt(replica) : null
+    })
+  }
+
+  #isServed(descriptor: Descriptor): boolean {
+    const replica = this.#localReplica(descriptor)
+    if (replica === undefined) return this.#canReachRemoteLeader(descriptor.rangeId)
+    return this.#deps.calls.canReach(this.#leaderAt(replica))
+  }
+
+  /** Ignores a replica that was removed from its range, because it no longer knows the leader. */
+  #localReplica({ rangeId, replicas }: Descriptor): Replica | undefined {
+    const isListed = replicas.some(({ nodeId }) => nodeId === this.#deps.nodeId)
+    return isListed ? this.#deps.replicas.replica(rangeId) : undefined
+  }
+
+  #leaderAt(replica: Replica): NodeId {
+    return replica.core.role === 'leader' ? this.#deps.nodeId : replica.nodeOf(replica.core.leader)
+  }
+
+  #canReachRemoteLeader(rangeId: RangeId): boolean {
+    const { router, links } = this.#deps
+    return links.isUp(router.leaderOf(rangeId)) || links.isUp(this.#reportedLeaders.get(rangeId) ?? 0)
+  }
+
+  /** Picks a node to ask about each remote range whose leader is unreachable. */
+  #planLookups(descriptors: readonly Descriptor[]): Map<NodeId, RangeId[]> {
+    const { links, finder } = this.#deps
+    const lookups = new Map<NodeId, RangeId[]>()
+    const round = this.#rounds++
+    for (const descriptor of descriptors) {
+      const { rangeId, replicas } = descriptor
+      if (this.#localReplica(descriptor) !== undefined || this.#canReachRemoteLeader(rangeId)) continue
+      const up = replicas.filter(({ nodeId }) => links.isUp(nodeId))
+      const node = up[round % Math.max(1, up.length)]?.nodeId
+      if (node === undefined) finder.onLost(rangeId)
+      else if (lookups.has(node)) lookups.get(node)!.push(rangeId)
+      else lookups.set(node, [rangeId])
+    }
+    return lookups
+  }
+
+  async #ask(node: NodeId, rangeIds: readonly RangeId[]): Promise<void> {
+    const { calls, finder } = this.#deps
+    const leaders = await calls.tryAsk(node, LEADERS, rangeIds)
+    if (leaders === undefined) return
+    for (const [i, rangeId] of rangeIds.entries()) {
+      const leader = leaders[i]
+      if (typeof leader === 'number') this.#reportedLeaders.set(rangeId, leader)
+      else finder.onLost(rangeId)
+    }
+  }
+}
