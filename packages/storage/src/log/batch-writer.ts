@@ -9,8 +9,7 @@ import {
   emptyBatchBytes,
   writeBatchHeader,
 } from './batch-header.js'
-import type { LoggedGroup } from './logged-group.js'
-import { type Layout, layOut, type PendingRecord, pendingBytes } from './pending-record.js'
+import { type Layout, layOut, type PendingRecord, pendingBytes, type RecordOwner } from './pending-record.js'
 import type { Recovered } from './recovery.js'
 import type { Run } from './run-table.js'
 import { roundUpToSector, SEGMENT_HEADER_BYTES } from './segment-format.js'
@@ -28,7 +27,7 @@ export interface SyncSample {
 
 export interface WrittenBatch {
   readonly taken: number
-  readonly groups: readonly LoggedGroup[]
+  readonly groups: readonly RecordOwner[]
 }
 
 export interface BatchWriterOptions {
@@ -119,8 +118,8 @@ export class BatchWriter {
   }
 
   /** Selects the records of the next batch, leaving room for the segment's end mark. */
-  #plan(records: readonly PendingRecord[], start: number): { end: number; groups: LoggedGroup[]; bytesMax: number } {
-    const groups: LoggedGroup[] = []
+  #plan(records: readonly PendingRecord[], start: number): { end: number; groups: RecordOwner[]; bytesMax: number } {
+    const groups: RecordOwner[] = []
     const previousGroups = this.#previous?.groups.length ?? 0
     const mark = this.#number
     let bodyBytes = 0
@@ -144,7 +143,7 @@ export class BatchWriter {
 
   async #write(
     kind: BatchKind,
-    groups: readonly LoggedGroup[],
+    groups: readonly RecordOwner[],
     bytesMax: number,
     records: number,
     fill: (layout: Layout) => void,

@@ -1,13 +1,12 @@
 import { type Clock, CordilleraError, type Timer } from '@cordillera/base'
 import type { BatchWriter } from './batch-writer.js'
-import type { LoggedGroup } from './logged-group.js'
-import { type PendingRecord, pendingBytes } from './pending-record.js'
+import { type PendingRecord, pendingBytes, type RecordOwner } from './pending-record.js'
 
 export interface GroupCommitOptions {
   readonly clock: Clock
   readonly writer: BatchWriter
   readonly sealAfterMs: number
-  readonly onDurable: (groups: readonly LoggedGroup[]) => void
+  readonly onDurable: (groups: readonly RecordOwner[]) => void
   readonly onFailure: (error: CordilleraError) => void
 }
 

@@ -1,12 +1,19 @@
 import type { Buffer } from 'node:buffer'
 import { crc32 } from 'node:zlib'
-import type { LogIndex, Term } from '@cordillera/base'
+import type { LogIndex, ReplicaId, Term } from '@cordillera/base'
 import type { Entry, HardState } from '@cordillera/raft-core'
 import type { GroupImage } from './group-image.js'
-import type { LoggedGroup } from './logged-group.js'
 import { PAYLOAD_BYTES, RECORD_HEAD_BYTES, RecordKind, sliceEntries, writeIntegers, writeRecordHead } from './record.js'
 import type { Run } from './run-table.js'
 import type { SegmentTable } from './segment-table.js'
+
+/** The group that a record belongs to. */
+export interface RecordOwner {
+  readonly replicaId: ReplicaId
+  readonly image: GroupImage
+  onLaidOut(entries: readonly Entry[], start: number, end: number): void
+  onDurable(): void
+}
 
 /**
  * A record that waits for its batch. Laying it out updates the group's image, in log order. Carried
@@ -15,28 +22,28 @@ import type { SegmentTable } from './segment-table.js'
 export type PendingRecord =
   | {
       readonly kind: typeof RecordKind.entries
-      readonly group: LoggedGroup
+      readonly group: RecordOwner
       /** The slice `[start, end)` is contiguous and has one term. */
       readonly entries: readonly Entry[]
       readonly start: number
       readonly end: number
       readonly byteLength: number
     }
-  | { readonly kind: typeof RecordKind.hardState; readonly group: LoggedGroup; readonly hardState: HardState }
-  | { readonly kind: typeof RecordKind.flushed; readonly group: LoggedGroup; readonly index: LogIndex }
+  | { readonly kind: typeof RecordKind.hardState; readonly group: RecordOwner; readonly hardState: HardState }
+  | { readonly kind: typeof RecordKind.flushed; readonly group: RecordOwner; readonly index: LogIndex }
   | {
       readonly kind: typeof RecordKind.compaction | typeof RecordKind.reset
-      readonly group: LoggedGroup
+      readonly group: RecordOwner
       readonly index: LogIndex
       readonly term: Term
     }
   | {
       readonly kind: typeof RecordKind.removal | typeof RecordKind.creation | typeof RecordKind.carriedState
-      readonly group: LoggedGroup
+      readonly group: RecordOwner
     }
   | {
       readonly kind: typeof RecordKind.carriedEntries
-      readonly group: LoggedGroup
+      readonly group: RecordOwner
       readonly run: Run
       readonly payload: Buffer
     }
@@ -154,7 +161,7 @@ function layOutCarriedEntries(
   image.carryEntries(finishRun(layout, body + payload.length, from, to - from + 1, current.term), layout.segments)
 }
 
-function layOutState(kind: RecordKind, group: LoggedGroup, image: GroupImage, layout: Layout): void {
+function layOutState(kind: RecordKind, group: RecordOwner, image: GroupImage, layout: Layout): void {
   const state = image.carriedState()
   const { term, vote, commitIndex } = state.hardState
   const { compactedIndex, compactedTerm, flushedIndex, lastIndex } = state
@@ -164,7 +171,7 @@ function layOutState(kind: RecordKind, group: LoggedGroup, image: GroupImage, la
   image.carryState(state, layout.sequence, layout.segments)
 }
 
-function layOutIntegers(layout: Layout, kind: RecordKind, group: LoggedGroup, ...values: readonly number[]): void {
+function layOutIntegers(layout: Layout, kind: RecordKind, group: RecordOwner, ...values: readonly number[]): void {
   const { buffer, at } = layout
   const to = writeIntegers(buffer, writeRecordHead(buffer, at, kind, 8 * values.length, group.replicaId), ...values)
   layout.crc = crc32(buffer.subarray(at, to), layout.crc)

@@ -8,7 +8,7 @@ import { GroupCommit } from './group-commit.js'
 import { GroupImage } from './group-image.js'
 import type { GroupLog } from './group-log.js'
 import { LoggedGroup, type LogServices } from './logged-group.js'
-import type { PendingRecord } from './pending-record.js'
+import type { PendingRecord, RecordOwner } from './pending-record.js'
 import { RecordKind } from './record.js'
 import { type Recovered, recover } from './recovery.js'
 import { SEGMENT_HEADER_BYTES } from './segment-format.js'
@@ -273,7 +273,7 @@ export class RaftLog {
     this.#settings.syncObserver?.(sample)
   }
 
-  #onDurable(groups: readonly LoggedGroup[]): void {
+  #onDurable(groups: readonly RecordOwner[]): void {
     for (const group of groups) group.onDurable()
     this.#cache.evict()
     this.#carry.tryBegin()
