@@ -151,7 +151,11 @@ function expect(holds, what) {
   if (!holds) throw new Error(what)
 }
 
-/** @param {{ statuses: Set<number>, slowestMs: number }} result @param {number} status @param {number} ms */
+/**
+ * @param {{ statuses: Set<number>, slowestMs: number }} result
+ * @param {number} status
+ * @param {number} ms
+ */
 function expectAll({ statuses, slowestMs }, status, ms) {
   expect(statuses.size === 1 && statuses.has(status), `got status ${[...statuses].join(', ')}, not ${status}`)
   expect(slowestMs < ms, `a request took ${Math.round(slowestMs)} ms; the limit is ${ms} ms`)
@@ -319,7 +323,12 @@ async function completelyFullDisks(trial) {
   return `${stopped.length} nodes stopped; ${await trial.checkAcknowledged()}`
 }
 
-/** @param {string} row @param {string} name @param {string | undefined} why @param {() => Promise<string>} run */
+/**
+ * @param {string} row
+ * @param {string} name
+ * @param {string | undefined} why
+ * @param {() => Promise<string>} run
+ */
 async function row(row, name, why, run) {
   if (rows.length > 0 && !rows.includes(row)) return
   if (why !== undefined) {
@@ -337,7 +346,11 @@ async function row(row, name, why, run) {
   }
 }
 
-/** @param {string} name @param {{ small?: boolean }} options @param {(trial: Trial) => Promise<string>} act */
+/**
+ * @param {string} name
+ * @param {{ small?: boolean }} options
+ * @param {(trial: Trial) => Promise<string>} act
+ */
 async function withCluster(name, options, act) {
   const trial = await Trial.begin(name, options)
   try {

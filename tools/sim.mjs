@@ -159,8 +159,8 @@ class Tally {
     this.#virtualMs += virtualMs
     this.#leastRate = Math.min(this.#leastRate, operations / (virtualMs / 1_000))
     if (violations.length > 0) this.failed++
-    const struck = [...faults.values()].reduce((sum, times) => sum + times, 0)
-    if (options.nodes === 3 && operations >= 500 && struck >= 5) this.#busySeedMs.push(ms)
+    const faultCount = [...faults.values()].reduce((sum, times) => sum + times, 0)
+    if (options.nodes === 3 && operations >= 500 && faultCount >= 5) this.#busySeedMs.push(ms)
     this.#printProgress()
   }
 

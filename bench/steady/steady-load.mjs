@@ -12,7 +12,7 @@ export class SteadyLoad {
   #failure
   #finished
 
-  /** @param options `addresses` of the nodes to write through, `connections`, `keys`, `valueBytes` */
+  /** @param options `addresses` of the gateways, `connections`, `keys`, `valueBytes` */
   static async open(options) {
     const load = new SteadyLoad()
     await load.#open(options)
