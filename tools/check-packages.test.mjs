@@ -82,6 +82,33 @@ describe('the wall inside storage', () => {
   })
 })
 
+describe('import cycles', () => {
+  test.each([
+    "import { two } from '../two.js'",
+    "import type { Two } from '../two.js'",
+    "export type { Two } from '../two.js'",
+    "type Two = import('../two.js').Two",
+  ])('reports a cycle that is closed by: %s', async (text) => {
+    await append('packages/rpc/src/two.ts', "import './three.js'\n")
+    await write('packages/rpc/src/three.ts', "import './sub/four.js'\n")
+    await write('packages/rpc/src/sub/four.ts', text)
+    const detail = 'src/two.ts → src/three.ts → src/sub/four.ts → src/two.ts'
+    expect(problems()).toEqual([{ rule: 'import-cycle', at: 'packages/rpc/src/sub/four.ts:1', detail }])
+  })
+
+  test('reports a cycle outside the packages', async () => {
+    await write('tools/a.mjs', "import '../bench/b.mjs'\n")
+    await write('bench/b.mjs', "import '../tools/a.mjs'\n")
+    expect(rules()).toEqual(['import-cycle'])
+  })
+
+  test('allows two paths to the same file', async () => {
+    await append('packages/rpc/src/index.ts', "import './three.js'\n")
+    await write('packages/rpc/src/three.ts', "import './two.js'\n")
+    expect(problems()).toEqual([])
+  })
+})
+
 describe('manifests', () => {
   test('a dependency that nothing imports', async () => {
     await addPackage('base', { 'src/index.ts': 'export {}\n' }, { ws: '^8' })

@@ -12,10 +12,12 @@ export function* checkRepository(repository) {
     yield* checkReferences(one)
     yield* checkImports(one)
     yield* checkWalls(one)
+    yield* checkCycles(one.files, `packages/${one.directory}/`)
     yield* checkDependencies(one, repository)
     for (const file of one.files) yield* checkText(file, `packages/${one.directory}/${file.path}`, one.directory)
   }
   for (const file of repository.otherFiles) yield* checkText(file, file.path, undefined)
+  yield* checkCycles(repository.otherFiles, '')
   yield* checkTopLevel(repository)
 }
 
@@ -80,6 +82,30 @@ function* checkWalls({ directory, files }) {
       }
     }
   }
+}
+
+/**
+ * Reports each import that closes a cycle, including the type imports that the linter ignores. The
+ * import table already rules out cycles between packages.
+ */
+function* checkCycles(files, prefix) {
+  const byTarget = new Map(files.map((file) => [file.path.replace(/\.tsx?$/, '.js'), file]))
+  const visited = new Set()
+  function* visit(file, importers) {
+    if (visited.has(file)) return
+    visited.add(file)
+    const chain = [...importers, file.path]
+    for (const { specifier, line } of importsOf(file.text)) {
+      const target = byTarget.get(targetOf(file, specifier))
+      if (target === undefined) continue
+      if (chain.includes(target.path)) {
+        const cycle = [...chain.slice(chain.indexOf(target.path)), target.path]
+        yield { rule: 'import-cycle', at: `${prefix}${file.path}:${line}`, detail: cycle.join(' → ') }
+      }
+      yield* visit(target, chain)
+    }
+  }
+  for (const file of files) yield* visit(file, [])
 }
 
 /** Resolves a relative import to a path within the package. Leaves other specifiers unchanged. */
