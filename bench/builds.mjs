@@ -1,14 +1,16 @@
 import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
+import { pathToFileURL } from 'node:url'
 import { bin, LocalCluster } from '../tools/local-cluster.mjs'
 import { readFlags } from './flags.mjs'
 import { fill, measure } from './measure.mjs'
+import { NativeClient } from './native/native-client.mjs'
 import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
 import { formatRows, median, reportErrors, rounded, summariseRatios } from './summary.mjs'
 
 /**
- * Compares this build with other checkouts, using one three-node cluster per build. Ratios are
- * relative to the first checkout. Exits with 1 if a request fails.
+ * Compares this build with other checkouts, using one cluster per build. Ratios are relative to
+ * the first checkout. Exits with 1 if a request fails.
  */
 const flags = readFlags('builds BUILT_CHECKOUT…', {
   rounds: { help: 'number of rounds', default: 7, quick: 1 },
@@ -16,6 +18,8 @@ const flags = readFlags('builds BUILT_CHECKOUT…', {
   connections: { help: 'list of connection counts', default: '1,64,256' },
   targets: { help: 'send to one node, all nodes, or both', default: 'one,all' },
   methods: { help: 'PUT, GET or PUT,GET', default: 'PUT' },
+  connect: { help: 'also through connect(): put,get,batch,scan', default: '' },
+  nodes: { help: 'nodes per cluster', default: 3 },
   ranges: { help: 'number of initial ranges', default: 16 },
   keys: { help: 'number of keys', default: 20_000, quick: 1_000 },
 })
@@ -25,6 +29,7 @@ const options = {
   seconds: flags.seconds,
   warmupSeconds: flags.quick ? 0.5 : 1,
   keys: flags.keys,
+  nodes: flags.nodes,
   ranges: flags.ranges,
   kind: 'hex',
 }
@@ -61,23 +66,28 @@ async function main() {
     for (const { name, bin, runtimeFlags } of builds) {
       const cluster = await LocalCluster.create({
         directory: join(directory, name),
+        nodes: options.nodes,
         initialRanges: options.ranges,
         bin,
         runtimeFlags,
       })
       const { nodes } = cluster
-      clusters.push({ name, cluster, nodes })
+      const client = flags.connect === '' ? undefined : new NativeClient()
+      clusters.push({ name, cluster, nodes, client })
       await cluster.start()
       console.log(`Warming up: ${name}`)
       const job = { ...options, method: 'PUT', urls: nodes.map(({ url }) => url), connections: 64 }
       await fill(job)
       await measure({ ...job, warmupSeconds: 0, seconds: FIRST_WARMUP_SECONDS }, [])
+      const library = new URL('index.js', pathToFileURL(bin)).href
+      await client?.do({ kind: 'open', library, addresses: nodes.map((node) => node.peerAddress), count: options.keys })
     }
-    const loads = loadsOf()
+    const loads = [...httpLoads(), ...connectLoads()]
     const rounds = []
     for (let round = 0; round < options.rounds; round++) rounds.push(await measureAll(loads, clusters, round))
     return report(loads, clusters, rounds)
   } finally {
+    for (const { client } of clusters) client?.stop()
     await Promise.all(clusters.map(({ cluster }) => cluster.close()))
   }
 }
@@ -87,26 +97,46 @@ function otherBuild(words, index) {
   return { name: `${index + 1}`, bin: join(resolve(checkout), 'packages/cordillera/dist/bin.js'), runtimeFlags }
 }
 
-function loadsOf() {
-  return flags.methods.split(',').flatMap((method) =>
+function httpLoads() {
+  return listOf(flags.methods).flatMap((method) =>
     flags.connections.split(',').flatMap((connections) =>
       flags.targets.split(',').map((target) => {
         const name = `${method.toLowerCase()}-${connections}-${target}`
-        return { name, target, job: { ...options, method, connections: Number(connections) } }
+        const run = ({ nodes }) => {
+          const urls = (target === 'one' ? nodes.slice(0, 1) : nodes).map(({ url }) => url)
+          return measure({ ...options, method, connections: Number(connections), urls }, nodes)
+        }
+        return { name, run }
       }),
     ),
   )
+}
+
+function connectLoads() {
+  const { seconds, warmupSeconds } = options
+  return listOf(flags.connect).map((operation) => ({
+    name: `connect-${operation}`,
+    async run({ client, nodes }) {
+      const chains = operation === 'put' || operation === 'get' ? 256 : 16
+      const { perSecond, cpuMicros, p50Ms, p99Ms } = await client.measure(
+        { operation, chains, seconds, warmupSeconds },
+        nodes,
+      )
+      return { requestsPerSec: perSecond, cpuMicrosPerRequest: cpuMicros, p50Ms, p99Ms, errors: {} }
+    },
+  }))
+}
+
+function listOf(flag) {
+  return flag === '' ? [] : flag.split(',')
 }
 
 /** Runs each load on all builds back to back, and reverses their order every round. */
 async function measureAll(loads, clusters, round) {
   const figures = new Map()
   const reordered = round % 2 === 0 ? clusters : [...clusters].reverse()
-  for (const { name, target, job } of loads) {
-    for (const { name: build, nodes } of reordered) {
-      const urls = (target === 'one' ? nodes.slice(0, 1) : nodes).map(({ url }) => url)
-      figures.set(`${name} ${build}`, await measure({ ...job, urls }, nodes))
-    }
+  for (const { name, run } of loads) {
+    for (const build of reordered) figures.set(`${name} ${build.name}`, await run(build))
     const rates = clusters.map((build) => figures.get(`${name} ${build.name}`).requestsPerSec.toFixed(0).padStart(7))
     console.log(`round ${round + 1}  ${name.padEnd(12)} ${rates.join('')} req/s`)
   }
@@ -124,7 +154,8 @@ function report(loads, clusters, rounds) {
 
 function rowOf(name, load, rounds) {
   const row = { name }
-  for (const figure of FIGURES) row[figure] = rounded(median(rounds.map((round) => round.get(name)[figure])))
+  for (const figure of FIGURES.filter((one) => one in rounds[0].get(name)))
+    row[figure] = rounded(median(rounds.map((round) => round.get(name)[figure])))
   const ratios = (figure) => rounds.map((round) => round.get(name)[figure] / round.get(`${load.name} 1`)[figure])
   const rates = ratios('requestsPerSec')
   Object.assign(row, summariseRatios(rates))

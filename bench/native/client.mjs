@@ -1,4 +1,3 @@
-import { connect } from 'cordillera'
 import { serveJobs } from '../job-process.mjs'
 import { KEY_KINDS, VALUE_BYTES } from '../keys.mjs'
 import { Latencies } from '../latencies.mjs'
@@ -25,7 +24,8 @@ const OPERATIONS = {
 }
 
 serveJobs({
-  async open({ addresses, count }) {
+  async open({ addresses, count, library = 'cordillera' }) {
+    const { connect } = await import(library)
     db = connect(addresses, { valueEncoding: 'buffer' })
     keys = Array.from({ length: count }, (_, i) => KEY_KINDS.hex(i)).sort()
     for (let at = 0; at < count; at += 1_000) {
