@@ -175,14 +175,14 @@ describe('the timestamp client', () => {
     expect([s.clock.now(), s.ranges.leaderOf(1), s.ranges.cache.get(1)]).toEqual([0, 4, moved])
   })
 
-  it("waits for another sender's probe, and sends as soon as it succeeds", async () => {
+  it("does not wait for the router's probe, which may be a write that needs a timestamp", () => {
     const s = setUp()
     const leader = s.ranges.tracker(1)
     leader.onSending(3)
     s.client.ask(s.waiter(1))
-    await s.pass(10)
-    leader.onEnded('settle', 3, leader.tenure)
-    expect([s.sent(0).node, s.clock.now()]).toEqual([3, 10])
+    expect([s.sent(0)?.node, s.clock.now()]).toEqual([3, 0])
+    s.sent(0).answer(5)
+    expect(leader.settledNode).toBe(3)
   })
 
   it('looks for a system range that is unknown, unreachable or gone', async () => {

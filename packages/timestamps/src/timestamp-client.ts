@@ -131,7 +131,8 @@ export class TimestampClient implements TimestampSource {
     const descriptor = ranges.cache.get(SYSTEM_RANGE_ID)
     if (descriptor === undefined || this.#isClosed) return
     const leader = ranges.tracker(SYSTEM_RANGE_ID)
-    const node = leader.target(descriptor.replicas)
+    // Never wait for the router's probe. It may be a write that is waiting for this timestamp.
+    const node = leader.probedNode || leader.target(descriptor.replicas)
     if (node === 0) return
     leader.onSending(node)
     const attempt = { leader, node, tenure: leader.tenure, sentAtMs: clock.now() }

@@ -64,6 +64,11 @@ export class LeaderTracker {
     return this.#state.kind === 'settled' ? this.#state.node : 0
   }
 
+  /** The target of the probe in flight, or 0. */
+  get probedNode(): NodeId {
+    return this.#state.kind === 'probing' ? this.#state.node : 0
+  }
+
   /** Rejects a node that was just asked, because two nodes may name each other as leader. */
   mayFollow(hint: NodeId): boolean {
     return !this.#asked.includes(hint) && this.#deps.isUp(hint)
