@@ -72,6 +72,13 @@ it('settles for an unhealthy successor, unless poor health is the reason to move
   expect(mover.move(replica, 'draining')).toBe('moving')
 })
 
+it('does not prolong the transfer of an unhealthy leader when the ranking of peers changes', async () => {
+  const { mover, replica, target } = await ledByFirst()
+  mover.move(replica, 'unhealthy')
+  mover.drainingNodes.add(2)
+  expect([mover.move(replica, 'unhealthy'), target()]).toEqual(['moving', 2])
+})
+
 it('serves writes for a while after a failed transfer, then tries another peer', async () => {
   const { stores, mover, replica, write, target, failTransfer } = await ledByFirst()
   mover.move(replica, 'leaving')

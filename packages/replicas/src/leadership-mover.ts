@@ -57,7 +57,9 @@ export class LeadershipMover {
     const to =
       target === undefined ? this.#successor(replica, reason, hasFailed ? last.to : 0) : replica.replicaOn(target)
     if (to === 0) return 'impossible'
-    if (running?.reason === reason && running.to === to) return 'moving'
+    // A new target restarts the transfer's timeout, and writes stay blocked. An unhealthy leader
+    // calls this at every tick and failed read, so it must not follow each change in the ranking.
+    if (running?.reason === reason && (running.to === to || reason === 'unhealthy')) return 'moving'
 
     const nowMs = this.#shared.clock.now()
     // A draining node has no time to pause.
