@@ -58,7 +58,8 @@ export function collectBody(
     done(error, NO_BYTES)
   }
   const onEnd = (): void => {
-    const whole = body.subarray(0, length)
+    // The router keeps a value until it has answered, and does not count spare capacity.
+    const whole = length < body.length ? Buffer.from(body.subarray(0, length)) : body
     stop()
     done(undefined, whole)
   }
