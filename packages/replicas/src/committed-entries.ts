@@ -46,7 +46,7 @@ export class CommittedEntries {
     this.#onApplied(committed, committed.length)
   }
 
-  /** Continues after a blocked entry. Returns false if it is still blocked. */
+  /** Retries the waiting entries if a retry is due. Returns false if none was due. */
   resume(): boolean {
     if (this.#phase !== 'ready') return false
     const entries = this.#waiting

@@ -31,8 +31,8 @@ import type { PendingBlock } from './proposals.js'
 import { StateView } from './state-view.js'
 
 /**
- * After a split, the right half's log starts after this imaginary entry. No log contains it, so a
- * store that missed the split needs a snapshot.
+ * The log of a split's right half starts after this imaginary entry. No log contains it, so a store
+ * that never applies the split needs a snapshot.
  */
 export const SPLIT_BASE: { readonly index: LogIndex; readonly term: Term } = { index: 1, term: 1 }
 

@@ -3,10 +3,10 @@ import { ENTRY_HEADER_BYTES } from '@cordillera/raft-core'
 import { applyEntry, DedupTable, WriteBlockBuilder } from '@cordillera/ranges'
 import type { TimestampClaim, TimestampWaiter } from '@cordillera/timestamps'
 import { describe, expect, it } from 'vitest'
+import { AgedTimestamps } from './aged-timestamps.js'
 import type { ReplicaContext } from './context.js'
 import { LeaderWrites } from './leader-writes.js'
 import { type PendingBlock, Proposals } from './proposals.js'
-import { AgedTimestamps } from './reads/aged-timestamps.js'
 import { TimestampOrder } from './timestamp-order.js'
 
 const descriptor = { rangeId: 2, start: '', end: null, epoch: { version: 1, confVersion: 1 }, replicas: [] }

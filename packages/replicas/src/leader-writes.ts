@@ -18,7 +18,7 @@ export class LeaderWrites implements TimestampWaiter {
   #queued: PendingBlock[] = []
   #claims: Claim[] = []
   #bytes = 0
-  /** The latest waiting block that could not use its own timestamps. No block may overtake it. */
+  /** The last waiting block whose piggybacked timestamps went unused. No block may overtake it. */
   #late: PendingBlock | undefined
   #isAsking = false
 

@@ -84,9 +84,9 @@ export class MessageDispatcher {
   }
 
   /**
-   * A split or a snapshot has yet to create the replica. Asks a leader for a snapshot at once, and
-   * a candidate at its second request: this store may have skipped the split and hold the deciding
-   * vote.
+   * Handles a message for a replica that a split or a snapshot has yet to create. If the sender is
+   * a leader, asks it for a snapshot. A candidate is asked only when it repeats its vote request,
+   * because this store may then have skipped the split while holding the deciding vote.
    */
   #onMissingReplica(from: NodeId, rangeId: RangeId, message: Message): void {
     const { registry, receiver } = this.#deps

@@ -19,7 +19,7 @@ export function openRaftGroup(
   const { descriptor, replicaId } = state
   if (state.appliedTerm > log.hardState.term) {
     throw new CordilleraError('DIRECTORY_INVALID', {
-      detail: `the log is older than the state database: range ${descriptor.rangeId} has applied an entry of term ${state.appliedTerm}, its log ends in term ${log.hardState.term}. The log lost its end, or an older copy was put back. Empty the directory`,
+      detail: `the log is older than the state database: range ${descriptor.rangeId} has applied an entry of term ${state.appliedTerm}, but its log ends in term ${log.hardState.term}. The log lost its end, or an older copy was put back. Empty the directory`,
     })
   }
   // A crash can fall between installing a snapshot and resetting the log.

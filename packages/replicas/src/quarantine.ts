@@ -89,9 +89,9 @@ export class Quarantine {
     if (replica.isClosed) return
     const { log, state, logger, onFatal } = this.#shared
     const { rangeId } = replica.descriptor
-    const isOfReplica = !(error instanceof CordilleraError) || error.code === 'CORRUPT' || isReadFailure(error)
-    const isOfStore = !isOfReplica || log.failure !== undefined || state.failure !== undefined
-    if (isOfStore || (rangeId === SYSTEM_RANGE_ID && isAlone(replica.state))) {
+    const isReplicaFault = !(error instanceof CordilleraError) || error.code === 'CORRUPT' || isReadFailure(error)
+    const isStoreFault = !isReplicaFault || log.failure !== undefined || state.failure !== undefined
+    if (isStoreFault || (rangeId === SYSTEM_RANGE_ID && isAlone(replica.state))) {
       onFatal(error)
       return
     }

@@ -67,8 +67,8 @@ export class AwakeGroups {
     const { rangeId, merge, replicas } = descriptor
     if (phase !== 'running' || rangeId === SYSTEM_RANGE_ID || merge !== undefined) return false
     if (core.role === 'leader') {
-      const isFree = replica.state.dedupTable.transactions.isEmpty
-      return isFree && replicas.every(({ nodeId }) => nodeId === self || links.isUp(nodeId))
+      const hasNoTransactions = replica.state.dedupTable.transactions.isEmpty
+      return hasNoTransactions && replicas.every(({ nodeId }) => nodeId === self || links.isUp(nodeId))
     }
     const { leaderNode } = replica
     return leaderNode !== 0 && links.isUp(leaderNode)

@@ -39,7 +39,7 @@ export class ReplicaLifecycle {
   open(state: ReplicaState): Replica | undefined {
     const { log } = this.#shared
     const { descriptor, replicaId } = state
-    // After damage of unknown ownership, a missing log may have been lost.
+    // If damage could not be traced to a group, it may have destroyed this replica's log.
     if (isRightHalf(state) && !log.groups.has(replicaId) && !log.hasUnattributedDamage) beginSplitLog(log, replicaId)
     const group = log.groups.get(replicaId)
     if (group === undefined || group.damaged || isOutdated(state, group)) {

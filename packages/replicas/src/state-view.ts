@@ -34,9 +34,9 @@ export class StateView implements ApplyView {
 
   /**
    * Reads everything that the conditions need, before anything changes. Returns the error of a
-   * failed read, or with `isDecided` marks the value as unreadable.
+   * failed read. If `mustDecide` is set, it marks the value as unreadable instead.
    */
-  readAhead({ keys, requests, timestamp }: EntryConditions, isDecided: boolean): CordilleraError | undefined {
+  readAhead({ keys, requests, timestamp }: EntryConditions, mustDecide: boolean): CordilleraError | undefined {
     readAhead.clear()
     recordsAhead.clear()
     for (const { key, id } of requests) {
@@ -45,7 +45,7 @@ export class StateView implements ApplyView {
         recordsAhead.set(id + key, this.#store.idempotencyRecordOf(key, id))
       } catch (error) {
         if (!isReadFailure(error)) throw error
-        if (!isDecided) return error
+        if (!mustDecide) return error
         recordsAhead.set(id + key, 'unreadable')
       }
     }
@@ -55,7 +55,7 @@ export class StateView implements ApplyView {
         readAhead.set(key, this.#store.versionOf(key, timestamp))
       } catch (error) {
         if (!isReadFailure(error)) throw error
-        if (!isDecided) return error
+        if (!mustDecide) return error
         readAhead.set(key, UNREADABLE)
       }
     }

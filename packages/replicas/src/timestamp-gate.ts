@@ -2,7 +2,7 @@ import type { TimestampWaiter } from '@cordillera/timestamps'
 import type { ReplicasOptions } from './replicas-options.js'
 import type { StoreWatch } from './store/store-watch.js'
 
-/** Passes timestamp requests on, and holds those of writes back while the memtable is full. */
+/** Forwards requests for timestamps. While the memtable is full, writes have to wait here. */
 export class TimestampGate {
   readonly #options: ReplicasOptions
   readonly #stores: StoreWatch

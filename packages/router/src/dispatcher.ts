@@ -409,7 +409,7 @@ export class Dispatcher {
     if (state === 'finished' || !this.#failOverdue(batch, nowMs)) return
     if (state === 'waiting') route.remove(batch)
     else if (state === 'in-flight') {
-      // One impatient client is no evidence against the leader.
+      // A short deadline does not mean that the leader has failed.
       this.#endAttempt(batch, route.leader.settledNode === 0 ? 'stay' : 'keep')
       this.#wake(route)
     }

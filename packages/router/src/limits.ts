@@ -1,7 +1,7 @@
 export interface RouterLimits {
   /**
-   * Most unanswered operations: about a second of work for a busy node. A client that is refused
-   * early can go elsewhere, while one that times out is left with an unknown outcome.
+   * Maximum number of unanswered operations: about a second of work for a busy node. A client that
+   * is refused early can go elsewhere, while one that times out is left with an unknown outcome.
    */
   readonly operationsMax: number
   /** Total size of their keys and values. */

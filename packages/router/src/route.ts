@@ -8,7 +8,7 @@ export type Lane = 'outcome' | 'write' | 'read' | 'past'
 
 interface Queued {
   readonly lane: Lane
-  /** Younger batches have higher ids. */
+  /** Newer batches have higher ids. */
   readonly id: number
   readonly epochVersion: number
 }

@@ -39,7 +39,7 @@ const CLEANUP_MS = 2_000
 const LOCK_ROUND_MS = 2_000
 /** How long an interactive transaction is retried after its first conflict. */
 const RETRY_MS = 10_000
-/** Most keys that a write validates itself. A larger read set is read again. */
+/** A commit carries checks for at most this many keys. A larger read set is read again. */
 const CHECKS_MAX = 256
 
 export interface TransactionsDeps {
@@ -87,8 +87,8 @@ interface PendingWrite {
  * A write within one range is a single command. Otherwise the coordinator writes an intent to every
  * key, and then commits the transaction's record in the range of the primary key. All changes take
  * effect at that moment, and the intents are resolved in the background. A reader that meets an
- * intent looks up the record. If the coordinator dies, other nodes finish its work with {@link
- * abort} and {@link end}. The proof is in `ranges/decisions/0003-transactions.md`.
+ * intent looks up the record. If the coordinator dies, other nodes finish its work with
+ * {@link abort} and {@link end}. The proof is in `ranges/decisions/0003-transactions.md`.
  */
 export class Transactions {
   readonly #deps: TransactionsDeps
@@ -299,7 +299,7 @@ export class Transactions {
         return settled
       }
       this.#endLater(begun)
-      // Another node took the transaction for abandoned and aborted it.
+      // Another node considered the transaction abandoned and aborted it.
       if (error instanceof CordilleraError && error.code === 'CONFLICT') return 'again'
       throw error
     }

@@ -46,8 +46,8 @@ const SPAN = 3_000 * TIMESTAMPS_PER_MS
 /** A clock beyond this time (the year 2112) is ignored. It would leave too few timestamps. */
 const TIME_MAX = 2 ** 52
 /**
- * All clients together may take one timestamp per two microseconds, and this much of that budget in
- * advance. So they can make entries expire at most half of this time early.
+ * Clients share a budget of one timestamp per two microseconds, and may spend it this far ahead.
+ * Taking timestamps advances time, so they can make entries expire up to half this long too early.
  */
 const CLIENTS_AHEAD_MS = 1_000
 const RETRY_MS = 50
@@ -210,8 +210,7 @@ export class Oracle {
     state.timer = this.#deps.clock.after(SAFE_POINT_MS, () => {
       if (this.#state !== state) return
       const candidate = state.keeper.candidate(this.#deps.knownNodes(), this.#deps.clock.now())
-      // Stop once the safe point has passed all issued timestamps, so an idle cluster writes
-      // nothing.
+      // An idle cluster stops writing once the safe point has passed all issued timestamps.
       const isBehind = candidate > state.safePoint && state.lastIssued >= state.safePoint
       const isOutdated = isBehind || state.keeper.holders().join() !== state.holders.join()
       if (state.bound !== 0 && isOutdated) this.#persist(state)

@@ -56,7 +56,7 @@ export class TimestampClient implements TimestampSource {
   isSilent = false
   readonly #deps: TimestampClientDeps
   #queued: TimestampWaiter[] = []
-  /** The claims of the latest attempt, until they are granted or made anew. */
+  /** The claims of the latest attempt, until they are granted or released. */
   #claimed: { readonly waiter: TimestampWaiter; readonly claim: TimestampClaim }[] = []
   #inFlight: Attempt | undefined
   #needsRequest = false

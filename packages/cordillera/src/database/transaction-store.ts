@@ -44,7 +44,7 @@ export class TransactionStore implements DatabaseStore {
 
   async write(operations: readonly WriteOperation[]): Promise<Version> {
     operations.forEach(rejectOptions)
-    this.#view.writeAll(operations.map(({ key, value }) => [key, value && value]))
+    this.#view.writeAll(operations.map(({ key, value }) => [key, value]))
     return 0
   }
 

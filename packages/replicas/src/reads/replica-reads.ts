@@ -110,7 +110,7 @@ export class ReplicaReads {
     }
   }
 
-  /** Reads that wait for another node are left to end with its reply. */
+  /** Skips reads that are waiting for a read index or a transaction's outcome from elsewhere. */
   refuseAll(reason: RefusedReply['reason']): void {
     this.refuseTimestampWaiters(reason)
     this.#refuse([...this.#waiting.takeAll(), ...(this.#followerQueue?.splice(0) ?? [])], reason)
@@ -272,7 +272,7 @@ export class ReplicaReads {
   }
 
   #withFreshTimestamp(reply: ReplyTo, resume: (at: Version) => void): void {
-    // Two reads of one caller may have the same callback.
+    // Two reads may share a callback, so each gets its own entry in the set.
     const waiting: ReplyTo = (refusal) => reply(refusal)
     this.#awaitingTimestamp.add(waiting)
     const grant = (at: Version): void => {

@@ -6,7 +6,7 @@ import type { IntentDecisions } from './intent-decisions.js'
 export interface WaitingRead {
   readonly request: ReadRequest | ScanRequest | IndexRequest | OutcomeRequest
   readonly reply: ReplyTo
-  /** For a read at a timestamp, the last index at its arrival, which must also apply. Else 0. */
+  /** The read also waits until this index is applied. 0 if the confirmed index is enough. */
   readonly indexMin: LogIndex
   /** Kept from the first pass, if the read has to be confirmed again. */
   readonly decisions?: IntentDecisions | undefined

@@ -182,8 +182,8 @@ export class SnapshotReceiver {
     if (this.#isOccupied(stream, descriptor)) return false
     if (replica !== undefined) {
       // A frozen replica has all its data and may be merged at any moment.
-      const isAsFrozen = isFrozen(replica.descriptor) && isFrozen(descriptor)
-      return replica.replicaId === to && index > replica.core.commitIndex && !isAsFrozen
+      const areBothFrozen = isFrozen(replica.descriptor) && isFrozen(descriptor)
+      return replica.replicaId === to && index > replica.core.commitIndex && !areBothFrozen
     }
     if (!this.#hasLostNothing(to, descriptor)) return false
     if (!this.#registry.mayCreate(rangeId, to)) return false
@@ -191,8 +191,8 @@ export class SnapshotReceiver {
   }
 
   /**
-   * Whether a missing replica has certainly lost no vote or acknowledgement. After log damage of
-   * unknown ownership, a missing voter may be the right half of a split whose log was lost.
+   * True if the missing replica cannot have lost a vote or an acknowledged entry. Log damage that
+   * could not be traced to a group may have destroyed the log of a split's right half.
    */
   #hasLostNothing(to: ReplicaId, { replicas }: SnapshotHead['descriptor']): boolean {
     const { log } = this.#shared

@@ -1,6 +1,6 @@
 /**
- * A rate limiter. Chunks leave in order, each as soon as all earlier ones are paid for. So any
- * period passes at most its share of the rate, plus {@link BURST_MS} worth, plus one chunk.
+ * A rate limiter. Chunks leave in order, each as soon as all earlier ones are paid for. The bytes
+ * sent in any period exceed the rate by at most one burst ({@link BURST_MS}) and one chunk.
  */
 export class TokenBucket {
   bytesPerSec: number

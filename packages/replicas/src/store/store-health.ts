@@ -31,7 +31,7 @@ export const defaultStoreHealthLimits: StoreHealthLimits = {
   holdMsMax: 300_000,
 }
 
-/** The most time that counts between two checks. A paused process has not seen a stall. */
+/** Caps the time counted between two checks, so that a paused process does not report a stall. */
 export const STEP_MS_MAX = 500
 const LEAK = 0.5
 /** Caps the level, in multiples of `slowLevelMs`, so that old trouble drains quickly. */

@@ -6,7 +6,7 @@
  * - `out`: less than a quarter of the reserve, or too little for a flush, even without the ballast.
  *   Only the system range and the log's own records are written.
  *
- * Leaving a level takes 1.5 times its share of the reserve, so one log segment cannot flip it.
+ * A store needs a margin above the threshold to recover, so that the level does not flap.
  */
 export type SpaceLevel = 'ample' | 'short' | 'out'
 
@@ -61,7 +61,7 @@ export class StoreSpace {
     return this.#measured.freeBytes
   }
 
-  /** Whether a flush fits while the ballast stays. */
+  /** Whether a flush fits without removing the ballast. */
   get canFlush(): boolean {
     return this.#canFlush
   }
@@ -76,7 +76,7 @@ export class StoreSpace {
     return this.#level
   }
 
-  /** More was accepted since the last measurement. Only a measurement makes the level better. */
+  /** Accounts for writes since the last measurement. This never improves the level. */
   onAccepted(needs: SpaceNeeds): SpaceLevel {
     const level = this.#decide(needs)
     if (RANK[level] > RANK[this.#level]) this.#level = level

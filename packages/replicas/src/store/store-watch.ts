@@ -158,8 +158,9 @@ export class StoreWatch {
   }
 
   /**
-   * Returns false for a message to drop: a leadership that this store would give away again, or
-   * entries that it has no space for. The leader resends those. Deletes pass for longer than puts.
+   * Returns false if the message should be dropped. An unhealthy store declines a leadership that
+   * it would give away again. It also drops entries that it has no space for, and the leader
+   * resends them. As the disk fills up, puts are dropped before deletes.
    */
   accepts({ descriptor }: { descriptor: Descriptor }, message: Message): boolean {
     if (!this.isUnhealthy) return true
@@ -171,12 +172,12 @@ export class StoreWatch {
   /** Returns true if no voter lacks space, or if the connected voters with space form a quorum. */
   #hasQuorumWith(descriptor: Descriptor, level: 'ample' | 'short'): boolean {
     const { nodeId } = this.#deps
-    const isLess = (node: NodeId): boolean => {
+    const lacksSpace = (node: NodeId): boolean => {
       const { space } = node === nodeId ? this.#report : (this.#peers.get(node) ?? HEALTHY)
       return space === 'out' || (space === 'short' && level === 'ample')
     }
-    if (!descriptor.replicas.some((place) => place.type !== 'learner' && isLess(place.nodeId))) return true
-    return this.#isQuorum(descriptor, (node) => (node === nodeId || this.#deps.links.isUp(node)) && !isLess(node))
+    if (!descriptor.replicas.some((place) => place.type !== 'learner' && lacksSpace(place.nodeId))) return true
+    return this.#isQuorum(descriptor, (node) => (node === nodeId || this.#deps.links.isUp(node)) && !lacksSpace(node))
   }
 
   #needs(): SpaceNeeds {

@@ -43,12 +43,12 @@ const UNKNOWN: State = { kind: 'ready', node: 0 }
  * otherwise tries the replicas in turn with jittered exponential backoff.
  */
 export class LeaderTracker {
-  /** Grows with each change of target. The results of requests from earlier tenures are ignored. */
+  /** Counts pauses and changes of target. The tracker ignores results from earlier tenures. */
   tenure = 0
   readonly #deps: LeaderTrackerDeps
   readonly #onReady: () => void
   #state = UNKNOWN
-  /** Nodes asked in vain since the last pause. */
+  /** Nodes that have refused or not answered since the last pause ended. */
   readonly #asked: NodeId[] = []
   #last: NodeId = 0
   #pauses = 0
