@@ -66,7 +66,7 @@ test('commands manage ranges, leaders, nodes, settings and keys', { timeout: 120
   const refused = await cordillera(one, 'node', 'decommission', second)
   expect([refused.code, refused.err]).toEqual([
     1,
-    expect.stringContaining('3 replicas on 3 nodes: add a node or lower the count'),
+    expect.stringContaining('3 replicas on 3 nodes: add a node or lower the replicas setting'),
   ])
   await done(one, 'node', 'drain', second)
   expect((await fetch(`${two}/readyz`)).status).toBe(503)

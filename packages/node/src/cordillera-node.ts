@@ -449,6 +449,6 @@ export class CordilleraNode {
 
 function outdated(by: NodeId, detail: string): CordilleraError {
   return new CordilleraError('DIRECTORY_INVALID', {
-    detail: `node ${by} knows a later state of this node than its data directory has: ${detail}. An old copy was restored, the directory was copied, or the log was truncated. Empty the directory`,
+    detail: `node ${by} knows a later state of this node than the one in its data directory: ${detail}. An old copy was restored, the directory was copied, or the log was truncated. Empty the directory`,
   })
 }

@@ -146,7 +146,9 @@ export class RangeFinder {
     return replies.find((by) => typeof by === 'number')
   }
 
-  /** Teaches the router what other nodes know about the spans, which are sorted and disjoint. */
+  /**
+   * Updates the router with what other nodes know about the spans, which are sorted and disjoint.
+   */
   survey(spans: readonly Span[]): Promise<void> {
     const { nodes, router } = this.#deps
     return this.#askOthers(nodes(), CACHED_RANGES, spans, (descriptors) => {

@@ -210,7 +210,7 @@ describe('the leader of the system range', () => {
     expect(refused).toMatchObject([{ kind: 'refused', reason: 'not-ready' }])
   })
 
-  it('issues no timestamps after it was deposed unawares', async () => {
+  it('issues no timestamps once deposed, even before it finds out', async () => {
     const { stores } = await open()
     const former = stores.leaderOf(1)!
     const { core } = former.replicas.replica(1)!

@@ -168,7 +168,7 @@ describe('finding the leader', () => {
     expect(s.calls.last.node).toBe(3)
   })
 
-  test('two nodes that point at each other are asked with pauses', () => {
+  test('two nodes that point at each other are retried with a backoff', () => {
     const s = setUp()
     s.calls.script = (node) => refused('not-leader', node === 1 ? 2 : 1)
     s.put('a')

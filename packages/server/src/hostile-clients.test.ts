@@ -115,7 +115,7 @@ it('unfinished heads do not lock out new connections', async () => {
   expect(await statusOf(send(head('GET /livez')))).toBe(200)
 })
 
-it('a batch operation with countless members is refused before it is parsed', async () => {
+it('a batch operation with too many members is refused before it is parsed', async () => {
   served = await serveFake()
   const answer = await served.send({ method: 'POST', path: '/v1/batch', body: `{"ops":[[${'{},'.repeat(1_000)}{}]]}` })
   expect(answer.json()).toMatchObject({ status: 400, detail: 'an operation has too many members' })

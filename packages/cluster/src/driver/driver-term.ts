@@ -135,7 +135,7 @@ export class DriverTerm {
     const decisions = decide(picture)
     for (const decision of decisions) void this.#startOperator(decision)
     if (decisions.length > 0 || picture.underWay.length > 0) return
-    // Take no long pause while a node may soon leave its grace period or be declared dead.
+    // Keep pauses short while a node may soon leave its grace period or be declared dead.
     const isStable = picture.nodes.every(({ membership, contact }) => {
       const mayLead = contact.kind === 'up' && nowMs - contact.sinceMs >= picture.settings.leaderGraceMs
       return mayLead || membership === 'decommissioned'
@@ -229,7 +229,7 @@ export class DriverTerm {
     return reachable.every(({ nodeId }) => this.#index.lastHeartbeatMs(nodeId) !== undefined)
   }
 
-  /** Only leaders report ranges, so the driver asks around for those that stay leaderless. */
+  /** Only leaders report ranges, so the driver asks the nodes about those that stay leaderless. */
   #survey(nowMs: number): void {
     const { clock, logger, operations, router } = this.#deps
     const leaderless = this.#index.leaderless()

@@ -16,8 +16,8 @@ export interface OperatorPlansDeps {
 export type RangeRequest = Extract<OperatorRequest, { readonly rangeId: RangeId }>
 
 /**
- * Validates a request and turns it into a task. The task fixes all keys, ids and versions, so that
- * every attempt makes the same change.
+ * Validates a request and turns it into a task. The task pins down all keys, ids and versions, so
+ * that every attempt makes the same change.
  */
 export class OperatorPlans {
   readonly #deps: OperatorPlansDeps
@@ -142,7 +142,7 @@ export class OperatorPlans {
   /** A concurrent, identical command may have just split the range at this key. */
   async #keyOutsideError(rangeId: RangeId, key: Key): Promise<CordilleraError> {
     const holder = await this.#deps.operations.finder.findHolder(key)
-    if (holder?.start === key) return conflict(`the key is a boundary already: range ${holder.rangeId} begins there`)
+    if (holder?.start === key) return conflict(`the key is already a boundary: range ${holder.rangeId} begins there`)
     const elsewhere = holder === undefined ? '' : `; range ${holder.rangeId} holds it`
     return new CordilleraError('BAD_REQUEST', { detail: `the key is outside range ${rangeId}${elsewhere}` })
   }

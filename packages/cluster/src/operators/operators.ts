@@ -256,7 +256,7 @@ export class Operators {
   }
 
   /**
-   * After a version mismatch, tells a concurrent cancellation from an end that is already stored.
+   * After a version mismatch: true for a concurrent cancellation, false if the operator has ended.
    */
   async #isStoredAsRunning(running: Running): Promise<boolean> {
     const row = await this.#deps.table.get(keyOf(running.record))

@@ -56,7 +56,8 @@ describe('the number of replicas', () => {
       kind: 'keep-replicas',
       verdict: 'no',
       code: 'no-target',
-      detail: 'no node is free: 2 of 3 accept replicas, and the range needs 3; add a node or lower the count',
+      detail:
+        'no node is free: 2 of 3 accept replicas, and the range needs 3; add a node or lower the replicas setting',
     })
   })
 
@@ -151,7 +152,7 @@ describe('nodes that leave', () => {
     expect(decided(small)).toEqual(['decommission: replace 3 from 1 to 4', 'decommission: transfer 2 from 1 to 3'])
   })
 
-  it('pass the leadership of an only voter to its replacement', () => {
+  it('pass the leadership of a sole voter to its replacement', () => {
     const small: SmallPicture = { nodes: flat(2), states: { 1: 'decommissioning' }, ranges: [[1]] }
     expect(decided(small)).toEqual(['decommission: replace 2 from 1 to 2 leading'])
   })

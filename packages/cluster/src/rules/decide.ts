@@ -90,7 +90,7 @@ class DecisionRound {
     }
   }
 
-  /** Means leave out a node that is briefly down. Replicas moved now would move back later. */
+  /** Averages omit a node that is briefly down. Replicas moved now would move back later. */
   #isNodeSilent(): boolean {
     return this.#cluster.nodes.some(({ isUp, isDead, isLeaving }) => !isUp && !isDead && !isLeaving)
   }

@@ -30,12 +30,12 @@ describe('a decommission', () => {
     expect(ask({ nodes: nodes(3), ranges: [[1, 2, 3]] })).toMatchObject({
       verdict: 'blocked',
       code: 'too-few-nodes',
-      detail: '3 replicas on 3 nodes: add a node or lower the count',
+      detail: '3 replicas on 3 nodes: add a node or lower the replicas setting',
     })
     expect(ask({ nodes: nodes(4), states: { 4: 'down' }, ranges: [[1, 2, 3]] })).toMatchObject({
       code: 'too-few-live-nodes',
       detail:
-        'without node 1, 2 nodes accept replicas and 3 are needed: bring back node 4, add a node, or lower the count',
+        'without node 1, 2 nodes accept replicas and 3 are needed: bring back node 4, add a node, or lower the replicas setting',
     })
     expect(ask({ nodes: nodes(1), ranges: [[1]] }).code).toBe('last-node')
     expect(ask({ nodes: nodes(4), ranges: [] }, 9).code).toBe('unknown-node')

@@ -25,7 +25,7 @@ export type DecommissionCode =
 
 /**
  * Checks whether a node can be emptied, before or during its decommissioning. Removing a node must
- * never lower the replication factor: the operator has to change that setting first.
+ * never lower the replication factor: an administrator has to change that setting first.
  */
 export function decideDecommission(picture: ClusterPicture, nodeId: NodeId): DecommissionAnswer {
   const cluster = new Projection(picture)
@@ -44,7 +44,10 @@ export function decideDecommission(picture: ClusterPicture, nodeId: NodeId): Dec
   const before = effectiveReplicas(settings.replicas, staying.length + 1)
   if (staying.length === 0) return blocked('last-node', `node ${nodeId} is the last one: add a node first`)
   if (effectiveReplicas(settings.replicas, staying.length) < before) {
-    return blocked('too-few-nodes', `${before} replicas on ${staying.length + 1} nodes: add a node or lower the count`)
+    return blocked(
+      'too-few-nodes',
+      `${before} replicas on ${staying.length + 1} nodes: add a node or lower the replicas setting`,
+    )
   }
   if (!settings.placementEnabled) return blocked('placement-off', 'placementEnabled is off: switch it on first')
 
@@ -52,7 +55,7 @@ export function decideDecommission(picture: ClusterPicture, nodeId: NodeId): Dec
   const available = staying.length - unavailable.length
   if (available < before) {
     const problem = `without node ${nodeId}, ${available} nodes accept replicas and ${before} are needed`
-    const remedy = `bring back node ${unavailable.join(', ')}, add a node, or lower the count`
+    const remedy = `bring back node ${unavailable.join(', ')}, add a node, or lower the replicas setting`
     return blocked('too-few-live-nodes', `${problem}: ${remedy}`)
   }
   const lost = held.filter(({ voters }) => !hasQuorum(voters))

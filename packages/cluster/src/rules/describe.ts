@@ -60,7 +60,7 @@ export function describeRefusal(
       return `only ${liveCount(range.voters)} of ${range.voters.length} voters are reachable: bring nodes back or, if they are lost for good, run range recover --unsafe`
     case 'no-target':
       if (kind === 'drain-leaders') return 'no other replica can take over: all are unreachable, draining or lagging'
-      return `no node is free: ${receivers.length} of ${nodes.length} accept replicas, and the range needs ${cluster.replicasOf(range)}; add a node or lower the count`
+      return `no node is free: ${receivers.length} of ${nodes.length} accept replicas, and the range needs ${cluster.replicasOf(range)}; add a node or lower the replicas setting`
     case 'enough-replicas':
       return describeReplicas(cluster, range)
     case 'hot-range':

@@ -31,7 +31,7 @@ export class LeaderBalance {
   readonly #loads: LoadBand
   readonly #replicas: Band
   readonly #large: ReadonlySet<ProjectedRange>
-  /** Each node's largest large range, by node index. It stays, and other ranges make room. */
+  /** By node index: the busiest range, if it counts as large. It stays, and others make room. */
   readonly #largestAt: (ProjectedRange | undefined)[]
   /** The cost of half a leadership. Smaller gains are noise from fractional band edges. */
   readonly #countGainMin: number

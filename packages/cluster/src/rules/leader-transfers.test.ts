@@ -45,7 +45,7 @@ const show = (p: LeaderPicture, l = limits): string[] =>
   )
 const of4 = (p: LeaderPicture): string => show(p)[3]!
 
-test('leaderships go to the preferred node, a bounded number at once', () => {
+test('leaderships go to the preferred node, a few at a time', () => {
   expect(show(picture())).toEqual([
     '1 is-preferred',
     '2 is-preferred',

@@ -1,4 +1,4 @@
-/** Obstacles that clear by themselves, with the sentences shown to operators. */
+/** Obstacles that clear by themselves, with the sentences shown to administrators. */
 const WAIT_REASONS = {
   decided: 'another change to this range comes first',
   joint: 'a membership change is in progress',

@@ -90,7 +90,7 @@ export class ReplicaBalance {
     return movable
   }
 
-  /** An only voter takes its leadership and load along, so their costs count too. */
+  /** A sole voter takes its leadership and load along, so their costs count too. */
   #mayMove(range: ProjectedRange, from: ProjectedNode, to: ProjectedNode): boolean {
     return (
       range.state === 'free' &&

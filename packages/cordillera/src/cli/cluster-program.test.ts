@@ -240,10 +240,10 @@ describe('range recover', () => {
   const asked = 'POST /v1/admin/ranges/2/recover {"acceptDataLoss":false}'
   const confirmed = 'POST /v1/admin/ranges/2/recover {"acceptDataLoss":true}'
 
-  it('says what may be lost, and asks for the number of the range', async () => {
+  it('says what may be lost, and asks for the range id', async () => {
     const { status, err } = await recover({ isTerminal: true, stdin: '2\n' }, '--unsafe')
     expect(status).toBe(0)
-    expect(err).toMatch(/^What may be lost: three entries\nType the number of the range \(2\) to accept the loss: /)
+    expect(err).toMatch(/^What may be lost: three entries\nType the range id \(2\) to accept the loss: /)
     expect(requests()).toEqual([asked, confirmed])
   })
 

@@ -130,7 +130,7 @@ async function lossOf(client: ApiClient, target: string): Promise<string> {
 async function confirm(io: CommandIo, rangeId: number): Promise<void> {
   if (!io.isTerminal)
     throw invalidConfig('nothing was done; confirm with --yes, because standard input is not a terminal')
-  io.err(`Type the number of the range (${rangeId}) to accept the loss: `)
+  io.err(`Type the range id (${rangeId}) to accept the loss: `)
   if ((await readLine(io.stdin)).trim() !== String(rangeId))
     throw invalidConfig('nothing was done; the answer does not match')
 }

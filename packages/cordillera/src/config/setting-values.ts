@@ -6,7 +6,7 @@ import type { Setting } from './settings.js'
 export const startSettings = {
   data: optional('DIR', 'data directory; created if it is missing', parsePath),
   http: withDefault('H:P', 'address of the HTTP API (127.0.0.1:7070)', parseAddress, '127.0.0.1:7070'),
-  httpHost: optional('NAME,…', 'DNS names with a dot that HTTP clients use', listOf(parseHostName)),
+  httpHost: optional('NAME,…', 'domain names that HTTP clients may use', listOf(parseHostName)),
   peer: withDefault('H:P', 'address for other nodes and clients (127.0.0.1:7100)', parseAddress, '127.0.0.1:7100'),
   advertise: optional('H:P', 'address that other nodes connect to, if not --peer', parseAddress),
   clusterSecretFile: optional('FILE', 'file with the shared secret; required beyond loopback', parsePath),
@@ -14,8 +14,8 @@ export const startSettings = {
   initialNodes: optional('N', 'with --init: size of the new cluster (1)', integer(1, 100)),
   initialRanges: optional('N', 'number of ranges of a new cluster (16)', integer(1, 10_000)),
   join: optional('H:P,…', 'peer addresses of a cluster to join; list all nodes to found one', listOf(parseAddress)),
-  locality: withDefault('k=v,…', 'location of this node, largest first: region=a,zone=b', parseLocality, ''),
-  diskReserveMib: withDefault('MIB', 'refuse values below this much free space (256)', integer(0, 1_048_576), '256'),
+  locality: withDefault('k=v,…', 'failure domains, outermost first: region=a,zone=b', parseLocality, ''),
+  diskReserveMib: withDefault('MIB', 'refuse puts below this much free space (256)', integer(0, 1_048_576), '256'),
   acceptDamage: toggle('open damaged data and accept the loss'),
   logLevel: withDefault('L', `lowest level to log: ${LOG_LEVELS.join(', ')} (info)`, oneOf(LOG_LEVELS), 'info'),
 } as const

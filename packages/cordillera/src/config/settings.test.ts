@@ -23,7 +23,7 @@ describe('precedence', () => {
   const environment = { CORDILLERA_LOG_LEVEL: 'warn', HOME: '/' }
   const file = { logLevel: 'error' }
 
-  it('is flag, variable, file, default', () => {
+  it('goes from flag to variable to file to default', () => {
     expect(resolve(startSettings, { flags, environment, file }).logLevel).toBe('debug')
     expect(resolve(startSettings, { environment, file }).logLevel).toBe('warn')
     expect(resolve(startSettings, { file }).logLevel).toBe('error')

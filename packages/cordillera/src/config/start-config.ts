@@ -73,7 +73,7 @@ function foundingOf(settings: SettingValues<typeof startSettings>, advertise: Ad
   const isLocal = isLoopback(advertise.host)
   const [ranges, listenMs] = [initialRanges ?? INITIAL_RANGES, isLocal ? 0 : LISTEN_MS]
   if (init) {
-    // A single-node cluster may have grown since. Only the operator can rule that out.
+    // A single-node cluster may have grown since. Only an administrator can rule that out.
     const evidence = isLocal || initialNodes === 1 ? 'none' : 'others'
     return { kind: 'init', nodes: initialNodes ?? INITIAL_NODES, ranges, evidence, listenMs, addresses: [] }
   }

@@ -7,8 +7,7 @@ import type { KeySpan } from './key-span.js'
  * The storage under a `Cordillera`: a node, a cluster client or a transaction.
  *
  * Keys include the keyspace prefix, and the caller has checked all sizes. Point operations take a
- * callback to save a promise. It runs exactly once, and may run synchronously. The caller may reuse
- * a value's memory as soon as `put` returns.
+ * callback to save a promise. It runs exactly once, and may run synchronously.
  */
 export interface DatabaseStore {
   /** Undefined inside a transaction. */

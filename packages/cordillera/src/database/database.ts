@@ -464,7 +464,7 @@ type WriteEvent = readonly [name: 'write' | 'clear', what: unknown]
 const isFound = (found: VersionedValue | undefined): boolean => found !== undefined
 
 function foreignSublevel(): TypeError {
-  return new TypeError('The sublevel must be one of this database')
+  return new TypeError('The sublevel must belong to this database')
 }
 
 function valueIn(format: Format, onVersion?: (version: Version) => void): ResultOf<Formatted | undefined> {

@@ -166,7 +166,7 @@ function* readBlockEntries(block: Buffer): Generator<{ readonly key: Buffer; rea
   }
 }
 
-/** LevelDB stores checksums rotated and shifted. */
+/** LevelDB stores checksums rotated, with a constant added. */
 function unmask(masked: number): number {
   const rotated = (masked - 0xa282ead8) >>> 0
   return ((rotated >>> 17) | (rotated << 15)) >>> 0

@@ -30,9 +30,9 @@ export interface MemberOptions {
   readonly join?: readonly string[] | undefined
   /** Path of a file with the secret that all nodes share. Required beyond loopback. */
   readonly clusterSecretFile?: string | undefined
-  /** Location of this node, largest unit first: `region=a,zone=b`. */
+  /** Failure domains of this node, outermost first: `region=a,zone=b`. */
   readonly locality?: string | undefined
-  /** Refuse new values when less disk space than this is free. Defaults to 256. */
+  /** Refuse puts when less disk space than this is free. Defaults to 256. */
   readonly diskReserveMib?: number | undefined
   /**
    * Open what is left of damaged data that no other node can repair. Keys may be missing or have

@@ -10,7 +10,7 @@ import { type RunningNode, startInDirectory } from '../startup/start.js'
 import { type Backend, embedNode } from './backend.js'
 
 const LOG = { segmentBytes: 16 << 20 }
-/** Half of a server's value: a flush delays writes, and no other nodes can form the quorum. */
+/** Half of a cluster node's flush size, because no peers can hide the delay of a flush. */
 const STATE_FLUSH_BYTES = 16 << 20
 /** Small enough for an application, but several flushes large, so that writes rarely stall. */
 const MEMORY_BYTES_MAX = 80 << 20

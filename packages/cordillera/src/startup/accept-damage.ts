@@ -9,7 +9,7 @@ import { DataDirectory, type OpenEngine } from './data-directory.js'
 import { PROGRESS_FILE } from './progress-file.js'
 
 /**
- * Runs `start`. If it fails because stored data is damaged and the operator accepts the loss,
+ * Runs `start`. If it fails because stored data is damaged and the user accepts the loss,
  * repairs what is left and starts again.
  */
 export async function startWithRepair<Started>(

@@ -62,7 +62,7 @@ export class DataDirectory {
     return names.includes(STATE) || names.includes(IDENTITY_FILE)
   }
 
-  /** Rejects with `STATE_DAMAGED`. With `replace`, first replaces the database with an empty one. */
+  /** Rejects with `STATE_DAMAGED`. With `replace`, first swaps in an empty database. */
   async openEngine({ replace }: { readonly replace: boolean }): Promise<StateEngine> {
     if (replace) this.#engine = await this.#replaceEngine()
     if (this.#engine instanceof CordilleraError) throw this.#engine

@@ -4,8 +4,8 @@ import type { NewReplica, RaftLog, StateStore } from '@cordillera/storage'
 import type { FoundedIdentity, Founding } from './founding.js'
 
 /**
- * Durably creates this node's initial replicas, once. A node that has lost them has also lost its
- * promises, and must not start again under the same id.
+ * Durably creates this node's initial replicas, once. A node that has lost them has also forgotten
+ * its votes, and must not start again under the same id.
  */
 export async function createFoundingReplicas(
   { state, log, founding }: { readonly state: StateStore; readonly log: RaftLog; readonly founding: Founding },

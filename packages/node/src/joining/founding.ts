@@ -150,7 +150,7 @@ export class Founding {
       })
       const identity = this.#identity!
       if (identity.phase !== 'founding') return
-      if (leftMs <= 0) this.#reportWaiting(this.#whyUnfounded(identity) ?? '')
+      if (leftMs <= 0) this.#reportWaiting(this.#whyFounderWaits(identity) ?? '')
       await Promise.race([this.#founded, sleep(clock, leftMs > 0 ? Math.min(leftMs, ASK_MS) : ASK_MS)])
     }
   }
@@ -169,7 +169,7 @@ export class Founding {
   }
 
   /** Undefined if the node may found a cluster now. */
-  #whyUnfounded({ nodes, places, evidence }: FoundingIdentity): string | undefined {
+  #whyFounderWaits({ nodes, places, evidence }: FoundingIdentity): string | undefined {
     for (const address of this.#probedBy) return `${address} is looking for this node but has not admitted it yet`
     for (const [address, known] of evidence === 'none' ? [] : this.#others) {
       if (known !== EMPTY) return `waiting for ${address}, which must be empty or admit this node: ${known}`
@@ -292,7 +292,7 @@ export class Founding {
     const identity = this.#identity!
     assert(identity.phase === 'founding', 'only the founder creates the document')
     const { clusterId, incarnation, places, ranges } = identity
-    if (this.#isListening || this.#whyUnfounded(identity) !== undefined) return
+    if (this.#isListening || this.#whyFounderWaits(identity) !== undefined) return
     const self = { nodeId: FOUNDER, ...locationOf(this.#config) }
     const document = foundingDocument(clusterId, [self, ...places.map(({ node }) => node)], ranges)
     await this.#write({ phase: 'prepared', incarnation, nodeId: FOUNDER, document, places })
@@ -327,7 +327,7 @@ export class Founding {
       }
       await this.#onReply(reply)
       if (this.#identity!.phase === 'founded') return
-      if (reply.kind !== 'wait') unanswered.push(`${address} belongs to no cluster yet`)
+      if (reply.kind !== 'wait') unanswered.push(`${address} does not belong to a cluster yet`)
       else unanswered.push(`${address} does not admit this node yet`)
     }
     this.#reportWaiting(unanswered.join('; '))

@@ -109,10 +109,10 @@ describe('the cluster view', () => {
       return { ...report, quarantined }
     }
     const one = viewOf(quarantine(1), quarantine(2), quarantine(3, 3, 4))
-    expect(describeCluster(one)).toMatchObject({ healthy: false, health: '2 replicas with a damaged log' })
+    expect(describeCluster(one)).toMatchObject({ healthy: false, health: '2 damaged replicas in quarantine' })
     const most = viewOf(quarantine(1), quarantine(2, 4), quarantine(3, 3, 4))
     expect(describeCluster(most).health).toBe(
-      '1 range stopped, most replicas damaged (4); 3 replicas with a damaged log',
+      '1 range stopped, most replicas damaged (4); 3 damaged replicas in quarantine',
     )
   })
 
@@ -127,7 +127,7 @@ describe('the cluster view', () => {
     )
     expect(describeCluster(view)).toMatchObject({
       healthy: false,
-      health: '2 slow or stalled disks (of 1, 2); 1 nearly full disk (of 1); 1 full disk (of 3)',
+      health: '2 slow or stalled disks (on node 1, 2); 1 nearly full disk (on node 1); 1 full disk (on node 3)',
     })
   })
 

@@ -59,9 +59,9 @@ function unhealthyStoresIn({ reports }: ClusterView): string[] {
   const slow = nodesWhere(({ condition }) => condition !== 'healthy')
   const short = nodesWhere(({ space }) => space === 'short')
   const out = nodesWhere(({ space }) => space === 'out')
-  if (slow.length > 0) problems.push(`${count(slow.length, 'slow or stalled disk')} (of ${slow.join(', ')})`)
-  if (short.length > 0) problems.push(`${count(short.length, 'nearly full disk')} (of ${short.join(', ')})`)
-  if (out.length > 0) problems.push(`${count(out.length, 'full disk')} (of ${out.join(', ')})`)
+  if (slow.length > 0) problems.push(`${count(slow.length, 'slow or stalled disk')} (on node ${slow.join(', ')})`)
+  if (short.length > 0) problems.push(`${count(short.length, 'nearly full disk')} (on node ${short.join(', ')})`)
+  if (out.length > 0) problems.push(`${count(out.length, 'full disk')} (on node ${out.join(', ')})`)
   return problems
 }
 
@@ -80,7 +80,7 @@ function damageIn({ descriptors, reports }: ClusterView): string[] {
   if (stopped.length > 0) {
     problems.push(`${count(stopped.length, 'range')} stopped, most replicas damaged (${stopped.join(', ')})`)
   }
-  if (damaged > 0) problems.push(`${count(damaged, 'replica')} with a damaged log`)
+  if (damaged > 0) problems.push(`${count(damaged, 'damaged replica')} in quarantine`)
   return problems
 }
 

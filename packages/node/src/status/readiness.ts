@@ -7,7 +7,7 @@ export interface ReadinessState {
 
 /**
  * Explains why the node should get no new clients, or returns undefined if it is ready. An
- * operator's own action comes first, so that a drained node is not mistaken for a lost quorum.
+ * administrator's action comes first, so that a drained node is not mistaken for a lost quorum.
  */
 export function whyUnready({ phase, membership, members, served }: ReadinessState): string | undefined {
   if (phase !== 'running') return phase === 'draining' ? 'the node is about to stop' : 'the node has stopped'
@@ -21,7 +21,7 @@ export function whyUnready({ phase, membership, members, served }: ReadinessStat
 }
 
 const MEMBERSHIP_REASONS: Readonly<Record<string, string>> = {
-  draining: 'an operator has drained the node: it still serves requests, and is ready again once it is undrained',
+  draining: 'an administrator has drained the node: it still serves requests, and is ready again once it is undrained',
   decommissioning: 'the node is being decommissioned: it still serves requests, and can be recommissioned',
   decommissioned: 'the node was decommissioned: it still serves requests, and can be switched off or recommissioned',
 }

@@ -16,7 +16,7 @@ const STEP_BYTES = 4 << 20
 const PLENTY_FACTOR = 2
 
 /**
- * A file that reserves disk space for the store. An operator may delete it at any time.
+ * A file that reserves disk space for the store. An administrator may delete it at any time.
  *
  * Opening the state database, flushing deletes and compacting all write before they free space. The
  * ballast is removed when one of them does not fit. While space is plentiful, it grows in small

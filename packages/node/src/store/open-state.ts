@@ -114,6 +114,6 @@ function unrepairable(alone: Roster['replicas'], cause: CordilleraError): Cordil
   const detail =
     `${cause.message}. There is no other replica to repair ${ranges} from: restore a backup, or open what is left with ` +
     '--accept-damage (acceptDamage: true in the library)'
-  const remedy = 'see "Damaged data" in docs/operating.md of the package cordillera'
+  const remedy = 'see "Damaged data" in docs/operating.md in the cordillera package'
   return new CordilleraError(cause.code, { detail, details: { ...cause.details, rangeIds, remedy }, cause })
 }

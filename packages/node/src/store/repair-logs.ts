@@ -4,7 +4,7 @@ import type { NodeConfig, NodePorts } from '../config.js'
 import { hasLostLog } from './open-state.js'
 
 /**
- * Rebuilds the lost logs of replicas without peers, offline, once the operator has accepted the
+ * Rebuilds the lost logs of replicas without peers, offline, once the user has accepted the
  * loss. Each new log starts at the applied index and keeps the readable entries after it. Returns
  * the number of logs rebuilt.
  */

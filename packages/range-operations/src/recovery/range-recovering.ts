@@ -43,7 +43,7 @@ type SurveyReply = Infer<typeof SURVEY.reply>
 const GRACE_MS = 3_000
 
 /**
- * Chooses the survivor of a range that lost its majority, when an operator asks for it.
+ * Chooses the survivor of a range that lost its majority, when an administrator asks for it.
  *
  * The decision is one compare-and-set in the system range, and `RecoveryWatch` carries it out. So
  * callers may crash, retry or race. See decisions/0001-recovery-without-a-majority.md.

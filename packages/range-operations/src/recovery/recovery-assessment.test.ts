@@ -36,7 +36,7 @@ describe('a possible recovery', () => {
         'Writes that were acknowledged without it are lost, even if clients have read them. ' +
         'Its last 2 entries may never have been acknowledged, but will take effect. ' +
         'The replicas on nodes 2, 3 are abandoned. ' +
-        'Unreachable: nodes 2, 3. If any of them comes back, its data of this range is deleted.',
+        'Unreachable: nodes 2, 3. If any of them comes back, its copy of this range is deleted.',
     )
   })
 

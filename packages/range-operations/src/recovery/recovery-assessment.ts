@@ -127,7 +127,7 @@ function describeLoss(
     `The replicas on ${listNodes(lost.map((place) => place.nodeId))} are abandoned.`,
     ...(gone.length === 0
       ? []
-      : [`Unreachable: ${listNodes(gone)}. If any of them comes back, its data of this range is deleted.`]),
+      : [`Unreachable: ${listNodes(gone)}. If any of them comes back, its copy of this range is deleted.`]),
   ].join(' ')
 }
 

@@ -54,7 +54,7 @@ class World {
   }
 }
 
-it('compacts every range once when the disk becomes short, small neighbours together', async () => {
+it('compacts every range once when space runs low, small neighbours together', async () => {
   const w = new World()
   expect(await w.run()).toEqual([])
   w.stores.isShort = true
@@ -64,7 +64,7 @@ it('compacts every range once when the disk becomes short, small neighbours toge
   expect(w.patience).toEqual([120_000])
 })
 
-it('compacts a range again after deletes, and all ranges when room becomes short again', async () => {
+it('compacts a range again after deletes, and all ranges when space runs low again', async () => {
   const w = new World()
   w.stores.isShort = true
   await w.run()

@@ -11,7 +11,7 @@ const levels = (reserve: number, ...bytesFree: number[]): string[] => {
   return bytesFree.map((bytes) => space.onMeasured(free(bytes), NOTHING))
 }
 
-test('levels begin below the reserve and a quarter of it, and end at 1.5 times that', () => {
+test('space is short below the reserve, out below a quarter of it, and recovers at 1.5 times each', () => {
   expect(levels(100, 100, 99, 149, 150)).toEqual(['ample', 'short', 'short', 'ample'])
   expect(levels(100, 25, 24, 37, 38, 149, 150)).toEqual(['short', 'out', 'out', 'short', 'short', 'ample'])
   expect(levels(100, 10, 1_000)).toEqual(['out', 'ample'])

@@ -87,7 +87,7 @@ describe('disk space', () => {
     expect(w.takes(PUT)).toBe(true)
   })
 
-  it('refuses puts on a short store that is alone or needed for the quorum', () => {
+  it('refuses puts on a nearly full store that is alone or needed for the quorum', () => {
     const w = new World()
     w.watch.onFreeBytes(RESERVE / 2)
     expect(w.takes(PUT, [1])).toBe(false)

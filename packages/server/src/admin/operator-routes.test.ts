@@ -190,7 +190,7 @@ describe('the key of a split', () => {
   })
 
   it('must not be a boundary already', async () => {
-    const detail = 'the key is a boundary already: range 3 begins there'
+    const detail = 'the key is already a boundary: range 3 begins there'
     expect((await split(3, '8')).json()).toMatchObject({ status: 409, code: 'CONFLICT', detail })
     expect((await split(2, '8')).json()).toMatchObject({ status: 409, code: 'CONFLICT', detail })
   })

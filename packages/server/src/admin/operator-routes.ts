@@ -74,7 +74,7 @@ const rangeCommands: readonly Command[] = [
     description:
       '`key` has the same format as the bounds of the range. In a hash-partitioned keyspace, it starts with a bucket. If a range already begins there, the answer is CONFLICT.',
     query: SplitQuery,
-    body: { schema: SplitBody, examples: { 'at a key': { key: 'm' }, 'where it balances': {} } },
+    body: { schema: SplitBody, examples: { 'at a key': { key: 'm' }, 'in the middle': {} } },
     refusals: ['NOT_FOUND', 'CONFLICT', 'OUTCOME_UNKNOWN', 'BAD_ENCODING', 'KEY_TOO_LARGE'],
     start: startSplit,
   },
@@ -83,7 +83,7 @@ const rangeCommands: readonly Command[] = [
     operationId: 'mergeRange',
     summary: 'Merge a range with its right neighbour',
     description: 'Without `version`, a repeated request merges the next neighbour too.',
-    body: { schema: MergeBody, examples: { 'as it is': {} } },
+    body: { schema: MergeBody, examples: { 'at any version': {} } },
     start: (node, rangeId, { body }) =>
       node.placement.startOperator({ kind: 'merge', rangeId, ...(body as MergeBody) }),
   },

@@ -27,7 +27,7 @@ const settings = {
   rangeMergeCooldownMs: Type.Integer({
     minimum: 0,
     maximum: WEEK_MS,
-    description: 'Time without splits or load before a range may be merged.',
+    description: 'Time after a split or merge before the range may be merged automatically.',
   }),
   rangeSplitLoadPerSec: Type.Integer({
     minimum: 0,

@@ -22,7 +22,7 @@ export async function splitKeyOf(node: ServedNode, rangeId: number, text: string
   const holder = (await node.ranges({ key })).ranges[0]
   if (holder !== undefined && bound !== '' && isBoundary(holder, { keyspace, spread }, bound)) {
     throw new CordilleraError('CONFLICT', {
-      detail: `the key is a boundary already: range ${holder.rangeId} begins there`,
+      detail: `the key is already a boundary: range ${holder.rangeId} begins there`,
     })
   }
   if (holder?.rangeId === rangeId) return key

@@ -4,7 +4,7 @@ import type { CordilleraError } from '@cordillera/base'
 import { badRequest, shown } from '../problem.js'
 
 /**
- * Keeps web pages of other sites from using a node that the browser can reach.
+ * Keeps a malicious web page from using a visitor's browser to reach a node.
  *
  * Browsers name the site of a page in `Sec-Fetch-Site` and `Origin`. That does not help if an
  * attacker points a DNS name at the node (DNS rebinding), because the page then talks to its "own"

@@ -23,7 +23,7 @@ export function collectBody(
 ): void {
   const { socket } = req
   const declared = declaredBytes(req)
-  // Chunks are copied, because a small chunk takes a hundred times the memory of its bytes.
+  // Chunks are copied, because a tiny chunk can take a hundred times its size in memory.
   let body: Buffer = NO_BUFFER
   let capacity = 0
   let length = 0

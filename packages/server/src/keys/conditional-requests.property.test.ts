@@ -17,7 +17,7 @@ const step = fc.record({
 })
 
 describe('conditional requests', () => {
-  it('behave like a model with one variable', async () => {
+  it('behave like a single versioned register', async () => {
     await fc.assert(
       fc.asyncProperty(fc.array(step, { maxLength: 20 }), async (steps) => {
         served.node.data.clear()

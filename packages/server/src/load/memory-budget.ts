@@ -4,8 +4,8 @@ import { type Clock, CordilleraError } from '@cordillera/base'
 import { SLOW_CLIENT_MS, SMALL_BYTES, WAITING_SCANS_MAX } from '../limits.js'
 
 /**
- * The one memory budget of HTTP. It covers bodies, scan pages, unsent answers and pipelined
- * requests. The share of a connection is released when the connection closes.
+ * The memory budget that all HTTP connections share. It covers bodies, scan pages, unsent answers
+ * and pipelined requests. The share of a connection is released when the connection closes.
  */
 export class MemoryBudget {
   readonly #clock: Clock

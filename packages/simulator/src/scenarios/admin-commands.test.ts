@@ -43,7 +43,7 @@ describe('a decommission', () => {
     ]
     const outcomes = (await settle(Promise.all(commands.map(outcomeOf)))).sort()
     expect(outcomes).toEqual([
-      expect.stringContaining('3 replicas on 3 nodes: add a node or lower the count'),
+      expect.stringContaining('3 replicas on 3 nodes: add a node or lower the replicas setting'),
       expect.stringMatching(/^(running|done)$/),
     ])
     await cluster.clock.run(30_000)
@@ -127,7 +127,7 @@ describe('a repeated split', () => {
     const cut = () => placement(3).startOperator({ kind: 'split', rangeId: 2, key: 'default\x001' })
     const { operatorId } = await settle(cut())
     await settle(placement().awaitOperator(operatorId, 15_000))
-    expect(await settle(outcomeOf(cut()))).toMatch(/^CONFLICT: the key is a boundary already: range \d+ begins there$/)
+    expect(await settle(outcomeOf(cut()))).toMatch(/^CONFLICT: the key is already a boundary: range \d+ begins there$/)
     const outside = placement().startOperator({ kind: 'split', rangeId: 2, key: 'default\x002' })
     expect(await settle(outcomeOf(outside))).toMatch(/^BAD_REQUEST: the key is outside range 2; range \d+ holds it$/)
   })
