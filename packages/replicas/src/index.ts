@@ -1,5 +1,5 @@
 export { isQuorumOf, isSurelyRemoved, type KnownDescriptor, newestOf } from './membership.js'
-export { isAlone, isOutdated, isRightHalf } from './open-raft-group.js'
+export { isAlone, isOutdated, isPartialSplitLog, isRightHalf } from './open-raft-group.js'
 export type { ReplyTo } from './proposals.js'
 export type { FirstWrite, LogTail } from './recovery-log.js'
 export type { Replica, ReplicaObserver, RequestSampler } from './replica.js'

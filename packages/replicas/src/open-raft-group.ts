@@ -67,9 +67,17 @@ export function isRightHalf({ appliedIndex, appliedTerm }: ReplicaState): boolea
   return appliedIndex === SPLIT_BASE.index && appliedTerm === SPLIT_BASE.term
 }
 
+/**
+ * Whether a crash interrupted {@link beginSplitLog}. Its records can fall into two batches, so the
+ * group may exist without a term. A range that is still at version 1 did not come from a split.
+ */
+export function isPartialSplitLog(state: ReplicaState, log: GroupLog): boolean {
+  return isRightHalf(state) && state.descriptor.epoch.version > 1 && log.hardState.term === 0 && !log.damaged
+}
+
 export function beginSplitLog(log: RaftLog, replicaId: ReplicaId): void {
   const { index, term } = SPLIT_BASE
-  const group = log.createGroup(replicaId)
+  const group = log.groups.get(replicaId) ?? log.createGroup(replicaId)
   group.append([], { term, vote: 0, commitIndex: 0 })
   group.reset(index, term)
 }

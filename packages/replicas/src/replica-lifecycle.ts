@@ -3,7 +3,7 @@ import { isSurvivor, type RangeRecovery, SYSTEM_RANGE_ID, succeededDescriptor } 
 import type { ReplicaState } from '@cordillera/storage'
 import type { RangeChange, StoreContext } from './context.js'
 import type { LeadershipMover } from './leadership-mover.js'
-import { beginSplitLog, isOutdated, isRightHalf } from './open-raft-group.js'
+import { beginSplitLog, isOutdated, isPartialSplitLog, isRightHalf } from './open-raft-group.js'
 import { Quarantine } from './quarantine.js'
 import type { ReadyLoop } from './ready-loop.js'
 import { type ChooseFirstWrite, writeRecoveryLog } from './recovery-log.js'
@@ -42,6 +42,7 @@ export class ReplicaLifecycle {
     // If damage could not be traced to a group, it may have destroyed this replica's log.
     if (isRightHalf(state) && !log.groups.has(replicaId) && !log.hasUnattributedDamage) beginSplitLog(log, replicaId)
     const group = log.groups.get(replicaId)
+    if (group !== undefined && isPartialSplitLog(state, group)) beginSplitLog(log, replicaId)
     if (group === undefined || group.damaged || isOutdated(state, group)) {
       this.quarantine.addDamaged(state, !group ? 'log-missing' : group.damaged ? 'log-damaged' : 'state-damaged')
       return undefined

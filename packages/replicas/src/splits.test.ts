@@ -77,6 +77,16 @@ async function untilEqual(stores: Stores, rangeId: number, one: Store, other: St
 }
 
 describe('a split', () => {
+  it('completes a log of the right half that a crash cut off after its creation record', async () => {
+    const { stores, range } = await open()
+    // This enqueues only the creation record.
+    for (const { log, nodeId } of stores.stores.values()) log.createGroup(REPLICAS[nodeId - 1]!).append([], undefined)
+    await split(stores, range)
+    await untilSplit(stores, range)
+    await stores.until(() => stores.leaderOf(RIGHT) !== undefined, 'a leader of the right half')
+    for (const { fatal } of stores.stores.values()) expect(fatal).toEqual([])
+  })
+
   it('creates both halves on every store, and elects the right half’s leader at once', async () => {
     const { stores, range, leader } = await open()
     const begin = stores.clock.now()

@@ -1,5 +1,5 @@
 import { CordilleraError } from '@cordillera/base'
-import { isAlone, isOutdated, isRightHalf } from '@cordillera/replicas'
+import { isAlone, isOutdated, isPartialSplitLog, isRightHalf } from '@cordillera/replicas'
 import type { Disk, RaftLog, ReplicaState, StateEngine, StateStore } from '@cordillera/storage'
 import type { NodePorts } from '../config.js'
 import { initialReplicasOn } from '../joining/founding-replicas.js'
@@ -93,7 +93,7 @@ export function hasLostLog(replica: ReplicaState, log: RaftLog): boolean {
   const group = log.groups.get(replica.replicaId)
   // A replica that has applied nothing may have no log yet.
   if (group === undefined) return replica.appliedIndex > 0 && !isRightHalf(replica)
-  return group.damaged || group.hardState.term < replica.appliedTerm
+  return group.damaged || (group.hardState.term < replica.appliedTerm && !isPartialSplitLog(replica, group))
 }
 
 /** The replicas that the state database had, according to the files beside it. */
