@@ -7,7 +7,8 @@ import type { Clock } from '@cordillera/base'
 import { silentLogger } from '@cordillera/base'
 import { Write } from '@cordillera/ranges'
 import { StateStore, stateEngineContract } from '@cordillera/storage'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { ClassicLevel } from 'classic-level'
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { ClassicLevelEngine } from './classic-level-engine.js'
 
 let directory: string
@@ -23,6 +24,18 @@ stateEngineContract({ describe, it, expect }, 'classic-level', async () => {
   return {
     open: () => ClassicLevelEngine.open(join(own, 'state')),
     dispose: () => rm(own, { recursive: true, force: true }),
+  }
+})
+
+it('leaks nothing when an empty batch is abandoned', async () => {
+  const engine = await ClassicLevelEngine.open(directory)
+  const attach = vi.spyOn(ClassicLevel.prototype, 'attachResource')
+  try {
+    engine.batch()
+    expect(attach.mock.calls.length).toBe(0)
+  } finally {
+    attach.mockRestore()
+    await engine.close()
   }
 })
 

@@ -3,7 +3,7 @@ import { mkdir, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { CordilleraError, type Key } from '@cordillera/base'
 import type { EngineBatch, EngineSnapshot, LostKeys, StateEngine } from '@cordillera/storage'
-import { ClassicLevel, type OpenOptions } from 'classic-level'
+import { type ChainedBatch, ClassicLevel, type OpenOptions } from 'classic-level'
 import { messageOf } from '../errors.js'
 import { awaitSpareDescriptors, hasSpareDescriptors } from '../platform/spare-descriptors.js'
 import { assertNothingLost, clearDamagedBlocks, LOST, readLostKeys, repairTables } from './repair-tables.js'
@@ -91,14 +91,20 @@ export class ClassicLevelEngine implements StateEngine {
   }
 
   batch(): EngineBatch {
-    const batch = this.#db.batch()
+    // Created on first use, because the database holds on to every batch until it is written.
+    let batch: ChainedBatch<Database, Key, Buffer> | undefined
     return {
       put: (key, value) => {
         this.#writtenBytes += value.length
+        batch ??= this.#db.batch()
         batch.put(key, value as Buffer)
       },
-      delete: (key) => void batch.del(key),
+      delete: (key) => {
+        batch ??= this.#db.batch()
+        batch.del(key)
+      },
       write: async () => {
+        batch ??= this.#db.batch()
         if (!hasSpareDescriptors()) await awaitSpareDescriptors()
         await batch.write(DURABLY)
       },
