@@ -237,3 +237,15 @@ it('opens with a log that is older than the state once the loss is accepted', as
   expect(await outcome(copy)).toBe('LOG_DAMAGED')
   expect(await outcome(copy, true)).toBe('whole')
 })
+
+it('ignores the progress file of an earlier store in the same directory', async () => {
+  const fresh = join(root, 'fresh')
+  expect(await outcome(fresh)).toBe('0 left')
+  // The new store crashed before its own progress reached the disk.
+  const earlier = open(join(root, 'earlier'))
+  for (let n = 0; n < KEYS; n++) await earlier.put('key', 'value')
+  await setTimeout(300)
+  await earlier.close()
+  await cp(join(root, 'earlier', 'progress'), join(fresh, 'progress'))
+  expect(await outcome(fresh)).toBe('1 left')
+})

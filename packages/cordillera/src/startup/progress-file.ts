@@ -17,7 +17,7 @@ export async function restoreProgress(disk: Disk): Promise<number> {
   const identity = await readIdentity(disk)
   const bytes = Buffer.from((await readSmallFile(disk, PROGRESS_FILE).catch(() => undefined)) ?? [])
   const [incarnation = 0, batch = 0] = bytes.toString().split(' ').map(Number)
-  if (identity === undefined || !bytes.equals(encode(incarnation, batch))) return 0
+  if (identity?.phase !== 'founded' || !bytes.equals(encode(identity.document.clusterId, incarnation, batch))) return 0
   // If an incarnation were reused, new writes would be dropped as retries of old ones.
   if (incarnation > identity.incarnation) await writeIdentity(disk, { ...identity, incarnation })
   return batch
@@ -30,7 +30,7 @@ export async function trackProgress(disk: Disk, node: CordilleraNode, clock: Clo
   let isScheduled = false
   const write = async (): Promise<void> => {
     isScheduled = false
-    await file?.write([encode(node.identity.incarnation, batch)], 0).catch(() => {})
+    await file?.write([encode(node.identity.clusterId, node.identity.incarnation, batch)], 0).catch(() => {})
   }
   await write()
   return () => {
@@ -40,7 +40,8 @@ export async function trackProgress(disk: Disk, node: CordilleraNode, clock: Clo
   }
 }
 
-function encode(incarnation: number, batch: number): Buffer {
+/** The checksum covers the cluster id, so a file left by an earlier store is ignored. */
+function encode(clusterId: string, incarnation: number, batch: number): Buffer {
   const text = `${incarnation} ${batch}`
-  return Buffer.from(`${text} ${crc32(text)}`.padEnd(48))
+  return Buffer.from(`${text} ${crc32(clusterId + text)}`.padEnd(48))
 }
