@@ -94,18 +94,6 @@ export class ManualClock implements Clock {
     return true
   }
 
-  /** Runs deferred callbacks until none is left. No time passes. */
-  settle(): void {
-    while (this.#deferred.length > 0) this.step()
-  }
-
-  /** Advances by `ms`, and runs all callbacks that become due. Does not wait for promises. */
-  pass(ms: number): void {
-    const end = this.#now + ms
-    while (this.#deferred.length > 0 || this.#timers.some(({ at }) => at <= end)) this.step()
-    this.#now = end
-  }
-
   /** Advances by `ms` without running anything, as if the process were suspended. */
   stall(ms: number): void {
     this.#now += ms

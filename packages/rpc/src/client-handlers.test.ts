@@ -46,16 +46,16 @@ beforeEach(async () => {
   node.attach(handlers, clients)
   await Promise.all([client.start(), node.start()])
   network.connect(1, CLIENT)
-  clock.settle()
+  clock.turn()
 })
 
 it('a client reaches only the client handlers and causes no link events', async () => {
   const replies: unknown[] = []
   expect(client.call(1, read, (reply) => replies.push(reply))).toBe(true)
   const asked = client.ask(1, 'session', null, 100)
-  clock.settle()
+  clock.turn()
   await Promise.resolve()
-  clock.settle()
+  clock.turn()
   expect(await asked).toBe('session for a client')
   expect(replies).toEqual([values])
   expect(events).toEqual(['up 1', 'client request'])
@@ -73,6 +73,6 @@ it.each<[string, (links: PeerLinks) => void]>([
   ],
 ])('a client that sends %s is disconnected before any handler runs', (_what, say) => {
   say(client)
-  clock.settle()
+  clock.turn()
   expect(events).toEqual(['up 1', 'down 1'])
 })

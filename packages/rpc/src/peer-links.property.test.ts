@@ -58,7 +58,7 @@ class Model {
   async start(): Promise<void> {
     for (const node of [2, 1] as const) this.#links = await this.#open(node)
     this.network.connect(1, 2)
-    this.clock.settle()
+    this.clock.turn()
   }
 
   async #open(node: 1 | 2): Promise<PeerLinks> {
@@ -90,13 +90,13 @@ class Model {
         this.arrived = []
         this.sent = []
         this.network.connect(1, 2)
-        this.clock.settle()
+        this.clock.turn()
         break
       case 'cut':
         this.#cut()
         break
       case 'settle':
-        this.clock.settle()
+        this.clock.turn()
         break
       case 'raft': {
         const message = { kind: 'timeout-now', from: 1, to: 2, term: ++this.#lastTerm } as const
@@ -113,7 +113,7 @@ class Model {
         this.#waiting.pop()?.()
         break
       case 'pass':
-        this.clock.pass(step.ms)
+        this.clock.advance(step.ms)
         break
       case 'mode':
         this.network.nodes.get(step.node)!.mode = step.mode
@@ -147,7 +147,7 @@ class Model {
 
   end(): void {
     this.#cut()
-    this.clock.settle()
+    this.clock.turn()
     expect(this.fatal).toEqual([])
     for (const events of this.#events.values()) {
       expect(events).toEqual(events.map((_, i) => (i % 2 === 0 ? 'up' : 'down')))

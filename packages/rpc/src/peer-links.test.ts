@@ -77,7 +77,7 @@ async function peer(node: NodeId, limits: Partial<PeerLinkLimits> = {}, incarnat
 async function pair(limits: Partial<PeerLinkLimits> = {}): Promise<[Peer, Peer]> {
   const peers: [Peer, Peer] = [await peer(1, limits), await peer(2, limits)]
   network.connect(1, 2)
-  clock.settle()
+  clock.turn()
   return peers
 }
 
@@ -93,9 +93,9 @@ describe('a link', () => {
     expect(a.links.isUp(2)).toBe(false)
     expect(a.links.sendRaft(2, 1, heartbeat(1))).toBe(false)
     expect(a.links.call(2, write, () => {})).toBe(false)
-    clock.settle()
+    clock.turn()
     expect(a.links.isUp(2)).toBe(true)
-    clock.pass(5_000)
+    clock.advance(5_000)
     expect(a.events).toEqual([['up', 2, 1]])
     expect(b.events).toEqual([['up', 1, 1]])
   })
@@ -104,9 +104,9 @@ describe('a link', () => {
     const [a, b] = [await peer(1), await peer(2)]
     b.transport.mode = 'dropping'
     network.connect(1, 2)
-    clock.pass(900)
+    clock.advance(900)
     expect(a.links.isUp(2) || b.links.isUp(1)).toBe(false)
-    clock.pass(200)
+    clock.advance(200)
     expect(a.transport.disconnected).toEqual([2])
     expect([...a.events, ...b.events]).toEqual([])
   })
@@ -115,7 +115,7 @@ describe('a link', () => {
     const [a, b] = [await peer(1), await peer(2)]
     b.transport.mode = 'dropping'
     network.connect(1, 2)
-    clock.settle()
+    clock.turn()
     for (const sequence of [0, 2, 99]) {
       a.transport.handlers.onFrame(2, Buffer.from([...head, RecordKind.pong, sequence]))
       expect(a.links.isUp(2)).toBe(false)
@@ -130,7 +130,7 @@ describe('a link', () => {
     a.links.call(2, write, (reply) => replies.push(reply))
     a.transport.handlers.onUp(2, 7)
     expect(replies).toEqual([undefined])
-    clock.settle()
+    clock.turn()
     expect(a.events).toEqual([
       ['up', 2, 1],
       ['down', 2],
@@ -140,11 +140,11 @@ describe('a link', () => {
 
   it('goes down after a second without a pong', async () => {
     const [a, b] = await pair()
-    clock.pass(10_000)
+    clock.advance(10_000)
     b.transport.mode = 'dropping'
-    clock.pass(690)
+    clock.advance(690)
     expect(a.events).toEqual([['up', 2, 1]])
-    clock.pass(700)
+    clock.advance(700)
     expect(a.events).toEqual([
       ['up', 2, 1],
       ['down', 2],
@@ -155,16 +155,16 @@ describe('a link', () => {
 
   it('sends one frame per 400 ms when idle, and piggybacks pings on heartbeats', async () => {
     const [one, two] = await pair()
-    clock.pass(3_000)
+    clock.advance(3_000)
     const framesSent = (): number => one.links.stats.framesSent + two.links.stats.framesSent
     const before = framesSent()
-    clock.pass(30_000)
+    clock.advance(30_000)
     expect(framesSent() - before).toBe(150)
     for (let beat = 0; beat < 100; beat++) {
       one.links.sendRaft(2, 5, heartbeat(beat))
-      clock.pass(50)
+      clock.advance(50)
       two.links.sendRaft(1, 5, heartbeat(beat))
-      clock.pass(250)
+      clock.advance(250)
     }
     expect(framesSent() - before).toBe(350)
     expect([one.links.isUp(2), two.links.isUp(1)]).toEqual([true, true])
@@ -172,9 +172,9 @@ describe('a link', () => {
 
   it('survives a stall of its own process', async () => {
     const [a] = await pair()
-    clock.pass(1_000)
+    clock.advance(1_000)
     clock.stall(30_000)
-    clock.pass(5_000)
+    clock.advance(5_000)
     expect(a.events).toEqual([['up', 2, 1]])
   })
 
@@ -182,7 +182,7 @@ describe('a link', () => {
     const [a] = await pair()
     network.cut(1, 2)
     network.connect(1, 2)
-    clock.settle()
+    clock.turn()
     expect(a.events).toEqual([
       ['up', 2, 1],
       ['down', 2],
@@ -203,7 +203,7 @@ describe('frames', () => {
     a.transport.sent.length = 0
     for (let i = 1; i <= 50; i++) expect(a.links.sendRaft(2, i, heartbeat(i))).toBe(true)
     expect(a.transport.sent.length).toBe(0)
-    clock.settle()
+    clock.turn()
     expect(a.transport.sent.length).toBe(1)
     expect(b.events.slice(1)).toEqual(Array.from({ length: 50 }, (_, i) => ['raft', 1, i + 1, i + 1]))
   })
@@ -217,7 +217,7 @@ describe('frames', () => {
     a.links.sendRaft(2, 1, heartbeat(1))
     a.links.flush()
     expect(a.transport.sent.length).toBe(4)
-    clock.settle()
+    clock.turn()
     expect(a.transport.sent.length).toBe(4)
     expect(b.requests.length).toBe(3)
     expect(b.events.at(-1)).toEqual(['raft', 1, 1, 1])
@@ -235,7 +235,7 @@ describe('frames', () => {
         clock.defer(count)
       }
       count()
-      clock.settle()
+      clock.turn()
       return turns
     }
     const ask: RangeRequest = {
@@ -260,7 +260,7 @@ describe('frames', () => {
     const [a] = await pair()
     await peer(3)
     network.connect(1, 3)
-    clock.settle()
+    clock.turn()
     a.transport.sent.length = 0
     const perTurn: number[] = []
     const count = (): void => {
@@ -270,7 +270,7 @@ describe('frames', () => {
     a.links.sendRaft(3, 7, heartbeat(1))
     a.links.sendRaft(2, 1, heartbeat(1, 3))
     count()
-    clock.settle()
+    clock.turn()
     expect(perTurn).toEqual([1, 1, 1, 2, 2, 2])
   })
 
@@ -279,7 +279,7 @@ describe('frames', () => {
     b.transport.handlers.onFrame(1, Buffer.from([...head, 255, 1]))
     b.transport.handlers.onFrame(1, Buffer.from([0, 0]))
     expect(b.transport.disconnected).toEqual([1])
-    clock.settle()
+    clock.turn()
     expect(b.events.at(-1)).toEqual(['down', 1])
     expect(a.events.at(-1)).toEqual(['down', 2])
     expect([...a.fatal, ...b.fatal]).toEqual([])
@@ -295,7 +295,7 @@ describe('frames', () => {
       if (rangeId === 4) throw new CordilleraError('CORRUPT')
     }
     for (let i = 1; i <= 6; i++) a.links.sendRaft(2, i, heartbeat(1))
-    clock.settle()
+    clock.turn()
     expect(seen).toEqual([1, 2, 3, 4])
     expect(b.fatal).toEqual([expect.any(InvariantViolation)])
     expect(b.transport.disconnected).toEqual([1])
@@ -310,9 +310,9 @@ describe('frames', () => {
     expect(a.links.call(2, write, () => {})).toBe(false)
     await expect(a.links.ask(2, 'm', null, 10)).rejects.toMatchObject({ code: 'UNAVAILABLE' })
     a.transport.mode = 'open'
-    clock.pass(100)
+    clock.advance(100)
     expect(a.links.sendRaft(2, 3, heartbeat(3))).toBe(true)
-    clock.settle()
+    clock.turn()
     expect(b.events.slice(1)).toEqual([
       ['raft', 1, 1, 1],
       ['raft', 1, 3, 3],
@@ -326,11 +326,11 @@ describe('a range request', () => {
     const replies: unknown[] = []
     a.links.call(2, write, (reply) => replies.push(reply))
     a.links.call(2, read(1), (reply) => replies.push(reply))
-    clock.settle()
+    clock.turn()
     expect(b.requests.map(({ request }) => request.kind)).toEqual(['write', 'read'])
     b.requests[1]!.reply({ kind: 'values', values: [undefined] })
     b.requests[0]!.reply(written)
-    clock.settle()
+    clock.turn()
     expect(replies).toEqual([{ kind: 'values', values: [undefined] }, written])
   })
 
@@ -338,18 +338,18 @@ describe('a range request', () => {
     const [a, b] = await pair()
     const replies: unknown[] = []
     a.links.call(2, write, (reply) => replies.push(['lost', reply, a.links.isUp(2)]))
-    clock.settle()
+    clock.turn()
     network.cut(1, 2)
     expect(replies).toEqual([['lost', undefined, false]])
     network.connect(1, 2)
-    clock.settle()
+    clock.turn()
     a.links.call(2, write, (reply) => replies.push(['new', reply]))
-    clock.settle()
+    clock.turn()
     b.requests[0]!.reply({ kind: 'unknown' })
-    clock.settle()
+    clock.turn()
     expect(replies.length).toBe(1)
     b.requests[1]!.reply(written)
-    clock.settle()
+    clock.turn()
     expect(replies[1]).toEqual(['new', written])
   })
 
@@ -365,9 +365,9 @@ describe('a range request', () => {
     const [a, b] = await pair({ callsMax: 3, callBytesMax: 100 })
     for (let i = 0; i < 3; i++) expect(a.links.call(2, write, () => {})).toBe(true)
     expect(a.links.call(2, write, () => {})).toBe(false)
-    clock.settle()
+    clock.turn()
     for (const { reply } of b.requests) reply(written)
-    clock.settle()
+    clock.turn()
     const large = { ...write, block: Buffer.alloc(200) } as RangeRequest
     expect(a.links.call(2, large, () => {})).toBe(true)
     expect(a.links.call(2, write, () => {})).toBe(false)
@@ -377,9 +377,9 @@ describe('a range request', () => {
     const [a, b] = await pair()
     const replies: unknown[] = []
     a.links.call(2, read(2), (reply) => replies.push(reply))
-    clock.settle()
+    clock.turn()
     b.requests[0]!.reply({ kind: 'values', values: [undefined, undefined, undefined] })
-    clock.settle()
+    clock.turn()
     expect(replies).toEqual([undefined])
     expect(a.transport.disconnected).toEqual([2])
   })
@@ -388,13 +388,13 @@ describe('a range request', () => {
     const [a, b] = await pair()
     const replies: unknown[] = []
     for (let i = 0; i < 2; i++) a.links.call(2, read(2), (reply) => replies.push(reply))
-    clock.settle()
+    clock.turn()
     b.requests[0]!.reply({ kind: 'values', values: [undefined] })
-    clock.settle()
+    clock.turn()
     expect(replies).toEqual([{ kind: 'values', values: [undefined] }])
     expect(a.transport.disconnected).toEqual([])
     b.requests[1]!.reply({ kind: 'values', values: [] })
-    clock.settle()
+    clock.turn()
     expect(replies).toEqual([{ kind: 'values', values: [undefined] }, undefined])
     expect(a.transport.disconnected).toEqual([2])
   })
@@ -402,7 +402,7 @@ describe('a range request', () => {
   it('must not be answered twice', async () => {
     const [a, b] = await pair()
     a.links.call(2, write, () => {})
-    clock.settle()
+    clock.turn()
     b.requests[0]!.reply(written)
     expect(() => b.requests[0]!.reply(written)).toThrow(InvariantViolation)
   })
@@ -411,12 +411,12 @@ describe('a range request', () => {
     const [a, b] = await pair({ waitingBytesMax: 3 << 20 })
     const replies: (RangeReply | undefined)[] = []
     for (let i = 0; i < 3; i++) a.links.call(2, read(1), (reply) => replies.push(reply))
-    clock.settle()
+    clock.turn()
     b.transport.mode = 'full'
     const values = [{ version: 1, value: Buffer.alloc(1 << 20) }]
     for (const { reply } of b.requests) reply({ kind: 'values', values })
     b.transport.mode = 'open'
-    clock.pass(50)
+    clock.advance(50)
     expect(replies.map((reply) => reply?.kind)).toEqual(['values', 'values', 'refused'])
   })
 
@@ -426,7 +426,7 @@ describe('a range request', () => {
     a.links.call(2, write, (reply) => replies.push(reply))
     await a.links.close()
     network.cut(1, 2)
-    clock.pass(1_000)
+    clock.advance(1_000)
     expect(replies).toEqual([undefined])
     expect(a.transport.isClosed).toBe(true)
     expect(a.events).toEqual([['up', 2, 1]])
@@ -438,7 +438,7 @@ describe('a typed call', () => {
   const settled = async (): Promise<void> => {
     for (let i = 0; i < 10; i++) {
       await undefined
-      clock.settle()
+      clock.turn()
     }
   }
 
@@ -475,7 +475,7 @@ describe('a typed call', () => {
       expect(late).rejects.toMatchObject({ code: 'OUTCOME_UNKNOWN' }),
       expect(lost).rejects.toMatchObject({ code: 'OUTCOME_UNKNOWN' }),
     ])
-    clock.pass(60)
+    clock.advance(60)
     network.cut(1, 2)
     await expected
     await expect(a.links.ask(2, 'm', null, 50)).rejects.toMatchObject({ code: 'UNAVAILABLE' })
@@ -493,16 +493,16 @@ describe('a restarted peer', () => {
     start(a, 1, 0)
     start(b, 3, 100)
     network.connect(1, 2)
-    clock.settle()
+    clock.turn()
     b.durableBatch = 105
     b.links.sendRaft(1, 7, heartbeat(1))
-    clock.settle()
+    clock.turn()
     network.cut(1, 2)
     await b.links.close()
     const again = await peer(2, {}, incarnation)
     start(again, incarnation, recoveredBatch, nonce)
     network.connect(1, 2)
-    clock.settle()
+    clock.turn()
     return [a, again]
   }
 
@@ -522,12 +522,12 @@ describe('a restarted peer', () => {
   ])('is notified and then ignored if it %s', async (_, incarnation, recoveredBatch, nonce, detail) => {
     const [a, b] = await comeBack(incarnation, recoveredBatch, nonce)
     b.transport.send(1, Buffer.concat([head, Buffer.from([RecordKind.ping, 7])]))
-    clock.settle()
+    clock.turn()
     expect(a.events.at(-1)).toEqual(['down', 2])
     expect(a.links.isUp(2)).toBe(false)
     expect(b.events).toEqual([['outdated', 1, expect.stringMatching(detail)]])
     expect(b.links.isUp(1)).toBe(false)
-    clock.pass(2_000)
+    clock.advance(2_000)
     expect(a.transport.disconnected).toContain(2)
     expect([...a.fatal, ...b.fatal]).toEqual([])
   })

@@ -81,7 +81,7 @@ class World {
         if (a < b && !this.#cut.has(`${a}-${b}`) && !this.network.nodes.get(a)!.peers.has(b)) this.network.connect(a, b)
       }
     }
-    this.clock.pass(ms)
+    this.clock.advance(ms)
   }
 
   call(from: NodeId, to: NodeId): void {

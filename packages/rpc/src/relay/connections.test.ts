@@ -36,13 +36,13 @@ async function start(count: number, pairs: readonly (readonly [NodeId, NodeId])[
     peer.identify({ clusterId: 'c', nodeId: node, incarnation: 1 }, { recoveredBatch: 0, nonce: node })
   }
   for (const [a, b] of pairs) network.connect(a, b)
-  clock.pass(3_000)
+  clock.advance(3_000)
 }
 
 function canCall(from: NodeId, to: NodeId): boolean {
   const replies: unknown[] = []
   links.get(from)!.call(to, write, (reply) => replies.push(reply))
-  clock.pass(100)
+  clock.advance(100)
   return replies.length === 1 && replies[0] !== undefined
 }
 
@@ -67,11 +67,11 @@ describe('two nodes without a direct connection', () => {
     expect([relayed(1), relayed(2), relayed(3)]).toEqual([0, 0, 0])
     events = []
     network.cut(1, 2)
-    clock.pass(1_000)
+    clock.advance(1_000)
     expect(events.sort()).toEqual(['1 down 2', '1 up 2', '2 down 1', '2 up 1'])
     expect(canCall(1, 2) && canCall(2, 1)).toBe(true)
     expect([relayed(1), relayed(2), relayed(3)]).toEqual([1, 1, 0])
-    clock.pass(60_000)
+    clock.advance(60_000)
     expect(events).toHaveLength(4)
   })
 
@@ -98,7 +98,7 @@ describe('two nodes without a direct connection', () => {
     expect(canCall(1, 2)).toBe(true)
     network.cut(2, 3)
     network.cut(1, 4)
-    clock.pass(4_000)
+    clock.advance(4_000)
     expect(canCall(1, 2) && canCall(2, 1)).toBe(true)
   })
 
@@ -111,9 +111,9 @@ describe('two nodes without a direct connection', () => {
     const between = network.nodes.get(3)!
     between.mode = 'full'
     links.get(1)!.call(2, write, (reply) => replies.push(reply))
-    clock.pass(100)
+    clock.advance(100)
     between.mode = 'open'
-    clock.pass(3_000)
+    clock.advance(3_000)
     expect(replies).toEqual([undefined])
     expect(canCall(1, 2) && canCall(2, 1)).toBe(true)
   })
@@ -126,7 +126,7 @@ describe('two nodes without a direct connection', () => {
     expect(canCall(1, 2)).toBe(false)
     expect(canCall(1, 3)).toBe(true)
     const sent = network.nodes.get(1)!.sent.length
-    clock.pass(10_000)
+    clock.advance(10_000)
     // Only pings.
     expect(network.nodes.get(1)!.sent.length - sent).toBeLessThan(40)
   })
@@ -142,11 +142,11 @@ describe('a direct connection that comes back', () => {
   it('is used once it has answered for a while', async () => {
     await start(3, triangle)
     network.cut(1, 2)
-    clock.pass(2_000)
+    clock.advance(2_000)
     network.connect(1, 2)
-    clock.pass(500)
+    clock.advance(500)
     expect([relayed(1), relayed(2)]).toEqual([1, 1])
-    clock.pass(5_000)
+    clock.advance(5_000)
     expect([relayed(1), relayed(2)]).toEqual([0, 0])
     expect(canCall(1, 2) && canCall(2, 1)).toBe(true)
   })
@@ -156,19 +156,19 @@ describe('a direct connection that comes back', () => {
     events = []
     for (let second = 0; second < 300; second += 10) {
       network.cut(1, 2)
-      clock.pass(5_000)
+      clock.advance(5_000)
       network.connect(1, 2)
-      clock.pass(5_000)
+      clock.advance(5_000)
     }
     expect(events.filter((event) => event === '1 down 2').length).toBeLessThan(10)
-    clock.pass(150_000)
+    clock.advance(150_000)
     expect([relayed(1), relayed(2)]).toEqual([0, 0])
   })
 
   it('is used at once if the peer has restarted', async () => {
     await start(3, triangle)
     network.cut(1, 2)
-    clock.pass(2_000)
+    clock.advance(2_000)
     const before = network.nodes.get(2)!
     expect(relayed(1)).toBe(1)
     before.handlers.onDown(3)
