@@ -1,7 +1,7 @@
 import type { Clock } from './clock.js'
 
 const PAUSE_FACTOR = 7
-/** A step may be slow only because it was queued. That must not stall the work further. */
+/** Caps the pause, because a slow step may have spent most of its time in a queue. */
 const PAUSE_MS_MAX = 400
 
 /**

@@ -66,7 +66,7 @@ export interface Heartbeat extends Addressed {
   readonly commitIndex: LogIndex
   /** The read round that a reply will confirm (thesis 6.4), or 0. */
   readonly readRound: number
-  /** The leader is quiescing. So does a follower whose log ends at `commitIndex` in this term. */
+  /** The leader is quiescing. A follower does too if its log ends at `commitIndex` in this term. */
   readonly quiesce: boolean
 }
 

@@ -77,7 +77,7 @@ export class UnstableLog {
     return start === 0 && end === pending.length && to >= this.lastIndex ? pending : pending.slice(start, end)
   }
 
-  /** The last index up to `index` whose term is at most `term`, or unknown due to compaction. */
+  /** Searches back from `index` for an entry that has a term of at most `term` or is compacted. */
   findByTerm(index: LogIndex, term: Term): LogIndex {
     let at = Math.min(index, this.lastIndex)
     for (; at > 0; at--) {

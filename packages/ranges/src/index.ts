@@ -19,7 +19,6 @@ export {
 } from './commands/transaction-command.js'
 export { ExpiringWrite, Write } from './commands/write.js'
 export {
-  bringsValue,
   type Command,
   checkWriteBlock,
   conditionsOf,
@@ -30,6 +29,7 @@ export {
   holdsPut,
   joinBlocks,
   keyOfCommand,
+  needsDiskSpace,
   type WriteBlock,
   WriteBlockBuilder,
   type WriteBlockHeader,

@@ -1,6 +1,6 @@
 import type { CordilleraError, Key, NodeId, Version } from '@cordillera/base'
 import {
-  bringsValue,
+  needsDiskSpace,
   OUTCOME_FORGOTTEN,
   OUTCOME_LOCKED,
   type OutcomeCode,
@@ -252,7 +252,7 @@ export function isStep(payload: Payload): payload is TransactionStep {
 }
 
 function hasValue(payload: Payload): boolean {
-  return isStep(payload) ? bringsValue(payload) : payload !== undefined
+  return isStep(payload) ? needsDiskSpace(payload) : payload !== undefined
 }
 
 export function payloadBytes(payload: Payload): number {

@@ -110,7 +110,7 @@ export function meetsOnlyClosedIntents({ commands }: WriteBlock, transactions: T
   })
 }
 
-/** True if some keys are locked and all of those are closed. Closing a key takes a log entry. */
+/** True if a key has intents, and all such keys are closed. Closing a key takes a log entry. */
 function areClosed(transactions: TransactionTable, keys: readonly Key[]): boolean {
   const locked = keys.map((key) => transactions.intentsOf(key)).filter(({ length }) => length > 0)
   return locked.length > 0 && locked.every(([first]) => first!.isClosed)

@@ -67,7 +67,7 @@ export class TransactionTable {
     return this.#changes
   }
 
-  /** An upper bound on when the key was last deleted; 0 if it never was. */
+  /** An upper bound on when the key was last deleted. It may be above 0 even if it never was. */
   deletedAt(key: Key): Version {
     return this.#deletions.of(key)
   }

@@ -209,7 +209,7 @@ export function holdsPut(block: Uint8Array): boolean {
     reader.varint()
     reader.skipBytes(PREFIXED_KEY_BYTES_MAX)
     skipGuardFields(reader, flags)
-    if ((flags & KIND_MASK) === TRANSACTION && bringsValue(readStep(reader))) return true
+    if ((flags & KIND_MASK) === TRANSACTION && needsDiskSpace(readStep(reader))) return true
   }
   return false
 }
@@ -296,7 +296,7 @@ export function readStep(reader: ByteReader): TransactionStep {
 }
 
 /** True if the step needs new disk space. Commits do not: their values arrived as intents. */
-export function bringsValue(step: TransactionStep): boolean {
+export function needsDiskSpace(step: TransactionStep): boolean {
   return (step.step === 'group' || step.step === 'lock') && step.mutations.some(({ kind }) => kind === 'put')
 }
 

@@ -3,7 +3,7 @@ import fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { spanContains } from '../descriptors/descriptor.js'
 import type { ScanBounds, ScanEntry } from './scan.js'
-import { type SeenThrough, scanThrough } from './scan-through.js'
+import { type ScanOverrides, scanThrough } from './scan-through.js'
 
 const key = fc.constantFrom(...'abcdefgh')
 const value = fc.nat(3).map((length) => new Uint8Array(length))
@@ -34,7 +34,7 @@ it('scanThrough matches a scan of a map with the changes applied', async () => {
       }),
       async (stored, instead, asked) => {
         const below = new Map(stored.map(([one, bytes]) => [one, { key: one, version: 1, value: bytes }]))
-        const seen: SeenThrough = new Map(
+        const seen: ScanOverrides = new Map(
           instead.map(([one, v]) => [one, v === null ? undefined : { version: 2, value: v }]),
         )
         const whole = new Map<Key, ScanEntry>(below)

@@ -4,13 +4,13 @@ import type { ScanBounds, ScanEntry, ScanPage } from './scan.js'
 import type { VersionedValue } from './stored-value.js'
 
 /** Committed intents or a transaction's own writes. Undefined hides the stored value. */
-export type SeenThrough = ReadonlyMap<Key, VersionedValue | undefined>
+export type ScanOverrides = ReadonlyMap<Key, VersionedValue | undefined>
 
-/** Reads one page with `seen` laid over the stored data. Neither may change during the call. */
-export async function scanThrough<Asked extends ScanBounds>(
-  scan: (request: Asked) => Promise<ScanPage>,
-  request: Asked,
-  seen: SeenThrough,
+/** Reads one page of stored data with `overrides` applied. Neither may change during the call. */
+export async function scanThrough<Bounds extends ScanBounds>(
+  scan: (request: Bounds) => Promise<ScanPage>,
+  request: Bounds,
+  overrides: ScanOverrides,
 ): Promise<ScanPage> {
   const entries: ScanEntry[] = []
   let bytes = 0
@@ -20,7 +20,7 @@ export async function scanThrough<Asked extends ScanBounds>(
     const page = await scan({ ...span, ...left })
     const last = page.entries[page.entries.length - 1]
     const covered = page.more && last !== undefined ? coveredSpan(span, last.key) : span
-    for (const entry of merged(page.entries, seen, covered, request)) {
+    for (const entry of merged(page.entries, overrides, covered, request)) {
       const size = entry.key.length + (values ? entry.value.length : 0)
       if (entries.length === limit || (bytes + size > bytesMax && entries.length > 0)) return { entries, more: true }
       bytes += size
@@ -29,13 +29,13 @@ export async function scanThrough<Asked extends ScanBounds>(
     if (!page.more || last === undefined) return { entries, more: false }
     span = request.reverse ? { ...span, end: last.key } : { ...span, start: keyAfter(last.key) }
     const isFull = entries.length >= limit || bytes >= bytesMax
-    // If `seen` hides keys in the rest of the span, read on to find out whether any remain.
-    if (isFull && !hidesWithin(span, seen)) return { entries, more: true }
+    // If `overrides` hide keys in the rest of the span, read on to find out whether any remain.
+    if (isFull && !hidesWithin(span, overrides)) return { entries, more: true }
   }
 }
 
-function hidesWithin(span: Span, seen: SeenThrough): boolean {
-  for (const [key, value] of seen) if (value === undefined && spanContains(span, key)) return true
+function hidesWithin(span: Span, overrides: ScanOverrides): boolean {
+  for (const [key, value] of overrides) if (value === undefined && spanContains(span, key)) return true
   return false
 }
 
@@ -43,8 +43,14 @@ function coveredSpan(span: ScanBounds, last: Key): Span {
   return span.reverse ? { start: last, end: span.end } : { start: span.start, end: keyAfter(last) }
 }
 
-function merged(entries: readonly ScanEntry[], seen: SeenThrough, covered: Span, { reverse }: ScanBounds): ScanEntry[] {
-  const all = entries.filter(({ key }) => !seen.has(key))
-  for (const [key, value] of seen) if (value !== undefined && spanContains(covered, key)) all.push({ key, ...value })
+function merged(
+  entries: readonly ScanEntry[],
+  overrides: ScanOverrides,
+  covered: Span,
+  { reverse }: ScanBounds,
+): ScanEntry[] {
+  const all = entries.filter(({ key }) => !overrides.has(key))
+  for (const [key, value] of overrides)
+    if (value !== undefined && spanContains(covered, key)) all.push({ key, ...value })
   return all.sort((a, b) => (a.key === b.key ? 0 : a.key < b.key !== reverse ? -1 : 1))
 }

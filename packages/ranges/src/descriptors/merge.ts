@@ -24,7 +24,7 @@ export function isFrozenBy({ merge }: Descriptor, leftId: RangeId, attempt: numb
 
 /**
  * Attempt numbers must ascend. Otherwise a finished attempt could begin again, abort, and thaw a
- * range that has merged. `version` is the left's version when the right was seen next to it.
+ * range that has merged. `version` is the left's version when the caller looked up its neighbour.
  */
 export function beginMerge(
   left: Descriptor,

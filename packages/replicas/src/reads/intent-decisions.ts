@@ -5,7 +5,7 @@ import {
   idOf,
   isExpired,
   type Mutation,
-  type SeenThrough,
+  type ScanOverrides,
   type Span,
   spanContains,
   type TransactionId,
@@ -82,7 +82,7 @@ export function isChanging(table: TransactionTable, keys: readonly Key[]): boole
 }
 
 /** The latest visible value of each key. Every intent must be decided. */
-export function seenThrough(intents: readonly Intent[], decisions: IntentDecisions): SeenThrough {
+export function seenThrough(intents: readonly Intent[], decisions: IntentDecisions): ScanOverrides {
   const versions = new Map<Key, Version>()
   const seen = new Map<Key, VersionedValue | undefined>()
   for (const intent of intents) {

@@ -2,7 +2,7 @@ import type { Key, LogIndex, Version } from '@cordillera/base'
 import {
   type Intent,
   isFrozen,
-  type SeenThrough,
+  type ScanOverrides,
   scanThrough,
   spanContains,
   type VersionedValue,
@@ -193,7 +193,7 @@ export class ReplicaReads {
     else this.#read(request, reply, seenThrough(intents, decisions))
   }
 
-  #read(request: ReadRequest | ScanRequest, reply: ReplyTo, seen?: SeenThrough): void {
+  #read(request: ReadRequest | ScanRequest, reply: ReplyTo, seen?: ScanOverrides): void {
     if (request.kind === 'scan') this.#scan(request, reply, seen)
     else if (request.at > 0) void this.#readValuesAt(request, reply, seen)
     else this.#readNewest(request, reply, seen)
@@ -231,7 +231,7 @@ export class ReplicaReads {
   }
 
   /** Returns as many values as fit in a reply, at least one. The reader asks again for the rest. */
-  #readNewest(request: ReadRequest, reply: ReplyTo, seen?: SeenThrough): void {
+  #readNewest(request: ReadRequest, reply: ReplyTo, seen?: ScanOverrides): void {
     const { state, shared } = this.#replica
     const values: (VersionedValue | undefined)[] = []
     let bytes = 0
@@ -286,7 +286,7 @@ export class ReplicaReads {
     if (!isAsked) this.refuseTimestampWaiters('no-timestamps')
   }
 
-  async #readValuesAt(request: ReadRequest, reply: ReplyTo, seen?: SeenThrough): Promise<void> {
+  async #readValuesAt(request: ReadRequest, reply: ReplyTo, seen?: ScanOverrides): Promise<void> {
     const { state } = this.#replica
     const { keys, at } = request
     for (const key of keys) {
@@ -315,7 +315,7 @@ export class ReplicaReads {
   }
 
   /** Never throws or rejects, because each look-up can fail separately. */
-  #lookUp(key: Key, at: Version, seen: SeenThrough | undefined): LookedUp | Promise<LookedUp> {
+  #lookUp(key: Key, at: Version, seen: ScanOverrides | undefined): LookedUp | Promise<LookedUp> {
     if (seen?.has(key)) return seen.get(key)
     try {
       const found = this.#replica.shared.state.getAt(key, at)
@@ -325,7 +325,7 @@ export class ReplicaReads {
     }
   }
 
-  #scan(request: ScanRequest, reply: ReplyTo, seen?: SeenThrough): void {
+  #scan(request: ScanRequest, reply: ReplyTo, seen?: ScanOverrides): void {
     const { state, shared } = this.#replica
     const { start, end } = state.descriptor
     const inside = request.start >= start && (end === null || (request.end !== null && request.end <= end))

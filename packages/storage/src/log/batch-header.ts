@@ -39,7 +39,7 @@ export interface BatchSummary {
   readonly groups: readonly ReplicaId[]
 }
 
-/** `seal` and `end` are empty. `end` says that the log continues in the next segment. */
+/** Only `data` batches have records. After an `end`, the log continues in the next segment. */
 export const BatchKind = { data: 0, seal: 1, end: 2 } as const
 export type BatchKind = (typeof BatchKind)[keyof typeof BatchKind]
 

@@ -20,7 +20,7 @@ export interface CarryForwardOptions {
 /** Carrying starts at this segment count, if at most this share of the oldest one is live. */
 const SEGMENTS_KEPT = 3
 const LIVE_SHARE_MAX = 1 / 8
-/** Bytes carried per flush. Keeps the batches small that other groups wait for. */
+/** Bytes carried per flush. Other groups wait for these batches, so they must be small. */
 const CHUNK_BYTES = 256 * 1024
 
 /**

@@ -6,7 +6,7 @@ import { RaftLog } from './raft-log.js'
 import { entry, type Fixture, openFixture, readAll, terms } from './testing/log-fixture.js'
 
 /**
- * A naive twin records every state of every group. After a crash, each group must be in exactly one
+ * A model records every state of every group. After a crash, each group must be in exactly one
  * of these states, and in none older than its last flush.
  */
 interface TwinState {

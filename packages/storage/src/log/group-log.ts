@@ -23,7 +23,7 @@ export interface GroupLog extends LogReader {
   append(entries: readonly Entry[], hardState: HardState | undefined): void
   /** Drops entries through `index` but keeps its term. The state must be flushed that far. */
   compactTo(index: LogIndex): void
-  /** The lowest index to compact to that leaves the log within both limits. */
+  /** How far the log must be compacted to fit both limits. */
   retentionIndex(entriesMax: number, bytesMax: number): LogIndex
   /** Records that the state database is durable through `index`. */
   recordFlushed(index: LogIndex): void

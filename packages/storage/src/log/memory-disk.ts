@@ -33,7 +33,7 @@ interface InFlightWrite {
   readonly position: number
 }
 
-/** A position in a file. `begun` distinguishes the uses of a recycled file. */
+/** A position in a file. `begun` counts how often the file was rewritten from its start. */
 export interface WrittenAt {
   readonly name: string
   readonly begun: number

@@ -46,7 +46,7 @@ export interface LogBytesReport {
   readonly groups: readonly ReplicaId[]
 }
 
-/** Totals since the log was opened, followed by current values from `segments` on. */
+/** The fields up to `loads` are totals since the log was opened. The rest are current values. */
 export interface RaftLogStats {
   readonly syncs: number
   readonly records: number
@@ -74,7 +74,7 @@ const MIB = 1024 * 1024
 
 /**
  * The log that all Raft groups of a store share, so that one synced write serves them all. The
- * caller must lock the directory. After a disk failure, every call fails with `DISK_FAILED`.
+ * caller must lock the directory. After a disk failure, every write fails with `DISK_FAILED`.
  */
 export class RaftLog {
   readonly #settings: Settings

@@ -28,7 +28,7 @@ export interface Recovered {
  * The newest batch names the oldest segment to read. All other files are spares. A bad batch is a
  * torn write only if no valid batch follows it. A missing segment is unattributed damage.
  *
- * Recovery writes nothing but the last batch, again. After a process crash or a failed fsync, that
+ * Recovery's only write is to rewrite the last batch. After a process crash or a failed fsync, that
  * batch may exist only in the page cache.
  */
 export async function recover(disk: Disk, logger: Logger): Promise<Recovered> {

@@ -157,6 +157,7 @@ function isEntriesRecord(record: LogRecord): record is EntriesRecord {
 interface Progress {
   /** A record said where the group's log begins. */
   hasBase: boolean
+  /** Records were lost, so later entries are ignored. */
   isFrozen: boolean
   expectedLastIndex: LogIndex
 }

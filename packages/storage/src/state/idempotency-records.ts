@@ -15,7 +15,7 @@ import type { LiveReplica } from './replica-catalog.js'
 /**
  * Outcomes of requests with an idempotency key. Only unflushed records are kept in memory.
  *
- * Log entries decide when records expire, so replicas need not delete them in step. A replica may
+ * Log entries decide when records expire, so each replica can delete them at its own pace. It may
  * delete a record once it has flushed the entry that expired it. Replay never needs it after that.
  */
 export class IdempotencyRecords {

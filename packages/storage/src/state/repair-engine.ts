@@ -13,7 +13,7 @@ export interface EngineRepair {
   /** The replicas that the engine should have, according to the store's other files. */
   readonly replicas: readonly ReplicaIdentity[]
   readonly removed: readonly ReplicaId[]
-  /** Minimum values of numbers that are stored under these keys. */
+  /** The keys of the id counters, each with a lower bound on its value. */
   readonly counters: ReadonlyMap<Key, number>
   /** The last entry that the replica's log has dropped. */
   compacted(replicaId: ReplicaId): { readonly index: LogIndex; readonly term: Term }
@@ -25,7 +25,7 @@ export interface RepairedRows {
 }
 
 /**
- * Makes a damaged engine openable. Keys may be missing, stale or undeleted afterwards. Use it only
+ * Makes a damaged engine openable. Values may be lost, and old ones may reappear. Use it only
  * for replicas without peers, after the operator has accepted the loss.
  */
 export async function repairEngine(engine: StateEngine, repair: EngineRepair): Promise<RepairedRows> {

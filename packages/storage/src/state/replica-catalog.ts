@@ -80,7 +80,7 @@ export class ReplicaCatalog {
     if (stored === undefined) {
       const rows = await firstRows(engine, { start: '', end: null }, 1)
       if (rows.length > 0) throw corrupt('the store record is missing')
-      // Write it now, or the staged chunks of a first snapshot would fail this check after a crash.
+      // Write the record now. A crash could otherwise leave staged snapshot chunks without it.
       await catalog.write(engine.batch(), [])
       return catalog
     }

@@ -17,7 +17,7 @@ import { firstRows } from './engine/read-rows.js'
 import { StateStore } from './state-store.js'
 
 /**
- * Runs random writes, reads, splits, merges, flushes and crashes against a naive twin.
+ * Runs random writes, reads, splits, merges, flushes and crashes against a naive model.
  *
  * - Every read and scan matches the twin as of the call, including expiry.
  * - A crash loses no acknowledged flush. Data and dedup tables match the recovered indexes.
@@ -506,7 +506,7 @@ function readable({ entries, more }: ScanPage): unknown {
 }
 
 describe('a store under random operations', () => {
-  it('equals its naive twin, before and after every crash', async () => {
+  it('matches a naive model, before and after every crash', async () => {
     const history = fc.array(step, { maxLength: 120, size: 'max' })
     await fc.assert(
       fc.asyncProperty(

@@ -41,7 +41,7 @@ export class CheckedEngine implements StateEngine {
   #bytes = 0
   #writtenAt: number[] = []
 
-  /** Throws `STATE_DAMAGED` on a gap. With `acceptsLoss`, the next batch closes it instead. */
+  /** Unless `acceptsLoss`, throws `STATE_DAMAGED` if a batch or the list of lost keys is gone. */
   static async open(engine: StateEngine, { acceptsLoss } = { acceptsLoss: false }): Promise<CheckedEngine> {
     const numbers: number[] = []
     // Each marker names the first batch whose marker must exist. The last marker decides.

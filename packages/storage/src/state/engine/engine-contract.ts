@@ -236,7 +236,7 @@ function testIteration(test: Define, expect: Expect): void {
     await expect((async () => batch.write())()).rejects.toThrow()
   })
 
-  test('matches a naive twin under random operations and restarts', async (engine, database) => {
+  test('matches a naive model under random operations and restarts', async (engine, database) => {
     const random = new SeededRandom(7)
     const twin = new Map<Key, string>()
     let current = engine

@@ -33,7 +33,7 @@ export class EngineWriter {
     return this.#waiting > 0
   }
 
-  /** Tasks are urgent unless `canWait` is set. */
+  /** Unless `canWait` is set, the task is urgent: it ends a flush's wait for the safe point. */
   enqueue<T>(task: () => Promise<T>, canWait = false): Promise<T> {
     const refusal = this.refusal()
     if (refusal !== undefined) return Promise.reject(refusal)

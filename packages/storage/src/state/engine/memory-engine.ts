@@ -14,7 +14,7 @@ import type {
 /**
  * A deterministic in-memory engine that can crash, for tests and the simulator.
  *
- * A batch is visible one turn after `write()`. It is durable `writeDelayMs`, or one turn, later.
+ * A batch is visible one turn after `write()`. It becomes durable after `writeDelayMs`.
  * After a crash, the old engine rejects reads and never completes its writes.
  */
 export class MemoryEngine implements StateEngine {

@@ -33,7 +33,7 @@ export interface LostKeys {
   readonly last: Key
 }
 
-/** The last write to a key wins. Nothing is visible before {@link write}. */
+/** The last write to a key wins. Every batch that is not empty must be written. */
 export interface EngineBatch {
   /** Copies the value, so the caller may reuse the buffer. */
   put(key: Key, value: Uint8Array): void

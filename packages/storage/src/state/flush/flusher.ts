@@ -24,10 +24,10 @@ import { type ReplicaCatalog, stageDedupTable } from '../replica-catalog.js'
 import { divideFlush, type FlushPart } from './flush-parts.js'
 import type { PendingFlush } from './pending-flush.js'
 
-/** The minimum that a flush writes per turn of the event loop: whichever is reached first. */
+/** A flush yields to the event loop only after writing this many entries or bytes. */
 const SLICE_ENTRIES = 256
 const SLICE_BYTES = 256 << 10
-/** Bytes flushed per byte applied meanwhile. The next flush is then at most half as large. */
+/** A flush writes twice as fast as new writes arrive, so the next one is at most half as large. */
 const PACE = 2
 
 /** The components of a store, shared by flushes and snapshots. */
@@ -64,7 +64,7 @@ export class Flusher {
   /** The queued flush, which new callers share. */
   #next: Promise<FlushedIndexes> | undefined
   #nextWaitMsMax = 0
-  /** The limit of the current or last flush. */
+  /** How long the current or last flush was allowed to wait for the safe point. */
   #waitMsMax = 0
   /** Set while a flush waits for the safe point to reach `version`. */
   #waiting: { readonly version: Version; readonly resolve: () => void; readonly timer: Timer } | undefined
@@ -166,7 +166,7 @@ export class Flusher {
     this.#stats.flushes++
     this.#stats.bytesFlushed += bytes
     this.#stats.entriesFlushed += memtable.writes.keyCount
-    // This may recycle the memtable.
+    // This must follow the statistics, because it may clear the memtable for reuse.
     memtables.onFlushed()
     idempotency.onFlushed()
   }

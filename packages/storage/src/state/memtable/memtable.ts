@@ -5,7 +5,7 @@ import { hashOf, NO_SLOT, type Slot, WriteTable } from './write-table.js'
 
 /** Estimated memory per write, in addition to key and value. */
 export const ENTRY_OVERHEAD_BYTES = 96
-/** How often an overwrite prunes its key's versions. This bounds the memory of hot keys. */
+/** One in this many overwrites prunes its key's versions, which bounds the memory of hot keys. */
 const OVERWRITES_PER_PRUNE = 64
 
 /**

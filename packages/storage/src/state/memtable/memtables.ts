@@ -165,7 +165,7 @@ export interface UnflushedEntry {
 
 /** Each cached memtable adds a lookup to every cache miss. */
 const CACHED_MEMTABLES_MAX = 4
-/** Above the size of a typical table of small values. */
+/** Larger tables are not reused. A typical table of small values fits. */
 const SPARE_BYTES_MAX = 32 << 20
 /** A memtable up to this size is merged into the newest cached one. */
 const ABSORBED_ENTRIES_MAX = 2048

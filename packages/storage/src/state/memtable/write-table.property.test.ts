@@ -20,7 +20,7 @@ const SEED = 7
 /** Distinct keys with varied lengths and bytes. */
 const KEYS: readonly Key[] = Array.from({ length: 41 }, (_, i) => String.fromCharCode(i * 6).repeat(i % 5) + i)
 
-/** A table and its naive twin, a map of version lists. */
+/** A table and its naive model, a map of version lists. */
 class Twins {
   readonly table = new WriteTable()
   #twin = new Map<Key, unknown[]>()

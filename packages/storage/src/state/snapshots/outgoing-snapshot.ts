@@ -12,7 +12,7 @@ export class OutgoingSnapshot {
   readonly #snapshot: EngineSnapshot
   readonly #onClosed: () => void
   readonly #columns: Column[]
-  /** The part that has not been sent yet. */
+  /** The unsent part of the encoded table. */
   #dedupTable: Uint8Array
   #isHeadSent = false
   #isEnded = false
