@@ -35,7 +35,7 @@ describe('MemoryDisk', () => {
     const pending = file.sync()
     disk.crash({ keep: 'all' })
     expect(disk.contents('a').toString()).toBe('two')
-    await expect(clock.run(pending)).rejects.toThrow('nothing is left')
+    await expect(clock.run(pending)).rejects.toThrow('still pending')
   })
 
   it('tears writes at sector granularity', async () => {
