@@ -198,6 +198,12 @@ describe('older versions', () => {
       }
     })
 
+    it('do not delay a store that closes without flushing', async () => {
+      const { fixture } = await begin()
+      await fixture.clock.run(fixture.store.close(false))
+      expect(fixture.clock.now()).toBe(0)
+    })
+
     it('are kept if an urgent flush was already queued', async () => {
       const fixture = await Fixture.start()
       fixture.write(10, 'a', 'one')

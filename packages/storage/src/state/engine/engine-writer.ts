@@ -30,7 +30,7 @@ export class EngineWriter {
   }
 
   get hasUrgentTask(): boolean {
-    return this.#waiting > 0
+    return this.#waiting > 0 || this.#isEnded
   }
 
   /** Unless `canWait` is set, the task is urgent: it ends a flush's wait for the safe point. */
@@ -68,8 +68,10 @@ export class EngineWriter {
     return this.#failure
   }
 
+  /** Closing counts as an urgent task. */
   end(): void {
     this.#isEnded = true
+    this.#onWaiting()
   }
 
   async idle(): Promise<void> {
