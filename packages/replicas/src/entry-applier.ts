@@ -1,4 +1,4 @@
-import { assert, assertNever, type CordilleraError, type LogIndex, type Term } from '@cordillera/base'
+import { assert, assertNever, CordilleraError } from '@cordillera/base'
 import { ENTRY_HEADER_BYTES, type Entry, EntryType, entryPayload, isChange } from '@cordillera/raft-core'
 import {
   type AdminCommand,
@@ -27,14 +27,9 @@ import type { RangeReply } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
 import type { ReplicaContext } from './context.js'
 import { changeDescriptor, leaveDescriptor } from './membership.js'
+import { isAlone, SPLIT_BASE } from './open-raft-group.js'
 import type { PendingBlock } from './proposals.js'
 import { StateView } from './state-view.js'
-
-/**
- * The log of a split's right half starts after this imaginary entry. No log contains it, so a store
- * that never applies the split needs a snapshot.
- */
-export const SPLIT_BASE: { readonly index: LogIndex; readonly term: Term } = { index: 1, term: 1 }
 
 /**
  * Applies committed entries to the state and answers their proposers. The outcome of an entry
@@ -51,7 +46,7 @@ export class EntryApplier {
     this.#view = new StateView(replica.state, this.#store)
   }
 
-  /** Returns an error, and changes nothing, if a condition needs an unreadable value. */
+  /** Returns an error, and changes nothing, if the entry needs state that is damaged. */
   apply(entry: Entry): CordilleraError | undefined {
     if (entry.type === EntryType.command) {
       const conditions = conditionsOf(entry.bytes, ENTRY_HEADER_BYTES)
@@ -59,8 +54,15 @@ export class EntryApplier {
       if (failure !== undefined) return failure
       this.#applyCommands(entry)
     } else if (isChange(entry.type)) this.#applyChange(entry)
-    else if (entry.type === EntryType.admin) this.#applyAdmin(entry, decodeAdminCommand(entryPayload(entry)))
-    else {
+    else if (entry.type === EntryType.admin) {
+      const command = decodeAdminCommand(entryPayload(entry))
+      if (command.kind === 'merge' && this.#hasLostFreeze(command)) {
+        return new CordilleraError('STATE_DAMAGED', {
+          detail: `the state of range ${command.right.rangeId} is too old for its merge`,
+        })
+      }
+      this.#applyAdmin(entry, command)
+    } else {
       this.#store.apply(this.#replica.state, entry.index, entry.term, [])
       this.#replica.proposals.takeApplied(entry.index, entry.term)
     }
@@ -140,21 +142,33 @@ export class EntryApplier {
     return true
   }
 
-  #applyMerge(entry: Entry, { epoch, attempt, right }: MergeCommand): boolean {
-    const { state } = this.#replica
-    const { descriptor, replicaId: own } = state
+  #applyMerge(entry: Entry, command: MergeCommand): boolean {
+    const plan = this.#planMerge(command)
+    if (plan === undefined) return false
+    assert(plan.frozen !== undefined, 'the right range of a merge is frozen on every store')
+    this.#store.applyMerge(this.#replica.state, entry.index, entry.term, plan.whole, plan.frozen)
+    this.#replica.onRangeChanged({ kind: 'merge', right: plan.frozen })
+    return true
+  }
+
+  /**
+   * The proposer checked that the freeze was durable on every store. If it is missing here, the
+   * state database has lost writes since then, and the peers must replace this replica.
+   */
+  #hasLostFreeze(command: MergeCommand): boolean {
+    const plan = this.#planMerge(command)
+    return plan !== undefined && plan.frozen === undefined && !isAlone(this.#replica.state)
+  }
+
+  /** Returns undefined if the command has no effect. */
+  #planMerge({ epoch, attempt, right }: MergeCommand) {
+    const { descriptor, replicaId: own } = this.#replica.state
     const place = descriptor.replicas.find(({ replicaId }) => replicaId === own)
     const whole = place === undefined ? undefined : merge(descriptor, epoch, right, attempt)
-    if (place === undefined || whole === undefined) return false
+    if (place === undefined || whole === undefined) return undefined
     const merged = this.#store.replicas.get(placeOn(right, place.nodeId)!.replicaId)
-    // The proposer checked that the freeze is durable on every store.
-    assert(
-      merged !== undefined && isFrozenBy(merged.descriptor, descriptor.rangeId, attempt),
-      'the right range of a merge is frozen on every store',
-    )
-    this.#store.applyMerge(state, entry.index, entry.term, whole, merged)
-    this.#replica.onRangeChanged({ kind: 'merge', right: merged })
-    return true
+    const isReady = merged !== undefined && isFrozenBy(merged.descriptor, descriptor.rangeId, attempt)
+    return { whole, frozen: isReady ? merged : undefined }
   }
 
   #answer(waiting: readonly PendingBlock[], results: readonly BlockResult[]): void {

@@ -1,9 +1,14 @@
-import { assert, CordilleraError, type Random, type ReplicaId } from '@cordillera/base'
+import { assert, CordilleraError, type LogIndex, type Random, type ReplicaId, type Term } from '@cordillera/base'
 import { type HardState, RaftGroup } from '@cordillera/raft-core'
 import type { GroupLog, RaftLog, ReplicaState, StateStore } from '@cordillera/storage'
-import { SPLIT_BASE } from './entry-applier.js'
 import { configurationOf } from './membership.js'
 import type { ReplicasLimits } from './replicas-options.js'
+
+/**
+ * The log of a split's right half starts after this imaginary entry. No log contains it, so a store
+ * that never applies the split needs a snapshot.
+ */
+export const SPLIT_BASE: { readonly index: LogIndex; readonly term: Term } = { index: 1, term: 1 }
 
 /**
  * Opens a Raft group from its log and its state. Either one may be ahead of the other.

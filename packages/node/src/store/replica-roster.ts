@@ -35,12 +35,12 @@ export class RosterFile {
    * call during a write does nothing. An unlisted replica is not replaced after a loss.
    */
   write({ replicas, removedReplicas }: Pick<StateStore, 'replicas' | 'removedReplicas'>): void {
-    if (this.#isWriting || this.#isCurrent(replicas, removedReplicas.length)) return
+    if (this.#isWriting || this.#isCurrent(replicas, removedReplicas.size)) return
     this.#isWriting = true
     const next = new Map<ReplicaId, Descriptor>()
     for (const [replicaId, { descriptor }] of replicas) next.set(replicaId, descriptor)
-    const removedCount = removedReplicas.length
-    const roster = { replicas: Array.from(replicas.values()), removed: removedReplicas }
+    const removedCount = removedReplicas.size
+    const roster = { replicas: Array.from(replicas.values()), removed: [...removedReplicas] }
     replaceSmallFile(this.#disk, FILE, encodeRoster(roster))
       .then(() => {
         this.#written = next

@@ -66,7 +66,7 @@ export class ReplicaCatalog {
   readonly live = new Map<ReplicaId, LiveReplica>()
   /** Snapshot installations that a crash interrupted. */
   readonly installing: InstallingRecord[] = []
-  readonly removed: ReplicaId[] = []
+  readonly removed = new Set<ReplicaId>()
   /** Checksums of all durable records, including tombstones. */
   readonly #checksums = new Map<ReplicaId, number>()
   #digest = 0
@@ -149,7 +149,7 @@ export class ReplicaCatalog {
     this.#digest = digest
     for (const { kind, replicaId } of records) {
       if (kind !== 'removed') continue
-      this.removed.push(replicaId)
+      this.removed.add(replicaId)
       this.live.delete(replicaId)
     }
   }
@@ -160,7 +160,7 @@ export class ReplicaCatalog {
     const checksum = recordChecksum(bytes)
     this.#checksums.set(record.replicaId, checksum)
     this.#digest = (this.#digest + checksum) >>> 0
-    if (record.kind === 'removed') this.removed.push(record.replicaId)
+    if (record.kind === 'removed') this.removed.add(record.replicaId)
     if (record.kind === 'installing') this.installing.push(record)
     if (record.kind === 'live') this.live.set(record.replicaId, liveReplica(record, readDedupTable(engine, record)))
   }

@@ -120,8 +120,8 @@ export class StateStore {
     return !this.#deps.catalog.knows(replicaId)
   }
 
-  /** Append-only. */
-  get removedReplicas(): readonly ReplicaId[] {
+  /** Only grows. Includes replicas that a merge has absorbed since the last flush. */
+  get removedReplicas(): ReadonlySet<ReplicaId> {
     return this.#deps.catalog.removed
   }
 

@@ -97,6 +97,7 @@ export class PendingFlush {
     assert(!right.sealed, 'a replica that is being removed is not merged')
     right.sealed = true
     this.#catalog.live.delete(right.replicaId)
+    this.#catalog.removed.add(right.replicaId)
     this.#absorbed.push(right)
     this.#hasMovedKeys = true
     live.dedupTable = live.dedupTable.unite(right.dedupTable)
