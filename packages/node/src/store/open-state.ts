@@ -30,6 +30,11 @@ export async function openState(
         detail: `the directory has data, but its file "${IDENTITY_FILE}" is missing. Restore the file or a whole backup`,
       })
     }
+    if (!state.isEmpty && hasLostReplicas(state, roster)) {
+      await state.close()
+      state = undefined
+      throw stateDamaged('the state database is older than some of its replicas')
+    }
     if (!state.isEmpty || roster.replicas.length === 0) return { state, lost: undefined }
     throw stateDamaged('the state database is empty')
   } catch (error) {
@@ -85,6 +90,14 @@ export async function restoreReplicas({ state, lost }: OpenedState, log: RaftLog
     lost.replicas.map(({ replicaId, descriptor }) => ({ replicaId, descriptor, applied })),
     lost.removed,
   )
+}
+
+/**
+ * Leaders still count on a replica that an older database lacks, and would never send it again.
+ * Replicas without peers are checked against their logs instead.
+ */
+function hasLostReplicas(state: StateStore, { replicas }: Roster): boolean {
+  return !replicas.some(isAlone) && replicas.some(({ replicaId, isDurable }) => isDurable && state.mayCreate(replicaId))
 }
 
 /** Whether the replica has no peers, and its log is damaged or gone. */

@@ -9,9 +9,16 @@ import { readSmallFile, replaceSmallFile } from '../small-file.js'
  * If the database is lost, the file shows which replicas to replace and whether they have peers.
  */
 export interface Roster {
-  readonly replicas: readonly { readonly replicaId: ReplicaId; readonly descriptor: Descriptor }[]
+  readonly replicas: readonly RosterEntry[]
   /** Their ids are never used again. */
   readonly removed: readonly ReplicaId[]
+}
+
+interface RosterEntry {
+  readonly replicaId: ReplicaId
+  readonly descriptor: Descriptor
+  /** If set, a state database that does not know the replica has lost writes. */
+  readonly isDurable?: boolean
 }
 
 const FILE = 'replicas'
@@ -21,7 +28,7 @@ const CHECKSUM_BYTES = 4
 export class RosterFile {
   readonly #disk: Disk
   readonly #logger: Logger
-  #written = new Map<ReplicaId, Descriptor>()
+  #written = new Map<ReplicaId, RosterEntry>()
   #removedCount = -1
   #isWriting = false
 
@@ -34,17 +41,18 @@ export class RosterFile {
    * Writes the file if the replicas have changed. Call this at every change and once a second, as a
    * call during a write does nothing. An unlisted replica is not replaced after a loss.
    */
-  write({ replicas, removedReplicas }: Pick<StateStore, 'replicas' | 'removedReplicas'>): void {
-    if (this.#isWriting || this.#isCurrent(replicas, removedReplicas.size)) return
+  write(state: StateStore): void {
+    if (this.#isWriting || this.#isCurrent(state)) return
     this.#isWriting = true
-    const next = new Map<ReplicaId, Descriptor>()
-    for (const [replicaId, { descriptor }] of replicas) next.set(replicaId, descriptor)
-    const removedCount = removedReplicas.size
-    const roster = { replicas: Array.from(replicas.values()), removed: [...removedReplicas] }
+    const next = new Map<ReplicaId, RosterEntry>()
+    for (const [replicaId, { descriptor }] of state.replicas) {
+      next.set(replicaId, { replicaId, descriptor, isDurable: state.isDurable(replicaId) })
+    }
+    const roster = { replicas: [...next.values()], removed: [...state.removedReplicas] }
     replaceSmallFile(this.#disk, FILE, encodeRoster(roster))
       .then(() => {
         this.#written = next
-        this.#removedCount = removedCount
+        this.#removedCount = roster.removed.length
       })
       .catch((error) => this.#logger.debug('roster-not-written', { error: String(error) }))
       .finally(() => {
@@ -52,10 +60,12 @@ export class RosterFile {
       })
   }
 
-  #isCurrent(replicas: StateStore['replicas'], removedCount: number): boolean {
-    if (replicas.size !== this.#written.size || removedCount !== this.#removedCount) return false
+  #isCurrent(state: StateStore): boolean {
+    const { replicas, removedReplicas } = state
+    if (replicas.size !== this.#written.size || removedReplicas.size !== this.#removedCount) return false
     for (const [replicaId, { descriptor }] of replicas) {
-      if (this.#written.get(replicaId) !== descriptor) return false
+      const entry = this.#written.get(replicaId)
+      if (entry?.descriptor !== descriptor || (!entry.isDurable && state.isDurable(replicaId))) return false
     }
     return true
   }
@@ -74,7 +84,9 @@ export async function readRoster(disk: Disk): Promise<Roster | undefined> {
 
 function encodeRoster({ replicas, removed }: Roster): Uint8Array {
   const out = new ByteWriter(1024).u8(FORMAT).varint(replicas.length)
-  for (const { replicaId, descriptor } of replicas) writeDescriptor(out.varint(replicaId), descriptor)
+  for (const { replicaId, descriptor, isDurable } of replicas) {
+    writeDescriptor(out.varint(replicaId).u8(isDurable ? 1 : 0), descriptor)
+  }
   out.varint(removed.length)
   for (const replicaId of removed) out.varint(replicaId)
   return out.u32(crc32(out.view())).take()
@@ -87,6 +99,7 @@ function decodeRoster(bytes: Uint8Array): Roster {
   if (reader.u8() !== FORMAT) throw corrupt()
   const replicas = Array.from({ length: reader.varint() }, () => ({
     replicaId: reader.varint(),
+    isDurable: reader.u8() === 1,
     descriptor: readDescriptor(reader),
   }))
   const removed = Array.from({ length: reader.varint() }, () => reader.varint())

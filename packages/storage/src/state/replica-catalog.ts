@@ -104,6 +104,10 @@ export class ReplicaCatalog {
     return this.live.has(replicaId) || this.#checksums.has(replicaId)
   }
 
+  hasRecord(replicaId: ReplicaId): boolean {
+    return this.#checksums.has(replicaId)
+  }
+
   /** Asserts that the ids are unused and the spans are free. */
   assertCreatable(added: readonly ReplicaIdentity[], absorbed: readonly ReplicaState[] = []): void {
     const ids = new Set<ReplicaId>()

@@ -120,6 +120,11 @@ export class StateStore {
     return !this.#deps.catalog.knows(replicaId)
   }
 
+  /** False for the right half of a split until its first flush. */
+  isDurable(replicaId: ReplicaId): boolean {
+    return this.#deps.catalog.hasRecord(replicaId)
+  }
+
   /** Only grows. Includes replicas that a merge has absorbed since the last flush. */
   get removedReplicas(): ReadonlySet<ReplicaId> {
     return this.#deps.catalog.removed
