@@ -247,12 +247,14 @@ export class SimulatedNode {
    */
   rot(random: Random): string | undefined {
     const { logDisk } = this
-    const { lastWrittenThrough: last } = logDisk
+    const { lastWrittenThrough: last, lastSyncedThrough: synced } = logDisk
     const names = logDisk.names()
     const name = names[random.below(Math.max(1, names.length))]
     const length = name === undefined ? 0 : name === last?.name ? last.position : logDisk.contents(name).length
     if (name === undefined || length === 0) return undefined
     const offset = random.below(length)
+    // A power loss can drop an unfinished write, which makes the batch before it the last one.
+    if (name === synced?.name && offset >= synced.position) return undefined
     this.hasBadDisk = true
     this.isDamaged = true
     if (name !== last?.name && random.below(3) === 0) {

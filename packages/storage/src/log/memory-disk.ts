@@ -57,6 +57,8 @@ export class MemoryDisk implements Disk {
   #stalled: (() => void)[] | undefined
   readonly #inFlightWrites = new Set<InFlightWrite>()
   #crashCount = 0
+  /** The position of the last {@link DiskFile.writeThrough} that completed. */
+  lastSyncedThrough: WrittenAt | undefined
   #lastWritten: WrittenAt | undefined
   /** Counts each file's writes at position 0, as when a segment is recycled. */
   readonly #begun = new Map<string, number>()
@@ -246,10 +248,12 @@ export class MemoryDisk implements Disk {
       read: (target, position) => run('read', target.length, () => file.read(target, position)),
       write,
       writeThrough: async (chunks, position) => {
-        this.#lastWritten = { name, begun: this.#begun.get(name) ?? 0, position }
+        const at = { name, begun: this.#begun.get(name) ?? 0, position }
+        this.#lastWritten = at
         const byteLength = chunks.reduce((sum, chunk) => sum + chunk.length, 0)
         await write(chunks, position)
         await sync(position, position + byteLength)
+        this.lastSyncedThrough = at
       },
       sync: () => sync(),
       truncate: (size) => run('truncate', 0, () => file.truncate(size)),
