@@ -40,5 +40,6 @@ export function tryOpenRow(key: Key, row: Uint8Array): Uint8Array | undefined {
 function checksumOf(key: Key, value: Uint8Array): number {
   let seed = 0x811c9dc5
   for (let i = 0; i < key.length; i++) seed = Math.imul(seed ^ key.charCodeAt(i), 0x01000193)
-  return crc32(value, seed >>> 0)
+  // zlib ignores the seed for some empty buffers, depending on how they were used before.
+  return value.length === 0 ? seed : crc32(value, seed >>> 0)
 }
