@@ -61,6 +61,7 @@ import { openState, restoreReplicas } from './store/open-state.js'
 import { RosterFile } from './store/replica-roster.js'
 import { SpaceMeter } from './store/space-meter.js'
 import { StoreGossip } from './store/store-gossip.js'
+import { NodeVitals } from './vitals/node-vitals.js'
 
 const SECOND_MS = 1_000
 /** How long HTTP cursors have to reclaim their snapshots after the whole cluster restarts. */
@@ -83,6 +84,7 @@ export class CordilleraNode {
   /** Resolves with the cause if a disk failure or a broken invariant stops the node. */
   readonly failed: Promise<Error>
   readonly metrics: () => NodeMetrics
+  readonly vitals: NodeVitals
   readonly #ports: NodePorts
   readonly #log: RaftLog
   readonly #state: StateStore
@@ -232,6 +234,7 @@ export class CordilleraNode {
     const core = { nodeId, identity, clock, random, logger, links, calls, router, replicas, stores, state, nodes }
     this.#members = new NodeMembership({ ...core, config, transport, peerFile, remembered })
     this.#leaderPlacement = new LeaderPlacement(core)
+    this.vitals = new NodeVitals(core)
     this.#storeGossip = new StoreGossip(core)
     this.#replicatedIndexes = new ReplicatedIndexes(calls, replicas)
     this.#space = new SpaceMeter({ ...core, ports, isClosed: () => this.#phase === 'closed' })
@@ -330,6 +333,7 @@ export class CordilleraNode {
     this.#timers = [
       everyTick(clock, SECOND_MS, () => this.#onSecond()),
       everyTick(clock, SPACE_CHECK_MS, () => this.#space.measure()),
+      this.vitals.start(),
     ]
     this.#members.start()
     this.#timestamps.start()
@@ -403,6 +407,7 @@ export class CordilleraNode {
     this.#heartbeats.onSecond(isSweep)
     this.#replicatedIndexes.onSecond()
     this.#served.onSecond()
+    this.vitals.onSecond()
     this.driver.onRound()
     this.operations.onRound()
     if (this.#phase === 'running') this.#leaderPlacement.onSecond()
@@ -424,7 +429,8 @@ export class CordilleraNode {
     if (node !== this.identity.nodeId) void this.#calls.tryAsk(node, DRAINING, null)
   }
 
-  #onHeartbeatAnswer({ membership, settings }: HeartbeatAnswer): void {
+  #onHeartbeatAnswer({ membership, settings, decommissioned }: HeartbeatAnswer): void {
+    if (decommissioned !== undefined) this.vitals.decommissioned = decommissioned
     this.#membership = membership
     if (settings !== undefined) {
       this.#load.splitLoadPerSec = settings.rangeSplitLoadPerSec

@@ -4,6 +4,7 @@ import type { AdminCommand } from '@cordillera/ranges'
 import type { RefusedReply } from '@cordillera/rpc'
 import type { ReplicaState } from '@cordillera/storage'
 import type { AgedTimestamps } from './aged-timestamps.js'
+import type { Elections } from './elections.js'
 import type { PiggybackedTimestamps } from './piggybacked-timestamps.js'
 import type { Proposals } from './proposals.js'
 import type { ReplicasCounts, ReplicasOptions } from './replicas-options.js'
@@ -15,6 +16,7 @@ import type { TimestampOrder } from './timestamp-order.js'
 export interface StoreContext extends ReplicasOptions {
   phase: 'running' | 'draining' | 'closed'
   readonly counts: ReplicasCounts
+  readonly elections: Elections
   readonly stores: StoreWatch
   readonly gate: TimestampGate
   readonly aged: AgedTimestamps

@@ -1,3 +1,4 @@
+export { ELECTIONS_WINDOW_MS } from './elections.js'
 export { isQuorumOf, isSurelyRemoved, type KnownDescriptor, newestOf } from './membership.js'
 export { isAlone, isOutdated, isPartialSplitLog, isRightHalf } from './open-raft-group.js'
 export type { ReplyTo } from './proposals.js'

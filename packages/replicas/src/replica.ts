@@ -92,6 +92,9 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
   readonly #reads: ReplicaReads
   readonly #committed: CommittedEntries
   #usableTerm: Term = 0
+  /** The last term with a known leader, and the last one that a leader transfer began. */
+  #ledTerm: Term = 0
+  #transferTerm: Term = 0
   #closed = false
   #loading = false
   #isRestoring = false
@@ -232,6 +235,8 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
 
   step(message: Message, from: NodeId): void {
     if (this.nodeOf(message.from) !== from) this.#addUnlistedPeer(message.from, from)
+    if (message.kind === 'timeout-now') this.#transferTerm = message.term + 1
+    else if (message.kind === 'vote-request' && message.transfer) this.#transferTerm = message.term
     if (message.kind === 'snapshot-request' && this.core.role !== 'leader') this.#sendFirstSnapshot(message.from)
     else this.core.step(message)
     this.markDirty()
@@ -441,7 +446,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
   }
 
   #onRoleChange(): void {
-    const { counts, stores, logger, onSystemLeadership } = this.shared
+    const { counts, elections, stores, logger, onSystemLeadership } = this.shared
     const { role, term } = this.core
     const { rangeId } = this.descriptor
     if (role === 'leader') counts.leaderChanges++
@@ -451,6 +456,10 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
       // A replica that cannot apply may never learn the outcomes. The new leader knows them.
       if (this.#committed.isBlocked || stores.report.condition === 'stalled') this.proposals.abandon()
       if (rangeId === SYSTEM_RANGE_ID) onSystemLeadership(undefined)
+    }
+    if (this.leaderNode !== 0 && term > this.#ledTerm) {
+      if (this.#ledTerm !== 0 && term !== this.#transferTerm) elections.add(rangeId)
+      this.#ledTerm = term
     }
     logger.debug('role-changed', { rangeId, role, term, leader: this.leaderNode })
   }

@@ -4,6 +4,7 @@ import type { RangeRequest } from '@cordillera/rpc'
 import { AgedTimestamps } from './aged-timestamps.js'
 import { Campaigns } from './campaigns.js'
 import type { StoreContext } from './context.js'
+import { Elections } from './elections.js'
 import { LeadershipMover } from './leadership-mover.js'
 import { MessageDispatcher } from './message-dispatcher.js'
 import { removeOrphanedLogs } from './open-raft-group.js'
@@ -37,6 +38,7 @@ export class Replicas {
   readonly quarantine: Quarantine
   readonly leaderships: LeadershipMover
   readonly campaigns: Campaigns
+  readonly elections: Elections
   readonly retention: LogRetention
   readonly stores: StoreWatch
   readonly piggybacked: PiggybackedTimestamps
@@ -60,6 +62,7 @@ export class Replicas {
     const onFatal = (error: unknown): void => this.onFatal(error)
     this.#reportFatal = options.onFatal
     this.registry = new ReplicaRegistry(options)
+    this.elections = new Elections(clock)
     this.aged = new AgedTimestamps(clock)
     this.piggybacked = new PiggybackedTimestamps(options.oracle, () => this.replica(SYSTEM_RANGE_ID))
     this.stores = new StoreWatch({
@@ -71,9 +74,9 @@ export class Replicas {
         options.onStoreChanged(report)
       },
     })
-    const { registry, counts, stores, aged, piggybacked } = this
+    const { registry, counts, elections, stores, aged, piggybacked } = this
     const gate = new TimestampGate(options, stores)
-    this.#shared = { ...options, phase: 'running', counts, stores, gate, aged, piggybacked, onFatal }
+    this.#shared = { ...options, phase: 'running', counts, elections, stores, gate, aged, piggybacked, onFatal }
 
     this.#loop = new ReadyLoop(this.#shared)
     this.#sender = new SnapshotSender(this.#shared, this.snapshotRate)

@@ -163,6 +163,11 @@ export class PeerLinks {
     return this.#links.get(node)?.isUp === true
   }
 
+  /** True while the link to the peer goes through another node. */
+  isRelayed(node: NodeId): boolean {
+    return this.#connections.isRelayed(node)
+  }
+
   readonly #onTurn = (): void => {
     if (--this.#turnsToFlush > 0) this.#deps.clock.defer(this.#onTurn)
     else this.flush()

@@ -118,7 +118,11 @@ export class DriverTerm {
 
   onHeartbeat(nodeId: NodeId, heartbeat: Heartbeat): HeartbeatAnswer {
     const resync = !this.#index.onHeartbeat(nodeId, heartbeat, this.#deps.clock.now())
-    return { resync, membership: this.#nodeTasks.notify(nodeId), ...(this.#settings && { settings: this.#settings }) }
+    return {
+      resync,
+      membership: this.#nodeTasks.notify(nodeId),
+      ...(this.#settings && { settings: this.#settings, decommissioned: this.memberships.decommissioned() }),
+    }
   }
 
   /** Builds a picture of the cluster, applies the rules, and starts an operator per decision. */

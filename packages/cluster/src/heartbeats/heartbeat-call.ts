@@ -75,6 +75,8 @@ export const HEARTBEAT = defineCall({
     /** The next heartbeat must list every range. */
     resync: v.boolean(),
     membership: v.string(),
+    /** Missing until the driver has read the memberships. */
+    decommissioned: v.optional(v.array(schema.nodeId)),
     /** Missing until the driver has read them. The node then keeps its current settings. */
     settings: v.optional(v.object({ rangeSplitLoadPerSec: amount, snapshotBytesPerSecMax: amount })),
   }),

@@ -1,0 +1,22 @@
+const SECONDS = 10
+
+/** Tells a busy event loop from one that was paused once, for example by a debugger. */
+export class LoopLateness {
+  /** The worst delay of a timer in each of the last seconds. */
+  readonly #worst = new Float64Array(SECONDS)
+  #second = 0
+
+  add(lateMs: number): void {
+    if (lateMs > this.#worst[this.#second]!) this.#worst[this.#second] = lateMs
+  }
+
+  onSecond(): void {
+    this.#second = (this.#second + 1) % SECONDS
+    this.#worst[this.#second] = 0
+  }
+
+  /** Timers were at least this late in half of the last ten seconds. */
+  get typicalMs(): number {
+    return this.#worst.slice().sort()[SECONDS / 2]!
+  }
+}

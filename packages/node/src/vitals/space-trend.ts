@@ -1,0 +1,26 @@
+const SAMPLE_MS = 60_000
+const SAMPLES_MIN = 11
+const SAMPLES_MAX = 31
+
+/** Estimates how fast a disk fills, from the last 10 to 30 minutes. */
+export class SpaceTrend {
+  readonly #samples: { readonly atMs: number; readonly freeBytes: number }[] = []
+
+  add(atMs: number, freeBytes: number): void {
+    const last = this.#samples.at(-1)
+    if (!Number.isFinite(freeBytes) || (last !== undefined && atMs - last.atMs < SAMPLE_MS)) return
+    if (this.#samples.push({ atMs, freeBytes }) > SAMPLES_MAX) this.#samples.shift()
+  }
+
+  /** The slower half of the period counts, so that one large file does not make a trend. */
+  get bytesPerSec(): number {
+    const { length } = this.#samples
+    if (length < SAMPLES_MIN) return 0
+    return Math.max(0, Math.min(this.#rate(0, length >> 1), this.#rate(length >> 1, length - 1)))
+  }
+
+  #rate(from: number, to: number): number {
+    const [first, last] = [this.#samples[from]!, this.#samples[to]!]
+    return ((first.freeBytes - last.freeBytes) * 1_000) / (last.atMs - first.atMs)
+  }
+}
