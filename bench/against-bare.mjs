@@ -17,7 +17,7 @@ const flags = readFlags('[NAME | --list]', {
   seconds: { help: 'length of each measurement', default: 8, quick: 2 },
   connections: { help: 'list of connection counts', default: '64,256' },
   keys: { help: 'number of keys', default: 100_000, quick: 10_000 },
-  kind: { help: 'keys: hex (all ranges) or user (one range)', default: 'hex' },
+  kind: { help: 'keys: hex (hashes) or user (numbered)', default: 'hex' },
   only: { help: 'filter scenarios by name, such as put,get' },
   scenarios: { help: 'list the scenarios and exit', default: false },
 })

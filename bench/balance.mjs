@@ -4,7 +4,6 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { bin, LocalCluster } from '../tools/local-cluster.mjs'
 import { readFlags } from './flags.mjs'
 import { KEY_KINDS, VALUE_BYTES } from './keys.mjs'
-import { putSettings } from './put-settings.mjs'
 import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
 import { Zipf } from './zipf.mjs'
 
@@ -20,7 +19,6 @@ const flags = readFlags('balance', {
   keys: { help: 'number of keys', default: 1_000_000 },
   exponent: { help: 'Zipf exponent', default: 0.99 },
   connections: { help: 'number of connections', default: 64 },
-  split: { help: 'rangeSplitLoadPerSec; 0 disables load-based splits', default: 0 },
 })
 
 const SPREAD_MAX = 0.1
@@ -32,11 +30,10 @@ async function main() {
     return 1
   }
   const directory = makeRunDirectory(flags.data)
-  const cluster = await LocalCluster.create({ directory })
+  const cluster = await LocalCluster.create({ directory, initialRanges: 16 })
   const load = new ZipfLoad(cluster.nodes.map(({ url }) => url))
   try {
     await cluster.start()
-    await putSettings(cluster.nodes[0], { rangeSplitLoadPerSec: flags.split })
     load.start()
     const phases = []
     for (const [name, salt] of [
@@ -53,8 +50,8 @@ async function main() {
       phases.push(describe(name, before.length, shares, moves))
     }
     const failures = await load.stop()
-    const { seconds, keys, exponent, connections, split } = flags
-    const chosen = { seconds, keys, exponent, connections, split }
+    const { seconds, keys, exponent, connections } = flags
+    const chosen = { seconds, keys, exponent, connections }
     const line = { ...describeRun(), benchmark: 'balance', ...chosen, failures, requests: load.requests, phases }
     console.log(JSON.stringify(line, null, 1))
     const isBroken = failures > 0 || phases.some(({ balanced, still }) => !balanced || !still)
@@ -137,7 +134,7 @@ class ZipfLoad {
     const value = Buffer.alloc(VALUE_BYTES, 'v')
     const base = new URL(this.#urls[i % this.#urls.length])
     for (let n = 0; !this.#isStopped; n++) {
-      const path = `/v1/kv/${KEY_KINDS.hex(`${this.salt}-${this.#ranks.draw()}`)}`
+      const path = `/v1/kv/${KEY_KINDS.even(`${this.salt}-${this.#ranks.draw()}`)}`
       const isWrite = n % 2 === 0
       const status = await this.#send(base, path, isWrite ? value : undefined).catch(() => 0)
       this.requests++

@@ -20,7 +20,7 @@ const flags = readFlags('builds BUILT_CHECKOUT…', {
   methods: { help: 'PUT, GET or PUT,GET', default: 'PUT' },
   connect: { help: 'also through connect(): put,get,batch,scan', default: '' },
   nodes: { help: 'nodes per cluster', default: 3 },
-  ranges: { help: 'number of initial ranges', default: 16 },
+  ranges: { help: 'number of initial ranges', default: 1 },
   keys: { help: 'number of keys', default: 20_000, quick: 1_000 },
 })
 
@@ -31,7 +31,7 @@ const options = {
   keys: flags.keys,
   nodes: flags.nodes,
   ranges: flags.ranges,
-  kind: 'hex',
+  kind: 'even',
 }
 /** Gives V8 time to optimize the hot paths. */
 const FIRST_WARMUP_SECONDS = flags.quick ? 0.5 : 15

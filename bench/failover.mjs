@@ -1,4 +1,5 @@
 import { setTimeout as pause } from 'node:timers/promises'
+import { keyAtFraction } from '@cordillera/ranges'
 import { LocalCluster } from '../tools/local-cluster.mjs'
 import { readFlags } from './flags.mjs'
 import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
@@ -60,7 +61,7 @@ class Writers {
     for (let n = 0; !this.#isStopped; n++) {
       const begunAt = performance.now()
       // Only acknowledged writes count.
-      const isWritten = await this.#store.write(`${range.toString(16)}-${chain}-${n % 100}`, VALUE).then(
+      const isWritten = await this.#store.write(`${keyAtFraction(range / RANGES)}-${chain}-${n % 100}`, VALUE).then(
         () => true,
         () => false,
       )

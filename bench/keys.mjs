@@ -1,9 +1,14 @@
 import { createHash, randomBytes } from 'node:crypto'
+import { keyAtFraction } from '@cordillera/ranges'
 
 /** Keys are deterministic, so that reads find the keys of earlier writes. */
 export const KEY_KINDS = {
-  /** Spread evenly over the initial ranges. */
   hex: (i) => createHash('sha256').update(`${i}`).digest('hex').slice(0, 32),
+  /** Spread evenly over any number of initial ranges. */
+  even: (i) => {
+    const hash = KEY_KINDS.hex(i)
+    return keyAtFraction(Number.parseInt(hash.slice(0, 4), 16) / 0x10000) + hash.slice(4)
+  },
   /** All in one of the initial ranges. */
   user: (i) => `user${`${i}`.padStart(12, '0')}`,
 }

@@ -27,7 +27,7 @@ const LOG_MIB_MAX = 1_024
 
 async function main() {
   const directory = makeRunDirectory(flags.data)
-  const cluster = await LocalCluster.create({ directory })
+  const cluster = await LocalCluster.create({ directory, initialRanges: 16 })
   const client = new NativeClient()
   try {
     await cluster.start()

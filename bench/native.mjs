@@ -54,7 +54,7 @@ const FIGURES = ['perSecond', 'p50Ms', 'p99Ms', 'cpuMicros', 'clientCpuMicros']
 async function main() {
   const scenarios = SCENARIOS.filter(({ name }) => flags.only?.split(',').some((part) => name.includes(part)) ?? true)
   const directory = makeRunDirectory(flags.data)
-  const cluster = await LocalCluster.create({ directory })
+  const cluster = await LocalCluster.create({ directory, initialRanges: 16 })
   const bare = await startBare()
   const client = new NativeClient()
   try {

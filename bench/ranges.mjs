@@ -5,20 +5,18 @@ import { readFlags } from './flags.mjs'
 import { VALUE_BYTES } from './keys.mjs'
 import { fill, measure } from './measure.mjs'
 import { syncMs } from './native/append-only-file.mjs'
-import { putSettings } from './put-settings.mjs'
 import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
 import { formatRows, median, rounded } from './summary.mjs'
 
 /**
  * Checks that the shared log makes throughput independent of the number of ranges. A fourth cluster
- * starts with all keys in one range and relies on load-based splits. Exits with 1 if a claim is
- * broken.
+ * has all its keys in one of its ranges. Exits with 1 if a claim is broken.
  */
 const flags = readFlags('ranges', {
   rounds: { help: 'number of rounds', default: 5 },
   seconds: { help: 'length of each measurement', default: 5 },
   connections: { help: 'number of connections', default: 64 },
-  'split-seconds': { help: 'warm-up time, during which ranges can split', default: 60 },
+  'warmup-seconds': { help: 'warm-up time of each cluster', default: 60 },
 })
 
 const options = {
@@ -29,14 +27,12 @@ const options = {
   keys: 20_000,
 }
 const CLUSTERS = [
-  { name: '1 range', initialRanges: 1, kind: 'hex' },
-  { name: '16 ranges', initialRanges: 16, kind: 'hex' },
-  { name: '256 ranges', initialRanges: 256, kind: 'hex' },
+  { name: '1 range', initialRanges: 1, kind: 'even' },
+  { name: '16 ranges', initialRanges: 16, kind: 'even' },
+  { name: '256 ranges', initialRanges: 256, kind: 'even' },
   { name: 'user keys', initialRanges: 16, kind: 'user' },
 ]
 const STANDARD = '16 ranges'
-/** Load-based splitting is off by default. */
-const SPLIT_LOAD_PER_SEC = 1_000
 const COLUMNS = [
   ['', 'name'],
   ['ranges at the end', 'ranges', 0],
@@ -72,9 +68,8 @@ async function warmUp(clusters) {
   for (const [i, cluster] of clusters.entries()) {
     const { name, kind } = CLUSTERS[i]
     console.log(`Warming up: ${name}`)
-    if (kind === 'user') await putSettings(cluster.nodes[0], { rangeSplitLoadPerSec: SPLIT_LOAD_PER_SEC })
     await fill({ ...options, kind, urls: urlsOf(cluster) })
-    await ask(cluster, kind, { seconds: flags['split-seconds'] })
+    await ask(cluster, kind, { seconds: flags['warmup-seconds'] })
   }
 }
 

@@ -1,3 +1,4 @@
+import { initialSpans } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import { dealRequests, KEY_KINDS, VALUE_BYTES } from './keys.mjs'
 import { Latencies } from './latencies.mjs'
@@ -54,11 +55,13 @@ test('etcd gets the same keys and values in its JSON format', () => {
   expect([get.method, get.path, get.body]).toEqual(['POST', '/v3/kv/range', JSON.stringify({ key })])
 })
 
-test('hex keys spread evenly over the 16 initial ranges', () => {
+test('even keys spread evenly over 16 initial ranges', () => {
+  const spans = initialSpans(16)
   const counts = new Map()
   for (let i = 0; i < 16_000; i++) {
-    const digit = KEY_KINDS.hex(i)[0]
-    counts.set(digit, (counts.get(digit) ?? 0) + 1)
+    const key = `default\x00${KEY_KINDS.even(i)}`
+    const span = spans.findLast(({ start }) => start <= key)
+    counts.set(span, (counts.get(span) ?? 0) + 1)
   }
   expect(counts.size).toBe(16)
   for (const count of counts.values()) expect(count).toBeGreaterThan(800)

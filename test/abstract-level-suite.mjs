@@ -26,13 +26,13 @@ const kinds = {
     const addresses = (await freePorts(6)).map((port) => `127.0.0.1:${port}`)
     const peers = addresses.slice(3)
     const openers = peers.map((peer, i) => {
-      const founding = i === 0 ? { init: true, initialNodes: 3 } : { join: [peers[0]] }
+      const founding = i === 0 ? { init: true, initialNodes: 3, initialRanges: 32 } : { join: [peers[0]] }
       return (options) => open(join(directory, `${i}`), { http: addresses[i], peer, ...founding, ...options })
     })
     return { openers, stop: () => {} }
   },
   connect: async () => {
-    const cluster = await LocalCluster.create({ directory })
+    const cluster = await LocalCluster.create({ directory, initialRanges: 32 })
     await cluster.start()
     const addresses = cluster.nodes.map(({ peerAddress }) => peerAddress)
     return { openers: [(options) => connect(addresses, options)], stop: () => cluster.close() }

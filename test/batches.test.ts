@@ -1,3 +1,4 @@
+import { keyAtFraction } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import type { LocalCluster } from '../tools/local-cluster.mjs'
 import { eventually } from './eventually.js'
@@ -18,10 +19,7 @@ interface Entry {
   readonly version: number
 }
 
-const keyOf = (i: number): string =>
-  `${Math.floor((i * 256) / ACCOUNTS)
-    .toString(16)
-    .padStart(2, '0')}-account`
+const keyOf = (i: number): string => `${keyAtFraction(i / ACCOUNTS)}-account`
 
 class Bank {
   readonly counts = { transfers: 0, conflicts: 0, unknown: 0, refused: 0, audits: 0, unread: 0 }

@@ -1,8 +1,9 @@
 import { connect } from 'cordillera'
 import { expect, test } from 'vitest'
+import { prefixInRange } from './range-keys.js'
 import { afterTest, newNode, startCluster } from './scratch.js'
 
-const KEYS = Array.from({ length: 16 }, (_, i) => `${i.toString(16)}-key`)
+const KEYS = Array.from({ length: 16 }, (_, i) => `${prefixInRange(i)}-key`)
 
 test('a connect() client keeps working when nodes die, change address or all restart', async () => {
   const cluster = await startCluster()

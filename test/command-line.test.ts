@@ -3,6 +3,7 @@ import { expect, test } from 'vitest'
 import { bin } from '../tools/local-cluster.mjs'
 import { eventually } from './eventually.js'
 import { get, put } from './http-client.js'
+import { prefixInRange } from './range-keys.js'
 import { runScript } from './run-script.js'
 import { startCluster } from './scratch.js'
 
@@ -92,7 +93,7 @@ test('`range recover --unsafe` revives a range that lost its majority', {
 }, async () => {
   const cluster = await startCluster({ nodes: 5 })
   const [one] = cluster.nodes
-  for (let i = 0; i < 32; i++) await put(one!.url, `${(i % 16).toString(16)}-${i}`, `${i}`)
+  for (let i = 0; i < 32; i++) await put(one!.url, `${prefixInRange(i)}-${i}`, `${i}`)
   const { ranges } = await one!.json('/v1/admin/ranges?limit=100')
   // The system range has five replicas, so it survives the loss of two nodes.
   const data = ranges.filter(({ rangeId }: { rangeId: number }) => rangeId !== 1)
@@ -133,7 +134,7 @@ test('`range recover --unsafe` revives a range that lost its majority', {
     },
     60_000,
   )
-  for (let i = 0; i < 32; i++) expect(await get(alive.url, `${(i % 16).toString(16)}-${i}`)).toBe(`${i}`)
+  for (let i = 0; i < 32; i++) expect(await get(alive.url, `${prefixInRange(i)}-${i}`)).toBe(`${i}`)
 })
 
 test.each([

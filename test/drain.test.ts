@@ -2,6 +2,7 @@ import { expect, test } from 'vitest'
 import type { NodeProcess } from '../tools/local-cluster.mjs'
 import { eventually } from './eventually.js'
 import { get, put, send } from './http-client.js'
+import { prefixInRange } from './range-keys.js'
 import { startCluster } from './scratch.js'
 
 /** On SIGTERM or SIGINT, a node transfers its leaderships and exits with 0. */
@@ -19,7 +20,7 @@ test('a draining node transfers its leaderships without failing writes', { timeo
   const failures: unknown[] = []
   const writers = staying.map(async ({ url }, writer) => {
     for (let i = 0; !isStopped; i++) {
-      const key = `${(i % 16).toString(16)}-${writer}-${i}`
+      const key = `${prefixInRange(i)}-${writer}-${i}`
       const startMs = performance.now()
       await put(url, key, key).then(
         () => acknowledged.push(key),
@@ -50,7 +51,7 @@ test('a draining node transfers its leaderships without failing writes', { timeo
 
 test.each(['SIGTERM', 'SIGINT'] as const)('%s to all nodes at once loses nothing', async (signal) => {
   const cluster = await startCluster()
-  const keys = Array.from({ length: 200 }, (_, i) => `${(i % 16).toString(16)}-${i}`)
+  const keys = Array.from({ length: 200 }, (_, i) => `${prefixInRange(i)}-${i}`)
   await Promise.all(keys.map((key, i) => put(cluster.nodes[i % 3]!.url, key, key)))
   expect(await Promise.all(cluster.nodes.map((node) => node.end(signal)))).toEqual([CLEAN_EXIT, CLEAN_EXIT, CLEAN_EXIT])
   await cluster.start()
@@ -63,7 +64,7 @@ test('a single node under load exits with 0 and keeps all acknowledged writes', 
   const acknowledged: string[] = []
   const writers = Array.from({ length: 8 }, async (_, writer) => {
     for (let i = 0; ; i++) {
-      const key = `${(i % 16).toString(16)}-${writer}-${i}`
+      const key = `${prefixInRange(i)}-${writer}-${i}`
       const answer = await send(node!.url, `/v1/kv/${key}`, { method: 'PUT', body: key }).catch(() => undefined)
       if (answer?.status !== 204) return
       acknowledged.push(key)

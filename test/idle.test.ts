@@ -1,4 +1,5 @@
 import { setTimeout as pause } from 'node:timers/promises'
+import { keyAtFraction } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import type { NodeProcess } from '../tools/local-cluster.mjs'
 import { eventually } from './eventually.js'
@@ -49,7 +50,7 @@ async function hasSettled(node: NodeProcess): Promise<boolean> {
 }
 
 /** One key in about every fourth range. */
-const keys = Array.from({ length: 256 }, (_, i) => `${i.toString(16).padStart(2, '0')}-wakes`)
+const keys = Array.from({ length: 256 }, (_, i) => `${keyAtFraction(i / 256)}-wakes`)
 
 async function putSoon(url: string, key: string): Promise<void> {
   await eventually(`${key} is written`, () => put(url, key, key).then(() => true))

@@ -1,5 +1,6 @@
 import { Agent } from 'node:http'
 import { setTimeout as pause } from 'node:timers/promises'
+import { keyAtFraction } from '@cordillera/ranges'
 import type { LocalCluster } from '../tools/local-cluster.mjs'
 import { type Answer, type SendOptions, send } from './http-client.js'
 
@@ -24,7 +25,7 @@ export class InvariantClients {
   readonly counts = { rounds: 0, snapshots: 0, increments: 0, mismatches: 0, repeated: 0 }
   readonly #urls: readonly string[]
   readonly #agent = new Agent({ keepAlive: true })
-  readonly #keys = Array.from({ length: KEYS }, (_, i) => `${(i * (16 / KEYS)).toString(16)}-round`)
+  readonly #keys = Array.from({ length: KEYS }, (_, i) => `${keyAtFraction(i / KEYS)}-round`)
   readonly #acknowledged = this.#keys.map(() => 0)
   #begun = 0
   #ids = 0

@@ -107,9 +107,9 @@ test('a node that joins through a system-range follower is registered and serves
   })
 
   const fourth = await joined('fourth', first)
-  for (const digit of '0123456789abcdef') {
-    const { status } = await fetch(`${fourth.url}/v1/kv/${digit}?timeoutMs=2000`, { method: 'PUT', body: 'v' })
-    expect([digit, status]).toEqual([digit, 204])
+  for (const key of '0369cfilorux') {
+    const { status } = await fetch(`${fourth.url}/v1/kv/${key}?timeoutMs=2000`, { method: 'PUT', body: 'v' })
+    expect([key, status]).toEqual([key, 204])
   }
   await eventually('every node lists four live nodes', async () => {
     for (const node of [first, ...others, fourth]) {

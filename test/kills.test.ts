@@ -3,6 +3,7 @@ import { expect, test } from 'vitest'
 import type { LocalCluster, NodeProcess } from '../tools/local-cluster.mjs'
 import { eventually } from './eventually.js'
 import { get, send } from './http-client.js'
+import { prefixInRange } from './range-keys.js'
 import { RecordedClients } from './recorded-clients.js'
 import { afterTest, startCluster } from './scratch.js'
 
@@ -71,7 +72,7 @@ async function untilLeadsAndFollows(node: NodeProcess): Promise<void> {
 /** Returns the milliseconds from `since` until every range has taken a write through every node. */
 async function untilEveryRangeServes(nodes: readonly NodeProcess[], since: number): Promise<number> {
   const probes = nodes.flatMap(({ url }) =>
-    Array.from({ length: 16 }, (_, i) => ({ url, key: `${i.toString(16)}-probe` })),
+    Array.from({ length: 16 }, (_, i) => ({ url, key: `${prefixInRange(i)}-probe` })),
   )
   await Promise.all(
     probes.map(({ url, key }) =>

@@ -1,3 +1,4 @@
+import { keyAtFraction } from '@cordillera/ranges'
 import { checkLinearizable } from '@cordillera/simulator'
 import { expect, test } from 'vitest'
 import type { NodeProcess } from '../tools/local-cluster.mjs'
@@ -78,7 +79,7 @@ async function forEachConcurrently<T>(items: readonly T[], work: (item: T) => Pr
   await Promise.all(Array.from({ length: CONCURRENT_COMMANDS }, worker))
 }
 
-const SPLIT_KEYS = Array.from({ length: RANGES - 1 }, (_, i) => ((i + 1) * 4).toString(16).padStart(2, '0'))
+const SPLIT_KEYS = Array.from({ length: RANGES - 1 }, (_, i) => keyAtFraction((i + 1) / RANGES))
 const pathOf = ({ rangeId }: Range): string => `/v1/admin/ranges/${rangeId}`
 
 test('clients are unaffected by splits, transfers, moves, a decommission and merges', {

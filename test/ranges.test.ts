@@ -1,3 +1,4 @@
+import { keyAtFraction } from '@cordillera/ranges'
 import { checkLinearizable } from '@cordillera/simulator'
 import { expect, test } from 'vitest'
 import type { LocalCluster, NodeProcess } from '../tools/local-cluster.mjs'
@@ -33,7 +34,7 @@ async function command(url: string, rangeId: number, name: string, body?: object
 }
 
 /** The midpoints of the 16 initial ranges. */
-const SPLIT_KEYS = Array.from({ length: 16 }, (_, i) => `${i.toString(16)}8`)
+const SPLIT_KEYS = Array.from({ length: 16 }, (_, i) => keyAtFraction((i + 0.5) / 16))
 
 async function split(url: string, key: string): Promise<void> {
   const holder = (await ranges(url)).filter(({ start }) => start <= key).at(-1)!

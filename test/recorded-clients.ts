@@ -2,6 +2,7 @@ import { Agent } from 'node:http'
 import type { Operation } from '@cordillera/simulator'
 import type { LocalCluster } from '../tools/local-cluster.mjs'
 import { type Answer, NotSent, send } from './http-client.js'
+import { prefixInRange } from './range-keys.js'
 
 /**
  * HTTP clients that record a history of a few shared keys for the linearizability checker.
@@ -177,9 +178,9 @@ function valueFrom(answer: Answer): string | null {
   return answer.body.toString('utf8')
 }
 
-/** The leading hex digit spreads the keys over all initial ranges. */
+/** The prefix spreads the keys over all initial ranges. */
 function sharedKey(i: number): string {
-  return `${(i % 16).toString(16)}-${i}`
+  return `${prefixInRange(i)}-${i}`
 }
 
 function oneOf<T>(items: readonly T[]): T {

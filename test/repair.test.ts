@@ -5,6 +5,7 @@ import { expect, test } from 'vitest'
 import type { NodeProcess } from '../tools/local-cluster.mjs'
 import { eventually } from './eventually.js'
 import { get, put } from './http-client.js'
+import { prefixInRange } from './range-keys.js'
 import { startCluster } from './scratch.js'
 
 /** Lagging and damaged replicas are repaired from their peers automatically. */
@@ -86,7 +87,7 @@ test('a node that fell behind the retained log catches up by snapshot, under loa
 test('replicas with a damaged log are replaced under new ids, without data loss', async () => {
   const cluster = await startCluster({ initialRanges: 8 })
   const [first, second, damaged] = cluster.nodes as [NodeProcess, NodeProcess, NodeProcess]
-  for (let i = 0; i < 64; i++) await put(first.url, `${(i % 16).toString(16)}${i}`, `value ${i}`)
+  for (let i = 0; i < 64; i++) await put(first.url, `${prefixInRange(i)}${i}`, `value ${i}`)
   const before = await untilHealthy(first)
   await damaged.kill()
   // Corrupt a batch in the middle. The batches after it prove that this is not a torn tail.
@@ -114,7 +115,7 @@ test('replicas with a damaged log are replaced under new ids, without data loss'
   await untilHealthy(first)
   await second.kill()
   for (let i = 0; i < 64; i++) {
-    const key = `${(i % 16).toString(16)}${i}`
+    const key = `${prefixInRange(i)}${i}`
     await eventually(`the value of ${key}`, async () => (await get(damaged.url, key)) === `value ${i}`, 10_000)
   }
 })
@@ -122,9 +123,9 @@ test('replicas with a damaged log are replaced under new ids, without data loss'
 test('comparing hashes detects a replica that lost a key, and it is replaced', async () => {
   const cluster = await startCluster({ initialRanges: 4 })
   const [first, , victim] = cluster.nodes as [NodeProcess, NodeProcess, NodeProcess]
-  for (let i = 0; i < 16; i++) await put(first.url, `${i.toString(16)}-key`, `value ${i}`)
+  for (let i = 0; i < 16; i++) await put(first.url, `${prefixInRange(i)}-key`, `value ${i}`)
   const before = await untilHealthy(first)
-  const { rangeId } = (await rangeOf(first, '7-key'))!
+  const { rangeId } = (await rangeOf(first, `${prefixInRange(7)}-key`))!
   const hashes = async (): Promise<Set<string | null>> => {
     const { ranges } = (await first.json(`/v1/admin/hash?range=${rangeId}`)) as Hashes
     return new Set(ranges[0]!.replicas.map(({ hash }) => hash))
@@ -134,7 +135,7 @@ test('comparing hashes detects a replica that lost a key, and it is replaced', a
   // A graceful stop flushes the state, so replaying the log cannot restore the key.
   await victim.stop()
   const database = new ClassicLevel(join(victim.dataPath, 'state'))
-  const key = 'ddefault\x007-key'
+  const key = `ddefault\x00${prefixInRange(7)}-key`
   expect(await database.get(key)).toBeDefined()
   await database.del(key, { sync: true })
   await database.close()
@@ -152,7 +153,7 @@ test('comparing hashes detects a replica that lost a key, and it is replaced', a
   const wrong = await idOnVictim(before)
   await eventually('another replica in its place', async () => (await idOnVictim(await untilHealthy(first))) !== wrong)
   expect((await hashes()).size).toBe(1)
-  expect(await get(victim.url, '7-key')).toBe('value 7')
+  expect(await get(victim.url, `${prefixInRange(7)}-key`)).toBe('value 7')
 })
 
 async function rangeOf(node: NodeProcess, key: string): Promise<RangeList['ranges'][number] | undefined> {

@@ -3,6 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach } from 'vitest'
 import { freePorts, LocalCluster, NodeProcess } from '../tools/local-cluster.mjs'
+import { INITIAL_RANGES } from './range-keys.js'
 
 /**
  * Creates nodes and directories that are removed after the test. If the test fails, the end of each
@@ -42,7 +43,11 @@ const LINES_SHOWN = 40
 
 /** Creates a cluster without starting it. */
 export async function newCluster(options: { nodes?: number; initialRanges?: number } = {}): Promise<LocalCluster> {
-  const cluster = await LocalCluster.create({ directory: scratchDirectory(), ...options })
+  const cluster = await LocalCluster.create({
+    directory: scratchDirectory(),
+    initialRanges: INITIAL_RANGES,
+    ...options,
+  })
   afterTest(() => cluster.close())
   return cluster
 }

@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { expect } from 'vitest'
 import { LocalCluster, type NodeProcess } from '../tools/local-cluster.mjs'
 import { get, put } from './http-client.js'
+import { INITIAL_RANGES } from './range-keys.js'
 
 /** A node that several tests attack. After each, it must still serve and hold no stray keys. */
 export class UnharmedNode {
@@ -20,7 +21,7 @@ export class UnharmedNode {
   }
 
   async start(): Promise<void> {
-    this.#cluster = await LocalCluster.create({ directory: this.#directory, nodes: 1 })
+    this.#cluster = await LocalCluster.create({ directory: this.#directory, nodes: 1, initialRanges: INITIAL_RANGES })
     await this.#cluster.start()
     this.#pid = this.process.pid
   }

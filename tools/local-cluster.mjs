@@ -196,14 +196,12 @@ export class LocalCluster {
    * @param {{ directory: string, nodes?: number, initialRanges?: number, flags?: readonly string[],
    *   runtimeFlags?: readonly string[], bin?: string }} options
    */
-  static async create({ directory, nodes: count = 3, initialRanges = 16, flags = [], runtimeFlags = [], bin }) {
+  static async create({ directory, nodes: count = 3, initialRanges, flags = [], runtimeFlags = [], bin }) {
     const ports = await freePorts(2 * count)
+    const ranges = initialRanges === undefined ? [] : ['--initial-ranges', `${initialRanges}`]
     const founder = `127.0.0.1:${ports[1]}`
     const nodes = Array.from({ length: count }, (_, i) => {
-      const founding =
-        i === 0
-          ? ['--init', '--initial-nodes', `${count}`, '--initial-ranges', `${initialRanges}`]
-          : ['--join', founder]
+      const founding = i === 0 ? ['--init', '--initial-nodes', `${count}`, ...ranges] : ['--join', founder]
       const [httpPort, peerPort] = ports.slice(2 * i)
       if (httpPort === undefined || peerPort === undefined) throw new Error('too few ports')
       const place = { name: `node-${i + 1}`, directory, httpPort, peerPort }

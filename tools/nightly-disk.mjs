@@ -5,6 +5,7 @@ import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
+import { keyAtFraction } from '@cordillera/ranges'
 import { injectIntoLog, SmallDisk, whyNoTracing } from './disk-faults.mjs'
 import { LocalCluster } from './local-cluster.mjs'
 
@@ -66,7 +67,8 @@ class Trial {
   /** Writes 16 keys across the key space. @param {number} through the index of the gateway */
   async put(through) {
     const results = []
-    for (let i = 0; i < 16; i++) results.push(await this.putOne(through, `${i.toString(16)}-${this.written++ % 50}`))
+    for (let i = 0; i < 16; i++)
+      results.push(await this.putOne(through, `${keyAtFraction(i / 16)}-${this.written++ % 50}`))
     return {
       statuses: new Set(results.map(({ status }) => status)),
       slowestMs: Math.max(...results.map(({ ms }) => ms)),
@@ -273,7 +275,7 @@ async function disksFullOfValues(trial) {
   /** @type {string[]} */
   const keys = []
   const write = async (/** @type {number} */ i) => {
-    const key = `${(i % 16).toString(16)}-${i}`
+    const key = `${keyAtFraction((i % 16) / 16)}-${i}`
     const { status } = await trial.request(i % 3, 'PUT', key, value)
     // Writes with an unknown outcome may exist as well.
     if (status !== 507) keys.push(key)

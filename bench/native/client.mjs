@@ -27,7 +27,7 @@ serveJobs({
   async open({ addresses, count, library = 'cordillera' }) {
     const { connect } = await import(library)
     db = connect(addresses, { valueEncoding: 'buffer' })
-    keys = Array.from({ length: count }, (_, i) => KEY_KINDS.hex(i)).sort()
+    keys = Array.from({ length: count }, (_, i) => KEY_KINDS.even(i)).sort()
     for (let at = 0; at < count; at += 1_000) {
       await db.batch(keys.slice(at, at + 1_000).map((key) => ({ type: 'put', key, value: anyOf(VALUES) })))
     }

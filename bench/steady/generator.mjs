@@ -23,7 +23,7 @@ class Generator {
 
   constructor({ addresses, connections, keys, valueBytes }, onConnected) {
     let missing = connections
-    this.#paths = Array.from({ length: keys }, (_, i) => `/v1/kv/${KEY_KINDS.hex(i)}`)
+    this.#paths = Array.from({ length: keys }, (_, i) => `/v1/kv/${KEY_KINDS.even(i)}`)
     this.#values = Array.from({ length: VALUES }, () => randomBytes(valueBytes))
     this.#connections = Array.from({ length: connections }, (_, i) => {
       return new PutConnection({

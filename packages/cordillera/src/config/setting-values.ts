@@ -12,7 +12,7 @@ export const startSettings = {
   clusterSecretFile: optional('FILE', 'file with the shared secret; required beyond loopback', parsePath),
   init: toggle('found a cluster; ignored if the directory has data'),
   initialNodes: optional('N', 'with --init: size of the new cluster (1)', integer(1, 100)),
-  initialRanges: optional('N', 'number of ranges of a new cluster (16)', integer(1, 10_000)),
+  initialRanges: optional('N', 'number of ranges of a new cluster (1)', integer(1, 10_000)),
   join: optional('H:P,…', 'peer addresses of a cluster to join; list all nodes to found one', listOf(parseAddress)),
   locality: withDefault('k=v,…', 'failure domains, outermost first: region=a,zone=b', parseLocality, ''),
   diskReserveMib: withDefault('MIB', 'refuse puts below this much free space (256)', integer(0, 1_048_576), '256'),

@@ -150,7 +150,7 @@ describe('start', () => {
     expect(config({ data: '/d', init: true }).founding).toEqual({
       kind: 'init',
       nodes: 1,
-      ranges: 16,
+      ranges: 1,
       evidence: 'none',
       listenMs: 0,
       addresses: [],

@@ -24,7 +24,7 @@ export interface StartConfig {
 }
 
 const INITIAL_NODES = 1
-const INITIAL_RANGES = 16
+const INITIAL_RANGES = 1
 /**
  * How long a founder listens for an existing cluster: twice the time that members take to contact a
  * missing node. Skipped on loopback, where no other machine can have been a member.

@@ -24,7 +24,7 @@ export interface MemberOptions {
   readonly init?: boolean | undefined
   /** With `init`: the number of nodes to wait for. Defaults to 1. */
   readonly initialNodes?: number | undefined
-  /** Number of ranges in a new cluster. Defaults to 16. */
+  /** Number of ranges in a new cluster. Defaults to 1. Ranges split as they need to. */
   readonly initialRanges?: number | undefined
   /** Peer addresses of the cluster to join. */
   readonly join?: readonly string[] | undefined

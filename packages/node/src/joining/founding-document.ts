@@ -54,15 +54,24 @@ export function foundingDocument(clusterId: string, nodes: readonly FoundingNode
   const nodeIds = nodes.map(({ nodeId }) => nodeId)
   const placement = initialPlacement({ rangeIds, nodes: nodeIds, replicas: effectiveReplicas(REPLICAS, nodes.length) })
   placement.get(SYSTEM_RANGE_ID)!.push(...extraSystemNodes(nodeIds, placement.get(SYSTEM_RANGE_ID)!))
+  const places = alternateLeaders([...placement.values()])
   let replicaId: ReplicaId = 0
   const descriptors = spans.map(({ start, end }, i): Descriptor => {
     const rangeId = rangeIds[i]!
-    const replicas = placement
-      .get(rangeId)!
-      .map((nodeId) => ({ replicaId: ++replicaId, nodeId, type: 'voter' as const }))
+    const replicas = places[i]!.map((nodeId) => ({ replicaId: ++replicaId, nodeId, type: 'voter' as const }))
     return { rangeId, start, end, epoch: { version: 1, confVersion: 1 }, replicas }
   })
   return { clusterId, nodes, descriptors }
+}
+
+/**
+ * Reorders lists of nodes so that their leaders take turns, and keeps the first list in place. An
+ * application's keys often fill only a few neighbouring ranges.
+ */
+function alternateLeaders(places: readonly NodeId[][]): NodeId[][] {
+  const leaders = [...new Set(places.map(([leader]) => leader))]
+  const byLeader = leaders.map((leader) => places.filter(([first]) => first === leader))
+  return places.flatMap((_, turn) => byLeader.flatMap((led) => led.slice(turn, turn + 1)))
 }
 
 /** The system range may have more replicas than the others. */

@@ -3,29 +3,45 @@ import type { Span } from '../descriptors/descriptor.js'
 import { DEFAULT_KEYSPACE, keyspacePrefix, SYSTEM_SPAN } from './keyspace.js'
 
 const INITIAL_RANGES_MAX = 65_536
-
-const PRECISION = 4096
+const KEY_CHARS = 4
+const HEX_DIGITS = '0123456789abcdef'
+const LETTERS = 'abcdefghijklmnopqrstuvwxyz'
 
 /**
  * The spans of a new cluster's ranges, which cover everything after the system range.
  *
- * Boundaries divide the hex keys of the default keyspace evenly: 16 spans are cut at `1` to `f`.
- * They use the fewest digits that make the division exact, or accurate to 1/4096 of a range.
+ * No keys exist yet, so the boundaries are a guess that suits numbers, hashes and lowercase words
+ * in the default keyspace. Eight spans are cut at `4`, `8`, `c`, `g`, `l`, `q` and `v`.
  */
 export function initialSpans(count: number): Span[] {
   assert(Number.isInteger(count) && count >= 1 && count <= INITIAL_RANGES_MAX, 'the number of initial ranges is valid')
-  let digits = 1
-  while (16 ** digits % count !== 0 && 16 ** digits < count * PRECISION) digits++
-  const cells = 16 ** digits
   const prefix = keyspacePrefix(DEFAULT_KEYSPACE)
   const spans: Span[] = []
   let start: string = SYSTEM_SPAN.end
   for (let i = 1; i < count; i++) {
-    const cell = Math.floor((i * cells) / count)
-    const end = prefix + cell.toString(16).padStart(digits, '0')
+    const padding = i / count < 0.5 ? /0+$/ : /a+$/
+    const end = prefix + keyAtFraction(i / count).replace(padding, '')
     spans.push({ start, end })
     start = end
   }
   spans.push({ start, end: null })
   return spans
+}
+
+/**
+ * Maps `[0, 1)` in order to the keys that initial ranges divide evenly. The lower half becomes
+ * `0000` to `ffff`, and the upper half `gaaa` to `zzzz`.
+ */
+export function keyAtFraction(fraction: number): string {
+  return fraction < 0.5 ? spell(2 * fraction, HEX_DIGITS, '0') : spell(2 * fraction - 1, LETTERS, 'g')
+}
+
+/** The word at a fraction of all words that start with `first` or a later character. */
+function spell(fraction: number, alphabet: string, first: string): string {
+  const base = alphabet.length
+  const skipped = alphabet.indexOf(first) * base ** (KEY_CHARS - 1)
+  const index = skipped + Math.floor(fraction * (base ** KEY_CHARS - skipped))
+  let word = ''
+  for (let place = KEY_CHARS - 1; place >= 0; place--) word += alphabet[Math.floor(index / base ** place) % base]
+  return word
 }

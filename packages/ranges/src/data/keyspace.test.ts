@@ -1,7 +1,7 @@
 import { InvariantViolation } from '@cordillera/base'
 import { describe, expect, it } from 'vitest'
 import { spanContains } from '../descriptors/descriptor.js'
-import { initialSpans } from './initial-spans.js'
+import { initialSpans, keyAtFraction } from './initial-spans.js'
 import { isKeyspaceName, keyspacePrefix, keyspaceSpan, SYSTEM_SPAN, splitKeyspace, systemKey } from './keyspace.js'
 
 describe('keyspaces', () => {
@@ -81,20 +81,19 @@ describe('initial spans', () => {
     }
   })
 
-  it('are cut at single hex digits when there are 16', () => {
-    const starts = initialSpans(16).map(({ start }) => start)
-    expect(starts).toEqual(['\x01', ...Array.from('123456789abcdef', (digit) => `default\x00${digit}`)])
+  it('are cut at digits and letters', () => {
+    const starts = initialSpans(8).map(({ start }) => start)
+    expect(starts).toEqual(['\x01', ...Array.from('48cglqv', (char) => `default\x00${char}`)])
   })
 
-  it('divide hex keys evenly', () => {
-    for (const count of [3, 10, 1000]) {
-      const starts = initialSpans(count).slice(1)
-      const digits = starts[0]!.start.length - 'default\x00'.length
-      starts.forEach(({ start }, i) => {
-        expect(start.length).toBe('default\x00'.length + digits)
-        const fraction = Number.parseInt(start.slice('default\x00'.length), 16) / 16 ** digits
-        expect(Math.abs(fraction - (i + 1) / count)).toBeLessThan(1 / count / 1000)
-      })
+  it('each contain the keys at their fractions', () => {
+    for (const count of [3, 10, 16, 1000]) {
+      const spans = initialSpans(count)
+      const indexAt = (fraction: number) => {
+        const key = `default\x00${keyAtFraction(fraction)}`
+        return spans.findLastIndex(({ start }) => start <= key)
+      }
+      for (let i = 0; i < count; i++) expect([indexAt(i / count), indexAt((i + 0.9) / count)]).toEqual([i, i])
     }
   })
 

@@ -1,11 +1,10 @@
 import { CordilleraError, type NodeId, type Random, type RangeId } from '@cordillera/base'
 import type { CordilleraNode } from '@cordillera/node'
-import { type Descriptor, keyspacePrefix, SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { type Descriptor, keyAtFraction, keyspacePrefix, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
 import { oneOf } from '../random-choice.js'
 import type { COMMANDS } from '../seed-options.js'
-import { hexFraction } from '../workloads/requests.js'
 
 type Command = (typeof COMMANDS)[number]
 
@@ -92,7 +91,7 @@ export class Commands {
   #split({ rangeId, epoch }: Descriptor, random: Random): string | undefined {
     const ranges = new Set(this.#cluster.machines.flatMap(({ descriptors }) => descriptors.map((one) => one.rangeId)))
     if (rangeId === SYSTEM_RANGE_ID || ranges.size >= RANGES_MAX) return undefined
-    const key = keyspacePrefix('default') + hexFraction(random.below(1_000) / 1_000)
+    const key = keyspacePrefix('default') + keyAtFraction(random.below(1_000) / 1_000)
     let rightId: RangeId | undefined
     this.#attempt(rangeName(rangeId), async (node) => {
       rightId ??= await node.operations.rangeIds.allocate()

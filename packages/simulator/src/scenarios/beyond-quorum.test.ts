@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { SeededRandom } from '@cordillera/base'
-import { keyspacePrefix } from '@cordillera/ranges'
+import { keyAtFraction, keyspacePrefix } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
@@ -8,7 +8,7 @@ import { turnsOfNode } from '../testing/turns-of-node.js'
 
 /** A range with a damaged majority may have lost acknowledged writes, so it must stop. */
 const RANGES = 3
-const KEYS = Array.from({ length: 12 }, (_, i) => `${keyspacePrefix('default')}${i.toString(16)}`)
+const KEYS = Array.from({ length: 12 }, (_, i) => `${keyspacePrefix('default')}${keyAtFraction(i / 12)}`)
 
 /** Resolves with the value read, `written`, or an error code. */
 function attempt(simulated: SimulatedCluster, machine: SimulatedNode, key: string, value?: string): Promise<string> {

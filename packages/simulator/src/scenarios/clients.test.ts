@@ -92,7 +92,7 @@ function until<T>(promise: Promise<T>): Promise<T> {
 }
 
 /** One key in each range. */
-const KEYS = ['0', '5', '9', 'e'].map((key) => `default\x00${key}`)
+const KEYS = ['0', '9', 'h', 'u'].map((key) => `default\x00${key}`)
 
 async function took(promise: Promise<unknown>): Promise<number> {
   const sinceMs = cluster.clock.now()
@@ -111,8 +111,8 @@ describe('a client', () => {
     const mutations = KEYS.map((key) => ({ kind: 'put', key, value: Buffer.from('third') }) as const)
     const write = client.core.router.transactions.write(mutations, cluster.clock.now() + 5_000)
     expect(await took(write)).toBeLessThan(150)
-    expect(await until(client.scan(await snapshot))).toEqual(['0=second', '5=first', '9=first', 'e=first'])
-    expect(await until(client.scan(0))).toEqual(['0=third', '5=third', '9=third', 'e=third'])
+    expect(await until(client.scan(await snapshot))).toEqual(['0=second', '9=first', 'h=first', 'u=first'])
+    expect(await until(client.scan(0))).toEqual(['0=third', '9=third', 'h=third', 'u=third'])
     expect(cluster.failures).toEqual([])
   })
 

@@ -1,17 +1,16 @@
 import { Buffer } from 'node:buffer'
-import { keyspacePrefix, type Mutation } from '@cordillera/ranges'
+import { keyAtFraction, keyspacePrefix, type Mutation } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
 import { turnsOfNode } from '../testing/turns-of-node.js'
-import { hexFraction } from '../workloads/requests.js'
 
 /**
  * Partial partitions in which all nodes stay connected through others (failures 7 and 41 in
  * test/README.md). Every range must accept writes through every node.
  */
 const RANGES = 6
-const KEYS = Array.from({ length: RANGES }, (_, i) => `${keyspacePrefix('default')}${hexFraction(i / RANGES)}key`)
+const KEYS = Array.from({ length: RANGES }, (_, i) => `${keyspacePrefix('default')}${keyAtFraction(i / RANGES)}key`)
 /** Time to notice a silent link and find another route. */
 const FOUND_MS = 4_000
 

@@ -1,16 +1,15 @@
 import { Buffer } from 'node:buffer'
 import { SeededRandom } from '@cordillera/base'
-import { keyspacePrefix } from '@cordillera/ranges'
+import { keyAtFraction, keyspacePrefix } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import { turnsOfNode } from '../testing/turns-of-node.js'
-import { hexFraction } from '../workloads/requests.js'
 
 /**
  * A state database is damaged while its node is down. The node keeps its id, its replicas are
  * replaced from their peers, and no acknowledged value is lost.
  */
-const KEYS = Array.from({ length: 40 }, (_, i) => `${keyspacePrefix('default')}${hexFraction(i / 40)}row`)
+const KEYS = Array.from({ length: 40 }, (_, i) => `${keyspacePrefix('default')}${keyAtFraction(i / 40)}row`)
 
 async function founded(nodes: number): Promise<SimulatedCluster> {
   const cluster = new SimulatedCluster({ seed: 5, runTurns: turnsOfNode, ranges: 3, nodes })

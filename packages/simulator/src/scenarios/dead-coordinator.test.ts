@@ -10,8 +10,8 @@ const BOUND_MS = 5_000
 const value = Buffer.from('of a dead one')
 
 test.for([
-  ['pending', '1', 'e'],
-  ['staged', '1', 'e'],
+  ['pending', '1', 'u'],
+  ['staged', '1', 'u'],
   // Both keys are in the record's range, so no other range asks for the record.
   ['staged', '1', '2'],
 ] as const)(

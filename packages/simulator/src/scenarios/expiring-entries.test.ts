@@ -1,12 +1,11 @@
 import { Buffer } from 'node:buffer'
 import type { Version } from '@cordillera/base'
-import { keyspacePrefix, SYSTEM_RANGE_ID, type WriteGuard } from '@cordillera/ranges'
+import { keyAtFraction, keyspacePrefix, SYSTEM_RANGE_ID, type WriteGuard } from '@cordillera/ranges'
 import { beforeEach, expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import { turnsOfNode } from '../testing/turns-of-node.js'
-import { hexFraction } from '../workloads/requests.js'
 
-const KEYS = Array.from({ length: 24 }, (_, i) => `${keyspacePrefix('default')}${hexFraction((i + 0.5) / 24)}`)
+const KEYS = Array.from({ length: 24 }, (_, i) => `${keyspacePrefix('default')}${keyAtFraction((i + 0.5) / 24)}`)
 const SPAN = { start: KEYS[0]!, end: keyspacePrefix('default').replace('\0', '\x01') }
 
 let cluster: SimulatedCluster

@@ -30,7 +30,7 @@ test('a node can join a grown cluster through a follower of the system range', a
   for (const { node } of machines) {
     expect((await cluster.settle(node!.nodes(), 20_000)).map((one) => one.nodeId)).toContain(nodeId)
   }
-  for (const name of ['0', '4', '8', 'c']) {
+  for (const name of ['0', '8', 'g', 'q']) {
     const key = `${keyspacePrefix('default')}${name}`
     const written = new Promise<void>((resolve, reject) => {
       fourth.node!.router.put(key, Buffer.from('v'), clock.now() + 5_000, (error) =>

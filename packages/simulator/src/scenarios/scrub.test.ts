@@ -1,17 +1,16 @@
 import { Buffer } from 'node:buffer'
-import { keyspacePrefix } from '@cordillera/ranges'
+import { keyAtFraction, keyspacePrefix } from '@cordillera/ranges'
 import { beforeEach, expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
 import { turnsOfNode } from '../testing/turns-of-node.js'
-import { hexFraction } from '../workloads/requests.js'
 
 /**
  * A state database silently loses rows (failure 28 in test/README.md). The scrub quarantines the
  * replica that differs from the majority, and the cluster replaces it.
  */
 const RANGES = 3
-const keyOf = (name: string): string => `${keyspacePrefix('default')}${hexFraction(0.5)}${name}`
+const keyOf = (name: string): string => `${keyspacePrefix('default')}${keyAtFraction(0.5)}${name}`
 const KEYS = Array.from({ length: 40 }, (_, i) => keyOf(`row-${i}`))
 const [LOST, OTHER] = [KEYS[7]!, KEYS[8]!]
 

@@ -1,9 +1,8 @@
 import { Buffer } from 'node:buffer'
-import { keyspacePrefix } from '@cordillera/ranges'
+import { keyAtFraction, keyspacePrefix } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import { turnsOfNode } from '../testing/turns-of-node.js'
-import { hexFraction } from '../workloads/requests.js'
 
 /** Heartbeats must never wait for a whole snapshot (failure 31 in test/README.md). */
 const RANGES = 4
@@ -31,7 +30,7 @@ test('snapshots over a slow link cause no elections or disconnects', async () =>
   third!.crash('killed')
   await until(() => first!.node?.isReady() === true && second!.node?.isReady() === true, 10_000)
   for (let i = 0; i < VALUES; i++) {
-    const key = `${keyspacePrefix('default')}${hexFraction(i / VALUES)}`
+    const key = `${keyspacePrefix('default')}${keyAtFraction(i / VALUES)}`
     const written = new Promise<string>((resolve) => {
       first!.node!.router.put(key, Buffer.alloc(VALUE_BYTES, i), clock.now() + 5_000, (error) =>
         resolve(error?.code ?? 'ok'),

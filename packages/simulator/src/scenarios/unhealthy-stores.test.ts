@@ -1,17 +1,16 @@
 import { Buffer } from 'node:buffer'
-import { keyspacePrefix } from '@cordillera/ranges'
+import { keyAtFraction, keyspacePrefix } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
 import { turnsOfNode } from '../testing/turns-of-node.js'
-import { hexFraction } from '../workloads/requests.js'
 
 /**
  * Slow, stalled and full disks (failures 23 and 24 in test/README.md). Writes continue while a
  * quorum is healthy. Leaderships leave a bad store and return when it recovers, without flapping.
  */
 const RANGES = 6
-const KEYS = Array.from({ length: RANGES }, (_, i) => `${keyspacePrefix('default')}${hexFraction(i / RANGES)}key`)
+const KEYS = Array.from({ length: RANGES }, (_, i) => `${keyspacePrefix('default')}${keyAtFraction(i / RANGES)}key`)
 
 class World {
   readonly cluster: SimulatedCluster

@@ -2,6 +2,7 @@ import { Buffer } from 'node:buffer'
 import type { CordilleraError, Version } from '@cordillera/base'
 import type { CordilleraNode } from '@cordillera/node'
 import type { Mutation } from '@cordillera/ranges'
+import { keyAtFraction } from '@cordillera/ranges'
 import { wrongSum } from '../checkers/invariants.js'
 import { checkLinearizable } from '../checkers/linearizability.js'
 import type { Operation } from '../checkers/operation.js'
@@ -9,7 +10,7 @@ import type { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
 import { oneOf, sample } from '../random-choice.js'
 import { ClientGroup } from './client-group.js'
-import { FULL_SCAN, get, hexFraction, PREFIX, put, seenOf } from './requests.js'
+import { FULL_SCAN, get, PREFIX, put, seenOf } from './requests.js'
 
 export interface BankOptions {
   readonly clients: number
@@ -44,7 +45,7 @@ export class Bank extends ClientGroup {
     this.#options = options
     this.#keys = Array.from(
       { length: options.accounts },
-      (_, i) => `${hexFraction((i + 0.5) / options.accounts)}-account`,
+      (_, i) => `${keyAtFraction((i + 0.5) / options.accounts)}-account`,
     )
   }
 

@@ -2,11 +2,12 @@ import { Buffer } from 'node:buffer'
 import { CordilleraError, type Key, type Version } from '@cordillera/base'
 import type { CordilleraNode } from '@cordillera/node'
 import type { WriteGuard } from '@cordillera/ranges'
+import { keyAtFraction } from '@cordillera/ranges'
 import { checkCounter, checkSnapshot } from '../checkers/invariants.js'
 import { checkPage } from '../checkers/scan-page.js'
 import type { SimulatedCluster } from '../environment/simulated-cluster.js'
 import { ClientGroup } from './client-group.js'
-import { FULL_SCAN, get, hexFraction, PREFIX, put, type Seen } from './requests.js'
+import { FULL_SCAN, get, PREFIX, put, type Seen } from './requests.js'
 
 /** Think time. Shorter pauses mean more operations and therefore slower runs. */
 const PAUSE_MS_MAX = 150
@@ -35,8 +36,8 @@ export class InvariantClients extends ClientGroup {
 
   constructor(cluster: SimulatedCluster, ranges: number) {
     super(cluster)
-    this.#keys = Array.from({ length: ranges }, (_, i) => `${PREFIX}${hexFraction((i + 0.5) / ranges)}round`)
-    this.#counterKey = `${PREFIX}${hexFraction(0.7)}counter`
+    this.#keys = Array.from({ length: ranges }, (_, i) => `${PREFIX}${keyAtFraction((i + 0.5) / ranges)}round`)
+    this.#counterKey = `${PREFIX}${keyAtFraction(0.7)}counter`
     this.#acknowledged = this.#keys.map(() => 0)
   }
 

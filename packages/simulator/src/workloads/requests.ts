@@ -21,13 +21,6 @@ export const FULL_SCAN = {
   at: 0,
 }
 
-/** Returns the key at a fraction of the hex space that the initial ranges divide evenly. */
-export function hexFraction(fraction: number): string {
-  return Math.floor(fraction * 0x10000)
-    .toString(16)
-    .padStart(4, '0')
-}
-
 export function seenOf(found: VersionedValue | undefined): Seen {
   return { version: found?.version ?? 0, value: found === undefined ? null : Buffer.from(found.value).toString() }
 }

@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { CordilleraError, type Key, type Version } from '@cordillera/base'
 import type { CordilleraNode } from '@cordillera/node'
-import { keyspacePrefix, type Mutation, type VersionedValue } from '@cordillera/ranges'
+import { keyAtFraction, keyspacePrefix, type Mutation, type VersionedValue } from '@cordillera/ranges'
 import { type Isolation, runTransaction, type TransactionHost, type TransactionView } from '@cordillera/router'
 import { wrongSum } from '../checkers/invariants.js'
 import { checkTransactions, type RecordedTransaction } from '../checkers/transaction-checker.js'
@@ -10,7 +10,7 @@ import type { SimulatedNode } from '../environment/simulated-node.js'
 import { sample } from '../random-choice.js'
 import { type BankOptions, balanceOf, OPENING_BALANCE } from './bank.js'
 import { ClientGroup } from './client-group.js'
-import { FULL_SCAN, hexFraction, PREFIX } from './requests.js'
+import { FULL_SCAN, PREFIX } from './requests.js'
 
 const THINK_MS_MAX = 200
 /** Keeps the receipts within the single page that the final check reads. */
@@ -182,7 +182,7 @@ export class TransactionClients extends ClientGroup {
 
   #begin(at: Version, isolation: RecordedTransaction['isolation']): Attempt {
     const name = `#${this.#attempts.length + 1}`
-    const receipt = `${RECEIPTS}${hexFraction(this.random.below(1_000) / 1_000)}${name}`
+    const receipt = `${RECEIPTS}${keyAtFraction(this.random.below(1_000) / 1_000)}${name}`
     const attempt = { name, isolation, at, receipt, seen: new Map(), wrote: new Map(), reported: 0 }
     this.#attempts.push(attempt)
     return attempt
@@ -244,7 +244,7 @@ export class TransactionClients extends ClientGroup {
 }
 
 function keyAt(fraction: number, name: string): Key {
-  return `${PREFIX}${hexFraction(fraction)}${name}`
+  return `${PREFIX}${keyAtFraction(fraction)}${name}`
 }
 
 function setBalance({ wrote, name }: Attempt, key: Key, balance: number): void {

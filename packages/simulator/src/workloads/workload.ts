@@ -2,6 +2,7 @@ import { Buffer } from 'node:buffer'
 import type { CordilleraError, Key, Version } from '@cordillera/base'
 import type { CordilleraNode } from '@cordillera/node'
 import type { ScanResult } from '@cordillera/ranges'
+import { keyAtFraction } from '@cordillera/ranges'
 import { checkLinearizable } from '../checkers/linearizability.js'
 import type { Operation } from '../checkers/operation.js'
 import { checkPage, isCovered } from '../checkers/scan-page.js'
@@ -9,7 +10,7 @@ import type { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
 import { oneOf } from '../random-choice.js'
 import { ClientGroup } from './client-group.js'
-import { FULL_SCAN, hexFraction, PREFIX, type Seen, seenOf } from './requests.js'
+import { FULL_SCAN, PREFIX, type Seen, seenOf } from './requests.js'
 
 export interface WorkloadOptions {
   readonly clients: number
@@ -61,7 +62,7 @@ export class Workload extends ClientGroup {
   constructor(cluster: SimulatedCluster, options: WorkloadOptions) {
     super(cluster)
     this.#options = options
-    this.#keys = Array.from({ length: options.keys }, (_, i) => hexFraction(i / options.keys))
+    this.#keys = Array.from({ length: options.keys }, (_, i) => keyAtFraction(i / options.keys))
   }
 
   start(): void {
