@@ -39,7 +39,7 @@ test('--init and --join do not change an existing identity', async () => {
 
   const starts = [
     { flags: ['--init', '--initial-nodes', '3', '--initial-ranges', '4'], event: 'init-ignored' },
-    { flags: ['--join', other.nodes[0]!.peerAddress], event: 'join-names-addresses-only' },
+    { flags: ['--join', other.nodes[0]!.peerAddress], event: 'join-ignored' },
     { flags: [], event: 'starting' },
   ]
   for (const { flags, event } of starts) {

@@ -99,9 +99,9 @@ test('replicas with a damaged log are replaced under new ids, without data loss'
   writeFileSync(join(logs, name!), bytes)
   damaged.start()
   await damaged.waitUntilReady()
-  expect(damaged.log(1e6)).toContain('"event":"replica-silenced"')
+  expect(damaged.log(1e6)).toContain('"event":"replica-quarantined"')
   const after = await untilHealthy(first)
-  await eventually('no quarantined replica', async () => (await metric(damaged, 'silenced_replicas')) === 0)
+  await eventually('no quarantined replica', async () => (await metric(damaged, 'replicas_quarantined')) === 0)
   const idsOf = ({ ranges }: RangeList): number[] =>
     ranges.flatMap(({ replicas }) => replicas.map((one) => one.replicaId))
   const fresh = idsOf(after).filter((id) => !idsOf(before).includes(id))

@@ -42,6 +42,9 @@ import { createFoundingReplicas } from './joining/founding-replicas.js'
 import type { NodeAddress } from './joining/join-messages.js'
 import { NodeMembership } from './joining/node-membership.js'
 import { PeerFile } from './joining/peer-file.js'
+import { type NodeMetrics, readMetrics } from './metrics/metric-list.js'
+import { ReplicaCensus } from './metrics/replica-census.js'
+import { StoreSizes } from './metrics/store-sizes.js'
 import { nodeRangeCall } from './node-range-call.js'
 import { ReplicatedIndexes } from './replicated-indexes.js'
 import type { ClusterInfo, NodeInfo, RangeInfo } from './status/admin.js'
@@ -53,7 +56,6 @@ import {
   selectDescriptors,
 } from './status/cluster-view.js'
 import { LatencyWindow } from './status/latency-window.js'
-import { type NodeMetrics, takeMetrics } from './status/metrics.js'
 import { NodeReports } from './status/node-reports.js'
 import { whyUnready } from './status/readiness.js'
 import { ServedRanges } from './status/served-ranges.js'
@@ -100,6 +102,7 @@ export class CordilleraNode {
   /** From the placement driver's last heartbeat reply. */
   #membership = 'member'
   readonly #storeGossip: StoreGossip
+  readonly #census: ReplicaCensus
   readonly #space: SpaceMeter
   readonly #load: LoadMeter
   readonly #sweeps = new SweepPace()
@@ -263,7 +266,13 @@ export class CordilleraNode {
       version: config.version,
       membership: () => (this.#phase === 'draining' ? 'draining' : this.#membership),
     })
-    this.metrics = () => takeMetrics({ ...core, log, timestamps: this.#timestamps })
+    this.#census = new ReplicaCensus(core)
+    const sizes = new StoreSizes({ disk: ports.logDisk, state, logger })
+    const sources = { ...core, log, sizes, timestamps: this.#timestamps, scrub: operations.scrub }
+    this.metrics = () => {
+      void sizes.refresh()
+      return readMetrics({ census: this.#census.count(), ...sources })
+    }
     calls.handle(DRAINING, (_, from) => void replicas.leaderships.drainingNodes.add(from))
   }
 
@@ -343,7 +352,7 @@ export class CordilleraNode {
       nodeId,
       incarnation,
       replicas: this.#replicas.size,
-      silenced: this.#replicas.registry.quarantined.size,
+      quarantined: this.#replicas.registry.quarantined.size,
     })
   }
 
@@ -405,6 +414,7 @@ export class CordilleraNode {
     const isSweep = this.#sweeps.isDue(this.#replicas.size)
     this.#load.sample(isSweep ? this.#replicas.replicas() : this.#replicas.awake(), isSweep)
     this.#heartbeats.onSecond(isSweep)
+    this.#census.onSecond()
     this.#replicatedIndexes.onSecond()
     this.#served.onSecond()
     this.vitals.onSecond()

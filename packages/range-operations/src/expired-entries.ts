@@ -36,7 +36,7 @@ export class ExpiredEntries {
     if (state.earliestExpiry > now && !hasRecords) return
     this.#isBusy = true
     this.#collect(hasRecords)
-      .catch((error) => logger.debug('expired-entries-left', { error: String(error) }))
+      .catch((error) => logger.debug('expired-entries-not-deleted', { error: String(error) }))
       .finally(() => {
         this.#isBusy = false
         this.#nextMs = clock.now() + EXPIRY_SCAN_INTERVAL_MS

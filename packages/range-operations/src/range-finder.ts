@@ -80,7 +80,7 @@ export class RangeFinder {
     if (now - (this.#searchedAt.get(rangeId) ?? Number.NEGATIVE_INFINITY) < RANGE_SEARCH_INTERVAL_MS) return
     this.#searchedAt.set(rangeId, now)
     this.#search(rangeId, nodes()).catch((error) => {
-      logger.error('range-not-looked-for', { rangeId, error: String(error) })
+      logger.error('range-lookup-failed', { rangeId, error: String(error) })
     })
   }
 
@@ -115,7 +115,7 @@ export class RangeFinder {
     const now = clock.now()
     if (now - this.#missedAt < KEY_SEARCH_INTERVAL_MS) return
     this.#missedAt = now
-    this.#askForHolders(key, nodes()).catch((error) => logger.error('route-not-looked-for', { error: String(error) }))
+    this.#askForHolders(key, nodes()).catch((error) => logger.error('route-lookup-failed', { error: String(error) }))
   }
 
   /** The local replica's descriptor, or else the newest one on other nodes. */

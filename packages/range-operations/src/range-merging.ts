@@ -166,7 +166,7 @@ export class RangeMerging {
     if (areAligned(left.descriptor, right)) {
       await propose(left, { kind: 'merge', epoch: left.descriptor.epoch, attempt, right })
     } else {
-      logger.info('merge-of-unlike', { leftId, rightId })
+      logger.info('merge-replicas-misaligned', { leftId, rightId })
       await propose(left, { kind: 'abort', attempt })
     }
   }

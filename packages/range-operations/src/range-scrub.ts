@@ -44,6 +44,7 @@ export interface VoterHash {
  * is quarantined, so a good majority always remains. If no majority agrees, the scrub only logs.
  */
 export class RangeScrub {
+  readonly counts = { diverged: 0 }
   readonly #deps: OperationDeps
   readonly #dueMs = new Map<RangeId, number>()
   readonly #sweeps = new SweepPace()
@@ -76,7 +77,10 @@ export class RangeScrub {
     const first = await this.#hashVoters(rangeId)
     const suspects = outliers(first).map(({ replicaId }) => replicaId)
     const voters = suspects.length > 0 ? await this.#hashVoters(rangeId) : first
-    if (areDifferent(voters)) this.#deps.logger.error('replicas-diverged', { rangeId, hashes: voters.map(describe) })
+    if (areDifferent(voters)) {
+      this.counts.diverged++
+      this.#deps.logger.error('replicas-diverged', { rangeId, hashes: voters.map(describe) })
+    }
     for (const place of outliers(voters)) {
       if (suspects.includes(place.replicaId)) await this.#quarantine(rangeId, place)
     }

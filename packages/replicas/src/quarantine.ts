@@ -45,7 +45,7 @@ export class Quarantine {
       })
     }
     this.#add({ state, reason })
-    this.#shared.logger.error('replica-silenced', { rangeId, replicaId, reason })
+    this.#shared.logger.error('replica-quarantined', { rangeId, replicaId, reason })
   }
 
   onLogDamaged(replica: Replica, error: CordilleraError): void {

@@ -2,7 +2,7 @@ import type { AnyBatch } from './batch.js'
 
 export type RouterStats = ReturnType<typeof newRouterStats>
 
-/** The first two fields are gauges, and the rest are counters. Their names become metric names. */
+/** The first two fields are gauges, and the rest are counters. */
 export function newRouterStats() {
   return {
     operationsWaiting: 0,

@@ -415,7 +415,7 @@ export class Transactions {
       version === undefined ? this.abort(transaction, primaryKey, deadlineMs, begunAfter) : Promise.resolve(version)
     decided
       .then((known) => this.end({ ...begun, version: known === 'over' ? 0 : known }, deadlineMs))
-      .catch((error) => logger.debug('transaction-left', { error: String(error) }))
+      .catch((error) => logger.debug('transaction-not-resolved', { error: String(error) }))
   }
 
   #send(

@@ -14,11 +14,18 @@ export interface ServedNode {
   nodes(): Promise<readonly NodeInfo[]>
   /** Returns the matching ranges in key order. */
   ranges(filter: ServedRangeFilter): Promise<{ readonly ranges: readonly RangeInfo[] }>
-  /** Numbers for `/metrics`. Names ending in `Total` are counters. Other types are ignored. */
-  metrics(): object
+  /** The current values of `HttpServerOptions.nodeMetrics`, by name. */
+  metrics(): Readonly<Record<string, number>>
   /** Returns why the node should get no new clients, or undefined if it is ready. */
   whyUnready(): string | undefined
   readonly placement: ServedPlacement
+}
+
+export interface MetricInfo {
+  /** Without the prefix `cordillera_`. It may end in labels: `errors_total{code="A"}`. */
+  readonly name: string
+  readonly type: 'counter' | 'gauge' | 'histogram'
+  readonly help: string
 }
 
 /** All methods reject with NOT_FOUND for an unknown range, node or operator. */

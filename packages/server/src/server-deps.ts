@@ -5,6 +5,7 @@ import { defaultHttpLimits, type HttpLimits } from './limits.js'
 import { MemoryBudget } from './load/memory-budget.js'
 import { TimeSlices } from './load/time-slices.js'
 import { RequestMeter } from './metrics/request-meter.js'
+import type { MetricInfo } from './served-node.js'
 
 export interface HttpServerOptions {
   readonly clock: Clock
@@ -12,6 +13,10 @@ export interface HttpServerOptions {
   readonly limits?: Partial<HttpLimits>
   /** Host names that clients may use. IP addresses and names without a dot always work. */
   readonly hostNames?: readonly string[]
+  /** The metrics that the node will report. They are 0 until it has started. */
+  readonly nodeMetrics?: readonly MetricInfo[]
+  /** The release, for `cordillera_build_info`. */
+  readonly version?: string
 }
 
 /** The state that all handlers of one server share. */
@@ -30,6 +35,8 @@ export function createServerDeps(options: HttpServerOptions) {
     meter,
     gate,
     budget,
+    nodeMetrics: options.nodeMetrics ?? [],
+    version: options.version ?? 'unknown',
     slices: new TimeSlices(clock),
     hosts: new AllowedHosts(options.hostNames),
   }

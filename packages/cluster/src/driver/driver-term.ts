@@ -130,7 +130,7 @@ export class DriverTerm {
     const { clock, logger } = this.#deps
     const nowMs = clock.now()
     if (nowMs - this.#refreshedAtMs >= REFRESH_MS) {
-      this.#readTables().catch((error) => logger.debug('settings-unread', { error: String(error) }))
+      this.#readTables().catch((error) => logger.debug('settings-not-read', { error: String(error) }))
     }
     if (!this.#pace.isDue(nowMs, () => this.#fingerprint(nowMs))) return
     this.#survey(nowMs)
@@ -280,7 +280,7 @@ export class DriverTerm {
       const isStillWanted = !this.#isClosed && this.#settings?.placementEnabled === true
       if (isStillWanted) await this.operators.start(task, `${code}: ${detail}`, OPERATOR_MS)
     } catch (error) {
-      this.#deps.logger.debug('decision-not-begun', { ...operator, error: String(error) })
+      this.#deps.logger.debug('operator-not-started', { ...operator, error: String(error) })
     } finally {
       this.#planning.delete(rangeId)
     }
@@ -309,9 +309,9 @@ export class DriverTerm {
     try {
       await this.operators.load()
       this.isLoaded = true
-      logger.info('placement-driver-began', { operators: this.operators.list().length })
+      logger.info('placement-driver-started', { operators: this.operators.list().length })
     } catch (error) {
-      logger.debug('operators-unread', { error: String(error) })
+      logger.debug('operators-not-read', { error: String(error) })
       clock.after(RETRY_MS, () => void this.#load())
     }
   }

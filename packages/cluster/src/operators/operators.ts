@@ -239,7 +239,7 @@ export class Operators {
         break
       } catch (error) {
         ignoreCoded(error)
-        logger.debug('operator-end-unwritten', { operatorId: ended.operatorId, error: String(error) })
+        logger.debug('operator-end-not-written', { operatorId: ended.operatorId, error: String(error) })
         const isMismatch = hasCode(error, 'VERSION_MISMATCH')
         if (isMismatch && !(await this.#isStoredAsRunning(running).catch(() => true))) break
         await sleep(clock, PAUSE_MS)

@@ -90,7 +90,7 @@ export class NodeRegistry {
       },
       (error) => {
         this.#isReading = false
-        logger.debug('registry-unread', { error: String(error) })
+        logger.debug('registry-not-read', { error: String(error) })
       },
     )
   }

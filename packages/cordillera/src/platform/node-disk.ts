@@ -57,6 +57,11 @@ export class NodeDisk implements Disk {
     return bavail * bsize
   }
 
+  async sizeBytes(): Promise<number> {
+    const { blocks, bsize } = await statfs(this.#path)
+    return blocks * bsize
+  }
+
   /** Waits for pending operations on open files. No file can be changed afterwards. */
   async closeFiles(): Promise<void> {
     this.#isClosed = true

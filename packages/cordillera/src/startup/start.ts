@@ -1,5 +1,5 @@
 import { CordilleraError, type Logger, sleep } from '@cordillera/base'
-import { CordilleraNode, type NodeConfig, type NodePorts } from '@cordillera/node'
+import { CordilleraNode, NODE_METRICS, type NodeConfig, type NodePorts } from '@cordillera/node'
 import { defaultReplicasLimits } from '@cordillera/replicas'
 import { defaultTransportLimits, type TransportLimits, WebSocketTransport } from '@cordillera/rpc'
 import type { SyncSample } from '@cordillera/storage'
@@ -61,7 +61,14 @@ async function startOnce(config: StartConfig, logger: Logger, clock: SystemClock
   const { openFilesMax, httpConnectionsMax, peerConnectionsMax } = descriptorLimits()
   if (openFilesMax < OPEN_FILES_WANTED) logger.warn('few-descriptors', { openFilesMax, wanted: OPEN_FILES_WANTED })
   const hostNames = config.httpHostNames
-  const server = await HttpServer.create({ clock, logger, hostNames, limits: { connectionsMax: httpConnectionsMax } })
+  const server = await HttpServer.create({
+    clock,
+    logger,
+    hostNames,
+    version,
+    nodeMetrics: NODE_METRICS,
+    limits: { connectionsMax: httpConnectionsMax },
+  })
   const limits = peerPortLimits(peerConnectionsMax)
   const transport = new WebSocketTransport({ listen: config.peer, advertise, ...secret, clock, random, logger, limits })
   try {

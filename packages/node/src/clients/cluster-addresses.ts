@@ -105,7 +105,7 @@ export class ClusterAddresses {
       if (!isMissing && clock.now() - this.#askedAtMs < REFRESH_MS) return this.#watch()
       this.#askedAtMs = clock.now()
       this.#refresh()
-        .catch((error) => logger.debug('places-unknown', { error: messageOf(error) }))
+        .catch((error) => logger.debug('addresses-unknown', { error: messageOf(error) }))
         .finally(() => {
           if (!this.#isClosed) this.#watch()
         })

@@ -193,7 +193,7 @@ export class Founding {
     const identity = this.#identity!
     if (seeks === undefined || clusterId === undefined || !this.#isFounder()) return false
     if (identity.phase === 'founding' && clusterId !== identity.clusterId) {
-      if (!this.#probedBy.has(peerAddress)) this.#ports.logger.warn('former-cluster-met', { clusterId, peerAddress })
+      if (!this.#probedBy.has(peerAddress)) this.#ports.logger.warn('former-cluster-found', { clusterId, peerAddress })
       this.#probedBy.add(peerAddress)
       this.#others.set(peerAddress, 'no answer yet')
       return true
@@ -272,7 +272,7 @@ export class Founding {
     if (former?.token === token && isSamePlace(former, place)) return { kind: 'wait' }
     const others = places.filter((other) => other !== former)
     await this.#write({ ...identity, places: [...others, place].sort((a, b) => a.node.nodeId - b.node.nodeId) })
-    this.#ports.logger.info('place-given', { nodeId, peerAddress })
+    this.#ports.logger.info('node-id-assigned', { nodeId, peerAddress })
     await this.#tryPrepare()
     return { kind: 'wait' }
   }
@@ -420,7 +420,7 @@ export class Founding {
     const { kind } = this.#config.founding
     const details = { reason: 'the directory has an identity' }
     if (kind === 'init') this.#ports.logger.info('init-ignored', details)
-    if (kind === 'join') this.#ports.logger.info('join-names-addresses-only', details)
+    if (kind === 'join') this.#ports.logger.info('join-ignored', details)
   }
 
   /** The new identity takes effect once it is durable. After one failure, all writes fail. */

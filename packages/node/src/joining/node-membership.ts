@@ -133,7 +133,7 @@ export class NodeMembership {
     calls
       .ask(peer, EXCHANGE_ADDRESSES, this.memberAddresses())
       .then((answer) => this.#finder.learn(answer, () => this.#setPeers()))
-      .catch((error) => logger.debug('places-untold', { node: peer, error: String(error) }))
+      .catch((error) => logger.debug('addresses-not-sent', { node: peer, error: String(error) }))
   }
 
   #setPeers(): void {

@@ -38,6 +38,6 @@ it('treats a malformed file as empty', async () => {
     const warnings: string[] = []
     const peerFile = new PeerFile(disk, { ...silentLogger, warn: (event) => warnings.push(event) })
     expect(await clock.run(peerFile.read())).toEqual([])
-    expect(warnings).toEqual(['peers-unread'])
+    expect(warnings).toEqual(['peers-not-read'])
   }
 })

@@ -30,7 +30,7 @@ export class PeerFile {
       this.#savedText = text
       return peers
     } catch (error) {
-      this.#logger.warn('peers-unread', { error: String(error) })
+      this.#logger.warn('peers-not-read', { error: String(error) })
       return []
     }
   }
@@ -47,7 +47,7 @@ export class PeerFile {
       },
       (error) => {
         this.#isWriting = false
-        this.#logger.debug('peers-unwritten', { error: String(error) })
+        this.#logger.debug('peers-not-written', { error: String(error) })
       },
     )
   }

@@ -73,7 +73,7 @@ export class RecoveryWatch {
       if (latestOf(recoveries) > latestOf(this.#known)) this.#known = recoveries
     } catch (error) {
       ignoreCoded(error)
-      logger.error('recoveries-unread', { detail: String(error) })
+      logger.error('recoveries-not-read', { detail: String(error) })
     }
   }
 
@@ -106,7 +106,7 @@ export class RecoveryWatch {
     if (by !== undefined) {
       const replica = replicas.replica(rangeId)
       if (replica?.state === state) {
-        logger.warn('replica-given-up', { rangeId, replicaId, version: descriptor.epoch.version, by: by.version })
+        logger.warn('replica-abandoned', { rangeId, replicaId, version: descriptor.epoch.version, by: by.version })
         replicas.quarantine.giveUp(replica)
       }
       return this.#destroyIfReplaced(state, by)

@@ -199,8 +199,8 @@ export class StoreWatch {
     this.#refreshAnyShort()
     const { logger, onChanged } = this.#deps
     const fields = { ...this.#report, before, freeBytes: this.freeBytes, holdMs: this.#health.holdMs }
-    if (this.isUnhealthy) logger.warn('store-unfit', fields)
-    else logger.info('store-fit', fields)
+    if (this.isUnhealthy) logger.warn('store-unhealthy', fields)
+    else logger.info('store-healthy', fields)
     onChanged(this.#report)
   }
 

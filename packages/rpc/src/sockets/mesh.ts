@@ -261,7 +261,7 @@ export function logFailure(
   } else if (failure.kind === 'refused-by-peer' || failure.kind === 'refused-by-us') {
     const { kind, refusal, peer } = failure
     if (EXPECTED_REASONS.includes(refusal.reason)) {
-      log.debug('handshake-put-off', { ...fields, reason: refusal.reason })
+      log.debug('handshake-postponed', { ...fields, reason: refusal.reason })
       return
     }
     log.warn('handshake-refused', `${key} ${refusal.reason}`, {

@@ -274,7 +274,7 @@ describe('a handshake', () => {
   it('waits for a node that has no identity yet', async () => {
     const [a, b] = [await member(1), (await member(2)).identify()]
     b.knows(a)
-    await until(() => b.lines.some(({ event }) => event === 'handshake-put-off'), 'the handshake was postponed')
+    await until(() => b.lines.some(({ event }) => event === 'handshake-postponed'), 'the handshake was postponed')
     a.identify()
     await until(() => a.up.has(2) && b.up.has(1), 'both are up')
     expect([...a.warned('handshake-refused'), ...b.warned('handshake-refused')]).toEqual([])

@@ -214,7 +214,7 @@ class FastConnection {
     const { socket } = this
     const { meter, clock } = this.#deps
     this.#isBusy = false
-    meter.record(this.#method, status, clock.now() - this.#startMs)
+    meter.record('key', this.#method, status, clock.now() - this.#startMs)
     if (socket.destroyed) return
     if (largeBody !== undefined) socket.cork()
     let hasRoom = socket.write(text, 'latin1')

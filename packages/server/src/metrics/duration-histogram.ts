@@ -1,8 +1,5 @@
-export interface MetricValue {
-  readonly value: number
-  readonly labels: Readonly<Record<string, string | number>>
-  readonly metricName?: string
-}
+/** A name with its labels, such as `requests_total{method="GET"}`, and the current value. */
+export type Series = readonly [name: string, value: number]
 
 /** Records without allocating. The histogram of prom-client hashes labels for every sample. */
 export class DurationHistogram {
@@ -25,13 +22,14 @@ export class DurationHistogram {
     this.count++
   }
 
-  *values(name: string, labels: MetricValue['labels'] = {}): Iterable<MetricValue> {
+  *series(name: string, labels?: string): Iterable<Series> {
+    const [before, all] = labels === undefined ? ['', ''] : [`${labels},`, `{${labels}}`]
     let value = 0
     for (const [i, count] of this.#buckets.entries()) {
       value += count
-      yield { metricName: `${name}_bucket`, labels: { ...labels, le: this.#boundsSeconds[i] ?? '+Inf' }, value }
+      yield [`${name}_bucket{${before}le="${this.#boundsSeconds[i] ?? '+Inf'}"}`, value]
     }
-    yield { metricName: `${name}_sum`, labels, value: this.#sumSeconds }
-    yield { metricName: `${name}_count`, labels, value: this.count }
+    yield [`${name}_sum${all}`, this.#sumSeconds]
+    yield [`${name}_count${all}`, this.count]
   }
 }

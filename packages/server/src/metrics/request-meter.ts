@@ -1,39 +1,57 @@
-import { DurationHistogram, type MetricValue } from './duration-histogram.js'
+import { DurationHistogram, type Series } from './duration-histogram.js'
 
-const METHODS = ['GET', 'HEAD', 'PUT', 'DELETE', 'other']
+/** `key` includes batches. `admin` includes health checks, scrapes and unknown paths. */
+export type RequestKind = 'key' | 'scan' | 'admin'
+
+const METHODS = ['GET', 'HEAD', 'PUT', 'DELETE', 'POST', 'other']
+/** These series exist before their first request, so that `rate()` sees that request. */
+const USUAL_METHODS = { key: ['GET', 'PUT', 'DELETE', 'POST'], scan: ['GET'], admin: ['GET'] }
+const USUAL_STATUS_CLASSES = [2, 4, 5]
 const BUCKETS_SECONDS = [0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5]
 
-/** Counts requests by method and status class, without allocating. */
+/** Counts requests by kind, method and status class, without allocating. */
 export class RequestMeter {
-  /** Requests that succeeded or got 404, and their total duration. `LoadLimit` reads both. */
+  /**
+   * Key requests that succeeded or got 404, and their total duration. `LoadLimit` reads both. Other
+   * kinds can take long on an idle node, so they say nothing about its load.
+   */
   served = 0
   servedMs = 0
-  readonly #rows = METHODS.map((method) => ({
-    method,
-    byStatusClass: new Float64Array(6),
-    durations: new DurationHistogram(BUCKETS_SECONDS),
-  }))
+  readonly #rows = { key: rowsOf('key'), scan: rowsOf('scan'), admin: rowsOf('admin') }
 
-  record(method: string | undefined, status: number, durationMs: number): void {
+  record(kind: RequestKind, method: string | undefined, status: number, durationMs: number): void {
     let index = 0
     while (index < METHODS.length - 1 && METHODS[index] !== method) index++
-    const row = this.#rows[index]!
+    // A named property is faster than a computed one.
+    const row = (kind === 'key' ? this.#rows.key : this.#rows[kind])[index]!
     row.byStatusClass[Math.floor(status / 100)]! += 1
     row.durations.record(durationMs)
-    if (status >= 400 && status !== 404) return
+    if (kind !== 'key' || (status >= 400 && status !== 404)) return
     this.served++
     this.servedMs += durationMs
   }
 
-  *counts(): Iterable<MetricValue> {
-    for (const { method, byStatusClass } of this.#rows) {
+  *counts(name: string): Iterable<Series> {
+    for (const { labels, isUsual, byStatusClass } of Object.values(this.#rows).flat()) {
       for (const [digit, value] of byStatusClass.entries()) {
-        if (value > 0) yield { value, labels: { method, status: `${digit}xx` } }
+        const isListed = value > 0 || (isUsual && USUAL_STATUS_CLASSES.includes(digit))
+        if (isListed) yield [`${name}{${labels},status="${digit}xx"}`, value]
       }
     }
   }
 
-  *durations(name: string): Iterable<MetricValue> {
-    for (const { method, durations } of this.#rows) if (durations.count > 0) yield* durations.values(name, { method })
+  *durations(name: string): Iterable<Series> {
+    for (const { labels, isUsual, durations } of Object.values(this.#rows).flat()) {
+      if (isUsual || durations.count > 0) yield* durations.series(name, labels)
+    }
   }
+}
+
+function rowsOf(kind: RequestKind) {
+  return METHODS.map((method) => ({
+    labels: `kind="${kind}",method="${method}"`,
+    isUsual: USUAL_METHODS[kind].includes(method),
+    byStatusClass: new Float64Array(6),
+    durations: new DurationHistogram(BUCKETS_SECONDS),
+  }))
 }

@@ -1,67 +1,106 @@
-import type { Timer } from '@cordillera/base'
-import { collectDefaultMetrics, type Metric, Registry } from 'prom-client'
-import type { Gate } from '../gate.js'
+import { everyTick, type Timer } from '@cordillera/base'
+import type { MetricInfo } from '../served-node.js'
 import type { ServerDeps } from '../server-deps.js'
-import { DurationHistogram, type MetricValue } from './duration-histogram.js'
-import { sampleLoopDelay } from './loop-delay.js'
-import { METRIC_HELP } from './metric-help.js'
+import { DurationHistogram, type Series } from './duration-histogram.js'
+import { processMetrics } from './process-metrics.js'
 
 const LOG_SYNC_BUCKETS_SECONDS = [0.0001, 0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 5]
-/** Disables the event loop sampling of prom-client, which `loop-delay.ts` replaces. */
-const NEVER_MS = 2 ** 31 - 1
+const LOOP_DELAY_BUCKETS_SECONDS = [0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5]
+/** The node ticks at the same moments, so sampling the event loop adds no wake-ups. */
+const TICK_MS = 100
+const PREFIX = 'cordillera_'
+
+interface Metric extends MetricInfo {
+  read(fullName: string): Iterable<Series>
+}
 
 /** Renders `/metrics`. The number of series does not depend on the number of ranges or keys. */
 export class ServerMetrics {
-  readonly #registry = new Registry()
-  readonly contentType: string = this.#registry.contentType
-  readonly #gate: Gate
-  readonly #loopDelay: Timer
+  readonly #process = processMetrics()
+  readonly contentType: string = this.#process.contentType
+  readonly #deps: ServerDeps
+  readonly #ticks: Timer
   readonly #logSyncs = new DurationHistogram(LOG_SYNC_BUCKETS_SECONDS)
-  #logEntries = 0
-  #logBytes = 0
-  #nodeNumbers: Readonly<Record<string, unknown>> = {}
+  readonly #loopDelays = new DurationHistogram(LOOP_DELAY_BUCKETS_SECONDS)
 
-  constructor({ gate, meter, clock, budget }: ServerDeps) {
-    this.#gate = gate
-    this.#addNumber('logFsyncTotal', () => this.#logSyncs.count)
-    this.#addNumber('logEntriesTotal', () => this.#logEntries)
-    this.#addNumber('logBytesTotal', () => this.#logBytes)
-    this.#add('logFsyncDurationSeconds', 'histogram', (name) => this.#logSyncs.values(name))
-    this.#add('httpRequestsTotal', 'counter', () => meter.counts())
-    this.#add('httpRequestDurationSeconds', 'histogram', (name) => meter.durations(name))
-    this.#addNumber('httpHeldBytes', () => budget.bytes)
-    collectDefaultMetrics({ register: this.#registry, eventLoopMonitoringPrecision: NEVER_MS })
-    this.#loopDelay = sampleLoopDelay(clock, this.#registry)
+  constructor(deps: ServerDeps) {
+    this.#deps = deps
+    this.#ticks = everyTick(deps.clock, TICK_MS, (lateMs) => this.#loopDelays.record(Math.max(0, lateMs)))
   }
 
-  onLogSync(sample: { readonly durationMs: number; readonly entries: number; readonly bytes: number }): void {
+  onLogSync(sample: { readonly durationMs: number }): void {
     this.#logSyncs.record(sample.durationMs)
-    this.#logEntries += sample.entries
-    this.#logBytes += sample.bytes
   }
 
-  text(): Promise<string> {
-    this.#nodeNumbers = { ...this.#gate.tryNode()?.metrics() }
-    for (const [key, value] of Object.entries(this.#nodeNumbers)) {
-      if (typeof value === 'number') this.#addNumber(key, () => Number(this.#nodeNumbers[key] ?? 0))
+  async text(): Promise<string> {
+    let text = ''
+    let previous = ''
+    for (const { name, type, help, read } of this.#list()) {
+      const family = PREFIX + name.split('{')[0]
+      if (family !== previous) text += `# HELP ${family} ${help}\n# TYPE ${family} ${type}\n`
+      previous = family
+      for (const [series, value] of read(PREFIX + name)) text += `${series} ${value}\n`
     }
-    return this.#registry.metrics()
+    return text + (await this.#process.metrics())
+  }
+
+  /** Returns every `cordillera_` series, except for the buckets of histograms. */
+  sample(): Series[] {
+    const all = this.#list().flatMap(({ name, read }) => [...read(PREFIX + name)])
+    return all.filter(([name]) => !name.includes('_bucket{'))
   }
 
   close(): void {
-    this.#loopDelay.cancel()
+    this.#ticks.cancel()
   }
 
-  #addNumber(key: string, read: () => number): void {
-    this.#add(key, key.endsWith('Total') ? 'counter' : 'gauge', () => [{ value: read(), labels: {} }])
-  }
-
-  /** Registers `logFsyncTotal` as `cordillera_log_fsync_total`, unless that name is taken. */
-  #add(key: string, type: 'counter' | 'gauge' | 'histogram', read: (name: string) => Iterable<MetricValue>): void {
-    const name = `cordillera_${key.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`)}`
-    if (this.#registry.getSingleMetric(name) !== undefined) return
-    const get = async () => ({ name, help: METRIC_HELP[key] ?? key, type, aggregator: 'sum', values: [...read(name)] })
-    // The registry uses only these two members of a metric.
-    this.#registry.registerMetric({ name, get } as unknown as Metric)
+  #list(): Metric[] {
+    const { gate, meter, budget, nodeMetrics, version } = this.#deps
+    const values = gate.tryNode()?.metrics()
+    return [
+      {
+        name: 'ready',
+        type: 'gauge',
+        help: '1 if /readyz reports that the node is ready, otherwise 0',
+        read: (name) => [[name, gate.whyUnready() === undefined ? 1 : 0]],
+      },
+      {
+        name: 'build_info',
+        type: 'gauge',
+        help: 'Always 1, with the release as a label',
+        read: (name) => [[`${name}{version="${version}"}`, 1]],
+      },
+      {
+        name: 'http_requests_total',
+        type: 'counter',
+        help: 'HTTP requests answered, by kind, method and status class',
+        read: (name) => meter.counts(name),
+      },
+      {
+        name: 'http_request_duration_seconds',
+        type: 'histogram',
+        help: 'Time from receiving the headers of a request to sending its answer',
+        read: (name) => meter.durations(name),
+      },
+      {
+        name: 'http_held_bytes',
+        type: 'gauge',
+        help: 'Memory held by HTTP requests and unsent answers, in bytes',
+        read: (name) => [[name, budget.bytes]],
+      },
+      {
+        name: 'event_loop_delay_seconds',
+        type: 'histogram',
+        help: 'Delay of timers on the event loop',
+        read: (name) => this.#loopDelays.series(name),
+      },
+      {
+        name: 'log_fsync_duration_seconds',
+        type: 'histogram',
+        help: 'Duration of one write and sync of the Raft log',
+        read: (name) => this.#logSyncs.series(name),
+      },
+      ...nodeMetrics.map((info): Metric => ({ ...info, read: (name) => [[name, values?.[info.name] ?? 0]] })),
+    ]
   }
 }

@@ -10,11 +10,14 @@ import { batchRoute } from '../keys/batch-route.js'
 import { badEncoding } from '../keys/key-codec.js'
 import { scanRoute } from '../keys/scan-route.js'
 import { overloaded } from '../load/memory-budget.js'
+import type { RequestKind } from '../metrics/request-meter.js'
 import type { ServerMetrics } from '../metrics/server-metrics.js'
 import { badRequest, clientError, problemOf, sendProblem, shown } from '../problem.js'
 import type { ServerDeps } from '../server-deps.js'
 import { type ApiRoute, addRoutes } from './api-route.js'
 import { openApiDocument } from './openapi.js'
+
+const REQUEST_KINDS: Readonly<Record<string, RequestKind>> = { '/v1/batch': 'key', '/v1/kv': 'scan' }
 
 /** Creates the fastify app, which serves everything except single keys. */
 export function createApp(server: Server, { logger, meter, budget }: ServerDeps): FastifyInstance {
@@ -31,7 +34,10 @@ export function createApp(server: Server, { logger, meter, budget }: ServerDeps)
     if (typeof payload === 'string' && !budget.tryHoldAnswer(reply.raw, payload.length)) throw overloaded()
     return payload
   })
-  app.addHook('onResponse', async (request, reply) => meter.record(request.method, reply.statusCode, reply.elapsedTime))
+  app.addHook('onResponse', async (request, reply) => {
+    const kind = REQUEST_KINDS[request.routeOptions.url ?? ''] ?? 'admin'
+    meter.record(kind, request.method, reply.statusCode, reply.elapsedTime)
+  })
   return app
 }
 

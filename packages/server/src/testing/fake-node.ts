@@ -78,8 +78,8 @@ export class FakeNode implements ServedNode {
     return { ranges: key === undefined ? this.rangeList : this.rangeList.filter((one) => holds(one, key)) }
   }
 
-  metrics(): object {
-    return { routerWritesTotal: 7, ranges: 3, logFsyncTotal: 99, nested: {} }
+  metrics(): Record<string, number> {
+    return { 'errors_total{code="A"}': 7 }
   }
 
   whyUnready(): string | undefined {

@@ -87,7 +87,7 @@ export async function repair({ clock, machines: all }: SimulatedCluster): Promis
     machines.flatMap(({ address, node, replicas }) => {
       // A stopped machine still lists the replicas of its last process.
       if (node === undefined) return []
-      return checkRepaired({ address, quarantined: node.metrics().silencedReplicas ?? 0, replicas }, nodeIds)
+      return checkRepaired({ address, quarantined: node.metrics().replicas_quarantined, replicas }, nodeIds)
     })
   const deadlineMs = clock.now() + REPAIR_MS
   while (broken().length > 0 && clock.now() < deadlineMs) await clock.run(200)
@@ -135,7 +135,7 @@ export async function compareReplicas(cluster: SimulatedCluster): Promise<string
 }
 
 function waiting({ address, node, replicas }: SimulatedNode): string[] {
-  const routerOperations = node?.metrics().routerOperationsWaiting ?? 0
+  const routerOperations = node?.metrics().router_operations_waiting ?? 0
   return checkDrained({ address, routerOperations, replicas: replicas.map(queuesOf) })
 }
 

@@ -34,7 +34,7 @@ const smallLimits = {
 
 /** Errors that a node may log after a disk fault. */
 const BAD_DISK_ERRORS =
-  /^error (?:log-failed|state-write-failed|state-damaged|log-damaged|replica-silenced|replica-damaged|recoveries-unread .*could not be written|store-stopped .*(?:Raft log|state database)|process-failed .*(?:DISK_FAILED|LOG_DAMAGED|JOIN_REFUSED|EIO: ))/
+  /^error (?:log-failed|state-write-failed|state-damaged|log-damaged|replica-quarantined|replica-damaged|recoveries-not-read .*could not be written|store-stopped .*(?:Raft log|state database)|process-failed .*(?:DISK_FAILED|LOG_DAMAGED|JOIN_REFUSED|EIO: ))/
 /** Errors that a node may log after its disks were rolled back. */
 const ROLLBACK_ERRORS = /^error (?:store-stopped|process-failed) .*(?:knows a later state|log is older than the state)/
 
@@ -119,7 +119,7 @@ export class SimulatedCluster {
   /** True if all machines that were ever started are up and connected to each other. */
   isWhole(): boolean {
     const machines = this.machines.filter(({ wasStarted }) => wasStarted)
-    return machines.every(({ node }) => node?.metrics().peerLinksUp === machines.length - 1)
+    return machines.every(({ node }) => node?.metrics().peer_links_up === machines.length - 1)
   }
 
   /** True if all machines that were ever started are ready. A damaged machine may be down. */

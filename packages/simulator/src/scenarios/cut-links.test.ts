@@ -73,7 +73,7 @@ test.each([
     cut(cluster, a, b, ways)
     await cluster.clock.run(FOUND_MS)
     const leaderChanges = (): number =>
-      cluster.nodes().reduce((sum, node) => sum + (node.metrics().leaderChangesTotal ?? 0), 0)
+      cluster.nodes().reduce((sum, node) => sum + node.metrics().leader_changes_total, 0)
     const before = leaderChanges()
     for (let round = 0; round < 3; round++) {
       await expectProgress(cluster)

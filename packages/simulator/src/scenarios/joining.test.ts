@@ -17,7 +17,7 @@ test('a node can join a grown cluster through a follower of the system range', a
   const voters = () => machines[0]!.replicas.map(({ descriptor }) => descriptor.replicas.length)
   await until(() => voters().every((count) => count === 3))
   const [first, second] = machines.map(({ node }) => node!)
-  const isLed = () => second!.metrics().leaders! > 0 && machines[1]!.replicas.some(isSystemLeader)
+  const isLed = () => second!.metrics().leaders > 0 && machines[1]!.replicas.some(isSystemLeader)
   const command = { kind: 'transfer-leader', rangeId: 1, nodeId: second!.identity.nodeId } as const
   await cluster.settle(first!.placement.startOperator(command), 20_000)
   await until(isLed)

@@ -70,7 +70,7 @@ async function hashes(): Promise<(string | null)[]> {
   return found!.replicas.map(({ hash }) => hash)
 }
 
-const quarantined = (): number[] => cluster.nodes().map((node) => node.metrics().silencedReplicas!)
+const quarantined = (): number[] => cluster.nodes().map((node) => node.metrics().replicas_quarantined)
 const events = (): string[] => cluster.failures.map((text) => text.split(' ')[3]!)
 
 async function expectReplaced(machine: SimulatedNode, former: number): Promise<void> {
@@ -80,7 +80,7 @@ async function expectReplaced(machine: SimulatedNode, former: number): Promise<v
   await cluster.clock.run(5_000)
   expect(new Set(await hashes()).size).toBe(1)
   for (const key of KEYS) expect(await get(key)).toBe(`first ${key}`)
-  expect(events()).toEqual(['replicas-diverged', 'replica-silenced'])
+  expect(events()).toEqual(['replicas-diverged', 'replica-quarantined'])
 }
 
 test('the replicas of every range have equal hashes during writes', async () => {
@@ -154,7 +154,7 @@ test('the periodic scrub finds a lost row', async () => {
   const follower = cluster.machines.find((machine) => rangeOf(machine).core.role !== 'leader')!
   const { replicaId } = rangeOf(follower)
   await lose(follower, LOST)
-  expect(await cluster.clock.runUntil(() => events().includes('replica-silenced'), 60_000)).toBe(true)
+  expect(await cluster.clock.runUntil(() => events().includes('replica-quarantined'), 60_000)).toBe(true)
   await expectReplaced(follower, replicaId)
 })
 

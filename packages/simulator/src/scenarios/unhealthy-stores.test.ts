@@ -77,7 +77,7 @@ class World {
   }
 
   leaderChanges(): number {
-    return this.machines.reduce((sum, { node }) => sum + (node?.metrics().leaderChangesTotal ?? 0), 0)
+    return this.machines.reduce((sum, { node }) => sum + (node?.metrics().leader_changes_total ?? 0), 0)
   }
 
   expectSound(): void {
@@ -118,7 +118,7 @@ test.each([1, 2, 3])(
     expect(world.leaderChanges()).toBe(settled)
     victim.releaseSyncs()
     await world.until(() => leadersOf(victim) > 0, 20_000)
-    expect(victim.node!.metrics().storeHealth).toBe(0)
+    expect(victim.node!.metrics().store_health).toBe(0)
     expect((await world.attemptAll('put')).outcomes).toEqual(OK)
     world.expectSound()
   },
@@ -166,7 +166,7 @@ test('if all stores are slow, no leadership moves and all writes succeed', async
   const world = await World.founded(6)
   for (const machine of world.machines) machine.syncExtraMs = 400
   await world.attemptAll('put')
-  await world.until(() => world.machines.every(({ node }) => node!.metrics().storeHealth === 1), 20_000)
+  await world.until(() => world.machines.every(({ node }) => node!.metrics().store_health === 1), 20_000)
   await world.pass(5_000)
   const before = world.leaderChanges()
   for (let round = 0; round < 3; round++) {
@@ -215,7 +215,7 @@ test('one full disk fails no writes, and its node leads again when space is free
     expect(slowestMs).toBeLessThan(500)
     await world.pass(2_000)
   }
-  expect(victim.node!.metrics().storeSpace).toBe(2)
+  expect(victim.node!.metrics().store_space).toBe(2)
   const { node } = victim
   victim.emptyDisk()
   await world.until(() => leadersOf(victim) > 0, 10_000)

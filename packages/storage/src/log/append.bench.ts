@@ -30,6 +30,7 @@ function realDisk(directory: string): Disk {
     list: () => readdir(directory),
     rename: (from, to) => rename(at(from), at(to)),
     remove: (name) => rm(at(name)),
+    sizeBytes: () => Promise.resolve(Number.POSITIVE_INFINITY),
     freeBytes: () => Promise.resolve(Number.POSITIVE_INFINITY),
     syncDirectory: async () => {
       const handle = await open(directory, 'r')

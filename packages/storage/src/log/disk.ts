@@ -15,6 +15,8 @@ export interface Disk {
   syncDirectory(): Promise<void>
   /** Space available to this process. Infinity if unlimited. */
   freeBytes(): Promise<number>
+  /** Size of the whole file system. Infinity if unlimited. */
+  sizeBytes(): Promise<number>
 }
 
 export interface DiskFile {

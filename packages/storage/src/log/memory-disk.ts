@@ -6,7 +6,7 @@ import { MemoryFile } from './memory-file.js'
 /** The unsynced data that survives a crash. `all` means that only the process died. */
 export type CrashKeeps = 'all' | 'none' | Random
 
-export type DiskOperation = Exclude<keyof Disk | keyof DiskFile, 'freeBytes' | 'writeThrough' | 'close'>
+export type DiskOperation = Exclude<keyof Disk | keyof DiskFile, 'freeBytes' | 'sizeBytes' | 'writeThrough' | 'close'>
 
 export interface Fault {
   readonly operation: DiskOperation
@@ -121,6 +121,10 @@ export class MemoryDisk implements Disk {
     return this.#run('syncDirectory', '', 0, () => {
       for (const apply of this.#changes.splice(0, changes)) apply(this.#durableNames)
     })
+  }
+
+  sizeBytes(): Promise<number> {
+    return Promise.resolve(this.capacityBytes)
   }
 
   freeBytes(): Promise<number> {

@@ -1,0 +1,228 @@
+import type { RangeOperations } from '@cordillera/range-operations'
+import { TIMESTAMPS_PER_MS } from '@cordillera/ranges'
+import type { Replicas, SpaceLevel, StoreCondition } from '@cordillera/replicas'
+import type { Router } from '@cordillera/router'
+import type { PeerLinks } from '@cordillera/rpc'
+import type { RaftLog, StateStore } from '@cordillera/storage'
+import type { TimestampClient } from '@cordillera/timestamps'
+import type { ReplicaCounts } from './replica-census.js'
+import type { StoreSizes } from './store-sizes.js'
+
+interface MetricSources {
+  readonly log: RaftLog
+  readonly state: StateStore
+  readonly replicas: Replicas
+  readonly stores: Replicas['stores']
+  readonly router: Router
+  readonly timestamps: TimestampClient
+  readonly links: PeerLinks
+  readonly scrub: RangeOperations['scrub']
+  readonly census: ReplicaCounts
+  readonly sizes: StoreSizes
+}
+
+interface Metric<Name extends string> {
+  readonly name: Name
+  readonly type: 'counter' | 'gauge'
+  readonly help: string
+  readonly read: (sources: MetricSources) => number
+}
+
+const CONDITIONS: Readonly<Record<StoreCondition, number>> = { healthy: 0, slow: 1, stalled: 2, dead: 3 }
+const LEVELS: Readonly<Record<SpaceLevel, number>> = { ample: 0, short: 1, out: 2 }
+const ERRORS_HELP = 'Reads and writes that failed, by error code'
+
+/**
+ * Every metric of a node. The server adds the prefix `cordillera_`. Units are seconds and bytes,
+ * and nothing is per range. A metric with labels has one adjacent entry for each series.
+ */
+export const NODE_METRICS = [
+  counter('log_fsync_total', 'Syncs of the Raft log to disk', ({ log }) => log.stats.syncs),
+  counter('log_entries_total', 'Entries made durable in the Raft log', ({ log }) => log.stats.entries),
+  counter('log_records_total', 'Records appended to the Raft log', ({ log }) => log.stats.records),
+  counter('log_bytes_total', 'Bytes written to the Raft log', ({ log }) => log.stats.bytes),
+  gauge('log_segments', 'Segment files of the Raft log', ({ log }) => log.stats.segments),
+  gauge('log_cache_bytes', 'Memory used to cache log entries', ({ log }) => log.stats.cacheBytes),
+  gauge(
+    'log_write_age_seconds',
+    'Age of the running log write, or 0 when idle',
+    ({ log }) => log.stats.writingForMs / 1_000,
+  ),
+
+  gauge(
+    'store_health',
+    'Health of the disk: 0 healthy, 1 slow, 2 stalled, 3 dead',
+    ({ stores }) => CONDITIONS[stores.report.condition],
+  ),
+  gauge(
+    'store_space',
+    'Free disk space: 0 enough, 1 puts are refused, 2 all client writes are refused',
+    ({ stores }) => LEVELS[stores.report.space],
+  ),
+  gauge('store_free_bytes', 'Free space on the file system of the data directory', ({ stores }) => stores.freeBytes),
+  gauge('store_size_bytes', 'Size of the file system of the data directory', ({ sizes }) => sizes.diskBytes),
+  gauge('store_data_bytes', 'Estimated disk space of the flushed keys and values', ({ sizes }) => sizes.dataBytes),
+  counter(
+    'leaderships_shed_total',
+    'Leaderships transferred because this store was unhealthy',
+    ({ stores }) => stores.counts.leadershipsShed,
+  ),
+  counter(
+    'writes_refused_disk_full_total',
+    'Writes refused by leaders on this node because disks were nearly full',
+    ({ stores }) => stores.counts.writesRefused,
+  ),
+
+  gauge(
+    'state_unflushed_bytes',
+    'Size of the memtables: writes that are not in the state database yet',
+    ({ state }) => state.unflushedBytes,
+  ),
+  counter('state_flushes_total', 'Flushes of the memtables', ({ state }) => state.stats.flushes),
+  counter('state_entries_flushed_total', 'Rows written by flushes', ({ state }) => state.stats.entriesFlushed),
+  counter(
+    'state_history_flushed_total',
+    'Older versions written by flushes, for open snapshots',
+    ({ state }) => state.stats.historyFlushed,
+  ),
+  counter('state_engine_reads_total', 'Point reads that reached LevelDB', ({ state }) => state.stats.engineReads),
+  gauge('safe_point_age_seconds', 'Time from the oldest readable version to the newest one', safePointAgeSeconds),
+
+  gauge('replicas', 'Active replicas on this node', ({ replicas }) => replicas.size),
+  gauge('leaders', 'Replicas that lead their ranges', ({ census }) => census.leaders),
+  gauge('quiescent_replicas', 'Idle replicas that send no heartbeats', ({ census }) => census.quiescent),
+  gauge(
+    'replicas_quarantined',
+    'Damaged or abandoned replicas, which neither vote nor answer',
+    ({ replicas }) => replicas.registry.quarantined.size,
+  ),
+  gauge(
+    'replicas_without_leader',
+    'Replicas that have had no reachable leader for 10 seconds',
+    ({ census }) => census.withoutLeader,
+  ),
+  gauge(
+    'ranges_under_replicated',
+    'Ranges led by this node that have too few reachable voters',
+    ({ census }) => census.underReplicated,
+  ),
+  gauge(
+    'replica_lag_entries',
+    'Largest lag of a follower in the ranges that this node leads',
+    ({ census }) => census.lagEntriesMax,
+  ),
+  counter(
+    'replicas_diverged_total',
+    'Scrubs by this node that found replicas with different data',
+    ({ scrub }) => scrub.counts.diverged,
+  ),
+
+  counter('raft_messages_sent_total', 'Raft messages sent', ({ replicas }) => replicas.counts.raftMessagesSent),
+  counter(
+    'raft_messages_received_total',
+    'Raft messages received',
+    ({ replicas }) => replicas.counts.raftMessagesReceived,
+  ),
+  counter(
+    'raft_messages_unsent_total',
+    'Raft messages dropped because the peer was unreachable or congested',
+    ({ replicas }) => replicas.counts.raftMessagesUnsent,
+  ),
+  counter(
+    'leader_changes_total',
+    'Elections won by replicas on this node',
+    ({ replicas }) => replicas.counts.leaderChanges,
+  ),
+  counter('snapshots_sent_total', 'Raft snapshots sent', ({ replicas }) => replicas.counts.snapshotsSent),
+  counter(
+    'snapshots_installed_total',
+    'Raft snapshots installed',
+    ({ replicas }) => replicas.counts.snapshotsInstalled,
+  ),
+  counter(
+    'snapshot_bytes_sent_total',
+    'Bytes of Raft snapshots sent',
+    ({ replicas }) => replicas.counts.snapshotBytesSent,
+  ),
+  counter(
+    'ready_loop_turns_total',
+    'Iterations of the loop that drives all Raft groups',
+    ({ replicas }) => replicas.counts.turns,
+  ),
+
+  gauge('peer_links_up', 'Nodes that this node is connected to', ({ links }) => links.stats.linksUp),
+  gauge(
+    'peer_links_relayed',
+    'Nodes that are reached only through other nodes',
+    ({ links }) => links.stats.linksRelayed,
+  ),
+  counter('peer_frames_sent_total', 'Frames sent to other nodes', ({ links }) => links.stats.framesSent),
+  counter('peer_bytes_sent_total', 'Bytes sent to other nodes', ({ links }) => links.stats.bytesSent),
+  counter('peer_frames_received_total', 'Frames received from other nodes', ({ links }) => links.stats.framesReceived),
+  counter('peer_bytes_received_total', 'Bytes received from other nodes', ({ links }) => links.stats.bytesReceived),
+
+  gauge(
+    'router_operations_waiting',
+    'Operations accepted and not answered yet',
+    ({ router }) => router.stats.operationsWaiting,
+  ),
+  gauge(
+    'router_operation_bytes_waiting',
+    'Bytes of keys and values of the waiting operations',
+    ({ router }) => router.stats.operationBytesWaiting,
+  ),
+  counter('router_writes_total', 'Writes accepted', ({ router }) => router.stats.writes),
+  counter('router_reads_total', 'Reads accepted', ({ router }) => router.stats.reads),
+  counter('router_scans_total', 'Scans accepted', ({ router }) => router.stats.scans),
+  counter('router_write_requests_total', 'Write requests sent to leaders', ({ router }) => router.stats.writeRequests),
+  counter('router_read_requests_total', 'Read requests sent to leaders', ({ router }) => router.stats.readRequests),
+  counter('router_scan_requests_total', 'Scan requests sent to leaders', ({ router }) => router.stats.scanRequests),
+  counter(
+    'router_timestamp_requests_total',
+    'Requests for timestamps',
+    ({ timestamps }) => timestamps.stats.timestampRequests,
+  ),
+  counter(
+    'router_outcome_requests_total',
+    'Requests for the outcome of a transaction',
+    ({ router }) => router.stats.outcomeRequests,
+  ),
+  counter(
+    'router_local_requests_total',
+    'Requests that this node answered itself',
+    ({ router, timestamps }) => router.stats.localRequests + timestamps.stats.localRequests,
+  ),
+  counter(
+    'router_retries_total',
+    'Requests sent again after a refusal or a lost answer',
+    ({ router, timestamps }) => router.stats.retries + timestamps.stats.retries,
+  ),
+  counter(
+    'router_redirects_total',
+    'Retries that followed a hint to the leader',
+    ({ router, timestamps }) => router.stats.redirects + timestamps.stats.redirects,
+  ),
+  counter('operation_errors_total{code="OVERLOADED"}', ERRORS_HELP, ({ router }) => router.stats.overloaded),
+  counter('operation_errors_total{code="DISK_FULL"}', ERRORS_HELP, ({ router }) => router.stats.diskFull),
+  counter('operation_errors_total{code="UNAVAILABLE"}', ERRORS_HELP, ({ router }) => router.stats.unavailable),
+  counter('operation_errors_total{code="OUTCOME_UNKNOWN"}', ERRORS_HELP, ({ router }) => router.stats.outcomeUnknown),
+] as const
+
+export type NodeMetrics = Readonly<Record<(typeof NODE_METRICS)[number]['name'], number>>
+
+export function readMetrics(sources: MetricSources): NodeMetrics {
+  return Object.fromEntries(NODE_METRICS.map(({ name, read }) => [name, read(sources)])) as NodeMetrics
+}
+
+/** Does not use the clock, because the safe point of an idle cluster stands still. */
+function safePointAgeSeconds({ state: { safePoint }, timestamps }: MetricSources): number {
+  return safePoint === 0 ? 0 : Math.max(0, timestamps.newestKnown - safePoint) / TIMESTAMPS_PER_MS / 1_000
+}
+
+function counter<Name extends string>(name: Name, help: string, read: Metric<Name>['read']): Metric<Name> {
+  return { name, type: 'counter', help, read }
+}
+
+function gauge<Name extends string>(name: Name, help: string, read: Metric<Name>['read']): Metric<Name> {
+  return { name, type: 'gauge', help, read }
+}

@@ -1,0 +1,77 @@
+import type { Clock } from '@cordillera/base'
+import type { Replica, Replicas } from '@cordillera/replicas'
+import type { Calls } from '@cordillera/rpc'
+
+export interface ReplicaCounts {
+  leaders: number
+  quiescent: number
+  withoutLeader: number
+  underReplicated: number
+  lagEntriesMax: number
+}
+
+interface ReplicaCensusDeps {
+  readonly replicas: Pick<Replicas, 'replicas' | 'awake'>
+  readonly calls: Pick<Calls, 'canReach'>
+  readonly clock: Clock
+}
+
+/** Longer than an ordinary election. */
+const LEADERLESS_MS = 10_000
+
+/** Counts this node's replicas by condition. It asks no other node, so it needs no quorum. */
+export class ReplicaCensus {
+  readonly #deps: ReplicaCensusDeps
+  readonly #leaderlessSinceMs = new Map<Replica, number>()
+
+  constructor(deps: ReplicaCensusDeps) {
+    this.#deps = deps
+  }
+
+  /** Skips quiescent replicas, because they wake up when they lose their leader. */
+  onSecond(): void {
+    const { replicas, clock } = this.#deps
+    const since = this.#leaderlessSinceMs
+    for (const replica of since.keys()) if (!this.#lacksLeader(replica)) since.delete(replica)
+    for (const replica of replicas.awake()) {
+      if (this.#lacksLeader(replica) && !since.has(replica)) since.set(replica, clock.now())
+    }
+  }
+
+  count(): ReplicaCounts {
+    const { replicas, clock } = this.#deps
+    const counts = { leaders: 0, quiescent: 0, withoutLeader: 0, underReplicated: 0, lagEntriesMax: 0 }
+    for (const sinceMs of this.#leaderlessSinceMs.values()) {
+      if (clock.now() - sinceMs >= LEADERLESS_MS) counts.withoutLeader++
+    }
+    for (const replica of replicas.replicas()) {
+      if (replica.core.quiescent) counts.quiescent++
+      if (replica.core.role !== 'leader') continue
+      counts.leaders++
+      if (this.#isUnderReplicated(replica)) counts.underReplicated++
+      counts.lagEntriesMax = Math.max(counts.lagEntriesMax, largestLag(replica))
+    }
+    return counts
+  }
+
+  #lacksLeader(replica: Replica): boolean {
+    if (replica.isClosed || !replica.isMember || replica.core.role === 'leader') return false
+    return !this.#deps.calls.canReach(replica.nodeOf(replica.core.leader))
+  }
+
+  #isUnderReplicated({ descriptor }: Replica): boolean {
+    const voters = descriptor.replicas.filter(({ type }) => type !== 'learner')
+    return voters.some(({ nodeId }) => !this.#deps.calls.canReach(nodeId))
+  }
+}
+
+function largestLag({ core, descriptor, replicaId }: Replica): number {
+  let lag = 0
+  for (const peer of descriptor.replicas) {
+    const progress = peer.replicaId === replicaId ? undefined : core.progressOf(peer.replicaId)
+    // A new leader does not know a follower's position until the follower answers.
+    if (progress === undefined || (progress.matchIndex === 0 && progress.state === 'probe')) continue
+    lag = Math.max(lag, core.lastIndex - progress.matchIndex)
+  }
+  return lag
+}

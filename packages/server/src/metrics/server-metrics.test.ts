@@ -1,0 +1,45 @@
+import { type Clock, ManualClock, silentLogger } from '@cordillera/base'
+import { expect, it } from 'vitest'
+import { createServerDeps } from '../server-deps.js'
+import { FakeNode } from '../testing/fake-node.js'
+import { RequestMeter } from './request-meter.js'
+import { ServerMetrics } from './server-metrics.js'
+
+it('the event loop delay excludes the sampling interval', async () => {
+  const clock = new ManualClock()
+  const busy = {
+    now: () => clock.now(),
+    after: (delayMs: number, callback: () => void) => clock.after(delayMs + 70, callback),
+  } as Partial<Clock> as Clock
+  const metrics = new ServerMetrics(createServerDeps({ clock: busy, logger: silentLogger }))
+  await clock.next()
+  const text = await metrics.text()
+  expect(text).toContain('cordillera_event_loop_delay_seconds_sum 0.07\n')
+  expect(text).toContain('cordillera_event_loop_delay_seconds_count 1\n')
+  expect(text).not.toMatch(/nodejs_eventloop_lag_(min|max|mean|stddev|p50|p90|p99)/)
+  metrics.close()
+  expect(await clock.next()).toBe(false)
+})
+
+it('the metrics of the node are 0 until it has started', async () => {
+  const names = ['errors_total{code="A"}', 'errors_total{code="B"}']
+  const nodeMetrics = names.map((name) => ({ name, type: 'counter' as const, help: 'Errors by code' }))
+  const deps = createServerDeps({ clock: new ManualClock(), logger: silentLogger, nodeMetrics })
+  const metrics = new ServerMetrics(deps)
+  expect(await metrics.text()).toContain('cordillera_ready 0\n')
+  expect(await metrics.text()).toContain(`# TYPE cordillera_errors_total counter
+cordillera_errors_total{code="A"} 0
+cordillera_errors_total{code="B"} 0
+`)
+  deps.gate.serve(new FakeNode())
+  expect(await metrics.text()).toContain('cordillera_ready 1\n')
+  expect(metrics.sample()).toContainEqual(['cordillera_errors_total{code="A"}', 7])
+})
+
+it('only key requests feed the load limit', () => {
+  const meter = new RequestMeter()
+  meter.record('admin', 'GET', 200, 60_000)
+  meter.record('scan', 'GET', 200, 5_000)
+  meter.record('key', 'GET', 200, 2)
+  expect(meter).toMatchObject({ served: 1, servedMs: 2 })
+})
