@@ -1,4 +1,4 @@
-import { type Clock, CordilleraError, hasCode, ignoreCoded, isoTime, type RangeId } from '@cordillera/base'
+import { type Clock, CordilleraError, hasCode, ignoreCoded, isoTime, type NodeId, type RangeId } from '@cordillera/base'
 import type { RangeHashes, RangeOperations } from '@cordillera/range-operations'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { Router, SystemTable } from '@cordillera/router'
@@ -12,12 +12,14 @@ import {
   type RangeDecision,
   type RangeExplanation,
 } from './operators/operator-info.js'
+import type { RollCall } from './roll-call.js'
 import { type ClusterSettings, changeSettings, readSettings } from './tables/cluster-settings.js'
 
 export interface PlacementClientDeps {
   readonly calls: Calls
   readonly operations: RangeOperations
   readonly router: Pick<Router, 'descriptors'>
+  readonly rollCall: RollCall
   readonly table: SystemTable
   readonly clock: Clock
 }
@@ -72,6 +74,17 @@ export class PlacementClient {
         return { at: one.startedAt, kind: one.kind, verdict: 'yes', code: one.state.toUpperCase(), detail }
       })
     return { rangeId, decisions: [...now, ...past] }
+  }
+
+  /** Explains why a node, by default this one, should not stop now. Undefined if it may. */
+  async stopObstacle(nodeId: NodeId = this.#deps.calls.self): Promise<string | undefined> {
+    const absences = await this.#deps.rollCall.absences()
+    try {
+      return (await this.#ask(commands.stopObstacle, { nodeId, ...absences })).obstacle ?? undefined
+    } catch (error) {
+      if (!(error instanceof CordilleraError)) throw error
+      return `cannot tell whether every range would keep a majority: ${error.message}`
+    }
   }
 
   settings(): Promise<ClusterSettings> {

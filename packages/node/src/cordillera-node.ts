@@ -16,6 +16,7 @@ import {
   LoadMeter,
   PlacementClient,
   PlacementDriver,
+  RollCall,
 } from '@cordillera/cluster'
 import { RangeOperations } from '@cordillera/range-operations'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
@@ -98,6 +99,7 @@ export class CordilleraNode {
   readonly #timestamps: TimestampClient
   readonly #leaderPlacement: LeaderPlacement
   readonly #heartbeats: Heartbeats
+  readonly #rollCall: RollCall
   readonly #served: ServedRanges
   /** From the placement driver's last heartbeat reply. */
   #membership = 'member'
@@ -256,7 +258,8 @@ export class CordilleraNode {
     const cluster = { ...core, operations, finder, table, members: this.#members, load: this.#load }
     this.driver = new PlacementDriver({ ...cluster, ids, founded: document.descriptors })
     new DriverCommands({ ...cluster, driver: this.driver })
-    this.placement = new PlacementClient(cluster)
+    this.#rollCall = new RollCall(cluster)
+    this.placement = new PlacementClient({ ...cluster, rollCall: this.#rollCall })
     this.#heartbeats = new Heartbeats({ ...cluster, onAnswer: (answer) => this.#onHeartbeatAnswer(answer) })
     this.#served = new ServedRanges(cluster)
     this.#reports = new NodeReports({
@@ -308,10 +311,16 @@ export class CordilleraNode {
     })
   }
 
+  /** From now on, other nodes do not count on this one when they decide whether they may stop. */
+  prepareToStop(): void {
+    this.#rollCall.isStopping = true
+  }
+
   /** Refuses new work, finishes pending requests and transfers all leaderships, or times out. */
   async drain(timeoutMs: number): Promise<void> {
     if (this.#phase !== 'running') return
     this.#phase = 'draining'
+    this.prepareToStop()
     const { clock, logger } = this.#ports
     logger.info('draining')
     for (const { nodeId } of this.#members.registered()) this.#announceDraining(nodeId)

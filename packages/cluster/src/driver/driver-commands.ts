@@ -19,6 +19,8 @@ import type { PlacementDriver } from './placement-driver.js'
 export const COMMAND_MS = 8_000
 /** Long enough to survey the range and to cancel its running operator. */
 const RECOVER_COMMAND_MS = 20_000
+/** Short, because a health check waits for it. */
+const STOP_CHECK_MS = 2_000
 
 function command<Request, Reply>(
   name: string,
@@ -32,6 +34,8 @@ function command<Request, Reply>(
 const operator: v.GenericSchema<unknown, OperatorRecord> = operatorSchema
 const explanation = v.object({ kind: v.string(), verdict: v.string(), code: v.string(), detail: v.string() })
 const recovery = v.object({ rangeId: v.number(), acceptDataLoss: v.boolean() })
+const ids = v.pipe(v.array(schema.id), v.readonly())
+const stopCheck = v.object({ nodeId: schema.id, silent: ids, stopping: ids, quarantined: ids })
 
 /** The calls that `PlacementClient` sends to the driver. */
 export const commands = {
@@ -40,6 +44,7 @@ export const commands = {
   await: command('await-operator', v.object({ operatorId: v.number(), timeoutMs: schema.amount }), operator),
   cancel: command('cancel-operator', v.number(), operator),
   explain: command('explain-range', schema.id, v.array(explanation)),
+  stopObstacle: command('stop-obstacle', stopCheck, v.object({ obstacle: v.nullable(v.string()) }), STOP_CHECK_MS),
   refresh: command('refresh-settings', v.null(), schema.nothing),
   recover: command('recover-range', recovery, operator, RECOVER_COMMAND_MS),
   systemRecovered: command('system-recovered', v.object({ version: schema.id }), operator, RECOVER_COMMAND_MS),
@@ -75,6 +80,9 @@ export class DriverCommands {
     calls.handle(commands.await, ({ operatorId, timeoutMs }) => driver.term.operators.await(operatorId, timeoutMs))
     calls.handle(commands.cancel, (operatorId) => driver.term.operators.cancel(operatorId))
     calls.handle(commands.explain, (rangeId) => driver.term.explain(rangeId))
+    calls.handle(commands.stopObstacle, ({ nodeId, ...absences }) => ({
+      obstacle: driver.term.stopObstacle(nodeId, absences) ?? null,
+    }))
     calls.handle(commands.refresh, () => driver.term.refresh())
     calls.handle(commands.recover, (request) => this.#recover(request))
     calls.handle(commands.systemRecovered, ({ version }) => {

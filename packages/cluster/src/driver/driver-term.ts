@@ -23,6 +23,7 @@ import { type DecommissionAnswer, decideDecommission } from '../rules/decommissi
 import { drainObstacle } from '../rules/drain-obstacle.js'
 import { parseLocality } from '../rules/locality.js'
 import type { Decision, Explanation, Operator } from '../rules/operator.js'
+import { type Absences, stopObstacle } from '../rules/stop-obstacle.js'
 import { BoundaryPins } from '../tables/boundary-pins.js'
 import { type ClusterSettings, readSettings } from '../tables/cluster-settings.js'
 import { Memberships } from '../tables/memberships.js'
@@ -168,6 +169,10 @@ export class DriverTerm {
   drainObstacle(nodeId: NodeId): string | undefined {
     const picture = this.#tryPicture()
     return picture && drainObstacle(picture, nodeId)
+  }
+
+  stopObstacle(nodeId: NodeId, absences?: Absences): string | undefined {
+    return stopObstacle(this.#picture(), nodeId, absences)
   }
 
   /** Throws `UNAVAILABLE` instead of refusing if a node that has just joined might make room. */

@@ -83,7 +83,7 @@ export function describeRefusal(
   }
 }
 
-export function listRanges(ranges: readonly ProjectedRange[]): string {
+export function listRanges(ranges: readonly Pick<ProjectedRange, 'rangeId'>[]): string {
   const ids = ranges.slice(0, LISTED_RANGES_MAX).map(({ rangeId }) => rangeId)
   const more = ranges.length > ids.length ? ` and ${ranges.length - ids.length} more` : ''
   return `range ${ids.join(', ')}${more}`

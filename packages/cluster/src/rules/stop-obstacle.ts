@@ -1,0 +1,56 @@
+import type { NodeId, RangeId, ReplicaId } from '@cordillera/base'
+import type { ReplicaPlace } from '@cordillera/ranges'
+import type { ClusterPicture, RangePicture } from './cluster-picture.js'
+import { listRanges } from './describe.js'
+
+/** Nodes and replicas that cannot be counted on, although the picture may show them as up. */
+export interface Absences {
+  readonly silent: readonly NodeId[]
+  readonly stopping: readonly NodeId[]
+  readonly quarantined: readonly ReplicaId[]
+}
+
+const REASONS_MAX = 3
+
+/**
+ * Explains why the node should not stop now. Returns undefined if each range in which it votes
+ * keeps a majority of healthy, caught-up voters. Running operators do not count until they finish.
+ */
+export function stopObstacle(picture: ClusterPicture, nodeId: NodeId, absences?: Absences): string | undefined {
+  const nodes = new Map(picture.nodes.map((node) => [node.nodeId, node]))
+  const quarantined = new Set(absences?.quarantined)
+
+  function whyUnfit({ behind }: RangePicture, { nodeId: id, replicaId }: ReplicaPlace): string | undefined {
+    const node = nodes.get(id)
+    if (node?.contact.kind !== 'up' || absences?.silent.includes(id)) return `node ${id} is down`
+    if (absences?.stopping.includes(id)) return `node ${id} is stopping`
+    if (node.isUnhealthy) return `node ${id} has a slow or full disk`
+    if (quarantined.has(replicaId)) return `the replica on node ${id} is quarantined`
+    return behind?.includes(id) ? `node ${id} is still catching up` : undefined
+  }
+
+  function whyNeeded(range: RangePicture): string | undefined {
+    // During a change of replicas, both the old and the new voters need a majority.
+    for (const excluded of ['incoming', 'outgoing']) {
+      const voters = range.descriptor.replicas.filter(({ type }) => type !== 'learner' && type !== excluded)
+      const others = voters.filter((voter) => voter.nodeId !== nodeId)
+      if (others.length === voters.length) continue
+      if (2 * others.length <= voters.length) return 'too few other nodes have a replica'
+      const unfit = others.flatMap((voter) => whyUnfit(range, voter) ?? [])
+      if (2 * (others.length - unfit.length) <= voters.length) return unfit.join(' and ')
+      if (range.leader === 0) return 'no leader has reported which replicas are up to date'
+    }
+    return undefined
+  }
+
+  const byReason = new Map<string, { readonly rangeId: RangeId }[]>()
+  for (const range of picture.ranges) {
+    const reason = whyNeeded(range)
+    if (reason === undefined) continue
+    if (!byReason.has(reason)) byReason.set(reason, [])
+    byReason.get(reason)!.push(range.descriptor)
+  }
+  if (byReason.size === 0) return undefined
+  const reasons = [...byReason].slice(0, REASONS_MAX).map(([reason, ranges]) => `${listRanges(ranges)}: ${reason}`)
+  return `node ${nodeId} is needed for the majority of ${reasons.join('; and of ')}`
+}
