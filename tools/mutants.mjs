@@ -93,8 +93,8 @@ export const mutants = [
     name: 'second-cluster-beside-members-that-are-away',
     row: '34, 42: the first node returns with an empty disk and founds a second cluster',
     file: 'packages/node/src/joining/founding.ts',
-    find: 'if (known !== EMPTY) return',
-    put: 'if (known === undefined) return',
+    find: "if (kind !== 'empty') return",
+    put: 'if (kind === undefined) return',
     test: 'packages/node/src/joining/founding.test.ts',
   },
   {

@@ -2,6 +2,7 @@ import type { Clock, Logger, Random } from '@cordillera/base'
 import type { ReplicaObserver, ReplicasLimits } from '@cordillera/replicas'
 import type { Transport } from '@cordillera/rpc'
 import type { Disk, StateEngine, StateStoreOptions, SyncSample } from '@cordillera/storage'
+import type { JoinStatus } from './joining/join-answers.js'
 
 export interface NodeConfig {
   /** `host:port` at which other nodes reach this one. */
@@ -66,6 +67,6 @@ export interface NodePorts {
 export interface NodeObserver {
   onLogSync?(sample: SyncSample): void
   /** Reports why the node has not joined a cluster yet. */
-  onWaiting?(reason: string): void
+  onWaiting?(status: JoinStatus): void
   readonly replicas?: ReplicaObserver
 }

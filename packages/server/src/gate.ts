@@ -1,17 +1,17 @@
 import { CordilleraError } from '@cordillera/base'
 import { LoadLimit, type ServedRequests } from './load/load-limit.js'
-import type { ServedNode } from './served-node.js'
+import type { JoinStatus, ServedNode } from './served-node.js'
 
 /** A draining node still serves requests, but reports that it is not ready. `failed` is final. */
 type GateState =
-  | { readonly kind: 'starting'; readonly waitsFor: string }
+  | { readonly kind: 'starting'; readonly join: JoinStatus | undefined }
   | { readonly kind: 'serving'; readonly node: ServedNode }
   | { readonly kind: 'draining'; readonly node: ServedNode | undefined }
   | { readonly kind: 'failed'; readonly reason: string }
 
 /** Decides whether requests may reach the node. */
 export class Gate {
-  #state: GateState = { kind: 'starting', waitsFor: '' }
+  #state: GateState = { kind: 'starting', join: undefined }
   #closing = false
   readonly #closers = new Set<() => void>()
   readonly #load: LoadLimit
@@ -32,8 +32,13 @@ export class Gate {
   }
 
   /** Sets the reason that `/readyz` gives while the node is starting. */
-  wait(reason: string): void {
-    if (this.#state.kind === 'starting') this.#state = { kind: 'starting', waitsFor: reason }
+  wait(join: JoinStatus): void {
+    if (this.#state.kind === 'starting') this.#state = { kind: 'starting', join }
+  }
+
+  /** Undefined unless the node is waiting for its cluster. */
+  get joinStatus(): JoinStatus | undefined {
+    return this.#state.kind === 'starting' ? this.#state.join : undefined
   }
 
   serve(node: ServedNode): void {
@@ -85,7 +90,7 @@ export class Gate {
 
   #whyUnavailable(): string {
     if (this.#state.kind === 'failed') return `the store has stopped: ${this.#state.reason}`
-    const waitsFor = this.#state.kind === 'starting' ? this.#state.waitsFor : ''
-    return waitsFor === '' ? 'the node is starting' : `the node is waiting for its cluster: ${waitsFor}`
+    const waitsFor = this.joinStatus?.reason
+    return waitsFor === undefined ? 'the node is starting' : `the node is waiting for its cluster: ${waitsFor}`
   }
 }

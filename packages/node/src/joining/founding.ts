@@ -1,4 +1,4 @@
-import { assert, CordilleraError, type Incarnation, type NodeId, type Random, sleep } from '@cordillera/base'
+import { assert, CordilleraError, hasCode, type Incarnation, type NodeId, type Random, sleep } from '@cordillera/base'
 import * as v from 'valibot'
 import type { NodeConfig, NodePorts } from '../config.js'
 import {
@@ -9,6 +9,7 @@ import {
   SHORT_TEXT_CHARS_MAX,
 } from './founding-document.js'
 import { type FoundingIdentity, type Identity, type Place, readIdentity, writeIdentity } from './identity.js'
+import { answerOfError, answerOfReply, type JoinAnswer, joinAnswer } from './join-answers.js'
 import {
   decodeJoinReply,
   decodeJoinRequest,
@@ -16,6 +17,7 @@ import {
   type JoinReply,
   type JoinRequest,
 } from './join-messages.js'
+import { JoinReporter } from './join-reporter.js'
 
 export interface FoundedIdentity {
   readonly clusterId: string
@@ -33,9 +35,10 @@ type FoundingOptions = Pick<NodeConfig, 'founding' | 'peerAddress' | 'httpAddres
 type FoundingPorts = Omit<NodePorts, 'logDisk' | 'openEngine'>
 
 const FOUNDER: NodeId = 1
-const EMPTY = ''
 const ASK_MS = 500
 const ASK_TIMEOUT_MS = 2_000
+const UNFINISHED =
+  'every founding node must confirm the new cluster (if one has lost its disk before the cluster was ever ready, start over with empty directories)'
 
 /**
  * Founds or joins a cluster, and answers other nodes that try to. The README shows the protocol.
@@ -59,21 +62,20 @@ export class Founding {
   /** Only the founder waits for this. Rejects with `#failure`. */
   readonly #founded: Promise<void>
   #failure: unknown
-  /** Addresses whose refusal has already been logged. */
-  readonly #refusedBy = new Set<string>()
   /** Tokens of the joiners that have stored the document. */
   readonly #prepared = new Set<string>()
   #admit: Admit | undefined
   #isListening = true
-  /** For each address that the founder knows: {@link EMPTY}, or why it may not be empty. */
-  readonly #others = new Map<string, string>()
+  /** Every address that this node asks, with its last answer. */
+  readonly #answers = new Map<string, JoinAnswer>()
   /** Addresses of members of a former cluster that have probed for this node. */
   readonly #probedBy = new Set<string>()
-  #waitReason = ''
+  readonly #reporter: JoinReporter
 
   constructor(config: FoundingOptions, ports: FoundingPorts) {
     this.#config = config
     this.#ports = ports
+    this.#reporter = new JoinReporter(ports)
     this.#queue = new Promise<void>((resolve) => {
       this.#onLoaded = resolve
     })
@@ -98,7 +100,7 @@ export class Founding {
     if (this.#identity!.phase === 'founding') await this.#foundOrJoin()
     else if (this.#isFounder()) await this.#enqueue(() => this.#tryFound())
     while (this.#identity!.phase !== 'founded') {
-      if (this.#isFounder()) await this.#founded
+      if (this.#isFounder()) await this.#awaitJoiners()
       else await this.#askForPlace()
     }
     const identity = this.#identity!
@@ -141,8 +143,8 @@ export class Founding {
     if (this.#identity?.phase === 'founding' && this.#identity.evidence !== 'none') {
       this.#addAddresses(this.#identity.places.map(({ node }) => node.peerAddress))
     }
-    for (;;) {
-      await Promise.all([...this.#others.keys()].map((address) => this.#askOther(address)))
+    while (this.#identity!.phase === 'founding') {
+      await Promise.all([...this.#answers.keys()].map((address) => this.#askOther(address)))
       const leftMs = listenUntilMs - clock.now()
       this.#isListening = leftMs > 0
       await this.#enqueue(async () => {
@@ -150,42 +152,39 @@ export class Founding {
       })
       const identity = this.#identity!
       if (identity.phase !== 'founding') return
-      if (leftMs <= 0) this.#reportWaiting(this.#whyFounderWaits(identity) ?? '')
+      this.#report(this.#whyFounderWaits(identity) ?? 'listening for an existing cluster before founding a new one')
       await Promise.race([this.#founded, sleep(clock, leftMs > 0 ? Math.min(leftMs, ASK_MS) : ASK_MS)])
     }
   }
 
   async #askOther(address: string): Promise<void> {
     const reply = await this.#ask(address)
-    if (typeof reply === 'string') this.#others.set(address, reply)
-    else if (reply.kind === 'empty') {
-      this.#others.set(address, EMPTY)
-      // One of these addresses may belong to a member of a former cluster.
-      this.#addAddresses(reply.addresses)
-    } else {
-      this.#others.set(address, 'it may belong to a cluster')
-      await this.#enqueue(() => this.#onReply(reply))
-    }
+    if (reply !== undefined && reply.kind !== 'empty') await this.#enqueue(() => this.#onReply(reply))
+  }
+
+  /** Waits a moment for the joiners to confirm the document. */
+  async #awaitJoiners(): Promise<void> {
+    await Promise.race([this.#founded, sleep(this.#ports.clock, ASK_TIMEOUT_MS)])
+    const identity = this.#identity!
+    if (identity.phase !== 'prepared') return
+    const missing = identity.places.filter(({ token }) => !this.#prepared.has(token))
+    this.#reporter.report(
+      UNFINISHED,
+      missing.map(({ node }) => joinAnswer(node.peerAddress, 'pending')),
+    )
   }
 
   /** Undefined if the node may found a cluster now. */
   #whyFounderWaits({ nodes, places, evidence }: FoundingIdentity): string | undefined {
     for (const address of this.#probedBy) return `${address} is looking for this node but has not admitted it yet`
-    for (const [address, known] of evidence === 'none' ? [] : this.#others) {
-      if (known !== EMPTY) return `waiting for ${address}, which must be empty or admit this node: ${known}`
+    for (const { kind } of evidence === 'none' ? [] : this.#answers.values()) {
+      if (kind !== 'empty') return 'this node founds a cluster once all others are up and empty, or joins theirs'
     }
     if (places.length < nodes - 1) return `waiting for nodes to join: ${nodes - 1 - places.length}`
     if (evidence !== 'none' && places.length === 0) {
       return 'waiting for another empty node, as evidence that this is a new cluster; for a cluster of one node, add --initial-nodes 1'
     }
     return undefined
-  }
-
-  #reportWaiting(reason: string): void {
-    if (reason === this.#waitReason) return
-    this.#waitReason = reason
-    this.#ports.logger.info('waiting-for-cluster', { reason })
-    this.#ports.observer?.onWaiting?.(reason)
   }
 
   /** Handles a probe by a former cluster. A founded node ignores it, as addresses get reused. */
@@ -195,7 +194,7 @@ export class Founding {
     if (identity.phase === 'founding' && clusterId !== identity.clusterId) {
       if (!this.#probedBy.has(peerAddress)) this.#ports.logger.warn('former-cluster-found', { clusterId, peerAddress })
       this.#probedBy.add(peerAddress)
-      this.#others.set(peerAddress, 'no answer yet')
+      this.#addAddresses([peerAddress])
       return true
     }
     if (identity.phase !== 'prepared' || clusterId === identity.document.clusterId) return false
@@ -283,7 +282,8 @@ export class Founding {
 
   #addAddresses(addresses: readonly string[]): void {
     for (const address of addresses) {
-      if (address !== this.#config.peerAddress && !this.#others.has(address)) this.#others.set(address, 'no answer yet')
+      if (address !== this.#config.peerAddress && !this.#answers.has(address))
+        this.#answers.set(address, joinAnswer(address, 'pending'))
     }
   }
 
@@ -318,40 +318,41 @@ export class Founding {
 
   /** Asks every known address once, then waits. */
   async #askForPlace(): Promise<void> {
-    const unanswered: string[] = []
-    for (const address of this.#addresses()) {
-      const reply = await this.#ask(address)
-      if (typeof reply === 'string') {
-        unanswered.push(reply)
-        continue
-      }
-      await this.#onReply(reply)
+    const addresses = this.#addresses()
+    this.#addAddresses(addresses)
+    for (const address of addresses) {
+      await this.#askOther(address)
       if (this.#identity!.phase === 'founded') return
-      if (reply.kind !== 'wait') unanswered.push(`${address} does not belong to a cluster yet`)
-      else unanswered.push(`${address} does not admit this node yet`)
+      this.#report(this.#whyJoinerWaits())
     }
-    this.#reportWaiting(unanswered.join('; '))
     await sleep(this.#ports.clock, ASK_MS)
   }
 
-  /** Resolves to the reply, or to an error message. */
-  async #ask(address: string): Promise<JoinReply | string> {
-    const { transport, logger } = this.#ports
-    try {
-      return decodeJoinReply(await transport.ask(address, encodeJoinMessage(this.#request()), ASK_TIMEOUT_MS))
-    } catch (error) {
-      if (error instanceof CordilleraError && error.code === 'JOIN_REFUSED') this.#onRefused(address, error)
-      logger.debug('join-unanswered', { address, error: String(error) })
-      return error instanceof Error ? error.message : String(error)
-    }
+  #whyJoinerWaits(): string {
+    if (this.#identity!.phase === 'prepared') return UNFINISHED
+    if ([...this.#answers.values()].some(({ kind }) => kind !== 'empty')) return 'no node has admitted this one'
+    return `no cluster was found and no node founds one: start one with --init, or list all nodes in --join exactly as they advertise themselves (this one as ${this.#config.peerAddress})`
   }
 
-  /** A node with a document already has a cluster, so a refusal only means a wrong address. */
-  #onRefused(address: string, error: CordilleraError): void {
-    if (this.#identity!.phase === 'joining') throw error
-    if (this.#refusedBy.has(address)) return
-    this.#refusedBy.add(address)
-    this.#ports.logger.warn('join-refused-by-another', { address, detail: error.message })
+  #report(summary: string): void {
+    this.#reporter.report(summary, [...this.#answers.values()])
+  }
+
+  /** Records the answer. Resolves to undefined if there is no reply. */
+  async #ask(address: string): Promise<JoinReply | undefined> {
+    const request = encodeJoinMessage(this.#request())
+    try {
+      const reply = decodeJoinReply(await this.#ports.transport.ask(address, request, ASK_TIMEOUT_MS))
+      this.#answers.set(address, answerOfReply(address, reply))
+      // One of these addresses may belong to a member of a former cluster.
+      if (reply.kind === 'empty' && this.#isFounder()) this.#addAddresses(reply.addresses)
+      return reply
+    } catch (error) {
+      // A node with a document already has a cluster, so a refusal only means a wrong address.
+      if (hasCode(error, 'JOIN_REFUSED') && this.#identity!.phase === 'joining') throw error
+      this.#answers.set(address, answerOfError(address, error))
+      return undefined
+    }
   }
 
   async #onReply(reply: JoinReply): Promise<void> {

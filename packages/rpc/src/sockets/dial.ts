@@ -19,7 +19,7 @@ export const SOCKET_OPTIONS = {
 
 export interface DialEvents {
   onOpen(socket: MessageSocket): void
-  /** A refused connection has the code `ECONNREFUSED`. */
+  /** A refused connection has the code `ECONNREFUSED`, and an HTTP answer one like `HTTP_404`. */
   onFailed(error: Error): void
 }
 
@@ -50,6 +50,13 @@ export function dial(
   })
   ws.on('upgrade', (response) => {
     tcp = response.socket
+  })
+  ws.on('unexpected-response', (_, { statusCode }) => {
+    if (!end()) return
+    ws.terminate()
+    events.onFailed(
+      Object.assign(new Error(`it answered with HTTP status ${statusCode}`), { code: `HTTP_${statusCode}` }),
+    )
   })
   ws.on('open', () => {
     if (end()) events.onOpen(new MessageSocket(ws, tcp!, UNAUTHENTICATED_BYTES_MAX))
