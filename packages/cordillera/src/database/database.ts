@@ -27,6 +27,7 @@ import {
 } from './database-store.js'
 import { boundOf, type Format, type Formatted, formatValue, keyOf, ownBytesOf } from './formats.js'
 import { coveringSpan, isEmptySpan, type KeySpan, type RangeBounds, spanOf } from './key-span.js'
+import { refuseUnknownOptions } from './known-options.js'
 import { LevelError } from './level-error.js'
 import { TransactionStore } from './transaction-store.js'
 import { parseWriteOptions, type TimeToLive, type WriteCondition } from './write-options.js'
@@ -42,6 +43,8 @@ export interface StoreOptions {
 export interface DatabaseDeps {
   readonly keyspace: string
   readonly openStore: OpenStore
+  /** The options that are accepted besides those of Level. */
+  readonly optionNames?: readonly string[]
   /** For a transaction: the parent database, whose sublevels it accepts. */
   readonly parent?: object
   /** Set by `connect()`, which supports neither `createIfMissing` nor `errorIfExists`. */
@@ -157,7 +160,10 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
   }
 
   async _open(options: AbstractOpenOptions): Promise<void> {
-    const { keyspace, openStore } = this.#deps
+    const { keyspace, openStore, optionNames } = this.#deps
+    // `abstract-level` lets an application pass options of its own to a `postopen` hook.
+    const hasHook = !(this.hooks.postopen as { noop?: boolean }).noop
+    if (optionNames !== undefined && !hasHook) refuseUnknownOptions(options, optionNames)
     const { createIfMissing = true, errorIfExists = false } = options
     this.#store = await openStore({ keyspace, createIfMissing, errorIfExists })
   }

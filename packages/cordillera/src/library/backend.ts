@@ -1,5 +1,6 @@
 import type { CordilleraNode } from '@cordillera/node'
 import type { StoredSpans } from '@cordillera/range-operations'
+import { clearInterval, setInterval } from '../platform/host-timers.js'
 import { SystemClock } from '../platform/system-clock.js'
 import type { RunningNode } from '../startup/start.js'
 import { OperationWindow } from './operation-window.js'

@@ -6,6 +6,7 @@ import { WebSocketTransport } from '@cordillera/rpc'
 import { tryParseAddress } from '../config/address.js'
 import { readClusterSecret } from '../config/cluster-secret.js'
 import { Cordillera, type DatabaseOptions } from '../database/database.js'
+import { refuseMisspeltOptions } from '../database/known-options.js'
 import { invalidConfig } from '../errors.js'
 import { SystemClock } from '../platform/system-clock.js'
 import { systemRandom } from '../platform/system-random.js'
@@ -22,6 +23,8 @@ export interface ConnectOptions<K, V> extends Omit<DatabaseOptions<K, V>, 'creat
   readonly clusterSecretFile?: string | undefined
 }
 
+const CONNECT_OPTIONS = ['keyspace', 'clusterSecretFile']
+
 /** How long to wait for the first answer from any node. */
 const TIMEOUT_MS = 10_000
 
@@ -35,12 +38,13 @@ const TIMEOUT_MS = 10_000
  * The database opens in the background. If that fails, the error is `LEVEL_DATABASE_NOT_OPEN`. Its
  * `cause` is `UNAVAILABLE` if no node answered for 10 s, or `HANDSHAKE_REFUSED`.
  *
- * @throws `CONFIG_INVALID` for an invalid address, `BAD_REQUEST` for an invalid keyspace name.
+ * @throws `CONFIG_INVALID` for an invalid address or option, `BAD_REQUEST` for the keyspace name.
  */
 export function connect<KDefault = string, VDefault = string>(
   addresses: string | readonly string[],
   options: ConnectOptions<KDefault, VDefault> = {},
 ): Cordillera<KDefault, VDefault> {
+  refuseMisspeltOptions(options, CONNECT_OPTIONS)
   const { keyspace = DEFAULT_KEYSPACE, clusterSecretFile, ...rest } = options
   const known = checkAddresses(typeof addresses === 'string' ? [addresses] : addresses)
   checkKeyspace(keyspace)
@@ -50,7 +54,7 @@ export function connect<KDefault = string, VDefault = string>(
     const { backend, release } = await clients.use(name, () => startClient(known, secretPath))
     return new BackendStore(backend, release)
   }
-  return new Cordillera({ keyspace, openStore, isRemote: true }, rest)
+  return new Cordillera({ keyspace, openStore, optionNames: CONNECT_OPTIONS, isRemote: true }, rest)
 }
 
 const clients = new BackendPool()

@@ -43,7 +43,7 @@ export interface MemberOptions {
   readonly logLevel?: LogLevel | undefined
 }
 
-const MEMBER_OPTIONS = Object.keys(startSettings).filter((name) => name !== 'data')
+export const MEMBER_OPTIONS = Object.keys(startSettings).filter((name) => name !== 'data')
 
 /** Separates node options from database options. `member` is undefined for a standalone node. */
 export function splitMemberOptions<Options extends MemberOptions>(

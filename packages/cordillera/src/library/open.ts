@@ -1,9 +1,10 @@
 import { DEFAULT_KEYSPACE } from '@cordillera/ranges'
 import { Cordillera, type DatabaseOptions, type OpenStore } from '../database/database.js'
+import { refuseMisspeltOptions } from '../database/known-options.js'
 import type { Backend } from './backend.js'
 import { BackendStore } from './backend-store.js'
 import { useNode } from './local-nodes.js'
-import { type MemberOptions, splitMemberOptions, startMemberNode } from './member-node.js'
+import { MEMBER_OPTIONS, type MemberOptions, splitMemberOptions, startMemberNode } from './member-node.js'
 import { checkKeyspace, openKeyspace } from './open-keyspace.js'
 import { startStandaloneNode } from './standalone-node.js'
 
@@ -14,6 +15,8 @@ export interface OpenOptions<K, V> extends DatabaseOptions<K, V>, MemberOptions 
    */
   readonly keyspace?: string | undefined
 }
+
+const OPEN_OPTIONS = ['keyspace', ...MEMBER_OPTIONS]
 
 /**
  * Opens a database in the directory `location`, with a node inside this process. The node opens no
@@ -27,7 +30,7 @@ export interface OpenOptions<K, V> extends DatabaseOptions<K, V>, MemberOptions 
  * it was opened before or has an entry.
  *
  * @throws Only for invalid arguments: `TypeError` for the location, `BAD_REQUEST` for the keyspace,
- * `CONFIG_INVALID` for member options.
+ * `CONFIG_INVALID` for an unknown or invalid option.
  */
 export function open<KDefault = string, VDefault = string>(
   location: string,
@@ -36,6 +39,7 @@ export function open<KDefault = string, VDefault = string>(
   if (typeof location !== 'string' || location === '') {
     throw new TypeError("The first argument 'location' must be a non-empty string")
   }
+  refuseMisspeltOptions(options, OPEN_OPTIONS)
   const { member, rest } = splitMemberOptions(location, options)
   const { keyspace = DEFAULT_KEYSPACE, ...database } = rest
   checkKeyspace(keyspace)
@@ -52,5 +56,5 @@ export function open<KDefault = string, VDefault = string>(
       throw error
     }
   }
-  return new Cordillera({ keyspace, openStore }, database)
+  return new Cordillera({ keyspace, openStore, optionNames: OPEN_OPTIONS }, database)
 }

@@ -1,6 +1,6 @@
 import { closeSync, openSync } from 'node:fs'
 import { devNull } from 'node:os'
-import { setTimeout as delay } from 'node:timers/promises'
+import { delay } from './host-timers.js'
 
 /** LevelDB may need a log, a manifest and two compaction outputs. The others are a margin. */
 const WANTED = 8

@@ -1,4 +1,5 @@
 import type { Clock, Timer } from '@cordillera/base'
+import { clearTimeout, monotonicMs, setImmediate, setTimeout, wallMs } from './host-timers.js'
 
 /** Longer timers get an extra millisecond, because firing early wakes an idle process twice. */
 const SLACK_FROM_MS = 50
@@ -25,18 +26,18 @@ export class SystemClock implements Clock {
   }
 
   now(): number {
-    return performance.now()
+    return monotonicMs()
   }
 
   wallMs(): number {
-    return Date.now()
+    return wallMs()
   }
 
   after(delayMs: number, callback: () => void): Timer {
-    const dueMs = performance.now() + delayMs
+    const dueMs = monotonicMs() + delayMs
     let timer: NodeJS.Timeout
     const onTimeout = (): void => {
-      const leftMs = dueMs - performance.now()
+      const leftMs = dueMs - monotonicMs()
       if (leftMs > 0) timer = this.#set(onTimeout, leftMs)
       else this.#run(callback)
     }
