@@ -1,18 +1,27 @@
 import { Buffer } from 'node:buffer'
 import { CordilleraError } from './errors.js'
 import type { Key } from './key.js'
+import { isProtocol, Protocol } from './protocol.js'
 
 /** Writes little-endian binary formats into a buffer that grows by doubling. */
 export class ByteWriter {
+  /** The protocol whose layouts the caller must write. */
+  readonly protocol: number
   #buffer: Buffer
   #length = 0
 
-  constructor(capacity = 256) {
+  constructor(capacity = 256, protocol: number = Protocol.first) {
+    this.protocol = protocol
     this.#buffer = Buffer.allocUnsafeSlow(capacity)
   }
 
   get length(): number {
     return this.#length
+  }
+
+  /** Writes the protocol as one byte. */
+  stamp(): this {
+    return this.u8(this.protocol)
   }
 
   u8(value: number): this {
@@ -112,11 +121,14 @@ export class ByteWriter {
  * input. Returned buffers are views, so the input must not change while they are in use.
  */
 export class ByteReader {
+  /** The protocol in which the bytes were written. */
+  protocol: number
   readonly #buffer: Buffer
   #at: number
   readonly #end: number
 
-  constructor(bytes: Uint8Array, start = 0, end = bytes.length) {
+  constructor(bytes: Uint8Array, start = 0, end = bytes.length, protocol: number = Protocol.first) {
+    this.protocol = protocol
     this.#buffer = asBuffer(bytes)
     this.#at = start
     this.#end = end
@@ -128,6 +140,13 @@ export class ByteReader {
 
   get remaining(): number {
     return this.#end - this.#at
+  }
+
+  /** Reads the byte of {@link ByteWriter.stamp}, which applies to everything after it. */
+  stamp(): this {
+    this.protocol = this.u8()
+    if (!isProtocol(this.protocol)) throw corrupt(`unknown protocol ${this.protocol}`)
+    return this
   }
 
   u8(): number {

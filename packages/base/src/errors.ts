@@ -25,6 +25,7 @@ const kinds = {
     retry: 'same-node',
     title: 'Another transaction came first; nothing was written',
   },
+  UPGRADE_PENDING: { status: 409, retry: 'never', title: 'The feature needs a finalized upgrade' },
   SNAPSHOT_EXPIRED: { status: 410, retry: 'never', title: 'The snapshot has expired' },
   VERSION_MISMATCH: { status: 412, retry: 'never', title: 'The value has another version' },
   KEY_TOO_LARGE: { status: 413, retry: 'never', title: 'The key is too large' },

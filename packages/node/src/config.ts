@@ -1,4 +1,4 @@
-import type { Clock, Logger, Random } from '@cordillera/base'
+import type { Clock, Logger, Random, Release } from '@cordillera/base'
 import type { ReplicaObserver, ReplicasLimits } from '@cordillera/replicas'
 import type { Transport } from '@cordillera/rpc'
 import type { Disk, StateEngine, StateStoreOptions, SyncSample } from '@cordillera/storage'
@@ -19,8 +19,7 @@ export interface NodeConfig {
   /** A batch of the log that was durable before this start. */
   readonly knownBatch?: number
   readonly state?: Pick<StateStoreOptions, 'flushPartBytesMax' | 'memoryBytesMax'>
-  /** The release, for display only. */
-  readonly version: string
+  readonly release: Release
 }
 
 /** What to do with an empty directory. Later starts only use `addresses`, to find members. */

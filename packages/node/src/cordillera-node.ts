@@ -3,6 +3,7 @@ import {
   everyTick,
   InvariantViolation,
   type NodeId,
+  OwnProtocol,
   SweepPace,
   sleep,
   type Timer,
@@ -40,6 +41,7 @@ import type { NodeConfig, NodePorts } from './config.js'
 import { type FoundedIdentity, Founding } from './joining/founding.js'
 import { firstFreeIds } from './joining/founding-document.js'
 import { createFoundingReplicas } from './joining/founding-replicas.js'
+import { readProtocol } from './joining/identity.js'
 import type { NodeAddress } from './joining/join-messages.js'
 import { NodeMembership } from './joining/node-membership.js'
 import { PeerFile } from './joining/peer-file.js'
@@ -78,6 +80,7 @@ const DRAINING = defineCall({ name: 'draining', request: v.null(), reply: schema
 /** Builds a node from its ports, and owns its timers and lifecycle. */
 export class CordilleraNode {
   readonly identity: FoundedIdentity
+  readonly protocol: OwnProtocol
   readonly router: Router
   readonly snapshots: Snapshots
   readonly operations: RangeOperations
@@ -118,10 +121,13 @@ export class CordilleraNode {
   /** Resolves once the node belongs to a cluster and its replicas are open. Has no timeout. */
   static async start(config: NodeConfig, ports: NodePorts): Promise<CordilleraNode> {
     const { clock, logger, transport } = ports
+    const founding = new Founding(config, ports)
+    const stored = await readProtocol(ports.identityDisk, config.release)
+    const protocol = new OwnProtocol(config.release, stored, (raised) => founding.storeProtocol(raised))
     const hashSeed = ports.random.u32()
     // The state database opens first, because it locks the directory.
     const opened = await openState(ports, (engine) =>
-      StateStore.open({ engine, clock, logger, hashSeed, ...config.state }),
+      StateStore.open({ engine, clock, logger, protocol, hashSeed, ...config.state }),
     )
     const { state } = opened
     const fsyncs = new LatencyWindow()
@@ -141,20 +147,31 @@ export class CordilleraNode {
       onLogBytesMax: ({ groups }) => replicas?.retention.onLogBytesMax(groups),
     })
     await restoreReplicas(opened, log, config.knownBatch)
-    const founding = new Founding(config, ports)
     // Until the node has an identity, it has no links and only answers other joining nodes.
     const onGuest = async (body: Uint8Array): Promise<Uint8Array> => {
       if (!isGreeting(body)) return founding.onGuest(body)
       throw new CordilleraError('UNAVAILABLE', { detail: 'the node does not belong to a cluster yet' })
     }
     const handlers = { ...refusingHandlers, onGuest, onFatal: () => {} }
-    const links = new PeerLinks({ transport, clock, logger, handlers, durableBatch: () => log.durableBatch })
+    const links = new PeerLinks({ transport, clock, logger, handlers, protocol, durableBatch: () => log.durableBatch })
     await links.start()
     const identity = await founding.found()
+    await protocol.raise(founding.protocol)
     await createFoundingReplicas({ state, log, founding }, identity)
     const peerFile = new PeerFile(ports.identityDisk, logger)
     const remembered = await peerFile.read()
-    const node = new CordilleraNode({ config, ports, identity, state, log, links, fsyncs, peerFile, remembered })
+    const node = new CordilleraNode({
+      config,
+      ports,
+      identity,
+      protocol,
+      state,
+      log,
+      links,
+      fsyncs,
+      peerFile,
+      remembered,
+    })
     replicas = node.#replicas
     node.#attach(founding)
     node.#begin()
@@ -165,6 +182,7 @@ export class CordilleraNode {
     readonly config: NodeConfig
     readonly ports: NodePorts
     readonly identity: FoundedIdentity
+    readonly protocol: OwnProtocol
     readonly state: StateStore
     readonly log: RaftLog
     readonly links: PeerLinks
@@ -172,20 +190,21 @@ export class CordilleraNode {
     readonly peerFile: PeerFile
     readonly remembered: readonly NodeAddress[]
   }) {
-    const { config, ports, identity, state, log, links, fsyncs, peerFile, remembered } = deps
+    const { config, ports, identity, protocol, state, log, links, fsyncs, peerFile, remembered } = deps
     const { clock, random, logger, transport } = ports
     this.identity = identity
+    this.protocol = protocol
     this.#ports = ports
     this.#log = log
     this.#state = state
     this.#links = links
-    this.#roster = new RosterFile(ports.identityDisk, logger)
+    this.#roster = new RosterFile(ports.identityDisk, logger, protocol)
     this.#load = new LoadMeter(random)
     this.failed = new Promise((resolve) => {
       this.#onFailed = resolve
     })
     const { nodeId, document } = identity
-    const calls = new Calls(nodeId, links)
+    const calls = new Calls(nodeId, links, links.protocolFor)
     this.#calls = calls
     const nodes = () => this.#members.nodeIds()
 
@@ -210,12 +229,13 @@ export class CordilleraNode {
     })
     const { snapshots } = this.#timestamps
     this.snapshots = snapshots
-    this.router = new Router({ ranges, snapshots, incarnation: identity.incarnation, clock, random, logger })
+    this.router = new Router({ ranges, protocol, snapshots, incarnation: identity.incarnation, clock, random, logger })
     this.#replicas = new Replicas({
       nodeId,
       clock,
       random,
       logger,
+      protocol,
       log,
       state,
       links,
@@ -266,7 +286,7 @@ export class CordilleraNode {
       ...cluster,
       driver: this.driver,
       fsyncs,
-      version: config.version,
+      version: config.release.name,
       membership: () => (this.#phase === 'draining' ? 'draining' : this.#membership),
     })
     this.#census = new ReplicaCensus(core)
@@ -335,6 +355,7 @@ export class CordilleraNode {
     if (this.#phase === 'closed') return
     this.#stop()
     await this.#links.close()
+    await this.protocol.close()
     await this.#state.close(!this.#replicas.stores.isShort)
     await this.#log.close()
     this.#ports.logger.info('closed')
@@ -389,7 +410,7 @@ export class CordilleraNode {
 
   /** Starts to serve other nodes, clients and joiners. */
   #attach(founding: Founding): void {
-    const { router, snapshots, identity } = this
+    const { router, snapshots, identity, protocol } = this
     const { clock } = this.#ports
     const replicas = this.#replicas
     const calls = this.#calls
@@ -409,7 +430,10 @@ export class CordilleraNode {
       onOutdated: (by, detail) => this.fail(outdated(by, detail)),
       onFatal: (error) => this.fail(error),
     }
-    this.#links.attach(handlers, new ClientRequests({ calls, replicas, router, snapshots, clock, memberAddresses }))
+    this.#links.attach(
+      handlers,
+      new ClientRequests({ calls, replicas, router, snapshots, clock, protocol, memberAddresses }),
+    )
     const admissions = new Admissions({ router, clock, first: firstFreeIds(identity.document).firstNodeId })
     founding.admitWith((token) => admissions.admit(token))
   }

@@ -72,7 +72,9 @@ export function onConfiguration(state: GroupState, configuration: Configuration)
 export function leaveWhenJoint(state: GroupState, leader: Leader): void {
   if (!isJoint(state.configuration) || state.appliedIndex < leader.lastChangeIndex) return
   const index = state.log.lastIndex + 1
-  state.log.append(sealEntry(state.term, index, EntryType.leave, new Uint8Array(ENTRY_HEADER_BYTES)))
+  state.log.append(
+    sealEntry(state.term, index, EntryType.leave, new Uint8Array(ENTRY_HEADER_BYTES), state.options.protocol?.current),
+  )
   leader.lastChangeIndex = index
   leader.uncommittedBytes += ENTRY_HEADER_BYTES
   leader.replicationDue = true

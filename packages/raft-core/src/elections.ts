@@ -109,7 +109,15 @@ function becomeLeader(state: GroupState): void {
   }
   state.role = leader
   state.restartElectionTimer()
-  log.append(sealEntry(state.term, termStartIndex, EntryType.empty, new Uint8Array(ENTRY_HEADER_BYTES)))
+  log.append(
+    sealEntry(
+      state.term,
+      termStartIndex,
+      EntryType.empty,
+      new Uint8Array(ENTRY_HEADER_BYTES),
+      state.options.protocol?.current,
+    ),
+  )
 }
 
 /** Whether to ignore vote requests because the leader was heard recently (thesis 4.2.3). */

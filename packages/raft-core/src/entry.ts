@@ -1,4 +1,4 @@
-import { asBuffer, assert, CordilleraError, type LogIndex, type Term } from '@cordillera/base'
+import { asBuffer, assert, CordilleraError, isProtocol, type LogIndex, Protocol, type Term } from '@cordillera/base'
 
 /**
  * An entry is encoded once. The log and all peers get the same bytes.
@@ -7,7 +7,7 @@ import { asBuffer, assert, CordilleraError, type LogIndex, type Term } from '@co
  * | --- | --- | --- |
  * | 0 | 4 | payload length |
  * | 4 | 1 | type |
- * | 5 | 1 | zero |
+ * | 5 | 1 | protocol |
  * | 6 | 2 + 4 | term: high 16 bits, low 32 |
  * | 12 | 2 + 4 | index: high 16 bits, low 32 |
  * | 18 | … | payload |
@@ -43,13 +43,24 @@ export function entryPayload(entry: Entry): Uint8Array {
   return entry.bytes.subarray(ENTRY_HEADER_BYTES)
 }
 
+/** Every replica applies the entry by the rules of this protocol, whatever its own is. */
+export function entryProtocol(entry: Entry): number {
+  return entry.bytes[5]!
+}
+
 /** Writes the header in place. The payload must start at {@link ENTRY_HEADER_BYTES}. */
-export function sealEntry(term: Term, index: LogIndex, type: EntryType, bytes: Uint8Array): Entry {
+export function sealEntry(
+  term: Term,
+  index: LogIndex,
+  type: EntryType,
+  bytes: Uint8Array,
+  protocol: number = Protocol.first,
+): Entry {
   assert(bytes.length >= ENTRY_HEADER_BYTES, 'an entry must have room for its header')
   const buffer = asBuffer(bytes)
   buffer.writeUInt32LE(bytes.length - ENTRY_HEADER_BYTES, 0)
   buffer[4] = type
-  buffer[5] = 0
+  buffer[5] = protocol
   buffer.writeUInt16LE(Math.floor(term / 0x1_0000_0000), 6)
   buffer.writeUInt32LE(term >>> 0, 8)
   buffer.writeUInt16LE(Math.floor(index / 0x1_0000_0000), 12)
@@ -64,7 +75,7 @@ export function decodeEntry(bytes: Uint8Array, offset = 0): Entry {
     throw new CordilleraError('CORRUPT', { detail: 'truncated entry header' })
   const end = offset + ENTRY_HEADER_BYTES + buffer.readUInt32LE(offset)
   const type = buffer[offset + 4]!
-  if (end > buffer.length || type > EntryType.admin || buffer[offset + 5] !== 0) {
+  if (end > buffer.length || type > EntryType.admin || !isProtocol(buffer[offset + 5]!)) {
     throw new CordilleraError('CORRUPT', { detail: 'invalid entry header' })
   }
   return {

@@ -1,4 +1,4 @@
-import { assert, type LogIndex, NONE, type Random, type ReplicaId } from '@cordillera/base'
+import { assert, type CurrentProtocol, type LogIndex, NONE, type Random, type ReplicaId } from '@cordillera/base'
 import type { Configuration } from './configuration.js'
 import type { LogReader } from './log-reader.js'
 import type { HardState } from './ready.js'
@@ -12,6 +12,8 @@ export interface RaftOptions {
   /** Delivery of committed entries resumes after this index. */
   readonly appliedIndex: LogIndex
   readonly random: Random
+  /** Goes into every entry that this replica creates. Defaults to the first protocol. */
+  readonly protocol?: CurrentProtocol
   /** The actual timeout is drawn uniformly from [n, 2n). Must exceed the heartbeat interval. */
   readonly electionTimeoutTicks: number
   readonly heartbeatIntervalTicks: number

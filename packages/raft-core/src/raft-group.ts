@@ -157,7 +157,7 @@ export class RaftGroup {
     role.uncommittedBytes = uncommittedBytes
     role.replicationDue = true
     const index = log.lastIndex + 1
-    log.append(sealEntry(state.term, index, type, bytes))
+    log.append(sealEntry(state.term, index, type, bytes, state.options.protocol?.current))
     return { kind: 'proposed', index, term: state.term }
   }
 

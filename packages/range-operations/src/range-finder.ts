@@ -19,7 +19,7 @@ export const DURABLE_RANGE = defineCall({
   name: 'range',
   request: schema.id,
   reply: v.nullable(v.object({ replicaId: schema.replicaId, descriptor: schema.descriptor, isDamaged: v.boolean() })),
-  encodeReply: (known) => known && { ...known, descriptor: encodeDescriptor(known.descriptor) },
+  encodeReply: (known, protocol) => known && { ...known, descriptor: encodeDescriptor(known.descriptor, protocol) },
 })
 
 /** The node's replica that holds a key. */
@@ -27,7 +27,7 @@ const HOLDER = defineCall({
   name: 'route',
   request: v.string(),
   reply: v.nullable(schema.descriptor),
-  encodeReply: (descriptor) => descriptor && encodeDescriptor(descriptor),
+  encodeReply: (descriptor, protocol) => descriptor && encodeDescriptor(descriptor, protocol),
 })
 
 /** The descriptors in the node's routing cache that overlap any of the spans. */
@@ -38,7 +38,7 @@ const CACHED_RANGES = defineCall({
     v.check((spans) => areInOrder(spans)),
   ),
   reply: v.array(schema.descriptor),
-  encodeReply: (descriptors) => descriptors.map(encodeDescriptor),
+  encodeReply: (descriptors, protocol) => descriptors.map((one) => encodeDescriptor(one, protocol)),
 })
 
 const ABSORBED_BY = defineCall({ name: 'absorbed', request: schema.id, reply: v.nullish(schema.id) })

@@ -50,7 +50,7 @@ const FROZEN = defineCall({
   name: 'frozen',
   request: attemptSchema,
   reply: v.nullable(schema.descriptor),
-  encodeReply: (right) => right && encodeDescriptor(right),
+  encodeReply: (right, protocol) => right && encodeDescriptor(right, protocol),
   timeoutMs: 3_000,
 })
 

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { CordilleraError } from '@cordillera/base'
+import { CordilleraError, PROTOCOL_NEWEST } from '@cordillera/base'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { applyEntry } from './apply/apply-entry.js'
@@ -123,7 +123,7 @@ describe('codecs', () => {
   it('round-trip descriptors', () => {
     fc.assert(
       fc.property(descriptor, (d) => {
-        expect(decodeDescriptor(encodeDescriptor(d))).toEqual(d)
+        expect(decodeDescriptor(encodeDescriptor(d, PROTOCOL_NEWEST))).toEqual(d)
       }),
     )
   })
@@ -157,9 +157,9 @@ describe('codecs', () => {
 
   it('reject malformed descriptors, and accept only those that round-trip', () => {
     fc.assert(
-      fc.property(spoilt(descriptor.map(encodeDescriptor)), (bytes) => {
+      fc.property(spoilt(descriptor.map((d) => encodeDescriptor(d, PROTOCOL_NEWEST))), (bytes) => {
         const d = decoded(() => decodeDescriptor(bytes))
-        if (d !== undefined) expect(decodeDescriptor(encodeDescriptor(d))).toEqual(d)
+        if (d !== undefined) expect(decodeDescriptor(encodeDescriptor(d, PROTOCOL_NEWEST))).toEqual(d)
       }),
       runs,
     )
@@ -236,7 +236,9 @@ describe('applying an entry', () => {
         const payload = joinBlocks(0, 4, blocks.map(encodeBlock))
         const [here, there] = [newView(), newView()]
         expect(applyEntry(here, payload)).toEqual(applyEntry(there, payload, 0, true))
-        expect(Buffer.compare(here.dedupTable.encode(), there.dedupTable.encode())).toBe(0)
+        expect(Buffer.compare(here.dedupTable.encode(PROTOCOL_NEWEST), there.dedupTable.encode(PROTOCOL_NEWEST))).toBe(
+          0,
+        )
       }),
     )
   })

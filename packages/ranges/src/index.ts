@@ -19,6 +19,7 @@ export {
 } from './commands/transaction-command.js'
 export { ExpiringWrite, Write } from './commands/write.js'
 export {
+  blockProtocol,
   type Command,
   checkWriteBlock,
   conditionsOf,

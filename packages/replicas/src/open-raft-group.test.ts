@@ -1,4 +1,4 @@
-import { SeededRandom } from '@cordillera/base'
+import { FIRST_PROTOCOL, SeededRandom } from '@cordillera/base'
 import { DedupTable } from '@cordillera/ranges'
 import type { GroupLog, ReplicaState } from '@cordillera/storage'
 import { describe, expect, it } from 'vitest'
@@ -39,6 +39,7 @@ function stateAt(appliedIndex: number, appliedTerm: number): ReplicaState {
 
 function open(state: ReplicaState, log: GroupLog) {
   return openRaftGroup(state, log, {
+    protocol: FIRST_PROTOCOL,
     random: new SeededRandom(1),
     limits: defaultReplicasLimits,
   })

@@ -1,8 +1,8 @@
-import { assert, CordilleraError, type LogIndex, type Random, type ReplicaId, type Term } from '@cordillera/base'
+import { assert, CordilleraError, type LogIndex, type ReplicaId, type Term } from '@cordillera/base'
 import { type HardState, RaftGroup } from '@cordillera/raft-core'
 import type { GroupLog, RaftLog, ReplicaState, StateStore } from '@cordillera/storage'
 import { configurationOf } from './membership.js'
-import type { ReplicasLimits } from './replicas-options.js'
+import type { ReplicasOptions } from './replicas-options.js'
 
 /**
  * The log of a split's right half starts after this imaginary entry. No log contains it, so a store
@@ -19,7 +19,7 @@ export const SPLIT_BASE: { readonly index: LogIndex; readonly term: Term } = { i
 export function openRaftGroup(
   state: ReplicaState,
   log: GroupLog,
-  { random, limits }: { readonly random: Random; readonly limits: ReplicasLimits },
+  { random, limits, protocol }: Pick<ReplicasOptions, 'random' | 'limits' | 'protocol'>,
 ): RaftGroup {
   const { descriptor, replicaId } = state
   if (state.appliedTerm > log.hardState.term) {
@@ -41,6 +41,7 @@ export function openRaftGroup(
     hardState,
     appliedIndex: state.appliedIndex,
     random,
+    protocol,
     electionTimeoutTicks: limits.electionTimeoutTicks,
     heartbeatIntervalTicks: limits.heartbeatIntervalTicks,
     inflightMessagesMax: limits.inflightMessagesMax,

@@ -1,5 +1,5 @@
-import { CordilleraError, type Key, type LogIndex, type Version } from '@cordillera/base'
-import { ENTRY_HEADER_BYTES, type Entry, EntryType, sealEntry } from '@cordillera/raft-core'
+import { CordilleraError, type CurrentProtocol, type Key, type LogIndex, type Version } from '@cordillera/base'
+import { ENTRY_HEADER_BYTES, type Entry, EntryType, entryProtocol, sealEntry } from '@cordillera/raft-core'
 import { decodeCommands, encodeAdminCommand, joinBlocks, type RangeRecovery } from '@cordillera/ranges'
 import type { GroupLog, RaftLog, ReplicaState } from '@cordillera/storage'
 
@@ -32,6 +32,7 @@ export async function writeRecoveryLog(
   log: RaftLog,
   { replicaId, appliedIndex, appliedTerm }: ReplicaState,
   { successor, version }: RangeRecovery,
+  own: CurrentProtocol,
   chooseFirstWrite?: ChooseFirstWrite,
 ): Promise<number> {
   const former = log.groups.get(replicaId)
@@ -39,14 +40,15 @@ export async function writeRecoveryLog(
   const firstWrite = chooseFirstWrite?.(writtenIn(tail))
   const group = log.groups.get(successor) ?? log.createGroup(successor)
   const term = 1 + Math.max(appliedTerm, former?.hardState.term ?? 0, group.hardState.term)
-  const command = encodeAdminCommand({ kind: 'recover', version }, ENTRY_HEADER_BYTES)
+  const protocol = own.current
+  const command = encodeAdminCommand({ kind: 'recover', version }, ENTRY_HEADER_BYTES, protocol)
   group.append([], { term, vote: 0, commitIndex: 0 })
   group.reset(appliedIndex, appliedTerm)
-  const entries = [...tail, sealEntry(term, appliedIndex + 1 + tail.length, EntryType.admin, command)]
+  const entries = [...tail, sealEntry(term, appliedIndex + 1 + tail.length, EntryType.admin, command, protocol)]
   if (firstWrite !== undefined) {
     const { timestamp, block } = firstWrite
     const bytes = joinBlocks(ENTRY_HEADER_BYTES, timestamp, [block])
-    entries.push(sealEntry(term, appliedIndex + 1 + entries.length, EntryType.command, bytes))
+    entries.push(sealEntry(term, appliedIndex + 1 + entries.length, EntryType.command, bytes, protocol))
   }
   group.append(entries, undefined)
   await log.flush()
@@ -81,7 +83,7 @@ function writtenIn(tail: readonly Entry[]): LogTail {
 function withoutConfiguration(entry: Entry): Entry {
   const { type, term, index } = entry
   if (type === EntryType.command || type === EntryType.empty) return entry
-  return sealEntry(term, index, EntryType.empty, new Uint8Array(ENTRY_HEADER_BYTES))
+  return sealEntry(term, index, EntryType.empty, new Uint8Array(ENTRY_HEADER_BYTES), entryProtocol(entry))
 }
 
 const READ_BYTES = 1 << 20

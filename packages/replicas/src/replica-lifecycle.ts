@@ -118,7 +118,7 @@ export class ReplicaLifecycle {
       if (replica.isRestoring || replica.core.commitIndex > former.appliedIndex) return false
       this.#close(replica)
     }
-    const entries = await writeRecoveryLog(log, former, recovery, firstWrite)
+    const entries = await writeRecoveryLog(log, former, recovery, this.#shared.protocol, firstWrite)
     if (store.replicas.get(replicaId) !== former) return false
     const next = { replicaId: successor, descriptor: succeededDescriptor(descriptor, recovery) }
     const state = await store.reassignReplica(former, next)

@@ -294,7 +294,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
 
   proposeChanges(changes: readonly ReplicaChange[]): ReturnType<RaftGroup['proposeChange']> {
     if (this.#closed || isFrozen(this.descriptor)) return { kind: 'refused', reason: 'not-leader', leader: 0 }
-    const bytes = encodeReplicaChanges(changes, ENTRY_HEADER_BYTES)
+    const bytes = encodeReplicaChanges(changes, ENTRY_HEADER_BYTES, this.shared.protocol.current)
     const result = this.core.proposeChange(stepsOf(changes), bytes)
     if (result.kind === 'proposed') this.markDirty()
     return result
@@ -307,7 +307,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
   proposeAdmin(command: AdminCommand, reply: ReplyTo): void {
     const result = this.#closed
       ? undefined
-      : this.core.propose(encodeAdminCommand(command, ENTRY_HEADER_BYTES), 'admin')
+      : this.core.propose(encodeAdminCommand(command, ENTRY_HEADER_BYTES, this.shared.protocol.current), 'admin')
     if (result?.kind !== 'proposed') {
       reply(this.refused(result?.reason === 'overloaded' ? 'overloaded' : 'not-leader'))
       return

@@ -1,4 +1,4 @@
-import type { Clock, Logger, NodeId, Random, RangeId, Version } from '@cordillera/base'
+import type { Clock, CurrentProtocol, Logger, NodeId, Random, RangeId, Version } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
 import type { Descriptor, Intent } from '@cordillera/ranges'
 import type { DecidedReply, RangeReply, RangeRequest, SnapshotMessage } from '@cordillera/rpc'
@@ -18,6 +18,7 @@ export interface ReplicasOptions {
   readonly clock: Clock
   readonly random: Random
   readonly logger: Logger
+  readonly protocol: CurrentProtocol
   readonly log: RaftLog
   readonly state: StateStore
   readonly links: ReplicaLinks

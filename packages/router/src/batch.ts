@@ -149,9 +149,9 @@ export class WriteBatch extends Batch<Key, Version> {
   }
 
   toRequest(): RangeRequest {
-    const { session, outstanding, latestSeen } = this.#numbering
+    const { session, outstanding, latestSeen, protocol } = this.#numbering
     const { route, count, items, sequences, payloads, guards } = this
-    const builder = route.builder(session, this.bytes + count * COMMAND_OVERHEAD_BYTES)
+    const builder = route.builder(session, this.bytes + count * COMMAND_OVERHEAD_BYTES, protocol.current)
     for (let row = 0; row < count; row++) {
       const payload = payloads[row]
       if (payload === undefined) builder.delete(sequences[row]!, items[row]!, guards[row])

@@ -1,4 +1,4 @@
-import type { Version } from '@cordillera/base'
+import { type CurrentProtocol, FIRST_PROTOCOL, type Version } from '@cordillera/base'
 import type { Session } from '@cordillera/ranges'
 import type { SnapshotSource } from '@cordillera/timestamps'
 import { OutstandingSequences } from './outstanding.js'
@@ -7,10 +7,13 @@ import { OutstandingSequences } from './outstanding.js'
 export class Numbering {
   readonly outstanding = new OutstandingSequences()
   readonly session: Session
+  /** The protocol of the session's write blocks. */
+  readonly protocol: CurrentProtocol
   /** The newest timestamp known to have been issued. */
   latestSeen: Version
 
-  constructor(session: Session, latestSeen: Version = 0) {
+  constructor(session: Session, latestSeen: Version = 0, protocol = FIRST_PROTOCOL) {
+    this.protocol = protocol
     this.session = session
     this.latestSeen = latestSeen
   }

@@ -68,9 +68,11 @@ export class Route<Batch extends Queued> {
   }
 
   /** Returns an empty builder. Small blocks reuse one, and a large block gets its own. */
-  builder(session: Session, bytes: number): WriteBlockBuilder {
-    if (bytes > KEPT_BUILDER_BYTES_MAX) return new WriteBlockBuilder(this.epochVersion, session, bytes)
-    this.#builder ??= new WriteBlockBuilder(this.epochVersion, session)
+  builder(session: Session, bytes: number, protocol: number): WriteBlockBuilder {
+    if (bytes > KEPT_BUILDER_BYTES_MAX) return new WriteBlockBuilder(this.epochVersion, session, bytes, protocol)
+    if (this.#builder?.protocol !== protocol) {
+      this.#builder = new WriteBlockBuilder(this.epochVersion, session, undefined, protocol)
+    }
     return this.#builder
   }
 

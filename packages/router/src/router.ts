@@ -1,4 +1,4 @@
-import type { Incarnation, Key, NodeId, RangeId, Version } from '@cordillera/base'
+import type { CurrentProtocol, Incarnation, Key, NodeId, RangeId, Version } from '@cordillera/base'
 import {
   type Descriptor,
   type ScanPlan,
@@ -25,6 +25,7 @@ export interface RouterOptions extends Pick<DispatcherDeps, 'ranges' | 'snapshot
   /** A timestamp that has been issued. Ranges that have evicted sessions require a recent one. */
   readonly latestSeen?: Version
   readonly limits?: RouterLimits
+  readonly protocol?: CurrentProtocol
 }
 
 /** A closing router notifies at most this many ranges. The others evict its session later. */
@@ -46,7 +47,11 @@ export class Router {
 
   constructor(options: RouterOptions) {
     const { ranges, clock, random, logger, incarnation, limits = defaultRouterLimits } = options
-    const numbering = new Numbering({ nodeId: ranges.rangeCall.self, incarnation }, options.latestSeen)
+    const numbering = new Numbering(
+      { nodeId: ranges.rangeCall.self, incarnation },
+      options.latestSeen,
+      options.protocol,
+    )
     const admission = new Admission(limits, this.stats)
     const dispatcher = new Dispatcher({ ...options, limits, stats: this.stats, admission, numbering })
     this.#options = options
@@ -148,7 +153,7 @@ export class Router {
     const ended = routes.slice(0, ENDED_RANGES_MAX).map((route) => {
       // The command has no effect, because its own block marks all sequence numbers as answered.
       const builder = route
-        .builder(session, 0)
+        .builder(session, 0, this.#numbering.protocol.current)
         .transact(outstanding.take(), route.descriptor!.start, { step: 'recall' })
       const block = builder.take(SESSION_ENDED, latestSeen)
       const request = { kind: 'write', rangeId: route.rangeId, count: 1, block } as const

@@ -1,4 +1,12 @@
-import { assert, CordilleraError, type ErrorCode, ignoreCoded, isClientId, type NodeId } from '@cordillera/base'
+import {
+  assert,
+  CordilleraError,
+  type ErrorCode,
+  ignoreCoded,
+  isClientId,
+  type NodeId,
+  Protocol,
+} from '@cordillera/base'
 import * as v from 'valibot'
 import type { PeerLinks } from './peer-links.js'
 
@@ -9,7 +17,8 @@ export type Infer<Schema extends v.GenericSchema> = Immutable<v.InferOutput<Sche
 
 /**
  * A remote procedure. Declare it once, beside the code that handles it. Object schemas ignore
- * unknown members, so a newer release can add some.
+ * unknown members, so a newer release can add some. An older release answers a new call with
+ * `NOT_FOUND`.
  */
 export interface Call<Request, Reply> {
   readonly name: string
@@ -20,8 +29,8 @@ export interface Call<Request, Reply> {
   /** How long the caller waits for a remote reply. Defaults to two seconds. */
   readonly timeoutMs?: number
   /** If a schema transforms its input, the matching encoder does the inverse. */
-  encodeRequest?(request: NoInfer<Immutable<Request>>): unknown
-  encodeReply?(reply: NoInfer<Immutable<Reply>>): unknown
+  encodeRequest?(request: NoInfer<Immutable<Request>>, protocol: number): unknown
+  encodeReply?(reply: NoInfer<Immutable<Reply>>, protocol: number): unknown
 }
 
 export function defineCall<Request, Reply>(call: Call<Request, Reply>): Call<Immutable<Request>, Immutable<Reply>> {
@@ -46,9 +55,15 @@ const TIMEOUT_MS = 2_000
 export class Calls {
   readonly self: NodeId
   readonly #links: Pick<PeerLinks, 'ask' | 'isUp'>
+  readonly #protocolFor: (peer: NodeId) => number
   readonly #table = new Map<string, Entry>()
 
-  constructor(self: NodeId, links: Pick<PeerLinks, 'ask' | 'isUp'>) {
+  constructor(
+    self: NodeId,
+    links: Pick<PeerLinks, 'ask' | 'isUp'>,
+    protocolFor: (peer: NodeId) => number = () => Protocol.first,
+  ) {
+    this.#protocolFor = protocolFor
     this.self = self
     this.#links = links
   }
@@ -66,7 +81,7 @@ export class Calls {
   /** Rejects like {@link PeerLinks.ask}, or with `CORRUPT` if the reply is malformed. */
   async ask<Request, Reply>(to: NodeId, call: Call<Request, Reply>, request: NoInfer<Request>): Promise<Reply> {
     if (to === this.self) return this.#lookUp(to, call.name).handler(request, to) as Reply
-    const body = call.encodeRequest ? call.encodeRequest(request as Immutable<Request>) : request
+    const body = call.encodeRequest ? call.encodeRequest(request as Immutable<Request>, this.#protocolFor(to)) : request
     const reply = await this.#links.ask(to, call.name, body, call.timeoutMs ?? TIMEOUT_MS)
     return parse(call.reply, reply, 'CORRUPT', `reply to "${call.name}"`)
   }
@@ -84,7 +99,7 @@ export class Calls {
   readonly onAsk = async (from: NodeId, name: string, body: unknown): Promise<unknown> => {
     const { call, handler } = this.#lookUp(from, name)
     const reply = await handler(parse(call.request, body, 'BAD_REQUEST', `"${name}" request`), from)
-    return call.encodeReply ? call.encodeReply(reply as Immutable<unknown>) : reply
+    return call.encodeReply ? call.encodeReply(reply as Immutable<unknown>, this.#protocolFor(from)) : reply
   }
 
   /** To a client, a call that is reserved for nodes does not exist. */

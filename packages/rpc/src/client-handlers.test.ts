@@ -1,7 +1,7 @@
 import { ByteWriter, CLIENT_IDS_FROM, ManualClock, silentLogger } from '@cordillera/base'
 import { beforeEach, expect, it } from 'vitest'
 import type { ClientHandlers } from './client-handlers.js'
-import { FRAME_HEAD_BYTES, RecordKind } from './codec/record.js'
+import { EMPTY_HEAD, RecordKind } from './codec/record.js'
 import type { PeerHandlers } from './peer-handlers.js'
 import { PeerLinks } from './peer-links.js'
 import type { RangeReply } from './range-call.js'
@@ -67,7 +67,7 @@ it.each<[string, (links: PeerLinks) => void]>([
   [
     'an outdated notice',
     () => {
-      const outdated = new ByteWriter(64).raw(new Uint8Array(FRAME_HEAD_BYTES)).u8(RecordKind.outdated)
+      const outdated = new ByteWriter(64).raw(EMPTY_HEAD).u8(RecordKind.outdated)
       transport.send(1, outdated.varint(0).text('stop').take())
     },
   ],

@@ -31,7 +31,7 @@ export interface PeerHandlers {
   onOutdated(by: NodeId, detail: string): void
   /** A request from a process that has not joined yet. Coded errors reach the caller. */
   onGuest(body: Uint8Array): Promise<Uint8Array>
-  /** A handler hit a bug or a broken invariant. The store must stop. */
+  /** A handler hit a bug, or this release is too old for the cluster. The store must stop. */
   onFatal(error: unknown): void
 }
 

@@ -6,7 +6,9 @@ import {
   InvariantViolation,
   type Logger,
   type NodeId,
+  type OwnProtocol,
   type RangeId,
+  type Release,
 } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
@@ -16,9 +18,10 @@ import { OutgoingFrames } from './codec/outgoing-frames.js'
 import { writeMessage } from './codec/raft-codec.js'
 import { type ReplyShape, replyBytes, writeReply } from './codec/range-reply-codec.js'
 import { requestBytes, writeRequest } from './codec/range-request-codec.js'
-import type { RecordSink } from './codec/read-frame.js'
-import { RECORD_BYTES_MAX, RecordKind } from './codec/record.js'
+import { type RecordSink, readFrame } from './codec/read-frame.js'
+import { PROTOCOL_AT, RECORD_BYTES_MAX, RecordKind } from './codec/record.js'
 import { writeSnapshotMessage } from './codec/snapshot-codec.js'
+import { LinkProtocol } from './link-protocol.js'
 import type { PeerHandlers } from './peer-handlers.js'
 import type { Boot, PeerHistory } from './peer-history.js'
 import { PendingAsks } from './pending-asks.js'
@@ -46,7 +49,8 @@ export interface PeerLinkDeps {
   readonly limits: PeerLinkLimits
   /** The link has unsent records. Flush it within a few turns. */
   onDirty(link: PeerLink): void
-  readonly own: { boot: Boot; readonly durableBatch: () => number }
+  readonly protocol: OwnProtocol
+  readonly own: { nodeId: NodeId; boot: Boot; readonly durableBatch: () => number }
   readonly history: Pick<PeerHistory, 'begin' | 'onDurable'>
   /** Must drop the connection synchronously. */
   onBroken(link: PeerLink, reason: string): void
@@ -70,6 +74,9 @@ export class PeerLink implements RecordSink {
   readonly node: NodeId
   readonly incarnation: Incarnation
   readonly frames: OutgoingFrames
+  readonly #protocol: LinkProtocol
+  /** Frames that wait until this process has raised its protocol. */
+  #held: Uint8Array[] | undefined
   readonly #calls: PendingCalls
   readonly #asks: PendingAsks
   readonly #deps: PeerLinkDeps
@@ -93,8 +100,10 @@ export class PeerLink implements RecordSink {
     this.frames = new OutgoingFrames(send, deps.own.durableBatch)
     this.#calls = new PendingCalls(limits.callsMax, limits.callBytesMax)
     this.#asks = new PendingAsks(clock)
+    this.#protocol = new LinkProtocol(deps.protocol, deps.own.nodeId, node)
     const { recoveredBatch, nonce } = deps.own.boot
-    this.frames.out.u8(RecordKind.boot).varint(recoveredBatch).varint(nonce)
+    const { newest, name } = deps.protocol.release
+    this.frames.out.u8(RecordKind.boot).varint(recoveredBatch).varint(nonce).varint(newest).text(name)
     this.#ping()
   }
 
@@ -112,6 +121,48 @@ export class PeerLink implements RecordSink {
 
   get isWritable(): boolean {
     return this.#state === 'up' && !this.frames.isBlocked
+  }
+
+  get peerRelease(): Release | undefined {
+    return this.#protocol.peerRelease
+  }
+
+  /** Call this as soon as this process has raised its protocol. */
+  updateProtocol(): void {
+    this.frames.useProtocol(this.#protocol.written)
+  }
+
+  onFrame(frame: Uint8Array): void {
+    if (this.ignoresInput) return
+    if (this.#held !== undefined) {
+      this.#held.push(frame)
+      return
+    }
+    try {
+      const protocol = frame[PROTOCOL_AT] ?? 0
+      const verdict = this.#protocol.onFrame(protocol)
+      if (verdict === 'too-old') this.#deps.handlers.onFatal(this.#protocol.tooOld())
+      else if (verdict === 'raise-first') this.#raiseAndRead(protocol, frame)
+      else {
+        this.updateProtocol()
+        readFrame(frame, this)
+      }
+    } catch (error) {
+      this.onHandlerError(error)
+    }
+  }
+
+  /** Pongs are held too. So if the disk stalls, the link times out and frees the frames. */
+  #raiseAndRead(protocol: number, first: Uint8Array): void {
+    this.#held = [first]
+    this.#deps.protocol.raise(protocol).then(
+      () => {
+        const held = this.#held ?? []
+        this.#held = undefined
+        for (const frame of held) this.onFrame(frame)
+      },
+      (error) => this.#deps.onBroken(this, `the protocol could not be raised: ${error}`),
+    )
   }
 
   sendRaft(rangeId: RangeId, message: Message): void {
@@ -172,6 +223,7 @@ export class PeerLink implements RecordSink {
   close(): void {
     if (this.#state === 'closed') return
     this.#state = 'closed'
+    this.#held = undefined
     this.frames.clear()
     this.#asks.failAll()
     for (const onReply of this.#calls.takeAll()) this.#settle(onReply, undefined)
@@ -211,11 +263,15 @@ export class PeerLink implements RecordSink {
     if (this.#isBootAccepted) this.#deps.history.onDurable(this.node, batch)
   }
 
-  onBoot(recoveredBatch: number, nonce: number): void {
+  onBoot(recoveredBatch: number, nonce: number, release: Release): void {
     const { history, logger } = this.#deps
     const detail = history.begin(this.node, { incarnation: this.incarnation, recoveredBatch, nonce })
     if (detail === undefined) {
       this.#isBootAccepted = true
+      this.#protocol.peerRelease = release
+      this.updateProtocol()
+      if (this.#protocol.written > release.newest)
+        logger.warn('peer-too-old', { node: this.node, release: release.name })
       return
     }
     logger.error('peer-outdated', { node: this.node, incarnation: this.incarnation, detail })

@@ -1,14 +1,14 @@
 import { CordilleraError, InvariantViolation, ManualClock, type NodeId, silentLogger } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
 import { beforeEach, describe, expect, it } from 'vitest'
-import { FRAME_FLUSH_BYTES, FRAME_HEAD_BYTES, RecordKind } from './codec/record.js'
+import { EMPTY_HEAD, FRAME_FLUSH_BYTES, RecordKind } from './codec/record.js'
 import type { PeerHandlers } from './peer-handlers.js'
 import type { PeerLinkLimits } from './peer-link.js'
 import { PeerLinks } from './peer-links.js'
 import type { RangeReply, RangeRequest } from './range-call.js'
 import { MemoryNetwork, type MemoryTransport } from './testing/memory-network.js'
 
-const head = new Uint8Array(FRAME_HEAD_BYTES)
+const head = EMPTY_HEAD
 const heartbeat = (term: number, readRound = 0): Message => ({
   kind: 'heartbeat',
   from: 1,

@@ -7,14 +7,16 @@ import {
   isClientId,
   type Logger,
   type NodeId,
+  OwnProtocol,
+  Protocol,
   type RangeId,
+  type Release,
   type Timer,
 } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
 import { type ClientHandlers, clientLinkDeps } from './client-handlers.js'
 import { METHOD_BYTES_MAX } from './codec/ask-codec.js'
 import { decodeBody } from './codec/call-body.js'
-import { readFrame } from './codec/read-frame.js'
 import type { PeerHandlers } from './peer-handlers.js'
 import { type Boot, PeerHistory } from './peer-history.js'
 import { PeerLink, type PeerLinkDeps, type PeerLinkLimits } from './peer-link.js'
@@ -40,6 +42,7 @@ interface PeerLinksOptions {
   readonly handlers: PeerHandlers
   /** The last durable batch of this node's log. See {@link PeerHistory}. */
   readonly durableBatch: () => number
+  readonly protocol?: OwnProtocol
   readonly limits?: Partial<PeerLinkLimits>
 }
 
@@ -69,14 +72,18 @@ export class PeerLinks {
   readonly #traffic = { framesSent: 0, bytesSent: 0, framesReceived: 0, bytesReceived: 0 }
 
   constructor(options: PeerLinksOptions) {
-    const { transport, clock, logger, handlers, durableBatch } = options
+    const { transport, clock, logger, handlers, durableBatch, protocol = new OwnProtocol() } = options
+    protocol.onRaised(() => {
+      for (const link of this.#links.values()) link.updateProtocol()
+    })
     this.#transport = transport
     this.#deps = {
       clock,
       logger,
       handlers,
       limits: { ...defaultPeerLinkLimits, ...options.limits },
-      own: { boot: { incarnation: 0, recoveredBatch: 0, nonce: 0 }, durableBatch },
+      protocol,
+      own: { nodeId: 0, boot: { incarnation: 0, recoveredBatch: 0, nonce: 0 }, durableBatch },
       history: new PeerHistory(),
       onDirty: (link) => this.#onDirty(link),
       onBroken: (link, reason) => this.#onBroken(link, reason),
@@ -114,6 +121,7 @@ export class PeerLinks {
 
   /** Starts connecting to peers. */
   identify(identity: NodeIdentity, boot: Omit<Boot, 'incarnation'>): void {
+    this.#deps.own.nodeId = identity.nodeId
     this.#deps.own.boot = { incarnation: identity.incarnation, ...boot }
     this.#connections.identify(identity)
   }
@@ -166,6 +174,16 @@ export class PeerLinks {
   /** True while the link to the peer goes through another node. */
   isRelayed(node: NodeId): boolean {
     return this.#connections.isRelayed(node)
+  }
+
+  /** The protocol of the next message to the peer. A client may read only an older one. */
+  readonly protocolFor = (peer: NodeId): number => this.#links.get(peer)?.frames.out.protocol ?? Protocol.first
+
+  /** The releases of the connected nodes and clients. */
+  releases(): Map<NodeId, Release> {
+    const releases = new Map<NodeId, Release>()
+    for (const { node, peerRelease } of this.#links.values()) if (peerRelease) releases.set(node, peerRelease)
+    return releases
   }
 
   readonly #onTurn = (): void => {
@@ -247,11 +265,7 @@ export class PeerLinks {
     if (link === undefined) return
     this.#traffic.framesReceived++
     this.#traffic.bytesReceived += frame.length
-    try {
-      readFrame(frame, link)
-    } catch (error) {
-      link.onHandlerError(error)
-    }
+    link.onFrame(frame)
   }
 
   #onBroken(link: PeerLink, reason: string): void {

@@ -1,3 +1,4 @@
+import { PROTOCOL_NEWEST } from '@cordillera/base'
 import * as v from 'valibot'
 import { expect, it } from 'vitest'
 import { HEARTBEAT, type Heartbeat, type RangeReport } from './heartbeat-call.js'
@@ -19,7 +20,7 @@ const withSplit = (kind: string, key: unknown) =>
 
 it('decodes an encoded heartbeat', () => {
   for (const sent of [heartbeat, withSplit('key', 'n'), withSplit('one-hot-key', 'm')]) {
-    expect(v.parse(HEARTBEAT.request, HEARTBEAT.encodeRequest!(sent))).toEqual(sent)
+    expect(v.parse(HEARTBEAT.request, HEARTBEAT.encodeRequest!(sent, PROTOCOL_NEWEST))).toEqual(sent)
   }
 })
 

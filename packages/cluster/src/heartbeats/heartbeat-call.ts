@@ -51,9 +51,9 @@ const rangeReport = v.pipe(
   v.check(hasValidSplit),
 )
 
-function encodeRangeReport(beat: RangeReport): unknown {
+function encodeRangeReport(beat: RangeReport, protocol: number): unknown {
   const figures = [beat.term, beat.bytes, beat.readsPerSec, beat.writesPerSec, beat.loadMaxPerSec, beat.unchangedMs]
-  return [encodeDescriptor(beat.descriptor), figures, beat.isLoadKnown, beat.behind, beat.loadSplit]
+  return [encodeDescriptor(beat.descriptor, protocol), figures, beat.isLoadKnown, beat.behind, beat.loadSplit]
 }
 
 function hasValidSplit({ descriptor, loadSplit }: RangeReport): boolean {
@@ -70,7 +70,10 @@ export const HEARTBEAT = defineCall({
     ranges: v.array(rangeReport),
     loadDrift: v.pipe(amount, v.finite()),
   }),
-  encodeRequest: (heartbeat) => ({ ...heartbeat, ranges: heartbeat.ranges.map(encodeRangeReport) }),
+  encodeRequest: (heartbeat, protocol) => ({
+    ...heartbeat,
+    ranges: heartbeat.ranges.map((beat) => encodeRangeReport(beat, protocol)),
+  }),
   reply: v.object({
     /** The next heartbeat must list every range. */
     resync: v.boolean(),

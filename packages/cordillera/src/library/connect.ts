@@ -10,6 +10,7 @@ import { refuseMisspeltOptions } from '../database/known-options.js'
 import { invalidConfig } from '../errors.js'
 import { SystemClock } from '../platform/system-clock.js'
 import { systemRandom } from '../platform/system-random.js'
+import { release } from '../version.js'
 import { type Backend, WINDOW_LIMITS } from './backend.js'
 import { BackendPool } from './backend-pool.js'
 import { BackendStore } from './backend-store.js'
@@ -66,7 +67,7 @@ export async function startClient(addresses: readonly string[], secretPath?: str
   const random = systemRandom()
   const logger = silentLogger
   const transport = new WebSocketTransport({ ...secret, clock, random, logger })
-  const connecting = ClusterClient.connect(addresses, TIMEOUT_MS, { transport, clock, random, logger })
+  const connecting = ClusterClient.connect(addresses, TIMEOUT_MS, { transport, clock, random, logger, release })
   const node = await connecting
   const window = new OperationWindow(WINDOW_LIMITS)
   return { node, spans: node.spans, clock, window, failure: () => node.failure, stop: () => node.close() }

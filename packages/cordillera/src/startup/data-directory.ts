@@ -2,11 +2,12 @@ import { mkdir, readdir, readFile, rename, unlink, writeFile } from 'node:fs/pro
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
-import { IDENTITY_FILE, makeRoomToOpen } from '@cordillera/node'
+import { IDENTITY_FILE, makeRoomToOpen, readProtocol } from '@cordillera/node'
 import type { StateEngine } from '@cordillera/storage'
 import { causeChain, messageOf } from '../errors.js'
 import { backupPath } from '../leveldb/copy-database.js'
 import { NodeDisk } from '../platform/node-disk.js'
+import { release } from '../version.js'
 
 /**
  * A node's data directory: the identity files, `state/` (LevelDB) and `log/` (the Raft log).
@@ -39,6 +40,7 @@ export class DataDirectory {
   static async take(path: string, owner: OwnerAddresses, openEngine: OpenEngine): Promise<DataDirectory> {
     try {
       const identityDisk = await NodeDisk.open(path)
+      await readProtocol(identityDisk, release)
       const logDisk = await NodeDisk.open(join(path, LOG))
       await makeRoomToOpen(identityDisk)
       // If there is an identity or a log, a missing state database means damage.

@@ -11,7 +11,7 @@ import { ClassicLevelEngine } from '../leveldb/classic-level-engine.js'
 import { descriptorLimits } from '../platform/descriptor-limits.js'
 import { SystemClock } from '../platform/system-clock.js'
 import { systemRandom } from '../platform/system-random.js'
-import { version } from '../version.js'
+import { release, version } from '../version.js'
 import { startWithRepair } from './accept-damage.js'
 import { DataDirectory } from './data-directory.js'
 import { restoreProgress, trackProgress } from './progress-file.js'
@@ -116,7 +116,7 @@ function peerPortLimits(connectionsMax: number): Partial<TransportLimits> {
 /** The part of startup that servers and standalone nodes share. */
 export async function startInDirectory(
   directory: DataDirectory,
-  config: Omit<NodeConfig, 'scrubMs' | 'version'>,
+  config: Omit<NodeConfig, 'scrubMs' | 'release'>,
   ports: Omit<NodePorts, 'identityDisk' | 'logDisk' | 'openEngine'>,
 ): Promise<RunningNode> {
   const { identityDisk, logDisk } = directory
@@ -128,7 +128,7 @@ export async function startInDirectory(
   }
   const observer = { ...ports.observer, onLogSync }
   const node = await CordilleraNode.start(
-    { ...config, knownBatch, scrubMs: SCRUB_MS, version },
+    { ...config, knownBatch, scrubMs: SCRUB_MS, release },
     { ...ports, observer, identityDisk, logDisk, openEngine: (how) => directory.openEngine(how) },
   )
   onProgress = await trackProgress(identityDisk, node, ports.clock)

@@ -43,7 +43,7 @@ export const RANGES = defineCall({
   name: 'ranges',
   request: v.string(),
   reply: v.pipe(v.array(rangeWithLeader), v.maxLength(RANGES_MAX)),
-  encodeReply: (ranges) =>
-    ranges.map(({ descriptor, leader }) => ({ descriptor: encodeDescriptor(descriptor), leader })),
+  encodeReply: (ranges, protocol) =>
+    ranges.map(({ descriptor, leader }) => ({ descriptor: encodeDescriptor(descriptor, protocol), leader })),
   allowed: 'clients',
 })

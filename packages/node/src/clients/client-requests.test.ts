@@ -1,4 +1,4 @@
-import { CLIENT_IDS_FROM, CordilleraError, ManualClock, type Version } from '@cordillera/base'
+import { CLIENT_IDS_FROM, CordilleraError, FIRST_PROTOCOL, ManualClock, type Version } from '@cordillera/base'
 import { type Descriptor, type Session, type TransactionStep, WriteBlockBuilder } from '@cordillera/ranges'
 import type { RangeReply, RangeRequest, TimestampsRequest } from '@cordillera/rpc'
 import { Calls } from '@cordillera/rpc'
@@ -33,6 +33,7 @@ beforeEach(() => {
     return { rangeId: i + 1, start, end, epoch: { version: 1, confVersion: 1 }, replicas: [] }
   })
   requests = new ClientRequests({
+    protocol: FIRST_PROTOCOL,
     clock: new ManualClock(),
     replicas: {
       execute: (request, reply) => {
@@ -137,7 +138,7 @@ describe('a client', () => {
     ],
     ['a primary key in the system range', transact({ ...lock, primaryKey: '\x00oracle' })],
     ['a secondary key in the system range', transact({ ...lock, secondaryKeys: ['b\x00k', '\x00oracle'] })],
-    ['a malformed block', { kind: 'write', rangeId: 2, count: 1, block: Buffer.from('noise') }],
+    ['a malformed block', { kind: 'write', rangeId: 2, count: 1, block: Buffer.from('\x01noise') }],
     ['an oversized read', { ...read, keys: Array(513).fill('a\x00k') }],
     ['a read of the system range', { ...read, rangeId: 1 }],
     ['a read index request', { kind: 'index', rangeId: 2, at: 0 }],

@@ -1,5 +1,13 @@
-import { type Clock, CordilleraError, isClientId, type NodeId, type Version } from '@cordillera/base'
 import {
+  type Clock,
+  CordilleraError,
+  type CurrentProtocol,
+  isClientId,
+  type NodeId,
+  type Version,
+} from '@cordillera/base'
+import {
+  blockProtocol,
   checkWriteBlock,
   keysOfStep,
   type Session,
@@ -20,6 +28,7 @@ export interface ClientRequestsDeps {
   readonly snapshots: Pick<Snapshots, 'open' | 'close'>
   readonly calls: Calls
   readonly clock: Clock
+  readonly protocol: CurrentProtocol
   memberAddresses(): readonly NodeAddress[]
 }
 
@@ -63,6 +72,11 @@ export class ClientRequests implements ClientHandlers {
     if (request.kind === 'index') throw refused('only followers may ask for a read index')
     if (request.kind === 'read' && request.keys.length > OPERATIONS_MAX) throw refused('the read has too many keys')
     if (request.kind === 'scan' && request.bytesMax > SCAN_BYTES_MAX) throw refused('the scan page is too large')
+    if (request.kind === 'write' && blockProtocol(request.block) > this.#deps.protocol.current) {
+      // The client has heard of the finalized upgrade before this node.
+      reply(NOT_READY)
+      return
+    }
     if (request.kind === 'write') checkWrite(request)
     if (request.kind === 'write' || request.at === 0) replicas.execute(request, reply)
     else this.#atSnapshot(request.at, reply, (done) => replicas.execute(request, done))

@@ -5,8 +5,10 @@ import {
   type Key,
   type Logger,
   type NodeId,
+  OwnProtocol,
   type Random,
   type RangeId,
+  type Release,
   type Version,
 } from '@cordillera/base'
 import { StoredSpans } from '@cordillera/range-operations'
@@ -21,6 +23,7 @@ export interface ClientPorts {
   readonly clock: Clock
   readonly random: Random
   readonly logger: Logger
+  readonly release?: Release
 }
 
 /** Clients do not restart. Each one has a new id. */
@@ -40,6 +43,8 @@ export class ClusterClient {
   readonly snapshots: Snapshots
   readonly spans: StoredSpans
   readonly #ports: ClientPorts
+  /** Follows the cluster's protocol, up to the newest that this release has. */
+  readonly #protocol: OwnProtocol
   readonly #links: PeerLinks
   readonly #calls: Calls
   readonly #addresses: ClusterAddresses
@@ -70,14 +75,15 @@ export class ClusterClient {
   private constructor(addresses: readonly string[], ports: ClientPorts) {
     const { transport, clock, random, logger } = ports
     this.#ports = ports
+    this.#protocol = new OwnProtocol(ports.release)
     this.#id = clientId(random)
     const onLinkUp = (node: NodeId): void => {
       logger.debug('node-connected', { node })
       this.#onUp()
     }
     const handlers = { ...refusingHandlers, onLinkUp, onFatal: (error: unknown) => this.fail(error) }
-    this.#links = new PeerLinks({ transport, clock, logger, handlers, durableBatch: () => 0 })
-    const calls = new Calls(this.#id, this.#links)
+    this.#links = new PeerLinks({ transport, clock, logger, handlers, protocol: this.#protocol, durableBatch: () => 0 })
+    const calls = new Calls(this.#id, this.#links, this.#links.protocolFor)
     this.#calls = calls
     this.#addresses = new ClusterAddresses({ addresses, transport, links: this.#links, calls, clock, logger })
     this.spans = new StoredSpans({ calls, clock, nodes: () => this.#addresses.up() })
@@ -163,7 +169,16 @@ export class ClusterClient {
   #newRouter(latestSeen: Version): Router {
     const { clock, random, logger } = this.#ports
     const { snapshots } = this
-    return new Router({ ranges: this.#ranges, incarnation: INCARNATION, latestSeen, snapshots, clock, random, logger })
+    return new Router({
+      ranges: this.#ranges,
+      incarnation: INCARNATION,
+      protocol: this.#protocol,
+      latestSeen,
+      snapshots,
+      clock,
+      random,
+      logger,
+    })
   }
 
   #onLost(rangeId: RangeId): void {

@@ -1,4 +1,13 @@
-import { assert, CordilleraError, hasCode, type Incarnation, type NodeId, type Random, sleep } from '@cordillera/base'
+import {
+  assert,
+  CordilleraError,
+  hasCode,
+  type Incarnation,
+  type NodeId,
+  Protocol,
+  type Random,
+  sleep,
+} from '@cordillera/base'
 import * as v from 'valibot'
 import type { NodeConfig, NodePorts } from '../config.js'
 import {
@@ -18,6 +27,7 @@ import {
   type JoinRequest,
 } from './join-messages.js'
 import { JoinReporter } from './join-reporter.js'
+import type { ProtocolMark } from './protocol-mark.js'
 
 export interface FoundedIdentity {
   readonly clusterId: string
@@ -31,7 +41,7 @@ export interface FoundedIdentity {
 /** Durably assigns a node id to a join token. The caller retries after a coded error. */
 export type Admit = (token: string) => Promise<NodeId>
 
-type FoundingOptions = Pick<NodeConfig, 'founding' | 'peerAddress' | 'httpAddress' | 'locality'>
+type FoundingOptions = Pick<NodeConfig, 'founding' | 'peerAddress' | 'httpAddress' | 'locality' | 'release'>
 type FoundingPorts = Omit<NodePorts, 'logDisk' | 'openEngine'>
 
 const FOUNDER: NodeId = 1
@@ -54,6 +64,7 @@ export class Founding {
   readonly #config: FoundingOptions
   readonly #ports: FoundingPorts
   #identity: Identity | undefined
+  #mark: ProtocolMark
   /** Serializes requests, and holds them until the identity is loaded. */
   #queue: Promise<unknown>
   #onLoaded: () => void = () => {}
@@ -74,6 +85,7 @@ export class Founding {
 
   constructor(config: FoundingOptions, ports: FoundingPorts) {
     this.#config = config
+    this.#mark = { protocol: Protocol.first, release: config.release.name }
     this.#ports = ports
     this.#reporter = new JoinReporter(ports)
     this.#queue = new Promise<void>((resolve) => {
@@ -94,6 +106,7 @@ export class Founding {
   async found(): Promise<FoundedIdentity> {
     checkLocation(this.#config)
     const former = await readIdentity(this.#ports.identityDisk)
+    this.#mark = former?.mark ?? this.#mark
     await this.#write(former === undefined ? this.#firstIdentity() : { ...former, incarnation: former.incarnation + 1 })
     if (former !== undefined) this.#logIgnoredFlags()
     this.#onLoaded()
@@ -112,6 +125,20 @@ export class Founding {
   async markReplicasCreated(): Promise<void> {
     assert(this.#identity?.phase === 'founded', 'only members create replicas')
     await this.#write({ ...this.#identity, replicasCreated: true })
+  }
+
+  /** The protocol that the identity file names. */
+  get protocol(): number {
+    return this.#mark.protocol
+  }
+
+  /** For a running member, which changes nothing else in its identity. Safe to retry. */
+  async storeProtocol(protocol: number): Promise<void> {
+    if (protocol <= this.#mark.protocol) return
+    const mark = { protocol, release: this.#config.release.name }
+    await writeIdentity(this.#ports.identityDisk, { ...this.#identity!, mark })
+    this.#mark = mark
+    this.#ports.logger.info('protocol-raised', { protocol })
   }
 
   /** Starts to admit new nodes. Until this call they are told to wait. */
@@ -233,9 +260,10 @@ export class Founding {
     return { nodeId, incarnation, peerAddress: this.#config.peerAddress }
   }
 
-  async #admitNode({ token, peerAddress }: JoinRequest): Promise<JoinReply> {
+  async #admitNode({ token, peerAddress, newest = Protocol.first }: JoinRequest): Promise<JoinReply> {
     const identity = this.#identity!
     assert(identity.phase === 'founded', 'only members admit nodes')
+    if (newest < this.protocol) throw tooOld(this.#config.release.name)
     const { logger } = this.#ports
     try {
       const nodeId = await this.#admit?.(token)
@@ -266,9 +294,9 @@ export class Founding {
       places.find(({ token }) => token === request.token) ??
       places.find(({ node }) => node.peerAddress === request.peerAddress)
     const nodeId = former?.node.nodeId ?? places.length + 2
-    const { token, peerAddress, httpAddress, locality } = request
-    const place: Place = { token, node: { nodeId, peerAddress, httpAddress, locality } }
-    if (former?.token === token && isSamePlace(former, place)) return { kind: 'wait' }
+    const { token, peerAddress, httpAddress, locality, newest } = request
+    const place: Place = { token, newest, node: { nodeId, peerAddress, httpAddress, locality } }
+    if (former?.token === token && former.newest === newest && isSamePlace(former, place)) return { kind: 'wait' }
     const others = places.filter((other) => other !== former)
     await this.#write({ ...identity, places: [...others, place].sort((a, b) => a.node.nodeId - b.node.nodeId) })
     this.#ports.logger.info('node-id-assigned', { nodeId, peerAddress })
@@ -295,6 +323,10 @@ export class Founding {
     if (this.#isListening || this.#whyFounderWaits(identity) !== undefined) return
     const self = { nodeId: FOUNDER, ...locationOf(this.#config) }
     const document = foundingDocument(clusterId, [self, ...places.map(({ node }) => node)], ranges)
+    // A new cluster begins with the newest protocol that all of its nodes read. Until now, this
+    // node might have joined an existing cluster, whose protocol it must not raise.
+    const { name, newest } = this.#config.release
+    this.#mark = { protocol: Math.min(newest, ...places.map((place) => place.newest ?? Protocol.first)), release: name }
     await this.#write({ phase: 'prepared', incarnation, nodeId: FOUNDER, document, places })
     await this.#tryFound()
   }
@@ -376,7 +408,7 @@ export class Founding {
 
   #request(): JoinRequest {
     const identity = this.#identity!
-    const at = locationOf(this.#config)
+    const at = { newest: this.#config.release.newest, ...locationOf(this.#config) }
     if (identity.phase === 'joining') return { token: identity.token, clusterId: undefined, ...at }
     if (identity.phase === 'founding') {
       const founds = identity.evidence === 'list' ? 'list' : 'init'
@@ -428,7 +460,7 @@ export class Founding {
   async #write(identity: Identity): Promise<void> {
     if (this.#failure !== undefined) throw this.#failure
     try {
-      await writeIdentity(this.#ports.identityDisk, identity)
+      await writeIdentity(this.#ports.identityDisk, { ...identity, mark: this.#mark })
     } catch (error) {
       this.#failure = error
       this.#onFailed(error)
@@ -457,6 +489,12 @@ function isSamePlace(a: Place, b: Place): boolean {
 
 function randomHex(random: Random): string {
   return Array.from({ length: 4 }, () => random.u32().toString(16).padStart(8, '0')).join('')
+}
+
+function tooOld(needed: string): CordilleraError {
+  return new CordilleraError('JOIN_REFUSED', {
+    detail: `the cluster refused this node: its release is too old. Install ${needed}`,
+  })
 }
 
 function wrongCluster(): CordilleraError {

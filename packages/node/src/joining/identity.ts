@@ -1,11 +1,12 @@
 import { crc32 } from 'node:zlib'
-import { assert, CordilleraError, hasCode } from '@cordillera/base'
+import { assert, CordilleraError, hasCode, Protocol, type Release } from '@cordillera/base'
 import { tryParseJson } from '@cordillera/router'
 import { type Infer, schema } from '@cordillera/rpc'
 import type { Disk } from '@cordillera/storage'
 import * as v from 'valibot'
 import { readSmallFile, replaceSmallFile } from '../small-file.js'
 import { foundingDocumentSchema, foundingNodeSchema, hex128, isFoundingNode } from './founding-document.js'
+import { checkMark, markSchema } from './protocol-mark.js'
 
 /**
  * The identity of a data directory. A node stores each change before it tells other nodes. Once the
@@ -16,22 +17,25 @@ export type FoundingIdentity = Extract<Identity, { phase: 'founding' }>
 
 /** A joiner's place in a cluster that is being founded. */
 export type Place = Infer<typeof place>
-const place = v.object({ token: hex128, node: foundingNodeSchema })
+const place = v.object({ token: hex128, node: foundingNodeSchema, newest: v.optional(schema.id) })
 
 /** Incremented at each start, before the node sends anything. */
 const incarnation = schema.id
 /** The founder keeps the places of all joiners. A joiner keeps only its own. */
 const places = v.array(place)
-const member = { incarnation, nodeId: schema.nodeId, document: foundingDocumentSchema, places }
+/** `Founding` adds it to every identity that it writes. */
+const mark = v.optional(markSchema)
+const member = { incarnation, mark, nodeId: schema.nodeId, document: foundingDocumentSchema, places }
 
 const identitySchema = v.pipe(
   v.variant('phase', [
     // The node asks for a place. The token makes that request idempotent.
-    v.object({ phase: v.literal('joining'), incarnation, token: hex128 }),
+    v.object({ phase: v.literal('joining'), incarnation, mark, token: hex128 }),
     // The founder waits until every place is taken.
     v.object({
       phase: v.literal('founding'),
       incarnation,
+      mark,
       clusterId: hex128,
       nodes: schema.id,
       ranges: schema.id,
@@ -55,10 +59,27 @@ const FORMAT = 1
 
 /** A damaged file throws `DIRECTORY_INVALID`. Only a missing one counts as "no identity". */
 export async function readIdentity(disk: Disk): Promise<Identity | undefined> {
-  const bytes = await readSmallFile(disk, IDENTITY_FILE).catch((error) => {
+  const bytes = await readFile(disk)
+  return bytes && decodeIdentity(bytes)
+}
+
+/**
+ * Returns the protocol of a data directory, or throws `DIRECTORY_INVALID` if the release cannot
+ * read it. Call this before anything else is opened, or newer data would look like damage.
+ */
+export async function readProtocol(disk: Disk, release: Release): Promise<number> {
+  const bytes = await readFile(disk)
+  if (bytes === undefined) return Protocol.first
+  const contents = unseal(bytes)
+  if (!v.is(v.object({ mark: markSchema }), contents)) throw invalid('it is older than the first release')
+  checkMark(contents.mark, release)
+  return contents.mark.protocol
+}
+
+function readFile(disk: Disk): Promise<Uint8Array | undefined> {
+  return readSmallFile(disk, IDENTITY_FILE).catch((error) => {
     throw hasCode(error, 'CORRUPT') ? invalid(error.message) : error
   })
-  return bytes && decodeIdentity(bytes)
 }
 
 export function writeIdentity(disk: Disk, identity: Identity): Promise<void> {
@@ -72,15 +93,19 @@ export function encodeIdentity(identity: Identity): Uint8Array {
 }
 
 export function decodeIdentity(bytes: Uint8Array): Identity {
+  const { success, output } = v.safeParse(identitySchema, unseal(bytes))
+  if (!success) throw invalid('its contents are invalid')
+  return output
+}
+
+function unseal(bytes: Uint8Array): unknown {
   const text = new TextDecoder().decode(bytes)
   const match = /^cordillera-identity (\d+) (\d+)\n(.*)\n$/s.exec(text)
   if (match === null) throw invalid('it is not an identity file')
   const [, format, checksum, body] = match
   if (Number(format) !== FORMAT) throw invalid(`its format ${format} is not known to this version`)
   if (crc32(body!) !== Number(checksum)) throw invalid('its checksum does not match')
-  const { success, output } = v.safeParse(identitySchema, tryParseJson(Buffer.from(body!)))
-  if (!success) throw invalid('its contents are invalid')
-  return output
+  return tryParseJson(Buffer.from(body!))
 }
 
 function invalid(why: string): CordilleraError {

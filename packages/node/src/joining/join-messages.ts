@@ -25,6 +25,8 @@ const requestSchema = v.object({
   seeks: v.optional(schema.id),
   /** Set if the sender will found a cluster unless it finds one. Says how it became a founder. */
   founds: v.optional(v.picklist(['init', 'list'])),
+  /** The newest protocol that the sender reads. Probes omit it. */
+  newest: v.optional(schema.id),
   ...locationSchema.entries,
 })
 

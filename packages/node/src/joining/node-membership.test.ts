@@ -41,7 +41,14 @@ class Network {
       setPeers: (addresses) => void this.addresses.set(nodeId, addresses),
     }
     const node = new NodeMembership({
-      config: { ...at, founding: { kind: 'none' }, replicas: limits, scrubMs: 1_000, log, version: '' },
+      config: {
+        ...at,
+        founding: { kind: 'none' },
+        replicas: limits,
+        scrubMs: 1_000,
+        log,
+        release: { name: '', newest: 1 },
+      },
       identity,
       router: {
         put: (_key, _value, _deadlineMs, done) =>

@@ -1,6 +1,7 @@
-import { CordilleraError, type LogIndex } from '@cordillera/base'
+import { CordilleraError, type LogIndex, Protocol } from '@cordillera/base'
 import { type GroupLog, RaftLog, type StateEngine, StateStore } from '@cordillera/storage'
 import type { NodeConfig, NodePorts } from '../config.js'
+import { readIdentity } from '../joining/identity.js'
 import { hasLostLog } from './open-state.js'
 
 /**
@@ -11,9 +12,10 @@ import { hasLostLog } from './open-state.js'
 export async function repairLogs(
   engine: StateEngine,
   { log: options }: Pick<NodeConfig, 'log'>,
-  { logDisk, clock, logger }: Pick<NodePorts, 'logDisk' | 'clock' | 'logger'>,
+  { identityDisk, logDisk, clock, logger }: Pick<NodePorts, 'identityDisk' | 'logDisk' | 'clock' | 'logger'>,
 ): Promise<number> {
-  const state = await StateStore.open({ engine, clock, logger })
+  const protocol = { current: (await readIdentity(identityDisk))?.mark?.protocol ?? Protocol.first }
+  const state = await StateStore.open({ engine, protocol, clock, logger })
   const log = await RaftLog.open({ disk: logDisk, clock, logger, ...options })
   try {
     const damaged = [...state.replicas.values()].filter((replica) => hasLostLog(replica, log))

@@ -1,4 +1,4 @@
-import type { Key } from '@cordillera/base'
+import { type Key, Protocol } from '@cordillera/base'
 import { systemKey } from '@cordillera/ranges'
 import { isAlone } from '@cordillera/replicas'
 import { RaftLog, type RepairedRows, repairEngine, type StateEngine } from '@cordillera/storage'
@@ -40,6 +40,7 @@ export async function repairState(
       replicas: [...whole, ...roster.replicas],
       removed: roster.removed,
       counters,
+      protocol: { current: identity?.mark?.protocol ?? Protocol.first },
       compacted: (replicaId) => {
         const group = log.groups.get(replicaId)
         const index = group?.compactedIndex ?? 0

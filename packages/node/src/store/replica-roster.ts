@@ -1,5 +1,12 @@
 import { crc32 } from 'node:zlib'
-import { ByteReader, ByteWriter, CordilleraError, type Logger, type ReplicaId } from '@cordillera/base'
+import {
+  ByteReader,
+  ByteWriter,
+  CordilleraError,
+  type CurrentProtocol,
+  type Logger,
+  type ReplicaId,
+} from '@cordillera/base'
 import { type Descriptor, readDescriptor, writeDescriptor } from '@cordillera/ranges'
 import type { Disk, StateStore } from '@cordillera/storage'
 import { readSmallFile, replaceSmallFile } from '../small-file.js'
@@ -22,17 +29,18 @@ interface RosterEntry {
 }
 
 const FILE = 'replicas'
-const FORMAT = 1
 const CHECKSUM_BYTES = 4
 
 export class RosterFile {
   readonly #disk: Disk
   readonly #logger: Logger
+  readonly #protocol: CurrentProtocol
   #written = new Map<ReplicaId, RosterEntry>()
   #removedCount = -1
   #isWriting = false
 
-  constructor(disk: Disk, logger: Logger) {
+  constructor(disk: Disk, logger: Logger, protocol: CurrentProtocol) {
+    this.#protocol = protocol
     this.#disk = disk
     this.#logger = logger
   }
@@ -49,7 +57,7 @@ export class RosterFile {
       next.set(replicaId, { replicaId, descriptor, isDurable: state.isDurable(replicaId) })
     }
     const roster = { replicas: [...next.values()], removed: [...state.removedReplicas] }
-    replaceSmallFile(this.#disk, FILE, encodeRoster(roster))
+    replaceSmallFile(this.#disk, FILE, encodeRoster(roster, this.#protocol.current))
       .then(() => {
         this.#written = next
         this.#removedCount = roster.removed.length
@@ -82,8 +90,8 @@ export async function readRoster(disk: Disk): Promise<Roster | undefined> {
   }
 }
 
-function encodeRoster({ replicas, removed }: Roster): Uint8Array {
-  const out = new ByteWriter(1024).u8(FORMAT).varint(replicas.length)
+function encodeRoster({ replicas, removed }: Roster, protocol: number): Uint8Array {
+  const out = new ByteWriter(1024, protocol).stamp().varint(replicas.length)
   for (const { replicaId, descriptor, isDurable } of replicas) {
     writeDescriptor(out.varint(replicaId).u8(isDurable ? 1 : 0), descriptor)
   }
@@ -95,8 +103,7 @@ function encodeRoster({ replicas, removed }: Roster): Uint8Array {
 function decodeRoster(bytes: Uint8Array): Roster {
   const end = bytes.length - CHECKSUM_BYTES
   if (end < 0 || new ByteReader(bytes, end).u32() !== crc32(bytes.subarray(0, end))) throw corrupt()
-  const reader = new ByteReader(bytes, 0, end)
-  if (reader.u8() !== FORMAT) throw corrupt()
+  const reader = new ByteReader(bytes, 0, end).stamp()
   const replicas = Array.from({ length: reader.varint() }, () => ({
     replicaId: reader.varint(),
     isDurable: reader.u8() === 1,

@@ -1,4 +1,12 @@
-import { type Clock, CordilleraError, type Logger, ManualClock, SeededRandom, silentLogger } from '@cordillera/base'
+import {
+  type Clock,
+  CordilleraError,
+  type Logger,
+  ManualClock,
+  PROTOCOL_NEWEST,
+  SeededRandom,
+  silentLogger,
+} from '@cordillera/base'
 import type { Transport } from '@cordillera/rpc'
 import { type CrashKeeps, MemoryDisk } from '@cordillera/storage'
 import type { FoundingConfig } from '../config.js'
@@ -126,13 +134,16 @@ export class FoundingProcess {
       httpAddress: `http.${address}`,
       locality: world.localityOf(address),
     }
-    this.founding = new Founding(config, {
-      clock: this.#processClock(world.clock),
-      random: new SeededRandom(world.random.u32()),
-      identityDisk: machine.disk,
-      transport,
-      logger,
-    })
+    this.founding = new Founding(
+      { release: { name: 'test', newest: PROTOCOL_NEWEST }, ...config },
+      {
+        clock: this.#processClock(world.clock),
+        random: new SeededRandom(world.random.u32()),
+        identityDisk: machine.disk,
+        transport,
+        logger,
+      },
+    )
     this.founding.found().then(
       (founded) => {
         this.founded = founded

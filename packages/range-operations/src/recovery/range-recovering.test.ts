@@ -1,4 +1,4 @@
-import { CordilleraError, ManualClock, silentLogger } from '@cordillera/base'
+import { CordilleraError, ManualClock, PROTOCOL_NEWEST, silentLogger } from '@cordillera/base'
 import { type Descriptor, encodeDescriptor, type RangeRecovery } from '@cordillera/ranges'
 import { Calls } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
@@ -20,7 +20,13 @@ class World {
   answer(nodeId: number): unknown {
     const ends = { lastTerm: 4, lastIndex: nodeId === 1 ? 21 : 20, commitIndex: 18, appliedIndex: 18 }
     const flags = { leads: false, isActive: true, isDamaged: false, isDiverged: false }
-    const replica = { nodeId, replicaId: 10 + nodeId, descriptor: encodeDescriptor(range), ...flags, ...ends }
+    const replica = {
+      nodeId,
+      replicaId: 10 + nodeId,
+      descriptor: encodeDescriptor(range, PROTOCOL_NEWEST),
+      ...flags,
+      ...ends,
+    }
     return {
       replica: nodeId === 9 ? undefined : replica,
       nodeId,

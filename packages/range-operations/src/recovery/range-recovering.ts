@@ -29,10 +29,10 @@ const SURVEY = defineCall({
     /** Other ranges on the node that overlap the span, or that this range has frozen. */
     others: v.array(schema.descriptor),
   }),
-  encodeReply: ({ replica, others, ...reply }) => ({
+  encodeReply: ({ replica, others, ...reply }, protocol) => ({
     ...reply,
-    replica: replica && { ...replica, descriptor: encodeDescriptor(replica.descriptor) },
-    others: others.map(encodeDescriptor),
+    replica: replica && { ...replica, descriptor: encodeDescriptor(replica.descriptor, protocol) },
+    others: others.map((one) => encodeDescriptor(one, protocol)),
   }),
 })
 type PossibleRecovery = Extract<RecoveryAssessment, { kind: 'possible' }>

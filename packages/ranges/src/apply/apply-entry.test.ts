@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import type { Key, Version } from '@cordillera/base'
+import { type Key, PROTOCOL_NEWEST, type Version } from '@cordillera/base'
 import { describe, expect, it } from 'vitest'
 import type { IdempotencyRecord } from '../commands/idempotency-record.js'
 import { OUTCOME_EXPIRED, OUTCOME_REUSED, outcomeKind } from '../commands/outcome.js'
@@ -105,8 +105,8 @@ describe('a write block', () => {
   it('is rejected if it has an unknown command or the wrong length', () => {
     const bytes = block(5, 'b')
     const [unknown, flagged] = [Buffer.from(bytes), Buffer.from(bytes)]
-    unknown[7] = 3
-    flagged[7]! |= 32
+    unknown[8] = 3
+    flagged[8]! |= 32
     const broken = [unknown, flagged, bytes.subarray(0, -1), Buffer.concat([bytes, Buffer.of(0)]), Buffer.of(5)]
     for (const each of broken) {
       expect(() => decodeWriteBlock(each)).toThrow(corrupt)
@@ -311,10 +311,10 @@ describe('a range that is frozen for a merge', () => {
   it('rejects writes and leaves its dedup table unchanged', () => {
     const range = new TestRange()
     range.apply(block(5, 'b'))
-    const before = range.dedupTable.encode()
+    const before = range.dedupTable.encode(PROTOCOL_NEWEST)
     range.descriptor = { ...descriptor, merge: { kind: 'frozen', leftId: 1, attempt: 1 } }
     expect(range.outcomes(block(5, 'b'))).toBe('epoch-mismatch')
-    expect(range.dedupTable.encode()).toEqual(before)
+    expect(range.dedupTable.encode(PROTOCOL_NEWEST)).toEqual(before)
   })
 })
 

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import type { Key, Version } from '@cordillera/base'
+import { type Key, PROTOCOL_NEWEST, type Version } from '@cordillera/base'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { OUTCOME_ABORTED, OUTCOME_EXPIRED, OUTCOME_LOCKED } from '../commands/outcome.js'
@@ -370,7 +370,7 @@ describe('blind writes in transactions', () => {
     const version = range.dedupTable.transactions.intentsOf('k').at(-1)!.since + 5
     range.step('k', { step: 'resolve', transaction: three, version, keys: ['k'] })
     range.put('k', 'waits')
-    const read = DedupTable.decode(range.dedupTable.encode())
+    const read = DedupTable.decode(range.dedupTable.encode(PROTOCOL_NEWEST))
     expect([...read.transactions.intents()]).toEqual([...range.dedupTable.transactions.intents()])
     expect(read.transactions.intentsOf('k').map((lock) => [lock.version, lock.isClosed])).toContainEqual([
       version,
@@ -397,7 +397,9 @@ describe('intents and records', () => {
     ])
     const united = l.unite(r)
     expect(united.transactions.recordOf(one)).toEqual(range.dedupTable.transactions.recordOf(one))
-    expect(DedupTable.decode(united.encode()).encode()).toEqual(united.encode())
+    expect(DedupTable.decode(united.encode(PROTOCOL_NEWEST)).encode(PROTOCOL_NEWEST)).toEqual(
+      united.encode(PROTOCOL_NEWEST),
+    )
   })
 
   it('keep an outcome decided between a split and a merge, in either half', () => {

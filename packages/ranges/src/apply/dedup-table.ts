@@ -1,4 +1,4 @@
-import { ByteReader, ByteWriter, type Incarnation, type NodeId, type Version } from '@cordillera/base'
+import { ByteReader, ByteWriter, type Incarnation, type NodeId, PROTOCOL_NEWEST, type Version } from '@cordillera/base'
 import { malformed } from '../codec.js'
 import {
   OUTCOME_ABORTED,
@@ -26,7 +26,6 @@ export const DEDUP_LIMITS: DedupLimits = { sessionsMax: 16_384, outcomesMax: 16_
 /** The floor that a router sends when it closes. */
 export const SESSION_ENDED = Number.MAX_SAFE_INTEGER
 
-const FORMAT = 5
 /**
  * How long an ended session is kept. Evicting it at once would force routers that were briefly idle
  * to fetch a new timestamp before their next write.
@@ -280,9 +279,9 @@ export class DedupTable {
   }
 
   /** The encoding has no checksum. The state store adds one. */
-  encode(): Uint8Array {
-    const writer = new ByteWriter(256)
-    writer.u8(FORMAT).varint(this.#tenMinutesAgo).varint(this.#forgottenUntil).varint(this.#sessions.size)
+  encode(protocol: number): Uint8Array {
+    const writer = new ByteWriter(256, protocol)
+    writer.stamp().varint(this.#tenMinutesAgo).varint(this.#forgottenUntil).varint(this.#sessions.size)
     for (const [nodeId, session] of this.#sessions) {
       const { floor, sequences, outcomes, head } = session
       writer.varint(nodeId).varint(session.incarnation).varint(session.usedAt).varint(session.knownSince)
@@ -300,8 +299,7 @@ export class DedupTable {
 
   static decode(bytes: Uint8Array, limits = DEDUP_LIMITS): DedupTable {
     const table = new DedupTable(limits)
-    const reader = new ByteReader(bytes)
-    if (reader.u8() !== FORMAT) throw malformed('dedup table', 'unknown format')
+    const reader = new ByteReader(bytes).stamp()
     table.#tenMinutesAgo = reader.varint()
     table.#forgottenUntil = reader.varint()
     const sessions = reader.varint()
@@ -313,7 +311,7 @@ export class DedupTable {
 
   /** A copy for one half of a split. It has all outcomes, but only the intents in `span`. */
   copyWithin(span: Span): DedupTable {
-    const copy = DedupTable.decode(this.encode(), this.#limits)
+    const copy = DedupTable.decode(this.encode(PROTOCOL_NEWEST), this.#limits)
     copy.#transactions = this.#transactions.within(span)
     return copy
   }

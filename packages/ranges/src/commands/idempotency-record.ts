@@ -24,14 +24,14 @@ const ID_BYTES = 16
 
 /** Omits `key` and `id`, which form the row's key. */
 export function encodeIdempotencyRecord({ fingerprint, madeAt, outcome }: IdempotencyRecord): Uint8Array {
-  const writer = new ByteWriter(40)
+  const writer = new ByteWriter(40).stamp()
   writer.raw(Buffer.from(fingerprint, 'latin1')).varint(madeAt)
   writeOutcome(writer, outcome)
   return writer.take()
 }
 
 export function decodeIdempotencyRecord(key: Key, id: string, bytes: Uint8Array): IdempotencyRecord {
-  const reader = new ByteReader(bytes)
+  const reader = new ByteReader(bytes).stamp()
   const fingerprint = reader.raw(ID_BYTES).toString('latin1')
   const madeAt = reader.varint()
   const record = { key, id, fingerprint, outcome: readOutcome(reader), madeAt }

@@ -108,8 +108,8 @@ const STEPS = ['group', 'lock', 'commit', 'abort', 'resolve', 'forget', 'recall'
 const CHECK = 3
 export const TRANSACTION_BODY_BYTES_MAX = 2 * BATCH_BYTES_MAX
 
-export function encodeTransactionStep(step: TransactionStep): Uint8Array {
-  const writer = new ByteWriter(128)
+export function encodeTransactionStep(step: TransactionStep, protocol: number): Uint8Array {
+  const writer = new ByteWriter(128, protocol)
   writer.u8(STEPS.indexOf(step.step))
   if (step.step === 'group') writeMutations(writer, step.mutations)
   else if (step.step !== 'recall') writeTransactionId(writer, step.transaction)

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { ByteReader, ByteWriter, type Key, type Version } from '@cordillera/base'
+import { ByteReader, ByteWriter, type Key, PROTOCOL_REHEARSAL, Protocol, type Version } from '@cordillera/base'
 import { malformed } from '../codec.js'
 import { PREFIXED_KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../limits.js'
 import { splitIdempotency } from './idempotency-record.js'
@@ -29,10 +29,12 @@ import {
  * several blocks. Fields without a type are varints:
  *
  *     entry:    timestamp, tenMinutesAgo, n × (u32 length, block)
- *     block:    epochVersion, 2 × count + needsState, nodeId, incarnation, lowestOutstanding,
- *               sentAfter, firstSequence, count × command
+ *     block:    u8 protocol, epochVersion, 2 × count + needsState, nodeId, incarnation,
+ *               lowestOutstanding, sentAfter, firstSequence, count × command
  *     command:  u8 kind | guard flags, zigzag sequence delta, bytes key, guard fields,
  *               [bytes value or transaction step]
+ *
+ * A block has its own protocol, because its gateway may be behind the leader that proposes it.
  */
 export type Command = { readonly sequence: number; readonly key: Key; readonly guard?: WriteGuard } & (
   | { readonly kind: 'put'; readonly value: Uint8Array }
@@ -72,10 +74,15 @@ export class WriteBlockBuilder {
   #firstSequence = 0
   #lastSequence = 0
 
-  constructor(epochVersion: number, session: Session = NO_SESSION, capacityBytes = 512) {
+  constructor(
+    epochVersion: number,
+    session: Session = NO_SESSION,
+    capacityBytes = 512,
+    protocol: number = Protocol.first,
+  ) {
     this.#epochVersion = epochVersion
     this.#session = session
-    this.#commands = new ByteWriter(capacityBytes)
+    this.#commands = new ByteWriter(capacityBytes, protocol)
   }
 
   put(sequence: number, key: Key, value: Uint8Array, guard?: WriteGuard): this {
@@ -92,8 +99,12 @@ export class WriteBlockBuilder {
   transact(sequence: number, key: Key, step: TransactionStep, guard?: WriteGuard): this {
     this.#begin(TRANSACTION, sequence, key, guard)
     if (guardedKeys(step).length > 0) this.#needsState = true
-    this.#commands.bytes(encodeTransactionStep(step))
+    this.#commands.bytes(encodeTransactionStep(step, this.protocol))
     return this
+  }
+
+  get protocol(): number {
+    return this.#commands.protocol
   }
 
   get count(): number {
@@ -111,10 +122,12 @@ export class WriteBlockBuilder {
     const first = this.#firstSequence
     const count = 2 * this.#count + (this.#needsState ? 1 : 0)
     const header = [this.#epochVersion, count, nodeId, incarnation, lowestOutstanding, sentAfter, first]
-    let length = this.#commands.length
+    if (this.protocol === PROTOCOL_REHEARSAL) header.unshift(0)
+    let length = 1 + this.#commands.length
     for (const field of header) length += varintBytes(field)
     const block = Buffer.allocUnsafe(length)
-    let at = 0
+    block[0] = this.protocol
+    let at = 1
     for (const field of header) at = writeVarint(block, at, field)
     block.set(this.#commands.view(), at)
     this.#commands.clear()
@@ -139,6 +152,11 @@ export class WriteBlockBuilder {
     if (isConditional(guard) || guard.idempotency !== undefined) this.#needsState = true
     writeGuardFields(this.#commands, guard)
   }
+}
+
+/** Returns 0 for an empty block. The number is not checked. */
+export function blockProtocol(block: Uint8Array): number {
+  return block[0] ?? 0
 }
 
 export function decodeWriteBlock(block: Uint8Array): WriteBlock {
@@ -222,6 +240,8 @@ export function entryHoldsPut(entry: Uint8Array, start: number): boolean {
 }
 
 export function readWriteBlockHeader(reader: ByteReader): WriteBlockHeader & { readonly firstSequence: number } {
+  reader.stamp()
+  if (reader.protocol === PROTOCOL_REHEARSAL) reader.skip(1)
   const epochVersion = reader.varint()
   const countAndFlag = reader.varint()
   const count = Math.floor(countAndFlag / 2)
@@ -292,7 +312,7 @@ export function readSequence(reader: ByteReader, before: number): number {
 
 export function readStep(reader: ByteReader): TransactionStep {
   const start = reader.skipBytes(TRANSACTION_BODY_BYTES_MAX)
-  return decodeTransactionStep(new ByteReader(reader.source, start, reader.offset))
+  return decodeTransactionStep(new ByteReader(reader.source, start, reader.offset, reader.protocol))
 }
 
 /** True if the step needs new disk space. Commits do not: their values arrived as intents. */

@@ -1,4 +1,13 @@
-import { assertNever, ByteReader, ByteWriter, type Key, type RangeId, type ReplicaId } from '@cordillera/base'
+import {
+  assertNever,
+  ByteReader,
+  ByteWriter,
+  type Key,
+  needProtocol,
+  Protocol,
+  type RangeId,
+  type ReplicaId,
+} from '@cordillera/base'
 import { malformed, readId, readKey, readList } from '../codec.js'
 import type { Descriptor, Epoch } from './descriptor.js'
 import { readDescriptor, readEpoch, writeDescriptor, writeEpoch } from './descriptor-codec.js'
@@ -36,13 +45,25 @@ export interface MergeCommand {
   readonly right: Descriptor
 }
 
-const FORMAT = 1
-const KINDS = ['split', 'begin', 'freeze', 'merge', 'abort', 'thaw', 'end', 'recover', 'refuse'] as const
+/** The protocol that introduced each kind. The position is the kind's code, so only append. */
+const SINCE: Readonly<Record<AdminCommand['kind'], number>> = {
+  split: Protocol.first,
+  begin: Protocol.first,
+  freeze: Protocol.first,
+  merge: Protocol.first,
+  abort: Protocol.first,
+  thaw: Protocol.first,
+  end: Protocol.first,
+  recover: Protocol.first,
+  refuse: Protocol.first,
+}
+const KINDS = Object.keys(SINCE) as AdminCommand['kind'][]
 
-/** Leaves `headerBytes` free at the front, for the entry's header. */
-export function encodeAdminCommand(command: AdminCommand, headerBytes: number): Uint8Array {
-  const writer = new ByteWriter(headerBytes + 64).raw(new Uint8Array(headerBytes))
-  writer.u8(FORMAT).u8(1 + KINDS.indexOf(command.kind))
+/** Leaves `headerBytes` free at the front, for the entry's header. Throws `UPGRADE_PENDING`. */
+export function encodeAdminCommand(command: AdminCommand, headerBytes: number, protocol: number): Uint8Array {
+  needProtocol(protocol, SINCE[command.kind], `the command "${command.kind}"`)
+  const writer = new ByteWriter(headerBytes + 64, protocol).raw(new Uint8Array(headerBytes))
+  writer.stamp().u8(1 + KINDS.indexOf(command.kind))
   switch (command.kind) {
     case 'split':
       writeEpoch(writer, command.epoch)
@@ -77,8 +98,7 @@ export function encodeAdminCommand(command: AdminCommand, headerBytes: number): 
 }
 
 export function decodeAdminCommand(bytes: Uint8Array): AdminCommand {
-  const reader = new ByteReader(bytes)
-  if (reader.u8() !== FORMAT) throw malformed('admin command', 'unknown format')
+  const reader = new ByteReader(bytes).stamp()
   const command = readCommand(reader, KINDS[reader.u8() - 1])
   reader.end()
   return command

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { CordilleraError } from '@cordillera/base'
+import { CordilleraError, PROTOCOL_NEWEST } from '@cordillera/base'
 import { describe, expect, it } from 'vitest'
 import type { Descriptor } from './descriptor.js'
 import { compareEpochs, isNewerDescriptor, spanContains, spansOverlap } from './descriptor.js'
@@ -19,21 +19,21 @@ const descriptor: Descriptor = {
 }
 
 function refuses(broken: Descriptor): void {
-  const bytes = encodeDescriptor(broken)
+  const bytes = encodeDescriptor(broken, PROTOCOL_NEWEST)
   expect(() => decodeDescriptor(bytes)).toThrow(expect.objectContaining({ code: 'CORRUPT' }))
 }
 
 describe('a descriptor', () => {
   it('round-trips with and without an end key', () => {
-    expect(decodeDescriptor(encodeDescriptor(descriptor))).toEqual(descriptor)
+    expect(decodeDescriptor(encodeDescriptor(descriptor, PROTOCOL_NEWEST))).toEqual(descriptor)
     const bounded = { ...descriptor, start: '', end: '\x01' }
-    expect(decodeDescriptor(encodeDescriptor(bounded))).toEqual(bounded)
+    expect(decodeDescriptor(encodeDescriptor(bounded, PROTOCOL_NEWEST))).toEqual(bounded)
     const merges: Descriptor[] = [
       { ...descriptor, merge: { kind: 'absorbing', rightId: 8, attempt: 2 ** 40 }, lastMerge: 2 ** 40 },
       { ...descriptor, merge: { kind: 'aborted', rightId: 8, attempt: 1 }, lastMerge: 1 },
       { ...descriptor, merge: { kind: 'frozen', leftId: 6, attempt: 3 } },
     ]
-    for (const one of merges) expect(decodeDescriptor(encodeDescriptor(one))).toEqual(one)
+    for (const one of merges) expect(decodeDescriptor(encodeDescriptor(one, PROTOCOL_NEWEST))).toEqual(one)
   })
 
   it('is rejected if it is malformed', () => {
@@ -45,7 +45,7 @@ describe('a descriptor', () => {
   })
 
   it('is rejected if it is truncated or has trailing bytes', () => {
-    const bytes = encodeDescriptor(descriptor)
+    const bytes = encodeDescriptor(descriptor, PROTOCOL_NEWEST)
     for (let length = 0; length < bytes.length; length++) {
       expect(() => decodeDescriptor(bytes.subarray(0, length))).toThrow(CordilleraError)
     }

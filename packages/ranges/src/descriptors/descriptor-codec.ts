@@ -2,28 +2,26 @@ import { ByteReader, ByteWriter } from '@cordillera/base'
 import { malformed, readId, readKey, readList } from '../codec.js'
 import type { Descriptor, Epoch, MergeState, ReplicaPlace, ReplicaType } from './descriptor.js'
 
-/** Descriptors have the same encoding in messages and in the state database. */
-const FORMAT = 2
-
 const MERGES: readonly MergeState['kind'][] = ['absorbing', 'aborted', 'frozen']
 const TYPES: readonly ReplicaType[] = ['voter', 'learner', 'incoming', 'outgoing']
 
-export function encodeDescriptor(descriptor: Descriptor): Uint8Array {
-  const writer = new ByteWriter(64)
+export function encodeDescriptor(descriptor: Descriptor, protocol: number): Uint8Array {
+  const writer = new ByteWriter(64, protocol).stamp()
   writeDescriptor(writer, descriptor)
   return writer.take()
 }
 
 export function decodeDescriptor(bytes: Uint8Array): Descriptor {
-  const reader = new ByteReader(bytes)
+  const reader = new ByteReader(bytes).stamp()
   const descriptor = readDescriptor(reader)
   reader.end()
   return descriptor
 }
 
+/** A descriptor inside a message or record has the protocol of that message or record. */
 export function writeDescriptor(writer: ByteWriter, descriptor: Descriptor): void {
   const { rangeId, start, end, epoch, replicas } = descriptor
-  writer.u8(FORMAT).varint(rangeId).key(start)
+  writer.varint(rangeId).key(start)
   if (end === null) writer.u8(0)
   else writer.u8(1).key(end)
   writeEpoch(writer, epoch)
@@ -39,7 +37,6 @@ export function writeDescriptor(writer: ByteWriter, descriptor: Descriptor): voi
 
 /** Throws `CORRUPT` for an empty span, an id of 0 or a duplicate replica. */
 export function readDescriptor(reader: ByteReader): Descriptor {
-  if (reader.u8() !== FORMAT) throw malformed('descriptor', 'unknown format')
   const rangeId = readId(reader)
   const start = readKey(reader)
   const bounded = reader.u8()

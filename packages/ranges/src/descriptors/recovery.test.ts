@@ -1,3 +1,4 @@
+import { PROTOCOL_NEWEST } from '@cordillera/base'
 import { describe, expect, it } from 'vitest'
 import { decodeAdminCommand, encodeAdminCommand } from './admin-command.js'
 import type { Descriptor } from './descriptor.js'
@@ -101,6 +102,6 @@ describe('a recovery', () => {
 
   it('has a command that round-trips', () => {
     const command = { kind: 'recover', version: 3 * VERSIONS_PER_RECOVERY } as const
-    expect(decodeAdminCommand(encodeAdminCommand(command, 0))).toEqual(command)
+    expect(decodeAdminCommand(encodeAdminCommand(command, 0, PROTOCOL_NEWEST))).toEqual(command)
   })
 })

@@ -1,3 +1,4 @@
+import { PROTOCOL_NEWEST } from '@cordillera/base'
 import { describe, expect, it } from 'vitest'
 import { decodeReplicaChanges, encodeReplicaChanges, type ReplicaChange } from './replica-change.js'
 
@@ -9,12 +10,12 @@ const changes: ReplicaChange[] = [
 
 describe('replica changes', () => {
   it('round-trip after the space for a header', () => {
-    expect(decodeReplicaChanges(encodeReplicaChanges(changes, 18).subarray(18))).toEqual(changes)
-    expect(decodeReplicaChanges(encodeReplicaChanges([], 0))).toEqual([])
+    expect(decodeReplicaChanges(encodeReplicaChanges(changes, 18, PROTOCOL_NEWEST).subarray(18))).toEqual(changes)
+    expect(decodeReplicaChanges(encodeReplicaChanges([], 0, PROTOCOL_NEWEST))).toEqual([])
   })
 
   it('are rejected for a wrong length, format, kind or id', () => {
-    const bytes = encodeReplicaChanges(changes, 0)
+    const bytes = encodeReplicaChanges(changes, 0, PROTOCOL_NEWEST)
     const refused = expect.objectContaining({ code: 'CORRUPT' })
     for (let length = 0; length < bytes.length; length++) {
       expect(() => decodeReplicaChanges(bytes.subarray(0, length))).toThrow(refused)

@@ -8,20 +8,22 @@ export interface ReplicaChange {
   readonly nodeId: NodeId
 }
 
-const FORMAT = 1
 const KINDS: readonly ReplicaChange['kind'][] = ['add-learner', 'promote', 'remove']
 
 /** Leaves `headerBytes` free at the front, for the entry's header. */
-export function encodeReplicaChanges(changes: readonly ReplicaChange[], headerBytes: number): Uint8Array {
-  const writer = new ByteWriter(headerBytes + 32).raw(new Uint8Array(headerBytes))
-  writer.u8(FORMAT).varint(changes.length)
+export function encodeReplicaChanges(
+  changes: readonly ReplicaChange[],
+  headerBytes: number,
+  protocol: number,
+): Uint8Array {
+  const writer = new ByteWriter(headerBytes + 32, protocol).raw(new Uint8Array(headerBytes))
+  writer.stamp().varint(changes.length)
   for (const { kind, replicaId, nodeId } of changes) writer.u8(KINDS.indexOf(kind)).varint(replicaId).varint(nodeId)
   return writer.take()
 }
 
 export function decodeReplicaChanges(bytes: Uint8Array): ReplicaChange[] {
-  const reader = new ByteReader(bytes)
-  if (reader.u8() !== FORMAT) throw malformed('replica change', 'unknown format')
+  const reader = new ByteReader(bytes).stamp()
   const changes = readList(reader, () => {
     const kind = KINDS[reader.u8()]
     if (kind === undefined) throw malformed('replica change', 'unknown kind')

@@ -1,3 +1,4 @@
+import { PROTOCOL_NEWEST } from '@cordillera/base'
 import { describe, expect, it } from 'vitest'
 import { type AdminCommand, decodeAdminCommand, encodeAdminCommand, type SplitCommand } from './admin-command.js'
 import type { Descriptor } from './descriptor.js'
@@ -72,12 +73,12 @@ describe('admin commands', () => {
       { kind: 'end', attempt: 8 },
     ]
     for (const command of all) {
-      expect(decodeAdminCommand(encodeAdminCommand(command, 18).subarray(18))).toEqual(command)
+      expect(decodeAdminCommand(encodeAdminCommand(command, 18, PROTOCOL_NEWEST).subarray(18))).toEqual(command)
     }
   })
 
   it('are rejected for a wrong length, format, kind or id', () => {
-    const bytes = encodeAdminCommand(split, 0)
+    const bytes = encodeAdminCommand(split, 0, PROTOCOL_NEWEST)
     const refused = expect.objectContaining({ code: 'CORRUPT' })
     for (let length = 0; length < bytes.length; length++) {
       expect(() => decodeAdminCommand(bytes.subarray(0, length))).toThrow(refused)
@@ -85,7 +86,9 @@ describe('admin commands', () => {
     expect(() => decodeAdminCommand(Buffer.concat([bytes, Buffer.of(0)]))).toThrow(refused)
     expect(() => decodeAdminCommand(Buffer.concat([Buffer.of(2), bytes.subarray(1)]))).toThrow(refused)
     expect(() => decodeAdminCommand(Buffer.concat([Buffer.of(1, 9), bytes.subarray(2)]))).toThrow(refused)
-    expect(() => decodeAdminCommand(encodeAdminCommand({ ...split, rangeId: 0 }, 0))).toThrow(refused)
-    expect(() => decodeAdminCommand(encodeAdminCommand({ ...split, replicaIds: [0] }, 0))).toThrow(refused)
+    expect(() => decodeAdminCommand(encodeAdminCommand({ ...split, rangeId: 0 }, 0, PROTOCOL_NEWEST))).toThrow(refused)
+    expect(() => decodeAdminCommand(encodeAdminCommand({ ...split, replicaIds: [0] }, 0, PROTOCOL_NEWEST))).toThrow(
+      refused,
+    )
   })
 })

@@ -1,4 +1,12 @@
-import { ManualClock, type NodeId, type RangeId, SeededRandom, silentLogger, type Version } from '@cordillera/base'
+import {
+  FIRST_PROTOCOL,
+  ManualClock,
+  type NodeId,
+  type RangeId,
+  SeededRandom,
+  silentLogger,
+  type Version,
+} from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
 import {
   type Descriptor,
@@ -153,6 +161,7 @@ export class Stores {
       const fatal: unknown[] = []
       const issuer = new FakeIssuer()
       const replicas = new Replicas({
+        protocol: FIRST_PROTOCOL,
         nodeId,
         clock,
         random: new SeededRandom(nodeId),

@@ -10,7 +10,7 @@ import { writeMessage } from './raft-codec.js'
 import { PART_BYTES, replyShape, writeReply } from './range-reply-codec.js'
 import { writeRequest } from './range-request-codec.js'
 import { readFrame } from './read-frame.js'
-import { FRAME_FLUSH_BYTES, FRAME_HEAD_BYTES, RecordKind } from './record.js'
+import { EMPTY_HEAD, FRAME_FLUSH_BYTES, FRAME_HEAD_BYTES, RecordKind } from './record.js'
 import { writeSnapshotMessage } from './snapshot-codec.js'
 
 const corrupt = expect.objectContaining({ code: 'CORRUPT' })
@@ -230,8 +230,7 @@ describe('readFrame', () => {
         (bytes, kind, request) => {
           const sink = new RecordedSink()
           for (let i = 1; i < 4; i++) sink.shapes.set(i, replyShape(request))
-          const head = Buffer.alloc(FRAME_HEAD_BYTES + 1)
-          head[FRAME_HEAD_BYTES] = kind
+          const head = Buffer.from([...EMPTY_HEAD, kind])
           decode(Buffer.concat([head, bytes]), sink)
           decode(bytes, sink)
         },
@@ -274,7 +273,7 @@ describe('readFrame', () => {
     for (const body of bodies) {
       const sink = new RecordedSink()
       sink.shapes.set(1, { kind: 'scan', count: 10, values: undefined, entries: undefined })
-      expect(() => readFrame(Buffer.from([...new Uint8Array(FRAME_HEAD_BYTES), ...body]), sink)).toThrow(corrupt)
+      expect(() => readFrame(Buffer.from([...EMPTY_HEAD, ...body]), sink)).toThrow(corrupt)
     }
   })
 })

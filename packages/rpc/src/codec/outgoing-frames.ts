@@ -1,6 +1,13 @@
 import { Buffer } from 'node:buffer'
-import { assert, ByteWriter } from '@cordillera/base'
-import { CHECKSUM_BYTES, EMPTY_HEAD, FRAME_BYTES_MAX, FRAME_FLUSH_BYTES, FRAME_HEAD_BYTES } from './record.js'
+import { assert, ByteWriter, Protocol } from '@cordillera/base'
+import {
+  CHECKSUM_BYTES,
+  EMPTY_HEAD,
+  FRAME_BYTES_MAX,
+  FRAME_FLUSH_BYTES,
+  FRAME_HEAD_BYTES,
+  PROTOCOL_AT,
+} from './record.js'
 
 /** A writer that grew beyond this is replaced, to release its memory. */
 const WRITER_BYTES_MAX = 1024 * 1024
@@ -12,7 +19,7 @@ const WRITER_BYTES_MAX = 1024 * 1024
 export class OutgoingFrames {
   readonly #send: (frame: Uint8Array) => boolean
   readonly #durableBatch: () => number
-  #writer = newWriter()
+  #writer = newWriter(Protocol.first)
   #waiting: Uint8Array[] = []
   #waitingBytes = 0
 
@@ -39,6 +46,13 @@ export class OutgoingFrames {
     return this.#waitingBytes + this.#writer.length
   }
 
+  /** A frame has one protocol, so a change sends the open frame. */
+  useProtocol(protocol: number): void {
+    if (protocol === this.#writer.protocol) return
+    this.flush()
+    this.#writer = newWriter(protocol)
+  }
+
   endRecord(): void {
     if (this.#writer.length >= FRAME_FLUSH_BYTES) this.flush()
   }
@@ -63,7 +77,7 @@ export class OutgoingFrames {
   clear(): void {
     this.#waiting = []
     this.#waitingBytes = 0
-    this.#writer = newWriter()
+    this.#writer = newWriter(this.#writer.protocol)
   }
 
   /** Copies the frame, because the transport takes ownership of it. */
@@ -72,8 +86,9 @@ export class OutgoingFrames {
     assert(length <= FRAME_BYTES_MAX, 'a frame is within its limit')
     const frame = Buffer.allocUnsafe(length)
     this.#writer.view().copy(frame)
-    frame.writeUIntBE(this.#durableBatch(), CHECKSUM_BYTES, FRAME_HEAD_BYTES - CHECKSUM_BYTES)
-    if (length > WRITER_BYTES_MAX) this.#writer = newWriter()
+    frame.writeUIntBE(this.#durableBatch(), CHECKSUM_BYTES, PROTOCOL_AT - CHECKSUM_BYTES)
+    frame[PROTOCOL_AT] = this.#writer.protocol
+    if (length > WRITER_BYTES_MAX) this.#writer = newWriter(this.#writer.protocol)
     else {
       this.#writer.clear()
       this.#writer.raw(EMPTY_HEAD)
@@ -82,6 +97,6 @@ export class OutgoingFrames {
   }
 }
 
-function newWriter(): ByteWriter {
-  return new ByteWriter(16 * 1024).raw(EMPTY_HEAD)
+function newWriter(protocol: number): ByteWriter {
+  return new ByteWriter(16 * 1024, protocol).raw(EMPTY_HEAD)
 }

@@ -260,8 +260,8 @@ function readScanned(reader: ByteReader, last: boolean, shape: ReplyShape): Rang
 }
 
 function readRefused(reader: ByteReader): RefusedReply {
-  const reason = REFUSAL_REASONS[reader.u8()]
-  if (reason === undefined) throw malformed('unknown refusal reason')
+  // A later release may have more reasons. Every refusal means that nothing was done.
+  const reason = REFUSAL_REASONS[reader.u8()] ?? 'not-ready'
   const leader: NodeId = reader.varint()
   const count = reader.varint()
   if (count * DESCRIPTOR_BYTES_MIN > reader.remaining) throw malformed('more descriptors than bytes')

@@ -1,4 +1,4 @@
-import { assert, assertNever, type ByteReader, type ByteWriter, type Key } from '@cordillera/base'
+import { assert, assertNever, type ByteReader, type ByteWriter, type Key, PROTOCOL_REHEARSAL } from '@cordillera/base'
 import { PREFIXED_KEY_BYTES_MAX } from '@cordillera/ranges'
 import type {
   OutcomeRequest,
@@ -60,6 +60,7 @@ export function writeRequest(out: ByteWriter, callId: number, request: RangeRequ
       out.u8(RecordKind.write).varint(callId).varint(request.rangeId).varint(request.count)
       if (request.piggyback === undefined) out.varint(0)
       else out.varint(request.piggyback.replicaId).varint(request.piggyback.term).varint(request.piggyback.first)
+      if (out.protocol === PROTOCOL_REHEARSAL) out.u8(0)
       out.bytes(request.block)
       break
     case 'read':
@@ -125,6 +126,7 @@ function readWrite(reader: ByteReader, rangeId: number): WriteRequest {
   const count = reader.varint()
   const replicaId = reader.varint()
   const piggyback = replicaId === 0 ? undefined : { replicaId, term: reader.varint(), first: reader.varint() }
+  if (reader.protocol === PROTOCOL_REHEARSAL) reader.skip(1)
   const block = reader.bytes(RECORD_BYTES_MAX)
   if (count * COMMAND_BYTES_MIN > block.length) throw malformed('more commands than bytes')
   return piggyback === undefined

@@ -1,4 +1,4 @@
-import { ByteReader, type RangeId } from '@cordillera/base'
+import { ByteReader, type RangeId, type Release } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
 import type { RangeReply, RangeRequest } from '../range-call.js'
 import type { SnapshotMessage } from '../snapshot-message.js'
@@ -12,6 +12,7 @@ import {
   FRAME_BYTES_MAX,
   FRAME_HEAD_BYTES,
   malformed,
+  PROTOCOL_AT,
   RecordKind,
   readFlags,
   readId,
@@ -24,7 +25,7 @@ export interface RecordSink {
   readonly ignoresInput: boolean
   /** Called first for each frame, with the last durable batch of the sender's log. */
   onDurable(batch: number): void
-  onBoot(recoveredBatch: number, nonce: number): void
+  onBoot(recoveredBatch: number, nonce: number, release: Release): void
   onOutdated(detail: string): void
   onPing(sequence: number): void
   onPong(sequence: number): void
@@ -42,7 +43,7 @@ export interface RecordSink {
 /** Delivers each record before decoding the next. Throws `CORRUPT` at the first malformed one. */
 export function readFrame(frame: Uint8Array, sink: RecordSink): void {
   if (frame.length < FRAME_HEAD_BYTES || frame.length > FRAME_BYTES_MAX) throw malformed('invalid frame length')
-  const reader = new ByteReader(frame, FRAME_HEAD_BYTES)
+  const reader = new ByteReader(frame, PROTOCOL_AT).stamp()
   if (!sink.ignoresInput) sink.onDurable(durableBatchOf(frame))
   while (reader.remaining > 0 && !sink.ignoresInput) {
     const kind = reader.u8()
@@ -64,7 +65,7 @@ export function readFrame(frame: Uint8Array, sink: RecordSink): void {
 
 function durableBatchOf(frame: Uint8Array): number {
   let batch = 0
-  for (let i = CHECKSUM_BYTES; i < FRAME_HEAD_BYTES; i++) batch = batch * 256 + frame[i]!
+  for (let i = CHECKSUM_BYTES; i < PROTOCOL_AT; i++) batch = batch * 256 + frame[i]!
   return batch
 }
 
@@ -94,7 +95,7 @@ function readOther(reader: ByteReader, kind: number, sink: RecordSink): void {
       sink.onPong(id)
       break
     case RecordKind.boot:
-      sink.onBoot(id, reader.varint())
+      sink.onBoot(id, reader.varint(), { newest: readId(reader), name: reader.text(RELEASE_BYTES_MAX) })
       break
     case RecordKind.outdated:
       sink.onOutdated(reader.text(OUTDATED_DETAIL_BYTES_MAX))
@@ -115,4 +116,5 @@ function readOther(reader: ByteReader, kind: number, sink: RecordSink): void {
   }
 }
 
+const RELEASE_BYTES_MAX = 256
 const OUTDATED_DETAIL_BYTES_MAX = 1024

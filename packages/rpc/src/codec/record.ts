@@ -1,18 +1,17 @@
-import { type ByteReader, CordilleraError } from '@cordillera/base'
+import { type ByteReader, CordilleraError, Protocol } from '@cordillera/base'
 
 /**
- * A frame is a 4-byte checksum, the sender's last durable log batch (6 bytes, big endian), and any
- * number of records. A record is a kind byte and a self-delimiting body. Integers are varints
- * unless noted. All decoders throw `CORRUPT` on malformed input.
+ * A frame is a 4-byte checksum, the sender's last durable log batch (6 bytes, big endian), the
+ * protocol (1 byte), and any number of records. This head never changes. A record is a kind byte
+ * and a self-delimiting body. Integers are varints unless noted. All decoders throw `CORRUPT` on
+ * malformed input.
  */
-
-/** Peers must have the same version. Increase it whenever a layout changes. */
-export const PROTOCOL_VERSION = 17
 
 /** Reserved for the transport at the start of every frame. */
 export const CHECKSUM_BYTES = 4
-export const FRAME_HEAD_BYTES = CHECKSUM_BYTES + 6
-export const EMPTY_HEAD = new Uint8Array(FRAME_HEAD_BYTES)
+export const PROTOCOL_AT = CHECKSUM_BYTES + 6
+export const FRAME_HEAD_BYTES = PROTOCOL_AT + 1
+export const EMPTY_HEAD = new Uint8Array(FRAME_HEAD_BYTES).fill(Protocol.first, PROTOCOL_AT)
 export const FRAME_BYTES_MAX = 16 * 1024 * 1024
 /** Large enough for any batch, but limits how much memory a client can take up. */
 export const CLIENT_FRAME_BYTES_MAX = 8 * 1024 * 1024

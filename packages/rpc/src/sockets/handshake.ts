@@ -1,7 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto'
 import type { Clock, Timer } from '@cordillera/base'
-import { PROTOCOL_VERSION } from '../codec/record.js'
 import {
   decodeHello,
   decodeProof,
@@ -112,12 +111,7 @@ export class Handshake {
   }
 
   #onHello(message: Buffer): void {
-    const hello = decodeHello(message, PROTOCOL_VERSION)
-    if (hello.role === undefined) {
-      const detail = `protocol version ${hello.protocolVersion} is not ${PROTOCOL_VERSION}: use one release on all nodes`
-      this.#refuse({ reason: 'protocol-version', detail })
-      return
-    }
+    const hello = decodeHello(message)
     this.#peer = hello
     this.#peerHello = Buffer.from(message)
     const refusal = this.#decideSecret(hello) ?? this.#host.decideHello(hello)
@@ -169,7 +163,7 @@ export class Handshake {
     const nonce = randomBytes(NONCE_BYTES)
     const hasSecret = this.#host.secret !== undefined
     const own = this.#host.ownHello(this.#peer)
-    this.#ownHello = encodeHello({ ...own, protocolVersion: PROTOCOL_VERSION, hasSecret, nonce })
+    this.#ownHello = encodeHello({ ...own, hasSecret, nonce })
     this.#socket.send(this.#ownHello)
   }
 

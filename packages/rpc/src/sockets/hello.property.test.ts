@@ -18,7 +18,6 @@ import {
 } from './hello.js'
 
 const hellos: fc.Arbitrary<Hello> = fc.record({
-  protocolVersion: fc.constant(3),
   role: fc.constantFrom('node', 'guest', 'client'),
   hasSecret: fc.boolean(),
   nonce: fc.uint8Array({ minLength: 16, maxLength: 16 }).map((bytes) => Buffer.from(bytes)),
@@ -34,8 +33,8 @@ describe('the handshake codec', () => {
     fc.assert(
       fc.property(hellos, fc.string(), fc.string(), (hello, reason, detail) => {
         const bytes = encodeHello(hello)
-        expect(decodeHello(bytes, 3)).toEqual(hello)
-        expect(decodeHello(bytes, 4)).toEqual({ protocolVersion: 3, role: undefined })
+        expect(decodeHello(bytes)).toEqual(hello)
+        expect(decodeHello(Buffer.concat([bytes, Buffer.from('added later')]))).toEqual(hello)
         const refusal = encodeRefusal({ reason, detail })
         expect(tryDecodeRefusal(refusal)).toEqual({ reason, detail })
         expect(tryDecodeRefusal(bytes)).toBeUndefined()
@@ -56,7 +55,7 @@ describe('the handshake codec', () => {
 
   it('throws only CORRUPT on random and mutated bytes', () => {
     const decoders: ((bytes: Uint8Array) => unknown)[] = [
-      (bytes) => decodeHello(bytes, 3),
+      (bytes) => decodeHello(bytes),
       (bytes) => decodeProof(bytes, 'proof'),
       tryDecodeRefusal,
       decodeQuestion,

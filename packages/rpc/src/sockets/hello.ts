@@ -5,12 +5,12 @@ import { readError, writeError } from '../codec/ask-codec.js'
 /**
  * Handshake messages. Each is one WebSocket message that starts with `u8 type`.
  *
- * - hello: `u32 magic, u32 protocolVersion`, then fields that depend on the version
+ * - hello: `u32 magic`, then the fields of {@link Hello}
  * - proof, welcome: a 32-byte HMAC, or nothing if the cluster has no secret
  * - refusal: `u32 magic, text reason, text detail`
  *
- * The refusal and the start of the hello must never change, so that any two releases can report a
- * mismatch. After the handshake, a guest sends one question and gets an answer or a failure.
+ * Any two releases can shake hands, because new fields go to the end and readers ignore them.
+ * After the handshake, a guest sends one question and gets an answer or a failure.
  */
 const MessageType = { hello: 1, proof: 2, welcome: 3, refusal: 4, question: 5, answer: 6, failure: 7 } as const
 
@@ -24,7 +24,6 @@ const DETAIL_BYTES_MAX = 4 * DETAIL_CHARS_MAX
 const roles = ['node', 'guest', 'client'] as const
 
 export interface Hello {
-  readonly protocolVersion: number
   readonly role: (typeof roles)[number]
   readonly hasSecret: boolean
   readonly nonce: Uint8Array
@@ -50,7 +49,6 @@ export function encodeHello(hello: Hello): Buffer {
   return new ByteWriter(128)
     .u8(MessageType.hello)
     .u32(MAGIC)
-    .u32(hello.protocolVersion)
     .u8(roles.indexOf(hello.role))
     .u8(hello.hasSecret ? 1 : 0)
     .raw(hello.nonce)
@@ -62,19 +60,13 @@ export function encodeHello(hello: Hello): Buffer {
     .take()
 }
 
-/** If the protocol versions differ, only the version is decoded. */
-type DecodedHello = Hello | { readonly protocolVersion: number; readonly role: undefined }
-
-export function decodeHello(bytes: Uint8Array, ownVersion: number): DecodedHello {
+export function decodeHello(bytes: Uint8Array): Hello {
   const reader = begin(bytes, MessageType.hello)
   if (reader.u32() !== MAGIC) throw malformed('wrong magic number')
-  const protocolVersion = reader.u32()
-  if (protocolVersion !== ownVersion) return { protocolVersion, role: undefined }
   const role = roles[reader.u8()]
   const hasSecret = reader.u8()
   if (role === undefined || hasSecret > 1) throw malformed('unknown role or flag')
-  const hello = {
-    protocolVersion,
+  return {
     role,
     hasSecret: hasSecret === 1,
     nonce: Buffer.from(reader.raw(NONCE_BYTES)),
@@ -84,8 +76,6 @@ export function decodeHello(bytes: Uint8Array, ownVersion: number): DecodedHello
     expectedNodeId: reader.varint(),
     losses: reader.varint(),
   }
-  reader.end()
-  return hello
 }
 
 export function encodeProof(type: 'proof' | 'welcome', mac: Uint8Array): Buffer {

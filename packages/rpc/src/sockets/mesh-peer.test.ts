@@ -4,7 +4,6 @@ import { decideAdmission, decideHello, MeshPeer } from './mesh-peer.js'
 
 const own = { clusterId: 'c', nodeId: 2, incarnation: 7 }
 const hello = (more: Partial<Hello> = {}): Hello => ({
-  protocolVersion: 1,
   role: 'node',
   hasSecret: false,
   nonce: Buffer.alloc(16),

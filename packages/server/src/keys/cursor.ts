@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { crc32 } from 'node:zlib'
-import { assert, ByteReader, ByteWriter, CordilleraError, type Key, type Version } from '@cordillera/base'
+import { assert, ByteReader, ByteWriter, CordilleraError, type Key, Protocol, type Version } from '@cordillera/base'
 import { isKeyspaceName, KEY_BYTES_MAX, KEYSPACE_NAME_BYTES_MAX } from '@cordillera/ranges'
 import { PAGE_ENTRIES_MAX } from '../limits.js'
 import { badRequest } from '../problem.js'
@@ -27,7 +27,8 @@ export interface ScanState {
   readonly encoding: Encoding
 }
 
-const FORMAT = 2
+/** The protocol that introduced this layout. Any node must be able to continue a scan. */
+const FORMAT = Protocol.first
 const ENCODINGS: readonly Encoding[] = ['text', 'hex', 'base64url']
 const REVERSE = 1
 const VALUES = 2

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import type { LogIndex, RangeId, ReplicaId, Term } from '@cordillera/base'
+import { type LogIndex, PROTOCOL_NEWEST, type RangeId, type ReplicaId, type Term } from '@cordillera/base'
 import {
   type Configuration,
   type Entry,
@@ -33,7 +33,7 @@ interface HasDescriptor {
 }
 
 interface HasDedupTable {
-  readonly dedupTable: { encode(): Uint8Array }
+  readonly dedupTable: { encode(protocol: number): Uint8Array }
 }
 
 type CheckedReady = Pick<
@@ -178,7 +178,7 @@ export class RaftChecker {
   onMerged(replica: CheckedReplica & HasDescriptor, right: HasDescriptor & HasDedupTable): void {
     const { descriptor, state } = replica
     const at = `${historyOf(descriptor)}:${state.appliedIndex}`
-    const dedupTable = Buffer.from(right.dedupTable.encode()).toString('hex')
+    const dedupTable = Buffer.from(right.dedupTable.encode(PROTOCOL_NEWEST)).toString('hex')
     const whole = `${textOf(descriptor)} ${textOf(right.descriptor)} ${dedupTable}`
     const known = this.#merges.get(at)
     if (known === undefined) this.#merges.set(at, whole)
@@ -421,5 +421,5 @@ function bytesOf({ bytes }: Entry): string {
 }
 
 function textOf(descriptor: Descriptor): string {
-  return `range ${descriptor.rangeId} ${Buffer.from(encodeDescriptor(descriptor)).toString('hex')}`
+  return `range ${descriptor.rangeId} ${Buffer.from(encodeDescriptor(descriptor, PROTOCOL_NEWEST)).toString('hex')}`
 }

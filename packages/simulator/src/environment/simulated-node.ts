@@ -1,4 +1,11 @@
-import { CordilleraError, type LogFields, type Logger, type Random, SeededRandom } from '@cordillera/base'
+import {
+  CordilleraError,
+  type LogFields,
+  type Logger,
+  PROTOCOL_NEWEST,
+  type Random,
+  SeededRandom,
+} from '@cordillera/base'
 import { CordilleraNode, type FoundingConfig } from '@cordillera/node'
 import type { Descriptor } from '@cordillera/ranges'
 import type { Replica, ReplicaObserver, ReplicasLimits } from '@cordillera/replicas'
@@ -132,7 +139,7 @@ export class SimulatedNode {
         scrubMs,
         log: { segmentBytes, cacheBytesMax: LOG_CACHE_BYTES_MAX },
         state: { flushPartBytesMax: FLUSH_PART_BYTES_MAX },
-        version: 'simulated',
+        release: { name: 'simulated', newest: PROTOCOL_NEWEST },
       },
       {
         clock: process,

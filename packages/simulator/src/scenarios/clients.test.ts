@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { ByteReader, type Key, silentLogger } from '@cordillera/base'
+import { ByteReader, type Key, PROTOCOL_NEWEST, silentLogger } from '@cordillera/base'
 import { ClusterClient } from '@cordillera/node'
 import { type DedupTable, spanContains } from '@cordillera/ranges'
 import { beforeEach, describe, expect, it } from 'vitest'
@@ -177,7 +177,7 @@ describe('a client', () => {
 })
 
 function sessionsIn(dedupTable: DedupTable): number {
-  const reader = new ByteReader(dedupTable.encode())
+  const reader = new ByteReader(dedupTable.encode(PROTOCOL_NEWEST))
   reader.u8()
   const [, , sessions] = [reader.varint(), reader.varint(), reader.varint()]
   return sessions

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { crc32 } from 'node:zlib'
-import { CordilleraError } from '@cordillera/base'
+import { CordilleraError, Protocol } from '@cordillera/base'
 
 /**
  * A segment file starts with two copies of its header, 2 KiB apart. Sector-aligned batches follow.
@@ -10,7 +10,8 @@ import { CordilleraError } from '@cordillera/base'
  */
 export const SECTOR_BYTES = 512
 export const SEGMENT_HEADER_BYTES = 4096
-export const FORMAT_VERSION = 1
+/** The protocol that introduced this layout. The entries in a segment have their own. */
+const FORMAT_VERSION = Protocol.first
 
 const SEGMENT_MAGIC = 0x47455343 // "CSEG"
 const HEADER_COPIES_AT = [0, 2048] as const

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { CordilleraError } from '@cordillera/base'
+import { CordilleraError, PROTOCOL_NEWEST } from '@cordillera/base'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
@@ -37,8 +37,8 @@ describe('records', () => {
   it('round-trip', () => {
     fc.assert(
       fc.property(record, storeRecord, (replica, store) => {
-        expect(decodeReplicaRecord(encodeReplicaRecord(replica))).toEqual(replica)
-        expect(decodeStoreRecord(encodeStoreRecord(store))).toEqual(store)
+        expect(decodeReplicaRecord(encodeReplicaRecord(replica, PROTOCOL_NEWEST))).toEqual(replica)
+        expect(decodeStoreRecord(encodeStoreRecord(store, PROTOCOL_NEWEST))).toEqual(store)
       }),
     )
   })
@@ -47,8 +47,8 @@ describe('records', () => {
     fc.assert(
       fc.property(record, storeRecord, damage, (replica, store, { at, flip }) => {
         for (const [bytes, decode] of [
-          [encodeReplicaRecord(replica), decodeReplicaRecord],
-          [encodeStoreRecord(store), decodeStoreRecord],
+          [encodeReplicaRecord(replica, PROTOCOL_NEWEST), decodeReplicaRecord],
+          [encodeStoreRecord(store, PROTOCOL_NEWEST), decodeStoreRecord],
         ] as const) {
           const altered = Buffer.from(bytes)
           altered[at % altered.length]! ^= flip

@@ -12,14 +12,14 @@ import {
 import { type Descriptor, PREFIXED_KEY_BYTES_MAX, readDescriptor, type Span, writeDescriptor } from '@cordillera/ranges'
 
 /**
- * Metadata records. Each starts with `u8 format` and ends with a CRC-32. Decoders throw `CORRUPT`.
+ * Metadata records. Each starts with `u8 protocol` and ends with a CRC-32. Decoders throw
+ * `CORRUPT`.
  *
  * - Removed replica: `u8 kind, varint replicaId`.
  * - Live replica: adds `varint appliedIndex, varint appliedTerm, u32 dedupChecksum, descriptor`.
  * - Installing replica: further adds the span to clear, `key start, u8 bounded, [key end]`.
  * - Store: `varint count, u32 digest, varint safePoint`.
  */
-const FORMAT = 3
 const KINDS = { live: 1, removed: 2, installing: 3 } as const
 const CHECKSUM_BYTES = 4
 
@@ -60,9 +60,9 @@ export function tombstone(replicaId: ReplicaId): RemovedRecord {
   return { kind: 'removed', replicaId }
 }
 
-export function encodeReplicaRecord(record: ReplicaRecord): Uint8Array {
-  const writer = new ByteWriter(128)
-  writer.u8(FORMAT).u8(KINDS[record.kind]).varint(record.replicaId)
+export function encodeReplicaRecord(record: ReplicaRecord, protocol: number): Uint8Array {
+  const writer = new ByteWriter(128, protocol)
+  writer.stamp().u8(KINDS[record.kind]).varint(record.replicaId)
   if (record.kind !== 'removed') {
     writer.varint(record.appliedIndex).varint(record.appliedTerm).u32(record.dedupChecksum)
     writeDescriptor(writer, record.descriptor)
@@ -103,8 +103,8 @@ function readSpan(reader: ByteReader): Span {
   return { start, end: bounded === 0 ? null : reader.key(PREFIXED_KEY_BYTES_MAX) }
 }
 
-export function encodeStoreRecord({ count, digest, safePoint }: StoreRecord): Uint8Array {
-  return seal(new ByteWriter(32).u8(FORMAT).varint(count).u32(digest).varint(safePoint))
+export function encodeStoreRecord({ count, digest, safePoint }: StoreRecord, protocol: number): Uint8Array {
+  return seal(new ByteWriter(32, protocol).stamp().varint(count).u32(digest).varint(safePoint))
 }
 
 export function decodeStoreRecord(bytes: Uint8Array): StoreRecord {
@@ -127,14 +127,12 @@ function seal(writer: ByteWriter): Uint8Array {
   return writer.u32(crc32(writer.view())).take()
 }
 
-/** Verifies checksum and format, and returns a reader for the rest. */
+/** Verifies checksum and protocol, and returns a reader for the rest. */
 function unseal(bytes: Uint8Array, what: string): ByteReader {
   const end = bytes.length - CHECKSUM_BYTES
   if (end < 1) throw malformed(what, 'it is truncated')
   if (crc32(bytes.subarray(0, end)) !== recordChecksum(bytes)) throw malformed(what, 'its checksum does not match')
-  const reader = new ByteReader(bytes, 0, end)
-  if (reader.u8() !== FORMAT) throw malformed(what, 'its format is unknown')
-  return reader
+  return new ByteReader(bytes, 0, end).stamp()
 }
 
 function malformed(what: string, why: string): CordilleraError {

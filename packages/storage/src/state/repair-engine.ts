@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import type { Key, LogIndex, ReplicaId, Term } from '@cordillera/base'
+import type { CurrentProtocol, Key, LogIndex, ReplicaId, Term } from '@cordillera/base'
 import { decodeStoredValue, encodeStoredValue, spansOverlap } from '@cordillera/ranges'
 import { CheckedEngine } from './engine/checked-engine.js'
 import { dataKey, dedupKey, isData, REPLICA_RECORDS, STORE_RECORD_KEY } from './engine/engine-keys.js'
@@ -13,6 +13,7 @@ export interface EngineRepair {
   /** The replicas that the engine should have, according to the store's other files. */
   readonly replicas: readonly ReplicaIdentity[]
   readonly removed: readonly ReplicaId[]
+  readonly protocol: CurrentProtocol
   /** The keys of the id counters, each with a lower bound on its value. */
   readonly counters: ReadonlyMap<Key, number>
   /** The last entry that the replica's log has dropped. */
@@ -47,7 +48,7 @@ export async function repairEngine(engine: StateEngine, repair: EngineRepair): P
   }
   for (const replicaId of repair.removed) removed.add(replicaId)
   const batch = checked.batch()
-  const catalog = new ReplicaCatalog()
+  const catalog = new ReplicaCatalog(repair.protocol)
   const store = checked.get(STORE_RECORD_KEY)
   if (store !== undefined) catalog.safePoint = decodeStoreRecord(store).safePoint
   const repaired = records.map((record): LiveRecord => {

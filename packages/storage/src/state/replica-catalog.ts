@@ -1,4 +1,12 @@
-import { assert, CordilleraError, type LogIndex, type ReplicaId, type Term, type Version } from '@cordillera/base'
+import {
+  assert,
+  CordilleraError,
+  type CurrentProtocol,
+  type LogIndex,
+  type ReplicaId,
+  type Term,
+  type Version,
+} from '@cordillera/base'
 import { DedupTable, type Descriptor, type Span, spansOverlap } from '@cordillera/ranges'
 import { dedupKey, REPLICA_RECORDS, replicaRecordKey, STORE_RECORD_KEY } from './engine/engine-keys.js'
 import type { EngineWriter } from './engine/engine-writer.js'
@@ -73,9 +81,11 @@ export class ReplicaCatalog {
   /** Saved by every {@link write}. See `StateStore.safePoint`. */
   safePoint: Version = 0
 
+  constructor(readonly protocol: CurrentProtocol) {}
+
   /** Reads and verifies the records, or initializes an empty engine. Throws `CORRUPT`. */
-  static async load(engine: StateEngine): Promise<ReplicaCatalog> {
-    const catalog = new ReplicaCatalog()
+  static async load(engine: StateEngine, protocol: CurrentProtocol): Promise<ReplicaCatalog> {
+    const catalog = new ReplicaCatalog(protocol)
     const stored = engine.get(STORE_RECORD_KEY)
     if (stored === undefined) {
       const rows = await firstRows(engine, { start: '', end: null }, 1)
@@ -138,7 +148,7 @@ export class ReplicaCatalog {
     let digest = this.#digest
     let count = this.#checksums.size
     for (const record of records) {
-      const bytes = encodeReplicaRecord(record)
+      const bytes = encodeReplicaRecord(record, this.protocol.current)
       const checksum = recordChecksum(bytes)
       const before = this.#checksums.get(record.replicaId)
       if (before === undefined) count++
@@ -147,7 +157,7 @@ export class ReplicaCatalog {
       if (record.kind === 'removed') batch.delete(dedupKey(record.replicaId))
       batch.put(replicaRecordKey(record.replicaId), bytes)
     }
-    batch.put(STORE_RECORD_KEY, encodeStoreRecord({ count, digest, safePoint: this.safePoint }))
+    batch.put(STORE_RECORD_KEY, encodeStoreRecord({ count, digest, safePoint: this.safePoint }, this.protocol.current))
     await (writer === undefined ? batch.write() : writer.write(batch))
     for (const [replicaId, checksum] of checksums) this.#checksums.set(replicaId, checksum)
     this.#digest = digest
@@ -194,10 +204,10 @@ export function liveReplica(record: LiveRecord, dedupTable: DedupTable): LiveRep
 }
 
 /** Adds the dedup table to the batch if it has changed. Returns its checksum. */
-export function stageDedupTable(batch: EngineBatch, replica: LiveReplica): number {
+export function stageDedupTable(batch: EngineBatch, replica: LiveReplica, protocol: number): number {
   const { dedupTable, replicaId } = replica
   if (dedupTable.changes === replica.dedupChangesWritten) return replica.dedupChecksum
-  const bytes = dedupTable.encode()
+  const bytes = dedupTable.encode(protocol)
   batch.put(dedupKey(replicaId), bytes)
   replica.dedupChangesWritten = dedupTable.changes
   replica.flushedTenMinutesAgo = dedupTable.tenMinutesAgo

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { type Key, ManualClock, silentLogger } from '@cordillera/base'
+import { type Key, ManualClock, PROTOCOL_NEWEST, silentLogger } from '@cordillera/base'
 import {
   type Descriptor,
   type IdempotencyRecord,
@@ -304,7 +304,7 @@ class History {
     const created = { replicaId: right, descriptor: half, applied: { index: 1, term: 1 } }
     const state = this.#store.applySplit(replica, lastIndex(model), 1, left, created)
     model.end = key
-    expect(state.dedupTable.encode()).toEqual(replica.dedupTable.encode())
+    expect(state.dedupTable.encode(PROTOCOL_NEWEST)).toEqual(replica.dedupTable.encode(PROTOCOL_NEWEST))
     expect(this.#store.mayCreate(right)).toBe(false)
     this.#moments.add(textOf(this.#indexes()))
   }

@@ -2,6 +2,8 @@ import {
   assert,
   type Clock,
   CordilleraError,
+  type CurrentProtocol,
+  FIRST_PROTOCOL,
   type Key,
   type Logger,
   type LogIndex,
@@ -53,6 +55,7 @@ export interface StateStoreOptions {
   readonly engine: StateEngine
   readonly clock: Clock
   readonly logger: Logger
+  readonly protocol?: CurrentProtocol
   /** Memory for unflushed writes (128 MiB). The unused part caches flushed values. */
   readonly memoryBytesMax?: number
   /** Target size of one flush batch (8 MiB). A replica is never divided. */
@@ -86,7 +89,7 @@ export class StateStore {
   static async open(options: StateStoreOptions): Promise<StateStore> {
     try {
       const engine = await CheckedEngine.open(options.engine)
-      const catalog = await ReplicaCatalog.load(engine)
+      const catalog = await ReplicaCatalog.load(engine, options.protocol ?? FIRST_PROTOCOL)
       const memtables = new Memtables(options.memoryBytesMax ?? MEMORY_BYTES_MAX, options.hashSeed ?? 0)
       const deps: StoreDeps = {
         engine,
@@ -396,7 +399,7 @@ export class StateStore {
       assert(before.start === descriptor.start && before.end === descriptor.end, 'a successor has the same span')
       assert(!old.dirty, 'a reassigned replica is fully flushed')
       const batch = engine.batch()
-      const bytes = dedupTable.encode()
+      const bytes = dedupTable.encode(catalog.protocol.current)
       batch.put(dedupKey(replicaId), bytes)
       const applied = { index: appliedIndex, term: appliedTerm }
       const record = { ...newRecord({ replicaId, descriptor, applied }), dedupChecksum: dedupChecksum(bytes) }

@@ -175,7 +175,7 @@ export class Flusher {
     const batch = this.#deps.engine.batch()
     const records = replicas.map((replica): LiveRecord => {
       const { replicaId, descriptor, appliedIndex, appliedTerm } = replica
-      const dedupChecksum = stageDedupTable(batch, replica)
+      const dedupChecksum = stageDedupTable(batch, replica, this.#deps.catalog.protocol.current)
       return { kind: 'live', replicaId, descriptor, appliedIndex, appliedTerm, dedupChecksum }
     })
     return { batch, records, slots, lost: [], historyCount: 0 }

@@ -8,7 +8,7 @@ const ROWS_MAX = 512
 /** Reads a Raft snapshot from the engine, one chunk at a time. */
 export class OutgoingSnapshot {
   readonly head: SnapshotHead
-  readonly #encoder = new SnapshotEncoder()
+  readonly #encoder: SnapshotEncoder
   readonly #snapshot: EngineSnapshot
   readonly #onClosed: () => void
   readonly #columns: Column[]
@@ -19,7 +19,14 @@ export class OutgoingSnapshot {
   #busy: Promise<unknown> = Promise.resolve()
   #closing: Promise<void> | undefined
 
-  constructor(snapshot: EngineSnapshot, head: SnapshotHead, dedupTable: Uint8Array, onClosed: () => void) {
+  constructor(
+    snapshot: EngineSnapshot,
+    head: SnapshotHead,
+    dedupTable: Uint8Array,
+    onClosed: () => void,
+    protocol: number,
+  ) {
+    this.#encoder = new SnapshotEncoder(protocol)
     this.head = head
     this.#snapshot = snapshot
     this.#dedupTable = dedupTable

@@ -18,7 +18,7 @@ import { decodeHistory, isLostHistory } from '../history.js'
 /**
  * A snapshot is a sequence of chunks. Each starts with `u8 kind`:
  *
- * - 1, head: `u8 format, descriptor, varint index, varint term, varint safePoint`.
+ * - 1, head: `u8 protocol, descriptor, varint index, varint term, varint safePoint`.
  * - 4, dedup table: a piece of the encoded table, if the range has one.
  * - 2, rows: repeated `u8 column, key, bytes value`, in engine order, with untagged keys.
  * - 3, end: `varint chunks, u32 checksum`, the count and CRC-32 of all earlier chunks.
@@ -40,15 +40,18 @@ const HEAD = 1
 const ROWS = 2
 const END = 3
 const DEDUP_TABLE = 4
-const FORMAT = 2
 
 export class SnapshotEncoder {
-  readonly #out = new ByteWriter(4096)
+  readonly #out: ByteWriter
   #chunks = 0
   #checksum = 0
 
+  constructor(protocol: number) {
+    this.#out = new ByteWriter(4096, protocol)
+  }
+
   head({ descriptor, index, term, safePoint }: SnapshotHead): Uint8Array {
-    writeDescriptor(this.#out.u8(HEAD).u8(FORMAT), descriptor)
+    writeDescriptor(this.#out.u8(HEAD).stamp(), descriptor)
     this.#out.varint(index).varint(term).varint(safePoint)
     return this.#take()
   }
@@ -141,8 +144,7 @@ function checkRows(chunk: Uint8Array, span: Span): void {
 }
 
 function readHead(reader: ByteReader): SnapshotHead {
-  if (reader.u8() !== FORMAT) throw malformed('an unknown format')
-  const descriptor = readDescriptor(reader)
+  const descriptor = readDescriptor(reader.stamp())
   const head = { descriptor, index: reader.varint(), term: reader.varint(), safePoint: reader.varint() }
   reader.end()
   return head

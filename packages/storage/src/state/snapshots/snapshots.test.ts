@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { createHash } from 'node:crypto'
-import { type Key, ManualClock, silentLogger, sleep } from '@cordillera/base'
+import { type Key, ManualClock, PROTOCOL_NEWEST, silentLogger, sleep } from '@cordillera/base'
 import { type Descriptor, STORED_VALUE_HEADER_BYTES_MAX, Write, writeStoredValue } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
 import { dataKey, replicaRecordKey, STAGED, stagedKey } from '../engine/engine-keys.js'
@@ -246,7 +246,7 @@ describe('a snapshot of a range', () => {
     const head = { descriptor: leftRange, index: 3, term: 3, safePoint: 0 }
     const refused = expect.objectContaining({ code: 'CORRUPT' })
     const stage = async (key: Key, value: Uint8Array, dedupTable?: Uint8Array): Promise<void> => {
-      const encoder = new SnapshotEncoder()
+      const encoder = new SnapshotEncoder(PROTOCOL_NEWEST)
       const staged = other.store.stageSnapshot(4)
       await other.clock.run(staged.add(encoder.head(head)))
       if (dedupTable !== undefined) await other.clock.run(staged.add(encoder.dedupTable(dedupTable)))

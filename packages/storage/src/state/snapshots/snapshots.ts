@@ -90,7 +90,13 @@ export class Snapshots {
       if (version < epoch.version || confVersion < epoch.confVersion) return undefined
       const dedupTable = (await get(dedupKey(replicaId))) ?? NO_BYTES
       const onClosed = (): boolean => this.#outgoing.delete(outgoing!)
-      outgoing = new OutgoingSnapshot(snapshot, { descriptor, index, term, safePoint }, dedupTable, onClosed)
+      outgoing = new OutgoingSnapshot(
+        snapshot,
+        { descriptor, index, term, safePoint },
+        dedupTable,
+        onClosed,
+        catalog.protocol.current,
+      )
       this.#outgoing.add(outgoing)
       return outgoing
     } finally {

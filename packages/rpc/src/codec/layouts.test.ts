@@ -1,48 +1,21 @@
-import { createHash } from 'node:crypto'
-import { CordilleraError } from '@cordillera/base'
+import { CordilleraError, PROTOCOL_REHEARSAL, PROTOCOLS, Protocol } from '@cordillera/base'
 import { type Message, sealEntry } from '@cordillera/raft-core'
 import type { Descriptor } from '@cordillera/ranges'
 import { expect, it } from 'vitest'
 import type { RangeReply, RangeRequest } from '../range-call.js'
 import type { SnapshotMessage } from '../snapshot-message.js'
-import { framesOf } from '../testing/frames.js'
+import { framesOf, RecordedSink, recordsOf } from '../testing/frames.js'
 import { writeAnswer, writeAsk, writeAskFailed } from './ask-codec.js'
 import { encodeBody } from './call-body.js'
+import type { OutgoingFrames } from './outgoing-frames.js'
 import { writeMessage } from './raft-codec.js'
-import { writeReply } from './range-reply-codec.js'
+import { type ReplyShape, writeReply } from './range-reply-codec.js'
 import { writeRequest } from './range-request-codec.js'
-import { PROTOCOL_VERSION, RecordKind } from './record.js'
+import { RecordKind } from './record.js'
 import { writeSnapshotMessage } from './snapshot-codec.js'
 
-/**
- * The hash of the sample records in each protocol version. When a layout changes, increase
- * PROTOCOL_VERSION and add a line. Never edit an existing line.
- */
-const hashes: Readonly<Record<number, string>> = {
-  1: 'ec125d5cdaf592b8552f4c420cdfc606',
-  2: '7a93e6e19a63aea641b9160243d223f7',
-  3: '6e501db0549b007253e4c4b8b2e9df93',
-  4: '16c57ea061ab020b7e56fd3e5025c2ce',
-  5: 'b2e0de6deb8c829b703fb84c4b79643d',
-  6: 'b82dd90c1362706c29ce3d1e88ad8b8f',
-  7: 'e035ac1ae0292290050e0b18f2dc00e9',
-  8: '9179682dda2ed78336a279b695621b39',
-  9: 'e3234b36e2c594315fc342e3460aeb00',
-  10: 'a96a11a60004cb1f76564a3962dc6108',
-  // Entries apply differently: transactions may share intents on a key.
-  11: 'a96a11a60004cb1f76564a3962dc6108',
-  // A request may be refused because there are no timestamps.
-  12: 'a96a11a60004cb1f76564a3962dc6108',
-  // Frames may be relayed.
-  13: 'a96a11a60004cb1f76564a3962dc6108',
-  // Write blocks record when their operations were first sent.
-  14: 'a96a11a60004cb1f76564a3962dc6108',
-  15: '690ac95679ddef1c6d4eb97e382dc5c0',
-  // Snapshot offers include the size of the range.
-  16: '85ff3850cf3186cd3af0aefa240b85a6',
-  // Only the bodies of calls changed.
-  17: '85ff3850cf3186cd3af0aefa240b85a6',
-}
+// Encodes samples in every protocol, and compares them with the bytes in `layouts/`. A difference
+// in a released protocol means that a gate is missing. See "Changing a layout" in the README.
 
 const to = { from: 1, to: 300, term: 70_000 }
 const committed = { commitIndex: 6, commitTerm: 7 }
@@ -180,19 +153,67 @@ const snapshotMessages: SnapshotMessage[] = [
   { kind: 'snapshot-ended', ...stream, outcome: 'failed' },
 ]
 
-it('the protocol version increases whenever a layout changes', () => {
+type Sample = readonly [name: string, write: (frames: OutgoingFrames) => unknown, shape?: ReplyShape]
+
+/** The request that each kind of reply answers. */
+const ASKED: Record<RangeReply['kind'], RangeRequest['kind']> = {
+  written: 'write',
+  values: 'read',
+  scanned: 'scan',
+  refused: 'write',
+  timestamps: 'timestamps',
+  indexed: 'index',
+  decided: 'outcome',
+  unknown: 'write',
+}
+
+function replySample(reply: RangeReply): Sample {
+  const count = reply.kind === 'written' ? reply.outcomes.length : 2
+  const shape = { kind: ASKED[reply.kind], count, values: undefined, entries: undefined }
+  return [reply.kind, (frames) => writeReply(frames, 1, reply), shape]
+}
+
+const samples: Sample[] = [
+  ['ping', ({ out }) => out.u8(RecordKind.ping).varint(1)],
+  ['pong', ({ out }) => out.u8(RecordKind.pong).varint(2)],
+  ['boot', ({ out }) => out.u8(RecordKind.boot).varint(70_000).varint(3).varint(1).text('0.1.0')],
+  ['outdated', ({ out }) => out.u8(RecordKind.outdated).varint(0).text('no')],
+  ...messages.map((message): Sample => [message.kind, ({ out }) => writeMessage(out, 7, message)]),
+  ...requests.map((request): Sample => [request.kind, ({ out }) => writeRequest(out, 1, request)]),
+  ...replies.map(replySample),
+  ...snapshotMessages.map((message): Sample => [message.kind, ({ out }) => writeSnapshotMessage(out, message)]),
+  ['ask', ({ out }) => writeAsk(out, 1, 'report', encodeBody({ a: [1, 'b', null, 1.5] }))],
+  ['answer', ({ out }) => writeAnswer(out, 1, encodeBody(null))],
+  ['ask-failed', ({ out }) => writeAskFailed(out, 1, new CordilleraError('CLOSED', { detail: 'no' }))],
+]
+
+function frameOf([, write]: Sample, protocol: number): Uint8Array {
   const [frame] = framesOf((frames) => {
-    const { out } = frames
-    out.u8(RecordKind.ping).varint(1).u8(RecordKind.pong).varint(2)
-    out.u8(RecordKind.boot).varint(70_000).varint(3).u8(RecordKind.outdated).varint(0).text('no')
-    for (const message of messages) writeMessage(out, 7, message)
-    for (const request of requests) writeRequest(out, 1, request)
-    for (const reply of replies) writeReply(frames, 1, reply)
-    for (const message of snapshotMessages) writeSnapshotMessage(out, message)
-    writeAsk(out, 1, 'report', encodeBody({ a: [1, 'b', null, 1.5] }))
-    writeAnswer(out, 1, encodeBody(null))
-    writeAskFailed(out, 1, new CordilleraError('CLOSED', { detail: 'no' }))
+    frames.useProtocol(protocol)
+    write(frames)
   }, 2 ** 40)
-  const hash = createHash('sha256').update(frame!).digest('hex').slice(0, 32)
-  expect(hashes[PROTOCOL_VERSION], `the layouts hash to ${hash}`).toBe(hash)
+  return frame!
+}
+
+it.each(PROTOCOLS)('writes the recorded bytes of protocol %i', async (protocol) => {
+  const lines = samples.map((sample) => `${sample[0]} ${Buffer.from(frameOf(sample, protocol)).toString('hex')}\n`)
+  await expect(lines.join('')).toMatchFileSnapshot(`../../layouts/${protocol}.txt`)
+})
+
+it.each([...PROTOCOLS, PROTOCOL_REHEARSAL])('reads every record of protocol %i to its end', (protocol) => {
+  for (const sample of samples) {
+    const [name, , shape] = sample
+    const sink = new RecordedSink()
+    if (shape !== undefined) sink.shapes.set(1, { ...shape })
+    expect(recordsOf([frameOf(sample, protocol)], sink), name).toHaveLength(1)
+  }
+})
+
+it('reads a refusal from a later release as not-ready', () => {
+  const sample = replySample({ kind: 'refused', reason: 'lost', leader: 3, descriptors: [] })
+  const frame = frameOf(sample, Protocol.first)
+  frame[frame.length - 3] = 200
+  const sink = new RecordedSink()
+  sink.shapes.set(1, sample[2]!)
+  expect(recordsOf([frame], sink)).toMatchObject([{ reply: { reason: 'not-ready', leader: 3 } }])
 })
