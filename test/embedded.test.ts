@@ -72,16 +72,11 @@ test('acknowledged writes survive kill -9, and batches stay atomic', {
   }
 })
 
-test('databases at one location share a node, and other processes are locked out', async () => {
+test('databases at one location share a node', async () => {
   const location = join(scratchDirectory(), 'db')
   const [one, same, other] = [open(location), open(location), open(location, { keyspace: 'other' })]
   await Promise.all([one.put('', 'empty'), other.put('k', 'other')])
   expect([await same.get(''), await other.get(''), await one.get('k')]).toEqual(['empty', undefined, undefined])
-  const stranger = spawn(process.execPath, [WRITER, location], { stdio: ['ignore', 'ignore', 'pipe'] })
-  const printed: Buffer[] = []
-  stranger.stderr.on('data', (chunk: Buffer) => printed.push(chunk))
-  const [code] = await once(stranger, 'close')
-  expect([code, Buffer.concat(printed).toString()]).toEqual([1, expect.stringContaining('LEVEL_LOCKED')])
   await one.close()
   expect(await same.get('')).toBe('empty')
   await Promise.all([same.close(), other.close()])

@@ -11,6 +11,8 @@ export {
 } from './database/database.js'
 export type { TimeToLive, WriteCondition } from './database/write-options.js'
 export { type ConnectOptions, connect } from './library/connect.js'
+export { type ImportOptions, type ImportResult, importLevel } from './library/import-level.js'
+export { destroy, repair } from './library/maintenance.js'
 export type { MemberOptions } from './library/member-node.js'
 export { type OpenOptions, open } from './library/open.js'
 export { NodeDisk } from './platform/node-disk.js'

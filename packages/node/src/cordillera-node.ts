@@ -89,6 +89,8 @@ export class CordilleraNode {
   readonly driver: PlacementDriver
   /** Resolves with the cause if a disk failure or a broken invariant stops the node. */
   readonly failed: Promise<Error>
+  /** The same cause. It is set before pending operations fail. */
+  failure: Error | undefined
   readonly metrics: () => NodeMetrics
   readonly vitals: NodeVitals
   readonly #ports: NodePorts
@@ -173,7 +175,7 @@ export class CordilleraNode {
       remembered,
     })
     replicas = node.#replicas
-    node.#attach(founding)
+    node.#attach(founding, config)
     node.#begin()
     return node
   }
@@ -356,8 +358,8 @@ export class CordilleraNode {
     this.#stop()
     await this.#links.close()
     await this.protocol.close()
-    await this.#state.close(!this.#replicas.stores.isShort)
-    await this.#log.close()
+    // A process in another container may take the directory as soon as the state database closes.
+    await this.#state.close(!this.#replicas.stores.isShort, () => this.#log.close())
     this.#ports.logger.info('closed')
   }
 
@@ -403,13 +405,14 @@ export class CordilleraNode {
     if (this.#phase === 'closed') return
     const error = cause instanceof Error ? cause : new InvariantViolation(String(cause))
     this.#ports.logger.error('store-stopped', { error: error.message, stack: error.stack })
+    this.failure = error
     this.#stop()
     void this.#links.close()
     this.#onFailed(error)
   }
 
   /** Starts to serve other nodes, clients and joiners. */
-  #attach(founding: Founding): void {
+  #attach(founding: Founding, { trustsClients = false }: NodeConfig): void {
     const { router, snapshots, identity, protocol } = this
     const { clock } = this.#ports
     const replicas = this.#replicas
@@ -432,7 +435,7 @@ export class CordilleraNode {
     }
     this.#links.attach(
       handlers,
-      new ClientRequests({ calls, replicas, router, snapshots, clock, protocol, memberAddresses }),
+      new ClientRequests({ calls, replicas, router, snapshots, clock, protocol, memberAddresses, trustsClients }),
     )
     const admissions = new Admissions({ router, clock, first: firstFreeIds(identity.document).firstNodeId })
     founding.admitWith((token) => admissions.admit(token))

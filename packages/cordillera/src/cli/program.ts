@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs'
 import type { CordilleraError } from '@cordillera/base'
 import { Command, CommanderError } from 'commander'
-import { clientSettings, demoSettings, settingNames, startSettings } from '../config/setting-values.js'
+import { clientSettings, demoSettings, importSettings, settingNames, startSettings } from '../config/setting-values.js'
 import { CONFIG_SETTING, flagOf, resolveSettings, type SettingTable, type SettingValues } from '../config/settings.js'
 import { startConfigOf } from '../config/start-config.js'
 import { invalidConfig, messageOf } from '../errors.js'
@@ -13,7 +13,7 @@ import { errorLine } from './print-error.js'
 
 /**
  * Runs one command and returns its exit status. A failure prints one line to standard error: a
- * code, what happened and what to do. Only `start` loads the code of a node.
+ * code, what happened and what to do. Only `start` and `import` load the code of a node.
  */
 export async function runProgram(args: readonly string[], io: CommandIo): Promise<number> {
   try {
@@ -50,6 +50,14 @@ function addNodeCommands(program: Command, io: CommandIo): void {
     const { runDemo } = await import('./demo.js')
     await runDemo(settings, io)
   })
+  const importing = program.command('import <SOURCE>').description('copy the entries of a classic-level directory')
+  addOptions(importing, importSettings)
+    .option('--keyspace <NAME>', 'keyspace to fill (default)')
+    .option('--overwrite', 'import even if the keyspace has entries')
+    .action(async (source: string, flags: CommandFlags) => {
+      const { runImport } = await import('./import-command.js')
+      await runImport(source, readSettings(importSettings, flags, io), flags, io)
+    })
 }
 
 function onCluster(command: Command, run: ClusterAction, io: CommandIo): void {

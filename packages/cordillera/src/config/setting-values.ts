@@ -28,6 +28,12 @@ export const demoSettings = {
   logLevel: startSettings.logLevel,
 } as const
 
+export const importSettings = {
+  data: optional('DIR', 'data directory to fill (SOURCE-cordillera)', parsePath),
+  connect: optional('H:P,…', 'peer addresses of a cluster to fill instead', listOf(parseAddress)),
+  clusterSecretFile: startSettings.clusterSecretFile,
+} as const
+
 export const clientSettings = {
   endpoint: withDefault('URL', 'URL of any node (http://127.0.0.1:7070)', parseEndpoint, 'http://127.0.0.1:7070'),
   output: withDefault('FORMAT', 'table, or json for the HTTP response', oneOf(['table', 'json']), 'table'),
@@ -35,7 +41,7 @@ export const clientSettings = {
 
 /** The names that variables and configuration files may use, whichever command runs. */
 export const settingNames: readonly string[] = [
-  ...new Set([startSettings, demoSettings, clientSettings].flatMap((table) => Object.keys(table))),
+  ...new Set([startSettings, demoSettings, importSettings, clientSettings].flatMap((table) => Object.keys(table))),
 ]
 
 type Parse<T> = Setting<T>['parse']

@@ -42,6 +42,7 @@ export interface StoreOptions {
 
 export interface DatabaseDeps {
   readonly keyspace: string
+  readonly location?: string
   readonly openStore: OpenStore
   /** The options that are accepted besides those of Level. */
   readonly optionNames?: readonly string[]
@@ -115,6 +116,11 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     super(deps.isRemote ? REMOTE_MANIFEST : deps.parent ? TRANSACTION_MANIFEST : MANIFEST, options)
     this.#deps = deps
     this.#span = keyspaceSpan(deps.keyspace)
+  }
+
+  /** The directory, as it was given to `open()`. Empty for `connect()` and in a transaction. */
+  get location(): string {
+    return this.#deps.location ?? ''
   }
 
   get keyspace(): string {

@@ -177,7 +177,7 @@ async function openDatabase(directory: string, options: OpenOptions): Promise<Da
 }
 
 /** With these options LevelDB takes the lock, and then always fails without changing data. */
-async function assertUnlocked(directory: string): Promise<void> {
+export async function assertUnlocked(directory: string): Promise<void> {
   try {
     await openDatabase(directory, { createIfMissing: false, errorIfExists: true })
   } catch (error) {

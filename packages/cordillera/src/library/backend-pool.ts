@@ -3,6 +3,7 @@ import type { Backend } from './backend.js'
 interface PoolEntry {
   users: number
   readonly starting: Promise<Backend>
+  started: Backend | undefined
   stopping: Promise<void> | undefined
 }
 
@@ -23,7 +24,8 @@ export class BackendPool {
   async use(name: string, start: () => Promise<Backend>): Promise<BackendHandle> {
     const entry = await this.#findOrStart(name, start)
     try {
-      return { backend: await entry.starting, release: () => this.#release(name, entry) }
+      entry.started = await entry.starting
+      return { backend: entry.started, release: () => this.#release(name, entry) }
     } catch (error) {
       // Another caller may already have started a replacement.
       if (this.#entries.get(name) === entry) this.#entries.delete(name)
@@ -33,12 +35,14 @@ export class BackendPool {
 
   async #findOrStart(name: string, start: () => Promise<Backend>): Promise<PoolEntry> {
     let entry = this.#entries.get(name)
+    // Users of a broken backend keep getting its error, but a new user gets a new backend.
+    if (entry?.started?.failure() || entry?.started?.isDirectoryGone?.()) void this.#stop(name, entry)
     while (entry?.stopping !== undefined) {
       await entry.stopping.catch(() => {})
       entry = this.#entries.get(name)
     }
     if (entry === undefined) {
-      entry = { users: 0, starting: start(), stopping: undefined }
+      entry = { users: 0, starting: start(), started: undefined, stopping: undefined }
       this.#entries.set(name, entry)
     }
     entry.users++
@@ -46,9 +50,12 @@ export class BackendPool {
   }
 
   async #release(name: string, entry: PoolEntry): Promise<void> {
-    if (--entry.users > 0) return
+    if (--entry.users === 0) await this.#stop(name, entry)
+  }
+
+  #stop(name: string, entry: PoolEntry): Promise<void> {
     // Set synchronously, so that the next user waits for the stop.
-    entry.stopping = entry.starting.then(({ stop }) => stop()).finally(() => this.#entries.delete(name))
-    await entry.stopping
+    entry.stopping ??= entry.starting.then((backend) => backend.stop()).finally(() => this.#entries.delete(name))
+    return entry.stopping
   }
 }

@@ -162,14 +162,15 @@ export class BackendStore implements DatabaseStore {
     return this.#backend.clock.now() + TIMEOUT_MS
   }
 
-  /** Adds the reason to a `CLOSED` error if the backend has failed. */
+  /** If the backend has failed, adds the reason to the errors that this causes. */
   #withReason<Failure extends CordilleraError | undefined>(error: Failure): Failure | CordilleraError {
     const failure = this.#backend.failure()
-    if (error === undefined || failure === undefined || error.code !== 'CLOSED') return error
-    return stopped(failure)
+    if (error === undefined || failure === undefined) return error
+    if (error.code === 'OUTCOME_UNKNOWN') return stopped(failure, error.code)
+    return error.code === 'CLOSED' || error.code === 'UNAVAILABLE' ? stopped(failure) : error
   }
 }
 
-function stopped(failure: Error): CordilleraError {
-  return new CordilleraError('CLOSED', { detail: `the store has stopped: ${failure.message}`, cause: failure })
+function stopped(failure: Error, code: 'CLOSED' | 'OUTCOME_UNKNOWN' = 'CLOSED'): CordilleraError {
+  return new CordilleraError(code, { detail: `the store has stopped: ${failure.message}`, cause: failure })
 }

@@ -13,6 +13,8 @@ export interface Backend {
   readonly window: OperationWindow
   /** Returns the fault that stopped the backend, if any. */
   failure(): Error | undefined
+  isDirectoryGone?(): boolean
+  /** Idempotent. */
   stop(): Promise<void>
 }
 
@@ -21,34 +23,45 @@ export interface Backend {
  * startup, shutdown and pending operations do.
  */
 export async function embedNode(start: (clock: SystemClock) => Promise<RunningNode>): Promise<Backend> {
-  let failure: Error | undefined
   let onError!: (error: unknown) => void
   const uncaught = new Promise<unknown>((resolve) => {
     onError = resolve
   })
   const clock = new SystemClock({ holdsProcess: false, onError })
   const keepAlive = setInterval(() => {}, 2 ** 30)
-  const { node, stop } = await start(clock).catch((error) => {
+  const {
+    node,
+    isDirectoryGone,
+    stop: stopNode,
+  } = await start(clock).catch((error) => {
     clearInterval(keepAlive)
     throw error
   })
   keepAlive.unref()
   // An error in one of the node's timers stops the store, not the application.
   void uncaught.then((error) => node.fail(error))
-  void node.failed.then((error) => {
-    failure = error
-  })
+  let stopping: Promise<void> | undefined
+  const stop = (): Promise<void> => {
+    clearInterval(keepAlive)
+    stopping ??= keepingAlive(stopNode())
+    return stopping
+  }
+  // A failed node frees its directory for the next owner.
+  node.failed.then(stop).catch(() => {})
   return {
     node,
     spans: node.operations.spans,
     clock,
     window: new OperationWindow({ ...WINDOW_LIMITS, onBusy: () => keepAlive.ref(), onIdle: () => keepAlive.unref() }),
-    failure: () => failure,
-    stop: () => {
-      keepAlive.ref()
-      return stop().finally(() => clearInterval(keepAlive))
-    },
+    failure: () => node.failure,
+    isDirectoryGone,
+    stop,
   }
+}
+
+export function keepingAlive<T>(work: Promise<T>): Promise<T> {
+  const timer = setInterval(() => {}, 2 ** 30)
+  return work.finally(() => clearInterval(timer))
 }
 
 /** Below the router's limits, which must also cover the node's own operations. */

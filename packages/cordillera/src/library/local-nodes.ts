@@ -1,43 +1,99 @@
 import { realpathSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
-import { CordilleraError } from '@cordillera/base'
+import { CordilleraError, hasCode } from '@cordillera/base'
 import { LevelError } from '../database/level-error.js'
-import { DataDirectory } from '../startup/data-directory.js'
+import { holdsDatabase, refuseForeignContents } from '../directory/directory-contents.js'
+import { describeOwner, tryReadOwner } from '../directory/owner-file.js'
+import { messageOf } from '../errors.js'
+import { delay } from '../platform/host-timers.js'
+import { tryConnect } from '../sharing/local-socket.js'
+import { REDIAL_MS } from '../sharing/sharer-transport.js'
 import type { Backend } from './backend.js'
 import { type BackendHandle, BackendPool } from './backend-pool.js'
-import { startStandaloneNode } from './standalone-node.js'
+import { Sharer } from './sharer.js'
 
-/** Databases at the same location share one node, because only one can lock the directory. */
+export interface NodeRequest {
+  readonly createIfMissing: boolean
+  /** Who else may use the node: any process, other databases of this thread, or nobody. */
+  readonly sharedWith: 'processes' | 'thread' | 'nobody'
+  /** Must reject with `DIRECTORY_IN_USE` while the directory has an owner. */
+  start(path: string): Promise<Backend>
+}
+
+/** How long to wait for an owner that is starting, stopping or blocked. */
+const OWNER_WAIT_MS = 30_000
+
+/** Databases with the same real path share a backend, which spares them the socket. */
 const nodes = new BackendPool()
 
-/** Like `classic-level`, throws `LEVEL_LOCKED` if another process has the directory open. */
-export async function useNode(
-  location: string,
-  createIfMissing: boolean,
-  start: (path: string) => Promise<Backend> = startStandaloneNode,
-): Promise<BackendHandle> {
+/** Starts the directory's node, or reaches it. Throws `LEVEL_LOCKED` if it cannot be shared. */
+export async function useNode(location: string, request: NodeRequest): Promise<BackendHandle> {
   const path = realPath(resolve(location))
-  if (!createIfMissing && !nodes.has(path) && !(await DataDirectory.exists(path))) throw missing(location)
-  try {
-    return await nodes.use(path, () => start(path))
-  } catch (error) {
-    if (!(error instanceof CordilleraError) || error.code !== 'DIRECTORY_IN_USE') throw error
-    throw new LevelError('LEVEL_LOCKED', error.message, error)
+  if (!request.createIfMissing && !nodes.has(path) && !(await holdsDatabase(path))) {
+    await refuseForeignContents(path)
+    throw missing(location)
   }
+  if (request.sharedWith !== 'nobody') return nodes.use(path, () => ownOrShare(path, request))
+  const backend = await ownOrShare(path, request)
+  return { backend, release: () => backend.stop() }
+}
+
+async function ownOrShare(path: string, { sharedWith, start }: NodeRequest): Promise<Backend> {
+  for (let waitedMs = 0; waitedMs < OWNER_WAIT_MS; waitedMs += REDIAL_MS) {
+    try {
+      return await start(path)
+    } catch (error) {
+      if (!(error instanceof CordilleraError) || error.code !== 'DIRECTORY_IN_USE') throw error
+      // An unknown owner is starting or stopping, or has yet to notice that its directory is gone.
+      const { pid, isShared } = error.details ?? {}
+      const mayWait = pid === undefined || (isShared === true && sharedWith === 'processes')
+      // The first attempt may still have seen the file of a dead owner.
+      if (!mayWait && waitedMs >= 5 * REDIAL_MS) throw locked(error)
+    }
+    const sharer = sharedWith === 'processes' ? await tryShare(path, start) : undefined
+    if (sharer !== undefined) return sharer
+    await delay(REDIAL_MS)
+  }
+  throw await unreachable(path, 'it does not answer')
+}
+
+async function tryShare(path: string, start: NodeRequest['start']): Promise<Sharer | undefined> {
+  try {
+    const socket = await tryConnect(path)
+    socket?.destroy()
+    return socket && (await Sharer.connect(path, () => start(path), OWNER_WAIT_MS))
+  } catch (error) {
+    if (hasCode(error, 'UNAVAILABLE')) throw await unreachable(path, 'it does not answer')
+    throw error instanceof CordilleraError ? error : await unreachable(path, messageOf(error))
+  }
+}
+
+async function unreachable(path: string, why: string): Promise<LevelError> {
+  const owner = describeOwner(await tryReadOwner(path))
+  return new LevelError('LEVEL_LOCKED', `${path} is in use by ${owner}, and cannot be shared: ${why}`)
+}
+
+/** Reports `DIRECTORY_IN_USE` with the code that `classic-level` uses. */
+export function locked(error: CordilleraError): LevelError {
+  const peer = error.details?.peer
+  const hint = peer ? `. To use that node, call connect('${peer}')` : ''
+  return new LevelError('LEVEL_LOCKED', error.message + hint, error)
 }
 
 export function missing(what: string): LevelError {
   return new LevelError('LEVEL_MISSING', `${what} does not exist (createIfMissing is false)`)
 }
 
-/**
- * Resolves symbolic links in a path that may not exist yet. Within a process, LevelDB's lock only
- * compares names, so it would let two nodes write one directory under two names.
- */
-function realPath(path: string): string {
+/** Resolves symbolic links in an absolute path that may not exist yet. */
+export function realPath(path: string): string {
   try {
     return realpathSync.native(path)
   } catch {
     return dirname(path) === path ? path : join(realPath(dirname(path)), basename(path))
   }
+}
+
+export function checkLocation(location: string): void {
+  if (typeof location === 'string' && location !== '') return
+  throw new TypeError("The first argument 'location' must be a non-empty string")
 }

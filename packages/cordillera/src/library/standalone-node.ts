@@ -1,9 +1,9 @@
 import { CordilleraError, silentLogger } from '@cordillera/base'
 import { defaultReplicasLimits } from '@cordillera/replicas'
-import type { Transport } from '@cordillera/rpc'
 import { ClassicLevelEngine } from '../leveldb/classic-level-engine.js'
 import type { SystemClock } from '../platform/system-clock.js'
 import { systemRandom } from '../platform/system-random.js'
+import { OwnerTransport } from '../sharing/owner-transport.js'
 import { startWithRepair } from '../startup/accept-damage.js'
 import { DataDirectory } from '../startup/data-directory.js'
 import { type RunningNode, startInDirectory } from '../startup/start.js'
@@ -15,37 +15,55 @@ const STATE_FLUSH_BYTES = 16 << 20
 /** Small enough for an application, but several flushes large, so that writes rarely stall. */
 const MEMORY_BYTES_MAX = 80 << 20
 
+export interface StandaloneOptions {
+  readonly acceptsDamage?: boolean | undefined
+  /** Serve the other processes that open the directory. */
+  readonly isShared?: boolean
+}
+
 /**
- * Starts a single-node cluster that opens no sockets and logs nothing. An idle node lets the
+ * Starts a single-node cluster that opens no ports and logs nothing. An idle node lets the
  * process exit, which is safe because all acknowledged writes are durable.
  */
-export function startStandaloneNode(path: string, acceptsDamage = false): Promise<Backend> {
+export function startStandaloneNode(path: string, options: StandaloneOptions = {}): Promise<Backend> {
+  const { acceptsDamage = false } = options
   return embedNode((clock) =>
-    startWithRepair({ path, acceptsDamage, log: LOG }, silentLogger, () => startOnce(path, clock, acceptsDamage)),
+    startWithRepair({ path, acceptsDamage, log: LOG }, silentLogger, () => startOnce(path, clock, options)),
   )
 }
 
-async function startOnce(path: string, clock: SystemClock, acceptsDamage: boolean): Promise<RunningNode> {
-  const addresses = { http: '', peer: '' }
+async function startOnce(path: string, clock: SystemClock, options: StandaloneOptions): Promise<RunningNode> {
+  const { acceptsDamage, isShared = false } = options
+  const addresses = { http: '', peer: '', isShared }
   // There is no other copy, so open what is left. Reads of lost keys fail.
   const directory = await DataDirectory.take(path, addresses, (state, { mayCreate }) =>
     ClassicLevelEngine.open(state, { mayCreate, toleratesLoss: !acceptsDamage }),
   )
+  const transport = new OwnerTransport(clock)
+  let running: RunningNode | undefined
+  // There is no other copy, so a write into a deleted file must not be acknowledged.
+  const onLogSync = (): void => {
+    if (directory.pin.isDeleted()) running?.node.fail(directory.pin.goneError())
+  }
   try {
-    const running = await startInDirectory(
+    running = await startInDirectory(
       directory,
       {
         peerAddress: '',
         httpAddress: '',
         founding: { kind: 'init', nodes: 1, ranges: 1, evidence: 'none', listenMs: 0, addresses: [] },
         locality: '',
+        trustsClients: true,
         replicas: { ...defaultReplicasLimits, stateFlushBytes: STATE_FLUSH_BYTES },
         log: LOG,
         state: { memoryBytesMax: MEMORY_BYTES_MAX },
       },
-      { clock, random: systemRandom(), transport: noTransport, logger: silentLogger },
+      { clock, random: systemRandom(), transport, logger: silentLogger, observer: { onLogSync } },
     )
-    if ([...running.node.router.descriptors()].every(({ replicas }) => replicas.length <= 1)) return running
+    if ([...running.node.router.descriptors()].every(({ replicas }) => replicas.length <= 1)) {
+      if (isShared) transport.share(path)
+      return running
+    }
     await running.stop()
     throw new CordilleraError('DIRECTORY_INVALID', {
       detail: `${path} belongs to a larger cluster; set the "peer" option, or use "cordillera start"`,
@@ -54,16 +72,4 @@ async function startOnce(path: string, clock: SystemClock, acceptsDamage: boolea
     await directory.close().catch(() => undefined)
     throw error
   }
-}
-
-const noTransport: Transport = {
-  start: async () => {},
-  identify: () => {},
-  setPeers: () => {},
-  send: () => false,
-  disconnect: () => {},
-  ask: async (address) => {
-    throw new CordilleraError('UNAVAILABLE', { detail: `a standalone node cannot connect to ${address}` })
-  },
-  close: async () => {},
 }

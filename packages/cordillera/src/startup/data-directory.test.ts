@@ -8,23 +8,25 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { DataDirectory } from './data-directory.js'
 
 let root: string
-const open: ClassicLevel[] = []
+const open: DataDirectory[] = []
 beforeEach(async () => {
   root = await mkdtemp(join(tmpdir(), 'cordillera-data-'))
 })
 afterEach(async () => {
-  for (const db of open.splice(0)) await db.close()
+  for (const directory of open.splice(0)) await directory.close()
   await rm(root, { recursive: true, force: true })
 })
 
 const owner = { http: '127.0.0.1:7070', peer: '127.0.0.1:7100' }
-const take = (path: string) =>
-  DataDirectory.take(path, owner, async (location) => {
+async function take(path: string): Promise<DataDirectory> {
+  const directory = await DataDirectory.take(path, owner, async (location) => {
     const db = new ClassicLevel(location)
     await db.open()
-    open.push(db)
     return db as unknown as StateEngine
   })
+  open.push(directory)
+  return directory
+}
 
 describe('a data directory', () => {
   it('is created with its subdirectories and without an identity', async () => {
@@ -52,6 +54,7 @@ describe('a data directory', () => {
   it('can be taken once it is unlocked, despite a stale owner file', async () => {
     await take(root)
     await open.pop()!.close()
+    await writeFile(join(root, 'run', 'owner.json'), JSON.stringify({ pid: process.pid }))
     await expect(take(root)).resolves.toBeInstanceOf(DataDirectory)
   })
 
@@ -59,6 +62,6 @@ describe('a data directory', () => {
     await writeFile(join(root, 'file'), 'x')
     await expect(take(join(root, 'file'))).rejects.toMatchObject({ code: 'DIRECTORY_INVALID' })
     const coded = new CordilleraError('CORRUPT')
-    await expect(DataDirectory.take(root, owner, () => Promise.reject(coded))).rejects.toBe(coded)
+    await expect(DataDirectory.take(join(root, 'new'), owner, () => Promise.reject(coded))).rejects.toBe(coded)
   })
 })

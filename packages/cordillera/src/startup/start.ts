@@ -1,4 +1,4 @@
-import { CordilleraError, type Logger, sleep } from '@cordillera/base'
+import { CordilleraError, everyTick, type Logger, sleep } from '@cordillera/base'
 import { CordilleraNode, NODE_METRICS, type NodeConfig, type NodePorts } from '@cordillera/node'
 import { defaultReplicasLimits } from '@cordillera/replicas'
 import { defaultTransportLimits, type TransportLimits, WebSocketTransport } from '@cordillera/rpc'
@@ -21,15 +21,18 @@ export interface StartedNode {
   readonly node: CordilleraNode
   /** Resolves if the store stops because of a fault. It acknowledges nothing after that. */
   readonly failed: Promise<Error>
+  /** True if the data directory was deleted, moved or replaced. The node then fails. */
+  isDirectoryGone(): boolean
   /** Finishes pending requests, transfers leaderships, flushes and closes everything. */
   stop(): Promise<void>
 }
 
-export type RunningNode = Pick<StartedNode, 'node' | 'stop'>
+export type RunningNode = Pick<StartedNode, 'node' | 'isDirectoryGone' | 'stop'>
 
 const SCRUB_MS = 24 * 3_600_000
 const LOG = { segmentBytes: 64 << 20 }
 
+const DIRECTORY_CHECK_MS = 500
 const OPEN_FILES_WANTED = 4_096
 
 /** Together, these must stay below the stop timeout in `start-command.ts`. */
@@ -80,7 +83,11 @@ async function startOnce(config: StartConfig, logger: Logger, clock: SystemClock
     const replicas = { ...defaultReplicasLimits, store: { ...defaultReplicasLimits.store, diskReserveBytes } }
     const { metrics, gate } = server
     const observer = { onLogSync: metrics.onLogSync.bind(metrics), onWaiting: gate.wait.bind(gate) }
-    const { node, stop: stopNode } = await startInDirectory(
+    const {
+      node,
+      isDirectoryGone,
+      stop: stopNode,
+    } = await startInDirectory(
       directory,
       { peerAddress: advertise, httpAddress: addresses.http, founding, locality, replicas, log: LOG },
       { clock, random, transport, logger, observer },
@@ -96,7 +103,7 @@ async function startOnce(config: StartConfig, logger: Logger, clock: SystemClock
       await server.close(HTTP_GRACE_MS)
       await stopNode()
     }
-    return { httpAddress, node, failed: node.failed, stop }
+    return { httpAddress, node, failed: node.failed, isDirectoryGone, stop }
   } catch (error) {
     await Promise.allSettled([server.close(0), transport.close(), directory.close()])
     throw listenError(error, formatAddress(config.peer), '--peer')
@@ -119,7 +126,7 @@ export async function startInDirectory(
   config: Omit<NodeConfig, 'scrubMs' | 'release'>,
   ports: Omit<NodePorts, 'identityDisk' | 'logDisk' | 'openEngine'>,
 ): Promise<RunningNode> {
-  const { identityDisk, logDisk } = directory
+  const { identityDisk, logDisk, pin } = directory
   const knownBatch = await restoreProgress(identityDisk)
   let onProgress: (() => void) | undefined
   const onLogSync = (sample: SyncSample): void => {
@@ -132,12 +139,19 @@ export async function startInDirectory(
     { ...ports, observer, identityDisk, logDisk, openEngine: (how) => directory.openEngine(how) },
   )
   onProgress = await trackProgress(identityDisk, node, ports.clock)
+  const checkDirectory = (): void => {
+    if (pin.isGone()) node.fail(pin.goneError())
+  }
+  const checks = everyTick(ports.clock, DIRECTORY_CHECK_MS, checkDirectory)
+  void node.failed.then(() => checks.cancel())
   const stop = async (): Promise<void> => {
+    checks.cancel()
+    checkDirectory()
     await node.drain(DRAIN_TIMEOUT_MS)
     // A failed node leaves its files open. Its disk may be stalled, so limit the wait.
     await node.close().finally(() => Promise.race([directory.close(), sleep(ports.clock, CLOSE_TIMEOUT_MS)]))
   }
-  return { node, stop }
+  return { node, isDirectoryGone: () => pin.isGone(), stop }
 }
 
 /** Turns a failure to listen into an error that names the flag to change. */

@@ -29,6 +29,7 @@ export interface ClientRequestsDeps {
   readonly calls: Calls
   readonly clock: Clock
   readonly protocol: CurrentProtocol
+  readonly trustsClients?: boolean
   memberAddresses(): readonly NodeAddress[]
 }
 
@@ -63,12 +64,12 @@ export class ClientRequests implements ClientHandlers {
   }
 
   onRangeRequest(client: NodeId, request: RangeRequest, reply: Reply): void {
-    const { replicas } = this.#deps
+    const { replicas, trustsClients } = this.#deps
     if (request.kind === 'timestamps') {
       replicas.execute(asClientRequest(client, request), reply)
       return
     }
-    if (request.rangeId === SYSTEM_RANGE_ID) throw refused('clients may not use the system range')
+    if (request.rangeId === SYSTEM_RANGE_ID && !trustsClients) throw refused('clients may not use the system range')
     if (request.kind === 'index') throw refused('only followers may ask for a read index')
     if (request.kind === 'read' && request.keys.length > OPERATIONS_MAX) throw refused('the read has too many keys')
     if (request.kind === 'scan' && request.bytesMax > SCAN_BYTES_MAX) throw refused('the scan page is too large')

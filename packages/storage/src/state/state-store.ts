@@ -437,22 +437,23 @@ export class StateStore {
 
   /**
    * Flushes, waits for running reads, and closes the engine even if the flush fails. On a nearly
-   * full disk, pass false to skip the flush and rely on log replay.
+   * full disk, pass false to skip the flush and rely on log replay. `lastStep` runs while the
+   * engine still holds its lock.
    */
-  close(isFlushing = true): Promise<void> {
-    this.#closing ??= this.#close(isFlushing)
+  close(isFlushing = true, lastStep?: () => Promise<void>): Promise<void> {
+    this.#closing ??= this.#close(isFlushing, lastStep)
     this.#deps.writer.end()
     return this.#closing
   }
 
-  async #close(isFlushing: boolean): Promise<void> {
+  async #close(isFlushing: boolean, lastStep?: () => Promise<void>): Promise<void> {
     try {
       if (isFlushing && this.#deps.writer.failure === undefined) await this.flush()
     } finally {
       await this.#deps.writer.idle()
       await Promise.allSettled(this.#reads)
       await this.#snapshots.close()
-      await this.#deps.engine.close()
+      await Promise.resolve(lastStep?.()).finally(() => this.#deps.engine.close())
     }
   }
 

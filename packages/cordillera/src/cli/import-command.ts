@@ -1,0 +1,31 @@
+import { CordilleraError } from '@cordillera/base'
+import { formatAddress } from '../config/address.js'
+import type { importSettings } from '../config/setting-values.js'
+import type { SettingValues } from '../config/settings.js'
+import { invalidConfig } from '../errors.js'
+import { connect } from '../library/connect.js'
+import { type ImportResult, importLevel } from '../library/import-level.js'
+import type { CommandFlags, CommandIo } from './command-context.js'
+
+type Settings = SettingValues<typeof importSettings>
+
+export async function runImport(source: string, settings: Settings, flags: CommandFlags, io: CommandIo): Promise<void> {
+  const { entries, bytes } = await copy(source, settings, flags).catch((error) => {
+    throw error.code === 'LEVEL_LOCKED' ? new CordilleraError('DIRECTORY_IN_USE', { detail: error.message }) : error
+  })
+  const target = settings.connect === undefined ? dataPath(source, settings) : 'the cluster'
+  io.out(`Imported ${entries} entries (${bytes} bytes) into ${target}. ${source} is unchanged.\n`)
+}
+
+async function copy(source: string, settings: Settings, flags: CommandFlags): Promise<ImportResult> {
+  const options = { keyspace: flags.keyspace as string | undefined, overwrite: flags.overwrite === true }
+  if (settings.connect === undefined) return importLevel(source, dataPath(source, settings), options)
+  if (flags.data !== undefined) throw invalidConfig('give either --data or --connect')
+  const { clusterSecretFile } = settings
+  const db = connect(settings.connect.map(formatAddress), { keyspace: options.keyspace, clusterSecretFile })
+  return importLevel(source, db, options).finally(() => db.close())
+}
+
+function dataPath(source: string, { data }: Settings): string {
+  return data ?? `${source.replace(/[/\\]+$/, '')}-cordillera`
+}

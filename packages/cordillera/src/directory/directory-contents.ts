@@ -1,0 +1,66 @@
+import { readdir } from 'node:fs/promises'
+import { join } from 'node:path'
+import { CordilleraError } from '@cordillera/base'
+import { IDENTITY_FILE } from '@cordillera/node'
+
+export const LOG = 'log'
+export const STATE = 'state'
+/** Holds the files that matter only while the directory is open. */
+export const RUN = 'run'
+
+const OWN = /^(?:log|run|state|state\.damaged-.*|(?:identity|peers|progress|replicas|reserved-space)(?:\.next)?)$/
+/** File systems, desktops and version control put these into directories that are meant as empty. */
+const HARMLESS = [
+  /^(?:lost\+found|\.snapshots?|\.zfs|\.nfs\w+|\.fuse_hidden\w+|a?quota\.(?:user|group)|@eaDir|\.Trash.*)$/,
+  /^\.(?:DS_Store|_.*|fseventsd|Spotlight-V100|TemporaryItems|localized|directory)$/,
+  /^(?:Thumbs\.db|desktop\.ini|System Volume Information|\$RECYCLE\.BIN)$/i,
+  /^(?:\.(?:git)?keep|\.(?:git|docker|npm)ignore|\.nobackup|CACHEDIR\.TAG)$/,
+]
+
+/** True for the files and subdirectories that a node creates. */
+export function isOwnEntry(name: string): boolean {
+  return OWN.test(name)
+}
+
+export function isLevelDb(names: readonly string[]): boolean {
+  return names.some((name) => /^MANIFEST-\d+$/.test(name))
+}
+
+/** Whether a node has used the directory before, even if its state database is gone. */
+export async function holdsDatabase(path: string): Promise<boolean> {
+  const names = await listEntries(path)
+  return names.includes(STATE) || names.includes(IDENTITY_FILE)
+}
+
+/**
+ * Throws `DIRECTORY_INVALID` unless the directory is missing, empty or a node's. Once a node has
+ * used a directory, other files may be added to it.
+ */
+export async function refuseForeignContents(path: string): Promise<void> {
+  const names = await listEntries(path)
+  const has = (name: string): boolean => names.includes(name)
+  if (has(IDENTITY_FILE) && has(RUN)) return
+  const logs = has(LOG) ? await listEntries(join(path, LOG)) : []
+  if (logs.some((name) => name.startsWith('raft-log-'))) return
+  // A node creates `log` first. Without an empty one, names like `state` are a coincidence.
+  const isBegun = has(LOG) ? logs.every(isHarmless) : has(IDENTITY_FILE) && has(STATE)
+  const foreign = names.filter((name) => !isHarmless(name) && !(isBegun && isOwnEntry(name))).sort()
+  if (foreign.length === 0) return
+  const examples = foreign.slice(0, 3).join(', ') + (foreign.length > 3 ? ', …' : '')
+  const detail = isLevelDb(foreign)
+    ? `${path} holds a classic-level (LevelDB) database; copy it into a new directory with "cordillera import ${path} --data NEW_DIR" or importLevel()`
+    : `${path} holds other files (${examples}); choose a new or empty directory`
+  throw new CordilleraError('DIRECTORY_INVALID', { detail, details: { path } })
+}
+
+/** A missing directory has no entries. Other failures throw `DIRECTORY_INVALID`. */
+export function listEntries(path: string): Promise<string[]> {
+  return readdir(path).catch((cause) => {
+    if (cause.code === 'ENOENT') return []
+    throw new CordilleraError('DIRECTORY_INVALID', { detail: `${path} cannot be used: ${cause.message}`, cause })
+  })
+}
+
+function isHarmless(name: string): boolean {
+  return HARMLESS.some((pattern) => pattern.test(name))
+}

@@ -1,0 +1,85 @@
+import { once } from 'node:events'
+import { closeSync, constants, fstatSync, openSync, readdirSync, readlinkSync, realpathSync, statSync } from 'node:fs'
+import { createServer } from 'node:net'
+import { crc32 } from 'node:zlib'
+import { CordilleraError } from '@cordillera/base'
+
+/** Call exactly once. */
+export type Unlock = () => void
+
+/** Takes a `flock` on macOS and BSD. Node.js has no constant for it. */
+const O_EXLOCK = 0x20
+/** Releases of Node.js differ in how they pad a shorter name. */
+const SOCKET_NAME_BYTES = 108
+
+/**
+ * Locks an existing directory against all other callers: processes, threads, and other copies of
+ * this package. It creates no file. The kernel unlocks when the thread ends. See decision 0001.
+ *
+ * Throws `DIRECTORY_IN_USE`.
+ */
+export async function lockDirectory(path: string): Promise<Unlock> {
+  // On Windows, LevelDB's own lock already belongs to a handle and not to the process.
+  if (process.platform === 'win32') return () => {}
+  const held: Unlock[] = []
+  const unlock = (): void => {
+    for (const release of held.reverse()) release()
+  }
+  try {
+    const hasFlock = /darwin|bsd/.test(process.platform)
+    // While the directory is open, no other one can get its inode number.
+    const fd = openSync(path, constants.O_RDONLY | (hasFlock ? O_EXLOCK | constants.O_NONBLOCK : 0))
+    held.push(() => closeSync(fd))
+    if (process.platform !== 'linux' && process.platform !== 'android') return unlock
+    const { dev, ino } = fstatSync(fd, { bigint: true })
+    held.push(await bindName(`inode/${dev}/${ino}`))
+    // After `rm -rf`, the old owner could otherwise write into a new directory at the same path.
+    held.push(await bindName(`path/${nameOfPath(realpathSync.native(path))}`))
+    return unlock
+  } catch (cause) {
+    const { code, syscall } = cause as NodeJS.ErrnoException
+    const isTaken = code === 'EADDRINUSE' || code === 'EAGAIN'
+    // A sandbox or a network file system may offer no such lock. LevelDB's lock remains.
+    if (code === 'ENOTSUP' || (syscall === 'listen' && (code === 'EPERM' || code === 'EACCES'))) return unlock
+    unlock()
+    throw isTaken ? new CordilleraError('DIRECTORY_IN_USE', { cause }) : cause
+  }
+}
+
+/**
+ * True if any thread of this process has the file open. It does not open the file, because closing
+ * it again would drop the process's POSIX lock. Always false on Windows.
+ */
+export function isOpenInThisProcess(path: string): boolean {
+  const file = orUndefined(() => statSync(path, { bigint: true }))
+  if (file === undefined) return false
+  return (orUndefined(() => readdirSync('/dev/fd')) ?? []).some((fd) => {
+    const open = orUndefined(() => fstatSync(Number(fd), { bigint: true }))
+    return open?.ino === file.ino && open.dev === file.dev
+  })
+}
+
+/** Only one socket can have a name in Linux's abstract namespace. This one carries no data. */
+async function bindName(name: string): Promise<Unlock> {
+  const server = createServer((socket) => socket.destroy()).unref()
+  // Without `exclusive`, all workers of `node:cluster` would share the socket.
+  server.listen({ path: `\0cordillera/${name}`.padEnd(SOCKET_NAME_BYTES, '/'), exclusive: true })
+  await once(server, 'listening')
+  server.on('error', () => {})
+  return () => void server.close()
+}
+
+/** Containers may share a network, and yet mean different directories by the same path. */
+function nameOfPath(path: string): string {
+  const { dev, ino } = statSync('/', { bigint: true })
+  const mounts = orUndefined(() => readlinkSync('/proc/self/ns/mnt'))
+  return `${crc32(`${mounts} ${dev} ${ino}`)}/${crc32(path)}/${encodeURI(path).slice(-64)}`
+}
+
+function orUndefined<T>(action: () => T): T | undefined {
+  try {
+    return action()
+  } catch {
+    return undefined
+  }
+}

@@ -1,0 +1,46 @@
+import { type BigIntStats, closeSync, existsSync, fstatSync, openSync, statSync } from 'node:fs'
+import { join } from 'node:path'
+import { CordilleraError } from '@cordillera/base'
+import { LOG } from './directory-contents.js'
+
+/**
+ * Notices that a data directory was deleted, emptied, moved or replaced. It keeps `log/` open, so
+ * that a replacement cannot get the same inode number.
+ */
+export class DirectoryPin {
+  readonly #path: string
+  readonly #log: string
+  readonly #fd: number
+  readonly #pinned: BigIntStats
+
+  constructor(path: string) {
+    this.#path = path
+    this.#log = join(path, LOG)
+    this.#fd = openSync(this.#log, 'r')
+    this.#pinned = fstatSync(this.#fd, { bigint: true })
+  }
+
+  isGone(): boolean {
+    try {
+      const { dev, ino } = statSync(this.#log, { bigint: true })
+      return dev !== this.#pinned.dev || ino !== this.#pinned.ino
+    } catch (error) {
+      const { code } = error as NodeJS.ErrnoException
+      return code === 'ENOENT' || code === 'ENOTDIR'
+    }
+  }
+
+  /** Cheaper than {@link isGone}, but misses a replacement. */
+  isDeleted(): boolean {
+    return !existsSync(this.#log) && this.isGone()
+  }
+
+  goneError(): CordilleraError {
+    return new CordilleraError('DIRECTORY_INVALID', { detail: `${this.#path} was deleted or moved while it was open` })
+  }
+
+  /** Call exactly once. */
+  close(): void {
+    closeSync(this.#fd)
+  }
+}

@@ -1,0 +1,70 @@
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { readdirSync, readFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { ClassicLevel } from 'classic-level'
+import { expect, it, onTestFinished } from 'vitest'
+import type { CommandIo } from '../cli/command-context.js'
+import { runProgram } from '../cli/program.js'
+import { scratchPath } from '../testing/scratch-path.js'
+import { importLevel } from './import-level.js'
+import { open } from './open.js'
+
+const HEX = { keyEncoding: 'hex', valueEncoding: 'hex' } as const
+
+async function classicWith(keys: readonly string[]): Promise<string> {
+  const db = new ClassicLevel(scratchPath(), HEX)
+  await db.batch(keys.map((key) => ({ type: 'put', key, value: key })))
+  await db.close()
+  return db.location
+}
+
+it('copies every entry, and changes no byte of the source', async () => {
+  const keys = ['', ...Array.from({ length: 4_500 }, (_, i) => (0xe000 + i).toString(16))]
+  const source = await classicWith(keys)
+  const files = () => readdirSync(source).map((name) => [name, readFileSync(join(source, name), 'hex')])
+  const before = files()
+  const refusal = { cause: { message: expect.stringContaining(`cordillera import ${source}`) } }
+  await expect(open(source).open()).rejects.toMatchObject(refusal)
+  let printed = ''
+  const print = (text: unknown): void => {
+    printed += text
+  }
+  await runProgram(['import', source, '--keyspace', 'k'], { environment: {}, out: print, err: print } as CommandIo)
+  expect(printed).toContain(`Imported 4501 entries (18000 bytes) into ${source}-cordillera`)
+  const db = open(`${source}-cordillera`, { keyspace: 'k', ...HEX })
+  expect(await db.iterator().all()).toEqual(keys.map((key) => [key, key]))
+  await db.close()
+  expect(files()).toEqual(before)
+})
+
+it('overwrites entries only on request', async () => {
+  const source = await classicWith(['01'])
+  const db = open(scratchPath(), HEX)
+  await db.put('01', 'ff')
+  await expect(importLevel(source, db.location)).rejects.toMatchObject({ code: 'CONFLICT' })
+  expect(await importLevel(source, db, { overwrite: true })).toEqual({ entries: 1, bytes: 2 })
+  expect(await db.get('01')).toBe('01')
+  await db.close()
+})
+
+it('leaves nothing behind if it fails', async () => {
+  const source = await classicWith(['01', 'ff'.repeat(100_000)])
+  await expect(importLevel(source, `${source}-new`)).rejects.toMatchObject({ code: 'KEY_TOO_LARGE' })
+  await expect(importLevel(source, join(source, 'new'))).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
+  await expect(importLevel(`${source}-typo`, `${source}-new`)).rejects.toMatchObject({ code: 'DIRECTORY_INVALID' })
+  expect(readdirSync(dirname(source))).toEqual(['db'])
+})
+
+it('refuses a source that is open in this or another process', async () => {
+  const source = new ClassicLevel(scratchPath())
+  await source.open()
+  await expect(importLevel(source.location, scratchPath())).rejects.toMatchObject({ code: 'DIRECTORY_IN_USE' })
+  await source.close()
+  const script = `new (require('classic-level').ClassicLevel)(process.argv[1]).open().then(console.log)
+    process.stdin.resume()`
+  const other = spawn(process.execPath, ['-e', script, source.location])
+  onTestFinished(() => void other.kill())
+  await once(other.stdout, 'data')
+  await expect(importLevel(source.location, scratchPath())).rejects.toMatchObject({ code: 'DIRECTORY_IN_USE' })
+})

@@ -1,0 +1,89 @@
+import type { Buffer } from 'node:buffer'
+import { existsSync } from 'node:fs'
+import { rename } from 'node:fs/promises'
+import { dirname, join, resolve, sep } from 'node:path'
+import { CordilleraError } from '@cordillera/base'
+import type { Cordillera } from '../database/database.js'
+import { isLevelDb, listEntries } from '../directory/directory-contents.js'
+import { invalidConfig } from '../errors.js'
+import { readForeignDatabase } from '../leveldb/read-foreign-database.js'
+import { syncDirectory } from '../platform/node-disk.js'
+import { checkLocation, realPath } from './local-nodes.js'
+import { destroy } from './maintenance.js'
+import { open } from './open.js'
+
+export interface ImportOptions {
+  /** The keyspace to fill if the target is a path. Defaults to `'default'`. */
+  readonly keyspace?: string | undefined
+  /** Import even if the keyspace has entries, and replace those with the same keys. */
+  readonly overwrite?: boolean | undefined
+}
+
+export interface ImportResult {
+  readonly entries: number
+  /** The total size of the keys and values. */
+  readonly bytes: number
+}
+
+const BYTES = { keyEncoding: 'buffer', valueEncoding: 'buffer' } as const
+
+/**
+ * Copies all entries of the closed `classic-level` database in `source`, which it never changes.
+ *
+ * `target` is a path, or a database from `open()` or `connect()`. A path that does not exist yet
+ * appears only when the import is complete. Other targets keep what an interrupted import wrote.
+ *
+ * Rejects with `CONFLICT` if the target has entries, with `DIRECTORY_IN_USE` if the source is open,
+ * or with `DIRECTORY_INVALID` if it cannot be read.
+ */
+export async function importLevel<K, V>(
+  source: string,
+  target: string | Cordillera<K, V>,
+  options: ImportOptions = {},
+): Promise<ImportResult> {
+  checkLocation(source)
+  if (!target) throw new TypeError("The second argument 'target' must be a path or a database")
+  const from = realPath(resolve(source))
+  if (!isLevelDb(await listEntries(from))) {
+    throw new CordilleraError('DIRECTORY_INVALID', { detail: `${source} holds no classic-level (LevelDB) database` })
+  }
+  if (typeof target !== 'string') return copyEntries(from, target, options)
+  const to = realPath(resolve(target))
+  if (join(to, sep).startsWith(join(from, sep))) throw invalidConfig(`choose a target outside of ${source}`)
+  if (!existsSync(to)) return copyIntoNew(from, to, options)
+  const db = open(to, { keyspace: options.keyspace })
+  return copyEntries(from, db, options).finally(() => db.close())
+}
+
+async function copyIntoNew(from: string, to: string, options: ImportOptions): Promise<ImportResult> {
+  const staging = `${to}.importing`
+  await destroy(staging)
+  try {
+    const db = open(staging, { keyspace: options.keyspace, exclusive: true })
+    const result = await copyEntries(from, db, options).finally(() => db.close())
+    await rename(staging, to).catch((cause) => {
+      throw new CordilleraError('CONFLICT', { detail: `${to} was created during the import; try again`, cause })
+    })
+    await syncDirectory(dirname(to))
+    return result
+  } catch (error) {
+    await destroy(staging).catch(() => {})
+    throw error
+  }
+}
+
+async function copyEntries<K, V>(from: string, db: Cordillera<K, V>, options: ImportOptions): Promise<ImportResult> {
+  await db.open().catch((error) => Promise.reject(error.cause ?? error))
+  if (!options.overwrite && (await db.keys({ limit: 1, ...BYTES }).all()).length > 0) {
+    const detail = 'the target already has entries; choose an empty one, or use the option "overwrite"'
+    throw new CordilleraError('CONFLICT', { detail })
+  }
+  const result = { entries: 0, bytes: 0 }
+  for await (const page of readForeignDatabase(from)) {
+    const puts = page.map(([key, value]) => ({ type: 'put' as const, key, value }))
+    await db.batch<Buffer, Buffer>(puts, BYTES)
+    result.entries += page.length
+    for (const [key, value] of page) result.bytes += key.length + value.length
+  }
+  return result
+}

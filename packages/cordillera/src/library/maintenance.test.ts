@@ -1,0 +1,53 @@
+import { existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { expect, it } from 'vitest'
+import { scratchPath } from '../testing/scratch-path.js'
+import { destroy, repair } from './maintenance.js'
+import { open } from './open.js'
+
+function directoryWith(...files: string[]): string {
+  const path = scratchPath()
+  for (const file of files) {
+    mkdirSync(dirname(join(path, file)), { recursive: true })
+    writeFileSync(join(path, file), '')
+  }
+  return path
+}
+
+it.each(['notes.txt', '.env', 'MANIFEST-000002', 'log/app.log', 'state/CURRENT', 'identity'])(
+  'leaves a directory with %s alone',
+  async (file) => {
+    const path = directoryWith(file)
+    const before = readdirSync(path, { recursive: true })
+    const cause = { code: 'DIRECTORY_INVALID' }
+    await expect(open(path).open()).rejects.toMatchObject({ cause })
+    await expect(destroy(path)).rejects.toMatchObject(cause)
+    await expect(repair(path)).rejects.toMatchObject(cause)
+    expect(readdirSync(path, { recursive: true })).toEqual(before)
+  },
+)
+
+it('destroys only a closed database, and only its own files', async () => {
+  const db = open(directoryWith('lost+found/x', '.gitkeep'))
+  await db.put('a', '1')
+  for (const call of [destroy, repair]) await expect(call(db.location)).rejects.toMatchObject({ code: 'LEVEL_LOCKED' })
+  await db.close()
+  writeFileSync(join(db.location, 'notes.txt'), '')
+  await destroy(db.location)
+  expect(readdirSync(db.location).sort()).toEqual(['.gitkeep', 'lost+found', 'notes.txt'])
+})
+
+it('repairs a damaged database, and destroys it with its backup', async () => {
+  const db = open(scratchPath())
+  await db.put('a', '1')
+  await db.close()
+  rmSync(join(db.location, 'state', 'CURRENT'))
+  await expect(db.open()).rejects.toMatchObject({ cause: { code: 'STATE_DAMAGED' } })
+  await repair(db.location)
+  await db.open()
+  expect(await db.get('a')).toBe('1')
+  await db.close()
+  for (let i = 0; i < 2; i++) await destroy(db.location)
+  await expect(repair(db.location)).rejects.toMatchObject({ code: 'LEVEL_MISSING' })
+  expect(existsSync(db.location)).toBe(false)
+})

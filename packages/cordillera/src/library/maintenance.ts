@@ -1,0 +1,53 @@
+import { rm, rmdir } from 'node:fs/promises'
+import { join } from 'node:path'
+import { IDENTITY_FILE } from '@cordillera/node'
+import { claimDirectory, directoryError } from '../directory/claim-directory.js'
+import { isOwnEntry, LOG, listEntries, RUN } from '../directory/directory-contents.js'
+import { checkLocation, locked, useNode } from './local-nodes.js'
+import { startStandaloneNode } from './standalone-node.js'
+
+/** These mark a directory as ours. They go last, so that an interrupted call can be repeated. */
+const DELETED_LAST = [IDENTITY_FILE, RUN, LOG]
+
+/**
+ * Deletes a closed database with all its keyspaces, like `ClassicLevel.destroy`. Other files stay,
+ * and the directory is removed only if it is then empty. A missing directory is not an error.
+ *
+ * Rejects with `LEVEL_LOCKED` if the database is open, or with `DIRECTORY_INVALID` if the directory
+ * holds something else.
+ */
+export async function destroy(location: string): Promise<void> {
+  checkLocation(location)
+  try {
+    await deleteOwnEntries(location)
+  } catch (cause) {
+    if ((cause as NodeJS.ErrnoException).code === 'ENOENT') return
+    const error = await directoryError(location, cause)
+    throw error.code === 'DIRECTORY_IN_USE' ? locked(error) : error
+  }
+}
+
+async function deleteOwnEntries(path: string): Promise<void> {
+  const unlock = await claimDirectory(path)
+  try {
+    const names = (await listEntries(path)).filter(isOwnEntry)
+    names.sort((a, b) => DELETED_LAST.indexOf(a) - DELETED_LAST.indexOf(b))
+    for (const name of names) await rm(join(path, name), { recursive: true, force: true })
+    await rmdir(path).catch(() => {})
+  } finally {
+    unlock()
+  }
+}
+
+/**
+ * Salvages a closed database that is damaged, like `ClassicLevel.repair`. Keys may then be missing
+ * or have older values. It has the effect of opening the database once with `acceptDamage`.
+ *
+ * Rejects with `LEVEL_LOCKED` if the database is open, or with `LEVEL_MISSING` if there is none.
+ */
+export async function repair(location: string): Promise<void> {
+  checkLocation(location)
+  const start = (path: string) => startStandaloneNode(path, { acceptsDamage: true })
+  const { release } = await useNode(location, { createIfMissing: false, sharedWith: 'nobody', start })
+  await release()
+}

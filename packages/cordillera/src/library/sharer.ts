@@ -1,0 +1,131 @@
+import type { Socket } from 'node:net'
+import { hasCode, silentLogger } from '@cordillera/base'
+import { ClusterClient } from '@cordillera/node'
+import { DirectoryPin } from '../directory/directory-pin.js'
+import { clearInterval, setInterval } from '../platform/host-timers.js'
+import { SystemClock } from '../platform/system-clock.js'
+import { systemRandom } from '../platform/system-random.js'
+import { tryConnect } from '../sharing/local-socket.js'
+import { SharerTransport } from '../sharing/sharer-transport.js'
+import { release } from '../version.js'
+import { type Backend, keepingAlive, WINDOW_LIMITS } from './backend.js'
+import { OperationWindow } from './operation-window.js'
+
+/**
+ * Uses a directory that another process or thread owns, and takes it over when the owner is gone.
+ *
+ * It is a client of a cluster with one node, and a takeover is a restart of that node. The client
+ * lives on even if the node restarts here, because it holds the session and the snapshots.
+ */
+export class Sharer implements Backend {
+  node!: Backend['node']
+  readonly clock = new SystemClock({ holdsProcess: false, onError: (error) => this.#fail(error) })
+  readonly window = new OperationWindow({
+    ...WINDOW_LIMITS,
+    onBusy: () => this.#onBusy(),
+    onIdle: () => this.#keepAlive.unref(),
+  })
+  readonly #path: string
+  readonly #startNode: () => Promise<Backend>
+  readonly #pin: DirectoryPin
+  readonly #keepAlive: NodeJS.Timeout
+  #client: ClusterClient | undefined
+  #owned: Backend | undefined
+  #takingOver: Promise<void> | undefined
+  #stopping: Promise<void> | undefined
+  #failure: Error | undefined
+  #onFailure: (error: unknown) => void = () => {}
+
+  /** `startNode` must reject with `DIRECTORY_IN_USE` while the directory has an owner. */
+  static async connect(path: string, startNode: () => Promise<Backend>, timeoutMs: number): Promise<Sharer> {
+    const sharer = new Sharer(path, startNode)
+    try {
+      await sharer.#connect(timeoutMs)
+      return sharer
+    } catch (error) {
+      await sharer.stop()
+      throw error
+    }
+  }
+
+  private constructor(path: string, startNode: () => Promise<Backend>) {
+    this.#path = path
+    this.#startNode = startNode
+    this.#pin = new DirectoryPin(path)
+    this.#keepAlive = setInterval(() => {}, 2 ** 30)
+  }
+
+  get spans(): Backend['spans'] {
+    return this.#client!.spans
+  }
+
+  failure(): Error | undefined {
+    return this.#failure ?? this.#owned?.failure() ?? this.#client?.failure
+  }
+
+  isDirectoryGone(): boolean {
+    return this.#pin.isGone()
+  }
+
+  stop(): Promise<void> {
+    this.#stopping ??= keepingAlive(this.#stop())
+    return this.#stopping
+  }
+
+  async #connect(timeoutMs: number): Promise<void> {
+    const { clock } = this
+    const onFatal = (error: unknown): void => this.#fail(error)
+    const transport = new SharerTransport({ clock, tryReachOwner: () => this.#tryReachOwner(), onFatal })
+    const ports = { transport, clock, random: systemRandom(), logger: silentLogger, release }
+    this.#client = await new Promise<ClusterClient>((resolve, reject) => {
+      this.#onFailure = reject
+      ClusterClient.connect([this.#path], timeoutMs, ports).then(resolve, reject)
+    })
+    this.node = this.#client
+    this.#keepAlive.unref()
+  }
+
+  /** Nothing is in flight, so operations can start to bypass the socket without overtaking any. */
+  #onBusy(): void {
+    this.#keepAlive.ref()
+    if (this.#owned !== undefined) this.node = this.#owned.node
+  }
+
+  async #tryReachOwner(): Promise<Socket | undefined> {
+    const failure = this.#pin.isGone() ? this.#pin.goneError() : this.failure()
+    if (failure !== undefined) throw failure
+    const socket = await tryConnect(this.#path)
+    // A takeover must not create a deleted directory again.
+    if (socket !== undefined || this.#owned || this.#stopping || this.#pin.isGone()) return socket
+    this.#takingOver ??= this.#tryTakeOver()
+    await this.#takingOver
+    return undefined
+  }
+
+  async #tryTakeOver(): Promise<void> {
+    try {
+      this.#owned = await this.#startNode()
+    } catch (error) {
+      if (!hasCode(error, 'DIRECTORY_IN_USE')) this.#fail(error)
+    }
+    this.#takingOver = undefined
+  }
+
+  #fail(error: unknown): void {
+    this.#failure ??= error as Error
+    this.#onFailure(error)
+    this.stop().catch(() => {})
+  }
+
+  async #stop(): Promise<void> {
+    if (this.#pin.isGone()) this.#failure ??= this.#pin.goneError()
+    clearInterval(this.#keepAlive)
+    try {
+      await this.#client?.close()
+      await this.#takingOver
+      await this.#owned?.stop()
+    } finally {
+      this.#pin.close()
+    }
+  }
+}

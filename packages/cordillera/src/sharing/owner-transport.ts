@@ -1,0 +1,97 @@
+import type { Socket } from 'node:net'
+import { type Clock, CordilleraError, everyTick, isClientId, type NodeId, type Timer } from '@cordillera/base'
+import type { NodeIdentity, Transport, TransportHandlers } from '@cordillera/rpc'
+import { FrameSocket } from './frame-socket.js'
+import { encodeHello, GUEST, tryDecodeHello } from './local-hello.js'
+import { LocalListener } from './local-socket.js'
+
+/** The node wakes at this interval anyway. */
+const KNOCK_CHECK_MS = 100
+
+/** The transport of a standalone node. It has no peers, only clients that share its directory. */
+export class OwnerTransport implements Transport {
+  readonly #clock: Clock
+  readonly #sockets = new Set<FrameSocket>()
+  readonly #clients = new Map<NodeId, FrameSocket>()
+  #handlers!: TransportHandlers
+  #identity = GUEST
+  #listener: LocalListener | undefined
+  #timers: Timer[] = []
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  /** Starts to serve the other processes that open the directory. */
+  share(path: string): void {
+    const listener = new LocalListener(path, (socket) => this.#accept(socket))
+    this.#listener = listener
+    this.#timers = [everyTick(this.#clock, KNOCK_CHECK_MS, () => listener.answerKnock())]
+    listener.answerKnock()
+  }
+
+  async start(handlers: TransportHandlers): Promise<void> {
+    this.#handlers = handlers
+  }
+
+  identify(identity: NodeIdentity): void {
+    this.#identity = identity
+  }
+
+  setPeers(): void {}
+
+  send(client: NodeId, frame: Uint8Array): boolean {
+    return this.#clients.get(client)?.send(frame) ?? false
+  }
+
+  disconnect(client: NodeId): void {
+    this.#clients.get(client)?.close()
+  }
+
+  async ask(address: string): Promise<Uint8Array> {
+    throw new CordilleraError('UNAVAILABLE', { detail: `a standalone node cannot connect to ${address}` })
+  }
+
+  async close(): Promise<void> {
+    for (const timer of this.#timers) timer.cancel()
+    this.#listener?.close()
+    for (const frames of this.#sockets) frames.close()
+  }
+
+  #accept(socket: Socket): void {
+    const frames = new FrameSocket(socket)
+    this.#sockets.add(frames)
+    socket.on('close', () => this.#sockets.delete(frames))
+    frames.onFrame = (frame) => {
+      const hello = tryDecodeHello(frame)
+      frames.send(encodeHello(this.#identity))
+      if (hello === undefined) frames.close()
+      else if (isClientId(hello.nodeId)) this.#serveClient(frames, hello)
+      else this.#serveGuest(frames)
+    }
+  }
+
+  #serveGuest(frames: FrameSocket): void {
+    frames.onFrame = (question) => {
+      this.#handlers.onGuest(question).then(
+        (answer) => frames.send(answer),
+        () => frames.close(),
+      )
+    }
+  }
+
+  #serveClient(frames: FrameSocket, { nodeId: client, incarnation }: NodeIdentity): void {
+    this.#drop(client)
+    this.#clients.set(client, frames)
+    frames.onFrame = (frame) => this.#handlers.onFrame(client, frame)
+    frames.socket.on('close', () => {
+      if (this.#clients.get(client) === frames) this.#drop(client)
+    })
+    this.#handlers.onUp(client, incarnation)
+  }
+
+  #drop(client: NodeId): void {
+    this.disconnect(client)
+    if (this.#clients.delete(client)) this.#handlers.onDown(client)
+  }
+}

@@ -1,0 +1,92 @@
+import { type ChildProcess, fork } from 'node:child_process'
+import { once } from 'node:events'
+import { cpSync, readFileSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { Worker } from 'node:worker_threads'
+import { open } from 'cordillera'
+import { expect, test } from 'vitest'
+import { afterTest, scratchDirectory } from './scratch.js'
+
+const SCRIPT = new URL('sharing-process.mjs', import.meta.url)
+
+async function run(other: ChildProcess | Worker, command: string): Promise<unknown> {
+  if (other instanceof Worker) other.postMessage(command)
+  else other.send(command)
+  return (await once(other, 'message'))[0]
+}
+
+async function startProcess(location: string): Promise<ChildProcess> {
+  const child = fork(SCRIPT, [location], { execArgv: [] })
+  const exited = once(child, 'exit')
+  afterTest(async () => {
+    child.kill('SIGKILL')
+    await exited
+  })
+  await run(child, 'open')
+  return child
+}
+
+function openHere(location: string) {
+  const db = open<string, number>(location, { valueEncoding: 'json' })
+  afterTest(() => db.close())
+  return db
+}
+
+test('writes have one effect while one owner after another is killed', { timeout: 60_000 }, async () => {
+  const location = scratchDirectory()
+  const alive = new Set(await Promise.all([1, 2, 3, 4].map(() => startProcess(location))))
+  for (const child of alive) await run(child, 'write')
+  while (alive.size > 1) {
+    const { pid } = JSON.parse(readFileSync(join(location, 'run', 'owner.json'), 'utf8'))
+    const owner = [...alive].find((child) => child.pid === pid)!
+    alive.delete(owner)
+    owner.kill('SIGKILL')
+    await Promise.all([...alive].map((child) => run(child, 'increment')))
+  }
+  for (const child of alive) await run(child, 'close')
+  expect(await openHere(location).get('count')).toBe(3 + 2 + 1)
+})
+
+test('an owner that is done exits, although others keep it busy', { timeout: 30_000 }, async () => {
+  const location = scratchDirectory()
+  const owner = await startProcess(location)
+  const others = await Promise.all([1, 2, 3].map(() => startProcess(location)))
+  for (const other of others) await run(other, 'write')
+  owner.disconnect()
+  expect(await once(owner, 'exit')).toEqual([0, null])
+  for (const other of others) await run(other, 'close')
+})
+
+test('workers of node:cluster share a directory, and exit without closing it', { timeout: 30_000 }, async () => {
+  const location = scratchDirectory()
+  const primary = await startProcess(location)
+  await run(primary, 'close')
+  expect(await run(primary, 'cluster')).toEqual([0, 0, 0])
+  expect(await openHere(location).get('count')).toBe(30)
+})
+
+test('the lock outlasts a second thread, a terminated thread and a copy of its file', { timeout: 30_000 }, async () => {
+  const location = scratchDirectory()
+  const worker = new Worker(SCRIPT, { argv: [location], execArgv: [] })
+  await run(worker, 'increment')
+  await run(worker, 'write')
+  const db = openHere(location)
+  expect(await db.get('count')).toBe(1)
+  await Promise.all([worker.terminate(), db.put('count', 2)])
+  await db.put('count', 3)
+  cpSync(join(location, 'state', 'LOCK'), join(scratchDirectory(), 'LOCK'))
+  await run(await startProcess(location), 'increment')
+  expect(await db.get('count')).toBe(4)
+})
+
+test('a directory that was deleted under another process opens empty', { timeout: 30_000 }, async () => {
+  const location = join(scratchDirectory(), 'db')
+  const other = await startProcess(location)
+  await run(other, 'increment')
+  rmSync(location, { recursive: true })
+  const db = openHere(location)
+  await db.put('new', 1)
+  await run(other, 'close')
+  await db.close()
+  expect(await openHere(location).keys().all()).toEqual(['new'])
+})

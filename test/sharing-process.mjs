@@ -1,0 +1,41 @@
+import cluster from 'node:cluster'
+import { parentPort } from 'node:worker_threads'
+import { open } from 'cordillera'
+
+/** Opens a directory in a process or a worker thread, and runs the commands that it is sent. */
+const db = open(process.argv[2], { valueEncoding: 'json' })
+const reply = (message) => (parentPort ? parentPort.postMessage(message) : process.send(message))
+const increment = () => db.transaction(async (tx) => tx.put('count', ((await tx.get('count')) ?? 0) + 1))
+let isWriting = true
+let writers = []
+
+const commands = {
+  open: () => db.open(),
+  increment,
+  /** A conditional write would fail if it ran twice, and so would the next one if it were lost. */
+  write: () => {
+    writers = Array.from({ length: 16 }, async (_, writer) => {
+      const key = `writer-${process.pid}-${writer}`
+      for (let n = 0; isWriting; n++) {
+        const { value, version } = (await db.getEntry(key)) ?? { value: 0, version: 0 }
+        if (value !== n) throw new Error(`${key} is ${value} after ${n} writes`)
+        await db.put(key, n + 1, { ifVersion: version })
+      }
+    })
+  },
+  close: async () => {
+    isWriting = false
+    await Promise.all(writers)
+    await db.close()
+  },
+  /** Each worker increments the counter ten times, and exits without closing. */
+  cluster: () => Promise.all([1, 2, 3].map(() => new Promise((resolve) => cluster.fork().on('exit', resolve)))),
+}
+
+if (cluster.isWorker) {
+  for (let i = 0; i < 10; i++) await increment()
+  cluster.worker.disconnect()
+} else {
+  const channel = parentPort ?? process
+  channel.on('message', async (command) => reply((await commands[command]()) ?? null))
+}
