@@ -3,6 +3,7 @@ import type { ReplicaObserver, ReplicasLimits } from '@cordillera/replicas'
 import type { Transport } from '@cordillera/rpc'
 import type { Disk, StateEngine, StateStoreOptions, SyncSample } from '@cordillera/storage'
 import type { JoinStatus } from './joining/join-answers.js'
+import type { LastFailure } from './vitals/vitals-report.js'
 
 export interface NodeConfig {
   /** `host:port` at which other nodes reach this one. */
@@ -20,6 +21,8 @@ export interface NodeConfig {
   readonly log: { readonly segmentBytes: number; readonly cacheBytesMax?: number }
   /** A batch of the log that was durable before this start. */
   readonly knownBatch?: number
+  /** For `doctor`. */
+  readonly lastFailure?: LastFailure | undefined
   readonly state?: Pick<StateStoreOptions, 'flushPartBytesMax' | 'memoryBytesMax'>
   readonly release: Release
 }

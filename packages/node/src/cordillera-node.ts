@@ -1,5 +1,6 @@
 import {
   CordilleraError,
+  type Diagnosis,
   everyTick,
   InvariantViolation,
   type NodeId,
@@ -38,6 +39,8 @@ import * as v from 'valibot'
 import { encodeWelcome, isGreeting } from './clients/client-messages.js'
 import { ClientRequests } from './clients/client-requests.js'
 import type { NodeConfig, NodePorts } from './config.js'
+import { collectFacts } from './doctor/collect-facts.js'
+import { diagnose } from './doctor/diagnose.js'
 import { type FoundedIdentity, Founding } from './joining/founding.js'
 import { firstFreeIds } from './joining/founding-document.js'
 import { createFoundingReplicas } from './joining/founding-replicas.js'
@@ -261,7 +264,7 @@ export class CordilleraNode {
     const core = { nodeId, identity, clock, random, logger, links, calls, router, replicas, stores, state, nodes }
     this.#members = new NodeMembership({ ...core, config, transport, peerFile, remembered })
     this.#leaderPlacement = new LeaderPlacement(core)
-    this.vitals = new NodeVitals(core)
+    this.vitals = new NodeVitals({ ...core, log, fsyncs, lastFailure: config.lastFailure })
     this.#storeGossip = new StoreGossip(core)
     this.#replicatedIndexes = new ReplicatedIndexes(calls, replicas)
     this.#space = new SpaceMeter({ ...core, ports, isClosed: () => this.#phase === 'closed' })
@@ -284,14 +287,17 @@ export class CordilleraNode {
     this.placement = new PlacementClient({ ...cluster, rollCall: this.#rollCall })
     this.#heartbeats = new Heartbeats({ ...cluster, onAnswer: (answer) => this.#onHeartbeatAnswer(answer) })
     this.#served = new ServedRanges(cluster)
+    this.#census = new ReplicaCensus(core)
     this.#reports = new NodeReports({
       ...cluster,
+      oracle: this.#oracle,
+      census: this.#census,
+      vitals: this.vitals,
       driver: this.driver,
       fsyncs,
       version: config.release.name,
       membership: () => (this.#phase === 'draining' ? 'draining' : this.#membership),
     })
-    this.#census = new ReplicaCensus(core)
     const sizes = new StoreSizes({ disk: ports.logDisk, state, logger })
     const sources = { ...core, log, sizes, timestamps: this.#timestamps, scrub: operations.scrub }
     this.metrics = () => {
@@ -302,7 +308,12 @@ export class CordilleraNode {
   }
 
   async cluster(): Promise<ClusterInfo> {
-    return describeCluster(await this.#reports.view())
+    const facts = await collectFacts(this.#reports, this.#ports.clock, this.identity.nodeId)
+    return describeCluster(facts.view, diagnose(facts).findings)
+  }
+
+  async doctor(): Promise<Diagnosis> {
+    return diagnose(await collectFacts(this.#reports, this.#ports.clock, this.identity.nodeId))
   }
 
   async nodes(): Promise<NodeInfo[]> {
@@ -428,7 +439,10 @@ export class CordilleraNode {
       onSnapshot: (from, message) => replicas.dispatcher.onSnapshot(from, message),
       onAsk: calls.onAsk,
       onLinkUp: (node) => this.#onLinkUp(node),
-      onLinkDown: (node) => replicas.dispatcher.onLinkDown(node),
+      onLinkDown: (node) => {
+replicas.dispatcher.onLinkDown(node)
+this.vitals.onLinkDown(node)
+},
       onNodeGone: (node) => replicas.dispatcher.onNodeGone(node),
       onOutdated: (by, detail) => this.fail(outdated(by, detail)),
       onFatal: (error) => this.fail(error),

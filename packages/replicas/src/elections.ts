@@ -1,13 +1,16 @@
-import type { Clock, RangeId } from '@cordillera/base'
+import type { Clock, LeaderChange, RangeId } from '@cordillera/base'
 
 export const ELECTIONS_WINDOW_MS = 15 * 60_000
 const KEPT_PER_RANGE_MAX = 100
+const WON_MAX = 10
 
 /**
  * Remembers when the ranges of a store lost a leader and elected another. A leader transfer also
  * raises the term, but does not count: every rolling restart makes several.
  */
 export class Elections {
+  /** The last leaderships that this store took over, oldest first. Includes transfers. */
+  readonly won: (Pick<LeaderChange, 'rangeId' | 'kind'> & { readonly atMs: number })[] = []
   readonly #clock: Clock
   readonly #times = new Map<RangeId, number[]>()
 
@@ -15,9 +18,12 @@ export class Elections {
     this.#clock = clock
   }
 
-  add(rangeId: RangeId): void {
+  onNewLeader(rangeId: RangeId, kind: LeaderChange['kind'], isLocal: boolean): void {
+    const atMs = this.#clock.now()
+    if (isLocal && this.won.push({ rangeId, kind, atMs }) > WON_MAX) this.won.shift()
+    if (kind === 'transfer') return
     const earlier = this.#times.get(rangeId) ?? []
-    this.#times.set(rangeId, [...earlier.slice(1 - KEPT_PER_RANGE_MAX), this.#clock.now()])
+    this.#times.set(rangeId, [...earlier.slice(1 - KEPT_PER_RANGE_MAX), atMs])
   }
 
   /** The times of each range's elections within the window, oldest first. Forgets older ones. */

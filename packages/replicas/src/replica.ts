@@ -458,7 +458,8 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
       if (rangeId === SYSTEM_RANGE_ID) onSystemLeadership(undefined)
     }
     if (this.leaderNode !== 0 && term > this.#ledTerm) {
-      if (this.#ledTerm !== 0 && term !== this.#transferTerm) elections.add(rangeId)
+      const kind = term === this.#transferTerm ? 'transfer' : 'election'
+      if (this.#ledTerm !== 0) elections.onNewLeader(rangeId, kind, role === 'leader')
       this.#ledTerm = term
     }
     logger.debug('role-changed', { rangeId, role, term, leader: this.leaderNode })

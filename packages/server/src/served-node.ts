@@ -1,4 +1,4 @@
-import type { CordilleraError, Key, NodeId, Version } from '@cordillera/base'
+import type { CordilleraError, Diagnosis, Key, NodeId, Version } from '@cordillera/base'
 import type { Mutation, ScanPlan, ScanResult, Span, VersionedValue, WriteGuard } from '@cordillera/ranges'
 import type { ClusterInfo, NodeInfo, RangeInfo } from './admin/cluster-schemas.js'
 import type { NODE_COMMANDS, OperatorInfo, RangeExplanation, RangeHashes } from './admin/operator-schemas.js'
@@ -11,6 +11,7 @@ import type { ClusterSettings } from './admin/settings-schema.js'
 export interface ServedNode {
   readonly router: ServedRouter
   cluster(): Promise<ClusterInfo>
+  doctor(): Promise<Diagnosis>
   nodes(): Promise<readonly NodeInfo[]>
   /** Returns the matching ranges in key order. */
   ranges(filter: ServedRangeFilter): Promise<{ readonly ranges: readonly RangeInfo[] }>

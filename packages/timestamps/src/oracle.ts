@@ -152,6 +152,12 @@ export class Oracle {
     return this.#take(state, count)
   }
 
+  /** The oldest open snapshot in the cluster. Known only while this node leads. */
+  oldestSnapshot(): { holder: NodeId; ageMs: number } | undefined {
+    const oldest = this.#state?.keeper.oldestSnapshot()
+    return oldest && { holder: oldest.holder, ageMs: this.#deps.clock.wallMs() - oldest.at / TIMESTAMPS_PER_MS }
+  }
+
   close(): void {
     this.onLeadingEnded()
   }

@@ -56,6 +56,12 @@ export class SafePointKeeper {
     return holders.sort((a, b) => a - b)
   }
 
+  /** The node or client with the oldest open snapshot. Leaves out those that have not reported. */
+  oldestSnapshot(): { holder: NodeId; at: Version } | undefined {
+    const open = [...this.#reports].filter(([, { hasSnapshots, oldest }]) => hasSnapshots && oldest > 1)
+    return open.map(([holder, { oldest }]) => ({ holder, at: oldest })).sort((a, b) => a.at - b.at)[0]
+  }
+
   /** A reporter that is leaving passes the highest possible version as `oldest`. */
   onReport(nodeId: NodeId, oldest: Version, hasSnapshots: boolean, nowMs: number): void {
     if (!isClientId(nodeId)) this.#heard.add(nodeId)

@@ -24,6 +24,7 @@ import { drainObstacle } from '../rules/drain-obstacle.js'
 import { parseLocality } from '../rules/locality.js'
 import type { Decision, Explanation, Operator } from '../rules/operator.js'
 import { type Absences, stopObstacle } from '../rules/stop-obstacle.js'
+import { type PlacementHealth, placementHealth } from '../rules/placement-health.js'
 import { BoundaryPins } from '../tables/boundary-pins.js'
 import { type ClusterSettings, readSettings } from '../tables/cluster-settings.js'
 import { Memberships } from '../tables/memberships.js'
@@ -156,6 +157,12 @@ export class DriverTerm {
 
   explain(rangeId: RangeId): Explanation[] {
     return explainRange(this.#picture(), rangeId)
+  }
+
+  /** Undefined while the driver is still collecting heartbeats. */
+  health(): PlacementHealth | undefined {
+    const picture = this.#tryPicture()
+    return picture && placementHealth(picture)
   }
 
   /** A drain or decommission counts as soon as it is accepted, so concurrent commands see it. */

@@ -1,6 +1,7 @@
 import { CordilleraError, type NodeId } from '@cordillera/base'
 import { HEARTBEAT, type Heartbeat, type HeartbeatAnswer } from '../heartbeats/heartbeat-call.js'
 import { OperatorPlans } from '../operators/operator-plans.js'
+import type { PlacementHealth } from '../rules/placement-health.js'
 import { DriverTerm, type PlacementDriverDeps } from './driver-term.js'
 
 export const NOT_HERE = 'the placement driver is not on this node, or has just started'
@@ -41,6 +42,10 @@ export class PlacementDriver {
   /** Call about once a second. */
   onRound(): void {
     if (this.#term?.isLoaded) this.#term.onRound()
+  }
+
+  health(): PlacementHealth | undefined {
+    return this.#term?.health()
   }
 
   decommissioned(): NodeId[] {

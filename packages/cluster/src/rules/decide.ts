@@ -2,7 +2,7 @@ import type { RangeId } from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { whyBlocked } from './candidates.js'
 import type { ClusterPicture } from './cluster-picture.js'
-import { describeAction, describeRefusal } from './describe.js'
+import { describeAction, describeMissing, describeRefusal } from './describe.js'
 import { chooseDrain, chooseRepair, repairUrgency } from './keep-replicas.js'
 import { LeaderBalance } from './leader-balance.js'
 import type { Action, Choice, Decision, DecisionKind, Explanation } from './operator.js'
@@ -19,10 +19,19 @@ export function decide(picture: ClusterPicture): Decision[] {
 
 /** Runs the same round as {@link decide}, and reports what each rule says about one range. */
 export function explainRange(picture: ClusterPicture, rangeId: RangeId): Explanation[] {
-  const isKnown = picture.ranges.some(({ descriptor }) => descriptor.rangeId === rangeId)
-  if (isKnown && picture.settings.placementEnabled) return new DecisionRound(picture).explain(rangeId)
-  const code = isKnown ? 'placement-off' : 'unknown-range'
-  return [{ kind: 'keep-replicas', verdict: 'no', code, detail: REASONS[code] }]
+  // A replica is missing until its replacement is complete, so running operators do not count.
+  const present = new Projection({ ...picture, underWay: [] })
+  const range = present.range(rangeId)
+  const code = range === undefined ? 'unknown-range' : 'placement-off'
+  const answers: Explanation[] =
+    range !== undefined && picture.settings.placementEnabled
+      ? new DecisionRound(picture).explain(rangeId)
+      : [{ kind: 'keep-replicas', verdict: 'no', code, detail: REASONS[code] }]
+  const missing = range && describeMissing(present, range)
+  if (missing === undefined) return answers
+  return answers.map((one) =>
+    one.kind === 'keep-replicas' && one.verdict !== 'do' ? { ...one, detail: `${missing}; ${one.detail}` } : one,
+  )
 }
 
 class DecisionRound {

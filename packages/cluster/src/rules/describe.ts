@@ -1,3 +1,4 @@
+import { mebibytes, roughDuration } from '@cordillera/base'
 import { liveCount } from './candidates.js'
 import type { Action, ActionCode, DecisionKind } from './operator.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
@@ -61,6 +62,8 @@ export function describeRefusal(
     case 'no-target':
       if (kind === 'drain-leaders') return 'no other replica can take over: all are unreachable, draining or lagging'
       return `no node is free: ${receivers.length} of ${nodes.length} accept replicas, and the range needs ${cluster.replicasOf(range)}; add a node or lower the replicas setting`
+    case 'replica-missing':
+      return `a replica is replaced after ${roughDuration(settings.deadAfterMs)} (deadNodeAfterMs), if a node is free`
     case 'enough-replicas':
       return describeReplicas(cluster, range)
     case 'hot-range':
@@ -92,11 +95,19 @@ export function listRanges(ranges: readonly Pick<ProjectedRange, 'rangeId'>[]): 
 function describeReplicas(cluster: Projection, range: ProjectedRange): string {
   const wanted = cluster.replicasOf(range)
   const why = wanted > cluster.replicas ? ', so that the system range survives more lost nodes' : ''
-  return `has ${range.voters.length} of ${wanted} replicas${why}`
+  return `has ${liveCount(range.voters)} of ${wanted} replicas${why}`
 }
 
-function mebibytes(bytes: number): string {
-  return `${Math.round((bytes / 2 ** 20) * 10) / 10} MiB`
+/** Says which voters are unreachable and for how long. Undefined if all of them are up. */
+export function describeMissing(cluster: Projection, range: ProjectedRange): string | undefined {
+  const { nodes, nowMs } = cluster.picture
+  const missing = range.voters.flatMap(({ isUp, nodeId, at }) => {
+    if (isUp) return []
+    const sinceMs = nodes[at]?.contact.sinceMs
+    if (sinceMs === undefined) return `node ${nodeId} has not reported`
+    return `node ${nodeId} has been unreachable for ${roughDuration(nowMs - sinceMs)}`
+  })
+  return missing.length === 0 ? undefined : `has ${liveCount(range.voters)} of ${cluster.replicasOf(range)} replicas: ${missing.join(', ')}`
 }
 
 function rate(perSec: number): string {

@@ -43,7 +43,8 @@ export function chooseRepair(cluster: Projection, range: ProjectedRange): Choice
   const leaving = voters.filter(({ isLeaving }) => isLeaving)
   const movable = leaving.find((node) => node !== leader || voters.length === 1)
   if (movable !== undefined) return replace(cluster, range, movable, 'decommission')
-  return leaving.length > 0 ? 'leads' : 'enough-replicas'
+  if (leaving.length > 0) return 'leads'
+  return liveCount(voters) < voters.length ? 'replica-missing' : 'enough-replicas'
 }
 
 function replace(cluster: Projection, range: ProjectedRange, from: ProjectedNode, code: ActionCode): Choice {

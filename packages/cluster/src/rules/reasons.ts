@@ -40,10 +40,11 @@ export type RefusalCode =
   | 'no-quorum'
   | 'no-target'
   | 'enough-replicas'
+  | 'replica-missing'
   | 'hot-range'
   | 'below-limits'
   | 'few-ranges'
 
 export function verdictOf(code: RefusalCode): 'wait' | 'no' {
-  return code in WAIT_REASONS || code === 'under-way' || code === 'cooldown' ? 'wait' : 'no'
+  return code in WAIT_REASONS || code === 'under-way' || code === 'cooldown' || code === 'replica-missing' ? 'wait' : 'no'
 }

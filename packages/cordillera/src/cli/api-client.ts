@@ -9,6 +9,11 @@ export class ApiClient {
     this.#endpoint = endpoint
   }
 
+  /** A client for the node at `host:port`. */
+  at(address: string): ApiClient {
+    return new ApiClient(`${new URL(this.#endpoint).protocol}//${address}`)
+  }
+
   /** `target` is an encoded path with its query. */
   async request(target: string, options: ApiRequest = {}): Promise<{ body: Uint8Array; etag: string }> {
     let response: Response
@@ -44,6 +49,7 @@ const NEVER_SENT = new Set([
 
 export interface ApiRequest {
   readonly method?: string
+  readonly signal?: AbortSignal
   readonly body?: Uint8Array
   readonly headers?: Readonly<Record<string, string>>
 }

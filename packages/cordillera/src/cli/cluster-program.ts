@@ -1,10 +1,12 @@
 import { type Command, Option } from 'commander'
 import type { ClusterAction } from './command-context.js'
+import { runDoctor, showStatus } from './health-commands.js'
 import { kvDel, kvGet, kvPut, kvScan } from './kv-commands.js'
-import { nodeCommand, nodeList, nodeShow, showStatus } from './node-commands.js'
+import { nodeCommand, nodeList, nodeShow } from './node-commands.js'
 import { operatorCancel, operatorList, operatorShow } from './operator-commands.js'
 import {
   rangeExplain,
+  rangeHot,
   rangeList,
   rangeMerge,
   rangeMove,
@@ -18,8 +20,15 @@ import { settingsSet, settingsShow } from './settings-commands.js'
 /** Makes `run` the action of a command that talks to a node. */
 type OnCluster = (command: Command, run: ClusterAction) => void
 
+const EXIT_HELP = '\nExit status: 0 nothing serious, 2 warnings, 3 critical, 1 the command failed.'
+
 export function addClusterCommands(program: Command, onCluster: OnCluster): void {
-  onCluster(program.command('status').description('show nodes, ranges and health'), showStatus)
+  onCluster(program.command('status').description('show nodes, ranges and health').addHelpText('after', EXIT_HELP), showStatus)
+  const doctor = program
+    .command('doctor')
+    .description('say what is wrong and what to do next')
+    .option('--data <DIR>', 'examine the directory of a node that is not running')
+  onCluster(doctor.addHelpText('after', EXIT_HELP), runDoctor)
   addNodes(program.command('node').description('list, drain and remove nodes'), onCluster)
   addRanges(program.command('range').description('list, split, merge, move and recover ranges'), onCluster)
   addOperators(program.command('operator').description('show running and recent changes of placement'), onCluster)
@@ -50,6 +59,12 @@ function addRanges(range: Command, onCluster: OnCluster): void {
     .option('--limit <n>', 'maximum number of ranges')
     .option('--cursor <cursor>', 'continue a previous list')
   onCluster(list, rangeList)
+  const hot = range
+    .command('hot')
+    .description('list the busiest ranges')
+    .option('--node <id>', 'only ranges with a replica on this node')
+    .option('--limit <n>', 'maximum number of ranges', '10')
+  onCluster(hot, rangeHot)
   onCluster(range.command('show <RANGE>').description('show one range'), rangeShow)
   onCluster(range.command('explain <RANGE>').description('explain the placement of a range'), rangeExplain)
   const split = range

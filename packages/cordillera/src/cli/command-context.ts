@@ -23,6 +23,16 @@ export type CommandFlags = Readonly<Record<string, string | boolean | undefined>
 
 export type ClusterAction = (context: CommandContext) => Promise<void>
 
+/** Ends a command that has printed its result with a status other than 0. */
+export class ExitStatus extends Error {
+  readonly status: number
+
+  constructor(status: number) {
+    super(`exit status ${status}`)
+    this.status = status
+  }
+}
+
 /** Fetches `target`, and prints it with `format`, or unchanged with `--output json`. */
 export async function show<T>(
   { client, output, io }: CommandContext,

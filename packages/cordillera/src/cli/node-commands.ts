@@ -1,14 +1,7 @@
-import type { ClusterInfo, NodeInfo } from '@cordillera/server'
+import type { NodeInfo } from '@cordillera/server'
 import { type ClusterAction, type CommandContext, parseId, show } from './command-context.js'
 import { runOperator } from './operator-commands.js'
 import { formatFields, formatTable } from './table.js'
-
-export function showStatus(context: CommandContext): Promise<void> {
-  return show<ClusterInfo>(context, '/v1/admin/cluster', (info) => {
-    const { clusterId: cluster, version, nodeCount: nodes, rangeCount: ranges, healthy, health } = info
-    return formatFields(['CLUSTER', ''], { cluster, version, nodes, ranges, healthy, health })
-  })
-}
 
 const NODE_COLUMNS = {
   NODE: 'nodeId',

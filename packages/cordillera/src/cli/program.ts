@@ -8,7 +8,7 @@ import { invalidConfig, messageOf } from '../errors.js'
 import { version } from '../version.js'
 import { ApiClient } from './api-client.js'
 import { addClusterCommands } from './cluster-program.js'
-import type { ClusterAction, CommandFlags, CommandIo } from './command-context.js'
+import { type ClusterAction, type CommandFlags, type CommandIo, ExitStatus } from './command-context.js'
 import { errorLine } from './print-error.js'
 
 /**
@@ -20,6 +20,7 @@ export async function runProgram(args: readonly string[], io: CommandIo): Promis
     await buildProgram(io).parseAsync([...args], { from: 'user' })
     return 0
   } catch (error) {
+    if (error instanceof ExitStatus) return error.status
     if (error instanceof CommanderError && error.exitCode === 0) return 0
     io.err(`cordillera: ${errorLine(error instanceof CommanderError ? usageError(error) : error)}\n`)
     return 1

@@ -1,6 +1,7 @@
 import { CordilleraError } from '@cordillera/base'
 import type { StartConfig } from '../config/start-config.js'
 import { createPinoLogger } from '../platform/pino-logger.js'
+import { LastExitFile } from '../startup/last-exit.js'
 import { type StartedNode, startNode } from '../startup/start.js'
 import { tuneHeapGrowth } from './heap-growth.js'
 import { printError } from './print-error.js'
@@ -13,10 +14,12 @@ import { printError } from './print-error.js'
  */
 export async function runStart(config: StartConfig): Promise<void> {
   const logger = createPinoLogger(config.logLevel)
+  const lastExit = new LastExitFile(config.dataPath)
   let started: StartedNode | undefined
   let isStopping = false
 
   function fail(event: string, error: unknown): never {
+    lastExit.onExit(event, error)
     logger.error(event, { error })
     printError(error instanceof CordilleraError ? error : String(error))
     process.exit(1)
@@ -25,17 +28,20 @@ export async function runStart(config: StartConfig): Promise<void> {
   async function stop(cause: string): Promise<void> {
     if (isStopping) {
       if (cause === 'disconnect') return
+      lastExit.onExit('stopped-by-force')
       logger.warn('stopped-by-force', { cause })
       process.exit(1)
     }
     isStopping = true
     logger.info('stopping', { cause })
     setTimeout(() => {
+      lastExit.onExit('stop-timed-out')
       logger.error('stop-timed-out', { afterMs: STOP_TIMEOUT_MS })
       process.exit(1)
     }, STOP_TIMEOUT_MS)
     // A node that is still starting has acknowledged nothing, and needs no drain.
     await started?.stop().catch((error) => fail('stop-failed', error))
+    lastExit.onExit('stopped')
     logger.info('stopped')
     process.exit(0)
   }
@@ -46,7 +52,9 @@ export async function runStart(config: StartConfig): Promise<void> {
   tuneHeapGrowth()
   try {
     started = await startNode(config, logger)
+    await lastExit.onStarted()
   } catch (error) {
+    lastExit.onExit('start-failed', error)
     const isExpected = error instanceof CordilleraError
     logger.error('start-failed', isExpected ? { code: error.code, detail: error.message } : { error })
     printError(error)
@@ -56,6 +64,7 @@ export async function runStart(config: StartConfig): Promise<void> {
   const error = await started.failed
   const isDiskStalled = error instanceof CordilleraError && error.details?.isStalled === true
   if (!isDiskStalled) fail('store-failed', error)
+  lastExit.onStalled('store-failed', error)
   logger.error('store-failed', { error })
   printError(error)
   // `process.exit` would wait for the stalled calls in the thread pool. The delay lets peers see

@@ -24,7 +24,7 @@ export function formatFields(
 
 export type Cell = string | number | boolean | null
 
-function cellText(cell: Cell): string {
+export function cellText(cell: Cell): string {
   if (cell === null) return '-'
   return String(cell).replace(CONTROL, (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, '0')}`)
 }

@@ -14,6 +14,7 @@ import { systemRandom } from '../platform/system-random.js'
 import { release, version } from '../version.js'
 import { startWithRepair } from './accept-damage.js'
 import { DataDirectory } from './data-directory.js'
+import { LastExitFile } from './last-exit.js'
 import { restoreProgress, trackProgress } from './progress-file.js'
 
 export interface StartedNode {
@@ -81,6 +82,7 @@ async function startOnce(config: StartConfig, logger: Logger, clock: SystemClock
     logger.info('http-listening', { address: formatAddress(httpAddress) })
     const { founding, locality, diskReserveBytes } = config
     const replicas = { ...defaultReplicasLimits, store: { ...defaultReplicasLimits.store, diskReserveBytes } }
+    const lastFailure = await new LastExitFile(config.dataPath).lastingFailure()
     const { metrics, gate } = server
     const observer = { onLogSync: metrics.onLogSync.bind(metrics), onWaiting: gate.wait.bind(gate) }
     const {
@@ -89,7 +91,7 @@ async function startOnce(config: StartConfig, logger: Logger, clock: SystemClock
       stop: stopNode,
     } = await startInDirectory(
       directory,
-      { peerAddress: advertise, httpAddress: addresses.http, founding, locality, replicas, log: LOG },
+      { peerAddress: advertise, httpAddress: addresses.http, founding, locality, replicas, lastFailure, log: LOG },
       { clock, random, transport, logger, observer },
     )
     server.gate.serve(node)

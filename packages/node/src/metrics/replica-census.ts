@@ -38,6 +38,12 @@ export class ReplicaCensus {
     }
   }
 
+  /** 0 if the replica knows a leader. */
+  leaderlessMs(replica: Replica): number {
+    const sinceMs = replica.leaderNode === 0 ? this.#leaderlessSinceMs.get(replica) : undefined
+    return sinceMs === undefined ? 0 : this.#deps.clock.now() - sinceMs
+  }
+
   count(): ReplicaCounts {
     const { replicas, clock } = this.#deps
     const counts = { leaders: 0, quiescent: 0, withoutLeader: 0, underReplicated: 0, lagEntriesMax: 0 }

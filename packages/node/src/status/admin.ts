@@ -1,8 +1,9 @@
-import type { NodeId, RangeId, ReplicaId, Term } from '@cordillera/base'
+import type { Finding, NodeId, RangeId, ReplicaId, Term } from '@cordillera/base'
 import type { Epoch, ReplicaType } from '@cordillera/ranges'
 import { type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { storeReportSchema } from '../store/store-gossip.js'
+import { vitalsReportSchema } from '../vitals/vitals-report.js'
 
 export interface ClusterInfo {
   readonly clusterId: string
@@ -12,6 +13,7 @@ export interface ClusterInfo {
   readonly healthy: boolean
   /** A human-readable summary. */
   readonly health: string
+  readonly findings: readonly Finding[]
 }
 
 export type NodeState = 'live' | 'dead' | 'draining' | 'decommissioning' | 'decommissioned'
@@ -68,6 +70,7 @@ const rangeReport = v.object({
   replicaId: schema.replicaId,
   isLeader: v.boolean(),
   leader: schema.count,
+  leaderlessMs: schema.amount,
   term: schema.count,
   commitIndex: schema.count,
   appliedIndex: schema.count,
@@ -81,13 +84,22 @@ export const nodeReportSchema = v.object({
   nodeId: schema.nodeId,
   /** `member`, or a {@link NodeState}. */
   membership: v.string(),
-  /** Empty unless the node runs the placement driver. */
+  /** As far as the node knows. */
   decommissioned: v.array(schema.id),
   store: storeReportSchema,
   ...usage,
   fsyncP50Ms: v.number(),
   fsyncP99Ms: v.number(),
   ranges: v.array(rangeReport),
-  /** The range id and replica id of each quarantined replica. */
-  quarantined: v.array(v.tuple([schema.id, schema.id])),
+  quarantined: v.array(v.object({ rangeId: schema.rangeId, replicaId: schema.replicaId, reason: v.string() })),
+  vitals: vitalsReportSchema,
+  /** Only the leader of the system range knows these two. */
+  oldestSnapshot: v.nullable(v.object({ holder: v.number(), ageMs: v.number() })),
+  placement: v.nullable(
+    v.object({
+      isEnabled: v.boolean(),
+      replicas: schema.count,
+      shortage: v.nullable(v.object({ rangeId: schema.rangeId, code: v.string(), detail: v.string() })),
+    }),
+  ),
 })

@@ -1,5 +1,7 @@
 import { keyspaceSpan } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
+import { diagnose } from '../doctor/diagnose.js'
+import { Facts } from '../doctor/facts.js'
 import { foundingDocument } from '../joining/founding-document.js'
 import type { NodeReport } from './admin.js'
 import {
@@ -21,6 +23,7 @@ function reportOf(nodeId: number, leads: readonly number[]): NodeReport {
     replicaId: replicas.find((place) => place.nodeId === nodeId)!.replicaId,
     isLeader: leads.includes(rangeId),
     leader: 0,
+    leaderlessMs: 0,
     term: 3,
     commitIndex: 10,
     appliedIndex: 10 - nodeId,
@@ -42,6 +45,9 @@ function reportOf(nodeId: number, leads: readonly number[]): NodeReport {
     fsyncP99Ms: 2,
     ranges,
     quarantined: [],
+    oldestSnapshot: null,
+    placement: null,
+    vitals: { uptimeMs: 0, lastFailure: null, hears: [], unlinked: [], linkLosses: [], clockOffsetMs: 0, clockJump: null, loopLateMs: 0, pause: null, disk: { freeBytes: 1, neededBytes: 2, fillBytesPerSec: 0, syncMs: 1, unhealthyForMs: null, slowAgoMs: null }, unstable: [], leadershipsWon: [] },
   }
 }
 
@@ -57,18 +63,20 @@ function viewOf(...reports: NodeReport[]): ClusterView {
   }
 }
 
+const clusterOf = (view: ClusterView) => describeCluster(view, diagnose(new Facts(view, 1, 0)).findings)
+
 describe('the cluster view', () => {
   it('is healthy when every node answers and every range has a leader', () => {
     const view = viewOf(reportOf(1, [1, 2, 3, 4, 5]), reportOf(2, []), reportOf(3, []))
-    expect(describeCluster(view)).toMatchObject({ nodeCount: 3, rangeCount: 5, healthy: true })
+    expect(clusterOf(view)).toMatchObject({ nodeCount: 3, rangeCount: 5, healthy: true })
     expect(describeNode(view, nodes[0]!)).toMatchObject({ state: 'live', leaders: 5, replicas: 5, bytes: 25 })
   })
 
   it('lists problems and shows unknown values as null', () => {
     const view = viewOf(reportOf(1, [1]), reportOf(2, [2, 3, 4]))
-    expect(describeCluster(view)).toMatchObject({
+    expect(clusterOf(view)).toMatchObject({
       healthy: false,
-      health: '1 range without a leader; 1 node not reachable (3)',
+      health: 'Node 3 does not answer; Ranges 1, 2, 3, 4 and 5 have too few replicas',
     })
     expect(describeNode(view, nodes[2]!)).toMatchObject({ state: 'dead', replicas: 5 })
     const range = describeRange(view, descriptors[1]!)
@@ -85,50 +93,21 @@ describe('the cluster view', () => {
   })
 
   it('stays healthy when a decommissioned node is switched off', () => {
-    const view = viewOf({ ...reportOf(1, [1, 2, 3, 4, 5]), decommissioned: [3] }, reportOf(2, []))
-    expect(describeCluster(view)).toMatchObject({ healthy: true, health: '2 nodes live, every range has a leader' })
+    const emptied = descriptors.map((one) => ({ ...one, replicas: one.replicas.filter(({ nodeId }) => nodeId !== 3) }))
+    const reports = [{ ...reportOf(1, [1, 2, 3, 4, 5]), decommissioned: [3] }, reportOf(2, [])]
+    const view = { ...viewOf(...reports), descriptors: emptied }
+    expect(clusterOf(view)).toMatchObject({ healthy: true, health: '2 nodes live, every range has a leader' })
     expect(describeNode(view, nodes[2]!).state).toBe('decommissioned')
   })
 
   it('does not count draining or decommissioned nodes as live', () => {
     const as = (nodeId: number, membership: string) => ({ ...reportOf(nodeId, []), membership })
     const leader = reportOf(1, [1, 2, 3, 4, 5])
-    const healthOf = (...reports: NodeReport[]) => describeCluster(viewOf(leader, ...reports)).health
+    const healthOf = (...reports: NodeReport[]) => clusterOf(viewOf(leader, ...reports)).health
     expect(healthOf(as(2, 'draining'), as(3, 'decommissioning'))).toBe(
       '1 node live, 1 draining (2), 1 decommissioning (3), every range has a leader',
     )
     expect(healthOf(as(2, 'member'), as(3, 'decommissioned'))).toBe('2 nodes live, every range has a leader')
-  })
-
-  it('reports damaged replicas and the ranges that they have stopped', () => {
-    const quarantine = (nodeId: number, ...rangeIds: number[]): NodeReport => {
-      const report = reportOf(nodeId, nodeId === 1 ? [1, 2, 3, 4, 5] : [])
-      const quarantined = rangeIds.map(
-        (rangeId) => [rangeId, report.ranges.find((range) => range.rangeId === rangeId)!.replicaId] as const,
-      )
-      return { ...report, quarantined }
-    }
-    const one = viewOf(quarantine(1), quarantine(2), quarantine(3, 3, 4))
-    expect(describeCluster(one)).toMatchObject({ healthy: false, health: '2 damaged replicas in quarantine' })
-    const most = viewOf(quarantine(1), quarantine(2, 4), quarantine(3, 3, 4))
-    expect(describeCluster(most).health).toBe(
-      '1 range stopped, most replicas damaged (4); 3 damaged replicas in quarantine',
-    )
-  })
-
-  it('reports slow, nearly full and full disks', () => {
-    const as = (nodeId: number, store: NodeReport['store']): NodeReport => {
-      return { ...reportOf(nodeId, nodeId === 1 ? [1, 2, 3, 4, 5] : []), store }
-    }
-    const view = viewOf(
-      as(1, { condition: 'slow', space: 'short' }),
-      as(2, { condition: 'stalled', space: 'ample' }),
-      as(3, { condition: 'healthy', space: 'out' }),
-    )
-    expect(describeCluster(view)).toMatchObject({
-      healthy: false,
-      health: '2 slow or stalled disks (on node 1, 2); 1 nearly full disk (on node 1); 1 full disk (on node 3)',
-    })
   })
 
   it('filters ranges by key, node and keyspace', () => {

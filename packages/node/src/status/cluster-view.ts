@@ -1,7 +1,6 @@
-import type { Key, NodeId, RangeId, ReplicaId } from '@cordillera/base'
+import { type Finding, type Key, type NodeId, problemSummary, type RangeId, type ReplicaId } from '@cordillera/base'
 import type { RegisteredNode } from '@cordillera/cluster'
 import { type Descriptor, type Span, spanContains, spansOverlap, splitKeyspace } from '@cordillera/ranges'
-import type { StoreReport } from '@cordillera/replicas'
 import { locationOf } from '../joining/founding-document.js'
 import type {
   ClusterInfo,
@@ -25,22 +24,18 @@ export interface ClusterView {
   readonly reportOf: (nodeId: NodeId, rangeId: RangeId) => NodeRangeReport | undefined
 }
 
-export function describeCluster(view: ClusterView): ClusterInfo {
-  const ranges = view.descriptors.map((descriptor) => describeRange(view, descriptor))
-  const dead = nodesIn(view, 'dead')
-  const leaderless = ranges.filter((range) => range.leader === null)
-  const problems: string[] = []
-  if (leaderless.length > 0) problems.push(`${count(leaderless.length, 'range')} without a leader`)
-  problems.push(...damageIn(view), ...unhealthyStoresIn(view))
-  if (dead.length > 0) problems.push(`${count(dead.length, 'node')} not reachable (${dead.join(', ')})`)
-  const all = [...nodesByState(view), 'every range has a leader'].join(', ')
+export function describeCluster(view: ClusterView, findings: readonly Finding[]): ClusterInfo {
+  const problems = problemSummary(findings)
+  const electing = view.descriptors.filter((descriptor) => describeRange(view, descriptor).leader === null).length
+  const leaders = electing === 0 ? 'every range has a leader' : `${count(electing, 'range')} electing a leader`
   return {
     clusterId: view.clusterId,
     version: view.version,
     nodeCount: view.registered.length,
-    rangeCount: ranges.length,
-    healthy: problems.length === 0,
-    health: problems.length === 0 ? all : problems.join('; '),
+    rangeCount: view.descriptors.length,
+    healthy: problems === undefined,
+    health: problems ?? [...nodesByState(view), leaders].join(', '),
+    findings,
   }
 }
 
@@ -50,38 +45,6 @@ function nodesByState(view: ClusterView): string[] {
     return nodes.length === 0 ? [] : [`${nodes.length} ${state} (${nodes.join(', ')})`]
   })
   return [`${count(nodesIn(view, 'live').length, 'node')} live`, ...leaving]
-}
-
-function unhealthyStoresIn({ reports }: ClusterView): string[] {
-  const nodesWhere = (holds: (store: StoreReport) => boolean): NodeId[] =>
-    [...reports.values()].filter(({ store }) => holds(store)).map(({ nodeId }) => nodeId)
-  const problems: string[] = []
-  const slow = nodesWhere(({ condition }) => condition !== 'healthy')
-  const short = nodesWhere(({ space }) => space === 'short')
-  const out = nodesWhere(({ space }) => space === 'out')
-  if (slow.length > 0) problems.push(`${count(slow.length, 'slow or stalled disk')} (on node ${slow.join(', ')})`)
-  if (short.length > 0) problems.push(`${count(short.length, 'nearly full disk')} (on node ${short.join(', ')})`)
-  if (out.length > 0) problems.push(`${count(out.length, 'full disk')} (on node ${out.join(', ')})`)
-  return problems
-}
-
-function damageIn({ descriptors, reports }: ClusterView): string[] {
-  const isQuarantined = (rangeId: RangeId, place: Descriptor['replicas'][number]): boolean =>
-    (reports.get(place.nodeId)?.quarantined ?? []).some(([range, id]) => range === rangeId && id === place.replicaId)
-  const stopped: RangeId[] = []
-  let damaged = 0
-  for (const { rangeId, replicas } of descriptors) {
-    const voters = replicas.filter(({ type }) => type !== 'learner')
-    const quarantined = voters.filter((place) => isQuarantined(rangeId, place)).length
-    damaged += quarantined
-    if (quarantined * 2 >= voters.length && quarantined > 0) stopped.push(rangeId)
-  }
-  const problems: string[] = []
-  if (stopped.length > 0) {
-    problems.push(`${count(stopped.length, 'range')} stopped, most replicas damaged (${stopped.join(', ')})`)
-  }
-  if (damaged > 0) problems.push(`${count(damaged, 'damaged replica')} in quarantine`)
-  return problems
 }
 
 export function describeNode(view: ClusterView, node: RegisteredNode): NodeInfo {
@@ -101,7 +64,7 @@ export function describeNode(view: ClusterView, node: RegisteredNode): NodeInfo 
   }
 }
 
-function nodesIn(view: ClusterView, state: NodeState): NodeId[] {
+export function nodesIn(view: ClusterView, state: NodeState): NodeId[] {
   return view.registered.map(({ nodeId }) => nodeId).filter((nodeId) => stateOf(view, nodeId) === state)
 }
 

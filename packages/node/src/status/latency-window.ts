@@ -7,6 +7,10 @@ export class LatencyWindow {
     this.#ring[this.#count++ % this.#ring.length] = durationMs
   }
 
+  get last(): number {
+    return this.#ring[(this.#count - 1) % this.#ring.length] ?? 0
+  }
+
   /** Returns 0 if the window is empty. */
   percentile(fraction: number): number {
     const filled = Math.min(this.#count, this.#ring.length)

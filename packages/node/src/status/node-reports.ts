@@ -1,4 +1,4 @@
-import type { Logger, NodeId, RangeId } from '@cordillera/base'
+import type { Clock, Logger, NodeId, RangeId } from '@cordillera/base'
 import type { ClusterMembers, LoadMeter, PlacementDriver } from '@cordillera/cluster'
 import type { RangeFinder } from '@cordillera/range-operations'
 import { compareEpochs } from '@cordillera/ranges'
@@ -6,6 +6,9 @@ import { type Replicas, reportRange } from '@cordillera/replicas'
 import type { Router } from '@cordillera/router'
 import { type Calls, defineCall } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
+import type { Oracle } from '@cordillera/timestamps'
+import type { ReplicaCensus } from '../metrics/replica-census.js'
+import type { NodeVitals } from '../vitals/node-vitals.js'
 import * as v from 'valibot'
 import type { FoundedIdentity } from '../joining/founding.js'
 import { type NodeRangeReport, type NodeReport, nodeReportSchema } from './admin.js'
@@ -19,16 +22,23 @@ export interface NodeReportsDeps {
   readonly router: Router
   readonly calls: Calls
   readonly logger: Logger
-  readonly finder: Pick<RangeFinder, 'newest'>
+  readonly finder: Pick<RangeFinder, 'newest' | 'survey'>
   readonly load: LoadMeter
   readonly fsyncs: LatencyWindow
   readonly version: string
   readonly members: ClusterMembers
-  readonly driver: Pick<PlacementDriver, 'decommissioned'>
+  readonly driver: Pick<PlacementDriver, 'decommissioned' | 'health'>
+  readonly oracle: Pick<Oracle, 'oldestSnapshot'>
+  readonly census: ReplicaCensus
+  readonly vitals: NodeVitals
+  readonly clock: Clock
   membership(): string
 }
 
-const REPORT = defineCall({ name: 'report', request: v.null(), reply: nodeReportSchema })
+/** `usage` includes the sizes of ranges. `health` includes the verdict of placement. */
+type Purpose = 'usage' | 'health'
+
+const REPORT = defineCall({ name: 'report', request: v.picklist(['usage', 'health']), reply: nodeReportSchema })
 
 const CONCURRENT_LOOKUPS_MAX = 32
 
@@ -38,25 +48,25 @@ export class NodeReports {
 
   constructor(deps: NodeReportsDeps) {
     this.#deps = deps
-    deps.calls.handle(REPORT, () => this.#own())
+    deps.calls.handle(REPORT, (purpose) => this.#own(purpose))
   }
 
-  async #own(): Promise<NodeReport> {
-    const { identity, replicas, state, load, fsyncs, membership, driver } = this.#deps
+  async #own(purpose: Purpose): Promise<NodeReport> {
+    const { identity, replicas, state, load, fsyncs, membership, driver, oracle, census, vitals } = this.#deps
     const { readsPerSec, writesPerSec } = load.total
     let bytes = 0
     const ranges: NodeRangeReport[] = []
     for (const replica of [...replicas.replicas()]) {
-      const rangeBytes = await state.approximateBytes(replica.descriptor)
+      const rangeBytes = purpose === 'usage' ? await state.approximateBytes(replica.descriptor) : 0
       if (replica.isClosed) continue
       bytes += rangeBytes
       const report = reportRange(replica)
-      ranges.push({ ...report, ...load.of(report.rangeId), bytes: rangeBytes })
+      ranges.push({ ...report, ...load.of(report.rangeId), bytes: rangeBytes, leaderlessMs: census.leaderlessMs(replica) })
     }
     return {
       nodeId: identity.nodeId,
       membership: membership(),
-      decommissioned: driver.decommissioned(),
+      decommissioned: [...new Set([...driver.decommissioned(), ...vitals.decommissioned])],
       store: replicas.stores.report,
       bytes,
       readsPerSec,
@@ -65,29 +75,53 @@ export class NodeReports {
       fsyncP99Ms: fsyncs.percentile(0.99),
       ranges,
       quarantined: [...replicas.registry.quarantined].flatMap(([rangeId, { state, reason }]) => {
-        return reason === 'given-up' ? [] : [[rangeId, state.replicaId] as const]
+        return reason === 'given-up' ? [] : [{ rangeId, replicaId: state.replicaId, reason }]
       }),
+      vitals: vitals.report(),
+      oldestSnapshot: oracle.oldestSnapshot() ?? null,
+      placement: (purpose === 'health' && driver.health()) || null,
     }
   }
 
   async view(): Promise<ClusterView> {
-    const { identity, calls, logger, router, version } = this.#deps
-    const { nodeId, clusterId } = identity
-    const registered = this.#deps.members.registered()
-    const reports = new Map<NodeId, NodeReport>([[nodeId, await this.#own()]])
-    const asked = registered.map(async (node) => {
-      if (node.nodeId === nodeId || !calls.canReach(node.nodeId)) return
+    const reports = new Map<NodeId, NodeReport>()
+    await this.#collect('usage', reports)
+    await this.#learnNewer(reports)
+    return this.#viewOf(reports)
+  }
+
+  /** Has no sizes, but waits for no disk, and also finds ranges that have no leader. */
+  async healthView(timeoutMs: number): Promise<ClusterView> {
+    const { clock, finder } = this.#deps
+    const reports = new Map<NodeId, NodeReport>()
+    const asked = Promise.all([this.#collect('health', reports), finder.survey([{ start: '', end: null }])])
+    await new Promise<unknown>((resolve, reject) => {
+      const timer = clock.after(timeoutMs, () => resolve(undefined))
+      void asked.then(resolve, reject).finally(() => timer.cancel())
+    })
+    return this.#viewOf(new Map(reports))
+  }
+
+  async #collect(purpose: Purpose, reports: Map<NodeId, NodeReport>): Promise<void> {
+    const { calls, logger, members } = this.#deps
+    reports.set(calls.self, await this.#own(purpose))
+    const asked = members.nodeIds().map(async (node) => {
+      if (node === calls.self || !calls.canReach(node)) return
       try {
-        reports.set(node.nodeId, await calls.ask(node.nodeId, REPORT, null))
+        reports.set(node, await calls.ask(node, REPORT, purpose))
       } catch (error) {
-        logger.debug('report-missing', { node: node.nodeId, error: String(error) })
+        logger.debug('report-missing', { node, error: String(error) })
       }
     })
     await Promise.all(asked)
-    await this.#learnNewer(reports)
-    const descriptors = [...router.descriptors()]
-    return { clusterId, version, registered, descriptors, reports, reportOf: indexReports(reports) }
   }
+
+  #viewOf(reports: ReadonlyMap<NodeId, NodeReport>): ClusterView {
+    const { identity, router, members, version } = this.#deps
+    const [registered, descriptors] = [members.registered(), [...router.descriptors()]]
+    return { clusterId: identity.clusterId, version, registered, descriptors, reports, reportOf: indexReports(reports) }
+  }
+
   /** Looks up each range whose leader reports a newer epoch than the router has cached. */
   async #learnNewer(reports: ReadonlyMap<NodeId, NodeReport>): Promise<void> {
     const { router, finder } = this.#deps

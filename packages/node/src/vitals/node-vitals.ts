@@ -1,18 +1,26 @@
 import { everyTick, type NodeId, type Timer } from '@cordillera/base'
 import type { Replicas } from '@cordillera/replicas'
 import type { PeerLinks } from '@cordillera/rpc'
+import type { RaftLog } from '@cordillera/storage'
+import type { LatencyWindow } from '../status/latency-window.js'
+import type { LastFailure, VitalsReport } from './vitals-report.js'
 import { ClockWatch, type ClockWatchDeps } from './clock-watch.js'
 import { LoopLateness } from './loop-lateness.js'
 import { SpaceTrend } from './space-trend.js'
 
 /** A range with this many elections in 15 minutes is unstable. */
-export const UNSTABLE_ELECTIONS = 4
+const UNSTABLE_ELECTIONS = 4
 /** The node's other timers fire at the same moments, so this one adds no wake-ups. */
 const TICK_MS = 100
+/** Half an election timeout. */
+const PAUSE_MS = 500
 
 export interface NodeVitalsDeps extends ClockWatchDeps {
   readonly links: Pick<PeerLinks, 'isUp' | 'isRelayed'>
   readonly replicas: Pick<Replicas, 'elections' | 'stores'>
+  readonly log: Pick<RaftLog, 'stats'>
+  readonly fsyncs: LatencyWindow
+  readonly lastFailure: LastFailure | undefined
 }
 
 /** A node's measurements of its own health, for metrics and `doctor`. They need no quorum. */
@@ -23,21 +31,40 @@ export class NodeVitals {
   readonly #clocks: ClockWatch
   readonly #lateness = new LoopLateness()
   readonly #space = new SpaceTrend()
+  readonly #startedAtMs: number
+  readonly #lostAtMs = new Map<NodeId, number>()
+  #unlinkedSinceMs = new Map<NodeId, number>()
+  #pause: { readonly forMs: number; readonly atMs: number } | undefined
+  #diskUnhealthySinceMs: number | undefined
+  #diskSlowAtMs: number | undefined
 
   constructor(deps: NodeVitalsDeps) {
     this.#deps = deps
     this.#clocks = new ClockWatch(deps)
+    this.#startedAtMs = deps.clock.now()
   }
 
   start(): Timer {
-    return everyTick(this.#deps.clock, TICK_MS, (lateMs) => this.#lateness.add(lateMs))
+    const { clock } = this.#deps
+    return everyTick(clock, TICK_MS, (lateMs) => {
+      this.#lateness.add(lateMs)
+      if (lateMs >= PAUSE_MS) this.#pause = { forMs: lateMs, atMs: clock.now() }
+    })
   }
 
   onSecond(): void {
-    const { clock, replicas } = this.#deps
+    const { stores } = this.#deps.replicas
+    const nowMs = this.#deps.clock.now()
     this.#clocks.onSecond()
     this.#lateness.onSecond()
-    this.#space.add(clock.now(), replicas.stores.freeBytes)
+    this.#space.add(nowMs, stores.freeBytes)
+    this.#unlinkedSinceMs = new Map(this.#unlinked().map((node) => [node, this.#unlinkedSinceMs.get(node) ?? nowMs]))
+    this.#diskUnhealthySinceMs = stores.isUnhealthy ? (this.#diskUnhealthySinceMs ?? nowMs) : undefined
+    if (stores.report.condition !== 'healthy') this.#diskSlowAtMs = nowMs
+  }
+
+  onLinkDown(node: NodeId): void {
+    this.#lostAtMs.set(node, this.#deps.clock.now())
   }
 
   /** The number of members that this node cannot reach, or only through another node. */
@@ -57,8 +84,40 @@ export class NodeVitals {
 
   /** Counts followers too, because a leader that keeps crashing remembers no elections. */
   get rangesUnstable(): number {
-    return [...this.#deps.replicas.elections.recent().values()].filter(({ length }) => length >= UNSTABLE_ELECTIONS)
-      .length
+    return this.#unstable().length
+  }
+
+  report(): VitalsReport {
+    const { clock, links, nodes, replicas, log, fsyncs, lastFailure } = this.#deps
+    const { stores, elections } = replicas
+    const nowMs = clock.now()
+    const ageOf = (atMs: number | undefined): number | null => (atMs === undefined ? null : nowMs - atMs)
+    const jump = this.#clocks.lastJump
+    return {
+      uptimeMs: nowMs - this.#startedAtMs,
+      lastFailure: lastFailure ?? null,
+      hears: nodes().filter((node) => links.isUp(node)),
+      unlinked: this.#unlinked().map((nodeId) => ({ nodeId, forMs: ageOf(this.#unlinkedSinceMs.get(nodeId)) ?? 0 })),
+      linkLosses: Array.from(this.#lostAtMs, ([nodeId, atMs]) => ({ nodeId, agoMs: nowMs - atMs })),
+      clockOffsetMs: this.clockOffsetMs,
+      clockJump: jump ? { byMs: jump.byMs, agoMs: nowMs - jump.atMs } : null,
+      loopLateMs: this.loopLateMs,
+      pause: this.#pause ? { forMs: this.#pause.forMs, agoMs: nowMs - this.#pause.atMs } : null,
+      disk: {
+        freeBytes: Number.isFinite(stores.freeBytes) ? Math.max(0, stores.freeBytes) : null,
+        neededBytes: stores.shortBytes,
+        fillBytesPerSec: this.#space.bytesPerSec,
+        syncMs: Math.max(fsyncs.last, log.stats.writingForMs),
+        unhealthyForMs: ageOf(this.#diskUnhealthySinceMs),
+        slowAgoMs: ageOf(this.#diskSlowAtMs),
+      },
+      unstable: this.#unstable().map(([rangeId, times]) => ({ rangeId, elections: times.length, firstAgoMs: nowMs - times[0]! })),
+      leadershipsWon: elections.won.map(({ rangeId, kind, atMs }) => ({ rangeId, kind, agoMs: nowMs - atMs })),
+    }
+  }
+
+  #unstable() {
+    return [...this.#deps.replicas.elections.recent()].filter(([, times]) => times.length >= UNSTABLE_ELECTIONS)
   }
 
   #unlinked(): NodeId[] {

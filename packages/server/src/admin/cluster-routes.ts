@@ -40,7 +40,7 @@ export function clusterRoutes(gate: Gate): ApiRoute[] {
       path: '/v1/admin/ranges',
       operationId: 'listRanges',
       tag: 'ranges',
-      summary: 'List ranges in key order',
+      summary: 'List ranges by key or by load',
       query: RangesQuery,
       answers: { 200: { description: 'A page. The last one has no `cursor`.', schema: RangesSchema } },
       refusals: ['NOT_FOUND', 'BAD_ENCODING', 'KEY_TOO_LARGE'],

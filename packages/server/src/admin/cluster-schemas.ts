@@ -1,3 +1,5 @@
+import type { Finding } from '@cordillera/base'
+import { FindingsSchema } from './doctor-schemas.js'
 import { type Static, Type } from 'typebox'
 import { Count, CursorSchema, EncodingSchema, LimitSchema, SpreadSchema, StrictObject } from '../routing/schemas.js'
 
@@ -6,10 +8,11 @@ export const ClusterSchema = Type.Object({
   version: Type.String(),
   nodeCount: Count,
   rangeCount: Count,
-  healthy: Type.Boolean(),
+  healthy: Type.Boolean({ description: 'false if there is a warning or a critical finding.' }),
   health: Type.String({ description: 'The health in one sentence.' }),
+  findings: FindingsSchema,
 })
-export type ClusterInfo = Readonly<Static<typeof ClusterSchema>>
+export type ClusterInfo = Readonly<Omit<Static<typeof ClusterSchema>, 'findings'> & { findings: readonly Finding[] }>
 
 const NODE_STATES = ['live', 'dead', 'draining', 'decommissioning', 'decommissioned'] as const
 
@@ -74,6 +77,7 @@ export const RangesQuery = StrictObject({
     Type.String({ description: 'Only ranges of this keyspace. With `key`: the keyspace of the key.' }),
   ),
   spread: Type.Optional(SpreadSchema),
+  sort: Type.Optional(Type.Enum(['key', 'load'], { description: '`load` lists the busiest first, in a single page; by default `key`.' })),
   limit: Type.Optional(LimitSchema),
   cursor: Type.Optional(CursorSchema),
 })

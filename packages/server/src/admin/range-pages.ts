@@ -32,6 +32,12 @@ export function rangeFilterOf(query: RangesQuery): ServedRangeFilter {
 
 export function rangesPage(all: readonly RangeInfo[], query: RangesQuery): RangesPage {
   const limit = query.limit ?? DEFAULT_PAGE_ENTRIES
+  if (query.sort === 'load') {
+    if (query.cursor !== undefined) throw badRequest('sort=load has only one page; raise limit instead of using cursor')
+    const loadOf = (range: RangeInfo): number => range.readsPerSec + range.writesPerSec
+    const busiest = [...all].sort((a, b) => loadOf(b) - loadOf(a))
+    return { ranges: busiest.slice(0, limit).map(viewRange) }
+  }
   const from = query.cursor === undefined ? 0 : resumeAt(all, query.cursor)
   const page = all.slice(from, from + limit)
   const last = page.at(-1)

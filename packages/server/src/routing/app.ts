@@ -2,6 +2,7 @@ import type { Server } from 'node:http'
 import type { CordilleraError, Logger } from '@cordillera/base'
 import fastify, { type FastifyError, type FastifyInstance, type FastifyReply } from 'fastify'
 import { clusterRoutes } from '../admin/cluster-routes.js'
+import { doctorRoute } from '../admin/doctor-route.js'
 import { healthRoutes } from '../admin/health-routes.js'
 import { operatorRoutes } from '../admin/operator-routes.js'
 import { settingsRoutes } from '../admin/settings-routes.js'
@@ -55,6 +56,7 @@ export function addApiRoutes(app: FastifyInstance, deps: ServerDeps, metrics: Se
   const routes = [
     scanRoute(deps),
     batchRoute(deps),
+    doctorRoute(deps),
     ...clusterRoutes(deps.gate),
     ...operatorRoutes(deps),
     ...settingsRoutes(deps.gate),

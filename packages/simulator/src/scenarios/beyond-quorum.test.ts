@@ -71,13 +71,14 @@ test.each([1, 2, 3, 4, 5])(
         outcomes.add(read === `${key} 9` ? 'right' : read)
         outcomes.add(await attempt(simulated, third, key, `${key} 9`))
       }
-      const { health } = await simulated.settle(third.node!.cluster(), 10_000)
+      const { health, findings } = await simulated.settle(third.node!.cluster(), 10_000)
       if (ruined.length === 1) {
         expect(outcomes).toEqual(new Set(['right', 'written']))
         expect(health).toBe('3 nodes live, every range has a leader')
       } else {
         for (const outcome of outcomes) expect(outcome).toMatch(/^(?:OUTCOME_UNKNOWN|UNAVAILABLE)$/)
-        expect(health).toContain(`${RANGES + 1} ranges stopped, most replicas damaged`)
+        const stopped = findings.filter(({ cause }) => cause.includes('the replica is damaged on nodes'))
+        expect(stopped.flatMap(({ ranges }) => ranges)).toHaveLength(RANGES + 1)
       }
     }
     expect([...simulated.checker.violations, ...simulated.failures]).toEqual([])

@@ -1,0 +1,88 @@
+import type { NodeId, RangeId } from './ids.js'
+import { isoTime } from './time-format.js'
+
+/**
+ * Everything that `doctor` can find. Within one severity, findings are listed in this order. Each
+ * code needs a section in `cordillera/deploy/runbook.md`.
+ */
+export const FINDING_CODES = [
+  'STORE_STOPPED',
+  'NOT_JOINED',
+  'LINK_DOWN',
+  'SYSTEM_RANGE_DOWN',
+  'RANGE_NO_MAJORITY',
+  'RANGE_NO_LEADER',
+  'NODE_DOWN',
+  'DISK_FULL',
+  'DISK_STALLED',
+  'DISK_SLOW',
+  'NODE_OVERLOADED',
+  'LEADERS_UNSTABLE',
+  'REPLICA_QUARANTINED',
+  'UNDER_REPLICATED',
+  'DISK_FILLING',
+  'CLOCK_OFF',
+  'SNAPSHOT_HELD',
+  'PLACEMENT_OFF',
+] as const
+
+/** `critical`: requests fail. `warning`: they may fail soon. `info` leaves a cluster healthy. */
+export const SEVERITIES = ['critical', 'warning', 'info'] as const
+
+export interface Finding {
+  readonly code: (typeof FINDING_CODES)[number]
+  readonly severity: (typeof SEVERITIES)[number]
+  readonly title: string
+  /** Names only what was measured. */
+  readonly cause: string
+  /** What to do or type. A destructive command comes with its condition. */
+  readonly next: string
+  readonly nodes: readonly NodeId[]
+  readonly ranges: readonly RangeId[]
+  /** ISO 8601, or null if it is unknown. */
+  readonly since: string | null
+}
+
+/** One node's view of what is wrong. */
+export interface Diagnosis {
+  readonly checkedAt: string
+  /** Null if the node is not running as a member of a cluster. */
+  readonly checkedBy: { readonly clusterId: string; readonly nodeId: NodeId } | null
+  /** The members that did not report. */
+  readonly silent: readonly NodeId[]
+  /** The HTTP address of each silent member, in the same order. Empty for one without HTTP. */
+  readonly silentAddresses: readonly string[]
+  /** Worst first. */
+  readonly findings: readonly Finding[]
+  /** Newest first. These explain "not leader" errors and redirects, and are harmless alone. */
+  readonly leaderChanges: readonly LeaderChange[]
+}
+
+export interface LeaderChange {
+  readonly at: string
+  readonly rangeId: RangeId
+  readonly leader: NodeId
+  readonly kind: 'election' | 'transfer'
+}
+
+export function finding(fields: Omit<Finding, 'nodes' | 'ranges' | 'since'> & Partial<Finding>): Finding {
+  return { ...fields, nodes: fields.nodes ?? [], ranges: fields.ranges ?? [], since: fields.since ?? null }
+}
+
+export function worstFirst(findings: readonly Finding[]): Finding[] {
+  const rank = ({ severity, code }: Finding): number =>
+    SEVERITIES.indexOf(severity) * FINDING_CODES.length + FINDING_CODES.indexOf(code)
+  return [...findings].sort((a, b) => rank(a) - rank(b))
+}
+
+/** One line about all warnings and critical findings. Undefined if the cluster is healthy. */
+export function problemSummary(findings: readonly Finding[]): string | undefined {
+  const titles = findings.filter(({ severity }) => severity !== 'info').map(({ title }) => title)
+  return titles.length === 0 ? undefined : titles.join('; ')
+}
+
+/** The diagnosis of a node that has no cluster to ask. */
+export function localDiagnosis(wallMs: number, findings: readonly Finding[]): Diagnosis {
+  const checkedAt = isoTime(wallMs)
+  return { checkedAt, checkedBy: null, silent: [], silentAddresses: [], findings: worstFirst(findings), leaderChanges: [] }
+}

@@ -1,0 +1,20 @@
+const LISTED_MAX = 6
+
+/** "node 2", "nodes 2 and 3", or "ranges 1, 2, 3, 4, 5, 6 and 11 more". */
+export function listIds(noun: string, ids: readonly number[]): string {
+  if (ids.length === 1) return `${noun} ${ids[0]}`
+  const words = [...ids].sort((a, b) => a - b).slice(0, LISTED_MAX).map(String)
+  if (ids.length > LISTED_MAX) words.push(`${ids.length - LISTED_MAX} more`)
+  return `${noun}s ${words.slice(0, -1).join(', ')} and ${words.at(-1)}`
+}
+
+/** Rounds to one unit: "840 ms", "12 s", "5 min" or "3 h". */
+export function roughDuration(ms: number): string {
+  if (ms < 2_000) return `${Math.round(ms)} ms`
+  if (ms < 120_000) return `${Math.round(ms / 1_000)} s`
+  return ms < 7_200_000 ? `${Math.round(ms / 60_000)} min` : `${Math.round(ms / 3_600_000)} h`
+}
+
+export function mebibytes(bytes: number): string {
+  return `${Math.round((bytes / 2 ** 20) * 10) / 10} MiB`
+}

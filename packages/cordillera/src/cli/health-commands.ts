@@ -1,0 +1,48 @@
+import { fileURLToPath } from 'node:url'
+import { CordilleraError, type Finding, hasCode, problemSummary } from '@cordillera/base'
+import type { ClusterInfo } from '@cordillera/server'
+import { ANSWER_MS, examineCluster } from '../doctor/examine-cluster.js'
+import { formatDiagnosis, formatFindings } from '../doctor/format-diagnosis.js'
+import { type CommandContext, ExitStatus } from './command-context.js'
+import { formatFields } from './table.js'
+
+export async function runDoctor({ client, output, io, flags }: CommandContext): Promise<void> {
+  const diagnosis =
+    typeof flags.data === 'string'
+      ? await (await import('../doctor/examine-directory.js')).examineDirectory(flags.data, client)
+      : await examineCluster(client).catch(suggestAnotherWay)
+  io.out(output === 'json' ? `${JSON.stringify(diagnosis)}\n` : formatDiagnosis(diagnosis))
+  if (output === 'table' && diagnosis.findings.length > 0) {
+    io.out(`\nEach finding has a section in ${fileURLToPath(new URL('../../deploy/runbook.md', import.meta.url))}\n`)
+  }
+  exitBy(diagnosis.findings)
+}
+
+export async function showStatus({ client, output, io }: CommandContext): Promise<void> {
+  const request = { signal: AbortSignal.timeout(ANSWER_MS) }
+  let { value: info } = await client.json<ClusterInfo>('/v1/admin/cluster', request)
+  // A node cannot tell a partition from dead peers, but `doctor` can.
+  if (info.findings?.some(({ code }) => code === 'NODE_DOWN')) {
+    const { findings } = await examineCluster(client)
+    const health = problemSummary(findings)
+    if (health !== undefined) info = { ...info, health, findings }
+  }
+  const { clusterId: cluster, version, nodeCount: nodes, rangeCount: ranges, healthy, health, findings = [] } = info
+  if (output === 'json') io.out(`${JSON.stringify(info)}\n`)
+  else {
+    io.out(formatFields(['CLUSTER', ''], { cluster, version, nodes, ranges, healthy, health }))
+    if (findings.length > 0) io.out(`\n${formatFindings(findings)}`)
+  }
+  exitBy(findings)
+}
+
+function exitBy([worst]: readonly Finding[]): void {
+  if (worst?.severity === 'critical') throw new ExitStatus(3)
+  if (worst?.severity === 'warning') throw new ExitStatus(2)
+}
+
+function suggestAnotherWay(cause: Error): never {
+  if (!hasCode(cause, 'UNAVAILABLE')) throw cause
+  const remedy = 'ask another node with --endpoint, or run cordillera doctor --data DIR on its machine'
+  throw new CordilleraError('UNAVAILABLE', { detail: cause.message, details: { remedy }, cause })
+}

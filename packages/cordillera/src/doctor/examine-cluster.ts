@@ -1,0 +1,53 @@
+import { type Diagnosis, type Finding, finding, listIds, type NodeId, worstFirst } from '@cordillera/base'
+import type { ApiClient } from '../cli/api-client.js'
+
+/** A node answers within three seconds, and the command must end within five. */
+export const ANSWER_MS = 3_500
+const SILENT_ANSWER_MS = 900
+
+/** Asks one node, and then asks the nodes that it cannot hear over HTTP. */
+export async function examineCluster(client: ApiClient): Promise<Diagnosis> {
+  const first = await ask(client, ANSWER_MS)
+  const asked = first.silent.map(async (nodeId, i) => {
+    const address = first.silentAddresses[i]
+    const other = address ? await ask(client.at(address), SILENT_ANSWER_MS).catch(() => undefined) : undefined
+    // Another node may have taken over the address.
+    const isSame = other?.checkedBy?.nodeId === nodeId && other.checkedBy.clusterId === first.checkedBy!.clusterId
+    return isSame && other.silent.includes(idOf(first)) ? [other] : []
+  })
+  const cutOff = (await Promise.all(asked)).flat()
+  return cutOff.length === 0 ? first : asPartition([first, ...cutOff])
+}
+
+async function ask(client: ApiClient, timeoutMs: number): Promise<Diagnosis> {
+  return (await client.json<Diagnosis>('/v1/admin/doctor', { signal: AbortSignal.timeout(timeoutMs) })).value
+}
+
+function idOf({ checkedBy }: Diagnosis): NodeId {
+  return checkedBy!.nodeId
+}
+
+/** Takes the view of the largest side, and corrects what it says about nodes that are running. */
+function asPartition(views: readonly Diagnosis[]): Diagnosis {
+  const largest = views.reduce((a, b) => (b.silent.length < a.silent.length ? b : a))
+  const cutOff = largest.silent.filter((nodeId) => views.some(({ silent }) => !silent.includes(nodeId)))
+  const isAffected = ({ nodes }: Finding): boolean => nodes.some((nodeId) => cutOff.includes(nodeId))
+  const wrong = largest.findings.filter((one) => one.code === 'NODE_DOWN' && isAffected(one))
+  const kept = largest.findings
+    .filter((one) => !wrong.includes(one))
+    .map((one) => {
+      const lacksMajority = one.code === 'SYSTEM_RANGE_DOWN' || one.code === 'RANGE_NO_MAJORITY'
+      const next = 'repair the link. Do not recover any range: its other replicas are still running'
+      return lacksMajority && isAffected(one) ? { ...one, next } : one
+    })
+  const partition = finding({
+    code: 'LINK_DOWN',
+    severity: 'critical',
+    title: `${listIds('Node', cutOff)} ${cutOff.length === 1 ? 'is' : 'are'} running, but cut off from node ${idOf(largest)}`,
+    cause: 'Both sides answer over HTTP, but they do not hear each other on their peer ports.',
+    next: 'check the route and the firewall between the PEER addresses in cordillera node ls, and look for handshake-refused in the logs',
+    nodes: cutOff,
+    since: wrong[0]?.since ?? null,
+  })
+  return { ...largest, findings: worstFirst([partition, ...kept]) }
+}

@@ -1,0 +1,114 @@
+import { hostname } from 'node:os'
+import { CordilleraError, type Diagnosis, type ErrorCode, type Finding, finding, ignoreCoded, localDiagnosis, mebibytes } from '@cordillera/base'
+import { type LastFailure, readIdentity } from '@cordillera/node'
+import { defaultStoreLimits } from '@cordillera/replicas'
+import type { ApiClient } from '../cli/api-client.js'
+import { NodeDisk } from '../platform/node-disk.js'
+import { DataDirectory, tryReadOwner } from '../startup/data-directory.js'
+import { failureOf, type LastExit, LastExitFile } from '../startup/last-exit.js'
+import { examineCluster } from './examine-cluster.js'
+
+const ACCEPT_DAMAGE = 'restore a backup. Only if there is none and you accept the loss: start once with --accept-damage'
+const REPLACE = 'if the other nodes are healthy, move this directory aside and start an empty node with --join'
+const REMEDIES: Partial<Record<ErrorCode, string>> = {
+  DISK_FAILED: 'check the disk (dmesg, df -h), then start the node again',
+  LOG_DAMAGED: ACCEPT_DAMAGE,
+  STATE_DAMAGED: ACCEPT_DAMAGE,
+  CONFIG_INVALID: 'correct the flags, then start the node again',
+}
+
+/**
+ * Says why the node of a data directory is not running, or asks it if it is. This writes nothing
+ * and takes no lock, so it cannot get in the way of a restart.
+ */
+export async function examineDirectory(path: string, client: ApiClient): Promise<Diagnosis> {
+  if (!(await DataDirectory.exists(path))) {
+    const detail = `${path} is not a data directory, or this user cannot read it`
+    throw new CordilleraError('DIRECTORY_INVALID', { detail })
+  }
+  const disk = await NodeDisk.open(path)
+  const findings: Finding[] = []
+  const identity = await readIdentity(disk).catch((error) => {
+    ignoreCoded(error)
+    const title = 'The node cannot start'
+    findings.push(finding({ code: 'STORE_STOPPED', severity: 'critical', title, cause: error.message, next: REPLACE }))
+  })
+  const owner = await tryReadOwner(path)
+  if (owner === undefined || owner.host !== hostname() || !isRunning(owner.pid)) {
+    const exit = await new LastExitFile(path).read()
+    const failure = failureOf(exit)
+    findings.push(failure === undefined ? notRunning(exit, owner?.host) : failed(failure))
+    if (identity && identity.phase !== 'founded') findings.push(NEVER_JOINED)
+  } else if (owner.http !== '') {
+    const diagnosis = await examineCluster(client.at(owner.http)).catch(ignoreCoded)
+    if (diagnosis !== undefined) return diagnosis
+    findings.push(unresponsive(owner.pid, owner.http))
+  }
+  const freeBytes = await disk.freeBytes()
+  if (freeBytes < defaultStoreLimits.diskReserveBytes) findings.push(diskFull(path, freeBytes))
+  const nodes = identity && 'nodeId' in identity ? [identity.nodeId] : []
+  return localDiagnosis(Date.now(), findings.map((one) => ({ ...one, nodes })))
+}
+
+function isRunning(pid: number): boolean {
+  try {
+    // In a new container, this command may have the id that the node had.
+    return pid !== process.pid && process.kill(pid, 0)
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code === 'EPERM'
+  }
+}
+
+function failed({ at, code, detail }: LastFailure): Finding {
+  return finding({
+    code: 'STORE_STOPPED',
+    severity: 'critical',
+    title: 'The node stopped after a fault',
+    cause: `${code}: ${detail}`,
+    next: REMEDIES[code as ErrorCode] ?? 'remove the cause, then start the node again; its log has the details',
+    since: at,
+  })
+}
+
+/** `host` comes from the owner file, which a clean stop removes. */
+function notRunning({ at, startedAt }: LastExit, host: string | undefined): Finding {
+  const common = { code: 'NODE_DOWN', title: 'The node is not running on this machine' } as const
+  if (host === undefined || (at !== undefined && startedAt === undefined)) {
+    const cause = 'It was stopped on request.'
+    return finding({ ...common, severity: 'info', cause, next: 'start it with the same flags', since: at ?? null })
+  }
+  return finding({
+    ...common,
+    severity: 'warning',
+    cause: `It recorded no exit on ${host}. This happens after kill -9, a lack of memory, a power loss or a failed disk.`,
+    next: 'look at the end of its log and at dmesg, then start it with the same flags',
+  })
+}
+
+function unresponsive(pid: number, http: string): Finding {
+  return finding({
+    code: 'NODE_DOWN',
+    severity: 'warning',
+    title: 'The node does not answer',
+    cause: `Process ${pid} exists, but there is no answer at ${http}.`,
+    next: `see whether it is frozen or waits for its disk: ps -o stat,cmd -p ${pid}`,
+  })
+}
+
+function diskFull(path: string, freeBytes: number): Finding {
+  return finding({
+    code: 'DISK_FULL',
+    severity: 'critical',
+    title: 'The disk is nearly full',
+    cause: `${mebibytes(freeBytes)} is free, which is less than the default of --disk-reserve-mib.`,
+    next: `free space on the disk of ${path}, or enlarge it. Never delete files in log/ or state/`,
+  })
+}
+
+const NEVER_JOINED = finding({
+  code: 'NOT_JOINED',
+  severity: 'warning',
+  title: 'The node has never joined a cluster',
+  cause: 'It was still waiting for other nodes when it stopped.',
+  next: 'start it and run this command again, to see what each address answers',
+})

@@ -1,0 +1,22 @@
+import { type Clock, type NodeId, sleep } from '@cordillera/base'
+import type { NodeReports } from '../status/node-reports.js'
+import { Facts } from './facts.js'
+
+/** Leaves the command enough of its five seconds to ask silent nodes over HTTP. */
+const COLLECT_MS = 3_000
+const ROUND_MS_MIN = 700
+const PAUSE_MS = 200
+
+/**
+ * Needs no quorum and no disk. If a node is silent but another one hears it, it has probably just
+ * started or just died, so this asks again while there is time.
+ */
+export async function collectFacts(reports: NodeReports, clock: Clock, self: NodeId): Promise<Facts> {
+  const deadlineMs = clock.now() + COLLECT_MS
+  for (;;) {
+    const facts = new Facts(await reports.healthView(deadlineMs - clock.now()), self, clock.wallMs())
+    const isClear = facts.silent.every((nodeId) => facts.isDown(nodeId))
+    if (isClear || deadlineMs - clock.now() < PAUSE_MS + ROUND_MS_MIN) return facts
+    await sleep(clock, PAUSE_MS)
+  }
+}

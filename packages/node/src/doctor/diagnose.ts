@@ -1,0 +1,53 @@
+import { type Diagnosis, type Finding, type LeaderChange, type NodeId, worstFirst } from '@cordillera/base'
+import { ELECTIONS_WINDOW_MS } from '@cordillera/replicas'
+import { checkDiskSpace, checkDiskSpeed, checkLastExits } from './disk-checks.js'
+import type { Facts } from './facts.js'
+import { checkMajorities } from './majority-check.js'
+import { checkClocks, checkLinks, checkLoad, checkSilentNodes, checkSnapshots } from './node-checks.js'
+import { checkPlacement, checkQuarantines, checkReplication } from './replica-checks.js'
+import { checkStability } from './stability-check.js'
+
+/** A new finding needs a check here, a code in `FINDING_CODES`, and a section in the runbook. */
+const CHECKS: readonly ((facts: Facts) => Iterable<Finding>)[] = [
+  checkMajorities,
+  checkStability,
+  checkReplication,
+  checkQuarantines,
+  checkPlacement,
+  checkSilentNodes,
+  checkLinks,
+  checkLoad,
+  checkClocks,
+  checkSnapshots,
+  checkDiskSpace,
+  checkDiskSpeed,
+  checkLastExits,
+]
+
+const LEADER_CHANGES_MAX = 10
+
+export function diagnose(facts: Facts): Diagnosis {
+  return {
+    checkedAt: facts.timeAgo(0),
+    checkedBy: { clusterId: facts.view.clusterId, nodeId: facts.self },
+    silent: facts.silent,
+    silentAddresses: facts.silent.map((nodeId) => httpAddressOf(facts, nodeId)),
+    findings: worstFirst(CHECKS.flatMap((check) => [...check(facts)])),
+    leaderChanges: leaderChanges(facts),
+  }
+}
+
+function leaderChanges(facts: Facts): LeaderChange[] {
+  return facts.reports
+    .flatMap(({ nodeId, vitals }) => vitals.leadershipsWon.map((won) => ({ leader: nodeId, ...won })))
+    .filter(({ agoMs }) => agoMs < ELECTIONS_WINDOW_MS)
+    .sort((a, b) => a.agoMs - b.agoMs)
+    .slice(0, LEADER_CHANGES_MAX)
+    .map(({ agoMs, ...change }) => ({ at: facts.timeAgo(agoMs), ...change }))
+}
+
+/** A node that listens on all interfaces is reached at the host that it advertises to peers. */
+function httpAddressOf({ view }: Facts, nodeId: NodeId): string {
+  const { httpAddress, peerAddress } = view.registered.find((node) => node.nodeId === nodeId)!
+  return httpAddress.replace(/^(?:0\.0\.0\.0|\[::\])(?=:)/, () => peerAddress.replace(/:\d+$/, ''))
+}

@@ -1,0 +1,87 @@
+import { type Finding, finding, mebibytes, type NodeId, roughDuration } from '@cordillera/base'
+import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import type { VitalsReport } from '../vitals/vitals-report.js'
+import type { Facts } from './facts.js'
+import { isMajority } from './majority-check.js'
+
+const FILLING_MS = 4 * 3_600_000
+/** After a restart, the failure before it is a warning at first, and then a note. */
+const FAILURE_WARNS_MS = 15 * 60_000
+const FAILURE_SHOWN_MS = 24 * 3_600_000
+
+export function* checkDiskSpace(facts: Facts): Iterable<Finding> {
+  for (const { nodeId, store, vitals } of facts.reports) {
+    const { freeBytes, neededBytes, fillBytesPerSec } = vitals.disk
+    if (freeBytes === null) continue
+    const nodes = [nodeId]
+    const next = `free space on the disk of ${facts.nameOf(nodeId)} or enlarge it; or delete keys, or add a node`
+    const leftMs = (Math.max(0, freeBytes - neededBytes) / fillBytesPerSec) * 1_000
+    if (store.space !== 'ample') {
+      const ranges = rangesWithoutRoom(facts, nodeId)
+      const effect = ranges.length > 0 ? 'Puts fail with DISK_FULL.' : 'The other nodes still accept puts.'
+      yield finding({
+        code: 'DISK_FULL',
+        severity: ranges.length > 0 || store.space === 'out' ? 'critical' : 'warning',
+        title: `The disk of node ${nodeId} is ${store.space === 'out' ? 'full' : 'nearly full'}`,
+        cause: `${mebibytes(freeBytes)} is free, and the node needs well over ${mebibytes(neededBytes)}. ${effect}`,
+        next,
+        nodes,
+        ranges,
+        since: unhealthySince(facts, vitals),
+      })
+    } else if (leftMs < FILLING_MS) {
+      const title = `The disk of node ${nodeId} will be full in about ${roughDuration(leftMs)}`
+      const cause = `${mebibytes(freeBytes)} is free, and that shrinks by ${mebibytes(fillBytesPerSec * 60)} a minute.`
+      yield finding({ code: 'DISK_FILLING', severity: 'warning', title, cause, next, nodes })
+    }
+  }
+}
+
+/** The node's ranges that refuse puts. The system range never does. */
+function rangesWithoutRoom(facts: Facts, nodeId: NodeId): number[] {
+  const { descriptors, reports } = facts.view
+  const hasRoom = (id: NodeId): boolean => !facts.isDown(id) && (reports.get(id)?.store.space ?? 'ample') === 'ample'
+  return descriptors
+    .filter(({ rangeId, replicas }) => rangeId !== SYSTEM_RANGE_ID && replicas.some((place) => place.nodeId === nodeId))
+    .filter((descriptor) => !isMajority(descriptor, (place) => hasRoom(place.nodeId)))
+    .map(({ rangeId }) => rangeId)
+}
+
+export function* checkDiskSpeed(facts: Facts): Iterable<Finding> {
+  for (const { nodeId, store, vitals, fsyncP99Ms } of facts.reports) {
+    if (store.condition === 'healthy') continue
+    const isSlow = store.condition === 'slow'
+    const { syncMs } = vitals.disk
+    yield finding({
+      code: isSlow ? 'DISK_SLOW' : 'DISK_STALLED',
+      severity: isSlow ? 'warning' : 'critical',
+      title: `The disk of node ${nodeId} ${isSlow ? 'is slow' : 'has stalled'}`,
+      cause: isSlow
+        ? `Syncs of its log took up to ${roughDuration(Math.max(syncMs, fsyncP99Ms))}, so its leaders step down where others can take over.`
+        : `A sync of its log has not returned for ${roughDuration(syncMs)}. Its leaders step down, and it stops if this lasts.`,
+      next: `cordillera node drain ${nodeId}, then check the disk: iostat -x 1`,
+      nodes: [nodeId],
+      since: unhealthySince(facts, vitals),
+    })
+  }
+}
+
+function unhealthySince(facts: Facts, { disk }: VitalsReport): string {
+  return facts.timeAgo(disk.unhealthyForMs ?? 0)
+}
+
+export function* checkLastExits(facts: Facts): Iterable<Finding> {
+  for (const { nodeId, vitals } of facts.reports) {
+    const { lastFailure, uptimeMs } = vitals
+    if (lastFailure === null || uptimeMs >= FAILURE_SHOWN_MS) continue
+    yield finding({
+      code: 'STORE_STOPPED',
+      severity: uptimeMs < FAILURE_WARNS_MS ? 'warning' : 'info',
+      title: `Node ${nodeId} stopped after a fault, and is running again`,
+      cause: `${lastFailure.code}: ${lastFailure.detail}`,
+      next: `check the disk and the log of ${facts.nameOf(nodeId)}; if it stops again, replace the node`,
+      nodes: [nodeId],
+      since: lastFailure.at,
+    })
+  }
+}

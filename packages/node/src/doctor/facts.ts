@@ -1,0 +1,51 @@
+import { isoTime, type NodeId } from '@cordillera/base'
+import type { NodeReport } from '../status/admin.js'
+import { type ClusterView, nodesIn } from '../status/cluster-view.js'
+
+/** The input of every check. */
+export class Facts {
+  readonly view: ClusterView
+  /** The node that collected the reports. */
+  readonly self: NodeId
+  /** Sorted by node id. */
+  readonly reports: readonly NodeReport[]
+  /** The members without a report. */
+  readonly silent: readonly NodeId[]
+  /** Undefined without a placement driver. */
+  readonly placement: NonNullable<NodeReport['placement']> | undefined
+  readonly wallMs: number
+  readonly #running: ReadonlySet<NodeId>
+
+  constructor(view: ClusterView, self: NodeId, wallMs: number) {
+    this.view = view
+    this.self = self
+    this.wallMs = wallMs
+    this.reports = [...view.reports.values()].sort((a, b) => a.nodeId - b.nodeId)
+    this.silent = nodesIn(view, 'dead')
+    this.placement = this.reports.flatMap(({ placement }) => placement ?? [])[0]
+    this.#running = new Set(this.reports.flatMap(({ nodeId, vitals }) => [nodeId, ...vitals.hears]))
+  }
+
+  /** True if the node did not report, and no node that did can hear it. */
+  isDown(nodeId: NodeId): boolean {
+    return !this.#running.has(nodeId)
+  }
+
+  /** The time since any node last heard it. A lower bound if they have all restarted since. */
+  downForMs(nodeId: NodeId): number {
+    const all = this.reports.map(({ vitals }) => vitals)
+    const losses = all.flatMap(({ linkLosses }) => linkLosses.filter((link) => link.nodeId === nodeId))
+    if (losses.length > 0) return Math.min(...losses.map(({ agoMs }) => agoMs))
+    return Math.max(...all.map(({ unlinked }) => unlinked.find((link) => link.nodeId === nodeId)?.forMs ?? 0))
+  }
+
+  /** For example, "node 2 (10.0.0.2:7100)". */
+  nameOf(nodeId: NodeId): string {
+    const address = this.view.registered.find((node) => node.nodeId === nodeId)?.peerAddress
+    return address ? `node ${nodeId} (${address})` : `node ${nodeId}`
+  }
+
+  timeAgo(ms: number): string {
+    return isoTime(this.wallMs - ms)
+  }
+}

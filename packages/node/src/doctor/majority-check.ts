@@ -1,0 +1,102 @@
+import { type Finding, finding, listIds, type NodeId, type RangeId, roughDuration } from '@cordillera/base'
+import { type Descriptor, type ReplicaPlace, SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { isQuorumOf } from '@cordillera/replicas'
+import type { Facts } from './facts.js'
+
+/** Several election timeouts. A range that has just started or split needs far less. */
+const LEADERLESS_MS = 5_000
+
+/** The nodes whose voters cannot take part in a range, by reason. */
+type Faults = Record<'down' | 'damaged' | 'stalled', NodeId[]>
+
+/** Ranges that are stopped by the same faults share a finding. */
+export function* checkMajorities(facts: Facts): Iterable<Finding> {
+  const stopped = new Map<string, { faults: Faults; ranges: RangeId[] }>()
+  const leaderless: Descriptor[] = []
+  for (const descriptor of facts.view.descriptors) {
+    if (hasMajority(facts, descriptor)) {
+      if (leaderlessMs(facts, descriptor) >= LEADERLESS_MS) leaderless.push(descriptor)
+      continue
+    }
+    const faults = faultsOf(facts, descriptor)
+    const key = JSON.stringify([descriptor.rangeId === SYSTEM_RANGE_ID, faults])
+    if (!stopped.has(key)) stopped.set(key, { faults, ranges: [] })
+    stopped.get(key)!.ranges.push(descriptor.rangeId)
+  }
+  for (const { faults, ranges } of stopped.values()) yield noMajority(facts, faults, ranges)
+  if (leaderless.length > 0) yield noLeader(facts, leaderless)
+}
+
+export function hasMajority(facts: Facts, descriptor: Descriptor): boolean {
+  return isMajority(descriptor, (place) => faultOf(facts, place) === undefined)
+}
+
+export function isMajority(descriptor: Descriptor, counts: (place: ReplicaPlace) => boolean): boolean {
+  return isQuorumOf(descriptor, (id) => descriptor.replicas.some((place) => place.replicaId === id && counts(place)))
+}
+
+function faultOf(facts: Facts, { nodeId, replicaId }: ReplicaPlace): keyof Faults | undefined {
+  if (facts.isDown(nodeId)) return 'down'
+  const report = facts.view.reports.get(nodeId)
+  if (report?.quarantined.some((replica) => replica.replicaId === replicaId)) return 'damaged'
+  return report?.store.condition === 'stalled' ? 'stalled' : undefined
+}
+
+function faultsOf(facts: Facts, { replicas }: Descriptor): Faults {
+  const faults: Faults = { down: [], damaged: [], stalled: [] }
+  for (const place of [...replicas].sort((a, b) => a.nodeId - b.nodeId)) {
+    const fault = place.type === 'learner' ? undefined : faultOf(facts, place)
+    if (fault !== undefined && !faults[fault].includes(place.nodeId)) faults[fault].push(place.nodeId)
+  }
+  return faults
+}
+
+function noMajority(facts: Facts, { down, damaged, stalled }: Faults, ranges: RangeId[]): Finding {
+  const isSystem = ranges[0] === SYSTEM_RANGE_ID
+  const about = (nodes: NodeId[], text: string) => (nodes.length === 0 ? [] : [`${text} ${listIds('node', nodes)}`])
+  const causes = [
+    ...about(down, 'there is no answer from'),
+    ...about(damaged, 'the replica is damaged on'),
+    ...about(stalled, 'the disk has stalled on'),
+  ]
+  const steps = [
+    ...down.map((nodeId) => `start ${facts.nameOf(nodeId)}`),
+    ...about(stalled, 'check the disk of'),
+    ...about(damaged, 'check the disk and then restart'),
+  ]
+  const recover = `cordillera range recover ${ranges[0]} --unsafe${ranges.length > 1 ? ', and likewise for the others' : ''}`
+  const lastResort = stalled.length > 0 ? '' : `. Only if their data is lost for good: ${recover}`
+  return finding({
+    code: isSystem ? 'SYSTEM_RANGE_DOWN' : 'RANGE_NO_MAJORITY',
+    severity: 'critical',
+    title: isSystem
+      ? 'Nothing can be written: range 1, which issues timestamps, has no majority'
+      : `${listIds('Range', ranges)} cannot serve without a majority`,
+    cause: `Too few replicas are left to elect a leader: ${causes.join('; ')}.`,
+    next: steps.join(', ') + lastResort,
+    nodes: [...new Set([...down, ...damaged, ...stalled])],
+    ranges,
+    since: damaged.length + stalled.length > 0 ? null : facts.timeAgo(Math.min(...down.map((id) => facts.downForMs(id)))),
+  })
+}
+
+/** 0 if any replica knows a leader. */
+function leaderlessMs({ view }: Facts, { rangeId, replicas }: Descriptor): number {
+  const times = replicas.flatMap(({ nodeId }) => view.reportOf(nodeId, rangeId)?.leaderlessMs ?? [])
+  return times.length === 0 ? 0 : Math.min(...times)
+}
+
+function noLeader(facts: Facts, descriptors: readonly Descriptor[]): Finding {
+  const ranges = descriptors.map(({ rangeId }) => rangeId)
+  const forMs = descriptors.reduce((most, descriptor) => Math.max(most, leaderlessMs(facts, descriptor)), 0)
+  return finding({
+    code: 'RANGE_NO_LEADER',
+    severity: 'critical',
+    title: `${listIds('Range', ranges)} cannot elect a leader`,
+    cause: `A majority of the replicas is up, but no election has succeeded for ${roughDuration(forMs)}.`,
+    next: `repair slow disks, overload and links first; then look at cordillera range show ${ranges[0]}`,
+    nodes: [...new Set(descriptors.flatMap(({ replicas }) => replicas.map(({ nodeId }) => nodeId)))],
+    ranges,
+    since: facts.timeAgo(forMs),
+  })
+}

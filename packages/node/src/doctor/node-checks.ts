@@ -1,0 +1,110 @@
+import { type Finding, finding, isClientId, type NodeId, roughDuration } from '@cordillera/base'
+import { CLOCK_OFF_MS } from '../vitals/clock-watch.js'
+import type { Facts } from './facts.js'
+
+/** Nodes that have just started connect to each other within this time. */
+const UNLINKED_MS = 5_000
+const OVERLOADED_MS = 200
+const JUMP_SHOWN_MS = 15 * 60_000
+const SNAPSHOT_HELD_MS = 3_600_000
+
+export function* checkSilentNodes(facts: Facts): Iterable<Finding> {
+  for (const nodeId of facts.silent) {
+    if (facts.isDown(nodeId)) {
+      yield finding({
+        code: 'NODE_DOWN',
+        severity: 'warning',
+        title: `Node ${nodeId} does not answer`,
+        cause: `No reachable node hears ${facts.nameOf(nodeId)}. It is stopped, frozen or cut off.`,
+        next: `start it; on its machine, cordillera doctor --data DIR says why it stopped. Only if it is lost for good: start a new node with --join, then cordillera node decommission ${nodeId}`,
+        nodes: [nodeId],
+        since: facts.timeAgo(facts.downForMs(nodeId)),
+      })
+    } else if (facts.view.reports.get(facts.self)!.vitals.hears.includes(nodeId)) {
+      yield overloaded(nodeId, 'It answers pings, but did not send its report in time.')
+    } else {
+      yield linkDown(facts, facts.self, nodeId, null)
+    }
+  }
+}
+
+/** Both ends must agree, because each of them also counts the time that the other was down. */
+export function* checkLinks(facts: Facts): Iterable<Finding> {
+  for (const { nodeId, vitals } of facts.reports) {
+    for (const out of vitals.unlinked) {
+      const back = facts.view.reports.get(out.nodeId)?.vitals.unlinked.find((link) => link.nodeId === nodeId)
+      const forMs = Math.min(out.forMs, back?.forMs ?? 0)
+      if (nodeId < out.nodeId && forMs >= UNLINKED_MS) yield linkDown(facts, nodeId, out.nodeId, facts.timeAgo(forMs))
+    }
+  }
+}
+
+function linkDown(facts: Facts, from: NodeId, to: NodeId, since: string | null): Finding {
+  const isRelayed = facts.view.reports.get(from)!.vitals.hears.includes(to)
+  return finding({
+    code: 'LINK_DOWN',
+    severity: 'warning',
+    title: `Nodes ${from} and ${to} have no direct link`,
+    cause: `Both are running, and ${isRelayed ? 'another node relays their traffic' : 'other nodes hear them'}.`,
+    next: `check the route and the firewall between ${facts.nameOf(from)} and ${facts.nameOf(to)}, in both directions`,
+    nodes: [from, to],
+    since,
+  })
+}
+
+export function* checkLoad({ reports }: Facts): Iterable<Finding> {
+  for (const { nodeId, vitals, readsPerSec, writesPerSec } of reports) {
+    if (vitals.loopLateMs < OVERLOADED_MS) continue
+    const load = `${Math.round(readsPerSec)} reads and ${Math.round(writesPerSec)} writes a second`
+    yield overloaded(nodeId, `Its event loop runs ${roughDuration(vitals.loopLateMs)} late, at ${load}.`)
+  }
+}
+
+function overloaded(nodeId: NodeId, cause: string): Finding {
+  return finding({
+    code: 'NODE_OVERLOADED',
+    severity: 'warning',
+    title: `Node ${nodeId} is overloaded`,
+    cause: `${cause} Clients may see timeouts, 429 and 504.`,
+    next: `cordillera range hot; then give node ${nodeId} more CPU, or add a node`,
+    nodes: [nodeId],
+  })
+}
+
+export function* checkClocks(facts: Facts): Iterable<Finding> {
+  for (const { nodeId, vitals } of facts.reports) {
+    const { clockOffsetMs, clockJump } = vitals
+    const jump = clockJump !== null && clockJump.agoMs < JUMP_SHOWN_MS ? clockJump : null
+    const isOff = Math.abs(clockOffsetMs) >= CLOCK_OFF_MS
+    const offset = `is ${roughDuration(Math.abs(clockOffsetMs))} ${clockOffsetMs > 0 ? 'ahead of' : 'behind'} its peers`
+    const jumped = jump && `jumped ${roughDuration(Math.abs(jump.byMs))} ${jump.byMs > 0 ? 'forward' : 'back'}`
+    if (!isOff && jump === null) continue
+    yield finding({
+      code: 'CLOCK_OFF',
+      // A jump that leaves the clock in step with its peers was probably the repair.
+      severity: isOff ? 'warning' : 'info',
+      title: `The clock of node ${nodeId} ${isOff ? offset : jumped}`,
+      cause: 'Entries with a TTL may expire early or late. Consistency does not depend on clocks.',
+      next: `check time synchronization on ${facts.nameOf(nodeId)}: timedatectl status`,
+      nodes: [nodeId],
+      since: jump && facts.timeAgo(jump.agoMs),
+    })
+  }
+}
+
+export function* checkSnapshots(facts: Facts): Iterable<Finding> {
+  for (const { oldestSnapshot } of facts.reports) {
+    if (oldestSnapshot === null || oldestSnapshot.ageMs < SNAPSHOT_HELD_MS) continue
+    const { holder, ageMs } = oldestSnapshot
+    const where = isClientId(holder) ? 'an application that uses connect()' : facts.nameOf(holder)
+    yield finding({
+      code: 'SNAPSHOT_HELD',
+      severity: 'warning',
+      title: `A snapshot has been open for ${roughDuration(ageMs)}`,
+      cause: `It belongs to ${where}. Overwritten and deleted values stay on every disk until it is closed.`,
+      next: 'close the iterator, snapshot or transaction, or restart the process that holds it',
+      nodes: isClientId(holder) ? [] : [holder],
+      since: facts.timeAgo(ageMs),
+    })
+  }
+}

@@ -1,0 +1,73 @@
+import { type Finding, finding, listIds, type NodeId, type RangeId } from '@cordillera/base'
+import type { Facts } from './facts.js'
+import { hasMajority } from './majority-check.js'
+
+/** Leaves out ranges without a majority, and damaged replicas. They have their own findings. */
+export function* checkReplication(facts: Facts): Iterable<Finding> {
+  const { placement, view } = facts
+  const ranges: RangeId[] = []
+  const down = new Set<NodeId>()
+  for (const descriptor of view.descriptors) {
+    const voters = descriptor.replicas.filter(({ type }) => type === 'voter' || type === 'incoming')
+    const missing = voters.filter(({ nodeId }) => facts.isDown(nodeId))
+    const isShort = missing.length > 0 || voters.length < (placement?.replicas ?? 0)
+    if (!isShort || !hasMajority(facts, descriptor)) continue
+    ranges.push(descriptor.rangeId)
+    for (const { nodeId } of missing) down.add(nodeId)
+  }
+  if (ranges.length === 0) return
+  const nodes = [...down]
+  const shortage = placement?.shortage
+  const observed =
+    nodes.length > 0
+      ? `The replicas on ${listIds('node', nodes)} are unreachable.`
+      : `Each range should have ${placement?.replicas} replicas.`
+  const explain = `cordillera range explain ${shortage?.rangeId ?? ranges[0]}`
+  yield finding({
+    code: 'UNDER_REPLICATED',
+    severity: 'warning',
+    title: `${listIds('Range', ranges)} ${ranges.length === 1 ? 'has' : 'have'} too few replicas`,
+    cause: shortage ? `Placement says about range ${shortage.rangeId}: ${shortage.detail}.` : observed,
+    next: shortage?.code === 'no-target' ? `start a new node with --join; ${explain}` : explain,
+    nodes,
+    ranges,
+    since: nodes.length === 0 ? null : facts.timeAgo(Math.max(...nodes.map((nodeId) => facts.downForMs(nodeId)))),
+  })
+}
+
+const QUARANTINE_REASONS: Readonly<Record<string, string>> = {
+  'log-damaged': 'The Raft log is damaged.',
+  'log-missing': 'A part of the Raft log is missing.',
+  'state-damaged': 'The state database is damaged.',
+  diverged: 'The data differs from that of the other replicas.',
+  failed: 'An unexpected error occurred; see `replica-failed` in the log.',
+}
+
+export function* checkQuarantines({ reports, view }: Facts): Iterable<Finding> {
+  const listed = new Set(view.descriptors.flatMap(({ replicas }) => replicas.map(({ replicaId }) => replicaId)))
+  for (const { nodeId, quarantined } of reports) {
+    const replicas = quarantined.filter(({ replicaId }) => listed.has(replicaId))
+    if (replicas.length === 0) continue
+    const ranges = replicas.map(({ rangeId }) => rangeId)
+    yield finding({
+      code: 'REPLICA_QUARANTINED',
+      severity: 'warning',
+      title: `Node ${nodeId} has quarantined its copy of ${listIds('range', ranges)}`,
+      cause: [...new Set(replicas.map(({ reason }) => QUARANTINE_REASONS[reason] ?? reason))].join(' '),
+      next: `wait: a range with a majority replaces the copy. If it happens again, replace the disk of node ${nodeId}`,
+      nodes: [nodeId],
+      ranges,
+    })
+  }
+}
+
+export function* checkPlacement({ placement }: Facts): Iterable<Finding> {
+  if (placement?.isEnabled !== false) return
+  yield finding({
+    code: 'PLACEMENT_OFF',
+    severity: 'warning',
+    title: 'Automatic placement is off',
+    cause: 'The setting placementEnabled is false, so lost replicas are not replaced and ranges do not split.',
+    next: 'cordillera settings set placementEnabled=true',
+  })
+}

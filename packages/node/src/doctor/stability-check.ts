@@ -1,0 +1,67 @@
+import { type Finding, finding, listIds, type NodeId, roughDuration } from '@cordillera/base'
+import type { NodeReport } from '../status/admin.js'
+import type { Facts } from './facts.js'
+
+interface Suspect {
+  readonly nodes: readonly NodeId[]
+  readonly cause: string
+  readonly next: string
+}
+
+/** Blames only trouble that was measured on the ranges' nodes since the first of the elections. */
+export function* checkStability(facts: Facts): Iterable<Finding> {
+  const unstable = facts.reports.flatMap(({ vitals }) => vitals.unstable)
+  const ids = new Set(unstable.map(({ rangeId }) => rangeId))
+  const descriptors = facts.view.descriptors.filter(({ rangeId }) => ids.has(rangeId))
+  if (descriptors.length === 0) return
+  const ranges = descriptors.map(({ rangeId }) => rangeId)
+  const elections = unstable.reduce((most, range) => Math.max(most, range.elections), 0)
+  const windowMs = unstable.reduce((most, range) => Math.max(most, range.firstAgoMs), 0)
+  const holders = new Set(descriptors.flatMap(({ replicas }) => replicas.map(({ nodeId }) => nodeId)))
+  const reports = facts.reports.filter(({ nodeId }) => holders.has(nodeId))
+  const suspects = reports.flatMap((report) => nodeSuspect(report, windowMs) ?? [])
+  // A restart or a pause breaks links too, so the network is the last suspect.
+  if (suspects.length === 0) suspects.push(linkSuspect(reports, windowMs))
+  yield finding({
+    code: 'LEADERS_UNSTABLE',
+    severity: 'warning',
+    title: `Leaders of ${listIds('range', ranges)} keep failing: ${elections} elections in ${roughDuration(windowMs)}`,
+    cause: suspects.map(({ cause }) => cause).join(' '),
+    next: suspects[0]!.next,
+    nodes: suspects.flatMap(({ nodes }) => nodes),
+    ranges,
+    since: facts.timeAgo(windowMs),
+  })
+}
+
+function nodeSuspect({ nodeId, vitals }: NodeReport, windowMs: number): Suspect | undefined {
+  const { disk, pause, uptimeMs } = vitals
+  const nodes = [nodeId]
+  const drain = `until then: cordillera node drain ${nodeId}`
+  if (disk.slowAgoMs !== null && disk.slowAgoMs < windowMs) {
+    return { nodes, cause: `The disk of node ${nodeId} was slow.`, next: `check that disk; ${drain}` }
+  }
+  if (uptimeMs < windowMs) {
+    const cause = `Node ${nodeId} restarted ${roughDuration(uptimeMs)} ago.`
+    return { nodes, cause, next: `find out from the log of node ${nodeId} why it stops; ${drain}` }
+  }
+  if (pause === null || pause.agoMs >= windowMs) return undefined
+  const cause = `The process of node ${nodeId} stood still for ${roughDuration(pause.forMs)}.`
+  return { nodes, cause, next: `check the CPU limit and swap of node ${nodeId}, and cordillera range hot; ${drain}` }
+}
+
+/** Picks the nodes that the most peers have lost. */
+function linkSuspect(reports: readonly NodeReport[], windowMs: number): Suspect {
+  const losses = new Map<NodeId, number>()
+  for (const { nodeId, agoMs } of reports.flatMap(({ vitals }) => vitals.linkLosses)) {
+    if (agoMs < windowMs) losses.set(nodeId, (losses.get(nodeId) ?? 0) + 1)
+  }
+  const most = Math.max(...losses.values())
+  const nodes = [...losses.keys()].filter((nodeId) => losses.get(nodeId) === most)
+  if (nodes.length === 0) {
+    const cause = 'No slow disk, pause, restart or broken link was measured in that time.'
+    return { nodes, cause, next: 'check the network for delay and packet loss; cordillera range hot' }
+  }
+  const named = listIds('node', nodes)
+  return { nodes, cause: `Links to ${named} broke.`, next: `check the network and the log of ${named}` }
+}

@@ -1,0 +1,44 @@
+import { type Infer, schema } from '@cordillera/rpc'
+import * as v from 'valibot'
+
+const { amount, nodeId, rangeId } = schema
+const amountOrNull = v.nullable(amount)
+
+/** The fault that ended a node's previous process. */
+export type LastFailure = Infer<typeof lastFailure>
+const lastFailure = v.object({ at: v.string(), code: v.string(), detail: v.string() })
+
+/**
+ * A node's measurements of itself. Times are ages, because the clocks of nodes may differ. Give a
+ * new member a default, so that the reports of older releases stay valid.
+ */
+export type VitalsReport = Infer<typeof vitalsReportSchema>
+export const vitalsReportSchema = v.object({
+  uptimeMs: amount,
+  lastFailure: v.nullable(lastFailure),
+  /** The peers that answer pings, directly or through another node. */
+  hears: v.array(nodeId),
+  /** The peers without a direct link. */
+  unlinked: v.array(v.object({ nodeId, forMs: amount })),
+  /** When the link to each peer last broke. */
+  linkLosses: v.array(v.object({ nodeId, agoMs: amount })),
+  clockOffsetMs: v.number(),
+  clockJump: v.nullable(v.object({ byMs: v.number(), agoMs: amount })),
+  loopLateMs: amount,
+  /** The last time that the event loop stood still for long enough to risk an election. */
+  pause: v.nullable(v.object({ forMs: amount, agoMs: amount })),
+  disk: v.object({
+    /** Null until it is measured. */
+    freeBytes: amountOrNull,
+    /** The store refuses values with less free space than this. */
+    neededBytes: amount,
+    fillBytesPerSec: amount,
+    /** The duration of the last sync of the log, or of the current one if that is longer. */
+    syncMs: amount,
+    /** How long the disk has been slow, stalled or full. */
+    unhealthyForMs: amountOrNull,
+    slowAgoMs: amountOrNull,
+  }),
+  unstable: v.array(v.object({ rangeId, elections: schema.count, firstAgoMs: amount })),
+  leadershipsWon: v.array(v.object({ rangeId, kind: v.picklist(['election', 'transfer']), agoMs: amount })),
+})

@@ -1,0 +1,57 @@
+import { type Finding, finding, isoTime, localDiagnosis } from '@cordillera/base'
+import type { Gate } from '../gate.js'
+import type { ApiRoute } from '../routing/api-route.js'
+import type { ServerDeps } from '../server-deps.js'
+import { DiagnosisSchema } from './doctor-schemas.js'
+
+export function doctorRoute({ gate, clock }: ServerDeps): ApiRoute {
+  return {
+    method: 'GET',
+    path: '/v1/admin/doctor',
+    operationId: 'diagnose',
+    tag: 'cluster',
+    summary: 'Say what is wrong and what to do next',
+    description: 'Answers within about three seconds, even without a majority or before the node has joined.',
+    answers: { 200: { description: 'The findings. A healthy cluster has none.', schema: DiagnosisSchema } },
+    handle: async () => gate.tryNode()?.doctor() ?? localDiagnosis(clock.wallMs(), [whyNoNode(gate)]),
+  }
+}
+
+/** By the kind of an address's answer. The most specific advice comes first. */
+const JOIN_STEPS = Object.entries({
+  'wrong-secret': 'restart this node with the same --cluster-secret-file as',
+  'other-release': 'install the same release as',
+  'wrong-port': 'restart this node with a --peer address in --join, instead of',
+  refused: 'look for the reason in the log of',
+  unresolved: 'correct --join or the DNS entry for',
+  'not-listening': 'correct --join, or start the node at',
+  unreachable: 'check the route and the firewall to',
+  waiting: 'start the missing nodes; cordillera doctor names them on the node at',
+  empty: 'use the same --join list on all nodes, or --init on one of them; no cluster exists yet at',
+})
+
+function whyNoNode(gate: Gate): Finding {
+  const failure = gate.whyFailed()
+  if (failure !== undefined) {
+    const next = 'check the disk, then restart the node'
+    return finding({ code: 'STORE_STOPPED', severity: 'critical', title: 'This node has stopped', cause: failure, next })
+  }
+  const join = gate.joinStatus
+  if (join === undefined) {
+    const cause = 'It is opening its data directory.'
+    const next = 'wait; its log shows the progress'
+    return finding({ code: 'NOT_JOINED', severity: 'warning', title: 'This node is still starting', cause, next })
+  }
+  const steps = JOIN_STEPS.flatMap(([kind, step]) => {
+    const addresses = join.answers.filter((answer) => answer.kind === kind).map(({ address }) => address)
+    return addresses.length === 0 ? [] : [`${step} ${addresses.join(', ')}`]
+  })
+  return finding({
+    code: 'NOT_JOINED',
+    severity: 'critical',
+    title: 'This node has not joined a cluster',
+    cause: join.reason,
+    next: steps[0] ?? "start the other nodes, with this node's peer address in --join",
+    since: isoTime(join.sinceMs),
+  })
+}

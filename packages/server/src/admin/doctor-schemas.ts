@@ -1,0 +1,31 @@
+import { FINDING_CODES, SEVERITIES } from '@cordillera/base'
+import { Type } from 'typebox'
+import { Count } from '../routing/schemas.js'
+
+export const FindingsSchema = Type.Array(
+  Type.Object({
+    code: Type.Enum([...FINDING_CODES], { description: 'The runbook has a section for each code.' }),
+    severity: Type.Enum([...SEVERITIES]),
+    title: Type.String(),
+    cause: Type.String(),
+    next: Type.String({ description: 'What to do or type next.' }),
+    nodes: Type.Array(Count),
+    ranges: Type.Array(Count),
+    since: Type.Union([Type.String(), Type.Null()], { description: 'ISO 8601, or null if it is unknown.' }),
+  }),
+  { description: 'Worst first.' },
+)
+
+export const DiagnosisSchema = Type.Object({
+  checkedAt: Type.String(),
+  checkedBy: Type.Union([Type.Object({ clusterId: Type.String(), nodeId: Count }), Type.Null()], {
+    description: 'Null if the node is not running as a member of a cluster.',
+  }),
+  silent: Type.Array(Count, { description: 'The nodes that did not report.' }),
+  silentAddresses: Type.Array(Type.String(), { description: 'Their HTTP addresses, in the same order.' }),
+  findings: FindingsSchema,
+  leaderChanges: Type.Array(
+    Type.Object({ at: Type.String(), rangeId: Count, leader: Count, kind: Type.Enum(['election', 'transfer']) }),
+    { description: 'The last ten within 15 minutes, newest first. They explain "not leader" errors.' },
+  ),
+})
