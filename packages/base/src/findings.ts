@@ -84,5 +84,12 @@ export function problemSummary(findings: readonly Finding[]): string | undefined
 /** The diagnosis of a node that has no cluster to ask. */
 export function localDiagnosis(wallMs: number, findings: readonly Finding[]): Diagnosis {
   const checkedAt = isoTime(wallMs)
-  return { checkedAt, checkedBy: null, silent: [], silentAddresses: [], findings: worstFirst(findings), leaderChanges: [] }
+  return {
+    checkedAt,
+    checkedBy: null,
+    silent: [],
+    silentAddresses: [],
+    findings: worstFirst(findings),
+    leaderChanges: [],
+  }
 }

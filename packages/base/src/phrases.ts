@@ -3,7 +3,10 @@ const LISTED_MAX = 6
 /** "node 2", "nodes 2 and 3", or "ranges 1, 2, 3, 4, 5, 6 and 11 more". */
 export function listIds(noun: string, ids: readonly number[]): string {
   if (ids.length === 1) return `${noun} ${ids[0]}`
-  const words = [...ids].sort((a, b) => a - b).slice(0, LISTED_MAX).map(String)
+  const words = [...ids]
+    .sort((a, b) => a - b)
+    .slice(0, LISTED_MAX)
+    .map(String)
   if (ids.length > LISTED_MAX) words.push(`${ids.length - LISTED_MAX} more`)
   return `${noun}s ${words.slice(0, -1).join(', ')} and ${words.at(-1)}`
 }

@@ -440,9 +440,9 @@ export class CordilleraNode {
       onAsk: calls.onAsk,
       onLinkUp: (node) => this.#onLinkUp(node),
       onLinkDown: (node) => {
-replicas.dispatcher.onLinkDown(node)
-this.vitals.onLinkDown(node)
-},
+        replicas.dispatcher.onLinkDown(node)
+        this.vitals.onLinkDown(node)
+      },
       onNodeGone: (node) => replicas.dispatcher.onNodeGone(node),
       onOutdated: (by, detail) => this.fail(outdated(by, detail)),
       onFatal: (error) => this.fail(error),

@@ -56,8 +56,9 @@ describe('the number of replicas', () => {
       kind: 'keep-replicas',
       verdict: 'no',
       code: 'no-target',
-      detail:
-        expect.stringMatching(/^has 2 of 3 replicas: node 3 has been unreachable for \d+ \w+; no node is free: 2 of 3 accept replicas, and the range needs 3; add a node or lower the replicas setting$/),
+      detail: expect.stringMatching(
+        /^has 2 of 3 replicas: node 3 has been unreachable for \d+ \w+; no node is free: 2 of 3 accept replicas, and the range needs 3; add a node or lower the replicas setting$/,
+      ),
     })
   })
 

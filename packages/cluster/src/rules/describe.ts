@@ -107,7 +107,9 @@ export function describeMissing(cluster: Projection, range: ProjectedRange): str
     if (sinceMs === undefined) return `node ${nodeId} has not reported`
     return `node ${nodeId} has been unreachable for ${roughDuration(nowMs - sinceMs)}`
   })
-  return missing.length === 0 ? undefined : `has ${liveCount(range.voters)} of ${cluster.replicasOf(range)} replicas: ${missing.join(', ')}`
+  return missing.length === 0
+    ? undefined
+    : `has ${liveCount(range.voters)} of ${cluster.replicasOf(range)} replicas: ${missing.join(', ')}`
 }
 
 function rate(perSec: number): string {

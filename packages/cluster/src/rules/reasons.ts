@@ -46,5 +46,7 @@ export type RefusalCode =
   | 'few-ranges'
 
 export function verdictOf(code: RefusalCode): 'wait' | 'no' {
-  return code in WAIT_REASONS || code === 'under-way' || code === 'cooldown' || code === 'replica-missing' ? 'wait' : 'no'
+  return code in WAIT_REASONS || code === 'under-way' || code === 'cooldown' || code === 'replica-missing'
+    ? 'wait'
+    : 'no'
 }

@@ -39,6 +39,12 @@ describe('read-only commands', () => {
     expect(node.received[0]!.url).toBe('/v1/admin/cluster')
   })
 
+  it('range hot', async () => {
+    node.answer = json({ ranges: [] })
+    expect((await node.run(['range', 'hot'])).out).toMatch(/^RANGE .* WRITES\/S/)
+    expect(requests()).toEqual(['GET /v1/admin/ranges?sort=load&limit=10'])
+  })
+
   it('node ls, node show', async () => {
     node.answer = json({ nodes: [{ nodeId: 1, state: 'live', httpAddress: 'h:1', peerAddress: 'h:2', locality: '' }] })
     const { out } = await node.run(['node', 'ls'])

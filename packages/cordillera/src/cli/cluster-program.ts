@@ -23,7 +23,10 @@ type OnCluster = (command: Command, run: ClusterAction) => void
 const EXIT_HELP = '\nExit status: 0 nothing serious, 2 warnings, 3 critical, 1 the command failed.'
 
 export function addClusterCommands(program: Command, onCluster: OnCluster): void {
-  onCluster(program.command('status').description('show nodes, ranges and health').addHelpText('after', EXIT_HELP), showStatus)
+  onCluster(
+    program.command('status').description('show nodes, ranges and health').addHelpText('after', EXIT_HELP),
+    showStatus,
+  )
   const doctor = program
     .command('doctor')
     .description('say what is wrong and what to do next')

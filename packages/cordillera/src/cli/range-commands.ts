@@ -34,7 +34,9 @@ export async function rangeList({ client, output, io, flags }: CommandContext): 
 export function rangeHot(context: CommandContext): Promise<void> {
   const { node, limit } = context.flags
   const target = `/v1/admin/ranges${queryOf({ sort: 'load', node, limit })}`
-  return show<{ ranges: RangeRow[] }>(context, target, ({ ranges }) => formatTable(RANGE_HEADINGS, ranges.map(rangeCells)))
+  return show<{ ranges: RangeRow[] }>(context, target, ({ ranges }) =>
+    formatTable(RANGE_HEADINGS, ranges.map(rangeCells)),
+  )
 }
 
 const RANGE_HEADINGS = 'RANGE KEYSPACE START END EPOCH LEADER TERM BYTES READS/S WRITES/S NODES LAG'.split(' ')

@@ -1,5 +1,14 @@
 import { hostname } from 'node:os'
-import { CordilleraError, type Diagnosis, type ErrorCode, type Finding, finding, ignoreCoded, localDiagnosis, mebibytes } from '@cordillera/base'
+import {
+  CordilleraError,
+  type Diagnosis,
+  type ErrorCode,
+  type Finding,
+  finding,
+  ignoreCoded,
+  localDiagnosis,
+  mebibytes,
+} from '@cordillera/base'
 import { type LastFailure, readIdentity } from '@cordillera/node'
 import { defaultStoreLimits } from '@cordillera/replicas'
 import type { ApiClient } from '../cli/api-client.js'
@@ -47,7 +56,10 @@ export async function examineDirectory(path: string, client: ApiClient): Promise
   const freeBytes = await disk.freeBytes()
   if (freeBytes < defaultStoreLimits.diskReserveBytes) findings.push(diskFull(path, freeBytes))
   const nodes = identity && 'nodeId' in identity ? [identity.nodeId] : []
-  return localDiagnosis(Date.now(), findings.map((one) => ({ ...one, nodes })))
+  return localDiagnosis(
+    Date.now(),
+    findings.map((one) => ({ ...one, nodes })),
+  )
 }
 
 function isRunning(pid: number): boolean {

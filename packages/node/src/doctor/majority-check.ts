@@ -76,7 +76,8 @@ function noMajority(facts: Facts, { down, damaged, stalled }: Faults, ranges: Ra
     next: steps.join(', ') + lastResort,
     nodes: [...new Set([...down, ...damaged, ...stalled])],
     ranges,
-    since: damaged.length + stalled.length > 0 ? null : facts.timeAgo(Math.min(...down.map((id) => facts.downForMs(id)))),
+    since:
+      damaged.length + stalled.length > 0 ? null : facts.timeAgo(Math.min(...down.map((id) => facts.downForMs(id)))),
   })
 }
 

@@ -47,7 +47,20 @@ function reportOf(nodeId: number, leads: readonly number[]): NodeReport {
     quarantined: [],
     oldestSnapshot: null,
     placement: null,
-    vitals: { uptimeMs: 0, lastFailure: null, hears: [], unlinked: [], linkLosses: [], clockOffsetMs: 0, clockJump: null, loopLateMs: 0, pause: null, disk: { freeBytes: 1, neededBytes: 2, fillBytesPerSec: 0, syncMs: 1, unhealthyForMs: null, slowAgoMs: null }, unstable: [], leadershipsWon: [] },
+    vitals: {
+      uptimeMs: 0,
+      lastFailure: null,
+      hears: [],
+      unlinked: [],
+      linkLosses: [],
+      clockOffsetMs: 0,
+      clockJump: null,
+      loopLateMs: 0,
+      pause: null,
+      disk: { freeBytes: 1, neededBytes: 2, fillBytesPerSec: 0, syncMs: 1, unhealthyForMs: null, slowAgoMs: null },
+      unstable: [],
+      leadershipsWon: [],
+    },
   }
 }
 

@@ -7,10 +7,10 @@ import type { Router } from '@cordillera/router'
 import { type Calls, defineCall } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
 import type { Oracle } from '@cordillera/timestamps'
-import type { ReplicaCensus } from '../metrics/replica-census.js'
-import type { NodeVitals } from '../vitals/node-vitals.js'
 import * as v from 'valibot'
 import type { FoundedIdentity } from '../joining/founding.js'
+import type { ReplicaCensus } from '../metrics/replica-census.js'
+import type { NodeVitals } from '../vitals/node-vitals.js'
 import { type NodeRangeReport, type NodeReport, nodeReportSchema } from './admin.js'
 import { type ClusterView, indexReports } from './cluster-view.js'
 import type { LatencyWindow } from './latency-window.js'
@@ -61,7 +61,12 @@ export class NodeReports {
       if (replica.isClosed) continue
       bytes += rangeBytes
       const report = reportRange(replica)
-      ranges.push({ ...report, ...load.of(report.rangeId), bytes: rangeBytes, leaderlessMs: census.leaderlessMs(replica) })
+      ranges.push({
+        ...report,
+        ...load.of(report.rangeId),
+        bytes: rangeBytes,
+        leaderlessMs: census.leaderlessMs(replica),
+      })
     }
     return {
       nodeId: identity.nodeId,

@@ -3,10 +3,10 @@ import type { Replicas } from '@cordillera/replicas'
 import type { PeerLinks } from '@cordillera/rpc'
 import type { RaftLog } from '@cordillera/storage'
 import type { LatencyWindow } from '../status/latency-window.js'
-import type { LastFailure, VitalsReport } from './vitals-report.js'
 import { ClockWatch, type ClockWatchDeps } from './clock-watch.js'
 import { LoopLateness } from './loop-lateness.js'
 import { SpaceTrend } from './space-trend.js'
+import type { LastFailure, VitalsReport } from './vitals-report.js'
 
 /** A range with this many elections in 15 minutes is unstable. */
 const UNSTABLE_ELECTIONS = 4
@@ -111,7 +111,11 @@ export class NodeVitals {
         unhealthyForMs: ageOf(this.#diskUnhealthySinceMs),
         slowAgoMs: ageOf(this.#diskSlowAtMs),
       },
-      unstable: this.#unstable().map(([rangeId, times]) => ({ rangeId, elections: times.length, firstAgoMs: nowMs - times[0]! })),
+      unstable: this.#unstable().map(([rangeId, times]) => ({
+        rangeId,
+        elections: times.length,
+        firstAgoMs: nowMs - times[0]!,
+      })),
       leadershipsWon: elections.won.map(({ rangeId, kind, atMs }) => ({ rangeId, kind, agoMs: nowMs - atMs })),
     }
   }

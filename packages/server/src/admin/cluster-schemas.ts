@@ -1,7 +1,7 @@
 import type { Finding } from '@cordillera/base'
-import { FindingsSchema } from './doctor-schemas.js'
 import { type Static, Type } from 'typebox'
 import { Count, CursorSchema, EncodingSchema, LimitSchema, SpreadSchema, StrictObject } from '../routing/schemas.js'
+import { FindingsSchema } from './doctor-schemas.js'
 
 export const ClusterSchema = Type.Object({
   clusterId: Type.String(),
@@ -77,7 +77,9 @@ export const RangesQuery = StrictObject({
     Type.String({ description: 'Only ranges of this keyspace. With `key`: the keyspace of the key.' }),
   ),
   spread: Type.Optional(SpreadSchema),
-  sort: Type.Optional(Type.Enum(['key', 'load'], { description: '`load` lists the busiest first, in a single page; by default `key`.' })),
+  sort: Type.Optional(
+    Type.Enum(['key', 'load'], { description: '`load` lists the busiest first, in a single page; by default `key`.' }),
+  ),
   limit: Type.Optional(LimitSchema),
   cursor: Type.Optional(CursorSchema),
 })

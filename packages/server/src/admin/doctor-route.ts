@@ -34,7 +34,13 @@ function whyNoNode(gate: Gate): Finding {
   const failure = gate.whyFailed()
   if (failure !== undefined) {
     const next = 'check the disk, then restart the node'
-    return finding({ code: 'STORE_STOPPED', severity: 'critical', title: 'This node has stopped', cause: failure, next })
+    return finding({
+      code: 'STORE_STOPPED',
+      severity: 'critical',
+      title: 'This node has stopped',
+      cause: failure,
+      next,
+    })
   }
   const join = gate.joinStatus
   if (join === undefined) {

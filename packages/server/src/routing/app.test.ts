@@ -205,6 +205,15 @@ describe('the admin API', () => {
     }
   })
 
+  it('lists the busiest ranges in one page', async () => {
+    const all = served.node.rangeList
+    served.node.rangeList = all.map((one, i) => ({ ...one, readsPerSec: [5, 0, 4][i]!, writesPerSec: i }))
+    const page = (await served.get('/v1/admin/ranges?sort=load&limit=2')).json<RangesPage>()
+    served.node.rangeList = all
+    expect([page.ranges.map((r) => r.rangeId), page.cursor]).toEqual([[3, 1], undefined])
+    expect((await served.get('/v1/admin/ranges?sort=load&cursor=a')).status).toBe(400)
+  })
+
   it('pages through ranges even if one disappears between pages', async () => {
     const all = served.node.rangeList
     const first = (await served.get('/v1/admin/ranges?limit=2')).json<RangesPage>()

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { CordilleraError, type Key, type Version, type Diagnosis, localDiagnosis } from '@cordillera/base'
+import { CordilleraError, type Diagnosis, type Key, localDiagnosis, type Version } from '@cordillera/base'
 import {
   keyspacePrefix,
   type Mutation,
@@ -65,7 +65,15 @@ export class FakeNode implements ServedNode {
 
   async cluster(): Promise<ClusterInfo> {
     const rangeCount = this.rangeList.length
-    return { clusterId: 'c1', version: '0.1.0', nodeCount: 1, rangeCount, healthy: true, health: 'all is well', findings: [] }
+    return {
+      clusterId: 'c1',
+      version: '0.1.0',
+      nodeCount: 1,
+      rangeCount,
+      healthy: true,
+      health: 'all is well',
+      findings: [],
+    }
   }
 
   async doctor(): Promise<Diagnosis> {

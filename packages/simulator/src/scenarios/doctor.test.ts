@@ -136,7 +136,9 @@ test('a range whose elections time out has no leader', async () => {
   const world = await World.ready({ limits: { electionTimeoutTicks: 4, heartbeatIntervalTicks: 1 } })
   for (const machine of world.machines) machine.syncExtraMs = 900
   await world.clock.run(5_000)
-  world.machines.find(({ replicas }) => replicas.some((one) => one.isUsable && one.descriptor.rangeId === 2))!.crash('killed')
+  world.machines
+    .find(({ replicas }) => replicas.some((one) => one.isUsable && one.descriptor.rangeId === 2))!
+    .crash('killed')
   await world.clock.run(8_000)
   const { findings } = await world.doctor()
   expect(findings[0]).toMatchObject({ code: 'RANGE_NO_LEADER', ranges: expect.arrayContaining([2]) })
@@ -154,7 +156,11 @@ test('a broken link is found although another node relays it', async () => {
 test.each<[string, RegExp, (world: World, machine: SimulatedNode) => void]>([
   ['pauses', /^The process of node 3 stood still for \d s\.$/, (_, machine) => machine.pause()],
   ['crashes', /^Node 3 restarted \d+ s ago\.$/, (_, machine) => machine.crash('killed')],
-  ['broken links', /^Links to node 3 broke\.$/, (world, machine) => [1, 2].map((id) => world.cut(machine, world.machine(id)))],
+  [
+    'broken links',
+    /^Links to node 3 broke\.$/,
+    (world, machine) => [1, 2].map((id) => world.cut(machine, world.machine(id))),
+  ],
 ])('leaders that flap because of %s are blamed on that', async (_, cause, hit) => {
   const world = await World.ready()
   const machine = world.machine(3)
@@ -170,7 +176,11 @@ test.each<[string, RegExp, (world: World, machine: SimulatedNode) => void]>([
     await world.clock.run(5_000)
   }
   const [unstable] = await world.finds('LEADERS_UNSTABLE')
-  expect(unstable).toMatchObject({ nodes: [3], ranges: expect.arrayContaining([2]), cause: expect.stringMatching(cause) })
+  expect(unstable).toMatchObject({
+    nodes: [3],
+    ranges: expect.arrayContaining([2]),
+    cause: expect.stringMatching(cause),
+  })
 })
 
 test('a node whose event loop keeps running late is overloaded, but one pause is harmless', async () => {
@@ -182,7 +192,9 @@ test('a node whose event loop keeps running late is overloaded, but one pause is
     world.machine(2).resume()
     await world.clock.run(50)
   }
-  expect(await world.finds('NODE_OVERLOADED')).toMatchObject([{ nodes: [2], next: expect.stringContaining('range hot') }])
+  expect(await world.finds('NODE_OVERLOADED')).toMatchObject([
+    { nodes: [2], next: expect.stringContaining('range hot') },
+  ])
   await world.finds()
 })
 
@@ -193,7 +205,9 @@ test('slow and stalled disks are told apart', async () => {
   for (let i = 0; i < 10; i++) await world.write().then(() => world.clock.run(300))
   expect(await world.finds('DISK_SLOW')).toMatchObject([{ nodes: [2], cause: expect.stringMatching(/[89]4\d ms/) }])
   machine.stallSyncs()
-  expect(await world.finds('DISK_STALLED')).toMatchObject([{ nodes: [2], next: expect.stringContaining('node drain 2') }])
+  expect(await world.finds('DISK_STALLED')).toMatchObject([
+    { nodes: [2], next: expect.stringContaining('node drain 2') },
+  ])
   machine.heal()
   await world.finds()
 })

@@ -1,0 +1,64 @@
+import { execFileSync } from 'node:child_process'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, test } from 'vitest'
+import { bin, type NodeProcess } from '../tools/local-cluster.mjs'
+import { eventually } from './eventually.js'
+import { put } from './http-client.js'
+import { runScript } from './run-script.js'
+import { newNode, scratchDirectory, startCluster } from './scratch.js'
+
+/** The incidents that need real processes. The simulator's `doctor.test.ts` has all others. */
+const cordillera = ({ url }: NodeProcess, ...args: string[]) => runScript(bin, args, { CORDILLERA_ENDPOINT: url })
+const examine = (node: NodeProcess) => cordillera(node, 'doctor', '--data', node.dataPath)
+const printed = (code: number, pattern: RegExp) => ({ code, out: expect.stringMatching(pattern) })
+
+function untilFound(node: NodeProcess, pattern: RegExp): Promise<boolean> {
+  return eventually(`${pattern}`, async () => pattern.test(JSON.stringify(await node.json('/v1/admin/doctor'))))
+}
+
+test('doctor explains joiners, failed appends, partitions and frozen nodes', { timeout: 180_000 }, async () => {
+  const cluster = await startCluster({ initialRanges: 1 })
+  const [one, two, three] = cluster.nodes as [NodeProcess, NodeProcess, NodeProcess]
+  expect(await cordillera(two, 'doctor')).toMatchObject(printed(0, /^No problems found/))
+
+  const joiner = await newNode({ name: 'joiner', flags: ['--join', one.httpAddress] })
+  joiner.start()
+  await untilFound(joiner, /not a peer port/)
+  expect(await examine(joiner)).toMatchObject(
+    printed(3, new RegExp(`NOT_JOINED.*next: .*--peer.*${one.httpAddress}`, 's')),
+  )
+  await joiner.kill()
+  expect(await examine(joiner)).toMatchObject(printed(2, /never joined.*kill -9/s))
+
+  // The kernel now refuses writes beyond the first 100 kB of any file.
+  execFileSync('prlimit', ['--pid', `${three.pid}`, '--fsize=100000'])
+  await put(one.url, 'large', 'x'.repeat(200_000))
+  await eventually('the node exits', () => !three.isRunning)
+  expect(await examine(three)).toMatchObject(printed(3, /STORE_STOPPED.*DISK_FAILED.*EFBIG/s))
+  expect(await cordillera(one, 'status')).toMatchObject(printed(2, /healthy +false.*NODE_DOWN/s))
+
+  // A different secret cuts the node off from its peers, but not from HTTP clients.
+  const secret = join(scratchDirectory(), 'secret')
+  writeFileSync(secret, 'a-secret-that-no-other-node-has-0123456789', { mode: 0o600 })
+  three.start([...three.flags, '--cluster-secret-file', secret])
+  await untilFound(three, /STORE_STOPPED.*running again.*EFBIG/)
+  for (const [node, command] of [
+    [one, 'status'],
+    [three, 'doctor'],
+  ] as const) {
+    const result = await cordillera(node, command)
+    expect(result).toMatchObject(printed(3, /LINK_DOWN +Node \d is running, but cut off/))
+    expect(result.out).not.toMatch(/NODE_DOWN|--unsafe/)
+  }
+
+  await three.kill()
+  process.kill(two.pid, 'SIGSTOP')
+  const startMs = performance.now()
+  const [survivor, frozen] = [cordillera(one, 'doctor', '-o', 'json'), cordillera(two, 'doctor')]
+  const { code, out } = await survivor
+  expect(await frozen).toMatchObject({ code: 1, err: expect.stringContaining('ask another node') })
+  expect(performance.now() - startMs).toBeLessThan(5_000)
+  const { silent, findings } = JSON.parse(out)
+  expect([code, silent, findings[0].code]).toEqual([3, [2, 3], 'SYSTEM_RANGE_DOWN'])
+})
