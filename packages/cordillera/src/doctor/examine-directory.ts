@@ -12,8 +12,9 @@ import {
 import { type LastFailure, readIdentity } from '@cordillera/node'
 import { defaultStoreLimits } from '@cordillera/replicas'
 import type { ApiClient } from '../cli/api-client.js'
+import { holdsDatabase } from '../directory/directory-contents.js'
+import { tryReadOwner } from '../directory/owner-file.js'
 import { NodeDisk } from '../platform/node-disk.js'
-import { DataDirectory, tryReadOwner } from '../startup/data-directory.js'
 import { failureOf, type LastExit, LastExitFile } from '../startup/last-exit.js'
 import { examineCluster } from './examine-cluster.js'
 
@@ -31,8 +32,8 @@ const REMEDIES: Partial<Record<ErrorCode, string>> = {
  * and takes no lock, so it cannot get in the way of a restart.
  */
 export async function examineDirectory(path: string, client: ApiClient): Promise<Diagnosis> {
-  if (!(await DataDirectory.exists(path))) {
-    const detail = `${path} is not a data directory, or this user cannot read it`
+  if (!(await holdsDatabase(path))) {
+    const detail = `${path} is not a data directory; pass the same --data as to cordillera start`
     throw new CordilleraError('DIRECTORY_INVALID', { detail })
   }
   const disk = await NodeDisk.open(path)
@@ -86,7 +87,7 @@ function failed({ at, code, detail }: LastFailure): Finding {
 function notRunning({ at, startedAt }: LastExit, host: string | undefined): Finding {
   const common = { code: 'NODE_DOWN', title: 'The node is not running on this machine' } as const
   if (host === undefined || (at !== undefined && startedAt === undefined)) {
-    const cause = 'It was stopped on request.'
+    const cause = 'It shut down, and recorded no fault.'
     return finding({ ...common, severity: 'info', cause, next: 'start it with the same flags', since: at ?? null })
   }
   return finding({

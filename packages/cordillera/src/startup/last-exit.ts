@@ -3,6 +3,7 @@ import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { CordilleraError, hasCode } from '@cordillera/base'
 import { IDENTITY_FILE, type LastFailure } from '@cordillera/node'
+import { RUN } from '../directory/directory-contents.js'
 import { causeChain, messageOf } from '../errors.js'
 
 /** The contents of `run/last-exit.json`: how `cordillera start` last ended in this directory. */
@@ -25,7 +26,7 @@ export class LastExitFile {
   readonly #identityPath: string
 
   constructor(dataPath: string) {
-    this.#path = join(dataPath, 'run', 'last-exit.json')
+    this.#path = join(dataPath, RUN, 'last-exit.json')
     this.#identityPath = join(dataPath, IDENTITY_FILE)
   }
 
