@@ -12,7 +12,7 @@ import { checkMark, markSchema } from './protocol-mark.js'
  * The identity of a data directory. A node stores each change before it tells other nodes. Once the
  * phase is `founded`, the cluster id and the node id never change.
  */
-export type Identity = Infer<typeof identitySchema>
+export type Identity = Infer<typeof phases>
 export type FoundingIdentity = Extract<Identity, { phase: 'founding' }>
 
 /** A joiner's place in a cluster that is being founded. */
@@ -27,26 +27,28 @@ const places = v.array(place)
 const mark = v.optional(markSchema)
 const member = { incarnation, mark, nodeId: schema.nodeId, document: foundingDocumentSchema, places }
 
+const phases = v.variant('phase', [
+  // The node asks for a place. The token makes that request idempotent.
+  v.object({ phase: v.literal('joining'), incarnation, mark, token: hex128 }),
+  // The founder waits until every place is taken.
+  v.object({
+    phase: v.literal('founding'),
+    incarnation,
+    mark,
+    clusterId: hex128,
+    nodes: schema.id,
+    ranges: schema.id,
+    evidence: v.picklist(['none', 'others', 'list']),
+    places,
+  }),
+  // The node has the document. No election may start until all founding nodes have it.
+  v.object({ phase: v.literal('prepared'), ...member }),
+  // Once `replicasCreated` is set, missing replicas mean that the state database was lost.
+  v.object({ phase: v.literal('founded'), ...member, replicasCreated: v.boolean() }),
+])
+
 const identitySchema = v.pipe(
-  v.variant('phase', [
-    // The node asks for a place. The token makes that request idempotent.
-    v.object({ phase: v.literal('joining'), incarnation, mark, token: hex128 }),
-    // The founder waits until every place is taken.
-    v.object({
-      phase: v.literal('founding'),
-      incarnation,
-      mark,
-      clusterId: hex128,
-      nodes: schema.id,
-      ranges: schema.id,
-      evidence: v.picklist(['none', 'others', 'list']),
-      places,
-    }),
-    // The node has the document. No election may start until all founding nodes have it.
-    v.object({ phase: v.literal('prepared'), ...member }),
-    // Once `replicasCreated` is set, missing replicas mean that the state database was lost.
-    v.object({ phase: v.literal('founded'), ...member, replicasCreated: v.boolean() }),
-  ]),
+  phases,
   v.check((identity) => {
     if (identity.phase === 'joining' || identity.phase === 'founding') return true
     const mayHaveJoinedLater = identity.phase === 'founded' && identity.replicasCreated

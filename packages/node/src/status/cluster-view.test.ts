@@ -93,7 +93,7 @@ describe('the cluster view', () => {
     })
     expect(describeNode(view, nodes[2]!)).toMatchObject({ state: 'dead', replicas: 5 })
     const range = describeRange(view, descriptors[1]!)
-    expect(range).toMatchObject({ keyspace: 'default', start: '', end: '4', leader: 2, term: 3, readsPerSec: 1.23 })
+    expect(range).toMatchObject({ keyspace: 'default', start: '', end: '8', leader: 2, term: 3, readsPerSec: 1.23 })
     const lags = new Map(range.replicas.map(({ nodeId, lag, appliedIndex }) => [nodeId, [lag, appliedIndex]]))
     expect(lags).toEqual(
       new Map([
@@ -102,7 +102,7 @@ describe('the cluster view', () => {
         [3, [null, null]],
       ] as [number, unknown[]][]),
     )
-    expect(describeRange(view, descriptors[4]!)).toMatchObject({ leader: null, start: 'c', end: null })
+    expect(describeRange(view, descriptors[4]!)).toMatchObject({ leader: null, start: 'q', end: null })
   })
 
   it('stays healthy when a decommissioned node is switched off', () => {
@@ -126,7 +126,7 @@ describe('the cluster view', () => {
   it('filters ranges by key, node and keyspace', () => {
     const starts = (filter: object): number[] => selectDescriptors(descriptors, filter).map(({ rangeId }) => rangeId)
     expect(starts({})).toEqual([1, 2, 3, 4, 5])
-    expect(starts({ key: 'default\x008' })).toEqual([4])
+    expect(starts({ key: 'default\x00g' })).toEqual([4])
     expect(starts({ span: keyspaceSpan('default') })).toEqual([2, 3, 4, 5])
     expect(starts({ span: keyspaceSpan('zebra') })).toEqual([5])
     expect(starts({ node: 9 })).toEqual([])
