@@ -6,6 +6,7 @@ import { raftCoreMutants } from './raft-core-mutants.mjs'
 import { rangeMutants } from './range-mutants.mjs'
 import { stateMutants } from './state-mutants.mjs'
 import { transactionMutants } from './transaction-mutants.mjs'
+import { upgradeMutants } from './upgrade-mutants.mjs'
 
 /**
  * A deliberate bug that either the simulator or the unit tests must catch. See `bug-bank.mjs`.
@@ -30,6 +31,7 @@ export const mutants = [
   ...dedupMutants,
   ...stateMutants,
   ...containmentMutants,
+  ...upgradeMutants,
   {
     name: 'read-without-confirmation',
     row: '11: a deposed leader serves reads',

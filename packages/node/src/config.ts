@@ -25,6 +25,8 @@ export interface NodeConfig {
   readonly lastFailure?: LastFailure | undefined
   readonly state?: Pick<StateStoreOptions, 'flushPartBytesMax' | 'memoryBytesMax'>
   readonly release: Release
+  /** How long the way back stays open after the last node was upgraded. Default: 24 hours. */
+  readonly finalizeAfterMs?: number | undefined
 }
 
 /** What to do with an empty directory. Later starts only use `addresses`, to find members. */

@@ -19,6 +19,8 @@ import {
   PlacementClient,
   PlacementDriver,
   RollCall,
+  RowWatch,
+  Upgrades,
 } from '@cordillera/cluster'
 import { RangeOperations } from '@cordillera/range-operations'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
@@ -88,6 +90,7 @@ export class CordilleraNode {
   readonly snapshots: Snapshots
   readonly operations: RangeOperations
   readonly placement: PlacementClient
+  readonly upgrades: Upgrades
   /** Active only while this node leads the system range. */
   readonly driver: PlacementDriver
   /** Resolves with the cause if a disk failure or a broken invariant stops the node. */
@@ -102,6 +105,7 @@ export class CordilleraNode {
   readonly #replicas: Replicas
   readonly #links: PeerLinks
   readonly #calls: Calls
+  readonly #rows: RowWatch
   readonly #members: NodeMembership
   readonly #oracle: Oracle
   readonly #timestamps: TimestampClient
@@ -273,6 +277,7 @@ export class CordilleraNode {
       ...firstFreeIds(document),
       snapshots,
       scrubMs: config.scrubMs,
+      onDivergence: (rangeId) => this.upgrades.onDivergence(rangeId),
       newestTimestamp: () => this.#timestamps.newestKnown,
     })
 
@@ -285,6 +290,15 @@ export class CordilleraNode {
     new DriverCommands({ ...cluster, driver: this.driver })
     this.#rollCall = new RollCall(cluster)
     this.placement = new PlacementClient({ ...cluster, rollCall: this.#rollCall })
+    this.#rows = new RowWatch(core)
+    this.upgrades = new Upgrades({
+      ...cluster,
+      protocol,
+      rows: this.#rows,
+      placement: this.placement,
+      finalizeAfterMs: config.finalizeAfterMs,
+      isStandalone: config.peerAddress === '',
+    })
     this.#heartbeats = new Heartbeats({ ...cluster, onAnswer: (answer) => this.#onHeartbeatAnswer(answer) })
     this.#served = new ServedRanges(cluster)
     this.#census = new ReplicaCensus(core)
@@ -299,7 +313,15 @@ export class CordilleraNode {
       membership: () => (this.#phase === 'draining' ? 'draining' : this.#membership),
     })
     const sizes = new StoreSizes({ disk: ports.logDisk, state, logger })
-    const sources = { ...core, log, sizes, timestamps: this.#timestamps, scrub: operations.scrub }
+    const sources = {
+      ...core,
+      log,
+      sizes,
+      protocol,
+      upgrades: this.upgrades,
+      timestamps: this.#timestamps,
+      scrub: operations.scrub,
+    }
     this.metrics = () => {
       void sizes.refresh()
       return readMetrics({ census: this.#census.count(), ...sources })
@@ -469,6 +491,8 @@ export class CordilleraNode {
     this.#served.onSecond()
     this.vitals.onSecond()
     this.driver.onRound()
+    this.#rows.onSecond()
+    this.upgrades.onSecond(this.#replicas.replica(SYSTEM_RANGE_ID)?.core.role === 'leader')
     this.operations.onRound()
     if (this.#phase === 'running') this.#leaderPlacement.onSecond()
     this.#storeGossip.broadcast()

@@ -1,7 +1,7 @@
 export { ClusterClient } from './clients/cluster-client.js'
 export * from './config.js'
 export { CordilleraNode } from './cordillera-node.js'
-export { IDENTITY_FILE, readIdentity, readProtocol, writeIdentity } from './joining/identity.js'
+export { decodeIdentity, IDENTITY_FILE, readIdentity, readProtocol, writeIdentity } from './joining/identity.js'
 export type { JoinAnswer, JoinStatus } from './joining/join-answers.js'
 export { NODE_METRICS } from './metrics/metric-list.js'
 export { readSmallFile } from './small-file.js'

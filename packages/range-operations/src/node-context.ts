@@ -23,6 +23,8 @@ export interface NodeContext {
   readonly logger: Logger
   /** All known nodes of the cluster. */
   nodes(): Iterable<NodeId>
+  /** Reports replicas that differ. Resolves to false if the majority may be the wrong side. */
+  onDivergence(rangeId: RangeId): Promise<boolean>
   /** The newest timestamp that this node has seen. */
   newestTimestamp(): Version
 }

@@ -42,6 +42,7 @@ export interface VoterHash {
  *
  * All voters hash the range at one snapshot. A voter that differs from the majority twice in a row
  * is quarantined, so a good majority always remains. If no majority agrees, the scrub only logs.
+ * During an upgrade, it holds the upgrade and quarantines nothing.
  */
 export class RangeScrub {
   readonly counts = { diverged: 0 }
@@ -80,9 +81,10 @@ export class RangeScrub {
     if (areDifferent(voters)) {
       this.counts.diverged++
       this.#deps.logger.error('replicas-diverged', { rangeId, hashes: voters.map(describe) })
-    }
-    for (const place of outliers(voters)) {
-      if (suspects.includes(place.replicaId)) await this.#quarantine(rangeId, place)
+      const trustsMajority = await this.#deps.onDivergence(rangeId)
+      for (const place of outliers(voters)) {
+        if (trustsMajority && suspects.includes(place.replicaId)) await this.#quarantine(rangeId, place)
+      }
     }
     const indexes = voters.flatMap(({ hash }) => hash?.appliedIndex ?? [])
     return {

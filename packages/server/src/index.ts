@@ -1,5 +1,6 @@
 export type { ClusterInfo, NodeInfo } from './admin/cluster-schemas.js'
 export type { OperatorInfo, RangeExplanation } from './admin/operator-schemas.js'
 export type { ClusterSettings } from './admin/settings-schema.js'
+export type { UpgradeInfo } from './admin/upgrade-schema.js'
 export { HttpServer } from './http-server.js'
 export type { ServedNode } from './served-node.js'

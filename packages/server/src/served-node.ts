@@ -3,6 +3,7 @@ import type { Mutation, ScanPlan, ScanResult, Span, VersionedValue, WriteGuard }
 import type { ClusterInfo, NodeInfo, RangeInfo } from './admin/cluster-schemas.js'
 import type { NODE_COMMANDS, OperatorInfo, RangeExplanation, RangeHashes } from './admin/operator-schemas.js'
 import type { ClusterSettings } from './admin/settings-schema.js'
+import type { UpgradeInfo } from './admin/upgrade-schema.js'
 
 /**
  * The server's view of a node. Every call completes exactly once, by its deadline. Failures must be
@@ -20,6 +21,7 @@ export interface ServedNode {
   /** Returns why the node should get no new clients, or undefined if it is ready. */
   whyUnready(): string | undefined
   readonly placement: ServedPlacement
+  readonly upgrades: Readonly<Record<'status' | 'hold' | 'finalize', () => Promise<UpgradeInfo>>>
 }
 
 export interface MetricInfo {

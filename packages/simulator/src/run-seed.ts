@@ -4,6 +4,7 @@ import type { Operation } from './checkers/operation.js'
 import { SimulatedCluster } from './environment/simulated-cluster.js'
 import type { RunTurns } from './environment/virtual-clock.js'
 import { FaultSchedule } from './faults/fault-schedule.js'
+import { finishUpgrade, installEverywhere } from './faults/rollout.js'
 import type { SeedOptions } from './seed-options.js'
 import { Bank } from './workloads/bank.js'
 import { InvariantClients } from './workloads/invariant-clients.js'
@@ -53,6 +54,7 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
     delays: options.delays,
     segmentBytes: log.segmentBytes,
     scrubMs: SCRUB_MS,
+    finalizeAfterMs: options.upgrade?.finalizeAfterMs,
     limits: {
       stateFlushBytes: state.flushBytes,
       stateFlushMs: state.flushMs,
@@ -70,15 +72,23 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
   const groups = [workload, invariants, bank, transactions].filter((group) => group !== undefined)
   const violations: string[] = []
   /** These arrays grow during the run. */
-  const found = [violations, cluster.failures, cluster.checker.violations, ...groups.map((group) => group.violations)]
+  const found = [
+    violations,
+    cluster.failures,
+    cluster.checker.violations,
+    cluster.upgradeChecker.violations,
+    ...groups.map((group) => group.violations),
+  ]
   const isBroken = (): boolean => found.some(({ length }) => length > 0)
 
   async function healAndCheck(): Promise<void> {
     const stopClients = (): void => {
       for (const group of groups) group.stop()
     }
+    if (options.upgrade !== undefined) installEverywhere(cluster)
     faults.heal()
     violations.push(...(await probe(cluster, workload, clock.now() + LIVENESS_MS)))
+    if (options.upgrade !== undefined) violations.push(...(await finishUpgrade(cluster)))
     if (cluster.machines.length > REPLICAS) {
       stopClients()
       await endBalancing(cluster)

@@ -19,6 +19,8 @@ export interface SeedOptions {
   readonly workload: WorkloadOptions
   readonly bank?: BankOptions
   readonly transactions?: BankOptions
+  /** If set, the run ends with a finalized upgrade. */
+  readonly upgrade?: { readonly finalizeAfterMs: number }
   readonly delays: Delays
   /** A low `laggardEntriesMax` makes returning nodes catch up from snapshots. */
   readonly log: { readonly segmentBytes: number; readonly laggardEntriesMax?: number }
@@ -54,7 +56,14 @@ export const DISK_FAULTS = [
   'state-rot',
 ] as const
 export const COMMANDS = ['move', 'split', 'merge', 'decommission', 'transfer'] as const
-export const FAULT_KINDS = [...NETWORK_FAULTS, ...PROCESS_FAULTS, ...DISK_FAULTS, ...COMMANDS] as const
+export const UPGRADE_STEPS = ['upgrade', 'step-back', 'hold', 'finalize'] as const
+export const FAULT_KINDS = [
+  ...NETWORK_FAULTS,
+  ...PROCESS_FAULTS,
+  ...DISK_FAULTS,
+  ...COMMANDS,
+  ...UPGRADE_STEPS,
+] as const
 export type FaultKind = (typeof FAULT_KINDS)[number]
 
 const FAULTS_BY_PROFILE = {
@@ -64,14 +73,16 @@ const FAULTS_BY_PROFILE = {
   crash: [...PROCESS_FAULTS, 'power-loss', 'power-loss-all'],
 } as const satisfies Record<string, readonly FaultKind[]>
 
-export type Profile = keyof typeof FAULTS_BY_PROFILE | 'swarm'
-export const PROFILES: readonly Profile[] = ['calm', 'network', 'disk', 'crash', 'swarm']
+export type Profile = keyof typeof FAULTS_BY_PROFILE | 'swarm' | 'upgrade'
+export const PROFILES: readonly Profile[] = ['calm', 'network', 'disk', 'crash', 'swarm', 'upgrade']
 
 /**
  * Derives options from a seed. The `swarm` profile enables a random half of all fault kinds (Groce
- * et al., "Swarm Testing", ISSTA 2012). The other profiles enable one family each.
+ * et al., "Swarm Testing", ISSTA 2012). `upgrade` adds a rolling upgrade to that. The other
+ * profiles enable one family each.
  */
 export function drawOptions(seed: number, profile: Profile): SeedOptions {
+  if (profile === 'upgrade') return withUpgrade(drawOptions(seed, 'swarm'))
   // This source is separate from the run's, so drawing a new option does not disturb the run.
   const random = new SeededRandom(seed + 2 ** 40)
   const between = (min: number, max: number): number => min + random.below(max - min + 1)
@@ -121,6 +132,21 @@ export function drawOptions(seed: number, profile: Profile): SeedOptions {
   return { ...options, state, ...(bank && { bank }), ...(transactions && { transactions }) }
 }
 
+/** About half of all faults become upgrade steps, so faults come twice as often. */
+function withUpgrade(swarm: SeedOptions): SeedOptions {
+  const random = new SeededRandom(swarm.seed + 2 ** 39)
+  const steps = { upgrade: 20, 'step-back': oneOf(random, [1, 4]), hold: 1, finalize: oneOf(random, [0, 6, 12]) }
+  const shares = { split: 2, merge: 2, ...swarm.faults.shares, ...steps }
+  return {
+    ...swarm,
+    profile: 'upgrade',
+    faultsMs: swarm.faultsMs + 6_000,
+    faults: { ...swarm.faults, shares, pauseMsMax: swarm.faults.pauseMsMax / 2 },
+    late: swarm.late || Number(random.below(4) === 0),
+    upgrade: { finalizeAfterMs: oneOf(random, [0, 2_000]) },
+  }
+}
+
 /** Newer kinds are drawn last, so that existing seeds keep their other faults. */
 const DRAWN_FOR_SWARM: readonly FaultKind[] = ['transfer', 'state-error', 'state-stall', 'identity-error']
-const DRAWN_LAST: readonly FaultKind[] = ['decommission', 'state-rot', ...DRAWN_FOR_SWARM]
+const DRAWN_LAST: readonly FaultKind[] = ['decommission', 'state-rot', ...DRAWN_FOR_SWARM, ...UPGRADE_STEPS]

@@ -35,14 +35,19 @@ export function changeSettings(table: SystemTable, patch: Partial<ClusterSetting
       const detail = 'rangeMergeBytes must be at most half of rangeSplitBytes, or merged ranges would split again'
       throw new CordilleraError('BAD_REQUEST', { detail })
     }
-    await table.put(KEY, next, row?.version ?? 0)
+    // Keep the settings that only a later release knows.
+    await table.put(KEY, { ...asRecord(row?.value), ...next }, row?.version ?? 0)
     return next
   })
 }
 
+function asRecord(stored: unknown): Record<string, unknown> {
+  return typeof stored === 'object' && stored !== null ? (stored as Record<string, unknown>) : {}
+}
+
 /** Ignores unknown settings and values of the wrong type. */
 function withDefaults(stored: unknown): ClusterSettings {
-  const found = typeof stored === 'object' && stored !== null ? (stored as Record<string, unknown>) : {}
+  const found = asRecord(stored)
   const settings: Record<string, unknown> = { ...DEFAULTS }
   for (const [name, value] of Object.entries(DEFAULTS)) {
     if (typeof found[name] === typeof value) settings[name] = found[name]

@@ -14,6 +14,8 @@ const registrationSchema = v.object({
   peerAddress: v.string(),
   httpAddress: v.string(),
   locality: v.string(),
+  /** Unknown for a founding node that has not registered yet. */
+  release: v.optional(v.object({ name: v.string(), newest: schema.id })),
 })
 
 /** The nodes of the cluster, as far as this node knows them. */

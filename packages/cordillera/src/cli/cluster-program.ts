@@ -16,6 +16,7 @@ import {
   rangeTransferLeader,
 } from './range-commands.js'
 import { settingsSet, settingsShow } from './settings-commands.js'
+import { upgradeCommand, upgradeStatus } from './upgrade-commands.js'
 
 /** Makes `run` the action of a command that talks to a node. */
 type OnCluster = (command: Command, run: ClusterAction) => void
@@ -36,6 +37,7 @@ export function addClusterCommands(program: Command, onCluster: OnCluster): void
   addRanges(program.command('range').description('list, split, merge, move and recover ranges'), onCluster)
   addOperators(program.command('operator').description('show running and recent changes of placement'), onCluster)
   addSettings(program.command('settings').description('show and change cluster settings'), onCluster)
+  addUpgrade(program.command('upgrade').description('follow, hold and finalize a rolling upgrade'), onCluster)
   addKv(program.command('kv').description('read and write keys'), onCluster)
 }
 
@@ -114,6 +116,15 @@ function addOperators(operator: Command, onCluster: OnCluster): void {
 function addSettings(settings: Command, onCluster: OnCluster): void {
   onCluster(settings.command('show').description('show all settings'), settingsShow)
   onCluster(settings.command('set <name=value...>').description('change settings'), settingsSet)
+}
+
+function addUpgrade(upgrade: Command, onCluster: OnCluster): void {
+  onCluster(upgrade.command('status').description('show the releases in use and the next step'), upgradeStatus)
+  onCluster(upgrade.command('hold').description('keep the way back open until you finalize'), upgradeCommand('hold'))
+  onCluster(
+    upgrade.command('finalize').description('switch to the new formats; there is no way back'),
+    upgradeCommand('finalize'),
+  )
 }
 
 function addKv(kv: Command, onCluster: OnCluster): void {

@@ -1,4 +1,11 @@
-import { CLIENT_IDS_FROM, CordilleraError, FIRST_PROTOCOL, ManualClock, type Version } from '@cordillera/base'
+import {
+  CLIENT_IDS_FROM,
+  CordilleraError,
+  FIRST_PROTOCOL,
+  ManualClock,
+  PROTOCOL_REHEARSAL,
+  type Version,
+} from '@cordillera/base'
 import { type Descriptor, type Session, type TransactionStep, WriteBlockBuilder } from '@cordillera/ranges'
 import type { RangeReply, RangeRequest, TimestampsRequest } from '@cordillera/rpc'
 import { Calls } from '@cordillera/rpc'
@@ -99,6 +106,12 @@ describe('a client', () => {
     const requests = [write(own), deletions(512), read, { ...read, keys: Array(512).fill('a\x00k') }]
     expect(requests.map(ask)).toEqual(Array(4).fill(written))
     expect(executed).toEqual(requests)
+  })
+
+  it('cannot write a block of a protocol that the node has not reached', () => {
+    const block = new WriteBlockBuilder(1, own, 64, PROTOCOL_REHEARSAL).delete(1, 'a\x00k').take()
+    expect(ask({ kind: 'write', rangeId: 2, count: 1, block })).toMatchObject({ reason: 'not-ready' })
+    expect(executed).toEqual([])
   })
 
   it('can send every step of its own transactions', () => {

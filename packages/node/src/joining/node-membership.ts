@@ -62,7 +62,7 @@ export class NodeMembership {
     const { identity, config, clock } = this.#deps
     const { nodeId, incarnation } = identity
     this.#setPeers()
-    this.#registry.register({ nodeId, incarnation, ...locationOf(config) }, () => {
+    this.#registry.register({ nodeId, incarnation, release: config.release, ...locationOf(config) }, () => {
       this.#isRegistered = true
       this.#refresh()
     })

@@ -1,3 +1,5 @@
+import type { OwnProtocol } from '@cordillera/base'
+import { isOnHold, type Upgrades } from '@cordillera/cluster'
 import type { RangeOperations } from '@cordillera/range-operations'
 import { TIMESTAMPS_PER_MS } from '@cordillera/ranges'
 import type { Replicas, SpaceLevel, StoreCondition } from '@cordillera/replicas'
@@ -19,6 +21,8 @@ interface MetricSources {
   readonly scrub: RangeOperations['scrub']
   readonly census: ReplicaCounts
   readonly sizes: StoreSizes
+  readonly protocol: OwnProtocol
+  readonly upgrades: Upgrades
 }
 
 interface Metric<Name extends string> {
@@ -206,6 +210,16 @@ export const NODE_METRICS = [
   counter('operation_errors_total{code="DISK_FULL"}', ERRORS_HELP, ({ router }) => router.stats.diskFull),
   counter('operation_errors_total{code="UNAVAILABLE"}', ERRORS_HELP, ({ router }) => router.stats.unavailable),
   counter('operation_errors_total{code="OUTCOME_UNKNOWN"}', ERRORS_HELP, ({ router }) => router.stats.outcomeUnknown),
+  gauge('protocol', 'The protocol that this node writes', ({ protocol }) => protocol.current),
+  gauge('protocol_newest', 'The newest protocol that this release reads', ({ protocol }) => protocol.release.newest),
+  gauge('upgrade_held', 'Whether a command or differing replicas hold the upgrade', ({ upgrades }) =>
+    Number(isOnHold(upgrades.row)),
+  ),
+  gauge(
+    'upgrade_finalizes_timestamp_seconds',
+    'When the upgrade finalizes unless it is held, or 0',
+    ({ upgrades }) => (upgrades.row.plan?.finalizesAtMs ?? 0) / 1_000,
+  ),
 ] as const
 
 export type NodeMetrics = Readonly<Record<(typeof NODE_METRICS)[number]['name'], number>>

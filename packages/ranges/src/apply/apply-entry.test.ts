@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { type Key, PROTOCOL_NEWEST, type Version } from '@cordillera/base'
+import { type Key, PROTOCOL_NEWEST, PROTOCOL_REHEARSAL, type Version } from '@cordillera/base'
 import { describe, expect, it } from 'vitest'
 import type { IdempotencyRecord } from '../commands/idempotency-record.js'
 import { OUTCOME_EXPIRED, OUTCOME_REUSED, outcomeKind } from '../commands/outcome.js'
@@ -100,6 +100,12 @@ describe('a write block', () => {
     const bytes = new WriteBlockBuilder(1).put(1, 'k', source).take()
     source.fill(0)
     expect(decodeWriteBlock(bytes).commands[0]).toMatchObject({ value: Buffer.from('before') })
+  })
+
+  it('is read by its own protocol, whatever else is in the entry', () => {
+    const newer = new WriteBlockBuilder(5, session, 64, PROTOCOL_REHEARSAL).put(1, 'c', value).take()
+    const { writes } = new TestRange().apply(block(5, 'b'), newer, block(5, 'b'))
+    expect(writes.map(({ key }) => key)).toEqual(['b', 'c', 'b'])
   })
 
   it('is rejected if it has an unknown command or the wrong length', () => {

@@ -6,6 +6,7 @@ import { doctorRoute } from '../admin/doctor-route.js'
 import { healthRoutes } from '../admin/health-routes.js'
 import { operatorRoutes } from '../admin/operator-routes.js'
 import { settingsRoutes } from '../admin/settings-routes.js'
+import { upgradeRoutes } from '../admin/upgrade-routes.js'
 import { answerUnparsable } from '../connections/request-head.js'
 import { batchRoute } from '../keys/batch-route.js'
 import { badEncoding } from '../keys/key-codec.js'
@@ -60,6 +61,7 @@ export function addApiRoutes(app: FastifyInstance, deps: ServerDeps, metrics: Se
     ...clusterRoutes(deps.gate),
     ...operatorRoutes(deps),
     ...settingsRoutes(deps.gate),
+    ...upgradeRoutes(deps.gate),
     ...healthRoutes(deps.gate, metrics),
   ]
   addRoutes(app, [...routes, documentRoute(routes)], deps.budget)

@@ -37,6 +37,7 @@ export class FakeNode implements ServedNode {
   pagesMax = Number.POSITIVE_INFINITY
   expireAfterPages = Number.POSITIVE_INFINITY
   rangeList: RangeInfo[] = [range(1, '', '', '\x01'), range(2, 'default', '', '8'), range(3, 'default', '8', null)]
+  upgrades = { status: noUpgrade, hold: noUpgrade, finalize: noUpgrade }
   placement = new FakePlacement(() => this.rangeList.map(({ rangeId }) => rangeId))
   #version = 0
   readonly #operations = new Map<string, Operation>()
@@ -219,4 +220,17 @@ export function range(rangeId: number, keyspace: string, start: Key, end: Key | 
 function holds(range: RangeInfo, key: Key): boolean {
   const prefix = range.keyspace === '' ? '' : keyspacePrefix(range.keyspace, range.spread)
   return key >= prefix + range.start && (range.end === null || key < prefix + range.end)
+}
+
+async function noUpgrade() {
+  return {
+    protocol: 1,
+    next: null,
+    release: '0.1.0',
+    finalizesAt: null,
+    held: false,
+    waitingFor: [],
+    nodes: [],
+    clients: [],
+  }
 }

@@ -2,6 +2,8 @@ import { type LogFields, SeededRandom } from '@cordillera/base'
 import type { CordilleraNode, FoundingConfig } from '@cordillera/node'
 import { defaultReplicasLimits, defaultStoreLimits, type ReplicasLimits } from '@cordillera/replicas'
 import { RaftChecker } from '../checkers/raft-checker.js'
+import { UpgradeChecker } from '../checkers/upgrade-checker.js'
+import { THIS_RELEASE } from './releases.js'
 import { SimulatedNode } from './simulated-node.js'
 import { Trace } from './trace.js'
 import { type RunTurns, VirtualClock } from './virtual-clock.js'
@@ -19,6 +21,7 @@ export interface SimulatedClusterOptions {
   readonly limits?: Partial<ReplicasLimits>
   readonly segmentBytes?: number
   readonly scrubMs?: number
+  readonly finalizeAfterMs?: number | undefined
   readonly delays?: Delays
   /** Receives every fault and every log event. */
   readonly onEvent?: ((text: string) => void) | undefined
@@ -37,6 +40,8 @@ const BAD_DISK_ERRORS =
   /^error (?:log-failed|state-write-failed|state-damaged|log-damaged|replica-quarantined|replica-damaged|recoveries-not-read .*could not be written|store-stopped .*(?:Raft log|state database)|process-failed .*(?:DISK_FAILED|LOG_DAMAGED|JOIN_REFUSED|EIO: ))/
 /** Errors that a node may log after its disks were rolled back. */
 const ROLLBACK_ERRORS = /^error (?:store-stopped|process-failed) .*(?:knows a later state|log is older than the state)/
+/** Errors that the older release may log once an upgrade is finalized. */
+const TOO_OLD_ERRORS = /^error (?:store-stopped|process-failed) .*(?:Start|Install) 2\.0\.0/
 
 const DAY_MS = 24 * 3_600_000
 
@@ -46,6 +51,7 @@ export class SimulatedCluster {
   readonly network: VirtualNetwork
   readonly trace = new Trace()
   readonly checker = new RaftChecker()
+  readonly upgradeChecker = new UpgradeChecker()
   readonly machines: readonly SimulatedNode[]
   readonly #random: SeededRandom
   readonly #founders: number
@@ -71,7 +77,9 @@ export class SimulatedCluster {
       const refounding: FoundingConfig = i === 0 ? { kind: 'join', addresses: others } : founding
       const onEvent = (level: string, event: string, fields?: LogFields): void => {
         const text = `${level} ${event}${fields === undefined ? '' : ` ${JSON.stringify(fields)}`}`
+        this.upgradeChecker.onEvent(address, machine.release, event, fields)
         const isExpected =
+          (this.upgradeChecker.isFinalizing && machine.release === THIS_RELEASE && TOO_OLD_ERRORS.test(text)) ||
           (machine.hasBadDisk && BAD_DISK_ERRORS.test(text)) ||
           (machine.isOutdated && ROLLBACK_ERRORS.test(text)) ||
           (event === 'peer-outdated' && this.machines.some(({ isOutdated }) => isOutdated))
@@ -88,7 +96,9 @@ export class SimulatedCluster {
         limits,
         segmentBytes,
         scrubMs,
+        finalizeAfterMs: options.finalizeAfterMs,
         checker: this.checker,
+        upgradeChecker: this.upgradeChecker,
         onEvent,
       })
       return machine

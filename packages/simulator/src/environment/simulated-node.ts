@@ -1,17 +1,12 @@
-import {
-  CordilleraError,
-  type LogFields,
-  type Logger,
-  PROTOCOL_NEWEST,
-  type Random,
-  SeededRandom,
-} from '@cordillera/base'
-import { CordilleraNode, type FoundingConfig } from '@cordillera/node'
+import { CordilleraError, type LogFields, type Logger, type Random, SeededRandom } from '@cordillera/base'
+import { CordilleraNode, type FoundingConfig, IDENTITY_FILE } from '@cordillera/node'
 import type { Descriptor } from '@cordillera/ranges'
 import type { Replica, ReplicaObserver, ReplicasLimits } from '@cordillera/replicas'
 import { MemoryDisk, MemoryEngine, type WrittenAt } from '@cordillera/storage'
 import type { RaftChecker } from '../checkers/raft-checker.js'
+import type { UpgradeChecker } from '../checkers/upgrade-checker.js'
 import { MachineClock } from './machine-clock.js'
+import { THIS_RELEASE } from './releases.js'
 import { ProcessClock, type VirtualClock } from './virtual-clock.js'
 import type { VirtualHost } from './virtual-network.js'
 import { VirtualTransport } from './virtual-transport.js'
@@ -39,7 +34,9 @@ interface SimulatedNodeOptions {
   readonly limits: ReplicasLimits
   readonly segmentBytes: number
   readonly scrubMs: number
+  readonly finalizeAfterMs: number | undefined
   readonly checker: RaftChecker
+  readonly upgradeChecker: UpgradeChecker
   readonly onEvent: (level: string, event: string, fields?: LogFields) => void
 }
 
@@ -71,6 +68,10 @@ export class SimulatedNode {
   /** The disks were rolled back. The node starts only once more, and must be rejected. */
   isOutdated = false
   wasStarted = false
+  /** The release of the next start. */
+  installed = THIS_RELEASE
+  /** The release of the latest process. */
+  release = THIS_RELEASE
   readonly #options: SimulatedNodeOptions
   readonly #newDisk: () => MemoryDisk
   #engineAtStart: MemoryEngine | undefined
@@ -126,6 +127,7 @@ export class SimulatedNode {
   #launch(founding: FoundingConfig): void {
     const { host, limits, random, segmentBytes, scrubMs, checker } = this.#options
     host.powerOn()
+    this.release = this.installed
     const process = new ProcessClock(this.clock)
     this.#process = process
     this.#status = { kind: 'starting' }
@@ -139,7 +141,8 @@ export class SimulatedNode {
         scrubMs,
         log: { segmentBytes, cacheBytesMax: LOG_CACHE_BYTES_MAX },
         state: { flushPartBytesMax: FLUSH_PART_BYTES_MAX },
-        release: { name: 'simulated', newest: PROTOCOL_NEWEST },
+        release: this.release,
+        finalizeAfterMs: this.#options.finalizeAfterMs,
       },
       {
         clock: process,
@@ -374,6 +377,9 @@ export class SimulatedNode {
         if (isChanged) checker.checkSpans(this.descriptors, false)
         isChanged = false
         checker.onReady(replica, ready)
+        this.#options.upgradeChecker.onEntries(this.address, ready.entries, () =>
+          this.identityDisk.contents(IDENTITY_FILE),
+        )
       },
       onSynced: (replica, ready) => checker.onSynced(replica, ready),
       onConfiguration: (replica) => checker.onConfiguration(replica),

@@ -9,8 +9,10 @@ import {
   type FaultMix,
   NETWORK_FAULTS,
   PROCESS_FAULTS,
+  UPGRADE_STEPS,
 } from '../seed-options.js'
 import { Commands } from './commands.js'
+import { takeUpgradeStep } from './rollout.js'
 
 const SUPERVISED_MS = 5_000
 /** An `old-image` fault is skipped if the cluster is not calm within this time. */
@@ -108,6 +110,9 @@ export class FaultSchedule {
     else if (isOneOf(COMMANDS, kind)) {
       const begun = this.#commands.begin(kind, machine, random)
       if (begun !== undefined) this.#note(kind, begun)
+    } else if (isOneOf(UPGRADE_STEPS, kind)) {
+      const target = takeUpgradeStep(this.#cluster, kind, random)
+      if (target !== undefined) this.#until(random, kind, target.address, () => this.#restart(target))
     } else this.#injectDisk(random, kind, machine)
   }
 

@@ -1,6 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { keyAtFraction, keyspacePrefix } from '@cordillera/ranges'
 import { beforeEach, expect, test } from 'vitest'
+import { NEXT_RELEASE } from '../environment/releases.js'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import type { SimulatedNode } from '../environment/simulated-node.js'
 import { turnsOfNode } from '../testing/turns-of-node.js'
@@ -20,7 +21,7 @@ beforeEach(async () => {
   await founded({})
 })
 
-async function founded(options: { readonly scrubMs?: number }): Promise<void> {
+async function founded(options: { readonly scrubMs?: number; readonly finalizeAfterMs?: number }): Promise<void> {
   cluster = new SimulatedCluster({ seed: 11, runTurns: turnsOfNode, ranges: RANGES, ...options })
   cluster.startAll()
   expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
@@ -147,6 +148,25 @@ test('divergence without a majority is logged, and no replica is quarantined', a
   await cluster.clock.run(5_000)
   expect(quarantined()).toEqual([0, 0, 0])
   expect(events()).toEqual(['replicas-diverged'])
+})
+
+test('during an upgrade, two replicas with the same bug do not outvote the good one', async () => {
+  await founded({ finalizeAfterMs: 20_000 })
+  const [first, second, good] = cluster.machines
+  for (const machine of cluster.machines) machine.installed = NEXT_RELEASE
+  await lose(first!, LOST)
+  await lose(second!, LOST)
+  await lose(good!, keyOf('never-written'))
+  expect(new Set(await hashes()).size).toBe(2)
+  await cluster.clock.run(30_000)
+  await hashes()
+  expect(quarantined()).toEqual([0, 0, 0])
+  const { upgrades } = first!.node!
+  expect(upgrades.progress()).toMatchObject({ held: true, next: NEXT_RELEASE.newest, finalizesAt: null })
+
+  await cluster.settle(upgrades.finalize(), 10_000)
+  await hashes()
+  expect(quarantined()).toEqual([0, 0, 1])
 })
 
 test('the periodic scrub finds a lost row', async () => {

@@ -1,0 +1,32 @@
+import { silentLogger } from '@cordillera/base'
+import { Calls } from '@cordillera/rpc'
+import { expect, it, vi } from 'vitest'
+import { RowWatch } from './row-watch.js'
+
+function watched(reload: () => Promise<void>): RowWatch {
+  const calls = new Calls(1, { isUp: () => false, ask: () => expect.unreachable() })
+  const rows = new RowWatch({ calls, logger: silentLogger, nodes: () => [1, 2] })
+  rows.watch('topic', reload)
+  return rows
+}
+
+it('reloads again after a running reload, and names the nodes that it missed', async () => {
+  const finishes: (() => void)[] = []
+  const rows = watched(() => new Promise((resolve) => finishes.push(resolve)))
+  rows.onSecond()
+  const announced = rows.announce('topic')
+  for (const count of [1, 2]) {
+    await vi.waitFor(() => expect(finishes).toHaveLength(count))
+    finishes.at(-1)!()
+  }
+  expect(await announced).toEqual([2])
+  expect(await rows.announce('from a later release')).toEqual([1, 2])
+})
+
+it('retries a failed reload in the next second', async () => {
+  const reload = vi.fn(async () => {}).mockRejectedValueOnce(new Error('no quorum'))
+  const rows = watched(reload)
+  expect(await rows.announce('topic')).toEqual([1, 2])
+  rows.onSecond()
+  await vi.waitFor(() => expect(reload).toHaveBeenCalledTimes(2))
+})

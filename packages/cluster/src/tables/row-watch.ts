@@ -1,0 +1,70 @@
+import type { Logger, NodeId } from '@cordillera/base'
+import { type Calls, defineCall } from '@cordillera/rpc'
+import * as v from 'valibot'
+
+export interface RowWatchDeps {
+  readonly calls: Calls
+  readonly logger: Logger
+  nodes(): Iterable<NodeId>
+}
+
+interface Watcher {
+  readonly reload: () => Promise<void>
+  last: Promise<unknown>
+  pending: number
+  secondsLeft: number
+}
+
+const POLL_SECONDS = 10
+
+const ROWS_CHANGED = defineCall({ name: 'rows-changed', request: v.string(), reply: v.boolean() })
+
+/**
+ * Keeps each node's copy of some system rows fresh. The writer tells all nodes that it reaches.
+ * The others catch up by polling: after their start, every ten seconds, and after a failure.
+ */
+export class RowWatch {
+  readonly #deps: RowWatchDeps
+  readonly #watchers = new Map<string, Watcher>()
+
+  constructor(deps: RowWatchDeps) {
+    this.#deps = deps
+    deps.calls.handle(ROWS_CHANGED, (topic) => this.#reload(topic))
+  }
+
+  /** `reload` reads the topic's rows. Its calls never overlap, so the copy never goes back. */
+  watch(topic: string, reload: () => Promise<void>): void {
+    this.#watchers.set(topic, { reload, last: Promise.resolve(), pending: 0, secondsLeft: 0 })
+  }
+
+  /** Call this after a write. Resolves to the nodes that have not confirmed a reload. */
+  async announce(topic: string): Promise<NodeId[]> {
+    const nodes = [...this.#deps.nodes()]
+    const confirmed = await Promise.all(nodes.map((node) => this.#deps.calls.tryAsk(node, ROWS_CHANGED, topic)))
+    return nodes.filter((_, i) => !confirmed[i])
+  }
+
+  onSecond(): void {
+    for (const [topic, watcher] of this.#watchers) {
+      if (watcher.pending === 0 && --watcher.secondsLeft <= 0) void this.#reload(topic)
+    }
+  }
+
+  /** A running reload may have read before the write, so another one follows it. */
+  async #reload(topic: string): Promise<boolean> {
+    const watcher = this.#watchers.get(topic)
+    if (watcher === undefined) return false
+    watcher.pending++
+    const reloaded = watcher.last.then(watcher.reload).then(
+      () => true,
+      (error) => {
+        this.#deps.logger.debug('rows-unread', { topic, error: String(error) })
+        return false
+      },
+    )
+    watcher.last = reloaded
+    watcher.secondsLeft = (await reloaded) ? POLL_SECONDS : 0
+    watcher.pending--
+    return reloaded
+  }
+}

@@ -1,0 +1,39 @@
+import type { Gate } from '../gate.js'
+import type { ApiRoute } from '../routing/api-route.js'
+import { UpgradeSchema } from './upgrade-schema.js'
+
+export function upgradeRoutes(gate: Gate): ApiRoute[] {
+  const common = {
+    tag: 'cluster',
+    answers: { 200: { description: 'The state of the upgrade.', schema: UpgradeSchema } },
+  } as const
+  return [
+    {
+      ...common,
+      method: 'GET',
+      path: '/v1/admin/upgrade',
+      operationId: 'getUpgrade',
+      summary: 'Show the releases in use and the next step of an upgrade',
+      handle: () => gate.node().upgrades.status(),
+    },
+    {
+      ...common,
+      method: 'POST',
+      path: '/v1/admin/upgrade/hold',
+      operationId: 'holdUpgrade',
+      summary: 'Keep the way back open until the upgrade is finalized by hand',
+      refusals: ['OUTCOME_UNKNOWN'],
+      handle: () => gate.node().upgrades.hold(),
+    },
+    {
+      ...common,
+      method: 'POST',
+      path: '/v1/admin/upgrade/finalize',
+      operationId: 'finalizeUpgrade',
+      summary: 'Finalize the upgrade now',
+      description: 'Ends all holds. Afterwards, no node can go back to an older release. Safe to repeat.',
+      refusals: ['CONFLICT', 'OUTCOME_UNKNOWN'],
+      handle: () => gate.node().upgrades.finalize(),
+    },
+  ]
+}

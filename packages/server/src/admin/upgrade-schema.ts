@@ -1,0 +1,27 @@
+import { type Static, Type } from 'typebox'
+import { Count } from '../routing/schemas.js'
+
+export type UpgradeInfo = Static<typeof UpgradeSchema>
+export const UpgradeSchema = Type.Object({
+  protocol: Type.Integer({ description: 'The protocol in use. It fixes the formats of messages and files.' }),
+  next: Type.Union([Type.Integer(), Type.Null()], { description: 'The protocol that finalizing brings, if any.' }),
+  release: Type.String({ description: 'The newest release on any node.' }),
+  finalizesAt: Type.Union([Type.String(), Type.Null()], {
+    description: 'Null while the upgrade is held, or a node has an older release.',
+  }),
+  held: Type.Boolean({ description: 'Held by command, or because replicas differed.' }),
+  waitingFor: Type.Array(Type.String(), { description: 'What to do next, for people.' }),
+  nodes: Type.Array(
+    Type.Object({
+      nodeId: Type.Integer(),
+      release: Type.String(),
+      newest: Type.Integer({ description: 'The newest protocol that the node reads.' }),
+      running: Type.Boolean(),
+      canStop: Type.Boolean({ description: 'Whether all of its ranges can spare it now.' }),
+    }),
+    { description: 'The nodes that run or hold a replica.' },
+  ),
+  clients: Type.Array(Type.Object({ release: Type.String(), count: Count }), {
+    description: 'The `connect()` clients, by release.',
+  }),
+})

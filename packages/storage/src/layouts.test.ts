@@ -1,0 +1,66 @@
+import { Buffer } from 'node:buffer'
+import { createHash } from 'node:crypto'
+import { ManualClock, PROTOCOLS, silentLogger } from '@cordillera/base'
+import { EntryType, sealEntry } from '@cordillera/raft-core'
+import { type Descriptor, encodeStoredValue } from '@cordillera/ranges'
+import { expect, it } from 'vitest'
+import { MemoryDisk } from './log/memory-disk.js'
+import { RaftLog } from './log/raft-log.js'
+import { dataKey } from './state/engine/engine-keys.js'
+import {
+  decodeReplicaRecord,
+  decodeStoreRecord,
+  encodeReplicaRecord,
+  encodeStoreRecord,
+  type ReplicaRecord,
+} from './state/records.js'
+import { SnapshotDecoder, SnapshotEncoder } from './state/snapshots/snapshot-codec.js'
+
+// Encodes samples in every protocol, and compares them with the bytes in `layouts/`. See "Changing
+// a layout" in the README of `rpc`.
+
+const descriptor: Descriptor = {
+  rangeId: 7,
+  start: 'a',
+  end: null,
+  epoch: { version: 3, confVersion: 2 },
+  replicas: [],
+}
+const applied = { replicaId: 4, appliedIndex: 300, appliedTerm: 5, dedupChecksum: 6, descriptor }
+const records: Record<ReplicaRecord['kind'], ReplicaRecord> = {
+  live: { kind: 'live', ...applied },
+  installing: { kind: 'installing', ...applied, clears: { start: 'a', end: 'b' } },
+  removed: { kind: 'removed', replicaId: 4 },
+}
+
+/** Returns the hash of the first segment. */
+async function writeLog(protocol: number): Promise<Uint8Array> {
+  const clock = new ManualClock()
+  const disk = new MemoryDisk({ clock })
+  const log = await clock.run(RaftLog.open({ disk, clock, logger: silentLogger, segmentBytes: 1 << 14 }))
+  const group = log.createGroup(4)
+  group.append([sealEntry(2, 1, EntryType.command, Buffer.alloc(20), protocol)], { term: 2, vote: 4, commitIndex: 1 })
+  await clock.run(log.flush())
+  const segment = disk.contents(disk.lastWrittenThrough!.name)
+  return createHash('sha256').update(segment).digest()
+}
+
+it.each(PROTOCOLS)('writes the recorded bytes of protocol %i, and reads them', async (protocol) => {
+  const lines: string[] = []
+  function recorded(name: string, bytes: Uint8Array): Uint8Array {
+    lines.push(`${name} ${Buffer.from(bytes).toString('hex')}\n`)
+    return bytes
+  }
+  for (const record of Object.values(records))
+    decodeReplicaRecord(recorded(record.kind, encodeReplicaRecord(record, protocol)))
+  decodeStoreRecord(recorded('store', encodeStoreRecord({ count: 2, digest: 3, safePoint: 2 ** 40 }, protocol)))
+
+  const [encoder, decoder] = [new SnapshotEncoder(protocol), new SnapshotDecoder()]
+  decoder.add(recorded('snapshot head', encoder.head({ descriptor, index: 300, term: 5, safePoint: 9 })))
+  decoder.add(recorded('snapshot rows', encoder.rows(0, [[dataKey('k'), encodeStoredValue(8, Buffer.from('v'))]])))
+  decoder.add(recorded('snapshot end', encoder.end()))
+  expect(decoder.isComplete).toBe(true)
+
+  recorded('log', await writeLog(protocol))
+  await expect(lines.join('')).toMatchFileSnapshot(`../layouts/${protocol}.txt`)
+})
