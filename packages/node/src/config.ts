@@ -67,6 +67,14 @@ export interface NodePorts {
   readonly transport: Transport
   readonly logger: Logger
   readonly observer?: NodeObserver
+  /** A standalone database has none. */
+  readonly diagnostics?: Diagnostics
+}
+
+/** The parts of a debug bundle that come from the process. Both are JSON. */
+export interface Diagnostics {
+  history(): string
+  profile(durationMs: number): Promise<string>
 }
 
 /** These callbacks must return quickly and must not throw. */

@@ -56,6 +56,7 @@ import { StoreSizes } from './metrics/store-sizes.js'
 import { nodeRangeCall } from './node-range-call.js'
 import { ReplicatedIndexes } from './replicated-indexes.js'
 import type { ClusterInfo, NodeInfo, RangeInfo } from './status/admin.js'
+import { ClusterDiagnostics } from './status/cluster-diagnostics.js'
 import {
   describeCluster,
   describeNode,
@@ -97,6 +98,7 @@ export class CordilleraNode {
   readonly failed: Promise<Error>
   /** The same cause. It is set before pending operations fail. */
   failure: Error | undefined
+  readonly diagnostics: ClusterDiagnostics
   readonly metrics: () => NodeMetrics
   readonly vitals: NodeVitals
   readonly #ports: NodePorts
@@ -301,7 +303,7 @@ export class CordilleraNode {
     })
     this.#heartbeats = new Heartbeats({ ...cluster, onAnswer: (answer) => this.#onHeartbeatAnswer(answer) })
     this.#served = new ServedRanges(cluster)
-    this.#census = new ReplicaCensus(core)
+    this.#census = new ReplicaCensus({ ...core, vitals: this.vitals })
     this.#reports = new NodeReports({
       ...cluster,
       oracle: this.#oracle,
@@ -312,11 +314,13 @@ export class CordilleraNode {
       version: config.release.name,
       membership: () => (this.#phase === 'draining' ? 'draining' : this.#membership),
     })
+    this.diagnostics = new ClusterDiagnostics(calls, ports.diagnostics)
     const sizes = new StoreSizes({ disk: ports.logDisk, state, logger })
     const sources = {
       ...core,
       log,
       sizes,
+      vitals: this.vitals,
       protocol,
       upgrades: this.upgrades,
       timestamps: this.#timestamps,
@@ -347,6 +351,10 @@ export class CordilleraNode {
     const view = await this.#reports.view()
     const selected = selectDescriptors(view.descriptors, filter)
     return { ranges: selected.map((descriptor) => describeRange(view, descriptor)) }
+  }
+
+  hasNode(node: NodeId): boolean {
+    return this.#members.nodeIds().includes(node)
   }
 
   get durableBatch(): number {
@@ -519,6 +527,7 @@ export class CordilleraNode {
     if (settings !== undefined) {
       this.#load.splitLoadPerSec = settings.rangeSplitLoadPerSec
       this.#replicas.snapshotRate.bytesPerSec = settings.snapshotBytesPerSecMax
+      this.#census.replicasSetting = settings.replicas
     }
     this.#leaderPlacement.onDriverHeard()
   }

@@ -6,7 +6,7 @@ import type { StateStore } from '@cordillera/storage'
 import * as v from 'valibot'
 import type { NodeContext } from './node-context.js'
 
-type KeySpan = Infer<typeof keySpan>
+export type KeySpan = Infer<typeof keySpan>
 type MeasuredPart = readonly [start: Key, end: Key, bytes: number]
 
 type StoredSpansDeps = Pick<NodeContext, 'calls' | 'clock' | 'nodes'>
@@ -29,7 +29,7 @@ const MEASURE = defineCall({
  * Compacts the node's first range in the span, and replies with the start of its next one. A store
  * therefore stops compacting soon after the caller stops asking.
  */
-const COMPACT = defineCall({
+export const COMPACT = defineCall({
   name: 'compact',
   request: keySpan,
   reply: v.nullable(v.string()),

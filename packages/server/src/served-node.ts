@@ -11,6 +11,9 @@ import type { UpgradeInfo } from './admin/upgrade-schema.js'
  */
 export interface ServedNode {
   readonly router: ServedRouter
+  readonly diagnostics: ServedDiagnostics
+  readonly operations: { readonly compaction: ServedCompaction }
+  hasNode(node: NodeId): boolean
   cluster(): Promise<ClusterInfo>
   doctor(): Promise<Diagnosis>
   nodes(): Promise<readonly NodeInfo[]>
@@ -22,6 +25,17 @@ export interface ServedNode {
   whyUnready(): string | undefined
   readonly placement: ServedPlacement
   readonly upgrades: Readonly<Record<'status' | 'hold' | 'finalize', () => Promise<UpgradeInfo>>>
+}
+
+/** Both methods resolve to JSON. */
+export interface ServedDiagnostics {
+  history(node: NodeId): Promise<string>
+  profile(node: NodeId, durationMs: number): Promise<string>
+}
+
+export interface ServedCompaction {
+  /** Compacts the node's first range in the span. Returns the start of its next one, if any. */
+  step(node: NodeId, span: { readonly start: Key; readonly end: Key }, isFirst: boolean): Promise<Key | null>
 }
 
 export interface MetricInfo {

@@ -17,6 +17,8 @@ export interface HttpServerOptions {
   readonly nodeMetrics?: readonly MetricInfo[]
   /** The release, for `cordillera_build_info`. */
   readonly version?: string
+  /** Returns the recent log events and metrics of this process as JSON. */
+  readonly history?: () => string
 }
 
 /** The state that all handlers of one server share. */
@@ -37,6 +39,7 @@ export function createServerDeps(options: HttpServerOptions) {
     budget,
     nodeMetrics: options.nodeMetrics ?? [],
     version: options.version ?? 'unknown',
+    history: options.history ?? (() => '{}'),
     slices: new TimeSlices(clock),
     hosts: new AllowedHosts(options.hostNames),
   }

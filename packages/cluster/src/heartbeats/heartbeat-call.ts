@@ -81,7 +81,9 @@ export const HEARTBEAT = defineCall({
     /** Missing until the driver has read the memberships. */
     decommissioned: v.optional(v.array(schema.nodeId)),
     /** Missing until the driver has read them. The node then keeps its current settings. */
-    settings: v.optional(v.object({ rangeSplitLoadPerSec: amount, snapshotBytesPerSecMax: amount })),
+    settings: v.optional(
+      v.object({ rangeSplitLoadPerSec: amount, snapshotBytesPerSecMax: amount, replicas: v.optional(amount, 1) }),
+    ),
   }),
 })
 

@@ -1,5 +1,7 @@
 import { type Command, Option } from 'commander'
+import { debugBundle } from './bundle-command.js'
 import type { ClusterAction } from './command-context.js'
+import { compact } from './compact-command.js'
 import { runDoctor, showStatus } from './health-commands.js'
 import { kvDel, kvGet, kvPut, kvScan } from './kv-commands.js'
 import { nodeCommand, nodeList, nodeShow } from './node-commands.js'
@@ -39,6 +41,25 @@ export function addClusterCommands(program: Command, onCluster: OnCluster): void
   addSettings(program.command('settings').description('show and change cluster settings'), onCluster)
   addUpgrade(program.command('upgrade').description('follow, hold and finalize a rolling upgrade'), onCluster)
   addKv(program.command('kv').description('read and write keys'), onCluster)
+  addMaintenance(program, onCluster)
+}
+
+function addMaintenance(program: Command, onCluster: OnCluster): void {
+  const compaction = program
+    .command('compact')
+    .description('free the disk space of deleted and overwritten values')
+    .option('--node <id>', 'only on this node')
+    .option('--keyspace <name>', 'only this keyspace')
+    .option('--spread', 'use the hash-partitioned keyspace of this name')
+  onCluster(compaction, compact)
+  const debug = program.command('debug').description('collect information about an incident')
+  const bundle = debug
+    .command('bundle [FILE]')
+    .description('write findings, logs and metrics to a .tar.gz')
+    .option('--profile <duration>', 'add a CPU profile of each node: 10s')
+    .option('--with-keys', 'do not replace keys with hashes')
+    .option('--timeout <duration>', 'how long to wait for each part', '5s')
+  onCluster(bundle, debugBundle)
 }
 
 function addNodes(node: Command, onCluster: OnCluster): void {

@@ -6,6 +6,7 @@ import type { SyncSample } from '@cordillera/storage'
 import { type Address, formatAddress } from '../config/address.js'
 import { readClusterSecret } from '../config/cluster-secret.js'
 import type { StartConfig } from '../config/start-config.js'
+import { Recorder } from '../diagnostics/recorder.js'
 import { causeChain } from '../errors.js'
 import { ClassicLevelEngine } from '../leveldb/classic-level-engine.js'
 import { descriptorLimits } from '../platform/descriptor-limits.js'
@@ -47,12 +48,19 @@ const CLOSE_TIMEOUT_MS = 3_000
  * It first locks the directory and binds the HTTP port, so that conflicts show before it contacts
  * other nodes. The HTTP API is live but not ready until the node has started.
  */
-export function startNode(config: StartConfig, logger: Logger, clock = new SystemClock()): Promise<StartedNode> {
+export function startNode(config: StartConfig, output: Logger, clock = new SystemClock()): Promise<StartedNode> {
   const { dataPath: path, acceptsDamage } = config
-  return startWithRepair({ path, acceptsDamage, log: LOG }, logger, () => startOnce(config, logger, clock))
+  const recorder = new Recorder(clock)
+  const logger = recorder.wrap(output)
+  return startWithRepair({ path, acceptsDamage, log: LOG }, logger, () => startOnce(config, logger, clock, recorder))
 }
 
-async function startOnce(config: StartConfig, logger: Logger, clock: SystemClock): Promise<StartedNode> {
+async function startOnce(
+  config: StartConfig,
+  logger: Logger,
+  clock: SystemClock,
+  recorder: Recorder,
+): Promise<StartedNode> {
   // The server takes as long to load as everything else, and most library users never need it.
   const { HttpServer } = await import('@cordillera/server')
   logger.info('starting', { version, data: config.dataPath, node: process.version })
@@ -71,8 +79,11 @@ async function startOnce(config: StartConfig, logger: Logger, clock: SystemClock
     hostNames,
     version,
     nodeMetrics: NODE_METRICS,
+    history: () => recorder.history(),
     limits: { connectionsMax: httpConnectionsMax },
   })
+  const sampling = recorder.startSampling(() => server.metrics.sample())
+  server.gate.onClosing(() => sampling.cancel())
   const limits = peerPortLimits(peerConnectionsMax)
   const transport = new WebSocketTransport({ listen: config.peer, advertise, ...secret, clock, random, logger, limits })
   try {
@@ -92,9 +103,10 @@ async function startOnce(config: StartConfig, logger: Logger, clock: SystemClock
     } = await startInDirectory(
       directory,
       { peerAddress: advertise, httpAddress: addresses.http, founding, locality, replicas, lastFailure, log: LOG },
-      { clock, random, transport, logger, observer },
+      { clock, random, transport, logger, observer, diagnostics: recorder },
     )
     server.gate.serve(node)
+    recorder.sample()
     void node.failed.then((error) => {
       server.gate.fail(error.message)
       // With a stalled disk the process may be slow to exit, so disconnect the clients now.

@@ -7,6 +7,7 @@ import type { Router } from '@cordillera/router'
 import type { PeerLinks } from '@cordillera/rpc'
 import type { RaftLog, StateStore } from '@cordillera/storage'
 import type { TimestampClient } from '@cordillera/timestamps'
+import type { NodeVitals } from '../vitals/node-vitals.js'
 import type { ReplicaCounts } from './replica-census.js'
 import type { StoreSizes } from './store-sizes.js'
 
@@ -20,6 +21,7 @@ interface MetricSources {
   readonly links: PeerLinks
   readonly scrub: RangeOperations['scrub']
   readonly census: ReplicaCounts
+  readonly vitals: NodeVitals
   readonly sizes: StoreSizes
   readonly protocol: OwnProtocol
   readonly upgrades: Upgrades
@@ -154,6 +156,23 @@ export const NODE_METRICS = [
     ({ replicas }) => replicas.counts.turns,
   ),
 
+  gauge(
+    'ranges_unstable',
+    'Ranges on this node with 4 or more elections in 15 minutes',
+    ({ vitals }) => vitals.rangesUnstable,
+  ),
+  gauge(
+    'clock_offset_seconds',
+    'How far the clock is ahead of the median of the cluster',
+    ({ vitals }) => vitals.clockOffsetMs / 1_000,
+  ),
+  gauge(
+    'event_loop_lateness_seconds',
+    'Delay that timers reached in half of the last 10 seconds',
+    ({ vitals }) => vitals.loopLateMs / 1_000,
+  ),
+
+  gauge('links_down', 'Members that this node cannot reach directly', ({ vitals }) => vitals.linksDown),
   gauge('peer_links_up', 'Nodes that this node is connected to', ({ links }) => links.stats.linksUp),
   gauge(
     'peer_links_relayed',

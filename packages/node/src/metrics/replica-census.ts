@@ -1,6 +1,8 @@
-import type { Clock } from '@cordillera/base'
+import type { Clock, NodeId } from '@cordillera/base'
+import { effectiveReplicas } from '@cordillera/cluster'
 import type { Replica, Replicas } from '@cordillera/replicas'
 import type { Calls } from '@cordillera/rpc'
+import type { NodeVitals } from '../vitals/node-vitals.js'
 
 export interface ReplicaCounts {
   leaders: number
@@ -14,6 +16,8 @@ interface ReplicaCensusDeps {
   readonly replicas: Pick<Replicas, 'replicas' | 'awake'>
   readonly calls: Pick<Calls, 'canReach'>
   readonly clock: Clock
+  readonly vitals: Pick<NodeVitals, 'decommissioned'>
+  nodes(): readonly NodeId[]
 }
 
 /** Longer than an ordinary election. */
@@ -21,6 +25,8 @@ const LEADERLESS_MS = 10_000
 
 /** Counts this node's replicas by condition. It asks no other node, so it needs no quorum. */
 export class ReplicaCensus {
+  /** The cluster setting `replicas`, from the placement driver's last heartbeat reply. */
+  replicasSetting = 1
   readonly #deps: ReplicaCensusDeps
   readonly #leaderlessSinceMs = new Map<Replica, number>()
 
@@ -45,7 +51,8 @@ export class ReplicaCensus {
   }
 
   count(): ReplicaCounts {
-    const { replicas, clock } = this.#deps
+    const { replicas, clock, nodes, vitals } = this.#deps
+    const votersWanted = effectiveReplicas(this.replicasSetting, nodes().length - vitals.decommissioned.length)
     const counts = { leaders: 0, quiescent: 0, withoutLeader: 0, underReplicated: 0, lagEntriesMax: 0 }
     for (const sinceMs of this.#leaderlessSinceMs.values()) {
       if (clock.now() - sinceMs >= LEADERLESS_MS) counts.withoutLeader++
@@ -54,7 +61,7 @@ export class ReplicaCensus {
       if (replica.core.quiescent) counts.quiescent++
       if (replica.core.role !== 'leader') continue
       counts.leaders++
-      if (this.#isUnderReplicated(replica)) counts.underReplicated++
+      if (this.#isUnderReplicated(replica, votersWanted)) counts.underReplicated++
       counts.lagEntriesMax = Math.max(counts.lagEntriesMax, largestLag(replica))
     }
     return counts
@@ -65,9 +72,9 @@ export class ReplicaCensus {
     return !this.#deps.calls.canReach(replica.nodeOf(replica.core.leader))
   }
 
-  #isUnderReplicated({ descriptor }: Replica): boolean {
+  #isUnderReplicated({ descriptor }: Replica, votersWanted: number): boolean {
     const voters = descriptor.replicas.filter(({ type }) => type !== 'learner')
-    return voters.some(({ nodeId }) => !this.#deps.calls.canReach(nodeId))
+    return voters.length < votersWanted || voters.some(({ nodeId }) => !this.#deps.calls.canReach(nodeId))
   }
 }
 

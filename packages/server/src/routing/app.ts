@@ -4,6 +4,7 @@ import fastify, { type FastifyError, type FastifyInstance, type FastifyReply } f
 import { clusterRoutes } from '../admin/cluster-routes.js'
 import { doctorRoute } from '../admin/doctor-route.js'
 import { healthRoutes } from '../admin/health-routes.js'
+import { maintenanceRoutes } from '../admin/maintenance-routes.js'
 import { operatorRoutes } from '../admin/operator-routes.js'
 import { settingsRoutes } from '../admin/settings-routes.js'
 import { upgradeRoutes } from '../admin/upgrade-routes.js'
@@ -60,6 +61,7 @@ export function addApiRoutes(app: FastifyInstance, deps: ServerDeps, metrics: Se
     doctorRoute(deps),
     ...clusterRoutes(deps.gate),
     ...operatorRoutes(deps),
+    ...maintenanceRoutes(deps),
     ...settingsRoutes(deps.gate),
     ...upgradeRoutes(deps.gate),
     ...healthRoutes(deps.gate, metrics),

@@ -42,6 +42,8 @@ export class FakeNode implements ServedNode {
   #version = 0
   readonly #operations = new Map<string, Operation>()
 
+  readonly diagnostics = { history: async () => '{}', profile: async () => '{}' }
+  readonly operations = { compaction: { step: async () => null } }
   readonly load = { operationsWaiting: 0 }
   readonly router: ServedRouter = {
     stats: this.load,
@@ -89,6 +91,10 @@ export class FakeNode implements ServedNode {
     this.filters.push(filter)
     const { key } = filter
     return { ranges: key === undefined ? this.rangeList : this.rangeList.filter((one) => holds(one, key)) }
+  }
+
+  hasNode(nodeId: number): boolean {
+    return nodeId <= 2
   }
 
   metrics(): Record<string, number> {

@@ -82,6 +82,7 @@ async function expectReplaced(machine: SimulatedNode, former: number): Promise<v
   expect(new Set(await hashes()).size).toBe(1)
   for (const key of KEYS) expect(await get(key)).toBe(`first ${key}`)
   expect(events()).toEqual(['replicas-diverged', 'replica-quarantined'])
+  expect(cluster.nodes().filter((node) => node.metrics().replicas_diverged_total === 1)).toHaveLength(1)
 }
 
 test('the replicas of every range have equal hashes during writes', async () => {

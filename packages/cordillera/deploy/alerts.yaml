@@ -1,0 +1,133 @@
+# Prometheus rules. They expect a job named "cordillera" that scrapes /metrics of every node.
+# To make the links clickable, replace "runbook.md" with the URL of your copy of the runbook.
+groups:
+  - name: cordillera
+    rules:
+      - alert: CordilleraNodeDown
+        expr: up{job="cordillera"} == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} does not answer"
+          runbook_url: runbook.md#node_down
+
+      - alert: CordilleraNotReady
+        expr: cordillera_ready == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} is not ready; its /readyz says why"
+          runbook_url: runbook.md#not_joined
+
+      - alert: CordilleraNoLeader
+        expr: max by (job) (cordillera_replicas_without_leader) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Ranges have no leader"
+          runbook_url: runbook.md#range_no_majority
+
+      - alert: CordilleraUnderReplicated
+        expr: sum by (job) (cordillera_ranges_under_replicated) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} ranges have too few replicas"
+          runbook_url: runbook.md#under_replicated
+
+      - alert: CordilleraLeadersUnstable
+        expr: max by (job) (cordillera_ranges_unstable) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Ranges keep electing new leaders"
+          runbook_url: runbook.md#leaders_unstable
+
+      - alert: CordilleraLinkDown
+        expr: cordillera_peer_links_relayed > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} reaches a live node only through others"
+          runbook_url: runbook.md#link_down
+
+      - alert: CordilleraOverloaded
+        expr: cordillera_event_loop_lateness_seconds >= 0.2
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The event loop of {{ $labels.instance }} is late"
+          runbook_url: runbook.md#node_overloaded
+
+      - alert: CordilleraSlowDisk
+        expr: cordillera_store_health > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is slow or stalled"
+          runbook_url: runbook.md#disk_slow
+
+      - alert: CordilleraDiskFilling
+        expr: |
+          cordillera_store_free_bytes < 0.1 * cordillera_store_size_bytes
+          or predict_linear(
+            # Both gauges are 0 while a node starts. Those samples must not count.
+            (cordillera_store_free_bytes and cordillera_store_size_bytes > 0)[1h:1m], 4 * 3600
+          ) < 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is 90 % full, or fills within 4 hours"
+          runbook_url: runbook.md#disk_filling
+
+      - alert: CordilleraWritesRefused
+        expr: increase(cordillera_writes_refused_disk_full_total[5m]) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} refuses writes because disks are full"
+          runbook_url: runbook.md#disk_full
+
+      - alert: CordilleraReplicasDiffer
+        expr: increase(cordillera_replicas_diverged_total[1h]) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} found replicas with different data"
+          runbook_url: runbook.md#replica_quarantined
+
+      - alert: CordilleraReplicaQuarantined
+        expr: cordillera_replicas_quarantined > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Damaged replicas on {{ $labels.instance }} have not been replaced"
+          runbook_url: runbook.md#replica_quarantined
+
+      - alert: CordilleraClockOff
+        expr: abs(cordillera_clock_offset_seconds) >= 0.5
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The clock of {{ $labels.instance }} differs from those of its peers"
+          runbook_url: runbook.md#clock_off
+
+      - alert: CordilleraSnapshotHeld
+        expr: max by (job) (cordillera_safe_point_age_seconds) > 3600
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A snapshot has kept old versions on disk for an hour"
+          runbook_url: runbook.md#snapshot_held

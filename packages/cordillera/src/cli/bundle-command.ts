@@ -1,0 +1,32 @@
+import { writeFile } from 'node:fs/promises'
+import { gzipSync } from 'node:zlib'
+import { parseDurationMs } from '../config/duration.js'
+import { invalidConfig, messageOf } from '../errors.js'
+import type { CommandContext } from './command-context.js'
+
+export async function debugBundle({ client, args, flags, output, io }: CommandContext): Promise<void> {
+  const profileMs = flags.profile === undefined ? undefined : shortDuration('--profile', flags.profile)
+  const timeoutMs = shortDuration('--timeout', flags.timeout)
+  const [{ Bundle }, { packTar }] = await Promise.all([import('../diagnostics/bundle.js'), import('modern-tar')])
+  const bundle = new Bundle(client, { withKeys: flags.withKeys === true, profileMs, timeoutMs })
+  await bundle.collect()
+
+  const folder = `cordillera-debug-${new Date().toISOString().replace(/[-:]|\.\d+/g, '')}`
+  const entries = [...bundle.files.keys()].sort().map((name) => {
+    const body = Buffer.from(bundle.files.get(name)!)
+    return { header: { name: `${folder}/${name}`, size: body.length }, body }
+  })
+  const file = args[0] ?? `${folder}.tar.gz`
+  await writeFile(file, gzipSync(await packTar(entries)), { mode: 0o600 }).catch((cause) => {
+    throw invalidConfig(`cannot write ${file}: ${messageOf(cause)}`, cause)
+  })
+  const { missing } = bundle
+  if (output === 'json') io.out(`${JSON.stringify({ file, missing })}\n`)
+  else io.out(`${missing.map((line) => `missing ${line}\n`).join('')}wrote ${file}\n`)
+}
+
+function shortDuration(flag: string, text: string | boolean | undefined): number {
+  const ms = parseDurationMs(flag, String(text))
+  if (ms >= 1 && ms <= 60_000) return ms
+  throw invalidConfig(`${flag} must be between 1ms and 60s, not "${text}"`)
+}

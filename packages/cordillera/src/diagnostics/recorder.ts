@@ -1,0 +1,131 @@
+import {
+  type Clock,
+  CordilleraError,
+  everyTick,
+  type LogFields,
+  type Logger,
+  sleep,
+  type Timer,
+} from '@cordillera/base'
+import type { Diagnostics } from '@cordillera/node'
+
+export interface History {
+  readonly events: readonly LogFields[]
+  /** A sample is shorter than `names` if series have appeared since. */
+  readonly metrics: { readonly names: readonly string[]; readonly samples: readonly (readonly (number | null)[])[] }
+}
+
+type Series = readonly [name: string, value: number]
+
+const EVENTS_MAX = 2_000
+/** Keeps a whole history within one frame between nodes. */
+const EVENT_BYTES_MAX = 4_096
+const TEXT_CHARS_MAX = 1_000
+const SAMPLE_MS = 10_000
+const SAMPLES_MAX = (6 * 3_600_000) / SAMPLE_MS
+
+/** Keeps the recent log events and metrics of a server in memory, about 3 MiB when full. */
+export class Recorder implements Diagnostics {
+  readonly #clock: Clock
+  /** Serialized at once, so that an event keeps no other object alive. */
+  readonly #events: string[] = []
+  readonly #columns = new Map<string, number>()
+  readonly #samples: Float64Array[] = []
+  #readSeries: () => readonly Series[] = () => []
+  #isProfiling = false
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  /** Returns a logger that also records every event above `debug`, whatever the log level is. */
+  wrap(logger: Logger): Logger {
+    const recording = (level: keyof Logger) => (event: string, fields?: LogFields) => {
+      const time = new Date(this.#clock.wallMs()).toISOString()
+      if (this.#events.push(serialize({ time, level, event }, fields)) > EVENTS_MAX) this.#events.shift()
+      logger[level](event, fields)
+    }
+    return {
+      debug: logger.debug.bind(logger),
+      info: recording('info'),
+      warn: recording('warn'),
+      error: recording('error'),
+    }
+  }
+
+  startSampling(readSeries: () => readonly Series[]): Timer {
+    this.#readSeries = readSeries
+    return everyTick(this.#clock, SAMPLE_MS, () => this.sample())
+  }
+
+  sample(): void {
+    if (this.#samples.push(this.#measure()) > SAMPLES_MAX) this.#samples.shift()
+  }
+
+  /** Returns a {@link History} whose last sample is the present. */
+  history(): string {
+    const samples = [...this.#samples, this.#measure()].map((sample) => Array.from(sample))
+    const metrics = { names: [...this.#columns.keys()], samples }
+    return `{"events":[${this.#events.join()}],"metrics":${JSON.stringify(metrics)}}`
+  }
+
+  async profile(durationMs: number): Promise<string> {
+    const { Session } = await import('node:inspector/promises')
+    if (this.#isProfiling) throw new CordilleraError('CONFLICT', { detail: 'a profile is running; try again later' })
+    const session = new Session()
+    session.connect()
+    this.#isProfiling = true
+    try {
+      await session.post('Profiler.enable')
+      await session.post('Profiler.start')
+      await sleep(this.#clock, durationMs)
+      return JSON.stringify((await session.post('Profiler.stop')).profile)
+    } finally {
+      this.#isProfiling = false
+      session.disconnect()
+    }
+  }
+
+  #measure(): Float64Array {
+    const { user, system } = process.cpuUsage()
+    const series: Series[] = [
+      ['timestamp_seconds', this.#clock.wallMs() / 1_000],
+      ['process_cpu_seconds_total', (user + system) / 1e6],
+      ['process_resident_memory_bytes', residentBytes()],
+      ...this.#readSeries(),
+    ]
+    const columns = this.#columns
+    for (const [name] of series) if (!columns.has(name)) columns.set(name, columns.size)
+    const sample = new Float64Array(columns.size)
+    for (const [name, value] of series) sample[columns.get(name)!] = value
+    return sample
+  }
+}
+
+/** On Linux this opens a file, which fails while the process is out of file descriptors. */
+function residentBytes(): number {
+  try {
+    return process.memoryUsage.rss()
+  } catch {
+    return Number.NaN
+  }
+}
+
+/** Never throws, because logging must not fail. */
+function serialize(head: LogFields, fields: LogFields | undefined): string {
+  try {
+    const line = JSON.stringify({ ...head, ...fields }, simplify)
+    if (Buffer.byteLength(line) <= EVENT_BYTES_MAX) return line
+  } catch {
+    // The fields are circular, or JSON cannot express them.
+  }
+  return JSON.stringify({ ...head, fieldsOmitted: true })
+}
+
+function simplify(this: LogFields, name: string, value: unknown): unknown {
+  // For a buffer, `value` is already the result of `toJSON`.
+  const original = this[name]
+  if (ArrayBuffer.isView(original)) return `(${original.byteLength} bytes)`
+  const plain = original instanceof Error ? (original.stack ?? String(original)) : value
+  return typeof plain === 'string' ? plain.slice(0, TEXT_CHARS_MAX) : plain
+}

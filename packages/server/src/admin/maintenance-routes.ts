@@ -1,0 +1,98 @@
+import { Buffer } from 'node:buffer'
+import { CordilleraError } from '@cordillera/base'
+import { keyspaceSpan, spanContains } from '@cordillera/ranges'
+import { type Static, Type } from 'typebox'
+import type { Gate } from '../gate.js'
+import { invalidCursor } from '../keys/cursor.js'
+import { chosenKeyspace } from '../keys/keyspace-parameter.js'
+import { type ApiRoute, idOf } from '../routing/api-route.js'
+import { CursorSchema, SpreadSchema, StrictObject } from '../routing/schemas.js'
+import type { ServedNode } from '../served-node.js'
+import type { ServerDeps } from '../server-deps.js'
+
+const JSON_TYPE = 'application/json'
+/** Keyspace names are ASCII, so no key reaches this end. */
+const ALL_KEYS = { start: '', end: '\xff' }
+
+const HistoryQuery = StrictObject({
+  node: Type.Optional(Type.Integer({ minimum: 1, description: 'By default this node, even if it has not joined.' })),
+})
+const ProfileQuery = StrictObject({
+  durationMs: Type.Optional(Type.Integer({ minimum: 1, maximum: 60_000, description: 'By default 10,000.' })),
+})
+const CompactQuery = StrictObject({
+  keyspace: Type.Optional(Type.String({ description: 'Only this keyspace; by default all.' })),
+  spread: Type.Optional(SpreadSchema),
+  cursor: Type.Optional(CursorSchema),
+})
+const CompactedSchema = Type.Object({ cursor: Type.Optional(CursorSchema) })
+
+/** The routes behind `debug bundle` and `compact`. None of them needs a quorum. */
+export function maintenanceRoutes({ gate, history }: ServerDeps): ApiRoute[] {
+  return [
+    {
+      method: 'GET',
+      path: '/v1/admin/history',
+      operationId: 'getHistory',
+      tag: 'nodes',
+      summary: 'Get the last 2,000 log events and six hours of metrics of a node',
+      description: 'Events may contain keys. Each row of `metrics.samples` has the values of `metrics.names`.',
+      query: HistoryQuery,
+      answers: { 200: { description: '`events` and `metrics`, oldest first.', mediaTypes: [JSON_TYPE] } },
+      refusals: ['NOT_FOUND', 'OUTCOME_UNKNOWN'],
+      handle: async (request, reply) => {
+        const { node } = request.query as Static<typeof HistoryQuery>
+        const text = node === undefined ? history() : await gatewayTo(gate, node).diagnostics.history(node)
+        return reply.type(JSON_TYPE).send(text)
+      },
+    },
+    {
+      method: 'POST',
+      path: '/v1/admin/nodes/{nodeId}/profile',
+      operationId: 'profileNode',
+      tag: 'nodes',
+      summary: 'Record a CPU profile of a node',
+      query: ProfileQuery,
+      answers: { 200: { description: 'A `.cpuprofile` for Chrome DevTools.', mediaTypes: [JSON_TYPE] } },
+      refusals: ['NOT_FOUND', 'CONFLICT', 'OUTCOME_UNKNOWN'],
+      handle: async (request, reply) => {
+        const { durationMs = 10_000 } = request.query as Static<typeof ProfileQuery>
+        const text = await gatewayTo(gate, idOf(request)).diagnostics.profile(idOf(request), durationMs)
+        return reply.type(JSON_TYPE).send(text)
+      },
+    },
+    {
+      method: 'POST',
+      path: '/v1/admin/nodes/{nodeId}/compact',
+      operationId: 'compactNode',
+      tag: 'nodes',
+      summary: 'Free the disk space of deleted and overwritten values, one range per request',
+      query: CompactQuery,
+      answers: { 200: { description: 'Repeat the request while it returns a `cursor`.', schema: CompactedSchema } },
+      refusals: ['NOT_FOUND', 'DISK_FULL', 'OUTCOME_UNKNOWN'],
+      handle: async (request) => {
+        const query = request.query as Static<typeof CompactQuery>
+        const { compaction } = gatewayTo(gate, idOf(request)).operations
+        const next = await compaction.step(idOf(request), spanToCompact(query), query.cursor === undefined)
+        return next === null ? {} : { cursor: Buffer.from(next, 'latin1').toString('base64url') }
+      },
+    },
+  ]
+}
+
+/** Returns this node, after checking that the target belongs to its cluster. */
+function gatewayTo(gate: Gate, target: number): ServedNode {
+  const node = gate.node()
+  if (!node.hasNode(target)) throw new CordilleraError('NOT_FOUND', { detail: `there is no node ${target}` })
+  return node
+}
+
+function spanToCompact({ keyspace, spread, cursor }: Static<typeof CompactQuery>) {
+  const chosen = chosenKeyspace(keyspace, spread)
+  const span = chosen === undefined ? ALL_KEYS : keyspaceSpan(chosen.keyspace, chosen.spread)
+  if (cursor === undefined) return span
+  const bytes = Buffer.from(cursor, 'base64url')
+  const start = bytes.toString('latin1')
+  if (bytes.toString('base64url') !== cursor || !spanContains(span, start)) throw invalidCursor()
+  return { start, end: span.end }
+}

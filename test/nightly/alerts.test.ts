@@ -1,0 +1,82 @@
+import { spawnSync } from 'node:child_process'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, test } from 'vitest'
+import { stringify } from 'yaml'
+import { send } from '../http-client.js'
+import { alerts, dashboardQueries, deployPath } from '../monitoring-files.js'
+import { scratchDirectory, startCluster } from '../scratch.js'
+
+/** One value per minute: `1x20` repeats, and `9-1x5` counts down. */
+const EXAMPLES: Record<string, { metric: string; firing: string[]; quiet: string[] }> = {
+  CordilleraNodeDown: { metric: 'up', firing: ['0x30'], quiet: ['1x10 0x3 1x20'] },
+  CordilleraNotReady: { metric: 'cordillera_ready', firing: ['0x30'], quiet: ['0x3 1x30'] },
+  CordilleraNoLeader: { metric: 'cordillera_replicas_without_leader', firing: ['0x25 2x5'], quiet: ['0x10 2 0x20'] },
+  CordilleraUnderReplicated: { metric: 'cordillera_ranges_under_replicated', firing: ['3x30'], quiet: ['3x10 0x20'] },
+  CordilleraLeadersUnstable: { metric: 'cordillera_ranges_unstable', firing: ['1x30'], quiet: ['1x2 0x30'] },
+  CordilleraLinkDown: { metric: 'cordillera_peer_links_relayed', firing: ['1x30'], quiet: ['1x2 0x30'] },
+  CordilleraOverloaded: { metric: 'cordillera_event_loop_lateness_seconds', firing: ['0.3x30'], quiet: ['0.05x30'] },
+  CordilleraSlowDisk: { metric: 'cordillera_store_health', firing: ['1x30'], quiet: ['2x2 0x30'] },
+  CordilleraDiskFilling: {
+    metric: 'cordillera_store_free_bytes',
+    firing: ['50x30', '900-10x30'],
+    quiet: ['900-1x30', '500x10 0x15 500x5'],
+  },
+  CordilleraWritesRefused: {
+    metric: 'cordillera_writes_refused_disk_full_total',
+    firing: ['0x27 4x3'],
+    quiet: ['4x10 0x20'],
+  },
+  CordilleraReplicasDiffer: { metric: 'cordillera_replicas_diverged_total', firing: ['0x10 1x20'], quiet: ['1x30'] },
+  CordilleraReplicaQuarantined: { metric: 'cordillera_replicas_quarantined', firing: ['1x30'], quiet: ['1x5 0x25'] },
+  CordilleraClockOff: { metric: 'cordillera_clock_offset_seconds', firing: ['0.6x30', '-2x30'], quiet: ['0.1x30'] },
+  CordilleraSnapshotHeld: {
+    metric: 'cordillera_safe_point_age_seconds',
+    firing: ['3000+60x30'],
+    quiet: ['0x10 9000 2x20'],
+  },
+}
+
+function promtool(args: string[], input = ''): void {
+  const { error, status, stdout, stderr } = spawnSync('promtool', args, { input, encoding: 'utf8' })
+  expect(error, 'install promtool, for example with apt-get').toBeUndefined()
+  expect(status, stdout + stderr).toBe(0)
+}
+
+function scratchFile(content: string): string {
+  const path = join(scratchDirectory(), 'input.yaml')
+  writeFileSync(path, content)
+  return path
+}
+
+/** Checks whether the alert fires at any time within 30 minutes. */
+function ruleTest(alert: string, metric: string, values: string, fires: boolean): string {
+  // The disk has 1,000 bytes. Its size is 0 while the node starts, like its free space.
+  const sizes = values.replace(/\S+x/g, (run) => (run === '0x' ? run : '1000x'))
+  return `
+  - name: ${alert} with ${values}
+    interval: 1m
+    input_series:
+      - { series: '${metric}{job="cordillera",instance="a"}', values: '${values}' }
+      - { series: 'cordillera_store_size_bytes{job="cordillera",instance="a"}', values: '${sizes}' }
+    promql_expr_test:
+      - expr: count(count_over_time(ALERTS{alertname="${alert}",alertstate="firing"}[1h])) or vector(0)
+        eval_time: 30m
+        exp_samples: [{ labels: '{}', value: ${fires ? 1 : 0} }]`
+}
+
+test.each(alerts)('$alert fires in an incident, and is quiet otherwise', ({ alert }) => {
+  const { metric, firing, quiet } = EXAMPLES[alert]!
+  const tests = [...firing, ...quiet].map((values) => ruleTest(alert, metric, values, firing.includes(values)))
+  promtool(['test', 'rules', scratchFile(`rule_files: ['${deployPath('alerts.yaml')}']\ntests:${tests.join('')}`)])
+})
+
+test('Prometheus accepts the queries of the dashboard', () => {
+  const rules = dashboardQueries.map(({ expr }, i) => ({ record: `query_${i}`, expr }))
+  promtool(['check', 'rules', scratchFile(stringify({ groups: [{ name: 'dashboard', rules }] }))])
+})
+
+test('the metrics follow the conventions of Prometheus', async () => {
+  const { nodes } = await startCluster({ nodes: 1, initialRanges: 1 })
+  promtool(['check', 'metrics'], (await send(nodes[0]!.url, '/metrics')).body.toString())
+})
