@@ -1,22 +1,34 @@
 import { Agent } from 'node:http'
 import { expect, test } from 'vitest'
+import { LocalCluster } from '../tools/local-cluster.mjs'
 import { eventually } from './eventually.js'
 import { get, send } from './http-client.js'
-import { afterTest, startCluster } from './scratch.js'
+import { afterTest, scratchDirectory } from './scratch.js'
 
 interface Range {
   readonly rangeId: number
   readonly start: string
+  readonly leader: number
 }
 
 const KEYS = 400
 const CLIENTS = 6
+/** After SIGUSR2, every turn of the event loop blocks. The node is busy without using a core. */
+const THROTTLE = `process.on('SIGUSR2', function block() {
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 3)
+  setImmediate(block)
+})`
 
-test('a busy range splits near the middle of its load, unless it has one hot key', { timeout: 40_000 }, async () => {
-  const cluster = await startCluster()
+test('a busy range splits near the middle of its load, unless it has one hot key', { timeout: 90_000 }, async () => {
+  const runtimeFlags = ['--import', `data:text/javascript,${encodeURIComponent(THROTTLE)}`]
+  const cluster = await LocalCluster.create({ directory: scratchDirectory(), runtimeFlags })
+  afterTest(() => cluster.close())
+  for (const node of cluster.nodes) node.start([...node.flags, '--locality', `host=${node.name}`])
+  await cluster.waitUntilReady()
   const urls = cluster.nodes.map(({ url }) => url)
   const agent = new Agent({ keepAlive: true })
   let isStopped = false
+  let hasHotKey = true
   afterTest(() => {
     isStopped = true
     agent.destroy()
@@ -29,6 +41,7 @@ test('a busy range splits near the middle of its load, unless it has one hot key
     if (![200, 204, 404].includes(answer.status)) failed.push(`${target}: ${answer.status} ${answer.body}`)
   }
   const client = async (id: number): Promise<void> => {
+    while (hasHotKey && !isStopped) await ask('/v1/kv/a-hot-key')
     for (let i = 0; !isStopped; i++) {
       const key = `user${String((id * 37 + i * 101) % KEYS).padStart(8, '0')}-${id}`
       if (i % 2 === 0) {
@@ -37,21 +50,36 @@ test('a busy range splits near the middle of its load, unless it has one hot key
       } else await ask(`/v1/kv/${key}`)
     }
   }
-  const hotClient = async (): Promise<void> => {
-    while (!isStopped) await ask('/v1/kv/a-hot-key')
-  }
   const settings = await send(urls[0]!, '/v1/admin/settings', {
     method: 'PUT',
-    body: JSON.stringify({ rangeSplitLoadPerSec: 40 }),
+    body: JSON.stringify({ rangeSplitLoadPerSec: 20 }),
   })
   expect(settings.status, String(settings.body)).toBe(200)
-  const clients = [...Array.from({ length: CLIENTS }, (_, id) => client(id)), hotClient(), hotClient(), hotClient()]
+  const clients = Array.from({ length: CLIENTS }, (_, id) => client(id))
   const startedAt = performance.now()
   const ranges = async (): Promise<Range[]> => (await cluster.nodes[1]!.json('/v1/admin/ranges?limit=1000')).ranges
 
-  const right = await eventually('the busy range splits', async () => {
-    return (await ranges()).find(({ start }) => start.startsWith('user0000'))
-  })
+  expect(await ranges(), 'the system range and one more').toHaveLength(2)
+  const { leader } = (await ranges())[1]!
+  for (const node of cluster.nodes) if ((await node.nodeId()) === leader) process.kill(node.pid, 'SIGUSR2')
+  await eventually(
+    'explain reports the hot key',
+    async () => {
+      const { decisions } = await cluster.nodes[0]!.json('/v1/admin/ranges/2/explain')
+      return decisions.some(({ code }: { code: string }) => code === 'ONE_HOT_KEY')
+    },
+    30_000,
+  )
+  expect(await ranges()).toHaveLength(2)
+
+  hasHotKey = false
+  const right = await eventually(
+    'the busy range splits',
+    async () => {
+      return (await ranges()).find(({ start }) => start.startsWith('user0000'))
+    },
+    30_000,
+  )
   console.log(`split at ${right.start} after ${((performance.now() - startedAt) / 1_000).toFixed(1)} s`)
   const at = Number(right.start.slice(4, 12))
   expect(at).toBeGreaterThan(KEYS / 8)
@@ -61,12 +89,10 @@ test('a busy range splits near the middle of its load, unless it has one hot key
     expect.objectContaining({ kind: 'split', reason: expect.stringMatching(/^load: serves \d+ requests\/s/) }),
   )
 
-  const hot = (await ranges()).filter(({ start }) => start !== null && start <= 'a-hot-key').at(-1)!
-  await eventually('explain reports the hot key', async () => {
-    const { decisions } = await cluster.nodes[0]!.json(`/v1/admin/ranges/${hot.rangeId}/explain`)
-    return decisions.some(({ code }: { code: string }) => code === 'ONE_HOT_KEY')
+  await eventually('the halves have different leaders', async () => {
+    const [, first, second] = await ranges()
+    return first!.leader > 0 && second!.leader > 0 && first!.leader !== second!.leader
   })
-  expect(await ranges()).not.toContainEqual(expect.objectContaining({ start: 'a-hot-key' }))
   isStopped = true
   await Promise.all(clients)
   console.log(`${requests} requests, ${failed.length} failed`)

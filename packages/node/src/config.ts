@@ -55,6 +55,8 @@ export type FoundingEvidence = 'none' | 'others' | 'list'
 export interface NodePorts {
   readonly clock: Clock
   readonly random: Random
+  /** The total time that the event loop has spent working rather than waiting. */
+  readonly busyMs: () => number
   /** Holds the identity and other small files. */
   readonly identityDisk: Disk
   /** Holds only the segments of the Raft log. */

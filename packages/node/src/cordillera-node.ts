@@ -21,6 +21,7 @@ import {
   RollCall,
   RowWatch,
   Upgrades,
+  UtilizationMeter,
 } from '@cordillera/cluster'
 import { RangeOperations } from '@cordillera/range-operations'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
@@ -121,6 +122,7 @@ export class CordilleraNode {
   readonly #census: ReplicaCensus
   readonly #space: SpaceMeter
   readonly #load: LoadMeter
+  readonly #utilization: UtilizationMeter
   readonly #sweeps = new SweepPace()
   readonly #replicatedIndexes: ReplicatedIndexes
   readonly #reports: NodeReports
@@ -211,6 +213,7 @@ export class CordilleraNode {
     this.#links = links
     this.#roster = new RosterFile(ports.identityDisk, logger, protocol)
     this.#load = new LoadMeter(random)
+    this.#utilization = new UtilizationMeter(clock, ports.busyMs)
     this.failed = new Promise((resolve) => {
       this.#onFailed = resolve
     })
@@ -301,7 +304,11 @@ export class CordilleraNode {
       finalizeAfterMs: config.finalizeAfterMs,
       isStandalone: config.peerAddress === '',
     })
-    this.#heartbeats = new Heartbeats({ ...cluster, onAnswer: (answer) => this.#onHeartbeatAnswer(answer) })
+    this.#heartbeats = new Heartbeats({
+      ...cluster,
+      loop: this.#utilization,
+      onAnswer: (answer) => this.#onHeartbeatAnswer(answer),
+    })
     this.#served = new ServedRanges(cluster)
     this.#census = new ReplicaCensus({ ...core, vitals: this.vitals })
     this.#reports = new NodeReports({
@@ -493,6 +500,7 @@ export class CordilleraNode {
     this.#roster.write(this.#state)
     const isSweep = this.#sweeps.isDue(this.#replicas.size)
     this.#load.sample(isSweep ? this.#replicas.replicas() : this.#replicas.awake(), isSweep)
+    this.#utilization.onSecond()
     this.#heartbeats.onSecond(isSweep)
     this.#census.onSecond()
     this.#replicatedIndexes.onSecond()
@@ -521,11 +529,12 @@ export class CordilleraNode {
     if (node !== this.identity.nodeId) void this.#calls.tryAsk(node, DRAINING, null)
   }
 
-  #onHeartbeatAnswer({ membership, settings, decommissioned }: HeartbeatAnswer): void {
+  #onHeartbeatAnswer({ membership, settings, decommissioned, wantsSplitKeys, isLoadShifting }: HeartbeatAnswer): void {
     if (decommissioned !== undefined) this.vitals.decommissioned = decommissioned
     this.#membership = membership
+    this.#load.isLoadShifting = isLoadShifting === true
     if (settings !== undefined) {
-      this.#load.splitLoadPerSec = settings.rangeSplitLoadPerSec
+      this.#load.splitLoadPerSec = wantsSplitKeys ? settings.rangeSplitLoadPerSec : 0
       this.#replicas.snapshotRate.bytesPerSec = settings.snapshotBytesPerSecMax
       this.#census.replicasSetting = settings.replicas
     }

@@ -9,6 +9,7 @@ export { type LeaderTracker, type NextStep, SILENT_LEADER_MS, stepAfterRefusal }
 export { type RangeCall, RangeDirectory } from './routing/range-directory.js'
 export * as schema from './schema.js'
 export type * from './snapshot-message.js'
+export { isLoopback } from './sockets/address.js'
 export { defaultTransportLimits, type TransportLimits } from './sockets/options.js'
 export { WebSocketTransport } from './sockets/web-socket-transport.js'
 export type { NodeIdentity, Transport, TransportHandlers } from './transport-port.js'

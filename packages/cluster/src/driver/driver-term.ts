@@ -21,7 +21,9 @@ import {
 import { decide, explainRange } from '../rules/decide.js'
 import { type DecommissionAnswer, decideDecommission } from '../rules/decommission.js'
 import { drainObstacle } from '../rules/drain-obstacle.js'
+import { SAMPLING_UTILIZATION } from '../rules/load-splits.js'
 import { parseLocality } from '../rules/locality.js'
+import { isSameMachine } from '../rules/machines.js'
 import type { Decision, Explanation, Operator } from '../rules/operator.js'
 import { type PlacementHealth, placementHealth } from '../rules/placement-health.js'
 import { type Absences, stopObstacle } from '../rules/stop-obstacle.js'
@@ -57,6 +59,8 @@ const STARTING_MS = 30_000
 const REPORT_DELAY_MS = 4_000
 /** How long the rules leave a range alone after its operator failed or was cancelled. */
 const BACK_OFF_MS = 30_000
+/** After a split for load, the halves move and throughput rises within this time. */
+const SHIFTING_MS = 15_000
 
 /**
  * The placement driver during one leadership of the system range. It needs nothing from its
@@ -79,6 +83,7 @@ export class DriverTerm {
   readonly #planning = new Map<RangeId, Operator>()
   #settings: ClusterSettings | undefined
   #refreshedAtMs = Number.NEGATIVE_INFINITY
+  #shiftingUntilMs = Number.NEGATIVE_INFINITY
   #readsStarted = 0
   #newestRead = 0
   #surveyAtMs: number | undefined
@@ -120,8 +125,11 @@ export class DriverTerm {
 
   onHeartbeat(nodeId: NodeId, heartbeat: Heartbeat): HeartbeatAnswer {
     const resync = !this.#index.onHeartbeat(nodeId, heartbeat, this.#deps.clock.now())
+    const wantsSplitKeys = heartbeat.utilization >= SAMPLING_UTILIZATION && this.#hasSeveralMachines()
     return {
       resync,
+      wantsSplitKeys,
+      isLoadShifting: this.#deps.clock.now() < this.#shiftingUntilMs,
       membership: this.#nodeTasks.notify(nodeId),
       ...(this.#settings && { settings: this.#settings, decommissioned: this.memberships.decommissioned() }),
     }
@@ -140,6 +148,8 @@ export class DriverTerm {
     if (picture === undefined) return
     const decisions = decide(picture)
     for (const decision of decisions) void this.#startOperator(decision)
+    if (decisions.some(({ kind, code }) => kind === 'split' && code === 'load'))
+      this.#shiftingUntilMs = nowMs + SHIFTING_MS
     if (decisions.length > 0 || picture.underWay.length > 0) return
     // Keep pauses short while a node may soon leave its grace period or be declared dead.
     const isStable = picture.nodes.every(({ membership, contact }) => {
@@ -218,12 +228,14 @@ export class DriverTerm {
       const startIsPinned = this.#initialStarts.has(start) || this.#pins.has(start) || followsGap
       return { startIsPinned, ...range, leader: this.#isLive(range.leader, nowMs) ? range.leader : 0 }
     })
-    const nodes = members.registered().map(({ nodeId, locality }) => ({
+    const nodes = members.registered().map(({ nodeId, peerAddress, locality }) => ({
       nodeId,
+      peerAddress,
       locality: parseLocality(locality) ?? [],
       membership: this.membershipOf(nodeId),
       contact: this.#contact(nodeId, nowMs),
       isUnhealthy: !stores.isHealthy(nodeId),
+      utilization: this.#index.utilizationOf(nodeId),
     }))
     const underWay = new Map(this.#planning)
     for (const { task, state, isLast } of this.operators.recent(REPORT_DELAY_MS, BACK_OFF_MS)) {
@@ -235,6 +247,14 @@ export class DriverTerm {
     }
     const settings = placementSettings(this.#settings, founded.length)
     return { nowMs, settings, nodes, ranges, underWay: [...underWay.values()] }
+  }
+
+  #hasSeveralMachines(): boolean {
+    const nodes = this.#deps.members
+      .registered()
+      .filter(({ nodeId }) => this.membershipOf(nodeId) === 'member')
+      .map(({ peerAddress, locality }) => ({ peerAddress, locality: parseLocality(locality) ?? [] }))
+    return nodes.some((a) => nodes.some((b) => !isSameMachine(a, b)))
   }
 
   #hasAllReports(nowMs: number): boolean {

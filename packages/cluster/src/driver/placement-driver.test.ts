@@ -61,7 +61,13 @@ function startDriver(): {
   const roundsIn = async (seconds: number, changes: readonly RangeReport[] = []): Promise<number> => {
     const before = counts.pictures
     for (let second = 0; second < seconds; second++) {
-      driver.onHeartbeat(1, { sequence: ++sequence, isFull: sequence === 1, ranges: changes, loadDrift: 1 })
+      driver.onHeartbeat(1, {
+        sequence: ++sequence,
+        isFull: sequence === 1,
+        ranges: changes,
+        loadDrift: 1,
+        utilization: 0,
+      })
       driver.onRound()
       await clock.run(sleep(clock, 1_000))
     }
@@ -113,6 +119,6 @@ it('uses new settings once a refresh resolves, even if a later one is still read
   vi.spyOn(driver.term.memberships, 'refresh').mockReturnValue(new Promise(() => {}))
   void driver.term.refresh()
   await first
-  const { settings } = driver.onHeartbeat(1, { sequence: 3, isFull: false, ranges: [], loadDrift: 1 })
+  const { settings } = driver.onHeartbeat(1, { sequence: 3, isFull: false, ranges: [], loadDrift: 1, utilization: 0 })
   expect(settings?.rangeSplitLoadPerSec).toBe(7)
 })

@@ -14,7 +14,7 @@ function beat(descriptor: Descriptor, term = 1, bytes = 7): RangeReport {
 }
 
 function reported(sequence: number, isFull: boolean, ranges: readonly RangeReport[], loadDrift = 1): Heartbeat {
-  return { sequence, isFull, ranges, loadDrift }
+  return { sequence, isFull, ranges, loadDrift, utilization: 0 }
 }
 
 function idsOf(index: ClusterIndex): number[] {
@@ -132,8 +132,15 @@ describe('the cluster index', () => {
     expect(loads()).toEqual([420, 400])
     index.onHeartbeat(2, reported(2, false, [{ ...beat(right, 2), ...busy, readsPerSec: 310 }]), 0)
     expect(loads()).toEqual([420, 410])
-    // After a split, the load is unknown and counts as the mean.
+    // After a split, each half counts as half until it is measured.
     index.onHeartbeat(2, reported(3, false, [{ ...beat(range(2, 'm', 'p', 2), 2), ...unknown }]), 0)
-    expect(loads()).toEqual([420, 400])
+    expect(loads()).toEqual([420, 205])
+  })
+
+  it('counts an unknown load as the mean', () => {
+    const index = new ClusterIndex()
+    const known = { ...beat(range(1, '', 'm')), isLoadKnown: true, readsPerSec: 400 }
+    index.onHeartbeat(1, reported(1, true, [known, { ...beat(range(2, 'm', null)), isLoadKnown: false }]), 0)
+    expect(index.ranges().map(({ readsPerSec }) => readsPerSec)).toEqual([400, 400])
   })
 })

@@ -2,6 +2,7 @@ import type { Key, NodeId, RangeId } from '@cordillera/base'
 import { compareEpochs, type Descriptor, firstEndingAfter, type Span } from '@cordillera/ranges'
 import { DescriptorCache } from '@cordillera/rpc'
 import type { Heartbeat, RangeReport } from './heartbeat-call.js'
+import { InheritedLoads } from './inherited-loads.js'
 
 export interface IndexedRange extends Omit<RangeReport, 'unchangedMs'> {
   readonly leader: NodeId
@@ -19,20 +20,28 @@ const UNKNOWN_LOAD = { isLoadKnown: false, readsPerSec: 0, writesPerSec: 0, load
 export class ClusterIndex {
   readonly #order = new DescriptorCache()
   readonly #ranges = new Map<RangeId, IndexedRange>()
-  readonly #beats = new Map<NodeId, Pick<Heartbeat, 'sequence' | 'loadDrift'> & { readonly atMs: number }>()
+  readonly #beats = new Map<
+    NodeId,
+    Pick<Heartbeat, 'sequence' | 'loadDrift' | 'utilization'> & { readonly atMs: number }
+  >()
+  readonly #inherited = new InheritedLoads()
   changes = 0
 
   /** Returns false after a gap in the sequence. The node must then send a full heartbeat. */
-  onHeartbeat(nodeId: NodeId, { sequence, isFull, ranges, loadDrift }: Heartbeat, nowMs: number): boolean {
+  onHeartbeat(nodeId: NodeId, { sequence, isFull, ranges, loadDrift, utilization }: Heartbeat, nowMs: number): boolean {
     const known = this.#beats.get(nodeId)
     if (!isFull && known?.sequence !== sequence - 1) return false
-    this.#beats.set(nodeId, { sequence, loadDrift, atMs: nowMs })
+    this.#beats.set(nodeId, { sequence, loadDrift, utilization, atMs: nowMs })
     for (const beat of ranges) this.#learn(nodeId, beat, nowMs)
     return true
   }
 
   lastHeartbeatMs(nodeId: NodeId): number | undefined {
     return this.#beats.get(nodeId)?.atMs
+  }
+
+  utilizationOf(nodeId: NodeId): number {
+    return this.#beats.get(nodeId)?.utilization ?? 0
   }
 
   get(rangeId: RangeId): IndexedRange | undefined {
@@ -91,10 +100,11 @@ export class ClusterIndex {
     }
   }
 
-  #tryInsert(descriptor: Descriptor): boolean {
-    const replaced = this.#order.tryLearn(descriptor)
-    for (const { rangeId } of replaced ?? []) this.#ranges.delete(rangeId)
-    return replaced !== undefined
+  /** Returns the ranges that the descriptor replaces, or undefined if it is stale. */
+  #tryInsert(descriptor: Descriptor): IndexedRange[] | undefined {
+    const replaced = this.#order.tryLearn(descriptor)?.flatMap(({ rangeId }) => this.#ranges.get(rangeId) ?? [])
+    for (const range of replaced ?? []) this.#ranges.delete(range.descriptor.rangeId)
+    return replaced
   }
 
   #uncovered(covers: (descriptor: Descriptor) => boolean): Span[] {
@@ -114,9 +124,11 @@ export class ClusterIndex {
     const known = this.#ranges.get(descriptor.rangeId)
     const isKnown = known !== undefined && compareEpochs(known.descriptor.epoch, descriptor.epoch) === 0
     if (isKnown && term < known.term) return
-    if (!isKnown && !this.#tryInsert(descriptor)) return
+    const replaced = isKnown ? [] : this.#tryInsert(descriptor)
+    if (replaced === undefined) return
     const isSameSpan = known?.descriptor.epoch.version === descriptor.epoch.version
-    const { isLoadKnown, readsPerSec, writesPerSec } = beat.isLoadKnown || !isSameSpan ? beat : known
+    const former = isSameSpan ? known : this.#inherited.take(descriptor, replaced)
+    const { isLoadKnown, readsPerSec, writesPerSec } = beat.isLoadKnown ? beat : (former ?? beat)
     const load = { isLoadKnown, readsPerSec, writesPerSec }
     const learned = { leader: nodeId, lastChangedMs: nowMs - unchangedMs, ...beat, ...load }
     // A full heartbeat mostly repeats itself. Keeping the old objects saves garbage collection.

@@ -14,7 +14,7 @@ const beat: RangeReport = {
   unchangedMs: 6,
   behind: [7],
 }
-const heartbeat: Heartbeat = { sequence: 3, isFull: true, ranges: [beat], loadDrift: 1.05 }
+const heartbeat: Heartbeat = { sequence: 3, isFull: true, ranges: [beat], loadDrift: 1.05, utilization: 0.5 }
 const withSplit = (kind: string, key: unknown) =>
   ({ ...heartbeat, ranges: [{ ...beat, loadSplit: { kind, key } }] }) as Heartbeat
 
@@ -34,7 +34,12 @@ it('rejects malformed heartbeats', () => {
     withSplit('key', 'z'),
     withSplit('one-hot-key', 'a'),
   ]
-  for (const body of [null, [], { ...heartbeat, ranges: [[]] }, ...invalid.map(HEARTBEAT.encodeRequest!)]) {
+  for (const body of [
+    null,
+    [],
+    { ...heartbeat, ranges: [[]] },
+    ...invalid.map((one) => HEARTBEAT.encodeRequest!(one, PROTOCOL_NEWEST)),
+  ]) {
     expect(v.is(HEARTBEAT.request, body)).toBe(false)
   }
 })

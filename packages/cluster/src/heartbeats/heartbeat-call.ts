@@ -30,6 +30,8 @@ export interface Heartbeat {
    * but they add up when the whole cluster gets busier.
    */
   readonly loadDrift: number
+  /** The share of time that the node's event loop works. */
+  readonly utilization: number
 }
 
 const { amount } = schema
@@ -41,7 +43,7 @@ const rangeReport = v.pipe(
     v.tuple([amount, amount, amount, amount, amount, amount]),
     v.boolean(),
     v.array(schema.id),
-    v.nullish(v.object({ kind: v.picklist(['key', 'one-hot-key']), key: v.string() })),
+    v.nullish(v.object({ kind: v.picklist(['key', 'one-hot-key', 'moving-keys']), key: v.string() })),
   ]),
   v.transform(([descriptor, figures, isLoadKnown, behind, loadSplit]): RangeReport => {
     const [term, bytes, readsPerSec, writesPerSec, loadMaxPerSec, unchangedMs] = figures
@@ -69,6 +71,7 @@ export const HEARTBEAT = defineCall({
     isFull: v.boolean(),
     ranges: v.array(rangeReport),
     loadDrift: v.pipe(amount, v.finite()),
+    utilization: v.pipe(amount, v.maxValue(1)),
   }),
   encodeRequest: (heartbeat, protocol) => ({
     ...heartbeat,
@@ -80,6 +83,10 @@ export const HEARTBEAT = defineCall({
     membership: v.string(),
     /** Missing until the driver has read the memberships. */
     decommissioned: v.optional(v.array(schema.nodeId)),
+    /** The node is busy and another machine exists, so it should sample its requests. */
+    wantsSplitKeys: v.optional(v.boolean()),
+    /** A range has just split for load, so the rates of all ranges are changing. */
+    isLoadShifting: v.optional(v.boolean()),
     /** Missing until the driver has read them. The node then keeps its current settings. */
     settings: v.optional(
       v.object({ rangeSplitLoadPerSec: amount, snapshotBytesPerSecMax: amount, replicas: v.optional(amount, 1) }),

@@ -39,6 +39,7 @@ function startedHeartbeats(loads: Map<number, Load>) {
     replicas: { replicas: () => replicas.values() } as unknown as Replicas,
     state: { approximateBytes: async () => 0 } as unknown as StateStore,
     load: load as unknown as LoadMeter,
+    loop: { utilization: 0 },
     calls,
     clock: new ManualClock(),
     logger: silentLogger,

@@ -6,11 +6,13 @@ import type { Calls } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
 import { HEARTBEAT, type HeartbeatAnswer, type RangeReport } from './heartbeat-call.js'
 import type { LoadMeter } from './load-meter.js'
+import type { UtilizationMeter } from './utilization-meter.js'
 
 export interface HeartbeatsDeps {
   readonly replicas: Replicas
   readonly state: StateStore
   readonly load: LoadMeter
+  readonly loop: Pick<UtilizationMeter, 'utilization'>
   readonly calls: Calls
   readonly finder: Pick<RangeFinder, 'nodesOf'>
   readonly clock: Clock
@@ -82,7 +84,8 @@ export class Heartbeats {
     const isFull = this.#reported.size === 0
     const ranges = await this.#changed(isSweep || isFull)
     if (isFull) this.#beatsToFull = fullBeats(ranges.length)
-    const heartbeat = { sequence: ++this.#sequence, isFull, ranges, loadDrift: this.#loadDrift() }
+    const { utilization } = this.#deps.loop
+    const heartbeat = { sequence: ++this.#sequence, isFull, ranges, loadDrift: this.#loadDrift(), utilization }
     const answer = await calls.ask(driver, HEARTBEAT, heartbeat)
     if (answer.resync) this.#driver = 0
     onAnswer(answer)

@@ -123,3 +123,17 @@ it('drops a removed replica from the total at the next sweep', () => {
   meter.sample([], true)
   expect(meter.total.readsPerSec).toBe(0)
 })
+
+it('forgets the steady load of a range that has split', () => {
+  const epoch = { version: 1 }
+  const replica = { descriptor: { rangeId: 2, epoch }, isUsable: true, counts: { reads: 0, writes: 0 } } as Replica
+  const meter = new LoadMeter(new SeededRandom(1))
+  const second = (reads: number): number | undefined => {
+    replica.counts.reads += reads
+    meter.sample([replica], true)
+    return meter.steadyOf(2)?.readsPerSec
+  }
+  for (let i = 0; i < 20; i++) second(800)
+  epoch.version++
+  expect([600, 400, 400, 400, 400, 400].map(second)).toEqual([...Array(5).fill(undefined), 400])
+})

@@ -11,6 +11,7 @@ export interface Load {
 const PEAK_MINUTES = 6
 /** The window of the moving average in {@link LoadMeter.steadyOf}. */
 const STEADY_SECONDS = 15
+const SHIFTING_SECONDS = 3
 /** A leader's first seconds say little about its future load. */
 const WARM_UP_SECONDS = 5
 const NO_LOAD: Load = { readsPerSec: 0, writesPerSec: 0 }
@@ -18,6 +19,8 @@ const UNMEASURED = { load: NO_LOAD, steady: NO_LOAD, ledSeconds: undefined }
 
 interface Measured {
   sampledAt: number
+  /** The epoch's version. A split or merge restarts the steady average. */
+  version: number
   reads: number
   writes: number
   load: Load
@@ -41,8 +44,10 @@ interface Sampling {
 export class LoadMeter {
   readonly #random: Random
   readonly #samplings = new WeakMap<Replica, Sampling>()
-  /** The threshold for load-based splits. 0 disables them. */
+  /** The threshold for load-based splits. 0 while the driver wants no split keys. */
   splitLoadPerSec = 0
+  /** Shortens the steady average. A lagging one would make older ranges look lighter than new. */
+  isLoadShifting = false
   readonly #byRange = new Map<RangeId, Measured>()
   #seconds = 0
   #total: Load = NO_LOAD
@@ -79,13 +84,21 @@ export class LoadMeter {
   /** Call once a second. In a sweep, `replicas` must be all replicas of the store. */
   sample(replicas: Iterable<Replica>, isSweep: boolean): void {
     const now = ++this.#seconds
+    const window = this.isLoadShifting ? SHIFTING_SECONDS : STEADY_SECONDS
     let { readsPerSec, writesPerSec } = this.#total
     for (const replica of replicas) {
-      const { rangeId } = replica.descriptor
+      const { rangeId, epoch } = replica.descriptor
       const { reads, writes } = replica.counts
       const range = this.#byRange.get(rangeId)
       if (range === undefined) {
-        this.#byRange.set(rangeId, { sampledAt: now, reads, writes, maxima: [0], ...UNMEASURED })
+        this.#byRange.set(rangeId, {
+          sampledAt: now,
+          version: epoch.version,
+          reads,
+          writes,
+          maxima: [0],
+          ...UNMEASURED,
+        })
         continue
       }
       const { maxima, load: previous, sampledAt } = range
@@ -101,10 +114,12 @@ export class LoadMeter {
       readsPerSec += range.load.readsPerSec - previous.readsPerSec
       writesPerSec += range.load.writesPerSec - previous.writesPerSec
 
+      if (range.version !== epoch.version) range.ledSeconds = undefined
+      range.version = epoch.version
       // The first interval does not count, because the replica led for only part of it.
       const led = range.ledSeconds === undefined || !replica.isUsable ? 0 : range.ledSeconds + seconds
       range.ledSeconds = replica.isUsable ? led : undefined
-      range.steady = led === 0 ? NO_LOAD : blend(range.steady, latest, seconds / Math.min(led, STEADY_SECONDS))
+      range.steady = led === 0 ? NO_LOAD : blend(range.steady, latest, Math.min(1, seconds / Math.min(led, window)))
 
       const loadPerSec = range.load.readsPerSec + range.load.writesPerSec
       recordPeak(maxima, Math.floor(now / 60) - Math.floor(sampledAt / 60), loadPerSec)

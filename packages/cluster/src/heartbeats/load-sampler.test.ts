@@ -55,12 +55,12 @@ it('never picks the start key or a key outside the range', () => {
 })
 
 it('does not split a moving load', () => {
-  expect(sampled(10_000, (i) => read(user(i))).verdict(span)).toBeUndefined()
-  expect(sampled(10_000, (i) => read(user(100_000 - i))).verdict(span)).toBeUndefined()
-  // The load jumps to 20 other keys. There is no verdict while the samples mix both sets.
+  expect(sampled(10_000, (i) => read(user(i))).verdict(span)?.kind).toBe('moving-keys')
+  expect(sampled(10_000, (i) => read(user(100_000 - i))).verdict(span)?.kind).toBe('moving-keys')
+  // The load jumps to 20 other keys. There is no split key while the samples mix both sets.
   const moving = (i: number, random: SeededRandom): RangeRequest => read(user((i < 1_000 ? 0 : 500) + random.below(20)))
   expect(sampled(1_000, moving).verdict(span)?.key).toMatch(/user0000/)
-  expect(sampled(1_128, moving).verdict(span)).toBeUndefined()
+  expect(sampled(1_128, moving).verdict(span)?.kind).toBe('moving-keys')
   expect(sampled(1_256, moving).verdict(span)?.key).toMatch(/user0005/)
 })
 

@@ -57,7 +57,7 @@ export class LoadSampler implements RequestSampler {
     }
   }
 
-  /** Returns a split key strictly inside `span`, or else a hot key, if the samples show one. */
+  /** Returns a split key strictly inside `span`, or else the obstacle, if the samples show one. */
   verdict(span: Span): LoadSplit | undefined {
     if (this.#starts.length < SAMPLES) return undefined
     const oldest = this.#oldest
@@ -75,7 +75,9 @@ export class LoadSampler implements RequestSampler {
     }
     if (best.key !== '') return { kind: 'key', key: best.key }
     const hot = hotKey(starts, ends)
-    return hot === undefined ? undefined : { kind: 'one-hot-key', key: hot }
+    if (hot !== undefined) return { kind: 'one-hot-key', key: hot }
+    const latest = starts.at(-1)!
+    return hasMoved(starts) && spanContains(span, latest) ? { kind: 'moving-keys', key: latest } : undefined
   }
 
   #gap(): number {
@@ -102,6 +104,13 @@ function smallerSide(starts: Key[], ends: readonly (Key | null)[]): (key: Key) =
     const right = starts.length - countWhile(sortedStarts, (start) => start < key)
     return Math.min(left, right)
   }
+}
+
+/** True if most of the newer samples lie on one side of most of the older ones. */
+function hasMoved(starts: readonly Key[]): boolean {
+  const [older, newer] = [starts.slice(0, HALF).sort(), starts.slice(HALF).sort()]
+  const [low, high] = [HALF / 4, HALF - HALF / 4]
+  return older[high]! < newer[low]! || newer[high]! < older[low]!
 }
 
 function hotKey(starts: readonly Key[], ends: readonly (Key | null)[]): Key | undefined {

@@ -20,11 +20,14 @@ export type Membership = 'member' | 'draining' | 'decommissioning' | 'decommissi
 
 export interface NodePicture {
   readonly nodeId: NodeId
+  readonly peerAddress: string
   readonly locality: Locality
   readonly membership: Membership
   readonly contact: { readonly kind: 'up' | 'down'; readonly sinceMs: number }
   /** The disk is slow, stalled or nearly full, so the node gets no replicas or leaderships. */
   readonly isUnhealthy: boolean
+  /** The share of time that its event loop works, from 0 to 1. */
+  readonly utilization: number
 }
 
 export interface RangePicture {
@@ -46,8 +49,8 @@ export interface RangePicture {
   readonly startIsPinned?: boolean
 }
 
-/** Either a key that halves the load, or a single key that gets most of it. */
-export type LoadSplit = { readonly kind: 'key' | 'one-hot-key'; readonly key: Key }
+/** A key that halves the load, one that gets most of it, or one that the load is passing. */
+export type LoadSplit = { readonly kind: 'key' | 'one-hot-key' | 'moving-keys'; readonly key: Key }
 
 export interface PlacementSettings {
   readonly placementEnabled: boolean
@@ -57,6 +60,7 @@ export interface PlacementSettings {
   /** Neighbours may merge if both are smaller than this. */
   readonly rangeMergeBytes: number
   readonly mergeCooldownMs: number
+  /** Only ranges above this rate may split for load. */
   readonly splitLoadPerSec: number
   /** Merges stop at this number of ranges, including the system range. */
   readonly rangesMin: number
@@ -84,8 +88,8 @@ export const defaultPlacementSettings: PlacementSettings = {
   rangeSplitBytes: 64 << 20,
   rangeMergeBytes: 16 << 20,
   mergeCooldownMs: 300_000,
-  splitLoadPerSec: 2_500,
-  rangesMin: 17,
+  splitLoadPerSec: 250,
+  rangesMin: 2,
   deadAfterMs: 300_000,
   leaderGraceMs: 5_000,
   balanceTolerance: 0.1,

@@ -279,16 +279,12 @@ describe('splits', () => {
   const settings = { rangesMin: 100 }
   const one = (range: object): SmallPicture => ({ nodes: flat(1), settings, ranges: [{ on: [1], ...range }] })
 
-  it('happen by size, and by load where a sampled key halves it', () => {
+  it('happen by size', () => {
     expect(decided(one({ bytes: 65 << 20 }))).toEqual(['size: split 2'])
     expect(decided(one({ bytes: 64 << 20 }))).toEqual([])
-    const key = 'default\x00m'
-    expect(decided(one({ readsPerSec: 3000, loadSplit: { kind: 'key', key } }))).toEqual([`load: split 2 at ${key}`])
   })
 
   it.each([
-    ['wait no-sample', { readsPerSec: 3000 }],
-    ['no one-hot-key', { readsPerSec: 3000, loadSplit: { kind: 'one-hot-key', key: 'default\x00k' } }],
     ['no below-limits', { readsPerSec: 100 }],
     ['no system-range', { rangeId: 1, bytes: 1 << 30 }],
     ['wait no-leader', { bytes: 1 << 30, leader: 0 }],

@@ -5,11 +5,12 @@ import type { ClusterPicture } from './cluster-picture.js'
 import { describeAction, describeMissing, describeRefusal } from './describe.js'
 import { chooseDrain, chooseRepair, repairUrgency } from './keep-replicas.js'
 import { LeaderBalance } from './leader-balance.js'
+import { chooseLoadSplit } from './load-splits.js'
 import type { Action, Choice, Decision, DecisionKind, Explanation } from './operator.js'
 import { type ProjectedRange, Projection } from './projection.js'
 import { REASONS, type RefusalCode, verdictOf } from './reasons.js'
 import { ReplicaBalance } from './replica-balance.js'
-import { chooseMerge, chooseSplit, pairForMerges } from './split-and-merge.js'
+import { chooseMerge, chooseSizeSplit, pairForMerges } from './split-and-merge.js'
 import { chooseSpread } from './spread-replicas.js'
 
 /** Returns the next operators, most urgent first, for ranges that have none running. */
@@ -44,7 +45,7 @@ class DecisionRound {
     pairForMerges(this.#cluster)
     this.#repair()
     this.#ask('drain-leaders', chooseDrain)
-    this.#ask('split', chooseSplit)
+    this.#ask('split', chooseSizeSplit)
     this.#ask('spread-replicas', chooseSpread)
     const leaders = new LeaderBalance(this.#cluster)
     const mayMoveReplicas = !this.#isRepairing && !this.#isNodeSilent()
@@ -52,18 +53,20 @@ class DecisionRound {
       new ReplicaBalance(this.#cluster, leaders).decide((action) => this.#take('balance-replicas', action))
     }
     leaders.decide((action) => this.#take('balance-leaders', action), mayMoveReplicas)
+    this.#ask('split', chooseLoadSplit)
     this.#ask('merge', chooseMerge)
   }
 
   explain(rangeId: RangeId): Explanation[] {
     const range = this.#cluster.range(rangeId)!
+    const bySize = chooseSizeSplit(this.#cluster, range)
     const answers: readonly (readonly [DecisionKind, Choice])[] = [
       ['keep-replicas', chooseRepair(this.#cluster, range)],
       ['spread-replicas', chooseSpread(this.#cluster, range)],
       ['balance-replicas', this.#whyReplicasStay(range)],
       ['drain-leaders', chooseDrain(this.#cluster, range)],
       ['balance-leaders', this.#whyLeaderStays(range)],
-      ['split', chooseSplit(this.#cluster, range)],
+      ['split', bySize === 'below-limits' ? chooseLoadSplit(this.#cluster, range) : bySize],
       ['merge', chooseMerge(this.#cluster, range)],
     ]
     return answers.map(([kind, choice]) => {

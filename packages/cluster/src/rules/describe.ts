@@ -1,5 +1,6 @@
 import { mebibytes, roughDuration } from '@cordillera/base'
 import { liveCount } from './candidates.js'
+import { BUSY_UTILIZATION } from './load-splits.js'
 import type { Action, ActionCode, DecisionKind } from './operator.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
 import { REASONS, type RefusalCode } from './reasons.js'
@@ -12,7 +13,8 @@ export function describeAction(cluster: Projection, { code, operator }: Action):
   const { rangeSplitBytes } = cluster.picture.settings
   switch (operator.kind) {
     case 'split':
-      if (code !== 'size') return `serves ${rate(range.load)}, and a split would halve that`
+      if (code !== 'size')
+        return `serves ${rate(range.load)} on a node that is ${percent(range.leader!.utilization)} busy, and another machine has room`
       return `holds ${mebibytes(range.picture.bytes)}, more than the limit of ${mebibytes(rangeSplitBytes)}`
     case 'merge':
       return `range ${operator.rangeId} and range ${operator.rightId} are small and cold`
@@ -74,6 +76,8 @@ export function describeRefusal(
         ? `${size} is below the limit of ${limit}; splitting by load is off because rangeSplitLoadPerSec is 0`
         : `${size} and ${rate(range.load)} are below the limits of ${limit} and ${rate(settings.splitLoadPerSec)}`
     }
+    case 'leader-not-busy':
+      return `serves ${rate(range.load)}, but its leader is only ${percent(range.leader!.utilization)} busy; splits for load start at ${percent(BUSY_UTILIZATION)}`
     case 'cooldown': {
       const changedMs = Math.max(range.picture.lastChangedMs, ranges[range.at + 1]?.picture.lastChangedMs ?? 0)
       const agoSec = Math.round((nowMs - changedMs) / 1000)
@@ -110,6 +114,10 @@ export function describeMissing(cluster: Projection, range: ProjectedRange): str
   return missing.length === 0
     ? undefined
     : `has ${liveCount(range.voters)} of ${cluster.replicasOf(range)} replicas: ${missing.join(', ')}`
+}
+
+function percent(share: number): string {
+  return `${Math.floor(share * 100)} %`
 }
 
 function rate(perSec: number): string {

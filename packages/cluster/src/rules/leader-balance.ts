@@ -128,7 +128,10 @@ export class LeaderBalance {
 
   /** Transfers to and from the node, best first, until it is in the inner band. */
   #transferFor(node: ProjectedNode, take: (action: Action) => void): void {
-    const transfers = this.#transfersOf(node).sort((a, b) => b.total - a.total)
+    // A large range goes to another machine if it can, because that adds processors.
+    const rank = ({ range, from, to }: Transfer) =>
+      Number(this.#large.has(range) && this.#cluster.shareMachine(from, to))
+    const transfers = this.#transfersOf(node).sort((a, b) => rank(a) - rank(b) || b.total - a.total)
     for (const { range, from, to } of transfers) {
       if (!this.#isOutsideInner(node)) return
       if (range.state !== 'free' || !canTransfer(this.#cluster, from, to)) continue
@@ -225,7 +228,10 @@ export class LeaderBalance {
     const isForLoad = loads > 0 && range.load >= this.#loadMinPerSec && difference >= this.#marginPerSec
     // Do not pass leaderships through a node that already has too many.
     const hasRoom = to.leaders < this.#countsOf(to).innerHigh
-    const isForCount = hasRoom && counts >= this.#countGainMin && from.leaders - to.leaders >= 2
+    // Even counts are not worth overloading a node. That would undo a split for load.
+    const overloads =
+      loads < 0 && range.load >= this.#marginPerSec && this.#loadOf(from) - difference > this.#loads.high
+    const isForCount = hasRoom && !overloads && counts >= this.#countGainMin && from.leaders - to.leaders >= 2
     if (!isForLoad && !isForCount) return undefined
     return { total: counts + loads, difference, code: isForLoad && loads >= counts ? 'load' : 'leader-count' }
   }
@@ -257,7 +263,7 @@ export class LeaderBalance {
   /** Sheds load to a node without a replica, which replaces a follower and then leads. */
   #bestMoveFrom(node: ProjectedNode): Action | undefined {
     let best: { range: ProjectedRange; follower: ProjectedNode; to: ProjectedNode; total: number } | undefined
-    const targets = this.#cluster.leading.filter((to) => this.#loadOf(to) < this.#loads.share)
+    const targets = this.#cluster.leading.filter((to) => this.#loadOf(to) <= this.#loads.share)
     for (const range of node.held) {
       if (range.leader !== node || range.state !== 'free' || range.partner !== undefined) continue
       if (range.load < this.#marginPerSec / 2 || !canSend(this.#cluster, range)) continue

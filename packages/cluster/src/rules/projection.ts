@@ -3,6 +3,7 @@ import { type ReplicaPlace, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { ClusterPicture, NodePicture, RangePicture } from './cluster-picture.js'
 import { effectiveReplicas, systemReplicas } from './initial-placement.js'
 import { pairDiversity } from './locality.js'
+import { isSameMachine } from './machines.js'
 import type { Operator } from './operator.js'
 
 export interface ProjectedNode {
@@ -15,6 +16,9 @@ export interface ProjectedNode {
   /** True if the node may be given replicas. */
   readonly receives: boolean
   readonly mayLead: boolean
+  readonly utilization: number
+  /** One of the busy ranges that it leads is splitting or leaving. */
+  isShedding: boolean
   replicas: number
   leaders: number
   /** Requests per second to the ranges that it leads. */
@@ -113,6 +117,11 @@ export class Projection {
     return a.at < 0 || b.at < 0 ? 0 : this.#distances[a.at * this.nodes.length + b.at]!
   }
 
+  shareMachine(a: ProjectedNode, b: ProjectedNode): boolean {
+    const { nodes } = this.picture
+    return a.at >= 0 && b.at >= 0 && isSameMachine(nodes[a.at]!, nodes[b.at]!)
+  }
+
   distanceTo(node: ProjectedNode, others: readonly ProjectedNode[], except?: ProjectedNode): number {
     let sum = 0
     for (const other of others) if (other !== except) sum += this.distance(node, other)
@@ -185,7 +194,7 @@ export class Projection {
   #nodeOrUnknown(nodeId: NodeId): ProjectedNode {
     const known = this.#nodeById.get(nodeId)
     if (known !== undefined) return known
-    const status = { isUp: true, isDead: false, isLeaving: false, receives: false, mayLead: false }
+    const status = { isUp: true, isDead: false, isLeaving: false, receives: false, mayLead: false, utilization: 0 }
     const unknown = newNode(nodeId, -1, status)
     this.#nodeById.set(nodeId, unknown)
     return unknown
@@ -203,6 +212,7 @@ export class Projection {
     switch (operator.kind) {
       case 'split':
         this.splits++
+        this.#shed(range)
         break
       case 'merge': {
         const right = this.#rangeById.get(operator.rightId)
@@ -254,7 +264,12 @@ export class Projection {
     node.replicas--
   }
 
+  #shed({ leader, load }: ProjectedRange): void {
+    if (leader !== undefined && load >= this.picture.settings.balanceLoadMinPerSec) leader.isShedding = true
+  }
+
   #transfer(range: ProjectedRange, to: NodeId): void {
+    this.#shed(range)
     if (range.leader !== undefined) this.#lead(range.leader, range, -1)
     range.leader = this.#nodeOrUnknown(to)
     this.#lead(range.leader, range, 1)
@@ -271,16 +286,18 @@ function projectNode(picture: ClusterPicture, node: NodePicture, at: number): Pr
     isLeaving: membership === 'decommissioning' || membership === 'decommissioned',
     receives,
     mayLead: receives && picture.nowMs - contact.sinceMs >= picture.settings.leaderGraceMs,
+    utilization: node.utilization,
   })
 }
 
-type NodeStatus = Pick<ProjectedNode, 'isUp' | 'isDead' | 'isLeaving' | 'receives' | 'mayLead'>
+type NodeStatus = Pick<ProjectedNode, 'isUp' | 'isDead' | 'isLeaving' | 'receives' | 'mayLead' | 'utilization'>
 
 function newNode(nodeId: NodeId, at: number, status: NodeStatus): ProjectedNode {
   return {
     nodeId,
     at,
     ...status,
+    isShedding: false,
     replicas: 0,
     leaders: 0,
     load: 0,

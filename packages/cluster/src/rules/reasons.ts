@@ -9,7 +9,8 @@ const WAIT_REASONS = {
   leads: 'the replica must hand over its leadership first',
   'repairs-first': 'missing replicas are restored first',
   'may-merge': 'the range is about to merge with a neighbour',
-  'no-sample': 'no split key found yet: samples are too few, the busy keys keep moving, or scans cross every key',
+  'no-sample': 'no split key found yet: samples are too few, or no key divides the requests evenly',
+  'leader-shedding': 'the leader is already splitting or handing over another busy range',
   'paired-elsewhere': 'this range or its right neighbour is already part of another merge',
 }
 
@@ -23,6 +24,14 @@ export const REASONS = {
   'no-better-node': 'no available move would help enough',
   'in-place': 'the leader is not on a draining node',
   'one-hot-key': 'most requests go to one key, so a split would not help',
+  'moving-keys':
+    'the busy keys keep moving, as with sequential inserts, so a split would not help; use a spread keyspace',
+  'one-machine':
+    'all nodes share one machine, so a split for load would not help; if they do not, set --locality host=NAME',
+  'no-room': 'the leader is busy, but no node on another machine has room; add a node',
+  'load-is-even':
+    'the leader is busy, but the nodes with room serve nearly as many requests; spread the clients over all nodes',
+  'movable-whole': 'the load of this range is small enough to move to another node without a split',
   'system-range': 'this rule does not apply to the system range',
   'no-right-neighbour': 'this is the last range',
   'keyspace-boundary': 'the range ends at a keyspace boundary',
@@ -43,6 +52,7 @@ export type RefusalCode =
   | 'replica-missing'
   | 'hot-range'
   | 'below-limits'
+  | 'leader-not-busy'
   | 'few-ranges'
 
 export function verdictOf(code: RefusalCode): 'wait' | 'no' {

@@ -5,19 +5,15 @@ import type { Choice } from './operator.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
 import type { RefusalCode } from './reasons.js'
 
-export function chooseSplit(cluster: Projection, range: ProjectedRange): Choice {
-  const { picture, rangeId, load } = range
-  const { rangeSplitBytes, splitLoadPerSec, splitsMax } = cluster.picture.settings
+export function chooseSizeSplit(cluster: Projection, range: ProjectedRange): Choice {
+  const { picture, rangeId } = range
+  const { rangeSplitBytes, splitsMax } = cluster.picture.settings
   if (rangeId === SYSTEM_RANGE_ID) return 'system-range'
-  const isLarge = picture.bytes > rangeSplitBytes
-  if (!isLarge && load <= splitLoadPerSec) return 'below-limits'
-  const key = picture.loadSplit?.kind === 'key' && load > splitLoadPerSec ? picture.loadSplit.key : undefined
-  if (!isLarge && key === undefined) return picture.loadSplit?.kind === 'one-hot-key' ? 'one-hot-key' : 'no-sample'
+  if (picture.bytes <= rangeSplitBytes) return 'below-limits'
   const blocked = whyBlocked(range)
   if (blocked !== undefined) return blocked
   if (cluster.splits >= splitsMax) return 'enough-under-way'
-  if (isLarge) return { code: 'size', operator: { kind: 'split', rangeId } }
-  return { code: 'load', operator: { kind: 'split', rangeId, key: key! } }
+  return { code: 'size', operator: { kind: 'split', rangeId } }
 }
 
 /** Pairs neighbours for merging, from the left. Balancing then leaves their replicas alone. */

@@ -12,7 +12,7 @@ const DEFAULTS = {
   rangeSplitBytes: 64 << 20,
   rangeMergeBytes: 16 << 20,
   rangeMergeCooldownMs: 300_000,
-  rangeSplitLoadPerSec: 0,
+  rangeSplitLoadPerSec: 250,
   deadNodeAfterMs: 300_000,
   movesPerNodeMax: 2,
   snapshotBytesPerSecMax: 32 << 20,

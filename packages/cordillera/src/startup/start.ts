@@ -1,3 +1,4 @@
+import { performance } from 'node:perf_hooks'
 import { CordilleraError, everyTick, type Logger, sleep } from '@cordillera/base'
 import { CordilleraNode, NODE_METRICS, type NodeConfig, type NodePorts } from '@cordillera/node'
 import { defaultReplicasLimits } from '@cordillera/replicas'
@@ -138,7 +139,7 @@ function peerPortLimits(connectionsMax: number): Partial<TransportLimits> {
 export async function startInDirectory(
   directory: DataDirectory,
   config: Omit<NodeConfig, 'scrubMs' | 'release'>,
-  ports: Omit<NodePorts, 'identityDisk' | 'logDisk' | 'openEngine'>,
+  ports: Omit<NodePorts, 'busyMs' | 'identityDisk' | 'logDisk' | 'openEngine'>,
 ): Promise<RunningNode> {
   const { identityDisk, logDisk, pin } = directory
   const knownBatch = await restoreProgress(identityDisk)
@@ -148,9 +149,10 @@ export async function startInDirectory(
     ports.observer?.onLogSync?.(sample)
   }
   const observer = { ...ports.observer, onLogSync }
+  const busyMs = (): number => performance.eventLoopUtilization().active
   const node = await CordilleraNode.start(
     { ...config, knownBatch, scrubMs: SCRUB_MS, release },
-    { ...ports, observer, identityDisk, logDisk, openEngine: (how) => directory.openEngine(how) },
+    { ...ports, busyMs, observer, identityDisk, logDisk, openEngine: (how) => directory.openEngine(how) },
   )
   onProgress = await trackProgress(identityDisk, node, ports.clock)
   const checkDirectory = (): void => {

@@ -3,6 +3,7 @@ import type { CordilleraNode, FoundingConfig } from '@cordillera/node'
 import { defaultReplicasLimits, defaultStoreLimits, type ReplicasLimits } from '@cordillera/replicas'
 import { RaftChecker } from '../checkers/raft-checker.js'
 import { UpgradeChecker } from '../checkers/upgrade-checker.js'
+import { Processor } from './processor.js'
 import { THIS_RELEASE } from './releases.js'
 import { SimulatedNode } from './simulated-node.js'
 import { Trace } from './trace.js'
@@ -18,6 +19,8 @@ export interface SimulatedClusterOptions {
   readonly late?: number
   /** Initial ranges besides the system range. Default: 4. */
   readonly ranges?: number
+  /** All nodes share one host name and one processor. */
+  readonly isOneHost?: boolean
   readonly limits?: Partial<ReplicasLimits>
   readonly segmentBytes?: number
   readonly scrubMs?: number
@@ -66,7 +69,10 @@ export class SimulatedCluster {
     this.#founders = nodes
     this.clock = new VirtualClock({ runTurns: options.runTurns })
     this.network = new VirtualNetwork({ clock: this.clock, random: this.fork(), trace: this.trace, delays })
-    const addresses = Array.from({ length: nodes + late }, (_, i) => `machine-${i + 1}:7000`)
+    const addresses = Array.from({ length: nodes + late }, (_, i) =>
+      options.isOneHost ? `machine:${7000 + i}` : `machine-${i + 1}:7000`,
+    )
+    const sharedProcessor = options.isOneHost ? new Processor(this.clock) : undefined
     const limits = { ...defaultReplicasLimits, ...smallLimits, ...options.limits }
     this.machines = addresses.map((address, i) => {
       const founding: FoundingConfig =
@@ -90,6 +96,7 @@ export class SimulatedCluster {
       const machine: SimulatedNode = new SimulatedNode({
         clock: this.clock,
         host: this.network.host(address),
+        processor: sharedProcessor ?? new Processor(this.clock),
         random: this.fork(),
         founding,
         refounding,

@@ -6,6 +6,7 @@ import { MemoryDisk, MemoryEngine, type WrittenAt } from '@cordillera/storage'
 import type { RaftChecker } from '../checkers/raft-checker.js'
 import type { UpgradeChecker } from '../checkers/upgrade-checker.js'
 import { MachineClock } from './machine-clock.js'
+import type { Processor } from './processor.js'
 import { THIS_RELEASE } from './releases.js'
 import { ProcessClock, type VirtualClock } from './virtual-clock.js'
 import type { VirtualHost } from './virtual-network.js'
@@ -27,6 +28,7 @@ type NodeStatus =
 interface SimulatedNodeOptions {
   readonly clock: VirtualClock
   readonly host: VirtualHost
+  readonly processor: Processor
   readonly random: Random
   readonly founding: FoundingConfig
   /** Replaces `founding` after a wipe, so that the node does not found a second cluster. */
@@ -59,6 +61,7 @@ export class SimulatedNode {
   logDisk: MemoryDisk
   engine: MemoryEngine
   readonly clock: MachineClock
+  readonly processor: Processor
   syncExtraMs = 0
   /** A disk fault was injected, so the node may stop itself or some of its replicas. */
   hasBadDisk = false
@@ -83,6 +86,7 @@ export class SimulatedNode {
     const { clock, host, random } = options
     this.#options = options
     this.address = host.address
+    this.processor = options.processor
     this.clock = new MachineClock(clock, random.below(100_000) / 1_000)
     const latencyMs = (operation: string): number => {
       if (operation !== 'sync' && operation !== 'syncDirectory') return random.below(100) / 1_000
@@ -146,6 +150,7 @@ export class SimulatedNode {
       },
       {
         clock: process,
+        busyMs: () => this.processor.busyMs,
         random: new SeededRandom(random.u32()),
         identityDisk: this.identityDisk,
         logDisk: this.logDisk,

@@ -14,6 +14,8 @@ import type { Operator } from '../operator.js'
 export interface SmallPicture {
   /** One locality per node. */
   readonly nodes: readonly string[]
+  /** One per node. The default is 0. */
+  readonly utilizations?: readonly number[]
   readonly states?: Readonly<Record<number, 'down' | 'dead' | 'draining' | 'decommissioning' | 'decommissioned'>>
   readonly ranges: readonly (readonly NodeId[] | SmallRange)[]
   readonly settings?: Partial<PlacementSettings>
@@ -30,17 +32,24 @@ export interface SmallRange extends Partial<Omit<RangePicture, 'descriptor'>> {
 
 export const NOW_MS = 10_000_000
 
-export function smallPicture({ nodes, states, ranges, settings, underWay }: SmallPicture): ClusterPicture {
+export function smallPicture({
+  nodes,
+  utilizations,
+  states,
+  ranges,
+  settings,
+  underWay,
+}: SmallPicture): ClusterPicture {
   return {
     nowMs: NOW_MS,
     settings: { ...defaultPlacementSettings, rangesMin: 1, ...settings },
-    nodes: nodes.map((locality, i) => nodePicture(i + 1, locality, states?.[i + 1])),
+    nodes: nodes.map((locality, i) => nodePicture(i + 1, locality, states?.[i + 1], utilizations?.[i])),
     ranges: ranges.map((range, i) => rangePicture('on' in range ? range : { on: range }, i)),
     underWay: underWay ?? [],
   }
 }
 
-function nodePicture(nodeId: NodeId, locality: string, state: string | undefined): NodePicture {
+function nodePicture(nodeId: NodeId, locality: string, state: string | undefined, utilization = 0): NodePicture {
   const isDown = state === 'down' || state === 'dead'
   return {
     nodeId,
@@ -48,6 +57,8 @@ function nodePicture(nodeId: NodeId, locality: string, state: string | undefined
     membership: isDown || state === undefined ? 'member' : (state as NodePicture['membership']),
     contact: { kind: isDown ? 'down' : 'up', sinceMs: state === 'down' ? NOW_MS - 1000 : 0 },
     isUnhealthy: false,
+    peerAddress: `node-${nodeId}:7100`,
+    utilization,
   }
 }
 

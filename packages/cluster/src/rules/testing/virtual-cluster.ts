@@ -93,6 +93,8 @@ export class VirtualCluster {
         membership,
         contact: { kind: isUp ? 'up' : 'down', sinceMs },
         isUnhealthy: false,
+        peerAddress: `node-${nodeId}:7100`,
+        utilization: 0,
       })),
       ranges: this.ranges.map((range) => this.#pictureOf(range)),
       underWay: this.running.map(({ operator }) => operator),

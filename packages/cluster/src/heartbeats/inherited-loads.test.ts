@@ -1,0 +1,22 @@
+import { expect, it } from 'vitest'
+import { InheritedLoads } from './inherited-loads.js'
+
+const whole = { start: 'a', end: null }
+const left = { start: 'a', end: 'm' }
+const right = { start: 'm', end: null }
+const load = (perSec: number) => ({ isLoadKnown: true, readsPerSec: perSec, writesPerSec: 2 * perSec })
+
+it.each([
+  [left, right],
+  [right, left],
+])('each half inherits half the load, whichever is reported first', (first, second) => {
+  const loads = new InheritedLoads()
+  expect(loads.take(first, [{ descriptor: whole, ...load(100) }])).toEqual(load(50))
+  expect(loads.take(second, [])).toEqual(load(50))
+  expect(loads.take(second, [])).toBeUndefined()
+})
+
+it('a merged range inherits the sum', () => {
+  const halves = [left, right].map((descriptor) => ({ descriptor, ...load(30) }))
+  expect(new InheritedLoads().take(whole, halves)).toEqual(load(60))
+})

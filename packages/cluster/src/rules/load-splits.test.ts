@@ -1,0 +1,68 @@
+import { expect, it } from 'vitest'
+import { decide, explainRange } from './decide.js'
+import { parseLocality } from './locality.js'
+import { isSameMachine } from './machines.js'
+import { type SmallPicture, type SmallRange, smallPicture } from './testing/small-picture.js'
+
+const key = 'default\x00m'
+
+function ledBy(leader: number, readsPerSec: number, rest: Partial<SmallRange> = {}): SmallRange {
+  return { on: [1, 2, 3], leader, readsPerSec, loadSplit: { kind: 'key', key }, ...rest }
+}
+
+function pictureOf(changes: Partial<SmallPicture>) {
+  return smallPicture({ nodes: ['', '', ''], utilizations: [0.95, 0.3, 0.3], ranges: [ledBy(1, 9_000)], ...changes })
+}
+
+const operatorsOf = (changes: Partial<SmallPicture>) => decide(pictureOf(changes)).map(({ operator }) => operator)
+
+it('splits at the sampled key if the leader is busy and another machine has room', () => {
+  expect(operatorsOf({})).toEqual([{ kind: 'split', rangeId: 2, key }])
+})
+
+it.each<[string, Partial<SmallPicture>]>([
+  ['no below-limits', { ranges: [ledBy(1, 100)] }],
+  ['no one-machine', { nodes: ['host=a', 'host=a', 'host=a'] }],
+  ['no leader-not-busy', { utilizations: [0.7, 0.1, 0.1] }],
+  ['no no-room', { utilizations: [0.95, 0.9, 0.9] }],
+  ['no no-room', { nodes: ['host=a', 'host=a', 'host=b'], utilizations: [0.95, 0.1, 0.9] }],
+  ['no no-room', { states: { 2: 'down', 3: 'draining' } }],
+  ['no load-is-even', { ranges: [ledBy(1, 9_000), ledBy(2, 8_000), ledBy(3, 8_000)] }],
+  ['no movable-whole', { ranges: [1, 2, 3].map(() => ledBy(1, 3_000, { behind: [2, 3] })) }],
+  ['no one-hot-key', { ranges: [ledBy(1, 9_000, { loadSplit: { kind: 'one-hot-key', key } })] }],
+  ['no moving-keys', { ranges: [ledBy(1, 9_000, { loadSplit: { kind: 'moving-keys', key } })] }],
+  ['wait no-sample', { ranges: [{ on: [1, 2, 3], readsPerSec: 9_000 }] }],
+  ['wait leader-shedding', { ranges: [ledBy(1, 9_000), ledBy(1, 8_000)] }],
+])('explains why it does not split: %s', (expected, changes) => {
+  expect(operatorsOf(changes).filter(({ kind }) => kind === 'split')).toEqual([])
+  const { verdict, code } = explainRange(pictureOf(changes), 2).find(({ kind }) => kind === 'split')!
+  expect(`${verdict} ${code}`).toBe(expected)
+})
+
+it('splits one range of a node at a time', () => {
+  const ranges = [1, 1, 2, 3].map((leader) => ledBy(leader, 4_000))
+  expect(operatorsOf({ ranges })).toEqual([{ kind: 'split', rangeId: 2, key }])
+})
+
+it('hands a half to another machine rather than to a node on the same one', () => {
+  const changes = { nodes: ['host=a', 'host=a', 'host=b'], ranges: [ledBy(1, 5_000), ledBy(1, 4_000)] }
+  expect(operatorsOf(changes)).toEqual([{ kind: 'transfer-leader', rangeId: 3, from: 1, to: 3 }])
+})
+
+it('does not give up an even load for even leader counts', () => {
+  const ranges = [...Array.from({ length: 6 }, () => ledBy(1, 1_000)), ledBy(2, 6_000), ledBy(3, 6_000)]
+  expect(operatorsOf({ ranges })).toEqual([])
+})
+
+it.each([
+  ['10.0.0.1:1', '', '10.0.0.1:2', '', true],
+  ['10.0.0.1:1', '', '10.0.0.2:1', '', false],
+  ['127.0.0.2:1', '', '[::1]:2', '', true],
+  ['[fd00::1]:1', '', '[fd00::2]:1', '', false],
+  ['Alpha:1', 'host=a', 'alpha:2', '', true],
+  ['pod-1:1', 'zone=z,host=a', 'pod-2:1', 'zone=z,host=a', true],
+  ['localhost:1', 'host=a', 'localhost:2', 'host=b', false],
+])('%s (%s) and %s (%s) share a machine: %s', (a, tiersA, b, tiersB, expected) => {
+  const at = (peerAddress: string, tiers: string) => ({ peerAddress, locality: parseLocality(tiers)! })
+  expect(isSameMachine(at(a, tiersA), at(b, tiersB))).toBe(expected)
+})

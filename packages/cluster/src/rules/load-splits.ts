@@ -1,0 +1,45 @@
+import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { whyBlocked } from './candidates.js'
+import type { Choice } from './operator.js'
+import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
+import type { RefusalCode } from './reasons.js'
+
+/** A node is busy from this utilization of its event loop. */
+export const BUSY_UTILIZATION = 0.8
+/** Sampling starts earlier, so that a brief dip does not discard the samples. */
+export const SAMPLING_UTILIZATION = 0.7
+/** A node has room if its utilization is this far below the busy node's. */
+const ROOM_MIN = 0.15
+/** It must also serve fewer requests, by this share of the busy node's. */
+const GAP_SHARE_MIN = 0.4
+
+/**
+ * Splits a range if another machine could then relieve its leader. Ask after balancing leaders,
+ * because moving an existing range is cheaper. See decision 0006.
+ */
+export function chooseLoadSplit(cluster: Projection, range: ProjectedRange): Choice {
+  const { rangeId, leader, picture } = range
+  const { splitLoadPerSec, splitsMax } = cluster.picture.settings
+  if (rangeId === SYSTEM_RANGE_ID) return 'system-range'
+  if (range.load <= splitLoadPerSec) return 'below-limits'
+  if (leader === undefined) return 'no-leader'
+  const reason = whyBlocked(range) ?? whyNoRelief(cluster, range, leader)
+  if (reason !== undefined) return reason
+  if (picture.loadSplit?.kind !== 'key') return picture.loadSplit?.kind ?? 'no-sample'
+  if (leader.isShedding) return 'leader-shedding'
+  if (cluster.splits >= splitsMax) return 'enough-under-way'
+  return { code: 'load', operator: { kind: 'split', rangeId, key: picture.loadSplit.key } }
+}
+
+function whyNoRelief(cluster: Projection, range: ProjectedRange, leader: ProjectedNode): RefusalCode | undefined {
+  const isElsewhere = (node: ProjectedNode): boolean => !node.isLeaving && !cluster.shareMachine(node, leader)
+  if (!cluster.nodes.some(isElsewhere)) return 'one-machine'
+  if (leader.utilization < BUSY_UTILIZATION) return 'leader-not-busy'
+  const withRoom = cluster.leading.filter(
+    (node) => node.utilization <= leader.utilization - ROOM_MIN && isElsewhere(node),
+  )
+  if (withRoom.length === 0) return 'no-room'
+  const gap = leader.load - Math.min(...withRoom.map(({ load }) => load))
+  if (gap < leader.load * GAP_SHARE_MIN) return 'load-is-even'
+  return range.load <= gap / 2 ? 'movable-whole' : undefined
+}

@@ -1,0 +1,85 @@
+import { afterEach, expect, test } from 'vitest'
+import { SimulatedCluster, type SimulatedClusterOptions } from '../environment/simulated-cluster.js'
+import { turnsOfNode } from '../testing/turns-of-node.js'
+import { CpuBoundClients, type CpuBoundOptions } from '../workloads/cpu-bound-clients.js'
+
+let cluster: SimulatedCluster
+let clients: CpuBoundClients
+
+const KINDS = ['order', 'product', 'session', 'user']
+/** Cycles through the keys in a scattered order. Random bursts would exaggerate the noise. */
+function ordinaryKey(turn: number): string {
+  const index = (turn * 377) % 987
+  return `${KINDS[Math.floor(index / 250)]}:${1_000 + index}`
+}
+
+const settle = <T>(promise: Promise<T>) => cluster.settle(promise, 20_000)
+const operators = () => settle(cluster.nodes()[0]!.placement.operators())
+const userRanges = async () => (await settle(cluster.nodes()[0]!.ranges({}))).ranges.slice(1)
+const isSampling = () => cluster.machines.some(({ replicas }) => replicas.some(({ sampler }) => sampler !== undefined))
+
+async function start(options: Partial<SimulatedClusterOptions>, load: Partial<CpuBoundOptions> = {}): Promise<void> {
+  cluster = new SimulatedCluster({ seed: 1, runTurns: turnsOfNode, ranges: 1, ...options })
+  cluster.startAll()
+  expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
+  await cluster.clock.run(15_000)
+  clients = new CpuBoundClients(cluster, { clients: 24, pauseMs: 0, nextKey: ordinaryKey, ...load })
+}
+
+async function rateOver(seconds: number): Promise<number> {
+  const before = clients.completed
+  await cluster.clock.run(seconds * 1_000)
+  return (clients.completed - before) / seconds
+}
+
+afterEach(async () => {
+  await settle(clients.stop())
+  expect(cluster.failures).toEqual([])
+})
+
+test.each([
+  { nodes: 3, gain: 2 },
+  { nodes: 5, gain: 3 },
+])(
+  '$nodes machines spread a load within a minute, and then stay calm',
+  { timeout: 120_000 },
+  async ({ nodes, gain }) => {
+    await start({ nodes })
+    const before = await rateOver(5)
+    await cluster.clock.run(55_000)
+    const made = await operators()
+    expect(await rateOver(60)).toBeGreaterThan(gain * before)
+    expect(await operators()).toEqual(made)
+    const ranges = await userRanges()
+    expect(new Set(ranges.map(({ leader }) => leader)).size).toBe(nodes)
+    expect(ranges.length).toBeLessThanOrEqual(4 * nodes)
+  },
+)
+
+test('the halves merge once the load has long gone', { timeout: 60_000 }, async () => {
+  await start({})
+  await cluster.clock.run(14_000)
+  await settle(clients.stop())
+  await cluster.clock.run(240_000)
+  expect(await userRanges()).toHaveLength(2)
+  await cluster.clock.run(240_000)
+  expect(await userRanges()).toHaveLength(1)
+})
+
+test.each([
+  { code: 'ONE_MACHINE', samples: false, options: { isOneHost: true }, load: {} },
+  { code: 'LEADER_NOT_BUSY', samples: false, options: {}, load: { clients: 1, pauseMs: 50 } },
+  { code: 'ONE_HOT_KEY', samples: true, options: {}, load: { nextKey: () => 'counter' } },
+  { code: 'MOVING_KEYS', samples: true, options: {}, load: { nextKey: (turn: number) => `event:${1_000_000 + turn}` } },
+])(
+  'a busy range stays whole, and explain says $code',
+  { timeout: 60_000 },
+  async ({ code, samples, options, load }) => {
+    await start(options, load)
+    await cluster.clock.run(25_000)
+    expect(await operators()).toEqual([])
+    expect(isSampling()).toBe(samples)
+    const { decisions } = await settle(cluster.nodes()[0]!.placement.explain(2))
+    expect(decisions).toContainEqual(expect.objectContaining({ kind: 'split', verdict: 'no', code }))
+  },
+)
