@@ -1,6 +1,6 @@
-import { readFileSync } from 'node:fs'
 import { PROTOCOL_NEWEST, type Release } from '@cordillera/base'
 
-export const version: string = JSON.parse(readFileSync(new URL('../package.json', import.meta.url), 'utf8')).version
+/** Repeats `package.json`, which an application's bundle cannot read. A test compares the two. */
+export const version: string = '0.1.0'
 
 export const release: Release = { name: version, newest: PROTOCOL_NEWEST }

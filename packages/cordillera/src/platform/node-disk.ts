@@ -1,7 +1,6 @@
 import { constants } from 'node:fs'
 import { type FileHandle, mkdir, open, readdir, rename, statfs, unlink } from 'node:fs/promises'
 import { join } from 'node:path'
-import { platform } from 'node:process'
 import { assert, CordilleraError } from '@cordillera/base'
 import type { Disk, DiskFile } from '@cordillera/storage'
 
@@ -82,7 +81,7 @@ export class NodeDisk implements Disk {
   }
 }
 
-const HAS_DSYNC = platform === 'linux'
+const HAS_DSYNC = process.platform === 'linux'
 
 export type DiskHandle = Pick<FileHandle, 'stat' | 'read' | 'write' | 'writev' | 'datasync' | 'truncate' | 'close'>
 

@@ -1,0 +1,72 @@
+import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { build } from 'rolldown'
+
+/**
+ * Bundles the `cordillera` library as CommonJS, and writes its entry points. It runs after `tsc`.
+ * See `packages/cordillera/decisions/0020-the-library-is-bundled.md`.
+ */
+const root = fileURLToPath(new URL('../packages/cordillera', import.meta.url))
+const dist = join(root, 'dist')
+const { dependencies } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
+
+/** These take milliseconds to load, and a plain `open()` needs none of them. */
+const LAZY = ['pino', 'ws', 'node:child_process', 'node:crypto', 'node:http', 'node:https', 'node:tls']
+
+/** The first use of a lazy module loads it and replaces the proxy, so later uses cost nothing. */
+const lazyRequires = {
+  name: 'lazy-requires',
+  renderChunk: (code) =>
+    code.replace(/^let ([\w$]+) = (require\("([^"]+)"\));$/gm, (line, name, load, id) =>
+      // A default import is converted at once, so it cannot wait.
+      LAZY.includes(id) && !code.includes(`__toESM(${name}`)
+        ? `let ${name} = new Proxy({}, { get: (_, key) => (${name} = ${load})[key] });`
+        : line,
+    ),
+}
+
+rmSync(join(dist, 'bundle'), { recursive: true, force: true })
+const { output } = await build({
+  cwd: root,
+  input: 'src/index.ts',
+  platform: 'node',
+  external: (id) => id in dependencies && !id.startsWith('@cordillera/'),
+  // This entry point leaves out the optional native addon.
+  resolve: { alias: { msgpackr: fileURLToPath(new URL('index.js', import.meta.resolve('msgpackr'))) } },
+  plugins: [lazyRequires],
+  output: {
+    dir: join(dist, 'bundle'),
+    format: 'cjs',
+    strict: true,
+    comments: false,
+    entryFileNames: '[name].cjs',
+    chunkFileNames: '[name]-[hash].cjs',
+    // Jest cannot run `import()` by default.
+    dynamicImportInCjs: false,
+  },
+})
+
+const names = output.find(({ isEntry }) => isEntry).exports
+const files = {
+  // The variable keeps Node.js from scanning the whole bundle for the names of its exports.
+  'index.cjs': "const library = require('./bundle/index.cjs')\nmodule.exports = library\n",
+  'index.js': `import library from './index.cjs'\nexport const { ${names.join(', ')} } = library\n`,
+  // TypeScript would object that CommonJS cannot load an ES module, but only types are loaded.
+  'index.d.cts': `// ${'@ts-ignore'}\nexport * from './index.js'\n`,
+  'bundle/LICENSES.txt': licensesOf(output.flatMap(({ moduleIds = [] }) => moduleIds)),
+}
+for (const [name, text] of Object.entries(files)) writeFileSync(join(dist, name), text)
+
+/** Collects the licenses of the foreign packages that the bundle contains. */
+function licensesOf(paths) {
+  const folders = new Map()
+  for (const path of paths) {
+    const found = /^.*\/node_modules\/((?:@[^/]+\/)?[^/]+)/.exec(path.replaceAll('\\', '/'))
+    if (found !== null) folders.set(found[1], found[0])
+  }
+  return Array.from(folders, ([name, folder]) => {
+    const file = readdirSync(folder).find((one) => /^licen[cs]e/i.test(one)) ?? 'README.md'
+    return `==== ${name}\n\n${readFileSync(join(folder, file), 'utf8')}\n`
+  }).join('')
+}
