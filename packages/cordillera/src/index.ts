@@ -2,6 +2,7 @@
 export { type Address, formatAddress, tryParseAddress } from './config/address.js'
 export { LOG_LEVELS, type LogLevel } from './config/log-level.js'
 export type { StartConfig } from './config/start-config.js'
+export * from './database/classic-types.js'
 export {
   Cordillera,
   type DatabaseEntry,
@@ -10,6 +11,7 @@ export {
   type TransactionOptions,
 } from './database/database.js'
 export type { TimeToLive, WriteCondition } from './database/write-options.js'
+export { ClassicLevel, ClassicLevel as Level } from './library/classic-level.js'
 export { type ConnectOptions, connect } from './library/connect.js'
 export { type ImportOptions, type ImportResult, importLevel } from './library/import-level.js'
 export { destroy, repair } from './library/maintenance.js'

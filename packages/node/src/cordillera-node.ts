@@ -25,7 +25,7 @@ import {
 } from '@cordillera/cluster'
 import { RangeOperations } from '@cordillera/range-operations'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import { Replicas } from '@cordillera/replicas'
+import { Replicas, SyncReads } from '@cordillera/replicas'
 import { IdAllocator, Router, SystemTable } from '@cordillera/router'
 import {
   Calls,
@@ -90,6 +90,7 @@ export class CordilleraNode {
   readonly protocol: OwnProtocol
   readonly router: Router
   readonly snapshots: Snapshots
+  readonly syncReads: SyncReads
   readonly operations: RangeOperations
   readonly placement: PlacementClient
   readonly upgrades: Upgrades
@@ -270,6 +271,7 @@ export class CordilleraNode {
     const { router } = this
     const replicas = this.#replicas
     const { stores } = replicas
+    this.syncReads = new SyncReads(replicas, this.#oracle, clock)
     const core = { nodeId, identity, clock, random, logger, links, calls, router, replicas, stores, state, nodes }
     this.#members = new NodeMembership({ ...core, config, transport, peerFile, remembered })
     this.#leaderPlacement = new LeaderPlacement(core)

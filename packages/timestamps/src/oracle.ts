@@ -158,6 +158,12 @@ export class Oracle {
     return oldest && { holder: oldest.holder, ageMs: this.#deps.clock.wallMs() - oldest.at / TIMESTAMPS_PER_MS }
   }
 
+  /** The next timestamp, without issuing it. Undefined unless this node runs the oracle. */
+  peek(): Version | undefined {
+    if (this.#state !== undefined) this.#advanceToClock(this.#state)
+    return this.#state?.next
+  }
+
   close(): void {
     this.onLeadingEnded()
   }

@@ -13,11 +13,26 @@ const Snapshot = AbstractSnapshot as unknown as new (options: object) => Abstrac
 export class DatabaseSnapshot extends Snapshot {
   readonly source: object
   readonly #snapshot: IteratorSnapshot
+  #outcome: Version | Error = 0
 
   constructor(options: object, source: object, opening: Promise<OpenSnapshot>) {
     super(options)
     this.source = source
     this.#snapshot = ownSnapshot(opening)
+    opening.then(
+      ({ version }) => {
+        this.#outcome = version
+      },
+      (error) => {
+        this.#outcome = error
+      },
+    )
+  }
+
+  /** 0 while the snapshot is opening. Later writes wait meanwhile, so it equals the newest state. */
+  versionSoFar(): Version {
+    if (typeof this.#outcome !== 'number') throw this.#outcome
+    return this.#outcome
   }
 
   version(): Promise<Version> {
@@ -51,6 +66,13 @@ export function borrowSnapshot({ snapshot }: SnapshotOption, { source }: Databas
   if (snapshot === undefined || snapshot === null) return undefined
   const isOwn = snapshot instanceof DatabaseSnapshot && snapshot.source === source
   return { version: () => (isOwn ? snapshot.version() : Promise.reject(foreignSnapshot())), close: async () => {} }
+}
+
+/** The version for a read that cannot wait, or 0 for the newest state. */
+export function versionSoFar({ snapshot }: SnapshotOption, { source }: DatabaseStore): Version {
+  if (snapshot === undefined || snapshot === null) return 0
+  if (snapshot instanceof DatabaseSnapshot && snapshot.source === source) return snapshot.versionSoFar()
+  throw foreignSnapshot()
 }
 
 function foreignSnapshot(): TypeError {

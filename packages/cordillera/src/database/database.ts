@@ -4,17 +4,25 @@ import { type Isolation, runTransaction, type TransactionHost, type TransactionV
 import {
   type AbstractDatabaseHooks,
   type AbstractDatabaseOptions,
+  type AbstractDeferOptions,
   type AbstractGetOptions,
   AbstractLevel,
   type AbstractOpenOptions,
   type AbstractSublevel,
   type Transcoder,
 } from 'abstract-level'
-import type { StartEndOptions } from 'classic-level'
+import type { OpenOptions as ClassicOptions, StartEndOptions } from 'classic-level'
 import { CallOrder } from './call-order.js'
 import { clearSpan } from './clear-span.js'
 import { DatabaseIterator, type IteratorOptions } from './database-iterator.js'
-import { borrowSnapshot, DatabaseSnapshot, NO_SNAPSHOT, ownSnapshot, type SnapshotOption } from './database-snapshot.js'
+import {
+  borrowSnapshot,
+  DatabaseSnapshot,
+  NO_SNAPSHOT,
+  ownSnapshot,
+  type SnapshotOption,
+  versionSoFar,
+} from './database-snapshot.js'
 import {
   type DatabaseStore,
   getAt,
@@ -50,6 +58,8 @@ export interface DatabaseDeps {
   readonly parent?: object
   /** Set by `connect()`, which supports neither `createIfMissing` nor `errorIfExists`. */
   readonly isRemote?: boolean
+  /** Set by `open()` without cluster options, which supports `getSync`. */
+  readonly isStandalone?: boolean
 }
 
 export interface TransactionOptions {
@@ -71,7 +81,7 @@ export interface EntryOptions<K, V> extends AbstractGetOptions<K, V> {
   readonly sublevel?: AbstractSublevel<unknown, Formatted, K, V> | null | undefined
 }
 
-export interface DatabaseOptions<K, V> extends AbstractDatabaseOptions<K, V> {}
+export interface DatabaseOptions<K, V> extends AbstractDatabaseOptions<K, V>, Omit<ClassicOptions, 'passive'> {}
 
 /** The features of `classic-level`, except `getSync`. */
 const MANIFEST = {
@@ -86,6 +96,13 @@ const MANIFEST = {
 
 const TRANSACTION_MANIFEST = { ...MANIFEST, additionalMethods: {} } as const
 const REMOTE_MANIFEST = { ...MANIFEST, createIfMissing: false, errorIfExists: false } as const
+const STANDALONE_MANIFEST = { ...MANIFEST, getSync: true } as const
+
+function manifestOf(deps: DatabaseDeps) {
+  if (typeof deps !== 'object') throw new TypeError('Use open(location) or new ClassicLevel(location)')
+  if (deps.parent) return TRANSACTION_MANIFEST
+  return deps.isRemote ? REMOTE_MANIFEST : deps.isStandalone ? STANDALONE_MANIFEST : MANIFEST
+}
 
 /**
  * A sorted key-value database with the API of `abstract-level`. See `open()` and `connect()`.
@@ -110,10 +127,11 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
   /** Queued and multi-step operations, which `close` must wait for. */
   readonly #calls = new Set<Promise<unknown>>()
   #store: DatabaseStore | undefined
+  #openFailure: unknown
 
   /** Internal. Use `open()` or `connect()`. */
   constructor(deps: DatabaseDeps, options?: DatabaseOptions<KDefault, VDefault>) {
-    super(deps.isRemote ? REMOTE_MANIFEST : deps.parent ? TRANSACTION_MANIFEST : MANIFEST, options)
+    super(manifestOf(deps), options)
     this.#deps = deps
     this.#span = keyspaceSpan(deps.keyspace)
   }
@@ -165,13 +183,35 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     return this.#onDisk(bounds, (spans, span) => (isEmptySpan(span) ? undefined : spans.compact(span)))
   }
 
+  /** Tells the operations that waited why the database did not open. */
+  override deferAsync<T>(run: () => Promise<T>, options?: AbstractDeferOptions): Promise<T> {
+    const runOrExplain = (): Promise<T> =>
+      this.#openFailure === undefined
+        ? run()
+        : run().catch((error) => {
+            if (error?.code === 'LEVEL_DATABASE_NOT_OPEN') error.cause ??= this.#openFailure
+            throw error
+          })
+    return super.deferAsync(runOrExplain, options)
+  }
+
   async _open(options: AbstractOpenOptions): Promise<void> {
+    this.#openFailure = undefined
+    try {
+      this.#store = await this.#openStore(options)
+    } catch (error) {
+      this.#openFailure = error
+      throw error
+    }
+  }
+
+  #openStore(options: AbstractOpenOptions): Promise<DatabaseStore> {
     const { keyspace, openStore, optionNames } = this.#deps
     // `abstract-level` lets an application pass options of its own to a `postopen` hook.
     const hasHook = !(this.hooks.postopen as { noop?: boolean }).noop
     if (optionNames !== undefined && !hasHook) refuseUnknownOptions(options, optionNames)
     const { createIfMissing = true, errorIfExists = false } = options
-    this.#store = await openStore({ keyspace, createIfMissing, errorIfExists })
+    return openStore({ keyspace, createIfMissing, errorIfExists })
   }
 
   async _close(): Promise<void> {
@@ -207,6 +247,12 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
 
   _get(key: Formatted, options: ReadOptions): Promise<Formatted | undefined> {
     return this.#read(this.#keyOf(key), options, valueIn(options.valueEncoding, options.onVersion))
+  }
+
+  _getSync(key: Formatted, options: ReadOptions): Formatted | undefined {
+    const store = this.#opened()
+    const found = store.getSync(this.#keyOf(key), versionSoFar(options, store))
+    return found && formatValue(found.value, options.valueEncoding)
   }
 
   _has(key: Formatted, options: ReadOptions): Promise<boolean> {

@@ -15,3 +15,7 @@ export class AbortError extends LevelError {
     super('LEVEL_ABORTED', 'Operation has been aborted')
   }
 }
+
+export function noSyncRead(reason: string): LevelError {
+  return new LevelError('LEVEL_NOT_SUPPORTED', `getSync() cannot answer, because ${reason}. Use get()`)
+}

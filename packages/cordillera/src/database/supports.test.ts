@@ -10,10 +10,10 @@ async function supportsOf(db: Pick<AbstractLevel<string>, 'close' | 'supports'>)
 }
 
 it('supports the features of classic-level, except getSync and creation options in connect()', async () => {
-  const expected = { ...(await supportsOf(new ClassicLevel('nowhere'))), getSync: false }
+  const expected = await supportsOf(new ClassicLevel('nowhere'))
   expect(expected.additionalMethods).toEqual({ approximateSize: true, compactRange: true })
   expect(await supportsOf(open('nowhere'))).toEqual(expected)
-  const remote = { ...expected, createIfMissing: false, errorIfExists: false }
+  const remote = { ...expected, getSync: false, createIfMissing: false, errorIfExists: false }
   expect(await supportsOf(connect('nowhere:1'))).toEqual(remote)
 })
 

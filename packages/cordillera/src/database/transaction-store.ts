@@ -10,6 +10,7 @@ import type {
   WriteOptions,
 } from './database-store.js'
 import type { KeySpan } from './key-span.js'
+import { noSyncRead } from './level-error.js'
 
 /**
  * The store under `tx`. It buffers copies of all writes until the commit. A snapshot captures the
@@ -32,6 +33,10 @@ export class TransactionStore implements DatabaseStore {
       (found) => done(undefined, found),
       (error) => done(error, undefined),
     )
+  }
+
+  getSync(): never {
+    throw noSyncRead('it runs inside a transaction')
   }
 
   put(key: Key, value: Uint8Array, done: WriteDone, options?: WriteOptions): void {

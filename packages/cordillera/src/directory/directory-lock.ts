@@ -64,7 +64,8 @@ async function bindName(name: string): Promise<Unlock> {
   const server = createServer((socket) => socket.destroy()).unref()
   // Without `exclusive`, all workers of `node:cluster` would share the socket.
   server.listen({ path: `\0cordillera/${name}`.padEnd(SOCKET_NAME_BYTES, '/'), exclusive: true })
-  await once(server, 'listening')
+  // Success shows at once. The event needs `process.nextTick`, which fake timers may have stopped.
+  if (!server.listening) await once(server, 'listening')
   server.on('error', () => {})
   return () => void server.close()
 }

@@ -11,6 +11,7 @@ import type {
   WriteOptions,
 } from '../database/database-store.js'
 import type { KeySpan } from '../database/key-span.js'
+import { noSyncRead } from '../database/level-error.js'
 import type { Backend } from './backend.js'
 
 /** Excludes the time that an operation waits in the window's queue. */
@@ -57,6 +58,16 @@ export class BackendStore implements DatabaseStore {
         end()
       })
     })
+  }
+
+  getSync(key: Key, at: Version): VersionedValue | undefined {
+    const failure = this.#backend.failure()
+    if (failure !== undefined) throw stopped(failure)
+    const { syncReads } = this.#backend
+    if (syncReads === undefined) throw noSyncRead('the data is in another process or thread, or in a cluster')
+    const found = at === 0 ? syncReads.get(key) : syncReads.getAt(key, at)
+    if (found === 'history') throw noSyncRead("the snapshot's old values have moved to the disk")
+    return found
   }
 
   put(key: Key, value: Uint8Array, done: WriteDone, options?: WriteOptions): void {

@@ -8,6 +8,8 @@ import { OperationWindow } from './operation-window.js'
 /** A node in this process, or a client of a cluster. Several databases can share one. */
 export interface Backend {
   readonly node: Pick<CordilleraNode, 'router' | 'snapshots'>
+  /** Only a standalone node in this thread has these. */
+  readonly syncReads?: CordilleraNode['syncReads'] | undefined
   readonly spans: StoredSpans
   readonly clock: SystemClock
   readonly window: OperationWindow
@@ -22,7 +24,9 @@ export interface Backend {
  * Runs a node inside an application. Its timers do not keep the process alive; only its sockets,
  * startup, shutdown and pending operations do.
  */
-export async function embedNode(start: (clock: SystemClock) => Promise<RunningNode>): Promise<Backend> {
+export async function embedNode(
+  start: (clock: SystemClock) => Promise<RunningNode>,
+): Promise<Backend & Pick<RunningNode, 'node'>> {
   let onError!: (error: unknown) => void
   const uncaught = new Promise<unknown>((resolve) => {
     onError = resolve

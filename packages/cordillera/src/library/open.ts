@@ -1,5 +1,5 @@
 import { DEFAULT_KEYSPACE } from '@cordillera/ranges'
-import { Cordillera, type DatabaseOptions, type OpenStore } from '../database/database.js'
+import { Cordillera, type DatabaseDeps, type DatabaseOptions, type OpenStore } from '../database/database.js'
 import { refuseMisspeltOptions } from '../database/known-options.js'
 import { invalidConfig } from '../errors.js'
 import type { Backend } from './backend.js'
@@ -44,6 +44,11 @@ export function open<KDefault = string, VDefault = string>(
   location: string,
   options: OpenOptions<KDefault, VDefault> = {},
 ): Cordillera<KDefault, VDefault> {
+  return new Cordillera(...prepareOpen(location, options))
+}
+
+/** Checks the arguments of {@link open}, and returns those of the database's constructor. */
+export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>): [DatabaseDeps, DatabaseOptions<K, V>] {
   checkLocation(location)
   refuseMisspeltOptions(options, OPEN_OPTIONS)
   const { member, rest } = splitMemberOptions(location, options)
@@ -70,5 +75,5 @@ export function open<KDefault = string, VDefault = string>(
       throw error
     }
   }
-  return new Cordillera({ keyspace, location, openStore, optionNames: OPEN_OPTIONS }, database)
+  return [{ keyspace, location, openStore, optionNames: OPEN_OPTIONS, isStandalone: member === undefined }, database]
 }

@@ -59,6 +59,10 @@ export class Sharer implements Backend {
     return this.#client!.spans
   }
 
+  get syncReads(): Backend['syncReads'] {
+    return this.#owned?.syncReads
+  }
+
   failure(): Error | undefined {
     return this.#failure ?? this.#owned?.failure() ?? this.#client?.failure
   }

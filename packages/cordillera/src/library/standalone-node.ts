@@ -7,9 +7,9 @@ import { OwnerTransport } from '../sharing/owner-transport.js'
 import { startWithRepair } from '../startup/accept-damage.js'
 import { DataDirectory } from '../startup/data-directory.js'
 import { type RunningNode, startInDirectory } from '../startup/start.js'
-import { type Backend, embedNode } from './backend.js'
+import { type Backend, embedNode, keepingAlive } from './backend.js'
 
-const LOG = { segmentBytes: 16 << 20 }
+const LOG = { segmentBytes: 16 << 20, prepareAfterMs: 250 }
 /** Half of a cluster node's flush size, because no peers can hide the delay of a flush. */
 const STATE_FLUSH_BYTES = 16 << 20
 /** Small enough for an application, but several flushes large, so that writes rarely stall. */
@@ -25,11 +25,14 @@ export interface StandaloneOptions {
  * Starts a single-node cluster that opens no ports and logs nothing. An idle node lets the
  * process exit, which is safe because all acknowledged writes are durable.
  */
-export function startStandaloneNode(path: string, options: StandaloneOptions = {}): Promise<Backend> {
+export async function startStandaloneNode(path: string, options: StandaloneOptions = {}): Promise<Backend> {
   const { acceptsDamage = false } = options
-  return embedNode((clock) =>
+  const backend = await embedNode((clock) =>
     startWithRepair({ path, acceptsDamage, log: LOG }, silentLogger, () => startOnce(path, clock, options)),
   )
+  const { syncReads } = backend.node
+  await keepingAlive(syncReads.awaitReplay())
+  return { syncReads, ...backend }
 }
 
 async function startOnce(path: string, clock: SystemClock, options: StandaloneOptions): Promise<RunningNode> {

@@ -170,7 +170,7 @@ function skipBytes(chunks: readonly Uint8Array[], count: number): readonly Uint8
 
 export async function syncDirectory(path: string): Promise<void> {
   // Windows cannot sync a directory.
-  if (platform === 'win32') return
+  if (process.platform === 'win32') return
   const directory = await open(path, constants.O_RDONLY)
   try {
     await directory.sync()

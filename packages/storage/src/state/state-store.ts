@@ -199,6 +199,12 @@ export class StateStore {
 
   /** The value at `at`, which must not be below the safe point. Async only for history reads. */
   getAt(key: Key, at: Version): VersionedValue | undefined | Promise<VersionedValue | undefined> {
+    const found = this.tryGetAt(key, at)
+    return found === 'history' ? this.#track(this.#deps.history.find(key, at)) : found
+  }
+
+  /** Like {@link getAt}, but returns `history` instead of reading it. */
+  tryGetAt(key: Key, at: Version): VersionedValue | undefined | 'history' {
     this.#assertServing()
     const write = this.#deps.memtables.getAt(key, at)
     if (typeof write !== 'string') return isExpired(write, at) ? undefined : valueOfWrite(write)
@@ -206,7 +212,12 @@ export class StateStore {
       const newest = this.#readEngine(key)
       if (newest !== undefined && newest.version <= at) return isExpired(newest, at) ? undefined : newest
     }
-    return this.#deps.history.mayHaveRecords ? this.#track(this.#deps.history.find(key, at)) : undefined
+    return this.#deps.history.mayHaveRecords ? 'history' : undefined
+  }
+
+  /** No history that was flushed since opening is visible at or above this version. */
+  get newestFlushedHistory(): Version {
+    return this.#flusher.newestHistory
   }
 
   /**

@@ -71,6 +71,8 @@ export class Flusher {
   /** Whether the safe point still lagged after the last flush that could wait for it. */
   #isSafePointLagging = false
   isFlushing = false
+  /** See `StateStore.newestFlushedHistory`. */
+  newestHistory: Version = 0
 
   constructor(deps: StoreDeps, partBytesMax: number, stats: FlushStats) {
     this.#deps = deps
@@ -153,7 +155,10 @@ export class Flusher {
       await this.#putWrites(part, memtable.writes, safePoint)
       for (const [key, supersededAt] of part.lost) await history.putLost(batch, key, supersededAt, catalog.safePoint)
       part.historyCount += part.lost.length
-      if (part.historyCount > 0) history.onPut()
+      if (part.historyCount > 0) {
+        history.onPut()
+        this.newestHistory = Math.max(this.newestHistory, version)
+      }
       const ranges = hasAllRanges ? undefined : records.map(({ descriptor }) => descriptor.rangeId)
       await idempotency.putRecords(batch, clock, ranges)
       await catalog.write(batch, [...records, ...tombstones], writer)

@@ -1,0 +1,82 @@
+import { cpSync, existsSync, mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { ClassicLevel, Cordillera, Level } from '../index.js'
+
+let root: string
+let db: ClassicLevel
+
+beforeEach(async () => {
+  root = mkdtempSync(join(tmpdir(), 'cordillera-classic-'))
+  db = new ClassicLevel(join(root, 'db'))
+  await db.open()
+})
+
+afterEach(async () => {
+  await db.close()
+  rmSync(root, { recursive: true })
+})
+
+it('can be extended and destroyed like the class of classic-level', async () => {
+  class Counters extends Level<string, number> {}
+  const counters = new Counters(join(root, 'counters'), { valueEncoding: 'json', compression: false })
+  await counters.put('a', 1, { sync: true })
+  expect(await counters.get('a', { fillCache: false })).toBe(1)
+  expect(counters).toBeInstanceOf(Cordillera)
+  await counters.close()
+  await Counters.destroy(counters.location)
+  expect(existsSync(counters.location)).toBe(false)
+})
+
+it('tells a waiting operation why the database did not open', async () => {
+  const missing = new ClassicLevel(join(root, 'missing'), { createIfMissing: false })
+  await expect(missing.get('a')).rejects.toMatchObject({ cause: { code: 'LEVEL_MISSING' } })
+  const existing = new ClassicLevel(db.location, { errorIfExists: true })
+  await expect(existing.put('a', '1')).rejects.toMatchObject({ cause: { code: 'LEVEL_EXISTS' } })
+})
+
+describe('getSync', () => {
+  const notSupported = expect.objectContaining({ code: 'LEVEL_NOT_SUPPORTED' })
+
+  it('sees a transaction as soon as it is acknowledged', async () => {
+    for (const value of ['1', '2', '3']) {
+      const write = async (tx: Cordillera): Promise<void> => {
+        expect(() => tx.getSync('a')).toThrow(notSupported)
+        await tx.keys().all()
+        await tx.batch().put('a', value).put('z', value).write()
+      }
+      await db.transaction(write, { isolation: 'serializable' })
+      expect([db.getSync('a'), db.getSync('z')]).toEqual([value, value])
+    }
+  })
+
+  it('hides an expired entry, although the event loop has not run', async () => {
+    await db.put('long', '1', { ttl: 600_000 })
+    await db.put('short', '1', { ttl: 20 })
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 50)
+    expect([db.getSync('long'), db.getSync('short')]).toEqual(['1', undefined])
+  })
+
+  it('sees all writes right after a crash', async () => {
+    for (let i = 1; i <= 20; i++) await db.put('a', `${i}`.padEnd(200_000))
+    cpSync(db.location, join(root, 'crashed'), { recursive: true })
+    const crashed = new ClassicLevel(join(root, 'crashed'))
+    await crashed.open()
+    expect(crashed.getSync('a')?.trim()).toBe('20')
+    await crashed.close()
+  })
+
+  it('reads a snapshot until the old value has moved to the disk', async () => {
+    await db.put('a', 'old')
+    const snapshot = db.snapshot()
+    expect(db.getSync('a', { snapshot })).toBe('old')
+    await db.put('a', 'new')
+    expect(db.getSync('a', { snapshot })).toBe('old')
+    await db.compactRange('a', 'b')
+    expect(() => db.getSync('a', { snapshot })).toThrow(notSupported)
+    const later = db.snapshot()
+    await db.put('b', 'new')
+    expect(db.getSync('b', { snapshot: later })).toBeUndefined()
+  })
+})
