@@ -1,5 +1,5 @@
 import { execFile, spawn } from 'node:child_process'
-import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
@@ -7,6 +7,7 @@ import { expect, test } from 'vitest'
 import { freePorts } from '../tools/local-cluster.mjs'
 import { eventually } from './eventually.js'
 import { get, put, send } from './http-client.js'
+import { installPacked } from './install-packed.js'
 import { afterTest, scratchDirectory } from './scratch.js'
 
 /**
@@ -14,7 +15,7 @@ import { afterTest, scratchDirectory } from './scratch.js'
  * packages. Needs npm's cache or the registry.
  */
 const repository = fileURLToPath(new URL('..', import.meta.url))
-const npm = promisify(execFile)
+const run = promisify(execFile)
 
 /** Returns the README's examples, with their ports replaced by free ones. */
 async function examples(): Promise<string[]> {
@@ -27,19 +28,13 @@ async function examples(): Promise<string[]> {
 }
 
 test('the installed packages start a node and run the README examples', { timeout: 300_000 }, async () => {
-  const directory = scratchDirectory()
-  const [packs, app] = [join(directory, 'packs'), join(directory, 'app')]
-  for (const path of [packs, app]) mkdirSync(path)
-  await npm('npm', ['pack', '--workspaces', '--silent', '--pack-destination', packs], { cwd: repository })
-  const tarballs = readdirSync(packs).map((name) => join(packs, name))
-  expect(tarballs.length).toBeGreaterThan(1)
-  writeFileSync(join(app, 'package.json'), '{ "private": true }')
-  await npm('npm', ['install', '--prefer-offline', '--no-audit', '--no-fund', ...tarballs], { cwd: app })
+  const app = scratchDirectory()
+  await installPacked(app)
 
   const printed = []
   for (const example of await examples()) {
     writeFileSync(join(app, 'example.mjs'), example)
-    printed.push((await npm(process.execPath, ['example.mjs'], { cwd: app })).stdout)
+    printed.push((await run(process.execPath, ['example.mjs'], { cwd: app })).stdout)
   }
   expect(printed).toEqual([
     'user:2 Grace\n',

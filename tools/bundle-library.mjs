@@ -26,6 +26,15 @@ const lazyRequires = {
     ),
 }
 
+/** One character beyond ASCII makes Node.js decode and parse a whole file more slowly. */
+const asciiOnly = {
+  name: 'ascii-only',
+  generateBundle(_, chunks) {
+    const escaped = (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`
+    for (const chunk of Object.values(chunks)) chunk.code = chunk.code.replace(/[\u0080-\uffff]/g, escaped)
+  },
+}
+
 rmSync(join(dist, 'bundle'), { recursive: true, force: true })
 const { output } = await build({
   cwd: root,
@@ -34,7 +43,7 @@ const { output } = await build({
   external: (id) => id in dependencies && !id.startsWith('@cordillera/'),
   // This entry point leaves out the optional native addon.
   resolve: { alias: { msgpackr: fileURLToPath(new URL('index.js', import.meta.resolve('msgpackr'))) } },
-  plugins: [lazyRequires],
+  plugins: [lazyRequires, asciiOnly],
   output: {
     dir: join(dist, 'bundle'),
     format: 'cjs',

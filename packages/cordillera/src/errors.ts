@@ -1,3 +1,4 @@
+import { isNativeError } from 'node:util/types'
 import { CordilleraError } from '@cordillera/base'
 
 export function invalidConfig(detail: string, cause?: unknown): CordilleraError {
@@ -5,10 +6,15 @@ export function invalidConfig(detail: string, cause?: unknown): CordilleraError 
 }
 
 export function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error)
+  return isError(error) ? error.message : String(error)
 }
 
 /** The error and its causes, outermost first. */
 export function causeChain(error: unknown): NodeJS.ErrnoException[] {
-  return error instanceof Error ? [error, ...causeChain(error.cause)] : []
+  return isError(error) ? [error, ...causeChain(error.cause)] : []
+}
+
+/** Under Jest, the errors of Node.js and of native addons have another `Error` class. */
+export function isError(error: unknown): error is Error {
+  return error instanceof Error || isNativeError(error)
 }

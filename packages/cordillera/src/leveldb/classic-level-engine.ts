@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { CordilleraError, type Key } from '@cordillera/base'
 import type { EngineBatch, EngineSnapshot, LostKeys, StateEngine } from '@cordillera/storage'
 import { type ChainedBatch, ClassicLevel, type OpenOptions } from 'classic-level'
-import { messageOf } from '../errors.js'
+import { isError, messageOf } from '../errors.js'
 import { awaitSpareDescriptors, hasSpareDescriptors } from '../platform/spare-descriptors.js'
 import { assertNothingLost, clearDamagedBlocks, LOST, readLostKeys, repairTables } from './repair-tables.js'
 import { verifyTables } from './verify-tables.js'
@@ -195,9 +195,9 @@ function levelBytes(stats: string): number[] {
 }
 
 function openFailure(directory: string, error: unknown): CordilleraError {
-  const cause = error instanceof Error && error.cause !== undefined ? error.cause : error
+  const cause = isError(error) && error.cause !== undefined ? error.cause : error
   const details = { directory }
-  if (cause instanceof Error && 'code' in cause && cause.code === 'LEVEL_LOCKED') {
+  if (isError(cause) && 'code' in cause && cause.code === 'LEVEL_LOCKED') {
     const detail = `another process has the state database in ${directory} open`
     return new CordilleraError('DIRECTORY_IN_USE', { detail, details, cause })
   }

@@ -33,6 +33,8 @@ export interface RaftLogOptions {
   readonly sparesMax?: number
   /** Bytes zeroed per sync in a new segment (1 MiB). */
   readonly zeroChunkBytes?: number
+  /** Delay before the next segment is prepared after opening, to keep startup fast (0). */
+  readonly prepareAfterMs?: number
   /** Zeroing pauses while the disk has less free space than this (0). */
   readonly freeBytesMin?: () => number
   /** Called after every batch, even an empty one. */
@@ -113,7 +115,7 @@ export class RaftLog {
       })
       if (recovered.position === undefined) recovered.segments.push(await pool.take(recovered.nextSequence))
       log = new RaftLog(settings, recovered, pool)
-      await log.#begin()
+      await log.#begin(settings.prepareAfterMs)
       return log
     } catch (error) {
       if (error instanceof CordilleraError) throw error
@@ -242,8 +244,8 @@ export class RaftLog {
   }
 
   /** Makes the damage marks durable and seals the log before it is used. */
-  async #begin(): Promise<void> {
-    this.#pool.prepare(this.#segments.active.sequence + 1)
+  async #begin(prepareAfterMs = 0): Promise<void> {
+    this.#pool.prepare(this.#segments.active.sequence + 1, prepareAfterMs)
     for (const group of this.#groups.values()) {
       if (group.damaged) this.#services.enqueue({ kind: RecordKind.carriedState, group })
     }

@@ -60,10 +60,10 @@ export class SegmentPool {
     this.#slots.add(slot)
   }
 
-  /** Prepares the segment in the background. */
-  prepare(sequence: number): void {
+  /** Prepares the segment in the background. {@link take} ends the delay. */
+  prepare(sequence: number, delayMs = 0): void {
     const preparation: Preparation = { sequence, isReady: false, isUrgent: false, wake: undefined }
-    const done = this.#prepare(preparation)
+    const done = this.#prepare(preparation, delayMs)
     done.catch((error: unknown) => this.#options.onFailure(error))
     this.#preparation = Object.assign(preparation, { done })
   }
@@ -110,7 +110,8 @@ export class SegmentPool {
     for (const spare of this.#spares) await spare.file.close()
   }
 
-  async #prepare(preparation: Preparation): Promise<Segment | undefined> {
+  async #prepare(preparation: Preparation, delayMs: number): Promise<Segment | undefined> {
+    if (delayMs > 0) await this.#pause(preparation, delayMs)
     const spare = this.#spares.pop()
     if (spare) this.recycled++
     const taken = spare ?? (await this.#tryCreate(preparation))

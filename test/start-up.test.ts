@@ -1,0 +1,24 @@
+import { statSync } from 'node:fs'
+import { expect, test } from 'vitest'
+import { runScript } from './run-script.js'
+import { scratchDirectory } from './scratch.js'
+
+const PROGRAM = `
+  require('classic-level')
+  const before = new Set(Object.keys(require.cache))
+  import('cordillera').then(async ({ open }) => {
+    await open(process.argv[1]).put('a', '1')
+    const files = Object.keys(require.cache).filter((file) => !before.has(file))
+    console.log(JSON.stringify({ files, builtIn: process.moduleLoadList, isSame: open === require('cordillera').open }))
+  })`
+
+test('open() loads only the core of the bundle', async () => {
+  const { out, err } = await runScript('--eval', [PROGRAM, scratchDirectory()])
+  expect(err).toBe('')
+  const { files, builtIn, isSame }: { files: string[]; builtIn: string[]; isSame: boolean } = JSON.parse(out)
+  expect(isSame, 'import and require share one copy').toBe(true)
+  expect(files.filter((file) => !/cordillera.dist.*\.cjs$/.test(file))).toEqual([])
+  expect(files.reduce((bytes, file) => bytes + statSync(file).size, 0)).toBeLessThan(1_600_000)
+  expect(builtIn).toContain('NativeModule fs')
+  expect(builtIn.filter((name) => /^NativeModule (?:crypto|https?|tls|child_process)$/.test(name))).toEqual([])
+})
