@@ -1,5 +1,6 @@
-import { createRequire } from 'node:module'
+import { execFileSync } from 'node:child_process'
 import { join } from 'node:path'
+import { fileURLToPath } from 'node:url'
 import { readFlags } from './flags.mjs'
 import { KEY_KINDS, VALUE_BYTES } from './keys.mjs'
 import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
@@ -13,6 +14,7 @@ const flags = readFlags('embedded', {
   rounds: { help: 'number of rounds', default: 5, quick: 1 },
   seconds: { help: 'length of each measurement', default: 2, quick: 0.2 },
   keys: { help: 'number of keys', default: 100_000, quick: 2_000 },
+  entries: { help: 'number of entries for measuring memory', default: 3_000_000, quick: 10_000 },
   only: { help: 'filter scenarios by name, such as put,get' },
   profile: { help: 'run only this scenario on Cordillera, for --cpu-prof' },
 })
@@ -31,24 +33,31 @@ const SCENARIOS = [
     goal: 3,
     run: (db, pick) => db.put(pick.key(), pick.value(), DURABLY),
   },
-  { name: 'put-1', unit: 'puts', chains: 1, goal: 0.7, run: (db, pick) => db.put(pick.key(), pick.value(), DURABLY) },
+  { name: 'put-1', unit: 'puts', chains: 1, goal: 0.8, run: (db, pick) => db.put(pick.key(), pick.value(), DURABLY) },
   {
     name: 'batch-100',
     unit: 'puts',
     per: BATCH,
     chains: 1,
-    goal: 0.5,
+    goal: 0.7,
     run: (db, pick) => db.batch(pick.batch(), DURABLY),
   },
-  { name: 'get-256', unit: 'gets', chains: CHAINS, goal: 0.5, run: (db, pick) => db.get(pick.key()) },
-  { name: 'get-1', unit: 'gets', chains: 1, goal: 0.5, run: (db, pick) => db.get(pick.key()) },
-  { name: 'iterate', unit: 'entries', goal: 0.5, count: iterate },
-  { name: 'iterate-all', unit: 'entries', goal: 0.5, count: iterateAll },
+  { name: 'get-256', unit: 'gets', chains: CHAINS, goal: 0.7, run: (db, pick) => db.get(pick.key()) },
+  { name: 'get-1', unit: 'gets', chains: 1, goal: 0.7, run: (db, pick) => db.get(pick.key()) },
+  { name: 'iterate', unit: 'entries', goal: 0.7, count: iterate },
+  { name: 'iterate-all', unit: 'entries', goal: 0.7, count: iterateAll },
+]
+
+const COSTS = [
+  { name: 'start-new (ms)', rounds: 3 * flags.rounds, folder: (round) => `new-${round}`, ratioMax: 3 },
+  { name: 'start-again (ms)', rounds: 3 * flags.rounds, folder: () => 'again', ratioMax: 3 },
+  { name: 'memory (MiB)', rounds: 1, folder: () => 'memory', args: [`${flags.entries}`], oursMax: 200 },
 ]
 
 async function main() {
-  const [{ open }, { ClassicLevel }] = await Promise.all([import('cordillera'), importClassicLevel()])
+  const [{ open }, { ClassicLevel }] = await Promise.all([import('cordillera'), import('classic-level')])
   const directory = makeRunDirectory(flags.data)
+  const costs = flags.profile === undefined ? measureCosts(directory) : []
   const encodings = { keyEncoding: 'utf8', valueEncoding: 'buffer' }
   const ours = open(join(directory, 'ours'), encodings)
   const theirs = new ClassicLevel(join(directory, 'theirs'), encodings)
@@ -56,18 +65,31 @@ async function main() {
   try {
     if (flags.profile !== undefined) return await profile(ours, keys)
     for (const db of [ours, theirs]) await fill(db, keys)
-    const scenarios = SCENARIOS.filter(({ name }) => flags.only?.split(',').some((part) => name.includes(part)) ?? true)
+    const scenarios = SCENARIOS.filter(isSelected)
     const rows = await measure(scenarios, { ours, theirs }, keys)
-    return report(scenarios, rows)
+    return report(scenarios, rows, costs)
   } finally {
     await Promise.all([ours.close(), theirs.close()])
   }
 }
 
-/** Loads the copy that Cordillera itself depends on. */
-function importClassicLevel() {
-  const { resolve } = createRequire(import.meta.resolve('cordillera'))
-  return import(resolve('classic-level'))
+function isSelected({ name }) {
+  return flags.only?.split(',').some((part) => name.includes(part)) ?? true
+}
+
+/** Lower is better. Each figure comes from a new process. */
+function measureCosts(directory) {
+  const script = fileURLToPath(new URL('embedded/fresh-process.mjs', import.meta.url))
+  return COSTS.filter(isSelected).map(({ name, rounds, folder, args = [], ratioMax, oursMax }) => {
+    const costOf = (library, round) =>
+      Number(execFileSync(process.execPath, [script, library, join(directory, library, folder(round)), ...args]))
+    const pairs = Array.from({ length: rounds }, (_, round) => [
+      costOf('cordillera', round),
+      costOf('classic-level', round),
+    ])
+    const [ours, theirs] = [0, 1].map((side) => median(pairs.map((pair) => pair[side])))
+    return { name, ours, theirs, ratio: ours / theirs, oursMax: oursMax ?? ratioMax * theirs }
+  })
 }
 
 async function profile(db, keys) {
@@ -101,7 +123,7 @@ async function measure(scenarios, { ours, theirs }, keys) {
   return rows
 }
 
-function report(scenarios, rates) {
+function report(scenarios, rates, costs) {
   const rows = scenarios.map(({ name, unit, goal }) => {
     const ratios = rates.get(name).map(({ ours, theirs }) => ours / theirs)
     return {
@@ -114,7 +136,7 @@ function report(scenarios, rates) {
       goal,
     }
   })
-  console.log(formatRows(rows, COLUMNS))
+  console.log(`${formatRows(rows, COLUMNS)}\n\n${formatRows(costs, COST_COLUMNS)}`)
   if (flags.quick) return 0
   const { rounds, seconds, keys } = flags
   recordRun({
@@ -125,8 +147,9 @@ function report(scenarios, rates) {
     keys,
     valueBytes: VALUE_BYTES,
     rows: rows.map(roundAll),
+    costs: costs.map(roundAll),
   })
-  return rows.every(({ ratio, goal }) => ratio >= goal) ? 0 : 1
+  return rows.every(({ ratio, goal }) => ratio >= goal) && costs.every(({ ours, oursMax }) => ours <= oursMax) ? 0 : 1
 }
 
 const COLUMNS = [
@@ -137,6 +160,14 @@ const COLUMNS = [
   ['min', 'ratioMin', 2],
   ['max', 'ratioMax', 2],
   ['goal', 'goal', 1],
+]
+
+const COST_COLUMNS = [
+  ['', 'name'],
+  ['ours', 'ours', 0],
+  ['classic-level', 'theirs', 0],
+  ['ratio', 'ratio', 2],
+  ['goal: at most', 'oursMax', 0],
 ]
 
 /** Returns units per second. */

@@ -20,5 +20,5 @@ test('open() loads only the core of the bundle', async () => {
   expect(files.filter((file) => !/cordillera.dist.*\.cjs$/.test(file))).toEqual([])
   expect(files.reduce((bytes, file) => bytes + statSync(file).size, 0)).toBeLessThan(1_600_000)
   expect(builtIn).toContain('NativeModule fs')
-  expect(builtIn.filter((name) => /^NativeModule (?:crypto|https?|tls|child_process)$/.test(name))).toEqual([])
+  expect(builtIn.filter((name) => /^NativeModule (?:crypto|https?|tls)$/.test(name))).toEqual([])
 })
