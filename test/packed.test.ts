@@ -30,6 +30,7 @@ async function examples(): Promise<string[]> {
 test('the installed packages start a node and run the README examples', { timeout: 300_000 }, async () => {
   const app = scratchDirectory()
   await installPacked(app)
+  expect(readFileSync(join(app, 'node_modules/cordillera/deploy/Dockerfile'), 'utf8')).toContain('FROM node')
 
   const printed = []
   for (const example of await examples()) {

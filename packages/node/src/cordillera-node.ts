@@ -370,8 +370,14 @@ export class CordilleraNode {
     return this.#log.durableBatch
   }
 
+  /** True if no other node is connected that could take this one's clients. */
+  get isAlone(): boolean {
+    return !this.#members.nodeIds().some((nodeId) => this.#links.isUp(nodeId))
+  }
+
+  /** Stricter than {@link whyUnready}: it is also false while a leadership is handed over. */
   isReady(): boolean {
-    return this.whyUnready() === undefined
+    return this.whyUnready() === undefined && this.#served.canReachAllLeaders
   }
 
   whyUnready(): string | undefined {
@@ -478,10 +484,7 @@ export class CordilleraNode {
       onSnapshot: (from, message) => replicas.dispatcher.onSnapshot(from, message),
       onAsk: calls.onAsk,
       onLinkUp: (node) => this.#onLinkUp(node),
-      onLinkDown: (node) => {
-        replicas.dispatcher.onLinkDown(node)
-        this.vitals.onLinkDown(node)
-      },
+      onLinkDown: (node) => this.#onLinkDown(node),
       onNodeGone: (node) => replicas.dispatcher.onNodeGone(node),
       onOutdated: (by, detail) => this.fail(outdated(by, detail)),
       onFatal: (error) => this.fail(error),
@@ -525,6 +528,12 @@ export class CordilleraNode {
     this.#storeGossip.onLinkUp(node)
     if (this.#phase === 'running') this.#leaderPlacement.onLinkUp(node)
     else this.#announceDraining(node)
+  }
+
+  #onLinkDown(node: NodeId): void {
+    this.#replicas.dispatcher.onLinkDown(node)
+    this.vitals.onLinkDown(node)
+    if (!this.#replicas.leaderships.drainingNodes.has(node)) this.#served.onPeerLost()
   }
 
   #announceDraining(node: NodeId): void {

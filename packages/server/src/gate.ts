@@ -13,6 +13,7 @@ type GateState =
 export class Gate {
   #state: GateState = { kind: 'starting', join: undefined }
   #closing = false
+  #endsConnections = false
   readonly #closers = new Set<() => void>()
   readonly #load: LoadLimit
 
@@ -20,8 +21,9 @@ export class Gate {
     this.#load = new LoadLimit(requests)
   }
 
-  get closing(): boolean {
-    return this.#closing
+  /** Each answer then closes its connection, so that the client reconnects to another node. */
+  get endsConnections(): boolean {
+    return this.#endsConnections
   }
 
   /** Calls back as soon as the server is closing. Returns a function that unsubscribes. */
@@ -46,6 +48,7 @@ export class Gate {
   }
 
   drain(): void {
+    this.#endsConnections = true
     const node = this.tryNode()
     if (this.#state.kind !== 'failed') this.#state = { kind: 'draining', node }
   }
@@ -56,6 +59,7 @@ export class Gate {
 
   close(): void {
     this.#closing = true
+    this.#endsConnections = true
     for (const callback of this.#closers) callback()
     this.#closers.clear()
   }

@@ -371,6 +371,13 @@ describe('closing', () => {
 })
 
 describe('health', () => {
+  it('reports whether the node may stop', async () => {
+    await start()
+    expect(await served.get('/stopz')).toMatchObject({ status: 200, text: 'ok\n' })
+    served.node.placement.stopObstacle = async () => 'node 2 is down'
+    expect((await served.get('/stopz')).json()).toMatchObject({ status: 503, detail: 'node 2 is down' })
+  })
+
   it('reports ready, not ready, draining and failed', async () => {
     await start()
     expect(await served.get('/livez')).toMatchObject({ status: 200, text: 'ok\n' })

@@ -1,6 +1,7 @@
 import { once } from 'node:events'
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import type { AddressInfo, Socket } from 'node:net'
+import { sleep } from '@cordillera/base'
 import type { FastifyInstance } from 'fastify'
 import { FastPath } from './connections/fast-path.js'
 import { PacedConnections } from './connections/paced-connection.js'
@@ -66,6 +67,13 @@ export class HttpServer {
     // A failed accept, for example for lack of file descriptors, affects only that client.
     this.#server.on('error', (error) => this.#deps.logger.warn('http-accept-failed', { error: error.message }))
     return { host, port: (this.#server.address() as AddressInfo).port }
+  }
+
+  /** Fails `/readyz`, and keeps serving for `waitMs`, or for as long as balancers seem to need. */
+  async drain(waitMs: number | 'auto'): Promise<void> {
+    this.gate.drain()
+    if (waitMs === 'auto') await this.#deps.balancers.untilDropped()
+    else if (waitMs > 0) await sleep(this.#deps.clock, waitMs)
   }
 
   /** Stops accepting connections, and gives running requests `graceMs` to finish. Idempotent. */

@@ -67,6 +67,8 @@ export interface ServedPlacement {
   /** Steps that cannot be undone still complete. Rejects with CONFLICT for a finished operator. */
   cancelOperator(operatorId: number): Promise<OperatorInfo>
   explain(rangeId: number): Promise<RangeExplanation>
+  /** Explains why this node should not stop now. Undefined if it may. */
+  stopObstacle(): Promise<string | undefined>
   settings(): Promise<ClusterSettings>
   /** Applies the patch atomically. Rejects with BAD_REQUEST if settings contradict each other. */
   setSettings(patch: Partial<ClusterSettings>): Promise<ClusterSettings>

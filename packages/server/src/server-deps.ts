@@ -1,4 +1,5 @@
 import type { Clock, Logger } from '@cordillera/base'
+import { BalancerWatch } from './balancer-watch.js'
 import { AllowedHosts } from './connections/cross-site.js'
 import { Gate } from './gate.js'
 import { defaultHttpLimits, type HttpLimits } from './limits.js'
@@ -40,6 +41,7 @@ export function createServerDeps(options: HttpServerOptions) {
     nodeMetrics: options.nodeMetrics ?? [],
     version: options.version ?? 'unknown',
     history: options.history ?? (() => '{}'),
+    balancers: new BalancerWatch(clock),
     slices: new TimeSlices(clock),
     hosts: new AllowedHosts(options.hostNames),
   }

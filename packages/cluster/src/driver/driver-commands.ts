@@ -1,4 +1,12 @@
-import { type Clock, CordilleraError, hasCode, ignoreCoded, sleep } from '@cordillera/base'
+import {
+  type Clock,
+  CordilleraError,
+  hasCode,
+  type Incarnation,
+  ignoreCoded,
+  type NodeId,
+  sleep,
+} from '@cordillera/base'
 import type { RangeOperations } from '@cordillera/range-operations'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { type Call, type Calls, type Infer, schema } from '@cordillera/rpc'
@@ -98,11 +106,12 @@ export class DriverCommands {
   async #start(request: OperatorRequest): Promise<OperatorRecord> {
     const { driver, clock } = this.#deps
     const deadlineMs = clock.now() + CONFLICT_WAIT_MS
+    const drained = request.kind === 'drain' ? await this.#incarnationOf(request.nodeId) : undefined
     for (;;) {
       const { operators } = driver.term
       const running = operators.of(isRangeRequest(request) ? `range ${request.rangeId}` : `node ${request.nodeId}`)
       if (running !== undefined && (await this.#isSame(running.task, request))) return running
-      const planned = isRangeRequest(request) ? await driver.plans.plan(request) : this.#planNodeTask(request)
+      const planned = isRangeRequest(request) ? await driver.plans.plan(request) : this.#planNodeTask(request, drained)
       const task: OperatorTask = planned.kind === 'split' ? { ...planned, isPinned: true } : planned
       try {
         return await operators.start(task, BY_COMMAND, timeoutOf(task))
@@ -140,7 +149,13 @@ export class DriverCommands {
     return task.rangeId === request.rangeId && (await this.#deps.driver.plans.isSameChange(task, request))
   }
 
-  #planNodeTask({ kind, nodeId }: NodeTask): NodeTask {
+  #incarnationOf(nodeId: NodeId): Promise<Incarnation> {
+    const { plans, term } = this.#deps.driver
+    plans.assertNode(nodeId)
+    return term.memberships.currentIncarnation(nodeId)
+  }
+
+  #planNodeTask({ kind, nodeId }: NodeTask, incarnation: Incarnation | undefined): NodeTask {
     const { driver } = this.#deps
     driver.plans.assertNode(nodeId)
     const membership = driver.term.membershipOf(nodeId)
@@ -157,7 +172,7 @@ export class DriverCommands {
       const { verdict, code, detail } = driver.term.decommissionOf(nodeId)
       if (verdict === 'blocked') throw conflict(`${detail} (${code})`)
     }
-    return { kind, nodeId }
+    return { kind, nodeId, ...(incarnation !== undefined && { incarnation }) }
   }
 }
 

@@ -124,6 +124,7 @@ export class DriverTerm {
   }
 
   onHeartbeat(nodeId: NodeId, heartbeat: Heartbeat): HeartbeatAnswer {
+    this.memberships.onIncarnation(nodeId, heartbeat.incarnation)
     const resync = !this.#index.onHeartbeat(nodeId, heartbeat, this.#deps.clock.now())
     const wantsSplitKeys = heartbeat.utilization >= SAMPLING_UTILIZATION && this.#hasSeveralMachines()
     return {

@@ -62,6 +62,7 @@ function startDriver(): {
     const before = counts.pictures
     for (let second = 0; second < seconds; second++) {
       driver.onHeartbeat(1, {
+        incarnation: 1,
         sequence: ++sequence,
         isFull: sequence === 1,
         ranges: changes,
@@ -119,6 +120,13 @@ it('uses new settings once a refresh resolves, even if a later one is still read
   vi.spyOn(driver.term.memberships, 'refresh').mockReturnValue(new Promise(() => {}))
   void driver.term.refresh()
   await first
-  const { settings } = driver.onHeartbeat(1, { sequence: 3, isFull: false, ranges: [], loadDrift: 1, utilization: 0 })
+  const { settings } = driver.onHeartbeat(1, {
+    incarnation: 1,
+    sequence: 3,
+    isFull: false,
+    ranges: [],
+    loadDrift: 1,
+    utilization: 0,
+  })
   expect(settings?.rangeSplitLoadPerSec).toBe(7)
 })

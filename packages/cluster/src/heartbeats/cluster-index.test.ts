@@ -14,7 +14,7 @@ function beat(descriptor: Descriptor, term = 1, bytes = 7): RangeReport {
 }
 
 function reported(sequence: number, isFull: boolean, ranges: readonly RangeReport[], loadDrift = 1): Heartbeat {
-  return { sequence, isFull, ranges, loadDrift, utilization: 0 }
+  return { incarnation: 1, sequence, isFull, ranges, loadDrift, utilization: 0 }
 }
 
 function idsOf(index: ClusterIndex): number[] {

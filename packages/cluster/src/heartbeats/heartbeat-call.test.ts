@@ -14,7 +14,14 @@ const beat: RangeReport = {
   unchangedMs: 6,
   behind: [7],
 }
-const heartbeat: Heartbeat = { sequence: 3, isFull: true, ranges: [beat], loadDrift: 1.05, utilization: 0.5 }
+const heartbeat: Heartbeat = {
+  incarnation: 1,
+  sequence: 3,
+  isFull: true,
+  ranges: [beat],
+  loadDrift: 1.05,
+  utilization: 0.5,
+}
 const withSplit = (kind: string, key: unknown) =>
   ({ ...heartbeat, ranges: [{ ...beat, loadSplit: { kind, key } }] }) as Heartbeat
 

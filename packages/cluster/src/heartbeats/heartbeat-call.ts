@@ -1,4 +1,4 @@
-import type { NodeId, Term } from '@cordillera/base'
+import type { Incarnation, NodeId, Term } from '@cordillera/base'
 import { type Descriptor, encodeDescriptor, spanContains } from '@cordillera/ranges'
 import { defineCall, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
@@ -21,6 +21,7 @@ export interface RangeReport {
 }
 
 export interface Heartbeat {
+  readonly incarnation: Incarnation
   readonly sequence: number
   /** A full heartbeat lists every range that the node leads. Others list only changes. */
   readonly isFull: boolean
@@ -67,6 +68,7 @@ function hasValidSplit({ descriptor, loadSplit }: RangeReport): boolean {
 export const HEARTBEAT = defineCall({
   name: 'heartbeat',
   request: v.object({
+    incarnation: schema.id,
     sequence: schema.count,
     isFull: v.boolean(),
     ranges: v.array(rangeReport),

@@ -36,6 +36,7 @@ function startedHeartbeats(loads: Map<number, Load>) {
     return { resync: false, membership: 'member' }
   })
   const heartbeats = new Heartbeats({
+    identity: { incarnation: 1 },
     replicas: { replicas: () => replicas.values() } as unknown as Replicas,
     state: { approximateBytes: async () => 0 } as unknown as StateStore,
     load: load as unknown as LoadMeter,

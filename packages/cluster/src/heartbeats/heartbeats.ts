@@ -1,4 +1,12 @@
-import { type Clock, CordilleraError, type Logger, type NodeId, type RangeId, type Term } from '@cordillera/base'
+import {
+  type Clock,
+  CordilleraError,
+  type Incarnation,
+  type Logger,
+  type NodeId,
+  type RangeId,
+  type Term,
+} from '@cordillera/base'
 import type { RangeFinder } from '@cordillera/range-operations'
 import { type Descriptor, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { Replica, Replicas } from '@cordillera/replicas'
@@ -9,6 +17,7 @@ import type { LoadMeter } from './load-meter.js'
 import type { UtilizationMeter } from './utilization-meter.js'
 
 export interface HeartbeatsDeps {
+  readonly identity: { readonly incarnation: Incarnation }
   readonly replicas: Replicas
   readonly state: StateStore
   readonly load: LoadMeter
@@ -85,7 +94,15 @@ export class Heartbeats {
     const ranges = await this.#changed(isSweep || isFull)
     if (isFull) this.#beatsToFull = fullBeats(ranges.length)
     const { utilization } = this.#deps.loop
-    const heartbeat = { sequence: ++this.#sequence, isFull, ranges, loadDrift: this.#loadDrift(), utilization }
+    const { incarnation } = this.#deps.identity
+    const heartbeat = {
+      incarnation,
+      sequence: ++this.#sequence,
+      isFull,
+      ranges,
+      loadDrift: this.#loadDrift(),
+      utilization,
+    }
     const answer = await calls.ask(driver, HEARTBEAT, heartbeat)
     if (answer.resync) this.#driver = 0
     onAnswer(answer)
@@ -112,7 +129,8 @@ export class Heartbeats {
       const fingerprint = [term, version, confVersion, isLoadKnown, behind, loadSplit?.kind, loadSplit?.key].join(':')
       const now = { fingerprint, bytes, load: beat.readsPerSec + beat.writesPerSec }
       const isQuiesced = replica.core.quiescent && isLoadKnown && now.load === 0 && loadSplit === undefined
-      if (isQuiesced) this.#quiesced.set(rangeId, { descriptor, term })
+      // A follower can catch up between two heartbeats, and the range is then quiescent again.
+      if (isQuiesced && behind.length === 0) this.#quiesced.set(rangeId, { descriptor, term })
       else this.#quiesced.delete(rangeId)
       if (!hasChanged(this.#reported.get(rangeId), now)) continue
       this.#reported.set(rangeId, now)
@@ -185,7 +203,8 @@ export class Heartbeats {
     return descriptor.replicas.flatMap((place) => {
       if (place.replicaId === replicaId) return []
       const progress = core.progressOf(place.replicaId)
-      return progress === undefined || core.lastIndex - progress.matchIndex > LAG_ENTRIES_MAX ? [place.nodeId] : []
+      if (progress === undefined || progress.state === 'snapshot') return [place.nodeId]
+      return core.lastIndex - progress.matchIndex > LAG_ENTRIES_MAX ? [place.nodeId] : []
     })
   }
 }

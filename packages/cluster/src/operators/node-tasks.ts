@@ -37,13 +37,15 @@ export class NodeTasks {
   }
 
   /** After the timeout, rejects with an `UNAVAILABLE` that describes the remaining work. */
-  async perform({ kind, nodeId }: NodeTask, timeoutMs: number): Promise<undefined> {
+  async perform({ kind, nodeId, incarnation }: NodeTask, timeoutMs: number): Promise<undefined> {
     const { clock, memberships, isCurrent } = this.#deps
     if (!isCurrent()) throw new CordilleraError('UNAVAILABLE', { detail: 'the placement driver has moved' })
     if (kind === 'decommission' && memberships.of(nodeId) === 'decommissioned') return undefined
-    if (memberships.of(nodeId) !== MEMBERSHIPS[kind]) await memberships.set(nodeId, MEMBERSHIPS[kind])
+    // A stored drain may name an earlier incarnation.
+    const isStored = kind !== 'drain' && memberships.of(nodeId) === MEMBERSHIPS[kind]
+    if (!isStored) await memberships.set(nodeId, MEMBERSHIPS[kind], incarnation)
     const deadlineMs = clock.now() + timeoutMs
-    while (!this.#isDone(kind, nodeId)) {
+    while (!memberships.hasRestarted(nodeId, incarnation) && !this.#isDone(kind, nodeId)) {
       if (clock.now() >= deadlineMs || !isCurrent()) {
         throw new CordilleraError('UNAVAILABLE', { detail: this.#describeRemaining(kind, nodeId) })
       }

@@ -34,7 +34,8 @@ const task = v.variant('kind', [
   }),
   // `after` is the version of the range's previous recovery, or 0.
   v.object({ kind: v.literal('recover'), rangeId, after: schema.count }),
-  v.object({ kind: v.picklist(NODE_TASK_KINDS), nodeId }),
+  // A drain applies to one incarnation of the node, so a restart ends it.
+  v.object({ kind: v.picklist(NODE_TASK_KINDS), nodeId, incarnation: v.exactOptional(id) }),
 ])
 
 /** An operator is one placement change. The system range stores it under `operator/<id>`. */

@@ -1,7 +1,7 @@
-import type { NodeId, Version } from '@cordillera/base'
+import type { Incarnation, NodeId, Version } from '@cordillera/base'
 import { systemKey } from '@cordillera/ranges'
 import type { SystemTable } from '@cordillera/router'
-import { schema } from '@cordillera/rpc'
+import { type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { Membership } from '../rules/cluster-picture.js'
 import { retryOnConflict } from './retry-on-conflict.js'
@@ -10,7 +10,11 @@ const PREFIX = systemKey('membership')
 const record = v.object({
   nodeId: schema.nodeId,
   membership: v.picklist(['member', 'draining', 'decommissioning', 'decommissioned']),
+  /** If set, the row does not apply to later incarnations. */
+  incarnation: v.optional(schema.id),
 })
+type Row = Infer<typeof record>
+const registration = v.object({ incarnation: schema.id })
 
 /**
  * Caches the rows `membership/<id>`. A node without a row is a member. Rows are versioned and never
@@ -18,14 +22,31 @@ const record = v.object({
  */
 export class Memberships {
   readonly #table: Pick<SystemTable, 'list' | 'get' | 'put'>
-  readonly #known = new Map<NodeId, { readonly membership: Membership; readonly version: Version }>()
+  readonly #known = new Map<NodeId, Row & { readonly version: Version }>()
+  readonly #incarnations = new Map<NodeId, Incarnation>()
 
   constructor(table: Pick<SystemTable, 'list' | 'get' | 'put'>) {
     this.#table = table
   }
 
   of(nodeId: NodeId): Membership {
-    return this.#known.get(nodeId)?.membership ?? 'member'
+    const row = this.#known.get(nodeId)
+    return row === undefined || this.hasRestarted(nodeId, row.incarnation) ? 'member' : row.membership
+  }
+
+  hasRestarted(nodeId: NodeId, since: Incarnation | undefined): boolean {
+    return since !== undefined && (this.#incarnations.get(nodeId) ?? 0) > since
+  }
+
+  onIncarnation(nodeId: NodeId, incarnation: Incarnation): void {
+    if (!this.hasRestarted(nodeId, incarnation)) this.#incarnations.set(nodeId, incarnation)
+  }
+
+  /** Also reads the registry, because a node is ready before it sends its first heartbeat. */
+  async currentIncarnation(nodeId: NodeId): Promise<Incarnation> {
+    const value = (await this.#table.get(systemKey('node', nodeId)))?.value
+    if (v.is(registration, value)) this.onIncarnation(nodeId, value.incarnation)
+    return this.#incarnations.get(nodeId) ?? 1
   }
 
   decommissioned(): NodeId[] {
@@ -35,19 +56,20 @@ export class Memberships {
   async refresh(): Promise<void> {
     const rows = await this.#table.list(PREFIX)
     for (const { value, version } of rows) {
-      if (v.is(record, value)) this.#learn(value.nodeId, value.membership, version)
+      if (v.is(record, value)) this.#learn(value, version)
     }
   }
 
-  async set(nodeId: NodeId, membership: Membership): Promise<void> {
+  async set(nodeId: NodeId, membership: Membership, incarnation?: Incarnation): Promise<void> {
+    const value = { nodeId, membership, incarnation }
     const key = systemKey('membership', nodeId)
     await retryOnConflict(async () => {
       const row = await this.#table.get(key)
-      this.#learn(nodeId, membership, await this.#table.put(key, { nodeId, membership }, row?.version ?? 0))
+      this.#learn(value, await this.#table.put(key, value, row?.version ?? 0))
     })
   }
 
-  #learn(nodeId: NodeId, membership: Membership, version: Version): void {
-    if (version > (this.#known.get(nodeId)?.version ?? 0)) this.#known.set(nodeId, { membership, version })
+  #learn(row: Row, version: Version): void {
+    if (version > (this.#known.get(row.nodeId)?.version ?? 0)) this.#known.set(row.nodeId, { version, ...row })
   }
 }

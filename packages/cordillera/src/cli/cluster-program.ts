@@ -19,6 +19,7 @@ import {
 } from './range-commands.js'
 import { settingsSet, settingsShow } from './settings-commands.js'
 import { upgradeCommand, upgradeStatus } from './upgrade-commands.js'
+import { addWaitCommand, waitForState } from './wait-command.js'
 
 /** Makes `run` the action of a command that talks to a node. */
 type OnCluster = (command: Command, run: ClusterAction) => void
@@ -35,6 +36,7 @@ export function addClusterCommands(program: Command, onCluster: OnCluster): void
     .description('say what is wrong and what to do next')
     .option('--data <DIR>', 'examine the directory of a node that is not running')
   onCluster(doctor.addHelpText('after', EXIT_HELP), runDoctor)
+  onCluster(addWaitCommand(program), waitForState)
   addNodes(program.command('node').description('list, drain and remove nodes'), onCluster)
   addRanges(program.command('range').description('list, split, merge, move and recover ranges'), onCluster)
   addOperators(program.command('operator').description('show running and recent changes of placement'), onCluster)
@@ -67,7 +69,7 @@ function addNodes(node: Command, onCluster: OnCluster): void {
   onCluster(node.command('show <NODE>').description('show one node'), nodeShow)
   const add = (name: Parameters<typeof nodeCommand>[0], description: string): void =>
     onCluster(withWait(node.command(`${name} <NODE>`).description(description)), nodeCommand(name))
-  add('drain', 'move leaderships away before a restart')
+  add('drain', 'move leaderships away until the node restarts')
   add('undrain', 'let a drained node lead again')
   add('decommission', 'move all replicas away to remove a node for good')
   add('recommission', 'undo decommission')

@@ -78,7 +78,8 @@ export class DemoNode {
     const child = this.#child
     if (child === undefined) return this.#onEnded()
     const timer = setTimeout(() => this.kill(), STOP_TIMEOUT_MS)
-    child.kill('SIGTERM')
+    // After SIGTERM, the node would wait for balancers.
+    child.kill('SIGINT')
     await this.ended
     clearTimeout(timer)
   }

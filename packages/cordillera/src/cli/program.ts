@@ -3,7 +3,6 @@ import type { CordilleraError } from '@cordillera/base'
 import { Command, CommanderError } from 'commander'
 import { clientSettings, demoSettings, importSettings, settingNames, startSettings } from '../config/setting-values.js'
 import { CONFIG_SETTING, flagOf, resolveSettings, type SettingTable, type SettingValues } from '../config/settings.js'
-import { startConfigOf } from '../config/start-config.js'
 import { invalidConfig, messageOf } from '../errors.js'
 import { version } from '../version.js'
 import { ApiClient } from './api-client.js'
@@ -41,6 +40,7 @@ function buildProgram(io: CommandIo): Command {
 function addNodeCommands(program: Command, io: CommandIo): void {
   const start = program.command('start').description('run a node')
   addOptions(start, startSettings).action(async (flags: CommandFlags) => {
+    const { startConfigOf } = await import('../config/start-config.js')
     const config = startConfigOf(readSettings(startSettings, flags, io))
     const { runStart } = await import('./start-command.js')
     await runStart(config)

@@ -34,6 +34,8 @@ export async function runStart(config: StartConfig): Promise<void> {
     }
     isStopping = true
     logger.info('stopping', { cause })
+    // Supervisors send SIGTERM. A person who presses Ctrl-C does not want to wait.
+    await started?.leaveBalancers(cause === 'SIGTERM' ? 'auto' : 0)
     setTimeout(() => {
       lastExit.onExit('stop-timed-out')
       logger.error('stop-timed-out', { afterMs: STOP_TIMEOUT_MS })

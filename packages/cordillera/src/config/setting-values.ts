@@ -16,6 +16,7 @@ export const startSettings = {
   join: optional('H:P,…', 'peer addresses of a cluster to join; list all nodes to found one', listOf(parseAddress)),
   locality: withDefault('k=v,…', 'failure domains, outermost first: region=a,zone=b', parseLocality, ''),
   diskReserveMib: withDefault('MIB', 'refuse puts below this much free space (256)', integer(0, 1_048_576), '256'),
+  drainWaitSec: optional('N', 'keep serving this long after /readyz fails (automatic)', integer(0, 3_600)),
   acceptDamage: toggle('open damaged data and accept the loss'),
   logLevel: withDefault('L', `lowest level to log: ${LOG_LEVELS.join(', ')} (info)`, oneOf(LOG_LEVELS), 'info'),
 } as const

@@ -2,7 +2,7 @@ import type { CordilleraError } from '@cordillera/base'
 import { describe, expect, it } from 'vitest'
 import { clientSettings, settingNames, startSettings } from './setting-values.js'
 import { nearest, resolveSettings, type SettingSources, type SettingTable } from './settings.js'
-import { startConfigOf } from './start-config.js'
+import { advertisedHttp, startConfigOf } from './start-config.js'
 
 function resolve<Table extends SettingTable>(table: Table, sources: Partial<SettingSources>) {
   return resolveSettings(table, { flags: {}, environment: {}, file: {}, ...sources }, settingNames)
@@ -50,6 +50,7 @@ describe('precedence', () => {
       ],
       locality: ['region=a,zone=b', 'region=a,zone=b'],
       diskReserveMib: ['7', 7],
+      drainWaitSec: ['7', 7],
       acceptDamage: ['true', true],
       logLevel: ['trace', 'trace'],
     }
@@ -179,6 +180,12 @@ describe('start', () => {
       addresses: ['n2:7100', 'n3:7100'],
     })
     expect(at('n2')).toEqual({ kind: 'join', addresses: ['n1:7100', 'n3:7100'] })
+  })
+
+  it('advertises a wildcard HTTP address under the name of the node', () => {
+    const flags = { data: '/d', advertise: 'n1:7100', clusterSecretFile: '/s' }
+    expect(advertisedHttp(config({ ...flags, http: '0.0.0.0:80' }))).toBe('n1:80')
+    expect(advertisedHttp(config({ ...flags, http: '10.0.0.1:80' }))).toBe('10.0.0.1:80')
   })
 
   it('requires evidence beyond loopback, except with --initial-nodes 1', () => {

@@ -1,5 +1,5 @@
 import { resolve } from 'node:path'
-import type { FoundingConfig } from '@cordillera/node'
+import { FOUNDER_LISTEN_MS, type FoundingConfig, foundingFromList } from '@cordillera/node'
 import { invalidConfig } from '../errors.js'
 import { type Address, formatAddress, isLoopback } from './address.js'
 import type { LogLevel } from './log-level.js'
@@ -20,16 +20,13 @@ export interface StartConfig {
   readonly diskReserveBytes: number
   /** Open what is left of a damaged state database that no other node can repair. */
   readonly acceptsDamage: boolean
+  /** How long a stopping node keeps serving. If unset, it follows the checks of `/readyz`. */
+  readonly drainWaitMs?: number
   readonly logLevel: LogLevel
 }
 
 const INITIAL_NODES = 1
 const INITIAL_RANGES = 1
-/**
- * How long a founder listens for an existing cluster: twice the time that members take to contact a
- * missing node. Skipped on loopback, where no other machine can have been a member.
- */
-const LISTEN_MS = 4_000
 
 /** Throws `CONFIG_INVALID` if settings contradict each other. */
 export function startConfigOf(settings: SettingValues<typeof startSettings>): StartConfig {
@@ -53,8 +50,14 @@ export function startConfigOf(settings: SettingValues<typeof startSettings>): St
     locality: settings.locality,
     diskReserveBytes: settings.diskReserveMib * 2 ** 20,
     acceptsDamage: settings.acceptDamage,
+    ...(settings.drainWaitSec !== undefined && { drainWaitMs: settings.drainWaitSec * 1_000 }),
     logLevel: settings.logLevel,
   }
+}
+
+/** The HTTP address that other nodes and commands are told. They cannot connect to a wildcard. */
+export function advertisedHttp({ http, advertise }: StartConfig): string {
+  return formatAddress(isUnspecified(http.host) ? { host: advertise.host, port: http.port } : http)
 }
 
 function isUnspecified(host: string): boolean {
@@ -71,16 +74,16 @@ function foundingOf(settings: SettingValues<typeof startSettings>, advertise: Ad
     throw invalidConfig('--initial-ranges needs --init, or a --join that includes this node')
   }
   const isLocal = isLoopback(advertise.host)
-  const [ranges, listenMs] = [initialRanges ?? INITIAL_RANGES, isLocal ? 0 : LISTEN_MS]
+  const ranges = initialRanges ?? INITIAL_RANGES
   if (init) {
+    // On loopback, no other machine can have been a member.
+    const listenMs = isLocal ? 0 : FOUNDER_LISTEN_MS
     // A single-node cluster may have grown since. Only an administrator can rule that out.
     const evidence = isLocal || initialNodes === 1 ? 'none' : 'others'
     return { kind: 'init', nodes: initialNodes ?? INITIAL_NODES, ranges, evidence, listenMs, addresses: [] }
   }
   if (join === undefined) return { kind: 'none' }
-  const addresses = [...named].filter((address) => address !== own)
-  if (addresses.length === 0) throw invalidConfig('--join names only this node; use --init for a cluster of one node')
-  // All nodes have the same list, so they agree on the one that founds the cluster.
-  if (!named.has(own) || addresses.some((address) => address < own)) return { kind: 'join', addresses }
-  return { kind: 'init', nodes: named.size, ranges, evidence: 'list', listenMs, addresses }
+  if (named.size === 1 && named.has(own))
+    throw invalidConfig('--join names only this node; use --init for a cluster of one node')
+  return foundingFromList([...named], own, ranges)
 }

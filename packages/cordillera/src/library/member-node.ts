@@ -26,7 +26,7 @@ export interface MemberOptions {
   readonly initialNodes?: number | undefined
   /** Number of ranges in a new cluster. Defaults to 1. Ranges split as they need to. */
   readonly initialRanges?: number | undefined
-  /** Peer addresses of the cluster to join. */
+  /** Peer addresses of the cluster to join. To found one, give every node the list of all nodes. */
   readonly join?: readonly string[] | undefined
   /** Path of a file with the secret that all nodes share. Required beyond loopback. */
   readonly clusterSecretFile?: string | undefined
@@ -39,6 +39,8 @@ export interface MemberOptions {
    * older values. The damaged database is kept beside the repaired one.
    */
   readonly acceptDamage?: boolean | undefined
+  /** On closing, keep serving HTTP for this long after `/readyz` fails. Defaults to 0. */
+  readonly drainWaitSec?: number | undefined
   /** Log JSON lines to standard output. Defaults to `'silent'`. */
   readonly logLevel?: LogLevel | undefined
 }

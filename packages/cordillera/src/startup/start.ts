@@ -6,7 +6,7 @@ import { defaultTransportLimits, type TransportLimits, WebSocketTransport } from
 import type { SyncSample } from '@cordillera/storage'
 import { type Address, formatAddress } from '../config/address.js'
 import { readClusterSecret } from '../config/cluster-secret.js'
-import type { StartConfig } from '../config/start-config.js'
+import { advertisedHttp, type StartConfig } from '../config/start-config.js'
 import { Recorder } from '../diagnostics/recorder.js'
 import { causeChain } from '../errors.js'
 import { ClassicLevelEngine } from '../leveldb/classic-level-engine.js'
@@ -26,6 +26,8 @@ export interface StartedNode {
   readonly failed: Promise<Error>
   /** True if the data directory was deleted, moved or replaced. The node then fails. */
   isDirectoryGone(): boolean
+  /** Fails `/readyz`, and keeps serving for the drain wait, or for `fallback` if none is set. */
+  leaveBalancers(fallback: 0 | 'auto'): Promise<void>
   /** Finishes pending requests, transfers leaderships, flushes and closes everything. */
   stop(): Promise<void>
 }
@@ -103,7 +105,15 @@ async function startOnce(
       stop: stopNode,
     } = await startInDirectory(
       directory,
-      { peerAddress: advertise, httpAddress: addresses.http, founding, locality, replicas, lastFailure, log: LOG },
+      {
+        peerAddress: advertise,
+        httpAddress: advertisedHttp(config),
+        founding,
+        locality,
+        replicas,
+        lastFailure,
+        log: LOG,
+      },
       { clock, random, transport, logger, observer, diagnostics: recorder },
     )
     server.gate.serve(node)
@@ -113,12 +123,18 @@ async function startOnce(
       // With a stalled disk the process may be slow to exit, so disconnect the clients now.
       void server.close(0)
     })
+    let leaving: Promise<void> | undefined
+    const leaveBalancers = (fallback: 0 | 'auto'): Promise<void> => {
+      node.prepareToStop()
+      leaving ??= server.drain(config.drainWaitMs ?? (node.isAlone ? 0 : fallback))
+      return leaving
+    }
     const stop = async (): Promise<void> => {
-      server.gate.drain()
+      await leaveBalancers(0)
       await server.close(HTTP_GRACE_MS)
       await stopNode()
     }
-    return { httpAddress, node, failed: node.failed, isDirectoryGone, stop }
+    return { httpAddress, node, failed: node.failed, leaveBalancers, isDirectoryGone, stop }
   } catch (error) {
     await Promise.allSettled([server.close(0), transport.close(), directory.close()])
     throw listenError(error, formatAddress(config.peer), '--peer')

@@ -1,13 +1,4 @@
-import {
-  assert,
-  CordilleraError,
-  hasCode,
-  type Incarnation,
-  type NodeId,
-  Protocol,
-  type Random,
-  sleep,
-} from '@cordillera/base'
+import { assert, CordilleraError, hasCode, type Incarnation, type NodeId, Protocol, sleep } from '@cordillera/base'
 import * as v from 'valibot'
 import type { NodeConfig, NodePorts } from '../config.js'
 import {
@@ -28,6 +19,7 @@ import {
 } from './join-messages.js'
 import { JoinReporter } from './join-reporter.js'
 import type { ProtocolMark } from './protocol-mark.js'
+import { followsFlags, startingIdentity, tokenOf } from './starting-identity.js'
 
 export interface FoundedIdentity {
   readonly clusterId: string
@@ -47,8 +39,7 @@ type FoundingPorts = Omit<NodePorts, 'busyMs' | 'logDisk' | 'openEngine'>
 const FOUNDER: NodeId = 1
 const ASK_MS = 500
 const ASK_TIMEOUT_MS = 2_000
-const UNFINISHED =
-  'every founding node must confirm the new cluster (if one has lost its disk before the cluster was ever ready, start over with empty directories)'
+const UNFINISHED = 'every founding node must confirm the new cluster'
 
 /**
  * Founds or joins a cluster, and answers other nodes that try to. The README shows the protocol.
@@ -107,8 +98,8 @@ export class Founding {
     checkLocation(this.#config)
     const former = await readIdentity(this.#ports.identityDisk)
     this.#mark = former?.mark ?? this.#mark
-    await this.#write(former === undefined ? this.#firstIdentity() : { ...former, incarnation: former.incarnation + 1 })
-    if (former !== undefined) this.#logIgnoredFlags()
+    await this.#write(startingIdentity(former, this.#config.founding, this.#ports.random))
+    if (former !== undefined && !followsFlags(former, this.#config.founding)) this.#logIgnoredFlags()
     this.#onLoaded()
     if (this.#identity!.phase === 'founding') await this.#foundOrJoin()
     else if (this.#isFounder()) await this.#enqueue(() => this.#tryFound())
@@ -217,7 +208,9 @@ export class Founding {
   /** Handles a probe by a former cluster. A founded node ignores it, as addresses get reused. */
   #onProbe({ clusterId, seeks, peerAddress }: JoinRequest): boolean {
     const identity = this.#identity!
-    if (seeks === undefined || clusterId === undefined || !this.#isFounder()) return false
+    // Members also probe the addresses on their list, whether or not they miss a node there.
+    const isListed = identity.phase === 'founding' && identity.evidence === 'list'
+    if ((seeks === undefined && !isListed) || clusterId === undefined || !this.#isFounder()) return false
     if (identity.phase === 'founding' && clusterId !== identity.clusterId) {
       if (!this.#probedBy.has(peerAddress)) this.#ports.logger.warn('former-cluster-found', { clusterId, peerAddress })
       this.#probedBy.add(peerAddress)
@@ -390,8 +383,7 @@ export class Founding {
   async #onReply(reply: JoinReply): Promise<void> {
     const identity = this.#identity!
     const { incarnation } = identity
-    // A founder's token is the id of the cluster that it would found.
-    const token = identity.phase === 'joining' ? identity.token : identity.phase === 'founding' && identity.clusterId
+    const token = tokenOf(identity)
     if (reply.kind === 'document' && token) {
       const { document, nodeId } = reply
       const node = document.nodes.find((candidate) => candidate.nodeId === nodeId)
@@ -425,29 +417,15 @@ export class Founding {
     }
     addresses.delete(this.#config.peerAddress)
     if (addresses.size === 0) {
-      throw new CordilleraError('CONFIG_INVALID', { detail: 'there is no node to join; name other nodes with --join' })
+      throw new CordilleraError('CONFIG_INVALID', {
+        detail:
+          'this directory has begun to join a cluster; name its nodes with --join, or empty the directory to use --init',
+      })
     }
     return [...addresses]
   }
 
   // --- both ---
-
-  #firstIdentity(): Identity {
-    const { founding } = this.#config
-    const { random } = this.#ports
-    switch (founding.kind) {
-      case 'init': {
-        const { nodes, ranges, evidence } = founding
-        return { phase: 'founding', incarnation: 1, clusterId: randomHex(random), nodes, ranges, evidence, places: [] }
-      }
-      case 'join':
-        return { phase: 'joining', incarnation: 1, token: randomHex(random) }
-      default:
-        throw new CordilleraError('CONFIG_INVALID', {
-          detail: 'the data directory is empty; found a cluster with --init, or join one with --join',
-        })
-    }
-  }
 
   #logIgnoredFlags(): void {
     const { kind } = this.#config.founding
@@ -487,16 +465,12 @@ function isSamePlace(a: Place, b: Place): boolean {
   return a.node.peerAddress === peerAddress && a.node.httpAddress === httpAddress && a.node.locality === locality
 }
 
-function randomHex(random: Random): string {
-  return Array.from({ length: 4 }, () => random.u32().toString(16).padStart(8, '0')).join('')
+function wrongCluster(): CordilleraError {
+  return new CordilleraError('JOIN_REFUSED', { detail: 'the cluster refused this node: it belongs to another cluster' })
 }
 
 function tooOld(needed: string): CordilleraError {
   return new CordilleraError('JOIN_REFUSED', {
     detail: `the cluster refused this node: its release is too old. Install ${needed}`,
   })
-}
-
-function wrongCluster(): CordilleraError {
-  return new CordilleraError('JOIN_REFUSED', { detail: 'the cluster refused this node: it belongs to another cluster' })
 }

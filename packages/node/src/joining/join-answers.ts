@@ -56,6 +56,6 @@ const KINDS = new Map<string, JoinAnswer['kind']>([
   ['EAI_FAIL', 'unresolved'],
   ['ECONNREFUSED', 'not-listening'],
   ['secret', 'wrong-secret'],
-  ['protocol-version', 'other-release'],
+  ['release', 'other-release'],
   ['BAD_REQUEST', 'other-release'],
 ])

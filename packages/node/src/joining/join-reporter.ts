@@ -3,8 +3,9 @@ import type { JoinAnswer } from './join-answers.js'
 
 type ReporterPorts = Pick<NodePorts, 'clock' | 'logger' | 'observer'>
 
-/** Nodes that start together usually wait for each other for less than this. */
-const WARN_AFTER_MS = 5_000
+/** Nodes that start together reach each other and found their cluster within these times. */
+const REACH_MS = 4_000
+const FOUND_MS = 8_000
 const REPEAT_MS = 60_000
 
 /** Tells the observer and the log why the node waits. A long wait becomes a repeated warning. */
@@ -12,24 +13,25 @@ export class JoinReporter {
   readonly #ports: ReporterPorts
   readonly #sinceMs: number
   readonly #startedAtMs: number
-  #warnAtMs: number
+  #warnedAtMs = Number.NEGATIVE_INFINITY
   #reason = ''
 
   constructor(ports: ReporterPorts) {
     this.#ports = ports
     this.#sinceMs = ports.clock.wallMs()
     this.#startedAtMs = ports.clock.now()
-    this.#warnAtMs = this.#startedAtMs + WARN_AFTER_MS
   }
 
   report(summary: string, answers: readonly JoinAnswer[]): void {
     const { clock, logger, observer } = this.#ports
     const nowMs = clock.now()
     const reason = [summary, ...answers.map(({ detail }) => detail)].join('; ')
-    if (reason === this.#reason && nowMs < this.#warnAtMs) return
+    const hasReachedAll = answers.every(({ kind }) => kind === 'empty' || kind === 'waiting')
+    const isLong = nowMs - this.#startedAtMs >= (hasReachedAll ? FOUND_MS : REACH_MS)
+    const isWarningDue = isLong && nowMs - this.#warnedAtMs >= REPEAT_MS
+    if (reason === this.#reason && !isWarningDue) return
     this.#reason = reason
-    const isLong = nowMs >= this.#startedAtMs + WARN_AFTER_MS
-    if (isLong) this.#warnAtMs = nowMs + REPEAT_MS
+    if (isLong) this.#warnedAtMs = nowMs
     logger[isLong ? 'warn' : 'info']('waiting-for-cluster', { reason })
     observer?.onWaiting?.({ reason, sinceMs: this.#sinceMs, answers })
   }

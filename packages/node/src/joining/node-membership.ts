@@ -121,8 +121,9 @@ export class NodeMembership {
     const missing = new Map(addresses.filter(([nodeId]) => !this.#deps.links.isUp(nodeId)))
     const registered = new Set(this.registered().map(({ nodeId }) => nodeId))
     if (this.nodeIds().some((nodeId) => !registered.has(nodeId))) this.#refresh()
+    const hasVacancy = this.#finder.hasVacantAddress(addresses.map(([, address]) => address))
     // An unregistered node keeps searching, as it may not know the nodes of the system range.
-    if (missing.size === 0 && this.#isRegistered) return
+    if (missing.size === 0 && !hasVacancy && this.#isRegistered) return
     void this.#finder.probe(missing, () => this.#setPeers())
     const peers = addresses.map(([nodeId]) => nodeId).filter((nodeId) => !missing.has(nodeId))
     if (peers.length > 0) this.#exchange(peers[this.#nextPeer++ % peers.length]!)

@@ -11,9 +11,16 @@ import { decodeJoinReply, encodeJoinMessage, type NodeAddress } from './join-mes
 export class PeerFinder {
   readonly #deps: PeerFinderDeps
   readonly #found = new Map<NodeId, NodeAddress>()
+  /** Addresses at which a member has answered. It may advertise another name. */
+  readonly #answered = new Set<string>()
 
   constructor(deps: PeerFinderDeps) {
     this.#deps = deps
+  }
+
+  /** True if `--join` names an address where no member is known. A founder may start there. */
+  hasVacantAddress(known: readonly string[]): boolean {
+    return this.#deps.addresses.some((address) => !known.includes(address) && !this.#answered.has(address))
   }
 
   /**
@@ -30,7 +37,9 @@ export class PeerFinder {
         const request = encodeJoinMessage({ token: PROBE_TOKEN, clusterId, ...(seeks && { seeks }), ...own })
         try {
           const reply = decodeJoinReply(await transport.ask(address, request, ASK_TIMEOUT_MS))
-          if (reply.kind === 'begin') this.#onFound(reply.member, onFound)
+          if (reply.kind !== 'begin') return
+          this.#answered.add(address)
+          this.#onFound(reply.member, onFound)
         } catch (error) {
           logger.debug('peer-not-found', { address, error: String(error) })
         }

@@ -5,9 +5,9 @@ const ready: ReadinessState = {
   phase: 'running',
   membership: 'member',
   members: { isRegistered: true },
-  served: { canReachAllLeaders: true },
+  served: { isServing: () => true },
 }
-const unserved = { served: { canReachAllLeaders: false } }
+const unserved = { served: { isServing: () => false } }
 const unregistered = { members: { isRegistered: false } }
 const why = (facts: Partial<ReadinessState> = {}) => whyUnready({ ...ready, ...facts })
 

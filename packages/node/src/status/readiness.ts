@@ -2,7 +2,7 @@ export interface ReadinessState {
   readonly phase: 'running' | 'draining' | 'closed'
   readonly membership: string
   readonly members: { readonly isRegistered: boolean }
-  readonly served: { readonly canReachAllLeaders: boolean }
+  readonly served: { isServing(): boolean }
 }
 
 /**
@@ -15,13 +15,14 @@ export function whyUnready({ phase, membership, members, served }: ReadinessStat
   if (!members.isRegistered) {
     return 'the node has not been registered yet: it joins once a majority of the cluster is up'
   }
-  return served.canReachAllLeaders
+  return served.isServing()
     ? undefined
     : 'a range has no leader that this node can reach; is a majority of the nodes up?'
 }
 
 const MEMBERSHIP_REASONS: Readonly<Record<string, string>> = {
-  draining: 'an administrator has drained the node: it still serves requests, and is ready again once it is undrained',
+  draining:
+    'an administrator has drained the node: it still serves requests, and is ready again once it is restarted or undrained',
   decommissioning: 'the node is being decommissioned: it still serves requests, and can be recommissioned',
   decommissioned: 'the node was decommissioned: it still serves requests, and can be switched off or recommissioned',
 }

@@ -1,4 +1,4 @@
-import { type NodeId, type RangeId, SweepPace } from '@cordillera/base'
+import { type Clock, type NodeId, type RangeId, SweepPace } from '@cordillera/base'
 import type { RangeFinder } from '@cordillera/range-operations'
 import type { Descriptor } from '@cordillera/ranges'
 import type { Replica, Replicas } from '@cordillera/replicas'
@@ -11,10 +11,14 @@ export interface ServedRangesDeps {
   readonly nodeId: NodeId
   readonly replicas: Pick<Replicas, 'replica'>
   readonly router: Pick<Router, 'descriptors' | 'leaderOf'>
+  readonly clock: Clock
   readonly calls: Calls
   readonly links: Pick<PeerLinks, 'isUp'>
   readonly finder: Pick<RangeFinder, 'onLost'>
 }
+
+/** Long enough to learn of a new leader, and shorter than a request waits for one. */
+const HANDOVER_MS = 3_000
 
 /** The leader of each range: 0 if it is unknown, or null if the node has no active replica. */
 const LEADERS = defineCall({ name: 'leaders', request: v.array(schema.id), reply: v.array(v.nullable(schema.count)) })
@@ -34,6 +38,8 @@ export class ServedRanges {
   readonly #sweeps = new SweepPace()
   #rangeCount = 0
   #isAsking = false
+  /** Until when a missing leader counts as a handover. Undefined while none is missing. */
+  #handoverEndsMs: number | undefined = Number.NEGATIVE_INFINITY
 
   constructor(deps: ServedRangesDeps) {
     this.#deps = deps
@@ -45,8 +51,28 @@ export class ServedRanges {
     return true
   }
 
+  /**
+   * Like {@link canReachAllLeaders}, but overlooks the moment in which a leadership is handed over.
+   * All nodes see that moment together, so a balancer would drop them all.
+   */
+  isServing(): boolean {
+    this.#trackHandover()
+    return this.#handoverEndsMs === undefined || this.#deps.clock.now() < this.#handoverEndsMs
+  }
+
+  /** A peer has gone without announcing it, so it has handed nothing over. */
+  onPeerLost(): void {
+    this.#handoverEndsMs = Number.NEGATIVE_INFINITY
+  }
+
+  #trackHandover(): void {
+    if (this.canReachAllLeaders) this.#handoverEndsMs = undefined
+    else this.#handoverEndsMs ??= this.#deps.clock.now() + HANDOVER_MS
+  }
+
   onSecond(): void {
     if (this.#isAsking || !this.#sweeps.isDue(this.#rangeCount)) return
+    this.#trackHandover()
     const descriptors = [...this.#deps.router.descriptors()]
     const known = new Set(descriptors.map(({ rangeId }) => rangeId))
     this.#rangeCount = known.size

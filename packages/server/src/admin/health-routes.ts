@@ -1,10 +1,12 @@
 import { CordilleraError } from '@cordillera/base'
 import type { FastifyReply } from 'fastify'
-import type { Gate } from '../gate.js'
 import type { ServerMetrics } from '../metrics/server-metrics.js'
 import type { ApiRoute } from '../routing/api-route.js'
+import type { ServerDeps } from '../server-deps.js'
 
-export function healthRoutes(gate: Gate, metrics: ServerMetrics): ApiRoute[] {
+export function healthRoutes({ gate, balancers }: ServerDeps, metrics: ServerMetrics): ApiRoute[] {
+  // Concurrent requests share a check, because it involves every node.
+  let stopCheck: Promise<string | undefined> | undefined
   const health = {
     method: 'GET',
     tag: 'health',
@@ -23,7 +25,24 @@ export function healthRoutes(gate: Gate, metrics: ServerMetrics): ApiRoute[] {
       path: '/readyz',
       operationId: 'isReady',
       summary: 'Check that this node can serve requests',
-      handle: (_, reply) => sendHealth(reply, gate.whyUnready()),
+      handle: (_, reply) => {
+        const reason = gate.whyUnready()
+        balancers.onCheck(reason === undefined)
+        return sendHealth(reply, reason)
+      },
+    },
+    {
+      ...health,
+      path: '/stopz',
+      operationId: 'isStoppable',
+      summary: 'Check that every range keeps a healthy majority without this node',
+      handle: async (_, reply) => {
+        const { placement } = gate.node()
+        stopCheck ??= placement.stopObstacle().finally(() => {
+          stopCheck = undefined
+        })
+        return sendHealth(reply, await stopCheck)
+      },
     },
     {
       ...health,

@@ -51,7 +51,7 @@ export function operatorRoutes(deps: ServerDeps): ApiRoute[] {
 }
 
 const NODE_COMMAND_SUMMARIES: Readonly<Record<NodeCommand, string>> = {
-  drain: 'Drain a node: move its leaderships away',
+  drain: 'Drain a node: move its leaderships away until it restarts',
   undrain: 'Undo drain',
   decommission: 'Decommission a node: move all its replicas away for good',
   recommission: 'Undo decommission',

@@ -205,7 +205,7 @@ class FastConnection {
   }
 
   #headEnd(): string {
-    if (this.#deps.gate.closing) this.#isEnding = true
+    if (this.#deps.gate.endsConnections) this.#isEnding = true
     return `Date: ${this.#owner.dateAt(this.#startMs)}\r\n${this.#isEnding ? 'Connection: close\r\n\r\n' : this.#keepAliveHeaders}`
   }
 

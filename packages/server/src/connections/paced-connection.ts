@@ -91,7 +91,7 @@ class PacedConnection {
   onRequest(req: IncomingMessage, res: ServerResponse): void {
     this.#request = req
     this.response = res
-    if (this.#deps.gate.closing) res.shouldKeepAlive = false
+    if (this.#deps.gate.endsConnections) res.shouldKeepAlive = false
     this.#bodyBytesLeft = Number(req.headers['content-length'] ?? 0)
     const headBytes = this.#headBytes
     this.#headBytes = 0

@@ -64,7 +64,7 @@ export function addApiRoutes(app: FastifyInstance, deps: ServerDeps, metrics: Se
     ...maintenanceRoutes(deps),
     ...settingsRoutes(deps.gate),
     ...upgradeRoutes(deps.gate),
-    ...healthRoutes(deps.gate, metrics),
+    ...healthRoutes(deps, metrics),
   ]
   addRoutes(app, [...routes, documentRoute(routes)], deps.budget)
 }

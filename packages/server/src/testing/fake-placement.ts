@@ -35,6 +35,10 @@ export class FakePlacement implements ServedPlacement {
     return this.list
   }
 
+  async stopObstacle(): Promise<string | undefined> {
+    return undefined
+  }
+
   async settings(): Promise<ClusterSettings> {
     return this.current
   }

@@ -1,0 +1,157 @@
+# A cluster of three nodes. Push the image of the Dockerfile to your registry, name it below, and:
+#
+#   kubectl create secret generic cordillera --from-literal=secret="$(openssl rand -hex 32)"
+#   kubectl apply -f kubernetes.yaml
+#
+# Pods with the label cordillera-client=true can then use http://cordillera-client:7070.
+apiVersion: v1
+kind: Service
+metadata:
+  name: cordillera
+  labels: { app.kubernetes.io/name: cordillera }
+spec:
+  clusterIP: None
+  # Nodes must find each other before they can be ready.
+  publishNotReadyAddresses: true
+  selector: { app.kubernetes.io/name: cordillera }
+  ports:
+    - { name: peer, port: 7100 }
+    - { name: http, port: 7070 }
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: cordillera-client
+  labels: { app.kubernetes.io/name: cordillera }
+spec:
+  selector: { app.kubernetes.io/name: cordillera }
+  ports:
+    - { name: http, port: 7070 }
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: cordillera
+  labels: { app.kubernetes.io/name: cordillera }
+spec:
+  serviceName: cordillera
+  # More replicas join with the same --join list.
+  replicas: 3
+  # No pod becomes ready alone.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: { app.kubernetes.io/name: cordillera }
+  template:
+    metadata:
+      labels: { app.kubernetes.io/name: cordillera }
+    spec:
+      # Covers the pre-stop hook (60 s), the drain wait (5 s) and the stop itself (15 s).
+      terminationGracePeriodSeconds: 90
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        fsGroup: 1000
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: DoNotSchedule
+          nodeTaintsPolicy: Honor
+          labelSelector:
+            matchLabels: { app.kubernetes.io/name: cordillera }
+      containers:
+        - name: cordillera
+          image: cordillera:0.1.0
+          args:
+            - start
+            - --data=/data/node
+            - --http=0.0.0.0:7070
+            - --http-host=$(SERVICE),$(SERVICE).svc,$(SERVICE).svc.cluster.local
+            - --peer=0.0.0.0:7100
+            - --advertise=$(POD_NAME).cordillera:7100
+            - --join=cordillera-0.cordillera:7100,cordillera-1.cordillera:7100,cordillera-2.cordillera:7100
+            - --cluster-secret-file=/etc/cordillera/secret
+            - --locality=host=$(NODE_NAME)
+            - --drain-wait-sec=5
+          env:
+            - name: POD_NAME
+              valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            - name: POD_NAMESPACE
+              valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
+            - name: NODE_NAME
+              valueFrom: { fieldRef: { fieldPath: spec.nodeName } }
+            - name: SERVICE
+              value: cordillera-client.$(POD_NAMESPACE)
+          ports:
+            - { name: http, containerPort: 7070 }
+            - { name: peer, containerPort: 7100 }
+          # A node verifies its data before it opens the HTTP port. This allows half an hour.
+          startupProbe:
+            httpGet: { path: /livez, port: http }
+            periodSeconds: 2
+            failureThreshold: 900
+          # Passes without a majority, so an outage restarts nothing.
+          livenessProbe:
+            httpGet: { path: /livez, port: http }
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: { path: /readyz, port: http }
+            periodSeconds: 2
+            timeoutSeconds: 2
+          lifecycle:
+            preStop:
+              exec:
+                command: [cordillera, wait, stoppable, --timeout, 60s]
+          resources:
+            requests: { cpu: 500m, memory: 1Gi }
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          volumeMounts:
+            - { name: data, mountPath: /data }
+            - { name: secret, mountPath: /etc/cordillera, readOnly: true }
+            - { name: tmp, mountPath: /tmp }
+      volumes:
+        - name: secret
+          secret: { secretName: cordillera }
+        - name: tmp
+          emptyDir: {}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: { storage: 20Gi }
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: cordillera
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: { app.kubernetes.io/name: cordillera }
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: cordillera
+spec:
+  podSelector:
+    matchLabels: { app.kubernetes.io/name: cordillera }
+  policyTypes: [Ingress]
+  ingress:
+    # Add a namespaceSelector for Prometheus, or for clients in other namespaces.
+    - from:
+        - podSelector:
+            matchLabels: { app.kubernetes.io/name: cordillera }
+        - podSelector:
+            matchLabels: { cordillera-client: "true" }
+      ports:
+        - port: 7070
+        - port: 7100

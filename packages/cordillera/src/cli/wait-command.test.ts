@@ -1,0 +1,29 @@
+import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
+import { FakeNode, problem } from '../testing/fake-node.js'
+
+const node = new FakeNode()
+beforeAll(() => node.listen())
+afterAll(() => node.close())
+beforeEach(() => node.forget())
+
+it.each([
+  ['alive', '/livez'],
+  ['ready', '/readyz'],
+  ['stoppable', '/stopz'],
+])('wait %s polls %s until it passes', async (state, path) => {
+  node.answer = (res, req) => (node.received.length < 2 ? problem(503, 'UNAVAILABLE')(res, req) : res.end('ok\n'))
+  expect(await node.run(['wait', state])).toEqual({ status: 0, out: `${state}\n`, err: '' })
+  expect(node.received.map(({ url }) => url)).toEqual([path, path])
+})
+
+it('wait fails with the last reason, even if the node then hangs', async () => {
+  node.answer = (res, req) => node.received.length < 2 && problem(503, 'UNAVAILABLE', 'node 2 is down')(res, req)
+  const { status, err } = await node.run(['wait', 'stoppable', '--timeout', '500ms'])
+  expect([status, err]).toEqual([1, expect.stringContaining('not stoppable: node 2 is down')])
+})
+
+it('wait rejects an unknown state or a malformed timeout', async () => {
+  expect((await node.run(['wait', 'happy'])).err).toMatch(/CONFIG_INVALID.*alive, ready, stoppable/)
+  expect((await node.run(['wait', 'ready', '--timeout', 'soon'])).err).toMatch(/CONFIG_INVALID.*--timeout/)
+  expect(node.received).toEqual([])
+})

@@ -1,0 +1,43 @@
+import { ManualClock, sleep } from '@cordillera/base'
+import { expect, it } from 'vitest'
+import { BalancerWatch } from './balancer-watch.js'
+
+const STOP_MS = 60_100
+const checks = (intervalMs: number, fromMs = 0): number[] =>
+  Array.from({ length: (90_000 - fromMs) / intervalMs }, (_, i) => fromMs + i * intervalMs)
+
+/** How long a node waits if it is checked at these times and stops at `STOP_MS`. */
+async function waitMs(timesMs: readonly number[], unreadyFromMs = STOP_MS): Promise<number> {
+  const clock = new ManualClock()
+  const watch = new BalancerWatch(clock)
+  for (const atMs of timesMs) clock.after(atMs, () => watch.onCheck(atMs < unreadyFromMs))
+  const stop = async (): Promise<number> => {
+    await sleep(clock, STOP_MS)
+    const startMs = clock.now()
+    await watch.untilDropped()
+    return clock.now() - startMs
+  }
+  return clock.run(stop())
+}
+
+it('a balancer gets time for three failed checks, but at most ten seconds', async () => {
+  expect(await waitMs(checks(1_000))).toBe(3_750)
+  expect(await waitMs(checks(200))).toBe(3_750)
+  expect(await waitMs(checks(2_000))).toBe(6_750)
+  expect(await waitMs(checks(10_000))).toBe(10_000)
+})
+
+it('a balancer counts from its first check, and after one failed check', async () => {
+  expect(await waitMs(checks(1_000, 60_000))).toBe(3_750)
+  expect(await waitMs(checks(1_000), 59_500)).toBe(3_750)
+})
+
+it('a node does not wait if no balancer takes it for ready', async () => {
+  expect(await waitMs([])).toBe(0)
+  expect(await waitMs([50_000, 57_000])).toBe(0)
+  expect(await waitMs(checks(1_000), 50_000)).toBe(0)
+})
+
+it('a script that has just waited for readiness delays a stop by one missing check', async () => {
+  expect(await waitMs([59_960, 59_980, 60_000])).toBe(1_650)
+})

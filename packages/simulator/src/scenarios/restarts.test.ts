@@ -1,0 +1,94 @@
+import { afterEach, expect, test } from 'vitest'
+import { SimulatedCluster } from '../environment/simulated-cluster.js'
+import type { SimulatedNode } from '../environment/simulated-node.js'
+import { turnsOfNode } from '../testing/turns-of-node.js'
+
+let cluster: SimulatedCluster
+afterEach(() => expect(cluster.failures).toEqual([]))
+
+const settle = <T>(promise: Promise<T>) => cluster.settle(promise, 30_000)
+const until = async (condition: () => boolean) => expect(await cluster.clock.runUntil(condition, 30_000)).toBe(true)
+const obstacle = ({ node }: SimulatedNode) => settle(node!.placement.stopObstacle())
+const leads = ({ replicas }: SimulatedNode) => replicas.filter(({ core }) => core.role === 'leader')
+
+/** The leader of the system range comes first. */
+async function start(nodes: number, ranges: number) {
+  cluster = new SimulatedCluster({ seed: 7, runTurns: turnsOfNode, nodes, ranges })
+  cluster.startAll()
+  await until(() => cluster.isReady())
+  await cluster.clock.run(10_000)
+  const rank = (machine: SimulatedNode) => Number(leads(machine).some(({ descriptor }) => descriptor.rangeId === 1))
+  return [...cluster.machines].sort((a, b) => rank(b) - rank(a)) as [SimulatedNode, SimulatedNode, SimulatedNode]
+}
+
+async function expectReadyFor(durationMs: number, machines: readonly SimulatedNode[]): Promise<void> {
+  const reasons = () => machines.flatMap(({ node }) => node!.whyUnready() ?? [])
+  await cluster.clock.runUntil(() => reasons().length > 0, durationMs)
+  expect(reasons()).toEqual([])
+}
+
+test.each(['after', 'during'])('a restart %s a drain ends the drain', async (when) => {
+  for (const machine of await start(3, 5)) {
+    const { placement, identity } = machine.node!
+    const { operatorId } = await settle(placement.startOperator({ kind: 'drain', nodeId: identity.nodeId }))
+    if (when === 'after') {
+      expect(await settle(placement.awaitOperator(operatorId, 20_000))).toMatchObject({ state: 'done' })
+      await cluster.clock.run(6_000)
+      expect(machine.node!.whyUnready()).toContain('drained')
+    }
+    machine.crash('killed')
+    machine.start()
+    await until(() => cluster.isReady())
+    await expectReadyFor(15_000, [machine])
+    expect(leads(machine).length).toBeGreaterThan(0)
+    expect(await settle(machine.node!.placement.awaitOperator(operatorId, 0))).toMatchObject({ state: 'done' })
+  }
+})
+
+test('the other nodes stay ready throughout a rolling restart', async () => {
+  for (const machine of await start(5, 8)) {
+    const others = cluster.machines.filter((other) => other !== machine)
+    expect(await obstacle(machine)).toBeUndefined()
+    machine.close()
+    await expectReadyFor(5_000, others)
+    machine.start()
+    await expectReadyFor(10_000, others)
+  }
+})
+
+test('nodes become unready if clean stops take the majority away', async () => {
+  const [a, b, c] = await start(3, 2)
+  a.close()
+  b.close()
+  await until(() => c.node!.whyUnready() !== undefined)
+  expect(await obstacle(c)).toContain('cannot tell')
+})
+
+test('a node may not stop while another is frozen or about to stop', async () => {
+  const [a, b, c] = await start(3, 2)
+  c.node!.prepareToStop()
+  expect(await obstacle(b)).toMatch(/node \d is stopping/)
+  expect(await obstacle(c)).toBeUndefined()
+  c.pause()
+  expect(await obstacle(a)).toMatch(/node \d is down/)
+})
+
+test('a node may not stop until a restarted one has caught up', async () => {
+  const [a, , c] = await start(3, 1)
+  c.crash('killed')
+  for (let i = 0; i < 1_100; i++) {
+    const put = new Promise((done) =>
+      a.node!.router.put('default\x00k', Uint8Array.of(1), a.clock.now() + 20_000, done),
+    )
+    expect(await settle(put)).toBeUndefined()
+  }
+  await cluster.clock.run(20_000)
+  const lastIndex = ({ replicas }: SimulatedNode) => Math.max(...replicas.map(({ core }) => core.lastIndex))
+  c.start()
+  const deadlineMs = cluster.clock.now() + 10_000
+  while ((await obstacle(a)) !== undefined) {
+    expect(cluster.clock.now()).toBeLessThan(deadlineMs)
+    await cluster.clock.run(50)
+  }
+  expect(lastIndex(c)).toBeGreaterThan(1_100)
+})

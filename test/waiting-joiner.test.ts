@@ -1,0 +1,29 @@
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, test } from 'vitest'
+import { freePorts } from '../tools/local-cluster.mjs'
+import { eventually } from './eventually.js'
+import { send } from './http-client.js'
+import { newNode, scratchDirectory, startCluster } from './scratch.js'
+
+test('a node that cannot join names each address and its answer', async () => {
+  const member = (await startCluster({ nodes: 1, initialRanges: 1 })).nodes[0]!
+  const secret = join(scratchDirectory(), 'secret')
+  writeFileSync(secret, 'a-secret-that-the-member-lacks')
+  const answers = {
+    [`127.0.0.1:${await freePorts(1)}`]: 'refused the connection',
+    [member.httpAddress]: 'is not a peer port',
+    [member.peerAddress]: 'does not share our secret',
+    // The resolver rejects an empty label without asking a name server.
+    'no..host.invalid:7100': 'has a name that does not resolve',
+  }
+  const flags = ['--join', Object.keys(answers).join(), '--cluster-secret-file', secret]
+  const joiner = await newNode({ name: 'joiner', flags })
+  joiner.start()
+  await eventually('/readyz and the log show all answers', async () => {
+    for (const text of [String((await send(joiner.url, '/readyz')).body), joiner.log()]) {
+      for (const [address, answer] of Object.entries(answers)) expect(text).toContain(`${address} ${answer}`)
+    }
+    return true
+  })
+})
