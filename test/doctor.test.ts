@@ -58,7 +58,7 @@ test('doctor explains joiners, failed appends, partitions and frozen nodes', { t
   const [survivor, frozen] = [cordillera(one, 'doctor', '-o', 'json'), cordillera(two, 'doctor')]
   const { code, out } = await survivor
   expect(await frozen).toMatchObject({ code: 1, err: expect.stringContaining('ask another node') })
-  expect(performance.now() - startMs).toBeLessThan(5_000)
   const { silent, findings } = JSON.parse(out)
   expect([code, silent, findings[0].code]).toEqual([3, [2, 3], 'SYSTEM_RANGE_DOWN'])
+  expect(performance.now() - startMs).toBeLessThan(5_000)
 })

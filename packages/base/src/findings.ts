@@ -43,7 +43,7 @@ export interface Finding {
   readonly since: string | null
 }
 
-/** One node's view of what is wrong. */
+/** The cluster's problems, as one node sees them. */
 export interface Diagnosis {
   readonly checkedAt: string
   /** Null if the node is not running as a member of a cluster. */

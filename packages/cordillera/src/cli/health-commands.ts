@@ -1,10 +1,12 @@
 import { fileURLToPath } from 'node:url'
-import { CordilleraError, type Finding, hasCode, problemSummary } from '@cordillera/base'
+import { CordilleraError, type Finding, hasCode, ignoreCoded, problemSummary } from '@cordillera/base'
 import type { ClusterInfo } from '@cordillera/server'
-import { ANSWER_MS, examineCluster } from '../doctor/examine-cluster.js'
+import { examineCluster } from '../doctor/examine-cluster.js'
 import { formatDiagnosis, formatFindings } from '../doctor/format-diagnosis.js'
 import { type CommandContext, ExitStatus } from './command-context.js'
 import { formatFields } from './table.js'
+
+const STATUS_TIMEOUT_MS = 10_000
 
 export async function runDoctor({ client, output, io, flags }: CommandContext): Promise<void> {
   const diagnosis =
@@ -19,11 +21,11 @@ export async function runDoctor({ client, output, io, flags }: CommandContext): 
 }
 
 export async function showStatus({ client, output, io }: CommandContext): Promise<void> {
-  const request = { signal: AbortSignal.timeout(ANSWER_MS) }
+  const request = { signal: AbortSignal.timeout(STATUS_TIMEOUT_MS) }
   let { value: info } = await client.json<ClusterInfo>('/v1/admin/cluster', request)
   // A node cannot tell a partition from dead peers, but `doctor` can.
   if (info.findings?.some(({ code }) => code === 'NODE_DOWN')) {
-    const { findings } = await examineCluster(client)
+    const { findings } = (await examineCluster(client).catch(ignoreCoded)) ?? info
     const health = problemSummary(findings)
     if (health !== undefined) info = { ...info, health, findings }
   }

@@ -2,7 +2,7 @@ import { type Diagnosis, type Finding, finding, listIds, type NodeId, worstFirst
 import type { ApiClient } from '../cli/api-client.js'
 
 /** A node answers within three seconds, and the command must end within five. */
-export const ANSWER_MS = 3_500
+const ANSWER_MS = 3_500
 const SILENT_ANSWER_MS = 900
 
 /** Asks one node, and then asks the nodes that it cannot hear over HTTP. */

@@ -18,7 +18,8 @@ import { NodeDisk } from '../platform/node-disk.js'
 import { failureOf, type LastExit, LastExitFile } from '../startup/last-exit.js'
 import { examineCluster } from './examine-cluster.js'
 
-const ACCEPT_DAMAGE = 'restore a backup. Only if there is none and you accept the loss: start once with --accept-damage'
+const ACCEPT_DAMAGE =
+  'restore a backup. Only if you have no backup and accept the loss: start once with --accept-damage'
 const REPLACE = 'if the other nodes are healthy, move this directory aside and start an empty node with --join'
 const REMEDIES: Partial<Record<ErrorCode, string>> = {
   DISK_FAILED: 'check the disk (dmesg, df -h), then start the node again',
