@@ -24,6 +24,7 @@ export class Bundle {
   readonly #client: ApiClient
   readonly #options: BundleOptions
   readonly #redactor: Redactor
+  readonly #answered: number[] = []
   #firstError: unknown
 
   constructor(client: ApiClient, options: BundleOptions) {
@@ -38,6 +39,9 @@ export class Bundle {
     const documents = ['cluster', 'operators', 'settings'].map((name) => this.#copy(`${name}.json`, name))
     await Promise.all([...documents, this.#addNodes(), this.#addRanges()])
     if (this.files.size === 0) throw this.#firstError
+    // Starting the profiler pauses a node, so it must not happen on a majority at once.
+    const { profileMs } = this.#options
+    if (profileMs !== undefined) for (const nodeId of this.#answered) await this.#addProfile(nodeId, profileMs)
     this.#addJson('bundle.json', { createdAt, version, withKeys: this.#options.withKeys })
     this.files.set(
       'missing.txt',
@@ -60,9 +64,10 @@ export class Bundle {
   }
 
   async #addNode(nodeId: number): Promise<void> {
-    const { profileMs } = this.#options
-    const hasAnswered = await this.#addHistory(`nodes/${nodeId}`, `history?node=${nodeId}`)
-    if (!hasAnswered || profileMs === undefined) return
+    if (await this.#addHistory(`nodes/${nodeId}`, `history?node=${nodeId}`)) this.#answered.push(nodeId)
+  }
+
+  async #addProfile(nodeId: number, profileMs: number): Promise<void> {
     const file = `nodes/${nodeId}/cpu.cpuprofile`
     const timeoutMs = profileMs + 3 * this.#options.timeoutMs
     const profile = await this.#fetch(
