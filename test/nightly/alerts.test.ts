@@ -8,7 +8,7 @@ import { alerts, dashboardQueries, deployPath } from '../monitoring-files.js'
 import { scratchDirectory, startCluster } from '../scratch.js'
 
 /** One value per minute: `1x20` repeats, and `9-1x5` counts down. */
-const EXAMPLES: Record<string, { metric: string; firing: string[]; quiet: string[] }> = {
+const EXAMPLES: Record<string, { metric: string; firing: string[]; quiet: string[]; minutes?: number }> = {
   CordilleraNodeDown: { metric: 'up', firing: ['0x30'], quiet: ['1x10 0x3 1x20'] },
   CordilleraNotReady: { metric: 'cordillera_ready', firing: ['0x30'], quiet: ['0x3 1x30'] },
   CordilleraNoLeader: { metric: 'cordillera_replicas_without_leader', firing: ['0x25 2x5'], quiet: ['0x10 2 0x20'] },
@@ -35,6 +35,12 @@ const EXAMPLES: Record<string, { metric: string; firing: string[]; quiet: string
     firing: ['3000+60x30'],
     quiet: ['0x10 9000 2x20'],
   },
+  CordilleraUpgradeWaiting: {
+    metric: 'cordillera_protocol_newest',
+    firing: ['2x3000'],
+    quiet: ['2x1500 1x1500'],
+    minutes: 3_000,
+  },
 }
 
 function promtool(args: string[], input = ''): void {
@@ -49,8 +55,9 @@ function scratchFile(content: string): string {
   return path
 }
 
-/** Checks whether the alert fires at any time within 30 minutes. */
+/** Checks whether the alert fires at any time within 30 minutes, or those of its example. */
 function ruleTest(alert: string, metric: string, values: string, fires: boolean): string {
+  const { minutes = 30 } = EXAMPLES[alert]!
   // The disk has 1,000 bytes. Its size is 0 while the node starts, like its free space.
   const sizes = values.replace(/\S+x/g, (run) => (run === '0x' ? run : '1000x'))
   return `
@@ -59,9 +66,10 @@ function ruleTest(alert: string, metric: string, values: string, fires: boolean)
     input_series:
       - { series: '${metric}{job="cordillera",instance="a"}', values: '${values}' }
       - { series: 'cordillera_store_size_bytes{job="cordillera",instance="a"}', values: '${sizes}' }
+      - { series: 'cordillera_protocol{job="cordillera",instance="a"}', values: '1x${minutes}' }
     promql_expr_test:
-      - expr: count(count_over_time(ALERTS{alertname="${alert}",alertstate="firing"}[1h])) or vector(0)
-        eval_time: 30m
+      - expr: count(count_over_time(ALERTS{alertname="${alert}",alertstate="firing"}[7d])) or vector(0)
+        eval_time: ${minutes}m
         exp_samples: [{ labels: '{}', value: ${fires ? 1 : 0} }]`
 }
 

@@ -24,6 +24,7 @@ export const FINDING_CODES = [
   'CLOCK_OFF',
   'SNAPSHOT_HELD',
   'PLACEMENT_OFF',
+  'UPGRADE_WAITING',
 ] as const
 
 /** `critical`: requests fail. `warning`: they may fail soon. `info` leaves a cluster healthy. */

@@ -12,6 +12,6 @@ export { effectiveReplicas, initialPlacement, systemReplicas } from './rules/ini
 export { Admissions } from './tables/admissions.js'
 export { type ClusterMembers, NodeRegistry, type RegisteredNode } from './tables/node-registry.js'
 export { RowWatch } from './tables/row-watch.js'
-export type { UpgradeProgress } from './upgrades/upgrade-info.js'
+export { upgradeProgressSchema } from './upgrades/upgrade-info.js'
 export { isOnHold } from './upgrades/upgrade-rules.js'
 export { Upgrades } from './upgrades/upgrades.js'

@@ -131,3 +131,12 @@ groups:
         annotations:
           summary: "A snapshot has kept old versions on disk for an hour"
           runbook_url: runbook.md#snapshot_held
+
+      - alert: CordilleraUpgradeWaiting
+        expr: max by (job) (cordillera_protocol_newest - cordillera_protocol) > 0
+        for: 48h
+        labels:
+          severity: warning
+        annotations:
+          summary: "An upgrade began two days ago and is not finalized"
+          runbook_url: runbook.md#upgrade_waiting

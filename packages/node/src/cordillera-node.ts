@@ -319,6 +319,7 @@ export class CordilleraNode {
       census: this.#census,
       vitals: this.vitals,
       driver: this.driver,
+      upgrades: this.upgrades,
       fsyncs,
       version: config.release.name,
       membership: () => (this.#phase === 'draining' ? 'draining' : this.#membership),

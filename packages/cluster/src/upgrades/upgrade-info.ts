@@ -1,18 +1,22 @@
 import { isoTime } from '@cordillera/base'
+import { schema } from '@cordillera/rpc'
+import * as v from 'valibot'
 import { isOnHold, type NodeRelease, newestNode, type UpgradeRow } from './upgrade-rules.js'
 
-export interface UpgradeProgress {
-  readonly protocol: number
+export type UpgradeProgress = Readonly<v.InferOutput<typeof upgradeProgressSchema>>
+export const upgradeProgressSchema = v.object({
+  protocol: schema.id,
   /** The protocol that finalizing brings, or null if no node reads a later one. */
-  readonly next: number | null
+  next: v.nullable(schema.id),
   /** The newest release on any node. */
-  readonly release: string
+  release: v.string(),
   /** Null while the upgrade is held, or a node has an older release. */
-  readonly finalizesAt: string | null
-  readonly held: boolean
+  finalizesAt: v.nullable(v.string()),
+  held: v.boolean(),
+  divergedRange: v.nullable(schema.rangeId),
   /** Sentences for people. Each says what to do. */
-  readonly waitingFor: string[]
-}
+  waitingFor: v.array(v.string()),
+})
 
 export interface UpgradeInfo extends UpgradeProgress {
   readonly nodes: (Omit<NodeRelease, 'isRunning'> & { readonly running: boolean; readonly canStop: boolean })[]
@@ -32,7 +36,7 @@ export function describeUpgrade(row: UpgradeRow, nodes: readonly NodeRelease[]):
   if (divergedRange !== null) {
     waitingFor.push(
       `The replicas of range ${divergedRange} differed, so the scrub replaces no replica. ` +
-        `Compare them with "GET /v1/admin/hash", go back if the new release is at fault, and run ${FINALIZE} when they are repaired.`,
+        `Read UPGRADE_WAITING in the runbook before you run ${FINALIZE}.`,
     )
   }
   for (const node of nodes) if (node.release !== release) waitingFor.push(nextStepFor(node, release, protocol, newest))
@@ -42,7 +46,7 @@ export function describeUpgrade(row: UpgradeRow, nodes: readonly NodeRelease[]):
       `The upgrade finalizes at ${finalizesAt}. Run ${FINALIZE} to do it now, or "cordillera upgrade hold" to wait.`,
     )
   }
-  return { protocol, next, release, finalizesAt, held, waitingFor }
+  return { protocol, next, release, finalizesAt, held, divergedRange, waitingFor }
 }
 
 function nextStepFor(

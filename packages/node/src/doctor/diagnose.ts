@@ -6,6 +6,7 @@ import { checkMajorities } from './majority-check.js'
 import { checkClocks, checkLinks, checkLoad, checkSilentNodes, checkSnapshots } from './node-checks.js'
 import { checkPlacement, checkQuarantines, checkReplication } from './replica-checks.js'
 import { checkStability } from './stability-check.js'
+import { checkUpgrade } from './upgrade-check.js'
 
 /** A new finding needs a check here, a code in `FINDING_CODES`, and a section in the runbook. */
 const CHECKS: readonly ((facts: Facts) => Iterable<Finding>)[] = [
@@ -22,6 +23,7 @@ const CHECKS: readonly ((facts: Facts) => Iterable<Finding>)[] = [
   checkDiskSpace,
   checkDiskSpeed,
   checkLastExits,
+  checkUpgrade,
 ]
 
 const LEADER_CHANGES_MAX = 10

@@ -1,4 +1,5 @@
 import type { Finding, NodeId, RangeId, ReplicaId, Term } from '@cordillera/base'
+import { upgradeProgressSchema } from '@cordillera/cluster'
 import type { Epoch, ReplicaType } from '@cordillera/ranges'
 import { type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
@@ -93,6 +94,7 @@ export const nodeReportSchema = v.object({
   ranges: v.array(rangeReport),
   quarantined: v.array(v.object({ rangeId: schema.rangeId, replicaId: schema.replicaId, reason: v.string() })),
   vitals: vitalsReportSchema,
+  upgrade: v.optional(upgradeProgressSchema),
   /** Only the leader of the system range knows these two. */
   oldestSnapshot: v.nullable(v.object({ holder: v.number(), ageMs: v.number() })),
   placement: v.nullable(

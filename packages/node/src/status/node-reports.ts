@@ -1,5 +1,5 @@
 import type { Clock, Logger, NodeId, RangeId } from '@cordillera/base'
-import type { ClusterMembers, LoadMeter, PlacementDriver } from '@cordillera/cluster'
+import type { ClusterMembers, LoadMeter, PlacementDriver, Upgrades } from '@cordillera/cluster'
 import type { RangeFinder } from '@cordillera/range-operations'
 import { compareEpochs } from '@cordillera/ranges'
 import { type Replicas, reportRange } from '@cordillera/replicas'
@@ -31,6 +31,7 @@ export interface NodeReportsDeps {
   readonly oracle: Pick<Oracle, 'oldestSnapshot'>
   readonly census: ReplicaCensus
   readonly vitals: NodeVitals
+  readonly upgrades: Pick<Upgrades, 'progress'>
   readonly clock: Clock
   membership(): string
 }
@@ -83,6 +84,7 @@ export class NodeReports {
         return reason === 'given-up' ? [] : [{ rangeId, replicaId: state.replicaId, reason }]
       }),
       vitals: vitals.report(),
+      upgrade: purpose === 'health' ? this.#deps.upgrades.progress() : undefined,
       oldestSnapshot: oracle.oldestSnapshot() ?? null,
       placement: (purpose === 'health' && driver.health()) || null,
     }

@@ -77,7 +77,7 @@ export function askAsGuest({ address, body, timeoutMs, clock, secret, aborts }: 
 }
 
 function handshakeError(address: string, failure: HandshakeFailure): CordilleraError {
-  if (failure.kind === 'garbage') return unavailable(`${address} is not a node of this release: ${failure.detail}`)
+  if (failure.kind === 'garbage') return unavailable(`${address} is not a Cordillera node: ${failure.detail}`)
   if (!('refusal' in failure)) return unavailable(`${address} did not complete the handshake`)
   const { reason, detail } = failure.refusal
   return new CordilleraError('HANDSHAKE_REFUSED', {

@@ -10,6 +10,7 @@ export const UpgradeSchema = Type.Object({
     description: 'Null while the upgrade is held, or a node has an older release.',
   }),
   held: Type.Boolean({ description: 'Held by command, or because replicas differed.' }),
+  divergedRange: Type.Union([Type.Integer(), Type.Null()], { description: 'The range whose replicas differed.' }),
   waitingFor: Type.Array(Type.String(), { description: 'What to do next, for people.' }),
   nodes: Type.Array(
     Type.Object({

@@ -235,6 +235,7 @@ async function noUpgrade() {
     release: '0.1.0',
     finalizesAt: null,
     held: false,
+    divergedRange: null,
     waitingFor: [],
     nodes: [],
     clients: [],

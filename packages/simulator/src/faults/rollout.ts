@@ -26,7 +26,8 @@ export function takeUpgradeStep(
 
 function install(machines: readonly SimulatedNode[], release: Release, random: Random): SimulatedNode | undefined {
   const others = machines.filter(({ installed, isOutdated }) => installed !== release && !isOutdated)
-  if (others.length === 0) return undefined
+  // The last machine lags, so that releases stay mixed and finalizing may leave it behind.
+  if (others.length === 0 || (others.length === 1 && random.below(8) > 0)) return undefined
   const machine = oneOf(random, others)
   machine.installed = release
   if (machine.node !== undefined && random.below(2) === 0) machine.close()

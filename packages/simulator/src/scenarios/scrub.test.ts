@@ -164,6 +164,8 @@ test('during an upgrade, two replicas with the same bug do not outvote the good 
   expect(quarantined()).toEqual([0, 0, 0])
   const { upgrades } = first!.node!
   expect(upgrades.progress()).toMatchObject({ held: true, next: NEXT_RELEASE.newest, finalizesAt: null })
+  const { findings } = await cluster.settle(first!.node!.doctor(), 10_000)
+  expect(findings).toContainEqual(expect.objectContaining({ code: 'UPGRADE_WAITING', severity: 'warning' }))
 
   await cluster.settle(upgrades.finalize(), 10_000)
   await hashes()

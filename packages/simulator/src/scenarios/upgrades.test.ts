@@ -130,10 +130,14 @@ test('a hold from before the upgrade lasts, and finalizing writes to no idle ran
   const applied = () =>
     machine(1).replicas.flatMap(({ state }) => (state.descriptor.rangeId > 1 ? state.appliedIndex : []))
   const before = applied()
+  const findings = async () =>
+    (await settle(machine(2).node!.doctor())).findings.filter(({ code }) => code === 'UPGRADE_WAITING')
+  expect(await findings()).toMatchObject([{ severity: 'info', cause: expect.stringContaining('held') }])
   expect(await command('finalize')).toMatchObject({ protocol: NEW, held: false })
   expect(protocols()).toEqual([NEW, NEW, NEW])
   await cluster.clock.run(5_000)
   expect(applied()).toEqual(before)
+  expect(await findings()).toEqual([])
 })
 
 test('a dead node does not block the command, and returns only with the new release', async () => {
