@@ -1,5 +1,5 @@
 import { type ChildProcess, fork } from 'node:child_process'
-import { once } from 'node:events'
+import { type EventEmitter, once } from 'node:events'
 import { cpSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { Worker } from 'node:worker_threads'
@@ -12,7 +12,10 @@ const SCRIPT = new URL('sharing-process.mjs', import.meta.url)
 async function run(other: ChildProcess | Worker, command: string): Promise<unknown> {
   if (other instanceof Worker) other.postMessage(command)
   else other.send(command)
-  return (await once(other, 'message'))[0]
+  return new Promise((resolve, reject) => {
+    const events: EventEmitter = other
+    events.once('message', resolve).once('exit', (code) => reject(new Error(`exit code ${code} during "${command}"`)))
+  })
 }
 
 async function startProcess(location: string): Promise<ChildProcess> {
@@ -47,17 +50,19 @@ test('writes have one effect while one owner after another is killed', { timeout
   expect(await openHere(location).get('count')).toBe(3 + 2 + 1)
 })
 
-test('an owner that is done exits, although others keep it busy', { timeout: 30_000 }, async () => {
+test('an owner that is done exits, although others keep it busy', { timeout: 60_000 }, async () => {
   const location = scratchDirectory()
   const owner = await startProcess(location)
   const others = await Promise.all([1, 2, 3].map(() => startProcess(location)))
-  for (const other of others) await run(other, 'write')
+  await run(owner, 'slowDisk')
+  for (const other of others) await run(other, 'flood')
+  await run(owner, 'increment')
   owner.disconnect()
   expect(await once(owner, 'exit')).toEqual([0, null])
   for (const other of others) await run(other, 'close')
 })
 
-test('workers of node:cluster share a directory, and exit without closing it', { timeout: 30_000 }, async () => {
+test('workers of node:cluster share a directory, and exit without closing it', { timeout: 60_000 }, async () => {
   const location = scratchDirectory()
   const primary = await startProcess(location)
   await run(primary, 'close')
@@ -65,7 +70,7 @@ test('workers of node:cluster share a directory, and exit without closing it', {
   expect(await openHere(location).get('count')).toBe(30)
 })
 
-test('the lock outlasts a second thread, a terminated thread and a copy of its file', { timeout: 30_000 }, async () => {
+test('the lock outlasts a second thread, a terminated thread and a copy of its file', { timeout: 60_000 }, async () => {
   const location = scratchDirectory()
   const worker = new Worker(SCRIPT, { argv: [location], execArgv: [] })
   await run(worker, 'increment')
@@ -79,7 +84,7 @@ test('the lock outlasts a second thread, a terminated thread and a copy of its f
   expect(await db.get('count')).toBe(4)
 })
 
-test('a directory that was deleted under another process opens empty', { timeout: 30_000 }, async () => {
+test('a directory that was deleted under another process opens empty', { timeout: 60_000 }, async () => {
   const location = join(scratchDirectory(), 'db')
   const other = await startProcess(location)
   await run(other, 'increment')

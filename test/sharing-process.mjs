@@ -1,4 +1,5 @@
 import cluster from 'node:cluster'
+import { open as openFile, stat } from 'node:fs/promises'
 import { parentPort } from 'node:worker_threads'
 import { open } from 'cordillera'
 
@@ -22,6 +23,22 @@ const commands = {
         await db.put(key, n + 1, { ifVersion: version })
       }
     })
+  },
+  /** Starts writes without waiting for earlier ones. */
+  flood: () => {
+    const timer = setInterval(() => (isWriting ? writers.push(db.put('flood', 1)) : clearInterval(timer)), 2)
+  },
+  /** Like a real disk, this keeps a request pending and sets no timer. */
+  slowDisk: async () => {
+    const file = await openFile(process.argv[1])
+    for (const name of ['write', 'writev']) {
+      const write = file[name]
+      Object.getPrototypeOf(file)[name] = async function (...args) {
+        for (const untilMs = Date.now() + 30; Date.now() < untilMs; ) await stat('.')
+        return write.apply(this, args)
+      }
+    }
+    await file.close()
   },
   close: async () => {
     isWriting = false

@@ -13,7 +13,7 @@ export interface NodeConfig {
   readonly founding: FoundingConfig
   /** Failure domains, outermost first: `region=a,zone=b`. */
   readonly locality: string
-  /** Lets clients use the system range. Only for clients that could also write the node's files. */
+  /** Lets clients use the system range. Only for clients that can write the node's files. */
   readonly trustsClients?: boolean
   readonly replicas: ReplicasLimits
   /** The approximate interval between two scrubs of a range. */

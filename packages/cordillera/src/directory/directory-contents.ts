@@ -9,7 +9,7 @@ export const STATE = 'state'
 export const RUN = 'run'
 
 const OWN = /^(?:log|run|state|state\.damaged-.*|(?:identity|peers|progress|replicas|reserved-space)(?:\.next)?)$/
-/** File systems, desktops and version control put these into directories that are meant as empty. */
+/** File systems, desktops and version control put these into otherwise empty directories. */
 const HARMLESS = [
   /^(?:lost\+found|\.snapshots?|\.zfs|\.nfs\w+|\.fuse_hidden\w+|a?quota\.(?:user|group)|@eaDir|\.Trash.*)$/,
   /^\.(?:DS_Store|_.*|fseventsd|Spotlight-V100|TemporaryItems|localized|directory)$/,

@@ -35,7 +35,7 @@ export async function embedNode(
   const keepAlive = setInterval(() => {}, 2 ** 30)
   const {
     node,
-    isDirectoryGone,
+    pin,
     stop: stopNode,
   } = await start(clock).catch((error) => {
     clearInterval(keepAlive)
@@ -57,8 +57,9 @@ export async function embedNode(
     spans: node.operations.spans,
     clock,
     window: new OperationWindow({ ...WINDOW_LIMITS, onBusy: () => keepAlive.ref(), onIdle: () => keepAlive.unref() }),
-    failure: () => node.failure,
-    isDirectoryGone,
+    // A deleted directory may first show as a failed write.
+    failure: () => (node.failure && pin.isGone() ? pin.goneError() : node.failure),
+    isDirectoryGone: () => pin.isGone(),
     stop,
   }
 }

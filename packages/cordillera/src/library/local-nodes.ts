@@ -14,7 +14,7 @@ import { Sharer } from './sharer.js'
 
 export interface NodeRequest {
   readonly createIfMissing: boolean
-  /** Who else may use the node: any process, other databases of this thread, or nobody. */
+  /** The node's other users: any process, other databases of this thread, or nobody. */
   readonly sharedWith: 'processes' | 'thread' | 'nobody'
   /** Must reject with `DIRECTORY_IN_USE` while the directory has an owner. */
   start(path: string): Promise<Backend>

@@ -43,7 +43,7 @@ async function deleteOwnEntries(path: string): Promise<void> {
  * Salvages a closed database that is damaged, like `ClassicLevel.repair`. Keys may then be missing
  * or have older values. It has the effect of opening the database once with `acceptDamage`.
  *
- * Rejects with `LEVEL_LOCKED` if the database is open, or with `LEVEL_MISSING` if there is none.
+ * Rejects with `LEVEL_LOCKED` if the database is open, or with `LEVEL_MISSING` if it is absent.
  */
 export async function repair(location: string): Promise<void> {
   checkLocation(location)

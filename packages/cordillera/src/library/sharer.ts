@@ -1,15 +1,18 @@
 import type { Socket } from 'node:net'
-import { hasCode, silentLogger } from '@cordillera/base'
+import { CordilleraError, silentLogger } from '@cordillera/base'
 import { ClusterClient } from '@cordillera/node'
 import { DirectoryPin } from '../directory/directory-pin.js'
 import { clearInterval, setInterval } from '../platform/host-timers.js'
 import { SystemClock } from '../platform/system-clock.js'
 import { systemRandom } from '../platform/system-random.js'
 import { tryConnect } from '../sharing/local-socket.js'
-import { SharerTransport } from '../sharing/sharer-transport.js'
+import { REDIAL_MS, SharerTransport } from '../sharing/sharer-transport.js'
 import { release } from '../version.js'
 import { type Backend, keepingAlive, WINDOW_LIMITS } from './backend.js'
 import { OperationWindow } from './operation-window.js'
+
+/** An owner that does not share may slip in during a takeover. Sharers wait about 10 s for it. */
+const REFUSALS_MAX = 10_000 / REDIAL_MS
 
 /**
  * Uses a directory that another process or thread owns, and takes it over when the owner is gone.
@@ -34,6 +37,7 @@ export class Sharer implements Backend {
   #takingOver: Promise<void> | undefined
   #stopping: Promise<void> | undefined
   #failure: Error | undefined
+  #refusals = 0
   #onFailure: (error: unknown) => void = () => {}
 
   /** `startNode` must reject with `DIRECTORY_IN_USE` while the directory has an owner. */
@@ -110,7 +114,9 @@ export class Sharer implements Backend {
     try {
       this.#owned = await this.#startNode()
     } catch (error) {
-      if (!hasCode(error, 'DIRECTORY_IN_USE')) this.#fail(error)
+      if (!(error instanceof CordilleraError) || error.code !== 'DIRECTORY_IN_USE') this.#fail(error)
+      else if (error.details?.pid === undefined || error.details.isShared) this.#refusals = 0
+      else if (++this.#refusals > REFUSALS_MAX) this.#fail(error)
     }
     this.#takingOver = undefined
   }

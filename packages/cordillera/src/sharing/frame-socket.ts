@@ -6,7 +6,7 @@ const LENGTH_BYTES = 4
 /** A lone frame may exceed this. */
 const QUEUE_BYTES_MAX = 16 << 20
 
-/** Carries frames over a local socket, each after its length. It does not keep the process alive. */
+/** Carries frames over a local socket, each after its length. It never keeps the process alive. */
 export class FrameSocket {
   readonly socket: Socket
   onFrame: (frame: Buffer) => void = () => {}

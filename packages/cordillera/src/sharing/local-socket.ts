@@ -7,7 +7,7 @@ import { SHARING } from '../directory/owner-file.js'
 import { systemRandom } from '../platform/system-random.js'
 
 /**
- * A process creates this file to ask the owner for a socket. Until then there is none, because
+ * A process creates this file to ask the owner for a socket. The owner waits for that, because
  * `fs.cp` and other backup tools fail on a directory that contains one.
  */
 const KNOCK = join(RUN, 'knock')

@@ -1,12 +1,14 @@
 import type { Socket } from 'node:net'
 import { type Clock, CordilleraError, everyTick, isClientId, type NodeId, type Timer } from '@cordillera/base'
 import type { NodeIdentity, Transport, TransportHandlers } from '@cordillera/rpc'
+import { allowExit } from './allow-exit.js'
 import { FrameSocket } from './frame-socket.js'
 import { encodeHello, GUEST, tryDecodeHello } from './local-hello.js'
 import { LocalListener } from './local-socket.js'
 
 /** The node wakes at this interval anyway. */
 const KNOCK_CHECK_MS = 100
+const EXIT_CHECK_MS = 1_000
 
 /** The transport of a standalone node. It has no peers, only clients that share its directory. */
 export class OwnerTransport implements Transport {
@@ -26,7 +28,10 @@ export class OwnerTransport implements Transport {
   share(path: string): void {
     const listener = new LocalListener(path, (socket) => this.#accept(socket))
     this.#listener = listener
-    this.#timers = [everyTick(this.#clock, KNOCK_CHECK_MS, () => listener.answerKnock())]
+    this.#timers = [
+      everyTick(this.#clock, KNOCK_CHECK_MS, () => listener.answerKnock()),
+      everyTick(this.#clock, EXIT_CHECK_MS, () => void allowExit(this.#sockets, this.#clock)),
+    ]
     listener.answerKnock()
   }
 

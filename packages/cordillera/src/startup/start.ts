@@ -8,6 +8,7 @@ import { type Address, formatAddress } from '../config/address.js'
 import { readClusterSecret } from '../config/cluster-secret.js'
 import { advertisedHttp, type StartConfig } from '../config/start-config.js'
 import { Recorder } from '../diagnostics/recorder.js'
+import type { DirectoryPin } from '../directory/directory-pin.js'
 import { causeChain } from '../errors.js'
 import { ClassicLevelEngine } from '../leveldb/classic-level-engine.js'
 import { descriptorLimits } from '../platform/descriptor-limits.js'
@@ -24,15 +25,15 @@ export interface StartedNode {
   readonly node: CordilleraNode
   /** Resolves if the store stops because of a fault. It acknowledges nothing after that. */
   readonly failed: Promise<Error>
-  /** True if the data directory was deleted, moved or replaced. The node then fails. */
-  isDirectoryGone(): boolean
+  /** The node fails if its data directory is deleted, moved or replaced. */
+  readonly pin: Pick<DirectoryPin, 'isGone' | 'goneError'>
   /** Fails `/readyz`, and keeps serving for the drain wait, or for `fallback` if none is set. */
   leaveBalancers(fallback: 0 | 'auto'): Promise<void>
   /** Finishes pending requests, transfers leaderships, flushes and closes everything. */
   stop(): Promise<void>
 }
 
-export type RunningNode = Pick<StartedNode, 'node' | 'isDirectoryGone' | 'stop'>
+export type RunningNode = Pick<StartedNode, 'node' | 'pin' | 'stop'>
 
 const SCRUB_MS = 24 * 3_600_000
 const LOG = { segmentBytes: 64 << 20 }
@@ -101,7 +102,7 @@ async function startOnce(
     const observer = { onLogSync: metrics.onLogSync.bind(metrics), onWaiting: gate.wait.bind(gate) }
     const {
       node,
-      isDirectoryGone,
+      pin,
       stop: stopNode,
     } = await startInDirectory(
       directory,
@@ -134,7 +135,7 @@ async function startOnce(
       await server.close(HTTP_GRACE_MS)
       await stopNode()
     }
-    return { httpAddress, node, failed: node.failed, leaveBalancers, isDirectoryGone, stop }
+    return { httpAddress, node, failed: node.failed, leaveBalancers, pin, stop }
   } catch (error) {
     await Promise.allSettled([server.close(0), transport.close(), directory.close()])
     throw listenError(error, formatAddress(config.peer), '--peer')
@@ -183,7 +184,7 @@ export async function startInDirectory(
     // A failed node leaves its files open. Its disk may be stalled, so limit the wait.
     await node.close().finally(() => Promise.race([directory.close(), sleep(ports.clock, CLOSE_TIMEOUT_MS)]))
   }
-  return { node, isDirectoryGone: () => pin.isGone(), stop }
+  return { node, pin, stop }
 }
 
 /** Turns a failure to listen into an error that names the flag to change. */
