@@ -6,7 +6,7 @@ import { UnharmedNode } from './unharmed-node.js'
 
 /** A bad HTTP request gets an error code, writes nothing, and does not harm the node. */
 const KEY_BYTES_MAX = 4096
-const VALUE_BYTES_MAX = 1 << 20
+const VALUE_BYTES_MAX = 12 << 20
 
 const node = new UnharmedNode()
 beforeAll(() => node.start())

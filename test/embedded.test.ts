@@ -225,12 +225,12 @@ test('a standalone database grows into a cluster and keeps its data', {
 test('a write that exceeds a limit fails with a code and changes nothing', async () => {
   const db = open<Buffer, Buffer>(join(scratchDirectory(), 'db'), { keyEncoding: 'buffer', valueEncoding: 'buffer' })
   afterTest(() => db.close())
-  const [key, value] = [Buffer.alloc(4096, 'k'), Buffer.alloc(1 << 20, 'v')]
+  const [key, value] = [Buffer.alloc(4096, 'k'), Buffer.alloc(12 << 20, 'v')]
   await db.put(key, value)
   expect((await db.get(key))?.equals(value)).toBe(true)
   await expect(db.put(Buffer.alloc(4097), value)).rejects.toMatchObject({ code: 'KEY_TOO_LARGE' })
-  await expect(db.put(key, Buffer.alloc((1 << 20) + 1))).rejects.toMatchObject({ code: 'VALUE_TOO_LARGE' })
-  const large = Array.from({ length: 5 }, (_, i) => ({ type: 'put' as const, key: Buffer.from(`${i}`), value }))
+  await expect(db.put(key, Buffer.alloc((12 << 20) + 1))).rejects.toMatchObject({ code: 'VALUE_TOO_LARGE' })
+  const large = Array.from({ length: 11 }, (_, i) => ({ type: 'put' as const, key: Buffer.from(`${i}`), value }))
   await expect(db.batch(large)).rejects.toMatchObject({ code: 'BATCH_TOO_LARGE' })
   await db.batch(large.slice(0, 3))
   expect((await db.keys().all()).map((k) => k.length)).toEqual([1, 1, 1, 4096])

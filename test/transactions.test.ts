@@ -82,7 +82,7 @@ test('a transaction that throws writes nothing, and transactions do not nest', a
 
 test('a batch that is too large leaves nothing in its transaction', async () => {
   const db = database()
-  const large = Array.from({ length: 5 }, (_, i) => {
+  const large = Array.from({ length: 135 }, (_, i) => {
     return { type: 'put' as const, key: `${i}`, value: 'x'.repeat(1_000_000), valueEncoding: 'utf8' }
   })
   await db.transaction(async (tx) => {

@@ -1,8 +1,11 @@
-import { type Intent, idOf, type TransactionRecord, type TransactionTable } from '@cordillera/ranges'
+import type { RangeId } from '@cordillera/base'
+import { type Intent, idOf, isSameTransaction, type TransactionRecord, type TransactionTable } from '@cordillera/ranges'
 import { InFlight } from './in-flight.js'
 import type { NodeContext } from './node-context.js'
 
 const ABANDONED_MS = 3_000
+/** Large intents take longer to write and resolve, so a full table gets more time. */
+const BYTES_PER_EXTRA_MS = 8 << 10
 const IN_FLIGHT_MAX = 256
 const TIMEOUT_MS = 5_000
 
@@ -10,8 +13,8 @@ const TIMEOUT_MS = 5_000
  * Finishes transactions whose coordinator has died. When a leader finds an old record or intent, it
  * aborts the transaction unless it is already decided, and resolves the intents.
  *
- * Age counts from when this leader first saw the record or intent. A wrong age is safe: it only
- * costs a slow coordinator a retry.
+ * Age counts from when this leader first saw the intent, or the latest part of the record. A wrong
+ * age is safe: it only costs a slow coordinator a retry.
  */
 export class AbandonedTransactions {
   readonly #deps: NodeContext
@@ -25,31 +28,31 @@ export class AbandonedTransactions {
   /** Handles records first, because one record frees all intents of its transaction. */
   onRound(): void {
     const seen = new Map<string, number>()
-    const tables: TransactionTable[] = []
+    const tables = new Map<RangeId, TransactionTable>()
     for (const replica of this.#deps.replicas.awake()) {
       const { transactions } = replica.state.dedupTable
-      if (replica.isUsable && !transactions.isEmpty) tables.push(transactions)
+      if (replica.isUsable && !transactions.isEmpty) tables.set(replica.descriptor.rangeId, transactions)
     }
-    for (const transactions of tables)
-      for (const record of transactions.records())
-        this.#runIfAbandoned(`${idOf(record.transaction)} record`, seen, () => this.#end(record))
-    for (const transactions of tables)
-      for (const intent of transactions.intents()) {
-        // A committed intent only waits for other intents, which get their own turn.
-        if (intent.version > 0 || transactions.recordOf(intent.transaction) !== undefined) continue
-        this.#runIfAbandoned(`${idOf(intent.transaction)} ${intent.mutation.key}`, seen, () =>
-          this.#resolveIntent(intent),
-        )
+    for (const table of tables.values())
+      for (const record of table.records()) {
+        const name = `${idOf(record.transaction)} record of ${record.secondaryKeys.length}`
+        this.#runIfAbandoned(name, table, seen, () => this.#end(record))
+      }
+    for (const [rangeId, table] of tables)
+      for (const [id, intents] of undecidedIntents(table)) {
+        if (table.recordOf(intents[0]!.transaction) !== undefined) continue
+        this.#runIfAbandoned(`${id} in ${rangeId}`, table, seen, () => this.#resolveIntents(intents))
       }
     this.#firstSeenAtMs = seen
   }
 
-  #runIfAbandoned(name: string, seen: Map<string, number>, act: () => Promise<void>): void {
+  #runIfAbandoned(name: string, table: TransactionTable, seen: Map<string, number>, act: () => Promise<void>): void {
     const { clock, logger } = this.#deps
     const nowMs = clock.now()
     const sinceMs = this.#firstSeenAtMs.get(name) ?? nowMs
     seen.set(name, sinceMs)
-    if (nowMs - sinceMs < ABANDONED_MS || this.#busy.size >= IN_FLIGHT_MAX) return
+    const patienceMs = ABANDONED_MS + Math.floor(table.bytes / BYTES_PER_EXTRA_MS)
+    if (nowMs - sinceMs < patienceMs || this.#busy.size >= IN_FLIGHT_MAX) return
     this.#busy.run(name, act).catch((error) => logger.debug('transaction-not-ended', { name, error: String(error) }))
   }
 
@@ -59,16 +62,38 @@ export class AbandonedTransactions {
     const isDecided = state === 'committed' || state === 'aborted'
     const version = isDecided ? committed : await router.transactions.abort(transaction, primaryKey, deadlineMs)
     if (version === 'over') return
+    // The record may have gained keys before it committed. The next round sees all of them.
+    if (state === 'pending' && version > 0) return
     await router.transactions.end({ transaction, primaryKey, secondaryKeys, version }, deadlineMs)
     logger.debug('transaction-ended', { transaction: idOf(transaction), version })
   }
 
-  async #resolveIntent({ transaction, primaryKey, mutation }: Intent): Promise<void> {
+  async #resolveIntents(intents: readonly Intent[]): Promise<void> {
     const { router, clock } = this.#deps
+    const { transaction, primaryKey, since } = intents[0]!
+    // Only the leader of a record can tell whether its coordinator still makes progress.
+    const { state } = await router.transactions.outcomeOf({ transaction, primaryKey }, since)
+    if (state === 'pending' || state === 'staged') return
     const deadlineMs = clock.now() + TIMEOUT_MS
     const known = await router.transactions.abort(transaction, primaryKey, deadlineMs)
     const version = known === 'over' ? 0 : known
     const decision = { transaction, primaryKey, secondaryKeys: [], version }
-    await router.transactions.resolve(decision, [mutation.key], deadlineMs)
+    const keys = intents.map(({ mutation }) => mutation.key)
+    await router.transactions.resolve(decision, keys, deadlineMs)
   }
+}
+
+/** Groups intents by transaction. Committed ones are left out, because they only wait for others. */
+function undecidedIntents(table: TransactionTable): Map<string, Intent[]> {
+  const groups = new Map<string, Intent[]>()
+  let group: Intent[] | undefined
+  table.forEachIntent((intent) => {
+    if (intent.version > 0) return
+    if (group === undefined || !isSameTransaction(group[0]!.transaction, intent.transaction)) {
+      group = groups.get(idOf(intent.transaction)) ?? []
+      groups.set(idOf(intent.transaction), group)
+    }
+    group.push(intent)
+  })
+  return groups
 }

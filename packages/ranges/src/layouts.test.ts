@@ -55,6 +55,7 @@ const mutations = [
 const steps: Record<TransactionStep['step'], TransactionStep> = {
   group: { step: 'group', mutations },
   lock: { step: 'lock', transaction, begunAfter: 5, primaryKey: 'k', mutations, secondaryKeys: ['zz'] },
+  enlist: { step: 'enlist', transaction, secondaryKeys: ['zzz'] },
   stage: { step: 'stage', transaction },
   commit: { step: 'commit', transaction },
   abort: { step: 'abort', transaction, begunAfter: 5 },

@@ -5,8 +5,25 @@ export const KEY_BYTES_MAX = 4096
 export const KEYSPACE_NAME_BYTES_MAX = 64
 /** Keyspace name, separator, bucket and user's key. */
 export const PREFIXED_KEY_BYTES_MAX = KEYSPACE_NAME_BYTES_MAX + 2 + KEY_BYTES_MAX
-export const VALUE_BYTES_MAX = 1 << 20
-/** All keys and values of an atomic batch. */
-export const BATCH_BYTES_MAX = 4 << 20
+/** A value must fit in a frame and a log segment. So must a lone node's, which may get peers. */
+export const VALUE_BYTES_MAX = 12 << 20
+/** The largest value, with room for keys and headers. */
+export const COMMAND_BYTES_MAX = VALUE_BYTES_MAX + (1 << 20)
+
+export interface BatchLimits {
+  readonly operationsMax: number
+  /** Keys and values together. */
+  readonly bytesMax: number
+}
+
+/** The limits of an atomic batch. They count keys without keyspace prefix and bucket. */
+export const BATCH_LIMITS: BatchLimits = { operationsMax: 500_000, bytesMax: 40 << 20 }
+/** The same on a node without peers, where a slow step cannot cause an election. */
+export const LONE_BATCH_LIMITS: BatchLimits = { operationsMax: 1_000_000, bytesMax: 128 << 20 }
+/** A larger batch is written in parts (decision 0005). Here and below, prefixes count. */
+export const WHOLE_BATCH_LIMITS: BatchLimits = { operationsMax: 32_768, bytesMax: 4 << 20 }
+/** A replica applies one part in a few milliseconds. */
+export const PART_LIMITS: BatchLimits = { operationsMax: 4_096, bytesMax: 1 << 20 }
+
 /** 100 years. Added to any timestamp, this still gives a safe integer. */
 export const TTL_MS_MAX = 100 * 365 * 86_400_000

@@ -196,7 +196,7 @@ export class Replicas {
       this.stores.onTick()
       this.leaderships.onTick(this.replicas())
       this.retention.onTick()
-      this.#shared.gate.onTick()
+      this.#shared.gate.releaseWrites()
       this.#sender.onTick()
       this.#receiver.onTick()
     } catch (error) {

@@ -31,7 +31,8 @@ export class TimestampGate {
     return true
   }
 
-  onTick(): void {
+  /** Lets the waiting writes continue if the memtable has room again. */
+  releaseWrites(): void {
     if (this.#held.length === 0 || this.isHoldingWrites) return
     for (const waiter of this.#held.splice(0)) this.#options.timestamps.ask(waiter)
   }

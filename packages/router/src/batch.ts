@@ -124,6 +124,7 @@ export type Payload = Uint8Array | TransactionStep | undefined
 
 /** An estimate of a command's encoded size without its key and value. */
 const COMMAND_OVERHEAD_BYTES = 64
+const MUTATION_OVERHEAD_BYTES = 4
 
 export class WriteBatch extends Batch<Key, Version> {
   readonly kind = 'write'
@@ -259,8 +260,9 @@ export function payloadBytes(payload: Payload): number {
   if (!isStep(payload)) return payload?.length ?? 0
   let bytes = 0
   if (payload.step === 'group' || payload.step === 'lock')
-    for (const mutation of payload.mutations) bytes += mutation.key.length + valueLengthOf(mutation)
-  if (payload.step === 'lock') for (const key of payload.secondaryKeys) bytes += key.length
+    for (const mutation of payload.mutations)
+      bytes += MUTATION_OVERHEAD_BYTES + mutation.key.length + valueLengthOf(mutation)
+  if (payload.step === 'lock' || payload.step === 'enlist') for (const key of payload.secondaryKeys) bytes += key.length
   if (payload.step === 'resolve') for (const key of payload.keys) bytes += key.length
   return bytes
 }

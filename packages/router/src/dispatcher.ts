@@ -394,10 +394,11 @@ export class Dispatcher {
 
   #sweep(): void {
     this.#sweepTimer = undefined
-    const nowMs = this.#deps.clock.now()
+    // A scan without a deadline may ask for another page after the router has closed.
+    const nowMs = this.#deps.admission.isClosed ? Number.POSITIVE_INFINITY : this.#deps.clock.now()
     for (const batch of [...this.#unfinished]) {
       if (batch.deadlineMinMs <= nowMs) this.#expire(batch, nowMs)
-      if (batch.state === 'in-flight' && nowMs - batch.sentAtMs >= SILENT_LEADER_MS) this.#onLeaderSilent(batch)
+      if (batch.state === 'in-flight' && nowMs - batch.sentAtMs >= silentMs(batch)) this.#onLeaderSilent(batch)
     }
     this.#isMissingReported = false
     if (!this.#unrouted.isEmpty) this.#reportMissing(this.#missingKey)
@@ -434,6 +435,11 @@ export class Dispatcher {
       route.leader.onEnded('rotate', node, tenure)
     }
   }
+}
+
+/** A large request takes longer, and a second copy would only slow it down. */
+function silentMs({ bytes }: AnyBatch): number {
+  return SILENT_LEADER_MS * Math.max(1, bytes / (4 << 20))
 }
 
 function isTemporary(outcome: OutcomeCode): boolean {

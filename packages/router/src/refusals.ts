@@ -1,5 +1,11 @@
 import { CordilleraError, type NodeId } from '@cordillera/base'
-import { type OutcomeCode, outcomeKind, PREFIXED_KEY_BYTES_MAX, VALUE_BYTES_MAX } from '@cordillera/ranges'
+import {
+  type BatchLimits,
+  type OutcomeCode,
+  outcomeKind,
+  PREFIXED_KEY_BYTES_MAX,
+  VALUE_BYTES_MAX,
+} from '@cordillera/ranges'
 import type { RefusedReply } from '@cordillera/rpc'
 import type { AnyBatch, BatchRoute } from './batch.js'
 import type { RouterStats } from './router-stats.js'
@@ -15,6 +21,14 @@ export function refuseValue(valueBytes: number): CordilleraError | undefined {
   if (valueBytes <= VALUE_BYTES_MAX) return undefined
   const detail = `the value has ${valueBytes} bytes; the limit is ${VALUE_BYTES_MAX}`
   return new CordilleraError('VALUE_TOO_LARGE', { detail })
+}
+
+export function refuseBatch(operations: number, bytes: number, limits: BatchLimits): CordilleraError | undefined {
+  const { operationsMax, bytesMax } = limits
+  if (operations <= operationsMax && bytes <= bytesMax) return undefined
+  const limit = bytes > bytesMax ? `${bytesMax} bytes of keys and values` : `${operationsMax} operations`
+  const detail = `a batch or transaction can have at most ${limit}; divide it into smaller ones`
+  return new CordilleraError('BATCH_TOO_LARGE', { detail })
 }
 
 export function refuseLoad(stats: RouterStats): CordilleraError {
@@ -84,7 +98,7 @@ export function outcomeError(outcome: OutcomeCode, { route, node, mayBeProposed 
       }
       return unknownOutcome(route, node)
     case 'table-full': {
-      const detail = `the dedup table of range ${rangeId} is full; nothing was written. Try again later`
+      const detail = `range ${rangeId} holds too many unfinished transactions; nothing was written. Try again later`
       return new CordilleraError('OVERLOADED', { detail, details: { rangeId } })
     }
     default: {

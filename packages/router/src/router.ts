@@ -4,6 +4,7 @@ import {
   type ScanPlan,
   type ScanResult,
   SESSION_ENDED,
+  SYSTEM_RANGE_ID,
   type VersionedValue,
   type WriteGuard,
 } from '@cordillera/ranges'
@@ -64,6 +65,7 @@ export class Router {
       logger,
       numbering,
       admission,
+      isLone: () => ranges.cache.get(SYSTEM_RANGE_ID)?.replicas.length === 1,
       rangeOf: (key) => ranges.cache.find(key)?.rangeId ?? 0,
       scan: (plan, deadlineMs) => this.scan(plan, deadlineMs),
       askOutcome: (query, deadlineMs, done) => {
@@ -71,7 +73,9 @@ export class Router {
         else dispatcher.askOutcome(query, deadlineMs, done)
       },
       send: ({ sequence, key, step, guard }, deadlineMs, done) => {
-        dispatcher.write(dispatcher.routeOf(key), sequence, key, step, guard, deadlineMs, admission.admitStep(done))
+        if (admission.isClosed) done(routerClosed(), 0)
+        else
+          dispatcher.write(dispatcher.routeOf(key), sequence, key, step, guard, deadlineMs, admission.admitStep(done))
       },
     })
   }

@@ -1,13 +1,15 @@
 import { CordilleraError, type Key, keyAfter, type Version } from '@cordillera/base'
 import {
-  BATCH_BYTES_MAX,
+  LONE_BATCH_LIMITS,
   type Mutation,
   type ScanPage,
   type ScanPlan,
   scanThrough,
+  userKeyBytes,
   type VersionedValue,
 } from '@cordillera/ranges'
 import { ReadSet, type ReadSpan } from './read-set.js'
+import { refuseBatch } from './refusals.js'
 
 export type Isolation = 'snapshot' | 'serializable'
 
@@ -88,14 +90,15 @@ export class TransactionView {
     }
     const changes = new Map(writes)
     let bytes = this.#bytes
+    let operations = this.#written.size
     for (const [key, value] of changes) {
       if (this.#written.has(key)) bytes -= bytesOf(key, this.#written.get(key)?.value)
+      else operations++
       bytes += bytesOf(key, value)
     }
-    if (bytes > BATCH_BYTES_MAX) {
-      const detail = `the transaction writes ${bytes} bytes of keys and values; the limit is ${BATCH_BYTES_MAX}`
-      throw new CordilleraError('BATCH_TOO_LARGE', { detail })
-    }
+    // In a cluster, the commit applies the lower limits.
+    const refusal = refuseBatch(operations, bytes, LONE_BATCH_LIMITS)
+    if (refusal !== undefined) throw refusal
     if (this.#isShared) this.#written = new Map(this.#written)
     this.#isShared = false
     for (const [key, value] of changes) this.#written.set(key, value && { version: 0, value })
@@ -129,5 +132,5 @@ function coveredBy({ start, end, reverse }: ViewPlan, { entries, more }: ScanPag
 }
 
 function bytesOf(key: Key, value: Uint8Array | undefined): number {
-  return key.length + (value?.length ?? 0)
+  return userKeyBytes(key) + (value?.length ?? 0)
 }

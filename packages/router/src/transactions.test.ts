@@ -18,6 +18,7 @@ class World {
       random: new SeededRandom(1),
       logger: silentLogger,
       numbering: new Numbering({ nodeId: 1, incarnation: 1 }),
+      isLone: () => false,
       rangeOf: (key) => key.charCodeAt(0),
       admission: { tryAdmit: () => undefined, onAnswered: () => {} },
       send: (command, _deadlineMs, done) => {

@@ -8,24 +8,26 @@ import {
   type Version,
 } from '@cordillera/base'
 import {
-  BATCH_BYTES_MAX,
+  BATCH_LIMITS,
   type Command,
   type Intent,
-  isConditional,
+  LONE_BATCH_LIMITS,
   type Mutation,
   type ScanPlan,
   type ScanResult,
   type TransactionId,
   type TransactionStep,
+  WHOLE_BATCH_LIMITS,
   type WriteGuard,
 } from '@cordillera/ranges'
 import type { DecidedReply } from '@cordillera/rpc'
 import type { Admission } from './admission.js'
 import type { Done, OutcomeQuery } from './batch.js'
+import { moveShortestKeyFirst, partsOf, storedBytesOf } from './batch-parts.js'
+import { checkBatch, checkLargeBatch } from './check-batch.js'
 import { INTENT_PAUSE_MS, LOOKUP_MS } from './limits.js'
 import type { Numbering } from './numbering.js'
 import { isUnchanged, tryReadKeys } from './read-set.js'
-import { refuseKey, refuseValue } from './refusals.js'
 import type { TransactionChange } from './transaction-view.js'
 
 /**
@@ -42,12 +44,19 @@ const RETRY_MS = 10_000
 /** A commit carries checks for at most this many keys. A larger read set is read again. */
 const CHECKS_MAX = 256
 
+/** Limits the attempts of a batch in parts, because each part renews its deadline. */
+const TRIES_IN_PARTS_MAX = 8
+/** Replaces {@link CLEANUP_MS} for each part, which may have to wait for a flush. */
+const PART_CLEANUP_MS = 10_000
+
 export interface TransactionsDeps {
   readonly clock: Clock
   readonly random: Random
   readonly logger: Logger
   readonly numbering: Numbering
   readonly admission: Pick<Admission, 'tryAdmit' | 'onAnswered'>
+  /** True if the node has no peers. */
+  isLone(): boolean
   /** Returns 0 if the range is unknown. */
   rangeOf(key: Key): RangeId
   send(command: StepCommand, deadlineMs: number, done: Done<Version>): void
@@ -70,15 +79,23 @@ interface BegunTransaction extends Omit<DecidedTransaction, 'version'> {
   readonly begunAfter: Version
 }
 
+interface LockDeadlines {
+  /** Until this time, the step is repeated if other intents block it. */
+  readonly waitsUntilMs: number
+  readonly deadlineMs: number
+}
+
 interface PendingWrite {
   readonly mutations: readonly Mutation[]
-  readonly deadlineMs: number
+  deadlineMs: number
   /** Carries the idempotency key. */
   readonly guard?: WriteGuard | undefined
   /** Validates the read set at the commit timestamp, once all intents are written. */
-  readonly validateReads?: (at: Version) => Promise<boolean>
+  readonly validateReads?: (at: Version, pending: PendingWrite) => Promise<boolean>
   /** Deadline for finding out the outcome after a lost reply. */
-  readonly recoverUntilMs: number
+  recoverUntilMs: number
+  /** Set for a batch in parts. `cleanup` resolves the intents of its latest attempt. */
+  readonly parts?: { readonly timeoutMs: number; cleanup?: Promise<void> }
 }
 
 /**
@@ -92,6 +109,8 @@ interface PendingWrite {
  */
 export class Transactions {
   readonly #deps: TransactionsDeps
+  /** Batches in parts take turns, which bounds the intents that one coordinator leaves in memory. */
+  #lastInParts: Promise<unknown> = Promise.resolve()
 
   constructor(deps: TransactionsDeps) {
     this.#deps = deps
@@ -101,6 +120,8 @@ export class Transactions {
    * Applies all mutations or none, and resolves to their version. The values must not change until
    * then. The last mutation of a key wins, and earlier ones must not have a condition. Writes with
    * the same `idempotency` and keys count as one operation.
+   *
+   * A large batch is written in parts, and each part gets the time that the deadline allowed.
    *
    * Fails like `Router.put`, or with BAD_REQUEST or BATCH_TOO_LARGE. Every error except
    * OUTCOME_UNKNOWN means that nothing was or will be written.
@@ -129,8 +150,8 @@ export class Transactions {
       if (checks !== undefined && this.#isLocal([...writes, ...checks])) {
         return await this.#admit({ ...pending, mutations: [...writes, ...checks] })
       }
-      const validateReads = (at: Version): Promise<boolean> =>
-        isUnchanged(reads, { since, at }, (plan) => scan(plan, deadlineMs))
+      const validateReads = (at: Version, write: PendingWrite): Promise<boolean> =>
+        isUnchanged(reads, { since, at }, (plan) => scan(plan, write.deadlineMs))
       return await this.#admit({ ...pending, mutations: writes, ...(reads.length > 0 && { validateReads }) })
     } catch (error) {
       throw error instanceof CordilleraError && error.code === 'VERSION_MISMATCH' ? transactionConflict(error) : error
@@ -187,14 +208,22 @@ export class Transactions {
     }
   }
 
+  /** Each part of the keys gets the time that the deadline allows. */
   async resolve(decided: DecidedTransaction, keys: readonly Key[], deadlineMs: number): Promise<void> {
+    const { clock } = this.#deps
+    const timeoutMs = deadlineMs - clock.now()
+    for (const part of partsOf(keys, (key) => key.length))
+      await this.#resolvePart(decided, part, clock.now() + timeoutMs)
+  }
+
+  async #resolvePart(decided: DecidedTransaction, keys: readonly Key[], deadlineMs: number): Promise<void> {
     const { transaction, version } = decided
     const resolved = this.#byRange(keys, (key) => key).map(async (group) => {
       try {
         await this.#send(group[0]!, { step: 'resolve', transaction, version, keys: group }, deadlineMs)
       } catch (error) {
         if (!isScattered(error)) throw error
-        await this.resolve(decided, group, deadlineMs)
+        await this.#resolvePart(decided, group, deadlineMs)
       }
     })
     await Promise.all(resolved)
@@ -204,27 +233,59 @@ export class Transactions {
   async end(decided: DecidedTransaction, deadlineMs: number): Promise<void> {
     const { transaction, primaryKey, secondaryKeys } = decided
     await this.resolve(decided, secondaryKeys, deadlineMs)
-    await this.#send(primaryKey, { step: 'forget', transaction }, deadlineMs)
+    await this.#send(primaryKey, { step: 'forget', transaction }, this.#deps.clock.now() + CLEANUP_MS)
   }
 
   async #admit(pending: PendingWrite): Promise<Version> {
-    const { distinct, bytes } = checkBatch(pending.mutations)
-    const refusal = this.#deps.admission.tryAdmit(distinct[0]!.key, bytes)
+    const { mutations } = pending
+    if (mutations.length === 0) throw new CordilleraError('BAD_REQUEST', { detail: 'the batch is empty' })
+    let bytes = 0
+    for (const mutation of mutations) bytes += storedBytesOf(mutation)
+    const isWhole = mutations.length <= WHOLE_BATCH_LIMITS.operationsMax && bytes <= WHOLE_BATCH_LIMITS.bytesMax
+    const refusal = this.#deps.admission.tryAdmit(mutations[0]!.key, Math.min(bytes, WHOLE_BATCH_LIMITS.bytesMax))
     if (refusal !== undefined) throw refusal
     try {
-      return await this.#write({ ...pending, mutations: distinct })
+      if (!isWhole) return await this.#writeInParts(pending)
+      return await this.#write({ ...pending, mutations: checkBatch(mutations) })
     } finally {
       this.#deps.admission.onAnswered(1)
     }
   }
 
+  #writeInParts(pending: PendingWrite): Promise<Version> {
+    const { clock, isLone } = this.#deps
+    const parts = { timeoutMs: pending.deadlineMs - clock.now() }
+    const written = this.#lastInParts.then(async () => {
+      const mutations = await checkLargeBatch(pending.mutations, isLone() ? LONE_BATCH_LIMITS : BATCH_LIMITS, clock)
+      // An idempotency record stays with the key that the user put first.
+      if (pending.guard === undefined) moveShortestKeyFirst(mutations)
+      return this.#write(this.#renewDeadline({ ...pending, mutations, parts }))
+    })
+    this.#lastInParts = written.catch(() => {})
+    return written
+  }
+
+  #renewDeadline(pending: PendingWrite): PendingWrite {
+    pending.deadlineMs = this.#deps.clock.now() + pending.parts!.timeoutMs
+    pending.recoverUntilMs = pending.deadlineMs + CLEANUP_MS
+    return pending
+  }
+
   async #write(pending: PendingWrite): Promise<Version> {
     const { clock } = this.#deps
+    const { mutations, parts, validateReads } = pending
+    const mayBeGroup = validateReads === undefined && (parts === undefined || mutations.length === 1)
     for (let tries = 0; ; tries++) {
-      const isGroup = pending.validateReads === undefined && this.#isLocal(pending.mutations)
-      const version = isGroup ? await this.#writeGroup(pending) : await this.#writeDistributed(pending, tries)
-      if (version !== 'again') return version
-      if (clock.now() >= pending.deadlineMs) throw contended()
+      try {
+        const isGroup = mayBeGroup && this.#isLocal(mutations)
+        const version = isGroup ? await this.#writeGroup(pending) : await this.#writeDistributed(pending, tries)
+        if (version !== 'again') return version
+        if (clock.now() >= pending.deadlineMs || (parts !== undefined && tries >= TRIES_IN_PARTS_MAX)) throw contended()
+      } finally {
+        // So many intents would slow down the caller's next operations.
+        if (parts !== undefined) await parts.cleanup
+      }
+      if (parts !== undefined) this.#renewDeadline(pending)
       await this.#pause(tries)
     }
   }
@@ -265,11 +326,15 @@ export class Transactions {
     // As in `#writeGroup`: ranges must remember the outcomes of the lock steps and the commit.
     const hold = outstanding.take()
     const transaction: TransactionId = { sequence: outstanding.take(), ...session }
-    const begun = { transaction, primaryKey, secondaryKeys: mutations.slice(1).map(({ key }) => key), begunAfter }
+    const secondaryKeys = pending.parts === undefined ? mutations.slice(1).map(({ key }) => key) : []
+    const begun = { transaction, primaryKey, secondaryKeys, begunAfter }
     try {
-      const failures = await this.#lockAll(begun, mutations, deadlineMs, tries)
+      const failures =
+        pending.parts === undefined
+          ? await this.#lockAll(begun, mutations, deadlineMs, tries)
+          : await this.#lockInParts(begun, pending)
       if (failures.length === 0) return await this.#commit(begun, pending)
-      this.#endLater(begun)
+      this.#endLater(pending, begun)
       const final = failures.find((error) => !isRetryable(error))
       if (final !== undefined) throw final
       return 'again'
@@ -278,27 +343,25 @@ export class Transactions {
     }
   }
 
-  async #commit(
-    begun: BegunTransaction,
-    { deadlineMs, guard, validateReads, recoverUntilMs }: PendingWrite,
-  ): Promise<Version | 'again'> {
+  async #commit(begun: BegunTransaction, pending: PendingWrite): Promise<Version | 'again'> {
+    const { deadlineMs, guard, validateReads, recoverUntilMs } = pending
     const { transaction, primaryKey } = begun
     try {
       if (validateReads !== undefined) {
         const staged = await this.#send(primaryKey, { step: 'stage', transaction }, deadlineMs)
-        if (!(await validateReads(staged - 1))) throw transactionConflict(undefined)
+        if (!(await validateReads(staged - 1, pending))) throw transactionConflict(undefined)
       }
       const version = await this.#send(primaryKey, { step: 'commit', transaction }, deadlineMs, { guard })
       // With an idempotency key, the version may belong to an earlier transaction.
-      this.#endLater(guard === undefined ? { version, ...begun } : begun)
+      this.#endLater(pending, guard === undefined ? { version, ...begun } : begun)
       return version
     } catch (error) {
       if (isUnknown(error)) {
         const settled = await this.#recoverOutcome(begun, recoverUntilMs, error)
-        this.#endLater({ version: settled === 'again' ? 0 : settled, ...begun })
+        this.#endLater(pending, { version: settled === 'again' ? 0 : settled, ...begun })
         return settled
       }
-      this.#endLater(begun)
+      this.#endLater(pending, begun)
       // Another node considered the transaction abandoned and aborted it.
       if (error instanceof CordilleraError && error.code === 'CONFLICT') return 'again'
       throw error
@@ -322,7 +385,7 @@ export class Transactions {
    * ranges in key order so that they cannot deadlock.
    */
   async #lockAll(
-    { transaction, primaryKey, secondaryKeys, begunAfter }: BegunTransaction,
+    begun: BegunTransaction,
     mutations: readonly Mutation[],
     deadlineMs: number,
     tries: number,
@@ -332,28 +395,12 @@ export class Transactions {
     const waitsUntilMs = isOrdered ? clock.now() + INTENT_WAIT_MS + random.below(INTENT_WAIT_MS) : 0
     const until = { waitsUntilMs, deadlineMs: Math.min(deadlineMs, clock.now() + INTENT_WAIT_MS + LOCK_ROUND_MS) }
     const groups = this.#byRange(mutations, ({ key }) => key)
-    const lock = (group: readonly Mutation[]): Promise<Version> => {
-      const hasPrimaryKey = group.some(({ key }) => key === primaryKey)
-      const step = {
-        step: 'lock',
-        transaction,
-        begunAfter,
-        primaryKey,
-        mutations: group,
-        secondaryKeys: hasPrimaryKey ? secondaryKeys : [],
-      } as const
-      if (hasPrimaryKey) return this.#lock(primaryKey, step, transaction.sequence, until)
-      return this.#lock(group[0]!.key, step, undefined, until)
-    }
-    if (!isOrdered) {
-      const locked = await Promise.allSettled(groups.map(lock))
-      return locked.flatMap((one) => (one.status === 'rejected' ? [one.reason] : []))
-    }
+    if (!isOrdered) return failuresOf(groups.map((group) => this.#lockGroup(begun, group, until)))
     const lowest = (group: readonly Mutation[]): Key =>
       group.reduce((low, { key }) => (key < low ? key : low), group[0]!.key)
     for (const group of groups.sort((a, b) => (lowest(a) < lowest(b) ? -1 : 1))) {
       try {
-        await lock(group)
+        await this.#lockGroup(begun, group, until)
       } catch (error) {
         return [error]
       }
@@ -362,16 +409,44 @@ export class Transactions {
   }
 
   /**
+   * Like {@link #lockAll}, one part after another. The first part creates the record, and the others
+   * add their keys to it and to `begun`. See `ranges/decisions/0005-large-batches.md`.
+   */
+  async #lockInParts(begun: BegunTransaction & { secondaryKeys: Key[] }, pending: PendingWrite): Promise<unknown[]> {
+    const { clock, random } = this.#deps
+    const { transaction, primaryKey } = begun
+    for (const part of partsOf(pending.mutations, storedBytesOf)) {
+      const { deadlineMs } = pending
+      const isFirst = part[0]!.key === primaryKey
+      const secondaryKeys = part.slice(isFirst ? 1 : 0).map(({ key }) => key)
+      begun.secondaryKeys.push(...secondaryKeys)
+      // In a deadlock, a small transaction gives up first, because its retry costs less.
+      const until = { waitsUntilMs: clock.now() + 2 * INTENT_WAIT_MS + random.below(INTENT_WAIT_MS), deadlineMs }
+      const groups = this.#byRange(part, ({ key }) => key)
+      const steps = groups.map((group) => this.#lockGroup({ ...begun, secondaryKeys }, group, until))
+      if (!isFirst) steps.push(this.#send(primaryKey, { step: 'enlist', transaction, secondaryKeys }, deadlineMs))
+      const failures = await failuresOf(steps)
+      if (failures.length > 0) return failures
+      this.#renewDeadline(pending)
+    }
+    return []
+  }
+
+  #lockGroup(begun: BegunTransaction, mutations: readonly Mutation[], until: LockDeadlines): Promise<Version> {
+    const { transaction, primaryKey, begunAfter } = begun
+    const hasPrimaryKey = mutations.some(({ key }) => key === primaryKey)
+    const secondaryKeys = hasPrimaryKey ? begun.secondaryKeys : []
+    const step = { step: 'lock', transaction, begunAfter, primaryKey, mutations, secondaryKeys } as const
+    if (hasPrimaryKey) return this.#lock(primaryKey, step, transaction.sequence, until)
+    return this.#lock(mutations[0]!.key, step, undefined, until)
+  }
+
+  /**
    * Retries a lock step while other intents block it. The dedup table does not record a blocked
    * attempt, so all attempts share one sequence number. Otherwise a delayed copy could write
    * intents after the transaction has ended.
    */
-  async #lock(
-    key: Key,
-    step: TransactionStep,
-    reserved: number | undefined,
-    until: { readonly waitsUntilMs: number; readonly deadlineMs: number },
-  ): Promise<Version> {
+  async #lock(key: Key, step: TransactionStep, reserved: number | undefined, until: LockDeadlines): Promise<Version> {
     const { clock, numbering } = this.#deps
     const sequence = reserved ?? numbering.outstanding.take()
     for (;;) {
@@ -407,15 +482,16 @@ export class Transactions {
   }
 
   /** Cleans up in the background. If this fails, the ranges' leaders finish the job later. */
-  #endLater(begun: BegunTransaction & { readonly version?: Version }): void {
+  #endLater({ parts }: PendingWrite, begun: BegunTransaction & { readonly version?: Version }): void {
     const { clock, logger } = this.#deps
-    const deadlineMs = clock.now() + CLEANUP_MS
+    const deadlineMs = clock.now() + (parts === undefined ? CLEANUP_MS : PART_CLEANUP_MS)
     const { transaction, primaryKey, begunAfter, version } = begun
     const decided =
       version === undefined ? this.abort(transaction, primaryKey, deadlineMs, begunAfter) : Promise.resolve(version)
-    decided
+    const cleanup = decided
       .then((known) => this.end({ ...begun, version: known === 'over' ? 0 : known }, deadlineMs))
       .catch((error) => logger.debug('transaction-not-resolved', { error: String(error) }))
+    if (parts !== undefined) parts.cleanup = cleanup
   }
 
   #send(
@@ -468,27 +544,6 @@ function isRetryable(error: unknown): boolean {
   return error.code === 'UNAVAILABLE' || error.code === 'OUTCOME_UNKNOWN' || error.code === 'CONFLICT'
 }
 
-/** Validates a batch. Keeps the last mutation of each key, in order of first appearance. */
-function checkBatch(mutations: readonly Mutation[]): {
-  readonly distinct: readonly Mutation[]
-  readonly bytes: number
-} {
-  if (mutations.length === 0) throw new CordilleraError('BAD_REQUEST', { detail: 'the batch is empty' })
-  const distinct = new Map<Key, Mutation>()
-  let bytes = 0
-  for (const mutation of mutations) {
-    const { key } = mutation
-    const valueBytes = mutation.kind === 'put' ? mutation.value.length : 0
-    const refusal = refuseKey(key.length) ?? refuseValue(valueBytes)
-    if (refusal !== undefined) throw refusal
-    bytes += key.length + valueBytes
-    const before = distinct.get(key)?.guard
-    if (before !== undefined && isConditional(before)) {
-      throw new CordilleraError('BAD_REQUEST', { detail: 'a key with a condition is written again in the same batch' })
-    }
-    distinct.set(key, mutation)
-  }
-  if (bytes <= BATCH_BYTES_MAX) return { distinct: [...distinct.values()], bytes }
-  const detail = `the batch has ${bytes} bytes of keys and values; the limit is ${BATCH_BYTES_MAX}`
-  throw new CordilleraError('BATCH_TOO_LARGE', { detail })
+async function failuresOf(steps: readonly Promise<Version>[]): Promise<unknown[]> {
+  return (await Promise.allSettled(steps)).flatMap((step) => (step.status === 'rejected' ? [step.reason] : []))
 }

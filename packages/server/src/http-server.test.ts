@@ -262,7 +262,7 @@ describe('Expect: 100-continue', () => {
 
   it('is refused at once if the declared body is too large', async () => {
     await start()
-    const length = `Content-Length: ${(1 << 20) + 1}`
+    const length = `Content-Length: ${(12 << 20) + 1}`
     const connection = open().write(head('PUT', '/v1/kv/e', length, 'Expect: 100-continue'))
     await connection.until((c) => c.closed)
     expect(connection.received).toMatch(/^HTTP\/1\.1 413 /)

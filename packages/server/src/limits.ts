@@ -25,12 +25,10 @@ export const TIMEOUT_MS_MAX = 60_000
 export const RETRY_AFTER_MS = 1_000
 
 export const COMMAND_BODY_BYTES_MAX = 64 * 1024
-/** Fits 4 MiB of keys and values, even if every byte is escaped. */
-export const BATCH_BODY_BYTES_MAX = 32 << 20
-/** A larger batch would block the replicas of a range for too long. */
-export const BATCH_OPERATIONS_MAX = 10_000
+/** Fits the largest batch in base64url. */
+export const BATCH_BODY_BYTES_MAX = 72 << 20
 /** A client that sends more of a refused body is disconnected. */
-export const DISCARDED_BYTES_MAX = 64 << 20
+export const DISCARDED_BYTES_MAX = 128 << 20
 
 export const DEFAULT_PAGE_ENTRIES = 1_000
 export const PAGE_ENTRIES_MAX = 10_000

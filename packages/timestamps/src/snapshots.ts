@@ -27,7 +27,8 @@ export class Snapshots {
   #oldest: Version = Number.POSITIVE_INFINITY
   #oldestAtMs = Number.NEGATIVE_INFINITY
   /** Snapshots that are waiting for the oracle. */
-  #opening = 0
+  readonly #opening = new Set<Done>()
+  #isStopped = false
 
   constructor(clock: Clock, client: Client) {
     this.#clock = clock
@@ -39,7 +40,7 @@ export class Snapshots {
   }
 
   report(): Pick<TimestampsRequest, 'oldestSnapshot' | 'hasSnapshots'> {
-    return { oldestSnapshot: this.#oldestSnapshot(), hasSnapshots: this.size + this.#opening > 0 }
+    return { oldestSnapshot: this.#oldestSnapshot(), hasSnapshots: this.size + this.#opening.size > 0 }
   }
 
   #oldestSnapshot(): Version {
@@ -66,7 +67,7 @@ export class Snapshots {
     const answer = (error: CordilleraError | undefined, opened: Version): void => {
       if (isAnswered) return
       isAnswered = true
-      this.#opening--
+      this.#opening.delete(answer)
       timer.cancel()
       if (error === undefined) this.#use(opened)
       done(error, opened)
@@ -78,7 +79,8 @@ export class Snapshots {
       else answer(notIssued(), 0)
     }
     const timer = this.#clock.after(Math.max(0, deadlineMs - this.#clock.now()), () => answer(noTimestamp(), 0))
-    this.#opening++
+    this.#opening.add(answer)
+    if (this.#isStopped) this.stop()
     this.#client.ask({
       claim: () => (isAnswered ? undefined : { count: 1, grant, release: () => {} }),
     })
@@ -95,6 +97,12 @@ export class Snapshots {
     this.#idle.delete(at)
     this.#idle.set(at, this.#clock.now())
     if (this.#idle.size > IDLE_MAX) this.#idle.delete(this.#idle.keys().next().value!)
+  }
+
+  /** Fails all calls that need the oracle, now and later. They may have no deadline. */
+  stop(): void {
+    this.#isStopped = true
+    for (const answer of this.#opening) answer(new CordilleraError('CLOSED'), 0)
   }
 
   #use(at: Version): void {

@@ -102,12 +102,13 @@ export class TimestampClient implements TimestampSource {
     )
   }
 
-  /** Stops without notifying the waiters. */
+  /** Stops without notifying the waiters, except those that are opening a snapshot. */
   close(): void {
     this.#isClosed = true
     this.#inFlight = undefined
     this.#refreshTimer?.cancel()
     this.#checkTimer?.cancel()
+    this.snapshots.stop()
   }
 
   #request(): void {

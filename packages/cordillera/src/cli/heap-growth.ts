@@ -1,5 +1,5 @@
-import { totalmem } from 'node:os'
 import { getHeapStatistics, setFlagsFromString } from 'node:v8'
+import { availableBytes } from '../config/memory-plan.js'
 
 const TARGET_BYTES = 256 << 20
 const MEMORY_SHARE = 1 / 8
@@ -16,9 +16,7 @@ const BUSY_SAMPLES = 3
  * quarter of its CPU time; see decision 0007. This affects the whole process.
  */
 export function tuneHeapGrowth(): void {
-  const constrained = process.constrainedMemory() ?? 0
-  const memory = constrained > 0 ? Math.min(constrained, totalmem()) : totalmem()
-  const targetBytes = Math.min(TARGET_BYTES, memory * MEMORY_SHARE)
+  const targetBytes = Math.min(TARGET_BYTES, availableBytes() * MEMORY_SHARE)
   let before = process.cpuUsage()
   let sizes: number[] = []
   const sample = (): void => {

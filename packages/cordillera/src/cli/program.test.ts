@@ -49,7 +49,7 @@ describe('kv', () => {
       out: '{"version":42}\n',
     })
     expect(node.received.map(({ body }) => body)).toEqual(['v \xc3\xa9', '', '\x00\xff'])
-    expect((await node.run(['kv', 'put', 'a'], { stdin: 'x'.repeat((1 << 20) + 1) })).err).toContain('VALUE_TOO_LARGE')
+    expect((await node.run(['kv', 'put', 'a'], { stdin: 'x'.repeat((12 << 20) + 1) })).err).toContain('VALUE_TOO_LARGE')
     expect(node.received).toHaveLength(3)
   })
 

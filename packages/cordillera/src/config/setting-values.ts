@@ -1,5 +1,6 @@
 import { type Address, tryParseAddress } from './address.js'
 import { LOG_LEVELS } from './log-level.js'
+import { MEMORY_MIB_MAX, MEMORY_MIB_MIN } from './memory-plan.js'
 import type { Setting } from './settings.js'
 
 /** The names of flags, environment variables and configuration keys derive from these names. */
@@ -17,6 +18,11 @@ export const startSettings = {
   locality: withDefault('k=v,…', 'failure domains, outermost first: region=a,zone=b', parseLocality, ''),
   diskReserveMib: withDefault('MIB', 'refuse puts below this much free space (256)', integer(0, 1_048_576), '256'),
   drainWaitSec: optional('N', 'keep serving this long after /readyz fails (automatic)', integer(0, 3_600)),
+  memoryMiB: optional(
+    'MIB',
+    'memory for caches (256; less in a small container)',
+    integer(MEMORY_MIB_MIN, MEMORY_MIB_MAX),
+  ),
   acceptDamage: toggle('open damaged data and accept the loss'),
   logLevel: withDefault('L', `lowest level to log: ${LOG_LEVELS.join(', ')} (info)`, oneOf(LOG_LEVELS), 'info'),
 } as const

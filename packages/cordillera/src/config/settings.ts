@@ -53,12 +53,22 @@ export const CONFIG_SETTING = 'config'
 
 /** `initialNodes` is `--initial-nodes`. */
 export function flagOf(name: string): string {
-  return `--${name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`
+  return `--${camelCase(name).replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`
 }
 
 /** `initialNodes` is `CORDILLERA_INITIAL_NODES`. */
 export function variableOf(name: string): string {
-  return VARIABLE_PREFIX + name.replace(/[A-Z]/g, (letter) => `_${letter}`).toUpperCase()
+  return (
+    VARIABLE_PREFIX +
+    camelCase(name)
+      .replace(/[A-Z]/g, (letter) => `_${letter}`)
+      .toUpperCase()
+  )
+}
+
+/** A unit is one word: `memoryMiB` is `--memory-mib`. */
+function camelCase(name: string): string {
+  return name.replace('MiB', 'Mib')
 }
 
 /** The known word with the smallest edit distance, if it is close enough. */
@@ -92,7 +102,7 @@ function findValue(
   name: string,
   { flags, environment, file, fileName = FILE_NAME }: SettingSources,
 ): GivenValue | undefined {
-  const flag = flags[name]
+  const flag = flags[camelCase(name)]
   if (flag !== undefined) return { text: String(flag), place: flagOf(name) }
   const variable = environment[variableOf(name)]
   if (variable !== undefined) return { text: variable, place: variableOf(name) }

@@ -3,6 +3,7 @@ import { FOUNDER_LISTEN_MS, type FoundingConfig, foundingFromList } from '@cordi
 import { invalidConfig } from '../errors.js'
 import { type Address, formatAddress, isLoopback } from './address.js'
 import type { LogLevel } from './log-level.js'
+import { serverMemoryMiB } from './memory-plan.js'
 import type { startSettings } from './setting-values.js'
 import type { SettingValues } from './settings.js'
 
@@ -18,6 +19,7 @@ export interface StartConfig {
   readonly founding: FoundingConfig
   readonly locality: string
   readonly diskReserveBytes: number
+  readonly memoryMiB: number
   /** Open what is left of a damaged state database that no other node can repair. */
   readonly acceptsDamage: boolean
   /** How long a stopping node keeps serving. If unset, it follows the checks of `/readyz`. */
@@ -49,6 +51,7 @@ export function startConfigOf(settings: SettingValues<typeof startSettings>): St
     founding: foundingOf(settings, advertise),
     locality: settings.locality,
     diskReserveBytes: settings.diskReserveMib * 2 ** 20,
+    memoryMiB: settings.memoryMiB ?? serverMemoryMiB(),
     acceptsDamage: settings.acceptDamage,
     ...(settings.drainWaitSec !== undefined && { drainWaitMs: settings.drainWaitSec * 1_000 }),
     logLevel: settings.logLevel,

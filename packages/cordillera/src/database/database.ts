@@ -112,7 +112,7 @@ function manifestOf(deps: DatabaseDeps) {
  *   called later on this database. It may or may not see other concurrent writes.
  * - `get` is linearizable. `getMany`, `hasMany` and iterators each read from one snapshot.
  * - Writes accept a {@link WriteCondition} and a {@link TimeToLive}.
- * - Keys may be empty. The limits are 4 KiB per key, 1 MiB per value and 4 MiB per batch.
+ * - Keys may be empty. Keys, values and batches have size limits; see the README.
  * - After `UNAVAILABLE`, nothing was written. After `OUTCOME_UNKNOWN`, the write may have happened.
  * - Once the database is open, you may reuse a buffer as soon as the call returns. You own the
  *   buffers that reads return.
@@ -313,7 +313,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
    * to repeat. After 10 s of conflicts, the call rejects with `TRANSACTION_CONFLICT` and has
    * written nothing. `OUTCOME_UNKNOWN` is never retried.
    *
-   * A transaction can write up to 4 MiB, and cannot be nested. `run` must not wait for
+   * A transaction has the limits of a batch, and cannot be nested. `run` must not wait for
    * `db.close()`, because `close` waits for `run`.
    */
   async transaction<Result>(

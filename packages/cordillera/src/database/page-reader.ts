@@ -17,7 +17,7 @@ export interface PageReaderOptions {
 
 const FIRST_PAGE_ENTRIES = 16
 const PAGE_GROWTH = 8
-const PAGE_ENTRIES_MAX = 1024
+const PAGE_ENTRIES_MAX = 4096
 const PAGE_BYTES_MAX = 1 << 20
 
 const NOTHING: readonly ScanEntry[] = []

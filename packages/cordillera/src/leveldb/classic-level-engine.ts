@@ -3,7 +3,7 @@ import { mkdir, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { CordilleraError, type Key } from '@cordillera/base'
 import type { EngineBatch, EngineSnapshot, LostKeys, StateEngine } from '@cordillera/storage'
-import { type ChainedBatch, ClassicLevel, type OpenOptions } from 'classic-level'
+import { type ChainedBatch, ClassicLevel, type Iterator, type OpenOptions } from 'classic-level'
 import { isError, messageOf } from '../errors.js'
 import { awaitSpareDescriptors, hasSpareDescriptors } from '../platform/spare-descriptors.js'
 import { assertNothingLost, clearDamagedBlocks, LOST, readLostKeys, repairTables } from './repair-tables.js'
@@ -19,6 +19,9 @@ export class ClassicLevelEngine implements StateEngine {
   readonly lostKeys: readonly LostKeys[]
   readonly #db: Database
   #writtenBytes = 0
+  #spareBatch: Batch | undefined
+  #writing: Promise<void> | undefined
+  #isClosing = false
   #keyBytes = Buffer.allocUnsafeSlow(512)
 
   /**
@@ -30,7 +33,7 @@ export class ClassicLevelEngine implements StateEngine {
    */
   static async open(
     directory: string,
-    { mayCreate, toleratesLoss = false }: EngineOptions = { mayCreate: true },
+    { mayCreate, toleratesLoss = false, memory }: EngineOptions = { mayCreate: true },
   ): Promise<ClassicLevelEngine> {
     await assertUnlocked(directory)
     if (!toleratesLoss) await assertNothingLost(directory)
@@ -41,7 +44,7 @@ export class ClassicLevelEngine implements StateEngine {
       await verifyTables(directory)
     })
     const lostKeys = await readLostKeys(directory)
-    return new ClassicLevelEngine(await openDatabase(directory, { createIfMissing: mayCreate }), lostKeys)
+    return new ClassicLevelEngine(await openDatabase(directory, { createIfMissing: mayCreate, ...memory }), lostKeys)
   }
 
   /**
@@ -84,7 +87,18 @@ export class ClassicLevelEngine implements StateEngine {
       iterate: ({ start, end, reverse }) => {
         const span = end === null ? { gte: start } : { gte: start, lt: end }
         const iterator = db.iterator<Key, Buffer>({ reverse, snapshot, highWaterMarkBytes: READ_AHEAD_BYTES, ...span })
-        return { next: (count) => iterator.nextv(count), close: () => iterator.close() }
+        let rows: [Key, Buffer][] = []
+        const next = async (count: number): Promise<[Key, Buffer][]> => {
+          rows = await iterator.nextv(count)
+          return rows
+        }
+        const close = async (): Promise<void> => {
+          const bytes = rows.reduce((sum, [key, value]) => sum + key.length + value.length, 0)
+          rows = []
+          if (bytes > KEPT_ROWS_BYTES_MAX) await dropLastRows(iterator).catch(() => {})
+          await iterator.close()
+        }
+        return { next, close }
       },
       close: () => snapshot.close(),
     }
@@ -92,22 +106,50 @@ export class ClassicLevelEngine implements StateEngine {
 
   batch(): EngineBatch {
     // Created on first use, because the database holds on to every batch until it is written.
-    let batch: ChainedBatch<Database, Key, Buffer> | undefined
+    let batch: Batch | undefined
+    let bytes = 0
     return {
       put: (key, value) => {
         this.#writtenBytes += value.length
-        batch ??= this.#db.batch()
+        bytes += key.length + value.length
+        batch ??= this.#takeBatch()
         batch.put(key, value as Buffer)
       },
       delete: (key) => {
-        batch ??= this.#db.batch()
+        batch ??= this.#takeBatch()
+        bytes += key.length
         batch.del(key)
       },
       write: async () => {
-        batch ??= this.#db.batch()
+        batch ??= this.#takeBatch()
         if (!hasSpareDescriptors()) await awaitSpareDescriptors()
-        await batch.write(DURABLY)
+        const full = batch
+        batch = undefined
+        await (bytes > REUSED_BATCH_BYTES_MAX ? full.write(DURABLY) : this.#writeAndKeep(full))
       },
+    }
+  }
+
+  /**
+   * Batches are reused, because only a full garbage collection frees their native memory. The
+   * collector does not know its size, so many flushes would pile up.
+   */
+  #takeBatch(): Batch {
+    const batch = this.#spareBatch ?? (this.#db.batch() as Batch)
+    this.#spareBatch = undefined
+    return batch
+  }
+
+  /** `_write` leaves the batch open. It has no guards, so the database must stay open meanwhile. */
+  async #writeAndKeep(batch: Batch): Promise<void> {
+    if (this.#isClosing) throw new CordilleraError('CLOSED')
+    if (this.#writing !== undefined || this.#spareBatch !== undefined) return batch.write(DURABLY)
+    try {
+      this.#writing = batch._write(DURABLY)
+      await this.#writing
+      this.#spareBatch = batch.clear()
+    } finally {
+      this.#writing = undefined
     }
   }
 
@@ -130,15 +172,21 @@ export class ClassicLevelEngine implements StateEngine {
   }
 
   async close(): Promise<void> {
+    this.#isClosing = true
+    if (this.#writing !== undefined) await this.#writing.catch(() => {})
     await this.#db.close()
   }
 }
 
 type Database = ClassicLevel<Key, Buffer>
+/** `_write` belongs to the interface that `abstract-level` documents for implementers. */
+type Batch = ChainedBatch<Database, Key, Buffer> & { _write(options: typeof DURABLY): Promise<void> }
 
 interface EngineOptions {
   readonly mayCreate: boolean
   readonly toleratesLoss?: boolean
+  /** Defaults to the sizes of `classic-level`. */
+  readonly memory?: { readonly writeBufferSize: number; readonly cacheSize: number }
 }
 
 const MIB = 1 << 20
@@ -147,13 +195,11 @@ const MIB = 1 << 20
 const OPTIONS = {
   keyEncoding: 'utf8',
   valueEncoding: 'buffer',
-  writeBufferSize: 32 * MIB,
-  cacheSize: 64 * MIB,
   maxFileSize: 8 * MIB,
   compression: false,
 } as const
 
-/** A memtable can exceed `writeBufferSize` by one batch. */
+/** A memtable can exceed the largest `writeBufferSize` by one batch. */
 const MEMTABLE_BYTES_MAX = 40 * MIB
 /**
  * Upper bound for a compaction beyond level 0. LevelDB limits each table's overlap with the next
@@ -163,7 +209,15 @@ const MERGED_BYTES_MAX = 16 * OPTIONS.maxFileSize
 
 const BYTES = { keyEncoding: 'buffer', valueEncoding: 'buffer' } as const
 const DURABLY = { sync: true } as const
+const REUSED_BATCH_BYTES_MAX = 16 * MIB
+const KEPT_ROWS_BYTES_MAX = 32 << 10
 const READ_AHEAD_BYTES = 256 << 10
+
+/** A closed iterator keeps a native copy of its last rows until a full garbage collection. */
+async function dropLastRows(iterator: Iterator<Database, Key, Buffer>): Promise<void> {
+  iterator.seek('')
+  await iterator.nextv(1)
+}
 
 async function openDatabase(directory: string, options: OpenOptions): Promise<Database> {
   const db: Database = new ClassicLevel<Key, Buffer>(directory, { ...OPTIONS, ...options })

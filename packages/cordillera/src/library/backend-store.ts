@@ -1,5 +1,12 @@
 import { CordilleraError, type Key, type Version } from '@cordillera/base'
-import { guardedBy, type Mutation, type ScanPage, type ScanPlan, type VersionedValue } from '@cordillera/ranges'
+import {
+  guardedBy,
+  type Mutation,
+  type ScanPage,
+  type ScanPlan,
+  type VersionedValue,
+  WHOLE_BATCH_LIMITS,
+} from '@cordillera/ranges'
 import type { TransactionChange, TransactionHost } from '@cordillera/router'
 import type {
   DatabaseStore,
@@ -21,7 +28,8 @@ const TIMEOUT_MS = 30_000
 export class BackendStore implements DatabaseStore {
   readonly source: object
   readonly spans: StoredSpans = {
-    approximateBytes: (span) => this.#run(0, () => this.#backend.spans.approximateBytes(span, this.#deadlineMs())),
+    approximateBytes: (span) =>
+      this.#run(0, () => this.#backend.spans.approximateBytes(span, this.#backend.clock.now() + TIMEOUT_MS)),
     compact: (span) => this.#run(0, () => this.#backend.spans.compact(span)),
   }
   readonly transactions: TransactionHost = {
@@ -91,7 +99,9 @@ export class BackendStore implements DatabaseStore {
       if (value === undefined) return { kind: 'delete', key, ...guardedBy({ ifVersion }) }
       return { kind: 'put', key, value, ...guardedBy({ ifVersion, ttlMs }) }
     })
-    return this.#run(bytes, () => this.#backend.node.router.transactions.write(mutations, this.#deadlineMs()))
+    return this.#run(inFlightBytes(bytes), () =>
+      this.#backend.node.router.transactions.write(mutations, this.#deadlineMs()),
+    )
   }
 
   splitByRange({ start, end }: KeySpan): KeySpan[] {
@@ -138,7 +148,9 @@ export class BackendStore implements DatabaseStore {
     for (const mutation of change.mutations) {
       bytes += mutation.key.length + (mutation.kind === 'put' ? mutation.value.length : 0)
     }
-    return this.#run(bytes, () => this.#backend.node.router.transactions.commit(change, this.#deadlineMs()))
+    return this.#run(inFlightBytes(bytes), () =>
+      this.#backend.node.router.transactions.commit(change, this.#deadlineMs()),
+    )
   }
 
   #getAt(key: Key, at: Version): Promise<VersionedValue | undefined> {
@@ -170,7 +182,7 @@ export class BackendStore implements DatabaseStore {
   }
 
   #deadlineMs(): number {
-    return this.#backend.clock.now() + TIMEOUT_MS
+    return this.#backend.isStandalone ? Number.POSITIVE_INFINITY : this.#backend.clock.now() + TIMEOUT_MS
   }
 
   /** If the backend has failed, adds the reason to the errors that this causes. */
@@ -180,6 +192,11 @@ export class BackendStore implements DatabaseStore {
     if (error.code === 'OUTCOME_UNKNOWN') return stopped(failure, error.code)
     return error.code === 'CLOSED' || error.code === 'UNAVAILABLE' ? stopped(failure) : error
   }
+}
+
+/** A large batch is sent in parts, so it leaves room in the window for other operations. */
+function inFlightBytes(batchBytes: number): number {
+  return Math.min(batchBytes, WHOLE_BATCH_LIMITS.bytesMax)
 }
 
 function stopped(failure: Error, code: 'CLOSED' | 'OUTCOME_UNKNOWN' = 'CLOSED'): CordilleraError {

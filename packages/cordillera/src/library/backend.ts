@@ -1,7 +1,8 @@
 import type { CordilleraNode } from '@cordillera/node'
 import type { StoredSpans } from '@cordillera/range-operations'
 import { clearInterval, setInterval } from '../platform/host-timers.js'
-import { SystemClock } from '../platform/system-clock.js'
+import { RunningClock } from '../platform/running-clock.js'
+import type { SystemClock } from '../platform/system-clock.js'
 import type { RunningNode } from '../startup/start.js'
 import { OperationWindow } from './operation-window.js'
 
@@ -13,6 +14,8 @@ export interface Backend {
   readonly spans: StoredSpans
   readonly clock: SystemClock
   readonly window: OperationWindow
+  /** True if there is only one node. Operations then have no deadline: it answers or it stops. */
+  readonly isStandalone?: boolean
   /** Returns the fault that stopped the backend, if any. */
   failure(): Error | undefined
   isDirectoryGone?(): boolean
@@ -31,7 +34,7 @@ export async function embedNode(
   const uncaught = new Promise<unknown>((resolve) => {
     onError = resolve
   })
-  const clock = new SystemClock({ holdsProcess: false, onError })
+  const clock = new RunningClock({ holdsProcess: false, onError })
   const keepAlive = setInterval(() => {}, 2 ** 30)
   const {
     node,

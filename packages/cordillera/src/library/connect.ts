@@ -8,7 +8,7 @@ import { readClusterSecret } from '../config/cluster-secret.js'
 import { Cordillera, type DatabaseOptions } from '../database/database.js'
 import { refuseMisspeltOptions } from '../database/known-options.js'
 import { invalidConfig } from '../errors.js'
-import { SystemClock } from '../platform/system-clock.js'
+import { RunningClock } from '../platform/running-clock.js'
 import { systemRandom } from '../platform/system-random.js'
 import { release } from '../version.js'
 import { type Backend, WINDOW_LIMITS } from './backend.js'
@@ -63,7 +63,7 @@ const clients = new BackendPool()
 export async function startClient(addresses: readonly string[], secretPath?: string): Promise<Backend> {
   const secret = secretPath === undefined ? {} : { secret: await readClusterSecret(secretPath) }
   const onError = (error: unknown): void => void connecting.then((node) => node.fail(error)).catch(() => {})
-  const clock = new SystemClock({ onError })
+  const clock = new RunningClock({ onError })
   const random = systemRandom()
   const logger = silentLogger
   const transport = new WebSocketTransport({ ...secret, clock, random, logger })

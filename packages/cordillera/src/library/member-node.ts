@@ -6,12 +6,13 @@ import { type StartConfig, startConfigOf } from '../config/start-config.js'
 import { createPinoLogger } from '../platform/pino-logger.js'
 import { startNode } from '../startup/start.js'
 import { type Backend, embedNode } from './backend.js'
+import type { MemoryOptions } from './memory-options.js'
 
 /**
- * Any of these options, except `acceptDamage`, makes the node listen as a member of a cluster. They
- * match the flags of `cordillera start`. Addresses are `host:port`.
+ * Any of these options, except `acceptDamage` and those for memory, makes the node listen as a
+ * member of a cluster. They match the flags of `cordillera start`. Addresses are `host:port`.
  */
-export interface MemberOptions {
+export interface MemberOptions extends MemoryOptions {
   /** Address to listen on for other nodes and clients. Defaults to `127.0.0.1:7100`. */
   readonly peer?: string | undefined
   /** Address that other nodes connect to. Defaults to `peer`. */
@@ -59,7 +60,7 @@ export function splitMemberOptions<Options extends MemberOptions>(
     else if (value !== undefined) settings[name] = value
   }
   const sources = { flags: {}, environment: {}, file: { logLevel: 'silent', ...settings, data: location } }
-  const member = Object.keys(settings).every((name) => name === 'acceptDamage')
+  const member = Object.keys(settings).every((name) => name === 'acceptDamage' || name === 'memoryMiB')
     ? undefined
     : startConfigOf(resolveSettings(startSettings, { ...sources, fileName: 'the options' }, settingNames))
   return { member, rest: rest as Omit<Options, keyof MemberOptions> }

@@ -6,10 +6,11 @@ import type { Backend } from './backend.js'
 import { BackendStore } from './backend-store.js'
 import { checkLocation, useNode } from './local-nodes.js'
 import { MEMBER_OPTIONS, type MemberOptions, splitMemberOptions, startMemberNode } from './member-node.js'
+import { memoryMiBOf } from './memory-options.js'
 import { checkKeyspace, openKeyspace } from './open-keyspace.js'
 import { startStandaloneNode } from './standalone-node.js'
 
-export interface OpenOptions<K, V> extends DatabaseOptions<K, V>, MemberOptions {
+export interface OpenOptions<K, V> extends Omit<DatabaseOptions<K, V>, keyof MemberOptions>, MemberOptions {
   /**
    * Selects an independent set of keys. The name is a letter or digit, followed by up to 63
    * letters, digits, dots, underscores or hyphens. Defaults to `'default'`.
@@ -51,14 +52,15 @@ export function open<KDefault = string, VDefault = string>(
 export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>): [DatabaseDeps, DatabaseOptions<K, V>] {
   checkLocation(location)
   refuseMisspeltOptions(options, OPEN_OPTIONS)
-  const { member, rest } = splitMemberOptions(location, options)
+  const memoryMiB = memoryMiBOf(options)
+  const { member, rest } = splitMemberOptions(location, { ...options, memoryMiB })
   const { keyspace = DEFAULT_KEYSPACE, exclusive = false, ...database } = rest
   checkKeyspace(keyspace)
   if (typeof exclusive !== 'boolean') throw invalidConfig('the option "exclusive" must be true or false')
   const sharedWith = exclusive ? 'nobody' : member === undefined ? 'processes' : 'thread'
   const start = (path: string): Promise<Backend> =>
     member === undefined
-      ? startStandaloneNode(path, { acceptsDamage: options.acceptDamage, isShared: !exclusive })
+      ? startStandaloneNode(path, { acceptsDamage: options.acceptDamage, isShared: !exclusive, memoryMiB })
       : startMemberNode(member)
   const openStore: OpenStore = async (storeOptions) => {
     const { backend, release } = await useNode(location, {

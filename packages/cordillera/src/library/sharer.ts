@@ -3,7 +3,7 @@ import { CordilleraError, silentLogger } from '@cordillera/base'
 import { ClusterClient } from '@cordillera/node'
 import { DirectoryPin } from '../directory/directory-pin.js'
 import { clearInterval, setInterval } from '../platform/host-timers.js'
-import { SystemClock } from '../platform/system-clock.js'
+import { RunningClock } from '../platform/running-clock.js'
 import { systemRandom } from '../platform/system-random.js'
 import { tryConnect } from '../sharing/local-socket.js'
 import { REDIAL_MS, SharerTransport } from '../sharing/sharer-transport.js'
@@ -22,7 +22,8 @@ const REFUSALS_MAX = 10_000 / REDIAL_MS
  */
 export class Sharer implements Backend {
   node!: Backend['node']
-  readonly clock = new SystemClock({ holdsProcess: false, onError: (error) => this.#fail(error) })
+  readonly isStandalone = true
+  readonly clock = new RunningClock({ holdsProcess: false, onError: (error) => this.#fail(error) })
   readonly window = new OperationWindow({
     ...WINDOW_LIMITS,
     onBusy: () => this.#onBusy(),

@@ -1,5 +1,6 @@
 import { CordilleraError, silentLogger } from '@cordillera/base'
 import { defaultReplicasLimits } from '@cordillera/replicas'
+import { EMBEDDED_MEMORY_MIB, planMemory } from '../config/memory-plan.js'
 import { ClassicLevelEngine } from '../leveldb/classic-level-engine.js'
 import type { SystemClock } from '../platform/system-clock.js'
 import { systemRandom } from '../platform/system-random.js'
@@ -10,15 +11,12 @@ import { type RunningNode, startInDirectory } from '../startup/start.js'
 import { type Backend, embedNode, keepingAlive } from './backend.js'
 
 const LOG = { segmentBytes: 16 << 20, prepareAfterMs: 250 }
-/** Half of a cluster node's flush size, because no peers can hide the delay of a flush. */
-const STATE_FLUSH_BYTES = 16 << 20
-/** Small enough for an application, but several flushes large, so that writes rarely stall. */
-const MEMORY_BYTES_MAX = 80 << 20
 
 export interface StandaloneOptions {
   readonly acceptsDamage?: boolean | undefined
   /** Serve the other processes that open the directory. */
   readonly isShared?: boolean
+  readonly memoryMiB?: number
 }
 
 /**
@@ -32,15 +30,16 @@ export async function startStandaloneNode(path: string, options: StandaloneOptio
   )
   const { syncReads } = backend.node
   await keepingAlive(syncReads.awaitReplay())
-  return { syncReads, ...backend }
+  return { isStandalone: true, syncReads, ...backend }
 }
 
 async function startOnce(path: string, clock: SystemClock, options: StandaloneOptions): Promise<RunningNode> {
   const { acceptsDamage, isShared = false } = options
+  const memory = planMemory(options.memoryMiB ?? EMBEDDED_MEMORY_MIB)
   const addresses = { http: '', peer: '', isShared }
   // There is no other copy, so open what is left. Reads of lost keys fail.
   const directory = await DataDirectory.take(path, addresses, (state, { mayCreate }) =>
-    ClassicLevelEngine.open(state, { mayCreate, toleratesLoss: !acceptsDamage }),
+    ClassicLevelEngine.open(state, { mayCreate, toleratesLoss: !acceptsDamage, memory: memory.engine }),
   )
   const transport = new OwnerTransport(clock)
   let running: RunningNode | undefined
@@ -57,9 +56,9 @@ async function startOnce(path: string, clock: SystemClock, options: StandaloneOp
         founding: { kind: 'init', nodes: 1, ranges: 1, evidence: 'none', listenMs: 0, addresses: [] },
         locality: '',
         trustsClients: true,
-        replicas: { ...defaultReplicasLimits, stateFlushBytes: STATE_FLUSH_BYTES },
-        log: LOG,
-        state: { memoryBytesMax: MEMORY_BYTES_MAX },
+        replicas: { ...defaultReplicasLimits, stateFlushBytes: memory.flushBytes },
+        log: { ...LOG, cacheBytesMax: memory.logCacheBytes },
+        state: memory.state,
       },
       { clock, random: systemRandom(), transport, logger: silentLogger, observer: { onLogSync } },
     )

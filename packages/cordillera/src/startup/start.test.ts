@@ -31,6 +31,7 @@ async function config(changes: Partial<StartConfig> = {}): Promise<StartConfig> 
     founding: { kind: 'init', nodes: 1, ranges: 4, evidence: 'none', listenMs: 0, addresses: [] },
     locality: '',
     diskReserveBytes: 0,
+    memoryMiB: 32,
     acceptsDamage: false,
     logLevel: 'silent',
     ...changes,

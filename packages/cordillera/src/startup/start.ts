@@ -6,6 +6,7 @@ import { defaultTransportLimits, type TransportLimits, WebSocketTransport } from
 import type { SyncSample } from '@cordillera/storage'
 import { type Address, formatAddress } from '../config/address.js'
 import { readClusterSecret } from '../config/cluster-secret.js'
+import { planMemory } from '../config/memory-plan.js'
 import { advertisedHttp, type StartConfig } from '../config/start-config.js'
 import { Recorder } from '../diagnostics/recorder.js'
 import type { DirectoryPin } from '../directory/directory-pin.js'
@@ -67,13 +68,16 @@ async function startOnce(
 ): Promise<StartedNode> {
   // The server takes as long to load as everything else, and most library users never need it.
   const { HttpServer } = await import('@cordillera/server')
-  logger.info('starting', { version, data: config.dataPath, node: process.version })
+  logger.info('starting', { version, data: config.dataPath, node: process.version, memoryMiB: config.memoryMiB })
+  const memory = planMemory(config.memoryMiB)
   const random = systemRandom()
   const advertise = formatAddress(config.advertise)
   const addresses = { http: formatAddress(config.http), peer: advertise }
   const secret =
     config.clusterSecretPath === undefined ? {} : { secret: await readClusterSecret(config.clusterSecretPath) }
-  const directory = await DataDirectory.take(config.dataPath, addresses, ClassicLevelEngine.open)
+  const directory = await DataDirectory.take(config.dataPath, addresses, (state, { mayCreate }) =>
+    ClassicLevelEngine.open(state, { mayCreate, memory: memory.engine }),
+  )
   const { openFilesMax, httpConnectionsMax, peerConnectionsMax } = descriptorLimits()
   if (openFilesMax < OPEN_FILES_WANTED) logger.warn('few-descriptors', { openFilesMax, wanted: OPEN_FILES_WANTED })
   const hostNames = config.httpHostNames
@@ -84,7 +88,7 @@ async function startOnce(
     version,
     nodeMetrics: NODE_METRICS,
     history: () => recorder.history(),
-    limits: { connectionsMax: httpConnectionsMax },
+    limits: { connectionsMax: httpConnectionsMax, heldBytesMax: memory.httpBytes },
   })
   const sampling = recorder.startSampling(() => server.metrics.sample())
   server.gate.onClosing(() => sampling.cancel())
@@ -96,7 +100,12 @@ async function startOnce(
     })
     logger.info('http-listening', { address: formatAddress(httpAddress) })
     const { founding, locality, diskReserveBytes } = config
-    const replicas = { ...defaultReplicasLimits, store: { ...defaultReplicasLimits.store, diskReserveBytes } }
+    const log = { ...LOG, cacheBytesMax: memory.logCacheBytes }
+    const replicas = {
+      ...defaultReplicasLimits,
+      stateFlushBytes: memory.flushBytes,
+      store: { ...defaultReplicasLimits.store, diskReserveBytes },
+    }
     const lastFailure = await new LastExitFile(config.dataPath).lastingFailure()
     const { metrics, gate } = server
     const observer = { onLogSync: metrics.onLogSync.bind(metrics), onWaiting: gate.wait.bind(gate) }
@@ -113,7 +122,8 @@ async function startOnce(
         locality,
         replicas,
         lastFailure,
-        log: LOG,
+        log,
+        state: memory.state,
       },
       { clock, random, transport, logger, observer, diagnostics: recorder },
     )

@@ -151,6 +151,7 @@ describe('a client', () => {
     ],
     ['a primary key in the system range', transact({ ...lock, primaryKey: '\x00oracle' })],
     ['a secondary key in the system range', transact({ ...lock, secondaryKeys: ['b\x00k', '\x00oracle'] })],
+    ['an enlisted key in the system range', transact({ step: 'enlist', transaction, secondaryKeys: ['\x00oracle'] })],
     ['a malformed block', { kind: 'write', rangeId: 2, count: 1, block: Buffer.from('\x01noise') }],
     ['an oversized read', { ...read, keys: Array(513).fill('a\x00k') }],
     ['a read of the system range', { ...read, rangeId: 1 }],

@@ -138,7 +138,8 @@ function checkStep(step: TransactionStep, { nodeId, incarnation }: Session): voi
     const isOwn = transaction.nodeId === nodeId && transaction.incarnation === incarnation
     if (!isOwn) throw refused('the transaction belongs to another session')
   }
-  const named = step.step === 'lock' ? [step.primaryKey, ...step.secondaryKeys] : []
+  const named =
+    step.step === 'lock' ? [step.primaryKey, ...step.secondaryKeys] : step.step === 'enlist' ? step.secondaryKeys : []
   for (const key of [...named, ...keysOfStep(step)]) {
     if (key < SYSTEM_SPAN.end) throw refused('the transaction includes system keys')
   }

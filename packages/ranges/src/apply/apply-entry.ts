@@ -24,6 +24,7 @@ import { isFrozen } from '../descriptors/merge.js'
 import { PREFIXED_KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../limits.js'
 import { applyTransactionStep, failedGuard, isStepWithin, type TransactionView } from './apply-transaction.js'
 import type { DedupTable, SessionOutcomes } from './dedup-table.js'
+import { transactionsBytesMax } from './transaction-table.js'
 
 /** The state of a range, as {@link applyEntry} needs it. */
 export interface ApplyView {
@@ -210,6 +211,7 @@ class EntryApplication {
     if (known !== undefined) return known
     const view: TransactionView = {
       dedupTable,
+      transactionsBytesMax: transactionsBytesMax(this.#view.descriptor.replicas.length),
       newestOf: (asked) => this.#versionOf(asked, this.writes.length),
       absentSince: (asked) => this.#absentSince(asked),
       write: (write) => {

@@ -20,17 +20,15 @@ import type { Write } from '../commands/write.js'
 import type { WriteBlock } from '../commands/write-block.js'
 import { isConditional, type WriteGuard } from '../commands/write-guard.js'
 import { type Span, spanContains } from '../descriptors/descriptor.js'
+import { PART_LIMITS } from '../limits.js'
 import type { DedupTable } from './dedup-table.js'
-import {
-  type Intent,
-  TRANSACTIONS_BYTES_MAX,
-  type TransactionRecord,
-  type TransactionTable,
-} from './transaction-table.js'
+import type { Intent, TransactionRecord, TransactionTable } from './transaction-table.js'
 
 /** The state of a range, including the effects of earlier commands in the same entry. */
 export interface TransactionView {
   readonly dedupTable: DedupTable
+  /** The range refuses new intents once its intents and records reach this size. */
+  readonly transactionsBytesMax: number
   /** Returns 0 for an absent key. */
   newestOf(key: Key): Version
   /** An upper bound on when an absent key was deleted or expired. */
@@ -52,6 +50,8 @@ export function applyTransactionStep(view: TransactionView, step: TransactionSte
       return applyGroup(view, step.mutations, version)
     case 'lock':
       return writeIntents(view, step, version)
+    case 'enlist':
+      return enlist(view, step.transaction, step.secondaryKeys, version)
     case 'commit':
       return commit(view, step.transaction, version)
     case 'stage':
@@ -135,7 +135,7 @@ function writeIntents(
   const { transactions } = view.dedupTable
   const refusal = refusalOf(view, mutations, (mutation) => !mayLock(transactions, mutation, transaction))
   if (refusal !== undefined) return refusal
-  if (transactions.bytes >= TRANSACTIONS_BYTES_MAX) return OUTCOME_TABLE_FULL
+  if (transactions.bytes >= view.transactionsBytesMax) return OUTCOME_TABLE_FULL
   for (const mutation of mutations) {
     if (mutation.key === primaryKey) {
       transactions.setRecord({ transaction, primaryKey, secondaryKeys, state: 'pending', version: 0 })
@@ -171,6 +171,20 @@ function refusalOf(
   return undefined
 }
 
+function enlist(
+  view: TransactionView,
+  transaction: TransactionId,
+  keys: readonly Key[],
+  version: Version,
+): OutcomeCode {
+  const { transactions } = view.dedupTable
+  const record = transactions.recordOf(transaction)
+  if (record?.state !== 'pending') return OUTCOME_ABORTED
+  if (transactions.bytes >= view.transactionsBytesMax) return OUTCOME_TABLE_FULL
+  transactions.addSecondaryKeys(record, keys)
+  return version
+}
+
 function commit(view: TransactionView, transaction: TransactionId, version: Version): OutcomeCode {
   const record = view.dedupTable.transactions.recordOf(transaction)
   if (record?.state === 'committed') return record.version
@@ -201,13 +215,14 @@ function abort(view: TransactionView, transaction: TransactionId, begunAfter: Ve
   return outcome > 0 || outcome === OUTCOME_EXPIRED ? outcome : OUTCOME_ABORTED
 }
 
-/** Records the commit or abort, and resolves the transaction's intents in this range. */
+/** Records the commit or abort, and resolves up to one part of the intents in this range. */
 function decide(view: TransactionView, record: TransactionRecord): void {
   const { dedupTable } = view
   const { transaction, primaryKey, secondaryKeys, version } = record
   dedupTable.transactions.setRecord(record)
   dedupTable.decide(transaction, version > 0 ? version : OUTCOME_ABORTED)
-  for (const key of [primaryKey, ...secondaryKeys]) resolve(view, transaction, key, version)
+  const keys = [primaryKey, ...secondaryKeys.slice(0, PART_LIMITS.operationsMax)]
+  for (const key of keys) resolve(view, transaction, key, version)
 }
 
 function resolve(view: TransactionView, transaction: TransactionId, key: Key, version: Version): void {

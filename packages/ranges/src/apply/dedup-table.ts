@@ -280,7 +280,11 @@ export class DedupTable {
 
   /** The encoding has no checksum. The state store adds one. */
   encode(protocol: number): Uint8Array {
-    const writer = new ByteWriter(256, protocol)
+    return this.#encodeWith(this.#transactions, protocol)
+  }
+
+  #encodeWith(transactions: TransactionTable, protocol: number): Uint8Array {
+    const writer = new ByteWriter(256 + transactions.bytes, protocol)
     writer.stamp().varint(this.#tenMinutesAgo).varint(this.#forgottenUntil).varint(this.#sessions.size)
     for (const [nodeId, session] of this.#sessions) {
       const { floor, sequences, outcomes, head } = session
@@ -293,7 +297,7 @@ export class DedupTable {
         before = sequences[i]!
       }
     }
-    this.#transactions.encode(writer)
+    transactions.encode(writer)
     return writer.take()
   }
 
@@ -311,7 +315,7 @@ export class DedupTable {
 
   /** A copy for one half of a split. It has all outcomes, but only the intents in `span`. */
   copyWithin(span: Span): DedupTable {
-    const copy = DedupTable.decode(this.encode(PROTOCOL_NEWEST), this.#limits)
+    const copy = DedupTable.decode(this.#encodeWith(new TransactionTable(), PROTOCOL_NEWEST), this.#limits)
     copy.#transactions = this.#transactions.within(span)
     return copy
   }

@@ -12,8 +12,10 @@ import {
 import { type Span, spanContains } from '../descriptors/descriptor.js'
 import { DeletionTimes } from './deletion-times.js'
 
-/** A range refuses new intents once its intents and records reach this size. */
-export const TRANSACTIONS_BYTES_MAX = 32 << 20
+/** Room for the intents and the record of the largest batch, even with the longest keyspace name. */
+export function transactionsBytesMax(replicas: number): number {
+  return (replicas === 1 ? 768 : 256) << 20
+}
 
 /** A transaction's lock on a key, with the pending change. Blind writes can share a key. */
 export interface Intent {
@@ -32,6 +34,7 @@ export interface Intent {
 export interface TransactionRecord {
   readonly transaction: TransactionId
   readonly primaryKey: Key
+  /** Incomplete while the transaction is pending, because further parts may follow. */
   readonly secondaryKeys: readonly Key[]
   /** A `staged` transaction commits at `version` or not at all. */
   readonly state: 'pending' | 'committed' | 'aborted' | 'staged'
@@ -92,6 +95,11 @@ export class TransactionTable {
     for (const intents of this.#intents.values()) yield* intents
   }
 
+  /** Much faster than {@link intents}, which matters during a large batch. */
+  forEachIntent(visit: (intent: Intent) => void): void {
+    for (const intents of this.#intents.values()) for (let i = 0; i < intents.length; i++) visit(intents[i]!)
+  }
+
   records(): Iterable<TransactionRecord> {
     return this.#records.values()
   }
@@ -137,6 +145,12 @@ export class TransactionTable {
     if (this.#records === NONE) this.#records = new Map()
     this.#records.set(idOf(record.transaction), record)
     this.#bytes += recordBytes(record)
+    this.#changes++
+  }
+
+  addSecondaryKeys(record: TransactionRecord, keys: readonly Key[]): void {
+    this.#records.set(idOf(record.transaction), { ...record, secondaryKeys: record.secondaryKeys.concat(keys) })
+    for (const key of keys) this.#bytes += key.length
     this.#changes++
   }
 

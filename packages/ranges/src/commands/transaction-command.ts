@@ -1,6 +1,6 @@
 import { type ByteReader, ByteWriter, type Key, type Version } from '@cordillera/base'
 import { malformed, readId, readKey, readList, writeKeys } from '../codec.js'
-import { BATCH_BYTES_MAX, VALUE_BYTES_MAX } from '../limits.js'
+import { VALUE_BYTES_MAX } from '../limits.js'
 import { Write } from './write.js'
 import {
   DELETE,
@@ -72,7 +72,7 @@ export function isBlind({ kind, guard }: Mutation): boolean {
   return kind !== 'check' && (guard === undefined || !isConditional(guard))
 }
 
-/** `stage`, `commit`, `abort` and `forget` go to the range of the primary key. */
+/** `enlist`, `stage`, `commit`, `abort` and `forget` go to the range of the primary key. */
 export type TransactionStep =
   /** A transaction within one range: applies all mutations at one version, or none. */
   | { readonly step: 'group'; readonly mutations: readonly Mutation[] }
@@ -86,6 +86,8 @@ export type TransactionStep =
       readonly mutations: readonly Mutation[]
       readonly secondaryKeys: readonly Key[]
     }
+  /** Adds the keys of a further part to the record, unless it is no longer pending. */
+  | { readonly step: 'enlist'; readonly transaction: TransactionId; readonly secondaryKeys: readonly Key[] }
   /** Fixes the commit version at this command's version, without committing yet. */
   | { readonly step: 'stage'; readonly transaction: TransactionId }
   /** Commits at the staged version, or else at this command's version, unless already aborted. */
@@ -104,12 +106,16 @@ export type TransactionStep =
   /** Returns the outcome stored for the command's idempotency id, or else OUTCOME_ABORTED. */
   | { readonly step: 'recall' }
 
-const STEPS = ['group', 'lock', 'commit', 'abort', 'resolve', 'forget', 'recall', 'stage'] as const
+const STEPS = ['group', 'lock', 'commit', 'abort', 'resolve', 'forget', 'recall', 'stage', 'enlist'] as const
 const CHECK = 3
-export const TRANSACTION_BODY_BYTES_MAX = 2 * BATCH_BYTES_MAX
 
 export function encodeTransactionStep(step: TransactionStep, protocol: number): Uint8Array {
-  const writer = new ByteWriter(128, protocol)
+  // Growing the buffer would leave garbage of twice its size.
+  let capacity = 128
+  if (step.step === 'group' || step.step === 'lock') {
+    for (const mutation of step.mutations) capacity += mutation.key.length + valueLengthOf(mutation) + 8
+  }
+  const writer = new ByteWriter(capacity, protocol)
   writer.u8(STEPS.indexOf(step.step))
   if (step.step === 'group') writeMutations(writer, step.mutations)
   else if (step.step !== 'recall') writeTransactionId(writer, step.transaction)
@@ -118,8 +124,9 @@ export function encodeTransactionStep(step: TransactionStep, protocol: number): 
     writeMutations(writer, step.mutations)
     writeKeys(writer, step.secondaryKeys)
   } else if (step.step === 'abort') writer.varint(step.begunAfter)
+  else if (step.step === 'enlist') writeKeys(writer, step.secondaryKeys)
   else if (step.step === 'resolve') writeKeys(writer.varint(step.version), step.keys)
-  return writer.take()
+  return writer.view()
 }
 
 /** Values are views of the reader's bytes. */
@@ -137,6 +144,7 @@ function decodeBody(reader: ByteReader, step: (typeof STEPS)[number]): Transacti
   const transaction = readTransactionId(reader)
   if (step === 'resolve') return { step, transaction, version: reader.varint(), keys: readList(reader, readKey) }
   if (step === 'abort') return { step, transaction, begunAfter: reader.varint() }
+  if (step === 'enlist') return { step, transaction, secondaryKeys: readList(reader, readKey) }
   if (step !== 'lock') return { step, transaction }
   const begunAfter = reader.varint()
   const primaryKey = readKey(reader)

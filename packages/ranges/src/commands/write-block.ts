@@ -1,14 +1,9 @@
 import { Buffer } from 'node:buffer'
 import { ByteReader, ByteWriter, type Key, PROTOCOL_REHEARSAL, Protocol, type Version } from '@cordillera/base'
 import { malformed } from '../codec.js'
-import { PREFIXED_KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../limits.js'
+import { COMMAND_BYTES_MAX, PREFIXED_KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../limits.js'
 import { splitIdempotency } from './idempotency-record.js'
-import {
-  decodeTransactionStep,
-  encodeTransactionStep,
-  TRANSACTION_BODY_BYTES_MAX,
-  type TransactionStep,
-} from './transaction-command.js'
+import { decodeTransactionStep, encodeTransactionStep, type TransactionStep } from './transaction-command.js'
 import {
   DELETE,
   GUARDS,
@@ -213,7 +208,7 @@ export function keyOfCommand(block: Uint8Array, at: number): Key {
     if (i === at) return reader.key(PREFIXED_KEY_BYTES_MAX)
     reader.skipBytes(PREFIXED_KEY_BYTES_MAX)
     skipGuardFields(reader, flags)
-    if ((flags & KIND_MASK) !== DELETE) reader.skipBytes(TRANSACTION_BODY_BYTES_MAX)
+    if ((flags & KIND_MASK) !== DELETE) reader.skipBytes(COMMAND_BYTES_MAX)
   }
 }
 
@@ -311,7 +306,7 @@ export function readSequence(reader: ByteReader, before: number): number {
 }
 
 export function readStep(reader: ByteReader): TransactionStep {
-  const start = reader.skipBytes(TRANSACTION_BODY_BYTES_MAX)
+  const start = reader.skipBytes(COMMAND_BYTES_MAX)
   return decodeTransactionStep(new ByteReader(reader.source, start, reader.offset, reader.protocol))
 }
 

@@ -47,6 +47,15 @@ export function splitKeyspace(key: Key): KeyInKeyspace | undefined {
   return { keyspace, spread: key[at] === SPREAD_SEPARATOR, key: key.slice(at + 1) }
 }
 
+/** The length of the key that the user gave, without keyspace prefix and bucket. */
+export function userKeyBytes(key: Key): number {
+  for (let at = 0; at < key.length; at++) {
+    if (key[at] === SEPARATOR) return key.length - at - 1
+    if (key[at] === SPREAD_SEPARATOR) return key.length - at - 2
+  }
+  return key.length
+}
+
 /** Builds a key in the system range. Numbers become 14 hex digits, so they sort by value. */
 export function systemKey(...parts: readonly (string | number)[]): Key {
   assert(parts.length > 0, 'a system key has a part')

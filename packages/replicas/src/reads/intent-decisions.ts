@@ -4,8 +4,10 @@ import {
   type Intent,
   idOf,
   isExpired,
+  isSameTransaction,
   type Mutation,
   type ScanOverrides,
+  type ScanPlan,
   type Span,
   spanContains,
   type TransactionId,
@@ -29,6 +31,9 @@ export class IntentDecisions {
   /** The commit version of each transaction, or 0 if it has not committed. */
   readonly #known = new Map<string, Version>()
 
+  /** Consecutive intents mostly share their transaction, and building its id is slow. */
+  #last: { readonly transaction: TransactionId; readonly id: string } | undefined
+
   constructor(at: Version) {
     this.at = at
   }
@@ -43,7 +48,7 @@ export class IntentDecisions {
     const first = new Map<string, Intent>()
     for (const intent of intents) {
       if (intent.version > 0) continue
-      const id = idOf(intent.transaction)
+      const id = this.#idOf(intent)
       if (!this.#known.has(id)) first.set(id, intent)
     }
     return [...first.values()]
@@ -57,8 +62,15 @@ export class IntentDecisions {
 
   /** Returns the intent's commit version, or 0 if this read does not see it. */
   versionOf(intent: Intent): Version {
-    const version = intent.version > 0 ? intent.version : this.#known.get(idOf(intent.transaction))
+    const version = intent.version > 0 ? intent.version : this.#known.get(this.#idOf(intent))
     return version !== undefined && version > intent.since && version <= this.at ? version : 0
+  }
+
+  #idOf({ transaction }: Intent): string {
+    if (this.#last === undefined || !isSameTransaction(this.#last.transaction, transaction)) {
+      this.#last = { transaction, id: idOf(transaction) }
+    }
+    return this.#last.id
   }
 }
 
@@ -71,10 +83,36 @@ export function intentsAt(table: TransactionTable, keys: readonly Key[], decisio
 
 export function intentsWithin(table: TransactionTable, span: Span, decisions: IntentDecisions): Intent[] {
   const intents: Intent[] = []
-  for (const intent of table.intents()) {
+  table.forEachIntent((intent) => {
     if (spanContains(span, intent.mutation.key) && decisions.concerns(intent)) intents.push(intent)
-  }
+  })
   return intents
+}
+
+/**
+ * Drops the decided intents that cannot affect a page, because more than `limit` visible values
+ * come before them. Otherwise every page would have to sort all intents of a large batch.
+ */
+export function intentsOfPage(
+  table: TransactionTable,
+  intents: readonly Intent[],
+  { limit, reverse }: Pick<ScanPlan, 'limit' | 'reverse'>,
+  decisions: IntentDecisions,
+): Intent[] {
+  const visible = intents.filter((intent) => decisions.versionOf(intent) > 0)
+  // Most batches are sorted, so this order finds the bound early.
+  if (reverse) visible.reverse()
+  let nearest: Key[] = []
+  let bound: Key | undefined
+  const isBeyond = (key: Key): boolean => bound !== undefined && (reverse ? key < bound : key > bound)
+  for (const { mutation } of visible) {
+    const { kind, key, guard } = mutation
+    if (isBeyond(key) || kind !== 'put' || guard?.ttlMs !== undefined || table.intentsOf(key).length > 1) continue
+    if (nearest.push(key) <= 2 * limit) continue
+    nearest = (reverse ? nearest.sort().reverse() : nearest.sort()).slice(0, limit + 1)
+    bound = nearest[limit]
+  }
+  return visible.filter(({ mutation }) => !isBeyond(mutation.key))
 }
 
 export function isChanging(table: TransactionTable, keys: readonly Key[]): boolean {

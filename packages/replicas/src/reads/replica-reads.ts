@@ -11,7 +11,14 @@ import type { Asker, OutcomeRequest, RangeReply, ReadRequest, RefusedReply, Scan
 import { isReadFailure, type StateStore } from '@cordillera/storage'
 import type { ReplicaContext } from '../context.js'
 import type { ReplyTo } from '../proposals.js'
-import { IntentDecisions, intentsAt, intentsWithin, isChanging, seenThrough } from './intent-decisions.js'
+import {
+  IntentDecisions,
+  intentsAt,
+  intentsOfPage,
+  intentsWithin,
+  isChanging,
+  seenThrough,
+} from './intent-decisions.js'
 import { type WaitingRead, WaitingReads } from './waiting-reads.js'
 
 /** Keeps a reply well below the frame limit. */
@@ -190,7 +197,10 @@ export class ReplicaReads {
         : intentsWithin(transactions, request, decisions)
     const unknown = decisions.unknown(intents)
     if (unknown.length > 0) this.#askDecisions(unknown, request, reply, decisions)
-    else this.#read(request, reply, seenThrough(intents, decisions))
+    else {
+      const relevant = request.kind === 'scan' ? intentsOfPage(transactions, intents, request, decisions) : intents
+      this.#read(request, reply, seenThrough(relevant, decisions))
+    }
   }
 
   #read(request: ReadRequest | ScanRequest, reply: ReplyTo, seen?: ScanOverrides): void {
@@ -296,10 +306,11 @@ export class ReplicaReads {
     }
     const values: (VersionedValue | undefined)[] = []
     let bytes = 0
-    for (let from = 0; from < keys.length && bytes <= VALUES_BYTES_MAX; from += LOOK_UPS_MAX) {
+    for (let from = 0; from < keys.length && bytes <= VALUES_BYTES_MAX; from = values.length) {
       // If the range has split or merged in the meantime, the reader asks again for the rest.
       if (from > 0 && (!this.#replica.isServing || this.#refusalOf(request) !== undefined)) break
-      const part = keys.slice(from, from + LOOK_UPS_MAX)
+      // Start small, in case the values are large.
+      const part = keys.slice(from, from + Math.min(from + 1, LOOK_UPS_MAX))
       const found = await Promise.all(part.map((key) => this.#lookUp(key, at, seen)))
       for (const value of found) {
         if (value instanceof FailedRead) {

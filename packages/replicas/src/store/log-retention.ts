@@ -47,6 +47,7 @@ export class LogRetention {
     const ageMs = clock.now() - this.#lastFlushAt
     const unflushed = { bytesToFlush, unflushedBytes, flushedBytes: stats.bytesFlushed, ageMs }
     if (!isUrgent && state.flushing) return
+    if (!isOverfull && state.isFlushWasteful) return
     if (!(isOverfull || state.isFull || isFlushDue(nodeId, limits, unflushed))) return
     this.#flush(isUrgent ? 0 : isShort ? SHORT_PATIENCE_MS : limits.stateFlushPatienceMs)
   }
@@ -127,6 +128,7 @@ export class LogRetention {
     }
     for (const rangeId of this.#byRange.keys()) this.#compact(rangeId)
     this.#overfull = new Set()
+    this.#shared.gate.releaseWrites()
   }
 
   #compact(rangeId: RangeId): void {

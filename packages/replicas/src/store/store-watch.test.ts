@@ -33,7 +33,7 @@ class World {
   readonly dead: CordilleraError[] = []
   probes = 0
   readonly stats = { writingForMs: 0, spaceShort: false, descriptorsShort: false }
-  readonly state = { unflushedBytes: 0, compactionBytes: 0 }
+  readonly state = { unflushedBytes: 0, intentBytes: 0, compactionBytes: 0 }
   readonly watch = new StoreWatch({
     nodeId: 1,
     clock: this.clock,

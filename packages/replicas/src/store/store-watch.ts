@@ -25,7 +25,7 @@ interface StoreWatchDeps {
   readonly clock: Clock
   readonly logger: Logger
   readonly log: Pick<RaftLog, 'stats' | 'probe' | 'unpreparedBytes'>
-  readonly state: Omit<SpaceNeeds, 'segmentBytes'>
+  readonly state: Omit<SpaceNeeds, 'segmentBytes'> & { readonly intentBytes: number }
   readonly limits: StoreLimits
   readonly links: { isUp(node: NodeId): boolean }
   readonly onChanged: (report: StoreReport) => void
@@ -181,8 +181,12 @@ export class StoreWatch {
   }
 
   #needs(): SpaceNeeds {
-    const { unflushedBytes, compactionBytes } = this.#deps.state
-    return { unflushedBytes, compactionBytes, segmentBytes: this.#deps.log.unpreparedBytes }
+    const { unflushedBytes, intentBytes, compactionBytes } = this.#deps.state
+    return {
+      unflushedBytes: unflushedBytes + intentBytes,
+      compactionBytes,
+      segmentBytes: this.#deps.log.unpreparedBytes,
+    }
   }
 
   #isQuorum(descriptor: Descriptor, holds: (node: NodeId) => boolean): boolean {

@@ -59,6 +59,7 @@ export class PureRanges {
       random: this.#random,
       logger: silentLogger,
       numbering,
+      isLone: () => false,
       rangeOf: (key) => (key < this.#border ? 1 : 2),
       admission: { tryAdmit: () => undefined, onAnswered: () => {} },
       send: (command, deadlineMs, done) => {

@@ -1,4 +1,5 @@
 import { type ByteReader, CordilleraError, Protocol } from '@cordillera/base'
+import { COMMAND_BYTES_MAX } from '@cordillera/ranges'
 
 /**
  * A frame is a 4-byte checksum, the sender's last durable log batch (6 bytes, big endian), the
@@ -13,8 +14,8 @@ export const PROTOCOL_AT = CHECKSUM_BYTES + 6
 export const FRAME_HEAD_BYTES = PROTOCOL_AT + 1
 export const EMPTY_HEAD = new Uint8Array(FRAME_HEAD_BYTES).fill(Protocol.first, PROTOCOL_AT)
 export const FRAME_BYTES_MAX = 16 * 1024 * 1024
-/** Large enough for any batch, but limits how much memory a client can take up. */
-export const CLIENT_FRAME_BYTES_MAX = 8 * 1024 * 1024
+/** Large enough for any command, but limits how much memory a client can take up. */
+export const CLIENT_FRAME_BYTES_MAX = COMMAND_BYTES_MAX
 /** A frame is sent as soon as it reaches this size. */
 export const FRAME_FLUSH_BYTES = 256 * 1024
 /** A record of this size fits into any open frame. */

@@ -1,7 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { SeededRandom } from '@cordillera/base'
 import { expect, it } from 'vitest'
-import { BATCH_OPERATIONS_MAX } from '../limits.js'
 import { TimeSlices } from '../load/time-slices.js'
 import { testClock } from '../testing/http-client.js'
 import { type BatchOp, operationLimit, operationsOf } from './batch-body.js'
@@ -51,8 +50,8 @@ it('refuses bytes that are not UTF-8', async () => {
 it('counts operations across chunk boundaries', () => {
   const op = '{"op":"put","key":"],[{\\\\","value":"\\",,"}'
   for (const size of [1, 7, 64 * 1024]) {
-    const [enough, tooMany] = [operationLimit(), operationLimit()]
-    const bytes = Buffer.from(`{"ops":[${op}${`,${op}`.repeat(BATCH_OPERATIONS_MAX)}`)
+    const [enough, tooMany] = [operationLimit(10_000), operationLimit(10_000)]
+    const bytes = Buffer.from(`{"ops":[${op}${`,${op}`.repeat(10_000)}`)
     const last = bytes.length - op.length - 1
     for (let at = 0; at < last; at += size)
       expect(enough(bytes.subarray(at, Math.min(at + size, last)))).toBe(undefined)

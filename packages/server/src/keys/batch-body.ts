@@ -1,8 +1,9 @@
 import type { Buffer } from 'node:buffer'
 import { asBuffer, CordilleraError } from '@cordillera/base'
+import { BATCH_LIMITS, VALUE_BYTES_MAX } from '@cordillera/ranges'
 import { type Static, Type } from 'typebox'
 import { Compile } from 'typebox/compile'
-import { BATCH_OPERATIONS_MAX, COMMAND_BODY_BYTES_MAX } from '../limits.js'
+import { COMMAND_BODY_BYTES_MAX } from '../limits.js'
 import type { TimeSlices } from '../load/time-slices.js'
 import { badRequest } from '../problem.js'
 import {
@@ -52,7 +53,7 @@ export type BatchOp = Static<typeof BatchOp>
 export const BatchBody = StrictObject({
   ops: Type.Array(BatchOp, {
     minItems: 1,
-    maxItems: BATCH_OPERATIONS_MAX,
+    maxItems: BATCH_LIMITS.operationsMax,
     description: 'Executed in order. If a key occurs twice, the last operation wins.',
   }),
 })
@@ -61,7 +62,7 @@ export const BatchBody = StrictObject({
  * Counts operations in the chunks of a body as they arrive. Returns BATCH_TOO_LARGE as soon as
  * there are too many, before the rest is received and parsed.
  */
-export function operationLimit(): (chunk: Uint8Array) => CordilleraError | undefined {
+export function operationLimit(operationsMax: number): (chunk: Uint8Array) => CordilleraError | undefined {
   let [count, depth] = [1, 0]
   let [isText, isEscaped] = [false, false]
   return (chunk) => {
@@ -75,9 +76,9 @@ export function operationLimit(): (chunk: Uint8Array) => CordilleraError | undef
       else if (byte === CLOSING_BRACE || byte === CLOSING_BRACKET) depth--
       else if (byte === COMMA && depth === LIST_DEPTH) count++
     }
-    if (count <= BATCH_OPERATIONS_MAX) return undefined
+    if (count <= operationsMax) return undefined
     return new CordilleraError('BATCH_TOO_LARGE', {
-      detail: `a batch can have at most ${BATCH_OPERATIONS_MAX} operations`,
+      detail: `a batch can have at most ${operationsMax} operations`,
     })
   }
 }
@@ -121,8 +122,8 @@ const START = /^[ \t\r\n]*\{[ \t\r\n]*"ops"[ \t\r\n]*:[ \t\r\n]*\[/
 const MARGIN_BYTES_MAX = 1024
 const END = /^[ \t\r\n]*\}[ \t\r\n]*$/
 const GROUP_BYTES_MIN = 16 * 1024
-/** Fits the largest key and value, even if every byte is escaped. */
-const OPERATION_BYTES_MAX = 8 << 20
+/** Fits the largest key and value in hex. */
+const OPERATION_BYTES_MAX = 2 * VALUE_BYTES_MAX + (1 << 20)
 
 /** A valid operation is flat and has up to six members. Parsing millions would block Raft. */
 const MEMBERS_MAX = 16
@@ -155,7 +156,10 @@ function endOfGroup(bytes: Buffer, from: number): number {
       throw notJson('a list ends with }')
     }
   }
-  if (endMax < bytes.length) throw new CordilleraError('BATCH_TOO_LARGE', { detail: 'an operation is too large' })
+  if (endMax < bytes.length)
+    throw new CordilleraError('BATCH_TOO_LARGE', {
+      detail: 'an operation is too large; use base64url if its value needs many escapes',
+    })
   throw notJson('unexpected end')
 }
 

@@ -82,19 +82,19 @@ describe('a batch', () => {
     ['a key that is too large', { ops: [put('k'.repeat(4097), '')] }, 413, 'KEY_TOO_LARGE', '4096'],
     [
       'too many operations',
-      { ops: Array.from({ length: 10_001 }, () => ({ op: 'del', key: 'a' })) },
+      { ops: Array.from({ length: 500_001 }, () => ({ op: 'del', key: 'a' })) },
       413,
       'BATCH_TOO_LARGE',
-      '10000 operations',
+      '500000 operations',
     ],
     [
       'too many bytes',
-      { ops: Array.from({ length: 9 }, (_, i) => put(`${i}`, 'v'.repeat(1 << 20))) },
+      { ops: Array.from({ length: 41 }, (_, i) => put(`${i}`, 'v'.repeat(1 << 20))) },
       413,
       'BATCH_TOO_LARGE',
-      '4194304 bytes',
+      '41943040 bytes',
     ],
-    ['an oversized body', { ops: [put('a', 'v'.repeat(33 << 20))] }, 413, 'BATCH_TOO_LARGE', 'bytes'],
+    ['an oversized body', { ops: [put('a', 'v'.repeat(73 << 20))] }, 413, 'BATCH_TOO_LARGE', 'bytes'],
   ] as const)('with %s is refused, and nothing is written', async (_, body, status, code, detail) => {
     const answer = await send(body)
     expect([answer.status, answer.json<{ code: string }>().code]).toEqual([status, code])

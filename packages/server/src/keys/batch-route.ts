@@ -1,12 +1,13 @@
 import { Buffer } from 'node:buffer'
 import { createHash } from 'node:crypto'
 import { CordilleraError } from '@cordillera/base'
-import { BATCH_BYTES_MAX, guardedBy, keyspacePrefix, type Mutation } from '@cordillera/ranges'
+import { BATCH_LIMITS, guardedBy, keyspacePrefix, type Mutation, userKeyBytes, valueLengthOf } from '@cordillera/ranges'
 import type { FastifyRequest } from 'fastify'
 import { type Static, Type } from 'typebox'
 import { type BodyLimit, readBody } from '../connections/request-body.js'
-import { BATCH_BODY_BYTES_MAX, BATCH_OPERATIONS_MAX, DEFAULT_TIMEOUT_MS } from '../limits.js'
+import { BATCH_BODY_BYTES_MAX, DEFAULT_TIMEOUT_MS } from '../limits.js'
 import { overloaded } from '../load/memory-budget.js'
+import { Reservation } from '../load/reservation.js'
 import type { TimeSlices } from '../load/time-slices.js'
 import type { ApiRoute } from '../routing/api-route.js'
 import { EncodingSchema, KeyspaceSchema, SpreadSchema, StrictObject, TimeoutSchema } from '../routing/schemas.js'
@@ -38,7 +39,7 @@ export function batchRoute(deps: ServerDeps): ApiRoute {
     tag: 'keys',
     summary: 'Write several keys atomically',
     description:
-      'All operations take effect, or none, even across ranges. With `Idempotency-Key`, a retry gets the first answer if its first key is the same. Keys and values together can have at most 4 MiB.',
+      'All operations take effect, or none, even across ranges. With `Idempotency-Key`, a retry gets the first answer if its first key is the same. Keys and values together can have at most 40 MiB. A large batch is written in parts, and `timeoutMs` applies to each.',
     query: BatchQuery,
     body: {
       schema: BatchBody,
@@ -63,30 +64,43 @@ export function batchRoute(deps: ServerDeps): ApiRoute {
 async function writeBatch(request: FastifyRequest, deps: ServerDeps): Promise<object> {
   const { gate, clock, budget, slices } = deps
   gate.admit(clock.now())
-  const limit: BodyLimit = { bytesMax: BATCH_BODY_BYTES_MAX, code: 'BATCH_TOO_LARGE', inspect: operationLimit() }
+  const inspect = operationLimit(BATCH_LIMITS.operationsMax)
+  const limit: BodyLimit = { bytesMax: BATCH_BODY_BYTES_MAX, code: 'BATCH_TOO_LARGE', inspect }
   const body = await readBody(request.raw, budget, limit)
   refuseTrailers(request.raw)
-  const deadlineMs = clock.now() + ((request.query as BatchQuery).timeoutMs ?? DEFAULT_TIMEOUT_MS)
-  const heldBytes = body.length + Math.min(PARSED_SIZE_FACTOR * body.length, PARSED_BYTES_MAX)
-  if (!budget.tryReserve(heldBytes)) throw overloaded()
+  const held = new Reservation(budget)
+  const hold = (bytes: number): void => {
+    if (bytes > budget.bytesMax) {
+      const detail = 'the batch needs more memory than this node has; divide it, or raise --memory-mib'
+      throw new CordilleraError('BATCH_TOO_LARGE', { detail })
+    }
+    if (!held.tryGrowTo(bytes)) throw overloaded()
+  }
   try {
-    const { mutations, idempotency } = await readBatch(request, body, slices)
+    hold(body.length)
+    const { mutations, idempotency } = await readBatch(request, body, slices, hold)
+    const deadlineMs = clock.now() + ((request.query as BatchQuery).timeoutMs ?? DEFAULT_TIMEOUT_MS)
     return { version: await gate.node().router.transactions.write(mutations, deadlineMs, idempotency) }
   } finally {
-    budget.release(heldBytes)
+    held.release()
   }
 }
 
-/** Memory of small parsed operations, relative to their text. */
-const PARSED_SIZE_FACTOR = 10
-const PARSED_BYTES_MAX = BATCH_BYTES_MAX + 512 * BATCH_OPERATIONS_MAX
+/** Memory of a parsed operation, besides its key and value. */
+const OPERATION_BYTES = 256
 
 interface Batch {
   readonly mutations: readonly Mutation[]
   readonly idempotency: Uint8Array | undefined
 }
 
-async function readBatch({ headers, query }: FastifyRequest, body: Uint8Array, slices: TimeSlices): Promise<Batch> {
+/** Calls `hold` with the memory that the batch has taken so far. */
+async function readBatch(
+  { headers, query }: FastifyRequest,
+  body: Uint8Array,
+  slices: TimeSlices,
+  hold: (bytes: number) => void,
+): Promise<Batch> {
   const { timeoutMs: _, ...options } = query as BatchQuery
   const toMutation = mutationsIn(options)
   const field = headers['idempotency-key'] as string | undefined
@@ -97,13 +111,13 @@ async function readBatch({ headers, query }: FastifyRequest, body: Uint8Array, s
   for await (const ops of operationsOf(body, slices)) {
     for (const op of ops) {
       const mutation = toMutation(op)
-      bytes += mutation.key.length + (mutation.kind === 'put' ? mutation.value.length : 0)
+      bytes += userKeyBytes(mutation.key) + valueLengthOf(mutation)
       mutations.push(mutation)
       fingerprint?.update(`${JSON.stringify(op)}\n`)
     }
-    // The router checks the exact limit. This count includes keyspace prefixes, hence the margin.
-    if (bytes > 2 * BATCH_BYTES_MAX) {
-      const detail = `a batch can have at most ${BATCH_BYTES_MAX} bytes of keys and values`
+    hold(body.length + bytes + OPERATION_BYTES * mutations.length)
+    if (bytes > BATCH_LIMITS.bytesMax) {
+      const detail = `a batch can have at most ${BATCH_LIMITS.bytesMax} bytes of keys and values`
       throw new CordilleraError('BATCH_TOO_LARGE', { detail })
     }
   }

@@ -157,9 +157,9 @@ describe('bad input', () => {
     ['by its declared length', {}],
     ['while it arrives', { 'transfer-encoding': 'chunked' }],
   ])('an oversized value is refused %s, and the connection stays open', async (_, headers) => {
-    const answer = await put('/v1/kv/a', Buffer.alloc((1 << 20) + 1), headers)
+    const answer = await put('/v1/kv/a', Buffer.alloc((12 << 20) + 1), headers)
     expect(answer.json()).toMatchObject({ status: 413, code: 'VALUE_TOO_LARGE' })
-    const large = await put('/v1/kv/a', Buffer.alloc(12 << 20), headers)
+    const large = await put('/v1/kv/a', Buffer.alloc(24 << 20), headers)
     expect(large.json()).toMatchObject({ status: 413, code: 'VALUE_TOO_LARGE' })
     expect((await put('/v1/kv/b', 'next')).status).toBe(204)
     expect([...served.node.data.keys()]).toEqual(['default\x00b'])

@@ -3,6 +3,8 @@ import type { Logger } from '@cordillera/base'
 import type { ScanResult } from '@cordillera/ranges'
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { DEFAULT_TIMEOUT_MS, PAGE_BYTES_MAX, SMALL_BYTES } from '../limits.js'
+import { overloaded } from '../load/memory-budget.js'
+import { Reservation } from '../load/reservation.js'
 import type { TimeSlices } from '../load/time-slices.js'
 import { clientError, problemOf } from '../problem.js'
 import type { ApiRoute } from '../routing/api-route.js'
@@ -35,12 +37,25 @@ async function scan(request: FastifyRequest, reply: FastifyReply, deps: ServerDe
   const { router } = gate.admit(startMs)
   const state = scanOf(query)
   const timeoutMs = query.timeoutMs ?? DEFAULT_TIMEOUT_MS
-  const readPart = (next: typeof state) => scanPart(router, next, clock.now() + timeoutMs)
+  // A single value can be larger than the part that was reserved for it.
+  const excess = new Reservation(budget)
+  let excessBytes = 0
+  const isStream = request.headers.accept?.includes(NDJSON)
+  const readPart = async (next: typeof state): Promise<ScanResult> => {
+    const part = await scanPart(router, next, clock.now() + timeoutMs)
+    const more = (part.entries[0]?.value.length ?? 0) - PART_BYTES_MAX
+    if (more <= 0 || request.raw.socket.destroyed) return part
+    if (excessBytes === 0) reply.raw.once('close', () => excess.release())
+    // The value is also held as text. A stream holds only its latest part.
+    excessBytes = 2 * more + (isStream ? 0 : excessBytes)
+    if (!excess.tryGrowTo(excessBytes)) throw overloaded()
+    return part
+  }
   let [reserved, answerBytes] = [PART_BYTES_MAX, 0]
   await budget.reserve(reserved, startMs + timeoutMs)
   try {
     let part = await readPart(state)
-    if (request.headers.accept?.includes(NDJSON)) {
+    if (isStream) {
       // The stream buffers one part at a time.
       answerBytes = PART_BYTES_MAX
       const lines = endWithProblem(linesOf(state, part, readPart), deps.logger)

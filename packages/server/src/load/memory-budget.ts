@@ -9,7 +9,7 @@ import { SLOW_CLIENT_MS, SMALL_BYTES, WAITING_SCANS_MAX } from '../limits.js'
  */
 export class MemoryBudget {
   readonly #clock: Clock
-  readonly #bytesMax: number
+  readonly bytesMax: number
   readonly #bySocket = new Map<Socket, Holding>()
   readonly #waiting = new Set<() => boolean>()
   #bytes = 0
@@ -17,7 +17,7 @@ export class MemoryBudget {
 
   constructor(clock: Clock, bytesMax: number) {
     this.#clock = clock
-    this.#bytesMax = bytesMax
+    this.bytesMax = bytesMax
   }
 
   get bytes(): number {
@@ -101,7 +101,7 @@ export class MemoryBudget {
   }
 
   #hasRoom(more: number): boolean {
-    if (more === 0 || this.#bytes + more <= this.#bytesMax) return true
+    if (more === 0 || this.#bytes + more <= this.bytesMax) return true
     this.#disconnectSlowClients()
     return false
   }

@@ -6,7 +6,8 @@ import { decodeHistoryAt } from './history.js'
 import type { Memtables, UnflushedEntry } from './memtable/memtables.js'
 import { Page } from './page.js'
 
-const CHUNK_ROWS_MAX = 1000
+/** LevelDB's binding reserves room for a chunk, and keeps it until a full garbage collection. */
+const CHUNK_ROWS_MAX = 256
 
 /** Reads a page. Captures the memtables and the engine before its first await, so they agree. */
 export async function scanPage(

@@ -21,6 +21,7 @@ import {
   type ScanPlan,
   type Span,
   type VersionedValue,
+  WHOLE_BATCH_LIMITS,
   type Write,
 } from '@cordillera/ranges'
 import { CheckedEngine } from './engine/checked-engine.js'
@@ -153,7 +154,21 @@ export class StateStore {
 
   /** While this is true, the host must hold back new writes. */
   get isFull(): boolean {
-    return this.#deps.memtables.isFull
+    return this.#deps.memtables.isFull && !this.isFlushWasteful
+  }
+
+  /** The size of the intents in ranges that have changed since the last flush. */
+  get intentBytes(): number {
+    return this.#deps.pending.intentBytes
+  }
+
+  /**
+   * True while a large batch is under way. Every flush writes all of its intents again, so the host
+   * should wait until most of them have moved to the memtable.
+   */
+  get isFlushWasteful(): boolean {
+    const { intentBytes } = this
+    return intentBytes > WHOLE_BATCH_LIMITS.bytesMax && this.unflushedBytes < 2 * intentBytes
   }
 
   /** Estimated size of the next flush. Includes older versions while a snapshot needs them. */

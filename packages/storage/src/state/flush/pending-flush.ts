@@ -35,6 +35,13 @@ export class PendingFlush {
     return this.#dirty.length === 0
   }
 
+  /** The size of the intents and transaction records that the next flush would write. */
+  get intentBytes(): number {
+    let bytes = 0
+    for (const { dedupTable } of this.#dirty) bytes += dedupTable.transactions.bytes
+    return bytes
+  }
+
   take(): FlushContents {
     const absorbed = this.#absorbed
     const dirty = this.#dirty.filter((replica) => !absorbed.includes(replica) && !replica.excluded)

@@ -1,0 +1,35 @@
+import { totalmem } from 'node:os'
+
+const MIB = 2 ** 20
+export const MEMORY_MIB_MIN = 16
+export const MEMORY_MIB_MAX = 16_384
+/** The default of a node inside an application. The caches of `classic-level` take the same. */
+export const EMBEDDED_MEMORY_MIB = 16
+const SERVER_MEMORY_MIB = 256
+/** The rest is for the JavaScript heap, requests, and garbage that is not collected yet. */
+const SERVER_SHARE = 1 / 8
+
+/** Divides `memoryMiB` among the caches and buffers of a node. See `decisions/0025-memory.md`. */
+export function planMemory(memoryMiB: number) {
+  const bytes = memoryMiB * MIB
+  // Larger flushes delay log syncs, and the disk reserve is sized for this write buffer.
+  const flushBytes = Math.min(bytes / 8, 32 * MIB)
+  return {
+    flushBytes,
+    state: { memoryBytesMax: bytes / 2 },
+    /** LevelDB holds up to two write buffers. */
+    engine: { writeBufferSize: flushBytes, cacheSize: Math.min((bytes * 3) / 16, 1024 * MIB) },
+    logCacheBytes: Math.min(bytes / 16, 16 * MIB),
+    /** On top of the caches, and only while clients need it. */
+    httpBytes: Math.max(bytes, 128 * MIB),
+  }
+}
+
+/** The memory of the container, or else of the machine. */
+export function availableBytes(): number {
+  return Math.min(process.constrainedMemory() || Number.POSITIVE_INFINITY, totalmem())
+}
+
+export function serverMemoryMiB(bytes = availableBytes()): number {
+  return Math.max(MEMORY_MIB_MIN, Math.min(SERVER_MEMORY_MIB, Math.floor((bytes * SERVER_SHARE) / MIB)))
+}

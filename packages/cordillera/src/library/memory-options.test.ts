@@ -1,0 +1,39 @@
+import { expect, test } from 'vitest'
+import { planMemory, serverMemoryMiB } from '../config/memory-plan.js'
+import { settingNames, startSettings } from '../config/setting-values.js'
+import { flagOf, resolveSettings } from '../config/settings.js'
+import { splitMemberOptions } from './member-node.js'
+import { memoryMiBOf } from './memory-options.js'
+
+test('the sizes of classic-level raise the default, and memoryMiB overrides them', () => {
+  const sizes = { cacheSize: 100 << 20, writeBufferSize: 10 << 20 }
+  expect([{}, { cacheSize: 0 }, sizes, { memoryMiB: 16, ...sizes }].map(memoryMiBOf)).toEqual([16, 16, 120, 16])
+  for (const memoryMiB of [0, 20.5, 64 << 20]) expect(() => memoryMiBOf({ memoryMiB })).toThrow('from 16 to')
+  expect(() => memoryMiBOf({ cacheSize: -1 })).toThrow('"cacheSize"')
+})
+
+test('memoryMiB alone opens no ports, and reaches a member', () => {
+  expect(splitMemberOptions('data', { memoryMiB: 64 }).member).toBeUndefined()
+  expect(splitMemberOptions('data', { memoryMiB: 64, init: true }).member?.memoryMiB).toBe(64)
+})
+
+test('a server takes the setting from a flag, a variable, a file or its container', () => {
+  expect(flagOf('memoryMiB')).toBe('--memory-mib')
+  for (const source of [
+    { flags: { memoryMib: '99' } },
+    { environment: { CORDILLERA_MEMORY_MIB: '99' } },
+    { file: { memoryMiB: 99 } },
+  ]) {
+    expect(
+      resolveSettings(startSettings, { flags: {}, environment: {}, file: {}, ...source }, settingNames).memoryMiB,
+    ).toBe(99)
+  }
+  expect([64, 512, 65_536].map((mib) => serverMemoryMiB(mib * 2 ** 20))).toEqual([16, 64, 256])
+})
+
+test.for([16, 33, 256, 16_384])('the caches stay within %i MiB', (mib) => {
+  const { state, engine, logCacheBytes } = planMemory(mib)
+  expect(state.memoryBytesMax + 2 * engine.writeBufferSize + engine.cacheSize + logCacheBytes).toBeLessThanOrEqual(
+    mib * 2 ** 20,
+  )
+})

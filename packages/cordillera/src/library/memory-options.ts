@@ -1,0 +1,24 @@
+import { EMBEDDED_MEMORY_MIB, MEMORY_MIB_MAX, MEMORY_MIB_MIN } from '../config/memory-plan.js'
+import { invalidConfig } from '../errors.js'
+
+export interface MemoryOptions {
+  /** Memory for all caches and write buffers together. Defaults to the minimum of 16. */
+  readonly memoryMiB?: number | undefined
+  /** Bytes, as in `classic-level`. Raises the default of `memoryMiB` to what LevelDB would use. */
+  readonly cacheSize?: number | undefined
+  /** Like `cacheSize`. It counts twice, because LevelDB holds up to two write buffers. */
+  readonly writeBufferSize?: number | undefined
+}
+
+/** Throws `CONFIG_INVALID`. */
+export function memoryMiBOf({ memoryMiB, cacheSize = 8 << 20, writeBufferSize = 4 << 20 }: MemoryOptions): number {
+  for (const [name, bytes] of Object.entries({ cacheSize, writeBufferSize })) {
+    if (!Number.isFinite(bytes) || bytes < 0) throw invalidConfig(`the option "${name}" must be a number of bytes`)
+  }
+  if (memoryMiB === undefined) {
+    const levelMiB = Math.ceil((cacheSize + 2 * writeBufferSize) / 2 ** 20)
+    return Math.min(Math.max(levelMiB, EMBEDDED_MEMORY_MIB), MEMORY_MIB_MAX)
+  }
+  if (Number.isInteger(memoryMiB) && memoryMiB >= MEMORY_MIB_MIN && memoryMiB <= MEMORY_MIB_MAX) return memoryMiB
+  throw invalidConfig(`the option "memoryMiB" must be an integer from ${MEMORY_MIB_MIN} to ${MEMORY_MIB_MAX}`)
+}

@@ -1,0 +1,19 @@
+import { ManualClock } from '@cordillera/base'
+import { keyspacePrefix, type Mutation } from '@cordillera/ranges'
+import { expect, test } from 'vitest'
+import { checkLargeBatch } from './check-batch.js'
+
+test.for([false, true])('limits count only what the user gave (spread: %s)', async (spread) => {
+  const clock = new ManualClock()
+  const keyOf = (key: string) => keyspacePrefix('k'.repeat(64), spread) + (spread ? '\x07' : '') + key
+  const batch: Mutation[] = [
+    { kind: 'put', key: keyOf('a\x00c'), value: new Uint8Array(5) },
+    { kind: 'delete', key: keyOf('de') },
+    { kind: 'check', key: keyOf('read') },
+  ]
+  const check = (operationsMax: number, bytesMax: number) =>
+    clock.run(checkLargeBatch(batch, { operationsMax, bytesMax }, clock))
+  expect(await check(2, 10)).toEqual(batch)
+  await expect(check(2, 9)).rejects.toThrow('9 bytes')
+  await expect(check(1, 10)).rejects.toThrow('1 operations')
+})

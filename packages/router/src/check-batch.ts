@@ -1,0 +1,44 @@
+import { type Clock, CordilleraError, type Key } from '@cordillera/base'
+import { type BatchLimits, isConditional, type Mutation, userKeyBytes, valueLengthOf } from '@cordillera/ranges'
+import { partsOf, storedBytesOf } from './batch-parts.js'
+import { refuseBatch, refuseKey, refuseValue } from './refusals.js'
+
+/** Validates a batch. Keeps the last mutation of each key, in order of first appearance. */
+export function checkBatch(mutations: readonly Mutation[]): Mutation[] {
+  const distinct = new Map<Key, Mutation>()
+  for (const mutation of mutations) add(distinct, mutation)
+  return [...distinct.values()]
+}
+
+/** Like {@link checkBatch}, but enforces `limits` and yields to the event loop between parts. */
+export async function checkLargeBatch(
+  mutations: readonly Mutation[],
+  limits: BatchLimits,
+  clock: Clock,
+): Promise<Mutation[]> {
+  const distinct = new Map<Key, Mutation>()
+  let [operations, bytes] = [0, 0]
+  for (const part of partsOf(mutations, storedBytesOf)) {
+    for (const mutation of part) {
+      add(distinct, mutation)
+      if (mutation.kind === 'check') continue
+      operations++
+      bytes += userKeyBytes(mutation.key) + valueLengthOf(mutation)
+    }
+    const refusal = refuseBatch(operations, bytes, limits)
+    if (refusal !== undefined) throw refusal
+    await new Promise<void>((resolve) => clock.defer(resolve))
+  }
+  return [...distinct.values()]
+}
+
+function add(distinct: Map<Key, Mutation>, mutation: Mutation): void {
+  const { key } = mutation
+  const refusal = refuseKey(key.length) ?? refuseValue(valueLengthOf(mutation))
+  if (refusal !== undefined) throw refusal
+  const before = distinct.get(key)?.guard
+  if (before !== undefined && isConditional(before)) {
+    throw new CordilleraError('BAD_REQUEST', { detail: 'a key with a condition is written again in the same batch' })
+  }
+  distinct.set(key, mutation)
+}

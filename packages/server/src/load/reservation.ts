@@ -1,0 +1,26 @@
+import { SMALL_BYTES } from '../limits.js'
+import type { MemoryBudget } from './memory-budget.js'
+
+/** A share of the budget for work that learns its size as it goes. */
+export class Reservation {
+  readonly #budget: MemoryBudget
+  #bytes = 0
+
+  constructor(budget: MemoryBudget) {
+    this.#budget = budget
+  }
+
+  tryGrowTo(bytes: number): boolean {
+    const more = bytes - this.#bytes
+    // The budget ignores small amounts, so let them add up first.
+    if (more <= SMALL_BYTES) return true
+    if (!this.#budget.tryReserve(more)) return false
+    this.#bytes = bytes
+    return true
+  }
+
+  release(): void {
+    this.#budget.release(this.#bytes)
+    this.#bytes = 0
+  }
+}

@@ -1,0 +1,63 @@
+import { Buffer } from 'node:buffer'
+import { keyspaceSpan, type Mutation, type TransactionTable, VALUE_BYTES_MAX } from '@cordillera/ranges'
+import { expect, test } from 'vitest'
+import { SimulatedCluster } from '../environment/simulated-cluster.js'
+import { turnsOfNode } from '../testing/turns-of-node.js'
+
+const span = keyspaceSpan('default')
+const value = Buffer.alloc(60_000, 'v')
+/** Six parts, each with keys in both ranges. */
+const batch = Array.from(
+  { length: 100 },
+  (_, i): Mutation => ({ kind: 'put', key: `${span.start}${'1u'[i % 2]}${i}`, value }),
+)
+const keys = batch.map(({ key }) => key).sort()
+
+async function start() {
+  const limits = { stateFlushBytes: 2 << 20 }
+  const cluster = new SimulatedCluster({ seed: 5, runTurns: turnsOfNode, ranges: 2, segmentBytes: 16 << 20, limits })
+  const { clock, machines } = cluster
+  cluster.startAll()
+  expect(await clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
+  const tables = (): TransactionTable[] =>
+    machines
+      .filter(({ node }) => node !== undefined)
+      .flatMap(({ replicas }) => replicas.map(({ state }) => state.dedupTable.transactions))
+  const scan = (limit = 1_000, reverse = false) => {
+    const plan = { ...span, reverse, limit, bytesMax: 1 << 20, values: false, at: 0 }
+    return cluster.settle(machines[0]!.node!.router.scan(plan, clock.now() + 20_000), 20_000)
+  }
+  const write = (mutations: Mutation[]) => machines[2]!.node!.router.transactions.write(mutations, clock.now() + 5_000)
+  return { cluster, clock, coordinator: machines[2]!, tables, scan, write }
+}
+
+test.for([
+  ['pending', []],
+  ['committed', keys],
+] as const)('a batch in parts is atomic if its coordinator dies while it is %s', async ([state, expected]) => {
+  const { cluster, clock, coordinator, tables, scan, write } = await start()
+  write(batch).catch(() => {})
+  const isReached = (table: TransactionTable): boolean =>
+    [...table.records()].some((record) => record.state === state && record.secondaryKeys.length > 50)
+  expect(await clock.runUntil(() => tables().some(isReached), 20_000)).toBe(true)
+  coordinator.crash('killed')
+  expect((await scan(3, true)).entries.map(({ key }) => key)).toEqual(expected.slice(-3).reverse())
+  expect((await scan(55)).entries.map(({ key }) => key)).toEqual(expected.slice(0, 55))
+  expect(await clock.runUntil(() => tables().every(({ isEmpty }) => isEmpty), 20_000)).toBe(true)
+  expect((await scan()).entries.map(({ key }) => key)).toEqual(expected)
+  expect(cluster.failures).toEqual([])
+})
+
+test('a failed condition in the last part undoes all parts, and a retry has one version', async () => {
+  const { cluster, scan, write } = await start()
+  const key = `${span.start}u-last`
+  const refused = write([...batch, { kind: 'delete', key, guard: { ifVersion: 1 } }])
+  await expect(cluster.settle(refused, 20_000)).rejects.toMatchObject({ code: 'VERSION_MISMATCH' })
+  expect((await scan()).entries).toEqual([])
+  const version = await cluster.settle(
+    write([...batch, { kind: 'put', key, value: Buffer.alloc(VALUE_BYTES_MAX) }]),
+    20_000,
+  )
+  expect((await scan()).entries.map((entry) => entry.version)).toEqual(Array(101).fill(version))
+  expect(cluster.failures).toEqual([])
+})
