@@ -13,6 +13,8 @@ x-node: &node
     - --peer=0.0.0.0:7100
     - --join=node-1:7100,node-2:7100,node-3:7100
     - --cluster-secret-file=/run/secrets/cluster-secret
+    # The containers share processors, so splitting ranges for load would not help.
+    - --locality=host=compose
   secrets: [cluster-secret]
   restart: unless-stopped
   stop_grace_period: 30s
