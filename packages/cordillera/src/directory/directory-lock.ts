@@ -11,6 +11,7 @@ export type Unlock = () => void
 const O_EXLOCK = 0x20
 /** Releases of Node.js differ in how they pad a shorter name. */
 const SOCKET_NAME_BYTES = 108
+const SANDBOX_CODES = ['EPERM', 'EACCES', 'EAFNOSUPPORT']
 
 /**
  * Locks an existing directory against all other callers: processes, threads, and other copies of
@@ -40,7 +41,7 @@ export async function lockDirectory(path: string): Promise<Unlock> {
     const { code, syscall } = cause as NodeJS.ErrnoException
     const isTaken = code === 'EADDRINUSE' || code === 'EAGAIN'
     // A sandbox or a network file system may offer no such lock. LevelDB's lock remains.
-    if (code === 'ENOTSUP' || (syscall === 'listen' && (code === 'EPERM' || code === 'EACCES'))) return unlock
+    if (code === 'ENOTSUP' || (syscall === 'listen' && SANDBOX_CODES.includes(code ?? ''))) return unlock
     unlock()
     throw isTaken ? new CordilleraError('DIRECTORY_IN_USE', { cause }) : cause
   }
