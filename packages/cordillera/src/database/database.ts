@@ -2,6 +2,9 @@ import type { Key, Version } from '@cordillera/base'
 import { keyspaceSpan, type VersionedValue } from '@cordillera/ranges'
 import { type Isolation, runTransaction, type TransactionHost, type TransactionView } from '@cordillera/router'
 import {
+  type AbstractBatchOperation,
+  type AbstractBatchOptions,
+  type AbstractChainedBatch,
   type AbstractDatabaseHooks,
   type AbstractDatabaseOptions,
   type AbstractDeferOptions,
@@ -181,6 +184,16 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
   compactRange<K = KDefault>(start: K, end: K, options: StartEndOptions<K>): Promise<void>
   async compactRange<K>(...bounds: SpanArguments<K>): Promise<void> {
     return this.#onDisk(bounds, (spans, span) => (isEmptySpan(span) ? undefined : spans.compact(span)))
+  }
+
+  override batch(operations: AbstractBatchOperation<this, KDefault, VDefault>[]): Promise<void>
+  override batch<K = KDefault, V = VDefault>(operations: AbstractBatchOperation<this, K, V>[], options: AbstractBatchOptions<K, V>): Promise<void>
+  override batch(): AbstractChainedBatch<this, KDefault, VDefault>
+  override batch(...args: [operations?: AbstractBatchOperation<this, KDefault, VDefault>[], options?: object]): unknown {
+    if (args.length === 0) return super.batch()
+    // `abstract-level` spreads the options into each operation. Unless they are frozen, Node.js 20
+    // gives every copy a new shape, which costs about 8 µs.
+    return super.batch(args[0]!, Object.freeze({ ...args[1] }))
   }
 
   /** Tells the operations that waited why the database did not open. */
