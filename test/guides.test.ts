@@ -1,0 +1,56 @@
+import { type ChildProcess, execFile, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { readFileSync, symlinkSync } from 'node:fs'
+import { join } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { promisify } from 'node:util'
+import { expect, test } from 'vitest'
+import { bin, freePorts } from '../tools/local-cluster.mjs'
+import { afterTest, scratchDirectory } from './scratch.js'
+
+const repository = fileURLToPath(new URL('..', import.meta.url))
+const run = promisify(execFile)
+
+/** Runs the programs and commands of a page in order, on free ports. Returns what each printed. */
+async function follow(page: string): Promise<string[]> {
+  const cwd = scratchDirectory()
+  // This stands in for `npm install`, which `packed.test.ts` covers.
+  symlinkSync(join(repository, 'node_modules'), join(cwd, 'node_modules'))
+  const shown = ['7070', '7071', '7072', '7100', '7101', '7102']
+  const free = await freePorts(shown.length)
+  const original = readFileSync(join(repository, 'packages/cordillera/docs', page), 'utf8')
+  const text = original.replace(/\b7[01]\d\d\b/g, (port) => String(free[shown.indexOf(port)]))
+  const options = { cwd, env: { ...process.env, CORDILLERA_ENDPOINT: `127.0.0.1:${free[0]}` } }
+  const printed: string[] = []
+  const nodes: ChildProcess[] = []
+  for (const [step, language, code = ''] of text.matchAll(/^```(js|sh)\n([\s\S]*?)^```$|Ctrl-C in the first/gm)) {
+    if (step.startsWith('Ctrl-C')) await stop(nodes[0]!, 'SIGINT')
+    if (language === 'js') printed.push((await run(process.execPath, ['--input-type=module', '-e', code], options)).stdout)
+    if (language !== 'sh') continue
+    for (const line of code.trim().split('\n')) {
+      if (line === 'npm install cordillera') continue
+      expect(line).toMatch(/^npx cordillera /)
+      const args = [bin, ...line.split(' ').slice(2)]
+      if (args[1] === 'start') {
+        const node = spawn(process.execPath, args, { ...options, stdio: ['ignore', 'ignore', 'inherit'] })
+        afterTest(() => stop(node, 'SIGKILL'))
+        nodes.push(node)
+      } else printed.push((await run(process.execPath, args, options)).stdout)
+    }
+  }
+  return printed
+}
+
+async function stop(node: ChildProcess, signal: NodeJS.Signals): Promise<void> {
+  if (node.kill(signal)) await once(node, 'exit')
+}
+
+test('"Coming from classic-level" moves the data', async () => {
+  expect((await follow('classic-level.md')).at(-1)).toBe('{ born: 1815 }\n')
+})
+
+test('"From one process to a cluster" survives the first node', { timeout: 180_000 }, async () => {
+  const [throughClient, throughSurvivor] = (await follow('cluster.md')).slice(-2)
+  expect(throughClient).toBe('from one process\n')
+  expect(throughSurvivor?.trim()).toBe('from a cluster')
+})
