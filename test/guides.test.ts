@@ -25,7 +25,8 @@ async function follow(page: string): Promise<string[]> {
   const nodes: ChildProcess[] = []
   for (const [step, language, code = ''] of text.matchAll(/^```(js|sh)\n([\s\S]*?)^```$|Ctrl-C in the first/gm)) {
     if (step.startsWith('Ctrl-C')) await stop(nodes[0]!, 'SIGINT')
-    if (language === 'js') printed.push((await run(process.execPath, ['--input-type=module', '-e', code], options)).stdout)
+    if (language === 'js')
+      printed.push((await run(process.execPath, ['--input-type=module', '-e', code], options)).stdout)
     if (language !== 'sh') continue
     for (const line of code.trim().split('\n')) {
       if (line === 'npm install cordillera') continue

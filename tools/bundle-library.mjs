@@ -5,7 +5,7 @@ import { build } from 'rolldown'
 
 /**
  * Bundles the `cordillera` library as CommonJS, and writes its entry points. It runs after `tsc`.
- * See `packages/cordillera/decisions/0020-the-library-is-bundled.md`.
+ * See `packages/cordillera/decisions/0013-the-library-is-bundled.md`.
  */
 const root = fileURLToPath(new URL('../packages/cordillera', import.meta.url))
 const dist = join(root, 'dist')

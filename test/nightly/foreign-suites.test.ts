@@ -23,6 +23,7 @@ const PACKAGES = [
   'interface-blockstore-tests@9.0.1',
   'interface-datastore-tests@7.0.1',
   'mocha@11.8.0',
+  'mqemitter@7.1.0',
   'sinon@18.0.1',
   'yjs@13.6.33',
 ]
@@ -30,7 +31,7 @@ const PACKAGES = [
 const root = mkdtempSync(join(tmpdir(), 'cordillera-foreign-'))
 const modules = join(root, 'node_modules')
 const MOCHA = [join(modules, 'mocha/bin/mocha.js'), '--reporter=tap', '--timeout=120000', '--exit']
-const NODE_TEST = ['--test', '--test-reporter=tap', '--test-force-exit']
+const NODE_TEST = ['--test-reporter=tap', '--test-force-exit']
 
 const SUITES = [
   {
@@ -38,8 +39,8 @@ const SUITES = [
     args: [...NODE_TEST, join(modules, 'aedes-persistence-level/test/test.js')],
     tests: 1,
   },
-  { name: 'blockstore-level', args: [...MOCHA, join(root, 'Blockstore.mjs')], tests: 2 },
-  { name: 'datastore-level', args: [...MOCHA, join(root, 'Datastore.mjs')], tests: 3 },
+  { name: 'blockstore-level', args: [...MOCHA, join(root, 'Blockstore.mjs')], tests: 18 },
+  { name: 'datastore-level', args: [...MOCHA, join(root, 'Datastore.mjs')], tests: 42 },
   {
     name: 'dwn-sdk-js',
     args: [...MOCHA, join(modules, '@tbd54566975/dwn-sdk-js/dist/esm/tests/*/*-level.spec.js')],

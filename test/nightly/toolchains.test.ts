@@ -108,7 +108,10 @@ test('Jest needs no configuration, even with fake timers', async () => {
   const check = "test('works', async () => expect(await main()).toBe('it works'), 60000)"
   for (const [name, start] of Object.entries({ plain: [load], after: [load, fake], before: [fake, load] })) {
     const main = await mainFunction()
-    writeFileSync(join(app, `${name}.test.js`), [...start, name === 'plain' ? main : withRealTimersForHttp(main), check].join('\n'))
+    writeFileSync(
+      join(app, `${name}.test.js`),
+      [...start, name === 'plain' ? main : withRealTimersForHttp(main), check].join('\n'),
+    )
   }
   const output = run('jest', [])
   expect(output).toMatch(/Tests: +3 passed/)

@@ -29,7 +29,7 @@ export class DatabaseSnapshot extends Snapshot {
     )
   }
 
-  /** 0 while the snapshot is opening. Later writes wait meanwhile, so it equals the newest state. */
+  /** 0 while the snapshot opens. Later writes wait meanwhile, so it equals the newest state. */
   versionSoFar(): Version {
     if (typeof this.#outcome !== 'number') throw this.#outcome
     return this.#outcome

@@ -187,9 +187,14 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
   }
 
   override batch(operations: AbstractBatchOperation<this, KDefault, VDefault>[]): Promise<void>
-  override batch<K = KDefault, V = VDefault>(operations: AbstractBatchOperation<this, K, V>[], options: AbstractBatchOptions<K, V>): Promise<void>
+  override batch<K = KDefault, V = VDefault>(
+    operations: AbstractBatchOperation<this, K, V>[],
+    options: AbstractBatchOptions<K, V>,
+  ): Promise<void>
   override batch(): AbstractChainedBatch<this, KDefault, VDefault>
-  override batch(...args: [operations?: AbstractBatchOperation<this, KDefault, VDefault>[], options?: object]): unknown {
+  override batch(
+    ...args: [operations?: AbstractBatchOperation<this, KDefault, VDefault>[], options?: object]
+  ): unknown {
     if (args.length === 0) return super.batch()
     // `abstract-level` spreads the options into each operation. Unless they are frozen, Node.js 20
     // gives every copy a new shape, which costs about 8 µs.
