@@ -5,7 +5,8 @@ import type { NodeContext } from './node-context.js'
 
 const ABANDONED_MS = 3_000
 /** Large intents take longer to write and resolve, so a full table gets more time. */
-const BYTES_PER_EXTRA_MS = 8 << 10
+const BYTES_PER_EXTRA_MS = 1 << 10
+const EXTRA_MS_MAX = 15_000
 const IN_FLIGHT_MAX = 256
 const TIMEOUT_MS = 5_000
 
@@ -51,7 +52,7 @@ export class AbandonedTransactions {
     const nowMs = clock.now()
     const sinceMs = this.#firstSeenAtMs.get(name) ?? nowMs
     seen.set(name, sinceMs)
-    const patienceMs = ABANDONED_MS + Math.floor(table.bytes / BYTES_PER_EXTRA_MS)
+    const patienceMs = ABANDONED_MS + Math.min(Math.floor(table.bytes / BYTES_PER_EXTRA_MS), EXTRA_MS_MAX)
     if (nowMs - sinceMs < patienceMs || this.#busy.size >= IN_FLIGHT_MAX) return
     this.#busy.run(name, act).catch((error) => logger.debug('transaction-not-ended', { name, error: String(error) }))
   }

@@ -439,7 +439,7 @@ export class Dispatcher {
 
 /** A large request takes longer, and a second copy would only slow it down. */
 function silentMs({ bytes }: AnyBatch): number {
-  return SILENT_LEADER_MS * Math.max(1, bytes / (4 << 20))
+  return SILENT_LEADER_MS * Math.max(1, bytes / (1 << 20))
 }
 
 function isTemporary(outcome: OutcomeCode): boolean {

@@ -1,5 +1,6 @@
 import {
   assert,
+  ByteWriter,
   type Clock,
   CordilleraError,
   type Incarnation,
@@ -19,7 +20,7 @@ import { writeMessage } from './codec/raft-codec.js'
 import { type ReplyShape, replyBytes, writeReply } from './codec/range-reply-codec.js'
 import { requestBytes, writeRequest } from './codec/range-request-codec.js'
 import { type RecordSink, readFrame } from './codec/read-frame.js'
-import { PROTOCOL_AT, RECORD_BYTES_MAX, RecordKind } from './codec/record.js'
+import { FRAME_HEAD_BYTES, PROTOCOL_AT, RECORD_BYTES_MAX, RecordKind } from './codec/record.js'
 import { writeSnapshotMessage } from './codec/snapshot-codec.js'
 import { LinkProtocol } from './link-protocol.js'
 import type { PeerHandlers } from './peer-handlers.js'
@@ -62,6 +63,11 @@ const KEY_OVERHEAD_BYTES = 4
 
 /** How long a pong may wait to share a frame with other records. */
 const PONG_DELAY_MS = 300
+/** Pings and pongs queue up behind a frame of this size, so a ping with number 0 announces it. */
+const LARGE_FRAME_BYTES = 2 << 20
+const LARGE_FRAME_PING = 0
+/** Replaces `silentMs` for this long. It lets the largest frame through at 1 MiB/s. */
+const LARGE_FRAME_MS = 16_000
 
 /**
  * One connection to one incarnation of a peer. A link is never reused, so a late reply cannot reach
@@ -85,6 +91,7 @@ export class PeerLink implements RecordSink {
   #isDirty = false
   #pingSequence = 0
   #sincePongMs = 0
+  #sinceLargeFrameMs = LARGE_FRAME_MS
   #sincePingMs = 0
   /** The sequence number of the ping that still needs a pong, or 0. */
   #pendingPong = 0
@@ -97,7 +104,7 @@ export class PeerLink implements RecordSink {
     this.#deps = deps
     this.node = node
     this.incarnation = incarnation
-    this.frames = new OutgoingFrames(send, deps.own.durableBatch)
+    this.frames = new OutgoingFrames((frame) => this.#transmit(frame, send), deps.own.durableBatch)
     this.#calls = new PendingCalls(limits.callsMax, limits.callBytesMax)
     this.#asks = new PendingAsks(clock)
     this.#protocol = new LinkProtocol(deps.protocol, deps.own.nodeId, node)
@@ -207,7 +214,9 @@ export class PeerLink implements RecordSink {
     const { limits } = this.#deps
     this.#sincePongMs += elapsedMs
     this.#sincePingMs += elapsedMs
-    if (this.#sincePongMs >= limits.silentMs) {
+    this.#sinceLargeFrameMs += elapsedMs
+    const graceMs = this.#sinceLargeFrameMs < LARGE_FRAME_MS ? LARGE_FRAME_MS : 0
+    if (this.#sincePongMs >= Math.max(limits.silentMs, graceMs)) {
       this.#deps.onBroken(this, 'silent')
       return
     }
@@ -227,6 +236,17 @@ export class PeerLink implements RecordSink {
     this.frames.clear()
     this.#asks.failAll()
     for (const onReply of this.#calls.takeAll()) this.#settle(onReply, undefined)
+  }
+
+  /** If either end dropped a slow link during a large frame, that frame could never arrive. */
+  #transmit(frame: Uint8Array, send: (frame: Uint8Array) => boolean): boolean {
+    if (frame.length >= LARGE_FRAME_BYTES) {
+      this.#sinceLargeFrameMs = 0
+      send(
+        new ByteWriter().raw(frame.subarray(0, FRAME_HEAD_BYTES)).u8(RecordKind.ping).varint(LARGE_FRAME_PING).take(),
+      )
+    }
+    return send(frame)
   }
 
   #ping(): void {
@@ -286,6 +306,10 @@ export class PeerLink implements RecordSink {
 
   /** Answers the first ping without delay, because the peer's link is down until then. */
   onPing(sequence: number): void {
+    if (sequence === LARGE_FRAME_PING) {
+      this.#sinceLargeFrameMs = 0
+      return
+    }
     if (sequence > 1) {
       this.#pendingPong = sequence
       return

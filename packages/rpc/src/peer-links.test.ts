@@ -100,6 +100,17 @@ describe('a link', () => {
     expect(b.events).toEqual([['up', 1, 1]])
   })
 
+  it('stays up at both ends while a large frame is on its way, but not forever', async () => {
+    const [a, b] = await pair()
+    a.transport.mode = 'dropping'
+    a.links.call(2, { kind: 'write', rangeId: 4, count: 1, block: Buffer.alloc(3 << 20) }, () => {})
+    b.transport.handlers.onFrame(1, a.transport.sent.at(-2)!.frame)
+    clock.advance(12_000)
+    expect([a.links.isUp(2), b.links.isUp(1)]).toEqual([true, true])
+    clock.advance(5_000)
+    expect([a.links.isUp(2), b.links.isUp(1)]).toEqual([false, false])
+  })
+
   it('never comes up if it works in only one direction', async () => {
     const [a, b] = [await peer(1), await peer(2)]
     b.transport.mode = 'dropping'
