@@ -9,6 +9,7 @@ export const upgradeMutants = [
     find: "this.#own.release.newest) return 'too-old'",
     put: "this.#own.release.newest) return 'read'",
     profile: 'upgrade',
+    seed: 5,
   },
   {
     name: 'stored-before-raising',

@@ -21,7 +21,12 @@ export function takeUpgradeStep(
   const machine = oneOf(random, machines)
   if (machine.node === undefined) return undefined
   void machine.node.upgrades[step]().catch(ignoreCoded)
-  return machine
+  // The last old node may die just now, and return to a finalized cluster.
+  const [last, ...more] = machines.filter(({ node, release }) => node !== undefined && release === THIS_RELEASE)
+  if (step === 'hold' || last === undefined || last.isOutdated || more.length > 0 || random.below(2) === 0)
+    return machine
+  last.crash('killed')
+  return last
 }
 
 function install(machines: readonly SimulatedNode[], release: Release, random: Random): SimulatedNode | undefined {
