@@ -27,10 +27,11 @@ function startClient(nodes: readonly NodeProcess[], execArgv: string[]): () => P
   }
 }
 
+/** Leaves out `run/`, where a refused start notes its error for `doctor`. */
 function changeTimes(path: string): string[] {
-  return readdirSync(path, { recursive: true, encoding: 'utf8' }).map(
-    (name) => `${name} ${statSync(join(path, name)).mtimeMs}`,
-  )
+  return readdirSync(path, { recursive: true, encoding: 'utf8' })
+    .filter((name) => !name.startsWith('run'))
+    .map((name) => `${name} ${statSync(join(path, name)).mtimeMs}`)
 }
 
 test('three nodes are upgraded one by one, and no client of either release sees a failure', async () => {
