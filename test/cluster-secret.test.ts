@@ -7,7 +7,7 @@ import { eventually } from './eventually.js'
 import { get, put } from './http-client.js'
 import { newNode, scratchDirectory } from './scratch.js'
 
-/** Creates a node that listens on all interfaces, which requires a cluster secret. */
+/** Creates a node that listens on all interfaces without TLS. */
 async function exposedNode(name: string, secret: string, flags: readonly string[]): Promise<NodeProcess> {
   const at = scratchDirectory()
   const file = join(at, 'secret')
@@ -15,7 +15,7 @@ async function exposedNode(name: string, secret: string, flags: readonly string[
   const node = await newNode({ name, directory: at, flags: [] })
   const port = node.peerAddress.split(':')[1]
   const addresses = ['--peer', `0.0.0.0:${port}`, '--advertise', node.peerAddress]
-  node.flags = [...flags, ...addresses, '--cluster-secret-file', file]
+  node.flags = [...flags, ...addresses, '--insecure', '--cluster-secret-file', file]
   return node
 }
 

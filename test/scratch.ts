@@ -41,8 +41,10 @@ function showLogs(directory: string): void {
 
 const LINES_SHOWN = 40
 
+type ClusterOptions = { nodes?: number; initialRanges?: number; tls?: boolean }
+
 /** Creates a cluster without starting it. */
-export async function newCluster(options: { nodes?: number; initialRanges?: number } = {}): Promise<LocalCluster> {
+export async function newCluster(options: ClusterOptions = {}): Promise<LocalCluster> {
   const cluster = await LocalCluster.create({
     directory: scratchDirectory(),
     initialRanges: INITIAL_RANGES,
@@ -52,7 +54,7 @@ export async function newCluster(options: { nodes?: number; initialRanges?: numb
   return cluster
 }
 
-export async function startCluster(options: { nodes?: number; initialRanges?: number } = {}): Promise<LocalCluster> {
+export async function startCluster(options: ClusterOptions = {}): Promise<LocalCluster> {
   const cluster = await newCluster(options)
   await cluster.start()
   return cluster
@@ -65,6 +67,7 @@ export async function newNode(options: {
   flags: readonly string[]
   /** `ulimit -n` of the process. */
   openFilesMax?: number
+  certs?: string | undefined
 }): Promise<NodeProcess> {
   const [httpPort, peerPort] = await freePorts(2)
   const directory = options.directory ?? scratchDirectory()

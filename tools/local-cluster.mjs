@@ -1,10 +1,13 @@
 // @ts-check
-import { spawn } from 'node:child_process'
-import { closeSync, mkdirSync, openSync, readFileSync } from 'node:fs'
+import { execFile, spawn } from 'node:child_process'
+import { closeSync, existsSync, mkdirSync, openSync, readFileSync } from 'node:fs'
+import { request } from 'node:https'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
+import { buffer } from 'node:stream/consumers'
 import { setTimeout as pause } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
+import { promisify } from 'node:util'
 
 /**
  * Runs real nodes on loopback for tests and benchmarks, using the built command line.
@@ -37,6 +40,7 @@ const START_TIMEOUT_MS = 30_000
  * @property {readonly string[]} [runtimeFlags] for Node.js
  * @property {string | undefined} [bin] the command of another build
  * @property {number} [openFilesMax] for `ulimit -n`
+ * @property {string | undefined} [certs] a directory from {@link createCerts}; turns TLS on
  */
 
 /** A node that can be stopped and restarted with the same directory and ports. */
@@ -51,7 +55,9 @@ export class NodeProcess {
     runtimeFlags = [],
     bin: command = bin,
     openFilesMax,
+    certs,
   }) {
+    this.certs = certs
     this.bin = command
     this.openFilesMax = openFilesMax
     this.name = name
@@ -59,7 +65,7 @@ export class NodeProcess {
     this.logPath = join(directory, `${name}.log`)
     this.httpAddress = `127.0.0.1:${httpPort}`
     this.peerAddress = `127.0.0.1:${peerPort}`
-    this.url = `http://${this.httpAddress}`
+    this.url = `${certs === undefined ? 'http' : 'https'}://${this.httpAddress}`
     this.flags = flags
     this.runtimeFlags = runtimeFlags
     /** @type {import('node:child_process').ChildProcess | undefined} */
@@ -85,7 +91,8 @@ export class NodeProcess {
     if (this.child !== undefined) throw new Error(`${this.name} is already running`)
     const addresses = ['--http', this.httpAddress, '--peer', this.peerAddress]
     const output = openSync(this.logPath, 'a')
-    const command = [this.bin, 'start', '--data', this.dataPath, ...addresses, ...flags]
+    const tls = this.certs === undefined ? [] : ['--tls-dir', join(this.certs, 'node')]
+    const command = [this.bin, 'start', '--data', this.dataPath, ...addresses, ...tls, ...flags]
     const program = [process.execPath, ...this.runtimeFlags, ...command]
     const limit =
       this.openFilesMax === undefined ? [] : ['bash', '-c', `ulimit -n ${this.openFilesMax}; exec "$0" "$@"`]
@@ -137,9 +144,27 @@ export class NodeProcess {
     }
   }
 
+  /**
+   * Like the global `fetch`. With TLS, it acts as the administrator unless `tlsDir` says otherwise.
+   *
+   * @param {string} path
+   * @param {{ method?: string, headers?: Record<string, string>, body?: string,
+   *   signal?: AbortSignal, tlsDir?: string }} [options]
+   * @returns {Promise<Response>}
+   */
+  async fetch(path, { tlsDir = this.certs && join(this.certs, 'admin'), ...options } = {}) {
+    if (tlsDir === undefined) return fetch(this.url + path, options)
+    const sent = request(this.url + path, { ...options, ...tlsOptions(tlsDir) })
+    const answer = await new Promise((resolve, reject) =>
+      sent.on('response', resolve).on('error', reject).end(options.body),
+    )
+    const body = await buffer(answer)
+    return new Response(body.length === 0 ? null : body, { status: answer.statusCode, headers: answer.headers })
+  }
+
   async isReady() {
     try {
-      const response = await fetch(`${this.url}/readyz`, { signal: AbortSignal.timeout(2_000) })
+      const response = await this.fetch('/readyz', { signal: AbortSignal.timeout(2_000) })
       await response.arrayBuffer()
       return response.status === 200
     } catch {
@@ -149,7 +174,7 @@ export class NodeProcess {
 
   /** The parsed body of an admin endpoint. @param {string} path @returns {Promise<any>} */
   async json(path) {
-    const response = await fetch(this.url + path, { signal: AbortSignal.timeout(10_000) })
+    const response = await this.fetch(path, { signal: AbortSignal.timeout(10_000) })
     if (!response.ok) throw new Error(`${path} of ${this.name}: ${response.status} ${await response.text()}`)
     return response.json()
   }
@@ -165,7 +190,7 @@ export class NodeProcess {
 
   /** Returns the metrics without labels, by name. */
   async metrics() {
-    const response = await fetch(`${this.url}/metrics`, { signal: AbortSignal.timeout(10_000) })
+    const response = await this.fetch('/metrics', { signal: AbortSignal.timeout(10_000) })
     return parseMetrics(await response.text())
   }
 
@@ -191,12 +216,14 @@ export class LocalCluster {
   }
 
   /**
-   * Assigns directories and ports without starting any node.
+   * Assigns directories and ports without starting any node. With `tls`, it also creates
+   * certificates, in the directory that each node has as `certs`.
    *
    * @param {{ directory: string, nodes?: number, initialRanges?: number, flags?: readonly string[],
-   *   runtimeFlags?: readonly string[], bin?: string }} options
+   *   runtimeFlags?: readonly string[], bin?: string, tls?: boolean }} options
    */
-  static async create({ directory, nodes: count = 3, initialRanges, flags = [], runtimeFlags = [], bin }) {
+  static async create({ directory, nodes: count = 3, initialRanges, flags = [], runtimeFlags = [], bin, tls }) {
+    const certs = tls ? await createCerts(join(directory, 'certs')) : undefined
     const ports = await freePorts(2 * count)
     const ranges = initialRanges === undefined ? [] : ['--initial-ranges', `${initialRanges}`]
     const founder = `127.0.0.1:${ports[1]}`
@@ -205,7 +232,7 @@ export class LocalCluster {
       const [httpPort, peerPort] = ports.slice(2 * i)
       if (httpPort === undefined || peerPort === undefined) throw new Error('too few ports')
       const place = { name: `node-${i + 1}`, directory, httpPort, peerPort }
-      return new NodeProcess({ ...place, flags: [...founding, ...flags], runtimeFlags, bin })
+      return new NodeProcess({ ...place, flags: [...founding, ...flags], runtimeFlags, bin, certs })
     })
     return new LocalCluster(nodes)
   }
@@ -224,6 +251,19 @@ export class LocalCluster {
   async close() {
     await Promise.all(this.nodes.map((node) => node.kill()))
   }
+}
+
+/** Runs `cordillera cert create`, and returns the directory. @param {string} directory */
+export async function createCerts(directory) {
+  await promisify(execFile)(process.execPath, [bin, 'cert', 'create', directory])
+  return directory
+}
+
+/** Reads a directory like `certs/admin` as options for `node:tls`. @param {string} tlsDir */
+export function tlsOptions(tlsDir) {
+  const read = (/** @type {string} */ name) => readFileSync(join(tlsDir, name), 'utf8')
+  const ca = read('ca.crt')
+  return existsSync(join(tlsDir, 'tls.crt')) ? { ca, cert: read('tls.crt'), key: read('tls.key') } : { ca }
 }
 
 /**

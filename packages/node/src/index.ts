@@ -1,3 +1,4 @@
+export { isGreeting } from './clients/client-messages.js'
 export { ClusterClient } from './clients/cluster-client.js'
 export * from './config.js'
 export { CordilleraNode } from './cordillera-node.js'

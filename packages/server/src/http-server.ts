@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import type { AddressInfo, Socket } from 'node:net'
-import { sleep } from '@cordillera/base'
+import { sleep, type TlsAcceptor } from '@cordillera/base'
 import type { FastifyInstance } from 'fastify'
 import { FastPath } from './connections/fast-path.js'
 import { PacedConnections } from './connections/paced-connection.js'
@@ -34,6 +34,7 @@ export class HttpServer {
   readonly #kv: KvHandler
   readonly #fastPath: FastPath
   readonly #paced: PacedConnections
+  readonly #tls: TlsAcceptor<Socket> | undefined
   #connectionCount = 0
 
   static async create(options: HttpServerOptions): Promise<HttpServer> {
@@ -52,6 +53,14 @@ export class HttpServer {
     this.#kv = new KvHandler(deps)
     this.#paced = new PacedConnections(this.#server, deps)
     this.#fastPath = new FastPath(deps, this.#paced)
+    this.#tls = deps.tls?.createAcceptor({
+      connectionsMax: deps.limits.connectionsMax,
+      onSecure: (socket) => this.#fastPath.accept(socket),
+      onDistrusted: (socket) => {
+        this.#fastPath.endAfterNextAnswer(socket)
+        this.#paced.endAfterNextAnswer(socket)
+      },
+    })
     this.#server
       .on('connection', (socket) => this.#accept(socket))
       .on('request', (req, res) => this.#dispatch(req, res, false))
@@ -79,6 +88,7 @@ export class HttpServer {
   /** Stops accepting connections, and gives running requests `graceMs` to finish. Idempotent. */
   async close(graceMs: number): Promise<void> {
     this.gate.close()
+    this.#tls?.close()
     const closed = new Promise<void>((resolve) => this.#server.close(() => resolve()))
     const timer = this.#deps.clock.after(graceMs, () => {
       this.#fastPath.destroy()
@@ -94,8 +104,9 @@ export class HttpServer {
   #accept(socket: Socket): void {
     this.#connectionCount++
     socket.on('close', () => this.#connectionCount--)
-    if (this.#connectionCount <= this.#deps.limits.connectionsMax || this.#dropIdle()) this.#fastPath.accept(socket)
-    else socket.destroy()
+    if (this.#connectionCount > this.#deps.limits.connectionsMax && !this.#dropIdle()) socket.destroy()
+    else if (this.#tls === undefined) this.#fastPath.accept(socket)
+    else this.#tls.accept(socket)
   }
 
   /** Tries the path with more connections first, so a flood on one path spares the other. */

@@ -1,4 +1,5 @@
-import type { Clock, Logger } from '@cordillera/base'
+import type { Socket } from 'node:net'
+import type { Clock, Logger, Tls } from '@cordillera/base'
 import { BalancerWatch } from './balancer-watch.js'
 import { AllowedHosts } from './connections/cross-site.js'
 import { Gate } from './gate.js'
@@ -14,6 +15,8 @@ export interface HttpServerOptions {
   readonly limits?: Partial<HttpLimits>
   /** Host names that clients may use. IP addresses and names without a dot always work. */
   readonly hostNames?: readonly string[]
+  /** Serves HTTPS instead of HTTP, under any host name. */
+  readonly tls?: Tls<Socket> | undefined
   /** The metrics that the node will report. They are 0 until it has started. */
   readonly nodeMetrics?: readonly MetricInfo[]
   /** The release, for `cordillera_build_info`. */
@@ -43,6 +46,7 @@ export function createServerDeps(options: HttpServerOptions) {
     history: options.history ?? (() => '{}'),
     balancers: new BalancerWatch(clock),
     slices: new TimeSlices(clock),
-    hosts: new AllowedHosts(options.hostNames),
+    tls: options.tls,
+    hosts: new AllowedHosts(options.tls === undefined ? options.hostNames : 'any'),
   }
 }

@@ -1,57 +1,38 @@
 import { CordilleraError, type ErrorCode, errorKinds } from '@cordillera/base'
-import { causeChain, messageOf } from '../errors.js'
+import { checkTlsFiles, dialOptions, readTlsFiles } from '../tls/tls-directory.js'
+import { type ApiRequest, sendRequest } from './send-request.js'
+
+export type { ApiRequest }
 
 /** Calls the HTTP API, and turns error responses into a `CordilleraError` with the same code. */
 export class ApiClient {
   readonly #endpoint: string
+  readonly #tlsDir: string | undefined
 
-  constructor(endpoint: string) {
-    this.#endpoint = endpoint
+  /** With `tlsDir`, the client uses HTTPS whatever the endpoint says. */
+  constructor(endpoint: string, tlsDir?: string) {
+    this.#endpoint = tlsDir === undefined ? endpoint : endpoint.replace(/^http:/, 'https:')
+    this.#tlsDir = tlsDir
   }
 
   /** A client for the node at `host:port`. */
   at(address: string): ApiClient {
-    return new ApiClient(`${new URL(this.#endpoint).protocol}//${address}`)
+    return new ApiClient(`${new URL(this.#endpoint).protocol}//${address}`, this.#tlsDir)
   }
 
   /** `target` is an encoded path with its query. */
   async request(target: string, options: ApiRequest = {}): Promise<{ body: Uint8Array; etag: string }> {
-    let response: Response
-    let body: Uint8Array
-    try {
-      response = await fetch(this.#endpoint + target, { ...options, redirect: 'error' } as RequestInit)
-      body = new Uint8Array(await response.arrayBuffer())
-    } catch (cause) {
-      const reason = reasonOf(cause)
-      const hadNoEffect = options.method === undefined || NEVER_SENT.has(reason)
-      const detail = `no answer from ${this.#endpoint} (${reason}); is a node running there?`
-      throw new CordilleraError(hadNoEffect ? 'UNAVAILABLE' : 'OUTCOME_UNKNOWN', { detail, cause })
-    }
-    if (response.ok) return { body, etag: response.headers.get('etag') ?? '' }
-    throw problemError(response.status, body)
+    const files = this.#tlsDir === undefined ? undefined : await readTlsFiles(this.#tlsDir)
+    const tls = files && dialOptions(checkTlsFiles(files, 'client', Date.now()))
+    const { status, body, etag } = await sendRequest(this.#endpoint + target, options, tls)
+    if (status < 300) return { body, etag }
+    throw problemError(status, body)
   }
 
   async json<T>(target: string, options: ApiRequest = {}): Promise<JsonResponse<T>> {
     const text = Buffer.from((await this.request(target, options)).body).toString('utf8')
     return { value: JSON.parse(text) as T, text }
   }
-}
-
-/** Failures of `fetch` that prove that the request was never sent. */
-const NEVER_SENT = new Set([
-  'ECONNREFUSED',
-  'ENOTFOUND',
-  'EAI_AGAIN',
-  'EHOSTUNREACH',
-  'UND_ERR_CONNECT_TIMEOUT',
-  'bad port',
-])
-
-export interface ApiRequest {
-  readonly method?: string
-  readonly signal?: AbortSignal
-  readonly body?: Uint8Array
-  readonly headers?: Readonly<Record<string, string>>
 }
 
 export interface JsonResponse<T> {
@@ -80,7 +61,7 @@ export function queryOf(parameters: Query): string {
   return given.length === 0 ? '' : `?${new URLSearchParams(given as [string, string][])}`
 }
 
-/** `fetch` normalizes "." and ".." even if they are escaped, so these keys are sent as hex. */
+/** A URL normalizes "." and ".." even if they are escaped, so these keys are sent as hex. */
 export function keyTarget(key: string, { encoding, keyspace, spread, ttlMs }: Query): string {
   if (encoding === undefined && (key === '.' || key === '..')) {
     return `/v1/kv/${Buffer.from(key).toString('hex')}${queryOf({ encoding: 'hex', keyspace, spread, ttlMs })}`
@@ -98,10 +79,4 @@ function problemError(status: number, body: Uint8Array): CordilleraError {
     // The body is not a problem document.
   }
   return new CordilleraError('INTERNAL', { detail: `status ${status} without a code; is this a Cordillera node?` })
-}
-
-/** Returns the first error code in the chain of causes, or else the innermost message. */
-function reasonOf(error: unknown): string {
-  const chain = causeChain(error)
-  return chain.find(({ code }) => typeof code === 'string')?.code ?? messageOf(chain.at(-1) ?? error)
 }

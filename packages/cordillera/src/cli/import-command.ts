@@ -21,8 +21,8 @@ async function copy(source: string, settings: Settings, flags: CommandFlags): Pr
   const options = { keyspace: flags.keyspace as string | undefined, overwrite: flags.overwrite === true }
   if (settings.connect === undefined) return importLevel(source, dataPath(source, settings), options)
   if (flags.data !== undefined) throw invalidConfig('give either --data or --connect')
-  const { clusterSecretFile } = settings
-  const db = connect(settings.connect.map(formatAddress), { keyspace: options.keyspace, clusterSecretFile })
+  const { tlsDir, clusterSecretFile } = settings
+  const db = connect(settings.connect.map(formatAddress), { keyspace: options.keyspace, tlsDir, clusterSecretFile })
   return importLevel(source, db, options).finally(() => db.close())
 }
 

@@ -6,6 +6,7 @@ import { CONFIG_SETTING, flagOf, resolveSettings, type SettingTable, type Settin
 import { invalidConfig, messageOf } from '../errors.js'
 import { version } from '../version.js'
 import { ApiClient } from './api-client.js'
+import { addCertCommands } from './cert-commands.js'
 import { addClusterCommands } from './cluster-program.js'
 import { type ClusterAction, type CommandFlags, type CommandIo, ExitStatus } from './command-context.js'
 import { errorLine } from './print-error.js'
@@ -34,6 +35,8 @@ function buildProgram(io: CommandIo): Command {
     .configureOutput({ writeOut: (text) => io.out(text), writeErr: () => {} })
   addNodeCommands(program, io)
   addClusterCommands(program, (command, run) => onCluster(command, run, io))
+  const cert = program.command('cert').description('create, renew and show TLS certificates')
+  addCertCommands(cert, io)
   return program
 }
 
@@ -64,8 +67,8 @@ function addNodeCommands(program: Command, io: CommandIo): void {
 function onCluster(command: Command, run: ClusterAction, io: CommandIo): void {
   addOptions(command, clientSettings).action(async () => {
     const flags: CommandFlags = command.opts()
-    const { endpoint, output } = readSettings(clientSettings, flags, io)
-    await run({ client: new ApiClient(endpoint), output, io, args: command.processedArgs.flat(), flags })
+    const { endpoint, tlsDir, output } = readSettings(clientSettings, flags, io)
+    await run({ client: new ApiClient(endpoint, tlsDir), output, io, args: command.processedArgs.flat(), flags })
   })
 }
 

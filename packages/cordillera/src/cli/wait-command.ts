@@ -6,6 +6,8 @@ import { messageOf } from '../errors.js'
 import type { CommandContext } from './command-context.js'
 
 const CHECKS = { alive: '/livez', ready: '/readyz', stoppable: '/stopz' }
+/** Waiting does not help with these. */
+const MISTAKES = ['BAD_REQUEST', 'CONFIG_INVALID', 'HANDSHAKE_REFUSED'] as const
 const PAUSE_MS = 250
 /** Even the last check gets this long, so that `--timeout 0` checks once. */
 const CHECK_MS_MIN = 1_000
@@ -32,7 +34,7 @@ export async function waitForState({ client, io, output, args, flags }: CommandC
       io.out(`${output === 'json' ? JSON.stringify({ state }) : state}\n`)
       return
     } catch (error) {
-      if (hasCode(error, 'BAD_REQUEST')) throw error
+      if (MISTAKES.some((code) => hasCode(error, code))) throw error
       // An earlier answer says more than a check that was cut short.
       if (reason === undefined || !signal.aborted) reason = messageOf(error)
     }

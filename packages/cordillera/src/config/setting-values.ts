@@ -1,3 +1,4 @@
+import { isIP } from 'node:net'
 import { type Address, tryParseAddress } from './address.js'
 import { LOG_LEVELS } from './log-level.js'
 import { MEMORY_MIB_MAX, MEMORY_MIB_MIN } from './memory-plan.js'
@@ -10,7 +11,9 @@ export const startSettings = {
   httpHost: optional('NAME,…', 'domain names that HTTP clients may use', listOf(parseHostName)),
   peer: withDefault('H:P', 'address for other nodes and clients (127.0.0.1:7100)', parseAddress, '127.0.0.1:7100'),
   advertise: optional('H:P', 'address that other nodes connect to, if not --peer', parseAddress),
-  clusterSecretFile: optional('FILE', 'file with the shared secret; required beyond loopback', parsePath),
+  tlsDir: optional('DIR', 'directory with the node certificate; see cert create', parsePath),
+  insecure: toggle('listen beyond loopback without TLS'),
+  clusterSecretFile: optional('FILE', 'file with a secret that guards links without TLS', parsePath),
   init: toggle('found a cluster; ignored if the directory has data'),
   initialNodes: optional('N', 'with --init: size of the new cluster (1)', integer(1, 100)),
   initialRanges: optional('N', 'number of ranges of a new cluster (1)', integer(1, 10_000)),
@@ -35,14 +38,24 @@ export const demoSettings = {
   logLevel: startSettings.logLevel,
 } as const
 
+const clientTlsDir = optional('DIR', 'use TLS, with the certificates in this directory', parsePath)
+
+/** These exist only as flags. The default stays below the 825 days that macOS accepts. */
+export const certSettings = {
+  host: optional('NAME,…', 'names and IP addresses that HTTPS clients use', listOf(parseCertificateHost)),
+  days: withDefault('N', 'lifetime of the certificates (800)', integer(1, 3_650), '800'),
+} as const
+
 export const importSettings = {
   data: optional('DIR', 'data directory to fill (SOURCE-cordillera)', parsePath),
   connect: optional('H:P,…', 'peer addresses of a cluster to fill instead', listOf(parseAddress)),
+  tlsDir: clientTlsDir,
   clusterSecretFile: startSettings.clusterSecretFile,
 } as const
 
 export const clientSettings = {
   endpoint: withDefault('URL', 'URL of any node (http://127.0.0.1:7070)', parseEndpoint, 'http://127.0.0.1:7070'),
+  tlsDir: clientTlsDir,
   output: withDefault('FORMAT', 'table, or json for the HTTP response', oneOf(['table', 'json']), 'table'),
 } as const
 
@@ -98,6 +111,12 @@ function parseBoolean(value: string): boolean {
 function parseHostName(value: string): string {
   if (/^[\w-]+(?:\.[\w-]+)*\.?$/.test(value)) return value
   throw new Error('host names without a port, like db-1.example')
+}
+
+function parseCertificateHost(value: string): string {
+  if (isIP(value) !== 0) return value
+  parseHostName(value.replace(/^\*\./, ''))
+  return value
 }
 
 function parseLocality(value: string): string {

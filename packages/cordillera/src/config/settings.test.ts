@@ -37,6 +37,8 @@ describe('precedence', () => {
       httpHost: ['db.example, b.example', ['db.example', 'b.example']],
       peer: ['[::1]:2', { host: '::1', port: 2 }],
       advertise: ['localhost:3', { host: 'localhost', port: 3 }],
+      tlsDir: ['/certs', '/certs'],
+      insecure: ['true', true],
       clusterSecretFile: ['/secret', '/secret'],
       init: ['true', true],
       initialNodes: ['3', 3],
@@ -161,16 +163,16 @@ describe('start', () => {
       addresses: ['[::1]:7100', 'b:2'],
     })
     expect(config({ data: '/d' })).toMatchObject({ founding: { kind: 'none' }, advertise: { port: 7100 } })
-    const named = config({ data: '/d', http: 'a.example:7070', httpHost: 'b.example' })
+    const named = config({ data: '/d', http: 'a.example:7070', httpHost: 'b.example', insecure: true })
     expect(named.httpHostNames).toEqual(['b.example', 'a.example', '127.0.0.1'])
     expect(config({ data: 'd' }).dataPath).toMatch(/^\/.*\/d$/)
-    expect(config({ data: '/d', advertise: '10.0.0.1:7100', clusterSecretFile: '/s' }).clusterSecretPath).toBe('/s')
+    expect(config({ data: '/d', advertise: '10.0.0.1:7100', tlsDir: '/s' }).tlsPath).toBe('/s')
   })
 
   it('chooses the founder from a list that names this node too', () => {
     const join = 'n2:7100,n1:7100,n3:7100'
     const at = (host: string) =>
-      config({ data: '/d', join, advertise: `${host}:7100`, clusterSecretFile: '/s', initialRanges: '4' }).founding
+      config({ data: '/d', join, advertise: `${host}:7100`, tlsDir: '/s', initialRanges: '4' }).founding
     expect(at('n1')).toEqual({
       kind: 'init',
       nodes: 3,
@@ -183,13 +185,13 @@ describe('start', () => {
   })
 
   it('advertises a wildcard HTTP address under the name of the node', () => {
-    const flags = { data: '/d', advertise: 'n1:7100', clusterSecretFile: '/s' }
+    const flags = { data: '/d', advertise: 'n1:7100', tlsDir: '/s' }
     expect(advertisedHttp(config({ ...flags, http: '0.0.0.0:80' }))).toBe('n1:80')
     expect(advertisedHttp(config({ ...flags, http: '10.0.0.1:80' }))).toBe('10.0.0.1:80')
   })
 
   it('requires evidence beyond loopback, except with --initial-nodes 1', () => {
-    const flags = { data: '/d', init: true, advertise: 'n1:7100', clusterSecretFile: '/s' }
+    const flags = { data: '/d', init: true, advertise: 'n1:7100', tlsDir: '/s' }
     expect(config(flags).founding).toMatchObject({ nodes: 1, evidence: 'others' })
     expect(config({ ...flags, initialNodes: '3' }).founding).toMatchObject({ nodes: 3, evidence: 'others' })
     expect(config({ ...flags, initialNodes: '1' }).founding).toMatchObject({ nodes: 1, evidence: 'none' })
@@ -201,9 +203,13 @@ describe('start', () => {
     ['--init', { data: '/d', join: 'a:1', initialRanges: '3' }],
     ['--init', { data: '/d', init: true, join: 'a:1' }],
     ['--init', { data: '/d', initialNodes: '3' }],
-    ['--advertise', { data: '/d', peer: '0.0.0.0:7100', clusterSecretFile: '/s' }],
-    ['--cluster-secret-file', { data: '/d', peer: '0.0.0.0:7100', advertise: '127.0.0.1:7100' }],
-    ['--cluster-secret-file', { data: '/d', advertise: '10.0.0.1:7100' }],
+    ['--advertise', { data: '/d', peer: '0.0.0.0:7100', tlsDir: '/s' }],
+    ['not both', { data: '/d', tlsDir: '/s', insecure: true }],
+    ['--tls-dir', { data: '/d', http: '0.0.0.0:7070' }],
+    ['--tls-dir', { data: '/d', http: '[::]:7070' }],
+    ['--tls-dir', { data: '/d', peer: '127.evil.example:7100', clusterSecretFile: '/s' }],
+    ['start --tls-dir certs/node', { data: '/d', peer: '0.0.0.0:7100', advertise: '127.0.0.1:7100' }],
+    ['cert create certs --host 10.0.0.1', { data: '/d', advertise: '10.0.0.1:7100' }],
   ])('mentions %s if the settings are incomplete or contradictory', (word, flags) => {
     expect(refusal(() => config(flags))).toContain(word)
   })

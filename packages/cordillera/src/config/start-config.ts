@@ -15,6 +15,9 @@ export interface StartConfig {
   readonly httpHostNames: readonly string[]
   readonly peer: Address
   readonly advertise: Address
+  readonly tlsPath?: string | undefined
+  /** True if other machines can reach the node without TLS. */
+  readonly isInsecure?: boolean
   readonly clusterSecretPath: string | undefined
   readonly founding: FoundingConfig
   readonly locality: string
@@ -32,21 +35,22 @@ const INITIAL_RANGES = 1
 
 /** Throws `CONFIG_INVALID` if settings contradict each other. */
 export function startConfigOf(settings: SettingValues<typeof startSettings>): StartConfig {
-  const { data, http, httpHost = [], peer, advertise = peer, clusterSecretFile } = settings
+  const { data, http, httpHost = [], peer, advertise = peer, tlsDir, insecure, clusterSecretFile } = settings
   if (data === undefined) throw invalidConfig('--data is missing; name a directory for the data')
   if (isUnspecified(advertise.host)) {
     throw invalidConfig(`other nodes cannot connect to ${advertise.host}; set a reachable address with --advertise`)
   }
-  for (const { host } of [peer, advertise]) {
-    if (isLoopback(host) || clusterSecretFile !== undefined) continue
-    throw invalidConfig(`the peer address ${host} is not loopback; set a shared secret with --cluster-secret-file`)
-  }
+  if (insecure && tlsDir !== undefined) throw invalidConfig('use --tls-dir or --insecure, not both')
+  const exposed = [advertise, http, peer].find(({ host }) => !isLoopback(host))
+  if (exposed !== undefined && tlsDir === undefined && !insecure) throw tlsRequired(exposed)
   return {
     dataPath: resolve(data),
     http,
     httpHostNames: [...httpHost, http.host, advertise.host],
     peer,
     advertise,
+    tlsPath: tlsDir === undefined ? undefined : resolve(tlsDir),
+    isInsecure: insecure && exposed !== undefined,
     clusterSecretPath: clusterSecretFile === undefined ? undefined : resolve(clusterSecretFile),
     founding: foundingOf(settings, advertise),
     locality: settings.locality,
@@ -61,6 +65,14 @@ export function startConfigOf(settings: SettingValues<typeof startSettings>): St
 /** The HTTP address that other nodes and commands are told. They cannot connect to a wildcard. */
 export function advertisedHttp({ http, advertise }: StartConfig): string {
   return formatAddress(isUnspecified(http.host) ? { host: advertise.host, port: http.port } : http)
+}
+
+function tlsRequired(exposed: Address): Error {
+  const create = `cordillera cert create certs --host ${isUnspecified(exposed.host) ? 'NAME' : exposed.host}`
+  return invalidConfig(
+    `other machines can reach ${formatAddress(exposed)}, so the node needs TLS. Run "${create}" once for the cluster, ` +
+      'then "cordillera start --tls-dir certs/node" with your other flags. Or pass --insecure to let everybody in',
+  )
 }
 
 function isUnspecified(host: string): boolean {

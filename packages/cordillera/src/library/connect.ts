@@ -10,6 +10,7 @@ import { refuseMisspeltOptions } from '../database/known-options.js'
 import { invalidConfig } from '../errors.js'
 import { RunningClock } from '../platform/running-clock.js'
 import { systemRandom } from '../platform/system-random.js'
+import { loadTls } from '../tls/load-tls.js'
 import { release } from '../version.js'
 import { type Backend, WINDOW_LIMITS } from './backend.js'
 import { BackendPool } from './backend-pool.js'
@@ -20,11 +21,13 @@ import { OperationWindow } from './operation-window.js'
 export interface ConnectOptions<K, V> extends Omit<DatabaseOptions<K, V>, 'createIfMissing' | 'errorIfExists'> {
   /** The keyspace to use; see `open()`. The first write creates it. Defaults to `'default'`. */
   readonly keyspace?: string | undefined
+  /** Use TLS. The directory holds `ca.crt`, and may hold `tls.crt` and `tls.key`. */
+  readonly tlsDir?: string | undefined
   /** Path of the file with the cluster's secret, if the cluster has one. */
   readonly clusterSecretFile?: string | undefined
 }
 
-const CONNECT_OPTIONS = ['keyspace', 'clusterSecretFile']
+const CONNECT_OPTIONS = ['keyspace', 'tlsDir', 'clusterSecretFile']
 
 /** How long to wait for the first answer from any node. */
 const TIMEOUT_MS = 10_000
@@ -46,31 +49,52 @@ export function connect<KDefault = string, VDefault = string>(
   options: ConnectOptions<KDefault, VDefault> = {},
 ): Cordillera<KDefault, VDefault> {
   refuseMisspeltOptions(options, CONNECT_OPTIONS)
-  const { keyspace = DEFAULT_KEYSPACE, clusterSecretFile, ...rest } = options
+  const { keyspace = DEFAULT_KEYSPACE, tlsDir, clusterSecretFile, ...rest } = options
   const known = checkAddresses(typeof addresses === 'string' ? [addresses] : addresses)
   checkKeyspace(keyspace)
-  const secretPath = clusterSecretFile === undefined ? undefined : resolve(clusterSecretFile)
+  const paths = { tlsPath: checkPath('tlsDir', tlsDir), secretPath: checkPath('clusterSecretFile', clusterSecretFile) }
   const openStore = async (): Promise<BackendStore> => {
-    const name = JSON.stringify([secretPath, ...known])
-    const { backend, release } = await clients.use(name, () => startClient(known, secretPath))
+    const name = JSON.stringify([paths, ...known])
+    const { backend, release } = await clients.use(name, () => startClient(known, paths))
     return new BackendStore(backend, release)
   }
   return new Cordillera({ keyspace, openStore, optionNames: CONNECT_OPTIONS, isRemote: true }, rest)
 }
 
+/** Only databases with the same credentials may share connections. */
+interface CredentialPaths {
+  readonly tlsPath?: string | undefined
+  readonly secretPath?: string | undefined
+}
+
 const clients = new BackendPool()
 
-export async function startClient(addresses: readonly string[], secretPath?: string): Promise<Backend> {
+export async function startClient(
+  addresses: readonly string[],
+  { tlsPath, secretPath }: CredentialPaths = {},
+): Promise<Backend> {
   const secret = secretPath === undefined ? {} : { secret: await readClusterSecret(secretPath) }
   const onError = (error: unknown): void => void connecting.then((node) => node.fail(error)).catch(() => {})
   const clock = new RunningClock({ onError })
   const random = systemRandom()
   const logger = silentLogger
-  const transport = new WebSocketTransport({ ...secret, clock, random, logger })
+  const tls = await loadTls(tlsPath, { role: 'client', clock, logger })
+  const transport = new WebSocketTransport({ ...secret, tls, clock, random, logger })
   const connecting = ClusterClient.connect(addresses, TIMEOUT_MS, { transport, clock, random, logger, release })
   const node = await connecting
+  tls?.start()
+  const stop = (): Promise<void> => {
+    tls?.close()
+    return node.close()
+  }
   const window = new OperationWindow(WINDOW_LIMITS)
-  return { node, spans: node.spans, clock, window, failure: () => node.failure, stop: () => node.close() }
+  return { node, spans: node.spans, clock, window, failure: () => node.failure, stop }
+}
+
+function checkPath(option: string, path: unknown): string | undefined {
+  if (path === undefined) return undefined
+  if (typeof path === 'string' && path !== '') return resolve(path)
+  throw invalidConfig(`the option "${option}" must be a path`)
 }
 
 function checkAddresses(addresses: readonly string[]): readonly string[] {

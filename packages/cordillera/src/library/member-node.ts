@@ -29,7 +29,11 @@ export interface MemberOptions extends MemoryOptions {
   readonly initialRanges?: number | undefined
   /** Peer addresses of the cluster to join. To found one, give every node the list of all nodes. */
   readonly join?: readonly string[] | undefined
-  /** Path of a file with the secret that all nodes share. Required beyond loopback. */
+  /** The directory `node` from `cordillera cert create`. Required beyond loopback. */
+  readonly tlsDir?: string | undefined
+  /** Listen beyond loopback without TLS. Anybody who can reach the node may then do anything. */
+  readonly insecure?: boolean | undefined
+  /** Path of a file with a secret that all nodes share. It guards links without TLS. */
   readonly clusterSecretFile?: string | undefined
   /** Failure domains of this node, outermost first: `region=a,zone=b`. */
   readonly locality?: string | undefined

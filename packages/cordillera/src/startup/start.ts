@@ -1,6 +1,6 @@
 import { performance } from 'node:perf_hooks'
 import { CordilleraError, everyTick, type Logger, sleep } from '@cordillera/base'
-import { CordilleraNode, NODE_METRICS, type NodeConfig, type NodePorts } from '@cordillera/node'
+import { CordilleraNode, isGreeting, NODE_METRICS, type NodeConfig, type NodePorts } from '@cordillera/node'
 import { defaultReplicasLimits } from '@cordillera/replicas'
 import { defaultTransportLimits, type TransportLimits, WebSocketTransport } from '@cordillera/rpc'
 import type { SyncSample } from '@cordillera/storage'
@@ -15,6 +15,7 @@ import { ClassicLevelEngine } from '../leveldb/classic-level-engine.js'
 import { descriptorLimits } from '../platform/descriptor-limits.js'
 import { SystemClock } from '../platform/system-clock.js'
 import { systemRandom } from '../platform/system-random.js'
+import { loadTls } from '../tls/load-tls.js'
 import { release, version } from '../version.js'
 import { startWithRepair } from './accept-damage.js'
 import { DataDirectory } from './data-directory.js'
@@ -75,6 +76,9 @@ async function startOnce(
   const addresses = { http: formatAddress(config.http), peer: advertise }
   const secret =
     config.clusterSecretPath === undefined ? {} : { secret: await readClusterSecret(config.clusterSecretPath) }
+  const tls = await loadTls(config.tlsPath, { role: 'node', clock, logger })
+  if (config.isInsecure)
+    logger.warn('insecure', { detail: 'anybody who can reach this node can read and change all data; use --tls-dir' })
   const directory = await DataDirectory.take(config.dataPath, addresses, (state, { mayCreate }) =>
     ClassicLevelEngine.open(state, { mayCreate, memory: memory.engine }),
   )
@@ -85,6 +89,7 @@ async function startOnce(
     clock,
     logger,
     hostNames,
+    tls,
     version,
     nodeMetrics: NODE_METRICS,
     history: () => recorder.history(),
@@ -92,8 +97,20 @@ async function startOnce(
   })
   const sampling = recorder.startSampling(() => server.metrics.sample())
   server.gate.onClosing(() => sampling.cancel())
+  tls?.start()
+  server.gate.onClosing(() => tls?.close())
   const limits = peerPortLimits(peerConnectionsMax)
-  const transport = new WebSocketTransport({ listen: config.peer, advertise, ...secret, clock, random, logger, limits })
+  const transport = new WebSocketTransport({
+    listen: config.peer,
+    advertise,
+    tls,
+    isClientQuestion: isGreeting,
+    ...secret,
+    clock,
+    random,
+    logger,
+    limits,
+  })
   try {
     const httpAddress = await server.listen(config.http).catch((error) => {
       throw listenError(error, addresses.http, '--http')

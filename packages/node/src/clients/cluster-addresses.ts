@@ -37,7 +37,7 @@ export class ClusterAddresses {
 
   /**
    * Resolves to the cluster id once a node answers. Rejects with `HANDSHAKE_REFUSED` for a wrong
-   * secret, and with `UNAVAILABLE` at the deadline.
+   * secret or TLS setting, and with `UNAVAILABLE` at the deadline.
    */
   async find(deadlineMs: number): Promise<string> {
     const { clock, addresses } = this.#deps
@@ -127,7 +127,7 @@ export class ClusterAddresses {
 function isPermanent(error: unknown): boolean {
   if (!(error instanceof CordilleraError) || error.code !== 'HANDSHAKE_REFUSED') return false
   const { reason } = error.details ?? {}
-  return reason === 'secret'
+  return ['secret', 'certificate', 'needs-tls', 'no-tls'].includes(String(reason))
 }
 
 function messageOf(error: unknown): string {

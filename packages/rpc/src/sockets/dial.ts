@@ -1,8 +1,9 @@
 import type { Socket } from 'node:net'
-import type { Clock, Timer } from '@cordillera/base'
+import { type Clock, type Timer, TLS_UPGRADE, type Tls, tlsMistake } from '@cordillera/base'
 import { WebSocket } from 'ws'
 import { FRAME_BYTES_MAX } from '../codec/record.js'
-import { HANDSHAKE_BYTES_MAX } from './hello.js'
+import { parseAddress } from './address.js'
+import { HANDSHAKE_BYTES_MAX, type Refusal } from './hello.js'
 import { MessageSocket } from './message-socket.js'
 
 /** The most that a peer may send during a handshake, including WebSocket framing. */
@@ -17,10 +18,20 @@ export const SOCKET_OPTIONS = {
   closeTimeout: 1_000,
 } as const
 
+export interface DialDeps {
+  readonly clock: Clock
+  readonly tls: Tls<Socket> | undefined
+}
+
+const NEEDS_TLS: Refusal = { reason: 'needs-tls', detail: 'it requires TLS; set --tls-dir, or the option tlsDir' }
+
 export interface DialEvents {
   onOpen(socket: MessageSocket): void
-  /** A refused connection has the code `ECONNREFUSED`, and an HTTP answer one like `HTTP_404`. */
-  onFailed(error: Error): void
+  /**
+   * A refused connection has the code `ECONNREFUSED`, and an HTTP answer one like `HTTP_404`.
+   * `refusal` is set if the TLS settings of the two sides do not match.
+   */
+  onFailed(error: Error, refusal?: Refusal): void
 }
 
 /**
@@ -29,12 +40,17 @@ export interface DialEvents {
  */
 export function dial(
   address: string,
-  clock: Clock,
+  { clock, tls }: DialDeps,
   timeoutMs: number,
   events: DialEvents,
   path = PEER_PATH,
 ): () => void {
-  const ws = new WebSocket(`ws://${address}${path}`, SOCKET_OPTIONS)
+  const { host, port } = parseAddress(address)
+  const secure = tls?.connect(host, port)
+  const ws =
+    secure === undefined
+      ? new WebSocket(`ws://${address}${path}`, SOCKET_OPTIONS)
+      : new WebSocket(`wss://${address}${path}`, { ...SOCKET_OPTIONS, createConnection: () => secure })
   let tcp: Socket | undefined
   let isOver = false
   const end = (): boolean => {
@@ -51,18 +67,19 @@ export function dial(
   ws.on('upgrade', (response) => {
     tcp = response.socket
   })
-  ws.on('unexpected-response', (_, { statusCode }) => {
+  ws.on('unexpected-response', (_, { statusCode, headers }) => {
     if (!end()) return
     ws.terminate()
     events.onFailed(
       Object.assign(new Error(`it answered with HTTP status ${statusCode}`), { code: `HTTP_${statusCode}` }),
+      headers.upgrade === TLS_UPGRADE ? NEEDS_TLS : undefined,
     )
   })
   ws.on('open', () => {
     if (end()) events.onOpen(new MessageSocket(ws, tcp!, UNAUTHENTICATED_BYTES_MAX))
   })
   ws.on('error', (error) => {
-    if (end()) events.onFailed(error)
+    if (end()) events.onFailed(error, secure && tlsMistake(error, secure))
   })
   return () => {
     if (end()) ws.terminate()

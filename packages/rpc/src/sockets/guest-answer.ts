@@ -5,11 +5,18 @@ import { decodeQuestion, encodeAnswer, encodeFailure } from './hello.js'
 import type { MessageSocket } from './message-socket.js'
 import type { SocketDeps } from './options.js'
 
+type OnGuest = TransportHandlers['onGuest']
+
 const TIMEOUT_MS = 10_000
 const QUESTION_BYTES_MAX = 64 * 1024
 
 /** Serves one request, then closes the connection. */
-export function answerGuest(socket: MessageSocket, { clock, log, handlers }: SocketDeps, onClose: () => void): void {
+export function answerGuest(
+  socket: MessageSocket,
+  { clock, log }: SocketDeps,
+  onGuest: OnGuest,
+  onClose: () => void,
+): void {
   const timer = clock.after(TIMEOUT_MS, () => socket.terminate())
   let isAsked = false
   socket.allow(QUESTION_BYTES_MAX)
@@ -20,7 +27,7 @@ export function answerGuest(socket: MessageSocket, { clock, log, handlers }: Soc
         return
       }
       isAsked = true
-      void answer(handlers, message).then((reply) => {
+      void answer(onGuest, message).then((reply) => {
         socket.send(reply)
         socket.close()
       })
@@ -33,9 +40,9 @@ export function answerGuest(socket: MessageSocket, { clock, log, handlers }: Soc
   })
 }
 
-async function answer(handlers: TransportHandlers, message: Uint8Array): Promise<Uint8Array> {
+async function answer(onGuest: OnGuest, message: Uint8Array): Promise<Uint8Array> {
   try {
-    const reply = encodeAnswer(await handlers.onGuest(decodeQuestion(message)))
+    const reply = encodeAnswer(await onGuest(decodeQuestion(message)))
     if (reply.length > FRAME_BYTES_MAX) throw new CordilleraError('INTERNAL', { detail: 'the answer is too large' })
     return reply
   } catch (error) {

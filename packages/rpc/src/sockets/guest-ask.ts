@@ -1,15 +1,14 @@
-import { type Clock, CordilleraError } from '@cordillera/base'
-import { dial } from './dial.js'
+import { CordilleraError } from '@cordillera/base'
+import { type DialDeps, dial } from './dial.js'
 import { Handshake, type HandshakeFailure } from './handshake.js'
 import { decodeAnswer, encodeQuestion, GUEST } from './hello.js'
 import type { MessageSocket } from './message-socket.js'
 
-interface GuestQuestion {
+interface GuestQuestion extends DialDeps {
   /** A valid `host:port`. */
   readonly address: string
   readonly body: Uint8Array
   readonly timeoutMs: number
-  readonly clock: Clock
   readonly secret: string | undefined
   /** The transport calls these when it closes. The request adds itself while it is running. */
   readonly aborts: Set<() => void>
@@ -19,15 +18,26 @@ interface GuestQuestion {
  * Sends one request over a connection of its own. Rejects with the node's error, with
  * `HANDSHAKE_REFUSED`, with `UNAVAILABLE` if there is no answer in time, or with `CLOSED`.
  */
-export function askAsGuest({ address, body, timeoutMs, clock, secret, aborts }: GuestQuestion): Promise<Uint8Array> {
+export function askAsGuest({
+  address,
+  body,
+  timeoutMs,
+  clock,
+  tls,
+  secret,
+  aborts,
+}: GuestQuestion): Promise<Uint8Array> {
   return new Promise((resolve, reject) => {
     const timer = clock.after(timeoutMs, () => fail(unavailable(`no answer from ${address} in ${timeoutMs} ms`)))
     const abort = (): void => fail(new CordilleraError('CLOSED'))
     aborts.add(abort)
     // Cancels the current phase: dial, handshake or request.
-    let cancel = dial(address, clock, timeoutMs, {
+    let cancel = dial(address, { clock, tls }, timeoutMs, {
       onOpen: shakeHands,
-      onFailed: (error) => fail(unavailable(`${address} cannot be reached: ${error.message}`, error)),
+      onFailed: (error, refusal) => {
+        if (refusal === undefined) fail(unavailable(`${address} cannot be reached: ${error.message}`, error))
+        else fail(handshakeError(address, { kind: 'refused-by-us', refusal, peer: undefined }))
+      },
     })
 
     function shakeHands(socket: MessageSocket): void {

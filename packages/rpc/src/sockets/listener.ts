@@ -2,7 +2,7 @@ import type { Buffer } from 'node:buffer'
 import { createServer, type IncomingMessage, type Server } from 'node:http'
 import type { AddressInfo, Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
-import { type Clock, CordilleraError } from '@cordillera/base'
+import { type Clock, CordilleraError, type Tls, type TlsAcceptor } from '@cordillera/base'
 import { WebSocketServer } from 'ws'
 import { CLIENT_FRAME_BYTES_MAX } from '../codec/record.js'
 import { formatAddress, type HostPort } from './address.js'
@@ -26,8 +26,9 @@ export class Listener {
   readonly #log: ThrottledLog
   readonly #sockets = new Set<Socket>()
   readonly #onAccept: OnAccept
+  readonly #tls: TlsAcceptor<Socket> | undefined
 
-  constructor(log: ThrottledLog, connectionsMax: number, onAccept: OnAccept) {
+  constructor(log: ThrottledLog, connectionsMax: number, tls: Tls<Socket> | undefined, onAccept: OnAccept) {
     this.#log = log
     this.#onAccept = onAccept
     const options = { noServer: true, clientTracking: false, ...SOCKET_OPTIONS }
@@ -42,6 +43,7 @@ export class Listener {
       connectionsCheckingInterval: 1_000,
     })
     this.#server.maxConnections = connectionsMax
+    this.#tls = tls && this.#requireTls(tls, connectionsMax)
     this.#server.on('connection', (socket: Socket) => this.#track(socket))
     this.#server.on('upgrade', (request, socket, head) => this.#onUpgrade(request, socket as Socket, head))
     this.#server.on('request', (request, response) => {
@@ -51,6 +53,8 @@ export class Listener {
     })
     this.#server.on('clientError', (error, socket: Duplex) => {
       this.#onGarbage(socket as Socket, error.message)
+      // The answer tells a dialler with TLS that this port has none.
+      socket.end('HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n')
       socket.destroy()
     })
   }
@@ -74,11 +78,24 @@ export class Listener {
   /** Stops accepting and waits for all connections to close. Destroys them after `graceMs`. */
   async close(clock: Clock, graceMs: number): Promise<void> {
     const gone = new Promise<void>((resolve) => this.#server.close(() => resolve()))
+    this.#tls?.close()
     const timer = clock.after(graceMs, () => {
       for (const socket of this.#sockets) socket.destroy()
     })
     await gone
     timer.cancel()
+  }
+
+  /** Puts the TLS handshake between a new connection and the HTTP parser. */
+  #requireTls(tls: Tls<Socket>, connectionsMax: number): TlsAcceptor<Socket> {
+    const [attachParser] = this.#server.listeners('connection')
+    const acceptor = tls.createAcceptor({
+      connectionsMax,
+      onSecure: (socket) => attachParser!.call(this.#server, socket),
+      onDistrusted: (socket) => socket.destroy(),
+    })
+    this.#server.removeAllListeners('connection').on('connection', (tcp) => acceptor.accept(tcp))
+    return acceptor
   }
 
   #track(socket: Socket): void {

@@ -2,7 +2,7 @@ import type { Buffer } from 'node:buffer'
 import { isClientId, NONE, type NodeId, type Random } from '@cordillera/base'
 import type { NodeIdentity } from '../transport-port.js'
 import { parseAddress } from './address.js'
-import { CLIENT_PATH, type DialEvents, dial, PEER_PATH } from './dial.js'
+import { CLIENT_PATH, type DialDeps, type DialEvents, dial, PEER_PATH } from './dial.js'
 import { checkFrame } from './frame-checksum.js'
 import { Handshake, type HandshakeFailure, type OwnHello } from './handshake.js'
 import type { Hello, Refusal } from './hello.js'
@@ -11,7 +11,7 @@ import type { MessageSocket } from './message-socket.js'
 import type { SocketDeps } from './options.js'
 import type { ThrottledLog } from './throttled-log.js'
 
-interface MeshDeps extends SocketDeps {
+interface MeshDeps extends SocketDeps, DialDeps {
   readonly identity: NodeIdentity
   readonly random: Random
   readonly secret: string | undefined
@@ -195,15 +195,22 @@ export class Mesh {
         peer.cancelDial = undefined
         peer.handshake = this.#handshake(peer, socket, beganMs)
       },
-      onFailed: (error) => {
+      onFailed: (error, refusal) => {
         peer.cancelDial = undefined
         logger.debug('dial-failed', { node: peer.nodeId, address, error: error.message })
+        if (refusal !== undefined) {
+          logFailure(
+            this.#deps.log,
+            { kind: 'refused-by-us', refusal, peer: undefined },
+            { node: peer.nodeId, address },
+          )
+        }
         this.#dialLater(peer, beganMs)
         if ((error as NodeJS.ErrnoException).code === 'ECONNREFUSED') handlers.onRefused(peer.nodeId)
       },
     }
     const path = isClientId(identity.nodeId) ? CLIENT_PATH : PEER_PATH
-    peer.cancelDial = dial(address, clock, limits.handshakeMs, events, path)
+    peer.cancelDial = dial(address, this.#deps, limits.handshakeMs, events, path)
   }
 
   #handshake(peer: MeshPeer, socket: MessageSocket, beganMs: number): Handshake {

@@ -1,5 +1,6 @@
 import type { Buffer } from 'node:buffer'
 import type { Socket } from 'node:net'
+import { type CertificateName, certificateError, certificateName } from '@cordillera/base'
 import type { WebSocket } from 'ws'
 import { sealFrame } from './frame-checksum.js'
 
@@ -14,6 +15,8 @@ interface SocketEvents {
  * It counts raw TCP bytes, so an unauthenticated peer cannot make `ws` buffer a large message.
  */
 export class MessageSocket {
+  /** The name in the other side's verified certificate. */
+  readonly certificateName: CertificateName | undefined
   readonly #ws: WebSocket
   readonly #tcp: Socket
   #events: SocketEvents | undefined
@@ -21,6 +24,7 @@ export class MessageSocket {
   #allowedBytes: number
 
   constructor(ws: WebSocket, tcp: Socket, bytesMax: number) {
+    this.certificateName = certificateName(tcp)
     this.#ws = ws
     this.#tcp = tcp
     this.#allowedBytes = bytesMax
@@ -48,6 +52,10 @@ export class MessageSocket {
 
   get remote(): string {
     return `${this.#tcp.remoteAddress ?? 'unknown'}:${this.#tcp.remotePort ?? 0}`
+  }
+
+  get certificateError(): string | undefined {
+    return certificateError(this.#tcp)
   }
 
   /** Replaces the listener. */

@@ -1,6 +1,7 @@
-import { type Clock, CordilleraError, type Logger, type Random } from '@cordillera/base'
+import type { Socket } from 'node:net'
+import { type Clock, CordilleraError, type Logger, type Random, type Tls } from '@cordillera/base'
 import type { TransportHandlers } from '../transport-port.js'
-import { type HostPort, isLoopback, parseAddress } from './address.js'
+import { type HostPort, parseAddress } from './address.js'
 import type { ThrottledLog } from './throttled-log.js'
 
 export interface TransportLimits {
@@ -44,6 +45,10 @@ export interface WebSocketTransportOptions {
   readonly advertise?: string
   /** Both ends of every connection must prove that they know this. It is never sent. */
   readonly secret?: string
+  /** Encrypts all connections. Nodes must then show a `node` certificate. */
+  readonly tls?: Tls<Socket> | undefined
+  /** With TLS, a guest without a `node` certificate may ask only these questions. */
+  readonly isClientQuestion?: (body: Uint8Array) => boolean
   readonly limits?: Partial<TransportLimits>
 }
 
@@ -56,16 +61,9 @@ export interface SocketDeps {
 }
 
 export function checkOptions(options: WebSocketTransportOptions): void {
-  const { listen, advertise, secret } = options
+  const { advertise, secret } = options
   if (secret !== undefined && secret.length === 0) {
     throw new CordilleraError('CONFIG_INVALID', { detail: 'the cluster secret is empty' })
   }
-  if (secret !== undefined || listen === undefined) return
-  const hosts = advertise === undefined ? [listen.host] : [listen.host, parseAddress(advertise).host]
-  for (const host of hosts) {
-    if (isLoopback(host)) continue
-    throw new CordilleraError('CONFIG_INVALID', {
-      detail: `"${host}" is reachable from other machines: set a cluster secret, the same on every node`,
-    })
-  }
+  if (advertise !== undefined) parseAddress(advertise)
 }

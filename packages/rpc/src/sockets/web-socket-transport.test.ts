@@ -448,17 +448,9 @@ describe('startup', () => {
   })
   const invalid = expect.objectContaining({ code: 'CONFIG_INVALID' })
 
-  it('requires a secret for non-loopback addresses', () => {
-    for (const host of ['0.0.0.0', '::', '10.0.0.1', 'example.org', '127.evil.example']) {
-      expect(() => new WebSocketTransport(options({ listen: { host, port: 0 } }))).toThrow(invalid)
-      new WebSocketTransport(options({ listen: { host, port: 0 }, secret: 'x' }))
-    }
-    expect(() => new WebSocketTransport(options({ advertise: '10.0.0.1:7100' }))).toThrow(invalid)
+  it('rejects an invalid address and an empty secret', () => {
     expect(() => new WebSocketTransport(options({ advertise: 'nonsense' }))).toThrow(invalid)
     expect(() => new WebSocketTransport(options({ secret: '' }))).toThrow(invalid)
-    for (const host of ['127.0.0.1', '::1', 'localhost', '127.1.2.3']) {
-      new WebSocketTransport(options({ listen: { host, port: 0 } }))
-    }
   })
 
   it('reports a port that is in use', async () => {

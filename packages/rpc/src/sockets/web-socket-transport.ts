@@ -35,14 +35,16 @@ export class WebSocketTransport implements Transport {
   #closed: Promise<void> | undefined
   #guests = 0
 
-  /** Throws `CONFIG_INVALID` for a non-loopback address without a secret. */
+  /** Throws `CONFIG_INVALID` for an invalid address or an empty secret. */
   constructor(options: WebSocketTransportOptions) {
     checkOptions(options)
     this.#options = options
     this.#limits = { ...defaultTransportLimits, ...options.limits }
     this.#log = new ThrottledLog(options.logger, options.clock)
     const { connectionsMax } = this.#limits
-    this.#listener = new Listener(this.#log, connectionsMax, (socket, isClient) => this.#onAccept(socket, isClient))
+    this.#listener = new Listener(this.#log, connectionsMax, options.tls, (socket, isClient) =>
+      this.#onAccept(socket, isClient),
+    )
   }
 
   /** The bound address. Undefined before `start`. */
@@ -59,8 +61,8 @@ export class WebSocketTransport implements Transport {
 
   identify(identity: NodeIdentity): void {
     assert(this.#deps !== undefined && this.#mesh === undefined, 'a transport is identified once, after its start')
-    const { secret, random = new SeededRandom(randomInt(2 ** 47)) } = this.#options
-    this.#mesh = new Mesh({ ...this.#deps, identity, random, secret })
+    const { secret, tls, random = new SeededRandom(randomInt(2 ** 47)) } = this.#options
+    this.#mesh = new Mesh({ ...this.#deps, identity, random, secret, tls })
     this.#clients = new ClientSockets(this.#deps)
     this.setPeers(this.#peers)
   }
@@ -83,8 +85,8 @@ export class WebSocketTransport implements Transport {
   async ask(address: string, body: Uint8Array, timeoutMs: number): Promise<Uint8Array> {
     if (this.#closed !== undefined) throw new CordilleraError('CLOSED')
     parseAddress(address)
-    const { clock, secret } = this.#options
-    return askAsGuest({ address, body, timeoutMs, clock, secret, aborts: this.#guestAborts })
+    const { clock, secret, tls } = this.#options
+    return askAsGuest({ address, body, timeoutMs, clock, tls, secret, aborts: this.#guestAborts })
   }
 
   close(): Promise<void> {
@@ -103,7 +105,9 @@ export class WebSocketTransport implements Transport {
   }
 
   #onAccept(socket: MessageSocket, isClient: boolean): void {
-    if (this.#closed !== undefined || this.#handshakes.size >= this.#limits.handshakesMax) {
+    // Strangers must not be able to use up the room that nodes need.
+    const isNode = socket.certificateName === 'node'
+    if (this.#closed !== undefined || (!isNode && this.#handshakes.size >= this.#limits.handshakesMax)) {
       socket.terminate()
       return
     }
@@ -113,8 +117,9 @@ export class WebSocketTransport implements Transport {
       secret,
       handshakeMs: this.#limits.handshakeMs,
       ownHello: (peer) => this.#mesh?.ownHello(peer?.nodeId ?? 0) ?? GUEST,
-      decideHello: (hello) => this.#decideHello(hello, isClient),
-      decideAdmission: (hello) => this.#decideAdmission(hello),
+      decideHello: (hello) =>
+        (hello.role === 'node' ? this.#decideCertificate(socket) : undefined) ?? this.#decideHello(hello, isClient),
+      decideAdmission: (hello) => this.#decideAdmission(hello, isNode),
       onEstablished: (hello) => {
         this.#handshakes.delete(handshake)
         if (hello.role === 'guest') this.#onGuest(socket)
@@ -129,6 +134,13 @@ export class WebSocketTransport implements Transport {
     this.#handshakes.add(handshake)
   }
 
+  /** Checks that the other side may act as a node. */
+  #decideCertificate({ certificateName, certificateError }: MessageSocket): Refusal | undefined {
+    if (this.#options.tls === undefined || certificateName === 'node') return undefined
+    const fault = certificateError ?? 'another common name'
+    return { reason: 'certificate', detail: `a node needs a "node" certificate from the cluster's CA: ${fault}` }
+  }
+
   #decideHello(hello: Hello, isClient: boolean): Refusal | undefined {
     if ((hello.role === 'client') !== isClient || isClient !== isClientId(hello.nodeId)) {
       return { reason: 'role', detail: 'the role does not match the path or the id' }
@@ -138,15 +150,25 @@ export class WebSocketTransport implements Transport {
     return this.#mesh.decideHello(hello, 0)
   }
 
-  #decideAdmission(hello: Hello): Refusal | undefined {
+  #decideAdmission(hello: Hello, isNode: boolean): Refusal | undefined {
     if (hello.role === 'node') return this.#mesh!.decideAdmission(hello, 'acceptor')
     if (hello.role === 'client') return this.#clients!.decideAdmission()
-    if (this.#guests < this.#limits.handshakesMax) return undefined
+    if (isNode || this.#guests < this.#limits.handshakesMax) return undefined
     return { reason: 'overloaded', detail: 'too many guests are connected' }
   }
 
   #onGuest(socket: MessageSocket): void {
     this.#guests++
-    answerGuest(socket, this.#deps!, () => this.#guests--)
+    const onGuest = async (body: Uint8Array): Promise<Uint8Array> => {
+      const refusal = this.#options.isClientQuestion?.(body) ? undefined : this.#decideCertificate(socket)
+      if (refusal === undefined) return this.#deps!.handlers.onGuest(body)
+      logFailure(
+        this.#log,
+        { kind: 'refused-by-us', refusal, peer: undefined },
+        { remote: socket.remote.replace(/:\d+$/, '') },
+      )
+      throw new CordilleraError('HANDSHAKE_REFUSED', { detail: refusal.detail, details: { reason: refusal.reason } })
+    }
+    answerGuest(socket, this.#deps!, onGuest, () => this.#guests--)
   }
 }

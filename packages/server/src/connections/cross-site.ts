@@ -9,13 +9,13 @@ import { badRequest, shown } from '../problem.js'
  * Browsers name the site of a page in `Sec-Fetch-Site` and `Origin`. That does not help if an
  * attacker points a DNS name at the node (DNS rebinding), because the page then talks to its "own"
  * server. So the node only accepts hosts that no attacker can own: IP addresses, names without a
- * dot, and configured names.
+ * dot, and configured names. With TLS any name will do, because the browser checks the certificate.
  */
 export class AllowedHosts {
-  readonly #names: ReadonlySet<string>
+  readonly #names: ReadonlySet<string> | 'any'
 
-  constructor(names: readonly string[] = []) {
-    this.#names = new Set(names.map(plainName))
+  constructor(names: readonly string[] | 'any' = []) {
+    this.#names = names === 'any' ? names : new Set(names.map(plainName))
   }
 
   /** Whether `host`, the value of a `Host` header, names this node. The port does not matter. */
@@ -23,6 +23,7 @@ export class AllowedHosts {
     const [, bracketed, name] = HOST.exec(host) ?? []
     if (bracketed !== undefined) return isIPv6(bracketed)
     if (name === undefined) return false
+    if (this.#names === 'any') return true
     const plain = plainName(name)
     return !plain.includes('.') || isIP(plain) !== 0 || this.#names.has(plain)
   }

@@ -63,6 +63,10 @@ export class FastPath {
     return false
   }
 
+  endAfterNextAnswer(socket: Socket): void {
+    for (const connection of this.connections) if (connection.socket === socket) connection.endAfterNextAnswer()
+  }
+
   destroy(): void {
     for (const { socket } of this.connections) socket.destroy()
   }
@@ -97,6 +101,11 @@ class FastConnection {
   get isIdle(): boolean {
     const { destroyed, readableLength, writableLength } = this.socket
     return !this.#isBusy && !this.#isThrottled && readableLength + writableLength === 0 && !destroyed
+  }
+
+  /** The answer announces the end, so no request of the client can cross it. */
+  endAfterNextAnswer(): void {
+    this.#isEnding = true
   }
 
   endWhenIdle(): void {
@@ -140,6 +149,7 @@ class FastConnection {
     socket.off('data', this.#onData).off('end', this.#onEnd).off('timeout', this.#onTimeout)
     socket.off('drain', this.#onDrain).off('error', ignore).off('close', this.#unregister)
     this.#owner.fallback.accept(socket)
+    if (this.#isEnding) this.#owner.fallback.endAfterNextAnswer(socket)
     socket.unshift(unread)
   }
 

@@ -49,6 +49,11 @@ export class PacedConnections {
     return this.#bySocket.size
   }
 
+  endAfterNextAnswer(socket: Socket): void {
+    const connection = this.#bySocket.get(socket)
+    if (connection !== undefined) connection.isEnding = true
+  }
+
   /** Closes the oldest connection without a running request, even if it has sent part of a head. */
   dropIdle(): boolean {
     for (const [socket, { response }] of this.#bySocket) {
@@ -65,6 +70,7 @@ const HEAD_END = '\r\n\r\n'
 class PacedConnection {
   /** Set from the start of a request until its answer is sent. */
   response: ServerResponse | undefined
+  isEnding = false
   readonly #socket: Socket & { readonly _paused?: boolean }
   readonly #deps: ServerDeps
   readonly #parse: (chunk: Buffer) => void
@@ -91,7 +97,7 @@ class PacedConnection {
   onRequest(req: IncomingMessage, res: ServerResponse): void {
     this.#request = req
     this.response = res
-    if (this.#deps.gate.endsConnections) res.shouldKeepAlive = false
+    if (this.isEnding || this.#deps.gate.endsConnections) res.shouldKeepAlive = false
     this.#bodyBytesLeft = Number(req.headers['content-length'] ?? 0)
     const headBytes = this.#headBytes
     this.#headBytes = 0

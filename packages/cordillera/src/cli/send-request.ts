@@ -1,0 +1,56 @@
+import { request as httpRequest, type IncomingMessage } from 'node:http'
+import { request as httpsRequest, type RequestOptions } from 'node:https'
+import { buffer } from 'node:stream/consumers'
+import { CordilleraError, tlsMistake } from '@cordillera/base'
+import { messageOf } from '../errors.js'
+
+export interface ApiRequest {
+  readonly method?: string
+  readonly signal?: AbortSignal
+  readonly body?: Uint8Array
+  readonly headers?: Readonly<Record<string, string>>
+}
+
+const CONNECT_MS = 10_000
+const SILENCE_MS = 300_000
+
+/**
+ * Sends one request on its own connection, and rejects with a coded error if no answer arrives.
+ * It avoids `fetch`, which accepts neither a CA nor a client certificate.
+ */
+export async function sendRequest(url: string, { body, ...options }: ApiRequest, tls?: RequestOptions) {
+  const { origin, protocol } = new URL(url)
+  const isTls = protocol === 'https:'
+  const request = (isTls ? httpsRequest : httpRequest)(url, { ...options, ...tls, agent: false, timeout: CONNECT_MS })
+  // Otherwise the node closes after an early refusal, and a large body would hide it behind EPIPE.
+  request.setHeader('connection', 'keep-alive')
+  let wasSent = false
+  request.on('timeout', () => request.destroy(new Error('timed out')))
+  request.on('socket', (socket) =>
+    socket.once(isTls ? 'secureConnect' : 'connect', () => {
+      wasSent = true
+      socket.setTimeout(SILENCE_MS)
+    }),
+  )
+  try {
+    const response = await new Promise<IncomingMessage>((resolve, reject) => {
+      request.on('response', resolve).on('error', reject).end(body)
+    })
+    return { status: response.statusCode!, etag: response.headers.etag ?? '', body: await buffer(response) }
+  } catch (cause) {
+    const error = cause as NodeJS.ErrnoException
+    const mistake = wasSent ? undefined : tlsMistake(error, request.socket ?? {})
+    if (mistake !== undefined) {
+      const details = tls === undefined ? { remedy: 'name the directory with ca.crt in --tls-dir' } : {}
+      throw new CordilleraError('HANDSHAKE_REFUSED', { detail: `${origin}: ${mistake.detail}`, details, cause })
+    }
+    const reason = options.signal?.aborted ? 'timed out' : (error.code ?? messageOf(error))
+    const detail = `no answer from ${origin} (${reason}); is a node running there?`
+    throw new CordilleraError(wasSent && options.method !== undefined ? 'OUTCOME_UNKNOWN' : 'UNAVAILABLE', {
+      detail,
+      cause,
+    })
+  } finally {
+    request.destroy()
+  }
+}
