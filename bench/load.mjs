@@ -54,11 +54,12 @@ async function measure(job) {
   }
 }
 
-function options({ urls, method, kind, keys, connections, api }) {
+function options({ urls, method, kind, keys, connections, api, tlsOptions }) {
   const shares = dealRequests({ method, kind, keys, connections, api })
   return {
     url: urls,
     connections,
+    tlsOptions,
     timeout: 10,
     setupClient: (client) => client.setRequests(shares.shift()),
   }

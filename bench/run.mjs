@@ -14,6 +14,7 @@ const BENCHMARKS = {
   overload: 'more writes than the cluster can handle',
   profile: 'CPU profile of the nodes under load',
   ranges: 'throughput with 1, 16 and 256 ranges',
+  tls: 'PUT and GET with and without TLS',
   ycsb: 'the core workloads of YCSB, over HTTP and through connect()',
 }
 

@@ -34,8 +34,11 @@ test('only nodes and clients with the cluster secret can connect', async () => {
   await Promise.all([founder.waitUntilReady(), member.waitUntilReady()])
   await put(member.url, 'a', 'shared')
   expect(await get(founder.url, 'a')).toBe('shared')
-  const { nodeCount } = await founder.json('/v1/admin/cluster')
+  const { nodeCount, findings } = await founder.json('/v1/admin/cluster')
   expect(nodeCount).toBe(2)
+  expect(findings).toContainEqual(expect.objectContaining({ code: 'INSECURE' }))
+  expect((await founder.metrics()).get('cordillera_insecure')).toBe(1)
+  expect(founder.log(1e6)).toContain('"insecure"')
   expect(await stranger.isReady()).toBe(false)
 
   const clientWith = ({ flags }: NodeProcess) => connect(founder.peerAddress, { clusterSecretFile: flags.at(-1) })

@@ -25,16 +25,16 @@ export interface SendOptions {
 /** The connection was refused, so the request had no effect. */
 export class NotSent extends Error {}
 
-/** `base` is `http://host:port`. `target` is the path and query. */
+/** `base` is `http://host:port`, or `https:` with an agent. `target` is the path and query. */
 export function send(
   base: string,
   target: string,
   { method = 'GET', body, headers, agent, signal }: SendOptions = {},
 ): Promise<Answer> {
-  const { hostname, port } = new URL(base)
+  const { protocol, hostname, port } = new URL(base)
   return new Promise((resolve, reject) => {
     const given = { ...(headers && { headers }), ...(agent && { agent }), ...(signal && { signal }) }
-    const options = { hostname, port, path: target, method, ...given }
+    const options = { protocol, hostname, port, path: target, method, ...given }
     const outgoing = request(options, (incoming) => {
       const chunks: Buffer[] = []
       incoming.on('data', (chunk: Buffer) => chunks.push(chunk))

@@ -1,12 +1,13 @@
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { closeSync, openSync, rmSync, writeFileSync } from 'node:fs'
+import { closeSync, openSync, rmSync } from 'node:fs'
+import { Agent } from 'node:https'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
-import { bin, freePorts } from '../tools/local-cluster.mjs'
+import { bin, createCerts, freePorts, tlsOptions } from '../tools/local-cluster.mjs'
 import { eventually } from './eventually.js'
-import { get, put, send } from './http-client.js'
+import { type SendOptions, send } from './http-client.js'
 import {
   composeNodes,
   type DeployedNode,
@@ -18,10 +19,11 @@ import {
 import { afterTest, scratchDirectory } from './scratch.js'
 
 /** Maps the nodes' names, ports and mounts to loopback and a scratch directory. */
-function onLoopback(nodes: readonly DeployedNode[], ports: readonly number[]) {
+async function onLoopback(nodes: readonly DeployedNode[], ports: readonly number[]) {
   const directory = scratchDirectory()
-  const secret = join(directory, 'secret')
-  writeFileSync(secret, 'a-secret-that-is-long-enough')
+  const certs = await createCerts(join(directory, 'certs'))
+  const agentOf = (name: string) =>
+    new Agent({ ...tlsOptions(join(certs, name)), servername: 'localhost', keepAlive: true })
   const peers = nodes.map(({ host }, i) => [`${host}:7100`, `127.0.0.1:${ports[2 * i]}`] as const)
   return nodes.map((node, i) => {
     const [peer, http, volume] = [peers[i]![1], `127.0.0.1:${ports[2 * i + 1]}`, join(directory, node.host)]
@@ -30,8 +32,8 @@ function onLoopback(nodes: readonly DeployedNode[], ports: readonly number[]) {
       ['0.0.0.0:7100', peer],
       ['0.0.0.0:7070', http],
       [node.volume, volume],
+      [node.tlsPath, join(certs, 'node')],
     ])
-    if (node.secretPath !== undefined) changes.set(node.secretPath, secret)
     const localize = (text: string): string =>
       [...changes].reduce((result, [from, to]) => result.replace(from, to), text)
     const defaults = { CORDILLERA_PEER: peer, CORDILLERA_HTTP: http, CORDILLERA_ENDPOINT: http }
@@ -39,7 +41,8 @@ function onLoopback(nodes: readonly DeployedNode[], ports: readonly number[]) {
     const local = {
       ...node,
       volume,
-      url: `http://${http}`,
+      send: (path: string, options: SendOptions = {}, as = 'admin') =>
+        send(`https://${http}`, path, { ...options, agent: agentOf(as) }),
       run: (args: readonly string[]) => promisify(execFile)(process.execPath, [bin, ...args], { env }),
       end: async (_signal: NodeJS.Signals): Promise<unknown> => undefined,
       async start(): Promise<void> {
@@ -62,43 +65,44 @@ function onLoopback(nodes: readonly DeployedNode[], ports: readonly number[]) {
   })
 }
 
-async function expectWorkingCluster(nodes: ReturnType<typeof onLoopback>): Promise<void> {
+async function expectWorkingCluster(nodes: Awaited<ReturnType<typeof onLoopback>>): Promise<void> {
   await Promise.all(nodes.map((node) => node.start()))
-  const { url, run, hook, probePaths = [] } = nodes[0]!
-  await put(url, 'a', 'deployed')
-  for (const node of nodes) expect(await get(node.url, 'a')).toBe('deployed')
+  const { send, run, hook, probes = [] } = nodes[0]!
+  await send('/v1/kv/a', { method: 'PUT', body: 'deployed' })
+  for (const node of nodes) expect(String((await node.send('/v1/kv/a')).body)).toBe('deployed')
   expect((await run(hook)).stdout).toBe(`${hook[1]}\n`)
-  for (const path of probePaths) expect((await send(url, path)).status).toBe(200)
+  for (const { path, scheme } of probes)
+    expect([scheme, (await send(path, {}, 'client')).status]).toEqual(['HTTPS', 200])
 }
 
 test('the image, the compose file and the systemd unit start working clusters', { timeout: 120_000 }, async () => {
   const ports = await freePorts(18)
   const deployments = [dockerNodes(), composeNodes(), systemdNodes()]
-  await Promise.all(deployments.map((nodes) => expectWorkingCluster(onLoopback(nodes, ports.splice(0, 6)))))
+  await Promise.all(deployments.map(async (nodes) => expectWorkingCluster(await onLoopback(nodes, ports.splice(0, 6)))))
 })
 
 test('the StatefulSet starts a cluster that survives a lost volume', { timeout: 120_000 }, async () => {
-  const pods = onLoopback(kubernetesNodes(), await freePorts(6))
+  const pods = await onLoopback(kubernetesNodes(), await freePorts(6))
   await expectWorkingCluster(pods)
   const [first, second, third] = [pods[0]!, pods[1]!, pods[2]!]
   const headers = { host: 'cordillera-client.shop.svc.cluster.local:7070' }
-  expect((await send(first.url, '/v1/kv/a', { headers })).status).toBe(200)
+  expect((await first.send('/v1/kv/a', { headers })).status).toBe(200)
 
   const stopAtMs = performance.now()
   const stopped = first.end('SIGTERM')
-  await eventually('the pod is unready', async () => (await send(first.url, '/readyz')).status === 503)
-  expect(await send(first.url, '/v1/kv/a')).toMatchObject({ status: 200, headers: { connection: 'close' } })
-  expect(String((await send(second.url, '/stopz')).body)).toMatch(/node \d is stopping/)
+  await eventually('the pod is unready', async () => (await first.send('/readyz')).status === 503)
+  expect(await first.send('/v1/kv/a')).toMatchObject({ status: 200, headers: { connection: 'close' } })
+  expect(String((await second.send('/stopz')).body)).toMatch(/node \d is stopping/)
   expect(await stopped).toBe(0)
   expect(performance.now() - stopAtMs).toBeGreaterThan(5_000)
 
   rmSync(first.volume, { recursive: true })
   await first.start()
-  expect(await get(first.url, 'a')).toBe('deployed')
+  expect(String((await first.send('/v1/kv/a')).body)).toBe('deployed')
 
   await Promise.all([first.end('SIGKILL'), second.end('SIGKILL')])
-  await eventually('the outage shows', async () => (await send(third.url, '/readyz')).status === 503)
-  expect((await send(third.url, '/livez')).status).toBe(200)
+  await eventually('the outage shows', async () => (await third.send('/readyz')).status === 503)
+  expect((await third.send('/livez')).status).toBe(200)
 })
 
 test('the manifests name this release', () => {

@@ -7,12 +7,12 @@ export interface DeployedNode {
   readonly host: string
   readonly args: readonly string[]
   readonly environment: Readonly<Record<string, string>>
-  /** Where the platform mounts the persistent volume and the secret. */
+  /** Where the platform mounts the persistent volume and the certificates. */
   readonly volume: string
-  readonly secretPath?: string
+  readonly tlsPath: string
   /** The command of the health check or the stop hook. */
   readonly hook: readonly string[]
-  readonly probePaths?: readonly string[]
+  readonly probes?: readonly { readonly path: string; readonly scheme: string }[]
 }
 
 export function readManifest(name: string): string {
@@ -23,15 +23,24 @@ export function dockerNodes(): DeployedNode[] {
   const find = (pattern: RegExp): string => pattern.exec(readManifest('Dockerfile'))![1]!
   const args = JSON.parse(find(/^CMD (.*)/m))
   const hook = JSON.parse(find(/^HEALTHCHECK .* CMD (.*)/m)).slice(1)
-  return [{ host: 'container', args, environment: {}, volume: find(/^VOLUME (.*)/m), hook }]
+  return [
+    {
+      host: 'container',
+      args,
+      environment: { CORDILLERA_TLS_DIR: '/certs' },
+      tlsPath: '/certs',
+      volume: find(/^VOLUME (.*)/m),
+      hook,
+    },
+  ]
 }
 
 export function composeNodes(): DeployedNode[] {
   const { services } = parse(readManifest('compose.yaml'), { merge: true })
   return Object.keys(services).map((host) => {
-    const { command: args, environment, volumes, secrets, healthcheck } = services[host]
-    const secretPath = `/run/secrets/${secrets[0]}`
-    return { host, args, environment, volume: volumes[0].split(':')[1], secretPath, hook: healthcheck.test.slice(2) }
+    const { command: args, environment, volumes, healthcheck } = services[host]
+    const tlsPath = volumes[1].split(':')[1]
+    return { host, args, environment, volume: volumes[0].split(':')[1], tlsPath, hook: healthcheck.test.slice(2) }
   })
 }
 
@@ -45,7 +54,6 @@ export function kubernetesNodes(): DeployedNode[] {
     const pod = `${metadata.name}-${i}`
     const fields: Record<string, string> = {
       'metadata.name': pod,
-      'metadata.namespace': 'shop',
       'spec.nodeName': `worker-${i}`,
     }
     const environment: Record<string, string> = {}
@@ -57,26 +65,27 @@ export function kubernetesNodes(): DeployedNode[] {
       args: container.args.map(expand),
       environment,
       volume: mount(spec.volumeClaimTemplates[0].metadata.name),
-      secretPath: `${mount('secret')}/secret`,
+      tlsPath: mount('tls'),
       hook: container.lifecycle.preStop.exec.command.slice(1),
-      probePaths: ['startup', 'liveness', 'readiness'].map((probe) => container[`${probe}Probe`].httpGet.path),
+      probes: ['startup', 'liveness', 'readiness'].map((probe) => container[`${probe}Probe`].httpGet),
     }
   })
 }
 
 export function systemdNodes(): DeployedNode[] {
-  const unit = readManifest('cordillera.service')
-    .replaceAll('\\\n', '')
-    .replace(/\$\{CREDENTIALS_DIRECTORY\}/g, '/run/credentials')
+  const unit = readManifest('cordillera.service').replaceAll('\\\n', '')
   const find = (pattern: RegExp): string => pattern.exec(unit)![1]!
   return ['n1', 'n2', 'n3'].map((host) => ({
     host,
     args: find(/^ExecStart=.*?cordillera (.*)/m)
       .replaceAll('%H', host)
       .split(/ +/),
-    environment: { CORDILLERA_JOIN: find(/CORDILLERA_JOIN=(.*)/) },
+    environment: {
+      CORDILLERA_JOIN: find(/CORDILLERA_JOIN=(.*)/),
+      CORDILLERA_TLS_DIR: find(/^Environment=CORDILLERA_TLS_DIR=(.*)/m),
+    },
     volume: `/var/lib/${find(/^StateDirectory=(.*)/m)}`,
-    secretPath: `/run/credentials/${find(/^LoadCredential=(\w+)/m)}`,
+    tlsPath: find(/install .* -t (\S+)/),
     hook: find(/^ExecStop=.*cordillera (.*)'/m).split(' '),
   }))
 }

@@ -29,6 +29,13 @@ const EXAMPLES: Record<string, { metric: string; firing: string[]; quiet: string
   },
   CordilleraReplicasDiffer: { metric: 'cordillera_replicas_diverged_total', firing: ['0x10 1x20'], quiet: ['1x30'] },
   CordilleraReplicaQuarantined: { metric: 'cordillera_replicas_quarantined', firing: ['1x30'], quiet: ['1x5 0x25'] },
+  CordilleraCertificateExpires: {
+    metric: 'cordillera_certificate_expiry_timestamp_seconds',
+    firing: ['2500000x30', '1x30'],
+    quiet: ['0x30', '2700000x30'],
+  },
+  CordilleraCertificateRejected: { metric: 'cordillera_certificate_rejected', firing: ['1x30'], quiet: ['1 0x30'] },
+  CordilleraInsecure: { metric: 'cordillera_insecure', firing: ['1x30'], quiet: ['0x30'] },
   CordilleraClockOff: { metric: 'cordillera_clock_offset_seconds', firing: ['0.6x30', '-2x30'], quiet: ['0.1x30'] },
   CordilleraSnapshotHeld: {
     metric: 'cordillera_safe_point_age_seconds',

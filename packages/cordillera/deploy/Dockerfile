@@ -17,5 +17,6 @@ EXPOSE 7070 7100
 HEALTHCHECK --start-period=10m CMD ["cordillera", "wait", "alive", "--timeout", "5s"]
 
 ENTRYPOINT ["cordillera"]
-# A single node. See compose.yaml for a cluster.
+# A single node. Set CORDILLERA_TLS_DIR to a mounted directory, or set CORDILLERA_INSECURE=true.
+# See compose.yaml for a cluster.
 CMD ["start", "--data=/data", "--http=0.0.0.0:7070", "--init"]

@@ -140,3 +140,30 @@ groups:
         annotations:
           summary: "An upgrade began two days ago and is not finalized"
           runbook_url: runbook.md#upgrade_waiting
+
+      - alert: CordilleraCertificateExpires
+        expr: (cordillera_certificate_expiry_timestamp_seconds > 0) - time() < 30 * 86400
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} expires within 30 days"
+          runbook_url: runbook.md#certificate_expires
+
+      - alert: CordilleraCertificateRejected
+        expr: cordillera_certificate_rejected > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the files in its --tls-dir"
+          runbook_url: runbook.md#certificate_rejected
+
+      - alert: CordilleraInsecure
+        expr: max by (job) (cordillera_insecure) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Nodes are open to other machines without TLS"
+          runbook_url: runbook.md#insecure

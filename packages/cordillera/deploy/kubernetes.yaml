@@ -1,9 +1,10 @@
 # A cluster of three nodes. Push the image of the Dockerfile to your registry, name it below, and:
 #
-#   kubectl create secret generic cordillera --from-literal=secret="$(openssl rand -hex 32)"
+#   cordillera cert create certs --host cordillera-client
+#   kubectl create secret generic cordillera --from-file=certs/node
 #   kubectl apply -f kubernetes.yaml
 #
-# Pods with the label cordillera-client=true can then use http://cordillera-client:7070.
+# Pods with the label cordillera-client=true can then use https://cordillera-client:7070.
 apiVersion: v1
 kind: Service
 metadata:
@@ -68,37 +69,34 @@ spec:
             - start
             - --data=/data/node
             - --http=0.0.0.0:7070
-            - --http-host=$(SERVICE),$(SERVICE).svc,$(SERVICE).svc.cluster.local
             - --peer=0.0.0.0:7100
             - --advertise=$(POD_NAME).cordillera:7100
             - --join=cordillera-0.cordillera:7100,cordillera-1.cordillera:7100,cordillera-2.cordillera:7100
-            - --cluster-secret-file=/etc/cordillera/secret
             - --locality=host=$(NODE_NAME)
             - --drain-wait-sec=5
           env:
             - name: POD_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
-            - name: POD_NAMESPACE
-              valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
             - name: NODE_NAME
               valueFrom: { fieldRef: { fieldPath: spec.nodeName } }
-            - name: SERVICE
-              value: cordillera-client.$(POD_NAMESPACE)
+            # The pre-stop hook and `kubectl exec` use this too.
+            - name: CORDILLERA_TLS_DIR
+              value: /etc/cordillera/tls
           ports:
             - { name: http, containerPort: 7070 }
             - { name: peer, containerPort: 7100 }
           # A node verifies its data before it opens the HTTP port. This allows half an hour.
           startupProbe:
-            httpGet: { path: /livez, port: http }
+            httpGet: { path: /livez, port: http, scheme: HTTPS }
             periodSeconds: 2
             failureThreshold: 900
           # Passes without a majority, so an outage restarts nothing.
           livenessProbe:
-            httpGet: { path: /livez, port: http }
+            httpGet: { path: /livez, port: http, scheme: HTTPS }
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: { path: /readyz, port: http }
+            httpGet: { path: /readyz, port: http, scheme: HTTPS }
             periodSeconds: 2
             timeoutSeconds: 2
           lifecycle:
@@ -113,10 +111,10 @@ spec:
             capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: data, mountPath: /data }
-            - { name: secret, mountPath: /etc/cordillera, readOnly: true }
+            - { name: tls, mountPath: /etc/cordillera/tls, readOnly: true }
             - { name: tmp, mountPath: /tmp }
       volumes:
-        - name: secret
+        - name: tls
           secret: { secretName: cordillera }
         - name: tmp
           emptyDir: {}

@@ -3,7 +3,7 @@ import type { ReplicaObserver, ReplicasLimits } from '@cordillera/replicas'
 import type { Transport } from '@cordillera/rpc'
 import type { Disk, StateEngine, StateStoreOptions, SyncSample } from '@cordillera/storage'
 import type { JoinStatus } from './joining/join-answers.js'
-import type { LastFailure } from './vitals/vitals-report.js'
+import type { LastFailure, SecurityReport } from './vitals/vitals-report.js'
 
 export interface NodeConfig {
   /** `host:port` at which other nodes reach this one. */
@@ -71,6 +71,8 @@ export interface NodePorts {
   readonly observer?: NodeObserver
   /** A standalone database has none. */
   readonly diagnostics?: Diagnostics
+  /** For `doctor` and the metrics. */
+  readonly security?: () => SecurityReport
 }
 
 /** The parts of a debug bundle that come from the process. Both are JSON. */

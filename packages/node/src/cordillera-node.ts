@@ -275,7 +275,7 @@ export class CordilleraNode {
     const core = { nodeId, identity, clock, random, logger, links, calls, router, replicas, stores, state, nodes }
     this.#members = new NodeMembership({ ...core, config, transport, peerFile, remembered })
     this.#leaderPlacement = new LeaderPlacement(core)
-    this.vitals = new NodeVitals({ ...core, log, fsyncs, lastFailure: config.lastFailure })
+    this.vitals = new NodeVitals({ ...core, log, fsyncs, lastFailure: config.lastFailure, security: ports.security })
     this.#storeGossip = new StoreGossip(core)
     this.#replicatedIndexes = new ReplicatedIndexes(calls, replicas)
     this.#space = new SpaceMeter({ ...core, ports, isClosed: () => this.#phase === 'closed' })

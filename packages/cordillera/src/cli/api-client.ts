@@ -7,22 +7,22 @@ export type { ApiRequest }
 /** Calls the HTTP API, and turns error responses into a `CordilleraError` with the same code. */
 export class ApiClient {
   readonly #endpoint: string
-  readonly #tlsDir: string | undefined
+  readonly tlsDir: string | undefined
 
   /** With `tlsDir`, the client uses HTTPS whatever the endpoint says. */
   constructor(endpoint: string, tlsDir?: string) {
     this.#endpoint = tlsDir === undefined ? endpoint : endpoint.replace(/^http:/, 'https:')
-    this.#tlsDir = tlsDir
+    this.tlsDir = tlsDir
   }
 
   /** A client for the node at `host:port`. */
   at(address: string): ApiClient {
-    return new ApiClient(`${new URL(this.#endpoint).protocol}//${address}`, this.#tlsDir)
+    return new ApiClient(`${new URL(this.#endpoint).protocol}//${address}`, this.tlsDir)
   }
 
   /** `target` is an encoded path with its query. */
   async request(target: string, options: ApiRequest = {}): Promise<{ body: Uint8Array; etag: string }> {
-    const files = this.#tlsDir === undefined ? undefined : await readTlsFiles(this.#tlsDir)
+    const files = this.tlsDir === undefined ? undefined : await readTlsFiles(this.tlsDir)
     const tls = files && dialOptions(checkTlsFiles(files, 'client', Date.now()))
     const { status, body, etag } = await sendRequest(this.#endpoint + target, options, tls)
     if (status < 300) return { body, etag }

@@ -1,3 +1,4 @@
+import { isoTime } from '@cordillera/base'
 import type { NodeInfo } from '@cordillera/server'
 import { type ClusterAction, type CommandContext, parseId, show } from './command-context.js'
 import { runOperator } from './operator-commands.js'
@@ -27,7 +28,14 @@ export function nodeList(context: CommandContext): Promise<void> {
 
 export function nodeShow(context: CommandContext): Promise<void> {
   return show<{ nodes: NodeInfo[] }>(context, nodePath(context), ({ nodes }) =>
-    nodes.map(({ nodeId, ...fields }) => formatFields(['NODE', nodeId], fields)).join(''),
+    nodes
+      .map(({ nodeId, certificate, ...fields }) =>
+        formatFields(['NODE', nodeId], {
+          ...fields,
+          certificateExpiresAt: certificate && isoTime(certificate.expiresAtMs),
+        }),
+      )
+      .join(''),
   )
 }
 

@@ -7,6 +7,7 @@ import { invalidConfig, messageOf } from '../errors.js'
 import { version } from '../version.js'
 import { ApiClient } from './api-client.js'
 import { addCertCommands } from './cert-commands.js'
+import { certShow } from './cert-show.js'
 import { addClusterCommands } from './cluster-program.js'
 import { type ClusterAction, type CommandFlags, type CommandIo, ExitStatus } from './command-context.js'
 import { errorLine } from './print-error.js'
@@ -37,6 +38,8 @@ function buildProgram(io: CommandIo): Command {
   addClusterCommands(program, (command, run) => onCluster(command, run, io))
   const cert = program.command('cert').description('create, renew and show TLS certificates')
   addCertCommands(cert, io)
+  const show = cert.command('show [DIR]').description('list certificates and their expiry dates')
+  onCluster(show.option('--cluster', 'show what each node uses and trusts'), certShow, io)
   return program
 }
 

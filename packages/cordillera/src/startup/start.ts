@@ -124,6 +124,7 @@ async function startOnce(
       store: { ...defaultReplicasLimits.store, diskReserveBytes },
     }
     const lastFailure = await new LastExitFile(config.dataPath).lastingFailure()
+    const security = () => ({ isInsecure: config.isInsecure === true, certificate: tls?.report() ?? null })
     const { metrics, gate } = server
     const observer = { onLogSync: metrics.onLogSync.bind(metrics), onWaiting: gate.wait.bind(gate) }
     const {
@@ -142,7 +143,7 @@ async function startOnce(
         log,
         state: memory.state,
       },
-      { clock, random, transport, logger, observer, diagnostics: recorder },
+      { clock, random, transport, logger, observer, security, diagnostics: recorder },
     )
     server.gate.serve(node)
     recorder.sample()

@@ -1,13 +1,13 @@
 import { createPrivateKey, type KeyObject, type X509Certificate } from 'node:crypto'
 import { existsSync } from 'node:fs'
-import { mkdir, rename, rm, writeFile } from 'node:fs/promises'
+import { chmod, mkdir, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { isIPv6, SocketAddress } from 'node:net'
 import { join } from 'node:path'
 import { EXPIRY_WARNING_MS, isoTime } from '@cordillera/base'
 import { invalidConfig, messageOf } from '../errors.js'
 import { type CertifiedKey, createCa, crossSign, issue } from './authority.js'
-import { expiryMs, hostsOf, isSignedBy, parseCertificates } from './certificates.js'
-import { parseFile, tryRead } from './tls-directory.js'
+import { expiryMs, hostsOf, isSignedBy } from './certificates.js'
+import { parseFile, readCertificates, tryRead } from './tls-directory.js'
 
 /**
  * The directory that the `cert` commands maintain. `docs/security.md` lists its files.
@@ -97,11 +97,6 @@ async function readHosts(directory: string): Promise<string[]> {
   return hostsOf(node)
 }
 
-async function readCertificates(directory: string, name: string): Promise<X509Certificate[]> {
-  const pem = await tryRead(directory, name)
-  return pem === undefined ? [] : parseFile(directory, name, () => parseCertificates(pem))
-}
-
 async function writeCa(directory: string, { key, trusted, crossSigned }: Ca): Promise<void> {
   await write(directory, 'ca.crt', trusted.join(''))
   if (crossSigned.length > 0) await write(directory, 'cross.crt', crossSigned.join(''))
@@ -124,13 +119,14 @@ function pemOf(key: KeyObject): string {
   return String(key.export({ type: 'pkcs8', format: 'pem' }))
 }
 
-/** Replaces the file in one step. Only the owner may read a key. */
+/** Replaces the file in one step. It keeps its mode, and only the owner may read a new key. */
 async function write(directory: string, name: string, text: string): Promise<void> {
   const [path, draft] = [join(directory, name), join(directory, `.${name}.new`)]
   try {
     await mkdir(directory, { recursive: true })
     await rm(draft, { force: true })
     await writeFile(draft, text, { mode: name.endsWith('.key') ? 0o600 : 0o644, flag: 'wx', flush: true })
+    if (existsSync(path)) await chmod(draft, (await stat(path)).mode)
     await rename(draft, path)
   } catch (cause) {
     throw invalidConfig(`cannot write ${path}: ${messageOf(cause)}`, cause)

@@ -10,6 +10,7 @@ import {
   type Tls,
   type TlsAcceptorOptions,
 } from '@cordillera/base'
+import type { CertificateReport } from '@cordillera/node'
 import { messageOf } from '../errors.js'
 import { Acceptor } from './acceptor.js'
 import { commonName, expiryMs } from './certificates.js'
@@ -81,14 +82,14 @@ export class ReloadingTls implements Tls<Socket> {
   }
 
   /** Describes the certificate in use. Null for a client without one. */
-  report() {
+  report(): CertificateReport | null {
     const { path, trusted } = this.#credentials
     const [own] = path
     if (own === undefined) return null
     return {
       serial: own.serialNumber,
       issuer: commonName(own.issuer),
-      expiresAt: isoTime(Math.min(...path.map(expiryMs))),
+      expiresAtMs: Math.min(...path.map(expiryMs)),
       trusts: trusted.map(({ subject }) => commonName(subject)),
       reloadError: this.#reloadError,
     }

@@ -41,6 +41,12 @@ export function tryRead(directory: string, name: string): Promise<string | undef
   })
 }
 
+/** Resolves to an empty list if the file does not exist. */
+export async function readCertificates(directory: string, name: string): Promise<X509Certificate[]> {
+  const pem = await tryRead(directory, name)
+  return pem === undefined ? [] : parseFile(directory, name, () => parseCertificates(pem))
+}
+
 /** Names the file if `parse` throws. */
 export function parseFile<T>(directory: string, name: string, parse: () => T): T {
   try {

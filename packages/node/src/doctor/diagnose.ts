@@ -5,6 +5,7 @@ import type { Facts } from './facts.js'
 import { checkMajorities } from './majority-check.js'
 import { checkClocks, checkLinks, checkLoad, checkSilentNodes, checkSnapshots } from './node-checks.js'
 import { checkPlacement, checkQuarantines, checkReplication } from './replica-checks.js'
+import { checkCertificates, checkInsecure } from './security-checks.js'
 import { checkStability } from './stability-check.js'
 import { checkUpgrade } from './upgrade-check.js'
 
@@ -23,6 +24,8 @@ const CHECKS: readonly ((facts: Facts) => Iterable<Finding>)[] = [
   checkDiskSpace,
   checkDiskSpeed,
   checkLastExits,
+  checkCertificates,
+  checkInsecure,
   checkUpgrade,
 ]
 

@@ -62,6 +62,8 @@ const KINDS = new Map<string, JoinAnswer['kind']>([
   ['needs-tls', 'needs-tls'],
   ['no-tls', 'no-tls'],
   ['certificate', 'wrong-certificate'],
+  // The peer checks our certificate after the handshake, and its error carries no reason.
+  ['HANDSHAKE_REFUSED', 'wrong-certificate'],
   ['release', 'other-release'],
   ['BAD_REQUEST', 'other-release'],
 ])

@@ -172,6 +172,17 @@ export const NODE_METRICS = [
     ({ vitals }) => vitals.loopLateMs / 1_000,
   ),
 
+  gauge('insecure', '1 if other machines can reach this node without TLS', ({ vitals }) =>
+    Number(vitals.security.isInsecure),
+  ),
+  gauge(
+    'certificate_expiry_timestamp_seconds',
+    "When this node's certificate or its CA expires; 0 without TLS",
+    ({ vitals }) => (vitals.security.certificate?.expiresAtMs ?? 0) / 1_000,
+  ),
+  gauge('certificate_rejected', '1 if this node cannot use the files in its TLS directory', ({ vitals }) =>
+    vitals.security.certificate?.reloadError ? 1 : 0,
+  ),
   gauge('links_down', 'Members that this node cannot reach directly', ({ vitals }) => vitals.linksDown),
   gauge('peer_links_up', 'Nodes that this node is connected to', ({ links }) => links.stats.linksUp),
   gauge(

@@ -4,7 +4,7 @@ import type { Epoch, ReplicaType } from '@cordillera/ranges'
 import { type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { storeReportSchema } from '../store/store-gossip.js'
-import { vitalsReportSchema } from '../vitals/vitals-report.js'
+import { type CertificateReport, vitalsReportSchema } from '../vitals/vitals-report.js'
 
 export interface ClusterInfo {
   readonly clusterId: string
@@ -32,6 +32,7 @@ export interface NodeInfo {
   readonly writesPerSec: number
   readonly fsyncP50Ms: number
   readonly fsyncP99Ms: number
+  readonly certificate?: CertificateReport
 }
 
 export interface RangeInfo {

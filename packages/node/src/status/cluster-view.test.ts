@@ -49,6 +49,7 @@ function reportOf(nodeId: number, leads: readonly number[]): NodeReport {
     placement: null,
     vitals: {
       uptimeMs: 0,
+      security: { isInsecure: false, certificate: null },
       lastFailure: null,
       hears: [],
       unlinked: [],

@@ -50,6 +50,7 @@ function nodesByState(view: ClusterView): string[] {
 export function describeNode(view: ClusterView, node: RegisteredNode): NodeInfo {
   const report = view.reports.get(node.nodeId)
   const placed = view.descriptors.filter((d) => d.replicas.some((place) => place.nodeId === node.nodeId))
+  const certificate = report?.vitals.security.certificate
   return {
     nodeId: node.nodeId,
     ...locationOf(node),
@@ -61,6 +62,7 @@ export function describeNode(view: ClusterView, node: RegisteredNode): NodeInfo 
     writesPerSec: rounded(report?.writesPerSec),
     fsyncP50Ms: rounded(report?.fsyncP50Ms),
     fsyncP99Ms: rounded(report?.fsyncP99Ms),
+    ...(certificate && { certificate: { ...certificate, trusts: [...certificate.trusts] } }),
   }
 }
 

@@ -6,7 +6,7 @@ import type { LatencyWindow } from '../status/latency-window.js'
 import { ClockWatch, type ClockWatchDeps } from './clock-watch.js'
 import { LoopLateness } from './loop-lateness.js'
 import { SpaceTrend } from './space-trend.js'
-import type { LastFailure, VitalsReport } from './vitals-report.js'
+import type { LastFailure, SecurityReport, VitalsReport } from './vitals-report.js'
 
 /** A range with this many elections in 15 minutes is unstable. */
 const UNSTABLE_ELECTIONS = 4
@@ -21,6 +21,7 @@ export interface NodeVitalsDeps extends ClockWatchDeps {
   readonly log: Pick<RaftLog, 'stats'>
   readonly fsyncs: LatencyWindow
   readonly lastFailure: LastFailure | undefined
+  readonly security: (() => SecurityReport) | undefined
 }
 
 /** A node's measurements of its own health, for metrics and `doctor`. They need no quorum. */
@@ -87,6 +88,10 @@ export class NodeVitals {
     return this.#unstable().length
   }
 
+  get security(): SecurityReport {
+    return this.#deps.security?.() ?? { isInsecure: false, certificate: null }
+  }
+
   report(): VitalsReport {
     const { clock, links, nodes, replicas, log, fsyncs, lastFailure } = this.#deps
     const { stores, elections } = replicas
@@ -95,6 +100,7 @@ export class NodeVitals {
     const jump = this.#clocks.lastJump
     return {
       uptimeMs: nowMs - this.#startedAtMs,
+      security: this.security,
       lastFailure: lastFailure ?? null,
       hears: nodes().filter((node) => links.isUp(node)),
       unlinked: this.#unlinked().map((nodeId) => ({ nodeId, forMs: ageOf(this.#unlinkedSinceMs.get(nodeId)) ?? 0 })),

@@ -8,6 +8,20 @@ const amountOrNull = v.nullable(amount)
 export type LastFailure = Infer<typeof lastFailure>
 const lastFailure = v.object({ at: v.string(), code: v.string(), detail: v.string() })
 
+export type CertificateReport = v.InferOutput<typeof certificate>
+const certificate = v.object({
+  serial: v.string(),
+  issuer: v.string(),
+  /** The earliest expiry of the certificate and its CAs, by the wall clock. */
+  expiresAtMs: amount,
+  trusts: v.array(v.string()),
+  /** Why the node does not use the files that are now in its directory. */
+  reloadError: v.nullable(v.string()),
+})
+
+export type SecurityReport = Infer<typeof security>
+const security = v.object({ isInsecure: v.boolean(), certificate: v.nullable(certificate) })
+
 /**
  * A node's measurements of itself. Times are ages, because the clocks of nodes may differ. Give a
  * new member a default, so that the reports of older releases stay valid.
@@ -15,6 +29,7 @@ const lastFailure = v.object({ at: v.string(), code: v.string(), detail: v.strin
 export type VitalsReport = Infer<typeof vitalsReportSchema>
 export const vitalsReportSchema = v.object({
   uptimeMs: amount,
+  security,
   lastFailure: v.nullable(lastFailure),
   /** The peers that answer pings, directly or through another node. */
   hears: v.array(nodeId),

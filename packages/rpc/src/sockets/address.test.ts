@@ -21,14 +21,18 @@ describe('addresses', () => {
   })
 
   it('that are valid never make dial throw', () => {
-    const clock = new RealClock()
+    const clock = { clock: new RealClock(), tls: undefined }
     const events = { onOpen() {}, onFailed() {} }
     for (const address of good) expect(() => dial(address, clock, 1_000, events)(), address).not.toThrow()
   })
 
   it('that are invalid make ask reject', async () => {
     const listen = { host: '127.0.0.1', port: 0 }
-    const transport = new WebSocketTransport({ listen, clock: new RealClock(), logger: silentLogger })
+    const transport = new WebSocketTransport({
+      listen,
+      clock: new RealClock(),
+      logger: silentLogger,
+    })
     for (const address of [...bad, ...undialable]) {
       await expect(transport.ask(address, Buffer.of(1), 10), address).rejects.toEqual(invalid)
     }

@@ -167,7 +167,7 @@ export class WebSocketTransport implements Transport {
         { kind: 'refused-by-us', refusal, peer: undefined },
         { remote: socket.remote.replace(/:\d+$/, '') },
       )
-      throw new CordilleraError('HANDSHAKE_REFUSED', { detail: refusal.detail, details: { reason: refusal.reason } })
+      throw new CordilleraError('HANDSHAKE_REFUSED', { detail: refusal.detail })
     }
     answerGuest(socket, this.#deps!, onGuest, () => this.#guests--)
   }

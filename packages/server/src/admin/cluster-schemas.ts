@@ -16,6 +16,17 @@ export type ClusterInfo = Readonly<Omit<Static<typeof ClusterSchema>, 'findings'
 
 const NODE_STATES = ['live', 'dead', 'draining', 'decommissioning', 'decommissioned'] as const
 
+const CertificateSchema = Type.Object(
+  {
+    serial: Type.String(),
+    issuer: Type.String(),
+    expiresAtMs: Type.Number({ description: 'When it or its CA expires, in milliseconds since 1970.' }),
+    trusts: Type.Array(Type.String(), { description: 'The names of the CAs in ca.crt.' }),
+    reloadError: Type.Union([Type.String(), Type.Null()], { description: 'Why the node rejects its changed files.' }),
+  },
+  { description: 'The certificate in use. Absent without TLS, or if the node did not answer.' },
+)
+
 export const NodeSchema = Type.Object({
   nodeId: Count,
   peerAddress: Type.String(),
@@ -29,6 +40,7 @@ export const NodeSchema = Type.Object({
   writesPerSec: Type.Number(),
   fsyncP50Ms: Type.Number(),
   fsyncP99Ms: Type.Number(),
+  certificate: Type.Optional(CertificateSchema),
 })
 export type NodeInfo = Readonly<Static<typeof NodeSchema>>
 export const NodesSchema = Type.Object({ nodes: Type.Array(NodeSchema) })
