@@ -37,14 +37,14 @@ const SUITES = [
   {
     name: 'aedes-persistence-level',
     args: [...NODE_TEST, join(modules, 'aedes-persistence-level/test/test.js')],
-    tests: 1,
+    tests: 59,
   },
   { name: 'blockstore-level', args: [...MOCHA, join(root, 'Blockstore.mjs')], tests: 18 },
   { name: 'datastore-level', args: [...MOCHA, join(root, 'Datastore.mjs')], tests: 42 },
   {
     name: 'dwn-sdk-js',
     args: [...MOCHA, join(modules, '@tbd54566975/dwn-sdk-js/dist/esm/tests/*/*-level.spec.js')],
-    tests: 4,
+    tests: 69,
   },
   { name: 'y-leveldb', args: [join(modules, 'y-leveldb/dist/test.cjs')], tests: 6 },
 ]
