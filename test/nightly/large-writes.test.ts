@@ -51,6 +51,8 @@ test('a lone node takes larger batches, and passes its data on when it gets peer
     )
   }
   await expect.poll(isReplicated, { timeout: 180_000, interval: 1_000 }).toBe(true)
+  // A write tells the followers that the last change is committed. Until then they need this node.
+  expect((await fetch(`${first.url}/v1/kv/absent?timeoutMs=60000`, { method: 'DELETE' })).status).toBe(204)
   await first.kill()
   const client = connect<string, Buffer>(others[0]!.peerAddress, options)
   afterTest(() => client.close())
