@@ -33,6 +33,7 @@ async function measure(job) {
     if (isOpen) latencies.record(ms)
   })
   await new Promise((resolve) => load.on('start', resolve))
+  if (job.tlsOptions !== undefined) await untilConnected(load, job.connections)
   await pause(job.warmupSeconds)
   process.send({ kind: 'opened' })
   isOpen = true
@@ -52,6 +53,18 @@ async function measure(job) {
     clientCpuSeconds: (user + system) / 1e6,
     errors: failures(await load, short),
   }
+}
+
+/** Keeps TLS handshakes out of the measurement. Gives up at the first error. */
+function untilConnected(load, connections) {
+  const answered = new Set()
+  return new Promise((resolve) => {
+    load.once('reqError', resolve).on('response', function onResponse(client) {
+      if (answered.add(client).size < connections) return
+      load.off('response', onResponse)
+      resolve()
+    })
+  })
 }
 
 function options({ urls, method, kind, keys, connections, api, tlsOptions }) {
