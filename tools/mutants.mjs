@@ -1,4 +1,5 @@
 // @ts-check
+import { accessMutants } from './access-mutants.mjs'
 import { containmentMutants } from './containment-mutants.mjs'
 import { dedupMutants } from './dedup-mutants.mjs'
 import { placementMutants } from './placement-mutants.mjs'
@@ -32,6 +33,7 @@ export const mutants = [
   ...stateMutants,
   ...containmentMutants,
   ...upgradeMutants,
+  ...accessMutants,
   {
     name: 'read-without-confirmation',
     row: '11: a deposed leader serves reads',

@@ -16,6 +16,8 @@ const kinds = {
   KEY_EMPTY: { status: 400, retry: 'never', title: 'The key is empty' },
   BAD_ENCODING: { status: 400, retry: 'never', title: 'The key or value has an invalid encoding' },
   BAD_REQUEST: { status: 400, retry: 'never', title: 'The request is malformed' },
+  UNAUTHENTICATED: { status: 401, retry: 'never', title: 'The token is missing, expired or revoked' },
+  PERMISSION_DENIED: { status: 403, retry: 'never', title: "The user's roles do not allow this" },
   KEY_NOT_FOUND: { status: 404, retry: 'never', title: 'There is no such key' },
   NOT_FOUND: { status: 404, retry: 'never', title: 'There is no such resource' },
   METHOD_NOT_ALLOWED: { status: 405, retry: 'never', title: 'The resource does not support this method' },
@@ -80,6 +82,10 @@ export class CordilleraError extends Error {
 
 export function hasCode(error: unknown, code: ErrorCode): boolean {
   return error instanceof CordilleraError && error.code === code
+}
+
+export function isDenial(error: unknown): boolean {
+  return hasCode(error, 'PERMISSION_DENIED') || hasCode(error, 'UNAUTHENTICATED')
 }
 
 /** A `catch` handler that swallows expected failures and rethrows bugs. */

@@ -1,3 +1,4 @@
+export { AccessTable } from './access/access-table.js'
 export { DriverCommands } from './driver/driver-commands.js'
 export { PlacementDriver } from './driver/placement-driver.js'
 export type { HeartbeatAnswer } from './heartbeats/heartbeat-call.js'

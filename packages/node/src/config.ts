@@ -1,4 +1,5 @@
 import type { Clock, Logger, Random, Release } from '@cordillera/base'
+import type { Authenticator } from '@cordillera/ranges'
 import type { ReplicaObserver, ReplicasLimits } from '@cordillera/replicas'
 import type { Transport } from '@cordillera/rpc'
 import type { Disk, StateEngine, StateStoreOptions, SyncSample } from '@cordillera/storage'
@@ -69,6 +70,8 @@ export interface NodePorts {
   readonly transport: Transport
   readonly logger: Logger
   readonly observer?: NodeObserver
+  /** Set if clients must log in. The node keeps it up to date. */
+  readonly authenticator?: Authenticator | undefined
   /** A standalone database has none. */
   readonly diagnostics?: Diagnostics
   /** For `doctor` and the metrics. */

@@ -10,6 +10,7 @@ import {
   type Timer,
 } from '@cordillera/base'
 import {
+  AccessTable,
   Admissions,
   DriverCommands,
   type HeartbeatAnswer,
@@ -94,6 +95,7 @@ export class CordilleraNode {
   readonly operations: RangeOperations
   readonly placement: PlacementClient
   readonly upgrades: Upgrades
+  readonly access: AccessTable
   /** Active only while this node leads the system range. */
   readonly driver: PlacementDriver
   /** Resolves with the cause if a disk failure or a broken invariant stops the node. */
@@ -298,6 +300,7 @@ export class CordilleraNode {
     this.#rollCall = new RollCall(cluster)
     this.placement = new PlacementClient({ ...cluster, rollCall: this.#rollCall })
     this.#rows = new RowWatch(core)
+    this.access = new AccessTable({ table, rows: this.#rows, authenticator: ports.authenticator })
     this.upgrades = new Upgrades({
       ...cluster,
       protocol,
@@ -387,6 +390,7 @@ export class CordilleraNode {
       membership: this.#membership,
       members: this.#members,
       served: this.#served,
+      authenticator: this.#ports.authenticator,
     })
   }
 
@@ -471,7 +475,8 @@ export class CordilleraNode {
   /** Starts to serve other nodes, clients and joiners. */
   #attach(founding: Founding, { trustsClients = false }: NodeConfig): void {
     const { router, snapshots, identity, protocol } = this
-    const { clock } = this.#ports
+    const { clock, transport, authenticator } = this.#ports
+    const loginOf = authenticator && ((client: NodeId) => transport.loginOf?.(client))
     const replicas = this.#replicas
     const calls = this.#calls
     const memberAddresses = () => this.#members.memberAddresses()
@@ -492,7 +497,17 @@ export class CordilleraNode {
     }
     this.#links.attach(
       handlers,
-      new ClientRequests({ calls, replicas, router, snapshots, clock, protocol, memberAddresses, trustsClients }),
+      new ClientRequests({
+        calls,
+        replicas,
+        router,
+        snapshots,
+        clock,
+        protocol,
+        memberAddresses,
+        trustsClients,
+        loginOf,
+      }),
     )
     const admissions = new Admissions({ router, clock, first: firstFreeIds(identity.document).firstNodeId })
     founding.admitWith((token) => admissions.admit(token))
@@ -525,6 +540,7 @@ export class CordilleraNode {
     this.operations.recoveryWatch.onLinkUp(node)
     this.#replicas.dispatcher.onLinkUp(node)
     this.#members.onLinkUp(node)
+    this.access.onLinkUp()
     this.#replicas.stores.forgetPeer(node)
     this.#storeGossip.onLinkUp(node)
     if (this.#phase === 'running') this.#leaderPlacement.onLinkUp(node)

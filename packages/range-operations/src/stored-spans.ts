@@ -1,4 +1,4 @@
-import { CordilleraError, isClientId, type Key, type NodeId, sleep } from '@cordillera/base'
+import { CordilleraError, isClientId, isDenial, type Key, type NodeId, sleep } from '@cordillera/base'
 import { type Span, SYSTEM_SPAN, spansOverlap } from '@cordillera/ranges'
 import type { Replicas } from '@cordillera/replicas'
 import { type Calls, defineCall, type Infer, schema } from '@cordillera/rpc'
@@ -21,7 +21,7 @@ const MEASURE = defineCall({
   name: 'bytes',
   request: keySpan,
   reply: v.array(v.tuple([v.string(), v.string(), schema.amount])),
-  allowed: 'clients',
+  needs: (span) => ({ access: 'read', ...span }),
   timeoutMs: 5_000,
 })
 
@@ -33,7 +33,7 @@ export const COMPACT = defineCall({
   name: 'compact',
   request: keySpan,
   reply: v.nullable(v.string()),
-  allowed: 'clients',
+  needs: (span) => ({ access: 'write', ...span }),
   // Other compactions may be queued before this one.
   timeoutMs: 600_000,
 })
@@ -55,7 +55,7 @@ export class StoredSpans {
   async approximateBytes({ start, end }: KeySpan, deadlineMs: number): Promise<number> {
     const { clock, nodes, calls } = this.#deps
     const measure = (node: NodeId): Promise<readonly MeasuredPart[]> =>
-      calls.ask(node, MEASURE, { start, end }).catch(() => [])
+      calls.ask(node, MEASURE, { start, end }).catch((error) => (isDenial(error) ? Promise.reject(error) : []))
     for (;;) {
       const measured = await Promise.all(Array.from(nodes(), measure))
       const bytes = sumOf(measured.flat(), { start, end })
@@ -72,7 +72,10 @@ export class StoredSpans {
     const asked = Array.from(this.#deps.nodes(), (node) => this.#compactOn(node, span))
     const failures = (await Promise.allSettled(asked)).flatMap((one) => (one.status === 'rejected' ? [one.reason] : []))
     if (failures.length < asked.length) return
-    throw new CordilleraError('UNAVAILABLE', { detail: 'no node could compact its data', cause: failures[0] })
+    throw (
+      failures.find(isDenial) ??
+      new CordilleraError('UNAVAILABLE', { detail: 'no node could compact its data', cause: failures[0] })
+    )
   }
 
   async #compactOn(node: NodeId, { start, end }: KeySpan): Promise<void> {

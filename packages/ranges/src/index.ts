@@ -1,3 +1,8 @@
+export * from './access/access-record.js'
+export { Authenticator } from './access/authenticator.js'
+export type { Access, Grant, SpanAccess } from './access/grants.js'
+export * from './access/login.js'
+export * from './access/tokens.js'
 export * from './apply/apply-entry.js'
 export { meetsOnlyClosedIntents, UNREADABLE } from './apply/apply-transaction.js'
 export { DedupTable, SESSION_ENDED } from './apply/dedup-table.js'

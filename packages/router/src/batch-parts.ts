@@ -24,7 +24,11 @@ export function storedBytesOf(mutation: Mutation): number {
 /** Every intent names the first key as its primary key, so a short one saves space. */
 export function moveShortestKeyFirst(mutations: Mutation[]): void {
   let at = 0
-  for (let i = 1; i < mutations.length; i++) if (mutations[i]!.key.length < mutations[at]!.key.length) at = i
+  for (let i = 1; i < mutations.length; i++) {
+    const { kind, key } = mutations[i]!
+    // A client needs write access to the primary key.
+    if (kind !== 'check' && key.length < mutations[at]!.key.length) at = i
+  }
   const first = mutations[0]!
   mutations[0] = mutations[at]!
   mutations[at] = first

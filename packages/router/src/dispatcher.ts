@@ -37,7 +37,7 @@ import {
 import type { RouterLimits } from './limits.js'
 import { INTENT_PAUSE_MS, LOOKUP_MS } from './limits.js'
 import type { Numbering } from './numbering.js'
-import { diskFull, outcomeError, scattered, snapshotExpired, timedOut, unreadable } from './refusals.js'
+import { denied, diskFull, outcomeError, scattered, snapshotExpired, timedOut, unreadable } from './refusals.js'
 import { Route } from './route.js'
 import { type Attempt, decideNext, isLost, type Outcome } from './route-decision.js'
 import { countSent, type RouterStats } from './router-stats.js'
@@ -350,6 +350,11 @@ export class Dispatcher {
   #failRefused(batch: AnyBatch, refusal: RefusedReply): number {
     const { clock, stats } = this.#deps
     if (refusal.reason === 'snapshot-expired') return batch.fail(snapshotExpired(), () => true)
+    if (refusal.reason === 'unauthenticated') return batch.fail(denied(refusal, batch), () => true)
+    if (refusal.reason === 'forbidden') {
+      const rows = new Set(refusal.denied)
+      return batch.fail(denied(refusal, batch), (row) => rows.has(row))
+    }
     if (refusal.reason === 'disk-full') {
       batch.route.fullUntilMs = clock.now() + DISK_FULL_MS
       const failed = batch.kind === 'write' ? batch.failValues(diskFull(batch.route)) : 0

@@ -124,6 +124,14 @@ export function unreadable({ reason }: RefusedReply, { route, node }: AnyBatch):
   return new CordilleraError('UNAVAILABLE', { detail, details })
 }
 
+/** An earlier attempt of a write may have arrived while it was still allowed. */
+export function denied({ reason }: RefusedReply, { kind, route, node, mayBeProposed }: AnyBatch): CordilleraError {
+  if (mayBeProposed) return unknownOutcome(route, node)
+  if (reason === 'unauthenticated') return new CordilleraError('UNAUTHENTICATED')
+  const detail = `the user's roles do not cover every key of this ${kind}; see cordillera role ls`
+  return new CordilleraError('PERMISSION_DENIED', { detail })
+}
+
 export function snapshotExpired(): CordilleraError {
   return new CordilleraError('SNAPSHOT_EXPIRED', { detail: 'the snapshot has expired; start again' })
 }

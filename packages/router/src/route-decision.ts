@@ -24,7 +24,7 @@ export interface Attempt {
 
 export interface Decision {
   /** `may-be-proposed` is a retry, after which a timeout means an unknown outcome. */
-  readonly operations: 'answer' | 'expired' | 'disk-full' | 'unreadable' | 'may-be-proposed' | 'retry'
+  readonly operations: 'answer' | 'expired' | 'denied' | 'disk-full' | 'unreadable' | 'may-be-proposed' | 'retry'
   readonly next: NextStep
 }
 
@@ -46,6 +46,8 @@ export function decideNext(outcome: Outcome, attempt: Attempt): Decision {
 function decideAfterRefusal(refusal: RefusedReply, attempt: Attempt): Decision {
   const { reason } = refusal
   if (reason === 'snapshot-expired') return { operations: 'expired', next: 'settle' }
+  // Any node checks permissions, so this says nothing about the leader.
+  if (reason === 'forbidden' || reason === 'unauthenticated') return { operations: 'denied', next: 'keep' }
   if (reason === 'damaged' || reason === 'unreadable' || reason === 'disk-full') {
     // These errors promise that nothing was written.
     if (attempt.mayBeProposed) return { operations: 'retry', next: 'stay' }

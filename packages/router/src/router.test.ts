@@ -377,6 +377,21 @@ describe('finding the leader', () => {
     expect(codeOf(answers)).toBe('OUTCOME_UNKNOWN')
   })
 
+  test('a denial fails only the denied writes, and keeps an unknown outcome unknown', () => {
+    const s = setUp()
+    settle(s, 'a')
+    const answers = [s.put('a'), s.put('b')]
+    s.clock.turn()
+    s.calls.last.reply({ kind: 'refused', reason: 'forbidden', leader: 0, descriptors: [], denied: [1] })
+    s.clock.turn()
+    expect(commandsOf(s.calls.last.request)).toMatchObject([{ key: 'a' }])
+    s.calls.last.reply({ kind: 'unknown' })
+    s.clock.advance(20)
+    s.calls.last.reply(refused('unauthenticated'))
+    expect(answers.map(codeOf)).toEqual(['OUTCOME_UNKNOWN', 'PERMISSION_DENIED'])
+    expect(s.router.stats).toMatchObject({ operationsWaiting: 0, operationBytesWaiting: 0 })
+  })
+
   test('a leader hint ends the backoff', () => {
     const s = setUp()
     s.calls.script = (node) => (node === 1 ? refused('not-leader') : undefined)

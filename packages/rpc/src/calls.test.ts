@@ -6,7 +6,7 @@ import { decodeBody, encodeBody } from './codec/call-body.js'
 import * as schema from './schema.js'
 
 const DECREMENT = defineCall({ name: 'decrement', request: v.object({ id: schema.id }), reply: schema.id })
-const PING = defineCall({ name: 'ping', request: v.null(), reply: schema.nothing, allowed: 'clients' })
+const PING = defineCall({ name: 'ping', request: v.null(), reply: schema.nothing, allowed: 'all-clients' })
 
 /** Node 1, and a caller that is connected to it. */
 function connect(from: number) {

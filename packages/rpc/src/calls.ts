@@ -7,6 +7,7 @@ import {
   type NodeId,
   Protocol,
 } from '@cordillera/base'
+import type { Login, SpanAccess } from '@cordillera/ranges'
 import * as v from 'valibot'
 import type { PeerLinks } from './peer-links.js'
 
@@ -24,8 +25,10 @@ export interface Call<Request, Reply> {
   readonly name: string
   readonly request: v.GenericSchema<unknown, Request>
   readonly reply: v.GenericSchema<unknown, Reply>
-  /** Defaults to `nodes`. With `clients`, both nodes and clients may make the call. */
-  readonly allowed?: 'nodes' | 'clients'
+  /** Defaults to `nodes`. Use `all-clients` only if the call reads and changes no user data. */
+  readonly allowed?: 'nodes' | 'all-clients'
+  /** Opens the call to the clients whose grants allow this access. */
+  needs?(request: NoInfer<Immutable<Request>>): SpanAccess
   /** How long the caller waits for a remote reply. Defaults to two seconds. */
   readonly timeoutMs?: number
   /** If a schema transforms its input, the matching encoder does the inverse. */
@@ -96,16 +99,20 @@ export class Calls {
   }
 
   /** Serves a call from the network. The handler starts in this turn, so calls keep their order. */
-  readonly onAsk = async (from: NodeId, name: string, body: unknown): Promise<unknown> => {
+  readonly onAsk = async (from: NodeId, name: string, body: unknown, login?: Login): Promise<unknown> => {
     const { call, handler } = this.#lookUp(from, name)
-    const reply = await handler(parse(call.request, body, 'BAD_REQUEST', `"${name}" request`), from)
+    const request = parse(call.request, body, 'BAD_REQUEST', `"${name}" request`)
+    const needed = call.needs?.(request as Immutable<unknown>)
+    if (needed !== undefined) login?.requireAccess(needed.access, needed.start, needed.end)
+    const reply = await handler(request, from)
     return call.encodeReply ? call.encodeReply(reply as Immutable<unknown>, this.#protocolFor(from)) : reply
   }
 
   /** To a client, a call that is reserved for nodes does not exist. */
   #lookUp(from: NodeId, name: string): Entry {
     const entry = this.#table.get(name)
-    if (entry !== undefined && (entry.call.allowed === 'clients' || !isClientId(from))) return entry
+    const isForClients = entry?.call.allowed === 'all-clients' || entry?.call.needs !== undefined
+    if (entry !== undefined && (isForClients || !isClientId(from))) return entry
     throw new CordilleraError('NOT_FOUND', { detail: `unknown call "${name}"` })
   }
 }

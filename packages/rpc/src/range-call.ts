@@ -155,6 +155,8 @@ export interface RefusedReply {
   readonly reason: (typeof REFUSAL_REASONS)[number]
   readonly leader: NodeId
   readonly descriptors: readonly Descriptor[]
+  /** Only for `forbidden`: the positions of the denied operations in the request. */
+  readonly denied?: readonly number[]
 }
 
 /** A reason is encoded as its index, so only append to this list. */
@@ -172,6 +174,8 @@ export const REFUSAL_REASONS = [
   'no-timestamps', // The oracle has not answered this leader for seconds.
   'damaged', // The first key or the scanned span is damaged, and no other replica can take over.
   'unreadable', // Like `damaged`, but a retry may succeed.
+  'forbidden', // The client's user lacks a grant.
+  'unauthenticated', // The client's token has expired or was revoked.
 ] as const
 
 /** The request was proposed, but its outcome is unknown. */

@@ -1,4 +1,5 @@
 import type { Incarnation, NodeId } from '@cordillera/base'
+import type { Login } from '@cordillera/ranges'
 
 /**
  * One connection per peer that delivers whole frames in order, each at most once. Frames from an
@@ -20,6 +21,8 @@ export interface Transport {
   disconnect(peer: NodeId, reason?: string): void
   /** Sends one request as a guest, which needs no identity. Rejects with a coded error. */
   ask(address: string, body: Uint8Array, timeoutMs: number): Promise<Uint8Array>
+  /** The login of a connected client, if the transport requires logins. */
+  loginOf?(client: NodeId): Login | undefined
   /** Stops listening and closes every connection. Idempotent. */
   close(): Promise<void>
 }

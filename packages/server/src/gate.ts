@@ -1,6 +1,8 @@
 import { CordilleraError } from '@cordillera/base'
+import { GuardedRouter } from './access/guarded-router.js'
+import type { Caller, Logins } from './access/logins.js'
 import { LoadLimit, type ServedRequests } from './load/load-limit.js'
-import type { JoinStatus, ServedNode } from './served-node.js'
+import type { JoinStatus, ServedAdmin, ServedNode, ServedRouter } from './served-node.js'
 
 /** A draining node still serves requests, but reports that it is not ready. `failed` is final. */
 type GateState =
@@ -16,8 +18,10 @@ export class Gate {
   #endsConnections = false
   readonly #closers = new Set<() => void>()
   readonly #load: LoadLimit
+  readonly #logins: Logins | undefined
 
-  constructor(requests: ServedRequests) {
+  constructor(requests: ServedRequests, logins: Logins | undefined) {
+    this.#logins = logins
     this.#load = new LoadLimit(requests)
   }
 
@@ -49,7 +53,7 @@ export class Gate {
 
   drain(): void {
     this.#endsConnections = true
-    const node = this.tryNode()
+    const node = this.#tryNode()
     if (this.#state.kind !== 'failed') this.#state = { kind: 'draining', node }
   }
 
@@ -64,23 +68,37 @@ export class Gate {
     this.#closers.clear()
   }
 
-  tryNode(): ServedNode | undefined {
+  tryNode(): ServedAdmin | undefined {
+    return this.#tryNode()
+  }
+
+  #tryNode(): ServedNode | undefined {
     return this.#state.kind === 'serving' || this.#state.kind === 'draining' ? this.#state.node : undefined
   }
 
   /** Throws UNAVAILABLE if the node has not started or has failed. */
-  node(): ServedNode {
-    const node = this.tryNode()
+  node(): ServedAdmin {
+    return this.#node()
+  }
+
+  #node(): ServedNode {
+    const node = this.#tryNode()
     if (node === undefined) throw new CordilleraError('UNAVAILABLE', { detail: this.#whyUnavailable() })
     return node
   }
 
+  /** The router, limited to the caller's grants. Without logins, it is the node's own. */
+  router(caller: Caller): ServedRouter {
+    const { router } = this.#node()
+    return this.#logins === undefined ? router : new GuardedRouter(router, this.#logins.of(caller))
+  }
+
   /** Admits a read or write. Throws UNAVAILABLE or OVERLOADED. */
-  admit(nowMs: number): ServedNode {
-    const node = this.node()
-    const refusal = this.#load.refusal(nowMs, node.router.stats.operationsWaiting)
+  admit(nowMs: number, caller: Caller): ServedRouter {
+    const router = this.router(caller)
+    const refusal = this.#load.refusal(nowMs, router.stats.operationsWaiting)
     if (refusal !== undefined) throw refusal
-    return node
+    return router
   }
 
   whyFailed(): string | undefined {

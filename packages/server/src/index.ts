@@ -1,3 +1,5 @@
+export type { AccessChanged, AccessCommand, AccessInfo } from './access/access-schemas.js'
+export { hashToken } from './access/token-secrets.js'
 export type { ClusterInfo, NodeInfo } from './admin/cluster-schemas.js'
 export type { OperatorInfo, RangeExplanation } from './admin/operator-schemas.js'
 export type { ClusterSettings } from './admin/settings-schema.js'

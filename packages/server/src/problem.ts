@@ -39,6 +39,7 @@ export function problemOf({ code, message, retry }: CordilleraError): Problem {
 export function sendProblem(res: ServerResponse, problem: Problem, extraHeaders: readonly string[] = []): void {
   if (res.headersSent || res.destroyed) return
   discardBody(res.req)
+  if (problem.status === 401) res.shouldKeepAlive = false
   const body = Buffer.from(JSON.stringify(problem))
   res.writeHead(problem.status, headersOf(problem, body).concat(extraHeaders)).end(body)
 }
@@ -60,5 +61,8 @@ export function closeWithProblem(socket: Socket, error: CordilleraError): void {
 function headersOf({ status }: Problem, body: Buffer): string[] {
   const headers = ['Content-Type', PROBLEM_TYPE, 'Content-Length', String(body.length)]
   if (status === 429 || status === 503) headers.push('Retry-After', String(RETRY_AFTER_MS / 1_000))
+  // `Basic` makes a browser ask for the token as a password.
+  if (status === 401)
+    for (const scheme of ['Bearer', 'Basic']) headers.push('WWW-Authenticate', `${scheme} realm="cordillera"`)
   return headers
 }

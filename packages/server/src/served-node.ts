@@ -1,5 +1,5 @@
 import type { CordilleraError, Diagnosis, Key, NodeId, Version } from '@cordillera/base'
-import type { Mutation, ScanPlan, ScanResult, Span, VersionedValue, WriteGuard } from '@cordillera/ranges'
+import type { AccessStore, Mutation, ScanPlan, ScanResult, Span, VersionedValue, WriteGuard } from '@cordillera/ranges'
 import type { ClusterInfo, NodeInfo, RangeInfo } from './admin/cluster-schemas.js'
 import type { NODE_COMMANDS, OperatorInfo, RangeExplanation, RangeHashes } from './admin/operator-schemas.js'
 import type { ClusterSettings } from './admin/settings-schema.js'
@@ -9,8 +9,13 @@ import type { UpgradeInfo } from './admin/upgrade-schema.js'
  * The server's view of a node. Every call completes exactly once, by its deadline. Failures must be
  * `CordilleraError`s; clients see any other error as INTERNAL.
  */
-export interface ServedNode {
+export interface ServedNode extends ServedAdmin {
   readonly router: ServedRouter
+}
+
+/** The part that needs no grant. Handlers reach keys only through `Gate.router`. */
+export interface ServedAdmin {
+  readonly access: AccessStore
   readonly diagnostics: ServedDiagnostics
   readonly operations: { readonly compaction: ServedCompaction }
   hasNode(node: NodeId): boolean

@@ -1,5 +1,7 @@
 import type { Socket } from 'node:net'
 import type { Clock, Logger, Tls } from '@cordillera/base'
+import type { Authenticator } from '@cordillera/ranges'
+import { Logins } from './access/logins.js'
 import { BalancerWatch } from './balancer-watch.js'
 import { AllowedHosts } from './connections/cross-site.js'
 import { Gate } from './gate.js'
@@ -17,6 +19,8 @@ export interface HttpServerOptions {
   readonly hostNames?: readonly string[]
   /** Serves HTTPS instead of HTTP, under any host name. */
   readonly tls?: Tls<Socket> | undefined
+  /** Makes clients log in. Without it, everybody may do everything. */
+  readonly authenticator?: Authenticator | undefined
   /** The metrics that the node will report. They are 0 until it has started. */
   readonly nodeMetrics?: readonly MetricInfo[]
   /** The release, for `cordillera_build_info`. */
@@ -32,7 +36,8 @@ export function createServerDeps(options: HttpServerOptions) {
   const { clock, logger } = options
   const limits: HttpLimits = { ...defaultHttpLimits, ...options.limits }
   const meter = new RequestMeter()
-  const gate = new Gate(meter)
+  const logins = options.authenticator && new Logins(options.authenticator)
+  const gate = new Gate(meter, logins)
   const budget = new MemoryBudget(clock, limits.heldBytesMax)
   return {
     clock,
@@ -40,6 +45,7 @@ export function createServerDeps(options: HttpServerOptions) {
     limits,
     meter,
     gate,
+    logins,
     budget,
     nodeMetrics: options.nodeMetrics ?? [],
     version: options.version ?? 'unknown',

@@ -102,7 +102,12 @@ export class Snapshots {
   /** Fails all calls that need the oracle, now and later. They may have no deadline. */
   stop(): void {
     this.#isStopped = true
-    for (const answer of this.#opening) answer(new CordilleraError('CLOSED'), 0)
+    this.failOpening(new CordilleraError('CLOSED'))
+  }
+
+  /** Fails the calls that are waiting for the oracle now. */
+  failOpening(error: CordilleraError): void {
+    for (const answer of [...this.#opening]) answer(error, 0)
   }
 
   #use(at: Version): void {

@@ -1,4 +1,4 @@
-import type { Clock, NodeId, Timer, Version } from '@cordillera/base'
+import { type Clock, CordilleraError, type NodeId, type Timer, type Version } from '@cordillera/base'
 import { SYSTEM_RANGE_ID, SYSTEM_SPAN } from '@cordillera/ranges'
 import {
   type Asker,
@@ -182,6 +182,7 @@ export class TimestampClient implements TimestampSource {
     if (this.#inFlight !== attempt) return
     if (reply?.kind === 'timestamps') this.#grant(attempt, reply)
     else if (reply?.kind === 'refused') {
+      if (reply.reason === 'unauthenticated') this.snapshots.failOpening(new CordilleraError('UNAUTHENTICATED'))
       if (reply.reason === 'no-range') ranges.onLost(SYSTEM_RANGE_ID)
       this.#retry(attempt, stepAfterRefusal(reply, attempt.node, attempt.leader))
     } else this.#retry(attempt, 'rotate')

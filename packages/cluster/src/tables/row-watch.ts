@@ -44,6 +44,12 @@ export class RowWatch {
     return nodes.filter((_, i) => !confirmed[i])
   }
 
+  /** Reloads a watched topic now, unless a reload is already waiting for its turn. */
+  refresh(topic: string): void {
+    const watcher = this.#watchers.get(topic)
+    if (watcher !== undefined && watcher.pending < 2) void this.#reload(topic)
+  }
+
   onSecond(): void {
     for (const [topic, watcher] of this.#watchers) {
       if (watcher.pending === 0 && --watcher.secondsLeft <= 0) void this.#reload(topic)

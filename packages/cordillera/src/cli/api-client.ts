@@ -1,4 +1,6 @@
 import { CordilleraError, type ErrorCode, errorKinds } from '@cordillera/base'
+import { readToken } from '../config/token-file.js'
+import { invalidConfig } from '../errors.js'
 import { checkTlsFiles, dialOptions, readTlsFiles } from '../tls/tls-directory.js'
 import { type ApiRequest, sendRequest } from './send-request.js'
 
@@ -7,24 +9,31 @@ export type { ApiRequest }
 /** Calls the HTTP API, and turns error responses into a `CordilleraError` with the same code. */
 export class ApiClient {
   readonly #endpoint: string
+  readonly #tokenFile: string | undefined
   readonly tlsDir: string | undefined
 
   /** With `tlsDir`, the client uses HTTPS whatever the endpoint says. */
-  constructor(endpoint: string, tlsDir?: string) {
+  constructor(endpoint: string, tlsDir?: string, tokenFile?: string) {
     this.#endpoint = tlsDir === undefined ? endpoint : endpoint.replace(/^http:/, 'https:')
     this.tlsDir = tlsDir
+    this.#tokenFile = tokenFile
+    if (tokenFile !== undefined && !this.#endpoint.startsWith('https:')) {
+      throw invalidConfig('--token-file needs --tls-dir, so that the token is not sent in clear text')
+    }
   }
 
   /** A client for the node at `host:port`. */
   at(address: string): ApiClient {
-    return new ApiClient(`${new URL(this.#endpoint).protocol}//${address}`, this.tlsDir)
+    return new ApiClient(`${new URL(this.#endpoint).protocol}//${address}`, this.tlsDir, this.#tokenFile)
   }
 
   /** `target` is an encoded path with its query. */
   async request(target: string, options: ApiRequest = {}): Promise<{ body: Uint8Array; etag: string }> {
     const files = this.tlsDir === undefined ? undefined : await readTlsFiles(this.tlsDir)
     const tls = files && dialOptions(checkTlsFiles(files, 'client', Date.now()))
-    const { status, body, etag } = await sendRequest(this.#endpoint + target, options, tls)
+    const headers = { ...options.headers }
+    if (this.#tokenFile !== undefined) headers.authorization = `Bearer ${readToken(this.#tokenFile)}`
+    const { status, body, etag } = await sendRequest(this.#endpoint + target, { ...options, headers }, tls)
     if (status < 300) return { body, etag }
     throw problemError(status, body)
   }

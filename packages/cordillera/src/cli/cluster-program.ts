@@ -1,6 +1,7 @@
 import { type Command, Option } from 'commander'
+import { addRoleCommands, addUserCommands } from './access-commands.js'
 import { debugBundle } from './bundle-command.js'
-import type { ClusterAction } from './command-context.js'
+import type { OnCluster } from './command-context.js'
 import { compact } from './compact-command.js'
 import { runDoctor, showStatus } from './health-commands.js'
 import { kvDel, kvGet, kvPut, kvScan } from './kv-commands.js'
@@ -21,9 +22,6 @@ import { settingsSet, settingsShow } from './settings-commands.js'
 import { upgradeCommand, upgradeStatus } from './upgrade-commands.js'
 import { addWaitCommand, waitForState } from './wait-command.js'
 
-/** Makes `run` the action of a command that talks to a node. */
-type OnCluster = (command: Command, run: ClusterAction) => void
-
 const EXIT_HELP = '\nExit status: 0 nothing serious, 2 warnings, 3 critical, 1 the command failed.'
 
 export function addClusterCommands(program: Command, onCluster: OnCluster): void {
@@ -42,6 +40,8 @@ export function addClusterCommands(program: Command, onCluster: OnCluster): void
   addOperators(program.command('operator').description('show running and recent changes of placement'), onCluster)
   addSettings(program.command('settings').description('show and change cluster settings'), onCluster)
   addUpgrade(program.command('upgrade').description('follow, hold and finalize a rolling upgrade'), onCluster)
+  addUserCommands(program.command('user').description('manage users and their tokens'), onCluster)
+  addRoleCommands(program.command('role').description('grant and revoke access to keys'), onCluster)
   addKv(program.command('kv').description('read and write keys'), onCluster)
   addMaintenance(program, onCluster)
 }

@@ -1,3 +1,4 @@
+import type { Command } from 'commander'
 import { invalidConfig } from '../errors.js'
 import type { ApiClient, ApiRequest } from './api-client.js'
 
@@ -22,6 +23,9 @@ export interface CommandContext {
 export type CommandFlags = Readonly<Record<string, string | boolean | undefined>>
 
 export type ClusterAction = (context: CommandContext) => Promise<void>
+
+/** Makes `run` the action of a command that talks to a node. */
+export type OnCluster = (command: Command, run: ClusterAction) => void
 
 /** Ends a command that has printed its result with a status other than 0. */
 export class ExitStatus extends Error {

@@ -21,8 +21,13 @@ async function copy(source: string, settings: Settings, flags: CommandFlags): Pr
   const options = { keyspace: flags.keyspace as string | undefined, overwrite: flags.overwrite === true }
   if (settings.connect === undefined) return importLevel(source, dataPath(source, settings), options)
   if (flags.data !== undefined) throw invalidConfig('give either --data or --connect')
-  const { tlsDir, clusterSecretFile } = settings
-  const db = connect(settings.connect.map(formatAddress), { keyspace: options.keyspace, tlsDir, clusterSecretFile })
+  const { tlsDir, tokenFile, clusterSecretFile } = settings
+  const db = connect(settings.connect.map(formatAddress), {
+    keyspace: options.keyspace,
+    tlsDir,
+    tokenFile,
+    clusterSecretFile,
+  })
   return importLevel(source, db, options).finally(() => db.close())
 }
 

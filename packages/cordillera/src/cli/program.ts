@@ -70,8 +70,14 @@ function addNodeCommands(program: Command, io: CommandIo): void {
 function onCluster(command: Command, run: ClusterAction, io: CommandIo): void {
   addOptions(command, clientSettings).action(async () => {
     const flags: CommandFlags = command.opts()
-    const { endpoint, tlsDir, output } = readSettings(clientSettings, flags, io)
-    await run({ client: new ApiClient(endpoint, tlsDir), output, io, args: command.processedArgs.flat(), flags })
+    const { endpoint, tlsDir, tokenFile, output } = readSettings(clientSettings, flags, io)
+    await run({
+      client: new ApiClient(endpoint, tlsDir, tokenFile),
+      output,
+      io,
+      args: command.processedArgs.flat(),
+      flags,
+    })
   })
 }
 

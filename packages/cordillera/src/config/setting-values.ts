@@ -12,6 +12,7 @@ export const startSettings = {
   peer: withDefault('H:P', 'address for other nodes and clients (127.0.0.1:7100)', parseAddress, '127.0.0.1:7100'),
   advertise: optional('H:P', 'address that other nodes connect to, if not --peer', parseAddress),
   tlsDir: optional('DIR', 'directory with the node certificate; see cert create', parsePath),
+  auditWrites: toggle('with --tls-dir: log the key of every write'),
   insecure: toggle('listen beyond loopback without TLS'),
   clusterSecretFile: optional('FILE', 'file with a secret that guards links without TLS', parsePath),
   init: toggle('found a cluster; ignored if the directory has data'),
@@ -38,6 +39,7 @@ export const demoSettings = {
   logLevel: startSettings.logLevel,
 } as const
 
+const tokenFile = optional('FILE', 'log in with the token in this file', parsePath)
 const clientTlsDir = optional('DIR', 'use TLS, with the certificates in this directory', parsePath)
 
 /** These exist only as flags. The default stays below the 825 days that macOS accepts. */
@@ -50,12 +52,14 @@ export const importSettings = {
   data: optional('DIR', 'data directory to fill (SOURCE-cordillera)', parsePath),
   connect: optional('H:P,…', 'peer addresses of a cluster to fill instead', listOf(parseAddress)),
   tlsDir: clientTlsDir,
+  tokenFile,
   clusterSecretFile: startSettings.clusterSecretFile,
 } as const
 
 export const clientSettings = {
   endpoint: withDefault('URL', 'URL of any node (http://127.0.0.1:7070)', parseEndpoint, 'http://127.0.0.1:7070'),
   tlsDir: clientTlsDir,
+  tokenFile,
   output: withDefault('FORMAT', 'table, or json for the HTTP response', oneOf(['table', 'json']), 'table'),
 } as const
 

@@ -38,6 +38,7 @@ describe('precedence', () => {
       peer: ['[::1]:2', { host: '::1', port: 2 }],
       advertise: ['localhost:3', { host: 'localhost', port: 3 }],
       tlsDir: ['/certs', '/certs'],
+      auditWrites: ['true', true],
       insecure: ['true', true],
       clusterSecretFile: ['/secret', '/secret'],
       init: ['true', true],
@@ -53,14 +54,18 @@ describe('precedence', () => {
       locality: ['region=a,zone=b', 'region=a,zone=b'],
       diskReserveMib: ['7', 7],
       drainWaitSec: ['7', 7],
+      memoryMiB: ['64', 64],
       acceptDamage: ['true', true],
       logLevel: ['trace', 'trace'],
     }
     expect(Object.keys(values)).toEqual(Object.keys(startSettings))
     for (const [name, [text, value]] of Object.entries(values)) {
-      const variable = `CORDILLERA_${name.replace(/[A-Z]/g, (c) => `_${c}`).toUpperCase()}`
+      const variable = `CORDILLERA_${name
+        .replace('MiB', 'Mib')
+        .replace(/[A-Z]/g, (c) => `_${c}`)
+        .toUpperCase()}`
       for (const sources of [
-        { flags: { [name]: text } },
+        { flags: { [name.replace('MiB', 'Mib')]: text } },
         { environment: { [variable]: text } },
         { file: { [name]: text } },
       ]) {

@@ -16,6 +16,7 @@ export interface StartConfig {
   readonly peer: Address
   readonly advertise: Address
   readonly tlsPath?: string | undefined
+  readonly auditsWrites?: boolean
   /** True if other machines can reach the node without TLS. */
   readonly isInsecure?: boolean
   readonly clusterSecretPath: string | undefined
@@ -41,6 +42,7 @@ export function startConfigOf(settings: SettingValues<typeof startSettings>): St
     throw invalidConfig(`other nodes cannot connect to ${advertise.host}; set a reachable address with --advertise`)
   }
   if (insecure && tlsDir !== undefined) throw invalidConfig('use --tls-dir or --insecure, not both')
+  if (settings.auditWrites && tlsDir === undefined) throw invalidConfig('--audit-writes needs --tls-dir')
   const exposed = [advertise, http, peer].find(({ host }) => !isLoopback(host))
   if (exposed !== undefined && tlsDir === undefined && !insecure) throw tlsRequired(exposed)
   return {
@@ -50,6 +52,7 @@ export function startConfigOf(settings: SettingValues<typeof startSettings>): St
     peer,
     advertise,
     tlsPath: tlsDir === undefined ? undefined : resolve(tlsDir),
+    ...(settings.auditWrites && { auditsWrites: true }),
     isInsecure: insecure && exposed !== undefined,
     clusterSecretPath: clusterSecretFile === undefined ? undefined : resolve(clusterSecretFile),
     founding: foundingOf(settings, advertise),

@@ -20,6 +20,8 @@ const CONCURRENCY = 4
  * limit makes the order matter; see decision 0006. Settles only after all its writes have.
  */
 export async function clearSpan(store: DatabaseStore, { span, reverse, limit, version }: ClearPlan): Promise<void> {
+  // Nodes check each delete, but a denied call should not delete the allowed part.
+  if (store.checkWritable !== undefined) await store.checkWritable(span)
   let left = limit < 0 ? Number.POSITIVE_INFINITY : limit
   const clearPart = async (part: KeySpan): Promise<void> => {
     const pages = { values: false, limit: left, pageEntries: BATCH_KEYS_MAX }

@@ -28,6 +28,8 @@ export interface DatabaseStore {
    * change until the promise settles.
    */
   write(operations: readonly WriteOperation[]): Promise<Version>
+  /** Rejects if the user lacks write access to a part of the span. */
+  checkWritable?(span: KeySpan): Promise<void>
   /** Splits the span at the known range boundaries. */
   splitByRange(span: KeySpan): KeySpan[]
   scan(plan: ScanPlan): Promise<ScanPage>

@@ -41,6 +41,8 @@ export class Recorder implements Diagnostics {
   /** Returns a logger that also records every event above `debug`, whatever the log level is. */
   wrap(logger: Logger): Logger {
     const recording = (level: keyof Logger) => (event: string, fields?: LogFields) => {
+      // Audit lines name users and keys, and could crowd out all other events.
+      if (fields?.audit === true) return logger[level](event, fields)
       const time = new Date(this.#clock.wallMs()).toISOString()
       if (this.#events.push(serialize({ time, level, event }, fields)) > EVENTS_MAX) this.#events.shift()
       logger[level](event, fields)

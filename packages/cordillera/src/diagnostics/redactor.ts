@@ -1,6 +1,6 @@
 import { createHmac, randomBytes } from 'node:crypto'
 import { keyFromText } from '@cordillera/base'
-import { splitKeyspace } from '@cordillera/ranges'
+import { splitKeyspace, withoutTokens } from '@cordillera/ranges'
 
 const KEY_FIELD = /^(?:keys?|start|end|prefix|cursor|primary)$|Keys?$/
 const VALUE_FIELD = /^values?$/
@@ -31,7 +31,7 @@ export class Redactor {
 
   /** Messages always quote keys, so everything in quotes counts as a key. */
   text(message: string): string {
-    const text = message.replace(DUMP, '$1 (removed)')
+    const text = withoutTokens(message).replace(DUMP, '$1 (removed)')
     return this.#withKeys ? text : text.replace(QUOTED, (quoted) => this.#hash(quoted.slice(1, -1)))
   }
 

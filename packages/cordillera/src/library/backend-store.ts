@@ -104,6 +104,11 @@ export class BackendStore implements DatabaseStore {
     )
   }
 
+  async checkWritable(span: KeySpan): Promise<void> {
+    const { checkWritable } = this.#backend
+    if (checkWritable !== undefined) await this.#run(0, () => checkWritable(span, this.#deadlineMs()))
+  }
+
   splitByRange({ start, end }: KeySpan): KeySpan[] {
     const boundaries = Array.from(this.#backend.node.router.descriptors(), (range) => range.start)
     const starts = [start, ...boundaries.filter((boundary) => boundary > start && boundary < end)]

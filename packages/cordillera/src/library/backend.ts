@@ -1,4 +1,4 @@
-import type { CordilleraNode } from '@cordillera/node'
+import type { ClusterClient, CordilleraNode } from '@cordillera/node'
 import type { StoredSpans } from '@cordillera/range-operations'
 import { clearInterval, setInterval } from '../platform/host-timers.js'
 import { RunningClock } from '../platform/running-clock.js'
@@ -12,6 +12,8 @@ export interface Backend {
   /** Only a standalone node in this thread has these. */
   readonly syncReads?: CordilleraNode['syncReads'] | undefined
   readonly spans: StoredSpans
+  /** Only a client with a token has this. */
+  readonly checkWritable?: ClusterClient['checkWritable'] | undefined
   readonly clock: SystemClock
   readonly window: OperationWindow
   /** True if there is only one node. Operations then have no deadline: it answers or it stops. */

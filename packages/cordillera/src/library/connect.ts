@@ -5,6 +5,7 @@ import { DEFAULT_KEYSPACE } from '@cordillera/ranges'
 import { WebSocketTransport } from '@cordillera/rpc'
 import { tryParseAddress } from '../config/address.js'
 import { readClusterSecret } from '../config/cluster-secret.js'
+import { TokenFile } from '../config/token-file.js'
 import { Cordillera, type DatabaseOptions } from '../database/database.js'
 import { refuseMisspeltOptions } from '../database/known-options.js'
 import { invalidConfig } from '../errors.js'
@@ -23,11 +24,13 @@ export interface ConnectOptions<K, V> extends Omit<DatabaseOptions<K, V>, 'creat
   readonly keyspace?: string | undefined
   /** Use TLS. The directory holds `ca.crt`, and may hold `tls.crt` and `tls.key`. */
   readonly tlsDir?: string | undefined
+  /** Log in with the token in this file. It is read again when the token stops working. */
+  readonly tokenFile?: string | undefined
   /** Path of the file with the cluster's secret, if the cluster has one. */
   readonly clusterSecretFile?: string | undefined
 }
 
-const CONNECT_OPTIONS = ['keyspace', 'tlsDir', 'clusterSecretFile']
+const CONNECT_OPTIONS = ['keyspace', 'tlsDir', 'tokenFile', 'clusterSecretFile']
 
 /** How long to wait for the first answer from any node. */
 const TIMEOUT_MS = 10_000
@@ -40,7 +43,7 @@ const TIMEOUT_MS = 10_000
  * alive until the last database closes.
  *
  * The database opens in the background. If that fails, the error is `LEVEL_DATABASE_NOT_OPEN`. Its
- * `cause` is `UNAVAILABLE` if no node answered for 10 s, or `HANDSHAKE_REFUSED`.
+ * `cause` is `UNAVAILABLE` if no node answered for 10 s, `UNAUTHENTICATED` or `HANDSHAKE_REFUSED`.
  *
  * @throws `CONFIG_INVALID` for an invalid address or option, `BAD_REQUEST` for the keyspace name.
  */
@@ -49,10 +52,15 @@ export function connect<KDefault = string, VDefault = string>(
   options: ConnectOptions<KDefault, VDefault> = {},
 ): Cordillera<KDefault, VDefault> {
   refuseMisspeltOptions(options, CONNECT_OPTIONS)
-  const { keyspace = DEFAULT_KEYSPACE, tlsDir, clusterSecretFile, ...rest } = options
+  const { keyspace = DEFAULT_KEYSPACE, tlsDir, tokenFile, clusterSecretFile, ...rest } = options
   const known = checkAddresses(typeof addresses === 'string' ? [addresses] : addresses)
   checkKeyspace(keyspace)
-  const paths = { tlsPath: checkPath('tlsDir', tlsDir), secretPath: checkPath('clusterSecretFile', clusterSecretFile) }
+  if (tokenFile !== undefined && tlsDir === undefined) throw invalidConfig('the option "tokenFile" needs "tlsDir"')
+  const paths = {
+    tokenPath: checkPath('tokenFile', tokenFile),
+    tlsPath: checkPath('tlsDir', tlsDir),
+    secretPath: checkPath('clusterSecretFile', clusterSecretFile),
+  }
   const openStore = async (): Promise<BackendStore> => {
     const name = JSON.stringify([paths, ...known])
     const { backend, release } = await clients.use(name, () => startClient(known, paths))
@@ -64,6 +72,7 @@ export function connect<KDefault = string, VDefault = string>(
 /** Only databases with the same credentials may share connections. */
 interface CredentialPaths {
   readonly tlsPath?: string | undefined
+  readonly tokenPath?: string | undefined
   readonly secretPath?: string | undefined
 }
 
@@ -71,16 +80,17 @@ const clients = new BackendPool()
 
 export async function startClient(
   addresses: readonly string[],
-  { tlsPath, secretPath }: CredentialPaths = {},
+  { tlsPath, tokenPath, secretPath }: CredentialPaths = {},
 ): Promise<Backend> {
   const secret = secretPath === undefined ? {} : { secret: await readClusterSecret(secretPath) }
+  const token = tokenPath === undefined ? undefined : new TokenFile(tokenPath)
   const onError = (error: unknown): void => void connecting.then((node) => node.fail(error)).catch(() => {})
   const clock = new RunningClock({ onError })
   const random = systemRandom()
   const logger = silentLogger
   const tls = await loadTls(tlsPath, { role: 'client', clock, logger })
-  const transport = new WebSocketTransport({ ...secret, tls, clock, random, logger })
-  const connecting = ClusterClient.connect(addresses, TIMEOUT_MS, { transport, clock, random, logger, release })
+  const transport = new WebSocketTransport({ ...secret, tls, token, clock, random, logger })
+  const connecting = ClusterClient.connect(addresses, TIMEOUT_MS, { transport, token, clock, random, logger, release })
   const node = await connecting
   tls?.start()
   const stop = (): Promise<void> => {
@@ -88,7 +98,8 @@ export async function startClient(
     return node.close()
   }
   const window = new OperationWindow(WINDOW_LIMITS)
-  return { node, spans: node.spans, clock, window, failure: () => node.failure, stop }
+  const checkWritable = token && node.checkWritable.bind(node)
+  return { node, spans: node.spans, checkWritable, clock, window, failure: () => node.failure, stop }
 }
 
 function checkPath(option: string, path: unknown): string | undefined {

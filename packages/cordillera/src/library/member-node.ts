@@ -31,6 +31,8 @@ export interface MemberOptions extends MemoryOptions {
   readonly join?: readonly string[] | undefined
   /** The directory `node` from `cordillera cert create`. Required beyond loopback. */
   readonly tlsDir?: string | undefined
+  /** With `tlsDir`: log the key of every write that arrives over the network. Needs `logLevel`. */
+  readonly auditWrites?: boolean | undefined
   /** Listen beyond loopback without TLS. Anybody who can reach the node may then do anything. */
   readonly insecure?: boolean | undefined
   /** Path of a file with a secret that all nodes share. It guards links without TLS. */

@@ -1,6 +1,7 @@
 import { performance } from 'node:perf_hooks'
 import { CordilleraError, everyTick, type Logger, sleep } from '@cordillera/base'
 import { CordilleraNode, isGreeting, NODE_METRICS, type NodeConfig, type NodePorts } from '@cordillera/node'
+import { Authenticator } from '@cordillera/ranges'
 import { defaultReplicasLimits } from '@cordillera/replicas'
 import { defaultTransportLimits, type TransportLimits, WebSocketTransport } from '@cordillera/rpc'
 import type { SyncSample } from '@cordillera/storage'
@@ -68,7 +69,7 @@ async function startOnce(
   recorder: Recorder,
 ): Promise<StartedNode> {
   // The server takes as long to load as everything else, and most library users never need it.
-  const { HttpServer } = await import('@cordillera/server')
+  const { HttpServer, hashToken } = await import('@cordillera/server')
   logger.info('starting', { version, data: config.dataPath, node: process.version, memoryMiB: config.memoryMiB })
   const memory = planMemory(config.memoryMiB)
   const random = systemRandom()
@@ -77,6 +78,7 @@ async function startOnce(
   const secret =
     config.clusterSecretPath === undefined ? {} : { secret: await readClusterSecret(config.clusterSecretPath) }
   const tls = await loadTls(config.tlsPath, { role: 'node', clock, logger })
+  const authenticator = tls && new Authenticator({ clock, logger, hashToken, auditsWrites: config.auditsWrites })
   if (config.isInsecure)
     logger.warn('insecure', { detail: 'anybody who can reach this node can read and change all data; use --tls-dir' })
   const directory = await DataDirectory.take(config.dataPath, addresses, (state, { mayCreate }) =>
@@ -90,6 +92,7 @@ async function startOnce(
     logger,
     hostNames,
     tls,
+    authenticator,
     version,
     nodeMetrics: NODE_METRICS,
     history: () => recorder.history(),
@@ -99,11 +102,13 @@ async function startOnce(
   server.gate.onClosing(() => sampling.cancel())
   tls?.start()
   server.gate.onClosing(() => tls?.close())
+  server.gate.onClosing(() => authenticator?.audit.close())
   const limits = peerPortLimits(peerConnectionsMax)
   const transport = new WebSocketTransport({
     listen: config.peer,
     advertise,
     tls,
+    authenticator,
     isClientQuestion: isGreeting,
     ...secret,
     clock,
@@ -143,7 +148,7 @@ async function startOnce(
         log,
         state: memory.state,
       },
-      { clock, random, transport, logger, observer, security, diagnostics: recorder },
+      { clock, random, transport, logger, observer, security, authenticator, diagnostics: recorder },
     )
     server.gate.serve(node)
     recorder.sample()

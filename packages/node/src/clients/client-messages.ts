@@ -27,10 +27,31 @@ export const NEW_TIMESTAMP = defineCall({
   name: 'timestamp',
   request: v.null(),
   reply: schema.count,
-  allowed: 'clients',
+  allowed: 'all-clients',
 })
 
-export const ADDRESSES = defineCall({ name: 'addresses', request: v.null(), reply: membersSchema, allowed: 'clients' })
+export const ADDRESSES = defineCall({
+  name: 'addresses',
+  request: v.null(),
+  reply: membersSchema,
+  allowed: 'all-clients',
+})
+
+/** Replaces the token of a connection. It is the only call that needs no valid login. */
+export const LOG_IN = defineCall({
+  name: 'log-in',
+  request: v.pipe(v.string(), v.maxLength(256)),
+  reply: schema.nothing,
+  allowed: 'all-clients',
+})
+
+/** Rejects unless the client may write the whole span. */
+export const CHECK_WRITABLE = defineCall({
+  name: 'check-writable',
+  request: v.object({ start: v.string(), end: v.string() }),
+  reply: schema.nothing,
+  allowed: 'all-clients',
+})
 
 /** `leader` is 0 if it is unknown. */
 export type RangeWithLeader = Infer<typeof rangeWithLeader>
@@ -45,5 +66,5 @@ export const RANGES = defineCall({
   reply: v.pipe(v.array(rangeWithLeader), v.maxLength(RANGES_MAX)),
   encodeReply: (ranges, protocol) =>
     ranges.map(({ descriptor, leader }) => ({ descriptor: encodeDescriptor(descriptor, protocol), leader })),
-  allowed: 'clients',
+  allowed: 'all-clients',
 })

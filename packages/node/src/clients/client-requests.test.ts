@@ -89,7 +89,7 @@ function transact(step: TransactionStep): RangeRequest {
   return { kind: 'write', rangeId: 2, count: 2, block }
 }
 
-const own = { nodeId: CLIENT_IDS_FROM + 99, incarnation: 5 }
+const own = { nodeId: CLIENT, incarnation: 5 }
 const transaction = { ...own, sequence: 3 }
 const mutations = [{ kind: 'delete', key: 'a\x00k' }] as const
 const lock = {
@@ -106,6 +106,11 @@ describe('a client', () => {
     const requests = [write(own), deletions(512), read, { ...read, keys: Array(512).fill('a\x00k') }]
     expect(requests.map(ask)).toEqual(Array(4).fill(written))
     expect(executed).toEqual(requests)
+  })
+
+  it("cannot use another client's session, or look up transactions", () => {
+    expect(() => ask(write({ ...own, nodeId: CLIENT + 1 }))).toThrow("another client's session")
+    expect(() => ask({ ...read, kind: 'outcome', primaryKey: 'a\x00k', transaction })).toThrow('only nodes')
   })
 
   it('cannot write a block of a protocol that the node has not reached', () => {

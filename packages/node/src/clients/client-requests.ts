@@ -10,6 +10,7 @@ import {
   blockProtocol,
   checkWriteBlock,
   keysOfStep,
+  type Login,
   type Session,
   SYSTEM_RANGE_ID,
   SYSTEM_SPAN,
@@ -20,7 +21,16 @@ import { defaultRouterLimits, type Router } from '@cordillera/router'
 import type { Calls, ClientHandlers, RangeReply, RangeRequest, TimestampsRequest, WriteRequest } from '@cordillera/rpc'
 import type { Snapshots } from '@cordillera/timestamps'
 import type { NodeAddress } from '../joining/join-messages.js'
-import { ADDRESSES, NEW_TIMESTAMP, RANGES, RANGES_MAX, type RangeWithLeader } from './client-messages.js'
+import {
+  ADDRESSES,
+  CHECK_WRITABLE,
+  LOG_IN,
+  NEW_TIMESTAMP,
+  RANGES,
+  RANGES_MAX,
+  type RangeWithLeader,
+} from './client-messages.js'
+import { authorize, grantedEnd } from './client-permissions.js'
 
 export interface ClientRequestsDeps {
   readonly replicas: Pick<Replicas, 'execute'>
@@ -30,6 +40,8 @@ export interface ClientRequestsDeps {
   readonly clock: Clock
   readonly protocol: CurrentProtocol
   readonly trustsClients?: boolean
+  /** Set if clients must log in. Returns undefined once the connection has ended. */
+  readonly loginOf?: ((client: NodeId) => Login | undefined) | undefined
   memberAddresses(): readonly NodeAddress[]
 }
 
@@ -47,30 +59,45 @@ const NOT_READY: RangeReply = { ...EXPIRED, reason: 'not-ready' }
  * Validates requests from `connect()` clients, so that replicas only see what a correct router
  * could have sent. An invalid request throws `CORRUPT`, which closes the connection.
  *
- * - A write must use a client session and stay out of the system range.
+ * - A write must use the client's own session and stay out of the system range.
  * - A transaction step must belong to that session. Only leaders finish abandoned transactions.
+ * - With logins, the user's grants must allow the request. A denial leaves the connection open.
  */
 export class ClientRequests implements ClientHandlers {
-  readonly onAsk: Calls['onAsk']
   readonly #deps: ClientRequestsDeps
 
   constructor(deps: ClientRequestsDeps) {
     this.#deps = deps
     const { calls, memberAddresses } = deps
-    this.onAsk = calls.onAsk
     calls.handle(NEW_TIMESTAMP, () => this.#newTimestamp())
     calls.handle(ADDRESSES, memberAddresses)
     calls.handle(RANGES, (key) => this.#rangesFrom(key))
+    calls.handle(LOG_IN, (token, client) => {
+      const login = this.#loginOf(client)
+      login?.replaceToken(token)
+      login?.requireUser()
+    })
+    calls.handle(CHECK_WRITABLE, (span, client) => {
+      const login = this.#loginOf(client)
+      login?.requireAccess('write', span.start, grantedEnd(login, { access: 'write', ...span }))
+    })
+  }
+
+  async onAsk(client: NodeId, name: string, body: unknown): Promise<unknown> {
+    const login = this.#loginOf(client)
+    if (name !== LOG_IN.name) login?.requireUser()
+    return this.#deps.calls.onAsk(client, name, body, login)
   }
 
   onRangeRequest(client: NodeId, request: RangeRequest, reply: Reply): void {
-    const { replicas, trustsClients } = this.#deps
+    const { trustsClients } = this.#deps
     if (request.kind === 'timestamps') {
-      replicas.execute(asClientRequest(client, request), reply)
+      this.#execute(client, asClientRequest(client, request), reply)
       return
     }
     if (request.rangeId === SYSTEM_RANGE_ID && !trustsClients) throw refused('clients may not use the system range')
     if (request.kind === 'index') throw refused('only followers may ask for a read index')
+    if (request.kind === 'outcome') throw refused('only nodes may look up a transaction')
     if (request.kind === 'read' && request.keys.length > OPERATIONS_MAX) throw refused('the read has too many keys')
     if (request.kind === 'scan' && request.bytesMax > SCAN_BYTES_MAX) throw refused('the scan page is too large')
     if (request.kind === 'write' && blockProtocol(request.block) > this.#deps.protocol.current) {
@@ -78,8 +105,17 @@ export class ClientRequests implements ClientHandlers {
       reply(NOT_READY)
       return
     }
-    if (request.kind === 'write') checkWrite(request)
-    if (request.kind === 'write' || request.at === 0) replicas.execute(request, reply)
+    if (request.kind === 'write') checkWrite(client, request)
+    this.#execute(client, request, reply)
+  }
+
+  #execute(client: NodeId, sent: RangeRequest, reply: Reply): void {
+    const { replicas } = this.#deps
+    const login = this.#loginOf(client)
+    const request = login === undefined ? sent : authorize(login, sent)
+    if (request.kind === 'refused') reply(request)
+    else if (request.kind === 'write' || request.kind === 'timestamps' || request.at === 0)
+      replicas.execute(request, reply)
     else this.#atSnapshot(request.at, reply, (done) => replicas.execute(request, done))
   }
 
@@ -96,6 +132,14 @@ export class ClientRequests implements ClientHandlers {
         reply(answer)
       })
     })
+  }
+
+  /** Undefined only if this node has no logins. */
+  #loginOf(client: NodeId): Login | undefined {
+    if (this.#deps.loginOf === undefined) return undefined
+    const login = this.#deps.loginOf(client)
+    if (login === undefined) throw refused('the client has not logged in')
+    return login
   }
 
   #newTimestamp(): Promise<Version> {
@@ -121,13 +165,14 @@ export class ClientRequests implements ClientHandlers {
   }
 }
 
-function checkWrite({ block, count, piggyback }: WriteRequest): void {
+function checkWrite(client: NodeId, { block, count, piggyback }: WriteRequest): void {
   if (piggyback !== undefined) throw refused('clients may not set write timestamps')
   const steps: TransactionStep[] = []
   const header = checkWriteBlock(block, steps)
   if (header.count !== count) throw refused('the write has a wrong command count')
   if (count === 0 || count > OPERATIONS_MAX) throw refused(`a write cannot have ${count} commands`)
   if (!isClientId(header.session.nodeId)) throw refused("clients may not use a node's session")
+  if (header.session.nodeId !== client) throw refused("clients may not use another client's session")
   for (const step of steps) checkStep(step, header.session)
 }
 

@@ -1,4 +1,4 @@
-import { type Clock, CordilleraError, type Logger, type NodeId, sleep, type Timer } from '@cordillera/base'
+import { type Clock, CordilleraError, hasCode, type Logger, type NodeId, sleep, type Timer } from '@cordillera/base'
 import type { Calls, PeerLinks, Transport } from '@cordillera/rpc'
 import type { NodeAddress } from '../joining/join-messages.js'
 import { ADDRESSES, decodeWelcome, GREETING } from './client-messages.js'
@@ -37,7 +37,7 @@ export class ClusterAddresses {
 
   /**
    * Resolves to the cluster id once a node answers. Rejects with `HANDSHAKE_REFUSED` for a wrong
-   * secret or TLS setting, and with `UNAVAILABLE` at the deadline.
+   * secret or TLS setting, with `UNAUTHENTICATED`, or with `UNAVAILABLE` at the deadline.
    */
   async find(deadlineMs: number): Promise<string> {
     const { clock, addresses } = this.#deps
@@ -125,6 +125,7 @@ export class ClusterAddresses {
 }
 
 function isPermanent(error: unknown): boolean {
+  if (hasCode(error, 'UNAUTHENTICATED')) return true
   if (!(error instanceof CordilleraError) || error.code !== 'HANDSHAKE_REFUSED') return false
   const { reason } = error.details ?? {}
   return ['secret', 'certificate', 'needs-tls', 'no-tls'].includes(String(reason))

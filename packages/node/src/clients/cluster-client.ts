@@ -2,6 +2,7 @@ import {
   CLIENT_IDS_FROM,
   type Clock,
   CordilleraError,
+  isDenial,
   type Key,
   type Logger,
   type NodeId,
@@ -9,14 +10,25 @@ import {
   type Random,
   type RangeId,
   type Release,
+  sleep,
   type Version,
 } from '@cordillera/base'
 import { StoredSpans } from '@cordillera/range-operations'
 import { Router } from '@cordillera/router'
-import { type Call, Calls, PeerLinks, RangeDirectory, refusingHandlers, type Transport } from '@cordillera/rpc'
+import {
+  type Call,
+  Calls,
+  type ClientToken,
+  clientIdOf,
+  PeerLinks,
+  RangeDirectory,
+  refusingHandlers,
+  type Transport,
+} from '@cordillera/rpc'
 import { type Snapshots, TimestampClient } from '@cordillera/timestamps'
-import { NEW_TIMESTAMP, RANGES } from './client-messages.js'
+import { CHECK_WRITABLE, NEW_TIMESTAMP, RANGES } from './client-messages.js'
 import { ClusterAddresses } from './cluster-addresses.js'
+import { renewingLinks } from './renewing-links.js'
 
 export interface ClientPorts {
   readonly transport: Transport
@@ -24,6 +36,8 @@ export interface ClientPorts {
   readonly random: Random
   readonly logger: Logger
   readonly release?: Release
+  /** The token that the transport logs in with. */
+  readonly token?: ClientToken | undefined
 }
 
 /** Clients do not restart. Each one has a new id. */
@@ -73,17 +87,18 @@ export class ClusterClient {
   }
 
   private constructor(addresses: readonly string[], ports: ClientPorts) {
-    const { transport, clock, random, logger } = ports
+    const { transport, clock, random, logger, token } = ports
     this.#ports = ports
     this.#protocol = new OwnProtocol(ports.release)
-    this.#id = clientId(random)
+    this.#id = token === undefined ? clientId(random) : clientIdOf(token.sessionSecret)
     const onLinkUp = (node: NodeId): void => {
       logger.debug('node-connected', { node })
       this.#onUp()
     }
     const handlers = { ...refusingHandlers, onLinkUp, onFatal: (error: unknown) => this.fail(error) }
     this.#links = new PeerLinks({ transport, clock, logger, handlers, protocol: this.#protocol, durableBatch: () => 0 })
-    const calls = new Calls(this.#id, this.#links, this.#links.protocolFor)
+    const links = token === undefined ? this.#links : renewingLinks(this.#id, this.#links, token)
+    const calls = new Calls(this.#id, links, this.#links.protocolFor)
     this.#calls = calls
     this.#addresses = new ClusterAddresses({ addresses, transport, links: this.#links, calls, clock, logger })
     this.spans = new StoredSpans({ calls, clock, nodes: () => this.#addresses.up() })
@@ -91,7 +106,7 @@ export class ClusterClient {
       rangeCall: {
         self: this.#id,
         isUp: (node) => this.#links.isUp(node),
-        send: (node, request, onReply) => this.#links.call(node, request, onReply),
+        send: (node, request, onReply) => links.call(node, request, onReply),
       },
       clock,
       random,
@@ -109,6 +124,21 @@ export class ClusterClient {
   /** The error that closed the client, if any. */
   get failure(): Error | undefined {
     return this.#failure
+  }
+
+  /** Rejects unless the client may write every key of the span. */
+  async checkWritable({ start, end }: { readonly start: Key; readonly end: Key }, deadlineMs: number): Promise<void> {
+    const { clock } = this.#ports
+    while (clock.now() < deadlineMs && !this.#isLeaving) {
+      try {
+        await this.#ask(CHECK_WRITABLE, { start, end })
+        return
+      } catch (error) {
+        if (isDenial(error)) throw error
+        await sleep(clock, RETRY_MS)
+      }
+    }
+    throw new CordilleraError('UNAVAILABLE', { detail: 'no node answered in time; nothing was written' })
   }
 
   /** Fails pending operations as if they had timed out. Idempotent. */

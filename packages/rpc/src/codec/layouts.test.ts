@@ -134,6 +134,8 @@ const replies: RangeReply[] = [
       'unreadable',
     ] as const
   ).map((reason): RangeReply => ({ kind: 'refused', reason, leader: 3, descriptors: [descriptor] })),
+  { kind: 'refused', reason: 'forbidden', leader: 0, descriptors: [], denied: [0, 300] },
+  { kind: 'refused', reason: 'unauthenticated', leader: 0, descriptors: [] },
   { kind: 'timestamps', first: 2 ** 42, safePoint: 2 ** 41 },
   { kind: 'indexed', index: 2 ** 33 },
   { kind: 'decided', state: 'committed', version: 2 ** 41 },

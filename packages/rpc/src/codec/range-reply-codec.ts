@@ -27,7 +27,9 @@ import { malformed, RecordKind, readFlags } from './record.js'
  * - values: `count, count × (version, [bytes value])`, where version 0 means absent
  * - scanned: `u8 more, count, count × (key, version, bytes value)`
  * - issued: `first, safePoint`; indexed: `index`; decided: `state, version`
- * - refused: `u8 reason, leader, count, count × descriptor`; unknown: empty
+ * - refused: `u8 reason, leader, count, count × descriptor`, and `count, count × position` if the
+ *   reason is `forbidden`
+ * - unknown: empty
  *
  * A reply that does not match its request is `CORRUPT`. Decoded values are views of the frame.
  */
@@ -117,6 +119,11 @@ function writeRefused(target: OutgoingFrames, callId: number, reply: RefusedRepl
   const bodyAt = beginRecord(out, RecordKind.refused, callId, true)
   out.u8(REFUSAL_REASONS.indexOf(reply.reason)).varint(reply.leader).varint(reply.descriptors.length)
   for (const descriptor of reply.descriptors) writeDescriptor(out, descriptor)
+  if (reply.reason === 'forbidden') {
+    const { denied = [] } = reply
+    out.varint(denied.length)
+    for (const position of denied) out.varint(position)
+  }
   endRecord(target, out, bodyAt)
 }
 
@@ -267,5 +274,8 @@ function readRefused(reader: ByteReader): RefusedReply {
   if (count * DESCRIPTOR_BYTES_MIN > reader.remaining) throw malformed('more descriptors than bytes')
   const descriptors: Descriptor[] = []
   for (let i = 0; i < count; i++) descriptors.push(readDescriptor(reader))
-  return { kind: 'refused', reason, leader, descriptors }
+  if (reason !== 'forbidden') return { kind: 'refused', reason, leader, descriptors }
+  const denied: number[] = []
+  for (let left = reader.varint(); left > 0; left--) denied.push(reader.varint())
+  return { kind: 'refused', reason, leader, descriptors, denied }
 }

@@ -1,5 +1,6 @@
 import type { Buffer } from 'node:buffer'
 import type { NodeId } from '@cordillera/base'
+import type { Login } from '@cordillera/ranges'
 import { checkFrame } from './frame-checksum.js'
 import type { Hello, Refusal } from './hello.js'
 import type { MessageSocket } from './message-socket.js'
@@ -12,6 +13,7 @@ import type { SocketDeps } from './options.js'
 export class ClientSockets {
   readonly #deps: SocketDeps
   readonly #sockets = new Map<NodeId, MessageSocket>()
+  readonly #logins = new Map<NodeId, Login>()
   /** Clients whose `onDown` is still pending. */
   readonly #ended = new Set<NodeId>()
   #isClosed = false
@@ -23,14 +25,21 @@ export class ClientSockets {
   decideAdmission(): Refusal | undefined {
     if (this.#isClosed) return { reason: 'closing', detail: 'the node is closing' }
     if (this.#sockets.size < this.#deps.limits.clientsMax) return undefined
+    // A client with a revoked token may stay to log in again, but not at the expense of others.
+    for (const [client, login] of this.#logins) {
+      if (login.isValid) continue
+      this.disconnect(client, 'the token is no longer valid')
+      return undefined
+    }
     return { reason: 'overloaded', detail: 'too many clients are connected' }
   }
 
-  onEstablished(socket: MessageSocket, { nodeId: client, incarnation }: Hello): void {
+  onEstablished(socket: MessageSocket, { nodeId: client, incarnation }: Hello, login: Login | undefined): void {
     const { handlers, logger } = this.#deps
     this.#end(client, 'replaced')
     this.#reportDown(client)
     this.#sockets.set(client, socket)
+    if (login !== undefined) this.#logins.set(client, login)
     socket.allow(Number.POSITIVE_INFINITY)
     socket.listen({
       onMessage: (frame) => this.#onFrame(client, frame),
@@ -41,6 +50,10 @@ export class ClientSockets {
     })
     logger.debug('client-connected', { client, remote: socket.remote })
     handlers.onUp(client, incarnation)
+  }
+
+  loginOf(client: NodeId): Login | undefined {
+    return this.#logins.get(client)
   }
 
   send(client: NodeId, frame: Uint8Array): boolean {
@@ -73,6 +86,7 @@ export class ClientSockets {
     const socket = this.#sockets.get(client)
     if (socket === undefined) return
     this.#sockets.delete(client)
+    this.#logins.delete(client)
     this.#ended.add(client)
     this.#deps.logger.debug('client-gone', { client, reason })
     socket.refuse(reason)

@@ -3,6 +3,7 @@ import { type Clock, type Timer, TLS_UPGRADE, type Tls, tlsMistake } from '@cord
 import { WebSocket } from 'ws'
 import { FRAME_BYTES_MAX } from '../codec/record.js'
 import { parseAddress } from './address.js'
+import { type ClientToken, loginHeaders } from './client-login.js'
 import { HANDSHAKE_BYTES_MAX, type Refusal } from './hello.js'
 import { MessageSocket } from './message-socket.js'
 
@@ -21,6 +22,7 @@ export const SOCKET_OPTIONS = {
 export interface DialDeps {
   readonly clock: Clock
   readonly tls: Tls<Socket> | undefined
+  readonly token?: ClientToken | undefined
 }
 
 const NEEDS_TLS: Refusal = { reason: 'needs-tls', detail: 'it requires TLS; set --tls-dir, or the option tlsDir' }
@@ -40,7 +42,7 @@ export interface DialEvents {
  */
 export function dial(
   address: string,
-  { clock, tls }: DialDeps,
+  { clock, tls, token }: DialDeps,
   timeoutMs: number,
   events: DialEvents,
   path = PEER_PATH,
@@ -50,7 +52,11 @@ export function dial(
   const ws =
     secure === undefined
       ? new WebSocket(`ws://${address}${path}`, SOCKET_OPTIONS)
-      : new WebSocket(`wss://${address}${path}`, { ...SOCKET_OPTIONS, createConnection: () => secure })
+      : new WebSocket(`wss://${address}${path}`, {
+          ...SOCKET_OPTIONS,
+          headers: loginHeaders(token),
+          createConnection: () => secure,
+        })
   let tcp: Socket | undefined
   let isOver = false
   const end = (): boolean => {

@@ -24,6 +24,7 @@ export function askAsGuest({
   timeoutMs,
   clock,
   tls,
+  token,
   secret,
   aborts,
 }: GuestQuestion): Promise<Uint8Array> {
@@ -32,7 +33,7 @@ export function askAsGuest({
     const abort = (): void => fail(new CordilleraError('CLOSED'))
     aborts.add(abort)
     // Cancels the current phase: dial, handshake or request.
-    let cancel = dial(address, { clock, tls }, timeoutMs, {
+    let cancel = dial(address, { clock, tls, token }, timeoutMs, {
       onOpen: shakeHands,
       onFailed: (error, refusal) => {
         if (refusal === undefined) fail(unavailable(`${address} cannot be reached: ${error.message}`, error))

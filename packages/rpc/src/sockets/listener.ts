@@ -1,5 +1,5 @@
 import type { Buffer } from 'node:buffer'
-import { createServer, type IncomingMessage, type Server } from 'node:http'
+import { createServer, type IncomingHttpHeaders, type IncomingMessage, type Server } from 'node:http'
 import type { AddressInfo, Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import { type Clock, CordilleraError, type Tls, type TlsAcceptor } from '@cordillera/base'
@@ -11,7 +11,7 @@ import { MessageSocket } from './message-socket.js'
 import type { ThrottledLog } from './throttled-log.js'
 
 /** `isClient` is true if the connection used the client path. */
-type OnAccept = (socket: MessageSocket, isClient: boolean) => void
+type OnAccept = (socket: MessageSocket, isClient: boolean, headers: IncomingHttpHeaders) => void
 
 const HEADERS_TIMEOUT_MS = 5_000
 const HEADER_BYTES_MAX = 8 * 1024
@@ -113,7 +113,11 @@ export class Listener {
       return
     }
     upgrades.handleUpgrade(request, socket, head, (ws) => {
-      this.#onAccept(new MessageSocket(ws, socket, UNAUTHENTICATED_BYTES_MAX), request.url === CLIENT_PATH)
+      this.#onAccept(
+        new MessageSocket(ws, socket, UNAUTHENTICATED_BYTES_MAX),
+        request.url === CLIENT_PATH,
+        request.headers,
+      )
     })
   }
 

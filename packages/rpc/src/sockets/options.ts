@@ -1,7 +1,9 @@
 import type { Socket } from 'node:net'
 import { type Clock, CordilleraError, type Logger, type Random, type Tls } from '@cordillera/base'
+import type { Authenticator } from '@cordillera/ranges'
 import type { TransportHandlers } from '../transport-port.js'
 import { type HostPort, parseAddress } from './address.js'
+import type { ClientToken } from './client-login.js'
 import type { ThrottledLog } from './throttled-log.js'
 
 export interface TransportLimits {
@@ -49,6 +51,10 @@ export interface WebSocketTransportOptions {
   readonly tls?: Tls<Socket> | undefined
   /** With TLS, a guest without a `node` certificate may ask only these questions. */
   readonly isClientQuestion?: (body: Uint8Array) => boolean
+  /** Makes clients log in. */
+  readonly authenticator?: Authenticator | undefined
+  /** A client's own login. It needs `tls`. */
+  readonly token?: ClientToken | undefined
   readonly limits?: Partial<TransportLimits>
 }
 

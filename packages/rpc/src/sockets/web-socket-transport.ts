@@ -1,7 +1,10 @@
 import { randomInt } from 'node:crypto'
+import type { IncomingHttpHeaders } from 'node:http'
 import { assert, CordilleraError, isClientId, type NodeId, SeededRandom } from '@cordillera/base'
+import { Login } from '@cordillera/ranges'
 import type { NodeIdentity, Transport, TransportHandlers } from '../transport-port.js'
 import { type HostPort, parseAddress } from './address.js'
+import { decideLogin } from './client-login.js'
 import { ClientSockets } from './client-sockets.js'
 import { answerGuest } from './guest-answer.js'
 import { askAsGuest } from './guest-ask.js'
@@ -42,9 +45,7 @@ export class WebSocketTransport implements Transport {
     this.#limits = { ...defaultTransportLimits, ...options.limits }
     this.#log = new ThrottledLog(options.logger, options.clock)
     const { connectionsMax } = this.#limits
-    this.#listener = new Listener(this.#log, connectionsMax, options.tls, (socket, isClient) =>
-      this.#onAccept(socket, isClient),
-    )
+    this.#listener = new Listener(this.#log, connectionsMax, options.tls, (...accepted) => this.#onAccept(...accepted))
   }
 
   /** The bound address. Undefined before `start`. */
@@ -61,8 +62,8 @@ export class WebSocketTransport implements Transport {
 
   identify(identity: NodeIdentity): void {
     assert(this.#deps !== undefined && this.#mesh === undefined, 'a transport is identified once, after its start')
-    const { secret, tls, random = new SeededRandom(randomInt(2 ** 47)) } = this.#options
-    this.#mesh = new Mesh({ ...this.#deps, identity, random, secret, tls })
+    const { secret, tls, token, random = new SeededRandom(randomInt(2 ** 47)) } = this.#options
+    this.#mesh = new Mesh({ ...this.#deps, identity, random, secret, tls, token })
     this.#clients = new ClientSockets(this.#deps)
     this.setPeers(this.#peers)
   }
@@ -85,8 +86,12 @@ export class WebSocketTransport implements Transport {
   async ask(address: string, body: Uint8Array, timeoutMs: number): Promise<Uint8Array> {
     if (this.#closed !== undefined) throw new CordilleraError('CLOSED')
     parseAddress(address)
-    const { clock, secret, tls } = this.#options
-    return askAsGuest({ address, body, timeoutMs, clock, tls, secret, aborts: this.#guestAborts })
+    const { clock, secret, tls, token } = this.#options
+    return askAsGuest({ address, body, timeoutMs, clock, tls, token, secret, aborts: this.#guestAborts })
+  }
+
+  loginOf(client: NodeId): Login | undefined {
+    return this.#clients?.loginOf(client)
   }
 
   close(): Promise<void> {
@@ -104,31 +109,36 @@ export class WebSocketTransport implements Transport {
     await listenerClosed
   }
 
-  #onAccept(socket: MessageSocket, isClient: boolean): void {
+  #onAccept(socket: MessageSocket, isClient: boolean, headers: IncomingHttpHeaders): void {
     // Strangers must not be able to use up the room that nodes need.
     const isNode = socket.certificateName === 'node'
     if (this.#closed !== undefined || (!isNode && this.#handshakes.size >= this.#limits.handshakesMax)) {
       socket.terminate()
       return
     }
-    const { clock, secret } = this.#options
+    const { clock, secret, authenticator } = this.#options
+    const address = socket.remote.replace(/:\d+$/, '')
+    const credentials = { address, authorization: headers.authorization, certificate: socket.certificateName }
+    const login = authenticator && new Login(authenticator, credentials)
     const handshake: Handshake = new Handshake('acceptor', socket, {
       clock,
       secret,
       handshakeMs: this.#limits.handshakeMs,
       ownHello: (peer) => this.#mesh?.ownHello(peer?.nodeId ?? 0) ?? GUEST,
       decideHello: (hello) =>
-        (hello.role === 'node' ? this.#decideCertificate(socket) : undefined) ?? this.#decideHello(hello, isClient),
+        (hello.role === 'node' ? this.#decideCertificate(socket) : undefined) ??
+        this.#decideHello(hello, isClient) ??
+        (isClient && login !== undefined ? decideLogin(login, hello.nodeId, headers) : undefined),
       decideAdmission: (hello) => this.#decideAdmission(hello, isNode),
       onEstablished: (hello) => {
         this.#handshakes.delete(handshake)
-        if (hello.role === 'guest') this.#onGuest(socket)
-        else if (hello.role === 'client') this.#clients!.onEstablished(socket, hello)
+        if (hello.role === 'guest') this.#onGuest(socket, login)
+        else if (hello.role === 'client') this.#clients!.onEstablished(socket, hello, login)
         else this.#mesh!.onEstablished(socket, hello, 'acceptor')
       },
       onFailed: (failure) => {
         this.#handshakes.delete(handshake)
-        logFailure(this.#log, failure, { remote: socket.remote.replace(/:\d+$/, '') })
+        logFailure(this.#log, failure, { remote: address })
       },
     })
     this.#handshakes.add(handshake)
@@ -157,11 +167,14 @@ export class WebSocketTransport implements Transport {
     return { reason: 'overloaded', detail: 'too many guests are connected' }
   }
 
-  #onGuest(socket: MessageSocket): void {
+  #onGuest(socket: MessageSocket, login: Login | undefined): void {
     this.#guests++
     const onGuest = async (body: Uint8Array): Promise<Uint8Array> => {
       const refusal = this.#options.isClientQuestion?.(body) ? undefined : this.#decideCertificate(socket)
-      if (refusal === undefined) return this.#deps!.handlers.onGuest(body)
+      if (refusal === undefined) {
+        login?.requireUser()
+        return this.#deps!.handlers.onGuest(body)
+      }
       logFailure(
         this.#log,
         { kind: 'refused-by-us', refusal, peer: undefined },

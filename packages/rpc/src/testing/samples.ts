@@ -130,7 +130,8 @@ const refused = ofKind('refused', {
   reason: fc.constantFrom(...REFUSAL_REASONS),
   leader: number,
   descriptors: fc.array(descriptors, { maxLength: 3 }),
-})
+  denied: fc.array(number, { maxLength: 3 }),
+}).map(({ denied, ...reply }) => (reply.reason === 'forbidden' ? { denied, ...reply } : reply))
 
 function successesOf(request: RangeRequest): fc.Arbitrary<RangeReply> {
   switch (request.kind) {

@@ -10,6 +10,7 @@ export function clusterRoutes(gate: Gate): ApiRoute[] {
     {
       method: 'GET',
       path: '/v1/admin/cluster',
+      audience: 'viewer',
       operationId: 'getCluster',
       tag: 'cluster',
       summary: 'Show the cluster and its health',
@@ -19,6 +20,7 @@ export function clusterRoutes(gate: Gate): ApiRoute[] {
     {
       method: 'GET',
       path: '/v1/admin/nodes',
+      audience: 'viewer',
       operationId: 'listNodes',
       tag: 'nodes',
       summary: 'List nodes',
@@ -28,6 +30,7 @@ export function clusterRoutes(gate: Gate): ApiRoute[] {
     {
       method: 'GET',
       path: '/v1/admin/nodes/{nodeId}',
+      audience: 'viewer',
       operationId: 'getNode',
       tag: 'nodes',
       summary: 'Show a node',
@@ -38,6 +41,7 @@ export function clusterRoutes(gate: Gate): ApiRoute[] {
     {
       method: 'GET',
       path: '/v1/admin/ranges',
+      audience: 'viewer',
       operationId: 'listRanges',
       tag: 'ranges',
       summary: 'List ranges by key or by load',
@@ -53,6 +57,7 @@ export function clusterRoutes(gate: Gate): ApiRoute[] {
     {
       method: 'GET',
       path: '/v1/admin/ranges/{rangeId}',
+      audience: 'viewer',
       operationId: 'getRange',
       tag: 'ranges',
       summary: 'Show a range',
@@ -63,6 +68,7 @@ export function clusterRoutes(gate: Gate): ApiRoute[] {
     {
       method: 'GET',
       path: '/v1/admin/ranges/{rangeId}/explain',
+      audience: 'viewer',
       operationId: 'explainRange',
       tag: 'ranges',
       summary: 'Explain the placement of a range',
@@ -73,6 +79,7 @@ export function clusterRoutes(gate: Gate): ApiRoute[] {
     {
       method: 'GET',
       path: '/v1/admin/hash',
+      audience: 'admin',
       operationId: 'hashRanges',
       tag: 'ranges',
       summary: 'Compare the replicas of ranges by hash, and replace those that differ from the majority',

@@ -8,6 +8,7 @@ export function doctorRoute({ gate, clock }: ServerDeps): ApiRoute {
   return {
     method: 'GET',
     path: '/v1/admin/doctor',
+    audience: 'viewer',
     operationId: 'diagnose',
     tag: 'cluster',
     summary: 'Say what is wrong and what to do next',

@@ -16,6 +16,7 @@ export function healthRoutes({ gate, balancers }: ServerDeps, metrics: ServerMet
     {
       ...health,
       path: '/livez',
+      audience: 'anybody',
       operationId: 'isAlive',
       summary: 'Check that the process runs and its store has not failed',
       handle: (_, reply) => sendHealth(reply, gate.whyFailed()),
@@ -23,6 +24,7 @@ export function healthRoutes({ gate, balancers }: ServerDeps, metrics: ServerMet
     {
       ...health,
       path: '/readyz',
+      audience: 'anybody',
       operationId: 'isReady',
       summary: 'Check that this node can serve requests',
       handle: (_, reply) => {
@@ -34,6 +36,7 @@ export function healthRoutes({ gate, balancers }: ServerDeps, metrics: ServerMet
     {
       ...health,
       path: '/stopz',
+      audience: 'anybody',
       operationId: 'isStoppable',
       summary: 'Check that every range keeps a healthy majority without this node',
       handle: async (_, reply) => {
@@ -47,6 +50,7 @@ export function healthRoutes({ gate, balancers }: ServerDeps, metrics: ServerMet
     {
       ...health,
       path: '/metrics',
+      audience: 'viewer',
       operationId: 'getMetrics',
       summary: 'Get Prometheus metrics',
       answers: { 200: { description: 'Metrics in the Prometheus text format.', mediaTypes: ['text/plain'] } },

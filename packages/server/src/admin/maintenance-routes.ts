@@ -7,7 +7,7 @@ import { invalidCursor } from '../keys/cursor.js'
 import { chosenKeyspace } from '../keys/keyspace-parameter.js'
 import { type ApiRoute, idOf } from '../routing/api-route.js'
 import { CursorSchema, SpreadSchema, StrictObject } from '../routing/schemas.js'
-import type { ServedNode } from '../served-node.js'
+import type { ServedAdmin } from '../served-node.js'
 import type { ServerDeps } from '../server-deps.js'
 
 const JSON_TYPE = 'application/json'
@@ -33,6 +33,7 @@ export function maintenanceRoutes({ gate, history }: ServerDeps): ApiRoute[] {
     {
       method: 'GET',
       path: '/v1/admin/history',
+      audience: 'admin',
       operationId: 'getHistory',
       tag: 'nodes',
       summary: 'Get the last 2,000 log events and six hours of metrics of a node',
@@ -49,6 +50,7 @@ export function maintenanceRoutes({ gate, history }: ServerDeps): ApiRoute[] {
     {
       method: 'POST',
       path: '/v1/admin/nodes/{nodeId}/profile',
+      audience: 'admin',
       operationId: 'profileNode',
       tag: 'nodes',
       summary: 'Record a CPU profile of a node',
@@ -64,6 +66,7 @@ export function maintenanceRoutes({ gate, history }: ServerDeps): ApiRoute[] {
     {
       method: 'POST',
       path: '/v1/admin/nodes/{nodeId}/compact',
+      audience: 'admin',
       operationId: 'compactNode',
       tag: 'nodes',
       summary: 'Free the disk space of deleted and overwritten values, one range per request',
@@ -81,7 +84,7 @@ export function maintenanceRoutes({ gate, history }: ServerDeps): ApiRoute[] {
 }
 
 /** Returns this node, after checking that the target belongs to its cluster. */
-function gatewayTo(gate: Gate, target: number): ServedNode {
+function gatewayTo(gate: Gate, target: number): ServedAdmin {
   const node = gate.node()
   if (!node.hasNode(target)) throw new CordilleraError('NOT_FOUND', { detail: `there is no node ${target}` })
   return node

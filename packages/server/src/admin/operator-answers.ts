@@ -5,7 +5,7 @@ import { encodeEntry } from '../keys/key-codec.js'
 import { DEFAULT_TIMEOUT_MS } from '../limits.js'
 import { badRequest, PROBLEM_TYPE, problemOf, sendProblem } from '../problem.js'
 import type { ApiAnswer } from '../routing/api-route.js'
-import type { ServedNode } from '../served-node.js'
+import type { ServedAdmin } from '../served-node.js'
 import type { ServerDeps } from '../server-deps.js'
 import { OperatorAnswerSchema, type OperatorInfo, type WaitQuery } from './operator-schemas.js'
 
@@ -40,7 +40,7 @@ export function awaitOperator(gate: Gate, operatorId: number, waitMs: number): P
 export async function startAndWait(
   deps: ServerDeps,
   request: FastifyRequest,
-  start: (node: ServedNode) => Promise<OperatorInfo>,
+  start: (node: ServedAdmin) => Promise<OperatorInfo>,
 ): Promise<OperatorInfo> {
   const waitMs = waitMsOf(request.query as WaitQuery)
   const deadlineMs = deps.clock.now() + waitMs

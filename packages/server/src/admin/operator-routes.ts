@@ -1,7 +1,7 @@
 import type { FastifyRequest } from 'fastify'
 import { badRequest } from '../problem.js'
 import { type ApiRoute, idOf } from '../routing/api-route.js'
-import type { NodeCommand, ServedNode } from '../served-node.js'
+import type { NodeCommand, ServedAdmin } from '../served-node.js'
 import type { ServerDeps } from '../server-deps.js'
 import {
   answerCommand,
@@ -28,13 +28,14 @@ import {
 import { splitKeyOf } from './split-key.js'
 
 /** A route that starts an operator for the node or range in its path. */
-interface Command extends Omit<ApiRoute, 'method' | 'tag' | 'answers' | 'handle'> {
-  start(node: ServedNode, id: number, request: FastifyRequest): Promise<OperatorInfo>
+interface Command extends Omit<ApiRoute, 'method' | 'audience' | 'tag' | 'answers' | 'handle'> {
+  start(node: ServedAdmin, id: number, request: FastifyRequest): Promise<OperatorInfo>
 }
 
 export function operatorRoutes(deps: ServerDeps): ApiRoute[] {
   const routeOf = (tag: ApiRoute['tag'], { start, ...command }: Command): ApiRoute => ({
     method: 'POST',
+    audience: 'admin',
     tag,
     query: WaitQuery,
     answers: commandAnswers,
@@ -118,7 +119,7 @@ const rangeCommands: readonly Command[] = [
   },
 ]
 
-async function startSplit(node: ServedNode, rangeId: number, request: FastifyRequest): Promise<OperatorInfo> {
+async function startSplit(node: ServedAdmin, rangeId: number, request: FastifyRequest): Promise<OperatorInfo> {
   const query = request.query as SplitQuery
   const { key, ...expected } = request.body as SplitBody
   if (key !== undefined) {
@@ -136,6 +137,7 @@ function operators(deps: ServerDeps): ApiRoute[] {
     {
       method: 'GET',
       path: '/v1/admin/operators',
+      audience: 'viewer',
       operationId: 'listOperators',
       tag: 'operators',
       summary: 'List running and recent operators, newest first',
@@ -145,6 +147,7 @@ function operators(deps: ServerDeps): ApiRoute[] {
     {
       ...one,
       method: 'GET',
+      audience: 'viewer',
       operationId: 'getOperator',
       summary: 'Show an operator; with `wait=true`, once it has finished',
       answers: { 200: { description: 'The operator, whatever its state.', schema: OperatorAnswerSchema } },
@@ -157,6 +160,7 @@ function operators(deps: ServerDeps): ApiRoute[] {
     {
       ...one,
       method: 'DELETE',
+      audience: 'admin',
       operationId: 'cancelOperator',
       summary: 'Cancel an operator if it can still be undone',
       answers: {

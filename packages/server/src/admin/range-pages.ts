@@ -6,7 +6,7 @@ import { decodeKey, encodeEntry } from '../keys/key-codec.js'
 import { chosenKeyspace, DEFAULT_CHOICE, storedKey } from '../keys/keyspace-parameter.js'
 import { DEFAULT_PAGE_ENTRIES } from '../limits.js'
 import { badRequest } from '../problem.js'
-import type { ServedNode, ServedRangeFilter } from '../served-node.js'
+import type { ServedAdmin, ServedRangeFilter } from '../served-node.js'
 import type { RangeInfo, RangesQuery } from './cluster-schemas.js'
 
 /** A range with its bounds encoded for JSON. */
@@ -77,7 +77,7 @@ function position(range: RangeInfo): string {
   return range.keyspace === '' ? '' : keyspacePrefix(range.keyspace, range.spread) + range.start
 }
 
-export async function findRange(node: ServedNode, rangeId: number): Promise<RangeInfo> {
+export async function findRange(node: ServedAdmin, rangeId: number): Promise<RangeInfo> {
   const range = (await node.ranges({})).ranges.find((one) => one.rangeId === rangeId)
   if (range === undefined) throw new CordilleraError('NOT_FOUND', { detail: `there is no range ${rangeId}` })
   return range

@@ -9,6 +9,7 @@ export function settingsRoutes(gate: Gate): ApiRoute[] {
     {
       ...resource,
       method: 'GET',
+      audience: 'viewer',
       operationId: 'getSettings',
       summary: 'Show the cluster settings',
       handle: () => gate.node().placement.settings(),
@@ -16,6 +17,7 @@ export function settingsRoutes(gate: Gate): ApiRoute[] {
     {
       ...resource,
       method: 'PUT',
+      audience: 'admin',
       operationId: 'setSettings',
       summary: 'Change some settings',
       refusals: ['OUTCOME_UNKNOWN'],

@@ -3,7 +3,7 @@ import { BUCKET_BYTES, isSpreadBound, KEY_BYTES_MAX, keyspacePrefix, SYSTEM_RANG
 import { decodeKey, type Encoding, utf8Of } from '../keys/key-codec.js'
 import { chosenKeyspace, DEFAULT_CHOICE, type KeyspaceChoice } from '../keys/keyspace-parameter.js'
 import { badRequest } from '../problem.js'
-import type { ServedNode } from '../served-node.js'
+import type { ServedAdmin } from '../served-node.js'
 import type { RangeInfo } from './cluster-schemas.js'
 import type { SplitQuery } from './operator-schemas.js'
 import { findRange, viewRange } from './range-pages.js'
@@ -13,7 +13,7 @@ import { findRange, viewRange } from './range-pages.js'
  * range, and CONFLICT if it is already a boundary. The node checks again, because ranges can
  * change.
  */
-export async function splitKeyOf(node: ServedNode, rangeId: number, text: string, query: SplitQuery): Promise<Key> {
+export async function splitKeyOf(node: ServedAdmin, rangeId: number, text: string, query: SplitQuery): Promise<Key> {
   const range = await findRange(node, rangeId)
   if (rangeId === SYSTEM_RANGE_ID) throw badRequest(`range ${rangeId} is the system range and cannot be split`)
   const { keyspace, spread } = chosenKeyspace(query.keyspace, query.spread) ?? keyspaceOf(range)

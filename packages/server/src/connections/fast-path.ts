@@ -2,6 +2,7 @@ import type { Buffer } from 'node:buffer'
 import type { Socket } from 'node:net'
 import { asBuffer, CordilleraError, httpDate, type Version } from '@cordillera/base'
 import type { VersionedValue } from '@cordillera/ranges'
+import type { Caller } from '../access/logins.js'
 import { etagOf } from '../keys/entity-tags.js'
 import { keyOfPath } from '../keys/kv-handler.js'
 import { DEFAULT_TIMEOUT_MS, RETRY_AFTER_MS, SMALL_BYTES } from '../limits.js'
@@ -9,7 +10,7 @@ import { overloaded } from '../load/memory-budget.js'
 import { clientError, problemOf, rawProblem } from '../problem.js'
 import type { ServerDeps } from '../server-deps.js'
 import type { PacedConnections } from './paced-connection.js'
-import { type PlainRequest, readPlainRequest } from './plain-request.js'
+import { authorizationOf, type PlainRequest, readPlainRequest } from './plain-request.js'
 
 /**
  * Serves plain GETs and PUTs directly on the socket, with the same answers as `KvHandler`. Every
@@ -72,8 +73,10 @@ export class FastPath {
   }
 }
 
-class FastConnection {
+class FastConnection implements Caller {
   readonly socket: Socket
+  /** Of the current request. Kept up to date only if clients must log in. */
+  headers: Caller['headers'] = {}
   readonly #deps: ServerDeps
   readonly #owner: FastPath
   readonly #keepAliveHeaders: string
@@ -154,17 +157,21 @@ class FastConnection {
   }
 
   #serve(request: PlainRequest, chunk: Buffer): void {
-    const { gate, clock, limits } = this.#deps
+    const { gate, clock, limits, logins } = this.#deps
     if (this.#known === undefined) {
       this.socket.setTimeout(limits.keepAliveMs)
       this.#owner.unused.delete(this)
+    }
+    if (logins !== undefined && request.headers !== this.#known?.headers) {
+      this.headers = { authorization: authorizationOf(request) }
     }
     this.#known = request
     this.#isBusy = true
     this.#method = request.method
     this.#startMs = clock.now()
     try {
-      const { router } = gate.admit(this.#startMs)
+      logins?.authorize(this, 'user')
+      const router = gate.admit(this.#startMs, this)
       const key = keyOfPath(request.rawKey)
       const deadlineMs = this.#startMs + DEFAULT_TIMEOUT_MS
       if (request.method === 'GET') router.get(key, deadlineMs, this.#onRead)
@@ -197,6 +204,7 @@ class FastConnection {
   #refuse(cause: unknown): void {
     const error = clientError(cause, this.#deps.logger)
     const problem = problemOf(error)
+    if (error.code === 'UNAUTHENTICATED') this.#isEnding = true
     // One overloaded range is no reason to hold back requests for other ranges.
     this.#isThrottled = error.code === 'OVERLOADED' && error.details?.rangeId === undefined
     this.#answer(problem.status, rawProblem(problem, this.#headEnd()))

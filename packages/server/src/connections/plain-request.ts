@@ -5,7 +5,8 @@ import type { AllowedHosts } from './cross-site.js'
 /**
  * A request that the fast path can serve:
  * - It is an HTTP/1.1 GET or PUT of a key, without a query.
- * - It has one Host, one Content-Length if it is a PUT, and otherwise only harmless headers.
+ * - It has one Host, one Content-Length if it is a PUT, and at most one Authorization.
+ * - All its other headers are harmless.
  * - It arrived in one chunk, with nothing after it.
  *
  * RFC 9112 allows only one reading of such a request, so no two parsers can disagree about it.
@@ -46,9 +47,14 @@ export function readPlainRequest(
   return bodyAt + bodyBytes === chunk.length ? { method, rawKey, bodyAt, headers, bodyBytes } : undefined
 }
 
+export function authorizationOf({ headers }: PlainRequest): string | undefined {
+  return /\r\nauthorization:(.*)/i.exec(headers)?.[1]?.trim()
+}
+
 /** Returns the length of the body, or NaN if the headers are not plain. */
 function plainBodyBytes(headers: string, method: PlainRequest['method'], ownHosts: AllowedHosts): number {
   let hosts = 0
+  let authorizations = 0
   let bodyBytes = method === 'PUT' ? Number.NaN : 0
   const lines = headers.split('\r\n')
   for (let i = 1; i < lines.length; i++) {
@@ -56,6 +62,9 @@ function plainBodyBytes(headers: string, method: PlainRequest['method'], ownHost
     switch (name?.toLowerCase()) {
       case 'host':
         if (++hosts > 1 || !ownHosts.includes(value!)) return Number.NaN
+        break
+      case 'authorization':
+        if (++authorizations > 1) return Number.NaN
         break
       case 'connection':
         if (value!.toLowerCase() !== 'keep-alive') return Number.NaN

@@ -20,6 +20,9 @@ export function headRefusal(req: IncomingMessage, hosts: AllowedHosts): Cordille
   const hostCount = countOf(req.rawHeaders, 'host')
   if (hostCount === 0 && req.httpVersionMinor !== 0) return badRequest('the Host header is missing')
   if (hostCount > 1) return badRequest('a request must have only one Host header')
+  if (req.headers.authorization !== undefined && countOf(req.rawHeaders, 'authorization') > 1) {
+    return badRequest('a request must have only one Authorization header')
+  }
   return crossSiteRefusal(req, hosts)
 }
 

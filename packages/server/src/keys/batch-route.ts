@@ -37,6 +37,7 @@ export function batchRoute(deps: ServerDeps): ApiRoute {
     path: '/v1/batch',
     operationId: 'writeBatch',
     tag: 'keys',
+    audience: 'user',
     summary: 'Write several keys atomically',
     description:
       'All operations take effect, or none, even across ranges. With `Idempotency-Key`, a retry gets the first answer if its first key is the same. Keys and values together can have at most 40 MiB. A large batch is written in parts, and `timeoutMs` applies to each.',
@@ -63,7 +64,7 @@ export function batchRoute(deps: ServerDeps): ApiRoute {
 
 async function writeBatch(request: FastifyRequest, deps: ServerDeps): Promise<object> {
   const { gate, clock, budget, slices } = deps
-  gate.admit(clock.now())
+  gate.admit(clock.now(), request.raw)
   const inspect = operationLimit(BATCH_LIMITS.operationsMax)
   const limit: BodyLimit = { bytesMax: BATCH_BODY_BYTES_MAX, code: 'BATCH_TOO_LARGE', inspect }
   const body = await readBody(request.raw, budget, limit)
@@ -80,7 +81,7 @@ async function writeBatch(request: FastifyRequest, deps: ServerDeps): Promise<ob
     hold(body.length)
     const { mutations, idempotency } = await readBatch(request, body, slices, hold)
     const deadlineMs = clock.now() + ((request.query as BatchQuery).timeoutMs ?? DEFAULT_TIMEOUT_MS)
-    return { version: await gate.node().router.transactions.write(mutations, deadlineMs, idempotency) }
+    return { version: await gate.router(request.raw).transactions.write(mutations, deadlineMs, idempotency) }
   } finally {
     held.release()
   }

@@ -36,6 +36,12 @@ export function idempotencyOf(key: Key, idempotencyKey: string, request: Fingerp
   return Buffer.concat([id.subarray(0, HALF_BYTES), fingerprint.subarray(0, HALF_BYTES)])
 }
 
+/** Gives each user their own operation ids, so that nobody gets or blocks another's answer. */
+export function idempotencyForUser(idempotency: Uint8Array, user: string): Uint8Array {
+  const id = createHash('sha256').update(idempotency.subarray(0, HALF_BYTES)).update(user).digest()
+  return Buffer.concat([id.subarray(0, HALF_BYTES), idempotency.subarray(HALF_BYTES)])
+}
+
 function tryUnquote(text: string): string | undefined {
   const content = /^"((?:[^"\\]|\\["\\])*)"$/.exec(text)?.[1]
   return content?.replace(/\\(["\\])/g, '$1')

@@ -48,6 +48,7 @@ export class KvHandler {
     const { method } = res.req
     const startMs = this.#deps.clock.now()
     try {
+      this.#deps.logins?.authorize(res.req, 'user')
       if (method !== 'GET' && method !== 'PUT' && method !== 'HEAD' && method !== 'DELETE') {
         throw new CordilleraError('METHOD_NOT_ALLOWED', { detail: `the method must be one of ${ALLOWED_METHODS}` })
       }
@@ -63,7 +64,7 @@ export class KvHandler {
 
   #get(res: ServerResponse, key: Key, options: KvOptions, startMs: number): void {
     const conditions = readConditionsOf(res.req.headers)
-    this.#deps.gate.admit(startMs).router.get(key, startMs + options.timeoutMs, (error, found) => {
+    this.#deps.gate.admit(startMs, res.req).get(key, startMs + options.timeoutMs, (error, found) => {
       if (error !== undefined || found === undefined) {
         return this.#refuse(res, error ?? new CordilleraError('KEY_NOT_FOUND'), startMs)
       }
@@ -85,14 +86,14 @@ export class KvHandler {
     const conditions = writeConditionsOf(req.headers, options.ttlMs)
     const tooLarge = refusalOfLength(req, VALUE_LIMIT)
     if (tooLarge !== undefined) throw tooLarge
-    gate.admit(startMs)
+    gate.admit(startMs, req)
     if (expectsContinue) res.writeContinue()
     collectBody(req, budget, VALUE_LIMIT, (refusal, body) => {
       if (refusal !== undefined) return this.#refuse(res, refusal, startMs)
       try {
         refuseTrailers(req)
         const guard = conditions === undefined ? undefined : guardOf(conditions, 'PUT', key, body)
-        gate.node().router.put(key, body, clock.now() + options.timeoutMs, this.#written(res, startMs), guard)
+        gate.router(req).put(key, body, clock.now() + options.timeoutMs, this.#written(res, startMs), guard)
       } catch (error) {
         this.#refuse(res, error, startMs)
       }
@@ -103,7 +104,7 @@ export class KvHandler {
     const conditions = writeConditionsOf(res.req.headers)
     const guard = conditions === undefined ? undefined : guardOf(conditions, 'DELETE', key, NO_BYTES)
     const { gate, clock } = this.#deps
-    const { router } = gate.admit(startMs)
+    const router = gate.admit(startMs, res.req)
     if (!hasBody(res.req)) {
       router.delete(key, startMs + options.timeoutMs, this.#written(res, startMs), guard)
       return
@@ -114,7 +115,7 @@ export class KvHandler {
     res.req.once('end', () => {
       try {
         refuseTrailers(res.req)
-        gate.node().router.delete(key, clock.now() + options.timeoutMs, this.#written(res, startMs), guard)
+        gate.router(res.req).delete(key, clock.now() + options.timeoutMs, this.#written(res, startMs), guard)
       } catch (error) {
         this.#refuse(res, error, startMs)
       }

@@ -3,7 +3,8 @@ import { EncodingSchema, SpreadSchema, TimeoutSchema, TtlSchema } from '../routi
 
 /** Describes `/v1/kv/{key}` by hand, because `KvHandler` is not in the route table. */
 export function kvPathItem(refusalsOf: (codes: readonly ErrorCode[]) => object): object {
-  const refusals = (...codes: readonly ErrorCode[]): object => refusalsOf([...KEY_ERRORS, 'STATE_DAMAGED', ...codes])
+  const refusals = (...codes: readonly ErrorCode[]): object =>
+    refusalsOf([...LOGIN_ERRORS, ...KEY_ERRORS, 'STATE_DAMAGED', ...codes])
   return {
     parameters: [
       {
@@ -30,6 +31,7 @@ export function kvPathItem(refusalsOf: (codes: readonly ErrorCode[]) => object):
   }
 }
 
+export const LOGIN_ERRORS = ['UNAUTHENTICATED', 'PERMISSION_DENIED'] as const
 export const KEY_ERRORS = ['BAD_ENCODING', 'KEY_EMPTY', 'KEY_TOO_LARGE'] as const
 export const WRITE_ERRORS = ['VERSION_MISMATCH', 'IDEMPOTENCY_KEY_REUSED', 'OUTCOME_UNKNOWN'] as const
 

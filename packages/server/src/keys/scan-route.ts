@@ -17,6 +17,7 @@ export function scanRoute(deps: ServerDeps): ApiRoute {
     path: '/v1/kv',
     operationId: 'scan',
     tag: 'keys',
+    audience: 'user',
     summary: 'List entries in key order, from one snapshot',
     description: `With \`Accept: ${NDJSON}\`, the answer has all entries, one per line. If it fails midway, the last line is \`{"error": …}\`.`,
     query: ScanQuery,
@@ -34,7 +35,7 @@ async function scan(request: FastifyRequest, reply: FastifyReply, deps: ServerDe
   const { gate, clock, budget, slices } = deps
   const query = request.query as ScanQuery
   const startMs = clock.now()
-  const { router } = gate.admit(startMs)
+  const router = gate.admit(startMs, request.raw)
   const state = scanOf(query)
   const timeoutMs = query.timeoutMs ?? DEFAULT_TIMEOUT_MS
   // A single value can be larger than the part that was reserved for it.

@@ -1,12 +1,14 @@
 import { CordilleraError, type ErrorCode } from '@cordillera/base'
+import { withoutTokens } from '@cordillera/ranges'
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { type Static, type TObject, type TSchema, Type } from 'typebox'
+import type { Audience } from '../access/logins.js'
 import { parseQuery, splitTarget } from '../connections/query.js'
 import { type BodyLimit, readBody } from '../connections/request-body.js'
 import { refuseConditions, refuseTrailers } from '../keys/conditions.js'
 import { COMMAND_BODY_BYTES_MAX } from '../limits.js'
-import type { MemoryBudget } from '../load/memory-budget.js'
 import { problemOf, sendProblem } from '../problem.js'
+import type { ServerDeps } from '../server-deps.js'
 import { checkedBody, parseJsonBody, type RouteBody } from './json-body.js'
 import { StrictObject } from './schemas.js'
 
@@ -16,7 +18,9 @@ export interface ApiRoute {
   /** In OpenAPI syntax. It can have one numeric parameter, which {@link idOf} returns. */
   readonly path: string
   readonly operationId: string
-  readonly tag: 'keys' | 'cluster' | 'nodes' | 'ranges' | 'operators' | 'settings' | 'health'
+  readonly tag: 'keys' | 'cluster' | 'nodes' | 'ranges' | 'operators' | 'settings' | 'access' | 'health'
+  /** The allowed callers, if clients must log in. Access to keys also needs a grant. */
+  readonly audience: Audience
   readonly summary: string
   readonly description?: string
   /** By default, all query parameters are refused. */
@@ -46,26 +50,24 @@ export interface ApiAnswer {
 const PARAMETER = /\{\w+\}/
 const ID = ':id(^\\d{1,16}$)'
 
-export function addRoutes(app: FastifyInstance, routes: readonly ApiRoute[], budget: MemoryBudget): void {
+export function addRoutes(app: FastifyInstance, routes: readonly ApiRoute[], deps: ServerDeps): void {
   app.removeAllContentTypeParsers()
   // Bodies are JSON regardless of Content-Type, because `curl -d` labels them as forms.
   app.addContentTypeParser('*', (_, __, done) => done(null))
-  for (const route of routes) addRoute(app, route, budget)
+  for (const route of routes) addRoute(app, route, deps)
   app.addHook('onRequest', async (request, reply) => {
-    const { path, query } = splitTarget(request.raw.url ?? '')
-    if (!request.is404) {
-      request.query = parseQuery(query)
-      return
-    }
-    const methods = allowedMethods(routes, path)
+    if (!request.is404) return
+    deps.logins?.authorize(request.raw, 'user')
+    const methods = allowedMethods(routes, splitTarget(request.raw.url ?? '').path)
     if (methods === '') throw new CordilleraError('NOT_FOUND', { detail: 'unknown path; see /v1/openapi.json' })
     const error = new CordilleraError('METHOD_NOT_ALLOWED', { detail: `the method must be one of ${methods}` })
     sendProblem(reply.hijack().raw, problemOf(error), ['Allow', methods])
   })
 }
 
-function addRoute(app: FastifyInstance, route: ApiRoute, budget: MemoryBudget): void {
-  const { method, path, query = Empty, body } = route
+function addRoute(app: FastifyInstance, route: ApiRoute, { budget, logins }: ServerDeps): void {
+  const { method, path, audience, query = Empty, body } = route
+  const operation = `${method} ${path}`
   const response = Object.fromEntries(
     Object.entries(route.answers).flatMap(([status, { schema }]) => (schema === undefined ? [] : [[status, schema]])),
   )
@@ -73,12 +75,23 @@ function addRoute(app: FastifyInstance, route: ApiRoute, budget: MemoryBudget): 
     method,
     url: path.replace(PARAMETER, ID),
     schema: { querystring: query, ...(PARAMETER.test(path) ? { params: IdParams } : {}), response },
+    onRequest: async (request) => {
+      logins?.authorize(request.raw, audience, operation)
+      request.query = parseQuery(splitTarget(request.raw.url ?? '').query)
+    },
     handler: async (request, reply) => {
       refuseConditions(request.headers, method === 'GET', route.takesIdempotencyKey === true)
       if (method !== 'GET' && !route.readsBody) {
         const bytes = await readBody(request.raw, budget, BODY_LIMIT)
         refuseTrailers(request.raw)
         request.body = checkedBody(body ?? NO_BODY, parseJsonBody(bytes))
+      }
+      if (logins !== undefined && audience === 'admin') {
+        // The caller may have lost the role while the body was on its way.
+        logins.authorize(request.raw, audience, operation)
+        // An administrator may have pasted a token in place of its id.
+        const command = withoutTokens(`${method} ${request.url} ${JSON.stringify(request.body) ?? ''}`.trim())
+        logins.of(request.raw).audit('admin-command', { command })
       }
       return route.handle(request, reply)
     },

@@ -1,6 +1,7 @@
 import type { Server } from 'node:http'
 import type { CordilleraError, Logger } from '@cordillera/base'
 import fastify, { type FastifyError, type FastifyInstance, type FastifyReply } from 'fastify'
+import { accessRoutes } from '../access/access-routes.js'
 import { clusterRoutes } from '../admin/cluster-routes.js'
 import { doctorRoute } from '../admin/doctor-route.js'
 import { healthRoutes } from '../admin/health-routes.js'
@@ -64,9 +65,10 @@ export function addApiRoutes(app: FastifyInstance, deps: ServerDeps, metrics: Se
     ...maintenanceRoutes(deps),
     ...settingsRoutes(deps.gate),
     ...upgradeRoutes(deps.gate),
+    ...accessRoutes(deps),
     ...healthRoutes(deps, metrics),
   ]
-  addRoutes(app, [...routes, documentRoute(routes)], deps.budget)
+  addRoutes(app, [...routes, documentRoute(routes)], deps)
 }
 
 function documentRoute(others: readonly ApiRoute[]): ApiRoute {
@@ -76,6 +78,7 @@ function documentRoute(others: readonly ApiRoute[]): ApiRoute {
     path: '/v1/openapi.json',
     operationId: 'getOpenApi',
     tag: 'cluster',
+    audience: 'user',
     summary: 'Get this document',
     answers: { 200: { description: 'OpenAPI 3.1.', mediaTypes: ['application/json'] } },
     handle: (_, reply) => {

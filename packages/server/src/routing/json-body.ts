@@ -111,6 +111,7 @@ export function refusalOfItem(name: string, at: number, value: unknown): Cordill
 
 function expectation(member: TSchema): string {
   const { type, minimum, maximum } = member as { type?: string; minimum?: number; maximum?: number }
+  if ('enum' in member) return `one of ${(member.enum as string[]).join(', ')}`
   if (type === 'boolean') return 'true or false'
   if (type === 'string') return 'a string'
   const noun = type === 'integer' ? 'an integer' : 'a number'

@@ -3,7 +3,7 @@ import type { TSchema } from 'typebox'
 import { NodeSchema, RangeSchema } from '../admin/cluster-schemas.js'
 import { OperatorSchema } from '../admin/operator-schemas.js'
 import { ClusterSettingsSchema } from '../admin/settings-schema.js'
-import { kvPathItem } from '../keys/kv-openapi.js'
+import { kvPathItem, LOGIN_ERRORS } from '../keys/kv-openapi.js'
 import { PROBLEM_TYPE } from '../problem.js'
 import { ProblemSchema } from '../problem-schema.js'
 import type { ApiAnswer, ApiRoute } from './api-route.js'
@@ -27,6 +27,7 @@ export function openApiDocument(routes: readonly ApiRoute[]): object {
     servers: [{ url: '/', description: 'The node that this document came from.' }],
     tags: Object.entries(TAGS).map(([name, description]) => ({ name, description })),
     paths: { ...paths, '/v1/kv/{key}': kvPathItem(refusalsOf) },
+    security: securityOf('user'),
     components: {},
   })
 }
@@ -38,6 +39,7 @@ const TAGS: Readonly<Record<ApiRoute['tag'], string>> = {
   ranges: 'Contiguous spans of keys. Each is a Raft group.',
   operators: 'Running and finished changes of placement.',
   settings: 'Cluster-wide settings.',
+  access: 'Users, tokens and roles.',
   health: 'Health checks and metrics.',
 }
 
@@ -52,17 +54,32 @@ const COMPONENTS: Readonly<Record<string, TSchema>> = {
 const COMMON_ERRORS = ['BAD_REQUEST', 'INTERNAL', 'OVERLOADED', 'UNAVAILABLE'] as const satisfies readonly ErrorCode[]
 
 function operationOf(route: ApiRoute): object {
-  const { operationId, tag, summary, description, body, refusals = [] } = route
+  const { operationId, tag, audience, summary, description, body, refusals = [] } = route
   const answers = Object.entries(route.answers).map(([status, answer]) => [status, answerOf(answer)] as const)
   return {
     operationId,
     tags: [tag],
     summary,
     description,
+    security: securityOf(audience),
     parameters: parametersOf(route),
     requestBody: body && requestBodyOf(body),
-    responses: merged(refusalsOf(refusals), Object.fromEntries(answers)),
+    responses: merged(
+      refusalsOf(audience === 'anybody' ? refusals : [...LOGIN_ERRORS, ...refusals]),
+      Object.fromEntries(answers),
+    ),
   }
+}
+
+const SECURITY_SCHEMES = {
+  token: { type: 'http', scheme: 'bearer', description: 'From `cordillera user token`. Not needed without TLS.' },
+  password: { type: 'http', scheme: 'basic', description: 'The token as the password, with any user name.' },
+  certificate: { type: 'mutualTLS', description: 'An `admin` certificate. A token overrides it.' },
+}
+
+function securityOf(audience: ApiRoute['audience']): object[] {
+  if (audience === 'anybody') return []
+  return Object.keys(SECURITY_SCHEMES).map((scheme) => ({ [scheme]: audience === 'user' ? [] : [audience] }))
 }
 
 function parametersOf({ path, query }: ApiRoute): object[] {
@@ -150,5 +167,8 @@ function withReferences(document: object): object {
     return Object.fromEntries(Object.entries(value).map(([key, member]) => [key, refer(member)]))
   }
   const components = Object.fromEntries(schemas.map(([name, json]) => [name, refer(JSON.parse(json), true)]))
-  return { ...(refer(plain(document)) as object), components: { schemas: components } }
+  return {
+    ...(refer(plain(document)) as object),
+    components: { schemas: components, securitySchemes: SECURITY_SCHEMES },
+  }
 }

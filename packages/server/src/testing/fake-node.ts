@@ -42,6 +42,7 @@ export class FakeNode implements ServedNode {
   #version = 0
   readonly #operations = new Map<string, Operation>()
 
+  readonly access = { read: async () => ({ users: [], roles: [] }), change: async () => [] }
   readonly diagnostics = { history: async () => '{}', profile: async () => '{}' }
   readonly operations = { compaction: { step: async () => null } }
   readonly load = { operationsWaiting: 0 }

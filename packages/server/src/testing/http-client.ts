@@ -2,6 +2,7 @@ import { Buffer } from 'node:buffer'
 import { Agent, type IncomingHttpHeaders, request } from 'node:http'
 import { connect } from 'node:net'
 import type { Clock, Logger } from '@cordillera/base'
+import type { Authenticator } from '@cordillera/ranges'
 import { HttpServer } from '../http-server.js'
 import type { HttpLimits } from '../limits.js'
 import type { Problem } from '../problem-schema.js'
@@ -48,11 +49,12 @@ export async function serveFake(
   limits: Partial<HttpLimits> = {},
   clock: Clock = testClock,
   hostNames: readonly string[] = [],
+  authenticator?: Authenticator,
 ): Promise<Served> {
   const logged: string[] = []
   const log = (event: string): void => void logged.push(event)
   const logger: Logger = { debug: log, info: log, warn: log, error: log }
-  const server = await HttpServer.create({ clock, logger, limits, hostNames })
+  const server = await HttpServer.create({ clock, logger, limits, hostNames, authenticator })
   const node = new FakeNode()
   const { port } = await server.listen({ host: '127.0.0.1', port: 0 })
   server.gate.serve(node)

@@ -1,0 +1,76 @@
+import type { NodeId, Version } from '@cordillera/base'
+import {
+  type AccessChange,
+  type AccessRecord,
+  type AccessStore,
+  type Authenticator,
+  systemKey,
+} from '@cordillera/ranges'
+import type { SystemTable, TableRow } from '@cordillera/router'
+import { parse } from '@cordillera/rpc'
+import * as v from 'valibot'
+import { retryOnConflict } from '../tables/retry-on-conflict.js'
+import type { RowWatch } from '../tables/row-watch.js'
+import { changeAccess } from './access-rules.js'
+
+export interface AccessTableDeps {
+  readonly table: SystemTable
+  readonly rows: RowWatch
+  readonly authenticator: Authenticator | undefined
+}
+
+const KEY = systemKey('access')
+const TOPIC = 'access'
+
+const token = v.object({ hash: v.string(), createdMs: v.number(), expiresMs: v.nullable(v.number()) })
+const grant = v.object({ access: v.picklist(['read', 'write']), keyspace: v.string(), prefix: v.string() })
+const recordSchema = v.object({
+  users: v.array(v.object({ name: v.string(), roles: v.array(v.string()), tokens: v.array(token) })),
+  roles: v.array(v.object({ name: v.string(), grants: v.array(grant) })),
+})
+
+/** Stores the access record, and keeps this node's authenticator up to date. */
+export class AccessTable implements AccessStore {
+  readonly #deps: AccessTableDeps
+  #loadedVersion: Version | undefined
+  /** Changes through this node take turns, so that they do not use up each other's retries. */
+  #lastWrite: Promise<unknown> = Promise.resolve()
+
+  constructor(deps: AccessTableDeps) {
+    this.#deps = deps
+    const { rows, authenticator } = deps
+    if (authenticator !== undefined) rows.watch(TOPIC, () => this.#load(authenticator))
+  }
+
+  async read(): Promise<AccessRecord> {
+    return recordIn(await this.#deps.table.get(KEY))
+  }
+
+  async change(change: AccessChange): Promise<readonly NodeId[]> {
+    const { table, rows, authenticator } = this.#deps
+    const write = async (): Promise<void> => {
+      const row = await table.get(KEY)
+      await table.put(KEY, changeAccess(recordIn(row), change), row?.version ?? 0)
+    }
+    const written = this.#lastWrite.then(() => retryOnConflict(write))
+    this.#lastWrite = written.catch(() => {})
+    await written
+    return authenticator === undefined ? [] : rows.announce(TOPIC)
+  }
+
+  /** The node may have missed a revocation while the link was down. */
+  onLinkUp(): void {
+    this.#deps.rows.refresh(TOPIC)
+  }
+
+  async #load(authenticator: Authenticator): Promise<void> {
+    const row = await this.#deps.table.get(KEY)
+    const version = row?.version ?? 0
+    if (version !== this.#loadedVersion) authenticator.load(recordIn(row))
+    this.#loadedVersion = version
+  }
+}
+
+function recordIn(row: TableRow | undefined): AccessRecord {
+  return row === undefined ? { users: [], roles: [] } : parse(recordSchema, row.value, 'CORRUPT', 'access record')
+}

@@ -1,0 +1,103 @@
+import { CLIENT_IDS_FROM, ManualClock, silentLogger } from '@cordillera/base'
+import { Authenticator, Login, type TransactionStep, WriteBlockBuilder } from '@cordillera/ranges'
+import type { RangeRequest } from '@cordillera/rpc'
+import { expect, it } from 'vitest'
+import { authorize } from './client-permissions.js'
+
+const hashToken = (token: string): string => `#${token}`
+const authenticator = new Authenticator({ clock: new ManualClock(), logger: silentLogger, hashToken })
+const grants = [
+  { access: 'write', keyspace: 'k', prefix: 'w' },
+  { access: 'read', keyspace: 'k', prefix: '!r!' },
+] as const
+authenticator.load({
+  users: [{ name: 'u', roles: ['r'], tokens: [{ hash: hashToken('t'), createdMs: 0, expiresMs: null }] }],
+  roles: [{ name: 'r', grants }],
+})
+const login = new Login(authenticator, { address: 'a', authorization: 'Bearer t', certificate: undefined })
+
+const WRITABLE = 'k\x00w'
+const KEYS = [WRITABLE, 'k\x00!r!', 'k\x00hidden']
+/** The positions in `KEYS` that lack an access. */
+const DENIED = { write: [1, 2], read: [2], no: [] }
+const transaction = { nodeId: CLIENT_IDS_FROM, incarnation: 1, sequence: 1 }
+const value = Buffer.from('v')
+const allowed = { kind: 'put', key: `${WRITABLE}2`, value } as const
+const lock = {
+  step: 'lock',
+  transaction,
+  begunAfter: 0,
+  primaryKey: WRITABLE,
+  mutations: [allowed],
+  secondaryKeys: [],
+} as const
+const reading = { rangeId: 2, epochVersion: 1, at: 0, byFollower: false }
+
+type Add = (builder: WriteBlockBuilder, key: string) => void
+
+function deniedIn(request: RangeRequest) {
+  const decision = authorize(login, request)
+  return decision.kind === 'refused' ? decision.denied : []
+}
+
+function writeOf(add: Add): RangeRequest {
+  const builder = new WriteBlockBuilder(1, transaction)
+  for (const key of KEYS) add(builder, key)
+  return { kind: 'write', rangeId: 2, count: KEYS.length, block: builder.take() }
+}
+
+/** Hides the key inside a step whose own command has an allowed key. */
+function inStep(stepOf: (key: string) => TransactionStep): Add {
+  return (builder, key) => builder.transact(1, WRITABLE, stepOf(key))
+}
+
+function atKey(step: TransactionStep): Add {
+  return (builder, key) => builder.transact(1, key, step)
+}
+
+it.each<[string, keyof typeof DENIED, Add]>([
+  ['a plain put', 'write', (builder, key) => builder.put(1, key, value)],
+  ['a conditional delete', 'write', (builder, key) => builder.delete(1, key, { ifVersion: 3 })],
+  ['a put in a group', 'write', inStep((key) => ({ step: 'group', mutations: [allowed, { ...allowed, key }] }))],
+  ['a check in a group', 'read', inStep((key) => ({ step: 'group', mutations: [allowed, { kind: 'check', key }] }))],
+  ['an intent to delete', 'write', inStep((key) => ({ ...lock, mutations: [allowed, { kind: 'delete', key }] }))],
+  ['an intent to check', 'read', inStep((key) => ({ ...lock, mutations: [{ kind: 'check', key }] }))],
+  ['a primary key', 'write', inStep((key) => ({ ...lock, primaryKey: key }))],
+  ['a secondary key', 'read', inStep((key) => ({ ...lock, secondaryKeys: [key] }))],
+  ['an enlisted key', 'read', inStep((key) => ({ step: 'enlist', transaction, secondaryKeys: [key] }))],
+  ['a resolved key', 'read', inStep((key) => ({ step: 'resolve', transaction, version: 9, keys: [key] }))],
+  ['a discarded intent', 'no', inStep((key) => ({ step: 'resolve', transaction, version: 0, keys: [key] }))],
+  ['enlist', 'write', atKey({ step: 'enlist', transaction, secondaryKeys: [] })],
+  ['stage', 'write', atKey({ step: 'stage', transaction })],
+  ['commit', 'write', atKey({ step: 'commit', transaction })],
+  ['abort', 'no', atKey({ step: 'abort', transaction, begunAfter: 0 })],
+  ['forget', 'no', atKey({ step: 'forget', transaction })],
+  ['the end of a session', 'no', atKey({ step: 'recall' })],
+])('%s needs %s access', (_, access, add) => {
+  expect(deniedIn(writeOf(add))).toEqual(DENIED[access])
+})
+
+it("does not let a client recall another user's idempotent request", () => {
+  const recall = writeOf((builder, key) =>
+    builder.transact(1, key, { step: 'recall' }, { idempotency: Buffer.alloc(32) }),
+  )
+  expect(() => authorize(login, recall)).toThrow('idempotency')
+})
+
+it('checks every key of a read', () => {
+  expect(deniedIn({ kind: 'read', keys: KEYS, ...reading })).toEqual(DENIED.read)
+})
+
+it('checks the whole span of a scan, and trims the stray bound of a sublevel', () => {
+  const scan = {
+    kind: 'scan',
+    start: 'k\x00!r!',
+    reverse: false,
+    limit: 1,
+    bytesMax: 1,
+    values: true,
+    ...reading,
+  } as const
+  for (const end of [null, '', 'k\x00!r#', WRITABLE]) expect(deniedIn({ ...scan, end })).toEqual([0])
+  expect(authorize(login, { ...scan, end: 'k\x00!r"\x00' })).toEqual({ ...scan, end: 'k\x00!r"' })
+})

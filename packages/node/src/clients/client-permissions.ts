@@ -1,0 +1,103 @@
+import { assertNever, CordilleraError, type Key } from '@cordillera/base'
+import {
+  accessFor,
+  type Command,
+  decodeWriteBlock,
+  type Login,
+  type Mutation,
+  type SpanAccess,
+} from '@cordillera/ranges'
+import type { RangeRequest, RefusedReply } from '@cordillera/rpc'
+
+const UNAUTHENTICATED: RefusedReply = { kind: 'refused', reason: 'unauthenticated', leader: 0, descriptors: [] }
+
+/** Checks a client's request against its grants. Returns the request to run, or the refusal. */
+export function authorize(login: Login, request: RangeRequest): RangeRequest | RefusedReply {
+  try {
+    login.requireUser()
+  } catch {
+    return UNAUTHENTICATED
+  }
+  switch (request.kind) {
+    case 'timestamps':
+      return request
+    case 'read':
+      return refuseRows(request.keys, (key) => login.admits('read', key)) ?? request
+    case 'scan': {
+      const { start } = request
+      const end = grantedEnd(login, { access: 'read', start, end: request.end })
+      return login.admits('read', start, end) ? { ...request, end } : forbidden([0])
+    }
+    case 'write':
+      return refuseWrites(login, decodeWriteBlock(request.block).commands) ?? request
+    case 'index':
+    case 'outcome':
+      return forbidden([0])
+    default:
+      return assertNever(request)
+  }
+}
+
+/**
+ * `abstract-level` ends the sublevel `!a!` at the key `!a"` inclusive, which lies outside of it.
+ * This leaves that key out unless it is granted, so that a grant of the prefix covers the sublevel.
+ */
+export function grantedEnd(login: Login, { access, start, end }: SpanAccess): Key | null {
+  const isSublevel = end?.endsWith('"\x00') && start.startsWith(`${end.slice(0, -2)}!`)
+  return isSublevel && !login.allows(access, start, end) ? end!.slice(0, -1) : end
+}
+
+function refuseWrites(login: Login, commands: readonly Command[]): RefusedReply | undefined {
+  const refusal = refuseRows(commands, (command) => admitsCommand(login, command))
+  if (refusal !== undefined) return refusal
+  for (const command of commands) {
+    if (command.kind !== 'transaction') login.auditWrite(command.kind, command.key)
+    else if ('mutations' in command.step)
+      for (const { kind, key } of command.step.mutations) login.auditWrite(kind, key)
+  }
+  return undefined
+}
+
+/** `ClientRequests` has checked that a step belongs to one of the client's own transactions. */
+function admitsCommand(login: Login, command: Command): boolean {
+  if (command.guard?.idempotency !== undefined) {
+    // A chosen id could read or forge the outcome of another user's HTTP request.
+    throw new CordilleraError('CORRUPT', { detail: 'clients may not use idempotency ids' })
+  }
+  if (command.kind !== 'transaction') return login.admits('write', command.key)
+  const { key, step } = command
+  const mayRead = (named: Key): boolean => login.admits('read', named)
+  const mayApply = (mutation: Mutation): boolean => login.admits(accessFor(mutation), mutation.key)
+  switch (step.step) {
+    case 'group':
+      return step.mutations.every(mayApply)
+    case 'lock':
+      return (
+        login.admits('write', step.primaryKey) && step.mutations.every(mayApply) && step.secondaryKeys.every(mayRead)
+      )
+    case 'enlist':
+      return login.admits('write', key) && step.secondaryKeys.every(mayRead)
+    case 'stage':
+    case 'commit':
+      return login.admits('write', key)
+    case 'resolve':
+      return step.version === 0 || step.keys.every(mayRead)
+    // These change no key, and a client must be able to clean up after a denied transaction.
+    case 'abort':
+    case 'forget':
+    case 'recall':
+      return true
+    default:
+      return assertNever(step)
+  }
+}
+
+function refuseRows<Row>(rows: readonly Row[], isAdmitted: (row: Row) => boolean): RefusedReply | undefined {
+  const denied: number[] = []
+  for (let i = 0; i < rows.length; i++) if (!isAdmitted(rows[i]!)) denied.push(i)
+  return denied.length === 0 ? undefined : forbidden(denied)
+}
+
+function forbidden(denied: readonly number[]): RefusedReply {
+  return { kind: 'refused', reason: 'forbidden', leader: 0, descriptors: [], denied }
+}

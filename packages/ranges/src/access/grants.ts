@@ -1,0 +1,65 @@
+import { countWhile, type Key, prefixEnd } from '@cordillera/base'
+import { keyspacePrefix, SYSTEM_SPAN } from '../data/keyspace.js'
+import { bucketPrefixes } from '../data/spread.js'
+import type { Span } from '../descriptors/descriptor.js'
+
+/** `write` includes `read`. */
+export type Access = 'read' | 'write'
+
+/** Covers the keys with a prefix, in both the plain and the spread keyspace of that name. */
+export interface Grant {
+  readonly access: Access
+  readonly keyspace: string
+  readonly prefix: Key
+}
+
+/** The access that an operation needs to a span of stored keys. */
+export interface SpanAccess extends Span {
+  readonly access: Access
+}
+
+interface GrantedSpan {
+  readonly start: Key
+  end: Key
+}
+
+/** Sorts after every key, because the characters of a key are bytes. */
+const NO_END = '\u0100'
+const USER_KEYS: readonly GrantedSpan[] = [{ start: SYSTEM_SPAN.end, end: NO_END }]
+
+/** Decides every access to a key. No grant covers the system range. */
+export class Grants {
+  /** Sorted, with a gap between any two. */
+  readonly #spans: Readonly<Record<Access, readonly GrantedSpan[]>>
+
+  constructor(grants: readonly Grant[] | 'all') {
+    this.#spans =
+      grants === 'all'
+        ? { read: USER_KEYS, write: USER_KEYS }
+        : { read: spansOf(grants), write: spansOf(grants.filter(({ access }) => access === 'write')) }
+  }
+
+  /** True if every stored key in `[start, end)` is granted. A reversed span never is. */
+  allows(access: Access, start: Key, end: Key | null): boolean {
+    if (end !== null && end <= start) return end === start
+    const spans = this.#spans[access]
+    const granted = spans[countWhile(spans, (span) => span.start <= start) - 1]
+    return granted !== undefined && (end ?? NO_END) <= granted.end
+  }
+}
+
+function spansOf(grants: readonly Grant[]): GrantedSpan[] {
+  const spans: GrantedSpan[] = []
+  for (const start of grants.flatMap(storedPrefixes).sort()) {
+    const end = prefixEnd(start)!
+    const last = spans.at(-1)
+    if (last === undefined || last.end < start) spans.push({ start, end })
+    else if (last.end < end) last.end = end
+  }
+  return spans
+}
+
+function storedPrefixes({ keyspace, prefix }: Grant): Key[] {
+  const spread = prefix === '' ? [keyspacePrefix(keyspace, true)] : bucketPrefixes(keyspace)
+  return [keyspacePrefix(keyspace), ...spread].map((start) => start + prefix)
+}

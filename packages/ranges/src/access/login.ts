@@ -1,0 +1,110 @@
+import { type CertificateName, CordilleraError, type Key, keyAfter, keyToText, type LogFields } from '@cordillera/base'
+import type { Mutation } from '../commands/transaction-command.js'
+import { splitKeyspace } from '../data/keyspace.js'
+import { BUCKET_BYTES } from '../data/spread.js'
+import type { BuiltInRole } from './access-record.js'
+import type { Authenticator, Credentials } from './authenticator.js'
+import type { Access } from './grants.js'
+import { tokenInHeader } from './tokens.js'
+
+export interface LoginOptions {
+  readonly address: string
+  /** The `Authorization` header. */
+  readonly authorization: string | undefined
+  readonly certificate: CertificateName | undefined
+}
+
+const DENIED_KEY_BYTES_MAX = 256
+
+/**
+ * The credentials of one connection. It caches no rights, so a revocation or an expiry applies to
+ * the next check.
+ *
+ * The `require` methods audit their refusals. They throw UNAUTHENTICATED or PERMISSION_DENIED, or
+ * UNAVAILABLE if the node does not know its users yet.
+ */
+export class Login {
+  readonly #authenticator: Authenticator
+  #credentials: Credentials
+  /** The user at the last successful check. */
+  #name = ''
+
+  constructor(authenticator: Authenticator, { address, authorization, certificate }: LoginOptions) {
+    this.#authenticator = authenticator
+    const tokenHash = authorization === undefined ? undefined : authenticator.hashToken(tokenInHeader(authorization))
+    this.#credentials = { address, tokenHash, certificate }
+  }
+
+  get isValid(): boolean {
+    return this.#authenticator.find(this.#credentials) !== undefined
+  }
+
+  get hasToken(): boolean {
+    return this.#credentials.tokenHash !== undefined
+  }
+
+  replaceToken(token: string): void {
+    this.#credentials = { ...this.#credentials, tokenHash: this.#authenticator.hashToken(token) }
+  }
+
+  /** Returns the user's name. */
+  requireUser(): string {
+    const principal = this.#authenticator.find(this.#credentials)
+    if (principal === undefined) throw this.#authenticator.refuse(this.#credentials)
+    this.#name = principal.name
+    return principal.name
+  }
+
+  requireRole(role: BuiltInRole, operation: string): void {
+    const user = this.requireUser()
+    const roles = this.#authenticator.find(this.#credentials)?.roles ?? []
+    if (roles.includes(role) || roles.includes('admin')) return
+    this.#auditDenial({ operation })
+    throw new CordilleraError('PERMISSION_DENIED', { detail: `user ${user} needs the role ${role} for ${operation}` })
+  }
+
+  /** Without `end`, checks a single key. */
+  requireAccess(access: Access, start: Key, end: Key | null = keyAfter(start)): void {
+    const user = this.requireUser()
+    if (this.admits(access, start, end)) return
+    const { keyspace, key } = describeKey(start.slice(0, DENIED_KEY_BYTES_MAX))
+    const what = end === keyAfter(start) ? 'the key' : 'the whole span that starts at'
+    const detail = `user ${user} may not ${access} ${what} ${JSON.stringify(key)} in keyspace ${keyspace}`
+    throw new CordilleraError('PERMISSION_DENIED', { detail })
+  }
+
+  /** Like {@link requireAccess}, but returns the decision. Call `requireUser` first. */
+  admits(access: Access, start: Key, end: Key | null = keyAfter(start)): boolean {
+    if (this.allows(access, start, end)) return true
+    this.#auditDenial({ access, isSpan: end !== keyAfter(start), ...describeKey(start.slice(0, DENIED_KEY_BYTES_MAX)) })
+    return false
+  }
+
+  /** Leaves no trace in the audit log. */
+  allows(access: Access, start: Key, end: Key | null): boolean {
+    return this.#authenticator.find(this.#credentials)?.grants.allows(access, start, end) === true
+  }
+
+  audit(event: string, fields: LogFields): void {
+    this.#authenticator.audit.record(event, { user: this.#name, address: this.#credentials.address, ...fields })
+  }
+
+  auditWrite(kind: Mutation['kind'], key: Key): void {
+    if (this.#authenticator.audit.auditsWrites && kind !== 'check') this.audit('write', { kind, ...describeKey(key) })
+  }
+
+  #auditDenial(fields: LogFields): void {
+    const user = this.#name
+    this.#authenticator.audit.refuse('permission-denied', user, { user, address: this.#credentials.address, ...fields })
+  }
+}
+
+export function accessFor({ kind }: Mutation): Access {
+  return kind === 'check' ? 'read' : 'write'
+}
+
+function describeKey(stored: Key): { keyspace: string; key: string } {
+  const { keyspace, spread, key } = splitKeyspace(stored) ?? { keyspace: '(none)', spread: false, key: stored }
+  const own = spread ? key.slice(BUCKET_BYTES) : key
+  return { keyspace, key: keyToText(own) ?? own }
+}

@@ -1,0 +1,40 @@
+import { pbkdf2Sync } from 'node:crypto'
+import type { IncomingHttpHeaders } from 'node:http'
+import { CLIENT_IDS_FROM, type CordilleraError, type NodeId } from '@cordillera/base'
+import type { Login } from '@cordillera/ranges'
+import type { Refusal } from './hello.js'
+
+/** A client sends both parts in the headers of its WebSocket upgrade. */
+export interface ClientToken {
+  /** The client's id must be `clientIdOf(sessionSecret)`. */
+  readonly sessionSecret: string
+  /** Returns the current token. Must not throw. */
+  read(): string
+}
+
+const SESSION_HEADER = 'cordillera-session'
+
+export function loginHeaders(token: ClientToken | undefined): Record<string, string> {
+  return token === undefined ? {} : { authorization: `Bearer ${token.read()}`, [SESSION_HEADER]: token.sessionSecret }
+}
+
+/** Admits a client with a valid login. With a token, it must also prove that the id is its own. */
+export function decideLogin(login: Login, client: NodeId, headers: IncomingHttpHeaders): Refusal | undefined {
+  try {
+    login.requireUser()
+  } catch (error) {
+    return { reason: 'login', detail: (error as CordilleraError).message }
+  }
+  if (!login.hasToken || clientIdOf(String(headers[SESSION_HEADER])) === client) return undefined
+  return { reason: 'login', detail: "the client's id does not match its session secret" }
+}
+
+/**
+ * A client's id names its dedup session, its transactions and its snapshots. It derives from a
+ * secret, so that a user who reads it in a log cannot take it over. The hash is slow because an id
+ * has only 52 bits.
+ */
+export function clientIdOf(sessionSecret: string): NodeId {
+  const hash = pbkdf2Sync(sessionSecret, 'cordillera session', 1_024, 8, 'sha256')
+  return CLIENT_IDS_FROM + Number(hash.readBigUInt64BE() >> 12n)
+}

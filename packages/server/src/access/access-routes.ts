@@ -1,0 +1,96 @@
+import { isoTime } from '@cordillera/base'
+import { type AccessChange, DEFAULT_KEYSPACE, type Grant, type StoredToken, tokenIdOf } from '@cordillera/ranges'
+import type { FastifyRequest } from 'fastify'
+import { decodeKey, encodeEntry, utf8Of } from '../keys/key-codec.js'
+import type { ApiRoute } from '../routing/api-route.js'
+import { checkedBody } from '../routing/json-body.js'
+import type { ServerDeps } from '../server-deps.js'
+import {
+  ACTIONS,
+  type AccessChanged,
+  AccessChangedSchema,
+  type AccessCommand,
+  AccessCommandSchema,
+  type AccessInfo,
+  AccessSchema,
+} from './access-schemas.js'
+import { hashToken, newToken } from './token-secrets.js'
+
+const EXAMPLES: Readonly<Record<string, AccessCommand>> = {
+  grant: { action: 'grant', role: 'billing', access: 'write', keyspace: 'orders', prefix: 'eu/' },
+  'set user': { action: 'set-user', user: 'alice', roles: ['billing'] },
+  'create token': { action: 'create-token', user: 'alice', expiresInMs: 86_400_000 },
+  'revoke tokens': { action: 'revoke-tokens', user: 'alice' },
+  'remove user': { action: 'remove-user', user: 'alice' },
+  revoke: { action: 'revoke', role: 'billing', keyspace: 'orders', prefix: 'eu/' },
+  'remove role': { action: 'remove-role', role: 'billing' },
+}
+
+export function accessRoutes(deps: ServerDeps): ApiRoute[] {
+  const resource = { path: '/v1/admin/access', tag: 'access', audience: 'admin' } as const
+  return [
+    {
+      ...resource,
+      method: 'GET',
+      operationId: 'getAccess',
+      summary: 'List users and roles',
+      answers: { 200: { description: 'Users and roles, sorted by name.', schema: AccessSchema } },
+      handle: () => listAccess(deps),
+    },
+    {
+      ...resource,
+      method: 'POST',
+      operationId: 'changeAccess',
+      summary: 'Change a user, a token or a role',
+      description: 'The examples show the members of each action.',
+      body: { schema: AccessCommandSchema, examples: EXAMPLES },
+      answers: { 200: { description: 'The change is in force on all reachable nodes.', schema: AccessChangedSchema } },
+      refusals: ['BAD_ENCODING', 'KEY_TOO_LARGE', 'NOT_FOUND', 'CONFLICT', 'OUTCOME_UNKNOWN'],
+      handle: (request) => runCommand(request, deps),
+    },
+  ]
+}
+
+async function listAccess({ gate, logins }: ServerDeps): Promise<AccessInfo> {
+  const { users, roles } = await gate.node().access.read()
+  return {
+    enforced: logins !== undefined,
+    users: users.map((user) => ({ name: user.name, roles: [...user.roles], tokens: user.tokens.map(describeToken) })),
+    roles: roles.map(({ name, grants }) => ({ name, grants: grants.map(describeGrant) })),
+  }
+}
+
+function describeToken({ hash, createdMs, expiresMs }: StoredToken) {
+  return {
+    id: tokenIdOf(hash),
+    createdAt: isoTime(createdMs),
+    ...(expiresMs !== null && { expiresAt: isoTime(expiresMs) }),
+  }
+}
+
+function describeGrant({ access, keyspace, prefix }: Grant) {
+  const { key, encoding } = encodeEntry(prefix, undefined, 'text')
+  return { access, keyspace, prefix: key, ...(encoding && { encoding }) }
+}
+
+async function runCommand(request: FastifyRequest, { gate, logins, clock }: ServerDeps): Promise<AccessChanged> {
+  const command = request.body as AccessCommand
+  const { action, ...members } = command
+  checkedBody({ schema: ACTIONS[action], examples: {} }, members)
+  const { change, ...issued } = changeOf(command, Math.floor(clock.wallMs()))
+  const unconfirmedNodes = [...(await gate.node().access.change(change))]
+  logins?.of(request.raw).audit('access-changed', { change: command, tokenId: issued.tokenId, unconfirmedNodes })
+  return { enforced: logins !== undefined, unconfirmedNodes, ...issued }
+}
+
+function changeOf(command: AccessCommand, nowMs: number): { change: AccessChange; token?: string; tokenId?: string } {
+  if (command.action === 'create-token') {
+    const { action, user, expiresInMs } = command
+    const token = newToken()
+    const stored = { hash: hashToken(token), createdMs: nowMs, expiresMs: expiresInMs ? nowMs + expiresInMs : null }
+    return { change: { action, user, token: stored }, token, tokenId: tokenIdOf(stored.hash) }
+  }
+  if (command.action !== 'grant' && command.action !== 'revoke') return { change: command }
+  const { keyspace = DEFAULT_KEYSPACE, prefix = '', encoding } = command
+  return { change: { ...command, keyspace, prefix: decodeKey(utf8Of(prefix).toString('latin1'), encoding ?? 'text') } }
+}

@@ -1,0 +1,69 @@
+import { type Key, prefixEnd, type Version } from '@cordillera/base'
+import {
+  accessFor,
+  type Login,
+  type Mutation,
+  type ScanPlan,
+  type ScanResult,
+  type WriteGuard,
+} from '@cordillera/ranges'
+import { idempotencyForUser } from '../keys/idempotency.js'
+import type { MergedScanPlan, ReadDone, ServedRouter, ServedTransactions, WriteDone } from '../served-node.js'
+
+/** The router as one user may use it. Methods with a callback throw their refusals. */
+export class GuardedRouter implements ServedRouter, ServedTransactions {
+  readonly transactions: ServedTransactions = this
+  readonly stats: ServedRouter['stats']
+  readonly #router: ServedRouter
+  readonly #login: Login
+
+  constructor(router: ServedRouter, login: Login) {
+    this.stats = router.stats
+    this.#router = router
+    this.#login = login
+  }
+
+  put(key: Key, value: Uint8Array, deadlineMs: number, done: WriteDone, guard?: WriteGuard): void {
+    this.#login.requireAccess('write', key)
+    this.#login.auditWrite('put', key)
+    this.#router.put(key, value, deadlineMs, done, this.#ownGuard(guard))
+  }
+
+  delete(key: Key, deadlineMs: number, done: WriteDone, guard?: WriteGuard): void {
+    this.#login.requireAccess('write', key)
+    this.#login.auditWrite('delete', key)
+    this.#router.delete(key, deadlineMs, done, this.#ownGuard(guard))
+  }
+
+  get(key: Key, deadlineMs: number, done: ReadDone): void {
+    this.#login.requireAccess('read', key)
+    this.#router.get(key, deadlineMs, done)
+  }
+
+  async scan(plan: ScanPlan, deadlineMs: number): Promise<ScanResult> {
+    this.#login.requireAccess('read', plan.start, plan.end)
+    return this.#router.scan(plan, deadlineMs)
+  }
+
+  async scanMerged(plan: MergedScanPlan, deadlineMs: number): Promise<ScanResult> {
+    const { prefixes, start, end } = plan
+    for (const prefix of prefixes) {
+      this.#login.requireAccess('read', prefix + start, end === null ? (prefixEnd(prefix) ?? null) : prefix + end)
+    }
+    return this.#router.scanMerged(plan, deadlineMs)
+  }
+
+  async write(mutations: readonly Mutation[], deadlineMs: number, idempotency?: Uint8Array): Promise<Version> {
+    for (const mutation of mutations) this.#login.requireAccess(accessFor(mutation), mutation.key)
+    for (const { kind, key } of mutations) this.#login.auditWrite(kind, key)
+    return this.#router.transactions.write(mutations, deadlineMs, idempotency && this.#ownIdempotency(idempotency))
+  }
+
+  #ownGuard(guard: WriteGuard | undefined): WriteGuard | undefined {
+    return guard?.idempotency === undefined ? guard : { ...guard, idempotency: this.#ownIdempotency(guard.idempotency) }
+  }
+
+  #ownIdempotency(idempotency: Uint8Array): Uint8Array {
+    return idempotencyForUser(idempotency, this.#login.requireUser())
+  }
+}

@@ -1,0 +1,109 @@
+import { ManualClock, silentLogger } from '@cordillera/base'
+import { Authenticator } from '@cordillera/ranges'
+import { afterAll, beforeAll, beforeEach, expect, it, vi } from 'vitest'
+import { PacedConnections } from '../connections/paced-connection.js'
+import { RawConnection, type SendOptions, type Served, serveFake, testClock } from '../testing/http-client.js'
+import { hashToken } from './token-secrets.js'
+
+const authenticator = new Authenticator({ clock: new ManualClock(), logger: silentLogger, hashToken })
+/** Each user's token is their name. */
+const users = ['admin', 'viewer', 'eu'].map((name) => ({
+  name,
+  roles: [name],
+  tokens: [{ hash: hashToken(name), createdMs: 0, expiresMs: null }],
+}))
+const roles = [{ name: 'eu', grants: [{ access: 'write', keyspace: 'default', prefix: 'eu/' }] }] as const
+
+let served: Served
+beforeAll(async () => {
+  served = await serveFake({}, testClock, [], authenticator)
+})
+beforeEach(() => authenticator.load({ users, roles }))
+afterAll(() => served.close())
+
+const as = (user: string, path: string, options: Partial<SendOptions> = {}) =>
+  served.send({ ...options, path, headers: { ...options.headers, authorization: `Bearer ${user}` } })
+
+it('opens each route to its audience and to nobody else', async () => {
+  const { paths } = (await as('eu', '/v1/openapi.json')).json<{ paths: Record<string, object> }>()
+  const expected = (method: string, path: string): unknown[] => {
+    if (['/livez', '/readyz', '/stopz'].includes(path)) return ['in', 'in', 'in', 'in']
+    if (path === '/v1/openapi.json' || path === '/v1/batch') return [401, 'in', 'in', 'in']
+    const isForViewers = method === 'get' && !/kv|hash|history|access/.test(path)
+    return [401, 403, isForViewers ? 'in' : 403, 'in']
+  }
+  for (const [template, item] of Object.entries(paths)) {
+    const path = template.replace(/\{\w+\}/, '2')
+    for (const method of ['get', 'put', 'post', 'delete'].filter((name) => name in item)) {
+      const sent = [
+        served.send({ method, path }),
+        ...['eu', 'viewer', 'admin'].map((user) => as(user, path, { method })),
+      ]
+      const outcomes = (await Promise.all(sent)).map(({ status }) => (status === 401 || status === 403 ? status : 'in'))
+      expect(outcomes, `${method} ${path}`).toEqual(expected(method, path))
+    }
+  }
+  for (const path of ['/v1/%61dmin/access', '/livez/../metrics', 'http://localhost/metrics', '/metrics']) {
+    expect((await served.send({ method: 'HEAD', path })).status, path).toBe(401)
+  }
+})
+
+it('serves tokens on the fast path, and checks each request of a connection', async () => {
+  const handOver = vi.spyOn(PacedConnections.prototype, 'accept')
+  const connection = new RawConnection(served.port)
+  const put = async (key: string, user?: string): Promise<string> => {
+    connection.received = ''
+    const login = user === undefined ? '' : `Authorization: Bearer ${user}\r\n`
+    connection.write(`PUT /v1/kv/${key} HTTP/1.1\r\nHost: a\r\n${login}Content-Length: 0\r\n\r\n`)
+    return (await connection.until(({ received }) => received !== '')).received.slice(9, 12)
+  }
+  expect([await put('us/1', 'admin'), await put('us/1', 'eu'), await put('eu/1', 'eu')]).toEqual(['204', '403', '204'])
+  authenticator.load({ users, roles: [] })
+  expect([await put('eu/1', 'eu'), await put('eu/1', 'admin'), await put('eu/1')]).toEqual(['403', '204', '401'])
+  await connection.until(({ closed }) => closed)
+  expect(handOver).not.toHaveBeenCalled()
+})
+
+it.each(['PUT /v1/kv/a', 'POST /v1/batch'])('refuses %s before its body, and closes', async (line) => {
+  const connection = new RawConnection(served.port).write(`${line} HTTP/1.1\r\nHost: a\r\nContent-Length: 99\r\n\r\n`)
+  expect((await connection.until(({ closed }) => closed)).received).toMatch(/^HTTP\/1.1 401/)
+})
+
+it('lets a browser send the token as a password', async () => {
+  expect((await served.get('/metrics')).headers['www-authenticate']).toContain('Basic realm=')
+  const headers = { authorization: `Basic ${btoa('anything:viewer')}` }
+  expect((await served.send({ path: '/metrics', headers })).status).toBe(200)
+})
+
+it('checks a cursor like a new scan', async () => {
+  for (const key of ['eu/1', 'eu/2']) await as('eu', `/v1/kv/${key}`, { method: 'PUT' })
+  const next = async (query: string) =>
+    `/v1/kv?cursor=${(await as('admin', `/v1/kv?limit=1&${query}`)).json<{ cursor: string }>().cursor}`
+  const [inside, beyond] = [await next('prefix=eu/'), await next('start=eu/')]
+  expect([(await as('eu', inside)).status, (await as('eu', beyond)).status]).toEqual([200, 403])
+  authenticator.load({ users, roles: [] })
+  expect((await as('eu', inside)).status).toBe(403)
+})
+
+it.each([
+  ['PUT', '/v1/kv/eu/once'],
+  ['POST', '/v1/batch'],
+])('gives each user their own idempotency keys for %s', async (method, path) => {
+  const body = JSON.stringify({ ops: [{ op: 'put', key: 'eu/batch', value: '' }] })
+  const version = async (user: string) => {
+    const { headers, text } = await as(user, path, { method, body, headers: { 'idempotency-key': '1' } })
+    return headers.etag ?? text
+  }
+  const first = await version('eu')
+  expect(await version('admin')).not.toBe(first)
+  expect(await version('eu')).toBe(first)
+})
+
+it.each([
+  [{ action: 'fly' }, 'one of set-user'],
+  [{ action: 'grant', role: 'r' }, 'access is missing'],
+  [{ action: 'create-token', user: 'u', prefix: 'p' }, 'unknown member'],
+])('explains the mistake in %j', async (command, text) => {
+  const answer = await as('admin', '/v1/admin/access', { method: 'POST', body: JSON.stringify(command) })
+  expect(answer.json()).toMatchObject({ code: 'BAD_REQUEST', detail: expect.stringContaining(text) })
+})

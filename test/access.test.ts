@@ -1,0 +1,184 @@
+import { execFile } from 'node:child_process'
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { promisify } from 'node:util'
+import { gunzipSync } from 'node:zlib'
+import { connect } from 'cordillera'
+import fc from 'fast-check'
+import { afterAll, beforeAll, expect, test } from 'vitest'
+import { bin, LocalCluster, type NodeProcess } from '../tools/local-cluster.mjs'
+import { asHttpRequest, grants, isAllowed, KEYSPACES, operations, ROLES, runOnClient } from './access-model.js'
+import { afterTest } from './scratch.js'
+
+const directory = mkdtempSync(join(tmpdir(), 'cordillera-test-'))
+const tlsDir = join(directory, 'certs/client')
+const adminDir = join(directory, 'certs/admin')
+const SLOW = { timeout: 180_000 }
+let cluster: LocalCluster
+let first: NodeProcess
+
+beforeAll(async () => {
+  cluster = await LocalCluster.create({ directory, tls: true, initialRanges: 4, flags: ['--audit-writes'] })
+  first = cluster.nodes[0]!
+  await cluster.start()
+}, SLOW.timeout)
+afterAll(async () => {
+  await cluster.close()
+  rmSync(directory, { recursive: true })
+})
+
+const fileOf = (user: string): string => join(directory, `${user}.token`)
+const tokenOf = (user: string): string => readFileSync(fileOf(user), 'utf8').trim()
+const codeOf = (promise: Promise<unknown>) =>
+  promise.then(
+    () => 'ok',
+    (error) => error.cause?.code ?? error.code,
+  )
+
+/** Without a user, this and {@link client} use the admin certificate. */
+function cli(line: string, user?: string) {
+  const login = user === undefined ? [adminDir] : [tlsDir, '--token-file', fileOf(user)]
+  return promisify(execFile)(process.execPath, [
+    bin,
+    ...line.split(' '),
+    '--endpoint',
+    first.url,
+    '--tls-dir',
+    ...login,
+  ])
+}
+
+function client(keyspace: string, user?: string) {
+  const db = connect(first.peerAddress, { keyspace, tlsDir: user ? tlsDir : adminDir, tokenFile: user && fileOf(user) })
+  afterTest(() => db.close())
+  return db
+}
+
+async function statusOf(node: NodeProcess, user: string, path: string, options = {}): Promise<number> {
+  return (await node.fetch(path, { ...options, tlsDir, headers: { authorization: `Bearer ${tokenOf(user)}` } })).status
+}
+
+async function change(command: object) {
+  const answer = await first.fetch('/v1/admin/access', { method: 'POST', body: JSON.stringify(command) })
+  const changed = await answer.json()
+  expect(changed).toMatchObject({ enforced: true, unconfirmedNodes: [] })
+  return changed as { token: string; tokenId: string }
+}
+
+/** Writes a new token to the user's file, and returns its id. */
+async function issueToken(user: string, ...roles: string[]): Promise<string> {
+  await change({ action: 'set-user', user, roles })
+  const { token, tokenId } = await change({ action: 'create-token', user })
+  writeFileSync(fileOf(user), token)
+  return tokenId
+}
+
+test('the commands set up a user, whose actions are limited and audited', SLOW, async () => {
+  await cli('role grant billing write --keyspace orders --prefix eu/')
+  await cli('user set alice --role billing --role viewer')
+  writeFileSync(fileOf('alice'), (await cli('user token alice --expires 90d')).stdout)
+  expect((await cli('user ls')).stdout).toMatch(/alice +billing,viewer +[0-9a-f]{12} /)
+  expect((await cli('role ls')).stdout).toMatch(/billing +write +orders +"eu\/"/)
+  await issueToken('bob')
+  const [alice, bob] = [client('orders', 'alice'), client('orders', 'bob')]
+  await Promise.all([alice.open(), bob.open()])
+  // Alice's writes travel in one block. Bob must not share her connections.
+  const puts = [alice.put('us/7', 'x'), alice.put('eu/7', 'top-secret'), bob.put('eu/7', 'x')]
+  expect(await Promise.all(puts.map(codeOf))).toEqual(['PERMISSION_DENIED', 'ok', 'PERMISSION_DENIED'])
+  expect((await cli('kv get eu/7 --keyspace orders', 'alice')).stdout).toContain('top-secret')
+  expect(await codeOf(connect(first.peerAddress, { tlsDir }).open())).toBe('UNAUTHENTICATED')
+  await expect(cli('user set alice --role admin', 'alice')).rejects.toThrow('needs the role admin')
+  // A busy machine may cause warnings, which set the exit status.
+  expect(await cli('doctor', 'alice').catch((error) => error)).toMatchObject({ stderr: '' })
+  await expect(cli(`user token alice --revoke ${tokenOf('alice')}`)).rejects.toThrow('NOT_FOUND')
+
+  await cli(`debug bundle ${join(directory, 'bundle.tar.gz')}`)
+  expect(String(gunzipSync(readFileSync(join(directory, 'bundle.tar.gz'))))).not.toMatch(/alice|cordillera_\w{64}/)
+  const log = cluster.nodes.map((node) => node.log(1e6)).join('\n')
+  expect(log).not.toMatch(/top-secret|cordillera_\w{64}/)
+  const audited = log.match(/^.*"audit":true.*$/gm)!.map((line) => JSON.parse(line))
+  for (const line of [
+    { event: 'write', user: 'alice', keyspace: 'orders', key: 'eu/7' },
+    { event: 'permission-denied', user: 'alice', key: 'us/7' },
+    { event: 'login-refused', address: '127.0.0.1' },
+    { event: 'admin-command', user: 'certificate:admin' },
+    { event: 'access-changed', change: { action: 'set-user', user: 'bob', roles: [] } },
+  ]) {
+    expect(audited).toContainEqual(expect.objectContaining(line))
+  }
+})
+
+test('HTTP and connect() allow what a naive model allows, and a denial changes nothing', SLOW, async () => {
+  const users = ['u1', 'u2']
+  for (const user of users) await issueToken(user)
+  const dbs = new Map(KEYSPACES.map((name) => [name, [...users, undefined].map((user) => client(name, user))]))
+  await Promise.all([...dbs.values()].flat().map((db) => db.open()))
+  const drawnGrants = fc.uniqueArray(grants, { minLength: 4, selector: (g) => `${g.role} ${g.keyspace} ${g.prefix}` })
+  const user = fc.record({
+    roles: fc.subarray([...ROLES], { minLength: 1 }),
+    ops: fc.array(operations, { minLength: 8 }),
+  })
+  let count = 0
+  const property = fc.asyncProperty(drawnGrants, fc.tuple(user, user), async (given, drawnUsers) => {
+    const known = new Set(given.map(({ role }) => role))
+    await Promise.all(given.map((grant) => change({ action: 'grant', ...grant })))
+    for (const [i, { roles, ops }] of drawnUsers.entries()) {
+      await change({ action: 'set-user', user: users[i], roles: roles.filter((role) => known.has(role)) })
+      const held = given.filter(({ role }) => roles.includes(role))
+      for (const op of ops) {
+        const clients = dbs.get(op.keyspace)!
+        const contents = () => clients.at(-1)!.iterator().all()
+        const before = isAllowed(held, op) ? undefined : await contents()
+        const code = await codeOf(runOnClient(clients[i]!, op, `${count++}`))
+        expect(code, JSON.stringify(op)).toBe(before ? 'PERMISSION_DENIED' : 'ok')
+        const request = asHttpRequest(op, `${count++}`)
+        const status = request && (await statusOf(cluster.nodes[count % 3]!, users[i]!, request.path, request))
+        if (request) expect(before ? [403] : [200, 204, 404], JSON.stringify(op)).toContain(status)
+        if (before) expect(await contents()).toEqual(before)
+      }
+    }
+    for (const role of known) await change({ action: 'remove-role', role })
+  })
+  await fc.assert(property, { numRuns: 10, endOnFailure: true })
+})
+
+test('a grant of its prefix covers a sublevel', SLOW, async () => {
+  await change({ action: 'grant', role: 'carts', access: 'write', keyspace: 'shop', prefix: '!carts!' })
+  await issueToken('carol', 'carts')
+  const carts = client('shop', 'carol').sublevel('carts')
+  await carts.put('a', '1')
+  expect(await carts.keys().all()).toEqual(['a'])
+  await carts.clear()
+  expect(await carts.keys({ reverse: true }).all()).toEqual([])
+})
+
+test('an open client survives a new token, and loses access with the last one', SLOW, async () => {
+  const tokenId = await issueToken('dave', 'admin')
+  const db = client('tokens', 'dave')
+  await db.open()
+  const outcomes = () =>
+    Promise.all([db.put('a', '1'), db.get('b'), db.keys().all(), db.approximateSize('a', 'b')].map(codeOf))
+  await issueToken('dave', 'admin')
+  await change({ action: 'revoke-tokens', user: 'dave', tokenId })
+  expect(await outcomes()).toEqual(Array(4).fill('ok'))
+  await change({ action: 'revoke-tokens', user: 'dave' })
+  expect(await outcomes()).toEqual(Array(4).fill('UNAUTHENTICATED'))
+  for (const node of cluster.nodes) expect(await statusOf(node, 'dave', '/v1/kv/a')).toBe(401)
+  await issueToken('dave', 'admin')
+  expect(await outcomes()).toEqual(Array(4).fill('ok'))
+})
+
+test('a revocation reaches a node that was down, and logins work without a majority', SLOW, async () => {
+  const [second, third] = [cluster.nodes[1]!, cluster.nodes[2]!]
+  for (const user of ['eve', 'prometheus']) await issueToken(user, 'viewer')
+  const nodeId = await third.nodeId()
+  await third.kill()
+  expect((await cli('user rm eve')).stderr).toContain(`Node ${nodeId} did not confirm`)
+  await cluster.start()
+  await Promise.all([first.kill(), second.kill()])
+  expect([await statusOf(third, 'eve', '/metrics'), await statusOf(third, 'prometheus', '/metrics')]).toEqual([
+    401, 200,
+  ])
+  expect((await third.fetch('/v1/admin/doctor')).status).toBe(200)
+})
