@@ -1,6 +1,6 @@
 /** Time and timers. They are passed in so that the simulator can control them. */
 export interface Clock {
-  /** Monotonic, fractional milliseconds from an arbitrary origin. May omit pauses of the process. */
+  /** Monotonic, fractional milliseconds from an arbitrary origin. May omit process pauses. */
   now(): number
   /** Milliseconds since the Unix epoch. May jump, so correctness must not depend on it. */
   wallMs(): number

@@ -32,7 +32,7 @@ export function needProtocol(current: number, needed: number, feature: string): 
   throw new CordilleraError('UPGRADE_PENDING', {
     detail:
       `${feature} is available once the upgrade is finalized, 24 hours after the last node was upgraded. ` +
-      'To have it now, run "cordillera upgrade finalize"',
+      'To use it now, run "cordillera upgrade finalize"',
     details: { protocol: current, needed },
   })
 }

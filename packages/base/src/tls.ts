@@ -10,7 +10,7 @@ export interface TlsAcceptorOptions<Socket> {
   readonly connectionsMax: number
   /** The connection is encrypted, but anybody may have opened it. See {@link certificateName}. */
   onSecure(socket: Socket): void
-  /** The CA of the connection's certificate was removed. It is cut unless it ends in a minute. */
+  /** The CA of the connection's certificate was removed. It has a minute to close. */
   onDistrusted(socket: Socket): void
 }
 

@@ -84,7 +84,7 @@ export class AbandonedTransactions {
   }
 }
 
-/** Groups intents by transaction. Committed ones are left out, because they only wait for others. */
+/** Groups intents by transaction. Skips committed ones, because they only wait for others. */
 function undecidedIntents(table: TransactionTable): Map<string, Intent[]> {
   const groups = new Map<string, Intent[]>()
   let group: Intent[] | undefined

@@ -17,7 +17,7 @@ const COMPACT_STEP = defineCall({
 const SAFE_POINT_WAIT_MS = 5_000
 const POLL_MS = 50
 
-/** Compacts a store for an administrator, who has often just deleted data from a full disk. */
+/** Compacts a store on request. Often the disk is nearly full, and data has just been deleted. */
 export class ManualCompaction {
   readonly #deps: ManualCompactionDeps
 

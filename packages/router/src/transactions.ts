@@ -109,7 +109,7 @@ interface PendingWrite {
  */
 export class Transactions {
   readonly #deps: TransactionsDeps
-  /** Batches in parts take turns, which bounds the intents that one coordinator leaves in memory. */
+  /** Large batches run one at a time, which bounds the intents of one coordinator. */
   #lastInParts: Promise<unknown> = Promise.resolve()
 
   constructor(deps: TransactionsDeps) {
@@ -282,7 +282,7 @@ export class Transactions {
         if (version !== 'again') return version
         if (clock.now() >= pending.deadlineMs || (parts !== undefined && tries >= TRIES_IN_PARTS_MAX)) throw contended()
       } finally {
-        // So many intents would slow down the caller's next operations.
+        // The intents of a large batch would slow down the caller's next operations.
         if (parts !== undefined) await parts.cleanup
       }
       if (parts !== undefined) this.#renewDeadline(pending)
@@ -409,7 +409,7 @@ export class Transactions {
   }
 
   /**
-   * Like {@link #lockAll}, one part after another. The first part creates the record, and the others
+   * Like {@link #lockAll}, but part by part. The first part creates the record, and the others
    * add their keys to it and to `begun`. See `ranges/decisions/0005-large-batches.md`.
    */
   async #lockInParts(begun: BegunTransaction & { secondaryKeys: Key[] }, pending: PendingWrite): Promise<unknown[]> {

@@ -55,7 +55,7 @@ export class LinkProtocol {
     return new CordilleraError('HANDSHAKE_REFUSED', {
       detail:
         `the cluster has finalized an upgrade that release ${this.#own.release.name} cannot follow. ` +
-        `Start ${needed} on the same directory, as node ${this.#peer} does`,
+        `Start ${needed} on the same directory; node ${this.#peer} already runs it`,
       details: { reason: 'release', needed },
     })
   }

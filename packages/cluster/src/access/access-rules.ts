@@ -18,9 +18,9 @@ const NAME = /^[A-Za-z0-9][\w.@-]{0,63}$/
 /** Returns the changed record. Throws BAD_REQUEST, NOT_FOUND, or CONFLICT at a limit. */
 export function changeAccess(record: AccessRecord, change: AccessChange): AccessRecord {
   const next = 'user' in change ? changeUser(record, change) : changeRole(record, change)
-  if (next.users.length > USERS_MAX) throw conflict(`a cluster can have ${USERS_MAX} users; remove one first`)
+  if (next.users.length > USERS_MAX) throw conflict(`a cluster can have at most ${USERS_MAX} users; remove one first`)
   if (JSON.stringify(next).length <= RECORD_CHARS_MAX) return next
-  throw conflict('users, tokens and grants can take 1 MiB in total; remove some first')
+  throw conflict('users, tokens and grants must fit in 1 MiB together; remove some first')
 }
 
 function changeUser(record: AccessRecord, change: Extract<AccessChange, { user: string }>): AccessRecord {
@@ -40,7 +40,7 @@ function changeUser(record: AccessRecord, change: Extract<AccessChange, { user: 
     case 'create-token': {
       const valid = user.tokens.filter(({ expiresMs }) => expiresMs === null || expiresMs > change.token.createdMs)
       if (valid.length < TOKENS_PER_USER_MAX) return withUser({ ...user, tokens: [...valid, change.token] })
-      throw conflict(`a user can have ${TOKENS_PER_USER_MAX} tokens; revoke one first`)
+      throw conflict(`a user can have at most ${TOKENS_PER_USER_MAX} tokens; revoke one first`)
     }
     case 'revoke-tokens': {
       if (change.tokenId === undefined) return withUser({ ...user, tokens: [] })

@@ -4,7 +4,7 @@ import type { Choice } from './operator.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
 import type { RefusalCode } from './reasons.js'
 
-/** A node is busy from this utilization of its event loop. */
+/** A node is busy once its event loop reaches this utilization. */
 export const BUSY_UTILIZATION = 0.8
 /** Sampling starts earlier, so that a brief dip does not discard the samples. */
 export const SAMPLING_UTILIZATION = 0.7

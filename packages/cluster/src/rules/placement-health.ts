@@ -4,12 +4,12 @@ import type { ClusterPicture } from './cluster-picture.js'
 import { explainRange } from './decide.js'
 import { Projection } from './projection.js'
 
-/** What placement contributes to a diagnosis. */
+/** The placement driver's part of a diagnosis. */
 export interface PlacementHealth {
   readonly isEnabled: boolean
   /** The number of voters that every range should have. */
   readonly replicas: number
-  /** What the rules say about one range that has a majority, but lacks replicas. */
+  /** The rules' explanation for one range that has a majority, but lacks replicas. */
   readonly shortage: { readonly rangeId: RangeId; readonly code: string; readonly detail: string } | null
 }
 

@@ -50,7 +50,7 @@ export function decideFinalize(row: UpgradeRow, nodes: readonly NodeRelease[]): 
   })
 }
 
-/** During an upgrade, two replicas may share a new bug. Then the odd one is right. */
+/** During an upgrade, two replicas may share a new bug. Then the third is the correct one. */
 export function decideDivergence(row: UpgradeRow, nodes: readonly NodeRelease[], rangeId: number): UpgradeRow {
   const isUpgrading = newestNode(nodes).newest > row.protocol
   return isUpgrading && row.divergedRange === null ? { ...row, divergedRange: rangeId } : row

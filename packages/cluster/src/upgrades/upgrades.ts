@@ -25,7 +25,7 @@ export interface UpgradesDeps extends ReleaseSurveyDeps {
   readonly logger: Logger
   /** How long the way back stays open after the last node was upgraded. Default: 24 hours. */
   readonly finalizeAfterMs: number | undefined
-  /** A database of `open()` without peers. It finalizes only when a feature needs it. */
+  /** A standalone database. It finalizes only when a feature needs it. */
   readonly isStandalone: boolean
 }
 

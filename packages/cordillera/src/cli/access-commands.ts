@@ -22,7 +22,7 @@ export function addUserCommands(user: Command, onCluster: OnCluster): void {
   const token = user
     .command('token <USER>')
     .description('print a new token, or revoke tokens')
-    .option('--expires <duration>', 'lifetime of the new token: 90d (no limit)')
+    .option('--expires <duration>', 'lifetime of the token, such as 90d (unlimited)')
     .addOption(new Option('--revoke [ID]', 'revoke this token, or all tokens').conflicts('expires'))
   onCluster(token, changeTokens)
   onCluster(user.command('rm <USER>').description('remove a user and their tokens'), (context) =>
@@ -36,7 +36,7 @@ export function addRoleCommands(role: Command, onCluster: OnCluster): void {
   )
   const grant = role
     .command('grant <ROLE>')
-    .description('let a role use keys; creates the role')
+    .description('give a new or existing role access to keys')
     .addArgument(new Argument('<ACCESS>', 'write includes read').choices(['read', 'write']))
   onCluster(withKeys(grant), (context) => {
     const [name, access] = context.args as [string, 'read' | 'write']
@@ -47,14 +47,14 @@ export function addRoleCommands(role: Command, onCluster: OnCluster): void {
     const { keys, text } = keysOf(context)
     return change(context, { action: 'revoke', role: context.args[0]!, ...keys }, `Revoked the grant for ${text}.`)
   })
-  onCluster(role.command('rm <ROLE>').description('remove a role, also from its users'), (context) =>
+  onCluster(role.command('rm <ROLE>').description('remove a role; its users lose it'), (context) =>
     change(context, { action: 'remove-role', role: context.args[0]! }, `Removed role ${context.args[0]}.`),
   )
 }
 
 function withKeys(command: Command): Command {
   return command
-    .option('--keyspace <name>', 'the keyspace, plain and spread (default)')
+    .option('--keyspace <name>', 'keyspace, both plain and spread ("default")')
     .option('--prefix <key>', 'only keys with this prefix')
     .addOption(new Option('--encoding <name>', 'encoding of the prefix').choices(['hex', 'base64url']))
 }

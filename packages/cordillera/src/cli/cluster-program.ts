@@ -58,7 +58,7 @@ function addMaintenance(program: Command, onCluster: OnCluster): void {
   const bundle = debug
     .command('bundle [FILE]')
     .description('write findings, logs and metrics to a .tar.gz')
-    .option('--profile <duration>', 'add a CPU profile of each node: 10s')
+    .option('--profile <duration>', 'profile each node this long, such as 10s')
     .option('--with-keys', 'do not replace keys with hashes')
     .option('--timeout <duration>', 'how long to wait for each part', '5s')
   onCluster(bundle, debugBundle)

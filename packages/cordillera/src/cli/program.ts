@@ -59,7 +59,7 @@ function addNodeCommands(program: Command, io: CommandIo): void {
   })
   const importing = program.command('import <SOURCE>').description('copy the entries of a classic-level directory')
   addOptions(importing, importSettings)
-    .option('--keyspace <NAME>', 'keyspace to fill (default)')
+    .option('--keyspace <NAME>', 'target keyspace ("default")')
     .option('--overwrite', 'import even if the keyspace has entries')
     .action(async (source: string, flags: CommandFlags) => {
       const { runImport } = await import('./import-command.js')

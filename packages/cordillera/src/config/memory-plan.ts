@@ -9,7 +9,7 @@ const SERVER_MEMORY_MIB = 256
 /** The rest is for the JavaScript heap, requests, and garbage that is not collected yet. */
 const SERVER_SHARE = 1 / 8
 
-/** Divides `memoryMiB` among the caches and buffers of a node. See `decisions/0025-memory.md`. */
+/** Divides `memoryMiB` among the caches and buffers of a node. See `decisions/0016-memory.md`. */
 export function planMemory(memoryMiB: number) {
   const bytes = memoryMiB * MIB
   // Larger flushes delay log syncs, and the disk reserve is sized for this write buffer.

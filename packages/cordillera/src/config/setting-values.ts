@@ -14,7 +14,7 @@ export const startSettings = {
   tlsDir: optional('DIR', 'directory with the node certificate; see cert create', parsePath),
   auditWrites: toggle('with --tls-dir: log the key of every write'),
   insecure: toggle('listen beyond loopback without TLS'),
-  clusterSecretFile: optional('FILE', 'file with a secret that guards links without TLS', parsePath),
+  clusterSecretFile: optional('FILE', 'file with a shared secret for the peer port', parsePath),
   init: toggle('found a cluster; ignored if the directory has data'),
   initialNodes: optional('N', 'with --init: size of the new cluster (1)', integer(1, 100)),
   initialRanges: optional('N', 'number of ranges of a new cluster (1)', integer(1, 10_000)),
@@ -49,8 +49,8 @@ export const certSettings = {
 } as const
 
 export const importSettings = {
-  data: optional('DIR', 'data directory to fill (SOURCE-cordillera)', parsePath),
-  connect: optional('H:P,…', 'peer addresses of a cluster to fill instead', listOf(parseAddress)),
+  data: optional('DIR', 'target data directory (SOURCE-cordillera)', parsePath),
+  connect: optional('H:P,…', 'import into the cluster at these peer addresses', listOf(parseAddress)),
   tlsDir: clientTlsDir,
   tokenFile,
   clusterSecretFile: startSettings.clusterSecretFile,

@@ -132,7 +132,7 @@ export class ClassicLevelEngine implements StateEngine {
 
   /**
    * Batches are reused, because only a full garbage collection frees their native memory. The
-   * collector does not know its size, so many flushes would pile up.
+   * collector does not know its size, and would let old batches pile up.
    */
   #takeBatch(): Batch {
     const batch = this.#spareBatch ?? (this.#db.batch() as Batch)

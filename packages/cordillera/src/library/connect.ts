@@ -43,7 +43,7 @@ const TIMEOUT_MS = 10_000
  * alive until the last database closes.
  *
  * The database opens in the background. If that fails, the error is `LEVEL_DATABASE_NOT_OPEN`. Its
- * `cause` is `UNAVAILABLE` if no node answered for 10 s, `UNAUTHENTICATED` or `HANDSHAKE_REFUSED`.
+ * `cause` is `UNAUTHENTICATED`, `HANDSHAKE_REFUSED`, or `UNAVAILABLE` if no node answered for 10 s.
  *
  * @throws `CONFIG_INVALID` for an invalid address or option, `BAD_REQUEST` for the keyspace name.
  */

@@ -10,7 +10,7 @@ const COUNTED_PAUSE_MS = 100
 
 /**
  * A clock that stands still while the application does not let it run: at a breakpoint, during long
- * synchronous work, or while the process is suspended. See `decisions/0026-pauses.md`.
+ * synchronous work, or while the process is suspended. See `decisions/0017-pauses.md`.
  */
 export class RunningClock extends SystemClock {
   #readAtMs = super.now()

@@ -7,7 +7,7 @@ const LASTING = /^(?:Timeout|TCP|UDP|Process)/
 const PASSING = /Req|^Immediate/
 
 /**
- * Lets an owner exit whose application is done. Busy sharers could otherwise keep it alive forever,
+ * Lets an owner exit once its application is done. Busy sharers could otherwise keep it alive,
  * because a write to the disk would always be pending. This stops reading their requests until the
  * pending work is done. If the process is still alive then, it has a reason of its own.
  */

@@ -8,7 +8,7 @@ import { systemRandom } from '../platform/system-random.js'
 
 /**
  * A process creates this file to ask the owner for a socket. The owner waits for that, because
- * `fs.cp` and other backup tools fail on a directory that contains one.
+ * `fs.cp` and other backup tools fail on a directory that contains a socket.
  */
 const KNOCK = join(RUN, 'knock')
 /** The lowest limit of all platforms. Node.js may silently truncate a longer path. */

@@ -10,7 +10,7 @@ import { causeChain, messageOf } from '../errors.js'
 export interface LastExit extends Partial<LastFailure> {
   /** The last event in the log. Only a failure also has a `code` and a `detail`. */
   readonly event?: string
-  /** Set once the node is running again. If it no longer is, it was killed. */
+  /** Set once the node is running again. A stopped node with this mark was killed. */
   readonly startedAt?: string
 }
 

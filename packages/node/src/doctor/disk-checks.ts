@@ -31,7 +31,7 @@ export function* checkDiskSpace(facts: Facts): Iterable<Finding> {
       })
     } else if (leftMs < FILLING_MS) {
       const title = `The disk of node ${nodeId} will be full in about ${roughDuration(leftMs)}`
-      const cause = `${mebibytes(freeBytes)} is free, and that shrinks by ${mebibytes(fillBytesPerSec * 60)} a minute.`
+      const cause = `${mebibytes(freeBytes)} is free, and free space shrinks by ${mebibytes(fillBytesPerSec * 60)} a minute.`
       yield finding({ code: 'DISK_FILLING', severity: 'warning', title, cause, next, nodes })
     }
   }

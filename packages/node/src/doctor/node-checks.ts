@@ -15,7 +15,7 @@ export function* checkSilentNodes(facts: Facts): Iterable<Finding> {
         code: 'NODE_DOWN',
         severity: 'warning',
         title: `Node ${nodeId} does not answer`,
-        cause: `No reachable node hears ${facts.nameOf(nodeId)}. It is stopped, frozen or cut off.`,
+        cause: `No reachable node hears from ${facts.nameOf(nodeId)}. It is stopped, frozen or cut off.`,
         next: `start it; on its machine, cordillera doctor --data DIR says why it stopped. Only if it is lost for good: start a new node with --join, then cordillera node decommission ${nodeId}`,
         nodes: [nodeId],
         since: facts.timeAgo(facts.downForMs(nodeId)),

@@ -27,7 +27,7 @@ export function* checkReplication(facts: Facts): Iterable<Finding> {
     code: 'UNDER_REPLICATED',
     severity: 'warning',
     title: `${listIds('Range', ranges)} ${ranges.length === 1 ? 'has' : 'have'} too few replicas`,
-    cause: shortage ? `Placement says about range ${shortage.rangeId}: ${shortage.detail}.` : observed,
+    cause: shortage ? `For range ${shortage.rangeId}, placement reports: ${shortage.detail}.` : observed,
     next: shortage?.code === 'no-target' ? `start a new node with --join; ${explain}` : explain,
     nodes,
     ranges,

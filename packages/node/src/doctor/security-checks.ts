@@ -11,7 +11,7 @@ export function* checkCertificates({ reports, wallMs }: Facts): Iterable<Finding
         code: 'CERTIFICATE_EXPIRES',
         severity: leftMs > 0 ? 'warning' : 'critical',
         title: `The certificate of node ${nodeId} ${leftMs > 0 ? 'expires soon' : 'has expired'}`,
-        cause: `It or its CA is only valid until ${isoTime(certificate.expiresAtMs)}. New connections fail after that.`,
+        cause: `The certificate or its CA is only valid until ${isoTime(certificate.expiresAtMs)}. New connections fail after that.`,
         next: 'cordillera cert renew DIR, then copy DIR/node to the --tls-dir of every node',
         nodes: [nodeId],
       })

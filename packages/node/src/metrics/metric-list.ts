@@ -168,7 +168,7 @@ export const NODE_METRICS = [
   ),
   gauge(
     'event_loop_lateness_seconds',
-    'Delay that timers reached in half of the last 10 seconds',
+    'Timers were at least this late in 5 of the last 10 seconds',
     ({ vitals }) => vitals.loopLateMs / 1_000,
   ),
 
@@ -242,7 +242,7 @@ export const NODE_METRICS = [
   counter('operation_errors_total{code="OUTCOME_UNKNOWN"}', ERRORS_HELP, ({ router }) => router.stats.outcomeUnknown),
   gauge('protocol', 'The protocol that this node writes', ({ protocol }) => protocol.current),
   gauge('protocol_newest', 'The newest protocol that this release reads', ({ protocol }) => protocol.release.newest),
-  gauge('upgrade_held', 'Whether a command or differing replicas hold the upgrade', ({ upgrades }) =>
+  gauge('upgrade_held', '1 if a command or differing replicas hold the upgrade', ({ upgrades }) =>
     Number(isOnHold(upgrades.row)),
   ),
   gauge(

@@ -37,7 +37,7 @@ export class AuditLog {
     this.#options.logger.info(event, { audit: true, ...fields })
   }
 
-  /** Logs a source's first refusal at once, and then one line a minute, so floods fill no disk. */
+  /** Logs a source's first refusal at once, and then one line a minute, to limit the log's size. */
   refuse(event: RefusalEvent, source: string, fields: LogFields): void {
     if (this.#isClosed) return
     const sources = this.#repeats[event]

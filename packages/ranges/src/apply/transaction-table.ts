@@ -12,7 +12,7 @@ import {
 import { type Span, spanContains } from '../descriptors/descriptor.js'
 import { DeletionTimes } from './deletion-times.js'
 
-/** Room for the intents and the record of the largest batch, even with the longest keyspace name. */
+/** Fits the intents and the record of the largest batch, even with the longest keyspace name. */
 export function transactionsBytesMax(replicas: number): number {
   return (replicas === 1 ? 768 : 256) << 20
 }

@@ -31,7 +31,7 @@ export function decideLogin(login: Login, client: NodeId, headers: IncomingHttpH
 
 /**
  * A client's id names its dedup session, its transactions and its snapshots. It derives from a
- * secret, so that a user who reads it in a log cannot take it over. The hash is slow because an id
+ * secret, so seeing it in a log is not enough to take it over. The hash is slow because an id
  * has only 52 bits.
  */
 export function clientIdOf(sessionSecret: string): NodeId {

@@ -8,7 +8,7 @@ export interface Caller {
   readonly headers: { readonly authorization?: string | undefined }
 }
 
-/** `anybody` needs no login, and `user` needs any. The others need that role. */
+/** `anybody` needs no login, and `user` needs a valid one. The others name a role. */
 export type Audience = 'anybody' | 'user' | BuiltInRole
 
 /** Remembers each connection's last login, because most repeat their `Authorization` header. */

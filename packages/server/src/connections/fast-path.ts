@@ -75,7 +75,7 @@ export class FastPath {
 
 class FastConnection implements Caller {
   readonly socket: Socket
-  /** Of the current request. Kept up to date only if clients must log in. */
+  /** The current request's headers. Kept up to date only if clients must log in. */
   headers: Caller['headers'] = {}
   readonly #deps: ServerDeps
   readonly #owner: FastPath
@@ -106,7 +106,7 @@ class FastConnection implements Caller {
     return !this.#isBusy && !this.#isThrottled && readableLength + writableLength === 0 && !destroyed
   }
 
-  /** The answer announces the end, so no request of the client can cross it. */
+  /** The answer says that the connection closes, so the client sends no further request. */
   endAfterNextAnswer(): void {
     this.#isEnding = true
   }
