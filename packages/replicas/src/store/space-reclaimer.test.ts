@@ -106,3 +106,14 @@ it('retries data that old snapshots still need, less and less often', async () =
   for (let i = 0; i < 7; i++) await w.run()
   expect(await w.run()).toEqual([])
 })
+
+it('asks for the ballast if another program fills the disk while a flush is waiting', () => {
+  const { stores, reclaimer, patience } = new World()
+  stores.isShort = true
+  reclaimer.onTick()
+  reclaimer.onTick()
+  expect([patience.length, stores.isRoomWanted]).toEqual([1, false])
+  stores.freeBytes = 0
+  reclaimer.onTick()
+  expect(stores.isRoomWanted).toBe(true)
+})

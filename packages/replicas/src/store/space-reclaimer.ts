@@ -27,6 +27,7 @@ interface SpaceReclaimerDeps {
 export const SHORT_PATIENCE_MS = 60_000
 /** Adjacent ranges are compacted together up to this size. */
 const STEP_BYTES = 64 << 20
+const FULL_BYTES = 1 << 20
 const PAUSE_MS_MIN = 500
 const PAUSE_MS_MAX = 60_000
 
@@ -52,7 +53,11 @@ export class SpaceReclaimer {
 
   onTick(): void {
     const { clock, stores, onFatal } = this.#deps
-    if (this.#isRunning) return
+    if (this.#isRunning) {
+      // Another program has filled the disk during the pass, whose next write would stop the store.
+      if (stores.freeBytes < FULL_BYTES) stores.isRoomWanted = true
+      return
+    }
     if (!stores.isShort) {
       if (this.#seen.size > 0) this.#seen = new Map()
       stores.isRoomWanted = false
