@@ -70,6 +70,8 @@ export class Founding {
   #isListening = true
   /** Every address that this node asks, with its last answer. */
   readonly #answers = new Map<string, JoinAnswer>()
+  /** The `--join` list of each empty node, from its last reply. */
+  readonly #listsOf = new Map<string, readonly string[]>()
   /** Addresses of members of a former cluster that have probed for this node. */
   readonly #probedBy = new Set<string>()
   readonly #reporter: JoinReporter
@@ -166,12 +168,25 @@ export class Founding {
       const leftMs = listenUntilMs - clock.now()
       this.#isListening = leftMs > 0
       await this.#enqueue(async () => {
-        if (this.#identity!.phase === 'founding') await this.#tryPrepare()
+        if (this.#identity?.phase !== 'founding') return
+        this.#forgetUnlisted(this.#identity)
+        await this.#tryPrepare()
       })
       const identity = this.#identity!
       if (identity.phase !== 'founding') return
       this.#report(this.#whyFounderWaits(identity) ?? 'listening for an existing cluster before founding a new one')
       await Promise.race([this.#founded, sleep(clock, leftMs > 0 ? Math.min(leftMs, ASK_MS) : ASK_MS)])
+    }
+  }
+
+  /** Stops waiting for an address that was only in the flags of a node that has corrected them. */
+  #forgetUnlisted({ places }: FoundingIdentity): void {
+    const joiners = places.map(({ node }) => node.peerAddress)
+    const listed = new Set([...addressesOf(this.#config), ...this.#probedBy, ...joiners])
+    for (const address of listed) for (const other of this.#listsOf.get(address) ?? []) listed.add(other)
+    for (const [address, { kind }] of this.#answers) {
+      // A node that asks this one to wait may belong to a cluster, however it was found.
+      if (!listed.has(address) && kind !== 'waiting') this.#answers.delete(address)
     }
   }
 
@@ -370,7 +385,10 @@ export class Founding {
       const reply = decodeJoinReply(await this.#ports.transport.ask(address, request, ASK_TIMEOUT_MS))
       this.#answers.set(address, answerOfReply(address, reply))
       // One of these addresses may belong to a member of a former cluster.
-      if (reply.kind === 'empty' && this.#isFounder()) this.#addAddresses(reply.addresses)
+      if (reply.kind === 'empty' && this.#isFounder()) {
+        this.#listsOf.set(address, reply.addresses)
+        this.#addAddresses(reply.addresses)
+      }
       return reply
     } catch (error) {
       // A node with a document already has a cluster, so a refusal only means a wrong address.
