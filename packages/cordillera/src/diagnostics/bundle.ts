@@ -15,6 +15,8 @@ export interface BundleOptions {
 }
 
 const EXPLAINED_RANGES_MAX = 50
+/** A request that has timed out may end slightly before the deadline. */
+const TIMER_SLACK_MS = 50
 const LAG_ENTRIES_MAX = 1_024
 
 /** Collects the files of a debug bundle. A part that fails is listed in `missing.txt`. */
@@ -95,9 +97,16 @@ export class Bundle {
     if (ranges.length > 0) this.#addJson('ranges.json', { ranges })
     const named = doctor?.findings.flatMap((finding) => finding.ranges) ?? []
     const sick = [...new Set([...named, ...ranges.filter(isSick).map(({ rangeId }) => rangeId)])]
-    const skipped = sick.splice(EXPLAINED_RANGES_MAX).length
+    // Each explanation makes the leader of the system range evaluate every range. Many at once
+    // would stall it, and all writes with it.
+    const deadlineMs = performance.now() + this.#options.timeoutMs
+    let skipped = sick.length
+    for (const rangeId of sick.slice(0, EXPLAINED_RANGES_MAX)) {
+      await this.#copy(`explain/${rangeId}.json`, `ranges/${rangeId}/explain`)
+      skipped--
+      if (performance.now() >= deadlineMs - TIMER_SLACK_MS) break
+    }
     if (skipped > 0) this.missing.push(`explain: ${skipped} more ranges are unhealthy; see cordillera range explain`)
-    await Promise.all(sick.map((rangeId) => this.#copy(`explain/${rangeId}.json`, `ranges/${rangeId}/explain`)))
   }
 
   async #listRanges(cursor?: string): Promise<RangeInfo[]> {
