@@ -26,4 +26,6 @@ test('a node that cannot join names each address and its answer', async () => {
     }
     return true
   })
+  // Otherwise a pre-stop hook would delay the restart that corrects the flags.
+  expect((await send(joiner.url, '/stopz')).status).toBe(200)
 })

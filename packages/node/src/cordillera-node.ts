@@ -297,7 +297,7 @@ export class CordilleraNode {
     const cluster = { ...core, operations, finder, table, members: this.#members, load: this.#load }
     this.driver = new PlacementDriver({ ...cluster, ids, founded: document.descriptors })
     new DriverCommands({ ...cluster, driver: this.driver })
-    this.#rollCall = new RollCall(cluster)
+    this.#rollCall = new RollCall({ ...cluster, links: this.#links })
     this.placement = new PlacementClient({ ...cluster, rollCall: this.#rollCall })
     this.#rows = new RowWatch(core)
     this.access = new AccessTable({ table, rows: this.#rows, authenticator: ports.authenticator })
@@ -549,8 +549,9 @@ export class CordilleraNode {
 
   #onLinkDown(node: NodeId): void {
     this.#replicas.dispatcher.onLinkDown(node)
-    this.vitals.onLinkDown(node)
-    if (!this.#replicas.leaderships.drainingNodes.has(node)) this.#served.onPeerLost()
+    const isAnnounced = this.#replicas.leaderships.drainingNodes.has(node)
+    this.vitals.onLinkDown(node, isAnnounced)
+    if (!isAnnounced) this.#served.onPeerLost()
   }
 
   #announceDraining(node: NodeId): void {

@@ -7,10 +7,11 @@ const checks = (intervalMs: number, fromMs = 0): number[] =>
   Array.from({ length: (90_000 - fromMs) / intervalMs }, (_, i) => fromMs + i * intervalMs)
 
 /** How long a node waits if it is checked at these times and stops at `STOP_MS`. */
-async function waitMs(timesMs: readonly number[], unreadyFromMs = STOP_MS): Promise<number> {
+async function waitMs(timesMs: readonly number[], unreadyFromMs = STOP_MS, balancers = 1): Promise<number> {
   const clock = new ManualClock()
   const watch = new BalancerWatch(clock)
-  for (const atMs of timesMs) clock.after(atMs, () => watch.onCheck(atMs < unreadyFromMs))
+  for (const [i, atMs] of timesMs.entries())
+    clock.after(atMs, () => watch.onCheck(`10.0.0.${i % balancers}`, atMs < unreadyFromMs))
   const stop = async (): Promise<number> => {
     await sleep(clock, STOP_MS)
     const startMs = clock.now()
@@ -40,4 +41,8 @@ it('a node does not wait if no balancer takes it for ready', async () => {
 
 it('a script that has just waited for readiness delays a stop by one missing check', async () => {
   expect(await waitMs([59_960, 59_980, 60_000])).toBe(1_650)
+})
+
+it('two balancers that check in turns each get time for three failed checks', async () => {
+  expect(await waitMs(checks(1_000), STOP_MS, 2)).toBe(6_750)
 })

@@ -11,9 +11,35 @@ const FAILED_CHECKS = 3
 /** Allows for a late check, and for requests that are already on their way. */
 const SLACK_MS = 750
 const WAIT_MS_MAX = 10_000
+const BALANCERS_MAX = 64
+
+/** Tells balancers apart by address. Together, their checks would look like one fast balancer. */
+export class BalancerWatch {
+  readonly #clock: Clock
+  /** The one that checked last comes last. */
+  readonly #byAddress = new Map<string, Balancer>()
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  onCheck(address: string, isReady: boolean): void {
+    const all = this.#byAddress
+    const balancer = all.get(address) ?? new Balancer(this.#clock)
+    all.delete(address)
+    all.set(address, balancer)
+    if (all.size > BALANCERS_MAX) all.delete(all.keys().next().value!)
+    balancer.onCheck(isReady)
+  }
+
+  /** Call this once `/readyz` fails. Waits for the slowest balancer. */
+  async untilDropped(): Promise<void> {
+    await Promise.all(Array.from(this.#byAddress.values(), (balancer) => balancer.untilDropped()))
+  }
+}
 
 /** Infers from the checks of `/readyz` whether a balancer sends traffic, and how fast it reacts. */
-export class BalancerWatch {
+class Balancer {
   readonly #clock: Clock
   /** When the latest checks passed, oldest first. */
   #passedAtMs: number[] = []
@@ -31,10 +57,7 @@ export class BalancerWatch {
     this.#passedAtMs = gapMs > INTERVAL_MS_MAX + SLACK_MS ? [nowMs] : [...this.#passedAtMs, nowMs].slice(-CHECKS_KEPT)
   }
 
-  /**
-   * Call this once `/readyz` fails. Resolves when a balancer has had time to drop the node, or as
-   * soon as a missing check shows that there is no balancer.
-   */
+  /** Resolves early if a missing check shows that this is not a balancer. */
   async untilDropped(): Promise<void> {
     const clock = this.#clock
     const passed = this.#passedAtMs

@@ -43,7 +43,15 @@ const operator: v.GenericSchema<unknown, OperatorRecord> = operatorSchema
 const explanation = v.object({ kind: v.string(), verdict: v.string(), code: v.string(), detail: v.string() })
 const recovery = v.object({ rangeId: v.number(), acceptDataLoss: v.boolean() })
 const ids = v.pipe(v.array(schema.id), v.readonly())
-const stopCheck = v.object({ nodeId: schema.id, silent: ids, stopping: ids, quarantined: ids })
+const brokenLinks = v.pipe(v.array(v.object({ from: schema.id, to: schema.id })), v.readonly())
+const stopCheck = v.object({
+  nodeId: schema.id,
+  silent: ids,
+  stopping: ids,
+  quarantined: ids,
+  lagging: ids,
+  brokenLinks,
+})
 
 /** The calls that `PlacementClient` sends to the driver. */
 export const commands = {

@@ -45,7 +45,7 @@ const CHANGE_LOAD_MIN = 5
 const CHANGE_BYTES_MIN = 256 << 10
 /** How often an idle range is measured. Only compactions change its size. */
 const MEASURE_MS = 600_000
-const LAG_ENTRIES_MAX = 1_024
+export const LAG_ENTRIES_MAX = 1_024
 
 interface Measured {
   readonly version: number

@@ -5,7 +5,14 @@ import { type SmallPicture, smallPicture } from './testing/small-picture.js'
 const nodes = ['', '', '', '', '']
 const on = [1, 2, 3]
 const why = (small: Omit<SmallPicture, 'nodes'>, absences: Partial<Absences> = {}) =>
-  stopObstacle(smallPicture({ nodes, ...small }), 1, { silent: [], stopping: [], quarantined: [], ...absences })
+  stopObstacle(smallPicture({ nodes, ...small }), 1, {
+    silent: [],
+    stopping: [],
+    quarantined: [],
+    lagging: [],
+    brokenLinks: [],
+    ...absences,
+  })
 
 it('a node may stop if the others keep every majority', () => {
   expect(why({ ranges: [on], states: { 2: 'draining', 4: 'down' } })).toBeUndefined()
@@ -23,6 +30,7 @@ it('the obstacle names the ranges and the voters that do not count', () => {
   )
   expect(why({ ranges: [on] }, { silent: [2], stopping: [3] })).toContain('node 2 is down and node 3 is stopping')
   expect(why({ ranges: [on] }, { quarantined: [203] })).toContain('node 3 is quarantined')
+  expect(why({ ranges: [on] }, { lagging: [203] })).toContain('node 3 is still catching up')
   expect(why({ ranges: [{ on, leader: 0 }] })).toContain('no leader')
   const picture = smallPicture({ nodes, ranges: [on] })
   const sick = picture.nodes.map((node) => ({ ...node, isUnhealthy: node.nodeId === 2 }))
@@ -39,4 +47,10 @@ it.each([3, 4])('a joint configuration needs both majorities (node %i is down)',
   const ranges = [{ on: [1, 2, 3, 4], types: { 3: 'outgoing', 4: 'incoming' } }] as const
   expect(why({ ranges })).toBeUndefined()
   expect(why({ ranges, states: { [down]: 'down' } })).toContain(`node ${down} is down`)
+})
+
+it('a broken link matters only if no other node can relay it', () => {
+  const brokenLinks = [{ from: 2, to: 3 }]
+  expect(why({ ranges: [on] }, { brokenLinks })).toBeUndefined()
+  expect(why({ ranges: [on] }, { brokenLinks, silent: [4], stopping: [5] })).toContain('only through node 1')
 })

@@ -8,6 +8,9 @@ export interface Absences {
   readonly silent: readonly NodeId[]
   readonly stopping: readonly NodeId[]
   readonly quarantined: readonly ReplicaId[]
+  readonly lagging: readonly ReplicaId[]
+  /** Pairs of nodes without a direct link. Another node may relay their traffic. */
+  readonly brokenLinks: readonly { readonly from: NodeId; readonly to: NodeId }[]
 }
 
 const REASONS_MAX = 3
@@ -19,6 +22,7 @@ const REASONS_MAX = 3
 export function stopObstacle(picture: ClusterPicture, nodeId: NodeId, absences?: Absences): string | undefined {
   const nodes = new Map(picture.nodes.map((node) => [node.nodeId, node]))
   const quarantined = new Set(absences?.quarantined)
+  const lagging = new Set(absences?.lagging)
 
   function whyUnfit({ behind }: RangePicture, { nodeId: id, replicaId }: ReplicaPlace): string | undefined {
     const node = nodes.get(id)
@@ -26,7 +30,7 @@ export function stopObstacle(picture: ClusterPicture, nodeId: NodeId, absences?:
     if (absences?.stopping.includes(id)) return `node ${id} is stopping`
     if (node.isUnhealthy) return `node ${id} has a slow or full disk`
     if (quarantined.has(replicaId)) return `the replica on node ${id} is quarantined`
-    return behind?.includes(id) ? `node ${id} is still catching up` : undefined
+    return behind?.includes(id) || lagging.has(replicaId) ? `node ${id} is still catching up` : undefined
   }
 
   function whyNeeded(range: RangePicture): string | undefined {
@@ -50,7 +54,24 @@ export function stopObstacle(picture: ClusterPicture, nodeId: NodeId, absences?:
     if (!byReason.has(reason)) byReason.set(reason, [])
     byReason.get(reason)!.push(range.descriptor)
   }
-  if (byReason.size === 0) return undefined
+  if (byReason.size === 0) return absences && whyNeededAsRelay(picture, nodeId, absences)
   const reasons = [...byReason].slice(0, REASONS_MAX).map(([reason, ranges]) => `${listRanges(ranges)}: ${reason}`)
   return `node ${nodeId} is needed for the majority of ${reasons.join('; and of ')}`
+}
+
+function whyNeededAsRelay({ nodes }: ClusterPicture, nodeId: NodeId, absences: Absences): string | undefined {
+  const { silent, stopping, brokenLinks } = absences
+  const staying = nodes
+    .filter(({ membership }) => membership !== 'decommissioned')
+    .map((node) => node.nodeId)
+    .filter((id) => id !== nodeId && !silent.includes(id) && !stopping.includes(id))
+  const broken = new Set(brokenLinks.flatMap(({ from, to }) => [`${from} ${to}`, `${to} ${from}`]))
+  for (const { from, to } of brokenLinks) {
+    if (!staying.includes(from) || !staying.includes(to)) continue
+    const canRelay = (via: NodeId): boolean => !broken.has(`${from} ${via}`) && !broken.has(`${via} ${to}`)
+    if (canRelay(nodeId) && !staying.some(canRelay)) {
+      return `nodes ${from} and ${to} reach each other only through node ${nodeId}`
+    }
+  }
+  return undefined
 }

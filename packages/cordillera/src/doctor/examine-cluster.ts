@@ -8,15 +8,29 @@ const SILENT_ANSWER_MS = 900
 /** Asks one node, and then asks the nodes that it cannot hear over HTTP. */
 export async function examineCluster(client: ApiClient): Promise<Diagnosis> {
   const first = await ask(client, ANSWER_MS)
-  const asked = first.silent.map(async (nodeId, i) => {
-    const address = first.silentAddresses[i]
-    const other = address ? await ask(client.at(address), SILENT_ANSWER_MS).catch(() => undefined) : undefined
+  const others = await Promise.all(
+    first.silentAddresses.map((address) =>
+      address ? ask(client.at(address), SILENT_ANSWER_MS).catch(() => undefined) : undefined,
+    ),
+  )
+  const cutOff = first.silent.flatMap((nodeId, i) => {
+    const other = others[i]
     // Another node may have taken over the address.
     const isSame = other?.checkedBy?.nodeId === nodeId && other.checkedBy.clusterId === first.checkedBy!.clusterId
     return isSame && other.silent.includes(idOf(first)) ? [other] : []
   })
-  const cutOff = (await Promise.all(asked)).flat()
-  return cutOff.length === 0 ? first : asPartition([first, ...cutOff])
+  const diagnosis = cutOff.length === 0 ? first : asPartition([first, ...cutOff])
+  const findings = diagnosis.findings.map((one) => {
+    const i = one.code === 'NODE_DOWN' ? first.silent.indexOf(one.nodes[0]!) : -1
+    const own = others[i]?.checkedBy === null ? others[i].findings[0] : undefined
+    return own === undefined ? one : withOwnFinding(one, own, first.silentAddresses[i]!)
+  })
+  return { ...diagnosis, findings }
+}
+
+/** "Start it" is no help if the process is running, but is still starting or has an empty disk. */
+function withOwnFinding(down: Finding, { title, next }: Finding, address: string): Finding {
+  return { ...down, cause: `The process at its address, ${address}, reports: ${title}.`, next: `on that node: ${next}` }
 }
 
 async function ask(client: ApiClient, timeoutMs: number): Promise<Diagnosis> {

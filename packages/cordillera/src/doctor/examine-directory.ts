@@ -5,6 +5,7 @@ import {
   type ErrorCode,
   type Finding,
   finding,
+  hasCode,
   ignoreCoded,
   localDiagnosis,
   mebibytes,
@@ -19,7 +20,8 @@ import { failureOf, type LastExit, LastExitFile } from '../startup/last-exit.js'
 import { examineCluster } from './examine-cluster.js'
 
 const ACCEPT_DAMAGE =
-  'restore a backup. Only if you have no backup and accept the loss: start once with --accept-damage'
+  'if other nodes have a majority of every range, replace this node. Otherwise restore a backup. Only if you have no backup and accept the loss: start once with --accept-damage'
+const RESTART = 'check the disk (dmesg), then start the node again. It repairs itself from other replicas if it can'
 const REPLACE = 'if the other nodes are healthy, move this directory aside and start an empty node with --join'
 const REMEDIES: Partial<Record<ErrorCode, string>> = {
   DISK_FAILED: 'check the disk (dmesg, df -h), then start the node again',
@@ -48,10 +50,14 @@ export async function examineDirectory(path: string, client: ApiClient): Promise
   if (owner === undefined || owner.host !== hostname() || !isRunning(owner.pid)) {
     const exit = await new LastExitFile(path).read()
     const failure = failureOf(exit)
-    findings.push(failure === undefined ? notRunning(exit, owner?.host) : failed(failure))
+    findings.push(failure === undefined ? notRunning(exit, owner?.host) : failed(failure, exit))
     if (identity && identity.phase !== 'founded') findings.push(NEVER_JOINED)
   } else if (owner.http !== '') {
-    const diagnosis = await examineCluster(client.at(owner.http)).catch(ignoreCoded)
+    const diagnosis = await examineCluster(client.at(owner.http)).catch((error) => {
+      // A refusal, such as for a missing certificate, does not mean that the node is frozen.
+      if (!hasCode(error, 'UNAVAILABLE') && !hasCode(error, 'OUTCOME_UNKNOWN')) throw error
+      return undefined
+    })
     if (diagnosis !== undefined) return diagnosis
     findings.push(unresponsive(owner.pid, owner.http))
   }
@@ -73,13 +79,15 @@ function isRunning(pid: number): boolean {
   }
 }
 
-function failed({ at, code, detail }: LastFailure): Finding {
+function failed({ at, code, detail }: LastFailure, { event }: LastExit): Finding {
+  const remedy = REMEDIES[code as ErrorCode] ?? 'remove the cause, then start the node again; its log has the details'
   return finding({
     code: 'STORE_STOPPED',
     severity: 'critical',
     title: 'The node stopped after a fault',
     cause: `${code}: ${detail}`,
-    next: REMEDIES[code as ErrorCode] ?? 'remove the cause, then start the node again; its log has the details',
+    // Only a failed start shows that damage is beyond repair.
+    next: remedy === ACCEPT_DAMAGE && event !== 'start-failed' ? RESTART : remedy,
     since: at,
   })
 }
@@ -104,7 +112,7 @@ function unresponsive(pid: number, http: string): Finding {
     code: 'NODE_DOWN',
     severity: 'warning',
     title: 'The node does not answer',
-    cause: `Process ${pid} exists, but there is no answer at ${http}.`,
+    cause: `Process ${pid} exists, but there is no answer at ${http}. After a start, it verifies its data first.`,
     next: `see whether it is frozen or waits for its disk: ps -o stat,cmd -p ${pid}`,
   })
 }

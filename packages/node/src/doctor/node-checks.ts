@@ -11,12 +11,17 @@ const SNAPSHOT_HELD_MS = 3_600_000
 export function* checkSilentNodes(facts: Facts): Iterable<Finding> {
   for (const nodeId of facts.silent) {
     if (facts.isDown(nodeId)) {
+      const successor = successorOf(facts, nodeId)
       yield finding({
         code: 'NODE_DOWN',
         severity: 'warning',
         title: `Node ${nodeId} does not answer`,
         cause: `No reachable node hears from ${facts.nameOf(nodeId)}. It is stopped, frozen or cut off.`,
         next: `start it; on its machine, cordillera doctor --data DIR says why it stopped. Only if it is lost for good: start a new node with --join, then cordillera node decommission ${nodeId}`,
+        ...(successor !== undefined && {
+          cause: `Node ${successor} now runs at the address of ${facts.nameOf(nodeId)}, with another data directory.`,
+          next: `if node ${successor} replaces it: cordillera node decommission ${nodeId}. Otherwise start it with its own directory`,
+        }),
         nodes: [nodeId],
         since: facts.timeAgo(facts.downForMs(nodeId)),
       })
@@ -26,6 +31,12 @@ export function* checkSilentNodes(facts: Facts): Iterable<Finding> {
       yield linkDown(facts, facts.self, nodeId, null)
     }
   }
+}
+
+/** A machine that has lost its disk joins again at the same address, with a new id. */
+function successorOf({ view: { registered, reports } }: Facts, nodeId: NodeId): NodeId | undefined {
+  const address = registered.find((node) => node.nodeId === nodeId)?.peerAddress
+  return registered.find((node) => node.peerAddress === address && reports.has(node.nodeId))?.nodeId
 }
 
 /** Both ends must agree, because each of them also counts the time that the other was down. */

@@ -19,7 +19,7 @@ export function* checkStability(facts: Facts): Iterable<Finding> {
   const windowMs = unstable.reduce((most, range) => Math.max(most, range.firstAgoMs), 0)
   const holders = new Set(descriptors.flatMap(({ replicas }) => replicas.map(({ nodeId }) => nodeId)))
   const reports = facts.reports.filter(({ nodeId }) => holders.has(nodeId))
-  const suspects = reports.flatMap((report) => nodeSuspect(report, windowMs) ?? [])
+  const suspects = reports.flatMap((report) => nodeSuspect(report, reports, windowMs) ?? [])
   // A restart or a pause breaks links too, so the network is the last suspect.
   if (suspects.length === 0) suspects.push(linkSuspect(reports, windowMs))
   yield finding({
@@ -34,14 +34,15 @@ export function* checkStability(facts: Facts): Iterable<Finding> {
   })
 }
 
-function nodeSuspect({ nodeId, vitals }: NodeReport, windowMs: number): Suspect | undefined {
+function nodeSuspect(report: NodeReport, peers: readonly NodeReport[], windowMs: number): Suspect | undefined {
+  const { nodeId, vitals } = report
   const { disk, pause, uptimeMs } = vitals
   const nodes = [nodeId]
   const drain = `until then: cordillera node drain ${nodeId}`
   if (disk.slowAgoMs !== null && disk.slowAgoMs < windowMs) {
     return { nodes, cause: `The disk of node ${nodeId} was slow.`, next: `check that disk; ${drain}` }
   }
-  if (uptimeMs < windowMs) {
+  if (uptimeMs < windowMs && mayHaveCrashed(report, peers, windowMs)) {
     const cause = `Node ${nodeId} restarted ${roughDuration(uptimeMs)} ago.`
     return { nodes, cause, next: `find out from the log of node ${nodeId} why it stops; ${drain}` }
   }
@@ -50,14 +51,26 @@ function nodeSuspect({ nodeId, vitals }: NodeReport, windowMs: number): Suspect 
   return { nodes, cause, next: `check the CPU limit and swap of node ${nodeId}, and cordillera range hot; ${drain}` }
 }
 
-/** Picks the nodes that the most peers have lost. */
+/** False for a node that is new or that stopped cleanly, if a peer was running to see that. */
+function mayHaveCrashed({ nodeId }: NodeReport, peers: readonly NodeReport[], windowMs: number): boolean {
+  const witnesses = peers.filter(({ vitals }) => vitals.uptimeMs >= windowMs)
+  return witnesses.every(({ vitals }) =>
+    vitals.suddenLosses.some((loss) => loss.nodeId === nodeId && loss.agoMs < windowMs),
+  )
+}
+
+/** Picks the nodes with the most broken links. One end may have restarted and forgotten a break. */
 function linkSuspect(reports: readonly NodeReport[], windowMs: number): Suspect {
-  const losses = new Map<NodeId, number>()
-  for (const { nodeId, agoMs } of reports.flatMap(({ vitals }) => vitals.linkLosses)) {
-    if (agoMs < windowMs) losses.set(nodeId, (losses.get(nodeId) ?? 0) + 1)
+  const lost = new Map<NodeId, Set<NodeId>>()
+  const add = (from: NodeId, to: NodeId) => lost.set(from, (lost.get(from) ?? new Set<NodeId>()).add(to))
+  for (const { nodeId, vitals } of reports) {
+    for (const loss of vitals.suddenLosses.filter(({ agoMs }) => agoMs < windowMs)) {
+      add(nodeId, loss.nodeId)
+      add(loss.nodeId, nodeId)
+    }
   }
-  const most = Math.max(...losses.values())
-  const nodes = [...losses.keys()].filter((nodeId) => losses.get(nodeId) === most)
+  const most = Math.max(...Array.from(lost.values(), ({ size }) => size))
+  const nodes = [...lost.keys()].filter((nodeId) => lost.get(nodeId)!.size === most)
   if (nodes.length === 0) {
     const cause = 'No slow disk, pause, restart or broken link was measured in that time.'
     return { nodes, cause, next: 'check the network for delay and packet loss; cordillera range hot' }

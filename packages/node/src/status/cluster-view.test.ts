@@ -54,6 +54,7 @@ function reportOf(nodeId: number, leads: readonly number[]): NodeReport {
       hears: [],
       unlinked: [],
       linkLosses: [],
+      suddenLosses: [],
       clockOffsetMs: 0,
       clockJump: null,
       loopLateMs: 0,

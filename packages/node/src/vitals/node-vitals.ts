@@ -34,6 +34,7 @@ export class NodeVitals {
   readonly #space = new SpaceTrend()
   readonly #startedAtMs: number
   readonly #lostAtMs = new Map<NodeId, number>()
+  readonly #suddenlyLostAtMs = new Map<NodeId, number>()
   #unlinkedSinceMs = new Map<NodeId, number>()
   #pause: { readonly forMs: number; readonly atMs: number } | undefined
   #diskUnhealthySinceMs: number | undefined
@@ -64,7 +65,8 @@ export class NodeVitals {
     if (stores.report.condition !== 'healthy') this.#diskSlowAtMs = nowMs
   }
 
-  onLinkDown(node: NodeId): void {
+  onLinkDown(node: NodeId, isAnnounced: boolean): void {
+    if (!isAnnounced) this.#suddenlyLostAtMs.set(node, this.#deps.clock.now())
     this.#lostAtMs.set(node, this.#deps.clock.now())
   }
 
@@ -105,6 +107,7 @@ export class NodeVitals {
       hears: nodes().filter((node) => links.isUp(node)),
       unlinked: this.#unlinked().map((nodeId) => ({ nodeId, forMs: ageOf(this.#unlinkedSinceMs.get(nodeId)) ?? 0 })),
       linkLosses: Array.from(this.#lostAtMs, ([nodeId, atMs]) => ({ nodeId, agoMs: nowMs - atMs })),
+      suddenLosses: Array.from(this.#suddenlyLostAtMs, ([nodeId, atMs]) => ({ nodeId, agoMs: nowMs - atMs })),
       clockOffsetMs: this.clockOffsetMs,
       clockJump: jump ? { byMs: jump.byMs, agoMs: nowMs - jump.atMs } : null,
       loopLateMs: this.loopLateMs,

@@ -37,6 +37,8 @@ export const vitalsReportSchema = v.object({
   unlinked: v.array(v.object({ nodeId, forMs: amount })),
   /** When the link to each peer last broke. */
   linkLosses: v.array(v.object({ nodeId, agoMs: amount })),
+  /** Like `linkLosses`, but leaves out clean stops. */
+  suddenLosses: v.optional(v.array(v.object({ nodeId, agoMs: amount })), []),
   clockOffsetMs: v.number(),
   clockJump: v.nullable(v.object({ byMs: v.number(), agoMs: amount })),
   loopLateMs: amount,

@@ -27,9 +27,9 @@ export function healthRoutes({ gate, balancers }: ServerDeps, metrics: ServerMet
       audience: 'anybody',
       operationId: 'isReady',
       summary: 'Check that this node can serve requests',
-      handle: (_, reply) => {
+      handle: (request, reply) => {
         const reason = gate.whyUnready()
-        balancers.onCheck(reason === undefined)
+        balancers.onCheck(request.ip, reason === undefined)
         return sendHealth(reply, reason)
       },
     },
@@ -40,6 +40,8 @@ export function healthRoutes({ gate, balancers }: ServerDeps, metrics: ServerMet
       operationId: 'isStoppable',
       summary: 'Check that every range keeps a healthy majority without this node',
       handle: async (_, reply) => {
+        // A node that has not joined holds no replica, and may need a restart to correct its flags.
+        if (gate.joinStatus !== undefined) return sendHealth(reply, undefined)
         const { placement } = gate.node()
         stopCheck ??= placement.stopObstacle().finally(() => {
           stopCheck = undefined

@@ -181,6 +181,12 @@ test.each<[string, RegExp, (world: World, machine: SimulatedNode) => void]>([
     ranges: expect.arrayContaining([2]),
     cause: expect.stringMatching(cause),
   })
+
+  const bystander = world.machine(1)
+  bystander.close()
+  await world.clock.run(10_000)
+  await world.join(bystander)
+  expect(await world.finds('LEADERS_UNSTABLE')).toMatchObject([{ nodes: [3] }])
 })
 
 test('a node whose event loop keeps running late is overloaded, but one pause is harmless', async () => {

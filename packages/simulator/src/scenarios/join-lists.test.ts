@@ -82,6 +82,9 @@ test.each([0, 2])('machine %i loses its disk, and joins again as a new node', as
   start(machines, machines)
   await untilReady(machines)
   expect([machines[at]!.node!.identity.nodeId, clusterCount()]).toEqual([4, 1])
+  await cluster.clock.run(5_000)
+  const { findings } = await cluster.settle(machines[1]!.node!.doctor(), 5_000)
+  expect(findings[0]!.next).toMatch(/^if node 4 replaces it: cordillera node decommission/)
 })
 
 test('listed nodes that are all empty join a cluster that lives elsewhere', async () => {
@@ -120,4 +123,16 @@ test('a founder that waits for evidence can be told that it is alone', async () 
   machine.crash('killed')
   machine.start({ ...flags, evidence: 'none' })
   await untilReady([machine])
+})
+
+test('a typo in the list of one joiner needs a restart of only that node', async () => {
+  const machines = create(1, 3)
+  const joiner = machines[2]!
+  start([joiner], [...machines, { address: 'z-typo:7000' }])
+  start(machines.slice(0, 2), machines)
+  await cluster.clock.run(10_000)
+  expect(clusterCount()).toBe(0)
+  joiner.crash('killed')
+  start([joiner], machines)
+  await untilReady(machines)
 })

@@ -92,3 +92,15 @@ test('a node may not stop until a restarted one has caught up', async () => {
   }
   expect(lastIndex(c)).toBeGreaterThan(1_100)
 })
+
+test('a node may not stop while it relays all traffic between the other two', async () => {
+  const [a, b, c] = await start(3, 1)
+  cluster.network.block(a.address, b.address)
+  cluster.network.block(b.address, a.address)
+  await cluster.clock.run(15_000)
+  expect(await obstacle(c)).toContain('reach each other only through')
+  expect(await obstacle(b)).toBeUndefined()
+  cluster.network.heal()
+  await cluster.clock.run(30_000)
+  expect(await obstacle(c)).toBeUndefined()
+})
