@@ -14,7 +14,9 @@ export function* checkDiskSpace(facts: Facts): Iterable<Finding> {
     const { freeBytes, neededBytes, fillBytesPerSec } = vitals.disk
     if (freeBytes === null) continue
     const nodes = [nodeId]
-    const next = `free space on the disk of ${facts.nameOf(nodeId)} or enlarge it; or delete keys, or add a node`
+    // A full disk refuses deletes too.
+    const otherwise = store.space === 'out' ? '' : '; or delete keys, or add a node'
+    const next = `free space on the disk of ${facts.nameOf(nodeId)} or enlarge it${otherwise}`
     const leftMs = (Math.max(0, freeBytes - neededBytes) / fillBytesPerSec) * 1_000
     if (store.space !== 'ample') {
       const ranges = rangesWithoutRoom(facts, nodeId)
