@@ -21,7 +21,8 @@ let first: NodeProcess
 beforeAll(async () => {
   cluster = await LocalCluster.create({ directory, tls: true, initialRanges: 4, flags: ['--audit-writes'] })
   first = cluster.nodes[0]!
-  await cluster.start()
+  for (const node of cluster.nodes) node.start()
+  await cluster.waitUntilReady(SLOW.timeout)
 }, SLOW.timeout)
 afterAll(async () => {
   await cluster.close()
@@ -175,7 +176,8 @@ test('a revocation reaches a node that was down, and logins work without a major
   const nodeId = await third.nodeId()
   await third.kill()
   expect((await cli('user rm eve')).stderr).toContain(`Node ${nodeId} did not confirm`)
-  await cluster.start()
+  third.start()
+  await third.waitUntilReady(SLOW.timeout)
   await Promise.all([first.kill(), second.kill()])
   expect([await statusOf(third, 'eve', '/metrics'), await statusOf(third, 'prometheus', '/metrics')]).toEqual([
     401, 200,
