@@ -78,6 +78,37 @@ describe('the oracle', () => {
     expect(oracle.issue(ask(1))).toBeDefined()
   })
 
+  it('reaches further if every bound expires before the next request', async () => {
+    const range = new FakeRange()
+    const oracle = range.oracle(1_000)
+    oracle.onLeading(range.leadership(1))
+    range.isPrompt = false
+    const answers = []
+    for (let i = 0; i < 6; i++) {
+      await range.pass(5)
+      answers.push(oracle.issue(ask(1)))
+      range.proposals.shift()?.end(true)
+    }
+    expect(answers[0]).toBeUndefined()
+    expect(answers.some(Boolean)).toBe(true)
+  })
+
+  it('never stores a bound below a timestamp that it issued during the write', async () => {
+    const range = new FakeRange()
+    range.isPrompt = false
+    const oracle = range.oracle()
+    oracle.onLeading(range.leadership(1))
+    await range.pass(100)
+    range.proposals.shift()!.end(true)
+    // The slow write makes the second bound reach far. A client then causes a third one.
+    oracle.issue(ask(1))
+    range.proposals.shift()!.end(true)
+    oracle.issue(ask(1, CLIENT_IDS_FROM))
+    const { first } = oracle.issue(ask(1_000))!
+    range.proposals.shift()!.end(true)
+    expect(range.record.bound).toBeGreaterThanOrEqual(first + 999)
+  })
+
   it('issues nothing above its bound, and raises the bound early', () => {
     const range = new FakeRange()
     const oracle = range.oracle(100)

@@ -43,6 +43,7 @@ export interface OracleDeps {
 export const ORACLE_KEY: Key = systemKey('oracle')
 /** Under load this costs no extra writes, because the safe point is written more often. */
 const SPAN = 3_000 * TIMESTAMPS_PER_MS
+const SPANS_MAX = 32
 /** A clock beyond this time (the year 2112) is ignored. It would leave too few timestamps. */
 const TIME_MAX = 2 ** 52
 /**
@@ -90,6 +91,7 @@ export class Oracle {
       lastIssued: record.bound,
       atMs: this.#deps.clock.now(),
       writeMs: 0,
+      missedBounds: 0,
       bound: 0,
       safePoint: record.safePoint,
       keeper: new SafePointKeeper({
@@ -169,8 +171,12 @@ export class Oracle {
   }
 
   #take(state: LeaderState, count: number): Version {
-    if (state.next + count - 1 > state.bound) this.#persist(state)
+    if (state.next + count - 1 > state.bound && !state.isWriting) {
+      state.missedBounds++
+      this.#persist(state)
+    }
     if (state.next + count - 1 > state.bound) return 0
+    state.missedBounds = 0
     const first = state.next
     state.next += count
     state.lastIssued = state.next - 1
@@ -193,8 +199,12 @@ export class Oracle {
     this.#advanceToClock(state)
     const startedMs = state.atMs
     const version = state.next++
+    // A process that pauses again and again would otherwise miss every bound. One miss is normal.
+    const span = this.#span * Math.min(2 ** Math.max(0, state.missedBounds - 1), SPANS_MAX)
     // On a slow disk the bound must reach further, or it would expire before it is durable.
-    const bound = version + Math.max(this.#span, 2 * state.writeMs * TIMESTAMPS_PER_MS)
+    const reach = Math.max(span, 2 * state.writeMs * TIMESTAMPS_PER_MS)
+    // The old bound stays in use during the write, so the new one must not be lower.
+    const bound = Math.max(state.bound, version + reach)
     const candidate = state.keeper.candidate(this.#deps.knownNodes(), this.#deps.clock.now())
     const safePoint = Math.max(state.safePoint, candidate)
     const hasClients = state.clients === 'met' || state.keeper.hasClients(this.#deps.clock.now())
@@ -238,6 +248,8 @@ interface LeaderState {
   atMs: number
   /** Duration of the last write of the record. */
   writeMs: number
+  /** How many bounds in a row had already expired when a request arrived. */
+  missedBounds: number
   lastIssued: Version
   /** 0 until a record is applied in this term. */
   bound: Version
