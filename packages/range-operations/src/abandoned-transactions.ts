@@ -1,5 +1,12 @@
 import type { RangeId } from '@cordillera/base'
-import { type Intent, idOf, isSameTransaction, type TransactionRecord, type TransactionTable } from '@cordillera/ranges'
+import {
+  type Intent,
+  idOf,
+  isSameTransaction,
+  type TransactionId,
+  type TransactionRecord,
+  type TransactionTable,
+} from '@cordillera/ranges'
 import { InFlight } from './in-flight.js'
 import type { NodeContext } from './node-context.js'
 
@@ -37,22 +44,29 @@ export class AbandonedTransactions {
     for (const table of tables.values())
       for (const record of table.records()) {
         const name = `${idOf(record.transaction)} record of ${record.secondaryKeys.length}`
-        this.#runIfAbandoned(name, table, seen, () => this.#end(record))
+        this.#runIfAbandoned(name, this.#patienceMs(record.transaction, table), seen, () => this.#end(record))
       }
     for (const [rangeId, table] of tables)
       for (const [id, intents] of undecidedIntents(table)) {
-        if (table.recordOf(intents[0]!.transaction) !== undefined) continue
-        this.#runIfAbandoned(`${id} in ${rangeId}`, table, seen, () => this.#resolveIntents(intents))
+        const { transaction } = intents[0]!
+        if (table.recordOf(transaction) !== undefined) continue
+        const patienceMs = this.#patienceMs(transaction, table)
+        this.#runIfAbandoned(`${id} in ${rangeId}`, patienceMs, seen, () => this.#resolveIntents(intents))
       }
     this.#firstSeenAtMs = seen
   }
 
-  #runIfAbandoned(name: string, table: TransactionTable, seen: Map<string, number>, act: () => Promise<void>): void {
+  #patienceMs({ nodeId, incarnation }: TransactionId, table: TransactionTable): number {
+    // An earlier run of this node is certainly dead.
+    if (nodeId === this.#deps.nodeId && incarnation < this.#deps.identity.incarnation) return 0
+    return ABANDONED_MS + Math.min(Math.floor(table.bytes / BYTES_PER_EXTRA_MS), EXTRA_MS_MAX)
+  }
+
+  #runIfAbandoned(name: string, patienceMs: number, seen: Map<string, number>, act: () => Promise<void>): void {
     const { clock, logger } = this.#deps
     const nowMs = clock.now()
     const sinceMs = this.#firstSeenAtMs.get(name) ?? nowMs
     seen.set(name, sinceMs)
-    const patienceMs = ABANDONED_MS + Math.min(Math.floor(table.bytes / BYTES_PER_EXTRA_MS), EXTRA_MS_MAX)
     if (nowMs - sinceMs < patienceMs || this.#busy.size >= IN_FLIGHT_MAX) return
     this.#busy.run(name, act).catch((error) => logger.debug('transaction-not-ended', { name, error: String(error) }))
   }

@@ -1,4 +1,4 @@
-import type { Clock, Logger, NodeId, Random, RangeId, ReplicaId, Version } from '@cordillera/base'
+import type { Clock, Incarnation, Logger, NodeId, Random, RangeId, ReplicaId, Version } from '@cordillera/base'
 import type { Replicas } from '@cordillera/replicas'
 import type { Router } from '@cordillera/router'
 import type { Calls } from '@cordillera/rpc'
@@ -8,6 +8,7 @@ import type { SnapshotSource } from '@cordillera/timestamps'
 /** The parts of a node that range operations use. */
 export interface NodeContext {
   readonly nodeId: NodeId
+  readonly identity: { readonly incarnation: Incarnation }
   /** The lowest ids that the founding of the cluster left unused. */
   readonly firstRangeId: RangeId
   readonly firstReplicaId: ReplicaId

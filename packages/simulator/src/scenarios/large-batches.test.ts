@@ -13,9 +13,16 @@ const batch = Array.from(
 )
 const keys = batch.map(({ key }) => key).sort()
 
-async function start() {
+async function start(nodes = 3) {
   const limits = { stateFlushBytes: 2 << 20 }
-  const cluster = new SimulatedCluster({ seed: 5, runTurns: turnsOfNode, ranges: 2, segmentBytes: 16 << 20, limits })
+  const cluster = new SimulatedCluster({
+    seed: 5,
+    nodes,
+    runTurns: turnsOfNode,
+    ranges: 2,
+    segmentBytes: 16 << 20,
+    limits,
+  })
   const { clock, machines } = cluster
   cluster.startAll()
   expect(await clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
@@ -27,8 +34,9 @@ async function start() {
     const plan = { ...span, reverse, limit, bytesMax: 1 << 20, values: false, at: 0 }
     return cluster.settle(machines[0]!.node!.router.scan(plan, clock.now() + 20_000), 20_000)
   }
-  const write = (mutations: Mutation[]) => machines[2]!.node!.router.transactions.write(mutations, clock.now() + 5_000)
-  return { cluster, clock, coordinator: machines[2]!, tables, scan, write }
+  const coordinator = machines.at(-1)!
+  const write = (mutations: Mutation[]) => coordinator.node!.router.transactions.write(mutations, clock.now() + 5_000)
+  return { cluster, clock, coordinator, tables, scan, write }
 }
 
 test.for([
@@ -46,6 +54,17 @@ test.for([
   expect(await clock.runUntil(() => tables().every(({ isEmpty }) => isEmpty), 20_000)).toBe(true)
   expect((await scan()).entries.map(({ key }) => key)).toEqual(expected)
   expect(cluster.failures).toEqual([])
+})
+
+test('a restarted node frees the keys of its own interrupted batch without waiting', async () => {
+  const { cluster, clock, coordinator, tables, scan, write } = await start(1)
+  write(batch).catch(() => {})
+  expect(await clock.runUntil(() => tables().some(({ bytes }) => bytes > 2 << 20), 20_000)).toBe(true)
+  coordinator.crash('killed')
+  cluster.startAll()
+  expect(await clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
+  expect(await clock.runUntil(() => tables().every(({ isEmpty }) => isEmpty), 2_500)).toBe(true)
+  expect((await scan()).entries).toEqual([])
 })
 
 test('a failed condition in the last part undoes all parts, and a retry has one version', async () => {
