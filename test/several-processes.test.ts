@@ -1,6 +1,7 @@
 import { type ChildProcess, fork } from 'node:child_process'
 import { type EventEmitter, once } from 'node:events'
-import { cpSync, readFileSync, rmSync } from 'node:fs'
+import { cpSync, readFileSync } from 'node:fs'
+import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { Worker } from 'node:worker_threads'
 import { open } from 'cordillera'
@@ -88,7 +89,8 @@ test('a directory that was deleted under another process opens empty', { timeout
   const location = join(scratchDirectory(), 'db')
   const other = await startProcess(location)
   await run(other, 'increment')
-  rmSync(location, { recursive: true })
+  // The owner may create a file meanwhile.
+  await rm(location, { recursive: true, maxRetries: 5 })
   const db = openHere(location)
   await db.put('new', 1)
   await run(other, 'close')

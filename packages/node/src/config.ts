@@ -16,6 +16,8 @@ export interface NodeConfig {
   readonly locality: string
   /** Lets clients use the system range. Only for clients that can write the node's files. */
   readonly trustsClients?: boolean
+  /** Replaces the time after which a silent link is dropped and a request is sent again. */
+  readonly patience?: { readonly silentMs: number }
   readonly replicas: ReplicasLimits
   /** The approximate interval between two scrubs of a range. */
   readonly scrubMs: number

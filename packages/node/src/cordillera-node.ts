@@ -169,7 +169,8 @@ export class CordilleraNode {
       throw new CordilleraError('UNAVAILABLE', { detail: 'the node does not belong to a cluster yet' })
     }
     const handlers = { ...refusingHandlers, onGuest, onFatal: () => {} }
-    const links = new PeerLinks({ transport, clock, logger, handlers, protocol, durableBatch: () => log.durableBatch })
+    const durableBatch = () => log.durableBatch
+    const links = new PeerLinks({ transport, clock, logger, handlers, protocol, durableBatch, limits: config.patience })
     await links.start()
     const identity = await founding.found()
     await protocol.raise(founding.protocol)
@@ -230,6 +231,7 @@ export class CordilleraNode {
     this.#oracle = new Oracle({ clock, logger, knownNodes: nodes, returnMs })
     const ranges = new RangeDirectory({
       rangeCall: nodeRangeCall(nodeId, () => this.#replicas, links),
+      silentMs: config.patience?.silentMs,
       clock,
       random,
       onLost: (rangeId) => this.operations.finder.onLost(rangeId),

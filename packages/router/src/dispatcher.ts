@@ -10,14 +10,7 @@ import {
   type VersionedValue,
   type WriteGuard,
 } from '@cordillera/ranges'
-import {
-  type DecidedReply,
-  type NextStep,
-  type RangeDirectory,
-  type RangeReply,
-  type RefusedReply,
-  SILENT_LEADER_MS,
-} from '@cordillera/rpc'
+import type { DecidedReply, NextStep, RangeDirectory, RangeReply, RefusedReply } from '@cordillera/rpc'
 import type { SnapshotSource } from '@cordillera/timestamps'
 import type { Admission } from './admission.js'
 import {
@@ -403,7 +396,8 @@ export class Dispatcher {
     const nowMs = this.#deps.admission.isClosed ? Number.POSITIVE_INFINITY : this.#deps.clock.now()
     for (const batch of [...this.#unfinished]) {
       if (batch.deadlineMinMs <= nowMs) this.#expire(batch, nowMs)
-      if (batch.state === 'in-flight' && nowMs - batch.sentAtMs >= silentMs(batch)) this.#onLeaderSilent(batch)
+      if (batch.state === 'in-flight' && nowMs - batch.sentAtMs >= silentMs(batch, this.#deps.ranges))
+        this.#onLeaderSilent(batch)
     }
     this.#isMissingReported = false
     if (!this.#unrouted.isEmpty) this.#reportMissing(this.#missingKey)
@@ -443,8 +437,8 @@ export class Dispatcher {
 }
 
 /** A large request takes longer, and a second copy would only slow it down. */
-function silentMs({ bytes }: AnyBatch): number {
-  return SILENT_LEADER_MS * Math.max(1, bytes / (1 << 20))
+function silentMs({ bytes }: AnyBatch, ranges: RangeDirectory): number {
+  return ranges.silentMs * Math.max(1, bytes / (1 << 20))
 }
 
 function isTemporary(outcome: OutcomeCode): boolean {

@@ -43,7 +43,7 @@ interface PeerLinksOptions {
   /** The last durable batch of this node's log. See {@link PeerHistory}. */
   readonly durableBatch: () => number
   readonly protocol?: OwnProtocol
-  readonly limits?: Partial<PeerLinkLimits>
+  readonly limits?: Partial<PeerLinkLimits> | undefined
 }
 
 const TICK_MS = 100

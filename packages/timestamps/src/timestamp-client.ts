@@ -6,7 +6,6 @@ import {
   type NextStep,
   type RangeDirectory,
   type RangeReply,
-  SILENT_LEADER_MS,
   stepAfterRefusal,
   type TimestampsReply,
   type TimestampsRequest,
@@ -226,6 +225,6 @@ export class TimestampClient implements TimestampSource {
     this.#checkTimer = clock.after(CHECK_MS, () => this.#check())
     if (ranges.cache.get(SYSTEM_RANGE_ID) === undefined) ranges.onMissing(SYSTEM_SPAN.start)
     if (attempt === undefined) this.#wake()
-    else if (clock.now() - attempt.sentAtMs >= SILENT_LEADER_MS) this.#retry(attempt, 'rotate')
+    else if (clock.now() - attempt.sentAtMs >= ranges.silentMs) this.#retry(attempt, 'rotate')
   }
 }

@@ -1,4 +1,4 @@
-import { type BigIntStats, closeSync, existsSync, fstatSync, openSync, statSync } from 'node:fs'
+import { type BigIntStats, closeSync, fstatSync, openSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
 import { LOG } from './directory-contents.js'
@@ -28,11 +28,6 @@ export class DirectoryPin {
       const { code } = error as NodeJS.ErrnoException
       return code === 'ENOENT' || code === 'ENOTDIR'
     }
-  }
-
-  /** Cheaper than {@link isGone}, but misses a replacement. */
-  isDeleted(): boolean {
-    return !existsSync(this.#log) && this.isGone()
   }
 
   goneError(): CordilleraError {

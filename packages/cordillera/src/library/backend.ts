@@ -11,7 +11,7 @@ export interface Backend {
   readonly node: Pick<CordilleraNode, 'router' | 'snapshots'>
   /** Only a standalone node in this thread has these. */
   readonly syncReads?: CordilleraNode['syncReads'] | undefined
-  readonly spans: StoredSpans
+  readonly spans: Pick<StoredSpans, 'approximateBytes' | 'compact'>
   /** Only a client with a token has this. */
   readonly checkWritable?: ClusterClient['checkWritable'] | undefined
   readonly clock: SystemClock
@@ -76,3 +76,9 @@ export function keepingAlive<T>(work: Promise<T>): Promise<T> {
 
 /** Below the router's limits, which must also cover the node's own operations. */
 export const WINDOW_LIMITS = { operationsMax: 4_096, bytesMax: 48 << 20 }
+
+/**
+ * A standalone node has no other replica to turn to, and the kernel reports a dead process. Giving
+ * up early would only discard every reply of a busy application or a slow disk.
+ */
+export const STANDALONE_PATIENCE = { silentMs: 60_000 }

@@ -1,4 +1,4 @@
-import { existsSync, readdirSync, renameSync, rmSync, statSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, renameSync, rmSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { scratchPath } from '../testing/scratch-path.js'
@@ -37,6 +37,24 @@ it('keeps snapshots, iterators and transactions through a takeover', { timeout: 
   const large = 'x'.repeat(1 << 20)
   await owner.put('large', large)
   expect((await owner.get('large')) === large).toBe(true)
+})
+
+it('compacts and measures through a takeover', async () => {
+  const owner = await opened(open, scratchPath())
+  const db = await opened(openInCopy, owner.location)
+  await db.put('b', '1')
+  await owner.close()
+  await db.compactRange('a', 'z')
+  expect(await db.approximateSize('x', 'z')).toBe(0)
+})
+
+it('answers although the application blocks every turn', { timeout: 30_000 }, async () => {
+  const owner = await opened(open, scratchPath())
+  const db = await opened(openInCopy, owner.location)
+  await db.put('a', '1')
+  const busy = setInterval(() => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 600))
+  onTestFinished(() => clearInterval(busy))
+  expect(await db.get('a')).toBe('1')
 })
 
 it('has a socket only while it is shared, and only for this user', async () => {
@@ -102,4 +120,11 @@ it('acknowledges no write into a deleted directory', async () => {
   await expect(db.put('lost', '1')).rejects.toThrow('was deleted or moved')
   await db.close()
   expect(existsSync(db.location)).toBe(false)
+})
+
+it('acknowledges no write after the directory was replaced, as by a restore', async () => {
+  const db = await opened(open, scratchPath())
+  removals.deleted(db.location)
+  mkdirSync(join(db.location, 'log'), { recursive: true })
+  await expect(db.put('lost', '1')).rejects.toThrow('was deleted or moved')
 })

@@ -1,5 +1,5 @@
 import type { Socket } from 'node:net'
-import { CordilleraError, silentLogger } from '@cordillera/base'
+import { CordilleraError, hasCode, silentLogger, sleep } from '@cordillera/base'
 import { ClusterClient } from '@cordillera/node'
 import { DirectoryPin } from '../directory/directory-pin.js'
 import { clearInterval, setInterval } from '../platform/host-timers.js'
@@ -8,7 +8,7 @@ import { systemRandom } from '../platform/system-random.js'
 import { tryConnect } from '../sharing/local-socket.js'
 import { REDIAL_MS, SharerTransport } from '../sharing/sharer-transport.js'
 import { release } from '../version.js'
-import { type Backend, keepingAlive, WINDOW_LIMITS } from './backend.js'
+import { type Backend, keepingAlive, STANDALONE_PATIENCE, WINDOW_LIMITS } from './backend.js'
 import { OperationWindow } from './operation-window.js'
 
 /** An owner that does not share may slip in during a takeover. Sharers wait about 10 s for it. */
@@ -29,6 +29,10 @@ export class Sharer implements Backend {
     onBusy: () => this.#onBusy(),
     onIdle: () => this.#keepAlive.unref(),
   })
+  readonly spans: Backend['spans'] = {
+    approximateBytes: (span) => this.#untilAnswered(() => this.#client!.spans.approximateBytes(span, 0)),
+    compact: (span) => this.#untilAnswered(() => this.#client!.spans.compact(span)),
+  }
   readonly #path: string
   readonly #startNode: () => Promise<Backend>
   readonly #pin: DirectoryPin
@@ -60,10 +64,6 @@ export class Sharer implements Backend {
     this.#keepAlive = setInterval(() => {}, 2 ** 30)
   }
 
-  get spans(): Backend['spans'] {
-    return this.#client!.spans
-  }
-
   get syncReads(): Backend['syncReads'] {
     return this.#owned?.syncReads
   }
@@ -84,14 +84,41 @@ export class Sharer implements Backend {
   async #connect(timeoutMs: number): Promise<void> {
     const { clock } = this
     const onFatal = (error: unknown): void => this.#fail(error)
-    const transport = new SharerTransport({ clock, tryReachOwner: () => this.#tryReachOwner(), onFatal })
-    const ports = { transport, clock, random: systemRandom(), logger: silentLogger, release }
+    const transport = new SharerTransport({
+      clock,
+      greetingMs: timeoutMs,
+      tryReachOwner: () => this.#tryReachOwner(),
+      onFatal,
+    })
+    const ports = {
+      transport,
+      clock,
+      random: systemRandom(),
+      logger: silentLogger,
+      release,
+      patience: STANDALONE_PATIENCE,
+    }
     this.#client = await new Promise<ClusterClient>((resolve, reject) => {
       this.#onFailure = reject
       ClusterClient.connect([this.#path], timeoutMs, ports).then(resolve, reject)
     })
     this.node = this.#client
     this.#keepAlive.unref()
+  }
+
+  /** Repeats a call through takeovers, as the router does for reads and writes. */
+  async #untilAnswered<Result>(call: () => Promise<Result>): Promise<Result> {
+    for (;;) {
+      try {
+        return await call()
+      } catch (error) {
+        const reason = (error as Error).cause ?? error
+        const isUnanswered =
+          hasCode(reason, 'UNAVAILABLE') || hasCode(reason, 'OUTCOME_UNKNOWN') || hasCode(reason, 'CLOSED')
+        if (!isUnanswered || this.#stopping !== undefined || this.failure() !== undefined) throw error
+      }
+      await sleep(this.clock, REDIAL_MS)
+    }
   }
 
   /** Nothing is in flight, so operations can start to bypass the socket without overtaking any. */

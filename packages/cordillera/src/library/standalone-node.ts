@@ -8,7 +8,7 @@ import { OwnerTransport } from '../sharing/owner-transport.js'
 import { startWithRepair } from '../startup/accept-damage.js'
 import { DataDirectory } from '../startup/data-directory.js'
 import { type RunningNode, startInDirectory } from '../startup/start.js'
-import { type Backend, embedNode, keepingAlive } from './backend.js'
+import { type Backend, embedNode, keepingAlive, STANDALONE_PATIENCE } from './backend.js'
 
 const LOG = { segmentBytes: 16 << 20, prepareAfterMs: 250 }
 
@@ -45,7 +45,7 @@ async function startOnce(path: string, clock: SystemClock, options: StandaloneOp
   let running: RunningNode | undefined
   // There is no other copy, so a write into a deleted file must not be acknowledged.
   const onLogSync = (): void => {
-    if (directory.pin.isDeleted()) running?.node.fail(directory.pin.goneError())
+    if (directory.pin.isGone()) running?.node.fail(directory.pin.goneError())
   }
   try {
     running = await startInDirectory(
@@ -56,6 +56,7 @@ async function startOnce(path: string, clock: SystemClock, options: StandaloneOp
         founding: { kind: 'init', nodes: 1, ranges: 1, evidence: 'none', listenMs: 0, addresses: [] },
         locality: '',
         trustsClients: true,
+        patience: STANDALONE_PATIENCE,
         replicas: { ...defaultReplicasLimits, stateFlushBytes: memory.flushBytes },
         log: { ...LOG, cacheBytesMax: memory.logCacheBytes },
         state: memory.state,

@@ -1,7 +1,6 @@
 import { type Clock, sleep } from '@cordillera/base'
 import type { FrameSocket } from './frame-socket.js'
 
-/** Well below the silence after which a sharer reconnects. */
 const PAUSE_MS_MAX = 250
 const LASTING = /^(?:Timeout|TCP|UDP|Process)/
 const PASSING = /Req|^Immediate/

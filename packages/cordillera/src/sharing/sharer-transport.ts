@@ -6,6 +6,8 @@ import { encodeHello, GUEST, tryDecodeHello } from './local-hello.js'
 
 export interface SharerTransportDeps {
   readonly clock: Clock
+  /** How long a busy owner may take to answer the first greeting. */
+  readonly greetingMs: number
   /** Resolves to undefined if there is no owner right now, and rejects if there will be none. */
   tryReachOwner(): Promise<Socket | undefined>
   onFatal(error: unknown): void
@@ -44,11 +46,11 @@ export class SharerTransport implements Transport {
   }
 
   /** Only serves the client's first greeting. Later ones would look for an address that moved. */
-  async ask(_address: string, question: Uint8Array, timeoutMs: number): Promise<Uint8Array> {
+  async ask(_address: string, question: Uint8Array): Promise<Uint8Array> {
     let answer: Uint8Array | undefined
     const frames = this.#frames === undefined ? await this.#tryDial() : undefined
     if (frames !== undefined) {
-      const timer = this.#deps.clock.after(timeoutMs, () => frames.close())
+      const timer = this.#deps.clock.after(this.#deps.greetingMs, () => frames.close())
       await this.#converse(frames, GUEST, () => {
         frames.onFrame = (frame) => {
           answer = frame

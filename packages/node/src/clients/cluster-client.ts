@@ -26,11 +26,12 @@ import {
   type Transport,
 } from '@cordillera/rpc'
 import { type Snapshots, TimestampClient } from '@cordillera/timestamps'
+import type { NodeConfig } from '../config.js'
 import { CHECK_WRITABLE, NEW_TIMESTAMP, RANGES } from './client-messages.js'
 import { ClusterAddresses } from './cluster-addresses.js'
 import { renewingLinks } from './renewing-links.js'
 
-export interface ClientPorts {
+export interface ClientPorts extends Pick<NodeConfig, 'patience'> {
   readonly transport: Transport
   readonly clock: Clock
   readonly random: Random
@@ -87,7 +88,7 @@ export class ClusterClient {
   }
 
   private constructor(addresses: readonly string[], ports: ClientPorts) {
-    const { transport, clock, random, logger, token } = ports
+    const { transport, clock, random, logger, token, patience } = ports
     this.#ports = ports
     this.#protocol = new OwnProtocol(ports.release)
     this.#id = token === undefined ? clientId(random) : clientIdOf(token.sessionSecret)
@@ -96,7 +97,15 @@ export class ClusterClient {
       this.#onUp()
     }
     const handlers = { ...refusingHandlers, onLinkUp, onFatal: (error: unknown) => this.fail(error) }
-    this.#links = new PeerLinks({ transport, clock, logger, handlers, protocol: this.#protocol, durableBatch: () => 0 })
+    this.#links = new PeerLinks({
+      transport,
+      clock,
+      logger,
+      handlers,
+      protocol: this.#protocol,
+      durableBatch: () => 0,
+      limits: patience,
+    })
     const links = token === undefined ? this.#links : renewingLinks(this.#id, this.#links, token)
     const calls = new Calls(this.#id, links, this.#links.protocolFor)
     this.#calls = calls
@@ -110,6 +119,7 @@ export class ClusterClient {
       },
       clock,
       random,
+      silentMs: patience?.silentMs,
       onMissing: (key) => this.#onMissing(key),
       onLost: (rangeId) => this.#onLost(rangeId),
     })

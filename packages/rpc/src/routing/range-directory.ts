@@ -2,7 +2,7 @@ import type { Clock, Key, NodeId, Random, RangeId } from '@cordillera/base'
 import type { Descriptor } from '@cordillera/ranges'
 import type { RangeReply, RangeRequest } from '../range-call.js'
 import { DescriptorCache } from './descriptor-cache.js'
-import { LeaderTracker, type LeaderTrackerDeps } from './leader-tracker.js'
+import { LeaderTracker, type LeaderTrackerDeps, SILENT_LEADER_MS } from './leader-tracker.js'
 
 /** Sends requests to replicas, in this process or over the links. */
 export interface RangeCall {
@@ -22,6 +22,8 @@ export interface RangeDirectoryDeps {
   readonly rangeCall: RangeCall
   readonly clock: Clock
   readonly random: Random
+  /** Replaces {@link SILENT_LEADER_MS}. */
+  readonly silentMs?: number | undefined
   /** No known range holds the key. Called repeatedly until `learn` supplies one. */
   readonly onMissing: (key: Key) => void
   /** The range has moved, or its nodes are unreachable. Called repeatedly, like `onMissing`. */
@@ -43,13 +45,16 @@ export class RangeDirectory {
   /** For lookups only. Add descriptors with {@link learn}. */
   readonly cache = new DescriptorCache()
   readonly rangeCall: RangeCall
+  /** A request that has no reply after this long is sent again. */
+  readonly silentMs: number
   readonly onMissing: (key: Key) => void
   readonly onLost: (rangeId: RangeId) => void
   readonly #trackerDeps: LeaderTrackerDeps
   readonly #trackers = new Map<RangeId, LeaderTracker>()
   readonly #listeners: RangeListener[] = []
 
-  constructor({ rangeCall, clock, random, onMissing, onLost }: RangeDirectoryDeps) {
+  constructor({ rangeCall, clock, random, onMissing, onLost, silentMs = SILENT_LEADER_MS }: RangeDirectoryDeps) {
+    this.silentMs = silentMs
     this.rangeCall = rangeCall
     this.onMissing = onMissing
     this.onLost = onLost
