@@ -4,7 +4,14 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { OUTCOME_ABORTED, OUTCOME_EXPIRED, OUTCOME_LOCKED } from '../commands/outcome.js'
 import type { Mutation, TransactionId, TransactionStep } from '../commands/transaction-command.js'
-import { checkWriteBlock, decodeWriteBlock, holdsPut, joinBlocks, WriteBlockBuilder } from '../commands/write-block.js'
+import {
+  checkWriteBlock,
+  conditionsOf,
+  decodeWriteBlock,
+  holdsPut,
+  joinBlocks,
+  WriteBlockBuilder,
+} from '../commands/write-block.js'
 import type { Descriptor } from '../descriptors/descriptor.js'
 import { applyEntry } from './apply-entry.js'
 import { meetsOnlyClosedIntents } from './apply-transaction.js'
@@ -67,6 +74,7 @@ class TestRange {
     }
     const { writes, results } = applyEntry(view, entry)
     for (const { key, version, value } of writes) {
+      if (version <= this.versionOf(key)) throw new Error('the versions of a key must rise')
       if (value === undefined) this.data.delete(key)
       else this.data.set(key, { version, value: Buffer.from(value).toString() })
     }
@@ -503,5 +511,47 @@ describe('transaction steps', () => {
         },
       ),
     )
+  })
+})
+
+describe('a forging client', () => {
+  it('cannot give a key the same version twice', () => {
+    const range = new TestRange()
+    const both = [transaction(1000), transaction(1001)]
+    const version = Math.max(...both.map((id) => range.begin(id, 'q', put('b', `${id.sequence}`)))) + 1
+    for (const id of both) range.step('b', { step: 'resolve', transaction: id, version, keys: ['b'] })
+    expect(range.data.get('b')).toEqual({ version, value: '1000' })
+    expect(range.dedupTable.transactions.isEmpty).toBe(true)
+  })
+
+  it('cannot damage the dedup table with an abort that names itself', () => {
+    const range = new TestRange()
+    const abort = { step: 'abort', transaction: transaction(50), begunAfter: 0 } as const
+    range.step('b', abort, 50)
+    range.dedupTable = DedupTable.decode(range.dedupTable.encode(PROTOCOL_NEWEST))
+    expect(range.step('b', abort, 50)).toBe(OUTCOME_ABORTED)
+  })
+
+  it('cannot overflow the stack with conditions', () => {
+    const mutations = Array.from(
+      { length: 200_000 },
+      (_, i) => ({ kind: 'check', key: `b${i}`, guard: alone }) as const,
+    )
+    const block = new WriteBlockBuilder(1, session).transact(1, 'b', { step: 'group', mutations }).take()
+    expect(conditionsOf(joinBlocks(0, 1, [block]), 0)?.keys.length).toBe(mutations.length)
+  })
+
+  it.each<[string, (builder: WriteBlockBuilder) => WriteBlockBuilder]>([
+    ['a condition', (builder) => builder.delete(1, 'b', { ifVersion: 3 })],
+    ['an idempotency id', (builder) => builder.delete(1, 'b', { idempotency: Buffer.alloc(32) })],
+    [
+      'a condition in a step',
+      (builder) => builder.transact(1, 'b', { step: 'group', mutations: [put('b', '', alone)] }),
+    ],
+  ])('cannot hide %s from the read-ahead', (_, add) => {
+    const block = add(new WriteBlockBuilder(1, session)).take()
+    expect(checkWriteBlock(block).needsState).toBe(true)
+    block[2] = 2 // One command, without the flag.
+    expect(() => checkWriteBlock(block)).toThrow('undeclared')
   })
 })

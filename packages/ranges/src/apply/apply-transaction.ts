@@ -234,7 +234,9 @@ function resolve(view: TransactionView, transaction: TransactionId, key: Key, ve
   const isCommitted = version > held.since
   if (isCommitted && transactions.intentsOf(key).length === 0) takeEffect(view, held.mutation, version)
   else {
-    if (isCommitted) transactions.addIntent({ ...held, version })
+    // Only a forging client repeats a version. Writing both would stop every replica.
+    const isTaken = transactions.intentsOf(key).some((other) => other.version === version)
+    if (isCommitted && !isTaken) transactions.addIntent({ ...held, version })
     takeEffectInOrder(view, key)
   }
 }

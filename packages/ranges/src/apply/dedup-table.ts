@@ -101,6 +101,8 @@ export class SessionOutcomes {
       outcomes.push(outcome)
     } else {
       const at = this.#lowerBound(sequence)
+      // A forged abort can prevent its own sequence number. A duplicate could not be decoded.
+      if (sequences[at] === sequence) return
       sequences.splice(at, 0, sequence)
       outcomes.splice(at, 0, outcome)
     }

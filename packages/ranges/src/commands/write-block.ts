@@ -14,6 +14,7 @@ import {
   PUT,
   readGuardFields,
   type Session,
+  STATE_GUARDS,
   skipGuardFields,
   type WriteGuard,
   writeGuardFields,
@@ -183,18 +184,23 @@ export function checkWriteBlock(block: Uint8Array, steps?: TransactionStep[]): W
   const reader = new ByteReader(block)
   const header = readWriteBlockHeader(reader)
   let sequence = header.firstSequence
+  let needsState = false
   for (let i = 0; i < header.count; i++) {
     const flags = readFlags(reader)
+    needsState ||= (flags & STATE_GUARDS) !== 0
     sequence = readSequence(reader, sequence)
     reader.skipBytes(PREFIXED_KEY_BYTES_MAX)
     skipGuardFields(reader, flags)
     if ((flags & KIND_MASK) === PUT) reader.skipBytes(VALUE_BYTES_MAX)
     else if ((flags & KIND_MASK) === TRANSACTION) {
       const step = readStep(reader)
+      needsState ||= header.needsState || guardedKeys(step).length > 0
       steps?.push(step)
     }
   }
   reader.end()
+  // Each replica would decide such a condition by whatever it last read ahead.
+  if (needsState && !header.needsState) throw malformed('write block', 'undeclared conditions')
   return header
 }
 
@@ -273,7 +279,7 @@ export function conditionsOf(entry: Uint8Array, start: number): EntryConditions 
       const { key, guard } = command
       if (guard !== undefined && isConditional(guard)) keys.push(key)
       if (guard?.idempotency !== undefined) requests.push({ key, id: splitIdempotency(guard.idempotency).id })
-      if (command.kind === 'transaction') keys.push(...guardedKeys(command.step))
+      if (command.kind === 'transaction') for (const guarded of guardedKeys(command.step)) keys.push(guarded)
     }
   }
   return keys && { keys, requests, timestamp }

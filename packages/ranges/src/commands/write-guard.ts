@@ -45,7 +45,9 @@ const IF_PRESENT = 8
 const IDEMPOTENT = 16
 const NOT_AFTER = 32
 const TTL = 64
-export const GUARDS = IF_VERSION | IF_PRESENT | IDEMPOTENT | NOT_AFTER | TTL
+/** The guards that read stored state. */
+export const STATE_GUARDS = IF_VERSION | IF_PRESENT | IDEMPOTENT | NOT_AFTER
+export const GUARDS = STATE_GUARDS | TTL
 
 export function guardFlags(guard: WriteGuard | undefined): number {
   if (guard === undefined) return 0
