@@ -14,11 +14,13 @@ const values: RangeReply = { kind: 'values', values: [undefined] }
 let clock: ManualClock
 let events: unknown[]
 let client: PeerLinks
+let node: PeerLinks
+let network: MemoryNetwork
 let transport: MemoryTransport
 beforeEach(async () => {
   clock = new ManualClock()
   events = []
-  const network = new MemoryNetwork(clock)
+  network = new MemoryNetwork(clock)
   transport = network.transport(CLIENT, 1)
   const handlers: PeerHandlers = {
     onRaft: () => events.push('raft'),
@@ -37,12 +39,12 @@ beforeEach(async () => {
       events.push(from === CLIENT ? 'client request' : from)
       reply(values)
     },
-    onAsk: async (_from, method) => `${method} for a client`,
+    onAsk: async (_from, method) => (method === 'large' ? new Uint8Array(4 << 20) : `${method} for a client`),
   }
   const linksOf = (id: number, own = network.transport(id, 1)): PeerLinks =>
     new PeerLinks({ transport: own, clock, logger: silentLogger, durableBatch: () => 0, handlers })
   client = linksOf(CLIENT, transport)
-  const node = linksOf(1)
+  node = linksOf(1)
   node.attach(handlers, clients)
   await Promise.all([client.start(), node.start()])
   network.connect(1, CLIENT)
@@ -75,4 +77,20 @@ it.each<[string, (links: PeerLinks) => void]>([
   say(client)
   clock.turn()
   expect(events).toEqual(['up 1', 'down 1'])
+})
+
+it('a client that keeps calling without reading the answers is disconnected', async () => {
+  network.nodes.get(1)!.mode = 'full'
+  for (let i = 0; i < 9; i++) client.ask(1, 'large', null, 100).catch(() => {})
+  clock.turn()
+  await Promise.resolve()
+  clock.turn()
+  expect(events).toEqual(['up 1', 'down 1'])
+})
+
+it("a client cannot reach an operator's terminal through the name of its release", () => {
+  const boot = new ByteWriter(64).raw(EMPTY_HEAD).u8(RecordKind.boot)
+  transport.send(1, boot.varint(0).varint(0).varint(1).text('1.0\x1b[2J\n').take())
+  clock.turn()
+  expect(node.releases().get(CLIENT)?.name).toBe('1.0?[2J?')
 })

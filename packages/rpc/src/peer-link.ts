@@ -89,6 +89,8 @@ export class PeerLink implements RecordSink {
   #state: 'probing' | 'up' | 'refused' | 'closed' = 'probing'
   #isBootAccepted = false
   #isDirty = false
+  /** The peer has left too many answers unread. The link is about to be dropped. */
+  #isOverflowing = false
   #pingSequence = 0
   #sincePongMs = 0
   #sinceLargeFrameMs = LARGE_FRAME_MS
@@ -123,7 +125,7 @@ export class PeerLink implements RecordSink {
   }
 
   get ignoresInput(): boolean {
-    return this.#state === 'closed' || this.#state === 'refused'
+    return this.#state === 'closed' || this.#state === 'refused' || this.#isOverflowing
   }
 
   get isWritable(): boolean {
@@ -315,7 +317,7 @@ export class PeerLink implements RecordSink {
       return
     }
     this.#pong(sequence)
-    this.#endRecord()
+    this.#endAnswer()
   }
 
   onPong(sequence: number): void {
@@ -410,7 +412,7 @@ export class PeerLink implements RecordSink {
       const answer = encodeBody(await handlers.onAsk(this.node, method, body))
       if (this.#state === 'closed') return
       writeAnswer(this.frames.out, callId, answer)
-      this.#endRecord()
+      this.#endAnswer()
     } catch (error) {
       if (error instanceof CordilleraError) return this.#failAsk(callId, error)
       logger.error('peer-ask-failed', { node: this.node, method, error: String(error) })
@@ -424,7 +426,7 @@ export class PeerLink implements RecordSink {
   #failAsk(callId: number, error: CordilleraError): void {
     if (this.#state === 'closed') return
     writeAskFailed(this.frames.out, callId, error)
-    this.#endRecord()
+    this.#endAnswer()
   }
 
   /** Queues the reply even if the transport is full, or the peer would wait forever. */
@@ -435,12 +437,18 @@ export class PeerLink implements RecordSink {
     const isRead = reply.kind === 'values' || reply.kind === 'scanned'
     const wouldOverflow = isRead && frames.waitingBytes + replyBytes(reply) > waitingBytesMax
     writeReply(frames, callId, wouldOverflow ? REFUSED_OVERLOADED : reply)
-    this.#endRecord(reply.kind === 'timestamps')
-    if (frames.waitingBytes > 2 * waitingBytesMax) this.#breakLater()
+    this.#endAnswer(reply.kind === 'timestamps')
+  }
+
+  /** Ends a record that the peer asked for. Without a limit, it could ask until memory runs out. */
+  #endAnswer(isUrgent = false): void {
+    this.#endRecord(isUrgent)
+    if (this.frames.waitingBytes > 2 * this.#deps.limits.waitingBytesMax) this.#breakLater()
   }
 
   /** Deferred, so that the link's other calls do not fail in the middle of a handler. */
   #breakLater(): void {
+    this.#isOverflowing = true
     this.#deps.clock.defer(() => {
       if (this.#state !== 'closed') this.#deps.onBroken(this, 'the peer is not reading')
     })

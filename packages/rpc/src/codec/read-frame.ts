@@ -95,7 +95,7 @@ function readOther(reader: ByteReader, kind: number, sink: RecordSink): void {
       sink.onPong(id)
       break
     case RecordKind.boot:
-      sink.onBoot(id, reader.varint(), { newest: readId(reader), name: reader.text(RELEASE_BYTES_MAX) })
+      sink.onBoot(id, reader.varint(), readRelease(reader))
       break
     case RecordKind.outdated:
       sink.onOutdated(reader.text(OUTDATED_DETAIL_BYTES_MAX))
@@ -114,6 +114,11 @@ function readOther(reader: ByteReader, kind: number, sink: RecordSink): void {
     default:
       throw malformed('unknown kind')
   }
+}
+
+/** Any client can choose the name, and `upgrade status` prints it. */
+function readRelease(reader: ByteReader): Release {
+  return { newest: readId(reader), name: reader.text(RELEASE_BYTES_MAX).replace(/[^ -~]/g, '?') }
 }
 
 const RELEASE_BYTES_MAX = 256

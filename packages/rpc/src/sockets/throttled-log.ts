@@ -1,12 +1,14 @@
 import type { Clock, LogFields, Logger } from '@cordillera/base'
 
 const REPEAT_MS = 60_000
+/** Further keys share one warning per event. */
 const KEYS_MAX = 256
 
 /** Keeps outsiders from flooding the log: warns once a minute per event and key. */
 export class ThrottledLog {
   readonly #logger: Logger
   readonly #clock: Clock
+  /** Oldest first. */
   readonly #loggedAt = new Map<string, number>()
 
   constructor(logger: Logger, clock: Clock) {
@@ -19,14 +21,16 @@ export class ThrottledLog {
   }
 
   warn(event: string, key: string, fields: LogFields): void {
-    const id = `${event} ${key}`
     const nowMs = this.#clock.now()
-    const loggedAt = this.#loggedAt.get(id)
-    if (loggedAt !== undefined && nowMs - loggedAt < REPEAT_MS) {
+    for (const [logged, atMs] of this.#loggedAt) {
+      if (nowMs - atMs < REPEAT_MS) break
+      this.#loggedAt.delete(logged)
+    }
+    const id = this.#loggedAt.size < KEYS_MAX ? `${event} ${key}` : event
+    if (this.#loggedAt.has(id)) {
       this.#logger.debug(event, fields)
       return
     }
-    if (this.#loggedAt.size >= KEYS_MAX) this.#loggedAt.clear()
     this.#loggedAt.set(id, nowMs)
     this.#logger.warn(event, fields)
   }

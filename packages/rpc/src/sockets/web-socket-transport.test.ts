@@ -1,5 +1,6 @@
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
-import { CordilleraError } from '@cordillera/base'
+import { CordilleraError, silentLogger } from '@cordillera/base'
+import { Authenticator } from '@cordillera/ranges'
 import { afterEach, describe, expect, it } from 'vitest'
 import { WebSocket } from 'ws'
 import { PEER_PATH } from './dial.js'
@@ -423,6 +424,21 @@ describe('the transport', () => {
     await ended(websocket(a))
     expect(silent.every(({ readyState }) => readyState === WebSocket.OPEN)).toBe(true)
     await Promise.all(ends)
+  })
+
+  it('keeps room for the handshakes of users while strangers flood the port', async () => {
+    const authenticator = new Authenticator({ clock: new RealClock(), logger: silentLogger, hashToken: String })
+    const tokens = [{ hash: 'valid', createdMs: 0, expiresMs: null }]
+    authenticator.load({ users: [{ name: 'u', roles: [], tokens }], roles: [] })
+    const a = await member(1, { authenticator, limits: { handshakesMax: 2 } })
+    const isAccepted = (token: string) =>
+      new Promise((resolve) => {
+        const ws = new WebSocket(`ws://${a.address}${PEER_PATH}`, { headers: { authorization: `Bearer ${token}` } })
+        closers.push(() => ws.terminate())
+        ws.on('open', () => ws.ping()).on('pong', () => resolve(true))
+        ws.on('error', () => {}).on('close', () => resolve(false))
+      })
+    expect([await isAccepted('x'), await isAccepted('x'), await isAccepted('valid')]).toEqual([true, false, true])
   })
 
   it('drops a damaged frame and its connection', async () => {

@@ -110,16 +110,15 @@ export class WebSocketTransport implements Transport {
   }
 
   #onAccept(socket: MessageSocket, isClient: boolean, headers: IncomingHttpHeaders): void {
-    // Strangers must not be able to use up the room that nodes need.
-    const isNode = socket.certificateName === 'node'
-    if (this.#closed !== undefined || (!isNode && this.#handshakes.size >= this.#limits.handshakesMax)) {
-      socket.terminate()
-      return
-    }
     const { clock, secret, authenticator } = this.#options
     const address = socket.remote.replace(/:\d+$/, '')
     const credentials = { address, authorization: headers.authorization, certificate: socket.certificateName }
     const login = authenticator && new Login(authenticator, credentials)
+    const room = this.#roomFor(socket, login)
+    if (this.#closed !== undefined || this.#handshakes.size >= room) {
+      socket.terminate()
+      return
+    }
     const handshake: Handshake = new Handshake('acceptor', socket, {
       clock,
       secret,
@@ -129,7 +128,7 @@ export class WebSocketTransport implements Transport {
         (hello.role === 'node' ? this.#decideCertificate(socket) : undefined) ??
         this.#decideHello(hello, isClient) ??
         (isClient && login !== undefined ? decideLogin(login, hello.nodeId, headers) : undefined),
-      decideAdmission: (hello) => this.#decideAdmission(hello, isNode),
+      decideAdmission: (hello) => this.#decideAdmission(hello, room),
       onEstablished: (hello) => {
         this.#handshakes.delete(handshake)
         if (hello.role === 'guest') this.#onGuest(socket, login)
@@ -142,6 +141,13 @@ export class WebSocketTransport implements Transport {
       },
     })
     this.#handshakes.add(handshake)
+  }
+
+  /** The limit for handshakes and for guests. Strangers leave room for users, and both for nodes. */
+  #roomFor(socket: MessageSocket, login: Login | undefined): number {
+    if (socket.certificateName === 'node') return Number.POSITIVE_INFINITY
+    const { handshakesMax } = this.#limits
+    return login === undefined || login.isValid ? handshakesMax : handshakesMax / 2
   }
 
   /** Checks that the other side may act as a node. */
@@ -160,10 +166,10 @@ export class WebSocketTransport implements Transport {
     return this.#mesh.decideHello(hello, 0)
   }
 
-  #decideAdmission(hello: Hello, isNode: boolean): Refusal | undefined {
+  #decideAdmission(hello: Hello, room: number): Refusal | undefined {
     if (hello.role === 'node') return this.#mesh!.decideAdmission(hello, 'acceptor')
     if (hello.role === 'client') return this.#clients!.decideAdmission()
-    if (isNode || this.#guests < this.#limits.handshakesMax) return undefined
+    if (this.#guests < room) return undefined
     return { reason: 'overloaded', detail: 'too many guests are connected' }
   }
 
