@@ -1,5 +1,5 @@
 import { type Key, SeededRandom } from '@cordillera/base'
-import { WriteBlockBuilder } from '@cordillera/ranges'
+import { PREFIXED_KEY_BYTES_MAX, WriteBlockBuilder } from '@cordillera/ranges'
 import type { RangeRequest } from '@cordillera/rpc'
 import { expect, it } from 'vitest'
 import { LoadSampler } from './load-sampler.js'
@@ -92,4 +92,11 @@ it('samples about 40 keys a second, evenly across large requests', () => {
     for (let i = 0; i < 50; i++) sooner.onRequest(request)
     expect(sooner.verdict(span)).toBeUndefined()
   }
+})
+
+it('never picks a bound that is too long for a split command', () => {
+  const verdictFor = (length: number) =>
+    sampled(256, (i) => (i % 2 === 0 ? read(user(3)) : scan(user(9).padEnd(length), span.end))).verdict(span)
+  expect(verdictFor(PREFIXED_KEY_BYTES_MAX)?.kind).toBe('key')
+  expect(verdictFor(PREFIXED_KEY_BYTES_MAX + 1)).toBeUndefined()
 })

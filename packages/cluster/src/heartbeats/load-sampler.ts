@@ -1,5 +1,5 @@
 import { countWhile, type Key, type Random } from '@cordillera/base'
-import { keyOfCommand, type Span, spanContains } from '@cordillera/ranges'
+import { keyOfCommand, PREFIXED_KEY_BYTES_MAX, type Span, spanContains } from '@cordillera/ranges'
 import type { RequestSampler } from '@cordillera/replicas'
 import type { RangeRequest } from '@cordillera/rpc'
 import type { LoadSplit } from '../rules/cluster-picture.js'
@@ -70,6 +70,8 @@ export class LoadSampler implements RequestSampler {
     const middle = [...starts].sort().slice(SIDE_SHARE_MIN * SAMPLES, SAMPLES - SIDE_SHARE_MIN * SAMPLES + 1)
     for (const key of new Set(middle)) {
       if (key === span.start || !spanContains(span, key)) continue
+      // A scan's bound may be longer than any key.
+      if (key.length > PREFIXED_KEY_BYTES_MAX) continue
       const least = Math.min(older(key), newer(key))
       if (least > best.least) best = { key, least }
     }

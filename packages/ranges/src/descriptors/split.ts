@@ -1,3 +1,4 @@
+import { PREFIXED_KEY_BYTES_MAX } from '../limits.js'
 import type { SplitCommand } from './admin-command.js'
 import { compareEpochs, type Descriptor } from './descriptor.js'
 
@@ -19,6 +20,7 @@ export function splitDescriptor(descriptor: Descriptor, command: SplitCommand): 
   if (new Set(replicas.map(({ nodeId }) => nodeId)).size !== replicas.length) return 'joint'
   if (descriptor.merge !== undefined) return 'merging'
   if (key <= start || (end !== null && key >= end)) return 'key'
+  if (key.length > PREFIXED_KEY_BYTES_MAX) return 'key'
   if (replicaIds.length !== replicas.length || new Set(replicaIds).size !== replicaIds.length) return 'replicas'
   const halves = { version: epoch.version + 1, confVersion: epoch.confVersion }
   const rightReplicas = replicas.map((place, i) => ({ ...place, replicaId: replicaIds[i]! }))
