@@ -172,6 +172,7 @@ const COST_COLUMNS = [
 
 /** Returns units per second. */
 async function rateOf(scenario, db, keys, seconds) {
+  const pick = pickerOf(keys)
   const startedAt = performance.now()
   const endsAt = startedAt + seconds * 1_000
   let count = 0
@@ -179,13 +180,13 @@ async function rateOf(scenario, db, keys, seconds) {
     while (performance.now() < endsAt) count += await scenario.count(db)
   } else {
     const { run, per = 1 } = scenario
-    const chain = async (pick) => {
+    const chain = async () => {
       while (performance.now() < endsAt) {
         await run(db, pick)
         count += per
       }
     }
-    await Promise.all(Array.from({ length: scenario.chains }, () => chain(pickerOf(keys))))
+    await Promise.all(Array.from({ length: scenario.chains }, chain))
   }
   return (count * 1_000) / (performance.now() - startedAt)
 }
