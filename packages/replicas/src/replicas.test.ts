@@ -349,6 +349,18 @@ describe('Replicas', () => {
     await stores.until(() => state.stats.flushes > flushes, 'it is written')
   })
 
+  it('hurries the safe point for the flush of a lone node', async () => {
+    const stores = await Stores.open(1, 1, { stateFlushBytes: 1_000, stateFlushMs: 1e9, stateFlushPatienceMs: 1e9 })
+    await stores.untilLed()
+    const descriptor = stores.descriptors[1]!
+    const { issuer } = stores.leaderOf(descriptor.rangeId)!
+    issuer.isAlone = () => true
+    const advance = vi.spyOn(issuer, 'advanceSafePoint')
+    await stores.execute(writeOf(descriptor, descriptor.start, 'x'.repeat(1_500)))
+    await stores.pass(1_000)
+    expect(advance).toHaveBeenCalledOnce()
+  })
+
   it('does not report entries as replicated before the leader has synced them', async () => {
     const stores = await Stores.open(3, 1, { stateFlushBytes: 1 })
     await stores.untilLed()

@@ -23,7 +23,7 @@ function askInTerm(term: number) {
     oldestSnapshot: 0,
     hasSnapshots: false,
   }
-  answerTimestamps(request, leader, { issue: () => ISSUED, issueForWrites: () => 0 }, (reply) => replies.push(reply))
+  answerTimestamps(request, leader, { issue: () => ISSUED }, (reply) => replies.push(reply))
   return { rounds, replies }
 }
 

@@ -22,7 +22,7 @@ export interface LeadershipCheck {
 export function answerTimestamps(
   request: TimestampsRequest,
   leader: LeadershipCheck,
-  oracle: TimestampIssuer,
+  oracle: Pick<TimestampIssuer, 'issue'>,
   reply: (reply: RangeReply) => void,
 ): void {
   const issued = leader.isConfirmedBy(request) ? tryIssue(oracle, request) : undefined
@@ -39,7 +39,7 @@ export function answerTimestamps(
   })
 }
 
-function tryIssue(oracle: TimestampIssuer, request: TimestampsRequest): TimestampsReply | undefined {
+function tryIssue(oracle: Pick<TimestampIssuer, 'issue'>, request: TimestampsRequest): TimestampsReply | undefined {
   const issued = oracle.issue(request)
   return issued && { kind: 'timestamps', first: issued.first, safePoint: issued.safePoint }
 }

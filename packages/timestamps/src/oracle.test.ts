@@ -1,9 +1,11 @@
 import { CLIENT_IDS_FROM, type Key, ManualClock, silentLogger, type Version } from '@cordillera/base'
 import type { VersionedValue } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
+import { hurrySafePoint } from './hurry-safe-point.js'
 import { ORACLE_KEY, Oracle, type SystemRange } from './oracle.js'
 import { decodeOracleRecord, encodeOracleRecord } from './oracle-record.js'
 import { SILENT_EMPTY_MS, SILENT_MS, UNHEARD_MS } from './safe-point-keeper.js'
+import type { TimestampWaiter } from './timestamp-source.js'
 
 class FakeRange {
   readonly clock = new ManualClock()
@@ -437,5 +439,57 @@ describe('the safe point', () => {
     await idle()
     expect(range.record.safePoint).toBeGreaterThan(5)
     expect(await idle()).toBe(0)
+  })
+})
+
+describe('hurrying the safe point', () => {
+  /** Ten timestamps are issued. `hurry` returns the safe points of the replies, as they arrive. */
+  function setUp() {
+    const range = new FakeRange()
+    const oracle = range.oracle()
+    oracle.onLeading(range.leadership(1))
+    const { first } = oracle.issue(ask(10))!
+    const hurry = (oldestSnapshot: number): Version[] => {
+      const safePoints: Version[] = []
+      const answer = (waiter: TimestampWaiter): void => {
+        const claim = waiter.claim()!
+        const reply = oracle.issue(ask(claim.count, 1, oldestSnapshot))!
+        safePoints.push(reply.safePoint)
+        claim.grant(reply.first)
+      }
+      hurrySafePoint(oracle, { ask: answer })
+      return safePoints
+    }
+    return { range, oracle, first, hurry }
+  }
+
+  it('fetches it as soon as it is durable', () => {
+    const { range, first, hurry } = setUp()
+    range.isPrompt = false
+    const safePoints = hurry(first + 10)
+    expect(safePoints).toEqual([0])
+    range.proposals[0]!.end(true)
+    expect(safePoints).toEqual([0, first + 10])
+  })
+
+  it('stops at the snapshot of a client', () => {
+    const { oracle, first, hurry } = setUp()
+    const report = ask(0, CLIENT_IDS_FROM, first + 3)
+    expect(oracle.issue(report) ?? oracle.issue(report)).toBeDefined()
+    expect(hurry(first + 10).at(-1)).toBe(first + 3)
+  })
+
+  it('writes nothing on an idle node, so that one flush does not cause the next', () => {
+    const { range, first, hurry } = setUp()
+    hurry(first + 10)
+    const { proposed } = range
+    hurry(first + 11)
+    expect(range.proposed).toBe(proposed)
+  })
+
+  it('sends no request in a cluster', () => {
+    const { range, first, hurry } = setUp()
+    range.nodes = [1, 2]
+    expect(hurry(first + 10)).toEqual([])
   })
 })

@@ -25,7 +25,7 @@ export interface SystemRange {
   propose(version: Version, key: Key, value: Uint8Array, onEnd: (isApplied: boolean) => void): void
 }
 
-export type TimestampIssuer = Pick<Oracle, 'issue' | 'issueForWrites'>
+export type TimestampIssuer = Pick<Oracle, 'issue' | 'issueForWrites' | 'isAlone' | 'advanceSafePoint'>
 type TimestampsWanted = Pick<TimestampsRequest, 'nodeId' | 'count' | 'oldestSnapshot' | 'hasSnapshots'>
 type TimestampsIssued = Omit<TimestampsReply, 'kind'>
 
@@ -52,7 +52,7 @@ const TIME_MAX = 2 ** 52
  */
 const CLIENTS_AHEAD_MS = 1_000
 const RETRY_MS = 50
-/** How often the safe point may move. */
+/** How often the safe point moves, unless it is hurried. */
 const SAFE_POINT_MS = 500
 
 /**
@@ -166,6 +166,22 @@ export class Oracle {
     return this.#state?.next
   }
 
+  /** Whether this node runs the oracle and is the only node of its cluster. */
+  isAlone(): boolean {
+    return this.#state !== undefined && [...this.#deps.knownNodes()].length === 1
+  }
+
+  /** Writes the record if the reports have outdated it. `onDurable` runs only after that write. */
+  advanceSafePoint(onDurable?: () => void): void {
+    const state = this.#state
+    if (state === undefined) return
+    const candidate = state.keeper.candidate(this.#deps.knownNodes(), this.#deps.clock.now())
+    // An idle cluster stops writing once the safe point has passed all issued timestamps.
+    const isBehind = candidate > state.safePoint && state.lastIssued >= state.safePoint
+    const isOutdated = isBehind || state.keeper.holders().join() !== state.holders.join()
+    if (state.bound !== 0 && isOutdated) this.#persist(state, onDurable)
+  }
+
   close(): void {
     this.onLeadingEnded()
   }
@@ -193,7 +209,7 @@ export class Oracle {
     state.atMs = nowMs
   }
 
-  #persist(state: LeaderState): void {
+  #persist(state: LeaderState, onDurable?: () => void): void {
     if (state.isWriting) return
     state.isWriting = true
     this.#advanceToClock(state)
@@ -220,6 +236,7 @@ export class Oracle {
         state.bound = bound
         state.safePoint = safePoint
         state.holders = holders
+        onDurable?.()
       } else {
         this.#deps.clock.after(RETRY_MS, () => {
           if (this.#state === state) this.#persist(state)
@@ -231,11 +248,7 @@ export class Oracle {
   #scheduleTick(state: LeaderState): void {
     state.timer = this.#deps.clock.after(SAFE_POINT_MS, () => {
       if (this.#state !== state) return
-      const candidate = state.keeper.candidate(this.#deps.knownNodes(), this.#deps.clock.now())
-      // An idle cluster stops writing once the safe point has passed all issued timestamps.
-      const isBehind = candidate > state.safePoint && state.lastIssued >= state.safePoint
-      const isOutdated = isBehind || state.keeper.holders().join() !== state.holders.join()
-      if (state.bound !== 0 && isOutdated) this.#persist(state)
+      this.advanceSafePoint()
       this.#scheduleTick(state)
     })
   }

@@ -1,4 +1,5 @@
 import type { LogIndex, NodeId, RangeId, ReplicaId } from '@cordillera/base'
+import { hurrySafePoint } from '@cordillera/timestamps'
 import type { StoreContext } from '../context.js'
 import type { Replica } from '../replica.js'
 import type { SnapshotSender } from '../snapshots/snapshot-sender.js'
@@ -108,13 +109,14 @@ export class LogRetention {
   }
 
   #flush(patienceMs: number): void {
-    const { state, clock, onFatal } = this.#shared
+    const { state, clock, oracle, timestamps, onFatal } = this.#shared
     this.#flushing = true
     this.#lastFlushAt = clock.now()
     state
       .flush(patienceMs)
       .then((flushed) => this.#onFlushed(flushed))
       .catch(onFatal)
+    if (patienceMs > 0) hurrySafePoint(oracle, timestamps)
   }
 
   #onFlushed(flushed: ReadonlyMap<ReplicaId, LogIndex>): void {

@@ -69,6 +69,12 @@ export class FakeIssuer implements TimestampIssuer {
   leadership: SystemRange | undefined
   next: Version = 1000
 
+  isAlone(): boolean {
+    return false
+  }
+
+  advanceSafePoint(): void {}
+
   issueForWrites(count: number): Version {
     return this.issue({ count })?.first ?? 0
   }

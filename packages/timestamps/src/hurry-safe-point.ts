@@ -1,0 +1,13 @@
+import type { TimestampIssuer } from './oracle.js'
+import type { TimestampSource } from './timestamp-source.js'
+
+/**
+ * Moves the safe point of a lone node now, instead of at the oracle's next tick. Open snapshots
+ * hold it back as usual. In a cluster it does nothing, because the other nodes must report first.
+ */
+export function hurrySafePoint(oracle: TimestampIssuer, timestamps: Pick<TimestampSource, 'ask'>): void {
+  if (!oracle.isAlone()) return
+  const request = (grant: () => void): void => timestamps.ask({ claim: () => ({ count: 0, grant, release: () => {} }) })
+  // The first request reports the snapshots, and the second fetches the new safe point.
+  request(() => oracle.advanceSafePoint(() => request(() => {})))
+}
