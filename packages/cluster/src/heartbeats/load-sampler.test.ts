@@ -100,3 +100,7 @@ it('never picks a bound that is too long for a split command', () => {
   expect(verdictFor(PREFIXED_KEY_BYTES_MAX)?.kind).toBe('key')
   expect(verdictFor(PREFIXED_KEY_BYTES_MAX + 1)).toBeUndefined()
 })
+
+it('reports no hot key outside the range, which would make the heartbeat invalid', () => {
+  expect(sampled(256, () => read('other\x00k')).verdict(span)).toBeUndefined()
+})

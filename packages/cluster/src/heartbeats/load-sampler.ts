@@ -77,7 +77,7 @@ export class LoadSampler implements RequestSampler {
     }
     if (best.key !== '') return { kind: 'key', key: best.key }
     const hot = hotKey(starts, ends)
-    if (hot !== undefined) return { kind: 'one-hot-key', key: hot }
+    if (hot !== undefined && spanContains(span, hot)) return { kind: 'one-hot-key', key: hot }
     const latest = starts.at(-1)!
     return hasMoved(starts) && spanContains(span, latest) ? { kind: 'moving-keys', key: latest } : undefined
   }
