@@ -29,6 +29,7 @@ const kinds = {
   },
   UPGRADE_PENDING: { status: 409, retry: 'never', title: 'The feature needs a finalized upgrade' },
   SNAPSHOT_EXPIRED: { status: 410, retry: 'never', title: 'The snapshot has expired' },
+  COMPACTED: { status: 410, retry: 'never', title: 'The history does not reach back to this version' },
   VERSION_MISMATCH: { status: 412, retry: 'never', title: 'The value has another version' },
   KEY_TOO_LARGE: { status: 413, retry: 'never', title: 'The key is too large' },
   VALUE_TOO_LARGE: { status: 413, retry: 'never', title: 'The value is too large' },

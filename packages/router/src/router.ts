@@ -1,4 +1,4 @@
-import type { CurrentProtocol, Incarnation, Key, NodeId, RangeId, Version } from '@cordillera/base'
+import { assert, type CurrentProtocol, type Incarnation, type Key, type NodeId, type RangeId, type Version } from '@cordillera/base'
 import {
   type Descriptor,
   type ScanPlan,
@@ -19,6 +19,7 @@ import { newRouterStats } from './router-stats.js'
 import { scanAtSnapshot } from './scan-at-snapshot.js'
 import { type AskPage, refusePage } from './scan-walk.js'
 import { Transactions } from './transactions.js'
+import type { Watch, WatchPlan } from './watch.js'
 
 export interface RouterOptions extends Pick<DispatcherDeps, 'ranges' | 'snapshots' | 'clock' | 'random' | 'logger'> {
   /** Keeps the sequence numbers of writes unique across restarts. */
@@ -27,6 +28,8 @@ export interface RouterOptions extends Pick<DispatcherDeps, 'ranges' | 'snapshot
   readonly latestSeen?: Version
   readonly limits?: RouterLimits
   readonly protocol?: CurrentProtocol
+  /** Nodes and clients get their changes in different ways. */
+  readonly openWatch?: (plan: WatchPlan) => Watch
 }
 
 /** A closing router notifies at most this many ranges. The others evict its session later. */
@@ -141,6 +144,12 @@ export class Router {
   /** Like {@link scan}, but reads the span under each prefix and merges the results. */
   scanMerged(plan: MergedScanPlan, deadlineMs: number): Promise<ScanResult> {
     return this.scan(plan, deadlineMs)
+  }
+
+  /** Starts a watch, which the caller must close. Failures show in the watch's promises. */
+  watch(plan: WatchPlan): Watch {
+    assert(this.#options.openWatch !== undefined, 'the router has a change feed')
+    return this.#options.openWatch(plan)
   }
 
   /** Refuses new operations with CLOSED, and resolves once all earlier ones are answered. */
