@@ -101,7 +101,7 @@ async function printSmaller(options) {
 
 /** @param {import('@cordillera/simulator').SeedReport} report */
 function resultOf(report) {
-  const { options, virtualMs, events, operations, faults, traceHash, violations, bank, transactions } = report
+  const { options, virtualMs, events, operations, faults, traceHash, violations, bank, transactions, watches } = report
   return {
     seed: options.seed,
     options,
@@ -113,6 +113,7 @@ function resultOf(report) {
     verdict: violations.length === 0 ? 'pass' : 'fail',
     violations,
     ...(bank === undefined ? {} : { bank }),
+    ...(watches === undefined ? {} : { watches }),
     ...(transactions === undefined ? {} : { transactions }),
   }
 }

@@ -37,7 +37,7 @@ import {
   refusingHandlers,
   schema,
 } from '@cordillera/rpc'
-import { RaftLog, StateStore } from '@cordillera/storage'
+import { RaftLog, STATE_MEMORY_BYTES, StateStore } from '@cordillera/storage'
 import { Oracle, type Snapshots, type SystemRange, TimestampClient } from '@cordillera/timestamps'
 import * as v from 'valibot'
 import { encodeWelcome, isGreeting } from './clients/client-messages.js'
@@ -75,6 +75,7 @@ import { RosterFile } from './store/replica-roster.js'
 import { SpaceMeter } from './store/space-meter.js'
 import { StoreGossip } from './store/store-gossip.js'
 import { NodeVitals } from './vitals/node-vitals.js'
+import { NodeWatches } from './watch/node-watches.js'
 
 const SECOND_MS = 1_000
 /** How long HTTP cursors have to reclaim their snapshots after the whole cluster restarts. */
@@ -129,6 +130,7 @@ export class CordilleraNode {
   readonly #sweeps = new SweepPace()
   readonly #replicatedIndexes: ReplicatedIndexes
   readonly #reports: NodeReports
+  readonly #watches: NodeWatches
   readonly #roster: RosterFile
   #timers: Timer[] = []
   #phase: 'running' | 'draining' | 'closed' = 'running'
@@ -248,7 +250,16 @@ export class CordilleraNode {
     })
     const { snapshots } = this.#timestamps
     this.snapshots = snapshots
-    this.router = new Router({ ranges, protocol, snapshots, incarnation: identity.incarnation, clock, random, logger })
+    this.router = new Router({
+      ranges,
+      protocol,
+      snapshots,
+      incarnation: identity.incarnation,
+      clock,
+      random,
+      logger,
+      openWatch: (plan) => this.#watches.open(plan),
+    })
     this.#replicas = new Replicas({
       nodeId,
       clock,
@@ -266,8 +277,10 @@ export class CordilleraNode {
       ...(ports.observer?.replicas && { observer: ports.observer.replicas }),
       onDescriptors: (descriptors) => {
         this.router.learn(descriptors)
+        this.#watches.index.invalidate()
         this.#roster.write(this.#state)
       },
+      onRecorded: (recording, changes) => this.#watches.notices.onRecorded(recording, changes),
       onStoreChanged: () => this.#storeGossip.broadcast(),
       onFatal: (error) => this.fail(error),
     })
@@ -278,6 +291,12 @@ export class CordilleraNode {
     this.syncReads = new SyncReads(replicas, this.#oracle, clock)
     const core = { nodeId, identity, clock, random, logger, links, calls, router, replicas, stores, state, nodes }
     this.#members = new NodeMembership({ ...core, config, transport, peerFile, remembered })
+    this.#watches = new NodeWatches({
+      ...core,
+      snapshots,
+      timestamps: this.#timestamps,
+      memoryBytesMax: (config.state?.memoryBytesMax ?? STATE_MEMORY_BYTES) / 2,
+    })
     this.#leaderPlacement = new LeaderPlacement(core)
     this.vitals = new NodeVitals({ ...core, log, fsyncs, lastFailure: config.lastFailure, security: ports.security })
     this.#storeGossip = new StoreGossip(core)
@@ -340,6 +359,7 @@ export class CordilleraNode {
       upgrades: this.upgrades,
       timestamps: this.#timestamps,
       scrub: operations.scrub,
+      watches: this.#watches,
     }
     this.metrics = () => {
       void sizes.refresh()
@@ -408,6 +428,7 @@ export class CordilleraNode {
     this.prepareToStop()
     const { clock, logger } = this.#ports
     logger.info('draining')
+    this.#watches.close()
     for (const { nodeId } of this.#members.registered()) this.#announceDraining(nodeId)
     const deadline = clock.now() + timeoutMs
     await Promise.race([this.router.drain(), sleep(clock, timeoutMs)])
@@ -453,6 +474,7 @@ export class CordilleraNode {
 
   #stop(): void {
     this.#phase = 'closed'
+    this.#watches.close()
     this.#members.close()
     this.operations.leaders.close()
     for (const timer of this.#timers) timer.cancel()
@@ -533,6 +555,7 @@ export class CordilleraNode {
     this.#rows.onSecond()
     this.upgrades.onSecond(this.#replicas.replica(SYSTEM_RANGE_ID)?.core.role === 'leader')
     this.operations.onRound()
+    this.#watches.onSecond()
     if (this.#phase === 'running') this.#leaderPlacement.onSecond()
     this.#storeGossip.broadcast()
   }
@@ -568,6 +591,7 @@ export class CordilleraNode {
       this.#load.splitLoadPerSec = wantsSplitKeys ? settings.rangeSplitLoadPerSec : 0
       this.#replicas.snapshotRate.bytesPerSec = settings.snapshotBytesPerSecMax
       this.#census.replicasSetting = settings.replicas
+      this.#state.changes.limits = settings
     }
     this.#leaderPlacement.onDriverHeard()
   }

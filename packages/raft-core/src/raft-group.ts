@@ -187,6 +187,13 @@ export class RaftGroup {
     return isQuorum(state.configuration, (voter) => voter === state.id || voter === counts)
   }
 
+  /** Like {@link isConfirmedBy} for several peers, as of the moment before the first was asked. */
+  isConfirmedByAll(peers: readonly ReplicaId[], term: Term): boolean {
+    const { role, configuration, id } = this.#state
+    const isLeader = role.kind === 'leader' && term === this.term
+    return isLeader && isQuorum(configuration, (voter) => voter === id || peers.includes(voter))
+  }
+
   /** Call when a `change` or `leave` entry yields a new configuration, before `onApplied`. */
   onConfiguration(configuration: Configuration): void {
     onConfiguration(this.#state, configuration)

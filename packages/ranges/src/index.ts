@@ -13,6 +13,9 @@ export {
   type TransactionRecord,
   TransactionTable,
 } from './apply/transaction-table.js'
+export * from './changes/change.js'
+export type { Recording } from './changes/recording.js'
+export * from './changes/span-list.js'
 export * from './commands/idempotency-record.js'
 export * from './commands/outcome.js'
 export {

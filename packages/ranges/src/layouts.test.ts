@@ -62,6 +62,7 @@ const steps: Record<TransactionStep['step'], TransactionStep> = {
   resolve: { step: 'resolve', transaction, version: 400, keys: ['l'] },
   forget: { step: 'forget', transaction },
   recall: { step: 'recall' },
+  record: { step: 'record', added: [{ start: 'b', end: 'c' }], dropped: [{ start: 'd', end: 'e' }] },
 }
 const guards: Required<WriteGuard> = {
   ifVersion: 6,

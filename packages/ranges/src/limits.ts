@@ -27,3 +27,6 @@ export const PART_LIMITS: BatchLimits = { operationsMax: 4_096, bytesMax: 1 << 2
 
 /** 100 years. Added to any timestamp, this still gives a safe integer. */
 export const TTL_MS_MAX = 100 * 365 * 86_400_000
+
+/** The defaults of the cluster settings that limit each store's history of changes. */
+export const WATCH_HISTORY = { watchHistoryMs: 600_000, watchHistoryBytesMax: 2 ** 30 }

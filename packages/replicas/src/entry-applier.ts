@@ -97,6 +97,8 @@ export class EntryApplier {
     if (command.kind === 'merge') return this.#applyMerge(entry, command)
     const { state } = this.#replica
     const next = nextDescriptor(state.descriptor, command)
+    // A recovery may have lost changes, so no watch may continue across it.
+    if (next !== undefined && command.kind === 'recover') state.dedupTable.recording = undefined
     if (next !== undefined) this.#store.apply(state, entry.index, entry.term, [], next)
     return next !== undefined
   }
@@ -106,10 +108,16 @@ export class EntryApplier {
     const { state, order, proposals } = this.#replica
     // Only the proposer needs results.
     const wantResults = proposals.size > 0
+    const { recording } = state.dedupTable
     const applied = applyEntry(this.#view, entry.bytes, ENTRY_HEADER_BYTES, wantResults)
-    const { timestamp, commandCount, writes, idempotencyRecords, results } = applied
+    const { timestamp, commandCount, writes, idempotencyRecords, changes, results } = applied
     order.onApplied(timestamp, timestamp + commandCount - 1)
     this.#store.apply(state, entry.index, entry.term, writes, state.descriptor, idempotencyRecords)
+    if (changes !== undefined) {
+      const { core, shared } = this.#replica
+      this.#store.record(state, recording, writes, changes)
+      if (changes.length > 0 && core.role === 'leader') shared.onRecorded?.(state.dedupTable.recording!, changes)
+    }
     const waiting = proposals.takeApplied(entry.index, entry.term)
     if (waiting === undefined) return NO_RESULTS
     if (held === undefined) this.#answer(waiting, results)

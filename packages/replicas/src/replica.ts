@@ -418,6 +418,8 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     this.counts.entriesApplied += count
     if (this.#usableTerm === core.term || core.role !== 'leader' || last.term !== core.term) return
     this.#usableTerm = core.term
+    const { recording } = this.state.dedupTable
+    if (recording !== undefined) this.shared.onRecorded?.(recording)
     if (this.descriptor.rangeId === SYSTEM_RANGE_ID) this.shared.onSystemLeadership(this)
   }
 

@@ -1,4 +1,12 @@
-import { assert, type CurrentProtocol, type Incarnation, type Key, type NodeId, type RangeId, type Version } from '@cordillera/base'
+import {
+  assert,
+  type CurrentProtocol,
+  type Incarnation,
+  type Key,
+  type NodeId,
+  type RangeId,
+  type Version,
+} from '@cordillera/base'
 import {
   type Descriptor,
   type ScanPlan,

@@ -37,6 +37,7 @@ const SeedOptionsSchema = Type.Object(
     ),
     bank: Type.Optional(accounts),
     transactions: Type.Optional(accounts),
+    watches: Type.Optional(Type.Object({ clients: count(1, 100) }, closed)),
     upgrade: Type.Optional(Type.Object({ finalizeAfterMs: ms(0) }, closed)),
     delays: Type.Object({ minMs: ms(0), maxMs: ms(0), rareEvery: count(1, 1_000_000), rareMs: ms(0) }, closed),
     log: Type.Object(

@@ -1,3 +1,4 @@
+import { WatchClients } from './workloads/watch-clients.js'
 import { checkSpans, compareReplicas, endBalancing, LIVENESS_MS, probe, repair } from './checkers/after-healing.js'
 import { REPLICAS } from './checkers/invariants.js'
 import type { Operation } from './checkers/operation.js'
@@ -23,6 +24,7 @@ export interface SeedReport {
   readonly history: readonly Operation[]
   readonly bank: Bank['counts'] | undefined
   readonly transactions: TransactionClients['counts'] | undefined
+  readonly watches: WatchClients['counts'] | undefined
   /** Number of answered operations, not counting interactive transactions. */
   readonly operations: number
   readonly faults: ReadonlyMap<string, number>
@@ -35,6 +37,8 @@ export interface SeedReport {
 }
 
 const FOUNDING_TIMEOUT_MS = 30_000
+/** A watch waits 20 seconds for a replica that may have its history. */
+const WATCHES_MS = 30_000
 /** Default for saved regressions that predate the option. */
 const LAGGARD_ENTRIES_MAX = 10_000
 /** Short enough to scrub every range a few times per run. */
@@ -69,7 +73,8 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
   const bank = options.bank === undefined ? undefined : new Bank(cluster, options.bank)
   const faults = new FaultSchedule(cluster, options.faults)
   const transactions = options.transactions && new TransactionClients(cluster, options.transactions)
-  const groups = [workload, invariants, bank, transactions].filter((group) => group !== undefined)
+  const watches = options.watches && new WatchClients(cluster, options.watches)
+  const groups = [workload, invariants, bank, transactions, watches].filter((group) => group !== undefined)
   const violations: string[] = []
   /** These arrays grow during the run. */
   const found = [
@@ -102,6 +107,7 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
     bank?.check()
     if (transactions !== undefined) await cluster.settle(transactions.check(LIVENESS_MS), LIVENESS_MS + 1_000)
     workload.check()
+    if (watches !== undefined) await cluster.settle(watches.check(workload.acknowledged), WATCHES_MS)
     violations.push(...(await compareReplicas(cluster)))
   }
 
@@ -128,6 +134,7 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
     history: workload.history,
     bank: bank?.counts,
     transactions: transactions?.counts,
+    watches: watches?.counts,
     operations: answered,
     faults: faults.counts,
     faultsDrawn: faults.faultsDrawn,

@@ -19,6 +19,7 @@ export interface SeedOptions {
   readonly workload: WorkloadOptions
   readonly bank?: BankOptions
   readonly transactions?: BankOptions
+  readonly watches?: { readonly clients: number }
   /** If set, the run ends with a finalized upgrade. */
   readonly upgrade?: { readonly finalizeAfterMs: number }
   readonly delays: Delays
@@ -129,7 +130,8 @@ export function drawOptions(seed: number, profile: Profile): SeedOptions {
   const transactions = random.below(2) === 0 ? undefined : { clients: between(1, 4), accounts: between(3, 8) }
   const state = { ...options.state, patienceMs: oneOf(random, [0, 500, 5_000]) }
   if ((profile === 'disk' || profile === 'swarm') && random.below(3) === 0) shares['state-rot'] = between(1, 2)
-  return { ...options, state, ...(bank && { bank }), ...(transactions && { transactions }) }
+  const watches = random.below(2) === 0 ? undefined : { clients: between(1, 2) }
+  return { ...options, state, ...(watches && { watches }), ...(bank && { bank }), ...(transactions && { transactions }) }
 }
 
 /** About half of all faults become upgrade steps, so faults come twice as often. */

@@ -1,3 +1,5 @@
+import { decodeManifest, encodeManifest } from './state/changes/change-manifest.js'
+import { ChangeRun } from './state/changes/change-run.js'
 import { Buffer } from 'node:buffer'
 import { createHash } from 'node:crypto'
 import { ManualClock, PROTOCOLS, silentLogger } from '@cordillera/base'
@@ -60,6 +62,13 @@ it.each(PROTOCOLS)('writes the recorded bytes of protocol %i, and reads them', a
   decoder.add(recorded('snapshot rows', encoder.rows(0, [[dataKey('k'), encodeStoredValue(8, Buffer.from('v'))]])))
   decoder.add(recorded('snapshot end', encoder.end()))
   expect(decoder.isComplete).toBe(true)
+
+  const run = new ChangeRun(3)
+  for (const type of ['del', 'expire', 'put'] as const) run.add({ type, key: type, version: 8, value: Buffer.from('v') })
+  run.put({ put: (key, row) => recorded(`changes ${key}`, row) }, protocol)
+  const limits = { watchHistoryMs: 5, watchHistoryBytesMax: 6 }
+  const manifest = { limits, collected: 2, gaps: [{ start: 'a', end: 'b', since: 4 }], runs: [run] }
+  expect(decodeManifest(recorded('change manifest', encodeManifest(manifest, protocol)))).toEqual(manifest)
 
   recorded('log', await writeLog(protocol))
   await expect(lines.join('')).toMatchFileSnapshot(`../layouts/${protocol}.txt`)

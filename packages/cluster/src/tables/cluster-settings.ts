@@ -1,5 +1,5 @@
 import { CordilleraError } from '@cordillera/base'
-import { systemKey } from '@cordillera/ranges'
+import { systemKey, WATCH_HISTORY } from '@cordillera/ranges'
 import type { SystemTable } from '@cordillera/router'
 import { retryOnConflict } from './retry-on-conflict.js'
 
@@ -18,6 +18,7 @@ const DEFAULTS = {
   snapshotBytesPerSecMax: 32 << 20,
   /** A fraction of the mean. */
   balanceTolerance: 0.1,
+  ...WATCH_HISTORY,
 }
 
 const KEY = systemKey('settings')

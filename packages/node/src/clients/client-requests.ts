@@ -178,6 +178,7 @@ function checkWrite(client: NodeId, { block, count, piggyback }: WriteRequest): 
 
 /** Also checks the primary and secondary keys, because nodes follow them to resolve intents. */
 function checkStep(step: TransactionStep, { nodeId, incarnation }: Session): void {
+  if (step.step === 'record') throw refused('only leaders decide what a range records')
   if ('transaction' in step) {
     const { transaction } = step
     const isOwn = transaction.nodeId === nodeId && transaction.incarnation === incarnation

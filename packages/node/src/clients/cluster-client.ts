@@ -28,6 +28,8 @@ import {
 import { type Snapshots, TimestampClient } from '@cordillera/timestamps'
 import type { NodeConfig } from '../config.js'
 import { CHECK_WRITABLE, NEW_TIMESTAMP, RANGES } from './client-messages.js'
+import { RemoteFeed } from '../watch/remote-feed.js'
+import { WatchCursor } from '../watch/watch-cursor.js'
 import { ClusterAddresses } from './cluster-addresses.js'
 import { renewingLinks } from './renewing-links.js'
 
@@ -65,6 +67,8 @@ export class ClusterClient {
   readonly #addresses: ClusterAddresses
   readonly #timestamps: TimestampClient
   readonly #ranges: RangeDirectory
+  readonly #feed: RemoteFeed
+  readonly #cursors = new Set<WatchCursor>()
   readonly #id: NodeId
   #router: Router | undefined
   #rangesAtMs = Number.NEGATIVE_INFINITY
@@ -111,6 +115,7 @@ export class ClusterClient {
     this.#calls = calls
     this.#addresses = new ClusterAddresses({ addresses, transport, links: this.#links, calls, clock, logger })
     this.spans = new StoredSpans({ calls, clock, nodes: () => this.#addresses.up() })
+    this.#feed = new RemoteFeed({ calls, clock, nodes: () => this.#addresses.up() })
     this.#ranges = new RangeDirectory({
       rangeCall: {
         self: this.#id,
@@ -155,6 +160,8 @@ export class ClusterClient {
   async close(): Promise<void> {
     if (!this.#isLeaving) {
       this.#isLeaving = true
+      for (const cursor of this.#cursors) cursor.fail(this.#failure ?? new CordilleraError('CLOSED'))
+      this.#feed.close()
       if (this.#router !== undefined) await this.#releaseSession(this.#router)
       this.#addresses.close()
       this.#timestamps.close()
@@ -214,6 +221,11 @@ export class ClusterClient {
       incarnation: INCARNATION,
       protocol: this.#protocol,
       latestSeen,
+      openWatch: (plan) =>
+        new WatchCursor(
+          { feed: this.#feed, cursors: this.#cursors, router: this.router, snapshots, clock, random },
+          plan,
+        ),
       snapshots,
       clock,
       random,

@@ -8,6 +8,7 @@ import type { PeerLinks } from '@cordillera/rpc'
 import type { RaftLog, StateStore } from '@cordillera/storage'
 import type { TimestampClient } from '@cordillera/timestamps'
 import type { NodeVitals } from '../vitals/node-vitals.js'
+import type { NodeWatches } from '../watch/node-watches.js'
 import type { ReplicaCounts } from './replica-census.js'
 import type { StoreSizes } from './store-sizes.js'
 
@@ -25,6 +26,7 @@ interface MetricSources {
   readonly sizes: StoreSizes
   readonly protocol: OwnProtocol
   readonly upgrades: Upgrades
+  readonly watches: NodeWatches
 }
 
 interface Metric<Name extends string> {
@@ -240,6 +242,41 @@ export const NODE_METRICS = [
   counter('operation_errors_total{code="DISK_FULL"}', ERRORS_HELP, ({ router }) => router.stats.diskFull),
   counter('operation_errors_total{code="UNAVAILABLE"}', ERRORS_HELP, ({ router }) => router.stats.unavailable),
   counter('operation_errors_total{code="OUTCOME_UNKNOWN"}', ERRORS_HELP, ({ router }) => router.stats.outcomeUnknown),
+
+  gauge('watches', 'Open watches in this process, including HTTP streams', ({ watches }) => watches.cursors.size),
+  gauge('watch_clients', 'Library clients that watch through this node', ({ watches }) => watches.clients.size),
+  gauge('watch_spans', 'Different spans that this node follows for watches', ({ watches }) => watches.feed.spans),
+  gauge(
+    'watch_spans_held',
+    'Watched spans that a transaction or an outage holds back',
+    ({ watches }) => watches.feed.heldSpans,
+  ),
+  gauge(
+    'watch_buffer_bytes',
+    'Memory used for the recent changes of watched spans',
+    ({ watches }) => watches.feed.bytes,
+  ),
+  gauge(
+    'watch_history_bytes',
+    'Size of the changes that this store keeps for watches',
+    ({ state }) => state.changes.bytes,
+  ),
+  counter(
+    'watch_changes_recorded_total',
+    'Changes added to the history of this store',
+    ({ state }) => state.changes.added,
+  ),
+  counter(
+    'watch_changes_received_total',
+    'Changes that this node fetched for its watches',
+    ({ watches }) => watches.questioner.changesReceived,
+  ),
+  counter(
+    'watch_questions_total',
+    'Requests for changes that this node made',
+    ({ watches }) => watches.questioner.questions,
+  ),
+
   gauge('protocol', 'The protocol that this node writes', ({ protocol }) => protocol.current),
   gauge('protocol_newest', 'The newest protocol that this release reads', ({ protocol }) => protocol.release.newest),
   gauge('upgrade_held', '1 if a command or differing replicas hold the upgrade', ({ upgrades }) =>

@@ -1,4 +1,6 @@
 import { ByteReader, type Key, type Version } from '@cordillera/base'
+import type { Change } from '../changes/change.js'
+import { advanceRecording, changesOf } from '../changes/recording.js'
 import { type IdempotencyRecord, splitIdempotency } from '../commands/idempotency-record.js'
 import {
   OUTCOME_ABORTED,
@@ -53,6 +55,8 @@ export interface AppliedEntry {
   /** Versions of one key ascend. A resolved intent may have an older version than the entry. */
   readonly writes: readonly Write[]
   readonly idempotencyRecords: readonly IdempotencyRecord[]
+  /** The changes in recorded spans. Undefined if the range records nothing. */
+  readonly changes: readonly Change[] | undefined
   /** One per block. Empty without `wantResults`, because only the proposer needs them. */
   readonly results: readonly BlockResult[]
 }
@@ -82,7 +86,7 @@ export function applyEntry(view: ApplyView, entry: Uint8Array, start = 0, wantRe
     if (wantResults) results.push(result)
   }
   const { commandCount, writes, idempotencyRecords } = application
-  return { timestamp, commandCount, writes, idempotencyRecords, results }
+  return { timestamp, commandCount, writes, idempotencyRecords, changes: application.record(), results }
 }
 
 /** Sequence numbers of the current block. Shared, because blocks are applied one at a time. */
@@ -100,6 +104,8 @@ class EntryApplication {
   #sentAfter: Version = 0
   /** Idempotency records created by this entry, so that its later commands see them. */
   #records: Map<string, IdempotencyRecord> | undefined
+  /** See `changesOf`. */
+  #cleanups: Map<Write, boolean> | undefined
 
   constructor(view: ApplyView, entry: Uint8Array, timestamp: Version) {
     this.#view = view
@@ -109,6 +115,16 @@ class EntryApplication {
 
   get idempotencyRecords(): readonly IdempotencyRecord[] {
     return this.#records === undefined ? NO_RECORDS : [...this.#records.values()]
+  }
+
+  /** Call after the last block. */
+  record(): readonly Change[] | undefined {
+    const { dedupTable } = this.#view
+    const { recording } = dedupTable
+    if (recording === undefined || isFrozen(this.#view.descriptor)) return undefined
+    const changes = changesOf(recording, this.writes, this.#cleanups)
+    dedupTable.recording = advanceRecording(recording, this.#timestamp + this.commandCount - 1, changes)
+    return changes
   }
 
   /** Decodes all commands first, because one key outside the span rejects the whole block. */
@@ -247,6 +263,10 @@ class EntryApplication {
         // Collecting an expired value is not a change: the key disappeared when it expired.
         const changedAt = guard?.ifVersion === 0 ? this.#view.endOf(write.key, this.#timestamp) : write.version
         this.#view.dedupTable.transactions.noteDeletion(write.key, changedAt)
+        if (guard?.ifVersion === 0 && this.#view.dedupTable.recording !== undefined) {
+          this.#cleanups ??= new Map()
+          this.#cleanups.set(write, changedAt > 0)
+        }
       }
       this.#versions?.set(write.key, write.versionAt(this.#timestamp))
     }

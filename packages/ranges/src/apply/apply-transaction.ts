@@ -1,4 +1,5 @@
 import type { Key, Version } from '@cordillera/base'
+import { recordSpans } from '../changes/recording.js'
 import {
   mismatchOutcome,
   OUTCOME_ABORTED,
@@ -37,6 +38,8 @@ export interface TransactionView {
 }
 
 export function isStepWithin(span: Span, step: TransactionStep): boolean {
+  if (step.step === 'record')
+    return step.added.every(({ start, end }) => start >= span.start && end <= (span.end ?? end))
   return keysOfStep(step).every((key) => spanContains(span, key))
 }
 
@@ -62,6 +65,9 @@ export function applyTransactionStep(view: TransactionView, step: TransactionSte
       // A commit precedes its resolution. Never give a key a version from the future.
       if (step.version >= version) return OUTCOME_ABORTED
       for (const key of step.keys) resolve(view, step.transaction, key, step.version)
+      return version
+    case 'record':
+      view.dedupTable.recording = recordSpans(view.dedupTable.recording, step, version)
       return version
     case 'recall':
       return OUTCOME_ABORTED

@@ -1,4 +1,11 @@
 import { ByteReader, ByteWriter, type Incarnation, type NodeId, PROTOCOL_NEWEST, type Version } from '@cordillera/base'
+import {
+  type Recording,
+  readRecording,
+  recordingWithin,
+  uniteRecordings,
+  writeRecording,
+} from '../changes/recording.js'
 import { malformed } from '../codec.js'
 import {
   OUTCOME_ABORTED,
@@ -183,6 +190,7 @@ export class DedupTable {
   /** The latest `usedAt` of all evicted sessions. */
   #forgottenUntil: Version = 0
   #tenMinutesAgo: Version = 0
+  #recording: Recording | undefined
   #changes = 0
 
   constructor(limits = DEDUP_LIMITS) {
@@ -197,6 +205,16 @@ export class DedupTable {
   /** Kept here so that intents are flushed, split and merged together with the outcomes. */
   get transactions(): TransactionTable {
     return this.#transactions
+  }
+
+  /** Kept here for the same reason. */
+  get recording(): Recording | undefined {
+    return this.#recording
+  }
+
+  set recording(recording: Recording | undefined) {
+    this.#recording = recording
+    this.#changes++
   }
 
   /** A timestamp at least ten minutes old. Idempotency records up to it have expired. */
@@ -300,6 +318,7 @@ export class DedupTable {
       }
     }
     transactions.encode(writer)
+    if (this.#recording !== undefined) writeRecording(writer, this.#recording)
     return writer.take()
   }
 
@@ -311,6 +330,7 @@ export class DedupTable {
     const sessions = reader.varint()
     for (let i = 0; i < sessions; i++) table.#readSession(reader)
     table.#transactions = TransactionTable.decode(reader)
+    if (reader.remaining > 0) table.#recording = readRecording(reader)
     reader.end()
     return table
   }
@@ -319,6 +339,7 @@ export class DedupTable {
   copyWithin(span: Span): DedupTable {
     const copy = DedupTable.decode(this.#encodeWith(new TransactionTable(), PROTOCOL_NEWEST), this.#limits)
     copy.#transactions = this.#transactions.within(span)
+    copy.#recording = recordingWithin(this.#recording, span)
     return copy
   }
 
@@ -337,6 +358,7 @@ export class DedupTable {
       }
     }
     united.#transactions = this.#transactions.unite(other.#transactions)
+    united.#recording = uniteRecordings(this.#recording, other.#recording)
     return united
   }
 

@@ -1,5 +1,7 @@
 import { type ByteReader, ByteWriter, type Key, type Version } from '@cordillera/base'
+import { BOUND_BYTES_MAX, type KeySpan } from '../changes/span-list.js'
 import { malformed, readId, readKey, readList, writeKeys } from '../codec.js'
+import { areInOrder } from '../descriptors/descriptor.js'
 import { VALUE_BYTES_MAX } from '../limits.js'
 import { Write } from './write.js'
 import {
@@ -105,8 +107,10 @@ export type TransactionStep =
   | { readonly step: 'forget'; readonly transaction: TransactionId }
   /** Returns the outcome stored for the command's idempotency id, or else OUTCOME_ABORTED. */
   | { readonly step: 'recall' }
+  /** Changes the spans that the range records for watches. Both are span lists. */
+  | { readonly step: 'record'; readonly added: readonly KeySpan[]; readonly dropped: readonly KeySpan[] }
 
-const STEPS = ['group', 'lock', 'commit', 'abort', 'resolve', 'forget', 'recall', 'stage', 'enlist'] as const
+const STEPS = ['group', 'lock', 'commit', 'abort', 'resolve', 'forget', 'recall', 'stage', 'enlist', 'record'] as const
 const CHECK = 3
 
 export function encodeTransactionStep(step: TransactionStep, protocol: number): Uint8Array {
@@ -118,6 +122,7 @@ export function encodeTransactionStep(step: TransactionStep, protocol: number): 
   const writer = new ByteWriter(capacity, protocol)
   writer.u8(STEPS.indexOf(step.step))
   if (step.step === 'group') writeMutations(writer, step.mutations)
+  else if (step.step === 'record') writeSpans(writeSpans(writer, step.added), step.dropped)
   else if (step.step !== 'recall') writeTransactionId(writer, step.transaction)
   if (step.step === 'lock') {
     writer.varint(step.begunAfter).key(step.primaryKey)
@@ -141,6 +146,7 @@ export function decodeTransactionStep(reader: ByteReader): TransactionStep {
 function decodeBody(reader: ByteReader, step: (typeof STEPS)[number]): TransactionStep {
   if (step === 'group') return { step, mutations: readMutations(reader) }
   if (step === 'recall') return { step }
+  if (step === 'record') return { step, added: readSpans(reader), dropped: readSpans(reader) }
   const transaction = readTransactionId(reader)
   if (step === 'resolve') return { step, transaction, version: reader.varint(), keys: readList(reader, readKey) }
   if (step === 'abort') return { step, transaction, begunAfter: reader.varint() }
@@ -156,6 +162,18 @@ function decodeBody(reader: ByteReader, step: (typeof STEPS)[number]): Transacti
 export function keysOfStep(step: TransactionStep): readonly Key[] {
   if (step.step === 'resolve') return step.keys
   return step.step === 'group' || step.step === 'lock' ? step.mutations.map(({ key }) => key) : []
+}
+
+function writeSpans(writer: ByteWriter, spans: readonly KeySpan[]): ByteWriter {
+  writer.varint(spans.length)
+  for (const { start, end } of spans) writer.key(start).key(end)
+  return writer
+}
+
+function readSpans(reader: ByteReader): KeySpan[] {
+  const spans = readList(reader, () => ({ start: reader.key(BOUND_BYTES_MAX), end: reader.key(BOUND_BYTES_MAX) }))
+  if (!areInOrder(spans)) throw malformed('transaction', 'spans out of order')
+  return spans
 }
 
 function writeMutations(writer: ByteWriter, mutations: readonly Mutation[]): void {

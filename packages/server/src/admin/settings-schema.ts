@@ -55,6 +55,16 @@ const settings = {
     maximum: 1,
     description: 'Imbalance between nodes that triggers a move: 0.05 is 5 %.',
   }),
+  watchHistoryMs: Type.Integer({
+    minimum: 1_000,
+    maximum: 7 * 86_400_000,
+    description: 'How long stores keep the changes of watched spans.',
+  }),
+  watchHistoryBytesMax: Type.Integer({
+    minimum: 64 * 1024,
+    maximum: 64 * GIB,
+    description: 'Maximum size of these changes on one store.',
+  }),
 }
 
 export const ClusterSettingsSchema = StrictObject(settings)

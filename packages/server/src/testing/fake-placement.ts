@@ -22,6 +22,8 @@ export class FakePlacement implements ServedPlacement {
     deadNodeAfterMs: 300_000,
     movesPerNodeMax: 2,
     snapshotBytesPerSecMax: 32 << 20,
+    watchHistoryMs: 600_000,
+    watchHistoryBytesMax: 2 ** 30,
     balanceTolerance: 0.05,
   }
   readonly #waiting = new Set<() => void>()

@@ -47,6 +47,7 @@ interface End {
  */
 export class Workload extends ClientGroup {
   readonly history: Operation[] = []
+  readonly acknowledged: { readonly key: Key; readonly version: Version }[] = []
   /** Number of operations with a definite answer. */
   operations = 0
   readonly #options: WorkloadOptions
@@ -172,6 +173,7 @@ export class Workload extends ClientGroup {
     const operation = { client, key, kind: kind === 'put-if' ? 'put' : kind, value, invokedAt } as const
     const expected = condition?.value
     if (outcome === 'ok') {
+      if (kind !== 'get') this.acknowledged.push({ key: PREFIX + key, version })
       if (version !== 0 && value !== null) this.#valueOf.set(version, value)
       this.#lastSeen.set(key, value === null ? NOTHING : { version, value })
       this.history.push({ ...operation, expected, returnedAt })

@@ -1,11 +1,11 @@
 import { Buffer } from 'node:buffer'
 import type { CurrentProtocol, Key, LogIndex, ReplicaId, Term } from '@cordillera/base'
-import { decodeStoredValue, encodeStoredValue, spansOverlap } from '@cordillera/ranges'
+import { DedupTable, decodeStoredValue, encodeStoredValue, spansOverlap } from '@cordillera/ranges'
 import { CheckedEngine } from './engine/checked-engine.js'
-import { dataKey, dedupKey, isData, REPLICA_RECORDS, STORE_RECORD_KEY } from './engine/engine-keys.js'
+import { CHANGES, dataKey, dedupKey, isData, REPLICA_RECORDS, STORE_RECORD_KEY } from './engine/engine-keys.js'
 import { chunksOf } from './engine/read-rows.js'
 import { tryOpenRow } from './engine/row-checksum.js'
-import type { StateEngine } from './engine/state-engine.js'
+import type { EngineBatch, StateEngine } from './engine/state-engine.js'
 import { decodeReplicaRecord, decodeStoreRecord, dedupChecksum, type LiveRecord, tombstone } from './records.js'
 import { ReplicaCatalog, type ReplicaIdentity } from './replica-catalog.js'
 
@@ -48,6 +48,7 @@ export async function repairEngine(engine: StateEngine, repair: EngineRepair): P
   }
   for (const replicaId of repair.removed) removed.add(replicaId)
   const batch = checked.batch()
+  await checked.deleteSpan(batch, CHANGES)
   const catalog = new ReplicaCatalog(repair.protocol)
   const store = checked.get(STORE_RECORD_KEY)
   if (store !== undefined) catalog.safePoint = decodeStoreRecord(store).safePoint
@@ -58,7 +59,11 @@ export async function repairEngine(engine: StateEngine, repair: EngineRepair): P
     const dedupTable = checked.get(dedupKey(replicaId))
     const isIntact = dedupTable !== undefined && dedupChecksum(dedupTable) === record.dedupChecksum
     if (!isIntact) batch.delete(dedupKey(replicaId))
-    return { ...record, ...applied, dedupChecksum: isIntact ? record.dedupChecksum : 0 }
+    return {
+      ...record,
+      ...applied,
+      dedupChecksum: isIntact ? stopRecording(batch, replicaId, dedupTable, repair.protocol) : 0,
+    }
   })
   for (const { replicaId } of records) removed.delete(replicaId)
   for (const [key, least] of repair.counters) {
@@ -71,6 +76,20 @@ export async function repairEngine(engine: StateEngine, repair: EngineRepair): P
   // Rewrites tables that have damaged blocks.
   await engine.compact({ start: '', end: '\x7f' })
   return rows
+}
+
+/** No watch may continue across lost writes. Returns the new checksum of the dedup table. */
+function stopRecording(
+  batch: EngineBatch,
+  replicaId: ReplicaId,
+  stored: Uint8Array,
+  protocol: CurrentProtocol,
+): number {
+  const table = DedupTable.decode(stored)
+  table.recording = undefined
+  const bytes = table.encode(protocol.current)
+  batch.put(dedupKey(replicaId), bytes)
+  return dedupChecksum(bytes)
 }
 
 /** Skips numbers whose allocation may have been lost. */

@@ -12,18 +12,24 @@ import {
   type Version,
 } from '@cordillera/base'
 import {
+  type Change,
   DedupTable,
   type Descriptor,
   decodeStoredValue,
   type IdempotencyRecord,
   isExpired,
+  type Recording,
   type ScanPage,
   type ScanPlan,
   type Span,
+  spanAt,
+  subtractSpans,
   type VersionedValue,
   WHOLE_BATCH_LIMITS,
   type Write,
 } from '@cordillera/ranges'
+import { ChangeLog } from './changes/change-log.js'
+import { RecentExpiries } from './changes/recent-expiries.js'
 import { CheckedEngine } from './engine/checked-engine.js'
 import { dataKey, dataSpan, dedupKey, RANGE_COLUMNS } from './engine/engine-keys.js'
 import { EngineWriter } from './engine/engine-writer.js'
@@ -65,7 +71,7 @@ export interface StateStoreOptions {
   readonly hashSeed?: number
 }
 
-const MEMORY_BYTES_MAX = 128 << 20
+export const STATE_MEMORY_BYTES = 128 << 20
 const FLUSH_PART_BYTES_MAX = 8 << 20
 /** Long enough for the safe point to pass the newest writes, unless a snapshot holds it back. */
 const MIDDLE_KEY_WAIT_MS = 4_000
@@ -91,14 +97,17 @@ export class StateStore {
     try {
       const engine = await CheckedEngine.open(options.engine)
       const catalog = await ReplicaCatalog.load(engine, options.protocol ?? FIRST_PROTOCOL)
-      const memtables = new Memtables(options.memoryBytesMax ?? MEMORY_BYTES_MAX, options.hashSeed ?? 0)
+      const memtables = new Memtables(options.memoryBytesMax ?? STATE_MEMORY_BYTES, options.hashSeed ?? 0)
+      const writer: EngineWriter = new EngineWriter(options.logger, () => store.hurry())
       const deps: StoreDeps = {
         engine,
         clock: options.clock,
         catalog,
         memtables,
         pending: new PendingFlush(catalog, memtables),
-        writer: new EngineWriter(options.logger, () => store.hurry()),
+        writer,
+        changes: new ChangeLog({ engine, catalog, writer, clock: options.clock, logger: options.logger }),
+        recentExpiries: new RecentExpiries(engine),
         history: await History.open(engine),
         expiries: await ExpiryIndex.open(engine),
         idempotency: await IdempotencyRecords.open(engine),
@@ -149,12 +158,12 @@ export class StateStore {
 
   /** Memory held by unflushed writes, including overwritten ones. */
   get unflushedBytes(): number {
-    return this.#deps.memtables.unflushedBytes + this.#deps.idempotency.bytes
+    return this.#deps.memtables.unflushedBytes + this.#deps.idempotency.bytes + this.#deps.changes.unflushedBytes
   }
 
   /** While this is true, the host must hold back new writes. */
   get isFull(): boolean {
-    return this.#deps.memtables.isFull && !this.isFlushWasteful
+    return this.#deps.memtables.isFull(this.#deps.changes.unflushedBytes) && !this.isFlushWasteful
   }
 
   /** The size of the intents in ranges that have changed since the last flush. */
@@ -295,6 +304,49 @@ export class StateStore {
     this.#assertServing()
     if (idempotencyRecords.length > 0) this.#deps.idempotency.add(descriptor.rangeId, idempotencyRecords)
     this.#deps.pending.apply(this.#ownReplica(replica), index, term, writes, descriptor)
+  }
+
+  /** Call after {@link apply} if the range records. `before` is its recording before the entry. */
+  record(
+    replica: ReplicaState,
+    before: Recording | undefined,
+    writes: readonly Write[],
+    changes: readonly Change[],
+  ): void {
+    const { memtables, recentExpiries } = this.#deps
+    const spans = replica.dedupTable.recording?.spans ?? []
+    this.#deps.changes.add(changes)
+    for (const { key, expiresAt } of writes) {
+      if (expiresAt !== undefined && spanAt(spans, key) !== undefined) recentExpiries.add(key, expiresAt)
+    }
+    if (spans === before?.spans) return
+    for (const added of subtractSpans(spans, before?.spans ?? [])) {
+      for (const key of memtables.unflushedKeys(added)) {
+        const expiresAt = memtables.get(key)?.expiresAt
+        if (expiresAt !== undefined) recentExpiries.add(key, expiresAt)
+      }
+    }
+  }
+
+  /** The history that watches read. */
+  get changes(): Pick<ChangeLog, 'read' | 'completeSince' | 'limits' | 'bytes' | 'added'> {
+    return this.#deps.changes
+  }
+
+  /** See `ChangeLog.collect`. */
+  collectChanges(isShort: boolean): Promise<void> {
+    return this.#track(this.#deps.changes.collect(isShort))
+  }
+
+  /** When the first unflushed value in a recorded span expires, or Infinity. */
+  get earliestRecordedExpiry(): Version {
+    return this.#deps.recentExpiries.earliest
+  }
+
+  /** See `RecentExpiries.take`. */
+  async takeExpiredKeys(at: Version): Promise<Key[]> {
+    this.#assertServing()
+    return this.#track(this.#deps.recentExpiries.take(at))
   }
 
   /** Applies a split and returns the new right half. Both halves become durable together. */

@@ -16,6 +16,8 @@ import type { BoundedSpan } from './state-engine.js'
  * | `p` + replica id + chunk number | a chunk of a staged snapshot |
  * | `r` + replica id | the replica's record or tombstone |
  * | `s` | the store record |
+ * | `w` | the manifest of the change log |
+ * | `w` + run id + row number | recorded changes; see `ChangeRun` |
  * | `x` + expiry + key | empty; see `ExpiryIndex` |
  *
  * Data keys contain no replica id, so a split moves nothing. Escaping turns `\x00` into `\x00\xff`
@@ -28,6 +30,7 @@ const IDEMPOTENCY_TAG = 'i'
 const DEDUP_TAG = 'm'
 const STAGED_TAG = 'p'
 const REPLICA_TAG = 'r'
+const CHANGE_TAG = 'w'
 const EXPIRY_TAG = 'x'
 const ID_DIGITS = 14
 const IDEMPOTENCY_ID_BYTES = 16
@@ -106,6 +109,13 @@ function idempotencySpan({ start, end }: Span): BoundedSpan {
 
 export function isIdempotencyKey(engineKey: Key): boolean {
   return engineKey.startsWith(IDEMPOTENCY_TAG)
+}
+
+export const CHANGES = { start: CHANGE_TAG, end: 'x' }
+export const CHANGE_MANIFEST_KEY: Key = CHANGE_TAG
+
+export function changeRunKey(runId: number, row: number): Key {
+  return CHANGE_TAG + hex(runId) + hex(row)
 }
 
 export const EXPIRIES = { start: EXPIRY_TAG, end: 'y' }

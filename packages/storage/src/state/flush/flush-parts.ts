@@ -21,7 +21,7 @@ export function divideFlush(contents: FlushContents, memtable: Memtable, bytesMa
     for (const list of byRange.get(rangeId) ?? []) assigned += list.length
     byRange.delete(rangeId)
   }
-  if (hasMovedKeys || memtable.distinctBytes <= bytesMax)
+  if (hasMovedKeys || dirty.length === 0 || memtable.distinctBytes <= bytesMax)
     return [{ replicas: dirty, slots: [...byRange.values()].flat() }]
   const keysMax = (memtable.writes.keyCount * bytesMax) / memtable.distinctBytes
   const parts: FlushPart[] = []

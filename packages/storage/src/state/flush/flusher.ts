@@ -8,6 +8,8 @@ import {
   writeStoredValue,
 } from '@cordillera/ranges'
 import { nextTurn } from '../../next-turn.js'
+import type { ChangeLog } from '../changes/change-log.js'
+import type { RecentExpiries } from '../changes/recent-expiries.js'
 import type { CheckedEngine } from '../engine/checked-engine.js'
 import { dataKey } from '../engine/engine-keys.js'
 import type { EngineWriter } from '../engine/engine-writer.js'
@@ -41,6 +43,8 @@ export interface StoreDeps {
   readonly history: History
   readonly expiries: ExpiryIndex
   readonly idempotency: IdempotencyRecords
+  readonly changes: ChangeLog
+  readonly recentExpiries: RecentExpiries
 }
 
 type FlushStats = Record<'flushes' | 'entriesFlushed' | 'bytesFlushed' | 'historyFlushed', number>
@@ -81,7 +85,7 @@ export class Flusher {
   }
 
   get bytesToFlush(): number {
-    return this.#deps.memtables.bytesToFlush(this.#isSafePointLagging)
+    return this.#deps.memtables.bytesToFlush(this.#isSafePointLagging) + this.#deps.changes.bytesToFlush
   }
 
   /** See `StateStore.flush`. */
@@ -129,11 +133,13 @@ export class Flusher {
   }
 
   async #flush(waitMsMax: number): Promise<void> {
-    const { clock, catalog, memtables, pending, history, idempotency, writer } = this.#deps
+    const { clock, catalog, memtables, pending, history, idempotency, changes, recentExpiries, writer } = this.#deps
     // Capture everything before the first await. Later entries belong to the next flush.
     const bytes = this.bytesToFlush
     const memtable = memtables.freeze()
     idempotency.freeze()
+    changes.freeze()
+    recentExpiries.freeze()
     const contents = pending.take()
     const parts = divideFlush(contents, memtable, this.#partBytesMax).map((part) => this.#startBatch(part))
 
@@ -148,6 +154,7 @@ export class Flusher {
     const hasAllRanges = parts.length === 1 && contents.excluded.length === 0
     // A flush with absorbed replicas has only one part.
     const tombstones = contents.absorbed.map(({ replicaId }) => tombstone(replicaId))
+    if (changes.hasFrozen) await changes.putFrozen(parts[0]!.batch)
     for (const part of parts) {
       const { batch, records } = part
       const { safePoint } = catalog
@@ -174,6 +181,8 @@ export class Flusher {
     // This must follow the statistics, because it may clear the memtable for reuse.
     memtables.onFlushed()
     idempotency.onFlushed()
+    changes.onFlushed()
+    recentExpiries.onFlushed()
   }
 
   #startBatch({ replicas, slots }: FlushPart): PartBatch {

@@ -86,8 +86,8 @@ export class PendingFlush {
     this.#hasMovedKeys = true
     const created = liveReplica(newRecord(right), live.dedupTable.copyWithin(descriptor))
     Object.assign(created, { flushedIndex: 0, flushedTenMinutesAgo: 0, dedupChangesWritten: UNWRITTEN })
-    // Intents and transaction records follow their keys.
-    if (!live.dedupTable.transactions.isEmpty) {
+    // Intents, transaction records and recorded spans follow their keys.
+    if (!live.dedupTable.transactions.isEmpty || live.dedupTable.recording !== undefined) {
       live.dedupTable = live.dedupTable.copyWithin(left)
       live.dedupChangesWritten = UNWRITTEN
     }

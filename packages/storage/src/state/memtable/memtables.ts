@@ -40,8 +40,9 @@ export class Memtables {
     return this.#active.bytes + (this.#immutable === undefined ? 0 : this.#immutable.bytes)
   }
 
-  get isFull(): boolean {
-    return this.unflushedBytes >= this.#memoryBytesMax
+  /** `otherBytes` is further memory that only a flush can free. */
+  isFull(otherBytes: number): boolean {
+    return this.unflushedBytes + otherBytes >= this.#memoryBytesMax
   }
 
   bytesToFlush(includesHistory: boolean): number {
@@ -136,6 +137,12 @@ export class Memtables {
       if (value === undefined || page.tryAdd(key, version, value)) continue
       return { entries, span: reverse ? { start: key, end } : { start, end: keyAfter(key) } }
     }
+  }
+
+  /** The span's unflushed keys, in any order and possibly repeated. */
+  *unflushedKeys(span: Span): Iterable<Key> {
+    const unflushed = [this.#active, this.#immutable].filter((memtable) => memtable !== undefined)
+    for (const { run, from, to } of openCursors(unflushed, span)) yield* run.slice(from, to)
   }
 
   #trim(): void {

@@ -1,0 +1,98 @@
+import type { Version } from '@cordillera/base'
+import { clipSpans, joinSpans, type SpanSince, spanAt } from '@cordillera/ranges'
+import type { Replica } from '@cordillera/replicas'
+import { oldestIntent } from './oldest-intent.js'
+import { bytesOf } from './page.js'
+import { RangeCloser } from './range-closer.js'
+import type { ReplicaIndex } from './replica-index.js'
+import type { SpanRecorder } from './span-recorder.js'
+import { waitAtMost } from './waiting.js'
+import { type Answer, NO_ANSWER, PAGE_BYTES, type Part, type Question } from './watch-calls.js'
+import type { WatchContext } from './watch-context.js'
+
+/** A slower range must not delay the other answers. A later question finds its result. */
+const PREPARE_MS = 100
+
+/** A part before the change log is read. */
+type Draft = { -readonly [K in keyof Part]: Part[K] } & { readonly lastChange: Version }
+
+/** Answers questions about the changes in this store's replicas. Every answer is final. */
+export class ChangeSource {
+  readonly #context: WatchContext
+  readonly #index: ReplicaIndex
+  readonly #recorder: SpanRecorder
+  readonly #closer: RangeCloser
+
+  constructor(context: WatchContext, index: ReplicaIndex, recorder: SpanRecorder) {
+    this.#context = context
+    this.#index = index
+    this.#recorder = recorder
+    this.#closer = new RangeCloser(context)
+  }
+
+  /** Once the answers are large, the remaining questions get none and must be asked again. */
+  async answer(questions: readonly Question[]): Promise<Answer[]> {
+    const work = this.#prepare(questions)
+    if (work.length > 0) await waitAtMost(this.#context.clock, PREPARE_MS, Promise.all(work))
+    const answers: Answer[] = []
+    let bytes = 0
+    for (const question of questions) {
+      const answer = bytes < 2 * PAGE_BYTES ? await this.#answer(question) : NO_ANSWER
+      bytes += bytesOf(answer.changes)
+      answers.push(answer)
+    }
+    return answers
+  }
+
+  /** Lets each leader record the spans and close its range. */
+  #prepare(questions: readonly Question[]): Promise<void>[] {
+    const targets = new Map<Replica, Version>()
+    for (const { spans, through } of questions) {
+      for (const replica of this.#index.within(spans)) {
+        if (replica.isUsable) targets.set(replica, Math.max(through, targets.get(replica) ?? 0))
+      }
+    }
+    const asked = joinSpans(questions.flatMap(({ spans }) => spans))
+    const work: Promise<void>[] = []
+    for (const [leader, through] of targets) {
+      const step = this.#recorder.record(leader, asked)
+      if (step !== undefined) work.push(step)
+      else if (this.#closer.closedAt(leader) < through) work.push(this.#closer.tryClose(leader, through))
+    }
+    return work
+  }
+
+  async #answer({ spans, through, values, asksFollowers }: Question): Promise<Answer> {
+    const replicas = this.#index.within(spans).filter(({ isUsable }) => isUsable || asksFollowers)
+    const parts = replicas.flatMap((replica) => this.#draftsOf(replica, spans, through))
+    const changed = parts.filter((part) => part.since < Math.min(part.through, part.lastChange))
+    if (changed.length === 0) return { parts, changes: [] }
+    const log = this.#context.state.changes
+    const furthest = changed.reduce((highest, part) => Math.max(highest, part.through), 0)
+    const found = await log.read({ spans: changed, through: furthest, values, bytesMax: PAGE_BYTES })
+    for (const part of changed) {
+      const isMissing = log.completeSince(part) > part.since
+      if (isMissing) part.status = 'missing'
+      part.through = isMissing ? part.since : Math.min(part.through, found.through)
+    }
+    return { parts, changes: found.changes.filter(({ key, version }) => version <= spanAt(changed, key)!.through) }
+  }
+
+  #draftsOf(replica: Replica, spans: readonly SpanSince[], target: Version): Draft[] {
+    const { recording, transactions } = replica.state.dedupTable
+    if (recording === undefined) return []
+    const { lastChange } = recording
+    const { rangeId } = replica.descriptor
+    const replicas = replica.descriptor.replicas.length
+    const closedAt = Math.min(target, this.#closer.closedAt(replica))
+    return recording.spans.flatMap((recorded) =>
+      clipSpans(spans, recorded).map((span): Draft => {
+        const { start, end, since } = span
+        const reached = Math.min(closedAt, oldestIntent(transactions, span))
+        const status = recorded.since > since ? 'unrecorded' : reached < closedAt ? 'locked' : 'complete'
+        const through = status === 'unrecorded' ? since : reached
+        return { start, end, since, through, status, rangeId, replicas, isLeader: replica.isUsable, lastChange }
+      }),
+    )
+  }
+}

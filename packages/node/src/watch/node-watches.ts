@@ -1,0 +1,64 @@
+import { CordilleraError } from '@cordillera/base'
+import type { Watch, WatchPlan } from '@cordillera/router'
+import { ChangeFeed } from './change-feed.js'
+import { ChangeSource } from './change-source.js'
+import { ClientWatches } from './client-watches.js'
+import { NoticeBoard } from './notice-board.js'
+import { Parcels } from './parcels.js'
+import { PromptExpiry } from './prompt-expiry.js'
+import { Questioner } from './questioner.js'
+import { ReplicaIndex } from './replica-index.js'
+import { SpanRecorder } from './span-recorder.js'
+import { CHANGES } from './watch-calls.js'
+import type { WatchContext } from './watch-context.js'
+import { type CursorDeps, WatchCursor } from './watch-cursor.js'
+
+/** Builds everything on a node that serves watches. The README in this folder explains the parts. */
+export class NodeWatches {
+  readonly cursors = new Set<WatchCursor>()
+  readonly index: ReplicaIndex
+  readonly notices: NoticeBoard
+  readonly questioner: Questioner
+  readonly feed: ChangeFeed
+  readonly clients: ClientWatches
+  readonly #context: WatchContext & CursorDeps
+  readonly #jobs: readonly { onSecond(): void }[]
+
+  constructor(context: WatchContext) {
+    const recorder = new SpanRecorder(context)
+    const parcels = new Parcels(context)
+    this.index = new ReplicaIndex(context.replicas)
+    const source = new ChangeSource(context, this.index, recorder)
+    this.notices = new NoticeBoard(context, recorder)
+    this.questioner = new Questioner(context, source)
+    this.feed = new ChangeFeed(context, this.questioner)
+    this.clients = new ClientWatches(context, this.feed, parcels)
+    this.#context = { feed: this.feed, cursors: this.cursors, ...context }
+    this.#jobs = [recorder, parcels, this.notices, this.feed, this.clients, new PromptExpiry(context, this.index)]
+    context.calls.handle(CHANGES, async (questions, from) => {
+      const answers = await source.answer(questions)
+      const lists = answers.map(({ changes }) => changes)
+      return { parts: answers.map(({ parts }) => parts), parcel: parcels.pack(lists, from) }
+    })
+  }
+
+  open(plan: WatchPlan): Watch {
+    return new WatchCursor(this.#context, plan)
+  }
+
+  onSecond(): void {
+    const { state, replicas, logger } = this.#context
+    this.index.invalidate()
+    for (const job of this.#jobs) job.onSecond()
+    if (state.changes.bytes === 0 || replicas.stores.report.space === 'out') return
+    state
+      .collectChanges(replicas.stores.isShort)
+      .catch((error) => logger.debug('watch-history-not-collected', { error: String(error) }))
+  }
+
+  /** Ends this node's own watches, and sends its clients elsewhere. It still answers other nodes. */
+  close(): void {
+    for (const cursor of this.cursors) cursor.fail(new CordilleraError('CLOSED'))
+    this.feed.close()
+  }
+}

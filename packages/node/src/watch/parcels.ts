@@ -1,0 +1,78 @@
+import { Buffer } from 'node:buffer'
+import { ByteReader, ByteWriter, CordilleraError, type NodeId } from '@cordillera/base'
+import { type Change, readChanges, writeChanges } from '@cordillera/ranges'
+import type { Calls, Infer } from '@cordillera/rpc'
+import { type CHANGES, PARKED_MS, type Parcel, SLICE } from './watch-calls.js'
+import type { WatchContext } from './watch-context.js'
+
+const SLICE_BYTES = 2 << 20
+/** The most that the type, the version and the lengths of one change take. */
+const HEADER_BYTES = 16
+
+type ChangeLists = readonly (readonly Change[])[]
+
+/**
+ * Carries changes in the replies of calls. One version can be far larger than a reply, so the node
+ * keeps a large parcel for a moment, and the caller fetches it in slices.
+ */
+export class Parcels {
+  readonly #context: WatchContext
+  readonly #kept = new Map<number, { readonly to: NodeId; readonly bytes: Uint8Array; usedAtMs: number }>()
+
+  constructor(context: WatchContext) {
+    this.#context = context
+    context.calls.handle(SLICE, ({ ticket, offset }, from) => this.#slice(ticket, offset, from))
+  }
+
+  /** Throws OVERLOADED for a large parcel while others use up the memory. */
+  pack(lists: ChangeLists, to: NodeId): Parcel {
+    const { clock, random, links, memoryBytesMax } = this.#context
+    let capacity = HEADER_BYTES * (1 + lists.length)
+    for (const list of lists) for (const { key, value } of list) capacity += HEADER_BYTES + key.length + value.length
+    if (capacity > SLICE_BYTES && this.#keptBytes() >= memoryBytesMax) throw new CordilleraError('OVERLOADED')
+    const writer = new ByteWriter(capacity, links.protocolFor(to)).stamp()
+    for (const list of lists) writeChanges(writer, list)
+    const bytes = writer.view()
+    if (bytes.length <= SLICE_BYTES) return { bytes, length: bytes.length, ticket: 0 }
+    // A counter would repeat its tickets after a restart.
+    const ticket = 1 + random.u32() + 2 ** 32 * random.below(2 ** 20)
+    this.#kept.set(ticket, { to, bytes, usedAtMs: clock.now() })
+    return { bytes: bytes.subarray(0, SLICE_BYTES), length: bytes.length, ticket }
+  }
+
+  onSecond(): void {
+    for (const [ticket, { usedAtMs }] of this.#kept) {
+      if (this.#context.clock.now() - usedAtMs > PARKED_MS) this.#kept.delete(ticket)
+    }
+  }
+
+  #keptBytes(): number {
+    return [...this.#kept.values()].reduce((sum, { bytes }) => sum + bytes.length, 0)
+  }
+
+  #slice(ticket: number, offset: number, from: NodeId): Uint8Array {
+    const kept = this.#kept.get(ticket)
+    if (kept?.to !== from) throw new CordilleraError('NOT_FOUND', { detail: 'the parcel has expired' })
+    kept.usedAtMs = this.#context.clock.now()
+    if (offset + SLICE_BYTES >= kept.bytes.length) this.#kept.delete(ticket)
+    return kept.bytes.subarray(offset, offset + SLICE_BYTES)
+  }
+}
+
+export async function unpack(
+  calls: Calls,
+  from: NodeId,
+  { bytes, length, ticket }: Infer<typeof CHANGES.reply>['parcel'],
+): Promise<ChangeLists> {
+  const whole = Buffer.allocUnsafe(length)
+  whole.set(bytes)
+  for (let offset = bytes.length; offset < length; ) {
+    const slice = await calls.ask(from, SLICE, { ticket, offset })
+    whole.set(slice, offset)
+    offset += slice.length
+  }
+  const reader = new ByteReader(whole).stamp()
+  const lists: Change[][] = []
+  while (reader.remaining > 0) lists.push(readChanges(reader))
+  return lists
+}

@@ -1,0 +1,61 @@
+import { hasCode, type Key, keyAfter, sleep, type Timer, type Version } from '@cordillera/base'
+import type { Router, WatchItem, WatchPlan } from '@cordillera/router'
+import type { TimestampDeps } from './waiting.js'
+
+type Deps = TimestampDeps & { readonly router: Router }
+
+/** Small, because thousands of watches may begin at once. */
+const PAGE = { limit: 1_000, bytesMax: 256 << 10, reverse: false }
+const TIMEOUT_MS = 5_000
+const RETRY_MS = 100
+/** A stalled reader holds back the safe point for as long as an idle cursor does. */
+const IDLE_MS = 300_000
+
+/** Reads the entries with which a watch begins, in key order. */
+export class PresentEntries {
+  readonly #deps: Deps
+  readonly #plan: WatchPlan
+  readonly #at: Version
+  #next: Key | undefined
+  /** Undefined once the snapshot is released. */
+  #idle: Timer | undefined
+
+  /** Takes over the open snapshot `at`. */
+  constructor(deps: Deps, plan: WatchPlan, at: Version) {
+    this.#deps = deps
+    this.#plan = plan
+    this.#at = at
+    this.#hold()
+  }
+
+  /** Resolves to undefined during an outage. May reject with SNAPSHOT_EXPIRED. */
+  async tryRead(): Promise<WatchItem | undefined> {
+    const { router, clock } = this.#deps
+    const { prefixes, start, end, values } = this.#plan
+    if (this.#idle !== undefined) this.#hold()
+    try {
+      const plan = { prefixes, start: this.#next ?? start, end, values, at: this.#at, ...PAGE }
+      const { entries, more } = await router.scanMerged(plan, clock.now() + TIMEOUT_MS)
+      const events = entries.map(({ key, value }) => ({ type: 'put', key, value }) as const)
+      const reset = this.#next === undefined
+      if (more) this.#next = keyAfter(entries.at(-1)!.key.slice(prefixes[0]!.length))
+      return { version: this.#at, events, ...(reset && { reset }), ...(more && { more }) }
+    } catch (error) {
+      if (!hasCode(error, 'UNAVAILABLE') && !hasCode(error, 'OVERLOADED')) throw error
+      await sleep(clock, RETRY_MS)
+      return undefined
+    }
+  }
+
+  release(): void {
+    if (this.#idle === undefined) return
+    this.#idle.cancel()
+    this.#idle = undefined
+    this.#deps.snapshots.close(this.#at, false)
+  }
+
+  #hold(): void {
+    this.#idle?.cancel()
+    this.#idle = this.#deps.clock.after(IDLE_MS, () => this.release())
+  }
+}

@@ -1,0 +1,81 @@
+import type { NodeId, RangeId, ReplicaId, Term, Version } from '@cordillera/base'
+import { isFrozen } from '@cordillera/ranges'
+import type { Replica } from '@cordillera/replicas'
+import { CallQueue } from './call-queue.js'
+import { TERMS } from './watch-calls.js'
+import type { WatchContext } from './watch-context.js'
+
+const QUEUE_LIMITS = { callsMax: 2, requestsPerCallMax: 16_384 }
+
+/**
+ * *Closes* ranges: makes sure that a range has applied every write up to a timestamp, and accepts
+ * none there any more. These are rules 3 to 5 of `timestamp-order.ts`, as for a read.
+ *
+ * A read round would wake a quiescent group. So an idle leader asks its peers' nodes for their
+ * terms instead, in one call for thousands of ranges.
+ */
+export class RangeCloser {
+  readonly #context: WatchContext
+  readonly #closed = new WeakMap<Replica, { readonly epoch: number; readonly at: Version }>()
+  readonly #queues = new Map<NodeId, CallQueue<RangeId, readonly [ReplicaId, Term]>>()
+
+  constructor(context: WatchContext) {
+    this.#context = context
+    context.calls.handle(TERMS, (rangeIds) =>
+      rangeIds.map((rangeId) => {
+        const replica = context.replicas.replica(rangeId)
+        return [replica?.replicaId ?? 0, replica?.term ?? 0] as const
+      }),
+    )
+  }
+
+  /** Only intents can still bring the replica changes at or below this version. */
+  closedAt(replica: Replica): Version {
+    const closed = this.#closed.get(replica)
+    const applied = replica.state.dedupTable.recording?.applied ?? 0
+    return closed?.epoch === replica.descriptor.epoch.version ? Math.max(closed.at, applied) : applied
+  }
+
+  /** `at` must have been issued. Has no effect unless the replica is the range's true leader. */
+  async tryClose(replica: Replica, at: Version): Promise<void> {
+    const { descriptor, core, state } = replica
+    // The left neighbour of a frozen range may already write to its span.
+    if (!replica.isUsable || isFrozen(descriptor)) return
+    replica.order.raiseFloor(at)
+    const isConfirmed = await (state.appliedIndex < core.lastIndex
+      ? confirmByRound(replica)
+      : this.#confirmByTerms(replica))
+    if (isConfirmed && at > this.closedAt(replica)) this.#closed.set(replica, { epoch: descriptor.epoch.version, at })
+  }
+
+  #confirmByTerms({ core, descriptor, term }: Replica): Promise<boolean> {
+    const peers = descriptor.replicas.filter(({ nodeId }) => nodeId !== this.#context.calls.self)
+    const agreeing: ReplicaId[] = []
+    let unanswered = peers.length
+    return new Promise((resolve, reject) => {
+      const decide = (): void => {
+        const isConfirmed = core.isConfirmedByAll(agreeing, term)
+        if (isConfirmed || unanswered === 0) resolve(isConfirmed)
+      }
+      const onReply = (reply: readonly [ReplicaId, Term] | undefined): void => {
+        if (reply?.[1] === term) agreeing.push(reply[0])
+        unanswered--
+        decide()
+      }
+      for (const { nodeId } of peers) this.#queueOf(nodeId).ask(descriptor.rangeId).then(onReply, reject)
+      decide()
+    })
+  }
+
+  #queueOf(node: NodeId) {
+    const { clock, calls } = this.#context
+    if (!this.#queues.has(node)) {
+      this.#queues.set(node, new CallQueue(clock, QUEUE_LIMITS, (rangeIds) => calls.tryAsk(node, TERMS, rangeIds)))
+    }
+    return this.#queues.get(node)!
+  }
+}
+
+function confirmByRound(replica: Replica): Promise<boolean> {
+  return new Promise((resolve) => replica.confirm('proposed', ({ kind }) => resolve(kind === 'indexed')))
+}

@@ -1,0 +1,86 @@
+import { countWhile, type Version } from '@cordillera/base'
+import { bytesOf, type Item, type Page } from './page.js'
+import { PAGE_BYTES } from './watch-calls.js'
+
+/** Room for a few pages, so that a reader that is busy with one does not fall behind. */
+const SPAN_BYTES_MAX = 4 * PAGE_BYTES
+
+/** The memory that the recent items of all spans share. */
+export class ItemMemory {
+  bytes = 0
+  readonly users = new Set<RecentItems>()
+  readonly #bytesMax: number
+
+  constructor(bytesMax: number) {
+    this.#bytesMax = bytesMax
+  }
+
+  get fairShare(): number {
+    return Math.min(SPAN_BYTES_MAX, this.#bytesMax / Math.max(1, this.users.size))
+  }
+
+  /** Frees more than it must, so that it seldom has to. */
+  makeRoom(grown: RecentItems): void {
+    if (grown.bytes > SPAN_BYTES_MAX) grown.trim(SPAN_BYTES_MAX / 2)
+    if (this.bytes > this.#bytesMax) for (const user of this.users) user.trim(this.fairShare / 2)
+  }
+}
+
+/** All items of a span after `since`, up to `through`. */
+export class RecentItems {
+  since: Version
+  through: Version
+  bytes = 0
+  readonly #memory: ItemMemory
+  #items: Item[] = []
+
+  constructor(memory: ItemMemory, since: Version) {
+    this.#memory = memory
+    this.since = since
+    this.through = since
+    memory.users.add(this)
+  }
+
+  append({ items, through }: Page): void {
+    for (const item of items) this.#items.push(item)
+    this.through = through
+    this.#count(items, 1)
+  }
+
+  /** Adds a page of the changes after `since`, if it reaches the items that are here. */
+  tryPrepend(since: Version, { items, through }: Page): void {
+    if (since >= this.since || through < this.since) return
+    const older = items.filter(({ version }) => version <= this.since)
+    this.#items = older.concat(this.#items)
+    this.since = since
+    this.#count(older, 1)
+  }
+
+  tryRead(since: Version): Page | undefined {
+    if (since < this.since || since >= this.through) return undefined
+    const all = this.#items
+    const from = countWhile(all, ({ version }) => version <= since)
+    let to = from
+    for (let bytes = 0; to < all.length && bytes < PAGE_BYTES; to++) bytes += bytesOf(all[to]!.events)
+    return { items: all.slice(from, to), through: to === all.length ? this.through : all[to - 1]!.version }
+  }
+
+  trim(bytesMax: number): void {
+    let count = 0
+    for (let { bytes } = this; bytes > bytesMax; count++) bytes -= bytesOf(this.#items[count]!.events)
+    if (count === 0) return
+    this.since = this.#items[count - 1]!.version
+    this.#count(this.#items.splice(0, count), -1)
+  }
+
+  release(): void {
+    this.trim(0)
+    this.#memory.users.delete(this)
+  }
+
+  #count(items: readonly Item[], sign: 1 | -1): void {
+    const bytes = sign * items.reduce((sum, { events }) => sum + bytesOf(events), 0)
+    this.bytes += bytes
+    this.#memory.bytes += bytes
+  }
+}

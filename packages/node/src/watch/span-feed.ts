@@ -1,0 +1,207 @@
+import { CordilleraError, sleep, type Version } from '@cordillera/base'
+import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import type { HeldBy } from '@cordillera/router'
+import type { CallQueue } from './call-queue.js'
+import { Frontier } from './frontier.js'
+import { OUTAGE, type Page, type Watched } from './page.js'
+import type { Questioner } from './questioner.js'
+import { type ItemMemory, RecentItems } from './recent-items.js'
+import { backoffMs, Deferred, tryTimestamp, waitAtMost } from './waiting.js'
+import { FORGOTTEN_MS, PAGE_BYTES, PARKED_MS } from './watch-calls.js'
+import type { WatchContext } from './watch-context.js'
+
+/** What all span feeds of a node share. */
+export interface FeedContext extends WatchContext {
+  readonly questioner: Questioner
+  readonly memory: ItemMemory
+  /** Runs the rounds of readers that have fallen behind, a few at a time. */
+  readonly slowRounds: CallQueue<() => Promise<unknown>, unknown>
+}
+
+/** A feed that gets no further for this long tells its readers why. */
+const HELD_MS = 1_000
+const NO_ORACLE: HeldBy = { rangeId: SYSTEM_RANGE_ID, reason: 'unavailable' }
+
+/**
+ * Follows the changes of one span list for all its watches on this node. It never waits for a
+ * reader. Readers that are behind its recent items get pages of their own from the history.
+ */
+export class SpanFeed {
+  readonly watched: Watched
+  isClosed = false
+  readonly #context: FeedContext
+  #frontier: Frontier | undefined
+  /** Undefined until all ranges record the spans. */
+  #recent: RecentItems | undefined
+  #target: Version = 0
+  #wakeUp = new Deferred<void>()
+  #behindSinceMs: number | undefined
+  #readAtMs = 0
+  /** All readers at one version share a page. */
+  readonly #readers = new Map<Version | null, { readonly page: Deferred<Page>; readonly sinceMs: number }>()
+  readonly #catchingUp = new Map<Version, { readonly frontier: Frontier; readAtMs: number }>()
+
+  constructor(context: FeedContext, watched: Watched) {
+    this.#context = context
+    this.watched = watched
+    this.#run().catch((error) => this.close(error))
+  }
+
+  get heldBy(): HeldBy | undefined {
+    const { clock, timestamps } = this.#context
+    const isHeld = this.#behindSinceMs !== undefined && clock.now() - this.#behindSinceMs >= HELD_MS
+    // A node that is cut off hears of no newer version, so it never seems to be behind.
+    return isHeld ? (this.#frontier?.heldBy ?? OUTAGE) : timestamps.isSilent ? NO_ORACLE : undefined
+  }
+
+  /** `version` must have been issued. */
+  advanceTo(version: Version): void {
+    this.#target = Math.max(this.#target, version)
+    if (version > (this.#recent?.through ?? 0)) this.#wakeUp.resolve()
+  }
+
+  /** See `PageSource`. */
+  read(since: Version | null): Promise<Page> {
+    this.#readAtMs = this.#context.clock.now()
+    const known = this.#readers.get(since)
+    if (known !== undefined) return known.page.promise
+    const page = new Deferred<Page>()
+    this.#readers.set(since, { page, sinceMs: this.#readAtMs })
+    this.#serve(since)
+    return page.promise
+  }
+
+  onSecond(): void {
+    const nowMs = this.#context.clock.now()
+    if (this.#readers.size === 0 && nowMs - this.#readAtMs >= FORGOTTEN_MS) this.close(new CordilleraError('CLOSED'))
+    const { heldBy } = this
+    for (const [since, { sinceMs }] of this.#readers) {
+      if (heldBy === undefined && nowMs - sinceMs < PARKED_MS) continue
+      const own = since === null ? undefined : this.#catchingUp.get(since)
+      this.#takeReader(since)?.resolve({ items: [], through: 0, heldBy: heldBy ?? own?.frontier.heldBy })
+    }
+  }
+
+  close(error: unknown): void {
+    this.isClosed = true
+    this.#dropRecent()
+    this.#wakeUp.resolve()
+    for (const since of this.#readers.keys()) this.#takeReader(since)?.reject(error)
+  }
+
+  /**
+   * Starts at a fresh timestamp, and again whenever the history does not reach back far enough.
+   * That is normal for a new span, because the first question makes the ranges record it.
+   */
+  async #run(): Promise<void> {
+    const { clock } = this.#context
+    for (let attempts = 0; !this.isClosed; attempts++) {
+      this.#behindSinceMs ??= clock.now()
+      if (attempts > 1) await sleep(clock, backoffMs(attempts))
+      const start = await tryTimestamp(this.#context)
+      if (start === 0) continue
+      this.advanceTo(start)
+      await this.#follow(start - 1)
+      this.#dropRecent()
+    }
+  }
+
+  async #follow(since: Version): Promise<void> {
+    const { clock, questioner, memory } = this.#context
+    const { spans, values } = this.watched
+    const frontier = new Frontier(spans, since)
+    this.#frontier = frontier
+    let attempts = 0
+    while (!this.isClosed && !frontier.isCompacted) {
+      this.#wakeUp = new Deferred()
+      const target = this.#target
+      if (this.#recent?.through === target) {
+        await this.#wakeUp.promise
+        continue
+      }
+      this.#behindSinceMs ??= clock.now()
+      await questioner.ask({ frontier, target, values, bytesMax: memory.fairShare })
+      const page = frontier.tryTake(target)
+      attempts = page === undefined ? attempts + 1 : 0
+      if (page !== undefined) this.#publish(since, page)
+      else if (!frontier.isCompacted) await this.#pause(attempts)
+    }
+  }
+
+  /** A notice may mean that an intent is resolved. In a long wait, most are about other ranges. */
+  #pause(attempts: number): Promise<unknown> {
+    const { clock } = this.#context
+    if (attempts > 4) return sleep(clock, backoffMs(attempts - 3))
+    return waitAtMost(clock, backoffMs(attempts), this.#wakeUp.promise)
+  }
+
+  #publish(start: Version, page: Page): void {
+    if (this.isClosed) return
+    if (this.#recent === undefined) {
+      this.#recent = new RecentItems(this.#context.memory, start)
+      // The leaders send notices by now, but some changes may have come too early for one.
+      tryTimestamp(this.#context).then(
+        (now) => this.advanceTo(now),
+        (error) => this.close(error),
+      )
+    }
+    this.#behindSinceMs = undefined
+    this.#recent.append(page)
+    for (const since of this.#readers.keys()) this.#serve(since)
+    this.#context.memory.makeRoom(this.#recent)
+  }
+
+  #serve(since: Version | null): void {
+    const recent = this.#recent
+    if (recent === undefined) return
+    const page = since === null ? { items: [], through: recent.through } : recent.tryRead(since)
+    if (page !== undefined) this.#takeReader(since)?.resolve(page)
+    else if (since !== null && since < recent.since)
+      this.#catchUp(since, recent.since).catch((error) => this.close(error))
+  }
+
+  /** Reads one page from the history. */
+  async #catchUp(since: Version, target: Version): Promise<void> {
+    const { clock, questioner, slowRounds, memory } = this.#context
+    const running = this.#catchingUp.get(since)
+    if (running !== undefined) {
+      running.readAtMs = clock.now()
+      return
+    }
+    const frontier = new Frontier(this.watched.spans, since)
+    const job = { frontier, readAtMs: clock.now() }
+    const round = { frontier, target, values: this.watched.values, bytesMax: PAGE_BYTES }
+    this.#catchingUp.set(since, job)
+    let page: Page | undefined
+    for (let attempts = 0; !this.isClosed && clock.now() - job.readAtMs < FORGOTTEN_MS; attempts++) {
+      // Another reader may fetch these changes while this one waits for its turn.
+      await slowRounds.ask(async () => this.#recent?.tryRead(since) ?? questioner.ask(round))
+      page = frontier.tryTake(target) ?? this.#recent?.tryRead(since)
+      if (page !== undefined || frontier.isCompacted) break
+      await sleep(clock, backoffMs(attempts))
+    }
+    this.#catchingUp.delete(since)
+    if (page !== undefined) {
+      this.#takeReader(since)?.resolve(page)
+      this.#recent?.tryPrepend(since, page)
+      if (this.#recent !== undefined) memory.makeRoom(this.#recent)
+    } else if (frontier.isCompacted) this.#takeReader(since)?.reject(compacted(since))
+  }
+
+  #takeReader(since: Version | null): Deferred<Page> | undefined {
+    const reader = this.#readers.get(since)
+    this.#readers.delete(since)
+    return reader?.page
+  }
+
+  #dropRecent(): void {
+    this.#recent?.release()
+    this.#recent = undefined
+  }
+}
+
+function compacted(since: Version): CordilleraError {
+  return new CordilleraError('COMPACTED', {
+    detail: `the history does not reach back to version ${since}; watch with "initial" to begin anew`,
+  })
+}

@@ -1,0 +1,71 @@
+import { clipSpans, joinSpans, type KeySpan, NO_SESSION, subtractSpans, WriteBlockBuilder } from '@cordillera/ranges'
+import type { Replica } from '@cordillera/replicas'
+import { FORGOTTEN_MS } from './watch-calls.js'
+import type { WatchContext } from './watch-context.js'
+
+/** Beyond this many spans, a range records all its keys. */
+const SPANS_MAX = 16
+const WATCHED_SPANS_MAX = 1_024
+/** Each step wakes its range, so a wide watch starts on a few ranges at a time. */
+const STEPS_MAX = 256
+
+/** Makes the ranges that this node leads record the watched spans, and no others. */
+export class SpanRecorder {
+  readonly #context: WatchContext
+  readonly #steps = new Map<Replica, Promise<void>>()
+  /** Covers all spans that any node has watched in this period. */
+  #watched: readonly KeySpan[] = []
+  #periodBeganMs: number
+
+  constructor(context: WatchContext) {
+    this.#context = context
+    this.#periodBeganMs = context.clock.now()
+  }
+
+  onWatched(spans: readonly KeySpan[]): void {
+    const fresh = subtractSpans(spans, this.#watched)
+    if (fresh.length > 0) this.#watched = joinSpans([...this.#watched, ...fresh], WATCHED_SPANS_MAX)
+  }
+
+  /** Tries to record a span list. Returns undefined if there is nothing to wait for. */
+  record(leader: Replica, spans: readonly KeySpan[]): Promise<void> | undefined {
+    if (this.#steps.has(leader)) return this.#steps.get(leader)
+    const recorded = leader.state.dedupTable.recording?.spans ?? []
+    const added = subtractSpans(clipSpans(spans, leader.descriptor), recorded)
+    if (added.length === 0 || this.#steps.size >= STEPS_MAX) return undefined
+    if (recorded.length + added.length <= SPANS_MAX) return this.#propose(leader, added, [])
+    return this.#propose(leader, clipSpans([ALL_KEYSPACES], leader.descriptor), [])
+  }
+
+  /** At the end of each period, drops the spans that nobody has watched during it. */
+  onSecond(): void {
+    const { clock, state, replicas } = this.#context
+    if (clock.now() - this.#periodBeganMs < Math.max(state.changes.limits.watchHistoryMs, FORGOTTEN_MS)) return
+    for (const replica of replicas.replicas()) {
+      const { recording } = replica.state.dedupTable
+      if (recording === undefined || !replica.isUsable || this.#steps.has(replica)) continue
+      const watched = clipSpans(this.#watched, replica.descriptor)
+      const dropped = subtractSpans(recording.spans, watched)
+      if (dropped.length === 0 || watched.length > SPANS_MAX) continue
+      if (this.#steps.size >= STEPS_MAX) return
+      void this.#propose(replica, [], dropped)
+    }
+    this.#watched = []
+    this.#periodBeganMs = clock.now()
+  }
+
+  async #propose(leader: Replica, added: readonly KeySpan[], dropped: readonly KeySpan[]): Promise<void> {
+    const { rangeId, epoch, start } = leader.descriptor
+    const builder = new WriteBlockBuilder(epoch.version, NO_SESSION, 128, leader.shared.protocol.current)
+    const block = builder.transact(0, start, { step: 'record', added, dropped }).take()
+    const step = new Promise<void>((resolve) => {
+      this.#context.replicas.execute({ kind: 'write', rangeId, count: 1, block }, () => resolve())
+    })
+    this.#steps.set(leader, step)
+    await step
+    this.#steps.delete(leader)
+  }
+}
+
+/** The names of keyspaces are ASCII. */
+const ALL_KEYSPACES: KeySpan = { start: '\x01', end: '\xff' }

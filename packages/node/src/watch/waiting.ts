@@ -1,0 +1,52 @@
+import type { Clock, Version } from '@cordillera/base'
+import type { SnapshotSource } from '@cordillera/timestamps'
+
+const TIMESTAMP_MS = 2_000
+
+/** A promise that is settled from outside. Its rejection may go unhandled. */
+export class Deferred<T> {
+  resolve!: (value: T) => void
+  reject!: (error: unknown) => void
+  readonly promise = new Promise<T>((resolve, reject) => {
+    this.resolve = resolve
+    this.reject = reject
+  })
+
+  constructor() {
+    this.promise.catch(() => {})
+  }
+}
+
+/** Waits for the work, but no longer than `waitMs`. The work goes on. */
+export function waitAtMost(clock: Clock, waitMs: number, work: Promise<unknown>): Promise<unknown> {
+  return new Promise((resolve, reject) => {
+    const timer = clock.after(waitMs, () => resolve(undefined))
+    work.finally(() => timer.cancel()).then(resolve, reject)
+  })
+}
+
+/** The pause after a number of attempts in a row that brought no progress. */
+export function backoffMs(attempts: number): number {
+  return Math.min(2 ** attempts, 250)
+}
+
+export interface TimestampDeps {
+  readonly snapshots: SnapshotSource
+  readonly clock: Clock
+}
+
+/** Like `Snapshots.open`, but resolves to 0 if the oracle does not answer in time. */
+export function tryOpenSnapshot({ snapshots, clock }: TimestampDeps, at: Version = 0): Promise<Version> {
+  return new Promise((resolve, reject) => {
+    snapshots.open(at, clock.now() + TIMESTAMP_MS, (error, opened) =>
+      error === undefined || error.code === 'UNAVAILABLE' ? resolve(opened) : reject(error),
+    )
+  })
+}
+
+/** Gets a fresh timestamp, or checks that `at` was issued. Resolves to 0 during an outage. */
+export async function tryTimestamp(deps: TimestampDeps, at: Version = 0): Promise<Version> {
+  const opened = await tryOpenSnapshot(deps, at)
+  if (opened > 0) deps.snapshots.close(opened, false)
+  return opened
+}

@@ -1,0 +1,134 @@
+import { areInOrder, BOUND_BYTES_MAX, type Change, SYSTEM_SPAN } from '@cordillera/ranges'
+import { defineCall, type Infer, schema } from '@cordillera/rpc'
+import * as v from 'valibot'
+
+/** A node answers a parked call after this long, even if nothing has happened. */
+export const PARKED_MS = 5_000
+/** After this long without a call, a node forgets what it kept for the caller. */
+export const FORGOTTEN_MS = 3 * PARKED_MS
+/** The usual size of one page of changes. A page always holds whole versions. */
+export const PAGE_BYTES = 1 << 20
+export const READS_PER_CALL_MAX = 32
+export const SPANS_PER_WATCH_MAX = 16
+
+const version = schema.count
+const bound = v.pipe(v.string(), v.maxLength(BOUND_BYTES_MAX), v.regex(/^[^\u0100-\uffff]*$/))
+const span = { start: bound, end: bound }
+const userSpans = v.pipe(
+  v.array(v.object(span)),
+  v.check((spans) => areInOrder([SYSTEM_SPAN, ...spans])),
+)
+
+/** Lists of changes. If `ticket` is not 0, `bytes` is only the first slice. See `Parcels`. */
+export type Parcel = v.InferOutput<typeof parcel>
+const bytes = v.custom<Uint8Array>((value) => value instanceof Uint8Array)
+const parcel = v.object({ bytes, length: schema.count, ticket: schema.count })
+
+export const SLICE = defineCall({
+  name: 'parcel-slice',
+  request: v.object({ ticket: schema.id, offset: schema.count }),
+  reply: bytes,
+  allowed: 'clients',
+  timeoutMs: PARKED_MS,
+})
+
+/** Returns the id and term of the callee's replica of each range, or two zeros. */
+export const TERMS = defineCall({
+  name: 'terms',
+  request: v.array(schema.rangeId),
+  reply: v.array(v.tuple([schema.count, schema.count])),
+})
+
+/** A hint that there are changes up to `version`. Null stands for any keys. */
+export type Notice = Infer<typeof CHANGED.reply>
+
+/**
+ * Waits for changes in ranges that the callee leads. It replaces the caller's parked call. With
+ * `isFirst`, the caller may have missed notices.
+ */
+export const CHANGED = defineCall({
+  name: 'changed',
+  request: v.object({ spans: userSpans, isFirst: v.boolean() }),
+  reply: v.object({ version, keys: v.nullable(v.array(v.string())) }),
+  timeoutMs: 2 * PARKED_MS,
+})
+
+/** Asks for the changes in a span list, after each span's `since` and up to an issued timestamp. */
+export type Question = Infer<typeof question>
+const question = v.object({
+  spans: v.array(v.object({ ...span, since: version })),
+  through: version,
+  values: v.boolean(),
+  /** Followers answer too, because a leader lacks some of the history. */
+  asksFollowers: v.boolean(),
+})
+
+/**
+ * What one replica knows about a span after `since`.
+ *
+ * - `complete`: the answer has all changes up to `through`.
+ * - `locked`: the same, and an intent keeps it from going further.
+ * - `missing`: this replica lacks changes, but another one may have them.
+ * - `unrecorded`: the range began to record the span later.
+ */
+export type Part = Infer<typeof part>
+const part = v.object({
+  ...span,
+  since: version,
+  through: version,
+  status: v.picklist(['complete', 'locked', 'missing', 'unrecorded']),
+  rangeId: schema.rangeId,
+  replicas: schema.count,
+  isLeader: v.boolean(),
+})
+
+export interface Answer {
+  /** A span list. */
+  readonly parts: readonly Part[]
+  readonly changes: readonly Change[]
+}
+
+export const NO_ANSWER: Answer = { parts: [], changes: [] }
+
+export const CHANGES = defineCall({
+  name: 'changes',
+  request: v.array(question),
+  reply: v.object({ parts: v.array(v.array(part)), parcel }),
+  timeoutMs: 2 * PARKED_MS,
+})
+
+/**
+ * Starts a client's reads, and waits until any of its reads has ended. It replaces the client's
+ * parked call. A new `session` abandons the earlier reads.
+ */
+export const WATCH = defineCall({
+  name: 'watch',
+  request: v.object({
+    session: schema.count,
+    reads: v.pipe(
+      v.array(
+        v.object({
+          id: schema.count,
+          spans: v.pipe(userSpans, v.maxLength(SPANS_PER_WATCH_MAX)),
+          values: v.boolean(),
+          since: v.nullable(version),
+          wanted: version,
+        }),
+      ),
+      v.maxLength(READS_PER_CALL_MAX),
+    ),
+  }),
+  reply: v.object({
+    results: v.array(
+      v.object({
+        id: schema.count,
+        through: version,
+        heldBy: v.optional(v.object({ rangeId: schema.count, reason: v.picklist(['transaction', 'unavailable']) })),
+        error: v.optional(v.object({ code: v.string(), detail: v.string() })),
+      }),
+    ),
+    parcel,
+  }),
+  allowed: 'clients',
+  timeoutMs: 2 * PARKED_MS,
+})

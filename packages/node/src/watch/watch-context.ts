@@ -1,0 +1,23 @@
+import type { Clock, Logger, NodeId, Random } from '@cordillera/base'
+import type { Replicas } from '@cordillera/replicas'
+import type { Router } from '@cordillera/router'
+import type { Calls, PeerLinks } from '@cordillera/rpc'
+import type { StateStore } from '@cordillera/storage'
+import type { SnapshotSource, TimestampClient } from '@cordillera/timestamps'
+
+/** The parts of a node that watches use. */
+export interface WatchContext {
+  readonly calls: Calls
+  readonly links: Pick<PeerLinks, 'protocolFor'>
+  readonly replicas: Replicas
+  readonly state: StateStore
+  readonly router: Router
+  readonly snapshots: SnapshotSource
+  readonly timestamps: Pick<TimestampClient, 'newestKnown' | 'isSilent'>
+  readonly clock: Clock
+  readonly random: Random
+  readonly logger: Logger
+  /** For the recent items of all watched spans together. */
+  readonly memoryBytesMax: number
+  nodes(): readonly NodeId[]
+}

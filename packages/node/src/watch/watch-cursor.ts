@@ -1,0 +1,250 @@
+import {
+  assert,
+  CordilleraError,
+  hasCode,
+  type Key,
+  keyAfter,
+  prefixEnd,
+  type Random,
+  sleep,
+  type Timer,
+  type Version,
+} from '@cordillera/base'
+import { joinSpans, type KeySpan, PREFIXED_KEY_BYTES_MAX } from '@cordillera/ranges'
+import type { HeldBy, Router, Watch, WatchItem, WatchPlan } from '@cordillera/router'
+import { NO_PROGRESS, OUTAGE, type Page, type PageSource } from './page.js'
+import { PresentEntries } from './present-entries.js'
+import { Deferred, type TimestampDeps, tryOpenSnapshot, tryTimestamp } from './waiting.js'
+
+export interface CursorDeps extends TimestampDeps {
+  readonly feed: PageSource
+  readonly router: Router
+  readonly random: Random
+  /** The open watches of the node or client. Each adds and removes itself. */
+  readonly cursors: Set<WatchCursor>
+}
+
+/** Watches that lose their history together do not all scan at the same moment. */
+const RESTART_SPREAD_MS = 1_000
+
+/** One watch. A loop reads a page whenever the consumer asks for one, and hands it over. */
+export class WatchCursor implements Watch {
+  version: Version = 0
+  readonly #deps: CursorDeps
+  readonly #plan: WatchPlan
+  readonly #spans: readonly KeySpan[]
+  readonly #started = new Deferred<Version>()
+  /** The pending call of `next()`. */
+  #consumer: Deferred<readonly WatchItem[] | undefined> | undefined
+  #onConsumer: (() => void) | undefined
+  #progressTimer: Timer | undefined
+  /** Ends the wait for a page. */
+  #interrupt: ((page: Page) => void) | undefined
+  /** The versions of `sync()` calls that no item has reached yet, ascending. */
+  #syncs: Version[] = []
+  #entries: PresentEntries | undefined
+  #held: { readonly by: HeldBy; readonly sinceMs: number } | undefined
+  #end: { readonly error: unknown; readonly isClosed: boolean } | undefined
+
+  constructor(deps: CursorDeps, plan: WatchPlan) {
+    this.#deps = deps
+    this.#plan = plan
+    this.#spans = spansOf(plan)
+    deps.cursors.add(this)
+    this.#run().catch((error) => this.fail(error))
+  }
+
+  get started(): Promise<Version> {
+    return this.#started.promise
+  }
+
+  next(): Promise<readonly WatchItem[] | undefined> {
+    if (this.#end !== undefined)
+      return this.#end.isClosed ? Promise.resolve(undefined) : Promise.reject(this.#end.error)
+    assert(this.#consumer === undefined, 'only one call of next() is pending')
+    this.#consumer = new Deferred()
+    this.#scheduleProgress()
+    this.#onConsumer?.()
+    return this.#consumer.promise
+  }
+
+  async sync(): Promise<Version> {
+    const version = await this.#timestamp()
+    this.#syncs.push(version)
+    this.#interrupt?.(NO_PROGRESS)
+    return version
+  }
+
+  close(): void {
+    this.#takeConsumer()?.resolve(undefined)
+    this.#stop(new CordilleraError('CLOSED', { detail: 'the watch is closed' }), true)
+  }
+
+  fail(error: unknown): void {
+    const { version } = this
+    if (!(error instanceof CordilleraError) || error.code === 'COMPACTED' || version === 0) this.#stop(error, false)
+    else {
+      const details = { version, ...error.details }
+      this.#stop(new CordilleraError(error.code, { detail: error.message, details }), false)
+    }
+  }
+
+  #stop(error: unknown, isClosed: boolean): void {
+    if (this.#end !== undefined) return
+    this.#end = { error, isClosed }
+    this.#deps.cursors.delete(this)
+    this.#entries?.release()
+    this.#started.reject(error)
+    this.#takeConsumer()?.reject(error)
+  }
+
+  async #run(): Promise<void> {
+    const { clock, random } = this.#deps
+    for (let { since } = this.#plan; ; since = undefined) {
+      try {
+        await (since === undefined ? this.#begin() : this.#resume(since))
+        for (;;) await this.#advance()
+      } catch (error) {
+        if (!this.#plan.initial || !(hasCode(error, 'COMPACTED') || hasCode(error, 'SNAPSHOT_EXPIRED'))) throw error
+      }
+      if (this.version > 0) await sleep(clock, random.below(RESTART_SPREAD_MS))
+    }
+  }
+
+  /** The watch begins at a timestamp that was taken after all ranges began to record. */
+  async #begin(): Promise<void> {
+    await this.#readUntilProgress(null, 0)
+    if (this.#plan.initial) return this.#yieldPresentEntries()
+    this.version = await this.#timestamp()
+    this.#started.resolve(this.version)
+  }
+
+  /** Reads the first page at once, so that `started` tells whether the history suffices. */
+  async #resume(since: Version): Promise<void> {
+    const now = await this.#timestamp()
+    if (!Number.isSafeInteger(since) || since < 0 || since >= now) {
+      throw new CordilleraError('BAD_REQUEST', { detail: `"since" is ${since}, which is not a past version` })
+    }
+    const page = await this.#readUntilProgress(since, now)
+    this.version = since
+    this.#started.resolve(since)
+    await this.#yield(page.items, page.through)
+  }
+
+  async #yieldPresentEntries(): Promise<void> {
+    const at = await this.#timestamp(tryOpenSnapshot)
+    const entries = new PresentEntries(this.#deps, this.#plan, at)
+    this.#entries = entries
+    this.#started.resolve(at)
+    try {
+      for (let isLast = false; !isLast; ) {
+        await this.#untilAsked()
+        const item = await entries.tryRead()
+        this.#noteHeld(item === undefined ? OUTAGE : undefined)
+        isLast = item !== undefined && !item.more
+        if (item !== undefined) await this.#yield([item], isLast ? at : 0)
+      }
+    } finally {
+      entries.release()
+    }
+  }
+
+  async #advance(): Promise<void> {
+    if (this.#consumer === undefined) await this.#untilAsked()
+    const isSyncDue = this.#syncs.length > 0 && this.#syncs[0]! <= this.version
+    const page = isSyncDue ? NO_PROGRESS : await this.#read(this.version, this.#syncs.at(-1) ?? 0)
+    await this.#yield(page.items, Math.max(this.version, page.through))
+  }
+
+  async #yield(items: readonly WatchItem[], through: Version): Promise<void> {
+    while (this.#consumer === undefined) await this.#untilAsked()
+    this.version = through
+    const isSynced = this.#syncs.length > 0 && this.#syncs[0]! <= through
+    if (isSynced) this.#syncs = this.#syncs.filter((version) => version > through)
+    const all = isSynced && items.at(-1)?.version !== through ? [...items, { version: through, events: [] }] : items
+    if (all.length > 0) this.#takeConsumer()?.resolve(all)
+  }
+
+  async #readUntilProgress(since: Version | null, wanted: Version): Promise<Page> {
+    for (;;) {
+      const page = await this.#read(since, wanted)
+      if (page.through > 0) return page
+    }
+  }
+
+  async #read(since: Version | null, wanted: Version): Promise<Page> {
+    this.#throwIfEnded()
+    const page = await new Promise<Page>((resolve, reject) => {
+      this.#interrupt = resolve
+      this.#deps.feed.read({ spans: this.#spans, values: this.#plan.values, since, wanted }).then(resolve, reject)
+    })
+    // The function would keep the page in memory.
+    this.#interrupt = undefined
+    this.#noteHeld(page.heldBy)
+    return page
+  }
+
+  async #timestamp(tryGet = tryTimestamp): Promise<Version> {
+    for (;;) {
+      this.#throwIfEnded()
+      const version = await tryGet(this.#deps)
+      if (version > 0) return version
+      this.#noteHeld(OUTAGE)
+    }
+  }
+
+  #noteHeld(by: HeldBy | undefined): void {
+    if (by === undefined) {
+      this.#held = undefined
+      return
+    }
+    const nowMs = this.#deps.clock.now()
+    this.#held = { by, sinceMs: this.#held?.sinceMs ?? nowMs }
+    if (nowMs - this.#held.sinceMs < (this.#plan.stallMs ?? Number.POSITIVE_INFINITY)) return
+    const detail = 'the watch gets no further; resume it later, or at another node'
+    this.fail(new CordilleraError('UNAVAILABLE', { detail, details: { heldBy: by } }))
+  }
+
+  /** Stays pending if the watch ends meanwhile. */
+  async #untilAsked(): Promise<void> {
+    this.#throwIfEnded()
+    if (this.#consumer !== undefined) return
+    await new Promise<void>((resolve) => {
+      this.#onConsumer = resolve
+    })
+  }
+
+  #scheduleProgress(): void {
+    const { progressMs } = this.#plan
+    if (progressMs === undefined) return
+    this.#progressTimer = this.#deps.clock.after(progressMs, () => {
+      const { version } = this
+      if (version === 0) this.#scheduleProgress()
+      else this.#takeConsumer()?.resolve([{ version, events: [], ...(this.#held && { heldBy: this.#held.by }) }])
+    })
+  }
+
+  #takeConsumer(): Deferred<readonly WatchItem[] | undefined> | undefined {
+    const consumer = this.#consumer
+    this.#consumer = undefined
+    this.#progressTimer?.cancel()
+    return consumer
+  }
+
+  #throwIfEnded(): void {
+    if (this.#end !== undefined) throw this.#end.error
+  }
+}
+
+function spansOf({ prefixes, start, end }: WatchPlan): KeySpan[] {
+  const spans = prefixes.map((prefix) => ({
+    start: shorten(prefix + start),
+    end: end === null ? prefixEnd(prefix)! : shorten(prefix + end),
+  }))
+  return joinSpans(spans.filter((span) => span.start < span.end))
+}
+
+/** No key lies between a bound that is too long and its replacement. */
+function shorten(bound: Key): Key {
+  return bound.length > PREFIXED_KEY_BYTES_MAX ? keyAfter(bound.slice(0, PREFIXED_KEY_BYTES_MAX)) : bound
+}

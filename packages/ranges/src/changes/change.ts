@@ -1,0 +1,70 @@
+import { type ByteReader, type ByteWriter, type Key, NO_BYTES, type Version } from '@cordillera/base'
+import { malformed, readKey, readList } from '../codec.js'
+import { BOUND_BYTES_MAX, type KeySpan } from './span-list.js'
+
+/** What happened to one key at one version. */
+export interface Change {
+  readonly type: (typeof TYPES)[number]
+  readonly key: Key
+  readonly version: Version
+  /** Empty unless the type is `put`. */
+  readonly value: Uint8Array
+}
+
+const TYPES = ['put', 'del', 'expire'] as const
+/** The heap that the objects of one change take. */
+const OVERHEAD_BYTES = 160
+
+/** The memory that a change takes. Its encoding is smaller. */
+export function changeBytes({ key, value }: Pick<Change, 'key' | 'value'>): number {
+  return OVERHEAD_BYTES + key.length + value.length
+}
+
+export function withValue({ type, key, version }: Change, value: Uint8Array): Change {
+  return { type, key, version, value }
+}
+
+export function byKey(a: Change, b: Change): number {
+  return a.key < b.key ? -1 : Number(a.key > b.key)
+}
+
+export function byVersionAndKey(a: Change, b: Change): number {
+  return a.version - b.version || byKey(a, b)
+}
+
+/** Writes `varint count, count × (u8 type, key, u53 version, [bytes value])`. */
+export function writeChanges(writer: ByteWriter, changes: readonly Change[]): ByteWriter {
+  writer.varint(changes.length)
+  for (const { type, key, version, value } of changes) {
+    writer.u8(TYPES.indexOf(type)).key(key).u53(version)
+    if (type === 'put') writer.bytes(value)
+  }
+  return writer
+}
+
+/** Values are views of the reader's bytes. */
+export function readChanges(reader: ByteReader): Change[] {
+  return readList(reader, () => {
+    const type = TYPES[reader.u8()]
+    if (type === undefined) throw malformed('change', 'unknown type')
+    return { type, key: readKey(reader), version: reader.u53(), value: type === 'put' ? reader.bytes() : NO_BYTES }
+  })
+}
+
+/** A span whose changes are of interest, or are known, after the version `since`. */
+export interface SpanSince extends KeySpan {
+  readonly since: Version
+}
+
+export function writeSpansSince(writer: ByteWriter, spans: readonly SpanSince[]): void {
+  writer.varint(spans.length)
+  for (const { start, end, since } of spans) writer.key(start).key(end).varint(since)
+}
+
+export function readSpansSince(reader: ByteReader): SpanSince[] {
+  return readList(reader, () => ({
+    start: reader.key(BOUND_BYTES_MAX),
+    end: reader.key(BOUND_BYTES_MAX),
+    since: reader.varint(),
+  }))
+}

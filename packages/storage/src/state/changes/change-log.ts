@@ -1,0 +1,325 @@
+import { Buffer } from 'node:buffer'
+import { hasCode, type Clock, type Logger, NO_BYTES, type Version } from '@cordillera/base'
+import {
+  byVersionAndKey,
+  type Change,
+  changeBytes,
+  type Recording,
+  type SpanSince,
+  spansOverlap,
+  TIMESTAMPS_PER_MS,
+  WATCH_HISTORY,
+  withValue,
+} from '@cordillera/ranges'
+import { nextTurn } from '../../next-turn.js'
+import type { CheckedEngine } from '../engine/checked-engine.js'
+import { CHANGE_MANIFEST_KEY, CHANGES } from '../engine/engine-keys.js'
+import type { EngineWriter } from '../engine/engine-writer.js'
+import { isReadFailure, readFailure } from '../engine/read-failure.js'
+import type { EngineBatch } from '../engine/state-engine.js'
+import type { ReplicaCatalog } from '../replica-catalog.js'
+import { type ChangeLimits, type ChangeManifest, decodeManifest, encodeManifest } from './change-manifest.js'
+import { ChangeRun } from './change-run.js'
+
+interface ChangeLogDeps {
+  readonly engine: CheckedEngine
+  readonly catalog: ReplicaCatalog
+  readonly writer: EngineWriter
+  readonly clock: Clock
+  readonly logger: Logger
+}
+
+export interface ChangeQuery {
+  /** A span list that is not empty. */
+  readonly spans: readonly SpanSince[]
+  readonly through: Version
+  readonly values: boolean
+  /** The result ends with the version that reaches this size. */
+  readonly bytesMax: number
+}
+
+const RUN_BYTES = 1 << 20
+const SLAB_BYTES = 64 << 10
+const RUNS_PER_TURN = 4
+const RUNS_PER_READ = 64
+/** Watches of quiet spans lag by up to ten seconds. A lack of space must not end them. */
+const KEPT_MS_MIN = 15_000
+/** After a restart or a jump of the clock, watches have this long to catch up. */
+const GRACE_MS = 60_000
+/** Processes that never live through the grace period still remove runs that are this overdue. */
+const OVERDUE_MS_MAX = 86_400_000
+const COMPACTION_BYTES_MIN = 16 << 20
+
+/**
+ * The recent changes in the recorded spans of all replicas of a store (decision 0011).
+ *
+ * A change is durable no later than the applied index of its entry. So the log has every recorded
+ * change that a replica has applied, except where {@link completeSince} says otherwise.
+ */
+export class ChangeLog {
+  /** Changes added since opening. */
+  added = 0
+  /** The memory of the changes that no flush has taken yet. */
+  bytesToFlush = 0
+  readonly #deps: ChangeLogDeps
+  readonly #manifest: ChangeManifest
+  readonly #openedAtMs: number
+  #nextId: number
+  #open: ChangeRun | undefined
+  #openSinceMs = 0
+  #frozen: readonly ChangeRun[] = []
+  #frozenBytes = 0
+  #slab = NO_BYTES
+  /** The manifest was lost, so rows may exist that no run owns. */
+  #hasOrphans = false
+  #isCollecting = false
+  #bytesToCompact = 0
+
+  constructor(deps: ChangeLogDeps) {
+    this.#deps = deps
+    this.#openedAtMs = deps.clock.now()
+    this.#manifest = this.#tryReadManifest() ?? this.#newManifest()
+    this.#nextId = (this.#manifest.runs.at(-1)?.id ?? 0) + 1
+  }
+
+  get limits(): ChangeLimits {
+    return this.#manifest.limits
+  }
+
+  set limits(limits: ChangeLimits) {
+    this.#manifest.limits = limits
+  }
+
+  get unflushedBytes(): number {
+    return this.bytesToFlush + this.#frozenBytes
+  }
+
+  get bytes(): number {
+    return this.#manifest.runs.reduce((sum, run) => sum + run.bytes, 0)
+  }
+
+  add(changes: readonly Change[]): void {
+    for (const change of changes) {
+      const run = this.#open ?? this.#openRun()
+      run.add(withValue(change, this.#copy(change.value)))
+      this.bytesToFlush += changeBytes(change)
+      if (run.bytes >= RUN_BYTES) this.#seal()
+    }
+    this.added += changes.length
+  }
+
+  /** The version after which no change of the span is missing. It is at least `span.since`. */
+  completeSince(span: SpanSince): Version {
+    let since = Math.max(span.since, this.#manifest.collected)
+    for (const gap of this.#manifest.gaps) if (gap.since > since && spansOverlap(gap, span)) since = gap.since
+    return since
+  }
+
+  /**
+   * Returns changes in the order of their versions, and the version at which it stopped. Check
+   * {@link completeSince} afterwards, because runs may be removed or found damaged meanwhile.
+   */
+  async read(query: ChangeQuery): Promise<{ changes: Change[]; through: Version }> {
+    const { spans, values, bytesMax } = query
+    let { through } = query
+    const since = spans.reduce((least, span) => Math.min(least, span.since), through)
+    const runs = this.#manifest.runs.filter(({ newest }) => newest > since).sort((a, b) => a.oldest - b.oldest)
+    const changes: Change[] = []
+    let bytes = 0
+    let cutAtBytes = bytesMax
+    for (const [i, run] of runs.entries()) {
+      if (i >= RUNS_PER_READ && run.oldest - 1 > since) through = Math.min(through, run.oldest - 1)
+      if (run.oldest > through) break
+      if (i > 0 && i % RUNS_PER_TURN === 0) await nextTurn(this.#deps.clock)
+      for (const change of this.#find(run, spans)) {
+        if (change.version > through) continue
+        changes.push(values ? change : withValue(change, NO_BYTES))
+        bytes += changeBytes(changes.at(-1)!)
+      }
+      if (bytes < cutAtBytes) continue
+      through = cut(changes, through, bytesMax)
+      cutAtBytes = 4 * bytes
+    }
+    return { changes, through: cut(changes, through, bytesMax) }
+  }
+
+  /** Sets the current changes aside for a flush. */
+  freeze(): void {
+    this.#seal()
+    this.#frozen = this.#manifest.runs.filter(({ blocks }) => blocks === 0)
+    this.#frozenBytes = this.bytesToFlush
+    this.bytesToFlush = 0
+  }
+
+  /** Call with the first batch of the flush, if {@link hasFrozen}. */
+  async putFrozen(batch: EngineBatch): Promise<void> {
+    const { engine, catalog, clock } = this.#deps
+    if (this.#hasOrphans) await engine.deleteSpan(batch, CHANGES)
+    this.#hasOrphans = false
+    for (const run of this.#frozen) {
+      run.put(batch, catalog.protocol.current)
+      // Yield only while new changes arrive at less than half the speed of the flush.
+      if (2 * this.bytesToFlush < this.#frozenBytes) await nextTurn(clock)
+    }
+    this.#removeRuns(batch, this.#countObsolete(this.limits.watchHistoryBytesMax))
+  }
+
+  get hasFrozen(): boolean {
+    return this.#frozen.length > 0
+  }
+
+  onFlushed(): void {
+    for (const run of this.#frozen) run.onStored()
+    this.#frozen = []
+    this.#frozenBytes = 0
+  }
+
+  /** Call with the batch that completes a Raft snapshot, which brings no changes along. */
+  putGap(batch: EngineBatch, { spans, lastChange }: Recording): void {
+    if (lastChange <= this.#manifest.collected) return
+    const gap = { start: spans[0]!.start, end: spans.at(-1)!.end, since: lastChange }
+    const others = this.#manifest.gaps.filter(
+      ({ start, end, since }) => start < gap.start || end > gap.end || since > gap.since,
+    )
+    this.#manifest.gaps = [...others, gap]
+    this.#putManifest(batch)
+  }
+
+  /** Removes the runs beyond the limits. A store that is short of space keeps only the newest. */
+  async collect(isShort: boolean): Promise<void> {
+    const { engine, writer, clock } = this.#deps
+    if (clock.now() - this.#openSinceMs >= this.limits.watchHistoryMs / 4) this.#seal()
+    const bytesMax = isShort ? 0 : this.limits.watchHistoryBytesMax
+    if (this.#isCollecting || this.#countObsolete(bytesMax) === 0) return
+    this.#isCollecting = true
+    await writer.enqueue(async () => {
+      const batch = engine.batch()
+      this.#removeRuns(batch, this.#countObsolete(bytesMax))
+      await writer.write(batch)
+    }, true)
+    this.#isCollecting = false
+    // While changes keep coming, the engine's own compactions free the space.
+    if (this.#bytesToCompact < COMPACTION_BYTES_MIN || !(isShort || this.#manifest.runs.length === 0)) return
+    this.#bytesToCompact = 0
+    await engine.compact(CHANGES)
+  }
+
+  #countObsolete(bytesMax: number): number {
+    const { clock } = this.#deps
+    const { watchHistoryMs } = this.limits
+    let { bytes } = this
+    let count = 0
+    for (const run of this.#manifest.runs) {
+      if (run === this.#open) break
+      const isInherited = run.sealedAtMs === undefined
+      const keptMs = clock.now() - (run.sealedAtMs ?? this.#openedAtMs)
+      const overdueMs = clock.wallMs() - run.newest / TIMESTAMPS_PER_MS - watchHistoryMs
+      const isOld =
+        keptMs >= watchHistoryMs || (keptMs >= GRACE_MS && overdueMs > 0) || (isInherited && overdueMs > OVERDUE_MS_MAX)
+      const isSurplus = bytes > bytesMax && (isInherited || keptMs >= KEPT_MS_MIN)
+      if (!isOld && !isSurplus) break
+      bytes -= run.bytes
+      count++
+    }
+    return count
+  }
+
+  #removeRuns(batch: EngineBatch, count: number): void {
+    for (const run of this.#manifest.runs.splice(0, count)) {
+      this.#giveUp(run)
+      if (run.blocks === 0) this.bytesToFlush -= run.bytes
+      else {
+        run.delete(batch)
+        this.#bytesToCompact += run.bytes
+      }
+    }
+    this.#putManifest(batch)
+  }
+
+  #giveUp({ newest }: ChangeRun): void {
+    this.#manifest.collected = Math.max(this.#manifest.collected, newest)
+  }
+
+  #find(run: ChangeRun, spans: readonly SpanSince[]): readonly Change[] {
+    const { engine, writer, logger } = this.#deps
+    const refusal = writer.refusal()
+    if (refusal !== undefined) throw refusal
+    if (run.newest <= this.#manifest.collected) return []
+    try {
+      return run.find(engine, spans)
+    } catch (error) {
+      if (!hasCode(readFailure(error), 'STATE_DAMAGED')) throw readFailure(error)
+      logger.warn('watch-history-damaged', { error: String(error) })
+      this.#giveUp(run)
+      return []
+    }
+  }
+
+  #openRun(): ChangeRun {
+    this.#open = new ChangeRun(this.#nextId++)
+    this.#openSinceMs = this.#deps.clock.now()
+    this.#manifest.runs.push(this.#open)
+    return this.#open
+  }
+
+  #seal(): void {
+    this.#open?.seal(this.#deps.clock.now())
+    this.#open = undefined
+  }
+
+  /** A view would keep its whole log entry in memory. */
+  #copy(value: Uint8Array): Uint8Array {
+    if (value.length === 0) return NO_BYTES
+    if (value.length > SLAB_BYTES / 8) return Buffer.from(value)
+    if (value.length > this.#slab.length) this.#slab = Buffer.allocUnsafeSlow(SLAB_BYTES)
+    const copy = this.#slab.subarray(0, value.length)
+    copy.set(value)
+    this.#slab = this.#slab.subarray(value.length)
+    return copy
+  }
+
+  #putManifest(batch: EngineBatch): void {
+    const manifest = this.#manifest
+    manifest.gaps = manifest.gaps.filter(({ since }) => since > manifest.collected)
+    batch.put(CHANGE_MANIFEST_KEY, encodeManifest(manifest, this.#deps.catalog.protocol.current))
+  }
+
+  #tryReadManifest(): ChangeManifest | undefined {
+    try {
+      const bytes = this.#deps.engine.get(CHANGE_MANIFEST_KEY)
+      return bytes && decodeManifest(bytes)
+    } catch (error) {
+      if (!isReadFailure(readFailure(error))) throw error
+      return undefined
+    }
+  }
+
+  /** If the replicas have recorded anything, it was lost with the manifest. */
+  #newManifest(): ChangeManifest {
+    let collected = 0
+    for (const { dedupTable } of this.#deps.catalog.live.values()) {
+      collected = Math.max(collected, dedupTable.recording?.lastChange ?? 0)
+    }
+    this.#hasOrphans = collected > 0
+    return { limits: WATCH_HISTORY, collected, gaps: [], runs: [] }
+  }
+}
+
+/**
+ * Sorts the changes, and keeps whole versions up to `through` and about `bytesMax`. Returns the
+ * version at which it cut. Also drops the copies that a replay after a crash has added.
+ */
+function cut(changes: Change[], through: Version, bytesMax: number): Version {
+  let last = through
+  let bytes = 0
+  let kept = 0
+  for (const change of changes.sort(byVersionAndKey)) {
+    if (change.version > last) break
+    if (kept > 0 && byVersionAndKey(changes[kept - 1]!, change) === 0) continue
+    changes[kept++] = change
+    bytes += changeBytes(change)
+    if (bytes >= bytesMax) last = change.version
+  }
+  changes.length = kept
+  return last
+}
