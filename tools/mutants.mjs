@@ -8,6 +8,7 @@ import { rangeMutants } from './range-mutants.mjs'
 import { stateMutants } from './state-mutants.mjs'
 import { transactionMutants } from './transaction-mutants.mjs'
 import { upgradeMutants } from './upgrade-mutants.mjs'
+import { watchMutants } from './watch-mutants.mjs'
 
 /**
  * A deliberate bug that either the simulator or the unit tests must catch. See `bug-bank.mjs`.
@@ -34,6 +35,7 @@ export const mutants = [
   ...containmentMutants,
   ...upgradeMutants,
   ...accessMutants,
+  ...watchMutants,
   {
     name: 'read-without-confirmation',
     row: '11: a deposed leader serves reads',

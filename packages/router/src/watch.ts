@@ -56,7 +56,8 @@ export interface HeldBy {
  *
  * Its promises reject with COMPACTED, with BAD_REQUEST for a `since` in the future, with
  * UNAVAILABLE after `stallMs`, or with CLOSED when the node or client stops. Each error ends the
- * watch. If there is a version to resume from, it is in `details.version`.
+ * watch. If there is a version to resume from, it is in `details.version`. A client's watch may
+ * also end with PERMISSION_DENIED or UNAUTHENTICATED.
  */
 export interface Watch {
   /** Resolves with the version at which the watch begins. It is safe to ignore. */

@@ -30,7 +30,7 @@ it('starts the handler at once and drops unknown members', async () => {
   const { caller, handler } = connect(2)
   const request = { id: 5, addedLater: true }
   const reply = caller.ask(1, DECREMENT, request)
-  expect(handler).toHaveBeenCalledWith({ id: 5 }, 2)
+  expect(handler).toHaveBeenCalledWith({ id: 5 }, 2, undefined)
   expect(await reply).toBe(4)
 })
 

@@ -25,7 +25,7 @@ export interface Call<Request, Reply> {
   readonly name: string
   readonly request: v.GenericSchema<unknown, Request>
   readonly reply: v.GenericSchema<unknown, Reply>
-  /** Defaults to `nodes`. Use `all-clients` only if the call reads and changes no user data. */
+  /** Defaults to `nodes`. With `all-clients`, a handler of user data must check the login itself. */
   readonly allowed?: 'nodes' | 'all-clients'
   /** Opens the call to the clients whose grants allow this access. */
   needs?(request: NoInfer<Immutable<Request>>): SpanAccess
@@ -40,7 +40,7 @@ export function defineCall<Request, Reply>(call: Call<Request, Reply>): Call<Imm
   return call as Call<Immutable<Request>, Immutable<Reply>>
 }
 
-type Handler<Request, Reply> = (request: Request, from: NodeId) => Reply | Promise<Reply>
+type Handler<Request, Reply> = (request: Request, from: NodeId, login?: Login) => Reply | Promise<Reply>
 
 interface Entry {
   readonly call: Call<unknown, unknown>
@@ -104,7 +104,7 @@ export class Calls {
     const request = parse(call.request, body, 'BAD_REQUEST', `"${name}" request`)
     const needed = call.needs?.(request as Immutable<unknown>)
     if (needed !== undefined) login?.requireAccess(needed.access, needed.start, needed.end)
-    const reply = await handler(request, from)
+    const reply = await handler(request, from, login)
     return call.encodeReply ? call.encodeReply(reply as Immutable<unknown>, this.#protocolFor(from)) : reply
   }
 

@@ -1,4 +1,3 @@
-import { WatchClients } from './workloads/watch-clients.js'
 import { checkSpans, compareReplicas, endBalancing, LIVENESS_MS, probe, repair } from './checkers/after-healing.js'
 import { REPLICAS } from './checkers/invariants.js'
 import type { Operation } from './checkers/operation.js'
@@ -10,6 +9,7 @@ import type { SeedOptions } from './seed-options.js'
 import { Bank } from './workloads/bank.js'
 import { InvariantClients } from './workloads/invariant-clients.js'
 import { TransactionClients } from './workloads/transaction-clients.js'
+import { WatchClients } from './workloads/watch-clients.js'
 import { Workload } from './workloads/workload.js'
 
 interface RunSeedOptions {

@@ -131,7 +131,13 @@ export function drawOptions(seed: number, profile: Profile): SeedOptions {
   const state = { ...options.state, patienceMs: oneOf(random, [0, 500, 5_000]) }
   if ((profile === 'disk' || profile === 'swarm') && random.below(3) === 0) shares['state-rot'] = between(1, 2)
   const watches = random.below(2) === 0 ? undefined : { clients: between(1, 2) }
-  return { ...options, state, ...(watches && { watches }), ...(bank && { bank }), ...(transactions && { transactions }) }
+  return {
+    ...options,
+    state,
+    ...(watches && { watches }),
+    ...(bank && { bank }),
+    ...(transactions && { transactions }),
+  }
 }
 
 /** About half of all faults become upgrade steps, so faults come twice as often. */

@@ -1,5 +1,3 @@
-import { decodeManifest, encodeManifest } from './state/changes/change-manifest.js'
-import { ChangeRun } from './state/changes/change-run.js'
 import { Buffer } from 'node:buffer'
 import { createHash } from 'node:crypto'
 import { ManualClock, PROTOCOLS, silentLogger } from '@cordillera/base'
@@ -8,6 +6,8 @@ import { type Descriptor, encodeStoredValue } from '@cordillera/ranges'
 import { expect, it } from 'vitest'
 import { MemoryDisk } from './log/memory-disk.js'
 import { RaftLog } from './log/raft-log.js'
+import { decodeManifest, encodeManifest } from './state/changes/change-manifest.js'
+import { ChangeRun } from './state/changes/change-run.js'
 import { dataKey } from './state/engine/engine-keys.js'
 import {
   decodeReplicaRecord,
@@ -64,7 +64,8 @@ it.each(PROTOCOLS)('writes the recorded bytes of protocol %i, and reads them', a
   expect(decoder.isComplete).toBe(true)
 
   const run = new ChangeRun(3)
-  for (const type of ['del', 'expire', 'put'] as const) run.add({ type, key: type, version: 8, value: Buffer.from('v') })
+  for (const type of ['del', 'expire', 'put'] as const)
+    run.add({ type, key: type, version: 8, value: Buffer.from('v') })
   run.put({ put: (key, row) => recorded(`changes ${key}`, row) }, protocol)
   const limits = { watchHistoryMs: 5, watchHistoryBytesMax: 6 }
   const manifest = { limits, collected: 2, gaps: [{ start: 'a', end: 'b', since: 4 }], runs: [run] }

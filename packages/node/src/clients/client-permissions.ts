@@ -87,6 +87,8 @@ function admitsCommand(login: Login, command: Command): boolean {
     case 'forget':
     case 'recall':
       return true
+    case 'record':
+      return false
     default:
       return assertNever(step)
   }

@@ -27,9 +27,9 @@ import {
 } from '@cordillera/rpc'
 import { type Snapshots, TimestampClient } from '@cordillera/timestamps'
 import type { NodeConfig } from '../config.js'
-import { CHECK_WRITABLE, NEW_TIMESTAMP, RANGES } from './client-messages.js'
 import { RemoteFeed } from '../watch/remote-feed.js'
 import { WatchCursor } from '../watch/watch-cursor.js'
+import { CHECK_WRITABLE, NEW_TIMESTAMP, RANGES } from './client-messages.js'
 import { ClusterAddresses } from './cluster-addresses.js'
 import { renewingLinks } from './renewing-links.js'
 

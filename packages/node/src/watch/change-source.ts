@@ -12,6 +12,7 @@ import type { WatchContext } from './watch-context.js'
 
 /** A slower range must not delay the other answers. A later question finds its result. */
 const PREPARE_MS = 100
+const PART_BYTES = 200
 
 /** A part before the change log is read. */
 type Draft = { -readonly [K in keyof Part]: Part[K] } & { readonly lastChange: Version }
@@ -38,7 +39,7 @@ export class ChangeSource {
     let bytes = 0
     for (const question of questions) {
       const answer = bytes < 2 * PAGE_BYTES ? await this.#answer(question) : NO_ANSWER
-      bytes += bytesOf(answer.changes)
+      bytes += bytesOf(answer.changes) + answer.parts.length * PART_BYTES
       answers.push(answer)
     }
     return answers

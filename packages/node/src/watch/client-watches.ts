@@ -1,5 +1,7 @@
-import { CordilleraError, type NodeId } from '@cordillera/base'
+import { CordilleraError, hasCode, type NodeId } from '@cordillera/base'
+import type { Login } from '@cordillera/ranges'
 import type { Infer } from '@cordillera/rpc'
+import { grantedEnd } from '../clients/client-permissions.js'
 import { bytesOf, NO_PROGRESS, type Page, type PageSource } from './page.js'
 import type { Parcels } from './parcels.js'
 import { FORGOTTEN_MS, PAGE_BYTES, PARKED_MS, WATCH } from './watch-calls.js'
@@ -24,7 +26,10 @@ interface Session {
   endedBytes: number
 }
 
-/** Runs the reads of clients on the node's feed. Each client parks one call for all its reads. */
+/**
+ * Runs the reads of clients on the node's feed. Each client parks one call for all its reads.
+ * Grants are checked when a read starts, and again when its page leaves.
+ */
 export class ClientWatches {
   readonly #context: WatchContext
   readonly #feed: PageSource
@@ -35,7 +40,7 @@ export class ClientWatches {
     this.#context = context
     this.#feed = feed
     this.#parcels = parcels
-    context.calls.handle(WATCH, (request, client) => this.#onCall(request, client))
+    context.calls.handle(WATCH, (request, client, login) => this.#onCall(request, client, login))
   }
 
   get size(): number {
@@ -50,18 +55,18 @@ export class ClientWatches {
     }
   }
 
-  async #onCall({ session: id, reads }: Request, client: NodeId): Promise<Reply> {
+  async #onCall({ session: id, reads }: Request, client: NodeId, login: Login | undefined): Promise<Reply> {
     const session = this.#sessionOf(client, id)
     session.calledAtMs = this.#context.clock.now()
     if (session.reads + reads.length > READS_MAX) throw new CordilleraError('OVERLOADED')
     session.reads += reads.length
-    for (const read of reads) void this.#run(session, read)
+    for (const read of reads) void this.#run(session, withGrantedEnds(read, login), login)
     if (session.ended.length === 0) {
       await new Promise<void>((resolve) => {
         session.wake = resolve
       })
     }
-    return this.#takeReply(session, client)
+    return this.#takeReply(session, client, login)
   }
 
   #sessionOf(client: NodeId, id: number): Session {
@@ -73,9 +78,10 @@ export class ClientWatches {
     return session
   }
 
-  async #run(session: Session, read: Read): Promise<void> {
+  async #run(session: Session, read: Read, login: Login | undefined): Promise<void> {
     let result: Page | CordilleraError
     try {
+      requireReadable(read, login)
       result = await this.#feed.read(read)
       if (session.endedBytes >= ENDED_BYTES_MAX && result.items.length > 0) result = NO_PROGRESS
       for (const { events } of result.items) session.endedBytes += bytesOf(events)
@@ -87,8 +93,10 @@ export class ClientWatches {
     session.wake?.()
   }
 
-  #takeReply(session: Session, client: NodeId): Reply {
-    const ended = session.ended.splice(0)
+  #takeReply(session: Session, client: NodeId, login: Login | undefined): Reply {
+    const ended = session.ended
+      .splice(0)
+      .map(({ read, result }) => ({ read, result: refusalOf(read, login) ?? result }))
     session.reads -= ended.length
     session.endedBytes = 0
     const lists = ended.map(({ result }) =>
@@ -101,5 +109,26 @@ export class ClientWatches {
       return { id, through: 0, error: { code: result.code, detail: result.message } }
     })
     return { results, parcel: this.#parcels.pack(lists, client) }
+  }
+}
+
+function withGrantedEnds(read: Read, login: Login | undefined): Read {
+  if (login === undefined) return read
+  const spans = read.spans.map(({ start, end }) => ({ start, end: grantedEnd(login, { access: 'read', start, end })! }))
+  return { ...read, spans }
+}
+
+function requireReadable({ spans }: Read, login: Login | undefined): void {
+  for (const { start, end } of spans) login?.requireAccess('read', start, end)
+}
+
+/** If only the token has ended, the client renews it with its next call and reads again. */
+function refusalOf(read: Read, login: Login | undefined): Page | CordilleraError | undefined {
+  try {
+    requireReadable(read, login)
+    return undefined
+  } catch (error) {
+    if (!(error instanceof CordilleraError)) throw error
+    return hasCode(error, 'PERMISSION_DENIED') ? error : NO_PROGRESS
   }
 }

@@ -5,6 +5,8 @@ import type { WatchContext } from './watch-context.js'
 
 /** Under load, the changes of this long share a notice, and with it a question. */
 const CALL_INTERVAL_MS = 2
+/** Calls may run this far ahead of that pace, so that a short burst is not delayed. */
+const BURST_MS = 50
 const RETRY_MS = 250
 
 /** Keeps a `changed` call parked at every node. A lost notice only delays a watch. */
@@ -37,14 +39,15 @@ export class NoticeListener {
   async #listen(node: NodeId, spans: readonly KeySpan[]): Promise<void> {
     const { calls, clock, timestamps } = this.#context
     this.#listening.add(node)
+    let dueMs = 0
     while (this.#spans === spans) {
-      const calledAtMs = clock.now()
+      dueMs = Math.max(dueMs, clock.now() - BURST_MS) + CALL_INTERVAL_MS
       const isFirst = !this.#unbroken.has(node)
       if (calls.canReach(node)) this.#unbroken.add(node)
       const notice = await calls.tryAsk(node, CHANGED, { spans, isFirst })
       if (notice !== undefined) this.#onNotice(notice)
       else if (this.#unbroken.delete(node)) this.#onNotice({ version: timestamps.newestKnown, keys: null })
-      const pauseMs = calledAtMs + (notice === undefined ? RETRY_MS : CALL_INTERVAL_MS) - clock.now()
+      const pauseMs = notice === undefined ? RETRY_MS : dueMs - clock.now()
       if (pauseMs > 0) await sleep(clock, pauseMs)
     }
   }

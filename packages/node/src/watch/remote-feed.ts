@@ -1,4 +1,12 @@
-import { type Clock, CordilleraError, type ErrorCode, errorKinds, type NodeId, type Timer } from '@cordillera/base'
+import {
+  type Clock,
+  CordilleraError,
+  type ErrorCode,
+  errorKinds,
+  hasCode,
+  type NodeId,
+  type Timer,
+} from '@cordillera/base'
 import type { Calls } from '@cordillera/rpc'
 import { itemsOf, OUTAGE, type Page, type PageRequest, type PageSource } from './page.js'
 import { unpack } from './parcels.js'
@@ -80,8 +88,11 @@ export class RemoteFeed implements PageSource {
     }
     while (session.calls < (this.#unsent.length > 0 ? CALLS_MAX : 1)) {
       session.calls++
-      this.#call(session).catch(() => {
-        if (this.#session === session) this.#moveOn()
+      this.#call(session).catch((error) => {
+        if (this.#session !== session) return
+        const isFinal = hasCode(error, 'UNAUTHENTICATED') || hasCode(error, 'BAD_REQUEST')
+        if (isFinal) for (const { page } of this.#reads.values()) page.reject(error)
+        this.#moveOn()
       })
     }
   }

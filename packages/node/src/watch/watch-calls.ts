@@ -28,7 +28,7 @@ export const SLICE = defineCall({
   name: 'parcel-slice',
   request: v.object({ ticket: schema.id, offset: schema.count }),
   reply: bytes,
-  allowed: 'clients',
+  allowed: 'all-clients',
   timeoutMs: PARKED_MS,
 })
 
@@ -129,6 +129,6 @@ export const WATCH = defineCall({
     ),
     parcel,
   }),
-  allowed: 'clients',
+  allowed: 'all-clients',
   timeoutMs: 2 * PARKED_MS,
 })

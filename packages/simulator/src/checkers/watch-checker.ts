@@ -49,7 +49,10 @@ function checkComplete(log: WatchLog, known: WatchTruth['acknowledged']): string
   const yielded = new Set(changesOf(log).map(({ key, version }) => version + key))
   const missed = known.find(
     ({ key, version }) =>
-      version > log.items[0]!.version && version <= log.through && spanContains(log, key) && !yielded.has(version + key),
+      version > log.items[0]!.version &&
+      version <= log.through &&
+      spanContains(log, key) &&
+      !yielded.has(version + key),
   )
   return missed && `misses the change of ${JSON.stringify(missed.key)} at ${missed.version}`
 }
@@ -65,7 +68,9 @@ function replay(log: WatchLog, { scans, ttlOf }: WatchTruth): string | undefined
     const at = versionOf(step)
     if ('at' in step) {
       const scanned = step.entries.filter(({ key }) => spanContains(log, key))
-      const wrong = scanned.find(({ key, value }) => !entries.has(key) || Buffer.compare(entries.get(key)!.value, value))
+      const wrong = scanned.find(
+        ({ key, value }) => !entries.has(key) || Buffer.compare(entries.get(key)!.value, value),
+      )
       const extra = [...entries].find(([key, { endsAt }]) => endsAt > at && !scanned.some((one) => one.key === key))
       if (wrong ?? extra) return `differs from a scan at ${at} in ${JSON.stringify(wrong?.key ?? extra?.[0])}`
       continue

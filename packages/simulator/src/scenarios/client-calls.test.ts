@@ -4,7 +4,7 @@ import { expect, onTestFinished, test, vi } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import { turnsOfNode } from '../testing/turns-of-node.js'
 
-test('a client can make only seven of the calls that a node handles', async () => {
+test('a client can make only nine of the calls that a node handles', async () => {
   const handle = vi.spyOn(Calls.prototype, 'handle')
   onTestFinished(() => handle.mockRestore())
   const cluster = new SimulatedCluster({ seed: 7, runTurns: turnsOfNode, nodes: 1, ranges: 1 })
@@ -19,5 +19,15 @@ test('a client can make only seven of the calls that a node handles', async () =
     const error = await calls.onAsk(CLIENT_IDS_FROM, name, true).catch((error) => error)
     if (!hasCode(error, 'NOT_FOUND')) allowed.push(name)
   }
-  expect(allowed.sort()).toEqual(['addresses', 'bytes', 'check-writable', 'compact', 'log-in', 'ranges', 'timestamp'])
+  expect(allowed.sort()).toEqual([
+    'addresses',
+    'bytes',
+    'check-writable',
+    'compact',
+    'log-in',
+    'parcel-slice',
+    'ranges',
+    'timestamp',
+    'watch',
+  ])
 })

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { hasCode, type Clock, type Logger, NO_BYTES, type Version } from '@cordillera/base'
+import { type Clock, hasCode, type Logger, NO_BYTES, type Version } from '@cordillera/base'
 import {
   byVersionAndKey,
   type Change,

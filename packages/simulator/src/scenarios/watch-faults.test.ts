@@ -1,0 +1,155 @@
+import { Buffer } from 'node:buffer'
+import { afterEach, describe, expect, it, vi } from 'vitest'
+import { WatchWorld } from '../testing/watch-world.js'
+import { PREFIX } from '../workloads/requests.js'
+
+// With two ranges, keys that begin with a digit are in the first, and `x` to `z` in the second.
+let world: WatchWorld
+afterEach(() => expect(world.cluster.failures).toEqual([]))
+
+describe('a watch under faults', { timeout: 60_000 }, () => {
+  it('yields every write once while its ranges split and merge', async () => {
+    world = await WatchWorld.start()
+    const watcher = await world.watch()
+    const since = watcher.watch.version
+    const versions: number[] = []
+    let isWriting = true
+    const writers = [['1'], ['7'], ['z'], ['8', 'y']].map(async (keys, i) => {
+      while (isWriting) {
+        versions.push(await world.batch(keys, 'v', world.cluster.nodes()[i % 3]))
+        await new Promise<void>((resolve) => world.cluster.clock.after(5, resolve))
+      }
+    })
+    const rangeId = world.rangeOf('1')
+    await world.operate({ kind: 'split', rangeId, key: `${PREFIX}5` })
+    await world.pass(300)
+    await world.operate({ kind: 'merge', rangeId })
+    isWriting = false
+    await world.settle(Promise.all(writers))
+    const events = await world.synced(watcher)
+    expect(watcher.items.flatMap((item) => (item.events.length > 0 ? item.version : []))).toEqual(versions.sort())
+    expect(await world.synced(await world.watch({ since }, world.cluster.nodes()[1]))).toEqual(events)
+  })
+
+  it('waits for the intents of a dead coordinator, and reads no other change twice', async () => {
+    world = await WatchWorld.start()
+    const [all, other] = [await world.watch({ progressMs: 500 }), await world.watch({ end: '5' })]
+    const client = await world.connect()
+    const mutations = ['7', 'z'].map((key) => ({ kind: 'put', key: PREFIX + key, value: Buffer.from('t') }) as const)
+    client.router.transactions.write(mutations, world.deadlineMs).catch(() => {})
+    const { transactions } = world.replicaOf(world.leaderOf('7'), '7')!.state.dedupTable
+    await world.until(() => [...transactions.records()].some(({ state }) => state === 'committed'))
+    client.router.close()
+    for (let i = 0; i < 20; i++) await world.put('1', `${i}`)
+    await world.until(() => other.events.length === 20, 100)
+    expect(all.events).toEqual([])
+    await world.until(() => all.events.length > 0, 5_000)
+    expect(await world.synced(all)).toEqual(['put 7=t', 'put z=t', ...other.events])
+    expect(all.items.map(({ heldBy }) => heldBy)).toContainEqual({ rangeId: world.rangeOf('z'), reason: 'transaction' })
+    expect(world.sum('watch_changes_received_total')).toBe(42)
+  })
+
+  it('does not pass a write whose timestamp is still on its way to the leader', async () => {
+    world = await WatchWorld.start({ nodes: 1 })
+    const watcher = await world.watch()
+    const { gate } = world.replicaOf(world.leaderOf('1'), '1')!.shared
+    let arrive: (() => void) | undefined
+    vi.spyOn(gate, 'askForWrites').mockImplementationOnce((writes) => {
+      world.node.snapshots.open(0, world.deadlineMs, (_, at) => {
+        const claim = writes.claim()!
+        arrive = () => claim.grant(at)
+      })
+      return true
+    })
+    const written = world.batch(['1'], 'a')
+    await world.until(() => arrive !== undefined)
+    expect(await world.synced(watcher)).toEqual([])
+    arrive!()
+    await world.settle(written)
+    expect(await world.synced(watcher)).toEqual(['put 1=a'])
+  })
+
+  it('does not pass a write that waits for the disk', async () => {
+    world = await WatchWorld.start({ nodes: 1 })
+    const watcher = await world.watch()
+    const machine = world.leaderOf('1')
+    machine.stallSyncs()
+    void world.batch(['1'], 'a')
+    await world.until(() => world.replicaOf(machine, '1')!.proposals.size === 1)
+    world.cluster.clock.after(50, () => machine.releaseSyncs())
+    expect(await world.synced(watcher)).toEqual(['put 1=a'])
+  })
+
+  it('is not misled by a deposed leader, even after its peer has restarted', async () => {
+    world = await WatchWorld.start({ ranges: 1 })
+    const deposed = world.leaderOf('1')
+    const [peer, third] = world.cluster.machines.filter((machine) => machine !== deposed)
+    const watcher = await world.watch({}, deposed.node)
+    await world.synced(watcher)
+    // The replica neither hears Raft messages nor notices time, so it keeps its old term.
+    const { core } = world.replicaOf(deposed, '1')!
+    Object.assign(core, { step: () => {}, tick: () => {} })
+    peer!.crash('killed')
+    peer!.start()
+    const successor = () => [peer!, third!].find((machine) => world.replicaOf(machine, '1')?.isUsable)
+    await world.until(() => successor() !== undefined && world.cluster.isWhole())
+    await world.put('1', 'a', {}, successor()!.node)
+    expect(await world.synced(watcher)).toEqual(['put 1=a'])
+    expect(core.role).toBe('leader')
+  })
+
+  it('gets the history from other replicas when a new one leads', async () => {
+    world = await WatchWorld.start({ ranges: 1, nodes: 4 })
+    const since = (await world.watch()).watch.version
+    await world.put('1', 'old')
+    const rangeId = world.rangeOf('1')
+    const spare = world.cluster.machines.find((machine) => world.replicaOf(machine, '1') === undefined)!.node!
+    const { nodeId } = spare.identity
+    const remove = world.leaderOf('1').node!.identity.nodeId
+    await world.operate({ kind: 'change-replicas', rangeId, add: nodeId, remove })
+    await world.settle(spare.operations.replicaChanges.transfer(rangeId, nodeId, 10_000))
+    expect(spare.metrics().watch_history_bytes).toBe(0)
+    await world.put('1', 'new')
+    expect(await world.synced(await world.watch({ since, end: '2' }, spare))).toEqual(['put 1=old', 'put 1=new'])
+  })
+
+  it('finds changes within eleven seconds if their notices are lost', async () => {
+    world = await WatchWorld.start({ nodes: 1 })
+    const watcher = await world.watch()
+    await world.pass(1_500)
+    Object.assign(world.replicaOf(world.leaderOf('1'), '1')!.shared, { onRecorded: undefined })
+    await world.put('1', 'a')
+    await world.pass(100)
+    expect(watcher.events).toEqual([])
+    await world.until(() => watcher.events.length === 1, 11_000)
+  })
+
+  it('of a client moves on from a frozen node, and waits through a full outage', async () => {
+    world = await WatchWorld.start()
+    const { machines } = world.cluster
+    const client = await world.connect()
+    const watcher = await world.watch({}, client)
+    const frozen = machines.find(({ node }) => node!.metrics().watch_clients === 1)!
+    frozen.pause()
+    await world.put('1', 'a', {}, machines.find((machine) => machine !== frozen)!.node)
+    await world.until(() => watcher.events.length === 1, 10_000)
+    frozen.resume()
+
+    const impatient = await world.watch({ stallMs: 2_000 }, client)
+    for (const machine of machines) machine.crash('killed')
+    await world.pass(5_000)
+    expect(impatient.error).toMatchObject({ code: 'UNAVAILABLE', details: { version: impatient.watch.version } })
+    for (const machine of machines) machine.start()
+    await world.until(() => world.cluster.isReady())
+    await world.put('z', 'b')
+    expect(await world.synced(watcher)).toEqual(['put 1=a', 'put z=b'])
+  })
+
+  it('ends when its range is recovered without a majority', async () => {
+    world = await WatchWorld.start({ nodes: 1 })
+    const watcher = await world.watch()
+    const replica = world.replicaOf(world.leaderOf('1'), '1')!
+    await world.settle(new Promise((resolve) => replica.proposeAdmin({ kind: 'recover', version: 2 ** 20 }, resolve)))
+    await expect(world.synced(watcher)).rejects.toMatchObject({ code: 'COMPACTED' })
+  })
+})
