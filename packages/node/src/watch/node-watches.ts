@@ -13,7 +13,7 @@ import { CHANGES } from './watch-calls.js'
 import type { WatchContext } from './watch-context.js'
 import { type CursorDeps, WatchCursor } from './watch-cursor.js'
 
-/** Builds everything on a node that serves watches. The README in this folder explains the parts. */
+/** Builds everything on a node that serves watches. The README explains the parts. */
 export class NodeWatches {
   readonly cursors = new Set<WatchCursor>()
   readonly index: ReplicaIndex
@@ -56,7 +56,7 @@ export class NodeWatches {
       .catch((error) => logger.debug('watch-history-not-collected', { error: String(error) }))
   }
 
-  /** Ends this node's own watches, and sends its clients elsewhere. It still answers other nodes. */
+  /** Ends this node's own watches and sends its clients away. It still answers other nodes. */
   close(): void {
     for (const cursor of this.cursors) cursor.fail(new CordilleraError('CLOSED'))
     this.feed.close()

@@ -9,7 +9,7 @@ const QUEUE_LIMITS = { callsMax: 2, requestsPerCallMax: 16_384 }
 
 /**
  * *Closes* ranges: makes sure that a range has applied every write up to a timestamp, and accepts
- * none there any more. These are rules 3 to 5 of `timestamp-order.ts`, as for a read.
+ * no further one. These are rules 3 to 5 of `timestamp-order.ts`, as for a read.
  *
  * A read round would wake a quiescent group. So an idle leader asks its peers' nodes for their
  * terms instead, in one call for thousands of ranges.

@@ -10,7 +10,7 @@ import { backoffMs, Deferred, tryTimestamp, waitAtMost } from './waiting.js'
 import { FORGOTTEN_MS, PAGE_BYTES, PARKED_MS } from './watch-calls.js'
 import type { WatchContext } from './watch-context.js'
 
-/** What all span feeds of a node share. */
+/** The services that all span feeds of a node share. */
 export interface FeedContext extends WatchContext {
   readonly questioner: Questioner
   readonly memory: ItemMemory

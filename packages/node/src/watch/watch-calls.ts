@@ -64,7 +64,7 @@ const question = v.object({
 })
 
 /**
- * What one replica knows about a span after `since`.
+ * One replica's knowledge of a span after `since`.
  *
  * - `complete`: the answer has all changes up to `through`.
  * - `locked`: the same, and an intent keeps it from going further.

@@ -2,7 +2,7 @@ import { type ByteReader, type ByteWriter, type Key, NO_BYTES, type Version } fr
 import { malformed, readKey, readList } from '../codec.js'
 import { BOUND_BYTES_MAX, type KeySpan } from './span-list.js'
 
-/** What happened to one key at one version. */
+/** The change of one key at one version. */
 export interface Change {
   readonly type: (typeof TYPES)[number]
   readonly key: Key

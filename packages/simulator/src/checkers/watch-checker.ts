@@ -3,7 +3,7 @@ import type { Key, Version } from '@cordillera/base'
 import { type KeySpan, type ScanResult, spanContains } from '@cordillera/ranges'
 import type { WatchItem } from '@cordillera/router'
 
-/** What one watch has yielded since its last `reset`, through any number of nodes. */
+/** The items of one watch since its last `reset`, through any number of nodes. */
 export interface WatchLog extends KeySpan {
   /** Begins with the present entries. */
   readonly items: WatchItem[]
