@@ -13,6 +13,7 @@ const HELP = `npm run sim -- [options]
   --seeds A..B      run seeds A to B (default: 1..20)
   --profile NAME    ${PROFILES.join(', ')} (default: swarm)
   --options JSON    replay the options that a failed run printed
+  --watches         run watches in every seed
   --shrink          minimize each failing run
   --until-failure   stop at the first failing seed
   --json            print one JSON line per seed
@@ -34,6 +35,7 @@ async function parse() {
       profile: { type: 'string', default: 'swarm' },
       options: { type: 'string' },
       json: { type: 'boolean', default: false },
+      watches: { type: 'boolean', default: false },
       shrink: { type: 'boolean', default: false },
       'until-failure': { type: 'boolean', default: false },
       events: { type: 'boolean', default: false },
@@ -56,11 +58,21 @@ async function read(options) {
 }
 
 /** @param {NonNullable<typeof run>} run */
-async function main({ profile, seeds, options, json, events, shrink: shrinks, 'until-failure': untilFailure }) {
+async function main({
+  profile,
+  seeds,
+  options,
+  json,
+  events,
+  watches,
+  shrink: shrinks,
+  'until-failure': untilFailure,
+}) {
   const count = options === undefined ? seeds.to - seeds.from + 1 : 1
   const all = new Tally(count)
   for (let i = 0; i < count; i++) {
-    const chosen = options ?? drawOptions(seeds.from + i, profile)
+    const drawn = options ?? drawOptions(seeds.from + i, profile)
+    const chosen = watches ? { watches: { clients: 2 }, ...drawn } : drawn
     const began = process.cpuUsage()
     const report = await runOnce(chosen, events)
     const { user, system } = process.cpuUsage(began)
@@ -68,7 +80,7 @@ async function main({ profile, seeds, options, json, events, shrink: shrinks, 'u
     const hasFailed = report.violations.length > 0
     all.add(report, ms)
     console.log(json ? JSON.stringify(resultOf(report)) : lineOf(report, ms))
-    if (hasFailed && !json) explain(report, options !== undefined)
+    if (hasFailed && !json) explain(report, options !== undefined || watches)
     if (shrinks && hasFailed) await printSmaller(chosen)
     if (untilFailure && hasFailed) break
   }

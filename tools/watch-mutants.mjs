@@ -38,8 +38,8 @@ export const watchMutants = [
     name: 'collection-goes-unnoticed',
     row: 'rule: a reader gets all changes, or learns that some are gone',
     file: 'packages/storage/src/state/changes/change-log.ts',
-    find: 'Math.max(span.since, this.#manifest.collected)',
-    put: 'span.since',
+    find: 'span.since < this.#manifest.collected',
+    put: 'false',
     test: 'packages/storage/src/state/changes/',
   },
   {
@@ -78,8 +78,8 @@ export const watchMutants = [
     name: 'new-replica-claims-history',
     row: 'rule: a snapshot leaves a gap in the history',
     file: 'packages/storage/src/state/changes/change-log.ts',
-    find: '[...others, gap]',
-    put: 'others',
+    find: 'this.#manifest.gaps.push({ since, through: lastChange, ...span })',
+    put: '',
     test: 'packages/simulator/src/scenarios/watch-faults',
   },
   {

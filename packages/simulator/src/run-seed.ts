@@ -38,7 +38,7 @@ export interface SeedReport {
 
 const FOUNDING_TIMEOUT_MS = 30_000
 /** A watch waits 20 seconds for a replica that may have its history. */
-const WATCHES_MS = 30_000
+const WATCHES_MS = 60_000
 /** Default for saved regressions that predate the option. */
 const LAGGARD_ENTRIES_MAX = 10_000
 /** Short enough to scrub every range a few times per run. */

@@ -130,7 +130,8 @@ export function drawOptions(seed: number, profile: Profile): SeedOptions {
   const transactions = random.below(2) === 0 ? undefined : { clients: between(1, 4), accounts: between(3, 8) }
   const state = { ...options.state, patienceMs: oneOf(random, [0, 500, 5_000]) }
   if ((profile === 'disk' || profile === 'swarm') && random.below(3) === 0) shares['state-rot'] = between(1, 2)
-  const watches = random.below(2) === 0 ? undefined : { clients: between(1, 2) }
+  // Watches make a run almost half as expensive again.
+  const watches = random.below(10) >= 3 ? undefined : { clients: between(1, 2) }
   return {
     ...options,
     state,

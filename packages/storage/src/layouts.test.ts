@@ -68,7 +68,7 @@ it.each(PROTOCOLS)('writes the recorded bytes of protocol %i, and reads them', a
     run.add({ type, key: type, version: 8, value: Buffer.from('v') })
   run.put({ put: (key, row) => recorded(`changes ${key}`, row) }, protocol)
   const limits = { watchHistoryMs: 5, watchHistoryBytesMax: 6 }
-  const manifest = { limits, collected: 2, gaps: [{ start: 'a', end: 'b', since: 4 }], runs: [run] }
+  const manifest = { limits, collected: 2, gaps: [{ start: 'a', end: 'b', since: 4, through: 7 }], runs: [run] }
   expect(decodeManifest(recorded('change manifest', encodeManifest(manifest, protocol)))).toEqual(manifest)
 
   recorded('log', await writeLog(protocol))

@@ -54,7 +54,16 @@ it('rejects malformed heartbeats', () => {
 it('accepts replies with and without settings, and rejects malformed ones', () => {
   const early = { resync: true, membership: 'draining' }
   expect(v.parse(HEARTBEAT.reply, early)).toEqual(early)
-  const late = { ...early, settings: { rangeSplitLoadPerSec: 0, snapshotBytesPerSecMax: 1 } }
+  const late = {
+    ...early,
+    settings: {
+      rangeSplitLoadPerSec: 0,
+      snapshotBytesPerSecMax: 1,
+      replicas: 3,
+      watchHistoryMs: 4,
+      watchHistoryBytesMax: 5,
+    },
+  }
   expect(v.parse(HEARTBEAT.reply, { ...late, more: 1 })).toEqual(late)
   const settings = { rangeSplitLoadPerSec: 1 }
   for (const body of [null, 7, {}, { resync: true }, { ...early, settings: null }, { ...early, settings }]) {

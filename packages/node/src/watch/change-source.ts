@@ -72,9 +72,9 @@ export class ChangeSource {
     const furthest = changed.reduce((highest, part) => Math.max(highest, part.through), 0)
     const found = await log.read({ spans: changed, through: furthest, values, bytesMax: PAGE_BYTES })
     for (const part of changed) {
-      const isMissing = log.completeSince(part) > part.since
-      if (isMissing) part.status = 'missing'
-      part.through = isMissing ? part.since : Math.min(part.through, found.through)
+      const unbroken = log.completeThrough(part)
+      if (unbroken === part.since) part.status = 'missing'
+      part.through = Math.min(part.through, found.through, unbroken)
     }
     return { parts, changes: found.changes.filter(({ key, version }) => version <= spanAt(changed, key)!.through) }
   }

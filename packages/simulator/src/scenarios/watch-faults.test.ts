@@ -113,6 +113,23 @@ describe('a watch under faults', { timeout: 60_000 }, () => {
     expect(await world.synced(await world.watch({ since, end: '2' }, spare))).toEqual(['put 1=old', 'put 1=new'])
   })
 
+  it('pieces the history together after every replica has needed a snapshot', async () => {
+    world = await WatchWorld.start({ ranges: 1, limits: { laggardEntriesMax: 2, stateFlushMs: 300 } })
+    const since = (await world.watch()).watch.version
+    await world.pass(1_000)
+    for (const machine of world.cluster.machines) {
+      machine.crash('killed')
+      for (let i = 0; i < 10; i++) await world.put('1', `${i}`)
+      await world.pass(2_000)
+      machine.start()
+      await world.until(() => world.cluster.isReady())
+      await world.put('2', 'back')
+      await world.pass(2_000)
+      expect(machine.node!.metrics().watch_changes_recorded_total).toBeLessThan(10)
+    }
+    expect(await world.synced(await world.watch({ since }))).toHaveLength(33)
+  })
+
   it('finds changes within eleven seconds if their notices are lost', async () => {
     world = await WatchWorld.start({ nodes: 1 })
     const watcher = await world.watch()

@@ -69,7 +69,9 @@ export class WatchClients extends ClientGroup {
       const node = machine?.node
       const since = watcher.log?.through || undefined
       const plan = { prefixes: [PREFIX], start, end, since, values: true, initial: true }
-      const watch = node?.router.watch({ progressMs: POLL_MS, stallMs: 2_000, ...plan })
+      // The final check must outlast the wait for a replica that never returns.
+      const stallMs = this.isStopped ? undefined : 2_000
+      const watch = node?.router.watch({ progressMs: POLL_MS, stallMs, ...plan })
       if (since !== undefined) this.counts.resumes++
       let isOpen = watch !== undefined
       if (watch !== undefined) {

@@ -329,7 +329,7 @@ export class StateStore {
   }
 
   /** The history that watches read. */
-  get changes(): Pick<ChangeLog, 'read' | 'completeSince' | 'limits' | 'bytes' | 'added'> {
+  get changes(): Pick<ChangeLog, 'read' | 'completeThrough' | 'limits' | 'bytes' | 'added'> {
     return this.#deps.changes
   }
 

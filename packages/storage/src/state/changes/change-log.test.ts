@@ -52,7 +52,7 @@ class Fixture {
 
   async read(span = ALL, through = 1_000, bytesMax = 2 ** 30): Promise<string> {
     const found = await this.clock.run(this.store.changes.read({ spans: [span], through, values: true, bytesMax }))
-    if (this.store.changes.completeSince(span) > span.since) return 'incomplete'
+    if (this.store.changes.completeThrough(span) === span.since) return 'incomplete'
     return `${found.changes.map(({ key, version }) => key + version).join(' ')} to ${found.through}`
   }
 }
@@ -94,7 +94,7 @@ it('tells a reader whose runs are collected while it reads, and frees their rows
   const reading = log.store.changes.read({ spans: [ALL], through: 20, values: true, bytesMax: 2 ** 30 })
   const [{ changes }] = await log.clock.run(Promise.all([reading, log.store.collectChanges(true)]))
   expect(changes.length).toBeLessThan(20)
-  expect(log.store.changes.completeSince(ALL)).toBe(20)
+  expect(log.store.changes.completeThrough(ALL)).toBe(0)
   await log.restart()
   expect(await log.read({ ...ALL, since: 19 })).toBe('incomplete')
   expect(await log.clock.run(firstRows(log.engine, CHANGES, 9))).toHaveLength(1)

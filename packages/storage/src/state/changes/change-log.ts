@@ -4,6 +4,7 @@ import {
   byVersionAndKey,
   type Change,
   changeBytes,
+  type KeySpan,
   type Recording,
   type SpanSince,
   spansOverlap,
@@ -17,7 +18,7 @@ import { CHANGE_MANIFEST_KEY, CHANGES } from '../engine/engine-keys.js'
 import type { EngineWriter } from '../engine/engine-writer.js'
 import { isReadFailure, readFailure } from '../engine/read-failure.js'
 import type { EngineBatch } from '../engine/state-engine.js'
-import type { ReplicaCatalog } from '../replica-catalog.js'
+import type { ReplicaCatalog, ReplicaState } from '../replica-catalog.js'
 import { type ChangeLimits, type ChangeManifest, decodeManifest, encodeManifest } from './change-manifest.js'
 import { ChangeRun } from './change-run.js'
 
@@ -54,7 +55,7 @@ const COMPACTION_BYTES_MIN = 16 << 20
  * The recent changes in the recorded spans of all replicas of a store (decision 0011).
  *
  * A change is durable no later than the applied index of its entry. So the log has every recorded
- * change that a replica has applied, except where {@link completeSince} says otherwise.
+ * change that a replica has applied, except where {@link completeThrough} says otherwise.
  */
 export class ChangeLog {
   /** Changes added since opening. */
@@ -108,16 +109,19 @@ export class ChangeLog {
     this.added += changes.length
   }
 
-  /** The version after which no change of the span is missing. It is at least `span.since`. */
-  completeSince(span: SpanSince): Version {
-    let since = Math.max(span.since, this.#manifest.collected)
-    for (const gap of this.#manifest.gaps) if (gap.since > since && spansOverlap(gap, span)) since = gap.since
-    return since
+  /** How far the span's changes after `since` are unbroken: from `since` itself to Infinity. */
+  completeThrough(span: SpanSince): Version {
+    if (span.since < this.#manifest.collected) return span.since
+    let through = Number.POSITIVE_INFINITY
+    for (const gap of this.#manifest.gaps) {
+      if (gap.through > span.since && spansOverlap(gap, span)) through = Math.min(through, gap.since)
+    }
+    return Math.max(through, span.since)
   }
 
   /**
    * Returns changes in the order of their versions, and the version at which it stopped. Check
-   * {@link completeSince} afterwards, because runs may be removed or found damaged meanwhile.
+   * {@link completeThrough} afterwards, because runs may be removed or found damaged meanwhile.
    */
   async read(query: ChangeQuery): Promise<{ changes: Change[]; through: Version }> {
     const { spans, values, bytesMax } = query
@@ -175,13 +179,11 @@ export class ChangeLog {
   }
 
   /** Call with the batch that completes a Raft snapshot, which brings no changes along. */
-  putGap(batch: EngineBatch, { spans, lastChange }: Recording): void {
-    if (lastChange <= this.#manifest.collected) return
-    const gap = { start: spans[0]!.start, end: spans.at(-1)!.end, since: lastChange }
-    const others = this.#manifest.gaps.filter(
-      ({ start, end, since }) => start < gap.start || end > gap.end || since > gap.since,
-    )
-    this.#manifest.gaps = [...others, gap]
+  putGap(batch: EngineBatch, { spans, lastChange }: Recording, replaced: ReplicaState | undefined): void {
+    const span = { start: spans[0]!.start, end: spans.at(-1)!.end }
+    const since = replaced === undefined ? 0 : appliedThrough(replaced, span)
+    if (lastChange <= Math.max(since, this.#manifest.collected)) return
+    this.#manifest.gaps.push({ since, through: lastChange, ...span })
     this.#putManifest(batch)
   }
 
@@ -280,7 +282,7 @@ export class ChangeLog {
 
   #putManifest(batch: EngineBatch): void {
     const manifest = this.#manifest
-    manifest.gaps = manifest.gaps.filter(({ since }) => since > manifest.collected)
+    manifest.gaps = manifest.gaps.filter(({ through }) => through > manifest.collected)
     batch.put(CHANGE_MANIFEST_KEY, encodeManifest(manifest, this.#deps.catalog.protocol.current))
   }
 
@@ -322,4 +324,12 @@ function cut(changes: Change[], through: Version, bytesMax: number): Version {
   }
   changes.length = kept
   return last
+}
+
+/** The replica has applied all changes of the span up to this version. */
+function appliedThrough({ descriptor, dedupTable }: ReplicaState, { start, end }: KeySpan): Version {
+  const hasSpan = descriptor.start <= start && end <= (descriptor.end ?? end)
+  let through = hasSpan ? (dedupTable.recording?.applied ?? 0) : 0
+  for (const { since } of dedupTable.transactions.intents()) through = Math.min(through, since)
+  return through
 }

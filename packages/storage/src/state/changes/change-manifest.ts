@@ -7,14 +7,19 @@ export interface ChangeLimits {
   readonly watchHistoryBytesMax: number
 }
 
+/** A Raft snapshot has skipped the span's changes after `since`, up to `through`. */
+interface Gap extends SpanSince {
+  readonly through: Version
+}
+
 /** The one row that describes a change log. */
 export interface ChangeManifest {
   /** Stored, because a node learns the cluster's settings only some time after it starts. */
   limits: ChangeLimits
   /** Changes up to this version may have been removed. */
   collected: Version
-  /** Spans that came in a Raft snapshot, without their changes up to `since`. They may overlap. */
-  gaps: SpanSince[]
+  /** They may overlap. */
+  gaps: Gap[]
   /** In the order of their ids. */
   runs: ChangeRun[]
 }
@@ -24,6 +29,7 @@ export function encodeManifest({ limits, collected, gaps, runs }: ChangeManifest
   const writer = new ByteWriter(256, protocol).stamp()
   writer.varint(limits.watchHistoryMs).varint(limits.watchHistoryBytesMax).varint(collected)
   writeSpansSince(writer, gaps)
+  for (const { through } of gaps) writer.varint(through)
   for (const { id, oldest, newest, bytes, blocks } of runs) {
     if (blocks > 0) writer.varint(id).varint(oldest).varint(newest).varint(bytes).varint(blocks)
   }
@@ -33,7 +39,9 @@ export function encodeManifest({ limits, collected, gaps, runs }: ChangeManifest
 export function decodeManifest(bytes: Uint8Array): ChangeManifest {
   const reader = new ByteReader(bytes).stamp()
   const limits = { watchHistoryMs: reader.varint(), watchHistoryBytesMax: reader.varint() }
-  const manifest: ChangeManifest = { limits, collected: reader.varint(), gaps: readSpansSince(reader), runs: [] }
+  const collected = reader.varint()
+  const gaps = readSpansSince(reader).map((span) => ({ through: reader.varint(), ...span }))
+  const manifest: ChangeManifest = { limits, collected, gaps, runs: [] }
   while (reader.remaining > 0) {
     const run = new ChangeRun(reader.varint())
     run.oldest = reader.varint()

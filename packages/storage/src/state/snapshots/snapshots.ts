@@ -185,7 +185,7 @@ export class Snapshots {
       if (bytes.length === 0) batch.delete(dedupKey(replicaId))
       else batch.put(dedupKey(replicaId), bytes)
       await engine.deleteSpan(batch, stagedSpan(replicaId))
-      if (dedupTable.recording !== undefined) this.#deps.changes.putGap(batch, dedupTable.recording)
+      if (dedupTable.recording !== undefined) this.#deps.changes.putGap(batch, dedupTable.recording, live)
       await catalog.write(batch, [record], writer)
       this.#deps.memtables.dropCache()
       if (hasHistory) this.#deps.history.onPut()
