@@ -132,6 +132,7 @@ function recordTo(logged: LogFields[]): Logger {
 
 const platformClock: Clock = {
   now: () => performance.now(),
+  upMs: () => performance.now(),
   wallMs: () => Date.now(),
   after: (delayMs, callback) => {
     const timer = setTimeout(callback, delayMs)

@@ -2,6 +2,8 @@
 export interface Clock {
   /** Monotonic, fractional milliseconds from an arbitrary origin. May omit process pauses. */
   now(): number
+  /** Like `now`, but also counts pauses of the process and the machine's sleep. */
+  upMs(): number
   /** Milliseconds since the Unix epoch. May jump, so correctness must not depend on it. */
   wallMs(): number
   /** Runs `callback` once, after at least `delayMs`. */

@@ -15,6 +15,10 @@ export class ManualClock implements Clock {
     return this.#now
   }
 
+  upMs(): number {
+    return this.now()
+  }
+
   wallMs(): number {
     return this.#now
   }

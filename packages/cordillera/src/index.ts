@@ -10,6 +10,7 @@ export {
   type EntryOptions,
   type TransactionOptions,
 } from './database/database.js'
+export type { Staleness } from './database/read-options.js'
 export type { TimeToLive, WriteCondition } from './database/write-options.js'
 export { ClassicLevel, ClassicLevel as Level } from './library/classic-level.js'
 export { type ConnectOptions, connect } from './library/connect.js'

@@ -252,6 +252,7 @@ export class CordilleraNode {
     this.snapshots = snapshots
     this.router = new Router({
       ranges,
+      distanceTo: (node) => this.#members.distanceTo(node),
       protocol,
       snapshots,
       incarnation: identity.incarnation,

@@ -200,6 +200,10 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
       default:
         if (request.kind === 'read' || request.kind === 'scan')
           this.counts.reads += request.kind === 'read' ? request.keys.length : 1
+        if (request.kind === 'read' && request.staleMs !== undefined && request.at === 0) {
+          this.#reads.addStale(request, request.staleMs, reply)
+          return
+        }
         if (request.kind === 'read' && this.isUsable && this.#reads.tryAddConfirmed(request, reply)) return
         this.#reads.add(request, reply)
     }

@@ -26,6 +26,7 @@ import { diskFull, refuseValue, routerClosed } from './refusals.js'
 import { newRouterStats } from './router-stats.js'
 import { scanAtSnapshot } from './scan-at-snapshot.js'
 import { type AskPage, refusePage } from './scan-walk.js'
+import { StaleReads } from './stale-reads.js'
 import { Transactions } from './transactions.js'
 import type { Watch, WatchPlan } from './watch.js'
 
@@ -34,6 +35,8 @@ export interface RouterOptions extends Pick<DispatcherDeps, 'ranges' | 'snapshot
   readonly incarnation: Incarnation
   /** A timestamp that has been issued. Ranges that have evicted sessions require a recent one. */
   readonly latestSeen?: Version
+  /** Ranks nodes for stale reads. By default, all other nodes are equally far away. */
+  readonly distanceTo?: (node: NodeId) => number
   readonly limits?: RouterLimits
   readonly protocol?: CurrentProtocol
   /** Nodes and clients get their changes in different ways. */
@@ -56,6 +59,7 @@ export class Router {
   readonly #numbering: Numbering
   readonly #admission: Admission
   readonly #dispatcher: Dispatcher
+  readonly #staleReads: StaleReads
 
   constructor(options: RouterOptions) {
     const { ranges, clock, random, logger, incarnation, limits = defaultRouterLimits } = options
@@ -70,6 +74,7 @@ export class Router {
     this.#numbering = numbering
     this.#admission = admission
     this.#dispatcher = dispatcher
+    this.#staleReads = new StaleReads({ ...options, limits, stats: this.stats, admission, dispatcher })
     this.transactions = new Transactions({
       clock,
       random,
@@ -127,6 +132,15 @@ export class Router {
   /** A linearizable read. The caller owns the returned bytes. */
   get(key: Key, deadlineMs: number, done: Done<VersionedValue | undefined>): void {
     this.#read(key, 0, deadlineMs, done)
+  }
+
+  /** Asks the nearest replica. Sees all writes acknowledged more than `staleMs` before the call. */
+  getStale(key: Key, staleMs: number, deadlineMs: number, done: Done<VersionedValue | undefined>): void {
+    const refusal = this.#admission.tryAdmit(key, 0)
+    if (refusal === undefined) {
+      this.stats.reads++
+      this.#staleReads.add({ key, deadlineMs, done }, staleMs)
+    } else done(refusal, undefined)
   }
 
   /** Reads at a snapshot that is open in this process. May reject with SNAPSHOT_EXPIRED. */
@@ -188,6 +202,7 @@ export class Router {
   /** Fails all waiting operations as if they had timed out, and refuses new ones. Idempotent. */
   close(): void {
     this.#admission.close()
+    this.#staleReads.close()
     this.#dispatcher.close()
     this.#options.ranges.close()
   }

@@ -37,6 +37,8 @@ export interface ReadRequest {
   readonly keys: readonly Key[]
   /** Present if the sender has a replica of the range. */
   readonly asker?: Asker
+  /** If `at` is 0, the reply may miss the writes of the last `staleMs` milliseconds. */
+  readonly staleMs?: number
 }
 
 /**

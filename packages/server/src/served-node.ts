@@ -106,6 +106,8 @@ export interface ServedRouter {
   put(key: Key, value: Uint8Array, deadlineMs: number, done: WriteDone, guard?: WriteGuard): void
   delete(key: Key, deadlineMs: number, done: WriteDone, guard?: WriteGuard): void
   get(key: Key, deadlineMs: number, done: ReadDone): void
+  /** May miss the writes of the last `staleMs` milliseconds. */
+  getStale(key: Key, staleMs: number, deadlineMs: number, done: ReadDone): void
   /** May reject with SNAPSHOT_EXPIRED. Must validate `request.at`, which comes from a client. */
   scan(request: ScanPlan, deadlineMs: number): Promise<ScanResult>
   readonly transactions: ServedTransactions

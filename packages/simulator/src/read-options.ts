@@ -31,6 +31,7 @@ const SeedOptionsSchema = Type.Object(
         keys: count(1, 10_000),
         hotShare: Type.Number({ minimum: 0, maximum: 1 }),
         thinkMsMax: ms(0.001),
+        staleMsMax: Type.Optional(count(1, 60_000)),
         timeoutMsMax: count(1, 3_600_000),
       },
       closed,

@@ -111,6 +111,7 @@ export function drawOptions(seed: number, profile: Profile): SeedOptions {
       hotShare: oneOf(random, [0, 0.5, 0.9]),
       thinkMsMax: oneOf(random, [40, 120, 240]),
       timeoutMsMax: oneOf(random, [300, 2_000]),
+      ...(seed % 3 === 0 && { staleMsMax: 600 }),
     },
     delays: {
       minMs: 0.1,

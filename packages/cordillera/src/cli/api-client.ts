@@ -71,11 +71,11 @@ export function queryOf(parameters: Query): string {
 }
 
 /** A URL normalizes "." and ".." even if they are escaped, so these keys are sent as hex. */
-export function keyTarget(key: string, { encoding, keyspace, spread, ttlMs }: Query): string {
+export function keyTarget(key: string, { encoding, keyspace, spread, ttlMs, maxStalenessMs }: Query): string {
   if (encoding === undefined && (key === '.' || key === '..')) {
-    return `/v1/kv/${Buffer.from(key).toString('hex')}${queryOf({ encoding: 'hex', keyspace, spread, ttlMs })}`
+    return `/v1/kv/${Buffer.from(key).toString('hex')}${queryOf({ encoding: 'hex', keyspace, spread, ttlMs, maxStalenessMs })}`
   }
-  return `/v1/kv/${encodeURIComponent(key)}${queryOf({ encoding, keyspace, spread, ttlMs })}`
+  return `/v1/kv/${encodeURIComponent(key)}${queryOf({ encoding, keyspace, spread, ttlMs, maxStalenessMs })}`
 }
 
 function problemError(status: number, body: Uint8Array): CordilleraError {

@@ -18,6 +18,8 @@ export interface DatabaseStore {
   readonly spans: StoredSpans | undefined
   /** Reads at an open snapshot, or linearizably if `at` is 0. The value's memory may be shared. */
   get(key: Key, at: Version, done: ReadDone): void
+  /** Like `get` without a snapshot, but may miss the writes of the last `staleMs` milliseconds. */
+  getStale(key: Key, staleMs: number, done: ReadDone): void
   /** Like `get`, but throws `LEVEL_NOT_SUPPORTED` if it would have to wait. */
   getSync(key: Key, at: Version): VersionedValue | undefined
   /** The store keeps `value`, so the caller must not change it. */

@@ -30,6 +30,7 @@ import {
   type DatabaseStore,
   getAt,
   type OpenSnapshot,
+  type ReadDone,
   type ResultOf,
   type StoredSpans,
   type WriteOperation,
@@ -40,6 +41,7 @@ import { boundOf, type Format, type Formatted, formatValue, keyOf, ownBytesOf } 
 import { coveringSpan, isEmptySpan, type KeySpan, type RangeBounds, spanOf } from './key-span.js'
 import { refuseUnknownOptions } from './known-options.js'
 import { LevelError } from './level-error.js'
+import { checkWholeNumber, type Staleness } from './read-options.js'
 import { TransactionStore } from './transaction-store.js'
 import { parseWriteOptions, type TimeToLive, type WriteCondition } from './write-options.js'
 
@@ -460,17 +462,20 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     return call
   }
 
-  #read<Result>(key: Key, options: SnapshotOption, resultOf: ResultOf<Result>): Promise<Result> {
+  #read<Result>(key: Key, options: SnapshotOption & Staleness, resultOf: ResultOf<Result>): Promise<Result> {
+    const staleMs = checkWholeNumber('maxStalenessMs', options.maxStalenessMs, 0)
     const store = this.#opened()
     const snapshot = borrowSnapshot(options, store)
     if (snapshot !== undefined) return snapshot.version().then((at) => getAt(store, key, at, resultOf))
     return new Promise((resolve, reject) => {
       const hold = this.#order.beginRead(key)
-      store.get(key, 0, (error, found) => {
+      const done: ReadDone = (error, found) => {
         this.#order.endRead(hold)
         if (error === undefined) resolve(resultOf(found))
         else reject(error)
-      })
+      }
+      if (staleMs) store.getStale(key, staleMs, done)
+      else store.get(key, 0, done)
     })
   }
 

@@ -35,6 +35,11 @@ export class TransactionStore implements DatabaseStore {
     )
   }
 
+  /** A transaction always reads its snapshot. */
+  getStale(key: Key, _staleMs: number, done: ReadDone): void {
+    this.get(key, 0, done)
+  }
+
   getSync(): never {
     throw noSyncRead('it runs inside a transaction')
   }

@@ -109,6 +109,7 @@ it('estimates the extra space that a compaction needs', async () => {
 describe('a state store on classic-level', () => {
   const clock: Clock = {
     now: () => performance.now(),
+    upMs: () => performance.now(),
     wallMs: () => Date.now(),
     after: (delayMs, callback) => {
       const timer = setTimeout(callback, delayMs)

@@ -68,6 +68,15 @@ export class BackendStore implements DatabaseStore {
     })
   }
 
+  getStale(key: Key, staleMs: number, done: ReadDone): void {
+    this.#begin(key.length, (end) => {
+      this.#backend.node.router.getStale(key, staleMs, this.#deadlineMs(), (error, found) => {
+        done(this.#withReason(error), found)
+        end()
+      })
+    })
+  }
+
   getSync(key: Key, at: Version): VersionedValue | undefined {
     const failure = this.#backend.failure()
     if (failure !== undefined) throw stopped(failure)

@@ -1,13 +1,17 @@
+import { uptime } from 'node:os'
 import type { Clock, Timer } from '@cordillera/base'
 import { clearTimeout, monotonicMs, setImmediate, setTimeout, wallMs } from './host-timers.js'
 
 /** Longer timers get an extra millisecond, because firing early wakes an idle process twice. */
 const SLACK_FROM_MS = 50
+const SLEEP_FROM_MS = 10
 
 /** The real clock. Node.js may fire a timer slightly early; this class then waits for the rest. */
 export class SystemClock implements Clock {
   readonly #holdsProcess: boolean
   readonly #run: (callback: () => void) => void
+  #wallOffsetMs = Number.NEGATIVE_INFINITY
+  #upOffsetMs = Number.NEGATIVE_INFINITY
 
   /**
    * If `holdsProcess` is false, the process may end while timers are set. `onError` gets the errors
@@ -27,6 +31,17 @@ export class SystemClock implements Clock {
 
   now(): number {
     return monotonicMs()
+  }
+
+  upMs(): number {
+    const nowMs = monotonicMs()
+    const wallOffsetMs = wallMs() - nowMs
+    // On Linux, only the uptime counts sleep. It is slow to read, so wait for a sign of sleep.
+    if (Math.abs(wallOffsetMs - this.#wallOffsetMs) > SLEEP_FROM_MS) {
+      this.#wallOffsetMs = wallOffsetMs
+      this.#upOffsetMs = Math.max(this.#upOffsetMs, uptime() * 1_000 - nowMs)
+    }
+    return nowMs + this.#upOffsetMs
   }
 
   wallMs(): number {

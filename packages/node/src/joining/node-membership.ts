@@ -1,6 +1,6 @@
 import { type Clock, every, type Logger, type NodeId, type Timer } from '@cordillera/base'
 import type { RegisteredNode } from '@cordillera/cluster'
-import { NodeRegistry } from '@cordillera/cluster'
+import { NodeRegistry, pairDiversity, parseLocality } from '@cordillera/cluster'
 import type { Router } from '@cordillera/router'
 import type { PeerLinks, Transport } from '@cordillera/rpc'
 import { type Calls, defineCall } from '@cordillera/rpc'
@@ -42,6 +42,7 @@ export class NodeMembership {
   readonly #deps: NodeMembershipDeps
   readonly #registry: NodeRegistry
   readonly #finder: PeerFinder
+  #distances = new Map<NodeId, number>()
   #timers: Timer[] = []
   #nextPeer = 0
   #isRegistered = false
@@ -86,6 +87,11 @@ export class NodeMembership {
   /** Includes nodes that are only known from gossip. */
   nodeIds(): NodeId[] {
     return [this.#deps.identity.nodeId, ...this.#peerAddresses().keys()].sort((a, b) => a - b)
+  }
+
+  /** Compares localities. It is 0 for a node in the same place. */
+  distanceTo(node: NodeId): number {
+    return this.#distances.get(node) ?? Number.MAX_SAFE_INTEGER
   }
 
   onLinkUp(node: NodeId): void {
@@ -138,6 +144,10 @@ export class NodeMembership {
   }
 
   #setPeers(): void {
+    const own = parseLocality(this.#deps.config.locality) ?? []
+    this.#distances = new Map(
+      this.registered().map(({ nodeId, locality }) => [nodeId, pairDiversity(own, parseLocality(locality) ?? [])]),
+    )
     if (!this.#isClosed) this.#deps.links.setPeers(this.#peerAddresses())
   }
 

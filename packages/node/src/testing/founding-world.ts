@@ -157,6 +157,7 @@ export class FoundingProcess {
   #processClock(clock: Clock): Clock {
     return {
       now: () => clock.now(),
+      upMs: () => clock.upMs(),
       wallMs: () => clock.wallMs(),
       after: (delayMs, callback) => clock.after(delayMs, () => this.isAlive && callback()),
       defer: (callback) => clock.defer(() => this.isAlive && callback()),

@@ -43,6 +43,8 @@ export class ReplicaReads {
   /** Follower reads that the leader has not been asked about yet. */
   #followerQueue: WaitingRead[] | undefined
   #followerReadsInFlight = 0
+  /** The state has every entry that was committed before this time, by `Clock.upMs`. */
+  #completeAtMs = Number.NEGATIVE_INFINITY
 
   constructor(replica: ReplicaContext) {
     this.#replica = replica
@@ -81,6 +83,26 @@ export class ReplicaReads {
     if (state.appliedIndex >= core.commitIndex) this.#answer(read)
     else this.#waiting.addConfirmed(core.commitIndex, [read])
     return true
+  }
+
+  /**
+   * Answers from the local state if that was complete within `staleMs`. Otherwise the read is
+   * linearizable, and its success proves that the state is complete up to its arrival.
+   */
+  addStale(request: ReadRequest, staleMs: number, reply: ReplyTo): void {
+    const { state, shared, isServing } = this.#replica
+    const arrivedMs = shared.clock.upMs()
+    const isRecent = arrivedMs - this.#completeAtMs < staleMs
+    // An intent may belong to a transaction that was acknowledged long ago.
+    if (isRecent && isServing && !isChanging(state.dedupTable.transactions, request.keys)) {
+      this.#readNewest(request, reply)
+      return
+    }
+    this.add(request, (answer) => {
+      if (answer.kind === 'values') this.#completeAtMs = Math.max(this.#completeAtMs, arrivedMs)
+      reply(answer)
+    })
+    this.#replica.markDirty()
   }
 
   /** Replies `indexed` once a new round has confirmed leadership and `indexMin` is applied. */

@@ -48,6 +48,7 @@ const requests: RangeRequest[] = [
     piggyback: { replicaId: 9, term: 70_000, first: 2 ** 41 },
   },
   { kind: 'read', rangeId: 7, epochVersion: 3, at: 2 ** 40, byFollower: true, keys: ['', 'key\xff'] },
+  { kind: 'read', rangeId: 7, epochVersion: 3, at: 0, byFollower: true, keys: ['key'], staleMs: 5_000 },
   {
     kind: 'read',
     rangeId: 7,

@@ -14,7 +14,7 @@ import { malformed, RECORD_BYTES_MAX, RecordKind, readFlags, readId } from './re
  * Request records: `u8 kind, callId, rangeId`, then the body.
  *
  * - write: `count, replicaId, [term, first], bytes block`
- * - read: `epochVersion, at, u8 flags, [replicaId, term], count, count × key`
+ * - read: `epochVersion, at, u8 flags, [replicaId, term], [staleMs], count, count × key`
  * - scan: `epochVersion, at, u8 flags, key start, [key end], limit, bytesMax`
  * - timestamps: `nodeId, replicaId, term, count, oldestSnapshot, u8 hasSnapshots`
  * - index: `at`
@@ -28,6 +28,7 @@ const REVERSE = 2
 const VALUES = 4
 const BY_FOLLOWER = 8
 const HAS_ASKER = 16
+const IS_STALE = 32
 const COMMAND_BYTES_MIN = 2
 /** A scan bound may be the successor of a key, which is one byte longer. */
 const BOUND_BYTES_MAX = PREFIXED_KEY_BYTES_MAX + 1
@@ -66,8 +67,13 @@ export function writeRequest(out: ByteWriter, callId: number, request: RangeRequ
     case 'read':
       out.u8(RecordKind.read).varint(callId).varint(request.rangeId)
       out.varint(request.epochVersion).varint(request.at)
-      out.u8((request.byFollower ? BY_FOLLOWER : 0) | (request.asker === undefined ? 0 : HAS_ASKER))
+      out.u8(
+        (request.byFollower ? BY_FOLLOWER : 0) |
+          (request.asker === undefined ? 0 : HAS_ASKER) |
+          (request.staleMs === undefined ? 0 : IS_STALE),
+      )
       if (request.asker !== undefined) out.varint(request.asker.replicaId).varint(request.asker.term)
+      if (request.staleMs !== undefined) out.varint(request.staleMs)
       out.varint(request.keys.length)
       for (let i = 0; i < request.keys.length; i++) writeKey(out, request.keys[i]!, PREFIXED_KEY_BYTES_MAX)
       break
@@ -155,14 +161,16 @@ function readOutcome(reader: ByteReader, rangeId: number): OutcomeRequest {
 function readRead(reader: ByteReader, rangeId: number): ReadRequest {
   const epochVersion = reader.varint()
   const at = reader.varint()
-  const flags = readFlags(reader, BY_FOLLOWER | HAS_ASKER)
+  const flags = readFlags(reader, BY_FOLLOWER | HAS_ASKER | IS_STALE)
   const byFollower = (flags & BY_FOLLOWER) !== 0
   const asker = (flags & HAS_ASKER) === 0 ? undefined : { replicaId: reader.varint(), term: reader.varint() }
+  const staleMs = (flags & IS_STALE) === 0 ? undefined : reader.varint()
   const count = reader.varint()
   if (count > reader.remaining) throw malformed('more keys than bytes')
   const keys: Key[] = []
   for (let i = 0; i < count; i++) keys.push(reader.key(PREFIXED_KEY_BYTES_MAX))
-  const request = { kind: 'read', rangeId, epochVersion, at, byFollower, keys } as const
+  const plain = { kind: 'read', rangeId, epochVersion, at, byFollower, keys } as const
+  const request = staleMs === undefined ? plain : { staleMs, ...plain }
   return asker === undefined ? request : { asker, ...request }
 }
 

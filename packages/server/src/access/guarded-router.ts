@@ -40,6 +40,11 @@ export class GuardedRouter implements ServedRouter, ServedTransactions {
     this.#router.get(key, deadlineMs, done)
   }
 
+  getStale(key: Key, staleMs: number, deadlineMs: number, done: ReadDone): void {
+    this.#login.require('read', key)
+    this.#router.getStale(key, staleMs, deadlineMs, done)
+  }
+
   async scan(plan: ScanPlan, deadlineMs: number): Promise<ScanResult> {
     this.#login.requireAccess('read', plan.start, plan.end)
     return this.#router.scan(plan, deadlineMs)

@@ -6,7 +6,7 @@ import { type BodyLimit, collectBody, discardBody, hasBody, refusalOfLength } fr
 import { DEFAULT_TIMEOUT_MS, TIMEOUT_MS_MAX } from '../limits.js'
 import { overloaded } from '../load/memory-budget.js'
 import { badRequest, clientError, problemOf, sendProblem, shown } from '../problem.js'
-import type { WriteDone } from '../served-node.js'
+import type { ReadDone, WriteDone } from '../served-node.js'
 import type { ServerDeps } from '../server-deps.js'
 import { decideRead, guardOf, readConditionsOf, refuseTrailers, writeConditionsOf } from './conditions.js'
 import { etagOf } from './entity-tags.js'
@@ -23,6 +23,7 @@ interface KvOptions {
   readonly encoding: Encoding
   readonly timeoutMs: number
   readonly ttlMs: number | undefined
+  readonly staleMs: number
 }
 
 const PLAIN: KvOptions = {
@@ -31,6 +32,7 @@ const PLAIN: KvOptions = {
   encoding: 'text',
   timeoutMs: DEFAULT_TIMEOUT_MS,
   ttlMs: undefined,
+  staleMs: 0,
 }
 
 /**
@@ -52,7 +54,7 @@ export class KvHandler {
       if (method !== 'GET' && method !== 'PUT' && method !== 'HEAD' && method !== 'DELETE') {
         throw new CordilleraError('METHOD_NOT_ALLOWED', { detail: `the method must be one of ${ALLOWED_METHODS}` })
       }
-      const options = query === '' ? PLAIN : parseKvOptions(query, method === 'PUT')
+      const options = query === '' ? PLAIN : parseKvOptions(query, method)
       const key = keyOfPath(rawKey, options)
       if (method === 'PUT') this.#put(res, key, options, startMs, expectsContinue)
       else if (method === 'DELETE') this.#delete(res, key, options, startMs, expectsContinue)
@@ -64,7 +66,8 @@ export class KvHandler {
 
   #get(res: ServerResponse, key: Key, options: KvOptions, startMs: number): void {
     const conditions = readConditionsOf(res.req.headers)
-    this.#deps.gate.admit(startMs, res.req).get(key, startMs + options.timeoutMs, (error, found) => {
+    const router = this.#deps.gate.admit(startMs, res.req)
+    const done: ReadDone = (error, found) => {
       if (error !== undefined || found === undefined) {
         return this.#refuse(res, error ?? new CordilleraError('KEY_NOT_FOUND'), startMs)
       }
@@ -77,7 +80,9 @@ export class KvHandler {
       const length = String(value.length)
       const headers = ['Content-Type', 'application/octet-stream', 'Content-Length', length, 'ETag', etagOf(version)]
       this.#answer(res, 200, headers, startMs, body)
-    })
+    }
+    if (options.staleMs === 0) router.get(key, startMs + options.timeoutMs, done)
+    else router.getStale(key, options.staleMs, startMs + options.timeoutMs, done)
   }
 
   #put(res: ServerResponse, key: Key, options: KvOptions, startMs: number, expectsContinue: boolean): void {
@@ -156,22 +161,27 @@ function refusalHeaders(error: CordilleraError): string[] {
   return typeof version === 'number' && version > 0 ? ['ETag', etagOf(version)] : []
 }
 
-function parseKvOptions(query: string, isPut: boolean): KvOptions {
+function parseKvOptions(query: string, method: string): KvOptions {
+  const isRead = method === 'GET' || method === 'HEAD'
   const parameters = parseQuery(query)
-  let { prefix, spread, encoding, timeoutMs, ttlMs } = PLAIN
+  let { prefix, spread, encoding, timeoutMs, ttlMs, staleMs } = PLAIN
   let keyspace: string | undefined
   for (const name in parameters) {
     const value = parameters[name]!
     if (name === 'encoding') encoding = parseEncoding(value)
-    else if (name === 'timeoutMs') timeoutMs = parsePositive(name, value, TIMEOUT_MS_MAX)
+    else if (name === 'timeoutMs') timeoutMs = parseInteger(name, value, 1, TIMEOUT_MS_MAX)
     else if (name === 'keyspace') keyspace = value
-    else if (name === 'ttlMs' && isPut) ttlMs = parsePositive(name, value, TTL_MS_MAX)
+    else if (name === 'ttlMs' && method === 'PUT') ttlMs = parseInteger(name, value, 1, TTL_MS_MAX)
+    else if (name === 'maxStalenessMs' && isRead) staleMs = parseInteger(name, value, 0, Number.MAX_SAFE_INTEGER)
     else if (name === 'spread') spread = parseSpread(value)
-    else throw badRequest(`unknown parameter ${shown(name)}; use keyspace, spread, encoding, timeoutMs or ttlMs (PUT)`)
+    else
+      throw badRequest(
+        `unknown parameter ${shown(name)}; use keyspace, spread, encoding, timeoutMs, ttlMs (PUT) or maxStalenessMs (GET)`,
+      )
   }
   checkKeyspace(keyspace, spread)
   if (keyspace !== undefined) prefix = keyspacePrefix(keyspace, spread)
-  return { prefix, spread, encoding, timeoutMs, ttlMs }
+  return { prefix, spread, encoding, timeoutMs, ttlMs, staleMs }
 }
 
 function parseSpread(value: string): boolean {
@@ -184,8 +194,8 @@ function parseEncoding(value: string): Encoding {
   throw badRequest('encoding must be hex or base64url')
 }
 
-function parsePositive(name: string, text: string, max: number): number {
-  const value = /^\d{1,13}$/.test(text) ? Number(text) : 0
-  if (value >= 1 && value <= max) return value
-  throw badRequest(`${name} must be an integer from 1 to ${max}`)
+function parseInteger(name: string, text: string, min: number, max: number): number {
+  const value = /^\d{1,16}$/.test(text) ? Number(text) : -1
+  if (value >= min && value <= max) return value
+  throw badRequest(`${name} must be an integer from ${min} to ${max}`)
 }

@@ -1,5 +1,5 @@
 import type { ErrorCode } from '@cordillera/base'
-import { EncodingSchema, SpreadSchema, TimeoutSchema, TtlSchema } from '../routing/schemas.js'
+import { Count, EncodingSchema, SpreadSchema, TimeoutSchema, TtlSchema } from '../routing/schemas.js'
 
 /** Describes `/v1/kv/{key}` by hand, because `KvHandler` is not in the route table. */
 export function kvPathItem(refusalsOf: (codes: readonly ErrorCode[]) => object): object {
@@ -45,6 +45,7 @@ function read(operationId: string, summary: string, refusals: object): object {
     tags: ['keys'],
     summary,
     parameters: [
+      parameter('query', 'maxStalenessMs', 'Ask the nearest replica, which may lag by this many milliseconds.', Count),
       parameter('header', 'If-Match', 'Answer only if the key has one of these versions.'),
       parameter('header', 'If-None-Match', 'Answer only if the key has none of these versions.'),
     ],

@@ -5,7 +5,13 @@ test('all long work shares one time slice per event loop iteration', async () =>
   let nowMs = 0
   const rounds: (() => void)[] = []
   const defer = (callback: () => void): void => void rounds.push(callback)
-  const slices = new TimeSlices({ now: () => nowMs, wallMs: () => nowMs, after: () => ({ cancel() {} }), defer })
+  const slices = new TimeSlices({
+    now: () => nowMs,
+    upMs: () => nowMs,
+    wallMs: () => nowMs,
+    after: () => ({ cancel() {} }),
+    defer,
+  })
   const done: string[] = []
   const work = async (name: string): Promise<void> => {
     for (let step = 0; step < 3; step++) {

@@ -23,6 +23,7 @@ interface Operation {
 export class FakeNode implements ServedNode {
   readonly data = new Map<Key, VersionedValue>()
   readonly deadlines: number[] = []
+  readonly staleBounds: number[] = []
   readonly guards: (WriteGuard | undefined)[] = []
   readonly pages: ScanPlan[] = []
   /** Clear this map to expire all snapshots. */
@@ -53,6 +54,10 @@ export class FakeNode implements ServedNode {
     get: (key, deadlineMs, done) => {
       this.deadlines.push(deadlineMs)
       this.#answer(() => done(this.failure, this.failure === undefined ? this.data.get(key) : undefined))
+    },
+    getStale: (key, staleMs, deadlineMs, done) => {
+      this.staleBounds.push(staleMs)
+      this.router.get(key, deadlineMs, done)
     },
     scan: async (page, deadlineMs) => this.#scan(page, deadlineMs, ['']),
     transactions: {

@@ -37,6 +37,7 @@ export interface Answer {
 
 export const testClock: Clock = {
   now: () => performance.now(),
+  upMs: () => performance.now(),
   wallMs: () => Date.now(),
   after: (delayMs, callback) => {
     const timer = setTimeout(callback, delayMs)

@@ -24,6 +24,10 @@ export class MachineClock implements Clock {
     return this.#nowAtSinceMs + (this.#clock.now() - this.#sinceMs) * this.#rate
   }
 
+  upMs(): number {
+    return this.now()
+  }
+
   wallMs(): number {
     return this.#clock.wallMs() + this.#wallOffsetMs
   }

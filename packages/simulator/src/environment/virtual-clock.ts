@@ -35,6 +35,10 @@ export class VirtualClock implements Clock {
     return this.#nowMs
   }
 
+  upMs(): number {
+    return this.now()
+  }
+
   wallMs(): number {
     return WALL_ORIGIN_MS + this.#nowMs
   }
@@ -120,6 +124,10 @@ export class ProcessClock implements Clock {
 
   now(): number {
     return this.#clock.now()
+  }
+
+  upMs(): number {
+    return this.#clock.upMs()
   }
 
   wallMs(): number {

@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import type { CordilleraError, Key, Version } from '@cordillera/base'
 import type { CordilleraNode } from '@cordillera/node'
-import type { ScanResult } from '@cordillera/ranges'
+import type { ScanResult, VersionedValue } from '@cordillera/ranges'
 import { keyAtFraction } from '@cordillera/ranges'
 import { checkLinearizable } from '../checkers/linearizability.js'
 import type { Operation } from '../checkers/operation.js'
@@ -20,6 +20,8 @@ export interface WorkloadOptions {
   readonly hotShare: number
   readonly thinkMsMax: number
   readonly timeoutMsMax: number
+  /** If set, half of the gets accept a random staleness up to this bound. */
+  readonly staleMsMax?: number
 }
 
 type OperationKind = Operation['kind'] | 'put-if'
@@ -29,9 +31,12 @@ interface Pending {
   readonly key: string
   readonly value: string | null
   readonly condition: Seen | undefined
+  readonly staleMs: number
   readonly invokedAt: number
 }
 
+/** Replicas measure staleness with their own clocks, which the fault `drift` slows down. */
+const CLOCK_RATE_MIN = 0.8
 const NOTHING: Seen = { version: 0, value: null }
 
 /** `seen` holds the version that was read or written, or that made a condition fail. */
@@ -98,13 +103,21 @@ export class Workload extends ClientGroup {
     const kind = oneOf(random, kinds)
     const isHot = random.below(1_000) < this.#options.hotShare * 1_000
     const key = this.#keys[isHot ? 0 : random.below(this.#keys.length)]!
-    this.#invoke(client, machine, { kind, key, timeoutMs }, onEnd)
+    const { staleMsMax } = this.#options
+    if (kind === 'get' && staleMsMax !== undefined && random.below(2) === 0) {
+      this.#invoke(++this.#clients, machine, { kind, key, timeoutMs, staleMs: 1 + random.below(staleMsMax) }, onEnd)
+    } else this.#invoke(client, machine, { kind, key, timeoutMs }, onEnd)
   }
 
   #invoke(
     client: number,
     machine: SimulatedNode,
-    operation: { readonly kind: OperationKind; readonly key: string; readonly timeoutMs: number },
+    operation: {
+      readonly kind: OperationKind
+      readonly key: string
+      readonly timeoutMs: number
+      readonly staleMs?: number
+    },
     onEnd: (outcome: string) => void,
   ): void {
     const { node } = machine
@@ -112,14 +125,16 @@ export class Workload extends ClientGroup {
       onEnd('down')
       return
     }
-    const { kind, key, timeoutMs } = operation
+    const { kind, key, timeoutMs, staleMs = 0 } = operation
     const { clock } = this.cluster
     const pending: Pending = {
       kind,
       key,
       value: kind === 'put' || kind === 'put-if' ? this.#nextValue() : null,
       condition: kind === 'put-if' ? (this.#lastSeen.get(key) ?? NOTHING) : undefined,
-      invokedAt: this.historyTime(),
+      staleMs,
+      // A stale read must look like a linearizable read that began earlier.
+      invokedAt: this.historyTime() - staleMs / CLOCK_RATE_MIN,
     }
     this.busy++
     const end = this.watchGateway<End>(machine, { outcome: 'lost', seen: NOTHING }, (result) => {
@@ -213,6 +228,9 @@ function send(node: CordilleraNode, pending: Pending, deadlineMs: number, onEnd:
     const guard = condition && { ifVersion: condition.version }
     router.put(key, Buffer.from(value!), deadlineMs, onWritten, guard)
   } else {
-    router.get(key, deadlineMs, (error, found) => onEnd({ outcome: error?.code ?? 'ok', seen: seenOf(found) }))
+    const onRead = (error: CordilleraError | undefined, found: VersionedValue | undefined): void =>
+      onEnd({ outcome: error?.code ?? 'ok', seen: seenOf(found) })
+    if (pending.staleMs > 0) router.getStale(key, pending.staleMs, deadlineMs, onRead)
+    else router.get(key, deadlineMs, onRead)
   }
 }

@@ -16,6 +16,7 @@ import { RaftLog } from './raft-log.js'
 
 const clock: Clock = {
   now: () => performance.now(),
+  upMs: () => performance.now(),
   wallMs: () => Date.now(),
   after: (delayMs, callback) => {
     const timer = setTimeout(callback, delayMs)

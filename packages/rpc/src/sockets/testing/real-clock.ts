@@ -5,6 +5,10 @@ export class RealClock implements Clock {
     return performance.now()
   }
 
+  upMs(): number {
+    return this.now()
+  }
+
   wallMs(): number {
     return Date.now()
   }

@@ -1,0 +1,128 @@
+import type { Key, NodeId, Timer } from '@cordillera/base'
+import type { Descriptor, VersionedValue } from '@cordillera/ranges'
+import { type RangeReply, SILENT_LEADER_MS } from '@cordillera/rpc'
+import type { Done } from './batch.js'
+import type { Dispatcher, DispatcherDeps } from './dispatcher.js'
+import { countSent } from './router-stats.js'
+
+interface StaleReadsDeps extends Pick<DispatcherDeps, 'ranges' | 'clock' | 'limits' | 'stats' | 'admission'> {
+  readonly dispatcher: Dispatcher
+  readonly distanceTo?: (node: NodeId) => number
+}
+
+interface Read {
+  readonly key: Key
+  readonly deadlineMs: number
+  readonly done: Done<VersionedValue | undefined>
+}
+
+/** The reads of one turn that have the same range and bound. */
+interface StaleBatch {
+  readonly range: Descriptor
+  readonly staleMs: number
+  readonly reads: Read[]
+  bytes: number
+  timer: Timer | undefined
+}
+
+/**
+ * Gives admitted reads one attempt at the nearest replica. Any read that it does not answer becomes
+ * an ordinary read, so retries and deadlines remain the dispatcher's job.
+ */
+export class StaleReads {
+  readonly #deps: StaleReadsDeps
+  readonly #open = new Map<Descriptor, StaleBatch>()
+  readonly #unfinished = new Set<StaleBatch>()
+
+  constructor(deps: StaleReadsDeps) {
+    this.#deps = deps
+  }
+
+  add(read: Read, staleMs: number): void {
+    const { ranges, limits } = this.#deps
+    const range = ranges.cache.find(read.key)
+    if (range === undefined) {
+      this.#askLeader(read)
+      return
+    }
+    const open = this.#open.get(range)
+    const fits =
+      open?.staleMs === staleMs &&
+      open.reads.length < limits.requestOperationsMax &&
+      open.bytes + read.key.length <= limits.requestBytesMax
+    const batch = fits ? open : this.#begin(range, staleMs)
+    batch.reads.push(read)
+    batch.bytes += read.key.length
+  }
+
+  /** Hands all reads to the dispatcher, which must be closed next. */
+  close(): void {
+    for (const batch of this.#unfinished) this.#finish(batch)
+  }
+
+  #begin(range: Descriptor, staleMs: number): StaleBatch {
+    const batch: StaleBatch = { range, staleMs, reads: [], bytes: 0, timer: undefined }
+    this.#open.set(range, batch)
+    this.#unfinished.add(batch)
+    this.#deps.clock.defer(() => this.#send(batch))
+    return batch
+  }
+
+  #send(batch: StaleBatch): void {
+    const { ranges, clock, stats } = this.#deps
+    const { range, staleMs, reads } = batch
+    this.#open.delete(range)
+    if (!this.#unfinished.has(batch)) return
+    const node = this.#nearest(range)
+    const { rangeId, epoch } = range
+    const keys = reads.map(({ key }) => key)
+    const request = {
+      staleMs,
+      kind: 'read',
+      rangeId,
+      epochVersion: epoch.version,
+      at: 0,
+      byFollower: true,
+      keys,
+    } as const
+    if (node !== 0 && ranges.rangeCall.send(node, request, (reply) => this.#finish(batch, reply))) {
+      countSent(stats, 'read', node === ranges.rangeCall.self)
+    } else this.#finish(batch)
+    if (!this.#unfinished.has(batch)) return
+    // Leave half of the time for the leader.
+    const leftMs = Math.max(0, Math.min(...reads.map(({ deadlineMs }) => deadlineMs)) - clock.now())
+    batch.timer = clock.after(Math.min(SILENT_LEADER_MS, leftMs / 2), () => this.#finish(batch))
+  }
+
+  /** Prefers this node, then the nearest one, then the leader. Returns 0 if none is up. */
+  #nearest({ rangeId, replicas }: Descriptor): NodeId {
+    const { ranges, distanceTo } = this.#deps
+    let best: NodeId = 0
+    let bestDistance = Number.POSITIVE_INFINITY
+    for (const { nodeId, type } of replicas) {
+      if (type === 'learner') continue
+      if (nodeId === ranges.rangeCall.self) return nodeId
+      if (!ranges.rangeCall.isUp(nodeId)) continue
+      const distance = distanceTo?.(nodeId) ?? 0
+      if (distance < bestDistance || (distance === bestDistance && nodeId === ranges.leaderOf(rangeId))) {
+        best = nodeId
+        bestDistance = distance
+      }
+    }
+    return best
+  }
+
+  #finish(batch: StaleBatch, reply?: RangeReply): void {
+    if (!this.#unfinished.delete(batch)) return
+    batch.timer?.cancel()
+    const values = reply?.kind === 'values' ? reply.values : []
+    for (const read of batch.reads.slice(values.length)) this.#askLeader(read)
+    if (reply?.kind === 'refused') this.#deps.ranges.learn(reply.descriptors)
+    this.#deps.admission.onAnswered(values.length)
+    for (let row = 0; row < values.length; row++) batch.reads[row]!.done(undefined, values[row])
+  }
+
+  #askLeader({ key, deadlineMs, done }: Read): void {
+    this.#deps.dispatcher.read(key, 0, deadlineMs, done)
+  }
+}
