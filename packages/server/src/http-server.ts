@@ -59,6 +59,7 @@ export class HttpServer {
       onDistrusted: (socket) => {
         this.#fastPath.endAfterNextAnswer(socket)
         this.#paced.endAfterNextAnswer(socket)
+        deps.streams.open.get(socket)?.stop('the trusted certificates have changed; resume the watch')
       },
     })
     this.#server

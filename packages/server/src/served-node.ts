@@ -111,6 +111,7 @@ export interface ServedRouter {
   /** May reject with SNAPSHOT_EXPIRED. Must validate `request.at`, which comes from a client. */
   scan(request: ScanPlan, deadlineMs: number): Promise<ScanResult>
   readonly transactions: ServedTransactions
+  watch(plan: ServedWatchPlan): ServedWatch
   /** Scans the same span under each prefix, and merges the entries by the rest of their keys. */
   scanMerged(request: MergedScanPlan, deadlineMs: number): Promise<ScanResult>
 }
@@ -118,6 +119,28 @@ export interface ServedRouter {
 export interface ServedTransactions {
   /** Applies all mutations or none. If a key occurs twice, the last mutation wins. */
   write(mutations: readonly Mutation[], deadlineMs: number, idempotency?: Uint8Array): Promise<Version>
+}
+
+/** See `watch.ts` in the router for the meaning of these three types. */
+export interface ServedWatch {
+  readonly started: Promise<Version>
+  next(): Promise<readonly ServedWatchItem[] | undefined>
+  close(): void
+}
+
+export interface ServedWatchPlan extends Pick<MergedScanPlan, 'prefixes' | 'start' | 'end' | 'values'> {
+  readonly since: Version | undefined
+  readonly initial: boolean
+  readonly progressMs: number
+  readonly stallMs: number
+}
+
+export interface ServedWatchItem {
+  readonly version: Version
+  readonly events: readonly { readonly type: string; readonly key: Key; readonly value: Uint8Array }[]
+  readonly reset?: true
+  readonly more?: true
+  readonly heldBy?: object
 }
 
 export type WriteDone = (error: CordilleraError | undefined, version: Version) => void

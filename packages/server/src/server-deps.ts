@@ -10,6 +10,7 @@ import { MemoryBudget } from './load/memory-budget.js'
 import { TimeSlices } from './load/time-slices.js'
 import { RequestMeter } from './metrics/request-meter.js'
 import type { MetricInfo } from './served-node.js'
+import { WatchStreams } from './watch/watch-streams.js'
 
 export interface HttpServerOptions {
   readonly clock: Clock
@@ -51,6 +52,7 @@ export function createServerDeps(options: HttpServerOptions) {
     version: options.version ?? 'unknown',
     history: options.history ?? (() => '{}'),
     balancers: new BalancerWatch(clock),
+    streams: new WatchStreams(clock, limits),
     slices: new TimeSlices(clock),
     tls: options.tls,
     hosts: new AllowedHosts(options.tls === undefined ? options.hostNames : 'any'),

@@ -1,11 +1,11 @@
 import { DurationHistogram, type Series } from './duration-histogram.js'
 
 /** `key` includes batches. `admin` includes health checks, scrapes and unknown paths. */
-export type RequestKind = 'key' | 'scan' | 'admin'
+export type RequestKind = 'key' | 'scan' | 'watch' | 'admin'
 
 const METHODS = ['GET', 'HEAD', 'PUT', 'DELETE', 'POST', 'other']
 /** These series exist before their first request, so that `rate()` sees that request. */
-const USUAL_METHODS = { key: ['GET', 'PUT', 'DELETE', 'POST'], scan: ['GET'], admin: ['GET'] }
+const USUAL_METHODS = { key: ['GET', 'PUT', 'DELETE', 'POST'], scan: ['GET'], watch: ['GET'], admin: ['GET'] }
 const USUAL_STATUS_CLASSES = [2, 4, 5]
 const BUCKETS_SECONDS = [0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5]
 
@@ -17,7 +17,7 @@ export class RequestMeter {
    */
   served = 0
   servedMs = 0
-  readonly #rows = { key: rowsOf('key'), scan: rowsOf('scan'), admin: rowsOf('admin') }
+  readonly #rows = { key: rowsOf('key'), scan: rowsOf('scan'), watch: rowsOf('watch'), admin: rowsOf('admin') }
 
   record(kind: RequestKind, method: string | undefined, status: number, durationMs: number): void {
     let index = 0

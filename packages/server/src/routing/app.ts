@@ -18,10 +18,15 @@ import type { RequestKind } from '../metrics/request-meter.js'
 import type { ServerMetrics } from '../metrics/server-metrics.js'
 import { badRequest, clientError, problemOf, sendProblem, shown } from '../problem.js'
 import type { ServerDeps } from '../server-deps.js'
+import { watchRoute } from '../watch/watch-route.js'
 import { type ApiRoute, addRoutes } from './api-route.js'
 import { openApiDocument } from './openapi.js'
 
-const REQUEST_KINDS: Readonly<Record<string, RequestKind>> = { '/v1/batch': 'key', '/v1/kv': 'scan' }
+const REQUEST_KINDS: Readonly<Record<string, RequestKind>> = {
+  '/v1/batch': 'key',
+  '/v1/kv': 'scan',
+  '/v1/watch': 'watch',
+}
 
 /** Creates the fastify app, which serves everything except single keys. */
 export function createApp(server: Server, { logger, meter, budget }: ServerDeps): FastifyInstance {
@@ -40,7 +45,9 @@ export function createApp(server: Server, { logger, meter, budget }: ServerDeps)
   })
   app.addHook('onResponse', async (request, reply) => {
     const kind = REQUEST_KINDS[request.routeOptions.url ?? ''] ?? 'admin'
-    meter.record(kind, request.method, reply.statusCode, reply.elapsedTime)
+    // A stream has been counted when it began.
+    if (kind !== 'watch' || reply.statusCode !== 200)
+      meter.record(kind, request.method, reply.statusCode, reply.elapsedTime)
   })
   return app
 }
@@ -59,6 +66,7 @@ export function addApiRoutes(app: FastifyInstance, deps: ServerDeps, metrics: Se
   const routes = [
     scanRoute(deps),
     batchRoute(deps),
+    watchRoute(deps),
     doctorRoute(deps),
     ...clusterRoutes(deps.gate),
     ...operatorRoutes(deps),

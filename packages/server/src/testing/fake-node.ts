@@ -35,6 +35,7 @@ export class FakeNode implements ServedNode {
   /** While true, answers wait in {@link held}. */
   holding = false
   readonly held: (() => void)[] = []
+  openWatch: ServedRouter['watch'] = () => ({ started: Promise.resolve(1), next: async () => undefined, close() {} })
   pagesMax = Number.POSITIVE_INFINITY
   expireAfterPages = Number.POSITIVE_INFINITY
   rangeList: RangeInfo[] = [range(1, '', '', '\x01'), range(2, 'default', '', '8'), range(3, 'default', '8', null)]
@@ -69,6 +70,7 @@ export class FakeNode implements ServedNode {
         return outcome
       },
     },
+    watch: (plan) => this.openWatch(plan),
     scanMerged: async (page, deadlineMs) => this.#scan(page, deadlineMs, page.prefixes),
   }
 

@@ -1,0 +1,155 @@
+import { Buffer } from 'node:buffer'
+import { CordilleraError, sleep } from '@cordillera/base'
+import { keyspacePrefix, spreadKey } from '@cordillera/ranges'
+import { afterEach, expect, it, vi } from 'vitest'
+import type { HttpLimits } from '../limits.js'
+import type { ServedWatchItem, ServedWatchPlan } from '../served-node.js'
+import { RawConnection, type Served, serveFake, testClock } from '../testing/http-client.js'
+import { ItemEncoder } from './item-encoder.js'
+
+const SSE = { accept: 'text/event-stream' }
+const PREFIX = keyspacePrefix('default')
+const put = (key: string, value = 'v') => ({ type: 'put', key: PREFIX + key, value: Buffer.from(value) })
+let served: Served
+afterEach(() => served.close())
+
+/** `produce` returns the nth item of a watch, `wait` to block, or undefined to close the watch. */
+async function serve(produce: (n: number) => ServedWatchItem | 'wait' | undefined, limits: Partial<HttpLimits> = {}) {
+  served = await serveFake(limits)
+  const watches: { plan: ServedWatchPlan; asked: number; isClosed: boolean }[] = []
+  served.node.openWatch = (plan) => {
+    const state = { plan, asked: 0, isClosed: false }
+    watches.push(state)
+    let wake = (_: undefined): void => {}
+    return {
+      started: plan.since === 1 ? Promise.reject(new CordilleraError('COMPACTED')) : Promise.resolve(5),
+      next: async () => {
+        const item = state.isClosed ? undefined : produce(state.asked++)
+        if (item !== 'wait') return item && [item]
+        return new Promise<undefined>((resolve) => {
+          wake = resolve
+        })
+      },
+      close: () => {
+        state.isClosed = true
+        wake(undefined)
+      },
+    }
+  }
+  return watches
+}
+
+const connect = () => new RawConnection(served.port).write('GET /v1/watch HTTP/1.1\r\nHost: localhost\r\n\r\n')
+
+it('sends the starting version, the items, and where to resume', async () => {
+  const large = 'é'.repeat(100_000)
+  await serve((n) => [{ version: 7, events: [put('a', large), put('\xff'), { ...put('b'), type: 'del' }] }][n])
+  const lines = (await served.get('/v1/watch')).text.trimEnd().split('\n')
+  expect(lines.map((line) => JSON.parse(line))).toEqual([
+    { version: 5, events: [] },
+    {
+      version: 7,
+      events: [
+        { type: 'put', key: 'a', value: large },
+        { type: 'put', key: '_w', value: 'dg', encoding: 'base64url' },
+        { type: 'del', key: 'b' },
+      ],
+    },
+    { error: expect.objectContaining({ code: 'UNAVAILABLE', details: { version: 7 } }) },
+  ])
+})
+
+it('gives an EventSource no position in the middle of the present entries', async () => {
+  const items: ServedWatchItem[] = [
+    { version: 4, events: [] },
+    { version: 9, reset: true, more: true, events: [put('a')] },
+  ]
+  const watches = await serve((n) => items[n])
+  const { text } = await served.send({
+    path: '/v1/watch?initial=true&since=2',
+    headers: { ...SSE, 'last-event-id': '3' },
+  })
+  expect(watches[0]!.plan.since).toBe(3)
+  expect(text).toMatch(/^event: progress\nid: 4\ndata: .*\n\nevent: change\nid: \ndata: .*\n\nevent: end\n/)
+  expect(text).toContain('"details":{}')
+})
+
+it('refuses with a status, unless an EventSource should try again', async () => {
+  await serve(() => 'wait')
+  for (const query of ['key=a&prefix=a', 'start=b&end=a', 'since=-1', 'since=', 'limit=1', 'key=', 'progressMs=0']) {
+    expect((await served.get(`/v1/watch?${query}`)).status, query).toBe(400)
+  }
+  expect((await served.send({ path: '/v1/watch?since=1', headers: SSE })).status).toBe(410)
+  expect((await served.send({ path: '/v1/watch', method: 'HEAD' })).status).toBe(200)
+  served.server.gate.fail('broken')
+  expect((await served.get('/v1/watch')).status).toBe(503)
+  expect((await served.send({ path: '/v1/watch', headers: SSE })).text).toMatch(/^event: end\n.*\n.*UNAVAILABLE/)
+})
+
+it('watches all buckets of a spread keyspace, but only one for a key', async () => {
+  const watches = await serve(() => undefined)
+  for (const name of ['prefix', 'key']) await served.get(`/v1/watch?keyspace=s&spread=true&${name}=a`)
+  expect(watches[0]!.plan.prefixes).toHaveLength(16)
+  expect(watches[1]!.plan.prefixes.map((prefix) => `${prefix}a`)).toEqual([spreadKey(keyspacePrefix('s', true), 'a')])
+})
+
+it('outlives the timeouts, is counted once at its start, and ends when the server closes', async () => {
+  await serve(() => 'wait', {
+    sendTimeoutMs: 200,
+    headTimeoutMs: 200,
+    requestTimeoutMs: 200,
+    keepAliveMs: 200,
+    sweepMs: 20,
+  })
+  const connection = await connect().until(({ received }) => received.includes('"events"'))
+  const counted = () => served.server.metrics.sample().filter(([name, value]) => name.includes('"watch"') && value > 0)
+  const before = counted()
+  await sleep(testClock, 500)
+  await served.server.close(600_000)
+  expect((await connection.until(({ closed }) => closed)).received).toContain('the node is stopping')
+  expect(before).toHaveLength(3)
+  expect(counted()).toEqual(before)
+})
+
+it('leaves connections for other requests, and closes the watch of a client that has left', async () => {
+  const watches = await serve(() => 'wait', { connectionsMax: 4 })
+  const connections = [connect(), connect(), connect()]
+  await vi.waitUntil(() => watches.length === 3, 4_000)
+  expect((await served.get('/v1/watch')).status).toBe(429)
+  for (const connection of connections) connection.destroy()
+  await vi.waitUntil(() => watches.every(({ isClosed }) => isClosed), 4_000)
+})
+
+it('stops reading for stalled clients, limits their memory, and does not wait for them', {
+  timeout: 30_000,
+}, async () => {
+  const watches = await serve((n) => ({ version: n, events: [put('a', 'x'.repeat(1 << 20))] }), {
+    heldBytesMax: 20 << 20,
+  })
+  const connections = [connect(), connect(), connect()]
+  for (const connection of connections) connection.pause()
+  await vi.waitUntil(() => watches.some(({ isClosed }) => isClosed), 20_000)
+  expect(watches.filter(({ isClosed }) => isClosed)).toHaveLength(1)
+  for (const { asked } of watches) expect(asked).toBeLessThan(40)
+  await served.server.close(600_000)
+  for (const connection of connections) connection.destroy()
+})
+
+it('encodes an item once per format', async () => {
+  await serve(() => undefined)
+  const encoder = new ItemEncoder()
+  const items = [{ version: 1, events: [put('a')] }]
+  const encode = (encoding: 'text' | 'hex') =>
+    [...encoder.chunksOf(items, { isEventStream: false, encoding, values: true, prefixLength: PREFIX.length })][0]
+  expect(encode('text')).toBe(encode('text'))
+  expect(String(encode('hex'))).toContain('"key":"61"')
+})
+
+it('passes maxStalenessMs on for reads only', async () => {
+  await serve(() => undefined)
+  const path = '/v1/kv/a?maxStalenessMs='
+  for (const bound of [0, 70]) expect((await served.get(path + bound)).status).toBe(404)
+  expect(served.node.staleBounds).toEqual([70])
+  expect((await served.get(`${path}-1`)).status).toBe(400)
+  expect((await served.send({ method: 'DELETE', path: `${path}1` })).status).toBe(400)
+})

@@ -1,0 +1,132 @@
+import type { ServerResponse } from 'node:http'
+import type { Socket } from 'node:net'
+import { CordilleraError, type Timer, type Version } from '@cordillera/base'
+import { RETRY_AFTER_MS } from '../limits.js'
+import { clientError, problemOf, sendProblem } from '../problem.js'
+import type { ServedWatch, ServedWatchItem, ServedWatchPlan } from '../served-node.js'
+import type { ServerDeps } from '../server-deps.js'
+import type { StreamFormat } from './item-encoder.js'
+
+export const JSON_LINES = 'application/x-ndjson'
+export const EVENT_STREAM = 'text/event-stream'
+/** A reader has stalled if it has not taken a chunk after this long. */
+const STALLED_MS = 1_000
+/** The time that a reader gets for the rest of a stopped stream. */
+const STOP_GRACE_MS = 500
+
+/** Sends one watch to one client. It asks for items only when the socket has taken the last ones. */
+export class WatchStream {
+  readonly #deps: ServerDeps
+  readonly #res: ServerResponse
+  readonly #socket: Socket
+  readonly #format: StreamFormat
+  readonly #startMs: number
+  #watch: ServedWatch | undefined
+  /** Where the client can resume, once it has read everything that was written. */
+  #version: Version | undefined
+  #whyStopped = 'the node is stopping; resume the watch at another node'
+  #stopTimer: Timer | undefined
+  #onWritable = (): void => {}
+
+  constructor(deps: ServerDeps, res: ServerResponse, format: StreamFormat) {
+    this.#deps = deps
+    this.#res = res
+    this.#socket = res.req.socket
+    this.#format = format
+    this.#startMs = deps.clock.now()
+  }
+
+  /** Never rejects. */
+  async run(plan: ServedWatchPlan): Promise<void> {
+    if (this.#socket.destroyed) return
+    this.#version = plan.since
+    try {
+      const watch = this.#open(plan)
+      const version = await watch.started
+      this.#sendHead()
+      if (this.#res.req.method === 'HEAD') return void this.#res.end()
+      // A client that loses its connection before the first change needs a version to resume from.
+      if (plan.since === undefined && !plan.initial) await this.#send([{ version, events: [] }])
+      for (;;) await this.#send(await watch.next())
+    } catch (error) {
+      this.#end(clientError(error, this.#deps.logger))
+    } finally {
+      this.#watch?.close()
+    }
+  }
+
+  /** Ends the stream with UNAVAILABLE. */
+  stop(detail = this.#whyStopped): void {
+    this.#whyStopped = detail
+    this.#watch?.close()
+    this.#stopTimer ??= this.#deps.clock.after(STOP_GRACE_MS, () => this.#socket.destroy())
+  }
+
+  #open(plan: ServedWatchPlan): ServedWatch {
+    const { gate, streams } = this.#deps
+    const socket = this.#socket
+    streams.admit()
+    const watch = gate.admit(this.#startMs).router.watch(plan)
+    this.#watch = watch
+    streams.open.set(socket, this)
+    const unsubscribe = gate.onClosing(() => this.stop())
+    this.#res.shouldKeepAlive = false
+    this.#res.on('drain', () => this.#onWritable())
+    // The server allows half-open connections, so only a later write would notice a lost client.
+    socket.once('end', () => socket.destroy())
+    socket.once('close', () => {
+      unsubscribe()
+      streams.open.delete(socket)
+      this.#stopTimer?.cancel()
+      watch.close()
+      this.#onWritable()
+    })
+    return watch
+  }
+
+  #sendHead(): void {
+    const type = this.#format.isEventStream ? EVENT_STREAM : JSON_LINES
+    // Proxies must pass each item on at once.
+    this.#res.writeHead(200, {
+      'Content-Type': type,
+      'Cache-Control': 'no-store, no-transform',
+      'X-Accel-Buffering': 'no',
+    })
+    this.#res.flushHeaders()
+    this.#deps.meter.record('watch', this.#res.req.method, 200, this.#deps.clock.now() - this.#startMs)
+  }
+
+  async #send(items: readonly ServedWatchItem[] | undefined): Promise<void> {
+    if (items === undefined) throw new CordilleraError('CLOSED')
+    const { streams, clock } = this.#deps
+    for (const chunk of streams.encoder.chunksOf(items, this.#format)) {
+      await streams.turn()
+      if (this.#socket.destroyed) throw new CordilleraError('CLOSED')
+      if (this.#res.write(chunk)) continue
+      const timer = clock.after(STALLED_MS, () => streams.onStalled(this.#socket, items))
+      await new Promise<void>((resolve) => {
+        this.#onWritable = resolve
+      })
+      timer.cancel()
+      streams.onUnstalled(this.#socket)
+    }
+    const last = items.at(-1)!
+    this.#version = last.more ? undefined : last.version
+  }
+
+  #end(cause: CordilleraError): void {
+    if (this.#socket.destroyed) return
+    const { isEventStream } = this.#format
+    const error = cause.code === 'CLOSED' ? new CordilleraError('UNAVAILABLE', { detail: this.#whyStopped }) : cause
+    // An `EventSource` gives up for good after any status other than 200.
+    const isTemporary = error.code === 'UNAVAILABLE' || error.code === 'OVERLOADED'
+    if (!this.#res.headersSent && isEventStream && isTemporary) this.#sendHead()
+    if (this.#res.headersSent) {
+      const details = { version: this.#version, heldBy: error.details?.heldBy }
+      const json = JSON.stringify({ error: { ...problemOf(error), details } })
+      this.#res.end(isEventStream ? `event: end\nretry: ${RETRY_AFTER_MS}\ndata: ${json}\n\n` : `${json}\n`)
+    } else {
+      sendProblem(this.#res, problemOf(error))
+    }
+  }
+}
