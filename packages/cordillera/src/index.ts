@@ -10,7 +10,10 @@ export {
   type EntryOptions,
   type TransactionOptions,
 } from './database/database.js'
+export type { Mirror } from './database/mirror.js'
 export type { Staleness } from './database/read-options.js'
+export type { Change, Changes, DatabaseWatch } from './database/watch.js'
+export type { MirrorOptions, WatchOptions } from './database/watch-options.js'
 export type { TimeToLive, WriteCondition } from './database/write-options.js'
 export { ClassicLevel, ClassicLevel as Level } from './library/classic-level.js'
 export { type ConnectOptions, connect } from './library/connect.js'

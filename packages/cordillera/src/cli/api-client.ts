@@ -78,7 +78,7 @@ export function keyTarget(key: string, { encoding, keyspace, spread, ttlMs, maxS
   return `/v1/kv/${encodeURIComponent(key)}${queryOf({ encoding, keyspace, spread, ttlMs, maxStalenessMs })}`
 }
 
-function problemError(status: number, body: Uint8Array): CordilleraError {
+export function problemError(status: number, body: Uint8Array): CordilleraError {
   try {
     const problem = JSON.parse(Buffer.from(body).toString('utf8'))
     if (Object.hasOwn(errorKinds, problem.code)) {

@@ -21,6 +21,7 @@ import {
 import { settingsSet, settingsShow } from './settings-commands.js'
 import { upgradeCommand, upgradeStatus } from './upgrade-commands.js'
 import { addWaitCommand, waitForState } from './wait-command.js'
+import { kvWatch } from './watch-command.js'
 
 const EXIT_HELP = '\nExit status: 0 nothing serious, 2 warnings, 3 critical, 1 the command failed.'
 
@@ -179,6 +180,15 @@ function addKv(kv: Command, onCluster: OnCluster): void {
     .option('--no-values', 'print only keys and versions')
     .option('--cursor <cursor>', 'continue a previous list')
   onCluster(scan, kvScan)
+  const watch = command('watch', 'print changes as they happen')
+    .option('--key <key>', 'only this key')
+    .option('--prefix <prefix>', 'only keys with this prefix')
+    .option('--start <key>', 'begin at this key')
+    .option('--end <key>', 'end before this key')
+    .option('--since <version>', 'begin after this version')
+    .option('--initial', 'begin with the present entries')
+    .option('--no-values', 'print only keys and versions')
+  onCluster(watch, kvWatch)
 }
 
 function withWait(command: Command): Command {

@@ -9,6 +9,8 @@ export interface ApiRequest {
   readonly signal?: AbortSignal
   readonly body?: Uint8Array
   readonly headers?: Readonly<Record<string, string>>
+  /** Reads a successful answer as it arrives. The returned body is then empty. */
+  readonly consume?: (response: IncomingMessage) => Promise<void>
 }
 
 const CONNECT_MS = 10_000
@@ -18,7 +20,7 @@ const SILENCE_MS = 300_000
  * Sends one request on its own connection, and rejects with a coded error if no answer arrives.
  * It avoids `fetch`, which accepts neither a CA nor a client certificate.
  */
-export async function sendRequest(url: string, { body, ...options }: ApiRequest, tls?: RequestOptions) {
+export async function sendRequest(url: string, { body, consume, ...options }: ApiRequest, tls?: RequestOptions) {
   const { origin, protocol } = new URL(url)
   const isTls = protocol === 'https:'
   const request = (isTls ? httpsRequest : httpRequest)(url, { ...options, ...tls, agent: false, timeout: CONNECT_MS })
@@ -36,6 +38,7 @@ export async function sendRequest(url: string, { body, ...options }: ApiRequest,
     const response = await new Promise<IncomingMessage>((resolve, reject) => {
       request.on('response', resolve).on('error', reject).end(body)
     })
+    if (response.statusCode === 200) await consume?.(response)
     return { status: response.statusCode!, etag: response.headers.etag ?? '', body: await buffer(response) }
   } catch (cause) {
     const error = cause as NodeJS.ErrnoException

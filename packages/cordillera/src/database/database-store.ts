@@ -1,6 +1,6 @@
 import type { CordilleraError, Key, Version } from '@cordillera/base'
 import type { ScanPage, ScanPlan, VersionedValue } from '@cordillera/ranges'
-import type { TransactionHost } from '@cordillera/router'
+import type { TransactionHost, Watch, WatchPlan } from '@cordillera/router'
 import type { KeySpan } from './key-span.js'
 
 /**
@@ -37,9 +37,13 @@ export interface DatabaseStore {
   scan(plan: ScanPlan): Promise<ScanPage>
   /** Sees all writes acknowledged before the call, and none that start after it resolves. */
   openSnapshot(): Promise<OpenSnapshot>
+  /** The caller must close the watch before the store. */
+  watch(plan: WatchPlan): StoreWatch
   /** Waits for pending operations. */
   close(): Promise<void>
 }
+
+export type StoreWatch = Omit<Watch, 'version'>
 
 /** See `approximateSize` and `compactRange` of `Cordillera`. */
 export interface StoredSpans {

@@ -1,6 +1,12 @@
 import type { Key, Version } from '@cordillera/base'
 import { keyspaceSpan, type VersionedValue } from '@cordillera/ranges'
-import { type Isolation, runTransaction, type TransactionHost, type TransactionView } from '@cordillera/router'
+import {
+  type Isolation,
+  runTransaction,
+  type TransactionHost,
+  type TransactionView,
+  type WatchPlan,
+} from '@cordillera/router'
 import {
   type AbstractBatchOperation,
   type AbstractBatchOptions,
@@ -15,6 +21,8 @@ import {
   type Transcoder,
 } from 'abstract-level'
 import type { OpenOptions as ClassicOptions, StartEndOptions } from 'classic-level'
+import { clearTimeout, setTimeout } from '../platform/host-timers.js'
+import { AttachedWatch } from './attached-watch.js'
 import { CallOrder } from './call-order.js'
 import { clearSpan } from './clear-span.js'
 import { DatabaseIterator, type IteratorOptions } from './database-iterator.js'
@@ -33,6 +41,7 @@ import {
   type ReadDone,
   type ResultOf,
   type StoredSpans,
+  type StoreWatch,
   type WriteOperation,
   type WriteOptions,
   writeKey,
@@ -41,8 +50,18 @@ import { boundOf, type Format, type Formatted, formatValue, keyOf, ownBytesOf } 
 import { coveringSpan, isEmptySpan, type KeySpan, type RangeBounds, spanOf } from './key-span.js'
 import { refuseUnknownOptions } from './known-options.js'
 import { LevelError } from './level-error.js'
+import { Mirror } from './mirror.js'
 import { checkWholeNumber, type Staleness } from './read-options.js'
 import { TransactionStore } from './transaction-store.js'
+import { DatabaseWatch } from './watch.js'
+import {
+  checkOptionNames,
+  MIRROR_OPTIONS,
+  type MirrorOptions,
+  WATCH_OPTIONS,
+  WatchCodec,
+  type WatchOptions,
+} from './watch-options.js'
 import { parseWriteOptions, type TimeToLive, type WriteCondition } from './write-options.js'
 
 export type OpenStore = (options: StoreOptions) => Promise<DatabaseStore>
@@ -102,6 +121,9 @@ const MANIFEST = {
 const TRANSACTION_MANIFEST = { ...MANIFEST, additionalMethods: {} } as const
 const REMOTE_MANIFEST = { ...MANIFEST, createIfMissing: false, errorIfExists: false } as const
 const STANDALONE_MANIFEST = { ...MANIFEST, getSync: true } as const
+
+/** A watch that an outage keeps from starting holds back later writes for at most this long. */
+const WATCH_START_MS = 10_000
 
 function manifestOf(deps: DatabaseDeps) {
   if (typeof deps !== 'object') throw new TypeError('Use open(location) or new ClassicLevel(location)')
@@ -165,6 +187,23 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
       ? this.#getIn(sublevel as unknown as Sublevel, key, getOptions)
       : this.get<K, V>(key, getOptions))
     return value === undefined ? undefined : { value, version }
+  }
+
+  /**
+   * Yields every change of the selected keys once, in version order. A transaction arrives as one
+   * item. The watch waits through outages, and ends with `close()` or with the database. Without
+   * `initial`, it fails with `COMPACTED` if it falls behind the history. See `docs/watch.md`.
+   */
+  watch<K = KDefault, V = VDefault>(options?: WatchOptions<K, V> | null): DatabaseWatch<K, V> {
+    checkOptionNames(options ?? {}, WATCH_OPTIONS)
+    return new DatabaseWatch(...this.#attachWatch<K, V>(options ?? {}))
+  }
+
+  /** Loads the selected entries into a map that keeps itself current until it is closed. */
+  async mirror<K = KDefault, V = VDefault>(options?: MirrorOptions<K, V> | null): Promise<Mirror<K, V>> {
+    checkOptionNames(options ?? {}, MIRROR_OPTIONS)
+    const bytesMax = checkWholeNumber('maxBytes', options?.maxBytes, 1)
+    return Mirror.load(...this.#attachWatch<K, V>({ ...options, initial: true }), bytesMax)
   }
 
   /**
@@ -494,6 +533,29 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     } finally {
       await snapshot.close()
     }
+  }
+
+  #attachWatch<K, V>(options: WatchOptions<K, V>): [AttachedWatch, WatchCodec<K, V>] {
+    if (options.sublevel && options.sublevel.db !== (this.#deps.parent ?? this)) throw foreignSublevel()
+    const codec = new WatchCodec(this, this.#span.start, options)
+    return [new AttachedWatch(this, () => this.#openWatch(codec.plan), options.signal), codec]
+  }
+
+  /** Later writes to the span wait until the watch has started, so that it sees them. */
+  #openWatch(plan: WatchPlan): StoreWatch {
+    const watch = this.#opened().watch(plan)
+    if (plan.since !== undefined) return watch
+    const { start: prefix, end } = this.#span
+    const hold = this.#order.beginSpan(prefix + plan.start, plan.end === null ? end : prefix + plan.end)
+    let timer: NodeJS.Timeout
+    void new Promise((resolve) => {
+      timer = setTimeout(resolve, WATCH_START_MS)
+      watch.started.then(resolve, resolve)
+    }).then(() => {
+      clearTimeout(timer)
+      this.#order.endSpan(hold)
+    })
+    return watch
   }
 
   /** Later writes to the span wait until the snapshot has its version. */

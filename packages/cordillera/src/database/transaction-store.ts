@@ -10,7 +10,7 @@ import type {
   WriteOptions,
 } from './database-store.js'
 import type { KeySpan } from './key-span.js'
-import { noSyncRead } from './level-error.js'
+import { LevelError, noSyncRead } from './level-error.js'
 
 /**
  * The store under `tx`. It buffers copies of all writes until the commit. A snapshot captures the
@@ -70,6 +70,10 @@ export class TransactionStore implements DatabaseStore {
     const version = --this.#lastVersion
     this.#snapshots.set(version, this.#view.written)
     return { version, close: () => this.#snapshots.delete(version) }
+  }
+
+  watch(): never {
+    throw new LevelError('LEVEL_NOT_SUPPORTED', 'Not supported inside a transaction')
   }
 
   async close(): Promise<void> {}

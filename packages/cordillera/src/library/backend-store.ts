@@ -7,19 +7,20 @@ import {
   type VersionedValue,
   WHOLE_BATCH_LIMITS,
 } from '@cordillera/ranges'
-import type { TransactionChange, TransactionHost } from '@cordillera/router'
+import type { TransactionChange, TransactionHost, WatchPlan } from '@cordillera/router'
 import type {
   DatabaseStore,
   OpenSnapshot,
   ReadDone,
   StoredSpans,
+  StoreWatch,
   WriteDone,
   WriteOperation,
   WriteOptions,
 } from '../database/database-store.js'
 import type { KeySpan } from '../database/key-span.js'
 import { noSyncRead } from '../database/level-error.js'
-import type { Backend } from './backend.js'
+import { type Backend, keepingAlive } from './backend.js'
 
 /** Excludes the time that an operation waits in the window's queue. */
 const TIMEOUT_MS = 30_000
@@ -138,6 +139,19 @@ export class BackendStore implements DatabaseStore {
         })
       })
     return this.#run(0, open)
+  }
+
+  /** A watch takes no room in the window, but keeps the process alive while it is being awaited. */
+  watch(plan: WatchPlan): StoreWatch {
+    const watch = this.#backend.node.router.watch(plan)
+    const awaited = <T>(work: Promise<T>): Promise<T> =>
+      keepingAlive(work.catch((error) => Promise.reject(this.#withReason(error))))
+    return {
+      started: awaited(watch.started),
+      next: () => awaited(watch.next()),
+      sync: () => awaited(watch.sync()),
+      close: () => watch.close(),
+    }
   }
 
   async close(): Promise<void> {

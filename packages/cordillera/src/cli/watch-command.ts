@@ -1,0 +1,75 @@
+import type { IncomingMessage } from 'node:http'
+import { CordilleraError } from '@cordillera/base'
+import { delay } from '../platform/host-timers.js'
+import { problemError, queryOf } from './api-client.js'
+import type { CommandContext } from './command-context.js'
+
+const RECONNECT_MS = 500
+/** A node reports progress every 10 s. */
+const SILENCE_MS = 35_000
+
+interface Line {
+  readonly version: number
+  readonly events: readonly { type: string; key: string; value?: string; encoding?: string }[]
+  readonly reset?: true
+  readonly more?: true
+  readonly error?: { readonly status: number }
+}
+
+/** Once the watch has started, this reconnects until an error is final. */
+export async function kvWatch({ client, output, io, flags }: CommandContext): Promise<void> {
+  const { keyspace, spread, key, prefix, start, end, initial, values, encoding } = flags
+  let { since } = flags
+  let hasStarted = false
+  for (;;) {
+    let wasConnected = false
+    let failure: unknown = new CordilleraError('UNAVAILABLE', { detail: 'the stream has ended' })
+    const consume = async (response: IncomingMessage): Promise<void> => {
+      hasStarted = true
+      wasConnected = true
+      for await (const text of linesOf(response.setTimeout(SILENCE_MS))) {
+        const line: Line = JSON.parse(text)
+        if (line.error === undefined) {
+          io.out(output === 'json' ? `${text}\n` : format(line))
+          since = line.more ? undefined : String(line.version)
+        } else failure = problemError(line.error.status, Buffer.from(JSON.stringify(line.error)))
+      }
+    }
+    const query = queryOf({ keyspace, spread, key, prefix, start, end, since, initial, values, encoding })
+    await client.request(`/v1/watch${query}`, { consume }).catch((error) => {
+      failure = error
+    })
+    if (!hasStarted || !isTemporary(failure)) throw failure
+    if (wasConnected) io.err(`Reconnecting: ${failure.message}\n`)
+    await delay(RECONNECT_MS)
+  }
+}
+
+function isTemporary(error: unknown): error is CordilleraError {
+  // A proxy without a backend answers without a code, which shows as INTERNAL.
+  return error instanceof CordilleraError && ['UNAVAILABLE', 'OVERLOADED', 'INTERNAL'].includes(error.code)
+}
+
+/** Unlike `readline`, this drops a last line that was cut off. */
+async function* linesOf(response: IncomingMessage): AsyncGenerator<string> {
+  let rest = ''
+  for await (const chunk of response.setEncoding('utf8')) {
+    const lines: string[] = chunk.split('\n')
+    lines[0] = rest + lines[0]
+    rest = lines.pop()!
+    yield* lines
+  }
+}
+
+function format({ version, events, reset }: Line): string {
+  const lines = events.map(({ type, key, value, encoding }) => {
+    const entry = value === undefined ? quote(key) : `${quote(key)} ${quote(value)}`
+    return `${version} ${type} ${entry}${encoding === undefined ? '' : ` (${encoding})`}\n`
+  })
+  return (reset ? `${version} reset\n` : '') + lines.join('')
+}
+
+/** Keeps each event on one line, and its fields apart. */
+function quote(text: string): string {
+  return /^$|^"|[\s\p{Cc}]/u.test(text) ? JSON.stringify(text) : text
+}

@@ -1,0 +1,70 @@
+import type { Version } from '@cordillera/base'
+import type { WatchItem } from '@cordillera/router'
+import type { AbstractLevel } from 'abstract-level'
+import type { StoreWatch } from './database-store.js'
+import { AbortError } from './level-error.js'
+
+type Database = Pick<AbstractLevel<unknown>, 'status' | 'deferAsync' | 'attachResource' | 'detachResource'>
+
+/** A store's watch that waits for its database to open, and ends with the database or a signal. */
+export class AttachedWatch {
+  readonly started: Promise<Version>
+  isClosed = false
+  readonly #db: Database
+  readonly #signal: AbortSignal | undefined
+  readonly #opening: Promise<StoreWatch>
+  #watch: StoreWatch | undefined
+  #isAborted = false
+  #stopWaiting = (): void => {}
+
+  constructor(db: Database, open: () => StoreWatch, signal: AbortSignal | undefined) {
+    this.#db = db
+    this.#signal = signal
+    const begin = (): StoreWatch => {
+      this.#watch = open()
+      if (this.isClosed) this.#watch.close()
+      else db.attachResource(this)
+      return this.#watch
+    }
+    if (signal?.aborted) this.#onAbort()
+    else signal?.addEventListener('abort', this.#onAbort)
+    this.#opening = db.status === 'opening' ? db.deferAsync(async () => begin()) : Promise.resolve(begin())
+    this.started = this.#opening.then((watch) => watch.started)
+    // `next` reports the same error.
+    this.started.catch(() => {})
+  }
+
+  /** Returns undefined once the watch is closed. */
+  async next(): Promise<readonly WatchItem[] | undefined> {
+    if (this.#watch === undefined && !this.isClosed) {
+      await new Promise<void>((resolve, reject) => {
+        this.#stopWaiting = resolve
+        this.#opening.then(() => resolve(), reject)
+      })
+    }
+    const items = this.isClosed ? undefined : await this.#watch!.next()
+    if (this.#isAborted) throw new AbortError()
+    return this.isClosed ? undefined : items
+  }
+
+  async sync(): Promise<Version> {
+    return (await this.#opening).sync()
+  }
+
+  async close(): Promise<void> {
+    this.isClosed = true
+    this.#signal?.removeEventListener('abort', this.#onAbort)
+    this.#db.detachResource(this)
+    this.#watch?.close()
+    this.#stopWaiting()
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close()
+  }
+
+  readonly #onAbort = (): void => {
+    this.#isAborted = true
+    void this.close()
+  }
+}

@@ -1,0 +1,77 @@
+import type { HeldBy, WatchEvent } from '@cordillera/router'
+import type { AttachedWatch } from './attached-watch.js'
+import type { WatchCodec } from './watch-options.js'
+
+export interface Change<K, V> {
+  /** `expire` deletes an entry whose TTL has ended. A `del` may name a key that was absent. */
+  readonly type: 'put' | 'del' | 'expire'
+  readonly key: K
+  /** Only for `put`, and not with `values: false`. */
+  readonly value?: V
+}
+
+/** Everything that changed at one version, or a page of the present entries. */
+export interface Changes<K, V> {
+  readonly version: number
+  readonly events: Change<K, V>[]
+  /** The present entries begin here. Forget everything that came before. */
+  readonly reset?: true
+  /** Further present entries follow, so do not resume from `version` yet. */
+  readonly more?: true
+  /** In an item without events: why the watch gets no further. */
+  readonly heldBy?: HeldBy
+}
+
+/** See `Cordillera.watch`. */
+export class DatabaseWatch<K, V> implements AsyncIterableIterator<Changes<K, V>> {
+  /** Resolves with the version after which the watch sees every change. */
+  readonly started: Promise<number>
+  readonly #watch: AttachedWatch
+  readonly #codec: WatchCodec<K, V>
+  readonly #items = this.#read()
+
+  constructor(watch: AttachedWatch, codec: WatchCodec<K, V>) {
+    this.started = watch.started
+    this.#watch = watch
+    this.#codec = codec
+  }
+
+  next(): Promise<IteratorResult<Changes<K, V>, undefined>> {
+    return this.#items.next()
+  }
+
+  async return(): Promise<IteratorResult<Changes<K, V>, undefined>> {
+    await this.close()
+    return { done: true, value: undefined }
+  }
+
+  /** Ends the iteration without an error. */
+  close(): Promise<void> {
+    return this.#watch.close()
+  }
+
+  [Symbol.asyncIterator](): this {
+    return this
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close()
+  }
+
+  async *#read(): AsyncGenerator<Changes<K, V>, undefined> {
+    try {
+      for (let items = await this.#watch.next(); items !== undefined; items = await this.#watch.next()) {
+        for (const item of items) {
+          if (!this.#watch.isClosed) yield { ...item, events: item.events.map(this.#decode) }
+        }
+      }
+    } finally {
+      await this.close()
+    }
+  }
+
+  readonly #decode = ({ type, key: stored, value }: WatchEvent): Change<K, V> => {
+    const key = this.#codec.key(stored)
+    return type === 'put' && this.#codec.plan.values ? { type, key, value: this.#codec.value(value) } : { type, key }
+  }
+}
