@@ -20,17 +20,19 @@ const VALUES = 1024
  * Builds one request per key, shuffles them, and divides them among the connections. This happens
  * up front so that it does not affect the measurement.
  */
-export function dealRequests({ method, kind, keys, connections, api = 'kv' }) {
+export function dealRequests({ method, kind, keys, connections, keyspace, api = 'kv' }) {
   const values = method === 'PUT' ? Array.from({ length: VALUES }, () => randomBytes(VALUE_BYTES)) : []
-  const requests = Array.from({ length: keys }, (_, i) => APIS[api](method, KEY_KINDS[kind](i), values[i % VALUES]))
+  const requests = Array.from({ length: keys }, (_, i) =>
+    APIS[api](method, KEY_KINDS[kind](i), values[i % VALUES], keyspace),
+  )
   shuffle(requests)
   return Array.from({ length: connections }, (_, n) => requests.filter((_, i) => i % connections === n))
 }
 
 /** Request builders for Cordillera and for the JSON gateway of etcd 3.4. */
 const APIS = {
-  kv: (method, key, value) => {
-    const path = `/v1/kv/${key}`
+  kv: (method, key, value, keyspace) => {
+    const path = `/v1/kv/${key}${keyspace === undefined ? '' : `?keyspace=${keyspace}`}`
     return method === 'PUT' ? { method, path, body: value } : { method, path }
   },
   etcd: (method, key, value) => {

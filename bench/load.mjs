@@ -67,8 +67,8 @@ function untilConnected(load, connections) {
   })
 }
 
-function options({ urls, method, kind, keys, connections, api, tlsOptions }) {
-  const shares = dealRequests({ method, kind, keys, connections, api })
+function options({ urls, method, kind, keys, connections, keyspace, api, tlsOptions }) {
+  const shares = dealRequests({ method, kind, keys, connections, keyspace, api })
   return {
     url: urls,
     connections,

@@ -15,6 +15,7 @@ const BENCHMARKS = {
   profile: 'CPU profile of the nodes under load',
   ranges: 'throughput with 1, 16 and 256 ranges',
   tls: 'PUT and GET with and without TLS',
+  watch: 'the delay of watches against etcd, and their cost for writes',
   ycsb: 'the core workloads of YCSB, over HTTP and through connect()',
 }
 

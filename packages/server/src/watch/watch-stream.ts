@@ -14,7 +14,7 @@ const STALLED_MS = 1_000
 /** The time that a reader gets for the rest of a stopped stream. */
 const STOP_GRACE_MS = 500
 
-/** Sends one watch to one client. It asks for items only when the socket has taken the last ones. */
+/** Sends one watch to one client. It asks for items only when the socket has room. */
 export class WatchStream {
   readonly #deps: ServerDeps
   readonly #res: ServerResponse
