@@ -1,4 +1,5 @@
 import { execFile } from 'node:child_process'
+import { once } from 'node:events'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -152,6 +153,25 @@ test('a grant of its prefix covers a sublevel', SLOW, async () => {
   expect(await carts.keys().all()).toEqual(['a'])
   await carts.clear()
   expect(await carts.keys({ reverse: true }).all()).toEqual([])
+})
+
+test('a watch needs a grant for as long as it runs', SLOW, async () => {
+  const keys = { role: 'flags', keyspace: 'shop', prefix: '!flags!' }
+  await change({ action: 'grant', access: 'read', ...keys })
+  await issueToken('frank', 'flags')
+  const [db, flags] = [client('shop', 'frank'), client('shop').sublevel('flags')]
+  const denied = [db.watch().next(), db.mirror(), db.get('a', { maxStalenessMs: 1_000 })]
+  expect(await Promise.all(denied.map(codeOf))).toEqual(Array(3).fill('PERMISSION_DENIED'))
+  await flags.put('a', '1')
+  const watch = db.watch({ sublevel: db.sublevel('flags'), initial: true })
+  expect((await watch.next()).value?.events).toEqual([{ type: 'put', key: 'a', value: '1' }])
+  const command = cli('kv watch --keyspace shop --prefix !flags! --initial', 'frank')
+  afterTest(() => void command.child.kill())
+  const ends = Promise.all([codeOf(watch.next()), command.catch(({ stdout, stderr }) => stdout + stderr)])
+  await once(command.child.stdout!, 'data')
+  await change({ action: 'revoke', ...keys })
+  await flags.put('a', '2')
+  expect(await ends).toEqual(['PERMISSION_DENIED', expect.stringMatching(/put !flags!a 1\n.*PERMISSION_DENIED/)])
 })
 
 test('an open client survives a new token, and loses access with the last one', SLOW, async () => {

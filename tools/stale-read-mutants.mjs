@@ -13,6 +13,7 @@ export const staleReadMutants = [
     find: 'this.#completeAtMs < staleMs',
     put: 'this.#completeAtMs < 60_000 + staleMs',
     profile: 'network',
+    seed: 3,
   },
   { name: 'stale-read-ignores-sleep', row, file, find: 'shared.clock.upMs()', put: 'shared.clock.now()', test },
   {

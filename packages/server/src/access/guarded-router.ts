@@ -8,7 +8,15 @@ import {
   type WriteGuard,
 } from '@cordillera/ranges'
 import { idempotencyForUser } from '../keys/idempotency.js'
-import type { MergedScanPlan, ReadDone, ServedRouter, ServedTransactions, WriteDone } from '../served-node.js'
+import type {
+  MergedScanPlan,
+  ReadDone,
+  ServedRouter,
+  ServedTransactions,
+  ServedWatch,
+  ServedWatchPlan,
+  WriteDone,
+} from '../served-node.js'
 
 /** The router as one user may use it. Methods with a callback throw their refusals. */
 export class GuardedRouter implements ServedRouter, ServedTransactions {
@@ -41,7 +49,7 @@ export class GuardedRouter implements ServedRouter, ServedTransactions {
   }
 
   getStale(key: Key, staleMs: number, deadlineMs: number, done: ReadDone): void {
-    this.#login.require('read', key)
+    this.#login.requireAccess('read', key)
     this.#router.getStale(key, staleMs, deadlineMs, done)
   }
 
@@ -51,10 +59,7 @@ export class GuardedRouter implements ServedRouter, ServedTransactions {
   }
 
   async scanMerged(plan: MergedScanPlan, deadlineMs: number): Promise<ScanResult> {
-    const { prefixes, start, end } = plan
-    for (const prefix of prefixes) {
-      this.#login.requireAccess('read', prefix + start, end === null ? (prefixEnd(prefix) ?? null) : prefix + end)
-    }
+    this.#requireSpans(plan)
     return this.#router.scanMerged(plan, deadlineMs)
   }
 
@@ -62,6 +67,24 @@ export class GuardedRouter implements ServedRouter, ServedTransactions {
     for (const mutation of mutations) this.#login.requireAccess(accessFor(mutation), mutation.key)
     for (const { kind, key } of mutations) this.#login.auditWrite(kind, key)
     return this.#router.transactions.write(mutations, deadlineMs, idempotency && this.#ownIdempotency(idempotency))
+  }
+
+  /** Checks again at each delivery, because a watch can outlive a grant or a token. */
+  watch(plan: ServedWatchPlan): ServedWatch {
+    this.#requireSpans(plan)
+    const watch = this.#router.watch(plan)
+    const next = async () => {
+      const items = await watch.next()
+      if (items !== undefined) this.#requireSpans(plan)
+      return items
+    }
+    return { started: watch.started, next, close: () => watch.close() }
+  }
+
+  #requireSpans({ prefixes, start, end }: MergedScanPlan | ServedWatchPlan): void {
+    for (const prefix of prefixes) {
+      this.#login.requireAccess('read', prefix + start, end === null ? (prefixEnd(prefix) ?? null) : prefix + end)
+    }
   }
 
   #ownGuard(guard: WriteGuard | undefined): WriteGuard | undefined {

@@ -29,7 +29,7 @@ it('opens each route to its audience and to nobody else', async () => {
   const expected = (method: string, path: string): unknown[] => {
     if (['/livez', '/readyz', '/stopz'].includes(path)) return ['in', 'in', 'in', 'in']
     if (path === '/v1/openapi.json' || path === '/v1/batch') return [401, 'in', 'in', 'in']
-    const isForViewers = method === 'get' && !/kv|hash|history|access/.test(path)
+    const isForViewers = method === 'get' && !/kv|watch|hash|history|access/.test(path)
     return [401, 403, isForViewers ? 'in' : 403, 'in']
   }
   for (const [template, item] of Object.entries(paths)) {
@@ -73,6 +73,22 @@ it('lets a browser send the token as a password', async () => {
   expect((await served.get('/metrics')).headers['www-authenticate']).toContain('Basic realm=')
   const headers = { authorization: `Basic ${btoa('anything:viewer')}` }
   expect((await served.send({ path: '/metrics', headers })).status).toBe(200)
+})
+
+it('checks a stale read, and each delivery of a watch', async () => {
+  expect((await as('eu', '/v1/kv/us/1?maxStalenessMs=5')).status).toBe(403)
+  let version = 1
+  const next = async () => {
+    if (++version === 3) authenticator.load({ users, roles: [] })
+    return version > 3 ? undefined : [{ version, events: [] }]
+  }
+  vi.spyOn(served.node, 'openWatch').mockReturnValueOnce({ started: Promise.resolve(1), next, close() {} })
+  const lines = (await as('eu', '/v1/watch?prefix=eu/')).text.trimEnd().split('\n')
+  expect(lines.map((line) => JSON.parse(line))).toMatchObject([
+    { version: 1 },
+    { version: 2 },
+    { error: { code: 'PERMISSION_DENIED', details: { version: 2 } } },
+  ])
 })
 
 it('checks a cursor like a new scan', async () => {

@@ -18,6 +18,7 @@ export function watchRoute(deps: ServerDeps): ApiRoute {
     path: '/v1/watch',
     operationId: 'watch',
     tag: 'keys',
+    audience: 'user',
     summary: 'Stream every change, once and in order',
     description: DESCRIPTION,
     query: WatchQuery,

@@ -66,7 +66,7 @@ export class WatchStream {
     const { gate, streams } = this.#deps
     const socket = this.#socket
     streams.admit()
-    const watch = gate.admit(this.#startMs).router.watch(plan)
+    const watch = gate.admit(this.#startMs, this.#res.req).watch(plan)
     this.#watch = watch
     streams.open.set(socket, this)
     const unsubscribe = gate.onClosing(() => this.stop())
