@@ -1,0 +1,135 @@
+import { rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as pause } from 'node:timers/promises'
+import { cpuSecondsOf, LocalCluster } from '../tools/local-cluster.mjs'
+import { atLeast, atMost, exitCodeOf, printClaims, verdictsOf } from './claims.mjs'
+import { readFlags } from './flags.mjs'
+import { KEY_BYTES, KEY_ORDERS } from './grow/keys.mjs'
+import { anonymousMiB, diskBytes, writtenBytes } from './grow/usage.mjs'
+import { JobProcess } from './job-process.mjs'
+import { VALUE_BYTES } from './keys.mjs'
+import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
+import { formatRows, roundAll } from './summary.mjs'
+
+/**
+ * Fills one store after the other, and measures it at each size. Exits with 1 if the cluster misses
+ * a goal. The README explains the columns.
+ */
+const flags = readFlags('grow', {
+  millions: { help: 'sizes, in millions of entries', default: '1,3,6,10,20', quick: '0.01,0.02' },
+  order: { help: 'order of the keys: ascending or random', default: 'ascending' },
+  stores: { help: 'any of cluster, open and classic-level', default: 'cluster,classic-level' },
+  seconds: { help: 'length of each measurement', default: 5, quick: 0.2 },
+  rest: { help: 'seconds to wait before measuring at rest', default: 10, quick: 0 },
+})
+
+const STORES = ['cluster', 'open', 'classic-level']
+const ENTRY_BYTES = KEY_BYTES + VALUE_BYTES
+const SAMPLE_MS = 250
+const COLUMNS = [
+  ['millions', 'millions', 2],
+  [' load/s', 'loadPerSec', 0],
+  ['CPU µs', 'cpuMicros', 1],
+  ['written', 'writtenRatio', 1],
+  [' gets/s', 'getsPerSec', 0],
+  ['p99 ms', 'getP99Ms', 1],
+  ['puts/s', 'putsPerSec', 0],
+  ['p99 ms', 'putP99Ms', 1],
+  [' scan/s', 'scanPerSec', 0],
+  ['p99 load', 'loadP99Ms', 1],
+  ['p99 rest', 'restP99Ms', 1],
+  ['anon MiB', 'memoryMiB', 0],
+  ['disk GB', 'diskGB', 2],
+  ['of raw', 'diskRatio', 2],
+]
+
+const { order, seconds, rest } = flags
+const sizes = flags.millions.split(',').map((millions) => Math.round(millions * 1e6))
+const stores = flags.stores.split(',')
+if (!sizes.every((size, i) => size > (sizes[i - 1] ?? 1))) throw new Error('--millions must be rising numbers')
+if (!Object.hasOwn(KEY_ORDERS, order)) throw new Error('--order must be ascending or random')
+if (!stores.every((store) => STORES.includes(store))) throw new Error(`--stores must be among ${STORES.join(', ')}`)
+
+async function main() {
+  const directory = makeRunDirectory(flags.data)
+  const rows = {}
+  for (const store of stores) rows[store] = await grow(store, join(directory, store))
+  if (flags.quick) return 0
+  const claims = rows.cluster?.length > 1 ? claimsOf(rows.cluster[0], rows.cluster.at(-1)) : []
+  console.log()
+  printClaims(claims)
+  recordRun({ ...describeRun(), benchmark: 'grow', order, seconds, rest, rows, claims: verdictsOf(claims) })
+  return exitCodeOf(claims)
+}
+
+async function grow(store, path) {
+  const cluster = store === 'cluster' ? await LocalCluster.create({ directory: path }) : undefined
+  const client = new JobProcess(new URL('grow/client.mjs', import.meta.url))
+  try {
+    await cluster?.start()
+    const addresses = cluster?.nodes.map((node) => node.peerAddress)
+    const clientPid = await client.do({ kind: 'open', store, order, addresses, path })
+    // Each of these processes holds one copy of the data.
+    const pids = cluster?.nodes.map((node) => node.pid) ?? [clientPid]
+    console.log(`\n${store}, ${order} keys\n${formatRows([], COLUMNS)}`)
+    const rows = []
+    for (const [i, entries] of sizes.entries()) {
+      const loading = await measureLoad(client, pids, sizes[i - 1] ?? 0, entries)
+      const serving = await measureOperations(client)
+      const bytes = diskBytes(path)
+      const disk = { diskGB: bytes / 1e9, diskRatio: bytes / (entries * ENTRY_BYTES * pids.length) }
+      rows.push(roundAll({ millions: entries / 1e6, ...loading, ...serving, ...disk }))
+      console.log(formatRows(rows.slice(-1), COLUMNS).split('\n')[1])
+    }
+    return rows
+  } finally {
+    client.stop()
+    await cluster?.close()
+    rmSync(path, { recursive: true, force: true, maxRetries: 5 })
+  }
+}
+
+async function measureLoad(client, pids, from, entries) {
+  const total = (read) => pids.reduce((sum, pid) => sum + read(pid), 0)
+  const [cpuBefore, writtenBefore] = [total(cpuSecondsOf), total(writtenBytes)]
+  let memoryMiB = 0
+  const sample = () => {
+    memoryMiB = Math.max(memoryMiB, ...pids.map(anonymousMiB))
+  }
+  const timer = setInterval(sample, SAMPLE_MS)
+  const figures = await client.do({ kind: 'load', entries }).finally(() => clearInterval(timer))
+  sample()
+  const copies = (entries - from) * pids.length
+  const cpuMicros = ((total(cpuSecondsOf) - cpuBefore) * 1e6) / copies
+  const writtenRatio = (total(writtenBytes) - writtenBefore) / (copies * ENTRY_BYTES)
+  return { ...figures, cpuMicros, writtenRatio, memoryMiB }
+}
+
+/** Starts right after the load, so the compactions that it has left over count. */
+async function measureOperations(client) {
+  const gets = await client.do({ kind: 'get', seconds })
+  const puts = await client.do({ kind: 'put', seconds })
+  const scans = await client.do({ kind: 'scan', seconds })
+  await pause(rest * 1_000)
+  return {
+    getsPerSec: gets.perSec,
+    getP99Ms: gets.p99Ms,
+    putsPerSec: puts.perSec,
+    putP99Ms: puts.p99Ms,
+    scanPerSec: scans.perSec,
+    restP99Ms: await client.do({ kind: 'rest', seconds }),
+  }
+}
+
+function claimsOf(first, last) {
+  const ofFirst = `times that at ${first.millions} million`
+  return [
+    atLeast('load', last.loadPerSec / first.loadPerSec, 0.7, ofFirst),
+    atLeast('gets', last.getsPerSec / first.getsPerSec, 0.7, ofFirst),
+    atMost('p99 during a load', last.loadP99Ms / last.restP99Ms, 3, 'times that at rest'),
+    atMost('disk', last.diskRatio, 1.4, 'times the raw data of all copies'),
+    atMost('memory', last.memoryMiB / first.memoryMiB, 1.25, ofFirst),
+  ]
+}
+
+process.exitCode = await main()

@@ -1,0 +1,22 @@
+import { readdirSync, readFileSync, statSync } from 'node:fs'
+import { join } from 'node:path'
+
+/** Leaves out mapped files, such as LevelDB's tables, which the kernel can evict. */
+export function anonymousMiB(pid) {
+  return Number(/RssAnon:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))[1]) / 1024
+}
+
+/** The bytes that a process has written to files since it started. */
+export function writtenBytes(pid) {
+  return Number(/^write_bytes: (\d+)/m.exec(readFileSync(`/proc/${pid}/io`, 'utf8'))[1])
+}
+
+export function diskBytes(directory) {
+  let bytes = 0
+  for (const entry of readdirSync(directory, { withFileTypes: true })) {
+    const path = join(directory, entry.name)
+    // A compaction may just have deleted the file.
+    bytes += entry.isDirectory() ? diskBytes(path) : 512 * (statSync(path, { throwIfNoEntry: false })?.blocks ?? 0)
+  }
+  return bytes
+}
