@@ -1,5 +1,5 @@
 import { CordilleraError, type Key, type RangeId } from '@cordillera/base'
-import { type SplitCommand, splitDescriptor } from '@cordillera/ranges'
+import { type Descriptor, type SplitCommand, splitDescriptor } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
 import { defineCall, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
@@ -27,13 +27,14 @@ const MIDDLE_KEY = defineCall({ name: 'middle', request: schema.id, reply: v.nul
 export class RangeSplitting {
   readonly #deps: OperationDeps
   readonly #splitting = new InFlight<RangeId>()
+  readonly #searches = new WeakMap<Descriptor, Promise<Key | undefined>>()
 
   constructor(deps: OperationDeps) {
     this.#deps = deps
     deps.leaders.handle(SPLIT, (leader, goal) => this.#step(leader, goal))
     deps.calls.handle(MIDDLE_KEY, (rangeId) => {
       const replica = deps.replicas.replica(rangeId)
-      return replica?.core.role === 'leader' ? deps.state.middleKey(replica.descriptor) : null
+      return replica?.core.role === 'leader' ? this.#findMiddleKey(replica) : null
     })
   }
 
@@ -62,6 +63,15 @@ export class RangeSplitting {
       if (typeof key === 'string') return key
     }
     return undefined
+  }
+
+  /** A caller that timed out asks again. It must join the search, or searches would pile up. */
+  #findMiddleKey({ descriptor }: Replica): Promise<Key | undefined> {
+    const search =
+      this.#searches.get(descriptor) ??
+      this.#deps.state.middleKey(descriptor).finally(() => this.#searches.delete(descriptor))
+    this.#searches.set(descriptor, search)
+    return search
   }
 
   async #step(replica: Replica, goal: SplitGoal): Promise<Outcome | Undecided> {

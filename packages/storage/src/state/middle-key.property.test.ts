@@ -1,10 +1,10 @@
 import { Buffer } from 'node:buffer'
 import { ManualClock } from '@cordillera/base'
 import fc from 'fast-check'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { dataKey } from './engine/engine-keys.js'
 import { MemoryEngine } from './engine/memory-engine.js'
-import { findMiddleKey } from './middle-key.js'
+import { estimateMiddleKey, scanForMiddleKey } from './middle-key.js'
 
 const sizes = fc.array(fc.oneof(fc.nat(20), fc.nat(2_000)), { maxLength: 1_500, size: 'max' })
 
@@ -16,7 +16,7 @@ async function middleOf(lengths: readonly number[]): Promise<number | undefined>
   for (const [i, length] of lengths.entries()) batch.put(dataKey(keyAt(i)), Buffer.alloc(length))
   batch.put(dataKey('z'), Buffer.alloc(1 << 20))
   await clock.run(batch.write())
-  const found = await clock.run(findMiddleKey(engine, clock, { start: '', end: 'z' }))
+  const found = await clock.run(scanForMiddleKey(engine, clock, { start: '', end: 'z' }))
   expect(engine.openSnapshots).toBe(0)
   return found === undefined ? undefined : Number(found)
 }
@@ -44,4 +44,30 @@ describe('the middle of a span', () => {
       { numRuns: 60 },
     )
   })
+})
+
+it('estimates the middle of any keys from a few rows', async () => {
+  const prefix = fc.constantFrom('', 'a', '\xff\x00', 'p'.repeat(300))
+  const key = fc.tuple(prefix, fc.uint8Array({ maxLength: 3 })).map(([a, b]) => a + String.fromCharCode(...b))
+  const rows = fc.uniqueArray(fc.tuple(key, fc.nat(2_000)), { selector: ([key]) => key, maxLength: 400, size: 'max' })
+  const property = fc.asyncProperty(rows, async (rows) => {
+    const clock = new ManualClock()
+    const engine = new MemoryEngine({ clock })
+    const batch = engine.batch()
+    for (const [key, length] of rows) batch.put(dataKey(key), Buffer.alloc(length))
+    await clock.run(batch.write())
+    const seeks = vi.spyOn(engine, 'snapshot')
+    const middle = await clock.run(estimateMiddleKey(engine, { start: '', end: null }))
+    expect(seeks.mock.calls.length).toBeLessThan(32)
+    expect(engine.openSnapshots).toBe(0)
+    expect(middle === undefined).toBe(rows.length < 2)
+    if (middle === undefined) return
+    const keys = rows.map(([key]) => key).sort()
+    expect(keys.indexOf(middle)).toBeGreaterThan(0)
+    const total = await engine.approximateBytes({ start: 'd', end: 'e' })
+    const before = await engine.approximateBytes({ start: 'd', end: dataKey(middle) })
+    // Allow for one row plus the tolerance.
+    expect(Math.abs(before - total / 2)).toBeLessThanOrEqual(2_304 + total / 32)
+  })
+  await fc.assert(property, { numRuns: 60 })
 })

@@ -1,11 +1,54 @@
-import { type Clock, type Key, paced } from '@cordillera/base'
+import { type Clock, type Key, keyAfter, paced } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
 import { dataSpan, keyOfData } from './engine/engine-keys.js'
+import { edgeKey } from './engine/read-rows.js'
 import type { StateEngine } from './engine/state-engine.js'
 
 const ROWS_MAX = 512
 /** With this many samples, the result is off by at most 1/256 of the span. */
 const SAMPLES_MAX = 512
+
+/** An estimate may miss the middle by this share of the span. */
+const TOLERANCE = 1 / 32
+const PROBES_MAX = 64
+
+/**
+ * Finds a key near the middle by bisection, from the engine's size estimates and one row per step.
+ * The time does not depend on the span's size. Never returns the first key.
+ */
+export async function estimateMiddleKey(engine: StateEngine, span: Span): Promise<Key | undefined> {
+  const { start, end } = dataSpan(span)
+  const [total, first, last] = await Promise.all([
+    engine.approximateBytes({ start, end }),
+    edgeKey(engine, { start, end, reverse: false }),
+    edgeKey(engine, { start, end, reverse: true }),
+  ])
+  if (first === undefined || last === undefined || first >= last) return undefined
+  // Both bounds are stored keys, so a long common prefix takes no steps.
+  let [low, high] = [first, last]
+  for (let probes = 0; probes < PROBES_MAX && low < high; probes++) {
+    const probe = keyBetween(low, high)
+    const excess = (await engine.approximateBytes({ start, end: probe })) / total - 1 / 2
+    if (excess > TOLERANCE) {
+      const before = await edgeKey(engine, { start, end: probe, reverse: true })
+      if (before === undefined || before <= first) break
+      high = before
+    } else {
+      low = (await edgeKey(engine, { start: probe, end, reverse: false })) ?? high
+      if (excess >= -TOLERANCE) break
+    }
+  }
+  const middle = low > first ? low : await edgeKey(engine, { start: keyAfter(first), end, reverse: false })
+  return middle === undefined ? undefined : keyOfData(middle)
+}
+
+/** Returns a key in `(low, high]`, halfway between the first bytes in which they differ. */
+function keyBetween(low: Key, high: Key): Key {
+  let at = 0
+  while (low[at] === high[at]) at++
+  const lowByte = at < low.length ? low.charCodeAt(at) : -1
+  return high.slice(0, at) + String.fromCharCode((lowByte + high.charCodeAt(at) + 1) >> 1)
+}
 
 interface Sample {
   readonly key: Key
@@ -14,7 +57,7 @@ interface Sample {
 }
 
 /** Finds the key that best halves the span's bytes, in one paced scan. Never the first key. */
-export async function findMiddleKey(engine: StateEngine, clock: Clock, span: Span): Promise<Key | undefined> {
+export async function scanForMiddleKey(engine: StateEngine, clock: Clock, span: Span): Promise<Key | undefined> {
   const snapshot = engine.snapshot()
   const iterator = snapshot.iterate({ ...dataSpan(span), reverse: false })
   let samples: Sample[] = []

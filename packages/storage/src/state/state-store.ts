@@ -41,7 +41,7 @@ import { PendingFlush } from './flush/pending-flush.js'
 import { History } from './history.js'
 import { IdempotencyRecords } from './idempotency-records.js'
 import { Memtables, valueOfWrite } from './memtable/memtables.js'
-import { findMiddleKey } from './middle-key.js'
+import { estimateMiddleKey, scanForMiddleKey } from './middle-key.js'
 import { dedupChecksum, tombstone } from './records.js'
 import {
   type LiveReplica,
@@ -75,6 +75,8 @@ export const STATE_MEMORY_BYTES = 128 << 20
 const FLUSH_PART_BYTES_MAX = 8 << 20
 /** Long enough for the safe point to pass the newest writes, unless a snapshot holds it back. */
 const MIDDLE_KEY_WAIT_MS = 4_000
+/** Estimates leave out recent writes, so a span up to this size is read to find its middle. */
+const SCANNED_BYTES_MAX = 4 << 20
 
 /**
  * The result of applying the logs of all replicas of a store.
@@ -423,8 +425,14 @@ export class StateStore {
 
   /** A key that roughly halves the span's bytes. Undefined with fewer than two keys. */
   async middleKey(span: Span): Promise<Key | undefined> {
+    const { engine, clock } = this.#deps
+    if ((await this.approximateBytes(span)) > SCANNED_BYTES_MAX) {
+      this.#assertServing()
+      const estimate = await this.#track(estimateMiddleKey(engine, span))
+      if (estimate !== undefined) return estimate
+    }
     await this.flush(MIDDLE_KEY_WAIT_MS)
-    return this.#track(findMiddleKey(this.#deps.engine, this.#deps.clock, span))
+    return this.#track(scanForMiddleKey(engine, clock, span))
   }
 
   /**

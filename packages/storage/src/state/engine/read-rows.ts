@@ -1,5 +1,6 @@
+import type { Key } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
-import type { EngineRow, EngineSnapshot, StateEngine } from './state-engine.js'
+import type { DirectedSpan, EngineRow, EngineSnapshot, StateEngine } from './state-engine.js'
 
 /** Iterates over a snapshot of the span, in non-empty chunks of at most `count` rows. */
 export async function* chunksOf(engine: StateEngine, span: Span, count = 1000): AsyncGenerator<readonly EngineRow[]> {
@@ -35,5 +36,17 @@ export async function firstRowsIn(snapshot: EngineSnapshot, span: Span, count: n
     return rows
   } finally {
     await iterator.close()
+  }
+}
+
+/** The span's first key, or its last one if `reverse` is set. */
+export async function edgeKey(engine: StateEngine, span: DirectedSpan): Promise<Key | undefined> {
+  const snapshot = engine.snapshot()
+  const iterator = snapshot.iterate(span)
+  try {
+    return (await iterator.next(1))[0]?.[0]
+  } finally {
+    await iterator.close()
+    await snapshot.close()
   }
 }
