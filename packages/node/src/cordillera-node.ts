@@ -19,6 +19,7 @@ import {
   LoadMeter,
   PlacementClient,
   PlacementDriver,
+  Presplitting,
   RollCall,
   RowWatch,
   Upgrades,
@@ -321,6 +322,7 @@ export class CordilleraNode {
     new DriverCommands({ ...cluster, driver: this.driver })
     this.#rollCall = new RollCall({ ...cluster, links: this.#links })
     this.placement = new PlacementClient({ ...cluster, rollCall: this.#rollCall })
+    new Presplitting({ ...cluster, placement: this.placement })
     this.#rows = new RowWatch(core)
     this.access = new AccessTable({ table, rows: this.#rows, authenticator: ports.authenticator })
     this.upgrades = new Upgrades({

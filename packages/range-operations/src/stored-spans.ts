@@ -1,7 +1,7 @@
 import { CordilleraError, isClientId, isDenial, type Key, type NodeId, sleep } from '@cordillera/base'
-import { type Span, SYSTEM_SPAN, spansOverlap } from '@cordillera/ranges'
+import { PREFIXED_KEY_BYTES_MAX, type Span, SYSTEM_SPAN, spansOverlap } from '@cordillera/ranges'
 import type { Replicas } from '@cordillera/replicas'
-import { type Calls, defineCall, type Infer, schema } from '@cordillera/rpc'
+import { type Call, type Calls, defineCall, type Infer, schema } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
 import * as v from 'valibot'
 import type { NodeContext } from './node-context.js'
@@ -38,9 +38,22 @@ export const COMPACT = defineCall({
   timeoutMs: 600_000,
 })
 
+/** How long a node waits for one split, or for the new ranges to spread. */
+export const PRESPLIT_WAIT_MS = 30_000
+const forAdministrators = { reply: schema.nothing, allowed: 'all-clients', timeoutMs: 2 * PRESPLIT_WAIT_MS } as const
+
+/** Makes the key the start of a range, unless it already is. The `cluster` package handles it. */
+export const PRESPLIT = defineCall({
+  name: 'presplit',
+  request: v.pipe(v.string(), v.maxLength(PREFIXED_KEY_BYTES_MAX), v.regex(/^[^\u0100-\uffff]*$/)),
+  ...forAdministrators,
+})
+
+export const AWAIT_SPREAD = defineCall({ name: 'await-spread', request: v.null(), ...forAdministrators })
+
 const PAUSE_MS = 50
 
-/** Measures and compacts key spans on every reachable node. Nodes and clients both use it. */
+/** Measures, compacts and splits key spans across the cluster. Nodes and clients both use it. */
 export class StoredSpans {
   readonly #deps: StoredSpansDeps
 
@@ -76,6 +89,32 @@ export class StoredSpans {
       failures.find(isDenial) ??
       new CordilleraError('UNAVAILABLE', { detail: 'no node could compact its data', cause: failures[0] })
     )
+  }
+
+  /** Starts a range at each key, and waits for the ranges to spread. Rejects with `UNAVAILABLE`. */
+  async presplit(keys: readonly Key[]): Promise<void> {
+    // The left half keeps its leader, so no split has to wait for an election.
+    for (const key of [...new Set(keys)].sort().reverse()) await this.#askAny(PRESPLIT, key)
+    if (keys.length > 0) await this.#askAny(AWAIT_SPREAD, null)
+  }
+
+  async #askAny<Request>(call: Call<Request, unknown>, request: Request): Promise<unknown> {
+    const { calls, clock, nodes } = this.#deps
+    const deadlineMs = clock.now() + PRESPLIT_WAIT_MS
+    let cause: unknown
+    while (clock.now() < deadlineMs) {
+      for (const node of nodes()) {
+        try {
+          return await calls.ask(node, call, request)
+        } catch (error) {
+          if (isDenial(error)) throw error
+          cause = error
+        }
+        if (clock.now() >= deadlineMs) break
+      }
+      await sleep(clock, PAUSE_MS)
+    }
+    throw new CordilleraError('UNAVAILABLE', { detail: 'the ranges could not be split in time; try again', cause })
   }
 
   async #compactOn(node: NodeId, { start, end }: KeySpan): Promise<void> {

@@ -120,7 +120,8 @@ export class DriverCommands {
       const running = operators.of(isRangeRequest(request) ? `range ${request.rangeId}` : `node ${request.nodeId}`)
       if (running !== undefined && (await this.#isSame(running.task, request))) return running
       const planned = isRangeRequest(request) ? await driver.plans.plan(request) : this.#planNodeTask(request, drained)
-      const task: OperatorTask = planned.kind === 'split' ? { ...planned, isPinned: true } : planned
+      const isPinned = planned.kind === 'split' && !('mayMerge' in request)
+      const task: OperatorTask = isPinned ? { ...planned, isPinned: true } : planned
       try {
         return await operators.start(task, BY_COMMAND, timeoutOf(task))
       } catch (error) {

@@ -10,10 +10,12 @@ const rangeId = v.number()
 const nodeId = v.number()
 /** If set, the request fails unless the range's epoch has this version. */
 const version = v.exactOptional(v.number())
+/** Leaves the new boundary unpinned. */
+const mayMerge = v.exactOptional(v.literal(true))
 
 export const operatorRequestSchema = v.variant('kind', [
   // `key` includes the keyspace prefix. It defaults to the middle of the range.
-  v.object({ kind: v.literal('split'), rangeId, key: v.exactOptional(v.string()), version }),
+  v.object({ kind: v.literal('split'), rangeId, key: v.exactOptional(v.string()), version, mayMerge }),
   v.object({ kind: v.literal('merge'), rangeId, version }),
   v.object({ kind: v.literal('transfer-leader'), rangeId, nodeId }),
   v.object({

@@ -45,10 +45,11 @@ export interface DatabaseStore {
 
 export type StoreWatch = Omit<Watch, 'version'>
 
-/** See `approximateSize` and `compactRange` of `Cordillera`. */
+/** See `approximateSize`, `compactRange` and `presplit` of `Cordillera`. */
 export interface StoredSpans {
   approximateBytes(span: KeySpan): Promise<number>
   compact(span: KeySpan): Promise<void>
+  presplit(keys: readonly Key[]): Promise<void>
 }
 
 export type ReadDone = (error: CordilleraError | undefined, found: VersionedValue | undefined) => void

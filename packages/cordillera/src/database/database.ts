@@ -227,6 +227,19 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     return this.#onDisk(bounds, (spans, span) => (isEmptySpan(span) ? undefined : spans.compact(span)))
   }
 
+  /**
+   * Prepares a bulk load. Starts a range at each key, and waits up to 30 seconds for the ranges to
+   * spread over the nodes. Ranges that stay small merge again. With TLS, it needs the role `admin`.
+   */
+  async presplit<K = KDefault>(keys: readonly K[], options?: StartEndOptions<K>): Promise<void> {
+    if (!Array.isArray(keys)) throw new TypeError("The first argument 'keys' must be an array")
+    if (keys.some((key) => key === null || key === undefined))
+      throw new LevelError('LEVEL_INVALID_KEY', 'Key cannot be null or undefined')
+    if (this.status === 'opening') return this.deferAsync(() => this.presplit(keys, options))
+    const encoding = this.keyEncoding(options?.keyEncoding as Transcoder.MixedEncoding<K, Formatted, K>)
+    return this.#storedSpans().presplit(keys.map((key) => this.#keyOf(encoding.encode(key))))
+  }
+
   override batch(operations: AbstractBatchOperation<this, KDefault, VDefault>[]): Promise<void>
   override batch<K = KDefault, V = VDefault>(
     operations: AbstractBatchOperation<this, K, V>[],
@@ -439,12 +452,17 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
   ): Result | Promise<Result> {
     if (bounds.length < 2) throw new TypeError("The arguments 'start' and 'end' are required")
     if (this.status === 'opening') return this.deferAsync(async () => this.#onDisk(bounds, act))
-    const { spans } = this.#opened()
-    if (spans === undefined) throw new LevelError('LEVEL_NOT_SUPPORTED', 'Not supported inside a transaction')
+    const spans = this.#storedSpans()
     const [start, end, options] = bounds
     const encoding = this.keyEncoding(options?.keyEncoding as Transcoder.MixedEncoding<K, Formatted, K>)
     const bound = (key: K): Key => boundOf(this.#span.start, encoding.encode(key))
     return act(spans, { start: bound(start), end: bound(end) })
+  }
+
+  #storedSpans(): StoredSpans {
+    const { spans } = this.#opened()
+    if (spans === undefined) throw new LevelError('LEVEL_NOT_SUPPORTED', 'Not supported inside a transaction')
+    return spans
   }
 
   #opened(): DatabaseStore {

@@ -9,37 +9,58 @@ import { isOpenInThisProcess } from '../directory/directory-lock.js'
 import { causeChain, messageOf } from '../errors.js'
 
 const DATA_FILE = /^(?:CURRENT|MANIFEST-\d+|\d+\.(?:ldb|sst|log))$/
-const PAGE_ENTRIES = 2_000
-const PAGE_BYTES = 1 << 20
+const PAGE_ENTRIES = 1_000
+const PAGE_BYTES = 512 << 10
+
+type Database = ClassicLevel<Buffer, Buffer>
+export type ForeignSpan = { readonly gte: Buffer; readonly lt?: Buffer }
+export type ReadPages = (span: ForeignSpan) => AsyncGenerator<[key: Buffer, value: Buffer][]>
 
 /**
- * Reads all entries of another program's closed LevelDB database, page by page. LevelDB rewrites
- * files whenever it opens, so this reads a temporary copy. `source` must be an absolute path.
+ * Lets `use` read another program's closed LevelDB database. LevelDB rewrites files whenever it
+ * opens, so this opens a temporary copy. `source` must be an absolute path.
  *
  * Throws `DIRECTORY_IN_USE` or `DIRECTORY_INVALID`.
  */
-export async function* readForeignDatabase(source: string): AsyncGenerator<[key: Buffer, value: Buffer][]> {
+export async function withForeignDatabase<T>(source: string, use: (read: ReadPages) => Promise<T>): Promise<T> {
   const scratch = await mkdtemp(join(tmpdir(), 'cordillera-import-'))
-  let lock: ClassicLevel | undefined
-  let copy: ClassicLevel<Buffer, Buffer> | undefined
-  try {
-    lock = await tryLock(source, join(scratch, 'lock'))
-    for (const name of await readdir(source)) {
-      if (DATA_FILE.test(name)) await copyFile(join(source, name), join(scratch, name), constants.COPYFILE_FICLONE)
-    }
-    copy = new ClassicLevel(scratch, { createIfMissing: false, keyEncoding: 'buffer', valueEncoding: 'buffer' })
-    await copy.open()
-    const iterator = copy.iterator({ highWaterMarkBytes: PAGE_BYTES })
-    for (let page = await iterator.nextv(PAGE_ENTRIES); page.length > 0; page = await iterator.nextv(PAGE_ENTRIES)) {
-      yield page
-    }
-  } catch (cause) {
+  const fail = (cause: unknown): never => {
     if (cause instanceof CordilleraError) throw cause
     const detail = `${source} cannot be read: ${messageOf(causeChain(cause).at(-1) ?? cause)}`
     throw new CordilleraError('DIRECTORY_INVALID', { detail, cause })
+  }
+  let lock: ClassicLevel | undefined
+  let copy: Database | undefined
+  try {
+    lock = await tryLock(source, join(scratch, 'lock')).catch(fail)
+    copy = await openCopy(source, scratch).catch(fail)
+    return await use((span) => pagesOf(copy!, span, fail))
   } finally {
     await Promise.allSettled([copy?.close(), lock?.close()])
     await rm(scratch, { recursive: true, force: true })
+  }
+}
+
+async function openCopy(source: string, scratch: string): Promise<Database> {
+  for (const name of await readdir(source)) {
+    if (DATA_FILE.test(name)) await copyFile(join(source, name), join(scratch, name), constants.COPYFILE_FICLONE)
+  }
+  const copy: Database = new ClassicLevel(scratch, {
+    createIfMissing: false,
+    keyEncoding: 'buffer',
+    valueEncoding: 'buffer',
+  })
+  await copy.open()
+  return copy
+}
+
+async function* pagesOf(db: Database, span: ForeignSpan, fail: (cause: unknown) => never): ReturnType<ReadPages> {
+  const iterator = db.iterator({ highWaterMarkBytes: PAGE_BYTES, ...span })
+  const next = () => iterator.nextv(PAGE_ENTRIES).catch(fail)
+  try {
+    for (let page = await next(); page.length > 0; page = await next()) yield page
+  } finally {
+    await iterator.close()
   }
 }
 

@@ -32,6 +32,7 @@ export class BackendStore implements DatabaseStore {
     approximateBytes: (span) =>
       this.#run(0, () => this.#backend.spans.approximateBytes(span, this.#backend.clock.now() + TIMEOUT_MS)),
     compact: (span) => this.#run(0, () => this.#backend.spans.compact(span)),
+    presplit: (keys) => this.#run(0, () => this.#backend.spans.presplit(keys)),
   }
   readonly transactions: TransactionHost = {
     openSnapshot: () => this.openSnapshot(),

@@ -11,7 +11,7 @@ export interface Backend {
   readonly node: Pick<CordilleraNode, 'router' | 'snapshots'>
   /** Only a standalone node in this thread has these. */
   readonly syncReads?: CordilleraNode['syncReads'] | undefined
-  readonly spans: Pick<StoredSpans, 'approximateBytes' | 'compact'>
+  readonly spans: Pick<StoredSpans, 'approximateBytes' | 'compact' | 'presplit'>
   /** Only a client with a token has this. */
   readonly checkWritable?: ClusterClient['checkWritable'] | undefined
   readonly clock: SystemClock

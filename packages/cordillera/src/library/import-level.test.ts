@@ -2,11 +2,14 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { readdirSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
+import { CordilleraError } from '@cordillera/base'
 import { ClassicLevel } from 'classic-level'
-import { expect, it, onTestFinished } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import type { CommandIo } from '../cli/command-context.js'
 import { runProgram } from '../cli/program.js'
+import { withForeignDatabase } from '../leveldb/foreign-database.js'
 import { scratchPath } from '../testing/scratch-path.js'
+import { EntryCopier } from './entry-copier.js'
 import { importLevel } from './import-level.js'
 import { open } from './open.js'
 
@@ -36,6 +39,28 @@ it('copies every entry, and changes no byte of the source', async () => {
   expect(await db.iterator().all()).toEqual(keys.map((key) => [key, key]))
   await db.close()
   expect(files()).toEqual(before)
+})
+
+it('splits each wave before it fills it, and carries on if it may not split', async () => {
+  const keys = Array.from({ length: 55 }, (_, i) => `${10 + i}`)
+  const db = open<unknown, unknown>(scratchPath(), HEX)
+  onTestFinished(() => db.close())
+  const presplit = db.presplit.bind(db)
+  const waves: [copied: number, boundaries: string][] = []
+  vi.spyOn(db, 'presplit').mockImplementation(async (boundaries, options) => {
+    waves.push([(await db.keys().all()).length, boundaries.map((key) => (key as Buffer).toString('hex')).join()])
+    if (waves.length === 2) throw new CordilleraError('PERMISSION_DENIED')
+    await presplit(boundaries, options)
+  })
+  const limits = { rangeBytes: 260, rangesPerWave: 2, lanes: 2 }
+  await withForeignDatabase(await classicWith(keys), (read) => new EntryCopier(read, db, limits).copyInWaves())
+  expect(waves).toEqual([
+    [0, '20,30'],
+    [20, '40,50'],
+    [40, '60'],
+  ])
+  expect(await db.values().all()).toEqual(keys)
+  await expect(presplit([null])).rejects.toMatchObject({ code: 'LEVEL_INVALID_KEY' })
 })
 
 it('overwrites entries only on request', async () => {

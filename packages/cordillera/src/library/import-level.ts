@@ -1,4 +1,3 @@
-import type { Buffer } from 'node:buffer'
 import { existsSync } from 'node:fs'
 import { rename } from 'node:fs/promises'
 import { dirname, join, resolve, sep } from 'node:path'
@@ -6,8 +5,9 @@ import { CordilleraError } from '@cordillera/base'
 import type { Cordillera } from '../database/database.js'
 import { isLevelDb, listEntries } from '../directory/directory-contents.js'
 import { invalidConfig } from '../errors.js'
-import { readForeignDatabase } from '../leveldb/read-foreign-database.js'
+import { withForeignDatabase } from '../leveldb/foreign-database.js'
 import { syncDirectory } from '../platform/node-disk.js'
+import { BYTES, EntryCopier } from './entry-copier.js'
 import { checkLocation, realPath } from './local-nodes.js'
 import { destroy } from './maintenance.js'
 import { open } from './open.js'
@@ -24,8 +24,6 @@ export interface ImportResult {
   /** The total size of the keys and values. */
   readonly bytes: number
 }
-
-const BYTES = { keyEncoding: 'buffer', valueEncoding: 'buffer' } as const
 
 /**
  * Copies all entries of the closed `classic-level` database in `source`, which it never changes.
@@ -47,7 +45,7 @@ export async function importLevel<K, V>(
   if (!isLevelDb(await listEntries(from))) {
     throw new CordilleraError('DIRECTORY_INVALID', { detail: `${source} holds no classic-level (LevelDB) database` })
   }
-  if (typeof target !== 'string') return copyEntries(from, target, options)
+  if (typeof target !== 'string') return copyEntries(from, target, options, { mayHavePeers: true })
   const to = realPath(resolve(target))
   if (join(to, sep).startsWith(join(from, sep))) throw invalidConfig(`choose a target outside of ${source}`)
   if (!existsSync(to)) return copyIntoNew(from, to, options)
@@ -72,18 +70,20 @@ async function copyIntoNew(from: string, to: string, options: ImportOptions): Pr
   }
 }
 
-async function copyEntries<K, V>(from: string, db: Cordillera<K, V>, options: ImportOptions): Promise<ImportResult> {
+async function copyEntries<K, V>(
+  from: string,
+  db: Cordillera<K, V>,
+  options: ImportOptions,
+  { mayHavePeers = false } = {},
+): Promise<ImportResult> {
   await db.open().catch((error) => Promise.reject(error.cause ?? error))
   if (!options.overwrite && (await db.keys({ limit: 1, ...BYTES }).all()).length > 0) {
     const detail = 'the target already has entries; choose an empty one, or use the option "overwrite"'
     throw new CordilleraError('CONFLICT', { detail })
   }
-  const result = { entries: 0, bytes: 0 }
-  for await (const page of readForeignDatabase(from)) {
-    const puts = page.map(([key, value]) => ({ type: 'put' as const, key, value }))
-    await db.batch<Buffer, Buffer>(puts, BYTES)
-    result.entries += page.length
-    for (const [key, value] of page) result.bytes += key.length + value.length
-  }
-  return result
+  return withForeignDatabase(from, async (read) => {
+    const copier = new EntryCopier(read, db as Cordillera<unknown, unknown>)
+    await (mayHavePeers ? copier.copyInWaves() : copier.copyInOrder())
+    return copier.copied
+  })
 }

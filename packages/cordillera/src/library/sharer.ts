@@ -32,6 +32,7 @@ export class Sharer implements Backend {
   readonly spans: Backend['spans'] = {
     approximateBytes: (span) => this.#untilAnswered(() => this.#client!.spans.approximateBytes(span, 0)),
     compact: (span) => this.#untilAnswered(() => this.#client!.spans.compact(span)),
+    presplit: (keys) => this.#client!.spans.presplit(keys),
   }
   readonly #path: string
   readonly #startNode: () => Promise<Backend>

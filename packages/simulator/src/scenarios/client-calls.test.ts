@@ -4,7 +4,7 @@ import { expect, onTestFinished, test, vi } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import { turnsOfNode } from '../testing/turns-of-node.js'
 
-test('a client can make only nine of the calls that a node handles', async () => {
+test('a client can make only a few of the calls that a node handles', async () => {
   const handle = vi.spyOn(Calls.prototype, 'handle')
   onTestFinished(() => handle.mockRestore())
   const cluster = new SimulatedCluster({ seed: 7, runTurns: turnsOfNode, nodes: 1, ranges: 1 })
@@ -21,11 +21,13 @@ test('a client can make only nine of the calls that a node handles', async () =>
   }
   expect(allowed.sort()).toEqual([
     'addresses',
+    'await-spread',
     'bytes',
     'check-writable',
     'compact',
     'log-in',
     'parcel-slice',
+    'presplit',
     'ranges',
     'timestamp',
     'watch',

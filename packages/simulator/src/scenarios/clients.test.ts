@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { ByteReader, type Key, PROTOCOL_NEWEST, silentLogger } from '@cordillera/base'
 import { ClusterClient } from '@cordillera/node'
-import { type DedupTable, spanContains } from '@cordillera/ranges'
+import { type DedupTable, keyspacePrefix, spanContains } from '@cordillera/ranges'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import { ProcessClock } from '../environment/virtual-clock.js'
@@ -182,3 +182,23 @@ function sessionsIn(dedupTable: DedupTable): number {
   const [, , sessions] = [reader.varint(), reader.varint(), reader.varint()]
   return sessions
 }
+
+it('a presplit spreads empty ranges over the nodes, and they merge again if they stay empty', async () => {
+  cluster = new SimulatedCluster({ seed: 5, runTurns: turnsOfNode, nodes: 5, ranges: 1 })
+  cluster.startAll()
+  expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
+  const node = cluster.machines[0]!.node!
+  const listRanges = async () => (await until(node.ranges({}))).ranges.slice(1)
+  const { spans } = (await new Client().connect()).core
+  const keys = Array.from({ length: 19 }, (_, i) => `${keyspacePrefix('default')}${10 + i}`)
+  await until(Promise.all([spans.presplit(keys), spans.presplit(keys.slice(15))]))
+  const ranges = await listRanges()
+  expect(ranges).toHaveLength(20)
+  for (const id of [1, 2, 3, 4, 5]) {
+    expect(ranges.filter(({ replicas }) => replicas.some(({ nodeId }) => nodeId === id)).length).toBeGreaterThan(9)
+    expect(ranges.filter(({ leader }) => leader === id).length).toBeGreaterThan(1)
+  }
+  await until(node.placement.setSettings({ rangeMergeCooldownMs: 1_000 }))
+  await cluster.clock.runUntil(() => false, 30_000)
+  expect((await listRanges()).length).toBeLessThan(20)
+})

@@ -1,0 +1,102 @@
+import { Buffer } from 'node:buffer'
+import { hasCode } from '@cordillera/base'
+import type { Cordillera } from '../database/database.js'
+import type { ForeignSpan, ReadPages } from '../leveldb/foreign-database.js'
+
+export const BYTES = { keyEncoding: 'buffer', valueEncoding: 'buffer' } as const
+
+/** What a stored row adds to its key and value. */
+const ROW_OVERHEAD_BYTES = 24
+const BATCHES_PER_LANE = 2
+
+const COPY_LIMITS = {
+  /** By default, ranges merge below 16 MiB and split above 64 MiB. */
+  rangeBytes: 48 << 20,
+  /** Empty ranges merge after five minutes, so only this many are prepared at a time. */
+  rangesPerWave: 48,
+  /** Ranges that are filled at once. Each may have another leader. */
+  lanes: 4,
+}
+
+type Target = Pick<Cordillera<unknown, unknown>, 'batch' | 'presplit'>
+
+/** Copies a source wave by wave: it splits off empty ranges, lets them spread, and fills them. */
+export class EntryCopier {
+  readonly copied = { entries: 0, bytes: 0 }
+  readonly #read: ReadPages
+  readonly #target: Target
+  readonly #limits: typeof COPY_LIMITS
+  #failure: unknown
+
+  constructor(read: ReadPages, target: Target, limits = COPY_LIMITS) {
+    this.#read = read
+    this.#target = target
+    this.#limits = limits
+  }
+
+  /** For a lone node, which has nowhere to spread ranges to. */
+  copyInOrder(): Promise<void> {
+    return this.#copyAll([{ gte: Buffer.alloc(0) }])
+  }
+
+  async copyInWaves(): Promise<void> {
+    for (let start: Buffer | undefined = Buffer.alloc(0); start !== undefined; ) {
+      const spans: ForeignSpan[] = await this.#planWave(start)
+      const boundaries = spans.flatMap(({ lt }) => (lt === undefined ? [] : [lt]))
+      await this.#target.presplit(boundaries, BYTES).catch((error) => {
+        // The ranges will then split as they grow.
+        if (!hasCode(error, 'PERMISSION_DENIED') && !hasCode(error, 'UNAVAILABLE')) throw error
+      })
+      await this.#copyAll(spans)
+      start = spans.at(-1)!.lt
+    }
+  }
+
+  /** Reads the entries, because the source's own estimates count compressed bytes. */
+  async #planWave(gte: Buffer): Promise<ForeignSpan[]> {
+    const { rangeBytes, rangesPerWave } = this.#limits
+    const spans: ForeignSpan[] = []
+    let bytes = 0
+    for await (const page of this.#read({ gte })) {
+      for (const [key, value] of page) {
+        if (bytes >= rangeBytes) {
+          if (spans.push({ gte, lt: key }) === rangesPerWave) return spans
+          gte = key
+          bytes = 0
+        }
+        bytes += ROW_OVERHEAD_BYTES + key.length + value.length
+      }
+    }
+    return [...spans, { gte }]
+  }
+
+  /** Even after a failure, no batch is in flight once this settles. */
+  async #copyAll(spans: readonly ForeignSpan[]): Promise<void> {
+    const waiting = [...spans]
+    await inParallel(this.#limits.lanes, async () => {
+      while (waiting.length > 0 && this.#failure === undefined) {
+        const pages = this.#read(waiting.shift()!)
+        await inParallel(BATCHES_PER_LANE, () => this.#write(pages))
+      }
+    })
+    if (this.#failure !== undefined) throw this.#failure
+  }
+
+  async #write(pages: ReturnType<ReadPages>): Promise<void> {
+    try {
+      for await (const page of pages) {
+        if (this.#failure !== undefined) return
+        const puts = page.map(([key, value]) => ({ type: 'put' as const, key, value }))
+        await this.#target.batch<Buffer, Buffer>(puts, BYTES)
+        this.copied.entries += page.length
+        for (const [key, value] of page) this.copied.bytes += key.length + value.length
+      }
+    } catch (error) {
+      this.#failure ??= error
+    }
+  }
+}
+
+async function inParallel(count: number, run: () => Promise<void>): Promise<void> {
+  await Promise.all(Array.from({ length: count }, run))
+}
