@@ -13,6 +13,7 @@ const BENCHMARKS = {
   misses: 'inline cache misses in V8',
   native: 'puts, gets and batches through connect()',
   overload: 'more writes than the cluster can handle',
+  processes: 'puts with --processes against one process',
   profile: 'CPU profile of the nodes under load',
   ranges: 'throughput with 1, 16 and 256 ranges',
   tls: 'PUT and GET with and without TLS',

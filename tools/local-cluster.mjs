@@ -198,6 +198,15 @@ export class NodeProcess {
     return cpuSecondsOf(this.pid)
   }
 
+  /** With `--processes`: the id that each process had at its latest start. */
+  processPids() {
+    /** @type {number[]} */
+    const pids = []
+    const starts = readFileSync(this.logPath, 'utf8').matchAll(/"process-started","process":(\d+),"processPid":(\d+)/g)
+    for (const [, index, pid] of starts) pids[Number(index)] = Number(pid)
+    return pids
+  }
+
   /** Returns the last lines of the node's output, across restarts. */
   log(lines = 30) {
     try {
@@ -253,6 +262,23 @@ export class LocalCluster {
   }
 }
 
+/**
+ * Creates nodes that have room for `processesMax` consecutive peer ports each.
+ *
+ * @param {{ directory: string, machines: number, processesMax: number, certs?: string }} options
+ * @returns {Promise<NodeProcess[]>}
+ */
+export async function createMachines(options) {
+  const { directory, machines, processesMax, certs } = options
+  const ports = await freePorts(machines * (processesMax + 1))
+  const [first = 0] = ports
+  if (ports.some((port, i) => port !== first + i)) return createMachines(options)
+  return Array.from({ length: machines }, (_, i) => {
+    const httpPort = first + i * (processesMax + 1)
+    return new NodeProcess({ name: `machine-${i + 1}`, directory, httpPort, peerPort: httpPort + 1, certs })
+  })
+}
+
 /** Runs `cordillera cert create`, and returns the directory. @param {string} directory */
 export async function createCerts(directory) {
   await promisify(execFile)(process.execPath, [bin, 'cert', 'create', directory])
@@ -296,9 +322,14 @@ function isFree(port) {
   })
 }
 
-/** Returns the user and system CPU time of a process. Linux only. @param {number} pid */
-export function cpuSecondsOf(pid) {
-  const stat = readFileSync(`/proc/${pid}/stat`, 'utf8')
+/**
+ * Returns the user and system CPU time of a process, or of one of its threads. Linux only.
+ *
+ * @param {number} pid
+ * @param {number} [thread] the main thread has the id of the process
+ */
+export function cpuSecondsOf(pid, thread) {
+  const stat = readFileSync(`/proc/${pid}${thread === undefined ? '' : `/task/${thread}`}/stat`, 'utf8')
   // The second field is the program name in parentheses, and may contain spaces.
   const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
   return (Number(fields[11]) + Number(fields[12])) / PROC_TICKS_PER_SECOND

@@ -178,7 +178,7 @@ export const rangeMutants = [
     name: 'decommission-without-room',
     row: '33: a decommission that can never finish is accepted',
     file: 'packages/cluster/src/rules/decommission.ts',
-    find: 'if (effectiveReplicas(settings.replicas, staying.length) < before) {',
+    find: 'if (effectiveReplicas(settings.replicas, countMachines(staying)) < before) {',
     put: 'if (staying.length < 0) {',
     test: 'packages/cluster/src/rules',
   },

@@ -74,6 +74,7 @@ spec:
             - --join=cordillera-0.cordillera:7100,cordillera-1.cordillera:7100,cordillera-2.cordillera:7100
             - --locality=host=$(NODE_NAME)
             - --drain-wait-sec=5
+            # To use more cores, add --processes=N, and request N times the resources below.
           env:
             - name: POD_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
@@ -152,4 +153,5 @@ spec:
             matchLabels: { cordillera-client: "true" }
       ports:
         - port: 7070
-        - port: 7100
+        # One peer port for each of up to 64 processes.
+        - { port: 7100, endPort: 7163 }

@@ -1,4 +1,4 @@
-import type { Clock, Logger, Random, Release } from '@cordillera/base'
+import type { Clock, Logger, NodeId, Random, Release } from '@cordillera/base'
 import type { Authenticator } from '@cordillera/ranges'
 import type { ReplicaObserver, ReplicasLimits } from '@cordillera/replicas'
 import type { Transport } from '@cordillera/rpc'
@@ -14,6 +14,8 @@ export interface NodeConfig {
   readonly founding: FoundingConfig
   /** Failure domains, outermost first: `region=a,zone=b`. */
   readonly locality: string
+  /** Only for the later processes of a machine: the id of its first node, and its cores. */
+  readonly sibling?: { readonly machine: NodeId; readonly cores: number } | undefined
   /** Lets clients use the system range. Only for clients that can write the node's files. */
   readonly trustsClients?: boolean
   /** Replaces the time after which a silent link is dropped and a request is sent again. */

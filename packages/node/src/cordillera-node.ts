@@ -339,7 +339,7 @@ export class CordilleraNode {
       onAnswer: (answer) => this.#onHeartbeatAnswer(answer),
     })
     this.#served = new ServedRanges(cluster)
-    this.#census = new ReplicaCensus({ ...core, vitals: this.vitals })
+    this.#census = new ReplicaCensus({ ...cluster, vitals: this.vitals })
     this.#reports = new NodeReports({
       ...cluster,
       oracle: this.#oracle,
@@ -399,9 +399,16 @@ export class CordilleraNode {
     return this.#log.durableBatch
   }
 
-  /** True if no other node is connected that could take this one's clients. */
+  /** True if no other machine is connected that could take this one's clients. */
   get isAlone(): boolean {
-    return !this.#members.nodeIds().some((nodeId) => this.#links.isUp(nodeId))
+    const members = this.#members
+    const own = members.machineOf(this.identity.nodeId)
+    return !members.nodeIds().some((nodeId) => members.machineOf(nodeId) !== own && this.#links.isUp(nodeId))
+  }
+
+  /** True if the node runs and has no replica. */
+  get isEmpty(): boolean {
+    return this.#phase !== 'closed' && this.#replicas.size === 0
   }
 
   /** Stricter than {@link whyUnready}: it is also false while a leadership is handed over. */

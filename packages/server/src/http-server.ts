@@ -3,6 +3,7 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import type { AddressInfo, Socket } from 'node:net'
 import { sleep, type TlsAcceptor } from '@cordillera/base'
 import type { FastifyInstance } from 'fastify'
+import { checkReadiness } from './admin/health-routes.js'
 import { FastPath } from './connections/fast-path.js'
 import { PacedConnections } from './connections/paced-connection.js'
 import { splitTarget } from './connections/query.js'
@@ -77,6 +78,11 @@ export class HttpServer {
     // A failed accept, for example for lack of file descriptors, affects only that client.
     this.#server.on('error', (error) => this.#deps.logger.warn('http-accept-failed', { error: error.message }))
     return { host, port: (this.#server.address() as AddressInfo).port }
+  }
+
+  /** This process's part of a `/readyz` that a sibling answers. */
+  checkReadiness(balancer: string): string | undefined {
+    return checkReadiness(this.#deps, balancer)
   }
 
   /** Fails `/readyz`, and keeps serving for `waitMs`, or for as long as balancers seem to need. */

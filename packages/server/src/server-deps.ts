@@ -28,6 +28,15 @@ export interface HttpServerOptions {
   readonly version?: string
   /** Returns the recent log events and metrics of this process as JSON. */
   readonly history?: () => string
+  /** Set if several processes share the address. */
+  readonly machine?: MachineHealth | undefined
+}
+
+/** Combines the answers of all processes behind an address. */
+export interface MachineHealth {
+  /** `balancer` is the address that checks `/readyz`. */
+  whyUnready(balancer: string): Promise<string | undefined>
+  metrics(): Promise<string>
 }
 
 /** The state that all handlers of one server share. */
@@ -54,6 +63,7 @@ export function createServerDeps(options: HttpServerOptions) {
     balancers: new BalancerWatch(clock),
     streams: new WatchStreams(clock, limits),
     slices: new TimeSlices(clock),
+    machine: options.machine,
     tls: options.tls,
     hosts: new AllowedHosts(options.tls === undefined ? options.hostNames : 'any'),
   }

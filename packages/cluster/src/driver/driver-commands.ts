@@ -22,6 +22,7 @@ import {
 } from '../operators/operator.js'
 import { type OperatorRequest, operatorRequestSchema } from '../operators/operator-info.js'
 import { conflict, type RangeRequest } from '../operators/operator-plans.js'
+import type { ClusterMembers } from '../tables/node-registry.js'
 import type { PlacementDriver } from './placement-driver.js'
 
 export const COMMAND_MS = 8_000
@@ -80,6 +81,7 @@ const DECOMMISSION_MS = 24 * 3_600_000
 export interface DriverCommandsDeps {
   readonly calls: Calls
   readonly driver: PlacementDriver
+  readonly members: ClusterMembers
   readonly operations: RangeOperations
   readonly clock: Clock
 }
@@ -164,9 +166,19 @@ export class DriverCommands {
     return term.memberships.currentIncarnation(nodeId)
   }
 
+  /** A single process can only be removed, as when its store is lost, or be taken back. */
+  #assertApplies(kind: NodeTask['kind'], nodeId: NodeId): void {
+    const { driver, members } = this.#deps
+    const machine = members.machineOf(nodeId)
+    if (machine === nodeId || kind === 'decommission') return
+    if (kind === 'recommission' && driver.term.membershipOf(machine) === 'member') return
+    throw conflict(`node ${nodeId} is a process on the machine of node ${machine}: ${kind} node ${machine} instead`)
+  }
+
   #planNodeTask({ kind, nodeId }: NodeTask, incarnation: Incarnation | undefined): NodeTask {
     const { driver } = this.#deps
     driver.plans.assertNode(nodeId)
+    this.#assertApplies(kind, nodeId)
     const membership = driver.term.membershipOf(nodeId)
     const isLeaving = membership === 'decommissioning' || membership === 'decommissioned'
     if (isLeaving && (kind === 'drain' || kind === 'undrain')) {

@@ -23,13 +23,13 @@ import { type DecommissionAnswer, decideDecommission } from '../rules/decommissi
 import { drainObstacle } from '../rules/drain-obstacle.js'
 import { SAMPLING_UTILIZATION } from '../rules/load-splits.js'
 import { parseLocality } from '../rules/locality.js'
-import { isSameMachine } from '../rules/machines.js'
+import { isSameHost } from '../rules/machines.js'
 import type { Decision, Explanation, Operator } from '../rules/operator.js'
 import { type PlacementHealth, placementHealth } from '../rules/placement-health.js'
 import { type Absences, stopObstacle } from '../rules/stop-obstacle.js'
 import { BoundaryPins } from '../tables/boundary-pins.js'
 import { type ClusterSettings, readSettings } from '../tables/cluster-settings.js'
-import { Memberships } from '../tables/memberships.js'
+import { inheritMembership, Memberships } from '../tables/memberships.js'
 import type { ClusterMembers } from '../tables/node-registry.js'
 import { DecisionPace } from './decision-pace.js'
 import { isInPicture, operatorOf } from './operators-in-picture.js'
@@ -93,7 +93,7 @@ export class DriverTerm {
   #isClosed = false
 
   constructor(deps: PlacementDriverDeps, plans: OperatorPlans) {
-    const { table, clock, operations, founded } = deps
+    const { table, clock, operations, members, founded } = deps
     this.#deps = deps
     this.#plans = plans
     this.#pins = new BoundaryPins(table)
@@ -103,6 +103,7 @@ export class DriverTerm {
     this.memberships = new Memberships(table)
     this.#nodeTasks = new NodeTasks({
       clock,
+      members,
       index: this.#index,
       memberships: this.memberships,
       isLive: (nodeId) => this.#isLive(nodeId, clock.now()),
@@ -111,7 +112,7 @@ export class DriverTerm {
     })
     const actions: OperatorActions = {
       perform: (task, ms) =>
-        isNodeTask(task) ? this.#nodeTasks.perform(task, ms) : performRangeTask(operations, this.#pins, task, ms),
+        isNodeTask(task) ? this.#nodeTasks.perform(task, ms) : performRangeTask(deps, this.#pins, task, ms),
       abandon: (task) => (isNodeTask(task) ? this.#nodeTasks.abandon(task) : abandonRangeTask(operations, task)),
     }
     this.operators = new Operators({ ...deps, actions })
@@ -126,13 +127,13 @@ export class DriverTerm {
   onHeartbeat(nodeId: NodeId, heartbeat: Heartbeat): HeartbeatAnswer {
     this.memberships.onIncarnation(nodeId, heartbeat.incarnation)
     const resync = !this.#index.onHeartbeat(nodeId, heartbeat, this.#deps.clock.now())
-    const wantsSplitKeys = heartbeat.utilization >= SAMPLING_UTILIZATION && this.#hasSeveralMachines()
+    const wantsSplitKeys = heartbeat.utilization >= SAMPLING_UTILIZATION && this.#canShareLoad()
     return {
       resync,
       wantsSplitKeys,
       isLoadShifting: this.#deps.clock.now() < this.#shiftingUntilMs,
       membership: this.#nodeTasks.notify(nodeId),
-      ...(this.#settings && { settings: this.#settings, decommissioned: this.memberships.decommissioned() }),
+      ...(this.#settings && { settings: this.#settings, decommissioned: this.decommissioned() }),
     }
   }
 
@@ -178,6 +179,17 @@ export class DriverTerm {
 
   /** A drain or decommission counts as soon as it is accepted, so concurrent commands see it. */
   membershipOf(nodeId: NodeId): Membership {
+    return inheritMembership(this.#ownMembership(nodeId), this.#ownMembership(this.#deps.members.machineOf(nodeId)))
+  }
+
+  decommissioned(): NodeId[] {
+    const named = this.memberships.decommissioned()
+    if (named.length === 0) return named
+    const { members } = this.#deps
+    return [...new Set([...named, ...members.nodeIds().filter((id) => named.includes(members.machineOf(id)))])]
+  }
+
+  #ownMembership(nodeId: NodeId): Membership {
     const membership = this.memberships.of(nodeId)
     const kind = this.operators.taskOf(`node ${nodeId}`)?.kind
     if (kind === 'drain' && membership === 'member') return 'draining'
@@ -229,8 +241,10 @@ export class DriverTerm {
       const startIsPinned = this.#initialStarts.has(start) || this.#pins.has(start) || followsGap
       return { startIsPinned, ...range, leader: this.#isLive(range.leader, nowMs) ? range.leader : 0 }
     })
-    const nodes = members.registered().map(({ nodeId, peerAddress, locality }) => ({
+    const nodes = members.registered().map(({ nodeId, machine, cores, peerAddress, locality }) => ({
       nodeId,
+      machine,
+      cores,
       peerAddress,
       locality: parseLocality(locality) ?? [],
       membership: this.membershipOf(nodeId),
@@ -250,12 +264,12 @@ export class DriverTerm {
     return { nowMs, settings, nodes, ranges, underWay: [...underWay.values()] }
   }
 
-  #hasSeveralMachines(): boolean {
+  #canShareLoad(): boolean {
     const nodes = this.#deps.members
       .registered()
       .filter(({ nodeId }) => this.membershipOf(nodeId) === 'member')
-      .map(({ peerAddress, locality }) => ({ peerAddress, locality: parseLocality(locality) ?? [] }))
-    return nodes.some((a) => nodes.some((b) => !isSameMachine(a, b)))
+      .map(({ machine, peerAddress, locality }) => ({ machine, peerAddress, locality: parseLocality(locality) ?? [] }))
+    return nodes.some((a) => a.machine !== undefined || nodes.some((b) => !isSameHost(a, b)))
   }
 
   #hasAllReports(nowMs: number): boolean {

@@ -51,7 +51,11 @@ function startDriver(): {
     clock,
     logger: silentLogger,
     calls: new Calls(1, { isUp: () => false, ask: () => expect.unreachable() }),
-    members: { registered: () => [{ nodeId: 1, peerAddress: '', httpAddress: '', locality: '' }], nodeIds: () => [1] },
+    members: {
+      registered: () => [{ nodeId: 1, peerAddress: '', httpAddress: '', locality: '' }],
+      machineOf: (nodeId: number) => nodeId,
+      nodeIds: () => [1],
+    },
     stores: { isHealthy: () => store.isHealthy },
     router: { descriptors: () => [] },
     operations: { finder: { survey: async () => counts.surveys++ } } as unknown as RangeOperations,

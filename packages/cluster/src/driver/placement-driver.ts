@@ -49,6 +49,6 @@ export class PlacementDriver {
   }
 
   decommissioned(): NodeId[] {
-    return this.#term?.memberships.decommissioned() ?? []
+    return this.#term?.decommissioned() ?? []
   }
 }

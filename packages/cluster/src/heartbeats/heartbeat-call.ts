@@ -85,7 +85,7 @@ export const HEARTBEAT = defineCall({
     membership: v.string(),
     /** Missing until the driver has read the memberships. */
     decommissioned: v.optional(v.array(schema.nodeId)),
-    /** The node is busy and another machine exists, so it should sample its requests. */
+    /** The node is busy and another could relieve it, so it should sample its requests. */
     wantsSplitKeys: v.optional(v.boolean()),
     /** A range has just split for load, so the rates of all ranges are changing. */
     isLoadShifting: v.optional(v.boolean()),

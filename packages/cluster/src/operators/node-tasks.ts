@@ -3,12 +3,14 @@ import type { ClusterIndex, IndexedRange } from '../heartbeats/cluster-index.js'
 import type { ClusterPicture, Membership } from '../rules/cluster-picture.js'
 import { decideDecommission } from '../rules/decommission.js'
 import { drainObstacle } from '../rules/drain-obstacle.js'
-import type { Memberships } from '../tables/memberships.js'
+import { inheritMembership, type Memberships } from '../tables/memberships.js'
+import type { ClusterMembers } from '../tables/node-registry.js'
 import type { NodeTask } from './operator.js'
 
 export interface NodeTasksDeps {
   readonly clock: Clock
   readonly memberships: Memberships
+  readonly members: ClusterMembers
   readonly index: ClusterIndex
   isLive(nodeId: NodeId): boolean
   tryPicture(): ClusterPicture | undefined
@@ -30,7 +32,7 @@ export class NodeTasks {
 
   /** Returns the membership for a heartbeat reply, and counts how often it was sent. */
   notify(nodeId: NodeId): Membership {
-    const membership = this.#deps.memberships.of(nodeId)
+    const membership = this.#membershipOf(nodeId)
     const notified = this.#notified.get(nodeId)
     this.#notified.set(nodeId, { membership, times: notified?.membership === membership ? notified.times + 1 : 1 })
     return membership
@@ -62,23 +64,43 @@ export class NodeTasks {
 
   #isDone(kind: NodeTask['kind'], nodeId: NodeId): boolean {
     if (kind === 'decommission') return this.#isClear(kind, nodeId)
-    return (kind !== 'drain' || this.#isClear(kind, nodeId)) && this.#hasAcknowledged(kind, nodeId)
+    return (
+      (kind !== 'drain' || this.#isClear(kind, nodeId)) &&
+      this.#nodesNamedBy(nodeId).every((id) => this.#hasAcknowledged(id))
+    )
+  }
+
+  #membershipOf(nodeId: NodeId): Membership {
+    const { memberships, members } = this.#deps
+    return inheritMembership(memberships.of(nodeId), memberships.of(members.machineOf(nodeId)))
+  }
+
+  /** Includes live nodes whose registration is still unread, because they may be siblings. */
+  #nodesNamedBy(nodeId: NodeId): NodeId[] {
+    const { members, isLive } = this.#deps
+    const registered = new Set(members.registered().map((node) => node.nodeId))
+    const isSibling = (id: NodeId): boolean => (registered.has(id) ? members.machineOf(id) === nodeId : isLive(id))
+    return [nodeId, ...members.nodeIds().filter(isSibling)]
+  }
+
+  #rangesLeft(kind: NodeTask['kind'], nodeId: NodeId): number {
+    const nodes = this.#nodesNamedBy(nodeId)
+    return this.#deps.index.ranges().filter((range) => nodes.some((id) => isHeldOn(range, kind, id))).length
   }
 
   /** A live node acknowledges its new membership by sending another heartbeat. */
-  #hasAcknowledged(kind: NodeTask['kind'], nodeId: NodeId): boolean {
+  #hasAcknowledged(nodeId: NodeId): boolean {
     const notified = this.#notified.get(nodeId)
-    const isNotified = notified?.membership === MEMBERSHIPS[kind] && notified.times > 1
+    const isNotified = notified?.membership === this.#membershipOf(nodeId) && notified.times > 1
     return isNotified || !this.#deps.isLive(nodeId)
   }
 
   #isClear(kind: NodeTask['kind'], nodeId: NodeId): boolean {
-    const { index } = this.#deps
-    return index.isComplete() && index.ranges().every((range) => !isHeldOn(range, kind, nodeId))
+    return this.#deps.index.isComplete() && this.#rangesLeft(kind, nodeId) === 0
   }
 
   #describeRemaining(kind: NodeTask['kind'], nodeId: NodeId): string {
-    const left = this.#deps.index.ranges().filter((range) => isHeldOn(range, kind, nodeId)).length
+    const left = this.#rangesLeft(kind, nodeId)
     const obstacle = this.#obstacle(kind, nodeId)
     const held = `node ${nodeId} still ${kind === 'drain' ? 'leads' : 'has replicas of'} ${left} ranges`
     return obstacle === undefined ? held : `${held}: ${obstacle}`

@@ -1,6 +1,6 @@
 import { CordilleraError, type Key, type NodeId, type RangeId } from '@cordillera/base'
 import type { RangeOperations } from '@cordillera/range-operations'
-import { type Descriptor, SYSTEM_RANGE_ID, spanContains } from '@cordillera/ranges'
+import { type Descriptor, type ReplicaPlace, SYSTEM_RANGE_ID, spanContains } from '@cordillera/ranges'
 import type { Membership } from '../rules/cluster-picture.js'
 import type { Operator } from '../rules/operator.js'
 import type { ClusterMembers } from '../tables/node-registry.js'
@@ -128,6 +128,7 @@ export class OperatorPlans {
     if (add !== undefined) this.#assertMember(add)
     const leaving = replicas.find(({ nodeId }) => nodeId === from)
     if (from !== undefined && leaving === undefined) throw conflict(`range ${rangeId} has no replica on node ${from}`)
+    if (add !== undefined) assertMachineIsFree(this.#deps.members, { rangeId, replicas }, add, leaving)
     if (add === undefined && replicas.filter(({ type }) => type === 'voter').length === 1) {
       throw conflict(`cannot remove the replica on node ${from}: range ${rangeId} has only one voter`)
     }
@@ -154,6 +155,23 @@ export class OperatorPlans {
     const remedy = membership === 'draining' ? 'undrain' : 'recommission'
     throw conflict(`node ${nodeId} is ${membership}: ${remedy} it first`)
   }
+}
+
+/** Throws `CONFLICT` if a sibling of the node has a replica other than the one that is replaced. */
+export function assertMachineIsFree(
+  members: ClusterMembers,
+  { rangeId, replicas }: Pick<Descriptor, 'rangeId' | 'replicas'>,
+  nodeId: NodeId,
+  replaced: ReplicaPlace | undefined,
+): void {
+  const machine = members.machineOf(nodeId)
+  const sibling = replicas.find(
+    (place) => place !== replaced && place.nodeId !== nodeId && members.machineOf(place.nodeId) === machine,
+  )
+  if (sibling === undefined) return
+  throw conflict(
+    `range ${rangeId} already has a replica on the machine of node ${nodeId}: move the one on node ${sibling.nodeId} instead`,
+  )
 }
 
 export function conflict(detail: string): CordilleraError {

@@ -2,7 +2,14 @@ import { CordilleraError, hasCode } from '@cordillera/base'
 import type { RangeOperations } from '@cordillera/range-operations'
 import { areAligned, type Descriptor } from '@cordillera/ranges'
 import type { BoundaryPins } from '../tables/boundary-pins.js'
+import type { ClusterMembers } from '../tables/node-registry.js'
 import type { RangeTask } from './operator.js'
+import { assertMachineIsFree } from './operator-plans.js'
+
+interface RangeTaskDeps {
+  readonly operations: RangeOperations
+  readonly members: ClusterMembers
+}
 
 type Task<Kind> = Omit<Extract<RangeTask, { kind: Kind }>, 'kind'>
 
@@ -10,11 +17,12 @@ const ABORT_MS = 5_000
 
 /** Makes one attempt at the task. Any node may safely repeat it. */
 export async function performRangeTask(
-  operations: RangeOperations,
+  deps: RangeTaskDeps,
   pins: BoundaryPins,
   task: RangeTask,
   timeoutMs: number,
 ): Promise<object | undefined> {
+  const { operations } = deps
   try {
     switch (task.kind) {
       case 'split':
@@ -22,7 +30,7 @@ export async function performRangeTask(
         if (task.isPinned) await pins.pin(task.key)
         return { left: task.rangeId, right: task.rightId }
       case 'merge':
-        await merge(operations, task, timeoutMs)
+        await merge(deps, task, timeoutMs)
         await pins.unpin(task.key)
         return undefined
       case 'transfer-leader':
@@ -31,7 +39,7 @@ export async function performRangeTask(
       case 'recover':
         return await operations.recovering.recover(task.rangeId, task.after)
       case 'change-replicas':
-        await changeReplicas(operations, task, timeoutMs)
+        await changeReplicas(deps, task, timeoutMs)
         return undefined
     }
   } catch (error) {
@@ -47,10 +55,20 @@ export async function abandonRangeTask({ merging }: RangeOperations, task: Range
 }
 
 async function changeReplicas(
-  { replicaChanges }: RangeOperations,
+  { operations: { replicaChanges, finder }, members }: RangeTaskDeps,
   { rangeId, add, remove, leads, votersLeft = 1 }: Task<'change-replicas'>,
   timeoutMs: number,
 ): Promise<void> {
+  // The rules may have decided on an outdated picture.
+  if (add !== undefined && members.registered().some(({ machine }) => machine === members.machineOf(add))) {
+    const range = await finder.require(rangeId)
+    assertMachineIsFree(
+      members,
+      range,
+      add,
+      range.replicas.find(({ replicaId }) => replicaId === remove),
+    )
+  }
   if (add !== undefined && remove !== undefined) await replicaChanges.replace(rangeId, remove, add, timeoutMs)
   else if (add !== undefined) await replicaChanges.add(rangeId, add, timeoutMs)
   else if (remove !== undefined) await replicaChanges.remove(rangeId, remove, votersLeft, timeoutMs)
@@ -58,20 +76,22 @@ async function changeReplicas(
 }
 
 /** Moves the right range to the nodes of the left one, one replica per attempt, and then merges. */
-async function merge(operations: RangeOperations, task: Task<'merge'>, timeoutMs: number): Promise<void> {
-  const { finder, merging } = operations
+async function merge(deps: RangeTaskDeps, task: Task<'merge'>, timeoutMs: number): Promise<void> {
+  const { finder, merging } = deps.operations
   const [left, right] = await Promise.all([finder.newest(task.rangeId), finder.newest(task.rightId)])
   const isPending = left?.merge === undefined && right !== undefined && right.merge === undefined
   if (left !== undefined && isPending && left.end === task.key && !areAligned(left, right)) {
-    await changeReplicas(operations, nextAlignment(left, right), timeoutMs)
+    await changeReplicas(deps, nextAlignment(deps.members, left, right), timeoutMs)
     throw new CordilleraError('UNAVAILABLE', { detail: 'moving both ranges to the same nodes' })
   }
   await merging.merge({ leftId: task.rangeId, ...task }, timeoutMs)
 }
 
-function nextAlignment(left: Descriptor, right: Descriptor): Task<'change-replicas'> {
+function nextAlignment(members: ClusterMembers, left: Descriptor, right: Descriptor): Task<'change-replicas'> {
   const missing = left.replicas.find(({ nodeId }) => right.replicas.every((other) => other.nodeId !== nodeId))
-  const stray = right.replicas.find(({ nodeId }) => left.replicas.every((other) => other.nodeId !== nodeId))
+  const strays = right.replicas.filter(({ nodeId }) => left.replicas.every((other) => other.nodeId !== nodeId))
+  const machine = missing && members.machineOf(missing.nodeId)
+  const stray = strays.find(({ nodeId }) => members.machineOf(nodeId) === machine) ?? strays[0]
   return {
     rangeId: right.rangeId,
     votersLeft: left.replicas.length,

@@ -19,6 +19,17 @@ export function liveCount(nodes: readonly ProjectedNode[]): number {
   return live
 }
 
+/**
+ * True if a new replica on `node`, in place of `replaced`, would be alone on its machine. A member
+ * that is not in the picture yet might be on any machine.
+ */
+export function mayHold(range: ProjectedRange, node: ProjectedNode, replaced?: ProjectedNode): boolean {
+  for (const member of range.members) {
+    if (member === node || (member !== replaced && (member.machine === node.machine || member.at < 0))) return false
+  }
+  return true
+}
+
 /** True if the leader has capacity for one more snapshot. */
 export function canSend(cluster: Projection, range: ProjectedRange): boolean {
   return range.leader !== undefined && hasRoom(cluster, range.leader.sending, range)
@@ -54,7 +65,7 @@ export function chooseTarget(
   let furthest = -1
   let best: ProjectedNode | undefined
   for (const node of cluster.receivers) {
-    if (range.members.includes(node)) continue
+    if (!mayHold(range, node, except)) continue
     const distance = cluster.distanceTo(node, range.voters, except)
     if (distance < furthest) continue
     if (distance > furthest) {

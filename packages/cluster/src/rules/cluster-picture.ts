@@ -1,6 +1,7 @@
 import type { Key, NodeId } from '@cordillera/base'
 import type { Descriptor } from '@cordillera/ranges'
 import type { Locality } from './locality.js'
+import type { OnMachine } from './machines.js'
 import type { Operator } from './operator.js'
 
 /** Everything that the placement rules know about the cluster. Figures may be seconds old. */
@@ -18,8 +19,9 @@ export interface ClusterPicture {
 /** A `draining` node gives up leaderships; a `decommissioning` node its replicas too. */
 export type Membership = 'member' | 'draining' | 'decommissioning' | 'decommissioned'
 
-export interface NodePicture {
-  readonly nodeId: NodeId
+export interface NodePicture extends OnMachine {
+  /** The cores of its machine. Set together with `machine`. */
+  readonly cores?: number | undefined
   readonly peerAddress: string
   readonly locality: Locality
   readonly membership: Membership

@@ -7,6 +7,7 @@ import { explainRange } from './decide.js'
 import { effectiveReplicas } from './initial-placement.js'
 import { LeaderBalance } from './leader-balance.js'
 import { pairDiversity, parseLocality } from './locality.js'
+import { countMachines } from './machines.js'
 import type { ActionCode, Decision, Operator } from './operator.js'
 import { Projection } from './projection.js'
 import { VirtualCluster, type VirtualRange } from './testing/virtual-cluster.js'
@@ -61,7 +62,7 @@ function checkSecond(cluster: VirtualCluster, decisions: readonly Decision[]): v
   }
   for (const { descriptor } of cluster.ranges) {
     const nodes = descriptor.replicas.map(({ nodeId }) => nodeId)
-    assert(new Set(nodes).size === nodes.length, 'one replica per node')
+    assert(countMachines(nodes.map((nodeId) => cluster.node(nodeId))) === nodes.length, 'one replica per machine')
   }
   for (const { operator, code } of decisions) checkDecision(cluster, operator, code, rangeOf.get(operator.rangeId)!)
 }
@@ -210,6 +211,41 @@ test('ranges keep a live quorum and settle as nodes join, fail, drain and leave'
     }),
     { numRuns },
   )
+})
+
+test('replicas never share a machine as siblings join, die and leave, and as ranges merge', () => {
+  const siblings = fc.array(fc.nat(), { minLength: 1, maxLength: 8 })
+  fc.assert(
+    fc.property(shape, siblings, (drawn, picks) => {
+      const cluster = build({ ...drawn, racks: 1 }, { mergeCooldownMs: 10_000 })
+      const added = picks.map((pick) =>
+        Object.assign(cluster.addNode('rack=0', 0), { machine: 1 + (pick % drawn.nodeCount) }),
+      )
+      const copies = effectiveReplicas(drawn.setting, drawn.nodeCount)
+      const gone = added[0]!
+      settle(cluster)
+      if (copies > 1 && picks[0]! % 2 === 0) cluster.setUp([gone.nodeId], false)
+      else gone.membership = 'decommissioning'
+      cluster.nowMs += cluster.settings.deadAfterMs
+      settle(cluster)
+      expect(cluster.replicasOf(gone.nodeId)).toBe(0)
+      for (const range of cluster.ranges) Object.assign(range, { load: 0, loadMaxPerSec: 0 })
+      settle(cluster, 1500)
+      expect(cluster.ranges.length).toBeLessThanOrEqual(Math.ceil(drawn.ranges * 0.7))
+      for (const { descriptor } of cluster.ranges) expect(descriptor.replicas).toHaveLength(copies)
+    }),
+    { numRuns: Math.ceil(numRuns / 2) },
+  )
+})
+
+test.each([[[1]], [[1, 2, 3]]])('sixteen processes on each of the machines %j share the work', (machines) => {
+  const cluster = new VirtualCluster(machines.map(() => ''))
+  for (let i = 0; i < 96; i++) cluster.addRange(machines, { load: 1_000, bytes: 1 << 20 })
+  for (const machine of machines) for (let i = 1; i < 16; i++) cluster.addNode('', 0).machine = machine
+  settle(cluster)
+  expectEvenReplicas(cluster)
+  for (const { nodeId } of cluster.nodes)
+    expect(Math.abs(cluster.leadersOf(nodeId) - 6 / machines.length)).toBeLessThanOrEqual(1)
 })
 
 test('cold ranges merge as far as possible, moving replicas if needed', () => {

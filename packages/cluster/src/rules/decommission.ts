@@ -3,6 +3,7 @@ import { hasQuorum } from './candidates.js'
 import type { ClusterPicture } from './cluster-picture.js'
 import { listRanges } from './describe.js'
 import { effectiveReplicas } from './initial-placement.js'
+import { countMachines, isNamedBy } from './machines.js'
 import { Projection } from './projection.js'
 
 export interface DecommissionAnswer {
@@ -30,7 +31,7 @@ export type DecommissionCode =
 export function decideDecommission(picture: ClusterPicture, nodeId: NodeId): DecommissionAnswer {
   const cluster = new Projection(picture)
   const node = cluster.nodes.find((known) => known.nodeId === nodeId)
-  const held = node?.held.filter(({ members }) => members.includes(node)) ?? []
+  const held = cluster.ranges.filter(({ members }) => members.some((member) => isNamedBy(member, nodeId)))
   const rangesLeft = held.length
   const blocked = (code: DecommissionCode, detail: string) =>
     ({ verdict: 'blocked', code, detail, rangesLeft }) as const
@@ -40,19 +41,17 @@ export function decideDecommission(picture: ClusterPicture, nodeId: NodeId): Dec
   }
 
   const { settings } = picture
-  const staying = cluster.nodes.filter((other) => other !== node && !other.isLeaving)
-  const before = effectiveReplicas(settings.replicas, staying.length + 1)
+  const staying = cluster.nodes.filter((other) => !isNamedBy(other, nodeId) && !other.isLeaving)
+  const machines = countMachines([node, ...staying])
+  const before = effectiveReplicas(settings.replicas, machines)
   if (staying.length === 0) return blocked('last-node', `node ${nodeId} is the last one: add a node first`)
-  if (effectiveReplicas(settings.replicas, staying.length) < before) {
-    return blocked(
-      'too-few-nodes',
-      `${before} replicas on ${staying.length + 1} nodes: add a node or lower the replicas setting`,
-    )
+  if (effectiveReplicas(settings.replicas, countMachines(staying)) < before) {
+    return blocked('too-few-nodes', `${before} replicas on ${machines} nodes: add a node or lower the replicas setting`)
   }
   if (!settings.placementEnabled) return blocked('placement-off', 'placementEnabled is off: switch it on first')
 
   const unavailable = staying.filter(({ receives }) => !receives).map((other) => other.nodeId)
-  const available = staying.length - unavailable.length
+  const available = countMachines(staying.filter(({ receives }) => receives))
   if (available < before) {
     const problem = `without node ${nodeId}, ${available} nodes accept replicas and ${before} are needed`
     const remedy = `bring back node ${unavailable.join(', ')}, add a node, or lower the replicas setting`

@@ -1,6 +1,7 @@
 import { mebibytes, roughDuration } from '@cordillera/base'
 import { liveCount } from './candidates.js'
 import { BUSY_UTILIZATION } from './load-splits.js'
+import { countMachines } from './machines.js'
 import type { Action, ActionCode, DecisionKind } from './operator.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
 import { REASONS, type RefusalCode } from './reasons.js'
@@ -14,7 +15,7 @@ export function describeAction(cluster: Projection, { code, operator }: Action):
   switch (operator.kind) {
     case 'split':
       if (code !== 'size')
-        return `serves ${rate(range.load)} on a node that is ${percent(range.leader!.utilization)} busy, and another machine has room`
+        return `serves ${rate(range.load)} on a node that is ${percent(range.leader!.utilization)} busy, and another node has room`
       return `holds ${mebibytes(range.picture.bytes)}, more than the limit of ${mebibytes(rangeSplitBytes)}`
     case 'merge':
       return `range ${operator.rangeId} and range ${operator.rightId} are small and cold`
@@ -63,7 +64,7 @@ export function describeRefusal(
       return `only ${liveCount(range.voters)} of ${range.voters.length} voters are reachable: bring nodes back or, if they are lost for good, run range recover --unsafe`
     case 'no-target':
       if (kind === 'drain-leaders') return 'no other replica can take over: all are unreachable, draining or lagging'
-      return `no node is free: ${receivers.length} of ${nodes.length} accept replicas, and the range needs ${cluster.replicasOf(range)}; add a node or lower the replicas setting`
+      return `no node is free: ${countMachines(receivers)} of ${countMachines(nodes)} accept replicas, and the range needs ${cluster.replicasOf(range)}; add a node or lower the replicas setting`
     case 'replica-missing':
       return `a replica is replaced after ${roughDuration(settings.deadAfterMs)} (deadNodeAfterMs), if a node is free`
     case 'enough-replicas':

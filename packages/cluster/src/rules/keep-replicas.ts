@@ -7,11 +7,13 @@ import {
   chooseTarget,
   hasQuorum,
   liveCount,
+  mayHold,
   replacement,
   transfer,
   voterOn,
   whyBlocked,
 } from './candidates.js'
+import { countMachines } from './machines.js'
 import type { ActionCode, Choice } from './operator.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
 
@@ -55,7 +57,7 @@ function replace(cluster: Projection, range: ProjectedRange, from: ProjectedNode
 
 /** An even number of voters adds no fault tolerance, so grow only if an odd one is in reach. */
 function chooseAddition(cluster: Projection, range: ProjectedRange): Choice {
-  const free = cluster.receivers.filter((node) => !range.members.includes(node)).length
+  const free = countMachines(cluster.receivers.filter((node) => mayHold(range, node)))
   if (free < (range.voters.length % 2 === 0 ? 1 : 2)) return 'no-target'
   if (!canSend(cluster, range)) return 'enough-under-way'
   const to = chooseTarget(cluster, range)

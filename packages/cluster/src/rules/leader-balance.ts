@@ -15,7 +15,7 @@ import {
   relaxedCountBand,
   replicaBand,
 } from './bands.js'
-import { canReceive, canSend, canTakeOver, canTransfer, replacement, transfer } from './candidates.js'
+import { canReceive, canSend, canTakeOver, canTransfer, mayHold, replacement, transfer } from './candidates.js'
 import type { Action, ActionCode } from './operator.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
 
@@ -129,8 +129,7 @@ export class LeaderBalance {
   /** Transfers to and from the node, best first, until it is in the inner band. */
   #transferFor(node: ProjectedNode, take: (action: Action) => void): void {
     // A large range goes to another machine if it can, because that adds processors.
-    const rank = ({ range, from, to }: Transfer) =>
-      Number(this.#large.has(range) && this.#cluster.shareMachine(from, to))
+    const rank = ({ range, from, to }: Transfer) => Number(this.#large.has(range) && this.#cluster.shareHost(from, to))
     const transfers = this.#transfersOf(node).sort((a, b) => rank(a) - rank(b) || b.total - a.total)
     for (const { range, from, to } of transfers) {
       if (!this.#isOutsideInner(node)) return
@@ -290,7 +289,7 @@ export class LeaderBalance {
     let best: ProjectedNode | undefined
     for (const follower of range.voters) {
       if (follower === range.leader && range.voters.length > 1) continue
-      if (this.#cluster.diversityGain(range, follower, to) < 0) continue
+      if (!mayHold(range, to, follower) || this.#cluster.diversityGain(range, follower, to) < 0) continue
       if (best === undefined || follower.replicas > best.replicas) best = follower
     }
     return best

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { decide, explainRange } from './decide.js'
 import { parseLocality } from './locality.js'
-import { isSameMachine } from './machines.js'
+import { isSameHost } from './machines.js'
 import { type SmallPicture, type SmallRange, smallPicture } from './testing/small-picture.js'
 
 const key = 'default\x00m'
@@ -64,5 +64,5 @@ it.each([
   ['localhost:1', 'host=a', 'localhost:2', 'host=b', false],
 ])('%s (%s) and %s (%s) share a machine: %s', (a, tiersA, b, tiersB, expected) => {
   const at = (peerAddress: string, tiers: string) => ({ peerAddress, locality: parseLocality(tiers)! })
-  expect(isSameMachine(at(a, tiersA), at(b, tiersB))).toBe(expected)
+  expect(isSameHost(at(a, tiersA), at(b, tiersB))).toBe(expected)
 })

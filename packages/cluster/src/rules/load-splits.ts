@@ -14,8 +14,8 @@ const ROOM_MIN = 0.15
 const GAP_SHARE_MIN = 0.4
 
 /**
- * Splits a range if another machine could then relieve its leader. Ask after balancing leaders,
- * because moving an existing range is cheaper. See decision 0006.
+ * Splits a range if another host, or a sibling with a free core, could then relieve its leader. Ask
+ * after balancing leaders, because moving an existing range is cheaper. See decision 0006.
  */
 export function chooseLoadSplit(cluster: Projection, range: ProjectedRange): Choice {
   const { rangeId, leader, picture } = range
@@ -32,14 +32,25 @@ export function chooseLoadSplit(cluster: Projection, range: ProjectedRange): Cho
 }
 
 function whyNoRelief(cluster: Projection, range: ProjectedRange, leader: ProjectedNode): RefusalCode | undefined {
-  const isElsewhere = (node: ProjectedNode): boolean => !node.isLeaving && !cluster.shareMachine(node, leader)
-  if (!cluster.nodes.some(isElsewhere)) return 'one-machine'
+  const isElsewhere = (node: ProjectedNode): boolean => !node.isLeaving && !cluster.shareHost(node, leader)
+  const isSibling = (node: ProjectedNode): boolean =>
+    !node.isLeaving && node !== leader && node.machine === leader.machine
+  if (!cluster.nodes.some((node) => isElsewhere(node) || isSibling(node))) return 'one-machine'
   if (leader.utilization < BUSY_UTILIZATION) return 'leader-not-busy'
+  const siblingsHelp = hasFreeCore(cluster, leader)
   const withRoom = cluster.leading.filter(
-    (node) => node.utilization <= leader.utilization - ROOM_MIN && isElsewhere(node),
+    (node) =>
+      node.utilization <= leader.utilization - ROOM_MIN && (isElsewhere(node) || (siblingsHelp && isSibling(node))),
   )
   if (withRoom.length === 0) return 'no-room'
   const gap = leader.load - Math.min(...withRoom.map(({ load }) => load))
   if (gap < leader.load * GAP_SHARE_MIN) return 'load-is-even'
   return range.load <= gap / 2 ? 'movable-whole' : undefined
+}
+
+/** Each busy node on the leader's host takes one core. */
+function hasFreeCore(cluster: Projection, leader: ProjectedNode): boolean {
+  const here = cluster.nodes.filter((node) => node.isUp && cluster.shareHost(node, leader))
+  const cores = Math.max(0, ...here.map(({ at }) => cluster.picture.nodes[at]!.cores ?? 0))
+  return here.filter(({ utilization }) => utilization >= BUSY_UTILIZATION).length < cores
 }

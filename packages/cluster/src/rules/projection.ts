@@ -3,11 +3,12 @@ import { type ReplicaPlace, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { ClusterPicture, NodePicture, RangePicture } from './cluster-picture.js'
 import { effectiveReplicas, systemReplicas } from './initial-placement.js'
 import { pairDiversity } from './locality.js'
-import { isSameMachine } from './machines.js'
+import { countMachines, isSameHost, machineOf, type OnMachine } from './machines.js'
 import type { Operator } from './operator.js'
 
 export interface ProjectedNode {
   readonly nodeId: NodeId
+  readonly machine: NodeId
   /** The index in `nodes`, or -1 if the node is not in the picture. */
   readonly at: number
   readonly isUp: boolean
@@ -85,9 +86,9 @@ export class Projection {
     this.receivers = nodes.filter((node) => node.receives)
     this.leading = nodes.filter((node) => node.mayLead)
     const { replicas } = picture.settings
-    const registered = picture.nodes.filter(({ membership }) => membership !== 'decommissioned').length
-    const staying = nodes.filter((node) => !node.isLeaving).length
-    const living = nodes.filter((node) => !node.isLeaving && !node.isDead).length
+    const registered = countMachines(picture.nodes.filter(({ membership }) => membership !== 'decommissioned'))
+    const staying = countMachines(nodes.filter((node) => !node.isLeaving))
+    const living = countMachines(nodes.filter((node) => !node.isLeaving && !node.isDead))
     this.replicas = effectiveReplicas(replicas, staying)
     this.replicasMax = effectiveReplicas(replicas, registered)
     this.#systemReplicas = Math.max(this.replicas, systemReplicas(replicas, { staying, living }))
@@ -117,9 +118,9 @@ export class Projection {
     return a.at < 0 || b.at < 0 ? 0 : this.#distances[a.at * this.nodes.length + b.at]!
   }
 
-  shareMachine(a: ProjectedNode, b: ProjectedNode): boolean {
+  shareHost(a: ProjectedNode, b: ProjectedNode): boolean {
     const { nodes } = this.picture
-    return a.at >= 0 && b.at >= 0 && isSameMachine(nodes[a.at]!, nodes[b.at]!)
+    return a.at >= 0 && b.at >= 0 && isSameHost(nodes[a.at]!, nodes[b.at]!)
   }
 
   distanceTo(node: ProjectedNode, others: readonly ProjectedNode[], except?: ProjectedNode): number {
@@ -144,8 +145,8 @@ export class Projection {
     let best = this.#bestDiversity.get(replicas)
     if (best === undefined) {
       const chosen: ProjectedNode[] = []
-      while (chosen.length < Math.min(replicas, this.receivers.length)) {
-        const rest = this.receivers.filter((node) => !chosen.includes(node))
+      while (chosen.length < Math.min(replicas, countMachines(this.receivers))) {
+        const rest = this.receivers.filter((node) => chosen.every(({ machine }) => machine !== node.machine))
         chosen.push(rest.reduce((a, b) => (this.distanceTo(b, chosen) > this.distanceTo(a, chosen) ? b : a)))
       }
       best = this.diversity(chosen)
@@ -195,7 +196,7 @@ export class Projection {
     const known = this.#nodeById.get(nodeId)
     if (known !== undefined) return known
     const status = { isUp: true, isDead: false, isLeaving: false, receives: false, mayLead: false, utilization: 0 }
-    const unknown = newNode(nodeId, -1, status)
+    const unknown = newNode({ nodeId }, -1, status)
     this.#nodeById.set(nodeId, unknown)
     return unknown
   }
@@ -280,7 +281,7 @@ function projectNode(picture: ClusterPicture, node: NodePicture, at: number): Pr
   const { membership, contact, isUnhealthy } = node
   const isUp = contact.kind === 'up'
   const receives = isUp && !isUnhealthy && membership === 'member'
-  return newNode(node.nodeId, at, {
+  return newNode(node, at, {
     isUp,
     isDead: !isUp && picture.nowMs - contact.sinceMs >= picture.settings.deadAfterMs,
     isLeaving: membership === 'decommissioning' || membership === 'decommissioned',
@@ -292,9 +293,10 @@ function projectNode(picture: ClusterPicture, node: NodePicture, at: number): Pr
 
 type NodeStatus = Pick<ProjectedNode, 'isUp' | 'isDead' | 'isLeaving' | 'receives' | 'mayLead' | 'utilization'>
 
-function newNode(nodeId: NodeId, at: number, status: NodeStatus): ProjectedNode {
+function newNode(node: OnMachine, at: number, status: NodeStatus): ProjectedNode {
   return {
-    nodeId,
+    nodeId: node.nodeId,
+    machine: machineOf(node),
     at,
     ...status,
     isShedding: false,

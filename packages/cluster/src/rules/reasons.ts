@@ -28,7 +28,7 @@ export const REASONS = {
     'the busy keys keep moving, as with sequential inserts, so a split would not help; use a spread keyspace',
   'one-machine':
     'all nodes share one machine, so a split for load would not help; if they do not, set --locality host=NAME',
-  'no-room': 'the leader is busy, but no node on another machine has room; add a node',
+  'no-room': 'the leader is busy, but no node with a core of its own has room; add a node',
   'load-is-even':
     'the leader is busy, but the nodes with room serve nearly as many requests; spread the clients over all nodes',
   'movable-whole': 'the load of this range is small enough to move to another node without a split',

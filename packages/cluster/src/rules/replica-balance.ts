@@ -1,5 +1,6 @@
+import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { type Band, gainOfMove, isOutside, isOutsideInner, isWorthwhile, replicaBand } from './bands.js'
-import { canReceive, canSend, replacement, tieBreak, whyBlocked } from './candidates.js'
+import { canReceive, canSend, mayHold, replacement, tieBreak, whyBlocked } from './candidates.js'
 import type { LeaderBalance } from './leader-balance.js'
 import type { Action } from './operator.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
@@ -92,10 +93,12 @@ export class ReplicaBalance {
 
   /** A sole voter takes its leadership and load along, so their costs count too. */
   #mayMove(range: ProjectedRange, from: ProjectedNode, to: ProjectedNode): boolean {
+    // Moving the oracle delays all writes, which evening out siblings does not justify.
+    if (range.rangeId === SYSTEM_RANGE_ID && range.leader === from && from.machine === to.machine) return false
     return (
       range.state === 'free' &&
       canSend(this.#cluster, range) &&
-      !range.members.includes(to) &&
+      mayHold(range, to, from) &&
       canReceive(this.#cluster, to, range) &&
       this.#cluster.diversityGain(range, from, to) >= 0 &&
       (range.leader !== from || !to.mayLead || this.#leaders.mayMoveWithReplica(range, from, to, this.#gain(from, to)))

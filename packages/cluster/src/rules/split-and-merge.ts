@@ -1,5 +1,5 @@
 import { SYSTEM_RANGE_ID, splitKeyspace } from '@cordillera/ranges'
-import { canReceive, canSend, replacement, transfer, whyBlocked } from './candidates.js'
+import { canReceive, canSend, mayHold, replacement, transfer, whyBlocked } from './candidates.js'
 import type { PlacementSettings } from './cluster-picture.js'
 import type { Choice } from './operator.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
@@ -90,7 +90,7 @@ function chooseAlignment(cluster: Projection, left: ProjectedRange, right: Proje
   let best: { from: ProjectedNode; to: ProjectedNode; gain: number } | undefined
   for (const from of movable) {
     for (const to of wanted) {
-      if (!to.receives || !canReceive(cluster, to, right)) continue
+      if (!to.receives || !mayHold(right, to, from) || !canReceive(cluster, to, right)) continue
       const gain = cluster.diversityGain(right, from, to)
       if (best === undefined || gain > best.gain) best = { from, to, gain }
     }

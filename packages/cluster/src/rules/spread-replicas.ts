@@ -1,4 +1,4 @@
-import { canReceive, canSend, replacement, whyBlocked } from './candidates.js'
+import { canReceive, canSend, mayHold, replacement, whyBlocked } from './candidates.js'
 import type { Choice } from './operator.js'
 import type { ProjectedNode, ProjectedRange, Projection } from './projection.js'
 
@@ -16,7 +16,7 @@ export function chooseSpread(cluster: Projection, range: ProjectedRange): Choice
     if (from === leader && voters.length > 1) continue
     const before = cluster.distanceTo(from, voters)
     for (const to of cluster.receivers) {
-      if (range.members.includes(to)) continue
+      if (!mayHold(range, to, from)) continue
       const gain = cluster.distanceTo(to, voters, from) - before
       if (gain <= 0 || (best !== undefined && gain < best.gain)) continue
       const move = { from, to, gain, canStart: canReceive(cluster, to, range) }

@@ -2,6 +2,7 @@ import type { NodeId, RangeId, ReplicaId } from '@cordillera/base'
 import type { ReplicaPlace } from '@cordillera/ranges'
 import type { ClusterPicture, RangePicture } from './cluster-picture.js'
 import { listRanges } from './describe.js'
+import { machineOf } from './machines.js'
 
 /** Nodes and replicas that cannot be counted on, although the picture may show them as up. */
 export interface Absences {
@@ -16,11 +17,14 @@ export interface Absences {
 const REASONS_MAX = 3
 
 /**
- * Explains why the node should not stop now. Returns undefined if each range in which it votes
- * keeps a majority of healthy, caught-up voters. Running operators do not count until they finish.
+ * Explains why the node and its siblings should not stop now. Returns undefined if each range in
+ * which they vote keeps a majority of healthy, caught-up voters. Running operators do not count
+ * until they finish.
  */
 export function stopObstacle(picture: ClusterPicture, nodeId: NodeId, absences?: Absences): string | undefined {
   const nodes = new Map(picture.nodes.map((node) => [node.nodeId, node]))
+  const machineAt = (id: NodeId): NodeId => nodes.get(id)?.machine ?? id
+  const machine = machineAt(nodeId)
   const quarantined = new Set(absences?.quarantined)
   const lagging = new Set(absences?.lagging)
 
@@ -37,7 +41,7 @@ export function stopObstacle(picture: ClusterPicture, nodeId: NodeId, absences?:
     // During a change of replicas, both the old and the new voters need a majority.
     for (const excluded of ['incoming', 'outgoing']) {
       const voters = range.descriptor.replicas.filter(({ type }) => type !== 'learner' && type !== excluded)
-      const others = voters.filter((voter) => voter.nodeId !== nodeId)
+      const others = voters.filter((voter) => machineAt(voter.nodeId) !== machine)
       if (others.length === voters.length) continue
       if (2 * others.length <= voters.length) return 'too few other nodes have a replica'
       const unfit = others.flatMap((voter) => whyUnfit(range, voter) ?? [])
@@ -54,23 +58,23 @@ export function stopObstacle(picture: ClusterPicture, nodeId: NodeId, absences?:
     if (!byReason.has(reason)) byReason.set(reason, [])
     byReason.get(reason)!.push(range.descriptor)
   }
-  if (byReason.size === 0) return absences && whyNeededAsRelay(picture, nodeId, absences)
+  if (byReason.size === 0) return absences && whyNeededAsRelay(picture, machine, absences)
   const reasons = [...byReason].slice(0, REASONS_MAX).map(([reason, ranges]) => `${listRanges(ranges)}: ${reason}`)
-  return `node ${nodeId} is needed for the majority of ${reasons.join('; and of ')}`
+  return `node ${machine} is needed for the majority of ${reasons.join('; and of ')}`
 }
 
-function whyNeededAsRelay({ nodes }: ClusterPicture, nodeId: NodeId, absences: Absences): string | undefined {
+function whyNeededAsRelay({ nodes }: ClusterPicture, machine: NodeId, absences: Absences): string | undefined {
   const { silent, stopping, brokenLinks } = absences
   const staying = nodes
-    .filter(({ membership }) => membership !== 'decommissioned')
+    .filter((node) => node.membership !== 'decommissioned' && machineOf(node) !== machine)
     .map((node) => node.nodeId)
-    .filter((id) => id !== nodeId && !silent.includes(id) && !stopping.includes(id))
+    .filter((id) => !silent.includes(id) && !stopping.includes(id))
   const broken = new Set(brokenLinks.flatMap(({ from, to }) => [`${from} ${to}`, `${to} ${from}`]))
   for (const { from, to } of brokenLinks) {
     if (!staying.includes(from) || !staying.includes(to)) continue
     const canRelay = (via: NodeId): boolean => !broken.has(`${from} ${via}`) && !broken.has(`${via} ${to}`)
-    if (canRelay(nodeId) && !staying.some(canRelay)) {
-      return `nodes ${from} and ${to} reach each other only through node ${nodeId}`
+    if (nodes.some((node) => machineOf(node) === machine && canRelay(node.nodeId)) && !staying.some(canRelay)) {
+      return `nodes ${from} and ${to} reach each other only through node ${machine}`
     }
   }
   return undefined

@@ -7,14 +7,21 @@ import type { Membership } from '../rules/cluster-picture.js'
 import { retryOnConflict } from './retry-on-conflict.js'
 
 const PREFIX = systemKey('membership')
+/** From staying to gone. */
+const MEMBERSHIPS = ['member', 'draining', 'decommissioning', 'decommissioned'] as const
 const record = v.object({
   nodeId: schema.nodeId,
-  membership: v.picklist(['member', 'draining', 'decommissioning', 'decommissioned']),
+  membership: v.picklist(MEMBERSHIPS),
   /** If set, the row does not apply to later incarnations. */
   incarnation: v.optional(schema.id),
 })
 type Row = Infer<typeof record>
 const registration = v.object({ incarnation: schema.id })
+
+/** A node shares the membership of its machine, unless it is further on its own way out. */
+export function inheritMembership(own: Membership, machine: Membership): Membership {
+  return MEMBERSHIPS.indexOf(own) > MEMBERSHIPS.indexOf(machine) ? own : machine
+}
 
 /**
  * Caches the rows `membership/<id>`. A node without a row is a member. Rows are versioned and never

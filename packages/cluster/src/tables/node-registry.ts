@@ -14,6 +14,9 @@ const registrationSchema = v.object({
   peerAddress: v.string(),
   httpAddress: v.string(),
   locality: v.string(),
+  /** Only for the later processes of a machine: the id of its first node, and its cores. */
+  machine: v.optional(schema.nodeId),
+  cores: v.optional(schema.id),
   /** Unknown for a founding node that has not registered yet. */
   release: v.optional(v.object({ name: v.string(), newest: schema.id })),
 })
@@ -23,6 +26,8 @@ export interface ClusterMembers {
   registered(): readonly RegisteredNode[]
   /** Includes nodes that have joined but are not registered yet. */
   nodeIds(): readonly NodeId[]
+  /** The id of the first node on the same machine. */
+  machineOf(nodeId: NodeId): NodeId
 }
 
 export interface NodeRegistryDeps {

@@ -53,7 +53,7 @@ it('counts only nodes that run or hold a replica, and trusts a link over the reg
     router: {
       descriptors: () => [{ rangeId: 1, start: '', end: null, epoch: { version: 1, confVersion: 1 }, replicas }],
     },
-    members: { registered: () => registered, nodeIds: () => [1, 2, 3, 4] },
+    members: { registered: () => registered, machineOf: (nodeId: number) => nodeId, nodeIds: () => [1, 2, 3, 4] },
     protocol: new OwnProtocol(next),
   })
   expect(survey.nodes()).toMatchObject([{ nodeId: 1 }, { nodeId: 2, release: 'old' }, { nodeId: 3, isRunning: false }])

@@ -66,7 +66,10 @@ function addMaintenance(program: Command, onCluster: OnCluster): void {
 }
 
 function addNodes(node: Command, onCluster: OnCluster): void {
-  onCluster(node.command('ls').description('list the nodes'), nodeList)
+  onCluster(
+    node.command('ls').description('list the nodes').option('--all', 'list each process of a machine'),
+    nodeList,
+  )
   onCluster(node.command('show <NODE>').description('show one node'), nodeShow)
   const add = (name: Parameters<typeof nodeCommand>[0], description: string): void =>
     onCluster(withWait(node.command(`${name} <NODE>`).description(description)), nodeCommand(name))

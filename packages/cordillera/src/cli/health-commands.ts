@@ -32,7 +32,9 @@ export async function showStatus({ client, output, io }: CommandContext): Promis
   const { clusterId: cluster, version, nodeCount: nodes, rangeCount: ranges, healthy, health, findings = [] } = info
   if (output === 'json') io.out(`${JSON.stringify(info)}\n`)
   else {
-    io.out(formatFields(['CLUSTER', ''], { cluster, version, nodes, ranges, healthy, health }))
+    io.out(
+      formatFields(['CLUSTER', ''], { cluster, version, nodes, processes: info.processCount, ranges, healthy, health }),
+    )
     if (findings.length > 0) io.out(`\n${formatFindings(findings)}`)
   }
   exitBy(findings)

@@ -15,8 +15,8 @@ const BUSY_SAMPLES = 3
  * Lets a busy node's heap grow further between full garbage collections, which otherwise take a
  * quarter of its CPU time; see decision 0007. This affects the whole process.
  */
-export function tuneHeapGrowth(): void {
-  const targetBytes = Math.min(TARGET_BYTES, availableBytes() * MEMORY_SHARE)
+export function tuneHeapGrowth(processes = 1): void {
+  const targetBytes = Math.min(TARGET_BYTES, (availableBytes() / processes) * MEMORY_SHARE)
   let before = process.cpuUsage()
   let sizes: number[] = []
   const sample = (): void => {

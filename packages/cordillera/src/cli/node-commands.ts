@@ -2,7 +2,7 @@ import { isoTime } from '@cordillera/base'
 import type { NodeInfo } from '@cordillera/server'
 import { type ClusterAction, type CommandContext, parseId, show } from './command-context.js'
 import { runOperator } from './operator-commands.js'
-import { formatFields, formatTable } from './table.js'
+import { type Cell, formatFields, formatTable } from './table.js'
 
 const NODE_COLUMNS = {
   NODE: 'nodeId',
@@ -21,9 +21,35 @@ const NODE_COLUMNS = {
 
 export function nodeList(context: CommandContext): Promise<void> {
   return show<{ nodes: NodeInfo[] }>(context, '/v1/admin/nodes', ({ nodes }) => {
-    const rows = nodes.map((node) => Object.values(NODE_COLUMNS).map((name) => node[name] ?? null))
-    return formatTable(Object.keys(NODE_COLUMNS), rows)
+    const headings = Object.keys(NODE_COLUMNS)
+    if (context.flags.all)
+      return formatTable(
+        [...headings, 'MACHINE'],
+        nodes.map((node) => [...rowOf(node), node.machine ?? node.nodeId]),
+      )
+    const firsts = nodes.filter(({ machine }) => machine === undefined)
+    if (firsts.length === nodes.length) return formatTable(headings, nodes.map(rowOf))
+    return formatTable(
+      [...headings, 'PROCESSES'],
+      firsts.map((first) => machineRow(first, nodes)),
+    )
   })
+}
+
+function rowOf(node: NodeInfo): Cell[] {
+  return Object.values(NODE_COLUMNS).map((name) => node[name] ?? null)
+}
+
+/** Adds up the processes of a machine, and shows the slowest of their syncs. */
+function machineRow(first: NodeInfo, nodes: readonly NodeInfo[]): Cell[] {
+  const all = [first, ...nodes.filter(({ machine, state }) => machine === first.nodeId && state !== 'decommissioned')]
+  const up = all.filter(({ state }) => state !== 'dead')
+  const total = { ...first, state: (up[0] ?? first).state }
+  for (const name of ['replicas', 'leaders', 'bytes', 'readsPerSec', 'writesPerSec'] as const) {
+    total[name] = Number(all.reduce((sum, node) => sum + node[name], 0).toFixed(2))
+  }
+  for (const name of ['fsyncP50Ms', 'fsyncP99Ms'] as const) total[name] = Math.max(...all.map((node) => node[name]))
+  return [...rowOf(total), first.state === 'decommissioned' ? null : `${up.length}/${all.length}`]
 }
 
 export function nodeShow(context: CommandContext): Promise<void> {

@@ -47,7 +47,11 @@ function addNodeCommands(program: Command, io: CommandIo): void {
   const start = program.command('start').description('run a node')
   addOptions(start, startSettings).action(async (flags: CommandFlags) => {
     const { startConfigOf } = await import('../config/start-config.js')
-    const config = startConfigOf(readSettings(startSettings, flags, io))
+    const settings = readSettings(startSettings, flags, io)
+    const config = startConfigOf(settings)
+    const { processes, memoryMiB } = settings
+    if (processes !== undefined)
+      return (await import('./machine-command.js')).runMachine(config, { processes, memoryMiB })
     const { runStart } = await import('./start-command.js')
     await runStart(config)
   })

@@ -1,6 +1,8 @@
 import { CordilleraError } from '@cordillera/base'
 import type { StartConfig } from '../config/start-config.js'
+import type { Siblings } from '../machine/siblings.js'
 import { createPinoLogger } from '../platform/pino-logger.js'
+import { SystemClock } from '../platform/system-clock.js'
 import { LastExitFile } from '../startup/last-exit.js'
 import { type StartedNode, startNode } from '../startup/start.js'
 import { tuneHeapGrowth } from './heap-growth.js'
@@ -10,9 +12,10 @@ import { printError } from './print-error.js'
  * Runs a node until the process exits.
  *
  * SIGINT, SIGTERM or the loss of the parent's IPC channel drains the node and exits with 0. A
- * second signal, a slow drain, a failed store or an unexpected error exits with 1.
+ * second signal, a slow drain, a failed store or an unexpected error exits with 1. A node with
+ * siblings leaves the signals to its supervisor.
  */
-export async function runStart(config: StartConfig): Promise<void> {
+export async function runStart(config: StartConfig, siblings?: Siblings): Promise<void> {
   const logger = createPinoLogger(config.logLevel)
   const lastExit = new LastExitFile(config.dataPath)
   let started: StartedNode | undefined
@@ -48,12 +51,13 @@ export async function runStart(config: StartConfig): Promise<void> {
     process.exit(0)
   }
 
-  for (const cause of ['SIGINT', 'SIGTERM', 'disconnect']) process.on(cause, () => stop(cause))
+  if (siblings !== undefined) void siblings.stopRequested.then(stop)
+  else for (const cause of ['SIGINT', 'SIGTERM', 'disconnect']) process.on(cause, () => stop(cause))
   process.on('uncaughtException', (error) => fail('uncaught-exception', error))
   process.on('unhandledRejection', (error) => fail('unhandled-rejection', error))
-  tuneHeapGrowth()
+  tuneHeapGrowth(siblings?.plan.count)
   try {
-    started = await startNode(config, logger)
+    started = await startNode(config, logger, new SystemClock(), siblings)
     await lastExit.onStarted()
   } catch (error) {
     lastExit.onExit('start-failed', error)
@@ -63,6 +67,7 @@ export async function runStart(config: StartConfig): Promise<void> {
     process.exit(1)
   }
 
+  void siblings?.onStarted(started.node, logger)
   const error = await started.failed
   const isDiskStalled = error instanceof CordilleraError && error.details?.isStalled === true
   if (!isDiskStalled) fail('store-failed', error)

@@ -4,6 +4,8 @@ import { LOG_LEVELS } from './log-level.js'
 import { MEMORY_MIB_MAX, MEMORY_MIB_MIN } from './memory-plan.js'
 import type { Setting } from './settings.js'
 
+export const PROCESSES_MAX = 64
+
 /** The names of flags, environment variables and configuration keys derive from these names. */
 export const startSettings = {
   data: optional('DIR', 'data directory; created if it is missing', parsePath),
@@ -20,6 +22,7 @@ export const startSettings = {
   initialRanges: optional('N', 'number of ranges of a new cluster (1)', integer(1, 10_000)),
   join: optional('H:P,…', 'peer addresses of a cluster to join; list all nodes to found one', listOf(parseAddress)),
   locality: withDefault('k=v,…', 'failure domains, outermost first: region=a,zone=b', parseLocality, ''),
+  processes: optional('N|auto', 'use N cores, and N ports from --peer upward (1)', parseProcesses),
   diskReserveMib: withDefault('MIB', 'refuse puts below this much free space (256)', integer(0, 1_048_576), '256'),
   drainWaitSec: optional('N', 'keep serving this long after /readyz fails (automatic)', integer(0, 3_600)),
   memoryMiB: optional(
@@ -99,6 +102,12 @@ function oneOf<const T extends string>(values: readonly T[]): Parse<T> {
 
 function listOf<T>(parse: Parse<T>): Parse<readonly T[]> {
   return (value) => value.split(',').map((part) => parse(part.trim()))
+}
+
+function parseProcesses(value: string): number | 'auto' {
+  if (value === 'auto') return value
+  if (/^[1-9]\d*$/.test(value) && Number(value) <= PROCESSES_MAX) return Number(value)
+  throw new Error(`auto, or a whole number from 1 to ${PROCESSES_MAX}`)
 }
 
 function parsePath(value: string): string {

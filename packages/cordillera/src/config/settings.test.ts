@@ -52,6 +52,7 @@ describe('precedence', () => {
         ],
       ],
       locality: ['region=a,zone=b', 'region=a,zone=b'],
+      processes: ['auto', 'auto'],
       diskReserveMib: ['7', 7],
       drainWaitSec: ['7', 7],
       memoryMiB: ['64', 64],

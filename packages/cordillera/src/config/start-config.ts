@@ -1,5 +1,5 @@
 import { resolve } from 'node:path'
-import { FOUNDER_LISTEN_MS, type FoundingConfig, foundingFromList } from '@cordillera/node'
+import { FOUNDER_LISTEN_MS, type FoundingConfig, foundingFromList, type NodeConfig } from '@cordillera/node'
 import { invalidConfig } from '../errors.js'
 import { type Address, formatAddress, isLoopback } from './address.js'
 import type { LogLevel } from './log-level.js'
@@ -22,6 +22,7 @@ export interface StartConfig {
   readonly clusterSecretPath: string | undefined
   readonly founding: FoundingConfig
   readonly locality: string
+  readonly sibling?: NodeConfig['sibling']
   readonly diskReserveBytes: number
   readonly memoryMiB: number
   /** Open what is left of a damaged state database that no other node can repair. */

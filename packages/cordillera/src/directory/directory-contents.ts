@@ -8,7 +8,9 @@ export const STATE = 'state'
 /** Holds the files that matter only while the directory is open. */
 export const RUN = 'run'
 
-const OWN = /^(?:log|run|state|state\.damaged-.*|(?:identity|peers|progress|replicas|reserved-space)(?:\.next)?)$/
+const OWN =
+  /^(?:log|run|retiring|state|state\.damaged-.*|(?:identity|peers|progress|replicas|reserved-space)(?:\.next)?)$/
+const SIBLING_STORE = /^process-([1-9]\d?)$/
 /** File systems, desktops and version control put these into otherwise empty directories. */
 const HARMLESS = [
   /^(?:lost\+found|\.snapshots?|\.zfs|\.nfs\w+|\.fuse_hidden\w+|a?quota\.(?:user|group)|@eaDir|\.Trash.*)$/,
@@ -19,7 +21,26 @@ const HARMLESS = [
 
 /** True for the files and subdirectories that a node creates. */
 export function isOwnEntry(name: string): boolean {
-  return OWN.test(name)
+  return OWN.test(name) || SIBLING_STORE.test(name)
+}
+
+/** The store of a later process. The first process uses the data directory itself. */
+export function storePath(path: string, index: number): string {
+  return join(path, `process-${index}`)
+}
+
+/** The indexes of the later processes that have a store in the directory. */
+export async function listSiblingStores(path: string): Promise<number[]> {
+  const indexes = (await listEntries(path)).flatMap((name) => SIBLING_STORE.exec(name)?.[1] ?? [])
+  return indexes.map(Number).sort((a, b) => a - b)
+}
+
+/** A single process would serve only a part of the data. */
+export async function refuseSiblingStores(path: string): Promise<void> {
+  const last = (await listSiblingStores(path)).at(-1)
+  if (last === undefined) return
+  const detail = `${path} holds the stores of several processes; run "cordillera start" with --processes ${last + 1}, or with --processes 1 to move all data into one store`
+  throw new CordilleraError('DIRECTORY_INVALID', { detail, details: { path } })
 }
 
 export function isLevelDb(names: readonly string[]): boolean {

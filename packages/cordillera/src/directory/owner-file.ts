@@ -9,6 +9,8 @@ export interface OwnerAddresses {
   readonly peer: string
   /** The owner serves other processes through a socket in {@link SHARING}. */
   readonly isShared?: boolean
+  /** The owner is one of the processes of `start --processes`. */
+  readonly hasSiblings?: boolean
 }
 
 /** Describes the holder of a directory's lock. The file itself locks nothing, and may be stale. */

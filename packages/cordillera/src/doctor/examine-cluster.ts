@@ -8,11 +8,12 @@ const SILENT_ANSWER_MS = 900
 /** Asks one node, and then asks the nodes that it cannot hear over HTTP. */
 export async function examineCluster(client: ApiClient): Promise<Diagnosis> {
   const first = await ask(client, ANSWER_MS)
-  const others = await Promise.all(
-    first.silentAddresses.map((address) =>
-      address ? ask(client.at(address), SILENT_ANSWER_MS).catch(() => undefined) : undefined,
-    ),
+  // Siblings share an address, and any of them may answer there.
+  const addresses = [...new Set(first.silentAddresses)].filter((address) => address !== '')
+  const answers = await Promise.all(
+    addresses.map((address) => ask(client.at(address), SILENT_ANSWER_MS).catch(() => undefined)),
   )
+  const others = first.silentAddresses.map((address) => answers[addresses.indexOf(address)])
   const cutOff = first.silent.flatMap((nodeId, i) => {
     const other = others[i]
     // Another node may have taken over the address.

@@ -13,7 +13,7 @@ import {
 import { type LastFailure, readIdentity } from '@cordillera/node'
 import { defaultStoreLimits } from '@cordillera/replicas'
 import type { ApiClient } from '../cli/api-client.js'
-import { holdsDatabase } from '../directory/directory-contents.js'
+import { holdsDatabase, listSiblingStores, storePath } from '../directory/directory-contents.js'
 import { tryReadOwner } from '../directory/owner-file.js'
 import { NodeDisk } from '../platform/node-disk.js'
 import { failureOf, type LastExit, LastExitFile } from '../startup/last-exit.js'
@@ -51,6 +51,7 @@ export async function examineDirectory(path: string, client: ApiClient): Promise
     const exit = await new LastExitFile(path).read()
     const failure = failureOf(exit)
     findings.push(failure === undefined ? notRunning(exit, owner?.host) : failed(failure, exit))
+    findings.push(...(await siblingFailures(path)))
     if (identity && identity.phase !== 'founded') findings.push(NEVER_JOINED)
   } else if (owner.http !== '') {
     const diagnosis = await examineCluster(client.at(owner.http)).catch((error) => {
@@ -68,6 +69,18 @@ export async function examineDirectory(path: string, client: ApiClient): Promise
     Date.now(),
     findings.map((one) => ({ ...one, nodes })),
   )
+}
+
+/** If a later process cannot start, the first one shuts down without a fault of its own. */
+async function siblingFailures(path: string): Promise<Finding[]> {
+  const findings: Finding[] = []
+  for (const index of await listSiblingStores(path)) {
+    const exit = await new LastExitFile(storePath(path, index)).read()
+    const failure = failureOf(exit)
+    if (failure !== undefined)
+      findings.push({ ...failed(failure, exit), title: `Process ${index} stopped after a fault` })
+  }
+  return findings
 }
 
 function isRunning(pid: number): boolean {

@@ -52,7 +52,7 @@ export interface MemberOptions extends MemoryOptions {
   readonly logLevel?: LogLevel | undefined
 }
 
-export const MEMBER_OPTIONS = Object.keys(startSettings).filter((name) => name !== 'data')
+export const MEMBER_OPTIONS = Object.keys(startSettings).filter((name) => name !== 'data' && name !== 'processes')
 
 /** Separates node options from database options. `member` is undefined for a standalone node. */
 export function splitMemberOptions<Options extends MemberOptions>(

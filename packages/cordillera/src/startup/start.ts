@@ -4,6 +4,7 @@ import { CordilleraNode, isGreeting, NODE_METRICS, type NodeConfig, type NodePor
 import { Authenticator } from '@cordillera/ranges'
 import { defaultReplicasLimits } from '@cordillera/replicas'
 import { defaultTransportLimits, type TransportLimits, WebSocketTransport } from '@cordillera/rpc'
+import type { HttpServer } from '@cordillera/server'
 import type { SyncSample } from '@cordillera/storage'
 import { type Address, formatAddress } from '../config/address.js'
 import { readClusterSecret } from '../config/cluster-secret.js'
@@ -13,6 +14,7 @@ import { Recorder } from '../diagnostics/recorder.js'
 import type { DirectoryPin } from '../directory/directory-pin.js'
 import { causeChain } from '../errors.js'
 import { ClassicLevelEngine } from '../leveldb/classic-level-engine.js'
+import type { Siblings } from '../machine/siblings.js'
 import { descriptorLimits } from '../platform/descriptor-limits.js'
 import { SystemClock } from '../platform/system-clock.js'
 import { systemRandom } from '../platform/system-random.js'
@@ -55,11 +57,18 @@ const CLOSE_TIMEOUT_MS = 3_000
  * It first locks the directory and binds the HTTP port, so that conflicts show before it contacts
  * other nodes. The HTTP API is live but not ready until the node has started.
  */
-export function startNode(config: StartConfig, output: Logger, clock = new SystemClock()): Promise<StartedNode> {
+export function startNode(
+  config: StartConfig,
+  output: Logger,
+  clock = new SystemClock(),
+  siblings?: Siblings,
+): Promise<StartedNode> {
   const { dataPath: path, acceptsDamage } = config
   const recorder = new Recorder(clock)
   const logger = recorder.wrap(output)
-  return startWithRepair({ path, acceptsDamage, log: LOG }, logger, () => startOnce(config, logger, clock, recorder))
+  return startWithRepair({ path, acceptsDamage, log: LOG }, logger, () =>
+    startOnce(config, logger, clock, recorder, siblings),
+  )
 }
 
 async function startOnce(
@@ -67,6 +76,7 @@ async function startOnce(
   logger: Logger,
   clock: SystemClock,
   recorder: Recorder,
+  siblings: Siblings | undefined,
 ): Promise<StartedNode> {
   // The server takes as long to load as everything else, and most library users never need it.
   const { HttpServer, hashToken } = await import('@cordillera/server')
@@ -74,7 +84,7 @@ async function startOnce(
   const memory = planMemory(config.memoryMiB)
   const random = systemRandom()
   const advertise = formatAddress(config.advertise)
-  const addresses = { http: formatAddress(config.http), peer: advertise }
+  const addresses = { http: formatAddress(config.http), peer: advertise, ...(siblings && { hasSiblings: true }) }
   const secret =
     config.clusterSecretPath === undefined ? {} : { secret: await readClusterSecret(config.clusterSecretPath) }
   const tls = await loadTls(config.tlsPath, { role: 'node', clock, logger })
@@ -95,9 +105,11 @@ async function startOnce(
     authenticator,
     version,
     nodeMetrics: NODE_METRICS,
+    machine: siblings,
     history: () => recorder.history(),
     limits: { connectionsMax: httpConnectionsMax, heldBytesMax: memory.httpBytes },
   })
+  if (siblings !== undefined) siblings.server = server
   const sampling = recorder.startSampling(() => server.metrics.sample())
   server.gate.onClosing(() => sampling.cancel())
   tls?.start()
@@ -117,10 +129,8 @@ async function startOnce(
     limits,
   })
   try {
-    const httpAddress = await server.listen(config.http).catch((error) => {
-      throw listenError(error, addresses.http, '--http')
-    })
-    logger.info('http-listening', { address: formatAddress(httpAddress) })
+    const listensNow = siblings === undefined || siblings.plan.role === 'opening'
+    const httpAddress = listensNow ? await listen(server, config.http, logger) : config.http
     const { founding, locality, diskReserveBytes } = config
     const log = { ...LOG, cacheBytesMax: memory.logCacheBytes }
     const replicas = {
@@ -143,6 +153,7 @@ async function startOnce(
         httpAddress: advertisedHttp(config),
         founding,
         locality,
+        sibling: config.sibling,
         replicas,
         lastFailure,
         log,
@@ -165,7 +176,12 @@ async function startOnce(
     }
     const stop = async (): Promise<void> => {
       await leaveBalancers(0)
-      await server.close(HTTP_GRACE_MS)
+      if (siblings === undefined) await server.close(HTTP_GRACE_MS)
+      else {
+        // The last requests of a sibling may need a range that only this process has.
+        await siblings.together('http-closed', server.close(HTTP_GRACE_MS), HTTP_GRACE_MS)
+        await siblings.together('drained', node.drain(DRAIN_TIMEOUT_MS), DRAIN_TIMEOUT_MS)
+      }
       await stopNode()
     }
     return { httpAddress, node, failed: node.failed, leaveBalancers, pin, stop }
@@ -173,6 +189,14 @@ async function startOnce(
     await Promise.allSettled([server.close(0), transport.close(), directory.close()])
     throw listenError(error, formatAddress(config.peer), '--peer')
   }
+}
+
+async function listen(server: HttpServer, address: Address, logger: Logger): Promise<Address> {
+  const bound = await server.listen(address).catch((error) => {
+    throw listenError(error, formatAddress(address), '--http')
+  })
+  logger.info('http-listening', { address: formatAddress(bound) })
+  return bound
 }
 
 /** Keeps a share of the connections for other nodes. */
@@ -224,7 +248,7 @@ export async function startInDirectory(
 function listenError(error: unknown, address: string, flag: string): unknown {
   if (error instanceof CordilleraError && error.details?.flag !== undefined) return error
   for (const { code, syscall } of causeChain(error)) {
-    const reason = syscall === 'listen' || syscall === 'getaddrinfo' ? LISTEN_ERRORS[code ?? ''] : undefined
+    const reason = ['listen', 'bind', 'getaddrinfo'].includes(syscall ?? '') ? LISTEN_ERRORS[code ?? ''] : undefined
     if (reason === undefined) continue
     return new CordilleraError('CONFIG_INVALID', {
       detail: `${address} ${reason}; choose another ${flag}`,

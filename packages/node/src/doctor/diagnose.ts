@@ -3,6 +3,7 @@ import { ELECTIONS_WINDOW_MS } from '@cordillera/replicas'
 import { checkDiskSpace, checkDiskSpeed, checkLastExits } from './disk-checks.js'
 import type { Facts } from './facts.js'
 import { checkMajorities } from './majority-check.js'
+import { mergeSiblings } from './merge-siblings.js'
 import { checkClocks, checkLinks, checkLoad, checkSilentNodes, checkSnapshots } from './node-checks.js'
 import { checkPlacement, checkQuarantines, checkReplication } from './replica-checks.js'
 import { checkCertificates, checkInsecure } from './security-checks.js'
@@ -37,7 +38,7 @@ export function diagnose(facts: Facts): Diagnosis {
     checkedBy: { clusterId: facts.view.clusterId, nodeId: facts.self },
     silent: facts.silent,
     silentAddresses: facts.silent.map((nodeId) => httpAddressOf(facts, nodeId)),
-    findings: worstFirst(CHECKS.flatMap((check) => [...check(facts)])),
+    findings: mergeSiblings(facts, worstFirst(CHECKS.flatMap((check) => [...check(facts)]))),
     leaderChanges: leaderChanges(facts),
   }
 }

@@ -1,4 +1,5 @@
 import { isoTime, type NodeId } from '@cordillera/base'
+import { machineOf } from '@cordillera/cluster'
 import type { NodeReport } from '../status/admin.js'
 import { type ClusterView, nodesIn } from '../status/cluster-view.js'
 
@@ -43,6 +44,16 @@ export class Facts {
   nameOf(nodeId: NodeId): string {
     const address = this.view.registered.find((node) => node.nodeId === nodeId)?.peerAddress
     return address ? `node ${nodeId} (${address})` : `node ${nodeId}`
+  }
+
+  machineOf(nodeId: NodeId): NodeId {
+    return this.view.registered.find((node) => node.nodeId === nodeId)?.machine ?? nodeId
+  }
+
+  /** True if the node or any of its siblings is running. */
+  isMachineUp(nodeId: NodeId): boolean {
+    const machine = this.machineOf(nodeId)
+    return this.view.registered.some((node) => machineOf(node) === machine && !this.isDown(node.nodeId))
   }
 
   timeAgo(ms: number): string {

@@ -18,6 +18,10 @@ export function* checkSilentNodes(facts: Facts): Iterable<Finding> {
         title: `Node ${nodeId} does not answer`,
         cause: `No reachable node hears from ${facts.nameOf(nodeId)}. It is stopped, frozen or cut off.`,
         next: `start it; on its machine, cordillera doctor --data DIR says why it stopped. Only if it is lost for good: start a new node with --join, then cordillera node decommission ${nodeId}`,
+        ...(facts.isMachineUp(nodeId) && {
+          cause: `Other processes of its machine run, but no node hears from ${facts.nameOf(nodeId)}.`,
+          next: 'wait for its restart, and look for process-exited in the log of its machine. If it is frozen, kill -9 it',
+        }),
         ...(successor !== undefined && {
           cause: `Node ${successor} now runs at the address of ${facts.nameOf(nodeId)}, with another data directory.`,
           next: `if node ${successor} replaces it: cordillera node decommission ${nodeId}. Otherwise start it with its own directory`,

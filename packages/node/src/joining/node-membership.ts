@@ -1,6 +1,6 @@
 import { type Clock, every, type Logger, type NodeId, type Timer } from '@cordillera/base'
 import type { RegisteredNode } from '@cordillera/cluster'
-import { NodeRegistry, pairDiversity, parseLocality } from '@cordillera/cluster'
+import { machineOf, NodeRegistry, pairDiversity, parseLocality } from '@cordillera/cluster'
 import type { Router } from '@cordillera/router'
 import type { PeerLinks, Transport } from '@cordillera/rpc'
 import { type Calls, defineCall } from '@cordillera/rpc'
@@ -27,6 +27,7 @@ export interface NodeMembershipDeps {
 
 const REGISTRY_MS = 10_000
 const FIND_MS = 2_000
+const SIBLING_DISTANCE = -1
 
 const EXCHANGE_ADDRESSES = defineCall({ name: 'exchange-addresses', request: membersSchema, reply: membersSchema })
 
@@ -43,6 +44,7 @@ export class NodeMembership {
   readonly #registry: NodeRegistry
   readonly #finder: PeerFinder
   #distances = new Map<NodeId, number>()
+  #machines = new Map<NodeId, NodeId>()
   #timers: Timer[] = []
   #nextPeer = 0
   #isRegistered = false
@@ -63,10 +65,13 @@ export class NodeMembership {
     const { identity, config, clock } = this.#deps
     const { nodeId, incarnation } = identity
     this.#setPeers()
-    this.#registry.register({ nodeId, incarnation, release: config.release, ...locationOf(config) }, () => {
-      this.#isRegistered = true
-      this.#refresh()
-    })
+    this.#registry.register(
+      { nodeId, incarnation, release: config.release, ...locationOf(config), ...config.sibling },
+      () => {
+        this.#isRegistered = true
+        this.#refresh()
+      },
+    )
     this.#timers = [every(clock, REGISTRY_MS, () => this.#refresh()), every(clock, FIND_MS, () => this.#find())]
     this.#find()
   }
@@ -89,8 +94,14 @@ export class NodeMembership {
     return [this.#deps.identity.nodeId, ...this.#peerAddresses().keys()].sort((a, b) => a - b)
   }
 
-  /** Compares localities. It is 0 for a node in the same place. */
+  machineOf(node: NodeId): NodeId {
+    return this.#machines.get(node) ?? node
+  }
+
+  /** Compares localities. It is 0 for a node in the same place, and less for a sibling. */
   distanceTo(node: NodeId): number {
+    const self = this.#deps.identity.nodeId
+    if (node !== self && this.machineOf(node) === this.machineOf(self)) return SIBLING_DISTANCE
     return this.#distances.get(node) ?? Number.MAX_SAFE_INTEGER
   }
 
@@ -145,6 +156,7 @@ export class NodeMembership {
 
   #setPeers(): void {
     const own = parseLocality(this.#deps.config.locality) ?? []
+    this.#machines = new Map(this.registered().map((node) => [node.nodeId, machineOf(node)]))
     this.#distances = new Map(
       this.registered().map(({ nodeId, locality }) => [nodeId, pairDiversity(own, parseLocality(locality) ?? [])]),
     )

@@ -1,5 +1,5 @@
-import type { Clock, NodeId } from '@cordillera/base'
-import { effectiveReplicas } from '@cordillera/cluster'
+import type { Clock } from '@cordillera/base'
+import { type ClusterMembers, effectiveReplicas } from '@cordillera/cluster'
 import type { Replica, Replicas } from '@cordillera/replicas'
 import type { Calls } from '@cordillera/rpc'
 import type { NodeVitals } from '../vitals/node-vitals.js'
@@ -17,7 +17,7 @@ interface ReplicaCensusDeps {
   readonly calls: Pick<Calls, 'canReach'>
   readonly clock: Clock
   readonly vitals: Pick<NodeVitals, 'decommissioned'>
-  nodes(): readonly NodeId[]
+  readonly members: ClusterMembers
 }
 
 /** Longer than an ordinary election. */
@@ -51,8 +51,10 @@ export class ReplicaCensus {
   }
 
   count(): ReplicaCounts {
-    const { replicas, clock, nodes, vitals } = this.#deps
-    const votersWanted = effectiveReplicas(this.replicasSetting, nodes().length - vitals.decommissioned.length)
+    const { replicas, clock, members, vitals } = this.#deps
+    const staying = members.nodeIds().filter((nodeId) => !vitals.decommissioned.includes(nodeId))
+    const machines = new Set(staying.map((nodeId) => members.machineOf(nodeId)))
+    const votersWanted = effectiveReplicas(this.replicasSetting, machines.size)
     const counts = { leaders: 0, quiescent: 0, withoutLeader: 0, underReplicated: 0, lagEntriesMax: 0 }
     for (const sinceMs of this.#leaderlessSinceMs.values()) {
       if (clock.now() - sinceMs >= LEADERLESS_MS) counts.withoutLeader++

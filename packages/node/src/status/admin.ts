@@ -9,7 +9,9 @@ import { type CertificateReport, vitalsReportSchema } from '../vitals/vitals-rep
 export interface ClusterInfo {
   readonly clusterId: string
   readonly version: string
+  /** Siblings count as one. `processCount` is set only if there are any. */
   readonly nodeCount: number
+  readonly processCount?: number
   readonly rangeCount: number
   readonly healthy: boolean
   /** A human-readable summary. */
@@ -21,6 +23,7 @@ export type NodeState = 'live' | 'dead' | 'draining' | 'decommissioning' | 'deco
 
 export interface NodeInfo {
   readonly nodeId: NodeId
+  readonly machine?: NodeId
   readonly peerAddress: string
   readonly httpAddress: string
   readonly locality: string

@@ -1,5 +1,5 @@
 import { type Finding, type Key, type NodeId, problemSummary, type RangeId, type ReplicaId } from '@cordillera/base'
-import type { RegisteredNode } from '@cordillera/cluster'
+import { countMachines, type RegisteredNode } from '@cordillera/cluster'
 import { type Descriptor, type Span, spanContains, spansOverlap, splitKeyspace } from '@cordillera/ranges'
 import { locationOf } from '../joining/founding-document.js'
 import type {
@@ -28,10 +28,12 @@ export function describeCluster(view: ClusterView, findings: readonly Finding[])
   const problems = problemSummary(findings)
   const electing = view.descriptors.filter((descriptor) => describeRange(view, descriptor).leader === null).length
   const leaders = electing === 0 ? 'every range has a leader' : `${count(electing, 'range')} electing a leader`
+  const processes = view.registered.filter(({ nodeId }) => stateOf(view, nodeId) !== 'decommissioned')
   return {
     clusterId: view.clusterId,
     version: view.version,
-    nodeCount: view.registered.length,
+    nodeCount: countMachines(view.registered),
+    ...(processes.length > countMachines(processes) && { processCount: processes.length }),
     rangeCount: view.descriptors.length,
     healthy: problems === undefined,
     health: problems ?? [...nodesByState(view), leaders].join(', '),
@@ -40,11 +42,12 @@ export function describeCluster(view: ClusterView, findings: readonly Finding[])
 }
 
 function nodesByState(view: ClusterView): string[] {
+  const firstNodes = { ...view, registered: view.registered.filter(({ machine }) => machine === undefined) }
   const leaving = (['draining', 'decommissioning'] as const).flatMap((state) => {
-    const nodes = nodesIn(view, state)
+    const nodes = nodesIn(firstNodes, state)
     return nodes.length === 0 ? [] : [`${nodes.length} ${state} (${nodes.join(', ')})`]
   })
-  return [`${count(nodesIn(view, 'live').length, 'node')} live`, ...leaving]
+  return [`${count(nodesIn(firstNodes, 'live').length, 'node')} live`, ...leaving]
 }
 
 export function describeNode(view: ClusterView, node: RegisteredNode): NodeInfo {
@@ -53,6 +56,7 @@ export function describeNode(view: ClusterView, node: RegisteredNode): NodeInfo 
   const certificate = report?.vitals.security.certificate
   return {
     nodeId: node.nodeId,
+    ...(node.machine !== undefined && { machine: node.machine }),
     ...locationOf(node),
     state: stateOf(view, node.nodeId),
     replicas: report?.ranges.length ?? placed.length,

@@ -67,7 +67,8 @@ export class Listener {
         reject(new CordilleraError('CONFIG_INVALID', { detail, cause }))
       }
       this.#server.once('error', onError)
-      this.#server.listen(port, host, () => {
+      // Without `exclusive`, a worker of `node:cluster` would leave the port to its primary.
+      this.#server.listen({ port, host, exclusive: true }, () => {
         this.#server.off('error', onError)
         this.#server.on('error', (error) => this.#log.warn('listener-failed', '', { error: error.message }))
         resolve({ host, port: (this.#server.address() as AddressInfo).port })

@@ -7,6 +7,9 @@ export const ClusterSchema = Type.Object({
   clusterId: Type.String(),
   version: Type.String(),
   nodeCount: Count,
+  processCount: Type.Optional(
+    Type.Integer({ description: 'Only with `--processes`. `nodeCount` then counts each machine once.' }),
+  ),
   rangeCount: Count,
   healthy: Type.Boolean({ description: 'false if there is a warning or a critical finding.' }),
   health: Type.String({ description: 'The health in one sentence.' }),
@@ -29,6 +32,9 @@ const CertificateSchema = Type.Object(
 
 export const NodeSchema = Type.Object({
   nodeId: Count,
+  machine: Type.Optional(
+    Type.Integer({ description: 'For the later processes of `--processes`: the id of the first.' }),
+  ),
   peerAddress: Type.String(),
   httpAddress: Type.String(),
   locality: Type.String(),

@@ -4,7 +4,15 @@ import type { ServerMetrics } from '../metrics/server-metrics.js'
 import type { ApiRoute } from '../routing/api-route.js'
 import type { ServerDeps } from '../server-deps.js'
 
-export function healthRoutes({ gate, balancers }: ServerDeps, metrics: ServerMetrics): ApiRoute[] {
+/** Returns why this process is not ready, and notes that the balancer has checked. */
+export function checkReadiness({ gate, balancers }: ServerDeps, balancer: string): string | undefined {
+  const reason = gate.whyUnready()
+  balancers.onCheck(balancer, reason === undefined)
+  return reason
+}
+
+export function healthRoutes(deps: ServerDeps, metrics: ServerMetrics): ApiRoute[] {
+  const { gate, machine } = deps
   // Concurrent requests share a check, because it involves every node.
   let stopCheck: Promise<string | undefined> | undefined
   const health = {
@@ -27,11 +35,8 @@ export function healthRoutes({ gate, balancers }: ServerDeps, metrics: ServerMet
       audience: 'anybody',
       operationId: 'isReady',
       summary: 'Check that this node can serve requests',
-      handle: (request, reply) => {
-        const reason = gate.whyUnready()
-        balancers.onCheck(request.ip, reason === undefined)
-        return sendHealth(reply, reason)
-      },
+      handle: async ({ ip }, reply) =>
+        sendHealth(reply, machine === undefined ? checkReadiness(deps, ip) : await machine.whyUnready(ip)),
     },
     {
       ...health,
@@ -56,7 +61,7 @@ export function healthRoutes({ gate, balancers }: ServerDeps, metrics: ServerMet
       operationId: 'getMetrics',
       summary: 'Get Prometheus metrics',
       answers: { 200: { description: 'Metrics in the Prometheus text format.', mediaTypes: ['text/plain'] } },
-      handle: async (_, reply) => reply.type(metrics.contentType).send(await metrics.text()),
+      handle: async (_, reply) => reply.type(metrics.contentType).send(await (machine?.metrics() ?? metrics.text())),
     },
   ]
 }

@@ -63,6 +63,7 @@ const nodeCommands = NODE_COMMANDS.map(
     path: `/v1/admin/nodes/{nodeId}/${kind}`,
     operationId: `${kind}Node`,
     summary: NODE_COMMAND_SUMMARIES[kind],
+    description: 'With `--processes`, the id of the first process stands for the whole machine.',
     start: (node, nodeId) => node.placement.startOperator({ kind, nodeId }),
   }),
 )

@@ -33,7 +33,7 @@ const settings = {
     minimum: 0,
     maximum: 10_000_000,
     description:
-      'Split ranges with more reads and writes per second than this, if their leader is busy and another machine has room; 0: never.',
+      'Split ranges with more reads and writes per second than this, if their leader is busy and another machine or core has room; 0: never.',
   }),
   deadNodeAfterMs: Type.Integer({
     minimum: 1_000,

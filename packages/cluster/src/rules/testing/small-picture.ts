@@ -16,6 +16,9 @@ export interface SmallPicture {
   readonly nodes: readonly string[]
   /** One per node. The default is 0. */
   readonly utilizations?: readonly number[]
+  /** By node: the first node of its machine. */
+  readonly machines?: Readonly<Record<number, NodeId>>
+  readonly cores?: number
   readonly states?: Readonly<Record<number, 'down' | 'dead' | 'draining' | 'decommissioning' | 'decommissioned'>>
   readonly ranges: readonly (readonly NodeId[] | SmallRange)[]
   readonly settings?: Partial<PlacementSettings>
@@ -35,6 +38,8 @@ export const NOW_MS = 10_000_000
 export function smallPicture({
   nodes,
   utilizations,
+  machines,
+  cores,
   states,
   ranges,
   settings,
@@ -43,7 +48,11 @@ export function smallPicture({
   return {
     nowMs: NOW_MS,
     settings: { ...defaultPlacementSettings, rangesMin: 1, ...settings },
-    nodes: nodes.map((locality, i) => nodePicture(i + 1, locality, states?.[i + 1], utilizations?.[i])),
+    nodes: nodes.map((locality, i) => {
+      const node = nodePicture(i + 1, locality, states?.[i + 1], utilizations?.[i])
+      const machine = machines?.[i + 1]
+      return machine === undefined ? node : { ...node, machine, cores, peerAddress: `node-${machine}:${7100 + i}` }
+    }),
     ranges: ranges.map((range, i) => rangePicture('on' in range ? range : { on: range }, i)),
     underWay: underWay ?? [],
   }

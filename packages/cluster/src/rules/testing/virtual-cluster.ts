@@ -14,6 +14,7 @@ import type { Decision, Operator } from '../operator.js'
 export interface VirtualNode {
   readonly nodeId: NodeId
   readonly locality: string
+  machine?: NodeId
   membership: Membership
   isUp: boolean
   sinceMs: number
@@ -87,8 +88,9 @@ export class VirtualCluster {
     return {
       nowMs: this.nowMs,
       settings: this.settings,
-      nodes: this.nodes.map(({ nodeId, locality, membership, isUp, sinceMs }) => ({
+      nodes: this.nodes.map(({ nodeId, machine, locality, membership, isUp, sinceMs }) => ({
         nodeId,
+        machine,
         locality: parseLocality(locality)!,
         membership,
         contact: { kind: isUp ? 'up' : 'down', sinceMs },

@@ -1,0 +1,35 @@
+import cluster from 'node:cluster'
+import { availableBytes } from '../config/memory-plan.js'
+import type { StartConfig } from '../config/start-config.js'
+import { listSiblingStores } from '../directory/directory-contents.js'
+import { invalidConfig } from '../errors.js'
+import { type MachineSettings, planMachine } from '../machine/machine-plan.js'
+import { Supervisor } from '../machine/supervisor.js'
+import { availableCores } from '../platform/available-cores.js'
+import { createPinoLogger } from '../platform/pino-logger.js'
+import { printError } from './print-error.js'
+
+/** Runs `start --processes`. Signals and exit statuses mean the same as for a single node. */
+export async function runMachine(config: StartConfig, settings: MachineSettings): Promise<void> {
+  const hardware = { cores: availableCores(), memoryBytes: availableBytes() }
+  const plan = planMachine(config, settings, hardware, await listSiblingStores(config.dataPath))
+  if (plan.count === 1 && plan.surplus.length === 0) return (await import('./start-command.js')).runStart(config)
+  if (!cluster.isPrimary)
+    throw invalidConfig(
+      '--processes cannot run in a worker of node:cluster; turn off the cluster mode of your process manager',
+    )
+
+  const logger = createPinoLogger(config.logLevel)
+  logger.info('supervising', { processes: plan.count, retiring: plan.surplus.length, cores: plan.cores })
+  const supervisor = new Supervisor(plan, logger)
+  for (const signal of ['SIGINT', 'SIGTERM']) {
+    process.on(signal, () => (supervisor.isStopping ? supervisor.kill('stopped-by-force') : supervisor.stop(signal)))
+  }
+  process.on('disconnect', () => supervisor.stop('disconnect'))
+  try {
+    process.exit(await supervisor.run())
+  } catch (error) {
+    printError(error)
+    process.exit(1)
+  }
+}

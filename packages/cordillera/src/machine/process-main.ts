@@ -1,0 +1,11 @@
+import { runStart } from '../cli/start-command.js'
+import { PLAN_VARIABLE } from './messages.js'
+import { Siblings } from './siblings.js'
+
+// Terminals and systemd signal all processes at once. The supervisor decides what follows.
+for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, () => {})
+// There is nowhere left to report this error.
+process.stderr.on('error', () => {})
+
+const siblings = new Siblings(JSON.parse(process.env[PLAN_VARIABLE]!))
+await runStart(siblings.plan.config, siblings)

@@ -1,0 +1,114 @@
+import { setTimeout as pause } from 'node:timers/promises'
+import type { Logger } from '@cordillera/base'
+import type { CordilleraNode } from '@cordillera/node'
+import type { HttpServer } from '@cordillera/server'
+import { mergeMetrics } from './merge-metrics.js'
+import {
+  type Answers,
+  type ProcessPlan,
+  type Question,
+  RETIRED_STATUS,
+  type StopStage,
+  type ToProcess,
+  type ToSupervisor,
+} from './messages.js'
+import { retire } from './retire.js'
+
+const READINESS_TIMEOUT_MS = 1_500
+const METRICS_TIMEOUT_MS = 3_000
+/** A process that stays unready serves HTTP after this time, so that it can explain why. */
+const READY_WAIT_MS = 10_000
+const POLL_MS = 50
+const SILENT = 'it is starting or does not answer'
+
+/** A process's link to its supervisor, and through it to the other processes of its machine. */
+export class Siblings {
+  readonly plan: ProcessPlan
+  /** Resolves with the cause. */
+  readonly stopRequested: Promise<string>
+  /** Set as soon as it exists. */
+  server: HttpServer | undefined
+  readonly #pending = new Map<number, (answers: Answers) => void>()
+  readonly #stages = { 'http-closed': latch(), drained: latch() }
+  #lastId = 0
+  #isListening: boolean
+
+  constructor(plan: ProcessPlan) {
+    this.plan = plan
+    this.#isListening = plan.role === 'opening'
+    this.stopRequested = new Promise((resolve) => {
+      process.on('message', async (message: ToProcess) => {
+        if (message.kind === 'stop') resolve(message.cause)
+        else if (message.kind === 'answers') this.#pending.get(message.id)?.(message.answers)
+        else send({ kind: 'answer', id: message.id, answer: await this.#answer(message.question).catch(() => null) })
+      })
+    })
+    send({ kind: 'loaded' })
+  }
+
+  /** Takes up the role in the plan. */
+  async onStarted(node: CordilleraNode, logger: Logger): Promise<void> {
+    send({ kind: 'started', nodeId: node.identity.nodeId })
+    if (this.plan.role === 'retiring') {
+      await retire(node, logger)
+      process.exit(RETIRED_STATUS)
+    }
+    if (this.#isListening) return
+    for (let ms = 0; ms < READY_WAIT_MS && node.whyUnready() !== undefined; ms += POLL_MS) await pause(POLL_MS)
+    if (this.server!.gate.endsConnections) return
+    await this.server!.listen(this.plan.config.http)
+    this.#isListening = true
+  }
+
+  /** Every process sees every check, so all of them wait equally long for the balancer. */
+  async whyUnready(balancer: string): Promise<string | undefined> {
+    const answers = await this.#ask({ kind: 'readiness', balancer }, READINESS_TIMEOUT_MS)
+    const reasons = Array.from({ length: this.plan.count }, (_, index) => answers[index] ?? SILENT)
+    // A silent process may be why the others are not ready. But none starts before the first.
+    const isBlamed = this.server?.gate.tryNode() !== undefined && reasons.includes(SILENT)
+    const index = isBlamed ? reasons.indexOf(SILENT) : reasons.findIndex((reason) => reason !== '')
+    return index < 0 ? undefined : `process ${index}: ${reasons[index]}`
+  }
+
+  async metrics(): Promise<string> {
+    return mergeMetrics(await this.#ask({ kind: 'metrics' }, METRICS_TIMEOUT_MS), this.plan.count)
+  }
+
+  /** Waits for `work`, and at most `timeoutMs` for the same work of all siblings. */
+  async together(stage: StopStage, work: Promise<void>, timeoutMs: number): Promise<void> {
+    await Promise.all([work.finally(this.#stages[stage].open), this.#ask({ kind: stage }, timeoutMs)])
+  }
+
+  #ask(question: Question, timeoutMs: number): Promise<Answers> {
+    const id = ++this.#lastId
+    send({ kind: 'ask', id, question, timeoutMs })
+    return new Promise<Answers>((resolve) => this.#pending.set(id, resolve)).finally(() => this.#pending.delete(id))
+  }
+
+  async #answer(question: Question): Promise<string | null> {
+    if (this.server === undefined) return null
+    switch (question.kind) {
+      case 'metrics':
+        return this.server.metrics.text()
+      case 'readiness':
+        if (this.plan.role === 'retiring') return ''
+        return this.server.checkReadiness(question.balancer) ?? (this.#isListening ? '' : null)
+      default:
+        await this.#stages[question.kind].opened
+        return ''
+    }
+  }
+}
+
+/** This fails only if the supervisor is gone, and `node:cluster` then ends the process. */
+function send(message: ToSupervisor): void {
+  process.send!(message, () => {})
+}
+
+function latch() {
+  let open = (): void => {}
+  const opened = new Promise<void>((resolve) => {
+    open = resolve
+  })
+  return { open, opened }
+}

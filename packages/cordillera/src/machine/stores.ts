@@ -1,0 +1,39 @@
+import { existsSync } from 'node:fs'
+import { mkdir, rename, rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import { CordilleraError } from '@cordillera/base'
+import { IDENTITY_FILE } from '@cordillera/node'
+import { LOG, listSiblingStores, RUN, storePath } from '../directory/directory-contents.js'
+import { NodeDisk } from '../platform/node-disk.js'
+
+const RETIRING_FILE = 'retiring'
+
+/** A new first node could be given replicas that the other stores of its machine already hold. */
+export async function assertFirstStore(path: string): Promise<void> {
+  if (existsSync(join(path, IDENTITY_FILE)) || (await listSiblingStores(path)).length === 0) return
+  throw new CordilleraError('DIRECTORY_INVALID', {
+    detail: `${path} has lost the store of its first process; restore it, or move the whole directory aside and join as a new machine`,
+  })
+}
+
+/** The mark is durable before the node decommissions itself. */
+export async function markRetiring(path: string): Promise<void> {
+  // If the node never got as far as creating its log, it would take the mark for a foreign file.
+  await mkdir(join(path, LOG), { recursive: true, mode: 0o750 })
+  const disk = await NodeDisk.open(path)
+  await (await disk.open(RETIRING_FILE, { create: true })).close()
+  await disk.syncDirectory()
+}
+
+export function isRetiring(path: string): boolean {
+  return existsSync(join(path, RETIRING_FILE))
+}
+
+/** Renames the store first, so that a crash cannot leave half of it in place. */
+export async function deleteStore(path: string, index: number): Promise<void> {
+  const aside = join(path, RUN, `retired-${index}`)
+  await rm(aside, { recursive: true, force: true })
+  await rename(storePath(path, index), aside)
+  await (await NodeDisk.open(path)).syncDirectory()
+  await rm(aside, { recursive: true })
+}
