@@ -70,7 +70,7 @@ async function prepare(target) {
   const { count, machine, clients } = target
   machine.start(['--init', '--processes', `${count}`, '--initial-ranges', `${count * RANGES_PER_PROCESS}`])
   await machine.waitUntilReady()
-  await command(machine, 'PATCH', 'settings', { placementEnabled: false })
+  await command(machine, 'PUT', 'settings', { placementEnabled: false })
   const deadlineMs = performance.now() + SPREAD_TIMEOUT_MS
   while (!(await trySpread(machine, count))) {
     if (performance.now() > deadlineMs) throw new Error(`the ranges did not spread\n${machine.log()}`)

@@ -12,7 +12,9 @@ const TARGET_LABEL = /^(?:job|instance)\b/
 /** Lists the metrics, labels and label values that a query uses but the scrape lacks. */
 function unknownIn(scrape: string, expr: string, legend = ''): string[] {
   const metrics: string[] = []
-  const labels = Array.from(legend.matchAll(/\{\{(?: \$labels\.)?(\w+)/g), ([, name]) => `${name}=`)
+  // Only `--processes` adds this label, and a legend may lack it.
+  const required = legend.replace('{{process}}', '')
+  const labels = Array.from(required.matchAll(/\{\{(?: \$labels\.)?(\w+)/g), ([, name]) => `${name}=`)
   const cursor = parser.configure({ strict: true }).parse(expr).cursor()
   while (cursor.next()) {
     const text = expr.slice(cursor.from, cursor.to)
