@@ -3,6 +3,7 @@ const BENCHMARKS = {
   balance: 'rebalancing under a skewed load',
   builds: 'this build against other checkouts',
   ceiling: 'PUTs against a minimal replicated store',
+  cold: 'gets from four times as much data as memory',
   embedded: 'open() against classic-level',
   etcd: 'three nodes against three etcd nodes, over JSON and gRPC',
   failover: 'how long writes wait when a node is killed or stops',

@@ -33,7 +33,7 @@ export const containmentMutants = [
   {
     name: 'flush-fails-over-a-damaged-value',
     row: 'rule: a damaged value can be overwritten',
-    file: 'packages/storage/src/state/flush/flusher.ts',
+    file: 'packages/storage/src/state/flush/replaced-values.ts',
     find: "if (isReadFailure(readFailure(error))) return 'unreadable'",
     put: "if (error === undefined) return 'unreadable'",
     test: 'packages/replicas',

@@ -5,6 +5,7 @@ import { dedupMutants } from './dedup-mutants.mjs'
 import { placementMutants } from './placement-mutants.mjs'
 import { raftCoreMutants } from './raft-core-mutants.mjs'
 import { rangeMutants } from './range-mutants.mjs'
+import { slowReadMutants } from './slow-read-mutants.mjs'
 import { staleReadMutants } from './stale-read-mutants.mjs'
 import { stateMutants } from './state-mutants.mjs'
 import { transactionMutants } from './transaction-mutants.mjs'
@@ -32,6 +33,7 @@ export const mutants = [
   ...placementMutants,
   ...transactionMutants,
   ...dedupMutants,
+  ...slowReadMutants,
   ...staleReadMutants,
   ...stateMutants,
   ...containmentMutants,

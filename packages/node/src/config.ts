@@ -28,7 +28,7 @@ export interface NodeConfig {
   readonly knownBatch?: number
   /** For `doctor`. */
   readonly lastFailure?: LastFailure | undefined
-  readonly state?: Pick<StateStoreOptions, 'flushPartBytesMax' | 'memoryBytesMax'>
+  readonly state?: Pick<StateStoreOptions, 'flushPartBytesMax' | 'memoryBytesMax' | 'cachedMemtablesMax'>
   readonly release: Release
   /** How long the way back stays open after the last node was upgraded. Default: 24 hours. */
   readonly finalizeAfterMs?: number | undefined

@@ -8,7 +8,8 @@ const RETRY_MS = 500
 const NONE: readonly Entry[] = []
 
 /**
- * Applies a replica's committed entries in order, and blocks at one that needs an unreadable value.
+ * Applies a replica's committed entries in order. It pauses at an entry that needs a slow read, and
+ * blocks at one that needs an unreadable value.
  *
  * Other replicas may be able to read the value, so this one must not decide the entry's outcome. It
  * waits until the read succeeds or the replica is replaced. A sole voter has to decide, and fails
@@ -19,15 +20,22 @@ export class CommittedEntries {
   readonly #replica: ReplicaContext
   readonly #applier: EntryApplier
   #waiting: readonly Entry[] = NONE
-  #phase: 'free' | 'blocked' | 'ready' = 'free'
+  #phase: 'free' | 'waiting' | 'ready' = 'free'
+  #isBlocked = false
 
   constructor(replica: ReplicaContext) {
     this.#replica = replica
     this.#applier = new EntryApplier(replica)
   }
 
+  /** True if no delivered entry is waiting. */
+  get isFree(): boolean {
+    return this.#phase === 'free'
+  }
+
+  /** True from a failed read until entries apply again. */
   get isBlocked(): boolean {
-    return this.#phase !== 'free'
+    return this.#isBlocked
   }
 
   apply(committed: readonly Entry[]): void {
@@ -37,10 +45,11 @@ export class CommittedEntries {
       return
     }
     for (let i = 0; i < committed.length; i++) {
-      const failure = this.#applier.apply(committed[i]!)
-      if (failure === undefined) continue
+      const obstacle = this.#applier.apply(committed[i]!)
+      if (obstacle === undefined) continue
       this.#onApplied(committed, i)
-      this.#block(failure, committed.slice(i))
+      if (obstacle instanceof Promise) this.#pause(obstacle, committed.slice(i))
+      else this.#block(obstacle, committed.slice(i))
       return
     }
     this.#onApplied(committed, committed.length)
@@ -56,13 +65,24 @@ export class CommittedEntries {
     return true
   }
 
+  #pause(reading: Promise<unknown>, entries: readonly Entry[]): void {
+    this.#phase = 'waiting'
+    this.#waiting = entries
+    reading.then(
+      () => this.#release(),
+      (error) => this.#replica.onFailed(error),
+    )
+  }
+
   #block(failure: CordilleraError, entries: readonly Entry[]): void {
     const { state } = this.#replica
     const { state: store, clock, onFatal } = this.#replica.shared
-    this.#phase = 'blocked'
+    this.#phase = 'waiting'
     this.#waiting = entries
     this.#replica.onUnreadable(failure)
     if (!isAlone(state)) {
+      this.#isBlocked = true
+      this.#applier.forgetReads()
       clock.after(RETRY_MS, () => this.#release())
       return
     }
@@ -77,6 +97,7 @@ export class CommittedEntries {
 
   #onApplied(entries: readonly Entry[], count: number): void {
     if (count === 0) return
+    this.#isBlocked = false
     const last = entries[count - 1]!
     this.#replica.core.onApplied(last.index)
     this.#replica.onApplied(last, count)

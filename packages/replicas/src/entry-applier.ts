@@ -38,7 +38,10 @@ import { StateView } from './state-view.js'
 export class EntryApplier {
   readonly #replica: ReplicaContext
   readonly #store: StateStore
+  /** For entries without conditions. */
   readonly #view: StateView
+  /** What the next entry has read so far. */
+  #unfinished: StateView | undefined
 
   constructor(replica: ReplicaContext) {
     this.#replica = replica
@@ -46,13 +49,17 @@ export class EntryApplier {
     this.#view = new StateView(replica.state, this.#store)
   }
 
-  /** Returns an error, and changes nothing, if the entry needs state that is damaged. */
-  apply(entry: Entry): CordilleraError | undefined {
+  /**
+   * Returns an error if the entry needs damaged state, or a promise if it needs a slow read. In
+   * both cases nothing has changed, and the next call must be for the same entry.
+   */
+  apply(entry: Entry): CordilleraError | Promise<unknown> | undefined {
     if (entry.type === EntryType.command) {
-      const conditions = conditionsOf(entry.bytes, ENTRY_HEADER_BYTES)
-      const failure = conditions && this.#view.readAhead(conditions, false)
-      if (failure !== undefined) return failure
-      this.#applyCommands(entry)
+      const view = this.#viewFor(entry)
+      const obstacle = view.readAhead() ?? view.failure
+      this.#unfinished = obstacle === undefined ? undefined : view
+      if (obstacle !== undefined) return obstacle
+      this.#applyCommands(entry, view)
     } else if (isChange(entry.type)) this.#applyChange(entry)
     else if (entry.type === EntryType.admin) {
       const command = decodeAdminCommand(entryPayload(entry))
@@ -74,10 +81,21 @@ export class EntryApplier {
    * a function that sends the answers.
    */
   applyUnreadable(entry: Entry): () => void {
-    this.#view.readAhead(conditionsOf(entry.bytes, ENTRY_HEADER_BYTES)!, true)
     const held: PendingBlock[] = []
-    const results = this.#applyCommands(entry, held)
+    const results = this.#applyCommands(entry, this.#viewFor(entry), held)
+    this.forgetReads()
     return () => this.#answer(held, results)
+  }
+
+  /** Makes the next call of {@link apply} read afresh. */
+  forgetReads(): void {
+    this.#unfinished = undefined
+  }
+
+  #viewFor(entry: Entry): StateView {
+    if (this.#unfinished !== undefined) return this.#unfinished
+    const conditions = conditionsOf(entry.bytes, ENTRY_HEADER_BYTES)
+    return conditions === undefined ? this.#view : new StateView(this.#replica.state, this.#store, conditions)
   }
 
   #applyAdmin(entry: Entry, command: AdminCommand): void {
@@ -104,12 +122,12 @@ export class EntryApplier {
   }
 
   /** With `held`, the waiting requests are added to it instead of being answered. */
-  #applyCommands(entry: Entry, held?: PendingBlock[]): readonly BlockResult[] {
+  #applyCommands(entry: Entry, view: StateView, held?: PendingBlock[]): readonly BlockResult[] {
     const { state, order, proposals } = this.#replica
     // Only the proposer needs results.
     const wantResults = proposals.size > 0
     const { recording } = state.dedupTable
-    const applied = applyEntry(this.#view, entry.bytes, ENTRY_HEADER_BYTES, wantResults)
+    const applied = applyEntry(view, entry.bytes, ENTRY_HEADER_BYTES, wantResults)
     const { timestamp, commandCount, writes, idempotencyRecords, changes, results } = applied
     order.onApplied(timestamp, timestamp + commandCount - 1)
     this.#store.apply(state, entry.index, entry.term, writes, state.descriptor, idempotencyRecords)

@@ -331,7 +331,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
    * `finishRestore`, and the caller may install the snapshot after syncing the log.
    */
   tryBeginRestore(index: LogIndex, term: Term): boolean {
-    if (this.#closed || this.#committed.isBlocked || !this.core.tryBeginRestore(index, term)) return false
+    if (this.#closed || !this.#committed.isFree || !this.core.tryBeginRestore(index, term)) return false
     this.#isRestoring = true
     this.process()
     this.markDirty()

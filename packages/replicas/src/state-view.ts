@@ -1,4 +1,4 @@
-import type { CordilleraError, Key, Version } from '@cordillera/base'
+import { assert, type CordilleraError, type Key, type Version } from '@cordillera/base'
 import {
   type ApplyView,
   type Descriptor,
@@ -6,22 +6,32 @@ import {
   type IdempotencyRecord,
   spanContains,
   UNREADABLE,
+  type VersionedValue,
 } from '@cordillera/ranges'
-import { isReadFailure, type ReplicaState, type StateStore } from '@cordillera/storage'
+import { isReadFailure, type ReplicaState, SLOW_READS_AT_ONCE, type StateStore } from '@cordillera/storage'
 
-/** Versions that the current entry's conditions need. Entries apply one at a time. */
-const readAhead = new Map<Key, Version>()
-/** Idempotency records that the current entry needs, by id and key. */
-const recordsAhead = new Map<string, IdempotencyRecord | 'unreadable' | undefined>()
-
-/** The state as `applyEntry` reads it. A class, so that all views share one V8 shape. */
+/**
+ * The state as `applyEntry` reads it. An entry with conditions gets its own view, which reads all
+ * that they need before anything changes.
+ */
 export class StateView implements ApplyView {
+  /** The first read that failed. Its value counts as unreadable. */
+  failure: CordilleraError | undefined
   readonly #state: ReplicaState
   readonly #store: StateStore
+  readonly #conditions: EntryConditions | undefined
+  /** The number of reads that have begun. Keys come before idempotency records. */
+  #begun = 0
+  #versions: Map<Key, Version> | undefined
+  /** The expiries of expired values. */
+  #ends: Map<Key, Version> | undefined
+  /** By id and key. */
+  #records: Map<string, IdempotencyRecord | 'unreadable'> | undefined
 
-  constructor(state: ReplicaState, store: StateStore) {
+  constructor(state: ReplicaState, store: StateStore, conditions?: EntryConditions) {
     this.#state = state
     this.#store = store
+    this.#conditions = conditions
   }
 
   get descriptor(): Descriptor {
@@ -32,47 +42,82 @@ export class StateView implements ApplyView {
     return this.#state.dedupTable
   }
 
-  /**
-   * Reads everything that the conditions need, before anything changes. Returns the error of a
-   * failed read. If `mustDecide` is set, it marks the value as unreadable instead.
-   */
-  readAhead({ keys, requests, timestamp }: EntryConditions, mustDecide: boolean): CordilleraError | undefined {
-    readAhead.clear()
-    recordsAhead.clear()
-    for (const { key, id } of requests) {
-      if (!spanContains(this.descriptor, key)) continue
-      try {
-        recordsAhead.set(id + key, this.#store.idempotencyRecordOf(key, id))
-      } catch (error) {
-        if (!isReadFailure(error)) throw error
-        if (!mustDecide) return error
-        recordsAhead.set(id + key, 'unreadable')
-      }
+  /** Returns undefined once everything is read. Otherwise, call it again after the promise. */
+  readAhead(): Promise<unknown> | undefined {
+    if (this.#conditions === undefined) return undefined
+    const { keys, requests } = this.#conditions
+    let slow: Promise<void>[] | undefined
+    while (this.#begun < keys.length + requests.length && slow?.length !== SLOW_READS_AT_ONCE) {
+      const i = this.#begun++
+      const read = i < keys.length ? this.#readVersion(keys[i]!) : this.#readRecord(requests[i - keys.length]!)
+      if (read === undefined) continue
+      slow ??= []
+      slow.push(read)
     }
-    for (const key of keys) {
-      if (!spanContains(this.descriptor, key)) continue
-      try {
-        readAhead.set(key, this.#store.versionOf(key, timestamp))
-      } catch (error) {
-        if (!isReadFailure(error)) throw error
-        if (!mustDecide) return error
-        readAhead.set(key, UNREADABLE)
-      }
+    return slow && Promise.all(slow)
+  }
+
+  versionOf(key: Key): Version {
+    const version = this.#versions?.get(key)
+    assert(version !== undefined, 'an entry declares the keys of its conditions')
+    return version
+  }
+
+  endOf(key: Key): Version {
+    return this.#ends?.get(key) ?? 0
+  }
+
+  idempotencyRecordOf(key: Key, id: string): IdempotencyRecord | 'unreadable' | undefined {
+    return this.#records?.get(id + key)
+  }
+
+  #readVersion(key: Key): Promise<void> | undefined {
+    if (!spanContains(this.descriptor, key)) return undefined
+    try {
+      const found = this.#store.read(key)
+      if (found instanceof Promise) return this.#whenRead(found, key, this.#setVersion)
+      this.#setVersion(key, found)
+    } catch (error) {
+      this.#setVersion(key, this.#unreadable(error))
     }
     return undefined
   }
 
-  versionOf(key: Key, at: Version): Version {
-    return readAhead.get(key) ?? this.#store.versionOf(key, at)
+  #readRecord({ key, id }: EntryConditions['requests'][number]): Promise<void> | undefined {
+    if (!spanContains(this.descriptor, key)) return undefined
+    try {
+      const found = this.#store.idempotencyRecordOf(key, id)
+      if (found instanceof Promise) return this.#whenRead(found, id + key, this.#setRecord)
+      this.#setRecord(id + key, found)
+    } catch (error) {
+      this.#setRecord(id + key, this.#unreadable(error))
+    }
+    return undefined
   }
 
-  endOf(key: Key, at: Version): Version {
-    if (readAhead.get(key) === UNREADABLE) return 0
-    const { expiresAt = 0 } = this.#store.get(key) ?? {}
-    return expiresAt <= at ? expiresAt : 0
+  async #whenRead<T>(read: Promise<T>, name: string, set: (name: string, found: T | 'unreadable') => void) {
+    set.call(this, name, await read.catch((error) => this.#unreadable(error)))
   }
 
-  idempotencyRecordOf(key: Key, id: string): IdempotencyRecord | 'unreadable' | undefined {
-    return recordsAhead.get(id + key)
+  #setVersion(key: Key, found: VersionedValue | 'unreadable' | undefined): void {
+    this.#versions ??= new Map()
+    if (found === 'unreadable') this.#versions.set(key, UNREADABLE)
+    else if (found?.expiresAt !== undefined && found.expiresAt <= this.#conditions!.timestamp) {
+      this.#versions.set(key, 0)
+      this.#ends ??= new Map()
+      this.#ends.set(key, found.expiresAt)
+    } else this.#versions.set(key, found?.version ?? 0)
+  }
+
+  #setRecord(name: string, found: IdempotencyRecord | 'unreadable' | undefined): void {
+    if (found === undefined) return
+    this.#records ??= new Map()
+    this.#records.set(name, found)
+  }
+
+  #unreadable(error: unknown): 'unreadable' {
+    if (!isReadFailure(error)) throw error
+    this.failure ??= error
+    return 'unreadable'
   }
 }

@@ -40,6 +40,7 @@ const SeedOptionsSchema = Type.Object(
     transactions: Type.Optional(accounts),
     watches: Type.Optional(Type.Object({ clients: count(1, 100) }, closed)),
     upgrade: Type.Optional(Type.Object({ finalizeAfterMs: ms(0) }, closed)),
+    slowReadMsMax: Type.Optional(count(1, 10_000)),
     delays: Type.Object({ minMs: ms(0), maxMs: ms(0), rareEvery: count(1, 1_000_000), rareMs: ms(0) }, closed),
     log: Type.Object(
       { segmentBytes: count(16 << 10, 1 << 30), laggardEntriesMax: Type.Optional(count(1, 1_000_000)) },

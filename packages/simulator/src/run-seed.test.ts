@@ -41,6 +41,13 @@ test('equal seeds give identical runs, and different seeds do not', async ({ sig
   expect(other.traceHash).not.toBe(first.traceHash)
 })
 
+test('a run with slow reads reaches the engine asynchronously', async ({ signal }) => {
+  const state = { flushBytes: 4 << 10, flushMs: 100 }
+  const report = await runOf({ ...drawOptions(2, 'calm'), faultsMs: 3_000, slowReadMsMax: 30, state }, signal)
+  expect(report.violations).toEqual([])
+  expect(report.slowReads).toBeGreaterThan(100)
+})
+
 test('faults are counted and can be left out individually', async ({ signal }) => {
   const options = { ...drawOptions(5, 'network'), faultsMs: 5_000 }
   const without = (leftOut: readonly number[]) => runOf({ ...options, faults: { ...options.faults, leftOut } }, signal)

@@ -30,6 +30,8 @@ export interface SeedReport {
   readonly faults: ReadonlyMap<string, number>
   /** Number of faults drawn, including those left out. */
   readonly faultsDrawn: number
+  /** Number of asynchronous point reads. */
+  readonly slowReads: number
   readonly traceHash: string
   /** Number of callbacks that ran. */
   readonly events: number
@@ -58,6 +60,7 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
     delays: options.delays,
     segmentBytes: log.segmentBytes,
     scrubMs: SCRUB_MS,
+    slowReadMsMax: options.slowReadMsMax,
     finalizeAfterMs: options.upgrade?.finalizeAfterMs,
     limits: {
       stateFlushBytes: state.flushBytes,
@@ -138,6 +141,7 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
     operations: answered,
     faults: faults.counts,
     faultsDrawn: faults.faultsDrawn,
+    slowReads: cluster.machines.reduce((sum, { slowReads }) => sum + slowReads, 0),
     traceHash: cluster.trace.hash,
     events: clock.turns,
     virtualMs: clock.now(),

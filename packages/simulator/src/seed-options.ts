@@ -22,6 +22,8 @@ export interface SeedOptions {
   readonly watches?: { readonly clients: number }
   /** If set, the run ends with a finalized upgrade. */
   readonly upgrade?: { readonly finalizeAfterMs: number }
+  /** If set, the engines are slow most of the time, and a read takes up to this long. */
+  readonly slowReadMsMax?: number
   readonly delays: Delays
   /** A low `laggardEntriesMax` makes returning nodes catch up from snapshots. */
   readonly log: { readonly segmentBytes: number; readonly laggardEntriesMax?: number }
@@ -133,9 +135,12 @@ export function drawOptions(seed: number, profile: Profile): SeedOptions {
   if ((profile === 'disk' || profile === 'swarm') && random.below(3) === 0) shares['state-rot'] = between(1, 2)
   // Watches make a run almost half as expensive again.
   const watches = random.below(10) >= 3 ? undefined : { clients: between(1, 2) }
+  const slowReadMsMax = random.below(3) === 0 ? oneOf(random, [2, 30, 300]) : undefined
   return {
     ...options,
-    state,
+    // Only flushed keys are read from the engine.
+    state: slowReadMsMax === undefined ? state : { ...state, flushMs: 100, patienceMs: 0 },
+    ...(slowReadMsMax && { slowReadMsMax }),
     ...(watches && { watches }),
     ...(bank && { bank }),
     ...(transactions && { transactions }),

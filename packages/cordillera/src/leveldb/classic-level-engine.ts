@@ -1,11 +1,12 @@
-import { Buffer } from 'node:buffer'
+import type { Buffer } from 'node:buffer'
 import { mkdir, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { CordilleraError, type Key } from '@cordillera/base'
 import type { EngineBatch, EngineSnapshot, LostKeys, StateEngine } from '@cordillera/storage'
-import { type ChainedBatch, ClassicLevel, type Iterator, type OpenOptions } from 'classic-level'
+import { type ChainedBatch, ClassicLevel, type OpenOptions } from 'classic-level'
 import { isError, messageOf } from '../errors.js'
 import { awaitSpareDescriptors, hasSpareDescriptors } from '../platform/spare-descriptors.js'
+import { LevelDbReads } from './leveldb-reads.js'
 import { assertNothingLost, clearDamagedBlocks, LOST, readLostKeys, repairTables } from './repair-tables.js'
 import { verifyTables } from './verify-tables.js'
 
@@ -18,11 +19,11 @@ import { verifyTables } from './verify-tables.js'
 export class ClassicLevelEngine implements StateEngine {
   readonly lostKeys: readonly LostKeys[]
   readonly #db: Database
+  readonly #reads: LevelDbReads
   #writtenBytes = 0
   #spareBatch: Batch | undefined
   #writing: Promise<void> | undefined
   #isClosing = false
-  #keyBytes = Buffer.allocUnsafeSlow(512)
 
   /**
    * Verifies and opens the database, and corrects single flipped bits. With `toleratesLoss`, it
@@ -66,42 +67,20 @@ export class ClassicLevelEngine implements StateEngine {
 
   private constructor(db: Database, lostKeys: readonly LostKeys[]) {
     this.#db = db
+    this.#reads = new LevelDbReads(db)
     this.lostKeys = lostKeys
   }
 
-  /**
-   * Encodes the key itself to avoid a bug in classic-level 3.0.0. `getSync` can truncate a string
-   * key at the end of its internal buffer, and then returns the value of another key.
-   */
+  get isSlow(): boolean {
+    return this.#reads.isSlow
+  }
+
   get(key: Key): Uint8Array | undefined {
-    const lengthMax = 2 * key.length
-    if (lengthMax > this.#keyBytes.length) this.#keyBytes = Buffer.allocUnsafeSlow(2 * lengthMax)
-    const length = this.#keyBytes.write(key, 0, 'utf8')
-    return this.#db.getSync(this.#keyBytes.subarray(0, length), BYTES)
+    return this.#reads.get(key)
   }
 
   snapshot(): EngineSnapshot {
-    const db = this.#db
-    const snapshot = db.snapshot()
-    return {
-      iterate: ({ start, end, reverse }) => {
-        const span = end === null ? { gte: start } : { gte: start, lt: end }
-        const iterator = db.iterator<Key, Buffer>({ reverse, snapshot, highWaterMarkBytes: READ_AHEAD_BYTES, ...span })
-        let rows: [Key, Buffer][] = []
-        const next = async (count: number): Promise<[Key, Buffer][]> => {
-          rows = await iterator.nextv(count)
-          return rows
-        }
-        const close = async (): Promise<void> => {
-          const bytes = rows.reduce((sum, [key, value]) => sum + key.length + value.length, 0)
-          rows = []
-          if (bytes > KEPT_ROWS_BYTES_MAX) await dropLastRows(iterator).catch(() => {})
-          await iterator.close()
-        }
-        return { next, close }
-      },
-      close: () => snapshot.close(),
-    }
+    return this.#reads.snapshot()
   }
 
   batch(): EngineBatch {
@@ -154,7 +133,7 @@ export class ClassicLevelEngine implements StateEngine {
   }
 
   approximateBytes({ start, end }: { readonly start: Key; readonly end: Key }): Promise<number> {
-    return this.#db.approximateSize(start, end)
+    return this.#reads.approximateBytes(start, end)
   }
 
   async compact({ start, end }: { readonly start: Key; readonly end: Key }): Promise<void> {
@@ -163,7 +142,7 @@ export class ClassicLevelEngine implements StateEngine {
   }
 
   compactionBytes(): number {
-    const levels = levelBytes(this.#db.getProperty('leveldb.stats'))
+    const levels = levelBytes(this.#reads.stats())
     const total = levels.reduce((sum, bytes) => sum + bytes)
     // Tables of level 0 overlap, so all of them are merged at once. On other levels, one table is
     // merged with the overlapping ones of the next level.
@@ -207,17 +186,8 @@ const MEMTABLE_BYTES_MAX = 40 * MIB
  */
 const MERGED_BYTES_MAX = 16 * OPTIONS.maxFileSize
 
-const BYTES = { keyEncoding: 'buffer', valueEncoding: 'buffer' } as const
 const DURABLY = { sync: true } as const
 const REUSED_BATCH_BYTES_MAX = 16 * MIB
-const KEPT_ROWS_BYTES_MAX = 32 << 10
-const READ_AHEAD_BYTES = 256 << 10
-
-/** A closed iterator keeps a native copy of its last rows until a full garbage collection. */
-async function dropLastRows(iterator: Iterator<Database, Key, Buffer>): Promise<void> {
-  iterator.seek('')
-  await iterator.nextv(1)
-}
 
 async function openDatabase(directory: string, options: OpenOptions): Promise<Database> {
   const db: Database = new ClassicLevel<Key, Buffer>(directory, { ...OPTIONS, ...options })

@@ -94,6 +94,7 @@ export const NODE_METRICS = [
     ({ state }) => state.stats.historyFlushed,
   ),
   counter('state_engine_reads_total', 'Point reads that reached LevelDB', ({ state }) => state.stats.engineReads),
+  counter('state_slow_reads_total', 'Point reads that used the thread pool', ({ state }) => state.stats.slowReads),
   gauge('safe_point_age_seconds', 'Time from the oldest readable version to the newest one', safePointAgeSeconds),
 
   gauge('replicas', 'Active replicas on this node', ({ replicas }) => replicas.size),

@@ -65,7 +65,7 @@ export class PromptExpiry {
     const { router, clock, state } = this.#context
     const [replica] = this.#index.within([{ start: key, end: keyAfter(key) }])
     if (replica === undefined || spanAt(replica.state.dedupTable.recording?.spans ?? [], key) === undefined) return
-    if (!isExpired(state.get(key) ?? {}, at)) return
+    if (!isExpired((await state.read(key)) ?? {}, at)) return
     if (this.#retried.length < RETRIED_KEYS_MAX) this.#retried.push(key)
     if (replica.isUsable)
       await new Promise((done) => router.delete(key, clock.now() + TIMEOUT_MS, done, { ifVersion: 0 }))

@@ -42,14 +42,15 @@ export class RecoveryWatch {
   }
 
   onRound(): void {
-    this.#readLocalRow()
+    void this.#readLocalRow({ mayBlock: false })
     for (const node of this.#deps.nodes()) this.#send(node)
     this.#applyToReplicas()
   }
 
   onLinkUp(node: NodeId): void {
     this.#acknowledged.delete(node)
-    this.#readLocalRow()
+    // The decisions must be the link's first message, so this read cannot be put off.
+    void this.#readLocalRow({ mayBlock: true })
     this.#send(node)
   }
 
@@ -61,19 +62,19 @@ export class RecoveryWatch {
   }
 
   /** The local replica may lag, but it only holds committed decisions. */
-  #readLocalRow(): void {
+  async #readLocalRow({ mayBlock }: { readonly mayBlock: boolean }): Promise<void> {
     const { replicas, state, logger } = this.#deps
     const replica = replicas.replica(SYSTEM_RANGE_ID)
     if (replica === undefined || replica.isRestoring) return
     try {
-      const row = state.get(RECOVERIES_KEY)
+      const found = mayBlock ? state.get(RECOVERIES_KEY) : state.read(RECOVERIES_KEY)
+      const row = found instanceof Promise ? await found : found
       if (row === undefined || row.version === this.#readVersion) return
       this.#readVersion = row.version
       const recoveries = decodeRecoveries(row.value)
       if (latestOf(recoveries) > latestOf(this.#known)) this.#known = recoveries
     } catch (error) {
-      ignoreCoded(error)
-      logger.error('recoveries-not-read', { detail: String(error) })
+      if (!replica.isClosed) logger.error('recoveries-not-read', { detail: String(error) })
     }
   }
 

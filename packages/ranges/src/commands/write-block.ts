@@ -199,7 +199,7 @@ export function checkWriteBlock(block: Uint8Array, steps?: TransactionStep[]): W
     }
   }
   reader.end()
-  // Each replica would decide such a condition by whatever it last read ahead.
+  // No replica would have read ahead what such a condition needs.
   if (needsState && !header.needsState) throw malformed('write block', 'undeclared conditions')
   return header
 }

@@ -8,7 +8,7 @@ import {
   type VersionedValue,
 } from '@cordillera/ranges'
 import type { Asker, OutcomeRequest, RangeReply, ReadRequest, RefusedReply, ScanRequest } from '@cordillera/rpc'
-import { isReadFailure, type StateStore } from '@cordillera/storage'
+import { isReadFailure, SLOW_READS_AT_ONCE, type StateStore } from '@cordillera/storage'
 import type { ReplicaContext } from '../context.js'
 import type { ReplyTo } from '../proposals.js'
 import {
@@ -19,10 +19,9 @@ import {
   isChanging,
   seenThrough,
 } from './intent-decisions.js'
+import { addValues, FailedRead, type LookedUp, toFailedRead, VALUES_BYTES_MAX } from './looked-up.js'
 import { type WaitingRead, WaitingReads } from './waiting-reads.js'
 
-/** Keeps a reply well below the frame limit. */
-const VALUES_BYTES_MAX = 4 << 20
 /** Concurrent lookups per read. Their values take memory before they can be counted. */
 const LOOK_UPS_MAX = 32
 const NO_ASKER: Asker = { replicaId: 0, term: 0 }
@@ -43,6 +42,7 @@ export class ReplicaReads {
   /** Follower reads that the leader has not been asked about yet. */
   #followerQueue: WaitingRead[] | undefined
   #followerReadsInFlight = 0
+  #slowReadsInFlight = 0
   /** The state has every entry that was committed before this time, by `Clock.upMs`. */
   #completeAtMs = Number.NEGATIVE_INFINITY
 
@@ -55,7 +55,8 @@ export class ReplicaReads {
       this.#waiting.size +
       this.#awaitingTimestamp.size +
       (this.#followerQueue?.length ?? 0) +
-      this.#followerReadsInFlight
+      this.#followerReadsInFlight +
+      this.#slowReadsInFlight
     )
   }
 
@@ -272,11 +273,15 @@ export class ReplicaReads {
         reply(this.#replica.refused('epoch-mismatch'))
         return
       }
-      let value: ReturnType<StateStore['get']>
+      let value: ReturnType<StateStore['read']>
       try {
-        value = seen?.has(key) ? seen.get(key) : shared.state.get(key)
+        value = seen?.has(key) ? seen.get(key) : shared.state.read(key)
       } catch (error) {
         this.#onReadFailed(error, reply, values)
+        return
+      }
+      if (value instanceof Promise) {
+        this.#readNewestSlowly(request, reply, [...values, value.catch(toFailedRead)], seen)
         return
       }
       if (value?.expiresAt !== undefined) {
@@ -288,6 +293,38 @@ export class ReplicaReads {
       values.push(value)
     }
     reply({ kind: 'values', values })
+  }
+
+  /**
+   * Continues after the first slow key. All look-ups begin in this turn, while the checks of epoch
+   * and intents still hold.
+   */
+  #readNewestSlowly(
+    request: ReadRequest,
+    reply: ReplyTo,
+    lookUps: (LookedUp | Promise<LookedUp>)[],
+    seen?: ScanOverrides,
+  ): void {
+    let slow = 1
+    for (const key of request.keys.slice(lookUps.length)) {
+      if (slow === SLOW_READS_AT_ONCE || !spanContains(this.#replica.state.descriptor, key)) break
+      const found = this.#lookUp(key, 0, seen)
+      if (found instanceof Promise) slow++
+      lookUps.push(found)
+    }
+    this.#slowReadsInFlight += slow
+    const onRead = (found: readonly LookedUp[]): void => {
+      this.#slowReadsInFlight -= slow
+      const values: (VersionedValue | undefined)[] = []
+      const added = addValues(values, 0, found)
+      if (this.#replica.isClosed) reply(this.#replica.refused('closing'))
+      else if (values.some((value) => value?.expiresAt !== undefined)) this.#readExpiring(request, reply)
+      else if (added instanceof FailedRead) this.#onReadFailed(added.error, reply, values)
+      else reply({ kind: 'values', values })
+    }
+    Promise.all(lookUps)
+      .then(onRead)
+      .catch((error) => this.#replica.onFailed(error))
   }
 
   /** Expiry depends on the oracle's time, so an expiring value is read at a fresh timestamp. */
@@ -334,15 +371,12 @@ export class ReplicaReads {
       // Start small, in case the values are large.
       const part = keys.slice(from, from + Math.min(from + 1, LOOK_UPS_MAX))
       const found = await Promise.all(part.map((key) => this.#lookUp(key, at, seen)))
-      for (const value of found) {
-        if (value instanceof FailedRead) {
-          this.#onReadFailed(value.error, reply, values)
-          return
-        }
-        bytes += value?.value.length ?? 0
-        if (bytes > VALUES_BYTES_MAX && values.length > 0) break
-        values.push(value)
+      const added = addValues(values, bytes, found)
+      if (added instanceof FailedRead) {
+        this.#onReadFailed(added.error, reply, values)
+        return
       }
+      bytes = added
     }
     reply({ kind: 'values', values })
   }
@@ -351,8 +385,9 @@ export class ReplicaReads {
   #lookUp(key: Key, at: Version, seen: ScanOverrides | undefined): LookedUp | Promise<LookedUp> {
     if (seen?.has(key)) return seen.get(key)
     try {
-      const found = this.#replica.shared.state.getAt(key, at)
-      return found instanceof Promise ? found.catch((error) => new FailedRead(error)) : found
+      const { state } = this.#replica.shared
+      const found = at === 0 ? state.read(key) : state.getAt(key, at)
+      return found instanceof Promise ? found.catch(toFailedRead) : found
     } catch (error) {
       return new FailedRead(error)
     }
@@ -385,9 +420,3 @@ export class ReplicaReads {
     }
   }
 }
-
-class FailedRead {
-  constructor(readonly error: unknown) {}
-}
-
-type LookedUp = VersionedValue | undefined | FailedRead

@@ -25,6 +25,7 @@ export interface SimulatedClusterOptions {
   readonly segmentBytes?: number
   readonly scrubMs?: number
   readonly finalizeAfterMs?: number | undefined
+  readonly slowReadMsMax?: number | undefined
   readonly delays?: Delays
   /** Receives every fault and every log event. */
   readonly onEvent?: ((text: string) => void) | undefined
@@ -104,6 +105,7 @@ export class SimulatedCluster {
         segmentBytes,
         scrubMs,
         finalizeAfterMs: options.finalizeAfterMs,
+        slowReadMsMax: options.slowReadMsMax,
         checker: this.checker,
         upgradeChecker: this.upgradeChecker,
         onEvent,

@@ -37,6 +37,7 @@ interface SimulatedNodeOptions {
   readonly segmentBytes: number
   readonly scrubMs: number
   readonly finalizeAfterMs: number | undefined
+  readonly slowReadMsMax: number | undefined
   readonly checker: RaftChecker
   readonly upgradeChecker: UpgradeChecker
   readonly onEvent: (level: string, event: string, fields?: LogFields) => void
@@ -63,6 +64,7 @@ export class SimulatedNode {
   readonly clock: MachineClock
   readonly processor: Processor
   syncExtraMs = 0
+  slowReads = 0
   /** A disk fault was injected, so the node may stop itself or some of its replicas. */
   hasBadDisk = false
   /** Synced log data was corrupted or lost. */
@@ -144,7 +146,10 @@ export class SimulatedNode {
         replicas: limits,
         scrubMs,
         log: { segmentBytes, cacheBytesMax: LOG_CACHE_BYTES_MAX },
-        state: { flushPartBytesMax: FLUSH_PART_BYTES_MAX },
+        state: {
+          flushPartBytesMax: FLUSH_PART_BYTES_MAX,
+          ...(this.#options.slowReadMsMax && { cachedMemtablesMax: 0 }),
+        },
         release: this.release,
         finalizeAfterMs: this.#options.finalizeAfterMs,
       },
@@ -158,6 +163,7 @@ export class SimulatedNode {
           if (replace) this.engine = this.#newEngine()
           this.engine.settleBatches()
           this.#engineAtStart = this.engine.clone()
+          this.#slowDownReads(process)
           return this.engine
         },
         transport: new VirtualTransport({ host, clock: process }),
@@ -347,6 +353,23 @@ export class SimulatedNode {
 
   get #founding(): FoundingConfig {
     return this.isWiped ? this.#options.refounding : this.#options.founding
+  }
+
+  /** The engine keeps changing between slow and fast. A few reads outlast several flushes. */
+  #slowDownReads(process: ProcessClock): void {
+    const { slowReadMsMax } = this.#options
+    if (slowReadMsMax === undefined) return
+    const { engine } = this
+    const random = new SeededRandom(this.#options.random.u32())
+    engine.readDelayMs = () => {
+      this.slowReads++
+      return 0.1 + random.below(random.below(10) === 0 ? slowReadMsMax : 2)
+    }
+    const change = (): void => {
+      engine.isSlow = random.below(5) > 0
+      process.after(1 + random.below(400), change)
+    }
+    change()
   }
 
   #newEngine(): MemoryEngine {

@@ -1,10 +1,11 @@
 import { type Key, keyAfter, NO_BYTES, type Version } from '@cordillera/base'
 import { expiryOfStored, isExpired, type VersionedValue } from '@cordillera/ranges'
+import type { CheckedEngine } from './engine/checked-engine.js'
 import { dataKey, EXPIRIES, expiryKey, readExpiryKey } from './engine/engine-keys.js'
 import type { EngineWriter } from './engine/engine-writer.js'
 import { isReadFailure, readFailure } from './engine/read-failure.js'
 import { firstRows } from './engine/read-rows.js'
-import type { EngineBatch, StateEngine } from './engine/state-engine.js'
+import { type EngineBatch, SLOW_READS_AT_ONCE } from './engine/state-engine.js'
 
 export interface DueExpiries {
   /** Keys whose newest value is flushed and has expired. */
@@ -13,7 +14,7 @@ export interface DueExpiries {
   readonly next: Key | undefined
 }
 
-/** Each row costs a point read, all in one turn of the event loop. */
+/** Each row costs a point read, possibly all in one turn of the event loop. */
 const ROWS_AT_ONCE = 256
 
 /**
@@ -21,16 +22,16 @@ const ROWS_AT_ONCE = 256
  * outlive its value, and is then deleted when it comes due.
  */
 export class ExpiryIndex {
-  readonly #engine: StateEngine
+  readonly #engine: CheckedEngine
   #earliest: Version = Number.POSITIVE_INFINITY
 
-  static async open(engine: StateEngine): Promise<ExpiryIndex> {
+  static async open(engine: CheckedEngine): Promise<ExpiryIndex> {
     const index = new ExpiryIndex(engine)
     for (const [row] of await firstRows(engine, EXPIRIES, 1)) index.#note(readExpiryKey(row).expiresAt)
     return index
   }
 
-  private constructor(engine: StateEngine) {
+  private constructor(engine: CheckedEngine) {
     this.#engine = engine
   }
 
@@ -53,25 +54,24 @@ export class ExpiryIndex {
     writer: EngineWriter,
     at: Version,
     from: Key | undefined,
-    newestOf: (key: Key) => VersionedValue | undefined,
+    newestOf: (key: Key) => VersionedValue | undefined | Promise<VersionedValue | undefined>,
   ): Promise<DueExpiries> {
     if (from === undefined) this.#earliest = Number.POSITIVE_INFINITY
     const rows = await firstRows(this.#engine, { start: from ?? EXPIRIES.start, end: EXPIRIES.end }, ROWS_AT_ONCE)
     const keys: Key[] = []
     const stale: Key[] = []
-    let isEnd = rows.length < ROWS_AT_ONCE
-    for (const [row] of rows) {
-      const { expiresAt, key } = readExpiryKey(row)
-      if (expiresAt > at) {
-        this.#note(expiresAt)
-        isEnd = true
-        break
-      }
+    const due = rows.map(([row]) => ({ row, ...readExpiryKey(row) })).filter(({ expiresAt }) => expiresAt <= at)
+    if (due.length < rows.length) this.#note(readExpiryKey(rows[due.length]![0]).expiresAt)
+    const isEnd = due.length < ROWS_AT_ONCE
+    const check = async ({ row, key, expiresAt }: (typeof due)[number]): Promise<void> => {
       try {
-        const stored = this.#engine.get(dataKey(key))
+        // Without needless waits, only one value at a time is in memory.
+        const read = this.#engine.read(dataKey(key))
+        const stored = read instanceof Promise ? await read : read
         if (stored !== undefined && expiryOfStored(stored) === expiresAt) {
           this.#note(expiresAt)
-          const newest = newestOf(key)
+          const found = newestOf(key)
+          const newest = found instanceof Promise ? await found : found
           if (newest !== undefined && isExpired(newest, at)) keys.push(key)
         } else stale.push(row)
       } catch (error) {
@@ -79,6 +79,7 @@ export class ExpiryIndex {
         if (!isReadFailure(readFailure(error))) throw error
       }
     }
+    while (due.length > 0) await Promise.all(due.splice(0, SLOW_READS_AT_ONCE).map(check))
     if (stale.length > 0) {
       const batch = this.#engine.batch()
       for (const row of stale) batch.delete(row)

@@ -85,6 +85,7 @@ function countRows(engine: MemoryEngine): { readonly read: number } {
   vi.spyOn(engine, 'snapshot').mockImplementation(() => {
     const snapshot = open()
     return {
+      getMany: snapshot.getMany,
       iterate: (span) => {
         const iterator = snapshot.iterate(span)
         return {

@@ -11,8 +11,8 @@ import {
 import { HISTORY, historyKey, historySpan, isHistory, keyOfHistory } from './engine/engine-keys.js'
 import type { EngineWriter } from './engine/engine-writer.js'
 import { isReadFailure, readFailure } from './engine/read-failure.js'
-import { chunksOf, firstRows } from './engine/read-rows.js'
-import type { EngineBatch, StateEngine } from './engine/state-engine.js'
+import { chunksOf, firstRows, firstRowsIn } from './engine/read-rows.js'
+import type { EngineBatch, EngineSnapshot, StateEngine } from './engine/state-engine.js'
 import type { ReplicaCatalog } from './replica-catalog.js'
 
 const SUPERSEDED_BYTES = 7
@@ -68,9 +68,9 @@ export class History {
     if (this.#sweep.start !== HISTORY.start) this.#sweep.hasKept = true
   }
 
-  async find(key: Key, at: Version): Promise<VersionedValue | undefined> {
+  async find(snapshot: EngineSnapshot, key: Key, at: Version): Promise<VersionedValue | undefined> {
     const { end } = historySpan({ start: key, end: keyAfter(key) })
-    const [row] = await firstRows(this.#engine, { start: historyKey(key, at), end }, 1)
+    const [row] = await firstRowsIn(snapshot, { start: historyKey(key, at), end }, 1)
     return row && decodeHistoryAt(...row, at)
   }
 

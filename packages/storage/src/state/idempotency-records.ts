@@ -6,10 +6,11 @@ import {
   spanContains,
 } from '@cordillera/ranges'
 import { nextTurn } from '../next-turn.js'
+import type { CheckedEngine } from './engine/checked-engine.js'
 import { IDEMPOTENCY_RECORDS, idempotencyKey, readIdempotencyKey } from './engine/engine-keys.js'
 import type { EngineWriter } from './engine/engine-writer.js'
 import { firstRows } from './engine/read-rows.js'
-import type { EngineBatch, StateEngine } from './engine/state-engine.js'
+import type { EngineBatch } from './engine/state-engine.js'
 import type { LiveReplica } from './replica-catalog.js'
 
 /**
@@ -19,18 +20,18 @@ import type { LiveReplica } from './replica-catalog.js'
  * delete a record once it has flushed the entry that expired it. Replay never needs it after that.
  */
 export class IdempotencyRecords {
-  readonly #engine: StateEngine
+  readonly #engine: CheckedEngine
   #active = new AppliedRecords()
   #immutable: AppliedRecords | undefined
   #earliest: Version = Number.POSITIVE_INFINITY
 
-  static async open(engine: StateEngine): Promise<IdempotencyRecords> {
+  static async open(engine: CheckedEngine): Promise<IdempotencyRecords> {
     const records = new IdempotencyRecords(engine)
     if ((await firstRows(engine, IDEMPOTENCY_RECORDS, 1)).length > 0) records.onPut(0)
     return records
   }
 
-  private constructor(engine: StateEngine) {
+  private constructor(engine: CheckedEngine) {
     this.#engine = engine
   }
 
@@ -44,10 +45,11 @@ export class IdempotencyRecords {
     return this.#earliest
   }
 
-  find(key: Key, id: string): IdempotencyRecord | undefined {
+  find(key: Key, id: string): IdempotencyRecord | undefined | Promise<IdempotencyRecord | undefined> {
     const applied = this.#active.find(key, id) ?? this.#immutable?.find(key, id)
     if (applied !== undefined) return applied
-    const row = this.#engine.get(idempotencyKey(key, id))
+    const row = this.#engine.read(idempotencyKey(key, id))
+    if (row instanceof Promise) return decodeWhenRead(key, id, row)
     return row === undefined ? undefined : decodeIdempotencyRecord(key, id, row)
   }
 
@@ -121,6 +123,11 @@ export class IdempotencyRecords {
     const next = rows.length < ROWS_AT_ONCE ? undefined : keyAfter(rows.at(-1)![0])
     return { waiting: [...waiting.values()], next }
   }
+}
+
+async function decodeWhenRead(key: Key, id: string, read: Promise<Uint8Array | undefined>) {
+  const row = await read
+  return row && decodeIdempotencyRecord(key, id, row)
 }
 
 const RECORDS_AT_ONCE = 256

@@ -29,6 +29,7 @@ type Row = { readonly version: number; readonly value: string }
 type Written = readonly [Key, string | null, number, number]
 /** Every version of every key, oldest first; null is a deletion. */
 type Twin = Map<Key, { readonly version: number; readonly value: string | null; readonly expiresAt: number }[]>
+type Read = ReturnType<StateStore['read']>
 type Writes = readonly Written[]
 /** `right` is the other replica of a split or merge. `ageMs` is `tenMinutesAgo` afterwards. */
 interface Applied {
@@ -51,6 +52,7 @@ type Step =
   | { readonly kind: 'flush' | 'collect' | 'crash' | 'kill' }
   | { readonly kind: 'turns'; readonly count: number }
   | { readonly kind: 'get'; readonly key: number; readonly back: number }
+  | { readonly kind: 'slow-reads'; readonly back: number; readonly delayMs: number }
   | { readonly kind: 'safe-point'; readonly back: number }
   | { readonly kind: 'scan'; readonly scan: ScanSpec }
 /** Key, value and lifetime in versions (0 for unlimited). */
@@ -81,6 +83,10 @@ const descriptors: Descriptor[] = [1, 2, 3].map((id) => ({
 
 const lifetime = fc.oneof(fc.constant(0), fc.integer({ min: 1, max: 28 }))
 const step: fc.Arbitrary<Step> = fc.oneof(
+  {
+    weight: 1,
+    arbitrary: fc.record({ kind: fc.constant('slow-reads' as const), back: fc.nat(20), delayMs: fc.nat(20) }),
+  },
   {
     weight: 8,
     arbitrary: fc.record({
@@ -145,6 +151,7 @@ class History {
   #acknowledged: ReadonlyMap<number, number> = new Map()
   #wrong: unknown
   #isCrashing = false
+  readonly #reads: [Read, expected: Row | undefined][] = []
   /** Running scans and their expected results. */
   #scans: { readonly result: Promise<ScanPage>; readonly expected: ScanPage }[] = []
 
@@ -176,7 +183,7 @@ class History {
   async run(steps: readonly Step[]): Promise<void> {
     await this.open()
     for (const each of steps) await this.#take(each)
-    await this.#finishScans()
+    await this.#finishReads()
     await this.clock.run(this.#store.flush())
     await this.#collectAll()
     for (const { appliedIndex, flushedIndex } of this.#store.replicas.values()) expect(flushedIndex).toBe(appliedIndex)
@@ -228,6 +235,7 @@ class History {
       await this.#check(KEYS[each.key]!, this.#timestamp(each.back))
       this.#checkRecords()
     } else if (each.kind === 'safe-point') this.#store.advanceSafePoint(this.#timestamp(each.back))
+    else if (each.kind === 'slow-reads') this.#readSlowly(this.#timestamp(each.back), each.delayMs)
     else if (each.kind === 'scan') this.#scan(each.scan)
     else if (each.kind === 'flush') this.#flush()
     else if (each.kind === 'collect') this.#collectRecords()
@@ -268,6 +276,7 @@ class History {
 
   /** Checks that every unexpired record is found. */
   #checkRecords(): void {
+    this.#engine.isSlow = false
     const entries = [...this.#models.values(), ...this.#gone.values()].flatMap(({ log }) => log)
     const writes = entries.flatMap((one) => one.writes).sort(([, , one], [, , other]) => one - other)
     const last = new Map(recordsOf(writes).map((record) => [record.id + record.key, record]))
@@ -275,7 +284,7 @@ class History {
       const { tenMinutesAgo } = this.#store.replicas.get(id)!.dedupTable
       for (const record of last.values()) {
         if (record.key < start || (end !== null && record.key >= end)) continue
-        const found = this.#store.idempotencyRecordOf(record.key, record.id)
+        const found = this.#store.idempotencyRecordOf(record.key, record.id) as IdempotencyRecord | undefined
         const isNeeded = record.madeAt > tenMinutesAgo
         if ((isNeeded || found !== undefined) && found?.outcome !== record.outcome) expect(found).toEqual(record)
       }
@@ -353,7 +362,7 @@ class History {
   }
 
   async #crash(how: 'crash' | 'kill'): Promise<void> {
-    await this.#finishScans()
+    await this.#finishReads()
     this.#isCrashing = true
     this.#engine = how === 'crash' ? this.#engine.crash() : this.#engine.kill()
     await this.open()
@@ -396,7 +405,7 @@ class History {
     for (const back of [null, 0, 20]) {
       this.#scan({ start: 0, end: null, reverse: false, limit: 100, bytesMax: 10_000, values: true, back })
     }
-    await this.#finishScans()
+    await this.#finishReads()
   }
 
   /** After a partial flush, indexes may be from different moments, but the set of ids may not. */
@@ -428,10 +437,24 @@ class History {
   async #check(key: Key, at: number): Promise<void> {
     expect(readableRow(this.#store.get(key))).toEqual(rowAt(this.#twin, key, 0))
     const now = this.#version + 1
-    expect(this.#store.versionOf(key, now)).toBe(rowAt(this.#twin, key, now)?.version ?? 0)
+    expect(readableRow(await this.#found(this.#store.getAt(key, now)))).toEqual(rowAt(this.#twin, key, now))
     const expected = rowAt(this.#twin, key, at)
-    const found = this.#store.getAt(key, at)
-    expect(readableRow(found instanceof Promise ? await this.clock.run(found) : found)).toEqual(expected)
+    expect(readableRow(await this.#found(this.#store.getAt(key, at)))).toEqual(expected)
+  }
+
+  #found(read: Read): Read {
+    return read instanceof Promise ? this.clock.run(read) : read
+  }
+
+  /** Leaves the reads running, and the engine slow until the next check of records. */
+  #readSlowly(at: number, delayMs: number): void {
+    this.#engine.isSlow = true
+    this.#engine.readDelayMs = () => delayMs
+    for (const key of KEYS) {
+      this.#reads.push([this.#store.read(key), rowAt(this.#twin, key, 0)])
+      this.#reads.push([this.#store.getAt(key, at), rowAt(this.#twin, key, at)])
+    }
+    this.#engine.readDelayMs = () => 0
   }
 
   #scan(spec: ScanSpec): void {
@@ -444,10 +467,11 @@ class History {
     this.#scans.push({ result: this.#store.scan(request), expected: naiveScan(this.#twin, request) })
   }
 
-  async #finishScans(): Promise<void> {
+  async #finishReads(): Promise<void> {
     for (const { result, expected } of this.#scans)
       expect(readable(await this.clock.run(result))).toEqual(readable(expected))
     this.#scans = []
+    for (const [read, row] of this.#reads.splice(0)) expect(readableRow(await this.#found(read))).toEqual(row)
   }
 }
 

@@ -168,9 +168,9 @@ it('finds all expired keys and idempotency records when the engine returns short
   // LevelDB also limits a chunk by its bytes.
   const open = fixture.engine.snapshot.bind(fixture.engine)
   fixture.engine.snapshot = () => {
-    const { iterate, close } = open()
+    const { iterate, ...rest } = open()
     return {
-      close,
+      ...rest,
       iterate: (span) => {
         const iterator = iterate(span)
         return { next: () => iterator.next(1), close: () => iterator.close() }

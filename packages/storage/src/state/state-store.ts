@@ -65,11 +65,15 @@ export interface StateStoreOptions {
   readonly protocol?: CurrentProtocol
   /** Memory for unflushed writes (128 MiB). The unused part caches flushed values. */
   readonly memoryBytesMax?: number
+  /** The most flushed memtables that stay cached (4). With 0, tests reach the engine sooner. */
+  readonly cachedMemtablesMax?: number
   /** Target size of one flush batch (8 MiB). A replica is never divided. */
   readonly flushPartBytesMax?: number
   /** A secret that keeps clients from crafting hash collisions (0). */
   readonly hashSeed?: number
 }
+
+type Found = VersionedValue | undefined
 
 export const STATE_MEMORY_BYTES = 128 << 20
 const FLUSH_PART_BYTES_MAX = 8 << 20
@@ -87,7 +91,7 @@ const SCANNED_BYTES_MAX = 4 << 20
  */
 export class StateStore {
   /** Totals since opening. `engineReads` counts the point reads that missed all memtables. */
-  readonly stats = { flushes: 0, entriesFlushed: 0, bytesFlushed: 0, historyFlushed: 0, engineReads: 0 }
+  readonly stats = { flushes: 0, entriesFlushed: 0, bytesFlushed: 0, historyFlushed: 0, engineReads: 0, slowReads: 0 }
   readonly #deps: StoreDeps
   readonly #flusher: Flusher
   readonly #snapshots: Snapshots
@@ -99,7 +103,9 @@ export class StateStore {
     try {
       const engine = await CheckedEngine.open(options.engine)
       const catalog = await ReplicaCatalog.load(engine, options.protocol ?? FIRST_PROTOCOL)
-      const memtables = new Memtables(options.memoryBytesMax ?? STATE_MEMORY_BYTES, options.hashSeed ?? 0)
+      const { memoryBytesMax = STATE_MEMORY_BYTES } = options
+      const memtables = new Memtables(memoryBytesMax, options.hashSeed ?? 0, options.cachedMemtablesMax)
+      engine.cacheBytesMax = memoryBytesMax / 8
       const writer: EngineWriter = new EngineWriter(options.logger, () => store.hurry())
       const deps: StoreDeps = {
         engine,
@@ -207,6 +213,8 @@ export class StateStore {
   /**
    * The newest value, even if expired. Do not modify it: it may be a view into a log entry. Like
    * all reads, throws a read failure (see `isReadFailure`) if the value is unreadable.
+   *
+   * This blocks the process while it waits for the disk. Prefer {@link read}.
    */
   get(key: Key): VersionedValue | undefined {
     this.#assertServing()
@@ -215,28 +223,35 @@ export class StateStore {
     return this.#readEngine(key)
   }
 
-  /** The newest value's version, or 0 if the key is missing or has expired at `at`. */
-  versionOf(key: Key, at: Version): Version {
+  /** Like {@link get}, but returns a promise instead of blocking. The value is as of the call. */
+  read(key: Key): Found | Promise<Found> {
+    this.#assertServing()
     const write = this.#deps.memtables.get(key)
-    if (write !== undefined) return write.versionAt(at)
-    const found = this.get(key)
-    return found === undefined || isExpired(found, at) ? 0 : found.version
+    if (write !== undefined) return valueOfWrite(write)
+    return this.#deps.engine.isSlow ? this.#readSlowly(key) : this.#readEngine(key)
   }
 
-  /** The value at `at`, which must not be below the safe point. Async only for history reads. */
-  getAt(key: Key, at: Version): VersionedValue | undefined | Promise<VersionedValue | undefined> {
+  /** Like {@link read}, for the value at `at`, which must not be below the safe point. */
+  getAt(key: Key, at: Version): Found | Promise<Found> {
+    const { engine, memtables } = this.#deps
+    if (engine.isSlow && memtables.getAt(key, at) === 'engine') {
+      this.#assertServing()
+      const newest = this.#readSlowly(key)
+      if (newest instanceof Promise || !isAtOrBelow(newest, at)) return this.#track(this.#findAt(key, at, newest))
+      return isExpired(newest, at) ? undefined : newest
+    }
     const found = this.tryGetAt(key, at)
-    return found === 'history' ? this.#track(this.#deps.history.find(key, at)) : found
+    return found === 'history' ? this.#track(this.#findAt(key, at, undefined)) : found
   }
 
-  /** Like {@link getAt}, but returns `history` instead of reading it. */
+  /** Like {@link getAt}, but may block, and returns `history` instead of reading it. */
   tryGetAt(key: Key, at: Version): VersionedValue | undefined | 'history' {
     this.#assertServing()
     const write = this.#deps.memtables.getAt(key, at)
     if (typeof write !== 'string') return isExpired(write, at) ? undefined : valueOfWrite(write)
     if (write === 'engine') {
       const newest = this.#readEngine(key)
-      if (newest !== undefined && newest.version <= at) return isExpired(newest, at) ? undefined : newest
+      if (isAtOrBelow(newest, at)) return isExpired(newest, at) ? undefined : newest
     }
     return this.#deps.history.mayHaveRecords ? 'history' : undefined
   }
@@ -268,14 +283,15 @@ export class StateStore {
   /** Returns a page of flushed keys that have expired at `at`. Does not delete them. */
   expiredKeys(at: Version, from?: Key): Promise<DueExpiries> {
     const { writer, expiries } = this.#deps
-    return writer.enqueue(() => expiries.due(writer, at, from, (key) => this.get(key)))
+    return writer.enqueue(() => expiries.due(writer, at, from, (key) => this.read(key)))
   }
 
   /** The caller must check whether the record has expired. */
-  idempotencyRecordOf(key: Key, id: string): IdempotencyRecord | undefined {
+  idempotencyRecordOf(key: Key, id: string): ReturnType<IdempotencyRecords['find']> {
     this.#assertServing()
     try {
-      return this.#deps.idempotency.find(key, id)
+      const found = this.#deps.idempotency.find(key, id)
+      return found instanceof Promise ? this.#trackSlow(found) : found
     } catch (error) {
       throw readFailure(error)
     }
@@ -383,11 +399,38 @@ export class StateStore {
     }
   }
 
+  #trackSlow<T>(read: Promise<T>): Promise<T> {
+    this.stats.slowReads++
+    return this.#track(read)
+  }
+
+  /** Captures the history before it waits, because a flush or a Raft snapshot may delete it. */
+  async #findAt(key: Key, at: Version, reading: Found | Promise<Found>): Promise<Found> {
+    const { engine, history } = this.#deps
+    const snapshot = history.mayHaveRecords ? engine.snapshot() : undefined
+    try {
+      const newest = await reading
+      if (isAtOrBelow(newest, at)) return isExpired(newest, at) ? undefined : newest
+      return snapshot && (await history.find(snapshot, key, at))
+    } finally {
+      await snapshot?.close()
+    }
+  }
+
+  #readSlowly(key: Key): Found | Promise<Found> {
+    this.stats.engineReads++
+    try {
+      const stored = this.#deps.engine.read(dataKey(key))
+      return stored instanceof Promise ? this.#trackSlow(stored.then(decodeRow)) : decodeRow(stored)
+    } catch (error) {
+      throw readFailure(error)
+    }
+  }
+
   #readEngine(key: Key): VersionedValue | undefined {
     this.stats.engineReads++
     try {
-      const stored = this.#deps.engine.get(dataKey(key))
-      return stored === undefined ? undefined : decodeStoredValue(stored)
+      return decodeRow(this.#deps.engine.get(dataKey(key)))
     } catch (error) {
       throw readFailure(error)
     }
@@ -553,4 +596,12 @@ export class StateStore {
     const refusal = this.#deps.writer.refusal()
     if (refusal !== undefined) throw refusal
   }
+}
+
+function decodeRow(stored: Uint8Array | undefined): Found {
+  return stored === undefined ? undefined : decodeStoredValue(stored)
+}
+
+function isAtOrBelow(found: Found, at: Version): found is VersionedValue {
+  return found !== undefined && found.version <= at
 }

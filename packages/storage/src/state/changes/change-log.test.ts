@@ -132,6 +132,20 @@ it.each([CHANGE_MANIFEST_KEY, changeRunKey(1, 0), changeRunKey(1, 1)])(
   },
 )
 
+it('reads from a slow engine without blocking, even if the run is removed meanwhile', async () => {
+  const log = await Fixture.start()
+  log.put('b', 1)
+  await log.flush()
+  await log.restart()
+  log.engine.isSlow = true
+  log.engine.readDelayMs = () => 1_000
+  expect(await log.read()).toBe('b1 to 1000')
+  log.put('b', 2)
+  await log.flush()
+  void log.store.collectChanges(true)
+  expect([await log.read(), log.engine.blockingReads]).toEqual(['incomplete', 0])
+})
+
 it('counts every change towards the next flush and the disk space that it needs', async () => {
   const log = await Fixture.start()
   for (let version = 1; version <= 10; version++) log.put('b', version, 1_000)

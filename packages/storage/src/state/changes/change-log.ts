@@ -135,7 +135,8 @@ export class ChangeLog {
       if (i >= RUNS_PER_READ && run.oldest - 1 > since) through = Math.min(through, run.oldest - 1)
       if (run.oldest > through) break
       if (i > 0 && i % RUNS_PER_TURN === 0) await nextTurn(this.#deps.clock)
-      for (const change of this.#find(run, spans)) {
+      const found = this.#find(run, spans)
+      for (const change of found instanceof Promise ? await found : found) {
         if (change.version > through) continue
         changes.push(values ? change : withValue(change, NO_BYTES))
         bytes += changeBytes(changes.at(-1)!)
@@ -242,19 +243,25 @@ export class ChangeLog {
     this.#manifest.collected = Math.max(this.#manifest.collected, newest)
   }
 
-  #find(run: ChangeRun, spans: readonly SpanSince[]): readonly Change[] {
-    const { engine, writer, logger } = this.#deps
-    const refusal = writer.refusal()
-    if (refusal !== undefined) throw refusal
-    if (run.newest <= this.#manifest.collected) return []
-    try {
-      return run.find(engine, spans)
-    } catch (error) {
+  #find(run: ChangeRun, spans: readonly SpanSince[]): readonly Change[] | Promise<readonly Change[]> {
+    if (!this.#isReadable(run)) return []
+    const found = run.find(this.#deps.engine, spans)
+    if (!(found instanceof Promise)) return found
+    return found.catch((error) => {
+      // The run may have been removed between two of its rows.
+      if (!this.#isReadable(run)) return []
       if (!hasCode(readFailure(error), 'STATE_DAMAGED')) throw readFailure(error)
-      logger.warn('watch-history-damaged', { error: String(error) })
+      this.#deps.logger.warn('watch-history-damaged', { error: String(error) })
       this.#giveUp(run)
       return []
-    }
+    })
+  }
+
+  /** Throws if the store has failed or closed. */
+  #isReadable(run: ChangeRun): boolean {
+    const refusal = this.#deps.writer.refusal()
+    if (refusal !== undefined) throw refusal
+    return run.newest > this.#manifest.collected
   }
 
   #openRun(): ChangeRun {

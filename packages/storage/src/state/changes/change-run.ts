@@ -1,7 +1,8 @@
 import { ByteReader, ByteWriter, CordilleraError, countWhile, type Key, type Version } from '@cordillera/base'
 import { byKey, type Change, changeBytes, readChanges, type SpanSince, spanAt, writeChanges } from '@cordillera/ranges'
+import type { CheckedEngine } from '../engine/checked-engine.js'
 import { changeRunKey } from '../engine/engine-keys.js'
-import type { EngineBatch, StateEngine } from '../engine/state-engine.js'
+import type { EngineBatch } from '../engine/state-engine.js'
 
 const BLOCK_BYTES = 32 << 10
 
@@ -40,14 +41,14 @@ export class ChangeRun {
     this.sealedAtMs = nowMs
   }
 
-  /** The changes in a span list, each after its span's `since`. Throws if a row is unreadable. */
-  find(engine: StateEngine, spans: readonly SpanSince[]): Change[] {
+  /** The changes in a span list, each after its span's `since`. Fails if a row is unreadable. */
+  find(engine: CheckedEngine, spans: readonly SpanSince[]): Change[] | Promise<Change[]> {
     let since = Number.POSITIVE_INFINITY
     for (const span of spans) since = Math.min(since, span.since)
     const isWanted = ({ key, version }: Change): boolean =>
       version > since && version > (spanAt(spans, key)?.since ?? version)
     const changes = this.#changes
-    if (changes.length === 0) return this.#readBlocks(engine, spans).filter(isWanted)
+    if (changes.length === 0) return this.#readBlocks(engine, spans).then((stored) => stored.filter(isWanted))
     if (this.sealedAtMs === undefined) return changes.filter(isWanted)
     const indexOf = (bound: Key): number => countWhile(changes, ({ key }) => key < bound)
     return changes.slice(indexOf(spans[0]!.start), indexOf(spans.at(-1)!.end)).filter(isWanted)
@@ -78,20 +79,20 @@ export class ChangeRun {
     for (let row = 0; row <= this.blocks; row++) batch.delete(changeRunKey(this.id, row))
   }
 
-  #readBlocks(engine: StateEngine, spans: readonly SpanSince[]): Change[] {
-    const index = this.#readRow(engine, 0)
+  async #readBlocks(engine: CheckedEngine, spans: readonly SpanSince[]): Promise<Change[]> {
+    const index = await this.#readRow(engine, 0)
     const changes: Change[] = []
     for (let row = 1; row <= this.blocks; row++) {
       const [first, last] = [index.key(), index.key()]
       const span = spans[countWhile(spans, ({ end }) => end <= first)]
       if (span === undefined) break
-      if (span.start <= last) changes.push(...readChanges(this.#readRow(engine, row)))
+      if (span.start <= last) changes.push(...readChanges(await this.#readRow(engine, row)))
     }
     return changes
   }
 
-  #readRow(engine: StateEngine, row: number): ByteReader {
-    const bytes = engine.get(changeRunKey(this.id, row))
+  async #readRow(engine: CheckedEngine, row: number): Promise<ByteReader> {
+    const bytes = await engine.read(changeRunKey(this.id, row))
     if (bytes === undefined)
       throw new CordilleraError('STATE_DAMAGED', { detail: 'a row of the change log is missing' })
     return new ByteReader(bytes).stamp()

@@ -1,6 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { asBuffer, CordilleraError, type Key, keyAfter, NO_BYTES } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
+import { CachingSnapshot } from './caching-snapshot.js'
 import { BATCHES, batchKey, LOST_KEYS_KEY, numberOfBatch } from './engine-keys.js'
 import { chunksOf } from './read-rows.js'
 import { openRow, RowSealer } from './row-checksum.js'
@@ -28,7 +29,10 @@ import type {
  * or after `SETTLED_BYTES` of later writes.
  */
 export class CheckedEngine implements StateEngine {
+  /** Memory for the rows of slow reads. */
+  cacheBytesMax = 0
   readonly #engine: StateEngine
+  #shared: CachingSnapshot | undefined
   readonly #sealer = new RowSealer()
   readonly #lost: readonly LostKeys[]
   /** The next batch's number. */
@@ -73,19 +77,23 @@ export class CheckedEngine implements StateEngine {
     this.#next = next
   }
 
+  get isSlow(): boolean {
+    return this.#engine.isSlow
+  }
+
   get(key: Key): Uint8Array | undefined {
-    const row = this.#engine.get(key)
-    if (row !== undefined) {
-      const value = openRow(key, row)
-      return value.length === 0 && this.#isLost(key, key) ? undefined : value
-    }
-    if (this.#isLost(key, key)) throw lostKeys(key)
-    return undefined
+    // This read may see an unfinished batch. Later snapshots must then have it too.
+    if (this.#shared !== undefined) this.#retireShared()
+    return this.#check(key, this.#engine.get(key))
+  }
+
+  /** The row as of this call, or a promise instead of blocking. Do not modify the row. */
+  read(key: Key): Uint8Array | undefined | Promise<Uint8Array | undefined> {
+    return this.#engine.isSlow ? this.#share().read(key) : this.get(key)
   }
 
   snapshot(): EngineSnapshot {
-    const snapshot = this.#engine.snapshot()
-    return { iterate: (span) => this.#verify(snapshot.iterate(span), span), close: () => snapshot.close() }
+    return this.#engine.isSlow ? this.#share().borrow() : this.#newSnapshot()
   }
 
   /**
@@ -121,7 +129,7 @@ export class CheckedEngine implements StateEngine {
       },
       write: () => {
         this.#putMarker(batch, bytes)
-        return batch.write()
+        return batch.write().finally(() => this.#retireShared())
       },
     }
   }
@@ -139,7 +147,36 @@ export class CheckedEngine implements StateEngine {
   }
 
   close(): Promise<void> {
+    this.#retireShared()
     return this.#engine.close()
+  }
+
+  #share(): CachingSnapshot {
+    this.#shared ??= new CachingSnapshot(this.#newSnapshot(), this.cacheBytesMax)
+    return this.#shared
+  }
+
+  #retireShared(): void {
+    this.#shared?.retire()
+    this.#shared = undefined
+  }
+
+  #newSnapshot(): EngineSnapshot {
+    const snapshot = this.#engine.snapshot()
+    return {
+      getMany: async (keys) => (await snapshot.getMany(keys)).map((row, i) => this.#check(keys[i]!, row)),
+      iterate: (span) => this.#verify(snapshot.iterate(span), span),
+      close: () => snapshot.close(),
+    }
+  }
+
+  #check(key: Key, row: Uint8Array | undefined): Uint8Array | undefined {
+    if (row !== undefined) {
+      const value = openRow(key, row)
+      return value.length === 0 && this.#isLost(key, key) ? undefined : value
+    }
+    if (this.#isLost(key, key)) throw lostKeys(key)
+    return undefined
   }
 
   /** Wraps the iterator so that it fails at a damaged row, or when it reaches lost keys. */

@@ -57,6 +57,17 @@ function testReadsAndWrites(test: Define, expect: Expect): void {
     expect(engine.get('aa')).toBe(undefined)
   })
 
+  test('a snapshot reads single keys as of its creation', async (engine) => {
+    await write(engine, (batch) => batch.put('\xe9', Buffer.from('old')))
+    const snapshot = engine.snapshot()
+    await write(engine, (batch) => {
+      for (const key of ['\xe9', 'b']) batch.put(key, Buffer.from('new'))
+    })
+    const found = await Promise.all([['\xe9'], ['b'], ['b', '\xe9']].map((keys) => snapshot.getMany(keys)))
+    expect(found.map((rows) => rows.map(text))).toEqual([['old'], [undefined], [undefined, 'old']])
+    await snapshot.close()
+  })
+
   test('returns buffers that the caller may modify', async (engine) => {
     await write(engine, (batch) => batch.put('a', Buffer.from('value')))
     engine.get('a')!.fill(0)

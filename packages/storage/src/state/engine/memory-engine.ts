@@ -1,5 +1,6 @@
 import { Buffer } from 'node:buffer'
-import { assert, type Clock, CordilleraError, type Key } from '@cordillera/base'
+import { assert, type Clock, CordilleraError, type Key, sleep } from '@cordillera/base'
+import { nextTurn } from '../../next-turn.js'
 import { lowerBound } from '../memtable/sorted-runs.js'
 import type {
   BoundedSpan,
@@ -18,6 +19,11 @@ import type {
  * After a crash, the old engine rejects reads and never completes its writes.
  */
 export class MemoryEngine implements StateEngine {
+  isSlow = false
+  /** How long an asynchronous point read takes. 0 means one turn. */
+  readDelayMs: (keys: readonly Key[]) => number = () => 0
+  /** Counts the synchronous reads while the engine was slow. */
+  blockingReads = 0
   readonly #clock: Clock
   readonly #writeDelayMs: number
   #visible = EMPTY
@@ -109,10 +115,14 @@ export class MemoryEngine implements StateEngine {
   }
 
   get(key: Key): Uint8Array | undefined {
+    if (this.isSlow) this.blockingReads++
+    return this.#find(this.#visible, key)
+  }
+
+  #find({ keys, values }: Table, key: Key): Uint8Array | undefined {
     this.#assertOpen()
     const failure = this.#readFailureOf?.(key)
     if (failure !== undefined) throw failure
-    const { keys, values } = this.#visible
     const at = lowerBound(keys, key)
     return keys[at] === key ? Buffer.from(values[at]!) : undefined
   }
@@ -123,6 +133,13 @@ export class MemoryEngine implements StateEngine {
     const table = this.#visible
     let open = true
     return {
+      getMany: async (keys) => {
+        const delayMs = this.readDelayMs(keys)
+        await (delayMs > 0 ? sleep(this.#clock, delayMs) : nextTurn(this.#clock))
+        if (this.#status === 'dead') await new Promise(() => {})
+        assert(open, 'a snapshot outlives its reads')
+        return keys.map((key) => this.#find(table, key))
+      },
       iterate: (span) => this.#iterate(table, span),
       close: async () => {
         if (open) this.#openSnapshots--

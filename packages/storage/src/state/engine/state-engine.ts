@@ -8,7 +8,9 @@ import type { Span } from '@cordillera/ranges'
 export interface StateEngine {
   /** Key spans in which rows were lost. If a key there has no row, its value is unknown. */
   readonly lostKeys?: readonly LostKeys[]
-  /** Synchronous, because that is much cheaper (decision 0002). The caller owns the buffer. */
+  /** True while {@link get} is likely to block. Read through a snapshot then (decision 0002). */
+  readonly isSlow: boolean
+  /** Synchronous, because that is much cheaper. The caller owns the buffer. */
   get(key: Key): Uint8Array | undefined
   /** A consistent view as of this call. Close its iterators before closing it. */
   snapshot(): EngineSnapshot
@@ -22,6 +24,9 @@ export interface StateEngine {
   /** Lets started writes finish. Idempotent. */
   close(): Promise<void>
 }
+
+/** Slow reads queue for threads. A reader starts only this many, so that others get their turn. */
+export const SLOW_READS_AT_ONCE = 64
 
 export type EngineRow = readonly [key: Key, value: Uint8Array]
 export type BoundedSpan = Span & { readonly end: Key }
@@ -43,6 +48,8 @@ export interface EngineBatch {
 }
 
 export interface EngineSnapshot {
+  /** Never blocks the event loop. Rejects if any row is unreadable. Await it before closing. */
+  getMany(keys: readonly Key[]): Promise<(Uint8Array | undefined)[]>
   iterate(span: DirectedSpan): EngineIterator
   close(): Promise<void>
 }

@@ -1,19 +1,12 @@
 import { Buffer } from 'node:buffer'
 import type { Clock, Key, LogIndex, ReplicaId, Timer, Version } from '@cordillera/base'
-import {
-  decodeStoredValue,
-  isExpired,
-  STORED_VALUE_HEADER_BYTES_MAX,
-  type VersionedValue,
-  writeStoredValue,
-} from '@cordillera/ranges'
+import { isExpired, STORED_VALUE_HEADER_BYTES_MAX, type Write, writeStoredValue } from '@cordillera/ranges'
 import { nextTurn } from '../../next-turn.js'
 import type { ChangeLog } from '../changes/change-log.js'
 import type { RecentExpiries } from '../changes/recent-expiries.js'
 import type { CheckedEngine } from '../engine/checked-engine.js'
 import { dataKey } from '../engine/engine-keys.js'
 import type { EngineWriter } from '../engine/engine-writer.js'
-import { isReadFailure, readFailure } from '../engine/read-failure.js'
 import type { EngineBatch } from '../engine/state-engine.js'
 import type { ExpiryIndex } from '../expiry-index.js'
 import { type History, putHistory } from '../history.js'
@@ -25,12 +18,15 @@ import { type LiveRecord, tombstone } from '../records.js'
 import { type ReplicaCatalog, stageDedupTable } from '../replica-catalog.js'
 import { divideFlush, type FlushPart } from './flush-parts.js'
 import type { PendingFlush } from './pending-flush.js'
+import { fetchReplaced, getReplaced, type ReplacedValue } from './replaced-values.js'
 
 /** A flush yields to the event loop only after writing this many entries or bytes. */
 const SLICE_ENTRIES = 256
 const SLICE_BYTES = 256 << 10
 /** A flush writes twice as fast as new writes arrive, so the next one is at most half as large. */
 const PACE = 2
+/** Each fetch from a slow engine takes a turn, so it must be large to keep pace. */
+const FETCHED_KEYS_MAX = 1_024
 
 /** The components of a store, shared by flushes and snapshots. */
 export interface StoreDeps {
@@ -57,6 +53,8 @@ interface PartBatch {
   readonly slots: readonly SlotList[]
   /** Keys whose previous value is unreadable but may still be needed. */
   readonly lost: [key: Key, supersededAt: Version][]
+  /** Keys whose previous value must still be fetched from a slow engine. */
+  readonly unread: [key: Key, supersededAt: Version][]
   historyCount: number
 }
 
@@ -160,6 +158,7 @@ export class Flusher {
       const { safePoint } = catalog
       await history.collect(batch, safePoint)
       await this.#putWrites(part, memtable.writes, safePoint)
+      await this.#putUnreadHistory(part, safePoint)
       for (const [key, supersededAt] of part.lost) await history.putLost(batch, key, supersededAt, catalog.safePoint)
       part.historyCount += part.lost.length
       if (part.historyCount > 0) {
@@ -192,7 +191,7 @@ export class Flusher {
       const dedupChecksum = stageDedupTable(batch, replica, this.#deps.catalog.protocol.current)
       return { kind: 'live', replicaId, descriptor, appliedIndex, appliedTerm, dedupChecksum }
     })
-    return { batch, records, slots, lost: [], historyCount: 0 }
+    return { batch, records, slots, lost: [], unread: [], historyCount: 0 }
   }
 
   /**
@@ -238,30 +237,45 @@ export class Flusher {
     for (let slot = newest; slot !== NO_SLOT && supersededAt > safePoint; ) {
       slot = writes.olderOf(slot)
       const older = slot === NO_SLOT ? this.#flushedValue(key) : writes.writeOf(slot, key)
-      if (older === 'unreadable') part.lost.push([key, supersededAt])
-      if (older === 'unreadable' || older === undefined) break
-      const { version, value, expiresAt } = older
-      if (value !== undefined && !isExpired(older, safePoint)) {
-        putHistory(part.batch, { key, version, value, supersededAt, expiresAt })
-        bytes += STORED_VALUE_HEADER_BYTES_MAX + value.length
-        part.historyCount++
-      }
-      supersededAt = version
+      if (older === 'slow') part.unread.push([key, supersededAt])
+      else bytes += putOlder(part, key, older, supersededAt, safePoint)
+      if (typeof older !== 'object') break
+      supersededAt = older.version
     }
     return bytes
   }
 
-  /** The value about to be overwritten. Damage must not fail the flush, which repairs the key. */
-  #flushedValue(key: Key): VersionedValue | 'unreadable' | undefined {
+  #flushedValue(key: Key): ReplacedValue | 'slow' {
     const { memtables, engine } = this.#deps
     const cached = memtables.flushed(key)
     if (cached !== undefined) return valueOfWrite(cached)
-    try {
-      const stored = engine.get(dataKey(key))
-      return stored === undefined ? undefined : decodeStoredValue(stored)
-    } catch (error) {
-      if (isReadFailure(readFailure(error))) return 'unreadable'
-      throw error
+    return engine.isSlow ? 'slow' : getReplaced(engine, key)
+  }
+
+  /** Call before the batch is written, while the engine still has the previous values. */
+  async #putUnreadHistory(part: PartBatch, safePoint: Version): Promise<void> {
+    while (part.unread.length > 0) {
+      const unread = part.unread.splice(0, FETCHED_KEYS_MAX)
+      const keys = unread.map(([key]) => key)
+      const values = await fetchReplaced(this.#deps.engine, keys)
+      for (const [i, [key, supersededAt]] of unread.entries()) putOlder(part, key, values[i], supersededAt, safePoint)
     }
   }
+}
+
+/** Saves one superseded version, if a snapshot can see it. Returns its size. */
+function putOlder(
+  part: PartBatch,
+  key: Key,
+  older: ReplacedValue | Write,
+  supersededAt: Version,
+  safePoint: Version,
+): number {
+  if (older === 'unreadable') part.lost.push([key, supersededAt])
+  if (typeof older !== 'object') return 0
+  const { version, value, expiresAt } = older
+  if (value === undefined || isExpired(older, safePoint)) return 0
+  putHistory(part.batch, { key, version, value, supersededAt, expiresAt })
+  part.historyCount++
+  return STORED_VALUE_HEADER_BYTES_MAX + value.length
 }

@@ -21,6 +21,7 @@ import { hashOf, type WriteTable } from './write-table.js'
 export class Memtables {
   readonly #memoryBytesMax: number
   readonly #hashSeed: number
+  readonly #cachedMax: number
   #active: Memtable
   #immutable: Memtable | undefined
   /** Newest first. */
@@ -30,7 +31,8 @@ export class Memtables {
   #spare: WriteTable | undefined
 
   /** Unflushed writes have first claim on `memoryBytesMax`. The cache gets the rest. */
-  constructor(memoryBytesMax: number, hashSeed: number) {
+  constructor(memoryBytesMax: number, hashSeed: number, cachedMax = CACHED_MEMTABLES_MAX) {
+    this.#cachedMax = cachedMax
     this.#memoryBytesMax = memoryBytesMax
     this.#hashSeed = hashSeed
     this.#active = new Memtable(hashSeed)
@@ -147,7 +149,7 @@ export class Memtables {
 
   #trim(): void {
     const bytesMax = this.#memoryBytesMax - this.unflushedBytes
-    while (this.#cached.length > CACHED_MEMTABLES_MAX || (this.#cached.length > 0 && this.#cachedBytes > bytesMax)) {
+    while (this.#cached.length > this.#cachedMax || (this.#cached.length > 0 && this.#cachedBytes > bytesMax)) {
       const dropped = this.#cached.pop()!
       this.#cachedBytes -= dropped.bytes
       if (dropped.writes.bytes > SPARE_BYTES_MAX) continue

@@ -154,7 +154,8 @@ describe('a snapshot of a range', () => {
     from.apply(1, 20, { b: 'x' })
     await to.install(1, await from.chunks(1))
     await to.crash()
-    const found = ['b', 'b\x00', 'c'].map((key) => to.store.idempotencyRecordOf(key, 'one operation   ')?.outcome)
+    const reads = ['b', 'b\x00', 'c'].map((key) => to.store.idempotencyRecordOf(key, 'one operation   '))
+    const found = (await Promise.all(reads)).map((record) => record?.outcome)
     expect(found).toEqual([undefined, 10, 10])
   })
 
@@ -169,7 +170,7 @@ describe('a snapshot of a range', () => {
     const replica = other.replica(4)
     expect(await other.install(4, chunks)).toBe(replica)
     expect(replica).toMatchObject({ appliedIndex: 3, flushedIndex: 3 })
-    expect([other.store.get('a'), other.store.get('e'), other.store.versionOf('b', 20)]).toEqual([
+    expect([other.store.get('a'), other.store.get('e'), other.store.get('b')?.version]).toEqual([
       undefined,
       undefined,
       20,
@@ -456,4 +457,18 @@ describe('a snapshot of a range', () => {
     await expect(snapshot.next()).rejects.toMatchObject({ code: 'CLOSED' })
     expect(fixture.engine.openSnapshots).toBe(0)
   })
+})
+
+it('a slow read keeps the value from before an installation, and later reads see the new one', async () => {
+  const { chunks } = await source()
+  const other = await Fixture.start(4, 9)
+  other.apply(4, 3, { b: 'flushed' })
+  await other.clock.run(other.store.flush())
+  await other.crash()
+  other.engine.isSlow = true
+  other.engine.readDelayMs = () => 10_000
+  const before = other.store.read('b')
+  await other.install(4, chunks)
+  const found = await other.clock.run(Promise.all([before, other.store.read('b')]))
+  expect(found).toMatchObject([{ version: 3 }, { version: 20 }])
 })

@@ -1,0 +1,35 @@
+import { Buffer } from 'node:buffer'
+import { mkdtemp, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { ClassicLevel } from 'classic-level'
+import { expect, it, onTestFinished, vi } from 'vitest'
+import { LevelDbReads } from './leveldb-reads.js'
+
+it('takes the mutex in the thread pool first, once a read has waited for it', async () => {
+  const directory = await mkdtemp(join(tmpdir(), 'cordillera-reads-'))
+  const db = new ClassicLevel<string, Buffer>(directory, { valueEncoding: 'buffer' })
+  onTestFinished(() => db.close().then(() => rm(directory, { recursive: true })))
+  for (const key of ['a', 'b']) await db.put(key, Buffer.alloc(40_000))
+  const reads = new LevelDbReads(db, {
+    diskReads: () => 0,
+    filesChangedAtMs: () => (db.status === 'open' ? Date.now() : 0),
+  })
+  const stats = reads.stats()
+  vi.spyOn(db, 'getSync').mockImplementation(
+    () => void Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20),
+  )
+  reads.get('a')
+  expect(reads.isSlow).toBe(true)
+
+  const locking = [vi.spyOn(db, 'getProperty'), vi.spyOn(db, 'iterator')]
+  const snapshot = reads.snapshot()
+  const iterator = snapshot.iterate({ start: '', end: null, reverse: false })
+  const rows = iterator.next(1)
+  expect(reads.stats()).toBe(stats)
+  for (const call of locking) expect(call).not.toHaveBeenCalled()
+  expect((await rows).map(([key]) => key)).toEqual(['a'])
+  for (const call of locking) expect(call).toHaveBeenCalledOnce()
+  await iterator.close()
+  await snapshot.close()
+})

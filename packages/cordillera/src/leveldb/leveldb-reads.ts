@@ -1,0 +1,133 @@
+import { Buffer } from 'node:buffer'
+import type { Key } from '@cordillera/base'
+import type { EngineIterator, EngineSnapshot } from '@cordillera/storage'
+import type { ClassicLevel, Iterator } from 'classic-level'
+import { monotonicMs } from '../platform/host-timers.js'
+import { SystemClock } from '../platform/system-clock.js'
+import { ReadStalls, systemEvidence } from './read-stalls.js'
+import { ReadThreads } from './read-threads.js'
+
+type Database = ClassicLevel<Key, Buffer>
+type RowIterator = Iterator<Database, Key, Buffer>
+
+const BYTES = { keyEncoding: 'buffer', valueEncoding: 'buffer' } as const
+const KEPT_ROWS_BYTES_MAX = 32 << 10
+const READ_AHEAD_BYTES = 256 << 10
+
+/** All databases share the thread pool, so they share this limit too. */
+const threads = new ReadThreads(process.env.UV_THREADPOOL_SIZE)
+
+/** The reading half of `ClassicLevelEngine`. It times its calls to notice when LevelDB is slow. */
+export class LevelDbReads {
+  readonly #db: Database
+  readonly #stalls: ReadStalls
+  #keyBytes = Buffer.allocUnsafeSlow(512)
+  #stats = ''
+  #mutexWait: Promise<void> | undefined
+
+  constructor(db: Database, evidence = systemEvidence(db.location)) {
+    this.#db = db
+    this.#stalls = new ReadStalls(new SystemClock({ holdsProcess: false }), evidence)
+  }
+
+  get isSlow(): boolean {
+    return this.#stalls.isCold || this.#stalls.isContended
+  }
+
+  /**
+   * Encodes the key itself to avoid a bug in classic-level 3.0.0. `getSync` can truncate a string
+   * key at the end of its internal buffer, and then returns the value of another key.
+   */
+  get(key: Key): Uint8Array | undefined {
+    const lengthMax = 2 * key.length
+    if (lengthMax > this.#keyBytes.length) this.#keyBytes = Buffer.allocUnsafeSlow(2 * lengthMax)
+    const length = this.#keyBytes.write(key, 0, 'utf8')
+    const startMs = monotonicMs()
+    const row = this.#db.getSync<Buffer, Buffer>(this.#keyBytes.subarray(0, length), BYTES)
+    const elapsedMs = monotonicMs() - startMs
+    this.#stalls.onRead(elapsedMs)
+    this.#stalls.onBlocked(elapsedMs)
+    return row
+  }
+
+  snapshot(): EngineSnapshot {
+    const db = this.#db
+    const snapshot = this.#timed(() => db.snapshot())
+    // Without a snapshot, `getMany` would take one on the event loop, which needs the mutex.
+    const getMany = (keys: Key[]) => db.getMany(keys, { snapshot })
+    return {
+      getMany: (keys) => threads.lookUp(getMany, keys),
+      iterate: ({ start, end, reverse }) => {
+        const span = end === null ? { gte: start } : { gte: start, lt: end }
+        return this.#iterate(() => db.iterator({ reverse, snapshot, highWaterMarkBytes: READ_AHEAD_BYTES, ...span }))
+      },
+      close: () => snapshot.close(),
+    }
+  }
+
+  /** This may open tables and read their indexes. */
+  approximateBytes(start: Key, end: Key): Promise<number> {
+    return this.#limited(() => this.#db.approximateSize(start, end))
+  }
+
+  /** The property `leveldb.stats`. While the mutex is contended, it is one call out of date. */
+  stats(): string {
+    const refresh = (): void => {
+      this.#stats = this.#timed(() => this.#db.getProperty('leveldb.stats'))
+    }
+    if (!this.#stalls.isContended || this.#stats === '') refresh()
+    else void this.#awaitMutex().then(() => this.#db.status === 'open' && refresh())
+    return this.#stats
+  }
+
+  /** Opening and closing an iterator take the mutex on the event loop. */
+  #iterate(open: () => RowIterator): EngineIterator {
+    let iterator: RowIterator | undefined
+    let rows: [Key, Buffer][] = []
+    const next = async (count: number): Promise<[Key, Buffer][]> => {
+      if (iterator === undefined && this.#stalls.isContended) await this.#awaitMutex()
+      iterator ??= this.#timed(open)
+      const startMs = monotonicMs()
+      rows = await this.#limited(() => iterator!.nextv(count))
+      this.#stalls.onRead(monotonicMs() - startMs)
+      return rows
+    }
+    const close = async (): Promise<void> => {
+      if (iterator === undefined) return
+      const bytes = rows.reduce((sum, [key, value]) => sum + key.length + value.length, 0)
+      rows = []
+      if (bytes > KEPT_ROWS_BYTES_MAX) await this.#dropLastRows(iterator).catch(() => {})
+      if (this.#stalls.isContended) await this.#awaitMutex()
+      await iterator.close()
+    }
+    return { next, close }
+  }
+
+  /** A closed iterator keeps a native copy of its last rows until a full garbage collection. */
+  async #dropLastRows(iterator: RowIterator): Promise<void> {
+    // A seek reads on the event loop, and only an iterator at its end needs one.
+    if (this.isSlow && (await threads.run(() => iterator.nextv(1))).length > 0) return
+    iterator.seek('')
+    await iterator.nextv(1)
+  }
+
+  /** Takes the mutex in the thread pool. Right afterwards, it is very likely free. */
+  #awaitMutex(): Promise<void> {
+    const onEnd = (): void => {
+      this.#mutexWait = undefined
+    }
+    this.#mutexWait ??= this.approximateBytes('', '').then(onEnd, onEnd)
+    return this.#mutexWait
+  }
+
+  #limited<T>(read: () => Promise<T>): Promise<T> {
+    return this.isSlow ? threads.run(read) : read()
+  }
+
+  #timed<T>(call: () => T): T {
+    const startMs = monotonicMs()
+    const result = call()
+    this.#stalls.onBlocked(monotonicMs() - startMs)
+    return result
+  }
+}
