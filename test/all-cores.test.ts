@@ -32,7 +32,12 @@ test('two processes act as one node, and lose nothing when they are killed', { t
     expect(metrics).toMatch(RegExp(`^cordillera_http_requests_total.process="${i}",kind="scan".* [1-9]`, 'm'))
 
   const [first, second] = machine.processPids()
+  // One of these connections is on its way to the process when that dies, and must not hang.
+  process.kill(first!, 'SIGSTOP')
+  const requests = [read('/livez'), read('/livez'), read('/livez')]
+  await Promise.any(requests)
   process.kill(first!, 'SIGKILL')
+  await Promise.allSettled(requests)
   await eventually('a restart', () => machine.processPids()[0] !== first)
   await machine.waitUntilReady()
   expect(machine.processPids()[1]).toBe(second)

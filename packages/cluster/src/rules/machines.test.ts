@@ -13,16 +13,11 @@ test('siblings do not raise the number of copies, even of the system range', () 
   expect(decide(smallPicture({ ...THREE_MACHINES, ranges: [{ rangeId: 1, on: [1, 2, 3] }] }))).toEqual([])
 })
 
-test('the only copy of the system range stays where it is', () => {
-  const picture = smallPicture({
-    nodes: ['', ''],
-    machines: { 2: 1 },
-    ranges: [
-      { rangeId: 1, on: [1] },
-      { rangeId: 2, on: [1] },
-    ],
-  })
-  expect(decide(picture)).toMatchObject([{ operator: { rangeId: 2, to: 2 } }])
+test('the only copy of the system range stays where it is, and so does one range beside it', () => {
+  const system = { rangeId: 1, on: [1] }
+  expect(decide(smallPicture({ ...ONE_MACHINE, ranges: [system, [1]] }))).toEqual([])
+  const moves = decide(smallPicture({ ...ONE_MACHINE, ranges: [system, [1], [1]] }))
+  expect(moves.map(({ operator }) => operator.rangeId === 1)).toEqual([false])
 })
 
 test('a sibling replaces a dead process, but no other machine takes a second copy', () => {

@@ -91,10 +91,15 @@ export class ReplicaBalance {
     return movable
   }
 
+  /** Moving the oracle delays all writes. The last range beside it gets timestamps without a hop. */
+  #staysWithOracle(range: ProjectedRange, node: ProjectedNode): boolean {
+    const system = this.#cluster.range(SYSTEM_RANGE_ID)
+    return range.leader === node && system?.leader === node && (range === system || node.replicas === 2)
+  }
+
   /** A sole voter takes its leadership and load along, so their costs count too. */
   #mayMove(range: ProjectedRange, from: ProjectedNode, to: ProjectedNode): boolean {
-    // Moving the oracle delays all writes, which evening out siblings does not justify.
-    if (range.rangeId === SYSTEM_RANGE_ID && range.leader === from && from.machine === to.machine) return false
+    if (from.machine === to.machine && this.#staysWithOracle(range, from)) return false
     return (
       range.state === 'free' &&
       canSend(this.#cluster, range) &&

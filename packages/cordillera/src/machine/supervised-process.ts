@@ -10,6 +10,9 @@ import {
   type ToSupervisor,
 } from './messages.js'
 
+/** Leaves time for a connection that the process has declined to reach a sibling. */
+const LOST_CONNECTION_MS = 1_000
+
 type AskAll = (question: Question, timeoutMs: number) => Promise<Answers>
 
 /** The supervisor's end of one run of a process. */
@@ -36,6 +39,7 @@ export class SupervisedProcess {
     })
     this.#askAll = askAll
     this.#worker = cluster.fork({ [PLAN_VARIABLE]: JSON.stringify(plan) })
+    closeLostConnection(this.#worker)
     this.#worker.on('message', (message) => this.#onMessage(message))
     this.started = new Promise((resolve) => {
       this.#onStarted = resolve
@@ -102,4 +106,18 @@ export class SupervisedProcess {
   #send(message: ToProcess): void {
     this.#worker.send(message)
   }
+}
+
+/**
+ * If a worker dies while `node:cluster` hands it a connection, the primary keeps that connection
+ * open for ever, and its client hangs. A worker gets one at a time, and closing twice is harmless.
+ */
+function closeLostConnection({ process: child }: Worker): void {
+  const { send } = child
+  let last: { close?: () => void } | undefined
+  child.send = (...args: unknown[]) => {
+    last = args[1] ?? last
+    return Reflect.apply(send, child, args)
+  }
+  child.once('exit', () => setTimeout(() => last?.close?.(), LOST_CONNECTION_MS))
 }
