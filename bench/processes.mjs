@@ -13,7 +13,8 @@ import { formatRows, median, rounded } from './summary.mjs'
  * Compares `start --processes N` with one process, on one machine with single copies.
  *
  * The clients compete with the processes for the cores. So next to each measured rate stands a
- * *net* rate, which is computed from the servers' CPU time alone.
+ * *net* rate, which is computed from the servers' CPU time alone. The *loop limit* is the net rate
+ * on a machine with enough cores for all background threads.
  */
 const flags = readFlags('processes', {
   processes: { help: 'numbers of processes to compare with one', default: '2' },
@@ -37,6 +38,8 @@ const COLUMNS = [
   ['client cores', 'clientCores', 2],
   ['net puts/s', 'netPerSecond', 0],
   ['net ratio', 'netRatio', 2],
+  ['loop limit', 'loopPerSecond', 0],
+  ['loop ratio', 'loopRatio', 2],
 ]
 
 async function main() {
@@ -114,10 +117,17 @@ async function measureOnce(target) {
   const cores = (kind) => after[kind].map((seconds, i) => (seconds - before[kind][i]) / (after.atSec - before.atSec))
   const perSecond = sum(loads.map((load) => load.perSecond))
   const serverCores = sum(cores('all'))
+  const loopShare = Math.max(...cores('loops'))
   // The rate could rise until the busiest event loop fills a core, or all threads fill the machine.
-  const usedShare = Math.max(...cores('loops'), serverCores / availableParallelism())
+  const usedShare = Math.max(loopShare, serverCores / availableParallelism())
   const clientCores = sum(loads.map((load) => load.perSecond * load.clientCpuMicros)) / 1e6
-  return { perSecond, serverCores, clientCores, netPerSecond: perSecond / usedShare }
+  return {
+    perSecond,
+    serverCores,
+    clientCores,
+    netPerSecond: perSecond / usedShare,
+    loopPerSecond: perSecond / loopShare,
+  }
 }
 
 async function putThroughConnect({ count, clients }, sample) {
@@ -153,6 +163,7 @@ function report(targets) {
       ...Object.fromEntries(medians),
       ratio: ratioOf('perSecond'),
       netRatio: ratioOf('netPerSecond'),
+      loopRatio: ratioOf('loopPerSecond'),
     }
   })
   const { rounds, seconds, keys, clients, http } = flags
