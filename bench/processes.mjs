@@ -18,9 +18,9 @@ import { formatRows, median, rounded } from './summary.mjs'
  */
 const flags = readFlags('processes', {
   processes: { help: 'numbers of processes to compare with one', default: '2' },
-  clients: { help: 'number of client processes', default: 1 },
+  clients: { help: 'number of client processes', default: 2 },
   rounds: { help: 'number of rounds', default: 3, quick: 1 },
-  seconds: { help: 'length of each measurement', default: 4, quick: 1 },
+  seconds: { help: 'length of each measurement', default: 3, quick: 1 },
   keys: { help: 'number of keys', default: 20_000, quick: 2_000 },
   http: { help: 'send PUTs over HTTP instead of through connect()', default: false },
 })
