@@ -9,6 +9,7 @@ export const slowReadMutants = [
     find: '.finally(() => this.#retireShared())',
     put: '',
     profile: 'calm',
+    seed: 2,
   },
   {
     name: 'slow-flush-drops-history',

@@ -8,8 +8,6 @@ RUN --mount=type=bind,target=/context \
       $(ls /context/*.tgz 2>/dev/null || echo "cordillera@$VERSION") \
     && rm -rf /tmp/npm \
     && install -d -o 1000 -g 1000 /data
-# Reads from the disk use half of these threads.
-ENV UV_THREADPOOL_SIZE=16
 ENV PATH=/opt/cordillera/node_modules/.bin:$PATH
 
 # The user "node". Kubernetes can only verify a numeric user.

@@ -16,7 +16,7 @@ it('takes the mutex in the thread pool first, once a read has waited for it', as
     filesChangedAtMs: () => (db.status === 'open' ? Date.now() : 0),
   })
   const stats = reads.stats()
-  vi.spyOn(db, 'getSync').mockImplementation(
+  vi.spyOn(db as typeof db & { _getSync(): void }, '_getSync').mockImplementation(
     () => void Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20),
   )
   reads.get('a')

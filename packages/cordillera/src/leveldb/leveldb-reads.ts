@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import type { Key } from '@cordillera/base'
+import { CordilleraError, type Key } from '@cordillera/base'
 import type { EngineIterator, EngineSnapshot } from '@cordillera/storage'
 import type { ClassicLevel, Iterator } from 'classic-level'
 import { monotonicMs } from '../platform/host-timers.js'
@@ -8,10 +8,14 @@ import { ReadStalls, systemEvidence } from './read-stalls.js'
 import { ReadThreads } from './read-threads.js'
 
 type Database = ClassicLevel<Key, Buffer>
+/** Part of the interface that `abstract-level` documents for implementers. */
+type Unguarded = { _getSync(key: Buffer, options: typeof BYTES): Buffer | undefined }
 type RowIterator = Iterator<Database, Key, Buffer>
 
 const BYTES = { keyEncoding: 'buffer', valueEncoding: 'buffer' } as const
 const KEPT_ROWS_BYTES_MAX = 32 << 10
+/** A chunk from memory usually takes less, including its trip through the thread pool. */
+const CHUNK_STALL_MS = 2
 const READ_AHEAD_BYTES = 256 << 10
 
 /** All databases share the thread pool, so they share this limit too. */
@@ -21,7 +25,9 @@ const threads = new ReadThreads(process.env.UV_THREADPOOL_SIZE)
 export class LevelDbReads {
   readonly #db: Database
   readonly #stalls: ReadStalls
-  #keyBytes = Buffer.allocUnsafeSlow(512)
+  readonly #keyBytes = Buffer.allocUnsafeSlow(512)
+  /** Views of `#keyBytes`, by length. */
+  readonly #keyViews: Buffer[] = []
   #stats = ''
   #mutexWait: Promise<void> | undefined
 
@@ -34,16 +40,12 @@ export class LevelDbReads {
     return this.#stalls.isCold || this.#stalls.isContended
   }
 
-  /**
-   * Encodes the key itself to avoid a bug in classic-level 3.0.0. `getSync` can truncate a string
-   * key at the end of its internal buffer, and then returns the value of another key.
-   */
+  /** Skips the encodings of `getSync`, which cost as much as the timing. */
   get(key: Key): Uint8Array | undefined {
-    const lengthMax = 2 * key.length
-    if (lengthMax > this.#keyBytes.length) this.#keyBytes = Buffer.allocUnsafeSlow(2 * lengthMax)
-    const length = this.#keyBytes.write(key, 0, 'utf8')
+    if (this.#db.status !== 'open') throw new CordilleraError('CLOSED')
+    const bytes = this.#encode(key)
     const startMs = monotonicMs()
-    const row = this.#db.getSync<Buffer, Buffer>(this.#keyBytes.subarray(0, length), BYTES)
+    const row = (this.#db as Database & Unguarded)._getSync(bytes, BYTES)
     const elapsedMs = monotonicMs() - startMs
     this.#stalls.onRead(elapsedMs)
     this.#stalls.onBlocked(elapsedMs)
@@ -80,6 +82,17 @@ export class LevelDbReads {
     return this.#stats
   }
 
+  /**
+   * Avoids a bug in classic-level 3.0.0. `getSync` can truncate a string key at the end of its
+   * internal buffer, and then returns the value of another key.
+   */
+  #encode(key: Key): Buffer {
+    if (2 * key.length > this.#keyBytes.length) return Buffer.from(key)
+    const length = this.#keyBytes.write(key)
+    this.#keyViews[length] ??= this.#keyBytes.subarray(0, length)
+    return this.#keyViews[length]
+  }
+
   /** Opening and closing an iterator take the mutex on the event loop. */
   #iterate(open: () => RowIterator): EngineIterator {
     let iterator: RowIterator | undefined
@@ -89,7 +102,8 @@ export class LevelDbReads {
       iterator ??= this.#timed(open)
       const startMs = monotonicMs()
       rows = await this.#limited(() => iterator!.nextv(count))
-      this.#stalls.onRead(monotonicMs() - startMs)
+      const elapsedMs = monotonicMs() - startMs
+      if (elapsedMs >= CHUNK_STALL_MS) this.#stalls.onRead(elapsedMs)
       return rows
     }
     const close = async (): Promise<void> => {

@@ -6,6 +6,7 @@ function open() {
   const clock = new ManualClock()
   const system = { reads: 7, changedAtMs: -500 }
   const stalls = new ReadStalls(clock, { diskReads: () => system.reads, filesChangedAtMs: () => system.changedAtMs })
+  stalls.onRead(1)
   return { clock, system, stalls }
 }
 
@@ -17,6 +18,18 @@ it('ignores a long read without evidence, and evidence without a long read', () 
   stalls.onRead(0.01)
   stalls.onBlocked(1)
   expect([stalls.isCold, stalls.isContended]).toEqual([false, false])
+})
+
+it('does not blame a read for disk reads that may be long past', () => {
+  const { clock, system, stalls } = open()
+  system.reads++
+  clock.advance(5_000)
+  stalls.onRead(50)
+  expect(stalls.isCold).toBe(false)
+  system.reads++
+  clock.advance(5_000)
+  stalls.onRead(5_000)
+  expect(stalls.isCold).toBe(true)
 })
 
 it('stays slow until the evidence has been absent for a second', () => {

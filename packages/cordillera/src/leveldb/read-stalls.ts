@@ -27,17 +27,20 @@ export class ReadStalls {
   isContended = false
   readonly #clock: Clock
   readonly #evidence: StallEvidence
-  #diskReads: number
+  #diskReads = 0
+  #countedAtMs = Number.NEGATIVE_INFINITY
 
   constructor(clock: Clock, evidence: StallEvidence) {
     this.#clock = clock
     this.#evidence = evidence
-    this.#diskReads = evidence.diskReads()
   }
 
   /** Call after a read on any thread. */
   onRead(elapsedMs: number): void {
-    if (elapsedMs >= DISK_STALL_MS && !this.isCold) this.#checkDisk()
+    if (elapsedMs < DISK_STALL_MS || this.isCold) return
+    // An old count would blame this read for whatever the process has read since.
+    if (this.#clock.now() - elapsedMs - this.#countedAtMs > CALM_MS) this.#countDiskReads()
+    else this.#checkDisk()
   }
 
   /** Call after any call of LevelDB on the event loop. */
@@ -45,9 +48,14 @@ export class ReadStalls {
     if (elapsedMs >= MUTEX_STALL_MS && !this.isContended) this.#checkFiles(elapsedMs)
   }
 
+  #countDiskReads(): void {
+    this.#diskReads = this.#evidence.diskReads()
+    this.#countedAtMs = this.#clock.now()
+  }
+
   #checkDisk(): void {
     const before = this.#diskReads
-    this.#diskReads = this.#evidence.diskReads()
+    this.#countDiskReads()
     this.isCold = this.#diskReads > before
     if (this.isCold) this.#clock.after(CALM_MS, () => this.#checkDisk())
   }
