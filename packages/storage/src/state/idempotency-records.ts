@@ -157,7 +157,12 @@ class AppliedRecords {
     this.bytes += RECORD_BYTES + record.key.length
   }
 
+  /** Skips replaced records. After a merge, they may come later than their replacements. */
   *of(ranges: readonly RangeId[] | undefined): Iterable<IdempotencyRecord> {
-    for (const rangeId of ranges ?? this.#byRange.keys()) yield* this.#byRange.get(rangeId) ?? []
+    for (const rangeId of ranges ?? this.#byRange.keys()) {
+      for (const record of this.#byRange.get(rangeId) ?? []) {
+        if (this.find(record.key, record.id) === record) yield record
+      }
+    }
   }
 }

@@ -545,4 +545,16 @@ describe('a store under random operations', () => {
       { numRuns: 600 },
     )
   }, 120_000)
+
+  it('flushes the newer idempotency record when a merge has moved its key', async () => {
+    await new History(0, 0, 0).run([
+      { kind: 'split', replica: 0, key: 1 },
+      { kind: 'flush' },
+      { kind: 'apply', replica: 0, writes: [[0, '', 1]] },
+      { kind: 'apply', replica: 3, writes: [[2, 'older', 1]] },
+      { kind: 'turns', count: 3 },
+      { kind: 'merge', replica: 0 },
+      { kind: 'apply', replica: 0, writes: [[3, 'newer', 1]] },
+    ])
+  })
 })
