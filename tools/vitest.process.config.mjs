@@ -11,6 +11,7 @@ export default defineConfig({
   resolve: { alias: sourceAliases() },
   test: {
     include: ['test/*.test.ts'],
+    setupFiles: ['tools/property-seed.mjs'],
     fileParallelism: false,
     testTimeout: 60_000,
     hookTimeout: 60_000,

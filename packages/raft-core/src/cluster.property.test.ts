@@ -107,7 +107,6 @@ describe('a group in a virtual network', () => {
       }),
       {
         numRuns: Number(process.env.CORDILLERA_RUNS ?? 300),
-        seed: Number(process.env.CORDILLERA_SEED ?? 20),
         // Shrinking a schedule takes minutes.
         endOnFailure: process.env.CORDILLERA_SHRINK === undefined,
       },

@@ -1,0 +1,8 @@
+import fc from 'fast-check'
+
+/**
+ * Property tests draw the same cases in every run, so a failure is caused by the change under test.
+ * `npm run nightly` sets `CORDILLERA_SEED=random` to look for new cases. A failure prints its seed.
+ */
+const seed = process.env.CORDILLERA_SEED ?? '20'
+if (seed !== 'random') fc.configureGlobal({ seed: Number(seed) })
