@@ -1,5 +1,4 @@
 import { randomBytes } from 'node:crypto'
-import { KEY_KINDS } from '../keys.mjs'
 import { Latencies } from '../latencies.mjs'
 import { PutConnection } from './put-connection.mjs'
 
@@ -23,7 +22,7 @@ class Generator {
 
   constructor({ addresses, connections, keys, valueBytes }, onConnected) {
     let missing = connections
-    this.#paths = Array.from({ length: keys }, (_, i) => `/v1/kv/${KEY_KINDS.even(i)}`)
+    this.#paths = keys.map((key) => `/v1/kv/${key}`)
     this.#values = Array.from({ length: VALUES }, () => randomBytes(valueBytes))
     this.#connections = Array.from({ length: connections }, (_, i) => {
       return new PutConnection({

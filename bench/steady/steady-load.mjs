@@ -1,6 +1,7 @@
 import { fork } from 'node:child_process'
 import { setTimeout as pause } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
+import { KEY_KINDS } from '../keys.mjs'
 
 /** Runs `generator.mjs` in a child process, while the caller operates on the cluster. */
 const GENERATOR = fileURLToPath(new URL('generator.mjs', import.meta.url))
@@ -69,7 +70,8 @@ export class SteadyLoad {
         })
       })
       this.#finished.catch(() => {}) // finish() reports the error.
-      child.send({ kind: 'open', ...options })
+      const keys = Array.from({ length: options.keys }, (_, i) => KEY_KINDS.even(i))
+      child.send({ kind: 'open', ...options, keys })
     })
   }
 }

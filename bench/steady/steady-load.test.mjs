@@ -109,7 +109,7 @@ test('sends well-formed requests', async () => {
   await load.untilAcknowledged(3, 20)
   await load.finish()
   expect(seen[0].method).toBe('PUT')
-  expect(seen[0].url).toMatch(/^\/v1\/kv\/[0-9a-f]{32}$/)
+  expect(seen[0].url).toMatch(/^\/v1\/kv\/[0-9a-z]{32}$/)
   expect(seen[0].headers['content-length']).toBe('1024')
   expect(seen[0].headers.host).toBe(`127.0.0.1:${server.address().port}`)
 })

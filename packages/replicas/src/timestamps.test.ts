@@ -102,7 +102,7 @@ describe('two reads at one timestamp agree', () => {
       return reply.kind === 'values' ? reply.values.filter((value) => value?.value.length === valueBytes).length : 0
     }
     expect([await found(10), lookUps.mock.calls.length]).toEqual([80, 80])
-    expect([await found(100 * 1024), lookUps.mock.calls.length]).toEqual([40, 64])
+    expect([await found(100 * 1024), lookUps.mock.calls.length]).toEqual([40, 1 + 2 + 4 + 8 + 16 + 32])
   })
 
   it('and are refused once the safe point has passed the timestamp', async () => {

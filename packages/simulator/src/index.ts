@@ -1,5 +1,5 @@
 export { checkLinearizable } from './checkers/linearizability.js'
 export type { Operation } from './checkers/operation.js'
 export { runSeed, type SeedReport } from './run-seed.js'
-export { drawOptions, FAULT_KINDS, PROFILES, type SeedOptions } from './seed-options.js'
+export { drawOptions, FAULT_KINDS, PROFILES, type SeedOptions, UPGRADE_STEPS } from './seed-options.js'
 export { shrink } from './shrink.js'

@@ -176,8 +176,8 @@ describe('a cursor', () => {
   }
 
   it.each<[string, (body: Buffer) => Buffer]>([
-    ['in an older format', (body) => Buffer.concat([Buffer.of(1), body.subarray(1)])],
-    ['in a newer format', (body) => Buffer.concat([Buffer.of(3), body.subarray(1)])],
+    ['in an older format', (body) => Buffer.concat([Buffer.of(body[0]! - 1), body.subarray(1)])],
+    ['in a newer format', (body) => Buffer.concat([Buffer.of(body[0]! + 1), body.subarray(1)])],
     ['without a snapshot', (body) => Buffer.concat([body.subarray(0, 4), Buffer.of(0), body.subarray(5)])],
     ['with an invalid keyspace', (body) => Buffer.from(body.toString('latin1').replace('orders', 'ord/rs'), 'latin1')],
     ['with trailing bytes', (body) => Buffer.concat([body, Buffer.of(0)])],
