@@ -1,4 +1,5 @@
 /** The library, and the pieces for composing a custom node. The command starts in `bin.ts`. */
+export type { HeldBy } from '@cordillera/router'
 export { type Address, formatAddress, tryParseAddress } from './config/address.js'
 export { LOG_LEVELS, type LogLevel } from './config/log-level.js'
 export type { StartConfig } from './config/start-config.js'

@@ -1,5 +1,5 @@
 import { CordilleraError, type Key, type Version } from '@cordillera/base'
-import type { Descriptor, ScanEntry, ScanPlan, ScanResult } from '@cordillera/ranges'
+import { type Descriptor, type ScanEntry, type ScanPlan, type ScanResult, shortenBound } from '@cordillera/ranges'
 import type { Done, PageResult } from './batch.js'
 
 /** Reads a page from the first range of the span, or from the last one in a reverse scan. */
@@ -31,8 +31,9 @@ export class ScanWalk {
 
   constructor(options: ScanWalkOptions) {
     this.#options = options
-    this.#start = options.plan.start
-    this.#end = options.plan.end
+    const { start, end } = options.plan
+    this.#start = shortenBound(start)
+    this.#end = end === null ? null : shortenBound(end)
   }
 
   begin(): void {

@@ -23,6 +23,8 @@ interface StaleBatch {
   readonly reads: Read[]
   bytes: number
   timer: Timer | undefined
+  /** The node that was asked, or 0. */
+  node: NodeId
 }
 
 /**
@@ -61,19 +63,20 @@ export class StaleReads {
   }
 
   #begin(range: Descriptor, staleMs: number): StaleBatch {
-    const batch: StaleBatch = { range, staleMs, reads: [], bytes: 0, timer: undefined }
+    const batch: StaleBatch = { range, staleMs, reads: [], bytes: 0, timer: undefined, node: 0 }
     this.#open.set(range, batch)
     this.#unfinished.add(batch)
     this.#deps.clock.defer(() => this.#send(batch))
     return batch
   }
 
-  #send(batch: StaleBatch): void {
+  #send(batch: StaleBatch, waitMsMax = SILENT_LEADER_MS): void {
     const { ranges, clock, stats } = this.#deps
     const { range, staleMs, reads } = batch
     this.#open.delete(range)
     if (!this.#unfinished.has(batch)) return
     const node = this.#nearest(range)
+    batch.node = node
     const { rangeId, epoch } = range
     const keys = reads.map(({ key }) => key)
     const request = {
@@ -91,7 +94,7 @@ export class StaleReads {
     if (!this.#unfinished.has(batch)) return
     // Leave half of the time for the leader.
     const leftMs = Math.max(0, Math.min(...reads.map(({ deadlineMs }) => deadlineMs)) - clock.now())
-    batch.timer = clock.after(Math.min(SILENT_LEADER_MS, leftMs / 2), () => this.#finish(batch))
+    batch.timer = clock.after(Math.min(waitMsMax, leftMs / 2), () => this.#finish(batch))
   }
 
   /** Prefers this node, then the nearest one, then the leader. Returns 0 if none is up. */
@@ -116,10 +119,21 @@ export class StaleReads {
     if (!this.#unfinished.delete(batch)) return
     batch.timer?.cancel()
     const values = reply?.kind === 'values' ? reply.values : []
-    for (const read of batch.reads.slice(values.length)) this.#askLeader(read)
+    const mayRetry = values.length === 0 && batch.reads.length > 1 && batch.node === this.#deps.ranges.rangeCall.self
+    for (const read of batch.reads.slice(values.length)) {
+      if (mayRetry) this.#retryAlone(batch, read)
+      else this.#askLeader(read)
+    }
     if (reply?.kind === 'refused') this.#deps.ranges.learn(reply.descriptors)
     this.#deps.admission.onAnswered(values.length)
     for (let row = 0; row < values.length; row++) batch.reads[row]!.done(undefined, values[row])
+  }
+
+  /** One key with a TTL or an intent needs the leader. The others must not fail along with it. */
+  #retryAlone({ range, staleMs }: StaleBatch, read: Read): void {
+    const batch: StaleBatch = { range, staleMs, reads: [read], bytes: 0, timer: undefined, node: 0 }
+    this.#unfinished.add(batch)
+    this.#send(batch, 0)
   }
 
   #askLeader({ key, deadlineMs, done }: Read): void {

@@ -10,8 +10,8 @@ export interface WatchPlan extends Span {
   /** Yields the changes after this version. By default, those after {@link Watch.started}. */
   readonly since?: Version | undefined
   /**
-   * Begins with the present entries, unless the history reaches back to `since`. Such a watch never
-   * fails with COMPACTED. It begins anew instead, which may happen at any time.
+   * Begins with the existing entries, unless the history reaches back to `since`. Such a watch never
+   * fails with COMPACTED. It starts over instead, which may happen at any time.
    */
   readonly initial?: boolean | undefined
   /** Yields an item without events if `next()` has waited this long. By default never. */
@@ -30,22 +30,22 @@ export interface WatchEvent {
 }
 
 /**
- * Everything in the span that changed at one version, or a page of the present entries. Watches of
+ * Everything in the span that changed at one version, or a page of the existing entries. Watches of
  * one span share their items. So never change one, and cache its encoding in a `WeakMap`.
  */
 export interface WatchItem {
   /** Rises, except that pages share a version and that an item without events may repeat one. */
   readonly version: Version
   readonly events: readonly WatchEvent[]
-  /** The present entries begin here. Forget everything that came before. */
+  /** The existing entries begin here. Forget everything that came before. */
   readonly reset?: true
-  /** Further present entries follow, so `version` is not yet a point to resume from. */
+  /** Further existing entries follow, so `version` is not yet a point to resume from. */
   readonly more?: true
   /** Only in an item without events. */
   readonly heldBy?: HeldBy
 }
 
-/** Why a watch gets no further. `rangeId` is 0 if the range is unknown. */
+/** What a watch is waiting for. `rangeId` is 0 if the range is unknown. */
 export interface HeldBy {
   readonly rangeId: RangeId
   readonly reason: 'transaction' | 'unavailable'

@@ -189,7 +189,7 @@ function addKv(kv: Command, onCluster: OnCluster): void {
     .option('--start <key>', 'begin at this key')
     .option('--end <key>', 'end before this key')
     .option('--since <version>', 'begin after this version')
-    .option('--initial', 'begin with the present entries')
+    .option('--initial', 'begin with the existing entries')
     .option('--no-values', 'print only keys and versions')
   onCluster(watch, kvWatch)
 }

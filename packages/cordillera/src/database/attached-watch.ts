@@ -1,4 +1,4 @@
-import type { Version } from '@cordillera/base'
+import { CordilleraError, type Version } from '@cordillera/base'
 import type { WatchItem } from '@cordillera/router'
 import type { AbstractLevel } from 'abstract-level'
 import type { StoreWatch } from './database-store.js'
@@ -16,6 +16,7 @@ export class AttachedWatch {
   #watch: StoreWatch | undefined
   #isAborted = false
   #stopWaiting = (): void => {}
+  #failStart = (_: Error): void => {}
 
   constructor(db: Database, open: () => StoreWatch, signal: AbortSignal | undefined) {
     this.#db = db
@@ -26,12 +27,15 @@ export class AttachedWatch {
       else db.attachResource(this)
       return this.#watch
     }
-    if (signal?.aborted) this.#onAbort()
-    else signal?.addEventListener('abort', this.#onAbort)
     this.#opening = db.status === 'opening' ? db.deferAsync(async () => begin()) : Promise.resolve(begin())
-    this.started = this.#opening.then((watch) => watch.started)
+    this.started = new Promise((resolve, reject) => {
+      this.#failStart = reject
+      this.#opening.then((watch) => watch.started).then(resolve, reject)
+    })
     // `next` reports the same error.
     this.started.catch(() => {})
+    if (signal?.aborted) this.#onAbort()
+    else signal?.addEventListener('abort', this.#onAbort)
   }
 
   /** Returns undefined once the watch is closed. */
@@ -55,7 +59,8 @@ export class AttachedWatch {
     this.isClosed = true
     this.#signal?.removeEventListener('abort', this.#onAbort)
     this.#db.detachResource(this)
-    this.#watch?.close()
+    if (this.#watch === undefined) this.#failStart(new CordilleraError('CLOSED', { detail: 'the watch is closed' }))
+    else this.#watch.close()
     this.#stopWaiting()
   }
 
@@ -65,6 +70,7 @@ export class AttachedWatch {
 
   readonly #onAbort = (): void => {
     this.#isAborted = true
+    this.#failStart(new AbortError())
     void this.close()
   }
 }

@@ -1,9 +1,10 @@
 import { EventEmitter } from 'node:events'
-import { isDeepStrictEqual } from 'node:util'
+import { inspect, isDeepStrictEqual } from 'node:util'
 import { CordilleraError, type Key, type Version } from '@cordillera/base'
 import type { WatchEvent, WatchItem } from '@cordillera/router'
 import { setImmediate } from '../platform/host-timers.js'
 import type { AttachedWatch } from './attached-watch.js'
+import { AbortError } from './level-error.js'
 import type { WatchCodec } from './watch-options.js'
 
 const DEFAULT_BYTES_MAX = 256 << 20
@@ -40,7 +41,7 @@ export class Mirror<K, V>
   readonly #bytesMax: number
   readonly #waiters = new Set<Waiter>()
   #entries = new Entries<K, V>()
-  /** Collects the present entries after a reset. Readers see the old ones until it is complete. */
+  /** Collects the existing entries after a reset. Readers see the old ones until it is complete. */
   #loading: Entries<K, V> | undefined
   #version = 0
   #failure: Error | undefined
@@ -118,6 +119,10 @@ export class Mirror<K, V>
     return this.close()
   }
 
+  [inspect.custom](): unknown {
+    return this.#failure ?? new Map(this)
+  }
+
   #current(): Entries<K, V> {
     if (this.#failure !== undefined) throw this.#failure
     return this.#entries
@@ -143,7 +148,14 @@ export class Mirror<K, V>
     this.#loading = undefined
     await this.close()
     for (const { reject } of this.#waiters) reject(this.#whyEnded())
-    if (this.#failure !== undefined && this.listenerCount('error') > 0) this.emit('error', this.#failure)
+    if (this.#failure !== undefined && this.#version > 0) this.#report(this.#failure)
+  }
+
+  /** An `error` event without a listener would end the application. */
+  #report(failure: Error): void {
+    if (this.listenerCount('error') > 0) this.emit('error', failure)
+    else if (!(failure instanceof AbortError))
+      process.emitWarning(`A Cordillera mirror has stopped: ${failure.message}`)
   }
 
   #apply({ version, events, reset, more }: WatchItem): void {
@@ -174,7 +186,7 @@ export class Mirror<K, V>
       return previous && [previous.key, undefined, previous.value]
     }
     const key = this.#codec.key(event.key)
-    const value = (this.#codec.plan.values ? this.#codec.value(event.value) : undefined) as V
+    const value = (this.#codec.plan.values ? this.#codec.value(event) : undefined) as V
     const bytes = event.key.length + event.value.length
     entries.set(event.key, { key, value, bytes })
     entries.bytes += bytes

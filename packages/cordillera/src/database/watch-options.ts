@@ -1,6 +1,6 @@
 import { CordilleraError, type Key, keyAfter, prefixEnd } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
-import type { WatchPlan } from '@cordillera/router'
+import type { WatchEvent, WatchPlan } from '@cordillera/router'
 import type { AbstractIteratorOptions, AbstractSublevel } from 'abstract-level'
 import { boundOf, type Format, type Formatted, formatKey, formatValue } from './formats.js'
 import { LevelError } from './level-error.js'
@@ -24,7 +24,7 @@ interface Selection<K, V> extends Pick<AbstractIteratorOptions<K, V>, (typeof FR
 export interface WatchOptions<K, V> extends Selection<K, V> {
   /** Yield the changes after this version. By default, those from now on. */
   readonly since?: number | undefined
-  /** Begin with the present entries, unless the history reaches back to `since`. */
+  /** Begin with the existing entries. With `since`, only if that is too old to resume from. */
   readonly initial?: boolean | undefined
 }
 
@@ -67,20 +67,22 @@ export class WatchCodec<K, V> {
   readonly #values: Encoding<V>
 
   constructor(db: Encodings, keyspacePrefix: Key, options: WatchOptions<K, V>) {
+    if (options.signal && !options.signal.addEventListener) throw badRequest('signal must be an AbortSignal')
     const level: Encodings = options.sublevel ?? db
     this.#keyspacePrefix = keyspacePrefix
     this.#sublevelPrefix = boundOf('', options.sublevel?.prefix ?? '')
     this.#keys = level.keyEncoding(options.keyEncoding as never) as Encoding<K>
     this.#values = level.valueEncoding(options.valueEncoding as never) as Encoding<V>
     const { start, end } = this.#spanOf(options)
-    if (end !== null && start >= end) throw badRequest('the range is empty, so nothing in it can change')
+    if (end !== null && start >= end)
+      throw badRequest('the bounds select no keys; the lower one must be below the upper one')
     this.plan = {
       prefixes: [keyspacePrefix],
       start,
       end,
-      values: options.values !== false,
+      values: checkBoolean('values', options.values) ?? true,
       since: checkWholeNumber('since', options.since, 0),
-      initial: Boolean(options.initial),
+      initial: checkBoolean('initial', options.initial),
       progressMs: checkWholeNumber('progressMs', options.progressMs, 1),
     }
   }
@@ -90,12 +92,25 @@ export class WatchCodec<K, V> {
   }
 
   key(stored: Key): K {
-    const prefixLength = this.#keyspacePrefix.length + this.#sublevelPrefix.length
-    return decode(this.#keys, formatKey(stored, prefixLength, this.#keys.format))
+    return this.#decode(stored, this.#keys, this.#ownKey(stored, this.#keys.format))
   }
 
-  value(stored: Uint8Array): V {
-    return decode(this.#values, formatValue(stored, this.#values.format))
+  value({ key, value }: WatchEvent): V {
+    return this.#decode(key, this.#values, formatValue(value, this.#values.format))
+  }
+
+  #ownKey(stored: Key, format: Format): Formatted {
+    return formatKey(stored, this.#keyspacePrefix.length + this.#sublevelPrefix.length, format)
+  }
+
+  #decode<T>(stored: Key, encoding: Encoding<T>, data: Formatted): T {
+    try {
+      return encoding.decode(data)
+    } catch (cause) {
+      const key = JSON.stringify(this.#ownKey(stored, 'utf8'))
+      const message = `Could not decode the entry ${key}. Check keyEncoding and valueEncoding`
+      throw new LevelError('LEVEL_DECODE_ERROR', message, cause)
+    }
   }
 
   #encode(key: K): Key {
@@ -108,7 +123,7 @@ export class WatchCodec<K, V> {
       options[name] === undefined ? undefined : this.#encode(options[name]),
     )
     if ([key, prefix, gt ?? gte ?? lt ?? lte].filter((given) => given !== undefined).length > 1) {
-      throw badRequest('use only one of key, prefix and a range')
+      throw badRequest('use either key, or prefix, or the bounds gt, gte, lt and lte')
     }
     if (key !== undefined) return { start: key, end: keyAfter(key) }
     const within = prefix ?? this.#sublevelPrefix
@@ -119,12 +134,9 @@ export class WatchCodec<K, V> {
   }
 }
 
-function decode<T>(encoding: Encoding<T>, data: Formatted): T {
-  try {
-    return encoding.decode(data)
-  } catch (cause) {
-    throw new LevelError('LEVEL_DECODE_ERROR', 'Watch could not decode an entry', cause)
-  }
+function checkBoolean(name: string, value: unknown): boolean | undefined {
+  if (value === undefined || typeof value === 'boolean') return value
+  throw badRequest(`${name} must be true or false`)
 }
 
 function badRequest(detail: string): CordilleraError {

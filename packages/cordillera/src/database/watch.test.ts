@@ -3,6 +3,7 @@ import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { inspect } from 'node:util'
 import type { WatchItem } from '@cordillera/router'
 import { afterAll, beforeEach, describe, expect, it, vi } from 'vitest'
 import { type Cordillera, type DatabaseWatch, open } from '../index.js'
@@ -91,9 +92,30 @@ describe('a watch', () => {
     expect(() => db.watch()).toThrow(coded('LEVEL_DATABASE_NOT_OPEN'))
   })
 
+  it('stops waiting for its start when it is closed or aborted, even while the database opens', async () => {
+    const opening = openKeyspace()
+    const [closed, aborted] = [opening.watch(), opening.watch({ signal: AbortSignal.abort() })]
+    await closed.close()
+    await expect(closed.started).rejects.toEqual(coded('CLOSED'))
+    await expect(aborted.started).rejects.toEqual(coded('LEVEL_ABORTED'))
+  })
+
+  it('yields only the last change of each key in a batch, and a del for each key of a clear', async () => {
+    const watch = db.watch()
+    await db.batch().put('b', '1').del('b').put('a', '1').put('a', '2').write()
+    await db.clear()
+    expect((await next(watch)).events).toEqual([
+      { type: 'put', key: 'a', value: '2' },
+      { type: 'del', key: 'b' },
+    ])
+    expect((await next(watch)).events).toEqual([{ type: 'del', key: 'a' }])
+  })
+
   it('refuses bad options', async () => {
     const bad = ['a', { prefx: 'a' }, { since: '1' }, { key: 'a', lt: 'b' }, { gt: 'b', lt: 'a' }, { progressMs: 0 }]
-    for (const options of bad) expect(() => db.watch(options as object)).toThrow(coded('BAD_REQUEST'))
+    for (const options of [...bad, { initial: 'false' }, { values: 0 }, { signal: new AbortController() }]) {
+      expect(() => db.watch(options as object)).toThrow(coded('BAD_REQUEST'))
+    }
     await expect(db.watch({ since: 2 ** 53 - 1 }).next()).rejects.toEqual(coded('BAD_REQUEST'))
     await expect(db.transaction((tx) => tx.watch())).rejects.toEqual(coded('LEVEL_NOT_SUPPORTED'))
     await expect(db.has('a', { maxStalenessMs: -1 })).rejects.toEqual(coded('BAD_REQUEST'))
@@ -115,6 +137,7 @@ describe('a mirror', () => {
     await mirror.sync()
     await mirror.close()
     expect(mirror.get('b')).toBe('2')
+    expect(inspect(mirror)).toBe("Map(1) { 'b' => '2' }")
     await expect(mirror.sync()).rejects.toEqual(coded('CLOSED'))
   })
 
@@ -132,6 +155,13 @@ describe('a mirror', () => {
     expect(await failed).toEqual([coded('OVERLOADED')])
     expect(() => mirror.get('a')).toThrow(coded('OVERLOADED'))
     await expect(db.mirror({ maxBytes: 100 })).rejects.toEqual(coded('OVERLOADED'))
+  })
+
+  it('warns if it fails without a listener, and names the entry that it cannot decode', async () => {
+    const warn = vi.spyOn(process, 'emitWarning').mockImplementationOnce(() => {})
+    await db.mirror({ valueEncoding: 'json' })
+    await putAll('bad')
+    await vi.waitFor(() => expect(warn).toHaveBeenCalledWith(expect.stringContaining('"bad"')), 4_000)
   })
 
   it('keeps its entries during a reset, and then reports the differences', async () => {

@@ -10,15 +10,15 @@ export interface Change<K, V> {
   readonly value?: V
 }
 
-/** Everything that changed at one version, or a page of the present entries. */
+/** Everything that changed at one version, or a page of the existing entries. */
 export interface Changes<K, V> {
   readonly version: number
   readonly events: Change<K, V>[]
-  /** The present entries begin here. Forget everything that came before. */
+  /** The existing entries begin here. Forget everything that came before. */
   readonly reset?: true
-  /** Further present entries follow, so do not resume from `version` yet. */
+  /** Further existing entries follow, so do not resume from `version` yet. */
   readonly more?: true
-  /** In an item without events: why the watch gets no further. */
+  /** In an item without events: what the watch is waiting for. */
   readonly heldBy?: HeldBy
 }
 
@@ -70,8 +70,9 @@ export class DatabaseWatch<K, V> implements AsyncIterableIterator<Changes<K, V>>
     }
   }
 
-  readonly #decode = ({ type, key: stored, value }: WatchEvent): Change<K, V> => {
-    const key = this.#codec.key(stored)
-    return type === 'put' && this.#codec.plan.values ? { type, key, value: this.#codec.value(value) } : { type, key }
+  readonly #decode = (event: WatchEvent): Change<K, V> => {
+    const { type } = event
+    const key = this.#codec.key(event.key)
+    return type === 'put' && this.#codec.plan.values ? { type, key, value: this.#codec.value(event) } : { type, key }
   }
 }

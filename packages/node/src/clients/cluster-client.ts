@@ -28,6 +28,7 @@ import {
 import { type Snapshots, TimestampClient } from '@cordillera/timestamps'
 import type { NodeConfig } from '../config.js'
 import { RemoteFeed } from '../watch/remote-feed.js'
+import { WATCHES_PER_CLIENT_MAX } from '../watch/watch-calls.js'
 import { WatchCursor } from '../watch/watch-cursor.js'
 import { CHECK_WRITABLE, NEW_TIMESTAMP, RANGES } from './client-messages.js'
 import { ClusterAddresses } from './cluster-addresses.js'
@@ -216,16 +217,13 @@ export class ClusterClient {
   #newRouter(latestSeen: Version): Router {
     const { clock, random, logger } = this.#ports
     const { snapshots } = this
+    const watches = { feed: this.#feed, cursors: this.#cursors, cursorsMax: WATCHES_PER_CLIENT_MAX }
     return new Router({
       ranges: this.#ranges,
       incarnation: INCARNATION,
       protocol: this.#protocol,
       latestSeen,
-      openWatch: (plan) =>
-        new WatchCursor(
-          { feed: this.#feed, cursors: this.#cursors, router: this.router, snapshots, clock, random },
-          plan,
-        ),
+      openWatch: (plan) => new WatchCursor({ router: this.router, snapshots, clock, random, ...watches }, plan),
       snapshots,
       clock,
       random,

@@ -4,14 +4,15 @@ import type { Infer } from '@cordillera/rpc'
 import { grantedEnd } from '../clients/client-permissions.js'
 import { bytesOf, NO_PROGRESS, type Page, type PageSource } from './page.js'
 import type { Parcels } from './parcels.js'
-import { FORGOTTEN_MS, PAGE_BYTES, PARKED_MS, WATCH } from './watch-calls.js'
+import { FORGOTTEN_MS, PAGE_BYTES, PARKED_MS, WATCH, WATCHES_PER_CLIENT_MAX } from './watch-calls.js'
 import type { WatchContext } from './watch-context.js'
 
 type Request = Infer<typeof WATCH.request>
 type Reply = Infer<typeof WATCH.reply>
 type Read = Request['reads'][number]
 
-const READS_MAX = 32_768
+/** Leaves room for the reads that `close()` and `sync()` abandon. */
+const READS_MAX = 2 * WATCHES_PER_CLIENT_MAX
 /** Beyond this, a client's further pages are dropped, and it has to read them again. */
 const ENDED_BYTES_MAX = PAGE_BYTES
 

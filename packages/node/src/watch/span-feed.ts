@@ -202,6 +202,6 @@ export class SpanFeed {
 
 function compacted(since: Version): CordilleraError {
   return new CordilleraError('COMPACTED', {
-    detail: `the history does not reach back to version ${since}; watch with "initial" to begin anew`,
+    detail: `the changes after version ${since} are too old or were never recorded; start over with "initial"`,
   })
 }

@@ -9,6 +9,7 @@ export const FORGOTTEN_MS = 3 * PARKED_MS
 /** The usual size of one page of changes. A page always holds whole versions. */
 export const PAGE_BYTES = 1 << 20
 export const READS_PER_CALL_MAX = 32
+export const WATCHES_PER_CLIENT_MAX = 16_384
 export const SPANS_PER_WATCH_MAX = 16
 
 const version = schema.count

@@ -2,18 +2,16 @@ import {
   assert,
   CordilleraError,
   hasCode,
-  type Key,
-  keyAfter,
   prefixEnd,
   type Random,
   sleep,
   type Timer,
   type Version,
 } from '@cordillera/base'
-import { joinSpans, type KeySpan, PREFIXED_KEY_BYTES_MAX } from '@cordillera/ranges'
+import { joinSpans, type KeySpan, shortenBound } from '@cordillera/ranges'
 import type { HeldBy, Router, Watch, WatchItem, WatchPlan } from '@cordillera/router'
+import { ExistingEntries } from './existing-entries.js'
 import { NO_PROGRESS, OUTAGE, type Page, type PageSource } from './page.js'
-import { PresentEntries } from './present-entries.js'
 import { Deferred, type TimestampDeps, tryOpenSnapshot, tryTimestamp } from './waiting.js'
 
 export interface CursorDeps extends TimestampDeps {
@@ -22,6 +20,7 @@ export interface CursorDeps extends TimestampDeps {
   readonly random: Random
   /** The open watches of the node or client. Each adds and removes itself. */
   readonly cursors: Set<WatchCursor>
+  readonly cursorsMax?: number
 }
 
 /** Watches that lose their history together do not all scan at the same moment. */
@@ -42,7 +41,7 @@ export class WatchCursor implements Watch {
   #interrupt: ((page: Page) => void) | undefined
   /** The versions of `sync()` calls that no item has reached yet, ascending. */
   #syncs: Version[] = []
-  #entries: PresentEntries | undefined
+  #entries: ExistingEntries | undefined
   #held: { readonly by: HeldBy; readonly sinceMs: number } | undefined
   #end: { readonly error: unknown; readonly isClosed: boolean } | undefined
 
@@ -71,7 +70,8 @@ export class WatchCursor implements Watch {
   async sync(): Promise<Version> {
     const version = await this.#timestamp()
     this.#syncs.push(version)
-    this.#interrupt?.(NO_PROGRESS)
+    // A read for an earlier call ends soon. Restarting it for every call could starve the watch.
+    if (this.#syncs.length === 1) this.#interrupt?.(NO_PROGRESS)
     return version
   }
 
@@ -99,7 +99,11 @@ export class WatchCursor implements Watch {
   }
 
   async #run(): Promise<void> {
-    const { clock, random } = this.#deps
+    const { clock, random, cursors, cursorsMax = Number.POSITIVE_INFINITY } = this.#deps
+    if (cursors.size > cursorsMax) {
+      const detail = `${cursorsMax} watches are already open; close some, or watch a common prefix`
+      throw new CordilleraError('OVERLOADED', { detail })
+    }
     for (let { since } = this.#plan; ; since = undefined) {
       try {
         await (since === undefined ? this.#begin() : this.#resume(since))
@@ -114,7 +118,7 @@ export class WatchCursor implements Watch {
   /** The watch begins at a timestamp that was taken after all ranges began to record. */
   async #begin(): Promise<void> {
     await this.#readUntilProgress(null, 0)
-    if (this.#plan.initial) return this.#yieldPresentEntries()
+    if (this.#plan.initial) return this.#yieldExistingEntries()
     this.version = await this.#timestamp()
     this.#started.resolve(this.version)
   }
@@ -123,7 +127,9 @@ export class WatchCursor implements Watch {
   async #resume(since: Version): Promise<void> {
     const now = await this.#timestamp()
     if (!Number.isSafeInteger(since) || since < 0 || since >= now) {
-      throw new CordilleraError('BAD_REQUEST', { detail: `"since" is ${since}, which is not a past version` })
+      throw new CordilleraError('BAD_REQUEST', {
+        detail: `"since" is ${since}, which is newer than any version of this database`,
+      })
     }
     const page = await this.#readUntilProgress(since, now)
     this.version = since
@@ -131,9 +137,9 @@ export class WatchCursor implements Watch {
     await this.#yield(page.items, page.through)
   }
 
-  async #yieldPresentEntries(): Promise<void> {
+  async #yieldExistingEntries(): Promise<void> {
     const at = await this.#timestamp(tryOpenSnapshot)
-    const entries = new PresentEntries(this.#deps, this.#plan, at)
+    const entries = new ExistingEntries(this.#deps, this.#plan, at)
     this.#entries = entries
     this.#started.resolve(at)
     try {
@@ -201,7 +207,7 @@ export class WatchCursor implements Watch {
     const nowMs = this.#deps.clock.now()
     this.#held = { by, sinceMs: this.#held?.sinceMs ?? nowMs }
     if (nowMs - this.#held.sinceMs < (this.#plan.stallMs ?? Number.POSITIVE_INFINITY)) return
-    const detail = 'the watch gets no further; resume it later, or at another node'
+    const detail = 'the watch is making no progress; resume it later or on another node'
     this.fail(new CordilleraError('UNAVAILABLE', { detail, details: { heldBy: by } }))
   }
 
@@ -238,13 +244,8 @@ export class WatchCursor implements Watch {
 
 function spansOf({ prefixes, start, end }: WatchPlan): KeySpan[] {
   const spans = prefixes.map((prefix) => ({
-    start: shorten(prefix + start),
-    end: end === null ? prefixEnd(prefix)! : shorten(prefix + end),
+    start: shortenBound(prefix + start),
+    end: end === null ? prefixEnd(prefix)! : shortenBound(prefix + end),
   }))
   return joinSpans(spans.filter((span) => span.start < span.end))
-}
-
-/** No key lies between a bound that is too long and its replacement. */
-function shorten(bound: Key): Key {
-  return bound.length > PREFIXED_KEY_BYTES_MAX ? keyAfter(bound.slice(0, PREFIXED_KEY_BYTES_MAX)) : bound
 }

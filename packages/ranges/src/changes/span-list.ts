@@ -1,4 +1,4 @@
-import { countWhile, type Key } from '@cordillera/base'
+import { countWhile, type Key, keyAfter } from '@cordillera/base'
 import type { Span } from '../descriptors/descriptor.js'
 import { PREFIXED_KEY_BYTES_MAX } from '../limits.js'
 
@@ -9,6 +9,11 @@ export interface KeySpan extends Span {
 
 /** Room for the key after the longest key. */
 export const BOUND_BYTES_MAX = PREFIXED_KEY_BYTES_MAX + 1
+
+/** Fits a bound into messages. No key lies between the bound and its replacement. */
+export function shortenBound(bound: Key): Key {
+  return bound.length > BOUND_BYTES_MAX ? keyAfter(bound.slice(0, PREFIXED_KEY_BYTES_MAX)) : bound
+}
 
 export function byStart(a: Span, b: Span): number {
   return a.start < b.start ? -1 : Number(a.start > b.start)

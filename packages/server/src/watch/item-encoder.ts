@@ -5,6 +5,8 @@ import type { ServedWatchItem } from '../served-node.js'
 export interface StreamFormat {
   /** Server-sent events instead of JSON lines. */
   readonly isEventStream: boolean
+  /** The event id that makes an `EventSource` start over if it reconnects. */
+  readonly restartId: string
   readonly encoding: Encoding
   readonly values: boolean
   /** The length of the stored prefix, which clients do not see. */
@@ -28,7 +30,7 @@ export class ItemEncoder {
   #cachedBytes = 0;
 
   *chunksOf(items: readonly ServedWatchItem[], format: StreamFormat): Generator<Buffer> {
-    const name = `${format.isEventStream} ${format.encoding} ${format.values}`
+    const name = `${format.isEventStream} ${format.restartId} ${format.encoding} ${format.values}`
     const pieces: Buffer[] = []
     let bytes = 0
     for (const item of items) {
@@ -72,8 +74,7 @@ function join(pieces: readonly Buffer[]): Buffer {
 function* textOf(item: ServedWatchItem, format: StreamFormat): Generator<string, void> {
   const { version, events, reset, more, heldBy } = item
   const name = events.length > 0 || reset ? 'change' : 'progress'
-  // An empty id makes an `EventSource` forget its position, so it never resumes between two pages.
-  let text = format.isEventStream ? `event: ${name}\nid: ${more ? '' : version}\ndata: ` : ''
+  let text = format.isEventStream ? `event: ${name}\nid: ${more ? format.restartId : version}\ndata: ` : ''
   text += `${JSON.stringify({ version, reset, more, heldBy }).slice(0, -1)},"events":[`
   let separator = ''
   for (const { type, key, value } of events) {

@@ -28,7 +28,7 @@ export const WatchQuery = StrictObject({
     }),
   ),
   initial: Type.Optional(
-    Type.Boolean({ description: 'Begin with the present entries, unless the history reaches back to `since`.' }),
+    Type.Boolean({ description: 'Begin with the existing entries. With `since`, only if that is too old.' }),
   ),
   values: Type.Optional(Type.Boolean({ description: 'false: send only keys.' })),
   progressMs: Type.Optional(

@@ -59,7 +59,7 @@ it('sends the starting version, the items, and where to resume', async () => {
   ])
 })
 
-it('gives an EventSource no position in the middle of the present entries', async () => {
+it('gives an EventSource no position in the middle of the existing entries', async () => {
   const items: ServedWatchItem[] = [
     { version: 4, events: [] },
     { version: 9, reset: true, more: true, events: [put('a')] },
@@ -70,8 +70,10 @@ it('gives an EventSource no position in the middle of the present entries', asyn
     headers: { ...SSE, 'last-event-id': '3' },
   })
   expect(watches[0]!.plan.since).toBe(3)
-  expect(text).toMatch(/^event: progress\nid: 4\ndata: .*\n\nevent: change\nid: \ndata: .*\n\nevent: end\n/)
+  expect(text).toMatch(/^event: progress\nid: 4\ndata: .*\n\nevent: change\nid: 0\ndata: .*\n\nevent: end\nid: 0\n/)
   expect(text).toContain('"details":{}')
+  const fresh = await served.send({ path: '/v1/watch?initial=true', headers: SSE })
+  expect(fresh.text.match(/^id: .*/gm)).toEqual(['id: 4', 'id: ', 'id: '])
 })
 
 it('refuses with a status, unless an EventSource should try again', async () => {
@@ -83,7 +85,8 @@ it('refuses with a status, unless an EventSource should try again', async () => 
   expect((await served.send({ path: '/v1/watch', method: 'HEAD' })).status).toBe(200)
   served.server.gate.fail('broken')
   expect((await served.get('/v1/watch')).status).toBe(503)
-  expect((await served.send({ path: '/v1/watch', headers: SSE })).text).toMatch(/^event: end\n.*\n.*UNAVAILABLE/)
+  const refused = await served.send({ path: '/v1/watch', headers: { ...SSE, 'last-event-id': '3' } })
+  expect(refused.text).toMatch(/^event: end\nid: 3\n.*\n.*UNAVAILABLE/)
 })
 
 it('watches all buckets of a spread keyspace, but only one for a key', async () => {
@@ -139,8 +142,8 @@ it('encodes an item once per format', async () => {
   await serve(() => undefined)
   const encoder = new ItemEncoder()
   const items = [{ version: 1, events: [put('a')] }]
-  const encode = (encoding: 'text' | 'hex') =>
-    [...encoder.chunksOf(items, { isEventStream: false, encoding, values: true, prefixLength: PREFIX.length })][0]
+  const format = { isEventStream: false, restartId: '', values: true, prefixLength: PREFIX.length }
+  const encode = (encoding: 'text' | 'hex') => [...encoder.chunksOf(items, { encoding, ...format })][0]
   expect(encode('text')).toBe(encode('text'))
   expect(String(encode('hex'))).toContain('"key":"61"')
 })

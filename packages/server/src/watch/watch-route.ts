@@ -6,7 +6,7 @@ import { EVENT_STREAM, JSON_LINES, WatchStream } from './watch-stream.js'
 const DESCRIPTION = [
   'Each line is an item: `{"version": 1, "events": [{"type": "put", "key": "a", "value": "b"}]}`.',
   'The types are `put`, `del` and `expire`. An item without events reports progress.',
-  'The present entries begin with `reset`, and all their items but the last have `more`.',
+  'The existing entries begin with `reset`, and all their items but the last have `more`.',
   'The last line is `{"error": …}`, with the version to resume from in `error.details.version`.',
   `With \`Accept: ${EVENT_STREAM}\`, the same JSON comes in the events \`change\`, \`progress\` and \`end\`.`,
   'The header `Last-Event-ID` overrides `since`.',
@@ -29,6 +29,8 @@ export function watchRoute(deps: ServerDeps): ApiRoute {
       const plan = planOf(query, String(request.headers['last-event-id'] ?? ''))
       const stream = new WatchStream(deps, reply.hijack().raw, {
         isEventStream: request.headers.accept?.includes(EVENT_STREAM) === true,
+        // An empty id would bring back `since`, whose history another node may still have.
+        restartId: plan.since === undefined ? '' : '0',
         encoding: query.encoding ?? 'text',
         values: plan.values,
         prefixLength: plan.prefixes[0]!.length,

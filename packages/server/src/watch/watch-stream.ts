@@ -24,7 +24,7 @@ export class WatchStream {
   #watch: ServedWatch | undefined
   /** Where the client can resume, once it has read everything that was written. */
   #version: Version | undefined
-  #whyStopped = 'the node is stopping; resume the watch at another node'
+  #whyStopped = 'the node is stopping; resume the watch on another node'
   #stopTimer: Timer | undefined
   #onWritable = (): void => {}
 
@@ -116,7 +116,7 @@ export class WatchStream {
 
   #end(cause: CordilleraError): void {
     if (this.#socket.destroyed) return
-    const { isEventStream } = this.#format
+    const { isEventStream, restartId } = this.#format
     const error = cause.code === 'CLOSED' ? new CordilleraError('UNAVAILABLE', { detail: this.#whyStopped }) : cause
     // An `EventSource` gives up for good after any status other than 200.
     const isTemporary = error.code === 'UNAVAILABLE' || error.code === 'OVERLOADED'
@@ -124,7 +124,9 @@ export class WatchStream {
     if (this.#res.headersSent) {
       const details = { version: this.#version, heldBy: error.details?.heldBy }
       const json = JSON.stringify({ error: { ...problemOf(error), details } })
-      this.#res.end(isEventStream ? `event: end\nretry: ${RETRY_AFTER_MS}\ndata: ${json}\n\n` : `${json}\n`)
+      // By the standard, a connection's first event erases the position unless it has an id.
+      const id = this.#version ?? restartId
+      this.#res.end(isEventStream ? `event: end\nid: ${id}\nretry: ${RETRY_AFTER_MS}\ndata: ${json}\n\n` : `${json}\n`)
     } else {
       sendProblem(this.#res, problemOf(error))
     }

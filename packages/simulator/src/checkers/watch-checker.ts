@@ -5,7 +5,7 @@ import type { WatchItem } from '@cordillera/router'
 
 /** The items of one watch since its last `reset`, through any number of nodes. */
 export interface WatchLog extends KeySpan {
-  /** Begins with the present entries. */
+  /** Begins with the existing entries. */
   readonly items: WatchItem[]
   /** The watch claims to have yielded everything up to here. */
   through: Version

@@ -63,6 +63,15 @@ test('a follower does not read past an intent, whose transaction may have commit
   expect(await read(5_000)).toBe('UNAVAILABLE')
 })
 
+test('a key that needs the leader does not make concurrent reads fail', async () => {
+  const { cluster, follower, router, read, killOthers, pass } = await start()
+  await cluster.settle(put(follower.node!, `${KEY}2`, 'v', follower.clock.now() + 5_000, { ttlMs: 60_000 }), 5_000)
+  await pass(500)
+  killOthers()
+  router.getStale(`${KEY}2`, 5_000, follower.clock.now() + 500, () => {})
+  expect(await read(5_000)).toBe('old')
+})
+
 test('a stale read does not return an expired entry', async () => {
   const { cluster, follower, read, pass } = await start()
   await cluster.settle(put(follower.node!, KEY, 'brief', follower.clock.now() + 5_000, { ttlMs: 1_000 }), 5_000)

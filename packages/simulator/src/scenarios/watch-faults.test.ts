@@ -141,6 +141,21 @@ describe('a watch under faults', { timeout: 60_000 }, () => {
     await world.until(() => watcher.events.length === 1, 11_000)
   })
 
+  it('asks at once when a node that may owe it a notice dies', async () => {
+    world = await WatchWorld.start({ ranges: 1 })
+    const leader = world.leaderOf('1')
+    const watcher = await world.watch({}, leader.node)
+    await world.pass(1_500)
+    for (const machine of world.cluster.machines) {
+      Object.assign(world.replicaOf(machine, '1')!.shared, { onRecorded: undefined })
+    }
+    await world.put('1', 'a', {}, leader.node)
+    await world.pass(100)
+    expect(watcher.events).toEqual([])
+    world.cluster.machines.find((machine) => machine !== leader)!.crash('killed')
+    await world.until(() => watcher.events.length === 1, 500)
+  })
+
   it('of a client moves on from a frozen node, and waits through a full outage', async () => {
     world = await WatchWorld.start()
     const { machines } = world.cluster

@@ -33,7 +33,7 @@ describe('a watch', { timeout: 60_000 }, () => {
     }
   })
 
-  it('offers no version to resume from until the present entries are complete', async () => {
+  it('offers no version to resume from until the existing entries are complete', async () => {
     world = await WatchWorld.start({ nodes: 1 })
     const keyOf = (i: number) => spreadKey(keyspacePrefix('wide', true), `${10_000 + i}`)
     const keys = Array.from({ length: 1_500 }, (_, i) => keyOf(i))
@@ -59,6 +59,40 @@ describe('a watch', { timeout: 60_000 }, () => {
       await world.synced(watcher)
       expect(world.cluster.clock.now() - sinceMs).toBeLessThan(100)
     }
+  })
+
+  it('of a client keeps up while sync is called without a pause', async () => {
+    world = await WatchWorld.start()
+    const watcher = await world.watch({}, await world.connect())
+    const { clock } = world.cluster
+    const sync = (): void => {
+      void watcher.watch.sync()
+      clock.after(0.1, sync)
+    }
+    sync()
+    for (let i = 1; i <= 20; i++) {
+      await world.put('1', 'a')
+      await world.until(() => watcher.events.length === i, 20)
+    }
+  })
+
+  it('of a client accepts bounds that are longer than any key, as a scan does', async () => {
+    world = await WatchWorld.start({ nodes: 1 })
+    await world.settle(world.batch(['a', 'b', 'c', 'd'], 'v'))
+    const client = await world.connect()
+    const [start, end] = ['a'.repeat(9_000), 'c'.repeat(9_000)]
+    expect(await world.synced(await world.watch({ start, end, initial: true }, client))).toEqual(['put b=v', 'put c=v'])
+    const page = { reverse: true, limit: 9, bytesMax: 999, values: false, at: 0 }
+    const scan = client.router.scan({ start: PREFIX + start, end: PREFIX + end, ...page }, world.deadlineMs)
+    expect((await world.settle(scan)).entries.map(({ key }) => key)).toEqual([`${PREFIX}c`, `${PREFIX}b`])
+  })
+
+  it('is refused if its client has too many', async () => {
+    world = await WatchWorld.start({ nodes: 1 })
+    const { router } = await world.connect()
+    const plan = { prefixes: [PREFIX], start: '', end: null, values: true }
+    for (let i = 0; i < 16_384; i++) router.watch(plan)
+    await expect(world.settle(router.watch(plan).started)).rejects.toMatchObject({ code: 'OVERLOADED' })
   })
 
   it('yields one expire for each entry within two seconds, and none for a renewed one', async () => {

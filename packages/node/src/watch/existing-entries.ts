@@ -12,7 +12,7 @@ const RETRY_MS = 100
 const IDLE_MS = 300_000
 
 /** Reads the entries with which a watch begins, in key order. */
-export class PresentEntries {
+export class ExistingEntries {
   readonly #deps: Deps
   readonly #plan: WatchPlan
   readonly #at: Version
