@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { type Cordillera, connect, open } from 'cordillera'
+import { EventSource } from 'eventsource'
 import { expect, test } from 'vitest'
 import { bin } from '../tools/local-cluster.mjs'
 import { eventually } from './eventually.js'
@@ -55,6 +56,11 @@ test('watches, a mirror and the example of the guide survive the death of any pr
   const command = launch([bin, 'kv', 'watch', '--key', '0count', '--initial', ...endpoint])
   const mirror = await db.mirror()
   const watch = db.watch()
+  const source = new EventSource(`${nodes[0]!.url}/v1/watch?key=0count`)
+  afterTest(() => source.close())
+  const counts: string[] = []
+  source.addEventListener('change', ({ data }) => counts.push(JSON.parse(data).events[0].value))
+  await once(source, 'progress')
   await eventually('the command watches', () => command.out.includes('reset'))
 
   const written: object[] = []
@@ -77,6 +83,8 @@ test('watches, a mirror and the example of the guide survive the death of any pr
     await progress()
     await node.kill()
     await progress()
+    const latest = `put 0count ${written.length}\n`
+    await eventually('the command uses another node', () => command.out.includes(latest), 60_000)
     await indexer.kill()
     indexer = launch(['main.mjs', ...addresses], directory)
     node.start()
@@ -90,6 +98,8 @@ test('watches, a mirror and the example of the guide survive the death of any pr
   expect(new Map(mirror)).toEqual(new Map(await db.iterator().all()))
   await eventually('the command catches up', () => command.out.endsWith(` ${written.length - 1}\n`))
   expect(command.out.match(/(?<=^\d+ ).*/gm)).toEqual(['reset', ...written.map((_, n) => `put 0count ${n}`)])
+  await eventually('the EventSource catches up', () => counts.length >= written.length)
+  expect(counts).toEqual(written.map((_, n) => `${n}`))
 
   const index = closing(open(join(directory, 'index')))
   const { version } = (await db.getEntry('0count'))!

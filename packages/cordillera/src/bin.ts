@@ -1,4 +1,5 @@
 #!/usr/bin/env node
+import { once } from 'node:events'
 import { runProgram } from './cli/program.js'
 
 process.stdout.on('error', (error: NodeJS.ErrnoException) => {
@@ -15,5 +16,8 @@ process.exitCode = await runProgram(process.argv.slice(2), {
   stdin: process.stdin,
   isTerminal: process.stdin.isTTY === true,
   out: (content) => void process.stdout.write(content),
+  drained: async () => {
+    if (process.stdout.writableNeedDrain) await once(process.stdout, 'drain')
+  },
   err: (text) => void process.stderr.write(text),
 })

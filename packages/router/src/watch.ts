@@ -10,7 +10,7 @@ export interface WatchPlan extends Span {
   /** Yields the changes after this version. By default, those after {@link Watch.started}. */
   readonly since?: Version | undefined
   /**
-   * Begins with the existing entries, unless the history reaches back to `since`. Such a watch never
+   * Begins with the existing entries. With `since`, only if that is too old. Such a watch never
    * fails with COMPACTED. It starts over instead, which may happen at any time.
    */
   readonly initial?: boolean | undefined
@@ -45,7 +45,7 @@ export interface WatchItem {
   readonly heldBy?: HeldBy
 }
 
-/** What a watch is waiting for. `rangeId` is 0 if the range is unknown. */
+/** The reason why a watch waits. `rangeId` is 0 if the range is unknown. */
 export interface HeldBy {
   readonly rangeId: RangeId
   readonly reason: 'transaction' | 'unavailable'

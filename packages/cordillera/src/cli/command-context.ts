@@ -8,6 +8,8 @@ export interface CommandIo {
   /** Whether standard input is interactive. */
   readonly isTerminal: boolean
   out(content: string | Uint8Array): void
+  /** Resolves when standard output has room again. */
+  drained(): Promise<void>
   err(text: string): void
 }
 

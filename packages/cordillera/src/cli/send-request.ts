@@ -7,6 +7,8 @@ import { messageOf } from '../errors.js'
 export interface ApiRequest {
   readonly method?: string
   readonly signal?: AbortSignal
+  /** Gives up if the node sends nothing for this long. Default: five minutes. */
+  readonly silenceMs?: number
   readonly body?: Uint8Array
   readonly headers?: Readonly<Record<string, string>>
   /** Reads a successful answer as it arrives. The returned body is then empty. */
@@ -20,7 +22,11 @@ const SILENCE_MS = 300_000
  * Sends one request on its own connection, and rejects with a coded error if no answer arrives.
  * It avoids `fetch`, which accepts neither a CA nor a client certificate.
  */
-export async function sendRequest(url: string, { body, consume, ...options }: ApiRequest, tls?: RequestOptions) {
+export async function sendRequest(
+  url: string,
+  { body, consume, silenceMs, ...options }: ApiRequest,
+  tls?: RequestOptions,
+) {
   const { origin, protocol } = new URL(url)
   const isTls = protocol === 'https:'
   const request = (isTls ? httpsRequest : httpRequest)(url, { ...options, ...tls, agent: false, timeout: CONNECT_MS })
@@ -31,7 +37,7 @@ export async function sendRequest(url: string, { body, consume, ...options }: Ap
   request.on('socket', (socket) =>
     socket.once(isTls ? 'secureConnect' : 'connect', () => {
       wasSent = true
-      socket.setTimeout(SILENCE_MS)
+      socket.setTimeout(silenceMs ?? SILENCE_MS)
     }),
   )
   try {

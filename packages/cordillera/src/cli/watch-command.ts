@@ -1,8 +1,9 @@
 import type { IncomingMessage } from 'node:http'
-import { CordilleraError } from '@cordillera/base'
+import { CordilleraError, NO_BYTES } from '@cordillera/base'
 import { delay } from '../platform/host-timers.js'
 import { problemError, queryOf } from './api-client.js'
 import type { CommandContext } from './command-context.js'
+import { Failover } from './failover.js'
 
 const RECONNECT_MS = 500
 /** A node reports progress every 10 s. */
@@ -17,37 +18,50 @@ interface Line {
 }
 
 /** Once the watch has started, this reconnects until an error is final. */
-export async function kvWatch({ client, output, io, flags }: CommandContext): Promise<void> {
+export async function kvWatch(context: CommandContext): Promise<void> {
+  const failover = new Failover(context.client)
+  await follow(context, failover).finally(() => failover.close())
+}
+
+async function follow({ output, io, flags }: CommandContext, failover: Failover): Promise<never> {
   const { keyspace, spread, key, prefix, start, end, initial, values, encoding } = flags
   let { since } = flags
   let hasStarted = false
   for (;;) {
     let wasConnected = false
-    let failure: unknown = new CordilleraError('UNAVAILABLE', { detail: 'the stream has ended' })
+    let failure: unknown = problemError(200, NO_BYTES)
     const consume = async (response: IncomingMessage): Promise<void> => {
+      if (!response.headers['content-type']?.startsWith('application/x-ndjson')) return
       hasStarted = true
       wasConnected = true
-      for await (const text of linesOf(response.setTimeout(SILENCE_MS))) {
+      failure = new CordilleraError('UNAVAILABLE', { detail: 'the stream has ended' })
+      void failover.learn()
+      for await (const text of linesOf(response)) {
         const line: Line = JSON.parse(text)
         if (line.error === undefined) {
           io.out(output === 'json' ? `${text}\n` : format(line))
           since = line.more ? undefined : String(line.version)
+          await io.drained()
         } else failure = problemError(line.error.status, Buffer.from(JSON.stringify(line.error)))
       }
     }
     const query = queryOf({ keyspace, spread, key, prefix, start, end, since, initial, values, encoding })
-    await client.request(`/v1/watch${query}`, { consume }).catch((error) => {
+    await failover.client.request(`/v1/watch${query}`, { consume, silenceMs: SILENCE_MS }).catch((error) => {
       failure = error
     })
-    if (!hasStarted || !isTemporary(failure)) throw failure
+    if (!hasStarted || !isTemporary(failure, wasConnected)) throw failure
     if (wasConnected) io.err(`Reconnecting: ${failure.message}\n`)
     await delay(RECONNECT_MS)
+    await failover.moveOn()
   }
 }
 
-function isTemporary(error: unknown): error is CordilleraError {
+function isTemporary(error: unknown, wasConnected: boolean): error is CordilleraError {
+  if (!(error instanceof CordilleraError)) return false
+  // The token file may hold a new token by now.
+  if (error.code === 'UNAUTHENTICATED') return wasConnected
   // A proxy without a backend answers without a code, which shows as INTERNAL.
-  return error instanceof CordilleraError && ['UNAVAILABLE', 'OVERLOADED', 'INTERNAL'].includes(error.code)
+  return ['UNAVAILABLE', 'OVERLOADED', 'INTERNAL'].includes(error.code)
 }
 
 /** Unlike `readline`, this drops a last line that was cut off. */

@@ -24,6 +24,7 @@ export interface RunOptions {
   readonly stdin?: string
   readonly isTerminal?: boolean
   readonly environment?: object
+  readonly drained?: () => Promise<void>
 }
 
 export type Answer = (res: ServerResponse, req: IncomingMessage) => void
@@ -76,6 +77,7 @@ export class FakeNode {
       })(),
       isTerminal: options.isTerminal ?? false,
       out: (content) => void out.push(Buffer.from(content as string)),
+      drained: options.drained ?? (async () => {}),
       err: (text) => {
         err += text
       },
