@@ -13,15 +13,16 @@ import { CLIENTS } from './watch/clients.mjs'
 /** Measures how soon a watch reports a write, here and in etcd, and what a watch costs writers. */
 const flags = readFlags('watch', {
   rounds: { help: 'number of rounds', default: 3, quick: 1 },
-  writes: { help: 'timed writes per round and pair of nodes', default: 60, quick: 5 },
-  warmup: { help: 'untimed writes per pair of nodes', default: 200, quick: 2 },
-  pause: { help: 'milliseconds between an event and the next write', default: 10 },
+  writes: { help: 'timed writes per round and watching node', default: 120, quick: 15 },
+  warmup: { help: 'seconds of untimed writes per watching node', default: 17, quick: 0.2 },
+  pause: { help: 'milliseconds between an event and the next write', default: 5 },
   seconds: { help: 'length of each throughput measurement', default: 5, quick: 1 },
   ranges: { help: 'number of ranges', default: 16 },
 })
 
 const VALUE = 'v'.repeat(VALUE_BYTES)
-const ONE_RANGE = { start: 'user', end: 'uses', keyOf: KEY_KINDS.user }
+/** The spans do not overlap, so each write concerns only one of them. */
+const ONE_RANGE = { start: '~a', end: '~z', keyOf: (i) => `~${KEY_KINDS.user(i)}` }
 const ALL_RANGES = { start: '!', end: '~', keyOf: KEY_KINDS.even }
 const DELAY_COLUMNS = [
   ['ms to the event', 'name'],
@@ -64,25 +65,22 @@ async function main() {
   }
 }
 
+/** Watches at each node in turn. The scenarios alternate, so that all see the same machine. */
 async function compareDelays({ nodes }, etcd) {
-  const reference = { name: 'etcd', client: CLIENTS.etcd, nodes: etcd.nodes, span: ALL_RANGES, samples: [] }
-  const own = Object.entries({ 'one range': ONE_RANGE, 'all ranges': ALL_RANGES }).map(([name, span]) => ({
-    name,
-    client: CLIENTS.cordillera,
-    nodes,
-    span,
-    samples: [],
-  }))
-  await timeWrites(reference, flags.warmup, 0)
-  // A node follows a span for a while after its last watch, so the narrow span must come first.
-  for (const scenario of own) {
-    await timeWrites(scenario, flags.warmup, 0)
+  const scenarios = [
+    { name: 'one range', client: CLIENTS.cordillera, nodes, span: ONE_RANGE, samples: [] },
+    { name: 'all ranges', client: CLIENTS.cordillera, nodes, span: ALL_RANGES, samples: [] },
+    { name: 'etcd', client: CLIENTS.etcd, nodes: etcd.nodes, span: ALL_RANGES, samples: [] },
+  ]
+  for (const watcher of nodes.keys()) {
+    // The previous node follows its spans for another 16 s, which would count as a second watch.
+    const warmAtMs = performance.now() + flags.warmup * 1_000
+    while (performance.now() < warmAtMs) for (const each of scenarios) await timeWrites(each, watcher, 0)
     for (let round = 0; round < flags.rounds; round++) {
-      for (const each of [scenario, reference])
-        each.samples.push(...(await timeWrites(each, flags.writes, flags.pause)))
+      for (const each of scenarios) each.samples.push(...(await timeWrites(each, watcher, flags.pause)))
     }
   }
-  return [...own, reference].map(({ name, samples }) => {
+  return scenarios.map(({ name, samples }) => {
     const row = { name }
     for (const from of ['sent', 'acked']) {
       const sorted = samples.map((sample) => sample.seen - sample[from]).sort((a, b) => a - b)
@@ -93,26 +91,24 @@ async function compareDelays({ nodes }, etcd) {
   })
 }
 
-/** Watches at each node in turn, and writes through all of them. */
-async function timeWrites({ client, nodes, span }, writes, pauseMs) {
+/** Watches at one node, and writes through all of them. */
+async function timeWrites({ client, nodes, span }, watcher, pauseMs) {
   const samples = []
-  for (const { url } of nodes) {
-    const stream = await client.watch(url, span.start, span.end)
-    const lines = createInterface({ input: stream })
-    lines.on('line', (line) => client.hasEvents(line) && lines.emit('seen', performance.now()))
-    for (let i = 0; i < writes * nodes.length; i++) {
-      const event = once(lines, 'seen')
-      const key = span.keyOf(i)
-      const sent = performance.now()
-      const answer = await client.put(nodes[i % nodes.length].url, key, VALUE)
-      const acked = performance.now()
-      answer.resume()
-      samples.push({ sent, acked, seen: (await event)[0] })
-      if (pauseMs > 0) await pause(pauseMs)
-    }
-    lines.close()
-    stream.destroy()
+  const stream = await client.watch(nodes[watcher].url, span.start, span.end)
+  const lines = createInterface({ input: stream })
+  lines.on('line', (line) => client.hasEvents(line) && lines.emit('seen', performance.now()))
+  for (let i = 0; i < flags.writes; i++) {
+    const event = once(lines, 'seen')
+    const key = span.keyOf(i)
+    const sent = performance.now()
+    const answer = await client.put(nodes[i % nodes.length].url, key, VALUE)
+    const acked = performance.now()
+    answer.resume()
+    samples.push({ sent, acked, seen: (await event)[0] })
+    if (pauseMs > 0) await pause(pauseMs)
   }
+  lines.close()
+  stream.destroy()
   return samples
 }
 
