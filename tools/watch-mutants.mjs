@@ -59,6 +59,14 @@ export const watchMutants = [
     test: 'packages/simulator/src/scenarios/watch-faults',
   },
   {
+    name: 'any-caller-confirms-a-leader',
+    row: 'rule: closing confirms the leader',
+    file: 'packages/node/src/watch/range-closer.ts',
+    find: 'caller[2]',
+    put: 'core.term',
+    test: 'packages/simulator/src/scenarios/watch-faults',
+  },
+  {
     name: 'closed-without-a-floor',
     row: 'rule: a closed range refuses older timestamps',
     file: 'packages/node/src/watch/range-closer.ts',

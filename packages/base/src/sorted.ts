@@ -1,6 +1,7 @@
 /** Counts the matching items by binary search. They must all come before the other items. */
 export function countWhile<T>(sorted: readonly T[], matches: (item: T) => boolean): number {
-  let [from, to] = [0, sorted.length]
+  let from = 0
+  let to = sorted.length
   while (from < to) {
     const middle = (from + to) >>> 1
     if (matches(sorted[middle]!)) from = middle + 1

@@ -108,11 +108,13 @@ export class ChangeFeed implements PageSource {
     })
   }
 
-  #onNotice({ version, keys }: Notice): void {
-    if (version === 0) return
+  #onNotice({ version, keys }: Notice): SpanFeed[] {
+    if (version === 0) return []
     const sorted = keys?.toSorted()
     const isConcerned = ({ start, end }: KeySpan): boolean =>
       sorted === undefined || (sorted[countWhile(sorted, (key) => key < start)] ?? end) < end
-    for (const feed of this.#feeds.values()) if (feed.watched.spans.some(isConcerned)) feed.advanceTo(version)
+    const concerned = [...this.#feeds.values()].filter(({ watched }) => watched.spans.some(isConcerned))
+    for (const feed of concerned) feed.advanceTo(version)
+    return concerned
   }
 }

@@ -1,4 +1,4 @@
-import type { Version } from '@cordillera/base'
+import { ignoreCoded, type Version } from '@cordillera/base'
 import { clipSpans, joinSpans, type SpanSince, spanAt } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
 import { oldestIntent } from './oldest-intent.js'
@@ -7,7 +7,16 @@ import { RangeCloser } from './range-closer.js'
 import type { ReplicaIndex } from './replica-index.js'
 import type { SpanRecorder } from './span-recorder.js'
 import { waitAtMost } from './waiting.js'
-import { type Answer, NO_ANSWER, PAGE_BYTES, type Part, type Question } from './watch-calls.js'
+import {
+  type Answer,
+  type CallerTerm,
+  NO_ANSWER,
+  type Notice,
+  PAGE_BYTES,
+  type Part,
+  type Question,
+  type StandingQuestion,
+} from './watch-calls.js'
 import type { WatchContext } from './watch-context.js'
 
 /** A slower range must not delay the other answers. A later question finds its result. */
@@ -31,10 +40,29 @@ export class ChangeSource {
     this.#closer = new RangeCloser(context)
   }
 
-  /** Once the answers are large, the remaining questions get none and must be asked again. */
-  async answer(questions: readonly Question[]): Promise<Answer[]> {
-    const work = this.#prepare(questions)
+  async answer(questions: readonly Question[], terms: readonly CallerTerm[]): Promise<Answer[]> {
+    const work = this.#prepare(questions, terms)
     if (work.length > 0) await waitAtMost(this.#context.clock, PREPARE_MS, Promise.all(work))
+    return this.#answerAll(questions)
+  }
+
+  /** The notice waits for these answers, so they close no range and are left out if large. */
+  async tryAnswerStanding(
+    standing: readonly StandingQuestion[],
+    { version, keys }: Notice,
+  ): Promise<Answer[] | undefined> {
+    if (standing.length === 0 || version === 0) return undefined
+    const questions = standing.map(({ spans, values }) => {
+      const isConcerned = keys === null || keys.some((key) => spanAt(spans, key) !== undefined)
+      return { spans: isConcerned ? spans : [], through: version, values, asksFollowers: false }
+    })
+    const answers = await this.#answerAll(questions).catch(ignoreCoded)
+    const bytes = answers?.reduce((sum, { changes }) => sum + bytesOf(changes), 0) ?? 0
+    return bytes < PAGE_BYTES ? answers : undefined
+  }
+
+  /** Once the answers are large, the remaining questions get none and must be asked again. */
+  async #answerAll(questions: readonly Question[]): Promise<Answer[]> {
     const answers: Answer[] = []
     let bytes = 0
     for (const question of questions) {
@@ -46,7 +74,7 @@ export class ChangeSource {
   }
 
   /** Lets each leader record the spans and close its range. */
-  #prepare(questions: readonly Question[]): Promise<void>[] {
+  #prepare(questions: readonly Question[], terms: readonly CallerTerm[]): Promise<void>[] {
     const targets = new Map<Replica, Version>()
     for (const { spans, through } of questions) {
       for (const replica of this.#index.within(spans)) {
@@ -54,11 +82,13 @@ export class ChangeSource {
       }
     }
     const asked = joinSpans(questions.flatMap(({ spans }) => spans))
+    const callers = new Map(terms.map((term) => [term[0], term]))
     const work: Promise<void>[] = []
     for (const [leader, through] of targets) {
-      const step = this.#recorder.record(leader, asked)
+      const step =
+        this.#recorder.record(leader, asked) ??
+        this.#closer.tryClose(leader, through, callers.get(leader.descriptor.rangeId))
       if (step !== undefined) work.push(step)
-      else if (this.#closer.closedAt(leader) < through) work.push(this.#closer.tryClose(leader, through))
     }
     return work
   }

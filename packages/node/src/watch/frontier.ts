@@ -62,6 +62,10 @@ export class Frontier {
     return this.#pieces.length
   }
 
+  get isInOneRange(): boolean {
+    return this.#pieces.every(({ rangeId }) => rangeId !== 0 && rangeId === this.#pieces[0]!.rangeId)
+  }
+
   get heldBy(): HeldBy {
     const last = this.#pieces.find(({ since }) => since === this.#position)
     return { rangeId: last?.rangeId ?? 0, reason: last?.isLocked ? 'transaction' : 'unavailable' }

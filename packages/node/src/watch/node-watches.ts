@@ -9,7 +9,7 @@ import { PromptExpiry } from './prompt-expiry.js'
 import { Questioner } from './questioner.js'
 import { ReplicaIndex } from './replica-index.js'
 import { SpanRecorder } from './span-recorder.js'
-import { CHANGES } from './watch-calls.js'
+import { CHANGED, CHANGES } from './watch-calls.js'
 import type { WatchContext } from './watch-context.js'
 import { type CursorDeps, WatchCursor } from './watch-cursor.js'
 
@@ -29,16 +29,20 @@ export class NodeWatches {
     const parcels = new Parcels(context)
     this.index = new ReplicaIndex(context.replicas)
     const source = new ChangeSource(context, this.index, recorder)
-    this.notices = new NoticeBoard(context, recorder)
-    this.questioner = new Questioner(context, source)
+    this.notices = new NoticeBoard(context)
+    this.questioner = new Questioner(context, source, this.index)
     this.feed = new ChangeFeed(context, this.questioner)
     this.clients = new ClientWatches(context, this.feed, parcels)
     this.#context = { feed: this.feed, cursors: this.cursors, ...context }
     this.#jobs = [recorder, parcels, this.notices, this.feed, this.clients, new PromptExpiry(context, this.index)]
-    context.calls.handle(CHANGES, async (questions, from) => {
-      const answers = await source.answer(questions)
-      const lists = answers.map(({ changes }) => changes)
-      return { parts: answers.map(({ parts }) => parts), parcel: parcels.pack(lists, from) }
+    context.calls.handle(CHANGES, async ({ questions, terms }, from) =>
+      parcels.packAnswers(await source.answer(questions, terms), from),
+    )
+    context.calls.handle(CHANGED, async ({ spans, isFirst, standing }, from) => {
+      recorder.onWatched(spans)
+      const notice = await this.notices.park(from, spans, isFirst)
+      const answers = await source.tryAnswerStanding(standing, notice)
+      return { version: notice.version, keys: notice.keys, answers: answers && parcels.packAnswers(answers, from) }
     })
   }
 

@@ -1,7 +1,6 @@
 import type { Key, NodeId, Version } from '@cordillera/base'
 import { type Change, clipSpans, type KeySpan, type Recording, spanAt } from '@cordillera/ranges'
-import type { SpanRecorder } from './span-recorder.js'
-import { CHANGED, FORGOTTEN_MS, type Notice, PARKED_MS } from './watch-calls.js'
+import { FORGOTTEN_MS, type Notice, PARKED_MS } from './watch-calls.js'
 import type { WatchContext } from './watch-context.js'
 
 const KEYS_MAX = 512
@@ -21,12 +20,8 @@ export class NoticeBoard {
   readonly #subscribers = new Map<NodeId, Subscriber>()
   #lastChange: Version = 0
 
-  constructor(context: WatchContext, recorder: SpanRecorder) {
+  constructor(context: WatchContext) {
     this.#context = context
-    context.calls.handle(CHANGED, ({ spans, isFirst }, from) => {
-      recorder.onWatched(spans)
-      return this.#park(from, spans, isFirst)
-    })
   }
 
   /** Without `changes`, the range has a new leader, whose predecessor may have told nobody. */
@@ -47,7 +42,8 @@ export class NoticeBoard {
     }
   }
 
-  #park(node: NodeId, spans: readonly KeySpan[], isFirst: boolean): Promise<Notice> {
+  /** Waits for the next notice for a node. See `CHANGED`. */
+  park(node: NodeId, spans: readonly KeySpan[], isFirst: boolean): Promise<Notice> {
     const known = this.#subscribers.get(node)
     const subscriber = known ?? { spans, calledAtMs: 0, parked: undefined, version: 0, keys: new Set() }
     this.#subscribers.set(node, subscriber)

@@ -1,8 +1,8 @@
 import { Buffer } from 'node:buffer'
 import { ByteReader, ByteWriter, CordilleraError, type NodeId } from '@cordillera/base'
 import { type Change, readChanges, writeChanges } from '@cordillera/ranges'
-import type { Calls, Infer } from '@cordillera/rpc'
-import { type CHANGES, PARKED_MS, type Parcel, SLICE } from './watch-calls.js'
+import type { Calls } from '@cordillera/rpc'
+import { type Answer, PARKED_MS, type PackedAnswers, type Parcel, SLICE } from './watch-calls.js'
 import type { WatchContext } from './watch-context.js'
 
 const SLICE_BYTES = 2 << 20
@@ -40,6 +40,11 @@ export class Parcels {
     return { bytes: bytes.subarray(0, SLICE_BYTES), length: bytes.length, ticket }
   }
 
+  packAnswers(answers: readonly Answer[], to: NodeId): PackedAnswers {
+    const lists = answers.map(({ changes }) => changes)
+    return { parts: answers.map(({ parts }) => parts), parcel: this.pack(lists, to) }
+  }
+
   onSecond(): void {
     for (const [ticket, { usedAtMs }] of this.#kept) {
       if (this.#context.clock.now() - usedAtMs > PARKED_MS) this.#kept.delete(ticket)
@@ -59,10 +64,14 @@ export class Parcels {
   }
 }
 
+export async function unpackAnswers(calls: Calls, from: NodeId, { parts, parcel }: PackedAnswers): Promise<Answer[]> {
+  return (await unpack(calls, from, parcel)).map((changes, i) => ({ parts: parts[i]!, changes }))
+}
+
 export async function unpack(
   calls: Calls,
   from: NodeId,
-  { bytes, length, ticket }: Infer<typeof CHANGES.reply>['parcel'],
+  { bytes, length, ticket }: PackedAnswers['parcel'],
 ): Promise<ChangeLists> {
   const whole = Buffer.allocUnsafe(length)
   whole.set(bytes)

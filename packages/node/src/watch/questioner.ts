@@ -1,8 +1,10 @@
 import { ignoreCoded, type NodeId, paced, type Version } from '@cordillera/base'
+import { joinSpans } from '@cordillera/ranges'
 import { CallQueue } from './call-queue.js'
 import type { ChangeSource } from './change-source.js'
 import type { Frontier, Piece } from './frontier.js'
-import { unpack } from './parcels.js'
+import { unpackAnswers } from './parcels.js'
+import type { ReplicaIndex } from './replica-index.js'
 import { Deferred, waitAtMost } from './waiting.js'
 import { type Answer, CHANGES, NO_ANSWER, type Question } from './watch-calls.js'
 import type { WatchContext } from './watch-context.js'
@@ -27,15 +29,17 @@ export class Questioner {
   changesReceived = 0
   readonly #context: WatchContext
   readonly #source: ChangeSource
+  readonly #index: ReplicaIndex
   readonly #queues = new Map<NodeId, CallQueue<Question, Answer>>()
   /** The nodes that still owe a frontier an answer. */
   readonly #owing = new WeakMap<Frontier, Set<NodeId>>()
   /** Ends with the pause after the last wide round. */
   #wideRounds: Promise<unknown> = Promise.resolve()
 
-  constructor(context: WatchContext, source: ChangeSource) {
+  constructor(context: WatchContext, source: ChangeSource, index: ReplicaIndex) {
     this.#context = context
     this.#source = source
+    this.#index = index
   }
 
   ask(round: Round): Promise<unknown> {
@@ -81,9 +85,11 @@ export class Questioner {
 
   async #call(node: NodeId, questions: readonly Question[]): Promise<Answer[]> {
     const { calls } = this.#context
-    if (node === calls.self) return this.#source.answer(questions)
-    const { parts, parcel } = await calls.ask(node, CHANGES, questions)
-    return (await unpack(calls, node, parcel)).map((changes, i) => ({ parts: parts[i]!, changes }))
+    if (node === calls.self) return this.#source.answer(questions, [])
+    const terms = this.#index
+      .within(joinSpans(questions.flatMap(({ spans }) => spans)))
+      .map(({ descriptor, replicaId, term }) => [descriptor.rangeId, replicaId, term] as const)
+    return unpackAnswers(calls, node, await calls.ask(node, CHANGES, { questions, terms }))
   }
 }
 

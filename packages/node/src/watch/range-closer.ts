@@ -2,7 +2,7 @@ import type { NodeId, RangeId, ReplicaId, Term, Version } from '@cordillera/base
 import { isFrozen } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
 import { CallQueue } from './call-queue.js'
-import { TERMS } from './watch-calls.js'
+import { type CallerTerm, TERMS } from './watch-calls.js'
 import type { WatchContext } from './watch-context.js'
 
 const QUEUE_LIMITS = { callsMax: 2, requestsPerCallMax: 16_384 }
@@ -12,7 +12,8 @@ const QUEUE_LIMITS = { callsMax: 2, requestsPerCallMax: 16_384 }
  * no further one. These are rules 3 to 5 of `timestamp-order.ts`, as for a read.
  *
  * A read round would wake a quiescent group. So an idle leader asks its peers' nodes for their
- * terms instead, in one call for thousands of ranges.
+ * terms instead, in one call for thousands of ranges. The caller sends its own terms along, and
+ * with three replicas that already makes a quorum.
  */
 export class RangeCloser {
   readonly #context: WatchContext
@@ -36,16 +37,21 @@ export class RangeCloser {
     return closed?.epoch === replica.descriptor.epoch.version ? Math.max(closed.at, applied) : applied
   }
 
-  /** `at` must have been issued. Has no effect unless the replica is the range's true leader. */
-  async tryClose(replica: Replica, at: Version): Promise<void> {
+  /**
+   * `at` must have been issued. Has no effect unless the replica is the range's true leader.
+   * Returns undefined if there is nothing to wait for.
+   */
+  tryClose(replica: Replica, at: Version, caller: CallerTerm | undefined): Promise<void> | undefined {
     const { descriptor, core, state } = replica
     // The left neighbour of a frozen range may already write to its span.
-    if (!replica.isUsable || isFrozen(descriptor)) return
+    if (at <= this.closedAt(replica) || !replica.isUsable || isFrozen(descriptor)) return undefined
     replica.order.raiseFloor(at)
-    const isConfirmed = await (state.appliedIndex < core.lastIndex
-      ? confirmByRound(replica)
-      : this.#confirmByTerms(replica))
-    if (isConfirmed && at > this.closedAt(replica)) this.#closed.set(replica, { epoch: descriptor.epoch.version, at })
+    const finish = (isConfirmed: boolean): undefined => {
+      if (isConfirmed && at > this.closedAt(replica)) this.#closed.set(replica, { epoch: descriptor.epoch.version, at })
+    }
+    if (state.appliedIndex < core.lastIndex) return confirmByRound(replica).then(finish)
+    if (caller !== undefined && core.isConfirmedBy(caller[1], caller[2])) return finish(true)
+    return this.#confirmByTerms(replica).then(finish)
   }
 
   #confirmByTerms({ core, descriptor, term }: Replica): Promise<boolean> {

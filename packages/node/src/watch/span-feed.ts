@@ -1,4 +1,4 @@
-import { CordilleraError, sleep, type Version } from '@cordillera/base'
+import { CordilleraError, type NodeId, sleep, type Version } from '@cordillera/base'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { HeldBy } from '@cordillera/router'
 import type { CallQueue } from './call-queue.js'
@@ -7,7 +7,7 @@ import { OUTAGE, type Page, type Watched } from './page.js'
 import type { Questioner } from './questioner.js'
 import { type ItemMemory, RecentItems } from './recent-items.js'
 import { backoffMs, Deferred, tryTimestamp, waitAtMost } from './waiting.js'
-import { FORGOTTEN_MS, PAGE_BYTES, PARKED_MS } from './watch-calls.js'
+import { type Answer, FORGOTTEN_MS, PAGE_BYTES, PARKED_MS, type StandingQuestion } from './watch-calls.js'
 import type { WatchContext } from './watch-context.js'
 
 /** The services that all span feeds of a node share. */
@@ -20,6 +20,7 @@ export interface FeedContext extends WatchContext {
 
 /** A feed that gets no further for this long tells its readers why. */
 const HELD_MS = 1_000
+const EARLY_ANSWERS_MAX = 4
 const NO_ORACLE: HeldBy = { rangeId: SYSTEM_RANGE_ID, reason: 'unavailable' }
 
 /**
@@ -34,6 +35,8 @@ export class SpanFeed {
   /** Undefined until all ranges record the spans. */
   #recent: RecentItems | undefined
   #target: Version = 0
+  /** Answers to standing questions. They may continue the running round, so they wait for it. */
+  readonly #earlyAnswers: { readonly node: NodeId; readonly answer: Answer }[] = []
   #wakeUp = new Deferred<void>()
   #behindSinceMs: number | undefined
   #readAtMs = 0
@@ -52,6 +55,21 @@ export class SpanFeed {
     const isHeld = this.#behindSinceMs !== undefined && clock.now() - this.#behindSinceMs >= HELD_MS
     // A node that is cut off hears of no newer version, so it never seems to be behind.
     return isHeld ? (this.#frontier?.heldBy ?? OUTAGE) : timestamps.isSilent ? NO_ORACLE : undefined
+  }
+
+  get isInOneRange(): boolean {
+    return this.#frontier?.isInOneRange ?? false
+  }
+
+  standingQuestion(): StandingQuestion {
+    const { spans, values } = this.watched
+    return { spans: spans.map(({ start, end }) => ({ start, end, since: this.#target })), values }
+  }
+
+  onStandingAnswer(node: NodeId, answer: Answer): void {
+    this.#context.questioner.changesReceived += answer.changes.length
+    if (answer.parts.length > 0 && this.#earlyAnswers.length < EARLY_ANSWERS_MAX)
+      this.#earlyAnswers.push({ node, answer })
   }
 
   /** `version` must have been issued. */
@@ -114,13 +132,15 @@ export class SpanFeed {
     let attempts = 0
     while (!this.isClosed && !frontier.isCompacted) {
       this.#wakeUp = new Deferred()
+      for (const { node, answer } of this.#earlyAnswers.splice(0)) frontier.add(node, answer, clock.now())
       const target = this.#target
       if (this.#recent?.through === target) {
         await this.#wakeUp.promise
         continue
       }
       this.#behindSinceMs ??= clock.now()
-      await questioner.ask({ frontier, target, values, bytesMax: memory.fairShare })
+      if (frontier.reached(target) < target)
+        await questioner.ask({ frontier, target, values, bytesMax: memory.fairShare })
       const page = frontier.tryTake(target)
       attempts = page === undefined ? attempts + 1 : 0
       if (page !== undefined) this.#publish(since, page)

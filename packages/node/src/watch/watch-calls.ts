@@ -40,20 +40,6 @@ export const TERMS = defineCall({
   reply: v.array(v.tuple([schema.count, schema.count])),
 })
 
-/** A hint that there are changes up to `version`. Null stands for any keys. */
-export type Notice = Infer<typeof CHANGED.reply>
-
-/**
- * Waits for changes in ranges that the callee leads. It replaces the caller's parked call. With
- * `isFirst`, the caller may have missed notices.
- */
-export const CHANGED = defineCall({
-  name: 'changed',
-  request: v.object({ spans: userSpans, isFirst: v.boolean() }),
-  reply: v.object({ version, keys: v.nullable(v.array(v.string())) }),
-  timeoutMs: 2 * PARKED_MS,
-})
-
 /** Asks for the changes in a span list, after each span's `since` and up to an issued timestamp. */
 export type Question = Infer<typeof question>
 const question = v.object({
@@ -91,10 +77,35 @@ export interface Answer {
 
 export const NO_ANSWER: Answer = { parts: [], changes: [] }
 
+export type PackedAnswers = Infer<typeof answers>
+const answers = v.object({ parts: v.array(v.array(part)), parcel })
+
+/** A range, and the id and term of the caller's replica, read after each `through` was issued. */
+export type CallerTerm = Infer<typeof callerTerm>
+const callerTerm = v.tuple([schema.rangeId, schema.count, schema.count])
+
 export const CHANGES = defineCall({
   name: 'changes',
-  request: v.array(question),
-  reply: v.object({ parts: v.array(v.array(part)), parcel }),
+  request: v.object({ questions: v.array(question), terms: v.array(callerTerm) }),
+  reply: answers,
+  timeoutMs: 2 * PARKED_MS,
+})
+
+/** A hint that there are changes up to `version`. Null stands for any keys. */
+export type Notice = Pick<Infer<typeof CHANGED.reply>, 'version' | 'keys'>
+
+/** The question that a span feed would ask after its next notice, up to that notice's version. */
+export type StandingQuestion = Infer<typeof standingQuestion>
+const standingQuestion = v.pick(question, ['spans', 'values'])
+
+/**
+ * Waits for changes in ranges that the callee leads. It replaces the caller's parked call. With
+ * `isFirst`, the caller may have missed notices. The reply may answer the standing questions.
+ */
+export const CHANGED = defineCall({
+  name: 'changed',
+  request: v.object({ spans: userSpans, isFirst: v.boolean(), standing: v.array(standingQuestion) }),
+  reply: v.object({ version, keys: v.nullable(v.array(v.string())), answers: v.optional(answers) }),
   timeoutMs: 2 * PARKED_MS,
 })
 

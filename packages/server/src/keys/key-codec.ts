@@ -56,7 +56,9 @@ export function encodeEntry(key: Key, value: Uint8Array | undefined, encoding: E
     if (text !== undefined && (value === undefined || isUtf8(value))) {
       return value === undefined ? { key: text } : { key: text, value: asBuffer(value).toString('utf8') }
     }
-    return { ...encodeEntry(key, value, 'base64url'), encoding: 'base64url' }
+    const entry = encodeEntry(key, value, 'base64url')
+    entry.encoding = 'base64url'
+    return entry
   }
   const encoded = Buffer.from(key, 'latin1').toString(encoding)
   return value === undefined ? { key: encoded } : { key: encoded, value: asBuffer(value).toString(encoding) }

@@ -79,7 +79,8 @@ function* textOf(item: ServedWatchItem, format: StreamFormat): Generator<string,
   let separator = ''
   for (const { type, key, value } of events) {
     const shown = type === 'put' && format.values ? value : undefined
-    text += separator + JSON.stringify({ type, ...encodeEntry(key.slice(format.prefixLength), shown, format.encoding) })
+    const entry = encodeEntry(key.slice(format.prefixLength), shown, format.encoding)
+    text += `${separator}{"type":"${type}",${JSON.stringify(entry).slice(1)}`
     separator = ','
     if (text.length < CHUNK_BYTES) continue
     yield text

@@ -85,6 +85,7 @@ describe('a watch under faults', { timeout: 60_000 }, () => {
     const deposed = world.leaderOf('1')
     const [peer, third] = world.cluster.machines.filter((machine) => machine !== deposed)
     const watcher = await world.watch({}, deposed.node)
+    const remote = await world.watch({}, third!.node)
     await world.synced(watcher)
     // The replica neither hears Raft messages nor notices time, so it keeps its old term.
     const { core } = world.replicaOf(deposed, '1')!
@@ -95,6 +96,7 @@ describe('a watch under faults', { timeout: 60_000 }, () => {
     await world.until(() => successor() !== undefined && world.cluster.isWhole())
     await world.put('1', 'a', {}, successor()!.node)
     expect(await world.synced(watcher)).toEqual(['put 1=a'])
+    expect(await world.synced(remote)).toEqual(['put 1=a'])
     expect(core.role).toBe('leader')
   })
 

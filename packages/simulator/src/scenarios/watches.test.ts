@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { bucketPrefixes, keyspacePrefix, spreadKey } from '@cordillera/ranges'
-import { afterEach, describe, expect, it } from 'vitest'
+import { afterEach, describe, expect, it, vi } from 'vitest'
 import { WatchWorld } from '../testing/watch-world.js'
 import { PREFIX, put } from '../workloads/requests.js'
 
@@ -31,6 +31,37 @@ describe('a watch', { timeout: 60_000 }, () => {
       await expect(eventsAfter(second + 1e9)).rejects.toMatchObject({ code: 'BAD_REQUEST' })
       expect(await world.synced(await world.watch({ start: 'b', end: 'a', initial: true }, gateway))).toEqual([])
     }
+  })
+
+  it('gets the changes of spans within one range without asking for them', async () => {
+    world = await WatchWorld.start()
+    const gateway = world.cluster.nodes().find((node) => node !== world.leaderOf('1').node)
+    const low = await world.watch({ end: '2' }, gateway)
+    const high = await world.watch({ start: '2', end: '3', values: false }, gateway)
+    await world.pass(1_500)
+    const write = async (value: string) => {
+      for (const key of ['1', '2']) await world.put(key, value)
+      await world.pass(50)
+      return world.sum('watch_questions_total')
+    }
+    const questions = await write('a')
+    expect([await write('b'), await write('c')]).toEqual([questions, questions])
+    expect(low.events).toEqual(['put 1=a', 'put 1=b', 'put 1=c'])
+    expect(high.events).toEqual(['put 2=', 'put 2=', 'put 2='])
+  })
+
+  it('lets the leader of an idle range close it without asking its peers', async () => {
+    world = await WatchWorld.start()
+    const leader = world.leaderOf('z')
+    const watcher = await world.watch(
+      {},
+      world.cluster.nodes().find((node) => node !== leader.node),
+    )
+    await world.pass(1_500)
+    const countPeers = vi.spyOn(world.replicaOf(leader, 'z')!.core, 'isConfirmedByAll')
+    await world.put('1', 'a')
+    await world.until(() => watcher.events.length === 1, 50)
+    expect(countPeers).not.toHaveBeenCalled()
   })
 
   it('offers no version to resume from until the existing entries are complete', async () => {

@@ -71,6 +71,7 @@ export class ChangeLog {
   #frozen: readonly ChangeRun[] = []
   #frozenBytes = 0
   #slab = NO_BYTES
+  #slabUsed = 0
   /** The manifest was lost, so rows may exist that no run owns. */
   #hasOrphans = false
   #isCollecting = false
@@ -280,11 +281,13 @@ export class ChangeLog {
   #copy(value: Uint8Array): Uint8Array {
     if (value.length === 0) return NO_BYTES
     if (value.length > SLAB_BYTES / 8) return Buffer.from(value)
-    if (value.length > this.#slab.length) this.#slab = Buffer.allocUnsafeSlow(SLAB_BYTES)
-    const copy = this.#slab.subarray(0, value.length)
-    copy.set(value)
-    this.#slab = this.#slab.subarray(value.length)
-    return copy
+    if (this.#slabUsed + value.length > this.#slab.length) {
+      this.#slab = Buffer.allocUnsafeSlow(SLAB_BYTES)
+      this.#slabUsed = 0
+    }
+    this.#slab.set(value, this.#slabUsed)
+    this.#slabUsed += value.length
+    return this.#slab.subarray(this.#slabUsed - value.length, this.#slabUsed)
   }
 
   #putManifest(batch: EngineBatch): void {

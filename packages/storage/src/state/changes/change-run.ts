@@ -24,6 +24,8 @@ export class ChangeRun {
   sealedAtMs: number | undefined
   /** Empty once it is stored. */
   #changes: Change[] = []
+  /** While it is open, the value of `newest` after each change. Readers mostly want the last few. */
+  #newestSoFar: Version[] = []
 
   constructor(id: number) {
     this.id = id
@@ -34,10 +36,12 @@ export class ChangeRun {
     this.bytes += changeBytes(change)
     if (change.version < this.oldest) this.oldest = change.version
     if (change.version > this.newest) this.newest = change.version
+    this.#newestSoFar.push(this.newest)
   }
 
   seal(nowMs: number): void {
     this.#changes.sort(byKey)
+    this.#newestSoFar = []
     this.sealedAtMs = nowMs
   }
 
@@ -49,7 +53,9 @@ export class ChangeRun {
       version > since && version > (spanAt(spans, key)?.since ?? version)
     const changes = this.#changes
     if (changes.length === 0) return this.#readBlocks(engine, spans).then((stored) => stored.filter(isWanted))
-    if (this.sealedAtMs === undefined) return changes.filter(isWanted)
+    if (this.sealedAtMs === undefined) {
+      return changes.slice(countWhile(this.#newestSoFar, (newest) => newest <= since)).filter(isWanted)
+    }
     const indexOf = (bound: Key): number => countWhile(changes, ({ key }) => key < bound)
     return changes.slice(indexOf(spans[0]!.start), indexOf(spans.at(-1)!.end)).filter(isWanted)
   }
