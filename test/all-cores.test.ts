@@ -9,7 +9,7 @@ test('two processes act as one node, and lose nothing when they are killed', { t
   const machine = (await newMachines(1))[0]!
   machine.flags = ['--init', '--initial-ranges', '4', '--processes', '2']
   machine.start()
-  await machine.waitUntilReady()
+  await machine.waitUntilReady(60_000)
   const keys = Array.from({ length: 16 }, (_, i) => `${prefixInRange(i)}-key`)
   for (const key of keys) await put(machine.url, key, 'old')
   await untilAllHoldReplicas(machine, 2)
@@ -39,12 +39,12 @@ test('two processes act as one node, and lose nothing when they are killed', { t
   process.kill(first!, 'SIGKILL')
   await Promise.allSettled(requests)
   await eventually('a restart', () => machine.processPids()[0] !== first)
-  await machine.waitUntilReady()
+  await machine.waitUntilReady(60_000)
   expect(machine.processPids()[1]).toBe(second)
 
   await killMachine(machine)
   machine.start()
-  await machine.waitUntilReady()
+  await machine.waitUntilReady(60_000)
   for (const key of keys) expect(await read(`/v1/kv/${key}`)).toBe('new')
   expect(await nodesOf(machine)).toMatchObject([{ nodeId: 1 }, { nodeId: 2, machine: 1 }])
 

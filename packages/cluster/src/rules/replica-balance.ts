@@ -91,7 +91,7 @@ export class ReplicaBalance {
     return movable
   }
 
-  /** Moving the oracle delays all writes. The last range beside it gets timestamps without a hop. */
+  /** Moving the oracle delays all writes. A range beside it gets timestamps without a hop. */
   #staysWithOracle(range: ProjectedRange, node: ProjectedNode): boolean {
     const system = this.#cluster.range(SYSTEM_RANGE_ID)
     return range.leader === node && system?.leader === node && (range === system || node.replicas === 2)
