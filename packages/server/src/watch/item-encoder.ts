@@ -14,6 +14,8 @@ export interface StreamFormat {
 }
 
 const CHUNK_BYTES = 64 * 1024
+/** A larger piece is a chunk of its own, because joining pieces copies them for every stream. */
+const COPIED_BYTES_MAX = 8 * 1024
 /** Streams that keep up need an item at about the same time, so a small cache is enough. */
 const CACHE_BYTES_MAX = 8 << 20
 const PIECE_OVERHEAD_BYTES = 512
@@ -36,9 +38,12 @@ export class ItemEncoder {
     for (const item of items) {
       const encoded = this.#lookUp(name, item, format)
       for (let i = 0; i < encoded.pieces.length || this.#tryEncodeMore(encoded); i++) {
-        pieces.push(encoded.pieces[i]!)
-        bytes += encoded.pieces[i]!.length
-        if (bytes < CHUNK_BYTES) continue
+        const piece = encoded.pieces[i]!
+        const isLarge = piece.length > COPIED_BYTES_MAX
+        if (isLarge && bytes > 0) yield join(pieces.splice(0))
+        pieces.push(piece)
+        bytes += piece.length
+        if (!isLarge && bytes < CHUNK_BYTES) continue
         yield join(pieces.splice(0))
         bytes = 0
       }
