@@ -4,6 +4,7 @@ import type { EngineIterator, EngineSnapshot } from '@cordillera/storage'
 import type { ClassicLevel, Iterator } from 'classic-level'
 import { monotonicMs } from '../platform/host-timers.js'
 import { SystemClock } from '../platform/system-clock.js'
+import { readAhead } from './read-ahead.js'
 import { ReadStalls, systemEvidence } from './read-stalls.js'
 import { ReadThreads } from './read-threads.js'
 
@@ -114,7 +115,7 @@ export class LevelDbReads {
       if (this.#stalls.isContended) await this.#awaitMutex()
       await iterator.close()
     }
-    return { next, close }
+    return readAhead({ next, close })
   }
 
   /** A closed iterator keeps a native copy of its last rows until a full garbage collection. */
