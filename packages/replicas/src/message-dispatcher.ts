@@ -95,6 +95,7 @@ export class MessageDispatcher {
     const isRepeated = kind === 'vote-request' && registry.pendingVotes.has(to)
     if (kind === 'vote-request') registry.pendingVotes.set(to, { from, message })
     if (!(isRepeated || kind === 'heartbeat' || kind === 'append-request') || receiver.expects(to)) return
+    receiver.onRequested(to)
     this.#shared.links.sendRaft(from, rangeId, { kind: 'snapshot-request', from: to, to: message.from, term })
   }
 }

@@ -68,6 +68,8 @@ export const defaultReplicasLimits = {
   /** How much log a range keeps for lagging replicas. Beyond that they need a snapshot. */
   laggardEntriesMax: 10_000,
   laggardBytesMax: 16 << 20,
+  /** Replaces `laggardBytesMax` while all nodes of the range are connected. */
+  connectedLaggardBytesMax: 256 << 20,
 }
 
 export class ReplicasCounts {

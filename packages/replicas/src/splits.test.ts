@@ -1,7 +1,7 @@
 import type { NodeId } from '@cordillera/base'
 import { type Descriptor, type SplitCommand, WriteBlockBuilder } from '@cordillera/ranges'
 import type { RangeReply, RangeRequest } from '@cordillera/rpc'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import type { Replica } from './replica.js'
 import { readOf, type Store, Stores, writeOf } from './testing/stores.js'
 
@@ -275,4 +275,20 @@ describe('a crash', () => {
       expect(fatal).toEqual([])
     }
   })
+})
+
+it('a store that applies a split after asking for the right half declines the snapshot', async () => {
+  const { stores, range, leader } = await open()
+  const late = [...stores.stores.values()].find((store) => store !== leader)!
+  const { replicaId } = replicaAt(late, range.rangeId)!
+  // An offer waits for the size of its range.
+  const offers: ((bytes: number) => void)[] = []
+  vi.spyOn(leader.state, 'approximateBytes').mockImplementation(() => new Promise((resolve) => offers.push(resolve)))
+  stores.loses = ({ to }) => to === replicaId && offers.length === 0
+  await split(stores, range)
+  await untilSplit(stores, range)
+  for (const send of offers) send(0)
+  await stores.pass(1_000)
+  await untilEqual(stores, RIGHT, leader, late)
+  expect(stores.snapshotMessages.map(({ kind }) => kind)).not.toContain('snapshot-credit')
 })

@@ -44,6 +44,8 @@ export class SnapshotReceiver {
   readonly #registry: ReplicaRegistry
   readonly #lifecycle: ReplicaLifecycle
   readonly #streams = new Set<Stream>()
+  /** Missing replicas that have asked for a snapshot, and have had no offer yet. */
+  readonly #requested = new Set<ReplicaId>()
   /** Replies that the link had no room for. */
   #unsent: { readonly node: NodeId; readonly streamId: number; readonly outcome: SnapshotOutcome }[] = []
 
@@ -55,6 +57,10 @@ export class SnapshotReceiver {
 
   expects(replicaId: ReplicaId): boolean {
     return this.#of(replicaId) !== undefined
+  }
+
+  onRequested(replicaId: ReplicaId): void {
+    this.#requested.add(replicaId)
   }
 
   onMessage(from: NodeId, message: SnapshotOffer | SnapshotChunk | SnapshotCancelled): void {
@@ -116,7 +122,9 @@ export class SnapshotReceiver {
       return
     }
     const isKnown = this.#registry.active.get(rangeId)?.replicaId === to
-    if (earlier?.phase === 'installing' || !(isKnown || this.#registry.mayCreate(rangeId, to))) {
+    // A split has created the replica since it asked. It would get no entries during the snapshot.
+    const isOutdated = this.#requested.delete(to) && isKnown
+    if (isOutdated || earlier?.phase === 'installing' || !(isKnown || this.#registry.mayCreate(rangeId, to))) {
       this.#answer(node, id, 'unwanted')
       return
     }

@@ -92,6 +92,23 @@ describe('a lagging follower', () => {
     expect(laggard.replicas.counts.snapshotsInstalled).toBe(0)
   })
 
+  it('may fall further behind while it is connected', async () => {
+    const stores = await Stores.open(3, 1, { laggardBytesMax: 100, stateFlushMs: 300 })
+    await stores.untilLed()
+    const range = stores.descriptors[1]!
+    const leader = stores.leaderOf(range.rangeId)!
+    const laggard = [...stores.stores.values()].find((store) => store !== leader)!
+    const { replicaId, core } = replicaAt(laggard, range)
+    stores.loses = ({ kind, to }) => kind === 'append-request' && to === replicaId
+    await write(stores, range, 20)
+    await stores.pass(1_000)
+    expect(replicaAt(leader, range).log.compactedIndex).toBeLessThanOrEqual(core.lastIndex)
+    stores.isolate(laggard.nodeId)
+    await write(stores, range, 1)
+    await stores.pass(1_000)
+    expect(replicaAt(leader, range).log.compactedIndex).toBeGreaterThan(core.lastIndex)
+  })
+
   it('waits for its snapshot until the disk has room for the whole range', async () => {
     const { stores, range, leader, laggard } = await withLaggard()
     const { diskReserveBytes } = defaultStoreLimits

@@ -151,9 +151,17 @@ export class LogRetention {
 
   #compactableIndex(replica: Replica): LogIndex {
     if (this.#overfull.has(replica.replicaId)) return replica.log.lastIndex
-    const { laggardEntriesMax, laggardBytesMax } = this.#shared.limits
+    const { laggardEntriesMax } = this.#shared.limits
+    const laggardBytesMax = this.#laggardBytesMax(replica)
     const replicated = this.#replicated.get(replica.descriptor.rangeId) ?? 0
     const index = Math.max(replicated, replica.log.retentionIndex(laggardEntriesMax, laggardBytesMax))
     return Math.min(index, this.#sender.pinnedIndex(replica) ?? index)
+  }
+
+  /** During a bulk load, a healthy follower falls behind by the usual tail within a second. */
+  #laggardBytesMax({ descriptor }: Replica): number {
+    const { limits, links, stores, nodeId: self } = this.#shared
+    const areAllUp = descriptor.replicas.every(({ nodeId }) => nodeId === self || links.isUp(nodeId))
+    return areAllUp && !stores.isShort ? limits.connectedLaggardBytesMax : limits.laggardBytesMax
   }
 }
