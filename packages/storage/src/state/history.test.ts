@@ -342,3 +342,26 @@ describe('the safe point', () => {
     expect(largest).toBeLessThan(3 * live + window)
   }, 60_000)
 })
+
+it('a flush in key order reads old values only up to the last stored key', async () => {
+  const fixture = await Fixture.start()
+  fixture.write(1, '10002', 'old')
+  fixture.write(2, '2', 'beyond')
+  await fixture.flush()
+  for (let i = 10_000; i < 15_000; i++) fixture.write(i, i === 12_000 ? '2' : `${i}`, 'new')
+  fixture.write(15_000, '14000', 'newer')
+  const get = vi.spyOn(fixture.engine, 'get')
+  await fixture.flush()
+  expect(get.mock.calls.flat()).toEqual(['d10000', 'd10001', 'd10002', 'd2'])
+  expect(await fixture.scan(2)).toEqual(['10002@1=old', '2@2=beyond'])
+  expect(await fixture.at('14000', 14_999)).toBe('new')
+})
+
+it('finds the middle of a large range without a flush or a scan', async () => {
+  const fixture = await Fixture.start()
+  for (let i = 10; i < 20; i++) fixture.write(i, `${i}`, 'v'.repeat(500_000))
+  await fixture.flush()
+  fixture.write(20, '20', 'unflushed')
+  expect(await fixture.clock.run(fixture.store.middleKey(descriptor))).toBe('15')
+  expect(fixture.store.stats.flushes).toBe(1)
+})

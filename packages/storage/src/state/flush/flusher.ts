@@ -1,13 +1,19 @@
 import { Buffer } from 'node:buffer'
 import type { Clock, Key, LogIndex, ReplicaId, Timer, Version } from '@cordillera/base'
-import { isExpired, STORED_VALUE_HEADER_BYTES_MAX, type Write, writeStoredValue } from '@cordillera/ranges'
+import {
+  isExpired,
+  STORED_VALUE_HEADER_BYTES_MAX,
+  spanContains,
+  type Write,
+  writeStoredValue,
+} from '@cordillera/ranges'
 import { nextTurn } from '../../next-turn.js'
 import type { ChangeLog } from '../changes/change-log.js'
 import type { RecentExpiries } from '../changes/recent-expiries.js'
 import type { CheckedEngine } from '../engine/checked-engine.js'
 import { dataKey } from '../engine/engine-keys.js'
 import type { EngineWriter } from '../engine/engine-writer.js'
-import type { EngineBatch } from '../engine/state-engine.js'
+import type { BoundedSpan, EngineBatch } from '../engine/state-engine.js'
 import type { ExpiryIndex } from '../expiry-index.js'
 import { type History, putHistory } from '../history.js'
 import type { IdempotencyRecords } from '../idempotency-records.js'
@@ -18,7 +24,7 @@ import { type LiveRecord, tombstone } from '../records.js'
 import { type ReplicaCatalog, stageDedupTable } from '../replica-catalog.js'
 import { divideFlush, type FlushPart } from './flush-parts.js'
 import type { PendingFlush } from './pending-flush.js'
-import { fetchReplaced, getReplaced, type ReplacedValue } from './replaced-values.js'
+import { fetchReplaced, findGap, getReplaced, NO_GAP, type ReplacedValue } from './replaced-values.js'
 
 /** A flush yields to the event loop only after writing this many entries or bytes. */
 const SLICE_ENTRIES = 256
@@ -27,6 +33,8 @@ const SLICE_BYTES = 256 << 10
 const PACE = 2
 /** Each fetch from a slow engine takes a turn, so it must be large to keep pace. */
 const FETCHED_KEYS_MAX = 1_024
+/** Fewer keys of one range are not worth the search for a gap. */
+const GAP_KEYS_MIN = 4_096
 
 /** The components of a store, shared by flushes and snapshots. */
 export interface StoreDeps {
@@ -55,6 +63,8 @@ interface PartBatch {
   readonly lost: [key: Key, supersededAt: Version][]
   /** Keys whose previous value must still be fetched from a slow engine. */
   readonly unread: [key: Key, supersededAt: Version][]
+  /** Keys that are known to have no previous value. */
+  gap: BoundedSpan
   historyCount: number
 }
 
@@ -191,7 +201,7 @@ export class Flusher {
       const dedupChecksum = stageDedupTable(batch, replica, this.#deps.catalog.protocol.current)
       return { kind: 'live', replicaId, descriptor, appliedIndex, appliedTerm, dedupChecksum }
     })
-    return { batch, records, slots, lost: [], unread: [], historyCount: 0 }
+    return { batch, records, slots, lost: [], unread: [], gap: NO_GAP, historyCount: 0 }
   }
 
   /**
@@ -199,13 +209,15 @@ export class Flusher {
    * could be larger than the last, until memory runs out.
    */
   async #putWrites(part: PartBatch, writes: WriteTable, safePoint: Version): Promise<void> {
-    const { clock, memtables, expiries } = this.#deps
+    const { clock, engine, memtables, expiries } = this.#deps
     const { batch } = part
     let scratch = Buffer.allocUnsafeSlow(4096)
     let entries = 0
     let bytes = 0
     let bytesMin = 0
     for (const list of part.slots) {
+      if (list.length >= GAP_KEYS_MIN && writes.versionOf(list.at(-1)!) > safePoint)
+        part.gap = await findGap(engine, writes.keyOf(list[0]!), writes.keyOf(list.at(-1)!))
       for (const slot of list) {
         const key = writes.keyOf(slot)
         const { version, value, expiresAt } = writes.writeOf(slot, key)
@@ -236,6 +248,7 @@ export class Flusher {
     let supersededAt = writes.versionOf(newest)
     for (let slot = newest; slot !== NO_SLOT && supersededAt > safePoint; ) {
       slot = writes.olderOf(slot)
+      if (slot === NO_SLOT && spanContains(part.gap, key)) break
       const older = slot === NO_SLOT ? this.#flushedValue(key) : writes.writeOf(slot, key)
       if (older === 'slow') part.unread.push([key, supersededAt])
       else bytes += putOlder(part, key, older, supersededAt, safePoint)

@@ -1,8 +1,9 @@
-import type { Key } from '@cordillera/base'
+import { type Key, keyAfter } from '@cordillera/base'
 import { decodeStoredValue, type VersionedValue } from '@cordillera/ranges'
-import { dataKey } from '../engine/engine-keys.js'
+import { dataKey, dataSpan, keyOfData } from '../engine/engine-keys.js'
 import { isReadFailure, readFailure } from '../engine/read-failure.js'
-import type { StateEngine } from '../engine/state-engine.js'
+import { edgeKey } from '../engine/read-rows.js'
+import type { BoundedSpan, StateEngine } from '../engine/state-engine.js'
 
 /** A value that a flush is about to overwrite. Damage must not fail the flush, which repairs it. */
 export type ReplacedValue = VersionedValue | 'unreadable' | undefined
@@ -27,6 +28,24 @@ export async function fetchReplaced(engine: StateEngine, keys: readonly Key[]): 
     return (await fetchReplaced(engine, keys.slice(0, half))).concat(await fetchReplaced(engine, keys.slice(half)))
   } finally {
     await snapshot.close()
+  }
+}
+
+export const NO_GAP: BoundedSpan = { start: '', end: '' }
+
+/**
+ * Returns the keys at the end of `[first, last]` that have no value to replace. For a load in key
+ * order, this one seek saves a read per key, and the compactions that such reads trigger.
+ */
+export async function findGap(engine: StateEngine, first: Key, last: Key): Promise<BoundedSpan> {
+  if (first > last) return NO_GAP
+  const end = keyAfter(last)
+  try {
+    const stored = await edgeKey(engine, { reverse: true, ...dataSpan({ start: first, end }) })
+    return { start: stored === undefined ? first : keyAfter(keyOfData(stored)), end }
+  } catch (error) {
+    if (isReadFailure(readFailure(error))) return NO_GAP
+    throw error
   }
 }
 
