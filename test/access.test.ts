@@ -88,6 +88,7 @@ test('the commands set up a user, whose actions are limited and audited', SLOW, 
   // Alice's writes travel in one block. Bob must not share her connections.
   const puts = [alice.put('us/7', 'x'), alice.put('eu/7', 'top-secret'), bob.put('eu/7', 'x')]
   expect(await Promise.all(puts.map(codeOf))).toEqual(['PERMISSION_DENIED', 'ok', 'PERMISSION_DENIED'])
+  expect(await codeOf(alice.presplit(['eu/5']))).toBe('PERMISSION_DENIED')
   expect((await cli('kv get eu/7 --keyspace orders', 'alice')).stdout).toContain('top-secret')
   expect(await codeOf(connect(first.peerAddress, { tlsDir }).open())).toBe('UNAUTHENTICATED')
   await expect(cli('user set alice --role admin', 'alice')).rejects.toThrow('needs the role admin')
