@@ -1,0 +1,44 @@
+import { execFile } from 'node:child_process'
+import { join } from 'node:path'
+import { promisify } from 'node:util'
+import { ClassicLevel } from 'classic-level'
+import { connect } from 'cordillera'
+import { expect, test } from 'vitest'
+import { bin, LocalCluster } from '../../tools/local-cluster.mjs'
+import { afterTest, scratchDirectory } from '../scratch.js'
+
+const ENTRIES = 1_000_000
+const keyAt = (i: number) => `${i}`.padStart(16, '0')
+const valueAt = (i: number) => keyAt(i).repeat(16)
+
+test('an import splits a new cluster first, and copies every entry', { timeout: 600_000 }, async () => {
+  const directory = scratchDirectory()
+  const source = new ClassicLevel(join(directory, 'source'))
+  await source.open()
+  for (let from = 0; from < ENTRIES; from += 1_000) {
+    const batch = source.batch()
+    for (let i = from; i < from + 1_000; i++) batch.put(keyAt(i), valueAt(i))
+    await batch.write()
+  }
+  await source.close()
+  const cluster = await LocalCluster.create({ directory })
+  afterTest(() => cluster.close())
+  await cluster.start()
+  const node = cluster.nodes[0]!
+
+  const startedAt = performance.now()
+  await promisify(execFile)(process.execPath, [bin, 'import', source.location, '--connect', node.peerAddress])
+  console.log(`The import took ${Math.round(performance.now() - startedAt)} ms.`)
+
+  const { operators }: { operators: { kind: string; reason: string }[] } = await node.json('/v1/admin/operators')
+  const splits = operators.filter(({ kind }) => kind === 'split')
+  expect(splits.map(({ reason }) => reason)).toEqual(Array(5).fill('by command'))
+  const db = connect(node.peerAddress)
+  afterTest(() => db.close())
+  let count = 0
+  for await (const [key, value] of db.iterator()) {
+    if (key !== keyAt(count) || value !== valueAt(count)) expect.fail(`entry ${count} is wrong: ${key}`)
+    count++
+  }
+  expect(count).toBe(ENTRIES)
+})
