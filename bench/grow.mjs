@@ -1,6 +1,5 @@
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { setTimeout as pause } from 'node:timers/promises'
 import { cpuSecondsOf, LocalCluster } from '../tools/local-cluster.mjs'
 import { atLeast, atMost, exitCodeOf, printClaims, verdictsOf } from './claims.mjs'
 import { readFlags } from './flags.mjs'
@@ -20,7 +19,7 @@ const flags = readFlags('grow', {
   order: { help: 'order of the keys: ascending or random', default: 'ascending' },
   stores: { help: 'any of cluster, open and classic-level', default: 'cluster,classic-level' },
   seconds: { help: 'length of each measurement', default: 5, quick: 0.2 },
-  rest: { help: 'seconds to wait before measuring at rest', default: 10, quick: 0 },
+  rest: { help: 'seconds without writes before measuring at rest', default: 10, quick: 0 },
 })
 
 const STORES = ['cluster', 'open', 'classic-level']
@@ -36,6 +35,7 @@ const COLUMNS = [
   ['puts/s', 'putsPerSec', 0],
   ['p99 ms', 'putP99Ms', 1],
   [' scan/s', 'scanPerSec', 0],
+  ['gets rest', 'restGetsPerSec', 0],
   ['p99 load', 'loadP99Ms', 1],
   ['p99 rest', 'restP99Ms', 1],
   ['anon MiB', 'memoryMiB', 0],
@@ -110,9 +110,12 @@ async function measureOperations(client) {
   const gets = await client.do({ kind: 'get', seconds })
   const puts = await client.do({ kind: 'put', seconds })
   const scans = await client.do({ kind: 'scan', seconds })
-  await pause(rest * 1_000)
+  // Reads trigger compactions of their own, which an idle wait would only put off.
+  await client.do({ kind: 'get', seconds: rest })
+  const rested = await client.do({ kind: 'get', seconds })
   return {
     getsPerSec: gets.perSec,
+    restGetsPerSec: rested.perSec,
     getP99Ms: gets.p99Ms,
     putsPerSec: puts.perSec,
     putP99Ms: puts.p99Ms,
@@ -126,6 +129,7 @@ function claimsOf(first, last) {
   return [
     atLeast('load', last.loadPerSec / first.loadPerSec, 0.7, ofFirst),
     atLeast('gets', last.getsPerSec / first.getsPerSec, 0.7, ofFirst),
+    atLeast('gets at rest', last.restGetsPerSec / first.restGetsPerSec, 0.7, ofFirst),
     atMost('p99 during a load', last.loadP99Ms / last.restP99Ms, 3, 'times that at rest'),
     atMost('disk', last.diskRatio, 1.4, 'times the raw data of all copies'),
     atMost('memory', last.memoryMiB / first.memoryMiB, 1.25, ofFirst),

@@ -43,7 +43,7 @@ export class Presplitting {
     if (state !== 'done') throw new CordilleraError('UNAVAILABLE', { detail: error?.detail ?? step })
   }
 
-  /** Waits until placement has come to rest. A busy cluster never does, so this gives up silently. */
+  /** Waits until placement is at rest. A busy cluster never is, so this gives up silently. */
   async #awaitSpread(): Promise<undefined> {
     const { clock, members, placement } = this.#deps
     if (members.nodeIds().length === 1) return
