@@ -27,9 +27,12 @@ interface StaleBatch {
   node: NodeId
 }
 
+/** How long the local replica gets to read one key from its disk. */
+const LOCAL_READ_MS = 100
+
 /**
- * Gives admitted reads one attempt at the nearest replica. Any read that it does not answer becomes
- * an ordinary read, so retries and deadlines remain the dispatcher's job.
+ * Sends admitted reads to the nearest replica, which may answer them in parts. If it stops
+ * answering, the rest become ordinary reads, so retries and deadlines remain the dispatcher's job.
  */
 export class StaleReads {
   readonly #deps: StaleReadsDeps
@@ -121,7 +124,8 @@ export class StaleReads {
     const values = reply?.kind === 'values' ? reply.values : []
     const mayRetry = values.length === 0 && batch.reads.length > 1 && batch.node === this.#deps.ranges.rangeCall.self
     for (const read of batch.reads.slice(values.length)) {
-      if (mayRetry) this.#retryAlone(batch, read)
+      if (values.length > 0) this.add(read, batch.staleMs)
+      else if (mayRetry) this.#retryAlone(batch, read)
       else this.#askLeader(read)
     }
     if (reply?.kind === 'refused') this.#deps.ranges.learn(reply.descriptors)
@@ -133,7 +137,7 @@ export class StaleReads {
   #retryAlone({ range, staleMs }: StaleBatch, read: Read): void {
     const batch: StaleBatch = { range, staleMs, reads: [read], bytes: 0, timer: undefined, node: 0 }
     this.#unfinished.add(batch)
-    this.#send(batch, 0)
+    this.#send(batch, LOCAL_READ_MS)
   }
 
   #askLeader({ key, deadlineMs, done }: Read): void {
