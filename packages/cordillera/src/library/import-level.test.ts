@@ -63,6 +63,14 @@ it('splits each wave before it fills it, and carries on if it may not split', as
   await expect(presplit([null])).rejects.toMatchObject({ code: 'LEVEL_INVALID_KEY' })
 })
 
+it('copies into a sublevel', async () => {
+  const db = open(scratchPath())
+  onTestFinished(() => db.close())
+  await db.open()
+  await importLevel(await classicWith(['61']), db.sublevel('old') as never)
+  expect(await db.keys().all()).toEqual(['!old!a'])
+})
+
 it('overwrites entries only on request', async () => {
   const source = await classicWith(['01'])
   const db = open(scratchPath(), HEX)

@@ -45,7 +45,8 @@ export async function importLevel<K, V>(
   if (!isLevelDb(await listEntries(from))) {
     throw new CordilleraError('DIRECTORY_INVALID', { detail: `${source} holds no classic-level (LevelDB) database` })
   }
-  if (typeof target !== 'string') return copyEntries(from, target, options, { mayHavePeers: true })
+  // A sublevel has no `presplit`.
+  if (typeof target !== 'string') return copyEntries(from, target, options, { presplits: 'presplit' in target })
   const to = realPath(resolve(target))
   if (join(to, sep).startsWith(join(from, sep))) throw invalidConfig(`choose a target outside of ${source}`)
   if (!existsSync(to)) return copyIntoNew(from, to, options)
@@ -74,7 +75,7 @@ async function copyEntries<K, V>(
   from: string,
   db: Cordillera<K, V>,
   options: ImportOptions,
-  { mayHavePeers = false } = {},
+  { presplits = false } = {},
 ): Promise<ImportResult> {
   await db.open().catch((error) => Promise.reject(error.cause ?? error))
   if (!options.overwrite && (await db.keys({ limit: 1, ...BYTES }).all()).length > 0) {
@@ -83,7 +84,7 @@ async function copyEntries<K, V>(
   }
   return withForeignDatabase(from, async (read) => {
     const copier = new EntryCopier(read, db as Cordillera<unknown, unknown>)
-    await (mayHavePeers ? copier.copyInWaves() : copier.copyInOrder())
+    await (presplits ? copier.copyInWaves() : copier.copyInOrder())
     return copier.copied
   })
 }
