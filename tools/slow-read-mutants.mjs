@@ -21,7 +21,7 @@ export const slowReadMutants = [
   },
   {
     name: 'slow-read-goes-back',
-    row: 'rule: no read goes back behind a synchronous one',
+    row: 'rule: a slow read never sees less than an earlier read',
     file: 'packages/storage/src/state/engine/checked-engine.ts',
     find: 'if (this.#shared !== undefined) this.#retireShared()',
     put: '',

@@ -87,10 +87,27 @@ it('a retry finds its idempotency records', async () => {
 it('many cold keys are read in parts', async () => {
   const { stores, range, warm, putIf } = await open()
   const keys = [...Array.from({ length: 200 }, (_, i) => keyIn(range, `${i}`)), warm]
-  const read = await stores.execute({ ...readOf(range, warm), keys } as RangeRequest)
-  expect(read).toEqual({ kind: 'values', values: Array(64).fill(undefined) })
+  for (const count of [8, 16, 32, 64, 64]) {
+    const unread = keys.map((key) => key + stores.clock.now())
+    const read = await stores.execute({ ...readOf(range, warm), keys: unread } as RangeRequest)
+    expect(read).toEqual({ kind: 'values', values: Array(count).fill(undefined) })
+  }
   const outcomes = outcomesOf(await stores.execute(putIf(keys, { ifVersion: 0 })))
   expect(outcomes.map((outcome) => outcome > 0)).toEqual(keys.map((key) => key !== warm))
+})
+
+it('after a large value, a request reads only as many keys as would fit in its reply', async () => {
+  const { stores, range, warm } = await open(1)
+  await stores.execute(writeOf(range, warm, 'v'.repeat(600_000)))
+  await stores.clock.run(stores.stores.get(1)!.state.flush())
+  await stores.restart(1)
+  await stores.untilLedBy(1)
+  const { engine, state } = stores.stores.get(1)!
+  engine.isSlow = true
+  await stores.execute(readOf(range, warm))
+  const keys = Array.from({ length: 20 }, (_, i) => keyIn(range, `${i}`))
+  await stores.execute({ ...readOf(range, warm), keys } as RangeRequest)
+  expect(state.stats.slowReads).toBe(1 + 6)
 })
 
 it('a slow read of a damaged value fails only its own key', async () => {

@@ -41,7 +41,7 @@ export class LevelDbReads {
     return this.#stalls.isCold || this.#stalls.isContended
   }
 
-  /** Skips the encodings of `getSync`, which cost as much as the timing. */
+  /** Bypasses the encoding layer of `getSync`. That saves as much time as the clock reads cost. */
   get(key: Key): Uint8Array | undefined {
     if (this.#db.status !== 'open') throw new CordilleraError('CLOSED')
     const bytes = this.#encode(key)

@@ -33,3 +33,11 @@ it('shares trips within a snapshot, and fails only the unreadable key', async ()
   expect(found).toEqual(['old a', 'Error: unreadable', 'old c', 'new a'])
   expect(older).toHaveBeenNthCalledWith(1, ['a', 'bad'])
 })
+
+it('fetches large rows one at a time', async () => {
+  const threads = new ReadThreads('2')
+  const large = Buffer.alloc(3 << 20)
+  const getMany = vi.fn(async (keys: string[]) => keys.map(() => large))
+  await Promise.all(Array.from({ length: 11 }, (_, i) => threads.lookUp(getMany, [`${i}`])))
+  expect(getMany.mock.calls.map(([keys]) => keys.length)).toEqual([8, 1, 1, 1])
+})

@@ -1,4 +1,5 @@
 import type { Key } from '@cordillera/base'
+import { ReadWindow } from '@cordillera/storage'
 
 type Rows = (Uint8Array | undefined)[]
 /** Reads keys of one snapshot in one trip through the thread pool. */
@@ -18,6 +19,7 @@ const TRIP_KEYS_MAX = 32
 export class ReadThreads {
   #free: number
   readonly #queue: (LookUp | (() => Promise<void>))[] = []
+  readonly #window = new ReadWindow()
   #isScheduled = false
 
   /** Takes half of a pool whose `UV_THREADPOOL_SIZE` is `poolSize`. Log syncs need the rest. */
@@ -58,7 +60,7 @@ export class ReadThreads {
   }
 
   #takeTrip(first: LookUp): LookUp[] {
-    const size = Math.min((this.#queue.length + 1) / this.#free, TRIP_KEYS_MAX)
+    const size = Math.min((this.#queue.length + 1) / this.#free, this.#window.keys, TRIP_KEYS_MAX)
     const trip = [first]
     for (const job of this.#queue) {
       if (trip.length >= size || typeof job === 'function' || job.getMany !== first.getMany) break
@@ -71,6 +73,7 @@ export class ReadThreads {
   async #fetch(trip: readonly LookUp[]): Promise<void> {
     try {
       const rows = await trip[0]!.getMany(trip.map(({ key }) => key))
+      this.#window.onRead(Math.max(...rows.map((row) => row?.length ?? 0)))
       for (const [i, { resolve }] of trip.entries()) resolve([rows[i]])
     } catch (error) {
       // An unreadable key must not fail the others.

@@ -62,12 +62,18 @@ export class PromptExpiry {
 
   /** The condition spares an entry that is written again in the meantime. */
   async #tryDelete(key: Key, at: Version): Promise<void> {
-    const { router, clock, state } = this.#context
+    const { router, clock } = this.#context
     const [replica] = this.#index.within([{ start: key, end: keyAfter(key) }])
     if (replica === undefined || spanAt(replica.state.dedupTable.recording?.spans ?? [], key) === undefined) return
-    if (!isExpired((await state.read(key)) ?? {}, at)) return
+    if (!(await this.#hasExpired(key, at))) return
     if (this.#retried.length < RETRIED_KEYS_MAX) this.#retried.push(key)
     if (replica.isUsable)
       await new Promise((done) => router.delete(key, clock.now() + TIMEOUT_MS, done, { ifVersion: 0 }))
+  }
+
+  /** Drops the value at once, because many of these calls run together. */
+  async #hasExpired(key: Key, at: Version): Promise<boolean> {
+    const found = this.#context.state.read(key)
+    return isExpired((found instanceof Promise ? await found : found) ?? {}, at)
   }
 }

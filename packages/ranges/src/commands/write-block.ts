@@ -199,7 +199,7 @@ export function checkWriteBlock(block: Uint8Array, steps?: TransactionStep[]): W
     }
   }
   reader.end()
-  // No replica would have read ahead what such a condition needs.
+  // Replicas read stored values only for blocks that declare their conditions.
   if (needsState && !header.needsState) throw malformed('write block', 'undeclared conditions')
   return header
 }

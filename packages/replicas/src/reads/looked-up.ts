@@ -14,6 +14,12 @@ export function toFailedRead(error: unknown): FailedRead {
   return new FailedRead(error)
 }
 
+export function largestBytes(found: readonly LookedUp[]): number {
+  let bytes = 0
+  for (const value of found) if (!(value instanceof FailedRead)) bytes = Math.max(bytes, value?.value.length ?? 0)
+  return bytes
+}
+
 /**
  * Adds results to a reply's values, up to the first failure, which it returns. Otherwise it returns
  * the new size, which exceeds the limit if the reply is full.

@@ -8,7 +8,7 @@ import {
   type VersionedValue,
 } from '@cordillera/ranges'
 import type { Asker, OutcomeRequest, RangeReply, ReadRequest, RefusedReply, ScanRequest } from '@cordillera/rpc'
-import { isReadFailure, SLOW_READS_AT_ONCE, type StateStore } from '@cordillera/storage'
+import { isReadFailure, ReadWindow, type StateStore } from '@cordillera/storage'
 import type { ReplicaContext } from '../context.js'
 import type { ReplyTo } from '../proposals.js'
 import {
@@ -19,7 +19,7 @@ import {
   isChanging,
   seenThrough,
 } from './intent-decisions.js'
-import { addValues, FailedRead, type LookedUp, toFailedRead, VALUES_BYTES_MAX } from './looked-up.js'
+import { addValues, FailedRead, type LookedUp, largestBytes, toFailedRead, VALUES_BYTES_MAX } from './looked-up.js'
 import { type WaitingRead, WaitingReads } from './waiting-reads.js'
 
 /** Concurrent lookups per read. Their values take memory before they can be counted. */
@@ -43,6 +43,7 @@ export class ReplicaReads {
   #followerQueue: WaitingRead[] | undefined
   #followerReadsInFlight = 0
   #slowReadsInFlight = 0
+  readonly #window = new ReadWindow()
   /** The state has every entry that was committed before this time, by `Clock.upMs`. */
   #completeAtMs = Number.NEGATIVE_INFINITY
 
@@ -307,7 +308,7 @@ export class ReplicaReads {
   ): void {
     let slow = 1
     for (const key of request.keys.slice(lookUps.length)) {
-      if (slow === SLOW_READS_AT_ONCE || !spanContains(this.#replica.state.descriptor, key)) break
+      if (slow === this.#window.keys || !spanContains(this.#replica.state.descriptor, key)) break
       const found = this.#lookUp(key, 0, seen)
       if (found instanceof Promise) slow++
       lookUps.push(found)
@@ -315,6 +316,7 @@ export class ReplicaReads {
     this.#slowReadsInFlight += slow
     const onRead = (found: readonly LookedUp[]): void => {
       this.#slowReadsInFlight -= slow
+      this.#window.onRead(largestBytes(found))
       const values: (VersionedValue | undefined)[] = []
       const added = addValues(values, 0, found)
       if (this.#replica.isClosed) reply(this.#replica.refused('closing'))

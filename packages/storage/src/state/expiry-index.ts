@@ -65,7 +65,7 @@ export class ExpiryIndex {
     const isEnd = due.length < ROWS_AT_ONCE
     const check = async ({ row, key, expiresAt }: (typeof due)[number]): Promise<void> => {
       try {
-        // Without needless waits, only one value at a time is in memory.
+        // Awaiting a plain value would keep the values of all checks in memory at once.
         const read = this.#engine.read(dataKey(key))
         const stored = read instanceof Promise ? await read : read
         if (stored !== undefined && expiryOfStored(stored) === expiresAt) {

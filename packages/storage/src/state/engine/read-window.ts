@@ -1,0 +1,16 @@
+import { SLOW_READS_AT_ONCE } from './state-engine.js'
+
+const WINDOW_BYTES = 4 << 20
+
+/**
+ * Decides how many slow reads to start together. A value's size is unknown until it is in memory,
+ * so the window starts small, shrinks after a large value, and doubles after small ones.
+ */
+export class ReadWindow {
+  keys = 8
+
+  onRead(largestBytes: number): void {
+    const fitting = Math.max(1, Math.floor(WINDOW_BYTES / largestBytes))
+    this.keys = Math.min(fitting, 2 * this.keys, SLOW_READS_AT_ONCE)
+  }
+}
