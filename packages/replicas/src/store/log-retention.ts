@@ -158,7 +158,7 @@ export class LogRetention {
     return Math.min(index, this.#sender.pinnedIndex(replica) ?? index)
   }
 
-  /** During a bulk load, a healthy follower falls behind by the usual tail within a second. */
+  /** During a bulk load, a healthy follower can fall `laggardBytesMax` behind in a second. */
   #laggardBytesMax({ descriptor }: Replica): number {
     const { limits, links, stores, nodeId: self } = this.#shared
     const areAllUp = descriptor.replicas.every(({ nodeId }) => nodeId === self || links.isUp(nodeId))
