@@ -1,12 +1,12 @@
 import { once } from 'node:events'
-import { readdirSync, renameSync, rmSync } from 'node:fs'
+import { cpSync, readdirSync, renameSync, rmSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { destroy, open } from 'cordillera'
 import { expect, test } from 'vitest'
 import type { NodeProcess } from '../../tools/local-cluster.mjs'
 import { eventually } from '../eventually.js'
-import { send } from '../http-client.js'
+import { put, send } from '../http-client.js'
 import { CLEAN_EXIT, command, killMachine, newMachines, nodesOf, rangesOf, untilAllHoldReplicas } from '../machines.js'
 import { prefixInRange } from '../range-keys.js'
 
@@ -98,6 +98,40 @@ test('a machine says why it cannot start, or which process is frozen', LONG, asy
   expect(await refusal(machine, flags)).toContain('has lost the store of its first process')
   await destroy(machine.dataPath)
   expect(readdirSync(machine.dataPath)).toEqual(['kept'])
+})
+
+test('a machine refuses misplaced stores, and repairs damaged ones if asked', LONG, async () => {
+  const [machine, other] = (await newMachines(2)) as [NodeProcess, NodeProcess]
+  const { dataPath } = machine
+  const [second, third] = [join(dataPath, 'process-1'), join(dataPath, 'process-2')]
+  const foreign = open(other.dataPath)
+  await foreign.put('key', 'foreign')
+  await foreign.close()
+  await start(machine, '--init --processes 2')
+  await put(machine.url, 'key', 'own')
+  await expect(destroy(dataPath)).rejects.toThrow(`in use by process ${machine.pid} `)
+  expect(await machine.stop()).toEqual(CLEAN_EXIT)
+
+  for (const [source, problem] of [
+    [other.dataPath, 'different clusters'],
+    [second, 'both hold node 2'],
+  ] as const) {
+    cpSync(source, third, { recursive: true })
+    for (const count of [1, 3]) expect(await refusal(machine, `--processes ${count}`)).toContain(problem)
+    expect(readdirSync(third)).not.toContain('retiring')
+    rmSync(third, { recursive: true })
+  }
+
+  const message = expect.stringContaining('only a part of the data directory')
+  await expect(open(second).open()).rejects.toMatchObject({ cause: { message } })
+  other.dataPath = second
+  expect(await refusal(other, '--init')).toEqual(message)
+  expect(await refusal(other, '--processes 2')).toEqual(message)
+
+  for (const store of [dataPath, second]) rmSync(join(store, 'state', 'CURRENT'))
+  expect(await refusal(machine, '--processes 2')).toContain('--accept-damage')
+  await start(machine, '--processes 2 --accept-damage')
+  expect(await (await machine.fetch('/v1/kv/key')).text()).toBe('own')
 })
 
 test('machines with the same flags and TLS fail, drain and leave as a whole', LONG, async () => {

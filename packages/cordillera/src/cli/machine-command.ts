@@ -1,7 +1,7 @@
 import cluster from 'node:cluster'
 import { availableBytes } from '../config/memory-plan.js'
 import type { StartConfig } from '../config/start-config.js'
-import { listSiblingStores } from '../directory/directory-contents.js'
+import { listSiblingStores, refuseInnerStore } from '../directory/directory-contents.js'
 import { invalidConfig } from '../errors.js'
 import { type MachineSettings, planMachine } from '../machine/machine-plan.js'
 import { Supervisor } from '../machine/supervisor.js'
@@ -11,6 +11,7 @@ import { printError } from './print-error.js'
 
 /** Runs `start --processes`. Signals and exit statuses mean the same as for a single node. */
 export async function runMachine(config: StartConfig, settings: MachineSettings): Promise<void> {
+  refuseInnerStore(config.dataPath)
   const hardware = { cores: availableCores(), memoryBytes: availableBytes() }
   const plan = planMachine(config, settings, hardware, await listSiblingStores(config.dataPath))
   if (plan.count === 1 && plan.surplus.length === 0) return (await import('./start-command.js')).runStart(config)

@@ -1,5 +1,6 @@
+import { existsSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
-import { join } from 'node:path'
+import { basename, dirname, join, resolve } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
 import { IDENTITY_FILE } from '@cordillera/node'
 
@@ -35,8 +36,19 @@ export async function listSiblingStores(path: string): Promise<number[]> {
   return indexes.map(Number).sort((a, b) => a - b)
 }
 
+/** On its own, a later process would count as another machine, and could get a second replica. */
+export function refuseInnerStore(path: string): void {
+  const store = resolve(path)
+  const parent = dirname(store)
+  if (!SIBLING_STORE.test(basename(store))) return
+  if (![IDENTITY_FILE, LOG].every((name) => existsSync(join(parent, name)))) return
+  const detail = `${path} is only a part of the data directory ${parent}; use that directory instead`
+  throw new CordilleraError('DIRECTORY_INVALID', { detail, details: { path } })
+}
+
 /** A single process would serve only a part of the data. */
 export async function refuseSiblingStores(path: string): Promise<void> {
+  refuseInnerStore(path)
   const last = (await listSiblingStores(path)).at(-1)
   if (last === undefined) return
   const detail = `${path} holds the stores of several processes; run "cordillera start" with --processes ${last + 1}, or with --processes 1 to move all data into one store`

@@ -9,8 +9,8 @@ export interface OwnerAddresses {
   readonly peer: string
   /** The owner serves other processes through a socket in {@link SHARING}. */
   readonly isShared?: boolean
-  /** The owner is one of the processes of `start --processes`. */
-  readonly hasSiblings?: boolean
+  /** Set if the owner is one of the processes of `start --processes`. */
+  readonly supervisorPid?: number | undefined
 }
 
 /** Describes the holder of a directory's lock. The file itself locks nothing, and may be stale. */
@@ -46,7 +46,9 @@ export async function removeOwner(path: string): Promise<void> {
 
 export function describeOwner(owner: Owner | undefined): string {
   if (owner === undefined) return 'another process'
-  const { pid, host, started, http, peer, isShared } = owner
+  const { host, started, http, peer, isShared } = owner
+  // Name the process to stop. A supervised one ignores SIGTERM, and is restarted after SIGKILL.
+  const pid = owner.supervisorPid ?? owner.pid
   const embedded = isShared ? 'embedded' : 'embedded and exclusive'
   return `process ${pid} on ${host} (since ${started}, ${peer === '' ? embedded : `HTTP at ${http}, peers at ${peer}`})`
 }

@@ -1,6 +1,7 @@
 import { existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { expect, it } from 'vitest'
+import { lockDirectory } from '../directory/directory-lock.js'
 import { scratchPath } from '../testing/scratch-path.js'
 import { destroy, repair } from './maintenance.js'
 import { open } from './open.js'
@@ -50,4 +51,24 @@ it('repairs a damaged database, and destroys it with its backup', async () => {
   for (let i = 0; i < 2; i++) await destroy(db.location)
   await expect(repair(db.location)).rejects.toMatchObject({ code: 'LEVEL_MISSING' })
   expect(existsSync(db.location)).toBe(false)
+})
+
+const STORE = ['identity', 'log/raft-log-1']
+const MACHINE = [...STORE, ...STORE.map((file) => `process-1/${file}`)]
+
+it('destroys the stores of a machine only together, and only if none is in use', async () => {
+  const path = directoryWith(...MACHINE)
+  const store = join(path, 'process-1')
+  await expect(destroy(store)).rejects.toThrow('only a part of the data directory')
+  const unlock = await lockDirectory(store)
+  await expect(destroy(path).finally(unlock)).rejects.toMatchObject({ code: 'LEVEL_LOCKED' })
+  expect(MACHINE.filter((file) => existsSync(join(path, file)))).toEqual(MACHINE)
+  await destroy(path)
+  expect(existsSync(path)).toBe(false)
+})
+
+it('does not destroy a directory that only has the name of a store', async () => {
+  const path = directoryWith(...STORE, 'process-1/notes.txt')
+  await expect(destroy(path)).rejects.toThrow('holds other files')
+  expect(readdirSync(join(path, 'process-1'))).toEqual(['notes.txt'])
 })

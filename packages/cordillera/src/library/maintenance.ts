@@ -2,7 +2,15 @@ import { rm, rmdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { IDENTITY_FILE } from '@cordillera/node'
 import { claimDirectory, directoryError } from '../directory/claim-directory.js'
-import { isOwnEntry, LOG, listEntries, RUN } from '../directory/directory-contents.js'
+import {
+  isOwnEntry,
+  LOG,
+  listEntries,
+  listSiblingStores,
+  RUN,
+  refuseInnerStore,
+  storePath,
+} from '../directory/directory-contents.js'
 import { checkLocation, locked, useNode } from './local-nodes.js'
 import { startStandaloneNode } from './standalone-node.js'
 
@@ -19,7 +27,7 @@ const DELETED_LAST = [IDENTITY_FILE, RUN, LOG]
 export async function destroy(location: string): Promise<void> {
   checkLocation(location)
   try {
-    await deleteOwnEntries(location)
+    await deleteStores(location)
   } catch (cause) {
     if ((cause as NodeJS.ErrnoException).code === 'ENOENT') return
     const error = await directoryError(location, cause)
@@ -27,16 +35,30 @@ export async function destroy(location: string): Promise<void> {
   }
 }
 
-async function deleteOwnEntries(path: string): Promise<void> {
-  const unlock = await claimDirectory(path)
+/** Locks all stores first, because the other processes keep running while the first restarts. */
+async function deleteStores(path: string): Promise<void> {
+  const unlocks = [await claimDirectory(path)]
   try {
-    const names = (await listEntries(path)).filter(isOwnEntry)
-    names.sort((a, b) => DELETED_LAST.indexOf(a) - DELETED_LAST.indexOf(b))
-    for (const name of names) await rm(join(path, name), { recursive: true, force: true })
-    await rmdir(path).catch(() => {})
+    refuseInnerStore(path)
+    const stores = (await listSiblingStores(path)).map((index) => storePath(path, index))
+    for (const store of stores) {
+      try {
+        unlocks.push(await claimDirectory(store))
+      } catch (error) {
+        throw await directoryError(store, error)
+      }
+    }
+    for (const store of [...stores, path]) await deleteOwnEntries(store)
   } finally {
-    unlock()
+    for (const unlock of unlocks) unlock()
   }
+}
+
+async function deleteOwnEntries(path: string): Promise<void> {
+  const names = (await listEntries(path)).filter(isOwnEntry)
+  names.sort((a, b) => DELETED_LAST.indexOf(a) - DELETED_LAST.indexOf(b))
+  for (const name of names) await rm(join(path, name), { recursive: true, force: true })
+  await rmdir(path).catch(() => {})
 }
 
 /**

@@ -24,6 +24,7 @@ const SILENT = 'it is starting or does not answer'
 /** A process's link to its supervisor, and through it to the other processes of its machine. */
 export class Siblings {
   readonly plan: ProcessPlan
+  readonly supervisorPid = process.ppid
   /** Resolves with the cause. */
   readonly stopRequested: Promise<string>
   /** Set as soon as it exists. */

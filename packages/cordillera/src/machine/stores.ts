@@ -1,8 +1,8 @@
 import { existsSync } from 'node:fs'
 import { mkdir, rename, rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { CordilleraError } from '@cordillera/base'
-import { IDENTITY_FILE } from '@cordillera/node'
+import { CordilleraError, type NodeId } from '@cordillera/base'
+import { IDENTITY_FILE, readIdentity } from '@cordillera/node'
 import { LOG, listSiblingStores, RUN, storePath } from '../directory/directory-contents.js'
 import { NodeDisk } from '../platform/node-disk.js'
 
@@ -14,6 +14,39 @@ export async function assertFirstStore(path: string): Promise<void> {
   throw new CordilleraError('DIRECTORY_INVALID', {
     detail: `${path} has lost the store of its first process; restore it, or move the whole directory aside and join as a new machine`,
   })
+}
+
+/**
+ * A store from elsewhere would serve a second cluster at the machine's HTTP address, and a copy of
+ * a store would vote twice.
+ */
+export async function assertStoresMatch(path: string): Promise<void> {
+  const indexes = await listSiblingStores(path)
+  const first = indexes.length === 0 ? undefined : await tryReadMember(path)
+  if (first === undefined) return
+  const seen = new Map([[first.nodeId, path]])
+  for (const store of indexes.map((index) => storePath(path, index))) {
+    const member = await tryReadMember(store)
+    if (member === undefined) continue
+    if (member.clusterId !== first.clusterId) {
+      const detail = `${store} and ${path} belong to different clusters; move ${store} out of the data directory`
+      throw new CordilleraError('DIRECTORY_INVALID', { detail })
+    }
+    if (seen.has(member.nodeId)) {
+      const detail = `${store} and ${seen.get(member.nodeId)} both hold node ${member.nodeId}; move the copy out of the data directory`
+      throw new CordilleraError('DIRECTORY_INVALID', { detail })
+    }
+    seen.set(member.nodeId, store)
+  }
+}
+
+/** If a store cannot be read, its own process reports that. */
+async function tryReadMember(store: string): Promise<{ clusterId: string; nodeId: NodeId } | undefined> {
+  const identity = await NodeDisk.open(store)
+    .then(readIdentity)
+    .catch(() => undefined)
+  if (identity === undefined || !('nodeId' in identity)) return undefined
+  return { clusterId: identity.document.clusterId, nodeId: identity.nodeId }
 }
 
 /** The mark is durable before the node decommissions itself. */

@@ -3,7 +3,7 @@ import type { Logger, NodeId } from '@cordillera/base'
 import type { StartConfig } from '../config/start-config.js'
 import { type MachinePlan, siblingConfig } from './machine-plan.js'
 import { type Answers, type ProcessPlan, type Question, RETIRED_STATUS } from './messages.js'
-import { assertFirstStore, deleteStore, isRetiring, markRetiring } from './stores.js'
+import { assertFirstStore, assertStoresMatch, deleteStore, isRetiring, markRetiring } from './stores.js'
 import { SupervisedProcess } from './supervised-process.js'
 
 const RESTART_DELAY_MS = 500
@@ -27,6 +27,7 @@ export class Supervisor {
 
   /** Resolves to the command's exit status. Settles only after all processes have exited. */
   async run(): Promise<number> {
+    await assertStoresMatch(this.#plan.first.dataPath)
     await this.#supervise(0, this.#plan.first)
     await this.#siblings
     if (this.#error !== undefined) throw this.#error

@@ -2,22 +2,28 @@ import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { CordilleraError, type Logger } from '@cordillera/base'
 import { type NodeConfig, repairLogs, repairState } from '@cordillera/node'
+import type { OwnerAddresses } from '../directory/owner-file.js'
 import { ClassicLevelEngine } from '../leveldb/classic-level-engine.js'
 import { copyDatabase } from '../leveldb/copy-database.js'
 import { SystemClock } from '../platform/system-clock.js'
 import { DataDirectory, type OpenEngine } from './data-directory.js'
 import { PROGRESS_FILE } from './progress-file.js'
 
+interface RepairOptions extends Pick<NodeConfig, 'log'>, Pick<OwnerAddresses, 'supervisorPid'> {
+  readonly path: string
+  readonly acceptsDamage: boolean
+}
+
 /**
  * Runs `start`. If it fails because stored data is damaged and the user accepts the loss,
  * repairs what is left and starts again.
  */
 export async function startWithRepair<Started>(
-  { path, acceptsDamage, log }: { readonly path: string; readonly acceptsDamage: boolean } & Pick<NodeConfig, 'log'>,
+  options: RepairOptions,
   logger: Logger,
   start: () => Promise<Started>,
 ): Promise<Started> {
-  const repairable = new Set(acceptsDamage ? ['STATE_DAMAGED', 'LOG_DAMAGED'] : [])
+  const repairable = new Set(options.acceptsDamage ? ['STATE_DAMAGED', 'LOG_DAMAGED'] : [])
   for (;;) {
     try {
       return await start()
@@ -25,15 +31,19 @@ export async function startWithRepair<Started>(
       // Each kind of damage is repaired only once.
       if (!(error instanceof CordilleraError) || !repairable.delete(error.code)) throw error
       logger.warn('damage-accepted', { detail: String(error) })
-      await repair(error.code === 'LOG_DAMAGED' ? 'log' : 'state', path, log, logger)
+      await repair(error.code === 'LOG_DAMAGED' ? 'log' : 'state', options, logger)
     }
   }
 }
 
-async function repair(part: 'log' | 'state', path: string, log: NodeConfig['log'], logger: Logger): Promise<void> {
+async function repair(
+  part: 'log' | 'state',
+  { path, log, supervisorPid }: RepairOptions,
+  logger: Logger,
+): Promise<void> {
   const openEngine: OpenEngine =
     part === 'log' ? ClassicLevelEngine.open : (state) => ClassicLevelEngine.repair(state, () => copyDatabase(state))
-  const directory = await DataDirectory.take(path, { http: '', peer: '' }, openEngine)
+  const directory = await DataDirectory.take(path, { http: '', peer: '', supervisorPid }, openEngine)
   try {
     const engine = await directory.openEngine({ replace: false })
     const ports = { ...directory, clock: new SystemClock(), logger }

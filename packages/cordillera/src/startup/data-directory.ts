@@ -48,7 +48,7 @@ export class DataDirectory {
       const identityDisk = await NodeDisk.open(path)
       await readProtocol(identityDisk, release)
       unlock = await claimDirectory(path)
-      if (!owner.hasSiblings) await refuseSiblingStores(path)
+      if (owner.supervisorPid === undefined) await refuseSiblingStores(path)
       const logDisk = await NodeDisk.open(join(path, LOG))
       await makeRoomToOpen(identityDisk)
       // If there is an identity or a log, a missing state database means damage.

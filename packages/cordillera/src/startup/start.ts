@@ -66,7 +66,7 @@ export function startNode(
   const { dataPath: path, acceptsDamage } = config
   const recorder = new Recorder(clock)
   const logger = recorder.wrap(output)
-  return startWithRepair({ path, acceptsDamage, log: LOG }, logger, () =>
+  return startWithRepair({ path, acceptsDamage, log: LOG, supervisorPid: siblings?.supervisorPid }, logger, () =>
     startOnce(config, logger, clock, recorder, siblings),
   )
 }
@@ -84,7 +84,7 @@ async function startOnce(
   const memory = planMemory(config.memoryMiB)
   const random = systemRandom()
   const advertise = formatAddress(config.advertise)
-  const addresses = { http: formatAddress(config.http), peer: advertise, ...(siblings && { hasSiblings: true }) }
+  const addresses = { http: formatAddress(config.http), peer: advertise, supervisorPid: siblings?.supervisorPid }
   const secret =
     config.clusterSecretPath === undefined ? {} : { secret: await readClusterSecret(config.clusterSecretPath) }
   const tls = await loadTls(config.tlsPath, { role: 'node', clock, logger })

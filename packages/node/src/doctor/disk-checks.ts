@@ -61,7 +61,7 @@ export function* checkDiskSpeed(facts: Facts): Iterable<Finding> {
       cause: isSlow
         ? `Syncs of its log took up to ${roughDuration(Math.max(syncMs, fsyncP99Ms))}, so its leaders step down where others can take over.`
         : `A sync of its log has not returned for ${roughDuration(syncMs)}. Its leaders step down, and it stops if this lasts.`,
-      next: `cordillera node drain ${nodeId}, then check the disk: iostat -x 1`,
+      next: `cordillera node drain ${facts.machineOf(nodeId)}, then check the disk: iostat -x 1`,
       nodes: [nodeId],
       since: unhealthySince(facts, vitals),
     })

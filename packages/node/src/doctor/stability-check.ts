@@ -19,7 +19,7 @@ export function* checkStability(facts: Facts): Iterable<Finding> {
   const windowMs = unstable.reduce((most, range) => Math.max(most, range.firstAgoMs), 0)
   const holders = new Set(descriptors.flatMap(({ replicas }) => replicas.map(({ nodeId }) => nodeId)))
   const reports = facts.reports.filter(({ nodeId }) => holders.has(nodeId))
-  const suspects = reports.flatMap((report) => nodeSuspect(report, reports, windowMs) ?? [])
+  const suspects = reports.flatMap((report) => nodeSuspect(facts, report, reports, windowMs) ?? [])
   // A restart or a pause breaks links too, so the network is the last suspect.
   if (suspects.length === 0) suspects.push(linkSuspect(reports, windowMs))
   yield finding({
@@ -34,11 +34,16 @@ export function* checkStability(facts: Facts): Iterable<Finding> {
   })
 }
 
-function nodeSuspect(report: NodeReport, peers: readonly NodeReport[], windowMs: number): Suspect | undefined {
+function nodeSuspect(
+  facts: Facts,
+  report: NodeReport,
+  peers: readonly NodeReport[],
+  windowMs: number,
+): Suspect | undefined {
   const { nodeId, vitals } = report
   const { disk, pause, uptimeMs } = vitals
   const nodes = [nodeId]
-  const drain = `until then: cordillera node drain ${nodeId}`
+  const drain = `until then: cordillera node drain ${facts.machineOf(nodeId)}`
   if (disk.slowAgoMs !== null && disk.slowAgoMs < windowMs) {
     return { nodes, cause: `The disk of node ${nodeId} was slow.`, next: `check that disk; ${drain}` }
   }
