@@ -2,10 +2,10 @@ import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
-import { scratchDirectory } from './scratch.js'
+import { scratchDirectory } from '../scratch.js'
 
 /** Smoke tests for the benchmarks. They do not judge performance. */
-const bench = fileURLToPath(new URL('../bench/run.mjs', import.meta.url))
+const bench = fileURLToPath(new URL('../../bench/run.mjs', import.meta.url))
 
 test('the default benchmark runs', { timeout: 120_000 }, async () => {
   const options = ['--quick', '--seconds', '1', '--keys', '2000', '--connections', '16', '--only', 'all']
