@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { connect, open } from 'cordillera'
 import { expect, test } from 'vitest'
+import { eventually } from '../eventually.js'
 import { afterTest, newCluster, newNode, scratchDirectory } from '../scratch.js'
 
 const value = randomBytes(12 << 20)
@@ -26,7 +27,12 @@ test('a cluster takes large values and batches without an election', async () =>
   expect(Buffer.from(page[0].value, 'base64url').equals(value)).toBe(true)
 
   const body = JSON.stringify({ ops: smallOperations().map((operation) => ({ op: 'put', ...operation })) })
-  const terms = async () => (await nodes[0]!.json('/v1/admin/ranges')).ranges.map(({ term }: { term: number }) => term)
+  // The list shows term 0 for a range whose leader is too busy to report in time.
+  const terms = () =>
+    eventually('all leaders report', async () => {
+      const all = (await nodes[0]!.json('/v1/admin/ranges')).ranges.map(({ term }: { term: number }) => term)
+      return !all.includes(0) && all
+    })
   const before = await terms()
   const answer = await fetch(`${url}/v1/batch?timeoutMs=60000`, { method: 'POST', body })
   expect(await answer.json()).toEqual({ version: expect.any(Number) })
