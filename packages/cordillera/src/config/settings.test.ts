@@ -219,4 +219,11 @@ describe('start', () => {
   ])('mentions %s if the settings are incomplete or contradictory', (word, flags) => {
     expect(refusal(() => config(flags))).toContain(word)
   })
+
+  it('needs no TLS behind a tunnel, if it has a secret and listens only on loopback', () => {
+    const flags = { data: '/d', advertise: 'db-1.example:7100', clusterSecretFile: '/s' }
+    expect(config(flags).advertise.host).toBe('db-1.example')
+    for (const port of ['http', 'peer'])
+      expect(refusal(() => config({ ...flags, [port]: '0.0.0.0:1' }))).toContain('TLS')
+  })
 })

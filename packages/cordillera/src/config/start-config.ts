@@ -44,7 +44,9 @@ export function startConfigOf(settings: SettingValues<typeof startSettings>): St
   }
   if (insecure && tlsDir !== undefined) throw invalidConfig('use --tls-dir or --insecure, not both')
   if (settings.auditWrites && tlsDir === undefined) throw invalidConfig('--audit-writes needs --tls-dir')
-  const exposed = [advertise, http, peer].find(({ host }) => !isLoopback(host))
+  // Only a tunnel or proxy can reach a port on loopback. There, a secret is protection enough.
+  const isTunnelled = isLoopback(peer.host) && clusterSecretFile !== undefined
+  const exposed = (isTunnelled ? [http] : [advertise, http, peer]).find(({ host }) => !isLoopback(host))
   if (exposed !== undefined && tlsDir === undefined && !insecure) throw tlsRequired(exposed)
   return {
     dataPath: resolve(data),
