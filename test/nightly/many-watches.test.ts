@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import { get, type IncomingMessage } from 'node:http'
 import { setTimeout as pause } from 'node:timers/promises'
 import { connect } from 'cordillera'
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import type { NodeProcess } from '../../tools/local-cluster.mjs'
 import { eventually } from '../eventually.js'
 import { put } from '../http-client.js'
@@ -77,6 +77,9 @@ function moveRange(node: NodeProcess, key: string): Promise<boolean> {
 test(`${STREAMS} streams miss nothing while nodes die, ranges move and ${STALLED} readers stall`, {
   timeout: 600_000,
 }, async () => {
+  // Without a limit, V8 lets the heap grow to four times the live objects. A leak kills the node.
+  vi.stubEnv('NODE_OPTIONS', '--max-old-space-size=256')
+  afterTest(() => void vi.unstubAllEnvs())
   const { nodes } = await startCluster({ nodes: 4, initialRanges: 4 })
   const [gateway, ...others] = nodes as [NodeProcess, ...NodeProcess[]]
   const db = connect(gateway.peerAddress)
