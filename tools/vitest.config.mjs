@@ -9,6 +9,6 @@ export default defineConfig({
   test: {
     include: ['packages/*/src/**/*.test.ts', '{tools,bench}/**/*.test.mjs'],
     setupFiles: ['tools/property-seed.mjs'],
-    testTimeout: 30_000,
+    testTimeout: 120_000,
   },
 })

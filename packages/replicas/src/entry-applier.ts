@@ -40,7 +40,7 @@ export class EntryApplier {
   readonly #store: StateStore
   /** For entries without conditions. */
   readonly #view: StateView
-  /** What the next entry has read so far. */
+  /** The rows that the next entry has read so far. */
   #unfinished: StateView | undefined
 
   constructor(replica: ReplicaContext) {

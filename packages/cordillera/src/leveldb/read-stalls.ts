@@ -8,7 +8,7 @@ const MUTEX_STALL_MS = 5
 const FILE_TIME_ERROR_MS = 10
 const CALM_MS = 1_000
 
-/** What the operating system can tell about the cause of a stall. */
+/** Evidence from the operating system about the cause of a stall. */
 export interface StallEvidence {
   /** Rises whenever the process reads from a disk, as opposed to the page cache. */
   diskReads(): number

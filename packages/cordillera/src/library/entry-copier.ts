@@ -5,7 +5,7 @@ import type { ForeignSpan, ReadPages } from '../leveldb/foreign-database.js'
 
 export const BYTES = { keyEncoding: 'buffer', valueEncoding: 'buffer' } as const
 
-/** What a stored row adds to its key and value. */
+/** The overhead of a stored row, beyond its key and value. */
 const ROW_OVERHEAD_BYTES = 24
 const BATCHES_PER_LANE = 2
 
