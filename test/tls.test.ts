@@ -63,7 +63,8 @@ test('certificates and the CA are replaced under load without a failed request',
   const { ca } = tlsOptions(tlsDir)
   let connections = 0
   const overHttp = (node: NodeProcess, target: string, keepAlive: boolean) => {
-    const agent = new Agent({ keepAlive })
+    // An answer can arrive before the agent frees its socket. It must not open another one then.
+    const agent = new Agent({ keepAlive, maxSockets: 1 })
     const { createConnection } = agent
     agent.createConnection = (options) => {
       if (keepAlive) connections++
