@@ -36,3 +36,12 @@ test('a hint is not followed to a node that is down or was just asked', () => {
   tracker.onEnded({ follow: 1 }, 2, tracker.tenure)
   expect([2, 3, 4].map((node) => tracker.mayFollow(node))).toEqual([false, true, false])
 })
+
+test.each([
+  [3, 1, 4, 4],
+  [4, 3, 4, 1],
+])('asks every node in turn when one is listed twice: %i %i %i %i', (...nodes) => {
+  const replicas = nodes.map((nodeId, i) => ({ replicaId: i + 1, nodeId, type: 'voter' as const }))
+  const after = (last: number) => chooseTarget({ replicas, self: 4, last, asked: [], isUp: () => true })
+  expect([after(4), after(after(4)), after(after(after(4)))]).toEqual([3, 1, 4])
+})

@@ -178,12 +178,15 @@ export interface Candidates {
  */
 export function chooseTarget(candidates: Candidates): NodeId {
   const { replicas, self, last, asked } = candidates
-  const begin = replicas.findIndex((replica) => replica.nodeId === (last === 0 ? self : last)) + (last === 0 ? 0 : 1)
+  // A node is listed twice while its replica is being replaced. It must still get only one turn.
+  const nodes = [...new Set(replicas.map(({ nodeId }) => nodeId))]
+  const begin = last === 0 ? nodes.indexOf(self) : nodes.indexOf(last) + 1
   let best: NodeId = 0
   let bestRank = Number.POSITIVE_INFINITY
-  for (let i = 0; i < replicas.length; i++) {
-    const { nodeId, type } = replicas[(Math.max(begin, 0) + i) % replicas.length]!
-    const rank = (candidates.isUp(nodeId) ? 0 : 4) + (type === 'voter' ? 0 : 2) + (asked.includes(nodeId) ? 1 : 0)
+  for (let i = 0; i < nodes.length; i++) {
+    const nodeId = nodes[(Math.max(begin, 0) + i) % nodes.length]!
+    const isVoter = replicas.some((replica) => replica.nodeId === nodeId && replica.type === 'voter')
+    const rank = (candidates.isUp(nodeId) ? 0 : 4) + (isVoter ? 0 : 2) + (asked.includes(nodeId) ? 1 : 0)
     if (rank < bestRank) {
       best = nodeId
       bestRank = rank
