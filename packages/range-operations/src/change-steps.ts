@@ -74,6 +74,11 @@ export function decideReplacement(
     return isCaughtUp(successor.replicaId) ? { kind: 'swap', changes: [removal] } : BEHIND
   }
   if (others.some(({ type }) => type !== 'learner')) return { kind: 'impossible' }
+  // A move can promote a learner before its damaged predecessor is removed. That never catches up.
+  const predecessor = others.find((place) => place.nodeId === former.nodeId && place.replicaId < replicaId)
+  if (predecessor !== undefined) {
+    return { kind: 'change', changes: [{ kind: 'remove', replicaId: predecessor.replicaId, nodeId }] }
+  }
   // Older learners on the node may be damaged and awaiting their own replacement.
   const newest = others.reduce<ReplicaId>((most, place) => Math.max(most, place.replicaId), 0)
   if (newest === 0) return { kind: 'add', nodeId }
