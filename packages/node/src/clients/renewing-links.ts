@@ -10,7 +10,16 @@ type Links = Pick<PeerLinks, 'call' | 'ask' | 'isUp'>
  */
 export function renewingLinks(self: NodeId, links: Links, token: ClientToken): Links {
   const calls = new Calls(self, links)
-  const logIn = async (node: NodeId) => calls.ask(node, LOG_IN, token.read())
+  const logIn = async (node: NodeId): Promise<void> => {
+    const shown = token.read()
+    try {
+      await calls.ask(node, LOG_IN, shown)
+    } catch (error) {
+      // Operations share requests, so this could fail one that began after the token was replaced.
+      if (token.read() === shown) throw error
+      await logIn(node)
+    }
+  }
   return {
     isUp: (node) => links.isUp(node),
     call: (node, request, onReply) =>
