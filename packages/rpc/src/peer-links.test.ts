@@ -219,6 +219,19 @@ describe('frames', () => {
     expect(b.events.slice(1)).toEqual(Array.from({ length: 50 }, (_, i) => ['raft', 1, i + 1, i + 1]))
   })
 
+  it('are sent after one turn if that turn was long', async () => {
+    const [a] = await pair()
+    a.transport.sent.length = 0
+    a.links.sendRaft(2, 1, heartbeat(1))
+    clock.step()
+    expect(a.transport.sent.length).toBe(0)
+    clock.turn()
+    a.links.sendRaft(2, 1, heartbeat(2))
+    clock.stall(20)
+    clock.step()
+    expect(a.transport.sent.length).toBe(2)
+  })
+
   it('are sent at once when they are large or flushed', async () => {
     const [a, b] = await pair()
     a.transport.sent.length = 0

@@ -51,6 +51,8 @@ const RETRY_MS = 5
 
 /** Event loop turns during which a frame collects records (decision 0004). */
 const FLUSH_TURNS = 3
+/** After longer turns, the frame leaves without waiting for the remaining ones. */
+const FLUSH_MS = 3
 
 /**
  * Adds batching, request matching and failure detection to a {@link Transport}.
@@ -69,6 +71,7 @@ export class PeerLinks {
   #retrying: Timer | undefined
   #isClosed = false
   #turnsToFlush = 0
+  #flushAtMs = 0
   readonly #traffic = { framesSent: 0, bytesSent: 0, framesReceived: 0, bytesReceived: 0 }
 
   constructor(options: PeerLinksOptions) {
@@ -187,7 +190,9 @@ export class PeerLinks {
   }
 
   readonly #onTurn = (): void => {
-    if (--this.#turnsToFlush > 0) this.#deps.clock.defer(this.#onTurn)
+    const { clock } = this.#deps
+    this.#turnsToFlush = clock.now() < this.#flushAtMs ? this.#turnsToFlush - 1 : 0
+    if (this.#turnsToFlush > 0) clock.defer(this.#onTurn)
     else this.flush()
   }
 
@@ -296,6 +301,7 @@ export class PeerLinks {
     this.#dirty.push(link)
     if (this.#turnsToFlush > 0) return
     this.#turnsToFlush = FLUSH_TURNS
+    this.#flushAtMs = this.#deps.clock.now() + FLUSH_MS
     this.#deps.clock.defer(this.#onTurn)
   }
 
