@@ -39,6 +39,24 @@ it('leaks nothing when an empty batch is abandoned', async () => {
   }
 })
 
+it('reuses the memory of a batch that is larger than the write buffer', async () => {
+  const memory = { writeBufferSize: 8 << 20, cacheSize: 1 << 20 }
+  const engine = await ClassicLevelEngine.open(directory, { mayCreate: true, memory })
+  const create = vi.spyOn(ClassicLevel.prototype, 'batch')
+  try {
+    for (const key of ['a', 'b']) {
+      const batch = engine.batch()
+      batch.put(key, Buffer.alloc(20 << 20, key))
+      await batch.write()
+    }
+    expect(create.mock.calls.length).toBe(1)
+    expect([engine.get('a')?.[0], engine.get('b')?.[0]]).toEqual([97, 98])
+  } finally {
+    create.mockRestore()
+    await engine.close()
+  }
+})
+
 describe('opening a classic-level database', () => {
   it('fails while this process has it open, and succeeds after closing', async () => {
     const engine = await ClassicLevelEngine.open(directory)

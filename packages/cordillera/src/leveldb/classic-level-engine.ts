@@ -3,10 +3,12 @@ import { mkdir, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { CordilleraError, type Key } from '@cordillera/base'
 import type { EngineBatch, EngineSnapshot, LostKeys, StateEngine } from '@cordillera/storage'
-import { type ChainedBatch, ClassicLevel, type OpenOptions } from 'classic-level'
+import { ClassicLevel, type OpenOptions } from 'classic-level'
 import { isError, messageOf } from '../errors.js'
 import { awaitSpareDescriptors, hasSpareDescriptors } from '../platform/spare-descriptors.js'
-import { LevelDbReads } from './leveldb-reads.js'
+import { SystemClock } from '../platform/system-clock.js'
+import { HeldFiles } from './held-files.js'
+import { LevelDbReads, readThreads } from './leveldb-reads.js'
 import { assertNothingLost, clearDamagedBlocks, LOST, readLostKeys, repairTables } from './repair-tables.js'
 import { verifyTables } from './verify-tables.js'
 
@@ -20,9 +22,11 @@ export class ClassicLevelEngine implements StateEngine {
   readonly lostKeys: readonly LostKeys[]
   readonly #db: Database
   readonly #reads: LevelDbReads
+  readonly #heldFiles: HeldFiles
+  readonly #reusedBytesMax: number
+  readonly #writes = new Set<Promise<void>>()
   #writtenBytes = 0
   #spareBatch: Batch | undefined
-  #writing: Promise<void> | undefined
   #isClosing = false
 
   /**
@@ -45,7 +49,8 @@ export class ClassicLevelEngine implements StateEngine {
       await verifyTables(directory)
     })
     const lostKeys = await readLostKeys(directory)
-    return new ClassicLevelEngine(await openDatabase(directory, { createIfMissing: mayCreate, ...memory }), lostKeys)
+    const db = await openDatabase(directory, { createIfMissing: mayCreate, ...memory })
+    return new ClassicLevelEngine(db, lostKeys, memory?.writeBufferSize)
   }
 
   /**
@@ -65,9 +70,12 @@ export class ClassicLevelEngine implements StateEngine {
     return new ClassicLevelEngine(await openDatabase(directory, { createIfMissing: true }), [])
   }
 
-  private constructor(db: Database, lostKeys: readonly LostKeys[]) {
+  private constructor(db: Database, lostKeys: readonly LostKeys[], writeBufferBytes = 4 * MIB) {
     this.#db = db
     this.#reads = new LevelDbReads(db)
+    const clock = new SystemClock({ holdsProcess: false })
+    this.#heldFiles = new HeldFiles({ directory: db.location, clock, inPool: (call) => readThreads.run(call) })
+    this.#reusedBytesMax = Math.max(REUSED_BATCH_BYTES_MIN, 3 * writeBufferBytes)
     this.lostKeys = lostKeys
   }
 
@@ -92,19 +100,19 @@ export class ClassicLevelEngine implements StateEngine {
         this.#writtenBytes += value.length
         bytes += key.length + value.length
         batch ??= this.#takeBatch()
-        batch.put(key, value as Buffer)
+        batch._put(key, value)
       },
       delete: (key) => {
         batch ??= this.#takeBatch()
         bytes += key.length
-        batch.del(key)
+        batch._del(key)
       },
       write: async () => {
         batch ??= this.#takeBatch()
         if (!hasSpareDescriptors()) await awaitSpareDescriptors()
         const full = batch
         batch = undefined
-        await (bytes > REUSED_BATCH_BYTES_MAX ? full.write(DURABLY) : this.#writeAndKeep(full))
+        await this.#write(full, bytes)
       },
     }
   }
@@ -114,22 +122,21 @@ export class ClassicLevelEngine implements StateEngine {
    * collector does not know its size, and would let old batches pile up.
    */
   #takeBatch(): Batch {
-    const batch = this.#spareBatch ?? (this.#db.batch() as Batch)
+    const batch = this.#spareBatch ?? (this.#db.batch() as unknown as Batch)
     this.#spareBatch = undefined
     return batch
   }
 
   /** `_write` leaves the batch open. It has no guards, so the database must stay open meanwhile. */
-  async #writeAndKeep(batch: Batch): Promise<void> {
+  async #write(batch: Batch, bytes: number): Promise<void> {
     if (this.#isClosing) throw new CordilleraError('CLOSED')
-    if (this.#writing !== undefined || this.#spareBatch !== undefined) return batch.write(DURABLY)
-    try {
-      this.#writing = batch._write(DURABLY)
-      await this.#writing
-      this.#spareBatch = batch.clear()
-    } finally {
-      this.#writing = undefined
-    }
+    if (bytes >= LARGE_BATCH_BYTES) this.#heldFiles.expectCompactions()
+    const writing = batch._write(DURABLY)
+    this.#writes.add(writing)
+    await writing.finally(() => this.#writes.delete(writing))
+    if (this.#spareBatch !== undefined || bytes > this.#reusedBytesMax) return batch.close()
+    batch._clear()
+    this.#spareBatch = batch
   }
 
   approximateBytes({ start, end }: { readonly start: Key; readonly end: Key }): Promise<number> {
@@ -152,14 +159,24 @@ export class ClassicLevelEngine implements StateEngine {
 
   async close(): Promise<void> {
     this.#isClosing = true
-    if (this.#writing !== undefined) await this.#writing.catch(() => {})
+    await Promise.allSettled(this.#writes)
+    await this.#heldFiles.close()
     await this.#db.close()
   }
 }
 
 type Database = ClassicLevel<Key, Buffer>
-/** `_write` belongs to the interface that `abstract-level` documents for implementers. */
-type Batch = ChainedBatch<Database, Key, Buffer> & { _write(options: typeof DURABLY): Promise<void> }
+/**
+ * The methods that `abstract-level` documents for implementers. They skip its encoding layer. Never
+ * call the public `write`, which would take the batch for empty.
+ */
+interface Batch {
+  _put(key: Key, value: Uint8Array): void
+  _del(key: Key): void
+  _write(options: typeof DURABLY): Promise<void>
+  _clear(): void
+  close(): Promise<void>
+}
 
 interface EngineOptions {
   readonly mayCreate: boolean
@@ -187,7 +204,9 @@ const MEMTABLE_BYTES_MAX = 40 * MIB
 const MERGED_BYTES_MAX = 16 * OPTIONS.maxFileSize
 
 const DURABLY = { sync: true } as const
-const REUSED_BATCH_BYTES_MAX = 16 * MIB
+const REUSED_BATCH_BYTES_MIN = 16 * MIB
+/** Smaller batches fill LevelDB's write buffer too slowly to cause frequent compactions. */
+const LARGE_BATCH_BYTES = MIB
 
 async function openDatabase(directory: string, options: OpenOptions): Promise<Database> {
   const db: Database = new ClassicLevel<Key, Buffer>(directory, { ...OPTIONS, ...options })

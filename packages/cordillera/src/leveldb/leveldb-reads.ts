@@ -20,7 +20,7 @@ const CHUNK_STALL_MS = 2
 const READ_AHEAD_BYTES = 256 << 10
 
 /** All databases share the thread pool, so they share this limit too. */
-const threads = new ReadThreads(process.env.UV_THREADPOOL_SIZE)
+export const readThreads = new ReadThreads(process.env.UV_THREADPOOL_SIZE)
 
 /** The reading half of `ClassicLevelEngine`. It times its calls to notice when LevelDB is slow. */
 export class LevelDbReads {
@@ -59,7 +59,7 @@ export class LevelDbReads {
     // Without a snapshot, `getMany` would take one on the event loop, which needs the mutex.
     const getMany = (keys: Key[]) => db.getMany(keys, { snapshot })
     return {
-      getMany: (keys) => threads.lookUp(getMany, keys),
+      getMany: (keys) => readThreads.lookUp(getMany, keys),
       iterate: ({ start, end, reverse }) => {
         const span = end === null ? { gte: start } : { gte: start, lt: end }
         return this.#iterate(() => db.iterator({ reverse, snapshot, highWaterMarkBytes: READ_AHEAD_BYTES, ...span }))
@@ -121,7 +121,7 @@ export class LevelDbReads {
   /** A closed iterator keeps a native copy of its last rows until a full garbage collection. */
   async #dropLastRows(iterator: RowIterator): Promise<void> {
     // A seek reads on the event loop, and only an iterator at its end needs one.
-    if (this.isSlow && (await threads.run(() => iterator.nextv(1))).length > 0) return
+    if (this.isSlow && (await readThreads.run(() => iterator.nextv(1))).length > 0) return
     iterator.seek('')
     await iterator.nextv(1)
   }
@@ -136,7 +136,7 @@ export class LevelDbReads {
   }
 
   #limited<T>(read: () => Promise<T>): Promise<T> {
-    return this.isSlow ? threads.run(read) : read()
+    return this.isSlow ? readThreads.run(read) : read()
   }
 
   #timed<T>(call: () => T): T {

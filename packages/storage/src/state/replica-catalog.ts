@@ -203,16 +203,15 @@ export function liveReplica(record: LiveRecord, dedupTable: DedupTable): LiveRep
   }
 }
 
-/** Adds the dedup table to the batch if it has changed. Returns its checksum. */
-export function stageDedupTable(batch: EngineBatch, replica: LiveReplica, protocol: number): number {
-  const { dedupTable, replicaId } = replica
-  if (dedupTable.changes === replica.dedupChangesWritten) return replica.dedupChecksum
+/** Encodes the dedup table if it has changed, and updates `dedupChecksum`. Write the result. */
+export function takeChangedDedupTable(replica: LiveReplica, protocol: number): Uint8Array | undefined {
+  const { dedupTable } = replica
+  if (dedupTable.changes === replica.dedupChangesWritten) return undefined
   const bytes = dedupTable.encode(protocol)
-  batch.put(dedupKey(replicaId), bytes)
   replica.dedupChangesWritten = dedupTable.changes
   replica.flushedTenMinutesAgo = dedupTable.tenMinutesAgo
   replica.dedupChecksum = dedupChecksum(bytes)
-  return replica.dedupChecksum
+  return bytes
 }
 
 function readDedupTable(engine: StateEngine, record: LiveRecord): DedupTable {
