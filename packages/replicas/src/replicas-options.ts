@@ -63,7 +63,7 @@ export const defaultReplicasLimits = {
   /** Approximate memtable size and age that trigger a flush. See `flush-schedule.ts`. */
   stateFlushBytes: 32 << 20,
   stateFlushMs: 30_000,
-  /** How long a flush may wait for the safe point, unless the memtable has doubled. */
+  /** How long a flush may wait for the safe point, unless the memtables grow too large. */
   stateFlushPatienceMs: 5_000,
   /** How much log a range keeps for lagging replicas. Beyond that they need a snapshot. */
   laggardEntriesMax: 10_000,

@@ -335,18 +335,35 @@ describe('Replicas', () => {
     }
   })
 
-  it('delays a flush for the safe point, until the memtable has doubled', async () => {
+  it('delays a flush for the safe point, until the memtable has tripled', async () => {
     const stores = await Stores.open(3, 1, { stateFlushBytes: 1_000, stateFlushMs: 1e9, stateFlushPatienceMs: 1e9 })
     await stores.untilLed()
     const descriptor = stores.descriptors[1]!
     const { state } = stores.leaderOf(descriptor.rangeId)!
     const flushes = state.stats.flushes
     const write = (i: number): Promise<unknown> => stores.execute(writeOf(descriptor, `${descriptor.start}${i}`, 'x'))
-    for (let i = 0; state.unflushedBytes < 1_600; i++) await write(i)
+    for (let i = 0; state.unflushedBytes < 2_600; i++) await write(i)
     await stores.pass(10_000)
     expect([state.flushing, state.stats.flushes]).toEqual([true, flushes])
-    for (let i = 0; state.unflushedBytes < 2_000; i++) await write(i)
+    for (let i = 0; state.unflushedBytes < 3_000; i++) await write(1_000 + i)
     await stores.until(() => state.stats.flushes > flushes, 'it is written')
+  })
+
+  it('asks for the safe point at every tick while a flush waits for it', async () => {
+    const stores = await Stores.open(3, 1, { stateFlushBytes: 1_000, stateFlushMs: 1e9, stateFlushPatienceMs: 1e9 })
+    await stores.untilLed()
+    const descriptor = stores.descriptors[1]!
+    await stores.execute(writeOf(descriptor, descriptor.start, 'x'.repeat(1_500)))
+    await stores.pass(1_000)
+    stores.oracle.isHolding = true
+    await stores.pass(200)
+    expect(stores.oracle.inFlight).toBe(3)
+    stores.oracle.deliver()
+    for (const { state } of stores.stores.values()) state.advanceSafePoint(stores.oracle.next)
+    await stores.pass(1_000)
+    stores.oracle.isHolding = true
+    await stores.pass(200)
+    expect(stores.oracle.inFlight).toBe(0)
   })
 
   it('hurries the safe point for the flush of a lone node', async () => {

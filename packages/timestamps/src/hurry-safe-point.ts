@@ -7,7 +7,11 @@ import type { TimestampSource } from './timestamp-source.js'
  */
 export function hurrySafePoint(oracle: TimestampIssuer, timestamps: Pick<TimestampSource, 'ask'>): void {
   if (!oracle.isAlone()) return
-  const request = (grant: () => void): void => timestamps.ask({ claim: () => ({ count: 0, grant, release: () => {} }) })
   // The first request reports the snapshots, and the second fetches the new safe point.
-  request(() => oracle.advanceSafePoint(() => request(() => {})))
+  fetchSafePoint(timestamps, () => oracle.advanceSafePoint(() => fetchSafePoint(timestamps)))
+}
+
+/** Asks the oracle for no timestamps. The request reports the snapshots, like any other. */
+export function fetchSafePoint(timestamps: Pick<TimestampSource, 'ask'>, onFetched = (): void => {}): void {
+  timestamps.ask({ claim: () => ({ count: 0, grant: () => onFetched(), release: () => {} }) })
 }

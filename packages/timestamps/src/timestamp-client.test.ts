@@ -212,16 +212,11 @@ describe('the timestamp client', () => {
 
   it('refreshes the safe point periodically', async () => {
     const s = setUp()
-    s.client.start()
-    expect(s.sent(0).request).toMatchObject({
-      replicaId: 1,
-      term: 4,
-      count: 0,
-      oldestSnapshot: 1,
-      hasSnapshots: false,
-    })
+    s.client.start(7)
     s.sent(0).answer(8, 3)
-    await s.pass(REFRESH_MS + 1)
+    await s.pass(REFRESH_MS - 1)
+    expect(s.requests.length).toBe(1)
+    await s.pass(2)
     expect(s.sent(1).request).toMatchObject({
       replicaId: 1,
       term: 4,
@@ -231,6 +226,18 @@ describe('the timestamp client', () => {
     })
     s.sent(1).answer(8, 6)
     expect(s.safePoints).toEqual([3, 6])
+    s.client.close()
+  })
+
+  it('reports once more at once if a refresh brings a newer time', async () => {
+    const s = setUp()
+    s.client.start(7)
+    s.sent(0).answer(500)
+    await s.pass(1)
+    expect(s.requests[1]?.request).toMatchObject({ count: 0, oldestSnapshot: 500 })
+    s.sent(1).answer(600)
+    await s.pass(REFRESH_MS - 2)
+    expect(s.requests.length).toBe(2)
     s.client.close()
   })
 })

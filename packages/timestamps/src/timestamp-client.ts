@@ -10,6 +10,7 @@ import {
   type TimestampsReply,
   type TimestampsRequest,
 } from '@cordillera/rpc'
+import { fetchSafePoint } from './hurry-safe-point.js'
 import { Snapshots } from './snapshots.js'
 import type { TimestampClaim, TimestampSource, TimestampWaiter } from './timestamp-source.js'
 
@@ -59,6 +60,7 @@ export class TimestampClient implements TimestampSource {
   #claimed: { readonly waiter: TimestampWaiter; readonly claim: TimestampClaim }[] = []
   #inFlight: Attempt | undefined
   #needsRequest = false
+  #isRefreshing = false
   #isSendScheduled = false
   #waitingSinceMs: number | undefined
   #refreshTimer: Timer | undefined
@@ -83,8 +85,22 @@ export class TimestampClient implements TimestampSource {
     this.newestKnown = Math.max(this.newestKnown, known)
     this.isSilent = this.#waitingSinceMs !== undefined && clock.now() - this.#waitingSinceMs >= SILENT_MS
     if (this.isSilent) onSilent?.()
-    this.#request()
+    if (!this.#isRefreshing) this.#refresh()
     this.#refreshTimer = clock.after(REFRESH_MS, () => this.start())
+  }
+
+  /**
+   * A report can only name a time that this client already knows. So if the reply brings a newer
+   * one, the client reports again at once. Otherwise the safe point would lag by another period,
+   * and flushes would have to save the versions that were overwritten in it.
+   */
+  #refresh(): void {
+    const known = this.newestKnown
+    this.#isRefreshing = true
+    fetchSafePoint(this, () => {
+      this.#isRefreshing = false
+      if (this.newestKnown > known) this.#request()
+    })
   }
 
   ask(waiter: TimestampWaiter): void {
@@ -96,9 +112,7 @@ export class TimestampClient implements TimestampSource {
   /** Gives up all snapshots for good. Resolves once the oracle knows. */
   leave(): Promise<void> {
     this.#isLeaving = true
-    return new Promise((resolve) =>
-      this.ask({ claim: () => ({ count: 0, grant: () => resolve(), release: () => {} }) }),
-    )
+    return new Promise((resolve) => fetchSafePoint(this, resolve))
   }
 
   /** Stops without notifying the waiters, except those that are opening a snapshot. */

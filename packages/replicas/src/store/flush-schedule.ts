@@ -15,7 +15,12 @@ export interface Unflushed {
   readonly ageMs: number
 }
 
-export const UNFLUSHED_MAX = 2
+const UNFLUSHED_MAX = 2
+/**
+ * A flush stops waiting for the safe point when the memtables hold this many times its usual size.
+ * This must exceed {@link UNFLUSHED_MAX}, or a flush of overwritten keys would have no time.
+ */
+export const WAITING_FLUSHES_MAX = 3
 /** The fractional parts of multiples of the golden ratio are evenly spread. */
 const SPREAD = (Math.sqrt(5) - 1) / 2
 /** A smaller share of `stateFlushBytes` is not worth a flush. */

@@ -1,9 +1,9 @@
 import type { LogIndex, NodeId, RangeId, ReplicaId } from '@cordillera/base'
-import { hurrySafePoint } from '@cordillera/timestamps'
+import { fetchSafePoint, hurrySafePoint } from '@cordillera/timestamps'
 import type { StoreContext } from '../context.js'
 import type { Replica } from '../replica.js'
 import type { SnapshotSender } from '../snapshots/snapshot-sender.js'
-import { isFlushDue, UNFLUSHED_MAX } from './flush-schedule.js'
+import { isFlushDue, WAITING_FLUSHES_MAX } from './flush-schedule.js'
 import { SHORT_PATIENCE_MS, SpaceReclaimer } from './space-reclaimer.js'
 
 /**
@@ -40,8 +40,10 @@ export class LogRetention {
     const isOverfull = this.#overfull.size > 0
     const { isShort, canFlush } = this.#shared.stores
     const isUrgent = isOverfull && !isShort
-    const isFull = state.isFull || state.unflushedBytes >= UNFLUSHED_MAX * limits.stateFlushBytes
+    const isFull = state.isFull || state.unflushedBytes >= WAITING_FLUSHES_MAX * limits.stateFlushBytes
     if (this.#flushing && (isUrgent || isFull)) state.hurry()
+    // A node that leads no busy range would otherwise hear from the oracle only once a second.
+    if (state.isAwaitingSafePoint) fetchSafePoint(this.#shared.timestamps)
     this.#reclaimer.onTick()
     if (this.#flushing || !canFlush) return
     const { bytesToFlush, unflushedBytes, stats } = state

@@ -197,6 +197,11 @@ export class StateStore {
     return this.#flusher.isFlushing
   }
 
+  /** True while a flush waits for the safe point. */
+  get isAwaitingSafePoint(): boolean {
+    return this.#flusher.isWaiting
+  }
+
   /** Durably adds empty replicas, and tombstones for `removed`, in one atomic write. */
   createReplicas(added: readonly NewReplica[], removed: readonly ReplicaId[] = []): Promise<readonly ReplicaState[]> {
     const { engine, catalog, writer } = this.#deps

@@ -94,6 +94,10 @@ export class Flusher {
     this.#stats = stats
   }
 
+  get isWaiting(): boolean {
+    return this.#waiting !== undefined
+  }
+
   get bytesToFlush(): number {
     return this.#deps.memtables.bytesToFlush(this.#isSafePointLagging) + this.#deps.changes.bytesToFlush
   }
