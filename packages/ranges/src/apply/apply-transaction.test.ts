@@ -532,6 +532,29 @@ describe('a forging client', () => {
     expect(range.step('b', abort, 50)).toBe(OUTCOME_ABORTED)
   })
 
+  it('cannot hide the memory of a record behind short keys', () => {
+    const range = new TestRange()
+    const id = transaction(1000)
+    const secondaryKeys = Array(1_000).fill('c')
+    range.begin(id, 'b', put('b', ''), secondaryKeys)
+    range.step('b', { step: 'enlist', transaction: id, secondaryKeys })
+    expect(range.dedupTable.transactions.bytes).toBeGreaterThan(2_000 * 32)
+    range.step('b', { step: 'abort', transaction: id, begunAfter: 0 })
+    range.step('b', { step: 'forget', transaction: id })
+    expect(range.dedupTable.transactions.bytes).toBe(0)
+  })
+
+  it('cannot make a range copy a whole record for each key that it enlists', () => {
+    const range = new TestRange()
+    const id = transaction(1000)
+    range.begin(id, 'b', put('b', ''), ['c'])
+    const keysIn = ({ transactions }: DedupTable) => transactions.recordOf(id)!.secondaryKeys
+    const [before, copy] = [keysIn(range.dedupTable), range.dedupTable.copyWithin(whole)]
+    range.step('b', { step: 'enlist', transaction: id, secondaryKeys: ['d'] })
+    expect(keysIn(range.dedupTable)).toBe(before)
+    expect([before, keysIn(copy)]).toEqual([['c', 'd'], ['c']])
+  })
+
   it('cannot overflow the stack with conditions', () => {
     const mutations = Array.from(
       { length: 200_000 },

@@ -187,7 +187,7 @@ function enlist(
   const record = transactions.recordOf(transaction)
   if (record?.state !== 'pending') return OUTCOME_ABORTED
   if (transactions.bytes >= view.transactionsBytesMax) return OUTCOME_TABLE_FULL
-  transactions.addSecondaryKeys(record, keys)
+  transactions.addSecondaryKeys(transaction, keys)
   return version
 }
 

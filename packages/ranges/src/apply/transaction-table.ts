@@ -49,7 +49,7 @@ const UNLOCKED: readonly Intent[] = []
 /** The intents and transaction records of one range. Part of its replicated state. */
 export class TransactionTable {
   #intents: Map<Key, readonly Intent[]> = NONE
-  #records: Map<string, TransactionRecord> = NONE
+  #records: Map<string, TransactionRecord & { readonly secondaryKeys: Key[] }> = NONE
   #deletions = new DeletionTimes()
   #bytes = 0
   #changes = 0
@@ -143,14 +143,16 @@ export class TransactionTable {
   setRecord(record: TransactionRecord): void {
     this.removeRecord(record.transaction)
     if (this.#records === NONE) this.#records = new Map()
-    this.#records.set(idOf(record.transaction), record)
+    this.#records.set(idOf(record.transaction), { ...record, secondaryKeys: record.secondaryKeys.slice() })
     this.#bytes += recordBytes(record)
     this.#changes++
   }
 
-  addSecondaryKeys(record: TransactionRecord, keys: readonly Key[]): void {
-    this.#records.set(idOf(record.transaction), { ...record, secondaryKeys: record.secondaryKeys.concat(keys) })
-    for (const key of keys) this.#bytes += key.length
+  /** Appends in place. Otherwise each tiny command could make every replica copy a huge list. */
+  addSecondaryKeys(transaction: TransactionId, keys: readonly Key[]): void {
+    const listed: Key[] = this.#records.get(idOf(transaction))!.secondaryKeys
+    for (const key of keys) listed.push(key)
+    this.#bytes += listedBytes(keys)
     this.#changes++
   }
 
@@ -237,13 +239,19 @@ export function isSameTransaction(a: TransactionId, b: TransactionId): boolean {
 
 const STATES = ['pending', 'committed', 'aborted', 'staged'] as const
 const OVERHEAD_BYTES = 64
+/** Even the shortest key takes this much memory in a list. */
+const LISTED_KEY_BYTES_MIN = 32
 
 function intentBytes({ primaryKey, mutation }: Intent): number {
   return OVERHEAD_BYTES + primaryKey.length + mutation.key.length + valueLengthOf(mutation)
 }
 
 function recordBytes({ primaryKey, secondaryKeys }: TransactionRecord): number {
-  let bytes = OVERHEAD_BYTES + primaryKey.length
-  for (const key of secondaryKeys) bytes += key.length
+  return OVERHEAD_BYTES + primaryKey.length + listedBytes(secondaryKeys)
+}
+
+function listedBytes(keys: readonly Key[]): number {
+  let bytes = 0
+  for (const key of keys) bytes += Math.max(key.length, LISTED_KEY_BYTES_MIN)
   return bytes
 }
