@@ -106,7 +106,7 @@ export class DriverTerm {
       members,
       index: this.#index,
       memberships: this.memberships,
-      isLive: (nodeId) => this.#isLive(nodeId, clock.now()),
+      mayBeLive: (nodeId) => this.#mayBeLive(nodeId, clock.now()),
       tryPicture: () => this.#tryPicture(),
       isCurrent: () => !this.#isClosed,
     })
@@ -305,8 +305,13 @@ export class DriverTerm {
   }
 
   #isLive(nodeId: NodeId, nowMs: number): boolean {
-    const lastHeartbeatMs = this.#index.lastHeartbeatMs(nodeId)
-    return this.#deps.calls.canReach(nodeId) && lastHeartbeatMs !== undefined && nowMs - lastHeartbeatMs < SILENT_MS
+    return this.#index.lastHeartbeatMs(nodeId) !== undefined && this.#mayBeLive(nodeId, nowMs)
+  }
+
+  /** A new driver has not heard from any node yet, which does not mean that they are down. */
+  #mayBeLive(nodeId: NodeId, nowMs: number): boolean {
+    const heardAtMs = this.#index.lastHeartbeatMs(nodeId) ?? this.#startedAtMs
+    return this.#deps.calls.canReach(nodeId) && nowMs - heardAtMs < SILENT_MS
   }
 
   #contact(nodeId: NodeId, nowMs: number): NodePicture['contact'] {

@@ -12,7 +12,7 @@ export interface NodeTasksDeps {
   readonly memberships: Memberships
   readonly members: ClusterMembers
   readonly index: ClusterIndex
-  isLive(nodeId: NodeId): boolean
+  mayBeLive(nodeId: NodeId): boolean
   tryPicture(): ClusterPicture | undefined
   /** False once the driver has been deposed. */
   isCurrent(): boolean
@@ -77,9 +77,9 @@ export class NodeTasks {
 
   /** Includes live nodes whose registration is still unread, because they may be siblings. */
   #nodesNamedBy(nodeId: NodeId): NodeId[] {
-    const { members, isLive } = this.#deps
+    const { members, mayBeLive } = this.#deps
     const registered = new Set(members.registered().map((node) => node.nodeId))
-    const isSibling = (id: NodeId): boolean => (registered.has(id) ? members.machineOf(id) === nodeId : isLive(id))
+    const isSibling = (id: NodeId): boolean => (registered.has(id) ? members.machineOf(id) === nodeId : mayBeLive(id))
     return [nodeId, ...members.nodeIds().filter(isSibling)]
   }
 
@@ -92,7 +92,7 @@ export class NodeTasks {
   #hasAcknowledged(nodeId: NodeId): boolean {
     const notified = this.#notified.get(nodeId)
     const isNotified = notified?.membership === this.#membershipOf(nodeId) && notified.times > 1
-    return isNotified || !this.#deps.isLive(nodeId)
+    return isNotified || !this.#deps.mayBeLive(nodeId)
   }
 
   #isClear(kind: NodeTask['kind'], nodeId: NodeId): boolean {

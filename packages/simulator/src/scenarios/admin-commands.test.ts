@@ -99,6 +99,23 @@ describe('a drain', () => {
   })
 })
 
+describe('an undrain', () => {
+  it('ends only when the node is ready, even if the placement driver moves meanwhile', async () => {
+    await settle(placement().setSettings({ placementEnabled: false }))
+    const { ranges } = await settle(cluster.machines[0]!.node!.ranges({}))
+    const { leader, replicas } = ranges.find(({ rangeId }) => rangeId === 1)!
+    const node = cluster.machines[3]!.node!
+    const { nodeId } = node.identity
+    const successor = replicas.find((place) => place.nodeId !== leader && place.nodeId !== nodeId)!.nodeId
+    await settle(placement().startOperator({ kind: 'drain', nodeId }))
+    expect(await cluster.clock.runUntil(() => node.whyUnready() !== undefined, 5_000)).toBe(true)
+    const { operatorId } = await settle(placement().startOperator({ kind: 'undrain', nodeId }))
+    await settle(placement().startOperator({ kind: 'transfer-leader', rangeId: 1, nodeId: successor }))
+    expect(await settle(outcomeOf(placement().awaitOperator(operatorId, 15_000)))).toBe('done')
+    expect(node.whyUnready()).toBeUndefined()
+  })
+})
+
 describe('a draining node', () => {
   it('gets no replicas or leaderships, and the error suggests undrain', async () => {
     await settle(placement(3).setSettings({ placementEnabled: false }))
