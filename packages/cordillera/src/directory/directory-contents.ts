@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs'
-import { readdir } from 'node:fs/promises'
+import { readdir, rm } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
 import { IDENTITY_FILE } from '@cordillera/node'
@@ -8,9 +8,15 @@ export const LOG = 'log'
 export const STATE = 'state'
 /** Holds the files that matter only while the directory is open. */
 export const RUN = 'run'
+/** Marks a store whose node must decommission itself. */
+export const RETIRING = 'retiring'
+/** Replaces that mark while the store is being deleted. */
+export const RETIRED = 'store-retired'
 
+/** These mark a directory as ours. They go last, so an interrupted deletion can be repeated. */
+const DELETED_LAST = [IDENTITY_FILE, RUN, LOG]
 const OWN =
-  /^(?:log|run|retiring|state|state\.damaged-.*|(?:identity|peers|progress|replicas|reserved-space)(?:\.next)?)$/
+  /^(?:log|run|retiring|store-retired|state|state\.damaged-.*|(?:identity|peers|progress|replicas|reserved-space)(?:\.next)?)$/
 const SIBLING_STORE = /^process-([1-9]\d?)$/
 /** File systems, desktops and version control put these into otherwise empty directories. */
 const HARMLESS = [
@@ -20,9 +26,11 @@ const HARMLESS = [
   /^(?:\.(?:git)?keep|\.(?:git|docker|npm)ignore|\.nobackup|CACHEDIR\.TAG)$/,
 ]
 
-/** True for the files and subdirectories that a node creates. */
-export function isOwnEntry(name: string): boolean {
-  return OWN.test(name) || SIBLING_STORE.test(name)
+/** Deletes what one node has created. The directory itself stays, as it may be a mount point. */
+export async function deleteOwnEntries(path: string, { except = '' } = {}): Promise<void> {
+  const names = (await listEntries(path)).filter((name) => OWN.test(name) && name !== except)
+  names.sort((a, b) => DELETED_LAST.indexOf(a) - DELETED_LAST.indexOf(b))
+  for (const name of names) await rm(join(path, name), { recursive: true, force: true })
 }
 
 /** The store of a later process. The first process uses the data directory itself. */
@@ -30,10 +38,15 @@ export function storePath(path: string, index: number): string {
   return join(path, `process-${index}`)
 }
 
-/** The indexes of the later processes that have a store in the directory. */
+/** The indexes of the later processes that have a store. An empty mount point is not a store. */
 export async function listSiblingStores(path: string): Promise<number[]> {
-  const indexes = (await listEntries(path)).flatMap((name) => SIBLING_STORE.exec(name)?.[1] ?? [])
-  return indexes.map(Number).sort((a, b) => a - b)
+  const indexes: number[] = []
+  for (const name of await listEntries(path)) {
+    const index = SIBLING_STORE.exec(name)?.[1]
+    if (index === undefined) continue
+    if ((await listEntries(join(path, name))).some((entry) => OWN.test(entry))) indexes.push(Number(index))
+  }
+  return indexes.sort((a, b) => a - b)
 }
 
 /** On its own, a later process would count as another machine, and could get a second replica. */
@@ -72,12 +85,15 @@ export async function holdsDatabase(path: string): Promise<boolean> {
 export async function refuseForeignContents(path: string): Promise<void> {
   const names = await listEntries(path)
   const has = (name: string): boolean => names.includes(name)
-  if (has(IDENTITY_FILE) && has(RUN)) return
+  if ((has(IDENTITY_FILE) && has(RUN)) || has(RETIRED)) return
   const logs = has(LOG) ? await listEntries(join(path, LOG)) : []
   if (logs.some((name) => name.startsWith('raft-log-'))) return
   // A node creates `log` first. Without an empty one, names like `state` are a coincidence.
   const isBegun = has(LOG) ? logs.every(isHarmless) : has(IDENTITY_FILE) && has(STATE)
-  const foreign = names.filter((name) => !isHarmless(name) && !(isBegun && isOwnEntry(name))).sort()
+  const hasStores = (await listSiblingStores(path)).length > 0
+  const isOwn = (name: string): boolean =>
+    SIBLING_STORE.test(name) ? isBegun || !hasStores : isBegun && OWN.test(name)
+  const foreign = names.filter((name) => !isHarmless(name) && !isOwn(name)).sort()
   if (foreign.length === 0) return
   const examples = foreign.slice(0, 3).join(', ') + (foreign.length > 3 ? ', …' : '')
   const detail = isLevelDb(foreign)

@@ -69,6 +69,15 @@ it('destroys the stores of a machine only together, and only if none is in use',
 
 it('does not destroy a directory that only has the name of a store', async () => {
   const path = directoryWith(...STORE, 'process-1/notes.txt')
-  await expect(destroy(path)).rejects.toThrow('holds other files')
+  await destroy(path)
   expect(readdirSync(join(path, 'process-1'))).toEqual(['notes.txt'])
+})
+
+it('leaves the mount points of a machine in place, and starts anew beside them', async () => {
+  const path = directoryWith(...MACHINE, 'process-1/lost+found/x')
+  await destroy(path)
+  expect(readdirSync(join(path, 'process-1'))).toEqual(['lost+found'])
+  const db = open(path)
+  await db.put('a', '1')
+  await db.close()
 })

@@ -1,21 +1,8 @@
-import { rm, rmdir } from 'node:fs/promises'
-import { join } from 'node:path'
-import { IDENTITY_FILE } from '@cordillera/node'
+import { rmdir } from 'node:fs/promises'
 import { claimDirectory, directoryError } from '../directory/claim-directory.js'
-import {
-  isOwnEntry,
-  LOG,
-  listEntries,
-  listSiblingStores,
-  RUN,
-  refuseInnerStore,
-  storePath,
-} from '../directory/directory-contents.js'
+import { deleteOwnEntries, listSiblingStores, refuseInnerStore, storePath } from '../directory/directory-contents.js'
 import { checkLocation, locked, useNode } from './local-nodes.js'
 import { startStandaloneNode } from './standalone-node.js'
-
-/** These mark a directory as ours. They go last, so that an interrupted call can be repeated. */
-const DELETED_LAST = [IDENTITY_FILE, RUN, LOG]
 
 /**
  * Deletes a closed database with all its keyspaces, like `ClassicLevel.destroy`. Other files stay,
@@ -48,17 +35,13 @@ async function deleteStores(path: string): Promise<void> {
         throw await directoryError(store, error)
       }
     }
-    for (const store of [...stores, path]) await deleteOwnEntries(store)
+    for (const store of [...stores, path]) {
+      await deleteOwnEntries(store)
+      await rmdir(store).catch(() => {})
+    }
   } finally {
     for (const unlock of unlocks) unlock()
   }
-}
-
-async function deleteOwnEntries(path: string): Promise<void> {
-  const names = (await listEntries(path)).filter(isOwnEntry)
-  names.sort((a, b) => DELETED_LAST.indexOf(a) - DELETED_LAST.indexOf(b))
-  for (const name of names) await rm(join(path, name), { recursive: true, force: true })
-  await rmdir(path).catch(() => {})
 }
 
 /**

@@ -1,12 +1,17 @@
 import { existsSync } from 'node:fs'
-import { mkdir, rename, rm } from 'node:fs/promises'
+import { mkdir, rename, rm, rmdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { CordilleraError, type NodeId } from '@cordillera/base'
 import { IDENTITY_FILE, readIdentity } from '@cordillera/node'
-import { LOG, listSiblingStores, RUN, storePath } from '../directory/directory-contents.js'
+import {
+  deleteOwnEntries,
+  LOG,
+  listSiblingStores,
+  RETIRED,
+  RETIRING,
+  storePath,
+} from '../directory/directory-contents.js'
 import { NodeDisk } from '../platform/node-disk.js'
-
-const RETIRING_FILE = 'retiring'
 
 /** A new first node could be given replicas that the other stores of its machine already hold. */
 export async function assertFirstStore(path: string): Promise<void> {
@@ -54,19 +59,30 @@ export async function markRetiring(path: string): Promise<void> {
   // If the node never got as far as creating its log, it would take the mark for a foreign file.
   await mkdir(join(path, LOG), { recursive: true, mode: 0o750 })
   const disk = await NodeDisk.open(path)
-  await (await disk.open(RETIRING_FILE, { create: true })).close()
+  await (await disk.open(RETIRING, { create: true })).close()
   await disk.syncDirectory()
 }
 
 export function isRetiring(path: string): boolean {
-  return existsSync(join(path, RETIRING_FILE))
+  return existsSync(join(path, RETIRING))
 }
 
-/** Renames the store first, so that a crash cannot leave half of it in place. */
-export async function deleteStore(path: string, index: number): Promise<void> {
-  const aside = join(path, RUN, `retired-${index}`)
-  await rm(aside, { recursive: true, force: true })
-  await rename(storePath(path, index), aside)
-  await (await NodeDisk.open(path)).syncDirectory()
-  await rm(aside, { recursive: true })
+/** Allows {@link deleteIfRetired} to delete the store, now or after a crash. */
+export function markRetired(path: string): Promise<void> {
+  return rename(join(path, RETIRING), join(path, RETIRED))
+}
+
+/**
+ * Returns true if the store was retired. It deletes in place, because a mount point cannot be
+ * renamed. The mark goes last, so that no process ever starts on half a store.
+ */
+export async function deleteIfRetired(path: string): Promise<boolean> {
+  if (!existsSync(join(path, RETIRED))) return false
+  const disk = await NodeDisk.open(path)
+  await disk.syncDirectory()
+  await deleteOwnEntries(path, { except: RETIRED })
+  await disk.syncDirectory()
+  await rm(join(path, RETIRED))
+  await rmdir(path).catch(() => {})
+  return true
 }

@@ -1,9 +1,17 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import type { Logger, NodeId } from '@cordillera/base'
 import type { StartConfig } from '../config/start-config.js'
+import { directoryError } from '../directory/claim-directory.js'
 import { type MachinePlan, siblingConfig } from './machine-plan.js'
 import { type Answers, type ProcessPlan, type Question, RETIRED_STATUS } from './messages.js'
-import { assertFirstStore, assertStoresMatch, deleteStore, isRetiring, markRetiring } from './stores.js'
+import {
+  assertFirstStore,
+  assertStoresMatch,
+  deleteIfRetired,
+  isRetiring,
+  markRetired,
+  markRetiring,
+} from './stores.js'
 import { SupervisedProcess } from './supervised-process.js'
 
 const RESTART_DELAY_MS = 500
@@ -62,14 +70,16 @@ export class Supervisor {
   }
 
   #supervise(index: number, config: StartConfig): Promise<void> {
-    return this.#keepRunning(index, config).catch((error) => {
-      this.#error ??= error
+    return this.#keepRunning(index, config).catch(async (error) => {
+      const isInStore = error.path?.startsWith(config.dataPath) === true
+      this.#error ??= isInStore ? await directoryError(config.dataPath, error) : error
       this.stop('supervisor-failed')
     })
   }
 
   async #keepRunning(index: number, config: StartConfig): Promise<void> {
     const { count, first } = this.#plan
+    if (index > 0 && (await this.#deleteIfRetired(index, config)) && index >= count) return
     if (index >= count) await markRetiring(config.dataPath)
     // The administrator has accepted only the damage that was there at the start.
     for (let { acceptsDamage } = config; ; acceptsDamage = false) {
@@ -82,13 +92,19 @@ export class Supervisor {
         role: this.#roleOf(config),
       })
       if (exit === RETIRED_STATUS) {
-        await deleteStore(first.dataPath, index)
-        this.#logger.info('process-retired', { process: index })
+        await markRetired(config.dataPath)
+        await this.#deleteIfRetired(index, config)
         if (index >= count) return
       }
       if (this.#isStopping) return
       await pause(RESTART_DELAY_MS)
     }
+  }
+
+  async #deleteIfRetired(index: number, { dataPath }: StartConfig): Promise<boolean> {
+    const isDeleted = await deleteIfRetired(dataPath)
+    if (isDeleted) this.#logger.info('process-retired', { process: index })
+    return isDeleted
   }
 
   #roleOf({ dataPath, sibling }: StartConfig): ProcessPlan['role'] {
