@@ -1,5 +1,6 @@
 import { Buffer } from 'node:buffer'
-import { hasCode } from '@cordillera/base'
+import { CordilleraError, hasCode } from '@cordillera/base'
+import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '@cordillera/ranges'
 import type { Cordillera } from '../database/database.js'
 import type { ForeignSpan, ReadPages } from '../leveldb/foreign-database.js'
 
@@ -8,6 +9,7 @@ export const BYTES = { keyEncoding: 'buffer', valueEncoding: 'buffer' } as const
 /** The overhead of a stored row, beyond its key and value. */
 const ROW_OVERHEAD_BYTES = 24
 const BATCHES_PER_LANE = 2
+const SHOWN_KEY_BYTES_MAX = 64
 
 const COPY_LIMITS = {
   /** By default, ranges merge below 16 MiB and split above 64 MiB. */
@@ -59,6 +61,7 @@ export class EntryCopier {
     let bytes = 0
     for await (const page of this.#read({ gte })) {
       for (const [key, value] of page) {
+        checkEntry(key, value)
         if (bytes >= rangeBytes) {
           if (spans.push({ gte, lt: key }) === rangesPerWave) return spans
           gte = key
@@ -86,6 +89,7 @@ export class EntryCopier {
     try {
       for await (const page of pages) {
         if (this.#failure !== undefined) return
+        for (const [key, value] of page) checkEntry(key, value)
         const puts = page.map(([key, value]) => ({ type: 'put' as const, key, value }))
         await this.#target.batch<Buffer, Buffer>(puts, BYTES)
         this.copied.entries += page.length
@@ -95,6 +99,22 @@ export class EntryCopier {
       this.#failure ??= error
     }
   }
+}
+
+/** The database would refuse the entry too, but would not say which one it is. */
+function checkEntry(key: Buffer, value: Buffer): void {
+  if (key.length <= KEY_BYTES_MAX && value.length <= VALUE_BYTES_MAX) return
+  const start = key.toString('latin1', 0, SHOWN_KEY_BYTES_MAX)
+  const shown = /^[ -~]*$/.test(start) ? JSON.stringify(start) : `0x${key.toString('hex', 0, SHOWN_KEY_BYTES_MAX)}`
+  const name = `the key ${shown}${key.length > start.length ? '…' : ''}`
+  const [code, problem] =
+    key.length > KEY_BYTES_MAX
+      ? (['KEY_TOO_LARGE', `${name} has ${key.length} bytes; the limit is ${KEY_BYTES_MAX}`] as const)
+      : ([
+          'VALUE_TOO_LARGE',
+          `the value of ${name} has ${value.length} bytes; the limit is ${VALUE_BYTES_MAX}`,
+        ] as const)
+  throw new CordilleraError(code, { detail: `${problem}. Shorten or delete it in the source` })
 }
 
 async function inParallel(count: number, run: () => Promise<void>): Promise<void> {

@@ -1,11 +1,12 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { readdirSync, readFileSync } from 'node:fs'
+import { readdirSync, readFileSync, symlinkSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
 import { ClassicLevel } from 'classic-level'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { CommandIo } from '../cli/command-context.js'
+import { errorLine } from '../cli/print-error.js'
 import { runProgram } from '../cli/program.js'
 import { withForeignDatabase } from '../leveldb/foreign-database.js'
 import { scratchPath } from '../testing/scratch-path.js'
@@ -87,6 +88,32 @@ it('leaves nothing behind if it fails', async () => {
   await expect(importLevel(source, join(source, 'new'))).rejects.toMatchObject({ code: 'CONFIG_INVALID' })
   await expect(importLevel(`${source}-typo`, `${source}-new`)).rejects.toMatchObject({ code: 'DIRECTORY_INVALID' })
   expect(readdirSync(dirname(source))).toEqual(['db'])
+})
+
+it('names an entry that is too large before it writes the wave', async () => {
+  const db = open(scratchPath())
+  onTestFinished(() => db.close())
+  const small = Array.from({ length: 3_000 }, (_, i) => (0x1000 + i).toString(16))
+  const imported = importLevel(await classicWith([...small, '7a'.repeat(5_000)]), db)
+  await expect(imported).rejects.toMatchObject({ code: 'KEY_TOO_LARGE', message: expect.stringContaining('"zzz') })
+  expect(await db.keys().all()).toEqual([])
+})
+
+it('says what an interrupted import has left, and how to continue', async () => {
+  const db = open(scratchPath())
+  onTestFinished(() => db.close())
+  const source = await classicWith(Array.from({ length: 1_500 }, (_, i) => (0x1000 + i).toString(16)))
+  vi.spyOn(db, 'batch')
+    .mockResolvedValueOnce(undefined as never)
+    .mockRejectedValueOnce(new CordilleraError('UNAVAILABLE'))
+  const line = await importLevel(source, db).catch(errorLine)
+  expect(line).toMatch(/^UNAVAILABLE: .*keeps at least 1000 entries.*--overwrite\)$/)
+})
+
+it('refuses a link to a missing target before it copies', async () => {
+  const link = scratchPath()
+  symlinkSync(join(scratchPath(), 'unmounted'), link, 'junction')
+  await expect(importLevel(await classicWith(['01']), link)).rejects.toMatchObject({ code: 'DIRECTORY_INVALID' })
 })
 
 it('refuses a source that is open in this or another process', async () => {

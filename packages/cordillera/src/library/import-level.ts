@@ -1,5 +1,4 @@
-import { existsSync } from 'node:fs'
-import { rename } from 'node:fs/promises'
+import { lstat, rename } from 'node:fs/promises'
 import { dirname, join, resolve, sep } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
 import type { Cordillera } from '../database/database.js'
@@ -49,7 +48,8 @@ export async function importLevel<K, V>(
   if (typeof target !== 'string') return copyEntries(from, target, options, { presplits: 'presplit' in target })
   const to = realPath(resolve(target))
   if (join(to, sep).startsWith(join(from, sep))) throw invalidConfig(`choose a target outside of ${source}`)
-  if (!existsSync(to)) return copyIntoNew(from, to, options)
+  // A link to a missing directory exists too, and a rename could not replace it.
+  if ((await lstat(to).catch(() => undefined)) === undefined) return copyIntoNew(from, to, options)
   const db = open(to, { keyspace: options.keyspace })
   return copyEntries(from, db, options).finally(() => db.close())
 }
@@ -59,7 +59,7 @@ async function copyIntoNew(from: string, to: string, options: ImportOptions): Pr
   await destroy(staging)
   try {
     const db = open(staging, { keyspace: options.keyspace, exclusive: true })
-    const result = await copyEntries(from, db, options).finally(() => db.close())
+    const result = await copyEntries(from, db, options, { isStaged: true }).finally(() => db.close())
     await rename(staging, to).catch((cause) => {
       throw new CordilleraError('CONFLICT', { detail: `${to} was created during the import; try again`, cause })
     })
@@ -75,7 +75,7 @@ async function copyEntries<K, V>(
   from: string,
   db: Cordillera<K, V>,
   options: ImportOptions,
-  { presplits = false } = {},
+  { presplits = false, isStaged = false } = {},
 ): Promise<ImportResult> {
   await db.open().catch((error) => Promise.reject(error.cause ?? error))
   if (!options.overwrite && (await db.keys({ limit: 1, ...BYTES }).all()).length > 0) {
@@ -84,7 +84,17 @@ async function copyEntries<K, V>(
   }
   return withForeignDatabase(from, async (read) => {
     const copier = new EntryCopier(read, db as Cordillera<unknown, unknown>)
-    await (presplits ? copier.copyInWaves() : copier.copyInOrder())
+    await (presplits ? copier.copyInWaves() : copier.copyInOrder()).catch((error) => {
+      throw isStaged ? error : partlyImported(error, copier.copied.entries)
+    })
     return copier.copied
   })
+}
+
+/** The error describes only one batch, and may claim that nothing was written. */
+function partlyImported(cause: unknown, entries: number): unknown {
+  if (!(cause instanceof CordilleraError) || (entries === 0 && cause.code !== 'OUTCOME_UNKNOWN')) return cause
+  const detail = `the import stopped, and the target keeps at least ${entries} entries. The next batch failed: ${cause.message}`
+  const remedy = 'remove the cause, then import again with --overwrite'
+  return new CordilleraError(cause.code, { detail, details: { ...cause.details, entries, remedy }, cause })
 }
