@@ -29,6 +29,9 @@ const LEADERS = defineCall({ name: 'leaders', request: v.array(schema.id), reply
  * A local replica knows its leader. For other ranges, the last known leader counts while its link
  * is up. Otherwise the node asks a reachable replica for its leader. Reaching that replica proves
  * nothing by itself, because either node may be cut off from the leader.
+ *
+ * A replica that has moved away may hear of that only seconds later, and has no leader until then.
+ * So the node also asks about its leaderless replicas, unless it has just started or lost a peer.
  */
 export class ServedRanges {
   readonly #deps: ServedRangesDeps
@@ -83,6 +86,8 @@ export class ServedRanges {
     const asked = Array.from(lookups, ([node, rangeIds]) => this.#ask(node, rangeIds))
     void Promise.all(asked).finally(() => {
       this.#isAsking = false
+      // Otherwise a series of moves would look like one long handover.
+      this.#trackHandover()
     })
   }
 
@@ -96,7 +101,12 @@ export class ServedRanges {
   #isServed(descriptor: Descriptor): boolean {
     const replica = this.#localReplica(descriptor)
     if (replica === undefined) return this.#canReachRemoteLeader(descriptor.rangeId)
-    return this.#deps.calls.canReach(this.#leaderAt(replica))
+    if (this.#deps.calls.canReach(this.#leaderAt(replica))) return true
+    return this.#expectsMoves && this.#deps.links.isUp(this.#reportedLeaders.get(descriptor.rangeId) ?? 0)
+  }
+
+  get #expectsMoves(): boolean {
+    return this.#handoverEndsMs !== Number.NEGATIVE_INFINITY
   }
 
   /** Ignores a replica that was removed from its range, because it no longer knows the leader. */
@@ -114,14 +124,19 @@ export class ServedRanges {
     return links.isUp(router.leaderOf(rangeId)) || links.isUp(this.#reportedLeaders.get(rangeId) ?? 0)
   }
 
-  /** Picks a node to ask about each remote range whose leader is unreachable. */
+  /** Picks a node to ask about each range whose leader is unreachable. */
   #planLookups(descriptors: readonly Descriptor[]): Map<NodeId, RangeId[]> {
-    const { links, finder } = this.#deps
+    const { calls, links, finder } = this.#deps
     const lookups = new Map<NodeId, RangeId[]>()
     const round = this.#rounds++
     for (const descriptor of descriptors) {
       const { rangeId, replicas } = descriptor
-      if (this.#localReplica(descriptor) !== undefined || this.#canReachRemoteLeader(rangeId)) continue
+      const local = this.#localReplica(descriptor)
+      if (local !== undefined && (!this.#expectsMoves || calls.canReach(this.#leaderAt(local)))) {
+        this.#reportedLeaders.delete(rangeId)
+        continue
+      }
+      if (local === undefined && this.#canReachRemoteLeader(rangeId)) continue
       const up = replicas.filter(({ nodeId }) => links.isUp(nodeId))
       const node = up[round % Math.max(1, up.length)]?.nodeId
       if (node === undefined) finder.onLost(rangeId)
@@ -134,11 +149,10 @@ export class ServedRanges {
   async #ask(node: NodeId, rangeIds: readonly RangeId[]): Promise<void> {
     const { calls, finder } = this.#deps
     const leaders = await calls.tryAsk(node, LEADERS, rangeIds)
-    if (leaders === undefined) return
     for (const [i, rangeId] of rangeIds.entries()) {
-      const leader = leaders[i]
-      if (typeof leader === 'number') this.#reportedLeaders.set(rangeId, leader)
-      else finder.onLost(rangeId)
+      const leader = leaders?.[i]
+      this.#reportedLeaders.set(rangeId, leader ?? 0)
+      if (leaders !== undefined && typeof leader !== 'number') finder.onLost(rangeId)
     }
   }
 }

@@ -1,0 +1,44 @@
+import { ManualClock, sleep } from '@cordillera/base'
+import { expect, it } from 'vitest'
+import { ServedRanges, type ServedRangesDeps } from './served-ranges.js'
+
+/** Node 1 of three, whose replica has just lost its leader. Node 2 leads, if any node does. */
+async function leaderlessFollower() {
+  const clock = new ManualClock()
+  const world: { local: number; reply: number[] | undefined } = { local: 2, reply: [2] }
+  const replicas = [1, 2, 3].map((nodeId) => ({ nodeId }))
+  const isUp = (node: number): boolean => node > 1
+  const served = new ServedRanges({
+    nodeId: 1,
+    clock,
+    replicas: { replica: () => ({ core: { role: 'follower' }, nodeOf: () => world.local }) },
+    router: { descriptors: () => [{ rangeId: 2, replicas }], leaderOf: () => 2 },
+    calls: { handle: () => {}, canReach: isUp, tryAsk: async () => world.reply },
+    links: { isUp },
+    finder: { onLost: () => {} },
+  } as unknown as ServedRangesDeps)
+  const isServingAfter = async (seconds: number): Promise<boolean> => {
+    for (let second = 0; second < seconds; second++) {
+      served.onSecond()
+      await clock.run(sleep(clock, 1_000))
+    }
+    return served.isServing()
+  }
+  expect(await isServingAfter(1)).toBe(true)
+  world.local = 0
+  return { served, world, isServingAfter }
+}
+
+it.each([[[0]], [undefined]])('stays ready after a move, until the peers reply %j', async (reply) => {
+  const { world, isServingAfter } = await leaderlessFollower()
+  expect(await isServingAfter(10)).toBe(true)
+  world.reply = reply
+  expect(await isServingAfter(5)).toBe(false)
+})
+
+it('trusts only its own replica once a peer is lost', async () => {
+  const { served, isServingAfter } = await leaderlessFollower()
+  await isServingAfter(2)
+  served.onPeerLost()
+  expect([served.isServing(), await isServingAfter(2)]).toEqual([false, false])
+})
