@@ -7,6 +7,7 @@ import { CordilleraError } from '@cordillera/base'
 import { ClassicLevel } from 'classic-level'
 import { isOpenInThisProcess } from '../directory/directory-lock.js'
 import { causeChain, messageOf } from '../errors.js'
+import { verifyForeignFiles } from './verify-foreign-files.js'
 
 const DATA_FILE = /^(?:CURRENT|MANIFEST-\d+|\d+\.(?:ldb|sst|log))$/
 const PAGE_ENTRIES = 1_000
@@ -45,6 +46,7 @@ async function openCopy(source: string, scratch: string): Promise<Database> {
   for (const name of await readdir(source)) {
     if (DATA_FILE.test(name)) await copyFile(join(source, name), join(scratch, name), constants.COPYFILE_FICLONE)
   }
+  await verifyForeignFiles(scratch, source)
   const copy: Database = new ClassicLevel(scratch, {
     createIfMissing: false,
     keyEncoding: 'buffer',

@@ -1,6 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { ByteReader, CordilleraError } from '@cordillera/base'
 import { crc32c, findFlippedBit } from './crc32c.js'
+import { decompressSnappy } from './snappy.js'
 
 /** Parses LevelDB's files. See `doc/table_format.md` and `doc/log_format.md` in its repository. */
 
@@ -22,14 +23,14 @@ export interface KeyBytes {
 const LOG_BLOCK_BYTES = 32 << 10
 const LOG_HEADER_BYTES = 7
 const BLOCK_TRAILER_BYTES = 5
+const SNAPPY_BLOCK_TYPE = 1
 const FOOTER_BYTES = 48
 const TABLE_MAGIC = Buffer.from('57fb808b247547db', 'hex')
 /** Length of the sequence number and type that follow a user key. */
 const KEY_TRAILER_BYTES = 8
 
-/** Stops at the first invalid record, such as a torn tail. LevelDB reports other damage itself. */
-function* readLogRecords(file: Buffer): Generator<Buffer> {
-  let parts: Buffer[] = []
+/** Yields undefined for an invalid fragment, and continues where the next one should start. */
+function* readLogFragments(file: Buffer): Generator<{ readonly type: number; readonly data: Buffer } | undefined> {
   let at = 0
   while (at + LOG_HEADER_BYTES <= file.length) {
     const left = LOG_BLOCK_BYTES - (at % LOG_BLOCK_BYTES)
@@ -37,18 +38,35 @@ function* readLogRecords(file: Buffer): Generator<Buffer> {
       at += left
       continue
     }
-    const length = file.readUInt16LE(at + 4)
-    const type = file[at + 6]!
-    const end = at + LOG_HEADER_BYTES + length
-    if (end > file.length || length > left - LOG_HEADER_BYTES) return
-    if (unmask(file.readUInt32LE(at)) !== crc32c(file.subarray(at + 6, end))) return
-    parts.push(file.subarray(at + LOG_HEADER_BYTES, end))
-    at = end
-    if (type === 1 || type === 4) {
+    const end = at + LOG_HEADER_BYTES + file.readUInt16LE(at + 4)
+    const fits = end <= Math.min(file.length, at + left)
+    const isValid = fits && unmask(file.readUInt32LE(at)) === crc32c(file.subarray(at + 6, end))
+    yield isValid ? { type: file[at + 6]!, data: file.subarray(at + LOG_HEADER_BYTES, end) } : undefined
+    at = Math.min(end, at + left)
+  }
+}
+
+/** Stops at the first invalid record, such as a torn tail. LevelDB reports other damage itself. */
+function* readLogRecords(file: Buffer): Generator<Buffer> {
+  let parts: Buffer[] = []
+  for (const fragment of readLogFragments(file)) {
+    if (fragment === undefined) return
+    parts.push(fragment.data)
+    if (fragment.type === 1 || fragment.type === 4) {
       yield parts.length === 1 ? parts[0]! : Buffer.concat(parts)
       parts = []
     }
   }
+}
+
+/** True if a valid fragment follows an invalid one. An invalid tail may be a torn write. */
+export function isLogDamaged(file: Buffer): boolean {
+  let hasGap = false
+  for (const fragment of readLogFragments(file)) {
+    if (fragment === undefined) hasGap = true
+    else if (hasGap) return true
+  }
+  return false
 }
 
 /** The tables of the database, and the number of its oldest log, from a `MANIFEST`. */
@@ -84,6 +102,11 @@ export function findDamagedBlocks(file: Buffer): readonly KeyBytes[] {
   return inspectBlocks(file, (offset, bytes) => isBlockIntact(file, offset, bytes))
 }
 
+/** Unlike our own tables, those of other programs may have a compressed index. */
+export function isForeignTableIntact(file: Buffer): boolean {
+  return inspectBlocks(file, (offset, bytes) => isBlockIntact(file, offset, bytes), { allowsSnappy: true }).length === 0
+}
+
 /**
  * Repairs a damaged table in place, so that LevelDB can read it. A single flipped bit is corrected,
  * and a block of rows with more damage is emptied. Returns the key spans of lost rows, or the span
@@ -97,13 +120,19 @@ export function repairTable(file: Buffer): readonly KeyBytes[] {
   })
 }
 
-function inspectBlocks(file: Buffer, isIntact: (offset: number, bytes: number) => boolean): readonly KeyBytes[] {
+function inspectBlocks(
+  file: Buffer,
+  isIntact: (offset: number, bytes: number) => boolean,
+  { allowsSnappy = false } = {},
+): readonly KeyBytes[] {
   const damaged: KeyBytes[] = []
   const readBlock = (handle: ByteReader): Buffer => {
     const [offset, bytes] = [handle.varint(), handle.varint()]
     if (!isIntact(offset, bytes)) throw corrupt('a block is damaged')
-    if (file[offset + bytes] !== 0) throw corrupt('an index is compressed')
-    return file.subarray(offset, offset + bytes)
+    const [block, type] = [file.subarray(offset, offset + bytes), file[offset + bytes]]
+    if (allowsSnappy && type === SNAPPY_BLOCK_TYPE) return decompressSnappy(block)
+    if (type !== 0) throw corrupt('an index is compressed')
+    return block
   }
   try {
     const footer = file.subarray(file.length - FOOTER_BYTES)

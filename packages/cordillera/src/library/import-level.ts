@@ -31,7 +31,7 @@ export interface ImportResult {
  * appears only when the import is complete. Other targets keep what an interrupted import wrote.
  *
  * Rejects with `CONFLICT` if the target has entries, with `DIRECTORY_IN_USE` if the source is open,
- * or with `DIRECTORY_INVALID` if it cannot be read.
+ * or with `DIRECTORY_INVALID` if it is damaged or cannot be read.
  */
 export async function importLevel<K, V>(
   source: string,

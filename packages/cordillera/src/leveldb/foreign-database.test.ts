@@ -1,0 +1,81 @@
+import { Buffer } from 'node:buffer'
+import { readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { basename, join } from 'node:path'
+import { ClassicLevel } from 'classic-level'
+import { expect, it } from 'vitest'
+import { scratchPath } from '../testing/scratch-path.js'
+import { withForeignDatabase } from './foreign-database.js'
+import { findDamagedBlocks } from './leveldb-files.js'
+
+const ENTRIES = 400
+
+/** A database with all entries in one log of two blocks, or in one table with a compressed index. */
+async function sourceWith(type: 'log' | 'ldb' | 'sst'): Promise<{ source: string; path: string }> {
+  const source = scratchPath()
+  const db = new ClassicLevel(source, { blockSize: 1_024 })
+  await db.put('greeting', 'HELLOWORLD')
+  for (let i = 1; i < ENTRIES; i++) await db.put(`key ${i}`, `${i}`.padEnd(100, '.'))
+  if (type !== 'log') await db.compactRange('a', 'z')
+  await db.close()
+  const written = join(source, readdirSync(source).find((name) => name.endsWith(type === 'log' ? '.log' : '.ldb'))!)
+  const path = written.replace(/\w+$/, type)
+  renameSync(written, path)
+  return { source, path }
+}
+
+function countEntries(source: string): Promise<number> {
+  return withForeignDatabase(source, async (read) => {
+    let count = 0
+    for await (const page of read({ gte: Buffer.alloc(0) })) count += page.length
+    return count
+  })
+}
+
+function refusalOf(path: string, what = 'damaged'): object {
+  const message = expect.stringContaining(`${path} is ${what}`)
+  return { code: 'DIRECTORY_INVALID', message, details: { file: basename(path) } }
+}
+
+it.each(['ldb', 'sst', 'log'] as const)('reads a healthy .%s file, and refuses a changed byte', async (type) => {
+  const { source, path } = await sourceWith(type)
+  expect(await countEntries(source)).toBe(ENTRIES)
+  const file = readFileSync(path)
+  file.write('J', file.indexOf('HELLOWORLD'))
+  writeFileSync(path, file)
+  await expect(countEntries(source)).rejects.toMatchObject(refusalOf(path))
+})
+
+it('still counts a compressed index as damage in our own tables', async () => {
+  const { path } = await sourceWith('ldb')
+  expect(findDamagedBlocks(readFileSync(path))).toEqual([{ first: undefined, last: undefined }])
+})
+
+it('names a table that is cut off or missing, and a damaged manifest', async () => {
+  const { source, path } = await sourceWith('ldb')
+  writeFileSync(path, readFileSync(path).subarray(0, 20))
+  await expect(countEntries(source)).rejects.toMatchObject(refusalOf(path))
+  rmSync(path)
+  await expect(countEntries(source)).rejects.toMatchObject(refusalOf(path, 'missing'))
+  const manifest = join(source, readFileSync(join(source, 'CURRENT'), 'utf8').trim())
+  writeFileSync(manifest, readFileSync(manifest).fill(0xff, 10, 12))
+  await expect(countEntries(source)).rejects.toMatchObject(refusalOf(manifest))
+})
+
+it('ignores the unfinished table and the obsolete log that a crash has left', async () => {
+  const { source } = await sourceWith('ldb')
+  writeFileSync(join(source, '000099.ldb'), 'half a table')
+  writeFileSync(join(source, '000001.log'), readFileSync((await sourceWith('log')).path).fill(0xff, 0, 20))
+  expect(await countEntries(source)).toBe(ENTRIES)
+})
+
+it('accepts a log with a torn tail, but not one with a hole', async () => {
+  const { source, path } = await sourceWith('log')
+  const file = readFileSync(path)
+  const cut = file.subarray(0, -10)
+  for (const torn of [cut, Buffer.concat([cut, Buffer.alloc(40_000)]), Buffer.concat([cut, Buffer.alloc(99, 0xab)])]) {
+    writeFileSync(path, torn)
+    expect(await countEntries(source)).toBe(ENTRIES - 1)
+  }
+  writeFileSync(path, file.fill(0, 512, 1_024))
+  await expect(countEntries(source)).rejects.toMatchObject(refusalOf(path))
+})
