@@ -1,11 +1,15 @@
 import { Buffer } from 'node:buffer'
 import { readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { copyFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
 import { ClassicLevel } from 'classic-level'
-import { expect, it } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { scratchPath } from '../testing/scratch-path.js'
 import { withForeignDatabase } from './foreign-database.js'
 import { findDamagedBlocks } from './leveldb-files.js'
+
+vi.mock('node:fs/promises', { spy: true })
 
 const ENTRIES = 400
 
@@ -78,4 +82,26 @@ it('accepts a log with a torn tail, but not one with a hole', async () => {
   }
   writeFileSync(path, file.fill(0, 512, 1_024))
   await expect(countEntries(source)).rejects.toMatchObject(refusalOf(path))
+})
+
+it('names a temporary directory that is missing', async () => {
+  const { source } = await sourceWith('log')
+  const missing = scratchPath()
+  vi.stubEnv('TMPDIR', missing).stubEnv('TEMP', missing)
+  onTestFinished(() => void vi.unstubAllEnvs())
+  const message = expect.stringMatching(/ENOENT.*Set TMPDIR/)
+  await expect(countEntries(source)).rejects.toMatchObject({ code: 'CONFIG_INVALID', message })
+})
+
+it('does not blame the source for a full temporary directory', async () => {
+  const { source } = await sourceWith('log')
+  const refusal = { code: 'DISK_FULL', message: expect.stringContaining(`${tmpdir()} has no room`) }
+  vi.mocked(copyFile).mockRejectedValueOnce(Object.assign(new Error('copyfile'), { code: 'ENOSPC' }))
+  await expect(countEntries(source)).rejects.toMatchObject(refusal)
+  // The copy fits, but the table that LevelDB makes of its log does not.
+  rmSync(join(source, 'LOCK'))
+  const cause = new Error('IO error: 000005.ldb: No space left on device')
+  const opening = vi.spyOn(ClassicLevel.prototype, 'open').mockRejectedValue(new Error('failed to open', { cause }))
+  onTestFinished(() => opening.mockRestore())
+  await expect(countEntries(source)).rejects.toMatchObject(refusal)
 })

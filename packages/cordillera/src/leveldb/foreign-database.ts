@@ -1,12 +1,12 @@
 import type { Buffer } from 'node:buffer'
 import { constants } from 'node:fs'
 import { copyFile, mkdir, mkdtemp, readdir, rm, symlink } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
+import { constants as osConstants, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
 import { ClassicLevel } from 'classic-level'
 import { isOpenInThisProcess } from '../directory/directory-lock.js'
-import { causeChain, messageOf } from '../errors.js'
+import { causeChain, invalidConfig, messageOf } from '../errors.js'
 import { verifyForeignFiles } from './verify-foreign-files.js'
 
 const DATA_FILE = /^(?:CURRENT|MANIFEST-\d+|\d+\.(?:ldb|sst|log))$/
@@ -21,12 +21,18 @@ export type ReadPages = (span: ForeignSpan) => AsyncGenerator<[key: Buffer, valu
  * Lets `use` read another program's closed LevelDB database. LevelDB rewrites files whenever it
  * opens, so this opens a temporary copy. `source` must be an absolute path.
  *
- * Throws `DIRECTORY_IN_USE` or `DIRECTORY_INVALID`.
+ * Throws `DIRECTORY_IN_USE` or `DIRECTORY_INVALID` for the source, and `CONFIG_INVALID` or
+ * `DISK_FULL` for the temporary directory.
  */
 export async function withForeignDatabase<T>(source: string, use: (read: ReadPages) => Promise<T>): Promise<T> {
-  const scratch = await mkdtemp(join(tmpdir(), 'cordillera-import-'))
+  const scratch = await mkdtemp(join(tmpdir(), 'cordillera-import-')).catch((cause) => {
+    if (isOutOfSpace(cause)) throw noRoomFor(source, cause)
+    const problem = `the temporary directory ${tmpdir()} cannot be used (${cause.code})`
+    throw invalidConfig(`${problem}. Set TMPDIR to a writable directory with room for a copy of ${source}`, cause)
+  })
   const fail = (cause: unknown): never => {
     if (cause instanceof CordilleraError) throw cause
+    if (isOutOfSpace(cause)) throw noRoomFor(source, cause)
     const detail = `${source} cannot be read: ${messageOf(causeChain(cause).at(-1) ?? cause)}`
     throw new CordilleraError('DIRECTORY_INVALID', { detail, cause })
   }
@@ -40,6 +46,24 @@ export async function withForeignDatabase<T>(source: string, use: (read: ReadPag
     await Promise.allSettled([copy?.close(), lock?.close()])
     await rm(scratch, { recursive: true, force: true })
   }
+}
+
+/** LevelDB reports only the system's message, and Node.js may have no code for a full quota. */
+function isOutOfSpace(error: unknown): boolean {
+  return causeChain(error).some(
+    ({ code, errno, message }) =>
+      code === 'ENOSPC' ||
+      errno === -osConstants.errno.EDQUOT ||
+      /No space left on device|quota exceeded/i.test(message),
+  )
+}
+
+function noRoomFor(source: string, cause: unknown): CordilleraError {
+  const problem = `the temporary directory ${tmpdir()} has no room for a copy of ${source}`
+  return new CordilleraError('DISK_FULL', {
+    detail: `${problem}. Free some space, or set TMPDIR to another disk`,
+    cause,
+  })
 }
 
 async function openCopy(source: string, scratch: string): Promise<Database> {
