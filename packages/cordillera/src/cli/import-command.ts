@@ -28,7 +28,16 @@ async function copy(source: string, settings: Settings, flags: CommandFlags): Pr
     tokenFile,
     clusterSecretFile,
   })
-  return importLevel(source, db, options).finally(() => db.close())
+  return importLevel(source, db, options)
+    .catch((error) => Promise.reject(withConnectRemedy(error)))
+    .finally(() => db.close())
+}
+
+/** The default remedy names `--endpoint`, which this command does not have. */
+function withConnectRemedy(cause: unknown): unknown {
+  if (!(cause instanceof CordilleraError) || cause.retry !== 'other-node') return cause
+  const details = { remedy: 'try again, or give --connect the peer address of a running node', ...cause.details }
+  return new CordilleraError(cause.code, { detail: cause.message, details, cause })
 }
 
 function dataPath(source: string, { data }: Settings): string {

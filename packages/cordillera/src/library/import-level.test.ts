@@ -3,6 +3,7 @@ import { once } from 'node:events'
 import { readdirSync, readFileSync, symlinkSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
+import { ClusterClient } from '@cordillera/node'
 import { ClassicLevel } from 'classic-level'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { CommandIo } from '../cli/command-context.js'
@@ -108,6 +109,15 @@ it('says what an interrupted import has left, and how to continue', async () => 
     .mockRejectedValueOnce(new CordilleraError('UNAVAILABLE'))
   const line = await importLevel(source, db).catch(errorLine)
   expect(line).toMatch(/^UNAVAILABLE: .*keeps at least 1000 entries.*--overwrite\)$/)
+})
+
+it('suggests --connect, not --endpoint, if the cluster is unreachable', async () => {
+  const connecting = vi.spyOn(ClusterClient, 'connect').mockRejectedValue(new CordilleraError('UNAVAILABLE'))
+  onTestFinished(() => connecting.mockRestore())
+  const err = vi.fn()
+  const args = ['import', await classicWith(['01']), '--connect', '127.0.0.1:1']
+  await runProgram(args, { environment: {}, out: err, err } as unknown as CommandIo)
+  expect(err.mock.calls).toEqual([[expect.stringMatching(/^cordillera: UNAVAILABLE: .*--connect/)]])
 })
 
 it('refuses a link to a missing target before it copies', async () => {
