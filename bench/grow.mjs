@@ -4,7 +4,7 @@ import { cpuSecondsOf, LocalCluster } from '../tools/local-cluster.mjs'
 import { atLeast, atMost, exitCodeOf, printClaims, verdictsOf } from './claims.mjs'
 import { readFlags } from './flags.mjs'
 import { KEY_BYTES, KEY_ORDERS } from './grow/keys.mjs'
-import { anonymousMiB, diskBytes, writtenBytes } from './grow/usage.mjs'
+import { anonymousMiB, diskBytes, readBytes, writtenBytes } from './grow/usage.mjs'
 import { JobProcess } from './job-process.mjs'
 import { VALUE_BYTES } from './keys.mjs'
 import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
@@ -19,12 +19,16 @@ const flags = readFlags('grow', {
   order: { help: 'order of the keys: ascending or random', default: 'ascending' },
   stores: { help: 'any of cluster, open and classic-level', default: 'cluster,classic-level' },
   seconds: { help: 'length of each measurement', default: 5, quick: 0.2 },
-  rest: { help: 'seconds without writes before measuring at rest', default: 10, quick: 0 },
+  rate: { help: 'limit the load to this many entries a second', default: 0 },
+  rest: { help: 'most seconds to wait for the disk to come to rest', default: 240, quick: 0 },
 })
 
 const STORES = ['cluster', 'open', 'classic-level']
 const ENTRY_BYTES = KEY_BYTES + VALUE_BYTES
 const SAMPLE_MS = 250
+/** The stores are at rest once they read and write less than this in `REST_SECONDS` of gets. */
+const REST_BYTES_MAX = 8 << 20
+const REST_SECONDS = 5
 const COLUMNS = [
   ['millions', 'millions', 2],
   [' load/s', 'loadPerSec', 0],
@@ -35,6 +39,7 @@ const COLUMNS = [
   ['puts/s', 'putsPerSec', 0],
   ['p99 ms', 'putP99Ms', 1],
   [' scan/s', 'scanPerSec', 0],
+  ['settle s', 'settleSec', 0],
   ['gets rest', 'restGetsPerSec', 0],
   ['p99 load', 'loadP99Ms', 1],
   ['p99 rest', 'restP99Ms', 1],
@@ -43,7 +48,7 @@ const COLUMNS = [
   ['of raw', 'diskRatio', 2],
 ]
 
-const { order, seconds, rest } = flags
+const { order, seconds, rate, rest } = flags
 const sizes = flags.millions.split(',').map((millions) => Math.round(millions * 1e6))
 const stores = flags.stores.split(',')
 if (!sizes.every((size, i) => size > (sizes[i - 1] ?? 1))) throw new Error('--millions must be rising numbers')
@@ -58,7 +63,7 @@ async function main() {
   const claims = rows.cluster?.length > 1 ? claimsOf(rows.cluster[0], rows.cluster.at(-1)) : []
   console.log()
   printClaims(claims)
-  recordRun({ ...describeRun(), benchmark: 'grow', order, seconds, rest, rows, claims: verdictsOf(claims) })
+  recordRun({ ...describeRun(), benchmark: 'grow', order, seconds, rate, rest, rows, claims: verdictsOf(claims) })
   return exitCodeOf(claims)
 }
 
@@ -75,7 +80,7 @@ async function grow(store, path) {
     const rows = []
     for (const [i, entries] of sizes.entries()) {
       const loading = await measureLoad(client, pids, sizes[i - 1] ?? 0, entries)
-      const serving = await measureOperations(client)
+      const serving = await measureOperations(client, pids)
       const bytes = diskBytes(path)
       const disk = { diskGB: bytes / 1e9, diskRatio: bytes / (entries * ENTRY_BYTES * pids.length) }
       rows.push(roundAll({ millions: entries / 1e6, ...loading, ...serving, ...disk }))
@@ -97,7 +102,7 @@ async function measureLoad(client, pids, from, entries) {
     memoryMiB = Math.max(memoryMiB, ...pids.map(anonymousMiB))
   }
   const timer = setInterval(sample, SAMPLE_MS)
-  const figures = await client.do({ kind: 'load', entries }).finally(() => clearInterval(timer))
+  const figures = await client.do({ kind: 'load', entries, rate }).finally(() => clearInterval(timer))
   sample()
   const copies = (entries - from) * pids.length
   const cpuMicros = ((total(cpuSecondsOf) - cpuBefore) * 1e6) / copies
@@ -106,15 +111,15 @@ async function measureLoad(client, pids, from, entries) {
 }
 
 /** Starts right after the load, so the compactions that it has left over count. */
-async function measureOperations(client) {
+async function measureOperations(client, pids) {
   const gets = await client.do({ kind: 'get', seconds })
   const puts = await client.do({ kind: 'put', seconds })
   const scans = await client.do({ kind: 'scan', seconds })
-  // Reads trigger compactions of their own, which an idle wait would only put off.
-  await client.do({ kind: 'get', seconds: rest })
+  const settleSec = await settle(client, pids)
   const rested = await client.do({ kind: 'get', seconds })
   return {
     getsPerSec: gets.perSec,
+    settleSec,
     restGetsPerSec: rested.perSec,
     getP99Ms: gets.p99Ms,
     putsPerSec: puts.perSec,
@@ -122,6 +127,21 @@ async function measureOperations(client) {
     scanPerSec: scans.perSec,
     restP99Ms: await client.do({ kind: 'rest', seconds }),
   }
+}
+
+/**
+ * Waits until the disk is at rest, and returns the seconds that this took. It keeps reading, because
+ * reads trigger compactions of their own, which an idle wait would only put off.
+ */
+async function settle(client, pids) {
+  const traffic = () => pids.reduce((sum, pid) => sum + readBytes(pid) + writtenBytes(pid), 0)
+  let seconds = 0
+  for (; seconds < rest; seconds += REST_SECONDS) {
+    const before = traffic()
+    await client.do({ kind: 'get', seconds: REST_SECONDS })
+    if (traffic() - before < REST_BYTES_MAX) break
+  }
+  return seconds
 }
 
 function claimsOf(first, last) {

@@ -19,8 +19,9 @@ import { formatRows, median, rounded } from './summary.mjs'
 const flags = readFlags('processes', {
   processes: { help: 'numbers of processes to compare with one', default: '2' },
   clients: { help: 'number of client processes', default: 2 },
-  rounds: { help: 'number of rounds', default: 3, quick: 1 },
-  seconds: { help: 'length of each measurement', default: 3, quick: 1 },
+  rounds: { help: 'number of rounds', default: 5, quick: 1 },
+  warmup: { help: 'seconds of load before the first round', default: 45, quick: 1 },
+  seconds: { help: 'length of each measurement', default: 6, quick: 1 },
   keys: { help: 'number of keys', default: 20_000, quick: 2_000 },
   http: { help: 'send PUTs over HTTP instead of through connect()', default: false },
 })
@@ -80,7 +81,8 @@ async function prepare(target) {
     await pause(200)
   }
   for (const client of clients) await client.do({ kind: 'open', addresses: [machine.peerAddress], count: flags.keys })
-  await measureOnce(target)
+  // A node tunes its garbage collector after half a minute of load.
+  for (let seconds = 0; seconds < flags.warmup; seconds += flags.seconds) await measureOnce(target)
 }
 
 /** Placement would do the same under load, but the measurement would have to wait for it. */

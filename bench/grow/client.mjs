@@ -38,9 +38,9 @@ serveJobs({
     return process.pid
   },
 
-  async load({ entries }) {
+  async load({ entries, rate }) {
     const [from, startedAt] = [loaded, performance.now()]
-    const loadP99Ms = await probeDuring(loadUpTo(entries))
+    const loadP99Ms = await probeDuring(loadUpTo(entries, rate || Number.POSITIVE_INFINITY))
     return { loadPerSec: ((entries - from) * 1_000) / (performance.now() - startedAt), loadP99Ms }
   },
 
@@ -50,7 +50,8 @@ serveJobs({
   scan: ({ seconds }) => repeat(seconds, 1, scan),
 })
 
-async function loadUpTo(entries) {
+async function loadUpTo(entries, perSec) {
+  const [first, startedAt] = [loaded, performance.now()]
   let next = loaded
   const writing = new Set()
   const chain = async () => {
@@ -58,7 +59,9 @@ async function loadUpTo(entries) {
       const from = next
       next = Math.min(entries, from + BATCH)
       writing.add(from)
-      await writeBatch(from, next)
+      const earlyMs = startedAt + ((from - first) * 1_000) / perSec - performance.now()
+      if (earlyMs > 0) await pause(earlyMs)
+      await writeBatch(from, Math.min(entries, from + BATCH))
       writing.delete(from)
       loaded = Math.min(next, ...writing)
     }

@@ -11,6 +11,11 @@ export function writtenBytes(pid) {
   return Number(/^write_bytes: (\d+)/m.exec(readFileSync(`/proc/${pid}/io`, 'utf8'))[1])
 }
 
+/** The bytes that a process has read from the disk, as opposed to the page cache. */
+export function readBytes(pid) {
+  return Number(/^read_bytes: (\d+)/m.exec(readFileSync(`/proc/${pid}/io`, 'utf8'))[1])
+}
+
 export function diskBytes(directory) {
   let bytes = 0
   for (const entry of readdirSync(directory, { withFileTypes: true })) {
