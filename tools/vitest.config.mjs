@@ -9,6 +9,8 @@ export default defineConfig({
   test: {
     include: ['packages/*/src/**/*.test.ts', '{tools,bench}/**/*.test.mjs'],
     setupFiles: ['tools/property-seed.mjs'],
+    // The default leaves one core idle, which doubles the time on two cores.
+    maxWorkers: '100%',
     testTimeout: 120_000,
   },
 })
