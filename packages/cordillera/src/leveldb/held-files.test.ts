@@ -1,9 +1,13 @@
 import { mkdtempSync, readdirSync, readlinkSync, realpathSync, rmSync, writeFileSync } from 'node:fs'
+import { statfs } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { ManualClock } from '@cordillera/base'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
-import { HELD_FILES_MAX, HeldFiles } from './held-files.js'
+import { descriptorLimits } from '../platform/descriptor-limits.js'
+import { HELD_FILES_MAX, HeldFiles, hasSpaceAndDescriptors } from './held-files.js'
+
+vi.mock('node:fs/promises', { spy: true })
 
 let directory: string
 let clock: ManualClock
@@ -101,4 +105,16 @@ it('leaves nothing open if it is closed during a scan', async () => {
   clock.step()
   await files.close()
   expect([openFiles(), clock.pendingTimers]).toEqual([[], 0])
+})
+
+it('needs plenty of free space, and counts the descriptors that are already in use', async () => {
+  const canAfford = async (freeGiB: number, freeDescriptors: number): Promise<boolean> => {
+    vi.mocked(statfs).mockResolvedValueOnce({ bavail: freeGiB, bsize: 2 ** 30 } as never)
+    return hasSpaceAndDescriptors(directory, descriptorLimits(readdirSync('/dev/fd').length + freeDescriptors))
+  }
+  expect([await canAfford(9, 1_100), await canAfford(7, 1_100), await canAfford(9, 1_020)]).toEqual([
+    true,
+    false,
+    false,
+  ])
 })

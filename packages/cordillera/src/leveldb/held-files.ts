@@ -10,8 +10,8 @@ const SCAN_MS = 200
 const QUIET_MS = 20_000
 /** Held files free their space late, which a nearly full disk cannot afford. */
 const FREE_BYTES_MIN = 8 * 2 ** 30
-/** Below this limit on open files, the process has better uses for its descriptors. */
-const OPEN_FILES_MIN = 4_096
+/** LevelDB fails for good if it cannot open a file, so held files must leave plenty. */
+const FREE_DESCRIPTORS_MIN = 1_024
 
 export interface HeldFilesOptions {
   readonly directory: string
@@ -93,10 +93,11 @@ export class HeldFiles {
   }
 }
 
-let openFilesMax: number | undefined
-
-async function hasSpaceAndDescriptors(directory: string): Promise<boolean> {
-  openFilesMax ??= descriptorLimits().openFilesMax
+/** Rejects on Windows, which cannot list the open files. */
+export async function hasSpaceAndDescriptors(
+  directory: string,
+  { openFilesMax } = descriptorLimits(),
+): Promise<boolean> {
   const { bavail, bsize } = await statfs(directory)
-  return openFilesMax >= OPEN_FILES_MIN && bavail * bsize >= FREE_BYTES_MIN
+  return bavail * bsize >= FREE_BYTES_MIN && openFilesMax - (await readdir('/dev/fd')).length >= FREE_DESCRIPTORS_MIN
 }

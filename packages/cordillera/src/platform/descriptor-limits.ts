@@ -8,8 +8,8 @@ export interface DescriptorLimits {
 }
 
 /**
- * Covers Node.js (about 25), two for each of the log's 33 segments, `HeldFiles`, LevelDB and some
- * spare ones. LevelDB's tables need none, because it maps them into memory.
+ * Covers Node.js (about 25), two for each of the log's 33 segments, LevelDB and some spare ones.
+ * LevelDB's tables need none, because it maps them into memory.
  */
 const RESERVED = 160
 /** Assumed if the limit is unknown. Node.js raises its soft limit to the hard one at startup. */
