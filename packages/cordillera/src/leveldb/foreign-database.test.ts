@@ -65,6 +65,13 @@ it('names a table that is cut off or missing, and a damaged manifest', async () 
   await expect(countEntries(source)).rejects.toMatchObject(refusalOf(manifest))
 })
 
+it('refuses a manifest whose damaged length hides the records after it', async () => {
+  const { source } = await sourceWith('ldb')
+  const manifest = join(source, readFileSync(join(source, 'CURRENT'), 'utf8').trim())
+  writeFileSync(manifest, readFileSync(manifest).fill(0x40, 5, 6))
+  await expect(countEntries(source)).rejects.toMatchObject(refusalOf(manifest))
+})
+
 it('ignores the unfinished table and the obsolete log that a crash has left', async () => {
   const { source } = await sourceWith('ldb')
   writeFileSync(join(source, '000099.ldb'), 'half a table')

@@ -29,7 +29,7 @@ const TABLE_MAGIC = Buffer.from('57fb808b247547db', 'hex')
 /** Length of the sequence number and type that follow a user key. */
 const KEY_TRAILER_BYTES = 8
 
-/** Yields undefined for an invalid fragment, and continues where the next one should start. */
+/** Yields undefined for an invalid fragment. Its length may be wrong, so the next byte is tried. */
 function* readLogFragments(file: Buffer): Generator<{ readonly type: number; readonly data: Buffer } | undefined> {
   let at = 0
   while (at + LOG_HEADER_BYTES <= file.length) {
@@ -39,10 +39,11 @@ function* readLogFragments(file: Buffer): Generator<{ readonly type: number; rea
       continue
     }
     const end = at + LOG_HEADER_BYTES + file.readUInt16LE(at + 4)
-    const fits = end <= Math.min(file.length, at + left)
+    const type = file[at + 6]!
+    const fits = type >= 1 && type <= 4 && end <= Math.min(file.length, at + left)
     const isValid = fits && unmask(file.readUInt32LE(at)) === crc32c(file.subarray(at + 6, end))
-    yield isValid ? { type: file[at + 6]!, data: file.subarray(at + LOG_HEADER_BYTES, end) } : undefined
-    at = Math.min(end, at + left)
+    yield isValid ? { type, data: file.subarray(at + LOG_HEADER_BYTES, end) } : undefined
+    at = isValid ? end : at + 1
   }
 }
 
@@ -69,8 +70,22 @@ export function isLogDamaged(file: Buffer): boolean {
   return false
 }
 
-/** The tables of the database, and the number of its oldest log, from a `MANIFEST`. */
-export function readManifest(file: Buffer): { readonly logNumber: number; readonly tables: readonly TableFile[] } {
+export interface Manifest {
+  /** The number of the oldest log that the database needs. */
+  readonly logNumber: number
+  readonly tables: readonly TableFile[]
+}
+
+/** Returns undefined for a `MANIFEST` in an unknown format, such as that of RocksDB. */
+export function tryReadManifest(file: Buffer): Manifest | undefined {
+  try {
+    return readManifest(file)
+  } catch {
+    return undefined
+  }
+}
+
+function readManifest(file: Buffer): Manifest {
   const tables = new Map<number, TableFile>()
   let logNumber = 0
   for (const record of readLogRecords(file)) {

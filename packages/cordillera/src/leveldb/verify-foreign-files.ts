@@ -1,7 +1,7 @@
 import { readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
-import { isForeignTableIntact, isLogDamaged, readManifest } from './leveldb-files.js'
+import { isForeignTableIntact, isLogDamaged, tryReadManifest } from './leveldb-files.js'
 import { nameOf } from './verify-tables.js'
 
 const RESTORE = 'Restore the database from a backup'
@@ -27,7 +27,9 @@ export async function verifyForeignFiles(copy: string, source: string): Promise<
   if (!/^MANIFEST-\d+$/.test(manifestName)) throw refusal('CURRENT', 'damaged')
   const manifest = await read(manifestName)
   if (isLogDamaged(manifest)) throw refusal(manifestName, 'damaged')
-  const { logNumber, tables } = readManifest(manifest)
+  const contents = tryReadManifest(manifest)
+  if (contents === undefined) throw refusal(manifestName, "not in LevelDB's format", 'Import only LevelDB databases')
+  const { logNumber, tables } = contents
   for (const { number, bytes } of tables) {
     // Before version 1.14, LevelDB named its tables `.sst`.
     const name = [nameOf(number), nameOf(number, 'sst')].find((name) => names.has(name)) ?? nameOf(number)

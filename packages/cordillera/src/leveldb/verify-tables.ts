@@ -5,7 +5,7 @@ import { CordilleraError } from '@cordillera/base'
 import { splitKeyspace } from '@cordillera/ranges'
 import type { LostKeys } from '@cordillera/storage'
 import { awaitSpareDescriptors, isOutOfDescriptors } from '../platform/spare-descriptors.js'
-import { findDamagedBlocks, readManifest, type TableFile } from './leveldb-files.js'
+import { findDamagedBlocks, type TableFile, tryReadManifest } from './leveldb-files.js'
 
 /**
  * Verifies every table of a closed LevelDB database. Throws `STATE_DAMAGED` with the name of the
@@ -54,7 +54,7 @@ export async function listTables(directory: string): Promise<readonly TableFile[
   if (name === '') return []
   const manifest = await tryReadFile(join(directory, name))
   if (manifest === undefined) return []
-  const { logNumber, tables } = tryReadManifest(manifest)
+  const { logNumber, tables } = tryReadManifest(manifest) ?? { logNumber: 0, tables: [] }
   const files = await readdir(directory)
   const known = new Set(tables.map(({ number }) => nameOf(number)))
   const isUnknown = (file: string): boolean => file.endsWith('.ldb') && !known.has(file)
@@ -63,14 +63,6 @@ export async function listTables(directory: string): Promise<readonly TableFile[
     throw damaged(name, 'is older than the tables')
   }
   return tables
-}
-
-function tryReadManifest(file: Buffer): ReturnType<typeof readManifest> {
-  try {
-    return readManifest(file)
-  } catch {
-    return { logNumber: 0, tables: [] }
-  }
 }
 
 export function readTable(directory: string, { number }: TableFile): Promise<Buffer | undefined> {
