@@ -366,16 +366,15 @@ describe('Replicas', () => {
     expect(stores.oracle.inFlight).toBe(0)
   })
 
-  it('hurries the safe point for the flush of a lone node', async () => {
+  it('hurries the oracle while a flush waits for the safe point', async () => {
     const stores = await Stores.open(1, 1, { stateFlushBytes: 1_000, stateFlushMs: 1e9, stateFlushPatienceMs: 1e9 })
     await stores.untilLed()
     const descriptor = stores.descriptors[1]!
     const { issuer } = stores.leaderOf(descriptor.rangeId)!
-    issuer.isAlone = () => true
     const advance = vi.spyOn(issuer, 'advanceSafePoint')
     await stores.execute(writeOf(descriptor, descriptor.start, 'x'.repeat(1_500)))
     await stores.pass(1_000)
-    expect(advance).toHaveBeenCalledOnce()
+    expect(advance.mock.calls.length).toBeGreaterThan(5)
   })
 
   it('does not report entries as replicated before the leader has synced them', async () => {

@@ -2,12 +2,11 @@ import type { TimestampIssuer } from './oracle.js'
 import type { TimestampSource } from './timestamp-source.js'
 
 /**
- * Moves the safe point of a lone node now, instead of at the oracle's next tick. Open snapshots
- * hold it back as usual. In a cluster it does nothing, because the other nodes must report first.
+ * Reports this node's snapshots and fetches the safe point now. If this node runs the oracle, it
+ * also moves the safe point without waiting for the next tick. Other reports hold it back as usual.
  */
 export function hurrySafePoint(oracle: TimestampIssuer, timestamps: Pick<TimestampSource, 'ask'>): void {
-  if (!oracle.isAlone()) return
-  // The first request reports the snapshots, and the second fetches the new safe point.
+  // The second request follows only if the safe point has moved.
   fetchSafePoint(timestamps, () => oracle.advanceSafePoint(() => fetchSafePoint(timestamps)))
 }
 

@@ -1,5 +1,5 @@
 export { answerTimestamps, type LeadershipCheck } from './answer-timestamps.js'
-export { fetchSafePoint, hurrySafePoint } from './hurry-safe-point.js'
+export { hurrySafePoint } from './hurry-safe-point.js'
 export { ORACLE_KEY, Oracle, type SystemRange, type TimestampIssuer } from './oracle.js'
 export { decodeOracleRecord, encodeOracleRecord, type OracleRecord } from './oracle-record.js'
 export type { SnapshotSource, Snapshots } from './snapshots.js'

@@ -486,10 +486,4 @@ describe('hurrying the safe point', () => {
     hurry(first + 11)
     expect(range.proposed).toBe(proposed)
   })
-
-  it('sends no request in a cluster', () => {
-    const { range, first, hurry } = setUp()
-    range.nodes = [1, 2]
-    expect(hurry(first + 10)).toEqual([])
-  })
 })

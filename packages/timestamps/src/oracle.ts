@@ -25,7 +25,7 @@ export interface SystemRange {
   propose(version: Version, key: Key, value: Uint8Array, onEnd: (isApplied: boolean) => void): void
 }
 
-export type TimestampIssuer = Pick<Oracle, 'issue' | 'issueForWrites' | 'isAlone' | 'advanceSafePoint'>
+export type TimestampIssuer = Pick<Oracle, 'issue' | 'issueForWrites' | 'advanceSafePoint'>
 type TimestampsWanted = Pick<TimestampsRequest, 'nodeId' | 'count' | 'oldestSnapshot' | 'hasSnapshots'>
 type TimestampsIssued = Omit<TimestampsReply, 'kind'>
 
@@ -164,11 +164,6 @@ export class Oracle {
   peek(): Version | undefined {
     if (this.#state !== undefined) this.#advanceToClock(this.#state)
     return this.#state?.next
-  }
-
-  /** Whether this node runs the oracle and is the only node of its cluster. */
-  isAlone(): boolean {
-    return this.#state !== undefined && [...this.#deps.knownNodes()].length === 1
   }
 
   /** Writes the record if the reports have outdated it. `onDurable` runs only after that write. */

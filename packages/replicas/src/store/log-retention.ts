@@ -1,5 +1,5 @@
 import type { LogIndex, NodeId, RangeId, ReplicaId } from '@cordillera/base'
-import { fetchSafePoint, hurrySafePoint } from '@cordillera/timestamps'
+import { hurrySafePoint } from '@cordillera/timestamps'
 import type { StoreContext } from '../context.js'
 import type { Replica } from '../replica.js'
 import type { SnapshotSender } from '../snapshots/snapshot-sender.js'
@@ -36,14 +36,13 @@ export class LogRetention {
   }
 
   onTick(): void {
-    const { state, limits, clock, nodeId } = this.#shared
+    const { state, limits, clock, nodeId, oracle, timestamps } = this.#shared
     const isOverfull = this.#overfull.size > 0
     const { isShort, canFlush } = this.#shared.stores
     const isUrgent = isOverfull && !isShort
     const isFull = state.isFull || state.unflushedBytes >= WAITING_FLUSHES_MAX * limits.stateFlushBytes
     if (this.#flushing && (isUrgent || isFull)) state.hurry()
-    // A node that leads no busy range would otherwise hear from the oracle only once a second.
-    if (state.isAwaitingSafePoint) fetchSafePoint(this.#shared.timestamps)
+    if (state.isAwaitingSafePoint) hurrySafePoint(oracle, timestamps)
     this.#reclaimer.onTick()
     if (this.#flushing || !canFlush) return
     const { bytesToFlush, unflushedBytes, stats } = state

@@ -69,10 +69,6 @@ export class FakeIssuer implements TimestampIssuer {
   leadership: SystemRange | undefined
   next: Version = 1000
 
-  isAlone(): boolean {
-    return false
-  }
-
   advanceSafePoint(): void {}
 
   issueForWrites(count: number): Version {
