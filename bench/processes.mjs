@@ -19,9 +19,9 @@ import { formatRows, median, rounded } from './summary.mjs'
 const flags = readFlags('processes', {
   processes: { help: 'numbers of processes to compare with one', default: '2' },
   clients: { help: 'number of client processes', default: 2 },
-  rounds: { help: 'number of rounds', default: 5, quick: 1 },
-  warmup: { help: 'seconds of load before the first round', default: 45, quick: 1 },
-  seconds: { help: 'length of each measurement', default: 6, quick: 1 },
+  rounds: { help: 'number of rounds', default: 3, quick: 1 },
+  warmup: { help: 'seconds of load before each measurement', default: 40, quick: 1 },
+  seconds: { help: 'length of each measurement', default: 15, quick: 1 },
   keys: { help: 'number of keys', default: 20_000, quick: 2_000 },
   http: { help: 'send PUTs over HTTP instead of through connect()', default: false },
 })
@@ -69,7 +69,7 @@ async function main() {
   }
 }
 
-/** Starts the machine, deals its ranges out evenly, and warms it up. */
+/** Starts the machine and deals its ranges out evenly. */
 async function prepare(target) {
   const { count, machine, clients } = target
   machine.start(['--init', '--processes', `${count}`, '--initial-ranges', `${count * RANGES_PER_PROCESS}`])
@@ -81,8 +81,6 @@ async function prepare(target) {
     await pause(200)
   }
   for (const client of clients) await client.do({ kind: 'open', addresses: [machine.peerAddress], count: flags.keys })
-  // A node tunes its garbage collector after half a minute of load.
-  for (let seconds = 0; seconds < flags.warmup; seconds += flags.seconds) await measureOnce(target)
 }
 
 /** Placement would do the same under load, but the measurement would have to wait for it. */
@@ -114,7 +112,10 @@ async function measureOnce(target) {
       all: pids.map((pid) => cpuSecondsOf(pid)),
       loops: pids.map((pid) => cpuSecondsOf(pid, pid)),
     })
-  const loads = await (flags.http ? putOverHttp : putThroughConnect)(target, sample)
+  const put = flags.http ? putOverHttp : putThroughConnect
+  // A node tunes its garbage collector only after half a minute of unbroken load.
+  await put(target, flags.warmup, () => {})
+  const loads = await put(target, flags.seconds, sample)
   const [before, after] = samples
   const cores = (kind) => after[kind].map((seconds, i) => (seconds - before[kind][i]) / (after.atSec - before.atSec))
   const perSecond = sum(loads.map((load) => load.perSecond))
@@ -132,15 +133,15 @@ async function measureOnce(target) {
   }
 }
 
-async function putThroughConnect({ count, clients }, sample) {
+async function putThroughConnect({ count, clients }, seconds, sample) {
   const chains = Math.ceil((IN_FLIGHT.connect * count) / clients.length)
-  const job = { kind: 'measure', operation: 'put', chains, seconds: flags.seconds, warmupSeconds: 0 }
+  const job = { kind: 'measure', operation: 'put', chains, seconds, warmupSeconds: 0 }
   sample()
   return await Promise.all(clients.map((client) => client.do(job))).finally(sample)
 }
 
-function putOverHttp({ count, machine }, sample) {
-  const { keys, seconds, clients } = flags
+function putOverHttp({ count, machine }, seconds, sample) {
+  const { keys, clients } = flags
   const connections = Math.ceil((IN_FLIGHT.http * count) / clients)
   const job = { urls: [machine.url], method: 'PUT', kind: 'even', keys, connections, seconds, warmupSeconds: 1 }
   return Promise.all(
@@ -168,10 +169,10 @@ function report(targets) {
       loopRatio: ratioOf('loopPerSecond'),
     }
   })
-  const { rounds, seconds, keys, clients, http } = flags
+  const { rounds, warmup, seconds, keys, clients, http } = flags
   console.log(`Medians of ${rounds} rounds of ${seconds} s\n\n${formatRows(rows, COLUMNS)}\n`)
   if (flags.quick) return 0
-  recordRun({ ...describeRun(), benchmark: 'processes', rounds, seconds, keys, clients, http, rows })
+  recordRun({ ...describeRun(), benchmark: 'processes', rounds, warmup, seconds, keys, clients, http, rows })
   const pairs = http ? [] : rows.filter(({ count }) => count === 2)
   const claims = pairs.map(({ netRatio }) => atLeast('two processes', netRatio, GOAL, 'times the net puts of one'))
   printClaims(claims)
