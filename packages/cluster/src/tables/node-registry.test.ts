@@ -108,12 +108,13 @@ describe('the node registry', () => {
     expect([isRead, registry.known().length]).toEqual([true, 0])
   })
 
-  it('has at most one read in flight', async () => {
+  it('has one read in flight, and repeats it once for the calls that came meanwhile', async () => {
     const { clock, range, registry } = world()
     let read = 0
     for (let i = 0; i < 5; i++) registry.refresh(() => read++)
+    expect(range.scans).toBe(1)
     await clock.drain()
-    expect([range.scans, read]).toEqual([1, 1])
+    expect([range.scans, read]).toEqual([2, 2])
   })
 
   it('stops reading and retrying once it is closed', async () => {

@@ -49,6 +49,7 @@ export class NodeRegistry {
   readonly #deps: NodeRegistryDeps
   #known: readonly Registration[] = []
   #isReading = false
+  #queued: (() => void) | undefined
   #isClosed = false
 
   constructor(deps: NodeRegistryDeps) {
@@ -81,9 +82,14 @@ export class NodeRegistry {
     attempt()
   }
 
-  /** Calls `onRead` only on success. Does nothing while another read is in flight. */
+  /**
+   * Calls `onRead` only on success. A read that is already in flight may miss the newest rows, so
+   * the latest call during it is repeated afterwards.
+   */
   refresh(onRead: () => void): void {
+    if (this.#isReading) this.#queued = onRead
     if (this.#isReading || this.#isClosed) return
+    this.#queued = undefined
     this.#isReading = true
     const { router, clock, logger } = this.#deps
     const span = { start: PREFIX, end: prefixEnd(PREFIX)! }
@@ -94,6 +100,7 @@ export class NodeRegistry {
         if (this.#isClosed) return
         this.#known = entries.flatMap((entry) => tryReadRegistration(entry.key, entry.value) ?? [])
         onRead()
+        if (this.#queued !== undefined) this.refresh(this.#queued)
       },
       (error) => {
         this.#isReading = false
