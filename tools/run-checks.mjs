@@ -14,11 +14,11 @@ import { stripVTControlCharacters } from 'node:util'
 const root = fileURLToPath(new URL('..', import.meta.url))
 const reports = mkdtempSync(join(tmpdir(), 'cordillera-checks-'))
 const outcomes = []
-console.log(`Running all checks. This takes about half an hour on two cores.
+console.log(`Running all checks. This takes about 20 minutes on two cores.
 
   1. Lint, package rules, types and build
-  2. Unit tests, about 10 minutes
-  3. Process tests, about 20 minutes: they start and kill real nodes on loopback
+  2. Unit tests, about 5 minutes
+  3. Process tests, about 15 minutes: they start and kill real nodes on loopback
 
 A summary follows at the end. To run only a part:
 
