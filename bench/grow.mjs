@@ -130,8 +130,8 @@ async function measureOperations(client, pids) {
 }
 
 /**
- * Waits until the disk is at rest, and returns the seconds that this took. It keeps reading, because
- * reads trigger compactions of their own, which an idle wait would only put off.
+ * Waits until the disk is at rest, and returns the seconds that this took. It keeps reading,
+ * because reads trigger compactions of their own, which an idle wait would only put off.
  */
 async function settle(client, pids) {
   const traffic = () => pids.reduce((sum, pid) => sum + readBytes(pid) + writtenBytes(pid), 0)

@@ -51,7 +51,7 @@ const RETRY_MS = 5
 
 /** Event loop turns during which a frame collects records (decision 0004). */
 const FLUSH_TURNS = 3
-/** After longer turns, the frame leaves without waiting for the remaining ones. */
+/** A frame that has waited this long leaves at the end of the current turn. */
 const FLUSH_MS = 3
 
 /**

@@ -83,8 +83,8 @@ export class NodeRegistry {
   }
 
   /**
-   * Calls `onRead` only on success. A read that is already in flight may miss the newest rows, so
-   * the latest call during it is repeated afterwards.
+   * Calls `onRead` only on success. A read in flight may miss the newest rows, so a call during
+   * that read queues another one. Only the last queued `onRead` runs.
    */
   refresh(onRead: () => void): void {
     if (this.#isReading) this.#queued = onRead

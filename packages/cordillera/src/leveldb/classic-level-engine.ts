@@ -168,7 +168,7 @@ export class ClassicLevelEngine implements StateEngine {
 type Database = ClassicLevel<Key, Buffer>
 /**
  * The methods that `abstract-level` documents for implementers. They skip its encoding layer. Never
- * call the public `write`, which would take the batch for empty.
+ * call the public `write`: it does not know about these operations, and would write nothing.
  */
 interface Batch {
   _put(key: Key, value: Uint8Array): void

@@ -13,7 +13,7 @@ vi.mock('node:fs/promises', { spy: true })
 
 const ENTRIES = 400
 
-/** A database with all entries in one log of two blocks, or in one table with a compressed index. */
+/** All entries are in one log of two blocks, or in one table with a compressed index. */
 async function sourceWith(type: 'log' | 'ldb' | 'sst'): Promise<{ source: string; path: string }> {
   const source = scratchPath()
   const db = new ClassicLevel(source, { blockSize: 1_024 })

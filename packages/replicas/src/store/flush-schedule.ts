@@ -17,8 +17,9 @@ export interface Unflushed {
 
 const UNFLUSHED_MAX = 2
 /**
- * A flush stops waiting for the safe point when the memtables hold this many times its usual size.
- * This must exceed {@link UNFLUSHED_MAX}, or a flush of overwritten keys would have no time.
+ * A flush stops waiting for the safe point once the memtables hold this many times
+ * `stateFlushBytes`. Overwrites start a flush only at {@link UNFLUSHED_MAX} times that size, so
+ * this must be larger. Otherwise such a flush could hardly wait.
  */
 export const WAITING_FLUSHES_MAX = 3
 /** The fractional parts of multiples of the golden ratio are evenly spread. */

@@ -203,7 +203,10 @@ export function liveReplica(record: LiveRecord, dedupTable: DedupTable): LiveRep
   }
 }
 
-/** Encodes the dedup table if it has changed, and updates `dedupChecksum`. Write the result. */
+/**
+ * Returns the encoded dedup table, or undefined if it is unchanged. Updates `dedupChecksum` and
+ * marks the table as written, so the caller must store the returned bytes.
+ */
 export function takeChangedDedupTable(replica: LiveReplica, protocol: number): Uint8Array | undefined {
   const { dedupTable } = replica
   if (dedupTable.changes === replica.dedupChangesWritten) return undefined

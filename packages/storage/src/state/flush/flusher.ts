@@ -58,7 +58,7 @@ type FlushedIndexes = ReadonlyMap<ReplicaId, LogIndex>
 interface PartBatch {
   readonly batch: EngineBatch
   readonly records: readonly LiveRecord[]
-  /** They enter the batch late, so that the engine can reuse the previous part's memory. */
+  /** Kept out of `batch` until the previous part is written, so the engine can reuse its memory. */
   readonly dedupTables: [key: Key, bytes: Uint8Array][]
   readonly slots: readonly SlotList[]
   /** Keys whose previous value is unreadable but may still be needed. */
