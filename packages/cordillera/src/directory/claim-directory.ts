@@ -2,7 +2,7 @@ import { join } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
 import { causeChain, messageOf } from '../errors.js'
 import { assertUnlocked } from '../leveldb/classic-level-engine.js'
-import { refuseForeignContents, STATE } from './directory-contents.js'
+import { refuseForeignContents, STATE, userAtRiskFromRoot } from './directory-contents.js'
 import { isOpenInThisProcess, lockDirectory, type Unlock } from './directory-lock.js'
 import { describeOwner, removeOwner, tryReadOwner } from './owner-file.js'
 
@@ -10,6 +10,7 @@ import { describeOwner, removeOwner, tryReadOwner } from './owner-file.js'
 export async function claimDirectory(path: string): Promise<Unlock> {
   const unlock = await lockDirectory(path)
   try {
+    refuseRoot(path)
     const [former] = await Promise.all([tryReadOwner(path), refuseForeignContents(path)])
     if (former === undefined) return unlock
     // A worker thread that is ending loses the lock before its LevelDB has closed.
@@ -23,6 +24,14 @@ export async function claimDirectory(path: string): Promise<Unlock> {
     unlock()
     throw error
   }
+}
+
+function refuseRoot(path: string): void {
+  const uid = userAtRiskFromRoot(path)
+  if (uid === undefined) return
+  throw new CordilleraError('DIRECTORY_INVALID', {
+    detail: `${path} belongs to user ${uid}, who could not open the files that root would create. Run this as that user: sudo -u '#${uid}'`,
+  })
 }
 
 /** Gives the error a code. The details of `DIRECTORY_IN_USE` describe the owner, if it is known. */

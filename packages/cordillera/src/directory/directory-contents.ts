@@ -1,4 +1,4 @@
-import { existsSync } from 'node:fs'
+import { existsSync, statSync } from 'node:fs'
 import { readdir, rm } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
@@ -112,4 +112,14 @@ export function listEntries(path: string): Promise<string[]> {
 
 function isHarmless(name: string): boolean {
   return HARMLESS.some((pattern) => pattern.test(name))
+}
+
+/**
+ * If this process is root and the store is another user's, returns that user's id. Root must then
+ * create no file, because the user could not open it. The owner of the directory itself says
+ * nothing, since a container's volume often belongs to a user of the host.
+ */
+export function userAtRiskFromRoot(path: string): number | undefined {
+  if (process.geteuid?.() !== 0) return undefined
+  return [LOG, STATE].map((name) => statSync(join(path, name), { throwIfNoEntry: false })?.uid).find(Boolean)
 }

@@ -1,4 +1,4 @@
-import { mkdtemp, readdir, rm, writeFile } from 'node:fs/promises'
+import { chown, mkdtemp, readdir, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
@@ -34,6 +34,18 @@ describe('a data directory', () => {
     expect((await readdir(join(root, 'new'))).sort()).toEqual(['log', 'run', 'state'])
     expect(await directory.identityDisk.list()).toEqual([])
     expect(await directory.logDisk.list()).toEqual([])
+  })
+
+  it.runIf(process.geteuid?.() === 0)('refuses root if its store belongs to another user', async () => {
+    await chown(root, 54_321, 54_321)
+    await (await take(root)).close()
+    await chown(join(root, 'state'), 54_321, 54_321)
+    const before = await readdir(root, { recursive: true })
+    await expect(take(root)).rejects.toMatchObject({
+      code: 'DIRECTORY_INVALID',
+      message: expect.stringContaining('user 54321'),
+    })
+    expect(await readdir(root, { recursive: true })).toEqual(before)
   })
 
   it('names the process that has locked it', async () => {

@@ -3,7 +3,7 @@ import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { CordilleraError, hasCode } from '@cordillera/base'
 import { IDENTITY_FILE, type LastFailure } from '@cordillera/node'
-import { RUN } from '../directory/directory-contents.js'
+import { RUN, userAtRiskFromRoot } from '../directory/directory-contents.js'
 import { causeChain, messageOf } from '../errors.js'
 
 /** The contents of `run/last-exit.json`: how `cordillera start` last ended in this directory. */
@@ -22,10 +22,12 @@ const DETAIL_LENGTH_MAX = 600
 
 /** The file only serves diagnosis, so no method fails if it cannot be read or written. */
 export class LastExitFile {
+  readonly #dataPath: string
   readonly #path: string
   readonly #identityPath: string
 
   constructor(dataPath: string) {
+    this.#dataPath = dataPath
     this.#path = join(dataPath, RUN, 'last-exit.json')
     this.#identityPath = join(dataPath, IDENTITY_FILE)
   }
@@ -61,7 +63,7 @@ export class LastExitFile {
 
   #writeNow(exit: LastExit): void {
     try {
-      writeFileSync(this.#path, encode(exit), IN_PLACE)
+      if (userAtRiskFromRoot(this.#dataPath) === undefined) writeFileSync(this.#path, encode(exit), IN_PLACE)
     } catch {
       // The log has the same information.
     }
