@@ -30,7 +30,7 @@ import { CommittedEntries } from './committed-entries.js'
 import type { RangeChange, ReplicaContext, StoreContext } from './context.js'
 import { LeaderWrites } from './leader-writes.js'
 import { configurationOf, stepsOf } from './membership.js'
-import { openRaftGroup } from './open-raft-group.js'
+import { isAlone, openRaftGroup } from './open-raft-group.js'
 import { type PendingBlock, Proposals, type ReplyTo } from './proposals.js'
 import { ReplicaReads } from './reads/replica-reads.js'
 import { TimestampOrder } from './timestamp-order.js'
@@ -265,6 +265,12 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     this.markDirty()
   }
 
+  /** A sole voter may have to replay its log before it can campaign. It then does so at once. */
+  #campaignIfAlone(): void {
+    if (this.core.leader !== 0 || this.core.role !== 'follower' || this.#closed) return
+    if (this.shared.phase === 'running' && isAlone(this.state)) this.campaign()
+  }
+
   /** Does one turn's work. */
   process(): void {
     if (this.#closed) return
@@ -283,6 +289,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     for (const { readId, index } of ready.reads) this.#reads.onConfirmed(readId, index)
     this.#reads.serve()
     if (ready.load !== undefined) this.#load(ready.load)
+    this.#campaignIfAlone()
     for (const peer of ready.snapshots) this.#host.sender.send(this, peer)
     if (this.core.hasReady()) this.markDirty()
   }

@@ -435,6 +435,21 @@ describe('Replicas', () => {
     await stores.untilLed()
   })
 
+  it('ends the drain of sole voters although requests keep arriving', async () => {
+    const stores = await Stores.open(1, 1)
+    await stores.untilLed()
+    const { replicas } = stores.stores.get(1)!
+    let isDrained = false
+    void replicas.drain(10_000).then(() => {
+      isDrained = true
+    })
+    for (let ms = 0; ms < 500; ms += 50) {
+      void replicas.confirm(stores.descriptors[0]!.rangeId)
+      await stores.pass(50)
+    }
+    expect(isDrained).toBe(true)
+  })
+
   it('postpones elections by two timeouts after opening', async () => {
     const stores = await Stores.open(3, 8)
     await stores.pass(2_800)

@@ -7,7 +7,7 @@ import type { StoreContext } from './context.js'
 import { Elections } from './elections.js'
 import { LeadershipMover } from './leadership-mover.js'
 import { MessageDispatcher } from './message-dispatcher.js'
-import { removeOrphanedLogs } from './open-raft-group.js'
+import { isAlone, removeOrphanedLogs } from './open-raft-group.js'
 import { PiggybackedTimestamps } from './piggybacked-timestamps.js'
 import type { ReplyTo } from './proposals.js'
 import type { Quarantine } from './quarantine.js'
@@ -159,7 +159,8 @@ export class Replicas {
   async drain(timeoutMs: number): Promise<void> {
     if (this.#shared.phase === 'running') this.#shared.phase = 'draining'
     const { clock } = this.#shared
-    const deadline = clock.now() + timeoutMs
+    const startedAt = clock.now()
+    const deadline = startedAt + timeoutMs
     let [fewest, progressAt] = [Number.POSITIVE_INFINITY, clock.now()]
     while (this.#shared.phase !== 'closed') {
       const replicas = [...this.replicas()]
@@ -167,6 +168,9 @@ export class Replicas {
       const now = clock.now()
       if (moving < fewest) [fewest, progressAt] = [moving, now]
       if (now >= deadline || (moving > 0 && now - progressAt >= DRAIN_STUCK_MS)) return
+      // Sole voters have nowhere to redirect requests to, so those may never stop arriving.
+      const hasNoPeers = replicas.length > 0 && replicas.every(({ state }) => isAlone(state))
+      if (hasNoPeers && now - startedAt >= DRAIN_QUIET_MS) return
       if (moving === 0 && now - this.#lastRequestAt >= DRAIN_QUIET_MS && replicas.every(({ isIdle }) => isIdle)) return
       await sleep(clock, DRAIN_POLL_MS)
     }
