@@ -81,6 +81,8 @@ import { NodeWatches } from './watch/node-watches.js'
 const SECOND_MS = 1_000
 /** How long HTTP cursors have to reclaim their snapshots after the whole cluster restarts. */
 const CURSORS_RETURN_MS = 5_000
+/** How long a closing node waits for the oracle's last record. It may still commit after a restart. */
+const RESIGN_MS = 250
 /** Must be much shorter than the time it takes to fill the disk reserve. */
 const SPACE_CHECK_MS = 500
 
@@ -116,6 +118,7 @@ export class CordilleraNode {
   readonly #rows: RowWatch
   readonly #members: NodeMembership
   readonly #oracle: Oracle
+  #closing: Promise<void> | undefined
   readonly #timestamps: TimestampClient
   readonly #leaderPlacement: LeaderPlacement
   readonly #heartbeats: Heartbeats
@@ -447,7 +450,19 @@ export class CordilleraNode {
   }
 
   /** Flushes the state and seals the log. Idempotent. Drain first to transfer leaderships. */
-  async close(): Promise<void> {
+  close(): Promise<void> {
+    this.#closing ??= this.#close()
+    return this.#closing
+  }
+
+  async #close(): Promise<void> {
+    await new Promise<void>((resolve) => {
+      const timer = this.#ports.clock.after(RESIGN_MS, resolve)
+      void this.#oracle.resign().then(() => {
+        timer.cancel()
+        resolve()
+      })
+    })
     if (this.#phase === 'closed') return
     this.#stop()
     await this.#links.close()

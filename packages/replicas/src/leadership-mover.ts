@@ -1,4 +1,5 @@
 import type { NodeId, ReplicaId, Term } from '@cordillera/base'
+import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { StoreContext } from './context.js'
 import type { Replica } from './replica.js'
 
@@ -67,6 +68,8 @@ export class LeadershipMover {
       if (nowMs - last.startedAtMs < RETRY_MS) return 'paused'
       if (reason === 'unhealthy' && core.progressOf(to)?.recentlyActive !== true) return 'impossible'
     }
+    // A transfer blocks proposals, and waits until the successor has all earlier ones.
+    if (replica.descriptor.rangeId === SYSTEM_RANGE_ID && core.transferee === 0) this.#shared.oracle.release()
     if (core.transferLeadership(to) === 'refused') return 'impossible'
     if (reason === 'unhealthy' && running?.reason !== reason) this.#shared.stores.counts.leadershipsShed++
     this.#attempts.set(replica, { reason, term: core.term, to, startedAtMs: nowMs })

@@ -237,6 +237,67 @@ describe('timestamps', () => {
     expect(first - last).toBeLessThan(3_001)
   })
 
+  it.each([0, -3_600_000])(
+    'gain three seconds at most from many crashes, with the clock off by %i ms',
+    async (offMs) => {
+      let { range, oracle } = timed()
+      const aheadMs = () => oracle.issue(ask(1))!.first / 1_000 - range.clock.now()
+      const before = aheadMs()
+      range.wallMs += offMs
+      for (let term = 2; term < 60; term++) {
+        oracle.close()
+        await range.pass(20)
+        oracle = range.oracle(3_000_000)
+        oracle.onLeading(range.leadership(term))
+        for (let i = 0; i < term % 7; i++) {
+          await range.pass(100)
+          expect(aheadMs() - before).toBeLessThan(3_001)
+        }
+      }
+    },
+  )
+
+  it.each(['release', 'resign'] as const)('do not jump after %s()', async (stop) => {
+    const { range, oracle } = timed()
+    const last = oracle.issue(ask(1))!.first
+    await oracle[stop]()
+    const next = range.oracle(3_000_000)
+    next.onLeading(range.leadership(2))
+    const { first } = next.issue(ask(1))!
+    expect(first).toBeGreaterThan(last)
+    expect(first).toBeLessThan(last + 10)
+  })
+
+  it('stay within a released bound, even if an earlier write ends later', async () => {
+    const { range, oracle } = timed()
+    range.isPrompt = false
+    await range.pass(2_000)
+    oracle.issue(ask(1))
+    oracle.release()
+    const [raise, release] = range.proposals.splice(0)
+    expect(oracle.issue(ask(1))).toBeUndefined()
+    raise!.end(true)
+    expect(oracle.issue(ask(1))).toBeUndefined()
+    release!.end(true)
+    expect(oracle.issue(ask(1))).toBeUndefined()
+    // The transfer has failed, so the oracle goes on.
+    range.proposals[0]!.end(true)
+    expect(oracle.issue(ask(1))!.first).toBeGreaterThan(release!.version)
+  })
+
+  it('are limited to a million a second once they are a second ahead', async () => {
+    const { range, oracle } = timed()
+    let last = 0
+    let given = 0
+    for (let ms = 0; ms < 10_000; ms += 10) {
+      const issued = oracle.issue(ask(30_000))
+      if (issued !== undefined) [last, given] = [issued.first, given + 30_000]
+      expect(last / 1_000 - range.clock.wallMs()).toBeLessThan(1_001)
+      await range.pass(10)
+    }
+    expect(given).toBeGreaterThan(10_000_000)
+  })
+
   it('ignore a clock in the far future', () => {
     const { range, oracle, read } = timed()
     read()

@@ -25,7 +25,7 @@ export interface SystemRange {
   propose(version: Version, key: Key, value: Uint8Array, onEnd: (isApplied: boolean) => void): void
 }
 
-export type TimestampIssuer = Pick<Oracle, 'issue' | 'issueForWrites' | 'advanceSafePoint'>
+export type TimestampIssuer = Pick<Oracle, 'issue' | 'issueForWrites' | 'advanceSafePoint' | 'release'>
 type TimestampsWanted = Pick<TimestampsRequest, 'nodeId' | 'count' | 'oldestSnapshot' | 'hasSnapshots'>
 type TimestampsIssued = Omit<TimestampsReply, 'kind'>
 
@@ -36,7 +36,7 @@ export interface OracleDeps {
   readonly knownNodes: () => Iterable<NodeId>
   /** See `SafePointKeeperOptions.returnMs`. Defaults to 0. */
   readonly returnMs?: number
-  /** How far ahead the bound is set. Timestamps may jump this far after an election. */
+  /** How far ahead the bound is set. Timestamps may jump this far after a crash. */
   readonly span?: number
 }
 
@@ -44,6 +44,10 @@ export const ORACLE_KEY: Key = systemKey('oracle')
 /** Under load this costs no extra writes, because the safe point is written more often. */
 const SPAN = 3_000 * TIMESTAMPS_PER_MS
 const SPANS_MAX = 32
+/** The least that a new oracle reserves, even if it starts ahead of its clock. */
+const RESERVE_MIN = 10 * TIMESTAMPS_PER_MS
+/** Above a million timestamps a second, callers must wait once they have pushed time this far. */
+const AHEAD_MAX = 1_000 * TIMESTAMPS_PER_MS
 /** A clock beyond this time (the year 2112) is ignored. It would leave too few timestamps. */
 const TIME_MAX = 2 ** 52
 /**
@@ -64,7 +68,8 @@ const SAFE_POINT_MS = 500
  *
  * Timestamps are also microseconds since 1970, so that entries can expire without any other node
  * reading a clock. Only the moment of expiry depends on the oracle's clock. If the clock is behind,
- * timestamps keep rising at half speed.
+ * timestamps keep rising at half speed. An oracle that stops on purpose gives back the unused part
+ * of its bound, so that time does not jump (`ranges/decisions/0004-entries-that-expire.md`).
  *
  * The oracle's record takes the next timestamp as its version. That is above every entry in the
  * system range, because their versions were issued earlier.
@@ -89,10 +94,13 @@ export class Oracle {
       range,
       next: record.bound + 1,
       lastIssued: record.bound,
+      onTime: record.bound + 1,
+      sinceMs: this.#deps.clock.now(),
       atMs: this.#deps.clock.now(),
       writeMs: 0,
       missedBounds: 0,
       bound: 0,
+      renewAt: 0,
       safePoint: record.safePoint,
       keeper: new SafePointKeeper({
         nowMs: this.#deps.clock.now(),
@@ -103,7 +111,7 @@ export class Oracle {
       holders: record.holders,
       clients: 'none',
       clientsUntilMs: 0,
-      isWriting: false,
+      writing: 0,
       timer: undefined,
     }
     this.#deps.logger.debug('oracle-leading', { term: range.term, first: record.bound + 1 })
@@ -118,7 +126,7 @@ export class Oracle {
 
   /**
    * The caller must have confirmed leadership; see `answerTimestamps`. Returns undefined if the
-   * record must be written first, or if clients have exceeded their rate.
+   * record must be written first, or if callers have exceeded their rate.
    */
   issue({ nodeId, count, oldestSnapshot, hasSnapshots }: TimestampsWanted): TimestampsIssued | undefined {
     const state = this.#state
@@ -177,45 +185,94 @@ export class Oracle {
     if (state.bound !== 0 && isOutdated) this.#persist(state, onDurable)
   }
 
+  /**
+   * Lowers the bound to the present, so that the next oracle does not skip the reserved time. Call
+   * it just before a leadership transfer. If the transfer fails, the next request raises the bound.
+   */
+  release(): void {
+    if (this.#state !== undefined) this.#release(this.#state)
+  }
+
+  /** Releases the bound and stops. Resolves when the write has ended, which needs a quorum. */
+  resign(): Promise<void> {
+    return new Promise((resolve) => {
+      if (this.#state === undefined) resolve()
+      else this.#release(this.#state, () => resolve())
+      this.onLeadingEnded()
+    })
+  }
+
   close(): void {
     this.onLeadingEnded()
   }
 
+  #release(state: LeaderState, onEnd?: () => void): void {
+    this.#advanceToClock(state)
+    if (state.next > state.bound && state.writing === 0) {
+      onEnd?.()
+      return
+    }
+    const version = state.next++
+    // The lower bound holds from now on, because the record may commit without this node's knowledge.
+    state.bound = Math.min(state.bound, version)
+    this.#write(state, version, version, onEnd)
+  }
+
   #take(state: LeaderState, count: number): Version {
-    if (state.next + count - 1 > state.bound && !state.isWriting) {
+    if (state.next - state.onTime > AHEAD_MAX) return 0
+    if (state.next + count - 1 > state.bound && state.writing === 0) {
       state.missedBounds++
-      this.#persist(state)
+      this.#persist(state, undefined, count)
     }
     if (state.next + count - 1 > state.bound) return 0
     state.missedBounds = 0
     const first = state.next
     state.next += count
     state.lastIssued = state.next - 1
-    if (state.bound - state.next < this.#span / 2) this.#persist(state)
+    if (state.next > state.renewAt) this.#persist(state)
     return first
   }
 
   #advanceToClock(state: LeaderState): void {
     const { clock } = this.#deps
     const nowMs = clock.now()
-    const time = Math.floor(clock.wallMs() * TIMESTAMPS_PER_MS)
-    const slow = state.next + Math.floor(((nowMs - state.atMs) * TIMESTAMPS_PER_MS) / 2)
-    state.next = Math.max(slow, time < TIME_MAX ? time : 0)
+    const time = this.#wallTime()
+    const elapsed = (nowMs - state.atMs) * TIMESTAMPS_PER_MS
+    state.onTime = Math.max(time, Math.min(state.onTime, state.next) + elapsed)
+    const slow = Math.floor(Math.min(state.next + elapsed / 2, state.onTime))
+    state.next = Math.max(state.next, slow, time)
     state.atMs = nowMs
   }
 
-  #persist(state: LeaderState, onDurable?: () => void): void {
-    if (state.isWriting) return
-    state.isWriting = true
+  #wallTime(): Version {
+    const time = Math.floor(this.#deps.clock.wallMs() * TIMESTAMPS_PER_MS)
+    return time < TIME_MAX ? time : 0
+  }
+
+  /** Raises the bound, with room for `wanted` timestamps if a span can hold them. */
+  #persist(state: LeaderState, onDurable?: () => void, wanted = 0): void {
+    if (state.writing !== 0) return
     this.#advanceToClock(state)
-    const startedMs = state.atMs
     const version = state.next++
     // A process that pauses again and again would otherwise miss every bound. One miss is normal.
     const span = this.#span * Math.min(2 ** Math.max(0, state.missedBounds - 1), SPANS_MAX)
     // On a slow disk the bound must reach further, or it would expire before it is durable.
     const reach = Math.max(span, 2 * state.writeMs * TIMESTAMPS_PER_MS)
+    // An oracle that is ahead of its clock runs at half speed, and reserves only the time that it
+    // has lost that way. So its crash leaves the next oracle no further ahead than it began itself.
+    const lostMs = Math.ceil(Math.max((state.atMs - state.sinceMs) / 2, state.writeMs))
+    const reserve = Math.min(reach, Math.max(RESERVE_MIN, lostMs * TIMESTAMPS_PER_MS) + wanted)
     // The old bound stays in use during the write, so the new one must not be lower.
-    const bound = Math.max(state.bound, version + reach)
+    const bound = Math.max(state.bound, this.#wallTime() + reach, version + reserve)
+    this.#write(state, version, bound, (isApplied) => {
+      if (isApplied) onDurable?.()
+    })
+  }
+
+  /** Supersedes a write in flight. That one is earlier in the log, so its bound must not be used. */
+  #write(state: LeaderState, version: Version, bound: Version, onEnd?: (isApplied: boolean) => void): void {
+    state.writing = version
+    const startedMs = state.atMs
     const candidate = state.keeper.candidate(this.#deps.knownNodes(), this.#deps.clock.now())
     const safePoint = Math.max(state.safePoint, candidate)
     const hasClients = state.clients === 'met' || state.keeper.hasClients(this.#deps.clock.now())
@@ -223,20 +280,21 @@ export class Oracle {
     const holders = state.keeper.holders()
     const record = encodeOracleRecord({ bound, safePoint, hasClients, holders })
     state.range.propose(version, ORACLE_KEY, record, (isApplied) => {
-      if (this.#state !== state) return
-      state.isWriting = false
+      if (this.#state !== state || state.writing !== version) return onEnd?.(false)
+      state.writing = 0
       state.writeMs = Math.ceil(this.#deps.clock.now() - startedMs)
       if (isApplied) {
         if (hasClients) state.clients = 'recorded'
         state.bound = bound
+        state.renewAt = bound - Math.min(bound - version, this.#span) / 2
         state.safePoint = safePoint
         state.holders = holders
-        onDurable?.()
       } else {
         this.#deps.clock.after(RETRY_MS, () => {
           if (this.#state === state) this.#persist(state)
         })
       }
+      onEnd?.(isApplied)
     })
   }
 
@@ -252,6 +310,10 @@ export class Oracle {
 interface LeaderState {
   readonly range: SystemRange
   next: Version
+  /** Where `next` could be by the passing of time alone. Taking timestamps can push it further. */
+  onTime: number
+  /** When this oracle began to lead. */
+  readonly sinceMs: number
   /** When `next` was last advanced to the clock. */
   atMs: number
   /** Duration of the last write of the record. */
@@ -261,6 +323,8 @@ interface LeaderState {
   lastIssued: Version
   /** 0 until a record is applied in this term. */
   bound: Version
+  /** The bound is raised once `next` passes this. */
+  renewAt: number
   safePoint: Version
   readonly keeper: SafePointKeeper
   holders: readonly NodeId[]
@@ -268,6 +332,7 @@ interface LeaderState {
   clients: 'none' | 'met' | 'recorded'
   /** Clients have used up their budget until this time. */
   clientsUntilMs: number
-  isWriting: boolean
+  /** The version of the record that is being written, or 0. */
+  writing: Version
   timer: Timer | undefined
 }

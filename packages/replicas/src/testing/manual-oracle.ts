@@ -71,6 +71,8 @@ export class FakeIssuer implements TimestampIssuer {
 
   advanceSafePoint(): void {}
 
+  release(): void {}
+
   issueForWrites(count: number): Version {
     return this.issue({ count })?.first ?? 0
   }

@@ -140,3 +140,16 @@ test('an expired entry never reappears, despite clock jumps and leader changes',
   expect((await scan(0, 0)).entries).toEqual([])
   expect(cluster.failures).toEqual([])
 })
+
+test('transfers of the system range skip no time', async () => {
+  const aheadMs = async () => (await put(KEYS[0]!, { ttlMs: 3_000 })) / 1_000 - cluster.clock.now()
+  const before = await aheadMs()
+  for (let i = 0; i < 6; i++) {
+    const { placement, identity } = nodeAt(i)
+    const operator = { kind: 'transfer-leader', rangeId: SYSTEM_RANGE_ID, nodeId: identity.nodeId } as const
+    const { operatorId } = await cluster.settle(placement.startOperator(operator), 10_000)
+    await cluster.settle(placement.awaitOperator(operatorId, 10_000), 11_000)
+    expect((await aheadMs()) - before).toBeLessThan(100)
+  }
+  expect(cluster.failures).toEqual([])
+})
