@@ -104,3 +104,16 @@ test('a node may not stop while it relays all traffic between the other two', as
   await cluster.clock.run(30_000)
   expect(await obstacle(c)).toBeUndefined()
 })
+
+test('a lone node that was killed leads again without waiting for an election timeout', async () => {
+  cluster = new SimulatedCluster({ seed: 5, runTurns: turnsOfNode, nodes: 1, ranges: 1 })
+  const machine = cluster.machines[0]!
+  cluster.startAll()
+  expect(await cluster.clock.runUntil(() => cluster.isReady(), 30_000)).toBe(true)
+  await cluster.clock.run(1_500)
+  machine.crash('killed')
+  expect(await cluster.clock.runUntil(() => machine.status.kind === 'down', 10_000)).toBe(true)
+  machine.start()
+  expect(await cluster.clock.runUntil(() => machine.replicas.length > 0, 10_000)).toBe(true)
+  expect(await cluster.clock.runUntil(() => machine.replicas.every(({ isUsable }) => isUsable), 500)).toBe(true)
+})
