@@ -554,6 +554,7 @@ export class CordilleraNode {
         clock,
         protocol,
         memberAddresses,
+        lookUp: (key) => this.operations.finder.onMissing(key),
         trustsClients,
         loginOf,
       }),

@@ -133,7 +133,7 @@ export class Dispatcher {
 
   askPage(span: ScanPlan, deadlineMs: number, done: Done<PageResult>): void {
     const { start, end, reverse } = span
-    const route = reverse ? this.#routeTo(this.#deps.ranges.cache.findBelow(end), end ?? start) : this.routeOf(start)
+    const route = reverse ? this.#routeBelow(end) : this.routeOf(start)
     const clipped = route.descriptor === undefined ? span : clip(span, route.descriptor)
     this.#enqueue(new ScanBatch(route, this.#nextBatchId++)).add(clipped, 0, deadlineMs, done)
   }
@@ -150,6 +150,12 @@ export class Dispatcher {
   }
 
   // --- routing ---
+
+  #routeBelow(end: Key | null): BatchRoute {
+    const { cache } = this.#deps.ranges
+    const descriptor = cache.findBelow(end)
+    return this.#routeTo(descriptor, descriptor?.start ?? cache.missingBelow(end))
+  }
 
   #routeTo(descriptor: Descriptor | undefined, key: Key): BatchRoute {
     if (descriptor === undefined) {
@@ -271,7 +277,7 @@ export class Dispatcher {
   #onOutcome(batch: AnyBatch, outcome: Outcome): void {
     const { ranges, stats } = this.#deps
     const { route, kind, count, node, mayBeProposed } = batch
-    if (isLost(outcome)) ranges.onLost(route.rangeId)
+    if (isLost(outcome, route.isStale(batch))) ranges.onLost(route.rangeId)
     const attempt: Attempt = {
       kind,
       count,

@@ -74,7 +74,12 @@ function isAnswer(reply: Outcome, attempt: Attempt): boolean {
   }
 }
 
-/** True if the node is unreachable or does not have the range. */
-export function isLost(outcome: Outcome): boolean {
-  return outcome.kind === 'not-sent' || (outcome.kind === 'refused' && outcome.reason === 'no-range')
+/**
+ * True if the router must look the range up: the node is unreachable, does not have the range, or
+ * reports a mismatch without a descriptor that replaces the cached one. The last happens when the
+ * range was merged away and its keys were split off again.
+ */
+export function isLost(outcome: Outcome, isRouteStale: boolean): boolean {
+  if (outcome.kind !== 'refused') return outcome.kind === 'not-sent'
+  return outcome.reason === 'no-range' || (outcome.reason === 'epoch-mismatch' && !isRouteStale)
 }

@@ -43,6 +43,8 @@ export interface ClientRequestsDeps {
   /** Set if clients must log in. Returns undefined once the connection has ended. */
   readonly loginOf?: ((client: NodeId) => Login | undefined) | undefined
   memberAddresses(): readonly NodeAddress[]
+  /** Refreshes the router's descriptor for the key, at once or in the background. */
+  lookUp?(key: string): void
 }
 
 type Reply = (reply: RangeReply) => void
@@ -154,7 +156,9 @@ export class ClientRequests implements ClientHandlers {
   }
 
   #rangesFrom(key: string): RangeWithLeader[] {
-    const { router } = this.#deps
+    const { router, lookUp } = this.#deps
+    // This node's cache may be as stale as the client's, and no request of its own may correct it.
+    lookUp?.(key)
     const found: RangeWithLeader[] = []
     for (const descriptor of router.descriptors()) {
       if (descriptor.end !== null && descriptor.end <= key) continue

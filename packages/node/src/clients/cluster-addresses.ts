@@ -71,6 +71,10 @@ export class ClusterAddresses {
     return up[this.#turn++ % Math.max(1, up.length)]
   }
 
+  refreshSoon(): void {
+    this.#askedAtMs = Number.NEGATIVE_INFINITY
+  }
+
   close(): void {
     this.#isClosed = true
     this.#timer?.cancel()

@@ -232,6 +232,8 @@ export class ClusterClient {
   }
 
   #onLost(rangeId: RangeId): void {
+    // The range may have moved to a node that has just joined.
+    this.#addresses.refreshSoon()
     for (const descriptor of this.router.descriptors()) {
       if (descriptor.rangeId === rangeId) this.#onMissing(descriptor.start)
     }

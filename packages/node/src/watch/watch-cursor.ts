@@ -126,9 +126,14 @@ export class WatchCursor implements Watch {
   /** Reads the first page at once, so that `started` tells whether the history suffices. */
   async #resume(since: Version): Promise<void> {
     const now = await this.#timestamp()
-    if (!Number.isSafeInteger(since) || since < 0 || since >= now) {
+    if (!Number.isSafeInteger(since) || since < 0) {
+      throw new CordilleraError('BAD_REQUEST', { detail: `"since" is ${since}, which is not a version` })
+    }
+    if (since >= now) {
+      // The version comes from another database, so the caller's copy is worthless.
+      if (this.#plan.initial) return this.#begin()
       throw new CordilleraError('BAD_REQUEST', {
-        detail: `"since" is ${since}, which is newer than any version of this database`,
+        detail: `"since" is ${since}, which is newer than any version of this database; start over with "initial"`,
       })
     }
     const page = await this.#readUntilProgress(since, now)

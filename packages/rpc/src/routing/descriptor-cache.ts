@@ -29,6 +29,16 @@ export class DescriptorCache {
     return end === null || found.end < end ? undefined : found
   }
 
+  /**
+   * The key to look up after {@link findBelow} has found nothing. It lies in the gap below `end`,
+   * and close to `end`, so one lookup is usually enough however many ranges the gap has.
+   */
+  missingBelow(end: Key | null): Key {
+    const gapStart = this.#sorted.findLast(({ start }) => end === null || start < end)?.end ?? ''
+    const near = keyNearBelow(end)
+    return near > gapStart ? near : gapStart
+  }
+
   get(rangeId: RangeId): Descriptor | undefined {
     return this.#byRange.get(rangeId)
   }
@@ -70,4 +80,12 @@ export class DescriptorCache {
     }
     return low
   }
+}
+
+/** Most keys have no direct predecessor, so a few keys may lie between the result and `end`. */
+function keyNearBelow(end: Key | null): Key {
+  const high = '\xff'.repeat(8)
+  if (end === null) return high
+  const last = end.charCodeAt(end.length - 1)
+  return end.slice(0, -1) + (last > 0 ? String.fromCharCode(last - 1) + high : '')
 }
