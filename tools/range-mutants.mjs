@@ -7,6 +7,22 @@
  */
 export const rangeMutants = [
   {
+    name: 'mismatch-without-lookup',
+    row: 'rule: a client recovers after its range was merged away and split off again',
+    file: 'packages/router/src/route-decision.ts',
+    find: "(outcome.reason === 'epoch-mismatch' && !isRouteStale)",
+    put: '(isRouteStale && !isRouteStale)',
+    test: 'packages/simulator/src/scenarios/stale-caches.test.ts',
+  },
+  {
+    name: 'reverse-scan-looks-up-its-end',
+    row: 'rule: a reverse scan finds the range below a gap in the cache',
+    file: 'packages/router/src/dispatcher.ts',
+    find: 'descriptor?.start ?? cache.missingBelow(end)',
+    put: "end ?? ''",
+    test: 'packages/simulator/src/scenarios/stale-caches.test.ts',
+  },
+  {
     name: 'removed-replica-destroyed-too-early',
     row: '20: a replica is destroyed before a quorum knows of its removal',
     file: 'packages/replicas/src/membership.ts',

@@ -8,6 +8,7 @@ import { finishUpgrade, installEverywhere } from './faults/rollout.js'
 import type { SeedOptions } from './seed-options.js'
 import { Bank } from './workloads/bank.js'
 import { InvariantClients } from './workloads/invariant-clients.js'
+import { SleepingClients } from './workloads/sleeping-clients.js'
 import { TransactionClients } from './workloads/transaction-clients.js'
 import { WatchClients } from './workloads/watch-clients.js'
 import { Workload } from './workloads/workload.js'
@@ -41,6 +42,7 @@ export interface SeedReport {
 const FOUNDING_TIMEOUT_MS = 30_000
 /** A watch waits 20 seconds for a replica that may have its history. */
 const WATCHES_MS = 60_000
+const SLEEPERS_MS = 4 * LIVENESS_MS
 /** Default for saved regressions that predate the option. */
 const LAGGARD_ENTRIES_MAX = 10_000
 /** Short enough to scrub every range a few times per run. */
@@ -78,10 +80,12 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
   const transactions = options.transactions && new TransactionClients(cluster, options.transactions)
   const watches = options.watches && new WatchClients(cluster, options.watches)
   const groups = [workload, invariants, bank, transactions, watches].filter((group) => group !== undefined)
+  const sleepers = new SleepingClients(cluster)
   const violations: string[] = []
   /** These arrays grow during the run. */
   const found = [
     violations,
+    sleepers.violations,
     cluster.failures,
     cluster.checker.violations,
     cluster.upgradeChecker.violations,
@@ -111,12 +115,14 @@ export async function runSeed({ options, runTurns, onEvent }: RunSeedOptions): P
     if (transactions !== undefined) await cluster.settle(transactions.check(LIVENESS_MS), LIVENESS_MS + 1_000)
     workload.check()
     if (watches !== undefined) await cluster.settle(watches.check(workload.acknowledged), WATCHES_MS)
+    if (options.sleepers !== undefined) await cluster.settle(sleepers.check(LIVENESS_MS), SLEEPERS_MS)
     violations.push(...(await compareReplicas(cluster)))
   }
 
   try {
     cluster.startAll()
     if (!(await clock.runUntil(() => cluster.isReady(), FOUNDING_TIMEOUT_MS))) violations.push('no cluster was founded')
+    if (options.sleepers !== undefined) await cluster.settle(sleepers.connect(options.sleepers), SLEEPERS_MS)
     for (const group of groups) group.start()
     faults.start()
     for (const machine of cluster.machines.slice(nodes)) {

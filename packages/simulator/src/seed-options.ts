@@ -2,6 +2,7 @@ import { SeededRandom } from '@cordillera/base'
 import type { Delays } from './environment/virtual-network.js'
 import { oneOf } from './random-choice.js'
 import type { BankOptions } from './workloads/bank.js'
+import { FIRST_REQUESTS } from './workloads/sleeping-clients.js'
 import type { WorkloadOptions } from './workloads/workload.js'
 
 /** The full description of a run, as plain JSON. Equal options give identical runs. */
@@ -20,6 +21,8 @@ export interface SeedOptions {
   readonly bank?: BankOptions
   readonly transactions?: BankOptions
   readonly watches?: { readonly clients: number }
+  /** The first request of each client that sleeps through the faults. */
+  readonly sleepers?: readonly (typeof FIRST_REQUESTS)[number][]
   /** If set, the run ends with a finalized upgrade. */
   readonly upgrade?: { readonly finalizeAfterMs: number }
   /** If set, the engines are slow most of the time, and a read takes up to this long. */
@@ -136,8 +139,11 @@ export function drawOptions(seed: number, profile: Profile): SeedOptions {
   // Watches make a run almost half as expensive again.
   const watches = random.below(10) >= 3 ? undefined : { clients: between(1, 2) }
   const slowReadMsMax = random.below(3) === 0 ? oneOf(random, [2, 30, 300]) : undefined
+  const changesRanges = ['split', 'merge', 'move', 'decommission'].some((kind) => kind in shares)
+  const sleepers = changesRanges ? FIRST_REQUESTS.filter(() => random.below(2) === 0) : undefined
   return {
     ...options,
+    ...(sleepers && { sleepers }),
     // Only flushed keys are read from the engine.
     state: slowReadMsMax === undefined ? state : { ...state, flushMs: 100, patienceMs: 0 },
     ...(slowReadMsMax && { slowReadMsMax }),

@@ -8,6 +8,8 @@ export interface Seen {
   readonly value: string | null
 }
 
+type Gateway = Pick<CordilleraNode, 'router'>
+
 export const PREFIX = keyspacePrefix('default')
 
 /** Scans the default keyspace at a fresh snapshot. */
@@ -25,13 +27,13 @@ export function seenOf(found: VersionedValue | undefined): Seen {
   return { version: found?.version ?? 0, value: found === undefined ? null : Buffer.from(found.value).toString() }
 }
 
-export function get({ router }: CordilleraNode, key: Key, deadlineMs: number): Promise<Seen> {
+export function get({ router }: Gateway, key: Key, deadlineMs: number): Promise<Seen> {
   return new Promise((resolve, reject) => {
     router.get(key, deadlineMs, (error, found) => (error ? reject(error) : resolve(seenOf(found))))
   })
 }
 
-export function put({ router }: CordilleraNode, key: Key, value: string, deadlineMs: number, guard: WriteGuard) {
+export function put({ router }: Gateway, key: Key, value: string, deadlineMs: number, guard: WriteGuard) {
   return new Promise<Version>((resolve, reject) => {
     router.put(key, Buffer.from(value), deadlineMs, (error, at) => (error ? reject(error) : resolve(at)), guard)
   })
