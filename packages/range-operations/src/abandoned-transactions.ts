@@ -59,6 +59,8 @@ export class AbandonedTransactions {
   #patienceMs({ nodeId, incarnation }: TransactionId, table: TransactionTable): number {
     // An earlier run of this node is certainly dead.
     if (nodeId === this.#deps.nodeId && incarnation < this.#deps.identity.incarnation) return 0
+    // A coordinator without a connection is not slow, but gone.
+    if (!this.#deps.calls.canReach(nodeId)) return ABANDONED_MS
     return ABANDONED_MS + Math.min(Math.floor(table.bytes / BYTES_PER_EXTRA_MS), EXTRA_MS_MAX)
   }
 

@@ -92,7 +92,10 @@ export class ReplicaLifecycle {
     const { replicaId, descriptor } = state
     const replica = this.#activeOn(state)
     if (store.replicas.get(replicaId) !== state || store.isInstalling(replicaId) || replica?.isRestoring) return
-    if (replica !== undefined) this.#close(replica)
+    if (replica !== undefined) {
+      this.#close(replica)
+      store.changes.keepHistoryOf(state)
+    }
     await store.removeReplica(state)
     log.removeGroup(replicaId)
     this.quarantine.forget(state)

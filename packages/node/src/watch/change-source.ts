@@ -1,5 +1,5 @@
 import { ignoreCoded, type Version } from '@cordillera/base'
-import { clipSpans, joinSpans, type SpanSince, spanAt } from '@cordillera/ranges'
+import { byStart, clipSpans, joinSpans, type SpanSince, spanAt, subtractSpans } from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
 import { oldestIntent } from './oldest-intent.js'
 import { bytesOf } from './page.js'
@@ -95,18 +95,46 @@ export class ChangeSource {
 
   async #answer({ spans, through, values, asksFollowers }: Question): Promise<Answer> {
     const replicas = this.#index.within(spans).filter(({ isUsable }) => isUsable || asksFollowers)
-    const parts = replicas.flatMap((replica) => this.#draftsOf(replica, spans, through))
+    const former = asksFollowers ? this.#formerDrafts(spans, through) : []
+    const rest = former.length === 0 ? spans : subtractSpans(spans, former)
+    const parts = replicas.flatMap((replica) => this.#draftsOf(replica, rest, through))
+    if (former.length > 0) {
+      parts.push(...former)
+      parts.sort(byStart)
+    }
     const changed = parts.filter((part) => part.since < Math.min(part.through, part.lastChange))
     if (changed.length === 0) return { parts, changes: [] }
     const log = this.#context.state.changes
     const furthest = changed.reduce((highest, part) => Math.max(highest, part.through), 0)
     const found = await log.read({ spans: changed, through: furthest, values, bytesMax: PAGE_BYTES })
     for (const part of changed) {
-      const unbroken = log.completeThrough(part)
+      // The gaps of a former replica already limit its part.
+      const unbroken = log.completeThrough(part, former.includes(part) ? [] : undefined)
       if (unbroken === part.since) part.status = 'missing'
+      // The changes in a gap may still be on a node that the range has left.
+      if (unbroken === part.since && !log.isCollected(part.since)) part.replicas++
       part.through = Math.min(part.through, found.through, unbroken)
     }
     return { parts, changes: found.changes.filter(({ key, version }) => version <= spanAt(changed, key)!.through) }
+  }
+
+  /** The parts that removed replicas can bring further, as a span list. */
+  #formerDrafts(spans: readonly SpanSince[], target: Version): Draft[] {
+    const log = this.#context.state.changes
+    const drafts: Draft[] = []
+    for (const former of log.formerSpans) {
+      for (const span of subtractSpans(clipSpans(spans, former), drafts)) {
+        const { start, end, since } = span
+        const through = Math.min(target, former.through, log.completeThrough(span, former.gaps))
+        if (since < former.since || through <= since) continue
+        const { rangeId, through: lastChange } = former
+        // It does not know the range's replicas, so its `missing` must never be the last word.
+        const replicas = this.#context.nodes().length + 1
+        drafts.push({ start, end, since, through, status: 'complete', rangeId, replicas, isLeader: false, lastChange })
+        drafts.sort(byStart)
+      }
+    }
+    return drafts
   }
 
   #draftsOf(replica: Replica, spans: readonly SpanSince[], target: Version): Draft[] {

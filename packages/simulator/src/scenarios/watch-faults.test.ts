@@ -115,6 +115,59 @@ describe('a watch under faults', { timeout: 60_000 }, () => {
     expect(await world.synced(await world.watch({ since, end: '2' }, spare))).toEqual(['put 1=old', 'put 1=new'])
   })
 
+  it('gets the history from former nodes when the only copy moves away and back', async () => {
+    world = await WatchWorld.start({ ranges: 1 })
+    const rangeId = world.rangeOf('1')
+    const [home, ...others] = world.cluster.nodes().map(({ identity }) => identity.nodeId)
+    const holders = () => world.cluster.machines.filter((machine) => world.replicaOf(machine, '1') !== undefined)
+    const changes = world.node.operations.replicaChanges
+    const idOn = (node: number) =>
+      world.replicaOf(world.leaderOf('1'), '1')!.descriptor.replicas.find(({ nodeId }) => nodeId === node)!.replicaId
+    for (const node of others) await world.settle(changes.remove(rangeId, idOn(node), 1, 20_000))
+    await world.until(() => holders().length === 1)
+    const [quiet, busy] = [await world.watch({ start: 'q' }), await world.watch({ end: '2' })]
+    const since = busy.watch.version
+    busy.watch.close()
+    for (const [from, to] of [
+      [home!, others[0]!],
+      [others[0]!, home!],
+    ] as const) {
+      await world.put('1', `on ${from}`)
+      await world.settle(changes.replace(rangeId, idOn(from), to, 20_000))
+      await world.until(() => holders().length === 1)
+    }
+    await world.put('q', 'new')
+    expect(await world.synced(quiet)).toEqual(['put q=new'])
+    const resumed = await world.watch({ since, end: '2' }, world.cluster.nodes()[2])
+    expect(await world.synced(resumed)).toEqual([`put 1=on ${home}`, `put 1=on ${others[0]}`])
+  })
+
+  it('waits no longer for a disconnected coordinator if its batch is large', async () => {
+    world = await WatchWorld.start({ nodes: 1, ranges: 1, segmentBytes: 32 << 20 })
+    const watcher = await world.watch()
+    const client = await world.connect()
+    const value = Buffer.alloc(1 << 19)
+    const mutations = Array.from({ length: 48 }, (_, i) => ({ kind: 'put', key: `${PREFIX}k${i}`, value }) as const)
+    client.router.transactions.write(mutations, world.deadlineMs).catch(() => {})
+    await world.until(() => world.replicaOf(world.leaderOf('1'), '1')!.state.dedupTable.transactions.bytes > 6 << 20)
+    client.router.close()
+    await world.settle(client.close())
+    await world.put('1', 'a')
+    await world.until(() => watcher.events.length > 0, 5_000)
+    expect(watcher.events).toEqual(['put 1=a'])
+  })
+
+  it('starts over with initial if its version is in the future', async () => {
+    world = await WatchWorld.start({ nodes: 1 })
+    const since = (await world.put('1', 'a')) + 60_000_000
+    for (const gateway of [world.node, await world.connect()]) {
+      const watcher = await world.watch({ since, initial: true }, gateway)
+      expect(await world.synced(watcher)).toEqual(['put 1=a'])
+      expect(watcher.items[0]).toMatchObject({ reset: true })
+      await expect(world.open({ since }, gateway)).rejects.toMatchObject({ code: 'BAD_REQUEST' })
+    }
+  })
+
   it('pieces the history together after every replica has needed a snapshot', async () => {
     world = await WatchWorld.start({ ranges: 1, limits: { laggardEntriesMax: 2, stateFlushMs: 300 } })
     const since = (await world.watch()).watch.version

@@ -352,7 +352,10 @@ export class StateStore {
   }
 
   /** The history that watches read. */
-  get changes(): Pick<ChangeLog, 'read' | 'completeThrough' | 'limits' | 'bytes' | 'added'> {
+  get changes(): Pick<
+    ChangeLog,
+    'formerSpans' | 'keepHistoryOf' | 'isCollected' | 'read' | 'completeThrough' | 'limits' | 'bytes' | 'added'
+  > {
     return this.#deps.changes
   }
 

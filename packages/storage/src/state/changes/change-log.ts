@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { type Clock, hasCode, type Logger, NO_BYTES, type Version } from '@cordillera/base'
+import { type Clock, hasCode, type Logger, NO_BYTES, type RangeId, type Version } from '@cordillera/base'
 import {
   byVersionAndKey,
   type Change,
@@ -39,6 +39,15 @@ export interface ChangeQuery {
   readonly bytesMax: number
 }
 
+/** A span that a removed replica had recorded from `since` to `through`. */
+export interface FormerSpan extends SpanSince {
+  readonly through: Version
+  readonly rangeId: RangeId
+  /** The gaps at that time. A replica that returns adds a gap which does not concern this span. */
+  readonly gaps: ChangeManifest['gaps']
+}
+
+const FORMER_SPANS_MAX = 4_096
 const RUN_BYTES = 1 << 20
 const SLAB_BYTES = 64 << 10
 const RUNS_PER_TURN = 4
@@ -65,6 +74,7 @@ export class ChangeLog {
   readonly #deps: ChangeLogDeps
   readonly #manifest: ChangeManifest
   readonly #openedAtMs: number
+  #former: readonly FormerSpan[] = []
   #nextId: number
   #open: ChangeRun | undefined
   #openSinceMs = 0
@@ -110,11 +120,33 @@ export class ChangeLog {
     this.added += changes.length
   }
 
+  /** The history that outlives its replicas, newest first. A restart forgets it. */
+  get formerSpans(): readonly FormerSpan[] {
+    return this.#former
+  }
+
+  /** Call before removing a healthy replica. Its successor gets no changes with its snapshot. */
+  keepHistoryOf(replica: ReplicaState): void {
+    const { rangeId } = replica.descriptor
+    const kept = (replica.dedupTable.recording?.spans ?? []).map(({ start, end, since }) => {
+      const span = { start, end }
+      const gaps = this.#manifest.gaps.filter((gap) => spansOverlap(gap, span))
+      return { start, end, since, through: appliedThrough(replica, span), rangeId, gaps }
+    })
+    const all = [...kept, ...this.#former].filter(({ through }) => !this.isCollected(through))
+    this.#former = all.slice(0, FORMER_SPANS_MAX)
+  }
+
+  /** True if changes after this version may have been removed for their age or size. */
+  isCollected(since: Version): boolean {
+    return since < this.#manifest.collected
+  }
+
   /** How far the span's changes after `since` are unbroken: from `since` itself to Infinity. */
-  completeThrough(span: SpanSince): Version {
-    if (span.since < this.#manifest.collected) return span.since
+  completeThrough(span: SpanSince, gaps = this.#manifest.gaps): Version {
+    if (this.isCollected(span.since)) return span.since
     let through = Number.POSITIVE_INFINITY
-    for (const gap of this.#manifest.gaps) {
+    for (const gap of gaps) {
       if (gap.through > span.since && spansOverlap(gap, span)) through = Math.min(through, gap.since)
     }
     return Math.max(through, span.since)
