@@ -38,7 +38,7 @@ export const watchMutants = [
     name: 'collection-goes-unnoticed',
     row: 'rule: a reader gets all changes, or learns that some are gone',
     file: 'packages/storage/src/state/changes/change-log.ts',
-    find: 'span.since < this.#manifest.collected',
+    find: 'since < this.#manifest.collected',
     put: 'false',
     test: 'packages/storage/src/state/changes/',
   },
