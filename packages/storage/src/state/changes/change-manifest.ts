@@ -8,7 +8,7 @@ export interface ChangeLimits {
 }
 
 /** A Raft snapshot has skipped the span's changes after `since`, up to `through`. */
-interface Gap extends SpanSince {
+export interface Gap extends SpanSince {
   readonly through: Version
 }
 
