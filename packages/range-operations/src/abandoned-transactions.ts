@@ -21,8 +21,8 @@ const TIMEOUT_MS = 5_000
  * Finishes transactions whose coordinator has died. When a leader finds an old record or intent, it
  * aborts the transaction unless it is already decided, and resolves the intents.
  *
- * Age counts from when this leader first saw the intent, or the latest part of the record. A wrong
- * age is safe: it only costs a slow coordinator a retry.
+ * Age counts from when this leader first saw the intent, or the record's latest part or heartbeat.
+ * A wrong age is safe: it only costs a slow coordinator a retry.
  */
 export class AbandonedTransactions {
   readonly #deps: NodeContext
@@ -43,7 +43,7 @@ export class AbandonedTransactions {
     }
     for (const table of tables.values())
       for (const record of table.records()) {
-        const name = `${idOf(record.transaction)} record of ${record.secondaryKeys.length}`
+        const name = `${idOf(record.transaction)} record of ${record.secondaryKeys.length}, ${table.heartbeatsOf(record)}`
         this.#runIfAbandoned(name, this.#patienceMs(record.transaction, table), seen, () => this.#end(record))
       }
     for (const [rangeId, table] of tables)

@@ -39,17 +39,35 @@ export function tryReadKeys(spans: readonly ReadSpan[], keysMax: number): Key[] 
   return keys.size > keysMax ? undefined : [...keys]
 }
 
+export interface Rereader {
+  get(key: Key, at: Version): Promise<{ readonly version: Version } | undefined>
+  scan(plan: ScanPlan): Promise<ScanResult>
+}
+
 /** True if the spans have the same contents at `at` as at the earlier version `since`. */
 export async function isUnchanged(
   spans: readonly ReadSpan[],
   { since, at }: { readonly since: Version; readonly at: Version },
-  scan: (plan: ScanPlan) => Promise<ScanResult>,
+  { get, scan }: Rereader,
 ): Promise<boolean> {
-  for (let i = 0; i < spans.length; i += CONCURRENT_SCANS) {
-    const same = await Promise.all(
-      spans.slice(i, i + CONCURRENT_SCANS).map((span) => isSame(span, { since, at }, scan)),
-    )
-    if (same.includes(false)) return false
+  // Concurrent gets share a request, but each scan needs its own.
+  const isSameKey = async ({ start, keys }: ReadSpan): Promise<boolean> => {
+    const found = await get(start, at)
+    return found === undefined ? keys === 0 : keys === 1 && found.version <= since
+  }
+  const points = spans.filter(({ start, end }) => end === keyAfter(start))
+  const others = spans.filter(({ start, end }) => end !== keyAfter(start))
+  if (!(await holdsForAll(points, CONCURRENT_GETS, isSameKey))) return false
+  return holdsForAll(others, CONCURRENT_SCANS, (span) => isSame(span, { since, at }, scan))
+}
+
+async function holdsForAll(
+  spans: readonly ReadSpan[],
+  concurrency: number,
+  holds: (span: ReadSpan) => Promise<boolean>,
+): Promise<boolean> {
+  for (let i = 0; i < spans.length; i += concurrency) {
+    if ((await Promise.all(spans.slice(i, i + concurrency).map(holds))).includes(false)) return false
   }
   return true
 }
@@ -70,6 +88,7 @@ async function isSame(
   }
 }
 
+const CONCURRENT_GETS = 256
 const CONCURRENT_SCANS = 32
 const PAGE_ENTRIES = 4_096
 const PAGE_BYTES = 1 << 20

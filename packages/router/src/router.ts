@@ -83,6 +83,7 @@ export class Router {
       admission,
       isLone: () => ranges.cache.get(SYSTEM_RANGE_ID)?.replicas.length === 1,
       rangeOf: (key) => ranges.cache.find(key)?.rangeId ?? 0,
+      get: (key, at, deadlineMs) => this.getAt(key, at, deadlineMs),
       scan: (plan, deadlineMs) => this.scan(plan, deadlineMs),
       askOutcome: (query, deadlineMs, done) => {
         if (admission.isClosed) done(routerClosed(), undefined)

@@ -125,3 +125,15 @@ describe('a read set within one range', () => {
     expect(group).toMatchObject({ step: { mutations: [{ key: 'a1' }, { key: 'a2' }, { key: 'a3' }] } })
   })
 })
+
+describe('a batch with an idempotency key whose condition fails', () => {
+  it('takes the outcome of an attempt that committed meanwhile', async () => {
+    const world = new World((step, _key, times) => {
+      if (step === 'recall' && times === 1) return new CordilleraError('CONFLICT')
+      return step === 'lock' ? new CordilleraError('VERSION_MISMATCH', { details: { version: 7 } }) : undefined
+    })
+    const written = world.transactions.write([put('a', { ifVersion: 0 }), put('b')], 10_000, new Uint8Array(32))
+    expect(await world.clock.run(written)).toBeGreaterThan(0)
+    expect(world.sentTo('recall', 'a')[1]).toMatchObject({ step: { mismatch: 7 } })
+  })
+})

@@ -2,6 +2,7 @@ import {
   type Clock,
   CordilleraError,
   type Key,
+  keyAfter,
   type Logger,
   type Random,
   type RangeId,
@@ -27,7 +28,7 @@ import { moveShortestKeyFirst, partsOf, storedBytesOf } from './batch-parts.js'
 import { checkBatch, checkLargeBatch } from './check-batch.js'
 import { INTENT_PAUSE_MS, LOOKUP_MS } from './limits.js'
 import type { Numbering } from './numbering.js'
-import { isUnchanged, tryReadKeys } from './read-set.js'
+import { isUnchanged, type Rereader, tryReadKeys } from './read-set.js'
 import type { TransactionChange } from './transaction-view.js'
 
 /**
@@ -44,7 +45,10 @@ const RETRY_MS = 10_000
 /** A commit carries checks for at most this many keys. A larger read set is read again. */
 const CHECKS_MAX = 256
 
-/** Limits the attempts of a batch in parts, because each part renews its deadline. */
+/** While it validates reads, a coordinator shows this often that it is alive. */
+const HEARTBEAT_MS = 500
+
+/** Limits the attempts of a write that renews its deadline with each part or heartbeat. */
 const TRIES_IN_PARTS_MAX = 8
 /** Replaces {@link CLEANUP_MS} for each part, which may have to wait for a flush. */
 const PART_CLEANUP_MS = 10_000
@@ -60,6 +64,8 @@ export interface TransactionsDeps {
   /** Returns 0 if the range is unknown. */
   rangeOf(key: Key): RangeId
   send(command: StepCommand, deadlineMs: number, done: Done<Version>): void
+  /** Without it, validation reads each key with a scan, which is much slower. */
+  get?(key: Key, at: Version, deadlineMs: number): ReturnType<Rereader['get']>
   scan(plan: ScanPlan, deadlineMs: number): Promise<ScanResult>
   askOutcome(asked: OutcomeQuery, deadlineMs: number, done: Done<DecidedReply | undefined>): void
 }
@@ -91,7 +97,9 @@ interface PendingWrite {
   /** Carries the idempotency key. */
   readonly guard?: WriteGuard | undefined
   /** Validates the read set at the commit timestamp, once all intents are written. */
-  readonly validateReads?: (at: Version, pending: PendingWrite) => Promise<boolean>
+  readonly validateReads?: (at: Version, rereader: Rereader) => Promise<boolean>
+  /** True once a heartbeat has moved the deadline. */
+  isProlonged?: boolean
   /** Deadline for finding out the outcome after a lost reply. */
   recoverUntilMs: number
   /** Set for a batch in parts. `cleanup` resolves the intents of its latest attempt. */
@@ -137,7 +145,6 @@ export class Transactions {
    * {@link CLEANUP_MS} to avoid an unknown outcome.
    */
   async commit({ at: since, mutations, reads }: TransactionChange, deadlineMs: number): Promise<Version> {
-    const { scan } = this.#deps
     const guard = { notAfter: since }
     const writes = mutations.map((mutation): Mutation => ({ ...mutation, guard }))
     const pending = { deadlineMs, recoverUntilMs: deadlineMs + CLEANUP_MS }
@@ -150,8 +157,8 @@ export class Transactions {
       if (checks !== undefined && this.#isLocal([...writes, ...checks])) {
         return await this.#admit({ ...pending, mutations: [...writes, ...checks] })
       }
-      const validateReads = (at: Version, write: PendingWrite): Promise<boolean> =>
-        isUnchanged(reads, { since, at }, (plan) => scan(plan, write.deadlineMs))
+      const validateReads = (at: Version, rereader: Rereader): Promise<boolean> =>
+        isUnchanged(reads, { since, at }, rereader)
       return await this.#admit({ ...pending, mutations: writes, ...(reads.length > 0 && { validateReads }) })
     } catch (error) {
       throw error instanceof CordilleraError && error.code === 'VERSION_MISMATCH' ? transactionConflict(error) : error
@@ -280,7 +287,11 @@ export class Transactions {
         const isGroup = mayBeGroup && this.#isLocal(mutations)
         const version = isGroup ? await this.#writeGroup(pending) : await this.#writeDistributed(pending, tries)
         if (version !== 'again') return version
-        if (clock.now() >= pending.deadlineMs || (parts !== undefined && tries >= TRIES_IN_PARTS_MAX)) throw contended()
+        if (
+          clock.now() >= pending.deadlineMs ||
+          ((parts !== undefined || pending.isProlonged) && tries >= TRIES_IN_PARTS_MAX)
+        )
+          throw contended()
       } finally {
         // The intents of a large batch would slow down the caller's next operations.
         if (parts !== undefined) await parts.cleanup
@@ -336,6 +347,7 @@ export class Transactions {
       if (failures.length === 0) return await this.#commit(begun, pending)
       this.#endLater(pending, begun)
       const final = failures.find((error) => !isRetryable(error))
+      if (final !== undefined && guard !== undefined) return await this.#refuseOnce(primaryKey, final, pending)
       if (final !== undefined) throw final
       return 'again'
     } finally {
@@ -344,20 +356,20 @@ export class Transactions {
   }
 
   async #commit(begun: BegunTransaction, pending: PendingWrite): Promise<Version | 'again'> {
-    const { deadlineMs, guard, validateReads, recoverUntilMs } = pending
+    const { deadlineMs, guard, validateReads } = pending
     const { transaction, primaryKey } = begun
     try {
       if (validateReads !== undefined) {
         const staged = await this.#send(primaryKey, { step: 'stage', transaction }, deadlineMs)
-        if (!(await validateReads(staged - 1, pending))) throw transactionConflict(undefined)
+        if (!(await validateReads(staged - 1, this.#rereader(begun, pending)))) throw transactionConflict(undefined)
       }
-      const version = await this.#send(primaryKey, { step: 'commit', transaction }, deadlineMs, { guard })
+      const version = await this.#send(primaryKey, { step: 'commit', transaction }, pending.deadlineMs, { guard })
       // With an idempotency key, the version may belong to an earlier transaction.
       this.#endLater(pending, guard === undefined ? { version, ...begun } : begun)
       return version
     } catch (error) {
       if (isUnknown(error)) {
-        const settled = await this.#recoverOutcome(begun, recoverUntilMs, error)
+        const settled = await this.#recoverOutcome(begun, pending.recoverUntilMs, error)
         this.#endLater(pending, { version: settled === 'again' ? 0 : settled, ...begun })
         return settled
       }
@@ -365,6 +377,54 @@ export class Transactions {
       // Another node considered the transaction abandoned and aborted it.
       if (error instanceof CordilleraError && error.code === 'CONFLICT') return 'again'
       throw error
+    }
+  }
+
+  /**
+   * Reads for the validation. As long as the reads make progress, it repeats the `stage` step as a
+   * heartbeat and moves the deadline, so that a read set of any size can commit.
+   */
+  #rereader({ transaction, primaryKey }: BegunTransaction, pending: PendingWrite): Rereader {
+    const { clock, get, scan } = this.#deps
+    let beatAtMs = clock.now()
+    let beat: Promise<unknown> | undefined
+    const keepAlive = (): Promise<unknown> | undefined => {
+      const elapsedMs = clock.now() - beatAtMs
+      if (elapsedMs < HEARTBEAT_MS) return beat
+      beatAtMs += elapsedMs
+      pending.deadlineMs += elapsedMs
+      pending.recoverUntilMs += elapsedMs
+      pending.isProlonged = true
+      beat = this.#send(primaryKey, { step: 'stage', transaction }, pending.deadlineMs)
+      return beat
+    }
+    return {
+      get: async (key, at) => {
+        await keepAlive()
+        if (get !== undefined) return get(key, at, pending.deadlineMs)
+        const plan = { start: key, end: keyAfter(key), reverse: false, limit: 1, bytesMax: 1, values: false, at }
+        return (await scan(plan, pending.deadlineMs)).entries[0]
+      },
+      scan: async (plan) => {
+        await keepAlive()
+        return scan(plan, pending.deadlineMs)
+      },
+    }
+  }
+
+  /**
+   * Stores a failed condition as the outcome of an idempotency key, and throws it. If another
+   * attempt stored its outcome first, that one counts: its writes may be why the condition failed.
+   */
+  async #refuseOnce(primaryKey: Key, refusal: unknown, { guard, deadlineMs }: PendingWrite): Promise<Version> {
+    if (!(refusal instanceof CordilleraError) || refusal.code !== 'VERSION_MISMATCH') throw refusal
+    const mismatch = Number(refusal.details?.version ?? 0)
+    try {
+      return await this.#send(primaryKey, { step: 'recall', mismatch }, deadlineMs, { guard })
+    } catch (error) {
+      const isSame =
+        error instanceof CordilleraError && error.code === refusal.code && error.details?.version === mismatch
+      throw isSame ? refusal : error
     }
   }
 

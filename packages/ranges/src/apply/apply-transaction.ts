@@ -70,7 +70,7 @@ export function applyTransactionStep(view: TransactionView, step: TransactionSte
       view.dedupTable.recording = recordSpans(view.dedupTable.recording, step, version)
       return version
     case 'recall':
-      return OUTCOME_ABORTED
+      return step.mismatch === undefined ? OUTCOME_ABORTED : mismatchOutcome(Math.min(step.mismatch, version))
     case 'forget': {
       const { transactions } = view.dedupTable
       const state = transactions.recordOf(step.transaction)?.state
@@ -203,6 +203,7 @@ function commit(view: TransactionView, transaction: TransactionId, version: Vers
 function stage({ dedupTable }: TransactionView, transaction: TransactionId, version: Version): OutcomeCode {
   const record = dedupTable.transactions.recordOf(transaction)
   if (record === undefined || record.state === 'aborted') return OUTCOME_ABORTED
+  if (record.state === 'staged') dedupTable.transactions.noteHeartbeat(record)
   if (record.state !== 'pending') return record.version
   dedupTable.transactions.setRecord({ ...record, state: 'staged', version })
   return version

@@ -44,6 +44,8 @@ export interface TransactionRecord {
 
 /** Shared by the thousands of ranges that never see a transaction. Never modified. */
 const NONE = new Map<string, never>()
+/** Not replicated state: it only tells a leader that a coordinator is alive. */
+const heartbeats = new WeakMap<TransactionRecord, number>()
 const UNLOCKED: readonly Intent[] = []
 
 /** The intents and transaction records of one range. Part of its replicated state. */
@@ -106,6 +108,15 @@ export class TransactionTable {
 
   recordOf(transaction: TransactionId): TransactionRecord | undefined {
     return this.#records.get(idOf(transaction))
+  }
+
+  noteHeartbeat(record: TransactionRecord): void {
+    heartbeats.set(record, this.heartbeatsOf(record) + 1)
+  }
+
+  /** How often this replica has seen the coordinator repeat its `stage` step. */
+  heartbeatsOf(record: TransactionRecord): number {
+    return heartbeats.get(record) ?? 0
   }
 
   addIntent(intent: Intent): void {

@@ -106,7 +106,11 @@ export type TransactionStep =
   /** Removes the record after all intents are resolved. */
   | { readonly step: 'forget'; readonly transaction: TransactionId }
   /** Returns the outcome stored for the command's idempotency id, or else OUTCOME_ABORTED. */
-  | { readonly step: 'recall' }
+  | {
+      readonly step: 'recall'
+      /** If no outcome is stored, a mismatch with this version becomes the outcome. */
+      readonly mismatch?: Version
+    }
   /** Changes the spans that the range records for watches. Both are span lists. */
   | { readonly step: 'record'; readonly added: readonly KeySpan[]; readonly dropped: readonly KeySpan[] }
 
@@ -124,6 +128,7 @@ export function encodeTransactionStep(step: TransactionStep, protocol: number): 
   if (step.step === 'group') writeMutations(writer, step.mutations)
   else if (step.step === 'record') writeSpans(writeSpans(writer, step.added), step.dropped)
   else if (step.step !== 'recall') writeTransactionId(writer, step.transaction)
+  else if (step.mismatch !== undefined) writer.varint(step.mismatch)
   if (step.step === 'lock') {
     writer.varint(step.begunAfter).key(step.primaryKey)
     writeMutations(writer, step.mutations)
@@ -145,7 +150,7 @@ export function decodeTransactionStep(reader: ByteReader): TransactionStep {
 
 function decodeBody(reader: ByteReader, step: (typeof STEPS)[number]): TransactionStep {
   if (step === 'group') return { step, mutations: readMutations(reader) }
-  if (step === 'recall') return { step }
+  if (step === 'recall') return reader.remaining === 0 ? { step } : { step, mismatch: reader.varint() }
   if (step === 'record') return { step, added: readSpans(reader), dropped: readSpans(reader) }
   const transaction = readTransactionId(reader)
   if (step === 'resolve') return { step, transaction, version: reader.varint(), keys: readList(reader, readKey) }
