@@ -172,11 +172,11 @@ test('a snapshot works in all sublevels and keyspaces of its location, and nowhe
     () => db.transaction((tx) => tx.get('k', { snapshot })),
     () => db.transaction((tx) => db.get('k', { snapshot: tx.snapshot() })),
   ]
-  for (const read of reads) await expect(read()).rejects.toThrow(new TypeError(FOREIGN_SNAPSHOT))
+  for (const read of reads) await expect(read()).rejects.toThrow(FOREIGN_SNAPSHOT)
   expect(await other.get('k')).toBe('after')
 })
 
-const FOREIGN_SNAPSHOT = 'The snapshot must belong to this database, or to another keyspace at the same location'
+const FOREIGN_SNAPSHOT = 'the snapshot must belong to this database, or to another keyspace at the same location'
 
 test('a standalone database grows into a cluster and keeps its data', {
   timeout: 60_000,

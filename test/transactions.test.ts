@@ -76,7 +76,7 @@ test('a transaction that throws writes nothing, and transactions do not nest', a
   for (const use of [(tx: typeof db) => tx.transaction(() => {}), (tx: typeof db) => tx.compactRange('a', 'b')]) {
     await expect(db.transaction(use)).rejects.toMatchObject({ code: 'LEVEL_NOT_SUPPORTED' })
   }
-  await expect(db.transaction(() => {}, { isolation: 'none' as never })).rejects.toThrow(TypeError)
+  await expect(db.transaction(() => {}, { isolation: 'none' as never })).rejects.toMatchObject({ code: 'BAD_REQUEST' })
   expect(await db.keys().all()).toEqual([])
 })
 

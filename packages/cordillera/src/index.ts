@@ -6,13 +6,13 @@ export type { StartConfig } from './config/start-config.js'
 export * from './database/classic-types.js'
 export {
   Cordillera,
-  type DatabaseEntry,
   type DatabaseOptions,
   type EntryOptions,
-  type TransactionOptions,
 } from './database/database.js'
 export type { Mirror } from './database/mirror.js'
-export type { Staleness } from './database/read-options.js'
+export type { CallOptions, DatabaseEntry, KeyPrefix, Staleness } from './database/read-options.js'
+export type { Sublevel } from './database/sublevel.js'
+export type { TransactionOptions } from './database/transaction-scope.js'
 export type { Change, Changes, DatabaseWatch } from './database/watch.js'
 export type { MirrorOptions, WatchOptions } from './database/watch-options.js'
 export type { TimeToLive, WriteCondition } from './database/write-options.js'

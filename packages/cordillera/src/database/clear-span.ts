@@ -8,6 +8,8 @@ export interface ClearPlan {
   readonly reverse: boolean
   /** Maximum number of keys, or -1 for all. */
   readonly limit: number
+  /** Once it is aborted, no further batch is sent. */
+  readonly signal?: AbortSignal | null | undefined
   readonly version: () => Promise<Version>
 }
 
@@ -19,7 +21,8 @@ const CONCURRENCY = 4
  * Deletes the keys that a snapshot sees in a span. Clears several ranges in parallel, unless a
  * limit makes the order matter; see decision 0006. Settles only after all its writes have.
  */
-export async function clearSpan(store: DatabaseStore, { span, reverse, limit, version }: ClearPlan): Promise<void> {
+export async function clearSpan(store: DatabaseStore, plan: ClearPlan): Promise<void> {
+  const { span, reverse, limit, version, signal } = plan
   // Nodes check each delete, but a denied call should not delete the allowed part.
   if (store.checkWritable !== undefined) await store.checkWritable(span)
   let left = limit < 0 ? Number.POSITIVE_INFINITY : limit
@@ -28,6 +31,7 @@ export async function clearSpan(store: DatabaseStore, { span, reverse, limit, ve
     const reader = new PageReader({ store, span: part, reverse, version, ...pages })
     try {
       for (let page = await reader.next(1); page.length > 0; page = await reader.next(1)) {
+        signal?.throwIfAborted()
         left -= page.length
         await store.write(page.map(({ key }) => ({ key, value: undefined })))
       }

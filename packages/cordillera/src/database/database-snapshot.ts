@@ -2,6 +2,7 @@ import type { Version } from '@cordillera/base'
 import { AbstractSnapshot } from 'abstract-level'
 import type { IteratorSnapshot } from './database-iterator.js'
 import type { DatabaseStore, OpenSnapshot } from './database-store.js'
+import { badRequest } from './level-error.js'
 
 /** The published types of `abstract-level` omit the constructor. */
 const Snapshot = AbstractSnapshot as unknown as new (options: object) => AbstractSnapshot
@@ -75,8 +76,8 @@ export function versionSoFar({ snapshot }: SnapshotOption, { source }: DatabaseS
   throw foreignSnapshot()
 }
 
-function foreignSnapshot(): TypeError {
-  return new TypeError('The snapshot must belong to this database, or to another keyspace at the same location')
+function foreignSnapshot(): Error {
+  return badRequest('the snapshot must belong to this database, or to another keyspace at the same location')
 }
 
 /** A placeholder for reads of an empty span. */

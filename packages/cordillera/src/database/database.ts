@@ -17,12 +17,14 @@ import {
   type AbstractGetOptions,
   AbstractLevel,
   type AbstractOpenOptions,
-  type AbstractSublevel,
+  type AbstractSublevelOptions,
   type Transcoder,
 } from 'abstract-level'
 import type { OpenOptions as ClassicOptions, StartEndOptions } from 'classic-level'
 import { clearTimeout, setTimeout } from '../platform/host-timers.js'
+import { untilAborted } from './abort.js'
 import { AttachedWatch } from './attached-watch.js'
+import { checkOptions } from './call-options.js'
 import { CallOrder } from './call-order.js'
 import { clearSpan } from './clear-span.js'
 import { DatabaseIterator, type IteratorOptions } from './database-iterator.js'
@@ -47,11 +49,15 @@ import {
   writeKey,
 } from './database-store.js'
 import { boundOf, type Format, type Formatted, formatValue, keyOf, ownBytesOf } from './formats.js'
+import { guardMethods, RESOLVE, SCOPE } from './guarded-methods.js'
 import { coveringSpan, isEmptySpan, type KeySpan, type RangeBounds, spanOf } from './key-span.js'
 import { refuseUnknownOptions } from './known-options.js'
-import { LevelError } from './level-error.js'
+import { AbortError, badRequest, LevelError } from './level-error.js'
 import { Mirror } from './mirror.js'
-import { checkWholeNumber, type Staleness } from './read-options.js'
+import { noteWrite, OuterWrites } from './outer-writes.js'
+import { checkWholeNumber, type DatabaseEntry, type Staleness } from './read-options.js'
+import { ORIGIN, Sublevel } from './sublevel.js'
+import { type TransactionOptions, TransactionScope } from './transaction-scope.js'
 import { TransactionStore } from './transaction-store.js'
 import { DatabaseWatch } from './watch.js'
 import {
@@ -80,29 +86,23 @@ export interface DatabaseDeps {
   readonly optionNames?: readonly string[]
   /** For a transaction: the parent database, whose sublevels it accepts. */
   readonly parent?: object
+  readonly scope?: TransactionScope
   /** Set by `connect()`, which supports neither `createIfMissing` nor `errorIfExists`. */
   readonly isRemote?: boolean
   /** Set by `open()` without cluster options, which supports `getSync`. */
   readonly isStandalone?: boolean
 }
 
-export interface TransactionOptions {
-  /**
-   * - `snapshot` (default): commits only if no one else has changed the keys that it writes.
-   * - `serializable`: also checks the keys and ranges that it has read, including absent keys.
-   */
-  readonly isolation?: Isolation | undefined
+export type EntryOptions<K, V> = AbstractGetOptions<K, V>
+
+export interface SpanOptions<K> extends StartEndOptions<K> {
+  /** Stop waiting once this is aborted, with `LEVEL_ABORTED`. The nodes may finish the work. */
+  readonly signal?: AbortSignal | undefined
 }
 
-/** A value, and the version of the write that stored it. */
-export interface DatabaseEntry<V> {
-  readonly value: V
-  readonly version: number
-}
-
-export interface EntryOptions<K, V> extends AbstractGetOptions<K, V> {
-  /** Read from this sublevel of the database. */
-  readonly sublevel?: AbstractSublevel<unknown, Formatted, K, V> | null | undefined
+export interface PrefixOptions<K> extends SpanOptions<K> {
+  /** The keys that start with this, compared after encoding. */
+  readonly prefix: K
 }
 
 export interface DatabaseOptions<K, V> extends AbstractDatabaseOptions<K, V>, Omit<ClassicOptions, 'passive'> {}
@@ -148,6 +148,8 @@ function manifestOf(deps: DatabaseDeps) {
 export class Cordillera<KDefault = string, VDefault = string> extends AbstractLevel<Formatted, KDefault, VDefault> {
   // biome-ignore lint/suspicious/noExplicitAny: keeps this class assignable to `AbstractLevel`.
   declare hooks: AbstractDatabaseHooks<any>
+  readonly [SCOPE]: TransactionScope | undefined
+  readonly [ORIGIN]: object | undefined
   readonly #deps: DatabaseDeps
   readonly #span: KeySpan
   readonly #order = new CallOrder()
@@ -160,6 +162,8 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
   constructor(deps: DatabaseDeps, options?: DatabaseOptions<KDefault, VDefault>) {
     super(manifestOf(deps), options)
     this.#deps = deps
+    this[SCOPE] = deps.scope
+    this[ORIGIN] = deps.parent
     this.#span = keyspaceSpan(deps.keyspace)
   }
 
@@ -184,7 +188,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     }
     const getOptions = { ...rest, onVersion }
     const value = await (sublevel
-      ? this.#getIn(sublevel as unknown as Sublevel, key, getOptions)
+      ? this.#getIn(sublevel as unknown as PrefixedLevel, key, getOptions)
       : this.get<K, V>(key, getOptions))
     return value === undefined ? undefined : { value, version }
   }
@@ -210,10 +214,13 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
    * Estimates the bytes on disk of one copy of the keys in `[start, end)`. Recent writes may not be
    * counted. Not supported inside a transaction.
    */
+  approximateSize<K = KDefault>(options: PrefixOptions<K>): Promise<number>
   approximateSize(start: KDefault, end: KDefault): Promise<number>
-  approximateSize<K = KDefault>(start: K, end: K, options: StartEndOptions<K>): Promise<number>
+  approximateSize<K = KDefault>(start: K, end: K, options: SpanOptions<K>): Promise<number>
   async approximateSize<K>(...bounds: SpanArguments<K>): Promise<number> {
-    return this.#onDisk(bounds, (spans, span) => (isEmptySpan(span) ? 0 : spans.approximateBytes(span)))
+    return this.#onDisk('approximateSize()', bounds, (spans, span) =>
+      isEmptySpan(span) ? 0 : spans.approximateBytes(span),
+    )
   }
 
   /**
@@ -221,23 +228,52 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
    * nodes. Keeps values that an open snapshot can see, or that were current about a second ago. Not
    * supported inside a transaction.
    */
+  compactRange<K = KDefault>(options: PrefixOptions<K>): Promise<void>
   compactRange(start: KDefault, end: KDefault): Promise<void>
-  compactRange<K = KDefault>(start: K, end: K, options: StartEndOptions<K>): Promise<void>
+  compactRange<K = KDefault>(start: K, end: K, options: SpanOptions<K>): Promise<void>
   async compactRange<K>(...bounds: SpanArguments<K>): Promise<void> {
-    return this.#onDisk(bounds, (spans, span) => (isEmptySpan(span) ? undefined : spans.compact(span)))
+    return this.#onDisk('compactRange()', bounds, (spans, span) =>
+      isEmptySpan(span) ? undefined : spans.compact(span),
+    )
   }
 
   /**
    * Prepares a bulk load. Starts a range at each key, and waits up to 30 seconds for the ranges to
    * spread over the nodes. Ranges that stay small merge again. With TLS, it needs the role `admin`.
    */
-  async presplit<K = KDefault>(keys: readonly K[], options?: StartEndOptions<K>): Promise<void> {
+  async presplit<K = KDefault>(keys: readonly K[], options?: SpanOptions<K>): Promise<void> {
     if (!Array.isArray(keys)) throw new TypeError("The first argument 'keys' must be an array")
     if (keys.some((key) => key === null || key === undefined))
       throw new LevelError('LEVEL_INVALID_KEY', 'Key cannot be null or undefined')
-    if (this.status === 'opening') return this.deferAsync(() => this.presplit(keys, options))
+    checkOptions('presplit()', 'onDisk', options)
+    if (this.status === 'opening')
+      return untilAborted(options?.signal, () => this.deferAsync(() => this.presplit(keys, options)))
     const encoding = this.keyEncoding(options?.keyEncoding as Transcoder.MixedEncoding<K, Formatted, K>)
-    return this.#storedSpans().presplit(keys.map((key) => this.#keyOf(encoding.encode(key))))
+    const starts = keys.map((key) => this.#keyOf(encoding.encode(key)))
+    return untilAborted(options?.signal, () => this.#storedSpans().presplit(starts))
+  }
+
+  /**
+   * Creates a sublevel. In a transaction, pass a sublevel of the database to get the transaction's
+   * view of it, with the same encodings and hooks. A name inherits them from the database's open
+   * sublevels of that name, and fails with `BAD_REQUEST` if their encodings differ.
+   */
+  override sublevel<K, V>(sublevel: Sublevel<K, V>): Sublevel<K, V>
+  override sublevel(name: string | string[]): Sublevel<string, string>
+  override sublevel<K = string, V = string>(
+    name: string | string[],
+    options: AbstractSublevelOptions<K, V>,
+  ): Sublevel<K, V>
+  override sublevel<K, V>(name: string | string[] | Sublevel<K, V>, options?: AbstractSublevelOptions<K, V>): unknown {
+    return Sublevel.create(this as never, name, options, (...args) => super.sublevel(...args))
+  }
+
+  _sublevel(name: string | string[], options: AbstractSublevelOptions<string, string>): Sublevel {
+    return new Sublevel(this as never, name, options)
+  }
+
+  [RESOLVE](sublevel: unknown): unknown {
+    return Sublevel.resolve(this as never, sublevel)
   }
 
   override batch(operations: AbstractBatchOperation<this, KDefault, VDefault>[]): Promise<void>
@@ -314,6 +350,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
       return { key, value: undefined, ...parseWriteOptions({ ifVersion: operation.ifVersion }) }
     })
     const store = this.#opened()
+    if (this[SCOPE] === undefined) for (const { key } of writes) noteWrite(key)
     await this.#afterEarlierReads(writes, () => store.write(writes))
   }
 
@@ -344,7 +381,9 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     const span = spanOf(this.#span, options)
     const isEmpty = isEmptySpan(span) || options.limit === 0
     const snapshot = borrowSnapshot(options, store) ?? (isEmpty ? NO_SNAPSHOT : ownSnapshot(this.#openSnapshot(span)))
-    const deps = { store, prefix: this.#span.start, span, snapshot }
+    const scope = this[SCOPE]
+    const pages: Pick<DatabaseStore, 'scan'> = scope ? { scan: (plan) => scope.wait(store.scan(plan)) } : store
+    const deps = { store: pages, prefix: this.#span.start, span, snapshot }
     return new DatabaseIterator(this as unknown as AbstractLevel<Formatted, unknown, unknown>, options, deps)
   }
 
@@ -366,8 +405,8 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     const snapshot = borrowSnapshot(options, store) ?? ownSnapshot(store.openSnapshot())
     try {
       await free
-      const { reverse, limit } = options
-      await clearSpan(store, { span, reverse, limit, version: () => snapshot.version() })
+      const { reverse, limit, signal } = options
+      await clearSpan(store, { span, reverse, limit, signal, version: () => snapshot.version() })
     } finally {
       this.#order.endSpan(hold)
       await snapshot.close()
@@ -381,53 +420,72 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
    * sees its own writes. Nothing is locked while `run` executes. When `run` resolves, the writes
    * commit atomically, and then their events are emitted. If `run` throws, nothing is written.
    *
+   * The commit waits for calls that `run` did not await. If one of them fails, or a chained batch
+   * is left unwritten, nothing is written.
+   *
    * After a conflict, `run` is called again with a new snapshot, so its side effects must be safe
    * to repeat. After 10 s of conflicts, the call rejects with `TRANSACTION_CONFLICT` and has
-   * written nothing. `OUTCOME_UNKNOWN` is never retried.
+   * written nothing. `OUTCOME_UNKNOWN` is never retried. If `run` writes one of its keys
+   * through the database instead of `tx`, the call rejects after the second attempt.
    *
    * A transaction has the limits of a batch, and cannot be nested. `run` must not wait for
    * `db.close()`, because `close` waits for `run`.
    */
   async transaction<Result>(
     run: (tx: Cordillera<KDefault, VDefault>) => Result | Promise<Result>,
-    options: TransactionOptions = {},
+    options?: TransactionOptions | null,
   ): Promise<Result> {
-    if (this.status === 'opening') return this.deferAsync(() => this.transaction(run, options))
+    if (typeof run !== 'function') throw badRequest('the first argument of transaction() must be a function')
+    checkOptions('transaction()', 'transaction', options)
+    const { isolation = 'snapshot', signal } = options ?? {}
+    if (isolation !== 'snapshot' && isolation !== 'serializable') {
+      throw badRequest("isolation must be 'snapshot' or 'serializable'")
+    }
+    if (this.status === 'opening') return this.deferAsync(() => this.transaction(run, options), signal && { signal })
     const { transactions } = this.#opened()
     if (transactions === undefined) throw new LevelError('LEVEL_NOT_SUPPORTED', 'Transactions cannot be nested')
-    const { isolation = 'snapshot' } = options
-    if (isolation !== 'snapshot' && isolation !== 'serializable') {
-      throw new TypeError("The option 'isolation' must be 'snapshot' or 'serializable'")
+    let mayHaveCommitted = false
+    const commit: TransactionHost['commit'] = async (change) => {
+      if (signal?.aborted) throw new AbortError(signal.reason)
+      mayHaveCommitted = true
+      try {
+        // Like any write, a commit waits for earlier reads of its keys.
+        return await this.#afterEarlierReads(change.mutations, () => transactions.commit(change))
+      } catch (error) {
+        mayHaveCommitted = (error as { code?: string }).code === 'OUTCOME_UNKNOWN'
+        throw error
+      }
     }
-    return this.#track(this.#transact(transactions, isolation, run))
+    const start = () => this.#track(this.#transact({ ...transactions, commit }, isolation, signal, run))
+    return untilAborted(signal, start, () => mayHaveCommitted)
   }
 
   async #transact<Result>(
-    transactions: TransactionHost,
+    host: TransactionHost,
     isolation: Isolation,
+    signal: AbortSignal | undefined,
     run: (tx: Cordillera<KDefault, VDefault>) => Result | Promise<Result>,
   ): Promise<Result> {
-    let events: WriteEvent[] = []
-    // Like any write, a commit waits for earlier reads of its keys.
-    const commit: TransactionHost['commit'] = (change) =>
-      this.#afterEarlierReads(change.mutations, () => transactions.commit(change))
-    const result = await runTransaction({ ...transactions, commit }, isolation, (view) => {
-      events = []
-      return this.#runWithin(view, run, events)
+    let scope!: TransactionScope
+    const outerWrites = new OuterWrites(host, isolation === 'serializable')
+    const result = await runTransaction(outerWrites.host, isolation, (view) => {
+      scope = new TransactionScope()
+      return outerWrites.attempt(() => this.#runWithin(view, scope, signal, run))
     })
-    for (const [name, what] of events) this.emit(name, what)
+    scope.emitEvents()
     return result
   }
 
   async #runWithin<Result>(
     view: TransactionView,
+    scope: TransactionScope,
+    signal: AbortSignal | undefined,
     run: (tx: Cordillera<KDefault, VDefault>) => Result | Promise<Result>,
-    events: WriteEvent[],
   ): Promise<Result> {
     const [keyEncoding, valueEncoding] = [this.keyEncoding(), this.valueEncoding()]
     const openStore: OpenStore = async () => new TransactionStore(view)
     const tx = new Cordillera<KDefault, VDefault>(
-      { keyspace: this.keyspace, openStore, parent: this },
+      { keyspace: this.keyspace, openStore, parent: this, scope },
       { keyEncoding, valueEncoding },
     )
     try {
@@ -435,10 +493,12 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
       // `postopen` is not shared, because it must not run for every transaction.
       tx.hooks.prewrite = this.hooks.prewrite
       tx.hooks.newsub = this.hooks.newsub
-      for (const name of ['write', 'clear'] as const) {
-        if (this.listenerCount(name) > 0) tx.on(name, (what: unknown) => events.push([name, what]))
-      }
-      const result = await run(tx)
+      scope.relayEvents(tx as never, this as never)
+      const result = await untilAborted(signal, async () => {
+        const returned = await run(tx)
+        if (tx.status === 'open') await scope.finish()
+        return returned
+      })
       if (tx.status === 'open') return result
       throw new LevelError('LEVEL_DATABASE_NOT_OPEN', 'The transaction was closed before its function ended')
     } finally {
@@ -447,16 +507,25 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
   }
 
   #onDisk<K, Result>(
+    method: string,
     bounds: SpanArguments<K>,
     act: (spans: StoredSpans, span: KeySpan) => Result | Promise<Result>,
-  ): Result | Promise<Result> {
-    if (bounds.length < 2) throw new TypeError("The arguments 'start' and 'end' are required")
-    if (this.status === 'opening') return this.deferAsync(async () => this.#onDisk(bounds, act))
-    const spans = this.#storedSpans()
-    const [start, end, options] = bounds
-    const encoding = this.keyEncoding(options?.keyEncoding as Transcoder.MixedEncoding<K, Formatted, K>)
-    const bound = (key: K): Key => boundOf(this.#span.start, encoding.encode(key))
-    return act(spans, { start: bound(start), end: bound(end) })
+  ): Promise<Result> {
+    const { prefix, ...besidesPrefix } = (bounds.length === 1 && bounds[0]) || ({} as Partial<PrefixOptions<K>>)
+    if (bounds.length < 2 && (prefix === undefined || prefix === null))
+      throw new TypeError("The arguments 'start' and 'end' are required")
+    const options = bounds.length === 1 ? besidesPrefix : bounds[2]
+    checkOptions(method, 'onDisk', options)
+    return untilAborted(options?.signal, async () => {
+      if (this.status === 'opening') return this.deferAsync(() => this.#onDisk(method, bounds, act))
+      const spans = this.#storedSpans()
+      const encoding = this.keyEncoding(options?.keyEncoding as Transcoder.MixedEncoding<K, Formatted, K>)
+      const range =
+        bounds.length === 1
+          ? { encodedPrefix: boundOf('', encoding.encode(prefix as K)) }
+          : { gte: encoding.encode(bounds[0]), lt: encoding.encode(bounds[1]) }
+      return act(spans, spanOf(this.#span, range))
+    })
   }
 
   #storedSpans(): StoredSpans {
@@ -473,18 +542,19 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
   /** `abstract-level` only adds the prefix for this object's sublevels, not for the parent's. */
   #prefixed({ key, keyEncoding, sublevel }: BatchOperation): Formatted {
     if (sublevel === undefined || sublevel === null) return key
+    if ((sublevel as object) === this.#deps.parent) return key
     if (sublevel.db === this.#deps.parent) return sublevel.prefixKey(key, keyEncoding, false)
     throw foreignSublevel()
   }
 
   /** Like `sublevel.get`, but through this object, which may be a transaction. */
-  #getIn<K, V>(sublevel: Sublevel, key: K, options: AbstractGetOptions<K, V>): Promise<V | undefined> {
+  #getIn<K, V>(sublevel: PrefixedLevel, key: K, options: AbstractGetOptions<K, V>): Promise<V | undefined> {
     if (sublevel.db !== this && sublevel.db !== this.#deps.parent) throw foreignSublevel()
     sublevel._assertValidKey(key)
     const encoding = sublevel.keyEncoding(options.keyEncoding)
     const fullKey = sublevel.prefixKey(encoding.encode(key), encoding.format, false)
     const encodings = { keyEncoding: encoding.format, valueEncoding: sublevel.valueEncoding<V>(options.valueEncoding) }
-    return this.get<Formatted, V>(fullKey, { ...options, ...encodings })
+    return this.get<Formatted, V>(fullKey, { ...options, ...encodings, sublevel: null })
   }
 
   #keyOf(key: Formatted): Key {
@@ -493,6 +563,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
 
   #write(key: Key, value: Uint8Array | undefined, options: WriteOptions | undefined): Promise<void> {
     const store = this.#opened()
+    if (this[SCOPE] === undefined) noteWrite(key)
     if (this.#order.isFree(key)) return writeKey(store, key, value, options)
     return this.#whenFree([key], () => writeKey(store, key, value, options))
   }
@@ -587,7 +658,9 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
   }
 }
 
-type SpanArguments<K> = [start: K, end: K, options?: StartEndOptions<K>]
+guardMethods(Cordillera.prototype)
+
+type SpanArguments<K> = [start: K, end: K, options?: SpanOptions<K>] | [options: PrefixOptions<K>]
 
 interface ReadOptions extends SnapshotOption {
   readonly valueEncoding: Format
@@ -597,6 +670,7 @@ interface ReadOptions extends SnapshotOption {
 interface ClearOptions {
   readonly reverse: boolean
   readonly limit: number
+  readonly signal?: AbortSignal | null
 }
 
 type BatchOperation = BatchKey &
@@ -608,11 +682,11 @@ type BatchOperation = BatchKey &
 interface BatchKey {
   readonly key: Formatted
   readonly keyEncoding: Format
-  readonly sublevel?: Sublevel | null
+  readonly sublevel?: PrefixedLevel | null
 }
 
 /** The subset of `AbstractSublevel` that we use. Its published types do not accept `Formatted`. */
-interface Sublevel {
+interface PrefixedLevel {
   readonly db: unknown
   prefixKey(key: Formatted, format: Format, isLocal: boolean): Formatted
   _assertValidKey(key: unknown): void
@@ -620,12 +694,10 @@ interface Sublevel {
   valueEncoding<V>(encoding: unknown): Transcoder.PartialDecoder<V>
 }
 
-type WriteEvent = readonly [name: 'write' | 'clear', what: unknown]
-
 const isFound = (found: VersionedValue | undefined): boolean => found !== undefined
 
-function foreignSublevel(): TypeError {
-  return new TypeError('The sublevel must belong to this database')
+function foreignSublevel(): Error {
+  return badRequest('sublevel must be a sublevel of this database')
 }
 
 function valueIn(format: Format, onVersion?: (version: Version) => void): ResultOf<Formatted | undefined> {

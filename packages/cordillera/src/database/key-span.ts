@@ -1,4 +1,4 @@
-import type { Key } from '@cordillera/base'
+import { type Key, prefixEnd } from '@cordillera/base'
 import { boundOf, type Formatted } from './formats.js'
 
 /** Encoded range options. `gte` and `lte` take precedence over `gt` and `lt`. */
@@ -7,6 +7,8 @@ export interface RangeBounds {
   readonly gte?: Formatted
   readonly lt?: Formatted
   readonly lte?: Formatted
+  /** The option `prefix` as bytes, after the prefix of its sublevel. It narrows the bounds. */
+  readonly encodedPrefix?: Key
 }
 
 /** `[start, end)`. */
@@ -22,7 +24,10 @@ export function spanOf(within: KeySpan, bounds: RangeBounds): KeySpan {
   else if (bounds.gt !== undefined) start = keyAfter(boundOf(prefix, bounds.gt))
   if (bounds.lte !== undefined) end = keyAfter(boundOf(prefix, bounds.lte))
   else if (bounds.lt !== undefined) end = boundOf(prefix, bounds.lt)
-  return { start, end }
+  if (bounds.encodedPrefix === undefined) return { start, end }
+  const first = prefix + bounds.encodedPrefix
+  const after = prefixEnd(first) ?? end
+  return { start: first > start ? first : start, end: after < end ? after : end }
 }
 
 export function isEmptySpan({ start, end }: KeySpan): boolean {

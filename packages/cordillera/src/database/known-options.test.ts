@@ -9,12 +9,12 @@ it.each([
   [open, 'json', 'must be an object'],
   [connect, { keySpace: 'a' }, 'did you mean "keyspace"?'],
 ])('%o refuses %o', (create, options, text) => {
-  const expected = { code: 'CONFIG_INVALID', message: expect.stringContaining(text) }
+  const expected = { code: 'BAD_REQUEST', message: expect.stringContaining(text) }
   expect(() => create('nowhere:1', options as object)).toThrow(expect.objectContaining(expected))
 })
 
 it.each([open, connect])('%o fails to open with an unknown option', async (create) => {
-  const cause = { code: 'CONFIG_INVALID', message: expect.stringContaining('"replicationFactor"; remove it') }
+  const cause = { code: 'BAD_REQUEST', message: expect.stringContaining('"replicationFactor"; remove it') }
   await expect(create('nowhere:1', { replicationFactor: 3 } as object).open()).rejects.toMatchObject({ cause })
 })
 

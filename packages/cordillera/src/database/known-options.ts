@@ -1,5 +1,6 @@
+import { CordilleraError } from '@cordillera/base'
 import { nearest } from '../config/settings.js'
-import { invalidConfig } from '../errors.js'
+import { badRequest } from './level-error.js'
 
 /** Code that was written for these packages keeps working, even where an option has no effect. */
 const LEVEL_OPTIONS = Object.values({
@@ -17,20 +18,30 @@ const LEVEL_OPTIONS = Object.values({
   level: ['prefix', 'version'],
 }).flat()
 
-/** Throws `CONFIG_INVALID` for an option whose name is close to a known one. */
+/** Throws `BAD_REQUEST` for an option whose name is close to a known one. */
 export function refuseMisspeltOptions(options: object, own: readonly string[]): void {
-  if (typeof options !== 'object') throw invalidConfig('the options must be an object')
+  if (typeof options !== 'object' || options === null) throw badRequest('the options must be an object')
   for (const name of unknownNames(options, own)) {
     const suggestion = nearest(name, [...own, ...LEVEL_OPTIONS])
-    if (suggestion !== undefined) throw invalidConfig(`unknown option "${name}"; did you mean "${suggestion}"?`)
+    if (suggestion !== undefined) throw badRequest(`unknown option "${name}"; did you mean "${suggestion}"?`)
   }
 }
 
-/** Throws `CONFIG_INVALID` for an option that is neither in `own` nor one of Level's. */
+/** Throws `BAD_REQUEST` for an option that is neither in `own` nor one of Level's. */
 export function refuseUnknownOptions(options: object, own: readonly string[]): void {
   refuseMisspeltOptions(options, own)
   const [name] = unknownNames(options, own)
-  if (name !== undefined) throw invalidConfig(`unknown option "${name}"; remove it`)
+  if (name !== undefined) throw badRequest(`unknown option "${name}"; remove it`)
+}
+
+/** The library shares checks with the command, which reports them as `CONFIG_INVALID`. */
+export function asBadRequest<Result>(check: () => Result): Result {
+  try {
+    return check()
+  } catch (error) {
+    if (!(error instanceof CordilleraError) || error.code !== 'CONFIG_INVALID') throw error
+    throw badRequest(error.message, error.cause)
+  }
 }
 
 function unknownNames(options: object, own: readonly string[]): string[] {

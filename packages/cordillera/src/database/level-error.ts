@@ -1,3 +1,5 @@
+import { CordilleraError } from '@cordillera/base'
+
 /** An error with a `LEVEL_*` code. `abstract-level` does not export its own class. */
 export class LevelError extends Error {
   readonly code: string
@@ -11,9 +13,14 @@ export class LevelError extends Error {
 export class AbortError extends LevelError {
   override name = 'AbortError'
 
-  constructor() {
-    super('LEVEL_ABORTED', 'Operation has been aborted')
+  constructor(cause?: unknown) {
+    super('LEVEL_ABORTED', 'Operation has been aborted', cause)
   }
+}
+
+/** The one error for an option that the library refuses. */
+export function badRequest(detail: string, cause?: unknown): CordilleraError {
+  return new CordilleraError('BAD_REQUEST', { detail, cause })
 }
 
 export function noSyncRead(reason: string): LevelError {

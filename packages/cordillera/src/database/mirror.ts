@@ -181,12 +181,12 @@ export class Mirror<K, V>
   #write(entries: Entries<K, V>, event: WatchEvent): Difference<K, V> | undefined {
     const previous = entries.get(event.key)
     entries.bytes -= previous?.bytes ?? 0
-    if (event.type !== 'put') {
+    const entry = event.type === 'put' ? this.#codec.tryDecode(event) : undefined
+    if (entry === undefined) {
       entries.delete(event.key)
       return previous && [previous.key, undefined, previous.value]
     }
-    const key = this.#codec.key(event.key)
-    const value = (this.#codec.plan.values ? this.#codec.value(event) : undefined) as V
+    const { key, value } = entry as { key: K; value: V }
     const bytes = event.key.length + event.value.length
     entries.set(event.key, { key, value, bytes })
     entries.bytes += bytes

@@ -9,7 +9,52 @@ export interface Staleness {
   readonly maxStalenessMs?: number | undefined
 }
 
+/** A value, and the version of the write that stored it. */
+export interface DatabaseEntry<V> {
+  readonly value: V
+  readonly version: number
+}
+
+/** The part of a sublevel that the option `sublevel` needs. */
+export interface SublevelOf<K, V> {
+  readonly prefix: string
+  readonly db: unknown
+  readonly entryType?: readonly [K, V]
+}
+
+/** Options of every read and write. */
+export interface CallOptions<K, V> {
+  /**
+   * Stop waiting once this is aborted. The call fails with `LEVEL_ABORTED` if it wrote nothing, and
+   * with `OUTCOME_UNKNOWN` if a write had begun.
+   */
+  readonly signal?: AbortSignal | undefined
+  /** Make the call on this sublevel, with its encodings and hooks. */
+  readonly sublevel?: SublevelOf<K, V> | null | undefined
+}
+
+/** An option of iterators and `clear`. */
+export interface KeyPrefix<K> {
+  /** Only the keys that start with this, compared after encoding. The bounds narrow it further. */
+  readonly prefix?: K | undefined
+}
+
+// biome-ignore lint/suspicious/noExplicitAny: these calls do not involve values.
+type KeyCallOptions<K> = CallOptions<K, any>
+
 declare module 'abstract-level' {
+  interface AbstractGetOptions<K, V> extends CallOptions<K, V> {}
+  interface AbstractGetManyOptions<K, V> extends CallOptions<K, V> {}
+  interface AbstractHasOptions<K> extends KeyCallOptions<K> {}
+  interface AbstractHasManyOptions<K> extends KeyCallOptions<K> {}
+  interface AbstractPutOptions<K, V> extends CallOptions<K, V> {}
+  interface AbstractDelOptions<K> extends KeyCallOptions<K> {}
+  interface AbstractBatchOptions<K, V> extends CallOptions<K, V> {}
+  interface AbstractChainedBatchWriteOptions extends Pick<KeyCallOptions<unknown>, 'signal'> {}
+  interface AbstractClearOptions<K> extends KeyPrefix<K>, KeyCallOptions<K> {}
+  interface AbstractIteratorOptions<K, V> extends KeyPrefix<K>, Pick<CallOptions<K, V>, 'sublevel'> {}
+  interface AbstractKeyIteratorOptions<K> extends KeyPrefix<K>, Pick<KeyCallOptions<K>, 'sublevel'> {}
+  interface AbstractValueIteratorOptions<K, V> extends KeyPrefix<K>, Pick<CallOptions<K, V>, 'sublevel'> {}
   interface AbstractGetOptions<K, V> extends Staleness {}
   interface AbstractHasOptions<K> extends Staleness {}
 }

@@ -18,11 +18,11 @@ it('supports the features of classic-level, except getSync and creation options 
 })
 
 it.each([
-  ['an invalid address', () => connect('nowhere'), 'CONFIG_INVALID'],
-  ['no address', () => connect([]), 'CONFIG_INVALID'],
+  ['an invalid address', () => connect('nowhere'), 'BAD_REQUEST'],
+  ['no address', () => connect([]), 'BAD_REQUEST'],
   ['an invalid keyspace name', () => connect('nowhere:1', { keyspace: '-' }), 'BAD_REQUEST'],
-  ['an invalid peer address', () => open('nowhere', { peer: 'here' }), 'CONFIG_INVALID'],
-  ['init together with join', () => open('nowhere', { init: true, join: ['a:1'] }), 'CONFIG_INVALID'],
+  ['an invalid peer address', () => open('nowhere', { peer: 'here' }), 'BAD_REQUEST'],
+  ['init together with join', () => open('nowhere', { init: true, join: ['a:1'] }), 'BAD_REQUEST'],
 ])('%s is refused at once', (_what, action, code) => {
   expect(action).toThrow(expect.objectContaining({ code }))
 })

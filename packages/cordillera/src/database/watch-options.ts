@@ -1,10 +1,10 @@
-import { CordilleraError, type Key, keyAfter, prefixEnd } from '@cordillera/base'
+import { type Key, keyAfter, prefixEnd } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
 import type { WatchEvent, WatchPlan } from '@cordillera/router'
-import type { AbstractIteratorOptions, AbstractSublevel } from 'abstract-level'
+import type { AbstractIteratorOptions } from 'abstract-level'
 import { boundOf, type Format, type Formatted, formatKey, formatValue } from './formats.js'
-import { LevelError } from './level-error.js'
-import { checkWholeNumber } from './read-options.js'
+import { badRequest, LevelError } from './level-error.js'
+import { checkWholeNumber, type SublevelOf } from './read-options.js'
 
 const BOUNDS = ['gt', 'gte', 'lt', 'lte'] as const
 const FROM_ITERATORS = [...BOUNDS, 'values', 'signal', 'keyEncoding', 'valueEncoding'] as const
@@ -15,10 +15,14 @@ interface Selection<K, V> extends Pick<AbstractIteratorOptions<K, V>, (typeof FR
   /** Compared after encoding. */
   readonly prefix?: K | undefined
   /** Use the keys and encodings of this sublevel. */
-  // biome-ignore lint/suspicious/noExplicitAny: the parent may be a database or another sublevel.
-  readonly sublevel?: AbstractSublevel<any, Formatted, K, V> | null | undefined
+  readonly sublevel?: SublevelOf<K, V> | null | undefined
   /** Report the version after this many milliseconds without a change. By default never. */
   readonly progressMs?: number | undefined
+  /**
+   * Skip an entry that cannot be decoded, and call this with its `LEVEL_DECODE_ERROR` and its key
+   * as bytes. A mirror drops the entry. By default, or if this throws, the watch or mirror ends.
+   */
+  readonly onDecodeError?: ((error: Error, key: Uint8Array) => void) | undefined
 }
 
 export interface WatchOptions<K, V> extends Selection<K, V> {
@@ -33,7 +37,7 @@ export interface MirrorOptions<K, V> extends Selection<K, V> {
   readonly maxBytes?: number | undefined
 }
 
-const SELECTION = ['key', 'prefix', ...FROM_ITERATORS, 'sublevel', 'progressMs']
+const SELECTION = ['key', 'prefix', ...FROM_ITERATORS, 'sublevel', 'progressMs', 'onDecodeError']
 export const WATCH_OPTIONS = [...SELECTION, 'since', 'initial']
 export const MIRROR_OPTIONS = [...SELECTION, 'maxBytes']
 
@@ -65,10 +69,14 @@ export class WatchCodec<K, V> {
   readonly #sublevelPrefix: Key
   readonly #keys: Encoding<K>
   readonly #values: Encoding<V>
+  readonly #onDecodeError: Selection<K, V>['onDecodeError']
 
   constructor(db: Encodings, keyspacePrefix: Key, options: WatchOptions<K, V>) {
     if (options.signal && !options.signal.addEventListener) throw badRequest('signal must be an AbortSignal')
-    const level: Encodings = options.sublevel ?? db
+    if (options.onDecodeError !== undefined && typeof options.onDecodeError !== 'function')
+      throw badRequest('onDecodeError must be a function')
+    this.#onDecodeError = options.onDecodeError
+    const level: Encodings = (options.sublevel as Encodings | null | undefined) ?? db
     this.#keyspacePrefix = keyspacePrefix
     this.#sublevelPrefix = boundOf('', options.sublevel?.prefix ?? '')
     this.#keys = level.keyEncoding(options.keyEncoding as never) as Encoding<K>
@@ -91,6 +99,18 @@ export class WatchCodec<K, V> {
     return this.#keyspacePrefix + this.#encode(key)
   }
 
+  /** Returns undefined if the event cannot be decoded, and `onDecodeError` has skipped it. */
+  tryDecode(event: WatchEvent): { key: K; value?: V } | undefined {
+    try {
+      const key = this.key(event.key)
+      return event.type === 'put' && this.plan.values ? { key, value: this.value(event) } : { key }
+    } catch (error) {
+      if (this.#onDecodeError === undefined) throw error
+      this.#onDecodeError(error as Error, this.#ownKey(event.key, 'buffer') as Uint8Array)
+      return undefined
+    }
+  }
+
   key(stored: Key): K {
     return this.#decode(stored, this.#keys, this.#ownKey(stored, this.#keys.format))
   }
@@ -108,7 +128,7 @@ export class WatchCodec<K, V> {
       return encoding.decode(data)
     } catch (cause) {
       const key = JSON.stringify(this.#ownKey(stored, 'utf8'))
-      const message = `Could not decode the entry ${key}. Check keyEncoding and valueEncoding`
+      const message = `Could not decode the entry ${key}. Check the encodings, or skip it with onDecodeError`
       throw new LevelError('LEVEL_DECODE_ERROR', message, cause)
     }
   }
@@ -122,23 +142,19 @@ export class WatchCodec<K, V> {
     const [key, prefix, gt, gte, lt, lte] = (['key', 'prefix', ...BOUNDS] as const).map((name) =>
       options[name] === undefined ? undefined : this.#encode(options[name]),
     )
-    if ([key, prefix, gt ?? gte ?? lt ?? lte].filter((given) => given !== undefined).length > 1) {
-      throw badRequest('use either key, or prefix, or the bounds gt, gte, lt and lte')
+    if (key !== undefined) {
+      if ((prefix ?? gt ?? gte ?? lt ?? lte) === undefined) return { start: key, end: keyAfter(key) }
+      throw badRequest('key cannot be combined with prefix, gt, gte, lt or lte')
     }
-    if (key !== undefined) return { start: key, end: keyAfter(key) }
-    const within = prefix ?? this.#sublevelPrefix
-    return {
-      start: gte ?? (gt === undefined ? within : keyAfter(gt)),
-      end: lte === undefined ? (lt ?? prefixEnd(within) ?? null) : keyAfter(lte),
-    }
+    const first = prefix ?? this.#sublevelPrefix
+    const after = prefixEnd(first) ?? null
+    const start = gte ?? (gt === undefined ? first : keyAfter(gt))
+    const end = lte === undefined ? (lt ?? null) : keyAfter(lte)
+    return { start: start > first ? start : first, end: end === null || (after !== null && after < end) ? after : end }
   }
 }
 
 function checkBoolean(name: string, value: unknown): boolean | undefined {
   if (value === undefined || typeof value === 'boolean') return value
   throw badRequest(`${name} must be true or false`)
-}
-
-function badRequest(detail: string): CordilleraError {
-  return new CordilleraError('BAD_REQUEST', { detail })
 }

@@ -62,7 +62,7 @@ export class DatabaseWatch<K, V> implements AsyncIterableIterator<Changes<K, V>>
     try {
       for (let items = await this.#watch.next(); items !== undefined; items = await this.#watch.next()) {
         for (const item of items) {
-          if (!this.#watch.isClosed) yield { ...item, events: item.events.map(this.#decode) }
+          if (!this.#watch.isClosed) yield { ...item, events: item.events.flatMap(this.#decode) }
         }
       }
     } finally {
@@ -70,9 +70,8 @@ export class DatabaseWatch<K, V> implements AsyncIterableIterator<Changes<K, V>>
     }
   }
 
-  readonly #decode = (event: WatchEvent): Change<K, V> => {
-    const { type } = event
-    const key = this.#codec.key(event.key)
-    return type === 'put' && this.#codec.plan.values ? { type, key, value: this.#codec.value(event) } : { type, key }
+  readonly #decode = (event: WatchEvent): Change<K, V> | [] => {
+    const entry = this.#codec.tryDecode(event)
+    return entry === undefined ? [] : { type: event.type, ...entry }
   }
 }

@@ -8,7 +8,7 @@ import { readClusterSecret } from '../config/cluster-secret.js'
 import { TokenFile } from '../config/token-file.js'
 import { Cordillera, type DatabaseOptions } from '../database/database.js'
 import { refuseMisspeltOptions } from '../database/known-options.js'
-import { invalidConfig } from '../errors.js'
+import { badRequest } from '../database/level-error.js'
 import { RunningClock } from '../platform/running-clock.js'
 import { systemRandom } from '../platform/system-random.js'
 import { loadTls } from '../tls/load-tls.js'
@@ -45,7 +45,7 @@ const TIMEOUT_MS = 10_000
  * The database opens in the background. If that fails, the error is `LEVEL_DATABASE_NOT_OPEN`. Its
  * `cause` is `UNAUTHENTICATED`, `HANDSHAKE_REFUSED`, or `UNAVAILABLE` if no node answered for 10 s.
  *
- * @throws `CONFIG_INVALID` for an invalid address or option, `BAD_REQUEST` for the keyspace name.
+ * @throws `BAD_REQUEST` for an invalid address or option.
  */
 export function connect<KDefault = string, VDefault = string>(
   addresses: string | readonly string[],
@@ -55,7 +55,7 @@ export function connect<KDefault = string, VDefault = string>(
   const { keyspace = DEFAULT_KEYSPACE, tlsDir, tokenFile, clusterSecretFile, ...rest } = options
   const known = checkAddresses(typeof addresses === 'string' ? [addresses] : addresses)
   checkKeyspace(keyspace)
-  if (tokenFile !== undefined && tlsDir === undefined) throw invalidConfig('the option "tokenFile" needs "tlsDir"')
+  if (tokenFile !== undefined && tlsDir === undefined) throw badRequest('the option "tokenFile" needs "tlsDir"')
   const paths = {
     tokenPath: checkPath('tokenFile', tokenFile),
     tlsPath: checkPath('tlsDir', tlsDir),
@@ -105,11 +105,11 @@ export async function startClient(
 function checkPath(option: string, path: unknown): string | undefined {
   if (path === undefined) return undefined
   if (typeof path === 'string' && path !== '') return resolve(path)
-  throw invalidConfig(`the option "${option}" must be a path`)
+  throw badRequest(`the option "${option}" must be a path`)
 }
 
 function checkAddresses(addresses: readonly string[]): readonly string[] {
   const areValid = addresses.length > 0 && addresses.every((address) => tryParseAddress(address) !== undefined)
   if (areValid) return [...addresses].sort()
-  throw invalidConfig(`connect() needs peer addresses like 127.0.0.1:7100, not "${addresses}"`)
+  throw badRequest(`connect() needs peer addresses like 127.0.0.1:7100, not "${addresses}"`)
 }

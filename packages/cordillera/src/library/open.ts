@@ -1,7 +1,7 @@
 import { DEFAULT_KEYSPACE } from '@cordillera/ranges'
 import { Cordillera, type DatabaseDeps, type DatabaseOptions, type OpenStore } from '../database/database.js'
-import { refuseMisspeltOptions } from '../database/known-options.js'
-import { invalidConfig } from '../errors.js'
+import { asBadRequest, refuseMisspeltOptions } from '../database/known-options.js'
+import { badRequest } from '../database/level-error.js'
 import type { Backend } from './backend.js'
 import { BackendStore } from './backend-store.js'
 import { checkLocation, useNode } from './local-nodes.js'
@@ -38,8 +38,8 @@ const OPEN_OPTIONS = ['keyspace', 'exclusive', ...MEMBER_OPTIONS]
  * `createIfMissing` and `errorIfExists` apply to the keyspace, which exists if it was opened before
  * or has an entry.
  *
- * @throws Only for invalid arguments: `TypeError` for the location, `BAD_REQUEST` for the keyspace,
- * `CONFIG_INVALID` for an unknown or invalid option.
+ * @throws Only for invalid arguments: `TypeError` for the location, `BAD_REQUEST` for an unknown
+ * or invalid option.
  */
 export function open<KDefault = string, VDefault = string>(
   location: string,
@@ -52,11 +52,11 @@ export function open<KDefault = string, VDefault = string>(
 export function prepareOpen<K, V>(location: string, options: OpenOptions<K, V>): [DatabaseDeps, DatabaseOptions<K, V>] {
   checkLocation(location)
   refuseMisspeltOptions(options, OPEN_OPTIONS)
-  const memoryMiB = memoryMiBOf(options)
-  const { member, rest } = splitMemberOptions(location, { ...options, memoryMiB })
+  const memoryMiB = asBadRequest(() => memoryMiBOf(options))
+  const { member, rest } = asBadRequest(() => splitMemberOptions(location, { ...options, memoryMiB }))
   const { keyspace = DEFAULT_KEYSPACE, exclusive = false, ...database } = rest
   checkKeyspace(keyspace)
-  if (typeof exclusive !== 'boolean') throw invalidConfig('the option "exclusive" must be true or false')
+  if (typeof exclusive !== 'boolean') throw badRequest('the option "exclusive" must be true or false')
   const sharedWith = exclusive ? 'nobody' : member === undefined ? 'processes' : 'thread'
   const start = (path: string): Promise<Backend> =>
     member === undefined

@@ -1,0 +1,110 @@
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterAll, beforeEach, expect, it } from 'vitest'
+import { type Cordillera, open } from '../index.js'
+
+const path = mkdtempSync(join(tmpdir(), 'cordillera-calls-'))
+const opened: Cordillera[] = []
+let db: Cordillera
+
+beforeEach(() => {
+  db = open(path, { keyspace: `k${opened.length}` })
+  opened.push(db)
+})
+afterAll(async () => {
+  await Promise.all(opened.map((each) => each.close()))
+  rmSync(path, { recursive: true })
+})
+
+const coded = (code: string, text = '') => expect.objectContaining({ code, message: expect.stringContaining(text) })
+const puts = (...keys: string[]) => keys.map((key) => ({ type: 'put' as const, key, value: key }))
+
+it('prefix narrows iterators and clear, also in nested sublevels and transactions', async () => {
+  const nested = db.sublevel('a').sublevel('b', { keyEncoding: 'hex' })
+  await nested.batch(puts('fe', 'ff', 'ff00', 'ffff'))
+  await db.batch(puts('a', 'b1', 'b2', 'c'))
+  expect(await nested.keys({ prefix: 'ff', lt: 'ffff', reverse: true }).all()).toEqual(['ff00', 'ff'])
+  expect(await db.values({ prefix: 'b', gt: 'b1' }).all()).toEqual(['b2'])
+  await db.transaction((tx) => tx.sublevel(nested).clear({ prefix: 'ff' }))
+  await db.clear({ prefix: 'b' })
+  expect(await db.values().all()).toEqual(['fe', 'a', 'c'])
+  expect(await db.approximateSize({ prefix: 'none' })).toBe(0)
+})
+
+it.each<[string, (options: never) => Promise<unknown>, unknown]>([
+  ['did you mean "ttl"', (options) => db.put('k', 'v', options), { ttlMs: 1 }],
+  ['no option "ttl"', (options) => db.sublevel('s').del('k', options), { ttl: 1 }],
+  ['no option "ttl"', (options) => db.batch().put('k', 'v').write(options), { ttl: 1 }],
+  ['"ifVersion"', (operation) => db.batch([operation]), { type: 'del', key: 'k', ifversion: 1 }],
+  ['did you mean "prefix"', (options) => db.clear(options), { prefxi: 'a' }],
+  ['must be an object', (options) => db.clear(options), 'a'],
+  ['limit must be', (options) => db.clear(options), { limit: '1' }],
+  ['"isolation"', (options) => db.transaction(() => {}, options), { isolaton: 'serializable' }],
+])('a refused option says: %s', async (text, call, options) => {
+  await db.open()
+  await expect(call(options as never)).rejects.toEqual(coded('BAD_REQUEST', text))
+})
+
+it('an abort is an unknown outcome only once a write has begun', async () => {
+  await expect(db.put('a', '1', { signal: AbortSignal.abort() })).rejects.toEqual(coded('LEVEL_ABORTED'))
+  const [write, transaction] = [new AbortController(), new AbortController()]
+  const written = db.put('b', '1', { signal: write.signal })
+  write.abort()
+  await expect(written).rejects.toEqual(coded('OUTCOME_UNKNOWN'))
+  const run = (tx: Cordillera) => tx.put('a', '1').then(() => transaction.abort())
+  await expect(db.transaction(run, { signal: transaction.signal })).rejects.toEqual(coded('LEVEL_ABORTED'))
+  expect(await db.has('a')).toBe(false)
+})
+
+it('a sublevel keeps its encoding and hook on every way into a transaction', async () => {
+  const users = db.sublevel<string, object>('users', { valueEncoding: 'json' })
+  const index = db.sublevel('index')
+  users.hooks.prewrite.add(({ key }, batch) => batch.add({ type: 'put', sublevel: index, key, value: '' }))
+  await db.transaction(async (tx) => {
+    await tx.sublevel<string, object>('users', {}).put('a', {})
+    await tx.sublevel(users).put('b', {})
+    await tx.put('c', {}, { sublevel: users })
+  })
+  await users.transaction((tx) => tx.put('d', {}))
+  expect(await users.values().all()).toEqual([{}, {}, {}, {}])
+  expect(await index.keys().all()).toEqual(['a', 'b', 'c', 'd'])
+  expect(await users.getEntry('a')).toMatchObject({ value: {} })
+})
+
+it('a transaction commits all the writes that it did not await, or none', async () => {
+  await db.transaction((tx) => {
+    void tx.sublevel('s').put('a', '1')
+    void tx.get('a').then(() => tx.put('b', '2'))
+  })
+  const failing = db.transaction((tx) => {
+    void tx.put('c', '3')
+    void tx.put('d', undefined as never)
+  })
+  await expect(failing).rejects.toEqual(coded('LEVEL_INVALID_VALUE'))
+  const unwritten = db.transaction((tx) => tx.put('c', '3').then(() => void tx.batch().put('d', '4')))
+  await expect(unwritten).rejects.toEqual(coded('BAD_REQUEST', 'chained batch'))
+  expect(await db.values().all()).toEqual(['1', '2'])
+})
+
+it('a transaction that conflicts with its own write through db ends with a hint', async () => {
+  let attempts = 0
+  const outcome = db.transaction(async (tx) => {
+    await db.put('k', `${++attempts}`)
+    await tx.put('k', 'inner')
+  })
+  await expect(outcome).rejects.toEqual(coded('TRANSACTION_CONFLICT', 'write through tx'))
+  expect(attempts).toBe(2)
+})
+
+it('onDecodeError skips an entry in a watch, and drops it from a mirror', async () => {
+  const numbers = db.sublevel<string, number>('n', { valueEncoding: 'json' })
+  await numbers.put('a', 1)
+  const skipped: string[] = []
+  const mirror = await numbers.mirror({ onDecodeError: () => {} })
+  const watch = numbers.watch({ onDecodeError: (_, key) => skipped.push(`${key}`) })
+  await numbers.batch(puts('a', '2'), { valueEncoding: 'utf8' })
+  expect((await watch.next()).value?.events).toEqual([{ type: 'put', key: '2', value: 2 }])
+  await mirror.sync()
+  expect([skipped, [...mirror]]).toEqual([['a'], [['2', 2]]])
+})

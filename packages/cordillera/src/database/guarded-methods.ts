@@ -1,0 +1,219 @@
+import { AbstractChainedBatch } from 'abstract-level'
+import { untilAborted } from './abort.js'
+import { type CallKind, checkOptions } from './call-options.js'
+import { boundOf, type Formatted } from './formats.js'
+import { badRequest } from './level-error.js'
+import type { TransactionScope } from './transaction-scope.js'
+
+/** The transaction that a database or sublevel belongs to, if any. */
+export const SCOPE = Symbol('scope')
+/** Checks the option `sublevel`. In a transaction, it returns the transaction's view of it. */
+export const RESOLVE = Symbol('resolve')
+
+/** What the guards need from a database or a sublevel. */
+interface Level {
+  readonly [SCOPE]: TransactionScope | undefined
+  [RESOLVE](sublevel: unknown): Level
+  readonly parent: Level | null
+  readonly prefix?: string
+  keyEncoding(encoding: unknown): { encode(key: unknown): Formatted }
+  _batch(operations: object[], options: object): Promise<void>
+}
+
+interface Options {
+  readonly type?: string
+  readonly sublevel?: unknown
+  readonly signal?: AbortSignal | null | undefined
+  readonly prefix?: unknown
+  readonly encodedPrefix?: string
+  readonly keyEncoding?: unknown
+}
+
+type Method = (this: Level, first?: unknown, second?: unknown, third?: unknown) => unknown
+type Methods = Record<string, Method>
+
+/** The position of each method's options, their kind, and what the method does. */
+const METHODS: Record<string, [position: number, kind: CallKind, effect: 'sync' | 'read' | 'write']> = {
+  get: [1, 'get', 'read'],
+  getEntry: [1, 'get', 'read'],
+  getMany: [1, 'get', 'read'],
+  has: [1, 'get', 'read'],
+  hasMany: [1, 'get', 'read'],
+  getSync: [1, 'getSync', 'sync'],
+  put: [2, 'put', 'write'],
+  del: [1, 'del', 'write'],
+  clear: [0, 'clear', 'write'],
+  iterator: [0, 'iterator', 'sync'],
+  keys: [0, 'iterator', 'sync'],
+  values: [0, 'iterator', 'sync'],
+  snapshot: [0, 'snapshot', 'sync'],
+}
+
+const always = (): boolean => true
+
+/**
+ * Gives the methods of `abstract-level` the same rules on databases, sublevels and transactions.
+ * The guards check the options, apply `sublevel`, `prefix` and `signal`, and report each call to
+ * its transaction. They wrap the public methods, because the private ones may run much later.
+ */
+export function guardMethods(prototype: object): void {
+  const methods = prototype as Methods
+  const define = (name: string, value: Method): unknown =>
+    Object.defineProperty(prototype, name, { value, writable: true, configurable: true })
+  for (const name of Object.keys(METHODS)) define(name, guard(name, methods[name]!))
+  define('batch', guardBatch(methods.batch!))
+  define('_chainedBatch', function () {
+    return new ChainedBatch(this)
+  })
+}
+
+function guard(name: string, method: Method): Method {
+  const [position, kind, effect] = METHODS[name]!
+  const label = `${name}()`
+  // A sublevel has no `getEntry` of its own to delegate to: it calls that of the database.
+  const delegates = name !== 'getEntry'
+
+  function callWith(level: Level, args: [unknown, unknown, unknown], options: Options): unknown {
+    const { sublevel, signal, ...rest } = options
+    if (sublevel && delegates) {
+      const target = level[RESOLVE](sublevel)
+      args[position] = signal ? { ...rest, signal } : rest
+      return (target as unknown as Methods)[name]!.apply(target, args)
+    }
+    args[position] = position === 0 ? withEncodedPrefix(level, options) : delegates ? rest : options
+    if (effect === 'sync') return method.apply(level, args)
+    const start = () => method.apply(level, args) as Promise<unknown>
+    return untilAborted(signal, start, effect === 'write' ? always : undefined)
+  }
+
+  return function (first, second, third) {
+    const options = (position === 0 ? first : position === 1 ? second : third) as Options | null | undefined
+    let result: unknown
+    try {
+      checkOptions(label, kind, options)
+      const isPlain = !options || (!options.sublevel && !options.signal && options.prefix === undefined)
+      result = isPlain ? method.call(this, first, second, third) : callWith(this, [first, second, third], options)
+    } catch (error) {
+      if (effect === 'sync') throw error
+      result = Promise.reject(error)
+    }
+    return effect === 'sync' ? result : tracked(this, result as Promise<unknown>)
+  }
+}
+
+/** The outermost call encodes the prefix, because only it knows the application's key encoding. */
+function withEncodedPrefix(level: Level, options: Options): Options {
+  if (options.prefix === undefined || options.encodedPrefix !== undefined) return options
+  const encoded = level.keyEncoding(options.keyEncoding).encode(options.prefix)
+  return { ...options, encodedPrefix: boundOf(level.prefix ?? '', encoded) }
+}
+
+function guardBatch(batch: Method): Method {
+  return function (...args) {
+    if (args.length === 0) return batch.call(this)
+    try {
+      const options = args[1] as Options | null | undefined
+      checkOptions('batch()', 'put', options)
+      const operations = Array.isArray(args[0]) ? checkOperations(this, args[0], options) : args[0]
+      if (!options?.signal && !options?.sublevel)
+        return tracked(this, batch.call(this, operations, options) as Promise<void>)
+      const { signal, ...rest } = resolved(this, options)
+      const start = () => batch.call(this, operations, rest) as Promise<void>
+      return tracked(this, untilAborted(signal, start, always))
+    } catch (error) {
+      return tracked(this, Promise.reject(error))
+    }
+  }
+}
+
+function checkOperations(level: Level, operations: Options[], options: Options | null | undefined): Options[] {
+  let checked = operations
+  for (let i = 0; i < operations.length; i++) {
+    const operation = operations[i]!
+    // `abstract-level` reports these.
+    if (typeof operation !== 'object' || operation === null) continue
+    if (operation.type === 'put') checkOptions('a put operation', 'putOperation', operation)
+    else checkOptions('this batch operation', 'delOperation', operation, options)
+    const own = resolved(level, operation)
+    if (own === operation) continue
+    if (checked === operations) checked = [...operations]
+    checked[i] = own
+  }
+  return checked
+}
+
+function resolved(level: Level, options: Options): Options {
+  if (!options.sublevel) return options
+  const sublevel = level[RESOLVE](options.sublevel)
+  return sublevel === options.sublevel ? options : { ...options, sublevel }
+}
+
+function tracked<Result>(level: Level, call: Promise<Result>): Promise<Result> {
+  return level[SCOPE]?.track(call) ?? call
+}
+
+/** The published types of `abstract-level` omit the options of the constructor. */
+const BaseBatch = AbstractChainedBatch as unknown as new (
+  level: Level,
+  options: { add: true },
+) => {
+  readonly length: number
+  put(key: unknown, value: unknown, options?: Options): unknown
+  del(key: unknown, options?: Options): unknown
+  write(options?: Options): Promise<void>
+  close(): Promise<void>
+}
+
+class ChainedBatch extends BaseBatch {
+  readonly #level: Level
+  #operations: object[] = []
+
+  constructor(level: Level) {
+    super(level, { add: true })
+    this.#level = level
+    level[SCOPE]?.batches.add(this)
+  }
+
+  override put(key: unknown, value: unknown, options?: Options): unknown {
+    checkOptions('put() of a chained batch', 'putOperation', options)
+    return super.put(key, value, options && resolved(this.#level, options))
+  }
+
+  override del(key: unknown, options?: Options): unknown {
+    checkOptions('del() of a chained batch', 'delOperation', options)
+    const own = options && resolved(this.#level, options)
+    // `abstract-level` would put this sublevel's prefix before that of the other one.
+    if (own?.sublevel && !isWithin(own.sublevel as Level, this.#level))
+      throw badRequest('del() of a chained batch cannot reach outside its sublevel; use a batch of the database')
+    return super.del(key, own)
+  }
+
+  override write(options?: Options): Promise<void> {
+    const write = async (): Promise<void> => {
+      checkOptions('write() of a chained batch', 'write', options)
+      const { signal, ...rest } = options ?? {}
+      return untilAborted(signal, () => super.write(rest), always)
+    }
+    return tracked(this.#level, write())
+  }
+
+  _add(operation: object): void {
+    this.#operations.push(operation)
+  }
+
+  _clear(): void {
+    this.#operations = []
+  }
+
+  async _write(options: object): Promise<void> {
+    return this.#level._batch(this.#operations, options)
+  }
+
+  async _close(): Promise<void> {
+    this.#level[SCOPE]?.batches.delete(this)
+  }
+}
+
+function isWithin(level: Level | null, ancestor: Level): boolean {
+  return level !== null && (level === ancestor || isWithin(level.parent, ancestor))
+}

@@ -1,0 +1,214 @@
+// biome-ignore-all lint/suspicious/noExplicitAny: a parent may have any key and value types.
+import { type AbstractGetOptions, AbstractSublevel, type AbstractSublevelOptions } from 'abstract-level'
+import { checkOptions } from './call-options.js'
+import type { Formatted } from './formats.js'
+import { guardMethods, RESOLVE, SCOPE } from './guarded-methods.js'
+import { badRequest } from './level-error.js'
+import type { Mirror } from './mirror.js'
+import type { DatabaseEntry } from './read-options.js'
+import type { TransactionOptions, TransactionScope } from './transaction-scope.js'
+import type { DatabaseWatch } from './watch.js'
+import type { MirrorOptions, WatchOptions } from './watch-options.js'
+
+/** The database or transaction at the top of a tree of sublevels. */
+interface Root {
+  readonly [SCOPE]: TransactionScope | undefined
+  readonly [ORIGIN]: object | undefined
+  getEntry<K, V>(key: K, options: never): Promise<DatabaseEntry<V> | undefined>
+  watch<K, V>(options: never): DatabaseWatch<K, V>
+  mirror<K, V>(options: never): Promise<Mirror<K, V>>
+  transaction<Result>(run: (tx: any) => Result | Promise<Result>, options?: TransactionOptions | null): Promise<Result>
+}
+
+type AnySublevel = Sublevel<any, any>
+type Options = AbstractSublevelOptions<any, any>
+
+/** For a transaction: the database that started it. */
+export const ORIGIN = Symbol('origin')
+
+const ENCODINGS = ['keyEncoding', 'valueEncoding'] as const
+
+/** What the open sublevels with one prefix have declared, for `tx.sublevel(name)` to inherit. */
+interface Declared {
+  open: number
+  /** The latest sublevel that got a `prewrite` hook, or else the first one. */
+  main: AnySublevel
+  readonly keyEncoding: Map<unknown, Options['keyEncoding']>
+  readonly valueEncoding: Map<unknown, Options['valueEncoding']>
+}
+
+const declarations = new WeakMap<object, Map<string, Declared>>()
+
+/** A sublevel of `abstract-level`, with the methods that Cordillera adds to a database. */
+export class Sublevel<KDefault = string, VDefault = string> extends AbstractSublevel<
+  any,
+  Formatted,
+  KDefault,
+  VDefault
+> {
+  /** Exists only for the compiler, which infers the types of a call from the option `sublevel`. */
+  declare readonly entryType?: readonly [KDefault, VDefault]
+  readonly [SCOPE]: TransactionScope | undefined
+  readonly #root: Root
+  readonly #options: Options
+  #declared: Declared | undefined
+
+  /** Internal. Use `db.sublevel()`. */
+  constructor(parent: Root | AnySublevel, name: string | string[], options: Options) {
+    super(parent, name as string, options)
+    this.#root = this.db as unknown as Root
+    this.#options = options
+    this[SCOPE] = this.#root[SCOPE]
+    if (this[SCOPE] !== undefined) return
+    this.#declare()
+    const hook = this.hooks.prewrite
+    const add = hook.add.bind(hook)
+    hook.add = (run) => {
+      add(run)
+      if (this.#declared !== undefined) this.#declared.main = this
+    }
+  }
+
+  /** See `Cordillera.getEntry`. */
+  getEntry<K = KDefault, V = VDefault>(
+    key: K,
+    options?: AbstractGetOptions<K, V> | null,
+  ): Promise<DatabaseEntry<V> | undefined> {
+    return this.#root.getEntry<K, V>(key, this.#within(options))
+  }
+
+  /** See `Cordillera.watch`. */
+  watch<K = KDefault, V = VDefault>(options?: WatchOptions<K, V> | null): DatabaseWatch<K, V> {
+    return this.#root.watch<K, V>(this.#within(options))
+  }
+
+  /** See `Cordillera.mirror`. */
+  mirror<K = KDefault, V = VDefault>(options?: MirrorOptions<K, V> | null): Promise<Mirror<K, V>> {
+    return this.#root.mirror<K, V>(this.#within(options))
+  }
+
+  /** Like `Cordillera.transaction`, but `tx` is this sublevel. `tx.sublevel(other)` reaches others. */
+  transaction<Result>(
+    run: (tx: Sublevel<KDefault, VDefault>) => Result | Promise<Result>,
+    options?: TransactionOptions | null,
+  ): Promise<Result> {
+    return this.#root.transaction((tx) => run(tx.sublevel(this)), options)
+  }
+
+  /** See `Cordillera.sublevel`. */
+  override sublevel<K, V>(sublevel: Sublevel<K, V>): Sublevel<K, V>
+  override sublevel(name: string | string[]): Sublevel<string, string>
+  override sublevel<K = string, V = string>(
+    name: string | string[],
+    options: AbstractSublevelOptions<K, V>,
+  ): Sublevel<K, V>
+  override sublevel(name: string | string[] | AnySublevel, options?: Options): unknown {
+    return Sublevel.create(this, name, options, (...args) => super.sublevel(...args))
+  }
+
+  _sublevel(name: string | string[], options: Options): AnySublevel {
+    return new Sublevel(this, name, options)
+  }
+
+  async _open(options: object): Promise<void> {
+    await (AbstractSublevel.prototype as any)._open.call(this, options)
+    if (this[SCOPE] === undefined) this.#declare()
+  }
+
+  async _close(): Promise<void> {
+    if (this.#declared !== undefined && --this.#declared.open === 0) declarations.get(this.#root)!.delete(this.prefix)
+    this.#declared = undefined
+    await (AbstractSublevel.prototype as any)._close.call(this)
+  }
+
+  [RESOLVE](sublevel: unknown): unknown {
+    return Sublevel.resolve(this.#root, sublevel)
+  }
+
+  /** Internal. Implements `sublevel()`. `createPlain` is the method of `abstract-level`. */
+  static create(
+    parent: Root | AnySublevel,
+    name: string | string[] | AnySublevel,
+    options: Options | undefined,
+    createPlain: (name: string | string[], options: Options) => unknown,
+  ): unknown {
+    checkOptions('sublevel()', 'sublevel', options)
+    const root = parent instanceof Sublevel ? parent.#root : parent
+    if (name instanceof AbstractSublevel) {
+      if (options) throw badRequest('sublevel() takes options only together with a name')
+      return Sublevel.resolve(root, name)
+    }
+    const byPrefix = root[ORIGIN] && declarations.get(root[ORIGIN])
+    const declared = byPrefix?.get(prefixOf(parent, name, options?.separator || '!'))
+    if (declared === undefined) return createPlain(name, options!)
+    const inherited = { ...options }
+    for (const option of ENCODINGS) {
+      if (inherited[option]) continue
+      if (declared[option].size > 1)
+        throw badRequest(`the sublevels "${name}" differ in ${option}; pass one of them to tx.sublevel()`)
+      inherited[option] = [...declared[option].values()][0]
+    }
+    return declared.main.#viewIn(parent, name, inherited)
+  }
+
+  /** Internal. Returns `given` as `root` sees it. Throws if it belongs to another database. */
+  static resolve(root: Root, given: unknown): unknown {
+    const origin = root[ORIGIN]
+    if (given === root || (origin !== undefined && given === origin)) return root
+    if (given instanceof AbstractSublevel && (given.db as unknown) === root) return given
+    if (!(given instanceof Sublevel) || given.#root !== origin)
+      throw badRequest('sublevel must be a sublevel of this database')
+    const { views } = root[SCOPE]!
+    if (!views.has(given)) {
+      const parent = Sublevel.resolve(root, given.parent) as Root | AnySublevel
+      views.set(given, given.#viewIn(parent, given.path(true), given.#options))
+    }
+    return views.get(given)
+  }
+
+  /** Skips the `newsub` hook, because the view shares the hooks that it has added already. */
+  #viewIn(parent: Root | AnySublevel, name: string | string[], options: Options): AnySublevel {
+    const view: AnySublevel = new Sublevel(parent, name, options)
+    view.hooks.prewrite = this.hooks.prewrite
+    view.hooks.newsub = this.hooks.newsub as never
+    view[SCOPE]!.relayEvents(view as never, this as never)
+    return view
+  }
+
+  #declare(): void {
+    if (this.#declared !== undefined) return
+    const byPrefix = declarations.get(this.#root) ?? new Map<string, Declared>()
+    declarations.set(this.#root, byPrefix)
+    const declared = byPrefix.get(this.prefix) ?? {
+      open: 0,
+      main: this,
+      keyEncoding: new Map(),
+      valueEncoding: new Map(),
+    }
+    byPrefix.set(this.prefix, declared)
+    declared.open++
+    this.#declared = declared
+    for (const option of ENCODINGS) {
+      const encoding = this.#options[option]
+      if (encoding) declared[option].set((encoding as { name?: string }).name ?? encoding, encoding)
+    }
+  }
+
+  /** Leaves options that are not an object as they are, for the database to refuse. */
+  #within(options: { readonly sublevel?: unknown } | null | undefined): never {
+    if (options && typeof options !== 'object') return options
+    return { ...options, sublevel: options?.sublevel ?? this } as never
+  }
+}
+
+guardMethods(Sublevel.prototype)
+
+function prefixOf(parent: Root | AnySublevel, name: string | string[], separator: string): string {
+  let prefix = parent instanceof Sublevel ? parent.prefix : ''
+  for (let part of [name].flat()) {
+    while (part[0] === separator) part = part.slice(1)
+    while (part.at(-1) === separator) part = part.slice(0, -1)
+    prefix += separator + part + separator
+  }
+  return prefix
+}
