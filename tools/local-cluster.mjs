@@ -164,7 +164,7 @@ export class NodeProcess {
 
   async isReady() {
     try {
-      const response = await this.fetch('/readyz', { signal: AbortSignal.timeout(2_000) })
+      const response = await this.fetch('/readyz?ranges=all', { signal: AbortSignal.timeout(2_000) })
       await response.arrayBuffer()
       return response.status === 200
     } catch {

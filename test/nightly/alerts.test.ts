@@ -29,6 +29,12 @@ const EXAMPLES: Record<string, { metric: string; firing: string[]; quiet: string
   },
   CordilleraReplicasDiffer: { metric: 'cordillera_replicas_diverged_total', firing: ['0x10 1x20'], quiet: ['1x30'] },
   CordilleraReplicaQuarantined: { metric: 'cordillera_replicas_quarantined', firing: ['1x30'], quiet: ['1x5 0x25'] },
+  CordilleraDamageFound: { metric: 'cordillera_damage_incidents', firing: ['0x10 1x20'], quiet: ['0x30'] },
+  CordilleraLogLinesDropped: {
+    metric: 'cordillera_output_lines_dropped_total',
+    firing: ['0x10 9x20'],
+    quiet: ['9x30'],
+  },
   CordilleraCertificateExpires: {
     metric: 'cordillera_certificate_expiry_timestamp_seconds',
     firing: ['2500000x30', '1x30'],

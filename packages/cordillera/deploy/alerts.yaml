@@ -114,6 +114,22 @@ groups:
           summary: "Damaged replicas on {{ $labels.instance }} have not been replaced"
           runbook_url: runbook.md#replica_quarantined
 
+      - alert: CordilleraDamageFound
+        expr: cordillera_damage_incidents > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} found damaged data in the last 24 hours"
+          runbook_url: runbook.md#damage_found
+
+      - alert: CordilleraLogLinesDropped
+        expr: increase(cordillera_output_lines_dropped_total[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} drops log and audit lines"
+          runbook_url: runbook.md#logging
+
       - alert: CordilleraClockOff
         expr: abs(cordillera_clock_offset_seconds) >= 0.5
         for: 5m

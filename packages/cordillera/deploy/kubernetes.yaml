@@ -96,6 +96,9 @@ spec:
             httpGet: { path: /livez, port: http, scheme: HTTPS }
             timeoutSeconds: 5
             failureThreshold: 6
+          # Passes while some ranges have no majority, so that the others stay reachable. A rollout
+          # is safe: it stops at an unready pod, a new pod first waits for all ranges, and the
+          # pre-stop hook waits until the cluster can spare the next one.
           readinessProbe:
             httpGet: { path: /readyz, port: http, scheme: HTTPS }
             periodSeconds: 2

@@ -58,6 +58,8 @@ export type FoundingEvidence = 'none' | 'others' | 'list'
 
 /** Everything outside the node. The simulator passes in virtual implementations. */
 export interface NodePorts {
+  /** How many lines the logger could not write. */
+  readonly logLinesDropped?: () => number
   readonly clock: Clock
   readonly random: Random
   /** The total time that the event loop has spent working rather than waiting. */

@@ -75,6 +75,7 @@ import { openState, restoreReplicas } from './store/open-state.js'
 import { RosterFile } from './store/replica-roster.js'
 import { SpaceMeter } from './store/space-meter.js'
 import { StoreGossip } from './store/store-gossip.js'
+import { DamageHistory } from './vitals/damage-history.js'
 import { NodeVitals } from './vitals/node-vitals.js'
 import { NodeWatches } from './watch/node-watches.js'
 
@@ -88,6 +89,20 @@ const SPACE_CHECK_MS = 500
 
 /** Asks a peer not to hand leaderships back to the caller. A lost call only costs time. */
 const DRAINING = defineCall({ name: 'draining', request: v.null(), reply: schema.nothing })
+
+interface OpenedParts {
+  readonly config: NodeConfig
+  readonly ports: NodePorts
+  readonly identity: FoundedIdentity
+  readonly protocol: OwnProtocol
+  readonly state: StateStore
+  readonly log: RaftLog
+  readonly links: PeerLinks
+  readonly fsyncs: LatencyWindow
+  readonly peerFile: PeerFile
+  readonly remembered: readonly NodeAddress[]
+  readonly damage: DamageHistory
+}
 
 /** Builds a node from its ports, and owns its timers and lifecycle. */
 export class CordilleraNode {
@@ -135,13 +150,16 @@ export class CordilleraNode {
   readonly #replicatedIndexes: ReplicatedIndexes
   readonly #reports: NodeReports
   readonly #watches: NodeWatches
+  readonly #damage: DamageHistory
   readonly #roster: RosterFile
   #timers: Timer[] = []
   #phase: 'running' | 'draining' | 'closed' = 'running'
   #onFailed: (error: Error) => void = () => {}
 
   /** Resolves once the node belongs to a cluster and its replicas are open. Has no timeout. */
-  static async start(config: NodeConfig, ports: NodePorts): Promise<CordilleraNode> {
+  static async start(config: NodeConfig, given: NodePorts): Promise<CordilleraNode> {
+    const damage = await DamageHistory.open(given.identityDisk, given.clock)
+    const ports = { ...given, logger: damage.wrap(given.logger) }
     const { clock, logger, transport } = ports
     const founding = new Founding(config, ports)
     const stored = await readProtocol(ports.identityDisk, config.release)
@@ -194,6 +212,7 @@ export class CordilleraNode {
       fsyncs,
       peerFile,
       remembered,
+      damage,
     })
     replicas = node.#replicas
     node.#attach(founding, config)
@@ -201,23 +220,13 @@ export class CordilleraNode {
     return node
   }
 
-  private constructor(deps: {
-    readonly config: NodeConfig
-    readonly ports: NodePorts
-    readonly identity: FoundedIdentity
-    readonly protocol: OwnProtocol
-    readonly state: StateStore
-    readonly log: RaftLog
-    readonly links: PeerLinks
-    readonly fsyncs: LatencyWindow
-    readonly peerFile: PeerFile
-    readonly remembered: readonly NodeAddress[]
-  }) {
-    const { config, ports, identity, protocol, state, log, links, fsyncs, peerFile, remembered } = deps
+  private constructor(deps: OpenedParts) {
+    const { config, ports, identity, protocol, state, log, links, fsyncs, peerFile, remembered, damage } = deps
     const { clock, random, logger, transport } = ports
     this.identity = identity
     this.protocol = protocol
     this.#ports = ports
+    this.#damage = damage
     this.#log = log
     this.#state = state
     this.#links = links
@@ -303,7 +312,8 @@ export class CordilleraNode {
       memoryBytesMax: (config.state?.memoryBytesMax ?? STATE_MEMORY_BYTES) / 2,
     })
     this.#leaderPlacement = new LeaderPlacement(core)
-    this.vitals = new NodeVitals({ ...core, log, fsyncs, lastFailure: config.lastFailure, security: ports.security })
+    const health = { fsyncs, damage, lastFailure: config.lastFailure, security: ports.security }
+    this.vitals = new NodeVitals({ ...core, ...health, log, members: this.#members })
     this.#storeGossip = new StoreGossip(core)
     this.#replicatedIndexes = new ReplicatedIndexes(calls, replicas)
     this.#space = new SpaceMeter({ ...core, ports, isClosed: () => this.#phase === 'closed' })
@@ -360,6 +370,7 @@ export class CordilleraNode {
       ...core,
       log,
       sizes,
+      logLinesDropped: ports.logLinesDropped,
       vitals: this.vitals,
       protocol,
       upgrades: this.upgrades,
@@ -419,14 +430,17 @@ export class CordilleraNode {
     return this.whyUnready() === undefined && this.#served.canReachAllLeaders
   }
 
-  whyUnready(): string | undefined {
-    return whyUnready({
-      phase: this.#phase,
-      membership: this.#membership,
-      members: this.#members,
-      served: this.#served,
-      authenticator: this.#ports.authenticator,
-    })
+  whyUnready(needsAllRanges = false): string | undefined {
+    return whyUnready(
+      {
+        phase: this.#phase,
+        membership: this.#membership,
+        members: this.#members,
+        served: this.#served,
+        authenticator: this.#ports.authenticator,
+      },
+      needsAllRanges,
+    )
   }
 
   /** From now on, other nodes do not count on this one when they decide whether they may stop. */
@@ -467,6 +481,7 @@ export class CordilleraNode {
     this.#stop()
     await this.#links.close()
     await this.protocol.close()
+    await this.#damage.save()
     // A process in another container may take the directory as soon as the state database closes.
     await this.#state.close(!this.#replicas.stores.isShort, () => this.#log.close())
     this.#ports.logger.info('closed')
@@ -577,6 +592,7 @@ export class CordilleraNode {
     this.#replicatedIndexes.onSecond()
     this.#served.onSecond()
     this.vitals.onSecond()
+    void this.#damage.save()
     this.driver.onRound()
     this.#rows.onSecond()
     this.upgrades.onSecond(this.#replicas.replica(SYSTEM_RANGE_ID)?.core.role === 'leader')

@@ -105,8 +105,8 @@ export class Gate {
     return this.#state.kind === 'failed' ? this.#state.reason : undefined
   }
 
-  whyUnready(): string | undefined {
-    if (this.#state.kind === 'serving') return this.#state.node.whyUnready()
+  whyUnready(needsAllRanges = false): string | undefined {
+    if (this.#state.kind === 'serving') return this.#state.node.whyUnready(needsAllRanges)
     return this.#state.kind === 'draining' ? 'the node is draining' : this.#whyUnavailable()
   }
 

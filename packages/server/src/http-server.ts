@@ -81,8 +81,8 @@ export class HttpServer {
   }
 
   /** This process's part of a `/readyz` that a sibling answers. */
-  checkReadiness(balancer: string): string | undefined {
-    return checkReadiness(this.#deps, balancer)
+  checkReadiness(balancer: string, needsAllRanges = false): string | undefined {
+    return checkReadiness(this.#deps, balancer, needsAllRanges)
   }
 
   /** Fails `/readyz`, and keeps serving for `waitMs`, or for as long as balancers seem to need. */

@@ -27,7 +27,7 @@ export interface ServedAdmin {
   /** The current values of `HttpServerOptions.nodeMetrics`, by name. */
   metrics(): Readonly<Record<string, number>>
   /** Returns why the node should get no new clients, or undefined if it is ready. */
-  whyUnready(): string | undefined
+  whyUnready(needsAllRanges?: boolean): string | undefined
   readonly placement: ServedPlacement
   readonly upgrades: Readonly<Record<'status' | 'hold' | 'finalize', () => Promise<UpgradeInfo>>>
 }

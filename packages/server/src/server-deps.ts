@@ -35,7 +35,7 @@ export interface HttpServerOptions {
 /** Combines the answers of all processes behind an address. */
 export interface MachineHealth {
   /** `balancer` is the address that checks `/readyz`. */
-  whyUnready(balancer: string): Promise<string | undefined>
+  whyUnready(balancer: string, needsAllRanges: boolean): Promise<string | undefined>
   metrics(): Promise<string>
 }
 

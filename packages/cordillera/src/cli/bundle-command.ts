@@ -1,4 +1,4 @@
-import { writeFile } from 'node:fs/promises'
+import { open } from 'node:fs/promises'
 import { gzipSync } from 'node:zlib'
 import { parseDurationMs } from '../config/duration.js'
 import { invalidConfig, messageOf } from '../errors.js'
@@ -17,7 +17,7 @@ export async function debugBundle({ client, args, flags, output, io }: CommandCo
     return { header: { name: `${folder}/${name}`, size: body.length }, body }
   })
   const file = args[0] ?? `${folder}.tar.gz`
-  await writeFile(file, gzipSync(await packTar(entries)), { mode: 0o600 }).catch((cause) => {
+  await writePrivately(file, gzipSync(await packTar(entries))).catch((cause) => {
     throw invalidConfig(`cannot write ${file}: ${messageOf(cause)}`, cause)
   })
   const { missing } = bundle
@@ -29,4 +29,16 @@ function shortDuration(flag: string, text: string | boolean | undefined): number
   const ms = parseDurationMs(flag, String(text))
   if (ms >= 1 && ms <= 60_000) return ms
   throw invalidConfig(`${flag} must be between 1ms and 60s, not "${text}"`)
+}
+
+/** The mode of `open` does not apply to a file that exists. */
+async function writePrivately(path: string, content: Uint8Array): Promise<void> {
+  const file = await open(path, 'w', 0o600)
+  try {
+    const stats = await file.stat()
+    if (stats.isFile() && stats.mode & 0o077) await file.chmod(0o600).catch(() => undefined)
+    await file.writeFile(content)
+  } finally {
+    await file.close()
+  }
 }

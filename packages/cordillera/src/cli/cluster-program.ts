@@ -18,6 +18,7 @@ import {
   rangeSplit,
   rangeTransferLeader,
 } from './range-commands.js'
+import { scrub } from './scrub-command.js'
 import { settingsSet, settingsShow } from './settings-commands.js'
 import { upgradeCommand, upgradeStatus } from './upgrade-commands.js'
 import { addWaitCommand, waitForState } from './wait-command.js'
@@ -55,6 +56,11 @@ function addMaintenance(program: Command, onCluster: OnCluster): void {
     .option('--keyspace <name>', 'only this keyspace')
     .option('--spread', 'use the hash-partitioned keyspace of this name')
   onCluster(compaction, compact)
+  const scrubbing = program
+    .command('scrub')
+    .description('verify all replicas, and replace damaged ones')
+    .option('--range <id>', 'only this range')
+  onCluster(scrubbing, scrub)
   const debug = program.command('debug').description('collect information about an incident')
   const bundle = debug
     .command('bundle [FILE]')

@@ -1,8 +1,9 @@
 import { CordilleraError } from '@cordillera/base'
 import { messageOf } from '../errors.js'
+import { logOutputTo } from '../platform/log-output.js'
 
 export function printError(error: unknown): void {
-  process.stderr.write(`cordillera: ${errorLine(error)}\n`)
+  logOutputTo(2).write(`cordillera: ${errorLine(error)}\n`)
 }
 
 export function errorLine(error: unknown): string {

@@ -8,7 +8,7 @@ beforeEach(() => node.forget())
 
 it.each([
   ['alive', '/livez'],
-  ['ready', '/readyz'],
+  ['ready', '/readyz?ranges=all'],
   ['stoppable', '/stopz'],
 ])('wait %s polls %s until it passes', async (state, path) => {
   node.answer = (res, req) => (node.received.length < 2 ? problem(503, 'UNAVAILABLE')(res, req) : res.end('ok\n'))

@@ -5,7 +5,7 @@ import { parseDurationMs } from '../config/duration.js'
 import { messageOf } from '../errors.js'
 import type { CommandContext } from './command-context.js'
 
-const CHECKS = { alive: '/livez', ready: '/readyz', stoppable: '/stopz' }
+const CHECKS = { alive: '/livez', ready: '/readyz?ranges=all', stoppable: '/stopz' }
 /** Waiting does not help with these. */
 const MISTAKES = ['BAD_REQUEST', 'CONFIG_INVALID', 'HANDSHAKE_REFUSED'] as const
 const PAUSE_MS = 250

@@ -3,6 +3,7 @@ import { readdir, rm } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
 import { IDENTITY_FILE } from '@cordillera/node'
+import { makePrivate } from '../platform/private-directory.js'
 
 export const LOG = 'log'
 export const STATE = 'state'
@@ -16,7 +17,7 @@ export const RETIRED = 'store-retired'
 /** These mark a directory as ours. They go last, so an interrupted deletion can be repeated. */
 const DELETED_LAST = [IDENTITY_FILE, RUN, LOG]
 const OWN =
-  /^(?:log|run|retiring|store-retired|state|state\.damaged-.*|(?:identity|peers|progress|replicas|reserved-space)(?:\.next)?)$/
+  /^(?:log|run|retiring|store-retired|state|state\.damaged-.*|(?:damage|identity|peers|progress|replicas|reserved-space)(?:\.next)?)$/
 const SIBLING_STORE = /^process-([1-9]\d?)$/
 /** File systems, desktops and version control put these into otherwise empty directories. */
 const HARMLESS = [
@@ -31,6 +32,12 @@ export async function deleteOwnEntries(path: string, { except = '' } = {}): Prom
   const names = (await listEntries(path)).filter((name) => OWN.test(name) && name !== except)
   names.sort((a, b) => DELETED_LAST.indexOf(a) - DELETED_LAST.indexOf(b))
   for (const name of names) await rm(join(path, name), { recursive: true, force: true })
+}
+
+/** Closes the node's own subdirectories to other users. A restored backup may have any modes. */
+export async function protectOwnDirectories(path: string): Promise<void> {
+  const names = (await listEntries(path)).filter((name) => name === LOG || (name.startsWith(STATE) && OWN.test(name)))
+  await Promise.all(names.map((name) => makePrivate(join(path, name))))
 }
 
 /** The store of a later process. The first process uses the data directory itself. */

@@ -1,3 +1,4 @@
+import { access, constants } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import {
   CordilleraError,
@@ -39,10 +40,12 @@ export async function examineDirectory(path: string, client: ApiClient): Promise
     const detail = `${path} is not a data directory; pass the same --data as to cordillera start`
     throw new CordilleraError('DIRECTORY_INVALID', { detail })
   }
-  const disk = await NodeDisk.open(path)
+  const disk = NodeDisk.forReading(path)
   const findings: Finding[] = []
   const identity = await readIdentity(disk).catch((error) => {
-    ignoreCoded(error)
+    // A disk that cannot be read is a finding. A user who may not read it is not.
+    if (error.code === 'EACCES' || error.code === 'EPERM') throw forbidden(path, error)
+    if (error.syscall === undefined) ignoreCoded(error)
     const title = 'The node cannot start'
     findings.push(finding({ code: 'STORE_STOPPED', severity: 'critical', title, cause: error.message, next: REPLACE }))
   })
@@ -62,6 +65,7 @@ export async function examineDirectory(path: string, client: ApiClient): Promise
     if (diagnosis !== undefined) return diagnosis
     findings.push(unresponsive(owner.pid, owner.http))
   }
+  if (await isReadOnly(path)) findings.push(readOnly(path))
   const freeBytes = await disk.freeBytes()
   if (freeBytes < defaultStoreLimits.diskReserveBytes) findings.push(diskFull(path, freeBytes))
   const nodes = identity && 'nodeId' in identity ? [identity.nodeId] : []
@@ -81,6 +85,28 @@ async function siblingFailures(path: string): Promise<Finding[]> {
       findings.push({ ...failed(failure, exit), title: `Process ${index} stopped after a fault` })
   }
   return findings
+}
+
+function forbidden(path: string, cause: Error): CordilleraError {
+  const detail = `this user cannot read ${path}; run the command as the user that runs the node`
+  return new CordilleraError('DIRECTORY_INVALID', { detail, cause })
+}
+
+function isReadOnly(path: string): Promise<boolean> {
+  return access(path, constants.W_OK).then(
+    () => false,
+    (error) => error.code === 'EROFS',
+  )
+}
+
+function readOnly(path: string): Finding {
+  return finding({
+    code: 'STORE_STOPPED',
+    severity: 'critical',
+    title: 'The disk is read-only',
+    cause: `The file system of ${path} is mounted read-only. The kernel does that after a disk error.`,
+    next: 'check the disk (dmesg, fsck), mount it for writing, then start the node again',
+  })
 }
 
 function isRunning(pid: number): boolean {

@@ -5,6 +5,7 @@ import { CordilleraError, type Key } from '@cordillera/base'
 import type { EngineBatch, EngineSnapshot, LostKeys, StateEngine } from '@cordillera/storage'
 import { ClassicLevel, type OpenOptions } from 'classic-level'
 import { isError, messageOf } from '../errors.js'
+import { makePrivate } from '../platform/private-directory.js'
 import { awaitSpareDescriptors, hasSpareDescriptors } from '../platform/spare-descriptors.js'
 import { SystemClock } from '../platform/system-clock.js'
 import { HeldFiles } from './held-files.js'
@@ -19,6 +20,7 @@ import { verifyTables } from './verify-tables.js'
  * length. LevelDB does not verify reads, so `CheckedEngine` adds a checksum to every row.
  */
 export class ClassicLevelEngine implements StateEngine {
+  wasRepaired = false
   readonly lostKeys: readonly LostKeys[]
   readonly #db: Database
   readonly #reads: LevelDbReads
@@ -42,15 +44,20 @@ export class ClassicLevelEngine implements StateEngine {
   ): Promise<ClassicLevelEngine> {
     await assertUnlocked(directory)
     if (!toleratesLoss) await assertNothingLost(directory)
+    let wasRepaired = false
     await verifyTables(directory).catch(async (damage) => {
       // Another process may have opened the database meanwhile and compacted a table away.
       await assertUnlocked(directory)
       await repairTables(directory, damage, toleratesLoss).finally(() => assertUnlocked(directory))
       await verifyTables(directory)
+      wasRepaired = true
     })
     const lostKeys = await readLostKeys(directory)
     const db = await openDatabase(directory, { createIfMissing: mayCreate, ...memory })
-    return new ClassicLevelEngine(db, lostKeys, memory?.writeBufferSize)
+    await makePrivate(directory)
+    const engine = new ClassicLevelEngine(db, lostKeys, memory?.writeBufferSize)
+    engine.wasRepaired = wasRepaired
+    return engine
   }
 
   /**
@@ -59,6 +66,7 @@ export class ClassicLevelEngine implements StateEngine {
    */
   static async repair(directory: string, beforeRepair: () => Promise<void>): Promise<ClassicLevelEngine> {
     await mkdir(directory, { recursive: true })
+    await makePrivate(directory)
     await assertUnlocked(directory)
     await beforeRepair()
     const hasFiles = (await readdir(directory)).some((name) => /\.(?:ldb|log)$|^MANIFEST/.test(name))

@@ -19,7 +19,7 @@ export type StopStage = 'http-closed' | 'drained'
 /** One process asks, and the supervisor collects an answer from each, including the asker. */
 export type Question =
   /** Why is the process not ready? The answer is empty if it is. */
-  | { readonly kind: 'readiness'; readonly balancer: string }
+  | { readonly kind: 'readiness'; readonly balancer: string; readonly needsAllRanges: boolean }
   | { readonly kind: 'metrics' }
   /** Answered once the process has reached this stage. */
   | { readonly kind: StopStage }

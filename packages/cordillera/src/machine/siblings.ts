@@ -62,8 +62,8 @@ export class Siblings {
   }
 
   /** Every process sees every check, so all of them wait equally long for the balancer. */
-  async whyUnready(balancer: string): Promise<string | undefined> {
-    const answers = await this.#ask({ kind: 'readiness', balancer }, READINESS_TIMEOUT_MS)
+  async whyUnready(balancer: string, needsAllRanges: boolean): Promise<string | undefined> {
+    const answers = await this.#ask({ kind: 'readiness', balancer, needsAllRanges }, READINESS_TIMEOUT_MS)
     const reasons = Array.from({ length: this.plan.count }, (_, index) => answers[index] ?? SILENT)
     // A silent process may be why the others are not ready. But none starts before the first.
     const isBlamed = this.server?.gate.tryNode() !== undefined && reasons.includes(SILENT)
@@ -93,7 +93,7 @@ export class Siblings {
         return this.server.metrics.text()
       case 'readiness':
         if (this.plan.role === 'retiring') return ''
-        return this.server.checkReadiness(question.balancer) ?? (this.#isListening ? '' : null)
+        return this.server.checkReadiness(question.balancer, question.needsAllRanges) ?? (this.#isListening ? '' : null)
       default:
         await this.#stages[question.kind].opened
         return ''

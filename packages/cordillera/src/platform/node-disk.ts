@@ -10,15 +10,23 @@ export class NodeDisk implements Disk {
   #handles: FileHandle[] = []
   #isClosed = false
 
-  private constructor(path: string) {
+  readonly #access: number
+
+  private constructor(path: string, access = constants.O_RDWR) {
+    this.#access = access
     this.#path = path
   }
 
   /** Creates the directory and its parents if necessary. */
   static async open(path: string): Promise<NodeDisk> {
-    const created = await mkdir(path, { recursive: true, mode: 0o750 })
+    const created = await mkdir(path, { recursive: true, mode: 0o700 })
     if (created !== undefined) await syncDirectory(join(created, '..'))
     return new NodeDisk(path)
+  }
+
+  /** Needs no right to write, so it works on a read-only disk. Writes to its files fail. */
+  static forReading(path: string): NodeDisk {
+    return new NodeDisk(path, constants.O_RDONLY)
   }
 
   async list(): Promise<string[]> {
@@ -68,7 +76,7 @@ export class NodeDisk implements Disk {
   }
 
   async #openHandle(path: string, flags: number): Promise<FileHandle> {
-    const handle = await open(path, constants.O_RDWR | flags, 0o640)
+    const handle = await open(path, this.#access | flags, 0o600)
     this.#handles = [...this.#handles.filter(({ fd }) => fd !== -1), handle]
     if (this.#isClosed) await handle.close()
     return handle

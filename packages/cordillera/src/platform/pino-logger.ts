@@ -1,14 +1,15 @@
+import { openSync } from 'node:fs'
 import type { Logger } from '@cordillera/base'
-import { destination, pino, stdSerializers, stdTimeFunctions } from 'pino'
+import { pino, stdSerializers, stdTimeFunctions } from 'pino'
 import type { LogLevel } from '../config/log-level.js'
+import { logOutputTo } from './log-output.js'
 
 /**
- * Logs one line of JSON per event to a file or descriptor, and ignores write errors. Events are
- * rare, so writes are synchronous and the last line before a crash is not lost.
+ * Logs one line of JSON per event to a file or descriptor. It never waits for the reader of a
+ * pipe: up to 1 MiB of lines wait in memory, and the event `log-lines-dropped` counts the others.
  */
 export function createPinoLogger(level: LogLevel, target: number | string = 1): Logger {
-  const sink = destination({ dest: target, sync: true })
-  sink.on('error', () => {})
+  const sink = logOutputTo(typeof target === 'number' ? target : openSync(target, 'a', 0o600))
   const log = pino(
     {
       level,

@@ -1,7 +1,7 @@
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { CordilleraError, type Logger } from '@cordillera/base'
-import { type NodeConfig, repairLogs, repairState } from '@cordillera/node'
+import { DamageHistory, type NodeConfig, repairLogs, repairState } from '@cordillera/node'
 import type { OwnerAddresses } from '../directory/owner-file.js'
 import { ClassicLevelEngine } from '../leveldb/classic-level-engine.js'
 import { copyDatabase } from '../leveldb/copy-database.js'
@@ -39,17 +39,21 @@ export async function startWithRepair<Started>(
 async function repair(
   part: 'log' | 'state',
   { path, log, supervisorPid }: RepairOptions,
-  logger: Logger,
+  output: Logger,
 ): Promise<void> {
   const openEngine: OpenEngine =
     part === 'log' ? ClassicLevelEngine.open : (state) => ClassicLevelEngine.repair(state, () => copyDatabase(state))
   const directory = await DataDirectory.take(path, { http: '', peer: '', supervisorPid }, openEngine)
   try {
     const engine = await directory.openEngine({ replace: false })
-    const ports = { ...directory, clock: new SystemClock(), logger }
+    const clock = new SystemClock()
+    const damage = await DamageHistory.open(directory.identityDisk, clock)
+    const logger = damage.wrap(output)
+    const ports = { ...directory, clock, logger }
     if (part === 'log') await rm(join(path, PROGRESS_FILE), { force: true })
     if (part === 'log') logger.warn('log-repaired', { replicas: await repairLogs(engine, { log }, ports) })
     else logger.warn('state-repaired', { ...(await repairState(engine, { log }, ports)) })
+    await damage.save()
   } finally {
     await directory.close()
   }

@@ -4,7 +4,7 @@ import { CordilleraError } from '@cordillera/base'
 import { IDENTITY_FILE, makeRoomToOpen, readProtocol } from '@cordillera/node'
 import type { StateEngine } from '@cordillera/storage'
 import { claimDirectory, directoryError } from '../directory/claim-directory.js'
-import { LOG, RUN, refuseSiblingStores, STATE } from '../directory/directory-contents.js'
+import { LOG, protectOwnDirectories, RUN, refuseSiblingStores, STATE } from '../directory/directory-contents.js'
 import type { Unlock } from '../directory/directory-lock.js'
 import { DirectoryPin } from '../directory/directory-pin.js'
 import { type OwnerAddresses, removeOwner, writeOwner } from '../directory/owner-file.js'
@@ -50,6 +50,7 @@ export class DataDirectory {
       unlock = await claimDirectory(path)
       if (owner.supervisorPid === undefined) await refuseSiblingStores(path)
       const logDisk = await NodeDisk.open(join(path, LOG))
+      await protectOwnDirectories(path)
       await makeRoomToOpen(identityDisk)
       // If there is an identity or a log, a missing state database means damage.
       const mayCreate = !(await identityDisk.list()).includes(IDENTITY_FILE) && (await logDisk.list()).length === 0

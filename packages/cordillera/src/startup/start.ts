@@ -16,6 +16,7 @@ import { causeChain } from '../errors.js'
 import { ClassicLevelEngine } from '../leveldb/classic-level-engine.js'
 import type { Siblings } from '../machine/siblings.js'
 import { descriptorLimits } from '../platform/descriptor-limits.js'
+import { logLinesDropped } from '../platform/log-output.js'
 import { SystemClock } from '../platform/system-clock.js'
 import { systemRandom } from '../platform/system-random.js'
 import { loadTls } from '../tls/load-tls.js'
@@ -226,7 +227,15 @@ export async function startInDirectory(
   const busyMs = (): number => performance.eventLoopUtilization().active
   const node = await CordilleraNode.start(
     { ...config, knownBatch, scrubMs: SCRUB_MS, release },
-    { ...ports, busyMs, observer, identityDisk, logDisk, openEngine: (how) => directory.openEngine(how) },
+    {
+      ...ports,
+      busyMs,
+      logLinesDropped,
+      observer,
+      identityDisk,
+      logDisk,
+      openEngine: (how) => directory.openEngine(how),
+    },
   )
   onProgress = await trackProgress(identityDisk, node, ports.clock)
   const checkDirectory = (): void => {

@@ -5,7 +5,7 @@ import type { Facts } from './facts.js'
 import { checkMajorities } from './majority-check.js'
 import { mergeSiblings } from './merge-siblings.js'
 import { checkClocks, checkLinks, checkLoad, checkSilentNodes, checkSnapshots } from './node-checks.js'
-import { checkPlacement, checkQuarantines, checkReplication } from './replica-checks.js'
+import { checkDamageHistory, checkPlacement, checkQuarantines, checkReplication } from './replica-checks.js'
 import { checkCertificates, checkInsecure } from './security-checks.js'
 import { checkStability } from './stability-check.js'
 import { checkUpgrade } from './upgrade-check.js'
@@ -16,6 +16,7 @@ const CHECKS: readonly ((facts: Facts) => Iterable<Finding>)[] = [
   checkStability,
   checkReplication,
   checkQuarantines,
+  checkDamageHistory,
   checkPlacement,
   checkSilentNodes,
   checkLinks,

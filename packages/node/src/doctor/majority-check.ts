@@ -66,6 +66,8 @@ function noMajority(facts: Facts, { down, damaged, stalled }: Faults, ranges: Ra
   ]
   const recover = `cordillera range recover ${ranges[0]} --unsafe${ranges.length > 1 ? ', and likewise for the others' : ''}`
   const lastResort = stalled.length > 0 ? '' : `. Only if their data is lost for good: ${recover}`
+  const search = isSystem ? facts.view.reports.get(facts.self)?.vitals.failedSearch : undefined
+  const moved = search ? `. Since node ${facts.self} started, ${search}` : ''
   return finding({
     code: isSystem ? 'SYSTEM_RANGE_DOWN' : 'RANGE_NO_MAJORITY',
     severity: 'critical',
@@ -73,7 +75,7 @@ function noMajority(facts: Facts, { down, damaged, stalled }: Faults, ranges: Ra
       ? 'Nothing can be written: range 1, which issues timestamps, has no majority'
       : `${listIds('Range', ranges)} cannot serve without a majority`,
     cause: `Too few replicas are left to elect a leader: ${causes.join('; ')}.`,
-    next: steps.join(', ') + lastResort,
+    next: steps.join(', ') + moved + lastResort,
     nodes: [...new Set([...down, ...damaged, ...stalled])],
     ranges,
     since:

@@ -1,4 +1,5 @@
 import { type Finding, finding, listIds, type NodeId, type RangeId } from '@cordillera/base'
+import { DAMAGE_ALERT_MS } from '../vitals/vitals-report.js'
 import type { Facts } from './facts.js'
 import { hasMajority } from './majority-check.js'
 
@@ -57,6 +58,26 @@ export function* checkQuarantines({ reports, view }: Facts): Iterable<Finding> {
       next: `wait: a range with a majority replaces the copy. If it happens again, replace the disk of node ${nodeId}`,
       nodes: [nodeId],
       ranges,
+    })
+  }
+}
+
+/** One incident is a note. A repeated one is a warning for a day. */
+export function* checkDamageHistory(facts: Facts): Iterable<Finding> {
+  for (const { nodeId, vitals, quarantined } of facts.reports) {
+    const { damage } = vitals
+    const last = damage.at(-1)
+    // `checkQuarantines` reports a first incident until it is repaired.
+    if (last === undefined || (damage.length === 1 && quarantined.length > 0)) continue
+    const isRepeated = damage.length > 1
+    yield finding({
+      code: 'DAMAGE_FOUND',
+      severity: isRepeated && last.agoMs < DAMAGE_ALERT_MS ? 'warning' : 'info',
+      title: `Node ${nodeId} found damaged data ${isRepeated ? `${damage.length} times` : 'once'} in the last seven days`,
+      cause: `It last logged ${last.event} at ${facts.timeAgo(last.agoMs)}. Its disk or memory may be failing.`,
+      next: `run cordillera scrub, and ${isRepeated ? 'replace' : 'check (dmesg, smartctl)'} the disk of node ${nodeId}`,
+      nodes: [nodeId],
+      since: facts.timeAgo(damage[0]!.agoMs),
     })
   }
 }

@@ -27,6 +27,9 @@ export interface NodeMembershipDeps {
 
 const REGISTRY_MS = 10_000
 const FIND_MS = 2_000
+/** Nodes that start together need a few seconds to find each other. */
+const FIRST_WARNING_MS = 5_000
+const WARNING_MS = 60_000
 const SIBLING_DISTANCE = -1
 
 const EXCHANGE_ADDRESSES = defineCall({ name: 'exchange-addresses', request: membersSchema, reply: membersSchema })
@@ -47,6 +50,7 @@ export class NodeMembership {
   #machines = new Map<NodeId, NodeId>()
   #timers: Timer[] = []
   #nextPeer = 0
+  #warnAtMs = 0
   #isRegistered = false
   #isClosed = false
 
@@ -64,6 +68,7 @@ export class NodeMembership {
   start(): void {
     const { identity, config, clock } = this.#deps
     const { nodeId, incarnation } = identity
+    this.#warnAtMs = clock.now() + FIRST_WARNING_MS
     this.#setPeers()
     this.#registry.register(
       { nodeId, incarnation, release: config.release, ...locationOf(config), ...config.sibling },
@@ -79,6 +84,13 @@ export class NodeMembership {
   /** True once this incarnation is durable in the registry. */
   get isRegistered(): boolean {
     return this.#isRegistered
+  }
+
+  /** Where this node has looked for peers in vain. Undefined once it has reached a majority. */
+  get failedSearch(): string | undefined {
+    const { failures } = this.#finder
+    if (this.#isRegistered || failures.length === 0) return undefined
+    return `it found no peer at ${failures.join(', ')}. Start those nodes. If they have moved, restart this node with their new peer addresses in --join`
   }
 
   /** The founding nodes and the known registry entries, sorted by id. */
@@ -141,9 +153,18 @@ export class NodeMembership {
     const hasVacancy = this.#finder.hasVacantAddress(addresses.map(([, address]) => address))
     // An unregistered node keeps searching, as it may not know the nodes of the system range.
     if (missing.size === 0 && !hasVacancy && this.#isRegistered) return
+    this.#warnOfFailedSearch()
     void this.#finder.probe(missing, () => this.#setPeers())
     const peers = addresses.map(([nodeId]) => nodeId).filter((nodeId) => !missing.has(nodeId))
     if (peers.length > 0) this.#exchange(peers[this.#nextPeer++ % peers.length]!)
+  }
+
+  #warnOfFailedSearch(): void {
+    const { clock, logger } = this.#deps
+    const detail = this.failedSearch
+    if (detail === undefined || clock.now() < this.#warnAtMs) return
+    this.#warnAtMs = clock.now() + WARNING_MS
+    logger.warn('peers-not-found', { detail })
   }
 
   #exchange(peer: NodeId): void {

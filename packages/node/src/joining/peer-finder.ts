@@ -13,6 +13,8 @@ export class PeerFinder {
   readonly #found = new Map<NodeId, NodeAddress>()
   /** Addresses at which a member has answered. It may advertise another name. */
   readonly #answered = new Set<string>()
+  /** The addresses at which the last probe found no member, each with the reason. */
+  failures: readonly string[] = []
 
   constructor(deps: PeerFinderDeps) {
     this.#deps = deps
@@ -32,19 +34,22 @@ export class PeerFinder {
     const { clusterId } = identity.document
     const sought = new Map<string, NodeId | undefined>(addresses.map((address) => [address, undefined]))
     for (const [nodeId, address] of missing) sought.set(address, nodeId)
-    await Promise.all(
+    const failures = await Promise.all(
       Array.from(sought, async ([address, seeks]) => {
         const request = encodeJoinMessage({ token: PROBE_TOKEN, clusterId, ...(seeks && { seeks }), ...own })
         try {
           const reply = decodeJoinReply(await transport.ask(address, request, ASK_TIMEOUT_MS))
-          if (reply.kind !== 'begin') return
+          if (reply.kind !== 'begin') return [`${address} (not a running member of this cluster)`]
           this.#answered.add(address)
           this.#onFound(reply.member, onFound)
+          return []
         } catch (error) {
           logger.debug('peer-not-found', { address, error: String(error) })
+          return [`${address} (${error instanceof Error ? error.message : error})`]
         }
       }),
     )
+    this.failures = failures.flat()
   }
 
   /** Merges registry entries with the addresses found. Includes this node. */

@@ -24,6 +24,7 @@ interface MetricSources {
   readonly census: ReplicaCounts
   readonly vitals: NodeVitals
   readonly sizes: StoreSizes
+  readonly logLinesDropped: (() => number) | undefined
   readonly protocol: OwnProtocol
   readonly upgrades: Upgrades
   readonly watches: NodeWatches
@@ -124,6 +125,16 @@ export const NODE_METRICS = [
     'replicas_diverged_total',
     'Scrubs by this node that found replicas with different data',
     ({ scrub }) => scrub.counts.diverged,
+  ),
+  gauge(
+    'damage_incidents',
+    'Times that this node found damaged data in the last 24 hours',
+    ({ vitals }) => vitals.damageIncidents,
+  ),
+  counter(
+    'output_lines_dropped_total',
+    'Log and audit lines that could not be written',
+    ({ logLinesDropped }) => logLinesDropped?.() ?? 0,
   ),
 
   counter('raft_messages_sent_total', 'Raft messages sent', ({ replicas }) => replicas.counts.raftMessagesSent),

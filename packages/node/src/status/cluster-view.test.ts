@@ -51,6 +51,8 @@ function reportOf(nodeId: number, leads: readonly number[]): NodeReport {
       uptimeMs: 0,
       security: { isInsecure: false, certificate: null },
       lastFailure: null,
+      damage: [],
+      failedSearch: null,
       hears: [],
       unlinked: [],
       linkLosses: [],

@@ -5,9 +5,9 @@ const ready: ReadinessState = {
   phase: 'running',
   membership: 'member',
   members: { isRegistered: true },
-  served: { isServing: () => true },
+  served: { isServing: () => true, isServingSome: () => true },
 }
-const unserved = { served: { isServing: () => false } }
+const unserved = { served: { isServing: () => false, isServingSome: () => false } }
 const unregistered = { members: { isRegistered: false } }
 const why = (facts: Partial<ReadinessState> = {}) => whyUnready({ ...ready, ...facts })
 
@@ -16,6 +16,10 @@ describe('a node that is not ready', () => {
     expect(why()).toBeUndefined()
     expect(why(unserved)).toContain('no leader that this node can reach')
     expect(why(unregistered)).toContain('not been registered')
+  })
+
+  it('names the addresses at which it found no peer', () => {
+    expect(why({ members: { isRegistered: false, failedSearch: 'it found no peer at a:1' } })).toContain('a:1')
   })
 
   it.each([

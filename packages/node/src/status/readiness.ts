@@ -1,23 +1,29 @@
 export interface ReadinessState {
   readonly phase: 'running' | 'draining' | 'closed'
   readonly membership: string
-  readonly members: { readonly isRegistered: boolean }
-  readonly served: { isServing(): boolean }
+  readonly members: { readonly isRegistered: boolean; readonly failedSearch?: string | undefined }
+  readonly served: { isServing(): boolean; isServingSome(): boolean }
   readonly authenticator?: { readonly isLoaded: boolean } | undefined
 }
 
 /**
  * Explains why the node should get no new clients, or returns undefined if it is ready. An
  * administrator's action comes first, so that a drained node is not mistaken for a lost quorum.
+ *
+ * A balancer should keep a node that serves only some ranges, because no other node can serve the
+ * rest either. A rolling restart sets `needsAllRanges`.
  */
-export function whyUnready({ phase, membership, members, served, authenticator }: ReadinessState): string | undefined {
+export function whyUnready(
+  { phase, membership, members, served, authenticator }: ReadinessState,
+  needsAllRanges = false,
+): string | undefined {
   if (phase !== 'running') return phase === 'draining' ? 'the node is about to stop' : 'the node has stopped'
   if (membership !== 'member') return MEMBERSHIP_REASONS[membership] ?? `the node is ${membership}`
   if (!members.isRegistered) {
-    return 'the node has not been registered yet: it joins once a majority of the cluster is up'
+    return `the node has not been registered yet: ${members.failedSearch ?? 'it joins once a majority of the cluster is up'}`
   }
   if (authenticator?.isLoaded === false) return 'the node has not read the list of users yet'
-  return served.isServing()
+  return served.isServing() || (!needsAllRanges && served.isServingSome())
     ? undefined
     : 'a range has no leader that this node can reach; is a majority of the nodes up?'
 }

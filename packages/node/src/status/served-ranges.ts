@@ -1,6 +1,6 @@
 import { type Clock, type NodeId, type RangeId, SweepPace } from '@cordillera/base'
 import type { RangeFinder } from '@cordillera/range-operations'
-import type { Descriptor } from '@cordillera/ranges'
+import { type Descriptor, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { Replica, Replicas } from '@cordillera/replicas'
 import type { Router } from '@cordillera/router'
 import type { PeerLinks } from '@cordillera/rpc'
@@ -19,6 +19,8 @@ export interface ServedRangesDeps {
 
 /** Long enough to learn of a new leader, and shorter than a request waits for one. */
 const HANDOVER_MS = 3_000
+/** A node that has just started gets this long to find all leaders, before some are enough. */
+const STARTUP_MS = 30_000
 
 /** The leader of each range: 0 if it is unknown, or null if the node has no active replica. */
 const LEADERS = defineCall({ name: 'leaders', request: v.array(schema.id), reply: v.array(v.nullable(schema.count)) })
@@ -43,8 +45,12 @@ export class ServedRanges {
   #isAsking = false
   /** Until when a missing leader counts as a handover. Undefined while none is missing. */
   #handoverEndsMs: number | undefined = Number.NEGATIVE_INFINITY
+  /** The same for {@link isServingSome}. */
+  #partialHandoverEndsMs: number | undefined = Number.NEGATIVE_INFINITY
+  #startupEndsMs: number
 
   constructor(deps: ServedRangesDeps) {
+    this.#startupEndsMs = deps.clock.now() + STARTUP_MS
     this.#deps = deps
     deps.calls.handle(LEADERS, (rangeIds) => this.#leadersOf(rangeIds))
   }
@@ -63,14 +69,31 @@ export class ServedRanges {
     return this.#handoverEndsMs === undefined || this.#deps.clock.now() < this.#handoverEndsMs
   }
 
+  /** Like {@link isServing}, but needs only the system range, for timestamps, and one other. */
+  isServingSome(): boolean {
+    this.#trackHandover()
+    const nowMs = this.#deps.clock.now()
+    return nowMs >= this.#startupEndsMs && nowMs < (this.#partialHandoverEndsMs ?? Number.POSITIVE_INFINITY)
+  }
+
   /** A peer has gone without announcing it, so it has handed nothing over. */
   onPeerLost(): void {
     this.#handoverEndsMs = Number.NEGATIVE_INFINITY
+    this.#partialHandoverEndsMs = Number.NEGATIVE_INFINITY
   }
 
   #trackHandover(): void {
-    if (this.canReachAllLeaders) this.#handoverEndsMs = undefined
-    else this.#handoverEndsMs ??= this.#deps.clock.now() + HANDOVER_MS
+    const reachesAll = this.canReachAllLeaders
+    const endsMs = this.#deps.clock.now() + HANDOVER_MS
+    if (reachesAll) this.#startupEndsMs = Number.NEGATIVE_INFINITY
+    this.#handoverEndsMs = reachesAll ? undefined : (this.#handoverEndsMs ?? endsMs)
+    this.#partialHandoverEndsMs =
+      reachesAll || this.#canReachSomeLeaders() ? undefined : (this.#partialHandoverEndsMs ?? endsMs)
+  }
+
+  #canReachSomeLeaders(): boolean {
+    const served = [...this.#deps.router.descriptors()].filter((descriptor) => this.#isServed(descriptor))
+    return served.length > 1 && served.some(({ rangeId }) => rangeId === SYSTEM_RANGE_ID)
   }
 
   onSecond(): void {

@@ -23,7 +23,9 @@ export async function openState(
   const roster = await readExpectedReplicas(identityDisk)
   let state: StateStore | undefined
   try {
-    state = await open(await openEngine({ replace: false }))
+    const engine = await openEngine({ replace: false })
+    if (engine.wasRepaired) logger.warn('tables-repaired')
+    state = await open(engine)
     if (!state.isEmpty && (await readIdentity(identityDisk)) === undefined) {
       await state.close()
       throw new CordilleraError('DIRECTORY_INVALID', {

@@ -4,9 +4,10 @@ import type { PeerLinks } from '@cordillera/rpc'
 import type { RaftLog } from '@cordillera/storage'
 import type { LatencyWindow } from '../status/latency-window.js'
 import { ClockWatch, type ClockWatchDeps } from './clock-watch.js'
+import type { DamageHistory } from './damage-history.js'
 import { LoopLateness } from './loop-lateness.js'
 import { SpaceTrend } from './space-trend.js'
-import type { LastFailure, SecurityReport, VitalsReport } from './vitals-report.js'
+import { DAMAGE_ALERT_MS, type LastFailure, type SecurityReport, type VitalsReport } from './vitals-report.js'
 
 /** A range with this many elections in 15 minutes is unstable. */
 const UNSTABLE_ELECTIONS = 4
@@ -20,6 +21,8 @@ export interface NodeVitalsDeps extends ClockWatchDeps {
   readonly replicas: Pick<Replicas, 'elections' | 'stores'>
   readonly log: Pick<RaftLog, 'stats'>
   readonly fsyncs: LatencyWindow
+  readonly damage: Pick<DamageHistory, 'recent'>
+  readonly members: { readonly failedSearch: string | undefined }
   readonly lastFailure: LastFailure | undefined
   readonly security: (() => SecurityReport) | undefined
 }
@@ -90,6 +93,11 @@ export class NodeVitals {
     return this.#unstable().length
   }
 
+  /** In the last 24 hours. */
+  get damageIncidents(): number {
+    return this.#deps.damage.recent().filter(({ agoMs }) => agoMs < DAMAGE_ALERT_MS).length
+  }
+
   get security(): SecurityReport {
     return this.#deps.security?.() ?? { isInsecure: false, certificate: null }
   }
@@ -104,6 +112,8 @@ export class NodeVitals {
       uptimeMs: nowMs - this.#startedAtMs,
       security: this.security,
       lastFailure: lastFailure ?? null,
+      damage: this.#deps.damage.recent(),
+      failedSearch: this.#deps.members.failedSearch ?? null,
       hears: nodes().filter((node) => links.isUp(node)),
       unlinked: this.#unlinked().map((nodeId) => ({ nodeId, forMs: ageOf(this.#unlinkedSinceMs.get(nodeId)) ?? 0 })),
       linkLosses: Array.from(this.#lostAtMs, ([nodeId, atMs]) => ({ nodeId, agoMs: nowMs - atMs })),

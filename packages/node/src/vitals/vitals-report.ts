@@ -4,6 +4,9 @@ import * as v from 'valibot'
 const { amount, nodeId, rangeId } = schema
 const amountOrNull = v.nullable(amount)
 
+/** How long an incident of damage needs an administrator's attention. */
+export const DAMAGE_ALERT_MS = 24 * 3_600_000
+
 /** The fault that ended a node's previous process. */
 export type LastFailure = Infer<typeof lastFailure>
 const lastFailure = v.object({ at: v.string(), code: v.string(), detail: v.string() })
@@ -31,6 +34,10 @@ export const vitalsReportSchema = v.object({
   uptimeMs: amount,
   security,
   lastFailure: v.nullable(lastFailure),
+  /** The damage that the store found in the last seven days, oldest first. */
+  damage: v.optional(v.array(v.object({ event: v.string(), agoMs: amount })), []),
+  /** Where the node has looked for its peers in vain since it started, and what to do. */
+  failedSearch: v.optional(v.nullable(v.string()), null),
   /** The peers that answer pings, directly or through another node. */
   hears: v.array(nodeId),
   /** The peers without a direct link. */

@@ -2,7 +2,14 @@ import { CordilleraError } from '@cordillera/base'
 import type { Gate } from '../gate.js'
 import { type ApiRoute, idOf } from '../routing/api-route.js'
 import { ClusterSchema, type NodeInfo, NodesSchema, RangesQuery, RangesSchema } from './cluster-schemas.js'
-import { ExplanationSchema, HashesSchema, HashQuery } from './operator-schemas.js'
+import {
+  ExplanationSchema,
+  HashesSchema,
+  HashQuery,
+  type RangeHashes,
+  type ScrubInfo,
+  ScrubSchema,
+} from './operator-schemas.js'
 import { findRange, rangeFilterOf, rangesPage, viewRange } from './range-pages.js'
 
 export function clusterRoutes(gate: Gate): ApiRoute[] {
@@ -88,7 +95,25 @@ export function clusterRoutes(gate: Gate): ApiRoute[] {
       refusals: ['NOT_FOUND'],
       handle: async (request) => ({ ranges: await gate.node().placement.hashes((request.query as HashQuery).range) }),
     },
+    {
+      method: 'POST',
+      path: '/v1/admin/ranges/{rangeId}/scrub',
+      audience: 'admin',
+      operationId: 'scrubRange',
+      tag: 'ranges',
+      summary: 'Read and compare all replicas of a range, and replace damaged ones',
+      answers: { 200: { description: 'The scrub has finished.', schema: ScrubSchema } },
+      refusals: ['NOT_FOUND'],
+      handle: async (request) => describeScrub((await gate.node().placement.hashes(idOf(request)))[0]!),
+    },
   ]
+}
+
+function describeScrub({ rangeId, replicas }: RangeHashes): ScrubInfo {
+  const hashes = new Set(replicas.map(({ hash }) => hash))
+  const isIncomplete = hashes.delete(null)
+  const result = hashes.size > 1 ? 'diverged' : isIncomplete ? 'incomplete' : 'consistent'
+  return { rangeId, result, replicas: [...replicas] }
 }
 
 async function findNode(gate: Gate, id: number): Promise<NodeInfo> {

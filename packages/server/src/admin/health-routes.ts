@@ -1,12 +1,22 @@
 import { CordilleraError } from '@cordillera/base'
 import type { FastifyReply } from 'fastify'
+import { type Static, Type } from 'typebox'
 import type { ServerMetrics } from '../metrics/server-metrics.js'
 import type { ApiRoute } from '../routing/api-route.js'
+import { StrictObject } from '../routing/schemas.js'
 import type { ServerDeps } from '../server-deps.js'
 
+const ReadyQuery = StrictObject({
+  ranges: Type.Optional(Type.Literal('all', { description: 'Fail unless every range has a reachable leader.' })),
+})
+
 /** Returns why this process is not ready, and notes that the balancer has checked. */
-export function checkReadiness({ gate, balancers }: ServerDeps, balancer: string): string | undefined {
-  const reason = gate.whyUnready()
+export function checkReadiness(
+  { gate, balancers }: ServerDeps,
+  balancer: string,
+  needsAllRanges: boolean,
+): string | undefined {
+  const reason = gate.whyUnready(needsAllRanges)
   balancers.onCheck(balancer, reason === undefined)
   return reason
 }
@@ -35,8 +45,14 @@ export function healthRoutes(deps: ServerDeps, metrics: ServerMetrics): ApiRoute
       audience: 'anybody',
       operationId: 'isReady',
       summary: 'Check that this node can serve requests',
-      handle: async ({ ip }, reply) =>
-        sendHealth(reply, machine === undefined ? checkReadiness(deps, ip) : await machine.whyUnready(ip)),
+      query: ReadyQuery,
+      handle: async ({ ip, query }, reply) => {
+        const needsAll = (query as Static<typeof ReadyQuery>).ranges === 'all'
+        return sendHealth(
+          reply,
+          machine === undefined ? checkReadiness(deps, ip, needsAll) : await machine.whyUnready(ip, needsAll),
+        )
+      },
     },
     {
       ...health,

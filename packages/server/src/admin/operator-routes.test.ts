@@ -323,6 +323,8 @@ describe('explanations and hashes', () => {
     const all = (await served.get('/v1/admin/hash')).json<{ ranges: object[] }>()
     expect(all).toEqual({ ranges: await served.node.placement.hashes(undefined) })
     expect((await served.get('/v1/admin/hash?range=2')).json()).toEqual({ ranges: [all.ranges[1]] })
+    expect((await post('/ranges/1/scrub')).json()).toMatchObject({ result: 'incomplete' })
+    expect((await post('/ranges/2/scrub')).json()).toMatchObject({ result: 'consistent' })
     expect((await served.get('/v1/admin/hash?range=9')).status).toBe(404)
     for (const query of ['range=x', 'range=0', 'range=', 'key=a']) {
       expect((await served.get(`/v1/admin/hash?${query}`)).json()).toMatchObject({ code: 'BAD_REQUEST' })

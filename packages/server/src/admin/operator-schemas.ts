@@ -145,6 +145,15 @@ export const HashesSchema = Type.Object({
     }),
   ),
 })
+export const ScrubSchema = Type.Object({
+  rangeId: Id,
+  result: Type.Union([Type.Literal('consistent'), Type.Literal('diverged'), Type.Literal('incomplete')], {
+    description: '`incomplete` means that a voter is down or cannot read its data.',
+  }),
+  replicas: Type.Array(ReplicaHashSchema),
+})
+export type ScrubInfo = Static<typeof ScrubSchema>
+
 export interface RangeHashes {
   readonly rangeId: number
   readonly index: number

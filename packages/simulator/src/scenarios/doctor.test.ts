@@ -255,7 +255,7 @@ test('only the node with the wrong clock is blamed, even if it is the one that i
   expect(await world.finds('CLOCK_OFF')).toMatchObject([{ severity: 'info', nodes: [1] }])
 })
 
-test('a damaged replica is reported until it is replaced', async () => {
+test('a damaged replica is reported until it is replaced, and remembered after a restart', async () => {
   const world = await World.ready()
   await world.clock.run(5_000)
   const machine = world.machine(2)
@@ -263,7 +263,11 @@ test('a damaged replica is reported until it is replaced', async () => {
   machine.start()
   await world.clock.runUntil(() => world.isWhole(), 10_000)
   expect(await world.finds('REPLICA_QUARANTINED')).toMatchObject([{ nodes: [2] }])
-  await world.finds()
+  await world.finds('DAMAGE_FOUND')
+  machine.crash('killed')
+  machine.start()
+  expect(await world.finds('DAMAGE_FOUND')).toMatchObject([{ severity: 'info', nodes: [2] }])
+  expect(machine.node!.metrics().damage_incidents).toBe(1)
 })
 
 test('a snapshot that stays open for an hour is traced to its node', async () => {

@@ -66,3 +66,14 @@ describe('a node without a replica of a range', () => {
     expect(cluster.failures).toEqual([])
   })
 })
+
+it('keeps a node ready for balancers, but not for restarts, while one range has no majority', async () => {
+  const system = [...gateway.node!.router.descriptors()].find(({ rangeId }) => rangeId === 1)!
+  const hosts = cluster.machines.filter((machine) => machine !== gateway)
+  const hasSystem = (machine: Machine) => system.replicas.some(({ nodeId }) => nodeId === machine.node!.identity.nodeId)
+  const lost = [hosts.find((machine) => !hasSystem(machine))!, hosts.find(hasSystem)!]
+  for (const machine of lost) machine.crash('killed')
+  await cluster.clock.run(15_000)
+  expect(gateway.node!.whyUnready()).toBeUndefined()
+  expect(gateway.node!.whyUnready(true)).toContain('no leader')
+})

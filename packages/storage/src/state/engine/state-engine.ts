@@ -6,6 +6,8 @@ import type { Span } from '@cordillera/ranges'
  * in byte order. Disk failures surface as the platform's errors.
  */
 export interface StateEngine {
+  /** True if opening found damaged files and rewrote them. */
+  readonly wasRepaired?: boolean
   /** Key spans in which rows were lost. If a key there has no row, its value is unknown. */
   readonly lostKeys?: readonly LostKeys[]
   /** True while {@link get} is likely to block. Read through a snapshot then (decision 0002). */

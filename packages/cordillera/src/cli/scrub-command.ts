@@ -1,0 +1,53 @@
+import { hasCode } from '@cordillera/base'
+import type { ScrubInfo } from '@cordillera/server'
+import { type JsonResponse, queryOf } from './api-client.js'
+import { type CommandContext, ExitStatus, parseId } from './command-context.js'
+import { formatTable } from './table.js'
+
+/** Scrubs one range at a time, so that the disks stay free for clients. */
+export async function scrub(context: CommandContext): Promise<void> {
+  const { client, flags, output, io } = context
+  const isAll = flags.range === undefined
+  const ranges: ScrubInfo[] = []
+  const seen = new Set<number>()
+  let due = isAll ? await listRangeIds(context) : [parseId('--range', flags.range)]
+  while (due.length > 0) {
+    for (const rangeId of due) {
+      seen.add(rangeId)
+      try {
+        ranges.push((await client.json<ScrubInfo>(`/v1/admin/ranges/${rangeId}/scrub`, { method: 'POST' })).value)
+      } catch (error) {
+        // The range may have been merged away.
+        if (!isAll || !hasCode(error, 'NOT_FOUND')) throw error
+      }
+    }
+    // A split may have moved keys into a new range before their turn.
+    due = isAll ? (await listRangeIds(context)).filter((rangeId) => !seen.has(rangeId)) : []
+  }
+  const faulty = ranges.filter(({ result }) => result !== 'consistent')
+  if (output === 'json') io.out(`${JSON.stringify({ ranges })}\n`)
+  else {
+    io.out(`Ranges scrubbed: ${ranges.length}. Consistent: ${ranges.length - faulty.length}.\n`)
+    if (faulty.length > 0) {
+      io.out(`\n${formatTable(['RANGE', 'RESULT', 'HASH BY NODE'], faulty.map(rowOf))}\nNext: cordillera doctor\n`)
+    }
+  }
+  if (faulty.length > 0) throw new ExitStatus(2)
+}
+
+function rowOf({ rangeId, result, replicas }: ScrubInfo) {
+  return [rangeId, result, replicas.map(({ nodeId, hash }) => `${nodeId}=${hash?.slice(0, 8) ?? 'none'}`).join(' ')]
+}
+
+async function listRangeIds({ client }: CommandContext): Promise<number[]> {
+  const rangeIds: number[] = []
+  let cursor: string | undefined
+  do {
+    const page: JsonResponse<{ ranges: { rangeId: number }[]; cursor?: string }> = await client.json(
+      `/v1/admin/ranges${queryOf({ cursor })}`,
+    )
+    rangeIds.push(...page.value.ranges.map(({ rangeId }) => rangeId))
+    cursor = page.value.cursor ?? undefined
+  } while (cursor !== undefined)
+  return rangeIds
+}
