@@ -19,6 +19,7 @@ export * from './changes/span-list.js'
 export * from './commands/idempotency-record.js'
 export * from './commands/outcome.js'
 export {
+  firstRefusing,
   keysOfStep,
   type Mutation,
   type TransactionId,

@@ -64,7 +64,7 @@ const steps: Record<TransactionStep['step'], TransactionStep> = {
   recall: { step: 'recall' },
   record: { step: 'record', added: [{ start: 'b', end: 'c' }], dropped: [{ start: 'd', end: 'e' }] },
 }
-const guards: Required<WriteGuard> = {
+const guards: Required<Omit<WriteGuard, 'expiresAt'>> = {
   ifVersion: 6,
   ifPresent: true,
   notAfter: 7,

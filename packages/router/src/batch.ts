@@ -11,6 +11,7 @@ import {
   type WriteGuard,
 } from '@cordillera/ranges'
 import type { DecidedReply, OutcomeRequest, RangeRequest, ScannedReply } from '@cordillera/rpc'
+import { blameKey } from './conditions.js'
 import type { Numbering } from './numbering.js'
 import type { Route } from './route.js'
 
@@ -178,6 +179,8 @@ export class WriteBatch extends Batch<Key, Version> {
       const mayRetry = outcome === OUTCOME_LOCKED || (outcome === OUTCOME_FORGOTTEN && !this.mayBeProposed)
       if (mayRetry && !(isStep(payload) && payload.step === 'lock')) continue
       if (outcome > 0) this.settle(row)?.(undefined, outcome)
+      else if (isStep(payload) && 'mutations' in payload)
+        this.settle(row)?.(blameKey(errorOf(outcome, this), payload.mutations), 0)
       else this.settle(row)?.(errorOf(outcome, this), 0)
     }
   }

@@ -36,6 +36,11 @@ function add(distinct: Map<Key, Mutation>, mutation: Mutation): void {
   const { key } = mutation
   const refusal = refuseKey(key.length) ?? refuseValue(valueLengthOf(mutation))
   if (refusal !== undefined) throw refusal
+  if (mutation.kind === 'check' && distinct.has(key)) {
+    throw new CordilleraError('BAD_REQUEST', {
+      detail: 'a checked key occurs twice in the batch; put ifVersion on its write instead',
+    })
+  }
   const before = distinct.get(key)?.guard
   if (before !== undefined && isConditional(before)) {
     throw new CordilleraError('BAD_REQUEST', { detail: 'a key with a condition is written again in the same batch' })

@@ -4,6 +4,7 @@ import {
   type OutcomeCode,
   outcomeKind,
   PREFIXED_KEY_BYTES_MAX,
+  positionOfMismatch,
   VALUE_BYTES_MAX,
 } from '@cordillera/ranges'
 import type { RefusedReply } from '@cordillera/rpc'
@@ -73,6 +74,8 @@ export function outcomeError(outcome: OutcomeCode, { route, node, mayBeProposed 
   const { rangeId } = route
   switch (outcomeKind(outcome)) {
     case 'mismatch': {
+      const position = positionOfMismatch(outcome)
+      if (position !== undefined) return new CordilleraError('VERSION_MISMATCH', { details: { position } })
       const version = Math.abs(outcome)
       const detail = version === 0 ? 'the key does not exist' : `the newest version of the key is ${version}`
       return new CordilleraError('VERSION_MISMATCH', { detail, details: { version } })

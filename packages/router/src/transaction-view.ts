@@ -1,5 +1,7 @@
 import { CordilleraError, type Key, keyAfter, type Version } from '@cordillera/base'
 import {
+  expiryOfPut,
+  guardedBy,
   LONE_BATCH_LIMITS,
   type Mutation,
   type ScanPage,
@@ -7,6 +9,7 @@ import {
   scanThrough,
   userKeyBytes,
   type VersionedValue,
+  withExpiry,
 } from '@cordillera/ranges'
 import { ReadSet, type ReadSpan } from './read-set.js'
 import { refuseBatch } from './refusals.js'
@@ -24,6 +27,12 @@ export interface TransactionChange {
 
 /** Buffered writes, with version 0. Undefined marks a delete. */
 export type Written = ReadonlyMap<Key, VersionedValue | undefined>
+
+/** When a buffered value expires. See `WriteGuard`. */
+export interface Lifetime {
+  readonly ttlMs?: number | undefined
+  readonly expiresAt?: Version | undefined
+}
 
 type ViewPlan = Omit<ScanPlan, 'at'>
 
@@ -43,6 +52,7 @@ export class TransactionView {
   readonly #deps: TransactionViewDeps
   readonly #reads = new ReadSet()
   #written = new Map<Key, VersionedValue | undefined>()
+  readonly #lifetimes = new Map<Key, Lifetime>()
   #isShared = false
   #hasEnded = false
   #bytes = 0
@@ -74,21 +84,23 @@ export class TransactionView {
     return scanThrough((part: ViewPlan) => this.#read(part), plan, written)
   }
 
-  write(key: Key, value: Uint8Array | undefined): void {
-    this.writeAll([[key, value]])
+  write(key: Key, value: Uint8Array | undefined, lifetime?: Lifetime): void {
+    this.writeAll([[key, value, lifetime]])
   }
 
   /**
    * Buffers all writes, or none if it throws BATCH_TOO_LARGE. Undefined deletes the key. The values
    * must not change afterwards.
    */
-  writeAll(writes: Iterable<readonly [key: Key, value: Uint8Array | undefined]>): void {
+  writeAll(
+    writes: readonly (readonly [key: Key, value: Uint8Array | undefined, lifetime?: Lifetime | undefined])[],
+  ): void {
     if (this.#hasEnded) {
       throw new CordilleraError('BAD_REQUEST', {
         detail: 'the transaction has already ended; this write was not applied',
       })
     }
-    const changes = new Map(writes)
+    const changes = new Map(writes.map(([key, value]) => [key, value]))
     let bytes = this.#bytes
     let operations = this.#written.size
     for (const [key, value] of changes) {
@@ -101,7 +113,13 @@ export class TransactionView {
     if (refusal !== undefined) throw refusal
     if (this.#isShared) this.#written = new Map(this.#written)
     this.#isShared = false
-    for (const [key, value] of changes) this.#written.set(key, value && { version: 0, value })
+    for (const [key, value, { ttlMs, expiresAt } = {}] of writes) {
+      // A time to live counts from the commit. Until then, reads see it counted from the snapshot.
+      const expiry = expiryOfPut(this.at, ttlMs, expiresAt)
+      this.#written.set(key, value && withExpiry({ version: 0, value }, expiry))
+      if (expiry === undefined) this.#lifetimes.delete(key)
+      else this.#lifetimes.set(key, { ttlMs, expiresAt })
+    }
     this.#bytes = bytes
   }
 
@@ -112,7 +130,9 @@ export class TransactionView {
     this.#hasEnded = true
     if (this.#written.size === 0) return undefined
     const mutations = [...this.#written].map(([key, written]): Mutation => {
-      return written === undefined ? { kind: 'delete', key } : { kind: 'put', key, value: written.value }
+      return written === undefined
+        ? { kind: 'delete', key }
+        : { kind: 'put', key, value: written.value, ...guardedBy(this.#lifetimes.get(key) ?? {}) }
     })
     return { at: this.#deps.at, mutations, reads: this.#reads.spans }
   }

@@ -26,6 +26,7 @@ import type { Admission } from './admission.js'
 import type { Done, OutcomeQuery } from './batch.js'
 import { moveShortestKeyFirst, partsOf, storedBytesOf } from './batch-parts.js'
 import { checkBatch, checkLargeBatch } from './check-batch.js'
+import { checkAtSnapshot, explainMismatch, withWriteFirst } from './conditions.js'
 import { INTENT_PAUSE_MS, LOOKUP_MS } from './limits.js'
 import type { Numbering } from './numbering.js'
 import { isUnchanged, type Rereader, tryReadKeys } from './read-set.js'
@@ -129,6 +130,9 @@ export class Transactions {
    * then. The last mutation of a key wins, and earlier ones must not have a condition. Writes with
    * the same `idempotency` and keys count as one operation.
    *
+   * VERSION_MISMATCH names the key in `details.storedKey`. A batch that only checks keys writes
+   * nothing, and resolves to the snapshot at which its conditions held.
+   *
    * A large batch is written in parts, and each part gets the time that the deadline allowed.
    *
    * Fails like `Router.put`, or with BAD_REQUEST or BATCH_TOO_LARGE. Every error except
@@ -136,7 +140,14 @@ export class Transactions {
    */
   async write(mutations: readonly Mutation[], deadlineMs: number, idempotency?: Uint8Array): Promise<Version> {
     const guard = idempotency === undefined ? undefined : { idempotency }
-    return this.#admit({ mutations, deadlineMs, guard, recoverUntilMs: deadlineMs })
+    const { scan } = this.#deps
+    const ordered = withWriteFirst(mutations)
+    if (ordered === undefined) return checkAtSnapshot(checkBatch(mutations), (plan) => scan(plan, deadlineMs))
+    try {
+      return await this.#admit({ mutations: ordered, deadlineMs, guard, recoverUntilMs: deadlineMs })
+    } catch (error) {
+      throw await explainMismatch(error, ordered, (plan) => scan(plan, deadlineMs))
+    }
   }
 
   /**
@@ -146,7 +157,12 @@ export class Transactions {
    */
   async commit({ at: since, mutations, reads }: TransactionChange, deadlineMs: number): Promise<Version> {
     const guard = { notAfter: since }
-    const writes = mutations.map((mutation): Mutation => ({ ...mutation, guard }))
+    const writes = mutations.map(
+      (mutation): Mutation => ({
+        ...mutation,
+        guard: mutation.guard === undefined ? guard : { ...mutation.guard, ...guard },
+      }),
+    )
     const pending = { deadlineMs, recoverUntilMs: deadlineMs + CLEANUP_MS }
     const written = new Set(mutations.map(({ key }) => key))
     const checks = tryReadKeys(reads, CHECKS_MAX)

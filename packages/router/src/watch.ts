@@ -27,6 +27,8 @@ export interface WatchEvent {
   readonly key: Key
   /** Empty unless the type is `put`. It may be a view of a larger buffer. */
   readonly value: Uint8Array
+  /** Only for a `put` of a value that expires. */
+  readonly expiresAt?: Version | undefined
 }
 
 /**

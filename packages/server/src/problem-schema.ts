@@ -21,6 +21,17 @@ export const ProblemSchema = Type.Object(
       description:
         'The safe way to retry: on the same node later, on another node, or after looking up the range again.',
     }),
+    mismatch: Type.Optional(
+      Type.Object(
+        {
+          index: Type.Integer({ description: 'The position in `ops`.' }),
+          key: Type.String(),
+          encoding: Type.Optional(Type.String()),
+          version: Type.Optional(Type.Integer({ description: 'The version of the key; 0 if it is absent.' })),
+        },
+        { description: 'The operation of a batch whose condition failed.' },
+      ),
+    ),
     operator: Type.Optional(OperatorSchema),
   },
   { description: 'RFC 9457. `operator` is present if the request waited for an operator that failed.' },

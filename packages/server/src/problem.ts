@@ -29,10 +29,11 @@ export function clientError(error: unknown, logger: Logger): CordilleraError {
   return new CordilleraError('INTERNAL', { cause: error })
 }
 
-export function problemOf({ code, message, retry }: CordilleraError): Problem {
+export function problemOf({ code, message, retry, details }: CordilleraError): Problem {
   const { status, title } = errorKinds[code]
+  const mismatch = details?.mismatch as Problem['mismatch']
   const type = `urn:cordillera:problem:${code.toLowerCase().replaceAll('_', '-')}`
-  return { type, title, status, detail: message, code, retry }
+  return { type, title, status, detail: message, code, retry, ...(mismatch && { mismatch }) }
 }
 
 /** Does nothing if the answer has begun. `extraHeaders` alternates names and values. */

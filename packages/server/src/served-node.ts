@@ -137,7 +137,12 @@ export interface ServedWatchPlan extends Pick<MergedScanPlan, 'prefixes' | 'star
 
 export interface ServedWatchItem {
   readonly version: Version
-  readonly events: readonly { readonly type: string; readonly key: Key; readonly value: Uint8Array }[]
+  readonly events: readonly {
+    readonly type: string
+    readonly key: Key
+    readonly value: Uint8Array
+    readonly expiresAt?: Version | undefined
+  }[]
   readonly reset?: true
   readonly more?: true
   readonly heldBy?: object

@@ -1,4 +1,5 @@
 import { hasCode, type Key, keyAfter, sleep, type Timer, type Version } from '@cordillera/base'
+import { withExpiry } from '@cordillera/ranges'
 import type { Router, WatchItem, WatchPlan } from '@cordillera/router'
 import type { TimestampDeps } from './waiting.js'
 
@@ -36,7 +37,9 @@ export class ExistingEntries {
     try {
       const plan = { prefixes, start: this.#next ?? start, end, values, at: this.#at, ...PAGE }
       const { entries, more } = await router.scanMerged(plan, clock.now() + TIMEOUT_MS)
-      const events = entries.map(({ key, value }) => ({ type: 'put', key, value }) as const)
+      const events = entries.map(({ key, value, expiresAt }) =>
+        withExpiry({ type: 'put', key, value } as const, expiresAt),
+      )
       const reset = this.#next === undefined
       if (more) this.#next = keyAfter(entries.at(-1)!.key.slice(prefixes[0]!.length))
       return { version: this.#at, events, ...(reset && { reset }), ...(more && { more }) }

@@ -6,8 +6,8 @@ import { type Answer, PARKED_MS, type PackedAnswers, type Parcel, SLICE } from '
 import type { WatchContext } from './watch-context.js'
 
 const SLICE_BYTES = 2 << 20
-/** The most that the type, the version and the lengths of one change take. */
-const HEADER_BYTES = 16
+/** The most that the type, the version, the expiry and the lengths of one change take. */
+const HEADER_BYTES = 24
 
 type ChangeLists = readonly (readonly Change[])[]
 

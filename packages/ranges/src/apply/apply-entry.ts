@@ -162,7 +162,7 @@ class EntryApplication {
       const start = kind === DELETE ? 0 : block.skipBytes(VALUE_BYTES_MAX)
       const end = kind === DELETE ? DELETED : block.offset
       // Removed again below if the command turns out not to write.
-      writes.push(Write.within(key, version++, this.#entry, start, end, guard?.ttlMs))
+      writes.push(Write.within(key, version++, this.#entry, start, end, guard?.ttlMs, guard?.expiresAt))
     }
     block.end()
     this.commandCount += count

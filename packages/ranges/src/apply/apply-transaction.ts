@@ -1,6 +1,7 @@
 import type { Key, Version } from '@cordillera/base'
 import { recordSpans } from '../changes/recording.js'
 import {
+  mismatchAtOutcome,
   mismatchOutcome,
   OUTCOME_ABORTED,
   OUTCOME_EXPIRED,
@@ -10,6 +11,7 @@ import {
   type OutcomeCode,
 } from '../commands/outcome.js'
 import {
+  firstRefusing,
   isBlind,
   keysOfStep,
   type Mutation,
@@ -172,7 +174,10 @@ function refusalOf(
     // Looking up a version may read the disk.
     if (guard === undefined || !isConditional(guard)) continue
     const failure = failedGuard(guard, view.newestOf(key), () => view.absentSince(key))
-    if (failure !== undefined) return failure
+    if (failure === undefined) continue
+    if (failure === OUTCOME_UNREADABLE || guard.notAfter !== undefined) return failure
+    const position = mutations.findIndex((mutation) => mutation.key === key)
+    return firstRefusing(mutations, Math.abs(failure)) === position ? failure : mismatchAtOutcome(position)
   }
   return undefined
 }

@@ -1,9 +1,10 @@
 import { type ByteReader, type ByteWriter, type Key, NO_BYTES, type Version } from '@cordillera/base'
 import { malformed, readKey, readList } from '../codec.js'
+import { type Expiring, withExpiry } from '../data/expiry.js'
 import { BOUND_BYTES_MAX, type KeySpan } from './span-list.js'
 
 /** The change of one key at one version. */
-export interface Change {
+export interface Change extends Expiring {
   readonly type: (typeof TYPES)[number]
   readonly key: Key
   readonly version: Version
@@ -20,8 +21,8 @@ export function changeBytes({ key, value }: Pick<Change, 'key' | 'value'>): numb
   return OVERHEAD_BYTES + key.length + value.length
 }
 
-export function withValue({ type, key, version }: Change, value: Uint8Array): Change {
-  return { type, key, version, value }
+export function withValue({ type, key, version, expiresAt }: Change, value: Uint8Array): Change {
+  return withExpiry({ type, key, version, value }, expiresAt)
 }
 
 export function byKey(a: Change, b: Change): number {
@@ -32,12 +33,12 @@ export function byVersionAndKey(a: Change, b: Change): number {
   return a.version - b.version || byKey(a, b)
 }
 
-/** Writes `varint count, count × (u8 type, key, u53 version, [bytes value])`. */
+/** Writes `varint count, count × (u8 type, key, u53 version, [bytes value, expiresAt or 0])`. */
 export function writeChanges(writer: ByteWriter, changes: readonly Change[]): ByteWriter {
   writer.varint(changes.length)
-  for (const { type, key, version, value } of changes) {
+  for (const { type, key, version, value, expiresAt = 0 } of changes) {
     writer.u8(TYPES.indexOf(type)).key(key).u53(version)
-    if (type === 'put') writer.bytes(value)
+    if (type === 'put') writer.bytes(value).varint(expiresAt)
   }
   return writer
 }
@@ -47,7 +48,13 @@ export function readChanges(reader: ByteReader): Change[] {
   return readList(reader, () => {
     const type = TYPES[reader.u8()]
     if (type === undefined) throw malformed('change', 'unknown type')
-    return { type, key: readKey(reader), version: reader.u53(), value: type === 'put' ? reader.bytes() : NO_BYTES }
+    const change = {
+      type,
+      key: readKey(reader),
+      version: reader.u53(),
+      value: type === 'put' ? reader.bytes() : NO_BYTES,
+    }
+    return type === 'put' ? withExpiry(change, reader.varint() || undefined) : change
   })
 }
 

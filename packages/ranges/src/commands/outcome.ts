@@ -49,3 +49,19 @@ export function readOutcome(reader: ByteReader): OutcomeCode {
   const magnitude = reader.varint()
   return isNegative ? 0 - magnitude : magnitude
 }
+
+const MISMATCH_AT = Number.MIN_SAFE_INTEGER + 16
+const POSITIONS_MAX = 2 ** 24
+
+/**
+ * The condition of a step's mutation at this position failed. An outcome has no room for both the
+ * position and the version, so this one is used only if `firstRefusing` would blame another key.
+ */
+export function mismatchAtOutcome(position: number): OutcomeCode {
+  return MISMATCH_AT + position
+}
+
+/** Returns undefined unless the outcome is a {@link mismatchAtOutcome}. */
+export function positionOfMismatch(outcome: OutcomeCode): number | undefined {
+  return outcome >= MISMATCH_AT && outcome < MISMATCH_AT + POSITIONS_MAX ? outcome - MISMATCH_AT : undefined
+}

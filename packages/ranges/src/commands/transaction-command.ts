@@ -54,14 +54,22 @@ class DecodedPut {
   }
 
   writeAt(version: Version): Write {
-    return Write.within(this.key, version, this.#source, this.#start, this.#end, this.guard?.ttlMs)
+    return Write.within(
+      this.key,
+      version,
+      this.#source,
+      this.#start,
+      this.#end,
+      this.guard?.ttlMs,
+      this.guard?.expiresAt,
+    )
   }
 }
 
 export function writeOf(mutation: Exclude<Mutation, { kind: 'check' }>, version: Version): Write {
   if (mutation instanceof DecodedPut) return mutation.writeAt(version)
   const { key, guard } = mutation
-  return Write.of(key, version, mutation.kind === 'put' ? mutation.value : undefined, guard?.ttlMs)
+  return Write.of(key, version, mutation.kind === 'put' ? mutation.value : undefined, guard?.ttlMs, guard?.expiresAt)
 }
 
 export function valueLengthOf(mutation: Mutation): number {
@@ -227,4 +235,11 @@ export function readMutation(reader: ByteReader): Mutation {
   }
   const named = { kind: kind === DELETE ? 'delete' : 'check', key } as const
   return guard === undefined ? named : { guard, ...named }
+}
+
+/** The position of the first mutation whose condition would fail on a key with this version. */
+export function firstRefusing(mutations: readonly Mutation[], version: Version): number {
+  return mutations.findIndex(
+    ({ guard }) => (guard?.ifVersion ?? version) !== version || (guard?.ifPresent === true && version === 0),
+  )
 }

@@ -13,13 +13,20 @@ export interface WriteGuard {
   readonly idempotency?: Uint8Array
   /** For puts only. Counts from the write's version; between 1 and {@link TTL_MS_MAX}. */
   readonly ttlMs?: number
+  /** For puts only, instead of `ttlMs`. The timestamp at which the value expires. */
+  readonly expiresAt?: Version
 }
 
 /** Returns `{ guard }` for spreading into a mutation, or `{}` if no option is set. */
-export function guardedBy(wanted: { readonly ifVersion?: Version | undefined; readonly ttlMs?: number | undefined }): {
+export function guardedBy(wanted: {
+  readonly ifVersion?: Version | undefined
+  readonly ttlMs?: number | undefined
+  readonly expiresAt?: Version | undefined
+}): {
   readonly guard?: WriteGuard
 } {
-  const { ifVersion, ttlMs } = wanted
+  const { ifVersion, ttlMs, expiresAt } = wanted
+  if (expiresAt !== undefined) return { guard: { expiresAt, ...(ifVersion !== undefined && { ifVersion }) } }
   if (ifVersion === undefined && ttlMs === undefined) return {}
   return { guard: { ...(ifVersion !== undefined && { ifVersion }), ...(ttlMs !== undefined && { ttlMs }) } }
 }
@@ -45,26 +52,32 @@ const IF_PRESENT = 8
 const IDEMPOTENT = 16
 const NOT_AFTER = 32
 const TTL = 64
+const EXPIRES_AT = 128
 /** The guards that read stored state. */
 export const STATE_GUARDS = IF_VERSION | IF_PRESENT | IDEMPOTENT | NOT_AFTER
-export const GUARDS = STATE_GUARDS | TTL
+export const GUARDS = STATE_GUARDS | TTL | EXPIRES_AT
 
 export function guardFlags(guard: WriteGuard | undefined): number {
   if (guard === undefined) return 0
-  const { ifVersion, ifPresent, idempotency, notAfter, ttlMs } = guard
+  const { ifVersion, ifPresent, idempotency, notAfter, ttlMs, expiresAt } = guard
   return (
     (ifVersion === undefined ? 0 : IF_VERSION) |
     (ifPresent ? IF_PRESENT : 0) |
     (idempotency ? IDEMPOTENT : 0) |
     (notAfter === undefined ? 0 : NOT_AFTER) |
-    (ttlMs === undefined ? 0 : TTL)
+    (ttlMs === undefined ? 0 : TTL) |
+    (expiresAt === undefined ? 0 : EXPIRES_AT)
   )
 }
 
-export function writeGuardFields(writer: ByteWriter, { ifVersion, idempotency, notAfter, ttlMs }: WriteGuard): void {
+export function writeGuardFields(
+  writer: ByteWriter,
+  { ifVersion, idempotency, notAfter, ttlMs, expiresAt }: WriteGuard,
+): void {
   if (ifVersion !== undefined) writer.varint(ifVersion)
   if (notAfter !== undefined) writer.varint(notAfter)
   if (ttlMs !== undefined) writer.varint(ttlMs)
+  if (expiresAt !== undefined) writer.varint(expiresAt)
   if (idempotency !== undefined) writer.raw(idempotency)
 }
 
@@ -76,6 +89,7 @@ export function readGuardFields(reader: ByteReader, flags: number): WriteGuard |
   if ((flags & IF_PRESENT) !== 0) guard.ifPresent = true
   if ((flags & NOT_AFTER) !== 0) guard.notAfter = reader.varint()
   if ((flags & TTL) !== 0) guard.ttlMs = readTtl(reader, flags)
+  if ((flags & EXPIRES_AT) !== 0) guard.expiresAt = readExpiresAt(reader, flags)
   if ((flags & IDEMPOTENT) !== 0) guard.idempotency = reader.raw(IDEMPOTENCY_BYTES)
   return guard
 }
@@ -84,6 +98,7 @@ export function skipGuardFields(reader: ByteReader, flags: number): void {
   if ((flags & IF_VERSION) !== 0) reader.varint()
   if ((flags & NOT_AFTER) !== 0) reader.varint()
   if ((flags & TTL) !== 0) readTtl(reader, flags)
+  if ((flags & EXPIRES_AT) !== 0) readExpiresAt(reader, flags)
   if ((flags & IDEMPOTENT) !== 0) reader.skip(IDEMPOTENCY_BYTES)
 }
 
@@ -92,4 +107,10 @@ function readTtl(reader: ByteReader, flags: number): number {
   if ((flags & KIND_MASK) !== PUT) throw malformed('write block', 'only a put can have a time to live')
   if (ttlMs === 0 || ttlMs > TTL_MS_MAX) throw malformed('write block', `a time to live of ${ttlMs} ms`)
   return ttlMs
+}
+
+function readExpiresAt(reader: ByteReader, flags: number): Version {
+  if ((flags & (KIND_MASK | TTL)) !== PUT)
+    throw malformed('write block', 'only a put without a time to live can have an expiry')
+  return reader.varint()
 }

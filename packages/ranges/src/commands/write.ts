@@ -1,5 +1,5 @@
 import type { Key, Version } from '@cordillera/base'
-import { expiryOf, isExpired } from '../data/expiry.js'
+import { expiryOfPut, isExpired } from '../data/expiry.js'
 
 /**
  * The effect of an applied command on one key. The value is a slice of `source`, usually the log
@@ -15,14 +15,23 @@ export class Write {
   ) {}
 
   /** An undefined value deletes the key. */
-  static of(key: Key, version: Version, value: Uint8Array | undefined, ttlMs?: number): Write {
+  static of(key: Key, version: Version, value: Uint8Array | undefined, ttlMs?: number, until?: Version): Write {
     if (value === undefined) return new Write(key, version, NOTHING, 0, DELETED)
-    return Write.within(key, version, value, 0, value.length, ttlMs)
+    return Write.within(key, version, value, 0, value.length, ttlMs, until)
   }
 
-  static within(key: Key, version: Version, source: Uint8Array, start: number, end: number, ttlMs?: number): Write {
-    if (ttlMs === undefined) return new Write(key, version, source, start, end)
-    return new ExpiringWrite(key, version, source, start, end, expiryOf(version, ttlMs))
+  static within(
+    key: Key,
+    version: Version,
+    source: Uint8Array,
+    start: number,
+    end: number,
+    ttlMs?: number,
+    until?: Version,
+  ): Write {
+    const expiresAt = expiryOfPut(version, ttlMs, until)
+    if (expiresAt === undefined) return new Write(key, version, source, start, end)
+    return new ExpiringWrite(key, version, source, start, end, expiresAt)
   }
 
   get isDeletion(): boolean {

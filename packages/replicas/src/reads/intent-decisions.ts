@@ -1,6 +1,6 @@
 import type { Key, Version } from '@cordillera/base'
 import {
-  expiryOf,
+  expiryOfPut,
   type Intent,
   idOf,
   isExpired,
@@ -107,7 +107,8 @@ export function intentsOfPage(
   const isBeyond = (key: Key): boolean => bound !== undefined && (reverse ? key < bound : key > bound)
   for (const { mutation } of visible) {
     const { kind, key, guard } = mutation
-    if (isBeyond(key) || kind !== 'put' || guard?.ttlMs !== undefined || table.intentsOf(key).length > 1) continue
+    const expires = (guard?.ttlMs ?? guard?.expiresAt) !== undefined
+    if (isBeyond(key) || kind !== 'put' || expires || table.intentsOf(key).length > 1) continue
     if (nearest.push(key) <= 2 * limit) continue
     nearest = (reverse ? nearest.sort().reverse() : nearest.sort()).slice(0, limit + 1)
     bound = nearest[limit]
@@ -136,7 +137,8 @@ export function seenThrough(intents: readonly Intent[], decisions: IntentDecisio
 function writtenBy(mutation: Mutation, version: Version, at: Version): VersionedValue | undefined {
   if (mutation.kind !== 'put') return undefined
   const { value, guard } = mutation
-  if (guard?.ttlMs === undefined) return { version, value }
-  const written = { version, value, expiresAt: expiryOf(version, guard.ttlMs) }
+  const expiresAt = expiryOfPut(version, guard?.ttlMs, guard?.expiresAt)
+  if (expiresAt === undefined) return { version, value }
+  const written = { version, value, expiresAt }
   return isExpired(written, at) ? undefined : written
 }

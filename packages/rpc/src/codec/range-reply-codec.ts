@@ -6,6 +6,7 @@ import {
   type ScanEntry,
   VALUE_BYTES_MAX,
   type VersionedValue,
+  withExpiry,
   writeDescriptor,
 } from '@cordillera/ranges'
 import {
@@ -24,8 +25,8 @@ import { malformed, RecordKind, readFlags } from './record.js'
  *
  * - written: `u8 1, count, first` if the outcomes are consecutive, or else `u8 0, count, count ×
  *   (u8 sign, magnitude)`
- * - values: `count, count × (version, [bytes value])`, where version 0 means absent
- * - scanned: `u8 more, count, count × (key, version, bytes value)`
+ * - values: `count, count × (version, [bytes value, expiresAt])`, where version 0 means absent
+ * - scanned: `u8 more, count, count × (key, version, bytes value, expiresAt)`; 0 means no expiry
  * - issued: `first, safePoint`; indexed: `index`; decided: `state, version`
  * - refused: `u8 reason, leader, count, count × descriptor`, and `count, count × position` if the
  *   reason is `forbidden`
@@ -155,7 +156,10 @@ function writeScanned(target: OutgoingFrames, callId: number, { entries, more }:
       const entry = entries[i]!
       assert(entry.value.length <= VALUE_BYTES_MAX, 'a value is within its limit')
       writeKey(out, entry.key, PREFIXED_KEY_BYTES_MAX)
-      out.varint(entry.version).bytes(entry.value)
+      out
+        .varint(entry.version)
+        .bytes(entry.value)
+        .varint(entry.expiresAt ?? 0)
     }
     endRecord(target, out, bodyAt)
     from = to
@@ -168,7 +172,10 @@ function writeValue(out: ByteWriter, value: VersionedValue | undefined): void {
     return
   }
   assert(value.version > 0 && value.value.length <= VALUE_BYTES_MAX, 'a value has a version and is within its limit')
-  out.varint(value.version).bytes(value.value)
+  out
+    .varint(value.version)
+    .bytes(value.value)
+    .varint(value.expiresAt ?? 0)
 }
 
 /** The reply that a request expects, and the parts of it received so far. */
@@ -245,7 +252,11 @@ function readValues(reader: ByteReader, last: boolean, shape: ReplyShape): Range
   if (shape.kind !== 'read' || count > shape.count - values.length) throw malformed('reply does not match request')
   for (let i = 0; i < count; i++) {
     const version = reader.varint()
-    values.push(version === 0 ? undefined : { version, value: reader.bytes(VALUE_BYTES_MAX) })
+    values.push(
+      version === 0
+        ? undefined
+        : withExpiry({ version, value: reader.bytes(VALUE_BYTES_MAX) }, reader.varint() || undefined),
+    )
   }
   if (!last) return undefined
   if (values.length === 0 && shape.count > 0) throw malformed('read reply has no values')
@@ -261,7 +272,7 @@ function readScanned(reader: ByteReader, last: boolean, shape: ReplyShape): Rang
   for (let i = 0; i < count; i++) {
     const key = reader.key(PREFIXED_KEY_BYTES_MAX)
     const version = reader.varint()
-    entries.push({ key, version, value: reader.bytes(VALUE_BYTES_MAX) })
+    entries.push(withExpiry({ key, version, value: reader.bytes(VALUE_BYTES_MAX) }, reader.varint() || undefined))
   }
   return last ? { kind: 'scanned', entries, more } : undefined
 }

@@ -2,6 +2,7 @@ import type { Buffer } from 'node:buffer'
 import type { Socket } from 'node:net'
 import { asBuffer, CordilleraError, httpDate, type Version } from '@cordillera/base'
 import type { VersionedValue } from '@cordillera/ranges'
+import { expiryMs } from '@cordillera/ranges'
 import type { Caller } from '../access/logins.js'
 import { etagOf } from '../keys/entity-tags.js'
 import { keyOfPath } from '../keys/kv-handler.js'
@@ -192,9 +193,10 @@ class FastConnection implements Caller {
     else this.#answer(204, `HTTP/1.1 204 No Content\r\nETag: ${etagOf(version)}\r\n${this.#headEnd()}`)
   }
 
-  #answerValue({ value, version }: VersionedValue): void {
+  #answerValue({ value, version, expiresAt }: VersionedValue): void {
     const type = `HTTP/1.1 200 OK\r\nContent-Type: application/octet-stream\r\nContent-Length: ${value.length}\r\n`
-    const head = `${type}ETag: ${etagOf(version)}\r\n${this.#headEnd()}`
+    const expiry = expiresAt === undefined ? '' : `Expires-At: ${expiryMs(expiresAt)}\r\n`
+    const head = `${type}ETag: ${etagOf(version)}\r\n${expiry}${this.#headEnd()}`
     const bytes = asBuffer(value)
     if (bytes.length <= SMALL_BYTES) this.#answer(200, head + bytes.toString('latin1'))
     else if (this.#deps.budget.tryResize(this.socket, 0, bytes.length)) this.#answer(200, head, bytes)

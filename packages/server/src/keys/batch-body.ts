@@ -21,7 +21,7 @@ import {
   QUOTE,
   refusalOfItem,
 } from '../routing/json-body.js'
-import { StrictObject, TtlSchema } from '../routing/schemas.js'
+import { ExpiresAtSchema, StrictObject, TtlSchema } from '../routing/schemas.js'
 
 /**
  * The body of `POST /v1/batch`, parsed and checked a few operations at a time. Parsing all of it at
@@ -44,9 +44,20 @@ const BatchOp = Type.Union([
     value: Type.String(),
     ifVersion: IfVersion,
     ttlMs: Type.Optional(TtlSchema),
+    expiresAt: Type.Optional(ExpiresAtSchema),
     encoding: OpEncoding,
   }),
   StrictObject({ op: Type.Literal('del'), key: Type.String(), ifVersion: IfVersion, encoding: OpEncoding }),
+  StrictObject({
+    op: Type.Literal('check'),
+    key: Type.String(),
+    ifVersion: Type.Integer({
+      minimum: 0,
+      maximum: Number.MAX_SAFE_INTEGER,
+      description: 'The batch fails unless the key has this version. 0: unless it is absent.',
+    }),
+    encoding: OpEncoding,
+  }),
 ])
 export type BatchOp = Static<typeof BatchOp>
 
@@ -125,7 +136,7 @@ const GROUP_BYTES_MIN = 16 * 1024
 /** Fits the largest key and value in hex. */
 const OPERATION_BYTES_MAX = 2 * VALUE_BYTES_MAX + (1 << 20)
 
-/** A valid operation is flat and has up to six members. Parsing millions would block Raft. */
+/** A valid operation is flat and has up to seven members. Parsing millions would block Raft. */
 const MEMBERS_MAX = 16
 const DEPTH_MAX = 4
 
@@ -167,7 +178,7 @@ function checkedGroup(text: Buffer, countBefore: number): readonly BatchOp[] {
   const ops = parseJson(`[${decodeUtf8(text)}]`) as unknown[]
   operationCheck ??= Compile(BatchOp)
   for (let i = 0; i < ops.length; i++) {
-    if (!operationCheck.Check(ops[i])) throw refusalOfItem('ops', countBefore + i, ops[i])
+    if (!operationCheck.Check(ops[i])) throw refusalOfItem('ops', countBefore + i, BatchOp, ops[i])
   }
   return ops as BatchOp[]
 }

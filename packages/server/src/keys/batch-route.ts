@@ -1,7 +1,17 @@
 import { Buffer } from 'node:buffer'
 import { createHash } from 'node:crypto'
 import { CordilleraError } from '@cordillera/base'
-import { BATCH_LIMITS, guardedBy, keyspacePrefix, type Mutation, userKeyBytes, valueLengthOf } from '@cordillera/ranges'
+import {
+  BATCH_LIMITS,
+  BUCKET_BYTES,
+  guardedBy,
+  keyspacePrefix,
+  type Mutation,
+  splitKeyspace,
+  TIMESTAMPS_PER_MS,
+  userKeyBytes,
+  valueLengthOf,
+} from '@cordillera/ranges'
 import type { FastifyRequest } from 'fastify'
 import { type Static, Type } from 'typebox'
 import { type BodyLimit, readBody } from '../connections/request-body.js'
@@ -9,13 +19,14 @@ import { BATCH_BODY_BYTES_MAX, DEFAULT_TIMEOUT_MS } from '../limits.js'
 import { overloaded } from '../load/memory-budget.js'
 import { Reservation } from '../load/reservation.js'
 import type { TimeSlices } from '../load/time-slices.js'
+import { badRequest, shown } from '../problem.js'
 import type { ApiRoute } from '../routing/api-route.js'
 import { EncodingSchema, KeyspaceSchema, SpreadSchema, StrictObject, TimeoutSchema } from '../routing/schemas.js'
 import type { ServerDeps } from '../server-deps.js'
 import { BatchBody, type BatchOp, operationLimit, operationsOf } from './batch-body.js'
 import { refuseTrailers } from './conditions.js'
 import { idempotencyOf, parseIdempotencyKey } from './idempotency.js'
-import { decodeKey, type Encoding, nonEmpty, utf8Of } from './key-codec.js'
+import { decodeKey, type Encoding, encodeEntry, nonEmpty, utf8Of } from './key-codec.js'
 import { chosenKeyspace, DEFAULT_CHOICE, storedKey } from './keyspace-parameter.js'
 import { KEY_ERRORS, WRITE_ERRORS } from './kv-openapi.js'
 
@@ -40,7 +51,7 @@ export function batchRoute(deps: ServerDeps): ApiRoute {
     audience: 'user',
     summary: 'Write several keys atomically',
     description:
-      'All operations take effect, or none, even across ranges. With `Idempotency-Key`, a retry gets the first answer if its first key is the same. Keys and values together can have at most 40 MiB. A large batch is written in parts, and `timeoutMs` applies to each.',
+      'All operations take effect, or none, even across ranges. A `check` writes nothing and needs only a read grant. With `Idempotency-Key`, a retry gets the first answer if its first key is the same. Keys and values together can have at most 40 MiB. A large batch is written in parts, and `timeoutMs` applies to each.',
     query: BatchQuery,
     body: {
       schema: BatchBody,
@@ -81,10 +92,33 @@ async function writeBatch(request: FastifyRequest, deps: ServerDeps): Promise<ob
     hold(body.length)
     const { mutations, idempotency } = await readBatch(request, body, slices, hold)
     const deadlineMs = clock.now() + ((request.query as BatchQuery).timeoutMs ?? DEFAULT_TIMEOUT_MS)
-    return { version: await gate.router(request.raw).transactions.write(mutations, deadlineMs, idempotency) }
+    const written = gate.router(request.raw).transactions.write(mutations, deadlineMs, idempotency)
+    return {
+      version: await written.catch((error) =>
+        Promise.reject(namingOperation(error, mutations, request.query as BatchQuery)),
+      ),
+    }
   } finally {
     held.release()
   }
+}
+
+/** Adds the operation and its key to a VERSION_MISMATCH. */
+function namingOperation(
+  error: unknown,
+  mutations: readonly Mutation[],
+  { encoding = 'text' }: { encoding?: Encoding },
+): unknown {
+  if (!(error instanceof CordilleraError) || error.code !== 'VERSION_MISMATCH') return error
+  const index = mutations.findLastIndex(({ key }) => key === error.details?.storedKey)
+  if (index < 0) return error
+  const { key, spread } = splitKeyspace(mutations[index]!.key)!
+  const named = encodeEntry(key.slice(spread ? BUCKET_BYTES : 0), undefined, encoding)
+  const detail = `the condition of ops[${index}] on ${shown(named.key)} failed: ${error.message}`
+  return new CordilleraError('VERSION_MISMATCH', {
+    detail,
+    details: { mismatch: { index, ...named, version: error.details?.version } },
+  })
 }
 
 /** Memory of a parsed operation, besides its key and value. */
@@ -135,7 +169,12 @@ function mutationsIn(query: BatchQuery): (op: BatchOp) => Mutation {
     const text = encoding === 'text' ? utf8Of(op.key).toString('latin1') : op.key
     const key = storedKey(prefix, spread, nonEmpty(decodeKey(text, encoding)))
     if (op.op === 'del') return { kind: 'delete', key, ...guardedBy({ ifVersion: op.ifVersion }) }
-    return { kind: 'put', key, value: bytesOf(op.value, encoding), ...guardedBy(op) }
+    if (op.op === 'check') return { kind: 'check', key, guard: { ifVersion: op.ifVersion } }
+    const { ifVersion, ttlMs } = op
+    const expiresAt = op.expiresAt && op.expiresAt * TIMESTAMPS_PER_MS
+    if (ttlMs !== undefined && expiresAt !== undefined)
+      throw badRequest(`ttlMs cannot be combined with expiresAt, as for ${shown(op.key)}`)
+    return { kind: 'put', key, value: bytesOf(op.value, encoding), ...guardedBy({ ifVersion, ttlMs, expiresAt }) }
   }
 }
 

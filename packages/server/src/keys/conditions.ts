@@ -1,6 +1,7 @@
 import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
 import type { CordilleraError, Key, Version } from '@cordillera/base'
 import type { WriteGuard } from '@cordillera/ranges'
+import { guardedBy } from '@cordillera/ranges'
 import { badRequest } from '../problem.js'
 import {
   type EntityTag,
@@ -48,17 +49,21 @@ export interface WriteConditions {
 }
 
 /** Returns undefined for a plain write. Throws BAD_REQUEST. */
-export function writeConditionsOf(headers: IncomingHttpHeaders, ttlMs?: number): WriteConditions | undefined {
+export function writeConditionsOf(
+  headers: IncomingHttpHeaders,
+  ttlMs?: number,
+  expiresAt?: Version,
+): WriteConditions | undefined {
   const ifMatch = headers['if-match']
   const ifNoneMatch = headers['if-none-match']
   // A repeated header arrives joined by ", " and is refused, because a key cannot have spaces.
   const idempotencyKey = headers['idempotency-key'] as string | undefined
   refuseUnknownConditions(headers, ifMatch !== undefined)
   const isUnconditional = ifMatch === undefined && ifNoneMatch === undefined
-  if (isUnconditional && idempotencyKey === undefined && ttlMs === undefined) return undefined
+  if (isUnconditional && idempotencyKey === undefined && (ttlMs ?? expiresAt) === undefined) return undefined
   const condition = conditionOf(ifMatch, ifNoneMatch)
   return {
-    condition: ttlMs === undefined ? condition : { ...condition, ttlMs },
+    condition: { ...condition, ...guardedBy({ ttlMs, expiresAt }).guard },
     idempotencyKey: idempotencyKey === undefined ? undefined : parseIdempotencyKey(idempotencyKey),
   }
 }
@@ -101,7 +106,8 @@ export function guardOf(conditions: WriteConditions, method: 'PUT' | 'DELETE', k
   const { condition, idempotencyKey } = conditions
   if (idempotencyKey === undefined) return condition
   const met = condition.ifPresent ? '*' : `${condition.ifVersion ?? ''}`
-  const spelled = condition.ttlMs === undefined ? met : `${met} ttl ${condition.ttlMs}`
+  const until = condition.expiresAt === undefined ? '' : ` until ${condition.expiresAt}`
+  const spelled = condition.ttlMs === undefined ? met + until : `${met} ttl ${condition.ttlMs}`
   return { ...condition, idempotency: idempotencyOf(key, idempotencyKey, { method, condition: spelled, body }) }
 }
 

@@ -1,6 +1,14 @@
 import type { ServerResponse } from 'node:http'
 import { CordilleraError, type Key, NO_BYTES, type Version } from '@cordillera/base'
-import { DEFAULT_KEYSPACE, keyspacePrefix, TTL_MS_MAX, VALUE_BYTES_MAX } from '@cordillera/ranges'
+import {
+  DEFAULT_KEYSPACE,
+  EXPIRES_AT_MS_MAX,
+  expiryMs,
+  keyspacePrefix,
+  TIMESTAMPS_PER_MS,
+  TTL_MS_MAX,
+  VALUE_BYTES_MAX,
+} from '@cordillera/ranges'
 import { parseQuery } from '../connections/query.js'
 import { type BodyLimit, collectBody, discardBody, hasBody, refusalOfLength } from '../connections/request-body.js'
 import { DEFAULT_TIMEOUT_MS, TIMEOUT_MS_MAX } from '../limits.js'
@@ -23,6 +31,7 @@ interface KvOptions {
   readonly encoding: Encoding
   readonly timeoutMs: number
   readonly ttlMs: number | undefined
+  readonly expiresAt: Version | undefined
   readonly staleMs: number
 }
 
@@ -32,6 +41,7 @@ const PLAIN: KvOptions = {
   encoding: 'text',
   timeoutMs: DEFAULT_TIMEOUT_MS,
   ttlMs: undefined,
+  expiresAt: undefined,
   staleMs: 0,
 }
 
@@ -71,7 +81,7 @@ export class KvHandler {
       if (error !== undefined || found === undefined) {
         return this.#refuse(res, error ?? new CordilleraError('KEY_NOT_FOUND'), startMs)
       }
-      const { value, version } = found
+      const { value, version, expiresAt } = found
       const status = conditions === undefined ? 200 : decideRead(conditions, version)
       if (status === 412) return this.#refuse(res, versionMismatch(version), startMs)
       if (status === 304) return this.#answer(res, 304, ['ETag', etagOf(version)], startMs)
@@ -79,6 +89,7 @@ export class KvHandler {
       if (!this.#deps.budget.tryHoldAnswer(res, body?.length ?? 0)) return this.#refuse(res, overloaded(), startMs)
       const length = String(value.length)
       const headers = ['Content-Type', 'application/octet-stream', 'Content-Length', length, 'ETag', etagOf(version)]
+      if (expiresAt !== undefined) headers.push('Expires-At', String(expiryMs(expiresAt)))
       this.#answer(res, 200, headers, startMs, body)
     }
     if (options.staleMs === 0) router.get(key, startMs + options.timeoutMs, done)
@@ -88,7 +99,7 @@ export class KvHandler {
   #put(res: ServerResponse, key: Key, options: KvOptions, startMs: number, expectsContinue: boolean): void {
     const { gate, budget, clock } = this.#deps
     const { req } = res
-    const conditions = writeConditionsOf(req.headers, options.ttlMs)
+    const conditions = writeConditionsOf(req.headers, options.ttlMs, options.expiresAt)
     const tooLarge = refusalOfLength(req, VALUE_LIMIT)
     if (tooLarge !== undefined) throw tooLarge
     gate.admit(startMs, req)
@@ -164,7 +175,7 @@ function refusalHeaders(error: CordilleraError): string[] {
 function parseKvOptions(query: string, method: string): KvOptions {
   const isRead = method === 'GET' || method === 'HEAD'
   const parameters = parseQuery(query)
-  let { prefix, spread, encoding, timeoutMs, ttlMs, staleMs } = PLAIN
+  let { prefix, spread, encoding, timeoutMs, ttlMs, expiresAt, staleMs } = PLAIN
   let keyspace: string | undefined
   for (const name in parameters) {
     const value = parameters[name]!
@@ -172,16 +183,19 @@ function parseKvOptions(query: string, method: string): KvOptions {
     else if (name === 'timeoutMs') timeoutMs = parseInteger(name, value, 1, TIMEOUT_MS_MAX)
     else if (name === 'keyspace') keyspace = value
     else if (name === 'ttlMs' && method === 'PUT') ttlMs = parseInteger(name, value, 1, TTL_MS_MAX)
+    else if (name === 'expiresAt' && method === 'PUT')
+      expiresAt = parseInteger(name, value, 1, EXPIRES_AT_MS_MAX) * TIMESTAMPS_PER_MS
     else if (name === 'maxStalenessMs' && isRead) staleMs = parseInteger(name, value, 0, Number.MAX_SAFE_INTEGER)
     else if (name === 'spread') spread = parseSpread(value)
     else
       throw badRequest(
-        `unknown parameter ${shown(name)}; use keyspace, spread, encoding, timeoutMs, ttlMs (PUT) or maxStalenessMs (GET)`,
+        `unknown parameter ${shown(name)}; use keyspace, spread, encoding, timeoutMs, ttlMs (PUT), expiresAt (PUT) or maxStalenessMs (GET)`,
       )
   }
+  if (ttlMs !== undefined && expiresAt !== undefined) throw badRequest('ttlMs cannot be combined with expiresAt')
   checkKeyspace(keyspace, spread)
   if (keyspace !== undefined) prefix = keyspacePrefix(keyspace, spread)
-  return { prefix, spread, encoding, timeoutMs, ttlMs, staleMs }
+  return { prefix, spread, encoding, timeoutMs, ttlMs, expiresAt, staleMs }
 }
 
 function parseSpread(value: string): boolean {

@@ -1,5 +1,5 @@
 import type { ErrorCode } from '@cordillera/base'
-import { Count, EncodingSchema, SpreadSchema, TimeoutSchema, TtlSchema } from '../routing/schemas.js'
+import { Count, EncodingSchema, ExpiresAtSchema, SpreadSchema, TimeoutSchema, TtlSchema } from '../routing/schemas.js'
 
 /** Describes `/v1/kv/{key}` by hand, because `KvHandler` is not in the route table. */
 export function kvPathItem(refusalsOf: (codes: readonly ErrorCode[]) => object): object {
@@ -24,6 +24,7 @@ export function kvPathItem(refusalsOf: (codes: readonly ErrorCode[]) => object):
     put: {
       ...write('putKey', 'Write a key', refusals(...WRITE_ERRORS, 'VALUE_TOO_LARGE'), [
         parameter('query', 'ttlMs', 'The entry expires after this many milliseconds; by default never.', TtlSchema),
+        parameter('query', 'expiresAt', 'Instead of `ttlMs`: the `Expires-At` of an earlier read.', ExpiresAtSchema),
       ]),
       requestBody: { required: true, content: { '*/*': {} }, description: 'The value as raw bytes. It may be empty.' },
     },
@@ -36,6 +37,7 @@ export const KEY_ERRORS = ['BAD_ENCODING', 'KEY_EMPTY', 'KEY_TOO_LARGE'] as cons
 export const WRITE_ERRORS = ['VERSION_MISMATCH', 'IDEMPOTENCY_KEY_REUSED', 'OUTCOME_UNKNOWN'] as const
 
 const STRING = { type: 'string' }
+const EXPIRES_AT = { 'Expires-At': { description: 'Only if the entry expires.', schema: ExpiresAtSchema } }
 const ETAG = { ETag: { description: 'The version, in quotes.', schema: STRING } }
 
 function read(operationId: string, summary: string, refusals: object): object {
@@ -50,7 +52,7 @@ function read(operationId: string, summary: string, refusals: object): object {
       parameter('header', 'If-None-Match', 'Answer only if the key has none of these versions.'),
     ],
     responses: {
-      200: { description: 'The raw value.', headers: ETAG, ...content },
+      200: { description: 'The raw value.', headers: { ...ETAG, ...EXPIRES_AT }, ...content },
       304: { description: 'The key still has a version in `If-None-Match`.', headers: ETAG },
       ...refusals,
     },

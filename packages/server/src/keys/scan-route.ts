@@ -2,14 +2,26 @@ import { Readable } from 'node:stream'
 import type { Logger } from '@cordillera/base'
 import type { ScanResult } from '@cordillera/ranges'
 import type { FastifyReply, FastifyRequest } from 'fastify'
+import { Type } from 'typebox'
 import { DEFAULT_TIMEOUT_MS, PAGE_BYTES_MAX, SMALL_BYTES } from '../limits.js'
 import { overloaded } from '../load/memory-budget.js'
 import { Reservation } from '../load/reservation.js'
 import type { TimeSlices } from '../load/time-slices.js'
 import { clientError, problemOf } from '../problem.js'
+import { ProblemSchema } from '../problem-schema.js'
 import type { ApiRoute } from '../routing/api-route.js'
 import type { ServerDeps } from '../server-deps.js'
-import { jsonOf, linesOf, PART_BYTES_MAX, restOf, ScanQuery, ScanSchema, scanOf, scanPart } from './scan.js'
+import {
+  EntrySchema,
+  jsonOf,
+  linesOf,
+  PART_BYTES_MAX,
+  restOf,
+  ScanQuery,
+  ScanSchema,
+  scanOf,
+  scanPart,
+} from './scan.js'
 
 export function scanRoute(deps: ServerDeps): ApiRoute {
   return {
@@ -22,7 +34,13 @@ export function scanRoute(deps: ServerDeps): ApiRoute {
     description: `With \`Accept: ${NDJSON}\`, the answer has all entries, one per line. If it fails midway, the last line is \`{"error": …}\`.`,
     query: ScanQuery,
     answers: {
-      200: { description: 'A page. The last one has no `cursor`.', schema: ScanSchema, mediaTypes: [NDJSON] },
+      200: {
+        description: 'A page. The last one has no `cursor`.',
+        schema: ScanSchema,
+        streams: {
+          [NDJSON]: Type.Union([EntrySchema, Type.Object({ error: ProblemSchema })], { description: 'One line.' }),
+        },
+      },
     },
     refusals: ['BAD_ENCODING', 'KEY_TOO_LARGE', 'SNAPSHOT_EXPIRED'],
     handle: (request, reply) => scan(request, reply, deps),

@@ -1,5 +1,12 @@
 import { assert, type Key, prefixEnd } from '@cordillera/base'
-import { BUCKET_BYTES, bucketPrefixes, keyspaceSpan, type ScanEntry, type ScanResult } from '@cordillera/ranges'
+import {
+  BUCKET_BYTES,
+  bucketPrefixes,
+  keyspaceSpan,
+  type ScanEntry,
+  type ScanResult,
+  withExpiryMs,
+} from '@cordillera/ranges'
 import { type Static, Type } from 'typebox'
 import { DEFAULT_PAGE_ENTRIES, SMALL_BYTES } from '../limits.js'
 import { badRequest } from '../problem.js'
@@ -7,6 +14,7 @@ import {
   Count,
   CursorSchema,
   EncodingSchema,
+  ExpiresAtSchema,
   KeyspaceSchema,
   LimitSchema,
   SpreadSchema,
@@ -35,15 +43,16 @@ export const ScanQuery = StrictObject({
 })
 export type ScanQuery = Static<typeof ScanQuery>
 
+export const EntrySchema = Type.Object({
+  key: Type.String(),
+  value: Type.Optional(Type.String()),
+  version: Count,
+  expiresAt: Type.Optional(ExpiresAtSchema),
+  encoding: Type.Optional(Type.String()),
+})
+
 export const ScanSchema = Type.Object({
-  entries: Type.Array(
-    Type.Object({
-      key: Type.String(),
-      value: Type.Optional(Type.String()),
-      version: Count,
-      encoding: Type.Optional(Type.String()),
-    }),
-  ),
+  entries: Type.Array(EntrySchema),
   cursor: Type.Optional(CursorSchema),
 })
 export type ScanAnswer = Static<typeof ScanSchema>
@@ -176,7 +185,7 @@ function answerEntry(scan: ScanState, entry: ScanEntry): EncodedEntry & { versio
   const encoded = encodeEntry(userKey(scan, entry.key), scan.values ? entry.value : undefined, scan.encoding)
   const { key, value, encoding } = encoded
   const { version } = entry
-  const answer = value === undefined ? { key, version } : { key, value, version }
+  const answer = withExpiryMs(value === undefined ? { key, version } : { key, value, version }, entry.expiresAt)
   return encoding === undefined ? answer : { ...answer, encoding }
 }
 

@@ -4,12 +4,12 @@ import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import { type Static, type TObject, type TSchema, Type } from 'typebox'
 import type { Audience } from '../access/logins.js'
 import { parseQuery, splitTarget } from '../connections/query.js'
-import { type BodyLimit, readBody } from '../connections/request-body.js'
+import { type BodyLimit, hasBody, readBody } from '../connections/request-body.js'
 import { refuseConditions, refuseTrailers } from '../keys/conditions.js'
 import { COMMAND_BODY_BYTES_MAX } from '../limits.js'
-import { problemOf, sendProblem } from '../problem.js'
+import { badRequest, problemOf, sendProblem } from '../problem.js'
 import type { ServerDeps } from '../server-deps.js'
-import { checkedBody, parseJsonBody, type RouteBody } from './json-body.js'
+import { checkedBody, parseJsonBody, type RouteBody, refusalOfParameter } from './json-body.js'
 import { StrictObject } from './schemas.js'
 
 /** One method of one path. Routing, validation and the OpenAPI document all derive from it. */
@@ -43,6 +43,8 @@ export interface ApiAnswer {
   readonly schema?: TSchema
   /** Media types that have no schema. */
   readonly mediaTypes?: readonly string[]
+  /** The schema of one item, for each media type that streams its answer. */
+  readonly streams?: Readonly<Record<string, TSchema>>
   /** Descriptions by header name. */
   readonly headers?: Readonly<Record<string, string>>
 }
@@ -75,12 +77,15 @@ function addRoute(app: FastifyInstance, route: ApiRoute, { budget, logins }: Ser
     method,
     url: path.replace(PARAMETER, ID),
     schema: { querystring: query, ...(PARAMETER.test(path) ? { params: IdParams } : {}), response },
+    schemaErrorFormatter: ([error]) => refusalOfParameter(query, error),
     onRequest: async (request) => {
       logins?.authorize(request.raw, audience, operation)
       request.query = parseQuery(splitTarget(request.raw.url ?? '').query)
     },
     handler: async (request, reply) => {
       refuseConditions(request.headers, method === 'GET', route.takesIdempotencyKey === true)
+      if (method === 'GET' && hasBody(request.raw))
+        throw badRequest('a GET request takes no body; use query parameters')
       if (method !== 'GET' && !route.readsBody) {
         const bytes = await readBody(request.raw, budget, BODY_LIMIT)
         refuseTrailers(request.raw)

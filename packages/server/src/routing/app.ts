@@ -16,7 +16,7 @@ import { scanRoute } from '../keys/scan-route.js'
 import { overloaded } from '../load/memory-budget.js'
 import type { RequestKind } from '../metrics/request-meter.js'
 import type { ServerMetrics } from '../metrics/server-metrics.js'
-import { badRequest, clientError, problemOf, sendProblem, shown } from '../problem.js'
+import { badRequest, clientError, problemOf, sendProblem } from '../problem.js'
 import type { ServerDeps } from '../server-deps.js'
 import { watchRoute } from '../watch/watch-route.js'
 import { type ApiRoute, addRoutes } from './api-route.js'
@@ -53,9 +53,7 @@ export function createApp(server: Server, { logger, meter, budget }: ServerDeps)
 }
 
 function translateError(error: FastifyError, logger: Logger): CordilleraError {
-  const { code, message, statusCode = 500, validation } = error
-  const unknown = validation?.[0]?.params.additionalProperty
-  if (unknown !== undefined) return badRequest(`unknown parameter ${shown(unknown)}`)
+  const { code, message, statusCode = 500 } = error
   if (code === 'FST_ERR_BAD_URL') return badEncoding('the path has invalid percent-encoding')
   if (code === 'FST_ERR_CTP_INVALID_MEDIA_TYPE')
     return badRequest('invalid Content-Type; omit it or use application/json')

@@ -102,18 +102,53 @@ function refusalOf(name: string, member: TSchema, value: unknown): CordilleraErr
   if (!Array.isArray(value)) return badRequest(`${name} must be a list, not ${shown(value)}`)
   if (value.length < minItems) return badRequest(`${name} must have at least ${minItems} item(s)`)
   const at = value.findIndex((item) => !Value.Check(items, item))
-  return refusalOfItem(name, at, value[at])
+  return at < 0 ? badRequest(`${name} has too many or repeated items`) : refusalOfItem(name, at, items, value[at])
 }
 
-export function refusalOfItem(name: string, at: number, value: unknown): CordilleraError {
-  return badRequest(`${name}[${at}] is not valid: ${shown(value)}`)
+export function refusalOfItem(name: string, at: number, schema: TSchema, value: unknown): CordilleraError {
+  return badRequest(`${name}[${at}] is not valid: ${faultOfItem(schema, value) ?? shown(value)}`)
+}
+
+/** The variants of a union must be objects that differ in their member `op`. */
+function faultOfItem(schema: TSchema, value: unknown): string | undefined {
+  const { anyOf, properties } = schema as { anyOf?: TObject[]; properties?: object }
+  if (anyOf === undefined && properties === undefined) return `it must be ${expectation(schema)}, not ${shown(value)}`
+  if (typeof value !== 'object' || value === null || Array.isArray(value))
+    return `it must be an object, not ${shown(value)}`
+  const ops = anyOf?.map((variant) => (variant.properties.op as { const?: unknown }).const) ?? []
+  const variant = anyOf === undefined ? (schema as TObject) : anyOf[ops.indexOf((value as { op?: unknown }).op)]
+  if (variant === undefined) return `op must be one of ${ops.join(', ')}`
+  try {
+    checkedBody({ schema: variant, examples: {} }, value)
+    return undefined
+  } catch (error) {
+    return (error as Error).message
+  }
+}
+
+/** Rewords the validator's complaint about a query or path parameter. */
+export function refusalOfParameter(
+  { properties }: TObject,
+  error: { readonly instancePath: string; readonly params: Record<string, unknown> } | undefined,
+): CordilleraError {
+  const { additionalProperty, missingProperty } = error?.params ?? {}
+  if (missingProperty !== undefined) return badRequest(`the parameter ${missingProperty} is missing`)
+  if (additionalProperty !== undefined) {
+    const known = Object.keys(properties).join(', ')
+    return badRequest(
+      `unknown parameter ${shown(additionalProperty)}; ${known === '' ? 'this route takes none' : `use ${known}`}`,
+    )
+  }
+  const name = error?.instancePath.slice(1) ?? ''
+  return badRequest(`${name} must be ${expectation(properties[name] ?? { type: 'integer', minimum: 1 })}`)
 }
 
 function expectation(member: TSchema): string {
   const { type, minimum, maximum } = member as { type?: string; minimum?: number; maximum?: number }
   if ('enum' in member) return `one of ${(member.enum as string[]).join(', ')}`
+  if ('const' in member) return String(member.const)
   if (type === 'boolean') return 'true or false'
-  if (type === 'string') return 'a string'
+  if (type === 'string') return 'pattern' in member ? `a string that matches ${member.pattern}` : 'a string'
   const noun = type === 'integer' ? 'an integer' : 'a number'
   const isUnbounded = maximum === undefined || maximum === Number.MAX_SAFE_INTEGER
   return isUnbounded ? `${noun} of at least ${minimum}` : `${noun} from ${minimum} to ${maximum}`

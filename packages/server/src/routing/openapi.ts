@@ -106,10 +106,11 @@ function requestBodyOf(body: RouteBody): object {
   }
 }
 
-function answerOf({ description, schema, mediaTypes = [], headers = {} }: ApiAnswer): DocumentedAnswer {
+function answerOf({ description, schema, mediaTypes = [], streams = {}, headers = {} }: ApiAnswer): DocumentedAnswer {
   const content: Record<string, object> = {}
   if (schema !== undefined) content['application/json'] = { schema }
   for (const type of mediaTypes) content[type] = type === PROBLEM_TYPE ? { schema: ProblemSchema } : {}
+  for (const [type, item] of Object.entries(streams)) content[type] = { schema: item }
   const fields = Object.entries(headers).map(([name, text]) => [
     name,
     { description: text, schema: { type: 'string' } },

@@ -1,4 +1,4 @@
-import { TTL_MS_MAX } from '@cordillera/ranges'
+import { EXPIRES_AT_MS_MAX, TTL_MS_MAX } from '@cordillera/ranges'
 import { type TObject, type TProperties, Type } from 'typebox'
 import { PAGE_ENTRIES_MAX, TIMEOUT_MS_MAX } from '../limits.js'
 
@@ -24,6 +24,11 @@ export const TtlSchema = Type.Integer({
   minimum: 1,
   maximum: TTL_MS_MAX,
   description: 'The entry expires after this many milliseconds; by default never.',
+})
+export const ExpiresAtSchema = Type.Integer({
+  minimum: 1,
+  maximum: EXPIRES_AT_MS_MAX,
+  description: 'When the entry expires, in milliseconds since 1970 on the clock of the cluster.',
 })
 export const EncodingSchema = Type.Enum(['hex', 'base64url'], {
   description: 'Encoding of the keys; by default text.',

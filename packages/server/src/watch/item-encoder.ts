@@ -1,4 +1,5 @@
 import { Buffer } from 'node:buffer'
+import { withExpiryMs } from '@cordillera/ranges'
 import { type Encoding, encodeEntry } from '../keys/key-codec.js'
 import type { ServedWatchItem } from '../served-node.js'
 
@@ -82,9 +83,9 @@ function* textOf(item: ServedWatchItem, format: StreamFormat): Generator<string,
   let text = format.isEventStream ? `event: ${name}\nid: ${more ? format.restartId : version}\ndata: ` : ''
   text += `${JSON.stringify({ version, reset, more, heldBy }).slice(0, -1)},"events":[`
   let separator = ''
-  for (const { type, key, value } of events) {
+  for (const { type, key, value, expiresAt } of events) {
     const shown = type === 'put' && format.values ? value : undefined
-    const entry = encodeEntry(key.slice(format.prefixLength), shown, format.encoding)
+    const entry = withExpiryMs(encodeEntry(key.slice(format.prefixLength), shown, format.encoding), expiresAt)
     text += `${separator}{"type":"${type}",${JSON.stringify(entry).slice(1)}`
     separator = ','
     if (text.length < CHUNK_BYTES) continue

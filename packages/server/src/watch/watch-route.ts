@@ -1,4 +1,8 @@
+import { Type } from 'typebox'
+import { EntrySchema } from '../keys/scan.js'
+import { ProblemSchema } from '../problem-schema.js'
 import type { ApiRoute } from '../routing/api-route.js'
+import { Count } from '../routing/schemas.js'
 import type { ServerDeps } from '../server-deps.js'
 import { planOf, WatchQuery } from './watch-query.js'
 import { EVENT_STREAM, JSON_LINES, WatchStream } from './watch-stream.js'
@@ -12,6 +16,27 @@ const DESCRIPTION = [
   'The header `Last-Event-ID` overrides `since`.',
 ].join(' ')
 
+const { version: _, ...entry } = EntrySchema.properties
+
+const ItemSchema = Type.Union(
+  [
+    Type.Object({
+      version: Count,
+      events: Type.Array(Type.Object({ type: Type.Enum(['put', 'del', 'expire']), ...entry })),
+      reset: Type.Optional(Type.Literal(true)),
+      more: Type.Optional(Type.Literal(true)),
+      heldBy: Type.Optional(Type.Object({ rangeId: Count, reason: Type.Enum(['transaction', 'unavailable']) })),
+    }),
+    Type.Object({
+      error: Type.Intersect([
+        ProblemSchema,
+        Type.Object({ details: Type.Optional(Type.Object({ version: Type.Optional(Count) })) }),
+      ]),
+    }),
+  ],
+  { description: 'One line, or the data of one event.' },
+)
+
 export function watchRoute(deps: ServerDeps): ApiRoute {
   return {
     method: 'GET',
@@ -22,7 +47,9 @@ export function watchRoute(deps: ServerDeps): ApiRoute {
     summary: 'Stream every change, once and in order',
     description: DESCRIPTION,
     query: WatchQuery,
-    answers: { 200: { description: 'The watch has started.', mediaTypes: [JSON_LINES, EVENT_STREAM] } },
+    answers: {
+      200: { description: 'The watch has started.', streams: { [JSON_LINES]: ItemSchema, [EVENT_STREAM]: ItemSchema } },
+    },
     refusals: ['BAD_ENCODING', 'KEY_EMPTY', 'KEY_TOO_LARGE', 'COMPACTED'],
     handle: (request, reply) => {
       const query = request.query as WatchQuery

@@ -1,5 +1,6 @@
 import { type Key, NO_BYTES, type Version } from '@cordillera/base'
 import type { ScanEntry, ScanPlan } from '@cordillera/ranges'
+import { withExpiry } from '@cordillera/ranges'
 
 type PageLimits = Pick<ScanPlan, 'limit' | 'bytesMax' | 'values'>
 
@@ -19,7 +20,7 @@ export class Page {
     return this.#full
   }
 
-  tryAdd(key: Key, version: Version, value: Uint8Array): boolean {
+  tryAdd(key: Key, version: Version, value: Uint8Array, expiresAt?: Version): boolean {
     const { limit, bytesMax, values } = this.#limits
     const bytes = this.#bytes + key.length + (values ? value.length : 0)
     const { entries } = this
@@ -28,7 +29,7 @@ export class Page {
       return false
     }
     this.#bytes = bytes
-    entries.push({ key, version, value: values ? value : NO_BYTES })
+    entries.push(withExpiry({ key, version, value: values ? value : NO_BYTES }, expiresAt))
     return true
   }
 }

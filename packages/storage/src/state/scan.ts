@@ -1,5 +1,12 @@
 import type { Key, Version } from '@cordillera/base'
-import { decodeStoredValue, isExpired, type ScanEntry, type ScanPage, type ScanPlan } from '@cordillera/ranges'
+import {
+  decodeStoredValue,
+  isExpired,
+  type ScanEntry,
+  type ScanPage,
+  type ScanPlan,
+  withExpiry,
+} from '@cordillera/ranges'
 import { dataSpan, historySpan, keyOfData, keyOfHistory } from './engine/engine-keys.js'
 import type { EngineIterator, StateEngine } from './engine/state-engine.js'
 import { decodeHistoryAt } from './history.js'
@@ -50,12 +57,12 @@ async function fillPage(
     const count = Math.min(Math.max(1, limit - page.entries.length + 1), CHUNK_ROWS_MAX)
     const rows = await (older === undefined ? newest.next(count) : nextMerged(newest, older, count, reverse))
     if (rows.length === 0) break
-    for (const { key, version, value } of rows) {
+    for (const { key, version, value, expiresAt } of rows) {
       while (at < unflushed.length && precedes(unflushed[at]!.key, key, reverse)) {
         if (!tryAdd(page, unflushed[at++]!)) return
       }
       const isHidden = at < unflushed.length && unflushed[at]!.key === key
-      const fits = isHidden ? tryAdd(page, unflushed[at++]!) : page.tryAdd(key, version, value)
+      const fits = isHidden ? tryAdd(page, unflushed[at++]!) : page.tryAdd(key, version, value, expiresAt)
       if (!fits) return
     }
   }
@@ -145,13 +152,13 @@ function decodeDataAt(engineKey: Key, bytes: Uint8Array, at: Version): ScanEntry
   const stored = decodeStoredValue(bytes)
   const { version, value } = stored
   const isVisible = at === 0 || (version <= at && !isExpired(stored, at))
-  return isVisible ? { key: keyOfData(engineKey), version, value } : undefined
+  return isVisible ? withExpiry({ key: keyOfData(engineKey), version, value }, stored.expiresAt) : undefined
 }
 
 function precedes(a: Key, b: Key, reverse: boolean): boolean {
   return reverse ? a > b : a < b
 }
 
-function tryAdd(page: Page, { key, version, value }: UnflushedEntry): boolean {
-  return value === undefined || page.tryAdd(key, version, value)
+function tryAdd(page: Page, { key, version, value, expiresAt }: UnflushedEntry): boolean {
+  return value === undefined || page.tryAdd(key, version, value, expiresAt)
 }

@@ -6,6 +6,7 @@ import {
   type Span,
   type VersionedValue,
   type Write,
+  withExpiry,
 } from '@cordillera/ranges'
 import { Page } from '../page.js'
 import { Memtable } from './memtable.js'
@@ -135,7 +136,7 @@ export class Memtables {
       if (seen === undefined) continue
       const { version } = seen
       const value = at > 0 && isExpired(seen, at) ? undefined : seen.value
-      entries.push({ key, version, value })
+      entries.push(withExpiry({ key, version, value }, seen.expiresAt))
       if (value === undefined || page.tryAdd(key, version, value)) continue
       return { entries, span: reverse ? { start: key, end } : { start, end: keyAfter(key) } }
     }
@@ -166,6 +167,7 @@ export interface UnflushedPage {
 }
 
 export interface UnflushedEntry {
+  readonly expiresAt?: Version | undefined
   readonly key: Key
   readonly version: Version
   /** Undefined if deleted or expired. */
