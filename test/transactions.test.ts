@@ -187,11 +187,10 @@ test('a transaction that waits to retry keeps the process alive', async () => {
   expect((await run).stdout).toBe('5 own\n')
 })
 
-test('writes in a transaction reject ttl and ifVersion', async () => {
+test('writes in a transaction reject ifVersion', async () => {
   const db = database()
   const refused = expect.objectContaining({ code: 'BAD_REQUEST' })
   await db.transaction(async (tx) => {
-    await expect(tx.put('a', 1, { ttl: 5 })).rejects.toEqual(refused)
     await expect(tx.del('a', { ifVersion: 0 })).rejects.toEqual(refused)
     await expect(tx.batch([{ type: 'put', key: 'a', value: 1, ifVersion: 0 }])).rejects.toEqual(refused)
   })

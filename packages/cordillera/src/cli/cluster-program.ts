@@ -4,7 +4,7 @@ import { debugBundle } from './bundle-command.js'
 import type { OnCluster } from './command-context.js'
 import { compact } from './compact-command.js'
 import { runDoctor, showStatus } from './health-commands.js'
-import { kvDel, kvGet, kvPut, kvScan } from './kv-commands.js'
+import { kvClear, kvDel, kvGet, kvKeyspaces, kvPut, kvScan } from './kv-commands.js'
 import { nodeCommand, nodeList, nodeShow } from './node-commands.js'
 import { operatorCancel, operatorList, operatorShow } from './operator-commands.js'
 import {
@@ -189,6 +189,11 @@ function addKv(kv: Command, onCluster: OnCluster): void {
     .option('--no-values', 'print only keys and versions')
     .option('--cursor <cursor>', 'continue a previous list')
   onCluster(scan, kvScan)
+  const clear = command('clear', 'delete the keys with a prefix')
+    .option('--prefix <prefix>', 'delete the keys with this prefix')
+    .option('--all', 'delete every key of the keyspace')
+  onCluster(clear, kvClear)
+  onCluster(kv.command('keyspaces').description('list the keyspaces that have entries'), kvKeyspaces)
   const watch = command('watch', 'print changes as they happen')
     .option('--key <key>', 'only this key')
     .option('--prefix <prefix>', 'only keys with this prefix')

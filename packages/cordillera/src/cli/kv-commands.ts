@@ -41,6 +41,21 @@ export async function kvScan({ client, output, io, flags }: CommandContext): Pro
   if (value.cursor !== undefined) io.err(`To see more, add --cursor ${value.cursor}\n`)
 }
 
+export async function kvClear({ client, output, io, flags }: CommandContext): Promise<void> {
+  const { keyspace, spread, prefix, all, encoding } = flags
+  const { value, text } = await client.json<{ deleted: number }>(
+    `/v1/kv${queryOf({ keyspace, spread, prefix, all, encoding })}`,
+    { method: 'DELETE' },
+  )
+  io.out(output === 'json' ? `${text}\n` : `deleted ${value.deleted}\n`)
+}
+
+export async function kvKeyspaces({ client, output, io }: CommandContext): Promise<void> {
+  const { value, text } = await client.json<{ keyspaces: { name: string; spread: boolean }[] }>('/v1/keyspaces')
+  const rows = value.keyspaces.map(({ name, spread }) => [name, spread ? 'spread' : 'plain'])
+  io.out(output === 'json' ? `${text}\n` : formatTable(['KEYSPACE', 'KIND'], rows))
+}
+
 interface Entry {
   readonly key: string
   readonly value?: string

@@ -11,16 +11,16 @@ const DEL_OPERATION = [...ENCODINGS, 'sublevel', 'ifVersion']
 const OPTIONS = {
   get: [...READ, 'maxStalenessMs'],
   getSync: [...ENCODINGS, 'sublevel', 'snapshot', 'maxStalenessMs'],
-  put: [...CALL, 'ifVersion', 'ttl'],
-  del: [...CALL, 'ifVersion'],
-  putOperation: [...DEL_OPERATION, 'ttl', 'type', 'key', 'value'],
+  put: [...CALL, 'ifVersion', 'ttl', 'expiresAt', 'onVersion'],
+  del: [...CALL, 'ifVersion', 'onVersion'],
+  putOperation: [...DEL_OPERATION, 'ttl', 'expiresAt', 'type', 'key', 'value'],
   delOperation: [...DEL_OPERATION, 'type', 'key', 'value'],
-  write: ['signal'],
+  write: ['signal', 'onVersion'],
   iterator: [...RANGE, 'keys', 'values'],
   clear: RANGE,
   snapshot: [],
   sublevel: [...ENCODINGS, 'separator'],
-  transaction: ['isolation', 'signal'],
+  transaction: ['isolation', 'signal', 'onVersion'],
   onDisk: [...ENCODINGS, 'signal'],
 } satisfies Record<string, string[]>
 
@@ -95,8 +95,8 @@ function resemblanceOf(name: string): string {
 
 /** The shorter an option's name, the closer a word must be to count as a misspelling. */
 function misspelt(name: string): string {
-  // `sync` is an option of `classic-level`, and `onVersion` is internal.
-  if (name === 'sync' || name === 'onVersion') return ''
+  // `sync` is an option of `classic-level`.
+  if (name === 'sync') return ''
   const word = name.toLowerCase()
   const letters = (text: string): string => [...text].sort().join('')
   for (const option of OURS) {

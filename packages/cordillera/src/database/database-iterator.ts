@@ -1,5 +1,5 @@
 import type { Version } from '@cordillera/base'
-import type { ScanEntry } from '@cordillera/ranges'
+import type { ScanEntry, VersionedValue } from '@cordillera/ranges'
 import { AbstractIterator, type AbstractLevel } from 'abstract-level'
 import type { DatabaseStore } from './database-store.js'
 import { boundOf, type Format, type Formatted, formatKey, formatValue } from './formats.js'
@@ -7,8 +7,14 @@ import { type KeySpan, keyAfter } from './key-span.js'
 import { AbortError } from './level-error.js'
 import { PageReader } from './page-reader.js'
 
+/** An internal option of reads, which gives `getEntry` and `entries` the version and the expiry. */
+// Not a symbol, because `abstract-level` drops those from the options of an iterator.
+export const ON_FOUND = 'onFound'
+
 /** The options after `abstract-level` has normalized them. */
 export interface IteratorOptions {
+  /** Sees each stored entry as the iterator returns it. */
+  readonly [ON_FOUND]?: (found: VersionedValue) => void
   readonly reverse: boolean
   /** -1 means no limit. */
   readonly limit: number
@@ -117,7 +123,9 @@ export class DatabaseIterator extends AbstractIterator<Database, unknown, unknow
     })
   }
 
-  #format({ key, value }: ScanEntry): Entry {
+  #format(entry: ScanEntry): Entry {
+    const { key, value } = entry
+    this.#options[ON_FOUND]?.(entry)
     const { keys, values, keyEncoding, valueEncoding } = this.#options
     return [
       keys ? formatKey(key, this.#deps.prefix.length, keyEncoding) : undefined,

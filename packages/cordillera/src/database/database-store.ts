@@ -53,16 +53,19 @@ export interface StoredSpans {
 }
 
 export type ReadDone = (error: CordilleraError | undefined, found: VersionedValue | undefined) => void
-export type WriteDone = (error: CordilleraError | undefined) => void
+export type WriteDone = (error: CordilleraError | undefined, version?: Version) => void
 
 /** The validated form of `WriteCondition` and `TimeToLive`. */
 export interface WriteOptions {
   readonly ifVersion?: Version | undefined
   readonly ttlMs?: number | undefined
+  readonly expiresAt?: Version | undefined
 }
 
 export interface WriteOperation extends WriteOptions {
   readonly key: Key
+  /** Writes nothing, and only requires `ifVersion`. */
+  readonly isCheck?: true
   /** Undefined deletes the key. */
   readonly value: Uint8Array | undefined
 }

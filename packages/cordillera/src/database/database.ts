@@ -1,5 +1,6 @@
 import type { Key, Version } from '@cordillera/base'
-import { keyspaceSpan, type VersionedValue } from '@cordillera/ranges'
+import { CordilleraError } from '@cordillera/base'
+import { type Keyspace, keyspaceSpan, listKeyspaces, type VersionedValue, withExpiryMs } from '@cordillera/ranges'
 import {
   type Isolation,
   runTransaction,
@@ -7,6 +8,7 @@ import {
   type TransactionView,
   type WatchPlan,
 } from '@cordillera/router'
+import type { AbstractIteratorOptions } from 'abstract-level'
 import {
   type AbstractBatchOperation,
   type AbstractBatchOptions,
@@ -27,7 +29,7 @@ import { AttachedWatch } from './attached-watch.js'
 import { checkOptions } from './call-options.js'
 import { CallOrder } from './call-order.js'
 import { clearSpan } from './clear-span.js'
-import { DatabaseIterator, type IteratorOptions } from './database-iterator.js'
+import { DatabaseIterator, type IteratorOptions, ON_FOUND } from './database-iterator.js'
 import {
   borrowSnapshot,
   DatabaseSnapshot,
@@ -68,7 +70,13 @@ import {
   WatchCodec,
   type WatchOptions,
 } from './watch-options.js'
-import { parseWriteOptions, type TimeToLive, type WriteCondition } from './write-options.js'
+import {
+  type CheckOperation,
+  parseWriteOptions,
+  type TimeToLive,
+  type VersionListener,
+  type WriteCondition,
+} from './write-options.js'
 
 export type OpenStore = (options: StoreOptions) => Promise<DatabaseStore>
 
@@ -182,15 +190,40 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     options?: EntryOptions<K, V> | null,
   ): Promise<DatabaseEntry<V> | undefined> {
     const { sublevel, ...rest } = options ?? {}
-    let version: Version = 0
-    const onVersion = (found: Version): void => {
-      version = found
+    let found!: VersionedValue
+    const onFound = (stored: VersionedValue): void => {
+      found = stored
     }
-    const getOptions = { ...rest, onVersion }
+    const getOptions = { ...rest, [ON_FOUND]: onFound }
     const value = await (sublevel
       ? this.#getIn(sublevel as unknown as PrefixedLevel, key, getOptions)
       : this.get<K, V>(key, getOptions))
-    return value === undefined ? undefined : { value, version }
+    return value === undefined ? undefined : withExpiryMs({ value, version: found.version }, found.expiresAt)
+  }
+
+  /** Like `iterator`, but yields what `getEntry` returns, together with the key. */
+  async *entries<K = KDefault, V = VDefault>(
+    options?: AbstractIteratorOptions<K, V> | null,
+  ): AsyncGenerator<DatabaseEntry<V> & { readonly key: K }, void> {
+    let found!: VersionedValue
+    const onFound = (stored: VersionedValue): void => {
+      found = stored
+    }
+    const iteratorOptions = { ...options, [ON_FOUND]: onFound }
+    for await (const [key, value] of this.iterator<K, V>(iteratorOptions)) {
+      yield withExpiryMs({ key, value, version: found.version }, found.expiresAt)
+    }
+  }
+
+  /**
+   * Lists the keyspaces that have an entry, in order. A client with a token needs the role `admin`,
+   * or gets `PERMISSION_DENIED`. Not supported inside a transaction.
+   */
+  async keyspaces(): Promise<Keyspace[]> {
+    if (this.status === 'opening') return this.deferAsync(() => this.keyspaces())
+    this.#storedSpans()
+    const store = this.#opened()
+    return this.#track(listKeyspaces((plan) => store.scan(plan)))
   }
 
   /**
@@ -276,19 +309,45 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     return Sublevel.resolve(this as never, sublevel)
   }
 
-  override batch(operations: AbstractBatchOperation<this, KDefault, VDefault>[]): Promise<void>
+  override batch(
+    operations: (AbstractBatchOperation<this, KDefault, VDefault> | CheckOperation<KDefault>)[],
+  ): Promise<void>
   override batch<K = KDefault, V = VDefault>(
-    operations: AbstractBatchOperation<this, K, V>[],
+    operations: (AbstractBatchOperation<this, K, V> | CheckOperation<K>)[],
     options: AbstractBatchOptions<K, V>,
   ): Promise<void>
   override batch(): AbstractChainedBatch<this, KDefault, VDefault>
-  override batch(
-    ...args: [operations?: AbstractBatchOperation<this, KDefault, VDefault>[], options?: object]
-  ): unknown {
+  override batch(...args: [operations?: unknown[], options?: object]): unknown {
     if (args.length === 0) return super.batch()
+    if (Array.isArray(args[0]) && args[0].some(isCheck)) return this.#batchWithChecks(args[0], args[1])
     // `abstract-level` spreads the options into each operation. Unless they are frozen, Node.js 20
     // gives every copy a new shape, which costs about 8 µs.
-    return super.batch(args[0]!, Object.freeze({ ...args[1] }))
+    return super.batch(args[0] as never[], Object.freeze({ ...args[1] }))
+  }
+
+  /** `abstract-level` knows no checks, so they travel in the options, past hooks and events. */
+  async #batchWithChecks(operations: unknown[], options: object | undefined): Promise<void> {
+    if (this.status === 'opening') return this.deferAsync(() => this.#batchWithChecks(operations, options))
+    const checks = operations.filter(isCheck).map((check) => this.#checkOf({ ...options, ...check }))
+    const writes = operations.filter((operation) => !isCheck(operation))
+    const withChecks = Object.freeze({ ...options, [CHECKS]: checks })
+    return writes.length === 0 ? this._batch([], withChecks) : super.batch(writes as never[], withChecks as object)
+  }
+
+  #checkOf({ key, ifVersion, keyEncoding, sublevel }: CheckOperation<unknown>): WriteOperation {
+    if (ifVersion === undefined) throw new CordilleraError('BAD_REQUEST', { detail: 'a check needs ifVersion' })
+    const level = (sublevel ?? this) as unknown as NonNullable<BatchKey['sublevel']>
+    if (sublevel && sublevel !== this && level.db !== this && level.db !== this.#deps.parent) throw foreignSublevel()
+    level._assertValidKey(key)
+    const encoding = level.keyEncoding(keyEncoding)
+    const prefixed = level.prefixKey(encoding.encode(key), encoding.format, false)
+    return { key: this.#keyOf(prefixed), value: undefined, isCheck: true, ...parseWriteOptions({ ifVersion }) }
+  }
+
+  #checkListener(onVersion: unknown): void {
+    if (typeof onVersion === 'function' && this.#deps.parent === undefined) return
+    const detail = 'onVersion must be a function; in a transaction, pass it to transaction() instead'
+    throw new CordilleraError('BAD_REQUEST', { detail })
   }
 
   /** Tells the operations that waited why the database did not open. */
@@ -329,12 +388,16 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     await store?.close()
   }
 
-  _put(key: Formatted, value: Formatted, options: WriteCondition & TimeToLive): Promise<void> {
+  _put(key: Formatted, value: Formatted, options: WriteCondition & TimeToLive & VersionListener): Promise<void> {
+    if (options.onVersion !== undefined)
+      return this._batch([{ ...options, type: 'put', key, value, keyEncoding: 'utf8', sublevel: null }], options)
     const bytes = ownBytesOf(value)
     return this.#write(this.#keyOf(key), bytes, parseWriteOptions(options))
   }
 
-  _del(key: Formatted, { ifVersion }: WriteCondition): Promise<void> {
+  _del(key: Formatted, { ifVersion, onVersion }: WriteCondition & VersionListener): Promise<void> {
+    if (onVersion !== undefined)
+      return this._batch([{ type: 'del', key, keyEncoding: 'utf8', ifVersion }], { onVersion })
     return this.#write(
       this.#keyOf(key),
       undefined,
@@ -342,8 +405,10 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     )
   }
 
-  async _batch(operations: readonly BatchOperation[]): Promise<void> {
-    if (operations.length === 0) return
+  async _batch(operations: readonly BatchOperation[], options?: BatchOptions): Promise<void> {
+    const { onVersion, [CHECKS]: checks } = options ?? {}
+    if (onVersion !== undefined) this.#checkListener(onVersion)
+    if (operations.length === 0 && checks === undefined) return
     const writes = operations.map((operation): WriteOperation => {
       const key = this.#keyOf(this.#prefixed(operation))
       if (operation.type === 'put') return { key, value: ownBytesOf(operation.value), ...parseWriteOptions(operation) }
@@ -351,11 +416,13 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     })
     const store = this.#opened()
     if (this[SCOPE] === undefined) for (const { key } of writes) noteWrite(key)
-    await this.#afterEarlierReads(writes, () => store.write(writes))
+    const all = checks === undefined ? writes : writes.concat(checks)
+    const version = await this.#afterEarlierReads(all, () => store.write(all))
+    onVersion?.(version)
   }
 
   _get(key: Formatted, options: ReadOptions): Promise<Formatted | undefined> {
-    return this.#read(this.#keyOf(key), options, valueIn(options.valueEncoding, options.onVersion))
+    return this.#read(this.#keyOf(key), options, valueIn(options.valueEncoding, options[ON_FOUND]))
   }
 
   _getSync(key: Formatted, options: ReadOptions): Formatted | undefined {
@@ -444,20 +511,26 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     if (this.status === 'opening') return this.deferAsync(() => this.transaction(run, options), signal && { signal })
     const { transactions } = this.#opened()
     if (transactions === undefined) throw new LevelError('LEVEL_NOT_SUPPORTED', 'Transactions cannot be nested')
+    const onVersion = options?.onVersion
+    if (onVersion !== undefined) this.#checkListener(onVersion)
+    let version = 0
     let mayHaveCommitted = false
     const commit: TransactionHost['commit'] = async (change) => {
       if (signal?.aborted) throw new AbortError(signal.reason)
       mayHaveCommitted = true
       try {
         // Like any write, a commit waits for earlier reads of its keys.
-        return await this.#afterEarlierReads(change.mutations, () => transactions.commit(change))
+        version = await this.#afterEarlierReads(change.mutations, () => transactions.commit(change))
+        return version
       } catch (error) {
         mayHaveCommitted = (error as { code?: string }).code === 'OUTCOME_UNKNOWN'
         throw error
       }
     }
     const start = () => this.#track(this.#transact({ ...transactions, commit }, isolation, signal, run))
-    return untilAborted(signal, start, () => mayHaveCommitted)
+    const result = await untilAborted(signal, start, () => mayHaveCommitted)
+    if (version > 0) onVersion?.(version)
+    return result
   }
 
   async #transact<Result>(
@@ -664,7 +737,17 @@ type SpanArguments<K> = [start: K, end: K, options?: SpanOptions<K>] | [options:
 
 interface ReadOptions extends SnapshotOption {
   readonly valueEncoding: Format
-  readonly onVersion?: (version: Version) => void
+  readonly [ON_FOUND]?: (found: VersionedValue) => void
+}
+
+const CHECKS = Symbol('checks')
+
+interface BatchOptions extends VersionListener {
+  readonly [CHECKS]?: readonly WriteOperation[]
+}
+
+function isCheck(operation: unknown): operation is CheckOperation<unknown> {
+  return (operation as CheckOperation<unknown> | null)?.type === 'check'
 }
 
 interface ClearOptions {
@@ -700,10 +783,10 @@ function foreignSublevel(): Error {
   return badRequest('sublevel must be a sublevel of this database')
 }
 
-function valueIn(format: Format, onVersion?: (version: Version) => void): ResultOf<Formatted | undefined> {
+function valueIn(format: Format, onFound?: (found: VersionedValue) => void): ResultOf<Formatted | undefined> {
   return (found) => {
     if (found === undefined) return undefined
-    onVersion?.(found.version)
+    onFound?.(found)
     return formatValue(found.value, format)
   }
 }

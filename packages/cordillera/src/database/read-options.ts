@@ -13,6 +13,8 @@ export interface Staleness {
 export interface DatabaseEntry<V> {
   readonly value: V
   readonly version: number
+  /** Only if the entry expires. Milliseconds since 1970 on the clock of the cluster. */
+  readonly expiresAt?: number | undefined
 }
 
 /** The part of a sublevel that the option `sublevel` needs. */

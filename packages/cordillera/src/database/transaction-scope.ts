@@ -2,8 +2,9 @@ import type { EventEmitter } from 'node:events'
 import type { Isolation } from '@cordillera/router'
 import { setImmediate } from '../platform/host-timers.js'
 import { badRequest } from './level-error.js'
+import type { VersionListener } from './write-options.js'
 
-export interface TransactionOptions {
+export interface TransactionOptions extends VersionListener {
   /**
    * - `snapshot` (default): commits only if no one else has changed the keys that it writes.
    * - `serializable`: also checks the keys and ranges that it has read, including absent keys.

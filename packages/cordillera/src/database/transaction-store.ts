@@ -54,7 +54,7 @@ export class TransactionStore implements DatabaseStore {
 
   async write(operations: readonly WriteOperation[]): Promise<Version> {
     operations.forEach(rejectOptions)
-    this.#view.writeAll(operations.map(({ key, value }) => [key, value]))
+    this.#view.writeAll(operations.map((operation) => [operation.key, operation.value, operation]))
     return 0
   }
 
@@ -81,7 +81,7 @@ export class TransactionStore implements DatabaseStore {
   #tryWrite(key: Key, value: Uint8Array | undefined, options: WriteOptions = {}): CordilleraError | undefined {
     try {
       rejectOptions(options)
-      this.#view.write(key, value)
+      this.#view.write(key, value, options)
       return undefined
     } catch (error) {
       return error as CordilleraError
@@ -89,7 +89,9 @@ export class TransactionStore implements DatabaseStore {
   }
 }
 
-function rejectOptions({ ifVersion, ttlMs }: WriteOptions): void {
-  if (ifVersion === undefined && ttlMs === undefined) return
-  throw new CordilleraError('BAD_REQUEST', { detail: 'ifVersion and ttl are not supported inside a transaction' })
+function rejectOptions({ ifVersion }: WriteOptions): void {
+  if (ifVersion === undefined) return
+  throw new CordilleraError('BAD_REQUEST', {
+    detail: 'ifVersion is not supported inside a transaction; compare the version from tx.getEntry instead',
+  })
 }

@@ -1,3 +1,4 @@
+import { withExpiryMs } from '@cordillera/ranges'
 import type { HeldBy, WatchEvent } from '@cordillera/router'
 import type { AttachedWatch } from './attached-watch.js'
 import type { WatchCodec } from './watch-options.js'
@@ -8,6 +9,8 @@ export interface Change<K, V> {
   readonly key: K
   /** Only for `put`, and not with `values: false`. */
   readonly value?: V
+  /** Only for a `put` that expires. Milliseconds since 1970 on the clock of the cluster. */
+  readonly expiresAt?: number | undefined
 }
 
 /** Everything that changed at one version, or a page of the existing entries. */
@@ -72,6 +75,6 @@ export class DatabaseWatch<K, V> implements AsyncIterableIterator<Changes<K, V>>
 
   readonly #decode = (event: WatchEvent): Change<K, V> | [] => {
     const entry = this.#codec.tryDecode(event)
-    return entry === undefined ? [] : { type: event.type, ...entry }
+    return entry === undefined ? [] : withExpiryMs({ type: event.type, ...entry }, event.expiresAt)
   }
 }

@@ -1,5 +1,5 @@
 import { CordilleraError } from '@cordillera/base'
-import { TTL_MS_MAX } from '@cordillera/ranges'
+import { EXPIRES_AT_MS_MAX, TIMESTAMPS_PER_MS, TTL_MS_MAX } from '@cordillera/ranges'
 import type { WriteOptions } from './database-store.js'
 
 /** An option of `put`, `del` and batch operations, also on sublevels. */
@@ -7,6 +7,7 @@ export interface WriteCondition {
   /**
    * Write only if the entry has this version (see `getEntry`). Use 0 to require that it does not
    * exist. Otherwise fails with `VERSION_MISMATCH`, with the current version in `details.version`.
+   * `details.key` is the encoded key with its sublevel prefix: a string, or a Buffer if not UTF-8.
    */
   readonly ifVersion?: number | undefined
 }
@@ -14,12 +15,38 @@ export interface WriteCondition {
 export interface TimeToLive {
   /** The entry expires this many milliseconds after the write. By default it never expires. */
   readonly ttl?: number | undefined
+  /**
+   * Instead of `ttl`: when the entry expires, in milliseconds since 1970 on the cluster's clock.
+   * Pass the `expiresAt` of `getEntry` to keep an expiry. A time in the past expires at once.
+   */
+  readonly expiresAt?: number | undefined
+}
+
+/** An option of `put`, `del`, `batch`, `write` of a chained batch, and `transaction`. */
+export interface VersionListener {
+  /**
+   * Gets the version of the write just before the call resolves. It is not called for an empty
+   * batch or a read-only transaction. If it throws, the call rejects although it has written.
+   */
+  readonly onVersion?: ((version: number) => void) | undefined
+}
+
+/** A batch operation that writes nothing. The batch fails unless the key has this version. */
+export interface CheckOperation<K> {
+  readonly type: 'check'
+  readonly key: K
+  /** 0 requires that the key is absent. */
+  readonly ifVersion: number
+  readonly keyEncoding?: unknown
+  readonly sublevel?: object | null | undefined
 }
 
 // Sublevels are classes of `abstract-level`, so the options must be added to its types.
 declare module 'abstract-level' {
-  interface AbstractPutOptions<K, V> extends WriteCondition, TimeToLive {}
-  interface AbstractDelOptions<K> extends WriteCondition {}
+  interface AbstractPutOptions<K, V> extends WriteCondition, TimeToLive, VersionListener {}
+  interface AbstractBatchOptions<K, V> extends VersionListener {}
+  interface AbstractChainedBatchWriteOptions extends VersionListener {}
+  interface AbstractDelOptions<K> extends WriteCondition, VersionListener {}
   interface AbstractChainedBatchPutOptions<TDatabase, K, V> extends WriteCondition, TimeToLive {}
   interface AbstractChainedBatchDelOptions<TDatabase, K> extends WriteCondition {}
   interface AbstractBatchPutOperation<TDatabase, K, V> extends WriteCondition, TimeToLive {}
@@ -27,15 +54,24 @@ declare module 'abstract-level' {
 }
 
 /** Returns undefined for a plain write. */
-export function parseWriteOptions({ ttl, ifVersion }: WriteCondition & TimeToLive): WriteOptions | undefined {
-  if (ttl === undefined && ifVersion === undefined) return undefined
+export function parseWriteOptions({
+  ttl,
+  expiresAt,
+  ifVersion,
+}: WriteCondition & TimeToLive): WriteOptions | undefined {
+  if (ttl === undefined && expiresAt === undefined && ifVersion === undefined) return undefined
+  if (expiresAt !== undefined && (ttl !== undefined || !isIntegerIn(expiresAt, 1, EXPIRES_AT_MS_MAX))) {
+    throw new CordilleraError('BAD_REQUEST', {
+      detail: 'expiresAt must be a whole number of milliseconds since 1970, and cannot be combined with ttl',
+    })
+  }
   if (ttl !== undefined && !isIntegerIn(ttl, 1, TTL_MS_MAX)) {
     throw new CordilleraError('BAD_REQUEST', { detail: `ttl must be a whole number from 1 to ${TTL_MS_MAX} ms` })
   }
   if (ifVersion !== undefined && !isIntegerIn(ifVersion, 0, Number.MAX_SAFE_INTEGER)) {
     throw new CordilleraError('BAD_REQUEST', { detail: 'ifVersion must be a version from getEntry, or 0' })
   }
-  return { ttlMs: ttl, ifVersion }
+  return { ttlMs: ttl, expiresAt: expiresAt && expiresAt * TIMESTAMPS_PER_MS, ifVersion }
 }
 
 function isIntegerIn(value: number, min: number, max: number): boolean {

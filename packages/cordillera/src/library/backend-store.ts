@@ -1,9 +1,10 @@
-import { CordilleraError, type Key, type Version } from '@cordillera/base'
+import { CordilleraError, type Key, keyToText, type Version } from '@cordillera/base'
 import {
   guardedBy,
   type Mutation,
   type ScanPage,
   type ScanPlan,
+  splitKeyspace,
   type VersionedValue,
   WHOLE_BATCH_LIMITS,
 } from '@cordillera/ranges'
@@ -91,27 +92,27 @@ export class BackendStore implements DatabaseStore {
 
   put(key: Key, value: Uint8Array, done: WriteDone, options?: WriteOptions): void {
     this.#begin(key.length + value.length, (end) => {
-      const onWritten = this.#written(done, end)
+      const onWritten = this.#written(key, done, end)
       this.#backend.node.router.put(key, value, this.#deadlineMs(), onWritten, options && guardedBy(options).guard)
     })
   }
 
   delete(key: Key, done: WriteDone, options?: WriteOptions): void {
     this.#begin(key.length, (end) => {
-      const onWritten = this.#written(done, end)
+      const onWritten = this.#written(key, done, end)
       this.#backend.node.router.delete(key, this.#deadlineMs(), onWritten, options && guardedBy(options).guard)
     })
   }
 
   write(operations: readonly WriteOperation[]): Promise<Version> {
     let bytes = 0
-    const mutations = operations.map(({ key, value, ifVersion, ttlMs }): Mutation => {
+    const mutations = operations.map(({ key, value, ifVersion, ttlMs, expiresAt, isCheck }): Mutation => {
       bytes += key.length + (value?.length ?? 0)
-      if (value === undefined) return { kind: 'delete', key, ...guardedBy({ ifVersion }) }
-      return { kind: 'put', key, value, ...guardedBy({ ifVersion, ttlMs }) }
+      if (value === undefined) return { kind: isCheck ? 'check' : 'delete', key, ...guardedBy({ ifVersion }) }
+      return { kind: 'put', key, value, ...guardedBy({ ifVersion, ttlMs, expiresAt }) }
     })
     return this.#run(inFlightBytes(bytes), () =>
-      this.#backend.node.router.transactions.write(mutations, this.#deadlineMs()),
+      this.#backend.node.router.transactions.write(mutations, this.#deadlineMs()).catch(rethrowNamingKey),
     )
   }
 
@@ -165,9 +166,9 @@ export class BackendStore implements DatabaseStore {
     await this.#release()
   }
 
-  #written(done: WriteDone, end: () => void): WriteDone {
-    return (error) => {
-      done(this.#withReason(error))
+  #written(key: Key, done: WriteDone, end: () => void): WriteDone {
+    return (error, version) => {
+      done(error && namingKey(this.#withReason(error), key), version)
       end()
     }
   }
@@ -230,4 +231,18 @@ function inFlightBytes(batchBytes: number): number {
 
 function stopped(failure: Error, code: 'CLOSED' | 'OUTCOME_UNKNOWN' = 'CLOSED'): CordilleraError {
   return new CordilleraError(code, { detail: `the store has stopped: ${failure.message}`, cause: failure })
+}
+
+function rethrowNamingKey(error: CordilleraError): never {
+  throw namingKey(error, error.details?.storedKey as Key | undefined)
+}
+
+/** Adds the key to a VERSION_MISMATCH, without the prefix of its keyspace. */
+function namingKey(error: CordilleraError, storedKey: Key | undefined): CordilleraError {
+  if (error.code !== 'VERSION_MISMATCH' || storedKey === undefined) return error
+  const own = splitKeyspace(storedKey)?.key ?? storedKey
+  const text = keyToText(own)
+  const detail = `the condition on ${JSON.stringify(text ?? own)} failed: ${error.message}`
+  const details = { key: text ?? Buffer.from(own, 'latin1'), version: error.details?.version }
+  return new CordilleraError('VERSION_MISMATCH', { detail, details })
 }

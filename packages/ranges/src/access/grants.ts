@@ -39,6 +39,11 @@ export class Grants {
         : { read: spansOf(grants), write: spansOf(grants.filter(({ access }) => access === 'write')) }
   }
 
+  /** The readable spans, in order. */
+  get readable(): Span[] {
+    return this.#spans.read.map(({ start, end }) => ({ start, end: end === NO_END ? null : end }))
+  }
+
   /** True if every stored key in `[start, end)` is granted. A reversed span never is. */
   allows(access: Access, start: Key, end: Key | null): boolean {
     if (end !== null && end <= start) return end === start

@@ -2,6 +2,7 @@ import { type CertificateName, CordilleraError, type Key, keyAfter, keyToText, t
 import type { Mutation } from '../commands/transaction-command.js'
 import { splitKeyspace } from '../data/keyspace.js'
 import { BUCKET_BYTES } from '../data/spread.js'
+import type { Span } from '../descriptors/descriptor.js'
 import type { BuiltInRole } from './access-record.js'
 import type { Authenticator, Credentials } from './authenticator.js'
 import type { Access } from './grants.js'
@@ -78,6 +79,10 @@ export class Login {
     if (this.allows(access, start, end)) return true
     this.#auditDenial({ access, isSpan: end !== keyAfter(start), ...describeKey(start.slice(0, DENIED_KEY_BYTES_MAX)) })
     return false
+  }
+
+  readableSpans(): Span[] {
+    return this.#authenticator.find(this.#credentials)?.grants.readable ?? []
   }
 
   /** Leaves no trace in the audit log. */

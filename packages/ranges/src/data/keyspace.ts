@@ -1,6 +1,7 @@
 import { assert, type Key, type RangeId } from '@cordillera/base'
 import type { Span } from '../descriptors/descriptor.js'
 import { KEYSPACE_NAME_BYTES_MAX } from '../limits.js'
+import type { ScanPage, ScanPlan } from './scan.js'
 
 /**
  * System keys begin with `\x00`. User keys begin with their keyspace's name and a separator: `\x00`
@@ -75,4 +76,31 @@ function textPart(text: string): string {
     assert(char !== 0 && char <= 0xff, 'text in a system key consists of non-zero bytes')
   }
   return text
+}
+
+export interface Keyspace {
+  readonly name: string
+  /** True for the hash-partitioned keyspace of this name. */
+  readonly spread: boolean
+}
+
+/** Lists the keyspaces that have an entry in the sorted `spans`. It reads one key of each. */
+export async function listKeyspaces(
+  scan: (plan: ScanPlan) => Promise<ScanPage>,
+  spans: readonly Span[] = [{ start: SYSTEM_SPAN.end, end: null }],
+): Promise<Keyspace[]> {
+  const keyspaces: Keyspace[] = []
+  let start = ''
+  for (const span of spans) {
+    const { end } = span
+    if (start < span.start) start = span.start
+    while (end === null || start < end) {
+      const [first] = (await scan({ start, end, reverse: false, limit: 1, bytesMax: 1, values: false, at: 0 })).entries
+      if (first === undefined) break
+      const found = splitKeyspace(first.key)
+      if (found !== undefined) keyspaces.push({ name: found.keyspace, spread: found.spread })
+      start = found === undefined ? first.key + SEPARATOR : keyspaceSpan(found.keyspace, found.spread).end
+    }
+  }
+  return keyspaces
 }

@@ -12,6 +12,7 @@ import { upgradeRoutes } from '../admin/upgrade-routes.js'
 import { answerUnparsable } from '../connections/request-head.js'
 import { batchRoute } from '../keys/batch-route.js'
 import { badEncoding } from '../keys/key-codec.js'
+import { keyspaceRoutes } from '../keys/keyspace-routes.js'
 import { scanRoute } from '../keys/scan-route.js'
 import { overloaded } from '../load/memory-budget.js'
 import type { RequestKind } from '../metrics/request-meter.js'
@@ -64,6 +65,7 @@ export function addApiRoutes(app: FastifyInstance, deps: ServerDeps, metrics: Se
   const routes = [
     scanRoute(deps),
     batchRoute(deps),
+    ...keyspaceRoutes(deps),
     watchRoute(deps),
     doctorRoute(deps),
     ...clusterRoutes(deps.gate),

@@ -1,0 +1,92 @@
+import { CordilleraError, prefixEnd } from '@cordillera/base'
+import { bucketPrefixes, keyspacePrefix, listKeyspaces } from '@cordillera/ranges'
+import type { FastifyRequest } from 'fastify'
+import { type Static, Type } from 'typebox'
+import { DEFAULT_TIMEOUT_MS } from '../limits.js'
+import { badRequest, clientError } from '../problem.js'
+import type { ApiRoute } from '../routing/api-route.js'
+import { Count, StrictObject } from '../routing/schemas.js'
+import type { ServerDeps } from '../server-deps.js'
+import { PART_BYTES_MAX, restOf, ScanQuery, scanOf, scanPart } from './scan.js'
+
+const { keyspace, spread, encoding, timeoutMs } = ScanQuery.properties
+
+const DeleteQuery = StrictObject({
+  keyspace,
+  spread,
+  prefix: Type.Optional(Type.String({ description: 'Delete the keys with this prefix. It must not be empty.' })),
+  all: Type.Optional(Type.Boolean({ description: 'true, instead of `prefix`: delete every key of the keyspace.' })),
+  encoding,
+  timeoutMs,
+})
+
+export function keyspaceRoutes(deps: ServerDeps): ApiRoute[] {
+  const { gate, clock, logins } = deps
+  const Keyspaces = Type.Object({ keyspaces: Type.Array(Type.Object({ name: Type.String(), spread: Type.Boolean() })) })
+  return [
+    {
+      method: 'GET',
+      path: '/v1/keyspaces',
+      operationId: 'listKeyspaces',
+      tag: 'keys',
+      audience: 'user',
+      summary: 'List the keyspaces in which the caller can read an entry',
+      answers: { 200: { description: 'The keyspaces, in order.', schema: Keyspaces } },
+      handle: async ({ raw }) => {
+        const router = gate.admit(clock.now(), raw)
+        const spans = logins?.of(raw).readableSpans()
+        return { keyspaces: await listKeyspaces((plan) => router.scan(plan, clock.now() + DEFAULT_TIMEOUT_MS), spans) }
+      },
+    },
+    {
+      method: 'DELETE',
+      path: '/v1/kv',
+      operationId: 'deletePrefix',
+      tag: 'keys',
+      audience: 'user',
+      summary: 'Delete the keys with a prefix',
+      description:
+        'Deletes the keys that one snapshot sees, in several batches, and `timeoutMs` applies to each. It is not atomic: after an error, send it again. It needs a write grant for the whole prefix.',
+      query: DeleteQuery,
+      answers: { 200: { description: 'The keys are deleted.', schema: Type.Object({ deleted: Count }) } },
+      refusals: ['BAD_ENCODING', 'KEY_TOO_LARGE', 'SNAPSHOT_EXPIRED', 'OUTCOME_UNKNOWN'],
+      handle: (request) => deletePrefix(request, deps),
+    },
+  ]
+}
+
+async function deletePrefix(
+  { raw, query }: FastifyRequest,
+  { gate, clock, budget, logins, logger }: ServerDeps,
+): Promise<object> {
+  const { all = false, timeoutMs = DEFAULT_TIMEOUT_MS, ...selection } = query as Static<typeof DeleteQuery>
+  const scan = scanOf({ ...selection, values: false })
+  if (all ? selection.prefix !== undefined : scan.start === '') {
+    throw badRequest('give either a prefix that is not empty, or all=true to delete every key of the keyspace')
+  }
+  const router = gate.admit(clock.now(), raw)
+  // A denied request must not delete the allowed part.
+  const byBucket = scan.spread && !all
+  for (const prefix of byBucket ? bucketPrefixes(scan.keyspace) : [keyspacePrefix(scan.keyspace, scan.spread)]) {
+    logins?.of(raw).requireAccess('write', prefix + scan.start, prefixEnd(prefix + scan.start) ?? null)
+  }
+  let deleted = 0
+  await budget.reserve(PART_BYTES_MAX, clock.now() + timeoutMs)
+  try {
+    for (let rest: typeof scan | undefined = scan; rest !== undefined; ) {
+      const part = await scanPart(router, rest, clock.now() + timeoutMs)
+      const deletes = part.entries.map(({ key }) => ({ kind: 'delete', key }) as const)
+      if (deletes.length > 0) await router.transactions.write(deletes, clock.now() + timeoutMs)
+      deleted += deletes.length
+      rest = restOf(rest, part)
+    }
+    return { deleted }
+  } catch (cause) {
+    if (deleted === 0) throw cause
+    // Most other codes promise that nothing was written.
+    const detail = `stopped after ${deleted} keys; send the request again (${clientError(cause, logger).code})`
+    throw new CordilleraError('OUTCOME_UNKNOWN', { detail, cause })
+  } finally {
+    budget.release(PART_BYTES_MAX)
+  }
+}
