@@ -1,6 +1,5 @@
 import { CordilleraError, ignoreCoded, type Key, keyAfter, type Version } from '@cordillera/base'
 import { firstRefusing, type Mutation, type ScanPlan, type ScanResult } from '@cordillera/ranges'
-import { checkBatch } from './check-batch.js'
 
 type Scan = (plan: ScanPlan) => Promise<ScanResult>
 
@@ -42,10 +41,10 @@ export function blameKey(error: CordilleraError, mutations: readonly Mutation[])
 }
 
 /** Completes a VERSION_MISMATCH that lacks its key or its version. Returns other errors unchanged. */
-export async function explainMismatch(error: unknown, mutations: readonly Mutation[], scan: Scan): Promise<unknown> {
+export async function explainMismatch(error: unknown, sent: () => readonly Mutation[], scan: Scan): Promise<unknown> {
   if (!(error instanceof CordilleraError) || error.code !== 'VERSION_MISMATCH') return error
   // An outcome from an idempotency record comes without the step that caused it.
-  const blamed = error.details?.storedKey === undefined ? blameKey(error, checkBatch(mutations)) : error
+  const blamed = error.details?.storedKey === undefined ? blameKey(error, sent()) : error
   const { storedKey, version } = blamed.details as { storedKey?: Key; version?: Version }
   if (storedKey === undefined || version !== undefined) return blamed
   const page = await scan(pointScan(storedKey, 0)).catch(ignoreCoded)

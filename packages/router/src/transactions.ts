@@ -146,7 +146,11 @@ export class Transactions {
     try {
       return await this.#admit({ mutations: ordered, deadlineMs, guard, recoverUntilMs: deadlineMs })
     } catch (error) {
-      throw await explainMismatch(error, ordered, (plan) => scan(plan, deadlineMs))
+      throw await explainMismatch(
+        error,
+        () => checkBatch(ordered),
+        (plan) => scan(plan, deadlineMs),
+      )
     }
   }
 
