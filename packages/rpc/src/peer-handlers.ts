@@ -49,5 +49,9 @@ export const refusingHandlers: Omit<PeerHandlers, 'onFatal'> = {
 }
 
 function refuse(): never {
-  throw new CordilleraError('CORRUPT', { detail: 'this message is only allowed between nodes' })
+  throw onlyBetweenNodes()
+}
+
+export function onlyBetweenNodes(): CordilleraError {
+  return new CordilleraError('CORRUPT', { detail: 'this message is only allowed between nodes' })
 }

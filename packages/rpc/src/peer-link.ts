@@ -1,3 +1,4 @@
+import { Buffer } from 'node:buffer'
 import {
   assert,
   ByteWriter,
@@ -5,6 +6,7 @@ import {
   CordilleraError,
   type Incarnation,
   InvariantViolation,
+  isClientId,
   type Logger,
   type NodeId,
   type OwnProtocol,
@@ -13,6 +15,8 @@ import {
 } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import type { ClientAccount } from './client-budget.js'
+import { askCost, requestCost } from './client-costs.js'
 import { writeAnswer, writeAsk, writeAskFailed } from './codec/ask-codec.js'
 import { decodeBody, encodeBody } from './codec/call-body.js'
 import { OutgoingFrames } from './codec/outgoing-frames.js'
@@ -20,7 +24,7 @@ import { writeMessage } from './codec/raft-codec.js'
 import { type ReplyShape, replyBytes, writeReply } from './codec/range-reply-codec.js'
 import { requestBytes, writeRequest } from './codec/range-request-codec.js'
 import { type RecordSink, readFrame } from './codec/read-frame.js'
-import { FRAME_HEAD_BYTES, PROTOCOL_AT, RECORD_BYTES_MAX, RecordKind } from './codec/record.js'
+import { CLIENT_BODY_ITEMS_MAX, FRAME_HEAD_BYTES, PROTOCOL_AT, RECORD_BYTES_MAX, RecordKind } from './codec/record.js'
 import { writeSnapshotMessage } from './codec/snapshot-codec.js'
 import { LinkProtocol } from './link-protocol.js'
 import type { PeerHandlers } from './peer-handlers.js'
@@ -53,6 +57,10 @@ export interface PeerLinkDeps {
   readonly protocol: OwnProtocol
   readonly own: { nodeId: NodeId; boot: Boot; readonly durableBatch: () => number }
   readonly history: Pick<PeerHistory, 'begin' | 'onDurable'>
+  /** Set for clients. A link without an account is not charged. */
+  readonly accountOf?: (client: NodeId) => ClientAccount | undefined
+  /** Set for clients. Throws a coded error unless the client's login is valid. */
+  readonly requireLogin?: (client: NodeId) => void
   /** Must drop the connection synchronously. */
   onBroken(link: PeerLink, reason: string): void
 }
@@ -60,6 +68,11 @@ export interface PeerLinkDeps {
 const REFUSED_OVERLOADED: RangeReply = { kind: 'refused', reason: 'overloaded', leader: 0, descriptors: [] }
 /** Upper bound for the length prefix of a key. */
 const KEY_OVERHEAD_BYTES = 4
+
+/** A larger call is decoded only for a valid login. The call that logs in is smaller. */
+const ANONYMOUS_BODY_BYTES_MAX = 1024
+/** A node has many clients, so each keeps only a small buffer between frames. */
+const CLIENT_WRITER_BYTES_MAX = 32 * 1024
 
 /** How long a pong may wait to share a frame with other records. */
 const PONG_DELAY_MS = 300
@@ -80,6 +93,12 @@ export class PeerLink implements RecordSink {
   readonly node: NodeId
   readonly incarnation: Incarnation
   readonly frames: OutgoingFrames
+  readonly isClient: boolean
+  readonly #account: ClientAccount | undefined
+  /** The bytes in {@link frames} that the account knows of. */
+  #chargedBytes = 0
+  #sentFrames = 0
+  #stalledMs = 0
   readonly #protocol: LinkProtocol
   /** Frames that wait until this process has raised its protocol. */
   #held: Uint8Array[] | undefined
@@ -106,7 +125,10 @@ export class PeerLink implements RecordSink {
     this.#deps = deps
     this.node = node
     this.incarnation = incarnation
-    this.frames = new OutgoingFrames((frame) => this.#transmit(frame, send), deps.own.durableBatch)
+    this.isClient = isClientId(node)
+    this.#account = deps.accountOf?.(node)
+    const writerBytesMax = this.isClient ? CLIENT_WRITER_BYTES_MAX : undefined
+    this.frames = new OutgoingFrames((frame) => this.#transmit(frame, send), deps.own.durableBatch, writerBytesMax)
     this.#calls = new PendingCalls(limits.callsMax, limits.callBytesMax)
     this.#asks = new PendingAsks(clock)
     this.#protocol = new LinkProtocol(deps.protocol, deps.own.nodeId, node)
@@ -211,6 +233,12 @@ export class PeerLink implements RecordSink {
     if (this.#state !== 'closed') this.#sendFrame()
   }
 
+  /** Offers refused frames to the transport again. */
+  retry(): void {
+    this.frames.retry()
+    this.#chargeFrames()
+  }
+
   /** Silence is counted in ticks, so a stall of this process does not count against the peer. */
   tick(elapsedMs: number): void {
     const { limits } = this.#deps
@@ -222,12 +250,33 @@ export class PeerLink implements RecordSink {
       this.#deps.onBroken(this, 'silent')
       return
     }
-    if (this.frames.isBlocked) this.frames.retry()
+    if (this.#hasStalled(elapsedMs)) {
+      this.#deps.onBroken(this, 'the peer is not reading')
+      return
+    }
+    if (this.frames.isBlocked) this.retry()
     if (this.#pendingPong > 0) this.#pendingPongMs += elapsedMs
     // Wait one extra tick, so that a heartbeat with the same interval can carry the ping.
     if (this.#sincePingMs <= limits.pingIntervalMs && this.#pendingPongMs <= PONG_DELAY_MS) return
     this.#writeKeepalives()
     this.#endRecord()
+  }
+
+  /** A client can send pongs without reading, so silence alone would not free its replies. */
+  #hasStalled(elapsedMs: number): boolean {
+    const account = this.#account
+    if (account === undefined) return false
+    const isStalled = account.isInTheWay && account.sentFrames === this.#sentFrames
+    this.#sentFrames = account.sentFrames
+    this.#stalledMs = isStalled ? this.#stalledMs + elapsedMs : 0
+    return this.#stalledMs >= this.#deps.limits.silentMs
+  }
+
+  #chargeFrames(): void {
+    if (this.#account === undefined) return
+    const bytes = this.frames.waitingBytes - FRAME_HEAD_BYTES
+    this.#account.addUnsent(bytes - this.#chargedBytes)
+    this.#chargedBytes = bytes
   }
 
   /** Fails all outstanding calls. */
@@ -265,6 +314,7 @@ export class PeerLink implements RecordSink {
   #sendFrame(): void {
     if (!this.frames.isEmpty) this.#writeKeepalives()
     this.frames.flush()
+    this.#chargeFrames()
   }
 
   #writeKeepalives(): void {
@@ -351,22 +401,42 @@ export class PeerLink implements RecordSink {
   }
 
   onRequest(callId: number, request: RangeRequest): void {
-    const { handlers, limits } = this.#deps
-    if (this.#servedCalls >= limits.callsMax * 2) {
-      this.#writeReply(callId, REFUSED_OVERLOADED)
-      return
+    const account = this.#account
+    if (this.#servedCalls >= this.#deps.limits.callsMax * 2) this.#writeReply(callId, REFUSED_OVERLOADED)
+    else if (account === undefined) this.#serve(callId, request, 0)
+    else {
+      const isRead = request.kind === 'read' || request.kind === 'scan'
+      const bytes = requestCost(request)
+      const reserved = account.tryStart(bytes, isRead)
+      if (reserved > 0) this.#serve(callId, request, reserved)
+      else this.#queue(account, callId, request, bytes, isRead)
     }
+  }
+
+  #queue(account: ClientAccount, callId: number, sent: RangeRequest, bytes: number, isRead: boolean): void {
+    // A view would keep the whole frame in memory.
+    const request = sent.kind === 'write' ? { ...sent, block: Buffer.from(sent.block) } : sent
+    const start = (reserved: number): void => this.#serve(callId, request, reserved)
+    if (!account.tryQueue({ bytes, isRead, start })) this.#writeReply(callId, REFUSED_OVERLOADED)
+  }
+
+  #serve(callId: number, request: RangeRequest, reservedBytes: number): void {
     this.#servedCalls++
+    let reserved = reservedBytes
     let isAnswered = false
     const reply = (answer: RangeReply): void => {
       assert(!isAnswered, 'a request is answered once')
       isAnswered = true
       this.#servedCalls--
+      if (reserved > 0) this.#account?.finish(reserved)
+      reserved = 0
       this.#writeReply(callId, answer)
     }
     try {
-      handlers.onRangeRequest(this.node, request, reply)
+      this.#deps.handlers.onRangeRequest(this.node, request, reply)
     } catch (error) {
+      if (reserved > 0) this.#account?.finish(reserved)
+      reserved = 0
       this.onHandlerError(error)
     }
   }
@@ -385,9 +455,30 @@ export class PeerLink implements RecordSink {
       this.#failAsk(callId, new CordilleraError('OVERLOADED', { detail: 'the node is serving too many calls' }))
       return
     }
-    const decoded = decodeBody(body)
-    this.#servedAsks++
-    void this.#serveAsk(callId, method, decoded)
+    if (this.isClient) this.#onClientAsk(callId, method, body)
+    else void this.#serveAsk(callId, method, decodeBody(body), 0)
+  }
+
+  /** Checks the login and the budget before it decodes the body. */
+  #onClientAsk(callId: number, method: string, body: Uint8Array): void {
+    const isSmall = body.length <= ANONYMOUS_BODY_BYTES_MAX
+    // Small calls log in and find ranges. Their number is limited, so they need no room.
+    const heldBytes = isSmall ? 0 : askCost(body)
+    try {
+      if (!isSmall) this.#deps.requireLogin?.(this.node)
+      if (!isSmall && this.#account?.tryHold(heldBytes) === false) throw noRoom()
+    } catch (error) {
+      if (!(error instanceof CordilleraError)) throw error
+      this.#failAsk(callId, error)
+      return
+    }
+    try {
+      // Byte strings are views, which would keep the whole frame in memory.
+      void this.#serveAsk(callId, method, decodeBody(Buffer.from(body), CLIENT_BODY_ITEMS_MAX), heldBytes)
+    } catch (error) {
+      this.#account?.release(heldBytes)
+      throw error
+    }
   }
 
   onAnswer(callId: number, body: Uint8Array): void {
@@ -406,11 +497,13 @@ export class PeerLink implements RecordSink {
     else logger.warn('peer-message-failed', { node: this.node, code: error.code, detail: error.message })
   }
 
-  async #serveAsk(callId: number, method: string, body: unknown): Promise<void> {
+  async #serveAsk(callId: number, method: string, body: unknown, heldBytes: number): Promise<void> {
     const { handlers, logger } = this.#deps
+    this.#servedAsks++
     try {
       const answer = encodeBody(await handlers.onAsk(this.node, method, body))
       if (this.#state === 'closed') return
+      if (this.#account?.admitsReply(answer.length) === false) throw noRoom()
       writeAnswer(this.frames.out, callId, answer)
       this.#endAnswer()
     } catch (error) {
@@ -420,6 +513,7 @@ export class PeerLink implements RecordSink {
       if (error instanceof InvariantViolation) handlers.onFatal(error)
     } finally {
       this.#servedAsks--
+      this.#account?.release(heldBytes)
     }
   }
 
@@ -435,7 +529,9 @@ export class PeerLink implements RecordSink {
     const { frames } = this
     const { waitingBytesMax } = this.#deps.limits
     const isRead = reply.kind === 'values' || reply.kind === 'scanned'
-    const wouldOverflow = isRead && frames.waitingBytes + replyBytes(reply) > waitingBytesMax
+    const bytes = isRead ? replyBytes(reply) : 0
+    const wouldOverflow =
+      isRead && (frames.waitingBytes + bytes > waitingBytesMax || this.#account?.admitsReply(bytes) === false)
     writeReply(frames, callId, wouldOverflow ? REFUSED_OVERLOADED : reply)
     this.#endAnswer(reply.kind === 'timestamps')
   }
@@ -443,7 +539,9 @@ export class PeerLink implements RecordSink {
   /** Ends a record that the peer asked for. Without a limit, it could ask until memory runs out. */
   #endAnswer(isUrgent = false): void {
     this.#endRecord(isUrgent)
-    if (this.frames.waitingBytes > 2 * this.#deps.limits.waitingBytesMax) this.#breakLater()
+    this.#chargeFrames()
+    if (this.frames.waitingBytes > 2 * this.#deps.limits.waitingBytesMax || this.#account?.isOverflowing)
+      this.#breakLater()
   }
 
   /** Deferred, so that the link's other calls do not fail in the middle of a handler. */
@@ -461,6 +559,10 @@ export class PeerLink implements RecordSink {
       this.onHandlerError(error)
     }
   }
+}
+
+function noRoom(): CordilleraError {
+  return new CordilleraError('OVERLOADED', { detail: 'this login holds too much memory on the node; try again later' })
 }
 
 /** In the system range, these messages confirm the timestamp oracle's leadership. */

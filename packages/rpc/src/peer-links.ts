@@ -14,6 +14,7 @@ import {
   type Timer,
 } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
+import type { ClientBudget } from './client-budget.js'
 import { type ClientHandlers, clientLinkDeps } from './client-handlers.js'
 import { METHOD_BYTES_MAX } from './codec/ask-codec.js'
 import { decodeBody } from './codec/call-body.js'
@@ -119,7 +120,11 @@ export class PeerLinks {
   attach(handlers: PeerHandlers, clients: ClientHandlers): void {
     assert(this.#links.size === 0, 'handlers are attached before the first link exists')
     this.#deps = { ...this.#deps, handlers }
-    this.#clientDeps = clientLinkDeps(this.#deps, clients)
+    this.#clientDeps = {
+      ...clientLinkDeps(this.#deps, clients),
+      accountOf: (client) => this.clientBudget?.accountOf(client),
+      requireLogin: (client) => void this.#transport.loginOf?.(client)?.requireUser(),
+    }
   }
 
   /** Starts connecting to peers. */
@@ -205,6 +210,11 @@ export class PeerLinks {
       link.flush()
       if (link.frames.isBlocked) this.#scheduleRetry()
     }
+  }
+
+  /** Undefined if the transport does not limit the memory of clients. */
+  get clientBudget(): ClientBudget | undefined {
+    return this.#transport.clientBudget
   }
 
   get stats() {
@@ -309,9 +319,9 @@ export class PeerLinks {
     if (this.#retrying !== undefined || this.#isClosed) return
     this.#retrying = this.#deps.clock.after(RETRY_MS, () => {
       this.#retrying = undefined
-      for (const { frames } of this.#links.values()) {
-        frames.retry()
-        if (frames.isBlocked) this.#scheduleRetry()
+      for (const link of this.#links.values()) {
+        link.retry()
+        if (link.frames.isBlocked) this.#scheduleRetry()
       }
     })
   }

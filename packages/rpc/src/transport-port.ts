@@ -1,5 +1,6 @@
 import type { Incarnation, NodeId } from '@cordillera/base'
 import type { Login } from '@cordillera/ranges'
+import type { ClientBudget } from './client-budget.js'
 
 /**
  * One connection per peer that delivers whole frames in order, each at most once. Frames from an
@@ -23,6 +24,8 @@ export interface Transport {
   ask(address: string, body: Uint8Array, timeoutMs: number): Promise<Uint8Array>
   /** The login of a connected client, if the transport requires logins. */
   loginOf?(client: NodeId): Login | undefined
+  /** Has an account for each client from before its `onUp`, if the transport limits their memory. */
+  readonly clientBudget?: ClientBudget
   /** Stops listening and closes every connection. Idempotent. */
   close(): Promise<void>
 }

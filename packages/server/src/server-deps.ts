@@ -48,7 +48,7 @@ export function createServerDeps(options: HttpServerOptions) {
   const meter = new RequestMeter()
   const logins = options.authenticator && new Logins(options.authenticator)
   const gate = new Gate(meter, logins)
-  const budget = new MemoryBudget(clock, limits.heldBytesMax)
+  const budget = new MemoryBudget(clock, limits.heldBytesMax, logins)
   return {
     clock,
     logger,

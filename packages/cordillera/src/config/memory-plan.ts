@@ -14,6 +14,8 @@ export function planMemory(memoryMiB: number) {
   const bytes = memoryMiB * MIB
   // Larger flushes delay log syncs, and the disk reserve is sized for this write buffer.
   const flushBytes = Math.min(bytes / 8, 32 * MIB)
+  // The floor fits the largest value.
+  const portBytes = Math.max(bytes, 64 * MIB, Math.min(128 * MIB, availableBytes() * SERVER_SHARE))
   return {
     flushBytes,
     state: { memoryBytesMax: bytes / 2 },
@@ -21,7 +23,11 @@ export function planMemory(memoryMiB: number) {
     engine: { writeBufferSize: flushBytes, cacheSize: Math.min((bytes * 3) / 16, 1024 * MIB) },
     logCacheBytes: Math.min(bytes / 16, 16 * MIB),
     /** On top of the caches, and only while clients need it. */
-    httpBytes: Math.max(bytes, 128 * MIB),
+    httpBytes: portBytes,
+    clientBytes: portBytes,
+    /** An open connection takes memory that no budget counts, mostly for TLS. */
+    httpConnectionsMax: Math.floor(availableBytes() / (256 * 1024)),
+    peerConnectionsMax: Math.floor(availableBytes() / (512 * 1024)),
   }
 }
 

@@ -41,7 +41,7 @@ async function startOnce(path: string, clock: SystemClock, options: StandaloneOp
   const directory = await DataDirectory.take(path, addresses, (state, { mayCreate }) =>
     ClassicLevelEngine.open(state, { mayCreate, toleratesLoss: !acceptsDamage, memory: memory.engine }),
   )
-  const transport = new OwnerTransport(clock)
+  const transport = new OwnerTransport(clock, memory.clientBytes)
   let running: RunningNode | undefined
   // There is no other copy, so a write into a deleted file must not be acknowledged.
   const onLogSync = (): void => {

@@ -22,14 +22,14 @@ export class FrameSocket {
   }
 
   /** Returns false, and sends nothing, if the socket is closed or its queue is full. */
-  send(frame: Uint8Array): boolean {
+  send(frame: Uint8Array, onSent?: () => void): boolean {
     const { socket } = this
     if (!socket.writable || socket.writableLength > QUEUE_BYTES_MAX) return false
     const length = Buffer.allocUnsafe(LENGTH_BYTES)
     length.writeUInt32BE(frame.length)
     socket.cork()
     socket.write(length)
-    socket.write(frame)
+    socket.write(frame, onSent)
     socket.uncork()
     return true
   }

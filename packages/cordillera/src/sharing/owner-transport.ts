@@ -1,6 +1,6 @@
 import type { Socket } from 'node:net'
 import { type Clock, CordilleraError, everyTick, isClientId, type NodeId, type Timer } from '@cordillera/base'
-import type { NodeIdentity, Transport, TransportHandlers } from '@cordillera/rpc'
+import { ClientBudget, type NodeIdentity, type Transport, type TransportHandlers } from '@cordillera/rpc'
 import { allowExit } from './allow-exit.js'
 import { FrameSocket } from './frame-socket.js'
 import { encodeHello, GUEST, tryDecodeHello } from './local-hello.js'
@@ -12,6 +12,7 @@ const EXIT_CHECK_MS = 1_000
 
 /** The transport of a standalone node. It has no peers, only clients that share its directory. */
 export class OwnerTransport implements Transport {
+  readonly clientBudget: ClientBudget
   readonly #clock: Clock
   readonly #sockets = new Set<FrameSocket>()
   readonly #clients = new Map<NodeId, FrameSocket>()
@@ -20,7 +21,8 @@ export class OwnerTransport implements Transport {
   #listener: LocalListener | undefined
   #timers: Timer[] = []
 
-  constructor(clock: Clock) {
+  constructor(clock: Clock, clientBytesMax = 128 << 20) {
+    this.clientBudget = new ClientBudget(clientBytesMax, (run) => clock.defer(run))
     this.#clock = clock
   }
 
@@ -46,7 +48,11 @@ export class OwnerTransport implements Transport {
   setPeers(): void {}
 
   send(client: NodeId, frame: Uint8Array): boolean {
-    return this.#clients.get(client)?.send(frame) ?? false
+    const account = this.clientBudget.accountOf(client)
+    const { length } = frame
+    if (!this.#clients.get(client)?.send(frame, () => account?.onSent(length))) return false
+    account?.addUnsent(length)
+    return true
   }
 
   disconnect(client: NodeId): void {
@@ -88,7 +94,15 @@ export class OwnerTransport implements Transport {
   #serveClient(frames: FrameSocket, { nodeId: client, incarnation }: NodeIdentity): void {
     this.#drop(client)
     this.#clients.set(client, frames)
-    frames.onFrame = (frame) => this.#handlers.onFrame(client, frame)
+    const { socket } = frames
+    const account = this.clientBudget.open(client, undefined, (isPaused) =>
+      isPaused ? socket.pause() : socket.resume(),
+    )
+    socket.prependListener('data', (chunk: Buffer) => account.onBytes(chunk.length))
+    frames.onFrame = (frame) => {
+      account.onFrameComplete()
+      this.#handlers.onFrame(client, frame)
+    }
     frames.socket.on('close', () => {
       if (this.#clients.get(client) === frames) this.#drop(client)
     })
@@ -97,6 +111,7 @@ export class OwnerTransport implements Transport {
 
   #drop(client: NodeId): void {
     this.disconnect(client)
+    this.clientBudget.close(client)
     if (this.#clients.delete(client)) this.#handlers.onDown(client)
   }
 }

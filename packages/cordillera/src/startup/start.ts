@@ -108,7 +108,7 @@ async function startOnce(
     nodeMetrics: NODE_METRICS,
     machine: siblings,
     history: () => recorder.history(),
-    limits: { connectionsMax: httpConnectionsMax, heldBytesMax: memory.httpBytes },
+    limits: { connectionsMax: Math.min(httpConnectionsMax, memory.httpConnectionsMax), heldBytesMax: memory.httpBytes },
   })
   if (siblings !== undefined) siblings.server = server
   const sampling = recorder.startSampling(() => server.metrics.sample())
@@ -116,7 +116,7 @@ async function startOnce(
   tls?.start()
   server.gate.onClosing(() => tls?.close())
   server.gate.onClosing(() => authenticator?.audit.close())
-  const limits = peerPortLimits(peerConnectionsMax)
+  const limits = peerPortLimits(Math.min(peerConnectionsMax, memory.peerConnectionsMax), memory.clientBytes)
   const transport = new WebSocketTransport({
     listen: config.peer,
     advertise,
@@ -201,10 +201,11 @@ async function listen(server: HttpServer, address: Address, logger: Logger): Pro
 }
 
 /** Keeps a share of the connections for other nodes. */
-function peerPortLimits(connectionsMax: number): Partial<TransportLimits> {
+function peerPortLimits(connectionsMax: number, clientBytesMax: number): Partial<TransportLimits> {
   const { clientsMax, handshakesMax } = defaultTransportLimits
   return {
     connectionsMax,
+    clientBytesMax,
     clientsMax: Math.min(clientsMax, Math.floor(connectionsMax / 2)),
     handshakesMax: Math.min(handshakesMax, Math.floor(connectionsMax / 4)),
   }

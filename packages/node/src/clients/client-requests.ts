@@ -53,6 +53,8 @@ type Reply = (reply: RangeReply) => void
 const TIMESTAMPS_MAX = 65_536
 const OPERATIONS_MAX = defaultRouterLimits.requestOperationsMax
 const SCAN_BYTES_MAX = 16 * 1024 * 1024
+/** A page takes memory before it is charged. The client asks again for the rest. */
+const PAGE_BYTES_MAX = 1024 * 1024
 const TIMESTAMP_MS = 5_000
 const EXPIRED: RangeReply = { kind: 'refused', reason: 'snapshot-expired', leader: 0, descriptors: [] }
 const NOT_READY: RangeReply = { ...EXPIRED, reason: 'not-ready' }
@@ -108,7 +110,8 @@ export class ClientRequests implements ClientHandlers {
       return
     }
     if (request.kind === 'write') checkWrite(client, request)
-    this.#execute(client, request, reply)
+    const isLargePage = request.kind === 'scan' && request.bytesMax > PAGE_BYTES_MAX
+    this.#execute(client, isLargePage ? { ...request, bytesMax: PAGE_BYTES_MAX } : request, reply)
   }
 
   #execute(client: NodeId, sent: RangeRequest, reply: Reply): void {

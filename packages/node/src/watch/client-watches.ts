@@ -1,6 +1,6 @@
 import { CordilleraError, hasCode, type NodeId } from '@cordillera/base'
 import type { Login } from '@cordillera/ranges'
-import type { Infer } from '@cordillera/rpc'
+import type { ClientAccount, Infer } from '@cordillera/rpc'
 import { grantedEnd } from '../clients/client-permissions.js'
 import { bytesOf, NO_PROGRESS, type Page, type PageSource } from './page.js'
 import type { Parcels } from './parcels.js'
@@ -16,7 +16,12 @@ const READS_MAX = 2 * WATCHES_PER_CLIENT_MAX
 /** Beyond this, a client's further pages are dropped, and it has to read them again. */
 const ENDED_BYTES_MAX = PAGE_BYTES
 
+/** The objects of one read, besides its spans. */
+const READ_BYTES = 1024
+
 interface Session {
+  /** Pays for running reads and for unsent pages. */
+  account: ClientAccount | undefined
   readonly id: number
   calledAtMs: number
   /** Ends the parked call. */
@@ -25,6 +30,8 @@ interface Session {
   reads: number
   readonly ended: { readonly read: Read; readonly result: Page | CordilleraError }[]
   endedBytes: number
+  /** The charge for the ended reads and their pages. */
+  heldBytes: number
 }
 
 /**
@@ -52,7 +59,7 @@ export class ClientWatches {
     for (const [client, session] of this.#sessions) {
       const waitedMs = this.#context.clock.now() - session.calledAtMs
       if (waitedMs >= PARKED_MS) session.wake?.()
-      if (waitedMs >= FORGOTTEN_MS) this.#sessions.delete(client)
+      if (waitedMs >= FORGOTTEN_MS) this.#forget(client)
     }
   }
 
@@ -60,8 +67,11 @@ export class ClientWatches {
     const session = this.#sessionOf(client, id)
     session.calledAtMs = this.#context.clock.now()
     if (session.reads + reads.length > READS_MAX) throw new CordilleraError('OVERLOADED')
+    const granted = reads.map((read) => withGrantedEnds(read, login))
+    const bytes = granted.reduce((sum, read) => sum + costOf(read), 0)
+    if (bytes > 0 && session.account?.tryHold(bytes) === false) throw new CordilleraError('OVERLOADED')
     session.reads += reads.length
-    for (const read of reads) void this.#run(session, withGrantedEnds(read, login), login)
+    for (const read of granted) void this.#run(session, read, login)
     if (session.ended.length === 0) {
       await new Promise<void>((resolve) => {
         session.wake = resolve
@@ -74,22 +84,42 @@ export class ClientWatches {
     const known = this.#sessions.get(client)
     known?.wake?.()
     if (known?.id === id) return known
-    const session = { id, calledAtMs: 0, wake: undefined, reads: 0, ended: [], endedBytes: 0 }
+    this.#forget(client)
+    const account = this.#context.links.clientBudget?.accountOf(client)
+    const session = { account, id, calledAtMs: 0, wake: undefined, reads: 0, ended: [], endedBytes: 0, heldBytes: 0 }
     this.#sessions.set(client, session)
     return session
   }
 
+  #forget(client: NodeId): void {
+    const session = this.#sessions.get(client)
+    if (session === undefined) return
+    this.#sessions.delete(client)
+    releaseEnded(session)
+    session.account = undefined
+  }
+
   async #run(session: Session, read: Read, login: Login | undefined): Promise<void> {
+    const { account } = session
     let result: Page | CordilleraError
     try {
       requireReadable(read, login)
       result = await this.#feed.read(read)
       if (session.endedBytes >= ENDED_BYTES_MAX && result.items.length > 0) result = NO_PROGRESS
-      for (const { events } of result.items) session.endedBytes += bytesOf(events)
+      const bytes = result.items.reduce((sum, { events }) => sum + bytesOf(events), 0)
+      // A version can be larger than the whole share, and must still arrive.
+      const charged = Math.min(bytes, 2 * PAGE_BYTES)
+      if (charged > 0 && session.account?.tryHold(charged) === false) result = NO_PROGRESS
+      else {
+        session.endedBytes += bytes
+        session.heldBytes += charged
+      }
     } catch (error) {
       if (!(error instanceof CordilleraError)) this.#context.logger.error('watch-failed', { error: String(error) })
       result = error instanceof CordilleraError ? error : new CordilleraError('INTERNAL')
     }
+    if (session.account === undefined) account?.release(costOf(read))
+    else session.heldBytes += costOf(read)
     session.ended.push({ read, result })
     session.wake?.()
   }
@@ -100,6 +130,7 @@ export class ClientWatches {
       .map(({ read, result }) => ({ read, result: refusalOf(read, login) ?? result }))
     session.reads -= ended.length
     session.endedBytes = 0
+    releaseEnded(session)
     const lists = ended.map(({ result }) =>
       result instanceof Error ? [] : result.items.flatMap(({ events }) => events),
     )
@@ -111,6 +142,15 @@ export class ClientWatches {
     })
     return { results, parcel: this.#parcels.pack(lists, client) }
   }
+}
+
+function costOf({ spans }: Read): number {
+  return spans.reduce((sum, { start, end }) => sum + 128 + start.length + end.length, READ_BYTES)
+}
+
+function releaseEnded(session: Session): void {
+  session.account?.release(session.heldBytes)
+  session.heldBytes = 0
 }
 
 function withGrantedEnds(read: Read, login: Login | undefined): Read {

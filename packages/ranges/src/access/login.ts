@@ -40,6 +40,11 @@ export class Login {
     return this.#authenticator.find(this.#credentials) !== undefined
   }
 
+  /** The user's name, or undefined unless the login is valid. */
+  get user(): string | undefined {
+    return this.#authenticator.find(this.#credentials)?.name
+  }
+
   get hasToken(): boolean {
     return this.#credentials.tokenHash !== undefined
   }

@@ -34,8 +34,8 @@ export function encodeBody(body: unknown): Uint8Array {
 }
 
 /** Throws `CORRUPT`. Byte strings are views of the input. */
-export function decodeBody(bytes: Uint8Array): unknown {
-  checkBody(bytes)
+export function decodeBody(bytes: Uint8Array, itemsMax = BODY_BYTES_MAX): unknown {
+  checkBody(bytes, itemsMax)
   try {
     return unpackr.unpack(bytes)
   } catch (cause) {
@@ -43,7 +43,11 @@ export function decodeBody(bytes: Uint8Array): unknown {
   }
 }
 
-function checkBody(bytes: Uint8Array): void {
+/** An item of one byte can decode to an object of a hundred, so items have their own limit. */
+let itemsLeft = 0
+
+function checkBody(bytes: Uint8Array, itemsMax = BODY_BYTES_MAX): void {
+  itemsLeft = itemsMax
   if (bytes.length > BODY_BYTES_MAX) throw malformed('body is too large')
   const end = skipValue(asBuffer(bytes), 0, 0)
   if (end !== bytes.length) throw malformed('trailing bytes after the body')
@@ -86,6 +90,8 @@ function skipValue(bytes: Buffer, at: number, depth: number): number {
 function skipItems(bytes: Buffer, start: number, count: number, depth: number, isMap: boolean): number {
   if (depth >= BODY_DEPTH_MAX) throw malformed('body is nested too deeply')
   if (count > bytes.length - start) throw malformed('body has more items than bytes')
+  itemsLeft -= count
+  if (itemsLeft < 0) throw malformed('body has too many items')
   let at = start
   for (let i = 0; i < count; i++) {
     if (isMap && i % 2 === 0 && !isStringOrInteger(bytes[at])) throw malformed('invalid map key in the body')

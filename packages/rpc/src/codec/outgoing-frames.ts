@@ -19,12 +19,14 @@ const WRITER_BYTES_MAX = 1024 * 1024
 export class OutgoingFrames {
   readonly #send: (frame: Uint8Array) => boolean
   readonly #durableBatch: () => number
+  readonly #writerBytesMax: number
   #writer = newWriter(Protocol.first)
   #waiting: Uint8Array[] = []
   #waitingBytes = 0
 
   /** `durableBatch` is read when a frame is complete, so it covers every acknowledgement inside. */
-  constructor(send: (frame: Uint8Array) => boolean, durableBatch: () => number) {
+  constructor(send: (frame: Uint8Array) => boolean, durableBatch: () => number, writerBytesMax = WRITER_BYTES_MAX) {
+    this.#writerBytesMax = writerBytesMax
     this.#send = send
     this.#durableBatch = durableBatch
   }
@@ -88,7 +90,7 @@ export class OutgoingFrames {
     this.#writer.view().copy(frame)
     frame.writeUIntBE(this.#durableBatch(), CHECKSUM_BYTES, PROTOCOL_AT - CHECKSUM_BYTES)
     frame[PROTOCOL_AT] = this.#writer.protocol
-    if (length > WRITER_BYTES_MAX) this.#writer = newWriter(this.#writer.protocol)
+    if (length > this.#writerBytesMax) this.#writer = newWriter(this.#writer.protocol)
     else {
       this.#writer.clear()
       this.#writer.raw(EMPTY_HEAD)

@@ -119,13 +119,13 @@ export function writeKey(out: ByteWriter, key: Key, bytesMax: number): void {
 }
 
 /** The caller has read the kind and the call id. */
-export function readRequest(reader: ByteReader, kind: number): RangeRequest {
+export function readRequest(reader: ByteReader, kind: number, keysMax = RECORD_BYTES_MAX): RangeRequest {
   const rangeId = readId(reader)
   if (kind === RecordKind.write) return readWrite(reader, rangeId)
   if (kind === RecordKind.timestamps) return readTimestamps(reader, rangeId)
   if (kind === RecordKind.index) return { kind: 'index', rangeId, at: reader.varint() }
   if (kind === RecordKind.outcome) return readOutcome(reader, rangeId)
-  return kind === RecordKind.read ? readRead(reader, rangeId) : readScan(reader, rangeId)
+  return kind === RecordKind.read ? readRead(reader, rangeId, keysMax) : readScan(reader, rangeId)
 }
 
 function readWrite(reader: ByteReader, rangeId: number): WriteRequest {
@@ -158,7 +158,7 @@ function readOutcome(reader: ByteReader, rangeId: number): OutcomeRequest {
   return { kind: 'outcome', rangeId, epochVersion, at, primaryKey, transaction }
 }
 
-function readRead(reader: ByteReader, rangeId: number): ReadRequest {
+function readRead(reader: ByteReader, rangeId: number, keysMax: number): ReadRequest {
   const epochVersion = reader.varint()
   const at = reader.varint()
   const flags = readFlags(reader, BY_FOLLOWER | HAS_ASKER | IS_STALE)
@@ -167,6 +167,7 @@ function readRead(reader: ByteReader, rangeId: number): ReadRequest {
   const staleMs = (flags & IS_STALE) === 0 ? undefined : reader.varint()
   const count = reader.varint()
   if (count > reader.remaining) throw malformed('more keys than bytes')
+  if (count > keysMax) throw malformed('the read has too many keys')
   const keys: Key[] = []
   for (let i = 0; i < count; i++) keys.push(reader.key(PREFIXED_KEY_BYTES_MAX))
   const plain = { kind: 'read', rangeId, epochVersion, at, byFollower, keys } as const

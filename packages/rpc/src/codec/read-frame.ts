@@ -1,5 +1,6 @@
 import { ByteReader, type RangeId, type Release } from '@cordillera/base'
 import type { Message } from '@cordillera/raft-core'
+import { onlyBetweenNodes } from '../peer-handlers.js'
 import type { RangeReply, RangeRequest } from '../range-call.js'
 import type { SnapshotMessage } from '../snapshot-message.js'
 import { readAsk, readError } from './ask-codec.js'
@@ -9,6 +10,8 @@ import { LAST, type ReplyShape, readReply } from './range-reply-codec.js'
 import { readRequest } from './range-request-codec.js'
 import {
   CHECKSUM_BYTES,
+  CLIENT_KEYS_MAX,
+  CLIENT_RECORDS_MAX,
   FRAME_BYTES_MAX,
   FRAME_HEAD_BYTES,
   malformed,
@@ -23,6 +26,8 @@ import { readSnapshotMessage } from './snapshot-codec.js'
 export interface RecordSink {
   /** If true, the remaining records are skipped. */
   readonly ignoresInput: boolean
+  /** If true, records that only nodes may send are refused before they are decoded. */
+  readonly isClient?: boolean
   /** Called first for each frame, with the last durable batch of the sender's log. */
   onDurable(batch: number): void
   onBoot(recoveredBatch: number, nonce: number, release: Release): void
@@ -45,14 +50,16 @@ export function readFrame(frame: Uint8Array, sink: RecordSink): void {
   if (frame.length < FRAME_HEAD_BYTES || frame.length > FRAME_BYTES_MAX) throw malformed('invalid frame length')
   const reader = new ByteReader(frame, PROTOCOL_AT).stamp()
   if (!sink.ignoresInput) sink.onDurable(durableBatchOf(frame))
-  while (reader.remaining > 0 && !sink.ignoresInput) {
+  const { isClient = false } = sink
+  for (let count = 1; reader.remaining > 0 && !sink.ignoresInput; count++) {
     const kind = reader.u8()
+    if (isClient) checkClientRecord(kind, count)
     if (kind >= RecordKind.voteRequest && kind <= RecordKind.snapshotRequest) {
       const rangeId = readId(reader)
       sink.onRaft(rangeId, readMessage(reader, kind))
     } else if (kind >= RecordKind.write && kind <= RecordKind.outcome) {
       const callId = readId(reader)
-      sink.onRequest(callId, readRequest(reader, kind))
+      sink.onRequest(callId, readRequest(reader, kind, isClient ? CLIENT_KEYS_MAX : undefined))
     } else if (kind >= RecordKind.written && kind <= RecordKind.decided) {
       readReplyRecord(reader, kind, sink)
     } else if (kind >= RecordKind.snapshotOffer && kind <= RecordKind.snapshotEnded) {
@@ -61,6 +68,12 @@ export function readFrame(frame: Uint8Array, sink: RecordSink): void {
       readOther(reader, kind, sink)
     }
   }
+}
+
+function checkClientRecord(kind: number, count: number): void {
+  if (count > CLIENT_RECORDS_MAX) throw malformed('too many records')
+  const isRaft = kind >= RecordKind.voteRequest && kind <= RecordKind.snapshotRequest
+  if (isRaft || (kind >= RecordKind.snapshotOffer && kind <= RecordKind.snapshotEnded)) throw onlyBetweenNodes()
 }
 
 function durableBatchOf(frame: Uint8Array): number {

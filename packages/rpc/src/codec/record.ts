@@ -16,6 +16,10 @@ export const EMPTY_HEAD = new Uint8Array(FRAME_HEAD_BYTES).fill(Protocol.first, 
 export const FRAME_BYTES_MAX = 16 * 1024 * 1024
 /** Large enough for any command, but limits how much memory a client can take up. */
 export const CLIENT_FRAME_BYTES_MAX = COMMAND_BYTES_MAX
+/** Limits on what a client's frame decodes to. A correct client stays far below them. */
+export const CLIENT_RECORDS_MAX = 16_384
+export const CLIENT_KEYS_MAX = 4_096
+export const CLIENT_BODY_ITEMS_MAX = 8_192
 /** A frame is sent as soon as it reaches this size. */
 export const FRAME_FLUSH_BYTES = 256 * 1024
 /** A record of this size fits into any open frame. */

@@ -16,6 +16,8 @@ export const SOCKET_OPTIONS = {
   perMessageDeflate: false,
   maxPayload: FRAME_BYTES_MAX,
   skipUTF8Validation: true,
+  // Links have their own pings. Pongs would pile up for a peer that does not read them.
+  autoPong: false,
   closeTimeout: 1_000,
 } as const
 

@@ -13,6 +13,8 @@ import type { ThrottledLog } from './throttled-log.js'
 /** `isClient` is true if the connection used the client path. */
 type OnAccept = (socket: MessageSocket, isClient: boolean, headers: IncomingHttpHeaders) => void
 
+/** Each fragment is an object in memory, and no client of ours fragments its messages. */
+const CLIENT_OPTIONS = { maxPayload: CLIENT_FRAME_BYTES_MAX, maxFragments: 16 }
 const HEADERS_TIMEOUT_MS = 5_000
 const HEADER_BYTES_MAX = 8 * 1024
 
@@ -34,7 +36,7 @@ export class Listener {
     const options = { noServer: true, clientTracking: false, ...SOCKET_OPTIONS }
     this.#upgrades = new Map([
       [PEER_PATH, new WebSocketServer(options)],
-      [CLIENT_PATH, new WebSocketServer({ ...options, maxPayload: CLIENT_FRAME_BYTES_MAX })],
+      [CLIENT_PATH, new WebSocketServer({ ...options, ...CLIENT_OPTIONS })],
     ])
     this.#server = createServer({
       maxHeaderSize: HEADER_BYTES_MAX,

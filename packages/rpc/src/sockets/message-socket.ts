@@ -68,6 +68,16 @@ export class MessageSocket {
     this.#allowedBytes = bytes
   }
 
+  /** Reports received bytes before the messages that they complete. */
+  meter(onBytes: (bytes: number) => void): void {
+    this.#tcp.prependListener('data', (chunk: Buffer) => onBytes(chunk.length + CHUNK_BYTES))
+  }
+
+  setPaused(isPaused: boolean): void {
+    if (isPaused) this.#ws.pause()
+    else this.#ws.resume()
+  }
+
   get #isOpen(): boolean {
     return this.#ws.readyState === this.#ws.OPEN
   }
@@ -78,11 +88,11 @@ export class MessageSocket {
   }
 
   /** Adds the checksum and sends. Returns false if the socket is closed or its queue is full. */
-  sendFrame(frame: Uint8Array, queueBytesMax: number): boolean {
+  sendFrame(frame: Uint8Array, queueBytesMax: number, onSent?: () => void): boolean {
     const queuedBytes = this.#ws.bufferedAmount
     if (!this.#isOpen || (queuedBytes > 0 && queuedBytes + frame.length > queueBytesMax)) return false
     sealFrame(frame)
-    this.#ws.send(frame, SEND_OPTIONS)
+    this.#ws.send(frame, SEND_OPTIONS, onSent)
     return true
   }
 
@@ -95,6 +105,13 @@ export class MessageSocket {
   refuse(reason: string): void {
     this.#events = undefined
     this.#ws.close(POLICY_VIOLATION, reason.slice(0, REASON_CHARS_MAX))
+    // The budget no longer covers the socket, so it must not keep or receive much.
+    if (this.#ws.bufferedAmount > REFUSED_BYTES_MAX) this.#ws.terminate()
+    let bytesLeft = REFUSED_BYTES_MAX
+    this.meter((bytes) => {
+      bytesLeft -= bytes
+      if (bytesLeft < 0) this.#ws.terminate()
+    })
   }
 
   terminate(): void {
@@ -107,6 +124,9 @@ export class MessageSocket {
   }
 }
 
+/** The objects of one received chunk, however short it is. */
+const CHUNK_BYTES = 256
+const REFUSED_BYTES_MAX = 256 * 1024
 /** RFC 6455, section 7.4.1. */
 const POLICY_VIOLATION = 1008
 /** A close reason holds 123 bytes, and a character takes up to three. */

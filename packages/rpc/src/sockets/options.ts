@@ -17,6 +17,8 @@ export interface TransportLimits {
   readonly connectionsMax: number
   readonly clientsMax: number
   readonly clientQueueBytesMax: number
+  /** The size of the `ClientBudget`. */
+  readonly clientBytesMax: number
   /** The first redial is immediate. Later delays double from this value, and half is jitter. */
   readonly backoffMinMs: number
   readonly backoffMaxMs: number
@@ -31,6 +33,7 @@ export const defaultTransportLimits: TransportLimits = {
   connectionsMax: 4_096,
   clientsMax: 1_024,
   clientQueueBytesMax: 16 * 1024 * 1024,
+  clientBytesMax: 256 * 1024 * 1024,
   backoffMinMs: 100,
   backoffMaxMs: 2_000,
   closeMs: 500,

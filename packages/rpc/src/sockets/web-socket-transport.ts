@@ -2,6 +2,7 @@ import { randomInt } from 'node:crypto'
 import type { IncomingHttpHeaders } from 'node:http'
 import { assert, CordilleraError, isClientId, type NodeId, SeededRandom } from '@cordillera/base'
 import { Login } from '@cordillera/ranges'
+import { ClientBudget } from '../client-budget.js'
 import type { NodeIdentity, Transport, TransportHandlers } from '../transport-port.js'
 import { type HostPort, parseAddress } from './address.js'
 import { decideLogin } from './client-login.js'
@@ -24,6 +25,7 @@ import { ThrottledLog } from './throttled-log.js'
 
 /** Implements {@link Transport}. Each frame is one uncompressed binary WebSocket message. */
 export class WebSocketTransport implements Transport {
+  readonly clientBudget: ClientBudget
   readonly #options: WebSocketTransportOptions
   readonly #limits: TransportLimits
   readonly #log: ThrottledLog
@@ -43,6 +45,7 @@ export class WebSocketTransport implements Transport {
     checkOptions(options)
     this.#options = options
     this.#limits = { ...defaultTransportLimits, ...options.limits }
+    this.clientBudget = new ClientBudget(this.#limits.clientBytesMax, (run) => options.clock.defer(run))
     this.#log = new ThrottledLog(options.logger, options.clock)
     const { connectionsMax } = this.#limits
     this.#listener = new Listener(this.#log, connectionsMax, options.tls, (...accepted) => this.#onAccept(...accepted))
@@ -64,7 +67,7 @@ export class WebSocketTransport implements Transport {
     assert(this.#deps !== undefined && this.#mesh === undefined, 'a transport is identified once, after its start')
     const { secret, tls, token, random = new SeededRandom(randomInt(2 ** 47)) } = this.#options
     this.#mesh = new Mesh({ ...this.#deps, identity, random, secret, tls, token })
-    this.#clients = new ClientSockets(this.#deps)
+    this.#clients = new ClientSockets(this.#deps, this.clientBudget)
     this.setPeers(this.#peers)
   }
 
@@ -128,7 +131,7 @@ export class WebSocketTransport implements Transport {
         (hello.role === 'node' ? this.#decideCertificate(socket) : undefined) ??
         this.#decideHello(hello, isClient) ??
         (isClient && login !== undefined ? decideLogin(login, hello.nodeId, headers) : undefined),
-      decideAdmission: (hello) => this.#decideAdmission(hello, room),
+      decideAdmission: (hello) => this.#decideAdmission(hello, room, login),
       onEstablished: (hello) => {
         this.#handshakes.delete(handshake)
         if (hello.role === 'guest') this.#onGuest(socket, login)
@@ -166,9 +169,9 @@ export class WebSocketTransport implements Transport {
     return this.#mesh.decideHello(hello, 0)
   }
 
-  #decideAdmission(hello: Hello, room: number): Refusal | undefined {
+  #decideAdmission(hello: Hello, room: number, login: Login | undefined): Refusal | undefined {
     if (hello.role === 'node') return this.#mesh!.decideAdmission(hello, 'acceptor')
-    if (hello.role === 'client') return this.#clients!.decideAdmission()
+    if (hello.role === 'client') return this.#clients!.decideAdmission(login)
     if (this.#guests < room) return undefined
     return { reason: 'overloaded', detail: 'too many guests are connected' }
   }

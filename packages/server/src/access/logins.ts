@@ -30,6 +30,11 @@ export class Logins {
     return login
   }
 
+  /** The user of the connection's latest request, if that login is valid. */
+  userOf(socket: Socket): string | undefined {
+    return this.#last.get(socket)?.login.user
+  }
+
   /** Throws unless the caller belongs to the audience. */
   authorize(caller: Caller, audience: Audience, operation = ''): void {
     if (audience === 'user') this.of(caller).requireUser()

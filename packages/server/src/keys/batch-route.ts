@@ -80,9 +80,9 @@ async function writeBatch(request: FastifyRequest, deps: ServerDeps): Promise<ob
   const limit: BodyLimit = { bytesMax: BATCH_BODY_BYTES_MAX, code: 'BATCH_TOO_LARGE', inspect }
   const body = await readBody(request.raw, budget, limit)
   refuseTrailers(request.raw)
-  const held = new Reservation(budget)
+  const held = new Reservation(budget, budget.shareOf(request.raw.socket))
   const hold = (bytes: number): void => {
-    if (bytes > budget.bytesMax) {
+    if (bytes > budget.shareBytesMax) {
       const detail = 'the batch needs more memory than this node has; divide it, or raise --memory-mib'
       throw new CordilleraError('BATCH_TOO_LARGE', { detail })
     }

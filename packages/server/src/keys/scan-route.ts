@@ -56,8 +56,9 @@ async function scan(request: FastifyRequest, reply: FastifyReply, deps: ServerDe
   const router = gate.admit(startMs, request.raw)
   const state = scanOf(query)
   const timeoutMs = query.timeoutMs ?? DEFAULT_TIMEOUT_MS
+  const share = budget.shareOf(request.raw.socket)
   // A single value can be larger than the part that was reserved for it.
-  const excess = new Reservation(budget)
+  const excess = new Reservation(budget, share)
   let excessBytes = 0
   const isStream = request.headers.accept?.includes(NDJSON)
   const readPart = async (next: typeof state): Promise<ScanResult> => {
@@ -71,7 +72,7 @@ async function scan(request: FastifyRequest, reply: FastifyReply, deps: ServerDe
     return part
   }
   let [reserved, answerBytes] = [PART_BYTES_MAX, 0]
-  await budget.reserve(reserved, startMs + timeoutMs)
+  await budget.reserve(reserved, startMs + timeoutMs, share)
   try {
     let part = await readPart(state)
     if (isStream) {
@@ -87,7 +88,7 @@ async function scan(request: FastifyRequest, reply: FastifyReply, deps: ServerDe
       rest !== undefined && entries.length < state.limit && answerBytes + PART_BYTES_MAX <= PAGE_BYTES_MAX;
       rest = restOf(rest, part)
     ) {
-      if (!budget.tryReserve(PART_BYTES_MAX)) break
+      if (!budget.tryReserve(PART_BYTES_MAX, share)) break
       reserved += PART_BYTES_MAX
       part = await readPart({ ...rest, limit: state.limit - entries.length })
       for (const entry of part.entries) entries.push(entry)
@@ -97,7 +98,7 @@ async function scan(request: FastifyRequest, reply: FastifyReply, deps: ServerDe
     reply.type('application/json; charset=utf-8')
     return answerBytes <= SMALL_BYTES ? [...json].join('') : reply.send(streamOf(request, json, slices))
   } finally {
-    budget.release(reserved, reply.raw, answerBytes)
+    budget.release(reserved, share, reply.raw, answerBytes)
   }
 }
 

@@ -54,3 +54,17 @@ test('the queue of reservations is bounded', async () => {
   for (let i = 0; i < WAITING_SCANS_MAX; i++) void budget.reserve(100_000, 1_000)
   await expect(budget.reserve(100_000, 1_000)).rejects.toMatchObject({ code: 'OVERLOADED' })
 })
+
+test('neither outsiders nor one user can take the memory of another user', () => {
+  const [outsider, greedy, modest] = [new Socket(), new Socket(), new Socket()]
+  const users = new Map([
+    [greedy, 'greedy'],
+    [modest, 'modest'],
+  ])
+  const budget = new MemoryBudget(clock, 16_000_000, { userOf: (socket) => users.get(socket) })
+  while (budget.tryResize(outsider, 0, 100_000));
+  expect(budget.bytes).toBe(1_000_000)
+  while (budget.tryResize(greedy, 0, 100_000));
+  expect(budget.tryReserve(100_000, budget.shareOf(greedy))).toBe(false)
+  expect(budget.tryResize(modest, 0, 3_000_000)).toBe(true)
+})

@@ -6,16 +6,25 @@ import { SLOW_CLIENT_MS, SMALL_BYTES, WAITING_SCANS_MAX } from '../limits.js'
 /**
  * The memory budget that all HTTP connections share. It covers bodies, scan pages, unsent answers
  * and pipelined requests. The share of a connection is released when the connection closes.
+ *
+ * With logins, a user may hold three times the memory that stays free, so there is always room for
+ * the next user. Connections without a valid login have one small share together.
  */
 export class MemoryBudget {
   readonly #clock: Clock
   readonly bytesMax: number
   readonly #bySocket = new Map<Socket, Holding>()
-  readonly #waiting = new Set<() => boolean>()
+  readonly #logins: Users | undefined
+  readonly #byUser = new Map<string, Share>()
+  /** Without logins, this is everybody's share, and has no limit of its own. */
+  readonly #anonymous = newShare()
+  /** Shares with waiting reservations. */
+  readonly #waiting = new Set<Share>()
   #bytes = 0
-  #sweptAtMs = Number.NEGATIVE_INFINITY
+  readonly #everybody = { sweptAtMs: Number.NEGATIVE_INFINITY }
 
-  constructor(clock: Clock, bytesMax: number) {
+  constructor(clock: Clock, bytesMax: number, logins?: Users) {
+    this.#logins = logins
     this.#clock = clock
     this.bytesMax = bytesMax
   }
@@ -24,11 +33,24 @@ export class MemoryBudget {
     return this.#bytes
   }
 
+  /** The most that one user can ever hold. */
+  get shareBytesMax(): number {
+    return this.#logins === undefined ? this.bytesMax : (this.bytesMax * USER_FACTOR) / (USER_FACTOR + 1)
+  }
+
+  shareOf(socket: Socket): Share {
+    const user = this.#logins?.userOf(socket)
+    if (user === undefined) return this.#anonymous
+    const share = this.#byUser.get(user) ?? newShare()
+    this.#byUser.set(user, share)
+    return share
+  }
+
   /** Grows or shrinks an item. Returns false and changes nothing if there is no room. */
   tryResize(socket: Socket, from: number, to: number): boolean {
     const more = counted(to) - counted(from)
-    if (more > 0 && !this.#hasRoom(more)) return false
-    if (more !== 0 && this.#charge(socket, more)) this.#add(more)
+    if (more > 0 && !this.#hasRoom(more, this.shareOf(socket))) return false
+    if (more !== 0) this.#charge(socket, more)
     return true
   }
 
@@ -42,42 +64,42 @@ export class MemoryBudget {
   }
 
   /** For work that continues even if its client disconnects. Call {@link release} at the end. */
-  tryReserve(bytes: number): boolean {
-    if (!this.#hasRoom(counted(bytes))) return false
-    this.#bytes += counted(bytes)
+  tryReserve(bytes: number, share = this.#anonymous): boolean {
+    if (!this.#hasRoom(counted(bytes), share)) return false
+    this.#add(counted(bytes), share)
     return true
   }
 
   /** Like {@link tryReserve}, but queues for room. Rejects with OVERLOADED at the deadline. */
-  async reserve(bytes: number, deadlineMs: number): Promise<void> {
-    if (this.#waiting.size === 0 && this.tryReserve(bytes)) return
-    if (this.#waiting.size >= WAITING_SCANS_MAX) throw overloaded()
+  async reserve(bytes: number, deadlineMs: number, share = this.#anonymous): Promise<void> {
+    const { waiting } = share
+    if (waiting.size === 0 && this.tryReserve(bytes, share)) return
+    if (waiting.size >= WAITING_SCANS_MAX) throw overloaded()
     await new Promise<void>((resolve, reject) => {
       const timer = this.#clock.after(deadlineMs - this.#clock.now(), () => {
-        this.#waiting.delete(tryAgain)
+        waiting.delete(tryAgain)
         reject(overloaded())
       })
       const tryAgain = (): boolean => {
-        if (!this.tryReserve(bytes)) return false
-        this.#waiting.delete(tryAgain)
+        if (!this.tryReserve(bytes, share)) return false
+        waiting.delete(tryAgain)
         timer.cancel()
         resolve()
         return true
       }
-      this.#waiting.add(tryAgain)
+      waiting.add(tryAgain)
+      this.#waiting.add(share)
     })
   }
 
   /** With `res`, `answerBytes` of the reservation are kept until the answer is sent. */
-  release(reserved: number, res?: ServerResponse, answerBytes = 0): void {
+  release(reserved: number, share = this.#anonymous, res?: ServerResponse, answerBytes = 0): void {
     const kept = counted(Math.min(answerBytes, reserved))
     const socket = res?.req.socket
-    if (kept === 0 || socket === undefined || !this.#charge(socket, kept)) {
-      this.#add(-counted(reserved))
-    } else {
+    if (kept > 0 && socket !== undefined && this.#charge(socket, kept)) {
       res?.once('close', () => this.tryResize(socket, kept, 0))
-      this.#add(kept - counted(reserved))
     }
+    this.#add(-counted(reserved), share)
   }
 
   /** Returns false if the connection is closed and its share was released. */
@@ -85,48 +107,88 @@ export class MemoryBudget {
     let holding = this.#bySocket.get(socket)
     if (holding === undefined) {
       if (socket.destroyed || more < 0) return false
-      holding = { bytes: 0, sinceMs: 0 }
+      holding = { bytes: 0, sinceMs: 0, share: this.#anonymous }
       this.#bySocket.set(socket, holding)
       socket.once('close', () => this.#forget(socket))
     }
     if (holding.bytes === 0) holding.sinceMs = this.#clock.now()
+    if (more > 0) {
+      // The connection may have logged in since its last charge.
+      holding.share.bytes -= holding.bytes
+      holding.share = this.shareOf(socket)
+      holding.share.bytes += holding.bytes
+    }
     holding.bytes += more
+    this.#add(more, holding.share)
     return true
   }
 
   #forget(socket: Socket): void {
-    const bytes = this.#bySocket.get(socket)?.bytes ?? 0
+    const holding = this.#bySocket.get(socket)
     this.#bySocket.delete(socket)
-    this.#add(-bytes)
+    if (holding !== undefined) this.#add(-holding.bytes, holding.share)
   }
 
-  #hasRoom(more: number): boolean {
-    if (more === 0 || this.#bytes + more <= this.bytesMax) return true
-    this.#disconnectSlowClients()
+  #hasRoom(more: number, share: Share): boolean {
+    const free = this.bytesMax - this.#bytes - more
+    if (more === 0 || (free >= 0 && share.bytes + more <= this.#limitOf(share, free))) return true
+    this.#disconnectSlowClients(share === this.#anonymous && this.#logins !== undefined ? share : undefined)
     return false
   }
 
-  #disconnectSlowClients(): void {
+  #limitOf(share: Share, free: number): number {
+    if (this.#logins === undefined) return this.bytesMax
+    if (share === this.#anonymous) return this.bytesMax * ANONYMOUS_SHARE
+    // A user who holds nothing may take the rest for one large value.
+    return share.bytes === 0 ? this.shareBytesMax : USER_FACTOR * free
+  }
+
+  /** Outsiders pass their share as `only`, because they must not cause a user's disconnection. */
+  #disconnectSlowClients(only: Share | undefined): void {
     const nowMs = this.#clock.now()
-    if (nowMs - this.#sweptAtMs < SWEEP_MS) return
-    this.#sweptAtMs = nowMs
-    for (const [socket, { bytes, sinceMs }] of this.#bySocket) {
-      if (bytes > 0 && nowMs - sinceMs >= SLOW_CLIENT_MS) socket.destroy()
+    const sweeper = only ?? this.#everybody
+    if (nowMs - sweeper.sweptAtMs < SWEEP_MS) return
+    sweeper.sweptAtMs = nowMs
+    for (const [socket, { bytes, sinceMs, share }] of this.#bySocket) {
+      if (bytes > 0 && nowMs - sinceMs >= SLOW_CLIENT_MS && share === (only ?? share)) socket.destroy()
     }
   }
 
-  #add(bytes: number): void {
+  #add(bytes: number, share: Share): void {
     this.#bytes += bytes
+    share.bytes += bytes
     if (bytes >= 0) return
-    for (const tryAgain of this.#waiting) if (!tryAgain()) return
+    for (const other of this.#waiting) {
+      for (const tryAgain of other.waiting) if (!tryAgain()) break
+      if (other.waiting.size === 0) this.#waiting.delete(other)
+    }
   }
+}
+
+interface Users {
+  userOf(socket: Socket): string | undefined
+}
+
+/** The part of the budget that one user holds. */
+export interface Share {
+  bytes: number
+  sweptAtMs: number
+  /** Reservations that wait for room, oldest first. */
+  readonly waiting: Set<() => boolean>
+}
+
+function newShare(): Share {
+  return { bytes: 0, sweptAtMs: Number.NEGATIVE_INFINITY, waiting: new Set() }
 }
 
 interface Holding {
   bytes: number
   sinceMs: number
+  share: Share
 }
 
+const USER_FACTOR = 3
+const ANONYMOUS_SHARE = 1 / 16
 const SWEEP_MS = 1_000
 
 export function overloaded(): CordilleraError {

@@ -1,12 +1,14 @@
 import { SMALL_BYTES } from '../limits.js'
-import type { MemoryBudget } from './memory-budget.js'
+import type { MemoryBudget, Share } from './memory-budget.js'
 
 /** A share of the budget for work that learns its size as it goes. */
 export class Reservation {
   readonly #budget: MemoryBudget
+  readonly #share: Share
   #bytes = 0
 
-  constructor(budget: MemoryBudget) {
+  constructor(budget: MemoryBudget, share: Share) {
+    this.#share = share
     this.#budget = budget
   }
 
@@ -14,13 +16,13 @@ export class Reservation {
     const more = bytes - this.#bytes
     // The budget ignores small amounts, so let them add up first.
     if (more <= SMALL_BYTES) return true
-    if (!this.#budget.tryReserve(more)) return false
+    if (!this.#budget.tryReserve(more, this.#share)) return false
     this.#bytes = bytes
     return true
   }
 
   release(): void {
-    this.#budget.release(this.#bytes)
+    this.#budget.release(this.#bytes, this.#share)
     this.#bytes = 0
   }
 }

@@ -89,6 +89,12 @@ export class ServerMetrics {
         read: (name) => [[name, budget.bytes]],
       },
       {
+        name: 'http_budget_bytes',
+        type: 'gauge',
+        help: 'Memory that HTTP requests and unsent answers may hold, in bytes',
+        read: (name) => [[name, budget.bytesMax]],
+      },
+      {
         name: 'event_loop_delay_seconds',
         type: 'histogram',
         help: 'Delay of timers on the event loop',
