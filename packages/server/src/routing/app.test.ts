@@ -252,7 +252,7 @@ describe('paths and methods', () => {
     }
   })
 
-  it.each(['/v1/kv', '/livez', '/metrics', '/v1/admin/cluster', '/v1/admin/nodes/1', '/v1/admin/ranges?limit=1'])(
+  it.each(['/v1/watch', '/livez', '/metrics', '/v1/admin/cluster', '/v1/admin/nodes/1', '/v1/admin/ranges?limit=1'])(
     '%s allows only GET and HEAD',
     async (path) => {
       for (const method of ['POST', 'PUT', 'DELETE', 'PATCH', 'OPTIONS', 'PROPFIND']) {
