@@ -90,6 +90,9 @@ const SPACE_CHECK_MS = 500
 /** Asks a peer not to hand leaderships back to the caller. A lost call only costs time. */
 const DRAINING = defineCall({ name: 'draining', request: v.null(), reply: schema.nothing })
 
+/** Tells a peer how much memory the caller has for unfinished transactions. */
+const INTENT_BUDGET = defineCall({ name: 'intent-budget', request: schema.amount, reply: schema.nothing })
+
 interface OpenedParts {
   readonly config: NodeConfig
   readonly ports: NodePorts
@@ -152,6 +155,7 @@ export class CordilleraNode {
   readonly #watches: NodeWatches
   readonly #damage: DamageHistory
   readonly #roster: RosterFile
+  readonly #intentBytesMax: number
   #timers: Timer[] = []
   #phase: 'running' | 'draining' | 'closed' = 'running'
   #onFailed: (error: Error) => void = () => {}
@@ -382,6 +386,8 @@ export class CordilleraNode {
       void sizes.refresh()
       return readMetrics({ census: this.#census.count(), ...sources })
     }
+    this.#intentBytesMax = config.replicas.intentBytesMax
+    calls.handle(INTENT_BUDGET, (bytes, from) => void replicas.intents.peers.set(from, bytes))
     calls.handle(DRAINING, (_, from) => void replicas.leaderships.drainingNodes.add(from))
   }
 
@@ -610,6 +616,7 @@ export class CordilleraNode {
     this.access.onLinkUp()
     this.#replicas.stores.forgetPeer(node)
     this.#storeGossip.onLinkUp(node)
+    if (Number.isFinite(this.#intentBytesMax)) void this.#calls.tryAsk(node, INTENT_BUDGET, this.#intentBytesMax)
     if (this.#phase === 'running') this.#leaderPlacement.onLinkUp(node)
     else this.#announceDraining(node)
   }

@@ -16,8 +16,9 @@ export function readKey(reader: ByteReader): Key {
 }
 
 /** Reads `varint count, count × item`. */
-export function readList<Item>(reader: ByteReader, read: (reader: ByteReader) => Item): Item[] {
+export function readList<Item>(reader: ByteReader, read: (reader: ByteReader) => Item, countMax = Infinity): Item[] {
   const count = reader.varint()
+  if (count > countMax) throw malformed('list', 'too many items')
   if (count > reader.remaining) throw malformed('list', 'more items than bytes')
   const items: Item[] = []
   for (let i = 0; i < count; i++) items.push(read(reader))

@@ -58,6 +58,8 @@ export const defaultReplicasLimits = {
   entryBytesMax: 1 << 20,
   /** Limits the writes of one replica that wait for timestamps. */
   pendingBytesMax: 16 << 20,
+  /** Memory for the unfinished transactions of all replicas. See `IntentBudget`. */
+  intentBytesMax: Number.POSITIVE_INFINITY,
   readsMax: 16_384,
   idleTicksBeforeQuiesce: 10,
   /** Approximate memtable size and age that trigger a flush. See `flush-schedule.ts`. */

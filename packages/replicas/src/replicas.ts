@@ -19,6 +19,7 @@ import { ReplicasCounts, type ReplicasOptions } from './replicas-options.js'
 import { SnapshotReceiver } from './snapshots/snapshot-receiver.js'
 import { SnapshotSender } from './snapshots/snapshot-sender.js'
 import { TokenBucket } from './snapshots/token-bucket.js'
+import { IntentBudget } from './store/intent-budget.js'
 import { LogRetention } from './store/log-retention.js'
 import { StoreWatch } from './store/store-watch.js'
 import { TimestampGate } from './timestamp-gate.js'
@@ -41,6 +42,7 @@ export class Replicas {
   readonly elections: Elections
   readonly retention: LogRetention
   readonly stores: StoreWatch
+  readonly intents: IntentBudget
   readonly piggybacked: PiggybackedTimestamps
   readonly aged: AgedTimestamps
   /** Limits all outgoing snapshots together. A cluster setting replaces this default. */
@@ -74,6 +76,12 @@ export class Replicas {
         options.onStoreChanged(report)
       },
     })
+    const countBytes = (): number => {
+      let bytes = 0
+      for (const replica of this.replicas()) bytes += replica.state.dedupTable.transactions.memoryBytes
+      return bytes
+    }
+    this.intents = new IntentBudget({ clock, bytesMax: limits.intentBytesMax, countBytes })
     const { registry, counts, elections, stores, aged, piggybacked } = this
     const gate = new TimestampGate(options, stores)
     this.#shared = { ...options, phase: 'running', counts, elections, stores, gate, aged, piggybacked, onFatal }
@@ -137,7 +145,9 @@ export class Replicas {
     else if (!this.stores.hasRoomFor(replica, request)) reply(this.stores.fullReply)
     else {
       try {
-        replica.execute(request, reply)
+        const isLed = request.kind === 'write' && replica.core.role === 'leader'
+        const admitted = isLed ? this.intents.admit(replica.descriptor, request, reply) : reply
+        if (admitted !== undefined) replica.execute(request, admitted)
       } catch (error) {
         replica.onFailed(error)
       }

@@ -1,6 +1,8 @@
 import { CordilleraError, type NodeId } from '@cordillera/base'
 import {
   type BatchLimits,
+  type Mutation,
+  memoryOfStep,
   type OutcomeCode,
   outcomeKind,
   PREFIXED_KEY_BYTES_MAX,
@@ -30,6 +32,19 @@ export function refuseBatch(operations: number, bytes: number, limits: BatchLimi
   const limit = bytes > bytesMax ? `${bytesMax} bytes of keys and values` : `${operationsMax} operations`
   const detail = `a batch or transaction can have at most ${limit}; divide it into smaller ones`
   return new CordilleraError('BATCH_TOO_LARGE', { detail })
+}
+
+/** Replaces a refusal for lack of memory if the batch would not even fit on idle nodes. */
+export function refuseForMemory(error: unknown, mutations: readonly Mutation[]): CordilleraError | undefined {
+  const limitBytes = error instanceof CordilleraError ? error.details?.limitBytes : undefined
+  if (typeof limitBytes !== 'number') return undefined
+  const secondaryKeys = mutations.map(({ key }) => key)
+  const transaction = { nodeId: 0, incarnation: 0, sequence: 0 }
+  const primaryKey = secondaryKeys[0]!
+  const bytes = memoryOfStep({ step: 'lock', transaction, begunAfter: 0, primaryKey, mutations, secondaryKeys })
+  if (bytes <= limitBytes) return undefined
+  const detail = `the batch needs ${bytes} bytes of memory, but a node has only ${limitBytes} for transactions. Divide it into smaller ones, or give the nodes more memory`
+  return new CordilleraError('BATCH_TOO_LARGE', { detail, details: { limitBytes } })
 }
 
 export function refuseLoad(stats: RouterStats): CordilleraError {
@@ -128,7 +143,14 @@ export function unreadable({ reason }: RefusedReply, { route, node }: AnyBatch):
 }
 
 /** An earlier attempt of a write may have arrived while it was still allowed. */
-export function denied({ reason }: RefusedReply, { kind, route, node, mayBeProposed }: AnyBatch): CordilleraError {
+export function denied(
+  { reason, limitBytes }: RefusedReply,
+  { kind, route, node, mayBeProposed }: AnyBatch,
+): CordilleraError {
+  if (reason === 'memory-full') {
+    const detail = `a node of range ${route.rangeId} has no memory for more unfinished transactions; nothing was written. Try again later, or use smaller batches`
+    return new CordilleraError('OVERLOADED', { detail, details: { rangeId: route.rangeId, limitBytes } })
+  }
   if (mayBeProposed) return unknownOutcome(route, node)
   if (reason === 'unauthenticated') return new CordilleraError('UNAUTHENTICATED')
   const detail = `the user's roles do not cover every key of this ${kind}; see cordillera role ls`

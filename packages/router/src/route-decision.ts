@@ -48,6 +48,8 @@ function decideAfterRefusal(refusal: RefusedReply, attempt: Attempt): Decision {
   if (reason === 'snapshot-expired') return { operations: 'expired', next: 'settle' }
   // Any node checks permissions, so this says nothing about the leader.
   if (reason === 'forbidden' || reason === 'unauthenticated') return { operations: 'denied', next: 'keep' }
+  // Only steps before a commit are refused. The coordinator aborts, even if a copy was proposed.
+  if (reason === 'memory-full') return { operations: 'denied', next: 'keep' }
   if (reason === 'damaged' || reason === 'unreadable' || reason === 'disk-full') {
     // These errors promise that nothing was written.
     if (attempt.mayBeProposed) return { operations: 'retry', next: 'stay' }

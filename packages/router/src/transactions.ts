@@ -30,6 +30,7 @@ import { checkAtSnapshot, explainMismatch, withWriteFirst } from './conditions.j
 import { INTENT_PAUSE_MS, LOOKUP_MS } from './limits.js'
 import type { Numbering } from './numbering.js'
 import { isUnchanged, type Rereader, tryReadKeys } from './read-set.js'
+import { refuseForMemory } from './refusals.js'
 import type { TransactionChange } from './transaction-view.js'
 
 /**
@@ -274,6 +275,8 @@ export class Transactions {
     try {
       if (!isWhole) return await this.#writeInParts(pending)
       return await this.#write({ ...pending, mutations: checkBatch(mutations) })
+    } catch (error) {
+      throw refuseForMemory(error, mutations) ?? error
     } finally {
       this.#deps.admission.onAnswered(1)
     }

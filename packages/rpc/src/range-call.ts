@@ -157,8 +157,10 @@ export interface RefusedReply {
   readonly reason: (typeof REFUSAL_REASONS)[number]
   readonly leader: NodeId
   readonly descriptors: readonly Descriptor[]
-  /** Only for `forbidden`: the positions of the denied operations in the request. */
+  /** For `forbidden` and `memory-full`: the positions of the denied operations in the request. */
   readonly denied?: readonly number[]
+  /** Only for `memory-full`: the smallest budget among the range's nodes. */
+  readonly limitBytes?: number
 }
 
 /** A reason is encoded as its index, so only append to this list. */
@@ -178,6 +180,7 @@ export const REFUSAL_REASONS = [
   'unreadable', // Like `damaged`, but a retry may succeed.
   'forbidden', // The client's user lacks a grant.
   'unauthenticated', // The client's token has expired or was revoked.
+  'memory-full', // A node of the range has no memory for more intents.
 ] as const
 
 /** The request was proposed, but its outcome is unknown. */

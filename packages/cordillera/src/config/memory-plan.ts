@@ -1,4 +1,5 @@
 import { totalmem } from 'node:os'
+import { getHeapStatistics } from 'node:v8'
 
 const MIB = 2 ** 20
 export const MEMORY_MIB_MIN = 16
@@ -38,4 +39,9 @@ export function availableBytes(): number {
 
 export function serverMemoryMiB(bytes = availableBytes()): number {
   return Math.max(MEMORY_MIB_MIN, Math.min(SERVER_MEMORY_MIB, Math.floor((bytes * SERVER_SHARE) / MIB)))
+}
+
+/** Memory for unfinished transactions. Flushing and resolving them takes as much again. */
+export function intentBytesMax(): number {
+  return Math.floor(Math.min(getHeapStatistics().heap_size_limit / 4, availableBytes() / 6))
 }

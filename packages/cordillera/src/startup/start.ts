@@ -8,7 +8,7 @@ import type { HttpServer } from '@cordillera/server'
 import type { SyncSample } from '@cordillera/storage'
 import { type Address, formatAddress } from '../config/address.js'
 import { readClusterSecret } from '../config/cluster-secret.js'
-import { planMemory } from '../config/memory-plan.js'
+import { intentBytesMax, planMemory } from '../config/memory-plan.js'
 import { advertisedHttp, type StartConfig } from '../config/start-config.js'
 import { Recorder } from '../diagnostics/recorder.js'
 import type { DirectoryPin } from '../directory/directory-pin.js'
@@ -227,7 +227,13 @@ export async function startInDirectory(
   const observer = { ...ports.observer, onLogSync }
   const busyMs = (): number => performance.eventLoopUtilization().active
   const node = await CordilleraNode.start(
-    { ...config, knownBatch, scrubMs: SCRUB_MS, release },
+    {
+      ...config,
+      replicas: { ...config.replicas, intentBytesMax: intentBytesMax() },
+      knownBatch,
+      scrubMs: SCRUB_MS,
+      release,
+    },
     {
       ...ports,
       busyMs,

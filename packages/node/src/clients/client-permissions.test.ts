@@ -66,12 +66,12 @@ it.each<[string, keyof typeof DENIED, Add]>([
   ['a secondary key', 'read', inStep((key) => ({ ...lock, secondaryKeys: [key] }))],
   ['an enlisted key', 'read', inStep((key) => ({ step: 'enlist', transaction, secondaryKeys: [key] }))],
   ['a resolved key', 'read', inStep((key) => ({ step: 'resolve', transaction, version: 9, keys: [key] }))],
-  ['a discarded intent', 'no', inStep((key) => ({ step: 'resolve', transaction, version: 0, keys: [key] }))],
+  ['a discarded intent', 'read', inStep((key) => ({ step: 'resolve', transaction, version: 0, keys: [key] }))],
   ['enlist', 'write', atKey({ step: 'enlist', transaction, secondaryKeys: [] })],
   ['stage', 'write', atKey({ step: 'stage', transaction })],
   ['commit', 'write', atKey({ step: 'commit', transaction })],
-  ['abort', 'no', atKey({ step: 'abort', transaction, begunAfter: 0 })],
-  ['forget', 'no', atKey({ step: 'forget', transaction })],
+  ['abort', 'read', atKey({ step: 'abort', transaction, begunAfter: 0 })],
+  ['forget', 'write', atKey({ step: 'forget', transaction })],
   ['the end of a session', 'no', atKey({ step: 'recall' })],
 ])('%s needs %s access', (_, access, add) => {
   expect(deniedIn(writeOf(add))).toEqual(DENIED[access])

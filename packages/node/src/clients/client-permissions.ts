@@ -68,6 +68,10 @@ function admitsCommand(login: Login, command: Command): boolean {
   const { key, step } = command
   const mayRead = (named: Key): boolean => login.admits('read', named)
   const mayApply = (mutation: Mutation): boolean => login.admits(accessFor(mutation), mutation.key)
+  if (step.step === 'recall') return login.isWriter || login.admits('write', key)
+  // Every step takes room in the log, even if it changes nothing. A writer's transaction may
+  // begin with a check of a key that the writer can only read.
+  if (!login.admits(login.isWriter ? 'read' : 'write', key)) return false
   switch (step.step) {
     case 'group':
       return step.mutations.every(mayApply)
@@ -79,13 +83,11 @@ function admitsCommand(login: Login, command: Command): boolean {
       return login.admits('write', key) && step.secondaryKeys.every(mayRead)
     case 'stage':
     case 'commit':
+    case 'forget':
       return login.admits('write', key)
     case 'resolve':
-      return step.version === 0 || step.keys.every(mayRead)
-    // These change no key, and a client must be able to clean up after a denied transaction.
+      return step.keys.every(mayRead)
     case 'abort':
-    case 'forget':
-    case 'recall':
       return true
     case 'record':
       return false

@@ -44,6 +44,10 @@ export class Grants {
     return this.#spans.read.map(({ start, end }) => ({ start, end: end === NO_END ? null : end }))
   }
 
+  get canWrite(): boolean {
+    return this.#spans.write.length > 0
+  }
+
   /** True if every stored key in `[start, end)` is granted. A reversed span never is. */
   allows(access: Access, start: Key, end: Key | null): boolean {
     if (end !== null && end <= start) return end === start

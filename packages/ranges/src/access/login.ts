@@ -45,6 +45,11 @@ export class Login {
     return this.#authenticator.find(this.#credentials)?.name
   }
 
+  /** True if the user may write at least one key. */
+  get isWriter(): boolean {
+    return this.#authenticator.find(this.#credentials)?.grants.canWrite === true
+  }
+
   get hasToken(): boolean {
     return this.#credentials.tokenHash !== undefined
   }

@@ -10,6 +10,7 @@ import {
   writeTransactionId,
 } from '../commands/transaction-command.js'
 import { type Span, spanContains } from '../descriptors/descriptor.js'
+import { INTENT_OVERHEAD_BYTES } from '../limits.js'
 import { DeletionTimes } from './deletion-times.js'
 
 /** Fits the intents and the record of the largest batch, even with the longest keyspace name. */
@@ -54,6 +55,7 @@ export class TransactionTable {
   #records: Map<string, TransactionRecord & { readonly secondaryKeys: Key[] }> = NONE
   #deletions = new DeletionTimes()
   #bytes = 0
+  #intentCount = 0
   #changes = 0
 
   get isEmpty(): boolean {
@@ -66,6 +68,11 @@ export class TransactionTable {
 
   get bytes(): number {
     return this.#bytes
+  }
+
+  /** Like `bytes`, but with the full cost of the objects on the heap. */
+  get memoryBytes(): number {
+    return this.#bytes + (this.#intentCount + this.#records.size) * (INTENT_OVERHEAD_BYTES - OVERHEAD_BYTES)
   }
 
   get changes(): number {
@@ -126,6 +133,7 @@ export class TransactionTable {
     if (this.#intents === NONE) this.#intents = new Map()
     this.#intents.set(key, held === undefined ? [intent] : [...held, intent])
     this.#bytes += intentBytes(intent)
+    this.#intentCount++
     this.#changes++
   }
 
@@ -137,6 +145,7 @@ export class TransactionTable {
     if (left.length === 0) this.#intents.delete(key)
     else this.#intents.set(key, left)
     this.#bytes -= intentBytes(intent)
+    this.#intentCount--
     this.#changes++
   }
 

@@ -2,7 +2,7 @@ import { type ByteReader, ByteWriter, type Key, type Version } from '@cordillera
 import { BOUND_BYTES_MAX, type KeySpan } from '../changes/span-list.js'
 import { malformed, readId, readKey, readList, writeKeys } from '../codec.js'
 import { areInOrder } from '../descriptors/descriptor.js'
-import { VALUE_BYTES_MAX } from '../limits.js'
+import { INTENT_OVERHEAD_BYTES, LISTED_KEY_OVERHEAD_BYTES, VALUE_BYTES_MAX, WHOLE_BATCH_LIMITS } from '../limits.js'
 import { Write } from './write.js'
 import {
   DELETE,
@@ -161,14 +161,28 @@ function decodeBody(reader: ByteReader, step: (typeof STEPS)[number]): Transacti
   if (step === 'recall') return reader.remaining === 0 ? { step } : { step, mismatch: reader.varint() }
   if (step === 'record') return { step, added: readSpans(reader), dropped: readSpans(reader) }
   const transaction = readTransactionId(reader)
-  if (step === 'resolve') return { step, transaction, version: reader.varint(), keys: readList(reader, readKey) }
+  if (step === 'resolve')
+    return {
+      step,
+      transaction,
+      version: reader.varint(),
+      keys: readList(reader, readKey, WHOLE_BATCH_LIMITS.operationsMax),
+    }
   if (step === 'abort') return { step, transaction, begunAfter: reader.varint() }
-  if (step === 'enlist') return { step, transaction, secondaryKeys: readList(reader, readKey) }
+  if (step === 'enlist')
+    return { step, transaction, secondaryKeys: readList(reader, readKey, WHOLE_BATCH_LIMITS.operationsMax) }
   if (step !== 'lock') return { step, transaction }
   const begunAfter = reader.varint()
   const primaryKey = readKey(reader)
   const mutations = readMutations(reader)
-  return { step, transaction, begunAfter, primaryKey, mutations, secondaryKeys: readList(reader, readKey) }
+  return {
+    step,
+    transaction,
+    begunAfter,
+    primaryKey,
+    mutations,
+    secondaryKeys: readList(reader, readKey, WHOLE_BATCH_LIMITS.operationsMax),
+  }
 }
 
 /** The keys that must be in the range, besides the command's own. */
@@ -195,7 +209,7 @@ function writeMutations(writer: ByteWriter, mutations: readonly Mutation[]): voi
 }
 
 function readMutations(reader: ByteReader): Mutation[] {
-  const mutations = readList(reader, readMutation)
+  const mutations = readList(reader, readMutation, WHOLE_BATCH_LIMITS.operationsMax)
   if (mutations.length === 0) throw malformed('transaction', 'no mutation')
   if (!isAscending(mutations) && new Set(mutations.map(({ key }) => key)).size < mutations.length)
     throw malformed('transaction', 'duplicate key')
@@ -242,4 +256,20 @@ export function firstRefusing(mutations: readonly Mutation[], version: Version):
   return mutations.findIndex(
     ({ guard }) => (guard?.ifVersion ?? version) !== version || (guard?.ifPresent === true && version === 0),
   )
+}
+
+/** Tells from the first byte of an encoded step whether it adds to a transaction table. */
+export function addsIntents(tag: number): boolean {
+  return STEPS[tag] === 'lock' || STEPS[tag] === 'enlist'
+}
+
+/** The memory that each replica needs until the step's transaction ends. */
+export function memoryOfStep(step: TransactionStep): number {
+  if (step.step !== 'lock' && step.step !== 'enlist') return 0
+  let bytes = 0
+  for (const key of step.secondaryKeys) bytes += LISTED_KEY_OVERHEAD_BYTES + key.length
+  if (step.step === 'enlist') return bytes
+  for (const mutation of step.mutations)
+    bytes += INTENT_OVERHEAD_BYTES + step.primaryKey.length + mutation.key.length + valueLengthOf(mutation)
+  return bytes
 }

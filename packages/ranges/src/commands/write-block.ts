@@ -3,7 +3,13 @@ import { ByteReader, ByteWriter, type Key, PROTOCOL_REHEARSAL, Protocol, type Ve
 import { malformed } from '../codec.js'
 import { COMMAND_BYTES_MAX, PREFIXED_KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../limits.js'
 import { splitIdempotency } from './idempotency-record.js'
-import { decodeTransactionStep, encodeTransactionStep, type TransactionStep } from './transaction-command.js'
+import {
+  addsIntents,
+  decodeTransactionStep,
+  encodeTransactionStep,
+  memoryOfStep,
+  type TransactionStep,
+} from './transaction-command.js'
 import {
   DELETE,
   GUARDS,
@@ -185,6 +191,7 @@ export function checkWriteBlock(block: Uint8Array, steps?: TransactionStep[]): W
   const header = readWriteBlockHeader(reader)
   let sequence = header.firstSequence
   let needsState = false
+  let keys = 0
   for (let i = 0; i < header.count; i++) {
     const flags = readFlags(reader)
     needsState ||= (flags & STATE_GUARDS) !== 0
@@ -195,6 +202,10 @@ export function checkWriteBlock(block: Uint8Array, steps?: TransactionStep[]): W
     else if ((flags & KIND_MASK) === TRANSACTION) {
       const step = readStep(reader)
       needsState ||= header.needsState || guardedKeys(step).length > 0
+      if ('mutations' in step) keys += step.mutations.length
+      if ('secondaryKeys' in step) keys += step.secondaryKeys.length
+      if (step.step === 'resolve') keys += step.keys.length
+      if (keys > STEP_KEYS_MAX) throw malformed('write block', 'too many keys')
       steps?.push(step)
     }
   }
@@ -231,6 +242,27 @@ export function holdsPut(block: Uint8Array): boolean {
     if ((flags & KIND_MASK) === TRANSACTION && needsDiskSpace(readStep(reader))) return true
   }
   return false
+}
+
+/** The memory that a block's transaction steps would hold, and their positions in the block. */
+export function intentMemoryOf(block: Uint8Array): { bytes: number; rows: number[] } | undefined {
+  const reader = new ByteReader(block)
+  const { count } = readWriteBlockHeader(reader)
+  let needed: { bytes: number; rows: number[] } | undefined
+  for (let i = 0; i < count; i++) {
+    const flags = readFlags(reader)
+    reader.varint()
+    reader.skipBytes(PREFIXED_KEY_BYTES_MAX)
+    skipGuardFields(reader, flags)
+    if ((flags & KIND_MASK) === DELETE) continue
+    const start = reader.skipBytes(COMMAND_BYTES_MAX)
+    if ((flags & KIND_MASK) === PUT || !addsIntents(reader.source[start]!)) continue
+    const step = decodeTransactionStep(new ByteReader(reader.source, start, reader.offset, reader.protocol))
+    needed ??= { bytes: 0, rows: [] }
+    needed.bytes += memoryOfStep(step)
+    needed.rows.push(i)
+  }
+  return needed
 }
 
 export function entryHoldsPut(entry: Uint8Array, start: number): boolean {
@@ -285,6 +317,8 @@ export function conditionsOf(entry: Uint8Array, start: number): EntryConditions 
   return keys && { keys, requests, timestamp }
 }
 
+/** For all steps of a block. A router's request of 1 MiB cannot hold more. */
+const STEP_KEYS_MAX = 1 << 19
 const NO_KEYS: readonly Key[] = []
 
 function guardedKeys(step: TransactionStep): readonly Key[] {

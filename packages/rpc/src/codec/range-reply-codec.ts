@@ -120,7 +120,8 @@ function writeRefused(target: OutgoingFrames, callId: number, reply: RefusedRepl
   const bodyAt = beginRecord(out, RecordKind.refused, callId, true)
   out.u8(REFUSAL_REASONS.indexOf(reply.reason)).varint(reply.leader).varint(reply.descriptors.length)
   for (const descriptor of reply.descriptors) writeDescriptor(out, descriptor)
-  if (reply.reason === 'forbidden') {
+  if (reply.reason === 'memory-full') out.varint(reply.limitBytes ?? 0)
+  if (reply.reason === 'forbidden' || reply.reason === 'memory-full') {
     const { denied = [] } = reply
     out.varint(denied.length)
     for (const position of denied) out.varint(position)
@@ -285,8 +286,9 @@ function readRefused(reader: ByteReader): RefusedReply {
   if (count * DESCRIPTOR_BYTES_MIN > reader.remaining) throw malformed('more descriptors than bytes')
   const descriptors: Descriptor[] = []
   for (let i = 0; i < count; i++) descriptors.push(readDescriptor(reader))
-  if (reason !== 'forbidden') return { kind: 'refused', reason, leader, descriptors }
+  const limit = reason === 'memory-full' ? { limitBytes: reader.varint() } : undefined
+  if (reason !== 'forbidden' && limit === undefined) return { kind: 'refused', reason, leader, descriptors }
   const denied: number[] = []
   for (let left = reader.varint(); left > 0; left--) denied.push(reader.varint())
-  return { kind: 'refused', reason, leader, descriptors, denied }
+  return { kind: 'refused', reason, leader, descriptors, denied, ...limit }
 }

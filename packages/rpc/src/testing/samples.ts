@@ -127,7 +127,7 @@ const descriptors: fc.Arbitrary<Descriptor> = fc.record({
 const REPLICA_TYPES = ['voter', 'learner', 'incoming', 'outgoing'] as const
 
 const refused = ofKind('refused', {
-  reason: fc.constantFrom(...REFUSAL_REASONS),
+  reason: fc.constantFrom(...REFUSAL_REASONS.filter((reason) => reason !== 'memory-full')),
   leader: number,
   descriptors: fc.array(descriptors, { maxLength: 3 }),
   denied: fc.array(number, { maxLength: 3 }),
