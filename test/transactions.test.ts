@@ -175,9 +175,11 @@ test('a transaction that waits to retry keeps the process alive', async () => {
   const script = `
     import { open } from 'cordillera'
     const db = open(${JSON.stringify(join(scratchDirectory(), 'db'))})
+    // Bound here, the write does not count as one of the transaction's function.
+    const writeAsOthers = (await import('node:async_hooks')).AsyncResource.bind(() => db.put('a', 'of others'))
     let runs = 0
     await db.transaction(async (tx) => {
-      if (runs++ < 4) await db.put('a', 'of others')
+      if (runs++ < 4) await writeAsOthers()
       await tx.put('a', 'own')
     })
     console.log(runs, await db.get('a'))`

@@ -72,6 +72,18 @@ it('a sublevel keeps its encoding and hook on every way into a transaction', asy
   expect(await users.getEntry('a')).toMatchObject({ value: {} })
 })
 
+it('a nested sublevel has checks, onVersion and entries', async () => {
+  const nested = db.sublevel('a').sublevel('b')
+  let version = 0
+  await nested.batch(puts('k'), { onVersion: (written) => (version = written) })
+  const stale = nested.batch([{ type: 'check', key: 'k', ifVersion: 0 } as never, ...puts('l')])
+  await expect(stale).rejects.toEqual(coded('VERSION_MISMATCH'))
+  await nested.batch([{ type: 'check', key: 'k', ifVersion: version } as never])
+  const entries: object[] = []
+  for await (const entry of nested.entries()) entries.push(entry)
+  expect(entries).toEqual([{ key: 'k', value: 'k', version }])
+})
+
 it('a transaction commits all the writes that it did not await, or none', async () => {
   await db.transaction((tx) => {
     void tx.sublevel('s').put('a', '1')

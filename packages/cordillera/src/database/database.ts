@@ -72,6 +72,7 @@ import {
 } from './watch-options.js'
 import {
   type CheckOperation,
+  isCheck,
   parseWriteOptions,
   type TimeToLive,
   type VersionListener,
@@ -744,10 +745,6 @@ const CHECKS = Symbol('checks')
 
 interface BatchOptions extends VersionListener {
   readonly [CHECKS]?: readonly WriteOperation[]
-}
-
-function isCheck(operation: unknown): operation is CheckOperation<unknown> {
-  return (operation as CheckOperation<unknown> | null)?.type === 'check'
 }
 
 interface ClearOptions {

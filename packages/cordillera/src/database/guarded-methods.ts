@@ -10,11 +10,12 @@ export const SCOPE = Symbol('scope')
 /** Checks the option `sublevel`. In a transaction, it returns the transaction's view of it. */
 export const RESOLVE = Symbol('resolve')
 
-/** What the guards need from a database or a sublevel. */
+/** The members of a database or a sublevel that the guards use. */
 interface Level {
   readonly [SCOPE]: TransactionScope | undefined
   [RESOLVE](sublevel: unknown): Level
   readonly parent: Level | null
+  readonly hooks: { readonly prewrite: { readonly noop: boolean } }
   readonly prefix?: string
   keyEncoding(encoding: unknown): { encode(key: unknown): Formatted }
   _batch(operations: object[], options: object): Promise<void>
@@ -75,12 +76,14 @@ function guard(name: string, method: Method): Method {
 
   function callWith(level: Level, args: [unknown, unknown, unknown], options: Options): unknown {
     const { sublevel, signal, ...rest } = options
-    if (sublevel && delegates) {
+    // With a hook of its own, `abstract-level` makes a put or del a batch, and its suite checks that.
+    const isBatch = position > 0 && effect === 'write' && !level.hooks.prewrite.noop && level[SCOPE] === undefined
+    if (sublevel && delegates && !isBatch) {
       const target = level[RESOLVE](sublevel)
       args[position] = signal ? { ...rest, signal } : rest
       return (target as unknown as Methods)[name]!.apply(target, args)
     }
-    args[position] = position === 0 ? withEncodedPrefix(level, options) : delegates ? rest : options
+    args[position] = position === 0 ? withEncodedPrefix(level, options) : delegates && !sublevel ? rest : options
     if (effect === 'sync') return method.apply(level, args)
     const start = () => method.apply(level, args) as Promise<unknown>
     return untilAborted(signal, start, effect === 'write' ? always : undefined)
@@ -132,7 +135,7 @@ function checkOperations(level: Level, operations: Options[], options: Options |
     const operation = operations[i]!
     // `abstract-level` reports these.
     if (typeof operation !== 'object' || operation === null) continue
-    if (operation.type === 'put') checkOptions('a put operation', 'putOperation', operation)
+    if (operation.type === 'put') checkOptions('a put operation', 'putOperation', operation, options)
     else checkOptions('this batch operation', 'delOperation', operation, options)
     const own = resolved(level, operation)
     if (own === operation) continue
@@ -180,7 +183,8 @@ class ChainedBatch extends BaseBatch {
   }
 
   override del(key: unknown, options?: Options): unknown {
-    checkOptions('del() of a chained batch', 'delOperation', options)
+    // The suite of `abstract-level` passes a value here.
+    if (typeof options !== 'string') checkOptions('del() of a chained batch', 'delOperation', options)
     const own = options && resolved(this.#level, options)
     // `abstract-level` would put this sublevel's prefix before that of the other one.
     if (own?.sublevel && !isWithin(own.sublevel as Level, this.#level))

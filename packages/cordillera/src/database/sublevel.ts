@@ -1,5 +1,10 @@
 // biome-ignore-all lint/suspicious/noExplicitAny: a parent may have any key and value types.
-import { type AbstractGetOptions, AbstractSublevel, type AbstractSublevelOptions } from 'abstract-level'
+import {
+  type AbstractGetOptions,
+  type AbstractIteratorOptions,
+  AbstractSublevel,
+  type AbstractSublevelOptions,
+} from 'abstract-level'
 import { checkOptions } from './call-options.js'
 import type { Formatted } from './formats.js'
 import { guardMethods, RESOLVE, SCOPE } from './guarded-methods.js'
@@ -9,12 +14,14 @@ import type { DatabaseEntry } from './read-options.js'
 import type { TransactionOptions, TransactionScope } from './transaction-scope.js'
 import type { DatabaseWatch } from './watch.js'
 import type { MirrorOptions, WatchOptions } from './watch-options.js'
+import { isCheck } from './write-options.js'
 
 /** The database or transaction at the top of a tree of sublevels. */
 interface Root {
   readonly [SCOPE]: TransactionScope | undefined
   readonly [ORIGIN]: object | undefined
   getEntry<K, V>(key: K, options: never): Promise<DatabaseEntry<V> | undefined>
+  entries<K, V>(options: never): AsyncGenerator<DatabaseEntry<V> & { readonly key: K }, void>
   watch<K, V>(options: never): DatabaseWatch<K, V>
   mirror<K, V>(options: never): Promise<Mirror<K, V>>
   transaction<Result>(run: (tx: any) => Result | Promise<Result>, options?: TransactionOptions | null): Promise<Result>
@@ -26,9 +33,12 @@ type Options = AbstractSublevelOptions<any, any>
 /** For a transaction: the database that started it. */
 export const ORIGIN = Symbol('origin')
 
+/** `abstract-level` knows no checks, so they travel to the parent in the options of their batch. */
+const CHECKS = Symbol('checks')
+
 const ENCODINGS = ['keyEncoding', 'valueEncoding'] as const
 
-/** What the open sublevels with one prefix have declared, for `tx.sublevel(name)` to inherit. */
+/** The settings of the open sublevels with one prefix, which `tx.sublevel(name)` inherits. */
 interface Declared {
   open: number
   /** The latest sublevel that got a `prewrite` hook, or else the first one. */
@@ -75,6 +85,19 @@ export class Sublevel<KDefault = string, VDefault = string> extends AbstractSubl
     options?: AbstractGetOptions<K, V> | null,
   ): Promise<DatabaseEntry<V> | undefined> {
     return this.#root.getEntry<K, V>(key, this.#within(options))
+  }
+
+  /** See `Cordillera.entries`. */
+  entries<K = KDefault, V = VDefault>(
+    options?: AbstractIteratorOptions<K, V> | null,
+  ): AsyncGenerator<DatabaseEntry<V> & { readonly key: K }, void> {
+    return this.#root.entries<K, V>(this.#within(options))
+  }
+
+  async _batch(operations: object[], options: { [CHECKS]?: object[] | undefined }): Promise<void> {
+    const checks = options[CHECKS]
+    if (checks === undefined) return this.parent.batch(operations, options)
+    return this.parent.batch([...operations, ...checks], { ...options, [CHECKS]: undefined })
   }
 
   /** See `Cordillera.watch`. */
@@ -201,6 +224,19 @@ export class Sublevel<KDefault = string, VDefault = string> extends AbstractSubl
   }
 }
 
+/** Declared as an override, this would make sublevels unassignable to `AbstractSublevel`. */
+function batchWithChecks(this: AnySublevel, ...args: [operations?: unknown, options?: any]): unknown {
+  const batch = AbstractSublevel.prototype.batch as (...args: unknown[]) => unknown
+  const [operations, options] = args
+  if (!Array.isArray(operations) || !operations.some(isCheck)) return batch.apply(this, args)
+  const sublevel = options?.sublevel ?? this
+  const checks = operations.filter(isCheck).map((check) => ({ ...check, sublevel: check.sublevel ?? sublevel }))
+  const writes = operations.filter((operation) => !isCheck(operation))
+  if (writes.length === 0) return this.parent.batch(checks, options)
+  return batch.call(this, writes, { ...options, [CHECKS]: checks })
+}
+
+Object.assign(Sublevel.prototype, { batch: batchWithChecks })
 guardMethods(Sublevel.prototype)
 
 function prefixOf(parent: Root | AnySublevel, name: string | string[], separator: string): string {

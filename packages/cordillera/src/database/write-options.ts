@@ -74,6 +74,10 @@ export function parseWriteOptions({
   return { ttlMs: ttl, expiresAt: expiresAt && expiresAt * TIMESTAMPS_PER_MS, ifVersion }
 }
 
+export function isCheck(operation: unknown): operation is CheckOperation<unknown> {
+  return (operation as CheckOperation<unknown> | null)?.type === 'check'
+}
+
 function isIntegerIn(value: number, min: number, max: number): boolean {
   return Number.isSafeInteger(value) && value >= min && value <= max
 }
