@@ -560,8 +560,12 @@ describe('a forging client', () => {
       { length: 200_000 },
       (_, i) => ({ kind: 'check', key: `b${i}`, guard: alone }) as const,
     )
-    const block = new WriteBlockBuilder(1, session).transact(1, 'b', { step: 'group', mutations }).take()
-    expect(conditionsOf(joinBlocks(0, 1, [block]), 0)?.keys.length).toBe(mutations.length)
+    const oneStep = new WriteBlockBuilder(1, session).transact(1, 'b', { step: 'group', mutations }).take()
+    expect(() => conditionsOf(joinBlocks(0, 1, [oneStep]), 0)).toThrow('too many items')
+    const builder = new WriteBlockBuilder(1, session)
+    for (let i = 0; i < mutations.length; i += 25_000)
+      builder.transact(1 + i, 'b', { step: 'group', mutations: mutations.slice(i, i + 25_000) })
+    expect(conditionsOf(joinBlocks(0, 1, [builder.take()]), 0)?.keys.length).toBe(mutations.length)
   })
 
   it.each<[string, (builder: WriteBlockBuilder) => WriteBlockBuilder]>([
