@@ -166,7 +166,7 @@ export const transactionMutants = [
     name: 'reads-not-validated',
     row: 'rule: a serializable transaction validates its reads at its commit timestamp',
     file: 'packages/router/src/transactions.ts',
-    find: 'if (!(await validateReads(staged - 1, this.#rereader(begun, pending))))',
+    find: 'if (!(await this.#whileStaged(begun, pending, (rereader) => validateReads(staged - 1, rereader))))',
     put: 'if (staged === 0)',
     test: 'packages/router/src/interactive',
   },

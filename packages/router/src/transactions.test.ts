@@ -1,4 +1,4 @@
-import { CordilleraError, type Key, keyAfter, ManualClock, SeededRandom, silentLogger } from '@cordillera/base'
+import { CordilleraError, type Key, keyAfter, ManualClock, SeededRandom, silentLogger, sleep } from '@cordillera/base'
 import type { Command, Mutation, TransactionStep } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
 import { Numbering } from './numbering.js'
@@ -12,7 +12,10 @@ class World {
   #timestamp = 100
 
   /** `times` counts the attempts of this step on this key, starting at 1. */
-  constructor(refusal: (step: TransactionStep['step'], key: Key, times: number) => CordilleraError | undefined) {
+  constructor(
+    refusal: (step: TransactionStep['step'], key: Key, times: number) => CordilleraError | undefined,
+    reads: Partial<Pick<TransactionsDeps, 'get' | 'scan'>> = {},
+  ) {
     const deps: TransactionsDeps = {
       clock: this.clock,
       random: new SeededRandom(1),
@@ -30,6 +33,7 @@ class World {
       },
       scan: () => Promise.reject(new Error('nothing is read')),
       askOutcome: () => {},
+      ...reads,
     }
     this.transactions = new Transactions(deps)
   }
@@ -126,6 +130,75 @@ describe('a read set within one range', () => {
   })
 })
 
+describe('the validation of a large read set', () => {
+  const unchanged = { version: 50 }
+  const changeOf = (count: number) => {
+    const reads = Array.from({ length: count }, (_, i) => ({ start: `r${i}`, end: keyAfter(`r${i}`), keys: 1 }))
+    return { at: 90, mutations: [put('a')], reads }
+  }
+  /** Each get takes `delayMs`, and fails if that passes its deadline. */
+  function slowWorld(delayMs: number, refusal: ConstructorParameters<typeof World>[0] = () => undefined) {
+    const startedAtMs: number[] = []
+    const world: World = new World(refusal, {
+      get: async (_key, _at, deadlineMs) => {
+        startedAtMs.push(world.clock.now())
+        await sleep(world.clock, delayMs)
+        if (world.clock.now() > deadlineMs) throw new CordilleraError('UNAVAILABLE')
+        return unchanged
+      },
+    })
+    const commit = (reads: number) => world.clock.run(world.transactions.commit(changeOf(reads), 5_000))
+    return { world, startedAtMs, commit }
+  }
+
+  it('reads keys with concurrent gets, which share a request', async () => {
+    const { startedAtMs, commit } = slowWorld(1)
+    expect(await commit(1_000)).toBeGreaterThan(0)
+    expect(startedAtMs).toHaveLength(1_000)
+    expect(new Set(startedAtMs).size).toBe(4)
+  })
+
+  it.each([
+    ['changed', 1, { version: 91 }],
+    ['deleted', 1, undefined],
+    ['created', 0, { version: 91 }],
+  ])('fails if the last key was %s', async (_, keys, found) => {
+    const world = new World(() => undefined, { get: async (key) => (key === 'r999' ? found : unchanged) })
+    const change = changeOf(1_000)
+    change.reads[999]!.keys = keys
+    const committed = world.clock.run(world.transactions.commit(change, 5_000))
+    await expect(committed).rejects.toMatchObject({ code: 'TRANSACTION_CONFLICT' })
+    expect(world.sentTo('commit', 'a')).toEqual([])
+  })
+
+  it('sends heartbeats even while a read is slow, and outlasts the deadline if reads succeed', async () => {
+    const { world, commit } = slowWorld(4_100)
+    expect(await commit(600)).toBeGreaterThan(0)
+    expect(world.clock.now()).toBe(12_300)
+    expect(world.sentTo('stage', 'a')).toHaveLength(1 + 24)
+    expect(world.clock.pendingTimers).toBe(0)
+  })
+
+  it('ends, and stops its heartbeats, if a read times out', async () => {
+    const { world, commit } = slowWorld(6_000)
+    await expect(commit(1)).rejects.toMatchObject({ code: 'UNAVAILABLE' })
+    expect(world.clock.pendingTimers).toBe(0)
+  })
+
+  it('goes on after a lost heartbeat, and starts over once the record is aborted', async () => {
+    for (const [code, locks, gets] of [
+      ['OUTCOME_UNKNOWN', 1, 600],
+      ['CONFLICT', 2, 256 + 600],
+    ] as const) {
+      const { world, startedAtMs, commit } = slowWorld(600, (step, _key, times) =>
+        step === 'stage' && times === 2 ? new CordilleraError(code) : undefined,
+      )
+      expect(await commit(600)).toBeGreaterThan(0)
+      expect([world.sentTo('lock', 'a').length, startedAtMs.length]).toEqual([locks, gets])
+    }
+  })
+})
+
 describe('a batch with an idempotency key whose condition fails', () => {
   it('takes the outcome of an attempt that committed meanwhile', async () => {
     const world = new World((step, _key, times) => {
@@ -134,6 +207,6 @@ describe('a batch with an idempotency key whose condition fails', () => {
     })
     const written = world.transactions.write([put('a', { ifVersion: 0 }), put('b')], 10_000, new Uint8Array(32))
     expect(await world.clock.run(written)).toBeGreaterThan(0)
-    expect(world.sentTo('recall', 'a')[1]).toMatchObject({ step: { mismatch: 7 } })
+    expect(world.sentTo('recall', 'a')[1]).toMatchObject({ step: { mismatch: { version: 7 } } })
   })
 })

@@ -1,6 +1,7 @@
 import {
   type Clock,
   CordilleraError,
+  every,
   type Key,
   keyAfter,
   type Logger,
@@ -11,6 +12,7 @@ import {
 import {
   BATCH_LIMITS,
   type Command,
+  firstRefusing,
   type Intent,
   LONE_BATCH_LIMITS,
   type Mutation,
@@ -50,7 +52,7 @@ const CHECKS_MAX = 256
 /** While it validates reads, a coordinator shows this often that it is alive. */
 const HEARTBEAT_MS = 500
 
-/** Limits the attempts of a write that renews its deadline with each part or heartbeat. */
+/** Limits the attempts of a write that renews its deadline with each part or reread. */
 const TRIES_IN_PARTS_MAX = 8
 /** Replaces {@link CLEANUP_MS} for each part, which may have to wait for a flush. */
 const PART_CLEANUP_MS = 10_000
@@ -100,7 +102,7 @@ interface PendingWrite {
   readonly guard?: WriteGuard | undefined
   /** Validates the read set at the commit timestamp, once all intents are written. */
   readonly validateReads?: (at: Version, rereader: Rereader) => Promise<boolean>
-  /** True once a heartbeat has moved the deadline. */
+  /** True once a long validation has moved the deadline. */
   isProlonged?: boolean
   /** Deadline for finding out the outcome after a lost reply. */
   recoverUntilMs: number
@@ -384,7 +386,8 @@ export class Transactions {
     try {
       if (validateReads !== undefined) {
         const staged = await this.#send(primaryKey, { step: 'stage', transaction }, deadlineMs)
-        if (!(await validateReads(staged - 1, this.#rereader(begun, pending)))) throw transactionConflict(undefined)
+        if (!(await this.#whileStaged(begun, pending, (rereader) => validateReads(staged - 1, rereader))))
+          throw transactionConflict(undefined)
       }
       const version = await this.#send(primaryKey, { step: 'commit', transaction }, pending.deadlineMs, { guard })
       // With an idempotency key, the version may belong to an earlier transaction.
@@ -404,34 +407,47 @@ export class Transactions {
   }
 
   /**
-   * Reads for the validation. As long as the reads make progress, it repeats the `stage` step as a
-   * heartbeat and moves the deadline, so that a read set of any size can commit.
+   * Runs the validation, and repeats the `stage` step as a heartbeat meanwhile. Each read gets the
+   * time that was left for the first, so that a read set of any size can commit.
    */
-  #rereader({ transaction, primaryKey }: BegunTransaction, pending: PendingWrite): Rereader {
+  async #whileStaged(
+    { transaction, primaryKey }: BegunTransaction,
+    pending: PendingWrite,
+    validate: (rereader: Rereader) => Promise<boolean>,
+  ): Promise<boolean> {
     const { clock, get, scan } = this.#deps
-    let beatAtMs = clock.now()
-    let beat: Promise<unknown> | undefined
-    const keepAlive = (): Promise<unknown> | undefined => {
-      const elapsedMs = clock.now() - beatAtMs
-      if (elapsedMs < HEARTBEAT_MS) return beat
-      beatAtMs += elapsedMs
-      pending.deadlineMs += elapsedMs
-      pending.recoverUntilMs += elapsedMs
-      pending.isProlonged = true
-      beat = this.#send(primaryKey, { step: 'stage', transaction }, pending.deadlineMs)
-      return beat
+    let aborted: CordilleraError | undefined
+    const heartbeat = every(clock, HEARTBEAT_MS, () => {
+      this.#send(primaryKey, { step: 'stage', transaction }, clock.now() + CLEANUP_MS).catch((error) => {
+        // A lost heartbeat does no harm, because the commit fails if the record was aborted.
+        if (error instanceof CordilleraError && error.code === 'CONFLICT') aborted = error
+      })
+    })
+    let renewedAtMs = clock.now()
+    const nextDeadline = (): number => {
+      if (aborted !== undefined) throw aborted
+      const elapsedMs = clock.now() - renewedAtMs
+      if (elapsedMs >= HEARTBEAT_MS) {
+        renewedAtMs += elapsedMs
+        pending.deadlineMs += elapsedMs
+        pending.recoverUntilMs += elapsedMs
+        pending.isProlonged = true
+      }
+      return pending.deadlineMs
     }
-    return {
-      get: async (key, at) => {
-        await keepAlive()
-        if (get !== undefined) return get(key, at, pending.deadlineMs)
-        const plan = { start: key, end: keyAfter(key), reverse: false, limit: 1, bytesMax: 1, values: false, at }
-        return (await scan(plan, pending.deadlineMs)).entries[0]
-      },
-      scan: async (plan) => {
-        await keepAlive()
-        return scan(plan, pending.deadlineMs)
-      },
+    try {
+      const isValid = await validate({
+        get: async (key, at) => {
+          if (get !== undefined) return get(key, at, nextDeadline())
+          const plan = { start: key, end: keyAfter(key), reverse: false, limit: 1, bytesMax: 1, values: false, at }
+          return (await scan(plan, nextDeadline())).entries[0]
+        },
+        scan: async (plan) => scan(plan, nextDeadline()),
+      })
+      if (isValid) nextDeadline()
+      return isValid
+    } finally {
+      heartbeat.cancel()
     }
   }
 
@@ -439,16 +455,15 @@ export class Transactions {
    * Stores a failed condition as the outcome of an idempotency key, and throws it. If another
    * attempt stored its outcome first, that one counts: its writes may be why the condition failed.
    */
-  async #refuseOnce(primaryKey: Key, refusal: unknown, { guard, deadlineMs }: PendingWrite): Promise<Version> {
+  async #refuseOnce(primaryKey: Key, refusal: unknown, pending: PendingWrite): Promise<Version> {
     if (!(refusal instanceof CordilleraError) || refusal.code !== 'VERSION_MISMATCH') throw refusal
-    const mismatch = Number(refusal.details?.version ?? 0)
-    try {
-      return await this.#send(primaryKey, { step: 'recall', mismatch }, deadlineMs, { guard })
-    } catch (error) {
-      const isSame =
-        error instanceof CordilleraError && error.code === refusal.code && error.details?.version === mismatch
-      throw isSame ? refusal : error
-    }
+    const { mutations, guard, deadlineMs } = pending
+    const { storedKey, version } = refusal.details as { storedKey?: Key; version?: Version }
+    const position = mutations.findIndex(({ key }) => key === storedKey)
+    // A repeat must blame the same key, so the outcome refers to the whole batch, as a group's does.
+    const isClear = position < 0 || (version !== undefined && firstRefusing(mutations, version) === position)
+    const mismatch = isClear ? { version: version ?? 0 } : { position }
+    return this.#send(primaryKey, { step: 'recall', mismatch }, deadlineMs, { guard })
   }
 
   /** Finds out the outcome after a lost reply, or throws `unknown`. */

@@ -23,7 +23,7 @@ import type { Write } from '../commands/write.js'
 import type { WriteBlock } from '../commands/write-block.js'
 import { isConditional, type WriteGuard } from '../commands/write-guard.js'
 import { type Span, spanContains } from '../descriptors/descriptor.js'
-import { PART_LIMITS } from '../limits.js'
+import { LONE_BATCH_LIMITS, PART_LIMITS } from '../limits.js'
 import type { DedupTable } from './dedup-table.js'
 import type { Intent, TransactionRecord, TransactionTable } from './transaction-table.js'
 
@@ -72,7 +72,11 @@ export function applyTransactionStep(view: TransactionView, step: TransactionSte
       view.dedupTable.recording = recordSpans(view.dedupTable.recording, step, version)
       return version
     case 'recall':
-      return step.mismatch === undefined ? OUTCOME_ABORTED : mismatchOutcome(Math.min(step.mismatch, version))
+      if (step.mismatch === undefined) return OUTCOME_ABORTED
+      // The bounds keep a forged number from becoming an outcome of another kind.
+      return 'version' in step.mismatch
+        ? mismatchOutcome(Math.min(step.mismatch.version, version))
+        : mismatchAtOutcome(Math.min(step.mismatch.position, LONE_BATCH_LIMITS.operationsMax))
     case 'forget': {
       const { transactions } = view.dedupTable
       const state = transactions.recordOf(step.transaction)?.state

@@ -1,4 +1,4 @@
-import { ByteReader, ByteWriter } from '@cordillera/base'
+import { ByteReader, ByteWriter, SeededRandom } from '@cordillera/base'
 import { expect, it } from 'vitest'
 import { DeletionTimes } from './deletion-times.js'
 
@@ -12,4 +12,19 @@ it('bounds every deletion, and spares keys under other prefixes', () => {
     for (let i = 1; i <= 5_000; i++) expect(one.of(keyOf(i))).toBeGreaterThanOrEqual(i)
     for (let i = 0; i < 100; i++) expect(one.of(`orders:${i}`)).toBe(0)
   }
+})
+
+it('rarely blames a new key, even among the keys of a long history of deletions', () => {
+  const random = new SeededRandom(1)
+  const times = new DeletionTimes()
+  const anyKey = () => `item:${random.below(2 ** 30).toString(16)}`
+  let [version, conflicts] = [0, 0]
+  while (version < 20_000) times.note(anyKey(), ++version)
+  // Each transaction creates 1,000 keys, and overlaps with four deletions.
+  for (let transactions = 0; transactions < 100; transactions++) {
+    const snapshot = version
+    for (let i = 0; i < 4; i++) times.note(anyKey(), ++version)
+    if (Array.from({ length: 1_000 }, anyKey).some((key) => times.of(key) > snapshot)) conflicts++
+  }
+  expect(conflicts).toBeLessThan(20)
 })

@@ -116,8 +116,8 @@ export type TransactionStep =
   /** Returns the outcome stored for the command's idempotency id, or else OUTCOME_ABORTED. */
   | {
       readonly step: 'recall'
-      /** If no outcome is stored, a mismatch with this version becomes the outcome. */
-      readonly mismatch?: Version
+      /** If no outcome is stored, this failed condition becomes the outcome. */
+      readonly mismatch?: { readonly version: Version } | { readonly position: number }
     }
   /** Changes the spans that the range records for watches. Both are span lists. */
   | { readonly step: 'record'; readonly added: readonly KeySpan[]; readonly dropped: readonly KeySpan[] }
@@ -136,7 +136,11 @@ export function encodeTransactionStep(step: TransactionStep, protocol: number): 
   if (step.step === 'group') writeMutations(writer, step.mutations)
   else if (step.step === 'record') writeSpans(writeSpans(writer, step.added), step.dropped)
   else if (step.step !== 'recall') writeTransactionId(writer, step.transaction)
-  else if (step.mismatch !== undefined) writer.varint(step.mismatch)
+  else if (step.mismatch !== undefined) {
+    const { mismatch } = step
+    if ('version' in mismatch) writer.u8(0).varint(mismatch.version)
+    else writer.u8(1).varint(mismatch.position)
+  }
   if (step.step === 'lock') {
     writer.varint(step.begunAfter).key(step.primaryKey)
     writeMutations(writer, step.mutations)
@@ -158,7 +162,10 @@ export function decodeTransactionStep(reader: ByteReader): TransactionStep {
 
 function decodeBody(reader: ByteReader, step: (typeof STEPS)[number]): TransactionStep {
   if (step === 'group') return { step, mutations: readMutations(reader) }
-  if (step === 'recall') return reader.remaining === 0 ? { step } : { step, mismatch: reader.varint() }
+  if (step === 'recall') {
+    if (reader.remaining === 0) return { step }
+    return { step, mismatch: reader.u8() === 0 ? { version: reader.varint() } : { position: reader.varint() } }
+  }
   if (step === 'record') return { step, added: readSpans(reader), dropped: readSpans(reader) }
   const transaction = readTransactionId(reader)
   if (step === 'resolve')

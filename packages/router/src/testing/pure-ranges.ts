@@ -4,6 +4,7 @@ import {
   type Command,
   DedupTable,
   type Descriptor,
+  type IdempotencyRecord,
   type Intent,
   joinBlocks,
   keysOfStep,
@@ -18,6 +19,7 @@ import {
 } from '@cordillera/ranges'
 import type { DecidedReply } from '@cordillera/rpc'
 import type { AnyBatch } from '../batch.js'
+import { blameKey } from '../conditions.js'
 import { Numbering } from '../numbering.js'
 import { outcomeError, scattered } from '../refusals.js'
 import { Transactions } from '../transactions.js'
@@ -41,6 +43,7 @@ export class PureRanges {
   readonly clock: ManualClock
   readonly #random: Random
   #tables: readonly [DedupTable, DedupTable] = [new DedupTable(), new DedupTable()]
+  readonly #idempotencyRecords = new Map<string, IdempotencyRecord>()
   #border = 'm'
   #epochVersion = 1
   #timestamp = 10
@@ -103,9 +106,9 @@ export class PureRanges {
   }
 
   /** Moves the boundary, as a split followed by a merge would. */
-  moveBorder(): void {
+  moveBorder(border: Key = 'cfimpt'[this.#random.below(6)]!): void {
     const whole = this.#tables[0].unite(this.#tables[1])
-    this.#border = 'cfimpt'[this.#random.below(6)]!
+    this.#border = border
     this.#epochVersion++
     this.#tables = [
       whole.copyWithin({ start: FIRST_KEY, end: this.#border }),
@@ -188,7 +191,9 @@ export class PureRanges {
         this.#send(session, lowest, command, deadlineMs, done)
       } else {
         const batch = { route: { rangeId: 1 }, node: 1 } as AnyBatch
-        this.#later(() => done(outcomeError(outcome, batch), 0))
+        const error = outcomeError(outcome, batch)
+        const step = command.kind === 'transaction' ? command.step : undefined
+        this.#later(() => done(step && 'mutations' in step ? blameKey(error, step.mutations) : error, 0))
       }
     })
   }
@@ -210,9 +215,11 @@ export class PureRanges {
       const last = this.history.get(key)?.at(-1)
       return last?.value === undefined ? 0 : last.version
     }
-    const view = { descriptor, dedupTable, versionOf, endOf: () => 0, idempotencyRecordOf: () => undefined }
+    const idempotencyRecordOf = (key: Key, id: string) => this.#idempotencyRecords.get(id + key)
+    const view = { descriptor, dedupTable, versionOf, endOf: () => 0, idempotencyRecordOf }
     const entry = joinBlocks(0, this.now(), [builder.take(lowest)])
-    const { writes, results } = applyEntry(view, entry)
+    const { writes, results, idempotencyRecords } = applyEntry(view, entry)
+    for (const record of idempotencyRecords) this.#idempotencyRecords.set(record.id + record.key, record)
     for (const { key, version, value } of writes) {
       const changes = this.history.get(key) ?? []
       if (changes.length > 0 && changes.at(-1)!.version >= version) throw new Error(`${key} goes back to ${version}`)
