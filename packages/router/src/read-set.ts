@@ -1,5 +1,6 @@
 import { type Key, keyAfter, type Version } from '@cordillera/base'
-import type { ScanPlan, ScanResult } from '@cordillera/ranges'
+import type { ScanPlan, ScanResult, Span } from '@cordillera/ranges'
+import { SpanSet } from './span-set.js'
 
 /**
  * A span that a transaction has read, and the number of keys in it. This is enough to detect
@@ -13,22 +14,29 @@ export interface ReadSpan {
   readonly keys: number
 }
 
+/** Repeated and overlapping reads are joined, so that validation does not repeat them. */
 export class ReadSet {
-  readonly #spans: ReadSpan[] = []
+  /** Whether each key was found. */
+  readonly #keys = new Map<Key, boolean>()
+  #scanned = new SpanSet()
 
+  /** They do not overlap. */
   get spans(): readonly ReadSpan[] {
-    return this.#spans
+    const spans: ReadSpan[] = this.#scanned.spans()
+    for (const [key, isFound] of this.#keys)
+      if (!this.#scanned.has(key)) spans.push({ start: key, end: keyAfter(key), keys: Number(isFound) })
+    return spans
   }
 
-  /** Merges adjacent spans, such as the pages of an iterator. */
-  add(span: ReadSpan): void {
-    const last = this.#spans[this.#spans.length - 1]
-    const isAfter = last !== undefined && last.end === span.start
-    const isBefore = last !== undefined && span.end === last.start
-    if (isAfter || isBefore) {
-      const [first, second] = isAfter ? [last, span] : [span, last]
-      this.#spans[this.#spans.length - 1] = { start: first.start, end: second.end, keys: first.keys + second.keys }
-    } else this.#spans.push(span)
+  addKey(key: Key, isFound: boolean): void {
+    this.#keys.set(key, isFound)
+  }
+
+  /** `entries` are all entries of the span. */
+  addSpan(span: Span, entries: readonly { readonly key: Key }[]): void {
+    let added = 0
+    for (const { key } of entries) if (!this.#scanned.has(key)) added++
+    this.#scanned = this.#scanned.with(span, added)
   }
 }
 

@@ -1,4 +1,4 @@
-import { CordilleraError, type Key, keyAfter, type Version } from '@cordillera/base'
+import { CordilleraError, type Key, type Version } from '@cordillera/base'
 import {
   expiryOfPut,
   guardedBy,
@@ -6,13 +6,13 @@ import {
   type Mutation,
   type ScanPage,
   type ScanPlan,
-  scanThrough,
   userKeyBytes,
   type VersionedValue,
   withExpiry,
 } from '@cordillera/ranges'
 import { ReadSet, type ReadSpan } from './read-set.js'
 import { refuseBatch } from './refusals.js'
+import { coveredBy, WriteBuffer, type Written } from './write-buffer.js'
 
 export type Isolation = 'snapshot' | 'serializable'
 
@@ -24,9 +24,6 @@ export interface TransactionChange {
   /** The commit fails if any of these has changed since the snapshot. */
   readonly reads: readonly ReadSpan[]
 }
-
-/** Buffered writes, with version 0. Undefined marks a delete. */
-export type Written = ReadonlyMap<Key, VersionedValue | undefined>
 
 /** When a buffered value expires. See `WriteGuard`. */
 export interface Lifetime {
@@ -51,9 +48,8 @@ export interface TransactionViewDeps {
 export class TransactionView {
   readonly #deps: TransactionViewDeps
   readonly #reads = new ReadSet()
-  #written = new Map<Key, VersionedValue | undefined>()
+  readonly #buffer = new WriteBuffer()
   readonly #lifetimes = new Map<Key, Lifetime>()
-  #isShared = false
   #hasEnded = false
   #bytes = 0
 
@@ -65,23 +61,22 @@ export class TransactionView {
     return this.#deps.at
   }
 
-  /** The writes so far. Later writes do not change the returned map. */
+  /** The writes so far, for reads that must not see later ones. */
   get written(): Written {
-    this.#isShared = true
-    return this.#written
+    return this.#buffer.snapshot()
   }
 
-  async get(key: Key, written: Written = this.#written): Promise<VersionedValue | undefined> {
-    if (written.has(key)) return written.get(key)
+  async get(key: Key, written?: Written): Promise<VersionedValue | undefined> {
+    if (this.#buffer.has(key, written)) return this.#buffer.get(key, written)
     const { at, isolation, get } = this.#deps
     const found = await get(key, at)
-    if (isolation === 'serializable')
-      this.#reads.add({ start: key, end: keyAfter(key), keys: found === undefined ? 0 : 1 })
+    if (isolation === 'serializable') this.#reads.addKey(key, found !== undefined)
     return found
   }
 
+  /** After a full page, `more` may be true although the transaction has deleted all other keys. */
   scan(plan: ViewPlan, written: Written = this.written): Promise<ScanPage> {
-    return scanThrough((part: ViewPlan) => this.#read(part), plan, written)
+    return this.#buffer.scan(plan, written, (part) => this.#read(part))
   }
 
   write(key: Key, value: Uint8Array | undefined, lifetime?: Lifetime): void {
@@ -102,21 +97,19 @@ export class TransactionView {
     }
     const changes = new Map(writes.map(([key, value]) => [key, value]))
     let bytes = this.#bytes
-    let operations = this.#written.size
+    let operations = this.#buffer.writes.size
     for (const [key, value] of changes) {
-      if (this.#written.has(key)) bytes -= bytesOf(key, this.#written.get(key)?.value)
+      if (this.#buffer.has(key)) bytes -= bytesOf(key, this.#buffer.get(key)?.value)
       else operations++
       bytes += bytesOf(key, value)
     }
     // In a cluster, the commit applies the lower limits.
     const refusal = refuseBatch(operations, bytes, LONE_BATCH_LIMITS)
     if (refusal !== undefined) throw refusal
-    if (this.#isShared) this.#written = new Map(this.#written)
-    this.#isShared = false
     for (const [key, value, { ttlMs, expiresAt } = {}] of writes) {
       // A time to live counts from the commit. Until then, reads see it counted from the snapshot.
       const expiry = expiryOfPut(this.at, ttlMs, expiresAt)
-      this.#written.set(key, value && withExpiry({ version: 0, value }, expiry))
+      this.#buffer.set(key, value && withExpiry({ version: 0, value }, expiry))
       if (expiry === undefined) this.#lifetimes.delete(key)
       else this.#lifetimes.set(key, { ttlMs, expiresAt })
     }
@@ -128,8 +121,8 @@ export class TransactionView {
    */
   end(): TransactionChange | undefined {
     this.#hasEnded = true
-    if (this.#written.size === 0) return undefined
-    const mutations = [...this.#written].map(([key, written]): Mutation => {
+    if (this.#buffer.writes.size === 0) return undefined
+    const mutations = [...this.#buffer.writes].map(([key, { value: written }]): Mutation => {
       return written === undefined
         ? { kind: 'delete', key }
         : { kind: 'put', key, value: written.value, ...guardedBy(this.#lifetimes.get(key) ?? {}) }
@@ -140,15 +133,9 @@ export class TransactionView {
   async #read(plan: ViewPlan): Promise<ScanPage> {
     const { at, isolation, scan } = this.#deps
     const page = await scan({ ...plan, at })
-    if (isolation === 'serializable') this.#reads.add({ ...coveredBy(plan, page), keys: page.entries.length })
+    if (isolation === 'serializable') this.#reads.addSpan(coveredBy(plan, page), page.entries)
     return page
   }
-}
-
-function coveredBy({ start, end, reverse }: ViewPlan, { entries, more }: ScanPage): { start: Key; end: Key | null } {
-  if (!more) return { start, end }
-  const last = entries[entries.length - 1]!.key
-  return reverse ? { start: last, end } : { start, end: keyAfter(last) }
 }
 
 function bytesOf(key: Key, value: Uint8Array | undefined): number {

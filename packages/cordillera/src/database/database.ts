@@ -724,6 +724,8 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
   /** Later writes to the span wait until the snapshot has its version. */
   #openSnapshot({ start, end }: KeySpan): Promise<OpenSnapshot> {
     const store = this.#opened()
+    // A transaction's snapshot exists at once. A hold would only add a check to each later write.
+    if (this.#deps.scope !== undefined) return store.openSnapshot()
     const hold = this.#order.beginSpan(start, end)
     const release = (): void => this.#order.endSpan(hold)
     const opening = store.openSnapshot()

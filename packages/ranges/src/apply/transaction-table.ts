@@ -12,6 +12,7 @@ import {
 import { type Span, spanContains } from '../descriptors/descriptor.js'
 import { INTENT_OVERHEAD_BYTES } from '../limits.js'
 import { DeletionTimes } from './deletion-times.js'
+import { KeyIndex } from './key-index.js'
 
 /** Fits the intents and the record of the largest batch, even with the longest keyspace name. */
 export function transactionsBytesMax(replicas: number): number {
@@ -47,6 +48,8 @@ export interface TransactionRecord {
 const NONE = new Map<string, never>()
 /** Not replicated state: it only tells a leader that a coordinator is alive. */
 const heartbeats = new WeakMap<TransactionRecord, number>()
+/** A scan looks at all intents of a table with at most this many keys. */
+const UNINDEXED_KEYS_MAX = 256
 const UNLOCKED: readonly Intent[] = []
 
 /** The intents and transaction records of one range. Part of its replicated state. */
@@ -54,6 +57,8 @@ export class TransactionTable {
   #intents: Map<Key, readonly Intent[]> = NONE
   #records: Map<string, TransactionRecord & { readonly secondaryKeys: Key[] }> = NONE
   #deletions = new DeletionTimes()
+  /** Not replicated state. Has every key with intents, and some that had intents earlier. */
+  #index: KeyIndex | undefined
   #bytes = 0
   #intentCount = 0
   #changes = 0
@@ -109,6 +114,15 @@ export class TransactionTable {
     for (const intents of this.#intents.values()) for (let i = 0; i < intents.length; i++) visit(intents[i]!)
   }
 
+  /** A narrow span costs little even in a large table, so that validating many scans stays linear. */
+  forEachIntentWithin(span: Span, visit: (intent: Intent) => void): void {
+    const { size } = this.#intents
+    if (size > UNINDEXED_KEYS_MAX) this.#index ??= new KeyIndex(this.#intents.keys())
+    const keys = this.#index?.tryKeysWithin(span, size >> 3)
+    if (keys !== undefined) for (const key of keys) for (const intent of this.intentsOf(key)) visit(intent)
+    else this.forEachIntent((intent) => spanContains(span, intent.mutation.key) && visit(intent))
+  }
+
   records(): Iterable<TransactionRecord> {
     return this.#records.values()
   }
@@ -132,6 +146,7 @@ export class TransactionTable {
     assert(held === undefined || !this.intentOf(key, intent.transaction), 'a transaction locks a key only once')
     if (this.#intents === NONE) this.#intents = new Map()
     this.#intents.set(key, held === undefined ? [intent] : [...held, intent])
+    if (held === undefined) this.#index?.add(key)
     this.#bytes += intentBytes(intent)
     this.#intentCount++
     this.#changes++
@@ -144,6 +159,7 @@ export class TransactionTable {
     assert(left.length < held.length, 'the intent to remove exists')
     if (left.length === 0) this.#intents.delete(key)
     else this.#intents.set(key, left)
+    if (this.#index !== undefined && this.#index.size > 2 * this.#intents.size) this.#index = undefined
     this.#bytes -= intentBytes(intent)
     this.#intentCount--
     this.#changes++

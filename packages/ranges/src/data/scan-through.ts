@@ -3,7 +3,7 @@ import { type Span, spanContains } from '../descriptors/descriptor.js'
 import type { ScanBounds, ScanEntry, ScanPage } from './scan.js'
 import type { VersionedValue } from './stored-value.js'
 
-/** Committed intents or a transaction's own writes. Undefined hides the stored value. */
+/** The committed intents that affect a page. Undefined hides the stored value. */
 export type ScanOverrides = ReadonlyMap<Key, VersionedValue | undefined>
 
 /** Reads one page of stored data with `overrides` applied. Neither may change during the call. */

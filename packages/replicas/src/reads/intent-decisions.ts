@@ -9,7 +9,6 @@ import {
   type ScanOverrides,
   type ScanPlan,
   type Span,
-  spanContains,
   type TransactionId,
   type TransactionTable,
   type VersionedValue,
@@ -83,8 +82,8 @@ export function intentsAt(table: TransactionTable, keys: readonly Key[], decisio
 
 export function intentsWithin(table: TransactionTable, span: Span, decisions: IntentDecisions): Intent[] {
   const intents: Intent[] = []
-  table.forEachIntent((intent) => {
-    if (spanContains(span, intent.mutation.key) && decisions.concerns(intent)) intents.push(intent)
+  table.forEachIntentWithin(span, (intent) => {
+    if (decisions.concerns(intent)) intents.push(intent)
   })
   return intents
 }

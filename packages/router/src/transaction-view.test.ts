@@ -1,0 +1,172 @@
+import { type Key, keyAfter } from '@cordillera/base'
+import { type ScanBounds, type ScanEntry, type ScanPage, spanContains } from '@cordillera/ranges'
+import fc from 'fast-check'
+import { describe, expect, it, vi } from 'vitest'
+import { isUnchanged } from './read-set.js'
+import { SortedMap } from './sorted-map.js'
+import { TransactionView } from './transaction-view.js'
+
+const ALL: ScanBounds = { start: '', end: null, reverse: false, limit: 1, bytesMax: 1 << 20, values: true }
+const VALUE = new Uint8Array(1)
+
+/** Scans sorted entries with the same limits as the state store. */
+function pageOf(sorted: readonly ScanEntry[], plan: ScanBounds): ScanPage {
+  const within = sorted.filter(({ key }) => spanContains(plan, key))
+  const entries: ScanEntry[] = []
+  let bytes = 0
+  for (const entry of plan.reverse ? within.reverse() : within) {
+    bytes += entry.key.length + (plan.values ? entry.value.length : 0)
+    if (entries.length === plan.limit || (bytes > plan.bytesMax && entries.length > 0)) return { entries, more: true }
+    entries.push(plan.values ? entry : { ...entry, value: new Uint8Array(0) })
+  }
+  return { entries, more: false }
+}
+
+/** A serializable transaction on fixed entries. `reads` counts requests and returned entries. */
+class World {
+  reads = 0
+  readonly stored: ScanEntry[]
+  readonly get = async (key: Key) => {
+    this.reads++
+    return this.stored.find((entry) => entry.key === key)
+  }
+  readonly scan = async (plan: ScanBounds) => {
+    const page = pageOf(this.stored, plan)
+    this.reads += 1 + page.entries.length
+    return { ...page, at: 5 }
+  }
+  readonly view = new TransactionView({ at: 5, isolation: 'serializable', get: this.get, scan: this.scan })
+
+  constructor(keys: readonly Key[]) {
+    this.stored = keys.toSorted().map((key) => ({ key, version: 1, value: VALUE }))
+  }
+}
+
+it('reads like a map that is copied for each snapshot, and records all that it depends on', async () => {
+  const key = fc.constantFrom(...'abcdefghij', 'c\0', 'j\0')
+  const plan = fc.record({
+    ...{ start: fc.oneof(fc.constant(''), key), end: fc.option(key, { freq: 2 }) },
+    ...{ reverse: fc.boolean(), values: fc.boolean() },
+    ...{ limit: fc.integer({ min: 1, max: 6 }), bytesMax: fc.integer({ min: 1, max: 20 }) },
+  })
+  const step = fc.record({ key, length: fc.option(fc.nat(3), { freq: 2 }), plan, age: fc.nat(3) })
+  const steps = fc.array(step, { maxLength: 30, size: 'max' })
+  const matchesModel = fc.asyncProperty(fc.uniqueArray(key), steps, async (keys, drawn) => {
+    const { view, stored } = new World(keys)
+    const model = new Map(stored.map((entry) => [entry.key, entry]))
+    const snapshots = [{ written: view.written, entries: stored }]
+    const seen: Key[] = []
+    for (const { key, length, plan, age } of drawn) {
+      const value = length === null ? undefined : new Uint8Array(length)
+      view.write(key, value)
+      if (value === undefined) model.delete(key)
+      else model.set(key, { key, version: 0, value })
+      expect((await view.get(key))?.value).toBe(value)
+      snapshots.push({ written: view.written, entries: [...model.keys()].sort().map((one) => model.get(one)!) })
+      const { written, entries } = snapshots.at(-1 - age) ?? snapshots[0]!
+      const [page, expected] = [await view.scan(plan, written), pageOf(entries, plan)]
+      expect(page.entries).toEqual(expected.entries)
+      if (expected.more || page.entries.length === 0) expect(page.more).toBe(expected.more)
+      expect((await view.get(plan.start, written))?.value).toBe(entries.find((one) => one.key === plan.start)?.value)
+      seen.push(...page.entries.filter(({ version }) => version > 0).map((entry) => entry.key))
+      if (!page.more && spanContains(plan, 'd\0')) seen.push('d\0')
+    }
+    const reads = view.end()?.reads ?? []
+    for (const span of reads) expect(span.keys).toBe(keys.filter((one) => spanContains(span, one)).length)
+    for (const one of seen) expect(reads.filter((span) => spanContains(span, one))).toHaveLength(1)
+  })
+  await fc.assert(matchesModel, { numRuns: 500 })
+})
+
+describe('the work of a transaction is linear in its size', () => {
+  const keyOf = (i: number): Key => `${i}`.padStart(5, '0')
+
+  const iterators = [
+    [Map.prototype, Symbol.iterator],
+    [SortedMap.prototype, 'within'],
+  ] as unknown as [Record<PropertyKey, (...args: unknown[]) => Iterable<unknown>>, PropertyKey][]
+
+  /** Counts reads of the store, changes of sorted maps, and steps through any kind of map. */
+  async function workOf(size: number, step: (view: TransactionView, i: number) => Promise<unknown>): Promise<number> {
+    const world = new World(Array.from({ length: size }, (_, i) => keyOf(i)))
+    let work = 0
+    const restores: (() => void)[] = []
+    for (const [prototype, name] of iterators) {
+      const original = prototype[name]!
+      restores.push(() => (prototype[name] = original))
+      prototype[name] = function* (...args: unknown[]) {
+        for (const item of original.apply(this, args)) {
+          work++
+          yield item
+        }
+      }
+    }
+    const changes = vi.spyOn(SortedMap.prototype, 'with')
+    try {
+      for (let i = 0; i < size; i++) await step(world.view, i)
+      expect(await isUnchanged(world.view.end()!.reads, { since: 5, at: 9 }, world)).toBe(true)
+      return work + world.reads + changes.mock.calls.length
+    } finally {
+      changes.mockRestore()
+      for (const restore of restores) restore()
+    }
+  }
+
+  const pop = (reverse: boolean) => async (view: TransactionView) => {
+    view.write((await view.scan({ ...ALL, reverse })).entries[0]!.key, undefined)
+  }
+  it.each<[string, (view: TransactionView, i: number) => Promise<unknown>]>([
+    [
+      'a put before each short scan',
+      (view, i) => {
+        view.write(`${keyOf(i)}+`, VALUE)
+        return view.scan({ ...ALL, start: keyOf(i) })
+      },
+    ],
+    [
+      'a put before each read at a snapshot',
+      (view, i) => {
+        view.write(`${keyOf(i)}+`, VALUE)
+        return view.get(keyOf(i), view.written)
+      },
+    ],
+    ['deleting the first key again and again', pop(false)],
+    ['deleting the last key again and again', pop(true)],
+    [
+      'a queue of its own puts',
+      async (view, i) => {
+        view.write(`q${keyOf(i)}`, VALUE)
+        view.write((await view.scan({ ...ALL, start: 'q' })).entries[0]!.key, undefined)
+      },
+    ],
+    [
+      'clearing everything again and again',
+      async (view, i) => {
+        view.write(keyOf(i), VALUE)
+        for (const { key } of (await view.scan({ ...ALL, limit: 4_096 })).entries) view.write(key, undefined)
+      },
+    ],
+  ])('for %s', async (_, step) => {
+    expect(await workOf(800, step)).toBeLessThan(4.5 * (await workOf(200, step)))
+  })
+
+  it('because validation reads overlapping spans once', async () => {
+    const { view } = new World(['a', 'c', 'e'])
+    view.write('x', VALUE)
+    for (let i = 0; i < 100; i++) await view.scan({ ...ALL, start: `b${i}`, end: 'f', limit: 9 })
+    for (const key of ['a', 'c', 'a']) await view.get(key)
+    expect(view.end()!.reads).toEqual([
+      { start: 'b0', end: 'f', keys: 2 },
+      { start: 'a', end: keyAfter('a'), keys: 1 },
+    ])
+  })
+})
+
+it('keeps a sorted map balanced, so that sorted keys do not overflow the stack', () => {
+  for (const keyOf of [(i: number) => `${100_000 + i}`, (i: number) => `${900_000 - i}`]) {
+    let map = new SortedMap<number>()
+    for (let i = 0; i < 30_000; i++) map = map.with(keyOf(i), i)
+    for (let i = 1; i < 30_000; i++) map = map.with(keyOf(i), undefined)
+    expect([...map.within(ALL)]).toMatchObject([{ key: keyOf(0), value: 0 }])
+  }
+})
