@@ -14,7 +14,7 @@ it('bounds every deletion, and spares keys under other prefixes', () => {
   }
 })
 
-it('rarely blames a new key, even among the keys of a long history of deletions', () => {
+it('blames no new key, even among the keys of a long history of deletions', () => {
   const random = new SeededRandom(1)
   const times = new DeletionTimes()
   const anyKey = () => `item:${random.below(2 ** 30).toString(16)}`
@@ -26,5 +26,5 @@ it('rarely blames a new key, even among the keys of a long history of deletions'
     for (let i = 0; i < 4; i++) times.note(anyKey(), ++version)
     if (Array.from({ length: 1_000 }, anyKey).some((key) => times.of(key) > snapshot)) conflicts++
   }
-  expect(conflicts).toBeLessThan(20)
+  expect(conflicts).toBe(0)
 })

@@ -6,12 +6,14 @@ import { malformed } from '../codec.js'
  * created and deleted again after its snapshot. Part of the range's replicated state.
  *
  * It is the lower of two bounds, each of limited size. Keys hash to cells, and each cell keeps its
- * latest deletion. Spans keep recent deletions exactly, and join older ones with their most similar
- * neighbours, so that deletions under one prefix do not affect keys under another.
+ * latest deletion. The other bound keeps recent deletions exactly, and older ones in spans. A span
+ * is joined with its most similar neighbour, so deletions under one prefix spare keys under another.
  */
 export class DeletionTimes {
   /** Allocated lazily, because most ranges never see a deletion. */
   #cells: Float64Array | undefined
+  /** By the head of the key, oldest first. A span would spread them to all keys in it. */
+  #recent: Map<Key, Version> | undefined
   /** Sorted and disjoint. */
   #spans: DeletedSpan[] = []
 
@@ -19,7 +21,8 @@ export class DeletionTimes {
     if (this.#cells === undefined) return 0
     const head = key.slice(0, HEAD_LENGTH)
     const span = this.#spans[this.#indexOf(head)]
-    return span === undefined || span.first > head ? 0 : Math.min(span.version, this.#cells[cellOf(key)]!)
+    const older = span === undefined || span.first > head ? 0 : span.version
+    return Math.min(Math.max(older, this.#recent?.get(head) ?? 0), this.#cells[cellOf(key)]!)
   }
 
   note(key: Key, version: Version): void {
@@ -27,7 +30,24 @@ export class DeletionTimes {
     this.#cells ??= new Float64Array(CELLS)
     const cell = cellOf(key)
     if (version > this.#cells[cell]!) this.#cells[cell] = version
-    const head = key.slice(0, HEAD_LENGTH)
+    this.#noteRecent(key.slice(0, HEAD_LENGTH), version)
+  }
+
+  #noteRecent(head: Key, version: Version): void {
+    this.#recent ??= new Map()
+    const recent = this.#recent
+    const earlier = recent.get(head)
+    if (earlier !== undefined) recent.delete(head)
+    recent.set(head, Math.max(version, earlier ?? 0))
+    if (recent.size <= RECENT_MAX) return
+    for (const [oldest, deletedAt] of recent) {
+      if (recent.size <= RECENT_MAX / 2) break
+      recent.delete(oldest)
+      this.#noteInSpans(oldest, deletedAt)
+    }
+  }
+
+  #noteInSpans(head: Key, version: Version): void {
     const index = this.#indexOf(head)
     const span = this.#spans[index]
     if (span !== undefined && span.first <= head) span.version = Math.max(span.version, version)
@@ -56,6 +76,8 @@ export class DeletionTimes {
     )
     united.#spans = joined(spans, (previous, i) => spans[i]!.first <= previous.last)
     while (united.#spans.length > SPANS_MAX) united.#spans = coarsened(united.#spans)
+    const recent = [...(this.#recent ?? []), ...(other.#recent ?? [])].sort((a, b) => a[1] - b[1])
+    for (const [head, version] of recent) united.#noteRecent(head, version)
     return united
   }
 
@@ -70,6 +92,8 @@ export class DeletionTimes {
         .key(first)
         .key(last === first ? '' : last)
         .varint(version)
+    writer.varint(this.#recent?.size ?? 0)
+    for (const [head, version] of this.#recent ?? []) writer.key(head).varint(version)
   }
 
   static decode(reader: ByteReader): DeletionTimes {
@@ -82,6 +106,8 @@ export class DeletionTimes {
       const first = reader.key(HEAD_LENGTH)
       times.#spans.push({ first, last: reader.key(HEAD_LENGTH) || first, version: reader.varint() })
     }
+    for (let left = count === 0 ? 0 : reader.varint(); left > 0; left--)
+      times.#noteRecent(reader.key(HEAD_LENGTH), reader.varint())
     return times
   }
 }
@@ -93,17 +119,16 @@ interface DeletedSpan {
   version: Version
 }
 
+const RECENT_MAX = 256
 const SPANS_MAX = 512
-/** Spans compare only this many leading bytes of a key, which bounds their size. */
+/** The *head* of a key is this many leading bytes. Keeping only heads bounds the size. */
 const HEAD_LENGTH = 160
 
-/** Joins a quarter of the spans to the neighbours most like them. Spares the newest eighth. */
+/** Joins a quarter of the spans to the neighbours most like them. */
 function coarsened(spans: readonly DeletedSpan[]): DeletedSpan[] {
-  const newest = Float64Array.from(spans, ({ version }) => version).sort()[spans.length - (spans.length >> 3)]!
   const gaps: { index: number; shared: number }[] = []
   for (let index = 1; index < spans.length; index++) {
     const [before, after] = [spans[index - 1]!, spans[index]!]
-    if (before.version > newest || after.version > newest) continue
     let shared = 0
     while (shared < before.last.length && before.last[shared] === after.first[shared]) shared++
     gaps.push({ index, shared })
