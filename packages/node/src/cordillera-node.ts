@@ -71,6 +71,7 @@ import { LatencyWindow } from './status/latency-window.js'
 import { NodeReports } from './status/node-reports.js'
 import { whyUnready } from './status/readiness.js'
 import { ServedRanges } from './status/served-ranges.js'
+import { IntentGossip } from './store/intent-gossip.js'
 import { openState, restoreReplicas } from './store/open-state.js'
 import { RosterFile } from './store/replica-roster.js'
 import { SpaceMeter } from './store/space-meter.js'
@@ -86,12 +87,10 @@ const CURSORS_RETURN_MS = 5_000
 const RESIGN_MS = 250
 /** Must be much shorter than the time it takes to fill the disk reserve. */
 const SPACE_CHECK_MS = 500
+const INTENT_GOSSIP_MS = 100
 
 /** Asks a peer not to hand leaderships back to the caller. A lost call only costs time. */
 const DRAINING = defineCall({ name: 'draining', request: v.null(), reply: schema.nothing })
-
-/** Tells a peer how much memory the caller has for unfinished transactions. */
-const INTENT_BUDGET = defineCall({ name: 'intent-budget', request: schema.amount, reply: schema.nothing })
 
 interface OpenedParts {
   readonly config: NodeConfig
@@ -155,7 +154,7 @@ export class CordilleraNode {
   readonly #watches: NodeWatches
   readonly #damage: DamageHistory
   readonly #roster: RosterFile
-  readonly #intentBytesMax: number
+  readonly #intentGossip: IntentGossip
   #timers: Timer[] = []
   #phase: 'running' | 'draining' | 'closed' = 'running'
   #onFailed: (error: Error) => void = () => {}
@@ -319,6 +318,7 @@ export class CordilleraNode {
     const health = { fsyncs, damage, lastFailure: config.lastFailure, security: ports.security }
     this.vitals = new NodeVitals({ ...core, ...health, log, members: this.#members })
     this.#storeGossip = new StoreGossip(core)
+    this.#intentGossip = new IntentGossip(core)
     this.#replicatedIndexes = new ReplicatedIndexes(calls, replicas)
     this.#space = new SpaceMeter({ ...core, ports, isClosed: () => this.#phase === 'closed' })
     this.operations = new RangeOperations({
@@ -386,8 +386,6 @@ export class CordilleraNode {
       void sizes.refresh()
       return readMetrics({ census: this.#census.count(), ...sources })
     }
-    this.#intentBytesMax = config.replicas.intentBytesMax
-    calls.handle(INTENT_BUDGET, (bytes, from) => void replicas.intents.peers.set(from, bytes))
     calls.handle(DRAINING, (_, from) => void replicas.leaderships.drainingNodes.add(from))
   }
 
@@ -506,6 +504,8 @@ export class CordilleraNode {
       everyTick(clock, SPACE_CHECK_MS, () => this.#space.measure()),
       this.vitals.start(),
     ]
+    if (Number.isFinite(this.#replicas.intents.bytesMax))
+      this.#timers.push(everyTick(clock, INTENT_GOSSIP_MS, () => this.#intentGossip.broadcast()))
     this.#members.start()
     this.#timestamps.start()
     this.#leaderPlacement.onStart()
@@ -616,13 +616,14 @@ export class CordilleraNode {
     this.access.onLinkUp()
     this.#replicas.stores.forgetPeer(node)
     this.#storeGossip.onLinkUp(node)
-    if (Number.isFinite(this.#intentBytesMax)) void this.#calls.tryAsk(node, INTENT_BUDGET, this.#intentBytesMax)
+    this.#intentGossip.onLinkUp(node)
     if (this.#phase === 'running') this.#leaderPlacement.onLinkUp(node)
     else this.#announceDraining(node)
   }
 
   #onLinkDown(node: NodeId): void {
     this.#replicas.dispatcher.onLinkDown(node)
+    this.#intentGossip.onLinkDown(node)
     const isAnnounced = this.#replicas.leaderships.drainingNodes.has(node)
     this.vitals.onLinkDown(node, isAnnounced)
     if (!isAnnounced) this.#served.onPeerLost()

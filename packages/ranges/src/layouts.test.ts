@@ -63,6 +63,7 @@ const steps: Record<TransactionStep['step'], TransactionStep> = {
   forget: { step: 'forget', transaction },
   recall: { step: 'recall' },
   record: { step: 'record', added: [{ start: 'b', end: 'c' }], dropped: [{ start: 'd', end: 'e' }] },
+  evict: { step: 'evict', bytesMax: 4_096 },
 }
 const guards: Required<Omit<WriteGuard, 'expiresAt'>> = {
   ifVersion: 6,

@@ -24,6 +24,11 @@ export const LONE_BATCH_LIMITS: BatchLimits = { operationsMax: 1_000_000, bytesM
 export const WHOLE_BATCH_LIMITS: BatchLimits = { operationsMax: 32_768, bytesMax: 4 << 20 }
 /** A replica applies one part in a few milliseconds. */
 export const PART_LIMITS: BatchLimits = { operationsMax: 4_096, bytesMax: 1 << 20 }
+/**
+ * The keys that all steps of a block may name. This fits a whole batch and the list of its keys. It
+ * bounds the memory that decoding and applying one block takes.
+ */
+export const BLOCK_KEYS_MAX = 2 * WHOLE_BATCH_LIMITS.operationsMax
 
 /** 100 years. Added to any timestamp, this still gives a safe integer. */
 export const TTL_MS_MAX = 100 * 365 * 86_400_000

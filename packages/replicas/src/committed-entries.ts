@@ -8,8 +8,8 @@ const RETRY_MS = 500
 const NONE: readonly Entry[] = []
 
 /**
- * Applies a replica's committed entries in order. It pauses at an entry that needs a slow read, and
- * blocks at one that needs an unreadable value.
+ * Applies a replica's committed entries in order. It pauses at an entry that needs a slow read or a
+ * flush, and blocks at one that needs an unreadable value.
  *
  * Other replicas may be able to read the value, so this one must not decide the entry's outcome. It
  * waits until the read succeeds or the replica is replaced. A sole voter has to decide, and fails

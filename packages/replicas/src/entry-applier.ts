@@ -20,6 +20,7 @@ import {
   raiseVersion,
   refuseMerge,
   type SplitCommand,
+  SYSTEM_RANGE_ID,
   splitDescriptor,
   thaw,
 } from '@cordillera/ranges'
@@ -30,6 +31,7 @@ import { changeDescriptor, leaveDescriptor } from './membership.js'
 import { isAlone, SPLIT_BASE } from './open-raft-group.js'
 import type { PendingBlock } from './proposals.js'
 import { StateView } from './state-view.js'
+import { WAITING_FLUSHES_MAX } from './store/flush-schedule.js'
 
 /**
  * Applies committed entries to the state and answers their proposers. The outcome of an entry
@@ -50,11 +52,12 @@ export class EntryApplier {
   }
 
   /**
-   * Returns an error if the entry needs damaged state, or a promise if it needs a slow read. In
-   * both cases nothing has changed, and the next call must be for the same entry.
+   * Returns an error if the entry needs damaged state, or a promise if it needs a slow read or a
+   * flush. In both cases nothing has changed, and the next call must be for the same entry.
    */
   apply(entry: Entry): CordilleraError | Promise<unknown> | undefined {
     if (entry.type === EntryType.command) {
+      if (this.#isOutOfMemory()) return this.#flush()
       const view = this.#viewFor(entry)
       const obstacle = view.readAhead() ?? view.failure
       this.#unfinished = obstacle === undefined ? undefined : view
@@ -90,6 +93,26 @@ export class EntryApplier {
   /** Makes the next call of {@link apply} read afresh. */
   forgetReads(): void {
     this.#unfinished = undefined
+  }
+
+  /**
+   * Leaders hold back writes while the memtable is full. But entries that are already in a log can
+   * arrive faster than flushes, above all on a follower that catches up, and at a start.
+   */
+  #isOutOfMemory(): boolean {
+    const { state, shared } = this.#replica
+    const { stateFlushBytes, intentBytesMax } = shared.limits
+    const excessBytes = this.#store.unflushedBytes - (WAITING_FLUSHES_MAX + 1) * stateFlushBytes
+    if (excessBytes <= 0 || excessBytes + this.#store.intentBytes <= intentBytesMax) return false
+    // The system range issues timestamps, so it never waits.
+    return state.descriptor.rangeId !== SYSTEM_RANGE_ID && shared.stores.canFlush
+  }
+
+  #flush(): Promise<unknown> {
+    const flushed = this.#store.flush()
+    // Otherwise every range would read its next entries, and hold them while it waits.
+    this.#replica.shared.log.delayLoads(flushed)
+    return flushed
   }
 
   #viewFor(entry: Entry): StateView {

@@ -13,6 +13,7 @@ export {
   type ReplicasLimits,
 } from './replicas-options.js'
 export { type RangeReport, reportRange } from './report.js'
+export type { IntentReport } from './store/intent-budget.js'
 export type { StoreCondition } from './store/store-health.js'
 export type { SpaceLevel } from './store/store-space.js'
 export { defaultStoreLimits, type StoreLimits, type StoreReport } from './store/store-watch.js'

@@ -58,7 +58,7 @@ export const defaultReplicasLimits = {
   entryBytesMax: 1 << 20,
   /** Limits the writes of one replica that wait for timestamps. */
   pendingBytesMax: 16 << 20,
-  /** Memory for the unfinished transactions of all replicas. See `IntentBudget`. */
+  /** Memory for unfinished transactions. Other limits follow from it (decision 0010). */
   intentBytesMax: Number.POSITIVE_INFINITY,
   readsMax: 16_384,
   idleTicksBeforeQuiesce: 10,

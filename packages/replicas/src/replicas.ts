@@ -1,6 +1,6 @@
 import { everyTick, type RangeId, type ReplicaId, sleep, type Timer } from '@cordillera/base'
-import { checkWriteBlock, type Descriptor, SYSTEM_RANGE_ID } from '@cordillera/ranges'
-import type { RangeRequest } from '@cordillera/rpc'
+import { checkWriteBlock, type Descriptor, keyOfCommand, SYSTEM_RANGE_ID, spanContains } from '@cordillera/ranges'
+import type { RangeRequest, WriteRequest } from '@cordillera/rpc'
 import { AgedTimestamps } from './aged-timestamps.js'
 import { Campaigns } from './campaigns.js'
 import type { StoreContext } from './context.js'
@@ -21,6 +21,7 @@ import { SnapshotSender } from './snapshots/snapshot-sender.js'
 import { TokenBucket } from './snapshots/token-bucket.js'
 import { IntentBudget } from './store/intent-budget.js'
 import { LogRetention } from './store/log-retention.js'
+import { shrinkDedupTables } from './store/session-budget.js'
 import { StoreWatch } from './store/store-watch.js'
 import { TimestampGate } from './timestamp-gate.js'
 
@@ -29,6 +30,8 @@ const DRAIN_STUCK_MS = 1_500
 /** Other nodes keep sending requests here until they learn of the new leaders. */
 const DRAIN_QUIET_MS = 200
 const DRAIN_POLL_MS = 20
+/** The size of the dedup tables is checked this long after a write. */
+const SESSION_CHECK_TICKS = 10
 
 /** All replicas of a store. They share a ready loop, a timer, a log and a state database. */
 export class Replicas {
@@ -54,6 +57,8 @@ export class Replicas {
   readonly #ticks: Timer | undefined
   readonly #reportFatal: (error: unknown) => void
   #lastRequestAt = Number.NEGATIVE_INFINITY
+  /** 0 if no check is due. */
+  #ticksUntilSessionCheck = 0
 
   /**
    * Opens every replica in the state database. Throws `LOG_DAMAGED` or `STATE_DAMAGED` if one of
@@ -76,12 +81,7 @@ export class Replicas {
         options.onStoreChanged(report)
       },
     })
-    const countBytes = (): number => {
-      let bytes = 0
-      for (const replica of this.replicas()) bytes += replica.state.dedupTable.transactions.memoryBytes
-      return bytes
-    }
-    this.intents = new IntentBudget({ clock, bytesMax: limits.intentBytesMax, countBytes })
+    this.intents = new IntentBudget({ clock, bytesMax: limits.intentBytesMax, replicas: () => this.replicas() })
     const { registry, counts, elections, stores, aged, piggybacked } = this
     const gate = new TimestampGate(options, stores)
     this.#shared = { ...options, phase: 'running', counts, elections, stores, gate, aged, piggybacked, onFatal }
@@ -136,8 +136,8 @@ export class Replicas {
     this.execute(request, reply)
   }
 
-  /** Calls `reply` exactly once, possibly before returning. */
-  execute(request: RangeRequest, reply: ReplyTo): void {
+  /** Calls `reply` exactly once, possibly before returning. Only clients have a `user`. */
+  execute(request: RangeRequest, reply: ReplyTo, user?: string): void {
     if (this.#shared.phase === 'draining') this.#lastRequestAt = this.#shared.clock.now()
     const replica = this.registry.active.get(request.rangeId)
     if (this.#shared.phase === 'closed') reply({ kind: 'refused', reason: 'closing', leader: 0, descriptors: [] })
@@ -145,13 +145,23 @@ export class Replicas {
     else if (!this.stores.hasRoomFor(replica, request)) reply(this.stores.fullReply)
     else {
       try {
-        const isLed = request.kind === 'write' && replica.core.role === 'leader'
-        const admitted = isLed ? this.intents.admit(replica.descriptor, request, reply) : reply
-        if (admitted !== undefined) replica.execute(request, admitted)
+        if (request.kind === 'write' && replica.core.role === 'leader') this.#write(replica, request, reply, user)
+        else replica.execute(request, reply)
       } catch (error) {
         replica.onFailed(error)
       }
     }
+  }
+
+  #write(leader: Replica, request: WriteRequest, reply: ReplyTo, user: string | undefined): void {
+    // Grants cover keys, so a user could otherwise fill the log of any range with a granted key.
+    if (user !== undefined && !spanContains(leader.descriptor, keyOfCommand(request.block, 0))) {
+      reply(leader.refused('epoch-mismatch'))
+      return
+    }
+    this.#ticksUntilSessionCheck ||= SESSION_CHECK_TICKS
+    const admitted = this.intents.admit(leader, request, reply, user)
+    if (admitted !== undefined) leader.execute(request, admitted)
   }
 
   /** Resolves to true if the local replica still leads and has applied all earlier commits. */
@@ -210,6 +220,8 @@ export class Replicas {
       this.stores.onTick()
       this.leaderships.onTick(this.replicas())
       this.retention.onTick()
+      if (this.#ticksUntilSessionCheck > 0 && --this.#ticksUntilSessionCheck === 0)
+        shrinkDedupTables([...this.replicas()], this.intents)
       this.#shared.gate.releaseWrites()
       this.#sender.onTick()
       this.#receiver.onTick()

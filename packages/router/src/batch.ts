@@ -125,7 +125,8 @@ export type Payload = Uint8Array | TransactionStep | undefined
 
 /** An estimate of a command's encoded size without its key and value. */
 const COMMAND_OVERHEAD_BYTES = 64
-const MUTATION_OVERHEAD_BYTES = 4
+/** Charged for each key of a step, so that a request of 1 MiB stays within `BLOCK_KEYS_MAX`. */
+const KEY_OVERHEAD_BYTES = 16
 
 export class WriteBatch extends Batch<Key, Version> {
   readonly kind = 'write'
@@ -264,8 +265,9 @@ export function payloadBytes(payload: Payload): number {
   let bytes = 0
   if (payload.step === 'group' || payload.step === 'lock')
     for (const mutation of payload.mutations)
-      bytes += MUTATION_OVERHEAD_BYTES + mutation.key.length + valueLengthOf(mutation)
-  if (payload.step === 'lock' || payload.step === 'enlist') for (const key of payload.secondaryKeys) bytes += key.length
-  if (payload.step === 'resolve') for (const key of payload.keys) bytes += key.length
+      bytes += KEY_OVERHEAD_BYTES + mutation.key.length + valueLengthOf(mutation)
+  if (payload.step === 'lock' || payload.step === 'enlist')
+    for (const key of payload.secondaryKeys) bytes += KEY_OVERHEAD_BYTES + key.length
+  if (payload.step === 'resolve') for (const key of payload.keys) bytes += KEY_OVERHEAD_BYTES + key.length
   return bytes
 }

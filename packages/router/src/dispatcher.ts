@@ -111,7 +111,7 @@ export class Dispatcher {
       batch.sentAfter = sentAfter
       batch.mayBeProposed = sentAfter !== undefined
       route.open.write = batch
-      route.hasWritten = true
+      route.writtenKey = key
     }
     batch.add(key, bytes, deadlineMs, done)
     batch.addCommand(sequence, payload, guard)

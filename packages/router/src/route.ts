@@ -1,4 +1,4 @@
-import { assert, type RangeId } from '@cordillera/base'
+import { assert, type Key, type RangeId } from '@cordillera/base'
 import { type Descriptor, type Session, WriteBlockBuilder } from '@cordillera/ranges'
 import type { LeaderTracker } from '@cordillera/rpc'
 import type { RouterLimits } from './limits.js'
@@ -22,8 +22,8 @@ export class Route<Batch extends Queued> {
   isAwake = false
   /** False once the range is gone. Its batches in flight still refer to this route. */
   isCurrent = true
-  /** True if the range may hold a session of this router. */
-  hasWritten = false
+  /** A key that this router has written. If set, the range may hold the router's session. */
+  writtenKey: Key | undefined = undefined
   /** The latest failure, for error messages. */
   lastError = ''
   /** Puts fail with DISK_FULL until this time. */

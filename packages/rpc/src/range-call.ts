@@ -159,7 +159,7 @@ export interface RefusedReply {
   readonly descriptors: readonly Descriptor[]
   /** For `forbidden` and `memory-full`: the positions of the denied operations in the request. */
   readonly denied?: readonly number[]
-  /** Only for `memory-full`: the smallest budget among the range's nodes. */
+  /** Only for `memory-full`: the most memory that one transaction could get on idle nodes. */
   readonly limitBytes?: number
 }
 

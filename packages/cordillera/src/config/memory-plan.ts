@@ -41,7 +41,10 @@ export function serverMemoryMiB(bytes = availableBytes()): number {
   return Math.max(MEMORY_MIB_MIN, Math.min(SERVER_MEMORY_MIB, Math.floor((bytes * SERVER_SHARE) / MIB)))
 }
 
-/** Memory for unfinished transactions. Flushing and resolving them takes as much again. */
-export function intentBytesMax(): number {
-  return Math.floor(Math.min(getHeapStatistics().heap_size_limit / 4, availableBytes() / 6))
+/**
+ * Memory for the unfinished transactions of a process that may use `bytes`. Flushing and resolving
+ * them takes as much again. A large heap can spare more than a quarter.
+ */
+export function intentBytesMax(bytes = availableBytes(), heapBytes = getHeapStatistics().heap_size_limit): number {
+  return Math.floor(Math.min(Math.max(heapBytes / 4, (heapBytes - 256 * MIB) / 2), bytes / 6))
 }

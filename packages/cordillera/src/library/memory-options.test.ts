@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { planMemory, serverMemoryMiB } from '../config/memory-plan.js'
+import { intentBytesMax, planMemory, serverMemoryMiB } from '../config/memory-plan.js'
 import { settingNames, startSettings } from '../config/setting-values.js'
 import { flagOf, resolveSettings } from '../config/settings.js'
 import { splitMemberOptions } from './member-node.js'
@@ -36,4 +36,11 @@ test.for([16, 33, 256, 16_384])('the caches stay within %i MiB', (mib) => {
   expect(state.memoryBytesMax + 2 * engine.writeBufferSize + engine.cacheSize + logCacheBytes).toBeLessThanOrEqual(
     mib * 2 ** 20,
   )
+})
+
+test('memory for transactions follows the heap and the container, whichever is tighter', () => {
+  const mibOf = (memory: number, heap: number): number => intentBytesMax(memory << 20, heap * 2 ** 20) / 2 ** 20
+  expect([mibOf(512, 256), mibOf(600, 4_096)]).toEqual([64, 100])
+  // Node.js gives a machine with 8 GiB a heap of 2 GiB.
+  expect(intentBytesMax(2 ** 33, 2 ** 31) / 2 ** 20).toBe(896)
 })

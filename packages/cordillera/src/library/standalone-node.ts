@@ -1,6 +1,6 @@
 import { CordilleraError, silentLogger } from '@cordillera/base'
 import { defaultReplicasLimits } from '@cordillera/replicas'
-import { EMBEDDED_MEMORY_MIB, planMemory } from '../config/memory-plan.js'
+import { EMBEDDED_MEMORY_MIB, intentBytesMax, planMemory } from '../config/memory-plan.js'
 import { ClassicLevelEngine } from '../leveldb/classic-level-engine.js'
 import type { SystemClock } from '../platform/system-clock.js'
 import { systemRandom } from '../platform/system-random.js'
@@ -57,7 +57,7 @@ async function startOnce(path: string, clock: SystemClock, options: StandaloneOp
         locality: '',
         trustsClients: true,
         patience: STANDALONE_PATIENCE,
-        replicas: { ...defaultReplicasLimits, stateFlushBytes: memory.flushBytes },
+        replicas: { ...defaultReplicasLimits, stateFlushBytes: memory.flushBytes, intentBytesMax: intentBytesMax() },
         log: { ...LOG, cacheBytesMax: memory.logCacheBytes },
         state: memory.state,
       },

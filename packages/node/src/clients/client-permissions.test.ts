@@ -11,15 +11,21 @@ const grants = [
   { access: 'read', keyspace: 'k', prefix: '!r!' },
 ] as const
 authenticator.load({
-  users: [{ name: 'u', roles: ['r'], tokens: [{ hash: hashToken('t'), createdMs: 0, expiresMs: null }] }],
-  roles: [{ name: 'r', grants }],
+  users: [
+    { name: 'u', roles: ['r'], tokens: [{ hash: hashToken('t'), createdMs: 0, expiresMs: null }] },
+    { name: 'reader', roles: ['read'], tokens: [{ hash: hashToken('read'), createdMs: 0, expiresMs: null }] },
+  ],
+  roles: [
+    { name: 'r', grants },
+    { name: 'read', grants: [{ access: 'read', keyspace: 'k', prefix: '' }] },
+  ],
 })
 const login = new Login(authenticator, { address: 'a', authorization: 'Bearer t', certificate: undefined })
 
 const WRITABLE = 'k\x00w'
 const KEYS = [WRITABLE, 'k\x00!r!', 'k\x00hidden']
 /** The positions in `KEYS` that lack an access. */
-const DENIED = { write: [1, 2], read: [2], no: [] }
+const DENIED = { write: [1, 2], read: [2] }
 const transaction = { nodeId: CLIENT_IDS_FROM, incarnation: 1, sequence: 1 }
 const value = Buffer.from('v')
 const allowed = { kind: 'put', key: `${WRITABLE}2`, value } as const
@@ -72,9 +78,23 @@ it.each<[string, keyof typeof DENIED, Add]>([
   ['commit', 'write', atKey({ step: 'commit', transaction })],
   ['abort', 'read', atKey({ step: 'abort', transaction, begunAfter: 0 })],
   ['forget', 'write', atKey({ step: 'forget', transaction })],
-  ['the end of a session', 'no', atKey({ step: 'recall' })],
+  ['the end of a session', 'read', atKey({ step: 'recall' })],
 ])('%s needs %s access', (_, access, add) => {
   expect(deniedIn(writeOf(add))).toEqual(DENIED[access])
+})
+
+it.each<TransactionStep>([
+  lock,
+  { step: 'enlist', transaction, secondaryKeys: [] },
+  { step: 'stage', transaction },
+  { step: 'commit', transaction },
+  { step: 'abort', transaction, begunAfter: 0 },
+  { step: 'resolve', transaction, version: 0, keys: [] },
+  { step: 'forget', transaction },
+  { step: 'recall' },
+])('a user without a write grant cannot put a $step step into a log', (step) => {
+  const reader = new Login(authenticator, { address: 'a', authorization: 'Bearer read', certificate: undefined })
+  expect(authorize(reader, writeOf(atKey(step)))).toMatchObject({ reason: 'forbidden', denied: [0, 1, 2] })
 })
 
 it("does not let a client recall another user's idempotent request", () => {

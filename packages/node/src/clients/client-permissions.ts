@@ -68,7 +68,6 @@ function admitsCommand(login: Login, command: Command): boolean {
   const { key, step } = command
   const mayRead = (named: Key): boolean => login.admits('read', named)
   const mayApply = (mutation: Mutation): boolean => login.admits(accessFor(mutation), mutation.key)
-  if (step.step === 'recall') return login.isWriter || login.admits('write', key)
   // Every step takes room in the log, even if it changes nothing. A writer's transaction may
   // begin with a check of a key that the writer can only read.
   if (!login.admits(login.isWriter ? 'read' : 'write', key)) return false
@@ -88,8 +87,10 @@ function admitsCommand(login: Login, command: Command): boolean {
     case 'resolve':
       return step.keys.every(mayRead)
     case 'abort':
+    case 'recall':
       return true
     case 'record':
+    case 'evict':
       return false
     default:
       return assertNever(step)

@@ -119,8 +119,8 @@ export class ClientRequests implements ClientHandlers {
     const login = this.#loginOf(client)
     const request = login === undefined ? sent : authorize(login, sent)
     if (request.kind === 'refused') reply(request)
-    else if (request.kind === 'write' || request.kind === 'timestamps' || request.at === 0)
-      replicas.execute(request, reply)
+    else if (request.kind === 'write') replicas.execute(request, reply, login?.user)
+    else if (request.kind === 'timestamps' || request.at === 0) replicas.execute(request, reply)
     else this.#atSnapshot(request.at, reply, (done) => replicas.execute(request, done))
   }
 
@@ -186,6 +186,7 @@ function checkWrite(client: NodeId, { block, count, piggyback }: WriteRequest): 
 /** Also checks the primary and secondary keys, because nodes follow them to resolve intents. */
 function checkStep(step: TransactionStep, { nodeId, incarnation }: Session): void {
   if (step.step === 'record') throw refused('only leaders decide what a range records')
+  if (step.step === 'evict') throw refused('only leaders evict sessions')
   if ('transaction' in step) {
     const { transaction } = step
     const isOwn = transaction.nodeId === nodeId && transaction.incarnation === incarnation

@@ -515,6 +515,59 @@ describe('transaction steps', () => {
 })
 
 describe('a forging client', () => {
+  const lockOf = (mutations: Mutation[]) =>
+    ({
+      step: 'lock',
+      transaction: transaction(1),
+      begunAfter: 0,
+      primaryKey: 'p',
+      mutations,
+      secondaryKeys: [],
+    }) as const
+
+  it('cannot pin a large log entry with a small intent', () => {
+    const { dedupTable } = new TestRange()
+    const builder = new WriteBlockBuilder(whole.epoch.version, session).put(1, 'big', new Uint8Array(100_000))
+    const block = builder.transact(2, 'b', lockOf([put('b', 'one'), put('c', 'two')])).take()
+    const view = {
+      descriptor: whole,
+      dedupTable,
+      versionOf: () => 0,
+      endOf: () => 0,
+      idempotencyRecordOf: () => undefined,
+    }
+    applyEntry(view, joinBlocks(0, 100, [block]))
+    const values = [...dedupTable.transactions.intents()].map(
+      ({ mutation }) => (mutation as { value: Uint8Array }).value,
+    )
+    expect(values.map((value) => `${Buffer.from(value)} in ${value.buffer.byteLength}`)).toEqual([
+      'one in 6',
+      'two in 6',
+    ])
+  })
+
+  it('pays for a buffer of values until its last intent is gone', () => {
+    const range = new TestRange()
+    const { transactions } = range.dedupTable
+    range.step('b', lockOf([put('b', 'x'.repeat(100_000)), put('c', 'small')]))
+    range.step('b', { step: 'resolve', transaction: transaction(1), version: 0, keys: ['b'] })
+    expect(transactions.memory.get(session.nodeId)).toBeGreaterThan(100_000)
+    range.step('c', { step: 'resolve', transaction: transaction(1), version: 0, keys: ['c'] })
+    expect(transactions.memory.size).toBe(0)
+  })
+
+  it('cannot name more keys in a block than a router would', () => {
+    const keys = Array.from({ length: 32_768 }, (_, i) => `b${i}`)
+    const blockOf = (steps: number): Uint8Array => {
+      const builder = new WriteBlockBuilder(1, session)
+      for (let i = 0; i < steps; i++)
+        builder.transact(i, 'b', { step: 'resolve', transaction: transaction(1), version: 0, keys })
+      return builder.take()
+    }
+    expect(checkWriteBlock(blockOf(2)).count).toBe(2)
+    expect(() => checkWriteBlock(blockOf(3))).toThrow('too many keys')
+  })
+
   it('cannot give a key the same version twice', () => {
     const range = new TestRange()
     const both = [transaction(1000), transaction(1001)]

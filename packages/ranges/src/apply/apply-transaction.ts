@@ -11,6 +11,7 @@ import {
   type OutcomeCode,
 } from '../commands/outcome.js'
 import {
+  detachValues,
   firstRefusing,
   isBlind,
   keysOfStep,
@@ -70,6 +71,9 @@ export function applyTransactionStep(view: TransactionView, step: TransactionSte
       return version
     case 'record':
       view.dedupTable.recording = recordSpans(view.dedupTable.recording, step, version)
+      return version
+    case 'evict':
+      view.dedupTable.shrinkTo(step.bytesMax)
       return version
     case 'recall':
       if (step.mismatch === undefined) return OUTCOME_ABORTED
@@ -148,6 +152,7 @@ function writeIntents(
   const refusal = refusalOf(view, mutations, (mutation) => !mayLock(transactions, mutation, transaction))
   if (refusal !== undefined) return refusal
   if (transactions.bytes >= view.transactionsBytesMax) return OUTCOME_TABLE_FULL
+  detachValues(mutations)
   for (const mutation of mutations) {
     if (mutation.key === primaryKey) {
       transactions.setRecord({ transaction, primaryKey, secondaryKeys, state: 'pending', version: 0 })

@@ -41,6 +41,9 @@ const ENDED_MS = 10_000
 const SESSIONS_BETWEEN_SWEEPS = 64
 /** The fraction of sessions, or of a session's outcomes, that is evicted at the limit. */
 const EVICTED_FRACTION = 1 / 8
+/** Estimated memory, including the unused capacity of arrays. Replicas must agree on these. */
+const SESSION_BYTES = 640
+const OUTCOME_BYTES = 32
 
 /** The outcomes of one session in ascending sequence order. Those before `head` are dropped. */
 export class SessionOutcomes {
@@ -69,6 +72,10 @@ export class SessionOutcomes {
 
   get size(): number {
     return this.sequences.length - this.head
+  }
+
+  get bytes(): number {
+    return SESSION_BYTES + OUTCOME_BYTES * this.size
   }
 
   raiseFloor(to: number): void {
@@ -229,6 +236,24 @@ export class DedupTable {
     return newest
   }
 
+  /** The estimated memory of all sessions. */
+  get sessionBytes(): number {
+    let bytes = 0
+    for (const session of this.#sessions.values()) bytes += session.bytes
+    return bytes
+  }
+
+  /** Evicts the least recently used sessions until {@link sessionBytes} is at most `bytesMax`. */
+  shrinkTo(bytesMax: number): void {
+    let bytes = this.sessionBytes
+    for (const [nodeId, session] of this.#oldestFirst()) {
+      if (bytes <= bytesMax) return
+      bytes -= session.bytes
+      this.#evict(nodeId, session)
+      this.#changes++
+    }
+  }
+
   advance(tenMinutesAgo: Version): void {
     if (tenMinutesAgo <= this.#tenMinutesAgo) return
     this.#tenMinutesAgo = tenMinutesAgo
@@ -280,9 +305,13 @@ export class DedupTable {
     }
     const { size } = this.#sessions
     if (size < sessionsMax) return
-    const oldest = [...this.#sessions].sort(([a, one], [b, other]) => one.usedAt - other.usedAt || a - b)
+    const oldest = this.#oldestFirst()
     for (const [nodeId, session] of oldest.slice(0, size - sessionsMax + Math.ceil(sessionsMax * EVICTED_FRACTION)))
       this.#evict(nodeId, session)
+  }
+
+  #oldestFirst(): [NodeId, SessionOutcomes][] {
+    return [...this.#sessions].sort(([a, one], [b, other]) => one.usedAt - other.usedAt || a - b)
   }
 
   #evict(nodeId: NodeId, { usedAt }: SessionOutcomes): void {

@@ -1,3 +1,4 @@
+import { Buffer } from 'node:buffer'
 import type { ByteReader, ByteWriter, Key, Version } from '@cordillera/base'
 import { malformed } from '../codec.js'
 
@@ -30,7 +31,9 @@ export class DeletionTimes {
     this.#cells ??= new Float64Array(CELLS)
     const cell = cellOf(key)
     if (version > this.#cells[cell]!) this.#cells[cell] = version
-    this.#noteRecent(key.slice(0, HEAD_LENGTH), version)
+    // A slice would keep the whole key in memory.
+    const head = key.length > HEAD_LENGTH ? Buffer.from(key, 'latin1').toString('latin1', 0, HEAD_LENGTH) : key
+    this.#noteRecent(head, version)
   }
 
   #noteRecent(head: Key, version: Version): void {

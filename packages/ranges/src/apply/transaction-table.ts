@@ -1,9 +1,11 @@
-import { assert, type ByteReader, type ByteWriter, type Key, type Version } from '@cordillera/base'
+import { assert, type ByteReader, type ByteWriter, type Key, type NodeId, type Version } from '@cordillera/base'
 import { malformed, readKey, readList, writeKeys } from '../codec.js'
 import {
   type Mutation,
+  memoryOfKeys,
   readMutation,
   readTransactionId,
+  sourceOf,
   type TransactionId,
   valueLengthOf,
   writeMutation,
@@ -50,6 +52,7 @@ const NONE = new Map<string, never>()
 const heartbeats = new WeakMap<TransactionRecord, number>()
 /** A scan looks at all intents of a table with at most this many keys. */
 const UNINDEXED_KEYS_MAX = 256
+const NO_MEMORY: ReadonlyMap<NodeId, number> = new Map()
 const UNLOCKED: readonly Intent[] = []
 
 /** The intents and transaction records of one range. Part of its replicated state. */
@@ -60,7 +63,7 @@ export class TransactionTable {
   /** Not replicated state. Has every key with intents, and some that had intents earlier. */
   #index: KeyIndex | undefined
   #bytes = 0
-  #intentCount = 0
+  #memory: TableMemory | undefined
   #changes = 0
 
   get isEmpty(): boolean {
@@ -75,9 +78,9 @@ export class TransactionTable {
     return this.#bytes
   }
 
-  /** Like `bytes`, but with the full cost of the objects on the heap. */
-  get memoryBytes(): number {
-    return this.#bytes + (this.#intentCount + this.#records.size) * (INTENT_OVERHEAD_BYTES - OVERHEAD_BYTES)
+  /** The memory that the table holds for each coordinator. Unlike `bytes`, it is not replicated. */
+  get memory(): ReadonlyMap<NodeId, number> {
+    return this.#memory?.byCoordinator ?? NO_MEMORY
   }
 
   get changes(): number {
@@ -148,7 +151,8 @@ export class TransactionTable {
     this.#intents.set(key, held === undefined ? [intent] : [...held, intent])
     if (held === undefined) this.#index?.add(key)
     this.#bytes += intentBytes(intent)
-    this.#intentCount++
+    this.#memory ??= new TableMemory()
+    this.#memory.countIntent(intent, 1)
     this.#changes++
   }
 
@@ -161,7 +165,7 @@ export class TransactionTable {
     else this.#intents.set(key, left)
     if (this.#index !== undefined && this.#index.size > 2 * this.#intents.size) this.#index = undefined
     this.#bytes -= intentBytes(intent)
-    this.#intentCount--
+    this.#memory!.countIntent(intent, -1)
     this.#changes++
   }
 
@@ -181,6 +185,8 @@ export class TransactionTable {
     if (this.#records === NONE) this.#records = new Map()
     this.#records.set(idOf(record.transaction), { ...record, secondaryKeys: record.secondaryKeys.slice() })
     this.#bytes += recordBytes(record)
+    this.#memory ??= new TableMemory()
+    this.#memory.countRecord(record, 1)
     this.#changes++
   }
 
@@ -189,6 +195,7 @@ export class TransactionTable {
     const listed: Key[] = this.#records.get(idOf(transaction))!.secondaryKeys
     for (const key of keys) listed.push(key)
     this.#bytes += listedBytes(keys)
+    this.#memory!.count(transaction.nodeId, memoryOfKeys(keys))
     this.#changes++
   }
 
@@ -197,6 +204,7 @@ export class TransactionTable {
     if (record === undefined) return
     this.#records.delete(idOf(transaction))
     this.#bytes -= recordBytes(record)
+    this.#memory!.countRecord(record, -1)
     this.#changes++
   }
 
@@ -262,6 +270,36 @@ export class TransactionTable {
     table.#deletions = DeletionTimes.decode(reader)
     table.#changes = 0
     return table
+  }
+}
+
+/** A buffer of values counts in full until its last intent is gone. */
+class TableMemory {
+  readonly byCoordinator = new Map<NodeId, number>()
+  readonly #buffers = new Map<Uint8Array, { uses: number; readonly payer: NodeId }>()
+
+  countIntent({ transaction: { nodeId }, primaryKey, mutation }: Intent, sign: 1 | -1): void {
+    this.count(nodeId, sign * (INTENT_OVERHEAD_BYTES + primaryKey.length + mutation.key.length))
+    const source = sourceOf(mutation)
+    if (source === undefined) return
+    const held = this.#buffers.get(source)
+    if (held === undefined) this.#buffers.set(source, { uses: 1, payer: nodeId })
+    else {
+      held.uses += sign
+      if (held.uses > 0) return
+      this.#buffers.delete(source)
+    }
+    this.count(held?.payer ?? nodeId, sign * (INTENT_OVERHEAD_BYTES + source.buffer.byteLength))
+  }
+
+  countRecord({ transaction, primaryKey, secondaryKeys }: TransactionRecord, sign: 1 | -1): void {
+    this.count(transaction.nodeId, sign * (INTENT_OVERHEAD_BYTES + primaryKey.length + memoryOfKeys(secondaryKeys)))
+  }
+
+  count(coordinator: NodeId, bytes: number): void {
+    const sum = (this.byCoordinator.get(coordinator) ?? 0) + bytes
+    if (sum === 0) this.byCoordinator.delete(coordinator)
+    else this.byCoordinator.set(coordinator, sum)
   }
 }
 

@@ -1,3 +1,4 @@
+import { Buffer } from 'node:buffer'
 import { type ByteReader, ByteWriter, type Key, type Version } from '@cordillera/base'
 import { BOUND_BYTES_MAX, type KeySpan } from '../changes/span-list.js'
 import { malformed, readId, readKey, readList, writeKeys } from '../codec.js'
@@ -29,9 +30,9 @@ export type Mutation =
 /** A decoded put. It avoids allocating a view of the value until one is needed. */
 class DecodedPut {
   readonly kind = 'put'
-  readonly #source: Uint8Array
-  readonly #start: number
-  readonly #end: number
+  #source: Uint8Array
+  #start: number
+  #end: number
 
   constructor(
     readonly key: Key,
@@ -51,6 +52,19 @@ class DecodedPut {
 
   get valueLength(): number {
     return this.#end - this.#start
+  }
+
+  get source(): Uint8Array {
+    return this.#source
+  }
+
+  /** Copies the value into `target`, and returns the offset after it. */
+  moveTo(target: Uint8Array, start: number): number {
+    target.set(this.value, start)
+    this.#end = start + this.valueLength
+    this.#start = start
+    this.#source = target
+    return this.#end
   }
 
   writeAt(version: Version): Write {
@@ -76,6 +90,26 @@ export function valueLengthOf(mutation: Mutation): number {
   if (mutation instanceof DecodedPut) return mutation.valueLength
   return mutation.kind === 'put' ? mutation.value.length : 0
 }
+
+/** The bytes that a put keeps in memory. Several puts may share them. */
+export function sourceOf(mutation: Mutation): Uint8Array | undefined {
+  if (mutation instanceof DecodedPut) return mutation.source
+  return mutation.kind === 'put' ? mutation.value : undefined
+}
+
+/** Moves decoded values into one new buffer, so that small intents do not pin a large log entry. */
+export function detachValues(mutations: readonly Mutation[]): void {
+  const puts = mutations.filter((mutation) => mutation instanceof DecodedPut)
+  let bytes = 0
+  for (const put of puts) bytes += put.valueLength
+  if (puts.length === 0 || bytes >= DENSE_SHARE * puts[0]!.source.buffer.byteLength) return
+  const target = Buffer.allocUnsafeSlow(bytes)
+  let offset = 0
+  for (const put of puts) offset = put.moveTo(target, offset)
+}
+
+/** Values that fill this much of their buffer are not worth copying. */
+const DENSE_SHARE = 15 / 16
 
 /** True for a write that does not depend on the key's current value. */
 export function isBlind({ kind, guard }: Mutation): boolean {
@@ -121,8 +155,22 @@ export type TransactionStep =
     }
   /** Changes the spans that the range records for watches. Both are span lists. */
   | { readonly step: 'record'; readonly added: readonly KeySpan[]; readonly dropped: readonly KeySpan[] }
+  /** Evicts sessions from the dedup table until the others fit in `bytesMax` of memory. */
+  | { readonly step: 'evict'; readonly bytesMax: number }
 
-const STEPS = ['group', 'lock', 'commit', 'abort', 'resolve', 'forget', 'recall', 'stage', 'enlist', 'record'] as const
+const STEPS = [
+  'group',
+  'lock',
+  'commit',
+  'abort',
+  'resolve',
+  'forget',
+  'recall',
+  'stage',
+  'enlist',
+  'record',
+  'evict',
+] as const
 const CHECK = 3
 
 export function encodeTransactionStep(step: TransactionStep, protocol: number): Uint8Array {
@@ -135,6 +183,7 @@ export function encodeTransactionStep(step: TransactionStep, protocol: number): 
   writer.u8(STEPS.indexOf(step.step))
   if (step.step === 'group') writeMutations(writer, step.mutations)
   else if (step.step === 'record') writeSpans(writeSpans(writer, step.added), step.dropped)
+  else if (step.step === 'evict') writer.varint(step.bytesMax)
   else if (step.step !== 'recall') writeTransactionId(writer, step.transaction)
   else if (step.mismatch !== undefined) {
     const { mismatch } = step
@@ -167,6 +216,7 @@ function decodeBody(reader: ByteReader, step: (typeof STEPS)[number]): Transacti
     return { step, mismatch: reader.u8() === 0 ? { version: reader.varint() } : { position: reader.varint() } }
   }
   if (step === 'record') return { step, added: readSpans(reader), dropped: readSpans(reader) }
+  if (step === 'evict') return { step, bytesMax: reader.varint() }
   const transaction = readTransactionId(reader)
   if (step === 'resolve')
     return {
@@ -273,10 +323,16 @@ export function addsIntents(tag: number): boolean {
 /** The memory that each replica needs until the step's transaction ends. */
 export function memoryOfStep(step: TransactionStep): number {
   if (step.step !== 'lock' && step.step !== 'enlist') return 0
-  let bytes = 0
-  for (const key of step.secondaryKeys) bytes += LISTED_KEY_OVERHEAD_BYTES + key.length
+  let bytes = memoryOfKeys(step.secondaryKeys)
   if (step.step === 'enlist') return bytes
   for (const mutation of step.mutations)
     bytes += INTENT_OVERHEAD_BYTES + step.primaryKey.length + mutation.key.length + valueLengthOf(mutation)
+  return bytes
+}
+
+/** The memory of keys that a transaction record lists. */
+export function memoryOfKeys(keys: readonly Key[]): number {
+  let bytes = 0
+  for (const key of keys) bytes += LISTED_KEY_OVERHEAD_BYTES + key.length
   return bytes
 }

@@ -1,7 +1,15 @@
 import { Buffer } from 'node:buffer'
-import { ByteReader, ByteWriter, type Key, PROTOCOL_REHEARSAL, Protocol, type Version } from '@cordillera/base'
+import {
+  ByteReader,
+  ByteWriter,
+  type Key,
+  type NodeId,
+  PROTOCOL_REHEARSAL,
+  Protocol,
+  type Version,
+} from '@cordillera/base'
 import { malformed } from '../codec.js'
-import { COMMAND_BYTES_MAX, PREFIXED_KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../limits.js'
+import { BLOCK_KEYS_MAX, COMMAND_BYTES_MAX, PREFIXED_KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../limits.js'
 import { splitIdempotency } from './idempotency-record.js'
 import {
   addsIntents,
@@ -205,7 +213,7 @@ export function checkWriteBlock(block: Uint8Array, steps?: TransactionStep[]): W
       if ('mutations' in step) keys += step.mutations.length
       if ('secondaryKeys' in step) keys += step.secondaryKeys.length
       if (step.step === 'resolve') keys += step.keys.length
-      if (keys > STEP_KEYS_MAX) throw malformed('write block', 'too many keys')
+      if (keys > BLOCK_KEYS_MAX) throw malformed('write block', 'too many keys')
       steps?.push(step)
     }
   }
@@ -244,11 +252,19 @@ export function holdsPut(block: Uint8Array): boolean {
   return false
 }
 
-/** The memory that a block's transaction steps would hold, and their positions in the block. */
-export function intentMemoryOf(block: Uint8Array): { bytes: number; rows: number[] } | undefined {
+export interface IntentMemory {
+  bytes: number
+  /** The positions of the steps that need the memory. */
+  readonly rows: number[]
+  /** The node or client that coordinates them. */
+  readonly coordinator: NodeId
+}
+
+/** The memory that a block's transaction steps would hold. Undefined if they would hold none. */
+export function intentMemoryOf(block: Uint8Array): IntentMemory | undefined {
   const reader = new ByteReader(block)
-  const { count } = readWriteBlockHeader(reader)
-  let needed: { bytes: number; rows: number[] } | undefined
+  const { count, session } = readWriteBlockHeader(reader)
+  let needed: IntentMemory | undefined
   for (let i = 0; i < count; i++) {
     const flags = readFlags(reader)
     reader.varint()
@@ -258,7 +274,7 @@ export function intentMemoryOf(block: Uint8Array): { bytes: number; rows: number
     const start = reader.skipBytes(COMMAND_BYTES_MAX)
     if ((flags & KIND_MASK) === PUT || !addsIntents(reader.source[start]!)) continue
     const step = decodeTransactionStep(new ByteReader(reader.source, start, reader.offset, reader.protocol))
-    needed ??= { bytes: 0, rows: [] }
+    needed ??= { bytes: 0, rows: [], coordinator: session.nodeId }
     needed.bytes += memoryOfStep(step)
     needed.rows.push(i)
   }
@@ -317,8 +333,6 @@ export function conditionsOf(entry: Uint8Array, start: number): EntryConditions 
   return keys && { keys, requests, timestamp }
 }
 
-/** For all steps of a block. A router's request of 1 MiB cannot hold more. */
-const STEP_KEYS_MAX = 1 << 19
 const NO_KEYS: readonly Key[] = []
 
 function guardedKeys(step: TransactionStep): readonly Key[] {

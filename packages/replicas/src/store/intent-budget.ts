@@ -1,5 +1,5 @@
 import type { Clock, NodeId } from '@cordillera/base'
-import { type Descriptor, intentMemoryOf, SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { type DedupTable, type Descriptor, intentMemoryOf, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { WriteRequest } from '@cordillera/rpc'
 import type { ReplyTo } from '../proposals.js'
 
@@ -7,52 +7,135 @@ import type { ReplyTo } from '../proposals.js'
 const COUNT_MS = 100
 /** Other leaders cannot see the steps in flight, so these get only a share of the budget. */
 const IN_FLIGHT_SHARE = 1 / 4
+/** The last part of the budget is kept for users who hold less than {@link MODEST_SHARE}. */
+const RESERVE_SHARE = 1 / 8
+const MODEST_SHARE = 1 / 64
+
+export interface BudgetedReplica {
+  readonly descriptor: Descriptor
+  readonly core: { readonly role: string }
+  readonly state: { readonly dedupTable: DedupTable }
+}
+
+/** A node's budget, as it reports it to one peer. */
+export interface IntentReport {
+  readonly bytesMax: number
+  /** The memory in use for ranges that the peer has no replica of, and so cannot count itself. */
+  readonly unsharedBytes: number
+}
 
 export interface IntentBudgetDeps {
   readonly clock: Pick<Clock, 'now'>
   readonly bytesMax: number
-  /** The memory of the intents and records in all replicas of this store. */
-  countBytes(): number
+  replicas(): Iterable<BudgetedReplica>
+}
+
+interface InFlight {
+  readonly replica: BudgetedReplica
+  readonly coordinator: NodeId
+  readonly bytes: number
 }
 
 /**
- * Limits the memory of unfinished transactions. Leaders decide before they propose, because all
- * replicas must apply an entry alike, whatever memory they have. Steps that end a transaction are
- * never refused.
+ * Limits the memory of unfinished transactions (decision 0010). Leaders decide before they propose,
+ * because all replicas must apply an entry alike, whatever memory they have. Steps that end a
+ * transaction are never refused.
  */
 export class IntentBudget {
-  /** The budgets that other nodes have reported. */
-  readonly peers = new Map<NodeId, number>()
+  readonly peers = new Map<NodeId, IntentReport>()
   readonly #deps: IntentBudgetDeps
+  readonly #inFlight = new Set<InFlight>()
+  #inFlightBytes = 0
   #heldBytes = 0
   #countedAtMs = Number.NEGATIVE_INFINITY
-  #inFlightBytes = 0
+  /** The memory that each coordinator held or had in flight at the last count. */
+  readonly #usage = new Map<NodeId, number>()
+  /** The users of the clients that hold memory. Any other coordinator counts as its own user. */
+  readonly #users = new Map<NodeId, string>()
 
   constructor(deps: IntentBudgetDeps) {
     this.#deps = deps
   }
 
+  get bytesMax(): number {
+    return this.#deps.bytesMax
+  }
+
+  /** The smallest budget among the range's nodes. */
+  limitOf({ replicas }: Descriptor): number {
+    const { bytesMax } = this
+    return Math.min(bytesMax, ...replicas.map(({ nodeId }) => this.peers.get(nodeId)?.bytesMax ?? bytesMax))
+  }
+
   /** Returns the callback for an admitted write. Otherwise it refuses, and returns undefined. */
-  admit({ rangeId, replicas }: Descriptor, request: WriteRequest, reply: ReplyTo): ReplyTo | undefined {
-    const needed = rangeId === SYSTEM_RANGE_ID ? undefined : intentMemoryOf(request.block)
+  admit(replica: BudgetedReplica, request: WriteRequest, reply: ReplyTo, user?: string): ReplyTo | undefined {
+    const { descriptor } = replica
+    const isLimited = descriptor.rangeId !== SYSTEM_RANGE_ID && Number.isFinite(this.bytesMax)
+    const needed = isLimited ? intentMemoryOf(request.block) : undefined
     if (needed === undefined) return reply
-    const { bytes, rows } = needed
-    const { clock, bytesMax, countBytes } = this.#deps
-    const limitBytes = Math.min(bytesMax, ...replicas.map(({ nodeId }) => this.peers.get(nodeId) ?? bytesMax))
-    const inFlightBytes = this.#inFlightBytes + bytes
-    if (clock.now() - this.#countedAtMs >= COUNT_MS || this.#heldBytes + inFlightBytes > limitBytes) {
-      this.#heldBytes = countBytes()
-      this.#countedAtMs = clock.now()
-    }
+    const { bytes, rows, coordinator } = needed
+    const limitBytes = this.limitOf(descriptor)
+    const reserveBytes = Math.floor(limitBytes * RESERVE_SHARE)
+    const isTight = (): boolean => this.#freeBytes(descriptor) - bytes < reserveBytes
+    const isBusy = (): boolean => this.#inFlightBytes > limitBytes * IN_FLIGHT_SHARE
+    if (this.#deps.clock.now() - this.#countedAtMs >= COUNT_MS || isTight() || isBusy()) this.#count()
+
     const refusal = { kind: 'refused', leader: 0, descriptors: [] } as const
-    if (this.#heldBytes + inFlightBytes > limitBytes)
-      return void reply({ ...refusal, reason: 'memory-full', denied: rows, limitBytes })
-    if (this.#inFlightBytes > limitBytes * IN_FLIGHT_SHARE) return void reply({ ...refusal, reason: 'overloaded' })
-    this.#inFlightBytes = inFlightBytes
+    const mayUseReserve = (): boolean =>
+      bytes <= this.#freeBytes(descriptor) && this.#usageOf(user ?? coordinator) + bytes <= limitBytes * MODEST_SHARE
+    if (isTight() && !mayUseReserve())
+      return void reply({ ...refusal, reason: 'memory-full', denied: rows, limitBytes: limitBytes - reserveBytes })
+    if (isBusy()) return void reply({ ...refusal, reason: 'overloaded' })
+
+    if (user !== undefined) this.#users.set(coordinator, user)
+    const admitted = { replica, coordinator, bytes }
+    this.#inFlight.add(admitted)
+    this.#inFlightBytes += bytes
     return (answer) => {
-      this.#inFlightBytes -= bytes
+      this.#release(admitted)
       this.#heldBytes += bytes
       reply(answer)
     }
+  }
+
+  /** The room on the fullest node of the range. It assumes that each holds all local intents. */
+  #freeBytes({ replicas }: Descriptor): number {
+    let room = this.bytesMax
+    for (const { nodeId } of replicas) {
+      const peer = this.peers.get(nodeId)
+      if (peer !== undefined) room = Math.min(room, peer.bytesMax - peer.unsharedBytes)
+    }
+    return room - this.#heldBytes - this.#inFlightBytes
+  }
+
+  #usageOf(user: string | NodeId): number {
+    let sum = 0
+    for (const [coordinator, bytes] of this.#usage)
+      if ((this.#users.get(coordinator) ?? coordinator) === user) sum += bytes
+    return sum
+  }
+
+  #count(): void {
+    const usage = this.#usage
+    usage.clear()
+    this.#heldBytes = 0
+    for (const { state } of this.#deps.replicas()) {
+      for (const [coordinator, bytes] of state.dedupTable.transactions.memory) {
+        usage.set(coordinator, (usage.get(coordinator) ?? 0) + bytes)
+        this.#heldBytes += bytes
+      }
+    }
+    for (const admitted of this.#inFlight) {
+      const { replica, coordinator, bytes } = admitted
+      // A range without a quorum may never answer. It must not block the other ranges.
+      if (replica.core.role !== 'leader') this.#release(admitted)
+      else usage.set(coordinator, (usage.get(coordinator) ?? 0) + bytes)
+    }
+    for (const coordinator of this.#users.keys()) if (!usage.has(coordinator)) this.#users.delete(coordinator)
+    this.#countedAtMs = this.#deps.clock.now()
+  }
+
+  #release(admitted: InFlight): void {
+    if (this.#inFlight.delete(admitted)) this.#inFlightBytes -= admitted.bytes
   }
 }

@@ -127,11 +127,15 @@ const descriptors: fc.Arbitrary<Descriptor> = fc.record({
 const REPLICA_TYPES = ['voter', 'learner', 'incoming', 'outgoing'] as const
 
 const refused = ofKind('refused', {
-  reason: fc.constantFrom(...REFUSAL_REASONS.filter((reason) => reason !== 'memory-full')),
+  reason: fc.constantFrom(...REFUSAL_REASONS),
   leader: number,
   descriptors: fc.array(descriptors, { maxLength: 3 }),
   denied: fc.array(number, { maxLength: 3 }),
-}).map(({ denied, ...reply }) => (reply.reason === 'forbidden' ? { denied, ...reply } : reply))
+  limitBytes: number,
+}).map(({ denied, limitBytes, ...reply }) => {
+  if (reply.reason === 'memory-full') return { denied, limitBytes, ...reply }
+  return reply.reason === 'forbidden' ? { denied, ...reply } : reply
+})
 
 function successesOf(request: RangeRequest): fc.Arbitrary<RangeReply> {
   switch (request.kind) {

@@ -32,6 +32,8 @@ export class EntryLoader {
   readonly #clock: Clock
   readonly #writes: LogWrites
   loads = 0
+  /** While this is set, no load begins. */
+  #delay: Promise<void> | undefined
 
   constructor(segments: SegmentTable, cache: EntryCache, clock: Clock, writes: LogWrites) {
     this.#segments = segments
@@ -40,11 +42,21 @@ export class EntryLoader {
     this.#writes = writes
   }
 
+  /** See `RaftLog.delayLoads`. */
+  delayUntil(event: Promise<unknown>): void {
+    const end = (): void => {
+      if (this.#delay === delay) this.#delay = undefined
+    }
+    const delay = event.then(end, end)
+    this.#delay = delay
+  }
+
   /** See `GroupLog.load`. */
   async load(group: LoggedGroup, from: LogIndex, to: LogIndex, bytesMax: number): Promise<void> {
     await this.#cache.reserve(bytesMax)
     let reserved = bytesMax
     try {
+      while (this.#delay !== undefined) await this.#delay
       // Carried entries point to their new location before its batch is on disk.
       const isBeingWritten = selectRuns(group, from, to, bytesMax).some(({ run }) => !this.#writes.isWritten(run))
       if (isBeingWritten) await this.#writes.flush()

@@ -210,6 +210,11 @@ export class RaftLog {
     return this.#commit.flush()
   }
 
+  /** Reads no entries back from disk until `event` settles. */
+  delayLoads(event: Promise<unknown>): void {
+    this.#loader.delayUntil(event)
+  }
+
   /** Writes an empty batch if the log is idle, so that `syncObserver` gets a sample. */
   probe(): void {
     if (!this.#closing) this.#commit.probe()

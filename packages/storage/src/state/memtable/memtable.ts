@@ -7,6 +7,8 @@ import { hashOf, NO_SLOT, type Slot, WriteTable } from './write-table.js'
 export const ENTRY_OVERHEAD_BYTES = 96
 /** One in this many overwrites prunes its key's versions, which bounds the memory of hot keys. */
 const OVERWRITES_PER_PRUNE = 64
+/** A memtable may pin this much of the log without counting it. */
+const PINNED_BYTES_FREE = 4 << 20
 
 /**
  * The writes between two flushes, including all versions visible at or above the safe point.
@@ -19,6 +21,7 @@ export class Memtable {
   readonly #hashSeed: number
   readonly #orders = new Map<Descriptor, KeyOrder>()
   #bytes = 0
+  #pinnedBytes = 0
   #distinctBytes = 0
   #newestVersion: Version = 0
   #overwrites = 0
@@ -29,9 +32,12 @@ export class Memtable {
     this.writes = writes
   }
 
-  /** The size of all writes. Overwritten ones count, because they may still pin log entries. */
+  /**
+   * The size of all writes, even overwritten ones, or of the log entries that they pin if that is
+   * more. A tiny value pins its whole entry, including commands whose conditions failed.
+   */
   get bytes(): number {
-    return this.#bytes
+    return Math.max(this.#bytes, this.#pinnedBytes - PINNED_BYTES_FREE)
   }
 
   /** The size of each key's newest version, which is the least that a flush writes. */
@@ -65,6 +71,7 @@ export class Memtable {
       bytes += ENTRY_OVERHEAD_BYTES + key.length + newest.valueLength
     }
     this.#bytes += bytes
+    this.#pinnedBytes = table.pinnedBytes
     this.#distinctBytes += bytes - overwrittenBytes
   }
 
@@ -116,7 +123,8 @@ export class Memtable {
       if (before === NO_SLOT) this.writes.add(key, hash, writes.writeOf(slot, key))
       else this.writes.replace(before, writes.writeOf(slot, key))
     }
-    this.#bytes += later.bytes
+    this.#bytes += later.#bytes
+    this.#pinnedBytes += later.#pinnedBytes
   }
 
   /** Keeps the previous version if a snapshot may still need it. */

@@ -105,10 +105,10 @@ export class Memtables {
     immutable.convertToCache()
     const newest = this.#cached[0]
     const small = immutable.writes.keyCount <= ABSORBED_ENTRIES_MAX
-    this.#cachedBytes += immutable.bytes
     if (small && newest !== undefined && newest.bytes + immutable.bytes <= this.#memoryBytesMax / 2)
       newest.absorb(immutable)
     else this.#cached.unshift(immutable)
+    this.#cachedBytes = this.#cached.reduce((sum, { bytes }) => sum + bytes, 0)
     this.#trim()
   }
 

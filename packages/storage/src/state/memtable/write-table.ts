@@ -56,6 +56,9 @@ export class WriteTable {
   #uses: number[] = []
   /** Consecutive writes from one entry share their source. */
   #lastSource: Uint8Array | undefined
+  #pinnedBytes = 0
+  /** Buffers with several log entries. Each of them counts only once. */
+  #sharedBuffers = new WeakSet<ArrayBufferLike>()
   readonly #expiries = new Map<Slot, Version>()
   /** Receives prefetched words, so that the compiler cannot drop the loads. */
   #fetched = new Int32Array(0)
@@ -67,6 +70,11 @@ export class WriteTable {
   /** Memory in use, excluding values. */
   get bytes(): number {
     return this.#bytes.length + this.#buckets.byteLength
+  }
+
+  /** The size of all buffers that values have pointed into. */
+  get pinnedBytes(): number {
+    return this.#pinnedBytes
   }
 
   /** For leak tests. */
@@ -201,6 +209,8 @@ export class WriteTable {
     this.#sources = []
     this.#uses = []
     this.#lastSource = undefined
+    this.#pinnedBytes = 0
+    this.#sharedBuffers = new WeakSet()
     this.#expiries.clear()
   }
 
@@ -239,7 +249,14 @@ export class WriteTable {
     this.#lastSource = source
     const { buffer } = source
     const last = this.#sources.length - 1
-    if (this.#sources[last]?.buffer === buffer) return
+    const isRetained = this.#sources[last]?.buffer === buffer
+    // The contents of Node's pool differ between runs, and a simulation must not depend on them.
+    if (buffer.byteLength === Buffer.poolSize) this.#pinnedBytes += source.length
+    else if (!isRetained && !this.#sharedBuffers.has(buffer)) {
+      this.#pinnedBytes += buffer.byteLength
+      if (buffer.byteLength > 2 * source.length) this.#sharedBuffers.add(buffer)
+    }
+    if (isRetained) return
     if (this.#uses[last] === 0) this.#sources[last] = undefined
     this.#sources.push(Buffer.from(buffer))
     this.#uses.push(0)

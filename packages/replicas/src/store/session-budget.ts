@@ -1,0 +1,26 @@
+import { WriteBlockBuilder } from '@cordillera/ranges'
+import type { Replica } from '../replica.js'
+import type { IntentBudget } from './intent-budget.js'
+
+/** All dedup tables of a store may take this much, relative to the budget for intents. */
+const SESSIONS_SHARE = 1 / 2
+
+/**
+ * Limits the memory of a store's dedup tables (decision 0010). If they are too large together, each
+ * range that is led here and exceeds an equal share evicts sessions down to half of that share.
+ */
+export function shrinkDedupTables(replicas: readonly Replica[], budget: IntentBudget): void {
+  const sizes = replicas.map(({ state }) => state.dedupTable.sessionBytes)
+  const totalBytes = sizes.reduce((sum, bytes) => sum + bytes, 0)
+  for (const [i, replica] of replicas.entries()) {
+    if (!replica.isUsable) continue
+    const { rangeId, epoch, start } = replica.descriptor
+    const limitBytes = budget.limitOf(replica.descriptor) * SESSIONS_SHARE
+    const shareBytes = limitBytes / replicas.length
+    if (totalBytes <= limitBytes || sizes[i]! <= shareBytes) continue
+    const step = { step: 'evict', bytesMax: Math.floor(shareBytes / 2) } as const
+    const block = new WriteBlockBuilder(epoch.version).transact(0, start, step).take()
+    // If this fails, the next check tries again.
+    replica.execute({ kind: 'write', rangeId, count: 1, block }, () => {})
+  }
+}

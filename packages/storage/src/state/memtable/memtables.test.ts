@@ -1,0 +1,33 @@
+import { type Descriptor, Write } from '@cordillera/ranges'
+import { expect, it } from 'vitest'
+import { Memtables } from './memtables.js'
+
+const MIB = 2 ** 20
+const descriptor: Descriptor = { rangeId: 2, start: '', end: null, epoch: { version: 1, confVersion: 1 }, replicas: [] }
+
+function putTiny(memtables: Memtables, key: string, source: Uint8Array): void {
+  memtables.write(descriptor, [Write.within(key, 1, source, 0, 1)], 0)
+}
+
+it('counts the log entries that tiny values pin', () => {
+  const memtables = new Memtables(8 * MIB, 0)
+  for (let i = 0; i < 12; i++) putTiny(memtables, `k${i}`, new Uint8Array(MIB))
+  expect(memtables.isFull(0)).toBe(true)
+})
+
+it('counts a buffer once, however its entries alternate with others', () => {
+  const memtables = new Memtables(8 * MIB, 0)
+  const frames = [new Uint8Array(MIB), new Uint8Array(MIB)]
+  for (let i = 0; i < 100; i++) putTiny(memtables, `k${i}`, frames[i % 2]!.subarray(i, i + 1))
+  expect(memtables.unflushedBytes).toBeLessThan(MIB)
+})
+
+it('drops cached values that pin too much, even if each flush adds little', () => {
+  const memtables = new Memtables(8 * MIB, 0)
+  for (let i = 0; i < 30; i++) {
+    putTiny(memtables, `k${i}`, new Uint8Array(MIB))
+    memtables.freeze()
+    memtables.onFlushed()
+  }
+  expect([memtables.get('k0'), memtables.get('k29')?.key]).toEqual([undefined, 'k29'])
+})
