@@ -16,6 +16,9 @@ const EXAMPLES: Record<string, { metric: string; firing: string[]; quiet: string
   CordilleraLeadersUnstable: { metric: 'cordillera_ranges_unstable', firing: ['1x30'], quiet: ['1x2 0x30'] },
   CordilleraLinkDown: { metric: 'cordillera_peer_links_relayed', firing: ['1x30'], quiet: ['1x2 0x30'] },
   CordilleraOverloaded: { metric: 'cordillera_event_loop_lateness_seconds', firing: ['0.3x30'], quiet: ['0.05x30'] },
+  CordilleraMemoryLow: { metric: 'cordillera_memory_used_bytes', firing: ['950x30'], quiet: ['850x30', '990 0x29'] },
+  CordilleraHeapFilling: { metric: 'cordillera_heap_used_bytes', firing: ['850x30'], quiet: ['750x30', '990 0x29'] },
+  CordilleraOutOfMemory: { metric: 'cordillera_out_of_memory_kills', firing: ['0x10 _x5 1 _x14'], quiet: ['0x30'] },
   CordilleraSlowDisk: { metric: 'cordillera_store_health', firing: ['1x30'], quiet: ['2x2 0x30'] },
   CordilleraDiskFilling: {
     metric: 'cordillera_store_free_bytes',
@@ -71,7 +74,7 @@ function scratchFile(content: string): string {
 /** Checks whether the alert fires at any time within 30 minutes, or those of its example. */
 function ruleTest(alert: string, metric: string, values: string, fires: boolean): string {
   const { minutes = 30 } = EXAMPLES[alert]!
-  // The disk has 1,000 bytes. Its size is 0 while the node starts, like its free space.
+  // The disk and both memory limits are 1,000 bytes. All gauges are 0 while the node starts.
   const sizes = values.replace(/\S+x/g, (run) => (run === '0x' ? run : '1000x'))
   return `
   - name: ${alert} with ${values}
@@ -79,6 +82,8 @@ function ruleTest(alert: string, metric: string, values: string, fires: boolean)
     input_series:
       - { series: '${metric}{job="cordillera",instance="a"}', values: '${values}' }
       - { series: 'cordillera_store_size_bytes{job="cordillera",instance="a"}', values: '${sizes}' }
+      - { series: 'cordillera_memory_limit_bytes{job="cordillera",instance="a"}', values: '${sizes}' }
+      - { series: 'cordillera_heap_limit_bytes{job="cordillera",instance="a"}', values: '${sizes}' }
       - { series: 'cordillera_protocol{job="cordillera",instance="a"}', values: '1x${minutes}' }
     promql_expr_test:
       - expr: count(count_over_time(ALERTS{alertname="${alert}",alertstate="firing"}[7d])) or vector(0)

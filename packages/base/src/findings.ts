@@ -7,6 +7,7 @@ import { isoTime } from './time-format.js'
  */
 export const FINDING_CODES = [
   'STORE_STOPPED',
+  'OUT_OF_MEMORY',
   'NOT_JOINED',
   'LINK_DOWN',
   'SYSTEM_RANGE_DOWN',
@@ -16,6 +17,7 @@ export const FINDING_CODES = [
   'DISK_FULL',
   'DISK_STALLED',
   'DISK_SLOW',
+  'MEMORY_LOW',
   'NODE_OVERLOADED',
   'LEADERS_UNSTABLE',
   'REPLICA_QUARANTINED',

@@ -66,6 +66,34 @@ groups:
           summary: "The event loop of {{ $labels.instance }} is late"
           runbook_url: runbook.md#node_overloaded
 
+      - alert: CordilleraMemoryLow
+        # The gauges are 0 while a node starts, so the comparison is strict.
+        expr: cordillera_memory_used_bytes > 0.9 * cordillera_memory_limit_bytes
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} uses 90 % of its memory"
+          runbook_url: runbook.md#memory_low
+
+      - alert: CordilleraHeapFilling
+        expr: cordillera_heap_used_bytes > 0.8 * cordillera_heap_limit_bytes
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The JavaScript heap of {{ $labels.instance }} is 80 % full"
+          runbook_url: runbook.md#memory_low
+
+      - alert: CordilleraOutOfMemory
+        # A node that keeps dying answers only some scrapes.
+        expr: max_over_time(cordillera_out_of_memory_kills[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} ran out of memory, and was restarted"
+          runbook_url: runbook.md#out_of_memory
+
       - alert: CordilleraSlowDisk
         expr: cordillera_store_health > 0
         for: 5m

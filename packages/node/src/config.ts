@@ -4,7 +4,7 @@ import type { ReplicaObserver, ReplicasLimits } from '@cordillera/replicas'
 import type { Transport } from '@cordillera/rpc'
 import type { Disk, StateEngine, StateStoreOptions, SyncSample } from '@cordillera/storage'
 import type { JoinStatus } from './joining/join-answers.js'
-import type { LastFailure, SecurityReport } from './vitals/vitals-report.js'
+import type { LastFailure, MemoryReport, SecurityReport } from './vitals/vitals-report.js'
 
 export interface NodeConfig {
   /** `host:port` at which other nodes reach this one. */
@@ -82,6 +82,7 @@ export interface NodePorts {
   readonly diagnostics?: Diagnostics
   /** For `doctor` and the metrics. */
   readonly security?: () => SecurityReport
+  readonly memory?: () => MemoryReport
 }
 
 /** The parts of a debug bundle that come from the process. Both are JSON. */

@@ -315,7 +315,7 @@ export class CordilleraNode {
       memoryBytesMax: (config.state?.memoryBytesMax ?? STATE_MEMORY_BYTES) / 2,
     })
     this.#leaderPlacement = new LeaderPlacement(core)
-    const health = { fsyncs, damage, lastFailure: config.lastFailure, security: ports.security }
+    const health = { fsyncs, damage, lastFailure: config.lastFailure, security: ports.security, memory: ports.memory }
     this.vitals = new NodeVitals({ ...core, ...health, log, members: this.#members })
     this.#storeGossip = new StoreGossip(core)
     this.#intentGossip = new IntentGossip(core)

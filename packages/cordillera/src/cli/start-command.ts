@@ -4,6 +4,7 @@ import type { Siblings } from '../machine/siblings.js'
 import { createPinoLogger } from '../platform/pino-logger.js'
 import { SystemClock } from '../platform/system-clock.js'
 import { LastExitFile } from '../startup/last-exit.js'
+import { reportFatalErrors } from '../startup/memory-watch.js'
 import { type StartedNode, startNode } from '../startup/start.js'
 import { tuneHeapGrowth } from './heap-growth.js'
 import { printError } from './print-error.js'
@@ -55,6 +56,7 @@ export async function runStart(config: StartConfig, siblings?: Siblings): Promis
   else for (const cause of ['SIGINT', 'SIGTERM', 'disconnect']) process.on(cause, () => stop(cause))
   process.on('uncaughtException', (error) => fail('uncaught-exception', error))
   process.on('unhandledRejection', (error) => fail('unhandled-rejection', error))
+  reportFatalErrors(config.dataPath)
   tuneHeapGrowth(siblings?.plan.count)
   try {
     started = await startNode(config, logger, new SystemClock(), siblings)

@@ -10,14 +10,16 @@ import {
   ignoreCoded,
   localDiagnosis,
   mebibytes,
+  worstFirst,
 } from '@cordillera/base'
-import { type LastFailure, readIdentity } from '@cordillera/node'
+import { type LastFailure, readIdentity, tryOutOfMemory } from '@cordillera/node'
 import { defaultStoreLimits } from '@cordillera/replicas'
 import type { ApiClient } from '../cli/api-client.js'
 import { holdsDatabase, listSiblingStores, storePath } from '../directory/directory-contents.js'
-import { tryReadOwner } from '../directory/owner-file.js'
+import { type Owner, tryReadOwner } from '../directory/owner-file.js'
 import { NodeDisk } from '../platform/node-disk.js'
 import { failureOf, type LastExit, LastExitFile } from '../startup/last-exit.js'
+import { readMemoryKills } from '../startup/memory-watch.js'
 import { examineCluster } from './examine-cluster.js'
 
 const ACCEPT_DAMAGE =
@@ -50,8 +52,9 @@ export async function examineDirectory(path: string, client: ApiClient): Promise
     findings.push(finding({ code: 'STORE_STOPPED', severity: 'critical', title, cause: error.message, next: REPLACE }))
   })
   const owner = await tryReadOwner(path)
-  if (owner === undefined || owner.host !== hostname() || !isRunning(owner.pid)) {
-    const exit = await new LastExitFile(path).read()
+  const kills = await memoryKills(path)
+  if (owner === undefined || !isRunning(owner)) {
+    const exit = await readLastExit(path, owner)
     const failure = failureOf(exit)
     findings.push(failure === undefined ? notRunning(exit, owner?.host) : failed(failure, exit))
     findings.push(...(await siblingFailures(path)))
@@ -62,24 +65,51 @@ export async function examineDirectory(path: string, client: ApiClient): Promise
       if (!hasCode(error, 'UNAVAILABLE') && !hasCode(error, 'OUTCOME_UNKNOWN')) throw error
       return undefined
     })
-    if (diagnosis !== undefined) return diagnosis
+    if (diagnosis !== undefined) return withKills(diagnosis, kills)
     findings.push(unresponsive(owner.pid, owner.http))
   }
   if (await isReadOnly(path)) findings.push(readOnly(path))
   const freeBytes = await disk.freeBytes()
   if (freeBytes < defaultStoreLimits.diskReserveBytes) findings.push(diskFull(path, freeBytes))
   const nodes = identity && 'nodeId' in identity ? [identity.nodeId] : []
-  return localDiagnosis(
-    Date.now(),
-    findings.map((one) => ({ ...one, nodes })),
-  )
+  return localDiagnosis(Date.now(), [...findings.map((one) => ({ ...one, nodes })), ...kills])
+}
+
+/** A process that is killed while it starts leaves the exit of an earlier one in the file. */
+async function readLastExit(path: string, owner: Owner | undefined): Promise<LastExit> {
+  const exit = await new LastExitFile(path).read()
+  return owner !== undefined && exit.at !== undefined && exit.at < owner.started ? {} : exit
+}
+
+/** Looks at running stores too, because one that keeps dying may be starting right now. */
+async function memoryKills(path: string): Promise<Finding[]> {
+  const findings: Finding[] = []
+  for (const index of [0, ...(await listSiblingStores(path))]) {
+    const store = index === 0 ? path : storePath(path, index)
+    const owner = await tryReadOwner(store)
+    const { kills, endedLastRun } = await readMemoryKills(store, owner !== undefined && isRunning(owner))
+    const found = tryOutOfMemory(index === 0 ? 'The node' : `Process ${index}`, kills, Date.now())
+    if (found === undefined) continue
+    const identity = await readIdentity(NodeDisk.forReading(store)).catch(() => undefined)
+    const nodes = identity && 'nodeId' in identity ? [identity.nodeId] : []
+    findings.push({ ...found, nodes, ...(endedLastRun && { severity: 'critical' }) })
+  }
+  return findings
+}
+
+/** Adds the kills of stores that could not report their own. */
+function withKills(diagnosis: Diagnosis, kills: readonly Finding[]): Diagnosis {
+  const reported = diagnosis.findings.flatMap(({ code, nodes }) => (code === 'OUT_OF_MEMORY' ? nodes : []))
+  const missing = kills.filter(({ nodes }) => !nodes.some((nodeId) => reported.includes(nodeId)))
+  return missing.length === 0 ? diagnosis : { ...diagnosis, findings: worstFirst([...diagnosis.findings, ...missing]) }
 }
 
 /** If a later process cannot start, the first one shuts down without a fault of its own. */
 async function siblingFailures(path: string): Promise<Finding[]> {
   const findings: Finding[] = []
   for (const index of await listSiblingStores(path)) {
-    const exit = await new LastExitFile(storePath(path, index)).read()
+    const store = storePath(path, index)
+    const exit = await readLastExit(store, await tryReadOwner(store))
     const failure = failureOf(exit)
     if (failure !== undefined)
       findings.push({ ...failed(failure, exit), title: `Process ${index} stopped after a fault` })
@@ -109,10 +139,10 @@ function readOnly(path: string): Finding {
   })
 }
 
-function isRunning(pid: number): boolean {
+function isRunning({ pid, host }: Owner): boolean {
   try {
     // In a new container, this command may have the id that the node had.
-    return pid !== process.pid && process.kill(pid, 0)
+    return host === hostname() && pid !== process.pid && process.kill(pid, 0)
   } catch (error) {
     return (error as NodeJS.ErrnoException).code === 'EPERM'
   }

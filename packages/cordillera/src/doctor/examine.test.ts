@@ -6,6 +6,7 @@ import { IDENTITY_FILE } from '@cordillera/node'
 import { expect, onTestFinished, test } from 'vitest'
 import type { ApiClient } from '../cli/api-client.js'
 import { RUN } from '../directory/directory-contents.js'
+import { writeOwner } from '../directory/owner-file.js'
 import { LastExitFile } from '../startup/last-exit.js'
 import { examineCluster } from './examine-cluster.js'
 import { examineDirectory } from './examine-directory.js'
@@ -41,4 +42,22 @@ test('doctor mentions losing data only after a start has failed to repair it', a
   }
   expect(await adviceAfter('store-failed')).not.toMatch(/backup|accept-damage/)
   expect(await adviceAfter('start-failed')).toMatch(/replace this node.*--accept-damage/)
+})
+
+test('doctor names the store that ran out of memory while it started, and not an earlier exit', async () => {
+  const path = await mkdtemp(join(tmpdir(), 'cordillera-doctor-'))
+  onTestFinished(() => rm(path, { recursive: true }))
+  const sibling = join(path, 'process-1')
+  for (const store of [path, sibling]) await mkdir(join(store, RUN), { recursive: true })
+  await mkdir(join(path, 'state'))
+  await writeFile(join(path, RUN, 'last-exit.json'), '{"at":"2020-01-01T00:00:00.000Z","event":"stopped"}')
+  await writeOwner(path, { http: '', peer: '' })
+  const running = { startedAtMs: 1, use: { heapLimitBytes: 2 ** 28 } }
+  await writeFile(join(sibling, RUN, 'memory.json'), JSON.stringify({ killsAtMs: [Date.now()], running }))
+  await writeFile(join(sibling, RUN, 'fatal-error.json'), '"trigger": "OOMError"')
+  const { findings } = await examineDirectory(path, {} as ApiClient)
+  expect(findings.filter(({ code }) => code !== 'DISK_FULL')).toMatchObject([
+    { severity: 'critical', title: 'Process 1 ran out of memory 2 times in the last 24 hours' },
+    { code: 'NODE_DOWN', cause: expect.stringContaining('recorded no exit') },
+  ])
 })

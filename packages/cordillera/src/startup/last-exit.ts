@@ -58,12 +58,12 @@ export class LastExitFile {
 
   /** Does not block, because a write to a stalled disk may never return. */
   onStalled(event: string, error: unknown): void {
-    writeFile(this.#path, encode(exitOf(event, error)), IN_PLACE).catch(() => {})
+    writeFile(this.#path, encodeInPlace(exitOf(event, error)), IN_PLACE).catch(() => {})
   }
 
   #writeNow(exit: LastExit): void {
     try {
-      if (userAtRiskFromRoot(this.#dataPath) === undefined) writeFileSync(this.#path, encode(exit), IN_PLACE)
+      if (userAtRiskFromRoot(this.#dataPath) === undefined) writeFileSync(this.#path, encodeInPlace(exit), IN_PLACE)
     } catch {
       // The log has the same information.
     }
@@ -83,8 +83,9 @@ function exitOf(event: string, error: unknown): LastExit {
   return { at, event, code: error instanceof CordilleraError ? error.code : 'INTERNAL', detail }
 }
 
-function encode(exit: LastExit): Buffer {
+/** Pads the JSON to the fixed size. */
+export function encodeInPlace(content: object): Buffer {
   const bytes = Buffer.alloc(FILE_BYTES, ' ')
-  bytes.write(JSON.stringify(exit))
+  bytes.write(JSON.stringify(content))
   return bytes.fill('\n', FILE_BYTES - 1)
 }

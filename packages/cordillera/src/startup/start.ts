@@ -24,6 +24,7 @@ import { release, version } from '../version.js'
 import { startWithRepair } from './accept-damage.js'
 import { DataDirectory } from './data-directory.js'
 import { LastExitFile } from './last-exit.js'
+import { MemoryWatch } from './memory-watch.js'
 import { restoreProgress, trackProgress } from './progress-file.js'
 
 export interface StartedNode {
@@ -129,6 +130,7 @@ async function startOnce(
     logger,
     limits,
   })
+  const memoryWatch = await MemoryWatch.start(config.dataPath, clock, logger)
   try {
     const listensNow = siblings === undefined || siblings.plan.role === 'opening'
     const httpAddress = listensNow ? await listen(server, config.http, logger) : config.http
@@ -161,12 +163,23 @@ async function startOnce(
         log,
         state: memory.state,
       },
-      { clock, random, transport, logger, observer, security, authenticator, diagnostics: recorder },
+      {
+        clock,
+        random,
+        transport,
+        logger,
+        observer,
+        security,
+        memory: () => memoryWatch.report(),
+        authenticator,
+        diagnostics: recorder,
+      },
     )
     server.gate.serve(node)
     recorder.sample()
     void node.failed.then((error) => {
       server.gate.fail(error.message)
+      void memoryWatch.close()
       // With a stalled disk the process may be slow to exit, so disconnect the clients now.
       void server.close(0)
     })
@@ -184,11 +197,13 @@ async function startOnce(
         await siblings.together('http-closed', server.close(HTTP_GRACE_MS), HTTP_GRACE_MS)
         await siblings.together('drained', node.drain(DRAIN_TIMEOUT_MS), DRAIN_TIMEOUT_MS)
       }
+      // A stalled disk must not hold up the stop.
+      void memoryWatch.close()
       await stopNode()
     }
     return { httpAddress, node, failed: node.failed, leaveBalancers, pin, stop }
   } catch (error) {
-    await Promise.allSettled([server.close(0), transport.close(), directory.close()])
+    await Promise.allSettled([server.close(0), transport.close(), memoryWatch.close(), directory.close()])
     throw listenError(error, formatAddress(config.peer), '--peer')
   }
 }

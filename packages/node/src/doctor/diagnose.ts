@@ -3,6 +3,7 @@ import { ELECTIONS_WINDOW_MS } from '@cordillera/replicas'
 import { checkDiskSpace, checkDiskSpeed, checkLastExits } from './disk-checks.js'
 import type { Facts } from './facts.js'
 import { checkMajorities } from './majority-check.js'
+import { checkMemory } from './memory-checks.js'
 import { mergeSiblings } from './merge-siblings.js'
 import { checkClocks, checkLinks, checkLoad, checkSilentNodes, checkSnapshots } from './node-checks.js'
 import { checkDamageHistory, checkPlacement, checkQuarantines, checkReplication } from './replica-checks.js'
@@ -21,6 +22,7 @@ const CHECKS: readonly ((facts: Facts) => Iterable<Finding>)[] = [
   checkSilentNodes,
   checkLinks,
   checkLoad,
+  checkMemory,
   checkClocks,
   checkSnapshots,
   checkDiskSpace,

@@ -1,13 +1,14 @@
 import { type Finding, listIds } from '@cordillera/base'
 import type { Facts } from './facts.js'
 
-/** Faults of things that siblings share: their network, disk, clock and certificate. */
+/** Faults of things that siblings share: their network, disk, memory, clock and certificate. */
 const SHARED: readonly Finding['code'][] = [
   'LINK_DOWN',
   'DISK_FULL',
   'DISK_FILLING',
   'DISK_STALLED',
   'DISK_SLOW',
+  'MEMORY_LOW',
   'CLOCK_OFF',
   'CERTIFICATE_EXPIRES',
   'CERTIFICATE_REJECTED',

@@ -186,6 +186,28 @@ export const NODE_METRICS = [
     ({ vitals }) => vitals.loopLateMs / 1_000,
   ),
 
+  gauge(
+    'memory_used_bytes',
+    'Memory used by the control group, without the file cache',
+    ({ vitals }) => vitals.memory?.usedBytes ?? 0,
+  ),
+  gauge(
+    'memory_limit_bytes',
+    'Memory limit of the control group, or else the memory of the machine',
+    ({ vitals }) => vitals.memory?.limitBytes ?? 0,
+  ),
+  gauge(
+    'heap_used_bytes',
+    'Lowest size of the JavaScript heap in the last 10 seconds',
+    ({ vitals }) => vitals.memory?.heapUsedBytes ?? 0,
+  ),
+  gauge('heap_limit_bytes', "V8's limit for the JavaScript heap", ({ vitals }) => vitals.memory?.heapLimitBytes ?? 0),
+  gauge(
+    'out_of_memory_kills',
+    'Times that this node ran out of memory in the last hour',
+    ({ vitals }) => vitals.memoryKills,
+  ),
+
   gauge('insecure', '1 if other machines can reach this node without TLS', ({ vitals }) =>
     Number(vitals.security.isInsecure),
   ),

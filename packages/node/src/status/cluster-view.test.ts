@@ -51,6 +51,7 @@ function reportOf(nodeId: number, leads: readonly number[]): NodeReport {
       uptimeMs: 0,
       security: { isInsecure: false, certificate: null },
       lastFailure: null,
+      memory: null,
       damage: [],
       failedSearch: null,
       hears: [],

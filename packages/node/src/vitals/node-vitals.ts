@@ -7,7 +7,14 @@ import { ClockWatch, type ClockWatchDeps } from './clock-watch.js'
 import type { DamageHistory } from './damage-history.js'
 import { LoopLateness } from './loop-lateness.js'
 import { SpaceTrend } from './space-trend.js'
-import { DAMAGE_ALERT_MS, type LastFailure, type SecurityReport, type VitalsReport } from './vitals-report.js'
+import {
+  DAMAGE_ALERT_MS,
+  KILL_ALERT_MS,
+  type LastFailure,
+  type MemoryReport,
+  type SecurityReport,
+  type VitalsReport,
+} from './vitals-report.js'
 
 /** A range with this many elections in 15 minutes is unstable. */
 const UNSTABLE_ELECTIONS = 4
@@ -24,6 +31,7 @@ export interface NodeVitalsDeps extends ClockWatchDeps {
   readonly damage: Pick<DamageHistory, 'recent'>
   readonly members: { readonly failedSearch: string | undefined }
   readonly lastFailure: LastFailure | undefined
+  readonly memory: (() => MemoryReport) | undefined
   readonly security: (() => SecurityReport) | undefined
 }
 
@@ -98,6 +106,15 @@ export class NodeVitals {
     return this.#deps.damage.recent().filter(({ agoMs }) => agoMs < DAMAGE_ALERT_MS).length
   }
 
+  get memory(): MemoryReport | undefined {
+    return this.#deps.memory?.()
+  }
+
+  /** In the last hour. */
+  get memoryKills(): number {
+    return this.memory?.kills.agoMs.filter((agoMs) => agoMs < KILL_ALERT_MS).length ?? 0
+  }
+
   get security(): SecurityReport {
     return this.#deps.security?.() ?? { isInsecure: false, certificate: null }
   }
@@ -112,6 +129,7 @@ export class NodeVitals {
       uptimeMs: nowMs - this.#startedAtMs,
       security: this.security,
       lastFailure: lastFailure ?? null,
+      memory: this.memory ?? null,
       damage: this.#deps.damage.recent(),
       failedSearch: this.#deps.members.failedSearch ?? null,
       hears: nodes().filter((node) => links.isUp(node)),

@@ -7,6 +7,23 @@ const amountOrNull = v.nullable(amount)
 /** How long an incident of damage needs an administrator's attention. */
 export const DAMAGE_ALERT_MS = 24 * 3_600_000
 
+/** How long a kill for lack of memory needs an administrator's attention. */
+export const KILL_ALERT_MS = 3_600_000
+
+export type MemoryUse = Omit<MemoryReport, 'kills'>
+export type MemoryKills = MemoryReport['kills']
+export type MemoryReport = Infer<typeof memory>
+const memory = v.object({
+  /** Of the control group, without the file cache. Siblings share it. */
+  usedBytes: amount,
+  limitBytes: amount,
+  /** The lowest of the last ten seconds. */
+  heapUsedBytes: amount,
+  heapLimitBytes: amount,
+  /** When the node ran out in the last 24 hours, oldest first, and the evidence for the last time. */
+  kills: v.object({ agoMs: v.array(amount), cause: v.string() }),
+})
+
 /** The fault that ended a node's previous process. */
 export type LastFailure = Infer<typeof lastFailure>
 const lastFailure = v.object({ at: v.string(), code: v.string(), detail: v.string() })
@@ -34,6 +51,8 @@ export const vitalsReportSchema = v.object({
   uptimeMs: amount,
   security,
   lastFailure: v.nullable(lastFailure),
+  /** Null if the node does not measure it. */
+  memory: v.optional(v.nullable(memory), null),
   /** The damage that the store found in the last seven days, oldest first. */
   damage: v.optional(v.array(v.object({ event: v.string(), agoMs: amount })), []),
   /** Where the node has looked for its peers in vain since it started, and what to do. */
