@@ -28,6 +28,7 @@ const RESTART = 'check the disk (dmesg), then start the node again. It repairs i
 const REPLACE = 'if the other nodes are healthy, move this directory aside and start an empty node with --join'
 const REMEDIES: Partial<Record<ErrorCode, string>> = {
   DISK_FAILED: 'check the disk (dmesg, df -h), then start the node again',
+  DISK_FULL: 'free space on the disk, then start the node again',
   LOG_DAMAGED: ACCEPT_DAMAGE,
   STATE_DAMAGED: ACCEPT_DAMAGE,
   CONFIG_INVALID: 'correct the flags, then start the node again',
@@ -52,11 +53,14 @@ export async function examineDirectory(path: string, client: ApiClient): Promise
     findings.push(finding({ code: 'STORE_STOPPED', severity: 'critical', title, cause: error.message, next: REPLACE }))
   })
   const owner = await tryReadOwner(path)
-  const kills = await memoryKills(path)
+  const stores = [0, ...(await listSiblingStores(path))]
+  const kills = await Promise.all(stores.map((index) => tryFindKills(path, index)))
+  const killed = kills.filter((one) => one !== undefined)
   if (owner === undefined || !isRunning(owner)) {
     const exit = await readLastExit(path, owner)
     const failure = failureOf(exit)
-    findings.push(failure === undefined ? notRunning(exit, owner?.host) : failed(failure, exit))
+    if (failure !== undefined) findings.push(failed(failure, exit))
+    else if (kills[0]?.severity !== 'critical') findings.push(notRunning(exit, owner?.host))
     findings.push(...(await siblingFailures(path)))
     if (identity && identity.phase !== 'founded') findings.push(NEVER_JOINED)
   } else if (owner.http !== '') {
@@ -65,14 +69,14 @@ export async function examineDirectory(path: string, client: ApiClient): Promise
       if (!hasCode(error, 'UNAVAILABLE') && !hasCode(error, 'OUTCOME_UNKNOWN')) throw error
       return undefined
     })
-    if (diagnosis !== undefined) return withKills(diagnosis, kills)
+    if (diagnosis !== undefined) return withKills(diagnosis, killed)
     findings.push(unresponsive(owner.pid, owner.http))
   }
   if (await isReadOnly(path)) findings.push(readOnly(path))
   const freeBytes = await disk.freeBytes()
   if (freeBytes < defaultStoreLimits.diskReserveBytes) findings.push(diskFull(path, freeBytes))
   const nodes = identity && 'nodeId' in identity ? [identity.nodeId] : []
-  return localDiagnosis(Date.now(), [...findings.map((one) => ({ ...one, nodes })), ...kills])
+  return localDiagnosis(Date.now(), [...findings.map((one) => ({ ...one, nodes })), ...killed])
 }
 
 /** A process that is killed while it starts leaves the exit of an earlier one in the file. */
@@ -81,20 +85,21 @@ async function readLastExit(path: string, owner: Owner | undefined): Promise<Las
   return owner !== undefined && exit.at !== undefined && exit.at < owner.started ? {} : exit
 }
 
-/** Looks at running stores too, because one that keeps dying may be starting right now. */
-async function memoryKills(path: string): Promise<Finding[]> {
-  const findings: Finding[] = []
-  for (const index of [0, ...(await listSiblingStores(path))]) {
-    const store = index === 0 ? path : storePath(path, index)
-    const owner = await tryReadOwner(store)
-    const { kills, endedLastRun } = await readMemoryKills(store, owner !== undefined && isRunning(owner))
-    const found = tryOutOfMemory(index === 0 ? 'The node' : `Process ${index}`, kills, Date.now())
-    if (found === undefined) continue
-    const identity = await readIdentity(NodeDisk.forReading(store)).catch(() => undefined)
-    const nodes = identity && 'nodeId' in identity ? [identity.nodeId] : []
-    findings.push({ ...found, nodes, ...(endedLastRun && { severity: 'critical' }) })
-  }
-  return findings
+/**
+ * Critical if a kill ended the last run of this store. A running store is examined too, because one
+ * that keeps dying may be starting right now.
+ */
+async function tryFindKills(path: string, index: number): Promise<Finding | undefined> {
+  const store = index === 0 ? path : storePath(path, index)
+  const owner = await tryReadOwner(store)
+  const { kills, endedLastRun } = await readMemoryKills(store, owner !== undefined && isRunning(owner))
+  const found = tryOutOfMemory(index === 0 ? 'The node' : `Process ${index}`, kills, Date.now())
+  if (found === undefined) return undefined
+  const identity = await readIdentity(NodeDisk.forReading(store)).catch(() => undefined)
+  const nodes = identity && 'nodeId' in identity ? [identity.nodeId] : []
+  if (!endedLastRun) return { ...found, nodes }
+  // Nothing records when the last kill happened.
+  return { ...found, nodes, severity: 'critical', since: kills.agoMs.length > 1 ? found.since : null }
 }
 
 /** Adds the kills of stores that could not report their own. */
