@@ -1,0 +1,62 @@
+import { fork } from 'node:child_process'
+import { once } from 'node:events'
+import { type Cordillera, connect, open } from 'cordillera'
+import fc from 'fast-check'
+import { expect, test } from 'vitest'
+import { compareWithModel, programs, type Target } from './api-model.js'
+import { afterTest, scratchDirectory, startCluster } from './scratch.js'
+
+/** Every way to reach a database must behave like the same naive model; see `api-model.ts`. */
+
+/** `npm run nightly` draws other programs, and more of them. */
+const SCALE = process.env.CORDILLERA_SEED === 'random' ? 10 : 1
+const TIMEOUT_MS = 180_000 * SCALE
+
+function closedAfterTest(db: Cordillera): Cordillera {
+  afterTest(() => db.close())
+  return db
+}
+
+function compare(target: Target, runs: number): Promise<void> {
+  const property = fc.asyncProperty(programs, (program) => compareWithModel(target, program))
+  // The time limit ends the shrinking of a failed program, so that the test can still print it.
+  const limit = { interruptAfterTimeLimit: TIMEOUT_MS * 0.8, markInterruptAsFailure: true }
+  return fc.assert(property, { numRuns: runs * SCALE, ...limit })
+}
+
+test('open() agrees with the model', { timeout: TIMEOUT_MS }, async () => {
+  await compare({ db: closedAfterTest(open(scratchDirectory(), { keyspace: 'model' })) }, 100)
+})
+
+test('a sharer agrees with the model', { timeout: TIMEOUT_MS }, async () => {
+  const location = scratchDirectory()
+  const owner = fork(new URL('sharing-process.mjs', import.meta.url), [location], { execArgv: [] })
+  const exited = once(owner, 'exit')
+  afterTest(async () => {
+    owner.kill('SIGKILL')
+    await exited
+  })
+  owner.send('open')
+  await once(owner, 'message')
+  await compare({ db: closedAfterTest(open(location)) }, 40)
+})
+
+test('connect() agrees with the model while ranges split and merge', { timeout: TIMEOUT_MS }, async () => {
+  const { nodes } = await startCluster({ initialRanges: 1 })
+  const gateway = nodes[0]!
+  const done = { split: 0, merge: 0 }
+  const reshape: Target['reshape'] = async (kind, storedKey) => {
+    const key = storedKey.toString()
+    const { ranges } = await gateway.json(`/v1/admin/ranges?${new URLSearchParams({ key })}`)
+    const body = JSON.stringify(kind === 'split' ? { key } : {})
+    // A range may already start at the key, or have no right neighbour.
+    const answer = await gateway.fetch(`/v1/admin/ranges/${ranges[0].rangeId}/${kind}?wait=true`, {
+      method: 'POST',
+      body,
+    })
+    if (((await answer.json()) as { operator?: { state: string } }).operator?.state === 'done') done[kind]++
+  }
+  await compare({ db: closedAfterTest(connect(gateway.peerAddress)), reshape }, 30)
+  expect(done.split).toBeGreaterThan(0)
+  expect(done.merge).toBeGreaterThan(0)
+})

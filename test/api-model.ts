@@ -1,0 +1,503 @@
+import type { Changes, Cordillera } from 'cordillera'
+import fc from 'fast-check'
+import { expect } from 'vitest'
+
+/**
+ * Draws calls from the whole public API, makes them on a database, and compares each result with a
+ * naive model: one map from stored keys to stored values. Bytes are `latin1` strings in the model.
+ *
+ * A new feature joins as a member of {@link calls} and a case of {@link Run.#perform}.
+ */
+
+type Database = Cordillera<unknown, unknown>
+
+interface Codec {
+  readonly name: 'utf8' | 'json' | 'buffer' | 'hex'
+  decode(bytes: string): unknown
+}
+
+const bufferOf = (bytes: string): Buffer => Buffer.from(bytes, 'latin1')
+const UTF8: Codec = { name: 'utf8', decode: (bytes) => bufferOf(bytes).toString() }
+const JSON_TEXT: Codec = { name: 'json', decode: (bytes) => JSON.parse(bytes) }
+const BUFFER: Codec = { name: 'buffer', decode: bufferOf }
+const HEX: Codec = { name: 'hex', decode: (bytes) => bufferOf(bytes).toString('hex') }
+
+/** Few keys, so that calls meet. They are valid UTF-8, and some are prefixes of others. */
+const TEXT_KEYS = ['', 'a', 'a\0', 'ab', 'b', '\xc3\xa9']
+const BINARY_KEYS = ['', 'a', 'a\xff', 'a\xff\xff', 'b', '\xff']
+
+/** A `prewrite` hook on `users` keeps the same keys in `index`. */
+const LEVELS = {
+  root: { prefix: '', keys: TEXT_KEYS, key: UTF8, value: UTF8 },
+  users: { prefix: '!users!', keys: TEXT_KEYS, key: UTF8, value: JSON_TEXT },
+  index: { prefix: '!index!', keys: TEXT_KEYS, key: UTF8, value: UTF8 },
+  bytes: { prefix: '!bytes!', keys: BINARY_KEYS, key: BUFFER, value: BUFFER },
+  nested: { prefix: '!bytes!!nested!', keys: BINARY_KEYS, key: HEX, value: JSON_TEXT },
+} as const
+
+type LevelName = keyof typeof LEVELS
+type Levels = Record<LevelName, Database>
+
+const HOUR_MS = 3_600_000
+const START_MS = Date.now()
+
+/** The model keeps an expiry in whole hours from the start, which no run comes close to. */
+const EXPIRIES = {
+  never: { options: {}, hours: undefined },
+  ttl: { options: { ttl: 10 * HOUR_MS }, hours: 10 },
+  later: { options: { expiresAt: START_MS + 20 * HOUR_MS }, hours: 20 },
+  past: { options: { expiresAt: START_MS - 30 * HOUR_MS }, hours: -30 },
+} as const
+
+const hoursOf = (expiresAt: number | undefined) => expiresAt && Math.round((expiresAt - START_MS) / HOUR_MS)
+
+const maybe = <T>(drawn: fc.Arbitrary<T>) => fc.oneof({ arbitrary: fc.constant(undefined), weight: 2 }, drawn)
+const kind = <const T extends string>(...names: T[]) => fc.constantFrom(...names)
+const level = kind<LevelName>('root', 'users', 'users', 'index', 'bytes', 'nested')
+const key = fc.nat(TEXT_KEYS.length - 1)
+/** A call goes to the sublevel itself, or to the database with the option `sublevel`. */
+const place = { level, byOption: fc.boolean() }
+const range = fc.record({
+  lower: maybe(fc.tuple(kind('gt', 'gte'), key)),
+  upper: maybe(fc.tuple(kind('lt', 'lte'), key)),
+  prefix: maybe(key),
+  reverse: fc.boolean(),
+  limit: maybe(fc.nat(3)),
+})
+const operation = fc.record({
+  type: kind('put', 'put', 'put', 'del'),
+  level,
+  key,
+  value: fc.nat(999),
+  expiry: kind('never', 'never', 'never', 'ttl', 'later', 'past'),
+  condition: maybe(kind('holds', 'holds', 'fails')),
+})
+const check = fc.record({ level, key, condition: kind('holds', 'holds', 'fails') })
+const operations = fc.array(operation, { minLength: 1, maxLength: 6 })
+
+const write = fc.record({ kind: kind('write'), byOption: fc.boolean(), operation })
+const batch = fc.record({ kind: kind('batch', 'chained'), operations, checks: fc.array(check, { maxLength: 2 }) })
+const read = fc.record({
+  kind: kind('get', 'has', 'getEntry', 'getMany', 'hasMany'),
+  ...place,
+  keys: fc.array(key, { minLength: 1, maxLength: 3 }),
+  atSnapshot: fc.boolean(),
+})
+const scan = fc.record({
+  kind: kind('iterator', 'keys', 'values', 'entries'),
+  ...place,
+  range,
+  seek: maybe(key),
+  atSnapshot: fc.boolean(),
+  /** Written after the iterator is created, so it must not see this. */
+  meanwhile: maybe(operation),
+})
+const clear = fc.record({ kind: kind('clear'), ...place, range })
+const simple = fc.oneof(write, write, batch, batch, read, read, scan, scan, clear)
+const transaction = fc.record({
+  kind: kind('transaction'),
+  isolation: kind('snapshot', 'serializable'),
+  sublevels: kind('byObject', 'byName'),
+  calls: fc.array(simple, { maxLength: 8 }),
+  throws: maybe(fc.constant(true)),
+  /** Another writer puts this key during the first attempt. */
+  rival: maybe(operation),
+})
+const snapshot = fc.record({ kind: kind('snapshot') })
+const reshape = fc.record({ kind: kind('split', 'merge'), level, key })
+
+const calls = fc.array(
+  fc.oneof({ arbitrary: simple, weight: 12 }, { arbitrary: transaction, weight: 4 }, snapshot, reshape),
+  { maxLength: 40, size: 'max' },
+)
+export const programs = fc.record({ watched: fc.record({ level, prefix: maybe(key) }), calls })
+
+type Drawn<T> = T extends fc.Arbitrary<infer Value> ? Value : never
+type Call = Drawn<typeof calls>[number]
+type Operation = Drawn<typeof operation>
+
+interface Entry {
+  readonly value: string
+  /** Undefined until its transaction commits. */
+  readonly version: number | undefined
+  readonly hours: number | undefined
+}
+
+/** The final state of each written key. */
+type Writes = Map<string, Entry | undefined>
+
+/** The database or one attempt of a transaction, together with what it must contain. */
+interface View {
+  readonly levels: Levels
+  readonly data: Map<string, Entry>
+  readonly attempt?: { readonly writes: Writes; readonly reads: Set<string> }
+}
+
+export interface Target {
+  readonly db: Cordillera
+  /** Splits the range with this stored key there, or merges it with its neighbour. */
+  reshape?(kind: 'split' | 'merge', storedKey: Buffer): Promise<void>
+}
+
+/** Empties the database and runs a program on it. Throws at the first difference. */
+export async function compareWithModel(target: Target, program: Drawn<typeof programs>): Promise<void> {
+  await target.db.clear()
+  const run = new Run(target)
+  try {
+    await run.compare(program)
+  } finally {
+    await run.close()
+  }
+}
+
+class Run {
+  readonly #target: Target
+  readonly #main: View
+  /** Every committed write in order, for the watch. */
+  readonly #history: [storedKey: string, entry: Entry | undefined][] = []
+  readonly #resources: { close(): Promise<void> }[]
+  #snapshot: { readonly real: ReturnType<Database['snapshot']>; readonly data: View['data'] } | undefined
+  #version = 0
+
+  constructor(target: Target) {
+    const root = target.db as Database
+    const sublevelOf = (parent: Database, name: Exclude<LevelName, 'root'>) =>
+      parent.sublevel(name, { keyEncoding: LEVELS[name].key.name, valueEncoding: LEVELS[name].value.name }) as never
+    const [users, index, bytes]: [Database, Database, Database] = [
+      sublevelOf(root, 'users'),
+      sublevelOf(root, 'index'),
+      sublevelOf(root, 'bytes'),
+    ]
+    users.hooks.prewrite.add(({ type, key }, added) => added.add({ type, key, value: 'indexed', sublevel: index }))
+    this.#target = target
+    this.#main = { levels: { root, users, index, bytes, nested: sublevelOf(bytes, 'nested') }, data: new Map() }
+    this.#resources = [users, index, bytes]
+  }
+
+  async compare({ watched, calls }: Drawn<typeof programs>): Promise<void> {
+    const { level, prefix } = watched
+    const selection = prefix === undefined ? {} : { prefix: keyOf(level, prefix) }
+    const watch = this.#main.levels[level].watch(selection)
+    const mirror = await this.#main.levels[level].mirror(selection)
+    this.#resources.push(watch, mirror)
+    for (const call of calls) await this.#perform(this.#main, call)
+
+    // The watch has caught up once it reports this write.
+    const last = { type: 'put', level, key: prefix ?? 0, value: 0, expiry: 'never', condition: undefined } as const
+    await this.#perform(this.#main, { kind: 'write', byOption: false, operation: last })
+    const items: Changes<unknown, unknown>[] = []
+    for await (const item of watch) if (items.push(item) > 0 && item.version >= this.#version) break
+    const start = prefix === undefined ? LEVELS[level].prefix : storedKeyOf(level, prefix)
+    this.#compareWatch(level, start, items)
+
+    // A mirror may keep an expired entry a little longer.
+    await mirror.sync()
+    const newest = [...new Map(this.#history)].filter(([stored]) => stored.startsWith(start))
+    for (const [stored, entry] of newest) {
+      const own = decodeKey(level, stored)
+      const isLossy = level === 'root' && Buffer.from(own as string).toString('latin1') !== stored
+      if (!isExpired(entry) && !isLossy) expect(mirror.get(own)).toEqual(entry && decodeValue(level, entry))
+    }
+    const all = { lower: undefined, upper: undefined, prefix: undefined, reverse: false, limit: undefined }
+    const everything = { level: 'root', byOption: false, range: all, atSnapshot: false } as const
+    await this.#perform(this.#main, { kind: 'entries', ...everything, seek: undefined, meanwhile: undefined })
+  }
+
+  async close(): Promise<void> {
+    for (const resource of this.#resources.reverse()) await resource.close()
+  }
+
+  /** Puts arrive once, with their versions. Deletions need only leave the same keys behind. */
+  #compareWatch(level: LevelName, start: string, items: readonly Changes<unknown, unknown>[]): void {
+    const history = this.#history.filter(([stored]) => stored.startsWith(start))
+    const text = (...parts: unknown[]) => JSON.stringify(parts)
+    const expectedPuts = history.flatMap(([stored, entry]) =>
+      entry && !isExpired(entry)
+        ? text(entry.version, decodeKey(level, stored), decodeValue(level, entry), entry.hours)
+        : [],
+    )
+    const events = items.flatMap(({ version, events }) => events.map((event) => ({ version, ...event })))
+    const isLive = ({ type, expiresAt }: (typeof events)[number]) => type === 'put' && (hoursOf(expiresAt) ?? 1) > 0
+    const puts = events.filter(isLive).map((put) => text(put.version, put.key, put.value, hoursOf(put.expiresAt)))
+    expect(puts.sort()).toEqual(expectedPuts.sort())
+    const versions = items.map(({ version }) => version)
+    expect(versions).toEqual([...new Set(versions)].sort((a, b) => a - b))
+
+    const liveKeys = (changes: [string, boolean][]) => [...new Map(changes)].filter(([, isLive]) => isLive).sort()
+    expect(liveKeys(events.map((event) => [text(event.key), isLive(event)]))).toEqual(
+      liveKeys(history.map(([stored, entry]) => [text(decodeKey(level, stored)), !!entry && !isExpired(entry)])),
+    )
+  }
+
+  async #perform(view: View, call: Call): Promise<void> {
+    switch (call.kind) {
+      case 'write':
+        return this.#writeOne(view, call)
+      case 'batch':
+      case 'chained':
+        return this.#batch(view, call)
+      case 'get':
+      case 'has':
+      case 'getEntry':
+      case 'getMany':
+      case 'hasMany':
+        return this.#read(view, call)
+      case 'iterator':
+      case 'keys':
+      case 'values':
+      case 'entries':
+        return this.#scan(view, call)
+      case 'clear': {
+        const [db, options] = receiverOf(view, call)
+        await db.clear({ ...options, ...rangeOptionsOf(call) })
+        const cleared = select(view.data, call).map(([stored]) => [stored, undefined] as const)
+        return this.#apply(view, new Map(cleared), undefined)
+      }
+      case 'transaction':
+        return this.#transact(call)
+      case 'snapshot':
+        this.#snapshot = { real: view.levels.root.snapshot(), data: new Map(view.data) }
+        this.#resources.push(this.#snapshot.real)
+        return
+      case 'split':
+      case 'merge':
+        return this.#target.reshape?.(call.kind, bufferOf(storedKeyOf(call.level, call.key)))
+      default:
+        return call satisfies never
+    }
+  }
+
+  #writeOne(view: View, { operation, byOption }: Drawn<typeof write>): Promise<void> {
+    const [db, sublevel] = receiverOf(view, { level: operation.level, byOption })
+    const { key, value, options } = argumentsOf(view, operation)
+    const indexed = { ...operation, level: 'index', expiry: 'never', condition: undefined } as const
+    const writes = writesOf([operation])
+    if (operation.level === 'users')
+      for (const [stored, entry] of writesOf([indexed])) writes.set(stored, entry && { ...entry, value: 'indexed' })
+    return this.#write(view, writes, [operation], (listener) => {
+      const all = { ...sublevel, ...options, ...listener }
+      return operation.type === 'put' ? db.put(key, value, all) : db.del(key, all)
+    })
+  }
+
+  /** As in Level, a batch on the database skips the hooks of its operations' sublevels. */
+  #batch(view: View, call: Drawn<typeof batch>): Promise<void> {
+    const { root } = view.levels
+    const checks = call.kind === 'batch' && view.attempt === undefined ? call.checks : []
+    // Only a key's first operation keeps its condition, which then refers to the state before the batch.
+    const seen = new Set(checks.map(({ level, key }) => storedKeyOf(level, key)))
+    const operations = call.operations.map((one) => {
+      const isFirst = seen.size < seen.add(storedKeyOf(one.level, one.key)).size
+      return isFirst ? one : { ...one, condition: undefined }
+    })
+    const sublevelOf = ({ level }: { level: LevelName }) => receiverOf(view, { level, byOption: true })[1]
+    return this.#write(view, writesOf(operations), [...operations, ...checks], (listener) => {
+      const chained = call.kind === 'chained' ? root.batch() : undefined
+      const listed: object[] = checks.map((one) => ({
+        type: 'check',
+        key: keyOf(one.level, one.key),
+        ...sublevelOf(one),
+        ...conditionOf(view, one),
+      }))
+      for (const one of operations) {
+        const { key, value, options } = argumentsOf(view, one)
+        const all = { ...sublevelOf(one), ...options }
+        if (chained === undefined) listed.push({ type: one.type, key, ...(one.type === 'put' && { value }), ...all })
+        else if (one.type === 'put') chained.put(key, value, all)
+        else chained.del(key, all)
+      }
+      return chained?.write(listener) ?? root.batch(listed as never[], listener)
+    })
+  }
+
+  async #write(
+    view: View,
+    writes: Writes,
+    conditions: readonly Pick<Operation, 'level' | 'key' | 'condition'>[],
+    start: (listener: object) => Promise<void>,
+  ): Promise<void> {
+    let version: number | undefined
+    const written = start(view.attempt ? {} : { onVersion: (given: number) => (version = given) })
+    const failing = view.attempt ? [] : conditions.filter(({ condition }) => condition === 'fails')
+    if (failing.length === 0) {
+      await written
+      if (view.attempt === undefined) expect(version).toBeGreaterThan(this.#version)
+      return this.#apply(view, writes, version)
+    }
+    const error = await written.catch((thrown) => thrown)
+    expect(error).toMatchObject({ code: 'VERSION_MISMATCH' })
+    const named = Buffer.from(error.details.key).toString('latin1')
+    expect(failing.map(({ level, key }) => storedKeyOf(level, key))).toContain(named)
+    expect(error.details.version).toBe(view.data.get(named)?.version ?? 0)
+  }
+
+  #apply(view: View, writes: Writes, version: number | undefined): void {
+    this.#version = version ?? this.#version
+    for (const [stored, written] of writes) {
+      const entry = written && { ...written, version }
+      if (entry === undefined || isExpired(entry)) view.data.delete(stored)
+      else view.data.set(stored, entry)
+      if (view.attempt === undefined) this.#history.push([stored, entry])
+      else view.attempt.writes.set(stored, entry)
+    }
+  }
+
+  /** Returns the data that a read must see, and the options that select it. */
+  #sourceOf(view: View, atSnapshot: boolean): [View['data'], object] {
+    if (!atSnapshot || view.attempt !== undefined || this.#snapshot === undefined) return [view.data, {}]
+    return [this.#snapshot.data, { snapshot: this.#snapshot.real }]
+  }
+
+  async #read(view: View, call: Drawn<typeof read>): Promise<void> {
+    const [db, sublevel] = receiverOf(view, call)
+    const [data, snapshot] = this.#sourceOf(view, call.atSnapshot)
+    const options = { ...sublevel, ...snapshot }
+    const drawn = call.kind.endsWith('Many') ? call.keys : call.keys.slice(0, 1)
+    const keys = drawn.map((key) => keyOf(call.level, key))
+    const entries = drawn.map((key) => data.get(storedKeyOf(call.level, key)))
+    const values = entries.map((entry) => entry && decodeValue(call.level, entry))
+    for (const key of drawn) view.attempt?.reads.add(storedKeyOf(call.level, key))
+    if (call.kind === 'get') expect(await db.get(keys[0], options)).toEqual(values[0])
+    if (call.kind === 'has') expect(await db.has(keys[0], options)).toBe(entries[0] !== undefined)
+    if (call.kind === 'getMany') expect(await db.getMany(keys, options)).toEqual(values)
+    if (call.kind === 'hasMany') expect(await db.hasMany(keys, options)).toEqual(entries.map(Boolean))
+    if (call.kind === 'getEntry')
+      expect(inHours(await db.getEntry(keys[0], options))).toEqual(entries[0] && describe(call.level, entries[0]))
+  }
+
+  async #scan(view: View, call: Drawn<typeof scan>): Promise<void> {
+    const { kind, level, seek, meanwhile } = call
+    const [db, sublevel] = receiverOf(view, call)
+    const [data, snapshot] = this.#sourceOf(view, call.atSnapshot)
+    const options = { ...sublevel, ...snapshot, ...rangeOptionsOf(call) }
+    if (kind === 'entries') {
+      const found = []
+      for await (const entry of db.entries(options)) found.push(inHours(entry))
+      const expected = select(data, call).map(([stored, entry]) => ({
+        key: decodeKey(level, stored),
+        ...describe(level, entry),
+      }))
+      return expect(found).toEqual(expected)
+    }
+    const rows = select(data, call, seek === undefined ? undefined : storedKeyOf(level, seek))
+    for (const [stored] of rows) view.attempt?.reads.add(stored)
+    const iterator = db[kind](options)
+    if (seek !== undefined) iterator.seek(keyOf(level, seek))
+    if (meanwhile !== undefined) await this.#writeOne(view, { kind: 'write', byOption: false, operation: meanwhile })
+    const pairs = rows.map(([stored, entry]) => [decodeKey(level, stored), decodeValue(level, entry)])
+    expect(await iterator.all()).toEqual(
+      kind === 'iterator' ? pairs : pairs.map((pair) => pair[kind === 'keys' ? 0 : 1]),
+    )
+  }
+
+  async #transact({ isolation, sublevels, calls, throws, rival }: Drawn<typeof transaction>): Promise<void> {
+    const main = this.#main
+    const attempts: NonNullable<View['attempt']>[] = []
+    const rollback = new Error('roll back')
+    let version: number | undefined
+    const run = async (tx: Database): Promise<string> => {
+      const within = (parent: Database, name: LevelName): Database =>
+        (sublevels === 'byName' ? parent.sublevel(name) : tx.sublevel(main.levels[name] as never)) as never
+      const [users, index, bytes] = [within(tx, 'users'), within(tx, 'index'), within(tx, 'bytes')]
+      const levels = { root: tx, users, index, bytes, nested: within(bytes, 'nested') }
+      const view = { levels, data: new Map(main.data), attempt: { writes: new Map(), reads: new Set<string>() } }
+      if (attempts.push(view.attempt) === 1 && rival !== undefined) {
+        const operation = { ...rival, type: 'put', expiry: 'never', condition: undefined } as const
+        await this.#writeOne(main, { kind: 'write', byOption: false, operation })
+      }
+      for (const call of calls) await this.#perform(view, call)
+      if (throws) throw rollback
+      return 'result'
+    }
+    const outcome = await main.levels.root
+      .transaction(run, { isolation, onVersion: (given) => (version = given) })
+      .catch((error) => (error === rollback ? 'rolled back' : Promise.reject(error)))
+    expect(outcome).toBe(throws ? 'rolled back' : 'result')
+    if (throws) return
+
+    const { writes, reads } = attempts[0]!
+    const contested = rival && storedKeyOf(rival.level, rival.key)
+    const isChecked = (stored: string) => writes.has(stored) || (isolation === 'serializable' && reads.has(stored))
+    if (contested === undefined) expect(attempts).toHaveLength(1)
+    else if (writes.size > 0 && isChecked(contested)) expect(attempts).toHaveLength(2)
+    const committed = attempts.at(-1)!.writes
+    if (committed.size > 0) expect(version).toBeGreaterThan(this.#version)
+    this.#apply(main, committed, version)
+  }
+}
+
+const storedKeyOf = (level: LevelName, key: number): string => LEVELS[level].prefix + LEVELS[level].keys[key]
+const decodeKey = (level: LevelName, stored: string) =>
+  LEVELS[level].key.decode(stored.slice(LEVELS[level].prefix.length))
+const decodeValue = (level: LevelName, { value }: Pick<Entry, 'value'>) => LEVELS[level].value.decode(value)
+const keyOf = (level: LevelName, key: number): unknown => decodeKey(level, storedKeyOf(level, key))
+const storedValueOf = ({ value }: Operation): string => JSON.stringify({ n: value })
+const isExpired = (entry: Entry | undefined): boolean => (entry?.hours ?? 0) < 0
+
+function receiverOf(view: View, { level, byOption }: { level: LevelName; byOption: boolean }): [Database, object] {
+  return byOption && level !== 'root' ? [view.levels.root, { sublevel: view.levels[level] }] : [view.levels[level], {}]
+}
+
+/** A transaction takes no conditions, because it checks its writes itself. */
+function conditionOf(view: View, { level, key, condition }: Pick<Operation, 'level' | 'key' | 'condition'>): object {
+  if (condition === undefined || view.attempt !== undefined) return {}
+  const version = view.data.get(storedKeyOf(level, key))?.version ?? 0
+  return { ifVersion: condition === 'holds' ? version : version === 0 ? 1 : 0 }
+}
+
+function argumentsOf(view: View, operation: Operation) {
+  const { type, level, key, expiry } = operation
+  const options = { ...(type === 'put' && EXPIRIES[expiry].options), ...conditionOf(view, operation) }
+  return { key: keyOf(level, key), value: decodeValue(level, { value: storedValueOf(operation) }), options }
+}
+
+function writesOf(operations: readonly Operation[]): Writes {
+  const entryOf = (put: Operation) => ({
+    value: storedValueOf(put),
+    version: undefined,
+    hours: EXPIRIES[put.expiry].hours,
+  })
+  return new Map(
+    operations.map((one) => [storedKeyOf(one.level, one.key), one.type === 'put' ? entryOf(one) : undefined]),
+  )
+}
+
+interface Selection {
+  readonly level: LevelName
+  readonly range: Drawn<typeof range>
+}
+
+function rangeOptionsOf({ level, range: { lower, upper, prefix, reverse, limit } }: Selection): object {
+  const bounds = [lower, upper].flatMap((bound) => (bound ? [[bound[0], keyOf(level, bound[1])]] : []))
+  return {
+    ...Object.fromEntries(bounds),
+    ...(prefix !== undefined && { prefix: keyOf(level, prefix) }),
+    ...(limit !== undefined && { limit }),
+    reverse,
+  }
+}
+
+/** As in Level, a seek to a key outside the range ends the iterator. */
+function select(data: View['data'], { level, range }: Selection, seek?: string): [string, Entry][] {
+  const { lower, upper, prefix, reverse, limit } = range
+  const isWithin = (stored: string): boolean =>
+    stored.startsWith(prefix === undefined ? LEVELS[level].prefix : storedKeyOf(level, prefix)) &&
+    [lower, upper].every((bound) => {
+      if (bound === undefined) return true
+      const edge = storedKeyOf(level, bound[1])
+      return { gt: stored > edge, gte: stored >= edge, lt: stored < edge, lte: stored <= edge }[bound[0]]
+    })
+  const isReached = (stored: string) =>
+    seek === undefined || (isWithin(seek) && (reverse ? stored <= seek : stored >= seek))
+  const rows = [...data].filter(([stored]) => isWithin(stored) && isReached(stored))
+  return rows.sort(([a], [b]) => (a < b !== reverse ? -1 : 1)).slice(0, limit)
+}
+
+/** What `getEntry` must return, after {@link inHours}. */
+function describe(level: LevelName, entry: Entry): object {
+  return { value: decodeValue(level, entry), version: entry.version ?? expect.any(Number), expiresAt: entry.hours }
+}
+
+function inHours<T extends { readonly expiresAt?: number | undefined }>(entry: T | undefined) {
+  return entry && { ...entry, expiresAt: hoursOf(entry.expiresAt) }
+}
