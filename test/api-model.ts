@@ -38,18 +38,18 @@ const LEVELS = {
 type LevelName = keyof typeof LEVELS
 type Levels = Record<LevelName, Database>
 
-const HOUR_MS = 3_600_000
+const DAY_MS = 86_400_000
 const START_MS = Date.now()
 
-/** The model keeps an expiry in whole hours from the start, which no run comes close to. */
+/** The model keeps an expiry in whole days from the start. A time in the past counts as now. */
 const EXPIRIES = {
-  never: { options: {}, hours: undefined },
-  ttl: { options: { ttl: 10 * HOUR_MS }, hours: 10 },
-  later: { options: { expiresAt: START_MS + 20 * HOUR_MS }, hours: 20 },
-  past: { options: { expiresAt: START_MS - 30 * HOUR_MS }, hours: -30 },
+  never: { options: {}, days: undefined },
+  ttl: { options: { ttl: 10 * DAY_MS }, days: 10 },
+  later: { options: { expiresAt: START_MS + 20 * DAY_MS }, days: 20 },
+  past: { options: { expiresAt: START_MS - 30 * DAY_MS }, days: 0 },
 } as const
 
-const hoursOf = (expiresAt: number | undefined) => expiresAt && Math.round((expiresAt - START_MS) / HOUR_MS)
+const daysOf = (expiresAt: number | undefined) => expiresAt && Math.round((expiresAt - START_MS) / DAY_MS)
 
 const maybe = <T>(drawn: fc.Arbitrary<T>) => fc.oneof({ arbitrary: fc.constant(undefined), weight: 2 }, drawn)
 const kind = <const T extends string>(...names: T[]) => fc.constantFrom(...names)
@@ -120,7 +120,7 @@ interface Entry {
   readonly value: string
   /** Undefined until its transaction commits. */
   readonly version: number | undefined
-  readonly hours: number | undefined
+  readonly days: number | undefined
 }
 
 /** The final state of each written key. */
@@ -168,7 +168,9 @@ class Run {
       sublevelOf(root, 'index'),
       sublevelOf(root, 'bytes'),
     ]
-    users.hooks.prewrite.add(({ type, key }, added) => added.add({ type, key, value: 'indexed', sublevel: index }))
+    users.hooks.prewrite.add(({ type, key }, added) =>
+      added.add({ type, key, value: 'indexed', sublevel: index as never }),
+    )
     this.#target = target
     this.#main = { levels: { root, users, index, bytes, nested: sublevelOf(bytes, 'nested') }, data: new Map() }
     this.#resources = [users, index, bytes]
@@ -176,6 +178,7 @@ class Run {
 
   async compare({ watched, calls }: Drawn<typeof programs>): Promise<void> {
     const { level, prefix } = watched
+    await opened(this.#main.levels)
     const selection = prefix === undefined ? {} : { prefix: keyOf(level, prefix) }
     const watch = this.#main.levels[level].watch(selection)
     const mirror = await this.#main.levels[level].mirror(selection)
@@ -213,12 +216,12 @@ class Run {
     const text = (...parts: unknown[]) => JSON.stringify(parts)
     const expectedPuts = history.flatMap(([stored, entry]) =>
       entry && !isExpired(entry)
-        ? text(entry.version, decodeKey(level, stored), decodeValue(level, entry), entry.hours)
+        ? text(entry.version, decodeKey(level, stored), decodeValue(level, entry), entry.days)
         : [],
     )
     const events = items.flatMap(({ version, events }) => events.map((event) => ({ version, ...event })))
-    const isLive = ({ type, expiresAt }: (typeof events)[number]) => type === 'put' && (hoursOf(expiresAt) ?? 1) > 0
-    const puts = events.filter(isLive).map((put) => text(put.version, put.key, put.value, hoursOf(put.expiresAt)))
+    const isLive = ({ type, expiresAt }: (typeof events)[number]) => type === 'put' && (daysOf(expiresAt) ?? 1) > 0
+    const puts = events.filter(isLive).map((put) => text(put.version, put.key, put.value, daysOf(put.expiresAt)))
     expect(puts.sort()).toEqual(expectedPuts.sort())
     const versions = items.map(({ version }) => version)
     expect(versions).toEqual([...new Set(versions)].sort((a, b) => a - b))
@@ -283,13 +286,12 @@ class Run {
   /** As in Level, a batch on the database skips the hooks of its operations' sublevels. */
   #batch(view: View, call: Drawn<typeof batch>): Promise<void> {
     const { root } = view.levels
-    const checks = call.kind === 'batch' && view.attempt === undefined ? call.checks : []
-    // Only a key's first operation keeps its condition, which then refers to the state before the batch.
-    const seen = new Set(checks.map(({ level, key }) => storedKeyOf(level, key)))
-    const operations = call.operations.map((one) => {
-      const isFirst = seen.size < seen.add(storedKeyOf(one.level, one.key)).size
-      return isFirst ? one : { ...one, condition: undefined }
-    })
+    // A key with a condition may appear only once in a batch.
+    const named = [...call.operations, ...call.checks].map(({ level, key }) => storedKeyOf(level, key))
+    const isAlone = ({ level, key }: Drawn<typeof check> | Operation) =>
+      named.filter((stored) => stored === storedKeyOf(level, key)).length === 1
+    const checks = call.kind === 'batch' && view.attempt === undefined ? call.checks.filter(isAlone) : []
+    const operations = call.operations.map((one) => (isAlone(one) ? one : { ...one, condition: undefined }))
     const sublevelOf = ({ level }: { level: LevelName }) => receiverOf(view, { level, byOption: true })[1]
     return this.#write(view, writesOf(operations), [...operations, ...checks], (listener) => {
       const chained = call.kind === 'chained' ? root.batch() : undefined
@@ -335,7 +337,8 @@ class Run {
     this.#version = version ?? this.#version
     for (const [stored, written] of writes) {
       const entry = written && { ...written, version }
-      if (entry === undefined || isExpired(entry)) view.data.delete(stored)
+      // A transaction sees all its own writes, because none expires before the commit.
+      if (entry === undefined || (isExpired(entry) && view.attempt === undefined)) view.data.delete(stored)
       else view.data.set(stored, entry)
       if (view.attempt === undefined) this.#history.push([stored, entry])
       else view.attempt.writes.set(stored, entry)
@@ -362,7 +365,7 @@ class Run {
     if (call.kind === 'getMany') expect(await db.getMany(keys, options)).toEqual(values)
     if (call.kind === 'hasMany') expect(await db.hasMany(keys, options)).toEqual(entries.map(Boolean))
     if (call.kind === 'getEntry')
-      expect(inHours(await db.getEntry(keys[0], options))).toEqual(entries[0] && describe(call.level, entries[0]))
+      expect(inDays(await db.getEntry(keys[0], options))).toEqual(entries[0] && describe(call.level, entries[0]))
   }
 
   async #scan(view: View, call: Drawn<typeof scan>): Promise<void> {
@@ -372,7 +375,7 @@ class Run {
     const options = { ...sublevel, ...snapshot, ...rangeOptionsOf(call) }
     if (kind === 'entries') {
       const found = []
-      for await (const entry of db.entries(options)) found.push(inHours(entry))
+      for await (const entry of db.entries(options)) found.push(inDays(entry))
       const expected = select(data, call).map(([stored, entry]) => ({
         key: decodeKey(level, stored),
         ...describe(level, entry),
@@ -381,7 +384,7 @@ class Run {
     }
     const rows = select(data, call, seek === undefined ? undefined : storedKeyOf(level, seek))
     for (const [stored] of rows) view.attempt?.reads.add(stored)
-    const iterator = db[kind](options)
+    const iterator = db[kind as 'iterator'](options)
     if (seek !== undefined) iterator.seek(keyOf(level, seek))
     if (meanwhile !== undefined) await this.#writeOne(view, { kind: 'write', byOption: false, operation: meanwhile })
     const pairs = rows.map(([stored, entry]) => [decodeKey(level, stored), decodeValue(level, entry)])
@@ -400,6 +403,7 @@ class Run {
         (sublevels === 'byName' ? parent.sublevel(name) : tx.sublevel(main.levels[name] as never)) as never
       const [users, index, bytes] = [within(tx, 'users'), within(tx, 'index'), within(tx, 'bytes')]
       const levels = { root: tx, users, index, bytes, nested: within(bytes, 'nested') }
+      await opened(levels)
       const view = { levels, data: new Map(main.data), attempt: { writes: new Map(), reads: new Set<string>() } }
       if (attempts.push(view.attempt) === 1 && rival !== undefined) {
         const operation = { ...rival, type: 'put', expiry: 'never', condition: undefined } as const
@@ -432,7 +436,12 @@ const decodeKey = (level: LevelName, stored: string) =>
 const decodeValue = (level: LevelName, { value }: Pick<Entry, 'value'>) => LEVELS[level].value.decode(value)
 const keyOf = (level: LevelName, key: number): unknown => decodeKey(level, storedKeyOf(level, key))
 const storedValueOf = ({ value }: Operation): string => JSON.stringify({ n: value })
-const isExpired = (entry: Entry | undefined): boolean => (entry?.hours ?? 0) < 0
+const isExpired = (entry: Entry | undefined): boolean => entry?.days === 0
+
+/** As in Level, an iterator of a sublevel that is still opening takes its snapshot only later. */
+async function opened(levels: Levels): Promise<void> {
+  for (const level of Object.values(levels)) await level.open({ passive: true })
+}
 
 function receiverOf(view: View, { level, byOption }: { level: LevelName; byOption: boolean }): [Database, object] {
   return byOption && level !== 'root' ? [view.levels.root, { sublevel: view.levels[level] }] : [view.levels[level], {}]
@@ -455,7 +464,7 @@ function writesOf(operations: readonly Operation[]): Writes {
   const entryOf = (put: Operation) => ({
     value: storedValueOf(put),
     version: undefined,
-    hours: EXPIRIES[put.expiry].hours,
+    days: EXPIRIES[put.expiry].days,
   })
   return new Map(
     operations.map((one) => [storedKeyOf(one.level, one.key), one.type === 'put' ? entryOf(one) : undefined]),
@@ -493,11 +502,11 @@ function select(data: View['data'], { level, range }: Selection, seek?: string):
   return rows.sort(([a], [b]) => (a < b !== reverse ? -1 : 1)).slice(0, limit)
 }
 
-/** What `getEntry` must return, after {@link inHours}. */
+/** What `getEntry` must return, after {@link inDays}. */
 function describe(level: LevelName, entry: Entry): object {
-  return { value: decodeValue(level, entry), version: entry.version ?? expect.any(Number), expiresAt: entry.hours }
+  return { value: decodeValue(level, entry), version: entry.version ?? expect.any(Number), expiresAt: entry.days }
 }
 
-function inHours<T extends { readonly expiresAt?: number | undefined }>(entry: T | undefined) {
-  return entry && { ...entry, expiresAt: hoursOf(entry.expiresAt) }
+function inDays<T extends { readonly expiresAt?: number | undefined }>(entry: T | undefined) {
+  return entry && { ...entry, expiresAt: daysOf(entry.expiresAt) }
 }

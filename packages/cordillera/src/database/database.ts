@@ -310,11 +310,9 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     return Sublevel.resolve(this as never, sublevel)
   }
 
-  override batch(
-    operations: (AbstractBatchOperation<this, KDefault, VDefault> | CheckOperation<KDefault>)[],
-  ): Promise<void>
+  override batch(operations: Operation<KDefault, VDefault>[]): Promise<void>
   override batch<K = KDefault, V = VDefault>(
-    operations: (AbstractBatchOperation<this, K, V> | CheckOperation<K>)[],
+    operations: Operation<K, V>[],
     options: AbstractBatchOptions<K, V>,
   ): Promise<void>
   override batch(): AbstractChainedBatch<this, KDefault, VDefault>
@@ -735,6 +733,9 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
 }
 
 guardMethods(Cordillera.prototype)
+
+// biome-ignore lint/suspicious/noExplicitAny: keeps the class assignable to `AbstractLevel`.
+type Operation<K, V> = AbstractBatchOperation<any, K, V> | CheckOperation<K>
 
 type SpanArguments<K> = [start: K, end: K, options?: SpanOptions<K>] | [options: PrefixOptions<K>]
 

@@ -37,6 +37,7 @@ export const ORIGIN = Symbol('origin')
 const CHECKS = Symbol('checks')
 
 const ENCODINGS = ['keyEncoding', 'valueEncoding'] as const
+const NOT_INHERITED = { ifVersion: undefined, ttl: undefined, expiresAt: undefined, sublevel: undefined }
 
 /** The settings of the open sublevels with one prefix, which `tx.sublevel(name)` inherits. */
 interface Declared {
@@ -94,12 +95,6 @@ export class Sublevel<KDefault = string, VDefault = string> extends AbstractSubl
     return this.#root.entries<K, V>(this.#within(options))
   }
 
-  async _batch(operations: object[], options: { [CHECKS]?: object[] | undefined }): Promise<void> {
-    const checks = options[CHECKS]
-    if (checks === undefined) return this.parent.batch(operations, options)
-    return this.parent.batch([...operations, ...checks], { ...options, [CHECKS]: undefined })
-  }
-
   /** See `Cordillera.watch`. */
   watch<K = KDefault, V = VDefault>(options?: WatchOptions<K, V> | null): DatabaseWatch<K, V> {
     return this.#root.watch<K, V>(this.#within(options))
@@ -131,6 +126,18 @@ export class Sublevel<KDefault = string, VDefault = string> extends AbstractSubl
 
   _sublevel(name: string | string[], options: Options): AnySublevel {
     return new Sublevel(this, name, options)
+  }
+
+  /**
+   * The parent copies the options into every operation again. That must not give the operations
+   * that a hook has added the condition, expiry or sublevel of the call.
+   */
+  async _batch(operations: object[], options: Partial<typeof NOT_INHERITED> & { [CHECKS]?: object[] }): Promise<void> {
+    const isPlain = (options.ifVersion ?? options.ttl ?? options.expiresAt ?? options.sublevel) === undefined
+    const own = isPlain ? operations : operations.map((operation) => ({ ...NOT_INHERITED, ...operation }))
+    const checks = options[CHECKS]
+    if (checks === undefined) return this.parent.batch(own, options)
+    return this.parent.batch([...own, ...checks], { ...options, [CHECKS]: undefined })
   }
 
   async _open(options: object): Promise<void> {
