@@ -1,4 +1,5 @@
 import { getHeapStatistics, setFlagsFromString } from 'node:v8'
+import { runInNewContext } from 'node:vm'
 import { availableBytes } from '../config/memory-plan.js'
 
 const TARGET_BYTES = 256 << 20
@@ -10,6 +11,12 @@ const SAMPLE_MS = 10_000
 const BUSY_SHARE = 0.2
 /** Consecutive busy samples. By then, startup is over and the heap size has settled. */
 const BUSY_SAMPLES = 3
+/** V8 starts a slow, incremental collection only after buffers have grown by this much. */
+const V8_BUFFER_BYTES = 64 << 20
+const BUFFER_SHARE = 1 / 24
+const BUFFER_SAMPLE_MS = 20
+/** Forced collections take at most this share of the time. */
+const COLLECTING_SHARE = 0.1
 
 /**
  * Lets a busy node's heap grow further between full garbage collections, which otherwise take a
@@ -36,4 +43,28 @@ export function growingPercent(usedBytes: number, targetBytes: number): number {
   if (usedBytes > SMALL_BYTES) return 0
   const percent = Math.floor((targetBytes / usedBytes - 1) * 100)
   return percent >= 100 ? percent : 0
+}
+
+/**
+ * In a small container, collects garbage as soon as buffers pile up. A large value leaves a dozen
+ * dead copies behind, and the allocator rarely returns their memory once the process has grown.
+ */
+export function collectBuffersEarly(processes = 1): void {
+  const bytesMax = availableBytes() / processes
+  if (bytesMax * BUFFER_SHARE >= V8_BUFFER_BYTES) return
+  setFlagsFromString('--expose-gc')
+  const collect: () => void = runInNewContext('gc')
+  let leastBytes = Number.POSITIVE_INFINITY
+  let notBeforeMs = 0
+  const sample = (): void => {
+    const bytes = getHeapStatistics().external_memory
+    leastBytes = Math.min(leastBytes, bytes)
+    const startMs = performance.now()
+    if (bytes - leastBytes < bytesMax * BUFFER_SHARE || startMs < notBeforeMs) return
+    if (process.memoryUsage.rss() < bytesMax / 3) return
+    collect()
+    leastBytes = Number.POSITIVE_INFINITY
+    notBeforeMs = startMs + (performance.now() - startMs) / COLLECTING_SHARE
+  }
+  setInterval(sample, BUFFER_SAMPLE_MS).unref()
 }

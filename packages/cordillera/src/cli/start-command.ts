@@ -6,7 +6,7 @@ import { SystemClock } from '../platform/system-clock.js'
 import { LastExitFile } from '../startup/last-exit.js'
 import { reportFatalErrors } from '../startup/memory-watch.js'
 import { type StartedNode, startNode } from '../startup/start.js'
-import { tuneHeapGrowth } from './heap-growth.js'
+import { collectBuffersEarly, tuneHeapGrowth } from './heap-growth.js'
 import { printError } from './print-error.js'
 
 /**
@@ -58,6 +58,7 @@ export async function runStart(config: StartConfig, siblings?: Siblings): Promis
   process.on('unhandledRejection', (error) => fail('unhandled-rejection', error))
   reportFatalErrors(config.dataPath)
   tuneHeapGrowth(siblings?.plan.count)
+  collectBuffersEarly(siblings?.plan.count)
   try {
     started = await startNode(config, logger, new SystemClock(), siblings)
     await lastExit.onStarted()

@@ -372,7 +372,9 @@ export class ReplicaReads {
       if (from > 0 && (!this.#replica.isServing || this.#refusalOf(request) !== undefined)) break
       // Start small, in case the values are large.
       const part = keys.slice(from, from + Math.min(from + 1, LOOK_UPS_MAX))
-      const found = await Promise.all(part.map((key) => this.#lookUp(key, at, seen)))
+      const lookUps = part.map((key) => this.#lookUp(key, at, seen))
+      // If every read yielded here, all reads of a turn would hold their values at the same time.
+      const found = lookUps.some((one) => one instanceof Promise) ? await Promise.all(lookUps) : (lookUps as LookedUp[])
       const added = addValues(values, bytes, found)
       if (added instanceof FailedRead) {
         this.#onReadFailed(added.error, reply, values)

@@ -16,12 +16,41 @@ import { Page } from './page.js'
 /** LevelDB's binding reserves room for a chunk, and keeps it until a full garbage collection. */
 const CHUNK_ROWS_MAX = 256
 
+const SCANS_MIN = 8
+const BYTES_PER_SCAN = 4 << 20
+
+/**
+ * Limits the scans that have iterators. An iterator holds whole blocks of the engine, so one over
+ * large values takes megabytes, however small its page is. Further scans wait in order.
+ */
+export class ScanSlots {
+  #free: number
+  readonly #waiting = new Set<() => void>()
+
+  constructor(memoryBytesMax: number) {
+    this.#free = Math.max(SCANS_MIN, Math.floor(memoryBytesMax / BYTES_PER_SCAN))
+  }
+
+  /** Returns a promise only if the scan must wait. */
+  take(): Promise<void> | undefined {
+    return this.#free-- > 0 ? undefined : new Promise((resolve) => this.#waiting.add(resolve))
+  }
+
+  release(): void {
+    if (this.#free++ >= 0) return
+    const [next] = this.#waiting
+    this.#waiting.delete(next!)
+    next!()
+  }
+}
+
 /** Reads a page. Captures the memtables and the engine before its first await, so they agree. */
 export async function scanPage(
   engine: StateEngine,
   memtables: Memtables,
   plan: ScanPlan,
   hasHistory: boolean,
+  slots: ScanSlots,
 ): Promise<ScanPage> {
   const { at, reverse, limit, bytesMax, values } = plan
   const page = new Page({ limit, bytesMax, values })
@@ -29,6 +58,8 @@ export async function scanPage(
   const snapshot = engine.snapshot()
   let newest: ColumnCursor | undefined
   let older: ColumnCursor | undefined
+  const turn = slots.take()
+  if (turn !== undefined) await turn
   try {
     newest = new ColumnCursor(snapshot.iterate({ reverse, ...dataSpan(span) }), 'data', plan)
     if (at > 0 && hasHistory) {
@@ -36,9 +67,13 @@ export async function scanPage(
     }
     await fillPage(page, entries, newest, older, plan)
   } finally {
-    await newest?.iterator.close()
-    await older?.iterator.close()
-    await snapshot.close()
+    try {
+      await newest?.iterator.close()
+      await older?.iterator.close()
+      await snapshot.close()
+    } finally {
+      slots.release()
+    }
   }
   return { entries: page.entries, more: page.full }
 }

@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { type Key, ManualClock, silentLogger } from '@cordillera/base'
 import { type Descriptor, Write } from '@cordillera/ranges'
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { dataKey } from './engine/engine-keys.js'
 import { MemoryEngine } from './engine/memory-engine.js'
 import { StateStore } from './state-store.js'
@@ -96,4 +96,26 @@ it('finishes its reads and frees their snapshot before it closes', async () => {
   const read = store.read('a')
   await clock.run(store.close())
   expect([(await read)?.version, engine.openSnapshots]).toEqual([10, 0])
+})
+
+it('opens only a few iterators at once, and a scan that waits still answers as of its call', async () => {
+  const { clock, engine, store, write } = await open()
+  engine.readDelayMs = () => 1_000
+  const snapshot = engine.snapshot.bind(engine)
+  let iterators = 0
+  const spy = vi.spyOn(engine, 'snapshot').mockImplementation(() => {
+    const taken = snapshot()
+    const iterate: typeof taken.iterate = (span) => {
+      iterators++
+      return taken.iterate(span)
+    }
+    return { ...taken, iterate }
+  })
+  const plan = { start: 'a', end: 'b', reverse: false, limit: 1, bytesMax: 100, values: true, at: 0 }
+  const scans = Array.from({ length: 30 }, () => store.scan(plan))
+  expect(iterators).toBe(8)
+  spy.mockRestore()
+  await clock.run(write(['a'], 20))
+  const pages = await clock.run(Promise.all(scans))
+  expect(pages.map(({ entries }) => entries[0]?.version)).toEqual(new Array(30).fill(10))
 })

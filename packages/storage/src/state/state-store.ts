@@ -52,7 +52,7 @@ import {
   type ReplicaIdentity,
   type ReplicaState,
 } from './replica-catalog.js'
-import { scanPage } from './scan.js'
+import { ScanSlots, scanPage } from './scan.js'
 import type { OutgoingSnapshot } from './snapshots/outgoing-snapshot.js'
 import { Snapshots } from './snapshots/snapshots.js'
 import type { StagedSnapshot } from './snapshots/staged-snapshot.js'
@@ -95,6 +95,7 @@ export class StateStore {
   readonly #deps: StoreDeps
   readonly #flusher: Flusher
   readonly #snapshots: Snapshots
+  readonly #scanSlots: ScanSlots
   readonly #reads = new Set<Promise<unknown>>()
   #closing: Promise<void> | undefined
 
@@ -120,7 +121,7 @@ export class StateStore {
         expiries: await ExpiryIndex.open(engine),
         idempotency: await IdempotencyRecords.open(engine),
       }
-      const store = new StateStore(deps, options.flushPartBytesMax ?? FLUSH_PART_BYTES_MAX)
+      const store = new StateStore(deps, options.flushPartBytesMax ?? FLUSH_PART_BYTES_MAX, memoryBytesMax)
       await store.#snapshots.recover()
       return store
     } catch (error) {
@@ -130,8 +131,9 @@ export class StateStore {
     }
   }
 
-  private constructor(deps: StoreDeps, flushPartBytesMax: number) {
+  private constructor(deps: StoreDeps, flushPartBytesMax: number, memoryBytesMax: number) {
     this.#deps = deps
+    this.#scanSlots = new ScanSlots(memoryBytesMax)
     this.#flusher = new Flusher(deps, flushPartBytesMax, this.stats)
     this.#snapshots = new Snapshots(deps, this.#flusher)
   }
@@ -392,7 +394,7 @@ export class StateStore {
     const refusal = this.#deps.writer.refusal()
     if (refusal !== undefined) return Promise.reject(refusal)
     const { engine, memtables, history } = this.#deps
-    return this.#track(scanPage(engine, memtables, request, history.mayHaveRecords))
+    return this.#track(scanPage(engine, memtables, request, history.mayHaveRecords, this.#scanSlots))
   }
 
   /** Makes {@link close} wait for the read, and classifies its errors. */
