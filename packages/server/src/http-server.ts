@@ -54,9 +54,10 @@ export class HttpServer {
     this.#kv = new KvHandler(deps)
     this.#paced = new PacedConnections(this.#server, deps)
     this.#fastPath = new FastPath(deps, this.#paced)
+    if (deps.logins !== undefined) deps.logins.slots.dropIdle = (among) => this.#dropIdle(among)
     this.#tls = deps.tls?.createAcceptor({
       connectionsMax: deps.limits.connectionsMax,
-      onSecure: (socket) => this.#fastPath.accept(socket),
+      onSecure: (socket) => this.#serve(socket),
       onDistrusted: (socket) => {
         this.#fastPath.endAfterNextAnswer(socket)
         this.#paced.endAfterNextAnswer(socket)
@@ -111,14 +112,25 @@ export class HttpServer {
   #accept(socket: Socket): void {
     this.#connectionCount++
     socket.on('close', () => this.#connectionCount--)
-    if (this.#connectionCount > this.#deps.limits.connectionsMax && !this.#dropIdle()) socket.destroy()
-    else if (this.#tls === undefined) this.#fastPath.accept(socket)
+    if (this.#connectionCount > this.#deps.limits.connectionsMax && !this.#freeSlot()) socket.destroy()
+    else if (this.#tls === undefined) this.#serve(socket)
     else this.#tls.accept(socket)
   }
 
+  #serve(socket: Socket): void {
+    this.#deps.logins?.slots.add(socket)
+    this.#fastPath.accept(socket)
+  }
+
+  #freeSlot(): boolean {
+    const slots = this.#deps.logins?.slots
+    if (slots?.hasManyStrangers) return slots.dropStranger()
+    return this.#dropIdle() || slots?.dropStranger() === true
+  }
+
   /** Tries the path with more connections first, so a flood on one path spares the other. */
-  #dropIdle(): boolean {
-    return [this.#fastPath, this.#paced].sort((a, b) => b.size - a.size).some((path) => path.dropIdle())
+  #dropIdle(among?: ReadonlySet<Socket>): boolean {
+    return [this.#fastPath, this.#paced].sort((a, b) => b.size - a.size).some((path) => path.dropIdle(among))
   }
 
   #dispatch(req: IncomingMessage, res: ServerResponse, expectsContinue: boolean): void {

@@ -46,7 +46,7 @@ export function createServerDeps(options: HttpServerOptions) {
   const { clock, logger } = options
   const limits: HttpLimits = { ...defaultHttpLimits, ...options.limits }
   const meter = new RequestMeter()
-  const logins = options.authenticator && new Logins(options.authenticator)
+  const logins = options.authenticator && new Logins(options.authenticator, limits.connectionsMax)
   const gate = new Gate(meter, logins)
   const budget = new MemoryBudget(clock, limits.heldBytesMax, logins)
   return {
@@ -61,7 +61,7 @@ export function createServerDeps(options: HttpServerOptions) {
     version: options.version ?? 'unknown',
     history: options.history ?? (() => '{}'),
     balancers: new BalancerWatch(clock),
-    streams: new WatchStreams(clock, limits),
+    streams: new WatchStreams(clock, limits, logins),
     slices: new TimeSlices(clock),
     machine: options.machine,
     tls: options.tls,

@@ -123,3 +123,31 @@ it.each([
   const answer = await as('admin', '/v1/admin/access', { method: 'POST', body: JSON.stringify(command) })
   expect(answer.json()).toMatchObject({ code: 'BAD_REQUEST', detail: expect.stringContaining(text) })
 })
+
+it("neither a user's busy connections nor an outsider's take the last slots", async () => {
+  const small = await serveFake({ connectionsMax: 16 }, testClock, [], authenticator)
+  const opened: RawConnection[] = []
+  const send = (head: string): Promise<RawConnection> => {
+    opened.push(new RawConnection(small.port).write(head))
+    return opened.at(-1)!.until(({ received, closed }) => received !== '' || closed)
+  }
+  const statusOf = async (head: string) => (await send(head)).received.slice(9, 12)
+  const unfinished = 'Host: a\r\nExpect: 100-continue\r\nContent-Length: 9\r\n'
+  const statuses: string[] = []
+  for (let i = 0; i < 16; i++) {
+    statuses.push(await statusOf(`PUT /v1/kv/eu/1 HTTP/1.1\r\n${unfinished}Authorization: Bearer eu\r\n\r\n`))
+  }
+  expect(statuses).toEqual([...new Array(14).fill('100'), '429', '429'])
+  for (let i = 0; i < 16; i++) await send(`GET /livez HTTP/1.1\r\n${unfinished}\r\n`)
+  expect(await statusOf('GET /v1/kv/a HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer admin\r\n\r\n')).toBe('404')
+  expect(opened.slice(0, 14).filter(({ closed }) => closed)).toEqual([])
+  for (const connection of opened) connection.destroy()
+  await small.close()
+})
+
+it("charges a deletion by prefix to its user, not to the outsiders' share", async () => {
+  const small = await serveFake({ heldBytesMax: 8 << 20 }, testClock, [], authenticator)
+  const headers = { authorization: 'Bearer eu' }
+  expect((await small.send({ method: 'DELETE', path: '/v1/kv?prefix=eu/', headers })).status).toBe(200)
+  await small.close()
+})

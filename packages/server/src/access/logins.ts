@@ -1,6 +1,7 @@
 import type { Socket } from 'node:net'
 import { certificateName } from '@cordillera/base'
 import { type Authenticator, type BuiltInRole, Login } from '@cordillera/ranges'
+import { ConnectionSlots } from '../connections/connection-slots.js'
 
 /** The sender of a request. An `IncomingMessage` fits. */
 export interface Caller {
@@ -11,23 +12,36 @@ export interface Caller {
 /** `anybody` needs no login, and `user` needs a valid one. The others name a role. */
 export type Audience = 'anybody' | 'user' | BuiltInRole
 
+interface LastLogin {
+  readonly authorization: string | undefined
+  readonly login: Login
+  hasSlot: boolean
+}
+
 /** Remembers each connection's last login, because most repeat their `Authorization` header. */
 export class Logins {
+  readonly slots: ConnectionSlots
   readonly #authenticator: Authenticator
-  readonly #last = new WeakMap<Socket, { readonly authorization: string | undefined; readonly login: Login }>()
+  readonly #last = new WeakMap<Socket, LastLogin>()
 
-  constructor(authenticator: Authenticator) {
+  constructor(authenticator: Authenticator, connectionsMax: number) {
+    this.slots = new ConnectionSlots(connectionsMax)
     this.#authenticator = authenticator
   }
 
   /** The login may be invalid. */
-  of({ socket, headers: { authorization } }: Caller): Login {
+  of(caller: Caller): Login {
+    return this.#lastOf(caller).login
+  }
+
+  #lastOf({ socket, headers: { authorization } }: Caller): LastLogin {
     const last = this.#last.get(socket)
-    if (last !== undefined && last.authorization === authorization) return last.login
+    if (last !== undefined && last.authorization === authorization) return last
     const address = socket.remoteAddress ?? 'unknown'
     const login = new Login(this.#authenticator, { address, authorization, certificate: certificateName(socket) })
-    this.#last.set(socket, { authorization, login })
-    return login
+    const next = { authorization, login, hasSlot: false }
+    this.#last.set(socket, next)
+    return next
   }
 
   /** The user of the connection's latest request, if that login is valid. */
@@ -35,9 +49,14 @@ export class Logins {
     return this.#last.get(socket)?.login.user
   }
 
-  /** Throws unless the caller belongs to the audience. */
+  /** Throws unless the caller belongs to the audience, and the user may have this connection. */
   authorize(caller: Caller, audience: Audience, operation = ''): void {
-    if (audience === 'user') this.of(caller).requireUser()
-    else if (audience !== 'anybody') this.of(caller).requireRole(audience, operation)
+    if (audience === 'anybody') return
+    const last = this.#lastOf(caller)
+    if (audience === 'user') last.login.requireUser()
+    else last.login.requireRole(audience, operation)
+    if (last.hasSlot) return
+    this.slots.claim(caller.socket, last.login.user!)
+    last.hasSlot = true
   }
 }

@@ -54,10 +54,10 @@ export class FastPath {
   }
 
   /** Closes an idle connection, preferably one that never sent a request. */
-  dropIdle(): boolean {
+  dropIdle(among?: ReadonlySet<Socket>): boolean {
     for (const connections of [this.unused, this.connections]) {
       for (const { socket, isIdle } of connections) {
-        if (!isIdle) continue
+        if (!isIdle || among?.has(socket) === false) continue
         socket.destroy()
         return true
       }

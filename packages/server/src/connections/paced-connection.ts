@@ -55,9 +55,9 @@ export class PacedConnections {
   }
 
   /** Closes the oldest connection without a running request, even if it has sent part of a head. */
-  dropIdle(): boolean {
+  dropIdle(among?: ReadonlySet<Socket>): boolean {
     for (const [socket, { response }] of this.#bySocket) {
-      if (response !== undefined || socket.destroyed) continue
+      if (response !== undefined || socket.destroyed || among?.has(socket) === false) continue
       socket.destroy()
       return true
     }

@@ -71,7 +71,8 @@ async function deletePrefix(
     logins?.of(raw).requireAccess('write', prefix + scan.start, prefixEnd(prefix + scan.start) ?? null)
   }
   let deleted = 0
-  await budget.reserve(PART_BYTES_MAX, clock.now() + timeoutMs)
+  const share = budget.shareOf(raw.socket)
+  await budget.reserve(PART_BYTES_MAX, clock.now() + timeoutMs, share)
   try {
     for (let rest: typeof scan | undefined = scan; rest !== undefined; ) {
       const part = await scanPart(router, rest, clock.now() + timeoutMs)
@@ -87,6 +88,6 @@ async function deletePrefix(
     const detail = `stopped after ${deleted} keys; send the request again (${clientError(cause, logger).code})`
     throw new CordilleraError('OUTCOME_UNKNOWN', { detail, cause })
   } finally {
-    budget.release(PART_BYTES_MAX)
+    budget.release(PART_BYTES_MAX, share)
   }
 }

@@ -68,3 +68,19 @@ test('neither outsiders nor one user can take the memory of another user', () =>
   expect(budget.tryReserve(100_000, budget.shareOf(greedy))).toBe(false)
   expect(budget.tryResize(modest, 0, 3_000_000)).toBe(true)
 })
+
+test("an outsider's unfinished heads give way to the first head of a user", () => {
+  const from = (address: string) => Object.defineProperty(new Socket(), 'remoteAddress', { value: address })
+  const users = new Map<Socket, string>()
+  const budget = new MemoryBudget(clock, 16_000_000, { userOf: (socket) => users.get(socket) })
+  const [watching, fresh] = [from('outside'), from('inside')]
+  budget.tryResize(watching, 0, 60_000)
+  users.set(watching, 'user')
+  budget.tryResize(fresh, 0, 30_000)
+  const outsiders = Array.from({ length: 50 }, () => from('outside'))
+  for (const outsider of outsiders) budget.tryResize(outsider, 0, 97_000)
+  expect(budget.tryResize(fresh, 30_000, 60_000)).toBe(true)
+  expect([watching.destroyed, fresh.destroyed]).toEqual([false, false])
+  expect(outsiders.filter(({ destroyed }) => !destroyed)).toEqual(outsiders.slice(-9))
+  expect(budget.bytes).toBe(2 * 60_000 + 9 * 97_000)
+})

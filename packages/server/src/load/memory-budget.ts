@@ -8,7 +8,9 @@ import { SLOW_CLIENT_MS, SMALL_BYTES, WAITING_SCANS_MAX } from '../limits.js'
  * and pipelined requests. The share of a connection is released when the connection closes.
  *
  * With logins, a user may hold three times the memory that stays free, so there is always room for
- * the next user. Connections without a valid login have one small share together.
+ * the next user. Connections without a valid login have one small share together. When it is full,
+ * the address that holds the most loses its oldest connection. A refusal would hit users as well,
+ * because their first request head arrives before their login.
  */
 export class MemoryBudget {
   readonly #clock: Clock
@@ -18,6 +20,8 @@ export class MemoryBudget {
   readonly #byUser = new Map<string, Share>()
   /** Without logins, this is everybody's share, and has no limit of its own. */
   readonly #anonymous = newShare()
+  /** The connections that hold some of that share, oldest first. Empty without logins. */
+  readonly #strangers = new Set<Socket>()
   /** Shares with waiting reservations. */
   readonly #waiting = new Set<Share>()
   #bytes = 0
@@ -49,7 +53,7 @@ export class MemoryBudget {
   /** Grows or shrinks an item. Returns false and changes nothing if there is no room. */
   tryResize(socket: Socket, from: number, to: number): boolean {
     const more = counted(to) - counted(from)
-    if (more > 0 && !this.#hasRoom(more, this.shareOf(socket))) return false
+    if (more > 0 && !this.#tryMakeRoom(socket, more)) return false
     if (more !== 0) this.#charge(socket, more)
     return true
   }
@@ -102,6 +106,41 @@ export class MemoryBudget {
     this.#add(-counted(reserved), share)
   }
 
+  #tryMakeRoom(socket: Socket, more: number): boolean {
+    const share = this.shareOf(socket)
+    const limit = this.bytesMax * ANONYMOUS_SHARE
+    while (share === this.#anonymous && more <= limit && share.bytes + more > limit) {
+      const stranger = this.#findGreediestStranger()
+      if (stranger === undefined || stranger === socket) break
+      // It may have logged in since, and then its user pays.
+      const owner = this.shareOf(stranger)
+      const holding = this.#bySocket.get(stranger)!
+      if (owner !== share && owner.bytes + holding.bytes <= this.#limitOf(owner, this.bytesMax - this.#bytes)) {
+        this.#move(holding, owner)
+        this.#strangers.delete(stranger)
+      } else this.#forget(stranger.destroy())
+    }
+    return this.#hasRoom(more, share)
+  }
+
+  #findGreediestStranger(): Socket | undefined {
+    const byAddress = new Map<string | undefined, { readonly oldest: Socket; bytes: number }>()
+    let most: { readonly oldest: Socket; bytes: number } | undefined
+    for (const socket of this.#strangers) {
+      const held = byAddress.get(socket.remoteAddress) ?? { oldest: socket, bytes: 0 }
+      byAddress.set(socket.remoteAddress, held)
+      held.bytes += this.#bySocket.get(socket)!.bytes
+      if (held.bytes > (most?.bytes ?? 0)) most = held
+    }
+    return most?.oldest
+  }
+
+  #move(holding: Holding, share: Share): void {
+    holding.share.bytes -= holding.bytes
+    holding.share = share
+    share.bytes += holding.bytes
+  }
+
   /** Returns false if the connection is closed and its share was released. */
   #charge(socket: Socket, more: number): boolean {
     let holding = this.#bySocket.get(socket)
@@ -112,13 +151,12 @@ export class MemoryBudget {
       socket.once('close', () => this.#forget(socket))
     }
     if (holding.bytes === 0) holding.sinceMs = this.#clock.now()
-    if (more > 0) {
-      // The connection may have logged in since its last charge.
-      holding.share.bytes -= holding.bytes
-      holding.share = this.shareOf(socket)
-      holding.share.bytes += holding.bytes
-    }
+    // The connection may have logged in since its last charge.
+    if (more > 0) this.#move(holding, this.shareOf(socket))
     holding.bytes += more
+    const isStranger = this.#logins !== undefined && holding.share === this.#anonymous && holding.bytes > 0
+    if (isStranger) this.#strangers.add(socket)
+    else this.#strangers.delete(socket)
     this.#add(more, holding.share)
     return true
   }
@@ -126,6 +164,7 @@ export class MemoryBudget {
   #forget(socket: Socket): void {
     const holding = this.#bySocket.get(socket)
     this.#bySocket.delete(socket)
+    this.#strangers.delete(socket)
     if (holding !== undefined) this.#add(-holding.bytes, holding.share)
   }
 

@@ -65,10 +65,10 @@ export class WatchStream {
   #open(plan: ServedWatchPlan): ServedWatch {
     const { gate, streams } = this.#deps
     const socket = this.#socket
-    streams.admit()
+    streams.admit(socket)
     const watch = gate.admit(this.#startMs, this.#res.req).watch(plan)
     this.#watch = watch
-    streams.open.set(socket, this)
+    streams.add(socket, this)
     const unsubscribe = gate.onClosing(() => this.stop())
     this.#res.shouldKeepAlive = false
     this.#res.on('drain', () => this.#onWritable())
@@ -76,7 +76,6 @@ export class WatchStream {
     socket.once('end', () => socket.destroy())
     socket.once('close', () => {
       unsubscribe()
-      streams.open.delete(socket)
       this.#stopTimer?.cancel()
       watch.close()
       this.#onWritable()

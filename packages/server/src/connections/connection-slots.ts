@@ -1,0 +1,67 @@
+import type { Socket } from 'node:net'
+import { CordilleraError } from '@cordillera/base'
+
+/** A user may have this many connections for each slot that no user has taken. */
+const USER_FACTOR = 7
+/** Below this share of the slots, connections without a login are probably just new. */
+const STRANGERS_SHARE = 1 / 16
+
+/**
+ * Shares the connections of a port with logins. Requests can keep a connection busy for long, so
+ * closing idle ones would not stop one user or an outsider from taking every slot.
+ *
+ * A connection is a *stranger* until a request on it has a valid login and its user gets a slot.
+ */
+export class ConnectionSlots {
+  /** Closes one idle connection of the set, if there is one. */
+  dropIdle: (among: ReadonlySet<Socket>) => boolean = () => false
+  readonly #slotsMax: number
+  /** Oldest first. */
+  readonly #strangers = new Set<Socket>()
+  readonly #byUser = new Map<string, Set<Socket>>()
+  readonly #users = new Map<Socket, string>()
+
+  constructor(slotsMax: number) {
+    this.#slotsMax = slotsMax
+  }
+
+  get hasManyStrangers(): boolean {
+    return this.#strangers.size > this.#slotsMax * STRANGERS_SHARE
+  }
+
+  add(socket: Socket): void {
+    this.#strangers.add(socket)
+    socket.once('close', () => this.#remove(socket))
+  }
+
+  /** Throws OVERLOADED if the user has too many connections, and all of them are busy. */
+  claim(socket: Socket, user: string): void {
+    if (this.#users.get(socket) === user || socket.destroyed) return
+    const own = this.#byUser.get(user) ?? new Set()
+    const free = Math.max(0, this.#slotsMax - this.#users.size - 1)
+    if (own.size > USER_FACTOR * free && !this.dropIdle(own)) {
+      const detail = 'this user has too many busy connections to this node; try again later, or ask another node'
+      throw new CordilleraError('OVERLOADED', { detail })
+    }
+    this.#remove(socket)
+    this.#users.set(socket, user)
+    this.#byUser.set(user, own.add(socket))
+  }
+
+  /** Closes the oldest stranger, even if it is busy. */
+  dropStranger(): boolean {
+    const [oldest] = this.#strangers
+    if (oldest !== undefined) this.#remove(oldest.destroy())
+    return oldest !== undefined
+  }
+
+  #remove(socket: Socket): void {
+    this.#strangers.delete(socket)
+    const user = this.#users.get(socket)
+    if (user === undefined) return
+    this.#users.delete(socket)
+    const own = this.#byUser.get(user)!
+    own.delete(socket)
+    if (own.size === 0) this.#byUser.delete(user)
+  }
+}
