@@ -34,10 +34,15 @@ export function refuseBatch(operations: number, bytes: number, limits: BatchLimi
   return new CordilleraError('BATCH_TOO_LARGE', { detail })
 }
 
+/** True if a leader refused a lock step because a replica has no memory for its intents. */
+export function lacksMemory(error: unknown): error is CordilleraError {
+  return error instanceof CordilleraError && error.code === 'OVERLOADED' && error.details?.limitBytes !== undefined
+}
+
 /** Replaces a refusal for lack of memory if the batch would not even fit on idle nodes. */
 export function refuseForMemory(error: unknown, mutations: readonly Mutation[]): CordilleraError | undefined {
-  const limitBytes = error instanceof CordilleraError ? error.details?.limitBytes : undefined
-  if (typeof limitBytes !== 'number') return undefined
+  if (!lacksMemory(error)) return undefined
+  const limitBytes = Number(error.details?.limitBytes)
   const secondaryKeys = mutations.map(({ key }) => key)
   const transaction = { nodeId: 0, incarnation: 0, sequence: 0 }
   const primaryKey = secondaryKeys[0]!

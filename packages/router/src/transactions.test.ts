@@ -210,3 +210,22 @@ describe('a batch with an idempotency key whose condition fails', () => {
     expect(world.sentTo('recall', 'a')[1]).toMatchObject({ step: { mismatch: { version: 7 } } })
   })
 })
+
+describe('a lock step for which a replica has no memory', () => {
+  const full = (limitBytes: number) => new CordilleraError('OVERLOADED', { details: { limitBytes } })
+
+  it('is retried until other transactions have ended, but not beyond the deadline', async () => {
+    const world = new World((step, _key, times) => (step === 'lock' && times < 12 ? full(1 << 20) : undefined))
+    expect(await world.write(put('a'), put('b'))).toBeGreaterThan(0)
+    expect(world.sentTo('abort', 'a').length).toBeGreaterThan(0)
+    const stuck = new World((step) => (step === 'lock' ? full(1 << 20) : undefined))
+    await expect(stuck.write(put('a'), put('b'))).rejects.toMatchObject({ code: 'OVERLOADED' })
+    expect(stuck.clock.now()).toBeLessThan(10_000)
+  })
+
+  it('is not retried if the batch could never fit', async () => {
+    const world = new World((step) => (step === 'lock' ? full(100) : undefined))
+    await expect(world.write(put('a'), put('b'))).rejects.toMatchObject({ code: 'BATCH_TOO_LARGE' })
+    expect(world.sentTo('lock', 'a').length).toBe(1)
+  })
+})

@@ -7,6 +7,7 @@ import {
   type Logger,
   type Random,
   type RangeId,
+  sleep,
   type Version,
 } from '@cordillera/base'
 import {
@@ -32,7 +33,7 @@ import { checkAtSnapshot, explainMismatch, withWriteFirst } from './conditions.j
 import { INTENT_PAUSE_MS, LOOKUP_MS } from './limits.js'
 import type { Numbering } from './numbering.js'
 import { isUnchanged, type Rereader, tryReadKeys } from './read-set.js'
-import { refuseForMemory } from './refusals.js'
+import { lacksMemory, refuseForMemory } from './refusals.js'
 import type { TransactionChange } from './transaction-view.js'
 
 /**
@@ -54,6 +55,8 @@ const HEARTBEAT_MS = 500
 
 /** Limits the attempts of a write that renews its deadline with each part or reread. */
 const TRIES_IN_PARTS_MAX = 8
+/** The longest pause after a refusal for lack of memory. */
+const MEMORY_PAUSE_MS = 250
 /** Replaces {@link CLEANUP_MS} for each part, which may have to wait for a flush. */
 const PART_CLEANUP_MS = 10_000
 
@@ -307,6 +310,7 @@ export class Transactions {
     const { clock } = this.#deps
     const { mutations, parts, validateReads } = pending
     const mayBeGroup = validateReads === undefined && (parts === undefined || mutations.length === 1)
+    const firstDeadlineMs = pending.deadlineMs
     for (let tries = 0; ; tries++) {
       try {
         const isGroup = mayBeGroup && this.#isLocal(mutations)
@@ -317,6 +321,11 @@ export class Transactions {
           ((parts !== undefined || pending.isProlonged) && tries >= TRIES_IN_PARTS_MAX)
         )
           throw contended()
+      } catch (error) {
+        // Other transactions free their memory when they end, so a batch that fits alone waits.
+        const mayFitLater = lacksMemory(error) && refuseForMemory(error, mutations) === undefined
+        if (!mayFitLater || clock.now() + 2 * MEMORY_PAUSE_MS >= firstDeadlineMs) throw error
+        await sleep(clock, 1 + this.#deps.random.below(MEMORY_PAUSE_MS))
       } finally {
         // The intents of a large batch would slow down the caller's next operations.
         if (parts !== undefined) await parts.cleanup

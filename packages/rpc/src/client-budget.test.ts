@@ -38,6 +38,7 @@ test('requests wait for room, and start in order', () => {
   const queue = (id: number) =>
     account.tryQueue({
       bytes: 4 * MIB,
+      waitingBytes: 4 * MIB,
       isRead: true,
       start: (reserved) => {
         started.push(id)
@@ -74,4 +75,19 @@ test('a body with too many items is refused, however they are nested', () => {
   const body = encodeBody(new Array(10).fill(new Array(10).fill({})))
   expect(decodeBody(body, 110)).toHaveLength(10)
   expect(() => decodeBody(body, 109)).toThrow('too many items')
+})
+
+test('a user whose large values exceed the whole budget leaves room for modest users', () => {
+  const { budget, paused, open } = setUp()
+  const heavy = open(1, 'heavy')
+  expect(heavy.tryStart(48 * MIB, false)).toBeGreaterThan(0)
+  heavy.tryQueue({ bytes: 48 * MIB, waitingBytes: 12 * MIB, isRead: false, start: () => {} })
+  heavy.onBytes(12 * MIB)
+  expect(budget.stats.bytes).toBe(72 * MIB)
+  const modest = open(2, 'modest')
+  modest.onBytes(MIB / 4)
+  modest.onFrameComplete()
+  expect([...paused]).toEqual([1])
+  expect(modest.tryStart(MIB / 2, false)).toBeGreaterThan(0)
+  expect([modest.admitsReply(MIB / 4), modest.admitsReply(2 * MIB)]).toEqual([true, false])
 })

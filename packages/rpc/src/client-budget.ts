@@ -4,6 +4,11 @@ import type { NodeId } from '@cordillera/base'
 const SMALL_BYTES = 32 * 1024
 /** A login that holds less than this may take all the free memory for one large item. */
 const IDLE_BYTES = 1 << 20
+/**
+ * One large value can take more than the whole budget. So a login may hold {@link IDLE_BYTES} until
+ * all logins hold this many budgets.
+ */
+const OVERDRAFT = 1.5
 /** The least that a read reserves for its reply. */
 const REPLY_BYTES_MIN = 64 * 1024
 
@@ -23,7 +28,10 @@ class Share {
 }
 
 interface WaitingRequest {
+  /** The cost while it runs. */
   readonly bytes: number
+  /** The cost while it waits. */
+  readonly waitingBytes: number
   readonly isRead: boolean
   readonly start: (reservedBytes: number) => void
 }
@@ -127,7 +135,8 @@ export class ClientAccount {
 
   /** Small replies cannot be refused. True if this client lets them pile up far beyond the budget. */
   get isOverflowing(): boolean {
-    return this.#budget.stats.bytes > 1.5 * this.#budget.bytesMax && this.#unsentBytes > SMALL_BYTES
+    const { stats, bytesMax } = this.#budget
+    return stats.bytes > (OVERDRAFT + 0.25) * bytesMax && this.#unsentBytes > SMALL_BYTES
   }
 
   /** Counts bytes of an incomplete frame, and pauses the socket if there is no room for more. */
@@ -165,11 +174,12 @@ export class ClientAccount {
   tryQueue(request: WaitingRequest): boolean {
     const { share } = this
     const { stats, bytesMax, waiting } = this.#budget
-    if (this.#isClosed || share.waitingBytes >= bytesMax / 8 || stats.bytes >= bytesMax) return this.#refuse()
+    const isFull = share.waitingBytes >= bytesMax / 8 || stats.bytes >= OVERDRAFT * bytesMax
+    if (this.#isClosed || isFull) return this.#refuse()
     stats.delayed++
     this.#queue.push(request)
-    share.waitingBytes += request.bytes
-    this.#add(request.bytes)
+    share.waitingBytes += request.waitingBytes
+    this.#add(request.waitingBytes)
     waiting.add(share)
     share.waiters.add(this)
     return true
@@ -179,10 +189,10 @@ export class ClientAccount {
     const { share } = this
     const next = this.#queue[0]
     if (next === undefined) return
-    const reserved = this.#tryReserve(next.bytes, next.isRead, next.bytes)
+    const reserved = this.#tryReserve(next.bytes, next.isRead, next.waitingBytes)
     if (reserved === 0) return
     this.#queue.shift()
-    share.waitingBytes -= next.bytes
+    share.waitingBytes -= next.waitingBytes
     share.waiters.delete(this)
     if (this.#queue.length > 0) share.waiters.add(this)
     next.start(reserved)
@@ -200,9 +210,12 @@ export class ClientAccount {
     return bytes <= SMALL_BYTES || this.#hasRoom(bytes, 2) || this.#refuse()
   }
 
-  /** For memory that a call leaves behind. It counts until {@link release}, even after a close. */
-  tryHold(bytes: number): boolean {
-    if (!this.#hasRoom(bytes, 1)) return this.#refuse()
+  /**
+   * For memory that a call leaves behind. It counts until {@link release}, even after a close. A
+   * reply may go as far as in {@link admitsReply}, or the requests could leave no room for it.
+   */
+  tryHold(bytes: number, isReply = false): boolean {
+    if (!this.#hasRoom(bytes, isReply ? 2 : 1)) return this.#refuse()
     this.#add(bytes)
     return true
   }
@@ -225,9 +238,9 @@ export class ClientAccount {
     this.onFrameComplete()
     this.addUnsent(-this.#unsentBytes)
     this.#isClosed = true
-    for (const { bytes } of this.#queue.splice(0)) {
-      this.share.waitingBytes -= bytes
-      this.#add(-bytes)
+    for (const { waitingBytes } of this.#queue.splice(0)) {
+      this.share.waitingBytes -= waitingBytes
+      this.#add(-waitingBytes)
     }
     this.share.waiters.delete(this)
     this.updatePause()
@@ -255,8 +268,10 @@ export class ClientAccount {
 
   /** Whether the login would hold at most `factor` times the memory that stays free. */
   #hasRoom(more: number, factor: number): boolean {
-    const free = this.#budget.bytesMax - this.#budget.stats.bytes - more
+    const { stats, bytesMax } = this.#budget
+    const free = bytesMax - stats.bytes - more
     const { bytes } = this.share
+    if (bytes + more <= IDLE_BYTES) return stats.bytes + more <= OVERDRAFT * bytesMax
     return bytes + more <= factor * free || (bytes < IDLE_BYTES && free >= 0)
   }
 

@@ -17,6 +17,11 @@ export function requestCost(request: RangeRequest): number {
   return REQUEST_BYTES + bytes
 }
 
+/** A waiting write has not been copied or decoded yet. */
+export function waitingCost(request: RangeRequest): number {
+  return request.kind === 'write' ? REQUEST_BYTES + requestBytes(request) : requestCost(request)
+}
+
 /** The body is held as bytes and as strings. Each of its bytes may be an item. */
 export function askCost({ length }: Uint8Array): number {
   return REQUEST_BYTES + 2 * length + ITEM_BYTES * Math.min(length, CLIENT_BODY_ITEMS_MAX)

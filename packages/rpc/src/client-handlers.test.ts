@@ -1,7 +1,8 @@
-import { ByteWriter, CLIENT_IDS_FROM, ManualClock, silentLogger } from '@cordillera/base'
+import { ByteWriter, CLIENT_IDS_FROM, CordilleraError, ManualClock, silentLogger, sleep } from '@cordillera/base'
 import { beforeEach, expect, it } from 'vitest'
+import { ClientBudget } from './client-budget.js'
 import type { ClientHandlers } from './client-handlers.js'
-import { EMPTY_HEAD, RecordKind } from './codec/record.js'
+import { CLIENT_BODY_ITEMS_MAX, CLIENT_KEYS_MAX, CLIENT_RECORDS_MAX, EMPTY_HEAD, RecordKind } from './codec/record.js'
 import type { PeerHandlers } from './peer-handlers.js'
 import { PeerLinks } from './peer-links.js'
 import type { RangeReply } from './range-call.js'
@@ -17,6 +18,8 @@ let client: PeerLinks
 let node: PeerLinks
 let network: MemoryNetwork
 let transport: MemoryTransport
+let budget: ClientBudget
+let isRemoved: boolean
 beforeEach(async () => {
   clock = new ManualClock()
   events = []
@@ -44,7 +47,13 @@ beforeEach(async () => {
   const linksOf = (id: number, own = network.transport(id, 1)): PeerLinks =>
     new PeerLinks({ transport: own, clock, logger: silentLogger, durableBatch: () => 0, handlers })
   client = linksOf(CLIENT, transport)
-  node = linksOf(1)
+  budget = new ClientBudget(64 << 20, (run) => clock.defer(run))
+  budget.open(CLIENT, 'user', () => {})
+  isRemoved = false
+  const requireUser = (): void => {
+    if (isRemoved) throw new CordilleraError('UNAUTHENTICATED')
+  }
+  node = linksOf(1, Object.assign(network.transport(1, 1), { clientBudget: budget, loginOf: () => ({ requireUser }) }))
   node.attach(handlers, clients)
   await Promise.all([client.start(), node.start()])
   network.connect(1, CLIENT)
@@ -93,4 +102,53 @@ it("a client cannot reach an operator's terminal through the name of its release
   transport.send(1, boot.varint(0).varint(0).varint(1).text('1.0\x1b[2J\n').take())
   clock.turn()
   expect(node.releases().get(CLIENT)?.name).toBe('1.0?[2J?')
+})
+
+const tooManyItems = new Array(CLIENT_BODY_ITEMS_MAX + 1).fill({})
+
+it("a removed user's large call is refused before it is decoded", async () => {
+  isRemoved = true
+  // Decoding this body would close the connection.
+  await expect(clock.run(client.ask(1, 'any', tooManyItems, 100))).rejects.toMatchObject({ code: 'UNAUTHENTICATED' })
+  expect(await clock.run(client.ask(1, 'log-in', 'token', 100))).toBe('log-in for a client')
+})
+
+function sendPings(count: number): void {
+  const frame = new ByteWriter(64).raw(EMPTY_HEAD)
+  for (let i = 0; i < count; i++) frame.u8(RecordKind.ping).varint(2)
+  transport.send(1, frame.take())
+}
+
+it.each<[string, number, (count: number) => unknown]>([
+  ['items in a call', CLIENT_BODY_ITEMS_MAX, (n) => client.ask(1, 'any', new Array(n).fill({}), 100).catch(() => {})],
+  ['keys in a read', CLIENT_KEYS_MAX, (n) => client.call(1, { ...read, keys: new Array(n).fill('k') }, () => {})],
+  ['records in a frame', CLIENT_RECORDS_MAX, sendPings],
+])('a client is disconnected for too many %s', async (_what, countMax, send) => {
+  for (const count of [countMax, countMax + 1]) {
+    expect(events).not.toContain('down 1')
+    events = []
+    send(count)
+    await clock.run(sleep(clock, 10))
+  }
+  expect([events, budget.stats.bytes]).toEqual([['down 1'], 0])
+})
+
+it('a call without room is refused unread, and one whose answer has no room has an unknown outcome', async () => {
+  budget.accountOf(CLIENT)!.addUnsent(48 << 20)
+  await expect(clock.run(client.ask(1, 'any', 'x'.repeat(2_000), 100))).rejects.toMatchObject({ code: 'OVERLOADED' })
+  await expect(clock.run(client.ask(1, 'large', null, 100))).rejects.toThrow(
+    expect.objectContaining({ code: 'OUTCOME_UNKNOWN', message: expect.stringContaining('too much memory') }),
+  )
+})
+
+it('a client with a full share that answers pings stays only while it takes replies', async () => {
+  const account = budget.accountOf(CLIENT)!
+  account.addUnsent(40 << 20)
+  for (let i = 0; i < 4; i++) {
+    await clock.run(sleep(clock, 8_000))
+    account.onSent(1)
+  }
+  expect(events).toEqual(['up 1'])
+  await clock.run(sleep(clock, 11_000))
+  expect(events).toEqual(['up 1', 'down 1'])
 })

@@ -16,7 +16,7 @@ import {
 import type { Message } from '@cordillera/raft-core'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { ClientAccount } from './client-budget.js'
-import { askCost, requestCost } from './client-costs.js'
+import { askCost, requestCost, waitingCost } from './client-costs.js'
 import { writeAnswer, writeAsk, writeAskFailed } from './codec/ask-codec.js'
 import { decodeBody, encodeBody } from './codec/call-body.js'
 import { OutgoingFrames } from './codec/outgoing-frames.js'
@@ -417,7 +417,8 @@ export class PeerLink implements RecordSink {
     // A view would keep the whole frame in memory.
     const request = sent.kind === 'write' ? { ...sent, block: Buffer.from(sent.block) } : sent
     const start = (reserved: number): void => this.#serve(callId, request, reserved)
-    if (!account.tryQueue({ bytes, isRead, start })) this.#writeReply(callId, REFUSED_OVERLOADED)
+    const waitingBytes = waitingCost(request)
+    if (!account.tryQueue({ bytes, waitingBytes, isRead, start })) this.#writeReply(callId, REFUSED_OVERLOADED)
   }
 
   #serve(callId: number, request: RangeRequest, reservedBytes: number): void {
@@ -466,7 +467,7 @@ export class PeerLink implements RecordSink {
     const heldBytes = isSmall ? 0 : askCost(body)
     try {
       if (!isSmall) this.#deps.requireLogin?.(this.node)
-      if (!isSmall && this.#account?.tryHold(heldBytes) === false) throw noRoom()
+      if (!isSmall && this.#account?.tryHold(heldBytes) === false) throw noRoom('OVERLOADED')
     } catch (error) {
       if (!(error instanceof CordilleraError)) throw error
       this.#failAsk(callId, error)
@@ -503,7 +504,8 @@ export class PeerLink implements RecordSink {
     try {
       const answer = encodeBody(await handlers.onAsk(this.node, method, body))
       if (this.#state === 'closed') return
-      if (this.#account?.admitsReply(answer.length) === false) throw noRoom()
+      // The call has run, and OVERLOADED would promise that it has not.
+      if (this.#account?.admitsReply(answer.length) === false) throw noRoom('OUTCOME_UNKNOWN')
       writeAnswer(this.frames.out, callId, answer)
       this.#endAnswer()
     } catch (error) {
@@ -561,8 +563,8 @@ export class PeerLink implements RecordSink {
   }
 }
 
-function noRoom(): CordilleraError {
-  return new CordilleraError('OVERLOADED', { detail: 'this login holds too much memory on the node; try again later' })
+function noRoom(code: 'OVERLOADED' | 'OUTCOME_UNKNOWN'): CordilleraError {
+  return new CordilleraError(code, { detail: 'this login holds too much memory on the node; try again later' })
 }
 
 /** In the system range, these messages confirm the timestamp oracle's leadership. */

@@ -163,7 +163,7 @@ export class PeerLinks {
    * Sends a typed call. Rejects with the peer's error, or with:
    * - `UNAVAILABLE` or `OVERLOADED` if the call was not sent,
    * - `BAD_REQUEST` if it cannot be encoded,
-   * - `OUTCOME_UNKNOWN` after a timeout or a lost connection.
+   * - `OUTCOME_UNKNOWN` after a timeout or a lost connection, or if the peer dropped its answer.
    */
   async ask(to: NodeId, method: string, body: unknown, timeoutMs: number): Promise<unknown> {
     if (method.length * 4 > METHOD_BYTES_MAX) throw new CordilleraError('BAD_REQUEST', { detail: 'call name too long' })

@@ -1,18 +1,19 @@
 import { CLIENT_IDS_FROM, ManualClock, NO_BYTES, SeededRandom, silentLogger, sleep } from '@cordillera/base'
 import { Authenticator, Login } from '@cordillera/ranges'
-import { Calls } from '@cordillera/rpc'
+import { Calls, ClientBudget } from '@cordillera/rpc'
 import { expect, it, vi } from 'vitest'
 import { ClientWatches } from './client-watches.js'
 import { itemsOf, type Page, type PageRequest } from './page.js'
 import { Parcels } from './parcels.js'
 import { RemoteFeed } from './remote-feed.js'
+import { FORGOTTEN_MS, SLICE, WATCH } from './watch-calls.js'
 import type { WatchContext } from './watch-context.js'
 
 const PAGE: Page = { items: itemsOf([{ type: 'del', key: 'k\0!a!1', version: 2, value: NO_BYTES }]), through: 2 }
 const DENIED = { code: 'PERMISSION_DENIED' }
 
 /** A client that may read the sublevel `!a!`, and a node whose feed always has a page. */
-function connect() {
+function connect(bytesMax = 64 << 20) {
   const clock = new ManualClock()
   const authenticator = new Authenticator({ hashToken: (token) => token, clock, logger: silentLogger })
   const grant = (prefix: string, token = 't'): void => {
@@ -27,11 +28,22 @@ function connect() {
     login.requireUser()
     return calls.onAsk(CLIENT_IDS_FROM, name, body, login)
   }
-  const links = { ask, isUp: () => true, protocolFor: () => 1 }
+  const clientBudget = new ClientBudget(bytesMax, (run) => clock.defer(run))
+  clientBudget.open(CLIENT_IDS_FROM, 'u', () => {})
+  const links = { ask, clientBudget, isUp: () => true, protocolFor: () => 1 }
   const calls = new Calls(1, links)
-  const context = { calls, clock, links, random: new SeededRandom(1), logger: silentLogger } as unknown as WatchContext
+  const random = new SeededRandom(1)
+  const context = {
+    calls,
+    clock,
+    links,
+    random,
+    logger: silentLogger,
+    memoryBytesMax: 4 << 20,
+  } as unknown as WatchContext
   const feed = { read: vi.fn(async (_: PageRequest) => PAGE) }
-  new ClientWatches(context, feed, new Parcels(context))
+  const parcels = new Parcels(context)
+  const watches = new ClientWatches(context, feed, parcels)
   const remote = new RemoteFeed({ calls: new Calls(CLIENT_IDS_FROM, links), clock, nodes: () => [1] })
   const read = (end = 'k\0!a"', start = 'k\0!a!') =>
     clock.run(remote.read({ spans: [{ start, end }], values: true, since: 1, wanted: 0 }))
@@ -42,7 +54,7 @@ function connect() {
     })
   /** The client waits after a failed call. */
   const pause = () => clock.run(sleep(clock, 200))
-  return { pause, grant, login, feed, read, whileReading }
+  return { calls, clock, clientBudget, parcels, remote, watches, pause, grant, login, feed, read, whileReading }
 }
 
 it('reads nothing beyond the grants, and no system keys', async () => {
@@ -68,4 +80,49 @@ it('delivers nothing if the token ends, but lets the client log in again', async
   login.replaceToken('new')
   await pause()
   expect(await read()).toEqual(PAGE)
+})
+
+const REQUEST = { spans: [{ start: 'k\0!a!', end: 'k\0!a"' }], values: true, since: 1, wanted: 0 }
+
+it('lets 5,000 watches take turns if the share of their user has no room for all', async () => {
+  const { clock, clientBudget, feed, remote } = connect(4 << 20)
+  let peakBytes = 0
+  feed.read.mockImplementation(async () => {
+    peakBytes = Math.max(peakBytes, clientBudget.stats.bytes)
+    await sleep(clock, 1_000)
+    return PAGE
+  })
+  const pages = await clock.run(Promise.all(Array.from({ length: 5_000 }, () => remote.read(REQUEST))))
+  expect(pages.filter(({ items }) => items.length === 1)).toHaveLength(5_000)
+  expect(clientBudget.stats.refused).toBeGreaterThan(0)
+  expect(peakBytes).toBeLessThanOrEqual(2 << 20)
+  expect(clientBudget.stats.bytes).toBe(0)
+})
+
+it('charges running reads and unsent pages, and releases both after the client has gone', async () => {
+  const { calls, clock, clientBudget, feed, login, watches } = connect()
+  for (const ms of [1, 10, 2 * FORGOTTEN_MS]) feed.read.mockReturnValueOnce(sleep(clock, ms).then(() => PAGE))
+  const reads = [1, 2, 3].map((id) => ({ id, ...REQUEST }))
+  await clock.run(calls.onAsk(CLIENT_IDS_FROM, WATCH.name, { session: 1, reads }, login))
+  const twoReads = clientBudget.stats.bytes
+  await clock.run(sleep(clock, FORGOTTEN_MS))
+  expect(clientBudget.stats.bytes).toBeGreaterThan(twoReads)
+  watches.onSecond()
+  expect(clientBudget.stats.bytes).toBe(twoReads / 2)
+  await clock.run(sleep(clock, 2 * FORGOTTEN_MS))
+  expect(clientBudget.stats.bytes).toBe(0)
+})
+
+it('keeps room for the large parcels of nodes and other users, and sends each slice once', async () => {
+  const { calls, clientBudget, login, parcels } = connect()
+  const [first, second, other] = [CLIENT_IDS_FROM, CLIENT_IDS_FROM + 1, CLIENT_IDS_FROM + 2]
+  clientBudget.open(second, 'u', () => {})
+  clientBudget.open(other, 'other', () => {})
+  const lists = [[{ type: 'put', key: 'k\0a', version: 2, value: new Uint8Array(5 << 20) }]] as const
+  const { ticket, bytes } = parcels.pack(lists, first)
+  expect(() => parcels.pack(lists, second)).toThrow(expect.objectContaining({ code: 'OVERLOADED' }))
+  for (const to of [2, other]) expect(parcels.pack(lists, to).ticket).toBeGreaterThan(0)
+  const slice = async () => calls.onAsk(first, SLICE.name, { ticket, offset: bytes.length }, login)
+  await slice()
+  await expect(slice()).rejects.toMatchObject({ code: 'NOT_FOUND' })
 })

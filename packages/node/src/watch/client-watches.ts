@@ -109,7 +109,7 @@ export class ClientWatches {
       const bytes = result.items.reduce((sum, { events }) => sum + bytesOf(events), 0)
       // A version can be larger than the whole share, and must still arrive.
       const charged = Math.min(bytes, 2 * PAGE_BYTES)
-      if (charged > 0 && session.account?.tryHold(charged) === false) result = NO_PROGRESS
+      if (charged > 0 && session.account?.tryHold(charged, true) === false) result = NO_PROGRESS
       else {
         session.endedBytes += bytes
         session.heldBytes += charged
@@ -140,7 +140,12 @@ export class ClientWatches {
       if (result.code === 'CLOSED') throw result
       return { id, through: 0, error: { code: result.code, detail: result.message } }
     })
-    return { results, parcel: this.#parcels.pack(lists, client) }
+    try {
+      return { results, parcel: this.#parcels.pack(lists, client) }
+    } catch (cause) {
+      // The results are lost. After OVERLOADED, the client would keep waiting for them.
+      throw hasCode(cause, 'OVERLOADED') ? new CordilleraError('UNAVAILABLE', { cause }) : cause
+    }
   }
 }
 

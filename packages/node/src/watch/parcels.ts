@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { ByteReader, ByteWriter, CordilleraError, type NodeId } from '@cordillera/base'
+import { ByteReader, ByteWriter, CordilleraError, isClientId, type NodeId } from '@cordillera/base'
 import { type Change, readChanges, writeChanges } from '@cordillera/ranges'
 import type { Calls } from '@cordillera/rpc'
 import { type Answer, PARKED_MS, type PackedAnswers, type Parcel, SLICE } from './watch-calls.js'
@@ -11,13 +11,25 @@ const HEADER_BYTES = 24
 
 type ChangeLists = readonly (readonly Change[])[]
 
+/** The share of a client's login, or else the client itself. All nodes count as one owner. */
+type Owner = object | NodeId | 'nodes'
+
+interface KeptParcel {
+  readonly to: NodeId
+  readonly owner: Owner
+  readonly bytes: Uint8Array
+  /** The end of the slices that were sent. */
+  sentBytes: number
+  usedAtMs: number
+}
+
 /**
  * Carries changes in the replies of calls. One version can be far larger than a reply, so the node
  * keeps a large parcel for a moment, and the caller fetches it in slices.
  */
 export class Parcels {
   readonly #context: WatchContext
-  readonly #kept = new Map<number, { readonly to: NodeId; readonly bytes: Uint8Array; usedAtMs: number }>()
+  readonly #kept = new Map<number, KeptParcel>()
 
   constructor(context: WatchContext) {
     this.#context = context
@@ -26,17 +38,18 @@ export class Parcels {
 
   /** Throws OVERLOADED for a large parcel while others use up the memory. */
   pack(lists: ChangeLists, to: NodeId): Parcel {
-    const { clock, random, links, memoryBytesMax } = this.#context
+    const { clock, random, links } = this.#context
     let capacity = HEADER_BYTES * (1 + lists.length)
     for (const list of lists) for (const { key, value } of list) capacity += HEADER_BYTES + key.length + value.length
-    if (capacity > SLICE_BYTES && this.#keptBytes() >= memoryBytesMax) throw new CordilleraError('OVERLOADED')
+    const owner = isClientId(to) ? (links.clientBudget?.accountOf(to)?.share ?? to) : 'nodes'
+    if (capacity > SLICE_BYTES && !this.#hasRoom(owner)) throw new CordilleraError('OVERLOADED')
     const writer = new ByteWriter(capacity, links.protocolFor(to)).stamp()
     for (const list of lists) writeChanges(writer, list)
     const bytes = writer.view()
     if (bytes.length <= SLICE_BYTES) return { bytes, length: bytes.length, ticket: 0 }
     // A counter would repeat its tickets after a restart.
     const ticket = 1 + random.u32() + 2 ** 32 * random.below(2 ** 20)
-    this.#kept.set(ticket, { to, bytes, usedAtMs: clock.now() })
+    this.#kept.set(ticket, { to, owner, bytes, sentBytes: SLICE_BYTES, usedAtMs: clock.now() })
     return { bytes: bytes.subarray(0, SLICE_BYTES), length: bytes.length, ticket }
   }
 
@@ -51,13 +64,28 @@ export class Parcels {
     }
   }
 
-  #keptBytes(): number {
-    return [...this.#kept.values()].reduce((sum, { bytes }) => sum + bytes.length, 0)
+  /**
+   * A parcel can exceed any limit, so the limits apply to the earlier ones. Clients do not count
+   * against nodes, and the user who holds the most does not count against other users.
+   */
+  #hasRoom(asking: Owner): boolean {
+    const { memoryBytesMax } = this.#context
+    const held = new Map<Owner, number>()
+    for (const { owner, bytes } of this.#kept.values()) held.set(owner, (held.get(owner) ?? 0) + bytes.length)
+    const own = held.get(asking) ?? 0
+    if (asking === 'nodes') return own < memoryBytesMax
+    held.delete('nodes')
+    const total = [...held.values()].reduce((sum, bytes) => sum + bytes, 0)
+    return Math.max(own, total - Math.max(0, ...held.values())) < memoryBytesMax / 2
   }
 
   #slice(ticket: number, offset: number, from: NodeId): Uint8Array {
     const kept = this.#kept.get(ticket)
-    if (kept?.to !== from) throw new CordilleraError('NOT_FOUND', { detail: 'the parcel has expired' })
+    // A caller that could repeat a slice could keep the parcel forever.
+    if (kept?.to !== from || offset !== kept.sentBytes) {
+      throw new CordilleraError('NOT_FOUND', { detail: 'the parcel has expired' })
+    }
+    kept.sentBytes += SLICE_BYTES
     kept.usedAtMs = this.#context.clock.now()
     if (offset + SLICE_BYTES >= kept.bytes.length) this.#kept.delete(ticket)
     return kept.bytes.subarray(offset, offset + SLICE_BYTES)

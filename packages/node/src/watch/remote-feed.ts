@@ -26,22 +26,27 @@ const CALLS_MAX = 2
 /** A node that reports an outage for this long may itself be cut off. */
 const OUTAGE_MS_MAX = 5_000
 
+type UnsentRead = PageRequest & { readonly id: number }
+
 interface Session {
   readonly id: number
   readonly node: NodeId
   calls: number
+  /** Set for a moment after the node had no room for more reads. */
+  isFull: boolean
   outageSinceMs: number | undefined
 }
 
 /**
- * A client's view of the feed of one node. After any trouble it ends all reads without progress,
- * and the watches repeat them at the next node.
+ * A client's view of the feed of one node. Reads for which the node has no room wait their turn.
+ * After any other trouble it ends all reads without progress, and the watches repeat them at the
+ * next node.
  */
 export class RemoteFeed implements PageSource {
   readonly #deps: RemoteFeedDeps
   /** Oldest first. */
   readonly #reads = new Map<number, { readonly page: Deferred<Page>; readonly sinceMs: number }>()
-  #unsent: (PageRequest & { readonly id: number })[] = []
+  #unsent: UnsentRead[] = []
   #lastRead = 0
   #lastSession = 0
   #session: Session | undefined
@@ -86,7 +91,7 @@ export class RemoteFeed implements PageSource {
       this.#moveOn()
       return
     }
-    while (session.calls < (this.#unsent.length > 0 ? CALLS_MAX : 1)) {
+    while (session.calls < (this.#unsent.length > 0 && !session.isFull ? CALLS_MAX : 1)) {
       session.calls++
       this.#call(session).catch((error) => {
         if (this.#session !== session) return
@@ -102,7 +107,7 @@ export class RemoteFeed implements PageSource {
     const nodes = this.#deps.nodes()
     const id = ++this.#lastSession
     const node = nodes[(this.#deps.calls.self + id) % nodes.length]
-    return node === undefined ? undefined : { id, node, calls: 0, outageSinceMs: undefined }
+    return node === undefined ? undefined : { id, node, calls: 0, isFull: false, outageSinceMs: undefined }
   }
 
   /** A node ends every read within seconds, unless it has forgotten the session. */
@@ -114,8 +119,12 @@ export class RemoteFeed implements PageSource {
 
   async #call(session: Session): Promise<void> {
     const { calls, clock } = this.#deps
-    const reads = this.#unsent.splice(0, READS_PER_CALL_MAX)
-    const { results, parcel } = await calls.ask(session.node, WATCH, { session: session.id, reads })
+    const reads = this.#unsent.splice(0, session.isFull ? 0 : READS_PER_CALL_MAX)
+    const reply = await calls.ask(session.node, WATCH, { session: session.id, reads }).catch((error) => {
+      if (!hasCode(error, 'OVERLOADED') || reads.length === 0 || this.#session !== session) throw error
+    })
+    if (reply === undefined) return this.#putBack(session, reads)
+    const { results, parcel } = reply
     const lists = await unpack(calls, session.node, parcel)
     for (const [i, { id, through, heldBy, error }] of results.entries()) {
       const page = this.#reads.get(id)?.page
@@ -127,6 +136,20 @@ export class RemoteFeed implements PageSource {
     }
     session.calls--
     this.#sendSoon()
+  }
+
+  /** Calls without reads continue, because the results that they fetch free the memory. */
+  #putBack(session: Session, reads: readonly UnsentRead[]): void {
+    if (this.#session !== session) return
+    this.#unsent.unshift(...reads)
+    session.calls--
+    this.#sendSoon()
+    if (session.isFull) return
+    session.isFull = true
+    this.#deps.clock.after(RETRY_MS, () => {
+      session.isFull = false
+      this.#sendSoon()
+    })
   }
 
   #moveOn(): void {
