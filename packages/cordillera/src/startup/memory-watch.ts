@@ -37,7 +37,7 @@ const KEPT_MS = 24 * 3_600_000
  * Measures the memory of a node, and remembers when it ran out.
  *
  * A killed process records nothing, so a running one keeps its last sample in a file, with the
- * kernel's counts of kills. Whoever finds that sample later compares the counts. The file only
+ * kernel's counts of kills. The next start and `doctor` compare the counts. The file only
  * serves diagnosis, so nothing fails if it cannot be read or written.
  */
 export class MemoryWatch {

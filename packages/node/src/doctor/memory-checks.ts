@@ -37,7 +37,7 @@ export function describeShortage(use: MemoryUse): string | undefined {
   return undefined
 }
 
-/** A kill is a warning for an hour, and then a note. Undefined if there was none. */
+/** A kill is a warning for an hour, and then a note. Undefined without a kill. */
 export function tryOutOfMemory(subject: string, { agoMs, cause }: MemoryKills, wallMs: number): Finding | undefined {
   if (agoMs.length === 0) return undefined
   return finding({
