@@ -378,6 +378,10 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     return this.core.term
   }
 
+  get isTransferring(): boolean {
+    return this.core.transferee !== 0
+  }
+
   get(key: Key): VersionedValue | undefined {
     return this.shared.state.get(key)
   }

@@ -15,6 +15,7 @@ class FakeRange {
   proposed = 0
   /** Whether proposals apply at once. */
   isPrompt = true
+  isTransferring = false
   nodes = [1]
 
   oracle(span = 100, returnMs = 0): Oracle {
@@ -22,8 +23,12 @@ class FakeRange {
   }
 
   leadership(term: number): SystemRange {
+    const range = this
     return {
       term,
+      get isTransferring() {
+        return range.isTransferring
+      },
       get: (key: Key) => (key === ORACLE_KEY ? this.stored : undefined),
       propose: (version, key, value, onEnd) => {
         expect(key).toBe(ORACLE_KEY)
@@ -283,6 +288,30 @@ describe('timestamps', () => {
     // The transfer has failed, so the oracle goes on.
     range.proposals[0]!.end(true)
     expect(oracle.issue(ask(1))!.first).toBeGreaterThan(release!.version)
+  })
+
+  it('jump little if requests arrive before the target of a transfer has replied', async () => {
+    const { range, oracle, read } = timed()
+    oracle.release()
+    range.isTransferring = true
+    for (let i = 0; i < 20; i++) {
+      await range.pass(20)
+      expect(read()).toBeCloseTo(0, 0)
+      expect(range.record.bound / 1_000 - range.clock.wallMs()).toBeLessThan(51)
+    }
+  })
+
+  it('are reserved no further than usual after a transfer has refused many writes', async () => {
+    const { range, oracle } = timed()
+    oracle.release()
+    range.isPrompt = false
+    for (let i = 0; i < 10; i++) {
+      expect(oracle.issue(ask(1))).toBeUndefined()
+      range.proposals.shift()!.end(false)
+    }
+    range.isPrompt = true
+    await range.pass(100)
+    expect(range.record.bound / 1_000 - range.clock.wallMs()).toBeLessThan(3_001)
   })
 
   it('are limited to a million a second once they are a second ahead', async () => {

@@ -16,6 +16,8 @@ import { SafePointKeeper } from './safe-point-keeper.js'
 
 export interface SystemRange {
   readonly term: Term
+  /** True during a leadership transfer. Proposals still succeed until its target has replied. */
+  readonly isTransferring: boolean
   /** Reads the applied state, which includes all entries of earlier terms. */
   get(key: Key): VersionedValue | undefined
   /**
@@ -44,6 +46,8 @@ export const ORACLE_KEY: Key = systemKey('oracle')
 /** Under load this costs no extra writes, because the safe point is written more often. */
 const SPAN = 3_000 * TIMESTAMPS_PER_MS
 const SPANS_MAX = 32
+/** Replaces the span during a leadership transfer, because the successor skips what is left. */
+const TRANSFER_SPAN = 50 * TIMESTAMPS_PER_MS
 /** The least that a new oracle reserves, even if it starts ahead of its clock. */
 const RESERVE_MIN = 10 * TIMESTAMPS_PER_MS
 /** Above a million timestamps a second, callers must wait once they have pushed time this far. */
@@ -254,8 +258,9 @@ export class Oracle {
     if (state.writing !== 0) return
     this.#advanceToClock(state)
     const version = state.next++
+    const usual = state.range.isTransferring ? Math.min(this.#span, TRANSFER_SPAN) : this.#span
     // A process that pauses again and again would otherwise miss every bound. One miss is normal.
-    const span = this.#span * Math.min(2 ** Math.max(0, state.missedBounds - 1), SPANS_MAX)
+    const span = usual * Math.min(2 ** Math.max(0, state.missedBounds - 1), SPANS_MAX)
     // On a slow disk the bound must reach further, or it would expire before it is durable.
     const reach = Math.max(span, 2 * state.writeMs * TIMESTAMPS_PER_MS)
     // An oracle that is ahead of its clock runs at half speed, and reserves only the time that it
@@ -290,6 +295,8 @@ export class Oracle {
         state.safePoint = safePoint
         state.holders = holders
       } else {
+        // A bound that was never stored has not expired, so the next one need not reach further.
+        state.missedBounds = 0
         this.#deps.clock.after(RETRY_MS, () => {
           if (this.#state === state) this.#persist(state)
         })
