@@ -64,6 +64,8 @@ const steps: Record<TransactionStep['step'], TransactionStep> = {
   recall: { step: 'recall' },
   record: { step: 'record', added: [{ start: 'b', end: 'c' }], dropped: [{ start: 'd', end: 'e' }] },
   evict: { step: 'evict', bytesMax: 4_096 },
+  reserve: { step: 'reserve', ticket: 3, spans: [{ start: 'b', end: 'c' }], holdMs: 100 },
+  release: { step: 'release', ticket: 3 },
 }
 const guards: Required<Omit<WriteGuard, 'expiresAt'>> = {
   ifVersion: 6,

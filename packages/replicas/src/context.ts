@@ -8,6 +8,7 @@ import type { Elections } from './elections.js'
 import type { PiggybackedTimestamps } from './piggybacked-timestamps.js'
 import type { Proposals } from './proposals.js'
 import type { ReplicasCounts, ReplicasOptions } from './replicas-options.js'
+import type { Reservations } from './reservations.js'
 import type { StoreWatch } from './store/store-watch.js'
 import type { TimestampGate } from './timestamp-gate.js'
 import type { TimestampOrder } from './timestamp-order.js'
@@ -21,6 +22,7 @@ export interface StoreContext extends ReplicasOptions {
   readonly gate: TimestampGate
   readonly aged: AgedTimestamps
   readonly piggybacked: PiggybackedTimestamps
+  readonly reservations: Reservations
   /** Stops the store. Only the first call has an effect. */
   readonly onFatal: (error: unknown) => void
 }

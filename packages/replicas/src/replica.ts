@@ -190,9 +190,8 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     switch (request.kind) {
       case 'write':
         this.counts.writes += request.count
-        if (this.#meetsOnlyClosedIntents(request)) {
-          reply({ kind: 'written', outcomes: new Array<number>(request.count).fill(OUTCOME_LOCKED) })
-        } else this.#write(request, reply)
+        if (this.shared.reservations.mayConcern(request)) this.#writeUnreserved(request, reply)
+        else this.#write(request, reply)
         return
       case 'timestamps':
         answerTimestamps(request, this, this.shared.oracle, reply)
@@ -210,7 +209,20 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     this.markDirty()
   }
 
+  #writeUnreserved(request: WriteRequest, reply: ReplyTo): void {
+    const range = {
+      epochVersion: this.descriptor.epoch.version,
+      transactions: this.state.dedupTable.transactions,
+      hasUnproposedWrites: !this.#writes.isEmpty,
+    }
+    this.shared.reservations.filter(range, request, reply, (rest, done) => this.#write(rest, done))
+  }
+
   #write(request: WriteRequest, reply: ReplyTo): void {
+    if (this.#meetsOnlyClosedIntents(request)) {
+      reply({ kind: 'written', outcomes: new Array<number>(request.count).fill(OUTCOME_LOCKED) })
+      return
+    }
     const block: PendingBlock = { block: request.block, count: request.count, reply }
     const first = this.shared.piggybacked.onArrived(request)
     if (first === 0) this.#writes.add(block)

@@ -16,6 +16,7 @@ import type { Replica, ReplicaObserver } from './replica.js'
 import { ReplicaLifecycle } from './replica-lifecycle.js'
 import { ReplicaRegistry } from './replica-registry.js'
 import { ReplicasCounts, type ReplicasOptions } from './replicas-options.js'
+import { Reservations } from './reservations.js'
 import { SnapshotReceiver } from './snapshots/snapshot-receiver.js'
 import { SnapshotSender } from './snapshots/snapshot-sender.js'
 import { TokenBucket } from './snapshots/token-bucket.js'
@@ -84,7 +85,8 @@ export class Replicas {
     this.intents = new IntentBudget({ clock, bytesMax: limits.intentBytesMax, replicas: () => this.replicas() })
     const { registry, counts, elections, stores, aged, piggybacked } = this
     const gate = new TimestampGate(options, stores)
-    this.#shared = { ...options, phase: 'running', counts, elections, stores, gate, aged, piggybacked, onFatal }
+    const services = { counts, elections, stores, gate, aged, piggybacked, reservations: new Reservations(clock) }
+    this.#shared = { ...options, phase: 'running', ...services, onFatal }
 
     this.#loop = new ReadyLoop(this.#shared)
     this.#sender = new SnapshotSender(this.#shared, this.snapshotRate)

@@ -1,8 +1,9 @@
-import type { CordilleraError, Key, NodeId, Version } from '@cordillera/base'
+import { CordilleraError, type Key, type NodeId, type Version } from '@cordillera/base'
 import {
   needsDiskSpace,
   OUTCOME_FORGOTTEN,
   OUTCOME_LOCKED,
+  OUTCOME_RESERVED,
   type OutcomeCode,
   type ScanPlan,
   type TransactionStep,
@@ -167,8 +168,11 @@ export class WriteBatch extends Batch<Key, Version> {
 
   /**
    * Answers each write, or keeps it for a retry. It is kept if it met an intent, or if the range
-   * evicted this session and no earlier attempt can have been applied. Lock steps are always
-   * answered, because their coordinator decides how long to wait.
+   * evicted this session and no earlier attempt can have been applied. `lock` and `reserve` steps
+   * are always answered, because their coordinator decides how long to wait.
+   *
+   * An interactive commit that meets a reservation fails at once, because the holder is about to
+   * change its keys. It must wait instead if an earlier attempt may have been applied.
    */
   answerOutcomes(
     outcomes: readonly OutcomeCode[],
@@ -177,8 +181,16 @@ export class WriteBatch extends Batch<Key, Version> {
     for (let row = 0; row < outcomes.length; row++) {
       const outcome = outcomes[row]!
       const payload = this.payloads[row]
-      const mayRetry = outcome === OUTCOME_LOCKED || (outcome === OUTCOME_FORGOTTEN && !this.mayBeProposed)
-      if (mayRetry && !(isStep(payload) && payload.step === 'lock')) continue
+      if (outcome === OUTCOME_RESERVED && !this.mayBeProposed && isInteractive(payload)) {
+        this.settle(row)?.(
+          new CordilleraError('VERSION_MISMATCH', { detail: 'another transaction has reserved a key' }),
+          0,
+        )
+        continue
+      }
+      const isBlocked = outcome === OUTCOME_LOCKED || outcome === OUTCOME_RESERVED
+      const mayRetry = isBlocked || (outcome === OUTCOME_FORGOTTEN && !this.mayBeProposed)
+      if (mayRetry && !(isStep(payload) && (payload.step === 'lock' || payload.step === 'reserve'))) continue
       if (outcome > 0) this.settle(row)?.(undefined, outcome)
       else if (isStep(payload) && 'mutations' in payload)
         this.settle(row)?.(blameKey(errorOf(outcome, this), payload.mutations), 0)
@@ -256,6 +268,10 @@ export function isStep(payload: Payload): payload is TransactionStep {
   return payload !== undefined && !ArrayBuffer.isView(payload)
 }
 
+function isInteractive(payload: Payload): boolean {
+  return isStep(payload) && 'mutations' in payload && payload.mutations[0]!.guard?.notAfter !== undefined
+}
+
 function hasValue(payload: Payload): boolean {
   return isStep(payload) ? needsDiskSpace(payload) : payload !== undefined
 }
@@ -269,5 +285,7 @@ export function payloadBytes(payload: Payload): number {
   if (payload.step === 'lock' || payload.step === 'enlist')
     for (const key of payload.secondaryKeys) bytes += KEY_OVERHEAD_BYTES + key.length
   if (payload.step === 'resolve') for (const key of payload.keys) bytes += KEY_OVERHEAD_BYTES + key.length
+  if (payload.step === 'reserve')
+    for (const { start, end } of payload.spans) bytes += KEY_OVERHEAD_BYTES + start.length + end.length
   return bytes
 }

@@ -4,6 +4,7 @@ import {
   keysOfStep,
   OUTCOME_FORGOTTEN,
   OUTCOME_LOCKED,
+  OUTCOME_RESERVED,
   type OutcomeCode,
   type ScanPlan,
   type TransactionStep,
@@ -448,5 +449,5 @@ function silentMs({ bytes }: AnyBatch, ranges: RangeDirectory): number {
 }
 
 function isTemporary(outcome: OutcomeCode): boolean {
-  return outcome === OUTCOME_LOCKED || outcome === OUTCOME_FORGOTTEN
+  return outcome === OUTCOME_LOCKED || outcome === OUTCOME_RESERVED || outcome === OUTCOME_FORGOTTEN
 }

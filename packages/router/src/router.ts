@@ -23,11 +23,12 @@ import { defaultRouterLimits, type RouterLimits } from './limits.js'
 import type { MergedScanPlan } from './merged-scan.js'
 import { Numbering } from './numbering.js'
 import { diskFull, refuseValue, routerClosed } from './refusals.js'
+import { Reserver } from './reserver.js'
 import { newRouterStats } from './router-stats.js'
 import { scanAtSnapshot } from './scan-at-snapshot.js'
 import { type AskPage, refusePage } from './scan-walk.js'
 import { StaleReads } from './stale-reads.js'
-import { Transactions } from './transactions.js'
+import { Transactions, type TransactionsDeps } from './transactions.js'
 import type { Watch, WatchPlan } from './watch.js'
 
 export interface RouterOptions extends Pick<DispatcherDeps, 'ranges' | 'snapshots' | 'clock' | 'random' | 'logger'> {
@@ -55,6 +56,7 @@ const ENDED_RANGES_MAX = 256
 export class Router {
   readonly stats = newRouterStats()
   readonly transactions: Transactions
+  readonly reserver: Reserver
   readonly #options: RouterOptions
   readonly #numbering: Numbering
   readonly #admission: Admission
@@ -75,6 +77,10 @@ export class Router {
     this.#admission = admission
     this.#dispatcher = dispatcher
     this.#staleReads = new StaleReads({ ...options, limits, stats: this.stats, admission, dispatcher })
+    const send: TransactionsDeps['send'] = ({ sequence, key, step, guard }, deadlineMs, done) => {
+      if (admission.isClosed) done(routerClosed(), 0)
+      else dispatcher.write(dispatcher.routeOf(key), sequence, key, step, guard, deadlineMs, admission.admitStep(done))
+    }
     this.transactions = new Transactions({
       clock,
       random,
@@ -89,12 +95,9 @@ export class Router {
         if (admission.isClosed) done(routerClosed(), undefined)
         else dispatcher.askOutcome(query, deadlineMs, done)
       },
-      send: ({ sequence, key, step, guard }, deadlineMs, done) => {
-        if (admission.isClosed) done(routerClosed(), 0)
-        else
-          dispatcher.write(dispatcher.routeOf(key), sequence, key, step, guard, deadlineMs, admission.admitStep(done))
-      },
+      send,
     })
+    this.reserver = new Reserver({ clock, random, numbering, send, endOfRange: (key) => ranges.cache.find(key)?.end })
   }
 
   /** The known ranges, in key order. */

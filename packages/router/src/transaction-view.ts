@@ -6,6 +6,7 @@ import {
   type Mutation,
   type ScanPage,
   type ScanPlan,
+  type Ticket,
   userKeyBytes,
   type VersionedValue,
   withExpiry,
@@ -23,6 +24,8 @@ export interface TransactionChange {
   readonly mutations: readonly Mutation[]
   /** The commit fails if any of these has changed since the snapshot. */
   readonly reads: readonly ReadSpan[]
+  /** Set if the transaction has reserved its keys. */
+  readonly ticket?: Ticket | undefined
 }
 
 /** When a buffered value expires. See `WriteGuard`. */

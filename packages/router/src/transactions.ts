@@ -19,6 +19,7 @@ import {
   type Mutation,
   type ScanPlan,
   type ScanResult,
+  type Ticket,
   type TransactionId,
   type TransactionStep,
   WHOLE_BATCH_LIMITS,
@@ -30,7 +31,7 @@ import type { Done, OutcomeQuery } from './batch.js'
 import { moveShortestKeyFirst, partsOf, storedBytesOf } from './batch-parts.js'
 import { checkBatch, checkLargeBatch } from './check-batch.js'
 import { checkAtSnapshot, explainMismatch, withWriteFirst } from './conditions.js'
-import { INTENT_PAUSE_MS, LOOKUP_MS } from './limits.js'
+import { INTENT_PAUSE_MS, LOOKUP_MS, RETRY_MS } from './limits.js'
 import type { Numbering } from './numbering.js'
 import { isUnchanged, type Rereader, tryReadKeys } from './read-set.js'
 import { lacksMemory, refuseForMemory } from './refusals.js'
@@ -45,8 +46,6 @@ const INTENT_WAIT_MS = 1_000
 const CLEANUP_MS = 2_000
 /** Time allowed for writing intents, on top of waiting for other transactions. */
 const LOCK_ROUND_MS = 2_000
-/** How long an interactive transaction is retried after its first conflict. */
-const RETRY_MS = 10_000
 /** A commit carries checks for at most this many keys. A larger read set is read again. */
 const CHECKS_MAX = 256
 
@@ -90,6 +89,7 @@ export interface DecidedTransaction {
 interface BegunTransaction extends Omit<DecidedTransaction, 'version'> {
   /** A timestamp issued before the transaction began. */
   readonly begunAfter: Version
+  readonly ticket?: Ticket | undefined
 }
 
 interface LockDeadlines {
@@ -103,6 +103,7 @@ interface PendingWrite {
   deadlineMs: number
   /** Carries the idempotency key. */
   readonly guard?: WriteGuard | undefined
+  readonly ticket?: Ticket | undefined
   /** Validates the read set at the commit timestamp, once all intents are written. */
   readonly validateReads?: (at: Version, rereader: Rereader) => Promise<boolean>
   /** True once a long validation has moved the deadline. */
@@ -165,7 +166,7 @@ export class Transactions {
    * written key or the read set has changed since the snapshot. It may overrun the deadline by
    * {@link CLEANUP_MS} to avoid an unknown outcome.
    */
-  async commit({ at: since, mutations, reads }: TransactionChange, deadlineMs: number): Promise<Version> {
+  async commit({ at: since, mutations, reads, ticket }: TransactionChange, deadlineMs: number): Promise<Version> {
     const guard = { notAfter: since }
     const writes = mutations.map(
       (mutation): Mutation => ({
@@ -173,7 +174,7 @@ export class Transactions {
         guard: mutation.guard === undefined ? guard : { ...mutation.guard, ...guard },
       }),
     )
-    const pending = { deadlineMs, recoverUntilMs: deadlineMs + CLEANUP_MS }
+    const pending = { ticket, deadlineMs, recoverUntilMs: deadlineMs + CLEANUP_MS }
     const written = new Set(mutations.map(({ key }) => key))
     const checks = tryReadKeys(reads, CHECKS_MAX)
       ?.filter((key) => !written.has(key))
@@ -342,14 +343,15 @@ export class Transactions {
   }
 
   /** Writes within one range. `again` means that nothing was written and a retry is safe. */
-  async #writeGroup({ mutations, deadlineMs, guard, recoverUntilMs }: PendingWrite): Promise<Version | 'again'> {
+  async #writeGroup(pending: PendingWrite): Promise<Version | 'again'> {
+    const { mutations, deadlineMs, guard, recoverUntilMs, ticket } = pending
     const { outstanding, session, latestSeen: begunAfter } = this.#deps.numbering
     const { key } = mutations[0]!
     // While this sequence number is outstanding, ranges remember the outcomes of all later ones.
     const hold = outstanding.take()
     const sequence = outstanding.take()
     try {
-      return await this.#send(key, { step: 'group', mutations }, deadlineMs, { sequence, guard })
+      return await this.#send(key, withTicket({ step: 'group', mutations }, ticket), deadlineMs, { sequence, guard })
     } catch (error) {
       // An earlier attempt may have been applied, even before a split. The range of the first key
       // either knows the outcome or makes sure that the write never applies.
@@ -372,7 +374,7 @@ export class Transactions {
     const hold = outstanding.take()
     const transaction: TransactionId = { sequence: outstanding.take(), ...session }
     const secondaryKeys = pending.parts === undefined ? mutations.slice(1).map(({ key }) => key) : []
-    const begun = { transaction, primaryKey, secondaryKeys, begunAfter }
+    const begun = { transaction, primaryKey, secondaryKeys, begunAfter, ticket: pending.ticket }
     try {
       const failures =
         pending.parts === undefined
@@ -543,7 +545,10 @@ export class Transactions {
     const { transaction, primaryKey, begunAfter } = begun
     const hasPrimaryKey = mutations.some(({ key }) => key === primaryKey)
     const secondaryKeys = hasPrimaryKey ? begun.secondaryKeys : []
-    const step = { step: 'lock', transaction, begunAfter, primaryKey, mutations, secondaryKeys } as const
+    const step = withTicket(
+      { step: 'lock', transaction, begunAfter, primaryKey, mutations, secondaryKeys },
+      begun.ticket,
+    )
     if (hasPrimaryKey) return this.#lock(primaryKey, step, transaction.sequence, until)
     return this.#lock(mutations[0]!.key, step, undefined, until)
   }
@@ -620,6 +625,10 @@ export class Transactions {
     const pauseMaxMs = INTENT_PAUSE_MS * 2 ** Math.min(tries, 5)
     return new Promise((resolve) => clock.after(1 + random.below(pauseMaxMs), resolve))
   }
+}
+
+function withTicket(step: Extract<TransactionStep, { mutations: unknown }>, ticket?: Ticket): TransactionStep {
+  return ticket === undefined ? step : { ticket, ...step }
 }
 
 function isUnknown(error: unknown): boolean {

@@ -109,6 +109,29 @@ it('a transaction that conflicts with its own write through db ends with a hint'
   expect(attempts).toBe(2)
 })
 
+it('a transaction that conflicts with its own inner transaction ends with a hint', async () => {
+  const outcome = db.transaction(async (tx) => {
+    await db.transaction((inner) => inner.put('k', 'inner'))
+    await tx.put('k', 'outer')
+  })
+  await expect(outcome).rejects.toEqual(coded('TRANSACTION_CONFLICT', 'write through tx'))
+})
+
+it('a transaction gets its turn on a key that is written all the time', async () => {
+  let isOver = false
+  const rival = async (): Promise<void> => {
+    while (!isOver) await db.put('hot', 'rival')
+  }
+  const loser = db.transaction(async (tx) => {
+    // The rival has time for a put during each of these.
+    for (let i = 0; i < 3; i++) await db.put('other', `${i}`)
+    await tx.put('hot', 'loser')
+    return 'committed'
+  })
+  const [outcome] = await Promise.all([loser.finally(() => (isOver = true)), rival()])
+  expect(outcome).toBe('committed')
+})
+
 it('onDecodeError skips an entry in a watch, and drops it from a mirror', async () => {
   const numbers = db.sublevel<string, number>('n', { valueEncoding: 'json' })
   await numbers.put('a', 1)

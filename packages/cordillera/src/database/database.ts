@@ -483,8 +483,11 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
    * Runs `run` as one transaction, and returns its result.
    *
    * `tx` has the encodings, hooks and sublevels of this database. It reads from one snapshot and
-   * sees its own writes. Nothing is locked while `run` executes. When `run` resolves, the writes
-   * commit atomically, and then their events are emitted. If `run` throws, nothing is written.
+   * sees its own writes. When `run` resolves, the writes commit atomically, and then their events
+   * are emitted. If `run` throws, nothing is written.
+   *
+   * The first three attempts lock nothing. Each later one reserves the keys of the attempt before
+   * it, so that other writers wait for up to 2 s.
    *
    * The commit waits for calls that `run` did not await. If one of them fails, or a chained batch
    * is left unwritten, nothing is written.

@@ -7,7 +7,7 @@ let tracedAttempts = 0
 let plainWrites = 0
 
 /** A transaction that keeps losing is traced this often, even without a plain write in sight. */
-const TRACE_EVERY_ATTEMPTS = 16
+const TRACE_EVERY_ATTEMPTS = 6
 
 /** Call this for every write outside a transaction. */
 export function noteWrite(key: Key): void {

@@ -42,11 +42,13 @@ export class BackendStore implements DatabaseStore {
     commit: (change) => this.#commit(change),
     // Counts as an operation, so that the process stays alive between two attempts.
     backOff: (tries, sinceMs) => this.#run(0, () => this.#backend.node.router.transactions.backOff(tries, sinceMs)),
+    reserve: (plan) => this.#whileBusy(this.#backend.node.router.reserver.reserve(plan)),
     now: () => this.#backend.clock.now(),
   }
   readonly #backend: Backend
   readonly #release: () => Promise<void>
   #pending = 0
+  #busy: { waits: number; end: () => void } | undefined
   #onIdle: (() => void) | undefined
 
   constructor(backend: Backend, release: () => Promise<void>) {
@@ -181,6 +183,26 @@ export class BackendStore implements DatabaseStore {
     return this.#run(inFlightBytes(bytes), () =>
       this.#backend.node.router.transactions.commit(change, this.#deadlineMs()),
     )
+  }
+
+  /**
+   * Keeps the process alive during a wait. All waits share one place in the window, because they
+   * would otherwise crowd out the operations that they are waiting for.
+   */
+  #whileBusy<Result>(wait: Promise<Result>): Promise<Result> {
+    if (this.#busy === undefined) {
+      const ended = new Promise<void>((end) => {
+        this.#busy = { waits: 0, end }
+      })
+      this.#begin(0, (end) => void ended.then(end))
+    }
+    const busy = this.#busy!
+    busy.waits++
+    return wait.finally(() => {
+      if (--busy.waits > 0) return
+      this.#busy = undefined
+      busy.end()
+    })
   }
 
   #getAt(key: Key, at: Version): Promise<VersionedValue | undefined> {

@@ -73,6 +73,16 @@ it.each<[string, keyof typeof DENIED, Add]>([
   ['an enlisted key', 'read', inStep((key) => ({ step: 'enlist', transaction, secondaryKeys: [key] }))],
   ['a resolved key', 'read', inStep((key) => ({ step: 'resolve', transaction, version: 9, keys: [key] }))],
   ['a discarded intent', 'read', inStep((key) => ({ step: 'resolve', transaction, version: 0, keys: [key] }))],
+  [
+    'a reserved key',
+    'read',
+    inStep((start) => ({ step: 'reserve', ticket: 1, holdMs: 1, spans: [{ start, end: `${start}\x00` }] })),
+  ],
+  [
+    'a reserved span',
+    'write',
+    inStep((start) => ({ step: 'reserve', ticket: 1, holdMs: 1, spans: [{ start, end: `${start}z` }] })),
+  ],
   ['enlist', 'write', atKey({ step: 'enlist', transaction, secondaryKeys: [] })],
   ['stage', 'write', atKey({ step: 'stage', transaction })],
   ['commit', 'write', atKey({ step: 'commit', transaction })],

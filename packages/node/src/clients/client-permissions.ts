@@ -1,4 +1,4 @@
-import { assertNever, CordilleraError, type Key } from '@cordillera/base'
+import { assertNever, CordilleraError, type Key, keyAfter } from '@cordillera/base'
 import {
   accessFor,
   type Command,
@@ -86,6 +86,10 @@ function admitsCommand(login: Login, command: Command): boolean {
       return login.admits('write', key)
     case 'resolve':
       return step.keys.every(mayRead)
+    case 'reserve':
+      // A check of a readable key blocks its writers too, but nothing else blocks a whole span.
+      return step.spans.every(({ start, end }) => login.allows(end === keyAfter(start) ? 'read' : 'write', start, end))
+    case 'release':
     case 'abort':
     case 'recall':
       return true

@@ -75,6 +75,9 @@ export function applyTransactionStep(view: TransactionView, step: TransactionSte
     case 'evict':
       view.dedupTable.shrinkTo(step.bytesMax)
       return version
+    case 'reserve':
+    case 'release':
+      return version
     case 'recall':
       if (step.mismatch === undefined) return OUTCOME_ABORTED
       // The bounds keep a forged number from becoming an outcome of another kind.

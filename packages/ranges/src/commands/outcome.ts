@@ -23,13 +23,15 @@ export const OUTCOME_FORGOTTEN: OutcomeCode = Number.MIN_SAFE_INTEGER + 5
 
 /** A condition could not be checked because the stored value is damaged. */
 export const OUTCOME_UNREADABLE: OutcomeCode = Number.MIN_SAFE_INTEGER + 6
+/** Like {@link OUTCOME_LOCKED}, but a key is reserved. Only leaders answer this, without the log. */
+export const OUTCOME_RESERVED: OutcomeCode = Number.MIN_SAFE_INTEGER + 7
 
 export function outcomeKind(outcome: OutcomeCode) {
   if (outcome > 0) return 'written'
   if (outcome === OUTCOME_EXPIRED) return 'expired'
   if (outcome === OUTCOME_REUSED) return 'reused'
   if (outcome === OUTCOME_TABLE_FULL) return 'table-full'
-  if (outcome === OUTCOME_LOCKED) return 'locked'
+  if (outcome === OUTCOME_LOCKED || outcome === OUTCOME_RESERVED) return 'locked'
   if (outcome === OUTCOME_FORGOTTEN) return 'forgotten'
   if (outcome === OUTCOME_UNREADABLE) return 'unreadable'
   return outcome === OUTCOME_ABORTED ? 'aborted' : 'mismatch'

@@ -3,7 +3,13 @@ import { type ByteReader, ByteWriter, type Key, type Version } from '@cordillera
 import { BOUND_BYTES_MAX, type KeySpan } from '../changes/span-list.js'
 import { malformed, readId, readKey, readList, writeKeys } from '../codec.js'
 import { areInOrder } from '../descriptors/descriptor.js'
-import { INTENT_OVERHEAD_BYTES, LISTED_KEY_OVERHEAD_BYTES, VALUE_BYTES_MAX, WHOLE_BATCH_LIMITS } from '../limits.js'
+import {
+  INTENT_OVERHEAD_BYTES,
+  LISTED_KEY_OVERHEAD_BYTES,
+  RESERVED_SPANS_MAX,
+  VALUE_BYTES_MAX,
+  WHOLE_BATCH_LIMITS,
+} from '../limits.js'
 import { Write } from './write.js'
 import {
   DELETE,
@@ -116,10 +122,13 @@ export function isBlind({ kind, guard }: Mutation): boolean {
   return kind !== 'check' && (guard === undefined || !isConditional(guard))
 }
 
+/** Names a reservation within its session. A step that carries it may write the reserved keys. */
+export type Ticket = number
+
 /** `enlist`, `stage`, `commit`, `abort` and `forget` go to the range of the primary key. */
 export type TransactionStep =
   /** A transaction within one range: applies all mutations at one version, or none. */
-  | { readonly step: 'group'; readonly mutations: readonly Mutation[] }
+  | { readonly step: 'group'; readonly mutations: readonly Mutation[]; readonly ticket?: Ticket }
   /** Writes all intents or none. Locking the primary key also creates the transaction record. */
   | {
       readonly step: 'lock'
@@ -129,6 +138,7 @@ export type TransactionStep =
       readonly primaryKey: Key
       readonly mutations: readonly Mutation[]
       readonly secondaryKeys: readonly Key[]
+      readonly ticket?: Ticket
     }
   /** Adds the keys of a further part to the record, unless it is no longer pending. */
   | { readonly step: 'enlist'; readonly transaction: TransactionId; readonly secondaryKeys: readonly Key[] }
@@ -157,6 +167,10 @@ export type TransactionStep =
   | { readonly step: 'record'; readonly added: readonly KeySpan[]; readonly dropped: readonly KeySpan[] }
   /** Evicts sessions from the dedup table until the others fit in `bytesMax` of memory. */
   | { readonly step: 'evict'; readonly bytesMax: number }
+  /** Asks the leader to keep other writers off a span list. Applying it changes nothing. */
+  | { readonly step: 'reserve'; readonly ticket: Ticket; readonly spans: readonly KeySpan[]; readonly holdMs: number }
+  /** Ends a reservation, or the wait for it. Applying it changes nothing. */
+  | { readonly step: 'release'; readonly ticket: Ticket }
 
 const STEPS = [
   'group',
@@ -170,6 +184,8 @@ const STEPS = [
   'enlist',
   'record',
   'evict',
+  'reserve',
+  'release',
 ] as const
 const CHECK = 3
 
@@ -184,8 +200,9 @@ export function encodeTransactionStep(step: TransactionStep, protocol: number): 
   if (step.step === 'group') writeMutations(writer, step.mutations)
   else if (step.step === 'record') writeSpans(writeSpans(writer, step.added), step.dropped)
   else if (step.step === 'evict') writer.varint(step.bytesMax)
-  else if (step.step !== 'recall') writeTransactionId(writer, step.transaction)
-  else if (step.mismatch !== undefined) {
+  else if (step.step === 'reserve') writeSpans(writer.varint(step.holdMs), step.spans)
+  else if (step.step !== 'recall' && step.step !== 'release') writeTransactionId(writer, step.transaction)
+  else if (step.step === 'recall' && step.mismatch !== undefined) {
     const { mismatch } = step
     if ('version' in mismatch) writer.u8(0).varint(mismatch.version)
     else writer.u8(1).varint(mismatch.position)
@@ -197,6 +214,7 @@ export function encodeTransactionStep(step: TransactionStep, protocol: number): 
   } else if (step.step === 'abort') writer.varint(step.begunAfter)
   else if (step.step === 'enlist') writeKeys(writer, step.secondaryKeys)
   else if (step.step === 'resolve') writeKeys(writer.varint(step.version), step.keys)
+  if ('ticket' in step) writer.varint(step.ticket)
   return writer.view()
 }
 
@@ -210,7 +228,10 @@ export function decodeTransactionStep(reader: ByteReader): TransactionStep {
 }
 
 function decodeBody(reader: ByteReader, step: (typeof STEPS)[number]): TransactionStep {
-  if (step === 'group') return { step, mutations: readMutations(reader) }
+  if (step === 'group') return withTicket(reader, { step, mutations: readMutations(reader) })
+  if (step === 'release') return { step, ticket: reader.varint() }
+  if (step === 'reserve')
+    return { step, holdMs: reader.varint(), spans: readSpans(reader, RESERVED_SPANS_MAX), ticket: reader.varint() }
   if (step === 'recall') {
     if (reader.remaining === 0) return { step }
     return { step, mismatch: reader.u8() === 0 ? { version: reader.varint() } : { position: reader.varint() } }
@@ -232,14 +253,12 @@ function decodeBody(reader: ByteReader, step: (typeof STEPS)[number]): Transacti
   const begunAfter = reader.varint()
   const primaryKey = readKey(reader)
   const mutations = readMutations(reader)
-  return {
-    step,
-    transaction,
-    begunAfter,
-    primaryKey,
-    mutations,
-    secondaryKeys: readList(reader, readKey, WHOLE_BATCH_LIMITS.operationsMax),
-  }
+  const secondaryKeys = readList(reader, readKey, WHOLE_BATCH_LIMITS.operationsMax)
+  return withTicket(reader, { step, transaction, begunAfter, primaryKey, mutations, secondaryKeys })
+}
+
+function withTicket(reader: ByteReader, step: Extract<TransactionStep, { mutations: unknown }>): TransactionStep {
+  return reader.remaining === 0 ? step : { ticket: reader.varint(), ...step }
 }
 
 /** The keys that must be in the range, besides the command's own. */
@@ -254,8 +273,12 @@ function writeSpans(writer: ByteWriter, spans: readonly KeySpan[]): ByteWriter {
   return writer
 }
 
-function readSpans(reader: ByteReader): KeySpan[] {
-  const spans = readList(reader, () => ({ start: reader.key(BOUND_BYTES_MAX), end: reader.key(BOUND_BYTES_MAX) }))
+function readSpans(reader: ByteReader, countMax?: number): KeySpan[] {
+  const spans = readList(
+    reader,
+    () => ({ start: reader.key(BOUND_BYTES_MAX), end: reader.key(BOUND_BYTES_MAX) }),
+    countMax,
+  )
   if (!areInOrder(spans)) throw malformed('transaction', 'spans out of order')
   return spans
 }
@@ -318,6 +341,11 @@ export function firstRefusing(mutations: readonly Mutation[], version: Version):
 /** Tells from the first byte of an encoded step whether it adds to a transaction table. */
 export function addsIntents(tag: number): boolean {
   return STEPS[tag] === 'lock' || STEPS[tag] === 'enlist'
+}
+
+/** Tells from the first byte of an encoded step whether it begins or ends a reservation. */
+export function isReservationTag(tag: number): boolean {
+  return STEPS[tag] === 'reserve' || STEPS[tag] === 'release'
 }
 
 /** The memory that each replica needs until the step's transaction ends. */

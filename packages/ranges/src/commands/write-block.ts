@@ -15,6 +15,7 @@ import {
   addsIntents,
   decodeTransactionStep,
   encodeTransactionStep,
+  isReservationTag,
   memoryOfStep,
   type TransactionStep,
 } from './transaction-command.js'
@@ -60,7 +61,7 @@ export interface WriteBlockHeader {
   readonly lowestOutstanding: number
   /** A timestamp issued before any operation in the block was first sent. */
   readonly sentAfter: Version
-  /** True if applying the block may read a stored version or idempotency record. */
+  /** True if the block may read a stored version or idempotency record, or has reservation steps. */
   readonly needsState: boolean
 }
 
@@ -108,7 +109,7 @@ export class WriteBlockBuilder {
 
   transact(sequence: number, key: Key, step: TransactionStep, guard?: WriteGuard): this {
     this.#begin(TRANSACTION, sequence, key, guard)
-    if (guardedKeys(step).length > 0) this.#needsState = true
+    if (step.step === 'reserve' || step.step === 'release' || guardedKeys(step).length > 0) this.#needsState = true
     this.#commands.bytes(encodeTransactionStep(step, this.protocol))
     return this
   }
@@ -279,6 +280,26 @@ export function intentMemoryOf(block: Uint8Array): IntentMemory | undefined {
     needed.rows.push(i)
   }
   return needed
+}
+
+/** True if a command begins or ends a reservation. Allocates nothing for plain writes. */
+export function holdsReservationStep(block: Uint8Array): boolean {
+  // Skips the protocol and the epoch. The lowest bit of the next field is `needsState`.
+  let at = block[0] === PROTOCOL_REHEARSAL ? 2 : 1
+  while (block[at++]! > 0x7f);
+  if (block[at]! % 2 === 0) return false
+  const reader = new ByteReader(block)
+  const { count } = readWriteBlockHeader(reader)
+  for (let i = 0; i < count; i++) {
+    const flags = readFlags(reader)
+    reader.varint()
+    reader.skipBytes(PREFIXED_KEY_BYTES_MAX)
+    skipGuardFields(reader, flags)
+    if ((flags & KIND_MASK) === DELETE) continue
+    const start = reader.skipBytes(COMMAND_BYTES_MAX)
+    if ((flags & KIND_MASK) === TRANSACTION && isReservationTag(reader.source[start]!)) return true
+  }
+  return false
 }
 
 export function entryHoldsPut(entry: Uint8Array, start: number): boolean {

@@ -156,6 +156,7 @@ export class TransactionClients extends ClientGroup {
     return {
       now: () => clock.now(),
       backOff: async (tries, sinceMs) => clock.now() < deadlineMs && router.transactions.backOff(tries, sinceMs),
+      reserve: (plan) => router.reserver.reserve(plan),
       get: (key, at) => router.getAt(key, at, deadlineMs),
       scan: (plan) => router.scan(plan, deadlineMs),
       openSnapshot: () =>

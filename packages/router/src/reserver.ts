@@ -1,0 +1,133 @@
+import { type Clock, type CordilleraError, type Key, keyAfter, type Random, sleep } from '@cordillera/base'
+import {
+  clipSpans,
+  joinSpans,
+  type KeySpan,
+  PREFIXED_KEY_BYTES_MAX,
+  RESERVATION_MS_MAX,
+  RESERVED_SPANS_MAX,
+  shortenBound,
+  type Ticket,
+  type TransactionStep,
+} from '@cordillera/ranges'
+import { RETRY_MS } from './limits.js'
+import type { Numbering } from './numbering.js'
+import type { TransactionChange } from './transaction-view.js'
+import type { TransactionsDeps } from './transactions.js'
+
+/** Ranges are asked one after the other. The keys in any further ones stay unreserved. */
+const RANGES_MAX = 32
+/** Reserved keys lie idle until the next in line asks again, so the pause is short. */
+const POLL_MS = 3
+
+export interface ReservationPlan {
+  /** The lost attempt, whose reads and writes are reserved. */
+  readonly change: TransactionChange
+  /** The time of the transaction's first conflict. */
+  readonly sinceMs: number
+  readonly holdMs: number
+}
+
+export interface Reservation {
+  readonly ticket: Ticket
+  /** Idempotent. */
+  release(): void
+}
+
+export interface ReserverDeps {
+  readonly clock: Clock
+  readonly random: Random
+  readonly numbering: Numbering
+  readonly send: TransactionsDeps['send']
+  /** Returns undefined if the range is unknown. */
+  endOfRange(key: Key): Key | null | undefined
+}
+
+/**
+ * Asks leaders to keep other writers off the keys of a transaction that keeps losing. The commit
+ * checks for conflicts as always, so a reservation that is missing or lost only costs an attempt.
+ */
+export class Reserver {
+  readonly #deps: ReserverDeps
+  /** The last in line for each first key. Only the first in a line polls the leader. */
+  readonly #lines = new Map<Key, Promise<void>>()
+  #lastTicket = 0
+
+  constructor(deps: ReserverDeps) {
+    this.#deps = deps
+  }
+
+  /**
+   * Resolves once the keys are reserved, so that a new snapshot includes all earlier writes to
+   * them. Never rejects: after an error, or once the time for retries is up, it reserves less.
+   */
+  async reserve({ change, sinceMs, holdMs }: ReservationPlan): Promise<Reservation> {
+    const spans = spansOf(change)
+    const ticket = ++this.#lastTicket
+    const leaveLine = await this.#waitInLine(spans[0]!.start)
+    const asked: Key[] = []
+    // Like lock steps, reservations go in key order so that they cannot deadlock.
+    for (let rest = spans; rest.length > 0 && asked.length < RANGES_MAX; ) {
+      const { start } = rest[0]!
+      const end = this.#deps.endOfRange(start)
+      if (end === undefined) break
+      asked.push(start)
+      await this.#acquire({ step: 'reserve', ticket, spans: clipSpans(rest, { start, end }), holdMs }, sinceMs)
+      rest = end === null ? [] : clipSpans(rest, { start: end, end: null })
+    }
+    const release = (): void => {
+      timer.cancel()
+      for (const key of asked.splice(0)) void this.#send(key, { step: 'release', ticket })
+      leaveLine()
+    }
+    const timer = this.#deps.clock.after(holdMs, release)
+    return { ticket, release }
+  }
+
+  async #waitInLine(key: Key): Promise<() => void> {
+    const before = this.#lines.get(key)
+    let leave!: () => void
+    const left = new Promise<void>((resolve) => {
+      leave = resolve
+    })
+    this.#lines.set(key, left)
+    await before
+    return () => {
+      if (this.#lines.get(key) === left) this.#lines.delete(key)
+      leave()
+    }
+  }
+
+  async #acquire(step: Extract<TransactionStep, { step: 'reserve' }>, sinceMs: number): Promise<void> {
+    const { clock, random } = this.#deps
+    for (;;) {
+      const error = await this.#send(step.spans[0]!.start, step)
+      if (error?.code === 'PERMISSION_DENIED') {
+        // A user may reserve single keys that it can read, but only spans that it can write.
+        const spans = step.spans.filter(({ start, end }) => end === keyAfter(start))
+        if (spans.length > 0 && spans.length < step.spans.length) return this.#acquire({ ...step, spans }, sinceMs)
+      }
+      if (error?.details?.locked !== true || clock.now() - sinceMs >= RETRY_MS) return
+      await sleep(clock, 1 + random.below(POLL_MS))
+    }
+  }
+
+  #send(start: Key, step: TransactionStep): Promise<CordilleraError | undefined> {
+    // A bound can be one byte longer than a key.
+    const key = start.slice(0, PREFIXED_KEY_BYTES_MAX)
+    const { clock, numbering, send } = this.#deps
+    const command = { kind: 'transaction', sequence: numbering.outstanding.take(), key, step } as const
+    return new Promise((resolve) => send(command, clock.now() + RESERVATION_MS_MAX, resolve))
+  }
+}
+
+/** Leaves out reads without an end, which no keyspace can make. */
+function spansOf({ mutations, reads }: TransactionChange): KeySpan[] {
+  const spans = mutations.map(({ key }) => ({ start: key, end: keyAfter(key) }))
+  for (const { start, end } of reads) if (end !== null) spans.push({ start, end })
+  const shortened = spans.map(({ start, end }) => ({ start: shortenBound(start), end: shortenBound(end) }))
+  return joinSpans(
+    shortened.filter(({ start, end }) => start < end),
+    RESERVED_SPANS_MAX,
+  )
+}

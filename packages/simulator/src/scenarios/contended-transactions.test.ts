@@ -1,0 +1,166 @@
+import { Buffer } from 'node:buffer'
+import { type Clock, type Key, keyAfter, silentLogger, sleep } from '@cordillera/base'
+import { ClusterClient, type CordilleraNode } from '@cordillera/node'
+import { PREFIXED_KEY_BYTES_MAX, RESERVATION_MS_MAX } from '@cordillera/ranges'
+import { type Isolation, runTransaction, type TransactionHost, type TransactionView } from '@cordillera/router'
+import { beforeEach, expect, it, vi } from 'vitest'
+import { SimulatedCluster } from '../environment/simulated-cluster.js'
+import { ProcessClock } from '../environment/virtual-clock.js'
+import { VirtualTransport } from '../environment/virtual-transport.js'
+import { turnsOfNode } from '../testing/turns-of-node.js'
+
+vi.setConfig({ testTimeout: 120_000 })
+
+type Gateway = Pick<CordilleraNode | ClusterClient, 'router' | 'snapshots'>
+
+/** In different ranges. */
+const [LEFT, RIGHT] = ['default\x001', 'default\x00u']
+const TIMEOUT_MS = 30_000
+
+let cluster: SimulatedCluster
+let clock: Clock
+let node: Gateway
+beforeEach(async () => {
+  cluster = new SimulatedCluster({ seed: 7, runTurns: turnsOfNode, ranges: 2 })
+  clock = cluster.clock
+  cluster.startAll()
+  expect(await cluster.clock.runUntil(() => cluster.isReady(), TIMEOUT_MS)).toBe(true)
+  node = cluster.machines[0]!.node!
+})
+
+async function connectFromAfar(): Promise<{ client: Gateway; kill(): void }> {
+  const address = 'client:1'
+  const [own, host] = [new ProcessClock(cluster.clock), cluster.network.host(address)]
+  host.powerOn()
+  for (const machine of cluster.machines) cluster.network.slow(address, machine.address, 30)
+  const transport = new VirtualTransport({ host, clock: own })
+  const ports = { clock: own, random: cluster.fork(), logger: silentLogger, transport }
+  const client = await until(ClusterClient.connect([cluster.machines[0]!.address], TIMEOUT_MS, ports))
+  const kill = (): void => {
+    own.kill()
+    host.killProcess()
+  }
+  return { client, kill }
+}
+
+function until<T>(promise: Promise<T>): Promise<T> {
+  return cluster.settle(promise, TIMEOUT_MS)
+}
+
+function transact<T>(
+  { router, snapshots }: Gateway,
+  act: (view: TransactionView) => Promise<T>,
+  isolation: Isolation = 'snapshot',
+): Promise<T> {
+  const host: TransactionHost = {
+    now: () => clock.now(),
+    backOff: (tries, sinceMs) => router.transactions.backOff(tries, sinceMs),
+    reserve: (plan) => router.reserver.reserve(plan),
+    get: (key, at) => router.getAt(key, at, clock.now() + TIMEOUT_MS),
+    scan: (plan) => router.scan(plan, clock.now() + TIMEOUT_MS),
+    commit: (change) => router.transactions.commit(change, clock.now() + TIMEOUT_MS),
+    openSnapshot: () =>
+      new Promise((resolve, reject) => {
+        snapshots.open(0, clock.now() + TIMEOUT_MS, (error, version) =>
+          error ? reject(error) : resolve({ version, close: () => snapshots.close(version, false) }),
+        )
+      }),
+  }
+  return runTransaction(host, isolation, act)
+}
+
+/** Resolves to the last key's new count. */
+function increment(gateway: Gateway, keys: readonly Key[], thinkMs = 0): Promise<number> {
+  return transact(gateway, async (view) => {
+    let count = 0
+    for (const key of keys) {
+      count = 1 + Number(Buffer.from((await view.get(key))?.value ?? []).toString())
+      view.write(key, Buffer.from(String(count)))
+    }
+    if (thinkMs > 0) await sleep(clock, thinkMs)
+    return count
+  })
+}
+
+function put({ router }: Gateway, key: Key): Promise<unknown> {
+  return new Promise((resolve, reject) => {
+    router.put(key, Buffer.from('0'), clock.now() + TIMEOUT_MS, (error) => (error ? reject(error) : resolve(0)))
+  })
+}
+
+/** Runs `loser` three times while two loops repeat `rival`. Returns the number of all successes. */
+async function race(loser: () => Promise<unknown>, rival: () => Promise<unknown>): Promise<number> {
+  let [isOver, successes] = [false, 0]
+  const repeat = async (): Promise<void> => {
+    for (; !isOver; successes++) await rival()
+  }
+  const lose = async (): Promise<void> => {
+    for (let i = 0; i < 3; i++, successes++) await loser()
+    isOver = true
+  }
+  await until(Promise.all([lose(), repeat(), repeat()]))
+  expect(successes).toBeGreaterThan(20)
+  return successes
+}
+
+it.for([[[LEFT]], [[LEFT, RIGHT]]])('a distant client commits against a busy node (%j)', async ([keys]) => {
+  const { client } = await connectFromAfar()
+  const successes = await race(
+    () => increment(client, keys!),
+    () => increment(node, keys!),
+  )
+  expect(await until(increment(node, keys!))).toBe(successes + 1)
+})
+
+it('a slow transaction commits against fast ones of the same node', async () => {
+  const successes = await race(
+    () => increment(node, [LEFT], 100),
+    () => increment(node, [LEFT]),
+  )
+  expect(await until(increment(node, [LEFT]))).toBe(successes + 1)
+})
+
+it('a slow transaction commits against plain puts', async () => {
+  await race(
+    () => increment(node, [LEFT], 100),
+    () => put(node, LEFT),
+  )
+})
+
+it('a slow transaction commits against plain batches over two ranges', async () => {
+  const mutations = [LEFT, RIGHT].map((key) => ({ kind: 'put' as const, key, value: Buffer.from('0') }))
+  await race(
+    () => increment(node, [LEFT, RIGHT], 100),
+    () => node.router.transactions.write(mutations, clock.now() + TIMEOUT_MS),
+  )
+})
+
+it('a serializable scan commits against inserts into its span', async () => {
+  // This bound is longer than any key.
+  const start = keyAfter(RIGHT.padEnd(PREFIXED_KEY_BYTES_MAX, '!'))
+  const plan = { start, end: `${RIGHT}~`, reverse: false, limit: 10_000, bytesMax: 1 << 20, values: false }
+  const count = async (view: TransactionView): Promise<void> => {
+    view.write(LEFT, Buffer.from(String((await view.scan(plan)).entries.length)))
+    await sleep(clock, 50)
+  }
+  let inserts = 0
+  await race(
+    () => transact(node, count, 'serializable'),
+    () => put(node, `${RIGHT}${inserts++}`),
+  )
+})
+
+it('a dead client blocks only its reserved keys, and only until the reservation ends', async () => {
+  const { client, kill } = await connectFromAfar()
+  await until(increment(client, [LEFT]))
+  const change = { at: 1, mutations: [{ kind: 'delete' as const, key: LEFT }], reads: [] }
+  await until(client.router.reserver.reserve({ change, sinceMs: clock.now(), holdMs: 60_000 }))
+  kill()
+  const diedMs = clock.now()
+  const waitedMs = (write: Promise<unknown>): Promise<number> => write.then(() => clock.now() - diedMs)
+  const writes = [put(node, keyAfter(LEFT)), put(node, LEFT), increment(node, [LEFT])]
+  const [beside, ...blocked] = await until(Promise.all(writes.map(waitedMs)))
+  expect(beside).toBeLessThan(RESERVATION_MS_MAX / 2)
+  expect(Math.min(...blocked)).toBeGreaterThan(RESERVATION_MS_MAX / 2)
+  expect(Math.max(...blocked)).toBeLessThan(RESERVATION_MS_MAX + 500)
+})
