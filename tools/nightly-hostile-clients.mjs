@@ -12,6 +12,7 @@ import { connect } from '../packages/cordillera/dist/index.js'
 import { startClient } from '../packages/cordillera/dist/library/connect.js'
 import { WHOLE_BATCH_LIMITS, WriteBlockBuilder } from '../packages/ranges/dist/index.js'
 import { PeerLinks } from '../packages/rpc/dist/index.js'
+import { PeerLink } from '../packages/rpc/dist/peer-link.js'
 
 /**
  * Runs three nodes in control groups of 512 MiB, and sends them the worst that clients can send.
@@ -143,7 +144,7 @@ const objectGraph = () => new Array(8_300_000).fill({})
 
 /** For each attack and each thing that it sends, the answers that show it reached a node. */
 const PROOFS = {
-  deafReaders: { reads: /values|overloaded/, scans: /scanned|overloaded/ },
+  deafReaders: { 'trial scans': /scanned/, reads: /values|overloaded/, scans: /scanned|overloaded|disconnected/ },
   lockSteps: { 'locks of 32768 keys': /written|memory-full/ },
   outsiderHeads: { 'finished heads': /^\d+$/ },
   objectGraphs: { 'calls of 8 MB': /disconnected|OVERLOADED/ },
@@ -161,6 +162,7 @@ const ATTACKS = {
     await forever(async (n) => {
       for (let i = 0; i < 10 && clients.length < 60; i++) clients.push(await rawClient('reader'))
       await clients[0].untilUp()
+      await clients[0].toAll('trial scans', { kind: 'scan', ...clients[0].range, at: 0, byFollower: true, ...scan })
       for (const { links, range, toAll } of clients) {
         for (let i = 0; i < 40; i++) {
           const keys = new Array(1 + (i % 8)).fill('default\0x1')
@@ -242,16 +244,16 @@ const ATTACKS = {
     })
   },
   async removedUser() {
-    const user = `former-${process.pid}`
-    await addUser(user, 'reader')
-    const { links, ask, untilUp } = await rawClient(user)
-    await untilUp()
-    await changeAccess({ action: 'remove-user', user })
-    const isRefused = (to) =>
-      links.ask(to, 'ranges', '', 5_000).then(ignore, (error) => error.code === 'UNAUTHENTICATED')
-    for (const to of NODE_IDS) while (!(await isRefused(to))) await pause(100)
     const body = objectGraph()
-    await forever((i) => ask('calls of 8 MB', NODE_IDS[i % 3], 'ranges', body))
+    // A removed user cannot connect again, so each pass has a new one.
+    await forever(async (n) => {
+      const user = `former-${process.pid}-${n}`
+      await addUser(user, 'reader')
+      const { ask, untilUp } = await rawClient(user)
+      await untilUp()
+      await changeAccess({ action: 'remove-user', user })
+      for (let i = 0; i < 9; i++) await ask('calls of 8 MB', NODE_IDS[i % 3], 'ranges', body)
+    })
   },
 }
 
@@ -407,6 +409,11 @@ async function run(attackers) {
 if (flags.attack !== undefined) {
   process.on('disconnect', () => process.exit())
   setInterval(report, 250)
+  // An attacker does not hang up on a slow node, so its links run on a clock that is slowed down.
+  const { tick } = PeerLink.prototype
+  PeerLink.prototype.tick = function (elapsedMs) {
+    tick.call(this, elapsedMs / 10)
+  }
   await ATTACKS[flags.attack]()
 } else {
   const attackers = []
