@@ -133,6 +133,10 @@ export class ClientAccount {
     return this.#unsentBytes > SMALL_BYTES && !this.#hasRoom(IDLE_BYTES, 1)
   }
 
+  get isPaused(): boolean {
+    return this.#budget.paused.has(this)
+  }
+
   /** Small replies cannot be refused. True if this client lets them pile up far beyond the budget. */
   get isOverflowing(): boolean {
     const { stats, bytesMax } = this.#budget

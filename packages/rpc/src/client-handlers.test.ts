@@ -152,3 +152,11 @@ it('a client with a full share that answers pings stays only while it takes repl
   await clock.run(sleep(clock, 11_000))
   expect(events).toEqual(['up 1', 'down 1'])
 })
+
+it('a client whose socket is paused for lack of memory keeps waiting for the node', async () => {
+  budget.open(CLIENT + 1, 'user', () => {}).onBytes(40 << 20)
+  budget.accountOf(CLIENT)!.onBytes(1 << 20)
+  transport.mode = 'dropping'
+  await clock.run(sleep(clock, 5_000))
+  expect(events).toEqual(['up 1'])
+})

@@ -255,10 +255,17 @@ export class PeerLink implements RecordSink {
       return
     }
     if (this.frames.isBlocked) this.retry()
+    else if (this.#account?.isPaused) this.#askForPatience()
     if (this.#pendingPong > 0) this.#pendingPongMs += elapsedMs
     // Wait one extra tick, so that a heartbeat with the same interval can carry the ping.
     if (this.#sincePingMs <= limits.pingIntervalMs && this.#pendingPongMs <= PONG_DELAY_MS) return
     this.#writeKeepalives()
+    this.#endRecord()
+  }
+
+  /** The pings of a paused client are not read, so it would soon give up on this node. */
+  #askForPatience(): void {
+    this.frames.out.u8(RecordKind.ping).varint(LARGE_FRAME_PING)
     this.#endRecord()
   }
 
