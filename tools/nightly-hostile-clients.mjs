@@ -119,6 +119,15 @@ async function rawClient(user) {
   return { links, id, range, toAll, ask, untilUp }
 }
 
+/** A database that could not open would fail every call without sending it. */
+async function connected(peer, options) {
+  const db = connect(peer, options)
+  return db.open().then(
+    () => db,
+    () => pause(100).then(() => connected(peer, options)),
+  )
+}
+
 async function forever(step) {
   for (let i = 0; ; i++, await pause(10)) await step(i)
 }
@@ -205,7 +214,7 @@ const ATTACKS = {
     await forever((i) => ask('calls of 8 MB', NODE_IDS[i % 3], 'ranges', body))
   },
   async largestBatches() {
-    const db = connect(anyNode().peer, loginOf('writer'))
+    const db = await connected(anyNode().peer, loginOf('writer'))
     await forever((n) => {
       const length = [500_000, WHOLE_BATCH_LIMITS.operationsMax, 100_000][n % 3]
       const puts = Array.from({ length }, (_, i) => ({ type: 'put', key: `xb${i}`, value: 'x'.repeat(60) }))
@@ -233,7 +242,7 @@ const ATTACKS = {
         await counted('gets of 12 MiB', db.get('xv'))
       })
     const options = { ...loginOf('writer'), valueEncoding: 'buffer' }
-    await Promise.all(NODES.flatMap(({ peer }) => [1, 2].map(() => write(connect(peer, options)))))
+    await Promise.all(NODES.flatMap(({ peer }) => [1, 2].map(() => connected(peer, options).then(write))))
   },
   async parkedWatches() {
     const { ask } = await rawClient('reader')
