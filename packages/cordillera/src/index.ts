@@ -9,13 +9,14 @@ export {
   type DatabaseOptions,
   type EntryOptions,
 } from './database/database.js'
+export type { EntryIterator, KeyedEntry } from './database/database-iterator.js'
 export type { Mirror } from './database/mirror.js'
 export type { CallOptions, DatabaseEntry, KeyPrefix, Staleness } from './database/read-options.js'
 export type { Sublevel } from './database/sublevel.js'
 export type { TransactionOptions } from './database/transaction-scope.js'
 export type { Change, Changes, DatabaseWatch } from './database/watch.js'
 export type { MirrorOptions, WatchOptions } from './database/watch-options.js'
-export type { TimeToLive, WriteCondition } from './database/write-options.js'
+export type { CheckOperation, TimeToLive, VersionListener, WriteCondition } from './database/write-options.js'
 export { ClassicLevel, ClassicLevel as Level } from './library/classic-level.js'
 export { type ConnectOptions, connect } from './library/connect.js'
 export { type ImportOptions, type ImportResult, importLevel } from './library/import-level.js'

@@ -18,10 +18,13 @@ const OPTIONS = {
   write: ['signal', 'onVersion'],
   iterator: [...RANGE, 'keys', 'values'],
   clear: RANGE,
-  snapshot: [],
+  seek: ENCODINGS,
+  none: [],
   sublevel: [...ENCODINGS, 'separator'],
   transaction: ['isolation', 'signal', 'onVersion'],
   onDisk: [...ENCODINGS, 'signal'],
+  onDiskByPrefix: [...ENCODINGS, 'signal', 'prefix'],
+  keyspaces: ['signal'],
 } satisfies Record<string, string[]>
 
 export type CallKind = keyof typeof OPTIONS
@@ -43,6 +46,13 @@ const SYNONYMS: readonly (readonly [RegExp, string])[] = [
   [/^end$/, 'lt'],
 ]
 
+/** Elsewhere these names are foreign. In a range, ignoring one would select too many keys. */
+const RANGE_SYNONYMS: typeof SYNONYMS = [
+  [/^(from|min|begin|after|lower|start)(Key|Bound|At|After)?$/, 'gte'],
+  [/^(to|max|until|before|upper|end|stop)(Key|Bound|At|Before)?$/, 'lt'],
+  [/^(range|match|pattern|filter|where|beginsWith)$/, 'prefix'],
+]
+
 /** Maps a name to the option that it resembles, or to '' if it is foreign. */
 const resemblances = new Map<string, string>()
 const RESEMBLANCES_MAX = 1_000
@@ -62,7 +72,16 @@ export function checkOptions(method: string, kind: CallKind, options: unknown, i
     const value = (options as Record<string, unknown>)[name]
     if (value === undefined) continue
     if (allowed.includes(name)) checkValue(name, value)
-    else if (resemblanceOf(name) !== '' && !(inherited && name in inherited)) throw refusal(method, name, allowed)
+    else if (meantBy(name, allowed) !== '' && !(inherited && name in inherited)) throw refusal(method, name, allowed)
+  }
+}
+
+/** For functions that have no hooks or listeners: throws `BAD_REQUEST` for every other name. */
+export function checkOnlyOptions(method: string, allowed: readonly string[], options: unknown): void {
+  if (options === undefined || options === null) return
+  if (typeof options !== 'object') throw badRequest(`the options of ${method} must be an object`)
+  for (const [name, value] of Object.entries(options)) {
+    if (value !== undefined && !allowed.includes(name)) throw refusal(method, name, allowed)
   }
 }
 
@@ -77,11 +96,16 @@ function checkValue(name: string, value: unknown): void {
 }
 
 function refusal(method: string, name: string, allowed: readonly string[]): Error {
-  const meant = resemblanceOf(name)
+  const meant = meantBy(name, allowed)
   const listed = allowed.length === 0 ? 'it takes none' : `it takes ${allowed.join(', ')}`
   return badRequest(
     `${method} has no option "${name}"; ${allowed.includes(meant) ? `did you mean "${meant}"?` : listed}`,
   )
+}
+
+function meantBy(name: string, allowed: readonly string[]): string {
+  const meant = allowed.includes('gte') ? RANGE_SYNONYMS.find(([pattern]) => pattern.test(name))?.[1] : undefined
+  return meant ?? resemblanceOf(name)
 }
 
 function resemblanceOf(name: string): string {

@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeEach, expect, it } from 'vitest'
-import { type Cordillera, open } from '../index.js'
+import { type Cordillera, destroy, importLevel, open, repair } from '../index.js'
 
 const path = mkdtempSync(join(tmpdir(), 'cordillera-calls-'))
 const opened: Cordillera[] = []
@@ -38,6 +38,19 @@ it.each<[string, (options: never) => Promise<unknown>, unknown]>([
   ['no option "ttl"', (options) => db.batch().put('k', 'v').write(options), { ttl: 1 }],
   ['"ifVersion"', (operation) => db.batch([operation]), { type: 'del', key: 'k', ifversion: 1 }],
   ['did you mean "prefix"', (options) => db.clear(options), { prefxi: 'a' }],
+  ['did you mean "gte"', (options) => db.clear(options), { from: 'a' }],
+  ['whole bytes', (options) => db.clear(options), { prefix: 'a', keyEncoding: 'hex' }],
+  ['whole bytes', (options) => db.mirror(options), { prefix: 'YWJjZ', keyEncoding: 'base64' }],
+  ['did you mean "prefix"', (options) => db.compactRange(options), { prefx: 'a' }],
+  ['all() has no option "limit"', (options) => db.keys().all(options), { limit: 1 }],
+  ['nextv() has no option', (options) => db.sublevel('s').values().nextv(1, options), { prefix: 'a' }],
+  ['seek() has no option', async (options) => db.iterator().seek('a', options), { reverse: true }],
+  ['entries() must be an object', async (options) => db.entries(options), 'a'],
+  ['keyspaces() has no option', (options) => db.keyspaces(options), { prefix: 'a' }],
+  ['destroy() has no option', (options) => Reflect.apply(destroy, null, [path, options]), { keyspace: 'a' }],
+  ['repair() has no option', (options) => Reflect.apply(repair, null, [path, options]), { dryRun: true }],
+  ['importLevel() has no option', (options) => importLevel(path, db, options), { prefix: 'a' }],
+  ['target is a path', (options) => importLevel(path, db, options), { keyspace: 'other' }],
   ['must be an object', (options) => db.clear(options), 'a'],
   ['limit must be', (options) => db.clear(options), { limit: '1' }],
   ['"isolation"', (options) => db.transaction(() => {}, options), { isolaton: 'serializable' }],
@@ -76,12 +89,46 @@ it('a nested sublevel has checks, onVersion and entries', async () => {
   const nested = db.sublevel('a').sublevel('b')
   let version = 0
   await nested.batch(puts('k'), { onVersion: (written) => (version = written) })
-  const stale = nested.batch([{ type: 'check', key: 'k', ifVersion: 0 } as never, ...puts('l')])
+  const stale = nested.batch([{ type: 'check', key: 'k', ifVersion: 0 }, ...puts('l')])
   await expect(stale).rejects.toEqual(coded('VERSION_MISMATCH'))
-  await nested.batch([{ type: 'check', key: 'k', ifVersion: version } as never])
+  await nested.batch([{ type: 'check', key: 'k', ifVersion: version }])
   const entries: object[] = []
   for await (const entry of nested.entries()) entries.push(entry)
   expect(entries).toEqual([{ key: 'k', value: 'k', version }])
+})
+
+it('entries reads the snapshot of its call, and has the methods of an iterator', async () => {
+  await db.batch(puts('a', 'b', 'c'))
+  await db.put('d', 'd', { ttl: 600_000 })
+  const expected = await Promise.all([...'abcd'].map(async (key) => ({ key, ...(await db.getEntry(key)) })))
+  const entries = db.entries()
+  await db.clear()
+  expect([await entries.next(), ...(await entries.nextv(2))]).toEqual(expected.slice(0, 3))
+  entries.seek('b')
+  expect(await entries.all()).toEqual(expected.slice(1))
+})
+
+it('calls on new sublevels of a transaction take effect in the order of the calls', async () => {
+  const reads = await db.transaction((tx) => {
+    void tx.sublevel('s').sublevel('t').put('a', 'first')
+    void tx.put('!s!!t!a', 'second')
+    const before = tx.sublevel('s').values().all()
+    const absent = tx.get('!s!b')
+    void tx.sublevel('s').batch().put('b', 'chained').write()
+    return Promise.all([before, absent, tx.get('!s!b'), tx.values().all()])
+  })
+  expect(reads).toEqual([['second'], undefined, 'chained', ['second', 'chained']])
+  await db.transaction((tx) => {
+    void tx.sublevel('s').put('c', 'cleared')
+    void tx.clear()
+  })
+  expect(await db.keys().all()).toEqual([])
+})
+
+it('the sublevels of a transaction close with it', async () => {
+  const [tx, view] = await db.transaction((tx) => [tx, tx.sublevel('s').sublevel('t')] as const)
+  expect(view.status).toBe('closed')
+  await expect(tx.sublevel('late').put('k', 'v')).rejects.toEqual(coded('LEVEL_DATABASE_NOT_OPEN'))
 })
 
 it('a transaction commits all the writes that it did not await, or none', async () => {

@@ -1,11 +1,12 @@
 import type { Version } from '@cordillera/base'
-import type { ScanEntry, VersionedValue } from '@cordillera/ranges'
-import { AbstractIterator, type AbstractLevel } from 'abstract-level'
+import { type ScanEntry, type VersionedValue, withExpiryMs } from '@cordillera/ranges'
+import { AbstractIterator, type AbstractLevel, type AbstractSeekOptions } from 'abstract-level'
 import type { DatabaseStore } from './database-store.js'
 import { boundOf, type Format, type Formatted, formatKey, formatValue } from './formats.js'
 import { type KeySpan, keyAfter } from './key-span.js'
 import { AbortError } from './level-error.js'
 import { PageReader } from './page-reader.js'
+import type { DatabaseEntry } from './read-options.js'
 
 /** An internal option of reads, which gives `getEntry` and `entries` the version and the expiry. */
 // Not a symbol, because `abstract-level` drops those from the options of an iterator.
@@ -131,5 +132,50 @@ export class DatabaseIterator extends AbstractIterator<Database, unknown, unknow
       keys ? formatKey(key, this.#deps.prefix.length, keyEncoding) : undefined,
       values ? formatValue(value, valueEncoding) : undefined,
     ]
+  }
+}
+
+export type KeyedEntry<K, V> = DatabaseEntry<V> & { readonly key: K }
+
+/** The result of `entries()`. Its methods are those of an iterator of `abstract-level`. */
+export class EntryIterator<K, V> {
+  readonly #iterator: AbstractIterator<unknown, K, V>
+  /** The stored entries that the current read has returned. */
+  readonly #found: VersionedValue[] = []
+
+  /** Internal. `open` must add `hook` to the options of its iterator. */
+  constructor(open: (hook: object) => AbstractIterator<unknown, K, V>) {
+    this.#iterator = open({ [ON_FOUND]: (found: VersionedValue) => this.#found.push(found) })
+  }
+
+  async next(): Promise<KeyedEntry<K, V> | undefined> {
+    const pair = await this.#iterator.next()
+    return pair && this.#entriesOf([pair])[0]
+  }
+
+  async nextv(size: number, options: object = {}): Promise<KeyedEntry<K, V>[]> {
+    return this.#entriesOf(await this.#iterator.nextv(size, options))
+  }
+
+  async all(options: object = {}): Promise<KeyedEntry<K, V>[]> {
+    return this.#entriesOf(await this.#iterator.all(options))
+  }
+
+  seek<Target = K>(target: Target, options: AbstractSeekOptions<Target> = {}): void {
+    this.#iterator.seek(target, options)
+  }
+
+  close(): Promise<void> {
+    return this.#iterator.close()
+  }
+
+  async *[Symbol.asyncIterator](): AsyncGenerator<KeyedEntry<K, V>, void> {
+    for await (const pair of this.#iterator) yield this.#entriesOf([pair])[0]!
+  }
+
+  #entriesOf(pairs: [K, V][]): KeyedEntry<K, V>[] {
+    // A read that failed to decode has left its entries at the front.
+    const found = this.#found.splice(0).slice(-pairs.length)
+    return pairs.map(([key, value], i) => withExpiryMs({ key, value, version: found[i]!.version }, found[i]!.expiresAt))
   }
 }

@@ -1,5 +1,4 @@
 import type { Key, Version } from '@cordillera/base'
-import { CordilleraError } from '@cordillera/base'
 import { type Keyspace, keyspaceSpan, listKeyspaces, type VersionedValue, withExpiryMs } from '@cordillera/ranges'
 import {
   type Isolation,
@@ -8,7 +7,6 @@ import {
   type TransactionView,
   type WatchPlan,
 } from '@cordillera/router'
-import type { AbstractIteratorOptions } from 'abstract-level'
 import {
   type AbstractBatchOperation,
   type AbstractBatchOptions,
@@ -17,6 +15,7 @@ import {
   type AbstractDatabaseOptions,
   type AbstractDeferOptions,
   type AbstractGetOptions,
+  type AbstractIteratorOptions,
   AbstractLevel,
   type AbstractOpenOptions,
   type AbstractSublevelOptions,
@@ -29,7 +28,7 @@ import { AttachedWatch } from './attached-watch.js'
 import { checkOptions } from './call-options.js'
 import { CallOrder } from './call-order.js'
 import { clearSpan } from './clear-span.js'
-import { DatabaseIterator, type IteratorOptions, ON_FOUND } from './database-iterator.js'
+import { DatabaseIterator, EntryIterator, type IteratorOptions, ON_FOUND } from './database-iterator.js'
 import {
   borrowSnapshot,
   DatabaseSnapshot,
@@ -50,7 +49,7 @@ import {
   type WriteOptions,
   writeKey,
 } from './database-store.js'
-import { boundOf, type Format, type Formatted, formatValue, keyOf, ownBytesOf } from './formats.js'
+import { encodePrefix, type Format, type Formatted, formatValue, keyOf, ownBytesOf } from './formats.js'
 import { guardMethods, RESOLVE, SCOPE } from './guarded-methods.js'
 import { coveringSpan, isEmptySpan, type KeySpan, type RangeBounds, spanOf } from './key-span.js'
 import { refuseUnknownOptions } from './known-options.js'
@@ -203,24 +202,18 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
   }
 
   /** Like `iterator`, but yields what `getEntry` returns, together with the key. */
-  async *entries<K = KDefault, V = VDefault>(
-    options?: AbstractIteratorOptions<K, V> | null,
-  ): AsyncGenerator<DatabaseEntry<V> & { readonly key: K }, void> {
-    let found!: VersionedValue
-    const onFound = (stored: VersionedValue): void => {
-      found = stored
-    }
-    const iteratorOptions = { ...options, [ON_FOUND]: onFound }
-    for await (const [key, value] of this.iterator<K, V>(iteratorOptions)) {
-      yield withExpiryMs({ key, value, version: found.version }, found.expiresAt)
-    }
+  entries<K = KDefault, V = VDefault>(options?: AbstractIteratorOptions<K, V> | null): EntryIterator<K, V> {
+    checkOptions('entries()', 'iterator', options)
+    return new EntryIterator((hook) => this.iterator<K, V>({ ...options, ...hook }))
   }
 
   /**
    * Lists the keyspaces that have an entry, in order. A client with a token needs the role `admin`,
    * or gets `PERMISSION_DENIED`. Not supported inside a transaction.
    */
-  async keyspaces(): Promise<Keyspace[]> {
+  async keyspaces(options?: { readonly signal?: AbortSignal | undefined } | null): Promise<Keyspace[]> {
+    checkOptions('keyspaces()', 'keyspaces', options)
+    if (options?.signal) return untilAborted(options.signal, () => this.keyspaces())
     if (this.status === 'opening') return this.deferAsync(() => this.keyspaces())
     this.#storedSpans()
     const store = this.#opened()
@@ -334,7 +327,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
   }
 
   #checkOf({ key, ifVersion, keyEncoding, sublevel }: CheckOperation<unknown>): WriteOperation {
-    if (ifVersion === undefined) throw new CordilleraError('BAD_REQUEST', { detail: 'a check needs ifVersion' })
+    if (ifVersion === undefined) throw badRequest('a check needs ifVersion')
     const level = (sublevel ?? this) as unknown as NonNullable<BatchKey['sublevel']>
     if (sublevel && sublevel !== this && level.db !== this && level.db !== this.#deps.parent) throw foreignSublevel()
     level._assertValidKey(key)
@@ -345,8 +338,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
 
   #checkListener(onVersion: unknown): void {
     if (typeof onVersion === 'function' && this.#deps.parent === undefined) return
-    const detail = 'onVersion must be a function; in a transaction, pass it to transaction() instead'
-    throw new CordilleraError('BAD_REQUEST', { detail })
+    throw badRequest('onVersion must be a function; in a transaction, pass it to transaction() instead')
   }
 
   /** Tells the operations that waited why the database did not open. */
@@ -587,17 +579,17 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     act: (spans: StoredSpans, span: KeySpan) => Result | Promise<Result>,
   ): Promise<Result> {
     const { prefix, ...besidesPrefix } = (bounds.length === 1 && bounds[0]) || ({} as Partial<PrefixOptions<K>>)
+    const options = bounds.length === 1 ? besidesPrefix : bounds[2]
+    checkOptions(method, bounds.length === 1 ? 'onDiskByPrefix' : 'onDisk', options)
     if (bounds.length < 2 && (prefix === undefined || prefix === null))
       throw new TypeError("The arguments 'start' and 'end' are required")
-    const options = bounds.length === 1 ? besidesPrefix : bounds[2]
-    checkOptions(method, 'onDisk', options)
     return untilAborted(options?.signal, async () => {
       if (this.status === 'opening') return this.deferAsync(() => this.#onDisk(method, bounds, act))
       const spans = this.#storedSpans()
       const encoding = this.keyEncoding(options?.keyEncoding as Transcoder.MixedEncoding<K, Formatted, K>)
       const range =
         bounds.length === 1
-          ? { encodedPrefix: boundOf('', encoding.encode(prefix as K)) }
+          ? { encodedPrefix: encodePrefix('', encoding, prefix as K) }
           : { gte: encoding.encode(bounds[0]), lt: encoding.encode(bounds[1]) }
       return act(spans, spanOf(this.#span, range))
     })
@@ -670,6 +662,8 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     const store = this.#opened()
     const snapshot = borrowSnapshot(options, store)
     if (snapshot !== undefined) return snapshot.version().then((at) => getAt(store, key, at, resultOf))
+    // A transaction reads its own writes at once. A hold would hide the next write from later reads.
+    if (this[SCOPE] !== undefined) return getAt(store, key, 0, resultOf)
     return new Promise((resolve, reject) => {
       const hold = this.#order.beginRead(key)
       const done: ReadDone = (error, found) => {

@@ -1,6 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { asBuffer, CordilleraError, type Key, keyFromBytes, keyFromText, keyToText } from '@cordillera/base'
 import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '@cordillera/ranges'
+import { badRequest } from './level-error.js'
 
 /** The formats of `abstract-level`. Internally, keys are byte strings and values are bytes. */
 export type Format = 'utf8' | 'buffer' | 'view'
@@ -10,6 +11,23 @@ export type Formatted = string | Buffer | Uint8Array
 /** Prefixes a range bound or seek target. Unlike keys, these have no size limit. */
 export function boundOf(prefix: Key, key: Formatted): Key {
   return prefix + (typeof key === 'string' ? keyFromText(key) : keyFromBytes(key))
+}
+
+export interface KeyEncoder<K> {
+  readonly commonName?: string
+  encode(key: K): Formatted
+}
+
+/** Node.js drops the characters that it cannot decode. That would widen a prefix, even to all keys. */
+export function encodePrefix<K>(within: Key, encoding: KeyEncoder<K>, prefix: K): Key {
+  const encoded = encoding.encode(prefix)
+  const name = encoding.commonName
+  if (typeof prefix === 'string' && (name === 'hex' || name === 'base64')) {
+    const digits = (text: string): number => text.replaceAll('=', '').length
+    if (digits(Buffer.from(prefix, name).toString(name)) !== digits(prefix))
+      throw badRequest(`prefix must be whole bytes in ${name}`)
+  }
+  return boundOf(within, encoded)
 }
 
 export function keyOf(prefix: Key, key: Formatted): Key {

@@ -1,7 +1,7 @@
 import { AbstractChainedBatch } from 'abstract-level'
 import { untilAborted } from './abort.js'
 import { type CallKind, checkOptions } from './call-options.js'
-import { boundOf, type Formatted } from './formats.js'
+import { encodePrefix, type KeyEncoder } from './formats.js'
 import { badRequest } from './level-error.js'
 import type { TransactionScope } from './transaction-scope.js'
 
@@ -17,7 +17,7 @@ interface Level {
   readonly parent: Level | null
   readonly hooks: { readonly prewrite: { readonly noop: boolean } }
   readonly prefix?: string
-  keyEncoding(encoding: unknown): { encode(key: unknown): Formatted }
+  keyEncoding(encoding: unknown): KeyEncoder<unknown>
   _batch(operations: object[], options: object): Promise<void>
 }
 
@@ -47,7 +47,7 @@ const METHODS: Record<string, [position: number, kind: CallKind, effect: 'sync' 
   iterator: [0, 'iterator', 'sync'],
   keys: [0, 'iterator', 'sync'],
   values: [0, 'iterator', 'sync'],
-  snapshot: [0, 'snapshot', 'sync'],
+  snapshot: [0, 'none', 'sync'],
 }
 
 const always = (): boolean => true
@@ -100,15 +100,38 @@ function guard(name: string, method: Method): Method {
       if (effect === 'sync') throw error
       result = Promise.reject(error)
     }
+    if (kind === 'iterator') return Object.assign(result as object, ITERATOR_GUARDS)
     return effect === 'sync' ? result : tracked(this, result as Promise<unknown>)
   }
+}
+
+/** These go on each iterator, because `abstract-level` does not export most iterator classes. */
+const ITERATOR_GUARDS = {
+  seek(this: object, target: unknown, options?: unknown): void {
+    checkOptions('seek()', 'seek', options)
+    Object.getPrototypeOf(this).seek.call(this, target, options)
+  },
+  async nextv(this: object, size: number, options?: unknown): Promise<unknown> {
+    checkOptions('nextv()', 'none', options)
+    return Object.getPrototypeOf(this).nextv.call(this, size, options)
+  },
+  async all(this: { close(): Promise<void> }, options?: unknown): Promise<unknown> {
+    try {
+      checkOptions('all()', 'none', options)
+    } catch (error) {
+      // Callers rely on `all` to close the iterator, also when it fails.
+      await this.close()
+      throw error
+    }
+    return Object.getPrototypeOf(this).all.call(this, options)
+  },
 }
 
 /** The outermost call encodes the prefix, because only it knows the application's key encoding. */
 function withEncodedPrefix(level: Level, options: Options): Options {
   if (options.prefix === undefined || options.encodedPrefix !== undefined) return options
-  const encoded = level.keyEncoding(options.keyEncoding).encode(options.prefix)
-  return { ...options, encodedPrefix: boundOf(level.prefix ?? '', encoded) }
+  const encoding = level.keyEncoding(options.keyEncoding)
+  return { ...options, encodedPrefix: encodePrefix(level.prefix ?? '', encoding, options.prefix) }
 }
 
 function guardBatch(batch: Method): Method {

@@ -1,11 +1,15 @@
 // biome-ignore-all lint/suspicious/noExplicitAny: a parent may have any key and value types.
 import {
+  type AbstractBatchOperation,
+  type AbstractBatchOptions,
+  type AbstractChainedBatch,
   type AbstractGetOptions,
   type AbstractIteratorOptions,
   AbstractSublevel,
   type AbstractSublevelOptions,
 } from 'abstract-level'
 import { checkOptions } from './call-options.js'
+import type { EntryIterator } from './database-iterator.js'
 import type { Formatted } from './formats.js'
 import { guardMethods, RESOLVE, SCOPE } from './guarded-methods.js'
 import { badRequest } from './level-error.js'
@@ -14,19 +18,20 @@ import type { DatabaseEntry } from './read-options.js'
 import type { TransactionOptions, TransactionScope } from './transaction-scope.js'
 import type { DatabaseWatch } from './watch.js'
 import type { MirrorOptions, WatchOptions } from './watch-options.js'
-import { isCheck } from './write-options.js'
+import { type CheckOperation, isCheck } from './write-options.js'
 
 /** The database or transaction at the top of a tree of sublevels. */
 interface Root {
   readonly [SCOPE]: TransactionScope | undefined
   readonly [ORIGIN]: object | undefined
   getEntry<K, V>(key: K, options: never): Promise<DatabaseEntry<V> | undefined>
-  entries<K, V>(options: never): AsyncGenerator<DatabaseEntry<V> & { readonly key: K }, void>
+  entries<K, V>(options: never): EntryIterator<K, V>
   watch<K, V>(options: never): DatabaseWatch<K, V>
   mirror<K, V>(options: never): Promise<Mirror<K, V>>
   transaction<Result>(run: (tx: any) => Result | Promise<Result>, options?: TransactionOptions | null): Promise<Result>
 }
 
+type Operation<K, V> = AbstractBatchOperation<any, K, V> | CheckOperation<K>
 type AnySublevel = Sublevel<any, any>
 type Options = AbstractSublevelOptions<any, any>
 
@@ -35,6 +40,8 @@ export const ORIGIN = Symbol('origin')
 
 /** `abstract-level` knows no checks, so they travel to the parent in the options of their batch. */
 const CHECKS = Symbol('checks')
+
+const STAY_OPEN = new Error('the view stays open')
 
 const ENCODINGS = ['keyEncoding', 'valueEncoding'] as const
 const NOT_INHERITED = { ifVersion: undefined, ttl: undefined, expiresAt: undefined, sublevel: undefined }
@@ -59,6 +66,12 @@ export class Sublevel<KDefault = string, VDefault = string> extends AbstractSubl
 > {
   /** Exists only for the compiler, which infers the types of a call from the option `sublevel`. */
   declare readonly entryType?: readonly [KDefault, VDefault]
+  /** Also takes check operations. `any` keeps the class assignable to `AbstractSublevel`. */
+  declare batch: {
+    (operations: Operation<KDefault, VDefault>[]): Promise<void>
+    <K = KDefault, V = VDefault>(operations: Operation<K, V>[], options: AbstractBatchOptions<K, V>): Promise<void>
+    (): AbstractChainedBatch<any, KDefault, VDefault>
+  }
   readonly [SCOPE]: TransactionScope | undefined
   readonly #root: Root
   readonly #options: Options
@@ -70,7 +83,10 @@ export class Sublevel<KDefault = string, VDefault = string> extends AbstractSubl
     this.#root = this.db as unknown as Root
     this.#options = options
     this[SCOPE] = this.#root[SCOPE]
-    if (this[SCOPE] !== undefined) return
+    if (this[SCOPE] !== undefined) {
+      this.#openAtOnce()
+      return
+    }
     this.#declare()
     const hook = this.hooks.prewrite
     const add = hook.add.bind(hook)
@@ -89,9 +105,7 @@ export class Sublevel<KDefault = string, VDefault = string> extends AbstractSubl
   }
 
   /** See `Cordillera.entries`. */
-  entries<K = KDefault, V = VDefault>(
-    options?: AbstractIteratorOptions<K, V> | null,
-  ): AsyncGenerator<DatabaseEntry<V> & { readonly key: K }, void> {
+  entries<K = KDefault, V = VDefault>(options?: AbstractIteratorOptions<K, V> | null): EntryIterator<K, V> {
     return this.#root.entries<K, V>(this.#within(options))
   }
 
@@ -205,6 +219,20 @@ export class Sublevel<KDefault = string, VDefault = string> extends AbstractSubl
     return view
   }
 
+  /**
+   * A new sublevel defers its calls until it has opened. In a transaction, later calls on `tx` would
+   * overtake them, and the wrong write would win. `abstract-level` cannot open synchronously, but a
+   * `close()` that fails sets the status to 'open' at once. A view has nothing else to open.
+   */
+  #openAtOnce(): void {
+    if (this.parent.status !== 'open') return
+    this.once('closing', () => {
+      throw STAY_OPEN
+    })
+    this.close().catch(() => {})
+    this.parent.attachResource(this)
+  }
+
   #declare(): void {
     if (this.#declared !== undefined) return
     const byPrefix = declarations.get(this.#root) ?? new Map<string, Declared>()
@@ -231,7 +259,7 @@ export class Sublevel<KDefault = string, VDefault = string> extends AbstractSubl
   }
 }
 
-/** Declared as an override, this would make sublevels unassignable to `AbstractSublevel`. */
+/** Implements `Sublevel.batch`. */
 function batchWithChecks(this: AnySublevel, ...args: [operations?: unknown, options?: any]): unknown {
   const batch = AbstractSublevel.prototype.batch as (...args: unknown[]) => unknown
   const [operations, options] = args

@@ -2,7 +2,7 @@ import { type Key, keyAfter, prefixEnd } from '@cordillera/base'
 import type { Span } from '@cordillera/ranges'
 import type { WatchEvent, WatchPlan } from '@cordillera/router'
 import type { AbstractIteratorOptions } from 'abstract-level'
-import { boundOf, type Format, type Formatted, formatKey, formatValue } from './formats.js'
+import { boundOf, encodePrefix, type Format, type Formatted, formatKey, formatValue } from './formats.js'
 import { badRequest, LevelError } from './level-error.js'
 import { checkWholeNumber, type SublevelOf } from './read-options.js'
 
@@ -133,14 +133,15 @@ export class WatchCodec<K, V> {
     }
   }
 
-  #encode(key: K): Key {
+  #encode(key: K, isPrefix = false): Key {
     if (key === null || key === undefined) throw new LevelError('LEVEL_INVALID_KEY', 'Key cannot be null or undefined')
+    if (isPrefix) return encodePrefix(this.#sublevelPrefix, this.#keys, key)
     return boundOf(this.#sublevelPrefix, this.#keys.encode(key))
   }
 
   #spanOf(options: Selection<K, V>): Span {
     const [key, prefix, gt, gte, lt, lte] = (['key', 'prefix', ...BOUNDS] as const).map((name) =>
-      options[name] === undefined ? undefined : this.#encode(options[name]),
+      options[name] === undefined ? undefined : this.#encode(options[name], name === 'prefix'),
     )
     if (key !== undefined) {
       if ((prefix ?? gt ?? gte ?? lt ?? lte) === undefined) return { start: key, end: keyAfter(key) }

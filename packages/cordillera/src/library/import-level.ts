@@ -1,7 +1,9 @@
 import { lstat, rename } from 'node:fs/promises'
 import { dirname, join, resolve, sep } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
+import { checkOnlyOptions } from '../database/call-options.js'
 import type { Cordillera } from '../database/database.js'
+import { badRequest } from '../database/level-error.js'
 import { isLevelDb, listEntries } from '../directory/directory-contents.js'
 import { invalidConfig } from '../errors.js'
 import { withForeignDatabase } from '../leveldb/foreign-database.js'
@@ -40,6 +42,10 @@ export async function importLevel<K, V>(
 ): Promise<ImportResult> {
   checkLocation(source)
   if (!target) throw new TypeError("The second argument 'target' must be a path or a database")
+  checkOnlyOptions('importLevel()', ['keyspace', 'overwrite'], options)
+  if (typeof (options.overwrite ?? false) !== 'boolean') throw badRequest('overwrite must be true or false')
+  if (typeof target !== 'string' && (options.keyspace ?? target.keyspace) !== target.keyspace)
+    throw badRequest('keyspace applies only if the target is a path; open the target with that keyspace')
   const from = realPath(resolve(source))
   if (!isLevelDb(await listEntries(from))) {
     throw new CordilleraError('DIRECTORY_INVALID', { detail: `${source} holds no classic-level (LevelDB) database` })

@@ -1,4 +1,5 @@
 import { rmdir } from 'node:fs/promises'
+import { checkOnlyOptions } from '../database/call-options.js'
 import { claimDirectory, directoryError } from '../directory/claim-directory.js'
 import { deleteOwnEntries, listSiblingStores, refuseInnerStore, storePath } from '../directory/directory-contents.js'
 import { checkLocation, locked, useNode } from './local-nodes.js'
@@ -11,8 +12,10 @@ import { startStandaloneNode } from './standalone-node.js'
  * Rejects with `LEVEL_LOCKED` if the database is open, or with `DIRECTORY_INVALID` if the directory
  * holds something else.
  */
-export async function destroy(location: string): Promise<void> {
+export function destroy(location: string): Promise<void>
+export async function destroy(location: string, options?: unknown): Promise<void> {
   checkLocation(location)
+  refuseOptions('destroy()', options)
   try {
     await deleteStores(location)
   } catch (cause) {
@@ -50,9 +53,16 @@ async function deleteStores(path: string): Promise<void> {
  *
  * Rejects with `LEVEL_LOCKED` if the database is open, or with `LEVEL_MISSING` if it is absent.
  */
-export async function repair(location: string): Promise<void> {
+export function repair(location: string): Promise<void>
+export async function repair(location: string, options?: unknown): Promise<void> {
   checkLocation(location)
+  refuseOptions('repair()', options)
   const start = (path: string) => startStandaloneNode(path, { acceptsDamage: true })
   const { release } = await useNode(location, { createIfMissing: false, sharedWith: 'nobody', start })
   await release()
+}
+
+/** An ignored `keyspace` would cost all other keyspaces. A number is the index from `Array.map`. */
+function refuseOptions(method: string, options: unknown): void {
+  if (typeof options !== 'number') checkOnlyOptions(method, [], options)
 }
