@@ -3,6 +3,7 @@ import {
   type AbstractBatchOperation,
   type AbstractBatchOptions,
   type AbstractChainedBatch,
+  type AbstractDatabaseHooks,
   type AbstractGetOptions,
   type AbstractIteratorOptions,
   AbstractSublevel,
@@ -66,12 +67,8 @@ export class Sublevel<KDefault = string, VDefault = string> extends AbstractSubl
 > {
   /** Exists only for the compiler, which infers the types of a call from the option `sublevel`. */
   declare readonly entryType?: readonly [KDefault, VDefault]
-  /** Also takes check operations. `any` keeps the class assignable to `AbstractSublevel`. */
-  declare batch: {
-    (operations: Operation<KDefault, VDefault>[]): Promise<void>
-    <K = KDefault, V = VDefault>(operations: Operation<K, V>[], options: AbstractBatchOptions<K, V>): Promise<void>
-    (): AbstractChainedBatch<any, KDefault, VDefault>
-  }
+  /** `any` keeps this class assignable to `AbstractSublevel`. */
+  declare hooks: AbstractDatabaseHooks<any>
   readonly [SCOPE]: TransactionScope | undefined
   readonly #root: Root
   readonly #options: Options
@@ -140,6 +137,23 @@ export class Sublevel<KDefault = string, VDefault = string> extends AbstractSubl
 
   _sublevel(name: string | string[], options: Options): AnySublevel {
     return new Sublevel(this, name, options)
+  }
+
+  override batch(operations: Operation<KDefault, VDefault>[]): Promise<void>
+  override batch<K = KDefault, V = VDefault>(
+    operations: Operation<K, V>[],
+    options: AbstractBatchOptions<K, V>,
+  ): Promise<void>
+  override batch(): AbstractChainedBatch<this, KDefault, VDefault>
+  override batch(...args: [operations?: any[], options?: any]): unknown {
+    if (args.length === 0) return super.batch()
+    const [operations, options] = args
+    if (!Array.isArray(operations) || !operations.some(isCheck)) return super.batch(operations!, options)
+    const sublevel = options?.sublevel ?? this
+    const checks = operations.filter(isCheck).map((check) => ({ ...check, sublevel: check.sublevel ?? sublevel }))
+    const writes = operations.filter((operation) => !isCheck(operation))
+    if (writes.length === 0) return this.parent.batch(checks, options)
+    return super.batch(writes as never[], { ...options, [CHECKS]: checks })
   }
 
   /**
@@ -214,7 +228,7 @@ export class Sublevel<KDefault = string, VDefault = string> extends AbstractSubl
   #viewIn(parent: Root | AnySublevel, name: string | string[], options: Options): AnySublevel {
     const view: AnySublevel = new Sublevel(parent, name, options)
     view.hooks.prewrite = this.hooks.prewrite
-    view.hooks.newsub = this.hooks.newsub as never
+    view.hooks.newsub = this.hooks.newsub
     view[SCOPE]!.relayEvents(view as never, this as never)
     return view
   }
@@ -259,19 +273,6 @@ export class Sublevel<KDefault = string, VDefault = string> extends AbstractSubl
   }
 }
 
-/** Implements `Sublevel.batch`. */
-function batchWithChecks(this: AnySublevel, ...args: [operations?: unknown, options?: any]): unknown {
-  const batch = AbstractSublevel.prototype.batch as (...args: unknown[]) => unknown
-  const [operations, options] = args
-  if (!Array.isArray(operations) || !operations.some(isCheck)) return batch.apply(this, args)
-  const sublevel = options?.sublevel ?? this
-  const checks = operations.filter(isCheck).map((check) => ({ ...check, sublevel: check.sublevel ?? sublevel }))
-  const writes = operations.filter((operation) => !isCheck(operation))
-  if (writes.length === 0) return this.parent.batch(checks, options)
-  return batch.call(this, writes, { ...options, [CHECKS]: checks })
-}
-
-Object.assign(Sublevel.prototype, { batch: batchWithChecks })
 guardMethods(Sublevel.prototype)
 
 function prefixOf(parent: Root | AnySublevel, name: string | string[], separator: string): string {

@@ -1,3 +1,4 @@
+import type { AbstractLevel } from 'abstract-level'
 import type { ClassicLevel, DatabaseOptions } from 'classic-level'
 import { expect, expectTypeOf, it } from 'vitest'
 import { connect, open } from '../index.js'
@@ -32,4 +33,16 @@ it('open() and connect() infer the same types as classic-level', () => {
   ).returns.resolves.toEqualTypeOf<{ n: number } | undefined>()
   // @ts-expect-error A value that the encoding does not take.
   expect(() => () => open('a', { valueEncoding: encoder }).put('k', 'text')).not.toThrow()
+})
+
+it('a sublevel is an AbstractLevel, and fits the option sublevel', () => {
+  const use = (db = open('a')): AbstractLevel<string | Buffer | Uint8Array, string, string> => {
+    const sublevel = db.sublevel('s')
+    void db.batch([{ type: 'put', key: 'k', value: 'v', sublevel }])
+    db.batch().put('k', 'v', { sublevel })
+    sublevel.batch().del('k', { sublevel: sublevel.sublevel('t') })
+    sublevel.hooks.prewrite.add(({ key }, batch) => batch.add({ type: 'del', key, sublevel }))
+    return sublevel
+  }
+  expectTypeOf(use).toBeFunction()
 })
