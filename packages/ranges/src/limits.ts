@@ -40,6 +40,8 @@ export const WATCH_HISTORY = { watchHistoryMs: 600_000, watchHistoryBytesMax: 2 
 export const INTENT_OVERHEAD_BYTES = 256
 /** The heap that a key takes in a transaction record, besides its bytes. */
 export const LISTED_KEY_OVERHEAD_BYTES = 32
+/** Each flush copies all intents of a range several times, so their bytes count this often. */
+export const FLUSH_WEIGHT = 3
 
 /** The longest time that a reservation keeps other writers off its keys. */
 export const RESERVATION_MS_MAX = 2_000

@@ -11,6 +11,7 @@ import {
   decodeAdminCommand,
   decodeReplicaChanges,
   endMerge,
+  FLUSH_WEIGHT,
   freeze,
   isFrozen,
   isFrozenBy,
@@ -103,7 +104,7 @@ export class EntryApplier {
     const { state, shared } = this.#replica
     const { stateFlushBytes, intentBytesMax } = shared.limits
     const excessBytes = this.#store.unflushedBytes - (WAITING_FLUSHES_MAX + 1) * stateFlushBytes
-    if (excessBytes <= 0 || excessBytes + this.#store.intentBytes <= intentBytesMax) return false
+    if (excessBytes <= 0 || excessBytes + this.#store.intentBytes <= intentBytesMax / FLUSH_WEIGHT) return false
     // The system range issues timestamps, so it never waits.
     return state.descriptor.rangeId !== SYSTEM_RANGE_ID && shared.stores.canFlush
   }

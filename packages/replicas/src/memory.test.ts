@@ -17,7 +17,7 @@ it('a node that replays its logs waits for flushes instead of filling its memory
     most = Math.max(most, state.unflushedBytes)
     return ranges.every((range) => state.get(keyIn(range, '24')) !== undefined)
   }, 'the replay')
-  expect(most).toBeLessThan(110_000)
+  expect(most).toBeLessThan(70_000)
   expect(fatal).toEqual([])
 })
 

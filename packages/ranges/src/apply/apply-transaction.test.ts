@@ -550,6 +550,7 @@ describe('a forging client', () => {
     const range = new TestRange()
     const { transactions } = range.dedupTable
     range.step('b', lockOf([put('b', 'x'.repeat(100_000)), put('c', 'small')]))
+    expect(transactions.memory.get(session.nodeId)).toBeGreaterThan(300_000)
     range.step('b', { step: 'resolve', transaction: transaction(1), version: 0, keys: ['b'] })
     expect(transactions.memory.get(session.nodeId)).toBeGreaterThan(100_000)
     range.step('c', { step: 'resolve', transaction: transaction(1), version: 0, keys: ['c'] })

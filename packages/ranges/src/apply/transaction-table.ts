@@ -2,6 +2,7 @@ import { assert, type ByteReader, type ByteWriter, type Key, type NodeId, type V
 import { malformed, readKey, readList, writeKeys } from '../codec.js'
 import {
   type Mutation,
+  memoryOfIntent,
   memoryOfKeys,
   readMutation,
   readTransactionId,
@@ -279,7 +280,8 @@ class TableMemory {
   readonly #buffers = new Map<Uint8Array, { uses: number; readonly payer: NodeId }>()
 
   countIntent({ transaction: { nodeId }, primaryKey, mutation }: Intent, sign: 1 | -1): void {
-    this.count(nodeId, sign * (INTENT_OVERHEAD_BYTES + primaryKey.length + mutation.key.length))
+    // The value itself counts as part of its buffer.
+    this.count(nodeId, sign * (memoryOfIntent(primaryKey, mutation) - valueLengthOf(mutation)))
     const source = sourceOf(mutation)
     if (source === undefined) return
     const held = this.#buffers.get(source)

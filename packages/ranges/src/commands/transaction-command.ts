@@ -4,6 +4,7 @@ import { BOUND_BYTES_MAX, type KeySpan } from '../changes/span-list.js'
 import { malformed, readId, readKey, readList, writeKeys } from '../codec.js'
 import { areInOrder } from '../descriptors/descriptor.js'
 import {
+  FLUSH_WEIGHT,
   INTENT_OVERHEAD_BYTES,
   LISTED_KEY_OVERHEAD_BYTES,
   RESERVED_SPANS_MAX,
@@ -353,14 +354,19 @@ export function memoryOfStep(step: TransactionStep): number {
   if (step.step !== 'lock' && step.step !== 'enlist') return 0
   let bytes = memoryOfKeys(step.secondaryKeys)
   if (step.step === 'enlist') return bytes
-  for (const mutation of step.mutations)
-    bytes += INTENT_OVERHEAD_BYTES + step.primaryKey.length + mutation.key.length + valueLengthOf(mutation)
+  for (const mutation of step.mutations) bytes += memoryOfIntent(step.primaryKey, mutation)
   return bytes
+}
+
+/** Small intents are limited by the heap that they take, and large ones by their flushes. */
+export function memoryOfIntent(primaryKey: Key, mutation: Mutation): number {
+  const bytes = primaryKey.length + mutation.key.length + valueLengthOf(mutation)
+  return Math.max(INTENT_OVERHEAD_BYTES + bytes, FLUSH_WEIGHT * bytes)
 }
 
 /** The memory of keys that a transaction record lists. */
 export function memoryOfKeys(keys: readonly Key[]): number {
   let bytes = 0
-  for (const key of keys) bytes += LISTED_KEY_OVERHEAD_BYTES + key.length
+  for (const key of keys) bytes += Math.max(LISTED_KEY_OVERHEAD_BYTES + key.length, FLUSH_WEIGHT * key.length)
   return bytes
 }

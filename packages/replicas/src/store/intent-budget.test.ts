@@ -1,4 +1,4 @@
-import { DedupTable, type Descriptor, WriteBlockBuilder } from '@cordillera/ranges'
+import { DedupTable, type Descriptor, FLUSH_WEIGHT, WriteBlockBuilder } from '@cordillera/ranges'
 import type { RangeReply } from '@cordillera/rpc'
 import { expect, it } from 'vitest'
 import { IntentBudget } from './intent-budget.js'
@@ -10,10 +10,10 @@ function setUp() {
   const replica = { descriptor, core: { role: 'leader' }, state: { dedupTable: new DedupTable() } }
   const budget = new IntentBudget({ clock: { now: () => 0 }, bytesMax: BYTES_MAX, replicas: () => [replica] })
   let sequence = 0
-  /** Sends a delete and a lock step. Returns the refusal, or a function that applies the step. */
+  /** Sends a lock step that costs about `bytes`. Returns the refusal, or a function to apply it. */
   const send = (bytes: number, nodeId = 7, user?: string, to = replica): RangeReply | (() => void) => {
     const transaction = { nodeId, incarnation: 1, sequence: ++sequence }
-    const mutation = { kind: 'put', key: 'k', value: new Uint8Array(bytes) } as const
+    const mutation = { kind: 'put', key: 'k', value: new Uint8Array(Math.floor(bytes / FLUSH_WEIGHT)) } as const
     const lock = {
       step: 'lock',
       transaction,
