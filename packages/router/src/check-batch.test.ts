@@ -17,3 +17,10 @@ test.for([false, true])('limits count only what the user gave (spread: %s)', asy
   await expect(check(2, 9)).rejects.toThrow('9 bytes')
   await expect(check(1, 10)).rejects.toThrow('1 operations')
 })
+
+test("a user's checks count as operations", async () => {
+  const clock = new ManualClock()
+  const checks = ['a', 'b'].map((key): Mutation => ({ kind: 'check', key: `k\x00${key}`, guard: { ifVersion: 0 } }))
+  const checked = checkLargeBatch(checks, { operationsMax: 1, bytesMax: 10 }, clock)
+  await expect(clock.run(checked)).rejects.toMatchObject({ code: 'BATCH_TOO_LARGE' })
+})

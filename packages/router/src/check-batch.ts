@@ -21,7 +21,8 @@ export async function checkLargeBatch(
   for (const part of partsOf(mutations, storedBytesOf)) {
     for (const mutation of part) {
       add(distinct, mutation)
-      if (mutation.kind === 'check') continue
+      // The checks that validate a transaction's reads are not the user's operations.
+      if (mutation.kind === 'check' && mutation.guard?.ifVersion === undefined) continue
       operations++
       bytes += userKeyBytes(mutation.key) + valueLengthOf(mutation)
     }
