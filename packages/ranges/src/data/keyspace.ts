@@ -84,23 +84,36 @@ export interface Keyspace {
   readonly spread: boolean
 }
 
-/** Lists the keyspaces that have an entry in the sorted `spans`. It reads one key of each. */
+type Scan = (plan: ScanPlan) => Promise<ScanPage>
+
+/** A grant with a prefix has a span in each bucket, so a user can have many empty spans. */
+const CONCURRENT_SPANS = 32
+
+/** Lists the keyspaces that have an entry in the sorted `spans`. */
 export async function listKeyspaces(
-  scan: (plan: ScanPlan) => Promise<ScanPage>,
+  scan: Scan,
   spans: readonly Span[] = [{ start: SYSTEM_SPAN.end, end: null }],
 ): Promise<Keyspace[]> {
   const keyspaces: Keyspace[] = []
-  let start = ''
-  for (const span of spans) {
-    const { end } = span
-    if (start < span.start) start = span.start
-    while (end === null || start < end) {
-      const [first] = (await scan({ start, end, reverse: false, limit: 1, bytesMax: 1, values: false, at: 0 })).entries
-      if (first === undefined) break
-      const found = splitKeyspace(first.key)
-      if (found !== undefined) keyspaces.push({ name: found.keyspace, spread: found.spread })
-      start = found === undefined ? first.key + SEPARATOR : keyspaceSpan(found.keyspace, found.spread).end
+  for (let from = 0; from < spans.length; from += CONCURRENT_SPANS) {
+    const lists = await Promise.all(spans.slice(from, from + CONCURRENT_SPANS).map((span) => keyspacesIn(span, scan)))
+    for (const found of lists.flat()) {
+      const last = keyspaces.at(-1)
+      if (last?.name !== found.name || last.spread !== found.spread) keyspaces.push(found)
     }
+  }
+  return keyspaces
+}
+
+/** Reads one key of each keyspace. */
+async function keyspacesIn({ start, end }: Span, scan: Scan): Promise<Keyspace[]> {
+  const keyspaces: Keyspace[] = []
+  while (end === null || start < end) {
+    const [first] = (await scan({ start, end, reverse: false, limit: 1, bytesMax: 1, values: false, at: 0 })).entries
+    if (first === undefined) break
+    const found = splitKeyspace(first.key)
+    if (found !== undefined) keyspaces.push({ name: found.keyspace, spread: found.spread })
+    start = found === undefined ? first.key + SEPARATOR : keyspaceSpan(found.keyspace, found.spread).end
   }
   return keyspaces
 }

@@ -28,12 +28,12 @@ it('opens each route to its audience and to nobody else', async () => {
   const { paths } = (await as('eu', '/v1/openapi.json')).json<{ paths: Record<string, object> }>()
   const expected = (method: string, path: string): unknown[] => {
     if (['/livez', '/readyz', '/stopz'].includes(path)) return ['in', 'in', 'in', 'in']
-    if (path === '/v1/openapi.json' || path === '/v1/batch') return [401, 'in', 'in', 'in']
+    if (['/v1/openapi.json', '/v1/batch', '/v1/keyspaces'].includes(path)) return [401, 'in', 'in', 'in']
     const isForViewers = method === 'get' && !/kv|watch|hash|history|access/.test(path)
     return [401, 403, isForViewers ? 'in' : 403, 'in']
   }
   for (const [template, item] of Object.entries(paths)) {
-    const path = template.replace(/\{\w+\}/, '2')
+    const path = template === '/v1/kv' ? '/v1/kv?prefix=us/' : template.replace(/\{\w+\}/, '2')
     for (const method of ['get', 'put', 'post', 'delete'].filter((name) => name in item)) {
       const sent = [
         served.send({ method, path }),

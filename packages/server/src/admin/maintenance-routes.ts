@@ -4,7 +4,7 @@ import { keyspaceSpan, spanContains } from '@cordillera/ranges'
 import { type Static, Type } from 'typebox'
 import type { Gate } from '../gate.js'
 import { invalidCursor } from '../keys/cursor.js'
-import { chosenKeyspace } from '../keys/keyspace-parameter.js'
+import { namedKeyspace } from '../keys/keyspace-parameter.js'
 import { type ApiRoute, idOf } from '../routing/api-route.js'
 import { CursorSchema, SpreadSchema, StrictObject } from '../routing/schemas.js'
 import type { ServedAdmin } from '../served-node.js'
@@ -90,8 +90,8 @@ function gatewayTo(gate: Gate, target: number): ServedAdmin {
   return node
 }
 
-function spanToCompact({ keyspace, spread, cursor }: Static<typeof CompactQuery>) {
-  const chosen = chosenKeyspace(keyspace, spread)
+function spanToCompact({ cursor, ...choice }: Static<typeof CompactQuery>) {
+  const chosen = namedKeyspace(choice)
   const span = chosen === undefined ? ALL_KEYS : keyspaceSpan(chosen.keyspace, chosen.spread)
   if (cursor === undefined) return span
   const bytes = Buffer.from(cursor, 'base64url')

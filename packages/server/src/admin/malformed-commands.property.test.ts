@@ -61,6 +61,29 @@ const query = fc.constantFrom(
 )
 const contentType = fc.constantFrom(undefined, 'application/json', 'text/plain', 'x', ';', 'multipart/form-data')
 
+it('every route refuses an unknown parameter, and every admin command an unknown member', async () => {
+  const { paths } = (await served.get('/v1/openapi.json')).json<{ paths: Record<string, object> }>()
+  for (const [template, item] of Object.entries(paths)) {
+    const path = template.replace(/\{\w+\}/, '2')
+    for (const method of ['GET', 'PUT', 'POST', 'DELETE'].filter((name) => name.toLowerCase() in item)) {
+      const { detail } = (await served.send({ method, path: `${path}?dryRun=true` })).json()
+      expect(detail, `${method} ${path}`).toContain('unknown parameter "dryRun"')
+      if (!path.startsWith('/v1/admin')) continue
+      const answer = await served.send({ method, path, body: '{"dryRun":true}', headers: { 'content-length': '15' } })
+      expect(answer.json().detail, `${method} ${path}`).toMatch(/unknown member "dryRun"|takes no body/)
+    }
+  }
+})
+
+it.each([
+  ['GET', '/ranges', undefined],
+  ['POST', '/nodes/1/compact', undefined],
+  ['POST', '/ranges/2/split', '{"key":"1"}'],
+])('%s %s does not ignore spread=false without a keyspace', async (method, path, body) => {
+  const answer = await served.send({ method, path: `/v1/admin${path}?spread=false`, ...(body && { body }) })
+  expect(answer.json().detail).toBe('spread requires keyspace')
+})
+
 describe('a command', () => {
   it.each<readonly [string, string]>([...commands.slice(0, -1), ['POST', '/v1/batch']])(
     'is refused when its body is nested deeply: %s %s',

@@ -3,7 +3,7 @@ import { CordilleraError } from '@cordillera/base'
 import { keyspacePrefix, keyspaceSpan } from '@cordillera/ranges'
 import { invalidCursor } from '../keys/cursor.js'
 import { decodeKey, encodeEntry } from '../keys/key-codec.js'
-import { chosenKeyspace, DEFAULT_CHOICE, storedKey } from '../keys/keyspace-parameter.js'
+import { DEFAULT_CHOICE, namedKeyspace, storedKey } from '../keys/keyspace-parameter.js'
 import { DEFAULT_PAGE_ENTRIES } from '../limits.js'
 import { badRequest } from '../problem.js'
 import type { ServedAdmin, ServedRangeFilter } from '../served-node.js'
@@ -19,7 +19,7 @@ export interface RangesPage {
 
 export function rangeFilterOf(query: RangesQuery): ServedRangeFilter {
   const { key, node, encoding } = query
-  const chosen = chosenKeyspace(query.keyspace, query.spread)
+  const chosen = namedKeyspace(query)
   if (key === undefined && encoding !== undefined) throw badRequest('encoding requires key')
   const { keyspace, spread } = chosen ?? DEFAULT_CHOICE
   const prefix = keyspacePrefix(keyspace, spread)

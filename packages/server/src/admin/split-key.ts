@@ -1,7 +1,7 @@
 import { CordilleraError, type Key } from '@cordillera/base'
 import { BUCKET_BYTES, isSpreadBound, KEY_BYTES_MAX, keyspacePrefix, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { decodeKey, type Encoding, utf8Of } from '../keys/key-codec.js'
-import { chosenKeyspace, DEFAULT_CHOICE, type KeyspaceChoice } from '../keys/keyspace-parameter.js'
+import { DEFAULT_CHOICE, type KeyspaceChoice, namedKeyspace } from '../keys/keyspace-parameter.js'
 import { badRequest } from '../problem.js'
 import type { ServedAdmin } from '../served-node.js'
 import type { RangeInfo } from './cluster-schemas.js'
@@ -16,7 +16,7 @@ import { findRange, viewRange } from './range-pages.js'
 export async function splitKeyOf(node: ServedAdmin, rangeId: number, text: string, query: SplitQuery): Promise<Key> {
   const range = await findRange(node, rangeId)
   if (rangeId === SYSTEM_RANGE_ID) throw badRequest(`range ${rangeId} is the system range and cannot be split`)
-  const { keyspace, spread } = chosenKeyspace(query.keyspace, query.spread) ?? keyspaceOf(range)
+  const { keyspace, spread } = namedKeyspace(query) ?? keyspaceOf(range)
   const bound = boundOf(text, query, spread)
   const key = keyspacePrefix(keyspace, spread) + bound
   const holder = (await node.ranges({ key })).ranges[0]

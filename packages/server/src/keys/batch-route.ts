@@ -39,7 +39,10 @@ const BatchQuery = StrictObject({
 type BatchQuery = Static<typeof BatchQuery>
 
 const BatchSchema = Type.Object({
-  version: Type.Integer({ minimum: 1, description: 'The version of every key that was written.' }),
+  version: Type.Integer({
+    minimum: 1,
+    description: 'The version of every key that was written. With only checks: a version at which they all held.',
+  }),
 })
 
 export function batchRoute(deps: ServerDeps): ApiRoute {
@@ -51,7 +54,7 @@ export function batchRoute(deps: ServerDeps): ApiRoute {
     audience: 'user',
     summary: 'Write several keys atomically',
     description:
-      'All operations take effect, or none, even across ranges. A `check` writes nothing and needs only a read grant. With `Idempotency-Key`, a retry gets the first answer if its first key is the same. Keys and values together can have at most 40 MiB. A large batch is written in parts, and `timeoutMs` applies to each.',
+      'All operations take effect, or none, even across ranges. A `check` writes nothing and needs only a read grant. With `Idempotency-Key`, a retry gets the first answer if the first key that it writes is the same. Keys and values together can have at most 40 MiB. A large batch is written in parts, and `timeoutMs` applies to each.',
     query: BatchQuery,
     body: {
       schema: BatchBody,
@@ -157,8 +160,11 @@ async function readBatch(
     }
   }
   if (idempotencyKey === undefined || fingerprint === undefined) return { mutations, idempotency: undefined }
+  // The outcome is stored with the first written key.
+  const first = mutations.find(({ kind }) => kind !== 'check')
+  if (first === undefined) throw badRequest('a batch with only checks writes nothing; send it without Idempotency-Key')
   const asked = { method: 'POST', condition: JSON.stringify(options), body: fingerprint.digest() }
-  return { mutations, idempotency: idempotencyOf(mutations[0]!.key, idempotencyKey, asked) }
+  return { mutations, idempotency: idempotencyOf(first.key, idempotencyKey, asked) }
 }
 
 function mutationsIn(query: BatchQuery): (op: BatchOp) => Mutation {

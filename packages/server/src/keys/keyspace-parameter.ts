@@ -15,6 +15,12 @@ export function chosenKeyspace(keyspace: string | undefined, spread = false): Ke
   return keyspace === undefined ? undefined : { keyspace, spread }
 }
 
+/** For admin routes. They have no default keyspace, so even `spread=false` needs a name. */
+export function namedKeyspace({ keyspace, spread }: Partial<KeyspaceChoice>): KeyspaceChoice | undefined {
+  if (keyspace === undefined && spread !== undefined) throw badRequest('spread requires keyspace')
+  return chosenKeyspace(keyspace, spread)
+}
+
 export function checkKeyspace(keyspace: string | undefined, spread: boolean): void {
   if (keyspace === undefined && spread) throw badRequest('spread requires keyspace')
   if (keyspace === undefined || isKeyspaceName(keyspace)) return

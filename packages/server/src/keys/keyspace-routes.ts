@@ -46,7 +46,7 @@ export function keyspaceRoutes(deps: ServerDeps): ApiRoute[] {
       audience: 'user',
       summary: 'Delete the keys with a prefix',
       description:
-        'Deletes the keys that one snapshot sees, in several batches, and `timeoutMs` applies to each. It is not atomic: after an error, send it again. It needs a write grant for the whole prefix.',
+        'Deletes the keys that one snapshot sees, in several batches, and `timeoutMs` applies to each. It is not atomic: after an error, send it again. It stops if the client disconnects. It needs a write grant for the whole prefix.',
       query: DeleteQuery,
       answers: { 200: { description: 'The keys are deleted.', schema: Type.Object({ deleted: Count }) } },
       refusals: ['BAD_ENCODING', 'KEY_TOO_LARGE', 'SNAPSHOT_EXPIRED', 'OUTCOME_UNKNOWN'],
@@ -76,6 +76,8 @@ async function deletePrefix(
   try {
     for (let rest: typeof scan | undefined = scan; rest !== undefined; ) {
       const part = await scanPart(router, rest, clock.now() + timeoutMs)
+      // A user who interrupts a mistaken command expects it to stop.
+      if (raw.socket.destroyed) throw new CordilleraError('UNAVAILABLE', { detail: 'the client has disconnected' })
       const deletes = part.entries.map(({ key }) => ({ kind: 'delete', key }) as const)
       if (deletes.length > 0) await router.transactions.write(deletes, clock.now() + timeoutMs)
       deleted += deletes.length

@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
-import { type Served, serveFake } from '../testing/http-client.js'
+import { RawConnection, type Served, serveFake } from '../testing/http-client.js'
 
 let served: Served
 beforeAll(async () => {
@@ -33,6 +33,7 @@ it.each([
   ['PUT', '?ttlMs=1.5'],
   ['PUT', '?ttlMs='],
   ['PUT', '?ttlMs=3153600000001'],
+  ['PUT', '?ttlMs=5&expiresAt=5'],
   ['GET', '?ttlMs=5'],
   ['DELETE', '?ttlMs=5'],
 ])('%s %s is refused, and nothing is written', async (method, query) => {
@@ -55,4 +56,16 @@ it('each put in a batch can have its own ttlMs', async () => {
   ).toBe(200)
   for (const ttlMs of [0, '5', 1.5]) expect((await batch([{ ...put, ttlMs }])).status).toBe(400)
   expect((await batch([{ op: 'del', key: 'a', ttlMs: 5 }])).status).toBe(400)
+})
+
+it('gets and scans report an expiry, rounded up to milliseconds', async () => {
+  served.node.data.set('default\x00lease', { version: 1, value: new Uint8Array(100_000), expiresAt: 7_001 })
+  // Only the first request takes the fast path.
+  const connection = new RawConnection(served.port).write('GET /v1/kv/lease HTTP/1.1\r\nHost: a\r\n\r\n')
+  await connection.until(({ received }) => received.includes('\r\n\r\n'))
+  expect(connection.received).toContain('\r\nExpires-At: 8\r\n')
+  expect((await served.get('/v1/kv/lease?timeoutMs=900')).headers['expires-at']).toBe('8')
+  expect((await served.get('/v1/kv?prefix=lease')).json()).toMatchObject({ entries: [{ expiresAt: 8 }] })
+  const line = await served.send({ path: '/v1/kv?prefix=lease', headers: { accept: 'application/x-ndjson' } })
+  expect(line.json()).toMatchObject({ expiresAt: 8 })
 })

@@ -189,10 +189,10 @@ export class FakeNode implements ServedNode {
     const entries = []
     let bytes = 0
     for (const key of keys) {
-      const { version, value } = data.get(key)!
+      const { version, value, expiresAt } = data.get(key)!
       bytes += key.length + value.length
       if (entries.length >= limit || (entries.length > 0 && bytes > bytesMax)) return { entries, more: true, at }
-      entries.push({ key, version, value: values ? value : new Uint8Array() })
+      entries.push({ key, version, value: values ? value : new Uint8Array(), ...(expiresAt && { expiresAt }) })
     }
     return { entries, more: false, at }
   }

@@ -1,0 +1,90 @@
+import { afterAll, beforeAll, beforeEach, expect, it, vi } from 'vitest'
+import { MemoryBudget } from '../load/memory-budget.js'
+import { RawConnection, type Served, serveFake } from '../testing/http-client.js'
+
+const KEYS = ['default\x00a', 'default\x00\xff', 'default\x00\xff\xff', 'default\x013a', 'default.2\x00a']
+
+let served: Served
+beforeAll(async () => {
+  served = await serveFake()
+})
+afterAll(() => served.close())
+beforeEach(() => {
+  vi.restoreAllMocks()
+  served.node.pagesMax = Number.POSITIVE_INFINITY
+  served.node.data.clear()
+  fill(KEYS)
+})
+
+function fill(keys: readonly string[]): void {
+  for (const key of keys) served.node.data.set(key, { version: 1, value: new Uint8Array() })
+}
+
+const fillTwoPages = () => fill(Array.from({ length: 1_500 }, (_, i) => `default\x00n${i}`))
+const clear = (query: string) => served.send({ method: 'DELETE', path: `/v1/kv?${query}` })
+
+it('lists plain and spread keyspaces, even if one name begins with another', async () => {
+  const keyspaces = [
+    { name: 'default', spread: false },
+    { name: 'default', spread: true },
+    { name: 'default.2', spread: false },
+  ]
+  expect((await served.get('/v1/keyspaces')).json()).toEqual({ keyspaces })
+})
+
+it.each([
+  ['prefix=ff&encoding=hex', [1, 2]],
+  ['all=true', [0, 1, 2]],
+  ['keyspace=default&spread=true&prefix=a', [3]],
+  ['keyspace=default&spread=true&all=true', [3]],
+  ['prefix=b', []],
+])('a delete with %s stays in its keyspace', async (query, gone: number[]) => {
+  expect((await clear(query)).json()).toEqual({ deleted: gone.length })
+  expect([...served.node.data.keys()]).toEqual(KEYS.filter((_, i) => !gone.includes(i)))
+})
+
+it.each([
+  '',
+  'prefix=',
+  'prefix=&encoding=hex',
+  'all=false',
+  'all',
+  'all=true&prefix=a',
+  'all=true&prefix=',
+  'prefix=a&limit=1',
+  'all=true&start=b',
+])('a delete with "%s" is refused', async (query) => {
+  expect((await clear(query)).json()).toMatchObject({ code: 'BAD_REQUEST' })
+  expect(served.node.data.size).toBe(KEYS.length)
+})
+
+it('a delete that fails midway does not claim that nothing was written', async () => {
+  fillTwoPages()
+  served.node.pagesMax = 1
+  expect((await clear('prefix=n')).json()).toMatchObject({ code: 'OUTCOME_UNKNOWN' })
+  expect((await clear('prefix=n')).json()).toMatchObject({ code: 'UNAVAILABLE' })
+  served.node.pagesMax = 1
+  expect((await clear('prefix=n')).json()).toEqual({ deleted: 500 })
+})
+
+it("a delete uses its caller's share of memory, and stops when the caller disconnects", async () => {
+  fillTwoPages()
+  const shareOf = vi.spyOn(MemoryBudget.prototype, 'shareOf')
+  const release = vi.spyOn(MemoryBudget.prototype, 'release')
+  vi.spyOn(served.node.router.transactions, 'write').mockImplementation(async () => {
+    shareOf.mock.lastCall![0].destroy()
+    return 1
+  })
+  new RawConnection(served.port).write('DELETE /v1/kv?prefix=n HTTP/1.1\r\nHost: a\r\n\r\n')
+  await vi.waitFor(
+    () => expect(release).toHaveBeenCalledWith(expect.any(Number), shareOf.mock.results[0]?.value),
+    10_000,
+  )
+  expect(served.node.router.transactions.write).toHaveBeenCalledOnce()
+})
+
+it('a batch with only checks refuses an Idempotency-Key, which it could not store', async () => {
+  const body = JSON.stringify({ ops: [{ op: 'check', key: 'a', ifVersion: 1 }] })
+  const send = (headers = {}) => served.send({ method: 'POST', path: '/v1/batch', body, headers })
+  expect([(await send()).status, (await send({ 'idempotency-key': 'k' })).status]).toEqual([200, 400])
+})
