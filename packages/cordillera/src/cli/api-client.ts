@@ -1,3 +1,4 @@
+import type { IncomingHttpHeaders } from 'node:http'
 import { CordilleraError, type ErrorCode, errorKinds } from '@cordillera/base'
 import { readToken } from '../config/token-file.js'
 import { invalidConfig } from '../errors.js'
@@ -28,14 +29,14 @@ export class ApiClient {
   }
 
   /** `target` is an encoded path with its query. */
-  async request(target: string, options: ApiRequest = {}): Promise<{ body: Uint8Array; etag: string }> {
+  async request(target: string, options: ApiRequest = {}): Promise<{ body: Uint8Array; headers: IncomingHttpHeaders }> {
     const files = this.tlsDir === undefined ? undefined : await readTlsFiles(this.tlsDir)
     const tls = files && dialOptions(checkTlsFiles(files, 'client', Date.now()))
     const headers = { ...options.headers }
     if (this.#tokenFile !== undefined) headers.authorization = `Bearer ${readToken(this.#tokenFile)}`
-    const { status, body, etag } = await sendRequest(this.#endpoint + target, { ...options, headers }, tls)
-    if (status < 300) return { body, etag }
-    throw problemError(status, body)
+    const answer = await sendRequest(this.#endpoint + target, { ...options, headers }, tls)
+    if (answer.status < 300) return answer
+    throw problemError(answer.status, answer.body)
   }
 
   async json<T>(target: string, options: ApiRequest = {}): Promise<JsonResponse<T>> {
@@ -71,11 +72,15 @@ export function queryOf(parameters: Query): string {
 }
 
 /** A URL normalizes "." and ".." even if they are escaped, so these keys are sent as hex. */
-export function keyTarget(key: string, { encoding, keyspace, spread, ttlMs, maxStalenessMs }: Query): string {
+export function keyTarget(
+  key: string,
+  { encoding, keyspace, spread, ttlMs, expiresAt, maxStalenessMs }: Query,
+): string {
+  const options = { keyspace, spread, ttlMs, expiresAt, maxStalenessMs }
   if (encoding === undefined && (key === '.' || key === '..')) {
-    return `/v1/kv/${Buffer.from(key).toString('hex')}${queryOf({ encoding: 'hex', keyspace, spread, ttlMs, maxStalenessMs })}`
+    return `/v1/kv/${Buffer.from(key).toString('hex')}${queryOf({ encoding: 'hex', ...options })}`
   }
-  return `/v1/kv/${encodeURIComponent(key)}${queryOf({ encoding, keyspace, spread, ttlMs, maxStalenessMs })}`
+  return `/v1/kv/${encodeURIComponent(key)}${queryOf({ encoding, ...options })}`
 }
 
 export function problemError(status: number, body: Uint8Array): CordilleraError {

@@ -178,6 +178,9 @@ function addKv(kv: Command, onCluster: OnCluster): void {
   const put = write('put <key> [value]', 'write a key; without a value, read standard input')
     .addOption(ifNoneMatch)
     .option('--ttl-ms <ms>', 'delete the key after this many milliseconds')
+    .addOption(
+      new Option('--expires-at <ms>', 'delete the key at this time, in milliseconds since 1970').conflicts('ttlMs'),
+    )
   onCluster(put, kvPut)
   onCluster(write('del <key>', 'delete a key'), kvDel)
   const scan = command('scan', 'list keys in order')

@@ -1,15 +1,16 @@
 import { isUtf8 } from 'node:buffer'
-import { CordilleraError } from '@cordillera/base'
+import { CordilleraError, isoTime } from '@cordillera/base'
 import { VALUE_BYTES_MAX } from '@cordillera/ranges'
 import { invalidConfig } from '../errors.js'
-import { type ApiRequest, keyTarget, queryOf } from './api-client.js'
+import { type ApiRequest, keyTarget, queryOf, withRemedy } from './api-client.js'
 import type { CommandContext, CommandFlags, CommandIo } from './command-context.js'
 import { formatTable } from './table.js'
 
 export async function kvGet({ client, output, io, args: [key], flags }: CommandContext): Promise<void> {
-  const { body, etag } = await client.request(keyTarget(key!, flags))
+  const { body, headers } = await client.request(keyTarget(key!, flags))
   if (output !== 'json') return io.out(body)
-  io.out(`${JSON.stringify(entryOf(key!, body, versionOf(etag), flags))}\n`)
+  const expiresAt = headers['expires-at'] && Number(headers['expires-at'])
+  io.out(`${JSON.stringify({ ...entryOf(key!, body, versionOf(headers.etag), flags), expiresAt })}\n`)
 }
 
 export async function kvPut(context: CommandContext): Promise<void> {
@@ -24,8 +25,8 @@ export function kvDel(context: CommandContext): Promise<void> {
 }
 
 async function write({ client, output, io, args: [key], flags }: CommandContext, request: ApiRequest): Promise<void> {
-  const { etag } = await client.request(keyTarget(key!, flags), request)
-  const version = versionOf(etag)
+  const { headers } = await client.request(keyTarget(key!, flags), request)
+  const version = versionOf(headers.etag)
   io.out(output === 'json' ? `${JSON.stringify({ version })}\n` : `version ${version}\n`)
 }
 
@@ -36,16 +37,22 @@ export async function kvScan({ client, output, io, flags }: CommandContext): Pro
   const query = queryOf({ keyspace, spread, prefix, start, end, limit, reverse, values: skipped, cursor, encoding })
   const { value, text } = await client.json<{ entries: Entry[]; cursor?: string }>(`/v1/kv${query}`)
   if (output === 'json') return io.out(`${text}\n`)
-  const rows = value.entries.map((entry) => [entry.key, entry.version, shorten(entry.value), entry.encoding ?? ''])
-  io.out(formatTable(['KEY', 'VERSION', 'VALUE', 'ENCODING'], rows))
+  const rows = value.entries.map((entry) => {
+    const expires = entry.expiresAt === undefined ? null : isoTime(entry.expiresAt)
+    return [entry.key, entry.version, expires, shorten(entry.value), entry.encoding ?? '']
+  })
+  io.out(formatTable(['KEY', 'VERSION', 'EXPIRES', 'VALUE', 'ENCODING'], rows))
   if (value.cursor !== undefined) io.err(`To see more, add --cursor ${value.cursor}\n`)
 }
 
 export async function kvClear({ client, output, io, flags }: CommandContext): Promise<void> {
   const { keyspace, spread, prefix, all, encoding } = flags
-  const { value, text } = await client.json<{ deleted: number }>(
-    `/v1/kv${queryOf({ keyspace, spread, prefix, all, encoding })}`,
-    { method: 'DELETE' },
+  if (all === true ? prefix !== undefined : !prefix) {
+    throw invalidConfig('give either a --prefix that is not empty, or --all to delete every key of the keyspace')
+  }
+  const target = `/v1/kv${queryOf({ keyspace, spread, prefix, all, encoding })}`
+  const { value, text } = await withRemedy('some keys may be left; run the command again', () =>
+    client.json<{ deleted: number }>(target, { method: 'DELETE' }),
   )
   io.out(output === 'json' ? `${text}\n` : `deleted ${value.deleted}\n`)
 }
@@ -60,6 +67,7 @@ interface Entry {
   readonly key: string
   readonly value?: string
   readonly version: number
+  readonly expiresAt?: number
   readonly encoding?: string
 }
 
@@ -88,7 +96,7 @@ function checkedKey(key: string): string {
   throw invalidConfig('--idempotency-key must consist of visible ASCII characters')
 }
 
-function versionOf(etag: string): number {
+function versionOf(etag = ''): number {
   return Number(etag.replaceAll('"', ''))
 }
 

@@ -145,6 +145,33 @@ describe('kv', () => {
     })
   })
 
+  it('sets and shows expiries', async () => {
+    const [expiresAt, shown] = [4_102_444_800_000, '2100-01-01T00:00:00']
+    node.answer = (res) => res.writeHead(200, { etag: '"42"', 'expires-at': expiresAt }).end('v')
+    expect(JSON.parse((await node.run(['kv', 'get', 'a', '-o', 'json'])).out)).toMatchObject({ expiresAt })
+    await node.run(['kv', 'put', 'a', 'v', '--expires-at', `${expiresAt}`])
+    expect(node.received[1]!.url).toBe(`/v1/kv/a?expiresAt=${expiresAt}`)
+    node.answer = json({ entries: [{ key: 'a', version: 7, expiresAt }] })
+    expect((await node.run(['kv', 'scan'])).out).toContain(shown)
+    const lines = [
+      { version: 7, events: [{ type: 'put', key: 'a', value: 'v', expiresAt }] },
+      { error: { code: 'COMPACTED' } },
+    ]
+    node.answer = (res) =>
+      res
+        .writeHead(200, { 'content-type': 'application/x-ndjson' })
+        .end(lines.map((line) => `${JSON.stringify(line)}\n`).join(''))
+    expect((await node.run(['kv', 'watch'])).out).toContain(`7 put a v (expires ${shown}`)
+  })
+
+  it('clear needs a prefix or --all, and says what to do if it stops midway', async () => {
+    for (const args of [[], ['--prefix', ''], ['--all', '--prefix', 'a']])
+      expect((await node.run(['kv', 'clear', ...args])).err).toMatch(/CONFIG_INVALID.*--all/)
+    node.answer = problem(504, 'OUTCOME_UNKNOWN')
+    expect((await node.run(['kv', 'clear', '--all'])).err).toContain('run the command again')
+    expect(node.received).toEqual([{ method: 'DELETE', url: '/v1/kv?all=true', body: '' }])
+  })
+
   it('scan prints a table, or the body', async () => {
     const body = {
       entries: [

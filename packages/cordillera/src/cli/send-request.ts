@@ -45,7 +45,7 @@ export async function sendRequest(
       request.on('response', resolve).on('error', reject).end(body)
     })
     if (response.statusCode === 200) await consume?.(response)
-    return { status: response.statusCode!, etag: response.headers.etag ?? '', body: await buffer(response) }
+    return { status: response.statusCode!, headers: response.headers, body: await buffer(response) }
   } catch (cause) {
     const error = cause as NodeJS.ErrnoException
     const mistake = wasSent ? undefined : tlsMistake(error, request.socket ?? {})

@@ -1,5 +1,5 @@
 import type { IncomingMessage } from 'node:http'
-import { CordilleraError, NO_BYTES } from '@cordillera/base'
+import { CordilleraError, isoTime, NO_BYTES } from '@cordillera/base'
 import { delay } from '../platform/host-timers.js'
 import { problemError, queryOf } from './api-client.js'
 import type { CommandContext } from './command-context.js'
@@ -11,7 +11,7 @@ const SILENCE_MS = 35_000
 
 interface Line {
   readonly version: number
-  readonly events: readonly { type: string; key: string; value?: string; encoding?: string }[]
+  readonly events: readonly { type: string; key: string; value?: string; expiresAt?: number; encoding?: string }[]
   readonly reset?: true
   readonly more?: true
   readonly error?: { readonly status: number }
@@ -76,9 +76,10 @@ async function* linesOf(response: IncomingMessage): AsyncGenerator<string> {
 }
 
 function format({ version, events, reset }: Line): string {
-  const lines = events.map(({ type, key, value, encoding }) => {
+  const lines = events.map(({ type, key, value, expiresAt, encoding }) => {
     const entry = value === undefined ? quote(key) : `${quote(key)} ${quote(value)}`
-    return `${version} ${type} ${entry}${encoding === undefined ? '' : ` (${encoding})`}\n`
+    const expires = expiresAt === undefined ? '' : ` (expires ${isoTime(expiresAt)})`
+    return `${version} ${type} ${entry}${encoding === undefined ? '' : ` (${encoding})`}${expires}\n`
   })
   return (reset ? `${version} reset\n` : '') + lines.join('')
 }
