@@ -18,7 +18,7 @@ export const grants = fc.record({
   prefix: text(0),
 })
 export const operations = fc.record({
-  kind: fc.constantFrom('get', 'put', 'del', 'batch', 'transaction', 'scan', 'size', 'clear', 'compact'),
+  kind: fc.constantFrom('get', 'put', 'del', 'batch', 'check', 'transaction', 'scan', 'size', 'clear', 'compact'),
   keyspace,
   spread: fc.boolean(),
   keys: fc.uniqueArray(text(1), { minLength: 2, maxLength: 2 }).map((keys) => keys.sort() as [string, string]),
@@ -37,6 +37,7 @@ export function isAllowed(held: readonly Drawn<typeof grants>[], { kind, keyspac
     put: writes(a),
     del: writes(a),
     batch: writes(a) && writes(b),
+    check: reads(a) && writes(b),
     transaction: reads(a) && writes(b),
     scan: span.every(reads),
     size: span.every(reads),
@@ -51,6 +52,11 @@ export function runOnClient(db: Cordillera, { kind, keys: [a, b] }: Operation, v
     put: () => db.put(a, value),
     del: () => db.del(a),
     batch: () => db.batch([a, b].map((key) => ({ type: 'put', key, value }))),
+    check: () =>
+      db.batch([
+        { type: 'check', key: `${a}!`, ifVersion: 0 },
+        { type: 'put', key: b, value },
+      ]),
     transaction: () => db.transaction(async (tx) => tx.get(a).then(() => tx.put(b, value))),
     scan: () => db.iterator({ gte: a, lt: b }).all(),
     size: () => db.approximateSize(a, b),
@@ -64,11 +70,13 @@ export function asHttpRequest({ kind, keyspace, spread, keys: [a, b] }: Operatio
   const query = `keyspace=${keyspace}&spread=${spread && keyspace !== 'default'}`
   const path = `/v1/kv/${a}${keyspace === 'default' ? '' : `?${query}`}`
   const ops = [a, b].map((key) => ({ op: 'put', key, value }))
+  const checked = [{ op: 'check', key: `${a}!`, ifVersion: 0 }, ops[1]]
   const requests: Partial<Record<Operation['kind'], { path: string; method?: string; body?: string }>> = {
     get: { path },
     put: { path, method: 'PUT', body: value },
     del: { path, method: 'DELETE' },
     batch: { path: `/v1/batch?${query}`, method: 'POST', body: JSON.stringify({ ops }) },
+    check: { path: `/v1/batch?${query}`, method: 'POST', body: JSON.stringify({ ops: checked }) },
     scan: { path: `/v1/kv?${query}&start=${a}&end=${b}` },
   }
   return requests[kind]

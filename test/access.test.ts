@@ -3,7 +3,8 @@ import { once } from 'node:events'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { promisify } from 'node:util'
+import { createInterface } from 'node:readline'
+import { inspect, promisify } from 'node:util'
 import { gunzipSync } from 'node:zlib'
 import { connect } from 'cordillera'
 import fc from 'fast-check'
@@ -154,6 +155,145 @@ test('a grant of its prefix covers a sublevel', SLOW, async () => {
   expect(await carts.keys().all()).toEqual(['a'])
   await carts.clear()
   expect(await carts.keys({ reverse: true }).all()).toEqual([])
+})
+
+/** Without a user, it uses the admin certificate. */
+async function ask(user: string | undefined, method: string, path: string, body?: object, headers = {}) {
+  const login = user && { tlsDir, headers: { ...headers, authorization: `Bearer ${tokenOf(user)}` } }
+  const answer = await first.fetch(path, { method, headers, ...(body && { body: JSON.stringify(body) }), ...login })
+  // biome-ignore lint/suspicious/noExplicitAny: the tests check the shape.
+  return { status: answer.status, ...((await answer.json()) as any) }
+}
+
+async function splitAt(key: string, keyspace: string): Promise<void> {
+  const { ranges } = await ask(undefined, 'GET', `/v1/admin/ranges?${keyspace}&key=${key}`)
+  const path = `/v1/admin/ranges/${ranges[0].rangeId}/split?wait=true&timeoutMs=30000&${keyspace}`
+  expect(await ask(undefined, 'POST', path, { key })).toMatchObject({ operator: { state: 'done' } })
+}
+
+test('a check in another range needs only a read grant, and reveals nothing without one', SLOW, async () => {
+  await change({ action: 'grant', role: 'rates', access: 'read', keyspace: 'bank', prefix: 'rate' })
+  await change({ action: 'grant', role: 'teller', access: 'write', keyspace: 'bank', prefix: 'account/' })
+  await Promise.all([issueToken('gina', 'rates', 'teller'), issueToken('hal', 'rates'), splitAt('m', 'keyspace=bank')])
+  const [admin, gina, hal] = [client('bank'), client('bank', 'gina'), client('bank', 'hal')]
+  await admin.batch(['rate', 'secret'].map((key) => ({ type: 'put', key, value: '1' })))
+  const { version } = (await admin.getEntry('rate'))!
+  const mismatch = { index: 0, key: 'rate', version }
+  const put = { key: 'account/1', value: 'v' }
+  for (const [user, db, writes] of [
+    ['gina', gina, [put]],
+    ['hal', hal, []],
+  ] as const) {
+    const overHttp = (key: string, ifVersion: number) => {
+      const ops = [{ op: 'check', key, ifVersion }, ...writes.map((write) => ({ op: 'put', ...write }))]
+      return ask(user, 'POST', '/v1/batch?keyspace=bank', { ops })
+    }
+    const inLibrary = (key: string, ifVersion: number) =>
+      db.batch([{ type: 'check', key, ifVersion }, ...writes.map((write) => ({ type: 'put' as const, ...write }))])
+    expect(await overHttp('rate', 0)).toMatchObject({ status: 412, mismatch })
+    await expect(inLibrary('rate', 0)).rejects.toMatchObject({ details: { key: 'rate', version } })
+    for (const guess of [0, version]) {
+      const answers = [await overHttp('secret', guess), await inLibrary('secret', guess).catch((error) => error)]
+      expect(answers).toMatchObject([{ code: 'PERMISSION_DENIED' }, { code: 'PERMISSION_DENIED' }])
+      expect(inspect(answers, { depth: null })).not.toContain(String(version))
+    }
+    expect(await admin.get(put.key)).toBeUndefined()
+    expect(await overHttp('rate', version)).toMatchObject({ status: 200 })
+    await inLibrary('rate', version)
+    expect(await admin.get(put.key)).toBe(writes[0]?.value)
+    await admin.del(put.key)
+  }
+  expect(await admin.getEntry('rate')).toEqual({ value: '1', version })
+
+  // Both conditions would fail on a key with this version, but only the check does.
+  const ops = [
+    { op: 'put', ...put, ifVersion: 0 },
+    { op: 'check', key: 'rate', ifVersion: 0 },
+  ]
+  for (let i = 0; i < 2; i++) {
+    const answer = await ask('gina', 'POST', '/v1/batch?keyspace=bank', { ops }, { 'idempotency-key': 'once' })
+    expect(answer).toMatchObject({ status: 412, mismatch: { ...mismatch, index: 1 } })
+  }
+})
+
+test('keyspace lists and deletes by prefix keep to the grants, across ranges and buckets', SLOW, async () => {
+  const spread = 'keyspace=logs&spread=true'
+  const fill = (query: string, keys: string[]) =>
+    ask(undefined, 'POST', `/v1/batch?${query}`, { ops: keys.map((key) => ({ op: 'put', key, value: '' })) })
+  const own = Array.from({ length: 40 }, (_, i) => `eu/${i}`)
+  await splitAt('8', spread)
+  await splitAt('eu/5', 'keyspace=logs')
+  for (const query of ['keyspace=logs', spread]) await fill(query, ['eu', ...own, 'eu0'])
+  await fill('keyspace=other', ['us/1'])
+  await fill('keyspace=zone', ['z'])
+  // A grant with a prefix has 17 spans, so `connect()` needs more than one page of them.
+  const prefixes = Array.from({ length: 16 }, (_, i) => `eu/${i}/`)
+  await Promise.all(
+    prefixes.map((prefix) => change({ action: 'grant', role: 'many', access: 'read', keyspace: 'other', prefix })),
+  )
+  await change({ action: 'grant', role: 'eu', access: 'write', keyspace: 'logs', prefix: 'eu/' })
+  await change({ action: 'grant', role: 'eu', access: 'read', keyspace: 'zone' })
+  await Promise.all([issueToken('ida', 'eu', 'many'), issueToken('jon')])
+  const zone = { name: 'zone', spread: false }
+  const visible = [{ name: 'logs', spread: false }, { name: 'logs', spread: true }, zone]
+  const db = client('logs', 'ida')
+  expect(await db.keyspaces()).toEqual(visible)
+  await change({ action: 'set-user', user: 'ida', roles: ['eu'] })
+  expect((await cli('kv keyspaces', 'ida')).stdout).toMatch(
+    /^KEYSPACE +KIND\nlogs +plain\nlogs +spread\nzone +plain\n$/,
+  )
+  expect(await client('logs', 'jon').keyspaces()).toEqual([])
+  expect(await client('logs').keyspaces()).toEqual(
+    expect.arrayContaining([...visible, { name: 'other', spread: false }]),
+  )
+
+  for (const query of [
+    'keyspace=logs&prefix=eu',
+    `${spread}&prefix=eu`,
+    `${spread}&all=true`,
+    'keyspace=zone&prefix=z',
+  ]) {
+    expect(await ask('ida', 'DELETE', `/v1/kv?${query}`)).toMatchObject({ status: 403 })
+  }
+  expect((await cli('kv clear --keyspace logs --spread --prefix eu/', 'ida')).stdout).toBe('deleted 40\n')
+  expect(await ask('ida', 'DELETE', '/v1/kv?keyspace=logs&prefix=eu/')).toEqual({ status: 200, deleted: 40 })
+  for (const query of ['keyspace=logs', spread]) {
+    expect((await ask(undefined, 'GET', `/v1/kv?${query}`)).entries).toMatchObject([{ key: 'eu' }, { key: 'eu0' }])
+  }
+  expect([await db.keyspaces(), (await ask('ida', 'GET', '/v1/keyspaces')).keyspaces]).toEqual([[zone], [zone]])
+})
+
+test.for(['keyspace=leases', 'keyspace=leases&spread=true'])('HTTP reports expiries in %s', SLOW, async (query) => {
+  const flags = `--keyspace leases${query.includes('spread') ? ' --spread' : ''}`
+  await splitAt('8', query)
+  const expiresAt = 4_102_444_800_000
+  const keys = [...'01239abc']
+  const ops = keys.map((key, i) => ({
+    op: 'put',
+    key,
+    value: '',
+    ...(i % 2 === 0 ? { expiresAt } : { ttlMs: 600_000 }),
+  }))
+  const command = cli(`kv watch ${flags} --initial -o json`)
+  command.catch(() => {})
+  afterTest(() => void command.child.kill())
+  const lines = createInterface(command.child.stdout!)[Symbol.asyncIterator]()
+  await lines.next()
+  const { version } = await ask(undefined, 'POST', `/v1/batch?${query}`, { ops })
+  const expected = keys.map((key, i) => ({
+    key,
+    expiresAt: i % 2 === 0 ? expiresAt : Math.ceil(version / 1_000) + 600_000,
+  }))
+  const events: { key: string }[] = []
+  while (events.length < keys.length) events.push(...JSON.parse((await lines.next()).value).events)
+  expect(events.sort((a, b) => a.key.localeCompare(b.key))).toMatchObject(expected)
+  for (const node of cluster.nodes) {
+    expect(await (await node.fetch(`/v1/kv?${query}&values=false`)).json()).toMatchObject({ entries: expected })
+    await node.fetch(`/v1/kv/copy?${query}&expiresAt=${expiresAt}`, { method: 'PUT', body: '' })
+    expect((await node.fetch(`/v1/kv/copy?${query}`)).headers.get('expires-at')).toBe(String(expiresAt))
+    await node.fetch(`/v1/kv/copy?${query}&expiresAt=1`, { method: 'PUT', body: '' })
+    expect((await node.fetch(`/v1/kv/copy?${query}`)).status).toBe(404)
+  }
 })
 
 test('a watch needs a grant for as long as it runs', SLOW, async () => {

@@ -15,6 +15,7 @@ const OPTIONS = {
   del: [...CALL, 'ifVersion', 'onVersion'],
   putOperation: [...DEL_OPERATION, 'ttl', 'expiresAt', 'type', 'key', 'value'],
   delOperation: [...DEL_OPERATION, 'type', 'key', 'value'],
+  checkOperation: [...DEL_OPERATION, 'type', 'key'],
   write: ['signal', 'onVersion'],
   iterator: [...RANGE, 'keys', 'values'],
   clear: RANGE,
@@ -72,7 +73,7 @@ export function checkOptions(method: string, kind: CallKind, options: unknown, i
     const value = (options as Record<string, unknown>)[name]
     if (value === undefined) continue
     if (allowed.includes(name)) checkValue(name, value)
-    else if (meantBy(name, allowed) !== '' && !(inherited && name in inherited)) throw refusal(method, name, allowed)
+    else if (meantBy(name, allowed) !== '' && value !== inherited?.[name as never]) throw refusal(method, name, allowed)
   }
 }
 

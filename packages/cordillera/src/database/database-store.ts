@@ -1,5 +1,5 @@
 import type { CordilleraError, Key, Version } from '@cordillera/base'
-import type { ScanPage, ScanPlan, VersionedValue } from '@cordillera/ranges'
+import type { Keyspace, ScanPage, ScanPlan, VersionedValue } from '@cordillera/ranges'
 import type { TransactionHost, Watch, WatchPlan } from '@cordillera/router'
 import type { KeySpan } from './key-span.js'
 
@@ -32,6 +32,8 @@ export interface DatabaseStore {
   write(operations: readonly WriteOperation[]): Promise<Version>
   /** Rejects if the user lacks write access to a part of the span. */
   checkWritable?(span: KeySpan): Promise<void>
+  /** Lists the keyspaces in which the user can read an entry. */
+  keyspaces(): Promise<Keyspace[]>
   /** Splits the span at the known range boundaries. */
   splitByRange(span: KeySpan): KeySpan[]
   scan(plan: ScanPlan): Promise<ScanPage>

@@ -1,5 +1,5 @@
 import type { Key, Version } from '@cordillera/base'
-import { type Keyspace, keyspaceSpan, listKeyspaces, type VersionedValue, withExpiryMs } from '@cordillera/ranges'
+import { type Keyspace, keyspaceSpan, type VersionedValue, withExpiryMs } from '@cordillera/ranges'
 import {
   type Isolation,
   runTransaction,
@@ -208,16 +208,14 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
   }
 
   /**
-   * Lists the keyspaces that have an entry, in order. A client with a token needs the role `admin`,
-   * or gets `PERMISSION_DENIED`. Not supported inside a transaction.
+   * Lists the keyspaces that have an entry, in order. A client with a token gets only those in
+   * which it can read an entry. Not supported inside a transaction.
    */
   async keyspaces(options?: { readonly signal?: AbortSignal | undefined } | null): Promise<Keyspace[]> {
     checkOptions('keyspaces()', 'keyspaces', options)
     if (options?.signal) return untilAborted(options.signal, () => this.keyspaces())
     if (this.status === 'opening') return this.deferAsync(() => this.keyspaces())
-    this.#storedSpans()
-    const store = this.#opened()
-    return this.#track(listKeyspaces((plan) => store.scan(plan)))
+    return this.#track(this.#opened().keyspaces())
   }
 
   /**
@@ -403,6 +401,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     const writes = operations.map((operation): WriteOperation => {
       const key = this.#keyOf(this.#prefixed(operation))
       if (operation.type === 'put') return { key, value: ownBytesOf(operation.value), ...parseWriteOptions(operation) }
+      if (operation.type !== 'del') throw badRequest('a prewrite hook must not change the type of an operation')
       return { key, value: undefined, ...parseWriteOptions({ ifVersion: operation.ifVersion }) }
     })
     const store = this.#opened()

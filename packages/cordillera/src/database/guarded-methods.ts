@@ -159,6 +159,7 @@ function checkOperations(level: Level, operations: Options[], options: Options |
     // `abstract-level` reports these.
     if (typeof operation !== 'object' || operation === null) continue
     if (operation.type === 'put') checkOptions('a put operation', 'putOperation', operation, options)
+    else if (operation.type === 'check') checkOptions('a check operation', 'checkOperation', operation, options)
     else checkOptions('this batch operation', 'delOperation', operation, options)
     const own = resolved(level, operation)
     if (own === operation) continue
@@ -202,12 +203,14 @@ class ChainedBatch extends BaseBatch {
 
   override put(key: unknown, value: unknown, options?: Options): unknown {
     checkOptions('put() of a chained batch', 'putOperation', options)
+    requireType('put', options)
     return super.put(key, value, options && resolved(this.#level, options))
   }
 
   override del(key: unknown, options?: Options): unknown {
     // The suite of `abstract-level` passes a value here.
     if (typeof options !== 'string') checkOptions('del() of a chained batch', 'delOperation', options)
+    requireType('del', options)
     const own = options && resolved(this.#level, options)
     // `abstract-level` would put this sublevel's prefix before that of the other one.
     if (own?.sublevel && !isWithin(own.sublevel as Level, this.#level))
@@ -239,6 +242,12 @@ class ChainedBatch extends BaseBatch {
   async _close(): Promise<void> {
     this.#level[SCOPE]?.batches.delete(this)
   }
+}
+
+/** `abstract-level` would overwrite the type, which turns a check into a write. */
+function requireType(type: 'put' | 'del', options: Options | undefined): void {
+  if ((options?.type ?? type) === type) return
+  throw badRequest(`${type}() of a chained batch cannot have the type "${options!.type}"; use batch([…]) instead`)
 }
 
 function isWithin(level: Level | null, ancestor: Level): boolean {

@@ -121,7 +121,12 @@ export class Sublevel<KDefault = string, VDefault = string> extends AbstractSubl
     run: (tx: Sublevel<KDefault, VDefault>) => Result | Promise<Result>,
     options?: TransactionOptions | null,
   ): Promise<Result> {
-    return this.#root.transaction((tx) => run(tx.sublevel(this)), options)
+    return this.#root.transaction(async (tx) => {
+      const view = tx.sublevel(this)
+      // A chained batch needs an open sublevel.
+      await view.open({ passive: true })
+      return run(view)
+    }, options)
   }
 
   /** See `Cordillera.sublevel`. */

@@ -72,6 +72,10 @@ export class TransactionStore implements DatabaseStore {
     return { version, close: () => this.#snapshots.delete(version) }
   }
 
+  keyspaces(): never {
+    throw new LevelError('LEVEL_NOT_SUPPORTED', 'Not supported inside a transaction')
+  }
+
   watch(): never {
     throw new LevelError('LEVEL_NOT_SUPPORTED', 'Not supported inside a transaction')
   }

@@ -54,3 +54,74 @@ it('a failed check names its key, even if an earlier condition expects another v
   await db.batch([{ type: 'check', key: 'b', ifVersion: version }, put])
   expect(await db.getEntry('b')).toEqual({ value: '', version })
 })
+
+it('a check is refused where it is not supported, and never deletes its key', async () => {
+  const sublevel = db.sublevel('checked')
+  await Promise.all([db.put('c', '1'), sublevel.put('c', '1')])
+  const refused = { code: 'BAD_REQUEST' }
+  for (const level of [db, sublevel] as unknown as (typeof db)[]) {
+    const entry = (await level.getEntry('c'))!
+    const check = { type: 'check', key: 'c', ifVersion: entry.version } as const
+    const chained = level.batch()
+    expect(() => chained.del('c', check)).toThrow('cannot have the type "check"')
+    expect(() => chained.put('c', '2', check)).toThrow('cannot have the type "check"')
+    await chained.write()
+    await expect(level.del('c', check)).rejects.toMatchObject(refused)
+    await expect(level.transaction((tx) => tx.batch([check]))).rejects.toMatchObject(refused)
+    for (const extra of [{ ifVersion: undefined }, { value: '1' }, { ttl: 5 }])
+      await expect(level.batch([{ ...check, ...extra } as never])).rejects.toMatchObject(refused)
+    await level.batch([check])
+    await level.batch([check, { type: 'put', key: 'd', value: '' }])
+    expect(await level.getEntry('c')).toEqual(entry)
+  }
+  const retype = (operation: object): void => void Object.assign(operation, { type: 'check' })
+  db.hooks.prewrite.add(retype)
+  await expect(db.put('c', '2')).rejects.toMatchObject(refused)
+  db.hooks.prewrite.delete(retype)
+  expect(await db.get('c')).toBe('1')
+})
+
+it.each([false, true])('every write on a sublevel honours onVersion and expiresAt (hook: %s)', async (hasHook) => {
+  const level = db.sublevel('outer').sublevel(`hook-${hasHook}`)
+  if (hasHook) level.hooks.prewrite.add(() => {})
+  let [version, expiresAt] = [0, 4_102_444_800_000]
+  const onVersion = (written: number): void => {
+    version = written
+  }
+  const put = { type: 'put', key: 'k', value: '' } as const
+  for (const write of [
+    () => level.put('k', '', { expiresAt, onVersion }),
+    () => db.put('k', '', { sublevel: level, expiresAt, onVersion }),
+    () => level.batch([{ ...put, expiresAt }], { onVersion }),
+    () => level.batch([put], { expiresAt, onVersion } as object),
+    () => level.batch().put('k', '', { expiresAt }).write({ onVersion }),
+    () => level.transaction((tx) => tx.put('k', '', { expiresAt }), { onVersion }),
+    () => level.transaction((tx) => tx.batch([{ ...put, expiresAt }]), { onVersion }),
+    () => level.transaction((tx) => tx.batch().put('k', '', { expiresAt }).write(), { onVersion }),
+  ]) {
+    expiresAt++
+    await write()
+    expect(await level.getEntry('k'), String(write)).toEqual({ value: '', version, expiresAt })
+  }
+  for (const write of [
+    () => level.batch([{ ...put, onVersion: () => {} } as never], { onVersion }),
+    () => level.transaction((tx) => tx.put('k', '', { onVersion })),
+    () => level.transaction((tx) => tx.batch([put], { onVersion })),
+    () => level.transaction((tx) => tx.batch().del('k').write({ onVersion })),
+    () => level.del('k', { expiresAt } as object),
+  ]) {
+    await expect(write(), String(write)).rejects.toMatchObject({ code: 'BAD_REQUEST' })
+  }
+  const before = version
+  await level.del('k', { onVersion })
+  expect(version).toBeGreaterThan(before)
+})
+
+it('entries() takes its snapshot when it is called, and checks its options', async () => {
+  const level = db.sublevel('entries')
+  await level.put('a', '1')
+  const entries = level.entries()
+  await level.put('a', '2')
+  expect(await entries.all()).toMatchObject([{ key: 'a', value: '1' }])
+  expect(() => level.entries('a' as never)).toThrow('must be an object')
+})

@@ -26,7 +26,8 @@ export interface TimeToLive {
 export interface VersionListener {
   /**
    * Gets the version of the write just before the call resolves. It is not called for an empty
-   * batch or a read-only transaction. If it throws, the call rejects although it has written.
+   * batch or a read-only transaction. A batch with only checks reports a version at which they all
+   * held. If the listener throws, the call rejects although it has written.
    */
   readonly onVersion?: ((version: number) => void) | undefined
 }

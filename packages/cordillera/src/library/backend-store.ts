@@ -1,6 +1,8 @@
 import { CordilleraError, type Key, keyToText, type Version } from '@cordillera/base'
 import {
   guardedBy,
+  type Keyspace,
+  listKeyspaces,
   type Mutation,
   type ScanPage,
   type ScanPlan,
@@ -119,8 +121,14 @@ export class BackendStore implements DatabaseStore {
   }
 
   async checkWritable(span: KeySpan): Promise<void> {
-    const { checkWritable } = this.#backend
-    if (checkWritable !== undefined) await this.#run(0, () => checkWritable(span, this.#deadlineMs()))
+    const { grants } = this.#backend
+    if (grants !== undefined) await this.#run(0, () => grants.checkWritable(span, this.#deadlineMs()))
+  }
+
+  async keyspaces(): Promise<Keyspace[]> {
+    const { grants } = this.#backend
+    const spans = grants && (await this.#run(0, () => grants.readableSpans(this.#deadlineMs())))
+    return listKeyspaces((plan) => this.scan(plan), spans)
   }
 
   splitByRange({ start, end }: KeySpan): KeySpan[] {

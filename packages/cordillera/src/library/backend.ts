@@ -12,8 +12,8 @@ export interface Backend {
   /** Only a standalone node in this thread has these. */
   readonly syncReads?: CordilleraNode['syncReads'] | undefined
   readonly spans: Pick<StoredSpans, 'approximateBytes' | 'compact' | 'presplit'>
-  /** Only a client with a token has this. */
-  readonly checkWritable?: ClusterClient['checkWritable'] | undefined
+  /** Only a client with a token has these. */
+  readonly grants?: Pick<ClusterClient, 'checkWritable' | 'readableSpans'> | undefined
   readonly clock: SystemClock
   readonly window: OperationWindow
   /** True if there is only one node. Operations then have no deadline: it answers or it stops. */

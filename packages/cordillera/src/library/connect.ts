@@ -98,8 +98,7 @@ export async function startClient(
     return node.close()
   }
   const window = new OperationWindow(WINDOW_LIMITS)
-  const checkWritable = token && node.checkWritable.bind(node)
-  return { node, spans: node.spans, checkWritable, clock, window, failure: () => node.failure, stop }
+  return { node, spans: node.spans, grants: token && node, clock, window, failure: () => node.failure, stop }
 }
 
 function checkPath(option: string, path: unknown): string | undefined {

@@ -53,6 +53,16 @@ export const CHECK_WRITABLE = defineCall({
   allowed: 'all-clients',
 })
 
+export const SPANS_MAX = 256
+
+/** A page of the spans that the client may read, starting with the first that ends after the key. */
+export const READABLE_SPANS = defineCall({
+  name: 'readable-spans',
+  request: v.string(),
+  reply: v.pipe(v.array(v.object({ start: v.string(), end: v.nullable(v.string()) })), v.maxLength(SPANS_MAX)),
+  allowed: 'all-clients',
+})
+
 /** `leader` is 0 if it is unknown. */
 export type RangeWithLeader = Infer<typeof rangeWithLeader>
 const rangeWithLeader = v.object({ descriptor: schema.descriptor, leader: schema.count })

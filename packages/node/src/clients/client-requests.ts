@@ -29,6 +29,8 @@ import {
   RANGES,
   RANGES_MAX,
   type RangeWithLeader,
+  READABLE_SPANS,
+  SPANS_MAX,
 } from './client-messages.js'
 import { authorize, grantedEnd } from './client-permissions.js'
 
@@ -84,6 +86,10 @@ export class ClientRequests implements ClientHandlers {
     calls.handle(CHECK_WRITABLE, (span, client) => {
       const login = this.#loginOf(client)
       login?.requireAccess('write', span.start, grantedEnd(login, { access: 'write', ...span }))
+    })
+    calls.handle(READABLE_SPANS, (key, client) => {
+      const spans = this.#loginOf(client)?.readableSpans() ?? [{ start: SYSTEM_SPAN.end, end: null }]
+      return spans.filter(({ end }) => end === null || end > key).slice(0, SPANS_MAX)
     })
   }
 

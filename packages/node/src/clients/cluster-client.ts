@@ -14,6 +14,7 @@ import {
   type Version,
 } from '@cordillera/base'
 import { StoredSpans } from '@cordillera/range-operations'
+import type { Span } from '@cordillera/ranges'
 import { Router } from '@cordillera/router'
 import {
   type Call,
@@ -30,7 +31,7 @@ import type { NodeConfig } from '../config.js'
 import { RemoteFeed } from '../watch/remote-feed.js'
 import { WATCHES_PER_CLIENT_MAX } from '../watch/watch-calls.js'
 import { WatchCursor } from '../watch/watch-cursor.js'
-import { CHECK_WRITABLE, NEW_TIMESTAMP, RANGES } from './client-messages.js'
+import { CHECK_WRITABLE, NEW_TIMESTAMP, RANGES, READABLE_SPANS, SPANS_MAX } from './client-messages.js'
 import { ClusterAddresses } from './cluster-addresses.js'
 import { renewingLinks } from './renewing-links.js'
 
@@ -144,11 +145,26 @@ export class ClusterClient {
 
   /** Rejects unless the client may write every key of the span. */
   async checkWritable({ start, end }: { readonly start: Key; readonly end: Key }, deadlineMs: number): Promise<void> {
+    await this.#askUntil(CHECK_WRITABLE, { start, end }, deadlineMs)
+  }
+
+  /** The spans that the client may read, in order. */
+  async readableSpans(deadlineMs: number): Promise<Span[]> {
+    const spans: Span[] = []
+    for (let from: Key | null = ''; from !== null; ) {
+      const page: readonly Span[] = await this.#askUntil(READABLE_SPANS, from, deadlineMs)
+      spans.push(...page)
+      from = page.length < SPANS_MAX ? null : page.at(-1)!.end
+    }
+    return spans
+  }
+
+  /** Tries the nodes in turn, until one of them answers or denies the call. */
+  async #askUntil<Request, Reply>(call: Call<Request, Reply>, request: Request, deadlineMs: number): Promise<Reply> {
     const { clock } = this.#ports
     while (clock.now() < deadlineMs && !this.#isLeaving) {
       try {
-        await this.#ask(CHECK_WRITABLE, { start, end })
-        return
+        return await this.#ask(call, request)
       } catch (error) {
         if (isDenial(error)) throw error
         await sleep(clock, RETRY_MS)

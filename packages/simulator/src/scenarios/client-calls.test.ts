@@ -29,6 +29,7 @@ test('a client can make only a few of the calls that a node handles', async () =
     'parcel-slice',
     'presplit',
     'ranges',
+    'readable-spans',
     'timestamp',
     'watch',
   ])
