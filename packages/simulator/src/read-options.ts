@@ -1,6 +1,7 @@
 import { type TSchema, Type } from 'typebox'
 import { Value } from 'typebox/value'
 import { FAULT_KINDS, PROFILES, type SeedOptions } from './seed-options.js'
+import { FIRST_REQUESTS } from './workloads/sleeping-clients.js'
 
 const count = (minimum: number, maximum: number): TSchema => Type.Integer({ minimum, maximum })
 const ms = (minimum: number): TSchema => Type.Number({ minimum, maximum: 3_600_000 })
@@ -39,6 +40,7 @@ const SeedOptionsSchema = Type.Object(
     bank: Type.Optional(accounts),
     transactions: Type.Optional(accounts),
     watches: Type.Optional(Type.Object({ clients: count(1, 100) }, closed)),
+    sleepers: Type.Optional(Type.Array(Type.Union(FIRST_REQUESTS.map((name) => Type.Literal(name))))),
     upgrade: Type.Optional(Type.Object({ finalizeAfterMs: ms(0) }, closed)),
     slowReadMsMax: Type.Optional(count(1, 10_000)),
     delays: Type.Object({ minMs: ms(0), maxMs: ms(0), rareEvery: count(1, 1_000_000), rareMs: ms(0) }, closed),
