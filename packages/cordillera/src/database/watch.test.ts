@@ -59,7 +59,8 @@ describe('a watch', () => {
     const key = Buffer.of(255, 0)
     await putAll('!a!!b"', '!a!x')
     await sublevel.put(key, { n: 1 }, { ttl: 1 })
-    expect((await next(watch)).events).toEqual([{ type: 'put', key, value: { n: 1 } }])
+    const expiresAt = expect.any(Number)
+    expect((await next(watch)).events).toEqual([{ type: 'put', key, value: { n: 1 }, expiresAt }])
     expect((await next(watch)).events).toEqual([{ type: 'expire', key }])
   })
 
