@@ -431,14 +431,20 @@ describe('the transport', () => {
     const tokens = [{ hash: 'valid', createdMs: 0, expiresMs: null }]
     authenticator.load({ users: [{ name: 'u', roles: [], tokens }], roles: [] })
     const a = await member(1, { authenticator, limits: { handshakesMax: 2 } })
-    const isAccepted = (token: string) =>
-      new Promise((resolve) => {
-        const ws = new WebSocket(`ws://${a.address}${PEER_PATH}`, { headers: { authorization: `Bearer ${token}` } })
-        closers.push(() => ws.terminate())
-        ws.on('open', () => ws.ping()).on('pong', () => resolve(true))
-        ws.on('error', () => {}).on('close', () => resolve(false))
-      })
-    expect([await isAccepted('x'), await isAccepted('x'), await isAccepted('valid')]).toEqual([true, false, true])
+    const dial = (token: string): WebSocket => {
+      const ws = new WebSocket(`ws://${a.address}${PEER_PATH}`, { headers: { authorization: `Bearer ${token}` } })
+      closers.push(() => ws.terminate())
+      return ws.on('error', () => {})
+    }
+    const kept: WebSocket[] = []
+    // Each of the two fills the room that is open to it, so the next one of its kind is dropped.
+    for (const token of ['x', 'valid']) {
+      const ws = dial(token)
+      await new Promise((resolve) => ws.on('open', resolve))
+      await ended(dial(token))
+      kept.push(ws)
+    }
+    expect(kept.map(({ readyState }) => readyState)).toEqual([WebSocket.OPEN, WebSocket.OPEN])
   })
 
   it('drops a damaged frame and its connection', async () => {
