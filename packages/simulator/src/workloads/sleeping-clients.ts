@@ -11,18 +11,20 @@ import { FULL_SCAN, get, PREFIX, put } from './requests.js'
 export const FIRST_REQUESTS = ['get', 'put', 'batch', 'scan', 'reverse-scan'] as const
 type Request = (typeof FIRST_REQUESTS)[number]
 
-const KEYS = Array.from({ length: 8 }, (_, i) => `${PREFIX}${keyAtFraction((i + 0.5) / 8)}sleeper`)
+/** These spread over the key space, even where the other clients have written nothing. */
+const OWN_KEYS = Array.from({ length: 8 }, (_, i) => `${PREFIX}${keyAtFraction((i + 0.5) / 8)}sleeper`)
 const CONNECT_MS = 10_000
 
 /**
  * `connect()` clients that fill their routing caches, and then sleep through all splits, merges and
- * moves. After healing, each must read, write and scan all of their keys, in both directions.
+ * moves. After healing, each must read, write and scan every key, in both directions.
  */
 export class SleepingClients {
   readonly violations: string[] = []
   readonly #cluster: SimulatedCluster
   readonly #clients: { readonly first: Request; readonly client: ClusterClient }[] = []
   readonly #values = new Map<Key, string>()
+  #keys = OWN_KEYS
 
   constructor(cluster: SimulatedCluster) {
     this.#cluster = cluster
@@ -30,20 +32,24 @@ export class SleepingClients {
 
   /** Call while the cluster is healthy. */
   async connect(firstRequests: readonly Request[]): Promise<void> {
-    const cluster = this.#cluster
-    const addresses = cluster.machines.map(({ address }) => address)
     for (const first of firstRequests) {
-      const clock = new ProcessClock(cluster.clock)
-      const transport = new VirtualTransport({ host: cluster.network.host(`sleeper-${first}:1`), clock })
-      const ports = { clock, transport, random: cluster.fork(), logger: silentLogger }
-      const client = await ClusterClient.connect(addresses, CONNECT_MS, ports)
+      const client = await this.#connectAs(first)
       this.#clients.push({ first, client })
-      await this.#run('get', client, cluster.clock.now() + CONNECT_MS)
+      await this.#run('get', client, this.#cluster.clock.now() + CONNECT_MS)
     }
   }
 
-  /** Wakes the clients one by one. No request is repeated, and each has `timeoutMs`. */
+  /**
+   * Wakes the clients one by one. No request is repeated, and each has `timeoutMs`. They overwrite
+   * the keys of all other clients, so check those first.
+   */
   async check(timeoutMs: number): Promise<void> {
+    const newcomer = await this.#connectAs('newcomer')
+    const { entries } = await newcomer.router.scan(FULL_SCAN, this.#cluster.clock.now() + timeoutMs)
+    await newcomer.close()
+    for (const { key, value, expiresAt } of entries)
+      if (expiresAt === undefined) this.#values.set(key, Buffer.from(value).toString())
+    this.#keys = [...new Set([...OWN_KEYS, ...this.#values.keys()])]
     for (const { first, client } of this.#clients) {
       for (const request of [first, ...FIRST_REQUESTS.filter((one) => one !== first)]) {
         try {
@@ -58,20 +64,33 @@ export class SleepingClients {
     }
   }
 
+  #connectAs(name: string): Promise<ClusterClient> {
+    const cluster = this.#cluster
+    const clock = new ProcessClock(cluster.clock)
+    const transport = new VirtualTransport({ host: cluster.network.host(`sleeper-${name}:1`), clock })
+    const addresses = cluster.machines.map(({ address }) => address)
+    return ClusterClient.connect(addresses, CONNECT_MS, {
+      clock,
+      transport,
+      random: cluster.fork(),
+      logger: silentLogger,
+    })
+  }
+
   async #run(request: Request, client: ClusterClient, deadlineMs: number): Promise<void> {
     const value = `${request} at ${this.#cluster.clock.now()}`
     if (request === 'get') {
-      const seen = await Promise.all(KEYS.map((key) => get(client, key, deadlineMs)))
-      for (const [i, key] of KEYS.entries()) this.#expect(request, key, seen[i]!.value ?? undefined)
+      const seen = await Promise.all(this.#keys.map((key) => get(client, key, deadlineMs)))
+      for (const [i, key] of this.#keys.entries()) this.#expect(request, key, seen[i]!.value ?? undefined)
     } else if (request === 'scan' || request === 'reverse-scan') {
       const { entries } = await client.router.scan({ ...FULL_SCAN, reverse: request !== 'scan' }, deadlineMs)
       const seen = new Map(entries.map((entry) => [entry.key, Buffer.from(entry.value).toString()]))
-      for (const key of KEYS) this.#expect(request, key, seen.get(key))
+      for (const key of this.#keys) this.#expect(request, key, seen.get(key))
     } else {
-      const mutations = KEYS.map((key) => ({ kind: 'put', key, value: Buffer.from(value) }) as const)
+      const mutations = this.#keys.map((key) => ({ kind: 'put', key, value: Buffer.from(value) }) as const)
       if (request === 'batch') await client.router.transactions.write(mutations, deadlineMs)
-      else await Promise.all(KEYS.map((key) => put(client, key, value, deadlineMs, {})))
-      for (const key of KEYS) this.#values.set(key, value)
+      else await Promise.all(this.#keys.map((key) => put(client, key, value, deadlineMs, {})))
+      for (const key of this.#keys) this.#values.set(key, value)
     }
   }
 
