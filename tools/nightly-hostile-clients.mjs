@@ -59,7 +59,7 @@ function request(node, method, path, user, body) {
   })
 }
 
-/** What this attacker has sent since its last report, and how it was answered. */
+/** Counts this attacker's requests and their answers since its last report. */
 let tally = {}
 
 function count(sent, answer = 'sent') {
