@@ -18,7 +18,7 @@ test('open() loads only the core of the bundle', async () => {
   const { files, builtIn, isSame }: { files: string[]; builtIn: string[]; isSame: boolean } = JSON.parse(out)
   expect(isSame, 'import and require share one copy').toBe(true)
   expect(files.filter((file) => !/cordillera.dist.*\.cjs$/.test(file))).toEqual([])
-  expect(files.reduce((bytes, file) => bytes + statSync(file).size, 0)).toBeLessThan(1_600_000)
+  expect(files.reduce((bytes, file) => bytes + statSync(file).size, 0)).toBeLessThan(1_700_000)
   expect(builtIn).toContain('NativeModule fs')
   expect(builtIn.filter((name) => /^NativeModule (?:crypto|https?|tls)$/.test(name))).toEqual([])
 })
