@@ -529,6 +529,7 @@ export class CordilleraNode {
     this.driver.onLeadingEnded()
     this.router.close()
     this.#replicas.close()
+    this.#roster.close()
   }
 
   /** Stops the node at once. It acknowledges nothing afterwards. */

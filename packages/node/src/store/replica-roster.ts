@@ -12,7 +12,7 @@ import type { Disk, StateStore } from '@cordillera/storage'
 import { readSmallFile, replaceSmallFile } from '../small-file.js'
 
 /**
- * Lists this store's replicas in a file beside the state database, with a lag of about a second.
+ * Lists this store's replicas in a file beside the state database, shortly after each change.
  * If the database is lost, the file shows which replicas to replace and whether they have peers.
  */
 export interface Roster {
@@ -38,6 +38,8 @@ export class RosterFile {
   #written = new Map<ReplicaId, RosterEntry>()
   #removedCount = -1
   #isWriting = false
+  /** Whether a call arrived during the running write. */
+  #wasSkipped = false
 
   constructor(disk: Disk, logger: Logger, protocol: CurrentProtocol) {
     this.#protocol = protocol
@@ -46,10 +48,11 @@ export class RosterFile {
   }
 
   /**
-   * Writes the file if the replicas have changed. Call this at every change and once a second, as a
-   * call during a write does nothing. An unlisted replica is not replaced after a loss.
+   * Writes the file if the replicas have changed. Call this at every change, and once a second to
+   * retry. An unlisted replica is not replaced after a loss, so no change waits for the next call.
    */
   write(state: StateStore): void {
+    this.#wasSkipped = this.#isWriting
     if (this.#isWriting || this.#isCurrent(state)) return
     this.#isWriting = true
     const next = new Map<ReplicaId, RosterEntry>()
@@ -57,15 +60,23 @@ export class RosterFile {
       next.set(replicaId, { replicaId, descriptor, isDurable: state.isDurable(replicaId) })
     }
     const roster = { replicas: [...next.values()], removed: [...state.removedReplicas] }
-    replaceSmallFile(this.#disk, FILE, encodeRoster(roster, this.#protocol.current))
-      .then(() => {
+    replaceSmallFile(this.#disk, FILE, encodeRoster(roster, this.#protocol.current)).then(
+      () => {
         this.#written = next
         this.#removedCount = roster.removed.length
-      })
-      .catch((error) => this.#logger.debug('roster-not-written', { error: String(error) }))
-      .finally(() => {
         this.#isWriting = false
-      })
+        if (this.#wasSkipped) this.write(state)
+      },
+      (error) => {
+        this.#isWriting = false
+        this.#logger.debug('roster-not-written', { error: String(error) })
+      },
+    )
+  }
+
+  /** Starts no further write, because another process may soon own the directory. */
+  close(): void {
+    this.#wasSkipped = false
   }
 
   #isCurrent(state: StateStore): boolean {
