@@ -182,10 +182,8 @@ export class WriteBatch extends Batch<Key, Version> {
       const outcome = outcomes[row]!
       const payload = this.payloads[row]
       if (outcome === OUTCOME_RESERVED && !this.mayBeProposed && isInteractive(payload)) {
-        this.settle(row)?.(
-          new CordilleraError('VERSION_MISMATCH', { detail: 'another transaction has reserved a key' }),
-          0,
-        )
+        const detail = 'another transaction has reserved a key'
+        this.settle(row)?.(new CordilleraError('VERSION_MISMATCH', { detail, details: { reserved: true } }), 0)
         continue
       }
       const isBlocked = outcome === OUTCOME_LOCKED || outcome === OUTCOME_RESERVED

@@ -38,7 +38,8 @@ interface Attempt {
  * After a conflict or an expired snapshot, `act` runs again on a new snapshot until the host gives
  * up. Any other error ends the transaction. In particular, OUTCOME_UNKNOWN is never retried.
  *
- * A transaction that keeps losing reserves the keys of its last attempt before it runs again.
+ * A transaction that keeps losing, or loses to a reservation, reserves the keys of its last attempt
+ * before it runs again.
  */
 export async function runTransaction<Result>(
   host: TransactionHost,
@@ -57,6 +58,8 @@ export async function runTransaction<Result>(
       if (!isRetryable(error)) throw error
       reservation?.release()
       sinceMs ??= host.now()
+      // Luck cannot beat a line, and further tries would only take time from the holder.
+      if (metReservation(error)) tries = Math.max(tries, TRIES_UNRESERVED - 1)
       const { ended } = attempt
       const reservations = tries + 1 - TRIES_UNRESERVED
       // If the function outlasts every reservation, one would only delay the other writers.
@@ -101,4 +104,8 @@ function isRetryable(error: unknown): boolean {
   return (
     error instanceof CordilleraError && (error.code === 'TRANSACTION_CONFLICT' || error.code === 'SNAPSHOT_EXPIRED')
   )
+}
+
+function metReservation(error: unknown): boolean {
+  return error instanceof Error && error.cause instanceof CordilleraError && error.cause.details?.reserved === true
 }

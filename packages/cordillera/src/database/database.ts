@@ -477,8 +477,8 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
    * sees its own writes. When `run` resolves, the writes commit atomically, and then their events
    * are emitted. If `run` throws, nothing is written.
    *
-   * The first three attempts lock nothing. Each later one reserves the keys of the attempt before
-   * it, so that other writers wait for up to 2 s.
+   * Nothing is locked until three attempts have lost, or one has met a reservation. Each later
+   * attempt reserves the keys of the one before it, so that other writers wait for up to 2 s.
    *
    * The commit waits for calls that `run` did not await. If one of them fails, or a chained batch
    * is left unwritten, nothing is written.

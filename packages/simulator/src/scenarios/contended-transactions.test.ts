@@ -150,6 +150,20 @@ it('a serializable scan commits against inserts into its span', async () => {
   )
 })
 
+it.for([[[LEFT]], [[LEFT, RIGHT]]])('a transaction that meets a reservation joins the line (%j)', async ([keys]) => {
+  const change = { at: 1, mutations: [{ kind: 'delete' as const, key: LEFT }], reads: [] }
+  const { reserver } = cluster.machines[1]!.node!.router
+  await until(increment(cluster.machines[1]!.node!, keys!))
+  await until(reserver.reserve({ change, sinceMs: clock.now(), holdMs: 1_000 }))
+  let attempts = 0
+  const write = async (view: TransactionView): Promise<void> => {
+    attempts++
+    for (const key of keys!) view.write(key, Buffer.from('0'))
+  }
+  await until(transact(node, write))
+  expect(attempts).toBe(2)
+})
+
 it('a dead client blocks only its reserved keys, and only until the reservation ends', async () => {
   const { client, kill } = await connectFromAfar()
   await until(increment(client, [LEFT]))
