@@ -159,7 +159,7 @@ const PROOFS = {
   objectGraphs: { 'calls of 8 MB': /disconnected|OVERLOADED/ },
   largestBatches: { 'batches of 500000': /ok|BATCH_TOO_LARGE|OVERLOADED/ },
   deafHttpReaders: { gets: /200|429/, scans: /200|429/, watches: /200|429/ },
-  largeValues: { 'puts of 12 MiB': /ok/ },
+  largeValues: { 'puts of 12 MiB': /VALUE_TOO_LARGE/, 'puts of 4 MiB': /ok/ },
   parkedWatches: { 'calls of 32 reads': /ok|OVERLOADED/ },
   removedUser: { 'calls of 8 MB': /UNAUTHENTICATED/ },
 }
@@ -239,7 +239,8 @@ const ATTACKS = {
     const write = (db) =>
       forever(async () => {
         await counted('puts of 12 MiB', db.put('xv', value))
-        await counted('gets of 12 MiB', db.get('xv'))
+        await counted('puts of 4 MiB', db.put('xv', value.subarray(0, LIMIT_BYTES / 128)))
+        await counted('gets of 4 MiB', db.get('xv'))
       })
     const options = { ...loginOf('writer'), valueEncoding: 'buffer' }
     await Promise.all(NODES.flatMap(({ peer }) => [1, 2].map(() => connected(peer, options).then(write))))

@@ -60,6 +60,8 @@ export const defaultReplicasLimits = {
   pendingBytesMax: 16 << 20,
   /** Memory for unfinished transactions. Other limits follow from it (decision 0010). */
   intentBytesMax: Number.POSITIVE_INFINITY,
+  /** A leader refuses larger values, because each is in memory a dozen times while it is written. */
+  valueBytesMax: Number.POSITIVE_INFINITY,
   readsMax: 16_384,
   idleTicksBeforeQuiesce: 10,
   /** Approximate memtable size and age that trigger a flush. See `flush-schedule.ts`. */

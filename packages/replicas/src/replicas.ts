@@ -1,5 +1,12 @@
 import { everyTick, type RangeId, type ReplicaId, sleep, type Timer } from '@cordillera/base'
-import { checkWriteBlock, type Descriptor, keyOfCommand, SYSTEM_RANGE_ID, spanContains } from '@cordillera/ranges'
+import {
+  checkWriteBlock,
+  type Descriptor,
+  decodeWriteBlock,
+  keyOfCommand,
+  SYSTEM_RANGE_ID,
+  spanContains,
+} from '@cordillera/ranges'
 import type { RangeRequest, WriteRequest } from '@cordillera/rpc'
 import { AgedTimestamps } from './aged-timestamps.js'
 import { Campaigns } from './campaigns.js'
@@ -161,6 +168,12 @@ export class Replicas {
       reply(leader.refused('epoch-mismatch'))
       return
     }
+    const limitBytes = this.#shared.limits.valueBytesMax
+    const denied = request.block.length > limitBytes ? rowsWithLargerValues(request.block, limitBytes) : undefined
+    if (denied !== undefined && denied.length > 0) {
+      reply({ kind: 'refused', reason: 'value-too-large', leader: 0, descriptors: [], denied, limitBytes })
+      return
+    }
     this.#ticksUntilSessionCheck ||= SESSION_CHECK_TICKS
     const admitted = this.intents.admit(leader, request, reply, user)
     if (admitted !== undefined) leader.execute(request, admitted)
@@ -231,4 +244,12 @@ export class Replicas {
       this.onFatal(error)
     }
   }
+}
+
+function rowsWithLargerValues(block: Uint8Array, bytesMax: number): number[] {
+  return decodeWriteBlock(block).commands.flatMap((command, row) => {
+    const writes =
+      command.kind !== 'transaction' ? [command] : 'mutations' in command.step ? command.step.mutations : []
+    return writes.some((write) => write.kind === 'put' && write.value.length > bytesMax) ? [row] : []
+  })
 }

@@ -351,7 +351,7 @@ export class Dispatcher {
     const { clock, stats } = this.#deps
     if (refusal.reason === 'snapshot-expired') return batch.fail(snapshotExpired(), () => true)
     if (refusal.reason === 'unauthenticated') return batch.fail(denied(refusal, batch), () => true)
-    if (refusal.reason === 'forbidden' || refusal.reason === 'memory-full') {
+    if (refusal.reason === 'forbidden' || refusal.reason === 'memory-full' || refusal.reason === 'value-too-large') {
       const rows = new Set(refusal.denied)
       return batch.fail(denied(refusal, batch), (row) => rows.has(row))
     }

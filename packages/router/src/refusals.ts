@@ -157,6 +157,10 @@ export function denied(
     return new CordilleraError('OVERLOADED', { detail, details: { rangeId: route.rangeId, limitBytes } })
   }
   if (mayBeProposed) return unknownOutcome(route, node)
+  if (reason === 'value-too-large') {
+    const detail = `node ${node} has memory for values of up to ${limitBytes} bytes; split the value, or give the nodes more memory`
+    return new CordilleraError('VALUE_TOO_LARGE', { detail, details: { limitBytes } })
+  }
   if (reason === 'unauthenticated') return new CordilleraError('UNAUTHENTICATED')
   const detail = `the user's roles do not cover every key of this ${kind}; see cordillera role ls`
   return new CordilleraError('PERMISSION_DENIED', { detail })

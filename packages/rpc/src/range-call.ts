@@ -157,9 +157,12 @@ export interface RefusedReply {
   readonly reason: (typeof REFUSAL_REASONS)[number]
   readonly leader: NodeId
   readonly descriptors: readonly Descriptor[]
-  /** For `forbidden` and `memory-full`: the positions of the denied operations in the request. */
+  /** For `forbidden`, `memory-full` and `value-too-large`: the positions of the denied operations. */
   readonly denied?: readonly number[]
-  /** Only for `memory-full`: the most memory that one transaction could get on idle nodes. */
+  /**
+   * For `memory-full`: the most memory that one transaction could get on idle nodes. For
+   * `value-too-large`: the size of the largest value.
+   */
   readonly limitBytes?: number
 }
 
@@ -181,6 +184,7 @@ export const REFUSAL_REASONS = [
   'forbidden', // The client's user lacks a grant.
   'unauthenticated', // The client's token has expired or was revoked.
   'memory-full', // A node of the range has no memory for more intents.
+  'value-too-large', // The leader has too little memory for a value of this size.
 ] as const
 
 /** The request was proposed, but its outcome is unknown. */

@@ -48,3 +48,8 @@ export function serverMemoryMiB(bytes = availableBytes()): number {
 export function intentBytesMax(bytes = availableBytes(), heapBytes = getHeapStatistics().heap_size_limit): number {
   return Math.floor(Math.min(Math.max(heapBytes / 4, (heapBytes - 256 * MIB) / 2), bytes / 6))
 }
+
+/** The largest value that a process with `bytes` accepts. From 1.5 GiB on, every legal value fits. */
+export function valueBytesMax(bytes = availableBytes()): number {
+  return Math.max(MIB, Math.floor(bytes / 128))
+}

@@ -8,7 +8,7 @@ import type { HttpServer } from '@cordillera/server'
 import type { SyncSample } from '@cordillera/storage'
 import { type Address, formatAddress } from '../config/address.js'
 import { readClusterSecret } from '../config/cluster-secret.js'
-import { availableBytes, intentBytesMax, planMemory } from '../config/memory-plan.js'
+import { availableBytes, intentBytesMax, planMemory, valueBytesMax } from '../config/memory-plan.js'
 import { advertisedHttp, type StartConfig } from '../config/start-config.js'
 import { Recorder } from '../diagnostics/recorder.js'
 import type { DirectoryPin } from '../directory/directory-pin.js'
@@ -140,6 +140,7 @@ async function startOnce(
       ...defaultReplicasLimits,
       stateFlushBytes: memory.flushBytes,
       intentBytesMax: intentBytesMax(availableBytes() / (siblings?.plan.count ?? 1)),
+      valueBytesMax: valueBytesMax(availableBytes() / (siblings?.plan.count ?? 1)),
       store: { ...defaultReplicasLimits.store, diskReserveBytes },
     }
     const lastFailure = await new LastExitFile(config.dataPath).lastingFailure()

@@ -115,13 +115,17 @@ function writeNumbers(target: OutgoingFrames, callId: number, kind: number, ...n
   endRecord(target, out, bodyAt)
 }
 
+function hasLimit(reason: RefusedReply['reason']): boolean {
+  return reason === 'memory-full' || reason === 'value-too-large'
+}
+
 function writeRefused(target: OutgoingFrames, callId: number, reply: RefusedReply): void {
   const { out } = target
   const bodyAt = beginRecord(out, RecordKind.refused, callId, true)
   out.u8(REFUSAL_REASONS.indexOf(reply.reason)).varint(reply.leader).varint(reply.descriptors.length)
   for (const descriptor of reply.descriptors) writeDescriptor(out, descriptor)
-  if (reply.reason === 'memory-full') out.varint(reply.limitBytes ?? 0)
-  if (reply.reason === 'forbidden' || reply.reason === 'memory-full') {
+  if (hasLimit(reply.reason)) out.varint(reply.limitBytes ?? 0)
+  if (reply.reason === 'forbidden' || hasLimit(reply.reason)) {
     const { denied = [] } = reply
     out.varint(denied.length)
     for (const position of denied) out.varint(position)
@@ -286,7 +290,7 @@ function readRefused(reader: ByteReader): RefusedReply {
   if (count * DESCRIPTOR_BYTES_MIN > reader.remaining) throw malformed('more descriptors than bytes')
   const descriptors: Descriptor[] = []
   for (let i = 0; i < count; i++) descriptors.push(readDescriptor(reader))
-  const limit = reason === 'memory-full' ? { limitBytes: reader.varint() } : undefined
+  const limit = hasLimit(reason) ? { limitBytes: reader.varint() } : undefined
   if (reason !== 'forbidden' && limit === undefined) return { kind: 'refused', reason, leader, descriptors }
   const denied: number[] = []
   for (let left = reader.varint(); left > 0; left--) denied.push(reader.varint())

@@ -133,7 +133,7 @@ const refused = ofKind('refused', {
   denied: fc.array(number, { maxLength: 3 }),
   limitBytes: number,
 }).map(({ denied, limitBytes, ...reply }) => {
-  if (reply.reason === 'memory-full') return { denied, limitBytes, ...reply }
+  if (reply.reason === 'memory-full' || reply.reason === 'value-too-large') return { denied, limitBytes, ...reply }
   return reply.reason === 'forbidden' ? { denied, ...reply } : reply
 })
 

@@ -3,6 +3,7 @@ import { keyspaceSpan, type Mutation, type TransactionTable, VALUE_BYTES_MAX } f
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import { turnsOfNode } from '../testing/turns-of-node.js'
+import { put } from '../workloads/requests.js'
 
 const span = keyspaceSpan('default')
 const value = Buffer.alloc(60_000, 'v')
@@ -13,8 +14,8 @@ const batch = Array.from(
 )
 const keys = batch.map(({ key }) => key).sort()
 
-async function start(nodes = 3) {
-  const limits = { stateFlushBytes: 2 << 20 }
+async function start(nodes = 3, valueBytesMax = Number.POSITIVE_INFINITY) {
+  const limits = { stateFlushBytes: 2 << 20, valueBytesMax }
   const cluster = new SimulatedCluster({
     seed: 5,
     nodes,
@@ -79,4 +80,24 @@ test('a failed condition in the last part undoes all parts, and a retry has one 
   )
   expect((await scan()).entries.map((entry) => entry.version)).toEqual(Array(101).fill(version))
   expect(cluster.failures).toEqual([])
+})
+
+test('a small node refuses a large value, and writes its neighbours', { timeout: 60_000 }, async () => {
+  const { cluster, clock, coordinator, scan, write } = await start(3, value.length)
+  const outcomeOf = (writing: Promise<unknown>) =>
+    writing.then(
+      () => 'written',
+      (error) => error.code,
+    )
+  const putOf = (key: string, bytes: number) =>
+    outcomeOf(put(coordinator.node!, span.start + key, 'v'.repeat(bytes), clock.now() + 5_000, {}))
+  const large: Mutation = { kind: 'put', key: `${span.start}1large`, value: Buffer.alloc(value.length + 1) }
+  const all = Promise.all([
+    putOf('a', value.length),
+    putOf('b', value.length + 1),
+    outcomeOf(write([large, batch[0]!])),
+    outcomeOf(write([large, batch[1]!])),
+  ])
+  expect(await cluster.settle(all, 10_000)).toEqual(['written', ...new Array(3).fill('VALUE_TOO_LARGE')])
+  expect((await scan()).entries.map(({ key }) => key)).toEqual([`${span.start}a`])
 })
