@@ -1,12 +1,12 @@
 import { existsSync } from 'node:fs'
 import { bin, LocalCluster } from '../tools/local-cluster.mjs'
-import { startBare } from './bare.mjs'
-import { readFlags } from './flags.mjs'
-import { KEY_KINDS, VALUE_BYTES } from './keys.mjs'
-import { fill, measure } from './measure.mjs'
-import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
-import { GOALS, scenariosFor } from './scenarios.mjs'
-import { formatGoals, formatRows, reportErrors, summarise } from './summary.mjs'
+import { startBare } from './support/bare.mjs'
+import { readFlags } from './support/flags.mjs'
+import { KEY_KINDS, VALUE_BYTES } from './support/keys.mjs'
+import { fill, measure } from './support/measure.mjs'
+import { describeRun, makeRunDirectory, recordRun } from './support/run-record.mjs'
+import { GOALS, scenariosFor } from './support/scenarios.mjs'
+import { formatGoals, formatRows, reportErrors, summarise } from './support/summary.mjs'
 
 /**
  * The default benchmark: compares a three-node cluster with a bare `node:http` server. Exits with 1

@@ -2,10 +2,10 @@ import { existsSync } from 'node:fs'
 import { Agent, request } from 'node:http'
 import { setTimeout as pause } from 'node:timers/promises'
 import { bin, LocalCluster } from '../tools/local-cluster.mjs'
-import { readFlags } from './flags.mjs'
-import { KEY_KINDS, VALUE_BYTES } from './keys.mjs'
-import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
-import { Zipf } from './zipf.mjs'
+import { readFlags } from './support/flags.mjs'
+import { KEY_KINDS, VALUE_BYTES } from './support/keys.mjs'
+import { describeRun, makeRunDirectory, recordRun } from './support/run-record.mjs'
+import { Zipf } from './support/zipf.mjs'
 
 /**
  * Checks that placement balances a skewed (Zipf) load, and does so again after the hotspot moves.

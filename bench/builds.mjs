@@ -2,11 +2,11 @@ import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { bin, LocalCluster } from '../tools/local-cluster.mjs'
-import { readFlags } from './flags.mjs'
-import { fill, measure } from './measure.mjs'
 import { NativeClient } from './native/native-client.mjs'
-import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
-import { formatRows, median, reportErrors, rounded, summariseRatios } from './summary.mjs'
+import { readFlags } from './support/flags.mjs'
+import { fill, measure } from './support/measure.mjs'
+import { describeRun, makeRunDirectory, recordRun } from './support/run-record.mjs'
+import { formatRows, median, reportErrors, rounded, summariseRatios } from './support/summary.mjs'
 
 /**
  * Compares this build with other checkouts, using one cluster per build. Ratios are relative to

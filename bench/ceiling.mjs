@@ -1,11 +1,11 @@
 import { fork } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { cpuSecondsOf, LocalCluster } from '../tools/local-cluster.mjs'
-import { startBare } from './bare.mjs'
-import { readFlags } from './flags.mjs'
-import { fill, measure } from './measure.mjs'
-import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
-import { formatRows, median, rounded } from './summary.mjs'
+import { startBare } from './support/bare.mjs'
+import { readFlags } from './support/flags.mjs'
+import { fill, measure } from './support/measure.mjs'
+import { describeRun, makeRunDirectory, recordRun } from './support/run-record.mjs'
+import { formatRows, median, rounded } from './support/summary.mjs'
 
 /**
  * Compares PUTs to Cordillera, a bare server and a minimal replicated store (`ceiling/node.mjs`).

@@ -5,9 +5,9 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { connect } from 'cordillera'
 import { bin, LocalCluster } from '../tools/local-cluster.mjs'
 import { MemoryGroup } from './cold/memory-group.mjs'
-import { readFlags } from './flags.mjs'
-import { Latencies } from './latencies.mjs'
-import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
+import { readFlags } from './support/flags.mjs'
+import { Latencies } from './support/latencies.mjs'
+import { describeRun, makeRunDirectory, recordRun } from './support/run-record.mjs'
 
 /**
  * One node with four times as much data as memory serves random gets. Three probes show how much

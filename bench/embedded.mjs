@@ -1,10 +1,10 @@
 import { execFileSync } from 'node:child_process'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { readFlags } from './flags.mjs'
-import { KEY_KINDS, VALUE_BYTES } from './keys.mjs'
-import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
-import { formatRows, median, roundAll } from './summary.mjs'
+import { readFlags } from './support/flags.mjs'
+import { KEY_KINDS, VALUE_BYTES } from './support/keys.mjs'
+import { describeRun, makeRunDirectory, recordRun } from './support/run-record.mjs'
+import { formatRows, median, roundAll } from './support/summary.mjs'
 
 /**
  * Compares an embedded database with `classic-level` (`sync: true`) on the same disk and the same

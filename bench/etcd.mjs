@@ -1,11 +1,11 @@
 import { LocalCluster } from '../tools/local-cluster.mjs'
 import { EtcdCluster, etcdVersion } from './etcd/etcd-cluster.mjs'
-import { readFlags } from './flags.mjs'
-import { VALUE_BYTES } from './keys.mjs'
-import { fill, measure } from './measure.mjs'
 import { NativeClient } from './native/native-client.mjs'
-import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
-import { formatRows, median, reportErrors, rounded, summariseRatios } from './summary.mjs'
+import { readFlags } from './support/flags.mjs'
+import { VALUE_BYTES } from './support/keys.mjs'
+import { fill, measure } from './support/measure.mjs'
+import { describeRun, makeRunDirectory, recordRun } from './support/run-record.mjs'
+import { formatRows, median, reportErrors, rounded, summariseRatios } from './support/summary.mjs'
 
 /**
  * Compares three Cordillera nodes with three etcd nodes on the same disk: HTTP with etcd's JSON

@@ -1,10 +1,10 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import { keyAtFraction } from '@cordillera/ranges'
 import { LocalCluster } from '../tools/local-cluster.mjs'
-import { readFlags } from './flags.mjs'
-import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
-import { STORES } from './stores.mjs'
-import { formatRows, median, rounded } from './summary.mjs'
+import { readFlags } from './support/flags.mjs'
+import { describeRun, makeRunDirectory, recordRun } from './support/run-record.mjs'
+import { STORES } from './support/stores.mjs'
+import { formatRows, median, rounded } from './support/summary.mjs'
 
 /**
  * Measures how long writes stall when the node with the most leaders goes down. Clients write to

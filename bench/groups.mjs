@@ -1,8 +1,8 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import { LocalCluster } from '../tools/local-cluster.mjs'
-import { atMost, exitCodeOf, printClaims, verdictsOf } from './claims.mjs'
-import { readFlags } from './flags.mjs'
-import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
+import { atMost, exitCodeOf, printClaims, verdictsOf } from './support/claims.mjs'
+import { readFlags } from './support/flags.mjs'
+import { describeRun, makeRunDirectory, recordRun } from './support/run-record.mjs'
 
 /**
  * Measures the start-up time, CPU, memory and failover time of thousands of idle Raft groups on

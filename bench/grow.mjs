@@ -1,14 +1,14 @@
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { cpuSecondsOf, LocalCluster } from '../tools/local-cluster.mjs'
-import { atLeast, atMost, exitCodeOf, printClaims, verdictsOf } from './claims.mjs'
-import { readFlags } from './flags.mjs'
 import { KEY_BYTES, KEY_ORDERS } from './grow/keys.mjs'
 import { anonymousMiB, diskBytes, readBytes, writtenBytes } from './grow/usage.mjs'
-import { JobProcess } from './job-process.mjs'
-import { VALUE_BYTES } from './keys.mjs'
-import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
-import { formatRows, roundAll } from './summary.mjs'
+import { atLeast, atMost, exitCodeOf, printClaims, verdictsOf } from './support/claims.mjs'
+import { readFlags } from './support/flags.mjs'
+import { JobProcess } from './support/job-process.mjs'
+import { VALUE_BYTES } from './support/keys.mjs'
+import { describeRun, makeRunDirectory, recordRun } from './support/run-record.mjs'
+import { formatRows, roundAll } from './support/summary.mjs'
 
 /**
  * Fills one store after the other, and measures it at each size. Exits with 1 if the cluster misses

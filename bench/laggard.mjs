@@ -5,8 +5,8 @@ import { countSnapshots, decideClaims, summariseNodes } from './laggard/claims.m
 import { countLeaders, lagOf, Observer, readSnapshots } from './laggard/observer.mjs'
 import { HELP, readOptions } from './laggard/options.mjs'
 import { printReport } from './laggard/report.mjs'
-import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
-import { SteadyLoad } from './steady/steady-load.mjs'
+import { describeRun, makeRunDirectory, recordRun } from './support/run-record.mjs'
+import { SteadyLoad } from './support/steady/steady-load.mjs'
 
 /**
  * Keeps one of three nodes down for many writes, then lets it catch up under load. README.md

@@ -1,10 +1,10 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import { LocalCluster } from '../tools/local-cluster.mjs'
-import { atMost, exitCodeOf, printClaims, verdictsOf } from './claims.mjs'
-import { readFlags } from './flags.mjs'
 import { lateGrowth } from './laggard/claims.mjs'
 import { NativeClient } from './native/native-client.mjs'
-import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
+import { atMost, exitCodeOf, printClaims, verdictsOf } from './support/claims.mjs'
+import { readFlags } from './support/flags.mjs'
+import { describeRun, makeRunDirectory, recordRun } from './support/run-record.mjs'
 
 /**
  * Overwrites the same keys millions of times. Exits with 1 if a node's memory keeps growing or its

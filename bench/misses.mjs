@@ -1,11 +1,11 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { LocalCluster } from '../tools/local-cluster.mjs'
-import { readFlags } from './flags.mjs'
-import { fill, measure } from './measure.mjs'
+import { LocalCluster, unbundledBin } from '../tools/local-cluster.mjs'
 import { accessMisses, filesWith } from './profile/access-misses.mjs'
-import { makeRunDirectory } from './run-record.mjs'
+import { readFlags } from './support/flags.mjs'
+import { fill, measure } from './support/measure.mjs'
+import { makeRunDirectory } from './support/run-record.mjs'
 
 /**
  * Prints the property accesses that still miss V8's inline caches after a warm-up. Each miss costs
@@ -24,7 +24,7 @@ const WARMUP_SECONDS = 15
 async function main() {
   const directory = makeRunDirectory(flags.data)
   const runtimeFlags = ['--log-ic', `--logfile=${join(directory, 'accesses-%p')}`, '--no-logfile-per-isolate']
-  const cluster = await LocalCluster.create({ directory, runtimeFlags })
+  const cluster = await LocalCluster.create({ directory, bin: unbundledBin, runtimeFlags })
   try {
     await cluster.start()
     const urls = cluster.nodes.map(({ url }) => url)

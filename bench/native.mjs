@@ -1,12 +1,12 @@
 import { LocalCluster } from '../tools/local-cluster.mjs'
-import { startBare } from './bare.mjs'
-import { readFlags } from './flags.mjs'
-import { VALUE_BYTES } from './keys.mjs'
-import { measure } from './measure.mjs'
 import { appendRate } from './native/append-only-file.mjs'
 import { NativeClient } from './native/native-client.mjs'
-import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
-import { formatRows, median, rounded, summariseRatios } from './summary.mjs'
+import { startBare } from './support/bare.mjs'
+import { readFlags } from './support/flags.mjs'
+import { VALUE_BYTES } from './support/keys.mjs'
+import { measure } from './support/measure.mjs'
+import { describeRun, makeRunDirectory, recordRun } from './support/run-record.mjs'
+import { formatRows, median, rounded, summariseRatios } from './support/summary.mjs'
 
 /**
  * Measures a three-node cluster through `connect()`. Single operations are compared with a bare

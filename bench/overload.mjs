@@ -1,12 +1,12 @@
 import { execFileSync } from 'node:child_process'
 import { setTimeout as pause } from 'node:timers/promises'
 import { LocalCluster } from '../tools/local-cluster.mjs'
-import { atLeast, atMost, exitCodeOf, printClaims, verdictsOf } from './claims.mjs'
-import { readFlags } from './flags.mjs'
-import { VALUE_BYTES } from './keys.mjs'
-import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
-import { SteadyLoad } from './steady/steady-load.mjs'
-import { formatRows, rounded } from './summary.mjs'
+import { atLeast, atMost, exitCodeOf, printClaims, verdictsOf } from './support/claims.mjs'
+import { readFlags } from './support/flags.mjs'
+import { VALUE_BYTES } from './support/keys.mjs'
+import { describeRun, makeRunDirectory, recordRun } from './support/run-record.mjs'
+import { SteadyLoad } from './support/steady/steady-load.mjs'
+import { formatRows, rounded } from './support/summary.mjs'
 
 /**
  * Offers more writes than the cluster can handle. A closed loop first finds the best rate. An open

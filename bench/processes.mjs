@@ -2,12 +2,12 @@ import { availableParallelism } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { cpuSecondsOf, createMachines } from '../tools/local-cluster.mjs'
-import { atLeast, exitCodeOf, printClaims } from './claims.mjs'
-import { readFlags } from './flags.mjs'
-import { measure } from './measure.mjs'
 import { NativeClient } from './native/native-client.mjs'
-import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
-import { formatRows, median, rounded } from './summary.mjs'
+import { atLeast, exitCodeOf, printClaims } from './support/claims.mjs'
+import { readFlags } from './support/flags.mjs'
+import { measure } from './support/measure.mjs'
+import { describeRun, makeRunDirectory, recordRun } from './support/run-record.mjs'
+import { formatRows, median, rounded } from './support/summary.mjs'
 
 /**
  * Compares `start --processes N` with one process, on one machine with single copies.

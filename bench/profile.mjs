@@ -1,10 +1,10 @@
-import { LocalCluster } from '../tools/local-cluster.mjs'
-import { readFlags } from './flags.mjs'
-import { fill, measure } from './measure.mjs'
+import { LocalCluster, unbundledBin } from '../tools/local-cluster.mjs'
 import { NativeClient } from './native/native-client.mjs'
 import { Profiler } from './profile/profiler.mjs'
 import { selfTimes } from './profile/self-times.mjs'
-import { makeRunDirectory } from './run-record.mjs'
+import { readFlags } from './support/flags.mjs'
+import { fill, measure } from './support/measure.mjs'
+import { makeRunDirectory } from './support/run-record.mjs'
 
 /**
  * Records a CPU profile of each node under load. Prints the combined self times by package and by
@@ -25,7 +25,7 @@ const WARMUP_SECONDS = 4
 
 async function main() {
   const directory = makeRunDirectory(flags.data)
-  const cluster = await LocalCluster.create({ directory, runtimeFlags: ['--inspect=127.0.0.1:0'] })
+  const cluster = await LocalCluster.create({ directory, bin: unbundledBin, runtimeFlags: ['--inspect=127.0.0.1:0'] })
   try {
     await cluster.start()
     const nodes = flags.node === undefined ? cluster.nodes : cluster.nodes.slice(Number(flags.node)).slice(0, 1)

@@ -1,12 +1,12 @@
 import { LocalCluster } from '../tools/local-cluster.mjs'
-import { startBare } from './bare.mjs'
-import { atMost, exitCodeOf, printClaims, verdictsOf } from './claims.mjs'
-import { readFlags } from './flags.mjs'
-import { VALUE_BYTES } from './keys.mjs'
-import { fill, measure } from './measure.mjs'
 import { syncMs } from './native/append-only-file.mjs'
-import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
-import { formatRows, median, rounded } from './summary.mjs'
+import { startBare } from './support/bare.mjs'
+import { atMost, exitCodeOf, printClaims, verdictsOf } from './support/claims.mjs'
+import { readFlags } from './support/flags.mjs'
+import { VALUE_BYTES } from './support/keys.mjs'
+import { fill, measure } from './support/measure.mjs'
+import { describeRun, makeRunDirectory, recordRun } from './support/run-record.mjs'
+import { formatRows, median, rounded } from './support/summary.mjs'
 
 /**
  * Checks that the shared log makes throughput independent of the number of ranges. A fourth cluster

@@ -1,9 +1,9 @@
 import { join } from 'node:path'
 import { LocalCluster, tlsOptions } from '../tools/local-cluster.mjs'
-import { readFlags } from './flags.mjs'
-import { fill, measure } from './measure.mjs'
-import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
-import { formatRows, median, reportErrors, roundAll } from './summary.mjs'
+import { readFlags } from './support/flags.mjs'
+import { fill, measure } from './support/measure.mjs'
+import { describeRun, makeRunDirectory, recordRun } from './support/run-record.mjs'
+import { formatRows, median, reportErrors, roundAll } from './support/summary.mjs'
 
 /** Compares two clusters, one with TLS and one without. Exits with 1 if a request fails. */
 const flags = readFlags('tls', {

@@ -1,8 +1,8 @@
 import { LocalCluster } from '../tools/local-cluster.mjs'
-import { readFlags } from './flags.mjs'
-import { JobProcess } from './job-process.mjs'
-import { describeRun, makeRunDirectory, recordRun } from './run-record.mjs'
-import { formatRows, rounded } from './summary.mjs'
+import { readFlags } from './support/flags.mjs'
+import { JobProcess } from './support/job-process.mjs'
+import { describeRun, makeRunDirectory, recordRun } from './support/run-record.mjs'
+import { formatRows, rounded } from './support/summary.mjs'
 
 /**
  * Runs the YCSB core workloads over HTTP and through `connect()`, each on a new three-node cluster.

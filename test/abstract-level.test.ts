@@ -3,7 +3,7 @@ import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
 
-const SUITE = fileURLToPath(new URL('abstract-level-suite.mjs', import.meta.url))
+const SUITE = fileURLToPath(new URL('support/abstract-level-suite.mjs', import.meta.url))
 const run = promisify(execFile)
 
 test.each([

@@ -10,8 +10,8 @@ import { connect } from 'cordillera'
 import fc from 'fast-check'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { bin, LocalCluster, type NodeProcess } from '../tools/local-cluster.mjs'
-import { asHttpRequest, grants, isAllowed, KEYSPACES, operations, ROLES, runOnClient } from './access-model.js'
-import { afterTest } from './scratch.js'
+import { asHttpRequest, grants, isAllowed, KEYSPACES, operations, ROLES, runOnClient } from './support/access-model.js'
+import { afterTest } from './support/scratch.js'
 
 const directory = mkdtempSync(join(tmpdir(), 'cordillera-test-'))
 const tlsDir = join(directory, 'certs/client')

@@ -3,8 +3,8 @@ import { once } from 'node:events'
 import { type Cordillera, connect, open } from 'cordillera'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { compareWithModel, programs, type Target } from './api-model.js'
-import { afterTest, scratchDirectory, startCluster } from './scratch.js'
+import { compareWithModel, programs, type Target } from './support/api-model.js'
+import { afterTest, scratchDirectory, startCluster } from './support/scratch.js'
 
 /** Every way to reach a database must behave like the same naive model; see `api-model.ts`. */
 
@@ -30,7 +30,7 @@ test('open() agrees with the model', { timeout: TIMEOUT_MS }, async () => {
 
 test('a sharer agrees with the model', { timeout: TIMEOUT_MS }, async () => {
   const location = scratchDirectory()
-  const owner = fork(new URL('sharing-process.mjs', import.meta.url), [location], { execArgv: [] })
+  const owner = fork(new URL('support/sharing-process.mjs', import.meta.url), [location], { execArgv: [] })
   const exited = once(owner, 'exit')
   afterTest(async () => {
     owner.kill('SIGKILL')

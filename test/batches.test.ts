@@ -1,9 +1,9 @@
 import { keyAtFraction } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import type { LocalCluster } from '../tools/local-cluster.mjs'
-import { eventually } from './eventually.js'
-import { NotSent, send } from './http-client.js'
-import { startCluster } from './scratch.js'
+import { eventually } from './support/eventually.js'
+import { NotSent, send } from './support/http-client.js'
+import { startCluster } from './support/scratch.js'
 
 /**
  * The bank test: batches transfer money between accounts in different ranges. Every scan must see

@@ -3,9 +3,9 @@ import { join } from 'node:path'
 import { connect } from 'cordillera'
 import { expect, test } from 'vitest'
 import type { NodeProcess } from '../tools/local-cluster.mjs'
-import { eventually } from './eventually.js'
-import { get, put } from './http-client.js'
-import { newNode, scratchDirectory } from './scratch.js'
+import { eventually } from './support/eventually.js'
+import { get, put } from './support/http-client.js'
+import { newNode, scratchDirectory } from './support/scratch.js'
 
 /** Creates a node that listens on all interfaces without TLS. */
 async function exposedNode(name: string, secret: string, flags: readonly string[]): Promise<NodeProcess> {

@@ -1,11 +1,11 @@
 import { spawn } from 'node:child_process'
 import { expect, test } from 'vitest'
 import { bin } from '../tools/local-cluster.mjs'
-import { eventually } from './eventually.js'
-import { get, put } from './http-client.js'
-import { prefixInRange } from './range-keys.js'
-import { runScript } from './run-script.js'
-import { startCluster } from './scratch.js'
+import { eventually } from './support/eventually.js'
+import { get, put } from './support/http-client.js'
+import { prefixInRange } from './support/range-keys.js'
+import { runScript } from './support/run-script.js'
+import { startCluster } from './support/scratch.js'
 
 /** Runs the admin commands against a real cluster, and checks their output and exit codes. */
 const cordillera = (url: string, ...args: string[]) => runScript(bin, args, { CORDILLERA_ENDPOINT: url })

@@ -3,10 +3,10 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { bin, type NodeProcess } from '../tools/local-cluster.mjs'
-import { eventually } from './eventually.js'
-import { put, send } from './http-client.js'
-import { runScript } from './run-script.js'
-import { newCluster, scratchDirectory } from './scratch.js'
+import { eventually } from './support/eventually.js'
+import { put, send } from './support/http-client.js'
+import { runScript } from './support/run-script.js'
+import { newCluster, scratchDirectory } from './support/scratch.js'
 
 const cordillera = (node: NodeProcess, ...args: string[]) => runScript(bin, args, { CORDILLERA_ENDPOINT: node.url })
 

@@ -2,9 +2,9 @@ import { spawn } from 'node:child_process'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { bin, freePorts } from '../tools/local-cluster.mjs'
-import { eventually } from './eventually.js'
-import { send } from './http-client.js'
-import { afterTest, scratchDirectory } from './scratch.js'
+import { eventually } from './support/eventually.js'
+import { send } from './support/http-client.js'
+import { afterTest, scratchDirectory } from './support/scratch.js'
 
 test('the commands that the demo prints work, and Ctrl-C stops all nodes', { timeout: 120_000 }, async () => {
   const [httpPort, peerPort] = [await consecutivePorts(3), await consecutivePorts(3)]

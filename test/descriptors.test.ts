@@ -4,8 +4,8 @@ import { connect } from 'node:net'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
-import { send } from './http-client.js'
-import { afterTest, newNode, scratchDirectory } from './scratch.js'
+import { send } from './support/http-client.js'
+import { afterTest, newNode, scratchDirectory } from './support/scratch.js'
 
 /** Connections, the log and the state database compete for these file descriptors. */
 const OPEN_FILES_MAX = 400
@@ -29,7 +29,7 @@ test('a node can open log segments with 500 idle connections to each port', { ti
 })
 
 test('writes resume after an application frees its file descriptors', { timeout: 120_000 }, async () => {
-  const script = fileURLToPath(new URL('few-descriptors.mjs', import.meta.url))
+  const script = fileURLToPath(new URL('support/few-descriptors.mjs', import.meta.url))
   const command = `ulimit -n ${OPEN_FILES_MAX}; exec "$0" "$@"`
   const run = promisify(execFile)
   const { stdout } = await run('bash', ['-c', command, process.execPath, script, scratchDirectory()])

@@ -1,9 +1,9 @@
 import { cpSync, rmSync } from 'node:fs'
 import { expect, test } from 'vitest'
 import { freePorts, type NodeProcess } from '../tools/local-cluster.mjs'
-import { eventually } from './eventually.js'
-import { get, put } from './http-client.js'
-import { newNode, scratchDirectory, startCluster } from './scratch.js'
+import { eventually } from './support/eventually.js'
+import { get, put } from './support/http-client.js'
+import { newNode, scratchDirectory, startCluster } from './support/scratch.js'
 
 /** A data directory belongs to one process at a time, and to one cluster forever. */
 test('a second process cannot use the directory, and reports its owner', async () => {

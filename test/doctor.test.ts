@@ -3,10 +3,10 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { bin, type NodeProcess } from '../tools/local-cluster.mjs'
-import { eventually } from './eventually.js'
-import { put } from './http-client.js'
-import { runScript } from './run-script.js'
-import { newNode, scratchDirectory, startCluster } from './scratch.js'
+import { eventually } from './support/eventually.js'
+import { put } from './support/http-client.js'
+import { runScript } from './support/run-script.js'
+import { newNode, scratchDirectory, startCluster } from './support/scratch.js'
 
 /** The incidents that need real processes. The simulator's `doctor.test.ts` has all others. */
 const cordillera = ({ url }: NodeProcess, ...args: string[]) => runScript(bin, args, { CORDILLERA_ENDPOINT: url })

@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import type { NodeProcess } from '../tools/local-cluster.mjs'
-import { eventually } from './eventually.js'
-import { get, put, send } from './http-client.js'
-import { prefixInRange } from './range-keys.js'
-import { startCluster } from './scratch.js'
+import { eventually } from './support/eventually.js'
+import { get, put, send } from './support/http-client.js'
+import { prefixInRange } from './support/range-keys.js'
+import { startCluster } from './support/scratch.js'
 
 /** On SIGTERM or SIGINT, a node transfers its leaderships and exits with 0. */
 const CLEAN_EXIT = { code: 0, signal: null }

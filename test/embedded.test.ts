@@ -8,11 +8,11 @@ import { type Cordillera, connect, type OpenOptions, open } from 'cordillera'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { freePorts } from '../tools/local-cluster.mjs'
-import { eventually } from './eventually.js'
-import { send } from './http-client.js'
-import { afterTest, scratchDirectory } from './scratch.js'
+import { eventually } from './support/eventually.js'
+import { send } from './support/http-client.js'
+import { afterTest, scratchDirectory } from './support/scratch.js'
 
-const WRITER = fileURLToPath(new URL('embedded-writer.mjs', import.meta.url))
+const WRITER = fileURLToPath(new URL('support/embedded-writer.mjs', import.meta.url))
 
 test('iterators match classic-level for any keys and bounds', { timeout: 120_000 }, async () => {
   const directory = scratchDirectory()

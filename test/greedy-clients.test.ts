@@ -2,9 +2,9 @@ import { readFileSync } from 'node:fs'
 import { connect, type Socket } from 'node:net'
 import { expect, test } from 'vitest'
 import type { NodeProcess } from '../tools/local-cluster.mjs'
-import { eventually } from './eventually.js'
-import { put } from './http-client.js'
-import { afterTest, startCluster } from './scratch.js'
+import { eventually } from './support/eventually.js'
+import { put } from './support/http-client.js'
+import { afterTest, startCluster } from './support/scratch.js'
 
 /** Small requests must not make a node use a lot of memory or stop serving other clients. */
 const MIB = 1 << 20

@@ -6,7 +6,7 @@ import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
 import { bin, freePorts } from '../tools/local-cluster.mjs'
-import { afterTest, scratchDirectory } from './scratch.js'
+import { afterTest, scratchDirectory } from './support/scratch.js'
 
 const repository = fileURLToPath(new URL('..', import.meta.url))
 const run = promisify(execFile)

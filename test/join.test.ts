@@ -1,10 +1,10 @@
 import { checkLinearizable } from '@cordillera/simulator'
 import { expect, test } from 'vitest'
 import type { LocalCluster, NodeProcess } from '../tools/local-cluster.mjs'
-import { eventually } from './eventually.js'
-import { get } from './http-client.js'
-import { RecordedClients } from './recorded-clients.js'
-import { afterTest, newNode, startCluster } from './scratch.js'
+import { eventually } from './support/eventually.js'
+import { get } from './support/http-client.js'
+import { RecordedClients } from './support/recorded-clients.js'
+import { afterTest, newNode, startCluster } from './support/scratch.js'
 
 /** Nodes join and leave under load. No request may fail, and no write may be lost. */
 interface Range {

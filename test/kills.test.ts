@@ -1,11 +1,11 @@
 import { checkLinearizable } from '@cordillera/simulator'
 import { expect, test } from 'vitest'
 import type { LocalCluster, NodeProcess } from '../tools/local-cluster.mjs'
-import { eventually } from './eventually.js'
-import { get, send } from './http-client.js'
-import { prefixInRange } from './range-keys.js'
-import { RecordedClients } from './recorded-clients.js'
-import { afterTest, startCluster } from './scratch.js'
+import { eventually } from './support/eventually.js'
+import { get, send } from './support/http-client.js'
+import { prefixInRange } from './support/range-keys.js'
+import { RecordedClients } from './support/recorded-clients.js'
+import { afterTest, startCluster } from './support/scratch.js'
 
 const WRITES_BETWEEN_KILLS = 1_000
 const WRITES_WHILE_DOWN = 300

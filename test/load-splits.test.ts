@@ -1,9 +1,9 @@
 import { Agent } from 'node:http'
 import { expect, test } from 'vitest'
 import { LocalCluster } from '../tools/local-cluster.mjs'
-import { eventually } from './eventually.js'
-import { get, send } from './http-client.js'
-import { afterTest, scratchDirectory } from './scratch.js'
+import { eventually } from './support/eventually.js'
+import { get, send } from './support/http-client.js'
+import { afterTest, scratchDirectory } from './support/scratch.js'
 
 interface Range {
   readonly rangeId: number

@@ -6,8 +6,8 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
 import { bin, createCerts, freePorts, tlsOptions } from '../tools/local-cluster.mjs'
-import { eventually } from './eventually.js'
-import { type SendOptions, send } from './http-client.js'
+import { eventually } from './support/eventually.js'
+import { type SendOptions, send } from './support/http-client.js'
 import {
   composeNodes,
   type DeployedNode,
@@ -15,8 +15,8 @@ import {
   kubernetesNodes,
   readManifest,
   systemdNodes,
-} from './manifests.js'
-import { afterTest, scratchDirectory } from './scratch.js'
+} from './support/manifests.js'
+import { afterTest, scratchDirectory } from './support/scratch.js'
 
 /** Maps the nodes' names, ports and mounts to loopback and a scratch directory. */
 async function onLoopback(nodes: readonly DeployedNode[], ports: readonly number[]) {

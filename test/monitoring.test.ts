@@ -1,10 +1,10 @@
 import { readFileSync } from 'node:fs'
 import { parser } from '@prometheus-io/lezer-promql'
 import { expect, test } from 'vitest'
-import { eventually } from './eventually.js'
-import { send } from './http-client.js'
-import { alerts, dashboardQueries, deployPath } from './monitoring-files.js'
-import { startCluster } from './scratch.js'
+import { eventually } from './support/eventually.js'
+import { send } from './support/http-client.js'
+import { alerts, dashboardQueries, deployPath } from './support/monitoring-files.js'
+import { startCluster } from './support/scratch.js'
 
 /** Prometheus adds these labels to every series. */
 const TARGET_LABEL = /^(?:job|instance)\b/

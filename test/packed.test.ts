@@ -5,10 +5,10 @@ import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
 import { freePorts } from '../tools/local-cluster.mjs'
-import { eventually } from './eventually.js'
-import { get, put, send } from './http-client.js'
-import { installPacked } from './install-packed.js'
-import { afterTest, scratchDirectory } from './scratch.js'
+import { eventually } from './support/eventually.js'
+import { get, put, send } from './support/http-client.js'
+import { installPacked } from './support/install-packed.js'
+import { afterTest, scratchDirectory } from './support/scratch.js'
 
 /**
  * Installs the output of `npm pack` in an empty folder, to catch files that are missing from the

@@ -7,10 +7,10 @@ import type { NodeIdentity } from '@cordillera/rpc'
 import { WebSocketTransport } from '@cordillera/rpc'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { WebSocket } from 'ws'
-import { eventually } from './eventually.js'
-import { exchange } from './http-client.js'
-import { afterTest } from './scratch.js'
-import { UnharmedNode } from './unharmed-node.js'
+import { eventually } from './support/eventually.js'
+import { exchange } from './support/http-client.js'
+import { afterTest } from './support/scratch.js'
+import { UnharmedNode } from './support/unharmed-node.js'
 
 /** Bad input on the peer port closes the connection, writes nothing, and does not harm the node. */
 const node = new UnharmedNode()

@@ -2,10 +2,10 @@ import { keyAtFraction } from '@cordillera/ranges'
 import { checkLinearizable } from '@cordillera/simulator'
 import { expect, test } from 'vitest'
 import type { LocalCluster, NodeProcess } from '../tools/local-cluster.mjs'
-import { eventually } from './eventually.js'
-import { get } from './http-client.js'
-import { RecordedClients } from './recorded-clients.js'
-import { afterTest, startCluster } from './scratch.js'
+import { eventually } from './support/eventually.js'
+import { get } from './support/http-client.js'
+import { RecordedClients } from './support/recorded-clients.js'
+import { afterTest, startCluster } from './support/scratch.js'
 
 /** Splits, merges and leader transfers under load. The history must stay linearizable. */
 interface Range {

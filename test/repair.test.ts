@@ -3,10 +3,10 @@ import { join } from 'node:path'
 import { ClassicLevel } from 'classic-level'
 import { expect, test } from 'vitest'
 import type { NodeProcess } from '../tools/local-cluster.mjs'
-import { eventually } from './eventually.js'
-import { get, put } from './http-client.js'
-import { prefixInRange } from './range-keys.js'
-import { startCluster } from './scratch.js'
+import { eventually } from './support/eventually.js'
+import { get, put } from './support/http-client.js'
+import { prefixInRange } from './support/range-keys.js'
+import { startCluster } from './support/scratch.js'
 
 /** Lagging and damaged replicas are repaired from their peers automatically. */
 interface RangeList {

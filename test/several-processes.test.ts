@@ -6,9 +6,9 @@ import { join } from 'node:path'
 import { Worker } from 'node:worker_threads'
 import { open } from 'cordillera'
 import { expect, test } from 'vitest'
-import { afterTest, scratchDirectory } from './scratch.js'
+import { afterTest, scratchDirectory } from './support/scratch.js'
 
-const SCRIPT = new URL('sharing-process.mjs', import.meta.url)
+const SCRIPT = new URL('support/sharing-process.mjs', import.meta.url)
 
 async function run(other: ChildProcess | Worker, command: string): Promise<unknown> {
   if (other instanceof Worker) other.postMessage(command)

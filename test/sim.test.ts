@@ -1,7 +1,7 @@
 import { fileURLToPath } from 'node:url'
 import { FAULT_KINDS, UPGRADE_STEPS } from '@cordillera/simulator'
 import { expect, test } from 'vitest'
-import { runScript } from './run-script.js'
+import { runScript } from './support/run-script.js'
 
 const SIM = fileURLToPath(new URL('../tools/sim.mjs', import.meta.url))
 

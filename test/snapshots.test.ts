@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import type { LocalCluster, NodeProcess } from '../tools/local-cluster.mjs'
-import { eventually } from './eventually.js'
-import { InvariantClients } from './invariant-clients.js'
-import { afterTest, startCluster } from './scratch.js'
+import { eventually } from './support/eventually.js'
+import { InvariantClients } from './support/invariant-clients.js'
+import { afterTest, startCluster } from './support/scratch.js'
 
 const SYSTEM_RANGE = 1
 

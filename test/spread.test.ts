@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { startCluster } from './scratch.js'
+import { startCluster } from './support/scratch.js'
 
 interface Range {
   readonly rangeId: number

@@ -1,7 +1,7 @@
 import { statSync } from 'node:fs'
 import { expect, test } from 'vitest'
-import { runScript } from './run-script.js'
-import { scratchDirectory } from './scratch.js'
+import { runScript } from './support/run-script.js'
+import { scratchDirectory } from './support/scratch.js'
 
 const PROGRAM = `
   require('classic-level')

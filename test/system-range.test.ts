@@ -1,10 +1,10 @@
 import { rmSync } from 'node:fs'
 import { expect, test } from 'vitest'
 import { bin, type NodeProcess } from '../tools/local-cluster.mjs'
-import { eventually } from './eventually.js'
-import { get, put } from './http-client.js'
-import { runScript } from './run-script.js'
-import { newCluster, newNode } from './scratch.js'
+import { eventually } from './support/eventually.js'
+import { get, put } from './support/http-client.js'
+import { runScript } from './support/run-script.js'
+import { newCluster, newNode } from './support/scratch.js'
 
 /**
  * Two of three nodes are lost, so the system range has no majority. After the recovery, one of them

@@ -7,9 +7,9 @@ import { promisify } from 'node:util'
 import { connect, open } from 'cordillera'
 import { expect, test } from 'vitest'
 import { bin, createCerts, type NodeProcess, tlsOptions } from '../tools/local-cluster.mjs'
-import { eventually } from './eventually.js'
-import { send } from './http-client.js'
-import { afterTest, newCluster, newNode, scratchDirectory, startCluster } from './scratch.js'
+import { eventually } from './support/eventually.js'
+import { send } from './support/http-client.js'
+import { afterTest, newCluster, newNode, scratchDirectory, startCluster } from './support/scratch.js'
 
 async function cli(...args: string[]): Promise<string> {
   return (await promisify(execFile)(process.execPath, [bin, ...args])).stdout

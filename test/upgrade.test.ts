@@ -4,16 +4,16 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
 import { bin, type NodeProcess } from '../tools/local-cluster.mjs'
-import { eventually } from './eventually.js'
-import { afterTest, startCluster } from './scratch.js'
+import { eventually } from './support/eventually.js'
+import { afterTest, startCluster } from './support/scratch.js'
 
 const THIS_RELEASE: string[] = []
-const NEXT_RELEASE = ['--import', new URL('./next-release.mjs', import.meta.url).href]
+const NEXT_RELEASE = ['--import', new URL('support/next-release.mjs', import.meta.url).href]
 
 /** Returns a function that waits for more rounds, and fails if any request has failed. */
 function startClient(nodes: readonly NodeProcess[], execArgv: string[]): () => Promise<void> {
   const child = fork(
-    new URL('./upgrade-client.mjs', import.meta.url),
+    new URL('support/upgrade-client.mjs', import.meta.url),
     nodes.map((node) => node.peerAddress),
     { execArgv },
   )

@@ -2,9 +2,9 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { freePorts } from '../tools/local-cluster.mjs'
-import { eventually } from './eventually.js'
-import { send } from './http-client.js'
-import { newNode, scratchDirectory, startCluster } from './scratch.js'
+import { eventually } from './support/eventually.js'
+import { send } from './support/http-client.js'
+import { newNode, scratchDirectory, startCluster } from './support/scratch.js'
 
 test('a node that cannot join names each address and its answer', async () => {
   const member = (await startCluster({ nodes: 1, initialRanges: 1 })).nodes[0]!

@@ -8,10 +8,10 @@ import { type Cordillera, connect, open } from 'cordillera'
 import { EventSource } from 'eventsource'
 import { expect, test } from 'vitest'
 import { bin } from '../tools/local-cluster.mjs'
-import { eventually } from './eventually.js'
-import { put } from './http-client.js'
-import { runScript } from './run-script.js'
-import { afterTest, scratchDirectory, startCluster } from './scratch.js'
+import { eventually } from './support/eventually.js'
+import { put } from './support/http-client.js'
+import { runScript } from './support/run-script.js'
+import { afterTest, scratchDirectory, startCluster } from './support/scratch.js'
 
 /** A directory with a program that can import `cordillera`. */
 function project(program: string): string {

@@ -17,6 +17,8 @@ import { promisify } from 'node:util'
  */
 
 export const bin = fileURLToPath(new URL('../packages/cordillera/dist/bin.js', import.meta.url))
+/** The same command from the compiler's files, so that a profile names packages and files. */
+export const unbundledBin = fileURLToPath(new URL('../packages/cordillera/dist/cli/main.js', import.meta.url))
 
 /** @type {Set<import('node:child_process').ChildProcess>} */
 const running = new Set()

@@ -2,9 +2,9 @@ import { randomBytes } from 'node:crypto'
 import { setTimeout as pause } from 'node:timers/promises'
 import { ClassicLevel } from 'classic-level'
 import { connect, open } from 'cordillera'
-import { serveJobs } from '../job-process.mjs'
-import { VALUE_BYTES } from '../keys.mjs'
-import { Latencies } from '../latencies.mjs'
+import { serveJobs } from '../support/job-process.mjs'
+import { VALUE_BYTES } from '../support/keys.mjs'
+import { Latencies } from '../support/latencies.mjs'
 import { KEY_ORDERS } from './keys.mjs'
 
 /** The application of the `grow` benchmark. It runs the same code against every store. */

@@ -1,4 +1,4 @@
-import { KEY_KINDS } from '../keys.mjs'
+import { KEY_KINDS } from '../support/keys.mjs'
 
 export const KEY_BYTES = 16
 

@@ -1,4 +1,4 @@
-import { atMost, format } from '../claims.mjs'
+import { atMost, format } from '../support/claims.mjs'
 
 /** Summarises the memory and log size of the surviving nodes. */
 export function summariseNodes({ quiet, down }) {

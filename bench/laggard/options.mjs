@@ -1,5 +1,5 @@
 import { parseArgs } from 'node:util'
-import { DATA_PATH } from '../run-record.mjs'
+import { DATA_PATH } from '../support/run-record.mjs'
 
 const NUMBERS = {
   ranges: { argument: 'N', help: 'initial ranges besides the system range', preset: 4, max: 900 },

@@ -1,5 +1,5 @@
-import { printClaims, verdictsOf } from '../claims.mjs'
-import { formatRows, roundAll } from '../summary.mjs'
+import { printClaims, verdictsOf } from '../support/claims.mjs'
+import { formatRows, roundAll } from '../support/summary.mjs'
 
 const PHASE_COLUMNS = [
   ['', 'name'],

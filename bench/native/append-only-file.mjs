@@ -1,7 +1,7 @@
 import { open, rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { VALUE_BYTES } from '../keys.mjs'
-import { median } from '../summary.mjs'
+import { VALUE_BYTES } from '../support/keys.mjs'
+import { median } from '../support/summary.mjs'
 
 /** The disk baseline: one process appends to one file, without replication. */
 

@@ -1,6 +1,6 @@
-import { serveJobs } from '../job-process.mjs'
-import { KEY_KINDS, VALUE_BYTES } from '../keys.mjs'
-import { Latencies } from '../latencies.mjs'
+import { serveJobs } from '../support/job-process.mjs'
+import { KEY_KINDS, VALUE_BYTES } from '../support/keys.mjs'
+import { Latencies } from '../support/latencies.mjs'
 
 /**
  * The load generator for `connect()`. Like a real application it lives for the whole run, so it

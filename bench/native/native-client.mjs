@@ -1,4 +1,4 @@
-import { JobProcess } from '../job-process.mjs'
+import { JobProcess } from '../support/job-process.mjs'
 
 /** Controls a `client.mjs` process. */
 export class NativeClient extends JobProcess {

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto'
-import { serveJobs } from '../job-process.mjs'
-import { Latencies } from '../latencies.mjs'
-import { STORES } from '../stores.mjs'
+import { serveJobs } from '../support/job-process.mjs'
+import { Latencies } from '../support/latencies.mjs'
+import { STORES } from '../support/stores.mjs'
 import { Chooser } from './workloads.mjs'
 
 /** The YCSB load generator, controlled by `ycsb.mjs`. A failed operation ends the run. */

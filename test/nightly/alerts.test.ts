@@ -3,9 +3,9 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { stringify } from 'yaml'
-import { send } from '../http-client.js'
-import { alerts, dashboardQueries, deployPath } from '../monitoring-files.js'
-import { scratchDirectory, startCluster } from '../scratch.js'
+import { send } from '../support/http-client.js'
+import { alerts, dashboardQueries, deployPath } from '../support/monitoring-files.js'
+import { scratchDirectory, startCluster } from '../support/scratch.js'
 
 /** One value per minute: `1x20` repeats, and `9-1x5` counts down. */
 const EXAMPLES: Record<string, { metric: string; firing: string[]; quiet: string[]; minutes?: number }> = {

@@ -2,7 +2,7 @@ import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
-import { scratchDirectory } from '../scratch.js'
+import { scratchDirectory } from '../support/scratch.js'
 
 /** Smoke tests for the benchmarks. They do not judge performance. */
 const bench = fileURLToPath(new URL('../../bench/run.mjs', import.meta.url))

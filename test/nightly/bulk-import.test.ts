@@ -5,7 +5,7 @@ import { ClassicLevel } from 'classic-level'
 import { connect } from 'cordillera'
 import { expect, test } from 'vitest'
 import { bin, LocalCluster } from '../../tools/local-cluster.mjs'
-import { afterTest, scratchDirectory } from '../scratch.js'
+import { afterTest, scratchDirectory } from '../support/scratch.js'
 
 const ENTRIES = 1_000_000
 const keyAt = (i: number) => `${i}`.padStart(16, '0')

@@ -3,9 +3,9 @@ import { readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { bin, type NodeProcess } from '../../tools/local-cluster.mjs'
-import { get, put, send } from '../http-client.js'
-import { runScript } from '../run-script.js'
-import { startCluster } from '../scratch.js'
+import { get, put, send } from '../support/http-client.js'
+import { runScript } from '../support/run-script.js'
+import { startCluster } from '../support/scratch.js'
 
 const cordillera = (node: NodeProcess, ...args: string[]) => runScript(bin, args, { CORDILLERA_ENDPOINT: node.url })
 

@@ -6,8 +6,8 @@ import { fileURLToPath } from 'node:url'
 import { open } from 'cordillera'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { LocalCluster } from '../../tools/local-cluster.mjs'
-import { install } from '../install-packed.js'
-import { scratchDirectory } from '../scratch.js'
+import { install } from '../support/install-packed.js'
+import { scratchDirectory } from '../support/scratch.js'
 
 /** Runs the unmodified tests that other packages publish on npm. Only `level` is replaced. */
 const PACKAGES = [

@@ -5,11 +5,11 @@ import { dirname, join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { expect, test } from 'vitest'
 import { bin, type NodeProcess } from '../../tools/local-cluster.mjs'
-import { eventually } from '../eventually.js'
-import { put, send } from '../http-client.js'
-import { newMachines } from '../machines.js'
-import { runScript } from '../run-script.js'
-import { afterTest, newNode, startCluster } from '../scratch.js'
+import { eventually } from '../support/eventually.js'
+import { put, send } from '../support/http-client.js'
+import { newMachines } from '../support/machines.js'
+import { runScript } from '../support/run-script.js'
+import { afterTest, newNode, startCluster } from '../support/scratch.js'
 
 const cordillera = ({ url }: NodeProcess, ...args: string[]) => runScript(bin, args, { CORDILLERA_ENDPOINT: url })
 const printed = (code: number, pattern: RegExp) => ({ code, out: expect.stringMatching(pattern) })

@@ -1,8 +1,8 @@
 import { randomBytes } from 'node:crypto'
 import { connect, open } from 'cordillera'
 import { expect, test } from 'vitest'
-import { eventually } from '../eventually.js'
-import { afterTest, newCluster, newNode, scratchDirectory } from '../scratch.js'
+import { eventually } from '../support/eventually.js'
+import { afterTest, newCluster, newNode, scratchDirectory } from '../support/scratch.js'
 
 const value = randomBytes(12 << 20)
 const options = { valueEncoding: 'buffer' }

@@ -5,10 +5,18 @@ import { join } from 'node:path'
 import { destroy, open } from 'cordillera'
 import { expect, test } from 'vitest'
 import type { NodeProcess } from '../../tools/local-cluster.mjs'
-import { eventually } from '../eventually.js'
-import { put, send } from '../http-client.js'
-import { CLEAN_EXIT, command, killMachine, newMachines, nodesOf, rangesOf, untilAllHoldReplicas } from '../machines.js'
-import { prefixInRange } from '../range-keys.js'
+import { eventually } from '../support/eventually.js'
+import { put, send } from '../support/http-client.js'
+import {
+  CLEAN_EXIT,
+  command,
+  killMachine,
+  newMachines,
+  nodesOf,
+  rangesOf,
+  untilAllHoldReplicas,
+} from '../support/machines.js'
+import { prefixInRange } from '../support/range-keys.js'
 
 const LONG = { timeout: 240_000 }
 

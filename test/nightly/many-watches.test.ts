@@ -4,9 +4,9 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { connect } from 'cordillera'
 import { expect, test, vi } from 'vitest'
 import type { NodeProcess } from '../../tools/local-cluster.mjs'
-import { eventually } from '../eventually.js'
-import { put } from '../http-client.js'
-import { afterTest, newCluster, startCluster } from '../scratch.js'
+import { eventually } from '../support/eventually.js'
+import { put } from '../support/http-client.js'
+import { afterTest, newCluster, startCluster } from '../support/scratch.js'
 
 const { WATCH_SCALE = 1 } = process.env
 const SCALE = Number(WATCH_SCALE)

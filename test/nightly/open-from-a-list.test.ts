@@ -2,7 +2,7 @@ import { join } from 'node:path'
 import { open } from 'cordillera'
 import { expect, test } from 'vitest'
 import { freePorts } from '../../tools/local-cluster.mjs'
-import { afterTest, scratchDirectory } from '../scratch.js'
+import { afterTest, scratchDirectory } from '../support/scratch.js'
 
 test('open() founds one cluster from a list, and a node with a new directory rejoins it', async () => {
   const directory = scratchDirectory()

@@ -3,9 +3,9 @@ import { Agent } from 'node:http'
 import { type AddressInfo, connect, createServer } from 'node:net'
 import { expect, test } from 'vitest'
 import type { NodeProcess } from '../../tools/local-cluster.mjs'
-import { eventually } from '../eventually.js'
-import { send } from '../http-client.js'
-import { afterTest, startCluster } from '../scratch.js'
+import { eventually } from '../support/eventually.js'
+import { send } from '../support/http-client.js'
+import { afterTest, startCluster } from '../support/scratch.js'
 
 /** Checks `/readyz` every second, and drops a node after `fall` failures. It never retries. */
 async function startBalancer(nodes: readonly NodeProcess[], fall: number) {

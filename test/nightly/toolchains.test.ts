@@ -4,8 +4,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { freePorts } from '../../tools/local-cluster.mjs'
-import { install, installPacked } from '../install-packed.js'
-import { scratchDirectory } from '../scratch.js'
+import { install, installPacked } from '../support/install-packed.js'
+import { scratchDirectory } from '../support/scratch.js'
 
 /** Uses the packed packages with the tools that applications are built and tested with. */
 const TOOLS = ['@types/node@20.19.43', 'esbuild@0.28.2', 'jest@30.5.2', 'typescript@5.9.3', 'webpack@5.114.2']

@@ -1,3 +1,5 @@
+import { distance as editDistance } from 'fastest-levenshtein'
+
 const LISTED_MAX = 6
 
 /** "node 2", "nodes 2 and 3", or "ranges 1, 2, 3, 4, 5, 6 and 11 more". */
@@ -20,4 +22,18 @@ export function roughDuration(ms: number): string {
 
 export function mebibytes(bytes: number): string {
   return `${Math.round((bytes / 2 ** 20) * 10) / 10} MiB`
+}
+
+/** The known word with the smallest edit distance, if it is close enough. */
+export function nearest(word: string, known: Iterable<string>): string | undefined {
+  let best: string | undefined
+  let bestDistance = Math.max(2, Math.floor(word.length / 3)) + 1
+  for (const candidate of known) {
+    const distance = editDistance(word.toLowerCase(), candidate.toLowerCase())
+    if (distance < bestDistance) {
+      best = candidate
+      bestDistance = distance
+    }
+  }
+  return best
 }

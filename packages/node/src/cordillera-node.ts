@@ -40,6 +40,7 @@ import {
 } from '@cordillera/rpc'
 import { RaftLog, STATE_MEMORY_BYTES, StateStore } from '@cordillera/storage'
 import { Oracle, type Snapshots, type SystemRange, TimestampClient } from '@cordillera/timestamps'
+import { NodeWatches } from '@cordillera/watch'
 import * as v from 'valibot'
 import { encodeWelcome, isGreeting } from './clients/client-messages.js'
 import { ClientRequests } from './clients/client-requests.js'
@@ -78,7 +79,6 @@ import { SpaceMeter } from './store/space-meter.js'
 import { StoreGossip } from './store/store-gossip.js'
 import { DamageHistory } from './vitals/damage-history.js'
 import { NodeVitals } from './vitals/node-vitals.js'
-import { NodeWatches } from './watch/node-watches.js'
 
 const SECOND_MS = 1_000
 /** How long HTTP cursors have to reclaim their snapshots after the whole cluster restarts. */

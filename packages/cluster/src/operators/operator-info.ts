@@ -1,5 +1,4 @@
-import type { Key, NodeId, RangeId } from '@cordillera/base'
-import { isoTime } from '@cordillera/base'
+import { isoTime, type Key, type NodeId, type RangeId } from '@cordillera/base'
 import { splitKeyspace } from '@cordillera/ranges'
 import type { Infer } from '@cordillera/rpc'
 import * as v from 'valibot'

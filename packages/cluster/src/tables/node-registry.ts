@@ -1,7 +1,6 @@
 import { type Clock, type Key, type Logger, type NodeId, prefixEnd } from '@cordillera/base'
 import { systemKey } from '@cordillera/ranges'
-import type { Router } from '@cordillera/router'
-import { tryParseJson } from '@cordillera/router'
+import { type Router, tryParseJson } from '@cordillera/router'
 import { type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 

@@ -1,7 +1,7 @@
 import { listIds } from '@cordillera/base'
+import { parseDurationMs } from '@cordillera/runtime'
 import type { AccessChanged, AccessCommand, AccessInfo } from '@cordillera/server'
 import { Argument, type Command, Option } from 'commander'
-import { parseDurationMs } from '../config/duration.js'
 import { jsonBody, withRemedy } from './api-client.js'
 import { type CommandContext, type OnCluster, show } from './command-context.js'
 import { formatTable } from './table.js'

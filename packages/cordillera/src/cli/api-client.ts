@@ -1,8 +1,6 @@
 import type { IncomingHttpHeaders } from 'node:http'
 import { CordilleraError, type ErrorCode, errorKinds } from '@cordillera/base'
-import { readToken } from '../config/token-file.js'
-import { invalidConfig } from '../errors.js'
-import { checkTlsFiles, dialOptions, readTlsFiles } from '../tls/tls-directory.js'
+import { checkTlsFiles, dialOptions, invalidConfig, readTlsFiles, readToken } from '@cordillera/runtime'
 import { type ApiRequest, sendRequest } from './send-request.js'
 
 export type { ApiRequest }

@@ -1,13 +1,12 @@
 import { open } from 'node:fs/promises'
 import { gzipSync } from 'node:zlib'
-import { parseDurationMs } from '../config/duration.js'
-import { invalidConfig, messageOf } from '../errors.js'
+import { invalidConfig, messageOf, parseDurationMs } from '@cordillera/runtime'
 import type { CommandContext } from './command-context.js'
 
 export async function debugBundle({ client, args, flags, output, io }: CommandContext): Promise<void> {
   const profileMs = flags.profile === undefined ? undefined : shortDuration('--profile', flags.profile)
   const timeoutMs = shortDuration('--timeout', flags.timeout)
-  const [{ Bundle }, { packTar }] = await Promise.all([import('../diagnostics/bundle.js'), import('modern-tar')])
+  const [{ Bundle }, { packTar }] = await Promise.all([import('./debug-bundle/bundle.js'), import('modern-tar')])
   const bundle = new Bundle(client, { withKeys: flags.withKeys === true, profileMs, timeoutMs })
   await bundle.collect()
 

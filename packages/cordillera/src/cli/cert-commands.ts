@@ -1,10 +1,7 @@
 import { join } from 'node:path'
+import { certSettings, flagOf, loadCaDirectory, resolveSettings } from '@cordillera/runtime'
 import type { Command } from 'commander'
-import { certSettings } from '../config/setting-values.js'
-import { flagOf, resolveSettings } from '../config/settings.js'
 import type { CommandFlags, CommandIo } from './command-context.js'
-
-const load = () => import('../tls/ca-directory.js')
 
 /** Adds the `cert` commands that write files. They need no cluster. */
 export function addCertCommands(cert: Command, io: CommandIo): void {
@@ -15,15 +12,15 @@ export function addCertCommands(cert: Command, io: CommandIo): void {
     return command
   }
   issuing('create', 'create a CA and all certificates').action(async (directory, flags) => {
-    await (await load()).createCertificates(directory, optionsOf(flags))
+    await (await loadCaDirectory()).createCertificates(directory, optionsOf(flags))
     io.out(`Created a CA and certificates.\n${whereToCopy(directory)}`)
   })
   issuing('renew', 'issue new certificates from the same CA').action(async (directory, flags) => {
-    await (await load()).renewCertificates(directory, optionsOf(flags))
+    await (await loadCaDirectory()).renewCertificates(directory, optionsOf(flags))
     io.out(`Renewed the certificates. Nodes load them without a restart.\n${whereToCopy(directory)}`)
   })
   issuing('new-ca', 'replace the CA, and keep trusting the old one').action(async (directory, flags) => {
-    await (await load()).replaceCa(directory, optionsOf(flags))
+    await (await loadCaDirectory()).replaceCa(directory, optionsOf(flags))
     io.out(`Created a new CA and certificates. The old ones still work.\n${whereToCopy(directory)}`)
     io.out(
       `When cordillera cert show --cluster lists the new issuer for every node, run:\n  cordillera cert retire-ca ${directory}\n`,
@@ -31,7 +28,7 @@ export function addCertCommands(cert: Command, io: CommandIo): void {
   })
   const retire = cert.command('retire-ca <DIR>').description('stop trusting the old CA')
   retire.action(async (directory) => {
-    await (await load()).retireCa(directory)
+    await (await loadCaDirectory()).retireCa(directory)
     io.out(`Removed the old CA from every ca.crt.\n${whereToCopy(directory)}`)
   })
 }

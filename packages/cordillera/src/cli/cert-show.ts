@@ -1,9 +1,7 @@
 import { join } from 'node:path'
 import { isoTime } from '@cordillera/base'
+import { commonName, expiryMs, hostsOf, invalidConfig, readCertificates } from '@cordillera/runtime'
 import type { NodeInfo } from '@cordillera/server'
-import { invalidConfig } from '../errors.js'
-import { commonName, expiryMs, hostsOf } from '../tls/certificates.js'
-import { readCertificates } from '../tls/tls-directory.js'
 import { type CommandContext, show } from './command-context.js'
 import { formatTable } from './table.js'
 

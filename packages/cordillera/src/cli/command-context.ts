@@ -1,5 +1,5 @@
+import { invalidConfig } from '@cordillera/runtime'
 import type { Command } from 'commander'
-import { invalidConfig } from '../errors.js'
 import type { ApiClient, ApiRequest } from './api-client.js'
 
 export interface CommandIo {

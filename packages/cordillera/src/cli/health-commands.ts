@@ -1,9 +1,9 @@
 import { fileURLToPath } from 'node:url'
 import { CordilleraError, type Finding, hasCode, ignoreCoded, problemSummary } from '@cordillera/base'
 import type { ClusterInfo } from '@cordillera/server'
-import { examineCluster } from '../doctor/examine-cluster.js'
-import { formatDiagnosis, formatFindings } from '../doctor/format-diagnosis.js'
 import { type CommandContext, ExitStatus } from './command-context.js'
+import { examineCluster } from './doctor/examine-cluster.js'
+import { formatDiagnosis, formatFindings } from './doctor/format-diagnosis.js'
 import { formatFields } from './table.js'
 
 const STATUS_TIMEOUT_MS = 10_000
@@ -11,7 +11,7 @@ const STATUS_TIMEOUT_MS = 10_000
 export async function runDoctor({ client, output, io, flags }: CommandContext): Promise<void> {
   const diagnosis =
     typeof flags.data === 'string'
-      ? await (await import('../doctor/examine-directory.js')).examineDirectory(flags.data, client)
+      ? await (await import('./doctor/examine-directory.js')).examineDirectory(flags.data, client)
       : await examineCluster(client).catch(suggestAnotherWay)
   io.out(output === 'json' ? `${JSON.stringify(diagnosis)}\n` : formatDiagnosis(diagnosis))
   if (output === 'table' && diagnosis.findings.length > 0) {

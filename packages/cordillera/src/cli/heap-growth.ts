@@ -1,6 +1,6 @@
 import { getHeapStatistics, setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
-import { availableBytes } from '../config/memory-plan.js'
+import { availableBytes } from '@cordillera/runtime'
 
 const TARGET_BYTES = 256 << 20
 const MEMORY_SHARE = 1 / 8

@@ -1,7 +1,7 @@
 import { isUtf8 } from 'node:buffer'
 import { CordilleraError, isoTime } from '@cordillera/base'
 import { VALUE_BYTES_MAX } from '@cordillera/ranges'
-import { invalidConfig } from '../errors.js'
+import { invalidConfig } from '@cordillera/runtime'
 import { type ApiRequest, keyTarget, queryOf, withRemedy } from './api-client.js'
 import type { CommandContext, CommandFlags, CommandIo } from './command-context.js'
 import { formatTable } from './table.js'

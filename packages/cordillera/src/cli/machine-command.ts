@@ -1,12 +1,17 @@
 import cluster from 'node:cluster'
-import { availableBytes } from '../config/memory-plan.js'
-import type { StartConfig } from '../config/start-config.js'
-import { listSiblingStores, refuseInnerStore } from '../directory/directory-contents.js'
-import { invalidConfig } from '../errors.js'
-import { type MachineSettings, planMachine } from '../machine/machine-plan.js'
-import { Supervisor } from '../machine/supervisor.js'
-import { availableCores } from '../platform/available-cores.js'
-import { createPinoLogger } from '../platform/pino-logger.js'
+import { fileURLToPath } from 'node:url'
+import {
+  availableBytes,
+  availableCores,
+  createPinoLogger,
+  invalidConfig,
+  listSiblingStores,
+  type MachineSettings,
+  planMachine,
+  refuseInnerStore,
+  type StartConfig,
+  Supervisor,
+} from '@cordillera/runtime'
 import { printError } from './print-error.js'
 
 /** Runs `start --processes`. Signals and exit statuses mean the same as for a single node. */
@@ -22,7 +27,7 @@ export async function runMachine(config: StartConfig, settings: MachineSettings)
 
   const logger = createPinoLogger(config.logLevel)
   logger.info('supervising', { processes: plan.count, retiring: plan.surplus.length, cores: plan.cores })
-  const supervisor = new Supervisor(plan, logger)
+  const supervisor = new Supervisor(plan, fileURLToPath(new URL('../process-main.js', import.meta.url)), logger)
   for (const signal of ['SIGINT', 'SIGTERM']) {
     process.on(signal, () => (supervisor.isStopping ? supervisor.kill('stopped-by-force') : supervisor.stop(signal)))
   }

@@ -1,6 +1,5 @@
 import { CordilleraError } from '@cordillera/base'
-import { messageOf } from '../errors.js'
-import { logOutputTo } from '../platform/log-output.js'
+import { logOutputTo, messageOf } from '@cordillera/runtime'
 
 export function printError(error: unknown): void {
   logOutputTo(2).write(`cordillera: ${errorLine(error)}\n`)

@@ -1,10 +1,22 @@
 import { readFileSync } from 'node:fs'
 import type { CordilleraError } from '@cordillera/base'
+import {
+  CONFIG_SETTING,
+  clientSettings,
+  demoSettings,
+  flagOf,
+  importSettings,
+  invalidConfig,
+  messageOf,
+  resolveSettings,
+  type SettingTable,
+  type SettingValues,
+  settingNames,
+  startConfigOf,
+  startSettings,
+  version,
+} from '@cordillera/runtime'
 import { Command, CommanderError } from 'commander'
-import { clientSettings, demoSettings, importSettings, settingNames, startSettings } from '../config/setting-values.js'
-import { CONFIG_SETTING, flagOf, resolveSettings, type SettingTable, type SettingValues } from '../config/settings.js'
-import { invalidConfig, messageOf } from '../errors.js'
-import { version } from '../version.js'
 import { ApiClient } from './api-client.js'
 import { addCertCommands } from './cert-commands.js'
 import { certShow } from './cert-show.js'
@@ -46,7 +58,6 @@ function buildProgram(io: CommandIo): Command {
 function addNodeCommands(program: Command, io: CommandIo): void {
   const start = program.command('start').description('run a node')
   addOptions(start, startSettings).action(async (flags: CommandFlags) => {
-    const { startConfigOf } = await import('../config/start-config.js')
     const settings = readSettings(startSettings, flags, io)
     const config = startConfigOf(settings)
     const { processes, memoryMiB } = settings

@@ -1,7 +1,7 @@
 import { CordilleraError } from '@cordillera/base'
 import type { RangeInfo } from '@cordillera/node'
+import { invalidConfig } from '@cordillera/runtime'
 import type { RangeExplanation } from '@cordillera/server'
-import { invalidConfig } from '../errors.js'
 import { type ApiClient, jsonBody, queryOf, withRemedy } from './api-client.js'
 import { type CommandContext, type CommandIo, parseId, show } from './command-context.js'
 import { RETRY_IS_SAFE, runOperator } from './operator-commands.js'

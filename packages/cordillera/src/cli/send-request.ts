@@ -2,7 +2,7 @@ import { request as httpRequest, type IncomingMessage } from 'node:http'
 import { request as httpsRequest, type RequestOptions } from 'node:https'
 import { buffer } from 'node:stream/consumers'
 import { CordilleraError, tlsMistake } from '@cordillera/base'
-import { messageOf } from '../errors.js'
+import { messageOf } from '@cordillera/runtime'
 
 export interface ApiRequest {
   readonly method?: string

@@ -1,6 +1,6 @@
+import { nearest } from '@cordillera/base'
+import { invalidConfig } from '@cordillera/runtime'
 import type { ClusterSettings } from '@cordillera/server'
-import { nearest } from '../config/settings.js'
-import { invalidConfig } from '../errors.js'
 import { type ApiClient, jsonBody, withRemedy } from './api-client.js'
 import { type CommandContext, show } from './command-context.js'
 import { type Cell, formatTable } from './table.js'

@@ -1,11 +1,14 @@
 import { CordilleraError } from '@cordillera/base'
-import type { StartConfig } from '../config/start-config.js'
-import type { Siblings } from '../machine/siblings.js'
-import { createPinoLogger } from '../platform/pino-logger.js'
-import { SystemClock } from '../platform/system-clock.js'
-import { LastExitFile } from '../startup/last-exit.js'
-import { reportFatalErrors } from '../startup/memory-watch.js'
-import { type StartedNode, startNode } from '../startup/start.js'
+import {
+  createPinoLogger,
+  LastExitFile,
+  reportFatalErrors,
+  type Siblings,
+  type StartConfig,
+  type StartedNode,
+  SystemClock,
+  startNode,
+} from '@cordillera/runtime'
 import { collectBuffersEarly, tuneHeapGrowth } from './heap-growth.js'
 import { printError } from './print-error.js'
 

@@ -1,8 +1,7 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import { CordilleraError, hasCode } from '@cordillera/base'
+import { messageOf, parseDurationMs } from '@cordillera/runtime'
 import { Argument, type Command } from 'commander'
-import { parseDurationMs } from '../config/duration.js'
-import { messageOf } from '../errors.js'
 import type { CommandContext } from './command-context.js'
 
 const CHECKS = { alive: '/livez', ready: '/readyz?ranges=all', stoppable: '/stopz' }

@@ -1,6 +1,6 @@
 import type { IncomingMessage } from 'node:http'
 import { CordilleraError, isoTime, NO_BYTES } from '@cordillera/base'
-import { delay } from '../platform/host-timers.js'
+import { delay } from '@cordillera/runtime'
 import { problemError, queryOf } from './api-client.js'
 import type { CommandContext } from './command-context.js'
 import { Failover } from './failover.js'

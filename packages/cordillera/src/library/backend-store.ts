@@ -1,4 +1,16 @@
-import { CordilleraError, type Key, keyToText, type Version } from '@cordillera/base'
+import { type Clock, CordilleraError, type Key, keyToText, type Version } from '@cordillera/base'
+import {
+  type DatabaseStore,
+  type KeySpan,
+  noSyncRead,
+  type OpenSnapshot,
+  type ReadDone,
+  type StoredSpans,
+  type StoreWatch,
+  type WriteDone,
+  type WriteOperation,
+  type WriteOptions,
+} from '@cordillera/database'
 import {
   guardedBy,
   type Keyspace,
@@ -11,18 +23,6 @@ import {
   WHOLE_BATCH_LIMITS,
 } from '@cordillera/ranges'
 import type { TransactionChange, TransactionHost, WatchPlan } from '@cordillera/router'
-import type {
-  DatabaseStore,
-  OpenSnapshot,
-  ReadDone,
-  StoredSpans,
-  StoreWatch,
-  WriteDone,
-  WriteOperation,
-  WriteOptions,
-} from '../database/database-store.js'
-import type { KeySpan } from '../database/key-span.js'
-import { noSyncRead } from '../database/level-error.js'
 import { type Backend, keepingAlive } from './backend.js'
 
 /** Excludes the time that an operation waits in the window's queue. */
@@ -30,6 +30,7 @@ const TIMEOUT_MS = 30_000
 
 /** Sends a database's operations through the backend's window to its router. */
 export class BackendStore implements DatabaseStore {
+  readonly clock: Clock
   readonly source: object
   readonly spans: StoredSpans = {
     approximateBytes: (span) =>
@@ -55,6 +56,7 @@ export class BackendStore implements DatabaseStore {
 
   constructor(backend: Backend, release: () => Promise<void>) {
     this.#backend = backend
+    this.clock = backend.clock
     this.source = backend
     this.#release = release
   }

@@ -1,9 +1,6 @@
 import type { ClusterClient, CordilleraNode } from '@cordillera/node'
 import type { StoredSpans } from '@cordillera/range-operations'
-import { clearInterval, setInterval } from '../platform/host-timers.js'
-import { RunningClock } from '../platform/running-clock.js'
-import type { SystemClock } from '../platform/system-clock.js'
-import type { RunningNode } from '../startup/start.js'
+import { clearInterval, RunningClock, type RunningNode, type SystemClock, setInterval } from '@cordillera/runtime'
 import { OperationWindow } from './operation-window.js'
 
 /** A node in this process, or a client of a cluster. Several databases can share one. */

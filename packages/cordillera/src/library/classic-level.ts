@@ -1,4 +1,4 @@
-import { Cordillera } from '../database/database.js'
+import { Cordillera } from '@cordillera/database'
 import { destroy, repair } from './maintenance.js'
 import { type OpenOptions, prepareOpen } from './open.js'
 

@@ -1,18 +1,18 @@
 import { resolve } from 'node:path'
 import { silentLogger } from '@cordillera/base'
+import { badRequest, Cordillera, type DatabaseOptions, refuseMisspeltOptions } from '@cordillera/database'
 import { ClusterClient } from '@cordillera/node'
 import { DEFAULT_KEYSPACE } from '@cordillera/ranges'
 import { WebSocketTransport } from '@cordillera/rpc'
-import { tryParseAddress } from '../config/address.js'
-import { readClusterSecret } from '../config/cluster-secret.js'
-import { TokenFile } from '../config/token-file.js'
-import { Cordillera, type DatabaseOptions } from '../database/database.js'
-import { refuseMisspeltOptions } from '../database/known-options.js'
-import { badRequest } from '../database/level-error.js'
-import { RunningClock } from '../platform/running-clock.js'
-import { systemRandom } from '../platform/system-random.js'
-import { loadTls } from '../tls/load-tls.js'
-import { release } from '../version.js'
+import {
+  loadTls,
+  RunningClock,
+  readClusterSecret,
+  release,
+  systemRandom,
+  TokenFile,
+  tryParseAddress,
+} from '@cordillera/runtime'
 import { type Backend, WINDOW_LIMITS } from './backend.js'
 import { BackendPool } from './backend-pool.js'
 import { BackendStore } from './backend-store.js'

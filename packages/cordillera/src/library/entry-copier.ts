@@ -1,8 +1,8 @@
 import { Buffer } from 'node:buffer'
 import { CordilleraError, hasCode } from '@cordillera/base'
+import type { Cordillera } from '@cordillera/database'
 import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '@cordillera/ranges'
-import type { Cordillera } from '../database/database.js'
-import type { ForeignSpan, ReadPages } from '../leveldb/foreign-database.js'
+import type { ForeignSpan, ReadPages } from '@cordillera/runtime'
 
 export const BYTES = { keyEncoding: 'buffer', valueEncoding: 'buffer' } as const
 

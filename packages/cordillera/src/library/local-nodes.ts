@@ -1,16 +1,20 @@
 import { realpathSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
 import { CordilleraError, hasCode } from '@cordillera/base'
-import { LevelError } from '../database/level-error.js'
-import { holdsDatabase, refuseForeignContents } from '../directory/directory-contents.js'
-import { describeOwner, tryReadOwner } from '../directory/owner-file.js'
-import { messageOf } from '../errors.js'
-import { delay } from '../platform/host-timers.js'
-import { tryConnect } from '../sharing/local-socket.js'
-import { REDIAL_MS } from '../sharing/sharer-transport.js'
+import { LevelError } from '@cordillera/database'
+import {
+  delay,
+  describeOwner,
+  holdsDatabase,
+  messageOf,
+  refuseForeignContents,
+  tryReadOwner,
+} from '@cordillera/runtime'
 import type { Backend } from './backend.js'
 import { type BackendHandle, BackendPool } from './backend-pool.js'
 import { Sharer } from './sharer.js'
+import { tryConnect } from './sharing/local-socket.js'
+import { REDIAL_MS } from './sharing/sharer-transport.js'
 
 export interface NodeRequest {
   readonly createIfMissing: boolean

@@ -1,7 +1,7 @@
 import { existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
+import { lockDirectory } from '@cordillera/runtime'
 import { expect, it } from 'vitest'
-import { lockDirectory } from '../directory/directory-lock.js'
 import { scratchPath } from '../testing/scratch-path.js'
 import { destroy, repair } from './maintenance.js'
 import { open } from './open.js'

@@ -1,7 +1,13 @@
 import { rmdir } from 'node:fs/promises'
-import { checkOnlyOptions } from '../database/call-options.js'
-import { claimDirectory, directoryError } from '../directory/claim-directory.js'
-import { deleteOwnEntries, listSiblingStores, refuseInnerStore, storePath } from '../directory/directory-contents.js'
+import { checkOnlyOptions } from '@cordillera/database'
+import {
+  claimDirectory,
+  deleteOwnEntries,
+  directoryError,
+  listSiblingStores,
+  refuseInnerStore,
+  storePath,
+} from '@cordillera/runtime'
 import { checkLocation, locked, useNode } from './local-nodes.js'
 import { startStandaloneNode } from './standalone-node.js'
 

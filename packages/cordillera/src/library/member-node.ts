@@ -1,10 +1,14 @@
 import { silentLogger } from '@cordillera/base'
-import type { LogLevel } from '../config/log-level.js'
-import { settingNames, startSettings } from '../config/setting-values.js'
-import { resolveSettings } from '../config/settings.js'
-import { type StartConfig, startConfigOf } from '../config/start-config.js'
-import { createPinoLogger } from '../platform/pino-logger.js'
-import { startNode } from '../startup/start.js'
+import {
+  createPinoLogger,
+  type LogLevel,
+  resolveSettings,
+  type StartConfig,
+  settingNames,
+  startConfigOf,
+  startNode,
+  startSettings,
+} from '@cordillera/runtime'
 import { type Backend, embedNode } from './backend.js'
 import type { MemoryOptions } from './memory-options.js'
 

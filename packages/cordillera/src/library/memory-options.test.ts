@@ -1,7 +1,13 @@
+import {
+  flagOf,
+  intentBytesMax,
+  planMemory,
+  resolveSettings,
+  serverMemoryMiB,
+  settingNames,
+  startSettings,
+} from '@cordillera/runtime'
 import { expect, test } from 'vitest'
-import { intentBytesMax, planMemory, serverMemoryMiB } from '../config/memory-plan.js'
-import { settingNames, startSettings } from '../config/setting-values.js'
-import { flagOf, resolveSettings } from '../config/settings.js'
 import { splitMemberOptions } from './member-node.js'
 import { memoryMiBOf } from './memory-options.js'
 

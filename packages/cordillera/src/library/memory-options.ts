@@ -1,5 +1,4 @@
-import { EMBEDDED_MEMORY_MIB, MEMORY_MIB_MAX, MEMORY_MIB_MIN } from '../config/memory-plan.js'
-import { invalidConfig } from '../errors.js'
+import { EMBEDDED_MEMORY_MIB, invalidConfig, MEMORY_MIB_MAX, MEMORY_MIB_MIN } from '@cordillera/runtime'
 
 export interface MemoryOptions {
   /** Memory for all caches and write buffers together. Defaults to the minimum of 16. */

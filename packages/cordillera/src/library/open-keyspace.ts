@@ -1,8 +1,6 @@
 import { CordilleraError } from '@cordillera/base'
+import { type DatabaseStore, getAt, LevelError, type StoreOptions, writeKey } from '@cordillera/database'
 import { isKeyspaceName, keyspaceSpan, systemKey } from '@cordillera/ranges'
-import type { StoreOptions } from '../database/database.js'
-import { type DatabaseStore, getAt, writeKey } from '../database/database-store.js'
-import { LevelError } from '../database/level-error.js'
 import { missing } from './local-nodes.js'
 
 /**

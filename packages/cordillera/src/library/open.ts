@@ -1,7 +1,13 @@
+import {
+  asBadRequest,
+  badRequest,
+  Cordillera,
+  type DatabaseDeps,
+  type DatabaseOptions,
+  type OpenStore,
+  refuseMisspeltOptions,
+} from '@cordillera/database'
 import { DEFAULT_KEYSPACE } from '@cordillera/ranges'
-import { Cordillera, type DatabaseDeps, type DatabaseOptions, type OpenStore } from '../database/database.js'
-import { asBadRequest, refuseMisspeltOptions } from '../database/known-options.js'
-import { badRequest } from '../database/level-error.js'
 import type { Backend } from './backend.js'
 import { BackendStore } from './backend-store.js'
 import { checkLocation, useNode } from './local-nodes.js'

@@ -1,15 +1,11 @@
 import type { Socket } from 'node:net'
 import { CordilleraError, hasCode, silentLogger, sleep } from '@cordillera/base'
 import { ClusterClient } from '@cordillera/node'
-import { DirectoryPin } from '../directory/directory-pin.js'
-import { clearInterval, setInterval } from '../platform/host-timers.js'
-import { RunningClock } from '../platform/running-clock.js'
-import { systemRandom } from '../platform/system-random.js'
-import { tryConnect } from '../sharing/local-socket.js'
-import { REDIAL_MS, SharerTransport } from '../sharing/sharer-transport.js'
-import { release } from '../version.js'
+import { clearInterval, DirectoryPin, RunningClock, release, setInterval, systemRandom } from '@cordillera/runtime'
 import { type Backend, keepingAlive, STANDALONE_PATIENCE, WINDOW_LIMITS } from './backend.js'
 import { OperationWindow } from './operation-window.js'
+import { tryConnect } from './sharing/local-socket.js'
+import { REDIAL_MS, SharerTransport } from './sharing/sharer-transport.js'
 
 /** An owner that does not share may slip in during a takeover. Sharers wait about 10 s for it. */
 const REFUSALS_MAX = 10_000 / REDIAL_MS

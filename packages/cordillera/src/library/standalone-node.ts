@@ -1,14 +1,19 @@
 import { CordilleraError, silentLogger } from '@cordillera/base'
 import { defaultReplicasLimits } from '@cordillera/replicas'
-import { EMBEDDED_MEMORY_MIB, intentBytesMax, planMemory } from '../config/memory-plan.js'
-import { ClassicLevelEngine } from '../leveldb/classic-level-engine.js'
-import type { SystemClock } from '../platform/system-clock.js'
-import { systemRandom } from '../platform/system-random.js'
-import { OwnerTransport } from '../sharing/owner-transport.js'
-import { startWithRepair } from '../startup/accept-damage.js'
-import { DataDirectory } from '../startup/data-directory.js'
-import { type RunningNode, startInDirectory } from '../startup/start.js'
+import {
+  ClassicLevelEngine,
+  DataDirectory,
+  EMBEDDED_MEMORY_MIB,
+  intentBytesMax,
+  planMemory,
+  type RunningNode,
+  type SystemClock,
+  startInDirectory,
+  startWithRepair,
+  systemRandom,
+} from '@cordillera/runtime'
 import { type Backend, embedNode, keepingAlive, STANDALONE_PATIENCE } from './backend.js'
+import { OwnerTransport } from './sharing/owner-transport.js'
 
 const LOG = { segmentBytes: 16 << 20, prepareAfterMs: 250 }
 

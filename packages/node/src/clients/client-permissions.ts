@@ -1,12 +1,5 @@
 import { assertNever, CordilleraError, type Key, keyAfter } from '@cordillera/base'
-import {
-  accessFor,
-  type Command,
-  decodeWriteBlock,
-  type Login,
-  type Mutation,
-  type SpanAccess,
-} from '@cordillera/ranges'
+import { accessFor, type Command, decodeWriteBlock, grantedEnd, type Login, type Mutation } from '@cordillera/ranges'
 import type { RangeRequest, RefusedReply } from '@cordillera/rpc'
 
 const UNAUTHENTICATED: RefusedReply = { kind: 'refused', reason: 'unauthenticated', leader: 0, descriptors: [] }
@@ -36,15 +29,6 @@ export function authorize(login: Login, request: RangeRequest): RangeRequest | R
     default:
       return assertNever(request)
   }
-}
-
-/**
- * `abstract-level` ends the sublevel `!a!` at the key `!a"` inclusive, which lies outside of it.
- * This leaves that key out unless it is granted, so that a grant of the prefix covers the sublevel.
- */
-export function grantedEnd(login: Login, { access, start, end }: SpanAccess): Key | null {
-  const isSublevel = end?.endsWith('"\x00') && start.startsWith(`${end.slice(0, -2)}!`)
-  return isSublevel && !login.allows(access, start, end) ? end!.slice(0, -1) : end
 }
 
 function refuseWrites(login: Login, commands: readonly Command[]): RefusedReply | undefined {

@@ -7,8 +7,7 @@ import {
   type Version,
 } from '@cordillera/base'
 import { type Descriptor, type Session, type TransactionStep, WriteBlockBuilder } from '@cordillera/ranges'
-import type { RangeReply, RangeRequest, TimestampsRequest } from '@cordillera/rpc'
-import { Calls } from '@cordillera/rpc'
+import { Calls, type RangeReply, type RangeRequest, type TimestampsRequest } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { RANGES } from './client-messages.js'

@@ -9,6 +9,7 @@ import {
 import {
   blockProtocol,
   checkWriteBlock,
+  grantedEnd,
   keysOfStep,
   type Login,
   type Session,
@@ -32,7 +33,7 @@ import {
   READABLE_SPANS,
   SPANS_MAX,
 } from './client-messages.js'
-import { authorize, grantedEnd } from './client-permissions.js'
+import { authorize } from './client-permissions.js'
 
 export interface ClientRequestsDeps {
   readonly replicas: Pick<Replicas, 'execute'>

@@ -27,10 +27,8 @@ import {
   type Transport,
 } from '@cordillera/rpc'
 import { type Snapshots, TimestampClient } from '@cordillera/timestamps'
+import { RemoteFeed, WATCHES_PER_CLIENT_MAX, WatchCursor } from '@cordillera/watch'
 import type { NodeConfig } from '../config.js'
-import { RemoteFeed } from '../watch/remote-feed.js'
-import { WATCHES_PER_CLIENT_MAX } from '../watch/watch-calls.js'
-import { WatchCursor } from '../watch/watch-cursor.js'
 import { CHECK_WRITABLE, NEW_TIMESTAMP, RANGES, READABLE_SPANS, SPANS_MAX } from './client-messages.js'
 import { ClusterAddresses } from './cluster-addresses.js'
 import { renewingLinks } from './renewing-links.js'

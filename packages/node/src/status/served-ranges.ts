@@ -3,8 +3,7 @@ import type { RangeFinder } from '@cordillera/range-operations'
 import { type Descriptor, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { Replica, Replicas } from '@cordillera/replicas'
 import type { Router } from '@cordillera/router'
-import type { PeerLinks } from '@cordillera/rpc'
-import { type Calls, defineCall, schema } from '@cordillera/rpc'
+import { type Calls, defineCall, type PeerLinks, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 
 export interface ServedRangesDeps {

@@ -5,7 +5,7 @@ import { BUCKET_BYTES } from '../data/spread.js'
 import type { Span } from '../descriptors/descriptor.js'
 import type { BuiltInRole } from './access-record.js'
 import type { Authenticator, Credentials } from './authenticator.js'
-import type { Access } from './grants.js'
+import type { Access, SpanAccess } from './grants.js'
 import { tokenInHeader } from './tokens.js'
 
 export interface LoginOptions {
@@ -122,4 +122,13 @@ function describeKey(stored: Key): { keyspace: string; key: string } {
   const { keyspace, spread, key } = splitKeyspace(stored) ?? { keyspace: '(none)', spread: false, key: stored }
   const own = spread ? key.slice(BUCKET_BYTES) : key
   return { keyspace, key: keyToText(own) ?? own }
+}
+
+/**
+ * `abstract-level` ends the sublevel `!a!` at the key `!a"` inclusive, which lies outside of it.
+ * This leaves that key out unless it is granted, so that a grant of the prefix covers the sublevel.
+ */
+export function grantedEnd(login: Login, { access, start, end }: SpanAccess): Key | null {
+  const isSublevel = end?.endsWith('"\x00') && start.startsWith(`${end.slice(0, -2)}!`)
+  return isSublevel && !login.allows(access, start, end) ? end!.slice(0, -1) : end
 }

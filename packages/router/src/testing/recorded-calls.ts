@@ -9,8 +9,15 @@ import {
   type Version,
 } from '@cordillera/base'
 import { type Command, type Descriptor, decodeWriteBlock, type VersionedValue } from '@cordillera/ranges'
-import type { RangeReply, RangeRequest, ReadRequest, ScanRequest, WriteRequest } from '@cordillera/rpc'
-import { type RangeCall, RangeDirectory } from '@cordillera/rpc'
+import {
+  type RangeCall,
+  RangeDirectory,
+  type RangeReply,
+  type RangeRequest,
+  type ReadRequest,
+  type ScanRequest,
+  type WriteRequest,
+} from '@cordillera/rpc'
 import type { SnapshotSource } from '@cordillera/timestamps'
 import { defaultRouterLimits, Router, type RouterLimits } from '../index.js'
 

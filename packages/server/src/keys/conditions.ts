@@ -1,7 +1,6 @@
 import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
 import type { CordilleraError, Key, Version } from '@cordillera/base'
-import type { WriteGuard } from '@cordillera/ranges'
-import { guardedBy } from '@cordillera/ranges'
+import { guardedBy, type WriteGuard } from '@cordillera/ranges'
 import { badRequest } from '../problem.js'
 import {
   type EntityTag,

@@ -1,6 +1,5 @@
 import { type Key, NO_BYTES, type Version } from '@cordillera/base'
-import type { ScanEntry, ScanPlan } from '@cordillera/ranges'
-import { withExpiry } from '@cordillera/ranges'
+import { type ScanEntry, type ScanPlan, withExpiry } from '@cordillera/ranges'
 
 type PageLimits = Pick<ScanPlan, 'limit' | 'bytesMax' | 'values'>
 

@@ -1,0 +1,24 @@
+import { setImmediate } from 'node:timers/promises'
+import { expect, test } from 'vitest'
+import type { ApiClient } from '../api-client.js'
+import { Bundle } from './bundle.js'
+
+test('a bundle asks the placement driver for one explanation at a time', async () => {
+  let running = 0
+  const concurrency: number[] = []
+  async function json(target: string) {
+    if (target.endsWith('/explain')) {
+      concurrency.push(++running)
+      await setImmediate()
+      running--
+    }
+    const history = { events: [], metrics: { names: [], samples: [] } }
+    return { value: { nodes: [], ranges: [], findings: [{ ranges: [2, 3, 4] }], ...history } }
+  }
+  await new Bundle({ json } as unknown as ApiClient, {
+    withKeys: false,
+    profileMs: undefined,
+    timeoutMs: 60_000,
+  }).collect()
+  expect(concurrency).toEqual([1, 1, 1])
+})

@@ -1,0 +1,10 @@
+import { PLAN_VARIABLE, Siblings } from '@cordillera/runtime'
+import { runStart } from './start-command.js'
+
+// Terminals and systemd signal all processes at once. The supervisor decides what follows.
+for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, () => {})
+// There is nowhere left to report this error.
+process.stderr.on('error', () => {})
+
+const siblings = new Siblings(JSON.parse(process.env[PLAN_VARIABLE]!))
+void runStart(siblings.plan.config, siblings)

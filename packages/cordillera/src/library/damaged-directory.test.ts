@@ -1,0 +1,251 @@
+import { Buffer } from 'node:buffer'
+import { cp, mkdtemp, readdir, readFile, rm, truncate, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { setTimeout } from 'node:timers/promises'
+import { afterAll, beforeAll, expect, it } from 'vitest'
+import { open } from './open.js'
+
+/** Damages the real files of a standalone node, and checks that no value is lost silently. */
+const KEYS = 60
+const contentOf = (n: number): Buffer => Buffer.alloc(3_000, n)
+let root: string
+let whole: string
+/** The state database after the first half of the keys. */
+let older: string
+
+beforeAll(async () => {
+  root = await mkdtemp(join(tmpdir(), 'cordillera-damaged-'))
+  whole = join(root, 'whole')
+  older = join(root, 'older')
+  // The first half ends up in LevelDB's tables, and the second half in its log.
+  for (const from of [0, KEYS / 2]) {
+    const db = open<string, Buffer>(whole, { valueEncoding: 'buffer' })
+    for (let n = from; n < from + KEYS / 2; n++) await db.put(`key ${n}`, contentOf(n))
+    await db.close()
+    if (from === 0) await cp(join(whole, 'state'), older, { recursive: true })
+  }
+})
+afterAll(() => rm(root, { recursive: true, force: true }))
+
+/** `whole`, the code of the error, or the number of values that are left. */
+async function outcome(directory: string, acceptDamage = false): Promise<string> {
+  const db = open<string, Buffer>(directory, { valueEncoding: 'buffer', acceptDamage })
+  try {
+    await db.open()
+  } catch (error) {
+    const { cause } = error as { cause?: { code?: string } }
+    return String(cause?.code)
+  }
+  try {
+    const counts = { whole: 0, missing: 0, unreadable: 0 }
+    for (let n = 0; n < KEYS; n++) {
+      const value = await db.get(`key ${n}`).catch((error) => {
+        expect(error.code).toBe('STATE_DAMAGED')
+        return 'unreadable' as const
+      })
+      if (value === 'unreadable') counts.unreadable++
+      else if (value === undefined) counts.missing++
+      else if (value.equals(contentOf(n))) counts.whole++
+    }
+    await db.put('key 0', contentOf(0))
+    if (counts.unreadable > 0 && counts.missing === 0) return `${counts.unreadable} unreadable`
+    return counts.whole === KEYS ? 'whole' : `${counts.whole} left`
+  } finally {
+    await db.close()
+  }
+}
+
+const corrupt = {
+  flip: async (path: string) => {
+    const bytes = await readFile(path)
+    bytes[bytes.length >> 1]! ^= 1
+    await writeFile(path, bytes)
+  },
+  truncate: async (path: string) => truncate(path, (await readFile(path)).length >> 1),
+  empty: (path: string) => truncate(path, 0),
+  remove: (path: string) => rm(path, { recursive: true }),
+}
+
+it.each(Object.entries(corrupt))('loses nothing silently after damage to any file: %s', async (_, how) => {
+  const names = (await readdir(join(whole, 'state'))).filter((name) => !/^LO/.test(name))
+  expect(names.map((name) => name.replace(/\d+/, 'N')).sort()).toEqual(
+    expect.arrayContaining(['CURRENT', 'MANIFEST-N', 'N.ldb', 'N.log']),
+  )
+  for (const name of names) {
+    const copy = join(root, 'copy')
+    await cp(whole, copy, { recursive: true })
+    await how(join(copy, 'state', name))
+    const first = await outcome(copy)
+    expect(`${name}: ${first}`).toMatch(/whole$|STATE_DAMAGED$|unreadable$/)
+    if (!first.endsWith('unreadable')) expect(await outcome(copy)).toBe(first)
+    const accepted = await outcome(copy, true)
+    expect(`${name}: ${accepted}`).toMatch(/whole$|left$/)
+    expect(await outcome(copy)).toMatch(/whole$|left$/)
+    await rm(copy, { recursive: true })
+  }
+})
+
+/** Damages the stored value of a key, in every table that has it. */
+async function corruptValue(directory: string, n: number, damage: (bytes: Buffer, at: number) => void): Promise<void> {
+  const state = join(directory, 'state')
+  for (const name of (await readdir(state)).filter((file) => file.endsWith('.ldb'))) {
+    const bytes = await readFile(join(state, name))
+    const at = bytes.indexOf(contentOf(n))
+    if (at >= 0) damage(bytes, at)
+    await writeFile(join(state, name), bytes)
+  }
+}
+
+it('corrects a flipped bit anywhere in a table', async () => {
+  const copy = join(root, 'copy')
+  await cp(whole, copy, { recursive: true })
+  await corruptValue(copy, 7, (bytes, at) => {
+    bytes[at + 100]! ^= 0x40
+  })
+  expect(await outcome(copy)).toBe('whole')
+  await rm(copy, { recursive: true })
+})
+
+it('opens with a damaged block, whose keys fail until they are written again', async () => {
+  const copy = join(root, 'copy')
+  await cp(whole, copy, { recursive: true })
+  await corruptValue(copy, 7, (bytes, at) => bytes.fill(0xff, at + 10, at + 1_000))
+  const read = async (change?: (db: ReturnType<typeof open<string, Buffer>>) => Promise<void>): Promise<unknown> => {
+    const db = open<string, Buffer>(copy, { valueEncoding: 'buffer' })
+    await change?.(db)
+    const value = await db.get('key 7').catch((error) => error.code)
+    const scanned = await db
+      .keys()
+      .all()
+      .then(
+        () => 'scanned',
+        (error) => error.code,
+      )
+    const other = await db.get('key 30')
+    await db.close()
+    expect(other).toEqual(contentOf(30))
+    return [Buffer.isBuffer(value) ? 'a value' : value, scanned]
+  }
+  for (let i = 0; i < 2; i++) expect(await read()).toEqual(['STATE_DAMAGED', 'STATE_DAMAGED'])
+  await read((db) => db.put('key 7', contentOf(7)))
+  for (let i = 0; i < 2; i++) expect(await read()).toEqual(['a value', 'STATE_DAMAGED'])
+  await read((db) => db.del('key 7'))
+  for (let i = 0; i < 2; i++) expect(await read()).toEqual([undefined, 'STATE_DAMAGED'])
+  const db = open(copy, { acceptDamage: true })
+  expect((await db.keys().all()).length).toBeGreaterThan(KEYS - 5)
+  await db.close()
+  await rm(copy, { recursive: true })
+})
+
+it('refuses a list of lost keys that was altered or deleted', async () => {
+  const copy = join(root, 'lost')
+  const list = join(copy, 'state', 'LOST')
+  await cp(whole, copy, { recursive: true })
+  await corruptValue(copy, 7, (bytes, at) => bytes.fill(0xff, at + 10, at + 1_000))
+  expect(await outcome(copy)).toMatch(/unreadable$/)
+  await writeFile(list, (await readFile(list, 'utf8')).replace('key', 'oey'))
+  expect(await outcome(copy)).toBe('STATE_DAMAGED')
+  await rm(list)
+  expect(await outcome(copy)).toBe('STATE_DAMAGED')
+  expect(await outcome(copy, true)).toMatch(/left$/)
+})
+
+it('refuses a directory whose identity file is missing', async () => {
+  const copy = join(root, 'copy')
+  await cp(whole, copy, { recursive: true })
+  await rm(join(copy, 'identity'))
+  for (let i = 0; i < 2; i++) expect(await outcome(copy)).toBe('DIRECTORY_INVALID')
+  await rm(copy, { recursive: true })
+})
+
+it('never recreates a missing state database', async () => {
+  const copy = join(root, 'copy')
+  await cp(whole, copy, { recursive: true })
+  await rm(join(copy, 'state'), { recursive: true })
+  for (let i = 0; i < 2; i++) expect(await outcome(copy)).toBe('STATE_DAMAGED')
+  await rm(copy, { recursive: true })
+})
+
+it('accepts an older copy of the state database only if the log has the later writes', async () => {
+  const copy = join(root, 'copy')
+  for (const name of ['', ...(await readdir(older))]) {
+    await cp(whole, copy, { recursive: true })
+    if (name === '') await rm(join(copy, 'state'), { recursive: true })
+    await cp(join(older, name), join(copy, 'state', name), { recursive: true })
+    expect(`${name}: ${await outcome(copy)}`).toMatch(/whole$|STATE_DAMAGED$/)
+    await rm(copy, { recursive: true })
+  }
+})
+
+const flipInEntry = async (path: string): Promise<void> => {
+  const bytes = await readFile(path)
+  const at = bytes.indexOf(contentOf(45))
+  if (at >= 0) bytes[at + 100]! ^= 1
+  await writeFile(path, bytes)
+}
+
+it('opens with a damaged log once the loss is accepted', async () => {
+  const copy = join(root, 'copy')
+  for (const how of [flipInEntry, corrupt.remove]) {
+    await cp(whole, copy, { recursive: true })
+    for (const name of await readdir(join(copy, 'log'))) await how(join(copy, 'log', name))
+    expect(await outcome(copy)).toBe('LOG_DAMAGED')
+    expect(await outcome(copy, true)).toBe('whole')
+    expect(await outcome(copy)).toBe('whole')
+    await rm(copy, { recursive: true })
+  }
+})
+
+it('notices a log that was cut off or deleted after a crash', async () => {
+  const running = join(root, 'running')
+  const db = open<string, Buffer>(running, { valueEncoding: 'buffer' })
+  for (let n = 0; n < KEYS; n++) await db.put(`key ${n}`, contentOf(n))
+  await setTimeout(300)
+  const cutOff = async (path: string): Promise<void> => {
+    const at = (await readFile(path)).indexOf(contentOf(45))
+    if (at >= 0) await truncate(path, at)
+  }
+  for (const how of [cutOff, corrupt.remove]) {
+    const copy = join(root, how.name)
+    await cp(running, copy, { recursive: true })
+    for (const name of await readdir(join(copy, 'log'))) await how(join(copy, 'log', name))
+    for (let i = 0; i < 2; i++) expect(await outcome(copy)).toBe('LOG_DAMAGED')
+    expect(await outcome(copy, true)).toBe(how === cutOff ? '45 left' : '0 left')
+  }
+  await db.close()
+})
+
+it('accepts writes after an older identity file was restored', async () => {
+  const copy = join(root, 'restored')
+  await cp(whole, copy, { recursive: true })
+  for (const value of ['first', 'second']) {
+    await cp(join(whole, 'identity'), join(copy, 'identity'))
+    const db = open(copy)
+    await db.put('key', value)
+    expect(await db.get('key')).toBe(value)
+    await db.close()
+  }
+})
+
+it('opens with a log that is older than the state once the loss is accepted', async () => {
+  const copy = join(root, 'rolled-back')
+  await cp(whole, copy, { recursive: true })
+  expect(await outcome(copy)).toBe('whole')
+  for (const name of ['log', 'progress']) await rm(join(copy, name), { recursive: true, force: true })
+  await cp(join(whole, 'log'), join(copy, 'log'), { recursive: true })
+  expect(await outcome(copy)).toBe('LOG_DAMAGED')
+  expect(await outcome(copy, true)).toBe('whole')
+})
+
+it('ignores the progress file of an earlier store in the same directory', async () => {
+  const fresh = join(root, 'fresh')
+  expect(await outcome(fresh)).toBe('0 left')
+  // The new store crashed before its own progress reached the disk.
+  const earlier = open(join(root, 'earlier'))
+  for (let n = 0; n < KEYS; n++) await earlier.put('key', 'value')
+  await setTimeout(300)
+  await earlier.close()
+  await cp(join(root, 'earlier', 'progress'), join(fresh, 'progress'))
+  expect(await outcome(fresh)).toBe('1 left')
+})

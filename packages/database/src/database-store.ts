@@ -1,0 +1,96 @@
+import type { Clock, CordilleraError, Key, Version } from '@cordillera/base'
+import type { Keyspace, ScanPage, ScanPlan, VersionedValue } from '@cordillera/ranges'
+import type { TransactionHost, Watch, WatchPlan } from '@cordillera/router'
+import type { KeySpan } from './key-span.js'
+
+/**
+ * The storage under a `Cordillera`: a node, a cluster client or a transaction.
+ *
+ * Keys include the keyspace prefix, and the caller has checked all sizes. Point operations take a
+ * callback to save a promise. It runs exactly once, and may run synchronously.
+ */
+export interface DatabaseStore {
+  readonly clock: Clock
+  /** Undefined inside a transaction. */
+  readonly transactions: TransactionHost | undefined
+  /** Stores with the same source can share snapshots. */
+  readonly source: object
+  /** Undefined inside a transaction. */
+  readonly spans: StoredSpans | undefined
+  /** Reads at an open snapshot, or linearizably if `at` is 0. The value's memory may be shared. */
+  get(key: Key, at: Version, done: ReadDone): void
+  /** Like `get` without a snapshot, but may miss the writes of the last `staleMs` milliseconds. */
+  getStale(key: Key, staleMs: number, done: ReadDone): void
+  /** Like `get`, but throws `LEVEL_NOT_SUPPORTED` if it would have to wait. */
+  getSync(key: Key, at: Version): VersionedValue | undefined
+  /** The store keeps `value`, so the caller must not change it. */
+  put(key: Key, value: Uint8Array, done: WriteDone, options?: WriteOptions): void
+  delete(key: Key, done: WriteDone, options?: WriteOptions): void
+  /**
+   * Writes a non-empty batch atomically. The last operation on a key wins. The values must not
+   * change until the promise settles.
+   */
+  write(operations: readonly WriteOperation[]): Promise<Version>
+  /** Rejects if the user lacks write access to a part of the span. */
+  checkWritable?(span: KeySpan): Promise<void>
+  /** Lists the keyspaces in which the user can read an entry. */
+  keyspaces(): Promise<Keyspace[]>
+  /** Splits the span at the known range boundaries. */
+  splitByRange(span: KeySpan): KeySpan[]
+  scan(plan: ScanPlan): Promise<ScanPage>
+  /** Sees all writes acknowledged before the call, and none that start after it resolves. */
+  openSnapshot(): Promise<OpenSnapshot>
+  /** The caller must close the watch before the store. */
+  watch(plan: WatchPlan): StoreWatch
+  /** Waits for pending operations. */
+  close(): Promise<void>
+}
+
+export type StoreWatch = Omit<Watch, 'version'>
+
+/** See `approximateSize`, `compactRange` and `presplit` of `Cordillera`. */
+export interface StoredSpans {
+  approximateBytes(span: KeySpan): Promise<number>
+  compact(span: KeySpan): Promise<void>
+  presplit(keys: readonly Key[]): Promise<void>
+}
+
+export type ReadDone = (error: CordilleraError | undefined, found: VersionedValue | undefined) => void
+export type WriteDone = (error: CordilleraError | undefined, version?: Version) => void
+
+/** The validated form of `WriteCondition` and `TimeToLive`. */
+export interface WriteOptions {
+  readonly ifVersion?: Version | undefined
+  readonly ttlMs?: number | undefined
+  readonly expiresAt?: Version | undefined
+}
+
+export interface WriteOperation extends WriteOptions {
+  readonly key: Key
+  /** Writes nothing, and only requires `ifVersion`. */
+  readonly isCheck?: true
+  /** Undefined deletes the key. */
+  readonly value: Uint8Array | undefined
+}
+
+export interface OpenSnapshot {
+  readonly version: Version
+  close(): void
+}
+
+/** `put`, or `delete` if the value is undefined, as a promise. */
+export function writeKey(store: DatabaseStore, key: Key, value?: Uint8Array, options?: WriteOptions): Promise<void> {
+  return new Promise((resolve, reject) => {
+    const done: WriteDone = (error) => (error === undefined ? resolve() : reject(error))
+    if (value === undefined) store.delete(key, done, options)
+    else store.put(key, value, done, options)
+  })
+}
+
+export type ResultOf<T> = (found: VersionedValue | undefined) => T
+
+export function getAt<T>(store: DatabaseStore, key: Key, at: Version, resultOf: ResultOf<T>): Promise<T> {
+  return new Promise((resolve, reject) => {
+    store.get(key, at, (error, found) => (error === undefined ? resolve(resultOf(found)) : reject(error)))
+  })
+}

@@ -1,0 +1,789 @@
+import type { Key, Timer, Version } from '@cordillera/base'
+import { type Keyspace, keyspaceSpan, type VersionedValue, withExpiryMs } from '@cordillera/ranges'
+import {
+  type Isolation,
+  runTransaction,
+  type TransactionHost,
+  type TransactionView,
+  type WatchPlan,
+} from '@cordillera/router'
+import {
+  type AbstractBatchOperation,
+  type AbstractBatchOptions,
+  type AbstractChainedBatch,
+  type AbstractDatabaseHooks,
+  type AbstractDatabaseOptions,
+  type AbstractDeferOptions,
+  type AbstractGetOptions,
+  type AbstractIteratorOptions,
+  AbstractLevel,
+  type AbstractOpenOptions,
+  type AbstractSublevelOptions,
+  type Transcoder,
+} from 'abstract-level'
+import type { OpenOptions as ClassicOptions, StartEndOptions } from 'classic-level'
+import { untilAborted } from './abort.js'
+import { AttachedWatch } from './attached-watch.js'
+import { checkOptions } from './call-options.js'
+import { CallOrder } from './call-order.js'
+import { clearSpan } from './clear-span.js'
+import { DatabaseIterator, EntryIterator, type IteratorOptions, ON_FOUND } from './database-iterator.js'
+import {
+  borrowSnapshot,
+  DatabaseSnapshot,
+  NO_SNAPSHOT,
+  ownSnapshot,
+  type SnapshotOption,
+  versionSoFar,
+} from './database-snapshot.js'
+import {
+  type DatabaseStore,
+  getAt,
+  type OpenSnapshot,
+  type ReadDone,
+  type ResultOf,
+  type StoredSpans,
+  type StoreWatch,
+  type WriteOperation,
+  type WriteOptions,
+  writeKey,
+} from './database-store.js'
+import { encodePrefix, type Format, type Formatted, formatValue, keyOf, ownBytesOf } from './formats.js'
+import { guardMethods, RESOLVE, SCOPE } from './guarded-methods.js'
+import { coveringSpan, isEmptySpan, type KeySpan, type RangeBounds, spanOf } from './key-span.js'
+import { refuseUnknownOptions } from './known-options.js'
+import { AbortError, badRequest, LevelError } from './level-error.js'
+import { Mirror } from './mirror.js'
+import { noteWrite, OuterWrites } from './outer-writes.js'
+import { checkWholeNumber, type DatabaseEntry, type Staleness } from './read-options.js'
+import { ORIGIN, Sublevel } from './sublevel.js'
+import { type TransactionOptions, TransactionScope } from './transaction-scope.js'
+import { TransactionStore } from './transaction-store.js'
+import { DatabaseWatch } from './watch.js'
+import {
+  checkOptionNames,
+  MIRROR_OPTIONS,
+  type MirrorOptions,
+  WATCH_OPTIONS,
+  WatchCodec,
+  type WatchOptions,
+} from './watch-options.js'
+import {
+  type CheckOperation,
+  isCheck,
+  parseWriteOptions,
+  type TimeToLive,
+  type VersionListener,
+  type WriteCondition,
+} from './write-options.js'
+
+export type OpenStore = (options: StoreOptions) => Promise<DatabaseStore>
+
+export interface StoreOptions {
+  readonly keyspace: string
+  readonly createIfMissing: boolean
+  readonly errorIfExists: boolean
+}
+
+export interface DatabaseDeps {
+  readonly keyspace: string
+  readonly location?: string
+  readonly openStore: OpenStore
+  /** The options that are accepted besides those of Level. */
+  readonly optionNames?: readonly string[]
+  /** For a transaction: the parent database, whose sublevels it accepts. */
+  readonly parent?: object
+  readonly scope?: TransactionScope
+  /** Set by `connect()`, which supports neither `createIfMissing` nor `errorIfExists`. */
+  readonly isRemote?: boolean
+  /** Set by `open()` without cluster options, which supports `getSync`. */
+  readonly isStandalone?: boolean
+}
+
+export type EntryOptions<K, V> = AbstractGetOptions<K, V>
+
+export interface SpanOptions<K> extends StartEndOptions<K> {
+  /** Stop waiting once this is aborted, with `LEVEL_ABORTED`. The nodes may finish the work. */
+  readonly signal?: AbortSignal | undefined
+}
+
+export interface PrefixOptions<K> extends SpanOptions<K> {
+  /** The keys that start with this, compared after encoding. */
+  readonly prefix: K
+}
+
+export interface DatabaseOptions<K, V> extends AbstractDatabaseOptions<K, V>, Omit<ClassicOptions, 'passive'> {}
+
+/** The features of `classic-level`, except `getSync`. */
+const MANIFEST = {
+  encodings: { buffer: true, utf8: true, view: true },
+  has: true,
+  createIfMissing: true,
+  errorIfExists: true,
+  explicitSnapshots: true,
+  additionalMethods: { approximateSize: true, compactRange: true },
+  signals: { iterators: true },
+} as const
+
+const TRANSACTION_MANIFEST = { ...MANIFEST, additionalMethods: {} } as const
+const REMOTE_MANIFEST = { ...MANIFEST, createIfMissing: false, errorIfExists: false } as const
+const STANDALONE_MANIFEST = { ...MANIFEST, getSync: true } as const
+
+/** A watch that an outage keeps from starting holds back later writes for at most this long. */
+const WATCH_START_MS = 10_000
+
+function manifestOf(deps: DatabaseDeps) {
+  if (typeof deps !== 'object') throw new TypeError('Use open(location) or new ClassicLevel(location)')
+  if (deps.parent) return TRANSACTION_MANIFEST
+  return deps.isRemote ? REMOTE_MANIFEST : deps.isStandalone ? STANDALONE_MANIFEST : MANIFEST
+}
+
+/**
+ * A sorted key-value database with the API of `abstract-level`. See `open()` and `connect()`.
+ *
+ * - A write is durable when it resolves. Batches are atomic, but `clear` is not.
+ * - A read sees all writes that were acknowledged before the call. It never sees a write that was
+ *   called later on this database. It may or may not see other concurrent writes.
+ * - `get` is linearizable. `getMany`, `hasMany` and iterators each read from one snapshot.
+ * - Writes accept a {@link WriteCondition} and a {@link TimeToLive}.
+ * - Keys may be empty. Keys, values and batches have size limits; see the README.
+ * - After `UNAVAILABLE`, nothing was written. After `OUTCOME_UNKNOWN`, the write may have happened.
+ * - Once the database is open, you may reuse a buffer as soon as the call returns. You own the
+ *   buffers that reads return.
+ * - `close` waits for pending operations and transactions, and closes all iterators.
+ */
+export class Cordillera<KDefault = string, VDefault = string> extends AbstractLevel<Formatted, KDefault, VDefault> {
+  // biome-ignore lint/suspicious/noExplicitAny: keeps this class assignable to `AbstractLevel`.
+  declare hooks: AbstractDatabaseHooks<any>
+  readonly [SCOPE]: TransactionScope | undefined
+  readonly [ORIGIN]: object | undefined
+  readonly #deps: DatabaseDeps
+  readonly #span: KeySpan
+  readonly #order = new CallOrder()
+  /** Queued and multi-step operations, which `close` must wait for. */
+  readonly #calls = new Set<Promise<unknown>>()
+  #store: DatabaseStore | undefined
+  #openFailure: unknown
+
+  /** Internal. Use `open()` or `connect()`. */
+  constructor(deps: DatabaseDeps, options?: DatabaseOptions<KDefault, VDefault>) {
+    super(manifestOf(deps), options)
+    this.#deps = deps
+    this[SCOPE] = deps.scope
+    this[ORIGIN] = deps.parent
+    this.#span = keyspaceSpan(deps.keyspace)
+  }
+
+  /** The directory, as it was given to `open()`. Empty for `connect()` and in a transaction. */
+  get location(): string {
+    return this.#deps.location ?? ''
+  }
+
+  get keyspace(): string {
+    return this.#deps.keyspace
+  }
+
+  /** Like `get`, but also returns the version, for use as `ifVersion` in a later write. */
+  async getEntry<K = KDefault, V = VDefault>(
+    key: K,
+    options?: EntryOptions<K, V> | null,
+  ): Promise<DatabaseEntry<V> | undefined> {
+    const { sublevel, ...rest } = options ?? {}
+    let found!: VersionedValue
+    const onFound = (stored: VersionedValue): void => {
+      found = stored
+    }
+    const getOptions = { ...rest, [ON_FOUND]: onFound }
+    const value = await (sublevel
+      ? this.#getIn(sublevel as unknown as PrefixedLevel, key, getOptions)
+      : this.get<K, V>(key, getOptions))
+    return value === undefined ? undefined : withExpiryMs({ value, version: found.version }, found.expiresAt)
+  }
+
+  /** Like `iterator`, but yields what `getEntry` returns, together with the key. */
+  entries<K = KDefault, V = VDefault>(options?: AbstractIteratorOptions<K, V> | null): EntryIterator<K, V> {
+    checkOptions('entries()', 'iterator', options)
+    return new EntryIterator((hook) => this.iterator<K, V>({ ...options, ...hook }))
+  }
+
+  /**
+   * Lists the keyspaces that have an entry, in order. A client with a token gets only those in
+   * which it can read an entry. Not supported inside a transaction.
+   */
+  async keyspaces(options?: { readonly signal?: AbortSignal | undefined } | null): Promise<Keyspace[]> {
+    checkOptions('keyspaces()', 'keyspaces', options)
+    if (options?.signal) return untilAborted(options.signal, () => this.keyspaces())
+    if (this.status === 'opening') return this.deferAsync(() => this.keyspaces())
+    return this.#track(this.#opened().keyspaces())
+  }
+
+  /**
+   * Yields every change of the selected keys once, in version order. A transaction arrives as one
+   * item. The watch waits through outages, and ends with `close()` or with the database. Without
+   * `initial`, it fails with `COMPACTED` if it falls behind the history. See `docs/watch.md`.
+   */
+  watch<K = KDefault, V = VDefault>(options?: WatchOptions<K, V> | null): DatabaseWatch<K, V> {
+    checkOptionNames(options ?? {}, WATCH_OPTIONS)
+    return new DatabaseWatch(...this.#attachWatch<K, V>(options ?? {}))
+  }
+
+  /** Loads the selected entries into a map that keeps itself current until it is closed. */
+  async mirror<K = KDefault, V = VDefault>(options?: MirrorOptions<K, V> | null): Promise<Mirror<K, V>> {
+    checkOptionNames(options ?? {}, MIRROR_OPTIONS)
+    const bytesMax = checkWholeNumber('maxBytes', options?.maxBytes, 1)
+    return Mirror.load(...this.#attachWatch<K, V>({ ...options, initial: true }), bytesMax)
+  }
+
+  /**
+   * Estimates the bytes on disk of one copy of the keys in `[start, end)`. Recent writes may not be
+   * counted. Not supported inside a transaction.
+   */
+  approximateSize<K = KDefault>(options: PrefixOptions<K>): Promise<number>
+  approximateSize(start: KDefault, end: KDefault): Promise<number>
+  approximateSize<K = KDefault>(start: K, end: K, options: SpanOptions<K>): Promise<number>
+  async approximateSize<K>(...bounds: SpanArguments<K>): Promise<number> {
+    return this.#onDisk('approximateSize()', bounds, (spans, span) =>
+      isEmptySpan(span) ? 0 : spans.approximateBytes(span),
+    )
+  }
+
+  /**
+   * Frees the disk space of deleted and overwritten values in `[start, end)` on all reachable
+   * nodes. Keeps values that an open snapshot can see, or that were current about a second ago. Not
+   * supported inside a transaction.
+   */
+  compactRange<K = KDefault>(options: PrefixOptions<K>): Promise<void>
+  compactRange(start: KDefault, end: KDefault): Promise<void>
+  compactRange<K = KDefault>(start: K, end: K, options: SpanOptions<K>): Promise<void>
+  async compactRange<K>(...bounds: SpanArguments<K>): Promise<void> {
+    return this.#onDisk('compactRange()', bounds, (spans, span) =>
+      isEmptySpan(span) ? undefined : spans.compact(span),
+    )
+  }
+
+  /**
+   * Prepares a bulk load. Starts a range at each key, and waits up to 30 seconds for the ranges to
+   * spread over the nodes. Ranges that stay small merge again. With TLS, it needs the role `admin`.
+   */
+  async presplit<K = KDefault>(keys: readonly K[], options?: SpanOptions<K>): Promise<void> {
+    if (!Array.isArray(keys)) throw new TypeError("The first argument 'keys' must be an array")
+    if (keys.some((key) => key === null || key === undefined))
+      throw new LevelError('LEVEL_INVALID_KEY', 'Key cannot be null or undefined')
+    checkOptions('presplit()', 'onDisk', options)
+    if (this.status === 'opening')
+      return untilAborted(options?.signal, () => this.deferAsync(() => this.presplit(keys, options)))
+    const encoding = this.keyEncoding(options?.keyEncoding as Transcoder.MixedEncoding<K, Formatted, K>)
+    const starts = keys.map((key) => this.#keyOf(encoding.encode(key)))
+    return untilAborted(options?.signal, () => this.#storedSpans().presplit(starts))
+  }
+
+  /**
+   * Creates a sublevel. In a transaction, pass a sublevel of the database to get the transaction's
+   * view of it, with the same encodings and hooks. A name inherits them from the database's open
+   * sublevels of that name, and fails with `BAD_REQUEST` if their encodings differ.
+   */
+  override sublevel<K, V>(sublevel: Sublevel<K, V>): Sublevel<K, V>
+  override sublevel(name: string | string[]): Sublevel<string, string>
+  override sublevel<K = string, V = string>(
+    name: string | string[],
+    options: AbstractSublevelOptions<K, V>,
+  ): Sublevel<K, V>
+  override sublevel<K, V>(name: string | string[] | Sublevel<K, V>, options?: AbstractSublevelOptions<K, V>): unknown {
+    return Sublevel.create(this as never, name, options, (...args) => super.sublevel(...args))
+  }
+
+  _sublevel(name: string | string[], options: AbstractSublevelOptions<string, string>): Sublevel {
+    return new Sublevel(this as never, name, options)
+  }
+
+  [RESOLVE](sublevel: unknown): unknown {
+    return Sublevel.resolve(this as never, sublevel)
+  }
+
+  override batch(operations: Operation<KDefault, VDefault>[]): Promise<void>
+  override batch<K = KDefault, V = VDefault>(
+    operations: Operation<K, V>[],
+    options: AbstractBatchOptions<K, V>,
+  ): Promise<void>
+  override batch(): AbstractChainedBatch<this, KDefault, VDefault>
+  override batch(...args: [operations?: unknown[], options?: object]): unknown {
+    if (args.length === 0) return super.batch()
+    if (Array.isArray(args[0]) && args[0].some(isCheck)) return this.#batchWithChecks(args[0], args[1])
+    // `abstract-level` spreads the options into each operation. Unless they are frozen, Node.js 20
+    // gives every copy a new shape, which costs about 8 µs.
+    return super.batch(args[0] as never[], Object.freeze({ ...args[1] }))
+  }
+
+  /** `abstract-level` knows no checks, so they travel in the options, past hooks and events. */
+  async #batchWithChecks(operations: unknown[], options: object | undefined): Promise<void> {
+    if (this.status === 'opening') return this.deferAsync(() => this.#batchWithChecks(operations, options))
+    const checks = operations.filter(isCheck).map((check) => this.#checkOf({ ...options, ...check }))
+    const writes = operations.filter((operation) => !isCheck(operation))
+    const withChecks = Object.freeze({ ...options, [CHECKS]: checks })
+    return writes.length === 0 ? this._batch([], withChecks) : super.batch(writes as never[], withChecks as object)
+  }
+
+  #checkOf({ key, ifVersion, keyEncoding, sublevel }: CheckOperation<unknown>): WriteOperation {
+    if (ifVersion === undefined) throw badRequest('a check needs ifVersion')
+    const level = (sublevel ?? this) as unknown as NonNullable<BatchKey['sublevel']>
+    if (sublevel && sublevel !== this && level.db !== this && level.db !== this.#deps.parent) throw foreignSublevel()
+    level._assertValidKey(key)
+    const encoding = level.keyEncoding(keyEncoding)
+    const prefixed = level.prefixKey(encoding.encode(key), encoding.format, false)
+    return { key: this.#keyOf(prefixed), value: undefined, isCheck: true, ...parseWriteOptions({ ifVersion }) }
+  }
+
+  #checkListener(onVersion: unknown): void {
+    if (typeof onVersion === 'function' && this.#deps.parent === undefined) return
+    throw badRequest('onVersion must be a function; in a transaction, pass it to transaction() instead')
+  }
+
+  /** Tells the operations that waited why the database did not open. */
+  override deferAsync<T>(run: () => Promise<T>, options?: AbstractDeferOptions): Promise<T> {
+    const runOrExplain = (): Promise<T> =>
+      this.#openFailure === undefined
+        ? run()
+        : run().catch((error) => {
+            if (error?.code === 'LEVEL_DATABASE_NOT_OPEN') error.cause ??= this.#openFailure
+            throw error
+          })
+    return super.deferAsync(runOrExplain, options)
+  }
+
+  async _open(options: AbstractOpenOptions): Promise<void> {
+    this.#openFailure = undefined
+    try {
+      this.#store = await this.#openStore(options)
+    } catch (error) {
+      this.#openFailure = error
+      throw error
+    }
+  }
+
+  #openStore(options: AbstractOpenOptions): Promise<DatabaseStore> {
+    const { keyspace, openStore, optionNames } = this.#deps
+    // `abstract-level` lets an application pass options of its own to a `postopen` hook.
+    const hasHook = !(this.hooks.postopen as { noop?: boolean }).noop
+    if (optionNames !== undefined && !hasHook) refuseUnknownOptions(options, optionNames)
+    const { createIfMissing = true, errorIfExists = false } = options
+    return openStore({ keyspace, createIfMissing, errorIfExists })
+  }
+
+  async _close(): Promise<void> {
+    await Promise.allSettled(this.#calls)
+    const store = this.#store
+    this.#store = undefined
+    await store?.close()
+  }
+
+  _put(key: Formatted, value: Formatted, options: WriteCondition & TimeToLive & VersionListener): Promise<void> {
+    if (options.onVersion !== undefined)
+      return this._batch([{ ...options, type: 'put', key, value, keyEncoding: 'utf8', sublevel: null }], options)
+    const bytes = ownBytesOf(value)
+    return this.#write(this.#keyOf(key), bytes, parseWriteOptions(options))
+  }
+
+  _del(key: Formatted, { ifVersion, onVersion }: WriteCondition & VersionListener): Promise<void> {
+    if (onVersion !== undefined)
+      return this._batch([{ type: 'del', key, keyEncoding: 'utf8', ifVersion }], { onVersion })
+    return this.#write(
+      this.#keyOf(key),
+      undefined,
+      ifVersion === undefined ? undefined : parseWriteOptions({ ifVersion }),
+    )
+  }
+
+  async _batch(operations: readonly BatchOperation[], options?: BatchOptions): Promise<void> {
+    const { onVersion, [CHECKS]: checks } = options ?? {}
+    if (onVersion !== undefined) this.#checkListener(onVersion)
+    if (operations.length === 0 && checks === undefined) return
+    const writes = operations.map((operation): WriteOperation => {
+      const key = this.#keyOf(this.#prefixed(operation))
+      if (operation.type === 'put') return { key, value: ownBytesOf(operation.value), ...parseWriteOptions(operation) }
+      if (operation.type !== 'del') throw badRequest('a prewrite hook must not change the type of an operation')
+      return { key, value: undefined, ...parseWriteOptions({ ifVersion: operation.ifVersion }) }
+    })
+    const store = this.#opened()
+    if (this[SCOPE] === undefined) for (const { key } of writes) noteWrite(key)
+    const all = checks === undefined ? writes : writes.concat(checks)
+    const version = await this.#afterEarlierReads(all, () => store.write(all))
+    onVersion?.(version)
+  }
+
+  _get(key: Formatted, options: ReadOptions): Promise<Formatted | undefined> {
+    return this.#read(this.#keyOf(key), options, valueIn(options.valueEncoding, options[ON_FOUND]))
+  }
+
+  _getSync(key: Formatted, options: ReadOptions): Formatted | undefined {
+    const store = this.#opened()
+    const found = store.getSync(this.#keyOf(key), versionSoFar(options, store))
+    return found && formatValue(found.value, options.valueEncoding)
+  }
+
+  _has(key: Formatted, options: ReadOptions): Promise<boolean> {
+    return this.#read(this.#keyOf(key), options, isFound)
+  }
+
+  _getMany(keys: readonly Formatted[], options: ReadOptions): Promise<(Formatted | undefined)[]> {
+    return this.#track(this.#readMany(keys, options, valueIn(options.valueEncoding)))
+  }
+
+  _hasMany(keys: readonly Formatted[], options: ReadOptions): Promise<boolean[]> {
+    return this.#track(this.#readMany(keys, options, isFound))
+  }
+
+  _iterator(options: RangeBounds & IteratorOptions & SnapshotOption): DatabaseIterator {
+    const store = this.#opened()
+    const span = spanOf(this.#span, options)
+    const isEmpty = isEmptySpan(span) || options.limit === 0
+    const snapshot = borrowSnapshot(options, store) ?? (isEmpty ? NO_SNAPSHOT : ownSnapshot(this.#openSnapshot(span)))
+    const scope = this[SCOPE]
+    const pages: Pick<DatabaseStore, 'scan'> = scope ? { scan: (plan) => scope.wait(store.scan(plan)) } : store
+    const deps = { store: pages, prefix: this.#span.start, span, snapshot }
+    return new DatabaseIterator(this as unknown as AbstractLevel<Formatted, unknown, unknown>, options, deps)
+  }
+
+  _snapshot(options: object): DatabaseSnapshot {
+    return new DatabaseSnapshot(options, this.#opened().source, this.#openSnapshot(this.#span))
+  }
+
+  _clear(options: RangeBounds & SnapshotOption & ClearOptions): Promise<void> {
+    return this.#track(this.#clear(options))
+  }
+
+  /** Later writes to the span wait, so that `clear` does not delete them. */
+  async #clear(options: RangeBounds & SnapshotOption & ClearOptions): Promise<void> {
+    const store = this.#opened()
+    const span = spanOf(this.#span, options)
+    if (isEmptySpan(span)) return
+    const free = new Promise<void>((resolve) => this.#order.whenSpanFree(span.start, span.end, resolve))
+    const hold = this.#order.beginSpan(span.start, span.end)
+    const snapshot = borrowSnapshot(options, store) ?? ownSnapshot(store.openSnapshot())
+    try {
+      await free
+      const { reverse, limit, signal } = options
+      await clearSpan(store, { span, reverse, limit, signal, version: () => snapshot.version() })
+    } finally {
+      this.#order.endSpan(hold)
+      await snapshot.close()
+    }
+  }
+
+  /**
+   * Runs `run` as one transaction, and returns its result.
+   *
+   * `tx` has the encodings, hooks and sublevels of this database. It reads from one snapshot and
+   * sees its own writes. When `run` resolves, the writes commit atomically, and then their events
+   * are emitted. If `run` throws, nothing is written.
+   *
+   * Nothing is locked until three attempts have lost, or one has met a reservation. Each later
+   * attempt reserves the keys of the one before it, so that other writers wait for up to 2 s.
+   *
+   * The commit waits for calls that `run` did not await. If one of them fails, or a chained batch
+   * is left unwritten, nothing is written.
+   *
+   * After a conflict, `run` is called again with a new snapshot, so its side effects must be safe
+   * to repeat. After 10 s of conflicts, the call rejects with `TRANSACTION_CONFLICT` and has
+   * written nothing. `OUTCOME_UNKNOWN` is never retried. If `run` writes one of its keys
+   * through the database instead of `tx`, the call rejects after the second attempt.
+   *
+   * A transaction has the limits of a batch, and cannot be nested. `run` must not wait for
+   * `db.close()`, because `close` waits for `run`.
+   */
+  async transaction<Result>(
+    run: (tx: Cordillera<KDefault, VDefault>) => Result | Promise<Result>,
+    options?: TransactionOptions | null,
+  ): Promise<Result> {
+    if (typeof run !== 'function') throw badRequest('the first argument of transaction() must be a function')
+    checkOptions('transaction()', 'transaction', options)
+    const { isolation = 'snapshot', signal } = options ?? {}
+    if (isolation !== 'snapshot' && isolation !== 'serializable') {
+      throw badRequest("isolation must be 'snapshot' or 'serializable'")
+    }
+    if (this.status === 'opening') return this.deferAsync(() => this.transaction(run, options), signal && { signal })
+    const { transactions } = this.#opened()
+    if (transactions === undefined) throw new LevelError('LEVEL_NOT_SUPPORTED', 'Transactions cannot be nested')
+    const onVersion = options?.onVersion
+    if (onVersion !== undefined) this.#checkListener(onVersion)
+    let version = 0
+    let mayHaveCommitted = false
+    const commit: TransactionHost['commit'] = async (change) => {
+      if (signal?.aborted) throw new AbortError(signal.reason)
+      mayHaveCommitted = true
+      try {
+        // Like any write, a commit waits for earlier reads of its keys.
+        version = await this.#afterEarlierReads(change.mutations, () => transactions.commit(change))
+        return version
+      } catch (error) {
+        mayHaveCommitted = (error as { code?: string }).code === 'OUTCOME_UNKNOWN'
+        throw error
+      }
+    }
+    const start = () => this.#track(this.#transact({ ...transactions, commit }, isolation, signal, run))
+    const result = await untilAborted(signal, start, () => mayHaveCommitted)
+    if (version > 0) onVersion?.(version)
+    return result
+  }
+
+  async #transact<Result>(
+    host: TransactionHost,
+    isolation: Isolation,
+    signal: AbortSignal | undefined,
+    run: (tx: Cordillera<KDefault, VDefault>) => Result | Promise<Result>,
+  ): Promise<Result> {
+    const { clock } = this.#opened()
+    let scope!: TransactionScope
+    const outerWrites = new OuterWrites(host, isolation === 'serializable')
+    const result = await runTransaction(outerWrites.host, isolation, (view) => {
+      scope = new TransactionScope(clock)
+      return outerWrites.attempt(() => this.#runWithin(view, scope, signal, run))
+    })
+    scope.emitEvents()
+    return result
+  }
+
+  async #runWithin<Result>(
+    view: TransactionView,
+    scope: TransactionScope,
+    signal: AbortSignal | undefined,
+    run: (tx: Cordillera<KDefault, VDefault>) => Result | Promise<Result>,
+  ): Promise<Result> {
+    const [keyEncoding, valueEncoding] = [this.keyEncoding(), this.valueEncoding()]
+    const openStore: OpenStore = async () => new TransactionStore(view, scope.clock)
+    const tx = new Cordillera<KDefault, VDefault>(
+      { keyspace: this.keyspace, openStore, parent: this, scope },
+      { keyEncoding, valueEncoding },
+    )
+    try {
+      await tx.open()
+      // `postopen` is not shared, because it must not run for every transaction.
+      tx.hooks.prewrite = this.hooks.prewrite
+      tx.hooks.newsub = this.hooks.newsub
+      scope.relayEvents(tx as never, this as never)
+      const result = await untilAborted(signal, async () => {
+        const returned = await run(tx)
+        if (tx.status === 'open') await scope.finish()
+        return returned
+      })
+      if (tx.status === 'open') return result
+      throw new LevelError('LEVEL_DATABASE_NOT_OPEN', 'The transaction was closed before its function ended')
+    } finally {
+      await tx.close()
+    }
+  }
+
+  #onDisk<K, Result>(
+    method: string,
+    bounds: SpanArguments<K>,
+    act: (spans: StoredSpans, span: KeySpan) => Result | Promise<Result>,
+  ): Promise<Result> {
+    const { prefix, ...besidesPrefix } = (bounds.length === 1 && bounds[0]) || ({} as Partial<PrefixOptions<K>>)
+    const options = bounds.length === 1 ? besidesPrefix : bounds[2]
+    checkOptions(method, bounds.length === 1 ? 'onDiskByPrefix' : 'onDisk', options)
+    if (bounds.length < 2 && (prefix === undefined || prefix === null))
+      throw new TypeError("The arguments 'start' and 'end' are required")
+    return untilAborted(options?.signal, async () => {
+      if (this.status === 'opening') return this.deferAsync(() => this.#onDisk(method, bounds, act))
+      const spans = this.#storedSpans()
+      const encoding = this.keyEncoding(options?.keyEncoding as Transcoder.MixedEncoding<K, Formatted, K>)
+      const range =
+        bounds.length === 1
+          ? { encodedPrefix: encodePrefix('', encoding, prefix as K) }
+          : { gte: encoding.encode(bounds[0]), lt: encoding.encode(bounds[1]) }
+      return act(spans, spanOf(this.#span, range))
+    })
+  }
+
+  #storedSpans(): StoredSpans {
+    const { spans } = this.#opened()
+    if (spans === undefined) throw new LevelError('LEVEL_NOT_SUPPORTED', 'Not supported inside a transaction')
+    return spans
+  }
+
+  #opened(): DatabaseStore {
+    if (this.#store !== undefined && this.status === 'open') return this.#store
+    throw new LevelError('LEVEL_DATABASE_NOT_OPEN', 'Database is not open')
+  }
+
+  /** `abstract-level` only adds the prefix for this object's sublevels, not for the parent's. */
+  #prefixed({ key, keyEncoding, sublevel }: BatchOperation): Formatted {
+    if (sublevel === undefined || sublevel === null) return key
+    if ((sublevel as object) === this.#deps.parent) return key
+    if (sublevel.db === this.#deps.parent) return sublevel.prefixKey(key, keyEncoding, false)
+    throw foreignSublevel()
+  }
+
+  /** Like `sublevel.get`, but through this object, which may be a transaction. */
+  #getIn<K, V>(sublevel: PrefixedLevel, key: K, options: AbstractGetOptions<K, V>): Promise<V | undefined> {
+    if (sublevel.db !== this && sublevel.db !== this.#deps.parent) throw foreignSublevel()
+    sublevel._assertValidKey(key)
+    const encoding = sublevel.keyEncoding(options.keyEncoding)
+    const fullKey = sublevel.prefixKey(encoding.encode(key), encoding.format, false)
+    const encodings = { keyEncoding: encoding.format, valueEncoding: sublevel.valueEncoding<V>(options.valueEncoding) }
+    return this.get<Formatted, V>(fullKey, { ...options, ...encodings, sublevel: null })
+  }
+
+  #keyOf(key: Formatted): Key {
+    return keyOf(this.#span.start, key)
+  }
+
+  #write(key: Key, value: Uint8Array | undefined, options: WriteOptions | undefined): Promise<void> {
+    const store = this.#opened()
+    if (this[SCOPE] === undefined) noteWrite(key)
+    if (this.#order.isFree(key)) return writeKey(store, key, value, options)
+    return this.#whenFree([key], () => writeKey(store, key, value, options))
+  }
+
+  #afterEarlierReads(writes: readonly { readonly key: Key }[], write: () => Promise<Version>): Promise<Version> {
+    if (writes.every(({ key }) => this.#order.isFree(key))) return write()
+    return this.#whenFree(
+      writes.map(({ key }) => key),
+      write,
+    )
+  }
+
+  #whenFree<Result>(keys: readonly Key[], write: () => Promise<Result>): Promise<Result> {
+    const written = new Promise<Result>((resolve, reject) => {
+      this.#order.whenFree(keys, () => write().then(resolve, reject))
+    })
+    return this.#track(written)
+  }
+
+  #track<Result>(call: Promise<Result>): Promise<Result> {
+    this.#calls.add(call)
+    const onEnd = (): boolean => this.#calls.delete(call)
+    call.then(onEnd, onEnd)
+    return call
+  }
+
+  #read<Result>(key: Key, options: SnapshotOption & Staleness, resultOf: ResultOf<Result>): Promise<Result> {
+    const staleMs = checkWholeNumber('maxStalenessMs', options.maxStalenessMs, 0)
+    const store = this.#opened()
+    const snapshot = borrowSnapshot(options, store)
+    if (snapshot !== undefined) return snapshot.version().then((at) => getAt(store, key, at, resultOf))
+    // A transaction reads its own writes at once. A hold would hide the next write from later reads.
+    if (this[SCOPE] !== undefined) return getAt(store, key, 0, resultOf)
+    return new Promise((resolve, reject) => {
+      const hold = this.#order.beginRead(key)
+      const done: ReadDone = (error, found) => {
+        this.#order.endRead(hold)
+        if (error === undefined) resolve(resultOf(found))
+        else reject(error)
+      }
+      if (staleMs) store.getStale(key, staleMs, done)
+      else store.get(key, 0, done)
+    })
+  }
+
+  async #readMany<Result>(
+    keys: readonly Formatted[],
+    options: SnapshotOption,
+    resultOf: ResultOf<Result>,
+  ): Promise<Result[]> {
+    const store = this.#opened()
+    const fullKeys = keys.map((key) => this.#keyOf(key))
+    if (fullKeys.length === 1) return [await this.#read(fullKeys[0]!, options, resultOf)]
+    const snapshot = borrowSnapshot(options, store) ?? ownSnapshot(this.#openSnapshot(coveringSpan(fullKeys)))
+    try {
+      const at = await snapshot.version()
+      return await Promise.all(fullKeys.map((key) => getAt(store, key, at, resultOf)))
+    } finally {
+      await snapshot.close()
+    }
+  }
+
+  #attachWatch<K, V>(options: WatchOptions<K, V>): [AttachedWatch, WatchCodec<K, V>] {
+    if (options.sublevel && options.sublevel.db !== (this.#deps.parent ?? this)) throw foreignSublevel()
+    const codec = new WatchCodec(this, this.#span.start, options)
+    return [new AttachedWatch(this, () => this.#openWatch(codec.plan), options.signal), codec]
+  }
+
+  /** Later writes to the span wait until the watch has started, so that it sees them. */
+  #openWatch(plan: WatchPlan): StoreWatch {
+    const store = this.#opened()
+    const watch = store.watch(plan)
+    if (plan.since !== undefined) return watch
+    const { start: prefix, end } = this.#span
+    const hold = this.#order.beginSpan(prefix + plan.start, plan.end === null ? end : prefix + plan.end)
+    let timer: Timer
+    void new Promise<unknown>((resolve) => {
+      timer = store.clock.after(WATCH_START_MS, () => resolve(undefined))
+      watch.started.then(resolve, resolve)
+    }).then(() => {
+      timer.cancel()
+      this.#order.endSpan(hold)
+    })
+    return watch
+  }
+
+  /** Later writes to the span wait until the snapshot has its version. */
+  #openSnapshot({ start, end }: KeySpan): Promise<OpenSnapshot> {
+    const store = this.#opened()
+    // A transaction's snapshot exists at once. A hold would only add a check to each later write.
+    if (this.#deps.scope !== undefined) return store.openSnapshot()
+    const hold = this.#order.beginSpan(start, end)
+    const release = (): void => this.#order.endSpan(hold)
+    const opening = store.openSnapshot()
+    opening.then(release, release)
+    return opening
+  }
+}
+
+guardMethods(Cordillera.prototype)
+
+// biome-ignore lint/suspicious/noExplicitAny: keeps the class assignable to `AbstractLevel`.
+type Operation<K, V> = AbstractBatchOperation<any, K, V> | CheckOperation<K>
+
+type SpanArguments<K> = [start: K, end: K, options?: SpanOptions<K>] | [options: PrefixOptions<K>]
+
+interface ReadOptions extends SnapshotOption {
+  readonly valueEncoding: Format
+  readonly [ON_FOUND]?: (found: VersionedValue) => void
+}
+
+const CHECKS = Symbol('checks')
+
+interface BatchOptions extends VersionListener {
+  readonly [CHECKS]?: readonly WriteOperation[]
+}
+
+interface ClearOptions {
+  readonly reverse: boolean
+  readonly limit: number
+  readonly signal?: AbortSignal | null
+}
+
+type BatchOperation = BatchKey &
+  (
+    | ({ readonly type: 'put'; readonly value: Formatted } & WriteCondition & TimeToLive)
+    | ({ readonly type: 'del' } & WriteCondition)
+  )
+
+interface BatchKey {
+  readonly key: Formatted
+  readonly keyEncoding: Format
+  readonly sublevel?: PrefixedLevel | null
+}
+
+/** The subset of `AbstractSublevel` that we use. Its published types do not accept `Formatted`. */
+interface PrefixedLevel {
+  readonly db: unknown
+  prefixKey(key: Formatted, format: Format, isLocal: boolean): Formatted
+  _assertValidKey(key: unknown): void
+  keyEncoding(encoding: unknown): { readonly format: Format; encode(key: unknown): Formatted }
+  valueEncoding<V>(encoding: unknown): Transcoder.PartialDecoder<V>
+}
+
+const isFound = (found: VersionedValue | undefined): boolean => found !== undefined
+
+function foreignSublevel(): Error {
+  return badRequest('sublevel must be a sublevel of this database')
+}
+
+function valueIn(format: Format, onFound?: (found: VersionedValue) => void): ResultOf<Formatted | undefined> {
+  return (found) => {
+    if (found === undefined) return undefined
+    onFound?.(found)
+    return formatValue(found.value, format)
+  }
+}

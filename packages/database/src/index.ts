@@ -1,0 +1,35 @@
+/** The `abstract-level` API on top of a `DatabaseStore`. See the README. */
+import './classic-types.js'
+
+export { checkOnlyOptions } from './call-options.js'
+export {
+  Cordillera,
+  type DatabaseDeps,
+  type DatabaseOptions,
+  type EntryOptions,
+  type OpenStore,
+  type StoreOptions,
+} from './database.js'
+export { EntryIterator, type KeyedEntry } from './database-iterator.js'
+export {
+  type DatabaseStore,
+  getAt,
+  type OpenSnapshot,
+  type ReadDone,
+  type StoredSpans,
+  type StoreWatch,
+  type WriteDone,
+  type WriteOperation,
+  type WriteOptions,
+  writeKey,
+} from './database-store.js'
+export type { KeySpan } from './key-span.js'
+export { asBadRequest, refuseMisspeltOptions, refuseUnknownOptions } from './known-options.js'
+export { badRequest, LevelError, noSyncRead } from './level-error.js'
+export { Mirror } from './mirror.js'
+export type { CallOptions, DatabaseEntry, KeyPrefix, Staleness } from './read-options.js'
+export { Sublevel } from './sublevel.js'
+export type { TransactionOptions } from './transaction-scope.js'
+export { type Change, type Changes, DatabaseWatch } from './watch.js'
+export type { MirrorOptions, WatchOptions } from './watch-options.js'
+export type { CheckOperation, TimeToLive, VersionListener, WriteCondition } from './write-options.js'

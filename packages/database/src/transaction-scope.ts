@@ -1,0 +1,102 @@
+import type { EventEmitter } from 'node:events'
+import type { Clock } from '@cordillera/base'
+import type { Isolation } from '@cordillera/router'
+import { badRequest } from './level-error.js'
+import type { VersionListener } from './write-options.js'
+
+export interface TransactionOptions extends VersionListener {
+  /**
+   * - `snapshot` (default): commits only if no one else has changed the keys that it writes.
+   * - `serializable`: also checks the keys and ranges that it has read, including absent keys.
+   */
+  readonly isolation?: Isolation | undefined
+  /**
+   * Give up once this is aborted. The call fails with `LEVEL_ABORTED` and writes nothing, or with
+   * `OUTCOME_UNKNOWN` if the commit had begun.
+   */
+  readonly signal?: AbortSignal | undefined
+}
+
+/** A promise that knows whether the application has awaited it or attached a handler. */
+class ObservedPromise<T> extends Promise<T> {
+  static override get [Symbol.species](): PromiseConstructor {
+    return Promise
+  }
+
+  isObserved = false
+
+  // biome-ignore lint/suspicious/noThenProperty: this is a promise.
+  override then<A = T, B = never>(
+    onValue?: ((value: T) => A | PromiseLike<A>) | null,
+    onError?: ((error: unknown) => B | PromiseLike<B>) | null,
+  ): Promise<A | B> {
+    this.isObserved = true
+    return super.then(onValue, onError)
+  }
+}
+
+/** Follows the calls of one attempt of a transaction, so that it commits all its writes or none. */
+export class TransactionScope {
+  /** The chained batches that are neither written nor closed. */
+  readonly batches = new Set<{ readonly length: number }>()
+  /** The views of the database's sublevels in this transaction. */
+  readonly views = new Map<object, object>()
+  readonly #events: (() => void)[] = []
+  readonly #failures: { error: unknown; isHandled(): boolean }[] = []
+  #pending = 0
+  #onIdle: (() => void) | undefined
+  #hasReturned = false
+
+  constructor(readonly clock: Clock) {}
+
+  track<Result>(call: Promise<Result>): Promise<Result> {
+    this.#pending++
+    const tracked = new ObservedPromise<Result>((resolve, reject) => call.then(resolve, reject))
+    const onEnd = (): void => {
+      if (--this.#pending === 0) this.#onIdle?.()
+    }
+    Promise.prototype.then.call(tracked, onEnd, (error) => {
+      const isLate = this.#hasReturned
+      this.#failures.push({ error, isHandled: () => tracked.isObserved && !isLate })
+      onEnd()
+    })
+    return tracked
+  }
+
+  /** Like `track`, for a read ahead, whose failure the application may never ask for. */
+  wait<Result>(call: Promise<Result>): Promise<Result> {
+    void this.track(call.catch(() => {}))
+    return call
+  }
+
+  /**
+   * Waits for the calls that the function did not await, and for those that they lead to. Throws if
+   * a call failed and the function could not react, or if a chained batch was left unwritten.
+   */
+  async finish(): Promise<void> {
+    this.#hasReturned = true
+    do {
+      if (this.#pending > 0) {
+        await new Promise<void>((resolve) => {
+          this.#onIdle = resolve
+        })
+      }
+      await new Promise<void>((resolve) => this.clock.defer(resolve))
+    } while (this.#pending > 0)
+    for (const { error, isHandled } of this.#failures) if (!isHandled()) throw error
+    for (const { length } of this.batches) {
+      if (length > 0) throw badRequest('the transaction left a chained batch open; call its write() or close()')
+    }
+  }
+
+  /** Holds back the events of `view`, for `origin` to emit after the commit. */
+  relayEvents(view: EventEmitter, origin: EventEmitter): void {
+    for (const name of ['write', 'clear']) {
+      if (origin.listenerCount(name) > 0) view.on(name, (what) => this.#events.push(() => origin.emit(name, what)))
+    }
+  }
+
+  emitEvents(): void {
+    for (const emit of this.#events) emit()
+  }
+}

@@ -1,0 +1,66 @@
+/** The parts that run a node on a real machine. See the README. */
+export { type Address, formatAddress, tryParseAddress } from './config/address.js'
+export { readClusterSecret } from './config/cluster-secret.js'
+export { parseDurationMs } from './config/duration.js'
+export { LOG_LEVELS, type LogLevel } from './config/log-level.js'
+export {
+  availableBytes,
+  EMBEDDED_MEMORY_MIB,
+  intentBytesMax,
+  MEMORY_MIB_MAX,
+  MEMORY_MIB_MIN,
+  planMemory,
+  serverMemoryMiB,
+} from './config/memory-plan.js'
+export {
+  certSettings,
+  clientSettings,
+  demoSettings,
+  importSettings,
+  settingNames,
+  startSettings,
+} from './config/setting-values.js'
+export { CONFIG_SETTING, flagOf, resolveSettings, type SettingTable, type SettingValues } from './config/settings.js'
+export { type StartConfig, startConfigOf } from './config/start-config.js'
+export { readToken, TokenFile } from './config/token-file.js'
+export { claimDirectory, directoryError } from './directory/claim-directory.js'
+export {
+  deleteOwnEntries,
+  holdsDatabase,
+  isLevelDb,
+  listEntries,
+  listSiblingStores,
+  RUN,
+  refuseForeignContents,
+  refuseInnerStore,
+  storePath,
+} from './directory/directory-contents.js'
+export { lockDirectory } from './directory/directory-lock.js'
+export { DirectoryPin } from './directory/directory-pin.js'
+export { describeOwner, type Owner, SHARING, tryReadOwner, writeOwner } from './directory/owner-file.js'
+export { invalidConfig, messageOf } from './errors.js'
+export { ClassicLevelEngine } from './leveldb/classic-level-engine.js'
+export { type ForeignSpan, type ReadPages, withForeignDatabase } from './leveldb/foreign-database.js'
+export { type MachineSettings, planMachine } from './machine/machine-plan.js'
+export { PLAN_VARIABLE } from './machine/messages.js'
+export { Siblings } from './machine/siblings.js'
+export { assertFirstStore, deleteIfRetired, markRetired, markRetiring } from './machine/stores.js'
+export { Supervisor } from './machine/supervisor.js'
+export { availableCores } from './platform/available-cores.js'
+export { clearInterval, clearTimeout, delay, setImmediate, setInterval, setTimeout } from './platform/host-timers.js'
+export { logOutputTo } from './platform/log-output.js'
+export { NodeDisk, syncDirectory } from './platform/node-disk.js'
+export { createPinoLogger } from './platform/pino-logger.js'
+export { RunningClock } from './platform/running-clock.js'
+export { SystemClock } from './platform/system-clock.js'
+export { systemRandom } from './platform/system-random.js'
+export { startWithRepair } from './startup/accept-damage.js'
+export { DataDirectory } from './startup/data-directory.js'
+export { failureOf, type LastExit, LastExitFile } from './startup/last-exit.js'
+export { readMemoryKills, reportFatalErrors } from './startup/memory-watch.js'
+export type { History } from './startup/recorder.js'
+export { type RunningNode, type StartedNode, startInDirectory, startNode } from './startup/start.js'
+export { commonName, expiryMs, hostsOf } from './tls/certificates.js'
+export { loadCaDirectory, loadTls } from './tls/load-tls.js'
+export { checkTlsFiles, dialOptions, readCertificates, readTlsFiles } from './tls/tls-directory.js'
+export { release, version } from './version.js'

@@ -1,0 +1,177 @@
+import { Buffer } from 'node:buffer'
+import { fork } from 'node:child_process'
+import { mkdtemp, rm, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { type Clock, silentLogger } from '@cordillera/base'
+import { Write } from '@cordillera/ranges'
+import { StateStore, stateEngineContract } from '@cordillera/storage'
+import { ClassicLevel } from 'classic-level'
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
+import { ClassicLevelEngine } from './classic-level-engine.js'
+
+let directory: string
+
+beforeEach(async () => {
+  directory = await mkdtemp(join(tmpdir(), 'cordillera-engine-'))
+})
+
+afterEach(() => rm(directory, { recursive: true, force: true }))
+
+stateEngineContract({ describe, it, expect }, 'classic-level', async () => {
+  const own = await mkdtemp(join(tmpdir(), 'cordillera-engine-'))
+  return {
+    open: () => ClassicLevelEngine.open(join(own, 'state')),
+    dispose: () => rm(own, { recursive: true, force: true }),
+  }
+})
+
+it('leaks nothing when an empty batch is abandoned', async () => {
+  const engine = await ClassicLevelEngine.open(directory)
+  const attach = vi.spyOn(ClassicLevel.prototype, 'attachResource')
+  try {
+    engine.batch()
+    expect(attach.mock.calls.length).toBe(0)
+  } finally {
+    attach.mockRestore()
+    await engine.close()
+  }
+})
+
+it('reuses the memory of a batch that is larger than the write buffer', async () => {
+  const memory = { writeBufferSize: 8 << 20, cacheSize: 1 << 20 }
+  const engine = await ClassicLevelEngine.open(directory, { mayCreate: true, memory })
+  const create = vi.spyOn(ClassicLevel.prototype, 'batch')
+  try {
+    for (const key of ['a', 'b']) {
+      const batch = engine.batch()
+      batch.put(key, Buffer.alloc(20 << 20, key))
+      await batch.write()
+    }
+    expect(create.mock.calls.length).toBe(1)
+    expect([engine.get('a')?.[0], engine.get('b')?.[0]]).toEqual([97, 98])
+  } finally {
+    create.mockRestore()
+    await engine.close()
+  }
+})
+
+describe('opening a classic-level database', () => {
+  it('fails while this process has it open, and succeeds after closing', async () => {
+    const engine = await ClassicLevelEngine.open(directory)
+    await expect(ClassicLevelEngine.open(directory)).rejects.toMatchObject({ code: 'DIRECTORY_IN_USE' })
+    await engine.close()
+    await (await ClassicLevelEngine.open(directory)).close()
+  })
+
+  it('fails while another process has it open', async () => {
+    const holder = join(directory, 'holder.mjs')
+    const classicLevel = import.meta.resolve('classic-level')
+    await writeFile(
+      holder,
+      `import level from ${JSON.stringify(classicLevel)}
+      await new level.ClassicLevel(${JSON.stringify(join(directory, 'db'))}).open()
+      process.send('open')
+      process.on('message', () => process.exit(0))`,
+    )
+    const child = fork(holder)
+    try {
+      await new Promise((resolve, reject) => {
+        child.once('message', resolve)
+        child.once('exit', (code) => reject(new Error(`the holder ended early with ${code}`)))
+      })
+      await expect(ClassicLevelEngine.open(join(directory, 'db'))).rejects.toMatchObject({
+        code: 'DIRECTORY_IN_USE',
+        details: { directory: join(directory, 'db') },
+      })
+    } finally {
+      child.kill('SIGKILL')
+    }
+  })
+
+  it('fails with the reason if the path is a file or the database is damaged', async () => {
+    const file = join(directory, 'file')
+    await writeFile(file, '')
+    await expect(ClassicLevelEngine.open(file)).rejects.toMatchObject({ code: 'DIRECTORY_INVALID' })
+    const engine = await ClassicLevelEngine.open(join(directory, 'db'))
+    await engine.close()
+    await writeFile(join(directory, 'db', 'CURRENT'), 'garbage')
+    const refusal = ClassicLevelEngine.open(join(directory, 'db'))
+    await expect(refusal).rejects.toMatchObject({
+      code: 'STATE_DAMAGED',
+      message: expect.stringContaining('CURRENT'),
+    })
+  })
+})
+
+it('estimates the extra space that a compaction needs', async () => {
+  const engine = await ClassicLevelEngine.open(directory)
+  expect(engine.compactionBytes()).toBe(0)
+  const MIB = 1 << 20
+  const fill = async (byte: number): Promise<void> => {
+    const batch = engine.batch()
+    for (let i = 0; i < 12; i++) batch.put(`k${i}`, Buffer.alloc(MIB, byte))
+    await batch.write()
+  }
+  await fill(1)
+  expect(engine.compactionBytes()).toBe(12 * MIB)
+  await engine.compact({ start: 'a', end: 'z' })
+  await fill(2)
+  // The memtable, and the tables that it will be merged with.
+  expect(engine.compactionBytes()).toBeGreaterThan(34 * MIB)
+  expect(engine.compactionBytes()).toBeLessThan(40 * MIB)
+  await engine.close()
+})
+
+describe('a state store on classic-level', () => {
+  const clock: Clock = {
+    now: () => performance.now(),
+    upMs: () => performance.now(),
+    wallMs: () => Date.now(),
+    after: (delayMs, callback) => {
+      const timer = setTimeout(callback, delayMs)
+      return { cancel: () => clearTimeout(timer) }
+    },
+    defer: (callback) => void setImmediate(callback),
+  }
+
+  it('scans across memtable and disk, and keeps its data after reopening', async () => {
+    const open = async (): Promise<StateStore> =>
+      StateStore.open({ engine: await ClassicLevelEngine.open(directory), clock, logger: silentLogger })
+    let store = await open()
+    const descriptor = {
+      rangeId: 1,
+      start: '',
+      end: null,
+      epoch: { version: 1, confVersion: 1 },
+      replicas: [{ replicaId: 7, nodeId: 1, type: 'voter' as const }],
+    }
+    await store.createReplicas([{ replicaId: 7, descriptor, applied: { index: 0, term: 0 } }])
+    let replica = store.replicas.get(7)!
+    const apply = (index: number, key: string, value: string | undefined): void => {
+      const bytes = value === undefined ? undefined : Buffer.from(value)
+      store.apply(replica, index, 1, [Write.of(key, index, bytes)])
+    }
+    for (let i = 1; i <= 3000; i++) apply(i, `\xe9${i % 500}`, `flushed ${i}`)
+    expect((await store.flush()).get(7)).toBe(3000)
+    apply(3001, '\xe90', undefined)
+    apply(3002, '\xe91', 'unflushed')
+    const request = { at: 0, start: '\xe9', end: '\xea', reverse: false, limit: 3, bytesMax: 1 << 20, values: true }
+    const page = await store.scan(request)
+    expect(page.entries.map(({ key, version }) => [key, version])).toEqual([
+      ['\xe91', 3002],
+      ['\xe910', 2510],
+      ['\xe9100', 2600],
+    ])
+    expect(page.more).toBe(true)
+    await store.close()
+
+    store = await open()
+    replica = store.replicas.get(7)!
+    expect(replica).toMatchObject({ appliedIndex: 3002, flushedIndex: 3002, descriptor })
+    expect(store.get('\xe90')).toBeUndefined()
+    expect(Buffer.from(store.get('\xe91')!.value).toString()).toBe('unflushed')
+    expect((await store.scan({ ...request, limit: 10_000, reverse: true })).entries).toHaveLength(499)
+    await store.close()
+  })
+})

@@ -1,0 +1,299 @@
+import { performance } from 'node:perf_hooks'
+import { CordilleraError, everyTick, type Logger, sleep } from '@cordillera/base'
+import { CordilleraNode, isGreeting, NODE_METRICS, type NodeConfig, type NodePorts } from '@cordillera/node'
+import { Authenticator } from '@cordillera/ranges'
+import { defaultReplicasLimits } from '@cordillera/replicas'
+import { defaultTransportLimits, type TransportLimits, WebSocketTransport } from '@cordillera/rpc'
+import type { HttpServer } from '@cordillera/server'
+import type { SyncSample } from '@cordillera/storage'
+import { type Address, formatAddress } from '../config/address.js'
+import { readClusterSecret } from '../config/cluster-secret.js'
+import { availableBytes, intentBytesMax, planMemory, valueBytesMax } from '../config/memory-plan.js'
+import { advertisedHttp, type StartConfig } from '../config/start-config.js'
+import type { DirectoryPin } from '../directory/directory-pin.js'
+import { causeChain } from '../errors.js'
+import { ClassicLevelEngine } from '../leveldb/classic-level-engine.js'
+import type { Siblings } from '../machine/siblings.js'
+import { descriptorLimits } from '../platform/descriptor-limits.js'
+import { logLinesDropped } from '../platform/log-output.js'
+import { SystemClock } from '../platform/system-clock.js'
+import { systemRandom } from '../platform/system-random.js'
+import { loadTls } from '../tls/load-tls.js'
+import { release, version } from '../version.js'
+import { startWithRepair } from './accept-damage.js'
+import { DataDirectory } from './data-directory.js'
+import { LastExitFile } from './last-exit.js'
+import { MemoryWatch } from './memory-watch.js'
+import { restoreProgress, trackProgress } from './progress-file.js'
+import { Recorder } from './recorder.js'
+
+export interface StartedNode {
+  readonly httpAddress: Address
+  readonly node: CordilleraNode
+  /** Resolves if the store stops because of a fault. It acknowledges nothing after that. */
+  readonly failed: Promise<Error>
+  /** The node fails if its data directory is deleted, moved or replaced. */
+  readonly pin: Pick<DirectoryPin, 'isGone' | 'goneError'>
+  /** Fails `/readyz`, and keeps serving for the drain wait, or for `fallback` if none is set. */
+  leaveBalancers(fallback: 0 | 'auto'): Promise<void>
+  /** Finishes pending requests, transfers leaderships, flushes and closes everything. */
+  stop(): Promise<void>
+}
+
+export type RunningNode = Pick<StartedNode, 'node' | 'pin' | 'stop'>
+
+const SCRUB_MS = 24 * 3_600_000
+const LOG = { segmentBytes: 64 << 20 }
+
+const DIRECTORY_CHECK_MS = 500
+const OPEN_FILES_WANTED = 4_096
+
+/** Together, these must stay below the stop timeout in `start-command.ts`. */
+const HTTP_GRACE_MS = 5_000
+const DRAIN_TIMEOUT_MS = 5_000
+const CLOSE_TIMEOUT_MS = 3_000
+
+/**
+ * Starts a node with a real disk, clock and sockets. Releases them if it fails.
+ *
+ * It first locks the directory and binds the HTTP port, so that conflicts show before it contacts
+ * other nodes. The HTTP API is live but not ready until the node has started.
+ */
+export function startNode(
+  config: StartConfig,
+  output: Logger,
+  clock = new SystemClock(),
+  siblings?: Siblings,
+): Promise<StartedNode> {
+  const { dataPath: path, acceptsDamage } = config
+  const recorder = new Recorder(clock)
+  const logger = recorder.wrap(output)
+  return startWithRepair({ path, acceptsDamage, log: LOG, supervisorPid: siblings?.supervisorPid }, logger, () =>
+    startOnce(config, logger, clock, recorder, siblings),
+  )
+}
+
+async function startOnce(
+  config: StartConfig,
+  logger: Logger,
+  clock: SystemClock,
+  recorder: Recorder,
+  siblings: Siblings | undefined,
+): Promise<StartedNode> {
+  // The server takes as long to load as everything else, and most library users never need it.
+  const { HttpServer, hashToken } = await import('@cordillera/server')
+  logger.info('starting', { version, data: config.dataPath, node: process.version, memoryMiB: config.memoryMiB })
+  const memory = planMemory(config.memoryMiB)
+  const random = systemRandom()
+  const advertise = formatAddress(config.advertise)
+  const addresses = { http: formatAddress(config.http), peer: advertise, supervisorPid: siblings?.supervisorPid }
+  const secret =
+    config.clusterSecretPath === undefined ? {} : { secret: await readClusterSecret(config.clusterSecretPath) }
+  const tls = await loadTls(config.tlsPath, { role: 'node', clock, logger })
+  const authenticator = tls && new Authenticator({ clock, logger, hashToken, auditsWrites: config.auditsWrites })
+  if (config.isInsecure)
+    logger.warn('insecure', { detail: 'anybody who can reach this node can read and change all data; use --tls-dir' })
+  const directory = await DataDirectory.take(config.dataPath, addresses, (state, { mayCreate }) =>
+    ClassicLevelEngine.open(state, { mayCreate, memory: memory.engine }),
+  )
+  const { openFilesMax, httpConnectionsMax, peerConnectionsMax } = descriptorLimits()
+  if (openFilesMax < OPEN_FILES_WANTED) logger.warn('few-descriptors', { openFilesMax, wanted: OPEN_FILES_WANTED })
+  const hostNames = config.httpHostNames
+  const server = await HttpServer.create({
+    clock,
+    logger,
+    hostNames,
+    tls,
+    authenticator,
+    version,
+    nodeMetrics: NODE_METRICS,
+    machine: siblings,
+    history: () => recorder.history(),
+    limits: { connectionsMax: Math.min(httpConnectionsMax, memory.httpConnectionsMax), heldBytesMax: memory.httpBytes },
+  })
+  if (siblings !== undefined) siblings.server = server
+  const sampling = recorder.startSampling(() => server.metrics.sample())
+  server.gate.onClosing(() => sampling.cancel())
+  tls?.start()
+  server.gate.onClosing(() => tls?.close())
+  server.gate.onClosing(() => authenticator?.audit.close())
+  const limits = peerPortLimits(Math.min(peerConnectionsMax, memory.peerConnectionsMax), memory.clientBytes)
+  const transport = new WebSocketTransport({
+    listen: config.peer,
+    advertise,
+    tls,
+    authenticator,
+    isClientQuestion: isGreeting,
+    ...secret,
+    clock,
+    random,
+    logger,
+    limits,
+  })
+  const memoryWatch = await MemoryWatch.start(config.dataPath, clock, logger)
+  try {
+    const listensNow = siblings === undefined || siblings.plan.role === 'opening'
+    const httpAddress = listensNow ? await listen(server, config.http, logger) : config.http
+    const { founding, locality, diskReserveBytes } = config
+    const log = { ...LOG, cacheBytesMax: memory.logCacheBytes }
+    const replicas = {
+      ...defaultReplicasLimits,
+      stateFlushBytes: memory.flushBytes,
+      intentBytesMax: intentBytesMax(availableBytes() / (siblings?.plan.count ?? 1)),
+      valueBytesMax: valueBytesMax(availableBytes() / (siblings?.plan.count ?? 1)),
+      store: { ...defaultReplicasLimits.store, diskReserveBytes },
+    }
+    const lastFailure = await new LastExitFile(config.dataPath).lastingFailure()
+    const security = () => ({ isInsecure: config.isInsecure === true, certificate: tls?.report() ?? null })
+    const { metrics, gate } = server
+    const observer = { onLogSync: metrics.onLogSync.bind(metrics), onWaiting: gate.wait.bind(gate) }
+    const {
+      node,
+      pin,
+      stop: stopNode,
+    } = await startInDirectory(
+      directory,
+      {
+        peerAddress: advertise,
+        httpAddress: advertisedHttp(config),
+        founding,
+        locality,
+        sibling: config.sibling,
+        replicas,
+        lastFailure,
+        log,
+        state: memory.state,
+      },
+      {
+        clock,
+        random,
+        transport,
+        logger,
+        observer,
+        security,
+        memory: () => memoryWatch.report(),
+        authenticator,
+        diagnostics: recorder,
+      },
+    )
+    server.gate.serve(node)
+    recorder.sample()
+    void node.failed.then((error) => {
+      server.gate.fail(error.message)
+      void memoryWatch.close()
+      // With a stalled disk the process may be slow to exit, so disconnect the clients now.
+      void server.close(0)
+    })
+    let leaving: Promise<void> | undefined
+    const leaveBalancers = (fallback: 0 | 'auto'): Promise<void> => {
+      node.prepareToStop()
+      leaving ??= server.drain(config.drainWaitMs ?? (node.isAlone ? 0 : fallback))
+      return leaving
+    }
+    const stop = async (): Promise<void> => {
+      await leaveBalancers(0)
+      if (siblings === undefined) await server.close(HTTP_GRACE_MS)
+      else {
+        // The last requests of a sibling may need a range that only this process has.
+        await siblings.together('http-closed', server.close(HTTP_GRACE_MS), HTTP_GRACE_MS)
+        await siblings.together('drained', node.drain(DRAIN_TIMEOUT_MS), DRAIN_TIMEOUT_MS)
+      }
+      // A stalled disk must not hold up the stop.
+      void memoryWatch.close()
+      await stopNode()
+    }
+    return { httpAddress, node, failed: node.failed, leaveBalancers, pin, stop }
+  } catch (error) {
+    await Promise.allSettled([server.close(0), transport.close(), memoryWatch.close(), directory.close()])
+    throw listenError(error, formatAddress(config.peer), '--peer')
+  }
+}
+
+async function listen(server: HttpServer, address: Address, logger: Logger): Promise<Address> {
+  const bound = await server.listen(address).catch((error) => {
+    throw listenError(error, formatAddress(address), '--http')
+  })
+  logger.info('http-listening', { address: formatAddress(bound) })
+  return bound
+}
+
+/** Keeps a share of the connections for other nodes. */
+function peerPortLimits(connectionsMax: number, clientBytesMax: number): Partial<TransportLimits> {
+  const { clientsMax, handshakesMax } = defaultTransportLimits
+  return {
+    connectionsMax,
+    clientBytesMax,
+    clientsMax: Math.min(clientsMax, Math.floor(connectionsMax / 2)),
+    handshakesMax: Math.min(handshakesMax, Math.floor(connectionsMax / 4)),
+  }
+}
+
+/** The part of startup that servers and standalone nodes share. */
+export async function startInDirectory(
+  directory: DataDirectory,
+  config: Omit<NodeConfig, 'scrubMs' | 'release'>,
+  ports: Omit<NodePorts, 'busyMs' | 'identityDisk' | 'logDisk' | 'openEngine'>,
+): Promise<RunningNode> {
+  const { identityDisk, logDisk, pin } = directory
+  const knownBatch = await restoreProgress(identityDisk)
+  let onProgress: (() => void) | undefined
+  const onLogSync = (sample: SyncSample): void => {
+    if (sample.entries > 0) onProgress?.()
+    ports.observer?.onLogSync?.(sample)
+  }
+  const observer = { ...ports.observer, onLogSync }
+  const busyMs = (): number => performance.eventLoopUtilization().active
+  const node = await CordilleraNode.start(
+    {
+      ...config,
+      knownBatch,
+      scrubMs: SCRUB_MS,
+      release,
+    },
+    {
+      ...ports,
+      busyMs,
+      logLinesDropped,
+      observer,
+      identityDisk,
+      logDisk,
+      openEngine: (how) => directory.openEngine(how),
+    },
+  )
+  onProgress = await trackProgress(identityDisk, node, ports.clock)
+  const checkDirectory = (): void => {
+    if (pin.isGone()) node.fail(pin.goneError())
+  }
+  const checks = everyTick(ports.clock, DIRECTORY_CHECK_MS, checkDirectory)
+  void node.failed.then(() => checks.cancel())
+  const stop = async (): Promise<void> => {
+    checks.cancel()
+    checkDirectory()
+    await node.drain(DRAIN_TIMEOUT_MS)
+    // A failed node leaves its files open. Its disk may be stalled, so limit the wait.
+    await node.close().finally(() => Promise.race([directory.close(), sleep(ports.clock, CLOSE_TIMEOUT_MS)]))
+  }
+  return { node, pin, stop }
+}
+
+/** Turns a failure to listen into an error that names the flag to change. */
+function listenError(error: unknown, address: string, flag: string): unknown {
+  if (error instanceof CordilleraError && error.details?.flag !== undefined) return error
+  for (const { code, syscall } of causeChain(error)) {
+    const reason = ['listen', 'bind', 'getaddrinfo'].includes(syscall ?? '') ? LISTEN_ERRORS[code ?? ''] : undefined
+    if (reason === undefined) continue
+    return new CordilleraError('CONFIG_INVALID', {
+      detail: `${address} ${reason}; choose another ${flag}`,
+      details: { flag },
+      cause: error,
+    })
+  }
+  return error
+}
+
+const LISTEN_ERRORS: Readonly<Record<string, string>> = {
+  EADDRINUSE: 'is in use by another process',
+  EADDRNOTAVAIL: 'is not an address of this machine',
+  EACCES: 'needs privileges that this user lacks',
+  ENOTFOUND: 'has an unknown host name',
+}

@@ -1,0 +1,179 @@
+import { CordilleraError, hasCode, type NodeId } from '@cordillera/base'
+import { grantedEnd, type Login } from '@cordillera/ranges'
+import type { ClientAccount, Infer } from '@cordillera/rpc'
+import { bytesOf, NO_PROGRESS, type Page, type PageSource } from './page.js'
+import type { Parcels } from './parcels.js'
+import { FORGOTTEN_MS, PAGE_BYTES, PARKED_MS, WATCH, WATCHES_PER_CLIENT_MAX } from './watch-calls.js'
+import type { WatchContext } from './watch-context.js'
+
+type Request = Infer<typeof WATCH.request>
+type Reply = Infer<typeof WATCH.reply>
+type Read = Request['reads'][number]
+
+/** Leaves room for the reads that `close()` and `sync()` abandon. */
+const READS_MAX = 2 * WATCHES_PER_CLIENT_MAX
+/** Beyond this, a client's further pages are dropped, and it has to read them again. */
+const ENDED_BYTES_MAX = PAGE_BYTES
+
+/** The objects of one read, besides its spans. */
+const READ_BYTES = 1024
+
+interface Session {
+  /** Pays for running reads and for unsent pages. */
+  account: ClientAccount | undefined
+  readonly id: number
+  calledAtMs: number
+  /** Ends the parked call. */
+  wake: (() => void) | undefined
+  /** Reads whose results have not been sent. */
+  reads: number
+  readonly ended: { readonly read: Read; readonly result: Page | CordilleraError }[]
+  endedBytes: number
+  /** The charge for the ended reads and their pages. */
+  heldBytes: number
+}
+
+/**
+ * Runs the reads of clients on the node's feed. Each client parks one call for all its reads.
+ * Grants are checked when a read starts, and again when its page leaves.
+ */
+export class ClientWatches {
+  readonly #context: WatchContext
+  readonly #feed: PageSource
+  readonly #parcels: Parcels
+  readonly #sessions = new Map<NodeId, Session>()
+
+  constructor(context: WatchContext, feed: PageSource, parcels: Parcels) {
+    this.#context = context
+    this.#feed = feed
+    this.#parcels = parcels
+    context.calls.handle(WATCH, (request, client, login) => this.#onCall(request, client, login))
+  }
+
+  get size(): number {
+    return this.#sessions.size
+  }
+
+  onSecond(): void {
+    for (const [client, session] of this.#sessions) {
+      const waitedMs = this.#context.clock.now() - session.calledAtMs
+      if (waitedMs >= PARKED_MS) session.wake?.()
+      if (waitedMs >= FORGOTTEN_MS) this.#forget(client)
+    }
+  }
+
+  async #onCall({ session: id, reads }: Request, client: NodeId, login: Login | undefined): Promise<Reply> {
+    const session = this.#sessionOf(client, id)
+    session.calledAtMs = this.#context.clock.now()
+    if (session.reads + reads.length > READS_MAX) throw new CordilleraError('OVERLOADED')
+    const granted = reads.map((read) => withGrantedEnds(read, login))
+    const bytes = granted.reduce((sum, read) => sum + costOf(read), 0)
+    if (bytes > 0 && session.account?.tryHold(bytes) === false) throw new CordilleraError('OVERLOADED')
+    session.reads += reads.length
+    for (const read of granted) void this.#run(session, read, login)
+    if (session.ended.length === 0) {
+      await new Promise<void>((resolve) => {
+        session.wake = resolve
+      })
+    }
+    return this.#takeReply(session, client, login)
+  }
+
+  #sessionOf(client: NodeId, id: number): Session {
+    const known = this.#sessions.get(client)
+    known?.wake?.()
+    if (known?.id === id) return known
+    this.#forget(client)
+    const account = this.#context.links.clientBudget?.accountOf(client)
+    const session = { account, id, calledAtMs: 0, wake: undefined, reads: 0, ended: [], endedBytes: 0, heldBytes: 0 }
+    this.#sessions.set(client, session)
+    return session
+  }
+
+  #forget(client: NodeId): void {
+    const session = this.#sessions.get(client)
+    if (session === undefined) return
+    this.#sessions.delete(client)
+    releaseEnded(session)
+    session.account = undefined
+  }
+
+  async #run(session: Session, read: Read, login: Login | undefined): Promise<void> {
+    const { account } = session
+    let result: Page | CordilleraError
+    try {
+      requireReadable(read, login)
+      result = await this.#feed.read(read)
+      if (session.endedBytes >= ENDED_BYTES_MAX && result.items.length > 0) result = NO_PROGRESS
+      const bytes = result.items.reduce((sum, { events }) => sum + bytesOf(events), 0)
+      // A version can be larger than the whole share, and must still arrive.
+      const charged = Math.min(bytes, 2 * PAGE_BYTES)
+      if (charged > 0 && session.account?.tryHold(charged, true) === false) result = NO_PROGRESS
+      else {
+        session.endedBytes += bytes
+        session.heldBytes += charged
+      }
+    } catch (error) {
+      if (!(error instanceof CordilleraError)) this.#context.logger.error('watch-failed', { error: String(error) })
+      result = error instanceof CordilleraError ? error : new CordilleraError('INTERNAL')
+    }
+    if (session.account === undefined) account?.release(costOf(read))
+    else session.heldBytes += costOf(read)
+    session.ended.push({ read, result })
+    session.wake?.()
+  }
+
+  #takeReply(session: Session, client: NodeId, login: Login | undefined): Reply {
+    const ended = session.ended
+      .splice(0)
+      .map(({ read, result }) => ({ read, result: refusalOf(read, login) ?? result }))
+    session.reads -= ended.length
+    session.endedBytes = 0
+    releaseEnded(session)
+    const lists = ended.map(({ result }) =>
+      result instanceof Error ? [] : result.items.flatMap(({ events }) => events),
+    )
+    const results = ended.map(({ read: { id }, result }) => {
+      if (!(result instanceof Error)) return { id, through: result.through, heldBy: result.heldBy }
+      // Failing the whole call sends the client to another node.
+      if (result.code === 'CLOSED') throw result
+      return { id, through: 0, error: { code: result.code, detail: result.message } }
+    })
+    try {
+      return { results, parcel: this.#parcels.pack(lists, client) }
+    } catch (cause) {
+      // The results are lost. After OVERLOADED, the client would keep waiting for them.
+      throw hasCode(cause, 'OVERLOADED') ? new CordilleraError('UNAVAILABLE', { cause }) : cause
+    }
+  }
+}
+
+function costOf({ spans }: Read): number {
+  return spans.reduce((sum, { start, end }) => sum + 128 + start.length + end.length, READ_BYTES)
+}
+
+function releaseEnded(session: Session): void {
+  session.account?.release(session.heldBytes)
+  session.heldBytes = 0
+}
+
+function withGrantedEnds(read: Read, login: Login | undefined): Read {
+  if (login === undefined) return read
+  const spans = read.spans.map(({ start, end }) => ({ start, end: grantedEnd(login, { access: 'read', start, end })! }))
+  return { ...read, spans }
+}
+
+function requireReadable({ spans }: Read, login: Login | undefined): void {
+  for (const { start, end } of spans) login?.requireAccess('read', start, end)
+}
+
+/** If only the token has ended, the client renews it with its next call and reads again. */
+function refusalOf(read: Read, login: Login | undefined): Page | CordilleraError | undefined {
+  try {
+    requireReadable(read, login)
+    return undefined
+  } catch (error) {
+    if (!(error instanceof CordilleraError)) throw error
+    return hasCode(error, 'PERMISSION_DENIED') ? error : NO_PROGRESS
+  }
+}

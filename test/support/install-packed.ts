@@ -1,0 +1,24 @@
+import { execFile } from 'node:child_process'
+import { mkdirSync, readdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { promisify } from 'node:util'
+
+const run = promisify(execFile)
+const repository = fileURLToPath(new URL('../..', import.meta.url))
+
+/** Makes `app` a project that has installed `packages`. Needs npm's cache or the registry. */
+export async function install(app: string, packages: readonly string[], flags: readonly string[]): Promise<void> {
+  mkdirSync(app, { recursive: true })
+  writeFileSync(join(app, 'package.json'), '{ "private": true }')
+  await run('npm', ['install', '--prefer-offline', '--no-audit', '--no-fund', ...flags, ...packages], { cwd: app })
+}
+
+/** Installs the output of `npm pack`, as a user would install a release. */
+export async function installPacked(app: string): Promise<void> {
+  const packs = join(app, '.packs')
+  mkdirSync(packs, { recursive: true })
+  await run('npm', ['pack', '--workspace=cordillera', '--silent', '--pack-destination', packs], { cwd: repository })
+  const tarballs = readdirSync(packs).map((name) => join(packs, name))
+  await install(app, tarballs, ['--engine-strict'])
+}

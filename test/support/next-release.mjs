@@ -1,0 +1,10 @@
+import Module from 'node:module'
+import { PROTOCOL_REHEARSAL } from '@cordillera/base'
+
+// With `node --import`, this makes the bundle play its successor, which has a later protocol.
+const RELEASE = /^const release = \{[^}]*\}/m
+const compile = Module.prototype._compile
+Module.prototype._compile = function (code, file, ...rest) {
+  const next = `const release = { name: '99.0.0', newest: ${PROTOCOL_REHEARSAL} }`
+  return compile.call(this, file.includes('bundle') ? code.replace(RELEASE, next) : code, file, ...rest)
+}

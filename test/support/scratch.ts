@@ -1,0 +1,79 @@
+import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterEach } from 'vitest'
+import { freePorts, LocalCluster, NodeProcess } from '../../tools/local-cluster.mjs'
+import { INITIAL_RANGES } from './range-keys.js'
+
+/**
+ * Creates nodes and directories that are removed after the test. If the test fails, the end of each
+ * node's output is printed first.
+ */
+type Cleanup = (hasFailed: boolean) => Promise<void> | void
+const cleanups: Cleanup[] = []
+
+afterEach(async ({ task }) => {
+  for (const cleanup of cleanups.splice(0).reverse()) await cleanup(task.result?.state === 'fail')
+})
+
+/** Cleanups run in reverse order of registration. */
+export function afterTest(cleanup: Cleanup): void {
+  cleanups.push(cleanup)
+}
+
+export function scratchDirectory(): string {
+  const directory = mkdtempSync(join(tmpdir(), 'cordillera-test-'))
+  afterTest((hasFailed) => {
+    if (hasFailed) showLogs(directory)
+    rmSync(directory, { recursive: true, force: true })
+  })
+  return directory
+}
+
+function showLogs(directory: string): void {
+  const isOutput = (name: string): boolean => name.endsWith('.log') && !/(?:^|\/)(?:log|state)\//.test(name)
+  const names = readdirSync(directory, { recursive: true, encoding: 'utf8' }).filter(isOutput)
+  for (const name of names) {
+    const lines = readFileSync(join(directory, name), 'utf8').trimEnd().split('\n')
+    console.log(`${name}:\n${lines.slice(-LINES_SHOWN).join('\n')}`)
+  }
+}
+
+const LINES_SHOWN = 40
+
+type ClusterOptions = { nodes?: number; initialRanges?: number; tls?: boolean }
+
+/** Creates a cluster without starting it. */
+export async function newCluster(options: ClusterOptions = {}): Promise<LocalCluster> {
+  const cluster = await LocalCluster.create({
+    directory: scratchDirectory(),
+    initialRanges: INITIAL_RANGES,
+    ...options,
+  })
+  afterTest(() => cluster.close())
+  return cluster
+}
+
+export async function startCluster(options: ClusterOptions = {}): Promise<LocalCluster> {
+  const cluster = await newCluster(options)
+  await cluster.start()
+  return cluster
+}
+
+/** Creates a node without starting it. */
+export async function newNode(options: {
+  name: string
+  directory?: string
+  flags: readonly string[]
+  /** `ulimit -n` of the process. */
+  openFilesMax?: number
+  certs?: string | undefined
+}): Promise<NodeProcess> {
+  const [httpPort, peerPort] = await freePorts(2)
+  const directory = options.directory ?? scratchDirectory()
+  const node = new NodeProcess({ ...options, directory, httpPort: httpPort!, peerPort: peerPort! })
+  afterTest(async () => {
+    await node.kill()
+  })
+  return node
+}

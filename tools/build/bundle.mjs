@@ -1,0 +1,102 @@
+import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { build } from 'rolldown'
+import { dts } from 'rolldown-plugin-dts'
+
+/**
+ * Bundles the `cordillera` package and its declarations, and writes its entry points. It runs after
+ * `tsc`.
+ * See `packages/cordillera/decisions/0013-the-library-is-bundled.md`.
+ */
+const root = fileURLToPath(new URL('../../packages/cordillera', import.meta.url))
+const dist = join(root, 'dist')
+const manifest = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
+
+/** These take milliseconds to load, and a plain `open()` needs none of them. */
+const LAZY = ['pino', 'ws', 'node:child_process', 'node:crypto', 'node:http', 'node:https', 'node:tls']
+
+/** The first use of a lazy module loads it and replaces the proxy, so later uses cost nothing. */
+const lazyRequires = {
+  name: 'lazy-requires',
+  renderChunk: (code) =>
+    code.replace(/^let ([\w$]+) = (require\("([^"]+)"\));$/gm, (line, name, load, id) =>
+      // A default import is converted at once, so it cannot wait.
+      LAZY.includes(id) && !code.includes(`__toESM(${name}`)
+        ? `let ${name} = new Proxy({}, { get: (_, key) => (${name} = ${load})[key] });`
+        : line,
+    ),
+}
+
+/** One character beyond ASCII makes Node.js decode and parse a whole file more slowly. */
+const asciiOnly = {
+  name: 'ascii-only',
+  generateBundle(_, chunks) {
+    const escaped = (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`
+    for (const chunk of Object.values(chunks)) chunk.code = chunk.code.replace(/[\u0080-\uffff]/g, escaped)
+  },
+}
+
+/** `cordillera` and its subpaths, such as `cordillera/keyv`, by the name of their file in `dist`. */
+const libraries = Object.keys(manifest.exports)
+  .filter((path) => path !== './package.json')
+  .map((path) => (path === '.' ? 'index' : path.slice('./'.length)))
+const programs = { bin: 'src/cli/main.ts', 'process-main': 'src/cli/process-main.ts' }
+const packageOf = (id) => /^(?:@[^/]+\/)?[^/]*/.exec(id)[0]
+const external = (id) => packageOf(id) in { ...manifest.dependencies, ...manifest.peerDependencies }
+
+for (const folder of ['bundle', 'types']) rmSync(join(dist, folder), { recursive: true, force: true })
+// One build, so that all entry points share one copy of each class.
+const { output } = await build({
+  cwd: root,
+  input: { ...Object.fromEntries(libraries.map((name) => [name, `src/${name}.ts`])), ...programs },
+  platform: 'node',
+  external,
+  // This entry point leaves out the optional native addon.
+  resolve: { alias: { msgpackr: fileURLToPath(new URL('index.js', import.meta.resolve('msgpackr'))) } },
+  plugins: [lazyRequires, asciiOnly],
+  output: {
+    dir: join(dist, 'bundle'),
+    format: 'cjs',
+    strict: true,
+    exports: 'named',
+    comments: false,
+    entryFileNames: '[name].cjs',
+    chunkFileNames: '[name]-[hash].cjs',
+    // Jest cannot run `import()` by default.
+    dynamicImportInCjs: false,
+  },
+})
+await build({
+  cwd: root,
+  input: Object.fromEntries(libraries.map((name) => [`${name}.d`, `dist/${name}.d.ts`])),
+  platform: 'node',
+  external,
+  plugins: [dts({ dtsInput: true, emitDtsOnly: true, sideEffects: true, tsconfig: false })],
+  output: { dir: join(dist, 'types') },
+})
+
+const write = (name, text) => writeFileSync(join(dist, name), text)
+for (const name of libraries) {
+  const names = output.find(({ fileName }) => fileName === `${name}.cjs`).exports
+  // The variable keeps Node.js from scanning the whole bundle for the names of its exports.
+  write(`${name}.cjs`, `const library = require('./bundle/${name}.cjs')\nmodule.exports = library\n`)
+  write(`${name}.js`, `import library from './${name}.cjs'\nexport const { ${names.join(', ')} } = library\n`)
+  // TypeScript would object that CommonJS cannot load an ES module, but only types are loaded.
+  write(`types/${name}.d.cts`, `// ${'@ts-ignore'}\nexport * from './${name}.js'\n`)
+}
+for (const name of Object.keys(programs)) write(`${name}.js`, `import './bundle/${name}.cjs'\n`)
+write('bundle/LICENSES.txt', licensesOf(output.flatMap(({ moduleIds = [] }) => moduleIds)))
+
+/** Collects the licenses of the foreign packages that the bundle contains. */
+function licensesOf(paths) {
+  const folders = new Map()
+  for (const path of paths) {
+    const found = /^.*\/node_modules\/((?:@[^/]+\/)?[^/]+)/.exec(path.replaceAll('\\', '/'))
+    if (found !== null) folders.set(found[1], found[0])
+  }
+  return Array.from(folders, ([name, folder]) => {
+    const file = readdirSync(folder).find((one) => /^licen[cs]e/i.test(one)) ?? 'README.md'
+    return `==== ${name}\n\n${readFileSync(join(folder, file), 'utf8')}\n`
+  }).join('')
+}

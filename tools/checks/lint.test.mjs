@@ -1,0 +1,88 @@
+import { execFileSync } from 'node:child_process'
+import { copyFileSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { createRequire } from 'node:module'
+import { tmpdir } from 'node:os'
+import { dirname, join } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { afterAll, beforeAll, describe, expect, test } from 'vitest'
+
+/** Tests the linter's configuration: lints sample files once, then looks for each in the report. */
+const repository = fileURLToPath(new URL('../..', import.meta.url))
+const biome = join(dirname(createRequire(import.meta.url).resolve('@biomejs/biome/package.json')), 'bin/biome')
+
+const pure = [
+  'base',
+  'raft-core',
+  'ranges',
+  'storage',
+  'rpc',
+  'timestamps',
+  'range-operations',
+  'cluster',
+  'replicas',
+  'router',
+  'watch',
+  'node',
+]
+const globals = ['setTimeout', 'setInterval', 'setImmediate', 'queueMicrotask', 'Date', 'performance', 'process']
+const planted = [
+  ...pure.map((name) => [`packages/${name}/src/clock.ts`, 'export const at = Date.now()']),
+  ...[...globals, 'fetch', 'console', 'crypto', 'globalThis'].map((name) => [
+    `packages/router/src/uses-${name.toLowerCase()}.ts`,
+    `export const it = ${name}`,
+  ]),
+  ['packages/router/src/new-date.ts', 'export const at = new Date()'],
+  ['packages/rpc/src/sockets/clock.ts', 'export const at = Date.now()'],
+  ['packages/server/src/timer.ts', "export { setTimeout } from 'node:timers/promises'"],
+  ...pure.map((name) => [`packages/${name}/src/files.ts`, "export { open } from 'node:fs'"]),
+  ['packages/rpc/src/zip.ts', "export { crc32 } from 'node:zlib'"],
+  ['packages/rpc/src/late.ts', "export const fs = import('node:fs')"],
+  ['packages/rpc/src/bare.ts', "export { open } from 'fs'"],
+  ['packages/cordillera/src/bare.ts', "export { open } from 'fs'"],
+  ['packages/rpc/src/CamelCase.ts', 'export const one = 1'],
+  ['packages/rpc/src/long.ts', `export function long(): void {\n${'  long()\n'.repeat(160)}}`],
+]
+const allowed = [
+  ['packages/base/src/bytes.ts', "export { Buffer } from 'node:buffer'"],
+  ['packages/storage/src/log/crc.ts', "export { crc32 } from 'node:zlib'"],
+  ['packages/storage/src/state/crc.ts', "export { crc32 } from 'node:zlib'"],
+  ['packages/cordillera/src/clock.ts', 'export const at = Date.now()'],
+  ['packages/cordillera/src/files.ts', "export { open } from 'node:fs'"],
+  ['packages/rpc/src/sockets/net.ts', "export { connect } from 'node:net'"],
+  ['packages/rpc/src/a.test.ts', 'export const at = Date.now()'],
+  ['bench/clock.mjs', 'export const at = Date.now()'],
+]
+let root
+let reported
+
+beforeAll(() => {
+  root = mkdtempSync(join(tmpdir(), 'cordillera-lint-'))
+  for (const name of ['.biome.json', '.gitignore']) copyFileSync(join(repository, name), join(root, name))
+  for (const [path, text] of [...planted, ...allowed]) {
+    mkdirSync(dirname(join(root, path)), { recursive: true })
+    writeFileSync(join(root, path), `${text}\n`)
+  }
+  reported = new Set(lint().map(({ location }) => location.path))
+})
+
+afterAll(() => rmSync(root, { recursive: true, force: true }))
+
+describe('refused', () => {
+  test.each(planted)('%s: %s', (path) => expect(reported).toContain(path))
+})
+
+describe('allowed', () => {
+  test.each(allowed)('%s: %s', (path) => expect(reported).not.toContain(path))
+})
+
+function lint() {
+  try {
+    execFileSync(process.execPath, [biome, 'lint', '--reporter=json', '--max-diagnostics=none', '.'], {
+      cwd: root,
+      stdio: ['ignore', 'pipe', 'ignore'],
+    })
+    return []
+  } catch (error) {
+    return JSON.parse(error.stdout.toString()).diagnostics
+  }
+}

@@ -1,0 +1,50 @@
+/** The packages that each package builds on. It may also import whatever these may import. */
+const buildsOn = {
+  base: [],
+  'raft-core': ['base'],
+  ranges: ['base'],
+  storage: ['raft-core', 'ranges'],
+  rpc: ['raft-core', 'ranges'],
+  timestamps: ['rpc'],
+  router: ['timestamps'],
+  replicas: ['storage', 'timestamps'],
+  'range-operations': ['router', 'replicas'],
+  cluster: ['range-operations'],
+  watch: ['router', 'replicas'],
+  node: ['cluster', 'watch'],
+  server: ['ranges'],
+  database: ['router'],
+  runtime: ['node', 'server'],
+  simulator: ['node'],
+  cordillera: ['database', 'runtime'],
+}
+
+const below = (name) => buildsOn[name].flatMap((other) => [other, ...below(other)])
+
+/** For each package, all packages that its sources and tests may import. */
+export const mayImport = Object.fromEntries(Object.keys(buildsOn).map((name) => [name, [...new Set(below(name))]]))
+
+/** Walls inside a package: the packages and sibling folders that a folder may not import. */
+export const walls = {
+  storage: {
+    'src/log/': ['@cordillera/ranges', 'src/state/'],
+    'src/state/': ['@cordillera/raft-core', 'src/log/'],
+  },
+}
+
+/** The only packages that touch real clocks and randomness. */
+export const IMPURE = ['runtime', 'cordillera']
+
+/** The only package on npm. It bundles the others, so it lists them as `devDependencies`. */
+export const PUBLISHED = 'cordillera'
+
+export const packageName = (directory) => (directory === 'cordillera' ? 'cordillera' : `@cordillera/${directory}`)
+
+/** Returns the directory of a workspace package, or undefined for an external package. */
+export function tryPackageDirectory(name) {
+  if (name === 'cordillera') return 'cordillera'
+  return name.startsWith('@cordillera/') ? name.slice('@cordillera/'.length) : undefined
+}
+
+/** Words that are too vague for the name of a file or folder. */
+export const bannedNames = ['util', 'utils', 'helper', 'helpers', 'common', 'manager', 'shared']

@@ -1,0 +1,323 @@
+// @ts-check
+import { accessMutants } from './access.mjs'
+import { containmentMutants } from './containment.mjs'
+import { dedupMutants } from './dedup.mjs'
+import { placementMutants } from './placement.mjs'
+import { raftCoreMutants } from './raft-core.mjs'
+import { rangeMutants } from './range.mjs'
+import { slowReadMutants } from './slow-read.mjs'
+import { staleReadMutants } from './stale-read.mjs'
+import { stateMutants } from './state.mjs'
+import { transactionMutants } from './transaction.mjs'
+import { upgradeMutants } from './upgrade.mjs'
+import { watchMutants } from './watch.mjs'
+
+/**
+ * A deliberate bug that either the simulator or the unit tests must catch. See `bug-bank.mjs`.
+ *
+ * @typedef {object} Mutant
+ * @property {string} name
+ * @property {string} row the failure it causes, numbered as in test/README.md, or the broken rule
+ * @property {string} file
+ * @property {string} find text that occurs exactly once in `file`
+ * @property {string} put its replacement
+ * @property {string} [profile] the simulator profile that must catch it
+ * @property {number} [seed] a seed that has caught it before, and is tried first
+ * @property {string} [test] the path prefix of the tests that must catch it
+ */
+
+/** @type {readonly Mutant[]} */
+export const mutants = [
+  ...raftCoreMutants,
+  ...rangeMutants,
+  ...placementMutants,
+  ...transactionMutants,
+  ...dedupMutants,
+  ...slowReadMutants,
+  ...staleReadMutants,
+  ...stateMutants,
+  ...containmentMutants,
+  ...upgradeMutants,
+  ...accessMutants,
+  ...watchMutants,
+  {
+    name: 'read-without-confirmation',
+    row: '11: a deposed leader serves reads',
+    file: 'packages/raft-core/src/reads.ts',
+    find: 'reads.rounds[0]!.round <= confirmed',
+    put: 'reads.rounds[0]!.round <= Math.max(confirmed, reads.round)',
+    profile: 'network',
+    seed: 8,
+  },
+  {
+    name: 'vote-without-comparing-logs',
+    row: 'rule: a candidate needs an up-to-date log (paper 5.4.1)',
+    file: 'packages/raft-core/src/elections.ts',
+    find: 'if (!isUpToDate || !isFree) {',
+    put: 'if (!isFree || log.lastIndex > 2 ** 40) {',
+    profile: 'crash',
+  },
+  {
+    name: 'two-votes-a-term',
+    row: '26: a replica votes twice in one term',
+    file: 'packages/raft-core/src/elections.ts',
+    find: 'state.vote === from || (state.vote === NONE && state.leader === NONE)',
+    put: 'state.vote === from || state.leader === NONE',
+    profile: 'swarm',
+    seed: 4,
+  },
+  {
+    name: 'append-acknowledged-before-durable',
+    row: '9, 10: a follower acknowledges before its fsync',
+    file: 'packages/raft-core/src/following.ts',
+    find: 'state.sendAfterSync(appendReply(state, to, true, index, 0, 0))',
+    put: 'state.send(appendReply(state, to, true, index, 0, 0))',
+    profile: 'disk',
+  },
+  {
+    name: 'leader-counts-its-disk-too-early',
+    row: '10: a leader counts its own log before its fsync',
+    file: 'packages/raft-core/src/elections.ts',
+    find: 'voter === id ? log.durableIndex',
+    put: 'voter === id ? log.lastIndex',
+    profile: 'disk',
+  },
+  {
+    name: 'append-without-comparing-terms',
+    row: 'rule: log matching (paper 5.3)',
+    file: 'packages/raft-core/src/following.ts',
+    find: 'if (log.termAt(prevIndex) !== prevTerm) {',
+    put: 'if (log.termAt(prevIndex) === undefined) {',
+    profile: 'swarm',
+    seed: 51,
+  },
+  {
+    name: 'log-without-fsync',
+    row: '10: nothing is ever synced',
+    file: 'packages/storage/src/log/batch-writer.ts',
+    find: 'await active.file.writeThrough(',
+    put: 'await active.file.write(',
+    profile: 'disk',
+  },
+  {
+    name: 'second-cluster-beside-members-that-are-away',
+    row: '34, 42: the first node returns with an empty disk and founds a second cluster',
+    file: 'packages/node/src/joining/founding.ts',
+    find: "if (kind !== 'empty') return",
+    put: 'if (kind === undefined) return',
+    test: 'packages/node/src/joining/founding.test.ts',
+  },
+  {
+    name: 'cut-links-stay-cut',
+    row: '7, 41: one broken link stops ranges that have a majority',
+    file: 'packages/rpc/src/relay/connections.ts',
+    find: 'if (route === undefined) return',
+    put: 'if (route !== undefined) return',
+    test: 'packages/simulator/src/scenarios/cut-links.test.ts',
+  },
+  {
+    name: 'unused-segment-file-recovered',
+    row: '25: recovery mistakes an unused spare file for a segment',
+    file: 'packages/storage/src/log/recovery.ts',
+    find: 'if (!isTaken || !walkSegment(await reader.read(file), sequence, undefined).next().done) {',
+    put: 'if (!isTaken) {',
+    test: 'packages/storage/src/log',
+  },
+  {
+    name: 'damage-taken-for-a-tear',
+    row: '25: a damaged batch is treated as a torn tail, and later batches are lost',
+    file: 'packages/storage/src/log/segment-walk.ts',
+    find: 'if (!later) return',
+    put: 'if (!later || number !== undefined) return',
+    profile: 'disk',
+    seed: 7,
+  },
+  {
+    name: 'failed-fsync-tried-again',
+    row: '22: the log continues after a failed fsync',
+    file: 'packages/storage/src/log/group-commit.ts',
+    find: '    } catch (error) {\n      this.fail(error)',
+    put: '    } catch {\n      this.#current?.resolve()',
+    profile: 'disk',
+    seed: 20,
+  },
+  {
+    name: 'compacted-by-a-commit-that-is-not-durable-here',
+    row: '29: the log is compacted past the durable index',
+    file: 'packages/replicas/src/store/log-retention.ts',
+    find: 'Math.min(leader.core.commitIndex, leader.core.durableIndex)',
+    put: 'leader.core.commitIndex',
+    test: 'packages/replicas',
+  },
+  {
+    name: 'compacted-before-all-have-it',
+    row: '29: the log drops entries that a lagging follower needs',
+    file: 'packages/replicas/src/store/log-retention.ts',
+    find: 'least = Math.min(least, leader.core.progressOf(place.replicaId)?.matchIndex ?? 0)',
+    put: 'least = Math.min(least, leader.core.commitIndex)',
+    test: 'packages/replicas',
+  },
+  {
+    name: 'applied-index-apart-from-the-data',
+    row: '15: the applied index and the data are written separately',
+    file: 'packages/storage/src/state/flush/flusher.ts',
+    find: 'await catalog.write(batch, [...records, ...tombstones], writer)',
+    put: 'await catalog.write(this.#deps.engine.batch(), [...records, ...tombstones], writer)\n      await batch.write()',
+    profile: 'disk',
+    seed: 64,
+  },
+  {
+    name: 'floor-not-raised-by-reads',
+    row: 'rule: a write gets a higher timestamp than all earlier reads (timestamp rule 3)',
+    file: 'packages/replicas/src/timestamp-order.ts',
+    find: 'if (timestamp > this.#floor) this.#floor = timestamp',
+    put: 'if (timestamp > this.#floor + 2 ** 50) this.#floor = timestamp',
+    test: 'packages/replicas',
+  },
+  {
+    name: 'read-does-not-wait-for-what-was-proposed',
+    row: 'rule: a read waits for all earlier proposals (timestamp rule 4)',
+    file: 'packages/replicas/src/reads/replica-reads.ts',
+    find: 'const indexMin = request.at > 0 ? core.lastIndex : 0',
+    put: 'const indexMin = request.at > 0 ? 0 : 0',
+    test: 'packages/replicas',
+  },
+  {
+    name: 'timestamps-of-an-earlier-term',
+    row: 'rule: a leader rejects timestamps that it requested in an earlier term (timestamp rule 1)',
+    file: 'packages/replicas/src/timestamp-order.ts',
+    find: 'askedIn === term && first',
+    put: 'askedIn <= term && first',
+    test: 'packages/replicas',
+  },
+  {
+    name: 'timestamp-from-before-the-term',
+    row: 'rule: a piggybacked timestamp must exceed one requested in this term (timestamp rule 1)',
+    file: 'packages/replicas/src/timestamp-order.ts',
+    find: 'return this.admits(first, this.#term, term)',
+    put: 'return this.admits(first, term, term)',
+    test: 'packages/replicas/src/piggybacked-timestamps',
+  },
+  {
+    name: 'timestamp-claim-reused',
+    row: 'rule: every attempt to get timestamps makes new claims',
+    file: 'packages/timestamps/src/timestamp-client.ts',
+    find: 'const claim = waiter.claim()',
+    put: 'const claim = earlier.find((one) => one.waiter === waiter)?.claim ?? waiter.claim()',
+    test: 'packages/timestamps/src/timestamp-client',
+  },
+  {
+    name: 'timestamps-of-an-earlier-attempt',
+    row: 'rule: only the reply to the latest attempt counts',
+    file: 'packages/timestamps/src/timestamp-client.ts',
+    find: 'if (this.#inFlight !== attempt) return',
+    put: 'if (this.#inFlight === undefined) return',
+    test: 'packages/timestamps/src/timestamp-client',
+  },
+  {
+    name: 'timestamps-issued-after-the-confirming-turn',
+    row: 'rule: the oracle issues timestamps in the turn that confirms its leadership',
+    file: 'packages/timestamps/src/answer-timestamps.ts',
+    find: "leader.confirm('committed', (round) => {",
+    put: "leader.confirm('committed', async (round) => {\n    await Promise.resolve()",
+    test: 'packages/timestamps/src/answer-timestamps',
+  },
+  {
+    name: 'timestamp-of-a-deposed-oracle',
+    row: 'rule: the receiver of a piggybacked timestamp must be in the same term as the oracle',
+    file: 'packages/replicas/src/piggybacked-timestamps.ts',
+    find: 'system.replicaId === replicaId && system.core.term === term',
+    put: 'system.replicaId === replicaId && term > 0',
+    test: 'packages/replicas/src/piggybacked-timestamps',
+  },
+  {
+    name: 'timestamp-for-a-write-unconfirmed',
+    row: 'rule: the sender of a write confirms the oracle only if their terms match',
+    file: 'packages/replicas/src/piggybacked-timestamps.ts',
+    find: 'return system.core.isConfirmedBy(replicaId, term) ?',
+    put: 'return system.core.isConfirmedBy(replicaId, system.core.term) ?',
+    test: 'packages/replicas/src/piggybacked-timestamps',
+  },
+  {
+    name: 'carried-entries-read-before-they-are-written',
+    row: 'rule: entries are read from disk only after their write has finished',
+    file: 'packages/storage/src/log/entry-loader.ts',
+    find: 'if (isBeingWritten) await',
+    put: 'if (isBeingWritten && to < from) await',
+    test: 'packages/storage/src/log/space',
+  },
+  {
+    name: 'oracle-unconfirmed',
+    row: 'rule: the oracle confirms its leadership after every request',
+    file: 'packages/timestamps/src/answer-timestamps.ts',
+    find: 'leader.isConfirmedBy(request) ? tryIssue(oracle, request) : undefined',
+    put: 'tryIssue(oracle, request)',
+    test: 'packages/replicas/src/timestamps',
+  },
+  {
+    name: 'read-vouched-for-by-another-term',
+    row: '11: a peer in another term confirms a read',
+    file: 'packages/raft-core/src/raft-group.ts',
+    find: 'const counts = term === state.term ? peer : NONE',
+    put: 'const counts = term > 0 ? peer : NONE',
+    test: 'packages/replicas/src/reads/confirmed-reads',
+  },
+  {
+    name: 'oracle-begins-at-its-version',
+    row: 'rule: a new oracle starts above the stored bound',
+    file: 'packages/timestamps/src/oracle.ts',
+    find: 'next: record.bound + 1,',
+    put: 'next: (stored?.version ?? 0) + 1,',
+    profile: 'crash',
+  },
+  {
+    name: 'operations-forgotten',
+    row: '27: a retry applies a write twice',
+    file: 'packages/ranges/src/apply/dedup-table.ts',
+    find: 'if (sequences[at] === sequence) return this.outcomes[at]',
+    put: 'if (sequences[at] === sequence && at < 0) return this.outcomes[at]',
+    profile: 'swarm',
+    seed: 3,
+  },
+  {
+    name: 'idempotency-ids-forgotten',
+    row: '27, 35: a client’s retry has two effects',
+    file: 'packages/ranges/src/apply/apply-entry.ts',
+    find: 'if (record === undefined || record.madeAt <= tenMinutesAgo) return undefined',
+    put: 'if (record === undefined || record.madeAt > tenMinutesAgo) return undefined',
+    profile: 'swarm',
+  },
+  {
+    name: 'condition-not-checked-at-apply',
+    row: 'rule: conditions are checked when a write is applied',
+    file: 'packages/ranges/src/apply/apply-transaction.ts',
+    find: '(ifVersion === undefined || ifVersion === newest)',
+    put: '(ifVersion === undefined || ifVersion <= newest)',
+    profile: 'calm',
+  },
+  {
+    name: 'unknown-outcome-called-unavailable',
+    row: 'rule: a write that may have been proposed has an unknown outcome',
+    file: 'packages/router/src/refusals.ts',
+    find: "const isUnknown = batch.kind === 'write' && (batch.state === 'in-flight' || batch.mayBeProposed)",
+    put: "const isUnknown = batch.kind === 'write' && batch.count === -1",
+    profile: 'swarm',
+  },
+  {
+    name: 'old-image-taken-back',
+    row: '26: an old disk image reverts a vote',
+    file: 'packages/rpc/src/peer-history.ts',
+    find: 'const contradiction = known && contradictionOf(known, boot)',
+    put: 'const contradiction = known && boot.nonce < 0 ? contradictionOf(known, boot) : undefined',
+    profile: 'disk',
+    seed: 2,
+  },
+  {
+    name: 'canary',
+    row: 'rule: acknowledged writes are applied (an obvious bug, to test the checkers)',
+    file: 'packages/ranges/src/apply/apply-entry.ts',
+    find: 'if (outcome === write.version) writes[kept++] = write',
+    put: 'if (outcome === write.version && version % 50 !== 0) writes[kept++] = write',
+    profile: 'calm',
+  },
+]

@@ -1,0 +1,57 @@
+// @ts-check
+
+/**
+ * Bugs planted in the detection of damaged data.
+ *
+ * @type {readonly import('./mutants.mjs').Mutant[]}
+ */
+export const stateMutants = [
+  {
+    name: 'value-checksum-not-checked',
+    row: 'rule: a read returns the written value or fails',
+    file: 'packages/storage/src/state/engine/row-checksum.ts',
+    find: '=== (checksumOf(key, value) | 0) ? value : undefined',
+    put: '=== (checksumOf(key, value) | 0) || key !== undefined ? value : undefined',
+    test: 'packages/storage/src/state/engine/checked-engine.test.ts',
+  },
+  {
+    name: 'missing-flush-not-noticed',
+    row: 'rule: opening the state database detects lost writes',
+    file: 'packages/storage/src/state/engine/checked-engine.ts',
+    find: 'if (found < expected && !acceptsLoss) {',
+    put: 'if (found < expected && !acceptsLoss && last < 0) {',
+    test: 'packages/simulator/src/scenarios/damaged-state.test.ts',
+  },
+  {
+    name: 'outdated-state-taken',
+    row: 'rule: a replica whose log is compacted past its state does not participate',
+    file: 'packages/replicas/src/open-raft-group.ts',
+    find: 'return log.compactedIndex > state.appliedIndex',
+    put: 'return log.compactedIndex > state.appliedIndex + 2 ** 40',
+    test: 'packages/replicas/src/open-raft-group.test.ts',
+  },
+  {
+    name: 'damaged-table-opened',
+    row: 'rule: tables are verified before LevelDB reads them',
+    file: 'packages/runtime/src/leveldb/leveldb-files.ts',
+    find: 'if (!isIntact(handle.varint(), handle.varint())) damaged.push({ first, last })',
+    put: 'if (!isIntact(handle.varint(), handle.varint())) first = last',
+    test: 'packages/runtime/src/leveldb/verify-tables.test.ts',
+  },
+  {
+    name: 'lost-key-read-as-missing',
+    row: 'rule: a key that was lost to damage is not reported as absent',
+    file: 'packages/storage/src/state/engine/checked-engine.ts',
+    find: 'if (this.#isLost(key, key)) throw lostKeys(key)',
+    put: '',
+    test: 'packages/cordillera/src/library/damaged-directory.test.ts',
+  },
+  {
+    name: 'lost-state-made-anew',
+    row: 'rule: a lost state database is never silently replaced by an empty one',
+    file: 'packages/node/src/store/open-state.ts',
+    find: 'if (!state.isEmpty || roster.replicas.length === 0)',
+    put: 'if (!state.isEmpty || roster.replicas.length >= 0)',
+    test: 'packages/simulator/src/scenarios/damaged-state.test.ts',
+  },
+]
