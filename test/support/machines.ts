@@ -1,7 +1,6 @@
 import { execFile } from 'node:child_process'
 import { join } from 'node:path'
-import type { RangeInfo } from '@cordillera/node'
-import type { NodeInfo } from '@cordillera/server'
+import type { NodeInfo, RangeInfo } from '@cordillera/api'
 import { bin, createCerts, createMachines, type NodeProcess } from '../../tools/local-cluster.mjs'
 import { eventually } from './eventually.js'
 import { afterTest, scratchDirectory } from './scratch.js'

@@ -197,9 +197,14 @@ const FORBIDDEN_COMMENTS = [
     detail: 'do not suppress the rules on I/O and globals',
   },
 ]
+const API_VALUES = /\b(?:import|export)\s+(?!type\b)[\w$*\s{},]+?from\s*'@cordillera\/api'/
 const VAGUE_TYPE = /\b(?:class|interface|type|enum)\s+\w*(?:Manager|Helper|Helpers|Util|Utils|Impl)\b/
 
 function* checkText(file, path, directory) {
+  if (directory !== undefined && directory !== 'server' && !file.isTest) {
+    const detail = 'use `import type`: only server may load typebox, which would slow open() down'
+    for (const line of linesWith(file.text, API_VALUES)) yield { rule: 'import-table', at: `${path}:${line}`, detail }
+  }
   for (const part of file.path.split(/[/.\-_]/).filter((word) => bannedNames.includes(word.toLowerCase()))) {
     yield { rule: 'name', at: path, detail: `"${part}" is too vague for a name` }
   }

@@ -1,19 +1,21 @@
+import type {
+  ClusterSettings,
+  OperatorInfo,
+  OperatorRequest,
+  RangeDecision,
+  RangeExplanation,
+  RangeHashes,
+} from '@cordillera/api'
 import { type Clock, CordilleraError, hasCode, ignoreCoded, isoTime, type NodeId, type RangeId } from '@cordillera/base'
-import type { RangeHashes, RangeOperations } from '@cordillera/range-operations'
+import type { RangeOperations } from '@cordillera/range-operations'
 import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { Router, SystemTable } from '@cordillera/router'
 import type { Call, Calls } from '@cordillera/rpc'
 import { COMMAND_MS, commands } from './driver/driver-commands.js'
 import { NOT_HERE } from './driver/placement-driver.js'
-import {
-  describeOperator,
-  type OperatorInfo,
-  type OperatorRequest,
-  type RangeDecision,
-  type RangeExplanation,
-} from './operators/operator-info.js'
+import { describeOperator } from './operators/operator-info.js'
 import type { RollCall } from './roll-call.js'
-import { type ClusterSettings, changeSettings, readSettings } from './tables/cluster-settings.js'
+import { changeSettings, readSettings } from './tables/cluster-settings.js'
 
 export interface PlacementClientDeps {
   readonly calls: Calls

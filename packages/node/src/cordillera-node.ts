@@ -1,3 +1,4 @@
+import type { ClusterInfo, NodeInfo, RangeFilter, RangeInfo } from '@cordillera/api'
 import {
   CordilleraError,
   type Diagnosis,
@@ -59,15 +60,8 @@ import { ReplicaCensus } from './metrics/replica-census.js'
 import { StoreSizes } from './metrics/store-sizes.js'
 import { nodeRangeCall } from './node-range-call.js'
 import { ReplicatedIndexes } from './replicated-indexes.js'
-import type { ClusterInfo, NodeInfo, RangeInfo } from './status/admin.js'
 import { ClusterDiagnostics } from './status/cluster-diagnostics.js'
-import {
-  describeCluster,
-  describeNode,
-  describeRange,
-  type RangeFilter,
-  selectDescriptors,
-} from './status/cluster-view.js'
+import { describeCluster, describeNode, describeRange, selectDescriptors } from './status/cluster-view.js'
 import { LatencyWindow } from './status/latency-window.js'
 import { NodeReports } from './status/node-reports.js'
 import { whyUnready } from './status/readiness.js'

@@ -1,4 +1,3 @@
 export { RangeFinder } from './range-finder.js'
 export { RangeOperations } from './range-operations.js'
-export type { RangeHashes } from './range-scrub.js'
 export { AWAIT_SPREAD, PRESPLIT, PRESPLIT_WAIT_MS, StoredSpans } from './stored-spans.js'

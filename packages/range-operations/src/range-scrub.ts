@@ -1,20 +1,11 @@
-import { CordilleraError, type NodeId, type RangeId, SweepPace } from '@cordillera/base'
+import type { RangeHashes } from '@cordillera/api'
+import { CordilleraError, type RangeId, SweepPace } from '@cordillera/base'
 import type { Descriptor, ReplicaPlace } from '@cordillera/ranges'
 import { defineCall, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { OperationDeps } from './leader-calls.js'
 import { openSnapshot } from './node-context.js'
 import { type ReplicaHash, ReplicaHasher } from './replica-hash.js'
-
-/**
- * Each voter's hash at one snapshot, or null without a reply. The log up to `index` contains all
- * writes of that snapshot.
- */
-export interface RangeHashes {
-  readonly rangeId: RangeId
-  readonly index: number
-  readonly replicas: readonly { readonly nodeId: NodeId; readonly appliedIndex: number; readonly hash: string | null }[]
-}
 
 const HASH = defineCall({
   name: 'hash',

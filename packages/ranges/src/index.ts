@@ -16,6 +16,7 @@ export {
 export * from './changes/change.js'
 export type { Recording } from './changes/recording.js'
 export * from './changes/span-list.js'
+export * from './cluster-settings.js'
 export * from './commands/idempotency-record.js'
 export * from './commands/outcome.js'
 export {

@@ -33,9 +33,6 @@ export const BLOCK_KEYS_MAX = 2 * WHOLE_BATCH_LIMITS.operationsMax
 /** 100 years. Added to any timestamp, this still gives a safe integer. */
 export const TTL_MS_MAX = 100 * 365 * 86_400_000
 
-/** The defaults of the cluster settings that limit each store's history of changes. */
-export const WATCH_HISTORY = { watchHistoryMs: 600_000, watchHistoryBytesMax: 2 ** 30 }
-
 /** The heap that an intent takes besides its keys and its value. */
 export const INTENT_OVERHEAD_BYTES = 256
 /** The heap that a key takes in a transaction record, besides its bytes. */

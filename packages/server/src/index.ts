@@ -1,8 +1,3 @@
-export type { AccessChanged, AccessCommand, AccessInfo } from './access/access-schemas.js'
 export { hashToken } from './access/token-secrets.js'
-export type { ClusterInfo, NodeInfo } from './admin/cluster-schemas.js'
-export type { OperatorInfo, RangeExplanation, ScrubInfo } from './admin/operator-schemas.js'
-export type { ClusterSettings } from './admin/settings-schema.js'
-export type { UpgradeInfo } from './admin/upgrade-schema.js'
 export { HttpServer } from './http-server.js'
 export type { ServedNode } from './served-node.js'

@@ -21,7 +21,6 @@ export type HttpLimits = Readonly<typeof defaultHttpLimits>
 
 export const HEADERS_MAX = 1_000
 export const DEFAULT_TIMEOUT_MS = 5_000
-export const TIMEOUT_MS_MAX = 60_000
 export const RETRY_AFTER_MS = 1_000
 
 export const COMMAND_BODY_BYTES_MAX = 64 * 1024
@@ -31,7 +30,6 @@ export const BATCH_BODY_BYTES_MAX = 72 << 20
 export const DISCARDED_BYTES_MAX = 128 << 20
 
 export const DEFAULT_PAGE_ENTRIES = 1_000
-export const PAGE_ENTRIES_MAX = 10_000
 export const PAGE_BYTES_MAX = 8 << 20
 
 /** The budget ignores items up to this size, so small requests work even when it is used up. */

@@ -1,10 +1,10 @@
 import { Buffer } from 'node:buffer'
 import { type ServerResponse, STATUS_CODES } from 'node:http'
 import type { Socket } from 'node:net'
+import type { Problem } from '@cordillera/api'
 import { CordilleraError, errorKinds, type Logger } from '@cordillera/base'
 import { discardBody } from './connections/request-body.js'
 import { RETRY_AFTER_MS } from './limits.js'
-import type { Problem } from './problem-schema.js'
 
 /** Every error leaves the server through this file, as a problem document (RFC 9457). */
 

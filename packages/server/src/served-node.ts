@@ -1,9 +1,17 @@
+import type {
+  ClusterInfo,
+  ClusterSettings,
+  NodeInfo,
+  OperatorInfo,
+  OperatorRequest,
+  RangeExplanation,
+  RangeFilter,
+  RangeHashes,
+  RangeInfo,
+  UpgradeInfo,
+} from '@cordillera/api'
 import type { CordilleraError, Diagnosis, Key, NodeId, Version } from '@cordillera/base'
-import type { AccessStore, Mutation, ScanPlan, ScanResult, Span, VersionedValue, WriteGuard } from '@cordillera/ranges'
-import type { ClusterInfo, NodeInfo, RangeInfo } from './admin/cluster-schemas.js'
-import type { NODE_COMMANDS, OperatorInfo, RangeExplanation, RangeHashes } from './admin/operator-schemas.js'
-import type { ClusterSettings } from './admin/settings-schema.js'
-import type { UpgradeInfo } from './admin/upgrade-schema.js'
+import type { AccessStore, Mutation, ScanPlan, ScanResult, VersionedValue, WriteGuard } from '@cordillera/ranges'
 
 /**
  * The server's view of a node. Every call completes exactly once, by its deadline. Failures must be
@@ -23,7 +31,7 @@ export interface ServedAdmin {
   doctor(): Promise<Diagnosis>
   nodes(): Promise<readonly NodeInfo[]>
   /** Returns the matching ranges in key order. */
-  ranges(filter: ServedRangeFilter): Promise<{ readonly ranges: readonly RangeInfo[] }>
+  ranges(filter: RangeFilter): Promise<{ readonly ranges: readonly RangeInfo[] }>
   /** The current values of `HttpServerOptions.nodeMetrics`, by name. */
   metrics(): Readonly<Record<string, number>>
   /** Returns why the node should get no new clients, or undefined if it is ready. */
@@ -86,16 +94,6 @@ export interface ServedPlacement {
   recoverRange(rangeId: number, acceptDataLoss: boolean): Promise<OperatorInfo>
 }
 
-/** `version` is the expected `epoch.version`. `key` includes its keyspace prefix. */
-export type OperatorRequest =
-  | { readonly kind: 'split'; readonly rangeId: number; readonly key?: Key; readonly version?: number }
-  | { readonly kind: 'merge'; readonly rangeId: number; readonly version?: number }
-  | { readonly kind: 'transfer-leader'; readonly rangeId: number; readonly nodeId: number }
-  | { readonly kind: 'change-replicas'; readonly rangeId: number; readonly add?: number; readonly remove?: number }
-  | { readonly kind: NodeCommand; readonly nodeId: number }
-
-export type NodeCommand = (typeof NODE_COMMANDS)[number]
-
 /** Deadlines use the server's clock. Keys include their keyspace prefix. */
 export interface ServedRouter {
   readonly stats: { readonly operationsWaiting: number }
@@ -154,13 +152,4 @@ export type ReadDone = (error: CordilleraError | undefined, value: VersionedValu
 export interface MergedScanPlan extends ScanPlan {
   /** Distinct and of equal length. `start` and `end` are relative to each prefix. */
   readonly prefixes: readonly Key[]
-}
-
-export interface ServedRangeFilter {
-  /** Only the range of this key, which includes its keyspace prefix. */
-  readonly key?: Key
-  /** Only ranges with a replica on this node. */
-  readonly node?: NodeId
-  /** Only ranges that overlap this span. */
-  readonly span?: Span
 }

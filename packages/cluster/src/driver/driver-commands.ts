@@ -1,3 +1,4 @@
+import type { OperatorRequest } from '@cordillera/api'
 import {
   type Clock,
   CordilleraError,
@@ -20,7 +21,7 @@ import {
   operatorSchema,
   subjectsOf,
 } from '../operators/operator.js'
-import { type OperatorRequest, operatorRequestSchema } from '../operators/operator-info.js'
+import { operatorRequestSchema } from '../operators/operator-info.js'
 import { conflict, type RangeRequest } from '../operators/operator-plans.js'
 import type { ClusterMembers } from '../tables/node-registry.js'
 import type { PlacementDriver } from './placement-driver.js'

@@ -1,5 +1,5 @@
 import type { Incarnation, NodeId, Term } from '@cordillera/base'
-import { type Descriptor, encodeDescriptor, spanContains, WATCH_HISTORY } from '@cordillera/ranges'
+import { type Descriptor, encodeDescriptor, spanContains } from '@cordillera/ranges'
 import { defineCall, type Infer, schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { LoadSplit } from '../rules/cluster-picture.js'
@@ -95,8 +95,8 @@ export const HEARTBEAT = defineCall({
         rangeSplitLoadPerSec: amount,
         snapshotBytesPerSecMax: amount,
         replicas: v.optional(amount, 1),
-        watchHistoryMs: v.optional(schema.count, WATCH_HISTORY.watchHistoryMs),
-        watchHistoryBytesMax: v.optional(schema.count, WATCH_HISTORY.watchHistoryBytesMax),
+        watchHistoryMs: schema.count,
+        watchHistoryBytesMax: schema.count,
       }),
     ),
   }),

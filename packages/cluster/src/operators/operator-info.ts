@@ -1,19 +1,16 @@
-import { isoTime, type Key, type NodeId, type RangeId } from '@cordillera/base'
+import type { OperatorGoal, OperatorInfo, OperatorRequest } from '@cordillera/api'
+import { isoTime, type Key } from '@cordillera/base'
 import { splitKeyspace } from '@cordillera/ranges'
-import type { Infer } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { isNodeTask, NODE_TASK_KINDS, type OperatorRecord, type OperatorTask } from './operator.js'
 
 // Users choose these numbers. The planner checks them, because it can give better errors.
 const rangeId = v.number()
 const nodeId = v.number()
-/** If set, the request fails unless the range's epoch has this version. */
 const version = v.exactOptional(v.number())
-/** Leaves the new boundary unpinned. */
 const mayMerge = v.exactOptional(v.literal(true))
 
-export const operatorRequestSchema = v.variant('kind', [
-  // `key` includes the keyspace prefix. It defaults to the middle of the range.
+export const operatorRequestSchema: v.GenericSchema<OperatorRequest> = v.variant('kind', [
   v.object({ kind: v.literal('split'), rangeId, key: v.exactOptional(v.string()), version, mayMerge }),
   v.object({ kind: v.literal('merge'), rangeId, version }),
   v.object({ kind: v.literal('transfer-leader'), rangeId, nodeId }),
@@ -25,44 +22,6 @@ export const operatorRequestSchema = v.variant('kind', [
   }),
   v.object({ kind: v.picklist(NODE_TASK_KINDS), nodeId }),
 ])
-
-export type OperatorRequest = Infer<typeof operatorRequestSchema>
-
-/** An operator as the admin API shows it. */
-export interface OperatorInfo
-  extends Pick<OperatorRecord, 'operatorId' | 'state' | 'reason' | 'step' | 'error' | 'result'> {
-  readonly kind: OperatorRequest['kind'] | 'recover'
-  readonly rangeId: RangeId | null
-  readonly nodeId: NodeId | null
-  readonly goal?: OperatorGoal
-  /** All times are in ISO 8601. */
-  readonly startedAt: string
-  readonly deadline: string
-  readonly endedAt: string | null
-}
-
-interface OperatorGoal {
-  /** The split key, without its keyspace prefix. */
-  readonly key?: string
-  readonly keyspace?: string
-  readonly spread?: true
-  readonly right?: RangeId
-  readonly add?: NodeId
-  readonly remove?: NodeId
-}
-
-export interface RangeExplanation {
-  readonly rangeId: RangeId
-  readonly decisions: readonly RangeDecision[]
-}
-
-export interface RangeDecision {
-  readonly at: string
-  readonly kind: string
-  readonly verdict: 'yes' | 'no'
-  readonly code: string
-  readonly detail: string
-}
 
 export function describeOperator(record: OperatorRecord): OperatorInfo {
   const { operatorId, task, state, reason, step, error, result } = record

@@ -1,3 +1,4 @@
+import type { OperatorRequest } from '@cordillera/api'
 import { CordilleraError, type Key, type NodeId, type RangeId } from '@cordillera/base'
 import type { RangeOperations } from '@cordillera/range-operations'
 import { type Descriptor, type ReplicaPlace, SYSTEM_RANGE_ID, spanContains } from '@cordillera/ranges'
@@ -5,7 +6,6 @@ import type { Membership } from '../rules/cluster-picture.js'
 import type { Operator } from '../rules/operator.js'
 import type { ClusterMembers } from '../tables/node-registry.js'
 import type { RangeTask } from './operator.js'
-import type { OperatorRequest } from './operator-info.js'
 
 export interface OperatorPlansDeps {
   readonly operations: RangeOperations

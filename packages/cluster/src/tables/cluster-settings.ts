@@ -1,25 +1,7 @@
 import { CordilleraError } from '@cordillera/base'
-import { systemKey, WATCH_HISTORY } from '@cordillera/ranges'
+import { type ClusterSettings, DEFAULT_SETTINGS, systemKey } from '@cordillera/ranges'
 import type { SystemTable } from '@cordillera/router'
 import { retryOnConflict } from './retry-on-conflict.js'
-
-/** Cluster-wide settings, stored in the row `settings`. */
-export type ClusterSettings = Readonly<typeof DEFAULTS>
-
-const DEFAULTS = {
-  placementEnabled: true,
-  replicas: 3,
-  rangeSplitBytes: 64 << 20,
-  rangeMergeBytes: 16 << 20,
-  rangeMergeCooldownMs: 300_000,
-  rangeSplitLoadPerSec: 250,
-  deadNodeAfterMs: 300_000,
-  movesPerNodeMax: 2,
-  snapshotBytesPerSecMax: 32 << 20,
-  /** A fraction of the mean. */
-  balanceTolerance: 0.1,
-  ...WATCH_HISTORY,
-}
 
 const KEY = systemKey('settings')
 
@@ -49,8 +31,8 @@ function asRecord(stored: unknown): Record<string, unknown> {
 /** Ignores unknown settings and values of the wrong type. */
 function withDefaults(stored: unknown): ClusterSettings {
   const found = asRecord(stored)
-  const settings: Record<string, unknown> = { ...DEFAULTS }
-  for (const [name, value] of Object.entries(DEFAULTS)) {
+  const settings: Record<string, unknown> = { ...DEFAULT_SETTINGS }
+  for (const [name, value] of Object.entries(DEFAULT_SETTINGS)) {
     if (typeof found[name] === typeof value) settings[name] = found[name]
   }
   return settings as ClusterSettings

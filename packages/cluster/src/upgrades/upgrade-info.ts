@@ -1,27 +1,20 @@
+import type { UpgradeInfo } from '@cordillera/api'
 import { isoTime } from '@cordillera/base'
 import { schema } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { isOnHold, type NodeRelease, newestNode, type UpgradeRow } from './upgrade-rules.js'
 
-export type UpgradeProgress = Readonly<v.InferOutput<typeof upgradeProgressSchema>>
+/** The part of the answer that every node knows, and includes in its report. */
+export type UpgradeProgress = Omit<UpgradeInfo, 'nodes' | 'clients'>
 export const upgradeProgressSchema = v.object({
   protocol: schema.id,
-  /** The protocol that finalizing brings, or null if no node reads a later one. */
   next: v.nullable(schema.id),
-  /** The newest release on any node. */
   release: v.string(),
-  /** Null while the upgrade is held, or a node has an older release. */
   finalizesAt: v.nullable(v.string()),
   held: v.boolean(),
   divergedRange: v.nullable(schema.rangeId),
-  /** Sentences for people. Each says what to do. */
-  waitingFor: v.array(v.string()),
+  waitingFor: v.pipe(v.array(v.string()), v.readonly()),
 })
-
-export interface UpgradeInfo extends UpgradeProgress {
-  readonly nodes: (Omit<NodeRelease, 'isRunning'> & { readonly running: boolean; readonly canStop: boolean })[]
-  readonly clients: { readonly release: string; readonly count: number }[]
-}
 
 const FINALIZE = '"cordillera upgrade finalize"'
 

@@ -1,3 +1,4 @@
+import type { UpgradeInfo } from '@cordillera/api'
 import { type Clock, type Logger, needProtocol, type RangeId, type Version } from '@cordillera/base'
 import { systemKey } from '@cordillera/ranges'
 import type { SystemTable } from '@cordillera/router'
@@ -6,7 +7,7 @@ import type { PlacementClient } from '../placement-client.js'
 import { retryOnConflict } from '../tables/retry-on-conflict.js'
 import type { RowWatch } from '../tables/row-watch.js'
 import { countClients, ReleaseSurvey, type ReleaseSurveyDeps } from './release-survey.js'
-import { describeUpgrade, type UpgradeInfo, type UpgradeProgress } from './upgrade-info.js'
+import { describeUpgrade, type UpgradeProgress } from './upgrade-info.js'
 import {
   decideAutomatic,
   decideDivergence,

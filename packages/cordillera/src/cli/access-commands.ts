@@ -1,6 +1,6 @@
+import type { AccessChanged, AccessCommand, AccessInfo } from '@cordillera/api'
 import { listIds } from '@cordillera/base'
 import { parseDurationMs } from '@cordillera/runtime'
-import type { AccessChanged, AccessCommand, AccessInfo } from '@cordillera/server'
 import { Argument, type Command, Option } from 'commander'
 import { jsonBody, withRemedy } from './api-client.js'
 import { type CommandContext, type OnCluster, show } from './command-context.js'

@@ -1,7 +1,7 @@
 import { join } from 'node:path'
+import type { NodeInfo } from '@cordillera/api'
 import { isoTime } from '@cordillera/base'
 import { commonName, expiryMs, hostsOf, invalidConfig, readCertificates } from '@cordillera/runtime'
-import type { NodeInfo } from '@cordillera/server'
 import { type CommandContext, show } from './command-context.js'
 import { formatTable } from './table.js'
 

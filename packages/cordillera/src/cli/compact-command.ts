@@ -1,5 +1,5 @@
+import type { NodeInfo } from '@cordillera/api'
 import { CordilleraError } from '@cordillera/base'
-import type { NodeInfo } from '@cordillera/server'
 import { type JsonResponse, queryOf } from './api-client.js'
 import { type CommandContext, parseId } from './command-context.js'
 import { formatTable } from './table.js'

@@ -1,4 +1,4 @@
-import type { ClusterInfo, NodeInfo } from '@cordillera/server'
+import type { ClusterInfo, NodeInfo } from '@cordillera/api'
 import type { ApiClient } from './api-client.js'
 
 const SILENCE_MS = 5_000

@@ -1,6 +1,6 @@
 import { fileURLToPath } from 'node:url'
+import type { ClusterInfo } from '@cordillera/api'
 import { CordilleraError, type Finding, hasCode, ignoreCoded, problemSummary } from '@cordillera/base'
-import type { ClusterInfo } from '@cordillera/server'
 import { type CommandContext, ExitStatus } from './command-context.js'
 import { examineCluster } from './doctor/examine-cluster.js'
 import { formatDiagnosis, formatFindings } from './doctor/format-diagnosis.js'

@@ -1,4 +1,5 @@
 import { isUtf8 } from 'node:buffer'
+import type { Keyspaces, ScanAnswer } from '@cordillera/api'
 import { CordilleraError, isoTime } from '@cordillera/base'
 import { VALUE_BYTES_MAX } from '@cordillera/ranges'
 import { invalidConfig } from '@cordillera/runtime'
@@ -35,7 +36,7 @@ export async function kvScan({ client, output, io, flags }: CommandContext): Pro
   // commander defaults `values` to true. Sending that would contradict the options in a cursor.
   const skipped = values === false ? false : undefined
   const query = queryOf({ keyspace, spread, prefix, start, end, limit, reverse, values: skipped, cursor, encoding })
-  const { value, text } = await client.json<{ entries: Entry[]; cursor?: string }>(`/v1/kv${query}`)
+  const { value, text } = await client.json<ScanAnswer>(`/v1/kv${query}`)
   if (output === 'json') return io.out(`${text}\n`)
   const rows = value.entries.map((entry) => {
     const expires = entry.expiresAt === undefined ? null : isoTime(entry.expiresAt)
@@ -58,7 +59,7 @@ export async function kvClear({ client, output, io, flags }: CommandContext): Pr
 }
 
 export async function kvKeyspaces({ client, output, io }: CommandContext): Promise<void> {
-  const { value, text } = await client.json<{ keyspaces: { name: string; spread: boolean }[] }>('/v1/keyspaces')
+  const { value, text } = await client.json<Keyspaces>('/v1/keyspaces')
   const rows = value.keyspaces.map(({ name, spread }) => [name, spread ? 'spread' : 'plain'])
   io.out(output === 'json' ? `${text}\n` : formatTable(['KEYSPACE', 'KIND'], rows))
 }

@@ -1,5 +1,5 @@
+import type { NodeInfo } from '@cordillera/api'
 import { isoTime } from '@cordillera/base'
-import type { NodeInfo } from '@cordillera/server'
 import { type ClusterAction, type CommandContext, parseId, show } from './command-context.js'
 import { runOperator } from './operator-commands.js'
 import { type Cell, formatFields, formatTable } from './table.js'

@@ -1,7 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises'
+import type { OperatorInfo } from '@cordillera/api'
 import { CordilleraError, type ErrorCode, errorKinds } from '@cordillera/base'
 import { messageOf } from '@cordillera/runtime'
-import type { OperatorInfo } from '@cordillera/server'
 import { type JsonResponse, jsonBody, withRemedy } from './api-client.js'
 import { type CommandContext, parseId, show } from './command-context.js'
 import { type Cell, formatFields, formatTable } from './table.js'

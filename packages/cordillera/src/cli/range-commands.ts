@@ -1,24 +1,16 @@
+import type { RangeExplanation, RangeInfo, RangesPage } from '@cordillera/api'
 import { CordilleraError } from '@cordillera/base'
-import type { RangeInfo } from '@cordillera/node'
 import { invalidConfig } from '@cordillera/runtime'
-import type { RangeExplanation } from '@cordillera/server'
 import { type ApiClient, jsonBody, queryOf, withRemedy } from './api-client.js'
 import { type CommandContext, type CommandIo, parseId, show } from './command-context.js'
 import { RETRY_IS_SAFE, runOperator } from './operator-commands.js'
 import { type Cell, formatFields, formatTable } from './table.js'
 
-interface RangeRow extends RangeInfo {
-  /** Set if the bounds are not valid text. */
-  readonly encoding?: string
-}
-
 /** A table without `--limit` includes all pages. JSON output is always a single page. */
 export async function rangeList({ client, output, io, flags }: CommandContext): Promise<void> {
   const { key, encoding, node, keyspace, spread, limit, cursor } = flags
   const list = (at: string | boolean | undefined) =>
-    client.json<{ ranges: RangeRow[]; cursor?: string }>(
-      `/v1/admin/ranges${queryOf({ key, encoding, node, keyspace, spread, limit, cursor: at })}`,
-    )
+    client.json<RangesPage>(`/v1/admin/ranges${queryOf({ key, encoding, node, keyspace, spread, limit, cursor: at })}`)
   let page = await list(cursor)
   if (output === 'json') return io.out(`${page.text}\n`)
   const ranges = [...page.value.ranges]
@@ -34,14 +26,14 @@ export async function rangeList({ client, output, io, flags }: CommandContext): 
 export function rangeHot(context: CommandContext): Promise<void> {
   const { node, limit } = context.flags
   const target = `/v1/admin/ranges${queryOf({ sort: 'load', node, limit })}`
-  return show<{ ranges: RangeRow[] }>(context, target, ({ ranges }) =>
+  return show<{ ranges: RangeInfo[] }>(context, target, ({ ranges }) =>
     formatTable(RANGE_HEADINGS, ranges.map(rangeCells)),
   )
 }
 
 const RANGE_HEADINGS = 'RANGE KEYSPACE START END EPOCH LEADER TERM BYTES READS/S WRITES/S NODES LAG'.split(' ')
 
-function rangeCells(range: RangeRow): Cell[] {
+function rangeCells(range: RangeInfo): Cell[] {
   const { rangeId, keyspace, spread, start, end, encoding, leader, term } = range
   const { bytes, readsPerSec, writesPerSec, replicas } = range
   const nodes = replicas.map((replica) => replica.nodeId).join(' ')
@@ -55,15 +47,15 @@ const ENCODING_HINT = 'To use a "base64url:" bound as a key, drop the prefix and
 
 const INFINITY = '∞'
 
-function epochOf({ epoch }: RangeRow): string {
+function epochOf({ epoch }: RangeInfo): string {
   return `${epoch.version}.${epoch.confVersion}`
 }
 
 export function rangeShow(context: CommandContext): Promise<void> {
-  return show<{ ranges: RangeRow[] }>(context, rangePath(context), ({ ranges }) => ranges.map(formatRange).join(''))
+  return show<{ ranges: RangeInfo[] }>(context, rangePath(context), ({ ranges }) => ranges.map(formatRange).join(''))
 }
 
-function formatRange(range: RangeRow): string {
+function formatRange(range: RangeInfo): string {
   const { rangeId, replicas, ...fields } = range
   const summary = formatFields(['RANGE', rangeId], { ...fields, end: range.end ?? INFINITY, epoch: epochOf(range) })
   const rows = replicas.map(({ replicaId, nodeId, type, commitIndex, appliedIndex, lag }): Cell[] => {

@@ -1,5 +1,5 @@
+import type { ScrubInfo } from '@cordillera/api'
 import { hasCode } from '@cordillera/base'
-import type { ScrubInfo } from '@cordillera/server'
 import { type JsonResponse, queryOf } from './api-client.js'
 import { type CommandContext, ExitStatus, parseId } from './command-context.js'
 import { formatTable } from './table.js'

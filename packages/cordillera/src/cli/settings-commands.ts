@@ -1,6 +1,6 @@
+import type { ClusterSettings } from '@cordillera/api'
 import { nearest } from '@cordillera/base'
 import { invalidConfig } from '@cordillera/runtime'
-import type { ClusterSettings } from '@cordillera/server'
 import { type ApiClient, jsonBody, withRemedy } from './api-client.js'
 import { type CommandContext, show } from './command-context.js'
 import { type Cell, formatTable } from './table.js'

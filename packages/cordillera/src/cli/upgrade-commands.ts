@@ -1,4 +1,4 @@
-import type { UpgradeInfo } from '@cordillera/server'
+import type { UpgradeInfo } from '@cordillera/api'
 import { withRemedy } from './api-client.js'
 import { type ClusterAction, type CommandContext, show } from './command-context.js'
 import { formatTable } from './table.js'

@@ -1,16 +1,9 @@
-import { type Finding, type Key, type NodeId, problemSummary, type RangeId, type ReplicaId } from '@cordillera/base'
+import type { ClusterInfo, NodeInfo, NodeState, RangeFilter, RangeInfo, RangeReplicaInfo } from '@cordillera/api'
+import { type Finding, type NodeId, problemSummary, type RangeId, type ReplicaId } from '@cordillera/base'
 import { countMachines, type RegisteredNode } from '@cordillera/cluster'
-import { type Descriptor, type Span, spanContains, spansOverlap, splitKeyspace } from '@cordillera/ranges'
+import { type Descriptor, spanContains, spansOverlap, splitKeyspace } from '@cordillera/ranges'
 import { locationOf } from '../joining/founding-document.js'
-import type {
-  ClusterInfo,
-  NodeInfo,
-  NodeRangeReport,
-  NodeReport,
-  NodeState,
-  RangeInfo,
-  RangeReplicaInfo,
-} from './admin.js'
+import type { NodeRangeReport, NodeReport } from './admin.js'
 
 /** The input from which this file's pure functions build the replies of the admin API. */
 
@@ -118,19 +111,12 @@ export function describeRange(view: ClusterView, descriptor: Descriptor): RangeI
 export function selectDescriptors(descriptors: Iterable<Descriptor>, filter: RangeFilter): Descriptor[] {
   return [...descriptors]
     .filter((descriptor) => {
+      if (filter.rangeId !== undefined && descriptor.rangeId !== filter.rangeId) return false
       if (filter.node !== undefined && !descriptor.replicas.some((place) => place.nodeId === filter.node)) return false
       if (filter.key !== undefined && !spanContains(descriptor, filter.key)) return false
       return filter.span === undefined || spansOverlap(descriptor, filter.span)
     })
     .sort((a, b) => (a.start < b.start ? -1 : 1))
-}
-
-export interface RangeFilter {
-  /** Includes the keyspace prefix. */
-  readonly key?: Key
-  readonly node?: NodeId
-  /** Matches ranges that overlap this span. */
-  readonly span?: Span
 }
 
 /** Strips the keyspace prefix. A range that spans several keyspaces is listed under the first. */

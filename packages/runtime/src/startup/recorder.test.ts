@@ -1,8 +1,9 @@
+import type { NodeHistory } from '@cordillera/api'
 import { ManualClock, silentLogger } from '@cordillera/base'
 import { expect, test, vi } from 'vitest'
-import { type History, Recorder } from './recorder.js'
+import { Recorder } from './recorder.js'
 
-const historyOf = (recorder: Recorder): History => JSON.parse(recorder.history())
+const historyOf = (recorder: Recorder): NodeHistory => JSON.parse(recorder.history())
 
 test('the last 2,000 events are kept, and all are passed on', () => {
   const recorder = new Recorder(new ManualClock())

@@ -1,3 +1,4 @@
+import type { NodeHistory } from '@cordillera/api'
 import {
   type Clock,
   CordilleraError,
@@ -8,12 +9,6 @@ import {
   type Timer,
 } from '@cordillera/base'
 import type { Diagnostics } from '@cordillera/node'
-
-export interface History {
-  readonly events: readonly LogFields[]
-  /** A sample is shorter than `names` if series have appeared since. */
-  readonly metrics: { readonly names: readonly string[]; readonly samples: readonly (readonly (number | null)[])[] }
-}
 
 type Series = readonly [name: string, value: number]
 
@@ -64,10 +59,10 @@ export class Recorder implements Diagnostics {
     if (this.#samples.push(this.#measure()) > SAMPLES_MAX) this.#samples.shift()
   }
 
-  /** Returns a {@link History} whose last sample is the present. */
+  /** Returns a {@link NodeHistory} whose last sample is the present. */
   history(): string {
     const samples = [...this.#samples, this.#measure()].map((sample) => Array.from(sample))
-    const metrics = { names: [...this.#columns.keys()], samples }
+    const metrics: NodeHistory['metrics'] = { names: [...this.#columns.keys()], samples }
     return `{"events":[${this.#events.join()}],"metrics":${JSON.stringify(metrics)}}`
   }
 

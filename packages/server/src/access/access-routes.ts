@@ -1,19 +1,19 @@
-import { isoTime } from '@cordillera/base'
-import { type AccessChange, DEFAULT_KEYSPACE, type Grant, type StoredToken, tokenIdOf } from '@cordillera/ranges'
-import type { FastifyRequest } from 'fastify'
-import { decodeKey, encodeEntry, utf8Of } from '../keys/key-codec.js'
-import type { ApiRoute } from '../routing/api-route.js'
-import { checkedBody } from '../routing/json-body.js'
-import type { ServerDeps } from '../server-deps.js'
 import {
-  ACTIONS,
+  ACCESS_ACTIONS,
   type AccessChanged,
   AccessChangedSchema,
   type AccessCommand,
   AccessCommandSchema,
   type AccessInfo,
   AccessSchema,
-} from './access-schemas.js'
+} from '@cordillera/api'
+import { isoTime } from '@cordillera/base'
+import { type AccessChange, DEFAULT_KEYSPACE, type Grant, type StoredToken, tokenIdOf } from '@cordillera/ranges'
+import type { FastifyRequest } from 'fastify'
+import { decodeKey, encodeEntry, utf8Of } from '../keys/key-codec.js'
+import { type ApiRoute, route } from '../routing/api-route.js'
+import { checkedBody } from '../routing/json-body.js'
+import type { ServerDeps } from '../server-deps.js'
 import { hashToken, newToken } from './token-secrets.js'
 
 const EXAMPLES: Readonly<Record<string, AccessCommand>> = {
@@ -37,7 +37,7 @@ export function accessRoutes(deps: ServerDeps): ApiRoute[] {
       answers: { 200: { description: 'Users and roles, sorted by name.', schema: AccessSchema } },
       handle: () => listAccess(deps),
     },
-    {
+    route({
       ...resource,
       method: 'POST',
       operationId: 'changeAccess',
@@ -47,7 +47,7 @@ export function accessRoutes(deps: ServerDeps): ApiRoute[] {
       answers: { 200: { description: 'The change is in force on all reachable nodes.', schema: AccessChangedSchema } },
       refusals: ['BAD_ENCODING', 'KEY_TOO_LARGE', 'NOT_FOUND', 'CONFLICT', 'OUTCOME_UNKNOWN'],
       handle: (request) => runCommand(request, deps),
-    },
+    }),
   ]
 }
 
@@ -74,9 +74,10 @@ function describeGrant({ access, keyspace, prefix }: Grant) {
 }
 
 async function runCommand(request: FastifyRequest, { gate, logins, clock }: ServerDeps): Promise<AccessChanged> {
+  // The route's schema allows the members of all actions, and this check only those of one.
   const command = request.body as AccessCommand
   const { action, ...members } = command
-  checkedBody({ schema: ACTIONS[action], examples: {} }, members)
+  checkedBody({ schema: ACCESS_ACTIONS[action], examples: {} }, members)
   const { change, ...issued } = changeOf(command, Math.floor(clock.wallMs()))
   const unconfirmedNodes = [...(await gate.node().access.change(change))]
   logins?.of(request.raw).audit('access-changed', { change: command, tokenId: issued.tokenId, unconfirmedNodes })

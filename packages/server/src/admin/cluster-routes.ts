@@ -1,15 +1,19 @@
-import { CordilleraError } from '@cordillera/base'
-import type { Gate } from '../gate.js'
-import { type ApiRoute, idOf } from '../routing/api-route.js'
-import { ClusterSchema, type NodeInfo, NodesSchema, RangesQuery, RangesSchema } from './cluster-schemas.js'
 import {
+  ClusterSchema,
   ExplanationSchema,
   HashesSchema,
   HashQuery,
+  type NodeInfo,
+  NodesSchema,
   type RangeHashes,
+  RangesQuery,
+  RangesSchema,
   type ScrubInfo,
   ScrubSchema,
-} from './operator-schemas.js'
+} from '@cordillera/api'
+import { CordilleraError } from '@cordillera/base'
+import type { Gate } from '../gate.js'
+import { type ApiRoute, idOf, route } from '../routing/api-route.js'
 import { findRange, rangeFilterOf, rangesPage, viewRange } from './range-pages.js'
 
 export function clusterRoutes(gate: Gate): ApiRoute[] {
@@ -45,7 +49,7 @@ export function clusterRoutes(gate: Gate): ApiRoute[] {
       refusals: ['NOT_FOUND'],
       handle: async (request) => ({ nodes: [await findNode(gate, idOf(request))] }),
     },
-    {
+    route({
       method: 'GET',
       path: '/v1/admin/ranges',
       audience: 'viewer',
@@ -56,11 +60,11 @@ export function clusterRoutes(gate: Gate): ApiRoute[] {
       answers: { 200: { description: 'A page. The last one has no `cursor`.', schema: RangesSchema } },
       refusals: ['NOT_FOUND', 'BAD_ENCODING', 'KEY_TOO_LARGE'],
       handle: async (request) => {
-        const query = request.query as RangesQuery
+        const query = request.query
         if (query.node !== undefined) await findNode(gate, query.node)
         return rangesPage((await gate.node().ranges(rangeFilterOf(query))).ranges, query)
       },
-    },
+    }),
     {
       method: 'GET',
       path: '/v1/admin/ranges/{rangeId}',
@@ -83,7 +87,7 @@ export function clusterRoutes(gate: Gate): ApiRoute[] {
       refusals: ['NOT_FOUND'],
       handle: (request) => gate.node().placement.explain(idOf(request)),
     },
-    {
+    route({
       method: 'GET',
       path: '/v1/admin/hash',
       audience: 'admin',
@@ -93,8 +97,8 @@ export function clusterRoutes(gate: Gate): ApiRoute[] {
       query: HashQuery,
       answers: { 200: { description: 'The hashes of all ranges, or of one.', schema: HashesSchema } },
       refusals: ['NOT_FOUND'],
-      handle: async (request) => ({ ranges: await gate.node().placement.hashes((request.query as HashQuery).range) }),
-    },
+      handle: async (request) => ({ ranges: await gate.node().placement.hashes(request.query.range) }),
+    }),
     {
       method: 'POST',
       path: '/v1/admin/ranges/{rangeId}/scrub',

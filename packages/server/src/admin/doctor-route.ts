@@ -1,8 +1,8 @@
+import { DiagnosisSchema } from '@cordillera/api'
 import { type Finding, finding, isoTime, localDiagnosis } from '@cordillera/base'
 import type { Gate } from '../gate.js'
 import type { ApiRoute } from '../routing/api-route.js'
 import type { ServerDeps } from '../server-deps.js'
-import { DiagnosisSchema } from './doctor-schemas.js'
 
 export function doctorRoute({ gate, clock }: ServerDeps): ApiRoute {
   return {

@@ -1,9 +1,9 @@
+import { StrictObject } from '@cordillera/api'
 import { CordilleraError } from '@cordillera/base'
 import type { FastifyReply } from 'fastify'
-import { type Static, Type } from 'typebox'
+import { Type } from 'typebox'
 import type { ServerMetrics } from '../metrics/server-metrics.js'
-import type { ApiRoute } from '../routing/api-route.js'
-import { StrictObject } from '../routing/schemas.js'
+import { type ApiRoute, route } from '../routing/api-route.js'
 import type { ServerDeps } from '../server-deps.js'
 
 const ReadyQuery = StrictObject({
@@ -39,7 +39,7 @@ export function healthRoutes(deps: ServerDeps, metrics: ServerMetrics): ApiRoute
       summary: 'Check that the process runs and its store has not failed',
       handle: (_, reply) => sendHealth(reply, gate.whyFailed()),
     },
-    {
+    route({
       ...health,
       path: '/readyz',
       audience: 'anybody',
@@ -47,13 +47,13 @@ export function healthRoutes(deps: ServerDeps, metrics: ServerMetrics): ApiRoute
       summary: 'Check that this node can serve requests',
       query: ReadyQuery,
       handle: async ({ ip, query }, reply) => {
-        const needsAll = (query as Static<typeof ReadyQuery>).ranges === 'all'
+        const needsAll = query.ranges === 'all'
         return sendHealth(
           reply,
           machine === undefined ? checkReadiness(deps, ip, needsAll) : await machine.whyUnready(ip, needsAll),
         )
       },
-    },
+    }),
     {
       ...health,
       path: '/stopz',

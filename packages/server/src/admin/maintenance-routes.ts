@@ -1,12 +1,12 @@
 import { Buffer } from 'node:buffer'
+import { CursorSchema, HistoryQuery, SpreadSchema, StrictObject } from '@cordillera/api'
 import { CordilleraError } from '@cordillera/base'
 import { keyspaceSpan, spanContains } from '@cordillera/ranges'
 import { type Static, Type } from 'typebox'
 import type { Gate } from '../gate.js'
 import { invalidCursor } from '../keys/cursor.js'
 import { namedKeyspace } from '../keys/keyspace-parameter.js'
-import { type ApiRoute, idOf } from '../routing/api-route.js'
-import { CursorSchema, SpreadSchema, StrictObject } from '../routing/schemas.js'
+import { type ApiRoute, idOf, route } from '../routing/api-route.js'
 import type { ServedAdmin } from '../served-node.js'
 import type { ServerDeps } from '../server-deps.js'
 
@@ -14,9 +14,6 @@ const JSON_TYPE = 'application/json'
 /** Keyspace names are ASCII, so no key reaches this end. */
 const ALL_KEYS = { start: '', end: '\xff' }
 
-const HistoryQuery = StrictObject({
-  node: Type.Optional(Type.Integer({ minimum: 1, description: 'By default this node, even if it has not joined.' })),
-})
 const ProfileQuery = StrictObject({
   durationMs: Type.Optional(Type.Integer({ minimum: 1, maximum: 60_000, description: 'By default 10,000.' })),
 })
@@ -30,7 +27,7 @@ const CompactedSchema = Type.Object({ cursor: Type.Optional(CursorSchema) })
 /** The routes behind `debug bundle` and `compact`. None of them needs a quorum. */
 export function maintenanceRoutes({ gate, history }: ServerDeps): ApiRoute[] {
   return [
-    {
+    route({
       method: 'GET',
       path: '/v1/admin/history',
       audience: 'admin',
@@ -42,12 +39,12 @@ export function maintenanceRoutes({ gate, history }: ServerDeps): ApiRoute[] {
       answers: { 200: { description: '`events` and `metrics`, oldest first.', mediaTypes: [JSON_TYPE] } },
       refusals: ['NOT_FOUND', 'OUTCOME_UNKNOWN'],
       handle: async (request, reply) => {
-        const { node } = request.query as Static<typeof HistoryQuery>
+        const { node } = request.query
         const text = node === undefined ? history() : await gatewayTo(gate, node).diagnostics.history(node)
         return reply.type(JSON_TYPE).send(text)
       },
-    },
-    {
+    }),
+    route({
       method: 'POST',
       path: '/v1/admin/nodes/{nodeId}/profile',
       audience: 'admin',
@@ -58,12 +55,12 @@ export function maintenanceRoutes({ gate, history }: ServerDeps): ApiRoute[] {
       answers: { 200: { description: 'A `.cpuprofile` for Chrome DevTools.', mediaTypes: [JSON_TYPE] } },
       refusals: ['NOT_FOUND', 'CONFLICT', 'OUTCOME_UNKNOWN'],
       handle: async (request, reply) => {
-        const { durationMs = 10_000 } = request.query as Static<typeof ProfileQuery>
+        const { durationMs = 10_000 } = request.query
         const text = await gatewayTo(gate, idOf(request)).diagnostics.profile(idOf(request), durationMs)
         return reply.type(JSON_TYPE).send(text)
       },
-    },
-    {
+    }),
+    route({
       method: 'POST',
       path: '/v1/admin/nodes/{nodeId}/compact',
       audience: 'admin',
@@ -74,12 +71,12 @@ export function maintenanceRoutes({ gate, history }: ServerDeps): ApiRoute[] {
       answers: { 200: { description: 'Repeat the request while it returns a `cursor`.', schema: CompactedSchema } },
       refusals: ['NOT_FOUND', 'DISK_FULL', 'OUTCOME_UNKNOWN'],
       handle: async (request) => {
-        const query = request.query as Static<typeof CompactQuery>
+        const query = request.query
         const { compaction } = gatewayTo(gate, idOf(request)).operations
         const next = await compaction.step(idOf(request), spanToCompact(query), query.cursor === undefined)
         return next === null ? {} : { cursor: Buffer.from(next, 'latin1').toString('base64url') }
       },
-    },
+    }),
   ]
 }
 

@@ -1,5 +1,6 @@
+import { OperatorAnswerSchema, type OperatorInfo, type WaitQuery } from '@cordillera/api'
 import { CordilleraError, type ErrorCode, errorKinds } from '@cordillera/base'
-import type { FastifyReply, FastifyRequest } from 'fastify'
+import type { FastifyReply } from 'fastify'
 import type { Gate } from '../gate.js'
 import { encodeEntry } from '../keys/key-codec.js'
 import { DEFAULT_TIMEOUT_MS } from '../limits.js'
@@ -7,11 +8,9 @@ import { badRequest, PROBLEM_TYPE, problemOf, sendProblem } from '../problem.js'
 import type { ApiAnswer } from '../routing/api-route.js'
 import type { ServedAdmin } from '../served-node.js'
 import type { ServerDeps } from '../server-deps.js'
-import { OperatorAnswerSchema, type OperatorInfo, type WaitQuery } from './operator-schemas.js'
 
 /** Without `wait`, the status is 202 even if the operator has already finished. */
-export function answerCommand(reply: FastifyReply, operator: OperatorInfo): FastifyReply {
-  const { wait } = reply.request.query as WaitQuery
+export function answerCommand(reply: FastifyReply, { wait }: WaitQuery, operator: OperatorInfo): FastifyReply {
   if (!wait || operator.state === 'running') return replyOperator(reply, 202, operator)
   if (operator.state === 'done') return replyOperator(reply, 200, operator)
   // The status is 409 for every code, because the operator failed and not this request.
@@ -39,10 +38,10 @@ export function awaitOperator(gate: Gate, operatorId: number, waitMs: number): P
 /** If only the waiting fails, this still returns the operator, because it keeps running. */
 export async function startAndWait(
   deps: ServerDeps,
-  request: FastifyRequest,
+  query: WaitQuery,
   start: (node: ServedAdmin) => Promise<OperatorInfo>,
 ): Promise<OperatorInfo> {
-  const waitMs = waitMsOf(request.query as WaitQuery)
+  const waitMs = waitMsOf(query)
   const deadlineMs = deps.clock.now() + waitMs
   const started = await start(deps.gate.node())
   const leftMs = Math.floor(deadlineMs - deps.clock.now())

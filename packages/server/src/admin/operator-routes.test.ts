@@ -1,9 +1,9 @@
 import { Buffer } from 'node:buffer'
+import type { OperatorInfo } from '@cordillera/api'
 import { CordilleraError } from '@cordillera/base'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { FakeNode, range } from '../testing/fake-node.js'
 import { type Answer, type Served, serveFake } from '../testing/http-client.js'
-import type { OperatorInfo } from './operator-schemas.js'
 
 let served: Served
 beforeAll(async () => {
@@ -180,19 +180,10 @@ describe('the key of a split', () => {
     ])
   })
 
-  it('must be inside the range, and the error shows the bounds', async () => {
-    const detail = 'the key is not in range 2, which holds ["", "8") of keyspace default; range 3 holds it'
-    expect((await split(2, '9')).json()).toMatchObject({ status: 400, code: 'BAD_REQUEST', detail })
-    expect((await split(3, '1')).json().detail).toContain('range 3, which holds ["8", the end) of keyspace default')
-    served.node.rangeList = [range(4, 'orders', '\xff', null)]
-    expect((await split(4, 'a')).json().detail).toContain('["_w", the end) of keyspace orders in base64url')
-    expect(requests()).toEqual([])
-  })
-
-  it('must not be a boundary already', async () => {
-    const detail = 'the key is already a boundary: range 3 begins there'
-    expect((await split(3, '8')).json()).toMatchObject({ status: 409, code: 'CONFLICT', detail })
-    expect((await split(2, '8')).json()).toMatchObject({ status: 409, code: 'CONFLICT', detail })
+  it('goes to the driver unchecked, and needs no reports if it names its keyspace', async () => {
+    await split(2, '9', '?keyspace=default')
+    expect(requests()).toEqual([{ kind: 'split', rangeId: 2, key: 'default\x009' }])
+    expect(served.node.filters).toEqual([])
   })
 
   it.each([
@@ -207,10 +198,9 @@ describe('the key of a split', () => {
     expect(requests()).toEqual([])
   })
 
-  it('is required by encoding and keyspace, and refused for the system range', async () => {
+  it('is required by encoding and keyspace, and needs a range', async () => {
     expect((await post('/ranges/2/split?encoding=hex')).json().detail).toContain('requires key')
     expect((await post('/ranges/2/split?keyspace=a', {})).json().detail).toContain('requires key')
-    expect((await split(1, 'a')).json()).toMatchObject({ status: 400 })
     expect((await split(9, 'a')).json()).toMatchObject({ status: 404 })
   })
 })

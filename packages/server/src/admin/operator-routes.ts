@@ -1,7 +1,21 @@
-import type { FastifyRequest } from 'fastify'
+import {
+  MergeBody,
+  NODE_COMMANDS,
+  type NodeCommand,
+  OperatorAnswerSchema,
+  type OperatorInfo,
+  OperatorsSchema,
+  RecoverBody,
+  ReplicasBody,
+  SplitBody,
+  SplitQuery,
+  TransferLeaderBody,
+  WaitQuery,
+} from '@cordillera/api'
+import type { TObject } from 'typebox'
 import { badRequest } from '../problem.js'
-import { type ApiRoute, idOf } from '../routing/api-route.js'
-import type { NodeCommand, ServedAdmin } from '../served-node.js'
+import { type ApiRequest, type ApiRoute, idOf, route } from '../routing/api-route.js'
+import type { ServedAdmin } from '../served-node.js'
 import type { ServerDeps } from '../server-deps.js'
 import {
   answerCommand,
@@ -12,43 +26,35 @@ import {
   viewOperator,
   waitMsOf,
 } from './operator-answers.js'
-import {
-  MergeBody,
-  NODE_COMMANDS,
-  OperatorAnswerSchema,
-  type OperatorInfo,
-  OperatorsSchema,
-  RecoverBody,
-  ReplicasBody,
-  SplitBody,
-  SplitQuery,
-  TransferLeaderBody,
-  WaitQuery,
-} from './operator-schemas.js'
 import { splitKeyOf } from './split-key.js'
 
 /** A route that starts an operator for the node or range in its path. */
-interface Command extends Omit<ApiRoute, 'method' | 'audience' | 'tag' | 'answers' | 'handle'> {
-  start(node: ServedAdmin, id: number, request: FastifyRequest): Promise<OperatorInfo>
+interface Command<Query extends TObject, Body extends TObject>
+  extends Omit<ApiRoute<Query, Body>, 'method' | 'audience' | 'tag' | 'answers' | 'handle'> {
+  start(node: ServedAdmin, id: number, request: ApiRequest<Query, Body>): Promise<OperatorInfo>
 }
 
-export function operatorRoutes(deps: ServerDeps): ApiRoute[] {
-  const routeOf = (tag: ApiRoute['tag'], { start, ...command }: Command): ApiRoute => ({
+function command<Body extends TObject, Query extends TObject = typeof WaitQuery>({
+  start,
+  ...declared
+}: Command<Query, Body>): (deps: ServerDeps) => ApiRoute {
+  return (deps) => ({
     method: 'POST',
     audience: 'admin',
-    tag,
+    tag: declared.path.startsWith('/v1/admin/nodes/') ? 'nodes' : 'ranges',
     query: WaitQuery,
     answers: commandAnswers,
     refusals: ['NOT_FOUND', 'CONFLICT', 'OUTCOME_UNKNOWN'],
-    ...command,
-    handle: async (request, reply) =>
-      answerCommand(reply, await startAndWait(deps, request, (node) => start(node, idOf(request), request))),
+    ...declared,
+    handle: async (request: ApiRequest & ApiRequest<Query, Body>, reply) => {
+      const operator = await startAndWait(deps, request.query, (node) => start(node, idOf(request), request))
+      return answerCommand(reply, request.query, operator)
+    },
   })
-  return [
-    ...nodeCommands.map((command) => routeOf('nodes', command)),
-    ...rangeCommands.map((command) => routeOf('ranges', command)),
-    ...operators(deps),
-  ]
+}
+
+export function operatorRoutes(deps: ServerDeps): ApiRoute[] {
+  return [...[...nodeCommands, ...rangeCommands].map((routeOf) => routeOf(deps)), ...operators(deps)]
 }
 
 const NODE_COMMAND_SUMMARIES: Readonly<Record<NodeCommand, string>> = {
@@ -58,8 +64,8 @@ const NODE_COMMAND_SUMMARIES: Readonly<Record<NodeCommand, string>> = {
   recommission: 'Undo decommission',
 }
 
-const nodeCommands = NODE_COMMANDS.map(
-  (kind): Command => ({
+const nodeCommands = NODE_COMMANDS.map((kind) =>
+  command({
     path: `/v1/admin/nodes/{nodeId}/${kind}`,
     operationId: `${kind}Node`,
     summary: NODE_COMMAND_SUMMARIES[kind],
@@ -68,8 +74,8 @@ const nodeCommands = NODE_COMMANDS.map(
   }),
 )
 
-const rangeCommands: readonly Command[] = [
-  {
+const rangeCommands = [
+  command({
     path: '/v1/admin/ranges/{rangeId}/split',
     operationId: 'splitRange',
     summary: 'Split a range',
@@ -79,50 +85,50 @@ const rangeCommands: readonly Command[] = [
     body: { schema: SplitBody, examples: { 'at a key': { key: 'm' }, 'in the middle': {} } },
     refusals: ['NOT_FOUND', 'CONFLICT', 'OUTCOME_UNKNOWN', 'BAD_ENCODING', 'KEY_TOO_LARGE'],
     start: startSplit,
-  },
-  {
+  }),
+  command({
     path: '/v1/admin/ranges/{rangeId}/merge',
     operationId: 'mergeRange',
     summary: 'Merge a range with its right neighbour',
     description: 'Without `version`, a repeated request merges the next neighbour too.',
     body: { schema: MergeBody, examples: { 'at any version': {} } },
-    start: (node, rangeId, { body }) =>
-      node.placement.startOperator({ kind: 'merge', rangeId, ...(body as MergeBody) }),
-  },
-  {
+    start: (node, rangeId, { body }) => node.placement.startOperator({ kind: 'merge', rangeId, ...body }),
+  }),
+  command({
     path: '/v1/admin/ranges/{rangeId}/transfer-leader',
     operationId: 'transferLeader',
     summary: 'Make another replica the leader',
     body: { schema: TransferLeaderBody, examples: { 'to node 2': { node: 2 } } },
     start: (node, rangeId, { body }) =>
-      node.placement.startOperator({ kind: 'transfer-leader', rangeId, nodeId: (body as TransferLeaderBody).node }),
-  },
-  {
+      node.placement.startOperator({ kind: 'transfer-leader', rangeId, nodeId: body.node }),
+  }),
+  command({
     path: '/v1/admin/ranges/{rangeId}/replicas',
     operationId: 'changeReplicas',
     summary: 'Add, remove or move a replica',
     body: { schema: ReplicasBody, examples: { 'from node 1 to node 4': { add: 4, remove: 1 } } },
-    start: (node, rangeId, { body }) => {
-      const change = body as ReplicasBody
+    start: (node, rangeId, { body: change }) => {
       if (change.add === change.remove) throw badRequest('add and remove must be different nodes')
       return node.placement.startOperator({ kind: 'change-replicas', rangeId, ...change })
     },
-  },
-  {
+  }),
+  command({
     path: '/v1/admin/ranges/{rangeId}/recover',
     operationId: 'recoverRange',
     summary: 'Recover a range that lost most of its replicas',
     description:
       'The range continues from its most up-to-date replica that can be reached. Acknowledged writes may be lost. Without `"acceptDataLoss": true`, nothing happens, and the error says what may be lost. The answer is CONFLICT if the range has a leader, may still elect one, or is being merged, and NOT_FOUND if no replica can be reached. Recover range 1, the system range, first.',
     body: { schema: RecoverBody, examples: { confirmed: { acceptDataLoss: true } } },
-    start: (node, rangeId, { body }) =>
-      node.placement.recoverRange(rangeId, (body as RecoverBody).acceptDataLoss === true),
-  },
+    start: (node, rangeId, { body }) => node.placement.recoverRange(rangeId, body.acceptDataLoss === true),
+  }),
 ]
 
-async function startSplit(node: ServedAdmin, rangeId: number, request: FastifyRequest): Promise<OperatorInfo> {
-  const query = request.query as SplitQuery
-  const { key, ...expected } = request.body as SplitBody
+async function startSplit(
+  node: ServedAdmin,
+  rangeId: number,
+  { query, body }: ApiRequest<typeof SplitQuery, typeof SplitBody>,
+): Promise<OperatorInfo> {
+  const { key, ...expected } = body
   if (key !== undefined) {
     const whole = await splitKeyOf(node, rangeId, key, query)
     return node.placement.startOperator({ kind: 'split', rangeId, key: whole, ...expected })
@@ -145,7 +151,7 @@ function operators(deps: ServerDeps): ApiRoute[] {
       answers: { 200: { description: 'The operators.', schema: OperatorsSchema } },
       handle: async () => ({ operators: (await deps.gate.node().placement.operators()).map(viewOperator) }),
     },
-    {
+    route({
       ...one,
       method: 'GET',
       audience: 'viewer',
@@ -154,11 +160,11 @@ function operators(deps: ServerDeps): ApiRoute[] {
       answers: { 200: { description: 'The operator, whatever its state.', schema: OperatorAnswerSchema } },
       refusals: ['NOT_FOUND'],
       handle: async (request) => {
-        const waitMs = waitMsOf(request.query as WaitQuery)
+        const waitMs = waitMsOf(request.query)
         return { operator: viewOperator(await awaitOperator(deps.gate, idOf(request), waitMs)) }
       },
-    },
-    {
+    }),
+    route({
       ...one,
       method: 'DELETE',
       audience: 'admin',
@@ -170,9 +176,9 @@ function operators(deps: ServerDeps): ApiRoute[] {
       },
       refusals: ['NOT_FOUND', 'CONFLICT', 'OUTCOME_UNKNOWN'],
       handle: async (request, reply) => {
-        const operator = await startAndWait(deps, request, (node) => node.placement.cancelOperator(idOf(request)))
+        const operator = await startAndWait(deps, request.query, (node) => node.placement.cancelOperator(idOf(request)))
         return replyOperator(reply, operator.state === 'running' ? 202 : 200, operator)
       },
-    },
+    }),
   ]
 }

@@ -1,4 +1,5 @@
 import { Buffer } from 'node:buffer'
+import type { RangeFilter, RangeInfo, RangesPage, RangesQuery } from '@cordillera/api'
 import { CordilleraError } from '@cordillera/base'
 import { keyspacePrefix, keyspaceSpan } from '@cordillera/ranges'
 import { invalidCursor } from '../keys/cursor.js'
@@ -6,18 +7,9 @@ import { decodeKey, encodeEntry } from '../keys/key-codec.js'
 import { DEFAULT_CHOICE, namedKeyspace, storedKey } from '../keys/keyspace-parameter.js'
 import { DEFAULT_PAGE_ENTRIES } from '../limits.js'
 import { badRequest } from '../problem.js'
-import type { ServedAdmin, ServedRangeFilter } from '../served-node.js'
-import type { RangeInfo, RangesQuery } from './cluster-schemas.js'
+import type { ServedAdmin } from '../served-node.js'
 
-/** A range with its bounds encoded for JSON. */
-type RangeView = RangeInfo & { readonly encoding?: string }
-
-export interface RangesPage {
-  readonly ranges: RangeView[]
-  readonly cursor?: string
-}
-
-export function rangeFilterOf(query: RangesQuery): ServedRangeFilter {
+export function rangeFilterOf(query: RangesQuery): RangeFilter {
   const { key, node, encoding } = query
   const chosen = namedKeyspace(query)
   if (key === undefined && encoding !== undefined) throw badRequest('encoding requires key')
@@ -45,7 +37,7 @@ export function rangesPage(all: readonly RangeInfo[], query: RangesQuery): Range
   return last === undefined || from + limit >= all.length ? { ranges } : { ranges, cursor: cursorAt(last) }
 }
 
-export function viewRange(range: RangeInfo): RangeView {
+export function viewRange(range: RangeInfo): RangeInfo {
   const start = encodeEntry(range.start, undefined, 'text')
   const end = range.end === null ? undefined : encodeEntry(range.end, undefined, 'text')
   if (start.encoding === undefined && end?.encoding === undefined) {
@@ -78,7 +70,7 @@ function position(range: RangeInfo): string {
 }
 
 export async function findRange(node: ServedAdmin, rangeId: number): Promise<RangeInfo> {
-  const range = (await node.ranges({})).ranges.find((one) => one.rangeId === rangeId)
+  const range = (await node.ranges({ rangeId })).ranges[0]
   if (range === undefined) throw new CordilleraError('NOT_FOUND', { detail: `there is no range ${rangeId}` })
   return range
 }

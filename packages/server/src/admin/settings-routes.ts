@@ -1,6 +1,6 @@
+import { ClusterSettingsSchema, SettingsPatchSchema } from '@cordillera/api'
 import type { Gate } from '../gate.js'
-import type { ApiRoute } from '../routing/api-route.js'
-import { type ClusterSettings, ClusterSettingsSchema, SettingsPatchSchema } from './settings-schema.js'
+import { type ApiRoute, route } from '../routing/api-route.js'
 
 export function settingsRoutes(gate: Gate): ApiRoute[] {
   const answers = { 200: { description: 'All settings.', schema: ClusterSettingsSchema } }
@@ -14,7 +14,7 @@ export function settingsRoutes(gate: Gate): ApiRoute[] {
       summary: 'Show the cluster settings',
       handle: () => gate.node().placement.settings(),
     },
-    {
+    route({
       ...resource,
       method: 'PUT',
       audience: 'admin',
@@ -22,7 +22,7 @@ export function settingsRoutes(gate: Gate): ApiRoute[] {
       summary: 'Change some settings',
       refusals: ['OUTCOME_UNKNOWN'],
       body: { schema: SettingsPatchSchema, required: true, examples: { pause: { placementEnabled: false } } },
-      handle: (request) => gate.node().placement.setSettings(request.body as Partial<ClusterSettings>),
-    },
+      handle: (request) => gate.node().placement.setSettings(request.body),
+    }),
   ]
 }

@@ -1,6 +1,6 @@
+import { UpgradeSchema } from '@cordillera/api'
 import type { Gate } from '../gate.js'
 import type { ApiRoute } from '../routing/api-route.js'
-import { UpgradeSchema } from './upgrade-schema.js'
 
 export function upgradeRoutes(gate: Gate): ApiRoute[] {
   const common = {

@@ -1,4 +1,5 @@
 import type { Buffer } from 'node:buffer'
+import { ExpiresAtSchema, StrictObject, TtlSchema } from '@cordillera/api'
 import { asBuffer, CordilleraError } from '@cordillera/base'
 import { BATCH_LIMITS, VALUE_BYTES_MAX } from '@cordillera/ranges'
 import { type Static, Type } from 'typebox'
@@ -21,7 +22,6 @@ import {
   QUOTE,
   refusalOfItem,
 } from '../routing/json-body.js'
-import { ExpiresAtSchema, StrictObject, TtlSchema } from '../routing/schemas.js'
 
 /**
  * The body of `POST /v1/batch`, parsed and checked a few operations at a time. Parsing all of it at

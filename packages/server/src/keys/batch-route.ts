@@ -1,5 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { createHash } from 'node:crypto'
+import { EncodingSchema, KeyspaceSchema, SpreadSchema, StrictObject, TimeoutSchema } from '@cordillera/api'
 import { CordilleraError } from '@cordillera/base'
 import {
   BATCH_LIMITS,
@@ -12,16 +13,14 @@ import {
   userKeyBytes,
   valueLengthOf,
 } from '@cordillera/ranges'
-import type { FastifyRequest } from 'fastify'
-import { type Static, Type } from 'typebox'
+import { Type } from 'typebox'
 import { type BodyLimit, readBody } from '../connections/request-body.js'
 import { BATCH_BODY_BYTES_MAX, DEFAULT_TIMEOUT_MS } from '../limits.js'
 import { overloaded } from '../load/memory-budget.js'
 import { Reservation } from '../load/reservation.js'
 import type { TimeSlices } from '../load/time-slices.js'
 import { badRequest, shown } from '../problem.js'
-import type { ApiRoute } from '../routing/api-route.js'
-import { EncodingSchema, KeyspaceSchema, SpreadSchema, StrictObject, TimeoutSchema } from '../routing/schemas.js'
+import { type ApiRequest, type ApiRoute, route } from '../routing/api-route.js'
 import type { ServerDeps } from '../server-deps.js'
 import { BatchBody, type BatchOp, operationLimit, operationsOf } from './batch-body.js'
 import { refuseTrailers } from './conditions.js'
@@ -36,7 +35,8 @@ const BatchQuery = StrictObject({
   encoding: Type.Optional(EncodingSchema),
   timeoutMs: Type.Optional(TimeoutSchema),
 })
-type BatchQuery = Static<typeof BatchQuery>
+type BatchQuery = BatchRequest['query']
+type BatchRequest = Pick<ApiRequest<typeof BatchQuery>, 'raw' | 'headers' | 'query'>
 
 const BatchSchema = Type.Object({
   version: Type.Integer({
@@ -46,7 +46,7 @@ const BatchSchema = Type.Object({
 })
 
 export function batchRoute(deps: ServerDeps): ApiRoute {
-  return {
+  return route({
     method: 'POST',
     path: '/v1/batch',
     operationId: 'writeBatch',
@@ -73,10 +73,10 @@ export function batchRoute(deps: ServerDeps): ApiRoute {
     answers: { 200: { description: 'All operations took effect.', schema: BatchSchema } },
     refusals: [...KEY_ERRORS, ...WRITE_ERRORS, 'VALUE_TOO_LARGE', 'BATCH_TOO_LARGE', 'DISK_FULL'],
     handle: (request) => writeBatch(request, deps),
-  }
+  })
 }
 
-async function writeBatch(request: FastifyRequest, deps: ServerDeps): Promise<object> {
+async function writeBatch(request: BatchRequest, deps: ServerDeps): Promise<object> {
   const { gate, clock, budget, slices } = deps
   gate.admit(clock.now(), request.raw)
   const inspect = operationLimit(BATCH_LIMITS.operationsMax)
@@ -94,12 +94,10 @@ async function writeBatch(request: FastifyRequest, deps: ServerDeps): Promise<ob
   try {
     hold(body.length)
     const { mutations, idempotency } = await readBatch(request, body, slices, hold)
-    const deadlineMs = clock.now() + ((request.query as BatchQuery).timeoutMs ?? DEFAULT_TIMEOUT_MS)
+    const deadlineMs = clock.now() + (request.query.timeoutMs ?? DEFAULT_TIMEOUT_MS)
     const written = gate.router(request.raw).transactions.write(mutations, deadlineMs, idempotency)
     return {
-      version: await written.catch((error) =>
-        Promise.reject(namingOperation(error, mutations, request.query as BatchQuery)),
-      ),
+      version: await written.catch((error) => Promise.reject(namingOperation(error, mutations, request.query))),
     }
   } finally {
     held.release()
@@ -134,12 +132,12 @@ interface Batch {
 
 /** Calls `hold` with the memory that the batch has taken so far. */
 async function readBatch(
-  { headers, query }: FastifyRequest,
+  { headers, query }: BatchRequest,
   body: Uint8Array,
   slices: TimeSlices,
   hold: (bytes: number) => void,
 ): Promise<Batch> {
-  const { timeoutMs: _, ...options } = query as BatchQuery
+  const { timeoutMs: _, ...options } = query
   const toMutation = mutationsIn(options)
   const field = headers['idempotency-key'] as string | undefined
   const idempotencyKey = field === undefined ? undefined : parseIdempotencyKey(field)

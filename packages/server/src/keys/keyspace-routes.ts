@@ -1,13 +1,12 @@
+import { Count, KeyspacesSchema, ScanQuery, StrictObject } from '@cordillera/api'
 import { CordilleraError, prefixEnd } from '@cordillera/base'
 import { bucketPrefixes, keyspacePrefix, listKeyspaces } from '@cordillera/ranges'
-import type { FastifyRequest } from 'fastify'
-import { type Static, Type } from 'typebox'
+import { Type } from 'typebox'
 import { DEFAULT_TIMEOUT_MS } from '../limits.js'
 import { badRequest, clientError } from '../problem.js'
-import type { ApiRoute } from '../routing/api-route.js'
-import { Count, StrictObject } from '../routing/schemas.js'
+import { type ApiRequest, type ApiRoute, route } from '../routing/api-route.js'
 import type { ServerDeps } from '../server-deps.js'
-import { PART_BYTES_MAX, restOf, ScanQuery, scanOf, scanPart } from './scan.js'
+import { PART_BYTES_MAX, restOf, scanOf, scanPart } from './scan.js'
 
 const { keyspace, spread, encoding, timeoutMs } = ScanQuery.properties
 
@@ -22,7 +21,6 @@ const DeleteQuery = StrictObject({
 
 export function keyspaceRoutes(deps: ServerDeps): ApiRoute[] {
   const { gate, clock, logins } = deps
-  const Keyspaces = Type.Object({ keyspaces: Type.Array(Type.Object({ name: Type.String(), spread: Type.Boolean() })) })
   return [
     {
       method: 'GET',
@@ -31,14 +29,14 @@ export function keyspaceRoutes(deps: ServerDeps): ApiRoute[] {
       tag: 'keys',
       audience: 'user',
       summary: 'List the keyspaces in which the caller can read an entry',
-      answers: { 200: { description: 'The keyspaces, in order.', schema: Keyspaces } },
+      answers: { 200: { description: 'The keyspaces, in order.', schema: KeyspacesSchema } },
       handle: async ({ raw }) => {
         const router = gate.admit(clock.now(), raw)
         const spans = logins?.of(raw).readableSpans()
         return { keyspaces: await listKeyspaces((plan) => router.scan(plan, clock.now() + DEFAULT_TIMEOUT_MS), spans) }
       },
     },
-    {
+    route({
       method: 'DELETE',
       path: '/v1/kv',
       operationId: 'deletePrefix',
@@ -51,15 +49,15 @@ export function keyspaceRoutes(deps: ServerDeps): ApiRoute[] {
       answers: { 200: { description: 'The keys are deleted.', schema: Type.Object({ deleted: Count }) } },
       refusals: ['BAD_ENCODING', 'KEY_TOO_LARGE', 'SNAPSHOT_EXPIRED', 'OUTCOME_UNKNOWN'],
       handle: (request) => deletePrefix(request, deps),
-    },
+    }),
   ]
 }
 
 async function deletePrefix(
-  { raw, query }: FastifyRequest,
+  { raw, query }: ApiRequest<typeof DeleteQuery>,
   { gate, clock, budget, logins, logger }: ServerDeps,
 ): Promise<object> {
-  const { all = false, timeoutMs = DEFAULT_TIMEOUT_MS, ...selection } = query as Static<typeof DeleteQuery>
+  const { all = false, timeoutMs = DEFAULT_TIMEOUT_MS, ...selection } = query
   const scan = scanOf({ ...selection, values: false })
   if (all ? selection.prefix !== undefined : scan.start === '') {
     throw badRequest('give either a prefix that is not empty, or all=true to delete every key of the keyspace')

@@ -2,9 +2,9 @@ import { Buffer } from 'node:buffer'
 import { once } from 'node:events'
 import { type IncomingMessage, request } from 'node:http'
 import { crc32 } from 'node:zlib'
+import type { ScanAnswer } from '@cordillera/api'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { type Answer, type Served, serveFake } from '../testing/http-client.js'
-import type { ScanAnswer } from './scan.js'
 
 let served: Served
 beforeAll(async () => {

@@ -1,4 +1,5 @@
 import type { ServerResponse } from 'node:http'
+import { TIMEOUT_MS_MAX } from '@cordillera/api'
 import { CordilleraError, type Key, NO_BYTES, type Version } from '@cordillera/base'
 import {
   DEFAULT_KEYSPACE,
@@ -11,7 +12,7 @@ import {
 } from '@cordillera/ranges'
 import { parseQuery } from '../connections/query.js'
 import { type BodyLimit, collectBody, discardBody, hasBody, refusalOfLength } from '../connections/request-body.js'
-import { DEFAULT_TIMEOUT_MS, TIMEOUT_MS_MAX } from '../limits.js'
+import { DEFAULT_TIMEOUT_MS } from '../limits.js'
 import { overloaded } from '../load/memory-budget.js'
 import { badRequest, clientError, problemOf, sendProblem, shown } from '../problem.js'
 import type { ReadDone, WriteDone } from '../served-node.js'

@@ -1,5 +1,5 @@
+import { Count, EncodingSchema, ExpiresAtSchema, SpreadSchema, TimeoutSchema, TtlSchema } from '@cordillera/api'
 import type { ErrorCode } from '@cordillera/base'
-import { Count, EncodingSchema, ExpiresAtSchema, SpreadSchema, TimeoutSchema, TtlSchema } from '../routing/schemas.js'
 
 /** Describes `/v1/kv/{key}` by hand, because `KvHandler` is not in the route table. */
 export function kvPathItem(refusalsOf: (codes: readonly ErrorCode[]) => object): object {

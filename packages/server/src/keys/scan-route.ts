@@ -1,4 +1,5 @@
 import { Readable } from 'node:stream'
+import { EntrySchema, ProblemSchema, ScanQuery, ScanSchema } from '@cordillera/api'
 import type { Logger } from '@cordillera/base'
 import type { ScanResult } from '@cordillera/ranges'
 import type { FastifyReply, FastifyRequest } from 'fastify'
@@ -8,23 +9,12 @@ import { overloaded } from '../load/memory-budget.js'
 import { Reservation } from '../load/reservation.js'
 import type { TimeSlices } from '../load/time-slices.js'
 import { clientError, problemOf } from '../problem.js'
-import { ProblemSchema } from '../problem-schema.js'
-import type { ApiRoute } from '../routing/api-route.js'
+import { type ApiRequest, type ApiRoute, route } from '../routing/api-route.js'
 import type { ServerDeps } from '../server-deps.js'
-import {
-  EntrySchema,
-  jsonOf,
-  linesOf,
-  PART_BYTES_MAX,
-  restOf,
-  ScanQuery,
-  ScanSchema,
-  scanOf,
-  scanPart,
-} from './scan.js'
+import { jsonOf, linesOf, PART_BYTES_MAX, restOf, scanOf, scanPart } from './scan.js'
 
 export function scanRoute(deps: ServerDeps): ApiRoute {
-  return {
+  return route({
     method: 'GET',
     path: '/v1/kv',
     operationId: 'scan',
@@ -44,14 +34,14 @@ export function scanRoute(deps: ServerDeps): ApiRoute {
     },
     refusals: ['BAD_ENCODING', 'KEY_TOO_LARGE', 'SNAPSHOT_EXPIRED'],
     handle: (request, reply) => scan(request, reply, deps),
-  }
+  })
 }
 
 const NDJSON = 'application/x-ndjson'
 
-async function scan(request: FastifyRequest, reply: FastifyReply, deps: ServerDeps): Promise<unknown> {
+async function scan(request: ApiRequest<typeof ScanQuery>, reply: FastifyReply, deps: ServerDeps): Promise<unknown> {
   const { gate, clock, budget, slices } = deps
-  const query = request.query as ScanQuery
+  const query = request.query
   const startMs = clock.now()
   const router = gate.admit(startMs, request.raw)
   const state = scanOf(query)

@@ -1,11 +1,12 @@
 import { Buffer } from 'node:buffer'
+import type { ScanAnswer } from '@cordillera/api'
 import { CordilleraError, keyFromBytes } from '@cordillera/base'
 import { keyspacePrefix, spreadKey } from '@cordillera/ranges'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { FakeNode } from '../testing/fake-node.js'
 import { decodeCursor, encodeCursor, type ScanState } from './cursor.js'
-import { jsonOf, type ScanAnswer, scanOf, scanPart } from './scan.js'
+import { jsonOf, scanOf, scanPart } from './scan.js'
 
 const key = fc.uint8Array({ maxLength: 6 }).map(keyFromBytes)
 const scanState: fc.Arbitrary<ScanState> = fc.record({

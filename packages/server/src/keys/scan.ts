@@ -1,3 +1,4 @@
+import type { ScanQuery } from '@cordillera/api'
 import { assert, type Key, prefixEnd } from '@cordillera/base'
 import {
   BUCKET_BYTES,
@@ -7,55 +8,12 @@ import {
   type ScanResult,
   withExpiryMs,
 } from '@cordillera/ranges'
-import { type Static, Type } from 'typebox'
 import { DEFAULT_PAGE_ENTRIES, SMALL_BYTES } from '../limits.js'
 import { badRequest } from '../problem.js'
-import {
-  Count,
-  CursorSchema,
-  EncodingSchema,
-  ExpiresAtSchema,
-  KeyspaceSchema,
-  LimitSchema,
-  SpreadSchema,
-  StrictObject,
-  TimeoutSchema,
-} from '../routing/schemas.js'
 import type { ServedRouter } from '../served-node.js'
 import { decodeCursor, encodeCursor, type ScanState } from './cursor.js'
 import { decodeKey, type EncodedEntry, type Encoding, encodeEntry } from './key-codec.js'
 import { chosenKeyspace, DEFAULT_CHOICE } from './keyspace-parameter.js'
-
-export const ScanQuery = StrictObject({
-  keyspace: Type.Optional(KeyspaceSchema),
-  spread: Type.Optional(SpreadSchema),
-  prefix: Type.Optional(
-    Type.String({ description: 'Only keys with this prefix. Cannot be combined with `start` or `end`.' }),
-  ),
-  start: Type.Optional(Type.String({ description: 'First key, inclusive.' })),
-  end: Type.Optional(Type.String({ description: 'End of the span, exclusive.' })),
-  limit: Type.Optional(LimitSchema),
-  reverse: Type.Optional(Type.Boolean()),
-  values: Type.Optional(Type.Boolean({ description: 'false: return only keys and versions.' })),
-  cursor: Type.Optional(CursorSchema),
-  encoding: Type.Optional(EncodingSchema),
-  timeoutMs: Type.Optional(TimeoutSchema),
-})
-export type ScanQuery = Static<typeof ScanQuery>
-
-export const EntrySchema = Type.Object({
-  key: Type.String(),
-  value: Type.Optional(Type.String()),
-  version: Count,
-  expiresAt: Type.Optional(ExpiresAtSchema),
-  encoding: Type.Optional(Type.String()),
-})
-
-export const ScanSchema = Type.Object({
-  entries: Type.Array(EntrySchema),
-  cursor: Type.Optional(CursorSchema),
-})
-export type ScanAnswer = Static<typeof ScanSchema>
 
 /** A page consists of parts. Each is one answer of the router, with at least one entry. */
 export const PART_BYTES_MAX = 1 << 20

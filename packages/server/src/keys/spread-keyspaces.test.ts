@@ -1,9 +1,9 @@
 import { Buffer } from 'node:buffer'
+import type { ScanAnswer } from '@cordillera/api'
 import { keyspacePrefix, spreadKey } from '@cordillera/ranges'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { range } from '../testing/fake-node.js'
 import { type Served, serveFake } from '../testing/http-client.js'
-import type { ScanAnswer } from './scan.js'
 
 let served: Served
 beforeAll(async () => {

@@ -1,3 +1,4 @@
+import { StrictObject } from '@cordillera/api'
 import { CordilleraError, type ErrorCode } from '@cordillera/base'
 import { withoutTokens } from '@cordillera/ranges'
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
@@ -10,10 +11,9 @@ import { COMMAND_BODY_BYTES_MAX } from '../limits.js'
 import { badRequest, problemOf, sendProblem } from '../problem.js'
 import type { ServerDeps } from '../server-deps.js'
 import { checkedBody, parseJsonBody, type RouteBody, refusalOfParameter } from './json-body.js'
-import { StrictObject } from './schemas.js'
 
 /** One method of one path. Routing, validation and the OpenAPI document all derive from it. */
-export interface ApiRoute {
+export interface ApiRoute<Query extends TObject = TObject, Body extends TObject = TObject> {
   readonly method: 'GET' | 'POST' | 'PUT' | 'DELETE'
   /** In OpenAPI syntax. It can have one numeric parameter, which {@link idOf} returns. */
   readonly path: string
@@ -24,9 +24,9 @@ export interface ApiRoute {
   readonly summary: string
   readonly description?: string
   /** By default, all query parameters are refused. */
-  readonly query?: TObject
+  readonly query?: Query
   /** By default, the body must be empty or `{}`. */
-  readonly body?: RouteBody
+  readonly body?: RouteBody<Body>
   /** `handle` reads and checks the body itself. */
   readonly readsBody?: true
   readonly takesIdempotencyKey?: true
@@ -34,7 +34,21 @@ export interface ApiRoute {
   /** Error codes in addition to those that every route can return. */
   readonly refusals?: readonly ErrorCode[]
   /** Called after the query and the body were validated. */
-  handle(request: FastifyRequest, reply: FastifyReply): unknown
+  handle(request: ApiRequest<Query, Body>, reply: FastifyReply): unknown
+}
+
+export type ApiRequest<Query extends TObject = TObject, Body extends TObject = TObject> = Omit<
+  FastifyRequest,
+  'query' | 'body'
+> & {
+  readonly query: Static<Query>
+  readonly body: Static<Body>
+}
+
+/** Gives `handle` the types of the route's schemas. */
+export function route<Query extends TObject, Body extends TObject>(declared: ApiRoute<Query, Body>): ApiRoute {
+  // A list of routes cannot keep the types of each. `addRoute` validates before it calls `handle`.
+  return declared as unknown as ApiRoute
 }
 
 export interface ApiAnswer {
@@ -98,7 +112,7 @@ function addRoute(app: FastifyInstance, route: ApiRoute, { budget, logins }: Ser
         const command = withoutTokens(`${method} ${request.url} ${JSON.stringify(request.body) ?? ''}`.trim())
         logins.of(request.raw).audit('admin-command', { command })
       }
-      return route.handle(request, reply)
+      return route.handle(request as ApiRequest, reply)
     },
   })
 }
@@ -116,6 +130,6 @@ function allowedMethods(routes: readonly ApiRoute[], path: string): string {
     .join(', ')
 }
 
-export function idOf(request: FastifyRequest): number {
+export function idOf(request: Pick<FastifyRequest, 'params'>): number {
   return (request.params as Static<typeof IdParams>).id
 }

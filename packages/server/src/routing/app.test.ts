@@ -1,10 +1,9 @@
 import { Buffer } from 'node:buffer'
 import { once } from 'node:events'
 import { type IncomingMessage, request } from 'node:http'
+import type { RangesPage, ScanAnswer } from '@cordillera/api'
 import { CordilleraError } from '@cordillera/base'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
-import type { RangesPage } from '../admin/range-pages.js'
-import type { ScanAnswer } from '../keys/scan.js'
 import { range } from '../testing/fake-node.js'
 import { type Answer, type Served, serveFake } from '../testing/http-client.js'
 

@@ -4,8 +4,8 @@ import type { TObject, TSchema } from 'typebox'
 import { Value } from 'typebox/value'
 import { badRequest, shown } from '../problem.js'
 
-export interface RouteBody {
-  readonly schema: TObject
+export interface RouteBody<Schema extends TObject = TObject> {
+  readonly schema: Schema
   /** Refuse a missing body even if all members are optional. */
   readonly required?: true | undefined
   readonly examples: Readonly<Record<string, object>>

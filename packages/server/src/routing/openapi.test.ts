@@ -1,8 +1,8 @@
+import { ClusterSettingsSchema } from '@cordillera/api'
 import { errorKinds, silentLogger } from '@cordillera/base'
 import { Validator } from '@seriousme/openapi-schema-validator'
 import fastify from 'fastify'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { ClusterSettingsSchema } from '../admin/settings-schema.js'
 import { ServerMetrics } from '../metrics/server-metrics.js'
 import { createServerDeps } from '../server-deps.js'
 import { type Served, serveFake, testClock } from '../testing/http-client.js'
@@ -93,8 +93,8 @@ describe('the OpenAPI document', () => {
     expect(examples.length).toBeGreaterThan(4)
     for (const example of examples) {
       const { detail, code } = (await served.send(example)).json()
-      // Two examples pass validation, but do not fit the fake's ranges and nodes.
-      const isOfTheFake = /^the key is not in range|there is no node 4/.test(detail ?? '')
+      // One example passes validation, but does not fit the fake's nodes.
+      const isOfTheFake = /there is no node 4/.test(detail ?? '')
       if (!isOfTheFake) expect([example, code]).toEqual([example, undefined])
     }
   })

@@ -1,11 +1,8 @@
+import { ClusterSettingsSchema, NodeSchema, OperatorSchema, ProblemSchema, RangeSchema } from '@cordillera/api'
 import { type ErrorCode, errorKinds } from '@cordillera/base'
 import type { TSchema } from 'typebox'
-import { NodeSchema, RangeSchema } from '../admin/cluster-schemas.js'
-import { OperatorSchema } from '../admin/operator-schemas.js'
-import { ClusterSettingsSchema } from '../admin/settings-schema.js'
 import { kvPathItem, LOGIN_ERRORS } from '../keys/kv-openapi.js'
 import { PROBLEM_TYPE } from '../problem.js'
-import { ProblemSchema } from '../problem-schema.js'
 import type { ApiAnswer, ApiRoute } from './api-route.js'
 import { needsBody, type RouteBody } from './json-body.js'
 

@@ -1,4 +1,5 @@
 import { Buffer } from 'node:buffer'
+import type { ClusterInfo, NodeInfo, RangeFilter, RangeInfo } from '@cordillera/api'
 import { CordilleraError, type Diagnosis, type Key, localDiagnosis, type Version } from '@cordillera/base'
 import {
   keyspacePrefix,
@@ -8,8 +9,7 @@ import {
   type VersionedValue,
   type WriteGuard,
 } from '@cordillera/ranges'
-import type { ClusterInfo, NodeInfo, RangeInfo } from '../admin/cluster-schemas.js'
-import type { ServedNode, ServedRangeFilter, ServedRouter, WriteDone } from '../served-node.js'
+import type { ServedNode, ServedRouter, WriteDone } from '../served-node.js'
 import { FakePlacement } from './fake-placement.js'
 
 type Outcome = Version | CordilleraError
@@ -28,7 +28,7 @@ export class FakeNode implements ServedNode {
   readonly pages: ScanPlan[] = []
   /** Clear this map to expire all snapshots. */
   readonly snapshots = new Map<Version, ReadonlyMap<Key, VersionedValue>>()
-  readonly filters: ServedRangeFilter[] = []
+  readonly filters: RangeFilter[] = []
   unready: string | undefined
   /** If set, all reads and writes fail with this error. */
   failure: CordilleraError | undefined
@@ -95,9 +95,10 @@ export class FakeNode implements ServedNode {
     return [node(1), node(2)]
   }
 
-  async ranges(filter: ServedRangeFilter): Promise<{ ranges: RangeInfo[] }> {
+  async ranges(filter: RangeFilter): Promise<{ ranges: RangeInfo[] }> {
     this.filters.push(filter)
-    const { key } = filter
+    const { key, rangeId } = filter
+    if (rangeId !== undefined) return { ranges: this.rangeList.filter((one) => one.rangeId === rangeId) }
     return { ranges: key === undefined ? this.rangeList : this.rangeList.filter((one) => holds(one, key)) }
   }
 

@@ -1,7 +1,7 @@
+import type { ClusterSettings, OperatorInfo, OperatorRequest, RangeExplanation, RangeHashes } from '@cordillera/api'
 import { CordilleraError } from '@cordillera/base'
-import type { OperatorInfo, RangeExplanation, RangeHashes } from '../admin/operator-schemas.js'
-import type { ClusterSettings } from '../admin/settings-schema.js'
-import type { OperatorRequest, ServedPlacement } from '../served-node.js'
+import { DEFAULT_SETTINGS } from '@cordillera/ranges'
+import type { ServedPlacement } from '../served-node.js'
 
 /** Records requests. Its operators run until a test calls {@link end}. */
 export class FakePlacement implements ServedPlacement {
@@ -12,20 +12,7 @@ export class FakePlacement implements ServedPlacement {
   next: Pick<OperatorInfo, 'state' | 'error' | 'result' | 'goal'> = { state: 'running' }
   startFailure: Error | undefined
   waitFailure: Error | undefined
-  current: ClusterSettings = {
-    placementEnabled: true,
-    replicas: 3,
-    rangeSplitBytes: 64 << 20,
-    rangeMergeBytes: 16 << 20,
-    rangeMergeCooldownMs: 300_000,
-    rangeSplitLoadPerSec: 0,
-    deadNodeAfterMs: 300_000,
-    movesPerNodeMax: 2,
-    snapshotBytesPerSecMax: 32 << 20,
-    watchHistoryMs: 600_000,
-    watchHistoryBytesMax: 2 ** 30,
-    balanceTolerance: 0.05,
-  }
+  current: ClusterSettings = { ...DEFAULT_SETTINGS }
   readonly #waiting = new Set<() => void>()
   readonly #rangeIds: () => number[]
 

@@ -1,11 +1,11 @@
 import { Buffer } from 'node:buffer'
 import { Agent, type IncomingHttpHeaders, request } from 'node:http'
 import { connect } from 'node:net'
+import type { Problem } from '@cordillera/api'
 import type { Clock, Logger } from '@cordillera/base'
 import type { Authenticator } from '@cordillera/ranges'
 import { HttpServer } from '../http-server.js'
 import type { HttpLimits } from '../limits.js'
-import type { Problem } from '../problem-schema.js'
 import { FakeNode } from './fake-node.js'
 
 /** A server with a fake node on a free loopback port, and a client for it. */

@@ -1,10 +1,7 @@
-import { Type } from 'typebox'
-import { EntrySchema } from '../keys/scan.js'
-import { ProblemSchema } from '../problem-schema.js'
-import type { ApiRoute } from '../routing/api-route.js'
-import { Count } from '../routing/schemas.js'
+import { WatchLineSchema, WatchQuery } from '@cordillera/api'
+import { type ApiRoute, route } from '../routing/api-route.js'
 import type { ServerDeps } from '../server-deps.js'
-import { planOf, WatchQuery } from './watch-query.js'
+import { planOf } from './watch-query.js'
 import { EVENT_STREAM, JSON_LINES, WatchStream } from './watch-stream.js'
 
 const DESCRIPTION = [
@@ -16,29 +13,8 @@ const DESCRIPTION = [
   'The header `Last-Event-ID` overrides `since`.',
 ].join(' ')
 
-const { version: _, ...entry } = EntrySchema.properties
-
-const ItemSchema = Type.Union(
-  [
-    Type.Object({
-      version: Count,
-      events: Type.Array(Type.Object({ type: Type.Enum(['put', 'del', 'expire']), ...entry })),
-      reset: Type.Optional(Type.Literal(true)),
-      more: Type.Optional(Type.Literal(true)),
-      heldBy: Type.Optional(Type.Object({ rangeId: Count, reason: Type.Enum(['transaction', 'unavailable']) })),
-    }),
-    Type.Object({
-      error: Type.Intersect([
-        ProblemSchema,
-        Type.Object({ details: Type.Optional(Type.Object({ version: Type.Optional(Count) })) }),
-      ]),
-    }),
-  ],
-  { description: 'One line, or the data of one event.' },
-)
-
 export function watchRoute(deps: ServerDeps): ApiRoute {
-  return {
+  return route({
     method: 'GET',
     path: '/v1/watch',
     operationId: 'watch',
@@ -48,11 +24,14 @@ export function watchRoute(deps: ServerDeps): ApiRoute {
     description: DESCRIPTION,
     query: WatchQuery,
     answers: {
-      200: { description: 'The watch has started.', streams: { [JSON_LINES]: ItemSchema, [EVENT_STREAM]: ItemSchema } },
+      200: {
+        description: 'The watch has started.',
+        streams: { [JSON_LINES]: WatchLineSchema, [EVENT_STREAM]: WatchLineSchema },
+      },
     },
     refusals: ['BAD_ENCODING', 'KEY_EMPTY', 'KEY_TOO_LARGE', 'COMPACTED'],
     handle: (request, reply) => {
-      const query = request.query as WatchQuery
+      const query = request.query
       const plan = planOf(query, String(request.headers['last-event-id'] ?? ''))
       const stream = new WatchStream(deps, reply.hijack().raw, {
         isEventStream: request.headers.accept?.includes(EVENT_STREAM) === true,
@@ -64,5 +43,5 @@ export function watchRoute(deps: ServerDeps): ApiRoute {
       })
       return stream.run(plan)
     },
-  }
+  })
 }

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
+import type { OperatorInfo } from '@cordillera/api'
 import { CordilleraError } from '@cordillera/base'
-import type { OperatorInfo } from '@cordillera/cluster'
 import { keyspacePrefix, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'

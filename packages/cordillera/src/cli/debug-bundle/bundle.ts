@@ -1,7 +1,6 @@
+import type { NodeHistory, NodeInfo, RangeInfo } from '@cordillera/api'
 import { CordilleraError } from '@cordillera/base'
-import type { RangeInfo } from '@cordillera/node'
-import { type History, messageOf, version } from '@cordillera/runtime'
-import type { NodeInfo } from '@cordillera/server'
+import { messageOf, version } from '@cordillera/runtime'
 import { type ApiClient, queryOf } from '../api-client.js'
 import { Redactor } from './redactor.js'
 
@@ -80,7 +79,7 @@ export class Bundle {
   }
 
   async #addHistory(folder: string, target: string): Promise<boolean> {
-    const history = await this.#fetch<History>(folder, target)
+    const history = await this.#fetch<NodeHistory>(folder, target)
     if (history === undefined) return false
     this.files.set(`${folder}/events.jsonl`, history.events.map((event) => this.#redactor.json(event)).join(''))
     this.files.set(`${folder}/metrics.csv`, formatCsv(history.metrics))
@@ -149,7 +148,7 @@ function isSick({ leader, replicas }: RangeInfo): boolean {
   return leader === null || replicas.some(({ lag }) => lag === null || lag > LAG_ENTRIES_MAX)
 }
 
-function formatCsv({ names, samples }: History['metrics']): string {
+function formatCsv({ names, samples }: NodeHistory['metrics']): string {
   const heading = names.map((name) => `"${name.replaceAll('"', '""')}"`)
   const rows = samples.map((sample) => names.map((_, column) => sample[column] ?? ''))
   return [heading, ...rows].map((row) => `${row.join()}\n`).join('')

@@ -1,6 +1,7 @@
 import { type ErrorCode, errorKinds } from '@cordillera/base'
-import { type Static, Type } from 'typebox'
-import { OperatorSchema } from './admin/operator-schemas.js'
+import { Type } from 'typebox'
+import { OperatorSchema } from './operators.js'
+import type { Info } from './parameters.js'
 
 const codes = Object.keys(errorKinds) as ErrorCode[]
 
@@ -36,4 +37,4 @@ export const ProblemSchema = Type.Object(
   },
   { description: 'RFC 9457. `operator` is present if the request waited for an operator that failed.' },
 )
-export type Problem = Readonly<Static<typeof ProblemSchema>>
+export type Problem = Info<typeof ProblemSchema>

@@ -1,9 +1,29 @@
+import type { Key } from '@cordillera/base'
 import { type Static, Type } from 'typebox'
-import { Count, EncodingSchema, SpreadSchema, StrictObject, TimeoutSchema } from '../routing/schemas.js'
+import { Count, EncodingSchema, type Info, SpreadSchema, StrictObject, TimeoutSchema } from './parameters.js'
 
 const Id = Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER })
 
 export const NODE_COMMANDS = ['drain', 'undrain', 'decommission', 'recommission'] as const
+
+export type NodeCommand = (typeof NODE_COMMANDS)[number]
+
+/** A command as the server passes it to the placement driver, which checks it. */
+export type OperatorRequest =
+  | {
+      readonly kind: 'split'
+      readonly rangeId: number
+      /** Includes the keyspace prefix. By default the middle of the range. */
+      readonly key?: Key
+      /** The expected `epoch.version`. */
+      readonly version?: number
+      /** Leaves the new boundary unpinned. */
+      readonly mayMerge?: true
+    }
+  | { readonly kind: 'merge'; readonly rangeId: number; readonly version?: number }
+  | { readonly kind: 'transfer-leader'; readonly rangeId: number; readonly nodeId: number }
+  | { readonly kind: 'change-replicas'; readonly rangeId: number; readonly add?: number; readonly remove?: number }
+  | { readonly kind: NodeCommand; readonly nodeId: number }
 
 const OPERATOR_KINDS = ['split', 'merge', 'transfer-leader', 'change-replicas', ...NODE_COMMANDS, 'recover'] as const
 const OPERATOR_STATES = ['running', 'done', 'failed', 'cancelled'] as const
@@ -53,7 +73,8 @@ export const OperatorSchema = Type.Object(
   },
   { description: 'A running or finished change of placement.' },
 )
-export type OperatorInfo = Readonly<Static<typeof OperatorSchema>>
+export type OperatorInfo = Info<typeof OperatorSchema>
+export type OperatorGoal = Info<typeof GoalSchema>
 
 export const OperatorAnswerSchema = Type.Object({ operator: OperatorSchema })
 export const OperatorsSchema = Type.Object({ operators: Type.Array(OperatorSchema) })
@@ -120,12 +141,12 @@ const DecisionSchema = Type.Object({
   detail: Type.String({ description: 'The reason in words.' }),
 })
 
-export const ExplanationSchema = Type.Object({ rangeId: Id, decisions: Type.Array(DecisionSchema) })
-export interface RangeExplanation {
-  readonly rangeId: number
-  /** Newest first. */
-  readonly decisions: readonly Readonly<Static<typeof DecisionSchema>>[]
-}
+export const ExplanationSchema = Type.Object({
+  rangeId: Id,
+  decisions: Type.Array(DecisionSchema, { description: 'Newest first.' }),
+})
+export type RangeExplanation = Info<typeof ExplanationSchema>
+export type RangeDecision = Info<typeof DecisionSchema>
 
 const ReplicaHashSchema = Type.Object({
   nodeId: Id,
@@ -145,6 +166,9 @@ export const HashesSchema = Type.Object({
     }),
   ),
 })
+/** Each voter's hash at one snapshot. The log up to `index` has all writes of that snapshot. */
+export type RangeHashes = Info<typeof HashesSchema>['ranges'][number]
+
 export const ScrubSchema = Type.Object({
   rangeId: Id,
   result: Type.Union([Type.Literal('consistent'), Type.Literal('diverged'), Type.Literal('incomplete')], {
@@ -152,10 +176,4 @@ export const ScrubSchema = Type.Object({
   }),
   replicas: Type.Array(ReplicaHashSchema),
 })
-export type ScrubInfo = Static<typeof ScrubSchema>
-
-export interface RangeHashes {
-  readonly rangeId: number
-  readonly index: number
-  readonly replicas: readonly Readonly<Static<typeof ReplicaHashSchema>>[]
-}
+export type ScrubInfo = Info<typeof ScrubSchema>

@@ -1,7 +1,7 @@
-import { type Static, Type } from 'typebox'
-import { Count } from '../routing/schemas.js'
+import { Type } from 'typebox'
+import { Count, type Info } from './parameters.js'
 
-export type UpgradeInfo = Static<typeof UpgradeSchema>
+export type UpgradeInfo = Info<typeof UpgradeSchema>
 export const UpgradeSchema = Type.Object({
   protocol: Type.Integer({ description: 'The protocol in use. It fixes the formats of messages and files.' }),
   next: Type.Union([Type.Integer(), Type.Null()], { description: 'The protocol that finalizing brings, if any.' }),

@@ -1,7 +1,17 @@
-import type { Finding } from '@cordillera/base'
+import type { Key, NodeId, RangeId } from '@cordillera/base'
+import type { Span } from '@cordillera/ranges'
 import { type Static, Type } from 'typebox'
-import { Count, CursorSchema, EncodingSchema, LimitSchema, SpreadSchema, StrictObject } from '../routing/schemas.js'
-import { FindingsSchema } from './doctor-schemas.js'
+import { FindingsSchema } from './doctor.js'
+import {
+  Count,
+  CursorSchema,
+  EncodingSchema,
+  type Info,
+  LimitSchema,
+  Nullable,
+  SpreadSchema,
+  StrictObject,
+} from './parameters.js'
 
 export const ClusterSchema = Type.Object({
   clusterId: Type.String(),
@@ -15,7 +25,7 @@ export const ClusterSchema = Type.Object({
   health: Type.String({ description: 'The health in one sentence.' }),
   findings: FindingsSchema,
 })
-export type ClusterInfo = Readonly<Omit<Static<typeof ClusterSchema>, 'findings'> & { findings: readonly Finding[] }>
+export type ClusterInfo = Info<typeof ClusterSchema>
 
 const NODE_STATES = ['live', 'dead', 'draining', 'decommissioning', 'decommissioned'] as const
 
@@ -48,18 +58,21 @@ export const NodeSchema = Type.Object({
   fsyncP99Ms: Type.Number(),
   certificate: Type.Optional(CertificateSchema),
 })
-export type NodeInfo = Readonly<Static<typeof NodeSchema>>
+export type NodeInfo = Info<typeof NodeSchema>
+export type NodeState = NodeInfo['state']
 export const NodesSchema = Type.Object({ nodes: Type.Array(NodeSchema) })
 
 const CountOrNull = Type.Union([Count, Type.Null()], { description: 'Null if the node did not answer.' })
 
+export const ReplicaTypeSchema = Type.Enum(['voter', 'incoming', 'outgoing', 'learner'])
+
 const RangeReplicaSchema = Type.Object({
   replicaId: Count,
   nodeId: Count,
-  type: Type.Enum(['voter', 'incoming', 'outgoing', 'learner']),
+  type: ReplicaTypeSchema,
   commitIndex: CountOrNull,
   appliedIndex: CountOrNull,
-  lag: CountOrNull,
+  lag: Nullable(Count, "The leader's last index minus the applied index. Null unless both answered."),
 })
 
 export const RangeSchema = Type.Object({
@@ -79,12 +92,14 @@ export const RangeSchema = Type.Object({
   writesPerSec: Type.Number(),
   replicas: Type.Array(RangeReplicaSchema),
 })
-type RangeRow = Static<typeof RangeSchema>
 
-/** A range as the node reports it. The bounds are byte strings without the keyspace prefix. */
-export type RangeInfo = Readonly<Omit<RangeRow, 'encoding' | 'replicas'>> & {
-  readonly replicas: readonly Readonly<RangeRow['replicas'][number]>[]
-}
+/**
+ * In an answer, the bounds are text or base64url. A node reports them as byte strings, without
+ * `encoding`. Neither has the keyspace prefix.
+ */
+export type RangeInfo = Info<typeof RangeSchema>
+export type RangeReplicaInfo = Info<typeof RangeReplicaSchema>
+export type RangesPage = Info<typeof RangesSchema>
 export const RangesSchema = Type.Object({ ranges: Type.Array(RangeSchema), cursor: Type.Optional(CursorSchema) })
 
 export const RangesQuery = StrictObject({
@@ -102,3 +117,14 @@ export const RangesQuery = StrictObject({
   cursor: Type.Optional(CursorSchema),
 })
 export type RangesQuery = Static<typeof RangesQuery>
+
+/** A {@link RangesQuery} as the server passes it to the node. Keys include their keyspace prefix. */
+export interface RangeFilter {
+  readonly rangeId?: RangeId
+  /** Only the range of this key. */
+  readonly key?: Key
+  /** Only ranges with a replica on this node. */
+  readonly node?: NodeId
+  /** Only ranges that overlap this span. */
+  readonly span?: Span
+}

@@ -1,6 +1,16 @@
 import { EXPIRES_AT_MS_MAX, TTL_MS_MAX } from '@cordillera/ranges'
-import { type TObject, type TProperties, Type } from 'typebox'
-import { PAGE_ENTRIES_MAX, TIMEOUT_MS_MAX } from '../limits.js'
+import { type Static, type TNull, type TObject, type TProperties, type TSchema, type TUnion, Type } from 'typebox'
+
+export const TIMEOUT_MS_MAX = 60_000
+export const PAGE_ENTRIES_MAX = 10_000
+
+/** The type of a schema, read-only at every depth. */
+export type Info<Schema extends TSchema> = DeepReadonly<Static<Schema>>
+export type DeepReadonly<T> = { readonly [Name in keyof T]: DeepReadonly<T[Name]> }
+
+export function Nullable<Schema extends TSchema>(schema: Schema, description: string): TUnion<[Schema, TNull]> {
+  return Type.Union([schema, Type.Null()], { description })
+}
 
 /** Refuses unknown members, so that a misspelled parameter is never ignored. */
 export function StrictObject<Properties extends TProperties>(properties: Properties): TObject<Properties> {
@@ -35,4 +45,8 @@ export const EncodingSchema = Type.Enum(['hex', 'base64url'], {
 })
 export const SpreadSchema = Type.Boolean({
   description: 'true: use the hash-partitioned keyspace of this name, which is separate from the plain one.',
+})
+export const StoredKeySchema = Type.String({
+  description:
+    'A key as it is stored, with one character per byte. It has the name of its keyspace, then U+0000 and the key. A hash-partitioned keyspace has U+0001 and a bucket instead of U+0000. Keys below U+0001 belong to the system range.',
 })

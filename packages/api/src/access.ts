@@ -1,5 +1,5 @@
 import { type Static, Type } from 'typebox'
-import { Count, EncodingSchema, KeyspaceSchema, StrictObject } from '../routing/schemas.js'
+import { Count, EncodingSchema, type Info, KeyspaceSchema, Nullable, StrictObject } from './parameters.js'
 
 const AccessLevel = Type.Enum(['read', 'write'], { description: '`write` includes `read`.' })
 const Enforced = Type.Boolean({ description: 'False without TLS. Everybody may then do everything.' })
@@ -17,7 +17,7 @@ const keys = {
 }
 
 /** The members that each action takes. */
-export const ACTIONS = {
+export const ACCESS_ACTIONS = {
   'set-user': StrictObject({ user, roles }),
   'remove-user': StrictObject({ user }),
   'create-token': StrictObject({ user, expiresInMs }),
@@ -26,11 +26,11 @@ export const ACTIONS = {
   revoke: StrictObject({ role, ...keys }),
   'remove-role': StrictObject({ role }),
 }
-type Actions = typeof ACTIONS
+type Actions = typeof ACCESS_ACTIONS
 export type AccessCommand = { [Action in keyof Actions]: { action: Action } & Static<Actions[Action]> }[keyof Actions]
 
 export const AccessCommandSchema = StrictObject({
-  action: Type.Enum(Object.keys(ACTIONS)),
+  action: Type.Enum(Object.keys(ACCESS_ACTIONS)),
   user: Type.Optional(user),
   roles: Type.Optional(roles),
   expiresInMs,
@@ -64,3 +64,16 @@ export const AccessSchema = Type.Object({
   }),
 })
 export type AccessInfo = Static<typeof AccessSchema>
+
+/** `GET /v1/whoami`. A missing or invalid login is not an error here. */
+export type Whoami = Info<typeof WhoamiSchema>
+export const WhoamiSchema = Type.Object({
+  enforced: Enforced,
+  user: Nullable(Type.String(), 'Null without a valid login, and if logins are not enforced.'),
+  roles: Type.Array(role),
+  isAdmin: Type.Boolean({ description: 'The caller may run commands.' }),
+  isViewer: Type.Boolean({ description: 'The caller may see the state of the cluster.' }),
+  canReadAll: Type.Boolean({ description: 'The caller may read every key, whatever `grants` says.' }),
+  canWriteAll: Type.Boolean(),
+  grants: Type.Array(Grant, { description: 'The grants of all its roles.' }),
+})

@@ -1,6 +1,9 @@
 import { FINDING_CODES, SEVERITIES } from '@cordillera/base'
 import { Type } from 'typebox'
-import { Count } from '../routing/schemas.js'
+import { Count } from './parameters.js'
+
+/** The types are in `base`, because findings also come from a data directory without a node. */
+export type { Diagnosis, Finding } from '@cordillera/base'
 
 export const FindingsSchema = Type.Array(
   Type.Object({

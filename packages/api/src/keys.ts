@@ -1,0 +1,112 @@
+import { type Static, Type } from 'typebox'
+import {
+  Count,
+  CursorSchema,
+  EncodingSchema,
+  ExpiresAtSchema,
+  type Info,
+  KeyspaceSchema,
+  LimitSchema,
+  SpreadSchema,
+  StrictObject,
+  TimeoutSchema,
+} from './parameters.js'
+import { ProblemSchema } from './problem.js'
+
+export const ScanQuery = StrictObject({
+  keyspace: Type.Optional(KeyspaceSchema),
+  spread: Type.Optional(SpreadSchema),
+  prefix: Type.Optional(
+    Type.String({ description: 'Only keys with this prefix. Cannot be combined with `start` or `end`.' }),
+  ),
+  start: Type.Optional(Type.String({ description: 'First key, inclusive.' })),
+  end: Type.Optional(Type.String({ description: 'End of the span, exclusive.' })),
+  limit: Type.Optional(LimitSchema),
+  reverse: Type.Optional(Type.Boolean()),
+  values: Type.Optional(Type.Boolean({ description: 'false: return only keys and versions.' })),
+  resumable: Type.Optional(
+    Type.Boolean({
+      description:
+        'false: return `more` instead of a `cursor`. A cursor keeps its snapshot for five minutes, which slows writes.',
+    }),
+  ),
+  cursor: Type.Optional(CursorSchema),
+  encoding: Type.Optional(EncodingSchema),
+  timeoutMs: Type.Optional(TimeoutSchema),
+})
+export type ScanQuery = Static<typeof ScanQuery>
+
+export const EntrySchema = Type.Object({
+  key: Type.String(),
+  value: Type.Optional(Type.String()),
+  version: Count,
+  expiresAt: Type.Optional(ExpiresAtSchema),
+  encoding: Type.Optional(Type.String()),
+})
+
+export type EntryInfo = Info<typeof EntrySchema>
+
+export const ScanSchema = Type.Object({
+  entries: Type.Array(EntrySchema),
+  cursor: Type.Optional(CursorSchema),
+  more: Type.Optional(Type.Literal(true, { description: 'With `resumable=false`: further entries follow.' })),
+})
+export type ScanAnswer = Static<typeof ScanSchema>
+
+export type Keyspaces = Info<typeof KeyspacesSchema>
+export const KeyspacesSchema = Type.Object({
+  keyspaces: Type.Array(Type.Object({ name: Type.String(), spread: Type.Boolean() })),
+})
+
+const { keyspace, spread, prefix, start, end, encoding } = ScanQuery.properties
+
+export const WatchQuery = StrictObject({
+  keyspace,
+  spread,
+  key: Type.Optional(Type.String({ description: 'Only this key.' })),
+  prefix,
+  start,
+  end,
+  since: Type.Optional(
+    Type.Integer({
+      minimum: 0,
+      maximum: Number.MAX_SAFE_INTEGER,
+      description: 'Send the changes after this version; by default from now on.',
+    }),
+  ),
+  initial: Type.Optional(
+    Type.Boolean({ description: 'Begin with the existing entries. With `since`, only if that is too old.' }),
+  ),
+  values: Type.Optional(Type.Boolean({ description: 'false: send only keys.' })),
+  progressMs: Type.Optional(
+    Type.Integer({
+      minimum: 10,
+      maximum: 600_000,
+      description: 'Send the version after this many milliseconds of silence; by default 10,000.',
+    }),
+  ),
+  encoding,
+})
+export type WatchQuery = Static<typeof WatchQuery>
+
+const { version: _, ...entry } = EntrySchema.properties
+
+export type WatchLine = Info<typeof WatchLineSchema>
+export const WatchLineSchema = Type.Union(
+  [
+    Type.Object({
+      version: Count,
+      events: Type.Array(Type.Object({ type: Type.Enum(['put', 'del', 'expire']), ...entry })),
+      reset: Type.Optional(Type.Literal(true)),
+      more: Type.Optional(Type.Literal(true)),
+      heldBy: Type.Optional(Type.Object({ rangeId: Count, reason: Type.Enum(['transaction', 'unavailable']) })),
+    }),
+    Type.Object({
+      error: Type.Intersect([
+        ProblemSchema,
+        Type.Object({ details: Type.Optional(Type.Object({ version: Type.Optional(Count) })) }),
+      ]),
+    }),
+  ],
+  { description: 'One line, or the data of one event.' },
+)

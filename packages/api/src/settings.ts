@@ -1,0 +1,23 @@
+import { CLUSTER_SETTINGS, type ClusterSettings } from '@cordillera/ranges'
+import { type TBoolean, type TNumber, Type } from 'typebox'
+import { StrictObject } from './parameters.js'
+
+export type { ClusterSettings }
+
+type Properties = {
+  -readonly [Name in keyof ClusterSettings]: ClusterSettings[Name] extends boolean ? TBoolean : TNumber
+}
+
+function properties(withDefaults: boolean): Properties {
+  const schemas = Object.entries(CLUSTER_SETTINGS).map(([name, { type, default: value, ...rest }]) => {
+    const create = { boolean: Type.Boolean, integer: Type.Integer, number: Type.Number }[type]
+    return [name, create(withDefaults ? { ...rest, default: value } : rest)]
+  })
+  return Object.fromEntries(schemas)
+}
+
+/** Bounds each setting by itself. The node checks rules that involve two settings. */
+export const ClusterSettingsSchema = StrictObject(properties(true))
+
+/** Has no defaults, because a setting that is left out keeps its value. */
+export const SettingsPatchSchema = Type.Partial(StrictObject(properties(false)), { additionalProperties: false })

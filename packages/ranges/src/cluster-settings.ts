@@ -1,0 +1,107 @@
+const GIB = 2 ** 30
+const WEEK_MS = 7 * 24 * 3_600_000
+
+/**
+ * The default, the bounds and the meaning of each cluster-wide setting. The table is plain data, so
+ * the engine can read it without loading the schemas that `api` builds from it.
+ */
+export const CLUSTER_SETTINGS = {
+  placementEnabled: {
+    type: 'boolean',
+    default: true,
+    description: 'Split, merge and move ranges automatically. Commands work either way.',
+  },
+  replicas: {
+    type: 'integer',
+    default: 3,
+    minimum: 1,
+    maximum: 9,
+    description: 'Replicas of each range. Rounded down to an odd number, and limited by the number of nodes.',
+  },
+  rangeSplitBytes: {
+    type: 'integer',
+    default: 64 << 20,
+    minimum: 64 * 1024,
+    maximum: 16 * GIB,
+    description: 'Split ranges that are larger than this.',
+  },
+  rangeMergeBytes: {
+    type: 'integer',
+    default: 16 << 20,
+    minimum: 0,
+    maximum: 16 * GIB,
+    description: 'Merge idle ranges that are smaller than this; 0: never. At most half of rangeSplitBytes.',
+  },
+  rangeMergeCooldownMs: {
+    type: 'integer',
+    default: 300_000,
+    minimum: 0,
+    maximum: WEEK_MS,
+    description: 'Time after a split or merge before the range may be merged automatically.',
+  },
+  rangeSplitLoadPerSec: {
+    type: 'integer',
+    default: 250,
+    minimum: 0,
+    maximum: 10_000_000,
+    description:
+      'Split ranges with more reads and writes per second than this, if their leader is busy and another machine or core has room; 0: never.',
+  },
+  deadNodeAfterMs: {
+    type: 'integer',
+    default: 300_000,
+    minimum: 1_000,
+    maximum: WEEK_MS,
+    description: 'Replace the replicas of a node after this time without contact.',
+  },
+  movesPerNodeMax: {
+    type: 'integer',
+    default: 2,
+    minimum: 1,
+    maximum: 64,
+    description: 'Maximum concurrent replica moves to or from one node.',
+  },
+  snapshotBytesPerSecMax: {
+    type: 'integer',
+    default: 32 << 20,
+    minimum: 64 * 1024,
+    maximum: 10 * GIB,
+    description: 'Maximum bandwidth that one node uses to send Raft snapshots.',
+  },
+  balanceTolerance: {
+    type: 'number',
+    default: 0.1,
+    minimum: 0,
+    maximum: 1,
+    description: 'Imbalance between nodes that triggers a move: 0.05 is 5 %.',
+  },
+  watchHistoryMs: {
+    type: 'integer',
+    default: 600_000,
+    minimum: 1_000,
+    maximum: WEEK_MS,
+    description: 'How long stores keep the changes of watched spans.',
+  },
+  watchHistoryBytesMax: {
+    type: 'integer',
+    default: GIB,
+    minimum: 64 * 1024,
+    maximum: 64 * GIB,
+    description: 'Maximum size of these changes on one store.',
+  },
+} as const
+
+type Table = typeof CLUSTER_SETTINGS
+export type ClusterSettings = {
+  readonly [Name in keyof Table]: Table[Name]['type'] extends 'boolean' ? boolean : number
+}
+
+export const DEFAULT_SETTINGS = Object.fromEntries(
+  Object.entries(CLUSTER_SETTINGS).map(([name, setting]) => [name, setting.default]),
+) as ClusterSettings
+
+/** The defaults of the settings that limit each store's history of changes. */
+export const WATCH_HISTORY = {
+  watchHistoryMs: DEFAULT_SETTINGS.watchHistoryMs,
+  watchHistoryBytesMax: DEFAULT_SETTINGS.watchHistoryBytesMax,
+}
