@@ -9,7 +9,7 @@ import {
   SystemClock,
   startNode,
 } from '@cordillera/runtime'
-import { collectBuffersEarly, tuneHeapGrowth } from './heap-growth.js'
+import { releaseBuffersEarly, tuneHeapGrowth } from './heap-growth.js'
 import { printError } from './print-error.js'
 
 /**
@@ -61,7 +61,7 @@ export async function runStart(config: StartConfig, siblings?: Siblings): Promis
   process.on('unhandledRejection', (error) => fail('unhandled-rejection', error))
   reportFatalErrors(config.dataPath)
   tuneHeapGrowth(siblings?.plan.count)
-  collectBuffersEarly(siblings?.plan.count)
+  releaseBuffersEarly(logger, siblings?.plan.count)
   try {
     started = await startNode(config, logger, new SystemClock(), siblings)
     await lastExit.onStarted()
