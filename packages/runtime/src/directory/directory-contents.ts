@@ -1,4 +1,4 @@
-import { existsSync, statSync } from 'node:fs'
+import { existsSync, realpathSync, statSync } from 'node:fs'
 import { readdir, rm } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
 import { CordilleraError } from '@cordillera/base'
@@ -123,10 +123,20 @@ function isHarmless(name: string): boolean {
 
 /**
  * If this process is root and the store is another user's, returns that user's id. Root must then
- * create no file, because the user could not open it. The owner of the directory itself says
- * nothing, since a container's volume often belongs to a user of the host.
+ * create no file, because the user could not open it.
+ *
+ * A directory without a store counts as its owner's, unless the whole file system is that user's.
+ * That is usually the volume of a container, which belongs to a user of the host.
  */
 export function userAtRiskFromRoot(path: string): number | undefined {
   if (process.geteuid?.() !== 0) return undefined
-  return [LOG, STATE].map((name) => statSync(join(path, name), { throwIfNoEntry: false })?.uid).find(Boolean)
+  const store = [LOG, STATE].flatMap((name) => statSync(join(path, name), { throwIfNoEntry: false }) ?? [])
+  if (store.length > 0) return store.map(({ uid }) => uid).find(Boolean)
+  const { uid } = statSync(path)
+  return uid === 0 || uid === statSync(mountPointOf(realpathSync(path))).uid ? undefined : uid
+}
+
+function mountPointOf(path: string): string {
+  const parent = dirname(path)
+  return parent === path || statSync(parent).dev !== statSync(path).dev ? path : mountPointOf(parent)
 }

@@ -1,3 +1,4 @@
+import { spawnSync } from 'node:child_process'
 import { chown, mkdtemp, readdir, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -37,7 +38,6 @@ describe('a data directory', () => {
   })
 
   it.runIf(process.geteuid?.() === 0)('refuses root if its store belongs to another user', async () => {
-    await chown(root, 54_321, 54_321)
     await (await take(root)).close()
     await chown(join(root, 'state'), 54_321, 54_321)
     const before = await readdir(root, { recursive: true })
@@ -46,6 +46,23 @@ describe('a data directory', () => {
       message: expect.stringContaining('user 54321'),
     })
     expect(await readdir(root, { recursive: true })).toEqual(before)
+  })
+
+  it.runIf(process.geteuid?.() === 0)('refuses root if it is empty and belongs to another user', async () => {
+    await chown(root, 54_321, 54_321)
+    await expect(take(root)).rejects.toMatchObject({ code: 'DIRECTORY_INVALID' })
+    expect(await readdir(root)).toEqual([])
+  })
+
+  it.runIf(process.geteuid?.() === 0)('admits root on a volume that belongs to another user', async ({ skip }) => {
+    if (spawnSync('mount', ['-t', 'tmpfs', '-o', 'uid=54321', 'tmpfs', root]).status !== 0) skip()
+    try {
+      await (await take(root)).close()
+      await (await take(root)).close()
+      expect(await readdir(root)).toContain('state')
+    } finally {
+      spawnSync('umount', ['--lazy', root])
+    }
   })
 
   it('names the process that has locked it', async () => {
