@@ -1,5 +1,6 @@
+import fc from 'fast-check'
 import { beforeEach, describe, expect, it } from 'vitest'
-import { CallOrder } from './call-order.js'
+import { CallOrder, type ClearHold } from './call-order.js'
 
 let order: CallOrder
 let started: string[]
@@ -71,14 +72,51 @@ describe('a write', () => {
   })
 })
 
-it('a write of a span waits for reads in it and for spans that overlap it', () => {
+it('a clear waits for reads in it and for spans that overlap it', () => {
   const [inside, outside] = [order.beginRead('m'), order.beginRead('z')]
   const [overlapping, beside] = [order.beginSpan('a', 'n'), order.beginSpan('p', 'q')]
-  order.whenSpanFree('m', 'p', () => started.push('span'))
+  order.beginClear('m', 'p', () => started.push('span'))
   order.endRead(outside)
   order.endSpan(beside)
   order.endSpan(overlapping)
   expect(started).toEqual([])
   order.endRead(inside)
   expect(started).toEqual(['span'])
+})
+
+it('orders clears and writes as if each waited for all earlier clears that it overlaps', () => {
+  const letter = fc.constantFrom(...'abcdefgh')
+  const calls = fc.array(fc.record({ kind: fc.constantFrom('clear', 'write', 'end'), a: letter, b: letter }), { size: 'medium' })
+  fc.assert(
+    fc.property(calls, (steps) => {
+      const order = new CallOrder()
+      const all: { start: string; end: string; hold?: ClearHold; phase: 'waiting' | 'started' | 'ended' }[] = []
+      for (const { kind, a, b } of steps) {
+        if (kind === 'end') {
+          const running = all.filter(({ hold, phase }) => hold !== undefined && phase === 'started')
+          const clear = running[a.charCodeAt(0) % running.length]
+          if (clear === undefined) continue
+          clear.phase = 'ended'
+          order.endClear(clear.hold!)
+        } else if (kind === 'write' || a < b) {
+          const call: (typeof all)[number] = { start: a, end: kind === 'write' ? `${a}\0` : b, phase: 'waiting' }
+          const run = (): void => void Object.assign(call, { phase: 'started' })
+          if (kind === 'clear') call.hold = order.beginClear(a, b, run)
+          else if (order.isFree(a)) run()
+          else order.whenFree([a], run)
+          all.push(call)
+        }
+        for (const [i, { start, end, phase }] of all.entries()) {
+          const holders = all.slice(0, i).filter((one) => one.hold !== undefined && one.phase !== 'ended')
+          expect(phase === 'waiting').toBe(holders.some((one) => one.start < end && start < one.end))
+        }
+      }
+    }),
+  )
+})
+
+it('keeps one waiter for each of many clears of one span', () => {
+  const holds = Array.from({ length: 1_000 }, () => order.beginClear('a', 'z', () => {}))
+  write('last', 'k')
+  expect(holds.flatMap(({ waiters }) => waiters)).toHaveLength(1_000)
 })

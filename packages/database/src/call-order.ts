@@ -1,4 +1,5 @@
 import type { Key } from '@cordillera/base'
+import { SortedMap } from '@cordillera/router'
 
 /**
  * Ensures that a read never sees a write that was called after it on the same database.
@@ -15,6 +16,11 @@ import type { Key } from '@cordillera/base'
 export class CallOrder {
   readonly #reads = new Map<Key, KeyHold>()
   readonly #spans = new Set<SpanHold>()
+  /**
+   * The latest `clear` of each key, as disjoint pieces by their start. It ends after the earlier
+   * ones, so waiting for it is enough, and the cost of a call does not grow with their number.
+   */
+  #clears = new SortedMap<ClearPiece>()
 
   beginRead(key: Key): KeyHold {
     let hold = this.#reads.get(key)
@@ -51,7 +57,7 @@ export class CallOrder {
   }
 
   isFree(key: Key): boolean {
-    if (this.#reads.has(key)) return false
+    if (this.#reads.has(key) || this.#clearOf(key) !== undefined) return false
     for (const { start, end } of this.#spans) if (key >= start && key < end) return false
     return true
   }
@@ -59,8 +65,10 @@ export class CallOrder {
   /** Calls `start` once the current holds on `keys` have ended, possibly synchronously. */
   whenFree(keys: Iterable<Key>, start: () => void): void {
     const wait = newWait(start)
-    const spans = new Set<SpanHold>()
+    const spans = new Set<SpanHold | ClearHold>()
     for (const key of keys) {
+      const clear = this.#clearOf(key)
+      if (clear !== undefined) spans.add(clear.hold)
       const hold = this.#reads.get(key)
       if (hold !== undefined) wait.for(waitersOf(hold))
       for (const span of this.#spans) if (key >= span.start && key < span.end) spans.add(span)
@@ -69,14 +77,45 @@ export class CallOrder {
     wait.begin()
   }
 
-  /** Like {@link whenFree}, for all keys in `[start, end)`. */
-  whenSpanFree(start: Key, end: Key, run: () => void): void {
+  /**
+   * Calls `run` once the current holds in `[start, end)` have ended, possibly synchronously. The new
+   * hold must not end before that.
+   */
+  beginClear(start: Key, end: Key, run: () => void): ClearHold {
     const wait = newWait(run)
     for (const hold of this.#reads.values()) {
       if (hold.key >= start && hold.key < end) wait.for(waitersOf(hold))
     }
     for (const span of this.#spans) if (span.start < end && start < span.end) wait.for(span.waiters)
+    const from = this.#clearOf(start)?.start ?? start
+    for (const { value: earlier } of this.#clears.within({ start: from, end })) {
+      wait.for(earlier.hold.waiters)
+      this.#clears = this.#clears.with(earlier.start, undefined)
+      this.#addPiece(earlier.hold, earlier.start, start)
+      this.#addPiece(earlier.hold, end, earlier.end)
+    }
+    const hold: ClearHold = { starts: [], waiters: [] }
+    this.#addPiece(hold, start, end)
     wait.begin()
+    return hold
+  }
+
+  endClear(hold: ClearHold): void {
+    for (const start of hold.starts) {
+      if (this.#clearOf(start)?.hold === hold) this.#clears = this.#clears.with(start, undefined)
+    }
+    for (const waiter of hold.waiters) waiter()
+  }
+
+  #clearOf(key: Key): ClearPiece | undefined {
+    const piece = this.#clears.floor(key)?.value
+    return piece !== undefined && key < piece.end ? piece : undefined
+  }
+
+  #addPiece(hold: ClearHold, start: Key, end: Key): void {
+    if (start >= end) return
+    hold.starts.push(start)
+    this.#clears = this.#clears.with(start, { start, end, hold })
   }
 }
 
@@ -91,6 +130,18 @@ export interface SpanHold {
   readonly start: Key
   readonly end: Key
   readonly waiters: (() => void)[]
+}
+
+export interface ClearHold {
+  /** The starts of its pieces, including those that later calls have taken over. */
+  readonly starts: Key[]
+  readonly waiters: (() => void)[]
+}
+
+interface ClearPiece {
+  readonly start: Key
+  readonly end: Key
+  readonly hold: ClearHold
 }
 
 function waitersOf(hold: KeyHold): (() => void)[] {

@@ -25,7 +25,7 @@ import type { OpenOptions as ClassicOptions, StartEndOptions } from 'classic-lev
 import { untilAborted } from './abort.js'
 import { AttachedWatch } from './attached-watch.js'
 import { checkOptions } from './call-options.js'
-import { CallOrder } from './call-order.js'
+import { CallOrder, type ClearHold } from './call-order.js'
 import { clearSpan } from './clear-span.js'
 import { DatabaseIterator, EntryIterator, type IteratorOptions, ON_FOUND } from './database-iterator.js'
 import {
@@ -456,15 +456,17 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     const store = this.#opened()
     const span = spanOf(this.#span, options)
     if (isEmptySpan(span)) return
-    const free = new Promise<void>((resolve) => this.#order.whenSpanFree(span.start, span.end, resolve))
-    const hold = this.#order.beginSpan(span.start, span.end)
+    let hold!: ClearHold
+    const free = new Promise<void>((resolve) => {
+      hold = this.#order.beginClear(span.start, span.end, resolve)
+    })
     const snapshot = borrowSnapshot(options, store) ?? ownSnapshot(store.openSnapshot())
     try {
       await free
       const { reverse, limit, signal } = options
       await clearSpan(store, { span, reverse, limit, signal, version: () => snapshot.version() })
     } finally {
-      this.#order.endSpan(hold)
+      this.#order.endClear(hold)
       await snapshot.close()
     }
   }
