@@ -74,6 +74,7 @@ export const TRANSACTION = 3
 const FLAGS = KIND_MASK | GUARDS
 const BLOCK_LENGTH_BYTES = 4
 const COMMAND_BYTES_MIN = 3
+const NO_STEP = -1
 
 /** Builds a block. Keys and values are copied when they are added. */
 export class WriteBlockBuilder {
@@ -228,14 +229,10 @@ export function checkWriteBlock(block: Uint8Array, steps?: TransactionStep[]): W
 export function keyOfCommand(block: Uint8Array, at: number): Key {
   const reader = new ByteReader(block)
   readWriteBlockHeader(reader)
-  for (let i = 0; ; i++) {
-    const flags = readFlags(reader)
-    reader.varint()
-    if (i === at) return reader.key(PREFIXED_KEY_BYTES_MAX)
-    reader.skipBytes(PREFIXED_KEY_BYTES_MAX)
-    skipGuardFields(reader, flags)
-    if ((flags & KIND_MASK) !== DELETE) reader.skipBytes(COMMAND_BYTES_MAX)
-  }
+  for (let i = 0; i < at; i++) skipCommand(reader)
+  readFlags(reader)
+  reader.varint()
+  return reader.key(PREFIXED_KEY_BYTES_MAX)
 }
 
 /** True if any command writes a value. */
@@ -267,13 +264,8 @@ export function intentMemoryOf(block: Uint8Array): IntentMemory | undefined {
   const { count, session } = readWriteBlockHeader(reader)
   let needed: IntentMemory | undefined
   for (let i = 0; i < count; i++) {
-    const flags = readFlags(reader)
-    reader.varint()
-    reader.skipBytes(PREFIXED_KEY_BYTES_MAX)
-    skipGuardFields(reader, flags)
-    if ((flags & KIND_MASK) === DELETE) continue
-    const start = reader.skipBytes(COMMAND_BYTES_MAX)
-    if ((flags & KIND_MASK) === PUT || !addsIntents(reader.source[start]!)) continue
+    const start = skipCommand(reader)
+    if (start === NO_STEP || !addsIntents(reader.source[start]!)) continue
     const step = decodeTransactionStep(new ByteReader(reader.source, start, reader.offset, reader.protocol))
     needed ??= { bytes: 0, rows: [], coordinator: session.nodeId }
     needed.bytes += memoryOfStep(step)
@@ -291,15 +283,21 @@ export function holdsReservationStep(block: Uint8Array): boolean {
   const reader = new ByteReader(block)
   const { count } = readWriteBlockHeader(reader)
   for (let i = 0; i < count; i++) {
-    const flags = readFlags(reader)
-    reader.varint()
-    reader.skipBytes(PREFIXED_KEY_BYTES_MAX)
-    skipGuardFields(reader, flags)
-    if ((flags & KIND_MASK) === DELETE) continue
-    const start = reader.skipBytes(COMMAND_BYTES_MAX)
-    if ((flags & KIND_MASK) === TRANSACTION && isReservationTag(reader.source[start]!)) return true
+    const start = skipCommand(reader)
+    if (start !== NO_STEP && isReservationTag(reader.source[start]!)) return true
   }
   return false
+}
+
+/** Returns the offset of the command's transaction step, or {@link NO_STEP}. */
+function skipCommand(reader: ByteReader): number {
+  const flags = readFlags(reader)
+  reader.varint()
+  reader.skipBytes(PREFIXED_KEY_BYTES_MAX)
+  skipGuardFields(reader, flags)
+  if ((flags & KIND_MASK) === DELETE) return NO_STEP
+  const start = reader.skipBytes(COMMAND_BYTES_MAX)
+  return (flags & KIND_MASK) === TRANSACTION ? start : NO_STEP
 }
 
 export function entryHoldsPut(entry: Uint8Array, start: number): boolean {
