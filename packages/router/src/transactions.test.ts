@@ -14,7 +14,7 @@ class World {
   /** `times` counts the attempts of this step on this key, starting at 1. */
   constructor(
     refusal: (step: TransactionStep['step'], key: Key, times: number) => CordilleraError | undefined,
-    reads: Partial<Pick<TransactionsDeps, 'get' | 'scan'>> = {},
+    reads: Partial<Pick<TransactionsDeps, 'get' | 'scan' | 'send'>> = {},
   ) {
     const deps: TransactionsDeps = {
       clock: this.clock,
@@ -67,6 +67,20 @@ describe('a lock step that meets an intent', () => {
     expect(new Set(second.map(({ sequence }) => sequence)).size).toBe(1)
     expect(second[0]!.sequence).not.toBe(first!.sequence)
   })
+})
+
+it.each([4_000, 8_000])('commits a batch of many keys although each lock step takes %i ms', async (stepMs) => {
+  const late = new CordilleraError('OUTCOME_UNKNOWN', { detail: 'late' })
+  const world: World = new World(() => undefined, {
+    send: (command, deadlineMs, done) => {
+      const { clock } = world
+      const [neededMs, leftMs] = [stepOf(command) === 'lock' ? stepMs : 1, deadlineMs - clock.now()]
+      if (neededMs <= leftMs) clock.after(neededMs, () => done(undefined, 200))
+      else clock.after(Math.max(0, leftMs), () => done(late, undefined as never))
+    },
+  })
+  const mutations = Array.from({ length: 12_000 }, (_, i) => put(`${i % 2}-${i}`))
+  expect(await world.clock.run(world.transactions.write(mutations, 60_000))).toBe(200)
 })
 
 describe('a transaction whose commit is refused', () => {

@@ -46,6 +46,8 @@ const INTENT_WAIT_MS = 1_000
 const CLEANUP_MS = 2_000
 /** Time allowed for writing intents, on top of waiting for other transactions. */
 const LOCK_ROUND_MS = 2_000
+/** More time for each key. It doubles with each try, or a slow node would fail every one alike. */
+const LOCK_KEY_MS = 0.25
 /** A commit carries checks for at most this many keys. A larger read set is read again. */
 const CHECKS_MAX = 256
 
@@ -502,7 +504,8 @@ export class Transactions {
     const { clock, random } = this.#deps
     const isOrdered = tries > 0
     const waitsUntilMs = isOrdered ? clock.now() + INTENT_WAIT_MS + random.below(INTENT_WAIT_MS) : 0
-    const until = { waitsUntilMs, deadlineMs: Math.min(deadlineMs, clock.now() + INTENT_WAIT_MS + LOCK_ROUND_MS) }
+    const roundMs = INTENT_WAIT_MS + LOCK_ROUND_MS + Math.floor(mutations.length * LOCK_KEY_MS) * 2 ** Math.min(tries, 3)
+    const until = { waitsUntilMs, deadlineMs: Math.min(deadlineMs, clock.now() + roundMs) }
     const groups = this.#byRange(mutations, ({ key }) => key)
     if (!isOrdered) return failuresOf(groups.map((group) => this.#lockGroup(begun, group, until)))
     const lowest = (group: readonly Mutation[]): Key =>
