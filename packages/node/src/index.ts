@@ -7,7 +7,7 @@ export { decodeIdentity, IDENTITY_FILE, readIdentity, readProtocol, writeIdentit
 export type { JoinAnswer, JoinStatus } from './joining/join-answers.js'
 export { FOUNDER_LISTEN_MS, foundingFromList } from './joining/join-list.js'
 export { NODE_METRICS } from './metrics/metric-list.js'
-export { readSmallFile } from './small-file.js'
+export { readSmallFile, replaceSmallFile } from './small-file.js'
 export { makeRoomToOpen } from './store/ballast.js'
 export { repairLogs } from './store/repair-logs.js'
 export { repairState } from './store/repair-state.js'

@@ -83,6 +83,8 @@ export interface TimeoutNow extends Addressed {
 /** An empty replica's reply to a message from a leader. It echoes the leader's term. */
 export interface SnapshotRequest extends Addressed {
   readonly kind: 'snapshot-request'
+  /** The end of a log that has outlived the replica's state, or 0 if there is no such log. */
+  readonly lastIndex: LogIndex
 }
 
 export type Message =

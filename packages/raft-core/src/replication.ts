@@ -121,12 +121,12 @@ export function wantSnapshot(state: GroupState, peer: PeerProgress): void {
   state.outbox.snapshots = pushed(state.outbox.snapshots, peer.id)
 }
 
-/** A request is stale if the peer has acknowledged any entry. */
+/** Ignores a request whose log lacks acknowledged entries. It is stale, or the peer has lost them. */
 export function onSnapshotRequest(state: GroupState, leader: Leader, request: SnapshotRequest): void {
   const peer = peerOf(leader, request.from)
   if (peer === undefined) return
   peer.recentlyActive = true
-  if (peer.matchIndex === 0) wantSnapshot(state, peer)
+  if (peer.matchIndex <= request.lastIndex) wantSnapshot(state, peer)
 }
 
 export function onHeartbeatReply(state: GroupState, leader: Leader, reply: HeartbeatReply): void {

@@ -96,6 +96,9 @@ export class MessageDispatcher {
     if (kind === 'vote-request') registry.pendingVotes.set(to, { from, message })
     if (!(isRepeated || kind === 'heartbeat' || kind === 'append-request') || receiver.expects(to)) return
     receiver.onRequested(to)
-    this.#shared.links.sendRaft(from, rangeId, { kind: 'snapshot-request', from: to, to: message.from, term })
+    const { log, links } = this.#shared
+    // The log may have outlived a lost state database, before the roster listed its replica.
+    const lastIndex = log.groups.get(to)?.lastIndex ?? 0
+    links.sendRaft(from, rangeId, { kind: 'snapshot-request', from: to, to: message.from, term, lastIndex })
   }
 }

@@ -49,7 +49,7 @@ export class RosterFile {
 
   /**
    * Writes the file if the replicas have changed. Call this at every change, and once a second to
-   * retry. An unlisted replica is not replaced after a loss, so no change waits for the next call.
+   * retry. After a loss, an unlisted replica depends on its log, so no change waits for the next call.
    */
   write(state: StateStore): void {
     this.#wasSkipped = this.#isWriting

@@ -194,6 +194,8 @@ export class SnapshotReceiver {
       return replica.replicaId === to && index > replica.core.commitIndex && !areBothFrozen
     }
     if (!this.#hasLostNothing(to, descriptor)) return false
+    // A snapshot from before the start of a kept log would reset it, and drop acknowledged entries.
+    if (index < (this.#shared.log.groups.get(to)?.compactedIndex ?? 0)) return false
     if (!this.#registry.mayCreate(rangeId, to)) return false
     return descriptor.replicas.some((place) => place.replicaId === to && place.nodeId === nodeId)
   }

@@ -36,7 +36,7 @@ const messages: Message[] = [
   { kind: 'heartbeat', ...to, commitIndex: 11, readRound: 12, quiesce: true },
   { kind: 'heartbeat-reply', ...to, readRound: 12 },
   { kind: 'timeout-now', ...to },
-  { kind: 'snapshot-request', ...to },
+  { kind: 'snapshot-request', ...to, lastIndex: 9 },
 ]
 const requests: RangeRequest[] = [
   { kind: 'write', rangeId: 7, count: 2, block: Buffer.from('block') },

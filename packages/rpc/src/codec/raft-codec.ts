@@ -52,6 +52,7 @@ export function writeMessage(out: ByteWriter, rangeId: RangeId, message: Message
       break
     case 'snapshot-request':
       begin(out, RecordKind.snapshotRequest, rangeId, message)
+      out.varint(message.lastIndex)
       break
     default:
       assertNever(message)
@@ -114,7 +115,7 @@ export function readMessage(reader: ByteReader, kind: number): Message {
     case RecordKind.timeoutNow:
       return { kind: 'timeout-now', from, to, term }
     case RecordKind.snapshotRequest:
-      return { kind: 'snapshot-request', from, to, term }
+      return { kind: 'snapshot-request', from, to, term, lastIndex: reader.varint() }
     default:
       throw malformed('unknown kind')
   }

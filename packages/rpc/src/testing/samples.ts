@@ -57,7 +57,8 @@ export const messages: fc.Arbitrary<Message> = fc.oneof(
     commitIndex: number,
     commitTerm: number,
   }),
-  fc.record({ kind: fc.constantFrom('timeout-now', 'snapshot-request'), ...addressed }),
+  fc.record({ kind: fc.constant('timeout-now'), ...addressed }),
+  fc.record({ kind: fc.constant('snapshot-request'), ...addressed, lastIndex: number }),
 )
 
 const piggyback = fc.record({ replicaId: id, term, first: number })

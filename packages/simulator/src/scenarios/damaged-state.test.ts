@@ -1,6 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { SeededRandom } from '@cordillera/base'
-import { keyAtFraction, keyspacePrefix } from '@cordillera/ranges'
+import { readSmallFile, replaceSmallFile } from '@cordillera/node'
+import { keyAtFraction, keyspacePrefix, spanContains } from '@cordillera/ranges'
 import { expect, test } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import { turnsOfNode } from '../testing/turns-of-node.js'
@@ -69,6 +70,31 @@ test.each(kinds)('a node with damaged state (%s) has its replicas replaced', asy
       20_000,
     )
   }
+  await expectValues(cluster)
+})
+
+test('a replica that the roster does not list yet returns after the state is lost', async () => {
+  const cluster = await founded(3)
+  const machine = cluster.machines[1]!
+  const { operations, identity } = cluster.nodes()[0]!
+  const before = machine.replicas.length
+  const roster = await cluster.settle(readSmallFile(machine.identityDisk, 'replicas'), 1_000)
+  const key = KEYS.at(-3)!
+  const left = machine.descriptors.find((descriptor) => spanContains(descriptor, key))!
+  const rangeId = await cluster.settle(operations.rangeIds.allocate(), 10_000)
+  const goal = { rangeId: left.rangeId, version: left.epoch.version, key, rightId: rangeId }
+  await cluster.settle(operations.splitting.split(goal, 10_000), 20_000)
+  await cluster.settle(put(cluster, KEYS.at(-1)!), 6_000)
+  await cluster.clock.run(1_000)
+  // Only a leader that stays in office remembers what the replica has acknowledged.
+  await cluster.settle(operations.replicaChanges.transfer(rangeId, identity.nodeId, 10_000), 20_000)
+  await cluster.clock.run(1_000)
+  expect(machine.rotState(new SeededRandom(7))).toBe('lost')
+  await cluster.settle(replaceSmallFile(machine.identityDisk, 'replicas', roster!), 1_000)
+  machine.start()
+  const isBack = (): boolean => machine.node !== undefined && machine.replicas.length === before + 1
+  expect(await cluster.clock.runUntil(isBack, 60_000)).toBe(true)
+  await cluster.settle(operations.replicaChanges.transfer(rangeId, machine.node!.identity.nodeId, 10_000), 20_000)
   await expectValues(cluster)
 })
 
