@@ -166,9 +166,14 @@ export class NodeProcess {
 
   async isReady() {
     try {
-      const response = await this.fetch('/readyz?ranges=all', { signal: AbortSignal.timeout(2_000) })
-      await response.arrayBuffer()
-      return response.status === 200
+      const statusOf = async (path) => {
+        const response = await this.fetch(path, { signal: AbortSignal.timeout(2_000) })
+        await response.arrayBuffer()
+        return response.status
+      }
+      const status = await statusOf('/readyz?ranges=all')
+      // Older builds, which benchmarks compare with, refuse the query and always check all ranges.
+      return (status === 400 ? await statusOf('/readyz') : status) === 200
     } catch {
       return false
     }
