@@ -24,6 +24,8 @@ import { PeerLink } from '../../packages/rpc/dist/peer-link.js'
 const MIB = 2 ** 20
 const LIMIT_BYTES = 512 * MIB
 const UNSERVED_MS_MAX = 30_000
+/** Slower calls of the well-behaved user are printed, like its failures. */
+const SLOW_MS = 3_000
 /** Each attacker is a process that is killed after this long, which also tests the clean-up. */
 const ROUND_MS = 20_000
 /** A round lasts longer while one of its attacks has not reached a node. */
@@ -339,17 +341,29 @@ async function setUp() {
 function startModestUser() {
   const value = 'm'.repeat(200 * 1024)
   const db = connect(NODES[0].peer, loginOf('modest'))
+  const overHttp = async (method, body) => {
+    const node = anyNode()
+    const { status, text = 'no answer' } = await request(node, method, '/v1/kv/m1', 'modest', body)
+    if (status === 200 || status === 204) return text
+    throw new Error(`${method} on node ${NODES.indexOf(node) + 1}: ${status} ${text}`)
+  }
   const ways = {
-    http: async () =>
-      (await request(anyNode(), 'PUT', '/v1/kv/m1', 'modest', value)).status === 204 &&
-      (await request(anyNode(), 'GET', '/v1/kv/m1', 'modest')).text === value,
-    connect: () => db.put('m2', value).then(async () => (await db.get('m2')) === value),
+    http: () => overHttp('PUT', value).then(() => overHttp('GET')),
+    connect: () => db.put('m2', value).then(() => db.get('m2')),
   }
   return Object.entries(ways).map(([name, use]) => {
     const seen = { name, served: 0, failed: 0, servedAtMs: Date.now(), longestGapMs: 0 }
     void forever(async () => {
-      if (await use().catch(() => false)) [seen.served, seen.servedAtMs] = [seen.served + 1, Date.now()]
+      const startMs = Date.now()
+      const failure = await use().then(
+        (read) => (read === value ? undefined : 'a wrong value'),
+        (error) => error.message,
+      )
+      if (failure === undefined) [seen.served, seen.servedAtMs] = [seen.served + 1, Date.now()]
       else seen.failed++
+      const tookMs = Date.now() - startMs
+      if (failure !== undefined || tookMs > SLOW_MS)
+        console.log(`  ${new Date().toISOString()} ${name} took ${tookMs} ms: ${failure?.slice(0, 200) ?? 'served'}`)
       await pause(200)
     })
     return seen
@@ -421,8 +435,8 @@ if (flags.attack !== undefined) {
   setInterval(report, 250)
   // An attacker does not hang up on a slow node, so its links run on a clock that is slowed down.
   const { tick } = PeerLink.prototype
-  PeerLink.prototype.tick = function (elapsedMs) {
-    tick.call(this, elapsedMs / 10)
+  PeerLink.prototype.tick = function (elapsedMs, lateMs) {
+    tick.call(this, elapsedMs / 10, lateMs)
   }
   await ATTACKS[flags.attack]()
 } else {

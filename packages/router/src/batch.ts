@@ -41,6 +41,8 @@ abstract class Batch<Item, Result> {
   tenure = 0
   sentAtMs = 0
   attempts = 0
+  /** The attempts that got no reply in time. */
+  silences = 0
   /** An earlier attempt of this write may have been proposed. Once true, it stays true. */
   mayBeProposed = false
   items: Item[] = []

@@ -435,8 +435,10 @@ export class Dispatcher {
   /** Starts a search for the leader. A scan may simply be slow, so it is not sent again. */
   #onLeaderSilent(batch: AnyBatch): void {
     const { route, node, tenure } = batch
-    if (batch.kind !== 'scan') this.#onOutcome(batch, { kind: 'lost' })
-    else if (tenure === route.leader.tenure) {
+    if (batch.kind !== 'scan') {
+      batch.silences++
+      this.#onOutcome(batch, { kind: 'lost' })
+    } else if (tenure === route.leader.tenure) {
       route.lastError = `node ${node}: silent`
       route.leader.onEnded('rotate', node, tenure)
     }
@@ -444,8 +446,8 @@ export class Dispatcher {
 }
 
 /** A large request takes longer, and a second copy would only slow it down. */
-function silentMs({ bytes }: AnyBatch, ranges: RangeDirectory): number {
-  return ranges.silentMs * Math.max(1, bytes / (1 << 20))
+function silentMs({ bytes, silences }: AnyBatch, ranges: RangeDirectory): number {
+  return ranges.silentMs(silences) * Math.max(1, bytes / (1 << 20))
 }
 
 function isTemporary(outcome: OutcomeCode): boolean {

@@ -432,6 +432,19 @@ describe('finding the leader', () => {
     expect(s.router.leaderOf(5)).toBe(2)
   })
 
+  test('a write succeeds although every reply takes three seconds', () => {
+    const s = setUp()
+    settle(s, 'a')
+    s.calls.script = (node, request) => {
+      if (node !== 1) return refused('not-leader', 1)
+      s.clock.after(3_000, () => s.calls.sent.find((sent) => sent.request === request)!.reply(success(request)))
+      return undefined
+    }
+    const write = s.put('a', 'v', s.clock.now() + 20_000)
+    s.clock.advance(10_000)
+    expect(write).toEqual([1])
+  })
+
   test('a reply to an earlier attempt of a read is ignored', () => {
     const s = setUp()
     settle(s, 'a')

@@ -81,6 +81,9 @@ const LARGE_FRAME_BYTES = 2 << 20
 const LARGE_FRAME_PING = 0
 /** Replaces `silentMs` for this long. It lets the largest frame through at 1 MiB/s. */
 const LARGE_FRAME_MS = 16_000
+/** A peer that is known to be slow may be silent this many times as long, for {@link SLOW_PEER_MS}. */
+const SLOW_PEER_FACTOR = 4
+const SLOW_PEER_MS = 30_000
 
 /**
  * One connection to one incarnation of a peer. A link is never reused, so a late reply cannot reach
@@ -113,6 +116,7 @@ export class PeerLink implements RecordSink {
   #pingSequence = 0
   #sincePongMs = 0
   #sinceLargeFrameMs = LARGE_FRAME_MS
+  #sinceSlowMs = SLOW_PEER_MS
   #sincePingMs = 0
   /** The sequence number of the ping that still needs a pong, or 0. */
   #pendingPong = 0
@@ -239,14 +243,24 @@ export class PeerLink implements RecordSink {
     this.#chargeFrames()
   }
 
-  /** Silence is counted in ticks, so a stall of this process does not count against the peer. */
-  tick(elapsedMs: number): void {
+  /** The previous link was dropped although the peer was only slow. Reconnecting adds to its load. */
+  expectSlowPeer(): void {
+    this.#sinceSlowMs = 0
+  }
+
+  /**
+   * Silence is counted in ticks, so a stall of this process does not count against the peer. But the
+   * peer's clock has run on, so a pending pong also counts the time by which the tick is late.
+   */
+  tick(elapsedMs: number, lateMs: number): void {
     const { limits } = this.#deps
     this.#sincePongMs += elapsedMs
     this.#sincePingMs += elapsedMs
     this.#sinceLargeFrameMs += elapsedMs
     const graceMs = this.#sinceLargeFrameMs < LARGE_FRAME_MS ? LARGE_FRAME_MS : 0
-    if (this.#sincePongMs >= Math.max(limits.silentMs, graceMs)) {
+    this.#sinceSlowMs += elapsedMs
+    const factor = this.isUp && this.#sinceSlowMs < SLOW_PEER_MS ? SLOW_PEER_FACTOR : 1
+    if (this.#sincePongMs >= Math.max(factor * limits.silentMs, graceMs)) {
       this.#deps.onBroken(this, 'silent')
       return
     }
@@ -256,7 +270,7 @@ export class PeerLink implements RecordSink {
     }
     if (this.frames.isBlocked) this.retry()
     else if (this.#account?.isPaused) this.#askForPatience()
-    if (this.#pendingPong > 0) this.#pendingPongMs += elapsedMs
+    if (this.#pendingPong > 0) this.#pendingPongMs += elapsedMs + (lateMs > elapsedMs ? lateMs : 0)
     // Wait one extra tick, so that a heartbeat with the same interval can carry the ping.
     if (this.#sincePingMs <= limits.pingIntervalMs && this.#pendingPongMs <= PONG_DELAY_MS) return
     this.#writeKeepalives()

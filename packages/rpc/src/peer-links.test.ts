@@ -181,6 +181,35 @@ describe('a link', () => {
     expect([one.links.isUp(2), two.links.isUp(1)]).toEqual([true, true])
   })
 
+  it('is more patient for a while with a peer that was back soon after its silence', async () => {
+    const [a, b] = [await peer(1), await peer(2, { silentMs: 60_000 })]
+    network.connect(1, 2)
+    clock.turn()
+    const survivesSilence = (ms: number): boolean => {
+      b.transport.mode = 'dropping'
+      clock.advance(ms)
+      const isUp = a.links.isUp(2)
+      b.transport.mode = 'open'
+      if (!isUp) network.connect(1, 2)
+      clock.advance(1_000)
+      return isUp
+    }
+    expect([survivesSilence(2_000), survivesSilence(2_000)]).toEqual([false, true])
+    clock.advance(30_000)
+    expect(survivesSilence(2_000)).toBe(false)
+  })
+
+  it('sends a pong in its next turn if its turns are long', async () => {
+    const [a, b] = await pair({ pingIntervalMs: 60_000, silentMs: 120_000 })
+    clock.advance(1_000)
+    a.transport.send(2, Uint8Array.of(...head, RecordKind.ping, 2))
+    clock.turn()
+    const before = b.links.stats.framesSent
+    clock.stall(600)
+    clock.advance(10)
+    expect(b.links.stats.framesSent).toBe(before + 1)
+  })
+
   it('survives a stall of its own process', async () => {
     const [a] = await pair()
     clock.advance(1_000)

@@ -54,6 +54,8 @@ const RETRY_MS = 5
 const FLUSH_TURNS = 3
 /** A frame that has waited this long leaves at the end of the current turn. */
 const FLUSH_MS = 3
+/** A silent node that is back within this time, and has not restarted, was only slow. */
+const RETURN_MS = 5_000
 
 /**
  * Adds batching, request matching and failure detection to a {@link Transport}.
@@ -67,6 +69,8 @@ export class PeerLinks {
   #deps: PeerLinkDeps
   #clientDeps: PeerLinkDeps | undefined
   readonly #links = new Map<NodeId, PeerLink>()
+  /** The latest link to each node that went down because of silence. */
+  readonly #silences = new Map<NodeId, { readonly incarnation: Incarnation; readonly atMs: number }>()
   #dirty: PeerLink[] = []
   #ticks: Timer | undefined
   #retrying: Timer | undefined
@@ -110,8 +114,8 @@ export class PeerLinks {
       onGuest: (body) => this.#deps.handlers.onGuest(body),
     })
     if (this.#isClosed) return
-    this.#ticks = everyTick(this.#deps.clock, TICK_MS, () => {
-      for (const link of [...this.#links.values()]) link.tick(TICK_MS)
+    this.#ticks = everyTick(this.#deps.clock, TICK_MS, (lateMs) => {
+      for (const link of [...this.#links.values()]) link.tick(TICK_MS, lateMs)
       this.#connections.tick()
     })
   }
@@ -249,6 +253,8 @@ export class PeerLinks {
       this.#traffic.bytesSent += frame.length
       return true
     })
+    const silence = this.#silences.get(peer)
+    if (silence?.incarnation === incarnation && deps.clock.now() - silence.atMs < RETURN_MS) link.expectSlowPeer()
     this.#links.set(peer, link)
     this.#onDirty(link)
   }
@@ -285,6 +291,8 @@ export class PeerLinks {
 
   #onBroken(link: PeerLink, reason: string): void {
     if (link.isClosed) return
+    if (reason === 'silent' && link.isUp && !link.isClient)
+      this.#silences.set(link.node, { incarnation: link.incarnation, atMs: this.#deps.clock.now() })
     this.#connections.disconnect(link.node, reason)
     this.#down(link, reason)
   }

@@ -152,6 +152,16 @@ describe('the timestamp client', () => {
     expect([early.asked, early.released, early.got, late.got]).toEqual([2, 1, [10], [11]])
   })
 
+  it('waits longer after each silence, so that a slow oracle can answer in time', () => {
+    const s = setUp()
+    const waiter = s.waiter(1)
+    s.client.ask(waiter)
+    const third = s.sent(2)
+    s.clock.advance(3 * SILENT_LEADER_MS)
+    third.answer(10)
+    expect(waiter.got).toEqual([10])
+  })
+
   it.each<[string, RangeReply | undefined, NodeId]>([
     ['a lost connection', undefined, 2],
     ['a reply of the wrong kind', { kind: 'values', values: [] }, 2],

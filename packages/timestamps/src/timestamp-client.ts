@@ -59,6 +59,8 @@ export class TimestampClient implements TimestampSource {
   /** The claims of the latest attempt, until they are granted or released. */
   #claimed: { readonly waiter: TimestampWaiter; readonly claim: TimestampClaim }[] = []
   #inFlight: Attempt | undefined
+  /** The attempts that got no reply in time, since the last timestamps arrived. */
+  #silences = 0
   #needsRequest = false
   #isRefreshing = false
   #isSendScheduled = false
@@ -205,6 +207,7 @@ export class TimestampClient implements TimestampSource {
     const claimed = this.#claimed
     this.#claimed = []
     this.#waitingSinceMs = undefined
+    this.#silences = 0
     this.isSilent = false
     let next = first
     for (const { claim } of claimed) next += claim.count
@@ -239,6 +242,9 @@ export class TimestampClient implements TimestampSource {
     this.#checkTimer = clock.after(CHECK_MS, () => this.#check())
     if (ranges.cache.get(SYSTEM_RANGE_ID) === undefined) ranges.onMissing(SYSTEM_SPAN.start)
     if (attempt === undefined) this.#wake()
-    else if (clock.now() - attempt.sentAtMs >= ranges.silentMs) this.#retry(attempt, 'rotate')
+    else if (clock.now() - attempt.sentAtMs >= ranges.silentMs(this.#silences)) {
+      this.#silences++
+      this.#retry(attempt, 'rotate')
+    }
   }
 }

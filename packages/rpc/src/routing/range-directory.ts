@@ -4,6 +4,8 @@ import type { RangeReply, RangeRequest } from '../range-call.js'
 import { DescriptorCache } from './descriptor-cache.js'
 import { LeaderTracker, type LeaderTrackerDeps, SILENT_LEADER_MS } from './leader-tracker.js'
 
+const DOUBLINGS_MAX = 2
+
 /** Sends requests to replicas, in this process or over the links. */
 export interface RangeCall {
   readonly self: NodeId
@@ -45,8 +47,7 @@ export class RangeDirectory {
   /** For lookups only. Add descriptors with {@link learn}. */
   readonly cache = new DescriptorCache()
   readonly rangeCall: RangeCall
-  /** A request that has no reply after this long is sent again. */
-  readonly silentMs: number
+  readonly #silentMs: number
   readonly onMissing: (key: Key) => void
   readonly onLost: (rangeId: RangeId) => void
   readonly #trackerDeps: LeaderTrackerDeps
@@ -54,12 +55,20 @@ export class RangeDirectory {
   readonly #listeners: RangeListener[] = []
 
   constructor({ rangeCall, clock, random, onMissing, onLost, silentMs = SILENT_LEADER_MS }: RangeDirectoryDeps) {
-    this.silentMs = silentMs
+    this.#silentMs = silentMs
     this.rangeCall = rangeCall
     this.onMissing = onMissing
     this.onLost = onLost
     const { self } = rangeCall
     this.#trackerDeps = { self, clock, random, isUp: (node) => node === self || rangeCall.isUp(node) }
+  }
+
+  /**
+   * How long a request waits for its reply before it is sent again. The wait doubles with each of its
+   * earlier `silences`. Otherwise every reply of an overloaded leader would come too late to count.
+   */
+  silentMs(silences: number): number {
+    return this.#silentMs * 2 ** Math.min(silences, DOUBLINGS_MAX)
   }
 
   subscribe(listener: RangeListener): void {
