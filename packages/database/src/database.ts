@@ -460,9 +460,10 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     const free = new Promise<void>((resolve) => {
       hold = this.#order.beginClear(span.start, span.end, resolve)
     })
+    // An earlier snapshot would show the keys that earlier calls of `clear` are deleting.
+    await free
     const snapshot = borrowSnapshot(options, store) ?? ownSnapshot(store.openSnapshot())
     try {
-      await free
       const { reverse, limit, signal } = options
       await clearSpan(store, { span, reverse, limit, signal, version: () => snapshot.version() })
     } finally {

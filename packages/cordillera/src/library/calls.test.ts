@@ -1,7 +1,8 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterAll, beforeEach, expect, it } from 'vitest'
+import { TransactionView } from '@cordillera/router'
+import { afterAll, beforeEach, expect, it, vi } from 'vitest'
 import { type Cordillera, destroy, importLevel, open, repair } from '../index.js'
 
 const path = mkdtempSync(join(tmpdir(), 'cordillera-calls-'))
@@ -30,6 +31,15 @@ it('prefix narrows iterators and clear, also in nested sublevels and transaction
   await db.clear({ prefix: 'b' })
   expect(await db.values().all()).toEqual(['fe', 'a', 'c'])
   expect(await db.approximateSize({ prefix: 'none' })).toBe(0)
+})
+
+it('concurrent calls of clear in a transaction delete each key once', async () => {
+  await db.batch(puts(...Array.from({ length: 50 }, (_, i) => `${i}`)))
+  const writeAll = vi.spyOn(TransactionView.prototype, 'writeAll')
+  await db.transaction((tx) => Promise.all(Array.from({ length: 200 }, () => tx.clear())))
+  const deletes = writeAll.mock.calls.flatMap(([writes]) => writes)
+  writeAll.mockRestore()
+  expect([deletes.length, await db.keys().all()]).toEqual([50, []])
 })
 
 it.each<[string, (options: never) => Promise<unknown>, unknown]>([
