@@ -115,6 +115,7 @@ export class PeerLink implements RecordSink {
   #isOverflowing = false
   #pingSequence = 0
   #sincePongMs = 0
+  #sinceFrameMs = 0
   #sinceLargeFrameMs = LARGE_FRAME_MS
   #sinceSlowMs = SLOW_PEER_MS
   #sincePingMs = 0
@@ -169,6 +170,7 @@ export class PeerLink implements RecordSink {
 
   onFrame(frame: Uint8Array): void {
     if (this.ignoresInput) return
+    this.#sinceFrameMs = 0
     if (this.#held !== undefined) {
       this.#held.push(frame)
       return
@@ -259,7 +261,10 @@ export class PeerLink implements RecordSink {
     this.#sinceLargeFrameMs += elapsedMs
     const graceMs = this.#sinceLargeFrameMs < LARGE_FRAME_MS ? LARGE_FRAME_MS : 0
     this.#sinceSlowMs += elapsedMs
-    const factor = this.isUp && this.#sinceSlowMs < SLOW_PEER_MS ? SLOW_PEER_FACTOR : 1
+    this.#sinceFrameMs += elapsedMs
+    // While a node's frames keep arriving, the ping or its pong may be queued after bulk data.
+    const isSending = !this.isClient && this.#sinceFrameMs <= limits.silentMs / 2
+    const factor = this.isUp && (isSending || this.#sinceSlowMs < SLOW_PEER_MS) ? SLOW_PEER_FACTOR : 1
     if (this.#sincePongMs >= Math.max(factor * limits.silentMs, graceMs)) {
       this.#deps.onBroken(this, 'silent')
       return

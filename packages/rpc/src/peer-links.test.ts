@@ -199,6 +199,21 @@ describe('a link', () => {
     expect(survivesSilence(2_000)).toBe(false)
   })
 
+  it('waits four seconds for a pong while other frames keep arriving', async () => {
+    const [a, b] = [await peer(1), await peer(2, { silentMs: 60_000 })]
+    network.connect(1, 2)
+    clock.advance(1_000)
+    a.transport.mode = 'dropping'
+    const isUpAfter = (ms: number): boolean => {
+      for (let i = 0; i < ms / 100; i++) {
+        b.links.sendRaft(1, 5, heartbeat(1))
+        clock.advance(100)
+      }
+      return a.links.isUp(2)
+    }
+    expect([isUpAfter(3_000), isUpAfter(1_500)]).toEqual([true, false])
+  })
+
   it('sends a pong in its next turn if its turns are long', async () => {
     const [a, b] = await pair({ pingIntervalMs: 60_000, silentMs: 120_000 })
     clock.advance(1_000)
