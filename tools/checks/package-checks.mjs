@@ -52,7 +52,11 @@ function* checkManifest({ directory, manifest, hasReadme }, repository) {
 
 /** The packages that the sources may import, without those that only tests may. */
 function dependenciesOf(directory, manifest) {
-  const bundledOrOptional = directory === PUBLISHED && { ...manifest?.devDependencies, ...manifest?.peerDependencies }
+  const bundledOrOptional = directory === PUBLISHED && {
+    ...manifest?.devDependencies,
+    ...manifest?.peerDependencies,
+    ...manifest?.optionalDependencies,
+  }
   return { ...manifest?.dependencies, ...bundledOrOptional }
 }
 

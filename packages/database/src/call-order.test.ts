@@ -86,7 +86,9 @@ it('a clear waits for reads in it and for spans that overlap it', () => {
 
 it('orders clears and writes as if each waited for all earlier clears that it overlaps', () => {
   const letter = fc.constantFrom(...'abcdefgh')
-  const calls = fc.array(fc.record({ kind: fc.constantFrom('clear', 'write', 'end'), a: letter, b: letter }), { size: 'medium' })
+  const calls = fc.array(fc.record({ kind: fc.constantFrom('clear', 'write', 'end'), a: letter, b: letter }), {
+    size: 'medium',
+  })
   fc.assert(
     fc.property(calls, (steps) => {
       const order = new CallOrder()

@@ -504,7 +504,8 @@ export class Transactions {
     const { clock, random } = this.#deps
     const isOrdered = tries > 0
     const waitsUntilMs = isOrdered ? clock.now() + INTENT_WAIT_MS + random.below(INTENT_WAIT_MS) : 0
-    const roundMs = INTENT_WAIT_MS + LOCK_ROUND_MS + Math.floor(mutations.length * LOCK_KEY_MS) * 2 ** Math.min(tries, 3)
+    const roundMs =
+      INTENT_WAIT_MS + LOCK_ROUND_MS + Math.floor(mutations.length * LOCK_KEY_MS) * 2 ** Math.min(tries, 3)
     const until = { waitsUntilMs, deadlineMs: Math.min(deadlineMs, clock.now() + roundMs) }
     const groups = this.#byRange(mutations, ({ key }) => key)
     if (!isOrdered) return failuresOf(groups.map((group) => this.#lockGroup(begun, group, until)))

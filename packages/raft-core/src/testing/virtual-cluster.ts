@@ -113,7 +113,8 @@ export class VirtualCluster {
   /** The host of an empty replica answers a leader by requesting a snapshot. */
   #answerEmpty({ id, isUp }: VirtualReplica, { kind, from: to, term }: Message): void {
     if (!isUp || (kind !== 'append-request' && kind !== 'heartbeat')) return
-    if (!this.cutLinks.has(`${id}>${to}`)) this.network.push({ kind: 'snapshot-request', from: id, to, term, lastIndex: 0 })
+    if (!this.cutLinks.has(`${id}>${to}`))
+      this.network.push({ kind: 'snapshot-request', from: id, to, term, lastIndex: 0 })
   }
 
   /** Delivers the snapshot at `position`. Returns whether the receiver accepted it. */
