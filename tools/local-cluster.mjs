@@ -166,7 +166,7 @@ export class NodeProcess {
 
   async isReady() {
     try {
-      const statusOf = async (path) => {
+      const statusOf = async (/** @type {string} */ path) => {
         const response = await this.fetch(path, { signal: AbortSignal.timeout(2_000) })
         await response.arrayBuffer()
         return response.status
