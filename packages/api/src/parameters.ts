@@ -40,6 +40,11 @@ export const ExpiresAtSchema = Type.Integer({
   maximum: EXPIRES_AT_MS_MAX,
   description: 'When the entry expires, in milliseconds since 1970 on the clock of the cluster.',
 })
+export const WhileSchema = Type.Integer({
+  minimum: 1,
+  maximum: Number.MAX_SAFE_INTEGER,
+  description: 'The `until` of a lock. The request takes effect before anybody else can get that lock, or never.',
+})
 export const EncodingSchema = Type.Enum(['hex', 'base64url'], {
   description: 'Encoding of the keys; by default text.',
 })

@@ -1,6 +1,7 @@
 /** The public API. `exports.test.ts` pins this list. The command starts in `cli/main.ts`. */
 export { CordilleraError, type ErrorCode } from '@cordillera/base'
 export {
+  type AddOptions,
   type CallOptions,
   type Change,
   type Changes,
@@ -18,9 +19,11 @@ export {
   type Staleness,
   type Sublevel,
   type TimeToLive,
+  type TouchOptions,
   type TransactionOptions,
   type VersionListener,
   type WatchOptions,
+  type WhileLocked,
   type WriteCondition,
 } from '@cordillera/database'
 export type { HeldBy } from '@cordillera/router'

@@ -1,5 +1,5 @@
 import type { Clock, CordilleraError, Key, Version } from '@cordillera/base'
-import type { Keyspace, ScanPage, ScanPlan, VersionedValue } from '@cordillera/ranges'
+import type { Fence, Keyspace, ModifyStep, ScanPage, ScanPlan, VersionedValue } from '@cordillera/ranges'
 import type { TransactionHost, Watch, WatchPlan } from '@cordillera/router'
 import type { KeySpan } from './key-span.js'
 
@@ -30,7 +30,9 @@ export interface DatabaseStore {
    * Writes a non-empty batch atomically. The last operation on a key wins. The values must not
    * change until the promise settles.
    */
-  write(operations: readonly WriteOperation[]): Promise<Version>
+  write(operations: readonly WriteOperation[], fence?: Fence): Promise<Version>
+  /** Resolves to the sum of an `add`, or to the version of a `touch`. */
+  modify(key: Key, step: ModifyStep, options: ModifyOptions): Promise<number>
   /** Rejects if the user lacks write access to a part of the span. */
   checkWritable?(span: KeySpan): Promise<void>
   /** Lists the keyspaces in which the user can read an entry. */
@@ -63,6 +65,11 @@ export interface WriteOptions {
   readonly ifVersion?: Version | undefined
   readonly ttlMs?: number | undefined
   readonly expiresAt?: Version | undefined
+}
+
+export interface ModifyOptions {
+  readonly ifVersion: Version | undefined
+  readonly fence: Fence | undefined
 }
 
 export interface WriteOperation extends WriteOptions {

@@ -1,12 +1,13 @@
 import type { Key, Timer, Version } from '@cordillera/base'
-import { type Keyspace, keyspaceSpan, type VersionedValue, withExpiryMs } from '@cordillera/ranges'
 import {
-  type Isolation,
-  runTransaction,
-  type TransactionHost,
-  type TransactionView,
-  type WatchPlan,
-} from '@cordillera/router'
+  type Fence,
+  type Keyspace,
+  keyspaceSpan,
+  type ModifyStep,
+  type VersionedValue,
+  withExpiryMs,
+} from '@cordillera/ranges'
+import type { WatchPlan } from '@cordillera/router'
 import {
   type AbstractBatchOperation,
   type AbstractBatchOptions,
@@ -48,17 +49,18 @@ import {
   type WriteOptions,
   writeKey,
 } from './database-store.js'
+import { type Fencing, fencingOf, type WhileLocked } from './fencing.js'
 import { encodePrefix, type Format, type Formatted, formatValue, keyOf, ownBytesOf } from './formats.js'
 import { guardMethods, RESOLVE, SCOPE } from './guarded-methods.js'
 import { coveringSpan, isEmptySpan, type KeySpan, type RangeBounds, spanOf } from './key-span.js'
 import { refuseUnknownOptions } from './known-options.js'
-import { AbortError, badRequest, LevelError } from './level-error.js'
+import { badRequest, LevelError } from './level-error.js'
 import { Mirror } from './mirror.js'
-import { noteWrite, OuterWrites } from './outer-writes.js'
+import { noteWrite } from './outer-writes.js'
 import { checkWholeNumber, type DatabaseEntry, type Staleness } from './read-options.js'
 import { ORIGIN, Sublevel } from './sublevel.js'
-import { type TransactionOptions, TransactionScope } from './transaction-scope.js'
-import { TransactionStore } from './transaction-store.js'
+import { checkTransaction, type TransactionDeps, transact } from './transaction.js'
+import type { TransactionOptions, TransactionScope } from './transaction-scope.js'
 import { DatabaseWatch } from './watch.js'
 import {
   checkOptionNames,
@@ -69,10 +71,14 @@ import {
   type WatchOptions,
 } from './watch-options.js'
 import {
+  type AddOptions,
+  addStep,
   type CheckOperation,
   isCheck,
   parseWriteOptions,
   type TimeToLive,
+  type TouchOptions,
+  touchStep,
   type VersionListener,
   type WriteCondition,
 } from './write-options.js'
@@ -200,6 +206,37 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     return value === undefined ? undefined : withExpiryMs({ value, version: found.version }, found.expiresAt)
   }
 
+  /**
+   * Adds `by` to a counter, and returns the sum. An absent key counts as 0. The call takes effect
+   * once, and never conflicts with another. A counter is stored as decimal text, whatever the value
+   * encoding, and lies strictly between -2^52 and 2^52. Otherwise this fails with `NOT_AN_INTEGER`.
+   *
+   * It runs no hooks and emits no `write` event. Not supported inside a transaction.
+   */
+  async add<K = KDefault>(key: K, by = 1, options?: AddOptions<K> | null): Promise<number> {
+    return this.#modify(key, addStep(by, options?.ttl), options ?? {})
+  }
+
+  /**
+   * Makes an entry expire `ttl` milliseconds from now, and returns its new version. The value stays,
+   * so watches report nothing. Fails with `KEY_NOT_FOUND` for an absent key, and with
+   * `VALUE_TOO_LARGE` for a value above 4 KiB.
+   *
+   * It runs no hooks and emits no `write` event. Not supported inside a transaction.
+   */
+  async touch<K = KDefault>(key: K, ttl: number, options?: TouchOptions<K> | null): Promise<number> {
+    return this.#modify(key, touchStep(ttl), options ?? {})
+  }
+
+  async #modify(key: unknown, step: ModifyStep, options: TouchOptions<unknown>): Promise<number> {
+    if (this.status === 'opening') return this.deferAsync(() => this.#modify(key, step, options))
+    const store = this.#opened()
+    const stored = this.#storedKeyOf(key, options)
+    const ifVersion = parseWriteOptions({ ifVersion: options.ifVersion })?.ifVersion
+    if (this[SCOPE] === undefined) noteWrite(stored)
+    return this.#send([{ key: stored }], options, (fence) => store.modify(stored, step, { ifVersion, fence }))
+  }
+
   /** Like `iterator`, but yields what `getEntry` returns, together with the key. */
   entries<K = KDefault, V = VDefault>(options?: AbstractIteratorOptions<K, V> | null): EntryIterator<K, V> {
     checkOptions('entries()', 'iterator', options)
@@ -323,14 +360,24 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     return writes.length === 0 ? this._batch([], withChecks) : super.batch(writes as never[], withChecks as object)
   }
 
-  #checkOf({ key, ifVersion, keyEncoding, sublevel }: CheckOperation<unknown>): WriteOperation {
+  #checkOf(check: CheckOperation<unknown>): WriteOperation {
+    const { key, ifVersion } = check
     if (ifVersion === undefined) throw badRequest('a check needs ifVersion')
-    const level = (sublevel ?? this) as unknown as NonNullable<BatchKey['sublevel']>
-    if (sublevel && sublevel !== this && level.db !== this && level.db !== this.#deps.parent) throw foreignSublevel()
+    return { key: this.#storedKeyOf(key, check), value: undefined, isCheck: true, ...parseWriteOptions({ ifVersion }) }
+  }
+
+  /** Encodes a key for the calls that `abstract-level` does not know. */
+  #storedKeyOf(key: unknown, { keyEncoding, sublevel }: { keyEncoding?: unknown; sublevel?: unknown }): Key {
+    const level = this.#levelOf(sublevel)
     level._assertValidKey(key)
     const encoding = level.keyEncoding(keyEncoding)
-    const prefixed = level.prefixKey(encoding.encode(key), encoding.format, false)
-    return { key: this.#keyOf(prefixed), value: undefined, isCheck: true, ...parseWriteOptions({ ifVersion }) }
+    return this.#keyOf(level.prefixKey(encoding.encode(key), encoding.format, false))
+  }
+
+  #levelOf(sublevel: unknown): PrefixedLevel {
+    const level = (sublevel ?? this) as PrefixedLevel
+    if (level === (this as unknown) || level.db === this || (level.db && level.db === this.#deps.parent)) return level
+    throw foreignSublevel()
   }
 
   #checkListener(onVersion: unknown): void {
@@ -376,16 +423,17 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     await store?.close()
   }
 
-  _put(key: Formatted, value: Formatted, options: WriteCondition & TimeToLive & VersionListener): Promise<void> {
-    if (options.onVersion !== undefined)
+  _put(key: Formatted, value: Formatted, options: WriteCondition & TimeToLive & BatchOptions): Promise<void> {
+    if (options.onVersion !== undefined || options.while !== undefined)
       return this._batch([{ ...options, type: 'put', key, value, keyEncoding: 'utf8', sublevel: null }], options)
     const bytes = ownBytesOf(value)
     return this.#write(this.#keyOf(key), bytes, parseWriteOptions(options))
   }
 
-  _del(key: Formatted, { ifVersion, onVersion }: WriteCondition & VersionListener): Promise<void> {
-    if (onVersion !== undefined)
-      return this._batch([{ type: 'del', key, keyEncoding: 'utf8', ifVersion }], { onVersion })
+  _del(key: Formatted, options: WriteCondition & BatchOptions): Promise<void> {
+    const { ifVersion } = options
+    if (options.onVersion !== undefined || options.while !== undefined)
+      return this._batch([{ type: 'del', key, keyEncoding: 'utf8', ifVersion }], options)
     return this.#write(
       this.#keyOf(key),
       undefined,
@@ -406,7 +454,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     const store = this.#opened()
     if (this[SCOPE] === undefined) for (const { key } of writes) noteWrite(key)
     const all = checks === undefined ? writes : writes.concat(checks)
-    const version = await this.#afterEarlierReads(all, () => store.write(all))
+    const version = await this.#send(all, options, (fence) => store.write(all, fence))
     onVersion?.(version)
   }
 
@@ -497,82 +545,21 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     run: (tx: Cordillera<KDefault, VDefault>) => Result | Promise<Result>,
     options?: TransactionOptions | null,
   ): Promise<Result> {
-    if (typeof run !== 'function') throw badRequest('the first argument of transaction() must be a function')
-    checkOptions('transaction()', 'transaction', options)
-    const { isolation = 'snapshot', signal } = options ?? {}
-    if (isolation !== 'snapshot' && isolation !== 'serializable') {
-      throw badRequest("isolation must be 'snapshot' or 'serializable'")
-    }
+    checkTransaction(run, options)
+    const signal = options?.signal
     if (this.status === 'opening') return this.deferAsync(() => this.transaction(run, options), signal && { signal })
-    const { transactions } = this.#opened()
-    if (transactions === undefined) throw new LevelError('LEVEL_NOT_SUPPORTED', 'Transactions cannot be nested')
-    const onVersion = options?.onVersion
-    if (onVersion !== undefined) this.#checkListener(onVersion)
-    let version = 0
-    let mayHaveCommitted = false
-    const commit: TransactionHost['commit'] = async (change) => {
-      if (signal?.aborted) throw new AbortError(signal.reason)
-      mayHaveCommitted = true
-      try {
-        // Like any write, a commit waits for earlier reads of its keys.
-        version = await this.#afterEarlierReads(change.mutations, () => transactions.commit(change))
-        return version
-      } catch (error) {
-        mayHaveCommitted = (error as { code?: string }).code === 'OUTCOME_UNKNOWN'
-        throw error
-      }
+    const deps: TransactionDeps<Cordillera<KDefault, VDefault>> = {
+      db: this,
+      store: this.#opened(),
+      createView: (store, scope) =>
+        new Cordillera<KDefault, VDefault>(
+          { keyspace: this.keyspace, openStore: async () => store, parent: this, scope },
+          { keyEncoding: this.keyEncoding(), valueEncoding: this.valueEncoding() },
+        ),
+      afterEarlierReads: (writes, write) => this.#afterEarlierReads(writes, write),
+      track: (call) => this.#track(call),
     }
-    const start = () => this.#track(this.#transact({ ...transactions, commit }, isolation, signal, run))
-    const result = await untilAborted(signal, start, () => mayHaveCommitted)
-    if (version > 0) onVersion?.(version)
-    return result
-  }
-
-  async #transact<Result>(
-    host: TransactionHost,
-    isolation: Isolation,
-    signal: AbortSignal | undefined,
-    run: (tx: Cordillera<KDefault, VDefault>) => Result | Promise<Result>,
-  ): Promise<Result> {
-    const { clock } = this.#opened()
-    let scope!: TransactionScope
-    const outerWrites = new OuterWrites(host, isolation === 'serializable')
-    const result = await runTransaction(outerWrites.host, isolation, (view) => {
-      scope = new TransactionScope(clock)
-      return outerWrites.attempt(() => this.#runWithin(view, scope, signal, run))
-    })
-    scope.emitEvents()
-    return result
-  }
-
-  async #runWithin<Result>(
-    view: TransactionView,
-    scope: TransactionScope,
-    signal: AbortSignal | undefined,
-    run: (tx: Cordillera<KDefault, VDefault>) => Result | Promise<Result>,
-  ): Promise<Result> {
-    const [keyEncoding, valueEncoding] = [this.keyEncoding(), this.valueEncoding()]
-    const openStore: OpenStore = async () => new TransactionStore(view, scope.clock)
-    const tx = new Cordillera<KDefault, VDefault>(
-      { keyspace: this.keyspace, openStore, parent: this, scope },
-      { keyEncoding, valueEncoding },
-    )
-    try {
-      await tx.open()
-      // `postopen` is not shared, because it must not run for every transaction.
-      tx.hooks.prewrite = this.hooks.prewrite
-      tx.hooks.newsub = this.hooks.newsub
-      scope.relayEvents(tx as never, this as never)
-      const result = await untilAborted(signal, async () => {
-        const returned = await run(tx)
-        if (tx.status === 'open') await scope.finish()
-        return returned
-      })
-      if (tx.status === 'open') return result
-      throw new LevelError('LEVEL_DATABASE_NOT_OPEN', 'The transaction was closed before its function ended')
-    } finally {
-      await tx.close()
-    }
+    return transact(deps, run, options ?? {})
   }
 
   #onDisk<K, Result>(
@@ -637,6 +624,23 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     return this.#whenFree([key], () => writeKey(store, key, value, options))
   }
 
+  /** Sends a write after the earlier reads of its keys, and under its `while`. */
+  #send(
+    writes: readonly { readonly key: Key }[],
+    options: WhileLocked | undefined,
+    write: (fence?: Fence) => Promise<Version>,
+  ): Promise<Version> {
+    if (options?.while === undefined) return this.#afterEarlierReads(writes, write)
+    return this.#track(this.#fencing(options).write((fence) => this.#afterEarlierReads(writes, () => write(fence))))
+  }
+
+  #fencing(options: WhileLocked & SnapshotOption & Staleness): Fencing {
+    if (this[SCOPE] !== undefined) throw badRequest('inside a transaction, pass while to transaction() instead')
+    if (options.snapshot || options.maxStalenessMs)
+      throw badRequest('while reads the present, so it cannot be combined with snapshot or maxStalenessMs')
+    return fencingOf(options, this.#opened().source)!
+  }
+
   #afterEarlierReads(writes: readonly { readonly key: Key }[], write: () => Promise<Version>): Promise<Version> {
     if (writes.every(({ key }) => this.#order.isFree(key))) return write()
     return this.#whenFree(
@@ -659,7 +663,12 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     return call
   }
 
-  #read<Result>(key: Key, options: SnapshotOption & Staleness, resultOf: ResultOf<Result>): Promise<Result> {
+  #read<Result>(
+    key: Key,
+    options: SnapshotOption & Staleness & WhileLocked,
+    resultOf: ResultOf<Result>,
+  ): Promise<Result> {
+    if (options.while !== undefined) return this.#readFresh(key, options, resultOf)
     const staleMs = checkWholeNumber('maxStalenessMs', options.maxStalenessMs, 0)
     const store = this.#opened()
     const snapshot = borrowSnapshot(options, store)
@@ -678,15 +687,32 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     })
   }
 
+  /** Unlike a plain read, one at a fresh snapshot waits for the writes in flight. */
+  async #readFresh<Result>(key: Key, options: WhileLocked, resultOf: ResultOf<Result>): Promise<Result> {
+    return (await this.#track(this.#readAtSnapshot([key], options, resultOf)))[0]!
+  }
+
   async #readMany<Result>(
     keys: readonly Formatted[],
-    options: SnapshotOption,
+    options: SnapshotOption & WhileLocked,
+    resultOf: ResultOf<Result>,
+  ): Promise<Result[]> {
+    const fullKeys = keys.map((key) => this.#keyOf(key))
+    if (fullKeys.length === 1) return [await this.#read(fullKeys[0]!, options, resultOf)]
+    return this.#readAtSnapshot(fullKeys, options, resultOf)
+  }
+
+  async #readAtSnapshot<Result>(
+    fullKeys: readonly Key[],
+    options: SnapshotOption & WhileLocked,
     resultOf: ResultOf<Result>,
   ): Promise<Result[]> {
     const store = this.#opened()
-    const fullKeys = keys.map((key) => this.#keyOf(key))
-    if (fullKeys.length === 1) return [await this.#read(fullKeys[0]!, options, resultOf)]
-    const snapshot = borrowSnapshot(options, store) ?? ownSnapshot(this.#openSnapshot(coveringSpan(fullKeys)))
+    const open = () => this.#openSnapshot(coveringSpan(fullKeys))
+    const snapshot =
+      options.while === undefined
+        ? (borrowSnapshot(options, store) ?? ownSnapshot(open()))
+        : ownSnapshot(this.#fencing(options).openSnapshot(open))
     try {
       const at = await snapshot.version()
       return await Promise.all(fullKeys.map((key) => getAt(store, key, at, resultOf)))
@@ -739,14 +765,14 @@ type Operation<K, V> = AbstractBatchOperation<any, K, V> | CheckOperation<K>
 
 type SpanArguments<K> = [start: K, end: K, options?: SpanOptions<K>] | [options: PrefixOptions<K>]
 
-interface ReadOptions extends SnapshotOption {
+interface ReadOptions extends SnapshotOption, WhileLocked {
   readonly valueEncoding: Format
   readonly [ON_FOUND]?: (found: VersionedValue) => void
 }
 
 const CHECKS = Symbol('checks')
 
-interface BatchOptions extends VersionListener {
+interface BatchOptions extends VersionListener, WhileLocked {
   readonly [CHECKS]?: readonly WriteOperation[]
 }
 

@@ -43,6 +43,8 @@ const METHODS: Record<string, [position: number, kind: CallKind, effect: 'sync' 
   getSync: [1, 'getSync', 'sync'],
   put: [2, 'put', 'write'],
   del: [1, 'del', 'write'],
+  add: [2, 'add', 'write'],
+  touch: [2, 'touch', 'write'],
   clear: [0, 'clear', 'write'],
   iterator: [0, 'iterator', 'sync'],
   keys: [0, 'iterator', 'sync'],
@@ -71,8 +73,8 @@ export function guardMethods(prototype: object): void {
 function guard(name: string, method: Method): Method {
   const [position, kind, effect] = METHODS[name]!
   const label = `${name}()`
-  // A sublevel has no `getEntry` of its own to delegate to: it calls that of the database.
-  const delegates = name !== 'getEntry'
+  // A sublevel has none of these methods to delegate to: it calls those of the database.
+  const delegates = name !== 'getEntry' && name !== 'add' && name !== 'touch'
 
   function callWith(level: Level, args: [unknown, unknown, unknown], options: Options): unknown {
     const { sublevel, signal, ...rest } = options

@@ -14,6 +14,7 @@ export { EntryIterator, type KeyedEntry } from './database-iterator.js'
 export {
   type DatabaseStore,
   getAt,
+  type ModifyOptions,
   type OpenSnapshot,
   type ReadDone,
   type StoredSpans,
@@ -23,6 +24,7 @@ export {
   type WriteOptions,
   writeKey,
 } from './database-store.js'
+export type { WhileLocked } from './fencing.js'
 export type { KeySpan } from './key-span.js'
 export { asBadRequest, refuseMisspeltOptions, refuseUnknownOptions } from './known-options.js'
 export { badRequest, LevelError, noSyncRead } from './level-error.js'
@@ -32,4 +34,11 @@ export { Sublevel } from './sublevel.js'
 export type { TransactionOptions } from './transaction-scope.js'
 export { type Change, type Changes, DatabaseWatch } from './watch.js'
 export type { MirrorOptions, WatchOptions } from './watch-options.js'
-export type { CheckOperation, TimeToLive, VersionListener, WriteCondition } from './write-options.js'
+export type {
+  AddOptions,
+  CheckOperation,
+  TimeToLive,
+  TouchOptions,
+  VersionListener,
+  WriteCondition,
+} from './write-options.js'

@@ -42,7 +42,7 @@ export interface KeyPrefix<K> {
 }
 
 // biome-ignore lint/suspicious/noExplicitAny: these calls do not involve values.
-type KeyCallOptions<K> = CallOptions<K, any>
+export type KeyCallOptions<K> = CallOptions<K, any>
 
 declare module 'abstract-level' {
   interface AbstractGetOptions<K, V> extends CallOptions<K, V> {}

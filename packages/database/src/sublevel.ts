@@ -19,13 +19,15 @@ import type { DatabaseEntry } from './read-options.js'
 import type { TransactionOptions, TransactionScope } from './transaction-scope.js'
 import type { DatabaseWatch } from './watch.js'
 import type { MirrorOptions, WatchOptions } from './watch-options.js'
-import { type CheckOperation, isCheck } from './write-options.js'
+import { type AddOptions, type CheckOperation, isCheck, type TouchOptions } from './write-options.js'
 
 /** The database or transaction at the top of a tree of sublevels. */
 interface Root {
   readonly [SCOPE]: TransactionScope | undefined
   readonly [ORIGIN]: object | undefined
   getEntry<K, V>(key: K, options: never): Promise<DatabaseEntry<V> | undefined>
+  add(key: unknown, by: number | undefined, options: never): Promise<number>
+  touch(key: unknown, ttl: number, options: never): Promise<number>
   entries<K, V>(options: never): EntryIterator<K, V>
   watch<K, V>(options: never): DatabaseWatch<K, V>
   mirror<K, V>(options: never): Promise<Mirror<K, V>>
@@ -99,6 +101,16 @@ export class Sublevel<KDefault = string, VDefault = string> extends AbstractSubl
     options?: AbstractGetOptions<K, V> | null,
   ): Promise<DatabaseEntry<V> | undefined> {
     return this.#root.getEntry<K, V>(key, this.#within(options))
+  }
+
+  /** See `Cordillera.add`. */
+  add<K = KDefault>(key: K, by?: number, options?: AddOptions<K> | null): Promise<number> {
+    return this.#root.add(key, by, this.#within(options))
+  }
+
+  /** See `Cordillera.touch`. */
+  touch<K = KDefault>(key: K, ttl: number, options?: TouchOptions<K> | null): Promise<number> {
+    return this.#root.touch(key, ttl, this.#within(options))
   }
 
   /** See `Cordillera.entries`. */

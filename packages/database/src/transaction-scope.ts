@@ -1,10 +1,11 @@
 import type { EventEmitter } from 'node:events'
 import type { Clock } from '@cordillera/base'
 import type { Isolation } from '@cordillera/router'
+import type { WhileLocked } from './fencing.js'
 import { badRequest } from './level-error.js'
 import type { VersionListener } from './write-options.js'
 
-export interface TransactionOptions extends VersionListener {
+export interface TransactionOptions extends VersionListener, WhileLocked {
   /**
    * - `snapshot` (default): commits only if no one else has changed the keys that it writes.
    * - `serializable`: also checks the keys and ranges that it has read, including absent keys.

@@ -74,6 +74,10 @@ export class TransactionStore implements DatabaseStore {
     return { version, close: () => this.#snapshots.delete(version) }
   }
 
+  modify(): never {
+    throw new LevelError('LEVEL_NOT_SUPPORTED', 'Not supported inside a transaction; use tx.get() and tx.put()')
+  }
+
   keyspaces(): never {
     throw new LevelError('LEVEL_NOT_SUPPORTED', 'Not supported inside a transaction')
   }

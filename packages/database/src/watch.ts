@@ -75,6 +75,8 @@ export class DatabaseWatch<K, V> implements AsyncIterableIterator<Changes<K, V>>
 
   readonly #decode = (event: WatchEvent): Change<K, V> | [] => {
     const entry = this.#codec.tryDecode(event)
-    return entry === undefined ? [] : withExpiryMs({ type: event.type, ...entry }, event.expiresAt)
+    return entry === undefined
+      ? []
+      : withExpiryMs({ type: event.type as Change<K, V>['type'], ...entry }, event.expiresAt)
   }
 }

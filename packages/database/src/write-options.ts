@@ -1,6 +1,9 @@
 import { CordilleraError } from '@cordillera/base'
-import { EXPIRES_AT_MS_MAX, TIMESTAMPS_PER_MS, TTL_MS_MAX } from '@cordillera/ranges'
+import { EXPIRES_AT_MS_MAX, isCounter, type ModifyStep, TIMESTAMPS_PER_MS, TTL_MS_MAX } from '@cordillera/ranges'
 import type { WriteOptions } from './database-store.js'
+import type { WhileLocked } from './fencing.js'
+import { badRequest } from './level-error.js'
+import type { KeyCallOptions } from './read-options.js'
 
 /** An option of `put`, `del` and batch operations, also on sublevels. */
 export interface WriteCondition {
@@ -30,6 +33,16 @@ export interface VersionListener {
    * held. If the listener throws, the call rejects although it has written.
    */
   readonly onVersion?: ((version: number) => void) | undefined
+}
+
+export interface AddOptions<K> extends KeyCallOptions<K>, WhileLocked {
+  /** If this call creates the counter, it expires after this many milliseconds. By default never. */
+  readonly ttl?: number | undefined
+  readonly keyEncoding?: unknown
+}
+
+export interface TouchOptions<K> extends KeyCallOptions<K>, WriteCondition, WhileLocked {
+  readonly keyEncoding?: unknown
 }
 
 /** A batch operation that writes nothing. The batch fails unless the key has this version. */
@@ -73,6 +86,15 @@ export function parseWriteOptions({
     throw new CordilleraError('BAD_REQUEST', { detail: 'ifVersion must be a version from getEntry, or 0' })
   }
   return { ttlMs: ttl, expiresAt: expiresAt && expiresAt * TIMESTAMPS_PER_MS, ifVersion }
+}
+
+export function addStep(by: unknown, ttl: number | undefined): ModifyStep {
+  if (!isCounter(by)) throw badRequest('the second argument of add() must be a whole number between -2^52 and 2^52')
+  return { step: 'add', by, ttlMs: parseWriteOptions({ ttl })?.ttlMs }
+}
+
+export function touchStep(ttl: number): ModifyStep {
+  return { step: 'touch', ttlMs: parseWriteOptions({ ttl: ttl ?? 0 })!.ttlMs! }
 }
 
 export function isCheck(operation: unknown): operation is CheckOperation<unknown> {

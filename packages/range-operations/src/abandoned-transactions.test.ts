@@ -10,7 +10,14 @@ it('spares a staged transaction until its heartbeats stop', () => {
   const transaction = { ...session, sequence: 1 }
   const descriptor = { rangeId: 2, start: '', end: null, epoch: { version: 1, confVersion: 1 }, replicas: [] }
   const dedupTable = new DedupTable()
-  const view = { descriptor, dedupTable, versionOf: () => 0, endOf: () => 0, idempotencyRecordOf: () => undefined }
+  const view = {
+    descriptor,
+    dedupTable,
+    versionOf: () => 0,
+    endOf: () => 0,
+    modifiedOf: () => undefined,
+    idempotencyRecordOf: () => undefined,
+  }
   let sequence = 0
   const apply = (step: TransactionStep): void => {
     const block = new WriteBlockBuilder(1, session).transact(++sequence, 'a', step).take(1)

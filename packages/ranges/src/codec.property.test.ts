@@ -197,6 +197,7 @@ describe('applying an entry', () => {
     dedupTable: new DedupTable(),
     versionOf: () => 0,
     endOf: () => 0,
+    modifiedOf: () => undefined,
     idempotencyRecordOf: () => undefined,
   })
 

@@ -4,6 +4,7 @@ export type { Access, Grant, SpanAccess } from './access/grants.js'
 export * from './access/login.js'
 export * from './access/tokens.js'
 export * from './apply/apply-entry.js'
+export type { Modified } from './apply/apply-modify.js'
 export { meetsOnlyClosedIntents, UNREADABLE } from './apply/apply-transaction.js'
 export { DedupTable, SESSION_ENDED } from './apply/dedup-table.js'
 export {
@@ -21,7 +22,9 @@ export * from './commands/idempotency-record.js'
 export * from './commands/outcome.js'
 export {
   firstRefusing,
+  isModify,
   keysOfStep,
+  type ModifyStep,
   type Mutation,
   memoryOfStep,
   type Ticket,
@@ -49,7 +52,15 @@ export {
   WriteBlockBuilder,
   type WriteBlockHeader,
 } from './commands/write-block.js'
-export { guardedBy, isConditional, NO_SESSION, type Session, type WriteGuard } from './commands/write-guard.js'
+export {
+  type Fence,
+  guardedBy,
+  isConditional,
+  NO_SESSION,
+  type Session,
+  type WriteGuard,
+  withFence,
+} from './commands/write-guard.js'
 export * from './data/expiry.js'
 export * from './data/initial-spans.js'
 export * from './data/keyspace.js'

@@ -66,6 +66,8 @@ const steps: Record<TransactionStep['step'], TransactionStep> = {
   evict: { step: 'evict', bytesMax: 4_096 },
   reserve: { step: 'reserve', ticket: 3, spans: [{ start: 'b', end: 'c' }], holdMs: 100 },
   release: { step: 'release', ticket: 3 },
+  add: { step: 'add', by: -7, ttlMs: 8 },
+  touch: { step: 'touch', ttlMs: 8 },
 }
 const guards: Required<Omit<WriteGuard, 'expiresAt'>> = {
   ifVersion: 6,
@@ -73,6 +75,7 @@ const guards: Required<Omit<WriteGuard, 'expiresAt'>> = {
   notAfter: 7,
   idempotency: Buffer.alloc(32, 1),
   ttlMs: 8,
+  before: 9,
 }
 
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
@@ -100,6 +103,7 @@ function layouts(protocol: number): string[] {
     dedupTable,
     versionOf: () => 0,
     endOf: () => 0,
+    modifiedOf: () => undefined,
     idempotencyRecordOf: () => undefined,
   }
   let applied = 0

@@ -43,3 +43,15 @@ export const FLUSH_WEIGHT = 3
 /** The longest time that a reservation keeps other writers off its keys. */
 export const RESERVATION_MS_MAX = 2_000
 export const RESERVED_SPANS_MAX = 256
+
+/**
+ * The largest value that `touch` renews. Each replica keeps the values of a whole log entry in
+ * memory while it applies the entry.
+ */
+export const MODIFIED_BYTES_MAX = 4_096
+/** Counters and their increments lie strictly between this and its negative. */
+export const COUNTER_BOUND = 2 ** 52
+
+export function isCounter(value: unknown): value is number {
+  return Number.isInteger(value) && Math.abs(value as number) < COUNTER_BOUND
+}

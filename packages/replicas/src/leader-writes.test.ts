@@ -17,7 +17,14 @@ function setUp(entryBytesMax = 1 << 20) {
     if (core.refusal !== undefined) return { kind: 'refused', reason: core.refusal, leader: 0 }
     const dedupTable = new DedupTable()
     const payload = bytes.subarray(ENTRY_HEADER_BYTES)
-    const view = { descriptor, dedupTable, versionOf: () => 0, endOf: () => 0, idempotencyRecordOf: () => undefined }
+    const view = {
+      descriptor,
+      dedupTable,
+      versionOf: () => 0,
+      endOf: () => 0,
+      modifiedOf: () => undefined,
+      idempotencyRecordOf: () => undefined,
+    }
     const { writes } = applyEntry(view, payload)
     core.proposed.push(writes.map(({ version }) => version))
     return { kind: 'proposed', index: core.proposed.length, term: core.term }

@@ -5,6 +5,7 @@ import {
   clipSpans,
   decodeWriteBlock,
   holdsReservationStep,
+  isModify,
   type KeySpan,
   OUTCOME_ABORTED,
   OUTCOME_LOCKED,
@@ -167,7 +168,11 @@ export class Reservations {
   /** Returns a key of the command that is held, or claimed from an earlier place. */
   #findReserved(rangeId: RangeId, command: Command, place: number): Key | undefined {
     const written =
-      command.kind !== 'transaction' ? [command] : 'mutations' in command.step ? command.step.mutations : []
+      command.kind !== 'transaction' || isModify(command.step)
+        ? [command]
+        : 'mutations' in command.step
+          ? command.step.mutations
+          : []
     for (const claim of this.#claims) {
       if (claim.rangeId !== rangeId || (!claim.isHeld && claim.place > place)) continue
       for (const { key } of written) if (spanAt(claim.spans, key) !== undefined) return key

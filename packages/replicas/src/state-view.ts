@@ -1,9 +1,12 @@
+import { Buffer } from 'node:buffer'
 import { assert, type CordilleraError, type Key, type Version } from '@cordillera/base'
 import {
   type ApplyView,
   type Descriptor,
   type EntryConditions,
   type IdempotencyRecord,
+  MODIFIED_BYTES_MAX,
+  type Modified,
   spanContains,
   UNREADABLE,
   type VersionedValue,
@@ -25,6 +28,7 @@ export class StateView implements ApplyView {
   #versions: Map<Key, Version> | undefined
   /** The expiries of expired values. */
   #ends: Map<Key, Version> | undefined
+  #modified: Map<Key, Modified> | undefined
   /** By id and key. */
   #records: Map<string, IdempotencyRecord | 'unreadable'> | undefined
 
@@ -67,6 +71,10 @@ export class StateView implements ApplyView {
     return this.#ends?.get(key) ?? 0
   }
 
+  modifiedOf(key: Key): Modified | undefined {
+    return this.#modified?.get(key)
+  }
+
   idempotencyRecordOf(key: Key, id: string): IdempotencyRecord | 'unreadable' | undefined {
     return this.#records?.get(id + key)
   }
@@ -100,6 +108,7 @@ export class StateView implements ApplyView {
   }
 
   #setVersion(key: Key, found: VersionedValue | 'unreadable' | undefined): void {
+    if (found !== undefined && this.#conditions!.modified?.has(key)) this.#keepValue(key, found)
     this.#versions ??= new Map()
     if (found === 'unreadable') this.#versions.set(key, UNREADABLE)
     else if (found?.expiresAt !== undefined && found.expiresAt <= this.#conditions!.timestamp) {
@@ -107,6 +116,16 @@ export class StateView implements ApplyView {
       this.#ends ??= new Map()
       this.#ends.set(key, found.expiresAt)
     } else this.#versions.set(key, found?.version ?? 0)
+  }
+
+  /** Keeps only copies of small values, because one small entry can name many large ones. */
+  #keepValue(key: Key, found: VersionedValue | 'unreadable'): void {
+    this.#modified ??= new Map()
+    if (found === 'unreadable') this.#modified.set(key, { version: UNREADABLE, value: undefined })
+    else {
+      const value = found.value.length > MODIFIED_BYTES_MAX ? undefined : Buffer.from(found.value)
+      this.#modified.set(key, { version: found.version, value, expiresAt: found.expiresAt })
+    }
   }
 
   #setRecord(name: string, found: IdempotencyRecord | 'unreadable' | undefined): void {

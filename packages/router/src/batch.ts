@@ -198,6 +198,12 @@ export class WriteBatch extends Batch<Key, Version> {
     }
   }
 
+  /** The outcome of the last command, unless that is a sum. */
+  lastVersionOf(outcomes: readonly OutcomeCode[]): Version {
+    const last = this.payloads[outcomes.length - 1]
+    return isStep(last) && last.step === 'add' ? 0 : outcomes[outcomes.length - 1]!
+  }
+
   /** Fails the writes that carry a value, or all writes if none does. Returns their number. */
   failValues(error: CordilleraError): number {
     return this.fail(error, (row) => hasValue(this.payloads[row])) || this.fail(error, () => true)
@@ -272,7 +278,7 @@ function isInteractive(payload: Payload): boolean {
   return isStep(payload) && 'mutations' in payload && payload.mutations[0]!.guard?.notAfter !== undefined
 }
 
-function hasValue(payload: Payload): boolean {
+export function hasValue(payload: Payload): boolean {
   return isStep(payload) ? needsDiskSpace(payload) : payload !== undefined
 }
 

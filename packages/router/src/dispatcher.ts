@@ -326,7 +326,7 @@ export class Dispatcher {
   #answerWrites(batch: WriteBatch, outcomes: readonly OutcomeCode[]): void {
     const { numbering, snapshots, clock } = this.#deps
     const { live } = batch
-    numbering.latestSeen = Math.max(numbering.latestSeen, outcomes[outcomes.length - 1]!)
+    numbering.latestSeen = Math.max(numbering.latestSeen, batch.lastVersionOf(outcomes))
     if (!outcomes.some(isTemporary)) {
       this.#finish(batch)
       this.#onAnswered(batch, live)

@@ -1,6 +1,7 @@
 import { CordilleraError, type NodeId } from '@cordillera/base'
 import {
   type BatchLimits,
+  MODIFIED_BYTES_MAX,
   type Mutation,
   memoryOfStep,
   type OutcomeCode,
@@ -111,6 +112,16 @@ export function outcomeError(outcome: OutcomeCode, { route, node, mayBeProposed 
       const detail = `the stored value is damaged, so its version is unknown; nothing was written. Write or delete the key without a condition to repair it`
       return new CordilleraError('STATE_DAMAGED', { detail, details: { rangeId } })
     }
+    case 'too-late':
+      return new CordilleraError('LOCK_LOST')
+    case 'not-an-integer':
+      return new CordilleraError('NOT_AN_INTEGER', {
+        detail: 'the value is not a decimal integer, or the sum is not between -2^52 and 2^52; nothing was written',
+      })
+    case 'too-large':
+      return new CordilleraError('VALUE_TOO_LARGE', {
+        detail: `only a value of up to ${MODIFIED_BYTES_MAX} bytes can be touched; put a larger one again`,
+      })
     case 'reused':
       return new CordilleraError('IDEMPOTENCY_KEY_REUSED')
     case 'forgotten':

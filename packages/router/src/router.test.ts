@@ -1,4 +1,5 @@
 import {
+  counterOutcome,
   decodeWriteBlock,
   OUTCOME_EXPIRED,
   OUTCOME_FORGOTTEN,
@@ -556,6 +557,18 @@ describe('outcomes', () => {
     s.clock.turn()
     expect(decodeWriteBlock((s.calls.last.request as WriteRequest).block).sentAfter).toBe(81)
     expect(s.router.stats).toMatchObject({ operationsWaiting: 1, outcomeUnknown: 0 })
+  })
+
+  test('the sum of an add is not taken for a timestamp, which would let an evicted retry run again', () => {
+    const s = setUp()
+    settle(s, 'a')
+    const sums: number[] = []
+    s.router.modify('a', { step: 'add', by: 7 }, 5_000, (_, sum) => sums.push(sum))
+    s.clock.turn()
+    s.calls.last.reply({ kind: 'written', outcomes: [counterOutcome(7)] })
+    s.put('a')
+    s.clock.turn()
+    expect([sums, decodeWriteBlock((s.calls.last.request as WriteRequest).block).sentAfter]).toEqual([[7], 0])
   })
 
   test('a write that may have run before an eviction is not sent as a new one', () => {

@@ -8,7 +8,9 @@ import {
   type Version,
 } from '@cordillera/base'
 import {
+  counterOf,
   type Descriptor,
+  type ModifyStep,
   type ScanPlan,
   type ScanResult,
   SESSION_ENDED,
@@ -17,7 +19,7 @@ import {
   type WriteGuard,
 } from '@cordillera/ranges'
 import { Admission } from './admission.js'
-import type { Done } from './batch.js'
+import { type Done, hasValue, type Payload } from './batch.js'
 import { Dispatcher, type DispatcherDeps } from './dispatcher.js'
 import { defaultRouterLimits, type RouterLimits } from './limits.js'
 import type { MergedScanPlan } from './merged-scan.js'
@@ -117,8 +119,8 @@ export class Router {
    * Writes a value and reports its version. `value` and `guard` must not change until `done` runs.
    *
    * Fails with KEY_TOO_LARGE, VALUE_TOO_LARGE, OVERLOADED, CLOSED, DISK_FULL, UNAVAILABLE or
-   * OUTCOME_UNKNOWN. A guard can also cause IDEMPOTENCY_KEY_REUSED, or VERSION_MISMATCH with the
-   * current version (0 if absent) in `details.version`.
+   * OUTCOME_UNKNOWN. A guard can also cause IDEMPOTENCY_KEY_REUSED, LOCK_LOST, or VERSION_MISMATCH
+   * with the current version (0 if absent) in `details.version`.
    */
   put(key: Key, value: Uint8Array, deadlineMs: number, done: Done<Version>, guard?: WriteGuard): void {
     const refusal = refuseValue(value.length) ?? this.#admission.tryAdmit(key, value.length)
@@ -131,6 +133,17 @@ export class Router {
     const refusal = this.#admission.tryAdmit(key, 0)
     if (refusal === undefined) this.#write(key, undefined, deadlineMs, done, guard)
     else done(refusal, 0)
+  }
+
+  /**
+   * Like {@link put}, but an `add` reports the sum, and may fail with NOT_AN_INTEGER. A `touch`
+   * fails with VERSION_MISMATCH if the key is absent, and with VALUE_TOO_LARGE above 4 KiB.
+   */
+  modify(key: Key, step: ModifyStep, deadlineMs: number, done: Done<number>, guard?: WriteGuard): void {
+    const refusal = this.#admission.tryAdmit(key, 0)
+    if (refusal !== undefined) done(refusal, 0)
+    else if (step.step === 'touch') this.#write(key, step, deadlineMs, done, guard)
+    else this.#write(key, step, deadlineMs, (error, outcome) => done(error, error ? 0 : counterOf(outcome)), guard)
   }
 
   /** A linearizable read. The caller owns the returned bytes. */
@@ -212,9 +225,9 @@ export class Router {
     this.#options.ranges.close()
   }
 
-  #write(key: Key, value: Uint8Array | undefined, deadlineMs: number, done: Done<Version>, guard?: WriteGuard): void {
+  #write(key: Key, value: Payload, deadlineMs: number, done: Done<Version>, guard?: WriteGuard): void {
     const route = this.#dispatcher.routeOf(key)
-    if (value !== undefined && route.fullUntilMs > 0 && this.#options.clock.now() < route.fullUntilMs) {
+    if (route.fullUntilMs > 0 && hasValue(value) && this.#options.clock.now() < route.fullUntilMs) {
       this.stats.diskFull++
       this.#admission.onAnswered(1)
       done(diskFull(route), 0)

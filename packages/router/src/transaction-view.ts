@@ -1,6 +1,7 @@
 import { CordilleraError, type Key, type Version } from '@cordillera/base'
 import {
   expiryOfPut,
+  type Fence,
   guardedBy,
   LONE_BATCH_LIMITS,
   type Mutation,
@@ -26,6 +27,8 @@ export interface TransactionChange {
   readonly reads: readonly ReadSpan[]
   /** Set if the transaction has reserved its keys. */
   readonly ticket?: Ticket | undefined
+  /** The commit fails with LOCK_LOST unless its version is below this. */
+  readonly fence?: Fence | undefined
 }
 
 /** When a buffered value expires. See `WriteGuard`. */

@@ -13,6 +13,7 @@ import {
 import {
   BATCH_LIMITS,
   type Command,
+  type Fence,
   firstRefusing,
   type Intent,
   LONE_BATCH_LIMITS,
@@ -24,6 +25,7 @@ import {
   type TransactionStep,
   WHOLE_BATCH_LIMITS,
   type WriteGuard,
+  withFence,
 } from '@cordillera/ranges'
 import type { DecidedReply } from '@cordillera/rpc'
 import type { Admission } from './admission.js'
@@ -105,6 +107,8 @@ interface PendingWrite {
   deadlineMs: number
   /** Carries the idempotency key. */
   readonly guard?: WriteGuard | undefined
+  /** Goes with the step that fixes the version: `group`, `stage`, or else `commit`. */
+  readonly fence?: Fence | undefined
   readonly ticket?: Ticket | undefined
   /** Validates the read set at the commit timestamp, once all intents are written. */
   readonly validateReads?: (at: Version, rereader: Rereader) => Promise<boolean>
@@ -142,18 +146,29 @@ export class Transactions {
    * VERSION_MISMATCH names the key in `details.storedKey`. A batch that only checks keys writes
    * nothing, and resolves to the snapshot at which its conditions held.
    *
+   * With a `fence`, it fails with LOCK_LOST unless that version is below the fence.
+   *
    * A large batch is written in parts, and each part gets the time that the deadline allowed.
    *
    * Fails like `Router.put`, or with BAD_REQUEST or BATCH_TOO_LARGE. Every error except
    * OUTCOME_UNKNOWN means that nothing was or will be written.
    */
-  async write(mutations: readonly Mutation[], deadlineMs: number, idempotency?: Uint8Array): Promise<Version> {
+  async write(
+    mutations: readonly Mutation[],
+    deadlineMs: number,
+    idempotency?: Uint8Array,
+    fence?: Fence,
+  ): Promise<Version> {
     const guard = idempotency === undefined ? undefined : { idempotency }
     const { scan } = this.#deps
     const ordered = withWriteFirst(mutations)
-    if (ordered === undefined) return checkAtSnapshot(checkBatch(mutations), (plan) => scan(plan, deadlineMs))
+    if (ordered === undefined) {
+      const at = await checkAtSnapshot(checkBatch(mutations), (plan) => scan(plan, deadlineMs))
+      if (fence !== undefined && at >= fence.until) throw new CordilleraError('LOCK_LOST')
+      return at
+    }
     try {
-      return await this.#admit({ mutations: ordered, deadlineMs, guard, recoverUntilMs: deadlineMs })
+      return await this.#admit({ mutations: ordered, deadlineMs, guard, fence, recoverUntilMs: deadlineMs })
     } catch (error) {
       throw await explainMismatch(
         error,
@@ -168,7 +183,10 @@ export class Transactions {
    * written key or the read set has changed since the snapshot. It may overrun the deadline by
    * {@link CLEANUP_MS} to avoid an unknown outcome.
    */
-  async commit({ at: since, mutations, reads, ticket }: TransactionChange, deadlineMs: number): Promise<Version> {
+  async commit(
+    { at: since, mutations, reads, ticket, fence }: TransactionChange,
+    deadlineMs: number,
+  ): Promise<Version> {
     const guard = { notAfter: since }
     const writes = mutations.map(
       (mutation): Mutation => ({
@@ -176,7 +194,7 @@ export class Transactions {
         guard: mutation.guard === undefined ? guard : { ...mutation.guard, ...guard },
       }),
     )
-    const pending = { ticket, deadlineMs, recoverUntilMs: deadlineMs + CLEANUP_MS }
+    const pending = { ticket, fence, deadlineMs, recoverUntilMs: deadlineMs + CLEANUP_MS }
     const written = new Set(mutations.map(({ key }) => key))
     const checks = tryReadKeys(reads, CHECKS_MAX)
       ?.filter((key) => !written.has(key))
@@ -346,7 +364,8 @@ export class Transactions {
 
   /** Writes within one range. `again` means that nothing was written and a retry is safe. */
   async #writeGroup(pending: PendingWrite): Promise<Version | 'again'> {
-    const { mutations, deadlineMs, guard, recoverUntilMs, ticket } = pending
+    const { mutations, deadlineMs, recoverUntilMs, ticket } = pending
+    const guard = withFence(pending.guard, pending.fence)
     const { outstanding, session, latestSeen: begunAfter } = this.#deps.numbering
     const { key } = mutations[0]!
     // While this sequence number is outstanding, ranges remember the outcomes of all later ones.
@@ -394,15 +413,19 @@ export class Transactions {
   }
 
   async #commit(begun: BegunTransaction, pending: PendingWrite): Promise<Version | 'again'> {
-    const { deadlineMs, guard, validateReads } = pending
+    const { deadlineMs, guard, fence, validateReads } = pending
     const { transaction, primaryKey } = begun
     try {
       if (validateReads !== undefined) {
-        const staged = await this.#send(primaryKey, { step: 'stage', transaction }, deadlineMs)
+        const staged = await this.#send(primaryKey, { step: 'stage', transaction }, deadlineMs, {
+          guard: withFence(undefined, fence),
+        })
         if (!(await this.#whileStaged(begun, pending, (rereader) => validateReads(staged - 1, rereader))))
           throw transactionConflict(undefined)
       }
-      const version = await this.#send(primaryKey, { step: 'commit', transaction }, pending.deadlineMs, { guard })
+      const version = await this.#send(primaryKey, { step: 'commit', transaction }, pending.deadlineMs, {
+        guard: withFence(guard, fence),
+      })
       // With an idempotency key, the version may belong to an earlier transaction.
       this.#endLater(pending, guard === undefined ? { version, ...begun } : begun)
       return version

@@ -7,6 +7,8 @@ export interface WatchPlan extends Span {
   readonly prefixes: readonly Key[]
   /** If false, values come back empty. */
   readonly values: boolean
+  /** Also yields the writes of `touch`, as events of the type `renew`. */
+  readonly renewals?: boolean | undefined
   /** Yields the changes after this version. By default, those after {@link Watch.started}. */
   readonly since?: Version | undefined
   /**
@@ -22,12 +24,12 @@ export interface WatchPlan extends Span {
 
 export interface WatchEvent {
   /** A `del` may name a key that was absent. */
-  readonly type: 'put' | 'del' | 'expire'
+  readonly type: 'put' | 'del' | 'expire' | 'renew'
   /** The stored key, with its prefix. */
   readonly key: Key
-  /** Empty unless the type is `put`. It may be a view of a larger buffer. */
+  /** Empty unless the type is `put` or `renew`. It may be a view of a larger buffer. */
   readonly value: Uint8Array
-  /** Only for a `put` of a value that expires. */
+  /** Only for a `put` or `renew` of a value that expires. */
   readonly expiresAt?: Version | undefined
 }
 

@@ -11,7 +11,16 @@ import type {
   UpgradeInfo,
 } from '@cordillera/api'
 import type { CordilleraError, Diagnosis, Key, NodeId, Version } from '@cordillera/base'
-import type { AccessStore, Mutation, ScanPlan, ScanResult, VersionedValue, WriteGuard } from '@cordillera/ranges'
+import type {
+  AccessStore,
+  Fence,
+  ModifyStep,
+  Mutation,
+  ScanPlan,
+  ScanResult,
+  VersionedValue,
+  WriteGuard,
+} from '@cordillera/ranges'
 
 /**
  * The server's view of a node. Every call completes exactly once, by its deadline. Failures must be
@@ -103,6 +112,8 @@ export interface ServedRouter {
    */
   put(key: Key, value: Uint8Array, deadlineMs: number, done: WriteDone, guard?: WriteGuard): void
   delete(key: Key, deadlineMs: number, done: WriteDone, guard?: WriteGuard): void
+  /** Reports the sum of an `add`. A `touch` of a missing key gives VERSION_MISMATCH. */
+  modify(key: Key, step: ModifyStep, deadlineMs: number, done: WriteDone, guard?: WriteGuard): void
   get(key: Key, deadlineMs: number, done: ReadDone): void
   /** May miss the writes of the last `staleMs` milliseconds. */
   getStale(key: Key, staleMs: number, deadlineMs: number, done: ReadDone): void
@@ -116,7 +127,7 @@ export interface ServedRouter {
 
 export interface ServedTransactions {
   /** Applies all mutations or none. If a key occurs twice, the last mutation wins. */
-  write(mutations: readonly Mutation[], deadlineMs: number, idempotency?: Uint8Array): Promise<Version>
+  write(mutations: readonly Mutation[], deadlineMs: number, idempotency?: Uint8Array, fence?: Fence): Promise<Version>
 }
 
 /** See `watch.ts` in the router for the meaning of these three types. */

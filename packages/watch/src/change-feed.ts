@@ -2,7 +2,7 @@ import { CordilleraError, countWhile } from '@cordillera/base'
 import { joinSpans, type KeySpan, subtractSpans } from '@cordillera/ranges'
 import { CallQueue } from './call-queue.js'
 import { NoticeListener } from './notice-listener.js'
-import { OUTAGE, type Page, type PageRequest, type PageSource, type Watched } from './page.js'
+import { OUTAGE, type Page, type PageRequest, type PageSource, type Watched, withoutRenewals } from './page.js'
 import type { Questioner } from './questioner.js'
 import { ItemMemory } from './recent-items.js'
 import { type FeedContext, SpanFeed } from './span-feed.js'
@@ -56,7 +56,8 @@ export class ChangeFeed implements PageSource {
     }
     const feed = this.#feedOf(request)
     feed.advanceTo(wanted)
-    return feed.read(since)
+    const page = await feed.read(since)
+    return request.renewals ? page : withoutRenewals(page)
   }
 
   onSecond(): void {

@@ -13,6 +13,8 @@ export interface PageRequest extends Watched {
   readonly since: Version | null
   /** A version that the feed should reach at once, even if nothing has changed. Otherwise 0. */
   readonly wanted: Version
+  /** See `WatchPlan`. */
+  readonly renewals?: boolean | undefined
 }
 
 export interface Item extends WatchItem {
@@ -45,6 +47,15 @@ export function itemsOf(changes: readonly Change[]): Item[] {
     else items.push({ version: change.version, events: [change] })
   }
   return items
+}
+
+/** A renewal is the only change at its version, so the other items stay shared. */
+export function withoutRenewals(page: Page): Page {
+  return page.items.some(isRenewal) ? { ...page, items: page.items.filter((item) => !isRenewal(item)) } : page
+}
+
+function isRenewal({ events }: Item): boolean {
+  return events[0]?.type === 'renew'
 }
 
 export function bytesOf(changes: readonly Change[]): number {

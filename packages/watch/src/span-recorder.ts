@@ -1,4 +1,12 @@
-import { clipSpans, joinSpans, type KeySpan, NO_SESSION, subtractSpans, WriteBlockBuilder } from '@cordillera/ranges'
+import {
+  clipSpans,
+  joinSpans,
+  type KeySpan,
+  LOCKS_SPAN,
+  NO_SESSION,
+  subtractSpans,
+  WriteBlockBuilder,
+} from '@cordillera/ranges'
 import type { Replica } from '@cordillera/replicas'
 import { FORGOTTEN_MS } from './watch-calls.js'
 import type { WatchContext } from './watch-context.js'
@@ -23,7 +31,7 @@ export class SpanRecorder {
   }
 
   onWatched(spans: readonly KeySpan[]): void {
-    const fresh = subtractSpans(spans, this.#watched)
+    const fresh = subtractSpans(withAllLocks(spans), this.#watched)
     if (fresh.length > 0) this.#watched = joinSpans([...this.#watched, ...fresh], WATCHED_SPANS_MAX)
   }
 
@@ -31,7 +39,7 @@ export class SpanRecorder {
   record(leader: Replica, spans: readonly KeySpan[]): Promise<void> | undefined {
     if (this.#steps.has(leader)) return this.#steps.get(leader)
     const recorded = leader.state.dedupTable.recording?.spans ?? []
-    const added = subtractSpans(clipSpans(spans, leader.descriptor), recorded)
+    const added = subtractSpans(clipSpans(withAllLocks(spans), leader.descriptor), recorded)
     if (added.length === 0 || this.#steps.size >= STEPS_MAX) return undefined
     if (recorded.length + added.length <= SPANS_MAX) return this.#propose(leader, added, [])
     return this.#propose(leader, clipSpans([ALL_KEYSPACES], leader.descriptor), [])
@@ -65,6 +73,12 @@ export class SpanRecorder {
     await step
     this.#steps.delete(leader)
   }
+}
+
+/** Locks come and go. As spans of their own, they would soon make a range record all its keys. */
+function withAllLocks(spans: readonly KeySpan[]): readonly KeySpan[] {
+  const hasLocks = spans.some(({ start, end }) => start < LOCKS_SPAN.end && LOCKS_SPAN.start < end)
+  return hasLocks ? joinSpans([...spans, LOCKS_SPAN]) : spans
 }
 
 /** The names of keyspaces are ASCII. */

@@ -125,6 +125,7 @@ export const WATCH = defineCall({
           values: v.boolean(),
           since: v.nullable(version),
           wanted: version,
+          renewals: v.optional(v.boolean()),
         }),
       ),
       v.maxLength(READS_PER_CALL_MAX),

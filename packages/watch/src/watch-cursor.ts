@@ -187,7 +187,8 @@ export class WatchCursor implements Watch {
     this.#throwIfEnded()
     const page = await new Promise<Page>((resolve, reject) => {
       this.#interrupt = resolve
-      this.#deps.feed.read({ spans: this.#spans, values: this.#plan.values, since, wanted }).then(resolve, reject)
+      const { values, renewals = false } = this.#plan
+      this.#deps.feed.read({ spans: this.#spans, values, since, wanted, renewals }).then(resolve, reject)
     })
     // The function would keep the page in memory.
     this.#interrupt = undefined

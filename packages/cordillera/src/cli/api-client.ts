@@ -72,9 +72,9 @@ export function queryOf(parameters: Query): string {
 /** A URL normalizes "." and ".." even if they are escaped, so these keys are sent as hex. */
 export function keyTarget(
   key: string,
-  { encoding, keyspace, spread, ttlMs, expiresAt, maxStalenessMs }: Query,
+  { encoding, keyspace, spread, ttlMs, expiresAt, maxStalenessMs, add, touch, while: until }: Query,
 ): string {
-  const options = { keyspace, spread, ttlMs, expiresAt, maxStalenessMs }
+  const options = { keyspace, spread, ttlMs, expiresAt, maxStalenessMs, add, touch, while: until }
   if (encoding === undefined && (key === '.' || key === '..')) {
     return `/v1/kv/${Buffer.from(key).toString('hex')}${queryOf({ encoding: 'hex', ...options })}`
   }

@@ -4,7 +4,7 @@ import { debugBundle } from './bundle-command.js'
 import type { OnCluster } from './command-context.js'
 import { compact } from './compact-command.js'
 import { runDoctor, showStatus } from './health-commands.js'
-import { kvClear, kvDel, kvGet, kvKeyspaces, kvPut, kvScan } from './kv-commands.js'
+import { kvAdd, kvClear, kvDel, kvGet, kvKeyspaces, kvPut, kvScan, kvTouch } from './kv-commands.js'
 import { nodeCommand, nodeList, nodeShow } from './node-commands.js'
 import { operatorCancel, operatorList, operatorShow } from './operator-commands.js'
 import {
@@ -172,8 +172,9 @@ function addKv(kv: Command, onCluster: OnCluster): void {
     command(syntax, description)
       .option('--if-match <version>', 'only if the key has this version; *: if it exists')
       .option('--idempotency-key <key>', 'retries with the same key within 10 minutes run once')
+      .addOption(whileLocked())
   const ifNoneMatch = new Option('--if-none-match', 'only if the key does not exist').conflicts('ifMatch')
-  const get = command('get <key>', 'print the value of a key')
+  const get = command('get <key>', 'print the value of a key').addOption(whileLocked())
   onCluster(get.option('--max-staleness-ms <ms>', 'ask the nearest replica, which may lag this much'), kvGet)
   const put = write('put <key> [value]', 'write a key; without a value, read standard input')
     .addOption(ifNoneMatch)
@@ -183,6 +184,10 @@ function addKv(kv: Command, onCluster: OnCluster): void {
     )
   onCluster(put, kvPut)
   onCluster(write('del <key>', 'delete a key'), kvDel)
+  const add = write('add <key> [number]', 'add to a counter and print the sum; by default 1')
+  onCluster(add.option('--ttl-ms <ms>', 'time to live, if this creates the counter'), kvAdd)
+  const touch = write('touch <key>', 'give a key a new time to live')
+  onCluster(touch.requiredOption('--ttl-ms <ms>', 'delete the key after this many milliseconds'), kvTouch)
   const scan = command('scan', 'list keys in order')
     .option('--prefix <prefix>', 'only keys with this prefix')
     .option('--start <key>', 'begin at this key')
@@ -212,6 +217,10 @@ function withWait(command: Command): Command {
   return command
     .option('--wait', 'wait until it is done (default)')
     .option('--no-wait', 'return at once and print the operator')
+}
+
+function whileLocked(): Option {
+  return new Option('--while <until>', 'only while the lock with this until lasts')
 }
 
 function keyEncoding(): Option {

@@ -25,6 +25,20 @@ export function kvDel(context: CommandContext): Promise<void> {
   return write(context, { method: 'DELETE', headers: headersOf(context.flags) })
 }
 
+export async function kvAdd({ client, output, io, args: [key, add = '1'], flags }: CommandContext): Promise<void> {
+  const { body } = await client.request(keyTarget(key!, { ...flags, add }), {
+    method: 'POST',
+    headers: headersOf(flags),
+  })
+  const sum = Buffer.from(body).toString()
+  io.out(output === 'json' ? `${JSON.stringify({ value: Number(sum) })}\n` : `${sum}\n`)
+}
+
+export function kvTouch(context: CommandContext): Promise<void> {
+  const { ttlMs, ...flags } = context.flags
+  return write({ ...context, flags: { ...flags, touch: ttlMs } }, { method: 'POST', headers: headersOf(flags) })
+}
+
 async function write({ client, output, io, args: [key], flags }: CommandContext, request: ApiRequest): Promise<void> {
   const { headers } = await client.request(keyTarget(key!, flags), request)
   const version = versionOf(headers.etag)

@@ -2,6 +2,7 @@ import { type Clock, CordilleraError, type Key, keyToText, type Version } from '
 import {
   type DatabaseStore,
   type KeySpan,
+  type ModifyOptions,
   noSyncRead,
   type OpenSnapshot,
   type ReadDone,
@@ -12,15 +13,18 @@ import {
   type WriteOptions,
 } from '@cordillera/database'
 import {
+  type Fence,
   guardedBy,
   type Keyspace,
   listKeyspaces,
+  type ModifyStep,
   type Mutation,
   type ScanPage,
   type ScanPlan,
   splitKeyspace,
   type VersionedValue,
   WHOLE_BATCH_LIMITS,
+  withFence,
 } from '@cordillera/ranges'
 import type { TransactionChange, TransactionHost, WatchPlan } from '@cordillera/router'
 import { type Backend, keepingAlive } from './backend.js'
@@ -110,7 +114,7 @@ export class BackendStore implements DatabaseStore {
     })
   }
 
-  write(operations: readonly WriteOperation[]): Promise<Version> {
+  write(operations: readonly WriteOperation[], fence?: Fence): Promise<Version> {
     let bytes = 0
     const mutations = operations.map(({ key, value, ifVersion, ttlMs, expiresAt, isCheck }): Mutation => {
       bytes += key.length + (value?.length ?? 0)
@@ -118,8 +122,24 @@ export class BackendStore implements DatabaseStore {
       return { kind: 'put', key, value, ...guardedBy({ ifVersion, ttlMs, expiresAt }) }
     })
     return this.#run(inFlightBytes(bytes), () =>
-      this.#backend.node.router.transactions.write(mutations, this.#deadlineMs()).catch(rethrowNamingKey),
+      this.#backend.node.router.transactions
+        .write(mutations, this.#deadlineMs(), undefined, fence)
+        .catch(rethrowNamingKey),
     )
+  }
+
+  modify(key: Key, step: ModifyStep, { ifVersion, fence }: ModifyOptions): Promise<number> {
+    return new Promise((resolve, reject) => {
+      const done: WriteDone = (error, result) => {
+        if (error === undefined) resolve(result!)
+        else if (error.code !== 'VERSION_MISMATCH' || ifVersion !== undefined) reject(error)
+        else reject(new CordilleraError('KEY_NOT_FOUND'))
+      }
+      this.#begin(key.length, (end) => {
+        const guard = withFence(guardedBy({ ifVersion }).guard, fence)
+        this.#backend.node.router.modify(key, step, this.#deadlineMs(), this.#written(key, done, end), guard)
+      })
+    })
   }
 
   async checkWritable(span: KeySpan): Promise<void> {

@@ -1,5 +1,13 @@
 import { assertNever, CordilleraError, type Key, keyAfter } from '@cordillera/base'
-import { accessFor, type Command, decodeWriteBlock, grantedEnd, type Login, type Mutation } from '@cordillera/ranges'
+import {
+  accessFor,
+  type Command,
+  decodeWriteBlock,
+  grantedEnd,
+  isModify,
+  type Login,
+  type Mutation,
+} from '@cordillera/ranges'
 import type { RangeRequest, RefusedReply } from '@cordillera/rpc'
 
 const UNAUTHENTICATED: RefusedReply = { kind: 'refused', reason: 'unauthenticated', leader: 0, descriptors: [] }
@@ -36,6 +44,7 @@ function refuseWrites(login: Login, commands: readonly Command[]): RefusedReply 
   if (refusal !== undefined) return refusal
   for (const command of commands) {
     if (command.kind !== 'transaction') login.auditWrite(command.kind, command.key)
+    else if (isModify(command.step)) login.auditWrite(command.step.step, command.key)
     else if ('mutations' in command.step)
       for (const { kind, key } of command.step.mutations) login.auditWrite(kind, key)
   }
@@ -64,6 +73,8 @@ function admitsCommand(login: Login, command: Command): boolean {
       )
     case 'enlist':
       return login.admits('write', key) && step.secondaryKeys.every(mayRead)
+    case 'add':
+    case 'touch':
     case 'stage':
     case 'commit':
     case 'forget':

@@ -1,12 +1,15 @@
 import { countWhile, type Key, prefixEnd } from '@cordillera/base'
-import { keyspacePrefix, SYSTEM_SPAN } from '../data/keyspace.js'
+import { keyspacePrefix, locksPrefix, SYSTEM_SPAN } from '../data/keyspace.js'
 import { bucketPrefixes } from '../data/spread.js'
 import type { Span } from '../descriptors/descriptor.js'
 
 /** `write` includes `read`. */
 export type Access = 'read' | 'write'
 
-/** Covers the keys with a prefix, in both the plain and the spread keyspace of that name. */
+/**
+ * Covers the keys with a prefix, in both the plain and the spread keyspace of that name. It also
+ * covers the keyspace's locks whose names have the prefix.
+ */
 export interface Grant {
   readonly access: Access
   readonly keyspace: string
@@ -70,5 +73,7 @@ function spansOf(grants: readonly Grant[]): GrantedSpan[] {
 
 function storedPrefixes({ keyspace, prefix }: Grant): Key[] {
   const spread = prefix === '' ? [keyspacePrefix(keyspace, true)] : bucketPrefixes(keyspace)
-  return [keyspacePrefix(keyspace), ...spread].map((start) => start + prefix)
+  // A zero byte ends the name of a lock, so such a prefix would match a shorter name.
+  const locks = prefix.includes('\x00') ? [] : [locksPrefix(keyspace)]
+  return [keyspacePrefix(keyspace), ...spread, ...locks].map((start) => start + prefix)
 }

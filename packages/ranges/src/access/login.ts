@@ -1,5 +1,5 @@
 import { type CertificateName, CordilleraError, type Key, keyAfter, keyToText, type LogFields } from '@cordillera/base'
-import type { Mutation } from '../commands/transaction-command.js'
+import type { ModifyStep, Mutation } from '../commands/transaction-command.js'
 import { splitKeyspace } from '../data/keyspace.js'
 import { BUCKET_BYTES } from '../data/spread.js'
 import type { Span } from '../descriptors/descriptor.js'
@@ -104,7 +104,7 @@ export class Login {
     this.#authenticator.audit.record(event, { user: this.#name, address: this.#credentials.address, ...fields })
   }
 
-  auditWrite(kind: Mutation['kind'], key: Key): void {
+  auditWrite(kind: Mutation['kind'] | ModifyStep['step'], key: Key): void {
     if (this.#authenticator.audit.auditsWrites && kind !== 'check') this.audit('write', { kind, ...describeKey(key) })
   }
 

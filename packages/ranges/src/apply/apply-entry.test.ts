@@ -36,6 +36,8 @@ class TestRange {
     return 0
   }
 
+  modifiedOf(): undefined {}
+
   idempotencyRecordOf(key: Key, id: string): IdempotencyRecord | undefined {
     return this.records.get(id + key)
   }

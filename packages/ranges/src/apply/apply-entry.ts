@@ -7,10 +7,11 @@ import {
   OUTCOME_EXPIRED,
   OUTCOME_LOCKED,
   OUTCOME_REUSED,
+  OUTCOME_TOO_LATE,
   OUTCOME_UNREADABLE,
   type OutcomeCode,
 } from '../commands/outcome.js'
-import type { TransactionStep } from '../commands/transaction-command.js'
+import { isModify, type TransactionStep } from '../commands/transaction-command.js'
 import { DELETED, Write } from '../commands/write.js'
 import {
   readFlags,
@@ -20,11 +21,25 @@ import {
   readWriteBlockHeader,
   TRANSACTION,
 } from '../commands/write-block.js'
-import { DELETE, isConditional, KIND_MASK, readGuardFields, type WriteGuard } from '../commands/write-guard.js'
+import {
+  DELETE,
+  isConditional,
+  isTooLate,
+  KIND_MASK,
+  readGuardFields,
+  type WriteGuard,
+} from '../commands/write-guard.js'
 import { type Descriptor, spanContains } from '../descriptors/descriptor.js'
 import { isFrozen } from '../descriptors/merge.js'
 import { PREFIXED_KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../limits.js'
-import { applyTransactionStep, failedGuard, isStepWithin, type TransactionView } from './apply-transaction.js'
+import { applyModify, type Modified } from './apply-modify.js'
+import {
+  applyTransactionStep,
+  failedGuard,
+  fixesVersion,
+  isStepWithin,
+  type TransactionView,
+} from './apply-transaction.js'
 import type { DedupTable, SessionOutcomes } from './dedup-table.js'
 import { transactionsBytesMax } from './transaction-table.js'
 
@@ -39,6 +54,8 @@ export interface ApplyView {
   versionOf(key: Key, at: Version): Version
   /** When the key's newest value expired; 0 if it is absent or still alive at `at`. */
   endOf(key: Key, at: Version): Version
+  /** The key's newest value, which may have expired. Only called for `EntryConditions.modified`. */
+  modifiedOf(key: Key): Modified | undefined
   /** May return an expired record. Only called for requests that `conditionsOf` lists. */
   idempotencyRecordOf(key: Key, id: string): IdempotencyRecord | 'unreadable' | undefined
 }
@@ -98,8 +115,8 @@ class EntryApplication {
   readonly #view: ApplyView
   readonly #entry: Uint8Array
   readonly #timestamp: Version
-  /** Versions written by this entry, 0 for deletions. Built when a condition first needs it. */
-  #versions: Map<Key, Version> | undefined
+  /** This entry's last write of each key. Built when a command first reads a key. */
+  #written: Map<Key, Write> | undefined
 
   #sentAfter: Version = 0
   /** Idempotency records created by this entry, so that its later commands see them. */
@@ -225,6 +242,8 @@ class EntryApplication {
     const idempotency = guard?.idempotency
     const known = idempotency === undefined ? undefined : this.#outcomeOf(key, idempotency)
     if (known !== undefined) return known
+    if (isTooLate(guard, version) && fixesVersion(dedupTable, step)) return OUTCOME_TOO_LATE
+    if (isModify(step) && dedupTable.transactions.closeIfLocked(key)) return OUTCOME_LOCKED
     const view: TransactionView = {
       dedupTable,
       transactionsBytesMax: transactionsBytesMax(this.#view.descriptor.replicas.length),
@@ -237,10 +256,12 @@ class EntryApplication {
         if (write.isDeletion) dedupTable.transactions.noteDeletion(write.key, write.version)
         else if (expiresAt !== undefined && expiresAt <= this.#timestamp)
           dedupTable.transactions.noteDeletion(write.key, expiresAt)
-        this.#versions?.set(write.key, write.versionAt(this.#timestamp))
+        this.#written?.set(write.key, write)
       },
     }
-    const outcome = applyTransactionStep(view, step, version)
+    const outcome = isModify(step)
+      ? applyModify(view, step, this.#modifiedOf(key), { key, version, guard })
+      : applyTransactionStep(view, step, version)
     const isFinal = outcome !== OUTCOME_LOCKED && outcome !== OUTCOME_ABORTED && outcome !== OUTCOME_UNREADABLE
     if (idempotency !== undefined && isFinal) this.#remember(key, idempotency, outcome)
     return outcome
@@ -268,7 +289,7 @@ class EntryApplication {
           this.#cleanups.set(write, changedAt > 0)
         }
       }
-      this.#versions?.set(write.key, write.versionAt(this.#timestamp))
+      this.#written?.set(write.key, write)
     }
     session?.add(sequence, outcome)
     return outcome
@@ -278,6 +299,7 @@ class EntryApplication {
     const { idempotency } = guard
     const known = idempotency === undefined ? undefined : this.#outcomeOf(write.key, idempotency)
     if (known !== undefined) return known
+    if (isTooLate(guard, write.version)) return OUTCOME_TOO_LATE
     // An unconditional write must not read the old value, because it repairs damaged ones.
     const failure = isConditional(guard)
       ? failedGuard(guard, this.#versionOf(write.key, kept), () => this.#absentSince(write.key))
@@ -307,13 +329,20 @@ class EntryApplication {
   }
 
   #versionOf(key: Key, kept: number): Version {
-    if (this.#versions === undefined) {
-      this.#versions = new Map()
-      for (let i = 0; i < kept; i++) {
-        const write = this.writes[i]!
-        this.#versions.set(write.key, write.versionAt(this.#timestamp))
-      }
+    return this.#lastWriteOf(key, kept)?.versionAt(this.#timestamp) ?? this.#view.versionOf(key, this.#timestamp)
+  }
+
+  #modifiedOf(key: Key): Modified | undefined {
+    const written = this.#lastWriteOf(key, this.writes.length)
+    if (written === undefined) return this.#view.modifiedOf(key)
+    return written.isDeletion ? undefined : written
+  }
+
+  #lastWriteOf(key: Key, kept: number): Write | undefined {
+    if (this.#written === undefined) {
+      this.#written = new Map()
+      for (let i = 0; i < kept; i++) this.#written.set(this.writes[i]!.key, this.writes[i]!)
     }
-    return this.#versions.get(key) ?? this.#view.versionOf(key, this.#timestamp)
+    return this.#written.get(key)
   }
 }

@@ -70,6 +70,7 @@ class TestRange {
       dedupTable: this.dedupTable,
       versionOf: (key: Key) => this.versionOf(key),
       endOf: () => 0,
+      modifiedOf: () => undefined,
       idempotencyRecordOf: () => undefined,
     }
     const { writes, results } = applyEntry(view, entry)
@@ -534,6 +535,7 @@ describe('a forging client', () => {
       dedupTable,
       versionOf: () => 0,
       endOf: () => 0,
+      modifiedOf: () => undefined,
       idempotencyRecordOf: () => undefined,
     }
     applyEntry(view, joinBlocks(0, 100, [block]))

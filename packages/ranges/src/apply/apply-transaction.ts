@@ -14,7 +14,9 @@ import {
   detachValues,
   firstRefusing,
   isBlind,
+  isModify,
   keysOfStep,
+  type ModifyStep,
   type Mutation,
   type TransactionId,
   type TransactionStep,
@@ -46,11 +48,22 @@ export function isStepWithin(span: Span, step: TransactionStep): boolean {
   return keysOfStep(step).every((key) => spanContains(span, key))
 }
 
+/** True if the step would give a write its version. A staged or committed record has one already. */
+export function fixesVersion({ transactions }: DedupTable, step: TransactionStep): boolean {
+  if (step.step === 'stage' || step.step === 'commit')
+    return transactions.recordOf(step.transaction)?.state === 'pending'
+  return step.step === 'group' || isModify(step)
+}
+
 /**
  * Applies one step at the command's `version`. Any step may arrive late, twice, or after its
  * transaction has ended. `decisions/0003-transactions.md` explains why that is safe.
  */
-export function applyTransactionStep(view: TransactionView, step: TransactionStep, version: Version): OutcomeCode {
+export function applyTransactionStep(
+  view: TransactionView,
+  step: Exclude<TransactionStep, ModifyStep>,
+  version: Version,
+): OutcomeCode {
   switch (step.step) {
     case 'group':
       return applyGroup(view, step.mutations, version)

@@ -8,11 +8,12 @@ export interface Change extends Expiring {
   readonly type: (typeof TYPES)[number]
   readonly key: Key
   readonly version: Version
-  /** Empty unless the type is `put`. */
+  /** Empty unless the type is `put` or `renew`. */
   readonly value: Uint8Array
 }
 
-const TYPES = ['put', 'del', 'expire'] as const
+/** A `renew` is the put of a `touch`: the same value with a new version and expiry. */
+const TYPES = ['put', 'del', 'expire', 'renew'] as const
 /** The heap that the objects of one change take. */
 const OVERHEAD_BYTES = 160
 
@@ -38,7 +39,7 @@ export function writeChanges(writer: ByteWriter, changes: readonly Change[]): By
   writer.varint(changes.length)
   for (const { type, key, version, value, expiresAt = 0 } of changes) {
     writer.u8(TYPES.indexOf(type)).key(key).u53(version)
-    if (type === 'put') writer.bytes(value).varint(expiresAt)
+    if (hasValue(type)) writer.bytes(value).varint(expiresAt)
   }
   return writer
 }
@@ -52,10 +53,14 @@ export function readChanges(reader: ByteReader): Change[] {
       type,
       key: readKey(reader),
       version: reader.u53(),
-      value: type === 'put' ? reader.bytes() : NO_BYTES,
+      value: hasValue(type) ? reader.bytes() : NO_BYTES,
     }
-    return type === 'put' ? withExpiry(change, reader.varint() || undefined) : change
+    return hasValue(type) ? withExpiry(change, reader.varint() || undefined) : change
   })
+}
+
+function hasValue(type: Change['type']): boolean {
+  return type === 'put' || type === 'renew'
 }
 
 /** A span whose changes are of interest, or are known, after the version `since`. */

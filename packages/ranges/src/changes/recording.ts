@@ -1,5 +1,5 @@
 import { type ByteReader, type ByteWriter, type Key, NO_BYTES, type Version } from '@cordillera/base'
-import type { Write } from '../commands/write.js'
+import { Renewal, type Write } from '../commands/write.js'
 import { withExpiry } from '../data/expiry.js'
 import type { Span } from '../descriptors/descriptor.js'
 import { type Change, readSpansSince, type SpanSince, writeSpansSince } from './change.js'
@@ -67,7 +67,8 @@ export function changesOf(
     if (spanAt(spans, key) === undefined) continue
     const hadValue = cleanups?.get(write)
     if (hadValue === undefined) {
-      const change: Change = { type: isDeletion ? 'del' : 'put', key, version, value: write.value ?? NO_BYTES }
+      const type = isDeletion ? 'del' : write instanceof Renewal ? 'renew' : 'put'
+      const change: Change = { type, key, version, value: write.value ?? NO_BYTES }
       changes.push(withExpiry(change, write.expiresAt))
     } else if (hasValue?.get(key) ?? hadValue) changes.push({ type: 'expire', key, version, value: NO_BYTES })
     hasValue?.set(key, !isDeletion)

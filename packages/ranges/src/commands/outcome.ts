@@ -1,8 +1,10 @@
 import type { ByteReader, ByteWriter, Version } from '@cordillera/base'
+import { COUNTER_BOUND } from '../limits.js'
 
 /**
- * The result of a command. A positive number is the version that it wrote. Anything else means that
- * it wrote nothing: either a constant below or a {@link mismatchOutcome}.
+ * The result of a command. A positive number is the version that it wrote, or for an `add` a
+ * {@link counterOutcome}. Anything else means that it wrote nothing: either a constant below or a
+ * {@link mismatchOutcome}.
  */
 export type OutcomeCode = number
 
@@ -25,6 +27,12 @@ export const OUTCOME_FORGOTTEN: OutcomeCode = Number.MIN_SAFE_INTEGER + 5
 export const OUTCOME_UNREADABLE: OutcomeCode = Number.MIN_SAFE_INTEGER + 6
 /** Like {@link OUTCOME_LOCKED}, but a key is reserved. Only leaders answer this, without the log. */
 export const OUTCOME_RESERVED: OutcomeCode = Number.MIN_SAFE_INTEGER + 7
+/** The command's version was not below the `before` of its guard. */
+export const OUTCOME_TOO_LATE: OutcomeCode = Number.MIN_SAFE_INTEGER + 8
+/** An `add` found a value that is not a counter, or its sum is out of bounds. */
+export const OUTCOME_NOT_AN_INTEGER: OutcomeCode = Number.MIN_SAFE_INTEGER + 9
+/** A `touch` found a value above `MODIFIED_BYTES_MAX`. */
+export const OUTCOME_TOO_LARGE: OutcomeCode = Number.MIN_SAFE_INTEGER + 10
 
 export function outcomeKind(outcome: OutcomeCode) {
   if (outcome > 0) return 'written'
@@ -34,12 +42,24 @@ export function outcomeKind(outcome: OutcomeCode) {
   if (outcome === OUTCOME_LOCKED || outcome === OUTCOME_RESERVED) return 'locked'
   if (outcome === OUTCOME_FORGOTTEN) return 'forgotten'
   if (outcome === OUTCOME_UNREADABLE) return 'unreadable'
+  if (outcome === OUTCOME_TOO_LATE) return 'too-late'
+  if (outcome === OUTCOME_NOT_AN_INTEGER) return 'not-an-integer'
+  if (outcome === OUTCOME_TOO_LARGE) return 'too-large'
   return outcome === OUTCOME_ABORTED ? 'aborted' : 'mismatch'
 }
 
 /** A condition failed against this version of the key; 0 for "absent". */
 export function mismatchOutcome(newest: Version): OutcomeCode {
   return 0 - newest
+}
+
+/** The outcome of an `add` is its sum, so that a retry gets the same one. It is not a timestamp. */
+export function counterOutcome(sum: number): OutcomeCode {
+  return sum + COUNTER_BOUND
+}
+
+export function counterOf(outcome: OutcomeCode): number {
+  return outcome - COUNTER_BOUND
 }
 
 export function writeOutcome(writer: ByteWriter, outcome: OutcomeCode): void {

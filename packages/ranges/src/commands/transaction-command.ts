@@ -6,8 +6,10 @@ import { areInOrder } from '../descriptors/descriptor.js'
 import {
   FLUSH_WEIGHT,
   INTENT_OVERHEAD_BYTES,
+  isCounter,
   LISTED_KEY_OVERHEAD_BYTES,
   RESERVED_SPANS_MAX,
+  TTL_MS_MAX,
   VALUE_BYTES_MAX,
   WHOLE_BATCH_LIMITS,
 } from '../limits.js'
@@ -126,8 +128,20 @@ export function isBlind({ kind, guard }: Mutation): boolean {
 /** Names a reservation within its session. A step that carries it may write the reserved keys. */
 export type Ticket = number
 
+/** Reads the command's key, and writes a value that depends on what it found. */
+export type ModifyStep =
+  /** Adds to a counter. `ttlMs` counts only if the key is absent; otherwise its expiry stays. */
+  | { readonly step: 'add'; readonly by: number; readonly ttlMs?: number | undefined }
+  /** Writes the same value with a new time to live. Fails like a condition if the key is absent. */
+  | { readonly step: 'touch'; readonly ttlMs: number }
+
+export function isModify(step: TransactionStep): step is ModifyStep {
+  return step.step === 'add' || step.step === 'touch'
+}
+
 /** `enlist`, `stage`, `commit`, `abort` and `forget` go to the range of the primary key. */
 export type TransactionStep =
+  | ModifyStep
   /** A transaction within one range: applies all mutations at one version, or none. */
   | { readonly step: 'group'; readonly mutations: readonly Mutation[]; readonly ticket?: Ticket }
   /** Writes all intents or none. Locking the primary key also creates the transaction record. */
@@ -187,6 +201,8 @@ const STEPS = [
   'evict',
   'reserve',
   'release',
+  'add',
+  'touch',
 ] as const
 const CHECK = 3
 
@@ -200,6 +216,12 @@ export function encodeTransactionStep(step: TransactionStep, protocol: number): 
   writer.u8(STEPS.indexOf(step.step))
   if (step.step === 'group') writeMutations(writer, step.mutations)
   else if (step.step === 'record') writeSpans(writeSpans(writer, step.added), step.dropped)
+  else if (step.step === 'add')
+    writer
+      .u8(Number(step.by < 0))
+      .varint(Math.abs(step.by))
+      .varint(step.ttlMs ?? 0)
+  else if (step.step === 'touch') writer.varint(step.ttlMs)
   else if (step.step === 'evict') writer.varint(step.bytesMax)
   else if (step.step === 'reserve') writeSpans(writer.varint(step.holdMs), step.spans)
   else if (step.step !== 'recall' && step.step !== 'release') writeTransactionId(writer, step.transaction)
@@ -230,6 +252,7 @@ export function decodeTransactionStep(reader: ByteReader): TransactionStep {
 
 function decodeBody(reader: ByteReader, step: (typeof STEPS)[number]): TransactionStep {
   if (step === 'group') return withTicket(reader, { step, mutations: readMutations(reader) })
+  if (step === 'add' || step === 'touch') return readModify(reader, step)
   if (step === 'release') return { step, ticket: reader.varint() }
   if (step === 'reserve')
     return { step, holdMs: reader.varint(), spans: readSpans(reader, RESERVED_SPANS_MAX), ticket: reader.varint() }
@@ -256,6 +279,14 @@ function decodeBody(reader: ByteReader, step: (typeof STEPS)[number]): Transacti
   const mutations = readMutations(reader)
   const secondaryKeys = readList(reader, readKey, WHOLE_BATCH_LIMITS.operationsMax)
   return withTicket(reader, { step, transaction, begunAfter, primaryKey, mutations, secondaryKeys })
+}
+
+function readModify(reader: ByteReader, step: ModifyStep['step']): ModifyStep {
+  const by = step === 'touch' ? 0 : reader.u8() === 0 ? reader.varint() : 0 - reader.varint()
+  const ttlMs = reader.varint()
+  if (!isCounter(by) || ttlMs > TTL_MS_MAX || (step === 'touch' && ttlMs === 0))
+    throw malformed('transaction', `${step} out of bounds`)
+  return step === 'touch' ? { step, ttlMs } : { step, by, ttlMs: ttlMs === 0 ? undefined : ttlMs }
 }
 
 function withTicket(reader: ByteReader, step: Extract<TransactionStep, { mutations: unknown }>): TransactionStep {

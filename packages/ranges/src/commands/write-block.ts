@@ -15,6 +15,7 @@ import {
   addsIntents,
   decodeTransactionStep,
   encodeTransactionStep,
+  isModify,
   isReservationTag,
   memoryOfStep,
   type TransactionStep,
@@ -42,7 +43,7 @@ import {
  *     entry:    timestamp, tenMinutesAgo, n × (u32 length, block)
  *     block:    u8 protocol, epochVersion, 2 × count + needsState, nodeId, incarnation,
  *               lowestOutstanding, sentAfter, firstSequence, count × command
- *     command:  u8 kind | guard flags, zigzag sequence delta, bytes key, guard fields,
+ *     command:  kind | guard flags, zigzag sequence delta, bytes key, guard fields,
  *               [bytes value or transaction step]
  *
  * A block has its own protocol, because its gateway may be behind the leader that proposes it.
@@ -110,7 +111,7 @@ export class WriteBlockBuilder {
 
   transact(sequence: number, key: Key, step: TransactionStep, guard?: WriteGuard): this {
     this.#begin(TRANSACTION, sequence, key, guard)
-    if (step.step === 'reserve' || step.step === 'release' || guardedKeys(step).length > 0) this.#needsState = true
+    if (step.step === 'reserve' || step.step === 'release' || readsState(step)) this.#needsState = true
     this.#commands.bytes(encodeTransactionStep(step, this.protocol))
     return this
   }
@@ -159,7 +160,7 @@ export class WriteBlockBuilder {
     this.#lastSequence = sequence
     const zigzag = step >= 0 ? step * 2 : -step * 2 - 1
     const flags = kind | guardFlags(guard)
-    this.#commands.u8(flags).varint(zigzag).key(key)
+    this.#commands.varint(flags).varint(zigzag).key(key)
     if (guard === undefined) return
     if (isConditional(guard) || guard.idempotency !== undefined) this.#needsState = true
     writeGuardFields(this.#commands, guard)
@@ -211,7 +212,7 @@ export function checkWriteBlock(block: Uint8Array, steps?: TransactionStep[]): W
     if ((flags & KIND_MASK) === PUT) reader.skipBytes(VALUE_BYTES_MAX)
     else if ((flags & KIND_MASK) === TRANSACTION) {
       const step = readStep(reader)
-      needsState ||= header.needsState || guardedKeys(step).length > 0
+      needsState ||= header.needsState || readsState(step)
       if ('mutations' in step) keys += step.mutations.length
       if ('secondaryKeys' in step) keys += step.secondaryKeys.length
       if (step.step === 'resolve') keys += step.keys.length
@@ -324,6 +325,8 @@ export function readWriteBlockHeader(reader: ByteReader): WriteBlockHeader & { r
 
 export interface EntryConditions {
   readonly keys: readonly Key[]
+  /** The keys among `keys` whose values are needed too. */
+  readonly modified: ReadonlySet<Key> | undefined
   readonly requests: readonly { readonly key: Key; readonly id: string }[]
   readonly timestamp: Version
 }
@@ -336,6 +339,7 @@ export function conditionsOf(entry: Uint8Array, start: number): EntryConditions 
   const reader = new ByteReader(entry, start)
   const { timestamp } = readTimestamps(reader)
   let keys: Key[] | undefined
+  let modified: Set<Key> | undefined
   const requests: { key: Key; id: string }[] = []
   while (reader.remaining > 0) {
     const length = reader.u32()
@@ -346,10 +350,19 @@ export function conditionsOf(entry: Uint8Array, start: number): EntryConditions 
       const { key, guard } = command
       if (guard !== undefined && isConditional(guard)) keys.push(key)
       if (guard?.idempotency !== undefined) requests.push({ key, id: splitIdempotency(guard.idempotency).id })
-      if (command.kind === 'transaction') for (const guarded of guardedKeys(command.step)) keys.push(guarded)
+      if (command.kind !== 'transaction') continue
+      for (const guarded of guardedKeys(command.step)) keys.push(guarded)
+      if (!isModify(command.step) || modified?.has(key)) continue
+      modified ??= new Set()
+      modified.add(key)
+      keys.push(key)
     }
   }
-  return keys && { keys, requests, timestamp }
+  return keys && { keys, modified, requests, timestamp }
+}
+
+function readsState(step: TransactionStep): boolean {
+  return isModify(step) || guardedKeys(step).length > 0
 }
 
 const NO_KEYS: readonly Key[] = []
@@ -366,8 +379,8 @@ function guardedKeys(step: TransactionStep): readonly Key[] {
 }
 
 export function readFlags(reader: ByteReader): number {
-  const flags = reader.u8()
-  if ((flags & KIND_MASK) === 0 || (flags & ~FLAGS) !== 0) throw malformed('write block', `command ${flags} is unknown`)
+  const flags = reader.varint()
+  if (flags > FLAGS || (flags & KIND_MASK) === 0) throw malformed('write block', `command ${flags} is unknown`)
   return flags
 }
 
@@ -383,8 +396,12 @@ export function readStep(reader: ByteReader): TransactionStep {
   return decodeTransactionStep(new ByteReader(reader.source, start, reader.offset, reader.protocol))
 }
 
-/** True if the step needs new disk space. Commits do not: their values arrived as intents. */
+/**
+ * True if the step needs new disk space. Commits do not: their values arrived as intents. A `touch`
+ * replaces a value with the same one.
+ */
 export function needsDiskSpace(step: TransactionStep): boolean {
+  if (step.step === 'add') return true
   return (step.step === 'group' || step.step === 'lock') && step.mutations.some(({ kind }) => kind === 'put')
 }
 

@@ -15,6 +15,24 @@ export interface WriteGuard {
   readonly ttlMs?: number
   /** For puts only, instead of `ttlMs`. The timestamp at which the value expires. */
   readonly expiresAt?: Version
+  /**
+   * The command's version must be below this. A transaction has it on the step that fixes its
+   * version, and never on a mutation. See `decisions/0007-counters-and-fences.md`.
+   */
+  readonly before?: Version
+}
+
+/** The end of a lock. It rises with each renewal, so read it just before sending. */
+export interface Fence {
+  readonly until: Version
+}
+
+export function withFence(guard: WriteGuard | undefined, fence: Fence | undefined): WriteGuard | undefined {
+  return fence === undefined ? guard : { before: fence.until, ...guard }
+}
+
+export function isTooLate(guard: WriteGuard | undefined, version: Version): boolean {
+  return guard?.before !== undefined && version >= guard.before
 }
 
 /** Returns `{ guard }` for spreading into a mutation, or `{}` if no option is set. */
@@ -53,31 +71,35 @@ const IDEMPOTENT = 16
 const NOT_AFTER = 32
 const TTL = 64
 const EXPIRES_AT = 128
+/** The flags of a mutation are one byte, so only a command can have this one. */
+const BEFORE = 256
 /** The guards that read stored state. */
 export const STATE_GUARDS = IF_VERSION | IF_PRESENT | IDEMPOTENT | NOT_AFTER
-export const GUARDS = STATE_GUARDS | TTL | EXPIRES_AT
+export const GUARDS = STATE_GUARDS | TTL | EXPIRES_AT | BEFORE
 
 export function guardFlags(guard: WriteGuard | undefined): number {
   if (guard === undefined) return 0
-  const { ifVersion, ifPresent, idempotency, notAfter, ttlMs, expiresAt } = guard
+  const { ifVersion, ifPresent, idempotency, notAfter, ttlMs, expiresAt, before } = guard
   return (
     (ifVersion === undefined ? 0 : IF_VERSION) |
     (ifPresent ? IF_PRESENT : 0) |
     (idempotency ? IDEMPOTENT : 0) |
     (notAfter === undefined ? 0 : NOT_AFTER) |
     (ttlMs === undefined ? 0 : TTL) |
-    (expiresAt === undefined ? 0 : EXPIRES_AT)
+    (expiresAt === undefined ? 0 : EXPIRES_AT) |
+    (before === undefined ? 0 : BEFORE)
   )
 }
 
 export function writeGuardFields(
   writer: ByteWriter,
-  { ifVersion, idempotency, notAfter, ttlMs, expiresAt }: WriteGuard,
+  { ifVersion, idempotency, notAfter, ttlMs, expiresAt, before }: WriteGuard,
 ): void {
   if (ifVersion !== undefined) writer.varint(ifVersion)
   if (notAfter !== undefined) writer.varint(notAfter)
   if (ttlMs !== undefined) writer.varint(ttlMs)
   if (expiresAt !== undefined) writer.varint(expiresAt)
+  if (before !== undefined) writer.varint(before)
   if (idempotency !== undefined) writer.raw(idempotency)
 }
 
@@ -90,6 +112,7 @@ export function readGuardFields(reader: ByteReader, flags: number): WriteGuard |
   if ((flags & NOT_AFTER) !== 0) guard.notAfter = reader.varint()
   if ((flags & TTL) !== 0) guard.ttlMs = readTtl(reader, flags)
   if ((flags & EXPIRES_AT) !== 0) guard.expiresAt = readExpiresAt(reader, flags)
+  if ((flags & BEFORE) !== 0) guard.before = reader.varint()
   if ((flags & IDEMPOTENT) !== 0) guard.idempotency = reader.raw(IDEMPOTENCY_BYTES)
   return guard
 }
@@ -99,6 +122,7 @@ export function skipGuardFields(reader: ByteReader, flags: number): void {
   if ((flags & NOT_AFTER) !== 0) reader.varint()
   if ((flags & TTL) !== 0) readTtl(reader, flags)
   if ((flags & EXPIRES_AT) !== 0) readExpiresAt(reader, flags)
+  if ((flags & BEFORE) !== 0) reader.varint()
   if ((flags & IDEMPOTENT) !== 0) reader.skip(IDEMPOTENCY_BYTES)
 }
 

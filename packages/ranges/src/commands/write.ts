@@ -71,5 +71,8 @@ export class ExpiringWrite extends Write {
   }
 }
 
+/** The write of a `touch`. It repeats the value, so ordinary watches do not report it. */
+export class Renewal extends ExpiringWrite {}
+
 export const DELETED = -1
 const NOTHING = new Uint8Array(0)

@@ -32,6 +32,15 @@ export function keyspaceSpan(name: string, spread = false): Span & { readonly en
   return { start, end: name + (spread ? AFTER_SPREAD_SEPARATOR : SPREAD_SEPARATOR) }
 }
 
+/** Holds the queues of all locks. An entry's key is `keyspace \x00 name \x00 id`. */
+export const LOCKS_KEYSPACE = 'cordillera.locks'
+export const LOCKS_SPAN = keyspaceSpan(LOCKS_KEYSPACE)
+
+/** The stored prefix of the keyspace's locks. Their names follow it. */
+export function locksPrefix(keyspace: string): Key {
+  return LOCKS_SPAN.start + keyspacePrefix(keyspace)
+}
+
 export interface KeyInKeyspace {
   readonly keyspace: string
   readonly spread: boolean

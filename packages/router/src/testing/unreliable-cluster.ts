@@ -104,6 +104,7 @@ export class UnreliableCluster implements RangeCall {
       dedupTable: this.#dedupTableOf(descriptor.rangeId),
       versionOf: (key: Key) => this.data.get(key)?.version ?? 0,
       endOf: () => 0,
+      modifiedOf: () => undefined,
       idempotencyRecordOf: () => undefined,
     }
     const payload = joinBlocks(0, this.#version + 1, [request.block])

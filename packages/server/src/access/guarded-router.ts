@@ -1,7 +1,9 @@
 import { type Key, prefixEnd, type Version } from '@cordillera/base'
 import {
   accessFor,
+  type Fence,
   type Login,
+  type ModifyStep,
   type Mutation,
   type ScanPlan,
   type ScanResult,
@@ -43,6 +45,12 @@ export class GuardedRouter implements ServedRouter, ServedTransactions {
     this.#router.delete(key, deadlineMs, done, this.#ownGuard(guard))
   }
 
+  modify(key: Key, step: ModifyStep, deadlineMs: number, done: WriteDone, guard?: WriteGuard): void {
+    this.#login.requireAccess('write', key)
+    this.#login.auditWrite(step.step, key)
+    this.#router.modify(key, step, deadlineMs, done, this.#ownGuard(guard))
+  }
+
   get(key: Key, deadlineMs: number, done: ReadDone): void {
     this.#login.requireAccess('read', key)
     this.#router.get(key, deadlineMs, done)
@@ -63,10 +71,20 @@ export class GuardedRouter implements ServedRouter, ServedTransactions {
     return this.#router.scanMerged(plan, deadlineMs)
   }
 
-  async write(mutations: readonly Mutation[], deadlineMs: number, idempotency?: Uint8Array): Promise<Version> {
+  async write(
+    mutations: readonly Mutation[],
+    deadlineMs: number,
+    idempotency?: Uint8Array,
+    fence?: Fence,
+  ): Promise<Version> {
     for (const mutation of mutations) this.#login.requireAccess(accessFor(mutation), mutation.key)
     for (const { kind, key } of mutations) this.#login.auditWrite(kind, key)
-    return this.#router.transactions.write(mutations, deadlineMs, idempotency && this.#ownIdempotency(idempotency))
+    return this.#router.transactions.write(
+      mutations,
+      deadlineMs,
+      idempotency && this.#ownIdempotency(idempotency),
+      fence,
+    )
   }
 
   /** Checks again at each delivery, because a watch can outlive a grant or a token. */

@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { createHash } from 'node:crypto'
-import { EncodingSchema, KeyspaceSchema, SpreadSchema, StrictObject, TimeoutSchema } from '@cordillera/api'
+import { EncodingSchema, KeyspaceSchema, SpreadSchema, StrictObject, TimeoutSchema, WhileSchema } from '@cordillera/api'
 import { CordilleraError } from '@cordillera/base'
 import {
   BATCH_LIMITS,
@@ -34,6 +34,7 @@ const BatchQuery = StrictObject({
   spread: Type.Optional(SpreadSchema),
   encoding: Type.Optional(EncodingSchema),
   timeoutMs: Type.Optional(TimeoutSchema),
+  while: Type.Optional(WhileSchema),
 })
 type BatchQuery = BatchRequest['query']
 type BatchRequest = Pick<ApiRequest<typeof BatchQuery>, 'raw' | 'headers' | 'query'>
@@ -71,7 +72,7 @@ export function batchRoute(deps: ServerDeps): ApiRoute {
     readsBody: true,
     takesIdempotencyKey: true,
     answers: { 200: { description: 'All operations took effect.', schema: BatchSchema } },
-    refusals: [...KEY_ERRORS, ...WRITE_ERRORS, 'VALUE_TOO_LARGE', 'BATCH_TOO_LARGE', 'DISK_FULL'],
+    refusals: [...KEY_ERRORS, ...WRITE_ERRORS, 'VALUE_TOO_LARGE', 'BATCH_TOO_LARGE', 'DISK_FULL', 'LOCK_LOST'],
     handle: (request) => writeBatch(request, deps),
   })
 }
@@ -94,8 +95,9 @@ async function writeBatch(request: BatchRequest, deps: ServerDeps): Promise<obje
   try {
     hold(body.length)
     const { mutations, idempotency } = await readBatch(request, body, slices, hold)
-    const deadlineMs = clock.now() + (request.query.timeoutMs ?? DEFAULT_TIMEOUT_MS)
-    const written = gate.router(request.raw).transactions.write(mutations, deadlineMs, idempotency)
+    const { timeoutMs = DEFAULT_TIMEOUT_MS, while: until } = request.query
+    const fence = until === undefined ? undefined : { until }
+    const written = gate.router(request.raw).transactions.write(mutations, clock.now() + timeoutMs, idempotency, fence)
     return {
       version: await written.catch((error) => Promise.reject(namingOperation(error, mutations, request.query))),
     }
@@ -137,7 +139,7 @@ async function readBatch(
   slices: TimeSlices,
   hold: (bytes: number) => void,
 ): Promise<Batch> {
-  const { timeoutMs: _, ...options } = query
+  const { timeoutMs: _, while: __, ...options } = query
   const toMutation = mutationsIn(options)
   const field = headers['idempotency-key'] as string | undefined
   const idempotencyKey = field === undefined ? undefined : parseIdempotencyKey(field)

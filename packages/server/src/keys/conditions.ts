@@ -50,8 +50,7 @@ export interface WriteConditions {
 /** Returns undefined for a plain write. Throws BAD_REQUEST. */
 export function writeConditionsOf(
   headers: IncomingHttpHeaders,
-  ttlMs?: number,
-  expiresAt?: Version,
+  { ttlMs, expiresAt, before }: { readonly [Name in 'ttlMs' | 'expiresAt' | 'before']?: number | undefined } = {},
 ): WriteConditions | undefined {
   const ifMatch = headers['if-match']
   const ifNoneMatch = headers['if-none-match']
@@ -59,10 +58,10 @@ export function writeConditionsOf(
   const idempotencyKey = headers['idempotency-key'] as string | undefined
   refuseUnknownConditions(headers, ifMatch !== undefined)
   const isUnconditional = ifMatch === undefined && ifNoneMatch === undefined
-  if (isUnconditional && idempotencyKey === undefined && (ttlMs ?? expiresAt) === undefined) return undefined
+  if (isUnconditional && idempotencyKey === undefined && (ttlMs ?? expiresAt ?? before) === undefined) return undefined
   const condition = conditionOf(ifMatch, ifNoneMatch)
   return {
-    condition: { ...condition, ...guardedBy({ ttlMs, expiresAt }).guard },
+    condition: { ...condition, ...guardedBy({ ttlMs, expiresAt }).guard, ...(before !== undefined && { before }) },
     idempotencyKey: idempotencyKey === undefined ? undefined : parseIdempotencyKey(idempotencyKey),
   }
 }
@@ -100,8 +99,11 @@ function refuseDate(headers: IncomingHttpHeaders): void {
   throw badRequest('If-Unmodified-Since is not supported; use If-Match with a version')
 }
 
-/** `key` includes its keyspace prefix. */
-export function guardOf(conditions: WriteConditions, method: 'PUT' | 'DELETE', key: Key, body: Uint8Array): WriteGuard {
+/**
+ * `key` includes its keyspace prefix. The fingerprint leaves out `while`, because a retry may come
+ * after the lock was renewed.
+ */
+export function guardOf(conditions: WriteConditions, method: string, key: Key, body: Uint8Array): WriteGuard {
   const { condition, idempotencyKey } = conditions
   if (idempotencyKey === undefined) return condition
   const met = condition.ifPresent ? '*' : `${condition.ifVersion ?? ''}`

@@ -40,6 +40,17 @@ describe('a key', () => {
     expect(await served.send({ method: 'HEAD', path: '/v1/kv/a' })).toMatchObject({ status: 404, text: '' })
   })
 
+  it('counts and is touched with POST, and passes while on to the range', async () => {
+    const post = (query: string) => served.send({ method: 'POST', path: `/v1/kv/n?${query}` })
+    expect(await post('add=5')).toMatchObject({ status: 200, text: '5' })
+    expect(await post('add=-7&while=99')).toMatchObject({ status: 200, text: '-2' })
+    expect(await post('touch=1000')).toMatchObject({ status: 204, headers: { etag: expect.any(String) } })
+    expect(await served.get(`/v1/kv/n?while=${2 ** 50}`)).toMatchObject({ status: 200, text: '-2' })
+    await put('/v1/kv/n?while=98')
+    await served.send({ method: 'DELETE', path: '/v1/kv/n?while=97' })
+    expect(served.node.guards.slice(-4).map((guard) => guard?.before)).toEqual([99, undefined, 98, 97])
+  })
+
   it('may have an empty value, declared or chunked', async () => {
     expect((await put('/v1/kv/empty')).status).toBe(204)
     const chunked = await put('/v1/kv/chunked', '', { 'transfer-encoding': 'chunked' })
@@ -118,7 +129,14 @@ describe('bad input', () => {
     ['GET', '/v1/kv/a?timeoutMs=1e3', 400, 'BAD_REQUEST'],
     ['GET', '/v1/kv/a?timeoutMs=100000000', 400, 'BAD_REQUEST'],
     ['GET', '/v1/kv/a?timeoutMs=5&timeoutMs=6', 400, 'BAD_REQUEST'],
-    ['POST', '/v1/kv/a', 405, 'METHOD_NOT_ALLOWED'],
+    ['POST', '/v1/kv/a', 400, 'BAD_REQUEST'],
+    ['POST', '/v1/kv/a?add=1.5', 400, 'BAD_REQUEST'],
+    ['POST', '/v1/kv/a?add=1&touch=5', 400, 'BAD_REQUEST'],
+    ['POST', '/v1/kv/a?touch=5&ttlMs=5', 400, 'BAD_REQUEST'],
+    ['POST', '/v1/kv/a?touch=5', 404, 'KEY_NOT_FOUND'],
+    ['PUT', '/v1/kv/a?add=1', 400, 'BAD_REQUEST'],
+    ['GET', '/v1/kv/a?while=1', 412, 'LOCK_LOST'],
+    ['GET', '/v1/kv/a?while=1&maxStalenessMs=5', 400, 'BAD_REQUEST'],
     ['PATCH', '/v1/kv/a', 405, 'METHOD_NOT_ALLOWED'],
     ['PROPFIND', '/v1/kv/a', 405, 'METHOD_NOT_ALLOWED'],
     ['OPTIONS', '/v1/kv/a', 405, 'METHOD_NOT_ALLOWED'],
@@ -129,7 +147,7 @@ describe('bad input', () => {
     expect(answer.headers['content-type']).toBe('application/problem+json')
     expect(answer.json()).toMatchObject({ status, code, retry: 'never' })
     expect(Object.keys(answer.json()).sort()).toEqual(['code', 'detail', 'retry', 'status', 'title', 'type'])
-    if (status === 405) expect(answer.headers.allow).toBe('GET, HEAD, PUT, DELETE')
+    if (status === 405) expect(answer.headers.allow).toBe('GET, HEAD, PUT, DELETE, POST')
     expect(served.node.data.size).toBe(0)
   })
 

@@ -1,11 +1,14 @@
+import { Buffer } from 'node:buffer'
 import type { ServerResponse } from 'node:http'
 import { TIMEOUT_MS_MAX } from '@cordillera/api'
-import { CordilleraError, type Key, NO_BYTES, type Version } from '@cordillera/base'
+import { CordilleraError, type Key, keyAfter, NO_BYTES, type Version } from '@cordillera/base'
 import {
+  COUNTER_BOUND,
   DEFAULT_KEYSPACE,
   EXPIRES_AT_MS_MAX,
   expiryMs,
   keyspacePrefix,
+  type ModifyStep,
   TIMESTAMPS_PER_MS,
   TTL_MS_MAX,
   VALUE_BYTES_MAX,
@@ -15,7 +18,7 @@ import { type BodyLimit, collectBody, discardBody, hasBody, refusalOfLength } fr
 import { DEFAULT_TIMEOUT_MS } from '../limits.js'
 import { overloaded } from '../load/memory-budget.js'
 import { badRequest, clientError, problemOf, sendProblem, shown } from '../problem.js'
-import type { ReadDone, WriteDone } from '../served-node.js'
+import type { ReadDone, ServedRouter, WriteDone } from '../served-node.js'
 import type { ServerDeps } from '../server-deps.js'
 import { decideRead, guardOf, readConditionsOf, refuseTrailers, writeConditionsOf } from './conditions.js'
 import { etagOf } from './entity-tags.js'
@@ -23,7 +26,7 @@ import { decodeKeyPath, type Encoding } from './key-codec.js'
 import { checkKeyspace, storedKey } from './keyspace-parameter.js'
 
 export const KV_PATH = '/v1/kv/'
-const ALLOWED_METHODS = 'GET, HEAD, PUT, DELETE'
+const ALLOWED_METHODS = 'GET, HEAD, PUT, DELETE, POST'
 const VALUE_LIMIT: BodyLimit = { bytesMax: VALUE_BYTES_MAX, code: 'VALUE_TOO_LARGE' }
 
 interface KvOptions {
@@ -34,6 +37,10 @@ interface KvOptions {
   readonly ttlMs: number | undefined
   readonly expiresAt: Version | undefined
   readonly staleMs: number
+  /** The parameter `while`. */
+  readonly before: Version | undefined
+  /** Only for POST. */
+  readonly step: ModifyStep | undefined
 }
 
 const PLAIN: KvOptions = {
@@ -44,6 +51,8 @@ const PLAIN: KvOptions = {
   ttlMs: undefined,
   expiresAt: undefined,
   staleMs: 0,
+  before: undefined,
+  step: undefined,
 }
 
 /**
@@ -62,13 +71,14 @@ export class KvHandler {
     const startMs = this.#deps.clock.now()
     try {
       this.#deps.logins?.authorize(res.req, 'user')
-      if (method !== 'GET' && method !== 'PUT' && method !== 'HEAD' && method !== 'DELETE') {
+      if (method !== 'GET' && method !== 'PUT' && method !== 'HEAD' && method !== 'DELETE' && method !== 'POST') {
         throw new CordilleraError('METHOD_NOT_ALLOWED', { detail: `the method must be one of ${ALLOWED_METHODS}` })
       }
       const options = query === '' ? PLAIN : parseKvOptions(query, method)
       const key = keyOfPath(rawKey, options)
       if (method === 'PUT') this.#put(res, key, options, startMs, expectsContinue)
       else if (method === 'DELETE') this.#delete(res, key, options, startMs, expectsContinue)
+      else if (method === 'POST') this.#modify(res, key, options, startMs)
       else this.#get(res, key, options, startMs)
     } catch (error) {
       this.#refuse(res, error, startMs)
@@ -93,14 +103,19 @@ export class KvHandler {
       if (expiresAt !== undefined) headers.push('Expires-At', String(expiryMs(expiresAt)))
       this.#answer(res, 200, headers, startMs, body)
     }
-    if (options.staleMs === 0) router.get(key, startMs + options.timeoutMs, done)
+    if (options.before !== undefined) {
+      readBefore(router, key, options.before, startMs + options.timeoutMs).then(
+        (found) => done(undefined, found),
+        (error) => done(error, undefined),
+      )
+    } else if (options.staleMs === 0) router.get(key, startMs + options.timeoutMs, done)
     else router.getStale(key, options.staleMs, startMs + options.timeoutMs, done)
   }
 
   #put(res: ServerResponse, key: Key, options: KvOptions, startMs: number, expectsContinue: boolean): void {
     const { gate, budget, clock } = this.#deps
     const { req } = res
-    const conditions = writeConditionsOf(req.headers, options.ttlMs, options.expiresAt)
+    const conditions = writeConditionsOf(req.headers, options)
     const tooLarge = refusalOfLength(req, VALUE_LIMIT)
     if (tooLarge !== undefined) throw tooLarge
     gate.admit(startMs, req)
@@ -118,7 +133,7 @@ export class KvHandler {
   }
 
   #delete(res: ServerResponse, key: Key, options: KvOptions, startMs: number, expectsContinue: boolean): void {
-    const conditions = writeConditionsOf(res.req.headers)
+    const conditions = writeConditionsOf(res.req.headers, options)
     const guard = conditions === undefined ? undefined : guardOf(conditions, 'DELETE', key, NO_BYTES)
     const { gate, clock } = this.#deps
     const router = gate.admit(startMs, res.req)
@@ -137,6 +152,26 @@ export class KvHandler {
         this.#refuse(res, error, startMs)
       }
     })
+  }
+
+  #modify(res: ServerResponse, key: Key, { step, before, timeoutMs }: KvOptions, startMs: number): void {
+    const { req } = res
+    if (step === undefined) throw badRequest('POST needs the parameter add or touch; use PUT to write a value')
+    if (hasBody(req)) throw badRequest('POST takes no body; use PUT to write a value')
+    const conditions = writeConditionsOf(req.headers, { before })
+    const guard = conditions && guardOf(conditions, `POST ${JSON.stringify(step)}`, key, NO_BYTES)
+    const { gate } = this.#deps
+    // An entry ends if its renewals are refused, so the load limit lets them pass.
+    const router = step.step === 'touch' ? gate.router(req) : gate.admit(startMs, req)
+    const isConditional = guard?.ifVersion !== undefined || guard?.ifPresent !== undefined
+    const done: WriteDone = (error, result) => {
+      if (error?.code === 'VERSION_MISMATCH' && !isConditional)
+        return this.#refuse(res, new CordilleraError('KEY_NOT_FOUND'), startMs)
+      if (error !== undefined || step.step === 'touch') return this.#written(res, startMs)(error, result)
+      const sum = Buffer.from(String(result), 'latin1')
+      this.#answer(res, 200, ['Content-Type', 'text/plain', 'Content-Length', String(sum.length)], startMs, sum)
+    }
+    router.modify(key, step, startMs + timeoutMs, done, guard)
   }
 
   #written(res: ServerResponse, startMs: number): WriteDone {
@@ -163,6 +198,14 @@ export function keyOfPath(rawKey: string, { prefix, spread, encoding }: KvOption
   return storedKey(prefix, spread, decodeKeyPath(rawKey, encoding))
 }
 
+/** Unlike a plain read, one at a fresh snapshot waits for the writes of the lock's last holder. */
+async function readBefore(router: ServedRouter, key: Key, before: Version, deadlineMs: number) {
+  const plan = { start: key, end: keyAfter(key), reverse: false, limit: 1, bytesMax: 1, values: true, at: 0 }
+  const { entries, at } = await router.scan(plan, deadlineMs)
+  if (at >= before) throw new CordilleraError('LOCK_LOST')
+  return entries[0]
+}
+
 function versionMismatch(version: Version): CordilleraError {
   return new CordilleraError('VERSION_MISMATCH', { detail: `the key has version ${version}`, details: { version } })
 }
@@ -176,27 +219,36 @@ function refusalHeaders(error: CordilleraError): string[] {
 function parseKvOptions(query: string, method: string): KvOptions {
   const isRead = method === 'GET' || method === 'HEAD'
   const parameters = parseQuery(query)
-  let { prefix, spread, encoding, timeoutMs, ttlMs, expiresAt, staleMs } = PLAIN
+  let { prefix, spread, encoding, timeoutMs, ttlMs, expiresAt, staleMs, before, step } = PLAIN
+  let by: number | undefined
   let keyspace: string | undefined
   for (const name in parameters) {
     const value = parameters[name]!
     if (name === 'encoding') encoding = parseEncoding(value)
     else if (name === 'timeoutMs') timeoutMs = parseInteger(name, value, 1, TIMEOUT_MS_MAX)
     else if (name === 'keyspace') keyspace = value
-    else if (name === 'ttlMs' && method === 'PUT') ttlMs = parseInteger(name, value, 1, TTL_MS_MAX)
+    else if (name === 'while') before = parseInteger(name, value, 1, Number.MAX_SAFE_INTEGER)
+    else if (name === 'add' && method === 'POST') by = parseInteger(name, value, 1 - COUNTER_BOUND, COUNTER_BOUND - 1)
+    else if (name === 'touch' && method === 'POST')
+      step = { step: 'touch', ttlMs: parseInteger(name, value, 1, TTL_MS_MAX) }
+    else if (name === 'ttlMs' && (method === 'PUT' || method === 'POST'))
+      ttlMs = parseInteger(name, value, 1, TTL_MS_MAX)
     else if (name === 'expiresAt' && method === 'PUT')
       expiresAt = parseInteger(name, value, 1, EXPIRES_AT_MS_MAX) * TIMESTAMPS_PER_MS
     else if (name === 'maxStalenessMs' && isRead) staleMs = parseInteger(name, value, 0, Number.MAX_SAFE_INTEGER)
     else if (name === 'spread') spread = parseSpread(value)
     else
       throw badRequest(
-        `unknown parameter ${shown(name)}; use keyspace, spread, encoding, timeoutMs, ttlMs (PUT), expiresAt (PUT) or maxStalenessMs (GET)`,
+        `unknown parameter ${shown(name)}; use keyspace, spread, encoding, timeoutMs, while, ttlMs (PUT, POST), expiresAt (PUT), add (POST), touch (POST) or maxStalenessMs (GET)`,
       )
   }
   if (ttlMs !== undefined && expiresAt !== undefined) throw badRequest('ttlMs cannot be combined with expiresAt')
+  if (step !== undefined && (by ?? ttlMs) !== undefined) throw badRequest('touch cannot be combined with add or ttlMs')
+  if (before !== undefined && staleMs > 0) throw badRequest('while cannot be combined with maxStalenessMs')
+  if (by !== undefined) step = { step: 'add', by, ttlMs }
   checkKeyspace(keyspace, spread)
   if (keyspace !== undefined) prefix = keyspacePrefix(keyspace, spread)
-  return { prefix, spread, encoding, timeoutMs, ttlMs, expiresAt, staleMs }
+  return { prefix, spread, encoding, timeoutMs, ttlMs, expiresAt, staleMs, before, step }
 }
 
 function parseSpread(value: string): boolean {
@@ -210,7 +262,7 @@ function parseEncoding(value: string): Encoding {
 }
 
 function parseInteger(name: string, text: string, min: number, max: number): number {
-  const value = /^\d{1,16}$/.test(text) ? Number(text) : -1
+  const value = /^-?\d{1,16}$/.test(text) ? Number(text) : Number.NaN
   if (value >= min && value <= max) return value
   throw badRequest(`${name} must be an integer from ${min} to ${max}`)
 }

@@ -1,10 +1,18 @@
-import { Count, EncodingSchema, ExpiresAtSchema, SpreadSchema, TimeoutSchema, TtlSchema } from '@cordillera/api'
+import {
+  Count,
+  EncodingSchema,
+  ExpiresAtSchema,
+  SpreadSchema,
+  TimeoutSchema,
+  TtlSchema,
+  WhileSchema,
+} from '@cordillera/api'
 import type { ErrorCode } from '@cordillera/base'
 
 /** Describes `/v1/kv/{key}` by hand, because `KvHandler` is not in the route table. */
 export function kvPathItem(refusalsOf: (codes: readonly ErrorCode[]) => object): object {
   const refusals = (...codes: readonly ErrorCode[]): object =>
-    refusalsOf([...LOGIN_ERRORS, ...KEY_ERRORS, 'STATE_DAMAGED', ...codes])
+    refusalsOf([...LOGIN_ERRORS, ...KEY_ERRORS, 'STATE_DAMAGED', 'LOCK_LOST', ...codes])
   return {
     parameters: [
       {
@@ -18,6 +26,7 @@ export function kvPathItem(refusalsOf: (codes: readonly ErrorCode[]) => object):
       parameter('query', 'spread', 'true: use the hash-partitioned keyspace of this name.', SpreadSchema),
       parameter('query', 'encoding', 'Encoding of the key; by default text.', EncodingSchema),
       parameter('query', 'timeoutMs', 'Timeout in milliseconds; by default 5,000.', TimeoutSchema),
+      parameter('query', 'while', 'Only while this lock lasts: its `until`.', WhileSchema),
     ],
     get: read('getKey', 'Read a key', refusals('KEY_NOT_FOUND', 'VERSION_MISMATCH')),
     head: read('headKey', 'Read the version and size of a key', refusals('KEY_NOT_FOUND', 'VERSION_MISMATCH')),
@@ -28,6 +37,7 @@ export function kvPathItem(refusalsOf: (codes: readonly ErrorCode[]) => object):
       ]),
       requestBody: { required: true, content: { '*/*': {} }, description: 'The value as raw bytes. It may be empty.' },
     },
+    post: modify(refusals(...WRITE_ERRORS, 'NOT_AN_INTEGER', 'KEY_NOT_FOUND', 'VALUE_TOO_LARGE')),
     delete: write('deleteKey', 'Delete a key, whether it exists or not', refusals(...WRITE_ERRORS)),
   }
 }
@@ -59,7 +69,17 @@ function read(operationId: string, summary: string, refusals: object): object {
   }
 }
 
-function write(operationId: string, summary: string, refusals: object, parameters: readonly object[] = []): object {
+function modify(refusals: object): object {
+  const operation = write('modifyKey', 'Add to a counter, or renew a time to live', refusals, [
+    parameter('query', 'add', 'Add this number to the counter. An absent key counts as 0.', { type: 'integer' }),
+    parameter('query', 'ttlMs', 'With `add`: the time to live of a counter that this call creates.', TtlSchema),
+    parameter('query', 'touch', 'Instead of `add`: the new time to live of a value of up to 4 KiB.', TtlSchema),
+  ])
+  const sum = { description: 'The sum, as decimal text.', content: { 'text/plain': {} } }
+  return { ...operation, responses: { 200: sum, ...operation.responses } }
+}
+
+function write(operationId: string, summary: string, refusals: object, parameters: readonly object[] = []) {
   const once = 'A retry with the same idempotency key within 10 minutes gets the first answer.'
   return {
     operationId,

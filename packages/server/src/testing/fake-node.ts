@@ -52,6 +52,12 @@ export class FakeNode implements ServedNode {
     stats: this.load,
     put: (key, value, deadlineMs, done, guard) => this.#write(key, value, deadlineMs, done, guard),
     delete: (key, deadlineMs, done, guard) => this.#write(key, undefined, deadlineMs, done, guard),
+    modify: (key, step, deadlineMs, done, guard) => {
+      const old = this.data.get(key)?.value
+      if (step.step === 'touch') return this.#write(key, old, deadlineMs, done, { ifPresent: true, ...guard })
+      const sum = Number(String(old ?? 0)) + step.by
+      this.#write(key, Buffer.from(String(sum)), deadlineMs, (error) => done(error, sum), guard)
+    },
     get: (key, deadlineMs, done) => {
       this.deadlines.push(deadlineMs)
       this.#answer(() => done(this.failure, this.failure === undefined ? this.data.get(key) : undefined))

@@ -1,0 +1,50 @@
+import { CordilleraError, type Version } from '@cordillera/base'
+import type { Fence } from '@cordillera/ranges'
+import { badRequest } from './level-error.js'
+
+/** An option of reads, writes, `add`, `touch` and `transaction`. See `docs/coordination.md`. */
+export interface WhileLocked {
+  /**
+   * A lock, or its `until`. The call takes effect before anybody else can get the lock. Otherwise
+   * it fails with `LOCK_LOST` and writes nothing.
+   */
+  readonly while?: number | undefined
+}
+
+declare module 'abstract-level' {
+  interface AbstractGetOptions<K, V> extends WhileLocked {}
+  interface AbstractGetManyOptions<K, V> extends WhileLocked {}
+  interface AbstractHasOptions<K> extends WhileLocked {}
+  interface AbstractHasManyOptions<K> extends WhileLocked {}
+  interface AbstractPutOptions<K, V> extends WhileLocked {}
+  interface AbstractDelOptions<K> extends WhileLocked {}
+  interface AbstractBatchOptions<K, V> extends WhileLocked {}
+  interface AbstractChainedBatchWriteOptions extends WhileLocked {}
+}
+
+interface Snapshot {
+  readonly version: Version
+  close(): void
+}
+
+/** Runs calls under the option `while`. */
+export interface Fencing {
+  write<Result>(send: (fence: Fence) => Promise<Result>): Promise<Result>
+  /** Rejects with LOCK_LOST unless the new snapshot is below the fence. */
+  openSnapshot(open: () => Promise<Snapshot>): Promise<Snapshot>
+}
+
+/** Returns undefined without the option. `source` is that of the database's store. */
+export function fencingOf({ while: until }: WhileLocked, _source: object): Fencing | undefined {
+  if (until === undefined) return undefined
+  if (!Number.isSafeInteger(until) || until < 1) throw badRequest('while must be a lock, or the until of a lock')
+  return {
+    write: (send) => send({ until }),
+    openSnapshot: async (open) => {
+      const snapshot = await open()
+      if (snapshot.version < until) return snapshot
+      snapshot.close()
+      throw new CordilleraError('LOCK_LOST')
+    },
+  }
+}

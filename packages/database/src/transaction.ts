@@ -1,0 +1,113 @@
+import type { Clock, Key, Version } from '@cordillera/base'
+import { runTransaction, type TransactionHost, type TransactionView } from '@cordillera/router'
+import { untilAborted } from './abort.js'
+import { checkOptions } from './call-options.js'
+import type { DatabaseStore } from './database-store.js'
+import { type Fencing, fencingOf } from './fencing.js'
+import { AbortError, badRequest, LevelError } from './level-error.js'
+import { OuterWrites } from './outer-writes.js'
+import { type TransactionOptions, TransactionScope } from './transaction-scope.js'
+import { TransactionStore } from './transaction-store.js'
+
+/** The members of a database, and of its view in a transaction, that this file uses. */
+interface Level {
+  readonly status: string
+  readonly hooks: { prewrite: unknown; newsub: unknown }
+  open(): Promise<void>
+  close(): Promise<void>
+}
+
+export interface TransactionDeps<Tx> {
+  readonly db: Level
+  readonly store: DatabaseStore
+  /** Creates the database that the transaction's function gets. */
+  createView(store: DatabaseStore, scope: TransactionScope): Tx
+  afterEarlierReads(writes: readonly { readonly key: Key }[], write: () => Promise<Version>): Promise<Version>
+  /** Makes `close` wait for the call. */
+  track<Result>(call: Promise<Result>): Promise<Result>
+}
+
+export function checkTransaction(run: unknown, options: TransactionOptions | null | undefined): void {
+  if (typeof run !== 'function') throw badRequest('the first argument of transaction() must be a function')
+  checkOptions('transaction()', 'transaction', options)
+  const { isolation = 'snapshot', onVersion } = options ?? {}
+  if (isolation !== 'snapshot' && isolation !== 'serializable')
+    throw badRequest("isolation must be 'snapshot' or 'serializable'")
+  if (onVersion !== undefined && typeof onVersion !== 'function') throw badRequest('onVersion must be a function')
+}
+
+/** Implements `Cordillera.transaction` for an open database. */
+export async function transact<Tx extends Level, Result>(
+  deps: TransactionDeps<Tx>,
+  run: (tx: Tx) => Result | Promise<Result>,
+  options: TransactionOptions,
+): Promise<Result> {
+  const { isolation = 'snapshot', signal, onVersion } = options
+  const { transactions, clock, source } = deps.store
+  if (transactions === undefined) throw new LevelError('LEVEL_NOT_SUPPORTED', 'Transactions cannot be nested')
+  const fencing = fencingOf(options, source)
+  const host = fencing === undefined ? transactions : fenced(transactions, fencing)
+  let version = 0
+  let mayHaveCommitted = false
+  const commit: TransactionHost['commit'] = async (change) => {
+    if (signal?.aborted) throw new AbortError(signal.reason)
+    mayHaveCommitted = true
+    try {
+      // Like any write, a commit waits for earlier reads of its keys.
+      version = await deps.afterEarlierReads(change.mutations, () => host.commit(change))
+      return version
+    } catch (error) {
+      mayHaveCommitted = (error as { code?: string }).code === 'OUTCOME_UNKNOWN'
+      throw error
+    }
+  }
+  const start = () => deps.track(retry({ ...host, commit }, clock))
+  const retry = async (committing: TransactionHost, clock: Clock): Promise<Result> => {
+    let scope!: TransactionScope
+    const outerWrites = new OuterWrites(committing, isolation === 'serializable')
+    const result = await runTransaction(outerWrites.host, isolation, (view) => {
+      scope = new TransactionScope(clock)
+      return outerWrites.attempt(() => attempt(deps, view, scope, signal, run))
+    })
+    scope.emitEvents()
+    return result
+  }
+  const result = await untilAborted(signal, start, () => mayHaveCommitted)
+  if (version > 0) onVersion?.(version)
+  return result
+}
+
+/** The snapshot is fenced too, because a transaction that only reads has no commit. */
+function fenced(host: TransactionHost, fencing: Fencing): TransactionHost {
+  return {
+    ...host,
+    openSnapshot: () => fencing.openSnapshot(() => host.openSnapshot()),
+    commit: (change) => fencing.write((fence) => host.commit({ fence, ...change })),
+  }
+}
+
+async function attempt<Tx extends Level, Result>(
+  { db, createView }: TransactionDeps<Tx>,
+  view: TransactionView,
+  scope: TransactionScope,
+  signal: AbortSignal | undefined,
+  run: (tx: Tx) => Result | Promise<Result>,
+): Promise<Result> {
+  const tx = createView(new TransactionStore(view, scope.clock), scope)
+  try {
+    await tx.open()
+    // `postopen` is not shared, because it must not run for every transaction.
+    tx.hooks.prewrite = db.hooks.prewrite
+    tx.hooks.newsub = db.hooks.newsub
+    scope.relayEvents(tx as never, db as never)
+    const result = await untilAborted(signal, async () => {
+      const returned = await run(tx)
+      if (tx.status === 'open') await scope.finish()
+      return returned
+    })
+    if (tx.status === 'open') return result
+    throw new LevelError('LEVEL_DATABASE_NOT_OPEN', 'The transaction was closed before its function ended')
+  } finally {
+    await tx.close()
+  }
+}
