@@ -5,6 +5,7 @@ import { dedupMutants } from './dedup.mjs'
 import { placementMutants } from './placement.mjs'
 import { raftCoreMutants } from './raft-core.mjs'
 import { rangeMutants } from './range.mjs'
+import { roundTripMutants } from './round-trip.mjs'
 import { slowReadMutants } from './slow-read.mjs'
 import { staleReadMutants } from './stale-read.mjs'
 import { stateMutants } from './state.mjs'
@@ -33,6 +34,7 @@ export const mutants = [
   ...placementMutants,
   ...transactionMutants,
   ...dedupMutants,
+  ...roundTripMutants,
   ...slowReadMutants,
   ...staleReadMutants,
   ...stateMutants,
@@ -208,10 +210,10 @@ export const mutants = [
   },
   {
     name: 'timestamps-of-an-earlier-attempt',
-    row: 'rule: only the reply to the latest attempt counts',
+    row: 'rule: the reply to an abandoned attempt does not count',
     file: 'packages/timestamps/src/timestamp-client.ts',
-    find: 'if (this.#inFlight !== attempt) return',
-    put: 'if (this.#inFlight === undefined) return',
+    find: 'if (!this.#inFlight.includes(attempt)) return',
+    put: 'if (!this.#inFlight.includes(attempt)) attempt = this.#inFlight[0] ?? attempt',
     test: 'packages/timestamps/src/timestamp-client',
   },
   {

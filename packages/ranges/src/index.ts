@@ -37,6 +37,8 @@ export {
   blockProtocol,
   type Command,
   checkWriteBlock,
+  type CommitBounds,
+  commitBoundsOf,
   conditionsOf,
   decodeCommands,
   decodeWriteBlock,

@@ -57,7 +57,7 @@ const steps: Record<TransactionStep['step'], TransactionStep> = {
   lock: { step: 'lock', transaction, begunAfter: 5, primaryKey: 'k', mutations, secondaryKeys: ['zz'] },
   enlist: { step: 'enlist', transaction, secondaryKeys: ['zzz'] },
   stage: { step: 'stage', transaction },
-  commit: { step: 'commit', transaction },
+  commit: { step: 'commit', transaction, lockedAt: 300 },
   abort: { step: 'abort', transaction, begunAfter: 5 },
   resolve: { step: 'resolve', transaction, version: 400, keys: ['l'] },
   forget: { step: 'forget', transaction },

@@ -25,14 +25,16 @@ function setUp(entryBytesMax = 1 << 20) {
       modifiedOf: () => undefined,
       idempotencyRecordOf: () => undefined,
     }
-    const { writes } = applyEntry(view, payload)
-    core.proposed.push(writes.map(({ version }) => version))
+    const { timestamp, commandCount } = applyEntry(view, payload)
+    core.proposed.push(Array.from({ length: commandCount }, (_, i) => timestamp + i))
     return { kind: 'proposed', index: core.proposed.length, term: core.term }
   }
   const asks: TimestampWaiter[] = []
   const order = new TimestampOrder()
   const replies: string[] = []
+  const state = { descriptor, dedupTable: new DedupTable() }
   const writes = new LeaderWrites({
+    state,
     core: {
       ...core,
       propose,
@@ -56,8 +58,11 @@ function setUp(entryBytesMax = 1 << 20) {
   const add = (name: string, count = 1): void => {
     const builder = new WriteBlockBuilder(1)
     for (let i = 0; i < count; i++) builder.put(0, `${name}${i}`, new Uint8Array(8))
+    addBlock(name, builder.take(), count)
+  }
+  const addBlock = (name: string, bytes: Uint8Array, count: number): void => {
     const block: PendingBlock = {
-      block: builder.take(),
+      block: bytes,
       count,
       reply: (reply) => replies.push(`${name}: ${reply.kind === 'refused' ? reply.reason : reply.kind}`),
     }
@@ -69,7 +74,7 @@ function setUp(entryBytesMax = 1 << 20) {
     expect(claimed).toBeDefined()
     return claimed!
   }
-  return { core, order, writes, asks, replies, add, claim }
+  return { core, order, writes, asks, replies, state, add, addBlock, claim }
 }
 
 describe('LeaderWrites', () => {
@@ -135,6 +140,20 @@ describe('LeaderWrites', () => {
     expect(s.core.proposed).toEqual([[20], [30]])
   })
 
+  it('lets no later claim overtake a rejected one', () => {
+    const s = setUp()
+    s.add('a')
+    const early = s.claim()
+    s.add('b', 2)
+    const late = s.claim()
+    s.order.raiseFloor(10)
+    early.grant(10)
+    late.grant(20)
+    expect(s.core.proposed).toEqual([])
+    s.claim().grant(30)
+    expect(s.core.proposed).toEqual([[30, 31, 32]])
+  })
+
   it('claims all waiting writes again when a request is retried', () => {
     const s = setUp()
     s.add('a')
@@ -176,5 +195,88 @@ describe('LeaderWrites', () => {
     expect(s.replies.slice(2)).toEqual(['c: overloaded'])
     expect(s.core.proposed).toEqual([])
     expect([s.writes.isEmpty, s.writes.bytes]).toEqual([true, 0])
+  })
+})
+
+describe('spare timestamps', () => {
+  const transaction = { nodeId: 1, incarnation: 1, sequence: 1 }
+
+  /** The leader has applied the lock step of a primary key, and has asked for a spare. */
+  function withRecord() {
+    const s = setUp()
+    const record = { transaction, primaryKey: 'k', secondaryKeys: [], state: 'pending', version: 0 } as const
+    s.state.dedupTable.transactions.setRecord(record)
+    s.writes.onApplied()
+    expect([s.asks.length, s.writes.isEmpty]).toEqual([1, true])
+    const commit = (lockedAt: number, builder = new WriteBlockBuilder(1), count = 1): void =>
+      s.addBlock('commit', builder.transact(0, 'k', { step: 'commit', transaction, lockedAt }).take(), count)
+    return { ...s, spare: s.claim(), commit }
+  }
+
+  it('serve one commit each, at once', () => {
+    const s = withRecord()
+    s.spare.grant(10)
+    s.commit(9)
+    s.commit(9)
+    expect([s.core.proposed, s.asks.length]).toEqual([[[10]], 2])
+  })
+
+  it('serve a commit that arrives while they are in flight', () => {
+    const s = withRecord()
+    s.commit(9)
+    expect(s.writes.isEmpty).toBe(false)
+    s.spare.grant(10)
+    expect([s.core.proposed, s.asks.length, s.writes.isEmpty]).toEqual([[[10]], 1, true])
+  })
+
+  it('are renewed by every claim, so that other writes do not use them up', () => {
+    const s = withRecord()
+    s.spare.grant(10)
+    s.add('a', 2)
+    s.claim().grant(20)
+    s.commit(9)
+    expect(s.core.proposed).toEqual([[20, 21], [22]])
+  })
+
+  type World = ReturnType<typeof withRecord>
+  it.each<[string, (s: World) => void]>([
+    ['whose lock step is as new', (s) => s.commit(10)],
+    ['after a merge', (s) => s.commit(9, new WriteBlockBuilder(2))],
+    [
+      'that shares its block with a put',
+      (s) => s.commit(9, new WriteBlockBuilder(1).put(0, 'a', new Uint8Array(1)), 2),
+    ],
+    [
+      'after a newer read',
+      (s) => {
+        s.order.raiseFloor(10)
+        s.commit(9)
+      },
+    ],
+    [
+      'in a later term',
+      (s) => {
+        s.core.term++
+        s.commit(9)
+      },
+    ],
+  ])('do not serve a commit %s', (_name, arrive) => {
+    const s = withRecord()
+    arrive(s)
+    s.spare.grant(10)
+    expect([s.core.proposed, s.asks.length]).toEqual([[], 2])
+    s.claim().grant(20)
+    expect(s.core.proposed[0]![0]).toBe(20)
+  })
+
+  it('leave no commit waiting if their request fails, or the leadership ends', () => {
+    const s = withRecord()
+    s.commit(9)
+    s.spare.release()
+    const again = s.claim()
+    expect(again.count).toBe(2)
+    s.commit(9)
+    s.writes.refuseAll('not-leader')
+    expect(s.replies).toEqual(['commit: not-leader', 'commit: not-leader'])
   })
 })

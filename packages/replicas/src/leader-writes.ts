@@ -1,17 +1,23 @@
 import type { Term, Version } from '@cordillera/base'
 import { ENTRY_HEADER_BYTES } from '@cordillera/raft-core'
-import { joinBlocks } from '@cordillera/ranges'
+import { type CommitBounds, commitBoundsOf, joinBlocks } from '@cordillera/ranges'
 import type { RefusedReply } from '@cordillera/rpc'
 import type { TimestampClaim, TimestampWaiter } from '@cordillera/timestamps'
 import type { ReplicaContext } from './context.js'
 import type { PendingBlock } from './proposals.js'
+
+/** A claim takes one spare timestamp for each transaction record, up to this many. */
+const SPARES_MAX = 64
 
 /**
  * Gets timestamps for a leader's writes and proposes them.
  *
  * Blocks queue up until the next request to the oracle claims them. The blocks of one claim become
  * one entry, up to `entryBytesMax`. If `TimestampOrder` rejects their timestamps, they return to
- * the front of the queue. Every block is either proposed or refused.
+ * the front of the queue, and so do those of later claims. Every block is proposed or refused.
+ *
+ * While the range has transaction records, each claim ends with *spare* timestamps. A commit that
+ * arrives later can use one, and so needs no round trip to the oracle (decision 0011).
  */
 export class LeaderWrites implements TimestampWaiter {
   readonly #replica: ReplicaContext
@@ -21,13 +27,19 @@ export class LeaderWrites implements TimestampWaiter {
   /** The last waiting block whose piggybacked timestamps went unused. No block may overtake it. */
   #late: PendingBlock | undefined
   #isAsking = false
+  /** The claim that was granted last. It holds the newest spares. */
+  #granted: Claim | undefined
+  /** Commits that wait for the spares of a claim in flight. */
+  #commits: Commit[] = []
+  #recordsBegun = 0
+  #wantsSpares = false
 
   constructor(replica: ReplicaContext) {
     this.#replica = replica
   }
 
   get isEmpty(): boolean {
-    return this.#queued.length === 0 && this.#claims.length === 0
+    return this.#bytes === 0
   }
 
   get bytes(): number {
@@ -35,8 +47,26 @@ export class LeaderWrites implements TimestampWaiter {
   }
 
   add(block: PendingBlock): void {
-    this.#queued.push(block)
-    this.#bytes += block.block.length
+    const { state, shared } = this.#replica
+    const bounds = state.dedupTable.transactions.recordCount > 0 ? commitBoundsOf(block.block) : undefined
+    if (bounds === undefined || shared.gate.isHoldingWrites) this.#enqueue(block)
+    else if (this.#tryUseSpares({ block, bounds })) return
+    else if (!this.#claims.some(({ spares }) => spares > 0)) this.#enqueue(block)
+    else {
+      this.#commits.push({ block, bounds })
+      this.#bytes += block.block.length
+    }
+  }
+
+  /**
+   * Call after applying entries. A new record means that the other ranges have about finished their
+   * lock steps too. So spares that are requested now are new enough, and arrive with the commit.
+   */
+  onApplied(): void {
+    const { recordsBegun } = this.#replica.state.dedupTable.transactions
+    if (recordsBegun === this.#recordsBegun) return
+    this.#recordsBegun = recordsBegun
+    this.#wantsSpares = this.#replica.core.role === 'leader'
     this.#ask()
   }
 
@@ -51,34 +81,41 @@ export class LeaderWrites implements TimestampWaiter {
       return
     }
     this.#late = block
-    this.add(block)
+    this.#enqueue(block)
   }
 
   claim(): TimestampClaim | undefined {
-    this.#isAsking = false
-    const { role, term } = this.#replica.core
-    if (role !== 'leader' || this.#queued.length === 0) return undefined
-    const claim = new Claim(this, this.#queued, term)
+    const { core, state } = this.#replica
+    const isWanted = this.#queued.length > 0 || this.#wantsSpares
+    this.#isAsking = this.#wantsSpares = false
+    if (core.role !== 'leader' || !isWanted) return undefined
+    const spares = Math.min(state.dedupTable.transactions.recordCount, SPARES_MAX)
+    const claim = new Claim(this, this.#queued, spares, core.term, state.descriptor.epoch.version)
     this.#queued = []
     this.#claims.push(claim)
     return claim
   }
 
   onGranted(claim: Claim, first: Version): void {
-    if (!this.#tryDrop(claim)) return
+    const at = this.#claims.indexOf(claim)
+    if (at < 0) return
     const { order, core } = this.#replica
-    if (order.admits(first, claim.term, core.term)) {
+    if (claim.blocks.length === 0 || order.admits(first, claim.term, core.term)) {
+      this.#claims.splice(at, 1)
       for (const { block } of claim.blocks) this.#bytes -= block.length
       this.#proposeFrom(first, claim.blocks)
-    } else {
-      this.#requeue(claim)
-      this.#ask()
-    }
+      claim.end = first + claim.count
+      claim.blocks = NO_BLOCKS
+      this.#granted = claim
+    } else this.#requeueFrom(at)
+    if (claim.spares > 0) this.#serveCommits()
+    this.#ask()
   }
 
   /** The request failed. The timestamp client asks for a new claim when it retries. */
   onReleased(claim: Claim): void {
-    if (this.#tryDrop(claim)) this.#requeue(claim)
+    const at = this.#claims.indexOf(claim)
+    if (at >= 0) this.#requeueFrom(at)
   }
 
   /** Proposes one entry. The caller guarantees that its timestamps are admissible. */
@@ -99,7 +136,7 @@ export class LeaderWrites implements TimestampWaiter {
   /** Refuses every block that has not been proposed. */
   refuseAll(reason: RefusedReply['reason']): void {
     if (this.isEmpty) return
-    const blocks = this.#claims.flatMap((claim) => claim.blocks).concat(this.#queued)
+    const blocks = this.#claims.flatMap((claim) => claim.blocks).concat(this.#takeCommits(), this.#queued)
     this.#claims = []
     this.#queued = []
     this.#late = undefined
@@ -108,19 +145,45 @@ export class LeaderWrites implements TimestampWaiter {
     for (const waiting of blocks) waiting.reply(refusal)
   }
 
-  /** Returns false if the claim has already ended. */
-  #tryDrop(claim: Claim): boolean {
-    const at = this.#claims.indexOf(claim)
-    if (at >= 0) this.#claims.splice(at, 1)
-    return at >= 0
+  #enqueue(block: PendingBlock): void {
+    this.#queued.push(block)
+    this.#bytes += block.block.length
+    this.#ask()
   }
 
-  #requeue(claim: Claim): void {
-    this.#queued = claim.blocks.concat(this.#queued)
+  /** Ends the claims from position `at` on, so that no block overtakes an earlier one. */
+  #requeueFrom(at: number): void {
+    const blocks = this.#claims.splice(at).flatMap((claim) => claim.blocks)
+    this.#queued = blocks.concat(this.#takeCommits(), this.#queued)
+  }
+
+  #takeCommits(): PendingBlock[] {
+    return this.#commits.splice(0).map(({ block }) => block)
+  }
+
+  /** A commit waits for spares only once. Then it gets timestamps like any other write. */
+  #serveCommits(): void {
+    for (const commit of this.#commits.splice(0)) {
+      if (this.#tryUseSpares(commit)) this.#bytes -= commit.block.block.length
+      else this.#queued.push(commit.block)
+    }
+  }
+
+  /** See "Spare timestamps" in `TimestampOrder`. */
+  #tryUseSpares({ block, bounds }: Commit): boolean {
+    const { order, core } = this.#replica
+    const claim = this.#granted
+    if (claim === undefined || claim.spares < block.count) return false
+    const first = claim.end - claim.spares
+    if (first <= bounds.lockedAt || claim.epochVersion !== bounds.epochVersion) return false
+    if (!order.admits(first, claim.term, core.term)) return false
+    claim.spares -= block.count
+    this.propose(first, block.count, [block])
+    return true
   }
 
   #ask(): void {
-    if (this.#isAsking || this.#queued.length === 0) return
+    if (this.#isAsking || (this.#queued.length === 0 && !this.#wantsSpares)) return
     this.#isAsking = this.#replica.shared.gate.askForWrites(this)
     if (!this.#isAsking) this.refuseAll('no-timestamps')
   }
@@ -145,18 +208,30 @@ export class LeaderWrites implements TimestampWaiter {
   }
 }
 
-/** The writes that share a timestamp request, and the term in which it was sent. */
+const NO_BLOCKS: readonly PendingBlock[] = []
+
+interface Commit {
+  readonly block: PendingBlock
+  readonly bounds: CommitBounds
+}
+
+/** The writes that share a timestamp request, and the term and epoch in which it was sent. */
 class Claim implements TimestampClaim {
   readonly count: number
+  /** The first timestamp after the granted ones. */
+  end: Version = 0
   readonly #writes: LeaderWrites
 
   constructor(
     writes: LeaderWrites,
-    readonly blocks: readonly PendingBlock[],
+    public blocks: readonly PendingBlock[],
+    /** How many timestamps are left after those of the blocks. */
+    public spares: number,
     readonly term: Term,
+    readonly epochVersion: number,
   ) {
     this.#writes = writes
-    let count = 0
+    let count = spares
     for (const block of blocks) count += block.count
     this.count = count
   }

@@ -443,6 +443,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
   onApplied(last: Entry, count: number): void {
     const { core } = this
     this.counts.entriesApplied += count
+    this.#writes.onApplied()
     if (this.#usableTerm === core.term || core.role !== 'leader' || last.term !== core.term) return
     this.#usableTerm = core.term
     const { recording } = this.state.dedupTable

@@ -15,7 +15,7 @@ import { assert, type Term, type Version } from '@cordillera/base'
  * ## Rules
  *
  * 1. The leader requests a write's timestamp after the write arrives, and in the term in which it
- *    proposes the write (`LeaderWrites`, `admits`).
+ *    proposes the write (`LeaderWrites`, `admits`). Two sections below relax this rule.
  * 2. The leader proposes entries in timestamp order (`admits`).
  * 3. An arriving read raises the leader's *floor* to S, and later proposals must be above the floor
  *    (`admits`). A rejected timestamp is never adjusted. The leader requests a new one.
@@ -38,6 +38,12 @@ import { assert, type Term, type Version } from '@cordillera/base'
  * The last case does not use the floor, so a new leader need not learn its predecessor's floor. A
  * similar argument extends rule 2 across terms, which `onApplied` asserts.
  *
+ * ## Several requests in flight
+ *
+ * Each write belongs to one request, which was sent after the write arrived, and uses only the
+ * reply to that request. So rule 1 holds for any number of requests. The oracle may answer them in
+ * any order, or late. `admits` then rejects what would break rules 2 or 3.
+ *
  * ## Timestamps that arrive with a write
  *
  * A forwarded write can get its timestamp without a request by the leader
@@ -52,6 +58,19 @@ import { assert, type Term, type Version } from '@cordillera/base'
  * not change what a read at S returns. The intent is older than the commit, so by the proof the
  * read either found it resolved or asked the transaction's record. That lookup is itself a read at
  * S, and the commit is an ordinary write (`ranges/decisions/0003-transactions.md`).
+ *
+ * ## Spare timestamps
+ *
+ * A commit may use a timestamp C that its leader requested before the commit arrived. The proof
+ * uses only the second half of rule 1, and `admits` still checks that. The first half has three
+ * other purposes, which `LeaderWrites` serves by two more checks:
+ *
+ * - *The commit is above reads that missed its intents.* C must be above the versions of all lock
+ *   steps (`lockedAt`). A read at S that missed an intent is below that step, by the proof.
+ * - *The commit is above all that was acknowledged before its transaction began.* So are the lock
+ *   steps, and C is above them.
+ * - *The commit is above reads that another range served before a merge.* C must have been
+ *   requested in the epoch of the commit, which has no effect in any other epoch.
  */
 export class TimestampOrder {
   #floor: Version = 0

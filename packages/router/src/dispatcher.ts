@@ -7,11 +7,19 @@ import {
   OUTCOME_RESERVED,
   type OutcomeCode,
   type ScanPlan,
+  SYSTEM_RANGE_ID,
   type TransactionStep,
   type VersionedValue,
   type WriteGuard,
 } from '@cordillera/ranges'
-import type { DecidedReply, NextStep, RangeDirectory, RangeReply, RefusedReply } from '@cordillera/rpc'
+import {
+  type DecidedReply,
+  type NextStep,
+  PACE_MS,
+  type RangeDirectory,
+  type RangeReply,
+  type RefusedReply,
+} from '@cordillera/rpc'
 import type { SnapshotSource } from '@cordillera/timestamps'
 import type { Admission } from './admission.js'
 import {
@@ -240,13 +248,34 @@ export class Dispatcher {
     this.#awake = []
     for (const route of routes) {
       route.isAwake = false
-      while (!route.isEmpty) {
-        const node = route.leader.target(route.descriptor!.replicas)
-        const batch = node === 0 ? undefined : route.tryTakeNext(this.#deps.limits)
-        if (batch === undefined) break
-        this.#send(batch, node)
-      }
+      this.#sendWaiting(route, 0)
+      if (!route.isEmpty && !route.isPaced) this.#sendExtra(route)
     }
+  }
+
+  /** Returns false if it sent nothing. */
+  #sendWaiting(route: BatchRoute, extra: number): boolean {
+    let hasSent = false
+    while (!route.isEmpty) {
+      const node = route.leader.target(route.descriptor!.replicas)
+      const batch = node === 0 ? undefined : route.tryTakeNext(this.#deps.limits, extra)
+      if (batch === undefined) break
+      this.#send(batch, node)
+      hasSent = true
+    }
+    return hasSent
+  }
+
+  /** See decision 0001. The oracle's distance counts too, because writes wait for it. */
+  #sendExtra(route: BatchRoute): void {
+    const { ranges, clock } = this.#deps
+    const extra = Math.max(ranges.extraRequests(route.rangeId), ranges.extraRequests(SYSTEM_RANGE_ID))
+    if (extra === 0 || !this.#sendWaiting(route, extra)) return
+    route.isPaced = true
+    clock.after(PACE_MS, () => {
+      route.isPaced = false
+      this.#wake(route)
+    })
   }
 
   #send(batch: AnyBatch, node: NodeId): void {

@@ -9,7 +9,10 @@ export interface RouterLimits {
   readonly requestOperationsMax: number
   /** Size of the keys and values in one request. A single operation may exceed it. */
   readonly requestBytesMax: number
-  /** Per range, for writes and for reads. Lower values give larger batches but longer waits. */
+  /**
+   * Per range, for writes and for reads. Lower values give larger batches but longer waits. A
+   * distant range gets more (`RangeDirectory.extraRequests`).
+   */
   readonly requestsInFlightMax: number
   /** The same for snapshot reads and transaction lookups, which can rarely share a request. */
   readonly pastRequestsInFlightMax: number

@@ -20,6 +20,8 @@ export class Route<Batch extends Queued> {
   readonly rangeId: RangeId
   /** True if the route will be flushed at the end of this turn. */
   isAwake = false
+  /** True for `PACE_MS` after an extra request was sent. */
+  isPaced = false
   /** False once the range is gone. Its batches in flight still refer to this route. */
   isCurrent = true
   /** A key that this router has written. If set, the range may hold the router's session. */
@@ -94,8 +96,10 @@ export class Route<Batch extends Queued> {
     this.#close(batch)
   }
 
-  /** Takes the next batch from a lane that is below its limit. */
-  tryTakeNext({ requestsInFlightMax, pastRequestsInFlightMax }: RouterLimits): Batch | undefined {
+  /** Takes the next batch from a lane that is below its limit plus `extra`. */
+  tryTakeNext(limits: RouterLimits, extra: number): Batch | undefined {
+    const requestsInFlightMax = limits.requestsInFlightMax + extra
+    const pastRequestsInFlightMax = limits.pastRequestsInFlightMax + extra
     const { outcome, write, read, past } = this.#waiting
     const inFlight = this.#currentInFlight()
     return (

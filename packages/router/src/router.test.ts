@@ -127,6 +127,30 @@ describe('batching', () => {
     expect(keysOf(s.calls.last.request)).toEqual(['2', '3', '4', '5'])
   })
 
+  test('a distant range gets extra requests, five milliseconds apart', () => {
+    const s = setUp({ requestsInFlightMax: 1 })
+    s.calls.roundTripMs = (node) => (node === 1 ? 0 : 5)
+    settle(s, 'a')
+    for (let i = 0; i < 20; i++) {
+      s.put(`${i}`)
+      s.clock.turn()
+      s.clock.advance(1)
+    }
+    const [first] = s.calls.sent
+    expect(s.calls.sent.map(({ atMs }) => atMs - first!.atMs)).toEqual([0, 1, 6, 11])
+  })
+
+  test('a distant replica outside the quorum does not make batches smaller', () => {
+    const s = setUp({ requestsInFlightMax: 1 })
+    s.calls.roundTripMs = (node) => (node === 3 ? 100 : 1)
+    settle(s, 'a')
+    for (let i = 0; i < 3; i++) {
+      s.put(`${i}`)
+      s.clock.advance(10)
+    }
+    expect(s.calls.sent).toHaveLength(1)
+  })
+
   test('a partial reply answers the first reads, and the rest are retried', () => {
     const s = setUp()
     settle(s, 'a')

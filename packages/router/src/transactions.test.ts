@@ -1,4 +1,13 @@
-import { CordilleraError, type Key, keyAfter, ManualClock, SeededRandom, silentLogger, sleep } from '@cordillera/base'
+import {
+  CordilleraError,
+  every,
+  type Key,
+  keyAfter,
+  ManualClock,
+  SeededRandom,
+  silentLogger,
+  sleep,
+} from '@cordillera/base'
 import type { Command, Mutation, TransactionStep } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
 import { Numbering } from './numbering.js'
@@ -81,6 +90,26 @@ it.each([4_000, 8_000])('commits a batch of many keys although each lock step ta
   })
   const mutations = Array.from({ length: 12_000 }, (_, i) => put(`${i % 2}-${i}`))
   expect(await world.clock.run(world.transactions.write(mutations, 60_000))).toBe(200)
+})
+
+describe('a commit', () => {
+  const large = ['a', 'b', 'c'].map((key): Mutation => ({ kind: 'put', key, value: new Uint8Array(2 << 20) }))
+
+  it.each([
+    ['in parallel', [put('a'), put('b'), put('c')], 0],
+    ['in order', [put('a'), put('b'), put('c')], 1],
+    ['in parts', large, 0],
+  ])('names the newest version of lock steps that ran %s', async (_name, mutations, refusals) => {
+    const world = new World((step, key, times) =>
+      step === 'lock' && key === 'b' && times <= refusals ? locked : undefined,
+    )
+    // The clock gives up on a long chain of promises unless it has a timer.
+    every(world.clock, 1, () => {})
+    await world.write(...mutations)
+    const at = world.sent.findLastIndex((command) => ['lock', 'enlist'].includes(stepOf(command)))
+    const commit = world.sent.find((command) => stepOf(command) === 'commit')
+    expect(commit).toMatchObject({ step: { lockedAt: 110 + 10 * at } })
+  })
 })
 
 describe('a transaction whose commit is refused', () => {

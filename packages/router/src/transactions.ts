@@ -102,6 +102,13 @@ interface LockDeadlines {
   readonly deadlineMs: number
 }
 
+/** The result of lock steps. */
+interface Locked {
+  readonly failures: readonly unknown[]
+  /** The newest version of the steps. The commit must be above it. */
+  readonly lockedAt: Version
+}
+
 interface PendingWrite {
   readonly mutations: readonly Mutation[]
   deadlineMs: number
@@ -397,11 +404,11 @@ export class Transactions {
     const secondaryKeys = pending.parts === undefined ? mutations.slice(1).map(({ key }) => key) : []
     const begun = { transaction, primaryKey, secondaryKeys, begunAfter, ticket: pending.ticket }
     try {
-      const failures =
+      const { failures, lockedAt } =
         pending.parts === undefined
           ? await this.#lockAll(begun, mutations, deadlineMs, tries)
           : await this.#lockInParts(begun, pending)
-      if (failures.length === 0) return await this.#commit(begun, pending)
+      if (failures.length === 0) return await this.#commit(begun, pending, lockedAt)
       this.#endLater(pending, begun)
       const final = failures.find((error) => !isRetryable(error))
       if (final !== undefined && guard !== undefined) return await this.#refuseOnce(primaryKey, final, pending)
@@ -412,18 +419,18 @@ export class Transactions {
     }
   }
 
-  async #commit(begun: BegunTransaction, pending: PendingWrite): Promise<Version | 'again'> {
+  async #commit(begun: BegunTransaction, pending: PendingWrite, lockedAt: Version): Promise<Version | 'again'> {
     const { deadlineMs, guard, fence, validateReads } = pending
     const { transaction, primaryKey } = begun
     try {
       if (validateReads !== undefined) {
-        const staged = await this.#send(primaryKey, { step: 'stage', transaction }, deadlineMs, {
+        const staged = await this.#send(primaryKey, { step: 'stage', transaction, lockedAt }, deadlineMs, {
           guard: withFence(undefined, fence),
         })
         if (!(await this.#whileStaged(begun, pending, (rereader) => validateReads(staged - 1, rereader))))
           throw transactionConflict(undefined)
       }
-      const version = await this.#send(primaryKey, { step: 'commit', transaction }, pending.deadlineMs, {
+      const version = await this.#send(primaryKey, { step: 'commit', transaction, lockedAt }, pending.deadlineMs, {
         guard: withFence(guard, fence),
       })
       // With an idempotency key, the version may belong to an earlier transaction.
@@ -514,16 +521,16 @@ export class Transactions {
   }
 
   /**
-   * Writes the intents, with one command per range, and resolves to the errors. The first try goes
-   * to all ranges in parallel and does not wait for other intents. Later tries wait, and visit the
-   * ranges in key order so that they cannot deadlock.
+   * Writes the intents, with one command per range. The first try goes to all ranges in parallel
+   * and does not wait for other intents. Later tries wait, and visit the ranges in key order so
+   * that they cannot deadlock.
    */
   async #lockAll(
     begun: BegunTransaction,
     mutations: readonly Mutation[],
     deadlineMs: number,
     tries: number,
-  ): Promise<unknown[]> {
+  ): Promise<Locked> {
     const { clock, random } = this.#deps
     const isOrdered = tries > 0
     const waitsUntilMs = isOrdered ? clock.now() + INTENT_WAIT_MS + random.below(INTENT_WAIT_MS) : 0
@@ -531,26 +538,28 @@ export class Transactions {
       INTENT_WAIT_MS + LOCK_ROUND_MS + Math.floor(mutations.length * LOCK_KEY_MS) * 2 ** Math.min(tries, 3)
     const until = { waitsUntilMs, deadlineMs: Math.min(deadlineMs, clock.now() + roundMs) }
     const groups = this.#byRange(mutations, ({ key }) => key)
-    if (!isOrdered) return failuresOf(groups.map((group) => this.#lockGroup(begun, group, until)))
+    if (!isOrdered) return settleLocks(groups.map((group) => this.#lockGroup(begun, group, until)))
     const lowest = (group: readonly Mutation[]): Key =>
       group.reduce((low, { key }) => (key < low ? key : low), group[0]!.key)
+    let lockedAt = 0
     for (const group of groups.sort((a, b) => (lowest(a) < lowest(b) ? -1 : 1))) {
       try {
-        await this.#lockGroup(begun, group, until)
+        lockedAt = Math.max(lockedAt, await this.#lockGroup(begun, group, until))
       } catch (error) {
-        return [error]
+        return { failures: [error], lockedAt }
       }
     }
-    return []
+    return { failures: [], lockedAt }
   }
 
   /**
    * Like {@link #lockAll}, but part by part. The first part creates the record, and the others
    * add their keys to it and to `begun`. See `ranges/decisions/0005-large-batches.md`.
    */
-  async #lockInParts(begun: BegunTransaction & { secondaryKeys: Key[] }, pending: PendingWrite): Promise<unknown[]> {
+  async #lockInParts(begun: BegunTransaction & { secondaryKeys: Key[] }, pending: PendingWrite): Promise<Locked> {
     const { clock, random } = this.#deps
     const { transaction, primaryKey } = begun
+    let lockedAt = 0
     for (const part of partsOf(pending.mutations, storedBytesOf)) {
       const { deadlineMs } = pending
       const isFirst = part[0]!.key === primaryKey
@@ -561,11 +570,12 @@ export class Transactions {
       const groups = this.#byRange(part, ({ key }) => key)
       const steps = groups.map((group) => this.#lockGroup({ ...begun, secondaryKeys }, group, until))
       if (!isFirst) steps.push(this.#send(primaryKey, { step: 'enlist', transaction, secondaryKeys }, deadlineMs))
-      const failures = await failuresOf(steps)
-      if (failures.length > 0) return failures
+      const locked = await settleLocks(steps)
+      if (locked.failures.length > 0) return locked
+      lockedAt = Math.max(lockedAt, locked.lockedAt)
       this.#renewDeadline(pending)
     }
-    return []
+    return { failures: [], lockedAt }
   }
 
   #lockGroup(begun: BegunTransaction, mutations: readonly Mutation[], until: LockDeadlines): Promise<Version> {
@@ -687,6 +697,12 @@ function isRetryable(error: unknown): boolean {
   return error.code === 'UNAVAILABLE' || error.code === 'OUTCOME_UNKNOWN' || error.code === 'CONFLICT'
 }
 
-async function failuresOf(steps: readonly Promise<Version>[]): Promise<unknown[]> {
-  return (await Promise.allSettled(steps)).flatMap((step) => (step.status === 'rejected' ? [step.reason] : []))
+async function settleLocks(steps: readonly Promise<Version>[]): Promise<Locked> {
+  const failures: unknown[] = []
+  let lockedAt = 0
+  for (const step of await Promise.allSettled(steps)) {
+    if (step.status === 'rejected') failures.push(step.reason)
+    else lockedAt = Math.max(lockedAt, step.value)
+  }
+  return { failures, lockedAt }
 }

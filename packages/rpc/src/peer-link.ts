@@ -32,6 +32,7 @@ import type { Boot, PeerHistory } from './peer-history.js'
 import { PendingAsks } from './pending-asks.js'
 import { type OnReply, PendingCalls } from './pending-calls.js'
 import type { RangeReply, RangeRequest } from './range-call.js'
+import { RoundTripMeter } from './round-trip-meter.js'
 import type { SnapshotMessage } from './snapshot-message.js'
 
 export interface PeerLinkLimits {
@@ -97,6 +98,7 @@ export class PeerLink implements RecordSink {
   readonly incarnation: Incarnation
   readonly frames: OutgoingFrames
   readonly isClient: boolean
+  readonly meter = new RoundTripMeter()
   readonly #account: ClientAccount | undefined
   /** The bytes in {@link frames} that the account knows of. */
   #chargedBytes = 0
@@ -122,6 +124,7 @@ export class PeerLink implements RecordSink {
   /** The sequence number of the ping that still needs a pong, or 0. */
   #pendingPong = 0
   #pendingPongMs = 0
+  #pingedAtMs = 0
   #servedCalls = 0
   #servedAsks = 0
 
@@ -329,11 +332,13 @@ export class PeerLink implements RecordSink {
   #ping(): void {
     this.#sincePingMs = 0
     this.frames.out.u8(RecordKind.ping).varint(++this.#pingSequence)
+    this.meter.onPing(this.#pingSequence, this.#deps.clock.now())
   }
 
   #pong(sequence: number): void {
     this.#pendingPong = this.#pendingPongMs = 0
-    this.frames.out.u8(RecordKind.pong).varint(sequence)
+    const heldMs = Math.round(this.#deps.clock.now() - this.#pingedAtMs)
+    this.frames.out.u8(RecordKind.pong).varint(sequence).varint(heldMs)
   }
 
   /** Sends the open frame, adding a pending pong and a ping that is at least half due. */
@@ -388,6 +393,7 @@ export class PeerLink implements RecordSink {
       this.#sinceLargeFrameMs = 0
       return
     }
+    this.#pingedAtMs = this.#deps.clock.now()
     if (sequence > 1) {
       this.#pendingPong = sequence
       return
@@ -396,8 +402,9 @@ export class PeerLink implements RecordSink {
     this.#endAnswer()
   }
 
-  onPong(sequence: number): void {
+  onPong(sequence: number, heldMs: number): void {
     if (sequence === 0 || sequence > this.#pingSequence) return
+    this.meter.onPong(sequence, heldMs, this.#deps.clock.now())
     this.#sincePongMs = 0
     if (this.#state !== 'probing') return
     this.#state = 'up'

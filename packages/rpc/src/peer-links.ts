@@ -183,6 +183,11 @@ export class PeerLinks {
     return this.#links.get(node)?.isUp === true
   }
 
+  /** See `RoundTripMeter`. 0 without a link. */
+  roundTripMs(node: NodeId): number {
+    return this.#links.get(node)?.meter.roundTripMs ?? 0
+  }
+
   /** True while the link to the peer goes through another node. */
   isRelayed(node: NodeId): boolean {
     return this.#connections.isRelayed(node)

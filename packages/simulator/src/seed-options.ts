@@ -143,6 +143,8 @@ export function drawOptions(seed: number, profile: Profile): SeedOptions {
   const sleepers = changesRanges ? FIRST_REQUESTS.filter(() => random.below(2) === 0) : undefined
   return {
     ...options,
+    // Only distant nodes send extra requests without waiting for replies.
+    ...(seed % 10 === 9 && { delays: { ...options.delays, minMs: 4, maxMs: 4 + 2 * options.delays.maxMs } }),
     ...(sleepers && { sleepers }),
     // Only flushed keys are read from the engine.
     state: slowReadMsMax === undefined ? state : { ...state, flushMs: 100, patienceMs: 0 },

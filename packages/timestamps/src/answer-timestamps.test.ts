@@ -5,7 +5,7 @@ import { answerTimestamps, type LeadershipCheck } from './answer-timestamps.js'
 const TERM = 4
 const ISSUED = { kind: 'timestamps', first: 9, safePoint: 2 }
 
-function askInTerm(term: number) {
+function askInTerm(term: number, whenDue = (send: () => void): void => send()) {
   const rounds: ((reply: RangeReply) => void)[] = []
   const replies: RangeReply[] = []
   const leader: LeadershipCheck = {
@@ -23,7 +23,7 @@ function askInTerm(term: number) {
     oldestSnapshot: 0,
     hasSnapshots: false,
   }
-  answerTimestamps(request, leader, { issue: () => ISSUED }, (reply) => replies.push(reply))
+  answerTimestamps(request, leader, { issue: () => ISSUED, whenDue }, (reply) => replies.push(reply))
   return { rounds, replies }
 }
 
@@ -42,4 +42,12 @@ test('a deposed leader issues nothing', () => {
   const { rounds, replies } = askInTerm(TERM + 1)
   rounds[0]!({ kind: 'refused', reason: 'not-leader', leader: 2, descriptors: [] })
   expect(replies).toMatchObject([{ reason: 'not-leader' }])
+})
+
+test('timestamps are sent only when they are due', () => {
+  const due: (() => void)[] = []
+  const { replies } = askInTerm(TERM, (send) => due.push(send))
+  expect(replies).toEqual([])
+  due[0]!()
+  expect(replies).toEqual([ISSUED])
 })

@@ -22,9 +22,13 @@ export interface LeadershipCheck {
 export function answerTimestamps(
   request: TimestampsRequest,
   leader: LeadershipCheck,
-  oracle: Pick<TimestampIssuer, 'issue'>,
-  reply: (reply: RangeReply) => void,
+  oracle: Pick<TimestampIssuer, 'issue' | 'whenDue'>,
+  send: (reply: RangeReply) => void,
 ): void {
+  const reply = (answer: RangeReply): void => {
+    if (answer.kind === 'timestamps') oracle.whenDue(() => send(answer))
+    else send(answer)
+  }
   const issued = leader.isConfirmedBy(request) ? tryIssue(oracle, request) : undefined
   if (issued !== undefined) {
     reply(issued)

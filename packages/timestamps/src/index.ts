@@ -1,6 +1,6 @@
 export { answerTimestamps, type LeadershipCheck } from './answer-timestamps.js'
 export { hurrySafePoint } from './hurry-safe-point.js'
-export { ORACLE_KEY, Oracle, type SystemRange, type TimestampIssuer } from './oracle.js'
+export { CLIENT_TIMESTAMPS_MAX, ORACLE_KEY, Oracle, type SystemRange, type TimestampIssuer } from './oracle.js'
 export { decodeOracleRecord, encodeOracleRecord, type OracleRecord } from './oracle-record.js'
 export type { SnapshotSource, Snapshots } from './snapshots.js'
 export { TimestampClient } from './timestamp-client.js'

@@ -2,7 +2,7 @@ import { CLIENT_IDS_FROM, type Key, ManualClock, silentLogger, type Version } fr
 import type { VersionedValue } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
 import { hurrySafePoint } from './hurry-safe-point.js'
-import { ORACLE_KEY, Oracle, type SystemRange } from './oracle.js'
+import { CLIENT_TIMESTAMPS_MAX, ORACLE_KEY, Oracle, type SystemRange } from './oracle.js'
 import { decodeOracleRecord, encodeOracleRecord } from './oracle-record.js'
 import { SILENT_EMPTY_MS, SILENT_MS, UNHEARD_MS } from './safe-point-keeper.js'
 import type { TimestampWaiter } from './timestamp-source.js'
@@ -314,17 +314,33 @@ describe('timestamps', () => {
     expect(range.record.bound / 1_000 - range.clock.wallMs()).toBeLessThan(3_001)
   })
 
-  it('are limited to a million a second once they are a second ahead', async () => {
+  it('never leave the oracle before their time, and serve a million a second', async () => {
     const { range, oracle } = timed()
-    let last = 0
-    let given = 0
+    const earlyMs: number[] = []
+    const waitsMs: number[] = []
+    const onSent = (last: Version) => earlyMs.push(last / 1_000 - range.clock.wallMs())
     for (let ms = 0; ms < 10_000; ms += 10) {
       const issued = oracle.issue(ask(30_000))
-      if (issued !== undefined) [last, given] = [issued.first, given + 30_000]
-      expect(last / 1_000 - range.clock.wallMs()).toBeLessThan(1_001)
+      if (issued !== undefined) {
+        const askedAtMs = range.clock.now()
+        oracle.whenDue(() => {
+          onSent(issued.first + 29_999)
+          waitsMs.push(range.clock.now() - askedAtMs)
+        })
+      }
       await range.pass(10)
     }
-    expect(given).toBeGreaterThan(10_000_000)
+    expect(waitsMs.length * 30_000).toBeGreaterThan(9_900_000)
+    expect(Math.max(...earlyMs)).toBeLessThanOrEqual(10)
+    expect(Math.max(...waitsMs)).toBeLessThan(540)
+  })
+
+  it('are not piggybacked before their time', async () => {
+    const { range, oracle, read } = timed()
+    read()
+    expect([oracle.issueForWrites(6_000) > 0, oracle.issueForWrites(6_000)]).toEqual([true, 0])
+    await range.pass(3)
+    expect(oracle.issueForWrites(6_000)).toBeGreaterThan(0)
   })
 
   it('ignore a clock in the far future', () => {
@@ -340,13 +356,13 @@ describe('timestamps', () => {
     oracle.issue(ask(1, client))
     for (let ms = 0; ms < 10_000; ms += 100) {
       let given = 0
-      while (given < 100 && oracle.issue(ask(60_000, client)) !== undefined) given++
+      while (given < 100 && oracle.issue(ask(CLIENT_TIMESTAMPS_MAX, client)) !== undefined) given++
       expect(given).toBeLessThan(10)
-      expect(read()).toBeLessThan(600)
+      expect(read()).toBeLessThan(10)
       await range.pass(100)
     }
     await range.pass(1_000)
-    expect(oracle.issue(ask(60_000, client))).toBeDefined()
+    expect(oracle.issue(ask(CLIENT_TIMESTAMPS_MAX, client))).toBeDefined()
     expect(oracle.issue(ask(600_000))).toBeDefined()
   })
 

@@ -27,7 +27,7 @@ export interface SystemRange {
   propose(version: Version, key: Key, value: Uint8Array, onEnd: (isApplied: boolean) => void): void
 }
 
-export type TimestampIssuer = Pick<Oracle, 'issue' | 'issueForWrites' | 'advanceSafePoint' | 'release'>
+export type TimestampIssuer = Pick<Oracle, 'issue' | 'issueForWrites' | 'whenDue' | 'advanceSafePoint' | 'release'>
 type TimestampsWanted = Pick<TimestampsRequest, 'nodeId' | 'count' | 'oldestSnapshot' | 'hasSnapshots'>
 type TimestampsIssued = Omit<TimestampsReply, 'kind'>
 
@@ -50,15 +50,19 @@ const SPANS_MAX = 32
 const TRANSFER_SPAN = 50 * TIMESTAMPS_PER_MS
 /** The least that a new oracle reserves, even if it starts ahead of its clock. */
 const RESERVE_MIN = 10 * TIMESTAMPS_PER_MS
-/** Above a million timestamps a second, callers must wait once they have pushed time this far. */
-const AHEAD_MAX = 1_000 * TIMESTAMPS_PER_MS
+/** A timestamp leaves the oracle at most this long before its time. */
+const EARLY_MS_MAX = 10
+/** Requests are refused while replies wait this long, so that callers do not give up on the node. */
+const WAIT_MS_MAX = 500
 /** A clock beyond this time (the year 2112) is ignored. It would leave too few timestamps. */
 const TIME_MAX = 2 ** 52
 /**
  * Clients share a budget of one timestamp per two microseconds, and may spend it this far ahead.
- * Taking timestamps advances time, so they can make entries expire up to half this long too early.
+ * So they alone never make a reply wait.
  */
-const CLIENTS_AHEAD_MS = 1_000
+const CLIENTS_AHEAD_MS = EARLY_MS_MAX
+/** The most timestamps that a client may request at once. They fit in the budget. */
+export const CLIENT_TIMESTAMPS_MAX = 2_048
 const RETRY_MS = 50
 /** How often the safe point moves, unless it is hurried. */
 const SAFE_POINT_MS = 500
@@ -74,6 +78,8 @@ const SAFE_POINT_MS = 500
  * reading a clock. Only the moment of expiry depends on the oracle's clock. If the clock is behind,
  * timestamps keep rising at half speed. An oracle that stops on purpose gives back the unused part
  * of its bound, so that time does not jump (`ranges/decisions/0004-entries-that-expire.md`).
+ *
+ * A second has only a million timestamps. If callers take more, their replies wait for the clock.
  *
  * The oracle's record takes the next timestamp as its version. That is above every entry in the
  * system range, because their versions were issued earlier.
@@ -163,7 +169,20 @@ export class Oracle {
     const state = this.#state
     if (state === undefined || state.bound === 0) return 0
     this.#advanceToClock(state)
-    return this.#take(state, count)
+    return waitMsOf(state, count) > 0 ? 0 : this.#take(state, count)
+  }
+
+  /**
+   * Calls `send` once the time of all issued timestamps has nearly come, usually at once. Otherwise
+   * readers would see the future, in which entries have expired. The order of timestamps does not
+   * depend on this wait, because the network could delay a reply just as long.
+   */
+  whenDue(send: () => void): void {
+    const state = this.#state
+    if (state !== undefined && waitMsOf(state, 0) > 0) this.#advanceToClock(state)
+    const waitMs = state === undefined ? 0 : waitMsOf(state, 0)
+    if (waitMs > 0) this.#deps.clock.after(Math.ceil(waitMs), send)
+    else send()
   }
 
   /** The oldest open snapshot in the cluster. Known only while this node leads. */
@@ -223,7 +242,7 @@ export class Oracle {
   }
 
   #take(state: LeaderState, count: number): Version {
-    if (state.next - state.onTime > AHEAD_MAX) return 0
+    if (waitMsOf(state, 0) > WAIT_MS_MAX) return 0
     if (state.next + count - 1 > state.bound && state.writing === 0) {
       state.missedBounds++
       this.#persist(state, undefined, count)
@@ -312,6 +331,11 @@ export class Oracle {
       this.#scheduleTick(state)
     })
   }
+}
+
+/** How long `count` further timestamps would have to wait for their time. Negative if not at all. */
+function waitMsOf({ next, onTime }: LeaderState, count: number): number {
+  return (next + count - onTime) / TIMESTAMPS_PER_MS - EARLY_MS_MAX
 }
 
 interface LeaderState {

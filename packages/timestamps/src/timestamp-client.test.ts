@@ -1,4 +1,4 @@
-import { ManualClock, type NodeId, SeededRandom, type Version } from '@cordillera/base'
+import { CLIENT_IDS_FROM, ManualClock, type NodeId, SeededRandom, type Version } from '@cordillera/base'
 import { type Descriptor, SYSTEM_SPAN } from '@cordillera/ranges'
 import {
   type RangeCall,
@@ -9,6 +9,7 @@ import {
   SILENT_LEADER_MS,
 } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
+import { CLIENT_TIMESTAMPS_MAX } from './oracle.js'
 import { IDLE_MS } from './snapshots.js'
 import { REFRESH_MS, SILENT_MS, TimestampClient } from './timestamp-client.js'
 import type { TimestampClaim } from './timestamp-source.js'
@@ -23,7 +24,7 @@ function refused(reason: RefusedReply['reason'], leader = 0, descriptors: Descri
 }
 
 /** A client on node 1 whose requests the test answers. */
-function setUp(descriptors = [systemRange([1, 2, 3])]) {
+function setUp(descriptors = [systemRange([1, 2, 3])], { self = 1, roundTripMs = 0 } = {}) {
   const clock = new ManualClock()
   const requests: {
     node: NodeId
@@ -36,7 +37,8 @@ function setUp(descriptors = [systemRange([1, 2, 3])]) {
   const lookups = new Set<string>()
   const down = new Set<NodeId>()
   const rangeCall: RangeCall = {
-    self: 1,
+    self,
+    roundTripMs: () => roundTripMs,
     isUp: (node) => !down.has(node),
     send: (node, request, reply) => {
       if (down.has(node)) return false
@@ -250,6 +252,70 @@ describe('the timestamp client', () => {
     expect(s.requests.length).toBe(2)
     s.client.close()
   })
+})
+
+describe('with a distant oracle', () => {
+  /** Three waiters have a request in flight each. */
+  function withThreeInFlight(roundTripMs = 100) {
+    const s = setUp(undefined, { roundTripMs })
+    s.client.ask(s.waiter(1))
+    s.sent(0).answer(1)
+    const waiters = [s.waiter(1), s.waiter(2), s.waiter(3)]
+    const sentAtMs = waiters.map((waiter, i) => {
+      s.client.ask(waiter)
+      s.sent(i + 1)
+      return s.clock.now()
+    })
+    return { ...s, sentAtMs, waiters, got: () => waiters.map(({ got }) => got) }
+  }
+
+  it('requests follow each other at a fixed pace, up to a limit', async () => {
+    const s = withThreeInFlight(5)
+    expect(s.sentAtMs).toEqual([0, 0, 5])
+    for (let i = 0; i < 5; i++) {
+      s.client.ask(s.waiter(1))
+      await s.pass(10)
+    }
+    expect(s.requests).toHaveLength(5)
+  })
+
+  it('each waiter gets the reply to its own request, in order', () => {
+    const s = withThreeInFlight()
+    s.sent(2).answer(20)
+    expect(s.got()).toEqual([[], [], []])
+    s.sent(1).answer(30)
+    expect(s.got()).toEqual([[30], [20], []])
+    s.sent(3).answer(40)
+    expect(s.got()).toEqual([[30], [20], [40]])
+  })
+
+  it('one failure abandons all requests, and their waiters share the retry', () => {
+    const s = withThreeInFlight()
+    s.sent(3).answer(30)
+    s.sent(2).reply(refused('not-leader', 2))
+    s.sent(1).answer(10)
+    expect(s.sent(4)).toMatchObject({ node: 2, request: { count: 6 } })
+    s.sent(4).answer(50)
+    expect(s.got()).toEqual([[50], [51], [53]])
+    expect(s.waiters.map(({ released }) => released)).toEqual([1, 1, 1])
+  })
+
+  it('the last report waits for all earlier ones', async () => {
+    const s = withThreeInFlight()
+    void s.client.leave()
+    await s.pass(100)
+    expect(s.requests).toHaveLength(4)
+    for (const i of [1, 2, 3]) s.sent(i).answer(10 * i)
+    expect(s.sent(4).request).toMatchObject({ oldestSnapshot: Number.MAX_SAFE_INTEGER })
+  })
+})
+
+it('a connect() client spreads many snapshots over several requests', () => {
+  const s = setUp(undefined, { self: CLIENT_IDS_FROM })
+  for (let i = 0; i < CLIENT_TIMESTAMPS_MAX + 5; i++) s.client.ask(s.waiter(1))
+  expect(s.sent(0).request).toMatchObject({ count: CLIENT_TIMESTAMPS_MAX })
+  s.sent(0).answer(1)
+  expect(s.sent(1).request).toMatchObject({ count: 5 })
 })
 
 it('the first report is above the timestamp that the client started with', () => {

@@ -1,9 +1,10 @@
-import { type Clock, CordilleraError, type NodeId, type Timer, type Version } from '@cordillera/base'
+import { type Clock, CordilleraError, isClientId, type NodeId, type Timer, type Version } from '@cordillera/base'
 import { SYSTEM_RANGE_ID, SYSTEM_SPAN } from '@cordillera/ranges'
 import {
   type Asker,
   type LeaderTracker,
   type NextStep,
+  PACE_MS,
   type RangeDirectory,
   type RangeReply,
   stepAfterRefusal,
@@ -11,6 +12,7 @@ import {
   type TimestampsRequest,
 } from '@cordillera/rpc'
 import { fetchSafePoint } from './hurry-safe-point.js'
+import { CLIENT_TIMESTAMPS_MAX } from './oracle.js'
 import { Snapshots } from './snapshots.js'
 import type { TimestampClaim, TimestampSource, TimestampWaiter } from './timestamp-source.js'
 
@@ -32,19 +34,29 @@ const CHECK_MS = 50
 const NO_REPLICA: Asker = { replicaId: 0, term: 0 }
 const LEAVING = { oldestSnapshot: Number.MAX_SAFE_INTEGER, hasSnapshots: false }
 
+interface Claimed {
+  readonly waiter: TimestampWaiter
+  readonly claim: TimestampClaim
+}
+
 interface Attempt {
   readonly leader: LeaderTracker
   readonly node: NodeId
   readonly tenure: number
   readonly sentAtMs: number
+  readonly claimed: Claimed[]
+  /** Kept until the earlier attempts have theirs. */
+  reply: TimestampsReply | undefined
 }
 
 /**
- * Fetches timestamps from the oracle. At most one request is in flight, and all waiters that arrive
- * meanwhile share the next one. Requests are retried until the client closes.
+ * Fetches timestamps from the oracle. One request is in flight, and all waiters that arrive
+ * meanwhile share the next one. If the oracle is distant, further requests follow every `PACE_MS`
+ * without waiting for the reply. Requests are retried until the client closes.
  *
  * A waiter may only use the reply to a request that was sent after it began to wait. So claims are
- * made anew for every attempt, and replies to earlier attempts are ignored.
+ * made anew for every attempt, and replies to abandoned attempts are ignored. Claims end in the
+ * order in which they were made, and one failure abandons all attempts in flight.
  *
  * Every request reports the open snapshots, and every reply brings the safe point.
  */
@@ -56,9 +68,11 @@ export class TimestampClient implements TimestampSource {
   isSilent = false
   readonly #deps: TimestampClientDeps
   #queued: TimestampWaiter[] = []
-  /** The claims of the latest attempt, until they are granted or released. */
-  #claimed: { readonly waiter: TimestampWaiter; readonly claim: TimestampClaim }[] = []
-  #inFlight: Attempt | undefined
+  /** The claims of abandoned attempts. The next attempt releases them. */
+  #abandoned: Claimed[] = []
+  /** Oldest first. All went to the same node. */
+  #inFlight: Attempt[] = []
+  #isPaced = false
   /** The attempts that got no reply in time, since the last timestamps arrived. */
   #silences = 0
   #needsRequest = false
@@ -120,7 +134,7 @@ export class TimestampClient implements TimestampSource {
   /** Stops without notifying the waiters, except those that are opening a snapshot. */
   close(): void {
     this.#isClosed = true
-    this.#inFlight = undefined
+    this.#inFlight = []
     this.#refreshTimer?.cancel()
     this.#checkTimer?.cancel()
     this.snapshots.stop()
@@ -133,7 +147,7 @@ export class TimestampClient implements TimestampSource {
 
   /** Sends at the end of the turn, so that all waiters of this turn share the request. */
   #wake(): void {
-    if (!this.#needsRequest || this.#isSendScheduled || this.#inFlight !== undefined || this.#isClosed) return
+    if (!this.#needsRequest || this.#isSendScheduled || !this.#maySend()) return
     const { clock } = this.#deps
     this.#isSendScheduled = true
     this.#waitingSinceMs ??= clock.now()
@@ -141,20 +155,35 @@ export class TimestampClient implements TimestampSource {
     clock.defer(() => this.#trySend())
   }
 
+  #maySend(): boolean {
+    const [oldest] = this.#inFlight
+    if (oldest === undefined) return !this.#isClosed
+    // The oracle may answer out of order, and an older report must not follow the last one.
+    if (this.#isPaced || this.#isLeaving) return false
+    const isSameLeader = oldest.leader.tenure === oldest.tenure && oldest.leader.settledNode === oldest.node
+    return isSameLeader && this.#inFlight.length <= this.#deps.ranges.extraRequests(SYSTEM_RANGE_ID)
+  }
+
   #trySend(): void {
     this.#isSendScheduled = false
     const { ranges, clock } = this.#deps
     const descriptor = ranges.cache.get(SYSTEM_RANGE_ID)
-    if (descriptor === undefined || this.#isClosed) return
+    if (descriptor === undefined || !this.#maySend()) return
     const leader = ranges.tracker(SYSTEM_RANGE_ID)
     // Never wait for the router's probe. It may be a write that is waiting for this timestamp.
-    const node = leader.probedNode || leader.target(descriptor.replicas)
+    const node = this.#inFlight[0]?.node ?? (leader.probedNode || leader.target(descriptor.replicas))
     if (node === 0) return
     leader.onSending(node)
-    const attempt = { leader, node, tenure: leader.tenure, sentAtMs: clock.now() }
-    this.#inFlight = attempt
-    this.#needsRequest = false
-    if (ranges.rangeCall.send(node, this.#takeRequest(), (reply) => this.#onReply(attempt, reply))) {
+    const attempt: Attempt = {
+      leader,
+      node,
+      tenure: leader.tenure,
+      sentAtMs: clock.now(),
+      claimed: [],
+      reply: undefined,
+    }
+    if (this.#inFlight.push(attempt) > 1) this.#pace()
+    if (ranges.rangeCall.send(node, this.#takeRequest(attempt), (reply) => this.#onReply(attempt, reply))) {
       this.stats.timestampRequests++
       if (node === ranges.rangeCall.self) this.stats.localRequests++
     } else {
@@ -163,20 +192,29 @@ export class TimestampClient implements TimestampSource {
     }
   }
 
-  #takeRequest(): TimestampsRequest {
-    const earlier = this.#claimed
+  #pace(): void {
+    this.#isPaced = true
+    this.#deps.clock.after(PACE_MS, () => {
+      this.#isPaced = false
+      this.#wake()
+    })
+  }
+
+  #takeRequest({ claimed }: Attempt): TimestampsRequest {
+    const earlier = this.#abandoned.splice(0)
     for (const { claim } of earlier) claim.release()
     const waiters = earlier.length === 0 ? this.#queued : earlier.map(({ waiter }) => waiter).concat(this.#queued)
-    this.#queued = []
-    this.#claimed = []
+    const nodeId = this.#deps.ranges.rangeCall.self
+    // A client's waiters are snapshots, which take one timestamp each.
+    this.#queued = isClientId(nodeId) ? waiters.splice(CLIENT_TIMESTAMPS_MAX) : []
+    this.#needsRequest = this.#queued.length > 0
     let count = 0
     for (const waiter of waiters) {
       const claim = waiter.claim()
       if (claim === undefined) continue
-      this.#claimed.push({ waiter, claim })
+      claimed.push({ waiter, claim })
       count += claim.count
     }
-    const nodeId = this.#deps.ranges.rangeCall.self
     const { replicaId, term } = this.#deps.systemReplica?.() ?? NO_REPLICA
     const { oldestSnapshot, hasSnapshots } = this.#isLeaving ? LEAVING : this.snapshots.report()
     return {
@@ -194,9 +232,11 @@ export class TimestampClient implements TimestampSource {
   #onReply(attempt: Attempt, reply: RangeReply | undefined): void {
     const { ranges } = this.#deps
     if (reply?.kind === 'refused' && reply.descriptors.length > 0) ranges.learn(reply.descriptors)
-    if (this.#inFlight !== attempt) return
-    if (reply?.kind === 'timestamps') this.#grant(attempt, reply)
-    else if (reply?.kind === 'refused') {
+    if (!this.#inFlight.includes(attempt)) return
+    if (reply?.kind === 'timestamps') {
+      attempt.reply = reply
+      while (this.#inFlight[0]?.reply !== undefined) this.#grant(this.#inFlight[0], this.#inFlight[0].reply)
+    } else if (reply?.kind === 'refused') {
       if (reply.reason === 'unauthenticated') this.snapshots.failOpening(new CordilleraError('UNAUTHENTICATED'))
       if (reply.reason === 'no-range') ranges.onLost(SYSTEM_RANGE_ID)
       this.#retry(attempt, stepAfterRefusal(reply, attempt.node, attempt.leader))
@@ -204,9 +244,8 @@ export class TimestampClient implements TimestampSource {
   }
 
   #grant(attempt: Attempt, { first, safePoint }: TimestampsReply): void {
-    const claimed = this.#claimed
-    this.#claimed = []
-    this.#waitingSinceMs = undefined
+    const { claimed } = attempt
+    this.#waitingSinceMs = this.#inFlight[1]?.sentAtMs
     this.#silences = 0
     this.isSilent = false
     let next = first
@@ -218,6 +257,7 @@ export class TimestampClient implements TimestampSource {
       claim.grant(next)
       next += claim.count
     }
+    this.#inFlight.shift()
     this.#end(attempt, 'settle')
   }
 
@@ -225,18 +265,18 @@ export class TimestampClient implements TimestampSource {
     this.stats.retries++
     if (typeof step === 'object') this.stats.redirects++
     this.#needsRequest = true
+    this.#abandoned = this.#inFlight.splice(0).flatMap(({ claimed }) => claimed)
     this.#end(attempt, step)
   }
 
   #end({ leader, node, tenure }: Attempt, step: NextStep): void {
-    this.#inFlight = undefined
     leader.onEnded(step, node, tenure)
     this.#wake()
   }
 
   #check(): void {
     const { clock, ranges } = this.#deps
-    const attempt = this.#inFlight
+    const [attempt] = this.#inFlight
     this.#checkTimer = undefined
     if (attempt === undefined && !this.#needsRequest) return
     this.#checkTimer = clock.after(CHECK_MS, () => this.#check())

@@ -12,7 +12,10 @@ export interface TimestampWaiter {
   claim(): TimestampClaim | undefined
 }
 
-/** One waiter's share of one request. Ends with `grant` or `release`, unless the node closes. */
+/**
+ * One waiter's share of one request. Ends with `grant` or `release`, unless the node closes. A
+ * waiter may have several, which end in order.
+ */
 export interface TimestampClaim {
   readonly count: number
   /** The waiter now owns `count` consecutive timestamps, starting at `first`. */

@@ -20,7 +20,7 @@ import {
 import type { Replicas } from '@cordillera/replicas'
 import { defaultRouterLimits, type Router } from '@cordillera/router'
 import type { Calls, ClientHandlers, RangeReply, RangeRequest, TimestampsRequest, WriteRequest } from '@cordillera/rpc'
-import type { Snapshots } from '@cordillera/timestamps'
+import { CLIENT_TIMESTAMPS_MAX, type Snapshots } from '@cordillera/timestamps'
 import type { NodeAddress } from '../joining/join-messages.js'
 import {
   ADDRESSES,
@@ -52,8 +52,6 @@ export interface ClientRequestsDeps {
 
 type Reply = (reply: RangeReply) => void
 
-/** The most snapshots that a client may open in one turn. */
-const TIMESTAMPS_MAX = 65_536
 const OPERATIONS_MAX = defaultRouterLimits.requestOperationsMax
 const SCAN_BYTES_MAX = 16 * 1024 * 1024
 /** A page takes memory before it is charged. The client asks again for the rest. */
@@ -208,7 +206,7 @@ function checkStep(step: TransactionStep, { nodeId, incarnation }: Session): voi
 
 /** A client has no replica, so it must not confirm the oracle's leadership. */
 function asClientRequest(client: NodeId, request: TimestampsRequest): TimestampsRequest {
-  if (request.rangeId !== SYSTEM_RANGE_ID || request.count > TIMESTAMPS_MAX) throw refused('too many timestamps')
+  if (request.rangeId !== SYSTEM_RANGE_ID || request.count > CLIENT_TIMESTAMPS_MAX) throw refused('too many timestamps')
   return { ...request, nodeId: client, replicaId: 0, term: 0 }
 }
 

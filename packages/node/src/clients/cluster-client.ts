@@ -120,6 +120,7 @@ export class ClusterClient {
       rangeCall: {
         self: this.#id,
         isUp: (node) => this.#links.isUp(node),
+        roundTripMs: (node) => this.#links.roundTripMs(node),
         send: (node, request, onReply) => links.call(node, request, onReply),
       },
       clock,

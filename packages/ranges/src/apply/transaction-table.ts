@@ -66,6 +66,7 @@ export class TransactionTable {
   #bytes = 0
   #memory: TableMemory | undefined
   #changes = 0
+  #recordsBegun = 0
 
   get isEmpty(): boolean {
     return this.#intents.size === 0 && this.#records.size === 0
@@ -73,6 +74,15 @@ export class TransactionTable {
 
   get hasIntents(): boolean {
     return this.#intents.size > 0
+  }
+
+  get recordCount(): number {
+    return this.#records.size
+  }
+
+  /** Not replicated state. Changes whenever a transaction locks its primary key here. */
+  get recordsBegun(): number {
+    return this.#recordsBegun
   }
 
   get bytes(): number {
@@ -185,6 +195,7 @@ export class TransactionTable {
     this.removeRecord(record.transaction)
     if (this.#records === NONE) this.#records = new Map()
     this.#records.set(idOf(record.transaction), { ...record, secondaryKeys: record.secondaryKeys.slice() })
+    if (record.state === 'pending') this.#recordsBegun++
     this.#bytes += recordBytes(record)
     this.#memory ??= new TableMemory()
     this.#memory.countRecord(record, 1)

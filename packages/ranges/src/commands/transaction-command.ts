@@ -157,10 +157,13 @@ export type TransactionStep =
     }
   /** Adds the keys of a further part to the record, unless it is no longer pending. */
   | { readonly step: 'enlist'; readonly transaction: TransactionId; readonly secondaryKeys: readonly Key[] }
-  /** Fixes the commit version at this command's version, without committing yet. */
-  | { readonly step: 'stage'; readonly transaction: TransactionId }
+  /**
+   * Fixes the commit version at this command's version, without committing yet. `lockedAt` is the
+   * newest version of the transaction's lock steps. It lets the leader use a spare timestamp.
+   */
+  | { readonly step: 'stage'; readonly transaction: TransactionId; readonly lockedAt?: Version }
   /** Commits at the staged version, or else at this command's version, unless already aborted. */
-  | { readonly step: 'commit'; readonly transaction: TransactionId }
+  | { readonly step: 'commit'; readonly transaction: TransactionId; readonly lockedAt?: Version }
   /** Aborts unless already committed. `begunAfter` is 0 if unknown. */
   | { readonly step: 'abort'; readonly transaction: TransactionId; readonly begunAfter: Version }
   /** Applies the intents on `keys` at `version`, or discards them if it is 0. */
@@ -237,6 +240,7 @@ export function encodeTransactionStep(step: TransactionStep, protocol: number): 
   } else if (step.step === 'abort') writer.varint(step.begunAfter)
   else if (step.step === 'enlist') writeKeys(writer, step.secondaryKeys)
   else if (step.step === 'resolve') writeKeys(writer.varint(step.version), step.keys)
+  if ('lockedAt' in step) writer.varint(step.lockedAt)
   if ('ticket' in step) writer.varint(step.ticket)
   return writer.view()
 }
@@ -273,6 +277,8 @@ function decodeBody(reader: ByteReader, step: (typeof STEPS)[number]): Transacti
   if (step === 'abort') return { step, transaction, begunAfter: reader.varint() }
   if (step === 'enlist')
     return { step, transaction, secondaryKeys: readList(reader, readKey, WHOLE_BATCH_LIMITS.operationsMax) }
+  if ((step === 'commit' || step === 'stage') && reader.remaining > 0)
+    return { step, transaction, lockedAt: reader.varint() }
   if (step !== 'lock') return { step, transaction }
   const begunAfter = reader.varint()
   const primaryKey = readKey(reader)
@@ -373,6 +379,11 @@ export function firstRefusing(mutations: readonly Mutation[], version: Version):
 /** Tells from the first byte of an encoded step whether it adds to a transaction table. */
 export function addsIntents(tag: number): boolean {
   return STEPS[tag] === 'lock' || STEPS[tag] === 'enlist'
+}
+
+/** Tells from the first byte of an encoded step whether it is a `commit` or a `stage`. */
+export function isCommitTag(tag: number): boolean {
+  return STEPS[tag] === 'commit' || STEPS[tag] === 'stage'
 }
 
 /** Tells from the first byte of an encoded step whether it begins or ends a reservation. */

@@ -15,6 +15,7 @@ import {
   addsIntents,
   decodeTransactionStep,
   encodeTransactionStep,
+  isCommitTag,
   isModify,
   isReservationTag,
   memoryOfStep,
@@ -299,6 +300,28 @@ function skipCommand(reader: ByteReader): number {
   if ((flags & KIND_MASK) === DELETE) return NO_STEP
   const start = reader.skipBytes(COMMAND_BYTES_MAX)
   return (flags & KIND_MASK) === TRANSACTION ? start : NO_STEP
+}
+
+/** The conditions for the timestamps of a block that has only `commit` and `stage` steps. */
+export interface CommitBounds {
+  readonly epochVersion: number
+  /** The newest version of the lock steps of all its transactions. */
+  readonly lockedAt: Version
+}
+
+/** Undefined if the block holds anything else. */
+export function commitBoundsOf(block: Uint8Array): CommitBounds | undefined {
+  const reader = new ByteReader(block)
+  const { count, epochVersion } = readWriteBlockHeader(reader)
+  let lockedAt = 0
+  for (let i = 0; i < count; i++) {
+    const start = skipCommand(reader)
+    if (start === NO_STEP || !isCommitTag(block[start]!)) return undefined
+    const step = decodeTransactionStep(new ByteReader(block, start, reader.offset, reader.protocol))
+    if (!('lockedAt' in step)) return undefined
+    lockedAt = Math.max(lockedAt, step.lockedAt)
+  }
+  return { epochVersion, lockedAt }
 }
 
 export function entryHoldsPut(entry: Uint8Array, start: number): boolean {

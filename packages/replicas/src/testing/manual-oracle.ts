@@ -73,6 +73,10 @@ export class FakeIssuer implements TimestampIssuer {
 
   release(): void {}
 
+  whenDue(send: () => void): void {
+    send()
+  }
+
   issueForWrites(count: number): Version {
     return this.issue({ count })?.first ?? 0
   }

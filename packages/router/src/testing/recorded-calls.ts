@@ -34,6 +34,7 @@ export class RecordedCalls implements RangeCall {
   readonly down = new Set<NodeId>()
   readonly refusesToSend = new Set<NodeId>()
   readonly sent: Sent[] = []
+  roundTripMs = (_node: NodeId): number => 0
   /** Answers a request automatically, unless it returns undefined. */
   script: ((node: NodeId, request: RangeRequest) => RangeReply | 'lost' | undefined) | undefined
   readonly #clock: ManualClock

@@ -178,7 +178,7 @@ function replySample(reply: RangeReply): Sample {
 
 const samples: Sample[] = [
   ['ping', ({ out }) => out.u8(RecordKind.ping).varint(1)],
-  ['pong', ({ out }) => out.u8(RecordKind.pong).varint(2)],
+  ['pong', ({ out }) => out.u8(RecordKind.pong).varint(2).varint(40)],
   ['boot', ({ out }) => out.u8(RecordKind.boot).varint(70_000).varint(3).varint(1).text('0.1.0')],
   ['outdated', ({ out }) => out.u8(RecordKind.outdated).varint(0).text('no')],
   ...messages.map((message): Sample => [message.kind, ({ out }) => writeMessage(out, 7, message)]),

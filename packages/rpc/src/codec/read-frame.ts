@@ -33,7 +33,7 @@ export interface RecordSink {
   onBoot(recoveredBatch: number, nonce: number, release: Release): void
   onOutdated(detail: string): void
   onPing(sequence: number): void
-  onPong(sequence: number): void
+  onPong(sequence: number, heldMs: number): void
   onRaft(rangeId: RangeId, message: Message): void
   onRequest(callId: number, request: RangeRequest): void
   /** Returns undefined if the call is not outstanding, in which case its reply is skipped. */
@@ -105,7 +105,7 @@ function readOther(reader: ByteReader, kind: number, sink: RecordSink): void {
       sink.onPing(id)
       break
     case RecordKind.pong:
-      sink.onPong(id)
+      sink.onPong(id, reader.varint())
       break
     case RecordKind.boot:
       sink.onBoot(id, reader.varint(), readRelease(reader))

@@ -18,7 +18,15 @@ export interface RangeCall {
    */
   send(node: NodeId, request: RangeRequest, onReply: (reply: RangeReply | undefined) => void): boolean
   isUp(node: NodeId): boolean
+  /** The network's round trip to the node, or 0 if it is unknown. */
+  roundTripMs?(node: NodeId): number
 }
+
+/** The interval between extra requests. A node counts as distant from this round trip on. */
+export const PACE_MS = 5
+/** A forwarded write takes this many round trips. */
+const ROUND_TRIPS_MAX = 3
+const EXTRA_REQUESTS_MAX = 128
 
 export interface RangeDirectoryDeps {
   readonly rangeCall: RangeCall
@@ -90,6 +98,29 @@ export class RangeDirectory {
   /** The node that last answered as the range's leader, or 0. */
   leaderOf(rangeId: RangeId): NodeId {
     return this.#trackers.get(rangeId)?.settledNode ?? 0
+  }
+
+  /**
+   * How many more requests than usual may be in flight to the range, if they leave {@link PACE_MS}
+   * apart. 0 unless its leader or its quorum is distant. Otherwise an operation would wait for the
+   * round trips of earlier ones, on top of its own.
+   */
+  extraRequests(rangeId: RangeId): number {
+    const replicas = this.cache.get(rangeId)?.replicas
+    if (replicas === undefined) return 0
+    const leader = this.leaderOf(rangeId)
+    let farthestMs = 0
+    let near = 0
+    let isLeaderNear = false
+    for (const { nodeId } of replicas) {
+      const roundTripMs = this.rangeCall.roundTripMs?.(nodeId) ?? 0
+      farthestMs = Math.max(farthestMs, roundTripMs)
+      if (roundTripMs >= PACE_MS) continue
+      near++
+      if (nodeId === leader) isLeaderNear = true
+    }
+    if (leader === 0 || (isLeaderNear && 2 * near > replicas.length)) return 0
+    return Math.min(Math.floor((ROUND_TRIPS_MAX * farthestMs) / PACE_MS), EXTRA_REQUESTS_MAX)
   }
 
   /** Adds descriptors. Each replaces the older ones that it overlaps. */

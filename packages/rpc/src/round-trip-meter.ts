@@ -1,0 +1,38 @@
+/** Pings whose pongs can still be timed. At the shortest interval, they cover over a second. */
+const PINGS_KEPT = 8
+const WINDOW_MS = 30_000
+
+/**
+ * Estimates the network's share of a link's round trip, as the least time that a ping took in the
+ * last 30 to 60 seconds. A mean would count the queues of busy processes as distance.
+ */
+export class RoundTripMeter {
+  readonly #sentAtMs = new Array<number>(PINGS_KEPT).fill(0)
+  #newestPing = 0
+  #windowEndMs = 0
+  #leastMs = Number.POSITIVE_INFINITY
+  #earlierLeastMs = Number.POSITIVE_INFINITY
+
+  /** 0 until the first pong. */
+  get roundTripMs(): number {
+    const leastMs = Math.min(this.#leastMs, this.#earlierLeastMs)
+    return Number.isFinite(leastMs) ? leastMs : 0
+  }
+
+  onPing(sequence: number, nowMs: number): void {
+    this.#newestPing = sequence
+    this.#sentAtMs[sequence % PINGS_KEPT] = nowMs
+  }
+
+  /** The peer kept the pong for `heldMs`, while it waited for a frame. */
+  onPong(sequence: number, heldMs: number, nowMs: number): void {
+    if (sequence <= this.#newestPing - PINGS_KEPT) return
+    if (nowMs >= this.#windowEndMs) {
+      this.#windowEndMs = nowMs + WINDOW_MS
+      this.#earlierLeastMs = this.#leastMs
+      this.#leastMs = Number.POSITIVE_INFINITY
+    }
+    const tookMs = nowMs - this.#sentAtMs[sequence % PINGS_KEPT]! - heldMs
+    this.#leastMs = Math.min(this.#leastMs, Math.max(0, tookMs))
+  }
+}

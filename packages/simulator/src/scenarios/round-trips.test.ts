@@ -1,0 +1,75 @@
+import { Buffer } from 'node:buffer'
+import { sleep } from '@cordillera/base'
+import type { CordilleraNode } from '@cordillera/node'
+import { SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { afterAll, beforeAll, expect, test } from 'vitest'
+import { WatchWorld } from '../testing/watch-world.js'
+import { get, PREFIX, put } from '../workloads/requests.js'
+
+const ROUND_TRIP_MS = 200
+const CALLS = 8
+
+type Gateway = Pick<CordilleraNode, 'router'>
+type Call = (gateway: Gateway, name: string) => Promise<unknown>
+
+let world: WatchWorld
+/** The first node runs the oracle, the second leads the keys `1…`, and the third leads `z…`. */
+let gateways: Record<'leader' | 'client', Gateway>
+
+beforeAll(async () => {
+  const delays = { minMs: ROUND_TRIP_MS / 2, maxMs: ROUND_TRIP_MS / 2, rareEvery: 1, rareMs: 0 }
+  world = await WatchWorld.start({ delays, limits: { stateFlushBytes: 1 << 20 } })
+  const nodes = world.cluster.nodes()
+  for (const [i, rangeId] of [SYSTEM_RANGE_ID, world.rangeOf('1'), world.rangeOf('z')].entries()) {
+    const { replicas } = world.cluster.machines[i]!
+    if (replicas.some(({ descriptor, isUsable }) => descriptor.rangeId === rangeId && isUsable)) continue
+    await world.operate({ kind: 'transfer-leader', rangeId, nodeId: nodes[i]!.identity.nodeId })
+  }
+  gateways = { leader: nodes[1]!, client: await world.connect() }
+}, 30_000)
+
+afterAll(() => expect(world.cluster.failures).toEqual([]))
+
+/** The median duration of the calls in round trips. Each client pauses between its calls. */
+async function roundTrips(gateway: Gateway, call: Call, clients: number): Promise<number> {
+  const { clock } = world.cluster
+  const random = world.cluster.fork()
+  const durationsMs: number[] = []
+  const client = async (_: unknown, id: number): Promise<void> => {
+    for (let i = 0; i < CALLS; i++) {
+      await sleep(clock, random.below(ROUND_TRIP_MS))
+      const beganMs = clock.now()
+      await call(gateway, `${id}-${i}`)
+      durationsMs.push(clock.now() - beganMs)
+    }
+  }
+  await world.settle(Promise.all(Array.from({ length: clients }, client)))
+  return durationsMs.sort((a, b) => a - b)[durationsMs.length >> 1]! / ROUND_TRIP_MS
+}
+
+const calls = {
+  get: (gateway, name) => get(gateway, `${PREFIX}1${name}`, world.deadlineMs),
+  put: (gateway, name) => put(gateway, `${PREFIX}1${name}`, 'v', world.deadlineMs, {}),
+  'batch over two ranges': ({ router }, name) => {
+    const keys = [`${PREFIX}1${name}`, `${PREFIX}z${name}`]
+    return router.transactions.write(
+      keys.map((key) => ({ kind: 'put', key, value: Buffer.from('v') })),
+      world.deadlineMs,
+    )
+  },
+} satisfies Record<string, Call>
+
+test.for([
+  ['get', 'leader', 1, 1],
+  ['get', 'leader', 12, 1],
+  ['put', 'leader', 1, 2],
+  ['put', 'leader', 12, 2],
+  ['batch over two ranges', 'leader', 1, 4],
+  ['batch over two ranges', 'leader', 12, 4],
+  ['put', 'client', 12, 3],
+  ['batch over two ranges', 'client', 12, 5],
+] as const)('a %s from the %s, %i at a time, takes %i round trips', async ([call, gateway, clients, expected]) => {
+  const measured = await roundTrips(gateways[gateway], calls[call], clients)
+  expect(measured).toBeGreaterThanOrEqual(expected)
+  expect(measured).toBeLessThan(expected + 0.1)
+})
