@@ -10,6 +10,7 @@ const BENCHMARKS = {
   groups: 'the cost of 10,000 idle Raft groups',
   grow: 'speed, memory and disk as the data grows to 20 million entries',
   laggard: 'a node catches up after missing 200,000 writes',
+  latency: 'round trips per operation on a slow network, against etcd',
   memory: 'memory use over ten million puts',
   misses: 'inline cache misses in V8',
   native: 'puts, gets and batches through connect()',

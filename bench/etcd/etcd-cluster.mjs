@@ -22,12 +22,15 @@ export class EtcdCluster {
     this.nodes = nodes
   }
 
-  static async create({ directory, nodes: count = 3 }) {
+  /** `advertisedPort` can put a proxy in front of a node's peer port. */
+  static async create({ directory, nodes: count = 3, advertisedPort = (port) => port }) {
     const ports = await freePorts(2 * count)
+    const advertised = await Promise.all(Array.from({ length: count }, (_, i) => advertisedPort(ports[2 * i + 1])))
     const place = (i) => ({
       name: `etcd-${i + 1}`,
       url: `http://127.0.0.1:${ports[2 * i]}`,
-      peerUrl: `http://127.0.0.1:${ports[2 * i + 1]}`,
+      listenUrl: `http://127.0.0.1:${ports[2 * i + 1]}`,
+      peerUrl: `http://127.0.0.1:${advertised[i]}`,
     })
     const places = Array.from({ length: count }, (_, i) => place(i))
     const initial = places.map(({ name, peerUrl }) => `${name}=${peerUrl}`).join(',')
@@ -61,7 +64,7 @@ function leads({ header, leader }) {
 class EtcdProcess {
   #child
 
-  constructor({ name, url, peerUrl }, directory, initialCluster) {
+  constructor({ name, url, listenUrl, peerUrl }, directory, initialCluster) {
     this.name = name
     this.url = url
     this.logPath = join(directory, `${name}.log`)
@@ -70,7 +73,7 @@ class EtcdProcess {
       'data-dir': join(directory, name),
       'listen-client-urls': url,
       'advertise-client-urls': url,
-      'listen-peer-urls': peerUrl,
+      'listen-peer-urls': listenUrl,
       'initial-advertise-peer-urls': peerUrl,
       'initial-cluster': initialCluster,
       'initial-cluster-state': 'new',

@@ -36,8 +36,8 @@ export { ExpiringWrite, Write } from './commands/write.js'
 export {
   blockProtocol,
   type Command,
-  checkWriteBlock,
   type CommitBounds,
+  checkWriteBlock,
   commitBoundsOf,
   conditionsOf,
   decodeCommands,
