@@ -5,7 +5,7 @@ import { put, send } from './support/http-client.js'
 import { CLEAN_EXIT, command, killMachine, newMachines, nodesOf, untilAllHoldReplicas } from './support/machines.js'
 import { prefixInRange } from './support/range-keys.js'
 
-test('two processes act as one node, and lose nothing when they are killed', { timeout: 120_000 }, async () => {
+test('two processes act as one node, and lose nothing when they are killed', async () => {
   const machine = (await newMachines(1))[0]!
   machine.flags = ['--init', '--initial-ranges', '4', '--processes', '2']
   machine.start()

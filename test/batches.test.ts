@@ -77,7 +77,7 @@ class Bank {
   }
 }
 
-test('the total balance survives kills, splits, merges and leader transfers', { timeout: 180_000 }, async () => {
+test('the total balance survives kills, splits, merges and leader transfers', async () => {
   const cluster = await startCluster({ initialRanges: 4 })
   const [one, two, three] = cluster.nodes
   const bank = new Bank(cluster)

@@ -20,7 +20,7 @@ async function json(url: string, ...args: string[]) {
   return JSON.parse(await done(url, ...args, '-o', 'json'))
 }
 
-test('commands manage ranges, leaders, nodes, settings and keys', { timeout: 120_000 }, async () => {
+test('commands manage ranges, leaders, nodes, settings and keys', async () => {
   const cluster = await startCluster()
   const [one, two] = cluster.nodes.map(({ url }) => url) as [string, string]
   const second = `${await cluster.nodes[1]!.nodeId()}`
@@ -88,9 +88,7 @@ test('commands manage ranges, leaders, nodes, settings and keys', { timeout: 120
   ).toBeGreaterThan(0)
 })
 
-test('`range recover --unsafe` revives a range that lost its majority', {
-  timeout: 180_000,
-}, async () => {
+test('`range recover --unsafe` revives a range that lost its majority', async () => {
   const cluster = await startCluster({ nodes: 5 })
   const [one] = cluster.nodes
   for (let i = 0; i < 32; i++) await put(one!.url, `${prefixInRange(i)}-${i}`, `${i}`)

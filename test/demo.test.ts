@@ -6,7 +6,7 @@ import { eventually } from './support/eventually.js'
 import { send } from './support/http-client.js'
 import { afterTest, scratchDirectory } from './support/scratch.js'
 
-test('the commands that the demo prints work, and Ctrl-C stops all nodes', { timeout: 120_000 }, async () => {
+test('the commands that the demo prints work, and Ctrl-C stops all nodes', async () => {
   const [httpPort, peerPort] = [await consecutivePorts(3), await consecutivePorts(3)]
   const data = join(scratchDirectory(), 'demo')
   const demo = spawn(

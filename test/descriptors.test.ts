@@ -10,7 +10,7 @@ import { afterTest, newNode, scratchDirectory } from './support/scratch.js'
 /** Connections, the log and the state database compete for these file descriptors. */
 const OPEN_FILES_MAX = 400
 
-test('a node can open log segments with 500 idle connections to each port', { timeout: 120_000 }, async () => {
+test('a node can open log segments with 500 idle connections to each port', async () => {
   const flags = ['--init', '--initial-ranges', '1']
   const node = await newNode({ name: 'few-files', flags, openFilesMax: OPEN_FILES_MAX })
   node.start()
@@ -28,7 +28,7 @@ test('a node can open log segments with 500 idle connections to each port', { ti
   expect(node.isRunning).toBe(true)
 })
 
-test('writes resume after an application frees its file descriptors', { timeout: 120_000 }, async () => {
+test('writes resume after an application frees its file descriptors', async () => {
   const script = fileURLToPath(new URL('support/few-descriptors.mjs', import.meta.url))
   const command = `ulimit -n ${OPEN_FILES_MAX}; exec "$0" "$@"`
   const run = promisify(execFile)

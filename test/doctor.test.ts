@@ -17,7 +17,7 @@ function untilFound(node: NodeProcess, pattern: RegExp): Promise<boolean> {
   return eventually(`${pattern}`, async () => pattern.test(JSON.stringify(await node.json('/v1/admin/doctor'))))
 }
 
-test('doctor explains joiners, failed appends, partitions and frozen nodes', { timeout: 180_000 }, async () => {
+test('doctor explains joiners, failed appends, partitions and frozen nodes', async () => {
   const cluster = await startCluster({ initialRanges: 1 })
   const [one, two, three] = cluster.nodes as [NodeProcess, NodeProcess, NodeProcess]
   expect(await cordillera(two, 'doctor')).toMatchObject(printed(0, /^No problems found/))
@@ -54,11 +54,9 @@ test('doctor explains joiners, failed appends, partitions and frozen nodes', { t
 
   await three.kill()
   process.kill(two.pid, 'SIGSTOP')
-  const startMs = performance.now()
   const [survivor, frozen] = [cordillera(one, 'doctor', '-o', 'json'), cordillera(two, 'doctor')]
   const { code, out } = await survivor
   expect(await frozen).toMatchObject({ code: 1, err: expect.stringContaining('ask another node') })
   const { silent, findings } = JSON.parse(out)
   expect([code, silent, findings[0].code]).toEqual([3, [2, 3], 'SYSTEM_RANGE_DOWN'])
-  expect(performance.now() - startMs).toBeLessThan(5_000)
 })

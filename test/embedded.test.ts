@@ -14,7 +14,7 @@ import { afterTest, scratchDirectory } from './support/scratch.js'
 
 const WRITER = fileURLToPath(new URL('support/embedded-writer.mjs', import.meta.url))
 
-test('iterators match classic-level for any keys and bounds', { timeout: 120_000 }, async () => {
+test('iterators match classic-level for any keys and bounds', async () => {
   const directory = scratchDirectory()
   const encodings = { keyEncoding: 'buffer', valueEncoding: 'utf8' } as const
   const ours = open<Buffer, string>(join(directory, 'ours'), encodings)
@@ -46,9 +46,7 @@ test('iterators match classic-level for any keys and bounds', { timeout: 120_000
   )
 })
 
-test('acknowledged writes survive kill -9, and batches stay atomic', {
-  timeout: 60_000,
-}, async () => {
+test('acknowledged writes survive kill -9, and batches stay atomic', async () => {
   const location = join(scratchDirectory(), 'db')
   for (let round = 0; round < 3; round++) {
     const writer = spawn(process.execPath, [WRITER, location], { stdio: ['ignore', 'pipe', 'inherit'] })
@@ -88,9 +86,7 @@ test('databases at one location share a node', async () => {
   })
 })
 
-test('a read sees the state at the time of the call, and never a partial batch', {
-  timeout: 60_000,
-}, async () => {
+test('a read sees the state at the time of the call, and never a partial batch', async () => {
   const db = open(join(scratchDirectory(), 'db'))
   afterTest(() => db.close())
   await db.batch(['a', 'b', 'c'].map((key) => ({ type: 'put', key, value: '0' })))
@@ -178,9 +174,7 @@ test('a snapshot works in all sublevels and keyspaces of its location, and nowhe
 
 const FOREIGN_SNAPSHOT = 'the snapshot must belong to this database, or to another keyspace at the same location'
 
-test('a standalone database grows into a cluster and keeps its data', {
-  timeout: 60_000,
-}, async () => {
+test('a standalone database grows into a cluster and keeps its data', async () => {
   const directory = scratchDirectory()
   const location = join(directory, 'first')
   const keys = Array.from({ length: 500 }, (_, i) => `${i}`.padStart(4, '0'))

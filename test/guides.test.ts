@@ -50,7 +50,7 @@ test('"Coming from classic-level" moves the data', async () => {
   expect((await follow('classic-level.md')).at(-1)).toBe('{ born: 1815 }\n')
 })
 
-test('"From one process to a cluster" survives the first node', { timeout: 180_000 }, async () => {
+test('"From one process to a cluster" survives the first node', async () => {
   const [throughClient, throughSurvivor] = (await follow('cluster.md')).slice(-2)
   expect(throughClient).toBe('from one process\n')
   expect(throughSurvivor?.trim()).toBe('from a cluster')

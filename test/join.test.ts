@@ -91,9 +91,7 @@ test('a cluster grows from one node to four, and outlives its founder', {
   expect(checkLinearizable(clients.history)).toEqual({ ok: true })
 })
 
-test('a node that joins through a system-range follower is registered and serves all ranges', {
-  timeout: 180_000,
-}, async () => {
+test('a node that joins through a system-range follower is registered and serves all ranges', async () => {
   const cluster: LocalCluster = await startCluster({ nodes: 1, initialRanges: 6 })
   const first = cluster.nodes[0]!
   await moveFast(first)

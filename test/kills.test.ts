@@ -9,7 +9,6 @@ import { afterTest, startCluster } from './support/scratch.js'
 
 const WRITES_BETWEEN_KILLS = 1_000
 const WRITES_WHILE_DOWN = 300
-const SERVES_AGAIN_MS = 5_000
 
 test('the history stays linearizable through kill -9 of each node, then of all', {
   timeout: 300_000,
@@ -26,7 +25,6 @@ test('the history stays linearizable through kill -9 of each node, then of all',
     await node.kill()
     const outageMs = await untilEveryRangeServes(others(cluster, node), killedAt)
     console.log(`${node.name} killed: every range took writes again after ${outageMs.toFixed(0)} ms`)
-    expect(outageMs).toBeLessThan(SERVES_AGAIN_MS)
     await writes(clients, WRITES_WHILE_DOWN)
     node.start()
     await node.waitUntilReady()

@@ -19,7 +19,7 @@ const THROTTLE = `process.on('SIGUSR2', function block() {
   setImmediate(block)
 })`
 
-test('a busy range splits near the middle of its load, unless it has one hot key', { timeout: 90_000 }, async () => {
+test('a busy range splits near the middle of its load, unless it has one hot key', async () => {
   const runtimeFlags = ['--import', `data:text/javascript,${encodeURIComponent(THROTTLE)}`]
   const cluster = await LocalCluster.create({ directory: scratchDirectory(), runtimeFlags })
   afterTest(() => cluster.close())

@@ -75,13 +75,13 @@ async function expectWorkingCluster(nodes: Awaited<ReturnType<typeof onLoopback>
     expect([scheme, (await send(path, {}, 'client')).status]).toEqual(['HTTPS', 200])
 }
 
-test('the image, the compose file and the systemd unit start working clusters', { timeout: 120_000 }, async () => {
+test('the image, the compose file and the systemd unit start working clusters', async () => {
   const ports = await freePorts(18)
   const deployments = [dockerNodes(), composeNodes(), systemdNodes()]
   await Promise.all(deployments.map(async (nodes) => expectWorkingCluster(await onLoopback(nodes, ports.splice(0, 6)))))
 })
 
-test('the StatefulSet starts a cluster that survives a lost volume', { timeout: 120_000 }, async () => {
+test('the StatefulSet starts a cluster that survives a lost volume', async () => {
   const pods = await onLoopback(kubernetesNodes(), await freePorts(6))
   await expectWorkingCluster(pods)
   const [first, second, third] = [pods[0]!, pods[1]!, pods[2]!]

@@ -51,9 +51,7 @@ function urlsOf(cluster: LocalCluster): string[] {
   return cluster.nodes.map(({ url }) => url)
 }
 
-test('no request fails while ranges split, change leaders and merge', {
-  timeout: 180_000,
-}, async () => {
+test('no request fails while ranges split, change leaders and merge', async () => {
   const cluster = await startCluster()
   const urls = urlsOf(cluster)
   const clients = new RecordedClients(cluster)
@@ -76,9 +74,7 @@ test('no request fails while ranges split, change leaders and merge', {
   expect(checkLinearizable(clients.history)).toEqual({ ok: true })
 })
 
-test('running operators end after kill -9 of the placement driver, and new ones work', {
-  timeout: 180_000,
-}, async () => {
+test('running operators end after kill -9 of the placement driver, and new ones work', async () => {
   const cluster = await startCluster()
   const clients = new RecordedClients(cluster, { timeoutMs: 2_000 })
   afterTest(() => clients.stop().catch(() => {}))

@@ -36,7 +36,7 @@ function openHere(location: string) {
   return db
 }
 
-test('writes have one effect while one owner after another is killed', { timeout: 60_000 }, async () => {
+test('writes have one effect while one owner after another is killed', async () => {
   const location = scratchDirectory()
   const alive = new Set(await Promise.all([1, 2, 3, 4].map(() => startProcess(location))))
   for (const child of alive) await run(child, 'write')
@@ -51,7 +51,7 @@ test('writes have one effect while one owner after another is killed', { timeout
   expect(await openHere(location).get('count')).toBe(3 + 2 + 1)
 })
 
-test('an owner that is done exits, although others keep it busy', { timeout: 60_000 }, async () => {
+test('an owner that is done exits, although others keep it busy', async () => {
   const location = scratchDirectory()
   const owner = await startProcess(location)
   const others = await Promise.all([1, 2, 3].map(() => startProcess(location)))
@@ -63,7 +63,7 @@ test('an owner that is done exits, although others keep it busy', { timeout: 60_
   for (const other of others) await run(other, 'close')
 })
 
-test('workers of node:cluster share a directory, and exit without closing it', { timeout: 60_000 }, async () => {
+test('workers of node:cluster share a directory, and exit without closing it', async () => {
   const location = scratchDirectory()
   const primary = await startProcess(location)
   await run(primary, 'close')
@@ -71,7 +71,7 @@ test('workers of node:cluster share a directory, and exit without closing it', {
   expect(await openHere(location).get('count')).toBe(30)
 })
 
-test('the lock outlasts a second thread, a terminated thread and a copy of its file', { timeout: 60_000 }, async () => {
+test('the lock outlasts a second thread, a terminated thread and a copy of its file', async () => {
   const location = scratchDirectory()
   const worker = new Worker(SCRIPT, { argv: [location], execArgv: [] })
   await run(worker, 'increment')
@@ -85,7 +85,7 @@ test('the lock outlasts a second thread, a terminated thread and a copy of its f
   expect(await db.get('count')).toBe(4)
 })
 
-test('a directory that was deleted under another process opens empty', { timeout: 60_000 }, async () => {
+test('a directory that was deleted under another process opens empty', async () => {
   const location = join(scratchDirectory(), 'db')
   const other = await startProcess(location)
   await run(other, 'increment')

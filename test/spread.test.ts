@@ -46,7 +46,7 @@ async function split(url: string, key: string): Promise<void> {
   expect(operator).toMatchObject({ state: 'done' })
 }
 
-test('a spread keyspace splits between buckets and still scans in key order', { timeout: 120_000 }, async () => {
+test('a spread keyspace splits between buckets and still scans in key order', async () => {
   const cluster = await startCluster()
   const urls = cluster.nodes.map(({ url }) => url)
   const keys = Array.from({ length: 600 }, (_, i) => keyOf(i))

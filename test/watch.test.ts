@@ -41,9 +41,7 @@ function closing(db: Cordillera): Cordillera {
   return db
 }
 
-test('watches, a mirror and the example of the guide survive the death of any process', {
-  timeout: 180_000,
-}, async () => {
+test('watches, a mirror and the example of the guide survive the death of any process', async () => {
   const { nodes } = await startCluster({ initialRanges: 4 })
   const addresses = nodes.map(({ peerAddress }) => peerAddress)
   const endpoint = ['--endpoint', nodes[0]!.url]

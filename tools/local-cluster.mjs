@@ -301,24 +301,27 @@ export function tlsOptions(tlsDir) {
 
 /**
  * Finds free loopback ports below the ephemeral range, so that no outgoing connection takes a
- * node's port while the node is down.
+ * node's port while the node is down. It returns no port twice, and each test worker has its own
+ * ports, because a port that was handed out looks free until its node listens.
  *
  * @param {number} count
  */
 export async function freePorts(count) {
   /** @type {number[]} */
   const ports = []
-  let candidate = FIRST_PORT + Math.floor(Math.random() * (LAST_PORT - FIRST_PORT))
   for (let tries = 0; ports.length < count && tries < LAST_PORT - FIRST_PORT; tries++) {
+    const candidate = nextPort
+    nextPort = candidate === LAST_PORT ? FIRST_PORT : candidate + 1
     if (await isFree(candidate)) ports.push(candidate)
-    candidate = candidate === LAST_PORT ? FIRST_PORT : candidate + 1
   }
   if (ports.length < count) throw new Error(`cannot find ${count} free ports from ${FIRST_PORT} to ${LAST_PORT}`)
   return ports
 }
 
-const FIRST_PORT = 18_000
-const LAST_PORT = 31_999
+const PORTS_PER_WORKER = 3_500
+const FIRST_PORT = 18_000 + (Number(process.env.VITEST_POOL_ID ?? 0) % 4) * PORTS_PER_WORKER
+const LAST_PORT = FIRST_PORT + PORTS_PER_WORKER - 1
+let nextPort = FIRST_PORT + Math.floor(Math.random() * PORTS_PER_WORKER)
 
 /** @param {number} port @returns {Promise<boolean>} */
 function isFree(port) {

@@ -1,113 +1,108 @@
 import { spawnSync } from 'node:child_process'
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { readdirSync, readFileSync, rmSync } from 'node:fs'
 import { join, relative } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { stripVTControlCharacters } from 'node:util'
+import { parseArgs, stripVTControlCharacters } from 'node:util'
 
 /**
- * `npm test` runs every check and ends with the line `N passed, N failed`.
+ * `npm test` and `npm run test:full` run their checks, and end with the line `N passed, N failed`.
  *
- * Lint, type checks and the build are counted only if they fail. A skipped test counts as failed,
- * and so does a runner that finds no tests.
+ * turbo orders the tasks, and skips those that have already passed on the same files. `--force`
+ * runs them again. Lint, type checks and the build are counted only if they fail. A skipped test
+ * counts as failed, and so does a suite without tests.
  */
-const root = fileURLToPath(new URL('../..', import.meta.url))
-const reports = mkdtempSync(join(tmpdir(), 'cordillera-checks-'))
-const outcomes = []
-console.log(`Running all checks. This takes about 20 minutes on two cores.
+const QUICK = ['lint', 'typecheck', 'build', 'check:unit', 'check:process']
+const FULL = [...QUICK, 'check:slow-unit', 'check:slow-process']
+
+const QUICK_PLAN = `Running the quick checks. They take under five minutes on two cores.
 
   1. Lint, package rules, types and build
-  2. Unit tests, about 5 minutes
-  3. Process tests, about 15 minutes: they start and kill real nodes on loopback
+  2. Unit tests
+  3. Real processes on loopback: a cluster whose nodes are killed, the suite of
+     abstract-level, the demo, and eight seeds of the simulator`
+const FULL_PLAN = `Running all checks. They take about 20 minutes on two cores.
 
-A summary follows at the end. To run only a part:
+  1. The checks of npm test, unless they have passed on these files
+  2. The simulator's scenarios
+  3. All other tests with real processes`
+const LEFT_OUT = `Left out: the simulator's scenarios, and most tests with real processes.
+Run them with: npm run test:full`
 
-  npm run unit -- packages/router
-  npm run build && npm run process -- test/kills.test.ts`)
+const { values: flags } = parseArgs({ options: { full: { type: 'boolean' }, force: { type: 'boolean' } } })
+const root = fileURLToPath(new URL('../..', import.meta.url))
+const [runs, reports] = [join(root, '.turbo/runs'), join(root, '.reports')]
+const names = flags.full ? FULL : QUICK
 
-try {
-  runCommand('lint', 'npx', ['--no-install', 'biome', 'check', '--error-on-warnings', '.'])
-  runCommand('packages', process.execPath, ['tools/checks/check-packages.mjs'])
-  runCommand('types', 'npx', ['--no-install', 'tsc', '--project', 'tools/tsconfig.checks.json'])
-  const built = runCommand('build', process.execPath, ['tools/build/build.mjs'])
-  runTests('unit tests', 'tools/vitest/unit.config.mjs')
-  if (built) runTests('process tests', 'tools/vitest/process.config.mjs')
-  else outcomes.push({ name: 'process tests (nothing was built)', passed: 0, failed: 1, seconds: 0 })
-} finally {
-  rmSync(reports, { recursive: true, force: true })
-}
-process.exitCode = summarise()
+console.log(`${flags.full ? FULL_PLAN : QUICK_PLAN}\n`)
+for (const folder of [runs, reports]) rmSync(folder, { recursive: true, force: true })
+const tasks = runTasks()
+process.exitCode = summarise(names.map(outcomeOf))
 
-function runCommand(name, command, args) {
-  const { status, seconds } = run(name, command, args)
-  outcomes.push({ name, passed: 0, failed: status === 0 ? 0 : 1, seconds })
-  return status === 0
-}
-
-function runTests(name, config) {
-  const report = join(reports, `${outcomes.length}.json`)
-  const reporters = ['--reporter=dot', '--reporter=json', `--outputFile.json=${report}`]
-  const { status, seconds } = run(name, 'npx', ['--no-install', 'vitest', 'run', '--config', config, ...reporters])
-  outcomes.push({ name, ...countTests(report, status), seconds })
-}
-
-/** A runner that crashes without reporting a failed test counts as one failure. */
-function countTests(report, status) {
-  try {
-    const results = JSON.parse(readFileSync(report, 'utf8'))
-    const { numPassedTests, numFailedTests, numPendingTests, numTodoTests } = results
-    const failed = numFailedTests + numPendingTests + numTodoTests
-    const nothingRan = numPassedTests + numFailedTests === 0
-    return {
-      passed: numPassedTests,
-      failed: Math.max(failed, status === 0 && !nothingRan ? 0 : 1),
-      failures: failuresOf(results),
-    }
-  } catch {
-    return { passed: 0, failed: 1, failures: [] }
-  }
-}
-
-/** Describes each failed test and each file that did not load. */
-function failuresOf({ testResults }) {
-  return testResults.flatMap(({ name, status, message, assertionResults }) => {
-    const failed = assertionResults.filter((test) => test.status === 'failed')
-    const file = relative(root, name)
-    if (failed.length === 0 && status === 'failed') return [failure(file, message)]
-    return failed.map((test) => failure(`${file}: ${test.fullName}`, test.failureMessages[0]))
-  })
-}
-
-function failure(name, message) {
-  return `${name}\n  ${stripVTControlCharacters(message ?? '')
-    .replace(/\s+/g, ' ')
-    .slice(0, 300)}`
-}
-
-function run(name, command, args) {
-  console.log(`\n== ${name}`)
-  const startMs = performance.now()
-  const { status, error } = spawnSync(command, args, {
+/** Returns turbo's summary of each task. They run one at a time, because each uses all cores. */
+function runTasks() {
+  const options = ['--concurrency=1', '--continue=always', '--summarize', '--ui=stream', '--log-order=stream']
+  const output = ['--log-prefix=none', '--output-logs=new-only', ...(flags.force ? ['--force'] : [])]
+  spawnSync('npx', ['--no-install', 'turbo', 'run', ...names, ...options, ...output], {
     cwd: root,
+    env: { ...process.env, TURBO_TELEMETRY_DISABLED: '1', TESTED_NODE_VERSION: process.version },
     stdio: 'inherit',
     shell: process.platform === 'win32',
   })
-  if (error !== undefined) console.error(`${command}: ${error.message}`)
-  return { status, seconds: (performance.now() - startMs) / 1000 }
+  return tryRead(() => JSON.parse(readFileSync(join(runs, readdirSync(runs)[0]), 'utf8')).tasks) ?? []
+}
+
+function outcomeOf(name) {
+  const own = tasks.filter(({ task }) => task === name)
+  const isOk = own.length > 0 && own.every(({ execution }) => execution?.exitCode === 0)
+  const ms = own.reduce((sum, { execution }) => sum + (execution ? execution.endTime - execution.startTime : 0), 0)
+  const isCached = isOk && own.every(({ cache }) => cache.status === 'HIT')
+  const outcome = { name, ms, isCached, passed: 0, failed: isOk ? 0 : 1, files: [] }
+  if (!name.startsWith('check:')) return outcome
+
+  const report = tryRead(() => JSON.parse(readFileSync(join(reports, `${name.slice('check:'.length)}.json`), 'utf8')))
+  if (report === undefined || report.numTotalTests === 0) return { ...outcome, failed: 1 }
+  const failed = Math.max(outcome.failed, report.numTotalTests - report.numPassedTests)
+  return { ...outcome, passed: report.numPassedTests, failed, files: report.testResults }
+}
+
+function tryRead(read) {
+  try {
+    return read()
+  } catch {
+    return undefined
+  }
+}
+
+/** Describes each failed test of a file, or why the file did not load. */
+function failuresOf({ name, status, message, assertionResults }) {
+  const describe = (what, text = '') => `${what}\n  ${stripVTControlCharacters(text).replace(/\s+/g, ' ').slice(0, 300)}`
+  const failed = assertionResults.filter((test) => test.status === 'failed')
+  const file = relative(root, name)
+  if (failed.length === 0 && status === 'failed') return [describe(file, message)]
+  return failed.map((test) => describe(`${file}: ${test.fullName}`, test.failureMessages[0]))
 }
 
 /** Prints the summary and returns the exit code. CI reads the last line. */
-function summarise() {
-  console.log('')
-  for (const { name, passed, failed, seconds } of outcomes) {
-    const verdict = failed > 0 ? 'FAILED' : 'ok'
-    const tests = passed + failed > 1 || passed > 0 ? `  ${passed} passed, ${failed} failed` : ''
-    console.log(`${verdict.padEnd(7)} ${name.padEnd(18)} ${seconds.toFixed(1).padStart(6)} s${tests}`)
+function summarise(outcomes) {
+  const seconds = (ms) => `${(ms / 1000).toFixed(0).padStart(4)} s`
+  const msOf = ({ startTime, endTime }) => endTime - startTime
+  const files = outcomes.flatMap(({ files }) => files)
+  console.log('The slowest files:')
+  for (const file of files.toSorted((a, b) => msOf(b) - msOf(a)).slice(0, 10)) {
+    console.log(`${seconds(msOf(file))}  ${relative(root, file.name)}`)
   }
+  console.log('')
+  for (const { name, ms, isCached, passed, failed } of outcomes) {
+    const tests = passed > 0 ? `  ${passed} passed, ${failed} failed` : ''
+    console.log(`${failed > 0 ? 'FAILED' : 'ok    '}  ${name.padEnd(18)} ${isCached ? 'cached' : seconds(ms)}${tests}`)
+  }
+  if (outcomes.some(({ isCached, passed }) => isCached && passed > 0)) {
+    console.log('\nCached tests have passed on the same files before. Add "-- --force" to run them again.')
+  }
+  if (!flags.full) console.log(`\n${LEFT_OUT}`)
   // Repeat the failures, because CI may show only the end of the log.
-  for (const failure of outcomes.flatMap(({ failures = [] }) => failures).slice(0, 10)) console.log(`\n${failure}`)
-  const passed = outcomes.reduce((sum, outcome) => sum + outcome.passed, 0)
-  const failed = outcomes.reduce((sum, outcome) => sum + outcome.failed, 0)
+  for (const failure of files.flatMap(failuresOf).slice(0, 10)) console.log(`\n${failure}`)
+  const [passed, failed] = ['passed', 'failed'].map((key) => outcomes.reduce((sum, outcome) => sum + outcome[key], 0))
   console.log(`\n${passed} passed, ${failed} failed`)
   return failed === 0 && passed > 0 ? 0 : 1
 }

@@ -1,4 +1,9 @@
 import config from './process.config.mjs'
 
-/** Process tests that take too long for `npm test`. */
-export default { ...config, test: { ...config.test, include: ['test/nightly/*.test.ts'], testTimeout: 600_000 } }
+const { projects, ...test } = config.test
+
+/** Process tests that take long, or that measure time. Files run one at a time. */
+export default {
+  ...config,
+  test: { ...test, include: ['test/nightly/*.test.ts'], fileParallelism: false, testTimeout: 600_000 },
+}

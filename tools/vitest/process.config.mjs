@@ -1,20 +1,27 @@
+import { availableParallelism } from 'node:os'
 import { fileURLToPath } from 'node:url'
 import { defineConfig } from 'vitest/config'
 import { sourceAliases } from './source-aliases.mjs'
 
-/**
- * Process tests start the built command, but their own imports resolve to the sources. Files run
- * one at a time because they measure latency and CPU time.
- */
+/** `npm test` runs these, and leaves the other files to `npm run test:full`. */
+const QUICK = ['test/{abstract-level,demo,kills,sim,start-up}.test.ts']
+
+/** Process tests start the built command, but their own imports resolve to the sources. */
 export default defineConfig({
   root: fileURLToPath(new URL('../..', import.meta.url)),
   resolve: { alias: sourceAliases() },
   test: {
-    include: ['test/*.test.ts'],
-    setupFiles: ['tools/vitest/property-seed.mjs'],
-    fileParallelism: false,
-    testTimeout: 60_000,
+    setupFiles: ['tools/vitest/setup.mjs'],
+    // A test keeps about one core busy. `freePorts` has ports for four workers.
+    maxWorkers: Math.min(4, availableParallelism()),
+    experimental: { fsModuleCache: true },
+    testTimeout: 180_000,
     hookTimeout: 60_000,
     teardownTimeout: 20_000,
+    slowTestThreshold: 30_000,
+    projects: [
+      { extends: true, test: { name: 'quick', include: QUICK } },
+      { extends: true, test: { name: 'slow', include: ['test/*.test.ts'], exclude: QUICK } },
+    ],
   },
 })

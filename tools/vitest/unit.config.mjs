@@ -2,26 +2,34 @@ import { fileURLToPath } from 'node:url'
 import { defineConfig } from 'vitest/config'
 import { sourceAliases } from './source-aliases.mjs'
 
-/** These tests mock modules or the process's timers, so each file needs a process of its own. */
-const ISOLATED = ['packages/{cordillera,runtime,server}/src/**/*.test.ts', '{tools,bench}/**/*.test.mjs']
+const ALL = ['packages/*/src/**/*.test.{ts,tsx}', '{tools,bench}/**/*.test.mjs']
+/** `npm test` leaves these to `npm run test:full`. */
+const SLOW = [
+  'packages/simulator/src/{run-seed.test.ts,scenarios/**/*.test.ts}',
+  'packages/cordillera/src/library/damaged-directory.test.ts',
+]
+/** These mock modules or change the state of the process, so each file needs a process of its own. */
+const ISOLATED = ['packages/*/src/**/{backend,foreign-database,held-files,heap-growth,pauses}.test.ts']
 
 /** Unit tests run against the sources, so they need no build. */
 export default defineConfig({
   root: fileURLToPath(new URL('../..', import.meta.url)),
   resolve: { alias: sourceAliases() },
   test: {
-    setupFiles: ['tools/vitest/property-seed.mjs'],
+    setupFiles: ['tools/vitest/setup.mjs'],
     // The default leaves one core idle, which doubles the time on two cores.
     maxWorkers: '100%',
     experimental: { fsModuleCache: true },
     testTimeout: 120_000,
+    hookTimeout: 60_000,
+    slowTestThreshold: 5_000,
+    // A busy machine must not fail a test that waits for a condition.
+    expect: { poll: { timeout: 30_000 } },
+    // Loading the engine for every file would take longer than its tests.
     projects: [
-      // Loading the engine for every file would take longer than its tests.
-      {
-        extends: true,
-        test: { name: 'engine', include: ['packages/*/src/**/*.test.ts'], exclude: ISOLATED, isolate: false },
-      },
+      { extends: true, test: { name: 'quick', include: ALL, exclude: [...SLOW, ...ISOLATED], isolate: false } },
       { extends: true, test: { name: 'isolated', include: ISOLATED } },
+      { extends: true, test: { name: 'slow', include: SLOW, isolate: false } },
     ],
   },
 })

@@ -1,4 +1,5 @@
 import fc from 'fast-check'
+import { afterAll, vi } from 'vitest'
 
 /**
  * Property tests draw the same cases in every run, so a failure is caused by the change under test.
@@ -6,3 +7,9 @@ import fc from 'fast-check'
  */
 const seed = process.env.CORDILLERA_SEED ?? '20'
 if (seed !== 'random') fc.configureGlobal({ seed: Number(seed) })
+
+// Most test files share a process with others.
+afterAll(() => {
+  vi.restoreAllMocks()
+  vi.useRealTimers()
+})

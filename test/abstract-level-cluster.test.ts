@@ -1,0 +1,7 @@
+import { describe, test } from 'vitest'
+import { expectSuiteToPass } from './support/abstract-level.js'
+
+describe("abstract-level's own suite passes", { timeout: 300_000 }, () => {
+  test('on a cluster of three nodes in one process', () => expectSuiteToPass('members'))
+  test('on a client of three processes', () => expectSuiteToPass('connect'))
+})

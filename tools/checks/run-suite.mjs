@@ -1,0 +1,21 @@
+import { startVitest } from 'vitest/node'
+
+/** Runs one suite of `run-checks.mjs`, and writes the report from which that script counts. */
+const SUITES = {
+  unit: { config: 'unit', project: ['quick', 'isolated'] },
+  process: { config: 'process', project: ['quick'] },
+  'slow-unit': { config: 'unit', project: ['slow'] },
+  'slow-process': { config: 'process', project: ['slow'] },
+}
+
+const [name] = process.argv.slice(2)
+const { config, project } = SUITES[name]
+const vitest = await startVitest('test', [], {
+  config: `tools/vitest/${config}.config.mjs`,
+  project,
+  run: true,
+  reporters: ['default', 'json'],
+  outputFile: `.reports/${name}.json`,
+  silent: 'passed-only',
+})
+await vitest.exit()

@@ -1,0 +1,39 @@
+import { spawnSync } from 'node:child_process'
+import { fileURLToPath } from 'node:url'
+
+/** `npm run nightly` runs all of these, or the named ones. A failure does not stop the others. */
+const PARTS = {
+  seeds: 'npm run sim -- --seeds 1..5000',
+  'upgrade-seeds': 'npm run sim -- --profile upgrade --seeds 1..2000',
+  'watch-seeds': 'npm run sim -- --watches --seeds 1..3000',
+  properties: 'CORDILLERA_SEED=random npm run unit',
+  'api-model': 'CORDILLERA_SEED=random npm run process -- test/api-model.test.ts',
+  'raft-schedules': 'CORDILLERA_RUNS=10000 npm run unit -- packages/raft-core/src/cluster',
+  processes: 'npm run process:nightly',
+  disk: 'node tools/nightly/disk.mjs',
+  memory: 'node tools/nightly/memory.mjs',
+  'hostile-clients': 'node tools/nightly/hostile-clients.mjs',
+  'bug-bank': 'npm run bug-bank',
+}
+
+const cwd = fileURLToPath(new URL('../..', import.meta.url))
+const passes = (command) => spawnSync(command, { cwd, shell: true, stdio: 'inherit' }).status === 0
+const given = process.argv.slice(2)
+
+if (given[0] === '--list') {
+  console.log(JSON.stringify(Object.keys(PARTS)))
+} else if (given.some((name) => !Object.hasOwn(PARTS, name))) {
+  console.error(`The parts are: ${Object.keys(PARTS).join(', ')}.`)
+  process.exitCode = 2
+} else if (passes('npm run --silent build')) {
+  const names = given.length > 0 ? given : Object.keys(PARTS)
+  const failed = names.filter((name) => {
+    console.log(`\n== ${name}: ${PARTS[name]}`)
+    return !passes(PARTS[name])
+  })
+  for (const name of failed) console.log(`FAILED ${name}`)
+  console.log(`\n${names.length - failed.length} passed, ${failed.length} failed`)
+  process.exitCode = failed.length > 0 ? 1 : 0
+} else {
+  process.exitCode = 1
+}
