@@ -1,0 +1,38 @@
+name: nightly
+
+on:
+  schedule:
+    - cron: '17 2 * * *'
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  parts:
+    runs-on: ubuntu-latest
+    outputs:
+      names: ${{ steps.list.outputs.names }}
+    steps:
+      - uses: actions/checkout@v4
+      - id: list
+        run: echo "names=$(node tools/nightly/run.mjs --list)" >> "$GITHUB_OUTPUT"
+
+  run:
+    needs: parts
+    strategy:
+      fail-fast: false
+      matrix:
+        part: ${{ fromJSON(needs.parts.outputs.names) }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 360
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-node@v4
+        with: { node-version: 20, cache: npm }
+      - run: sudo apt-get update && sudo apt-get install --yes etcd-server prometheus strace
+      - run: npm ci
+      # Mounts and control groups need root.
+      - run: sudo env "PATH=$PATH" npm run nightly -- "$PART"
+        env:
+          PART: ${{ matrix.part }}
