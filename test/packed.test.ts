@@ -1,5 +1,5 @@
 import { execFile, spawn } from 'node:child_process'
-import { readFileSync, writeFileSync } from 'node:fs'
+import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
@@ -12,7 +12,7 @@ import { afterTest, scratchDirectory } from './support/scratch.js'
 
 /**
  * Installs the output of `npm pack` in an empty folder, to catch files that are missing from the
- * packages. Needs npm's cache or the registry.
+ * package. Needs npm's cache or the registry.
  */
 const repository = fileURLToPath(new URL('..', import.meta.url))
 const run = promisify(execFile)
@@ -27,9 +27,22 @@ async function examples(): Promise<string[]> {
   return Array.from(runnable.matchAll(/^```js\n([\s\S]*?)^```$/gm), ([, block]) => block!)
 }
 
-test('the installed packages start a node and run the README examples', { timeout: 300_000 }, async () => {
+function bytesIn(folder: string): number {
+  const files = readdirSync(folder, { recursive: true, withFileTypes: true }).filter((entry) => entry.isFile())
+  // `koffi` is optional, and only `cordillera start` in a small container loads it.
+  const required = files.filter((file) => !file.parentPath.includes('koffi'))
+  return required.reduce((sum, file) => sum + statSync(join(file.parentPath, file.name)).size, 0)
+}
+
+test('the packed file is sound and small, starts a node and runs the README examples', {
+  timeout: 300_000,
+}, async () => {
   const app = scratchDirectory()
-  await installPacked(app)
+  const tarball = await installPacked(app)
+  await run('npx', ['--no-install', 'publint', '--strict', tarball], { cwd: repository })
+  await run('npx', ['--no-install', 'attw', '--profile=node16', tarball], { cwd: repository })
+  expect(bytesIn(join(app, 'node_modules'))).toBeLessThan(20 * 2 ** 20)
+  expect(readFileSync(join(app, 'node_modules/cordillera/LICENSE'))).toEqual(readFileSync(join(repository, 'LICENSE')))
   expect(readFileSync(join(app, 'node_modules/cordillera/deploy/Dockerfile'), 'utf8')).toContain('FROM node')
 
   const printed = []

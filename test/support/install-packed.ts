@@ -14,11 +14,17 @@ export async function install(app: string, packages: readonly string[], flags: r
   await run('npm', ['install', '--prefer-offline', '--no-audit', '--no-fund', ...flags, ...packages], { cwd: app })
 }
 
-/** Installs the output of `npm pack`, as a user would install a release. */
-export async function installPacked(app: string): Promise<void> {
+/** Runs `npm pack`, and returns the path of its file in a hidden folder of `app`. */
+export async function pack(app: string): Promise<string> {
   const packs = join(app, '.packs')
   mkdirSync(packs, { recursive: true })
   await run('npm', ['pack', '--workspace=cordillera', '--silent', '--pack-destination', packs], { cwd: repository })
-  const tarballs = readdirSync(packs).map((name) => join(packs, name))
-  await install(app, tarballs, ['--engine-strict'])
+  return join(packs, readdirSync(packs)[0]!)
+}
+
+/** Installs the package as a user would install a release. Returns the path of the packed file. */
+export async function installPacked(app: string): Promise<string> {
+  const tarball = await pack(app)
+  await install(app, [tarball], ['--engine-strict'])
+  return tarball
 }

@@ -16,6 +16,15 @@ const manifest = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
 /** These take milliseconds to load, and a plain `open()` needs none of them. */
 const LAZY = ['pino', 'ws', 'node:child_process', 'node:crypto', 'node:http', 'node:https', 'node:tls']
 
+/**
+ * Bun answers `require('ws')` with an imitation that hides the socket, so it must load the package
+ * by its path. `createRequire` keeps an application's bundler from following that path.
+ */
+const LOAD_WS = `process.versions.bun
+  ? ((load) => load(load.resolve('ws/package.json').replace(/package.json$/, 'index.js')))(
+      process.getBuiltinModule('node:module').createRequire(__filename))
+  : require('ws')`
+
 /** The first use of a lazy module loads it and replaces the proxy, so later uses cost nothing. */
 const lazyRequires = {
   name: 'lazy-requires',
@@ -23,9 +32,24 @@ const lazyRequires = {
     code.replace(/^let ([\w$]+) = (require\("([^"]+)"\));$/gm, (line, name, load, id) =>
       // A default import is converted at once, so it cannot wait.
       LAZY.includes(id) && !code.includes(`__toESM(${name}`)
-        ? `let ${name} = new Proxy({}, { get: (_, key) => (${name} = ${load})[key] });`
+        ? `let ${name} = new Proxy({}, { get: (_, key) => (${name} = ${id === 'ws' ? LOAD_WS : load})[key] });`
         : line,
     ),
+}
+
+/** The hot path crosses files of the bundle, so their constant exports must not be getters. */
+const plainExports = {
+  name: 'plain-exports',
+  generateBundle(_, chunks) {
+    const getters = /^Object\.defineProperty\(exports, "([\w$]+)", \{[^{]+\{\s+return ([\w$]+);\s+\}\s+\}\);$/gm
+    for (const chunk of Object.values(chunks)) {
+      const { code } = chunk
+      const variables = new Set(Array.from(code.matchAll(/^let ([\w$]+)/gm), ([, name]) => name))
+      chunk.code = code.replace(getters, (getter, name, local) =>
+        variables.has(local) ? getter : `exports.${name} = ${local};`,
+      )
+    }
+  },
 }
 
 /** One character beyond ASCII makes Node.js decode and parse a whole file more slowly. */
@@ -34,6 +58,28 @@ const asciiOnly = {
   generateBundle(_, chunks) {
     const escaped = (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`
     for (const chunk of Object.values(chunks)) chunk.code = chunk.code.replace(/[\u0080-\uffff]/g, escaped)
+  },
+}
+
+/** A member of a class in the compiler's declarations, with its docstring. */
+const MEMBER =
+  /^ {4}(?:\/\*\*(?:(?!\*\/)[\s\S])*\*\/\n {4})?(?:readonly |static )*([^\s/*}]).*(?:\n(?: {5}| {4}\}).*)*\n/gm
+
+/**
+ * Keeps the engine's types out of the published declarations. It drops the members that implement
+ * `abstract-level` (`_put`), and those whose docstring starts with "Internal". Our own packages
+ * need them, so the compiler's `stripInternal` cannot do this.
+ */
+const withoutInternals = {
+  name: 'without-internals',
+  transform: {
+    order: 'pre',
+    filter: { id: /database.dist.*\.d\.ts$/ },
+    handler: (code) =>
+      code.replace(MEMBER, (member, first) => {
+        if (first !== '_' && !/^ {4}\/\*\*[\s*]*Internal\b/.test(member)) return member
+        return /^ {4}constructor\(/m.test(member) ? '    protected constructor();\n' : ''
+      }),
   },
 }
 
@@ -54,7 +100,7 @@ const { output } = await build({
   external,
   // This entry point leaves out the optional native addon.
   resolve: { alias: { msgpackr: fileURLToPath(new URL('index.js', import.meta.resolve('msgpackr'))) } },
-  plugins: [lazyRequires, asciiOnly],
+  plugins: [lazyRequires, plainExports, asciiOnly],
   output: {
     dir: join(dist, 'bundle'),
     format: 'cjs',
@@ -72,7 +118,7 @@ await build({
   input: Object.fromEntries(libraries.map((name) => [`${name}.d`, `dist/${name}.d.ts`])),
   platform: 'node',
   external,
-  plugins: [dts({ dtsInput: true, emitDtsOnly: true, sideEffects: true, tsconfig: false })],
+  plugins: [withoutInternals, dts({ dtsInput: true, emitDtsOnly: true, sideEffects: true, tsconfig: false })],
   output: { dir: join(dist, 'types') },
 })
 

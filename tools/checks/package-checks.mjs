@@ -226,6 +226,9 @@ function* checkText(file, path, directory) {
   }
 }
 
+/** The pages that users of the package get. */
+const PACKED = /^packages\/cordillera\/(?:README\.md|CHANGELOG\.md|LICENSE|(?:docs|deploy|examples)\b)/
+
 function* checkTopLevel({ tsconfig, readmes, packages }) {
   const map = readmes.find(({ path }) => path === 'packages/README.md')?.links ?? []
   const referenced = (tsconfig?.references ?? []).map(({ path }) => posix.basename(path))
@@ -240,6 +243,10 @@ function* checkTopLevel({ tsconfig, readmes, packages }) {
   for (const { path, links } of readmes) {
     for (const { target, exists } of links) {
       if (!exists) yield { rule: 'link', at: path, detail: `${target} does not exist` }
+      const file = target.startsWith('#') ? path : posix.join(posix.dirname(path), target)
+      if (PACKED.test(path) && !PACKED.test(file)) {
+        yield { rule: 'link', at: path, detail: `${target} is not in the published package; name it without a link` }
+      }
     }
   }
   yield* checkExternalVersions(packages)

@@ -1,7 +1,7 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 
-/** Reads the manifests, sources and README links that `package-checks.mjs` needs. */
+/** Reads the manifests, sources and Markdown links that `package-checks.mjs` needs. */
 export function readRepository(root) {
   const packagesDir = join(root, 'packages')
   const directories = readdirSync(packagesDir, { withFileTypes: true })
@@ -12,7 +12,7 @@ export function readRepository(root) {
     root,
     manifest: readJson(join(root, 'package.json')),
     tsconfig: readJson(join(root, 'tsconfig.json')),
-    readmes: ['', 'packages/', 'test/', 'bench/'].flatMap((path) => readReadme(root, `${path}README.md`)),
+    readmes: listPages(root, '').map((path) => readPage(root, path)),
     packages: directories.map((directory) => readPackage(packagesDir, directory)),
     otherFiles: ['tools', 'bench', 'test'].flatMap((name) => readSources(join(root, name), name)),
   }
@@ -50,11 +50,34 @@ function readJson(path) {
   return existsSync(path) ? JSON.parse(readFileSync(path, 'utf8')) : undefined
 }
 
-/** Lists the relative links of a README and whether their targets exist. */
-function readReadme(root, path) {
-  const full = join(root, path)
-  if (!existsSync(full)) return []
-  const text = readFileSync(full, 'utf8')
-  const targets = [...text.matchAll(/\]\(([^)#:\s]+)\)/g)].map(([, target]) => target)
-  return [{ path, links: targets.map((target) => ({ target, exists: existsSync(join(dirname(full), target)) })) }]
+/** Lists the Markdown files under `folder`, which is empty or ends in a slash. */
+function listPages(root, folder) {
+  return readdirSync(join(root, folder), { withFileTypes: true }).flatMap((entry) => {
+    if (!entry.isDirectory()) return entry.name.endsWith('.md') ? [folder + entry.name] : []
+    return /^(?:node_modules|dist|data|\.(?!github).*)$/.test(entry.name)
+      ? []
+      : listPages(root, `${folder}${entry.name}/`)
+  })
+}
+
+/** Lists the relative links of a page, and whether their files and headings exist. */
+function readPage(root, path) {
+  const page = join(root, path)
+  const links = Array.from(proseOf(page).matchAll(/\]\(([^)#:\s]*)(?:#([^)\s]+))?\)/g), ([, file, anchor]) => {
+    const full = file === '' ? page : join(dirname(page), file)
+    const exists =
+      existsSync(full) && (anchor === undefined || !full.endsWith('.md') || anchorsOf(full).includes(anchor))
+    return { target: anchor === undefined ? file : `${file}#${anchor}`, exists }
+  })
+  return { path, links }
+}
+
+function proseOf(page) {
+  return readFileSync(page, 'utf8').replace(/^ *```[\s\S]*?^ *```/gm, '')
+}
+
+/** Names headings as GitHub does. */
+function anchorsOf(page) {
+  const headings = Array.from(proseOf(page).matchAll(/^#+ (.*)/gm), ([, heading]) => heading.toLowerCase())
+  return headings.map((heading) => heading.replace(/[^\w -]/g, '').replaceAll(' ', '-'))
 }

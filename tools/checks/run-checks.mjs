@@ -75,7 +75,8 @@ function tryRead(read) {
 
 /** Describes each failed test of a file, or why the file did not load. */
 function failuresOf({ name, status, message, assertionResults }) {
-  const describe = (what, text = '') => `${what}\n  ${stripVTControlCharacters(text).replace(/\s+/g, ' ').slice(0, 300)}`
+  const describe = (what, text = '') =>
+    `${what}\n  ${stripVTControlCharacters(text).replace(/\s+/g, ' ').slice(0, 300)}`
   const failed = assertionResults.filter((test) => test.status === 'failed')
   const file = relative(root, name)
   if (failed.length === 0 && status === 'failed') return [describe(file, message)]

@@ -73,7 +73,7 @@ spec:
             - --advertise=$(POD_NAME).cordillera:7100
             - --join=cordillera-0.cordillera:7100,cordillera-1.cordillera:7100,cordillera-2.cordillera:7100
             - --locality=host=$(NODE_NAME)
-            - --drain-wait-sec=5
+            - --drain-wait-ms=5000
             # To use more cores, add --processes=N, and request N times the resources below.
           env:
             - name: POD_NAME

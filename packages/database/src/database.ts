@@ -161,7 +161,9 @@ function manifestOf(deps: DatabaseDeps) {
 export class Cordillera<KDefault = string, VDefault = string> extends AbstractLevel<Formatted, KDefault, VDefault> {
   // biome-ignore lint/suspicious/noExplicitAny: keeps this class assignable to `AbstractLevel`.
   declare hooks: AbstractDatabaseHooks<any>
+  /** Internal. */
   readonly [SCOPE]: TransactionScope | undefined
+  /** Internal. */
   readonly [ORIGIN]: object | undefined
   readonly #deps: DatabaseDeps
   readonly #span: KeySpan
@@ -333,6 +335,7 @@ export class Cordillera<KDefault = string, VDefault = string> extends AbstractLe
     return new Sublevel(this as never, name, options)
   }
 
+  /** Internal. */
   [RESOLVE](sublevel: unknown): unknown {
     return Sublevel.resolve(this as never, sublevel)
   }

@@ -23,7 +23,9 @@ import { type AddOptions, type CheckOperation, isCheck, type TouchOptions } from
 
 /** The database or transaction at the top of a tree of sublevels. */
 interface Root {
+  /** Internal. */
   readonly [SCOPE]: TransactionScope | undefined
+  /** Internal. */
   readonly [ORIGIN]: object | undefined
   getEntry<K, V>(key: K, options: never): Promise<DatabaseEntry<V> | undefined>
   add(key: unknown, by: number | undefined, options: never): Promise<number>
@@ -71,6 +73,7 @@ export class Sublevel<KDefault = string, VDefault = string> extends AbstractSubl
   declare readonly entryType?: readonly [KDefault, VDefault]
   /** `any` keeps this class assignable to `AbstractSublevel`. */
   declare hooks: AbstractDatabaseHooks<any>
+  /** Internal. */
   readonly [SCOPE]: TransactionScope | undefined
   readonly #root: Root
   readonly #options: Options
@@ -196,6 +199,7 @@ export class Sublevel<KDefault = string, VDefault = string> extends AbstractSubl
     await (AbstractSublevel.prototype as any)._close.call(this)
   }
 
+  /** Internal. */
   [RESOLVE](sublevel: unknown): unknown {
     return Sublevel.resolve(this.#root, sublevel)
   }

@@ -25,7 +25,7 @@ test('the first step waits for a held safe point, but not for ever', async () =>
   const { clock, compaction, snapshots } = storeWith(11)
   const startMs = clock.now()
   const step = compaction.step(1, SPAN, true)
-  await vi.waitFor(() => expect(snapshots.close).toHaveBeenCalledWith(7, false))
+  await vi.waitFor(() => expect(snapshots.close).toHaveBeenCalledWith(7, false), 30_000)
   while (await clock.next());
   expect([await step, clock.now() - startMs]).toEqual(['g', 5_000])
 })

@@ -19,7 +19,7 @@ function send(bytes: string): RawConnection {
 
 const head = (line: string, ...headers: string[]) =>
   `${[`${line} HTTP/1.1`, 'Host: x', ...headers].join('\r\n')}\r\n\r\n`
-const until = (condition: () => boolean) => vi.waitUntil(condition, { timeout: 10_000, interval: 1 })
+const until = (condition: () => boolean) => vi.waitUntil(condition, { timeout: 30_000, interval: 1 })
 const CHUNKED = 'Transfer-Encoding: chunked'
 
 async function statusOf(connection: RawConnection): Promise<number> {

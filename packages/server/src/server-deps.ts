@@ -24,6 +24,8 @@ export interface HttpServerOptions {
   readonly authenticator?: Authenticator | undefined
   /** The metrics that the node will report. They are 0 until it has started. */
   readonly nodeMetrics?: readonly MetricInfo[]
+  /** Returns further metrics in the text format of Prometheus. */
+  readonly processMetrics?: () => string
   /** The release, for `cordillera_build_info`. */
   readonly version?: string
   /** Returns the recent log events and metrics of this process as JSON. */
@@ -58,6 +60,7 @@ export function createServerDeps(options: HttpServerOptions) {
     logins,
     budget,
     nodeMetrics: options.nodeMetrics ?? [],
+    processMetrics: options.processMetrics ?? (() => ''),
     version: options.version ?? 'unknown',
     history: options.history ?? (() => '{}'),
     balancers: new BalancerWatch(clock),

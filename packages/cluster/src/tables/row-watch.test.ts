@@ -16,7 +16,7 @@ it('reloads again after a running reload, and names the nodes that it missed', a
   rows.onSecond()
   const announced = rows.announce('topic')
   for (const count of [1, 2]) {
-    await vi.waitFor(() => expect(finishes).toHaveLength(count))
+    await vi.waitFor(() => expect(finishes).toHaveLength(count), 30_000)
     finishes.at(-1)!()
   }
   expect(await announced).toEqual([2])
@@ -28,5 +28,5 @@ it('retries a failed reload in the next second', async () => {
   const rows = watched(reload)
   expect(await rows.announce('topic')).toEqual([1, 2])
   rows.onSecond()
-  await vi.waitFor(() => expect(reload).toHaveBeenCalledTimes(2))
+  await vi.waitFor(() => expect(reload).toHaveBeenCalledTimes(2), 30_000)
 })

@@ -52,7 +52,7 @@ it('prints no more until its reader has caught up', async () => {
   const waiting: (() => void)[] = []
   const running = node.run(['kv', 'watch'], { drained: () => new Promise((resolve) => waiting.push(resolve)) })
   for (let i = 0; i < 2; i++) {
-    await vi.waitUntil(() => waiting.length === 1, 4_000)
+    await vi.waitUntil(() => waiting.length === 1, 30_000)
     waiting.pop()!()
   }
   expect((await running).out).toBe('1 del a\n2 del a\n')

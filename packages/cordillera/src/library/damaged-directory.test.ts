@@ -2,7 +2,6 @@ import { Buffer } from 'node:buffer'
 import { cp, mkdtemp, readdir, readFile, rm, truncate, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { setTimeout } from 'node:timers/promises'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { open } from './open.js'
 
@@ -201,7 +200,7 @@ it('notices a log that was cut off or deleted after a crash', async () => {
   const running = join(root, 'running')
   const db = open<string, Buffer>(running, { valueEncoding: 'buffer' })
   for (let n = 0; n < KEYS; n++) await db.put(`key ${n}`, contentOf(n))
-  await setTimeout(300)
+  await untilProgressIsSaved(running)
   const cutOff = async (path: string): Promise<void> => {
     const at = (await readFile(path)).indexOf(contentOf(45))
     if (at >= 0) await truncate(path, at)
@@ -244,8 +243,14 @@ it('ignores the progress file of an earlier store in the same directory', async 
   // The new store crashed before its own progress reached the disk.
   const earlier = open(join(root, 'earlier'))
   for (let n = 0; n < KEYS; n++) await earlier.put('key', 'value')
-  await setTimeout(300)
+  await untilProgressIsSaved(join(root, 'earlier'))
   await earlier.close()
   await cp(join(root, 'earlier', 'progress'), join(fresh, 'progress'))
   expect(await outcome(fresh)).toBe('1 left')
 })
+
+/** Each awaited put is one batch of the log, and the second number in the file counts batches. */
+async function untilProgressIsSaved(directory: string): Promise<void> {
+  const saved = async () => Number((await readFile(join(directory, 'progress'), 'utf8')).split(' ')[1])
+  await expect.poll(saved).toBeGreaterThanOrEqual(KEYS)
+}

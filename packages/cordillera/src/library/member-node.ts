@@ -44,14 +44,14 @@ export interface MemberOptions extends MemoryOptions {
   /** Failure domains of this node, outermost first: `region=a,zone=b`. */
   readonly locality?: string | undefined
   /** Refuse puts when less disk space than this is free. Defaults to 256. */
-  readonly diskReserveMib?: number | undefined
+  readonly diskReserveMiB?: number | undefined
   /**
    * Open what is left of damaged data that no other node can repair. Keys may be missing or have
    * older values. The damaged database is kept beside the repaired one.
    */
   readonly acceptDamage?: boolean | undefined
   /** On closing, keep serving HTTP for this long after `/readyz` fails. Defaults to 0. */
-  readonly drainWaitSec?: number | undefined
+  readonly drainWaitMs?: number | undefined
   /** Log JSON lines to standard output. Defaults to `'silent'`. */
   readonly logLevel?: LogLevel | undefined
 }

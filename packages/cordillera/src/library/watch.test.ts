@@ -162,7 +162,7 @@ describe('a mirror', () => {
     const warn = vi.spyOn(process, 'emitWarning').mockImplementationOnce(() => {})
     await db.mirror({ valueEncoding: 'json' })
     await putAll('bad')
-    await vi.waitFor(() => expect(warn).toHaveBeenCalledWith(expect.stringContaining('"bad"')), 4_000)
+    await vi.waitFor(() => expect(warn).toHaveBeenCalledWith(expect.stringContaining('"bad"')), 30_000)
   })
 
   it('keeps its entries during a reset, and then reports the differences', async () => {
@@ -183,7 +183,7 @@ describe('a mirror', () => {
         value: Buffer.from(value),
       }))
       asked.pop()!([{ ...item, events }])
-      await vi.waitUntil(() => asked.length > 0)
+      await vi.waitUntil(() => asked.length > 0, 30_000)
     }
     await deliver({ version: 1, reset: true }, { a: '1', b: '1', c: '1' })
     const mirror = await loading

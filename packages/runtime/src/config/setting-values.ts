@@ -23,8 +23,8 @@ export const startSettings = {
   join: optional('H:P,…', 'peer addresses of a cluster to join; list all nodes to found one', listOf(parseAddress)),
   locality: withDefault('k=v,…', 'failure domains, outermost first: region=a,zone=b', parseLocality, ''),
   processes: optional('N|auto', 'use N cores, and N ports from --peer upward (1)', parseProcesses),
-  diskReserveMib: withDefault('MIB', 'refuse puts below this much free space (256)', integer(0, 1_048_576), '256'),
-  drainWaitSec: optional('N', 'keep serving this long after /readyz fails (automatic)', integer(0, 3_600)),
+  diskReserveMiB: withDefault('MIB', 'refuse puts below this much free space (256)', integer(0, 1_048_576), '256'),
+  drainWaitMs: optional('N', 'keep serving this long after /readyz fails (automatic)', integer(0, 3_600_000)),
   memoryMiB: optional(
     'MIB',
     'memory for caches (256; less in a small container)',

@@ -60,10 +60,10 @@ export function startConfigOf(settings: SettingValues<typeof startSettings>): St
     clusterSecretPath: clusterSecretFile === undefined ? undefined : resolve(clusterSecretFile),
     founding: foundingOf(settings, advertise),
     locality: settings.locality,
-    diskReserveBytes: settings.diskReserveMib * 2 ** 20,
+    diskReserveBytes: settings.diskReserveMiB * 2 ** 20,
     memoryMiB: settings.memoryMiB ?? serverMemoryMiB(),
     acceptsDamage: settings.acceptDamage,
-    ...(settings.drainWaitSec !== undefined && { drainWaitMs: settings.drainWaitSec * 1_000 }),
+    ...(settings.drainWaitMs !== undefined && { drainWaitMs: settings.drainWaitMs }),
     logLevel: settings.logLevel,
   }
 }

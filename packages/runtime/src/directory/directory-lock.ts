@@ -9,8 +9,11 @@ export type Unlock = () => void
 
 /** Takes a `flock` on macOS and BSD. Node.js has no constant for it. */
 const O_EXLOCK = 0x20
-/** Releases of Node.js differ in how they pad a shorter name. */
-const SOCKET_NAME_BYTES = 108
+/**
+ * Releases of Node.js differ in how they pad a shorter name. Bun refuses the full length, so between
+ * Bun and Node.js, LevelDB's lock decides.
+ */
+const SOCKET_NAME_BYTES = process.versions.bun === undefined ? 108 : 107
 const SANDBOX_CODES = ['EPERM', 'EACCES', 'EAFNOSUPPORT']
 
 /**

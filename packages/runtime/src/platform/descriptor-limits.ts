@@ -29,7 +29,7 @@ export function descriptorLimits(openFilesMax = readOpenFilesMax()): DescriptorL
 }
 
 /** Node.js has no API for `RLIMIT_NOFILE`. */
-function readOpenFilesMax(): number {
+export function readOpenFilesMax(): number {
   try {
     const soft = /^Max open files +(\S+)/m.exec(readFileSync('/proc/self/limits', 'utf8'))?.[1]
     return soft === 'unlimited' ? Number.POSITIVE_INFINITY : Number(soft ?? OPEN_FILES_MAX)

@@ -10,8 +10,8 @@ export const setInterval = real(timers, 'setInterval')
 export const clearInterval = real(timers, 'clearInterval')
 export const setImmediate = real(timers, 'setImmediate')
 const performance = real(globalThis, 'performance')
-/** Sinon hides the real method behind a property of the object. */
-export const monotonicMs: () => number = Object.getPrototypeOf(performance).now.bind(performance)
+/** Sinon hides the real method behind a property of the object. Bun has only that property. */
+export const monotonicMs: () => number = (Object.getPrototypeOf(performance).now ?? performance.now).bind(performance)
 export const wallMs = real(globalThis, 'Date').now
 
 export function delay(ms: number): Promise<void> {

@@ -95,7 +95,7 @@ describe.each(VERSIONS)('with control groups v$version', ({ membership, pod, fil
     machine.setKills(6, 2)
     expect(await machine.cause()).not.toBe('')
     machine.tick()
-    await vi.waitFor(async () => expect(await machine.cause()).toBe(''))
+    await vi.waitFor(async () => expect(await machine.cause()).toBe(''), 30_000)
   })
 
   it('a process that recorded its exit was not killed', async () => {

@@ -9,6 +9,7 @@ import {
   type Timer,
 } from '@cordillera/base'
 import type { Diagnostics } from '@cordillera/node'
+import { cpuSeconds, residentBytes } from '../platform/process-metrics.js'
 
 type Series = readonly [name: string, value: number]
 
@@ -84,10 +85,9 @@ export class Recorder implements Diagnostics {
   }
 
   #measure(): Float64Array {
-    const { user, system } = process.cpuUsage()
     const series: Series[] = [
       ['timestamp_seconds', this.#clock.wallMs() / 1_000],
-      ['process_cpu_seconds_total', (user + system) / 1e6],
+      ['process_cpu_seconds_total', cpuSeconds()],
       ['process_resident_memory_bytes', residentBytes()],
       ...this.#readSeries(),
     ]
@@ -96,15 +96,6 @@ export class Recorder implements Diagnostics {
     const sample = new Float64Array(columns.size)
     for (const [name, value] of series) sample[columns.get(name)!] = value
     return sample
-  }
-}
-
-/** On Linux this opens a file, which fails while the process is out of file descriptors. */
-function residentBytes(): number {
-  try {
-    return process.memoryUsage.rss()
-  } catch {
-    return Number.NaN
   }
 }
 

@@ -16,6 +16,7 @@ import { ClassicLevelEngine } from '../leveldb/classic-level-engine.js'
 import type { Siblings } from '../machine/siblings.js'
 import { descriptorLimits } from '../platform/descriptor-limits.js'
 import { logLinesDropped } from '../platform/log-output.js'
+import { processMetrics } from '../platform/process-metrics.js'
 import { SystemClock } from '../platform/system-clock.js'
 import { systemRandom } from '../platform/system-random.js'
 import { loadTls } from '../tls/load-tls.js'
@@ -107,6 +108,7 @@ async function startOnce(
     authenticator,
     version,
     nodeMetrics: NODE_METRICS,
+    processMetrics,
     machine: siblings,
     history: () => recorder.history(),
     limits: { connectionsMax: Math.min(httpConnectionsMax, memory.httpConnectionsMax), heldBytesMax: memory.httpBytes },

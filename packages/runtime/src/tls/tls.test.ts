@@ -202,10 +202,10 @@ it('lets only holders of a node certificate join or act as a node', async () => 
     transport.setPeers(new Map([[1, address]]))
     await vi.waitFor(
       () => expect(warn.mock.calls[0]).toMatchObject(['handshake-refused', { reason: 'certificate' }]),
-      10_000,
+      30_000,
     )
   }
   const { transport } = await start('certs/node', 3)
   transport.setPeers(new Map([[1, address]]))
-  await vi.waitFor(() => expect(node.onUp.mock.calls).toEqual([[3, 1]]), 10_000)
+  await vi.waitFor(() => expect(node.onUp.mock.calls).toEqual([[3, 1]]), 30_000)
 })

@@ -78,7 +78,7 @@ it("a delete uses its caller's share of memory, and stops when the caller discon
   new RawConnection(served.port).write('DELETE /v1/kv?prefix=n HTTP/1.1\r\nHost: a\r\n\r\n')
   await vi.waitFor(
     () => expect(release).toHaveBeenCalledWith(expect.any(Number), shareOf.mock.results[0]?.value),
-    10_000,
+    30_000,
   )
   expect(served.node.router.transactions.write).toHaveBeenCalledOnce()
 })

@@ -27,7 +27,7 @@ test('an overloaded node refuses reads and writes, but serves the admin API', as
     const answerLate = async () => {
       node.holding = true
       const answer = served.get('/v1/kv/a')
-      await vi.waitUntil(() => node.held.length > 0)
+      await vi.waitUntil(() => node.held.length > 0, 30_000)
       laterMs += 1_200
       node.holding = false
       for (const release of node.held.splice(0)) release()

@@ -1,7 +1,7 @@
 /** A name with its labels, such as `requests_total{method="GET"}`, and the current value. */
 export type Series = readonly [name: string, value: number]
 
-/** Records without allocating. The histogram of prom-client hashes labels for every sample. */
+/** Records without allocating. General libraries hash the labels of every sample. */
 export class DurationHistogram {
   count = 0
   #sumSeconds = 0

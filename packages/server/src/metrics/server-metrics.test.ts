@@ -13,10 +13,9 @@ it('the event loop delay excludes the sampling interval', async () => {
   } as Partial<Clock> as Clock
   const metrics = new ServerMetrics(createServerDeps({ clock: busy, logger: silentLogger }))
   await clock.next()
-  const text = await metrics.text()
+  const text = metrics.text()
   expect(text).toContain('cordillera_event_loop_delay_seconds_sum 0.07\n')
   expect(text).toContain('cordillera_event_loop_delay_seconds_count 1\n')
-  expect(text).not.toMatch(/nodejs_eventloop_lag_(min|max|mean|stddev|p50|p90|p99)/)
   metrics.close()
   expect(await clock.next()).toBe(false)
 })
@@ -26,13 +25,13 @@ it('the metrics of the node are 0 until it has started', async () => {
   const nodeMetrics = names.map((name) => ({ name, type: 'counter' as const, help: 'Errors by code' }))
   const deps = createServerDeps({ clock: new ManualClock(), logger: silentLogger, nodeMetrics })
   const metrics = new ServerMetrics(deps)
-  expect(await metrics.text()).toContain('cordillera_ready 0\n')
-  expect(await metrics.text()).toContain(`# TYPE cordillera_errors_total counter
+  expect(metrics.text()).toContain('cordillera_ready 0\n')
+  expect(metrics.text()).toContain(`# TYPE cordillera_errors_total counter
 cordillera_errors_total{code="A"} 0
 cordillera_errors_total{code="B"} 0
 `)
   deps.gate.serve(new FakeNode())
-  expect(await metrics.text()).toContain('cordillera_ready 1\n')
+  expect(metrics.text()).toContain('cordillera_ready 1\n')
   expect(metrics.sample()).toContainEqual(['cordillera_errors_total{code="A"}', 7])
 })
 

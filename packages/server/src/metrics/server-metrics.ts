@@ -2,7 +2,6 @@ import { everyTick, type Timer } from '@cordillera/base'
 import type { MetricInfo } from '../served-node.js'
 import type { ServerDeps } from '../server-deps.js'
 import { DurationHistogram, type Series } from './duration-histogram.js'
-import { processMetrics } from './process-metrics.js'
 
 const LOG_SYNC_BUCKETS_SECONDS = [0.0001, 0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 5]
 const LOOP_DELAY_BUCKETS_SECONDS = [0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5]
@@ -16,8 +15,7 @@ interface Metric extends MetricInfo {
 
 /** Renders `/metrics`. The number of series does not depend on the number of ranges or keys. */
 export class ServerMetrics {
-  readonly #process = processMetrics()
-  readonly contentType: string = this.#process.contentType
+  readonly contentType = 'text/plain; version=0.0.4; charset=utf-8'
   readonly #deps: ServerDeps
   readonly #ticks: Timer
   readonly #logSyncs = new DurationHistogram(LOG_SYNC_BUCKETS_SECONDS)
@@ -32,7 +30,7 @@ export class ServerMetrics {
     this.#logSyncs.record(sample.durationMs)
   }
 
-  async text(): Promise<string> {
+  text(): string {
     let text = ''
     let previous = ''
     for (const { name, type, help, read } of this.#list()) {
@@ -41,7 +39,7 @@ export class ServerMetrics {
       previous = family
       for (const [series, value] of read(PREFIX + name)) text += `${series} ${value}\n`
     }
-    return text + (await this.#process.metrics())
+    return text + this.#deps.processMetrics()
   }
 
   /** Returns every `cordillera_` series, except for the buckets of histograms. */

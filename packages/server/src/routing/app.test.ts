@@ -293,7 +293,6 @@ describe('GET /metrics', () => {
     expect(lines).toContain('cordillera_http_requests_total{kind="scan",method="GET",status="2xx"} 1')
     expect(lines).toContain('cordillera_http_requests_total{kind="admin",method="GET",status="2xx"} 1')
     expect(lines).toContain('cordillera_http_requests_total{kind="key",method="POST",status="4xx"} 1')
-    expect(answer.text).toContain('process_resident_memory_bytes')
     expect(answer.text).not.toMatch(/range(_?id)?="/i)
     expect((await fresh.get('/metrics')).status).toBe(200)
     await fresh.close()

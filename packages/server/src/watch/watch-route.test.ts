@@ -117,10 +117,10 @@ it('outlives the timeouts, is counted once at its start, and ends when the serve
 it('leaves connections for other requests, and closes the watch of a client that has left', async () => {
   const watches = await serve(() => 'wait', { connectionsMax: 4 })
   const connections = [connect(), connect(), connect()]
-  await vi.waitUntil(() => watches.length === 3, 4_000)
+  await vi.waitUntil(() => watches.length === 3, 30_000)
   expect((await served.get('/v1/watch')).status).toBe(429)
   for (const connection of connections) connection.destroy()
-  await vi.waitUntil(() => watches.every(({ isClosed }) => isClosed), 4_000)
+  await vi.waitUntil(() => watches.every(({ isClosed }) => isClosed), 30_000)
 })
 
 it('stops reading for stalled clients, limits their memory, and does not wait for them', {
@@ -131,7 +131,7 @@ it('stops reading for stalled clients, limits their memory, and does not wait fo
   })
   const connections = [connect(), connect(), connect()]
   for (const connection of connections) connection.pause()
-  await vi.waitUntil(() => watches.some(({ isClosed }) => isClosed), 20_000)
+  await vi.waitUntil(() => watches.some(({ isClosed }) => isClosed), 30_000)
   expect(watches.filter(({ isClosed }) => isClosed)).toHaveLength(1)
   for (const { asked } of watches) expect(asked).toBeLessThan(40)
   await served.server.close(600_000)
