@@ -33,7 +33,7 @@ export const MetricsQuery = StrictObject({
     Type.String({
       maxLength: 2_000,
       description:
-        'Names from `/metrics` without labels, separated by commas. A name selects all of its series. By default, the answer only lists the names.',
+        'Names from `/metrics` without labels, separated by commas. A name selects all of its series, and an unknown one selects none. By default, the answer only lists the names.',
     }),
   ),
   sinceMs: Type.Optional(SinceSchema),

@@ -45,7 +45,7 @@ const OverviewRangesSchema = Type.Object(
     replicaNodes: Type.Array(Type.Array(Count), { description: 'The node of each replica, in ascending order.' }),
     replicaTypes: Type.Array(Type.Array(ReplicaTypeSchema), { description: 'In the order of `replicaNodes`.' }),
     replicaLags: Type.Array(Type.Array(Nullable(Count, 'Null if the replica is silent.')), {
-      description: 'In the order of `replicaNodes`: the log entries that each replica has yet to apply.',
+      description: 'In the order of `replicaNodes`: the committed entries that each replica has yet to apply.',
     }),
   },
   {

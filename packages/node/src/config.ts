@@ -85,9 +85,11 @@ export interface NodePorts {
   readonly memory?: () => MemoryReport
 }
 
-/** The parts of a debug bundle that come from the process. Both are JSON. */
+/** The records of the process, for debug bundles and charts. All are JSON. */
 export interface Diagnostics {
   history(): string
+  /** A `MetricHistory`. Without `names`, it lists the names. */
+  metrics(names: readonly string[] | null, sinceMs: number): string
   profile(durationMs: number): Promise<string>
 }
 

@@ -46,8 +46,6 @@ import * as v from 'valibot'
 import { encodeWelcome, isGreeting } from './clients/client-messages.js'
 import { ClientRequests } from './clients/client-requests.js'
 import type { NodeConfig, NodePorts } from './config.js'
-import { collectFacts } from './doctor/collect-facts.js'
-import { diagnose } from './doctor/diagnose.js'
 import { type FoundedIdentity, Founding } from './joining/founding.js'
 import { firstFreeIds } from './joining/founding-document.js'
 import { createFoundingReplicas } from './joining/founding-replicas.js'
@@ -55,15 +53,11 @@ import { readProtocol } from './joining/identity.js'
 import type { NodeAddress } from './joining/join-messages.js'
 import { NodeMembership } from './joining/node-membership.js'
 import { PeerFile } from './joining/peer-file.js'
-import { type NodeMetrics, readMetrics } from './metrics/metric-list.js'
-import { ReplicaCensus } from './metrics/replica-census.js'
-import { StoreSizes } from './metrics/store-sizes.js'
+import type { NodeMetrics } from './metrics/metric-list.js'
 import { nodeRangeCall } from './node-range-call.js'
 import { ReplicatedIndexes } from './replicated-indexes.js'
-import { ClusterDiagnostics } from './status/cluster-diagnostics.js'
-import { describeCluster, describeNode, describeRange, selectDescriptors } from './status/cluster-view.js'
+import { NodeHealth } from './node-health.js'
 import { LatencyWindow } from './status/latency-window.js'
-import { NodeReports } from './status/node-reports.js'
 import { whyUnready } from './status/readiness.js'
 import { ServedRanges } from './status/served-ranges.js'
 import { IntentGossip } from './store/intent-gossip.js'
@@ -72,7 +66,6 @@ import { RosterFile } from './store/replica-roster.js'
 import { SpaceMeter } from './store/space-meter.js'
 import { StoreGossip } from './store/store-gossip.js'
 import { DamageHistory } from './vitals/damage-history.js'
-import { NodeVitals } from './vitals/node-vitals.js'
 
 const SECOND_MS = 1_000
 /** How long HTTP cursors have to reclaim their snapshots after the whole cluster restarts. */
@@ -117,9 +110,7 @@ export class CordilleraNode {
   readonly failed: Promise<Error>
   /** The same cause. It is set before pending operations fail. */
   failure: Error | undefined
-  readonly diagnostics: ClusterDiagnostics
-  readonly metrics: () => NodeMetrics
-  readonly vitals: NodeVitals
+  readonly health: NodeHealth
   readonly #ports: NodePorts
   readonly #log: RaftLog
   readonly #state: StateStore
@@ -138,13 +129,11 @@ export class CordilleraNode {
   /** From the placement driver's last heartbeat reply. */
   #membership = 'member'
   readonly #storeGossip: StoreGossip
-  readonly #census: ReplicaCensus
   readonly #space: SpaceMeter
   readonly #load: LoadMeter
   readonly #utilization: UtilizationMeter
   readonly #sweeps = new SweepPace()
   readonly #replicatedIndexes: ReplicatedIndexes
-  readonly #reports: NodeReports
   readonly #watches: NodeWatches
   readonly #damage: DamageHistory
   readonly #roster: RosterFile
@@ -309,8 +298,6 @@ export class CordilleraNode {
       memoryBytesMax: (config.state?.memoryBytesMax ?? STATE_MEMORY_BYTES) / 2,
     })
     this.#leaderPlacement = new LeaderPlacement(core)
-    const health = { fsyncs, damage, lastFailure: config.lastFailure, security: ports.security, memory: ports.memory }
-    this.vitals = new NodeVitals({ ...core, ...health, log, members: this.#members })
     this.#storeGossip = new StoreGossip(core)
     this.#intentGossip = new IntentGossip(core)
     this.#replicatedIndexes = new ReplicatedIndexes(calls, replicas)
@@ -350,57 +337,44 @@ export class CordilleraNode {
       onAnswer: (answer) => this.#onHeartbeatAnswer(answer),
     })
     this.#served = new ServedRanges(cluster)
-    this.#census = new ReplicaCensus({ ...cluster, vitals: this.vitals })
-    this.#reports = new NodeReports({
+    this.health = new NodeHealth({
       ...cluster,
+      config,
+      ports,
+      protocol,
+      log,
+      fsyncs,
+      damage,
       oracle: this.#oracle,
-      census: this.#census,
-      vitals: this.vitals,
+      timestamps: this.#timestamps,
+      heartbeats: this.#heartbeats,
       driver: this.driver,
       upgrades: this.upgrades,
-      fsyncs,
-      version: config.release.name,
-      membership: () => (this.#phase === 'draining' ? 'draining' : this.#membership),
-    })
-    this.diagnostics = new ClusterDiagnostics(calls, ports.diagnostics)
-    const sizes = new StoreSizes({ disk: ports.logDisk, state, logger })
-    const sources = {
-      ...core,
-      log,
-      sizes,
-      logLinesDropped: ports.logLinesDropped,
-      vitals: this.vitals,
-      protocol,
-      upgrades: this.upgrades,
-      timestamps: this.#timestamps,
       scrub: operations.scrub,
       watches: this.#watches,
-    }
-    this.metrics = () => {
-      void sizes.refresh()
-      return readMetrics({ census: this.#census.count(), ...sources })
-    }
+      membership: () => (this.#phase === 'draining' ? 'draining' : this.#membership),
+    })
     calls.handle(DRAINING, (_, from) => void replicas.leaderships.drainingNodes.add(from))
   }
 
-  async cluster(): Promise<ClusterInfo> {
-    const facts = await collectFacts(this.#reports, this.#ports.clock, this.identity.nodeId)
-    return describeCluster(facts.view, diagnose(facts).findings)
+  cluster(): Promise<ClusterInfo> {
+    return this.health.cluster()
   }
 
-  async doctor(): Promise<Diagnosis> {
-    return diagnose(await collectFacts(this.#reports, this.#ports.clock, this.identity.nodeId))
+  doctor(): Promise<Diagnosis> {
+    return this.health.doctor()
   }
 
-  async nodes(): Promise<NodeInfo[]> {
-    const view = await this.#reports.view()
-    return view.registered.map((node) => describeNode(view, node))
+  nodes(): Promise<NodeInfo[]> {
+    return this.health.nodes()
   }
 
-  async ranges(filter: RangeFilter): Promise<{ ranges: RangeInfo[] }> {
-    const view = await this.#reports.view()
-    const selected = selectDescriptors(view.descriptors, filter)
-    return { ranges: selected.map((descriptor) => describeRange(view, descriptor)) }
+  ranges(filter: RangeFilter): Promise<{ ranges: RangeInfo[] }> {
+    return this.health.ranges(filter)
+  }
+
+  metrics(): NodeMetrics {
+    return this.health.metrics()
   }
 
   hasNode(node: NodeId): boolean {
@@ -496,7 +470,7 @@ export class CordilleraNode {
     this.#timers = [
       everyTick(clock, SECOND_MS, () => this.#onSecond()),
       everyTick(clock, SPACE_CHECK_MS, () => this.#space.measure()),
-      this.vitals.start(),
+      this.health.vitals.start(),
     ]
     if (Number.isFinite(this.#replicas.intents.bytesMax))
       this.#timers.push(everyTick(clock, INTENT_GOSSIP_MS, () => this.#intentGossip.broadcast()))
@@ -589,10 +563,9 @@ export class CordilleraNode {
     this.#load.sample(isSweep ? this.#replicas.replicas() : this.#replicas.awake(), isSweep)
     this.#utilization.onSecond()
     this.#heartbeats.onSecond(isSweep)
-    this.#census.onSecond()
     this.#replicatedIndexes.onSecond()
     this.#served.onSecond()
-    this.vitals.onSecond()
+    this.health.onSecond()
     void this.#damage.save()
     this.driver.onRound()
     this.#rows.onSecond()
@@ -620,7 +593,7 @@ export class CordilleraNode {
     this.#replicas.dispatcher.onLinkDown(node)
     this.#intentGossip.onLinkDown(node)
     const isAnnounced = this.#replicas.leaderships.drainingNodes.has(node)
-    this.vitals.onLinkDown(node, isAnnounced)
+    this.health.vitals.onLinkDown(node, isAnnounced)
     if (!isAnnounced) this.#served.onPeerLost()
   }
 
@@ -628,14 +601,14 @@ export class CordilleraNode {
     if (node !== this.identity.nodeId) void this.#calls.tryAsk(node, DRAINING, null)
   }
 
-  #onHeartbeatAnswer({ membership, settings, decommissioned, wantsSplitKeys, isLoadShifting }: HeartbeatAnswer): void {
-    if (decommissioned !== undefined) this.vitals.decommissioned = decommissioned
+  #onHeartbeatAnswer(answer: HeartbeatAnswer): void {
+    const { membership, settings, wantsSplitKeys, isLoadShifting } = answer
+    this.health.onHeartbeatAnswer(answer)
     this.#membership = membership
     this.#load.isLoadShifting = isLoadShifting === true
     if (settings !== undefined) {
       this.#load.splitLoadPerSec = wantsSplitKeys ? settings.rangeSplitLoadPerSec : 0
       this.#replicas.snapshotRate.bytesPerSec = settings.snapshotBytesPerSecMax
-      this.#census.replicasSetting = settings.replicas
       this.#state.changes.limits = settings
     }
     this.#leaderPlacement.onDriverHeard()

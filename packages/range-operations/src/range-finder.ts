@@ -149,9 +149,9 @@ export class RangeFinder {
   /**
    * Updates the router with what other nodes know about the spans, which are sorted and disjoint.
    */
-  survey(spans: readonly Span[]): Promise<void> {
-    const { nodes, router } = this.#deps
-    return this.#askOthers(nodes(), CACHED_RANGES, spans, (descriptors) => {
+  survey(spans: readonly Span[], nodes: Iterable<NodeId> = this.#deps.nodes()): Promise<void> {
+    const { router } = this.#deps
+    return this.#askOthers(nodes, CACHED_RANGES, spans, (descriptors) => {
       for (const descriptor of descriptors) router.learn([descriptor])
     })
   }

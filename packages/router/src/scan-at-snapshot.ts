@@ -17,7 +17,7 @@ export function scanAtSnapshot(
         return
       }
       const onEnd = (outcome: ScanResult | CordilleraError): void => {
-        snapshots.close(at, !(outcome instanceof Error) && outcome.more)
+        snapshots.close(at, !(outcome instanceof Error) && outcome.more && plan.isLastPage !== true)
         if (outcome instanceof Error) reject(outcome)
         else resolve(outcome)
       }

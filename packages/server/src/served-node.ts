@@ -1,7 +1,9 @@
 import type {
   ClusterInfo,
   ClusterSettings,
+  Heat,
   NodeInfo,
+  Overview,
   OperatorInfo,
   OperatorRequest,
   RangeExplanation,
@@ -33,7 +35,7 @@ export interface ServedNode extends ServedAdmin {
 /** The part that needs no grant. Handlers reach keys only through `Gate.router`. */
 export interface ServedAdmin {
   readonly access: AccessStore
-  readonly diagnostics: ServedDiagnostics
+  readonly health: ServedHealth
   readonly operations: { readonly compaction: ServedCompaction }
   hasNode(node: NodeId): boolean
   cluster(): Promise<ClusterInfo>
@@ -49,9 +51,17 @@ export interface ServedAdmin {
   readonly upgrades: Readonly<Record<'status' | 'hold' | 'finalize', () => Promise<UpgradeInfo>>>
 }
 
-/** Both methods resolve to JSON. */
+export interface ServedHealth {
+  readonly diagnostics: ServedDiagnostics
+  overview(): Promise<Overview>
+  heat(): Promise<Heat>
+}
+
+/** All methods resolve to JSON. */
 export interface ServedDiagnostics {
   history(node: NodeId): Promise<string>
+  /** By default those of this node. Without `names`, it lists the names. */
+  metrics(node: NodeId | undefined, names: readonly string[] | null, sinceMs: number): Promise<string>
   profile(node: NodeId, durationMs: number): Promise<string>
 }
 

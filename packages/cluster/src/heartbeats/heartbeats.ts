@@ -85,6 +85,12 @@ export class Heartbeats {
       })
   }
 
+  /** The last measured size of a range that this node leads. */
+  bytesOf({ rangeId, epoch }: Descriptor): number | undefined {
+    const measured = this.#measured.get(rangeId)
+    return measured?.version === epoch.version ? measured.bytes : undefined
+  }
+
   async #beat(isSweep: boolean): Promise<void> {
     const { calls, finder, onAnswer } = this.#deps
     const driver = finder.nodesOf(SYSTEM_RANGE_ID).find((node) => calls.canReach(node)) ?? 0

@@ -15,8 +15,7 @@ export async function collectFacts(reports: NodeReports, clock: Clock, self: Nod
   const deadlineMs = clock.now() + COLLECT_MS
   for (;;) {
     const facts = new Facts(await reports.healthView(deadlineMs - clock.now()), self, clock.wallMs())
-    const isClear = facts.silent.every((nodeId) => facts.isDown(nodeId))
-    if (isClear || deadlineMs - clock.now() < PAUSE_MS + ROUND_MS_MIN) return facts
+    if (facts.isClear || deadlineMs - clock.now() < PAUSE_MS + ROUND_MS_MIN) return facts
     await sleep(clock, PAUSE_MS)
   }
 }

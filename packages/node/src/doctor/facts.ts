@@ -32,6 +32,11 @@ export class Facts {
     return !this.#running.has(nodeId)
   }
 
+  /** False if a silent node is still heard. It has then probably just started or just died. */
+  get isClear(): boolean {
+    return this.silent.every((nodeId) => this.isDown(nodeId))
+  }
+
   /** The time since any node last heard it. A lower bound if they have all restarted since. */
   downForMs(nodeId: NodeId): number {
     const all = this.reports.map(({ vitals }) => vitals)

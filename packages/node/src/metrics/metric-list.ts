@@ -12,7 +12,7 @@ import type { NodeVitals } from '../vitals/node-vitals.js'
 import type { ReplicaCounts } from './replica-census.js'
 import type { StoreSizes } from './store-sizes.js'
 
-interface MetricSources {
+export interface MetricSources {
   readonly log: RaftLog
   readonly state: StateStore
   readonly replicas: Replicas

@@ -19,12 +19,15 @@ const rangeReport = v.object({
   appliedIndex: schema.count,
   lastIndex: schema.count,
   ...usage,
+  /** Null in a report on health, unless this is the leader and has measured it. */
+  bytes: v.nullable(v.number()),
 })
 
 /** A node's description of itself and its replicas. */
 export type NodeReport = Infer<typeof nodeReportSchema>
 export const nodeReportSchema = v.object({
   nodeId: schema.nodeId,
+  release: v.string(),
   /** `member`, or a `NodeState`. */
   membership: v.string(),
   /** As far as the node knows. */

@@ -35,6 +35,7 @@ function reportOf(nodeId: number, leads: readonly number[]): NodeReport {
   }))
   return {
     nodeId,
+    release: '0.1.0',
     membership: 'member',
     decommissioned: [],
     store: { condition: 'healthy', space: 'ample' },

@@ -19,7 +19,7 @@ export interface ClusterView {
 
 export function describeCluster(view: ClusterView, findings: readonly Finding[]): ClusterInfo {
   const problems = problemSummary(findings)
-  const electing = view.descriptors.filter((descriptor) => describeRange(view, descriptor).leader === null).length
+  const electing = view.descriptors.filter((descriptor) => !hasLeader(view, descriptor)).length
   const leaders = electing === 0 ? 'every range has a leader' : `${count(electing, 'range')} electing a leader`
   const processes = view.registered.filter(({ nodeId }) => stateOf(view, nodeId) !== 'decommissioned')
   return {
@@ -34,6 +34,13 @@ export function describeCluster(view: ClusterView, findings: readonly Finding[])
   }
 }
 
+function hasLeader(view: ClusterView, { rangeId, replicas }: Descriptor): boolean {
+  return replicas.some(({ nodeId, replicaId }) => {
+    const report = view.reportOf(nodeId, rangeId)
+    return report?.replicaId === replicaId && report.isLeader
+  })
+}
+
 function nodesByState(view: ClusterView): string[] {
   const firstNodes = { ...view, registered: view.registered.filter(({ machine }) => machine === undefined) }
   const leaving = (['draining', 'decommissioning'] as const).flatMap((state) => {
@@ -45,14 +52,14 @@ function nodesByState(view: ClusterView): string[] {
 
 export function describeNode(view: ClusterView, node: RegisteredNode): NodeInfo {
   const report = view.reports.get(node.nodeId)
-  const placed = view.descriptors.filter((d) => d.replicas.some((place) => place.nodeId === node.nodeId))
+  const placed = () => view.descriptors.filter((d) => d.replicas.some((place) => place.nodeId === node.nodeId))
   const certificate = report?.vitals.security.certificate
   return {
     nodeId: node.nodeId,
     ...(node.machine !== undefined && { machine: node.machine }),
     ...locationOf(node),
     state: stateOf(view, node.nodeId),
-    replicas: report?.ranges.length ?? placed.length,
+    replicas: report?.ranges.length ?? placed().length,
     leaders: report?.ranges.filter((range) => range.isLeader).length ?? 0,
     bytes: report?.bytes ?? 0,
     readsPerSec: rounded(report?.readsPerSec),

@@ -1,10 +1,10 @@
 import type { Clock, Logger, NodeId, RangeId } from '@cordillera/base'
-import type { ClusterMembers, LoadMeter, PlacementDriver, Upgrades } from '@cordillera/cluster'
+import type { ClusterMembers, Heartbeats, LoadMeter, PlacementDriver, Upgrades } from '@cordillera/cluster'
 import type { RangeFinder } from '@cordillera/range-operations'
 import { compareEpochs } from '@cordillera/ranges'
 import { type Replicas, reportRange } from '@cordillera/replicas'
 import type { Router } from '@cordillera/router'
-import { type Calls, defineCall } from '@cordillera/rpc'
+import { type Calls, defineCall, schema } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
 import type { Oracle } from '@cordillera/timestamps'
 import * as v from 'valibot'
@@ -24,6 +24,7 @@ export interface NodeReportsDeps {
   readonly logger: Logger
   readonly finder: Pick<RangeFinder, 'newest' | 'survey'>
   readonly load: LoadMeter
+  readonly heartbeats: Pick<Heartbeats, 'bytesOf'>
   readonly fsyncs: LatencyWindow
   readonly version: string
   readonly members: ClusterMembers
@@ -36,16 +37,21 @@ export interface NodeReportsDeps {
   membership(): string
 }
 
-/** `usage` includes the sizes of ranges. `health` includes the verdict of placement. */
-type Purpose = 'usage' | 'health'
+/**
+ * `usage` measures the size of every replica. A range id does that for one, and leaves out all
+ * others. `health` has only cached sizes, but includes the verdict of placement.
+ */
+type Purpose = 'usage' | 'health' | RangeId
 
-const REPORT = defineCall({ name: 'report', request: v.picklist(['usage', 'health']), reply: nodeReportSchema })
+const REPORT = defineCall({ name: 'report', request: v.union([v.picklist(['usage', 'health']), schema.id]), reply: nodeReportSchema })
 
 const CONCURRENT_LOOKUPS_MAX = 32
 
 /** Reports on this node, and collects the reports of all nodes that answer in time. */
 export class NodeReports {
   readonly #deps: NodeReportsDeps
+  /** The nodes that had reported when {@link quickView} last asked for all descriptors. */
+  #surveyed = ''
 
   constructor(deps: NodeReportsDeps) {
     this.#deps = deps
@@ -57,20 +63,35 @@ export class NodeReports {
     const { readsPerSec, writesPerSec } = load.total
     let bytes = 0
     const ranges: NodeRangeReport[] = []
-    for (const replica of [...replicas.replicas()]) {
-      const rangeBytes = purpose === 'usage' ? await state.approximateBytes(replica.descriptor) : 0
+    for (const replica of typeof purpose === 'number' ? [replicas.replica(purpose)] : [...replicas.replicas()]) {
+      if (replica === undefined) continue
+      const { descriptor } = replica
+      const rangeBytes =
+        purpose === 'health' ? this.#deps.heartbeats.bytesOf(descriptor) : await state.approximateBytes(descriptor)
       if (replica.isClosed) continue
-      bytes += rangeBytes
-      const report = reportRange(replica)
+      bytes += rangeBytes ?? 0
+      const { rangeId, epoch, replicaId, isLeader, leader, term, commitIndex, appliedIndex, lastIndex } = reportRange(replica)
+      const rates = load.of(rangeId)
+      // Spreading would take most of the time of a report on thousands of replicas.
       ranges.push({
-        ...report,
-        ...load.of(report.rangeId),
-        bytes: rangeBytes,
+        rangeId,
+        epoch,
+        replicaId,
+        isLeader,
+        leader,
+        term,
+        commitIndex,
+        appliedIndex,
+        lastIndex,
+        readsPerSec: rates.readsPerSec,
+        writesPerSec: rates.writesPerSec,
+        bytes: rangeBytes ?? null,
         leaderlessMs: census.leaderlessMs(replica),
       })
     }
     return {
       nodeId: identity.nodeId,
+      release: this.#deps.version,
       membership: membership(),
       decommissioned: [...new Set([...driver.decommissioned(), ...vitals.decommissioned])],
       store: replicas.stores.report,
@@ -90,14 +111,30 @@ export class NodeReports {
     }
   }
 
-  async view(): Promise<ClusterView> {
+  /** With `rangeId`, the reports may cover only that range. */
+  async view(rangeId?: RangeId): Promise<ClusterView> {
     const reports = new Map<NodeId, NodeReport>()
-    await this.#collect('usage', reports)
+    await this.#collect(rangeId ?? 'usage', reports)
+    // Only the reports on its neighbours can show that a range was merged away.
+    const hasLeader = [...reports.values()].some(({ ranges }) => ranges[0]?.isLeader)
+    if (rangeId !== undefined && !hasLeader) return this.view()
     await this.#learnNewer(reports)
     return this.#viewOf(reports)
   }
 
-  /** Has no sizes, but waits for no disk, and also finds ranges that have no leader. */
+  /** Like {@link healthView}, but fetches descriptors only if the cached ones may be outdated. */
+  async quickView(): Promise<ClusterView> {
+    const reports = new Map<NodeId, NodeReport>()
+    await this.#collect('health', reports)
+    const nodes = [...reports.keys()].sort().join()
+    if (nodes !== this.#surveyed || this.#newerRanges(reports).length > 0) {
+      this.#surveyed = nodes
+      await this.#deps.finder.survey([{ start: '', end: null }], reports.keys())
+    }
+    return this.#viewOf(reports)
+  }
+
+  /** Waits for no disk, and also finds ranges that have no leader. */
   async healthView(timeoutMs: number): Promise<ClusterView> {
     const { clock, finder } = this.#deps
     const reports = new Map<NodeId, NodeReport>()
@@ -129,19 +166,24 @@ export class NodeReports {
     return { clusterId: identity.clusterId, version, registered, descriptors, reports, reportOf: indexReports(reports) }
   }
 
-  /** Looks up each range whose leader reports a newer epoch than the router has cached. */
   async #learnNewer(reports: ReadonlyMap<NodeId, NodeReport>): Promise<void> {
-    const { router, finder } = this.#deps
-    const known = new Map([...router.descriptors()].map(({ rangeId, epoch }) => [rangeId, epoch]))
+    const { finder } = this.#deps
+    const left = this.#newerRanges(reports)
+    while (left.length > 0)
+      await Promise.all(left.splice(0, CONCURRENT_LOOKUPS_MAX).map((rangeId) => finder.newest(rangeId)))
+  }
+
+  /** The ranges whose leaders report a newer epoch than the router has cached. */
+  #newerRanges(reports: ReadonlyMap<NodeId, NodeReport>): RangeId[] {
+    const known = new Map([...this.#deps.router.descriptors()].map(({ rangeId, epoch }) => [rangeId, epoch]))
     const newer = new Set<RangeId>()
     for (const { ranges } of reports.values()) {
       for (const { rangeId, epoch, isLeader } of ranges) {
+        if (!isLeader) continue
         const own = known.get(rangeId)
-        if (isLeader && (own === undefined || compareEpochs(epoch, own) > 0)) newer.add(rangeId)
+        if (own === undefined || compareEpochs(epoch, own) > 0) newer.add(rangeId)
       }
     }
-    const left = [...newer]
-    while (left.length > 0)
-      await Promise.all(left.splice(0, CONCURRENT_LOOKUPS_MAX).map((rangeId) => finder.newest(rangeId)))
+    return [...newer]
   }
 }

@@ -32,10 +32,12 @@ const USER_KEYS: readonly GrantedSpan[] = [{ start: SYSTEM_SPAN.end, end: NO_END
 
 /** Decides every access to a key. No grant covers the system range. */
 export class Grants {
+  readonly list: readonly Grant[] | 'all'
   /** Sorted, with a gap between any two. */
   readonly #spans: Readonly<Record<Access, readonly GrantedSpan[]>>
 
   constructor(grants: readonly Grant[] | 'all') {
+    this.list = grants
     this.#spans =
       grants === 'all'
         ? { read: USER_KEYS, write: USER_KEYS }

@@ -4,7 +4,7 @@ import { splitKeyspace } from '../data/keyspace.js'
 import { BUCKET_BYTES } from '../data/spread.js'
 import type { Span } from '../descriptors/descriptor.js'
 import type { BuiltInRole } from './access-record.js'
-import type { Authenticator, Credentials } from './authenticator.js'
+import type { Authenticator, Credentials, Principal } from './authenticator.js'
 import type { Access, SpanAccess } from './grants.js'
 import { tokenInHeader } from './tokens.js'
 
@@ -43,6 +43,11 @@ export class Login {
   /** The user's name, or undefined unless the login is valid. */
   get user(): string | undefined {
     return this.#authenticator.find(this.#credentials)?.name
+  }
+
+  /** Undefined unless the login is valid. */
+  get principal(): Principal | undefined {
+    return this.#authenticator.find(this.#credentials)
   }
 
   /** True if the user may write at least one key. */

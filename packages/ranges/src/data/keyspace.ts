@@ -118,7 +118,8 @@ export async function listKeyspaces(
 async function keyspacesIn({ start, end }: Span, scan: Scan): Promise<Keyspace[]> {
   const keyspaces: Keyspace[] = []
   while (end === null || start < end) {
-    const [first] = (await scan({ start, end, reverse: false, limit: 1, bytesMax: 1, values: false, at: 0 })).entries
+    const page = { reverse: false, limit: 1, bytesMax: 1, values: false, at: 0, isLastPage: true }
+    const [first] = (await scan({ start, end, ...page })).entries
     if (first === undefined) break
     const found = splitKeyspace(first.key)
     if (found !== undefined) keyspaces.push({ name: found.keyspace, spread: found.spread })

@@ -19,6 +19,8 @@ export interface ScanPlan extends ScanBounds {
    * newest versions, including expired ones.
    */
   readonly at: Version
+  /** No cursor will continue this page, so the router need not keep its snapshot. */
+  readonly isLastPage?: boolean
 }
 
 export interface ScanEntry extends VersionedValue {

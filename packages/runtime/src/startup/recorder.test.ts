@@ -50,3 +50,24 @@ test('sampling survives a lack of file descriptors', () => {
   expect(historyOf(new Recorder(new ManualClock())).metrics.samples[0]![2]).toBeNull()
   rss.mockRestore()
 })
+
+test('metrics are selected by name and time, and a later series starts with nulls', () => {
+  const clock = new ManualClock()
+  const recorder = new Recorder(clock)
+  const series: [string, number][] = [['errors{code="A"}', 1]]
+  recorder.startSampling(() => series).cancel()
+  recorder.sample()
+  const firstMs = Math.round(clock.wallMs())
+  clock.advance(10_000)
+  series.push(['errors{code="B"}', 2], ['errors_other', 3])
+  recorder.sample()
+  expect(JSON.parse(recorder.metrics(['errors', 'unknown'], -1))).toEqual({
+    timesMs: [firstMs, firstMs + 10_000],
+    series: [
+      { name: 'errors{code="A"}', values: [1, 1] },
+      { name: 'errors{code="B"}', values: [null, 2] },
+    ],
+  })
+  expect(JSON.parse(recorder.metrics(['errors_other'], firstMs)).series).toEqual([{ name: 'errors_other', values: [3] }])
+  expect(JSON.parse(recorder.metrics(null, 0)).names.slice(-2)).toEqual(['errors', 'errors_other'])
+})

@@ -1,4 +1,4 @@
-import type { NodeHistory } from '@cordillera/api'
+import type { MetricHistory, NodeHistory } from '@cordillera/api'
 import {
   type Clock,
   CordilleraError,
@@ -65,6 +65,22 @@ export class Recorder implements Diagnostics {
     const samples = [...this.#samples, this.#measure()].map((sample) => Array.from(sample))
     const metrics: NodeHistory['metrics'] = { names: [...this.#columns.keys()], samples }
     return `{"events":[${this.#events.join()}],"metrics":${JSON.stringify(metrics)}}`
+  }
+
+  metrics(names: readonly string[] | null, sinceMs: number): string {
+    const familyOf = (series: string): string => series.split('{')[0]!
+    // The first column is the time in seconds.
+    const timeOf = (sample: Float64Array): number => Math.round(sample[0]! * 1_000)
+    const samples = names === null ? [] : this.#samples.filter((sample) => timeOf(sample) > sinceMs)
+    if (this.#columns.size === 0) this.#measure()
+    const history: MetricHistory = {
+      timesMs: samples.map(timeOf),
+      series: [...this.#columns]
+        .filter(([name]) => names?.includes(familyOf(name)))
+        .map(([name, column]) => ({ name, values: samples.map((sample) => sample[column] ?? null) })),
+      ...(names === null && { names: [...new Set(Array.from(this.#columns.keys(), familyOf))] }),
+    }
+    return JSON.stringify(history)
   }
 
   async profile(durationMs: number): Promise<string> {

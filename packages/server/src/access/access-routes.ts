@@ -6,8 +6,10 @@ import {
   AccessCommandSchema,
   type AccessInfo,
   AccessSchema,
+  type Whoami,
+  WhoamiSchema,
 } from '@cordillera/api'
-import { isoTime } from '@cordillera/base'
+import { hasCode, isoTime } from '@cordillera/base'
 import { type AccessChange, DEFAULT_KEYSPACE, type Grant, type StoredToken, tokenIdOf } from '@cordillera/ranges'
 import type { FastifyRequest } from 'fastify'
 import { decodeKey, encodeEntry, utf8Of } from '../keys/key-codec.js'
@@ -30,6 +32,16 @@ export function accessRoutes(deps: ServerDeps): ApiRoute[] {
   const resource = { path: '/v1/admin/access', tag: 'access', audience: 'admin' } as const
   return [
     {
+      method: 'GET',
+      path: '/v1/whoami',
+      tag: 'access',
+      audience: 'anybody',
+      operationId: 'whoami',
+      summary: 'Show whether a login is needed, and the rights of the caller',
+      answers: { 200: { description: 'Without a valid login, `user` is null.', schema: WhoamiSchema } },
+      handle: (request, reply) => reply.header('Cache-Control', 'no-store').send(whoami(request, deps)),
+    },
+    {
       ...resource,
       method: 'GET',
       operationId: 'getAccess',
@@ -49,6 +61,29 @@ export function accessRoutes(deps: ServerDeps): ApiRoute[] {
       handle: (request) => runCommand(request, deps),
     }),
   ]
+}
+
+function whoami({ raw }: FastifyRequest, { logins }: ServerDeps): Whoami {
+  const login = logins?.of(raw)
+  try {
+    // A wrong token is audited here as everywhere, so that guessing leaves a trace.
+    if (login?.hasToken || login?.isValid) logins?.authorize(raw, 'user')
+  } catch (error) {
+    if (!hasCode(error, 'UNAUTHENTICATED')) throw error
+  }
+  const { name = null, roles = [], grants } = login?.principal ?? {}
+  const isAdmin = login === undefined || roles.includes('admin')
+  const list = grants?.list ?? []
+  return {
+    enforced: login !== undefined,
+    user: name,
+    roles,
+    isAdmin,
+    isViewer: isAdmin || roles.includes('viewer'),
+    canReadAll: isAdmin,
+    canWriteAll: isAdmin,
+    grants: list === 'all' ? [] : list.map(describeGrant),
+  }
 }
 
 async function listAccess({ gate, logins }: ServerDeps): Promise<AccessInfo> {

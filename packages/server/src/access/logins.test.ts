@@ -27,7 +27,7 @@ const as = (user: string, path: string, options: Partial<SendOptions> = {}) =>
 it('opens each route to its audience and to nobody else', async () => {
   const { paths } = (await as('eu', '/v1/openapi.json')).json<{ paths: Record<string, object> }>()
   const expected = (method: string, path: string): unknown[] => {
-    if (['/livez', '/readyz', '/stopz'].includes(path)) return ['in', 'in', 'in', 'in']
+    if (['/livez', '/readyz', '/stopz', '/v1/whoami'].includes(path)) return ['in', 'in', 'in', 'in']
     if (['/v1/openapi.json', '/v1/batch', '/v1/keyspaces'].includes(path)) return [401, 'in', 'in', 'in']
     const isForViewers = method === 'get' && !/kv|watch|hash|history|access/.test(path)
     return [401, 403, isForViewers ? 'in' : 403, 'in']
@@ -46,6 +46,19 @@ it('opens each route to its audience and to nobody else', async () => {
   for (const path of ['/v1/%61dmin/access', '/livez/../metrics', 'http://localhost/metrics', '/metrics']) {
     expect((await served.send({ method: 'HEAD', path })).status, path).toBe(401)
   }
+})
+
+it('tells each caller their own rights, and audits a wrong token', async () => {
+  const nobody = { enforced: true, user: null, roles: [], isAdmin: false, isViewer: false, canReadAll: false, grants: [] }
+  const refuse = vi.spyOn(authenticator.audit, 'refuse')
+  expect((await served.get('/v1/whoami')).json()).toMatchObject(nobody)
+  expect(refuse).not.toHaveBeenCalled()
+  expect((await as('guess', '/v1/whoami')).json()).toMatchObject(nobody)
+  expect(refuse).toHaveBeenCalledOnce()
+  refuse.mockRestore()
+  expect((await as('eu', '/v1/whoami')).json()).toMatchObject({ ...nobody, user: 'eu', roles: ['eu'], grants: roles[0].grants })
+  expect((await as('viewer', '/v1/whoami')).json()).toMatchObject({ isViewer: true, isAdmin: false, canReadAll: false })
+  expect((await as('admin', '/v1/whoami')).json()).toMatchObject({ isViewer: true, isAdmin: true, canWriteAll: true })
 })
 
 it('serves tokens on the fast path, and checks each request of a connection', async () => {

@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import { CursorSchema, HistoryQuery, SpreadSchema, StrictObject } from '@cordillera/api'
+import { CursorSchema, HistoryQuery, MetricHistorySchema, MetricsQuery, SpreadSchema, StrictObject } from '@cordillera/api'
 import { CordilleraError } from '@cordillera/base'
 import { keyspaceSpan, spanContains } from '@cordillera/ranges'
 import { type Static, Type } from 'typebox'
@@ -24,7 +24,7 @@ const CompactQuery = StrictObject({
 })
 const CompactedSchema = Type.Object({ cursor: Type.Optional(CursorSchema) })
 
-/** The routes behind `debug bundle` and `compact`. None of them needs a quorum. */
+/** The routes behind `debug bundle`, charts and `compact`. None of them needs a quorum. */
 export function maintenanceRoutes({ gate, history }: ServerDeps): ApiRoute[] {
   return [
     route({
@@ -40,8 +40,24 @@ export function maintenanceRoutes({ gate, history }: ServerDeps): ApiRoute[] {
       refusals: ['NOT_FOUND', 'OUTCOME_UNKNOWN'],
       handle: async (request, reply) => {
         const { node } = request.query
-        const text = node === undefined ? history() : await gatewayTo(gate, node).diagnostics.history(node)
+        const text = node === undefined ? history() : await gatewayTo(gate, node).health.diagnostics.history(node)
         return reply.type(JSON_TYPE).send(text)
+      },
+    }),
+    route({
+      method: 'GET',
+      path: '/v1/admin/metrics',
+      audience: 'viewer',
+      operationId: 'getMetricHistory',
+      tag: 'nodes',
+      summary: 'Get some metrics of a node over time',
+      description: 'A node keeps a sample for every ten seconds, for six hours or until it restarts.',
+      query: MetricsQuery,
+      answers: { 200: { description: 'The series.', schema: MetricHistorySchema } },
+      refusals: ['NOT_FOUND', 'OUTCOME_UNKNOWN'],
+      handle: async ({ query: { node, names, sinceMs = 0 } }, reply) => {
+        const { diagnostics } = (node === undefined ? gate.node() : gatewayTo(gate, node)).health
+        return reply.type(JSON_TYPE).send(await diagnostics.metrics(node, names?.split(',') ?? null, sinceMs))
       },
     }),
     route({
@@ -56,7 +72,7 @@ export function maintenanceRoutes({ gate, history }: ServerDeps): ApiRoute[] {
       refusals: ['NOT_FOUND', 'CONFLICT', 'OUTCOME_UNKNOWN'],
       handle: async (request, reply) => {
         const { durationMs = 10_000 } = request.query
-        const text = await gatewayTo(gate, idOf(request)).diagnostics.profile(idOf(request), durationMs)
+        const text = await gatewayTo(gate, idOf(request)).health.diagnostics.profile(idOf(request), durationMs)
         return reply.type(JSON_TYPE).send(text)
       },
     }),

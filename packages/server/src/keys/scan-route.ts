@@ -8,7 +8,7 @@ import { DEFAULT_TIMEOUT_MS, PAGE_BYTES_MAX, SMALL_BYTES } from '../limits.js'
 import { overloaded } from '../load/memory-budget.js'
 import { Reservation } from '../load/reservation.js'
 import type { TimeSlices } from '../load/time-slices.js'
-import { clientError, problemOf } from '../problem.js'
+import { badRequest, clientError, problemOf } from '../problem.js'
 import { type ApiRequest, type ApiRoute, route } from '../routing/api-route.js'
 import type { ServerDeps } from '../server-deps.js'
 import { jsonOf, linesOf, PART_BYTES_MAX, restOf, scanOf, scanPart } from './scan.js'
@@ -51,8 +51,10 @@ async function scan(request: ApiRequest<typeof ScanQuery>, reply: FastifyReply, 
   const excess = new Reservation(budget, share)
   let excessBytes = 0
   const isStream = request.headers.accept?.includes(NDJSON)
+  const isResumable = query.resumable ?? true
+  if (!isResumable && isStream) throw badRequest(`resumable=false returns one page, and cannot be combined with ${NDJSON}`)
   const readPart = async (next: typeof state): Promise<ScanResult> => {
-    const part = await scanPart(router, next, clock.now() + timeoutMs)
+    const part = await scanPart(router, next, clock.now() + timeoutMs, !isResumable)
     const more = (part.entries[0]?.value.length ?? 0) - PART_BYTES_MAX
     if (more <= 0 || request.raw.socket.destroyed) return part
     if (excessBytes === 0) reply.raw.once('close', () => excess.release())
@@ -74,7 +76,8 @@ async function scan(request: ApiRequest<typeof ScanQuery>, reply: FastifyReply, 
     const entries = [...part.entries]
     answerBytes = bytesOf(part)
     for (
-      let rest = restOf(state, part);
+      // A further part would need the snapshot of the first.
+      let rest = isResumable ? restOf(state, part) : undefined;
       rest !== undefined && entries.length < state.limit && answerBytes + PART_BYTES_MAX <= PAGE_BYTES_MAX;
       rest = restOf(rest, part)
     ) {
@@ -84,7 +87,7 @@ async function scan(request: ApiRequest<typeof ScanQuery>, reply: FastifyReply, 
       for (const entry of part.entries) entries.push(entry)
       answerBytes += bytesOf(part)
     }
-    const json = jsonOf(state, { entries, more: part.more, at: part.at })
+    const json = jsonOf(state, { entries, more: part.more, at: part.at }, isResumable)
     reply.type('application/json; charset=utf-8')
     return answerBytes <= SMALL_BYTES ? [...json].join('') : reply.send(streamOf(request, json, slices))
   } finally {

@@ -43,10 +43,10 @@ export function scanOf(query: ScanQuery): ScanState {
   }
 }
 
-export async function scanPart(router: ServedRouter, scan: ScanState, deadlineMs: number): Promise<ScanResult> {
+export async function scanPart(router: ServedRouter, scan: ScanState, deadlineMs: number, isLastPage = false): Promise<ScanResult> {
   if (scan.end !== null && scan.start >= scan.end) return { entries: [], more: false, at: scan.at }
   const { start, end, reverse, limit, values, at } = scan
-  const page = { reverse, limit, values, bytesMax: PART_BYTES_MAX, at }
+  const page = { reverse, limit, values, bytesMax: PART_BYTES_MAX, at, isLastPage }
   if (scan.spread)
     return router.scanMerged({ prefixes: bucketPrefixes(scan.keyspace), start, end, ...page }, deadlineMs)
   const keyspace = keyspaceSpan(scan.keyspace)
@@ -64,7 +64,7 @@ export function restOf(scan: ScanState, page: ScanResult): ScanState | undefined
 }
 
 /** Serializes a page in pieces. */
-export function* jsonOf(scan: ScanState, page: ScanResult): Generator<string> {
+export function* jsonOf(scan: ScanState, page: ScanResult, isResumable = true): Generator<string> {
   let text = '{"entries":['
   let separator = ''
   for (const entry of page.entries) {
@@ -78,7 +78,8 @@ export function* jsonOf(scan: ScanState, page: ScanResult): Generator<string> {
     }
   }
   const rest = restOf(scan, page)
-  yield rest === undefined ? `${text}]}` : `${text}],"cursor":"${encodeCursor(rest)}"}`
+  if (rest === undefined) yield `${text}]}`
+  else yield isResumable ? `${text}],"cursor":"${encodeCursor(rest)}"}` : `${text}],"more":true}`
 }
 
 /** Serializes all remaining entries as NDJSON. Reads ahead no further than one page. */

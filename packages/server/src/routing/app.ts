@@ -7,6 +7,7 @@ import { doctorRoute } from '../admin/doctor-route.js'
 import { healthRoutes } from '../admin/health-routes.js'
 import { maintenanceRoutes } from '../admin/maintenance-routes.js'
 import { operatorRoutes } from '../admin/operator-routes.js'
+import { overviewRoutes } from '../admin/overview-routes.js'
 import { settingsRoutes } from '../admin/settings-routes.js'
 import { upgradeRoutes } from '../admin/upgrade-routes.js'
 import { answerUnparsable } from '../connections/request-head.js'
@@ -69,6 +70,7 @@ export function addApiRoutes(app: FastifyInstance, deps: ServerDeps, metrics: Se
     watchRoute(deps),
     doctorRoute(deps),
     ...clusterRoutes(deps.gate),
+    ...overviewRoutes(deps),
     ...operatorRoutes(deps),
     ...maintenanceRoutes(deps),
     ...settingsRoutes(deps.gate),

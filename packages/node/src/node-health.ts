@@ -1,0 +1,122 @@
+import type { ClusterInfo, Heat, NodeInfo, Overview, RangeFilter, RangeInfo } from '@cordillera/api'
+import type { Diagnosis, Finding } from '@cordillera/base'
+import type { HeartbeatAnswer } from '@cordillera/cluster'
+import type { NodeConfig, NodePorts } from './config.js'
+import { collectFacts } from './doctor/collect-facts.js'
+import { diagnose } from './doctor/diagnose.js'
+import { Facts } from './doctor/facts.js'
+import { type MetricSources, type NodeMetrics, readMetrics } from './metrics/metric-list.js'
+import { ReplicaCensus } from './metrics/replica-census.js'
+import { StoreSizes } from './metrics/store-sizes.js'
+import { ClusterDiagnostics } from './status/cluster-diagnostics.js'
+import { describeCluster, describeNode, describeRange, selectDescriptors } from './status/cluster-view.js'
+import { HeatLog } from './status/heat-log.js'
+import { NodeReports, type NodeReportsDeps } from './status/node-reports.js'
+import { describeOverview } from './status/overview.js'
+import { NodeVitals, type NodeVitalsDeps } from './vitals/node-vitals.js'
+
+/** The members that {@link NodeHealth} builds itself, or takes from `config` and `ports`. */
+type Derived = 'census' | 'vitals' | 'sizes' | 'version' | 'lastFailure' | 'security' | 'memory' | 'logLinesDropped'
+
+export type NodeHealthDeps = Omit<NodeVitalsDeps & NodeReportsDeps & MetricSources, Derived> & {
+  readonly config: NodeConfig
+  readonly ports: NodePorts
+}
+
+/** How long an overview may repeat findings while it is unclear whether a node is down. */
+const FINDINGS_KEPT_MS = 5_000
+
+/**
+ * The entry to the folders `vitals`, `metrics`, `status` and `doctor`: everything that a node can
+ * tell about itself and its cluster. None of it needs a quorum.
+ */
+export class NodeHealth {
+  readonly vitals: NodeVitals
+  readonly diagnostics: ClusterDiagnostics
+  readonly #deps: NodeHealthDeps
+  readonly #census: ReplicaCensus
+  readonly #sizes: StoreSizes
+  readonly #reports: NodeReports
+  readonly #heat: HeatLog
+  #lastFindings: { readonly findings: readonly Finding[]; readonly atMs: number } | undefined
+
+  constructor(deps: NodeHealthDeps) {
+    const { config, ports, state, logger } = deps
+    const vitals = new NodeVitals({
+      ...deps,
+      lastFailure: config.lastFailure,
+      security: ports.security,
+      memory: ports.memory,
+    })
+    this.#deps = deps
+    this.vitals = vitals
+    this.diagnostics = new ClusterDiagnostics(deps.calls, ports.diagnostics)
+    this.#census = new ReplicaCensus({ ...deps, vitals })
+    this.#sizes = new StoreSizes({ disk: ports.logDisk, state, logger })
+    this.#reports = new NodeReports({ ...deps, vitals, census: this.#census, version: config.release.name })
+    this.#heat = new HeatLog({ ...deps, vitals })
+  }
+
+  onSecond(): void {
+    const { peerAddress, httpAddress } = this.#deps.config
+    this.#census.onSecond()
+    this.vitals.onSecond()
+    // Nobody can ask a standalone database for its heat.
+    if (peerAddress !== '' || httpAddress !== '') this.#heat.onSecond()
+  }
+
+  onHeartbeatAnswer({ decommissioned, settings }: HeartbeatAnswer): void {
+    if (decommissioned !== undefined) this.vitals.decommissioned = decommissioned
+    if (settings !== undefined) this.#census.replicasSetting = settings.replicas
+  }
+
+  metrics(): NodeMetrics {
+    void this.#sizes.refresh()
+    const own = { census: this.#census.count(), vitals: this.vitals, sizes: this.#sizes }
+    return readMetrics({ ...own, logLinesDropped: this.#deps.ports.logLinesDropped, ...this.#deps })
+  }
+
+  async cluster(): Promise<ClusterInfo> {
+    const facts = await this.#facts()
+    return describeCluster(facts.view, diagnose(facts).findings)
+  }
+
+  async doctor(): Promise<Diagnosis> {
+    return diagnose(await this.#facts())
+  }
+
+  async nodes(): Promise<NodeInfo[]> {
+    const view = await this.#reports.view()
+    return view.registered.map((node) => describeNode(view, node))
+  }
+
+  async ranges(filter: RangeFilter): Promise<{ ranges: RangeInfo[] }> {
+    const view = await this.#reports.view(filter.rangeId)
+    const selected = selectDescriptors(view.descriptors, filter)
+    return { ranges: selected.map((descriptor) => describeRange(view, descriptor)) }
+  }
+
+  /**
+   * Shows a node that has just died at once. Its peers need a moment to agree on that, so the last
+   * findings stay until then. Without recent findings, it waits like {@link doctor}.
+   */
+  async overview(): Promise<Overview> {
+    const { clock, calls } = this.#deps
+    let facts = new Facts(await this.#reports.quickView(), calls.self, clock.wallMs())
+    let last = this.#lastFindings
+    if (facts.isClear || last === undefined || clock.now() - last.atMs > FINDINGS_KEPT_MS) {
+      if (!facts.isClear) facts = await this.#facts()
+      last = { findings: diagnose(facts).findings, atMs: clock.now() }
+      this.#lastFindings = last
+    }
+    return describeOverview(facts, describeCluster(facts.view, last.findings))
+  }
+
+  heat(): Promise<Heat> {
+    return this.#heat.collect()
+  }
+
+  #facts(): Promise<Facts> {
+    return collectFacts(this.#reports, this.#deps.clock, this.#deps.calls.self)
+  }
+}

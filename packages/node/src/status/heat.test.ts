@@ -1,0 +1,28 @@
+import { expect, test } from 'vitest'
+import { joinHeat, NO_END } from './heat.js'
+
+const sample = (timeMs: number, ...cells: number[]) => ({ timeMs, cells: new Uint8Array(new Float32Array(cells).buffer) })
+
+test('samples of several nodes share rows, and a time without samples is a gap', () => {
+  const first = { keys: ['a', NO_END], samples: [sample(10_000, 0, 1, 5, 1234.5), sample(40_000, 0, 1, 9, 9)] }
+  const second = { keys: ['m', 'q'], samples: [sample(10_000, 0, 1, 7, 0), sample(30_000)] }
+  expect(joinHeat([first, second], { starts: [], lastMs: 30_000, silent: [] })).toMatchObject({
+    rows: ['', 'a', 'm', 'q'],
+    timesMs: [10_000, 20_000, 30_000],
+    readsPerSec: [[0, 5, 7, 5], null, [0, 0, 0, 0]],
+    writesPerSec: [[0, 1230, 1230, 1230], null, [0, 0, 0, 0]],
+  })
+})
+
+test('one hot range among 5,000 shows in one of 512 rows', () => {
+  const starts = Array.from({ length: 5_000 }, (_, i) => String(i).padStart(4, '0'))
+  const report = { keys: ['2345', '2346'], samples: [sample(0, 0, 1, 50, 0)] }
+  const { rows, readsPerSec } = joinHeat([report], { starts, lastMs: 0, silent: [] })
+  expect(rows).toHaveLength(512)
+  expect(rows.filter((_, row) => readsPerSec[0]![row] === 50)).toEqual([rows.findLast((row) => row <= '2345')])
+})
+
+test('samples from a clock that is far off are left out', () => {
+  const report = { keys: [], samples: [sample(0), sample(9e15)] }
+  expect(joinHeat([report], { starts: [], lastMs: 1e12, silent: [] }).timesMs).toEqual([])
+})

@@ -1,0 +1,111 @@
+import type { ClusterInfo, Overview, OverviewNode, OverviewRanges, RangeState } from '@cordillera/api'
+import type { NodeId } from '@cordillera/base'
+import type { RegisteredNode } from '@cordillera/cluster'
+import type { Descriptor } from '@cordillera/ranges'
+import type { Facts } from '../doctor/facts.js'
+import { isMajority } from '../doctor/majority-check.js'
+import type { NodeRangeReport } from './admin.js'
+import { type ClusterView, describeNode, selectDescriptors } from './cluster-view.js'
+import { roughly } from './heat.js'
+
+const REFRESH_MS_MIN = 1_000
+/** Keeps the share of a core that overviews take independent of the number of ranges. */
+const REFRESH_MS_PER_RANGE = 1
+
+export function describeOverview(facts: Facts, cluster: ClusterInfo): Overview {
+  const { view } = facts
+  const ranges = describeRanges(view)
+  // Only leaders measure sizes.
+  const bytesOf = new Map<NodeId, number>()
+  for (const [i, nodes] of ranges.replicaNodes.entries()) {
+    for (const nodeId of nodes) bytesOf.set(nodeId, (bytesOf.get(nodeId) ?? 0) + (ranges.bytes[i] ?? 0))
+  }
+  return {
+    at: facts.timeAgo(0),
+    nodeId: facts.self,
+    refreshMs: Math.max(REFRESH_MS_MIN, REFRESH_MS_PER_RANGE * view.descriptors.length),
+    cluster,
+    nodes: view.registered.map((node) => overviewOf(facts, node, bytesOf.get(node.nodeId) ?? 0)),
+    ranges,
+  }
+}
+
+function overviewOf(facts: Facts, node: RegisteredNode, bytes: number): OverviewNode {
+  const info = describeNode(facts.view, node)
+  const report = facts.view.reports.get(node.nodeId)
+  if (report === undefined) {
+    const downForMs = info.state === 'dead' && facts.isDown(node.nodeId) ? facts.downForMs(node.nodeId) : 0
+    const silentSince = downForMs > 0 ? facts.timeAgo(downForMs) : null
+    return { ...info, isSilent: true, silentSince, startedAt: null, release: null, disk: null, memory: null }
+  }
+  const { uptimeMs, disk, memory } = report.vitals
+  return {
+    ...info,
+    bytes,
+    isSilent: false,
+    silentSince: null,
+    startedAt: facts.timeAgo(uptimeMs),
+    release: report.release,
+    disk: { condition: report.store.condition, space: report.store.space, freeBytes: disk.freeBytes },
+    memory: memory && { usedBytes: memory.usedBytes, limitBytes: memory.limitBytes },
+  }
+}
+
+type Row = { readonly [Name in keyof OverviewRanges]: OverviewRanges[Name][number] }
+
+function describeRanges(view: ClusterView): OverviewRanges {
+  const rows = selectDescriptors(view.descriptors, {}).map((descriptor) => rowOf(view, descriptor))
+  const column = <Name extends keyof Row>(name: Name): Row[Name][] => rows.map((row) => row[name])
+  return {
+    rangeId: column('rangeId'),
+    bounds: column('bounds'),
+    state: column('state'),
+    version: column('version'),
+    confVersion: column('confVersion'),
+    leader: column('leader'),
+    term: column('term'),
+    bytes: column('bytes'),
+    readsPerSec: column('readsPerSec'),
+    writesPerSec: column('writesPerSec'),
+    replicaNodes: column('replicaNodes'),
+    replicaTypes: column('replicaTypes'),
+    replicaLags: column('replicaLags'),
+  }
+}
+
+function rowOf(view: ClusterView, descriptor: Descriptor): Row {
+  const { rangeId, start, end, epoch } = descriptor
+  const places = [...descriptor.replicas].sort((a, b) => a.nodeId - b.nodeId)
+  let leader: { nodeId: NodeId; report: NodeRangeReport } | undefined
+  let [term, commitIndex, isComplete] = [-1, 0, true]
+  const reports = places.map(({ nodeId, replicaId, type }) => {
+    const report = view.reportOf(nodeId, rangeId)
+    if (report?.replicaId !== replicaId) {
+      if (type !== 'learner') isComplete = false
+      return undefined
+    }
+    if (report.isLeader && report.term > (leader?.report.term ?? -1)) leader = { nodeId, report }
+    term = Math.max(term, report.term)
+    commitIndex = Math.max(commitIndex, report.commitIndex)
+    return report
+  })
+  // A quiescent leader keeps its role after its followers have died.
+  const hasMajority = isComplete || isMajority(descriptor, (place) => reports[places.indexOf(place)] !== undefined)
+  const state: RangeState = !hasMajority ? 'no-majority' : !leader ? 'no-leader' : isComplete ? 'ok' : 'degraded'
+  const bytes = leader?.report.bytes ?? null
+  return {
+    rangeId,
+    bounds: { start, end },
+    state,
+    version: epoch.version,
+    confVersion: epoch.confVersion,
+    leader: leader?.nodeId ?? null,
+    term: term < 0 ? null : term,
+    bytes: bytes === null ? null : roughly(bytes),
+    readsPerSec: leader ? roughly(leader.report.readsPerSec) : null,
+    writesPerSec: leader ? roughly(leader.report.writesPerSec) : null,
+    replicaNodes: places.map(({ nodeId }) => nodeId),
+    replicaTypes: places.map(({ type }) => type),
+    replicaLags: reports.map((report) => (report ? commitIndex - report.appliedIndex : null)),
+  }
+}

@@ -1,0 +1,61 @@
+import { type Heat, HeatQuery, HeatSchema, OverviewSchema } from '@cordillera/api'
+import { countWhile } from '@cordillera/base'
+import { type ApiRoute, route } from '../routing/api-route.js'
+import type { ServerDeps } from '../server-deps.js'
+import { cachedAnswer, JsonAnswer } from './cached-answer.js'
+
+/** The routes that consoles poll. Neither needs a quorum. */
+export function overviewRoutes(deps: ServerDeps): ApiRoute[] {
+  const { gate } = deps
+  const overview = cachedAnswer(
+    deps,
+    () => gate.node().health.overview(),
+    ({ refreshMs }) => refreshMs,
+  )
+  const heat = cachedAnswer(
+    deps,
+    () => gate.node().health.heat(),
+    ({ stepMs }) => stepMs,
+  )
+  return [
+    {
+      method: 'GET',
+      path: '/v1/admin/overview',
+      audience: 'viewer',
+      operationId: 'getOverview',
+      tag: 'cluster',
+      summary: 'Show the health, all nodes and all ranges at once',
+      description:
+        'Works without a majority. All callers share one answer for `refreshMs`. Send `Accept-Encoding: gzip`.',
+      answers: { 200: { description: 'The cluster, as this node sees it.', schema: OverviewSchema } },
+      handle: async (_, reply) => (await overview()).send(reply),
+    },
+    route({
+      method: 'GET',
+      path: '/v1/admin/heat',
+      audience: 'viewer',
+      operationId: 'getHeat',
+      tag: 'ranges',
+      summary: 'Show the load on the keys in the last hour',
+      description:
+        'Every ten seconds, each node notes the 256 busiest ranges that it leads. It forgets them when it restarts. All callers share one answer for `stepMs`.',
+      query: HeatQuery,
+      answers: { 200: { description: 'A grid of keys and times.', schema: HeatSchema } },
+      handle: async ({ query: { sinceMs } }, reply) => {
+        const hour = await heat()
+        return (sinceMs === undefined ? hour : new JsonAnswer(heatSince(hour.value, sinceMs))).send(reply)
+      },
+    }),
+  ]
+}
+
+function heatSince(heat: Heat, sinceMs: number): Heat {
+  const { timesMs, readsPerSec, writesPerSec } = heat
+  const from = countWhile(timesMs, (timeMs) => timeMs <= sinceMs)
+  return {
+    ...heat,
+    timesMs: timesMs.slice(from),
+    readsPerSec: readsPerSec.slice(from),
+    writesPerSec: writesPerSec.slice(from),
+  }
+}
