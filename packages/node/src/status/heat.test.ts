@@ -1,7 +1,10 @@
 import { expect, test } from 'vitest'
 import { joinHeat, NO_END } from './heat.js'
 
-const sample = (timeMs: number, ...cells: number[]) => ({ timeMs, cells: new Uint8Array(new Float32Array(cells).buffer) })
+const sample = (timeMs: number, ...cells: number[]) => ({
+  timeMs,
+  cells: new Uint8Array(new Float32Array(cells).buffer),
+})
 
 test('samples of several nodes share rows, and a time without samples is a gap', () => {
   const first = { keys: ['a', NO_END], samples: [sample(10_000, 0, 1, 5, 1234.5), sample(40_000, 0, 1, 9, 9)] }

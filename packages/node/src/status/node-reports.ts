@@ -43,7 +43,11 @@ export interface NodeReportsDeps {
  */
 type Purpose = 'usage' | 'health' | RangeId
 
-const REPORT = defineCall({ name: 'report', request: v.union([v.picklist(['usage', 'health']), schema.id]), reply: nodeReportSchema })
+const REPORT = defineCall({
+  name: 'report',
+  request: v.union([v.picklist(['usage', 'health']), schema.id]),
+  reply: nodeReportSchema,
+})
 
 const CONCURRENT_LOOKUPS_MAX = 32
 
@@ -70,7 +74,8 @@ export class NodeReports {
         purpose === 'health' ? this.#deps.heartbeats.bytesOf(descriptor) : await state.approximateBytes(descriptor)
       if (replica.isClosed) continue
       bytes += rangeBytes ?? 0
-      const { rangeId, epoch, replicaId, isLeader, leader, term, commitIndex, appliedIndex, lastIndex } = reportRange(replica)
+      const { rangeId, epoch, replicaId, isLeader, leader, term, commitIndex, appliedIndex, lastIndex } =
+        reportRange(replica)
       const rates = load.of(rangeId)
       // Spreading would take most of the time of a report on thousands of replicas.
       ranges.push({

@@ -68,6 +68,8 @@ test('metrics are selected by name and time, and a later series starts with null
       { name: 'errors{code="B"}', values: [null, 2] },
     ],
   })
-  expect(JSON.parse(recorder.metrics(['errors_other'], firstMs)).series).toEqual([{ name: 'errors_other', values: [3] }])
+  expect(JSON.parse(recorder.metrics(['errors_other'], firstMs)).series).toEqual([
+    { name: 'errors_other', values: [3] },
+  ])
   expect(JSON.parse(recorder.metrics(null, 0)).names.slice(-2)).toEqual(['errors', 'errors_other'])
 })

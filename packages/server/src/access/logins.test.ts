@@ -49,14 +49,27 @@ it('opens each route to its audience and to nobody else', async () => {
 })
 
 it('tells each caller their own rights, and audits a wrong token', async () => {
-  const nobody = { enforced: true, user: null, roles: [], isAdmin: false, isViewer: false, canReadAll: false, grants: [] }
+  const nobody = {
+    enforced: true,
+    user: null,
+    roles: [],
+    isAdmin: false,
+    isViewer: false,
+    canReadAll: false,
+    grants: [],
+  }
   const refuse = vi.spyOn(authenticator.audit, 'refuse')
   expect((await served.get('/v1/whoami')).json()).toMatchObject(nobody)
   expect(refuse).not.toHaveBeenCalled()
   expect((await as('guess', '/v1/whoami')).json()).toMatchObject(nobody)
   expect(refuse).toHaveBeenCalledOnce()
   refuse.mockRestore()
-  expect((await as('eu', '/v1/whoami')).json()).toMatchObject({ ...nobody, user: 'eu', roles: ['eu'], grants: roles[0].grants })
+  expect((await as('eu', '/v1/whoami')).json()).toMatchObject({
+    ...nobody,
+    user: 'eu',
+    roles: ['eu'],
+    grants: roles[0].grants,
+  })
   expect((await as('viewer', '/v1/whoami')).json()).toMatchObject({ isViewer: true, isAdmin: false, canReadAll: false })
   expect((await as('admin', '/v1/whoami')).json()).toMatchObject({ isViewer: true, isAdmin: true, canWriteAll: true })
 })

@@ -1,5 +1,12 @@
 import { Buffer } from 'node:buffer'
-import { CursorSchema, HistoryQuery, MetricHistorySchema, MetricsQuery, SpreadSchema, StrictObject } from '@cordillera/api'
+import {
+  CursorSchema,
+  HistoryQuery,
+  MetricHistorySchema,
+  MetricsQuery,
+  SpreadSchema,
+  StrictObject,
+} from '@cordillera/api'
 import { CordilleraError } from '@cordillera/base'
 import { keyspaceSpan, spanContains } from '@cordillera/ranges'
 import { type Static, Type } from 'typebox'

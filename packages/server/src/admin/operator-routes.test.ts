@@ -181,6 +181,7 @@ describe('the key of a split', () => {
   })
 
   it('goes to the driver unchecked, and needs no reports if it names its keyspace', async () => {
+    served.node.filters.length = 0
     await split(2, '9', '?keyspace=default')
     expect(requests()).toEqual([{ kind: 'split', rangeId: 2, key: 'default\x009' }])
     expect(served.node.filters).toEqual([])

@@ -52,7 +52,8 @@ async function scan(request: ApiRequest<typeof ScanQuery>, reply: FastifyReply, 
   let excessBytes = 0
   const isStream = request.headers.accept?.includes(NDJSON)
   const isResumable = query.resumable ?? true
-  if (!isResumable && isStream) throw badRequest(`resumable=false returns one page, and cannot be combined with ${NDJSON}`)
+  if (!isResumable && isStream)
+    throw badRequest(`resumable=false returns one page, and cannot be combined with ${NDJSON}`)
   const readPart = async (next: typeof state): Promise<ScanResult> => {
     const part = await scanPart(router, next, clock.now() + timeoutMs, !isResumable)
     const more = (part.entries[0]?.value.length ?? 0) - PART_BYTES_MAX

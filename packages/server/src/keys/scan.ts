@@ -43,7 +43,12 @@ export function scanOf(query: ScanQuery): ScanState {
   }
 }
 
-export async function scanPart(router: ServedRouter, scan: ScanState, deadlineMs: number, isLastPage = false): Promise<ScanResult> {
+export async function scanPart(
+  router: ServedRouter,
+  scan: ScanState,
+  deadlineMs: number,
+  isLastPage = false,
+): Promise<ScanResult> {
   if (scan.end !== null && scan.start >= scan.end) return { entries: [], more: false, at: scan.at }
   const { start, end, reverse, limit, values, at } = scan
   const page = { reverse, limit, values, bytesMax: PART_BYTES_MAX, at, isLastPage }

@@ -115,6 +115,10 @@ describe('the OpenAPI document', () => {
     expect(ClusterSettings).toEqual(JSON.parse(JSON.stringify(ClusterSettingsSchema)))
     for (const setting of Object.values(ClusterSettings!.properties)) expect(setting).toHaveProperty('description')
     const put = document.paths['/v1/admin/settings']!.put!.requestBody!.content['application/json']!.schema
-    expect(put.properties).toEqual(ClusterSettings!.properties)
+    // A setting that a request leaves out keeps its value, so the request has no defaults.
+    const withoutDefaults = JSON.stringify(ClusterSettings!.properties, (name, value) =>
+      name === 'default' ? undefined : value,
+    )
+    expect(put.properties).toEqual(JSON.parse(withoutDefaults))
   })
 })

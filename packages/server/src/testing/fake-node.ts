@@ -1,6 +1,6 @@
-import { type Overview, OverviewSchema } from '@cordillera/api'
 import { Buffer } from 'node:buffer'
 import type { ClusterInfo, NodeInfo, RangeFilter, RangeInfo } from '@cordillera/api'
+import { type Overview, OverviewSchema } from '@cordillera/api'
 import { CordilleraError, type Diagnosis, type Key, localDiagnosis, type Version } from '@cordillera/base'
 import {
   keyspacePrefix,
@@ -49,8 +49,17 @@ export class FakeNode implements ServedNode {
   readonly health: ServedNode['health'] = {
     diagnostics: { history: async () => '{}', metrics: async () => '{}', profile: async () => '{}' },
     overview: async () => {
-      const ranges = Object.fromEntries(Object.keys(OverviewSchema.properties.ranges.properties).map((name) => [name, []]))
-      return { at: '', nodeId: 1, refreshMs: 1_000, cluster: await this.cluster(), nodes: [], ranges } as unknown as Overview
+      const ranges = Object.fromEntries(
+        Object.keys(OverviewSchema.properties.ranges.properties).map((name) => [name, []]),
+      )
+      return {
+        at: '',
+        nodeId: 1,
+        refreshMs: 1_000,
+        cluster: await this.cluster(),
+        nodes: [],
+        ranges,
+      } as unknown as Overview
     },
     heat: async () => {
       const columns = { timesMs: [10_000, 20_000], readsPerSec: [[1], null], writesPerSec: [[2], null] }

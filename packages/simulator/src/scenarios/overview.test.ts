@@ -11,7 +11,9 @@ async function ready() {
   const node = world.nodes()[0]!
   const command = async (request: Parameters<typeof node.placement.startOperator>[0]): Promise<void> => {
     const { operatorId } = await world.settle(node.placement.startOperator(request), 60_000)
-    expect(await world.settle(node.placement.awaitOperator(operatorId, 60_000), 70_000)).toMatchObject({ state: 'done' })
+    expect(await world.settle(node.placement.awaitOperator(operatorId, 60_000), 70_000)).toMatchObject({
+      state: 'done',
+    })
   }
   return { world, node, command, overview: () => world.settle(node.health.overview(), 5_100) }
 }
@@ -20,7 +22,11 @@ test('the overview follows splits and merges, and a merged range is not found', 
   const { world, node, command, overview } = await ready()
   const before = await overview()
   expect(before.cluster.healthy).toBe(true)
-  expect(before.ranges).toMatchObject({ rangeId: [1, 2], state: ['ok', 'ok'], bytes: [expect.any(Number), expect.any(Number)] })
+  expect(before.ranges).toMatchObject({
+    rangeId: [1, 2],
+    state: ['ok', 'ok'],
+    bytes: [expect.any(Number), expect.any(Number)],
+  })
   await command({ kind: 'split', rangeId: 2, key: `${PREFIX}m` })
   const { ranges } = await overview()
   expect(ranges.bounds[2]).toEqual({ start: `${PREFIX}m`, end: null })
