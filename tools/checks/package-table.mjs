@@ -17,6 +17,7 @@ const buildsOn = {
   database: ['router'],
   runtime: ['node', 'server'],
   simulator: ['node'],
+  'consensus-lab': ['simulator'],
   cordillera: ['database', 'runtime'],
 }
 

@@ -1,5 +1,8 @@
 export { checkLinearizable } from './checkers/linearizability.js'
 export type { Operation } from './checkers/operation.js'
+export { MachineClock } from './environment/machine-clock.js'
+export { ProcessClock, VirtualClock } from './environment/virtual-clock.js'
+export { oneOf, sample } from './random-choice.js'
 export { runSeed, type SeedReport } from './run-seed.js'
 export { drawOptions, FAULT_KINDS, PROFILES, type SeedOptions, UPGRADE_STEPS } from './seed-options.js'
 export { shrink } from './shrink.js'

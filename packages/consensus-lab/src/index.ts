@@ -1,0 +1,7 @@
+export { runStorm } from './checks/random-faults.js'
+export { PRIMARY_BACKUP, PROTOCOLS } from './protocols/protocols.js'
+export { ALTERNATIVE_ROWS } from './report/alternative-rows.js'
+export { updatePage } from './report/page.js'
+export { PROTOCOL_ROWS } from './report/protocol-rows.js'
+export { alternativeTable, checkTable, protocolTable, toText } from './report/tables.js'
+export type { TraceEvent } from './world/world.js'
