@@ -52,6 +52,6 @@ export const dedupMutants = [
     file: 'packages/storage/src/state/snapshots/outgoing-snapshot.ts',
     find: 'RANGE_COLUMNS.map(',
     put: 'RANGE_COLUMNS.slice(0, 2).map(',
-    test: 'packages/storage/src/state/snapshots/snapshots.test',
+    test: 'packages/storage/src/state/snapshots/raft-snapshots.test',
   },
 ]

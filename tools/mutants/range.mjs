@@ -114,8 +114,8 @@ export const rangeMutants = [
     name: 'merge-forgets-operations',
     row: '27: a merge drops the dedup table of the right range',
     file: 'packages/storage/src/state/flush/pending-flush.ts',
-    find: 'live.dedupTable.unite(right.dedupTable)',
-    put: 'live.dedupTable',
+    find: 'live.metadata.unite(right.metadata)',
+    put: 'live.metadata',
     test: 'packages/storage/src/state',
   },
   {
@@ -220,7 +220,7 @@ export const rangeMutants = [
     file: 'packages/ranges/src/descriptors/recovery.ts',
     find: 'recoveries.find((one, i) => i >= lastSurvived && isAbandoned(replicaId, descriptor, one))',
     put: 'recoveries.slice(-1).find((one) => isAbandoned(replicaId, descriptor, one))',
-    test: 'packages/range-operations/src/recovery/recovery-watch',
+    test: 'packages/range-operations/src/recovery/recovery-monitor',
   },
   {
     name: 'oracle-too-low-after-recovery',
@@ -241,10 +241,10 @@ export const rangeMutants = [
   {
     name: 'last-copy-destroyed-by-first-key',
     row: 'rule: an abandoned replica is kept until newer ranges cover all its keys',
-    file: 'packages/range-operations/src/recovery/recovery-watch.ts',
+    file: 'packages/range-operations/src/recovery/recovery-monitor.ts',
     find: 'key = holder.end',
     put: 'key = null',
-    test: 'packages/range-operations/src/recovery/recovery-watch',
+    test: 'packages/range-operations/src/recovery/recovery-monitor',
   },
   {
     name: 'refused-merge-begins',

@@ -20,7 +20,7 @@ export const staleReadMutants = [
     name: 'stale-read-ignores-intents',
     row,
     file,
-    find: ' && !isChanging(state.dedupTable.transactions, request.keys)',
+    find: ' && !isChanging(state.metadata.transactions, request.keys)',
     put: ' && state !== undefined',
     test,
   },

@@ -10,7 +10,7 @@ export const transactionMutants = [
     name: 'write-ignores-intent',
     row: 'rule: an intent blocks other writes to its key',
     file: 'packages/ranges/src/apply/apply-entry.ts',
-    find: 'if (this.#view.dedupTable.transactions.closeIfLocked(write.key)) return OUTCOME_LOCKED',
+    find: 'if (this.#view.metadata.transactions.closeIfLocked(write.key)) return OUTCOME_LOCKED',
     put: "if (write.key === '') return OUTCOME_LOCKED",
     profile: 'swarm',
     seed: 12,
@@ -133,9 +133,9 @@ export const transactionMutants = [
   {
     name: 'split-leaves-intents',
     row: 'rule: intents and transaction records move with their keys',
-    file: 'packages/ranges/src/apply/dedup-table.ts',
-    find: 'copy.#transactions = this.#transactions.within(span)',
-    put: 'copy.#transactions = this.#transactions.within({ ...span, end: null })',
+    file: 'packages/ranges/src/apply/range-metadata.ts',
+    find: 'this.transactions.within(span)',
+    put: 'this.transactions.within({ ...span, end: null })',
     test: 'packages/ranges',
   },
   {

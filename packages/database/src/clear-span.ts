@@ -1,6 +1,6 @@
 import type { Version } from '@cordillera/base'
+import type { KeySpan } from '@cordillera/ranges'
 import type { DatabaseStore } from './database-store.js'
-import type { KeySpan } from './key-span.js'
 import { PageReader } from './page-reader.js'
 
 export interface ClearPlan {

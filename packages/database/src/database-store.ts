@@ -1,7 +1,6 @@
 import type { Clock, CordilleraError, Key, Version } from '@cordillera/base'
-import type { Fence, Keyspace, ModifyStep, ScanPage, ScanPlan, VersionedValue } from '@cordillera/ranges'
+import type { Fence, KeySpan, Keyspace, ModifyStep, ScanPage, ScanPlan, VersionedValue } from '@cordillera/ranges'
 import type { TransactionHost, Watch, WatchPlan } from '@cordillera/router'
-import type { KeySpan } from './key-span.js'
 
 /**
  * The storage under a `Cordillera`: a node, a cluster client or a transaction.

@@ -1,6 +1,7 @@
 import type { Key, Timer, Version } from '@cordillera/base'
 import {
   type Fence,
+  type KeySpan,
   type Keyspace,
   keyspaceSpan,
   type ModifyStep,
@@ -52,7 +53,7 @@ import {
 import { type Fencing, fencingOf, type WhileLocked } from './fencing.js'
 import { encodePrefix, type Format, type Formatted, formatValue, keyOf, ownBytesOf } from './formats.js'
 import { guardMethods, RESOLVE, SCOPE } from './guarded-methods.js'
-import { coveringSpan, isEmptySpan, type KeySpan, type RangeBounds, spanOf } from './key-span.js'
+import { coveringSpan, isEmptySpan, type RangeBounds, spanOf } from './key-span.js'
 import { refuseUnknownOptions } from './known-options.js'
 import { badRequest, LevelError } from './level-error.js'
 import { Mirror } from './mirror.js'

@@ -25,7 +25,6 @@ export {
   writeKey,
 } from './database-store.js'
 export type { WhileLocked } from './fencing.js'
-export type { KeySpan } from './key-span.js'
 export { asBadRequest, refuseMisspeltOptions, refuseUnknownOptions } from './known-options.js'
 export { badRequest, LevelError, noSyncRead } from './level-error.js'
 export { Mirror } from './mirror.js'

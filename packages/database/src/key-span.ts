@@ -1,4 +1,5 @@
 import { type Key, prefixEnd } from '@cordillera/base'
+import type { KeySpan } from '@cordillera/ranges'
 import { boundOf, type Formatted } from './formats.js'
 
 /** Encoded range options. `gte` and `lte` take precedence over `gt` and `lt`. */
@@ -9,12 +10,6 @@ export interface RangeBounds {
   readonly lte?: Formatted
   /** The option `prefix` as bytes, after the prefix of its sublevel. It narrows the bounds. */
   readonly encodedPrefix?: Key
-}
-
-/** `[start, end)`. */
-export interface KeySpan {
-  readonly start: Key
-  readonly end: Key
 }
 
 export function spanOf(within: KeySpan, bounds: RangeBounds): KeySpan {

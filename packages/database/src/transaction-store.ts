@@ -1,5 +1,5 @@
 import { type Clock, CordilleraError, type Key, type Version } from '@cordillera/base'
-import type { ScanPage, ScanPlan } from '@cordillera/ranges'
+import type { KeySpan, ScanPage, ScanPlan } from '@cordillera/ranges'
 import type { TransactionView, Written } from '@cordillera/router'
 import type {
   DatabaseStore,
@@ -9,7 +9,6 @@ import type {
   WriteOperation,
   WriteOptions,
 } from './database-store.js'
-import type { KeySpan } from './key-span.js'
 import { LevelError, noSyncRead } from './level-error.js'
 
 /**

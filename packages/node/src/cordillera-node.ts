@@ -12,17 +12,17 @@ import {
 } from '@cordillera/base'
 import {
   AccessTable,
-  Admissions,
   DriverCommands,
   type HeartbeatAnswer,
   Heartbeats,
+  JoinerIds,
   LeaderPlacement,
   LoadMeter,
   PlacementClient,
   PlacementDriver,
   Presplitting,
   RollCall,
-  RowWatch,
+  RowMonitor,
   Upgrades,
   UtilizationMeter,
 } from '@cordillera/cluster'
@@ -117,7 +117,7 @@ export class CordilleraNode {
   readonly #replicas: Replicas
   readonly #links: PeerLinks
   readonly #calls: Calls
-  readonly #rows: RowWatch
+  readonly #rows: RowMonitor
   readonly #members: NodeMembership
   readonly #oracle: Oracle
   #closing: Promise<void> | undefined
@@ -321,7 +321,7 @@ export class CordilleraNode {
     this.#rollCall = new RollCall({ ...cluster, links: this.#links })
     this.placement = new PlacementClient({ ...cluster, rollCall: this.#rollCall })
     new Presplitting({ ...cluster, placement: this.placement })
-    this.#rows = new RowWatch(core)
+    this.#rows = new RowMonitor(core)
     this.access = new AccessTable({ table, rows: this.#rows, authenticator: ports.authenticator })
     this.upgrades = new Upgrades({
       ...cluster,
@@ -549,8 +549,8 @@ export class CordilleraNode {
         loginOf,
       }),
     )
-    const admissions = new Admissions({ router, clock, first: firstFreeIds(identity.document).firstNodeId })
-    founding.admitWith((token) => admissions.admit(token))
+    const joinerIds = new JoinerIds({ router, clock, first: firstFreeIds(identity.document).firstNodeId })
+    founding.admitWith((token) => joinerIds.admit(token))
   }
 
   #onSecond(): void {
@@ -578,7 +578,7 @@ export class CordilleraNode {
 
   #onLinkUp(node: NodeId): void {
     // Recoveries must be the first thing that the peer hears.
-    this.operations.recoveryWatch.onLinkUp(node)
+    this.operations.recoveryMonitor.onLinkUp(node)
     this.#replicas.dispatcher.onLinkUp(node)
     this.#members.onLinkUp(node)
     this.access.onLinkUp()
@@ -621,7 +621,7 @@ export class CordilleraNode {
       this.driver.onLeadingEnded()
     } else {
       // Peers must hear of all recoveries before they get a timestamp from this node.
-      this.operations.recoveryWatch.onRound()
+      this.operations.recoveryMonitor.onRound()
       this.#oracle.onLeading(range)
       this.driver.onLeading()
     }

@@ -1,5 +1,5 @@
 import { ManualClock, silentLogger } from '@cordillera/base'
-import { applyEntry, DedupTable, joinBlocks, type TransactionStep, WriteBlockBuilder } from '@cordillera/ranges'
+import { applyEntry, joinBlocks, RangeMetadata, type TransactionStep, WriteBlockBuilder } from '@cordillera/ranges'
 import { expect, it, vi } from 'vitest'
 import { AbandonedTransactions } from './abandoned-transactions.js'
 import type { NodeContext } from './node-context.js'
@@ -9,10 +9,10 @@ it('spares a staged transaction until its heartbeats stop', () => {
   const session = { nodeId: 2, incarnation: 1 }
   const transaction = { ...session, sequence: 1 }
   const descriptor = { rangeId: 2, start: '', end: null, epoch: { version: 1, confVersion: 1 }, replicas: [] }
-  const dedupTable = new DedupTable()
+  const metadata = new RangeMetadata()
   const view = {
     descriptor,
-    dedupTable,
+    metadata,
     versionOf: () => 0,
     endOf: () => 0,
     modifiedOf: () => undefined,
@@ -26,7 +26,7 @@ it('spares a staged transaction until its heartbeats stop', () => {
   const abort = vi.fn(async () => 'over')
   const cleaner = new AbandonedTransactions({
     ...{ nodeId: 1, clock, logger: silentLogger, calls: { canReach: () => true } },
-    replicas: { awake: () => [{ isUsable: true, descriptor, state: { dedupTable } }] },
+    replicas: { awake: () => [{ isUsable: true, descriptor, state: { metadata } }] },
     router: { transactions: { abort } },
   } as unknown as NodeContext)
   const runRounds = (seconds: number, beforeEach = (): void => {}): void => {
@@ -41,7 +41,7 @@ it('spares a staged transaction until its heartbeats stop', () => {
   apply({ step: 'lock', transaction, begunAfter: 1, primaryKey: 'a', mutations, secondaryKeys: [] })
   runRounds(60, () => apply({ step: 'stage', transaction }))
   expect(abort).not.toHaveBeenCalled()
-  expect(dedupTable.transactions.recordOf(transaction)).toMatchObject({ state: 'staged', version: 20 })
+  expect(metadata.transactions.recordOf(transaction)).toMatchObject({ state: 'staged', version: 20 })
   runRounds(4)
   expect(abort).toHaveBeenCalledOnce()
 })

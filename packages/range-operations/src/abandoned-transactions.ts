@@ -38,7 +38,7 @@ export class AbandonedTransactions {
     const seen = new Map<string, number>()
     const tables = new Map<RangeId, TransactionTable>()
     for (const replica of this.#deps.replicas.awake()) {
-      const { transactions } = replica.state.dedupTable
+      const { transactions } = replica.state.metadata
       if (replica.isUsable && !transactions.isEmpty) tables.set(replica.descriptor.rangeId, transactions)
     }
     for (const table of tables.values())

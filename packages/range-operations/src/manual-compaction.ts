@@ -1,8 +1,9 @@
 import { CordilleraError, type Key, type NodeId, sleep, type Version } from '@cordillera/base'
+import type { KeySpan } from '@cordillera/ranges'
 import { defineCall } from '@cordillera/rpc'
 import * as v from 'valibot'
 import type { NodeContext } from './node-context.js'
-import { COMPACT, type KeySpan } from './stored-spans.js'
+import { COMPACT } from './stored-spans.js'
 
 export type ManualCompactionDeps = Pick<NodeContext, 'calls' | 'clock' | 'replicas' | 'snapshots' | 'state'>
 

@@ -10,7 +10,7 @@ import { RangeScrub } from './range-scrub.js'
 import { RangeSplitting } from './range-splitting.js'
 import { RangeRecovering } from './recovery/range-recovering.js'
 import { RecoveriesTable } from './recovery/recoveries.js'
-import { RecoveryWatch } from './recovery/recovery-watch.js'
+import { RecoveryMonitor } from './recovery/recovery-monitor.js'
 import { SystemRecovering } from './recovery/system-recovering.js'
 import { ReplicaChanges } from './replica-changes.js'
 import { ReplicaUpkeep } from './replica-upkeep.js'
@@ -25,7 +25,7 @@ export class RangeOperations {
   readonly splitting: RangeSplitting
   readonly merging: RangeMerging
   readonly replicaChanges: ReplicaChanges
-  readonly recoveryWatch: RecoveryWatch
+  readonly recoveryMonitor: RecoveryMonitor
   readonly recovering: RangeRecovering
   readonly systemRecovering: SystemRecovering
   readonly scrub: RangeScrub
@@ -52,12 +52,16 @@ export class RangeOperations {
     new LocalSpans(deps)
 
     const table = new RecoveriesTable(new SystemTable({ router, clock }))
-    this.recoveryWatch = new RecoveryWatch(shared)
-    this.recovering = new RangeRecovering({ ...shared, table, watch: this.recoveryWatch })
-    this.systemRecovering = new SystemRecovering({ ...deps, recovering: this.recovering, watch: this.recoveryWatch })
+    this.recoveryMonitor = new RecoveryMonitor(shared)
+    this.recovering = new RangeRecovering({ ...shared, table, monitor: this.recoveryMonitor })
+    this.systemRecovering = new SystemRecovering({
+      ...deps,
+      recovering: this.recovering,
+      monitor: this.recoveryMonitor,
+    })
 
     this.#background = [
-      this.recoveryWatch,
+      this.recoveryMonitor,
       new ReplicaUpkeep({ ...shared, replicaChanges: this.replicaChanges }),
       this.merging,
       this.scrub,

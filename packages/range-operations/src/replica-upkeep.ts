@@ -89,7 +89,7 @@ export class ReplicaUpkeep {
   /** Replicas that may have been removed. */
   #suspects(): ReplicaState[] {
     const { replicas } = this.#deps
-    // `RecoveryWatch` keeps old replicas of the system range for longer.
+    // `RecoveryMonitor` keeps old replicas of the system range for longer.
     const isKept = ({ state, reason }: QuarantinedReplica): boolean =>
       reason === 'given-up' && state.descriptor.rangeId === SYSTEM_RANGE_ID
     const suspects = [...replicas.registry.quarantined.values()].filter((one) => !isKept(one)).map(({ state }) => state)

@@ -1,12 +1,11 @@
 import { CordilleraError, isClientId, isDenial, type Key, type NodeId, sleep } from '@cordillera/base'
-import { PREFIXED_KEY_BYTES_MAX, type Span, SYSTEM_SPAN, spansOverlap } from '@cordillera/ranges'
+import { type KeySpan, PREFIXED_KEY_BYTES_MAX, type Span, SYSTEM_SPAN, spansOverlap } from '@cordillera/ranges'
 import type { Replicas } from '@cordillera/replicas'
-import { type Call, type Calls, defineCall, type Infer, schema } from '@cordillera/rpc'
+import { type Call, type Calls, defineCall, schema } from '@cordillera/rpc'
 import type { StateStore } from '@cordillera/storage'
 import * as v from 'valibot'
 import type { NodeContext } from './node-context.js'
 
-export type KeySpan = Infer<typeof keySpan>
 type MeasuredPart = readonly [start: Key, end: Key, bytes: number]
 
 type StoredSpansDeps = Pick<NodeContext, 'calls' | 'clock' | 'nodes'>

@@ -3,7 +3,7 @@ import { CordilleraError, PROTOCOL_NEWEST } from '@cordillera/base'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { applyEntry } from './apply/apply-entry.js'
-import { DedupTable } from './apply/dedup-table.js'
+import { RangeMetadata } from './apply/range-metadata.js'
 import {
   type Command,
   checkWriteBlock,
@@ -194,7 +194,7 @@ describe('codecs', () => {
 describe('applying an entry', () => {
   const newView = () => ({
     descriptor: { rangeId: 1, start: '\x20', end: '\xc0', epoch: { version: 1, confVersion: 0 }, replicas: [] },
-    dedupTable: new DedupTable(),
+    metadata: new RangeMetadata(),
     versionOf: () => 0,
     endOf: () => 0,
     modifiedOf: () => undefined,
@@ -237,9 +237,7 @@ describe('applying an entry', () => {
         const payload = joinBlocks(0, 4, blocks.map(encodeBlock))
         const [here, there] = [newView(), newView()]
         expect(applyEntry(here, payload)).toEqual(applyEntry(there, payload, 0, true))
-        expect(Buffer.compare(here.dedupTable.encode(PROTOCOL_NEWEST), there.dedupTable.encode(PROTOCOL_NEWEST))).toBe(
-          0,
-        )
+        expect(Buffer.compare(here.metadata.encode(PROTOCOL_NEWEST), there.metadata.encode(PROTOCOL_NEWEST))).toBe(0)
       }),
     )
   })

@@ -6,7 +6,8 @@ export * from './access/tokens.js'
 export * from './apply/apply-entry.js'
 export type { Modified } from './apply/apply-modify.js'
 export { meetsOnlyClosedIntents, UNREADABLE } from './apply/apply-transaction.js'
-export { DedupTable, SESSION_ENDED } from './apply/dedup-table.js'
+export { SESSION_ENDED } from './apply/dedup-table.js'
+export { RangeMetadata } from './apply/range-metadata.js'
 export {
   type Intent,
   idOf,

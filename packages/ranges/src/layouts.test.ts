@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer'
 import { hasCode, PROTOCOL_NEWEST, PROTOCOLS } from '@cordillera/base'
 import { expect, it } from 'vitest'
 import { applyEntry } from './apply/apply-entry.js'
-import { DedupTable } from './apply/dedup-table.js'
+import { RangeMetadata } from './apply/range-metadata.js'
 import { encodeIdempotencyRecord } from './commands/idempotency-record.js'
 import type { TransactionStep } from './commands/transaction-command.js'
 import { joinBlocks, WriteBlockBuilder } from './commands/write-block.js'
@@ -97,10 +97,10 @@ function layouts(protocol: number): string[] {
     return bytes
   }
 
-  const dedupTable = new DedupTable()
+  const metadata = new RangeMetadata()
   const view = {
     descriptor: range,
-    dedupTable,
+    metadata,
     versionOf: () => 0,
     endOf: () => 0,
     modifiedOf: () => undefined,
@@ -112,7 +112,7 @@ function layouts(protocol: number): string[] {
     const block = add(new WriteBlockBuilder(epoch.version, session, 64, protocol), applied + 1).take(1, 5)
     const bytes = joinBlocks(0, 100 * ++applied, [block])
     const { writes, idempotencyRecords } = applyEntry(view, bytes)
-    const table = roundTrip(dedupTable, (one) => one.encode(protocol), DedupTable.decode)
+    const table = roundTrip(metadata, (one) => one.encode(protocol), RangeMetadata.decode)
     const records = idempotencyRecords.map((record) => hex(encodeIdempotencyRecord(record)))
     return [hex(bytes), ...writes.map(({ key, version }) => `${key}@${version}`), ...records, table].join(' ')
   }

@@ -3,7 +3,7 @@ import type { Descriptor } from '@cordillera/ranges'
 import { isAlone } from './open-raft-group.js'
 import type { Replica } from './replica.js'
 import type { ReplicasOptions } from './replicas-options.js'
-import type { StoreWatch } from './store/store-watch.js'
+import type { StoreMonitor } from './store/store-monitor.js'
 
 /**
  * Paces the elections of a starting cluster. With thousands at once, replies arrive so late that
@@ -64,7 +64,7 @@ export class Campaigns {
 export function turnToCampaign(
   { replicas }: Descriptor,
   { nodeId: self, links }: Pick<ReplicasOptions, 'nodeId' | 'links'>,
-  stores: Pick<StoreWatch, 'isHealthy'>,
+  stores: Pick<StoreMonitor, 'isHealthy'>,
 ): number {
   const at = replicas.findIndex(({ nodeId }) => nodeId === self)
   const isCandidate = (nodeId: NodeId): boolean => links.isUp(nodeId) && stores.isHealthy(nodeId)

@@ -9,7 +9,7 @@ import type { PiggybackedTimestamps } from './piggybacked-timestamps.js'
 import type { Proposals } from './proposals.js'
 import type { ReplicasCounts, ReplicasOptions } from './replicas-options.js'
 import type { Reservations } from './reservations.js'
-import type { StoreWatch } from './store/store-watch.js'
+import type { StoreMonitor } from './store/store-monitor.js'
 import type { TimestampGate } from './timestamp-gate.js'
 import type { TimestampOrder } from './timestamp-order.js'
 
@@ -18,7 +18,7 @@ export interface StoreContext extends ReplicasOptions {
   phase: 'running' | 'draining' | 'closed'
   readonly counts: ReplicasCounts
   readonly elections: Elections
-  readonly stores: StoreWatch
+  readonly stores: StoreMonitor
   readonly gate: TimestampGate
   readonly aged: AgedTimestamps
   readonly piggybacked: PiggybackedTimestamps

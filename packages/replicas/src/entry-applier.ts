@@ -140,7 +140,7 @@ export class EntryApplier {
     const { state } = this.#replica
     const next = nextDescriptor(state.descriptor, command)
     // A recovery may have lost changes, so no watch may continue across it.
-    if (next !== undefined && command.kind === 'recover') state.dedupTable.recording = undefined
+    if (next !== undefined && command.kind === 'recover') state.metadata.recording = undefined
     if (next !== undefined) this.#store.apply(state, entry.index, entry.term, [], next)
     return next !== undefined
   }
@@ -150,7 +150,7 @@ export class EntryApplier {
     const { state, order, proposals } = this.#replica
     // Only the proposer needs results.
     const wantResults = proposals.size > 0
-    const { recording } = state.dedupTable
+    const { recording } = state.metadata
     const applied = applyEntry(view, entry.bytes, ENTRY_HEADER_BYTES, wantResults)
     const { timestamp, commandCount, writes, idempotencyRecords, changes, results } = applied
     order.onApplied(timestamp, timestamp + commandCount - 1)
@@ -158,7 +158,7 @@ export class EntryApplier {
     if (changes !== undefined) {
       const { core, shared } = this.#replica
       this.#store.record(state, recording, writes, changes)
-      if (changes.length > 0 && core.role === 'leader') shared.onRecorded?.(state.dedupTable.recording!, changes)
+      if (changes.length > 0 && core.role === 'leader') shared.onRecorded?.(state.metadata.recording!, changes)
     }
     const waiting = proposals.takeApplied(entry.index, entry.term)
     if (waiting === undefined) return NO_RESULTS

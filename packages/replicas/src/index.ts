@@ -15,5 +15,5 @@ export {
 export { type RangeReport, reportRange } from './report.js'
 export type { IntentReport } from './store/intent-budget.js'
 export type { StoreCondition } from './store/store-health.js'
+export { defaultStoreLimits, type StoreLimits, type StoreReport } from './store/store-monitor.js'
 export type { SpaceLevel } from './store/store-space.js'
-export { defaultStoreLimits, type StoreLimits, type StoreReport } from './store/store-watch.js'

@@ -1,6 +1,6 @@
 import { ManualClock } from '@cordillera/base'
 import { ENTRY_HEADER_BYTES } from '@cordillera/raft-core'
-import { applyEntry, DedupTable, WriteBlockBuilder } from '@cordillera/ranges'
+import { applyEntry, RangeMetadata, WriteBlockBuilder } from '@cordillera/ranges'
 import type { TimestampClaim, TimestampWaiter } from '@cordillera/timestamps'
 import { describe, expect, it } from 'vitest'
 import { AgedTimestamps } from './aged-timestamps.js'
@@ -15,11 +15,11 @@ function setUp(entryBytesMax = 1 << 20) {
   const core = { role: 'leader', term: 5, refusal: undefined as string | undefined, proposed: [] as number[][] }
   const propose = (bytes: Uint8Array): object => {
     if (core.refusal !== undefined) return { kind: 'refused', reason: core.refusal, leader: 0 }
-    const dedupTable = new DedupTable()
+    const metadata = new RangeMetadata()
     const payload = bytes.subarray(ENTRY_HEADER_BYTES)
     const view = {
       descriptor,
-      dedupTable,
+      metadata,
       versionOf: () => 0,
       endOf: () => 0,
       modifiedOf: () => undefined,
@@ -32,7 +32,7 @@ function setUp(entryBytesMax = 1 << 20) {
   const asks: TimestampWaiter[] = []
   const order = new TimestampOrder()
   const replies: string[] = []
-  const state = { descriptor, dedupTable: new DedupTable() }
+  const state = { descriptor, metadata: new RangeMetadata() }
   const writes = new LeaderWrites({
     state,
     core: {
@@ -205,7 +205,7 @@ describe('spare timestamps', () => {
   function withRecord() {
     const s = setUp()
     const record = { transaction, primaryKey: 'k', secondaryKeys: [], state: 'pending', version: 0 } as const
-    s.state.dedupTable.transactions.setRecord(record)
+    s.state.metadata.transactions.setRecord(record)
     s.writes.onApplied()
     expect([s.asks.length, s.writes.isEmpty]).toEqual([1, true])
     const commit = (lockedAt: number, builder = new WriteBlockBuilder(1), count = 1): void =>

@@ -48,7 +48,7 @@ export class LeaderWrites implements TimestampWaiter {
 
   add(block: PendingBlock): void {
     const { state, shared } = this.#replica
-    const bounds = state.dedupTable.transactions.recordCount > 0 ? commitBoundsOf(block.block) : undefined
+    const bounds = state.metadata.transactions.recordCount > 0 ? commitBoundsOf(block.block) : undefined
     if (bounds === undefined || shared.gate.isHoldingWrites) this.#enqueue(block)
     else if (this.#tryUseSpares({ block, bounds })) return
     else if (!this.#claims.some(({ spares }) => spares > 0)) this.#enqueue(block)
@@ -63,7 +63,7 @@ export class LeaderWrites implements TimestampWaiter {
    * lock steps too. So spares that are requested now are new enough, and arrive with the commit.
    */
   onApplied(): void {
-    const { recordsBegun } = this.#replica.state.dedupTable.transactions
+    const { recordsBegun } = this.#replica.state.metadata.transactions
     if (recordsBegun === this.#recordsBegun) return
     this.#recordsBegun = recordsBegun
     this.#wantsSpares = this.#replica.core.role === 'leader'
@@ -89,7 +89,7 @@ export class LeaderWrites implements TimestampWaiter {
     const isWanted = this.#queued.length > 0 || this.#wantsSpares
     this.#isAsking = this.#wantsSpares = false
     if (core.role !== 'leader' || !isWanted) return undefined
-    const spares = Math.min(state.dedupTable.transactions.recordCount, SPARES_MAX)
+    const spares = Math.min(state.metadata.transactions.recordCount, SPARES_MAX)
     const claim = new Claim(this, this.#queued, spares, core.term, state.descriptor.epoch.version)
     this.#queued = []
     this.#claims.push(claim)

@@ -31,7 +31,9 @@ it('leaders shrink dedup tables that outgrow the memory, and nothing runs twice'
     return stores.execute({ kind: 'write', rangeId: range.rangeId, count: 500, block: builder.take(0) })
   }
   const sizes = () =>
-    [...stores.stores.values()].map(({ replicas }) => replicas.replica(range.rangeId)!.state.dedupTable.sessionBytes)
+    [...stores.stores.values()].map(
+      ({ replicas }) => replicas.replica(range.rangeId)!.state.metadata.dedupTable.sessionBytes,
+    )
   for (let client = 100; client < 105; client++) await write(client)
   await stores.pass(2_000)
   expect(sizes()).toEqual(Array(3).fill(5 * 16_640))

@@ -1,5 +1,5 @@
 import { FIRST_PROTOCOL, SeededRandom } from '@cordillera/base'
-import { DedupTable } from '@cordillera/ranges'
+import { RangeMetadata } from '@cordillera/ranges'
 import type { GroupLog, ReplicaState } from '@cordillera/storage'
 import { describe, expect, it } from 'vitest'
 import { isOutdated, openRaftGroup } from './open-raft-group.js'
@@ -34,7 +34,7 @@ function stateAt(appliedIndex: number, appliedTerm: number): ReplicaState {
     replicas: [{ replicaId: 1, nodeId: 1 }],
   }
   const state = { replicaId: 1, descriptor, appliedIndex, appliedTerm, flushedIndex: appliedIndex }
-  return { ...state, dedupTable: new DedupTable() } as unknown as ReplicaState
+  return { ...state, metadata: new RangeMetadata() } as unknown as ReplicaState
 }
 
 function open(state: ReplicaState, log: GroupLog) {

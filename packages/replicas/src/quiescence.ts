@@ -67,7 +67,7 @@ export class AwakeGroups {
     const { rangeId, merge, replicas } = descriptor
     if (phase !== 'running' || rangeId === SYSTEM_RANGE_ID || merge !== undefined) return false
     if (core.role === 'leader') {
-      const hasNoTransactions = replica.state.dedupTable.transactions.isEmpty
+      const hasNoTransactions = replica.state.metadata.transactions.isEmpty
       return hasNoTransactions && replicas.every(({ nodeId }) => nodeId === self || links.isUp(nodeId))
     }
     const { leaderNode } = replica

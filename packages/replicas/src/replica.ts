@@ -212,7 +212,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
   #writeUnreserved(request: WriteRequest, reply: ReplyTo): void {
     const range = {
       epochVersion: this.descriptor.epoch.version,
-      transactions: this.state.dedupTable.transactions,
+      transactions: this.state.metadata.transactions,
       hasUnproposedWrites: !this.#writes.isEmpty,
     }
     this.shared.reservations.filter(range, request, reply, (rest, done) => this.#write(rest, done))
@@ -231,7 +231,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
 
   /** Blocked writers poll. Answering them here saves a log entry per poll. */
   #meetsOnlyClosedIntents({ block }: WriteRequest): boolean {
-    const { transactions } = this.state.dedupTable
+    const { transactions } = this.state.metadata
     return transactions.hasIntents && meetsOnlyClosedIntents(decodeWriteBlock(block), transactions)
   }
 
@@ -446,7 +446,7 @@ export class Replica implements ReplicaContext, SystemRange, LeadershipCheck {
     this.#writes.onApplied()
     if (this.#usableTerm === core.term || core.role !== 'leader' || last.term !== core.term) return
     this.#usableTerm = core.term
-    const { recording } = this.state.dedupTable
+    const { recording } = this.state.metadata
     if (recording !== undefined) this.shared.onRecorded?.(recording)
     if (this.descriptor.rangeId === SYSTEM_RANGE_ID) this.shared.onSystemLeadership(this)
   }

@@ -4,7 +4,7 @@ import type { Change, Descriptor, Intent, Recording } from '@cordillera/ranges'
 import type { DecidedReply, RangeReply, RangeRequest, SnapshotMessage } from '@cordillera/rpc'
 import type { RaftLog, StateStore } from '@cordillera/storage'
 import type { SystemRange, TimestampIssuer, TimestampSource } from '@cordillera/timestamps'
-import { defaultStoreLimits, type StoreReport } from './store/store-watch.js'
+import { defaultStoreLimits, type StoreReport } from './store/store-monitor.js'
 
 export interface ReplicaLinks {
   sendRaft(to: NodeId, rangeId: RangeId, message: Message): boolean

@@ -30,7 +30,7 @@ import { TokenBucket } from './snapshots/token-bucket.js'
 import { IntentBudget } from './store/intent-budget.js'
 import { LogRetention } from './store/log-retention.js'
 import { shrinkDedupTables } from './store/session-budget.js'
-import { StoreWatch } from './store/store-watch.js'
+import { StoreMonitor } from './store/store-monitor.js'
 import { TimestampGate } from './timestamp-gate.js'
 
 /** Long enough for one transfer to time out and a second one to succeed. */
@@ -52,7 +52,7 @@ export class Replicas {
   readonly campaigns: Campaigns
   readonly elections: Elections
   readonly retention: LogRetention
-  readonly stores: StoreWatch
+  readonly stores: StoreMonitor
   readonly intents: IntentBudget
   readonly piggybacked: PiggybackedTimestamps
   readonly aged: AgedTimestamps
@@ -80,7 +80,7 @@ export class Replicas {
     this.elections = new Elections(clock)
     this.aged = new AgedTimestamps(clock)
     this.piggybacked = new PiggybackedTimestamps(options.oracle, () => this.replica(SYSTEM_RANGE_ID))
-    this.stores = new StoreWatch({
+    this.stores = new StoreMonitor({
       ...options,
       limits: limits.store,
       onFatal,

@@ -42,8 +42,8 @@ export class StateView implements ApplyView {
     return this.#state.descriptor
   }
 
-  get dedupTable(): ReplicaState['dedupTable'] {
-    return this.#state.dedupTable
+  get metadata(): ReplicaState['metadata'] {
+    return this.#state.metadata
   }
 
   /** Returns undefined once everything is read. Otherwise, call it again after the promise. */

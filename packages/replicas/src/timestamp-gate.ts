@@ -1,19 +1,19 @@
 import type { TimestampWaiter } from '@cordillera/timestamps'
 import type { ReplicasOptions } from './replicas-options.js'
-import type { StoreWatch } from './store/store-watch.js'
+import type { StoreMonitor } from './store/store-monitor.js'
 
 /** Forwards requests for timestamps. While the memtable is full, writes have to wait here. */
 export class TimestampGate {
   readonly #options: ReplicasOptions
-  readonly #stores: StoreWatch
+  readonly #stores: StoreMonitor
   readonly #held: TimestampWaiter[] = []
 
-  constructor(options: ReplicasOptions, stores: StoreWatch) {
+  constructor(options: ReplicasOptions, stores: StoreMonitor) {
     this.#options = options
     this.#stores = stores
   }
 
-  /** If no flush fits on the disk, waiting is pointless and `StoreWatch` decides instead. */
+  /** If no flush fits on the disk, waiting is pointless and `StoreMonitor` decides instead. */
   get isHoldingWrites(): boolean {
     return this.#options.state.isFull && this.#stores.canFlush
   }

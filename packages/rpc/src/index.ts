@@ -10,7 +10,7 @@ export { type LeaderTracker, type NextStep, SILENT_LEADER_MS, stepAfterRefusal }
 export { PACE_MS, type RangeCall, RangeDirectory } from './routing/range-directory.js'
 export * as schema from './schema.js'
 export type * from './snapshot-message.js'
-export { isLoopback } from './sockets/address.js'
+export { type Address, formatAddress, isLoopback, tryParseAddress } from './sockets/address.js'
 export { type ClientToken, clientIdOf } from './sockets/client-login.js'
 export { defaultTransportLimits, type TransportLimits } from './sockets/options.js'
 export { WebSocketTransport } from './sockets/web-socket-transport.js'

@@ -2,7 +2,7 @@ import type { Socket } from 'node:net'
 import type { Clock, Logger, Tls } from '@cordillera/base'
 import type { Authenticator } from '@cordillera/ranges'
 import { Logins } from './access/logins.js'
-import { BalancerWatch } from './balancer-watch.js'
+import { BalancerMonitor } from './balancer-monitor.js'
 import { AllowedHosts } from './connections/cross-site.js'
 import { Gate } from './gate.js'
 import { defaultHttpLimits, type HttpLimits } from './limits.js'
@@ -63,7 +63,7 @@ export function createServerDeps(options: HttpServerOptions) {
     processMetrics: options.processMetrics ?? (() => ''),
     version: options.version ?? 'unknown',
     history: options.history ?? (() => '{}'),
-    balancers: new BalancerWatch(clock),
+    balancers: new BalancerMonitor(clock),
     streams: new WatchStreams(clock, limits, logins),
     slices: new TimeSlices(clock),
     machine: options.machine,

@@ -28,7 +28,7 @@ const descriptor: Descriptor = {
   epoch: { version: 3, confVersion: 2 },
   replicas: [],
 }
-const applied = { replicaId: 4, appliedIndex: 300, appliedTerm: 5, dedupChecksum: 6, descriptor }
+const applied = { replicaId: 4, appliedIndex: 300, appliedTerm: 5, metadataChecksum: 6, descriptor }
 const records: Record<ReplicaRecord['kind'], ReplicaRecord> = {
   live: { kind: 'live', ...applied },
   installing: { kind: 'installing', ...applied, clears: { start: 'a', end: 'b' } },

@@ -138,7 +138,7 @@ export class ChangeSource {
   }
 
   #draftsOf(replica: Replica, spans: readonly SpanSince[], target: Version): Draft[] {
-    const { recording, transactions } = replica.state.dedupTable
+    const { recording, transactions } = replica.state.metadata
     if (recording === undefined) return []
     const { lastChange } = recording
     const { rangeId } = replica.descriptor

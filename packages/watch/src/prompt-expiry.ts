@@ -45,7 +45,7 @@ export class PromptExpiry {
     if (version > this.#newest.version) this.#newest = { version, seenAtMs: clock.now() }
     const now = version + (clock.now() - this.#newest.seenAtMs + LAG_MS) * TIMESTAMPS_PER_MS
     if (this.#retried.length > 0 || state.earliestRecordedExpiry <= now) return true
-    return state.earliestExpiry <= now && [...state.replicas.values()].some(({ dedupTable }) => dedupTable.recording)
+    return state.earliestExpiry <= now && [...state.replicas.values()].some(({ metadata }) => metadata.recording)
   }
 
   async #run(): Promise<void> {
@@ -64,7 +64,7 @@ export class PromptExpiry {
   async #tryDelete(key: Key, at: Version): Promise<void> {
     const { router, clock } = this.#context
     const [replica] = this.#index.within([{ start: key, end: keyAfter(key) }])
-    if (replica === undefined || spanAt(replica.state.dedupTable.recording?.spans ?? [], key) === undefined) return
+    if (replica === undefined || spanAt(replica.state.metadata.recording?.spans ?? [], key) === undefined) return
     if (!(await this.#hasExpired(key, at))) return
     if (this.#retried.length < RETRIED_KEYS_MAX) this.#retried.push(key)
     if (replica.isUsable)

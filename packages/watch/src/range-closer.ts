@@ -33,7 +33,7 @@ export class RangeCloser {
   /** Only intents can still bring the replica changes at or below this version. */
   closedAt(replica: Replica): Version {
     const closed = this.#closed.get(replica)
-    const applied = replica.state.dedupTable.recording?.applied ?? 0
+    const applied = replica.state.metadata.recording?.applied ?? 0
     return closed?.epoch === replica.descriptor.epoch.version ? Math.max(closed.at, applied) : applied
   }
 

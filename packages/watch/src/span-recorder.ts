@@ -38,7 +38,7 @@ export class SpanRecorder {
   /** Tries to record a span list. Returns undefined if there is nothing to wait for. */
   record(leader: Replica, spans: readonly KeySpan[]): Promise<void> | undefined {
     if (this.#steps.has(leader)) return this.#steps.get(leader)
-    const recorded = leader.state.dedupTable.recording?.spans ?? []
+    const recorded = leader.state.metadata.recording?.spans ?? []
     const added = subtractSpans(clipSpans(withAllLocks(spans), leader.descriptor), recorded)
     if (added.length === 0 || this.#steps.size >= STEPS_MAX) return undefined
     if (recorded.length + added.length <= SPANS_MAX) return this.#propose(leader, added, [])
@@ -50,7 +50,7 @@ export class SpanRecorder {
     const { clock, state, replicas } = this.#context
     if (clock.now() - this.#periodBeganMs < Math.max(state.changes.limits.watchHistoryMs, FORGOTTEN_MS)) return
     for (const replica of replicas.replicas()) {
-      const { recording } = replica.state.dedupTable
+      const { recording } = replica.state.metadata
       if (recording === undefined || !replica.isUsable || this.#steps.has(replica)) continue
       const watched = clipSpans(this.#watched, replica.descriptor)
       const dropped = subtractSpans(recording.spans, watched)

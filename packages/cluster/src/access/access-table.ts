@@ -10,12 +10,12 @@ import type { SystemTable, TableRow } from '@cordillera/router'
 import { parse } from '@cordillera/rpc'
 import * as v from 'valibot'
 import { retryOnConflict } from '../tables/retry-on-conflict.js'
-import type { RowWatch } from '../tables/row-watch.js'
+import type { RowMonitor } from '../tables/row-monitor.js'
 import { changeAccess } from './access-rules.js'
 
 export interface AccessTableDeps {
   readonly table: SystemTable
-  readonly rows: RowWatch
+  readonly rows: RowMonitor
   readonly authenticator: Authenticator | undefined
 }
 

@@ -5,7 +5,7 @@ import type { SystemTable } from '@cordillera/router'
 import { parse } from '@cordillera/rpc'
 import type { PlacementClient } from '../placement-client.js'
 import { retryOnConflict } from '../tables/retry-on-conflict.js'
-import type { RowWatch } from '../tables/row-watch.js'
+import type { RowMonitor } from '../tables/row-monitor.js'
 import { countClients, ReleaseSurvey, type ReleaseSurveyDeps } from './release-survey.js'
 import { describeUpgrade, type UpgradeProgress } from './upgrade-info.js'
 import {
@@ -20,7 +20,7 @@ import {
 
 export interface UpgradesDeps extends ReleaseSurveyDeps {
   readonly table: SystemTable
-  readonly rows: RowWatch
+  readonly rows: RowMonitor
   readonly placement: Pick<PlacementClient, 'stopObstacle'>
   readonly clock: Clock
   readonly logger: Logger

@@ -1,7 +1,6 @@
 import { type Clock, CordilleraError, type Key, keyToText, type Version } from '@cordillera/base'
 import {
   type DatabaseStore,
-  type KeySpan,
   type ModifyOptions,
   noSyncRead,
   type OpenSnapshot,
@@ -15,6 +14,7 @@ import {
 import {
   type Fence,
   guardedBy,
+  type KeySpan,
   type Keyspace,
   listKeyspaces,
   type ModifyStep,

@@ -1,5 +1,5 @@
 import { type Finding, finding, isClientId, type NodeId, roughDuration } from '@cordillera/base'
-import { CLOCK_OFF_MS } from '../vitals/clock-watch.js'
+import { CLOCK_OFF_MS } from '../vitals/clock-monitor.js'
 import type { Facts } from './facts.js'
 
 /** Nodes that have just started connect to each other within this time. */

@@ -12,7 +12,7 @@ function setUp() {
   const sent: string[] = []
   const replica = {
     descriptor: { replicas: [{ nodeId: 1 }, { nodeId: 2 }] },
-    state: { dedupTable: { transactions: { isEmpty: false, memory } } },
+    state: { metadata: { transactions: { isEmpty: false, memory } } },
   }
   const calls = new Calls(1, {
     isUp: () => true,

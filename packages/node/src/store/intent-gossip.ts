@@ -37,14 +37,14 @@ export class IntentGossip {
     const { calls, replicas } = this.#deps
     const { bytesMax } = replicas.intents
     // A range with unfinished transactions does not quiesce.
-    const holders = [...replicas.awake()].filter(({ state }) => !state.dedupTable.transactions.isEmpty)
+    const holders = [...replicas.awake()].filter(({ state }) => !state.metadata.transactions.isEmpty)
     const stepBytes = Math.ceil(bytesMax * STEP_SHARE)
     for (const node of this.#deps.nodes()) {
       if (node === calls.self || !calls.canReach(node)) continue
       let bytes = 0
       for (const { descriptor, state } of holders) {
         if (descriptor.replicas.some(({ nodeId }) => nodeId === node)) continue
-        for (const held of state.dedupTable.transactions.memory.values()) bytes += held
+        for (const held of state.metadata.transactions.memory.values()) bytes += held
       }
       const unsharedBytes = Math.round(bytes / stepBytes) * stepBytes
       if (this.#sent.get(node) === unsharedBytes) continue

@@ -3,7 +3,7 @@ import type { Replicas } from '@cordillera/replicas'
 import type { PeerLinks } from '@cordillera/rpc'
 import type { RaftLog } from '@cordillera/storage'
 import type { LatencyWindow } from '../status/latency-window.js'
-import { ClockWatch, type ClockWatchDeps } from './clock-watch.js'
+import { ClockMonitor, type ClockMonitorDeps } from './clock-monitor.js'
 import type { DamageHistory } from './damage-history.js'
 import { LoopLateness } from './loop-lateness.js'
 import { SpaceTrend } from './space-trend.js'
@@ -23,7 +23,7 @@ const TICK_MS = 100
 /** Half an election timeout. */
 const PAUSE_MS = 500
 
-export interface NodeVitalsDeps extends ClockWatchDeps {
+export interface NodeVitalsDeps extends ClockMonitorDeps {
   readonly links: Pick<PeerLinks, 'isUp' | 'isRelayed'>
   readonly replicas: Pick<Replicas, 'elections' | 'stores'>
   readonly log: Pick<RaftLog, 'stats'>
@@ -40,7 +40,7 @@ export class NodeVitals {
   /** From the placement driver's last heartbeat reply. These nodes may be switched off. */
   decommissioned: readonly NodeId[] = []
   readonly #deps: NodeVitalsDeps
-  readonly #clocks: ClockWatch
+  readonly #clocks: ClockMonitor
   readonly #lateness = new LoopLateness()
   readonly #space = new SpaceTrend()
   readonly #startedAtMs: number
@@ -53,7 +53,7 @@ export class NodeVitals {
 
   constructor(deps: NodeVitalsDeps) {
     this.#deps = deps
-    this.#clocks = new ClockWatch(deps)
+    this.#clocks = new ClockMonitor(deps)
     this.#startedAtMs = deps.clock.now()
   }
 

@@ -4,7 +4,7 @@ import { Calls } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
 import { RangeRecovering, type RangeRecoveringDeps } from './range-recovering.js'
 import { RecoveriesTable } from './recoveries.js'
-import type { RecoveryWatch } from './recovery-watch.js'
+import type { RecoveryMonitor } from './recovery-monitor.js'
 
 /** Five voters. Nodes 3 to 5 are lost, and node 1 has a longer log than node 2. */
 const places = [1, 2, 3, 4, 5].map((nodeId) => ({ replicaId: 10 + nodeId, nodeId, type: 'voter' as const }))
@@ -55,7 +55,7 @@ class World {
         isUp: (node: number) => node !== 9 && !this.lost.has(node),
         ask: async (node: number) => this.answer(node),
       }),
-      watch: { learn: () => {} } as unknown as RecoveryWatch,
+      monitor: { learn: () => {} } as unknown as RecoveryMonitor,
       nodes: () => [1, 2, 3, 4, 5, 9],
       replicaIds: { allocate: async () => ++this.#replicaId },
     }

@@ -12,11 +12,11 @@ import {
   type SurveyedReplica,
   surveyedReplicaSchema,
 } from './recovery-assessment.js'
-import type { RecoveryWatch } from './recovery-watch.js'
+import type { RecoveryMonitor } from './recovery-monitor.js'
 
 export interface RangeRecoveringDeps extends OperationDeps {
   readonly table: RecoveriesTable
-  readonly watch: RecoveryWatch
+  readonly monitor: RecoveryMonitor
 }
 
 const SURVEY = defineCall({
@@ -45,7 +45,7 @@ const GRACE_MS = 3_000
 /**
  * Chooses the survivor of a range that lost its majority, when an administrator asks for it.
  *
- * The decision is one compare-and-set in the system range, and `RecoveryWatch` carries it out. So
+ * The decision is one compare-and-set in the system range, and `RecoveryMonitor` carries it out. So
  * callers may crash, retry or race. See decisions/0001-recovery-without-a-majority.md.
  */
 export class RangeRecovering {
@@ -77,9 +77,9 @@ export class RangeRecovering {
    * decision newer than `after` belongs to this request. Also rejects like {@link assess}.
    */
   async recover(rangeId: RangeId, after: number): Promise<object> {
-    const { table, watch } = this.#deps
+    const { table, monitor } = this.#deps
     const known = await table.read()
-    watch.learn(known.recoveries)
+    monitor.learn(known.recoveries)
     const decided = lastOf(known.recoveries, rangeId)
     const survey = await this.#survey(rangeId)
     if (decided !== undefined) {
@@ -90,7 +90,7 @@ export class RangeRecovering {
       if (decided.version > after || isThere) throw inProgress(decided)
     }
     const recovery = await this.#decide(rangeId, known, requirePossible(rangeId, survey).survivor)
-    watch.learn(await table.add(known, recovery))
+    monitor.learn(await table.add(known, recovery))
     throw inProgress(recovery)
   }
 

@@ -1,20 +1,20 @@
-import { DedupTable } from '@cordillera/ranges'
+import { RangeMetadata } from '@cordillera/ranges'
 import { Calls } from '@cordillera/rpc'
 import { expect, it } from 'vitest'
 import { SystemRecovering, type SystemRecoveringDeps } from './system-recovering.js'
 
 it('reports timestamps of writes from before the restart', async () => {
-  const dedupTable = new DedupTable()
-  dedupTable.open({ nodeId: 4, incarnation: 1 }, 0, 7_000)
-  dedupTable.open({ nodeId: 5, incarnation: 1 }, 0, 9_000)
+  const metadata = new RangeMetadata()
+  metadata.dedupTable.open({ nodeId: 4, incarnation: 1 }, 0, 7_000)
+  metadata.dedupTable.open({ nodeId: 5, incarnation: 1 }, 0, 9_000)
   const deps = {
     replicas: { replicas: () => [{ newestTimestamp: 0 }], descriptors: () => [] },
-    state: { replicas: new Map([[12, { dedupTable }]]), safePoint: 5_000 },
+    state: { replicas: new Map([[12, { metadata }]]), safePoint: 5_000 },
     nodes: () => [4, 5],
     router: { descriptors: () => [] },
     calls: new Calls(4, { isUp: () => false, ask: () => expect.unreachable() }),
     newestTimestamp: () => 0,
-    watch: { known: [] },
+    monitor: { known: [] },
   }
   new SystemRecovering(deps as unknown as SystemRecoveringDeps)
   expect(await deps.calls.onAsk(5, 'seen', null)).toMatchObject({ timestamp: 9_000, replicaId: 12, nodeId: 5 })

@@ -14,12 +14,12 @@ import type { NodeContext } from '../node-context.js'
 import type { RangeRecovering } from './range-recovering.js'
 import { recoveriesSchema } from './recoveries.js'
 import type { SurveyedReplica } from './recovery-assessment.js'
-import type { RecoveryWatch } from './recovery-watch.js'
+import type { RecoveryMonitor } from './recovery-monitor.js'
 import { idMargin, rowsAfterRecovery, type SeenByStore, type SystemRows } from './system-rows.js'
 
 export interface SystemRecoveringDeps extends NodeContext {
   readonly recovering: RangeRecovering
-  readonly watch: RecoveryWatch
+  readonly monitor: RecoveryMonitor
 }
 
 /** Longer than a restart, because a restarting majority needs no recovery. */
@@ -91,7 +91,7 @@ export class SystemRecovering {
   }
 
   async #recoverHere(): Promise<number> {
-    const { nodeId: self, clock, replicas, state: store, logger, watch } = this.#deps
+    const { nodeId: self, clock, replicas, state: store, logger, monitor } = this.#deps
     const before = (await this.#survey()).survivor
     await sleep(clock, GRACE_MS)
     const seen = await this.#seen()
@@ -127,7 +127,7 @@ export class SystemRecovering {
     if (!(await replicas.lifecycle.recover(state, recovery, write))) {
       throw unavailable('the system range has not applied all committed entries yet; try again')
     }
-    watch.learn(recoveries)
+    monitor.learn(recoveries)
     return version
   }
 
@@ -139,18 +139,18 @@ export class SystemRecovering {
   }
 
   #seenHere(): SeenByStore {
-    const { replicas, state, nodes, router, newestTimestamp, watch } = this.#deps
+    const { replicas, state, nodes, router, newestTimestamp, monitor } = this.#deps
     const descriptors = [...router.descriptors(), ...replicas.descriptors()]
     const places = descriptors.flatMap((descriptor) => descriptor.replicas)
     const used = [...replicas.replicas()].map((replica) => replica.newestTimestamp)
     // Only the dedup tables remember timestamps from before the last restart.
-    for (const { dedupTable } of state.replicas.values()) used.push(dedupTable.newestUse)
+    for (const { metadata } of state.replicas.values()) used.push(metadata.dedupTable.newestUse)
     return {
       timestamp: highest([newestTimestamp(), state.safePoint, ...used]),
       rangeId: highest(descriptors.map(({ rangeId }) => rangeId)),
       replicaId: highest([...places.map(({ replicaId }) => replicaId), ...state.replicas.keys()]),
       nodeId: highest([...nodes(), ...places.map(({ nodeId }) => nodeId)]),
-      recoveries: watch.known,
+      recoveries: monitor.known,
     }
   }
 }

@@ -8,7 +8,7 @@ import type { Session, WriteGuard } from '../commands/write-guard.js'
 import type { Descriptor } from '../descriptors/descriptor.js'
 import { TTL_MS_MAX } from '../limits.js'
 import { applyEntry } from './apply-entry.js'
-import { DedupTable } from './dedup-table.js'
+import { RangeMetadata } from './range-metadata.js'
 
 const descriptor: Descriptor = {
   rangeId: 2,
@@ -22,7 +22,7 @@ const corrupt = expect.objectContaining({ code: 'CORRUPT' })
 
 class TestRange {
   descriptor = descriptor
-  dedupTable = new DedupTable()
+  metadata = new RangeMetadata()
   readonly versions = new Map<Key, Version>()
   readonly records = new Map<string, IdempotencyRecord>()
   timestamp = 9
@@ -319,10 +319,10 @@ describe('a range that is frozen for a merge', () => {
   it('rejects writes and leaves its dedup table unchanged', () => {
     const range = new TestRange()
     range.apply(block(5, 'b'))
-    const before = range.dedupTable.encode(PROTOCOL_NEWEST)
+    const before = range.metadata.encode(PROTOCOL_NEWEST)
     range.descriptor = { ...descriptor, merge: { kind: 'frozen', leftId: 1, attempt: 1 } }
     expect(range.outcomes(block(5, 'b'))).toBe('epoch-mismatch')
-    expect(range.dedupTable.encode(PROTOCOL_NEWEST)).toEqual(before)
+    expect(range.metadata.encode(PROTOCOL_NEWEST)).toEqual(before)
   })
 })
 

@@ -40,13 +40,14 @@ import {
   isStepWithin,
   type TransactionView,
 } from './apply-transaction.js'
-import type { DedupTable, SessionOutcomes } from './dedup-table.js'
+import type { SessionOutcomes } from './dedup-table.js'
+import type { RangeMetadata } from './range-metadata.js'
 import { transactionsBytesMax } from './transaction-table.js'
 
 /** The state of a range, as {@link applyEntry} needs it. */
 export interface ApplyView {
   readonly descriptor: Descriptor
-  readonly dedupTable: DedupTable
+  readonly metadata: RangeMetadata
   /**
    * The newest applied version of a key: 0 if it is absent or has expired by `at`, `UNREADABLE` if
    * its value is damaged. Only called for keys that `conditionsOf` lists.
@@ -93,7 +94,7 @@ export function applyEntry(view: ApplyView, entry: Uint8Array, start = 0, wantRe
   const reader = new ByteReader(entry, start)
   const { timestamp, tenMinutesAgo } = readTimestamps(reader)
   // A frozen range must not change, because its left neighbour inherits the dedup table.
-  if (!isFrozen(view.descriptor)) view.dedupTable.advance(tenMinutesAgo)
+  if (!isFrozen(view.descriptor)) view.metadata.dedupTable.advance(tenMinutesAgo)
   const application = new EntryApplication(view, entry, timestamp)
   const results: BlockResult[] = []
   while (reader.remaining > 0) {
@@ -136,11 +137,11 @@ class EntryApplication {
 
   /** Call after the last block. */
   record(): readonly Change[] | undefined {
-    const { dedupTable } = this.#view
-    const { recording } = dedupTable
+    const { metadata } = this.#view
+    const { recording } = metadata
     if (recording === undefined || isFrozen(this.#view.descriptor)) return undefined
     const changes = changesOf(recording, this.writes, this.#cleanups)
-    dedupTable.recording = advanceRecording(recording, this.#timestamp + this.commandCount - 1, changes)
+    metadata.recording = advanceRecording(recording, this.#timestamp + this.commandCount - 1, changes)
     return changes
   }
 
@@ -188,7 +189,9 @@ class EntryApplication {
       return MISMATCH
     }
     const known =
-      session.nodeId === 0 ? undefined : this.#view.dedupTable.open(session, lowestOutstanding, this.#timestamp)
+      session.nodeId === 0
+        ? undefined
+        : this.#view.metadata.dedupTable.open(session, lowestOutstanding, this.#timestamp)
     if (known === 'expired') {
       writes.length = begin
       return { kind: 'applied', outcomes: new Array<OutcomeCode>(count).fill(OUTCOME_EXPIRED) }
@@ -238,14 +241,14 @@ class EntryApplication {
   }
 
   #applyStep(step: TransactionStep, { key, version }: Write, guard: WriteGuard | undefined): OutcomeCode {
-    const { dedupTable } = this.#view
+    const { metadata } = this.#view
     const idempotency = guard?.idempotency
     const known = idempotency === undefined ? undefined : this.#outcomeOf(key, idempotency)
     if (known !== undefined) return known
-    if (isTooLate(guard, version) && fixesVersion(dedupTable, step)) return OUTCOME_TOO_LATE
-    if (isModify(step) && dedupTable.transactions.closeIfLocked(key)) return OUTCOME_LOCKED
+    if (isTooLate(guard, version) && fixesVersion(metadata, step)) return OUTCOME_TOO_LATE
+    if (isModify(step) && metadata.transactions.closeIfLocked(key)) return OUTCOME_LOCKED
     const view: TransactionView = {
-      dedupTable,
+      metadata,
       transactionsBytesMax: transactionsBytesMax(this.#view.descriptor.replicas.length),
       newestOf: (asked) => this.#versionOf(asked, this.writes.length),
       absentSince: (asked) => this.#absentSince(asked),
@@ -253,9 +256,9 @@ class EntryApplication {
         this.writes.push(write)
         // A committed value may expire before its intent is resolved.
         const { expiresAt } = write
-        if (write.isDeletion) dedupTable.transactions.noteDeletion(write.key, write.version)
+        if (write.isDeletion) metadata.transactions.noteDeletion(write.key, write.version)
         else if (expiresAt !== undefined && expiresAt <= this.#timestamp)
-          dedupTable.transactions.noteDeletion(write.key, expiresAt)
+          metadata.transactions.noteDeletion(write.key, expiresAt)
         this.#written?.set(write.key, write)
       },
     }
@@ -277,14 +280,14 @@ class EntryApplication {
   ): OutcomeCode {
     const remembered = session?.find(sequence, this.#sentAfter)
     if (remembered !== undefined) return remembered
-    if (this.#view.dedupTable.transactions.closeIfLocked(write.key)) return OUTCOME_LOCKED
+    if (this.#view.metadata.transactions.closeIfLocked(write.key)) return OUTCOME_LOCKED
     const outcome = guard === undefined ? write.version : this.#applyGuarded(write, guard, kept)
     if (outcome === write.version) {
       if (write.isDeletion) {
         // Collecting an expired value is not a change: the key disappeared when it expired.
         const changedAt = guard?.ifVersion === 0 ? this.#view.endOf(write.key, this.#timestamp) : write.version
-        this.#view.dedupTable.transactions.noteDeletion(write.key, changedAt)
-        if (guard?.ifVersion === 0 && this.#view.dedupTable.recording !== undefined) {
+        this.#view.metadata.transactions.noteDeletion(write.key, changedAt)
+        if (guard?.ifVersion === 0 && this.#view.metadata.recording !== undefined) {
           this.#cleanups ??= new Map()
           this.#cleanups.set(write, changedAt > 0)
         }
@@ -311,7 +314,7 @@ class EntryApplication {
 
   #outcomeOf(key: Key, idempotency: Uint8Array): OutcomeCode | undefined {
     const { id, fingerprint } = splitIdempotency(idempotency)
-    const { tenMinutesAgo } = this.#view.dedupTable
+    const { tenMinutesAgo } = this.#view.metadata.dedupTable
     const record = this.#records?.get(id + key) ?? this.#view.idempotencyRecordOf(key, id)
     if (record === 'unreadable') return OUTCOME_UNREADABLE
     if (record === undefined || record.madeAt <= tenMinutesAgo) return undefined
@@ -325,7 +328,7 @@ class EntryApplication {
   }
 
   #absentSince(key: Key): Version {
-    return Math.max(this.#view.dedupTable.transactions.deletedAt(key), this.#view.endOf(key, this.#timestamp))
+    return Math.max(this.#view.metadata.transactions.deletedAt(key), this.#view.endOf(key, this.#timestamp))
   }
 
   #versionOf(key: Key, kept: number): Version {

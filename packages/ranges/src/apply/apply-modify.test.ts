@@ -10,7 +10,7 @@ import { isExpired } from '../data/expiry.js'
 import { decodeStoredValue, encodeStoredValue, type VersionedValue } from '../data/stored-value.js'
 import { applyEntry } from './apply-entry.js'
 import { UNREADABLE } from './apply-transaction.js'
-import { DedupTable } from './dedup-table.js'
+import { RangeMetadata } from './range-metadata.js'
 
 type Command = (block: WriteBlockBuilder, sequence: number) => unknown
 
@@ -38,7 +38,7 @@ function blockOf(commands: readonly Command[], first = 1): Uint8Array {
 
 class TestRange {
   readonly descriptor = { rangeId: 2, start: 'a', end: 'z', epoch: { version: 1, confVersion: 1 }, replicas: [] }
-  readonly dedupTable = new DedupTable()
+  readonly metadata = new RangeMetadata()
   readonly records = new Map<string, IdempotencyRecord>()
   stored: VersionedValue | undefined
   changes: readonly string[] = []

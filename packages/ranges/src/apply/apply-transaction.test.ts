@@ -15,7 +15,7 @@ import {
 import type { Descriptor } from '../descriptors/descriptor.js'
 import { applyEntry } from './apply-entry.js'
 import { meetsOnlyClosedIntents } from './apply-transaction.js'
-import { DedupTable } from './dedup-table.js'
+import { RangeMetadata } from './range-metadata.js'
 
 const whole: Descriptor = {
   rangeId: 2,
@@ -32,7 +32,7 @@ const put = (key: Key, value: string, guard?: Mutation['guard']): Mutation => ({
 })
 
 class TestRange {
-  dedupTable = new DedupTable()
+  metadata = new RangeMetadata()
   readonly data = new Map<Key, { version: Version; value: string }>()
   #timestamp = 100
   #sequence = 1
@@ -67,7 +67,7 @@ class TestRange {
     const entry = joinBlocks(0, this.#timestamp, [block])
     const view = {
       descriptor: this.descriptor,
-      dedupTable: this.dedupTable,
+      metadata: this.metadata,
       versionOf: (key: Key) => this.versionOf(key),
       endOf: () => 0,
       modifiedOf: () => undefined,
@@ -157,7 +157,7 @@ describe('a transaction', () => {
     expect(range.step('c', { step: 'abort', begunAfter: 0, transaction: lost })).toBe(OUTCOME_ABORTED)
     expect(range.step('c', { step: 'commit', transaction: lost })).toBe(OUTCOME_ABORTED)
     for (const one of [kept, lost]) range.step(one === kept ? 'b' : 'c', { step: 'forget', transaction: one })
-    expect(range.dedupTable.transactions.isEmpty).toBe(true)
+    expect(range.metadata.transactions.isEmpty).toBe(true)
     expect(range.step('b', { step: 'abort', begunAfter: 0, transaction: kept })).toBe(version)
     expect(range.step('c', { step: 'abort', begunAfter: 0, transaction: lost })).toBe(OUTCOME_ABORTED)
     expect([...range.data.keys()]).toEqual(['b'])
@@ -167,7 +167,7 @@ describe('a transaction', () => {
     const range = new TestRange()
     expect(range.step('b', { step: 'abort', begunAfter: 0, transaction: transaction(1000) })).toBe(OUTCOME_ABORTED)
     expect(range.begin(transaction(1000), 'b', put('b', 'late'))).toBe(OUTCOME_ABORTED)
-    expect(range.dedupTable.transactions.isEmpty).toBe(true)
+    expect(range.metadata.transactions.isEmpty).toBe(true)
   })
 
   it('has expired once its coordinator has restarted', () => {
@@ -191,7 +191,7 @@ describe('a transaction', () => {
     const one = transaction(1000)
     range.begin(one, 'primary', put('b', 'new'))
     range.step('b', { step: 'resolve', transaction: transaction(1001), version: 400, keys: ['b'] })
-    expect(range.dedupTable.transactions.hasIntents).toBe(true)
+    expect(range.metadata.transactions.hasIntents).toBe(true)
     range.step('b', { step: 'resolve', transaction: one, version: 115, keys: ['b'] })
     range.step('b', { step: 'resolve', transaction: one, version: 116, keys: ['b'] })
     expect(range.data.get('b')).toEqual({ version: 115, value: 'new' })
@@ -219,7 +219,7 @@ describe('a transaction', () => {
     range.step('b', { step: 'resolve', transaction: one, version: since + 1, keys: ['b'] })
     range.put('b', 'later')
     expect(range.step('b', step, 1001)).toBe(since)
-    expect(range.dedupTable.transactions.hasIntents).toBe(false)
+    expect(range.metadata.transactions.hasIntents).toBe(false)
     // Under a new sequence number the step writes an intent that is newer than the commit.
     range.step('b', step, 1002)
     range.step('b', { step: 'resolve', transaction: one, version: since + 1, keys: ['b'] })
@@ -239,19 +239,19 @@ describe('a transaction', () => {
     }
     range.begin(other, 'q', put('c', 'rival', alone))
     expect(both(one)).toBe(OUTCOME_LOCKED)
-    expect([...range.dedupTable.transactions.intents()].map(({ mutation }) => mutation.key)).toEqual(['c'])
+    expect([...range.metadata.transactions.intents()].map(({ mutation }) => mutation.key)).toEqual(['c'])
     range.step('c', { step: 'resolve', transaction: other, version: 0, keys: ['c'] })
     expect(both(one)).toBeGreaterThan(0)
     const version = range.step('b', { step: 'commit', transaction: one })
     expect(Object.fromEntries(range.data)).toEqual({ b: { version, value: '1' }, c: { version, value: '2' } })
-    expect(range.dedupTable.transactions.hasIntents).toBe(false)
+    expect(range.metadata.transactions.hasIntents).toBe(false)
   })
 
   it('cannot be forgotten while it is pending', () => {
     const range = new TestRange()
     range.begin(transaction(1000), 'b', put('b', 'new'))
     range.step('b', { step: 'forget', transaction: transaction(1000) })
-    expect(range.dedupTable.transactions.recordOf(transaction(1000))?.state).toBe('pending')
+    expect(range.metadata.transactions.recordOf(transaction(1000))?.state).toBe('pending')
   })
 
   it('locks a checked key without writing it', () => {
@@ -286,7 +286,7 @@ describe('blind writes in transactions', () => {
       commit(range, id === one ? 'primary0' : id === two ? 'primary1' : 'primary2', id),
     )
     expect(range.data.get('k')).toEqual({ version: versions[2], value: '1' })
-    expect(range.dedupTable.transactions.hasIntents).toBe(false)
+    expect(range.metadata.transactions.hasIntents).toBe(false)
   })
 
   it('wait for undecided intents that may commit at a lower version', () => {
@@ -299,14 +299,14 @@ describe('blind writes in transactions', () => {
     expect(range.data.get('k')).toBeUndefined()
     resolve(one, since[2]! + 1)
     expect(range.data.get('k')).toBeUndefined()
-    expect([...range.dedupTable.transactions.intents()].map(({ version }) => version).sort()).toEqual([
+    expect([...range.metadata.transactions.intents()].map(({ version }) => version).sort()).toEqual([
       0,
       since[2]! + 1,
       since[2]! + 3,
     ])
     resolve(two, 0)
     expect(range.data.get('k')).toEqual({ version: since[2]! + 3, value: '3' })
-    expect(range.dedupTable.transactions.isEmpty).toBe(true)
+    expect(range.metadata.transactions.isEmpty).toBe(true)
   })
 
   it('do not wait for an intent that can only commit later', () => {
@@ -354,7 +354,7 @@ describe('blind writes in transactions', () => {
         secondaryKeys: [],
       } as const
       builder.transact(9000, mutations[0]!.key, step === 'group' ? { step, mutations } : lock)
-      return meetsOnlyClosedIntents(decodeWriteBlock(builder.take()), range.dedupTable.transactions)
+      return meetsOnlyClosedIntents(decodeWriteBlock(builder.take()), range.metadata.transactions)
     }
     range.begin(one, 'a-primary', put('k', '1'))
     range.begin(one, 'a-primary', put('m', '1'))
@@ -376,11 +376,11 @@ describe('blind writes in transactions', () => {
 
   it('survive encoding while they are committed and waiting', () => {
     const range = shared()
-    const version = range.dedupTable.transactions.intentsOf('k').at(-1)!.since + 5
+    const version = range.metadata.transactions.intentsOf('k').at(-1)!.since + 5
     range.step('k', { step: 'resolve', transaction: three, version, keys: ['k'] })
     range.put('k', 'waits')
-    const read = DedupTable.decode(range.dedupTable.encode(PROTOCOL_NEWEST))
-    expect([...read.transactions.intents()]).toEqual([...range.dedupTable.transactions.intents()])
+    const read = RangeMetadata.decode(range.metadata.encode(PROTOCOL_NEWEST))
+    expect([...read.transactions.intents()]).toEqual([...range.metadata.transactions.intents()])
     expect(read.transactions.intentsOf('k').map((lock) => [lock.version, lock.isClosed])).toContainEqual([
       version,
       true,
@@ -398,15 +398,15 @@ describe('intents and records', () => {
     const one = transaction(1000)
     range.begin(one, 'b', put('b', '1'), ['q'])
     range.begin(one, 'b', put('q', '2'))
-    const [l, r] = [range.dedupTable.copyWithin(left), range.dedupTable.copyWithin(right)]
+    const [l, r] = [range.metadata.copyWithin(left), range.metadata.copyWithin(right)]
     expect([l.transactions.recordOf(one)?.state, r.transactions.recordOf(one)]).toEqual(['pending', undefined])
     expect([...l.transactions.intents(), ...r.transactions.intents()].map(({ mutation }) => mutation.key)).toEqual([
       'b',
       'q',
     ])
     const united = l.unite(r)
-    expect(united.transactions.recordOf(one)).toEqual(range.dedupTable.transactions.recordOf(one))
-    expect(DedupTable.decode(united.encode(PROTOCOL_NEWEST)).encode(PROTOCOL_NEWEST)).toEqual(
+    expect(united.transactions.recordOf(one)).toEqual(range.metadata.transactions.recordOf(one))
+    expect(RangeMetadata.decode(united.encode(PROTOCOL_NEWEST)).encode(PROTOCOL_NEWEST)).toEqual(
       united.encode(PROTOCOL_NEWEST),
     )
   })
@@ -419,14 +419,14 @@ describe('intents and records', () => {
         range.begin(one, primaryKey, put(primaryKey, '1'))
         const halves = [left, right].map((span) => {
           const half = new TestRange({ ...whole, ...span })
-          half.dedupTable = range.dedupTable.copyWithin(span)
+          half.metadata = range.metadata.copyWithin(span)
           return half
         }) as [TestRange, TestRange]
         const half = halves[primaryKey === 'b' ? 0 : 1]
         const outcome = half.step(primaryKey, { step, begunAfter: 0, transaction: one }, 2000)
         half.step(primaryKey, { step: 'forget', transaction: one }, 2001)
         const again = new TestRange()
-        again.dedupTable = halves[0].dedupTable.unite(halves[1].dedupTable)
+        again.metadata = halves[0].metadata.unite(halves[1].metadata)
         expect(again.step(primaryKey, { step: 'abort', begunAfter: 0, transaction: one }, 2002)).toBe(outcome)
       }
     }
@@ -527,21 +527,19 @@ describe('a forging client', () => {
     }) as const
 
   it('cannot pin a large log entry with a small intent', () => {
-    const { dedupTable } = new TestRange()
+    const { metadata } = new TestRange()
     const builder = new WriteBlockBuilder(whole.epoch.version, session).put(1, 'big', new Uint8Array(100_000))
     const block = builder.transact(2, 'b', lockOf([put('b', 'one'), put('c', 'two')])).take()
     const view = {
       descriptor: whole,
-      dedupTable,
+      metadata,
       versionOf: () => 0,
       endOf: () => 0,
       modifiedOf: () => undefined,
       idempotencyRecordOf: () => undefined,
     }
     applyEntry(view, joinBlocks(0, 100, [block]))
-    const values = [...dedupTable.transactions.intents()].map(
-      ({ mutation }) => (mutation as { value: Uint8Array }).value,
-    )
+    const values = [...metadata.transactions.intents()].map(({ mutation }) => (mutation as { value: Uint8Array }).value)
     expect(values.map((value) => `${Buffer.from(value)} in ${value.buffer.byteLength}`)).toEqual([
       'one in 6',
       'two in 6',
@@ -550,7 +548,7 @@ describe('a forging client', () => {
 
   it('pays for a buffer of values until its last intent is gone', () => {
     const range = new TestRange()
-    const { transactions } = range.dedupTable
+    const { transactions } = range.metadata
     range.step('b', lockOf([put('b', 'x'.repeat(100_000)), put('c', 'small')]))
     expect(transactions.memory.get(session.nodeId)).toBeGreaterThan(300_000)
     range.step('b', { step: 'resolve', transaction: transaction(1), version: 0, keys: ['b'] })
@@ -577,14 +575,14 @@ describe('a forging client', () => {
     const version = Math.max(...both.map((id) => range.begin(id, 'q', put('b', `${id.sequence}`)))) + 1
     for (const id of both) range.step('b', { step: 'resolve', transaction: id, version, keys: ['b'] })
     expect(range.data.get('b')).toEqual({ version, value: '1000' })
-    expect(range.dedupTable.transactions.isEmpty).toBe(true)
+    expect(range.metadata.transactions.isEmpty).toBe(true)
   })
 
   it('cannot damage the dedup table with an abort that names itself', () => {
     const range = new TestRange()
     const abort = { step: 'abort', transaction: transaction(50), begunAfter: 0 } as const
     range.step('b', abort, 50)
-    range.dedupTable = DedupTable.decode(range.dedupTable.encode(PROTOCOL_NEWEST))
+    range.metadata = RangeMetadata.decode(range.metadata.encode(PROTOCOL_NEWEST))
     expect(range.step('b', abort, 50)).toBe(OUTCOME_ABORTED)
   })
 
@@ -594,20 +592,20 @@ describe('a forging client', () => {
     const secondaryKeys = Array(1_000).fill('c')
     range.begin(id, 'b', put('b', ''), secondaryKeys)
     range.step('b', { step: 'enlist', transaction: id, secondaryKeys })
-    expect(range.dedupTable.transactions.bytes).toBeGreaterThan(2_000 * 32)
+    expect(range.metadata.transactions.bytes).toBeGreaterThan(2_000 * 32)
     range.step('b', { step: 'abort', transaction: id, begunAfter: 0 })
     range.step('b', { step: 'forget', transaction: id })
-    expect(range.dedupTable.transactions.bytes).toBe(0)
+    expect(range.metadata.transactions.bytes).toBe(0)
   })
 
   it('cannot make a range copy a whole record for each key that it enlists', () => {
     const range = new TestRange()
     const id = transaction(1000)
     range.begin(id, 'b', put('b', ''), ['c'])
-    const keysIn = ({ transactions }: DedupTable) => transactions.recordOf(id)!.secondaryKeys
-    const [before, copy] = [keysIn(range.dedupTable), range.dedupTable.copyWithin(whole)]
+    const keysIn = ({ transactions }: RangeMetadata) => transactions.recordOf(id)!.secondaryKeys
+    const [before, copy] = [keysIn(range.metadata), range.metadata.copyWithin(whole)]
     range.step('b', { step: 'enlist', transaction: id, secondaryKeys: ['d'] })
-    expect(keysIn(range.dedupTable)).toBe(before)
+    expect(keysIn(range.metadata)).toBe(before)
     expect([before, keysIn(copy)]).toEqual([['c', 'd'], ['c']])
   })
 

@@ -27,12 +27,12 @@ import type { WriteBlock } from '../commands/write-block.js'
 import { isConditional, type WriteGuard } from '../commands/write-guard.js'
 import { type Span, spanContains } from '../descriptors/descriptor.js'
 import { LONE_BATCH_LIMITS, PART_LIMITS } from '../limits.js'
-import type { DedupTable } from './dedup-table.js'
+import type { RangeMetadata } from './range-metadata.js'
 import type { Intent, TransactionRecord, TransactionTable } from './transaction-table.js'
 
 /** The state of a range, including the effects of earlier commands in the same entry. */
 export interface TransactionView {
-  readonly dedupTable: DedupTable
+  readonly metadata: RangeMetadata
   /** The range refuses new intents once its intents and records reach this size. */
   readonly transactionsBytesMax: number
   /** Returns 0 for an absent key. */
@@ -49,7 +49,7 @@ export function isStepWithin(span: Span, step: TransactionStep): boolean {
 }
 
 /** True if the step would give a write its version. A staged or committed record has one already. */
-export function fixesVersion({ transactions }: DedupTable, step: TransactionStep): boolean {
+export function fixesVersion({ transactions }: RangeMetadata, step: TransactionStep): boolean {
   if (step.step === 'stage' || step.step === 'commit')
     return transactions.recordOf(step.transaction)?.state === 'pending'
   return step.step === 'group' || isModify(step)
@@ -83,10 +83,10 @@ export function applyTransactionStep(
       for (const key of step.keys) resolve(view, step.transaction, key, step.version)
       return version
     case 'record':
-      view.dedupTable.recording = recordSpans(view.dedupTable.recording, step, version)
+      view.metadata.recording = recordSpans(view.metadata.recording, step, version)
       return version
     case 'evict':
-      view.dedupTable.shrinkTo(step.bytesMax)
+      view.metadata.dedupTable.shrinkTo(step.bytesMax)
       return version
     case 'reserve':
     case 'release':
@@ -98,7 +98,7 @@ export function applyTransactionStep(
         ? mismatchOutcome(Math.min(step.mismatch.version, version))
         : mismatchAtOutcome(Math.min(step.mismatch.position, LONE_BATCH_LIMITS.operationsMax))
     case 'forget': {
-      const { transactions } = view.dedupTable
+      const { transactions } = view.metadata
       const state = transactions.recordOf(step.transaction)?.state
       if (state === 'committed' || state === 'aborted') transactions.removeRecord(step.transaction)
       return version
@@ -153,7 +153,7 @@ function isOpen(intents: readonly Intent[]): boolean {
 }
 
 function applyGroup(view: TransactionView, mutations: readonly Mutation[], version: Version): OutcomeCode {
-  const refusal = refusalOf(view, mutations, ({ key }) => view.dedupTable.transactions.closeIfLocked(key))
+  const refusal = refusalOf(view, mutations, ({ key }) => view.metadata.transactions.closeIfLocked(key))
   if (refusal !== undefined) return refusal
   for (const mutation of mutations) takeEffect(view, mutation, version)
   return version
@@ -164,7 +164,7 @@ function writeIntents(
   { transaction, primaryKey, mutations, secondaryKeys }: Extract<TransactionStep, { step: 'lock' }>,
   version: Version,
 ): OutcomeCode {
-  const { transactions } = view.dedupTable
+  const { transactions } = view.metadata
   const refusal = refusalOf(view, mutations, (mutation) => !mayLock(transactions, mutation, transaction))
   if (refusal !== undefined) return refusal
   if (transactions.bytes >= view.transactionsBytesMax) return OUTCOME_TABLE_FULL
@@ -213,7 +213,7 @@ function enlist(
   keys: readonly Key[],
   version: Version,
 ): OutcomeCode {
-  const { transactions } = view.dedupTable
+  const { transactions } = view.metadata
   const record = transactions.recordOf(transaction)
   if (record?.state !== 'pending') return OUTCOME_ABORTED
   if (transactions.bytes >= view.transactionsBytesMax) return OUTCOME_TABLE_FULL
@@ -222,7 +222,7 @@ function enlist(
 }
 
 function commit(view: TransactionView, transaction: TransactionId, version: Version): OutcomeCode {
-  const record = view.dedupTable.transactions.recordOf(transaction)
+  const record = view.metadata.transactions.recordOf(transaction)
   if (record?.state === 'committed') return record.version
   if (record === undefined || record.state === 'aborted') return OUTCOME_ABORTED
   const decided = record.state === 'staged' ? record.version : version
@@ -230,40 +230,40 @@ function commit(view: TransactionView, transaction: TransactionId, version: Vers
   return decided
 }
 
-function stage({ dedupTable }: TransactionView, transaction: TransactionId, version: Version): OutcomeCode {
-  const record = dedupTable.transactions.recordOf(transaction)
+function stage({ metadata }: TransactionView, transaction: TransactionId, version: Version): OutcomeCode {
+  const record = metadata.transactions.recordOf(transaction)
   if (record === undefined || record.state === 'aborted') return OUTCOME_ABORTED
-  if (record.state === 'staged') dedupTable.transactions.noteHeartbeat(record)
+  if (record.state === 'staged') metadata.transactions.noteHeartbeat(record)
   if (record.state !== 'pending') return record.version
-  dedupTable.transactions.setRecord({ ...record, state: 'staged', version })
+  metadata.transactions.setRecord({ ...record, state: 'staged', version })
   return version
 }
 
 function abort(view: TransactionView, transaction: TransactionId, begunAfter: Version, version: Version): OutcomeCode {
-  const { dedupTable } = view
-  const record = dedupTable.transactions.recordOf(transaction)
+  const { metadata } = view
+  const record = metadata.transactions.recordOf(transaction)
   if (record?.state === 'committed') return record.version
   if (record !== undefined) {
     if (record.state !== 'aborted') decide(view, { ...record, state: 'aborted', version: 0 })
     return OUTCOME_ABORTED
   }
   // The transaction has not begun here, or it has ended. Make sure that it cannot begin later.
-  const outcome = dedupTable.preventOperation(transaction, begunAfter, version)
+  const outcome = metadata.dedupTable.preventOperation(transaction, begunAfter, version)
   return outcome > 0 || outcome === OUTCOME_EXPIRED ? outcome : OUTCOME_ABORTED
 }
 
 /** Records the commit or abort, and resolves up to one part of the intents in this range. */
 function decide(view: TransactionView, record: TransactionRecord): void {
-  const { dedupTable } = view
+  const { metadata } = view
   const { transaction, primaryKey, secondaryKeys, version } = record
-  dedupTable.transactions.setRecord(record)
-  dedupTable.decide(transaction, version > 0 ? version : OUTCOME_ABORTED)
+  metadata.transactions.setRecord(record)
+  metadata.dedupTable.decide(transaction, version > 0 ? version : OUTCOME_ABORTED)
   const keys = [primaryKey, ...secondaryKeys.slice(0, PART_LIMITS.operationsMax)]
   for (const key of keys) resolve(view, transaction, key, version)
 }
 
 function resolve(view: TransactionView, transaction: TransactionId, key: Key, version: Version): void {
-  const { transactions } = view.dedupTable
+  const { transactions } = view.metadata
   const held = transactions.intentOf(key, transaction)
   if (held === undefined || held.version > 0) return
   transactions.removeIntent(held)
@@ -280,7 +280,7 @@ function resolve(view: TransactionView, transaction: TransactionId, key: Key, ve
 
 /** Applies the key's committed intents in version order, until an undecided one may come first. */
 function takeEffectInOrder(view: TransactionView, key: Key): void {
-  const { transactions } = view.dedupTable
+  const { transactions } = view.metadata
   for (;;) {
     const held = transactions.intentsOf(key)
     let next: Intent | undefined

@@ -136,8 +136,7 @@ class World {
 
   #cutOrJoin(): void {
     const [left, right] = this.tables
-    const all = { start: '', end: null }
-    this.tables = right === undefined ? [left!.copyWithin(all), left!.copyWithin(all)] : [left!.unite(right)]
+    this.tables = right === undefined ? [left!.copy(), left!.copy()] : [left!.unite(right)]
     expect(this.tables.length).toBeLessThanOrEqual(CUT)
   }
 }

@@ -4,6 +4,9 @@ import { describe, expect, it } from 'vitest'
 import { OUTCOME_EXPIRED, OUTCOME_FORGOTTEN } from '../commands/outcome.js'
 import { TIMESTAMPS_PER_MS } from '../data/expiry.js'
 import { DEDUP_LIMITS, DedupTable, SESSION_ENDED, type SessionOutcomes } from './dedup-table.js'
+import { RangeMetadata } from './range-metadata.js'
+
+const decode = (...args: Parameters<typeof RangeMetadata.decode>) => RangeMetadata.decode(...args).dedupTable
 
 function open(table: DedupTable, nodeId: number, lowest: number, at = 1): SessionOutcomes {
   const session = table.open({ nodeId, incarnation: 1 }, lowest, at)
@@ -16,7 +19,7 @@ it('knows when it was last used, even by an evicted session', () => {
   open(table, 1, 0, 50)
   open(table, 2, 0, 70)
   expect(table.newestUse).toBe(70)
-  const read = DedupTable.decode(table.encode(PROTOCOL_NEWEST), { ...DEDUP_LIMITS, sessionsMax: 1 })
+  const read = decode(new RangeMetadata(table).encode(PROTOCOL_NEWEST), { ...DEDUP_LIMITS, sessionsMax: 1 })
   open(read, 3, 0, 60)
   expect(read.newestUse).toBe(70)
 })
@@ -44,15 +47,17 @@ describe('the dedup table', () => {
             session.add(sequence, outcome)
             twin.outcomes.set(sequence, outcome)
           }
-          const bytes = table.encode(PROTOCOL_NEWEST)
-          table = DedupTable.decode(bytes)
-          expect(Buffer.compare(table.encode(PROTOCOL_NEWEST), bytes)).toBe(0)
+          const bytes = new RangeMetadata(table).encode(PROTOCOL_NEWEST)
+          table = decode(bytes)
+          expect(Buffer.compare(new RangeMetadata(table).encode(PROTOCOL_NEWEST), bytes)).toBe(0)
         }
         const changes = table.changes
-        const copy = table.copyWithin({ start: '', end: null })
+        const copy = table.copy()
         open(copy, 9, 1)
         expect(table.changes).toBe(changes)
-        expect(copy.encode(PROTOCOL_NEWEST).length).toBeGreaterThan(table.encode(PROTOCOL_NEWEST).length)
+        expect(new RangeMetadata(copy).encode(PROTOCOL_NEWEST).length).toBeGreaterThan(
+          new RangeMetadata(table).encode(PROTOCOL_NEWEST).length,
+        )
       }),
     )
   })
@@ -77,7 +82,7 @@ describe('the dedup table', () => {
     for (let nodeId = 1; nodeId <= sessionsMax; nodeId++) open(table, nodeId, 1, nodeId).add(1, nodeId)
     expect(open(table, 1, 1, sessionsMax + 1).find(1, 0)).toBe(1)
     open(table, CLIENT_IDS_FROM + 1, 1, sessionsMax + 2)
-    table = DedupTable.decode(table.encode(PROTOCOL_NEWEST))
+    table = decode(new RangeMetadata(table).encode(PROTOCOL_NEWEST))
     const evicted = 1 + sessionsMax / 8
     const at = sessionsMax + 3
     expect(open(table, 1, 1, at).find(1, 0)).toBe(1)
@@ -113,13 +118,13 @@ describe('the dedup table', () => {
   it('decodes damaged bytes to a valid table or throws CORRUPT', () => {
     const table = new DedupTable()
     open(table, 1, 3).add(7, 70)
-    const valid = table.encode(PROTOCOL_NEWEST)
+    const valid = new RangeMetadata(table).encode(PROTOCOL_NEWEST)
     fc.assert(
       fc.property(fc.nat(valid.length - 1), fc.nat(255), fc.option(fc.nat(valid.length)), (at, byte, length) => {
         const bytes = Buffer.from(valid)
         bytes[at] = byte
         try {
-          DedupTable.decode(length === null ? bytes : bytes.subarray(0, length))
+          decode(length === null ? bytes : bytes.subarray(0, length))
         } catch (error) {
           expect(error).toBeInstanceOf(CordilleraError)
           expect((error as CordilleraError).code).toBe('CORRUPT')
@@ -140,7 +145,7 @@ describe('the dedup table', () => {
     left.open({ nodeId: 3, incarnation: 1 }, 1, 1)
     const later = right.open({ nodeId: 3, incarnation: 2 }, 1, 1) as SessionOutcomes
     later.add(1, 10)
-    const united = DedupTable.decode(left.unite(right).encode(PROTOCOL_NEWEST))
+    const united = decode(new RangeMetadata(left.unite(right)).encode(PROTOCOL_NEWEST))
     expect(united.tenMinutesAgo).toBe(900_000)
     const session = open(united, 1, 1)
     expect([7, 8, 9].map((sequence) => session.find(sequence, 0))).toEqual([OUTCOME_EXPIRED, OUTCOME_EXPIRED, 90])

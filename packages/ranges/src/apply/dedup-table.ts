@@ -1,11 +1,4 @@
 import { ByteReader, ByteWriter, type Incarnation, type NodeId, PROTOCOL_NEWEST, type Version } from '@cordillera/base'
-import {
-  type Recording,
-  readRecording,
-  recordingWithin,
-  uniteRecordings,
-  writeRecording,
-} from '../changes/recording.js'
 import { malformed } from '../codec.js'
 import {
   OUTCOME_ABORTED,
@@ -18,8 +11,6 @@ import {
 import type { TransactionId } from '../commands/transaction-command.js'
 import type { Session } from '../commands/write-guard.js'
 import { TIMESTAMPS_PER_MS } from '../data/expiry.js'
-import type { Span } from '../descriptors/descriptor.js'
-import { TransactionTable } from './transaction-table.js'
 
 export interface DedupLimits {
   readonly sessionsMax: number
@@ -192,12 +183,10 @@ export class SessionOutcomes {
  */
 export class DedupTable {
   readonly #limits: DedupLimits
-  #transactions = new TransactionTable()
   readonly #sessions = new Map<NodeId, SessionOutcomes>()
   /** The latest `usedAt` of all evicted sessions. */
   #forgottenUntil: Version = 0
   #tenMinutesAgo: Version = 0
-  #recording: Recording | undefined
   #changes = 0
 
   constructor(limits = DEDUP_LIMITS) {
@@ -206,22 +195,7 @@ export class DedupTable {
 
   /** A counter that grows with every change. */
   get changes(): number {
-    return this.#changes + this.#transactions.changes
-  }
-
-  /** Kept here so that intents are flushed, split and merged together with the outcomes. */
-  get transactions(): TransactionTable {
-    return this.#transactions
-  }
-
-  /** Kept here for the same reason. */
-  get recording(): Recording | undefined {
-    return this.#recording
-  }
-
-  set recording(recording: Recording | undefined) {
-    this.#recording = recording
-    this.#changes++
+    return this.#changes
   }
 
   /** A timestamp at least ten minutes old. Idempotency records up to it have expired. */
@@ -327,14 +301,8 @@ export class DedupTable {
     this.#changes++
   }
 
-  /** The encoding has no checksum. The state store adds one. */
-  encode(protocol: number): Uint8Array {
-    return this.#encodeWith(this.#transactions, protocol)
-  }
-
-  #encodeWith(transactions: TransactionTable, protocol: number): Uint8Array {
-    const writer = new ByteWriter(256 + transactions.bytes, protocol)
-    writer.stamp().varint(this.#tenMinutesAgo).varint(this.#forgottenUntil).varint(this.#sessions.size)
+  write(writer: ByteWriter): void {
+    writer.varint(this.#tenMinutesAgo).varint(this.#forgottenUntil).varint(this.#sessions.size)
     for (const [nodeId, session] of this.#sessions) {
       const { floor, sequences, outcomes, head } = session
       writer.varint(nodeId).varint(session.incarnation).varint(session.usedAt).varint(session.knownSince)
@@ -346,30 +314,21 @@ export class DedupTable {
         before = sequences[i]!
       }
     }
-    transactions.encode(writer)
-    if (this.#recording !== undefined) writeRecording(writer, this.#recording)
-    return writer.take()
   }
 
-  static decode(bytes: Uint8Array, limits = DEDUP_LIMITS): DedupTable {
+  static read(reader: ByteReader, limits = DEDUP_LIMITS): DedupTable {
     const table = new DedupTable(limits)
-    const reader = new ByteReader(bytes).stamp()
     table.#tenMinutesAgo = reader.varint()
     table.#forgottenUntil = reader.varint()
     const sessions = reader.varint()
     for (let i = 0; i < sessions; i++) table.#readSession(reader)
-    table.#transactions = TransactionTable.decode(reader)
-    if (reader.remaining > 0) table.#recording = readRecording(reader)
-    reader.end()
     return table
   }
 
-  /** A copy for one half of a split. It has all outcomes, but only the intents in `span`. */
-  copyWithin(span: Span): DedupTable {
-    const copy = DedupTable.decode(this.#encodeWith(new TransactionTable(), PROTOCOL_NEWEST), this.#limits)
-    copy.#transactions = this.#transactions.within(span)
-    copy.#recording = recordingWithin(this.#recording, span)
-    return copy
+  copy(): DedupTable {
+    const writer = new ByteWriter(256, PROTOCOL_NEWEST)
+    this.write(writer.stamp())
+    return DedupTable.read(new ByteReader(writer.take()).stamp(), this.#limits)
   }
 
   /** The table of a merged range. If both have a node's session, the later incarnation wins. */
@@ -386,8 +345,6 @@ export class DedupTable {
         united.#sessions.set(nodeId, session.unite(isSame ? known : undefined, neighbour.#forgottenUntil))
       }
     }
-    united.#transactions = this.#transactions.unite(other.#transactions)
-    united.#recording = uniteRecordings(this.#recording, other.#recording)
     return united
   }
 

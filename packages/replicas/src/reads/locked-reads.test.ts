@@ -171,7 +171,7 @@ describe('a read that meets an intent', () => {
     await scene.lock(put(scene.key('k'), 'new'))
     const follower = [...stores.stores.values()].find((store) => store !== leader)!
     const { state, replicaId } = follower.replicas.replica(descriptor.rangeId)!
-    await stores.until(() => state.dedupTable.transactions.hasIntents, 'the follower has the lock')
+    await stores.until(() => state.metadata.transactions.hasIntents, 'the follower has the lock')
     stores.loses = (message) => message.kind === 'append-request' && message.to === replicaId
     const step = { step: 'resolve', transaction, version: stores.oracle.take(), keys: [scene.key('k')] } as const
     scene.answer = async () => {

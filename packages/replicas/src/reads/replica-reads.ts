@@ -96,7 +96,7 @@ export class ReplicaReads {
     const arrivedMs = shared.clock.upMs()
     const isRecent = arrivedMs - this.#completeAtMs < staleMs
     // An intent may belong to a transaction that was acknowledged long ago.
-    if (isRecent && isServing && !isChanging(state.dedupTable.transactions, request.keys)) {
+    if (isRecent && isServing && !isChanging(state.metadata.transactions, request.keys)) {
       this.#readNewest(request, reply)
       return
     }
@@ -199,12 +199,12 @@ export class ReplicaReads {
   }
 
   #outcomeOf({ transaction }: OutcomeRequest): RangeReply {
-    const record = this.#replica.state.dedupTable.transactions.recordOf(transaction)
+    const record = this.#replica.state.metadata.transactions.recordOf(transaction)
     return { kind: 'decided', state: record?.state ?? 'absent', version: record?.version ?? 0 }
   }
 
   #readThroughIntents(request: ReadRequest | ScanRequest, reply: ReplyTo, earlier: IntentDecisions | undefined): void {
-    const { transactions } = this.#replica.state.dedupTable
+    const { transactions } = this.#replica.state.metadata
     if (!transactions.hasIntents) {
       this.#read(request, reply)
       return

@@ -45,7 +45,7 @@ export class SyncReads {
   /** The current value. Throws `UNAVAILABLE` or a read failure. */
   get(key: Key): VersionedValue | undefined {
     const replica = this.#replicaOf(key)
-    const { hasIntents } = replica.state.dedupTable.transactions
+    const { hasIntents } = replica.state.metadata.transactions
     const seen = hasIntents ? this.#seenThroughIntents(replica, key, this.#now()) : undefined
     const found = seen?.has(key) ? seen.get(key) : replica.get(key)
     return found?.expiresAt !== undefined && isExpired(found, this.#now()) ? undefined : found
@@ -68,9 +68,9 @@ export class SyncReads {
 
   #seenThroughIntents(replica: Replica, key: Key, at: Version): ScanOverrides {
     const decisions = new IntentDecisions(at)
-    const intents = intentsAt(replica.state.dedupTable.transactions, [key], decisions)
+    const intents = intentsAt(replica.state.metadata.transactions, [key], decisions)
     for (const { transaction, primaryKey } of decisions.unknown(intents)) {
-      const record = this.#replicaOf(primaryKey).state.dedupTable.transactions.recordOf(transaction)
+      const record = this.#replicaOf(primaryKey).state.metadata.transactions.recordOf(transaction)
       decisions.add(transaction, { kind: 'decided', state: record?.state ?? 'absent', version: record?.version ?? 0 })
     }
     return seenThrough(intents, decisions)

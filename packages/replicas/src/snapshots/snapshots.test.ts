@@ -2,7 +2,7 @@ import type { Descriptor, ReplicaChange } from '@cordillera/ranges'
 import type { SnapshotMessage } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
 import type { Replica } from '../replica.js'
-import { defaultStoreLimits } from '../store/store-watch.js'
+import { defaultStoreLimits } from '../store/store-monitor.js'
 import { keyIn, readOf, type Store, Stores, writeOf } from '../testing/stores.js'
 
 const limits = { laggardEntriesMax: 20, stateFlushMs: 300 }

@@ -1,4 +1,4 @@
-import { DedupTable, type Descriptor, FLUSH_WEIGHT, WriteBlockBuilder } from '@cordillera/ranges'
+import { type Descriptor, FLUSH_WEIGHT, RangeMetadata, WriteBlockBuilder } from '@cordillera/ranges'
 import type { RangeReply } from '@cordillera/rpc'
 import { expect, it } from 'vitest'
 import { IntentBudget } from './intent-budget.js'
@@ -7,7 +7,7 @@ const BYTES_MAX = 640_000
 const descriptor = { rangeId: 2, replicas: [{ nodeId: 1 }, { nodeId: 2 }] } as unknown as Descriptor
 
 function setUp() {
-  const replica = { descriptor, core: { role: 'leader' }, state: { dedupTable: new DedupTable() } }
+  const replica = { descriptor, core: { role: 'leader' }, state: { metadata: new RangeMetadata() } }
   const budget = new IntentBudget({ clock: { now: () => 0 }, bytesMax: BYTES_MAX, replicas: () => [replica] })
   let sequence = 0
   /** Sends a lock step that costs about `bytes`. Returns the refusal, or a function to apply it. */
@@ -28,7 +28,7 @@ function setUp() {
     if (answer === undefined) return replies[0]!
     return () => {
       const intent = { transaction, primaryKey: 'k', mutation, since: 1, version: 0, isClosed: false }
-      to.state.dedupTable.transactions.addIntent(intent)
+      to.state.metadata.transactions.addIntent(intent)
       answer({ kind: 'written', outcomes: [1, 2] })
     }
   }
@@ -47,7 +47,7 @@ it('refuses only the lock steps that the smallest node of the range has no memor
   expect(lock(300_000)).toBe('locked')
   budget.peers.set(2, { bytesMax: 400_000, unsharedBytes: 0 })
   expect(send(100_000)).toMatchObject({ reason: 'memory-full', denied: [1], limitBytes: 350_000 })
-  replica.state.dedupTable = new DedupTable()
+  replica.state.metadata = new RangeMetadata()
   expect(lock(100_000)).toBe('locked')
 })
 

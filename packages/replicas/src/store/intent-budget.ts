@@ -1,5 +1,5 @@
 import type { Clock, NodeId } from '@cordillera/base'
-import { type DedupTable, type Descriptor, intentMemoryOf, SYSTEM_RANGE_ID } from '@cordillera/ranges'
+import { type Descriptor, intentMemoryOf, type RangeMetadata, SYSTEM_RANGE_ID } from '@cordillera/ranges'
 import type { WriteRequest } from '@cordillera/rpc'
 import type { ReplyTo } from '../proposals.js'
 
@@ -14,7 +14,7 @@ const MODEST_SHARE = 1 / 64
 export interface BudgetedReplica {
   readonly descriptor: Descriptor
   readonly core: { readonly role: string }
-  readonly state: { readonly dedupTable: DedupTable }
+  readonly state: { readonly metadata: RangeMetadata }
 }
 
 /** A node's budget, as it reports it to one peer. */
@@ -120,7 +120,7 @@ export class IntentBudget {
     usage.clear()
     this.#heldBytes = 0
     for (const { state } of this.#deps.replicas()) {
-      for (const [coordinator, bytes] of state.dedupTable.transactions.memory) {
+      for (const [coordinator, bytes] of state.metadata.transactions.memory) {
         usage.set(coordinator, (usage.get(coordinator) ?? 0) + bytes)
         this.#heldBytes += bytes
       }

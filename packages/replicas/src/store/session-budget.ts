@@ -10,7 +10,7 @@ const SESSIONS_SHARE = 1 / 2
  * range that is led here and exceeds an equal share evicts sessions down to half of that share.
  */
 export function shrinkDedupTables(replicas: readonly Replica[], budget: IntentBudget): void {
-  const sizes = replicas.map(({ state }) => state.dedupTable.sessionBytes)
+  const sizes = replicas.map(({ state }) => state.metadata.dedupTable.sessionBytes)
   const totalBytes = sizes.reduce((sum, bytes) => sum + bytes, 0)
   for (const [i, replica] of replicas.entries()) {
     if (!replica.isUsable) continue

@@ -10,13 +10,13 @@ import {
 import type { Span } from '@cordillera/ranges'
 import type { StateStore } from '@cordillera/storage'
 import type { Replica } from '../replica.js'
-import type { StoreWatch } from './store-watch.js'
+import type { StoreMonitor } from './store-monitor.js'
 
 interface SpaceReclaimerDeps {
   readonly clock: Clock
   readonly logger: Logger
   readonly state: Pick<StateStore, 'flush' | 'approximateBytes' | 'compactFlushed' | 'compactionBytes' | 'holdsHistory'>
-  readonly stores: Pick<StoreWatch, 'isShort' | 'canFlush' | 'freeBytes' | 'isRoomWanted'>
+  readonly stores: Pick<StoreMonitor, 'isShort' | 'canFlush' | 'freeBytes' | 'isRoomWanted'>
   readonly onFatal: (error: unknown) => void
 }
 

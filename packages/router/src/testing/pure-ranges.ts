@@ -2,13 +2,13 @@ import { CordilleraError, type Key, type ManualClock, type Random, silentLogger,
 import {
   applyEntry,
   type Command,
-  DedupTable,
   type Descriptor,
   type IdempotencyRecord,
   type Intent,
   joinBlocks,
   keysOfStep,
   OUTCOME_LOCKED,
+  RangeMetadata,
   type ScanEntry,
   type ScanPlan,
   type ScanResult,
@@ -42,7 +42,7 @@ export class PureRanges {
   readonly history = new Map<Key, Change[]>()
   readonly clock: ManualClock
   readonly #random: Random
-  #tables: readonly [DedupTable, DedupTable] = [new DedupTable(), new DedupTable()]
+  #tables: readonly [RangeMetadata, RangeMetadata] = [new RangeMetadata(), new RangeMetadata()]
   readonly #idempotencyRecords = new Map<string, IdempotencyRecord>()
   #border = 'm'
   #epochVersion = 1
@@ -210,13 +210,13 @@ export class PureRanges {
       replicas: [],
       ...(isRight ? { start: this.#border, end: LAST_KEY } : { start: FIRST_KEY, end: this.#border }),
     }
-    const dedupTable = this.#tables[isRight ? 1 : 0]
+    const metadata = this.#tables[isRight ? 1 : 0]
     const versionOf = (key: Key): Version => {
       const last = this.history.get(key)?.at(-1)
       return last?.value === undefined ? 0 : last.version
     }
     const idempotencyRecordOf = (key: Key, id: string) => this.#idempotencyRecords.get(id + key)
-    const view = { descriptor, dedupTable, versionOf, endOf: () => 0, modifiedOf: () => undefined, idempotencyRecordOf }
+    const view = { descriptor, metadata, versionOf, endOf: () => 0, modifiedOf: () => undefined, idempotencyRecordOf }
     const entry = joinBlocks(0, this.now(), [builder.take(lowest)])
     const { writes, results, idempotencyRecords } = applyEntry(view, entry)
     for (const record of idempotencyRecords) this.#idempotencyRecords.set(record.id + record.key, record)

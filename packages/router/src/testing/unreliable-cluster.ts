@@ -1,9 +1,9 @@
 import type { Clock, Key, NodeId, Random, RangeId } from '@cordillera/base'
 import {
   applyEntry,
-  DedupTable,
   type Descriptor,
   joinBlocks,
+  RangeMetadata,
   type ReplicaPlace,
   type ScanEntry,
   spanContains,
@@ -35,7 +35,7 @@ export class UnreliableCluster implements RangeCall {
   ranges: Descriptor[]
   readonly leaders = new Map<RangeId, NodeId>()
   faults: Faults
-  readonly #tables = new Map<RangeId, DedupTable>()
+  readonly #tables = new Map<RangeId, RangeMetadata>()
   #version = 0
   #nextRangeId = 10
   readonly #clock: Clock
@@ -89,7 +89,7 @@ export class UnreliableCluster implements RangeCall {
     if (request.kind === 'index') throw new Error('a router asks for no index')
     if (request.epochVersion !== descriptor.epoch.version) return mismatch
     if (request.kind === 'outcome') {
-      const record = this.#dedupTableOf(request.rangeId).transactions.recordOf(request.transaction)
+      const record = this.#metadataOf(request.rangeId).transactions.recordOf(request.transaction)
       return { kind: 'decided', state: record?.state ?? 'absent', version: record?.version ?? 0 }
     }
     return request.kind === 'read' ? this.#read(request, descriptor) : this.#scan(request)
@@ -101,7 +101,7 @@ export class UnreliableCluster implements RangeCall {
     if (isUnknown && this.#random.below(2) === 0) return { kind: 'unknown' }
     const view = {
       descriptor,
-      dedupTable: this.#dedupTableOf(descriptor.rangeId),
+      metadata: this.#metadataOf(descriptor.rangeId),
       versionOf: (key: Key) => this.data.get(key)?.version ?? 0,
       endOf: () => 0,
       modifiedOf: () => undefined,
@@ -123,10 +123,10 @@ export class UnreliableCluster implements RangeCall {
     return isUnknown ? { kind: 'unknown' } : { kind: 'written', outcomes: result.outcomes }
   }
 
-  #dedupTableOf(rangeId: RangeId): DedupTable {
-    const dedupTable = this.#tables.get(rangeId) ?? new DedupTable()
-    this.#tables.set(rangeId, dedupTable)
-    return dedupTable
+  #metadataOf(rangeId: RangeId): RangeMetadata {
+    const metadata = this.#tables.get(rangeId) ?? new RangeMetadata()
+    this.#tables.set(rangeId, metadata)
+    return metadata
   }
 
   #read(request: ReadRequest, descriptor: Descriptor): RangeReply {
@@ -159,7 +159,7 @@ export class UnreliableCluster implements RangeCall {
     const right: Descriptor = { ...parent, rangeId, start: at, epoch }
     this.ranges = this.ranges.flatMap((other) => (other === parent ? [{ ...parent, end: at, epoch }, right] : [other]))
     this.leaders.set(rangeId, this.leaders.get(parent.rangeId)!)
-    this.#tables.set(rangeId, this.#dedupTableOf(parent.rangeId).copyWithin({ start: '', end: null }))
+    this.#tables.set(rangeId, this.#metadataOf(parent.rangeId).copyWithin({ start: '', end: null }))
   }
 
   #anyRange(): Descriptor {

@@ -5,7 +5,7 @@ import type { Duplex } from 'node:stream'
 import { type Clock, CordilleraError, type Tls, type TlsAcceptor } from '@cordillera/base'
 import { WebSocketServer } from 'ws'
 import { CLIENT_FRAME_BYTES_MAX } from '../codec/record.js'
-import { formatAddress, type HostPort } from './address.js'
+import { type Address, formatAddress } from './address.js'
 import { CLIENT_PATH, PEER_PATH, SOCKET_OPTIONS, UNAUTHENTICATED_BYTES_MAX } from './dial.js'
 import { MessageSocket } from './message-socket.js'
 import type { ThrottledLog } from './throttled-log.js'
@@ -62,7 +62,7 @@ export class Listener {
   }
 
   /** Resolves to the bound address. Rejects with `CONFIG_INVALID`, caused by the system error. */
-  listen({ host, port }: HostPort): Promise<HostPort> {
+  listen({ host, port }: Address): Promise<Address> {
     return new Promise((resolve, reject) => {
       const onError = (cause: Error): void => {
         const detail = `cannot listen on ${formatAddress({ host, port })}: ${cause.message}`

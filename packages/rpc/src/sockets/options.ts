@@ -2,7 +2,7 @@ import type { Socket } from 'node:net'
 import { type Clock, CordilleraError, type Logger, type Random, type Tls } from '@cordillera/base'
 import type { Authenticator } from '@cordillera/ranges'
 import type { TransportHandlers } from '../transport-port.js'
-import { type HostPort, parseAddress } from './address.js'
+import { type Address, parseAddress } from './address.js'
 import type { ClientToken } from './client-login.js'
 import type { ThrottledLog } from './throttled-log.js'
 
@@ -41,7 +41,7 @@ export const defaultTransportLimits: TransportLimits = {
 
 export interface WebSocketTransportOptions {
   /** Port 0 picks a free port. Clients omit this, because they only dial. */
-  readonly listen?: HostPort
+  readonly listen?: Address
   readonly clock: Clock
   /** Used only for jitter. Randomly seeded by default. */
   readonly random?: Random

@@ -4,7 +4,7 @@ import { assert, CordilleraError, isClientId, type NodeId, SeededRandom } from '
 import { Login } from '@cordillera/ranges'
 import { ClientBudget } from '../client-budget.js'
 import type { NodeIdentity, Transport, TransportHandlers } from '../transport-port.js'
-import { type HostPort, parseAddress } from './address.js'
+import { type Address, parseAddress } from './address.js'
 import { decideLogin } from './client-login.js'
 import { ClientSockets } from './client-sockets.js'
 import { answerGuest } from './guest-answer.js'
@@ -36,7 +36,7 @@ export class WebSocketTransport implements Transport {
   #mesh: Mesh | undefined
   #clients: ClientSockets | undefined
   #peers: ReadonlyMap<NodeId, string> = new Map()
-  #address: HostPort | undefined
+  #address: Address | undefined
   #closed: Promise<void> | undefined
   #guests = 0
 
@@ -52,7 +52,7 @@ export class WebSocketTransport implements Transport {
   }
 
   /** The bound address. Undefined before `start`. */
-  get address(): HostPort | undefined {
+  get address(): Address | undefined {
     return this.#address
   }
 

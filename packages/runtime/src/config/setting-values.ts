@@ -1,5 +1,5 @@
 import { isIP } from 'node:net'
-import { type Address, tryParseAddress } from './address.js'
+import { type Address, tryParseAddress } from '@cordillera/rpc'
 import { LOG_LEVELS } from './log-level.js'
 import { MEMORY_MIB_MAX, MEMORY_MIB_MIN } from './memory-plan.js'
 import type { Setting } from './settings.js'

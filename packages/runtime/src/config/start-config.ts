@@ -1,7 +1,7 @@
 import { resolve } from 'node:path'
 import { FOUNDER_LISTEN_MS, type FoundingConfig, foundingFromList, type NodeConfig } from '@cordillera/node'
+import { type Address, formatAddress, isLoopback } from '@cordillera/rpc'
 import { invalidConfig } from '../errors.js'
-import { type Address, formatAddress, isLoopback } from './address.js'
 import type { LogLevel } from './log-level.js'
 import { serverMemoryMiB } from './memory-plan.js'
 import type { startSettings } from './setting-values.js'

@@ -1,5 +1,5 @@
 import type { NodeId } from '@cordillera/base'
-import { type Address, formatAddress } from '../config/address.js'
+import { type Address, formatAddress } from '@cordillera/rpc'
 import { MEMORY_MIB_MIN, serverMemoryMiB } from '../config/memory-plan.js'
 import { PROCESSES_MAX } from '../config/setting-values.js'
 import type { StartConfig } from '../config/start-config.js'

@@ -3,10 +3,15 @@ import { CordilleraError, everyTick, type Logger, sleep } from '@cordillera/base
 import { CordilleraNode, isGreeting, NODE_METRICS, type NodeConfig, type NodePorts } from '@cordillera/node'
 import { Authenticator } from '@cordillera/ranges'
 import { defaultReplicasLimits } from '@cordillera/replicas'
-import { defaultTransportLimits, type TransportLimits, WebSocketTransport } from '@cordillera/rpc'
+import {
+  type Address,
+  defaultTransportLimits,
+  formatAddress,
+  type TransportLimits,
+  WebSocketTransport,
+} from '@cordillera/rpc'
 import type { HttpServer } from '@cordillera/server'
 import type { SyncSample } from '@cordillera/storage'
-import { type Address, formatAddress } from '../config/address.js'
 import { readClusterSecret } from '../config/cluster-secret.js'
 import { availableBytes, intentBytesMax, planMemory, valueBytesMax } from '../config/memory-plan.js'
 import { advertisedHttp, type StartConfig } from '../config/start-config.js'
@@ -24,7 +29,7 @@ import { release, version } from '../version.js'
 import { startWithRepair } from './accept-damage.js'
 import { DataDirectory } from './data-directory.js'
 import { LastExitFile } from './last-exit.js'
-import { MemoryWatch } from './memory-watch.js'
+import { MemoryMonitor } from './memory-monitor.js'
 import { restoreProgress, trackProgress } from './progress-file.js'
 import { Recorder } from './recorder.js'
 
@@ -132,7 +137,7 @@ async function startOnce(
     logger,
     limits,
   })
-  const memoryWatch = await MemoryWatch.start(config.dataPath, clock, logger)
+  const memoryMonitor = await MemoryMonitor.start(config.dataPath, clock, logger)
   try {
     const listensNow = siblings === undefined || siblings.plan.role === 'opening'
     const httpAddress = listensNow ? await listen(server, config.http, logger) : config.http
@@ -173,7 +178,7 @@ async function startOnce(
         logger,
         observer,
         security,
-        memory: () => memoryWatch.report(),
+        memory: () => memoryMonitor.report(),
         authenticator,
         diagnostics: recorder,
       },
@@ -182,7 +187,7 @@ async function startOnce(
     recorder.sample()
     void node.failed.then((error) => {
       server.gate.fail(error.message)
-      void memoryWatch.close()
+      void memoryMonitor.close()
       // With a stalled disk the process may be slow to exit, so disconnect the clients now.
       void server.close(0)
     })
@@ -201,12 +206,12 @@ async function startOnce(
         await siblings.together('drained', node.drain(DRAIN_TIMEOUT_MS), DRAIN_TIMEOUT_MS)
       }
       // A stalled disk must not hold up the stop.
-      void memoryWatch.close()
+      void memoryMonitor.close()
       await stopNode()
     }
     return { httpAddress, node, failed: node.failed, leaveBalancers, pin, stop }
   } catch (error) {
-    await Promise.allSettled([server.close(0), transport.close(), memoryWatch.close(), directory.close()])
+    await Promise.allSettled([server.close(0), transport.close(), memoryMonitor.close(), directory.close()])
     throw listenError(error, formatAddress(config.peer), '--peer')
   }
 }

@@ -141,7 +141,7 @@ function waiting({ address, node, replicas }: SimulatedNode): string[] {
 
 function queuesOf({ isIdle, core, descriptor, state }: Replica): ReplicaQueues {
   const { lastIndex, commitIndex, appliedIndex } = core
-  const { transactions } = state.dedupTable
+  const { transactions } = state.metadata
   const intentsAndRecords = [...transactions.intents(), ...transactions.records()].length
   return { rangeId: descriptor.rangeId, isIdle, lastIndex, commitIndex, appliedIndex, intentsAndRecords }
 }

@@ -332,7 +332,7 @@ describe('splits and merges', () => {
     const replicas = [{ replicaId: 100 + rangeId, nodeId: 1, type: 'voter' as const }]
     return { rangeId, start, end, epoch: { version, confVersion: 1 }, replicas }
   }
-  const dedupTable = { encode: () => new Uint8Array(0) }
+  const metadata = { encode: () => new Uint8Array(0) }
   let replicaId = 10
 
   /** A replica that has applied the entry at `index`. */
@@ -349,7 +349,7 @@ describe('splits and merges', () => {
     return checker
   }
 
-  const right = (descriptor: Descriptor) => ({ descriptor, appliedIndex: 1, appliedTerm: 1, dedupTable })
+  const right = (descriptor: Descriptor) => ({ descriptor, appliedIndex: 1, appliedTerm: 1, metadata })
 
   it('pass if the ranges cover every key once', () => {
     const checker = world(range(2, '', 'm', 1), range(3, 'm', null, 1))
@@ -387,7 +387,7 @@ describe('splits and merges', () => {
     merged.onMerged(at(range(2, '', null, 3), 5), right(range(3, 'm', null, 2)))
     merged.onMerged(at(range(2, '', null, 3), 5), {
       ...right(range(3, 'm', null, 2)),
-      dedupTable: { encode: () => new Uint8Array([0]) },
+      metadata: { encode: () => new Uint8Array([0]) },
     })
     expect(merged.violations).toEqual([expect.stringContaining('merge: ')])
   })

@@ -32,8 +32,8 @@ interface HasDescriptor {
   readonly descriptor: Descriptor
 }
 
-interface HasDedupTable {
-  readonly dedupTable: { encode(protocol: number): Uint8Array }
+interface HasMetadata {
+  readonly metadata: { encode(protocol: number): Uint8Array }
 }
 
 type CheckedReady = Pick<
@@ -175,11 +175,11 @@ export class RaftChecker {
     this.#checkTiling()
   }
 
-  onMerged(replica: CheckedReplica & HasDescriptor, right: HasDescriptor & HasDedupTable): void {
+  onMerged(replica: CheckedReplica & HasDescriptor, right: HasDescriptor & HasMetadata): void {
     const { descriptor, state } = replica
     const at = `${historyOf(descriptor)}:${state.appliedIndex}`
-    const dedupTable = Buffer.from(right.dedupTable.encode(PROTOCOL_NEWEST)).toString('hex')
-    const whole = `${textOf(descriptor)} ${textOf(right.descriptor)} ${dedupTable}`
+    const metadata = Buffer.from(right.metadata.encode(PROTOCOL_NEWEST)).toString('hex')
+    const whole = `${textOf(descriptor)} ${textOf(right.descriptor)} ${metadata}`
     const known = this.#merges.get(at)
     if (known === undefined) this.#merges.set(at, whole)
     else if (known !== whole) this.#fail(`merge: ${whole} here and ${known} there`, replica)

@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { ByteReader, type Key, PROTOCOL_NEWEST, silentLogger } from '@cordillera/base'
 import { ClusterClient } from '@cordillera/node'
-import { type DedupTable, keyspacePrefix, spanContains } from '@cordillera/ranges'
+import { keyspacePrefix, type RangeMetadata, spanContains } from '@cordillera/ranges'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { SimulatedCluster } from '../environment/simulated-cluster.js'
 import { ProcessClock } from '../environment/virtual-clock.js'
@@ -171,13 +171,13 @@ describe('a client', () => {
     expect(await until(pair[0]!.get(KEYS[1]!))).toBe(String(increments))
     const replicas = cluster.machines.flatMap((machine) => machine.replicas)
     const counting = replicas.filter(({ descriptor }) => spanContains(descriptor, KEYS[1]!))
-    expect(counting.map(({ state }) => sessionsIn(state.dedupTable))).toEqual([2, 2, 2])
+    expect(counting.map(({ state }) => sessionsIn(state.metadata))).toEqual([2, 2, 2])
     expect(cluster.failures).toEqual([])
   }, 60_000)
 })
 
-function sessionsIn(dedupTable: DedupTable): number {
-  const reader = new ByteReader(dedupTable.encode(PROTOCOL_NEWEST))
+function sessionsIn(metadata: RangeMetadata): number {
+  const reader = new ByteReader(metadata.encode(PROTOCOL_NEWEST))
   reader.u8()
   const [, , sessions] = [reader.varint(), reader.varint(), reader.varint()]
   return sessions

@@ -37,7 +37,7 @@ test.for([
     void node.router.transactions.commit({ at, mutations, reads }, clock.now() + 20_000)
     const records = (): TransactionRecord[] => {
       const replicas = machines.filter(({ node }) => node !== undefined).flatMap((machine) => machine.replicas)
-      return replicas.flatMap(({ state: { dedupTable } }) => [...dedupTable.transactions.records()])
+      return replicas.flatMap(({ state: { metadata } }) => [...metadata.transactions.records()])
     }
     expect(await clock.runUntil(() => records().some((record) => record.state === state), 2_000)).toBe(true)
     coordinator.crash('killed')

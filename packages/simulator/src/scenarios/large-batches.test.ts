@@ -30,7 +30,7 @@ async function start(nodes = 3, valueBytesMax = Number.POSITIVE_INFINITY) {
   const tables = (): TransactionTable[] =>
     machines
       .filter(({ node }) => node !== undefined)
-      .flatMap(({ replicas }) => replicas.map(({ state }) => state.dedupTable.transactions))
+      .flatMap(({ replicas }) => replicas.map(({ state }) => state.metadata.transactions))
   const scan = (limit = 1_000, reverse = false) => {
     const plan = { ...span, reverse, limit, bytesMax: 1 << 20, values: false, at: 0 }
     return cluster.settle(machines[0]!.node!.router.scan(plan, clock.now() + 20_000), 20_000)

@@ -58,7 +58,7 @@ test('a follower does not read past an intent, whose transaction may have commit
   const { cluster, follower, replica, router, read, killOthers } = await start()
   const mutations = [`${PREFIX}1`, KEY].map((key) => ({ kind: 'put' as const, key, value: Buffer.from('new') }))
   router.transactions.write(mutations, follower.clock.now() + 5_000).catch(() => {})
-  expect(await cluster.clock.runUntil(() => replica.state.dedupTable.transactions.hasIntents, 1_000)).toBe(true)
+  expect(await cluster.clock.runUntil(() => replica.state.metadata.transactions.hasIntents, 1_000)).toBe(true)
   killOthers()
   expect(await read(5_000)).toBe('UNAVAILABLE')
 })

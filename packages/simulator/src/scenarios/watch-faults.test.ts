@@ -37,7 +37,7 @@ describe('a watch under faults', { timeout: 60_000 }, () => {
     const client = await world.connect()
     const mutations = ['7', 'z'].map((key) => ({ kind: 'put', key: PREFIX + key, value: Buffer.from('t') }) as const)
     client.router.transactions.write(mutations, world.deadlineMs).catch(() => {})
-    const { transactions } = world.replicaOf(world.leaderOf('7'), '7')!.state.dedupTable
+    const { transactions } = world.replicaOf(world.leaderOf('7'), '7')!.state.metadata
     await world.until(() => [...transactions.records()].some(({ state }) => state === 'committed'))
     client.router.close()
     for (let i = 0; i < 20; i++) await world.put('1', `${i}`)
@@ -149,7 +149,7 @@ describe('a watch under faults', { timeout: 60_000 }, () => {
     const value = Buffer.alloc(1 << 19)
     const mutations = Array.from({ length: 48 }, (_, i) => ({ kind: 'put', key: `${PREFIX}k${i}`, value }) as const)
     client.router.transactions.write(mutations, world.deadlineMs).catch(() => {})
-    await world.until(() => world.replicaOf(world.leaderOf('1'), '1')!.state.dedupTable.transactions.bytes > 6 << 20)
+    await world.until(() => world.replicaOf(world.leaderOf('1'), '1')!.state.metadata.transactions.bytes > 6 << 20)
     client.router.close()
     await world.settle(client.close())
     await world.put('1', 'a')

@@ -15,7 +15,7 @@ const state = {
   replicaId: id,
   appliedIndex: fc.nat(),
   appliedTerm: fc.nat(),
-  dedupChecksum: fc.nat(2 ** 32 - 1),
+  metadataChecksum: fc.nat(2 ** 32 - 1),
   descriptor: fc.record({
     rangeId: id,
     start: fc.constant('a'),

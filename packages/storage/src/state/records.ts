@@ -16,7 +16,7 @@ import { type Descriptor, PREFIXED_KEY_BYTES_MAX, readDescriptor, type Span, wri
  * `CORRUPT`.
  *
  * - Removed replica: `u8 kind, varint replicaId`.
- * - Live replica: adds `varint appliedIndex, varint appliedTerm, u32 dedupChecksum, descriptor`.
+ * - Live replica: adds `varint appliedIndex, varint appliedTerm, u32 metadataChecksum, descriptor`.
  * - Installing replica: further adds the span to clear, `key start, u8 bounded, [key end]`.
  * - Store: `varint count, u32 digest, varint safePoint`.
  */
@@ -31,8 +31,8 @@ export interface LiveRecord {
   readonly appliedIndex: LogIndex
   readonly appliedTerm: Term
   readonly descriptor: Descriptor
-  /** 0 if no dedup table has been written yet. */
-  readonly dedupChecksum: number
+  /** 0 if no metadata has been written yet. */
+  readonly metadataChecksum: number
 }
 
 /** A fully staged snapshot is replacing the replica's data. */
@@ -64,7 +64,7 @@ export function encodeReplicaRecord(record: ReplicaRecord, protocol: number): Ui
   const writer = new ByteWriter(128, protocol)
   writer.stamp().u8(KINDS[record.kind]).varint(record.replicaId)
   if (record.kind !== 'removed') {
-    writer.varint(record.appliedIndex).varint(record.appliedTerm).u32(record.dedupChecksum)
+    writer.varint(record.appliedIndex).varint(record.appliedTerm).u32(record.metadataChecksum)
     writeDescriptor(writer, record.descriptor)
   }
   if (record.kind === 'installing') writeSpan(writer, record.clears)
@@ -82,8 +82,8 @@ export function decodeReplicaRecord(bytes: Uint8Array): ReplicaRecord {
   if (kind !== KINDS.live && kind !== KINDS.installing) throw malformed('replica record', `kind ${kind} is unknown`)
   const appliedIndex = reader.varint()
   const appliedTerm = reader.varint()
-  const dedupChecksum = reader.u32()
-  const indexes = { replicaId, appliedIndex, appliedTerm, descriptor: readDescriptor(reader), dedupChecksum }
+  const metadataChecksum = reader.u32()
+  const indexes = { replicaId, appliedIndex, appliedTerm, descriptor: readDescriptor(reader), metadataChecksum }
   const record: ReplicaRecord =
     kind === KINDS.live ? { kind: 'live', ...indexes } : { kind: 'installing', ...indexes, clears: readSpan(reader) }
   reader.end()
@@ -119,7 +119,7 @@ export function recordChecksum(bytes: Uint8Array): number {
 }
 
 /** Never 0, which stands for a missing table. */
-export function dedupChecksum(bytes: Uint8Array): number {
+export function metadataChecksum(bytes: Uint8Array): number {
   return crc32(bytes) || 1
 }
 

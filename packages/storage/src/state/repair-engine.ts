@@ -1,12 +1,12 @@
 import { Buffer } from 'node:buffer'
 import type { CurrentProtocol, Key, LogIndex, ReplicaId, Term } from '@cordillera/base'
-import { DedupTable, decodeStoredValue, encodeStoredValue, spansOverlap } from '@cordillera/ranges'
+import { decodeStoredValue, encodeStoredValue, RangeMetadata, spansOverlap } from '@cordillera/ranges'
 import { CheckedEngine } from './engine/checked-engine.js'
-import { CHANGES, dataKey, dedupKey, isData, REPLICA_RECORDS, STORE_RECORD_KEY } from './engine/engine-keys.js'
+import { CHANGES, dataKey, isData, metadataKey, REPLICA_RECORDS, STORE_RECORD_KEY } from './engine/engine-keys.js'
 import { chunksOf } from './engine/read-rows.js'
 import { tryOpenRow } from './engine/row-checksum.js'
 import type { EngineBatch, StateEngine } from './engine/state-engine.js'
-import { decodeReplicaRecord, decodeStoreRecord, dedupChecksum, type LiveRecord, tombstone } from './records.js'
+import { decodeReplicaRecord, decodeStoreRecord, type LiveRecord, metadataChecksum, tombstone } from './records.js'
 import { ReplicaCatalog, type ReplicaIdentity } from './replica-catalog.js'
 
 export interface EngineRepair {
@@ -44,7 +44,7 @@ export async function repairEngine(engine: StateEngine, repair: EngineRepair): P
   for (const { replicaId, descriptor } of repair.replicas) {
     if (records.some((one) => one.replicaId === replicaId || spansOverlap(one.descriptor, descriptor))) continue
     if (removed.has(replicaId)) continue
-    records.push({ kind: 'live', replicaId, descriptor, appliedIndex: 0, appliedTerm: 0, dedupChecksum: 0 })
+    records.push({ kind: 'live', replicaId, descriptor, appliedIndex: 0, appliedTerm: 0, metadataChecksum: 0 })
   }
   for (const replicaId of repair.removed) removed.add(replicaId)
   const batch = checked.batch()
@@ -56,13 +56,13 @@ export async function repairEngine(engine: StateEngine, repair: EngineRepair): P
     const { replicaId } = record
     const { index, term } = repair.compacted(replicaId)
     const applied = index > record.appliedIndex ? { appliedIndex: index, appliedTerm: term } : {}
-    const dedupTable = checked.get(dedupKey(replicaId))
-    const isIntact = dedupTable !== undefined && dedupChecksum(dedupTable) === record.dedupChecksum
-    if (!isIntact) batch.delete(dedupKey(replicaId))
+    const metadata = checked.get(metadataKey(replicaId))
+    const isIntact = metadata !== undefined && metadataChecksum(metadata) === record.metadataChecksum
+    if (!isIntact) batch.delete(metadataKey(replicaId))
     return {
       ...record,
       ...applied,
-      dedupChecksum: isIntact ? stopRecording(batch, replicaId, dedupTable, repair.protocol) : 0,
+      metadataChecksum: isIntact ? stopRecording(batch, replicaId, metadata, repair.protocol) : 0,
     }
   })
   for (const { replicaId } of records) removed.delete(replicaId)
@@ -78,18 +78,18 @@ export async function repairEngine(engine: StateEngine, repair: EngineRepair): P
   return rows
 }
 
-/** No watch may continue across lost writes. Returns the new checksum of the dedup table. */
+/** No watch may continue across lost writes. Returns the new checksum of the metadata. */
 function stopRecording(
   batch: EngineBatch,
   replicaId: ReplicaId,
   stored: Uint8Array,
   protocol: CurrentProtocol,
 ): number {
-  const table = DedupTable.decode(stored)
+  const table = RangeMetadata.decode(stored)
   table.recording = undefined
   const bytes = table.encode(protocol.current)
-  batch.put(dedupKey(replicaId), bytes)
-  return dedupChecksum(bytes)
+  batch.put(metadataKey(replicaId), bytes)
+  return metadataChecksum(bytes)
 }
 
 /** Skips numbers whose allocation may have been lost. */

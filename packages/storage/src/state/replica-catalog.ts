@@ -7,19 +7,19 @@ import {
   type Term,
   type Version,
 } from '@cordillera/base'
-import { DedupTable, type Descriptor, type Span, spansOverlap } from '@cordillera/ranges'
-import { dedupKey, REPLICA_RECORDS, replicaRecordKey, STORE_RECORD_KEY } from './engine/engine-keys.js'
+import { type Descriptor, RangeMetadata, type Span, spansOverlap } from '@cordillera/ranges'
+import { metadataKey, REPLICA_RECORDS, replicaRecordKey, STORE_RECORD_KEY } from './engine/engine-keys.js'
 import type { EngineWriter } from './engine/engine-writer.js'
 import { chunksOf, firstRows } from './engine/read-rows.js'
 import type { EngineBatch, StateEngine } from './engine/state-engine.js'
 import {
   decodeReplicaRecord,
   decodeStoreRecord,
-  dedupChecksum,
   encodeReplicaRecord,
   encodeStoreRecord,
   type InstallingRecord,
   type LiveRecord,
+  metadataChecksum,
   type ReplicaRecord,
   recordChecksum,
 } from './records.js'
@@ -33,7 +33,7 @@ export interface ReplicaState {
   /** The applied index that survives a crash. Replay must start right after it. */
   readonly flushedIndex: LogIndex
   /** The caller updates it for each entry before calling `StateStore.apply`. */
-  readonly dedupTable: DedupTable
+  readonly metadata: RangeMetadata
   /** Keys deleted since the store was opened. */
   readonly deletes: number
 }
@@ -51,7 +51,7 @@ export interface LiveReplica extends ReplicaState {
   appliedIndex: LogIndex
   appliedTerm: Term
   flushedIndex: LogIndex
-  dedupTable: DedupTable
+  metadata: RangeMetadata
   deletes: number
   /** Has applied an entry since the last flush started. */
   dirty: boolean
@@ -59,10 +59,10 @@ export interface LiveReplica extends ReplicaState {
   sealed: boolean
   /** Whether it is never flushed again; see `StateStore.excludeFromFlushes`. */
   excluded: boolean
-  /** The value of `dedupTable.changes` when the table was last written. */
-  dedupChangesWritten: number
-  dedupChecksum: number
-  /** The value of `dedupTable.tenMinutesAgo` at the last flush, or lower. */
+  /** The value of `metadata.changes` when it was last written. */
+  metadataChangesWritten: number
+  metadataChecksum: number
+  /** The value of `metadata.dedupTable.tenMinutesAgo` at the last flush, or lower. */
   flushedTenMinutesAgo: Version
 }
 
@@ -154,7 +154,7 @@ export class ReplicaCatalog {
       if (before === undefined) count++
       digest = (digest - (before ?? 0) + checksum) >>> 0
       checksums.set(record.replicaId, checksum)
-      if (record.kind === 'removed') batch.delete(dedupKey(record.replicaId))
+      if (record.kind === 'removed') batch.delete(metadataKey(record.replicaId))
       batch.put(replicaRecordKey(record.replicaId), bytes)
     }
     batch.put(STORE_RECORD_KEY, encodeStoreRecord({ count, digest, safePoint: this.safePoint }, this.protocol.current))
@@ -176,15 +176,15 @@ export class ReplicaCatalog {
     this.#digest = (this.#digest + checksum) >>> 0
     if (record.kind === 'removed') this.removed.add(record.replicaId)
     if (record.kind === 'installing') this.installing.push(record)
-    if (record.kind === 'live') this.live.set(record.replicaId, liveReplica(record, readDedupTable(engine, record)))
+    if (record.kind === 'live') this.live.set(record.replicaId, liveReplica(record, readMetadata(engine, record)))
   }
 }
 
 export function newRecord({ replicaId, descriptor, applied: { index, term } }: NewReplica): LiveRecord {
-  return { kind: 'live', replicaId, descriptor, appliedIndex: index, appliedTerm: term, dedupChecksum: 0 }
+  return { kind: 'live', replicaId, descriptor, appliedIndex: index, appliedTerm: term, metadataChecksum: 0 }
 }
 
-export function liveReplica(record: LiveRecord, dedupTable: DedupTable): LiveReplica {
+export function liveReplica(record: LiveRecord, metadata: RangeMetadata): LiveReplica {
   const { replicaId, descriptor, appliedIndex, appliedTerm } = record
   return {
     replicaId,
@@ -192,38 +192,38 @@ export function liveReplica(record: LiveRecord, dedupTable: DedupTable): LiveRep
     appliedIndex,
     appliedTerm,
     flushedIndex: appliedIndex,
-    dedupTable,
+    metadata,
     deletes: 0,
     dirty: false,
     sealed: false,
     excluded: false,
-    dedupChangesWritten: dedupTable.changes,
-    dedupChecksum: record.dedupChecksum,
-    flushedTenMinutesAgo: dedupTable.tenMinutesAgo,
+    metadataChangesWritten: metadata.changes,
+    metadataChecksum: record.metadataChecksum,
+    flushedTenMinutesAgo: metadata.dedupTable.tenMinutesAgo,
   }
 }
 
 /**
- * Returns the encoded dedup table, or undefined if it is unchanged. Updates `dedupChecksum` and
+ * Returns the encoded metadata, or undefined if it is unchanged. Updates `metadataChecksum` and
  * marks the table as written, so the caller must store the returned bytes.
  */
-export function takeChangedDedupTable(replica: LiveReplica, protocol: number): Uint8Array | undefined {
-  const { dedupTable } = replica
-  if (dedupTable.changes === replica.dedupChangesWritten) return undefined
-  const bytes = dedupTable.encode(protocol)
-  replica.dedupChangesWritten = dedupTable.changes
-  replica.flushedTenMinutesAgo = dedupTable.tenMinutesAgo
-  replica.dedupChecksum = dedupChecksum(bytes)
+export function takeChangedMetadata(replica: LiveReplica, protocol: number): Uint8Array | undefined {
+  const { metadata } = replica
+  if (metadata.changes === replica.metadataChangesWritten) return undefined
+  const bytes = metadata.encode(protocol)
+  replica.metadataChangesWritten = metadata.changes
+  replica.flushedTenMinutesAgo = metadata.dedupTable.tenMinutesAgo
+  replica.metadataChecksum = metadataChecksum(bytes)
   return bytes
 }
 
-function readDedupTable(engine: StateEngine, record: LiveRecord): DedupTable {
-  if (record.dedupChecksum === 0) return new DedupTable()
-  const bytes = engine.get(dedupKey(record.replicaId))
-  if (bytes === undefined || dedupChecksum(bytes) !== record.dedupChecksum) {
-    throw corrupt(`the dedup table of replica ${record.replicaId} does not match its record`)
+function readMetadata(engine: StateEngine, record: LiveRecord): RangeMetadata {
+  if (record.metadataChecksum === 0) return new RangeMetadata()
+  const bytes = engine.get(metadataKey(record.replicaId))
+  if (bytes === undefined || metadataChecksum(bytes) !== record.metadataChecksum) {
+    throw corrupt(`the metadata of replica ${record.replicaId} does not match its record`)
   }
-  return DedupTable.decode(bytes)
+  return RangeMetadata.decode(bytes)
 }
 
 function corrupt(why: string): CordilleraError {

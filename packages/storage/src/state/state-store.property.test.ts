@@ -261,14 +261,14 @@ class History {
     const tenMinutesAgo = Math.max(0, this.#version - 20)
     model.log.push({
       writes: named,
-      ageMs: Math.max(tenMinutesAgo, this.#store.replicas.get(id)!.dedupTable.tenMinutesAgo),
+      ageMs: Math.max(tenMinutesAgo, this.#store.replicas.get(id)!.metadata.dedupTable.tenMinutesAgo),
     })
     const writes = named.map(([key, value, version, expiresAt]) => {
       const ttlMs = expiresAt === 0 ? undefined : (expiresAt - version) / TIMESTAMPS_PER_MS
       return Write.of(key, version, value === null ? undefined : Buffer.from(value), ttlMs)
     })
     const replica = this.#store.replicas.get(id)!
-    replica.dedupTable.advance(tenMinutesAgo)
+    replica.metadata.dedupTable.advance(tenMinutesAgo)
     this.#store.apply(replica, lastIndex(model), 1, writes, replica.descriptor, recordsOf(named))
     play(this.#twin, named)
     this.#moments.add(textOf(this.#indexes()))
@@ -281,7 +281,7 @@ class History {
     const writes = entries.flatMap((one) => one.writes).sort(([, , one], [, , other]) => one - other)
     const last = new Map(recordsOf(writes).map((record) => [record.id + record.key, record]))
     for (const [id, { start, end }] of this.#models) {
-      const { tenMinutesAgo } = this.#store.replicas.get(id)!.dedupTable
+      const { tenMinutesAgo } = this.#store.replicas.get(id)!.metadata.dedupTable
       for (const record of last.values()) {
         if (record.key < start || (end !== null && record.key >= end)) continue
         const found = this.#store.idempotencyRecordOf(record.key, record.id) as IdempotencyRecord | undefined
@@ -305,7 +305,7 @@ class History {
     const replica = this.#store.replicas.get(id)!
     const { descriptor } = replica
     const epoch = { version: descriptor.epoch.version + 1, confVersion: 1 }
-    const { tenMinutesAgo: ageMs } = replica.dedupTable
+    const { tenMinutesAgo: ageMs } = replica.metadata.dedupTable
     model.log.push({ writes: [], right, ageMs })
     this.#models.set(right, { start: key, end: model.end, base: 1, baseAgeMs: ageMs, log: [] })
     const left = { ...descriptor, end: key, epoch }
@@ -313,7 +313,7 @@ class History {
     const created = { replicaId: right, descriptor: half, applied: { index: 1, term: 1 } }
     const state = this.#store.applySplit(replica, lastIndex(model), 1, left, created)
     model.end = key
-    expect(state.dedupTable.encode(PROTOCOL_NEWEST)).toEqual(replica.dedupTable.encode(PROTOCOL_NEWEST))
+    expect(state.metadata.encode(PROTOCOL_NEWEST)).toEqual(replica.metadata.encode(PROTOCOL_NEWEST))
     expect(this.#store.mayCreate(right)).toBe(false)
     this.#moments.add(textOf(this.#indexes()))
   }
@@ -325,7 +325,7 @@ class History {
     if (right === undefined) return
     const [left, absorbed] = [this.#store.replicas.get(id)!, this.#store.replicas.get(right)!]
     if (absorbed.flushedIndex === 0 && right > descriptors.length) return
-    const ageMs = Math.max(left.dedupTable.tenMinutesAgo, absorbed.dedupTable.tenMinutesAgo)
+    const ageMs = Math.max(left.metadata.dedupTable.tenMinutesAgo, absorbed.metadata.dedupTable.tenMinutesAgo)
     model.log.push({ writes: [], right, ageMs })
     const version = Math.max(left.descriptor.epoch.version, absorbed.descriptor.epoch.version) + 1
     const whole = { ...left.descriptor, end: absorbed.descriptor.end, epoch: { version, confVersion: 1 } }
@@ -384,12 +384,12 @@ class History {
     }
     const entries: Applied[] = [...this.#gone.values()].flatMap(({ log }) => log)
     for (const [id, model] of this.#models) {
-      const { descriptor, flushedIndex, appliedIndex, dedupTable } = this.#store.replicas.get(id)!
+      const { descriptor, flushedIndex, appliedIndex, metadata } = this.#store.replicas.get(id)!
       expect(flushedIndex).toBe(appliedIndex)
       model.log.length = appliedIndex - model.base
       model.end = descriptor.end
       expect(descriptor.start).toBe(model.start)
-      expect(dedupTable.tenMinutesAgo).toBe(model.log.at(-1)?.ageMs ?? model.baseAgeMs)
+      expect(metadata.dedupTable.tenMinutesAgo).toBe(model.log.at(-1)?.ageMs ?? model.baseAgeMs)
       entries.push(...model.log)
     }
     this.#twin = new Map()

@@ -2,7 +2,7 @@ import { Buffer } from 'node:buffer'
 import { type Key, ManualClock, silentLogger } from '@cordillera/base'
 import { type Descriptor, type ScanPlan, Write } from '@cordillera/ranges'
 import { describe, expect, it } from 'vitest'
-import { dataKey, dedupKey, replicaRecordKey, STORE_RECORD_KEY } from './engine/engine-keys.js'
+import { dataKey, metadataKey, replicaRecordKey, STORE_RECORD_KEY } from './engine/engine-keys.js'
 import { MemoryEngine } from './engine/memory-engine.js'
 import type { NewReplica, ReplicaState } from './replica-catalog.js'
 import { StateStore } from './state-store.js'
@@ -72,7 +72,7 @@ class Fixture {
     const writes = Object.entries(values).map(([key, value]) =>
       Write.of(key, version, value === null ? undefined : Buffer.from(value)),
     )
-    replica.dedupTable.advance(version)
+    replica.metadata.dedupTable.advance(version)
     this.store.apply(replica, version, 3, writes)
   }
 
@@ -595,22 +595,22 @@ describe('opening', () => {
 
   it('detects an altered dedup table', () =>
     damage((engine) => {
-      const bytes = engine.get(dedupKey(1))!
+      const bytes = engine.get(metadataKey(1))!
       bytes[1]! ^= 1
-      return [dedupKey(1), bytes]
+      return [metadataKey(1), bytes]
     }))
 
-  it('detects a missing dedup table', () => damage(() => [dedupKey(1), undefined]))
+  it('detects a missing dedup table', () => damage(() => [metadataKey(1), undefined]))
 
   it('detects a stale dedup table', async () => {
     const fixture = await Fixture.start()
     fixture.apply(1, { b: 'x' })
     await fixture.flush()
-    const old = fixture.engine.get(dedupKey(1))!
+    const old = fixture.engine.get(metadataKey(1))!
     fixture.apply(1, { b: 'y' })
     await fixture.flush()
     const batch = fixture.engine.batch()
-    batch.put(dedupKey(1), old)
+    batch.put(metadataKey(1), old)
     await fixture.clock.run(batch.write())
     await expect(fixture.crash()).rejects.toMatchObject({ code: 'STATE_DAMAGED' })
   })

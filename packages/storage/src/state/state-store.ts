@@ -13,11 +13,11 @@ import {
 } from '@cordillera/base'
 import {
   type Change,
-  DedupTable,
   type Descriptor,
   decodeStoredValue,
   type IdempotencyRecord,
   isExpired,
+  RangeMetadata,
   type Recording,
   type ScanPage,
   type ScanPlan,
@@ -31,7 +31,7 @@ import {
 import { ChangeLog } from './changes/change-log.js'
 import { RecentExpiries } from './changes/recent-expiries.js'
 import { CheckedEngine } from './engine/checked-engine.js'
-import { dataKey, dataSpan, dedupKey, RANGE_COLUMNS } from './engine/engine-keys.js'
+import { dataKey, dataSpan, metadataKey, RANGE_COLUMNS } from './engine/engine-keys.js'
 import { EngineWriter } from './engine/engine-writer.js'
 import { readFailure } from './engine/read-failure.js'
 import type { StateEngine } from './engine/state-engine.js'
@@ -42,7 +42,7 @@ import { History } from './history.js'
 import { IdempotencyRecords } from './idempotency-records.js'
 import { Memtables, valueOfWrite } from './memtable/memtables.js'
 import { estimateMiddleKey, scanForMiddleKey } from './middle-key.js'
-import { dedupChecksum, tombstone } from './records.js'
+import { metadataChecksum, tombstone } from './records.js'
 import {
   type LiveReplica,
   liveReplica,
@@ -54,7 +54,7 @@ import {
 } from './replica-catalog.js'
 import { ScanSlots, scanPage } from './scan.js'
 import type { OutgoingSnapshot } from './snapshots/outgoing-snapshot.js'
-import { Snapshots } from './snapshots/snapshots.js'
+import { RaftSnapshots } from './snapshots/raft-snapshots.js'
 import type { StagedSnapshot } from './snapshots/staged-snapshot.js'
 
 export interface StateStoreOptions {
@@ -94,7 +94,7 @@ export class StateStore {
   readonly stats = { flushes: 0, entriesFlushed: 0, bytesFlushed: 0, historyFlushed: 0, engineReads: 0, slowReads: 0 }
   readonly #deps: StoreDeps
   readonly #flusher: Flusher
-  readonly #snapshots: Snapshots
+  readonly #snapshots: RaftSnapshots
   readonly #scanSlots: ScanSlots
   readonly #reads = new Set<Promise<unknown>>()
   #closing: Promise<void> | undefined
@@ -135,7 +135,7 @@ export class StateStore {
     this.#deps = deps
     this.#scanSlots = new ScanSlots(memoryBytesMax)
     this.#flusher = new Flusher(deps, flushPartBytesMax, this.stats)
-    this.#snapshots = new Snapshots(deps, this.#flusher)
+    this.#snapshots = new RaftSnapshots(deps, this.#flusher)
   }
 
   /** Whether this store has never used the id. */
@@ -211,7 +211,7 @@ export class StateStore {
       const records = added.map(newRecord)
       catalog.assertCreatable(records)
       await catalog.write(engine.batch(), [...records, ...removed.map(tombstone)], writer)
-      const created = records.map((record) => liveReplica(record, new DedupTable()))
+      const created = records.map((record) => liveReplica(record, new RangeMetadata()))
       for (const replica of created) catalog.live.set(replica.replicaId, replica)
       return created
     })
@@ -339,7 +339,7 @@ export class StateStore {
     changes: readonly Change[],
   ): void {
     const { memtables, recentExpiries } = this.#deps
-    const spans = replica.dedupTable.recording?.spans ?? []
+    const spans = replica.metadata.recording?.spans ?? []
     this.#deps.changes.add(changes)
     for (const { key, expiresAt } of writes) {
       if (expiresAt !== undefined && spanAt(spans, key) !== undefined) recentExpiries.add(key, expiresAt)
@@ -533,17 +533,17 @@ export class StateStore {
     old.sealed = true
     return writer.enqueue(async () => {
       await this.#flusher.flushNow()
-      const { appliedIndex, appliedTerm, dedupTable, descriptor: before } = old
+      const { appliedIndex, appliedTerm, metadata, descriptor: before } = old
       assert(!catalog.knows(replicaId), 'a replica id is never used again')
       assert(before.start === descriptor.start && before.end === descriptor.end, 'a successor has the same span')
       assert(!old.dirty, 'a reassigned replica is fully flushed')
       const batch = engine.batch()
-      const bytes = dedupTable.encode(catalog.protocol.current)
-      batch.put(dedupKey(replicaId), bytes)
+      const bytes = metadata.encode(catalog.protocol.current)
+      batch.put(metadataKey(replicaId), bytes)
       const applied = { index: appliedIndex, term: appliedTerm }
-      const record = { ...newRecord({ replicaId, descriptor, applied }), dedupChecksum: dedupChecksum(bytes) }
+      const record = { ...newRecord({ replicaId, descriptor, applied }), metadataChecksum: metadataChecksum(bytes) }
       await catalog.write(batch, [tombstone(old.replicaId), record], writer)
-      const successor = liveReplica(record, dedupTable)
+      const successor = liveReplica(record, metadata)
       catalog.live.set(replicaId, successor)
       return successor
     })

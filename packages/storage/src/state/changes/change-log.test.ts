@@ -41,7 +41,7 @@ class Fixture {
     const value = Buffer.alloc(bytes)
     const writes = [Write.of(key, version, value, ttlMs)]
     const recording = { spans: SPANS[at]!, applied: version, lastChange: version }
-    replica.dedupTable.recording = recording
+    replica.metadata.recording = recording
     this.store.apply(replica, replica.appliedIndex + 1, 1, writes)
     this.store.record(replica, recording, writes, [{ type: 'put', key, version, value }])
   }

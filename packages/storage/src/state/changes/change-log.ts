@@ -128,7 +128,7 @@ export class ChangeLog {
   /** Call before removing a healthy replica. Its successor gets no changes with its snapshot. */
   keepHistoryOf(replica: ReplicaState): void {
     const { rangeId } = replica.descriptor
-    const kept = (replica.dedupTable.recording?.spans ?? []).map(({ start, end, since }) => {
+    const kept = (replica.metadata.recording?.spans ?? []).map(({ start, end, since }) => {
       const span = { start, end }
       const gaps = this.#manifest.gaps.filter((gap) => spansOverlap(gap, span))
       return { start, end, since, through: appliedThrough(replica, span), rangeId, gaps }
@@ -341,8 +341,8 @@ export class ChangeLog {
   /** If the replicas have recorded anything, it was lost with the manifest. */
   #newManifest(): ChangeManifest {
     let collected = 0
-    for (const { dedupTable } of this.#deps.catalog.live.values()) {
-      collected = Math.max(collected, dedupTable.recording?.lastChange ?? 0)
+    for (const { metadata } of this.#deps.catalog.live.values()) {
+      collected = Math.max(collected, metadata.recording?.lastChange ?? 0)
     }
     this.#hasOrphans = collected > 0
     return { limits: WATCH_HISTORY, collected, gaps: [], runs: [] }
@@ -369,9 +369,9 @@ function cut(changes: Change[], through: Version, bytesMax: number): Version {
 }
 
 /** The replica has applied all changes of the span up to this version. */
-function appliedThrough({ descriptor, dedupTable }: ReplicaState, { start, end }: KeySpan): Version {
+function appliedThrough({ descriptor, metadata }: ReplicaState, { start, end }: KeySpan): Version {
   const hasSpan = descriptor.start <= start && end <= (descriptor.end ?? end)
-  let through = hasSpan ? (dedupTable.recording?.applied ?? 0) : 0
-  for (const { since } of dedupTable.transactions.intents()) through = Math.min(through, since)
+  let through = hasSpan ? (metadata.recording?.applied ?? 0) : 0
+  for (const { since } of metadata.transactions.intents()) through = Math.min(through, since)
   return through
 }

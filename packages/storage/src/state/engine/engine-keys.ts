@@ -12,7 +12,7 @@ import type { BoundedSpan } from './state-engine.js'
  * | `h` + escaped key + inverted version | an older value; see `History` |
  * | `i` + escaped key + 16-byte id | the outcome of a request with an idempotency key |
  * | `l` | a copy of the engine's list of lost keys |
- * | `m` + replica id | the replica's dedup table |
+ * | `m` + replica id | the replica's metadata |
  * | `p` + replica id + chunk number | a chunk of a staged snapshot |
  * | `r` + replica id | the replica's record or tombstone |
  * | `s` | the store record |
@@ -27,7 +27,7 @@ const BATCH_TAG = 'b'
 const DATA_TAG = 'd'
 const HISTORY_TAG = 'h'
 const IDEMPOTENCY_TAG = 'i'
-const DEDUP_TAG = 'm'
+const METADATA_TAG = 'm'
 const STAGED_TAG = 'p'
 const REPLICA_TAG = 'r'
 const CHANGE_TAG = 'w'
@@ -139,8 +139,8 @@ export function stagedSpan(replicaId: ReplicaId): Span {
   return { start: STAGED_TAG + hex(replicaId), end: STAGED_TAG + hex(replicaId + 1) }
 }
 
-export function dedupKey(replicaId: ReplicaId): Key {
-  return DEDUP_TAG + hex(replicaId)
+export function metadataKey(replicaId: ReplicaId): Key {
+  return METADATA_TAG + hex(replicaId)
 }
 
 export function replicaRecordKey(replicaId: ReplicaId): Key {

@@ -11,7 +11,7 @@ import { nextTurn } from '../../next-turn.js'
 import type { ChangeLog } from '../changes/change-log.js'
 import type { RecentExpiries } from '../changes/recent-expiries.js'
 import type { CheckedEngine } from '../engine/checked-engine.js'
-import { dataKey, dedupKey } from '../engine/engine-keys.js'
+import { dataKey, metadataKey } from '../engine/engine-keys.js'
 import type { EngineWriter } from '../engine/engine-writer.js'
 import type { BoundedSpan, EngineBatch } from '../engine/state-engine.js'
 import type { ExpiryIndex } from '../expiry-index.js'
@@ -21,7 +21,7 @@ import { ENTRY_OVERHEAD_BYTES, type SlotList } from '../memtable/memtable.js'
 import { type Memtables, valueOfWrite } from '../memtable/memtables.js'
 import { NO_SLOT, type Slot, type WriteTable } from '../memtable/write-table.js'
 import { type LiveRecord, tombstone } from '../records.js'
-import { type ReplicaCatalog, takeChangedDedupTable } from '../replica-catalog.js'
+import { type ReplicaCatalog, takeChangedMetadata } from '../replica-catalog.js'
 import { divideFlush, type FlushPart } from './flush-parts.js'
 import type { PendingFlush } from './pending-flush.js'
 import { fetchReplaced, findGap, getReplaced, NO_GAP, type ReplacedValue } from './replaced-values.js'
@@ -59,7 +59,7 @@ interface PartBatch {
   readonly batch: EngineBatch
   readonly records: readonly LiveRecord[]
   /** Kept out of `batch` until the previous part is written, so the engine can reuse its memory. */
-  readonly dedupTables: [key: Key, bytes: Uint8Array][]
+  readonly metadata: [key: Key, bytes: Uint8Array][]
   readonly slots: readonly SlotList[]
   /** Keys whose previous value is unreadable but may still be needed. */
   readonly lost: [key: Key, supersededAt: Version][]
@@ -172,7 +172,7 @@ export class Flusher {
     for (const part of parts) {
       const { batch, records } = part
       const { safePoint } = catalog
-      for (const [key, bytes] of part.dedupTables.splice(0)) batch.put(key, bytes)
+      for (const [key, bytes] of part.metadata.splice(0)) batch.put(key, bytes)
       await history.collect(batch, safePoint)
       await this.#putWrites(part, memtable.writes, safePoint)
       await this.#putUnreadHistory(part, safePoint)
@@ -203,14 +203,14 @@ export class Flusher {
 
   #startBatch({ replicas, slots }: FlushPart): PartBatch {
     const { engine, catalog } = this.#deps
-    const dedupTables: PartBatch['dedupTables'] = []
+    const metadata: PartBatch['metadata'] = []
     const records = replicas.map((replica): LiveRecord => {
-      const bytes = takeChangedDedupTable(replica, catalog.protocol.current)
-      const { replicaId, descriptor, appliedIndex, appliedTerm, dedupChecksum } = replica
-      if (bytes !== undefined) dedupTables.push([dedupKey(replicaId), bytes])
-      return { kind: 'live', replicaId, descriptor, appliedIndex, appliedTerm, dedupChecksum }
+      const bytes = takeChangedMetadata(replica, catalog.protocol.current)
+      const { replicaId, descriptor, appliedIndex, appliedTerm, metadataChecksum } = replica
+      if (bytes !== undefined) metadata.push([metadataKey(replicaId), bytes])
+      return { kind: 'live', replicaId, descriptor, appliedIndex, appliedTerm, metadataChecksum }
     })
-    return { batch: engine.batch(), records, dedupTables, slots, lost: [], unread: [], gap: NO_GAP, historyCount: 0 }
+    return { batch: engine.batch(), records, metadata, slots, lost: [], unread: [], gap: NO_GAP, historyCount: 0 }
   }
 
   /**

@@ -3,7 +3,7 @@ import { type Descriptor, spanContains, type Write } from '@cordillera/ranges'
 import type { Memtables } from '../memtable/memtables.js'
 import { type LiveReplica, liveReplica, type NewReplica, newRecord, type ReplicaCatalog } from '../replica-catalog.js'
 
-/** A value of `dedupChangesWritten` that forces the next flush to write the table. */
+/** A value of `metadataChangesWritten` that forces the next flush to write the metadata. */
 const UNWRITTEN = -1
 
 export interface FlushContents {
@@ -38,7 +38,7 @@ export class PendingFlush {
   /** The size of the intents and transaction records that the next flush would write. */
   get intentBytes(): number {
     let bytes = 0
-    for (const { dedupTable } of this.#dirty) bytes += dedupTable.transactions.bytes
+    for (const { metadata } of this.#dirty) bytes += metadata.transactions.bytes
     return bytes
   }
 
@@ -84,12 +84,12 @@ export class PendingFlush {
     assertNext(live, index, term)
     this.#advance(live, index, term, left)
     this.#hasMovedKeys = true
-    const created = liveReplica(newRecord(right), live.dedupTable.copyWithin(descriptor))
-    Object.assign(created, { flushedIndex: 0, flushedTenMinutesAgo: 0, dedupChangesWritten: UNWRITTEN })
+    const created = liveReplica(newRecord(right), live.metadata.copyWithin(descriptor))
+    Object.assign(created, { flushedIndex: 0, flushedTenMinutesAgo: 0, metadataChangesWritten: UNWRITTEN })
     // Intents, transaction records and recorded spans follow their keys.
-    if (!live.dedupTable.transactions.isEmpty || live.dedupTable.recording !== undefined) {
-      live.dedupTable = live.dedupTable.copyWithin(left)
-      live.dedupChangesWritten = UNWRITTEN
+    if (!live.metadata.transactions.isEmpty || live.metadata.recording !== undefined) {
+      live.metadata = live.metadata.copyWithin(left)
+      live.metadataChangesWritten = UNWRITTEN
     }
     this.#catalog.live.set(replicaId, created)
     this.#markDirty(created)
@@ -107,9 +107,9 @@ export class PendingFlush {
     this.#catalog.removed.add(right.replicaId)
     this.#absorbed.push(right)
     this.#hasMovedKeys = true
-    live.dedupTable = live.dedupTable.unite(right.dedupTable)
+    live.metadata = live.metadata.unite(right.metadata)
     live.flushedTenMinutesAgo = Math.min(live.flushedTenMinutesAgo, right.flushedTenMinutesAgo)
-    live.dedupChangesWritten = UNWRITTEN
+    live.metadataChangesWritten = UNWRITTEN
     this.#advance(live, index, term, whole)
   }
 

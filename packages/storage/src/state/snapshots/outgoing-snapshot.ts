@@ -13,7 +13,7 @@ export class OutgoingSnapshot {
   readonly #onClosed: () => void
   readonly #columns: Column[]
   /** The unsent part of the encoded table. */
-  #dedupTable: Uint8Array
+  #metadata: Uint8Array
   #isHeadSent = false
   #isEnded = false
   #busy: Promise<unknown> = Promise.resolve()
@@ -22,14 +22,14 @@ export class OutgoingSnapshot {
   constructor(
     snapshot: EngineSnapshot,
     head: SnapshotHead,
-    dedupTable: Uint8Array,
+    metadata: Uint8Array,
     onClosed: () => void,
     protocol: number,
   ) {
     this.#encoder = new SnapshotEncoder(protocol)
     this.head = head
     this.#snapshot = snapshot
-    this.#dedupTable = dedupTable
+    this.#metadata = metadata
     this.#onClosed = onClosed
     this.#columns = RANGE_COLUMNS.map(({ spanOf }, column) => {
       return { column, iterator: snapshot.iterate({ ...spanOf(head.descriptor), reverse: false }), rows: [] }
@@ -54,10 +54,10 @@ export class OutgoingSnapshot {
       this.#isHeadSent = true
       return this.#encoder.head(this.head)
     }
-    if (this.#dedupTable.length > 0) {
-      const piece = this.#dedupTable.subarray(0, CHUNK_BYTES)
-      this.#dedupTable = this.#dedupTable.subarray(CHUNK_BYTES)
-      return this.#encoder.dedupTable(piece)
+    if (this.#metadata.length > 0) {
+      const piece = this.#metadata.subarray(0, CHUNK_BYTES)
+      this.#metadata = this.#metadata.subarray(CHUNK_BYTES)
+      return this.#encoder.metadata(piece)
     }
     while (this.#columns.length > 0) {
       const first = this.#columns[0]!

@@ -2,10 +2,10 @@ import { Buffer } from 'node:buffer'
 import { crc32 } from 'node:zlib'
 import { ByteReader, ByteWriter, CordilleraError, type LogIndex, type Term, type Version } from '@cordillera/base'
 import {
-  DedupTable,
   type Descriptor,
   decodeIdempotencyRecord,
   decodeStoredValue,
+  RangeMetadata,
   readDescriptor,
   type Span,
   spanContains,
@@ -19,7 +19,7 @@ import { decodeHistory, isLostHistory } from '../history.js'
  * A snapshot is a sequence of chunks. Each starts with `u8 kind`:
  *
  * - 1, head: `u8 protocol, descriptor, varint index, varint term, varint safePoint`.
- * - 4, dedup table: a piece of the encoded table, if the range has one.
+ * - 4, metadata: a piece of the encoded metadata, if the range has any.
  * - 2, rows: repeated `u8 column, key, bytes value`, in engine order, with untagged keys.
  * - 3, end: `varint chunks, u32 checksum`, the count and CRC-32 of all earlier chunks.
  *
@@ -39,7 +39,7 @@ export const CHUNK_BYTES = 256 << 10
 const HEAD = 1
 const ROWS = 2
 const END = 3
-const DEDUP_TABLE = 4
+const METADATA = 4
 
 export class SnapshotEncoder {
   readonly #out: ByteWriter
@@ -56,8 +56,8 @@ export class SnapshotEncoder {
     return this.#take()
   }
 
-  dedupTable(piece: Uint8Array): Uint8Array {
-    this.#out.u8(DEDUP_TABLE).raw(piece)
+  metadata(piece: Uint8Array): Uint8Array {
+    this.#out.u8(METADATA).raw(piece)
     return this.#take()
   }
 
@@ -82,7 +82,7 @@ export class SnapshotEncoder {
 /** Validates chunks and their order as they arrive. Throws `CORRUPT`. */
 export class SnapshotDecoder {
   #head: SnapshotHead | undefined
-  readonly #dedupTable: Uint8Array[] = []
+  readonly #metadata: Uint8Array[] = []
   #chunks = 0
   #checksum = 0
   #isComplete = false
@@ -92,8 +92,8 @@ export class SnapshotDecoder {
   }
 
   /** The encoded bytes received so far. */
-  get dedupTable(): Uint8Array {
-    return Buffer.concat(this.#dedupTable)
+  get metadata(): Uint8Array {
+    return Buffer.concat(this.#metadata)
   }
 
   get isComplete(): boolean {
@@ -107,12 +107,12 @@ export class SnapshotDecoder {
     if ((kind === HEAD) !== (this.#head === undefined)) throw malformed('a head that is not the first chunk')
     if (kind === HEAD) this.#head = readHead(reader)
     else if (kind === ROWS) checkRows(chunk, this.#head!.descriptor)
-    else if (kind === DEDUP_TABLE) this.#dedupTable.push(Buffer.from(chunk.subarray(1)))
+    else if (kind === METADATA) this.#metadata.push(Buffer.from(chunk.subarray(1)))
     else if (kind !== END || reader.varint() !== this.#chunks || reader.u32() !== this.#checksum) {
       throw malformed('the end chunk does not match the earlier chunks')
     } else {
       reader.end()
-      if (this.#dedupTable.length > 0) DedupTable.decode(this.dedupTable)
+      if (this.#metadata.length > 0) RangeMetadata.decode(this.metadata)
       this.#isComplete = true
     }
     this.#chunks++

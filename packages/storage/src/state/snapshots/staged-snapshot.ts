@@ -23,8 +23,8 @@ export class StagedSnapshot {
     return this.#decoder.head
   }
 
-  get dedupTable(): Uint8Array {
-    return this.#decoder.dedupTable
+  get metadata(): Uint8Array {
+    return this.#decoder.metadata
   }
 
   /** Whether all chunks are verified and durable. */

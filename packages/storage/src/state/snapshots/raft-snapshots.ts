@@ -1,11 +1,11 @@
 import { assert, CordilleraError, type Key, keyAfter, NO_BYTES, paced, type ReplicaId } from '@cordillera/base'
-import { DedupTable, type Epoch, expiryOfStored, type Span } from '@cordillera/ranges'
+import { type Epoch, expiryOfStored, RangeMetadata, type Span } from '@cordillera/ranges'
 import {
-  dedupKey,
   isData,
   isHistory,
   isIdempotencyKey,
   keyOfData,
+  metadataKey,
   RANGE_COLUMNS,
   replicaRecordKey,
   STAGED,
@@ -14,7 +14,7 @@ import {
 } from '../engine/engine-keys.js'
 import { chunksOf, firstRowsIn } from '../engine/read-rows.js'
 import type { Flusher, StoreDeps } from '../flush/flusher.js'
-import { decodeReplicaRecord, dedupChecksum, type InstallingRecord, type LiveRecord, tombstone } from '../records.js'
+import { decodeReplicaRecord, type InstallingRecord, type LiveRecord, metadataChecksum, tombstone } from '../records.js'
 import { type LiveReplica, liveReplica, type ReplicaState } from '../replica-catalog.js'
 import { OutgoingSnapshot } from './outgoing-snapshot.js'
 import { readRows, SnapshotDecoder } from './snapshot-codec.js'
@@ -33,9 +33,9 @@ export const SNAPSHOT_PAUSE_MS_MAX = 20
  * 1. Stage the chunks in the engine. A restart discards them.
  * 2. Set the replica's record to `installing`. From here on, a restart finishes the job.
  * 3. Delete the old rows and write the new ones, in small batches with pauses.
- * 4. In one batch, set the record to `live`, write the dedup table and delete the chunks.
+ * 4. In one batch, set the record to `live`, write the metadata and delete the chunks.
  */
-export class Snapshots {
+export class RaftSnapshots {
   readonly #deps: StoreDeps
   readonly #flusher: Flusher
   readonly #staged = new Map<ReplicaId, StagedSnapshot>()
@@ -88,12 +88,12 @@ export class Snapshots {
       const { descriptor, appliedIndex: index, appliedTerm: term } = record
       const { version, confVersion } = descriptor.epoch
       if (version < epoch.version || confVersion < epoch.confVersion) return undefined
-      const dedupTable = (await get(dedupKey(replicaId))) ?? NO_BYTES
+      const metadata = (await get(metadataKey(replicaId))) ?? NO_BYTES
       const onClosed = (): boolean => this.#outgoing.delete(outgoing!)
       outgoing = new OutgoingSnapshot(
         snapshot,
         { descriptor, index, term, safePoint },
-        dedupTable,
+        metadata,
         onClosed,
         catalog.protocol.current,
       )
@@ -139,13 +139,13 @@ export class Snapshots {
 
   async #install(staged: StagedSnapshot, absorbed: readonly LiveReplica[]): Promise<ReplicaState> {
     const { catalog, writer, engine } = this.#deps
-    const { replicaId, head, dedupTable } = staged
+    const { replicaId, head, metadata } = staged
     assert(staged.isComplete && head !== undefined, 'a snapshot is complete before it is installed')
     assert(this.#staged.get(replicaId) === staged, 'nothing else was staged for the replica')
     this.#staged.delete(replicaId)
     const { descriptor, index: appliedIndex, term: appliedTerm } = head
-    const checksum = dedupTable.length === 0 ? 0 : dedupChecksum(dedupTable)
-    const record = { replicaId, descriptor, appliedIndex, appliedTerm, dedupChecksum: checksum }
+    const checksum = metadata.length === 0 ? 0 : metadataChecksum(metadata)
+    const record = { replicaId, descriptor, appliedIndex, appliedTerm, metadataChecksum: checksum }
     const live = catalog.live.get(replicaId)
     const before = live === undefined ? absorbed : [live, ...absorbed]
     const clears = coverOf([descriptor, ...before.map((one) => one.descriptor)])
@@ -178,18 +178,18 @@ export class Snapshots {
     for (const { spanOf } of RANGE_COLUMNS) await this.#deleteAll(spanOf(clears))
     const { head, bytes, hasHistory } = await this.#putRows(installing)
     const record: LiveRecord = { ...indexes, kind: 'live' }
-    const dedupTable = bytes.length === 0 ? new DedupTable() : DedupTable.decode(bytes)
+    const metadata = bytes.length === 0 ? new RangeMetadata() : RangeMetadata.decode(bytes)
     return writer.enqueue(async () => {
       const batch = engine.batch()
       catalog.safePoint = Math.max(catalog.safePoint, head.safePoint)
-      if (bytes.length === 0) batch.delete(dedupKey(replicaId))
-      else batch.put(dedupKey(replicaId), bytes)
+      if (bytes.length === 0) batch.delete(metadataKey(replicaId))
+      else batch.put(metadataKey(replicaId), bytes)
       await engine.deleteSpan(batch, stagedSpan(replicaId))
-      if (dedupTable.recording !== undefined) this.#deps.changes.putGap(batch, dedupTable.recording, live)
+      if (metadata.recording !== undefined) this.#deps.changes.putGap(batch, metadata.recording, live)
       await catalog.write(batch, [record], writer)
       this.#deps.memtables.dropCache()
       if (hasHistory) this.#deps.history.onPut()
-      const fresh = liveReplica(record, dedupTable)
+      const fresh = liveReplica(record, metadata)
       const replica = live === undefined ? fresh : Object.assign(live, fresh)
       catalog.live.set(replicaId, replica)
       return replica
@@ -220,7 +220,7 @@ export class Snapshots {
     if (!decoder.isComplete || head === undefined) {
       throw new CordilleraError('CORRUPT', { detail: `the staged snapshot of replica ${replicaId} is incomplete` })
     }
-    return { head, bytes: decoder.dedupTable, hasHistory }
+    return { head, bytes: decoder.metadata, hasHistory }
   }
 
   async #deleteAll(span: Span): Promise<void> {

@@ -4,7 +4,7 @@ import { type Descriptor, joinBlocks, WriteBlockBuilder } from '@cordillera/rang
 import type { RangeRequest } from '@cordillera/rpc'
 import { describe, expect, it } from 'vitest'
 import type { Replica } from '../replica.js'
-import { defaultStoreLimits, type StoreReport, StoreWatch } from './store-watch.js'
+import { defaultStoreLimits, StoreMonitor, type StoreReport } from './store-monitor.js'
 
 const RESERVE = 1_000
 
@@ -34,7 +34,7 @@ class World {
   probes = 0
   readonly stats = { writingForMs: 0, spaceShort: false, descriptorsShort: false }
   readonly state = { unflushedBytes: 0, intentBytes: 0, compactionBytes: 0 }
-  readonly watch = new StoreWatch({
+  readonly monitor = new StoreMonitor({
     nodeId: 1,
     clock: this.clock,
     logger: silentLogger,
@@ -55,18 +55,18 @@ class World {
   async ticks(count: number, writing: boolean): Promise<void> {
     for (let i = 0; i < count; i++) {
       this.stats.writingForMs = writing ? this.stats.writingForMs + 100 : 0
-      this.clock.after(100, () => this.watch.onTick())
+      this.clock.after(100, () => this.monitor.onTick())
       await this.clock.next()
     }
   }
 
   takes(request: RangeRequest, nodes: readonly number[] = [1, 2, 3], role = 'leader'): boolean {
     const replica = { core: { role }, descriptor: descriptorOf(request.rangeId, nodes) } as unknown as Replica
-    return this.watch.hasRoomFor(replica, request)
+    return this.monitor.hasRoomFor(replica, request)
   }
 
   peer(node: number, space: StoreReport['space'], condition: StoreReport['condition'] = 'healthy'): void {
-    this.watch.onPeer(node, { condition, space })
+    this.monitor.onPeer(node, { condition, space })
   }
 }
 
@@ -74,7 +74,7 @@ describe('disk space', () => {
   it('refuses puts, but not deletes or reads, if no quorum has space', () => {
     const w = new World()
     expect(w.takes(PUT)).toBe(true)
-    w.watch.onFreeBytes(RESERVE - 1)
+    w.monitor.onFreeBytes(RESERVE - 1)
     expect(w.takes(PUT)).toBe(true)
     w.peer(2, 'short')
     expect(w.takes(PUT)).toBe(false)
@@ -82,25 +82,25 @@ describe('disk space', () => {
     expect(w.takes(READ)).toBe(true)
     expect(w.takes({ ...PUT, rangeId: 1 })).toBe(true)
     expect(w.takes(PUT, [1, 2, 3], 'follower')).toBe(true)
-    expect(w.watch.counts.writesRefused).toBe(2)
+    expect(w.monitor.counts.writesRefused).toBe(2)
     w.peer(2, 'ample')
     expect(w.takes(PUT)).toBe(true)
   })
 
   it('refuses puts on a nearly full store that is alone or needed for the quorum', () => {
     const w = new World()
-    w.watch.onFreeBytes(RESERVE / 2)
+    w.monitor.onFreeBytes(RESERVE / 2)
     expect(w.takes(PUT, [1])).toBe(false)
     expect(w.takes(PUT)).toBe(true)
     w.down.add(3)
     expect(w.takes(PUT)).toBe(false)
-    w.watch.onFreeBytes(10 * RESERVE)
+    w.monitor.onFreeBytes(10 * RESERVE)
     expect(w.takes(PUT)).toBe(true)
   })
 
   it('counts writes accepted since the last measurement', async () => {
     const w = new World()
-    w.watch.onFreeBytes(10 * RESERVE)
+    w.monitor.onFreeBytes(10 * RESERVE)
     expect(w.takes(PUT, [1])).toBe(true)
     w.state.unflushedBytes = 4 * RESERVE
     await w.ticks(1, false)
@@ -108,22 +108,22 @@ describe('disk space', () => {
     w.state.unflushedBytes = 0
     await w.ticks(1, false)
     expect(w.takes(PUT, [1])).toBe(false)
-    w.watch.onFreeBytes(6 * RESERVE)
+    w.monitor.onFreeBytes(6 * RESERVE)
     expect(w.takes(PUT, [1])).toBe(true)
   })
 
   it('refuses deletes and drops appends once space has run out', () => {
     const w = new World()
-    w.watch.onFreeBytes(0)
+    w.monitor.onFreeBytes(0)
     w.peer(3, 'out')
     expect(w.takes(DELETE)).toBe(false)
     const append = { kind: 'append-request', from: 1, to: 2, term: 1, prevIndex: 0, prevTerm: 0, commitIndex: 0 }
     const full = { ...append, entries: [{}] } as never
-    expect(w.watch.accepts(on(2), full)).toBe(false)
-    expect(w.watch.accepts(on(1), full)).toBe(true)
-    expect(w.watch.accepts(on(2), { ...append, entries: [] } as never)).toBe(true)
-    w.watch.onFreeBytes(RESERVE / 2)
-    expect(w.watch.accepts(on(2), full)).toBe(true)
+    expect(w.monitor.accepts(on(2), full)).toBe(false)
+    expect(w.monitor.accepts(on(1), full)).toBe(true)
+    expect(w.monitor.accepts(on(2), { ...append, entries: [] } as never)).toBe(true)
+    w.monitor.onFreeBytes(RESERVE / 2)
+    expect(w.monitor.accepts(on(2), full)).toBe(true)
     expect(w.takes(DELETE)).toBe(true)
   })
 
@@ -144,10 +144,10 @@ describe('disk space', () => {
       }
       return { ...message, entries } as never
     }
-    w.watch.onFreeBytes(0, RESERVE)
-    expect([w.watch.accepts(on(2), append(PUT)), w.watch.accepts(on(2), append(DELETE))]).toEqual([false, true])
-    w.watch.onFreeBytes(0, 0)
-    expect([w.watch.accepts(on(2), append(PUT)), w.watch.accepts(on(2), append(DELETE))]).toEqual([false, false])
+    w.monitor.onFreeBytes(0, RESERVE)
+    expect([w.monitor.accepts(on(2), append(PUT)), w.monitor.accepts(on(2), append(DELETE))]).toEqual([false, true])
+    w.monitor.onFreeBytes(0, 0)
+    expect([w.monitor.accepts(on(2), append(PUT)), w.monitor.accepts(on(2), append(DELETE))]).toEqual([false, false])
   })
 
   it('counts both halves of a joint configuration', () => {
@@ -157,7 +157,7 @@ describe('disk space', () => {
     const descriptor = { ...descriptorOf(2, []), replicas }
     w.peer(2, 'short')
     w.peer(4, 'short')
-    expect(w.watch.hasRoomFor({ core: { role: 'leader' }, descriptor } as unknown as Replica, PUT)).toBe(false)
+    expect(w.monitor.hasRoomFor({ core: { role: 'leader' }, descriptor } as unknown as Replica, PUT)).toBe(false)
   })
 })
 
@@ -167,25 +167,25 @@ describe('store health', () => {
     const range = descriptorOf(2, [1, 2, 3])
     await w.ticks(12, true)
     expect(w.reports).toEqual([{ condition: 'stalled', space: 'ample' }])
-    expect(w.watch.isUnhealthy).toBe(true)
+    expect(w.monitor.isUnhealthy).toBe(true)
     const handOver = { kind: 'timeout-now', from: 1, to: 2, term: 1 } as const
-    expect(w.watch.accepts(on(2), handOver)).toBe(false)
-    expect(w.watch.canLeave(range)).toBe(true)
+    expect(w.monitor.accepts(on(2), handOver)).toBe(false)
+    expect(w.monitor.canLeave(range)).toBe(true)
     w.down.add(2)
-    expect(w.watch.canLeave(range)).toBe(false)
-    expect(w.watch.accepts(on(2), handOver)).toBe(true)
+    expect(w.monitor.canLeave(range)).toBe(false)
+    expect(w.monitor.accepts(on(2), handOver)).toBe(true)
     w.down.clear()
     w.peer(3, 'ample', 'slow')
-    expect(w.watch.canLeave(range)).toBe(false)
-    expect(w.watch.canLeave(descriptorOf(2, [1]))).toBe(false)
-    w.watch.forgetPeer(3)
-    expect(w.watch.canLeave(range)).toBe(true)
+    expect(w.monitor.canLeave(range)).toBe(false)
+    expect(w.monitor.canLeave(descriptorOf(2, [1]))).toBe(false)
+    w.monitor.forgetPeer(3)
+    expect(w.monitor.canLeave(range)).toBe(true)
   })
 
   it('probes an idle unhealthy store, and stops one whose sync hangs', async () => {
     const w = new World()
     await w.ticks(12, true)
-    w.watch.onSync(1_200)
+    w.monitor.onSync(1_200)
     await w.ticks(35, false)
     expect(w.probes).toBeGreaterThanOrEqual(2)
     await w.ticks(400, true)
@@ -196,6 +196,6 @@ describe('store health', () => {
     const w = new World()
     w.stats.descriptorsShort = true
     await w.ticks(1_000, true)
-    expect([w.watch.report.condition, w.dead]).toEqual(['stalled', []])
+    expect([w.monitor.report.condition, w.dead]).toEqual(['stalled', []])
   })
 })

@@ -6,7 +6,7 @@ import { IDENTITY_FILE } from '@cordillera/node'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { MemoryMeter } from '../platform/memory-use.js'
 import { LastExitFile } from './last-exit.js'
-import { MemoryWatch, readMemoryKills } from './memory-watch.js'
+import { MemoryMonitor, readMemoryKills } from './memory-monitor.js'
 
 const MIB = 2 ** 20
 const VERSIONS = [
@@ -61,7 +61,7 @@ describe.each(VERSIONS)('with control groups v$version', ({ membership, pod, fil
     return {
       ...{ root, data, write, setKills, boot },
       tick: () => tick(),
-      start: () => MemoryWatch.start(data, clock, silentLogger, new MemoryMeter(root)),
+      start: () => MemoryMonitor.start(data, clock, silentLogger, new MemoryMeter(root)),
       cause: async () => (await readMemoryKills(data, false, new MemoryMeter(root))).kills.cause,
     }
   }

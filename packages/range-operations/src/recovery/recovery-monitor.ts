@@ -23,7 +23,7 @@ const RECOVERIES = defineCall({ name: 'recoveries', request: recoveriesSchema, r
  * thus hears them from the oracle's node before it gets a timestamp, so it cannot write to an
  * abandoned range.
  */
-export class RecoveryWatch {
+export class RecoveryMonitor {
   readonly #deps: OperationDeps
   #known: readonly RangeRecovery[] = []
   #readVersion: Version = 0

@@ -40,7 +40,7 @@ const KEPT_MS = 24 * 3_600_000
  * kernel's counts of kills. The next start and `doctor` compare the counts. The file only
  * serves diagnosis, so nothing fails if it cannot be read or written.
  */
-export class MemoryWatch {
+export class MemoryMonitor {
   readonly #path: string
   readonly #clock: Clock
   readonly #meter: MemoryMeter
@@ -52,10 +52,15 @@ export class MemoryWatch {
   #saving: Promise<void> | undefined
 
   /** Call this right after locking the directory, because a node may run out while it starts. */
-  static async start(dataPath: string, clock: Clock, logger: Logger, meter = new MemoryMeter()): Promise<MemoryWatch> {
+  static async start(
+    dataPath: string,
+    clock: Clock,
+    logger: Logger,
+    meter = new MemoryMeter(),
+  ): Promise<MemoryMonitor> {
     const { file, isNew } = await readKills(dataPath, clock.wallMs(), meter)
     if (isNew) logger.warn('out-of-memory', { detail: file.cause, kills: file.killsAtMs.length })
-    const watch = new MemoryWatch(resolve(dataPath, RUN, FILE), clock, meter, file)
+    const watch = new MemoryMonitor(resolve(dataPath, RUN, FILE), clock, meter, file)
     await watch.#save(watch.#sample, constants.O_CREAT)
     await resetFatalError(dataPath).catch(() => {})
     return watch

@@ -46,7 +46,7 @@ class Fixture {
     const writes = Object.entries(values).map(([key, value]) =>
       Write.of(key, version, value === null ? undefined : Buffer.from(value)),
     )
-    replica.dedupTable.advance(version)
+    replica.metadata.dedupTable.advance(version)
     this.store.apply(replica, replica.appliedIndex + 1, 3, writes)
   }
 
@@ -127,7 +127,7 @@ describe('a snapshot of a range', () => {
     const replica = await other.install(4, chunks)
     expect(replica).toMatchObject({ replicaId: 4, appliedIndex: 3, appliedTerm: 3, flushedIndex: 3 })
     expect(replica.descriptor).toEqual(leftRange)
-    expect(replica.dedupTable.tenMinutesAgo).toBe(fixture.replica(1).dedupTable.tenMinutesAgo)
+    expect(replica.metadata.dedupTable.tenMinutesAgo).toBe(fixture.replica(1).metadata.dedupTable.tenMinutesAgo)
     for (const at of [0, 30]) expect(await other.rows(at)).toEqual(['b@20=new', 'd\x00e@20=', 'f@30=x', 'y@5=stays'])
     expect(await other.rows(15)).toEqual(['b@10=old', 'c@10=gone later', 'y@5=stays'])
     other.apply(4, 40, { b: 'newer' })
@@ -246,11 +246,11 @@ describe('a snapshot of a range', () => {
     const other = await Fixture.start(0, 9)
     const head = { descriptor: leftRange, index: 3, term: 3, safePoint: 0 }
     const refused = expect.objectContaining({ code: 'CORRUPT' })
-    const stage = async (key: Key, value: Uint8Array, dedupTable?: Uint8Array): Promise<void> => {
+    const stage = async (key: Key, value: Uint8Array, metadata?: Uint8Array): Promise<void> => {
       const encoder = new SnapshotEncoder(PROTOCOL_NEWEST)
       const staged = other.store.stageSnapshot(4)
       await other.clock.run(staged.add(encoder.head(head)))
-      if (dedupTable !== undefined) await other.clock.run(staged.add(encoder.dedupTable(dedupTable)))
+      if (metadata !== undefined) await other.clock.run(staged.add(encoder.metadata(metadata)))
       await other.clock.run(staged.add(encoder.rows(0, [[dataKey(key), value]])))
       await other.clock.run(staged.add(encoder.end()))
     }

@@ -20,7 +20,7 @@ export interface StoreReport {
   readonly space: SpaceLevel
 }
 
-interface StoreWatchDeps {
+interface StoreMonitorDeps {
   readonly nodeId: NodeId
   readonly clock: Clock
   readonly logger: Logger
@@ -42,8 +42,8 @@ const PROBE_MS = 1_000
  * A store is healthy if its disk is fast and has ample space. An unhealthy store avoids leading,
  * except in ranges that have no healthy quorum without it.
  */
-export class StoreWatch {
-  readonly #deps: StoreWatchDeps
+export class StoreMonitor {
+  readonly #deps: StoreMonitorDeps
   readonly #health: StoreHealth
   readonly #space: StoreSpace
   #report = HEALTHY
@@ -56,7 +56,7 @@ export class StoreWatch {
   readonly fullReply: RefusedReply
   readonly counts = { writesRefused: 0, leadershipsShed: 0 }
 
-  constructor(deps: StoreWatchDeps) {
+  constructor(deps: StoreMonitorDeps) {
     this.#deps = deps
     this.fullReply = { kind: 'refused', reason: 'disk-full', leader: deps.nodeId, descriptors: [] }
     const nowMs = deps.clock.now()

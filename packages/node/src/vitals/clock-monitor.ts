@@ -11,7 +11,7 @@ const READING_AGE_MS_MAX = 15_000
 
 const WALL_CLOCK = defineCall({ name: 'wall-clock', request: v.null(), reply: v.pipe(v.number(), v.finite()) })
 
-export interface ClockWatchDeps {
+export interface ClockMonitorDeps {
   readonly clock: Clock
   readonly calls: Calls
   nodes(): readonly NodeId[]
@@ -21,14 +21,14 @@ export interface ClockWatchDeps {
  * Compares this node's wall clock with those of its peers, and notices jumps. The *origin* of a
  * wall clock is its reading minus this node's monotonic time. It only changes if that clock is set.
  */
-export class ClockWatch {
+export class ClockMonitor {
   lastJump: { readonly byMs: number; readonly atMs: number } | undefined
-  readonly #deps: ClockWatchDeps
+  readonly #deps: ClockMonitorDeps
   readonly #readings = new Map<NodeId, { readonly originMs: number; readonly atMs: number }>()
   #originMs: number
   #seconds = 0
 
-  constructor(deps: ClockWatchDeps) {
+  constructor(deps: ClockMonitorDeps) {
     const { clock, calls } = deps
     this.#deps = deps
     this.#originMs = clock.wallMs() - clock.now()

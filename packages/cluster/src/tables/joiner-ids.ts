@@ -8,7 +8,7 @@ import * as v from 'valibot'
  * Assigns ids to joining nodes, in the rows `join/<token>`. A token always gets the same id,
  * whichever node is asked. Ids are never reused.
  */
-export class Admissions {
+export class JoinerIds {
   readonly #table: SystemTable
   readonly #ids: IdAllocator
 

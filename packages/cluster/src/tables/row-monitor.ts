@@ -2,7 +2,7 @@ import type { Logger, NodeId } from '@cordillera/base'
 import { type Calls, defineCall } from '@cordillera/rpc'
 import * as v from 'valibot'
 
-export interface RowWatchDeps {
+export interface RowMonitorDeps {
   readonly calls: Calls
   readonly logger: Logger
   nodes(): Iterable<NodeId>
@@ -23,11 +23,11 @@ const ROWS_CHANGED = defineCall({ name: 'rows-changed', request: v.string(), rep
  * Keeps each node's copy of some system rows fresh. The writer tells all nodes that it reaches.
  * The others catch up by polling: after their start, every ten seconds, and after a failure.
  */
-export class RowWatch {
-  readonly #deps: RowWatchDeps
+export class RowMonitor {
+  readonly #deps: RowMonitorDeps
   readonly #watchers = new Map<string, Watcher>()
 
-  constructor(deps: RowWatchDeps) {
+  constructor(deps: RowMonitorDeps) {
     this.#deps = deps
     deps.calls.handle(ROWS_CHANGED, (topic) => this.#reload(topic))
   }

@@ -1,11 +1,11 @@
 import { silentLogger } from '@cordillera/base'
 import { Calls } from '@cordillera/rpc'
 import { expect, it, vi } from 'vitest'
-import { RowWatch } from './row-watch.js'
+import { RowMonitor } from './row-monitor.js'
 
-function watched(reload: () => Promise<void>): RowWatch {
+function watched(reload: () => Promise<void>): RowMonitor {
   const calls = new Calls(1, { isUp: () => false, ask: () => expect.unreachable() })
-  const rows = new RowWatch({ calls, logger: silentLogger, nodes: () => [1, 2] })
+  const rows = new RowMonitor({ calls, logger: silentLogger, nodes: () => [1, 2] })
   rows.watch('topic', reload)
   return rows
 }
