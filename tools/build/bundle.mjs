@@ -1,8 +1,9 @@
-import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { build } from 'rolldown'
 import { dts } from 'rolldown-plugin-dts'
+import { licensesOf } from './licenses.mjs'
 
 /**
  * Bundles the `cordillera` package and its declarations, and writes its entry points. It runs after
@@ -133,16 +134,3 @@ for (const name of libraries) {
 }
 for (const name of Object.keys(programs)) write(`${name}.js`, `import './bundle/${name}.cjs'\n`)
 write('bundle/LICENSES.txt', licensesOf(output.flatMap(({ moduleIds = [] }) => moduleIds)))
-
-/** Collects the licenses of the foreign packages that the bundle contains. */
-function licensesOf(paths) {
-  const folders = new Map()
-  for (const path of paths) {
-    const found = /^.*\/node_modules\/((?:@[^/]+\/)?[^/]+)/.exec(path.replaceAll('\\', '/'))
-    if (found !== null) folders.set(found[1], found[0])
-  }
-  return Array.from(folders, ([name, folder]) => {
-    const file = readdirSync(folder).find((one) => /^licen[cs]e/i.test(one)) ?? 'README.md'
-    return `==== ${name}\n\n${readFileSync(join(folder, file), 'utf8')}\n`
-  }).join('')
-}

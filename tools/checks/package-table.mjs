@@ -15,7 +15,8 @@ const buildsOn = {
   node: ['cluster', 'watch'],
   server: ['api'],
   database: ['router'],
-  runtime: ['node', 'server'],
+  console: ['api'],
+  runtime: ['node', 'server', 'console'],
   simulator: ['node'],
   'consensus-lab': ['simulator'],
   cordillera: ['database', 'runtime'],
@@ -35,7 +36,7 @@ export const walls = {
 }
 
 /** The only packages that touch real clocks and randomness. */
-export const IMPURE = ['runtime', 'cordillera']
+export const IMPURE = ['console', 'runtime', 'cordillera']
 
 /** The only package on npm. It bundles the others, so it lists them as `devDependencies`. */
 export const PUBLISHED = 'cordillera'

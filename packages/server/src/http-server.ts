@@ -9,6 +9,7 @@ import { PacedConnections } from './connections/paced-connection.js'
 import { splitTarget } from './connections/query.js'
 import { discardBody } from './connections/request-body.js'
 import { headRefusal } from './connections/request-head.js'
+import { ConsoleFiles, isConsoleVisit } from './console-files.js'
 import type { Gate } from './gate.js'
 import { KV_PATH, KvHandler } from './keys/kv-handler.js'
 import { HEADERS_MAX, type HttpLimits } from './limits.js'
@@ -33,6 +34,7 @@ export class HttpServer {
   readonly #server: Server
   readonly #app: FastifyInstance
   readonly #kv: KvHandler
+  readonly #console: ConsoleFiles | undefined
   readonly #fastPath: FastPath
   readonly #paced: PacedConnections
   readonly #tls: TlsAcceptor<Socket> | undefined
@@ -52,6 +54,7 @@ export class HttpServer {
     this.#app = createApp(this.#server, deps)
     addApiRoutes(this.#app, deps, this.metrics)
     this.#kv = new KvHandler(deps)
+    this.#console = deps.loadConsole && new ConsoleFiles(deps.loadConsole, deps.logger)
     this.#paced = new PacedConnections(this.#server, deps)
     this.#fastPath = new FastPath(deps, this.#paced)
     if (deps.logins !== undefined) deps.logins.slots.dropIdle = (among) => this.#dropIdle(among)
@@ -142,6 +145,8 @@ export class HttpServer {
       sendProblem(res, problemOf(refusal), req.headers.host === undefined ? CLOSE : [])
     } else if (path.startsWith(KV_PATH)) {
       this.#kv.handle(res, path.slice(KV_PATH.length), query, expectsContinue)
+    } else if (this.#console !== undefined && isConsoleVisit(req)) {
+      this.#console.serve(res, path)
     } else {
       if (expectsContinue) res.writeContinue()
       this.#app.routing(req, res)

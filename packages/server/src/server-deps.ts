@@ -4,6 +4,7 @@ import type { Authenticator } from '@cordillera/ranges'
 import { Logins } from './access/logins.js'
 import { BalancerMonitor } from './balancer-monitor.js'
 import { AllowedHosts } from './connections/cross-site.js'
+import type { BuiltConsole } from './console-files.js'
 import { Gate } from './gate.js'
 import { defaultHttpLimits, type HttpLimits } from './limits.js'
 import { MemoryBudget } from './load/memory-budget.js'
@@ -30,6 +31,8 @@ export interface HttpServerOptions {
   readonly version?: string
   /** Returns the recent log events and metrics of this process as JSON. */
   readonly history?: () => string
+  /** Loads the files of the web console. Without it, the server has none. */
+  readonly loadConsole?: (() => Promise<BuiltConsole>) | undefined
   /** Set if several processes share the address. */
   readonly machine?: MachineHealth | undefined
 }
@@ -63,6 +66,7 @@ export function createServerDeps(options: HttpServerOptions) {
     processMetrics: options.processMetrics ?? (() => ''),
     version: options.version ?? 'unknown',
     history: options.history ?? (() => '{}'),
+    loadConsole: options.loadConsole,
     balancers: new BalancerMonitor(clock),
     streams: new WatchStreams(clock, limits, logins),
     slices: new TimeSlices(clock),

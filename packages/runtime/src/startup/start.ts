@@ -116,6 +116,7 @@ async function startOnce(
     processMetrics,
     machine: siblings,
     history: () => recorder.history(),
+    loadConsole: () => import('@cordillera/console'),
     limits: { connectionsMax: Math.min(httpConnectionsMax, memory.httpConnectionsMax), heldBytesMax: memory.httpBytes },
   })
   if (siblings !== undefined) siblings.server = server

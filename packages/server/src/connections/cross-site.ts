@@ -1,6 +1,7 @@
 import type { IncomingMessage } from 'node:http'
 import { isIP, isIPv6 } from 'node:net'
 import type { CordilleraError } from '@cordillera/base'
+import { isConsoleVisit } from '../console-files.js'
 import { badRequest, shown } from '../problem.js'
 
 /**
@@ -36,6 +37,8 @@ export function crossSiteRefusal(req: IncomingMessage, hosts: AllowedHosts): Cor
     if (named === undefined || hosts.includes(named)) continue
     return badRequest(`unknown host ${shown(named)}; if that is this node, name it with --http-host`)
   }
+  // An alert or another node may link to the console, whose files hold no data.
+  if (isConsoleVisit(req)) return undefined
   const isOwnSite = site === undefined || site === 'same-origin' || site === 'none'
   if (isOwnSite && (origin === undefined || isOwnOrigin(origin, host))) return undefined
   return badRequest('requests from web pages of other sites are refused')

@@ -75,9 +75,9 @@ export async function serveFake(
   }
 }
 
-function sendRequest(
+export function sendRequest(
   port: number,
-  agent: Agent,
+  agent: Agent | undefined,
   { method = 'GET', path, headers, body }: SendOptions,
 ): Promise<Answer> {
   return new Promise((resolve, reject) => {

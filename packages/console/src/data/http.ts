@@ -1,0 +1,76 @@
+import type { Problem } from '@cordillera/api'
+import { type Params, withParams } from './browser.js'
+import { createStore } from './store.js'
+
+/** The server's own error. Without an answer, `code` is `NO_ANSWER` and `status` is 0. */
+export class RequestError extends Error {
+  readonly code: string
+  readonly status: number
+
+  constructor({ code, status, detail }: { code: string; status: number; detail: string }) {
+    super(detail)
+    this.code = code
+    this.status = status
+  }
+}
+
+export interface RequestOptions {
+  readonly method?: 'GET' | 'POST' | 'PUT' | 'DELETE'
+  readonly params?: Params
+  readonly headers?: Readonly<Record<string, string>>
+  readonly body?: BodyInit
+  /** Replaces the timeout. */
+  readonly signal?: AbortSignal
+}
+
+/** Longer than the five seconds after which a node answers with its own error. */
+const TIMEOUT_MS = 8_000
+
+export const isDemo = createStore(false)
+
+/** The token lives only as long as the tab. */
+export const readToken = (): string | null => sessionStorage.getItem('token')
+
+/** Reloads the page, so that nothing that one user has seen is left for the next. */
+export function setToken(token: string | null): void {
+  if (token === null) sessionStorage.removeItem('token')
+  else sessionStorage.setItem('token', token)
+  location.reload()
+}
+
+/** Sends one request, and never retries it. Throws a {@link RequestError}. */
+export async function send(path: string, options: RequestOptions = {}): Promise<Response> {
+  const { params, headers, signal = AbortSignal.timeout(TIMEOUT_MS), ...rest } = options
+  const token = readToken()
+  const response = await fetch(withParams(`..${path}`, params), {
+    ...rest,
+    signal,
+    headers: { ...headers, ...(token !== null && { Authorization: `Bearer ${token}` }) },
+    // Otherwise the `Basic` challenge of a 401 would open the browser's own dialog.
+    credentials: 'omit',
+    cache: 'no-store',
+  }).catch(() => {
+    const outcome = (options.method ?? 'GET') === 'GET' ? '' : '; the change may have taken effect'
+    throw new RequestError({ code: 'NO_ANSWER', status: 0, detail: `the node did not answer${outcome}` })
+  })
+  if (response.headers.has('Cordillera-Demo')) isDemo.set(true)
+  if (response.ok) return response
+  // A proxy may answer with something other than a problem document.
+  const problem: Partial<Problem> | null = await response.json().catch(() => null)
+  const { status } = response
+  throw new RequestError({ code: 'NO_ANSWER', detail: `the answer had status ${status}`, ...problem, status })
+}
+
+export async function getJson<T>(path: string, params: Params = {}): Promise<T> {
+  return (await send(path, { params })).json()
+}
+
+export async function sendJson<T>(
+  method: 'POST' | 'PUT' | 'DELETE',
+  path: string,
+  body: object = {},
+  params: Params = {},
+): Promise<T> {
+  const headers = { 'Content-Type': 'application/json' }
+  return (await send(path, { method, params, headers, body: JSON.stringify(body) })).json()
+}

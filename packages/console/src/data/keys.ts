@@ -1,0 +1,115 @@
+import { useEffect, useState } from 'react'
+import { type Bytes, fromArray, fromBase64url, toArray, toBase64url } from '../model/bytes.js'
+import { KEYS_PER_SCAN, type Listing, listFolder } from '../model/key-tree.js'
+import type { Keyspace } from '../model/spans.js'
+import { isHidden, isPaused, withParams } from './browser.js'
+import { getJson, RequestError, send } from './http.js'
+import { queryClient } from './queries.js'
+
+export interface Entry {
+  /** The `ETag` without its quotes. */
+  readonly version: string
+  /** In milliseconds since 1970. */
+  readonly expiresAt: number | undefined
+  readonly size: number
+  /** Undefined if the value is large and was not asked for. */
+  readonly value: Bytes | undefined
+}
+
+const UNASKED_BYTES_MAX = 1 << 20
+const LARGE_VALUE_TIMEOUT_MS = 120_000
+const LIVE_REFRESH_MS = 1_000
+
+/** Keys travel as base64url, because a browser would normalize `..` in a path. */
+const paramsOf = ({ name, spread }: Keyspace) => ({ keyspace: name, spread, encoding: 'base64url' })
+const pathOf = (key: Bytes): string => `/v1/kv/${toBase64url(key)}`
+
+/** The address of the key browser. */
+export function keysHref({ name, spread }: Keyspace, shown: { prefix?: Bytes; key?: Bytes; from?: Bytes } = {}) {
+  const encoded = Object.entries(shown).map(([param, bytes]) => [param, toBase64url(bytes)])
+  return withParams('#/keys', { keyspace: name, spread, ...Object.fromEntries(encoded) })
+}
+
+export function listKeys(keyspace: Keyspace, prefix: Bytes, from: Bytes): Promise<Listing> {
+  return listFolder({ keyspace: keyspace.name, prefix, start: from }, async (start, end) => {
+    const span = { start: toBase64url(start), end: end && toBase64url(end) }
+    // A cursor would hold the safe point, which slows all writes.
+    const page = { limit: KEYS_PER_SCAN, values: 'false', resumable: 'false' }
+    const params = { ...paramsOf(keyspace), ...span, ...page }
+    const { entries, more } = await getJson<{ entries: { key: string }[]; more?: boolean }>('/v1/kv', params)
+    return { keys: entries.map(({ key }) => fromBase64url(key)), hasMore: more === true }
+  })
+}
+
+/** Resolves to null if the key does not exist. */
+export async function readEntry(keyspace: Keyspace, key: Bytes, wantsLarge: boolean): Promise<Entry | null> {
+  try {
+    const patience = wantsLarge && { signal: AbortSignal.timeout(LARGE_VALUE_TIMEOUT_MS) }
+    const response = await send(pathOf(key), { params: paramsOf(keyspace), ...patience })
+    const { headers } = response
+    const length = Number(headers.get('Content-Length'))
+    const isSkipped = length > UNASKED_BYTES_MAX && !wantsLarge
+    if (isSkipped) await response.body?.cancel()
+    const value = isSkipped ? undefined : fromArray(new Uint8Array(await response.arrayBuffer()))
+    const expiresAt = Number(headers.get('Expires-At')) || undefined
+    return { version: `${headers.get('ETag')}`.replace(/\D/g, ''), expiresAt, size: value?.length ?? length, value }
+  } catch (error) {
+    if (error instanceof RequestError && error.code === 'KEY_NOT_FOUND') return null
+    throw error
+  }
+}
+
+/** Writes only if the key still has `version`, or, without one, only if it does not exist. */
+export async function writeEntry(
+  keyspace: Keyspace,
+  key: Bytes,
+  value: Bytes,
+  { version, ...expiry }: { version: string | undefined; expiresAt?: number | undefined; ttlMs?: number | undefined },
+): Promise<void> {
+  const headers = version === undefined ? { 'If-None-Match': '*' } : { 'If-Match': `"${version}"` }
+  const params = { ...paramsOf(keyspace), ...expiry }
+  await send(pathOf(key), { method: 'PUT', params, headers, body: toArray(value) })
+}
+
+export async function deleteEntry(keyspace: Keyspace, key: Bytes, version: string): Promise<void> {
+  await send(pathOf(key), { method: 'DELETE', params: paramsOf(keyspace), headers: { 'If-Match': `"${version}"` } })
+}
+
+/**
+ * Watches a prefix, and reloads the keys on the screen after changes. Any line of the stream only
+ * triggers a reload, so a new stream needs no version to resume from. Returns the latest failure.
+ */
+export function useLiveKeys({ name, spread }: Keyspace, prefix: Bytes, isOn: boolean): Error | undefined {
+  const [failure, setFailure] = useState<Error>()
+  const isActive = ![isPaused.use(), isHidden.use()].includes(true) && isOn
+  useEffect(() => {
+    if (!isActive) return undefined
+    const stop = new AbortController()
+    let [isWatching, isChanged] = [false, false]
+    async function watch(): Promise<void> {
+      const params = { ...paramsOf({ name, spread }), prefix: toBase64url(prefix), values: 'false' }
+      // `EventSource` could not send the token.
+      const reader = (await send('/v1/watch', { params, signal: stop.signal })).body!.getReader()
+      setFailure(undefined)
+      while (!(await reader.read()).done) isChanged = true
+    }
+    function onTick(): void {
+      if (isChanged) void queryClient.invalidateQueries({ queryKey: ['keys'] }, { cancelRefetch: false })
+      isChanged = false
+      if (isWatching) return
+      isWatching = true
+      watch()
+        .catch((error) => stop.signal.aborted || setFailure(error))
+        .finally(() => {
+          isWatching = false
+        })
+    }
+    const timer = setInterval(onTick, LIVE_REFRESH_MS)
+    onTick()
+    return () => {
+      clearInterval(timer)
+      stop.abort()
+    }
+  }, [name, spread, prefix, isActive])
+  return isActive ? failure : undefined
+}

@@ -1,0 +1,84 @@
+import type { OperatorInfo, Overview, Whoami } from '@cordillera/api'
+import { QueryCache, QueryClient, type UseQueryResult, useQuery } from '@tanstack/react-query'
+import { createContext, useContext, useState } from 'react'
+import { type Cluster, clusterOf, total } from '../model/cluster.js'
+import { isPaused, type Params } from './browser.js'
+import { getJson, RequestError } from './http.js'
+import { createStore } from './store.js'
+
+export const WHOAMI_PATH = '/v1/whoami'
+
+/** Live updates are polls. TanStack Query stops them while the tab is hidden. */
+export const queryClient: QueryClient = new QueryClient({
+  queryCache: new QueryCache({
+    // A revoked token leads back to the login, and a lost role hides its pages.
+    onError(error, { queryKey: [path] }) {
+      if (error instanceof RequestError && [401, 403].includes(error.status) && path !== WHOAMI_PATH)
+        void queryClient.invalidateQueries({ queryKey: [WHOAMI_PATH] }, { cancelRefetch: false })
+    },
+  }),
+  // The next poll is the retry. A node on loopback answers even if the browser is offline.
+  defaultOptions: {
+    queries: { retry: false, networkMode: 'always', refetchOnWindowFocus: () => !isPaused.get() },
+    mutations: { networkMode: 'always' },
+  },
+})
+
+export const SLOW_POLL_MS = 10_000
+const FAST_POLL_MS = 1_000
+const THROUGHPUT_KEPT_MS = 300_000
+
+export const MeContext = createContext<Whoami | undefined>(undefined)
+export const useMe = (): Whoami => useContext(MeContext)!
+
+/** Polls a route, by default as often as the overview. */
+export function usePoll<T>(path: string, options: { params?: Params; everyMs?: number; enabled?: boolean } = {}) {
+  const { params = {}, everyMs, enabled = true } = options
+  const refreshMs = (): number => queryClient.getQueryData<Cluster>(['overview'])?.refreshMs ?? FAST_POLL_MS
+  const query = useQuery({
+    queryKey: [path, params],
+    queryFn: () => getJson<T>(path, params),
+    refetchInterval: isPaused.use() ? false : (everyMs ?? refreshMs),
+    enabled,
+  })
+  return { data: query.data, error: useLastingError(query) }
+}
+
+/** A query without data forgets its error at each new attempt, and the page would flicker. */
+function useLastingError({ error, errorUpdateCount, isSuccess }: UseQueryResult): Error | undefined {
+  const [last, setLast] = useState<Error>()
+  if (error !== null && error !== last) setLast(error)
+  return isSuccess || errorUpdateCount === 0 ? undefined : (error ?? last)
+}
+
+/** The rates of the overviews that this page has seen. Nodes keep no history this fine. */
+export const throughput = createStore<readonly { atMs: number; reads: number | null; writes: number | null }[]>([])
+
+async function fetchCluster(): Promise<Cluster> {
+  const cluster = clusterOf(await getJson<Overview>('/v1/admin/overview'))
+  const { atMs, ranges, refreshMs } = cluster
+  const samples = throughput.get().filter((sample) => sample.atMs < atMs && sample.atMs > atMs - THROUGHPUT_KEPT_MS)
+  const last = samples.at(-1)
+  // A line across a pause would be invented.
+  if (last !== undefined && atMs - last.atMs > 10 * refreshMs)
+    samples.push({ atMs: last.atMs + 1, reads: null, writes: null })
+  throughput.set([...samples, { atMs, reads: total(ranges, 'reads'), writes: total(ranges, 'writes') }])
+  return cluster
+}
+
+export function useOverview() {
+  const query = useQuery({
+    queryKey: ['overview'],
+    queryFn: fetchCluster,
+    refetchInterval: isPaused.use() ? false : ({ state }) => state.data?.refreshMs ?? FAST_POLL_MS,
+    // Comparing thousands of ranges takes longer than drawing them.
+    structuralSharing: false,
+    enabled: useMe().isViewer,
+  })
+  return { data: query.data, error: useLastingError(query), receivedAtMs: query.dataUpdatedAt }
+}
+
+export function useOperators() {
+  const { data, error } = usePoll<{ operators: readonly OperatorInfo[] }>('/v1/admin/operators')
+  return { data: data?.operators, error }
+}

@@ -1,0 +1,32 @@
+import type { Whoami } from '@cordillera/api'
+import { QueryClientProvider } from '@tanstack/react-query'
+import { createRoot } from 'react-dom/client'
+import { readToken } from './data/http.js'
+import { MeContext, queryClient, SLOW_POLL_MS, usePoll, WHOAMI_PATH } from './data/queries.js'
+import { Brand, Loaded } from './parts/basics.js'
+import { Login } from './shell/login.js'
+import { Shell } from './shell/shell.js'
+
+function Console() {
+  const { data: me, error } = usePoll<Whoami>(WHOAMI_PATH, { everyMs: SLOW_POLL_MS })
+  if (me === undefined) {
+    return (
+      <main className="login">
+        <Brand />
+        <Loaded query={{ data: undefined, error }}>{() => null}</Loaded>
+      </main>
+    )
+  }
+  if (me.enforced && me.user === null) return <Login isRefused={readToken() !== null} />
+  return (
+    <MeContext value={me}>
+      <Shell />
+    </MeContext>
+  )
+}
+
+createRoot(document.getElementById('root')!).render(
+  <QueryClientProvider client={queryClient}>
+    <Console />
+  </QueryClientProvider>,
+)

@@ -1,0 +1,124 @@
+/** Keys and values are byte strings here, as in the engine: each character is one byte. */
+export type Bytes = string
+
+const decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
+const encoder = new TextEncoder()
+
+/** Characters that are invisible, or that reorder their neighbours. */
+const HIDDEN = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu
+
+export function toArray(bytes: Bytes): Uint8Array<ArrayBuffer> {
+  const array = new Uint8Array(bytes.length)
+  for (let i = 0; i < bytes.length; i++) array[i] = bytes.charCodeAt(i)
+  return array
+}
+
+export function fromArray(array: Uint8Array): Bytes {
+  let bytes = ''
+  for (let i = 0; i < array.length; i += 8_192) bytes += String.fromCharCode(...array.subarray(i, i + 8_192))
+  return bytes
+}
+
+export const fromText = (text: string): Bytes => (/^[ -~]*$/.test(text) ? text : fromArray(encoder.encode(text)))
+
+/** Returns undefined if the bytes are not UTF-8. */
+export function tryText(bytes: Bytes): string | undefined {
+  try {
+    return decoder.decode(toArray(bytes))
+  } catch {
+    return undefined
+  }
+}
+
+export const toBase64url = (bytes: Bytes): string =>
+  btoa(bytes).replace(/=/g, '').replace(/\+/g, '-').replace(/\//g, '_')
+export const fromBase64url = (text: string): Bytes => atob(text.replace(/-/g, '+').replace(/_/g, '/'))
+
+const hexOf = (byte: string): string => byte.charCodeAt(0).toString(16).padStart(2, '0')
+const byteOf = (hex: string): Bytes => String.fromCharCode(Number.parseInt(hex, 16))
+const escaped = (bytes: Bytes): string => Array.from(bytes, (byte) => `\\x${hexOf(byte)}`).join('')
+
+export const toHex = (bytes: Bytes): string => Array.from(bytes, hexOf).join(' ')
+
+/** Ignores white space. Returns undefined for anything but pairs of hex digits. */
+export function tryFromHex(text: string): Bytes | undefined {
+  const digits = text.replace(/\s/g, '')
+  return digits.length % 2 === 0 && !/[^\da-f]/i.test(digits) ? digits.replace(/../g, byteOf) : undefined
+}
+
+/** Shows a key with `\xNN` for each byte that cannot be seen. {@link parseKey} reverses it. */
+export function showKey(key: Bytes): string {
+  const unambiguous = key.replace(/\\(?=x[\da-f]{2})/gi, escaped)
+  const text = tryText(unambiguous)
+  return text?.replace(HIDDEN, (char) => escaped(fromText(char))) ?? unambiguous.replace(/[^ -~]/g, escaped)
+}
+
+export const parseKey = (text: string): Bytes => fromText(text).replace(/\\x([\da-f]{2})/gi, (_, hex) => byteOf(hex))
+
+/** Escapes hidden characters, except for line feeds and tabs. */
+export const showText = (text: string): string =>
+  text.replace(HIDDEN, (char) => (char === '\n' || char === '\t' ? char : escaped(fromText(char))))
+
+/** Returns the text of a value if a text field would keep it intact. It would drop a `\r`. */
+export function tryEditableText(value: Bytes): string | undefined {
+  const text = tryText(value)
+  return text === undefined || /[^\P{Cc}\n\t]/u.test(text) ? undefined : text
+}
+
+/** The first key after all keys with this prefix, or undefined if there is none. */
+export function prefixEnd(prefix: Bytes): Bytes | undefined {
+  const kept = prefix.replace(/\xff+$/, '')
+  return kept === '' ? undefined : kept.slice(0, -1) + String.fromCharCode(kept.charCodeAt(kept.length - 1) + 1)
+}
+
+/** Sixteen bytes per line: the offset, the bytes in hex, and the printable ones as text. */
+export function hexDump(bytes: Bytes): string {
+  const lines: string[] = []
+  for (let at = 0; at < bytes.length; at += 16) {
+    const line = bytes.slice(at, at + 16)
+    lines.push(`${at.toString(16).padStart(6, '0')}  ${toHex(line).padEnd(47)}  ${line.replace(/[^ -~]/g, '·')}`)
+  }
+  return lines.join('\n')
+}
+
+/** Quotes a word for a POSIX shell. */
+export const shellWord = (word: string): string =>
+  /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`
+
+/** A key as a word of the command line, with `--encoding` if it cannot be typed as it is. */
+export function shellKey(key: Bytes): string {
+  const text = tryText(key)
+  const isPlain = text !== undefined && text === showKey(key) && !text.startsWith('-')
+  return isPlain ? shellWord(text) : `${toHex(key).replaceAll(' ', '')} --encoding hex`
+}
+
+export interface JsonToken {
+  readonly kind: 'name' | 'string' | 'literal' | 'punctuation'
+  readonly text: string
+}
+
+const JSON_TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"(?:\s*:)?|\{\s*\}|\[\s*\]|[{}[\],]|[^\s{}[\],]+/g
+const INDENT_MAX = 32
+
+/**
+ * Indents an object or array, or returns undefined for any other text. It keeps each token as it is
+ * written, because parsing would round large numbers.
+ */
+export function tryIndentJson(json: string): JsonToken[] | undefined {
+  try {
+    if (!/^\s*[{[]/.test(json)) return undefined
+    JSON.parse(json)
+  } catch {
+    return undefined
+  }
+  let depth = 0
+  const newLine = (): string => `\n${'  '.repeat(Math.min(depth, INDENT_MAX))}`
+  return Array.from(json.matchAll(JSON_TOKEN), ([text]): JsonToken => {
+    if (text.endsWith(':')) return { kind: 'name', text: `${showText(text)} ` }
+    if (text.startsWith('"')) return { kind: 'string', text: showText(text) }
+    if (text === '{' || text === '[') depth++
+    else if (text === '}' || text === ']') depth--
+    else if (text !== ',') return { kind: 'literal', text }
+    return { kind: 'punctuation', text: text === '}' || text === ']' ? newLine() + text : text + newLine() }
+  })
+}

@@ -1,0 +1,46 @@
+import type { Heat } from '@cordillera/api'
+import { overlaps, type Span } from './spans.js'
+
+export type Measure = 'all' | 'reads' | 'writes'
+
+/** Keys and times, not rows and columns, because those differ from one answer to the next. */
+export interface HeatZoom extends Span {
+  readonly fromMs: number
+  readonly toMs: number
+}
+
+export interface HeatGrid {
+  readonly timesMs: readonly number[]
+  readonly rows: readonly Span[]
+  /** For each time, the rate of each row. Null if nothing was measured. */
+  readonly columns: readonly (readonly number[] | null)[]
+  readonly peak: number
+}
+
+export function gridOf(heat: Heat, measure: Measure, zoom?: HeatZoom): HeatGrid {
+  const spans = heat.rows.map((start, i): Span => ({ start, end: heat.rows[i + 1] ?? null }))
+  const rows = [...spans.keys()].filter((row) => zoom === undefined || overlaps(spans[row]!, zoom))
+  const isShown = (ms: number): boolean => zoom === undefined || (ms >= zoom.fromMs && ms <= zoom.toMs)
+  const times = [...heat.timesMs.keys()].filter((time) => isShown(heat.timesMs[time]!))
+  const columns = times.map((time) => {
+    const [reads, writes] = [heat.readsPerSec[time], heat.writesPerSec[time]]
+    if (!reads || !writes) return null
+    return rows.map((row) => (measure === 'writes' ? 0 : reads[row]!) + (measure === 'reads' ? 0 : writes[row]!))
+  })
+  const peak = Math.max(0, ...columns.map((column) => Math.max(0, ...(column ?? []))))
+  return { timesMs: times.map((time) => heat.timesMs[time]!), rows: rows.map((row) => spans[row]!), columns, peak }
+}
+
+/** The rows that had any load, with the highest peak first. */
+export function hottestRows({ rows, columns, timesMs }: HeatGrid) {
+  const measured = columns.filter((column) => column !== null).length
+  return rows
+    .map((span, row) => {
+      const rates = columns.map((column) => column?.[row] ?? 0)
+      const peak = Math.max(0, ...rates)
+      const mean = rates.reduce((sum, rate) => sum + rate, 0) / measured
+      return { span, peak, peakAtMs: timesMs[rates.lastIndexOf(peak)], mean }
+    })
+    .filter(({ peak }) => peak > 0)
+    .sort((a, b) => b.peak - a.peak)
+}

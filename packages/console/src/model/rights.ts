@@ -1,0 +1,25 @@
+import type { Whoami } from '@cordillera/api'
+import { type Bytes, fromBase64url, fromText } from './bytes.js'
+import { LOCKS_KEYSPACE } from './key-tree.js'
+
+/** These functions only decide what the page offers. The server checks every request. */
+
+/** The prefixes of a keyspace that the user may read or write, without those that others cover. */
+export function grantedPrefixes(me: Whoami, access: 'read' | 'write', keyspace: string): Bytes[] {
+  if (access === 'read' ? me.canReadAll : me.canWriteAll) return ['']
+  const prefixes = me.grants.flatMap((grant) => {
+    if (access === 'write' && grant.access !== 'write') return []
+    const prefix = grant.encoding === undefined ? fromText(grant.prefix) : fromBase64url(grant.prefix)
+    if (grant.keyspace === keyspace) return [prefix]
+    // A grant also covers the locks of its keys.
+    return keyspace === LOCKS_KEYSPACE ? [`${grant.keyspace}\x00${prefix}`] : []
+  })
+  return [...new Set(prefixes)]
+    .filter((one) => !prefixes.some((other) => other !== one && one.startsWith(other)))
+    .sort()
+}
+
+export const mayWrite = (me: Whoami, keyspace: string, key: Bytes): boolean =>
+  grantedPrefixes(me, 'write', keyspace).some((prefix) => key.startsWith(prefix))
+
+export const mayReadKeys = (me: Whoami): boolean => me.canReadAll || me.grants.length > 0

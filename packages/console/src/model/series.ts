@@ -1,0 +1,27 @@
+import type { MetricHistory } from '@cordillera/api'
+
+export type Values = readonly (number | null)[]
+
+/** Adds up all series of a metric, whatever their labels. */
+export function sumOf({ timesMs, series }: MetricHistory, metric: string): Values {
+  const parts = series.filter(({ name }) => name.split('{')[0] === metric)
+  return timesMs.map((_, i) =>
+    parts.reduce<number | null>((sum, { values }) => (values[i] == null ? sum : (sum ?? 0) + values[i]), null),
+  )
+}
+
+/** The growth of a counter per second. It is unknown at the first sample, and across a restart. */
+export function rateOf(history: MetricHistory, counter: string): Values {
+  const totals = sumOf(history, counter)
+  return totals.map((now, i) => {
+    const before = totals[i - 1]
+    if (now === null || before == null || now < before) return null
+    return (1_000 * (now - before)) / (history.timesMs[i]! - history.timesMs[i - 1]!)
+  })
+}
+
+/** The mean of a histogram of seconds within each interval, in milliseconds. */
+export function meanMsOf(history: MetricHistory, histogram: string): Values {
+  const [sums, counts] = [rateOf(history, `${histogram}_sum`), rateOf(history, `${histogram}_count`)]
+  return sums.map((sum, i) => (sum === null || !counts[i] ? null : (1_000 * sum) / counts[i]))
+}

@@ -1,0 +1,77 @@
+import { type Bytes, showKey } from './bytes.js'
+
+export interface Keyspace {
+  readonly name: string
+  /** A spread keyspace is separate from the plain one of the same name. */
+  readonly spread: boolean
+}
+
+/** `[start, end)` in stored keys, which begin with their keyspace. Null means no upper bound. */
+export interface Span {
+  readonly start: Bytes
+  readonly end: Bytes | null
+}
+
+export const DEFAULT_KEYSPACE: Keyspace = { name: 'default', spread: false }
+/** The first key after the system range. */
+const USER_KEYS_START = '\x01'
+
+export const showKeyspace = ({ name, spread }: Keyspace): string => (spread ? `${name} (spread)` : name)
+
+export const storedKey = ({ name, spread }: Keyspace, key: Bytes): Bytes => name + (spread ? '\x01' : '\x00') + key
+
+export const keyspaceSpan = (keyspace: Keyspace): Span => ({
+  start: storedKey(keyspace, ''),
+  end: keyspace.name + (keyspace.spread ? '\x02' : '\x01'),
+})
+
+export const contains = ({ start, end }: Span, key: Bytes): boolean => start <= key && (end === null || key < end)
+
+export const overlaps = (a: Span, b: Span): boolean => contains(a, b.start) || contains(b, a.start)
+
+/** Returns undefined for a bound that lies between keyspaces, or in the system range. */
+export function tryLocate(stored: Bytes): { keyspace: Keyspace; key: Bytes } | undefined {
+  const name = /^[A-Za-z\d][\w.-]*/.exec(stored)?.[0]
+  const separator = name && stored[name.length]
+  if (name === undefined || (separator !== '\x00' && separator !== '\x01')) return undefined
+  return { keyspace: { name, spread: separator === '\x01' }, key: stored.slice(name.length + 1) }
+}
+
+export const isSystem = ({ start }: Span): boolean => start < USER_KEYS_START
+
+/** The keyspace in which a span begins, or else the one in which it ends. */
+export function tryKeyspaceOf({ start, end }: Span): Keyspace | undefined {
+  const [first, last] = [tryLocate(start), tryLocate(end ?? '')]
+  return first?.keyspace ?? (last?.key ? last.keyspace : undefined)
+}
+
+/** The heading under which a span is listed. */
+export function groupOf(span: Span): string {
+  if (isSystem(span)) return 'system'
+  const keyspace = tryKeyspaceOf(span)
+  if (keyspace !== undefined) return showKeyspace(keyspace)
+  return span.start === USER_KEYS_START && span.end === null ? 'all keyspaces' : 'other keyspaces'
+}
+
+/** Shows both bounds without the span's own keyspace. An open bound is undefined. */
+export function showBounds(span: Span): [start: string | undefined, end: string | undefined] {
+  const own = tryKeyspaceOf(span)
+  const show = (bound: Bytes | null): string | undefined => {
+    const place = tryLocate(bound ?? '')
+    if (place === undefined || place.key === '') return undefined
+    const name = showKeyspace(place.keyspace)
+    return `${own !== undefined && name === showKeyspace(own) ? '' : `${name} › `}${showKey(place.key)}`
+  }
+  return [show(span.start), show(span.end)]
+}
+
+/** The index of the span that contains the key, or else of the last one that begins before it. */
+export function indexOfKey(sorted: readonly Span[], key: Bytes): number {
+  let [low, high] = [0, sorted.length]
+  while (low < high) {
+    const middle = (low + high) >> 1
+    if (sorted[middle]!.start <= key) low = middle + 1
+    else high = middle
+  }
+  return low - 1
+}

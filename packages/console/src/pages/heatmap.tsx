@@ -1,0 +1,245 @@
+import type { Heat } from '@cordillera/api'
+import { Flame, Maximize2 } from 'lucide-react'
+import { type PointerEvent, useLayoutEffect, useMemo, useRef, useState } from 'react'
+import { clearCanvas, colorsOf, isDark, route, setParams, useWidth } from '../data/browser.js'
+import { SLOW_POLL_MS, usePoll } from '../data/queries.js'
+import type { Cluster, Range } from '../model/cluster.js'
+import { formatClock, formatRate } from '../model/format.js'
+import { gridOf, type HeatGrid, type HeatZoom, hottestRows, type Measure } from '../model/heat-grid.js'
+import { heatColor, heatOf, scaleTop } from '../model/load-scale.js'
+import { groupOf, indexOfKey, type Span, showBounds } from '../model/spans.js'
+import { Badge, Button, Card, Choice, Empty, Loaded, Notice, PageHead, Scroll } from '../parts/basics.js'
+import { Bounds, IdLink, LoadScale } from '../parts/cluster-parts.js'
+
+const MEASURES: readonly Measure[] = ['all', 'reads', 'writes']
+const HEIGHT = 420
+const KEY_LABELS_MAX = 18
+const TIME_LABEL_WIDTH = 110
+const HOTTEST_SHOWN = 8
+const TIP_WIDTH = 250
+
+/** The range that holds the first key of a row now. */
+const rangeAt = ({ ranges }: Cluster, { start }: Span): Range | undefined => ranges[indexOfKey(ranges, start)]
+
+export function HeatmapPage({ cluster }: { cluster: Cluster }) {
+  const { params } = route.use()
+  const measure = MEASURES.find((one) => one === params.get('measure')) ?? 'all'
+  const [zoom, setZoom] = useState<HeatZoom>()
+  const { data: heat, error } = usePoll<Heat>('/v1/admin/heat', { everyMs: SLOW_POLL_MS })
+  const grid = useMemo(() => heat && gridOf(heat, measure, zoom), [heat, measure, zoom])
+  const unit = measure === 'all' ? 'requests' : measure
+  return (
+    <>
+      <PageHead title="Heatmap" lead="Where the load has been in the last hour. Time runs across, and keys run down.">
+        {zoom && (
+          <Button icon={Maximize2} onClick={() => setZoom(undefined)}>
+            Show all
+          </Button>
+        )}
+        <Choice label="Measure" options={MEASURES} value={measure} onChange={(measure) => setParams({ measure })} />
+      </PageHead>
+      {heat !== undefined && heat.silent.length > 0 && (
+        <Notice tone="warning">The load of silent nodes may be missing: {heat.silent.join(', ')}.</Notice>
+      )}
+      <Loaded query={{ data: grid, error }}>
+        {(grid) =>
+          grid.rows.length === 0 || grid.columns.length === 0 ? (
+            <div className="card">
+              <Empty icon={Flame} title="No load has been measured yet">
+                Every ten seconds, each node notes the busiest ranges that it leads.
+              </Empty>
+            </div>
+          ) : (
+            <>
+              <div className="card">
+                <Picture cluster={cluster} grid={grid} unit={unit} onZoom={setZoom} />
+                <footer className="card-foot">
+                  <span className="grow">Drag to zoom. Click to open the range. Hatched times have no sample.</span>
+                  <LoadScale top={scaleTop(grid.peak)} unit={unit} />
+                </footer>
+              </div>
+              <Hottest cluster={cluster} grid={grid} />
+            </>
+          )
+        }
+      </Loaded>
+    </>
+  )
+}
+
+interface Cell {
+  readonly column: number
+  readonly row: number
+}
+
+function Picture({
+  cluster,
+  grid,
+  unit,
+  onZoom,
+}: {
+  cluster: Cluster
+  grid: HeatGrid
+  unit: string
+  onZoom(zoom: HeatZoom): void
+}) {
+  const { rows, columns, timesMs } = grid
+  const canvas = useRef<HTMLCanvasElement>(null)
+  const box = useRef<HTMLDivElement>(null)
+  const [width, dark] = [useWidth(box), isDark.use()]
+  const [pointed, setPointed] = useState<Cell>()
+  const [anchor, setAnchor] = useState<Cell>()
+  // biome-ignore lint/correctness/useExhaustiveDependencies: the theme changes the CSS variables
+  useLayoutEffect(() => paint(clearCanvas(canvas.current!, width, HEIGHT), grid, width), [grid, width, dark])
+
+  const [cellWidth, cellHeight] = [width / columns.length, HEIGHT / rows.length]
+  const cellAt = ({ clientX, clientY, currentTarget }: PointerEvent): Cell => {
+    const { left, top } = currentTarget.getBoundingClientRect()
+    const index = (offset: number, count: number): number => Math.max(0, Math.min(count - 1, Math.floor(offset)))
+    return {
+      column: index((clientX - left) / cellWidth, columns.length),
+      row: index((clientY - top) / cellHeight, rows.length),
+    }
+  }
+  const extent = (axis: keyof Cell, cell: Cell) =>
+    [cell[axis], (anchor ?? cell)[axis]].sort((a, b) => a - b) as [number, number]
+  const onPointerUp = (event: PointerEvent): void => {
+    const cell = cellAt(event)
+    const [[from, to], [first, last]] = [extent('column', cell), extent('row', cell)]
+    const range = rangeAt(cluster, rows[first]!)
+    if (from < to || first < last)
+      onZoom({ fromMs: timesMs[from]!, toMs: timesMs[to]!, start: rows[first]!.start, end: rows[last]!.end })
+    else if (anchor !== undefined && range !== undefined) location.hash = `#/ranges/${range.rangeId}`
+    leave()
+  }
+  const leave = (): void => {
+    setPointed(undefined)
+    setAnchor(undefined)
+  }
+  const marker = (cell: Cell, span: Span) => {
+    const [[from, to], [first, last]] = [extent('column', cell), extent('row', cell)]
+    const [left, top, bottom] = [from * cellWidth, first * cellHeight, (last + 1) * cellHeight]
+    return (
+      <>
+        <i className="pointed cell" style={{ left, top, width: (to + 1) * cellWidth - left, height: bottom - top }} />
+        <div className="tip" style={{ left: Math.max(0, Math.min(width - TIP_WIDTH, left)), top: bottom + 8 }}>
+          <div className="row">
+            <strong className="grow">
+              {formatRate(columns[cell.column]?.[cell.row])} {unit}/s
+            </strong>
+            <time className="muted">{formatClock(timesMs[cell.column])}</time>
+          </div>
+          <Bounds span={span} />
+          <span className="muted">
+            {groupOf(span)}, now in range {rangeAt(cluster, span)?.rangeId}
+          </span>
+        </div>
+      </>
+    )
+  }
+  const [rowStep, timeStep] = [Math.ceil(rows.length / KEY_LABELS_MAX), Math.ceil(TIME_LABEL_WIDTH / cellWidth)]
+  return (
+    <div className="heat">
+      <div className="heat-keys" aria-hidden>
+        {rows.map(
+          (span, row) =>
+            row % rowStep === 0 && (
+              <span key={span.start} className="clip" style={{ top: row * cellHeight }}>
+                {(row === 0 || groupOf(span) !== groupOf(rows[row - rowStep]!)) && <b>{groupOf(span)} </b>}
+                <code>{showBounds(span)[0]}</code>
+              </span>
+            ),
+        )}
+      </div>
+      <div
+        ref={box}
+        className="canvas-box"
+        style={{ height: HEIGHT }}
+        role="img"
+        aria-label="Heatmap of the load. The table below lists the hottest keys."
+        onPointerMove={(event) => setPointed(cellAt(event))}
+        onPointerDown={(event) => event.button === 0 && setAnchor(cellAt(event))}
+        onPointerUp={onPointerUp}
+        onPointerLeave={leave}
+      >
+        <canvas ref={canvas} style={{ width, height: HEIGHT }} />
+        {pointed && rows[pointed.row] && marker(pointed, rows[pointed.row]!)}
+      </div>
+      <div className="heat-times" aria-hidden>
+        {timesMs.map(
+          (ms, i) =>
+            i % timeStep === 0 &&
+            i * cellWidth < width - 56 && (
+              <time key={ms} style={{ left: i * cellWidth }}>
+                {formatClock(ms)}
+              </time>
+            ),
+        )}
+      </div>
+    </div>
+  )
+}
+
+/** Draws one pixel per cell, and lets the browser enlarge it. Gaps leave the hatching behind it. */
+function paint(context: CanvasRenderingContext2D, { rows, columns, peak }: HeatGrid, width: number): void {
+  const rgba = (channels: number[]): number => new Uint32Array(Uint8Array.of(...channels, 255).buffer)[0]!
+  const palette = Array.from({ length: 256 }, (_, i) =>
+    rgba(
+      heatColor(i / 255)
+        .match(/\w\w/g)!
+        .map((hex) => Number.parseInt(hex, 16)),
+    ),
+  )
+  const idle = rgba(colorsOf('idle-cell')['idle-cell'].match(/\d+/g)!.map(Number))
+  const image = new ImageData(columns.length, rows.length)
+  const [pixels, top] = [new Uint32Array(image.data.buffer), scaleTop(peak)]
+  for (const [x, column] of columns.entries()) {
+    column?.forEach((rate, y) => {
+      pixels[y * columns.length + x] = rate > 0 ? palette[Math.round(255 * heatOf(rate, top))]! : idle
+    })
+  }
+  const small = new OffscreenCanvas(image.width, image.height)
+  small.getContext('2d')!.putImageData(image, 0, 0)
+  // Shrinking without smoothing would drop whole rows, and a hot one among them.
+  context.imageSmoothingEnabled = rows.length > HEIGHT * devicePixelRatio
+  context.drawImage(small, 0, 0, width, HEIGHT)
+}
+
+function Hottest({ cluster, grid }: { cluster: Cluster; grid: HeatGrid }) {
+  const hottest = useMemo(() => hottestRows(grid).slice(0, HOTTEST_SHOWN), [grid])
+  if (hottest.length === 0) return null
+  return (
+    <Card title="Hottest keys">
+      <Scroll label="Table of the hottest keys">
+        <table>
+          <thead>
+            <tr>
+              <th>Keys</th>
+              <th>Now in</th>
+              <th className="number">Mean/s</th>
+              <th className="number">Peak/s</th>
+              <th className="number">Peak at</th>
+            </tr>
+          </thead>
+          <tbody>
+            {hottest.map(({ span, peak, peakAtMs, mean }) => (
+              <tr key={span.start}>
+                <td>
+                  <div className="keys-cell">
+                    <Badge tone="neutral" label={groupOf(span)} /> <Bounds span={span} />
+                  </div>
+                </td>
+                <td>
+                  <IdLink kind="range" id={rangeAt(cluster, span)?.rangeId ?? 1} />
+                </td>
+                <td className="number">{formatRate(mean)}</td>
+                <td className="number">{formatRate(peak)}</td>
+                <td className="number muted">{formatClock(peakAtMs)}</td>
+              </tr>
+            ))}
+          </tbody>
+        </table>
+      </Scroll>
+    </Card>
+  )
+}

@@ -1,0 +1,240 @@
+import type { Keyspaces } from '@cordillera/api'
+import { useInfiniteQuery, useQuery } from '@tanstack/react-query'
+import { ChevronDown, ChevronRight, Ellipsis, Folder, KeyRound, Lock, Plus, Radio, SearchX } from 'lucide-react'
+import { useEffect, useState } from 'react'
+import { route, setParams } from '../data/browser.js'
+import { getJson } from '../data/http.js'
+import { keysHref, listKeys, useLiveKeys } from '../data/keys.js'
+import { useMe } from '../data/queries.js'
+import { type Bytes, fromBase64url, parseKey, showKey, toBase64url } from '../model/bytes.js'
+import { LOCKS_KEYSPACE, type TreeItem } from '../model/key-tree.js'
+import { grantedPrefixes, mayReadKeys } from '../model/rights.js'
+import { DEFAULT_KEYSPACE, type Keyspace, showKeyspace } from '../model/spans.js'
+import { Button, Empty, Failure, Loaded, PageHead } from '../parts/basics.js'
+import { dialog } from '../parts/dialog.js'
+import { EditDialog, KeyView } from './key-view.js'
+
+function bytesOf(params: URLSearchParams, name: string): Bytes {
+  try {
+    return fromBase64url(params.get(name) ?? '')
+  } catch {
+    return ''
+  }
+}
+
+export function KeysPage() {
+  const me = useMe()
+  const { params } = route.use()
+  const { data, error } = useQuery({
+    queryKey: ['keyspaces'],
+    queryFn: () => getJson<Keyspaces>('/v1/keyspaces'),
+    enabled: mayReadKeys(me),
+    refetchOnWindowFocus: false,
+  })
+  if (!mayReadKeys(me)) {
+    return (
+      <>
+        <PageHead title="Keys" />
+        <div className="card">
+          <Empty icon={Lock} title="You may not read any keys">
+            An administrator can allow it with <code>cordillera role grant</code>.
+          </Empty>
+        </div>
+      </>
+    )
+  }
+  const granted = me.grants.map(({ keyspace }) => ({ name: keyspace, spread: false }))
+  const known = [...(data?.keyspaces ?? []), ...granted]
+  const name = params.get('keyspace')
+  const usual = known.find(({ name }) => name !== LOCKS_KEYSPACE) ?? DEFAULT_KEYSPACE
+  const keyspace = name === null ? usual : { name, spread: params.has('spread') }
+  const choices = new Map([...known, keyspace].map((one) => [showKeyspace(one), one]))
+  const mayCreate = grantedPrefixes(me, 'write', keyspace.name).length > 0 && keyspace.name !== LOCKS_KEYSPACE
+  return (
+    <>
+      <PageHead title="Keys" lead="Browse by prefix. An edit never overwrites a version that you have not seen.">
+        <select
+          className="input"
+          aria-label="Keyspace"
+          value={showKeyspace(keyspace)}
+          onChange={({ target }) => location.assign(keysHref(choices.get(target.value)!))}
+        >
+          {[...choices.keys()].map((label) => (
+            <option key={label}>{label}</option>
+          ))}
+        </select>
+        <Button
+          icon={Radio}
+          aria-pressed={params.has('live')}
+          title="Watch for changes"
+          onClick={() => setParams({ live: !params.has('live') })}
+        >
+          Live
+        </Button>
+        {mayCreate && (
+          <Button
+            icon={Plus}
+            kind="primary"
+            onClick={() => dialog.set(<EditDialog keyspace={keyspace} entryKey={bytesOf(params, 'prefix')} />)}
+          >
+            New key
+          </Button>
+        )}
+      </PageHead>
+      <Loaded query={{ data: name ?? data, error }}>
+        {() => <Browser key={showKeyspace(keyspace)} keyspace={keyspace} params={params} />}
+      </Loaded>
+    </>
+  )
+}
+
+function Browser({ keyspace, params }: { keyspace: Keyspace; params: URLSearchParams }) {
+  const [prefix, selected, from] = [bytesOf(params, 'prefix'), bytesOf(params, 'key'), bytesOf(params, 'from')]
+  const [typed, setTyped] = useState(showKey(prefix))
+  useEffect(() => setTyped((typed) => (parseKey(typed) === prefix ? typed : showKey(prefix))), [prefix])
+  // A scan must lie within a grant, so a user with narrower grants starts from those.
+  const grants = grantedPrefixes(useMe(), 'read', keyspace.name)
+  const narrower = grants.filter((granted) => granted !== prefix && granted.startsWith(prefix))
+  const liveFailure = useLiveKeys(
+    keyspace,
+    narrower.find((granted) => selected.startsWith(granted)) ?? narrower[0] ?? prefix,
+    params.has('live'),
+  )
+  const tree = { keyspace, selected, from, nameAt: 0 }
+  return (
+    <>
+      {liveFailure && <Failure error={liveFailure} tone="warning" />}
+      <div className="card browser">
+        <nav aria-label="Keys">
+          <input
+            className="input mono"
+            type="search"
+            aria-label="Prefix"
+            placeholder="Filter by prefix"
+            value={typed}
+            onChange={({ target }) => {
+              setTyped(target.value)
+              setParams({ prefix: toBase64url(parseKey(target.value)), from: undefined })
+            }}
+          />
+          {from !== '' && (
+            <p className="muted">
+              From <code>{showKey(from)}</code>.{' '}
+              <a className="link" href={keysHref(keyspace)}>
+                Show all
+              </a>
+            </p>
+          )}
+          <div className="tree">
+            {narrower.length === 0 ? (
+              <Children {...tree} prefix={prefix} isRoot />
+            ) : (
+              <ul>
+                {narrower.map((key) => (
+                  <Item key={key} {...tree} item={{ key, isFolder: true }} />
+                ))}
+              </ul>
+            )}
+          </div>
+        </nav>
+        {selected === '' ? (
+          <Empty icon={KeyRound} title="Choose a key">
+            Its value appears here, with its version and expiry.
+          </Empty>
+        ) : (
+          <KeyView key={selected} keyspace={keyspace} entryKey={selected} />
+        )}
+      </div>
+    </>
+  )
+}
+
+interface TreeProps {
+  readonly keyspace: Keyspace
+  readonly selected: Bytes
+  /** Keys before this one are left out. */
+  readonly from: Bytes
+  /** The length of the parent folder, which an item's name omits. */
+  readonly nameAt: number
+}
+
+function Children({ prefix, isRoot, ...tree }: TreeProps & { prefix: Bytes; isRoot?: boolean }) {
+  const start = tree.from.startsWith(prefix) ? tree.from : prefix
+  const query = useInfiniteQuery({
+    queryKey: ['keys', tree.keyspace, 'folder', prefix, start],
+    queryFn: ({ pageParam }) => listKeys(tree.keyspace, prefix, pageParam),
+    initialPageParam: start,
+    getNextPageParam: ({ next }) => next,
+    refetchOnWindowFocus: false,
+  })
+  return (
+    <Loaded query={query}>
+      {({ pages }) => {
+        const items = pages.flatMap((page) => page.items)
+        if (items.length === 0 && isRoot) {
+          return (
+            <Empty icon={SearchX} title="No keys here">
+              {start === '' ? 'The first write creates the keyspace.' : 'Try a shorter prefix.'}
+            </Empty>
+          )
+        }
+        return (
+          <ul>
+            {items.map((item) => (
+              <Item key={item.key} {...tree} item={item} isAlone={items.length === 1} />
+            ))}
+            {query.hasNextPage && (
+              <li>
+                <button
+                  type="button"
+                  className="muted"
+                  disabled={query.isFetchingNextPage}
+                  onClick={() => query.fetchNextPage()}
+                >
+                  <Ellipsis /> Show more
+                </button>
+              </li>
+            )}
+          </ul>
+        )
+      }}
+    </Loaded>
+  )
+}
+
+/** Opening a folder costs a scan, and one key can have thousands of separators. */
+const OPENED_BYTES_MAX = 100
+
+function Item({ item: { key, isFolder }, isAlone, ...tree }: TreeProps & { item: TreeItem; isAlone?: boolean }) {
+  const [isToggled, setToggled] = useState<boolean>()
+  const isOnPath = isAlone === true || tree.selected.startsWith(key) || tree.from.startsWith(key)
+  const isOpen = isToggled ?? (isOnPath && key.length <= OPENED_BYTES_MAX)
+  // A folder stays open when the selection leaves it.
+  if (isFolder && isOpen && isToggled === undefined) setToggled(true)
+  const isLock = tree.keyspace.name === LOCKS_KEYSPACE
+  const own = key.slice(tree.nameAt) || key
+  const name = <code className="clip">{showKey(isLock ? own.split('\x00').filter(Boolean).join(' › ') : own)}</code>
+  if (!isFolder) {
+    return (
+      <li>
+        <button
+          type="button"
+          aria-current={key === tree.selected}
+          onClick={() =>
+            setParams({ keyspace: tree.keyspace.name, spread: tree.keyspace.spread, key: toBase64url(key) })
+          }
+        >
+          {isLock ? <Lock className="leaf" /> : <KeyRound className="leaf" />} {name}
+        </button>
+      </li>
+    )
+  }
+  return (
+    <li>
+      <button type="button" aria-expanded={isOpen} onClick={() => setToggled(!isOpen)}>
+        {isOpen ? <ChevronDown /> : <ChevronRight />} <Folder /> {name}
+      </button>
+      {isOpen && <Children {...tree} prefix={key} nameAt={key.length} />}
+    </li>
+  )
+}

@@ -1,0 +1,143 @@
+import { useState } from 'react'
+import { sendJson } from '../data/http.js'
+import { parseKey, shellKey, toBase64url } from '../model/bytes.js'
+import type { Cluster, Range } from '../model/cluster.js'
+import { formatBytes } from '../model/format.js'
+import { DEFAULT_KEYSPACE, tryKeyspaceOf } from '../model/spans.js'
+import { Field } from '../parts/basics.js'
+import { Bounds } from '../parts/cluster-parts.js'
+import { ActionDialog } from '../parts/dialog.js'
+
+const pathOf = ({ rangeId }: Range, action: string): string => `/v1/admin/ranges/${rangeId}/${action}`
+
+export function SplitDialog({ range }: { range: Range }) {
+  const { rangeId, version } = range
+  const own = tryKeyspaceOf(range) ?? DEFAULT_KEYSPACE
+  const [text, setText] = useState('')
+  const [name, setName] = useState(own.name)
+  const [key, spread] = [parseKey(text), own.spread && name === own.name]
+  const flags = key === '' ? '' : ` --key ${shellKey(key)} --keyspace ${shellKey(name)}${spread ? ' --spread' : ''}`
+  return (
+    <ActionDialog
+      title={`Split range ${rangeId}`}
+      effect={
+        <>
+          The range <Bounds span={range} /> becomes two Raft groups on the same nodes. No data is copied.
+        </>
+      }
+      command={`range split ${rangeId}${flags} --at-version ${version}`}
+      verb="Split"
+      run={() =>
+        key === ''
+          ? sendJson('POST', pathOf(range, 'split'), { version })
+          : sendJson(
+              'POST',
+              pathOf(range, 'split'),
+              { version, key: toBase64url(key) },
+              { keyspace: name, spread, encoding: 'base64url' },
+            )
+      }
+    >
+      <div className="row">
+        <Field label={spread ? 'Bucket (0–f) and first key on the right' : 'First key on the right'}>
+          <input
+            className="input mono"
+            placeholder="In the middle"
+            value={text}
+            onChange={({ target }) => setText(target.value)}
+          />
+        </Field>
+        <Field label="Keyspace of that key">
+          <input
+            className="input mono"
+            required
+            disabled={key === ''}
+            value={name}
+            onChange={({ target }) => setName(target.value)}
+          />
+        </Field>
+      </div>
+    </ActionDialog>
+  )
+}
+
+export function MergeDialog({ range, right }: { range: Range; right: Range }) {
+  const { rangeId, version } = range
+  return (
+    <ActionDialog
+      title={`Merge range ${rangeId}`}
+      effect={`It takes over the keys of its right neighbour, range ${right.rangeId}. Their sizes are ${formatBytes(range.bytes)} and ${formatBytes(right.bytes)}. Requests to the neighbour wait briefly.`}
+      command={`range merge ${rangeId} --at-version ${version}`}
+      verb="Merge"
+      run={() => sendJson('POST', pathOf(range, 'merge'), { version })}
+    />
+  )
+}
+
+export function TransferDialog({ range }: { range: Range }) {
+  const followers = range.replicas.filter(({ role }) => role === 'follower').map(({ nodeId }) => nodeId)
+  const [node, setNode] = useState(followers[0])
+  return (
+    <ActionDialog
+      title={`Transfer the lead of range ${range.rangeId}`}
+      effect="A follower becomes the leader. No data is copied. Placement may move the lead again to keep the nodes balanced."
+      command={`range transfer-leader ${range.rangeId} --to ${node ?? 'NODE'}`}
+      verb="Transfer"
+      isReady={node !== undefined}
+      run={() => sendJson('POST', pathOf(range, 'transfer-leader'), { node })}
+    >
+      <NodeField label="New leader" ids={followers} value={node} onChange={setNode} none="No follower reports" />
+    </ActionDialog>
+  )
+}
+
+export function MoveDialog({ range, cluster }: { range: Range; cluster: Cluster }) {
+  const holders = range.replicas.map(({ nodeId }) => nodeId)
+  const targets = cluster.members
+    .filter(({ nodeId, state, isSilent }) => state === 'live' && !isSilent && !holders.includes(nodeId))
+    .map(({ nodeId }) => nodeId)
+  const [remove, setRemove] = useState(range.replicas.find(({ role }) => role === 'silent')?.nodeId ?? holders[0])
+  const [add, setAdd] = useState(targets[0])
+  return (
+    <ActionDialog
+      title={`Move a replica of range ${range.rangeId}`}
+      effect="The new node receives a copy and catches up. Only then is the old replica removed, so the range stays available."
+      command={`range move ${range.rangeId} --from ${remove} --to ${add ?? 'NODE'}`}
+      verb="Move"
+      isReady={add !== undefined}
+      run={() => sendJson('POST', pathOf(range, 'replicas'), { add, remove })}
+    >
+      <div className="row">
+        <NodeField label="From" ids={holders} value={remove} onChange={setRemove} none="No replica" />
+        <NodeField label="To" ids={targets} value={add} onChange={setAdd} none="Every live node has a replica" />
+      </div>
+    </ActionDialog>
+  )
+}
+
+function NodeField(props: {
+  label: string
+  ids: readonly number[]
+  value: number | undefined
+  /** Says why there is no node to choose. */
+  none: string
+  onChange(id: number): void
+}) {
+  return (
+    <Field label={props.label}>
+      <select
+        className="input"
+        disabled={props.ids.length === 0}
+        value={props.value}
+        onChange={({ target }) => props.onChange(Number(target.value))}
+      >
+        {props.ids.length === 0 && <option>{props.none}</option>}
+        {props.ids.map((id) => (
+          <option key={id} value={id}>
+            Node {id}
+          </option>
+        ))}
+      </select>
+    </Field>
+  )
+}

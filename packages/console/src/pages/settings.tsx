@@ -1,0 +1,258 @@
+import type { AccessInfo, UpgradeInfo } from '@cordillera/api'
+import { useQuery } from '@tanstack/react-query'
+import { LockOpen } from 'lucide-react'
+import { useState } from 'react'
+import { getJson, sendJson } from '../data/http.js'
+import { queryClient, SLOW_POLL_MS, useMe, usePoll } from '../data/queries.js'
+import { showText } from '../model/bytes.js'
+import { formatDate, formatSetting, parseSetting, plural } from '../model/format.js'
+import { Badge, Button, Card, Command, Empty, Loaded, PageHead } from '../parts/basics.js'
+import { Advice, IdLink } from '../parts/cluster-parts.js'
+import { ActionDialog, dialog } from '../parts/dialog.js'
+
+const PATH = '/v1/admin/settings'
+
+type Settings = Readonly<Record<string, number | boolean>>
+
+interface SettingSchema {
+  readonly type: 'boolean' | 'integer' | 'number'
+  readonly description: string
+  readonly minimum?: number
+  readonly maximum?: number
+}
+type Schemas = Readonly<Record<string, SettingSchema>>
+
+/** The form comes from the OpenAPI document, so a new setting needs no change here. */
+async function fetchSchemas(): Promise<Schemas> {
+  type Schema = { $ref?: string; properties: Schemas }
+  type Operation = { responses: Record<number, { content: Record<string, { schema: Schema }> }> }
+  type OpenApi = { paths: Record<string, { get: Operation }>; components: { schemas: Record<string, Schema> } }
+  const { paths, components } = await getJson<OpenApi>('/v1/openapi.json')
+  const { schema } = paths[PATH]!.get.responses[200]!.content['application/json']!
+  return (components.schemas[schema.$ref?.split('/').pop() ?? ''] ?? schema).properties
+}
+
+export function SettingsPage() {
+  const schemas = useQuery({ queryKey: ['schemas'], queryFn: fetchSchemas, staleTime: 'static' })
+  const settings = usePoll<Settings>(PATH, { everyMs: SLOW_POLL_MS })
+  return (
+    <>
+      <PageHead title="Settings" lead="They apply to the whole cluster, without a restart." />
+      <div className="settings">
+        <Card title="Cluster settings">
+          <Loaded query={schemas}>
+            {(schemas) => (
+              <Loaded query={settings}>{(settings) => <Form schemas={schemas} settings={settings} />}</Loaded>
+            )}
+          </Loaded>
+        </Card>
+        <div className="stack">
+          <Upgrade />
+          {useMe().isAdmin && <Access />}
+        </div>
+      </div>
+    </>
+  )
+}
+
+const show = (name: string, value: number | boolean | undefined): string =>
+  typeof value === 'number' ? formatSetting(name, value) : `${value}`
+
+function isValid({ type, minimum = 0, maximum = Infinity }: SettingSchema, value: number | boolean): boolean {
+  if (typeof value === 'boolean') return true
+  return value >= minimum && value <= maximum && (type === 'number' || Number.isInteger(value))
+}
+
+function Form({ schemas, settings }: { schemas: Schemas; settings: Settings }) {
+  const { isAdmin } = useMe()
+  const [drafts, setDrafts] = useState<Readonly<Record<string, string | boolean>>>({})
+  const changes = Object.entries(drafts)
+    .map(([name, draft]) => [name, typeof draft === 'string' ? parseSetting(name, draft) : draft] as const)
+    .filter(([name, value]) => value !== settings[name])
+  const invalid = changes.filter(([name, value]) => !isValid(schemas[name]!, value)).map(([name]) => name)
+  return (
+    <form
+      onSubmit={(event) => {
+        event.preventDefault()
+        dialog.set(<SaveDialog before={settings} changes={Object.fromEntries(changes)} onSaved={() => setDrafts({})} />)
+      }}
+    >
+      <ul className="list">
+        {Object.entries(schemas).map(([name, { type, description, minimum, maximum }]) => {
+          const control = { id: name, disabled: !isAdmin, 'aria-describedby': `${name}-help` }
+          const edit = (draft: string | boolean) => setDrafts({ ...drafts, [name]: draft })
+          const isChecked = (drafts[name] ?? settings[name]) === true
+          return (
+            <li key={name} className="setting">
+              <div className="grow">
+                <label className="mono" htmlFor={name}>
+                  {name}
+                </label>
+                <p id={`${name}-help`} className="muted">
+                  {description}{' '}
+                  {type !== 'boolean' && (
+                    <span className={invalid.includes(name) ? 'toned' : ''} data-tone="critical">
+                      From {show(name, minimum)} to {show(name, maximum)}.
+                    </span>
+                  )}
+                </p>
+              </div>
+              {type === 'boolean' ? (
+                <input
+                  {...control}
+                  className="switch"
+                  type="checkbox"
+                  checked={isChecked}
+                  onChange={() => edit(!isChecked)}
+                />
+              ) : (
+                <input
+                  {...control}
+                  className="input"
+                  aria-invalid={invalid.includes(name)}
+                  value={`${drafts[name] ?? show(name, settings[name])}`}
+                  onChange={({ target }) => edit(target.value)}
+                />
+              )}
+            </li>
+          )
+        })}
+      </ul>
+      {changes.length > 0 && (
+        <footer className="card-foot unsaved">
+          <span className="grow">
+            {invalid.length > 0 ? `Not valid: ${invalid.join(', ')}` : plural(changes.length, 'unsaved change')}
+          </span>
+          <Button onClick={() => setDrafts({})}>Discard</Button>
+          <Button type="submit" kind="primary" disabled={invalid.length > 0}>
+            Review
+          </Button>
+        </footer>
+      )}
+    </form>
+  )
+}
+
+function SaveDialog({ before, changes, onSaved }: { before: Settings; changes: Settings; onSaved(): void }) {
+  const entries = Object.entries(changes)
+  return (
+    <ActionDialog
+      title={`Change ${plural(entries.length, 'setting')}`}
+      effect="All nodes use the new values at once. Placement may then split, merge or move ranges."
+      command={`settings set ${entries.map(([name, value]) => `${name}=${value}`).join(' ')}`}
+      verb="Save"
+      run={async () => {
+        queryClient.setQueryData([PATH, {}], await sendJson('PUT', PATH, changes))
+        onSaved()
+        return undefined
+      }}
+    >
+      <dl className="pairs flush">
+        {entries.map(([name, value]) => (
+          <div key={name}>
+            <dt className="mono">{name}</dt>
+            <dd>
+              {show(name, before[name])} → <strong>{show(name, value)}</strong>
+            </dd>
+          </div>
+        ))}
+      </dl>
+    </ActionDialog>
+  )
+}
+
+function Upgrade() {
+  return (
+    <Card title="Upgrade">
+      <Loaded query={usePoll<UpgradeInfo>('/v1/admin/upgrade', { everyMs: SLOW_POLL_MS })}>
+        {({ release, protocol, next, held, finalizesAt, waitingFor, nodes }) => (
+          <>
+            <div className="card-body stack">
+              <p className="muted">
+                Release {release}, protocol {protocol}.{' '}
+                {next === null
+                  ? 'Nothing is waiting to be finalized.'
+                  : `Finalizing brings protocol ${next}, with no way back.`}
+                {held && ' Upgrades are held.'}
+                {finalizesAt !== null && ` It happens by itself at ${formatDate(Date.parse(finalizesAt))}.`}
+              </p>
+              {waitingFor.map((step) => (
+                <p key={step}>
+                  <Advice text={step} />
+                </p>
+              ))}
+              {next !== null && <Command text="cordillera upgrade finalize" />}
+            </div>
+            <ul className="list">
+              {nodes.map(({ nodeId, release, running, canStop }) => (
+                <li key={nodeId}>
+                  <IdLink kind="node" id={nodeId} label={`Node ${nodeId}`} />
+                  <span className="grow muted">{release}</span>
+                  <Badge
+                    tone={running ? 'neutral' : 'critical'}
+                    label={running ? (canStop ? 'Can stop' : 'Needed now') : 'Down'}
+                  />
+                </li>
+              ))}
+            </ul>
+          </>
+        )}
+      </Loaded>
+    </Card>
+  )
+}
+
+function Access() {
+  return (
+    <Card title="Users and roles">
+      <Loaded query={usePoll<AccessInfo>('/v1/admin/access', { everyMs: SLOW_POLL_MS })}>
+        {({ enforced, users, roles }) => (
+          <>
+            {!enforced && (
+              <Empty icon={LockOpen} title="Nobody needs to log in">
+                Without TLS, everybody who reaches a node may do everything. Start the nodes with <code>--tls-dir</code>{' '}
+                to require logins.
+              </Empty>
+            )}
+            <ul className="list">
+              {users.map(({ name, roles, tokens }) => (
+                <li key={`user ${name}`}>
+                  <div className="grow">
+                    {name}
+                    <p className="muted">User with {plural(tokens.length, 'token')}</p>
+                  </div>
+                  <span className="row">
+                    {roles.map((role) => (
+                      <Badge key={role} tone="neutral" label={role} />
+                    ))}
+                  </span>
+                </li>
+              ))}
+              {roles.map(({ name, grants }) => (
+                <li key={`role ${name}`}>
+                  <div className="grow">
+                    {name}
+                    {grants.map(({ access, keyspace, prefix, encoding }) => (
+                      <p key={`${keyspace} ${prefix}`} className="muted">
+                        Role that may {access}{' '}
+                        <code>
+                          {keyspace} › {showText(prefix)}…
+                        </code>{' '}
+                        {encoding && `(${encoding})`}
+                      </p>
+                    ))}
+                  </div>
+                </li>
+              ))}
+            </ul>
+            <p className="card-foot">
+              <span>
+                Change them with <code>cordillera user</code> and <code>cordillera role</code>.
+              </span>
+            </p>
+          </>
+        )}
+      </Loaded>
+    </Card>
+  )
+}

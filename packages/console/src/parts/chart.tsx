@@ -1,0 +1,93 @@
+import { useEffect, useRef, useState } from 'react'
+import uPlot from 'uplot'
+import { colorsOf, isDark, useWidth } from '../data/browser.js'
+import { formatBytes, formatClock } from '../model/format.js'
+import type { Values } from '../model/series.js'
+import { Card } from './basics.js'
+
+interface ChartProps {
+  readonly title: string
+  readonly timesMs: readonly number[]
+  /** At most two. The second is dashed, so that colour is not the only difference. */
+  readonly lines: readonly { readonly label: string; readonly values: Values }[]
+  format(value: number | null | undefined): string
+  readonly height?: number
+}
+
+const SPAN_MIN_SECONDS = 60
+const POWERS_OF_TWO = Array.from({ length: 50 }, (_, i) => 2 ** i)
+
+/** A card with lines over time. Its legend shows the values at the pointer, or else the latest. */
+export function Chart({ title, timesMs, lines, format, height = 170 }: ChartProps) {
+  const box = useRef<HTMLDivElement>(null)
+  const [plot, setPlot] = useState<uPlot>()
+  const [pointed, setPointed] = useState<number | null | undefined>()
+  const [width, dark, lineCount] = [useWidth(box), isDark.use(), lines.length]
+
+  useEffect(() => {
+    if (width === 0) return undefined
+    const hooks = { setCursor: [({ cursor }: uPlot) => setPointed(cursor.idx)] }
+    const created = new uPlot({ width, height, hooks, ...optionsOf(lineCount, format, dark) }, [[]], box.current!)
+    setPlot(created)
+    return () => created.destroy()
+  }, [width, height, lineCount, format, dark])
+  useEffect(() => {
+    plot?.setData([timesMs.map((ms) => ms / 1_000), ...lines.map(({ values }) => [...values])])
+  }, [plot, timesMs, lines])
+
+  const legend = lines.map(({ label, values }, i) => (
+    <span key={label} className="key">
+      <i className={i === 0 ? 'stroke' : 'stroke second'} />
+      {label} <b>{format(values.at(pointed ?? -1))}</b>
+    </span>
+  ))
+  return (
+    <Card title={title} tools={legend}>
+      <div className="card-body">
+        <div ref={box} className="chart" style={{ height }} role="img" aria-label={`${title} over time`} />
+      </div>
+    </Card>
+  )
+}
+
+function optionsOf(lineCount: number, format: ChartProps['format'], dark: boolean) {
+  const { accent, second, muted, line } = colorsOf('accent', 'second', 'muted', 'line')
+  const axis = { stroke: muted, font: `11px ${getComputedStyle(document.body).fontFamily}`, ticks: { show: false } }
+  const fade = ({ ctx, bbox }: uPlot): CanvasGradient => {
+    const gradient = ctx.createLinearGradient(0, bbox.top, 0, bbox.top + bbox.height)
+    for (const [at, alpha] of [dark ? 0.22 : 0.14, 0].entries())
+      gradient.addColorStop(at, accent.replace(')', `, ${alpha})`))
+    return gradient
+  }
+  const styles: uPlot.Series[] = [
+    { stroke: accent, fill: fade },
+    { stroke: second, dash: [4, 3].map((pixels) => pixels * devicePixelRatio) },
+  ]
+  return {
+    legend: { show: false },
+    padding: [8, 24, 0, 0],
+    cursor: { y: false, drag: { x: false } },
+    scales: {
+      x: { range: (_, min, max) => [Math.min(min, max - SPAN_MIN_SECONDS), max] },
+      y: { range: (_, __, max) => [0, 1.15 * (max || 1)] },
+    },
+    axes: [
+      {
+        ...axis,
+        size: 24,
+        space: 96,
+        grid: { show: false },
+        values: (_, ticks) => ticks.map((s) => formatClock(1_000 * s)),
+      },
+      {
+        ...axis,
+        size: 58,
+        space: 36,
+        grid: { stroke: line, width: 1 },
+        values: (_, ticks) => ticks.map(format),
+        ...(format === formatBytes && { incrs: POWERS_OF_TWO }),
+      },
+    ],
+    series: [{}, ...styles.slice(0, lineCount).map((style) => ({ ...style, width: 1.75, points: { show: false } }))],
+  } satisfies Partial<uPlot.Options>
+}

@@ -1,0 +1,120 @@
+import type { Finding } from '@cordillera/api'
+import { Fragment } from 'react'
+import { splitAdvice } from '../model/cluster.js'
+import { capitalize, formatAge, formatRate } from '../model/format.js'
+import { heatColor } from '../model/load-scale.js'
+import { isSystem, type Span, showBounds } from '../model/spans.js'
+import { CopyButton, Emblem, TONE_ICONS } from './basics.js'
+
+const LINKS_MAX = 6
+
+/** `#/ranges/7` for "range 7". */
+export function IdLink({ kind, id, label }: { kind: 'range' | 'node'; id: number; label?: string }) {
+  return (
+    <a className="link" href={`#/${kind}s/${id}`}>
+      {label ?? `${kind} ${id}`}
+    </a>
+  )
+}
+
+/** The console of another node. Its address comes from the cluster, so it may only name a host. */
+export function ConsoleLink({ address }: { address: string }) {
+  if (!/^[\w.:[\]-]+$/.test(address)) return <span className="mono">{address}</span>
+  return (
+    <a className="link mono" href={`${location.protocol}//${address}/console/`}>
+      {address}
+    </a>
+  )
+}
+
+export function Bounds({ span }: { span: Span }) {
+  if (isSystem(span)) return <span className="muted">The cluster’s own data</span>
+  const [start, end] = showBounds(span)
+  const bound = (text: string | undefined, open: string) =>
+    text === undefined ? (
+      <span>{open}</span>
+    ) : (
+      <code className="clip" title={text}>
+        {text}
+      </code>
+    )
+  return (
+    <span className="bounds">
+      {bound(start, 'start')}
+      <span>→</span>
+      {bound(end, 'end')}
+    </span>
+  )
+}
+
+export function LoadScale({ top, unit }: { top: number; unit: string }) {
+  const stops = [0, 0.2, 0.4, 0.6, 0.8, 1].map(heatColor)
+  return (
+    <span className="key">
+      <i className="swatch" />
+      idle
+      <i className="scale" style={{ background: `linear-gradient(90deg, ${stops})` }} />
+      {formatRate(top)} {unit}/s, log scale
+    </span>
+  )
+}
+
+/** A command stays within its sentence, because a destructive one comes with its condition. */
+export function Advice({ text }: { text: string }) {
+  return splitAdvice(text).map((part, i) => (
+    // biome-ignore lint/suspicious/noArrayIndexKey: the parts have no other identity
+    <Fragment key={i}>
+      {i % 2 === 1 ? (
+        <CopyButton text={part} title="Copy the command">
+          <code>{part}</code>
+        </CopyButton>
+      ) : i === 0 ? (
+        capitalize(part)
+      ) : (
+        part
+      )}
+    </Fragment>
+  ))
+}
+
+export function Findings({ findings, atMs }: { findings: readonly Finding[]; atMs: number }) {
+  if (findings.length === 0) return null
+  return (
+    <section className="card findings" aria-label="Findings">
+      {findings.map(({ code, severity, title, cause, next, nodes, ranges, since }) => {
+        const tone = severity === 'info' ? 'neutral' : severity
+        return (
+          <article key={`${code} ${title}`} data-tone={tone}>
+            <Emblem icon={TONE_ICONS[tone]} tone={tone} />
+            <div>
+              <h2>
+                <span className="unseen">{severity}: </span>
+                {title}
+              </h2>
+              <p className="muted">{cause}</p>
+              <p className="row facts">
+                <code className="toned">{code}</code>
+                {since !== null && <time>for {formatAge(atMs - Date.parse(since))}</time>}
+                {nodes.slice(0, LINKS_MAX).map((id) => (
+                  <IdLink key={id} kind="node" id={id} />
+                ))}
+                {ranges.slice(0, LINKS_MAX).map((id) => (
+                  <IdLink key={id} kind="range" id={id} />
+                ))}
+                {ranges.length > LINKS_MAX && (
+                  <a className="link" href="#/ranges?attention=true">
+                    and more
+                  </a>
+                )}
+              </p>
+            </div>
+            <div className="advice">
+              <h3>Next step</h3>
+              <Advice text={next} />
+            </div>
+          </article>
+        )
+      })}
+    </section>
+  )
+}

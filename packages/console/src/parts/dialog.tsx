@@ -1,0 +1,144 @@
+import type { OperatorInfo } from '@cordillera/api'
+import { useMutation, useQuery } from '@tanstack/react-query'
+import { type ReactNode, useLayoutEffect, useRef } from 'react'
+import { getJson, sendJson } from '../data/http.js'
+import { queryClient } from '../data/queries.js'
+import { createStore } from '../data/store.js'
+import { capitalize } from '../model/format.js'
+import { Badge, Button, Command, Failure } from './basics.js'
+import { OPERATOR_TONES, OperatorEmblem, OperatorTitle } from './operators.js'
+
+/** The open dialog. It keeps the props that it was opened with, so it sends the versions shown. */
+export const dialog = createStore<ReactNode>(null)
+export const closeDialog = (): void => dialog.set(null)
+
+const FOLLOW_MS = 400
+
+export function Modal({ label, className, children }: { label: string; className?: string; children: ReactNode }) {
+  const ref = useRef<HTMLDialogElement>(null)
+  useLayoutEffect(() => {
+    const element = ref.current!
+    element.showModal()
+    // Closing returns the focus to the button that opened the dialog.
+    return () => element.close()
+  }, [])
+  return (
+    <dialog ref={ref} aria-label={label} className={className} onCancel={closeDialog}>
+      {children}
+    </dialog>
+  )
+}
+
+export type Started = { readonly operator: OperatorInfo }
+
+interface ActionProps {
+  readonly title: string
+  readonly effect: ReactNode
+  /** The same action for the shell, without `cordillera`. */
+  readonly command: string
+  readonly verb: string
+  readonly isDangerous?: boolean
+  readonly isReady?: boolean
+  /** The dialog follows the operator that this starts, or closes if there is none. */
+  run(): Promise<Started | undefined>
+  readonly children?: ReactNode
+}
+
+/** Asks before an action, sends it once, and follows its operator to the end. */
+export function ActionDialog({
+  title,
+  effect,
+  command,
+  verb,
+  isDangerous,
+  isReady = true,
+  run,
+  children,
+}: ActionProps) {
+  const { mutate, data, error, isPending } = useMutation({
+    mutationFn: run,
+    onSettled: () => void queryClient.invalidateQueries(),
+  })
+  const canRun = isReady && !isPending && data === undefined
+  return (
+    <Modal label={title}>
+      <form
+        onSubmit={(event) => {
+          event.preventDefault()
+          if (canRun) mutate(undefined, { onSuccess: (started) => started ?? closeDialog() })
+        }}
+      >
+        <div className="stack">
+          <header>
+            <h2>{title}</h2>
+            <p className="muted">{effect}</p>
+          </header>
+          {children && (
+            <fieldset className="stack" disabled={isPending || data !== undefined}>
+              {children}
+            </fieldset>
+          )}
+          <Command text={`cordillera ${command}`} />
+          {error && <Failure error={error} />}
+          <div className="progress stack" aria-live="polite">
+            {data && <Progress started={data.operator} />}
+          </div>
+        </div>
+        <footer className="row">
+          <Button onClick={closeDialog}>Close</Button>
+          {data === undefined && (
+            <Button type="submit" kind={isDangerous ? 'danger' : 'primary'} disabled={!canRun}>
+              {verb}
+            </Button>
+          )}
+        </footer>
+      </form>
+    </Modal>
+  )
+}
+
+function Progress({ started }: { started: OperatorInfo }) {
+  const path = `/v1/admin/operators/${started.operatorId}`
+  const { data, error } = useQuery({
+    queryKey: [path],
+    queryFn: () => getJson<Started>(path),
+    initialData: { operator: started },
+    enabled: (query) => query.state.data?.operator.state === 'running',
+    refetchInterval: FOLLOW_MS,
+    gcTime: 0,
+  })
+  const { operator } = data
+  return (
+    <>
+      <ul className="list">
+        <li>
+          <OperatorEmblem operator={operator} />
+          <div className="grow">
+            <OperatorTitle operator={operator} />
+            <p className="muted">
+              Operator {operator.operatorId} · {operator.error?.detail ?? operator.step}
+            </p>
+          </div>
+          <Badge
+            tone={operator.state === 'done' ? 'good' : OPERATOR_TONES[operator.state]}
+            label={capitalize(operator.state)}
+          />
+        </li>
+      </ul>
+      {error && <Failure error={error} tone="warning" />}
+    </>
+  )
+}
+
+export function CancelDialog({ operator }: { operator: OperatorInfo }) {
+  return (
+    <ActionDialog
+      title={`Cancel operator ${operator.operatorId}`}
+      effect="The operator stops if its change can still be undone. Otherwise it runs to its end."
+      command={`operator cancel ${operator.operatorId}`}
+      verb="Cancel operator"
+      isDangerous
+      run={() => sendJson('DELETE', `/v1/admin/operators/${operator.operatorId}`)}
+    />
+  )
+}

@@ -1,0 +1,105 @@
+import type { OperatorInfo } from '@cordillera/api'
+import {
+  ArrowRightLeft,
+  Ban,
+  CircleAlert,
+  Crown,
+  LifeBuoy,
+  LoaderCircle,
+  type LucideIcon,
+  Merge,
+  Server,
+  Split,
+} from 'lucide-react'
+import type { ReactNode } from 'react'
+import type { Tone } from '../model/cluster.js'
+import { capitalize, formatAge, formatDate } from '../model/format.js'
+import { Emblem } from './basics.js'
+import { IdLink } from './cluster-parts.js'
+
+export const OPERATOR_TONES = { running: 'good', done: 'neutral', failed: 'critical', cancelled: 'neutral' } as const
+
+const KIND_ICONS: Partial<Record<OperatorInfo['kind'], LucideIcon>> = {
+  split: Split,
+  merge: Merge,
+  'transfer-leader': Crown,
+  'change-replicas': ArrowRightLeft,
+  recover: LifeBuoy,
+}
+const STATE_ICONS = { running: LoaderCircle, done: undefined, failed: CircleAlert, cancelled: Ban }
+
+export function OperatorEmblem({ operator: { kind, state } }: { operator: OperatorInfo }) {
+  const tone: Tone = OPERATOR_TONES[state]
+  return <Emblem icon={STATE_ICONS[state] ?? KIND_ICONS[kind] ?? Server} tone={tone} />
+}
+
+export function OperatorTitle({ operator: { kind, rangeId, nodeId, goal } }: { operator: OperatorInfo }) {
+  const link = (kind: 'range' | 'node', id: number | null | undefined) => id != null && <IdLink kind={kind} id={id} />
+  const phrase = (words: string, target: ReactNode) =>
+    target && (
+      <>
+        {' '}
+        {words} {target}
+      </>
+    )
+  const range = link('range', rangeId)
+  if (kind === 'transfer-leader')
+    return (
+      <>
+        Transfer the lead of {range}
+        {phrase('to', link('node', nodeId))}
+      </>
+    )
+  if (kind === 'merge')
+    return (
+      <>
+        Merge {range}
+        {phrase('with', link('range', goal?.right))}
+      </>
+    )
+  if (kind === 'split')
+    return (
+      <>
+        Split {range}
+        {phrase('to create', link('range', goal?.right))}
+      </>
+    )
+  if (kind !== 'change-replicas')
+    return (
+      <>
+        {capitalize(kind)} {range || link('node', nodeId)}
+      </>
+    )
+  const [from, to] = [link('node', goal?.remove), link('node', goal?.add)]
+  const verb = from && to ? 'Move' : from ? 'Remove' : 'Copy'
+  return (
+    <>
+      {verb} {range}
+      {phrase('from', from)}
+      {phrase('to', to)}
+    </>
+  )
+}
+
+export function OperatorList({ operators, atMs }: { operators: readonly OperatorInfo[]; atMs: number }) {
+  return (
+    <ul className="list">
+      {operators.map((operator) => {
+        const { operatorId, state, error, reason, step, startedAt } = operator
+        const detail = error?.detail ?? (state === 'running' ? `${reason}. ${capitalize(step)}` : reason)
+        return (
+          <li key={operatorId}>
+            <OperatorEmblem operator={operator} />
+            <div className="grow">
+              <OperatorTitle operator={operator} />
+              <p className="muted clip" title={detail}>
+                {state === 'done' ? capitalize(detail) : `${capitalize(state)}: ${detail}`}
+              </p>
+            </div>
+            <time title={formatDate(Date.parse(startedAt))}>{formatAge(atMs - Date.parse(startedAt))} ago</time>
+          </li>
+        )
+      })}
+    </ul>
+  )
+}

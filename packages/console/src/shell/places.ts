@@ -1,0 +1,16 @@
+import type { Whoami } from '@cordillera/api'
+import { Activity, Flame, KeyRound, Layers, LayoutGrid, Server, SlidersHorizontal } from 'lucide-react'
+import { mayReadKeys } from '../model/rights.js'
+
+export const PLACES = [
+  { page: '', label: 'Overview', icon: LayoutGrid },
+  { page: 'ranges', label: 'Ranges', icon: Layers },
+  { page: 'heatmap', label: 'Heatmap', icon: Flame },
+  { page: 'nodes', label: 'Nodes', icon: Server },
+  { page: 'activity', label: 'Activity', icon: Activity },
+  { page: 'keys', label: 'Keys', icon: KeyRound },
+  { page: 'settings', label: 'Settings', icon: SlidersHorizontal },
+]
+
+/** The pages that the user's roles allow. */
+export const placesOf = (me: Whoami) => PLACES.filter(({ page }) => (page === 'keys' ? mayReadKeys(me) : me.isViewer))
