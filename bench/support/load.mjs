@@ -67,12 +67,13 @@ function untilConnected(load, connections) {
   })
 }
 
-function options({ urls, method, kind, keys, connections, keyspace, api, tlsOptions }) {
+function options({ urls, method, kind, keys, connections, keyspace, api, tlsOptions, headers }) {
   const shares = dealRequests({ method, kind, keys, connections, keyspace, api })
   return {
     url: urls,
     connections,
     tlsOptions,
+    headers,
     timeout: 10,
     setupClient: (client) => client.setRequests(shares.shift()),
   }

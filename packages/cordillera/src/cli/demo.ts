@@ -1,54 +1,65 @@
+import { spawn } from 'node:child_process'
 import { mkdir, readdir } from 'node:fs/promises'
-import { createServer } from 'node:net'
 import { join, relative, resolve } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
+import { fileURLToPath } from 'node:url'
 import { CordilleraError } from '@cordillera/base'
 import { type demoSettings, invalidConfig, type SettingValues } from '@cordillera/runtime'
 import type { CommandIo } from './command-context.js'
-import { DemoNode } from './demo-node.js'
+import { DemoCluster, HOST, NODES_MAX } from './demo/demo-cluster.js'
+import { DemoLoad } from './demo/demo-load.js'
+import type { DemoNode } from './demo/demo-node.js'
+import { DemoServer } from './demo/demo-server.js'
+import { Tour } from './demo/tour.js'
 
-const HOST = '127.0.0.1'
+const BIN = fileURLToPath(new URL('../bin.js', import.meta.url))
 const NODES = 3
 const DEFAULT_DATA = join('data', 'demo')
 const READY_TIMEOUT_MS = 60_000
-const READY_POLL_MS = 100
+const READY_POLL_MS = 20
 
 /** Runs a local cluster with one process per node. Its data survives between runs. */
 export async function runDemo(settings: SettingValues<typeof demoSettings>, io: CommandIo): Promise<void> {
   const root = resolve(settings.data ?? DEFAULT_DATA)
-  const count = await nodeCount(root, settings.nodes)
-  for (let i = 0; i < count; i++) {
-    await checkPort(settings.httpPort + i, '--http-port')
-    await checkPort(settings.peerPort + i, '--peer-port')
+  const found = await countNodes(root, settings.nodes)
+  const count = found > 0 ? found : (settings.nodes ?? NODES)
+  const print = (text: string): void => io.out(`${text}\n`)
+  const ending = new AbortController()
+  let isReady = false
+  const onFailure = (error: CordilleraError): void => {
+    if (isReady) print(`${error.message}; it stays down`)
+    if (cluster.nodes.every(({ failure }) => failure !== undefined)) ending.abort()
   }
+  const cluster = new DemoCluster({ ...settings, bin: BIN, root, environment: io.environment, print, onFailure })
+  const load = new DemoLoad(cluster)
+  const tour = new Tour({ cluster, load, root, print, isWaiting: found === 0 && count === NODES })
+  const server = new DemoServer({ cluster, load, tour })
+  await cluster.create(count)
   await mkdir(root, { recursive: true })
-  const firstPeer = `${HOST}:${settings.peerPort}`
-  const nodes = Array.from({ length: count }, (_, i) => {
-    const founding = i === 0 ? ['--init', '--initial-nodes', String(count)] : ['--join', firstPeer]
-    return new DemoNode({
-      number: i + 1,
-      root,
-      http: `${HOST}:${settings.httpPort + i}`,
-      args: ['--peer', `${HOST}:${settings.peerPort + i}`, '--log-level', settings.logLevel, ...founding],
-      environment: io.environment,
-      print: (text) => io.out(`${text}\n`),
-    })
-  })
-  const stopped = stopOnSignal(nodes, io)
-  io.out(`Starting ${count} nodes in ${displayPath(root)} …\n`)
-  for (const node of nodes) node.start()
+  const ended = new Promise((resolve) => ending.signal.addEventListener('abort', resolve))
+  endOnSignal(cluster, ending, io)
+  print(`Starting ${count} nodes in ${displayPath(root)} …`)
   try {
-    await Promise.race([Promise.all(nodes.map(untilReady)), stopped])
-  } catch (error) {
-    await Promise.all(nodes.map((node) => node.stop()))
-    throw error
+    const { consolePort, httpPort } = settings
+    const port = await server.listen(consolePort ?? httpPort + NODES_MAX + 1, consolePort !== undefined)
+    for (const node of cluster.nodes) node.start()
+    await Promise.all(cluster.nodes.map((node) => untilReady(node, ending.signal)))
+    if (ending.signal.aborted) return
+    isReady = true
+    await tour.restoreSettings()
+    const url = `http://${HOST}:${port}/console/`
+    io.out(welcome(cluster.nodes, root, url))
+    if (settings.open) openBrowser(url, io)
+    await ended
+  } finally {
+    server.close()
+    await tour.stop()
+    load.stop()
+    await cluster.stop()
   }
-  if (nodes.every((node) => node.isRunning)) io.out(welcome(nodes, root))
-  await Promise.race([stopped, Promise.all(nodes.map((node) => node.ended))])
-  await Promise.all(nodes.map((node) => node.stop()))
 }
 
-async function nodeCount(root: string, wanted: number | undefined): Promise<number> {
+async function countNodes(root: string, wanted: number | undefined): Promise<number> {
   const names = await readdir(root).catch(() => [])
   const found = names.filter((name) => /^node-\d+$/.test(name)).length
   if (found > 0 && wanted !== undefined && wanted !== found) {
@@ -56,28 +67,14 @@ async function nodeCount(root: string, wanted: number | undefined): Promise<numb
       `${displayPath(root)} holds a cluster of ${found} nodes: leave out --nodes, or use another --data`,
     )
   }
-  return found > 0 ? found : (wanted ?? NODES)
+  return found
 }
 
-function checkPort(port: number, flag: string): Promise<void> {
-  return new Promise((resolve, reject) => {
-    const probe = createServer()
-    probe.once('error', (cause: NodeJS.ErrnoException) => {
-      const reason = cause.code === 'EADDRINUSE' ? 'is in use by another process' : `cannot be used (${cause.code})`
-      const detail = `port ${port} ${reason}; choose other ports with ${flag}`
-      reject(invalidConfig(detail, cause))
-    })
-    probe.listen({ host: HOST, port, exclusive: true }, () => probe.close(() => resolve()))
-  })
-}
-
-async function untilReady(node: DemoNode): Promise<void> {
+async function untilReady(node: DemoNode, ending: AbortSignal): Promise<void> {
   const deadlineMs = performance.now() + READY_TIMEOUT_MS
   while (performance.now() < deadlineMs) {
     if (node.failure !== undefined) throw node.failure
-    const answer = await fetch(`http://${node.http}/readyz`).catch(() => undefined)
-    await answer?.arrayBuffer().catch(() => undefined)
-    if (answer?.status === 200) return node.onReady()
+    if (node.isReady || ending.aborted || !node.isRunning) return
     await delay(READY_POLL_MS)
   }
   throw new CordilleraError('UNAVAILABLE', {
@@ -85,24 +82,32 @@ async function untilReady(node: DemoNode): Promise<void> {
   })
 }
 
-/** Resolves once a signal has stopped all nodes. A second signal kills them. */
-function stopOnSignal(nodes: readonly DemoNode[], io: CommandIo): Promise<void> {
-  return new Promise((resolve) => {
-    let isStopping = false
-    const onSignal = (): void => {
-      if (isStopping) {
-        for (const node of nodes) node.kill()
-        process.exit(1)
-      }
-      isStopping = true
-      io.out('\nStopping …\n')
-      void Promise.all(nodes.map((node) => node.stop())).then(() => resolve())
+/** A second signal kills the nodes. */
+function endOnSignal(cluster: DemoCluster, ending: AbortController, io: CommandIo): void {
+  const onSignal = (): void => {
+    if (ending.signal.aborted) {
+      for (const node of cluster.nodes) node.halt()
+      process.exit(1)
     }
-    for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, onSignal)
-  })
+    io.out('\nStopping …\n')
+    ending.abort()
+  }
+  for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, onSignal)
 }
 
-function welcome(nodes: readonly DemoNode[], root: string): string {
+/** Does nothing without a desktop, where `xdg-open` could start a browser in this terminal. */
+function openBrowser(url: string, { environment }: CommandIo): void {
+  const { BROWSER, DISPLAY, WAYLAND_DISPLAY } = environment
+  const ofDesktop = { darwin: 'open', win32: 'explorer' }[process.platform as string]
+  const command = BROWSER || ofDesktop || ((DISPLAY || WAYLAND_DISPLAY) && 'xdg-open')
+  if (!command) return
+  // The address has been printed, so a failure needs no message.
+  spawn(command, [url], { stdio: 'ignore', detached: true })
+    .on('error', () => {})
+    .unref()
+}
+
+function welcome(nodes: readonly DemoNode[], root: string, consoleUrl: string): string {
   const [first, second = first, third = second] = nodes.map((node) => `http://${node.http}`)
   const list = nodes.map(
     (node) => `  node ${node.number}  http://${node.http}  pid ${node.pid}  ${displayPath(node.logPath)}`,
@@ -110,6 +115,8 @@ function welcome(nodes: readonly DemoNode[], root: string): string {
   return `
 Ready. ${nodes.length} nodes, with data in ${displayPath(root)}:
 ${list.join('\n')}
+
+Console: ${consoleUrl}
 
 Try:
   curl -X PUT --data-binary 'world' ${first}/v1/kv/hello

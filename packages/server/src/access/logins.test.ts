@@ -35,9 +35,10 @@ it('opens each route to its audience and to nobody else', async () => {
   for (const [template, item] of Object.entries(paths)) {
     const path = template === '/v1/kv' ? '/v1/kv?prefix=us/' : template.replace(/\{\w+\}/, '2')
     for (const method of ['get', 'put', 'post', 'delete'].filter((name) => name in item)) {
+      const target = method === 'post' && template === '/v1/kv/{key}' ? `${path}?add=1` : path
       const sent = [
-        served.send({ method, path }),
-        ...['eu', 'viewer', 'admin'].map((user) => as(user, path, { method })),
+        served.send({ method, path: target }),
+        ...['eu', 'viewer', 'admin'].map((user) => as(user, target, { method })),
       ]
       const outcomes = (await Promise.all(sent)).map(({ status }) => (status === 401 || status === 403 ? status : 'in'))
       expect(outcomes, `${method} ${path}`).toEqual(expected(method, path))

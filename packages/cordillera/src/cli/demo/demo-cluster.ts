@@ -1,0 +1,135 @@
+import { Agent, type IncomingMessage, request } from 'node:http'
+import { createServer } from 'node:net'
+import { buffer } from 'node:stream/consumers'
+import { CordilleraError } from '@cordillera/base'
+import { invalidConfig } from '@cordillera/runtime'
+import { problemError } from '../api-client.js'
+import { DemoNode, type DemoNodeOptions } from './demo-node.js'
+
+export const HOST = '127.0.0.1'
+export const NODES_MAX = 9
+const SILENCE_MS = 30_000
+
+export interface DemoClusterOptions extends Omit<DemoNodeOptions, 'number' | 'http' | 'args'> {
+  readonly httpPort: number
+  readonly peerPort: number
+  readonly logLevel: string
+}
+
+export interface DemoRequest {
+  readonly method?: string
+  /** A string is sent as it is, and an object as JSON. */
+  readonly body?: string | object
+  readonly signal?: AbortSignal
+  /** By default the node that has been up for the longest time. */
+  readonly node?: DemoNode | undefined
+}
+
+/** The processes of the demo, and a client for them. */
+export class DemoCluster {
+  readonly nodes: DemoNode[] = []
+  readonly #options: DemoClusterOptions
+  readonly #agent = new Agent({ keepAlive: true })
+  #isAdding = false
+  #isStopping = false
+
+  constructor(options: DemoClusterOptions) {
+    this.#options = options
+  }
+
+  /** The nodes with a process. Ready ones come first, and among them the oldest. */
+  get running(): DemoNode[] {
+    const running = this.nodes.filter((node) => node.isRunning)
+    return running.sort((a, b) => Number(b.isReady) - Number(a.isReady) || a.startedMs - b.startedMs)
+  }
+
+  /** Creates the first nodes, but does not start them. */
+  async create(count: number): Promise<void> {
+    for (let i = 0; i < count; i++) await this.#checkPorts(i)
+    const firstPeer = `${HOST}:${this.#options.peerPort}`
+    for (let i = 0; i < count; i++) {
+      this.#create(i === 0 ? ['--init', '--initial-nodes', String(count)] : ['--join', firstPeer])
+    }
+  }
+
+  async add(): Promise<DemoNode> {
+    const count = this.nodes.length
+    if (count >= NODES_MAX) throw conflict(`the demo runs at most ${NODES_MAX} nodes`)
+    if (this.#isAdding) throw conflict('a node is being added; try again')
+    this.#isAdding = true
+    await this.#checkPorts(count).finally(() => {
+      this.#isAdding = false
+    })
+    if (this.#isStopping) throw conflict('the demo is stopping')
+    const node = this.#create(['--join', this.nodes.map((_, i) => `${HOST}:${this.#options.peerPort + i}`).join()])
+    node.start()
+    return node
+  }
+
+  async stop(): Promise<void> {
+    this.#isStopping = true
+    this.#agent.destroy()
+    await Promise.all(this.nodes.map((node) => node.stop()))
+  }
+
+  /** Resolves to the body of a successful answer. Rejects with a coded error otherwise. */
+  async send(
+    path: string,
+    { method = 'GET', body, signal, node = this.running[0] }: DemoRequest = {},
+  ): Promise<string> {
+    if (node === undefined) throw noNodeRuns()
+    const options = { method, agent: this.#agent, timeout: SILENCE_MS, ...(signal && { signal }) }
+    const sent = request(`http://${node.http}${path}`, options).on('timeout', () => sent.destroy())
+    const exchange = async () => {
+      const response = await new Promise<IncomingMessage>((resolve, reject) => {
+        sent.on('response', resolve).on('error', reject)
+        sent.end(typeof body === 'object' ? JSON.stringify(body) : body)
+      })
+      return { status: response.statusCode!, bytes: await buffer(response) }
+    }
+    const { status, bytes } = await exchange().catch((cause) => {
+      throw new CordilleraError('OUTCOME_UNKNOWN', { detail: `no answer from ${node.http}`, cause })
+    })
+    if (status >= 300) throw problemError(status, bytes)
+    return bytes.toString('utf8')
+  }
+
+  async json<T>(path: string, options?: DemoRequest): Promise<T> {
+    return JSON.parse(await this.send(path, options))
+  }
+
+  #create(founding: readonly string[]): DemoNode {
+    const { httpPort, peerPort, logLevel } = this.#options
+    const i = this.nodes.length
+    const args = ['--peer', `${HOST}:${peerPort + i}`, '--log-level', logLevel, ...founding]
+    const node = new DemoNode({ ...this.#options, number: i + 1, http: `${HOST}:${httpPort + i}`, args })
+    this.nodes.push(node)
+    return node
+  }
+
+  async #checkPorts(index: number): Promise<void> {
+    await checkPort(this.#options.httpPort + index, '--http-port')
+    await checkPort(this.#options.peerPort + index, '--peer-port')
+  }
+}
+
+export function conflict(detail: string): CordilleraError {
+  return new CordilleraError('CONFLICT', { detail })
+}
+
+export function noNodeRuns(): CordilleraError {
+  return new CordilleraError('UNAVAILABLE', { detail: 'no node of the demo answers; start one' })
+}
+
+export function portError(port: number, flag: string, cause: NodeJS.ErrnoException): CordilleraError {
+  const reason = cause.code === 'EADDRINUSE' ? 'is in use by another process' : `cannot be used (${cause.code})`
+  return invalidConfig(`port ${port} ${reason}; choose other ports with ${flag}`, cause)
+}
+
+function checkPort(port: number, flag: string): Promise<void> {
+  return new Promise((resolve, reject) => {
+    const probe = createServer()
+    probe.once('error', (cause) => reject(portError(port, flag, cause)))
+    probe.listen({ host: HOST, port, exclusive: true }, () => probe.close(() => resolve()))
+  })
+}

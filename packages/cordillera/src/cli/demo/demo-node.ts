@@ -1,0 +1,146 @@
+import { type ChildProcess, spawn } from 'node:child_process'
+import { closeSync, openSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as delay } from 'node:timers/promises'
+import { CordilleraError, type Diagnosis, type ErrorCode, errorKinds, ignoreCoded } from '@cordillera/base'
+import { sendRequest } from '../send-request.js'
+
+export interface DemoNodeOptions {
+  readonly number: number
+  /** The script of the command. */
+  readonly bin: string
+  readonly root: string
+  readonly http: string
+  /** Flags for `start`, besides `--data` and `--http`. */
+  readonly args: readonly string[]
+  readonly environment: Readonly<Record<string, string | undefined>>
+  print(text: string): void
+  /** The node could not start, and stays down. */
+  onFailure(error: CordilleraError): void
+}
+
+const RESTART_DELAY_MS = 1_000
+/** A node that exits sooner has failed to start, and is not restarted. */
+const STARTED_AFTER_MS = 5_000
+const READY_POLL_MS = 100
+const STOP_TIMEOUT_MS = 20_000
+
+/** A child process that runs `cordillera start`, and restarts if killed; see decision 0002. */
+export class DemoNode {
+  readonly number: number
+  readonly http: string
+  readonly logPath: string
+  /** Known once it has been ready. It can differ from `number`, because nodes join in any order. */
+  nodeId: number | undefined
+  /** The current process has been ready. */
+  isReady = false
+  startedMs = 0
+  /** Set if the node could not start. */
+  failure: CordilleraError | undefined
+  readonly #options: DemoNodeOptions
+  #child: ChildProcess | undefined
+  #exited: Promise<void> = Promise.resolve()
+  /** `stopped` is final. */
+  #wanted: 'up' | 'down' | 'stopped' = 'down'
+  #wasReady = false
+
+  constructor(options: DemoNodeOptions) {
+    this.number = options.number
+    this.http = options.http
+    this.logPath = join(options.root, `node-${options.number}.log`)
+    this.#options = options
+  }
+
+  get pid(): number | undefined {
+    return this.#child?.pid
+  }
+
+  get isRunning(): boolean {
+    return this.#child !== undefined
+  }
+
+  /** Does nothing if the node runs, or was stopped for good. */
+  start(): void {
+    if (this.#wanted === 'stopped') return
+    this.#wanted = 'up'
+    if (this.#child !== undefined) return
+    const { bin, root, args, environment } = this.#options
+    const log = openSync(this.logPath, 'a')
+    const data = join(root, `node-${this.number}`)
+    this.startedMs = performance.now()
+    this.failure = undefined
+    const child = spawn(process.execPath, [bin, 'start', '--data', data, '--http', this.http, ...args], {
+      detached: true,
+      stdio: ['ignore', log, log, 'ipc'],
+      // The demo's own settings must not leak into its nodes.
+      env: Object.fromEntries(Object.entries(environment).filter(([name]) => !name.startsWith('CORDILLERA_'))),
+    })
+    closeSync(log)
+    this.#child = child
+    this.#exited = new Promise<string>((resolve) => {
+      child.on('error', (error) => resolve(error.message))
+      child.on('exit', (code, signal) => resolve(signal ?? `exit status ${code}`))
+    }).then((reason) => this.#onExit(reason, child.killed))
+    void this.#awaitReadiness(child)
+  }
+
+  async stop(): Promise<void> {
+    this.#wanted = 'stopped'
+    const timer = setTimeout(() => this.halt(), STOP_TIMEOUT_MS)
+    // After SIGTERM, the node would wait for balancers.
+    this.#child?.kill('SIGINT')
+    await this.#exited
+    clearTimeout(timer)
+  }
+
+  /** Kills the process. It stays down until the next {@link start}. */
+  halt(): void {
+    if (this.#wanted === 'up') this.#wanted = 'down'
+    this.#child?.kill('SIGKILL')
+  }
+
+  async #awaitReadiness(child: ChildProcess): Promise<void> {
+    const get = (path: string) => sendRequest(`http://${this.http}${path}`, {}).catch(ignoreCoded)
+    while (this.#child === child && this.#wanted === 'up') {
+      if ((await get('/readyz'))?.status === 200) {
+        const answer = this.nodeId === undefined ? await get('/v1/admin/doctor') : undefined
+        if (answer?.status === 200) this.nodeId = (JSON.parse(String(answer.body)) as Diagnosis).checkedBy?.nodeId
+        if (this.nodeId !== undefined && this.#child === child) {
+          this.isReady = true
+          this.#wasReady = true
+          return
+        }
+      }
+      await delay(READY_POLL_MS)
+    }
+  }
+
+  #onExit(reason: string, wasKilledByUs: boolean): void {
+    this.#child = undefined
+    this.isReady = false
+    if (this.#wanted !== 'up') return
+    if (wasKilledByUs) {
+      this.start()
+    } else if (this.#wasReady && performance.now() - this.startedMs > STARTED_AFTER_MS) {
+      this.#options.print(`node ${this.number} ended (${reason}); starting it again`)
+      setTimeout(() => this.#wanted === 'up' && this.start(), RESTART_DELAY_MS)
+    } else {
+      this.failure = failureOf(this.number, this.logPath, reason)
+      this.#options.onFailure(this.failure)
+    }
+  }
+}
+
+/** Recovers the error that the node printed before it exited. */
+function failureOf(number: number, logPath: string, reason: string): CordilleraError {
+  const lines = readFileSync(logPath, 'utf8').trimEnd().split('\n').slice(-LAST_LINES)
+  const errorLine = lines.reverse().find((line) => line.startsWith('cordillera: '))
+  const match = /^cordillera: ([A-Z_]+): (.*)$/.exec(errorLine ?? '')
+  const code = match?.[1]
+  if (code === undefined || !Object.hasOwn(errorKinds, code)) {
+    return new CordilleraError('UNAVAILABLE', { detail: `node ${number} ended (${reason}); see ${logPath}` })
+  }
+  return new CordilleraError(code as ErrorCode, { detail: `node ${number}: ${match![2]}` })
+}
+
+const LAST_LINES = 5

@@ -1,0 +1,169 @@
+import { once } from 'node:events'
+import { createServer, type IncomingHttpHeaders, type IncomingMessage, request, type ServerResponse } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { pipeline } from 'node:stream'
+import type { DemoState } from '@cordillera/api'
+import { CordilleraError, hasCode } from '@cordillera/base'
+import { messageOf } from '@cordillera/runtime'
+import { AllowedHosts, crossSiteRefusal, problemOf, sendProblem } from '@cordillera/server'
+import { conflict, type DemoCluster, HOST, NODES_MAX, noNodeRuns, portError } from './demo-cluster.js'
+import type { DemoLoad } from './demo-load.js'
+import type { DemoNode } from './demo-node.js'
+import type { Tour } from './tour.js'
+
+export interface DemoServerDeps {
+  readonly cluster: Pick<DemoCluster, 'nodes' | 'running' | 'add'>
+  readonly load: Pick<DemoLoad, 'state' | 'check' | 'start' | 'stop' | 'verify'>
+  readonly tour: Pick<Tour, 'state' | 'start' | 'stop'>
+}
+
+const HOSTS = new AllowedHosts()
+const STATE_PATH = '/demo/state'
+const NODE_PATH = /^\/demo\/nodes\/(\d{1,16})\/(kill|start)$/
+
+/**
+ * The console's port. It serves the routes in `api/src/demo.ts`, and forwards all other requests to
+ * a running node, so that the page survives every kill.
+ */
+export class DemoServer {
+  readonly #deps: DemoServerDeps
+  // A node limits the size of a head, and the time that a request may take.
+  readonly #server = createServer({ maxHeaderSize: 64 * 1024 }, (req, res) => void this.#serve(req, res))
+  readonly #closing = new AbortController()
+
+  constructor(deps: DemoServerDeps) {
+    this.#deps = deps
+  }
+
+  /** Resolves to the port. Unless it was chosen by the user, a free one replaces a port in use. */
+  async listen(port: number, isChosen: boolean): Promise<number> {
+    try {
+      await once(this.#server.listen({ host: HOST, port }), 'listening')
+    } catch (cause) {
+      if (isChosen) throw portError(port, '--console-port', cause as Error)
+      return this.listen(0, true)
+    }
+    return (this.#server.address() as AddressInfo).port
+  }
+
+  close(): void {
+    this.#closing.abort()
+    this.#server.close()
+    this.#server.closeAllConnections()
+  }
+
+  async #serve(req: IncomingMessage, res: ServerResponse): Promise<void> {
+    res.setHeader('Cordillera-Demo', '1')
+    try {
+      const refusal = crossSiteRefusal(req, HOSTS)
+      if (refusal !== undefined) throw refusal
+      if (!req.url!.startsWith('/demo/')) return await forward(req, res, this.#deps.cluster.running)
+      await this.#command(req, res)
+      res.writeHead(200, { 'Content-Type': 'application/json; charset=utf-8', 'Cache-Control': 'no-store' })
+      res.end(JSON.stringify(this.#state()))
+    } catch (cause) {
+      const error =
+        cause instanceof CordilleraError ? cause : new CordilleraError('INTERNAL', { detail: messageOf(cause) })
+      sendProblem(res, problemOf(error))
+    }
+  }
+
+  async #command({ method, url }: IncomingMessage, res: ServerResponse): Promise<void> {
+    const run = url === STATE_PATH ? () => {} : this.#commandAt(url!)
+    if (run === undefined) throw new CordilleraError('NOT_FOUND', { detail: 'the demo has no such route' })
+    const allowed = url === STATE_PATH ? 'GET' : 'POST'
+    if (method !== allowed) {
+      res.setHeader('Allow', allowed)
+      throw new CordilleraError('METHOD_NOT_ALLOWED', { detail: `the method must be ${allowed}` })
+    }
+    const isOfTour = url === STATE_PATH || url!.startsWith('/demo/tour/')
+    if (!isOfTour && this.#deps.tour.state.state === 'running') throw conflict('the tour is running; stop it first')
+    await run()
+  }
+
+  #commandAt(path: string): (() => unknown) | undefined {
+    const { cluster, load, tour } = this.#deps
+    const [, nodeId, action] = NODE_PATH.exec(path) ?? []
+    if (action === 'kill') return () => this.#node(Number(nodeId)).halt()
+    if (action === 'start') return () => this.#node(Number(nodeId)).start()
+    switch (path) {
+      case '/demo/tour/start':
+        return () => tour.start()
+      case '/demo/tour/stop':
+        return () => tour.stop()
+      case '/demo/load/start':
+        return () => load.start()
+      case '/demo/load/stop':
+        return () => load.stop()
+      case '/demo/check':
+        // The state shows a failure.
+        return () => load.check?.state === 'running' || void load.verify(this.#closing.signal).catch(() => {})
+      case '/demo/nodes':
+        return () =>
+          cluster
+            .add()
+            .catch((error) => Promise.reject(hasCode(error, 'CONFIG_INVALID') ? conflict(error.message) : error))
+      default:
+        return undefined
+    }
+  }
+
+  #node(nodeId: number): DemoNode {
+    const node = this.#deps.cluster.nodes.find((one) => one.nodeId === nodeId)
+    if (node === undefined) throw new CordilleraError('NOT_FOUND', { detail: `the demo has no node ${nodeId}` })
+    return node
+  }
+
+  #state(): DemoState {
+    const { cluster, load, tour } = this.#deps
+    return {
+      nodes: cluster.nodes.map(({ nodeId = null, http, pid = null, isRunning, isReady }) => {
+        return { nodeId, httpAddress: http, pid, state: isReady ? 'running' : isRunning ? 'starting' : 'down' }
+      }),
+      nodesMax: NODES_MAX,
+      tour: tour.state,
+      load: load.state,
+      check: load.check,
+    }
+  }
+}
+
+/** Tries the next node only if that cannot repeat a change. */
+async function forward(req: IncomingMessage, res: ServerResponse, nodes: readonly DemoNode[]): Promise<void> {
+  const isRead = req.method === 'GET' || req.method === 'HEAD'
+  for (const { http } of nodes) {
+    const options = { method: req.method, path: req.url, headers: endToEnd(req.headers), agent: false }
+    const sent = request(`http://${http}`, options)
+    // The node must not close before it has read a body that it refuses.
+    sent.setHeader('connection', 'keep-alive')
+    res.once('close', () => sent.destroy())
+    let wasSent = false
+    sent.once('socket', (socket) =>
+      socket.once('connect', () => {
+        wasSent = true
+        req.pipe(sent)
+      }),
+    )
+    const answer = await new Promise<IncomingMessage | undefined>((resolve) => {
+      sent.on('response', resolve).on('error', () => resolve(undefined))
+    })
+    if (answer !== undefined) {
+      res.writeHead(answer.statusCode!, endToEnd(answer.headers)).flushHeaders()
+      // A broken stream breaks the other one, which is all that its client can be told.
+      pipeline(answer, res, () => {})
+      return
+    }
+    if (res.destroyed) return
+    if (wasSent && !isRead) throw new CordilleraError('OUTCOME_UNKNOWN', { detail: `no answer from ${http}` })
+  }
+  throw noNodeRuns()
+}
+
+function endToEnd({
+  connection,
+  'keep-alive': keepAlive,
+  expect,
+  ...headers
+}: IncomingHttpHeaders): IncomingHttpHeaders {
+  return headers
+}

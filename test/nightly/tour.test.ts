@@ -1,0 +1,79 @@
+import type { ClusterSettings, DemoState, Heat, MetricHistory, Overview } from '@cordillera/api'
+import { expect, test } from 'vitest'
+import { demoFlags, startDemo } from '../support/demo.js'
+import { eventually } from '../support/eventually.js'
+
+async function ask<T = DemoState>(url: string, path: string, method = 'GET'): Promise<T> {
+  const answer = await fetch(url + path, { method })
+  const body = await answer.json()
+  if (!answer.ok) throw new Error(`${method} ${path}: ${JSON.stringify(body)}`)
+  return body as T
+}
+
+function untilState(url: string, what: string, holds: (state: DemoState) => boolean): Promise<DemoState> {
+  const look = async () => {
+    const state = await ask(url, '/demo/state')
+    return holds(state) && state
+  }
+  return eventually(what, look, 200_000)
+}
+
+const settingsAt = (url: string) => ask<ClusterSettings>(url, '/v1/admin/settings')
+
+test('the tour ends with more ranges, four live nodes and no lost write', { timeout: 400_000 }, async () => {
+  const flags = await demoFlags(4)
+  const demo = await startDemo(flags)
+  const { url } = demo
+  const settings = await settingsAt(url)
+  expect((await ask(url, '/demo/state')).tour.state).toBe('waiting')
+  await ask(url, '/demo/tour/start', 'POST')
+
+  await untilState(url, 'the tour kills a node', ({ nodes, tour }) => {
+    return tour.state !== 'running' || nodes.some(({ state }) => state === 'down')
+  })
+  expect((await ask<Overview>(url, '/v1/admin/overview')).nodes).toHaveLength(4)
+  const { tour, check } = await untilState(url, 'the tour ends', ({ tour }) => tour.state !== 'running')
+  expect(tour).toMatchObject({ state: 'done', error: null })
+  expect(check).toMatchObject({ state: 'done', lostWrites: 0 })
+  expect(check!.checkedWrites).toBeGreaterThan(3_072)
+  const { nodes, ranges } = await ask<Overview>(url, '/v1/admin/overview')
+  expect(nodes.map(({ state }) => state)).toEqual(['live', 'live', 'live', 'live'])
+  expect(ranges.rangeId.length).toBeGreaterThan(12)
+  expect(await settingsAt(url)).toEqual(settings)
+  const heat = await ask<Heat>(url, '/v1/admin/heat')
+  expect(heat.readsPerSec.flat().some((rate) => rate !== null && rate > 0)).toBe(true)
+  const { series } = await ask<MetricHistory>(url, '/v1/admin/metrics?node=4&names=cordillera_leaders')
+  expect(series.map(({ name }) => name)).toEqual(['cordillera_leaders'])
+
+  // Ctrl-C during a tour restores the settings too, and the next start has all four nodes.
+  await ask(url, '/demo/tour/start', 'POST')
+  await eventually('the tour changes the settings', async () => (await settingsAt(url)).rangeMergeBytes === 0)
+  expect(await demo.interrupt()).toBe(0)
+  expect(demo.printed()).not.toContain('could not restore')
+  const again = await startDemo(flags)
+  expect(await settingsAt(url)).toEqual(settings)
+  const state = await ask(url, '/demo/state')
+  expect([state.tour.state, state.nodes.length]).toEqual(['idle', 4])
+  expect(await again.interrupt()).toBe(0)
+})
+
+test('the console port names the dead nodes without a majority, and starts them again', async () => {
+  const demo = await startDemo(await demoFlags(3))
+  const { url } = demo
+  for (const nodeId of [1, 2]) await ask(url, `/demo/nodes/${nodeId}/kill`, 'POST')
+  const { nodes, ranges } = await eventually('the overview has the finding', async () => {
+    const overview = await ask<Overview>(url, '/v1/admin/overview')
+    return overview.cluster.findings[0]?.code === 'SYSTEM_RANGE_DOWN' && overview
+  })
+  expect(nodes.map(({ state }) => state)).toEqual(['dead', 'dead', 'live'])
+  expect(new Set(ranges.state)).toEqual(new Set(['no-majority']))
+  expect((await ask<Heat>(url, '/v1/admin/heat')).silent).toEqual([1, 2])
+
+  await ask(url, '/demo/nodes/3/kill', 'POST')
+  await untilState(url, 'all nodes are down', ({ nodes }) => nodes.every(({ state }) => state === 'down'))
+  expect((await fetch(`${url}/v1/admin/overview`)).status).toBe(503)
+  for (const nodeId of [1, 2, 3]) await ask(url, `/demo/nodes/${nodeId}/start`, 'POST')
+  await untilState(url, 'all nodes run', ({ nodes }) => nodes.every(({ state }) => state === 'running'))
+  expect((await fetch(`${url}/v1/kv/a`, { method: 'PUT', body: 'b' })).status).toBe(204)
+  expect(await demo.interrupt()).toBe(0)
+})

@@ -1,0 +1,51 @@
+import { spawn } from 'node:child_process'
+import { join } from 'node:path'
+import { bin, freePorts } from '../../tools/local-cluster.mjs'
+import { eventually } from './eventually.js'
+import { afterTest, scratchDirectory } from './scratch.js'
+
+/** The flags of a demo with room for `nodes` nodes. Use them again to restart it. */
+export async function demoFlags(nodes: number): Promise<string[]> {
+  const [httpPort, peerPort] = [await consecutivePorts(nodes), await consecutivePorts(nodes)]
+  const [consolePort] = await freePorts(1)
+  const ports = ['--http-port', httpPort, '--peer-port', peerPort, '--console-port', consolePort]
+  return ['--data', join(scratchDirectory(), 'demo'), ...ports.map(String)]
+}
+
+/** Runs `cordillera demo` until it has printed its welcome. */
+export async function startDemo(flags: readonly string[], env: Record<string, string> = {}) {
+  const demo = spawn(process.execPath, [bin, 'demo', ...flags], {
+    stdio: ['ignore', 'pipe', 'pipe'],
+    env: { ...process.env, ...env },
+  })
+  let printed = ''
+  for (const stream of [demo.stdout, demo.stderr]) {
+    stream.on('data', (chunk: Buffer) => {
+      printed += chunk.toString()
+    })
+  }
+  const ended = new Promise<number | null>((resolve) => demo.once('exit', resolve))
+  afterTest((hasFailed) => {
+    if (hasFailed) console.log(`demo (exit code ${demo.exitCode}):\n${printed}`)
+    demo.kill('SIGKILL')
+  })
+  await eventually('the demo is ready', () => printed.includes('Ctrl-C stops'), 65_000)
+  return {
+    /** The origin of the console. */
+    url: /Console: (http:\/\/[^/]+)/.exec(printed)![1]!,
+    printed: () => printed,
+    /** Presses Ctrl-C, and resolves to the exit code. */
+    interrupt: () => {
+      demo.kill('SIGINT')
+      return ended
+    },
+  }
+}
+
+/** Returns the first of `count` consecutive free ports. */
+function consecutivePorts(count: number): Promise<number> {
+  return eventually('free ports in a row', async () => {
+    const ports = await freePorts(count)
+    return ports[count - 1] === ports[0]! + count - 1 && ports[0]
+  })
+}
