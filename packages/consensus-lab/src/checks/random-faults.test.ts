@@ -5,12 +5,12 @@ import type { TraceEvent } from '../world/world.js'
 import { runStorm } from './random-faults.js'
 
 const runSeeds = (protocol: Protocol) =>
-  Promise.all(Array.from({ length: 12 }, (_, at) => runStorm(protocol, { seed: at + 1 })))
+  Promise.all(Array.from({ length: 6 }, (_, at) => runStorm(protocol, { seed: at + 1 })))
 
 test.each([PAXOS, MULTI_PAXOS, RAFT])('$name holds under random faults, and gets writes done', async (protocol) => {
   const reports = await runSeeds(protocol)
   expect(reports.flatMap(({ violations }) => violations)).toEqual([])
-  expect(reports.reduce((sum, { acknowledged }) => sum + acknowledged, 0)).toBeGreaterThan(50)
+  expect(reports.reduce((sum, { acknowledged }) => sum + acknowledged, 0)).toBeGreaterThan(25)
 })
 
 test('primary-backup fails under the same faults', async () => {

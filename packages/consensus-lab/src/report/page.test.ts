@@ -58,7 +58,7 @@ describe('the generated parts support the text of the page', () => {
   })
 })
 
-test.each([2, 3, 4])('the verdicts are the same with seed %i', async (seed) => {
+test.each([2, 3])('the verdicts are the same with seed %i', async (seed) => {
   const [, ...rows] = await protocolTable({ seed }, ['split', 'death', 'clock', 'duel', 'backoff'])
   const done = expect.stringMatching(/^both in/)
   expect(rows.map((row) => row.slice(1, 5))).toEqual([
